@@ -12,6 +12,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -415,5 +416,16 @@ func TestConfirmationsThatAreSent(t *testing.T) {
 			return s.calls[wire.OpApply]
 		}
 		require.Equal(t, []int{0, 0, 2}, []int{sent("a", false), sent("d", true), sent("d", false)})
+	})
+}
+
+// The dead mark keeps others from calling a node. Its own leases are as good as before.
+func TestOwnerThatIsMarkedDeadAcksLocally(t *testing.T) {
+	withAcks(t, 0, func(s *ackScenario) {
+		h := s.leases(0, 1)[0]
+		s.front.Do(func(n *node.Node) {
+			editRecord(t, n, n.ID(), func(m *metastore.Member) { m.Dead = true })
+			require.NoError(t, n.Ack("a", h))
+		})
 	})
 }

@@ -354,11 +354,37 @@ func TestSenderKnowsWhetherACommitWasStored(t *testing.T) {
 		_, err := send(at)
 		require.NotErrorIs(t, err, dispatch.ErrNotStored, "it may have arrived")
 		_, _ = send(at) // finds that the owner cannot be dialled
+		calls = 0
 		require.Less(t, s.Took(func() {
 			reach, err := send(at)
 			require.ErrorIs(t, err, dispatch.ErrNotStored)
 			require.Equal(t, dispatch.Unreachable, reach)
 		}), 300*time.Millisecond)
+		require.Equal(t, 1, calls, "no records follow a probe that could not be sent")
+	})
+}
+
+// An owner that is behind the sender stores a commit or refuses it at each step of a move. Any
+// other error would leave the outcome unknown, and rule out a reroute.
+func TestCommitAtALaggingOwnerDuringAMove(t *testing.T) {
+	withCommits(t, 1, func(s commitScenario) {
+		s.sender.Do(func(n *node.Node) {
+			at := metastore.PartitionEpoch{Topic: "t", Incarnation: s.topic.ID, Epoch: 1}
+			require.NoError(t, n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
+				return metastore.SetTarget(at, s.sender.ID), nil
+			}))
+		})
+		m := wire.Commit{Topic: "t", Incarnation: s.topic.ID, Epoch: 1, Version: 1000}
+		call := rpc.Call{Peer: s.owner.ID, Op: wire.OpCommit, Body: &m}
+		s.Await("the move", time.Minute, func() bool {
+			s.sender.Go(func(n *node.Node) {
+				if err := n.Calls().Call(call, nil); err != nil {
+					require.Equal(t, wire.Elsewhere, wire.StatusOf(err), "%v", err)
+				}
+			})
+			return s.Owner("t", 0) == s.sender
+		})
+		s.Sleep(2 * time.Second)
 	})
 }
 

@@ -324,6 +324,16 @@ func TestForgottenMemberHandsOver(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, memberRecord(c, m).Removed)
 		require.ErrorIs(t, produceAt(m, "a"), engine.ErrUnavailable)
+
+		// It can confirm its state as long as the members can.
+		require.NoError(t, m.Try((*node.Node).CatchUp))
+		rest := c.Others(m, owner)
+		rest[0].Kill()
+		rest[1].Kill()
+		c.Sleep(10 * time.Second)
+		for range rest {
+			require.ErrorIs(t, m.Try((*node.Node).CatchUp), engine.ErrUnavailable)
+		}
 	})
 }
 
@@ -410,5 +420,112 @@ func TestStatusNamesFewAwaitedPartitions(t *testing.T) {
 			require.Len(t, n.Engine.SpillLogs(), 6)
 			require.Len(t, n.Status().Awaits, 5)
 		})
+	})
+}
+
+// editRecord changes a member's record as a controller would. It runs in a task of n.
+func editRecord(t *testing.T, n *node.Node, id string, change func(*metastore.Member)) {
+	require.NoError(t, n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
+		m, _ := s.Member(id)
+		change(&m)
+		return metastore.PutMember(m), nil
+	}))
+}
+
+// precededStore calls before ahead of each proposal, which fails if before does.
+type precededStore struct {
+	metastore.Replicated
+	before func() error
+}
+
+func (s precededStore) Propose(plan metastore.Plan) error {
+	if err := s.before(); err != nil {
+		return err
+	}
+	return s.Replicated.Propose(plan)
+}
+
+func beforeProposals(nodes int, before func(*simcluster.Member) error) simcluster.Config {
+	return simcluster.Config{Nodes: nodes, Options: func(m *simcluster.Member, o *node.Options) {
+		o.Store = precededStore{o.Store, func() error { return before(m) }}
+	}}
+}
+
+// While a drained report is on its way, the member returns to service and gets its share, which
+// erases the trace of the cancellation. It may have accepted messages meanwhile.
+func TestDrainedReportIsOvertaken(t *testing.T) {
+	for _, drainsAgain := range []bool{false, true} {
+		simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
+			leader, m := c.Leader(), aFollower(c)
+			var followed, asked, overtaken bool
+			m.Node.ReportWork(func() cluster.Work {
+				if !followed || asked {
+					return cluster.Work{Owes: true}
+				}
+				for asked = true; !overtaken; {
+					m.Node.Env().Sleep(time.Millisecond)
+				}
+				return cluster.Work{}
+			})
+			require.NoError(t, decommission(c, m.ID))
+			// The planner asks for reports too, but only a removal starts with a request to follow.
+			class, follow := m.Node.Calls().Handler(wire.OpFollow)
+			m.Node.Calls().Handle(wire.OpFollow, class, func(r *rpc.Request) (wire.Message, error) {
+				followed = true
+				return follow(r)
+			})
+			c.Await("the request for a report", time.Minute, func() bool { return asked })
+			leader.Do(func(n *node.Node) {
+				require.NoError(t, n.CancelDecommission(m.ID))
+				editRecord(t, n, m.ID, func(m *metastore.Member) { m.Filling = false })
+				if drainsAgain {
+					require.NoError(t, n.Decommission(m.ID))
+					require.NoError(t, n.Store().TransferLeadership())
+				}
+			})
+			overtaken = true
+			c.Sleep(10 * time.Second)
+			require.False(t, memberRecord(c, m).Removed)
+		})
+	}
+}
+
+// Without the proposal that precedes a report, the leader cannot tell how old that may be.
+func TestOldDrainedReportAfterAFailedProposal(t *testing.T) {
+	failing, proposals := false, 0
+	config := beforeProposals(4, func(*simcluster.Member) error {
+		if proposals++; failing && proposals%2 == 0 {
+			return metastore.ErrNoLeader
+		}
+		return nil
+	})
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
+		m := aFollower(c)
+		old := cluster.Status{Volume: memberRecord(c, m).Volume, Version: 1, Leaving: true}
+		fake(m, wire.OpStatus, &wire.Report{Value: &old}, nil)
+		require.NoError(t, decommission(c, m.ID))
+		failing = true
+		c.Sleep(20 * time.Second)
+		require.False(t, memberRecord(c, m).Removed)
+	})
+}
+
+// No member is draining or filling, yet the move needs the planner.
+func TestMoveToADeadMemberIsCancelled(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		leader, target := c.Leader(), aFollower(c)
+		topic := leader.Create(engine.TopicSpec{Name: "t", Partitions: 3})
+		at := metastore.PartitionEpoch{Topic: "t", Incarnation: topic.ID, Epoch: 1}
+		for c.Owner("t", at.Partition) != leader {
+			at.Partition++
+		}
+		target.Kill()
+		leader.Do(func(n *node.Node) {
+			require.NoError(t, n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
+				return metastore.SetTarget(at, target.ID), nil
+			}))
+		})
+		cancelled := func() bool { return len(c.Quorum.State().Moves()) == 0 }
+		c.Await("the cancellation", time.Minute, cancelled)
 	})
 }

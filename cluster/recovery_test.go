@@ -1,17 +1,24 @@
 package cluster_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster"
+	"narad/cluster/group"
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/routing"
 	"narad/internal/topicdir"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/segment"
+	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
 )
@@ -236,5 +243,167 @@ func TestStrandedGroupWaitsForEveryReplica(t *testing.T) {
 			requireRefusal(t, "replica_unknown", err)
 			require.Len(t, err, 1, "the member is named once")
 		})
+	})
+}
+
+// While some groups wait for a member, they keep their seats, and the others are founded only once,
+// even if reports still show the ends of their logs.
+func TestPartlyStrandedGroupsStayPut(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
+		createReplicated(c, "t")
+		for _, m := range c.Members {
+			m.Kill()
+			m.Machine.ReplaceDisk(m.Machine.Disk().Clone())
+		}
+		before := c.Quorum.State().Recovered(0).StrandGroups(0)
+		c.Quorum.Recover(c.Members[0].Machine, before)
+		for _, m := range c.Members[:4] {
+			m.Start()
+			m.Node.Calls().Handle(wire.OpStatus, rpc.Messaging, func(*rpc.Request) (wire.Message, error) {
+				status := m.Node.Status()
+				for i, g := range status.Groups {
+					if g.End == nil && !m.Node.State().Group(g.Group).Stranded {
+						status.Groups[i].End = &group.LogEnd{}
+					}
+				}
+				return &wire.Report{Value: &status}, nil
+			})
+		}
+		c.Sleep(2*cluster.DeadAfter + 10*time.Second)
+		for i, g := range c.Quorum.State().Groups() {
+			if was := before.Groups()[i]; was.Wants("n5") {
+				require.True(t, g.Stranded && g.Wants("n5"), "group %d", g.Number)
+			} else {
+				require.Equal(t, was.Lineage+1, g.Lineage, "group %d", g.Number)
+			}
+		}
+	})
+}
+
+// Two of five volumes are lost, which leaves some groups with one replica.
+func TestRefoundAfterTwoLostVolumes(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
+		createReplicated(c, "t")
+		leader := c.Leader()
+		lost := c.Others(leader)[1:3]
+		class, heartbeat := leader.Node.Calls().Handler(wire.OpHeartbeat)
+		fake(leader, wire.OpHeartbeat, nil, wire.Errorf(wire.Unavailable, "not now"))
+		for _, m := range lost {
+			m.Kill()
+			m.Machine.Wipe()
+		}
+		for _, m := range lost {
+			m.Start()
+		}
+		c.Sleep(10 * time.Second)
+		lost[0].Do(func(n *node.Node) {
+			require.Len(t, n.Groups(), metastore.Groups)
+			for _, g := range n.Groups() {
+				require.Zero(t, g.ID, "the seats are still those of the lost volume")
+			}
+		})
+		leader.Node.Calls().Handle(wire.OpHeartbeat, class, heartbeat)
+		c.Sleep(10 * time.Second)
+
+		// A founder is at work from the moment that it is named, or another call would name it again.
+		for _, m := range c.Others(lost...) {
+			n := m.Node
+			n.Store().Watch(func() {
+				for _, status := range n.Groups() {
+					g := n.State().Group(status.Group)
+					if len(g.Founders) == 1 && g.Founders[0].Member == m.ID && g.Converging {
+						require.True(t, status.Leader != "" || len(status.Missing) > 0, "%+v", status)
+					}
+				}
+			})
+		}
+
+		// Each call is cut short after one group.
+		errVeto := errors.New("veto")
+		for _, g := range c.Quorum.State().Groups() {
+			if !g.Wants(lost[0].ID) || !g.Wants(lost[1].ID) {
+				continue
+			}
+			veto := func(s *metastore.State) error {
+				if s.Group(g.Number).Lineage > g.Lineage {
+					return errVeto
+				}
+				return nil
+			}
+			leader.Do(func(n *node.Node) {
+				refounded, _ := n.RefoundGroups(veto)
+				require.Equal(t, []int{g.Number}, refounded)
+			})
+		}
+		awaitGroups(c)
+	})
+}
+
+func TestReplicaReportsItsDiskFaults(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := aFollower(c)
+		awaitError := func() {
+			c.Await("the error", time.Minute, func() (reported bool) {
+				m.Do(func(n *node.Node) { reported = n.Groups()[0].Error != "" })
+				return reported
+			})
+		}
+		failWrites(m, group.DirName)
+		spec := engine.TopicSpec{Name: "t", Partitions: 1}
+		spec.Replicas = 3
+		c.Leader().Create(spec)
+		awaitError()
+		require.NotEmpty(t, simcluster.EventsOf[cluster.GroupsFailed](m))
+		m.Machine.SetFaults(sim.FaultPlan{})
+		awaitGroups(c)
+
+		m.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000})
+		c.Others(m)[0].Produce("t", 0, "a")
+		awaitError()
+	})
+}
+
+// clockNoter is a replica that notes the clock of each entry.
+type clockNoter struct {
+	routing.Replica
+	clocks []routing.Clock
+}
+
+func (r *clockNoter) Apply(entries [][]byte, _ uint64, clock routing.Clock) error {
+	for range entries {
+		r.clocks = append(r.clocks, clock)
+	}
+	return nil
+}
+
+// The times in an entry come from the leader of its term. Converted with too small a skew, a lease
+// would end early.
+func TestEntriesGetTheClockOfTheirTerm(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		slowest, m := c.Members[1], c.Members[2]
+		m.Machine.JumpWall(time.Hour)
+		slowest.Machine.JumpWall(-time.Hour)
+		createReplicated(c, "t")
+		clocks := func() (earlier, current routing.Clock) {
+			var r clockNoter
+			m.Do(func(n *node.Node) {
+				g := n.Groups()[0]
+				require.Equal(t, "n1", g.Leader)
+				entries := []group.Entry{{Term: g.Term - 1}, {Term: g.Term}}
+				require.NoError(t, cluster.MachineOf(n.Node, &r).Apply(entries))
+			})
+			return r.clocks[0], r.clocks[1]
+		}
+		earlier, current := clocks()
+		require.True(t, current.Measured && !earlier.Measured)
+		require.InDelta(t, time.Hour.Milliseconds(), current.AheadMs, 1000)
+		require.InDelta(t, 2*time.Hour.Milliseconds(), earlier.AheadMs, 1000)
+
+		slowest.Kill()
+		m.Stop()
+		m.Start()
+		c.Sleep(10 * time.Second)
+		earlier, _ = clocks()
+		require.Equal(t, routing.UnknownClock.AheadMs, earlier.AheadMs, "it may be the silent member's")
 	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/group"
 	"narad/internal/metastore"
 )
 
@@ -106,4 +107,22 @@ func TestSeatPlanner(t *testing.T) {
 	seats, _, most := run()
 	require.Equal(t, [5]int{12, 0, 0, 12, 12}, seats)
 	require.Equal(t, 12, most, "a dead member that drains is replaced at once")
+
+	put(metastore.Member{ID: "f"})
+	put(metastore.Member{ID: "g"})
+	put(metastore.Member{ID: "a", Draining: true})
+	put(metastore.Member{ID: "d", Draining: true})
+	for c := p.next(store.State()); !c.IsNone(); c = p.next(store.State()) {
+		apply(c)
+	}
+	for _, g := range store.State().Groups() {
+		require.LessOrEqual(t, len(g.Leaving), 1, "a group moves one replica at a time")
+	}
+}
+
+// The metastore may be ahead of the placement that the group's leader has carried out.
+func TestGroupSettlesOnlyInItsRevision(t *testing.T) {
+	s := group.Status{Settled: true, Version: 2}
+	require.True(t, isSettled(s, &metastore.Group{Revision: 2}))
+	require.False(t, isSettled(s, &metastore.Group{Revision: 3}))
 }

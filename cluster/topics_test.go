@@ -449,3 +449,43 @@ func TestCutOffNodeDeniesNoTopic(t *testing.T) {
 		})
 	})
 }
+
+// C1: the topic is created and deleted elsewhere after the create has checked for such a deletion.
+func TestCreateWaitsForADeleteThatOvertakesIt(t *testing.T) {
+	var held *simcluster.Member
+	config := beforeProposals(3, func(m *simcluster.Member) error {
+		for m == held {
+			m.Node.Env().Sleep(time.Millisecond)
+		}
+		return nil
+	})
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
+		leader, spec := c.Leader(), engine.TopicSpec{Name: "a"}
+		creator, away := c.Others(leader)[0], c.Others(leader)[1]
+		held = creator
+		created := creator.Go(func(n *node.Node) {
+			// Only a guarded change goes through the store's Propose.
+			_, err := n.CreateTopic(spec, func(*metastore.State) error { return nil })
+			require.NoError(t, err)
+		})
+		c.Sleep(100 * time.Millisecond)
+		leader.Create(spec)
+		c.World.Net().Isolate(away.ID)
+		leader.Go(func(n *node.Node) { _ = n.DeleteTopic("a") })
+		c.Await("the deletion", time.Second, func() bool { return c.Quorum.State().Topics() == 0 })
+		held = nil
+		created()
+		require.False(t, leaseValid(away))
+	})
+}
+
+func TestClosedEngineConfirmsNoVersion(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := aFollower(c)
+		require.NoError(t, m.Try(func(n *node.Node) error { return n.Engine.Close() }))
+		next := &wire.Version{Sequence: c.Quorum.State().Sequence() + 1}
+		call := rpc.Call{Peer: m.ID, Op: wire.OpFollow, Body: next, Budget: time.Second}
+		err := c.Leader().Try(func(n *node.Node) error { return n.Calls().Call(call, nil) })
+		require.Equal(t, wire.Unavailable, wire.StatusOf(err), "%v", err)
+	})
+}
