@@ -151,6 +151,23 @@ func TestLastChangeIsSynced(t *testing.T) {
 	}
 }
 
+// RTY-08: after a stall, the idle closer may run before the tick that would write the last change.
+func TestStallMakesNoChangedLedgerIdle(t *testing.T) {
+	for seed := range uint64(8) {
+		inSeed(t, seed, func(l *lab) {
+			require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+			l.topic(oneTracked)
+			l.produce("t", "a")
+			d := l.mustConsume("t")
+			l.sleep(3 * time.Second)
+			l.apply(d, private.Action{Op: private.OpNack})
+			l.m.Pause(time.Minute)
+			l.sleep(2 * time.Minute)
+			require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
+		})
+	}
+}
+
 // whichever call fails, a stop that succeeds has synced an inherited journal, with its runs.
 func TestInheritedJournalSurvivesAFailedCall(t *testing.T) {
 	o := tiny

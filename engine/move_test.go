@@ -12,6 +12,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/routing"
@@ -178,5 +179,110 @@ func TestArrivalOpensTheLedger(t *testing.T) {
 		s.up()
 		s.sleep(time.Second)
 		require.NotNil(t, s.partition().tracker())
+	})
+}
+
+// RCL-03: nothing is reclaimed under a planned move, even one that begins during the survey, or
+// without every member's answer.
+func TestReclaimWaitsForMovesAndMembers(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		s.alter("t", TopicPatch{DeleteAcked: new(true)})
+		for range 3 {
+			require.NoError(t, s.ack(s.mustConsume("t")))
+		}
+		s.requireKept(0, private.PinMove)
+
+		target := s.c.meta.Placement("t").Of(0).Target
+		s.silent = target
+		s.decide(metastore.CancelMove(s.at))
+		s.requireKept(0, private.PinNode)
+
+		s.at.Epoch = s.c.meta.Placement("t").Of(0).Epoch
+		s.onSurvey = func() {
+			s.silent, s.onSurvey = "", nil
+			var err error
+			s.c.meta, err = s.c.meta.Apply(metastore.SetTarget(s.at, target))
+			require.NoError(t, err)
+			s.store.Publish(s.c.meta)
+		}
+		s.requireKept(0, private.PinMove)
+		s.decide(metastore.CancelMove(s.at))
+		s.requireKept(3, "")
+	})
+}
+
+// MOV-04: a restarted source keeps even a run that its journal no longer names, because the
+// target's manifest may.
+func TestRestartedSourceKeepsItsRuns(t *testing.T) {
+	inMove(t, true, func(s *moveSource) {
+		s.sleep(time.Second)
+		require.NoError(t, s.ack(s.mustConsume("t")))
+		s.call(func(e *core) { require.NoError(t, e.Offer(s.at, e.env.Now().Add(time.Hour))) })
+		s.sleep(time.Second)
+		spent := ledger.Run{ID: 7}.Name()
+		s.editPartition(func(dir vfs.Dir) error {
+			_, err := dir.Create(spent)
+			return err
+		})
+		for range 2 { // the first start opens the ledger, and the second finds it idle
+			s.m.CrashProcess()
+			s.up()
+			s.sleep(time.Second)
+			require.Contains(t, s.partitionFiles(), spent)
+		}
+	})
+}
+
+// RTY-03: the ledger of a lost log settles none of the new records, even if they arrive before the
+// owner's metastore knows that the topic is tracked.
+func TestLedgerIsCutAheadOfTheMetastore(t *testing.T) {
+	for _, faults := range []int{0, 1} {
+		inMove(t, false, func(s *moveSource) {
+			stale := s.c.meta
+			s.alter("t", TopicPatch{Tracked: new(true)})
+			for range 3 {
+				require.NoError(t, s.ack(s.mustConsume("t")))
+			}
+			s.sleep(3 * time.Second)
+			s.m.CrashProcess()
+			s.editPartition(func(dir vfs.Dir) error {
+				_ = dir.Remove(segment.BoundsFile) // if it has one
+				return dir.Remove(segment.File{}.Name())
+			})
+			for range faults {
+				s.m.AimFault(sim.FailEIO, sim.OpAny, named(firstJournal))
+			}
+			current := s.c.meta
+			s.c.meta, s.staleMeta = stale, true
+			s.up()
+			s.sleep(time.Second)
+			s.c.meta = current
+			for committed := 0; committed < 3; s.sleep(time.Second) {
+				s.call(func(*core) {
+					if s.commit(0) == nil {
+						committed++
+					}
+				})
+			}
+			require.False(t, s.first().topic.settings.Load().Tracked)
+			s.staleMeta = false
+			s.sleep(time.Second)
+			for offset := range 3 {
+				require.EqualValues(t, offset, s.mustConsume("t").Offset)
+			}
+		})
+	}
+}
+
+// RTY-10: a node whose membership has lapsed may not know that the destination is gone.
+func TestLapsedMemberRedrivesNothing(t *testing.T) {
+	inMove(t, true, func(s *moveSource) {
+		s.topic(TopicSpec{Name: "other", Partitions: 1, Tracked: true})
+		s.lapsed = true
+		s.call(func(e *core) {
+			result, err := e.Redrive(RedriveRequest{Topic: "t", To: "other"})
+			require.ErrorIs(t, err, errUnconfirmedMember)
+			require.Zero(t, result.Moved)
+		})
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/ledger"
 	"narad/internal/private"
+	"narad/segment"
 	"narad/sim"
 )
 
@@ -331,4 +332,53 @@ func TestCountReportsARefusal(t *testing.T) {
 			})
 		})
 	}
+}
+
+// SQS-11: a deletion that only a closed ledger would know of must not be reported as done.
+func TestReceiptMeetsAReopenedLedger(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{IdleAfter: 10 * time.Second}))
+		l.topic(durableSpec)
+		l.produce("t", "job")
+		d := l.mustConsume("t")
+		require.NoError(t, l.changeVisibility(d, 0))
+		old := l.first().tracker() // the call has got this far
+		for l.first().tracker() != nil {
+			l.sleep(time.Second)
+		}
+		require.NoError(t, l.changeVisibility(d, 0))
+		l.call(func(*core) {
+			a := private.ReceiptAction{Receipt: d.Durable.Receipt, Delete: true}
+			require.ErrorIs(t, old.tryReceipt(a, true), segment.ErrClosed)
+		})
+	})
+}
+
+// SQS-11, MOV-04: a spilled message is found although another call is fetching it. A partition
+// that has stopped for a move fetches none, because that replaces a run.
+func TestReceiptsOfASpilledMessageMeetRivals(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(durableSpec)
+		l.send(delayed(40, 0)...)
+		var ds []*Delivery
+		for range 40 {
+			ds = append(ds, l.mustConsume("t"))
+		}
+		l.sleep(time.Minute)
+		hide := func(e *core) {
+			a := private.ReceiptAction{Receipt: ds[30].Durable.Receipt, Visibility: time.Hour}
+			require.NoError(t, e.ApplyReceipt("t", a))
+		}
+		rival := l.start(hide)
+		l.call(hide)
+		rival()
+
+		l.call(func(e *core) {
+			p := l.first()
+			expire := func() { p.permit = e.env.Now() - 1 } // Offer needs a cluster
+			require.NoError(t, p.inEpoch(p.epoch, expire))
+		})
+		require.ErrorIs(t, l.deleteMessage(ds[20]), private.ErrFrozen)
+	})
 }

@@ -59,6 +59,7 @@ type peer struct {
 	repairs         int
 	clock           routing.Clock // what it knows of the leader's, if anything
 	onFetch         func()        // runs before each request of a fill
+	onSurvey        func()        // runs while a survey asks the other members
 	jobs            []func()
 }
 
@@ -132,9 +133,15 @@ func (n *peer) up() {
 	})
 }
 
-func (n *peer) Volume() string                       { return n.name }
-func (n *peer) MembershipValid() bool                { return !n.lapsed }
-func (n *peer) Senders() ([]routing.Senders, string) { return nil, n.silent }
+func (n *peer) Volume() string        { return n.name }
+func (n *peer) MembershipValid() bool { return !n.lapsed }
+
+func (n *peer) Senders() ([]routing.Senders, string) {
+	if n.onSurvey != nil {
+		n.onSurvey()
+	}
+	return nil, n.silent
+}
 
 func (n *peer) Repair(int, error) {
 	n.needsFill = true

@@ -208,3 +208,30 @@ func TestChangeOfATopicIsNoLedgerFailure(t *testing.T) {
 		})
 	})
 }
+
+// Jobs may still be queued when their ledger is dropped. By then the files are its successor's.
+func TestLateJobsOfADroppedLedger(t *testing.T) {
+	for _, age := range []time.Duration{0, 3 * time.Second} { // before and after the first write
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.setSyncTime(time.Microsecond) // the purge comes before the next tick
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
+			l.requireEmpty("t", time.Second)
+			l.send(delayed(2, 0)...)
+			l.apply(l.mustConsume("t"), pauseForHour)
+			l.sleep(age)
+			l.apply(l.mustConsume("t"), pauseForHour)
+			old := l.first().tracker()
+			l.purge("t")
+			l.sleep(time.Second)
+			l.m.AimFault(sim.FailEIO, sim.OpAny, contains("/t/p00000"))
+			l.call(func(*core) {
+				old.append()
+				old.sync()
+				old.checkpoint()
+				old.spill()
+			})
+			require.Equal(t, 1, l.m.Armed(), "a job has made a file call")
+		})
+	}
+}

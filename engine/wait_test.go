@@ -10,6 +10,7 @@ import (
 	"narad/internal/dispatch"
 	"narad/internal/private"
 	"narad/internal/testsize"
+	"narad/internal/waitqueue"
 	"narad/sim"
 )
 
@@ -430,4 +431,52 @@ func TestWaiting(t *testing.T) {
 		require.NoError(t, consume(time.Minute, nothing))
 		require.Equal(t, 1, calls, "a message was there")
 	}
+}
+
+// addToken registers another node's token for t. The hold that it gets is never claimed.
+func (l *lab) addToken() (q *waitqueue.Queue) {
+	l.call(func(e *core) {
+		q, _, _ = e.WaitQueue("t")
+		require.True(l.t, q.Register("other", time.Minute, func(*waitqueue.Hold) {}))
+	})
+	return q
+}
+
+// TOK-05: a hold keeps one message from the shared queue, and none from a pinned request.
+func TestHoldKeepsOnlyItsShare(t *testing.T) {
+	for partition, messages := range map[int32]int{0: 1, AnyPartition: 2} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(one(0))
+			q := l.addToken()
+			l.produce("t", "promised")
+			l.sleep(100 * time.Millisecond)
+			_, result := l.waiting(0, time.Second)
+			_, err := result()
+			require.NoError(t, err)
+
+			_, result = l.waiting(partition, 5*time.Second)
+			require.Equal(t, 1, q.Holds())
+			l.send(delayed(messages, 0)...)
+			_, err = result()
+			require.NoError(t, err)
+		})
+	}
+}
+
+// the pump does not reach a request behind a token, so it must notice the Close by itself.
+func TestCloseEndsAWaitThatJoinsBehindAToken(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.addToken()
+		l.holdNextAt("engine: found nothing, not parked", 300*time.Millisecond)
+		_, result := l.waiting(AnyPartition, 20*time.Second)
+		start := l.w.Now()
+		closed := l.start(func(e *core) { require.NoError(t, e.Close()) })
+		_, err := result()
+		require.ErrorIs(t, err, ErrClosed)
+		require.Less(t, l.since(start), time.Second)
+		closed()
+	})
 }
