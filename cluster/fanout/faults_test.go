@@ -539,3 +539,23 @@ func TestCursorsAreSavedSparinglyButSurely(t *testing.T) {
 		require.Len(t, simcluster.EventsOf[fanout.CursorsFailed](f.at), 2)
 	})
 }
+
+// FAN-05: records that expired before a restart are counted, also where acks remove others.
+func TestLossBeforeARestartIsCounted(t *testing.T) {
+	for _, freesAcked := range []bool{false, true} {
+		report(t, singleNode, func(f *rig) {
+			f.alter("parent", engine.TopicPatch{Retention: new(time.Hour), DeleteAcked: &freesAcked})
+			f.createChild(1, 0)
+			f.pause(true)
+			f.produce(0, 7)
+			f.Sleep(150 * time.Minute)
+			if !freesAcked { // only then does the attach point show what was owed
+				f.inParent(func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, topicdir.CursorsName, nil) })
+			}
+			f.restart(f.at)
+			f.pause(false)
+			f.awaitLevel()
+			require.EqualValues(t, 7, f.child().Dropped, freesAcked)
+		})
+	}
+}

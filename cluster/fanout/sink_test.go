@@ -13,6 +13,7 @@ import (
 	"narad/env"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
+	"narad/sim"
 	"narad/sim/simcluster"
 )
 
@@ -189,4 +190,24 @@ func TestBatchesEndAtTheirLimits(t *testing.T) {
 			require.Len(t, simcluster.EventsOf[fanout.Sending](f.at), 6)
 		})
 	}
+}
+
+// F7: a worker stops sending when its link ends, although its feed is still waiting for the disk.
+func TestSlowSaveDoesNotProlongALink(t *testing.T) {
+	far := &farChild{answersIn: 100 * time.Millisecond}
+	far.run(t, 1, func(f *rig, owner *simcluster.Member) {
+		f.produce(0, 200)
+		f.Sleep(time.Second)
+		const slow = 3 * time.Second
+		owner.Machine.SetLatency(sim.Latency{Sync: sim.Range{Min: slow, Max: slow}})
+		f.Sleep(1500 * time.Millisecond)
+		f.must(f.detach)
+		f.Await("the owner to learn of it", time.Minute, func() bool {
+			return len(owner.Node.State().Children("parent")) == 0
+		})
+		calls := far.calls
+		require.Less(t, calls, 200)
+		f.Sleep(20 * time.Second)
+		require.Equal(t, calls, far.calls)
+	})
 }

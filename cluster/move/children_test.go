@@ -7,8 +7,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/fanout"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/internal/topicdir"
+	"narad/sim"
+	"narad/sim/simcluster"
 )
 
 func (s *stage) createChild(delay time.Duration) {
@@ -48,5 +52,21 @@ func TestChildGetsReturningSourceRecords(t *testing.T) {
 			require.NoError(t, s.leader.Ack(d))
 			lacks = slices.DeleteFunc(lacks, func(name string) bool { return name == nameOf(d) })
 		}
+	})
+}
+
+// The next owner gets the running cursors, however far their file lags, and so resends nothing.
+func TestUnsavedCursorsMove(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.createChild(0)
+		failCalls(s.source, sim.OpWrite, topicdir.CursorsName)
+		s.store(3)
+		s.whenCopied(s.target.Machine.CrashProcess)
+		s.Sleep(3 * time.Second)
+		s.target.Start()
+		s.end()
+		s.Sleep(3 * time.Second)
+		require.Equal(t, s.target.ID, s.owner().ID)
+		require.Empty(t, simcluster.EventsOf[fanout.Sending](s.target))
 	})
 }

@@ -380,3 +380,36 @@ func TestReturningSourceOwesItsRecords(t *testing.T) {
 		require.Zero(t, work(s.source))
 	})
 }
+
+// M3: a source that could not record the move would not halt after a restart, so it gives no copy.
+func TestUnrecordedMoveCopiesNothing(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(3)
+		s.Sleep(time.Second)
+		failCalls(s.source, sim.OpWrite, topicdir.ListDir+"/")
+		intercept(s.source, wire.OpManifest, func(wire.Message) error {
+			t.Error("the source has described the partition")
+			return nil
+		})
+		s.begin(s.target)
+		s.Sleep(5 * time.Second)
+		require.Equal(t, s.source, s.owner())
+	})
+}
+
+// Only retention lifts the throttle. Other failures do not.
+func TestFailedChunksKeepTheThrottle(t *testing.T) {
+	runAt(t, 1, 1000, func(s *stage) {
+		s.store(30)
+		failures := 0
+		intercept(s.source, wire.OpChunk, func(wire.Message) error {
+			if failures++; failures <= 3 {
+				return errors.New("injected")
+			}
+			return nil
+		})
+		s.begin(s.target)
+		s.Await("the failures", time.Minute, func() bool { return failures > 3 })
+		require.Greater(t, s.end(), 10*time.Second)
+	})
+}

@@ -14,6 +14,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/topicdir"
+	"narad/internal/transport/wire"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -239,22 +240,62 @@ func TestPromotedCopyHasNoAcksAboveItsEnd(t *testing.T) {
 
 // Bytes that the manifest does not list may be readable and yet never reach the disk (vfs D4).
 func TestPromotedCopyHasNoUnsyncedTail(t *testing.T) {
-	run(t, 1, func(s *stage) {
-		s.store(1)
-		target := s.target.Machine
-		s.whenCopied(target.CrashProcess)
-		s.store(2)
-		extended := false
-		once(s.target, sim.OpWrite, segment.File{}.Name(), func() { extended = true })
-		target.AimCrash(sim.ProcessCrash, sim.OpSync, func(path string) bool {
-			return extended && strings.HasSuffix(path, segment.File{}.Name())
+	for _, failing := range []sim.Op{sim.OpResize, sim.OpOpen} {
+		run(t, 1, func(s *stage) {
+			s.store(1)
+			target := s.target.Machine
+			s.whenCopied(target.CrashProcess)
+			s.store(2)
+			extended := false
+			once(s.target, sim.OpWrite, segment.File{}.Name(), func() { extended = true })
+			target.AimCrash(sim.ProcessCrash, sim.OpSync, func(path string) bool {
+				return extended && strings.HasSuffix(path, segment.File{}.Name())
+			})
+			s.target.Start()
+			s.Await("the crash", time.Minute, func() bool { return !target.Process().Alive() })
+			s.source.Kill()
+			failCalls(s.target, failing, `incoming-1/.*\.log$`) // so the tail cannot be cut off yet
+			s.target.Start()
+			s.Sleep(long)
+			s.target.Machine.ClearFaults()
+			s.end()
+			require.EqualValues(t, 1, s.Quorum.State().Common(metastore.PartitionEpoch{Topic: "t"}))
 		})
+	}
+}
+
+// A file that the manifest does not list may hold anything. It must not hide the listed records.
+func TestUnlistedFileDoesNotSpoilALeftover(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(3)
+		s.whenCopied(s.target.Machine.CrashProcess)
+		dir, err := disk.FS(s.target.Machine.Disk()).OpenRoot("data/topics/t/p00000.incoming-1", false)
+		require.NoError(t, err)
+		require.NoError(t, vfs.ReplaceFile(dir, segment.File{Base: 2}.Name(), []byte("torn")))
+		failCalls(s.target, sim.OpRead, topicdir.ManifestName) // until the move has ended
 		s.target.Start()
-		s.Await("the crash", time.Minute, func() bool { return !target.Process().Alive() })
 		s.source.Kill()
-		s.target.Start()
+		s.source.Machine.Wipe()
+		s.source.Start()
 		s.end()
-		require.EqualValues(t, 1, s.Quorum.State().Common(metastore.PartitionEpoch{Topic: "t"}))
+		s.Sleep(time.Second)
+		s.target.Machine.ClearFaults()
+		require.Equal(t, 3, s.drain())
+	})
+}
+
+// M8: the metastore has never reached the copy's epoch, so it cannot vouch for any of its records.
+func TestCopyFromAnUnknownEpochIsReingested(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(3)
+		s.whenCopied(s.target.Machine.CrashProcess)
+		require.NoError(t, s.propose(metastore.CancelMove(s.place())))
+		dir, err := disk.FS(s.target.Machine.Disk()).OpenRoot("data/topics/t", false)
+		require.NoError(t, err)
+		require.NoError(t, dir.Rename("p00000.incoming-1", "p00000.incoming-9"))
+		s.target.Start()
+		s.awaitDirs(s.target, "p00000.aside-9")
+		require.Equal(t, 3+3, s.drain())
 	})
 }
 
@@ -321,6 +362,19 @@ func TestEqualPayloadIsNoProof(t *testing.T) { ownerLosesItsLog(t, 3) }
 
 // An owner without the copy's last offset has no record to compare.
 func TestShorterLogIsNoProof(t *testing.T) { ownerLosesItsLog(t, 1) }
+
+// The owner's record has the same offset and time, but another payload.
+func TestEqualTimeIsNoProof(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(3)
+		intercept(s.target, wire.OpReplay, func(m wire.Message) error {
+			m.(*wire.Deliveries).Items[0].Payload = []byte("other")
+			return nil
+		})
+		s.moveTo(s.target)
+		s.awaitDirs(s.source, "p00000.aside-0")
+	})
+}
 
 // ownerLosesItsLog empties a partition just after its move, and stores new records in it.
 func ownerLosesItsLog(t *testing.T, records int) {
