@@ -14,6 +14,7 @@ import (
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/internal/waitqueue"
+	"narad/sim"
 )
 
 // TOK-03, TOK-12, Q-25. Rule LapsedToBack is in package waitqueue.
@@ -195,6 +196,28 @@ func TestPollingWhereTokensCannotWork(t *testing.T) {
 			s.served(time.Second, c)
 		})
 	}
+}
+
+// An owner tells a peer to poll if it has no address for it, or cannot dial it.
+func TestOwnerSaysThatItCannotNotify(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.a1.Kill()
+		s.b1.Do(func(n *node.Node) {
+			for range 2 { // the first call may still find the old session
+				s.Error(n.Calls().Call(rpc.Call{Peer: s.a1.ID, Op: wire.OpPass, Body: &wire.Hold{}}, nil))
+			}
+		})
+		for _, m := range []*sim.Machine{s.a1.Machine, s.World.Machine("new", sim.MachineConfig{})} {
+			var reply wire.Registered
+			m.Boot(func(e *env.Env) { // it calls, but does not listen
+				calls := rpc.New(rpc.Options{Env: e, Net: m.Net(), Addr: func(id string) string { return id }})
+				register := rpc.Call{Peer: s.b1.ID, Op: wire.OpRegister, Body: &wire.Register{}}
+				s.NoError(calls.Call(register, &reply))
+			})
+			s.Sleep(time.Second)
+			s.True(reply.Unreachable, m.Name())
+		}
+	})
 }
 
 // age makes b1 an old owner that supports neither Claim nor Max. It returns the rejected requests.

@@ -127,6 +127,23 @@ func TestSlowOwnerHidesNoOther(t *testing.T) {
 	})
 }
 
+// CON-18, INV-18: the slow owner's reply comes before, while or after the next owner serves.
+func TestAbandonedProbeKeepsNoLease(t *testing.T) {
+	run(t, 2, func(s *stage) {
+		s.store(0, 10)
+		s.store(1, 10)
+		delivered := 0
+		for i := range time.Duration(10) { // each delay with each owner first
+			s.World.Net().ConfigureLink(s.b1.ID, s.a1.ID, delay(consume.ProbeTimeout+(i/2-2)*hop+hop/2))
+			if s.ask(s.a1, 0, 1).gets(1)[0].Handle.Partition == 0 {
+				delivered++
+			}
+			s.Sleep(time.Second)
+			s.Equal(delivered, s.leases())
+		}
+	})
+}
+
 // CON-46, INV-18. Rule CancelCalls: cancelling the call is enough to release the whole batch.
 func TestClientLeavesWithReplyInFlight(t *testing.T) {
 	for _, partition := range []int32{0, engine.AnyPartition} {

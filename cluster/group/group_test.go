@@ -1372,11 +1372,13 @@ func TestWhichSnapshotsNeedAFill(t *testing.T) {
 	}
 }
 
-// A replica that waits for a fill may be elected as a last resort.
+// A replica that waits for a fill may be elected as a last resort, or know of no leader.
 func TestLeaderIsNotItsOwnSource(t *testing.T) {
 	g := &group{n: &Node{o: Options{Self: "a"}}}
-	r := &replica{g: g, id: 1, leader: 1, config: samplePosition.Config}
-	require.Contains(t, []uint64{2, 3}, r.source())
+	for _, leader := range []uint64{1, 0} {
+		r := &replica{g: g, id: 1, leader: leader, config: samplePosition.Config}
+		require.Contains(t, []uint64{2, 3}, r.source())
+	}
 }
 
 func withoutLog(t *testing.T, d *disk.Disk) *disk.Disk {

@@ -71,7 +71,7 @@ type toyProgress struct {
 
 func (t *toy) progress() *toyProgress { return &t.m.progress[t.group] }
 
-// atNext runs do in the next call of Apply, Discard, Lead, Seal, Serve, Sync, Tick or Verify.
+// atNext runs do in the next call of a method, which must be one that calls enter.
 func (t *toy) atNext(method string, do func()) { t.hooks[method] = do }
 
 func (t *toy) enter(method string) {
@@ -215,6 +215,7 @@ func (t *toy) empty() error {
 
 // Fill drops the state first, as mending a corrupt file does, and then takes several requests.
 func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
+	t.enter("Fill")
 	t.m.r.check(t.l == nil, "a leader is being filled")
 	if t.cannotWrite() {
 		return errToy
@@ -236,6 +237,8 @@ func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
 		}
 		t.Messages = slices.Clone(t.Messages)
 	}
+	marked := t.m.node.groups[t.group].log.state.NeedsFill
+	t.m.r.check(marked, "a restart during the fill would not repeat it (G5)")
 	t.m.r.agree(t)
 	t.m.setAside[t.group] = nil
 	return nil
@@ -253,6 +256,7 @@ func (t *toy) Serve([]byte) ([]byte, error) {
 }
 
 func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
+	t.enter("Trim")
 	t.m.r.check(t.l == nil, "a leader is being trimmed")
 	if t.injectFault(rare) {
 		return errToy

@@ -401,13 +401,16 @@ func TestRemoteReplacedAtOnce(t *testing.T) {
 	run(t, three, func(r *rig) {
 		r.first = r.Leader()
 		late := r.Others(r.first)[0]
-		before := useOn(late).Fingerprint
-		r.Quorum.Stall(late.Machine, 20*time.Second)
-		e := remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(password + "2")}
-		r.must(func(m *remote.Remotes) error { return m.Delete("far", false) })
-		r.must(func(m *remote.Remotes) error { return m.Create("far", e, "") })
-		r.Sleep(time.Minute)
-		require.NotEqual(t, before, useOn(late).Fingerprint)
+		e := remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(password)}
+		for range 8 { // the node may also apply the two changes one by one
+			before := useOn(late).Fingerprint
+			r.Quorum.Stall(late.Machine, 20*time.Second)
+			*e.Password += "2"
+			r.must(func(m *remote.Remotes) error { return m.Delete("far", false) })
+			r.must(func(m *remote.Remotes) error { return m.Create("far", e, "") })
+			r.Sleep(time.Minute)
+			require.NotEqual(t, before, useOn(late).Fingerprint)
+		}
 	})
 }
 

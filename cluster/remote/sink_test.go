@@ -511,6 +511,26 @@ func TestWaitingLanesSeeAChange(t *testing.T) {
 	}
 }
 
+// A refusal under the former settings must not stop a link that has passed its check since.
+func TestLateRefusalOfAnEditedRemote(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		r.onRecords(func(q remote.Request, serve func() remote.Response) remote.Response {
+			if q.Password != password {
+				return serve()
+			}
+			r.env.Sleep(3 * time.Second)
+			return respond(404, "topic not found")
+		})
+		r.produce(9, 0)
+		r.Sleep(time.Second)
+		r.password += "2"
+		require.NoError(t, r.update(remote.Edit{Password: &r.password}))
+		r.Sleep(10 * time.Second)
+		require.Len(t, r.stored, 9)
+	})
+}
+
 // Each further attempt with a wrong password brings the user closer to being locked out.
 func TestNewPasswordIsTriedOnce(t *testing.T) {
 	run(t, one, func(r *rig) {
