@@ -288,6 +288,34 @@ func TestFailedClampOutlastsItsProcess(t *testing.T) {
 	}
 }
 
+// Fan-out warns of duplicates only if it finds the cursors damaged.
+func TestClampMarkerHidesNoDamage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(time.Minute))
+		l.topic(TopicSpec{Name: "child", Partitions: 1})
+		l.attach("t", "child", 0)
+		l.produce("t", "a")
+		l.mustConsume("t")
+		l.close()
+		l.editPartition(func(dir vfs.Dir) error {
+			for _, suffix := range []string{"", topicdir.ClampingSuffix} {
+				f, err := dir.Create(topicdir.CursorsName + suffix)
+				require.NoError(t, err)
+				require.NoError(t, f.Close())
+			}
+			return nil
+		})
+		l.mustBoot()
+		l.mustConsume("t")
+		l.editPartition(func(dir vfs.Dir) error {
+			_, err := topicdir.ReadCursors(dir)
+			require.ErrorIs(t, err, topicdir.ErrDamaged)
+			return nil
+		})
+	})
+}
+
 // RTY-13: a start opens the ledgers that have work without a consumer, or a loss to report.
 func TestStartOpensOnlyBusyLedgers(t *testing.T) {
 	edited := func(edit func([]byte) []byte) func(*lab) {

@@ -102,6 +102,7 @@ func TestLedgerFindings(t *testing.T) {
 		{"ledger-end-ignored", flipped(m, endPath, 9), Clean},
 		{"ledger-run-unused", m.with(ledgerPath+"-0000000000000008.run", []byte("x")), Clean},
 		{"leftover", m.with(ledgerPath+".tmp", []byte("x")), Clean},
+		{"leftover", m.with(ledgerPath+".clamp.tmp", nil), Clean},
 		{"ledger-quarantined", m.with(runPath+ledger.QuarantineSuffix, []byte("x")), Clean},
 	} {
 		r := c.files.verify()

@@ -31,7 +31,7 @@ var lazyChanges = []lazy{
 	// Hints, which are verified or rebuilt, and the reserve of free space.
 	{ops: anyOp, paths: []string{"*.idx", "ledger.end", "slow-appends", "data/reserve"}},
 	// A marker that speaks only of the page cache.
-	{ops: naming, paths: []string{"*.clamp.tmp"}},
+	{ops: naming, paths: []string{"ledger.clamp.tmp", "fanout.cursors.clamp.tmp"}},
 	// Another task syncs these later. durable.go and ledger.go check when.
 	{ops: contents, paths: []string{
 		"bounds", "checkpoint", "checkpoint.tmp", "consumer.ahead", "consumer.offset", "ledger",
