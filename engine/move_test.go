@@ -16,6 +16,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/routing"
+	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim"
 )
@@ -285,4 +286,43 @@ func TestLapsedMemberRedrivesNothing(t *testing.T) {
 			require.Zero(t, result.Moved)
 		})
 	})
+}
+
+// No copy arrives in a topic until its directory and its list exist.
+func TestCopyWaitsForItsTopicDirectory(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		other := s.c.nodes[slices.IndexFunc(s.c.nodes, func(n *peer) bool { return n != s.peer })]
+		s.hide(topicdir.ListDir)
+		other.topic(TopicSpec{Name: "u", Partitions: 3})
+		s.sleep(time.Second)
+		info, _ := s.c.meta.Topic("u")
+		at := metastore.PartitionEpoch{Topic: "u", Incarnation: info.ID}
+		s.call(func(e *core) { require.ErrorIs(t, e.InTopic(at, nil), ErrNotPlaced) })
+
+		s.m.ClearFaults()
+		s.m.CrashProcess()
+		s.hide("topics/t")
+		s.up()
+		s.sleep(time.Second)
+		s.call(func(e *core) { require.ErrorIs(t, e.InTopic(s.at, nil), ErrNotPlaced) })
+	})
+}
+
+// A sealed partition takes no acks, so a lease that expires meanwhile uses up no delivery. A move
+// that never got that far is no excuse.
+func TestSealCostsNoDelivery(t *testing.T) {
+	for _, sealed := range []bool{true, false} {
+		inMove(t, true, func(s *moveSource) {
+			s.topic(TopicSpec{Name: "dead", Tracked: true})
+			s.alter("t", TopicPatch{
+				Visibility: new(time.Second), MaxDeliveries: new(1), DeadLetterTopic: new("dead"),
+			})
+			if s.mustConsume("t"); sealed {
+				s.call(func(e *core) { require.NoError(t, e.Seal(s.at, 0)) })
+			}
+			s.decide(metastore.CancelMove(s.at))
+			s.sleep(3 * time.Second)
+			require.Equal(t, sealed, len(s.all("t")) == 3)
+		})
+	}
 }

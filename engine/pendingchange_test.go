@@ -253,3 +253,23 @@ func TestPendingPurgeKeepsItsDirectory(t *testing.T) {
 		l.requireMatches(q)
 	})
 }
+
+// A committed change stays pending until the engine has been able to apply it.
+func TestPendingChangeOutlastsADiskError(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		q := quorum.New(l.w)
+		l.replicated(q)
+		l.topic(one(time.Second))
+		q.Inject = func() quorum.Fault {
+			q.Inject = func() quorum.Fault { q.Inject = nil; return quorum.Fault{NoLeader: true} }
+			l.hide("topics/t")
+			return quorum.Fault{Uncertain: true, Commits: true}
+		}
+		_, err := l.change(TopicPatch{Partitions: new(4)})
+		require.ErrorIs(t, err, metastore.ErrUncertain)
+		l.sleep(3 * time.Second)
+		l.m.ClearFaults()
+		l.sleep(3 * time.Second)
+		l.sendNumbered("t", 3, 0, 1)
+	})
+}

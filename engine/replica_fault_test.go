@@ -210,8 +210,28 @@ func TestReplicaFaultsInLead(t *testing.T) {
 	})
 }
 
+func TestReplicaFaultsInLeadWithoutBounds(t *testing.T) {
+	sweepReplica(t, losing(segment.BoundsFile), func(n *laggard) error {
+		err := n.group().Lead(peerTerm{n.peer, 1})
+		require.Error(n.t, err)
+		if errors.Is(err, routing.ErrReplicaDamaged) {
+			return nil
+		}
+		return err
+	})
+}
+
+// withArrivingRun applies a chunk of a run that no checkpoint names yet.
+func withArrivingRun(n *laggard) {
+	x := n.partition().replica.entry(entryRun, 0)
+	x.id, x.body = 42, []byte("the first chunk")
+	require.NoError(n.t, n.apply(x.encode(0)))
+	_, err := n.group().Serve(entry{kind: askRun, at: x.at, id: x.id}.encode(0))
+	require.NoError(n.t, err)
+}
+
 func TestReplicaFaultsInServe(t *testing.T) {
-	sweepReplica(t, nil, func(n *laggard) error {
+	sweepReplica(t, withArrivingRun, func(n *laggard) error {
 		n.found = ""
 		r := n.partition().replica
 		asks := []entry{r.entry(askState, 0), r.entry(askRecords, 0)}
@@ -237,7 +257,15 @@ func TestReplicaFaultsInServe(t *testing.T) {
 	})
 }
 
-func TestReplicaFaultsInFill(t *testing.T) { sweepReplica(t, nil, (*laggard).fill) }
+func TestReplicaFaultsInFill(t *testing.T) {
+	sweepReplica(t, nil, func(n *laggard) error {
+		err := n.fill()
+		if err != nil { // an intact copy stays usable
+			require.NoError(n.t, n.apply(n.entries[0]))
+		}
+		return err
+	})
+}
 
 func TestReplicaFaultsInFillOfADamagedCopy(t *testing.T) {
 	sweepReplica(t, losing(committer.AheadFile), (*laggard).fill)
@@ -268,6 +296,22 @@ func TestReplicaFaultsInTrim(t *testing.T) {
 func TestReplicaFaultsInDiscard(t *testing.T) {
 	sweepReplica(t, withTwoCopies, func(n *laggard) error { return n.group().Discard(true) })
 	sweepReplica(t, losing(""), func(n *laggard) error { return n.group().Discard(false) })
+}
+
+// A copy that is set aside in two attempts stays whole.
+func TestReplicaFaultsInFirstDiscard(t *testing.T) {
+	sweepReplica(t, nil, func(n *laggard) error {
+		if err := n.group().Discard(true); err != nil {
+			return err
+		}
+		n.m.ClearFaults()
+		aside, err := n.engine.root.OpenDir(n.partition().path() + "/" + discardedDir)
+		require.NoError(n.t, err)
+		defer aside.Close()
+		n.found = ""
+		walkDir(aside, "", func(name string, _ int64) { n.found += name })
+		return nil
+	})
 }
 
 func TestReplicaFaultsInQuarantine(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"narad/committer"
 	"narad/env/vfs"
+	"narad/internal/dispatch"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/private"
@@ -53,6 +54,8 @@ type peer struct {
 	cut             bool // it hears nothing, and its proposals go nowhere
 	inDoubt         bool
 	staleMeta       bool
+	asRaft          bool   // its next store is a raftStore
+	unsynced        bool   // it applies entries, but does not sync them
 	lapsed          bool   // its membership lease has expired
 	silent          string // a member that does not answer its surveys
 	needsFill       bool
@@ -100,6 +103,21 @@ type peerStore struct{ *metastore.Replica }
 
 func (peerStore) Close() error { return nil }
 
+// raftStore is a peerStore that knows the version that it started with.
+type raftStore struct {
+	peerStore
+	initial uint64
+}
+
+func (raftStore) Self() metastore.Server      { return metastore.Server{} }
+func (raftStore) Leader() (string, uint64)    { return "leader", 1 }
+func (raftStore) Servers() []metastore.Server { return nil }
+func (raftStore) RemoveServer(string) error   { return nil }
+func (raftStore) TransferLeadership() error   { return nil }
+func (raftStore) Ready() error                { return nil }
+func (raftStore) RollbackChecked() error      { return nil }
+func (s raftStore) InitialVersion() uint64    { return s.initial }
+
 // up starts the engine. It applies again what it had not synced.
 func (n *peer) up() {
 	n.store = metastore.NewReplica(func(plan metastore.Plan) error {
@@ -120,6 +138,9 @@ func (n *peer) up() {
 	n.store.Publish(n.c.meta)
 	o := n.c.options
 	o.Metastore, o.Cluster = peerStore{n.store}, n
+	if n.asRaft {
+		o.Metastore = raftStore{peerStore{n.store}, n.store.Version()}
+	}
 	n.applied, n.leads, n.jobs, n.needsFill = n.synced, 0, nil, false
 	require.NoError(n.t, n.boot(o))
 	n.call(func(e *core) {
@@ -141,6 +162,14 @@ func (n *peer) Senders() ([]routing.Senders, string) {
 		n.onSurvey()
 	}
 	return nil, n.silent
+}
+
+// The nodes cannot reach each other's ordinary partitions.
+func (n *peer) Reach(dispatch.Address) dispatch.Reach { return dispatch.Unreachable }
+func (n *peer) Owner(dispatch.Address) string         { return "" }
+
+func (n *peer) Send(routing.Commit) (routing.Receipt, error) {
+	return routing.Receipt{}, dispatch.ErrNotStored
 }
 
 func (n *peer) Repair(int, error) {
@@ -263,7 +292,7 @@ func (n *peer) step(e *core, step int) {
 			n.leads = 0
 		}
 	}
-	if err == nil && step%100 == 0 {
+	if err == nil && step%100 == 0 && !n.unsynced {
 		if err = n.groups(func(_ int, r routing.Replica) error { return r.Sync() }); err == nil {
 			n.synced = n.applied
 		}

@@ -311,6 +311,7 @@ func TestAckSurvivesALateProposal(t *testing.T) {
 		"slow":    func(c *trio) { c.onPropose = func() error { pause(c); return nil } },
 		"refused": func(c *trio) { c.onPropose = func() error { return ErrUnavailable } },
 		"pending": func(c *trio) { c.leader.cut = true },
+		"unsaved": func(c *trio) { c.leader.unsynced = true },
 	} {
 		for _, tracked := range []bool{false, true} {
 			inTrio(t, Options{IdleAfter: time.Second}, func(c *trio) {
@@ -335,6 +336,110 @@ func TestAckSurvivesALateProposal(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A partition may begin its tenure on arrival, while Lead is still at work on the others.
+func TestLeadKeepsATenureThatHasBegun(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		n := c.leader
+		n.cut = true
+		n.produce("t", "a")
+		n.call(func(e *core) { require.NoError(t, e.Replica(1).Lead(peerTerm{n, 1})) })
+		n.produce("t", "b")
+		n.cut = false
+		require.Equal(t, []string{"a", "b"}, c.drain("t"))
+	})
+}
+
+// A partition arrives after Lead has checked the others, and cannot be opened.
+func TestFailedLeadServesNothing(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		n := c.nodes[1]
+		n.cut = true
+		late := TopicSpec{Name: "late", Partitions: metastore.Groups}
+		late.Replicas = 3
+		c.leader.topic(late)
+		n.m.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: func(path string) bool {
+			return strings.Contains(path, "late/") && strings.HasSuffix(path, topicdir.UsedSuffix)
+		}})
+		n.start(func(*core) { n.holdFence(5 * time.Second) })
+		c.sleep(trioStep)
+		led := n.start(func(e *core) {
+			require.ErrorIs(t, e.Replica(1).Lead(peerTerm{n, 1}), syscall.EIO)
+		})
+		c.sleep(trioStep)
+		n.call(func(*core) { n.store.Publish(c.meta) })
+		led()
+		n.refuses("t")
+	})
+}
+
+// The leader's ledger reads the runs that it has proposed, so their chunks must not rewrite them.
+func TestLeaderLeavesItsOwnRunsAlone(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		n := c.leader
+		n.send(delayedMessages(10, time.Hour)...)
+		x := n.partition().replica.entry(entryRun, 0)
+		x.id, x.body = c.agree("t").ledger.Runs[0].ID, []byte("a chunk")
+		n.call(func(e *core) {
+			require.NoError(t, e.Replica(1).Apply([][]byte{x.encode(0)}, 0, routing.UnknownClock))
+		})
+		n.files("t") // it reads the runs
+	})
+}
+
+func TestHandoverShipsTheLastCursors(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		id := c.leader.partition().topic.info.ID
+		last := topicdir.Cursors{Incarnation: id, Cursors: []topicdir.Cursor{{Child: "c"}}}
+		c.leader.call(func(e *core) {
+			e.WatchHandovers(func(dispatch.Address, uint64, env.Instant) (topicdir.Cursors, bool) {
+				return last, true
+			})
+			e.Replica(1).Seal()
+		})
+		found, err := topicdir.ReadCursors(c.elect(1).partitionDir())
+		require.NoError(t, err)
+		require.Equal(t, last, found)
+	})
+}
+
+// A node that has lost its seat must not go on using a directory that is about to be removed.
+func TestUnseatedReplicaIsReleased(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "a")
+		c.agree("t")
+		s := &moveSource{peer: c.nodes[2]}
+		spare := metastore.Member{ID: "n3", Volume: "n3", Level: metastore.Level}
+		s.decide(metastore.PutMember(spare))
+		s.decide(c.meta.Group(1).Replace(s.name, "n3"))
+		s.decide(c.meta.Group(1).Converged())
+		s.call(func(e *core) {
+			_, err := e.Replica(1).Serve(s.partition().replica.entry(askState, 0).encode(0))
+			require.ErrorIs(t, err, routing.ErrNotReady)
+		})
+		require.Zero(t, s.repairs)
+	})
+}
+
+func TestFullReplicaStoresNoRecords(t *testing.T) {
+	inTrio(t, Options{SegmentBytes: 8192, WALSegmentBytes: 8192}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		n := c.nodes[1]
+		n.cut = true
+		n.m.CrashProcess()
+		n.m.Disk().SetCapacity(4 * mib)
+		n.up()
+		c.leader.produce("t", "a")
+		n.fill()
+		c.sleep(5 * time.Second)
+		n.call(func(*core) { require.ErrorIs(t, n.catchUp(), ErrDiskFull) })
+	})
 }
 
 // A task may still have a replica that a purge has retired, or whose directory has left the node.

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env/vfs"
+	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/internal/private"
@@ -221,9 +223,13 @@ func TestUnrecordedTopicNamesAFullDisk(t *testing.T) {
 		n.m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000})
 		c.leader.topic(TopicSpec{Name: "t"})
 		c.sleep(time.Second)
-		err := n.partition().topic.unprotected.Load()
-		require.NotNil(t, err)
-		require.ErrorIs(t, *err, ErrDiskFull)
+		n.call(func(e *core) {
+			m := Message{Topic: "t", Payload: []byte("a")}
+			for _, err := range []error{e.Produce(m), e.ProduceBatch("t", []Message{m})} {
+				require.ErrorIs(t, err, ErrDiskFull)
+				require.ErrorContains(t, err, "cannot be recorded")
+			}
+		})
 	})
 }
 
@@ -241,4 +247,111 @@ func TestStartRecordsTheMetastoreVersion(t *testing.T) {
 			require.Equal(t, e.meta.Version(), version)
 		})
 	})
+}
+
+// A node of a cluster keeps the messages of a topic that an older metastore lacks, whether or not
+// it has the topic's directory, and whichever call fails while it protects them. They count as its
+// backlog until they are quarantined.
+func TestOlderClusterMetastoreDiscardsNothing(t *testing.T) {
+	for _, has := range []string{"the partition", "the directory", "nothing"} {
+		inTrio(t, Options{}, func(c *trio) {
+			older, owner := c.meta, has == "the partition"
+			noMkdir := sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: contains("topics/")}
+			for _, n := range c.nodes {
+				if has == "nothing" {
+					n.m.SetFaults(noMkdir)
+				}
+			}
+			c.leader.topic(one(0))
+			c.sleep(time.Second)
+			fits := func(n *peer) bool { return n.partition().here() == owner }
+			n := c.nodes[slices.IndexFunc(c.nodes, fits)]
+			if owner {
+				n.hide("topics/t/p00000")
+			}
+			n.sendNumbered("t", 0, 0, 10)
+			c.await("the spill", func() bool { return len(n.engine.SpillLogs()) > 0 })
+			c.sleep(time.Second)
+			for _, n := range c.nodes {
+				n.m.CrashProcess()
+				n.m.ClearFaults()
+			}
+			start := n.m.Disk().Clone()
+
+			n.asRaft = true // without a rollback, a deletion leaves nothing
+			c.leader.up()
+			c.leader.delete("t")
+			c.leader.m.CrashProcess()
+			n.m.ReplaceDisk(start.Clone())
+			n.up()
+			c.await("the discard", func() bool { return len(n.engine.SpillLogs()) == 0 })
+			n.call(func(e *core) { require.Empty(t, e.Quarantined()) })
+
+			for nth, calls := 0, 0; calls >= nth-1; nth++ {
+				n.m.CrashProcess()
+				n.m.ReplaceDisk(start.Clone())
+				c.meta, c.metaErr = older, metastore.ErrNoLeader
+				n.up()
+				c.sleep(time.Second)
+				require.EqualValues(t, 10, n.engine.Backlog())
+
+				calls, c.metaErr = 0, nil
+				n.m.AimFault(sim.FailEIO, sim.OpAny, func(path string) bool {
+					if strings.HasPrefix(path, "data/topics") {
+						calls++
+					}
+					return calls == nth && nth > 0
+				})
+				c.sleep(5 * time.Second)
+				n.m.ClearFaults()
+				n.call(func(e *core) {
+					require.Len(t, e.SpillLogs(), 1, "call %d", nth)
+					require.EqualValues(t, 10, e.SpillLogs()[0].Messages, "call %d", nth)
+					require.Len(t, e.Quarantined(), 1, "call %d", nth)
+					require.Zero(t, e.Backlog(), "call %d", nth)
+				})
+			}
+		})
+	}
+}
+
+// A topic that leaves a running node's metastore without proof of its deletion keeps its messages.
+func TestVanishedTopicIsQuarantined(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		s.m.CrashProcess()
+		s.asRaft = true
+		s.up()
+		s.sleep(time.Second)
+		s.store.NoteVanished([]base.Incarnation{s.at.Incarnation})
+		s.delete("t")
+		s.sleep(5 * time.Second)
+		s.call(func(e *core) { require.Len(t, e.Quarantined(), 1) })
+	})
+}
+
+// A state may be older than the directories until the leader has confirmed it, and says nothing
+// about a volume that it does not know.
+func TestDoubtfulStateChangesNoDirectory(t *testing.T) {
+	for name, doubt := range map[string]func(s *moveSource){
+		"unconfirmed": func(s *moveSource) {
+			s.decide(metastore.Flip(s.at))
+			s.c.metaErr = metastore.ErrNoLeader
+		},
+		"no member record": func(s *moveSource) { s.c.meta = &metastore.State{} },
+	} {
+		inMove(t, false, func(s *moveSource) {
+			for _, n := range s.c.nodes {
+				n.m.CrashProcess()
+			}
+			actual := s.c.meta
+			doubt(s)
+			s.up()
+			s.sleep(3 * time.Second)
+			s.m.CrashProcess()
+			s.c.meta, s.c.metaErr = actual, nil
+			s.up()
+			s.sleep(time.Second)
+			require.Len(t, s.drained("t", 0), 3, name)
+		})
+	}
 }
