@@ -1,3 +1,6 @@
 package fanout
 
-var MayHaveMoved = (*Fanout).mayHaveMoved
+var (
+	MayHaveMoved = (*Fanout).mayHaveMoved
+	LastCursors  = (*Fanout).lastCursors
+)

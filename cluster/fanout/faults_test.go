@@ -18,6 +18,7 @@ import (
 	"narad/internal/topicdir"
 	"narad/internal/transport/wire"
 	"narad/sim"
+	"narad/sim/disk"
 	"narad/sim/simcluster"
 )
 
@@ -558,4 +559,38 @@ func TestLossBeforeARestartIsCounted(t *testing.T) {
 			require.EqualValues(t, 7, f.child().Dropped, freesAcked)
 		})
 	}
+}
+
+// A copy is damaged after the child has found it, and before it is compared with the resent record.
+func TestDamagedCopyIsStoredAgain(t *testing.T) {
+	const records = 80 // more than a log caches
+	config := singleNode
+	config.Options = func(m *simcluster.Member, o *node.Options) {
+		singleNodeOptions(m, o)
+		o.Fanout.BatchRecords = 1
+	}
+	report(t, config, func(f *rig) {
+		f.createChild(1, 0)
+		for range records {
+			f.at.Produce("parent", 0, strings.Repeat("x", 70<<10))
+		}
+		f.Sleep(5 * time.Second)
+		f.inParent(func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, topicdir.CursorsName, nil) })
+		f.holdAt("fanout: copied, cursor not moved", time.Second)
+		f.restart(f.at)
+		f.Await("two batches", time.Minute, func() bool { return sent(f.at) >= records+2 })
+		dir, err := disk.FS(f.at.Machine.Disk()).OpenRoot("data/topics/child/p00000", false)
+		require.NoError(t, err)
+		log, err := dir.Open("00000000000000000000.log")
+		require.NoError(t, err)
+		_, err = log.WriteAt([]byte("?"), (records-2)*70<<10+35<<10)
+		require.NoError(t, err)
+		f.holdAt("", 0)
+		f.awaitLevel()
+		require.EqualValues(t, 2*records, sent(f.at), "no batch fails")
+		f.must(func(n *node.Node) error {
+			_, err := n.Replay("child", 0, records)
+			return err
+		})
+	})
 }

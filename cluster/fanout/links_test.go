@@ -114,7 +114,18 @@ func TestOwnerWithOldMetadata(t *testing.T) {
 
 // F1: the former owner of a partition still takes its own copy for the partition.
 func TestFormerOwnerDoesNotReportTheEnd(t *testing.T) {
-	report(t, three, func(f *rig) {
+	formerOwnerIsAsked(t, nil)
+	formerOwnerIsAsked(t, errors.New("no leader"))
+}
+
+// formerOwnerIsAsked fails the former owner's Confirm with refusal, if that is set.
+func formerOwnerIsAsked(t *testing.T, refusal error) {
+	stores := map[*simcluster.Member]*laggingStore{}
+	config := simcluster.Config{Options: func(m *simcluster.Member, o *node.Options) {
+		stores[m] = &laggingStore{Replicated: o.Store}
+		o.Store = stores[m]
+	}}
+	report(t, config, func(f *rig) {
 		f.createChild(3, 0)
 		f.pause(true)
 		f.holdAt("move: copy complete, flip not proposed", 3*time.Second)
@@ -134,6 +145,7 @@ func TestFormerOwnerDoesNotReportTheEnd(t *testing.T) {
 		f.at = target
 		f.produce(2, 5)
 		f.at = asker
+		stores[source].refusal = refusal
 		c := f.child()
 		require.True(t, c.Complete)
 		require.EqualValues(t, 5, c.Lag)

@@ -413,3 +413,59 @@ func TestFailedChunksKeepTheThrottle(t *testing.T) {
 		require.Greater(t, s.end(), 10*time.Second)
 	})
 }
+
+// M6: a source that is marked dead stops serving, although it still reaches the metastore.
+func TestDeadSourceGetsNoPermit(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(3)
+		refuse := func(m *member, op wire.Op, peer *member) {
+			class, serve := m.Node.Calls().Handler(op)
+			m.Node.Calls().Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
+				if r.Peer == peer.ID {
+					return nil, errors.New("injected")
+				}
+				return serve(r)
+			})
+		}
+		refuse(s.source, wire.OpSeal, s.target)
+		refuse(s.leader, wire.OpHeartbeat, s.source)
+		s.whenCopied(func() {})
+		s.Sleep(cluster.DeadAfter + move.Permit + 5*time.Second)
+		require.Equal(t, s.source, s.owner())
+		require.Nil(t, s.take(s.source, 0))
+	})
+}
+
+// M9: what the owner said in an epoch that has ended since does not release an old copy.
+func TestAnswerOfAnEndedEpochIsNoProof(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(3)
+		replays := 0
+		intercept(s.target, wire.OpReplay, func(wire.Message) error {
+			if replays++; replays > 1 {
+				return errors.New("injected")
+			}
+			s.target.Node.Env().Sleep(500 * time.Millisecond)
+			return nil
+		})
+		s.moveTo(s.target)
+		s.Await("the replay", time.Minute, func() bool { return replays > 0 })
+		s.moveTo(s.leader)
+		s.leader.Kill()
+		s.Sleep(5 * time.Second)
+		require.Equal(t, []string{"p00000.old-0"}, dirs(s.source))
+	})
+}
+
+// The copy of a cancelled move stays until the task that writes it has ended.
+func TestCopyOutlastsItsTask(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(3)
+		s.whenSealed(func() { s.target.Node.Env().Sleep(10 * time.Second) })
+		require.NoError(t, s.propose(metastore.CancelMove(s.place())))
+		s.Sleep(5 * time.Second)
+		require.Equal(t, []string{"p00000.incoming-1"}, dirs(s.target))
+		s.awaitDirs(s.target)
+		require.Equal(t, 3, s.drain())
+	})
+}
