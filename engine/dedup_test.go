@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
@@ -563,5 +564,34 @@ func TestFullDedupTableThatSuffices(t *testing.T) {
 		}
 		l.sleep(time.Second)
 		require.NotContains(t, l.dedupLimits(), event.LimitMemory)
+	})
+}
+
+// A commit may reach a log that is just being closed. What it remembers is not the next log's.
+func TestCommitToAClosingLogLeavesNoOriginals(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(oneTracked)
+		l.call(func(e *core) {
+			p, nowMs := l.first(), e.env.Wall().UnixMilli()
+			commit := func(log *segment.Log, payload string) {
+				_, err := log.Commit([]segment.Record{acceptedAt(payload, nowMs, 60_000)})
+				require.NoError(t, err)
+			}
+			log, err := p.openLog()
+			require.NoError(t, err)
+			p.queue.fence.Lock()
+			p.queue.mu.Lock()
+			_, dir := p.detach()
+			p.queue.mu.Unlock()
+			commit(log, "first")
+			require.NoError(t, errors.Join(log.Close(), dir.Close()))
+			p.queue.fence.Unlock()
+
+			log, err = p.openLog()
+			require.NoError(t, err)
+			commit(log, "again")
+		})
+		require.Equal(t, "first", l.delivered())
 	})
 }

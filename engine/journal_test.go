@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/ledger"
 	"narad/internal/private"
@@ -446,4 +447,38 @@ func TestWhichJournalsAreLate(t *testing.T) {
 			require.Equal(t, c.late, count[event.LedgersLate](l), name)
 		})
 	}
+}
+
+// RTY-08: a sync that succeeds makes up for no append that failed meanwhile, however late the
+// checkpoint is.
+func TestAppendFailsDuringASync(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{CommitInterval: time.Minute, IdleAfter: time.Second}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
+		l.send(delayed(2, 0)...)
+		a, b := l.mustConsume("t"), l.mustConsume("t")
+		l.sleep(2 * time.Minute)
+		l.setSyncTime(time.Second)
+		l.apply(a, private.Action{Op: private.OpNack})
+		l.sleep(200 * time.Millisecond)
+		synced := l.start(func(e *core) {
+			tr := l.first().tracker()
+			tr.syncing.Lock()
+			defer tr.syncing.Unlock()
+			require.NoError(t, tr.syncLocked(env.Forever))
+			e.env.Sleep(10 * time.Second) // the idle closer comes before the checkpoint
+		})
+		l.sleep(100 * time.Millisecond)
+		l.m.AimFault(sim.FailNoSpace, sim.OpWrite, named(firstJournal))
+		l.apply(b, private.Action{Op: private.OpNack})
+		synced()
+		require.Zero(t, l.m.Armed())
+		l.setSyncTime(time.Millisecond)
+		l.sleep(10 * time.Second)
+		stops["power"](l)
+		require.Zero(t, l.stats().Leases)
+		require.EqualValues(t, 2, l.stats().Waiting)
+		require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
+		require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
+	})
 }

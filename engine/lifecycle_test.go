@@ -1264,3 +1264,32 @@ func TestChangesOnAFailingDiskLeaveNothing(t *testing.T) {
 		})
 	}
 }
+
+// COM-37: during a purge, the name leads to the successor while the lease table is still the old
+// one. Its acks must be neither stored for the successor, nor a reason to reclaim its records.
+func TestSuccessorHasNoAcksDuringAPurge(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.sleep(5 * time.Second)
+		requireAcks := func(want bool) {
+			l.call(func(e *core) {
+				p := l.first()
+				_, _, found := e.consumerState(p.key, nil)
+				require.Equal(t, want, found)
+				require.Equal(t, want, p.durablySettled() > 0)
+			})
+		}
+		requireAcks(true)
+		l.holdNextAt("engine: topic retired, directory in place", 2*time.Second)
+		purged := l.start(func(e *core) {
+			_, err := e.PurgeTopic("t")
+			require.NoError(t, err)
+		})
+		l.sleep(time.Second)
+		requireAcks(false)
+		purged()
+	})
+}

@@ -14,6 +14,7 @@ import (
 	"narad/internal/private"
 	"narad/internal/routing"
 	"narad/internal/topicdir"
+	"narad/segment"
 	"narad/sim"
 )
 
@@ -364,5 +365,25 @@ func TestOriginalStaysWithinItsLimits(t *testing.T) {
 		l.produce("t", "plain")
 		l.delivered()
 		l.requireKept(3, "")
+	})
+}
+
+// RCL-02: a log that is being closed has lost its table of originals, but may still have originals.
+func TestClosingLogHidesNoOriginalFromTheReclaimer(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(oneTracked)
+		l.send(withID("a", "first"))
+		require.Equal(t, "first", l.delivered())
+		l.call(func(*core) {
+			p := l.first()
+			p.queue.mu.Lock()
+			log, _ := p.detach()
+			p.queue.mu.Unlock()
+			round := reclaimState{log: log} // it has known the log since that was empty
+			last, err := round.lastIdempotent(p, segment.Span{End: 1})
+			require.NoError(t, err)
+			require.True(t, last.found)
+		})
 	})
 }

@@ -39,6 +39,7 @@ type trio struct {
 	failing    int          // the group that refuses produces, or 0
 	metaErr    error        // the result of every request to the metastore's leader
 	onPropose  func() error // runs before each proposal, and may refuse it
+	onApplied  func()       // runs before a successful Await returns
 }
 
 // peer is one engine of a trio, with the task that stands in for its groups.
@@ -231,6 +232,9 @@ func (t peerTerm) Await(index uint64) error {
 		if term != t.n.c.term {
 			return ErrOutcomeUnknown
 		}
+	}
+	if t.n.c.onApplied != nil {
+		t.n.c.onApplied()
 	}
 	return nil
 }

@@ -2422,3 +2422,35 @@ func TestFillRejectsWrongReplies(t *testing.T) {
 		})
 	})
 }
+
+// R3: a checkpoint may wait for its runs for many ticks. Until then the files lack the ledger's
+// state, and the partition must not be closed as idle.
+func TestWaitingCheckpointIsNotSaved(t *testing.T) {
+	inTrio(t, tiny, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		n := c.leader
+		n.send(delayed(1, time.Hour)...)
+		c.sleep(time.Second)
+		p, chunks := n.first(), 0
+		c.onPropose = func() error {
+			if p.replica.tenure.Load().waiting == nil {
+				return nil
+			}
+			chunks++
+			n.always(func(r routing.Replica) { require.NoError(t, r.Sync()) })
+			return p.replica.fenced(func() error {
+				p.queue.mu.Lock()
+				defer p.queue.mu.Unlock()
+				require.False(t, p.replica.isSaved())
+				return nil
+			})
+		}
+		n.m.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Only: contains(ledger.JournalName + "-")})
+		n.send(delayed(50, time.Hour)...)
+		c.sleep(2 * time.Second)
+		require.Zero(t, chunks)
+		n.m.ClearFaults()
+		c.sleep(2 * time.Second)
+		require.Positive(t, chunks)
+	})
+}

@@ -476,3 +476,26 @@ func TestDamagedClockFile(t *testing.T) {
 		require.NotEmpty(t, l.reported(isRemoval))
 	})
 }
+
+// A commit that was admitted before a cold round may pick up the log that the round has opened.
+func TestColdRoundClosesNoLogUnderACommit(t *testing.T) {
+	for _, committing := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(one(0))
+			l.into(0, []byte("old"))
+			stops["graceful"](l)
+			l.sleep(time.Second)
+			l.call(func(e *core) {
+				p := l.first()
+				if committing {
+					require.NoError(t, p.beginCommit(0))
+					defer p.endCommit()
+				}
+				require.True(t, p.retain(e.env.Wall().UnixMilli(), true))
+				log, _, _ := p.opened()
+				require.Equal(t, committing, log != nil)
+			})
+		})
+	}
+}

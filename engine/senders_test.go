@@ -109,3 +109,30 @@ func TestSurveyNeedsTheWholeCluster(t *testing.T) {
 		require.Equal(t, private.PinQuorum, pin().By)
 	})
 }
+
+// RCL-04: only the leader reports a cursor, since its successor may have moved it back.
+func TestDeposedLeaderReportsNoCursor(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		n, link := c.leader, metastore.Link{Epoch: "0123456789abcdef"}
+		for _, deposed := range []bool{false, true} {
+			n.call(func(e *core) {
+				p := n.first()
+				if deposed {
+					c.onApplied = func() {
+						c.onApplied, c.leader = nil, c.nodes[1]
+						c.term++
+						e.env.Sleep(time.Second)
+					}
+				}
+				file := topicdir.Cursors{
+					Incarnation: p.topic.info.ID,
+					Cursors:     []topicdir.Cursor{{Child: "child", Epoch: link.Epoch}},
+				}
+				require.NoError(t, e.SaveCursors(p.Address(), uint64(c.term), file, []uint32{1}))
+				_, reported := p.savedCursor(link)
+				require.Equal(t, !deposed, reported)
+			})
+		}
+	})
+}

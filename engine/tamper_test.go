@@ -3,6 +3,7 @@ package engine
 import (
 	"encoding/binary"
 	"fmt"
+	"io/fs"
 	"path"
 	"testing"
 	"time"
@@ -263,6 +264,7 @@ func TestClampSurvivesEveryFailedCall(t *testing.T) {
 		l.tamper("topics/t/p00000/"+segment.BoundsFile, vfs.Dir.Remove)
 		l.tamper(statefile.CleanMarkName, vfs.Dir.Remove)
 		l.m.Disk().SyncAll()
+		image := l.m.Disk().Clone()
 
 		l.withEachCallFailing("data/topics/t/p00000", func(failed func() string) {
 			l.mustBoot()
@@ -275,6 +277,15 @@ func TestClampSurvivesEveryFailedCall(t *testing.T) {
 			file, err := topicdir.ReadCursors(l.partitionDir())
 			require.NoError(t, err)
 			require.Zero(t, file.Cursors[0].Next, path)
+		})
+
+		l.m.ReplaceDisk(image)
+		l.withEachCallFailing("data/topics/t/p00000/consumer.", func(failed func() string) {
+			l.mustBoot()
+			l.call(func(*core) { _, _ = l.first().openLog() })
+			failed()
+			l.requireEmpty("t", 0)
+			stops["graceful"](l) // the second attempt has left no doubt
 		})
 	})
 }
@@ -310,4 +321,26 @@ func TestAttachPointBeyondTheLog(t *testing.T) {
 			require.Equal(t, want, file.Cursors[0].Next)
 		})
 	}
+}
+
+// An attach point from another lineage must not become a cursor of this one. Fan-out would trust
+// it, and skip the records that have replaced the lost ones.
+func TestAttachPointOfAnotherLineageIsNotClamped(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.topic(TopicSpec{Name: "child", Partitions: 1})
+		l.into(0, texts(2)...)
+		l.call(func(e *core) {
+			child, _ := e.meta.Get("child")
+			link := metastore.Link{Child: "child", Epoch: "0123456789abcdef"}
+			link.Starts = []metastore.Start{{Offset: 5, Lineage: 7}}
+			tie := metastore.ParentLink{Parent: "t", ParentID: l.first().topic.info.ID, Link: link}
+			require.NoError(t, e.meta.Propose(metastore.Attach(tie, child.ID)))
+		})
+		stops["graceful"](l)
+		l.mustConsume("t")
+		_, err := topicdir.ReadCursors(l.partitionDir())
+		require.ErrorIs(t, err, fs.ErrNotExist)
+	})
 }

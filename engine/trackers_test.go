@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -234,4 +235,27 @@ func TestLateJobsOfADroppedLedger(t *testing.T) {
 			require.Equal(t, 1, l.m.Armed(), "a job has made a file call")
 		})
 	}
+}
+
+// The monotonic clock has an arbitrary origin. In a synctest bubble it is negative.
+func TestLedgerWorksOnANegativeClock(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		e := openReal(t, dir)
+		defer e.Close()
+		require.Negative(t, e.Now())
+		for _, spec := range []TopicSpec{
+			{Name: "dead", Partitions: 1, Tracked: true},
+			{Name: "t", Partitions: 1, MaxDeliveries: 1, DeadLetterTopic: "dead"},
+		} {
+			_, err := e.CreateTopic(spec)
+			require.NoError(t, err)
+		}
+		require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("a")}))
+		for _, topic := range []string{"t", "dead"} {
+			d, err := e.Consume(&private.ConsumeRequest{Topic: topic, Wait: 5 * time.Second})
+			require.NoError(t, err, topic)
+			require.NoError(t, e.Nack(topic, d.Handle))
+		}
+	})
 }

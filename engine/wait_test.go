@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -478,5 +479,21 @@ func TestCloseEndsAWaitThatJoinsBehindAToken(t *testing.T) {
 		require.ErrorIs(t, err, ErrClosed)
 		require.Less(t, l.since(start), time.Second)
 		closed()
+	})
+}
+
+// A deletion wakes the queue, which lacks the request that the pump is serving. On a node without
+// an open log, nothing else would bring the pump back to it.
+func TestDeletionEndsTheWaitOfAPoppedRequest(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		n := s.c.nodes[(slices.Index(s.c.nodes, s.peer)+2)%3]
+		n.holdNextAt("engine: scanned for a waiter, not answered", time.Second)
+		_, result := n.waiting(AnyPartition, 20*time.Second)
+		require.Nil(t, n.m.Hold, "the pump holds the request")
+		start := n.w.Now()
+		s.delete("t")
+		_, err := result()
+		require.ErrorIs(t, err, ErrTopicNotFound)
+		require.Less(t, n.since(start), 2*time.Second)
 	})
 }
