@@ -235,6 +235,15 @@ func (d *feed) firstCursor(
 		}
 	}
 
+	// A replica's cursors match its log, but an attach point may be past the end of a founder's.
+	if a := assignmentOf(s, keyOf(d.at)); !saved && a.Refounded() {
+		if lineage == a.LogLineage() {
+			lineage = a.Lineage // it was attached since
+		} else {
+			c.Next = min(c.Next, log.Oldest)
+		}
+	}
+
 	// Below this offset, the log still has the records that the cursor was counting.
 	agreed := s.Common(metastore.PartitionEpoch{
 		Topic: d.at.Topic, Incarnation: d.at.Incarnation, Partition: d.at.Partition, Epoch: lineage,

@@ -2,6 +2,7 @@ package fanout_test
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -218,6 +219,34 @@ func TestChildFollowsARefoundedParent(t *testing.T) {
 		want := f.produce(0, 12)
 		f.awaitLevel()
 		require.Subset(t, f.stored(0), want)
+	})
+}
+
+// The new log passes the attach point before the feed sees its end. A later child gets nothing old.
+func TestRefoundedParentOutrunsItsFeed(t *testing.T) {
+	replicatedParent(t, func(f *rig) {
+		founder := f.refoundBelowTheAttach()
+		f.holdAt("fanout: feed started, cursors not read", time.Second)
+		founder.Start()
+		var batch []engine.Message
+		var want []int
+		for i := 100; i < 112; i++ {
+			batch = append(batch, engine.Message{Key: []byte(keyOf(i)), Payload: fmt.Append(nil, i)})
+			want = append(want, i)
+		}
+		founder.Do(func(n *node.Node) {
+			for n.ProduceBatch("parent", batch) != nil {
+				n.Env().Sleep(time.Millisecond)
+			}
+		})
+		f.Sleep(time.Minute)
+		require.Subset(t, f.stored(0), want)
+
+		f.must(func(n *node.Node) error { return n.DeleteTopic("child") })
+		f.createChild(1, 0)
+		want = f.produce(0, 3)
+		f.awaitLevel()
+		require.Equal(t, want, f.stored(0))
 	})
 }
 

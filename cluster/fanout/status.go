@@ -241,7 +241,7 @@ func (f *Fanout) partitionsOf(state *metastore.State, name string) (all []Partit
 		}
 		p := Partition{
 			Partition: at.Partition, Node: f.opts.Node, Oldest: log.Oldest, Frontier: -1,
-			End: log.HighWatermark, Lineage: assignmentOf(state, keyOf(at)).Lineage,
+			End: log.HighWatermark, Lineage: assignmentOf(state, keyOf(at)).LogLineage(),
 		}
 		if log.ConsumerKnown {
 			p.Frontier = log.Committed

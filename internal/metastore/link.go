@@ -37,7 +37,7 @@ type Link struct {
 // Start is the first record of a parent partition that a child receives.
 type Start struct {
 	Offset  base.Offset `json:"offset"`
-	Lineage uint64      `json:"lineage,omitempty"` // Assignment.Lineage when Offset was read
+	Lineage uint64      `json:"lineage,omitempty"` // Assignment.LogLineage when Offset was read
 }
 
 // Layout determines which child partition receives a record.
