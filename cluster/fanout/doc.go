@@ -32,7 +32,9 @@
 //	F9  Children catch up before a detach, and before their parent is deleted or purged. Whatever
 //	    they still lack is reported.
 //	F10 No cursor is past the end of a log that accepts commits. The engine clamps the file when it
-//	    opens the log, and a feed reads the file only after that.
+//	    opens the log, and a feed reads the file only after that. A replica's cursors arrive
+//	    after their records instead. A link without one restarts at the oldest record if its group
+//	    has been refounded since the attach, despite F1.
 //	F11 A copy has the fields of its record. A redriven record is not copied, because the child
 //	    got the message when it was first produced.
 //	F12 A copy's hash names the original of its record: the parent's incarnation, partition and
