@@ -79,6 +79,8 @@ func (m machine) Verify() (group.Findings, error) {
 	return group.Findings(found), toGroup(err)
 }
 
+func (m machine) Probe() error { return toGroup(m.Replica.Probe()) }
+
 func (m machine) ResetProgress() error { return toGroup(m.Replica.ResetProgress()) }
 
 func (m machine) Quarantine() error { return toGroup(m.Replica.Quarantine()) }

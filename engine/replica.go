@@ -76,6 +76,7 @@ type replicaGroup struct {
 	number  int
 	applied atomic.Uint64 // the index of the last entry applied
 	waiters atomic.Int32  // tasks that wait for an entry to be applied
+	probes  atomic.Uint64 // where in members Probe goes on
 
 	mu      sync.Mutex   // guards the fields below; ordered last
 	members []*replica   // those that have had a directory here; replaced, never modified
@@ -89,6 +90,7 @@ type replica struct {
 	held   atomic.Bool                  // it has a directory here; changes under queueState.fence
 	tenure atomic.Pointer[tenure]       // nil unless it is led here; likewise
 	damage atomic.Pointer[error]        // wraps routing.ErrReplicaDamaged; nil once mended
+	probed atomic.Bool                  // Probe has seen it open
 
 	// queueState.fence guards the fields below.
 	state   *appliedState    // nil until it is needed

@@ -1413,6 +1413,46 @@ func TestReplicaWithoutItsDirectoryIsFilled(t *testing.T) {
 	})
 }
 
+// No entry makes a follower open an idle partition, so its lost log would count as a copy.
+func TestProbeFindsTheLostLogOfAnIdleFollower(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		c.leader.produce("t", "a")
+		c.agree("t")
+		c.compact()
+		intact, emptied := c.nodes[1], c.nodes[2]
+		for _, n := range c.nodes[1:] {
+			n.m.CrashProcess()
+			if n == emptied {
+				dir := topicdir.PartitionPath(Key{Topic: "t"})
+				n.tamper(dir+"/00000000000000000000.log", vfs.Dir.Remove)
+			}
+			n.up()
+			c.await("it has caught up", n.engine.follower.cleared.Load)
+		}
+		probe := func(n *peer) (err error) {
+			n.call(func(*core) {
+				p := n.partition()
+				err = p.replica.group.Load().Probe()
+				require.Nil(t, p.log, "the log stays open")
+			})
+			return err
+		}
+
+		intact.failReads("")
+		require.NoError(t, probe(intact))
+		require.False(t, intact.partition().replica.probed.Load(), "it would not try again")
+		intact.m.SetFaults(sim.FaultPlan{})
+		require.NoError(t, probe(intact))
+		require.True(t, intact.partition().replica.probed.Load())
+		require.Zero(t, intact.repairs)
+
+		require.Zero(t, emptied.repairs)
+		require.ErrorIs(t, probe(emptied), routing.ErrReplicaDamaged)
+		require.Len(t, c.agree("t").records, 1)
+	})
+}
+
 // An empty directory looks like a new partition. Its node would lead, and assign offset 0 again.
 func TestEmptiedReplicaDoesNotLead(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {

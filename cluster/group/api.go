@@ -66,6 +66,9 @@ type StateMachine interface {
 	// Trim frees the space of whatever another replica has deleted for good, ahead of the entries
 	// that say so. fetch calls Serve there. Trim never runs between Lead and StepDown.
 	Trim(fetch func(request []byte) ([]byte, error)) error
+	// Probe looks for damage in a small part of the state that no entry may touch for long. A
+	// follower calls it regularly while it has a leader. [ErrDamaged] asks for a Fill.
+	Probe() error
 	// Discard durably drops the state, of which there may be none. lost is false if the group has
 	// moved to other members, and true if the state might be worth quarantining.
 	Discard(lost bool) error

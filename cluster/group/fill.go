@@ -15,6 +15,7 @@ const (
 	// fetchBudget is the timeout of one request of a fill, not counting the transfer.
 	fetchBudget = 10 * time.Second
 	trimEvery   = 2 * time.Second
+	probeEvery  = tick
 	// verifyAfter is how long a fill lacks a source before its replica may be among the last ones.
 	verifyAfter = 5 * time.Second
 )
@@ -147,6 +148,19 @@ func (r *replica) trimIfStuck() {
 		return g.machine.Trim(func(data []byte) ([]byte, error) { return r.fetch(member, request, data) })
 	})
 	r.trimAt = n.env.Now().Add(trimEvery)
+}
+
+// probeIfDue has a follower look for damage, but only while there is a leader to fill from. A
+// replica that waits for a fill counts as damaged in a recovery, however little it has lost, so
+// without a leader the search is left to Verify. One that has applied nothing has nothing to lose.
+func (r *replica) probeIfDue() error {
+	g, now := r.g, r.g.n.env.Now()
+	follows := g.replica == r && r.leader != 0 && r.leader != r.id && g.leadership == nil
+	if !follows || g.placement.Stranded || g.log.applied.Index == 0 || now < r.probeAt {
+		return nil
+	}
+	r.probeAt = now.Add(probeEvery)
+	return g.call(g.machine.Probe)
 }
 
 // source returns a replica to fill from, or 0. The leader is the best one, but there may be none.

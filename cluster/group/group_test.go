@@ -726,6 +726,23 @@ func TestReplicaThatCannotLeadGivesWay(t *testing.T) {
 	})
 }
 
+// Without a source, a request for a fill would only count against the replica in a recovery.
+func TestOnlyAFollowerWithALeaderProbes(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, other := r.followers()
+		calls := m.toys[0].calls
+		clear(calls)
+		r.await("probes of an idle follower", 3*patience, func() bool { return calls["Probe"] >= 2 })
+
+		r.leader(0).PowerLoss()
+		other.PowerLoss()
+		r.e.Sleep(2 * patience) // until it has given up on the leader
+		clear(calls)
+		r.e.Sleep(3 * patience)
+		r.check(calls["Probe"] == 0, "a replica without a leader was probed")
+	})
+}
+
 func TestWorkFollowsTheLoad(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, began := r.leader(0), r.w.Now()

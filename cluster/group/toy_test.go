@@ -269,6 +269,12 @@ func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
 	return err
 }
 
+func (t *toy) Probe() error {
+	t.enter("Probe")
+	t.m.r.check(t.l == nil, "a leader is being probed")
+	return nil
+}
+
 func (t *toy) Verify() (Findings, error) {
 	t.enter("Verify")
 	switch {

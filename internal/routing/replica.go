@@ -84,6 +84,9 @@ type Replica interface {
 	Fill(fetch func(request []byte) ([]byte, error)) error
 	// Trim removes the old records that another replica has removed. fetch calls Serve there.
 	Trim(fetch func(request []byte) ([]byte, error)) error
+	// Probe opens and closes at most one of a follower's partitions, until each has been open since
+	// the start. It fails with [ErrReplicaDamaged], and leaves an I/O error to a later call.
+	Probe() error
 	// Serve answers a request of Fill or Trim.
 	Serve(request []byte) ([]byte, error)
 	// Discard durably empties the replica. If keep is set, its files are kept until the next Fill

@@ -1,0 +1,52 @@
+package engine
+
+import (
+	"errors"
+
+	"narad/internal/routing"
+)
+
+// Probe implements [routing.Replica]. Only an entry would otherwise make a follower open a
+// partition, so an idle one that lost its files while the node was down would count as a copy.
+func (g *replicaGroup) Probe() error {
+	e := g.engine
+	if !e.gate.enter() {
+		return ErrClosed
+	}
+	defer e.gate.leave()
+	if !e.follower.cleared.Load() { // it may hold directories of topics that no longer exist
+		return nil
+	}
+	held := g.held()
+	for range held { // in turn, so that one that keeps failing does not hide the others
+		r := held[g.probes.Add(1)%uint64(len(held))]
+		if r.probed.Load() {
+			continue
+		}
+		err := r.fenced(r.probe)
+		r.probed.Store(err == nil)
+		if errors.Is(err, routing.ErrReplicaDamaged) {
+			return err
+		}
+		break // an I/O error here must not keep the group from applying its entries
+	}
+	return nil
+}
+
+// probe opens a closed partition, which finds any missing files, and closes it again. It requires
+// the fence.
+func (r *replica) probe() error {
+	if r.state != nil {
+		return nil
+	}
+	if _, _, err := r.open(); err != nil {
+		_ = r.p.shut(r.p.phase()) // the log may have been opened
+		return err
+	}
+	if err := r.save(); err != nil { // as before any close; Sync tries again
+		return err
+	}
+	r.state = nil
+	_ = r.p.shut(r.p.phase()) // all records are durable
+	return nil
+}
