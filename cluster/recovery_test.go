@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -305,13 +306,19 @@ func TestRefoundAfterTwoLostVolumes(t *testing.T) {
 		leader.Node.Calls().Handle(wire.OpHeartbeat, class, heartbeat)
 		c.Sleep(10 * time.Second)
 
-		// A founder is at work from the moment that it is named, or another call would name it again.
+		// A founder is at work from the moment that it is named until it has filled a peer, or another
+		// call would name it again.
+		hasPeer := func(group int) bool {
+			return slices.ContainsFunc(lost, func(m *simcluster.Member) bool {
+				return m.Node.Groups()[group-1].Applied > 0
+			})
+		}
 		for _, m := range c.Others(lost...) {
 			n := m.Node
 			n.Store().Watch(func() {
 				for _, status := range n.Groups() {
 					g := n.State().Group(status.Group)
-					if len(g.Founders) == 1 && g.Founders[0].Member == m.ID && g.Converging {
+					if len(g.Founders) == 1 && g.Founders[0].Member == m.ID && !hasPeer(g.Number) {
 						require.True(t, status.Leader != "" || len(status.Missing) > 0, "%+v", status)
 					}
 				}
