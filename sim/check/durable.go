@@ -581,6 +581,18 @@ func (n *Node) durableMetastore(what string) {
 	n.survives("INV-25", what, journalFile, 0, wholeFile)
 }
 
+// inPredecessor reports whether p's path leads to the files of another incarnation, as it does
+// until a purge has put the new directory in place.
+func (n *Node) inPredecessor(p *partition) bool {
+	dir, err := disk.FS(n.Machine.Disk().Clone()).OpenRoot(topicsPath+"/"+p.key.Topic, false)
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	id, err := vfs.ReadFile(dir, metastore.IncarnationFile, 1<<10)
+	return err == nil && string(id) != string(p.topic.ID)
+}
+
 // durableAtStop checks the state after a graceful stop.
 func (n *Node) durableAtStop() {
 	n.allConfirmed()
@@ -594,7 +606,7 @@ func (n *Node) durableAtStop() {
 			n.survives("INV-10", "engine stopped", p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
 		}
 		p.slots.levelled = false
-		if n.parts[p.key] == p && !n.tampered(p) {
+		if n.parts[p.key] == p && !n.tampered(p) && !n.inPredecessor(p) {
 			n.durablySettled(p)
 			n.checkSaved(p, "engine stopped")
 			if n.inheritsJournal(p) && !p.refused {

@@ -262,9 +262,8 @@ func (n *Node) checkJournal(p *partition) {
 // inheritsJournal reports whether a single node still has the journal that a killed process left.
 // The engine cannot tell what part of it is durable, so it must replace it even if all is.
 func (n *Node) inheritsJournal(p *partition) bool {
-	// Until a purge has put the new directory in place, the path leads to the old journal.
 	return p.journal.inherited && n.cluster == nil && n.isCurrent(p) && !n.tampered(p) &&
-		n.isThere(p.journalPath()) && !n.isThere(nextPath(p.key.Topic, p.topic.ID))
+		n.isThere(p.journalPath()) && !n.inPredecessor(p)
 }
 
 // checkSaved checks that a closed ledger's whole state is durable (RTY-08).
