@@ -581,16 +581,11 @@ func (n *Node) durableMetastore(what string) {
 	n.survives("INV-25", what, journalFile, 0, wholeFile)
 }
 
-// inPredecessor reports whether p's path leads to the files of another incarnation, as it does
-// until a purge has put the new directory in place.
+// inPredecessor reports whether p's path leads to the files of an incarnation that has ended, as it
+// does until a purge has put the new directory in place.
 func (n *Node) inPredecessor(p *partition) bool {
-	dir, err := disk.FS(n.Machine.Disk().Clone()).OpenRoot(topicsPath+"/"+p.key.Topic, false)
-	if err != nil {
-		return false
-	}
-	defer dir.Close()
-	id, err := vfs.ReadFile(dir, metastore.IncarnationFile, 1<<10)
-	return err == nil && string(id) != string(p.topic.ID)
+	s := n.incarnationIn(topicsPath + "/" + p.key.Topic)
+	return s != nil && s.gone && s.key.incarnation != p.topic.ID
 }
 
 // durableAtStop checks the state after a graceful stop.
@@ -606,7 +601,7 @@ func (n *Node) durableAtStop() {
 			n.survives("INV-10", "engine stopped", p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
 		}
 		p.slots.levelled = false
-		if n.parts[p.key] == p && !n.tampered(p) && !n.inPredecessor(p) {
+		if n.parts[p.key] == p && !n.tampered(p) {
 			n.durablySettled(p)
 			n.checkSaved(p, "engine stopped")
 			if n.inheritsJournal(p) && !p.refused {
@@ -626,7 +621,7 @@ func (n *Node) durableAtStop() {
 // would survive a power loss. Without a lease table only the latter applies, because an earlier run
 // may have left the files in the page cache.
 func (n *Node) durablySettled(p *partition) {
-	if file := p.directory() + "/" + committer.AheadFile; n.isThere(file) {
+	if file := p.directory() + "/" + committer.AheadFile; n.isThere(file) && !n.inPredecessor(p) {
 		n.survives("INV-10", "engine stopped", file, 0, wholeFile)
 	}
 	committed, open := p.model.Committed()

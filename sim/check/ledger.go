@@ -271,7 +271,7 @@ func (n *Node) checkSaved(p *partition, what string) {
 	if unwritten, unsynced := p.model.Unsaved(); unwritten > 0 || unsynced > 0 {
 		n.failPart(p, model.Violate("RTY-08", "%s, but an ack or a failure is not durable", what))
 	}
-	if n.isThere(p.journalPath()) {
+	if n.isThere(p.journalPath()) && !n.inPredecessor(p) {
 		n.survives("RTY-08", what, p.journalPath(), 0, wholeFile)
 	}
 	p.model.InheritanceSynced()
