@@ -61,6 +61,7 @@ func TestRoundEndsWithItsReplica(t *testing.T) {
 func TestStoppedReplicaAcknowledgesNothing(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, other := r.followers()
+		r.e.Sleep(2 * syncEvery) // a slow Sync of the state machine would delay the stop
 		r.w.Net().Isolate(other.Name())
 		m.slowSyncs(5 * tick)
 		r.w.Go("reseat", func() {
