@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,11 +29,16 @@ type rig struct {
 	console *Console
 	at      time.Time // time of the next sample
 	e       *engine.Internals
+	free    atomic.Uint64 // bytes of rigDisk
 }
+
+const rigDisk = 100 << 30
 
 func newRig(t *testing.T, c Config) *rig {
 	r := &rig{t: t, dir: t.TempDir(), at: time.Now()}
-	r.m = metrics.New(metrics.Config{DataDir: r.dir})
+	r.free.Store(rigDisk / 2) // the host's disk may be nearly full, which is a problem to report
+	space := func(string) (_, _ uint64, _ error) { return r.free.Load(), rigDisk, nil }
+	r.m = metrics.New(metrics.Config{DataDir: r.dir, DiskSpace: space})
 	c.Started, c.CommitInterval = r.at, time.Second
 	r.console = New(r.m, c)
 	r.open(engine.Options{})

@@ -61,7 +61,7 @@ func TestStatusData(t *testing.T) {
 	require.Equal(t, figures{Partitions: 21, Waiting: 12, Leased: 1, Bytes: s.Totals.Bytes, AgeS: s.Totals.AgeS}, s.Totals.figures)
 	require.Equal(t, s.Totals.figures, s.Nodes[0].figures)
 	require.Equal(t, "n1", s.Nodes[0].ID)
-	require.Positive(t, s.Nodes[0].Vitals.Available)
+	require.Equal(t, r.free.Load(), s.Nodes[0].Vitals.Available)
 	require.Equal(t, []string{"topic-6"}, names(askData(t, r, "size=3&page=99&sort=name", everything)), "the last page")
 	require.Equal(t, []string{"topic-2", "topic-4"}, names(askData(t, r, "sort=-waiting&size=2", everything)))
 	require.Equal(t, []string{"topic-6", "topic-5"}, names(askData(t, r, "sort=-name&size=2", everything)))
@@ -241,4 +241,19 @@ func TestStatusNamesAFailedWAL(t *testing.T) {
 	problem := vitals.problems(false)[0]
 	require.True(t, problem.Severe)
 	require.Contains(t, problem.Text, "planted")
+}
+
+func TestStatusWarnsOfAFillingDisk(t *testing.T) {
+	r := newRig(t, Config{Node: "n1"})
+	const text = "The disk is nearly full."
+	for free, want := range map[uint64]health.Problems{
+		rigDisk / 20:   nil,
+		rigDisk/20 - 1: {{Text: text, Node: "n1"}},
+		100 << 20:      {{Text: text, Node: "n1", Severe: true}},
+	} {
+		r.free.Store(free)
+		r.poll()
+		r.sample()
+		require.ElementsMatch(t, want, askData(t, r, "", everything).Problems, "%d bytes", free)
+	}
 }

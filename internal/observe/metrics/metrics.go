@@ -20,6 +20,9 @@ type Config struct {
 	// DataDir is the engine's data directory, whose size and free space are reported. If empty,
 	// neither is.
 	DataDir string
+	// DiskSpace returns the available and total bytes of DataDir's file system. By default the
+	// operating system is asked.
+	DiskSpace func(dir string) (available, total uint64, err error)
 	// CommitInterval is the interval at which the engine syncs consumer state. Default 1 s.
 	CommitInterval time.Duration
 	// TickInterval is the interval at which the engine writes consumer state to the page cache.
@@ -47,6 +50,9 @@ type Config struct {
 
 // SetDefaults replaces zero values with their defaults.
 func (c *Config) SetDefaults() {
+	if c.DiskSpace == nil {
+		c.DiskSpace = diskSpace
+	}
 	if c.CommitInterval == 0 {
 		c.CommitInterval = time.Second
 	}

@@ -116,7 +116,7 @@ func (v *vitals) readSpace() error {
 	if v.m.config.DataDir == "" {
 		return nil
 	}
-	available, total, err := diskSpace(v.m.config.DataDir)
+	available, total, err := v.m.config.DiskSpace(v.m.config.DataDir)
 	if err != nil {
 		return err
 	}
