@@ -375,6 +375,11 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	if err != nil {
 		return err
 	}
+	// New records would pass such a cursor before its feed could see that it is too high.
+	pastEnd := func(c topicdir.Cursor) bool { return c.Next > hw }
+	if cursors != nil && slices.ContainsFunc(cursors.Cursors, pastEnd) {
+		return r.lacks(topicdir.CursorsName)
+	}
 	if cursors != nil && !s.hasCursors {
 		s.hasCursors, s.unsaved = true, true
 	}

@@ -1,10 +1,6 @@
 package engine
 
-import (
-	"errors"
-
-	"narad/internal/routing"
-)
+import "narad/env/vfs"
 
 // Probe implements [routing.Replica]. Only an entry would otherwise make a follower open a
 // partition, so an idle one that lost its files while the node was down would count as a copy.
@@ -25,10 +21,9 @@ func (g *replicaGroup) Probe() error {
 		}
 		err := r.fenced(r.probe)
 		r.probed.Store(err == nil)
-		if errors.Is(err, routing.ErrReplicaDamaged) {
+		if err != errRetired {
 			return err
 		}
-		break // an I/O error here must not keep the group from applying its entries
 	}
 	return nil
 }
@@ -46,7 +41,15 @@ func (r *replica) probe() error {
 	if err := r.save(); err != nil { // as before any close; Sync tries again
 		return err
 	}
+	runs := r.state.journal.Runs()
 	r.state = nil
 	_ = r.p.shut(r.p.phase()) // all records are durable
-	return nil
+	return r.inDir(func(dir vfs.Dir) error {
+		for _, run := range runs { // a follower never opens them
+			if _, err := dir.Stat(run.Name()); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }

@@ -1440,8 +1440,9 @@ func TestProbeFindsTheLostLogOfAnIdleFollower(t *testing.T) {
 		}
 
 		intact.failReads("")
-		require.NoError(t, probe(intact))
-		require.False(t, intact.partition().replica.probed.Load(), "it would not try again")
+		for range 2 {
+			require.ErrorIs(t, probe(intact), syscall.EIO)
+		}
 		intact.m.SetFaults(sim.FaultPlan{})
 		require.NoError(t, probe(intact))
 		require.True(t, intact.partition().replica.probed.Load())
@@ -1450,6 +1451,22 @@ func TestProbeFindsTheLostLogOfAnIdleFollower(t *testing.T) {
 		require.Zero(t, emptied.repairs)
 		require.ErrorIs(t, probe(emptied), routing.ErrReplicaDamaged)
 		require.Len(t, c.agree("t").records, 1)
+	})
+}
+
+func TestProbeFindsALostRun(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		run := c.withRuns(time.Hour)
+		c.compact()
+		n := c.nodes[1]
+		n.cut = true
+		n.m.CrashProcess()
+		n.tamper(run, vfs.Dir.Remove)
+		n.up()
+		c.await("it has caught up", n.engine.follower.cleared.Load)
+		n.call(func(e *core) { require.ErrorIs(t, e.Replica(1).Probe(), routing.ErrReplicaDamaged) })
+		n.cut = false
+		c.agree("t")
 	})
 }
 
@@ -1487,6 +1504,7 @@ func TestReplicaWithoutItsAcksDoesNotLead(t *testing.T) {
 		"empty":   func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, committer.AheadFile, nil) },
 		"foreign": func(dir vfs.Dir) error { return committer.Seed(dir, 1, committer.State{}) },
 		"cursors": func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, topicdir.CursorsName, nil) },
+		"ahead":   cursorPastTheEnd,
 		"clocks":  func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, topicdir.LeaderClockName, nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -1515,6 +1533,10 @@ func TestReplicaWithoutItsAcksDoesNotLead(t *testing.T) {
 			})
 		})
 	}
+}
+
+func cursorPastTheEnd(dir vfs.Dir) error {
+	return topicdir.Cursors{Cursors: []topicdir.Cursor{{Child: "c", Next: 3}}}.Write(dir)
 }
 
 // progressLosses remove a file that not every partition has, so that only the mark shows its loss.

@@ -67,7 +67,8 @@ type StateMachine interface {
 	// that say so. fetch calls Serve there. Trim never runs between Lead and StepDown.
 	Trim(fetch func(request []byte) ([]byte, error)) error
 	// Probe looks for damage in a small part of the state that no entry may touch for long. A
-	// follower calls it regularly while it has a leader. [ErrDamaged] asks for a Fill.
+	// follower calls it regularly while it has a leader. [ErrDamaged] asks for a Fill. While it
+	// returns any other error but [ErrRetry], the replica does not count as current.
 	Probe() error
 	// Discard durably drops the state, of which there may be none. lost is false if the group has
 	// moved to other members, and true if the state might be worth quarantining.

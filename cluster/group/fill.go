@@ -160,7 +160,17 @@ func (r *replica) probeIfDue() error {
 		return nil
 	}
 	r.probeAt = now.Add(probeEvery)
-	return g.call(g.machine.Probe)
+	err := g.call(g.machine.Probe)
+	if err == nil || errors.Is(err, ErrDamaged) || errors.Is(err, ErrRetry) || g.n.closed {
+		return err
+	}
+	// It could not serve that part, so it is not current. But it goes on storing and applying
+	// entries, which are for other parts, or else fail by themselves.
+	if now >= r.reluctantUntil {
+		g.emit(Failing, err)
+	}
+	r.reluctantUntil = max(r.reluctantUntil, g.n.env.Now().Add(patience))
+	return nil
 }
 
 // source returns a replica to fill from, or 0. The leader is the best one, but there may be none.

@@ -743,6 +743,27 @@ func TestOnlyAFollowerWithALeaderProbes(t *testing.T) {
 	})
 }
 
+// It is no copy of the part that it cannot read, but it still is one of the rest.
+func TestFollowerThatFailsItsProbeIsNotCurrent(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, other := r.followers()
+		settled := func() bool { return r.leader(0).node.Status(0).Settled }
+		failures := r.events[Failing]
+		m.unreadable = true
+		r.await("the leader to notice", patience, func() bool { return !settled() })
+		for range 3 * patience / tick {
+			r.e.Sleep(tick)
+			r.check(!settled(), "the copy counts as current again")
+		}
+		failures = r.events[Failing] - failures
+		r.check(failures == testGroups, "%d groups have reported %d failures", testGroups, failures)
+
+		other.PowerLoss()
+		r.commit(1)
+		m.unreadable = false
+	})
+}
+
 func TestWorkFollowsTheLoad(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, began := r.leader(0), r.w.Now()

@@ -56,6 +56,7 @@ type member struct {
 	before *Node // the last run's, unless the disk has been tampered with
 
 	cannotLead   bool
+	unreadable   bool   // only Probe fails
 	untilFailure int    // see [toy.stumbles]
 	owed         string // the method that has failed there, until it is called again
 

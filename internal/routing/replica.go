@@ -85,7 +85,7 @@ type Replica interface {
 	// Trim removes the old records that another replica has removed. fetch calls Serve there.
 	Trim(fetch func(request []byte) ([]byte, error)) error
 	// Probe opens and closes at most one of a follower's partitions, until each has been open since
-	// the start. It fails with [ErrReplicaDamaged], and leaves an I/O error to a later call.
+	// the start. It fails with [ErrReplicaDamaged] or an I/O error, and later tries that one again.
 	Probe() error
 	// Serve answers a request of Fill or Trim.
 	Serve(request []byte) ([]byte, error)
