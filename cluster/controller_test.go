@@ -47,7 +47,9 @@ type fixedRaft struct {
 	leader    string
 	term      uint64
 	proposing func()   // if set, it runs before each proposal
+	refusal   error    // if set, each proposal fails with it
 	dismissed []string // the arguments of RemoveServer
+	transfers int      // calls of TransferLeadership
 }
 
 type otherMethods struct{ metastore.Replicated }
@@ -60,7 +62,15 @@ func (f *fixedRaft) Propose(plan metastore.Plan) error {
 	if f.proposing != nil {
 		f.proposing()
 	}
+	if f.refusal != nil {
+		return f.refusal
+	}
 	return f.Store.Propose(plan)
+}
+
+func (f *fixedRaft) TransferLeadership() error {
+	f.transfers++
+	return nil
 }
 
 func (f *fixedRaft) RemoveServer(node string) error {
@@ -118,6 +128,22 @@ func withLeader(t *testing.T, scenario func(n *Node, raft *fixedRaft)) {
 	require.NoError(t, w.Run(time.Hour))
 }
 
+type idleNet struct{ env.Net }
+
+func (idleNet) Close() error { return nil }
+
+// withSilentPeers runs fn while all calls of n fail. It returns the peers that were dialled.
+func withSilentPeers(n *Node, fn func()) (dialled []string) {
+	n.calls = rpc.New(rpc.Options{Env: n.env, Net: idleNet{}, Addr: func(peer string) string {
+		dialled = append(dialled, peer)
+		return ""
+	}})
+	fn()
+	n.calls.Close()
+	n.calls = nil
+	return dialled
+}
+
 func isDead(n *Node, id string) bool {
 	m, _ := n.State().Member(id)
 	return m.Dead
@@ -153,6 +179,9 @@ func TestRejectedHeartbeats(t *testing.T) {
 		raft.proposing = func() { raft.servers[2].Volume = "new" }
 		require.ErrorIs(t, heartbeatOf(n, "c", "c"), errNoServer)
 		raft.leader, raft.proposing = "b", func() { t.Error("a follower has proposed") }
+		require.ErrorIs(t, heartbeatOf(n, "c", "new"), errNotLeader)
+		raft.leader = "a"
+		n.stopping.Store(true) // it will soon hear nobody, and must judge nobody
 		require.ErrorIs(t, heartbeatOf(n, "c", "new"), errNotLeader)
 	})
 }
@@ -211,6 +240,84 @@ func TestPlanRoundRemovesOnlyWhatHasLeft(t *testing.T) {
 	})
 }
 
+// Two members that leave may pass the leadership back and forth, so one must remove the other.
+func TestLeavingLeaderRemovesEarlierMembers(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		n.self, raft.leader = raft.servers[2], "c"
+		edit(t, raft, "b", removed)
+		edit(t, raft, "c", draining)
+		n.controller.removeDrained(1)
+		require.Equal(t, []string{"b"}, raft.dismissed)
+		require.Equal(t, 1, raft.transfers)
+	})
+}
+
+// A round of planning ends with its work, a failed proposal, its term, or its second.
+func TestWhenPlanningEnds(t *testing.T) {
+	for _, c := range []struct {
+		during    func(*Node, *fixedRaft)
+		proposals int
+	}{
+		{func(*Node, *fixedRaft) {}, 3},
+		{func(_ *Node, raft *fixedRaft) { raft.refusal = metastore.ErrNoLeader }, 1},
+		{func(_ *Node, raft *fixedRaft) { raft.term++ }, 1},
+		{func(n *Node, _ *fixedRaft) { n.env.Sleep(controllerTick * 2 / 3) }, 2},
+	} {
+		withLeader(t, func(n *Node, raft *fixedRaft) {
+			topic := metastoretest.Topic("t", 1)
+			topic.Partitions = 12
+			require.NoError(t, raft.Create(topic))
+			edit(t, raft, "b", draining) // with three partitions, so that it cannot be removed yet
+			proposals := 0
+			raft.proposing = func() {
+				proposals++
+				require.LessOrEqual(t, proposals, c.proposals)
+				c.during(n, raft)
+			}
+			n.controller.planRound()
+			require.Equal(t, c.proposals, proposals)
+		})
+	}
+}
+
+// A leader judges a move by what it has seen in its term, and reports none once all have ended.
+func TestHistoryOfMovesIsDropped(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		p := &planning{T: t, Store: raft}
+		require.NoError(t, raft.Create(metastoretest.Topic("t", 1)))
+		p.edit("e", nil)
+		p.move("e", 0)
+		stuckAfter := func(d time.Duration) bool {
+			n.env.Sleep(d)
+			n.controller.planRound()
+			stuck := n.controller.stuck.Load()
+			return stuck != nil && len(*stuck) > 0
+		}
+		require.False(t, stuckAfter(0))
+		raft.term++
+		require.False(t, stuckAfter(stallTimeout))
+		require.True(t, stuckAfter(stallTimeout))
+		require.Empty(t, n.Moves())
+		require.False(t, stuckAfter(controllerTick))
+	})
+}
+
+// The slots matter only to a member that has partitions, none of which is moving.
+func TestBlockedByTheMovesOfOthers(t *testing.T) {
+	p := newPlanning(t, MaxMoves)
+	waits := func(load metastore.Load) bool {
+		r := pendingStep(p.State(), MemberView{Load: load, Status: &Status{}})
+		return len(r) == 1 && r[0].Code == "move_budget_full"
+	}
+	for partition := range int32(MaxMoves) {
+		require.False(t, waits(metastore.Load{Owned: 1}))
+		p.move("b", partition)
+	}
+	require.True(t, waits(metastore.Load{Owned: 1}))
+	require.False(t, waits(metastore.Load{Owned: 2, Outbound: 1}))
+	require.False(t, waits(metastore.Load{Inbound: 1}))
+}
+
 func TestBlockedNamesTheNextStep(t *testing.T) {
 	withLeader(t, func(n *Node, raft *fixedRaft) {
 		d, _ := n.State().Member("d")
@@ -243,6 +350,8 @@ func TestBlockedNamesTheNextStep(t *testing.T) {
 		expect(MemberView{Status: &Status{}}, "replica_behind")
 		expect(MemberView{Status: &Status{Leaving: true, Awaits: []string{"t/0"}}})
 		expect(MemberView{Status: drained, Leader: true}, "leader_transfer")
+		require.Equal(t, []Reason{{"dispatch_backlog", "it has 2 messages to hand over"}},
+			n.Blocked(MemberView{Member: d, Status: &Status{Leaving: true, Backlog: 2}}))
 
 		topic := metastoretest.Topic("t", 1)
 		topic.Replicas = 3
@@ -298,6 +407,98 @@ func TestRemovalBlockers(t *testing.T) {
 		edit(t, raft, "c", draining)
 		edit(t, raft, "d", draining)
 		require.ErrorContains(t, blockers("a"), "no other live member can take the partitions")
+	})
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		require.NoError(t, raft.Create(metastoretest.Topic("t", 1)))
+		edit(t, raft, "d", func(m *metastore.Member) { m.Level = metastore.LevelMembers })
+		require.ErrorContains(t, n.MayDecommission("a"), "upgrade d first")
+	})
+}
+
+// A refusal is reported as such, and names what the operator has to remedy first.
+func TestRefusalsToForget(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		refuses := func(id, code string) {
+			t.Helper()
+			var r Refusal
+			_, err := n.Forget(id)
+			require.ErrorAs(t, err, &r)
+			require.Equal(t, code, r[0].Code)
+		}
+		replicated := metastoretest.Topic("r", 1)
+		replicated.Replicas = 3
+		require.NoError(t, raft.Create(replicated))
+		plain := metastoretest.Topic("t", 2)
+		plain.Partitions = 4
+		require.NoError(t, raft.Create(plain))
+		edit(t, raft, "e", nil)
+		edit(t, raft, "b", dead)
+		refuses("b", "owner_dead")
+
+		raft.servers = append(raft.servers, metastore.Server{Node: "e", Volume: "e", Voter: true})
+		edit(t, raft, "c", dead)
+		edit(t, raft, "e", dead)
+		refuses("e", "no_healthy_majority")
+	})
+}
+
+// Forget waits for a node to respond only while it may be joining, and not beyond a shutdown.
+func TestForgetWaitsOnlyForAJoiner(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		forget := func(id string) (waited bool, err error) {
+			began := n.env.Now()
+			withSilentPeers(n, func() { _, err = n.Forget(id) })
+			return n.env.Now().Sub(began) >= joinerWait, err
+		}
+		for _, id := range []string{"d", "no server"} {
+			edit(t, raft, id, dead)
+			waited, err := forget(id)
+			require.NoError(t, err)
+			require.False(t, waited, id)
+		}
+
+		edit(t, raft, "e", dead)
+		joiner := metastore.Server{Node: "e", Volume: "new"}
+		raft.servers = append(raft.servers, joiner)
+		raft.proposing = func() { raft.servers = raft.servers[:4] } // it has left again
+		waited, err := forget("e")
+		require.NoError(t, err)
+		require.True(t, waited)
+
+		raft.servers, raft.proposing = append(raft.servers, joiner), nil
+		n.stopping.Store(true)
+		waited, err = forget("e")
+		require.ErrorContains(t, err, "e is joining")
+		require.False(t, waited)
+	})
+}
+
+func TestAddressOfAPeer(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		raft.servers[1].Addr = "new"
+		for _, id := range []string{"b", "e", "f"} {
+			edit(t, raft, id, func(m *metastore.Member) { m.Addr, m.Removed = "old", id == "f" })
+		}
+		require.Equal(t, "new", n.addrOf("b"))
+		require.Equal(t, "old", n.addrOf("e"))
+		require.Empty(t, n.addrOf("f"))
+	})
+}
+
+// A node that may have been removed asks the other members in turn, if it knows any.
+func TestWhoIsAskedForTheState(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		r := &replica{Replicated: raft, node: n}
+		ask := func() []string {
+			return withSilentPeers(n, func() { require.ErrorIs(t, r.copyState(), metastore.ErrNoLeader) })
+		}
+		edit(t, raft, "b", removed)
+		for _, want := range []string{"c", "d", "c"} {
+			require.Equal(t, []string{want}, ask())
+		}
+		edit(t, raft, "c", removed)
+		edit(t, raft, "d", removed)
+		require.Empty(t, ask())
 	})
 }
 
@@ -366,6 +567,14 @@ func TestReplicaWithoutSpaceIsAFault(t *testing.T) {
 	withLeader(t, func(n *Node, raft *fixedRaft) {
 		raft.notReady = vfs.ErrNoSpace
 		require.ErrorIs(t, n.Ready(), vfs.ErrNoSpace)
+	})
+}
+
+// The peers are polled in the background, so what is known about them outlasts a full disk.
+func TestNodeWithRoomIsReadyAtOnce(t *testing.T) {
+	withLeader(t, func(n *Node, _ *fixedRaft) {
+		n.peerHasRoom.Store(true)
+		require.NoError(t, n.Ready())
 	})
 }
 

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -368,6 +369,12 @@ func TestAbortMove(t *testing.T) {
 			partition := n.Moves()[0].Partition
 			_, err := n.AbortMove("a", partition, "n9")
 			requireRefusal(t, "other_target", err)
+			veto := errors.New("veto")
+			_, err = n.AbortMove("a", partition, fresh.ID, func(*metastore.State) (err error) {
+				err, veto = veto, nil
+				return err
+			})
+			require.ErrorContains(t, err, "veto", "the target is still filling, so the move would restart")
 			_, err = n.AbortMove("a", partition, fresh.ID)
 			require.NoError(t, err)
 			n.Env().Sleep(5 * time.Second)
@@ -399,7 +406,15 @@ func TestRemovalNeedsAConclusiveReport(t *testing.T) {
 			c.Sleep(10 * time.Second)
 			require.False(t, memberRecord(c, m).Removed, "report %d", i)
 		}
+		class, serve := calls.Handler(wire.OpStatus)
+		fake(m, wire.OpStatus, &wire.Report{Value: map[string]any{
+			"Volume": memberRecord(c, m).Volume, "Version": 1 << 30, "Leaving": true, "Backlog": "some",
+		}}, nil)
+		c.Sleep(10 * time.Second)
+		require.False(t, memberRecord(c, m).Removed, "the report can be decoded only in part")
+
 		spoil = func(*cluster.Status) {}
+		calls.Handle(wire.OpStatus, class, serve)
 		awaitServers(c, 3)
 	})
 }
@@ -435,19 +450,22 @@ func editRecord(t *testing.T, n *node.Node, id string, change func(*metastore.Me
 // precededStore calls before ahead of each proposal, which fails if before does.
 type precededStore struct {
 	metastore.Replicated
-	before func() error
+	before func(metastore.Change) error
 }
 
 func (s precededStore) Propose(plan metastore.Plan) error {
-	if err := s.before(); err != nil {
+	change, _ := plan(s.State())
+	if err := s.before(change); err != nil {
 		return err
 	}
 	return s.Replicated.Propose(plan)
 }
 
-func beforeProposals(nodes int, before func(*simcluster.Member) error) simcluster.Config {
+func beforeProposals(
+	nodes int, before func(*simcluster.Member, metastore.Change) error,
+) simcluster.Config {
 	return simcluster.Config{Nodes: nodes, Options: func(m *simcluster.Member, o *node.Options) {
-		o.Store = precededStore{o.Store, func() error { return before(m) }}
+		o.Store = precededStore{o.Store, func(c metastore.Change) error { return before(m, c) }}
 	}}
 }
 
@@ -493,7 +511,7 @@ func TestDrainedReportIsOvertaken(t *testing.T) {
 // Without the proposal that precedes a report, the leader cannot tell how old that may be.
 func TestOldDrainedReportAfterAFailedProposal(t *testing.T) {
 	failing, proposals := false, 0
-	config := beforeProposals(4, func(*simcluster.Member) error {
+	config := beforeProposals(4, func(*simcluster.Member, metastore.Change) error {
 		if proposals++; failing && proposals%2 == 0 {
 			return metastore.ErrNoLeader
 		}
@@ -527,5 +545,29 @@ func TestMoveToADeadMemberIsCancelled(t *testing.T) {
 		})
 		cancelled := func() bool { return len(c.Quorum.State().Moves()) == 0 }
 		c.Await("the cancellation", time.Minute, cancelled)
+	})
+}
+
+// A removed node has only a copy of the state, and does not pass it on.
+func TestOnlyMembersServeTheState(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
+		asker, peer := aFollower(c), c.Others(c.Leader())[1]
+		ask := func() error {
+			return asker.Try(func(n *node.Node) error {
+				body := &wire.StateRequest{Volume: n.Volume()}
+				return n.Calls().Call(rpc.Call{Peer: peer.ID, Op: wire.OpState, Body: body}, new(wire.State))
+			})
+		}
+		remove := func(m *simcluster.Member) {
+			c.Leader().Do(func(n *node.Node) {
+				editRecord(t, n, m.ID, func(m *metastore.Member) { m.Removed = true })
+			})
+			c.Sleep(10 * time.Second)
+		}
+		require.Equal(t, wire.Conflict, wire.StatusOf(ask()))
+		remove(asker)
+		require.NoError(t, ask())
+		remove(peer)
+		require.Equal(t, wire.Conflict, wire.StatusOf(ask()))
 	})
 }

@@ -242,15 +242,19 @@ func (n *Node) Groups() (all []GroupStatus) {
 }
 
 func (g *groups) status(wanted *metastore.Group) GroupStatus {
-	status := GroupStatus{Group: wanted.Number}
 	if !g.running.Load() {
+		status := GroupStatus{Group: wanted.Number}
 		if err := g.failure.Load(); err != nil {
 			status.Error = (*err).Error()
 		}
 		return status
 	}
-	s := g.raft.Status(wanted.Number - 1)
-	status.ID, status.Applied, status.Unfilled = s.ID, s.Applied, s.Unfilled
+	return describeGroup(g.node.ID(), wanted, g.raft.Status(wanted.Number-1))
+}
+
+// describeGroup compares what the member self knows about a group with what the metastore wants.
+func describeGroup(self string, wanted *metastore.Group, s group.Status) GroupStatus {
+	status := GroupStatus{Group: wanted.Number, ID: s.ID, Applied: s.Applied, Unfilled: s.Unfilled}
 	if wanted.Stranded {
 		status.End = s.End
 	}
@@ -260,7 +264,7 @@ func (g *groups) status(wanted *metastore.Group) GroupStatus {
 	if s.Leader.Live {
 		status.Leader, status.Term = s.Leader.Member, s.Leader.Term
 	}
-	serving := status.Leader == g.node.ID()
+	serving := status.Leader == self
 	soleFounder := len(wanted.Founders) == 1 && wanted.Founders[0].ID == s.ID
 	founding := soleFounder && (s.Lineage < wanted.Lineage || s.Voters <= 1) // it serves with a peer
 	if !serving && !founding {

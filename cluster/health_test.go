@@ -11,6 +11,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/env/vfs"
+	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/sim"
@@ -69,6 +70,12 @@ func TestFullNodeIsReadyOnlyAsLastResort(t *testing.T) {
 				require.Equal(t, []string{"disk_full"}, v.Status.Degraded)
 			}
 		})
+
+		for _, m := range c.Others(first) {
+			m.Kill()
+		}
+		c.Sleep(10 * time.Second)
+		require.ErrorIs(t, first.Try((*node.Node).Ready), metastore.ErrNoLeader, "a full disk hides no fault")
 	})
 }
 
@@ -186,6 +193,7 @@ func TestFaultyLeaderHandsOver(t *testing.T) {
 		for _, m := range c.Members {
 			faulty[m.ID] = true
 		}
+		fake(aFollower(c), wire.OpStatus, nil, wire.Errorf(wire.Unavailable, "not now"))
 		c.Sleep(5 * time.Second)
 		require.Equal(t, term, c.Quorum.Term(), "no peer would do better")
 		faulty = map[string]bool{first.ID: true}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"narad/cluster/group"
 	"narad/engine"
@@ -135,12 +136,11 @@ func (g *groups) Propose(batch []routing.Proposal) {
 	}
 	g.raft.Propose(proposals...)
 
-	outdated := false
 	for i, p := range proposals {
 		batch[i].Err = fromGroup(p.Err)
-		outdated = outdated || errors.Is(batch[i].Err, engine.ErrTopicChanged)
 	}
-	if outdated {
+	outdated := func(p routing.Proposal) bool { return errors.Is(p.Err, engine.ErrTopicChanged) }
+	if slices.ContainsFunc(batch, outdated) {
 		_ = g.node.CatchUp() // the producer starts over, and should find the new incarnation
 	}
 }

@@ -1,16 +1,20 @@
 package cluster_test
 
 import (
+	"io/fs"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
+	"narad/cluster/group"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/transport/wire"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
@@ -126,15 +130,32 @@ func TestWipedMemberTakesOverItsPartitions(t *testing.T) {
 	})
 }
 
+// closeNoter is a network that notes whether it has been closed.
+type closeNoter struct {
+	env.Net
+	closed bool
+}
+
+func (n *closeNoter) Close() error {
+	n.closed = true
+	return n.Net.Close()
+}
+
 // INV-37: a member may have accepted messages for others, so it needs its WAL even without topics.
 func TestMemberWithoutItsWALIsRefused(t *testing.T) {
-	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+	var latest *closeNoter
+	note := func(_ *simcluster.Member, o *node.Options) {
+		latest = &closeNoter{Net: o.Net}
+		o.Net = latest
+	}
+	simcluster.Run(t, simcluster.Config{Options: note}, func(c *simcluster.Cluster) {
 		m := c.Members[0]
 		m.Kill()
 		data, err := disk.FS(m.Machine.Disk()).OpenRoot("data", false)
 		require.NoError(t, err)
 		require.NoError(t, vfs.RemoveAll(data, "ingress"))
 		require.ErrorContains(t, m.TryStart(), "all segments are missing")
+		require.True(t, latest.closed)
 	})
 }
 
@@ -231,5 +252,36 @@ func TestEngineThatLagsItsReplicaConfirmsNothing(t *testing.T) {
 			require.Less(t, confirmed, began)
 		})
 		m.Kill()
+	})
+}
+
+// callsDuring counts the calls that m makes while fn runs.
+func callsDuring(m *simcluster.Member, fn func()) map[wire.Op]int {
+	calls := map[wire.Op]int{}
+	m.Node.Calls().Observe(func(op wire.Op, _ time.Duration, _ error) { calls[op]++ })
+	fn()
+	m.Node.Calls().Observe(func(wire.Op, time.Duration, error) {})
+	return calls
+}
+
+// A leader calls each live peer once for each purpose, and nobody while it has nothing to do.
+func TestCallsOfALeader(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
+		leader, away := c.Leader(), aFollower(c)
+		calls := func(fn func(n *node.Node)) map[wire.Op]int {
+			return callsDuring(leader, func() { leader.Do(fn) })
+		}
+		create := func(n *node.Node) { _, _ = n.CreateTopic(engine.TopicSpec{Name: "t"}) }
+		require.Equal(t, 3, calls(create)[wire.OpFollow])
+		require.Zero(t, calls(create)[wire.OpFollow], "a change that fails is not spread")
+		require.Equal(t, 3, calls(func(n *node.Node) { n.AskMembers(true) })[wire.OpLinks])
+
+		away.Kill()
+		require.NoError(t, decommission(c, away.ID))
+		awaitDead(c, away) // nothing can be planned for it
+		c.Sleep(5 * time.Second)
+		require.Zero(t, calls(func(n *node.Node) { n.Env().Sleep(5 * time.Second) })[wire.OpStatus])
+		_, err := dataDir(t, leader).OpenDir(group.DirName)
+		require.ErrorIs(t, err, fs.ErrNotExist, "no topic is replicated")
 	})
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"maps"
 	"reflect"
 	"testing"
 	"time"
@@ -332,6 +333,72 @@ func TestDoomedDrainDoesNotDelayFilling(t *testing.T) {
 		StuckMove: StuckMove{Reason: Reason{Code: SourceFailing}}, retryAt: env.Forever,
 	}}
 	require.Equal(t, metastore.SetTarget(p.at(1), "c"), p.next())
+}
+
+// blaming returns the reports of a target whose moves of the first partitions of "t" fail.
+func blaming(code, target string, partitions int32) map[string]*Status {
+	var work Work
+	for i := range partitions {
+		move := MoveProgress{Topic: "t", Partition: i, Failures: maxFailures, Failure: code}
+		work.Moves = append(work.Moves, move)
+	}
+	return map[string]*Status{target: {Work: work}}
+}
+
+// A failure counts against the target's other moves only if the target may have caused it, and
+// against the partition's other routes only if the source has.
+func TestWhatAFailedMoveForetells(t *testing.T) {
+	for code, next := range map[string]string{
+		TargetFailing: "c", SourceFailing: "b", CopyUnverifiable: "b",
+	} {
+		p := newPlanning(t, 2)
+		p.edit("a", draining)
+		p.move("b", 0)
+		require.Len(t, p.round(0, blaming(code, "b", 1)), 1)
+		apply(t, p, metastore.CancelMove(p.at(0)))
+		require.Equal(t, metastore.SetTarget(p.at(1), next), p.next(), code)
+
+		apply(t, p, p.next())
+		_, doomed := newPlanner(p.State(), &p.tracker).drain()
+		require.Equal(t, code == SourceFailing, doomed, code)
+		p.round(moveBackoff, nil)
+		_, doomed = newPlanner(p.State(), &p.tracker).drain()
+		require.False(t, doomed, code)
+	}
+}
+
+// All slots are taken by stuck moves from a to c, and b has one partition.
+func TestSlotsOfStuckMoves(t *testing.T) {
+	setUp := func(more map[string]*Status) *planning {
+		p := newPlanning(t, MaxMoves+1)
+		p.move("b", MaxMoves)
+		apply(t, p, metastore.Flip(p.at(MaxMoves)))
+		for partition := range int32(MaxMoves) {
+			p.move("c", partition)
+		}
+		p.round(0, nil)
+		reports := blaming(SourceFailing, "c", MaxMoves)
+		maps.Copy(reports, more)
+		require.Len(t, p.round(stallTimeout, reports), MaxMoves)
+		p.edit("b", draining)
+		return p
+	}
+	p := setUp(nil)
+	require.Equal(t, metastore.CancelMove(p.at(MaxMoves-1)), p.next(), "a better move evicts one")
+	p.edit("a", dead)
+	require.Equal(t, metastore.SetTarget(p.at(MaxMoves), "c"), p.next(), "their source is dead")
+	p = setUp(map[string]*Status{"a": nil})
+	require.Equal(t, metastore.SetTarget(p.at(MaxMoves), "c"), p.next(), "their source is silent")
+
+	p = setUp(map[string]*Status{"a": {DiskFull: true}})
+	p.tracker.reports["c"].DiskFull = true
+	require.True(t, p.next().IsNone(), "a move that is expected to fail evicts none")
+
+	p = setUp(nil)
+	p.edit("b", func(m *metastore.Member) { m.Draining = false })
+	filled, _ := p.State().Member("b")
+	p.edit("b", filling)
+	require.Equal(t, metastore.PutMember(filled), p.next(), "this step needs no slot")
 }
 
 func TestAdvancingMoveIsNotStuck(t *testing.T) {

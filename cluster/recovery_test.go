@@ -374,13 +374,14 @@ func TestReplicaReportsItsDiskFaults(t *testing.T) {
 type clockNoter struct {
 	routing.Replica
 	clocks []routing.Clock
+	err    error // the result of Apply
 }
 
 func (r *clockNoter) Apply(entries [][]byte, _ uint64, clock routing.Clock) error {
 	for range entries {
 		r.clocks = append(r.clocks, clock)
 	}
-	return nil
+	return r.err
 }
 
 // The times in an entry come from the leader of its term. Converted with too small a skew, a lease
@@ -391,6 +392,11 @@ func TestEntriesGetTheClockOfTheirTerm(t *testing.T) {
 		m.Machine.JumpWall(time.Hour)
 		slowest.Machine.JumpWall(-time.Hour)
 		createReplicated(c, "t")
+		m.Do(func(n *node.Node) { // a member that has left leads no group, so its clock does not count
+			editRecord(t, n, "gone", func(m *metastore.Member) {
+				*m = metastore.Member{ID: "gone", Volume: "gone", Level: metastore.Level, Removed: true}
+			})
+		})
 		clocks := func() (earlier, current routing.Clock) {
 			var r clockNoter
 			m.Do(func(n *node.Node) {
@@ -412,5 +418,136 @@ func TestEntriesGetTheClockOfTheirTerm(t *testing.T) {
 		c.Sleep(10 * time.Second)
 		earlier, _ = clocks()
 		require.Equal(t, routing.UnknownClock.AheadMs, earlier.AheadMs, "it may be the silent member's")
+	})
+}
+
+// Entries that are applied after a failed one would leave a gap.
+func TestApplyEndsWithTheFirstFailure(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		createReplicated(c, "t")
+		c.Leader().Do(func(n *node.Node) {
+			r := clockNoter{err: routing.ErrReplicaDamaged}
+			err := cluster.MachineOf(n.Node, &r).Apply([]group.Entry{{Term: 1}, {Term: 2}})
+			require.ErrorIs(t, err, group.ErrDamaged)
+			require.Len(t, r.clocks, 1)
+		})
+	})
+}
+
+// A node that stops hands its groups over, and the others route to the new leaders although the
+// metadata has not changed.
+func TestStoppingNodeHandsOverItsGroups(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		createReplicated(c, "t")
+		c.Sleep(time.Second)
+		m, version := aFollower(c), c.Quorum.State().Sequence()
+		m.Stop()
+		c.Sleep(200 * time.Millisecond) // too short for an election
+		require.Equal(t, version, c.Quorum.State().Sequence())
+		c.Leader().Do(func(n *node.Node) {
+			for _, g := range n.Groups() {
+				require.NotContains(t, []string{"", m.ID}, g.Leader)
+				require.Equal(t, g.Leader, n.State().Leader(g.Group).Member)
+			}
+		})
+	})
+}
+
+// Only the first Close has work to do.
+func TestSecondCloseWaitsForNothing(t *testing.T) {
+	withBacklog(t, func(c *simcluster.Cluster, m, _ *simcluster.Member) {
+		m.Do(func(n *node.Node) {
+			require.NoError(t, n.Close())
+			require.Zero(t, c.Took(func() { _ = n.Node.Close() }))
+		})
+	})
+}
+
+// A node repeats a failed report on its groups once a second, and waits while there is no leader.
+func TestReportsOnGroupsArePaced(t *testing.T) {
+	var reporter *simcluster.Member
+	attempts, limit := 0, 1000
+	config := beforeProposals(3, func(m *simcluster.Member, change metastore.Change) error {
+		if m != reporter || change.Group == nil {
+			return nil
+		}
+		attempts++
+		require.LessOrEqual(t, attempts, limit)
+		return metastore.ErrUncertain
+	})
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
+		reporter = aFollower(c)
+		spec := engine.TopicSpec{Name: "t", Partitions: 1}
+		spec.Replicas = 3
+		c.Leader().Create(spec)
+		attempts, limit = 0, 6
+		c.Sleep(5 * time.Second)
+		require.GreaterOrEqual(t, attempts, 4)
+
+		limit = 1000
+		c.World.Net().Isolate(reporter.ID)
+		c.Sleep(10 * time.Second)
+		attempts, limit = 0, 0
+		c.Sleep(5 * time.Second)
+	})
+}
+
+// Seats go only to a member that is ready. A round of the seat planner ends with its work, a failed
+// proposal or its term, and settled groups cost no proposals.
+func TestWhenSeatsArePlanned(t *testing.T) {
+	var proposing func(m *simcluster.Member, isSeat bool) error
+	replace := new(metastore.Group).Replace("", "").Op
+	config := beforeProposals(3, func(m *simcluster.Member, change metastore.Change) error {
+		if proposing == nil {
+			return nil
+		}
+		return proposing(m, change.Op == replace)
+	})
+	fault, intercept := errors.New("too many open files"), config.Options
+	config.Options = func(m *simcluster.Member, o *node.Options) {
+		if intercept(m, o); m.ID == "n4" {
+			o.Check = func() error { return fault }
+		}
+	}
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
+		createReplicated(c, "t")
+		fresh := c.Add()
+		fresh.Start()
+		c.Sleep(5 * time.Second)
+		require.True(t, memberRecord(c, fresh).Receives())
+		require.False(t, c.Quorum.State().Involves(fresh.ID))
+
+		attempts := 0
+		fault, proposing = nil, func(_ *simcluster.Member, isSeat bool) error {
+			if !isSeat {
+				return nil
+			}
+			attempts++
+			require.LessOrEqual(t, attempts, 4)
+			return metastore.ErrUncertain
+		}
+		c.Sleep(3 * time.Second)
+		require.NotZero(t, attempts)
+
+		first, deposed := c.Leader(), false
+		proposing = func(m *simcluster.Member, isSeat bool) error {
+			if m != first || !isSeat {
+				return nil
+			}
+			require.False(t, deposed)
+			deposed = true
+			return m.Node.Store().TransferLeadership()
+		}
+		c.Sleep(15 * time.Second)
+		awaitGroups(c)
+		require.True(t, deposed && c.Quorum.State().Involves(fresh.ID))
+
+		attempts = 0
+		proposing = func(*simcluster.Member, bool) error {
+			attempts++
+			require.LessOrEqual(t, attempts, len(c.Members), "one for each heartbeat")
+			return nil
+		}
+		c.Sleep(4 * time.Second)
 	})
 }

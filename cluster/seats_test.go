@@ -82,6 +82,13 @@ func TestSeatPlanner(t *testing.T) {
 	expect("founded", [5]int{12, 12, 12}, 12)
 	require.NotNil(t, keepsReplicas(store.State(), "a"))
 
+	unhealthy = "b"
+	for _, g := range store.State().Groups() {
+		apply(g.Prefer("a"))
+	}
+	_, leads, _ := run()
+	require.Equal(t, [5]int{6, 0, 6}, leads, "a member with a fault is not asked to lead")
+
 	unhealthy = "d"
 	put(metastore.Member{ID: "d"})
 	expect("a newcomer with a fault gets nothing", [5]int{12, 12, 12}, 0)
@@ -125,4 +132,30 @@ func TestGroupSettlesOnlyInItsRevision(t *testing.T) {
 	s := group.Status{Settled: true, Version: 2}
 	require.True(t, isSettled(s, &metastore.Group{Revision: 2}))
 	require.False(t, isSettled(s, &metastore.Group{Revision: 3}))
+}
+
+// Missing also tells RefoundGroups that a group is being repaired, so only its leader and a founder
+// at work may report it.
+func TestWhatAGroupIsMissing(t *testing.T) {
+	seats := []metastore.Seat{{Member: "a", ID: 1}, {Member: "b", ID: 2}, {Member: "c", ID: 3}}
+	wanted := &metastore.Group{Revision: 1, Lineage: 2, Seats: seats, Founders: seats[:1]}
+	describe := func(s group.Status) GroupStatus {
+		return describeGroup(seats[s.ID-1].Member, wanted, s)
+	}
+	all := []string{"a", "b", "c"}
+	require.Equal(t, all, describe(group.Status{ID: 1, Lineage: 1, Voters: 3}).Missing, "not begun")
+	require.Equal(t, all, describe(group.Status{ID: 1, Lineage: 2, Voters: 1}).Missing, "alone")
+	require.Empty(t, describe(group.Status{ID: 1, Lineage: 2, Voters: 2}).Missing, "it has a peer")
+	require.Empty(t, describe(group.Status{ID: 2, Lineage: 1}).Missing, "it is no founder")
+
+	s := group.Status{ID: 2, Lineage: 2, Version: 1, Leader: group.Leader{Member: "b", Live: true}}
+	for _, seat := range seats {
+		r := group.ReplicaStatus{Replica: group.Replica{ID: seat.ID}, Voter: seat.ID != 3, Current: true}
+		s.Replicas = append(s.Replicas, r)
+	}
+	require.Equal(t, []string{"c"}, describe(s).Missing, "a learner is no part of a majority")
+	s.Replicas[2].Voter, s.Settled = true, true
+	require.True(t, describe(s).Complete)
+	wanted.Converging = true
+	require.False(t, describe(s).Complete, "the metastore does not know yet")
 }

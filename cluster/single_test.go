@@ -7,12 +7,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
+	"narad/cluster/node"
 	"narad/engine"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/internal/private"
+	"narad/sim/simcluster"
 )
 
 // A node without peers has no replica, endpoint or groups for its methods to use.
@@ -39,6 +41,7 @@ func TestSingleNodeAnswersForItself(t *testing.T) {
 	require.Same(t, n.Engine.Metastore(), n.Metastore())
 	require.NoError(t, n.AwaitMembers(n.State().Sequence()))
 	require.Empty(t, n.Members())
+	require.True(t, n.MembershipValid())
 	status, err := n.StatusOf("anyone")
 	require.NoError(t, err)
 	require.Empty(t, status.NotReady)
@@ -121,4 +124,12 @@ func TestStalledSingleNodeRefusesConsumes(t *testing.T) {
 func TestPeersNeedAReplicatedStore(t *testing.T) {
 	_, err := cluster.Open(t.TempDir(), cluster.Options{Net: struct{ env.Net }{}})
 	require.ErrorContains(t, err, "needs a replicated metastore")
+}
+
+func TestSingleNodeUsesTheGivenStore(t *testing.T) {
+	alone := func(_ *simcluster.Member, o *node.Options) { o.Net = nil }
+	simcluster.Run(t, simcluster.Config{Nodes: 1, Options: alone}, func(c *simcluster.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "t"})
+		require.Equal(t, []string{"t"}, c.Quorum.State().TopicNames())
+	})
 }

@@ -94,6 +94,47 @@ func TestLeaderIsAskedBeforeNotFound(t *testing.T) {
 	})
 }
 
+// C3: nor does a node refuse a request for lack of a setting that it has yet to learn of.
+func TestLeaderIsAskedBeforeARefusal(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		slow := aFollower(c)
+		c.Leader().Create(engine.TopicSpec{Name: "a"})
+		c.Leader().Create(engine.TopicSpec{Name: "dead", Tracked: true})
+		alter := func(patch engine.TopicPatch) {
+			c.Quorum.Stall(slow.Machine, 1500*time.Millisecond)
+			c.Leader().Do(func(n *node.Node) {
+				_, err := n.AlterTopic("a", patch)
+				require.NoError(t, err)
+			})
+		}
+		alter(engine.TopicPatch{Tracked: new(true)})
+		slow.Do(func(n *node.Node) {
+			require.NoError(t, n.Produce(engine.Message{Topic: "a", ID: "once", Payload: []byte("x")}))
+		})
+		alter(engine.TopicPatch{MaxDeliveries: new(1), DeadLetterTopic: new("dead")})
+		slow.Do(func(n *node.Node) {
+			err := n.Apply("a", inflight.Handle{}, private.Action{Op: private.OpReject})
+			require.ErrorIs(t, err, engine.ErrLeaseGone)
+		})
+	})
+}
+
+// The group's leader refuses a produce for a purged topic. The next attempt must not meet that again.
+func TestRefusedProduceMakesANodeCatchUp(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		createReplicated(c, "t")
+		slow := c.Others(c.Leader(), c.Owner("t", 0))[0]
+		c.Quorum.Stall(slow.Machine, 1500*time.Millisecond)
+		c.Leader().Do(func(n *node.Node) {
+			_, err := n.Engine.PurgeTopic("t") // this waits for no other member
+			require.NoError(t, err)
+		})
+		c.Sleep(500 * time.Millisecond)
+		require.ErrorIs(t, produceAt(slow, "t"), engine.ErrTopicChanged)
+		require.NoError(t, produceAt(slow, "t"))
+	})
+}
+
 // A member that sends heartbeats is never marked dead, so only a time limit ends these waits.
 func TestMemberThatConfirmsNothing(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
@@ -198,6 +239,20 @@ func TestStopInterruptsDelete(t *testing.T) {
 			require.ErrorIs(t, err, metastore.ErrUncertain)
 			require.Zero(t, n.State().Topics(), "the member may still accept messages for the old one")
 		})
+	})
+}
+
+func TestCloseInterruptsDelete(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		leader := c.Leader()
+		leader.Create(engine.TopicSpec{Name: "a"})
+		c.World.Net().Isolate(aFollower(c).ID)
+		leader.Go(func(n *node.Node) {
+			n.Env().Sleep(2 * time.Second)
+			require.NoError(t, n.Close())
+		})
+		took := c.Took(func() { require.ErrorIs(t, deleteAt(leader, "a"), metastore.ErrUncertain) })
+		require.Less(t, took, 5*time.Second)
 	})
 }
 
@@ -453,7 +508,7 @@ func TestCutOffNodeDeniesNoTopic(t *testing.T) {
 // C1: the topic is created and deleted elsewhere after the create has checked for such a deletion.
 func TestCreateWaitsForADeleteThatOvertakesIt(t *testing.T) {
 	var held *simcluster.Member
-	config := beforeProposals(3, func(m *simcluster.Member) error {
+	config := beforeProposals(3, func(m *simcluster.Member, _ metastore.Change) error {
 		for m == held {
 			m.Node.Env().Sleep(time.Millisecond)
 		}
