@@ -75,7 +75,8 @@ func TestFullNodeIsReadyOnlyAsLastResort(t *testing.T) {
 			m.Kill()
 		}
 		c.Sleep(10 * time.Second)
-		require.ErrorIs(t, first.Try((*node.Node).Ready), metastore.ErrNoLeader, "a full disk hides no fault")
+		err := first.Try((*node.Node).Ready)
+		require.ErrorIs(t, err, metastore.ErrNoLeader, "a full disk hides no fault")
 	})
 }
 

@@ -255,6 +255,32 @@ func TestEngineThatLagsItsReplicaConfirmsNothing(t *testing.T) {
 	})
 }
 
+// transferCounter is a store that counts the attempts to transfer its leadership.
+type transferCounter struct {
+	metastore.Replicated
+	count *int
+}
+
+func (s transferCounter) TransferLeadership() error {
+	*s.count++
+	return s.Replicated.TransferLeadership()
+}
+
+// The caller may have closed the store by the time of a second Close.
+func TestSecondCloseLeavesTheStoreAlone(t *testing.T) {
+	transfers := 0
+	count := func(_ *simcluster.Member, o *node.Options) {
+		o.Store = transferCounter{o.Store, &transfers}
+	}
+	simcluster.Run(t, simcluster.Config{Options: count}, func(c *simcluster.Cluster) {
+		c.Leader().Do(func(n *node.Node) {
+			require.NoError(t, n.Close())
+			require.ErrorIs(t, n.Node.Close(), engine.ErrClosed)
+			require.Equal(t, 1, transfers)
+		})
+	})
+}
+
 // callsDuring counts the calls that m makes while fn runs.
 func callsDuring(m *simcluster.Member, fn func()) map[wire.Op]int {
 	calls := map[wire.Op]int{}

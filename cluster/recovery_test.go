@@ -453,16 +453,6 @@ func TestStoppingNodeHandsOverItsGroups(t *testing.T) {
 	})
 }
 
-// Only the first Close has work to do.
-func TestSecondCloseWaitsForNothing(t *testing.T) {
-	withBacklog(t, func(c *simcluster.Cluster, m, _ *simcluster.Member) {
-		m.Do(func(n *node.Node) {
-			require.NoError(t, n.Close())
-			require.Zero(t, c.Took(func() { _ = n.Node.Close() }))
-		})
-	})
-}
-
 // A node repeats a failed report on its groups once a second, and waits while there is no leader.
 func TestReportsOnGroupsArePaced(t *testing.T) {
 	var reporter *simcluster.Member

@@ -154,7 +154,10 @@ func TestWhatAGroupIsMissing(t *testing.T) {
 		s.Replicas = append(s.Replicas, r)
 	}
 	require.Equal(t, []string{"c"}, describe(s).Missing, "a learner is no part of a majority")
-	s.Replicas[2].Voter, s.Settled = true, true
+	s.Replicas[2].Voter, s.Replicas[0].Current = true, false
+	require.Equal(t, []string{"a"}, describe(s).Missing, "nor is a voter that lags")
+	require.False(t, describe(s).Complete)
+	s.Replicas[0].Current, s.Settled = true, true
 	require.True(t, describe(s).Complete)
 	wanted.Converging = true
 	require.False(t, describe(s).Complete, "the metastore does not know yet")

@@ -119,7 +119,7 @@ func TestLeaderIsAskedBeforeARefusal(t *testing.T) {
 	})
 }
 
-// The group's leader refuses a produce for a purged topic. The next attempt must not meet that again.
+// The group's leader refuses a produce for a purged topic. The next attempt must succeed.
 func TestRefusedProduceMakesANodeCatchUp(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		createReplicated(c, "t")
