@@ -133,9 +133,6 @@ func (f *clusterRun) script() {
 	f.nodes[0].switchAllOn()
 	f.age()
 	f.drainAll()
-	if f.plan.Reclaim && f.unsettled() != "" {
-		f.drainUntil(f.unsettled)
-	}
 	if !f.awaitReclaimed() {
 		return
 	}

@@ -6,6 +6,7 @@ import (
 
 	"narad/engine"
 	"narad/sim"
+	"narad/sim/check"
 )
 
 // These profiles run the plans of the node and cluster profiles, with topics that delete acked
@@ -66,32 +67,49 @@ func (n *node) setDeleteAcked(name string, on bool) bool {
 	return got == responded && n.switched(err, asked)
 }
 
-// unsettled describes a second copy of a message that would keep its partition from becoming empty,
-// or returns "".
-func (f *clusterRun) unsettled() (left string) {
-	for _, n := range f.present() {
-		left = cmp.Or(left, n.check.Unsettled())
+// firstOf returns the first description that a present node's checker gives, or "".
+func (r *run) firstOf(describe func(*check.Node) string) (first string) {
+	nodes := r.nodes
+	if r.cluster != nil {
+		nodes = r.cluster.present()
 	}
-	return left
+	for _, n := range nodes {
+		first = cmp.Or(first, describe(n.check))
+	}
+	return first
+}
+
+// unsettled describes a record that would keep its partition from becoming empty, or returns "".
+func (r *run) unsettled() string { return r.firstOf((*check.Node).Unsettled) }
+
+// drainAgain acks the records that a drain has left. On timeout it fails the run and returns false.
+func (r *run) drainAgain() bool {
+	if r.cluster != nil {
+		r.cluster.drainUntil(r.unsettled)
+		return true
+	}
+	r.drained = false
+	return r.drain()
 }
 
 // awaitReclaimed waits until the drained topics are empty. On timeout it fails the run and returns
 // false.
+//
+// Only acked records have to go (RCL-02). A commit that no drain waits for may end at any time,
+// such as a second copy or a deleted parent's last batch, so its records are acked here.
 func (r *run) awaitReclaimed() bool {
-	drained := r.e.Now()
-	for end := drained.Add(reclaimLimit); r.plan.Reclaim; r.e.Sleep(time.Second) {
-		left := ""
-		nodes := r.nodes
-		if r.cluster != nil {
-			nodes = r.cluster.present()
+	for drained := r.e.Now(); r.plan.Reclaim; r.e.Sleep(time.Second) {
+		if r.unsettled() != "" {
+			if !r.drainAgain() {
+				return false
+			}
+			drained = r.e.Now()
 		}
-		for _, n := range nodes {
-			left = cmp.Or(left, n.check.Unreclaimed(drained))
-		}
+		left := r.firstOf(func(n *check.Node) string { return n.Unreclaimed(drained) })
 		if left == "" {
 			break
 		}
-		if r.e.Now() > end {
+		if r.e.Now() > drained.Add(reclaimLimit) {
 			r.fail("RCL-02", "%v after everything was acked, %s", reclaimLimit, left)
 			return false
 		}
