@@ -10,6 +10,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/internal/dispatch"
 	"narad/internal/statefile"
 	"narad/internal/topicdir"
 	"narad/sim"
@@ -118,6 +119,41 @@ func TestDeletionAfterARollbackQuarantines(t *testing.T) {
 		c.Sleep(5 * time.Second)
 		require.Len(t, simcluster.EventsOf[event.DirectoryKept](m), 1)
 	})
+}
+
+// AVL-16: a quarantine ends when the topic returns, so a later deletion discards its messages.
+func TestDeletionAfterAQuarantineDiscards(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		without := c.Quorum.State()
+		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 1})
+		with := c.Quorum.State()
+		m := c.Owner("a", 0)
+		m.Produce("a", 0, "stored")
+		c.Await("the commit", time.Minute, func() bool { return backlogOf(m) == 0 })
+
+		recoverFrom(c, without, func() {})
+		c.Await("the quarantine", time.Minute, func() bool {
+			return len(simcluster.EventsOf[event.DirectoryKept](m)) > 0
+		})
+		recoverFrom(c, with, func() {})
+		m.AwaitReady()
+		m.Produce("a", 0, "stored too")
+		c.Await("the topic's return", time.Minute, func() bool { return backlogOf(m) == 0 })
+
+		isLog := func(path string) bool { return strings.HasSuffix(path, ".log") }
+		m.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: isLog})
+		m.Produce("a", 0, "undispatched")
+		require.NoError(t, deleteAt(m, "a"))
+		c.Await("the discard", time.Minute, func() bool {
+			return len(simcluster.EventsOf[dispatch.RecordDiscarded](m)) > 0
+		})
+		m.Do(func(n *node.Node) { require.Empty(t, n.Degraded()) })
+	})
+}
+
+func backlogOf(m *simcluster.Member) (count int64) {
+	m.Do(func(n *node.Node) { count = n.Engine.Backlog() })
+	return count
 }
 
 // INV-32: a read error must not make a purged directory look like one from a rollback.

@@ -320,11 +320,11 @@ func (t *Tree) Tidy(name string, addressed Addressed) error {
 	case t.mustKeep(name, r, addressed):
 		err = t.quarantineDir(name, r.id)
 	default:
-		t.Identified(name)
+		t.identified(name)
 		return t.MarkStale(name, r.id)
 	}
 	if err == nil {
-		t.Identified(name)
+		t.identified(name)
 	}
 	return err
 }

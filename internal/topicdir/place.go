@@ -221,7 +221,7 @@ func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
 		if err := t.Tidy(info.Name, allAddressed); err != nil {
 			return false, err
 		}
-		return true, t.Place(info, from)
+		return true, t.unquarantine(info, from)
 	}
 	return false, nil
 }

@@ -11,6 +11,7 @@ import (
 	"narad/engine/event"
 	"narad/env/vfs"
 	"narad/internal/base"
+	"narad/internal/metastore"
 )
 
 // QuarantinedDir describes a directory in topics/ that is retained for an operator to inspect.
@@ -68,6 +69,36 @@ func (t *Tree) IsQuarantined(id base.Incarnation) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.quarantined[id]
+}
+
+// InPlace records that topics/NAME belongs to its topic. That ends the incarnation's quarantine,
+// which would otherwise keep its undispatched messages even after a deletion.
+func (t *Tree) InPlace(info metastore.Topic) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.quarantined, info.ID)
+	delete(t.quarantinedNames, info.Name)
+	for _, name := range namesOf(info.Name, info.ID) {
+		delete(t.unidentified, name)
+	}
+}
+
+// namesOf returns all the names that an incarnation's directory can have.
+func namesOf(topic string, id base.Incarnation) [4]string {
+	next := topic + nextMark + string(id)
+	kept := quarantineMark + string(id)
+	return [...]string{topic, topic + kept, next, next + kept}
+}
+
+// unquarantine renames a quarantined directory into place. A call that fails may have renamed it
+// (vfs D6), so until [Tree.InPlace] it is reported under either name if its topic is deleted.
+func (t *Tree) unquarantine(info metastore.Topic, from string) error {
+	t.mu.Lock()
+	if t.quarantinedNames[from] {
+		t.quarantinedNames[info.Name] = true
+	}
+	t.mu.Unlock()
+	return t.Place(info, from)
 }
 
 // isReported reports whether this process has quarantined topics/name.
@@ -171,8 +202,8 @@ func (t *Tree) Unidentified(name string) {
 	t.postpone(name, func(id base.Incarnation) bool { return id != "" })
 }
 
-// Identified records that topics/name belongs to its topic, or is gone.
-func (t *Tree) Identified(name string) {
+// identified records that topics/name has been examined, or is gone.
+func (t *Tree) identified(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.unidentified, name)
@@ -206,10 +237,10 @@ func (t *Tree) MayQuarantine(topic string, id base.Incarnation) bool {
 	if t.quarantined[id] {
 		return true
 	}
-
-	// These are all the names that the incarnation's directory can have.
-	next := topic + nextMark + string(id)
-	kept := quarantineMark + string(id)
-	return t.unidentified[topic] != nil || t.unidentified[topic+kept] != nil ||
-		t.unidentified[next] != nil || t.unidentified[next+kept] != nil
+	for _, name := range namesOf(topic, id) {
+		if t.unidentified[name] != nil {
+			return true
+		}
+	}
+	return false
 }

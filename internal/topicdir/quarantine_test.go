@@ -68,7 +68,23 @@ func TestUnidentifiedUnderAnyOfItsNames(t *testing.T) {
 		f := newFixture(t)
 		f.Unidentified(name)
 		require.True(t, f.MayQuarantine("t", oldID), name)
-		f.Identified(name)
+		f.InPlace(f.create("t", oldID))
 		require.False(t, f.MayQuarantine("t", oldID), name)
 	}
+}
+
+// A topic is deleted after its quarantined directory got its name back, but before that was
+// durable. Its messages are kept, so the operator must be told.
+func TestInterruptedReturnIsReported(t *testing.T) {
+	kept := "t" + quarantineMark + string(oldID)
+	f := newFixture(t, owned(kept, oldID), kept+"/p00000/log")
+	info := f.create("t", oldID)
+	require.NoError(t, f.Clear(NoneAddressed))
+	f.fail("sync "+Name, syscall.EIO)
+	require.Error(t, f.Provide(info))
+	require.True(t, f.has("t/p00000/log"))
+
+	require.NoError(t, f.opts.Store.Delete("t", oldID))
+	require.True(t, f.MayQuarantine("t", oldID))
+	require.Len(t, f.Quarantined(), 1)
 }

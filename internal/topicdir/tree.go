@@ -57,8 +57,8 @@ type Tree struct {
 	inDoubt map[base.Incarnation]map[int32]Holding
 
 	mu sync.Mutex // guards the fields below
-	// quarantined holds the incarnations, unknown to the metastore, whose directories are
-	// quarantined.
+	// quarantined holds the incarnations whose directories are quarantined. The metastore may have
+	// one again, and it then stays here until [Tree.InPlace].
 	quarantined      map[base.Incarnation]bool
 	quarantinedNames map[string]bool  // in topics/
 	extra            []QuarantinedDir // partitions that the metastore does not know
