@@ -194,7 +194,9 @@ func (r *replica) applyState(log *segment.Log, s *appliedState, x entry) (err er
 	case entryAcks:
 		return r.applyAcks(log, s, x)
 	case entryOldest:
-		if x.offset <= log.Oldest() {
+		// A failed removal raises Oldest too, but leaves files. Only a leader has tasks that retry
+		// it, and that this call might have to wait for.
+		if leads := r.tenure.Load() != nil; leads && x.offset <= log.Oldest() {
 			return nil
 		}
 		_, err := log.RemoveBelow(x.offset)

@@ -289,6 +289,17 @@ func TestReplicaFaultsInFillFromAShorterCopy(t *testing.T) {
 	}, (*laggard).fill)
 }
 
+// RET-05: a removal that has failed is completed when its entry is applied again.
+func TestReplicaFaultsInRemoval(t *testing.T) {
+	sweepReplica(t, nil, func(n *laggard) error {
+		if err := n.apply(n.entries[n.missed:]...); err != nil {
+			return err
+		}
+		end := n.c.leader.partition().replica.tenure.Load().next
+		return n.apply(n.partition().replica.entry(entryOldest, end).encode(0))
+	})
+}
+
 func TestReplicaFaultsInTrim(t *testing.T) {
 	sweepReplica(t, withExpiredSource, func(n *laggard) error { return n.group().Trim(n.fetch) })
 }

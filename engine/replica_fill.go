@@ -308,19 +308,12 @@ func emptyReplica(dir vfs.Dir, keep bool) error {
 		return nil
 	}
 	if keep {
-		if err := vfs.MakeDir(dir, discardedDir); err != nil {
+		if files, err = moveAside(dir, files); err != nil {
 			return err
 		}
 	}
-	for _, f := range files {
-		to := discardedDir + "/" + f.Name
-		switch _, err = dir.Stat(to); {
-		case !keep, err == nil:
-			err = dir.Remove(f.Name)
-		case errors.Is(err, fs.ErrNotExist):
-			err = dir.Rename(f.Name, to)
-		}
-		if err != nil {
+	for _, f := range files { // last, so that no rename follows an unsynced removal (INV-38)
+		if err := dir.Remove(f.Name); err != nil {
 			return err
 		}
 	}
@@ -334,6 +327,26 @@ func emptyReplica(dir vfs.Dir, keep bool) error {
 		}
 	}
 	return dir.Sync()
+}
+
+// moveAside moves files to discardedDir, without a sync. It returns those whose name is taken.
+func moveAside(dir vfs.Dir, files []vfs.Info) (left []vfs.Info, _ error) {
+	if err := vfs.MakeDir(dir, discardedDir); err != nil {
+		return nil, err
+	}
+	for _, f := range files {
+		to := discardedDir + "/" + f.Name
+		_, err := dir.Stat(to)
+		if err == nil {
+			left = append(left, f)
+		} else if errors.Is(err, fs.ErrNotExist) {
+			err = dir.Rename(f.Name, to)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return left, nil
 }
 
 // checkPlaced fails unless the engine holds all the directories that the group has on this volume.

@@ -602,6 +602,29 @@ func TestFollowersRemoveWhatTheLeaderHas(t *testing.T) {
 	}
 }
 
+// RET-05: only a leader runs the reclaimer, so the next term must complete its failed removal.
+func TestFormerLeaderCompletesItsRemoval(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.leader
+		hasOldSegment := func() (found bool) {
+			walk(n.m.Disk(), func(name string, _ int64) {
+				found = found || strings.HasSuffix(name, "/00000000000000000000.log")
+			})
+			return found
+		}
+		c.topic(TopicSpec{Name: "t", DeleteAcked: true})
+		n.produce("t", "a", "b")
+		c.drain("t")
+		n.m.AimFault(sim.FailEIO, sim.OpRemove, named(".log"))
+		c.await("the removal fails", func() bool { return n.m.Armed() == 0 })
+		c.await("a follower removes it", func() bool { return c.nodes[2].files("t").oldest == 2 })
+		require.True(t, hasOldSegment())
+
+		c.elect(2)
+		c.await("the segment goes", func() bool { return !hasOldSegment() })
+	})
+}
+
 func TestTrimRemovesOnlyWhatTheSourceHas(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		n := c.nodes[2]
@@ -856,6 +879,39 @@ func TestFailedStatRemovesNoDiscardedFile(t *testing.T) {
 			require.NoError(t, emptyReplica(dir, true))
 			_, err = dir.Stat(kept)
 			require.NoError(t, err)
+		})
+	})
+}
+
+// INV-38: a discard that finds some names taken renames nothing after an unsynced removal.
+func TestDiscardRemovesDuplicatesLast(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[1]
+		n.call(func(e *core) {
+			require.NoError(t, e.root.Mkdir("copy"))
+			dir, err := e.root.OpenDir("copy")
+			require.NoError(t, err)
+			defer dir.Close()
+			require.NoError(t, vfs.ReplaceFile(dir, "b", []byte("older")))
+			require.NoError(t, emptyReplica(dir, true))
+			for _, name := range []string{"a", "b", "c"} {
+				require.NoError(t, vfs.ReplaceFile(dir, name, []byte("newer")))
+			}
+
+			var early []sim.Unsynced
+			n.m.OnUnsynced = func(u sim.Unsynced) {
+				if u.Op == sim.OpRemove && strings.Contains(u.Path, "copy/") {
+					early = append(early, u)
+				}
+			}
+			require.NoError(t, emptyReplica(dir, true))
+			require.Empty(t, early)
+			left, err := dir.List()
+			require.NoError(t, err)
+			require.Len(t, left, 1)
+			kept, err := vfs.ReadFile(dir, discardedDir+"/b", mib)
+			require.NoError(t, err)
+			require.Equal(t, "older", string(kept))
 		})
 	})
 }
