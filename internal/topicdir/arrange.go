@@ -84,15 +84,15 @@ func (t *Tree) Arrange(info metastore.Topic, placement metastore.Placement) erro
 		for p, a := range placement.All() {
 			failed = errors.Join(failed, t.arrangePartition(&r, info.ID, p, a))
 		}
-		// A retry needs the old list, which alone shows that a replica may be lost or ahead.
-		if failed != nil && info.Replicated() && t.hasRestoredList(info.ID) {
-			return failed
-		}
 
 		// The directories must be durable before the list names them, or a crash would leave a
 		// partition that is listed but missing, and so counts as lost.
 		if err := dir.Sync(); err != nil {
 			return err
+		}
+		// A retry needs the old list, which alone shows that a replica may be lost or ahead.
+		if failed != nil && info.Replicated() && t.hasRestoredList(info.ID) {
+			return failed
 		}
 		if err := t.writeList(info, placement.Len(), r.held); err != nil {
 			t.inDoubt[info.ID] = r.held

@@ -189,6 +189,19 @@ func arranging(t *testing.T, g metastore.Group, all ...metastore.Assignment) fun
 	}
 }
 
+// INV-38: one replica's failure keeps a restored volume's list, but the others' changes are synced.
+func TestPartlyArrangedReplicasAreDurable(t *testing.T) {
+	ours := owned("t", newID)
+	f := newFixture(t, ours, "t/p00000/", "t/p00001/log")
+	joined("earlier", 0, 1)(f)
+	f.medium.SyncAll()
+	f.fail("remove topics/t/p00000", syscall.EIO)
+	seated, left := metastore.Assignment{Group: 1}, metastore.Assignment{Group: 2}
+	require.ErrorIs(t, arranging(t, metastore.Group{Lineage: 1}, seated, left)(f), syscall.EIO)
+	want := []string{ours, "t/p00000/", "t/p00001.old-0/log", "list t[0 1]"}
+	require.ElementsMatch(t, want, contents(t, f.medium.Durable()))
+}
+
 // Each file call of each operation fails in turn. The operation reports that or succeeds anyway,
 // and one retry leaves the same durable tree as if nothing had failed.
 func TestEveryCallFails(t *testing.T) {
