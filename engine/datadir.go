@@ -160,7 +160,8 @@ func (p *partition) checkEnd(dir vfs.Dir, hw int64) error {
 	return checkLogEnd(dir, p.path(), hw, end)
 }
 
-// markClean durably records that everything is on disk, along with the end of each log.
+// markClean durably records that everything is on disk, along with the end of each log. A failed
+// WAL may have a refused write beyond its end, which the next start treats as after a crash.
 func (e *core) markClean() error {
 	spillEnds, err := e.dispatcher.SpillEnds()
 	if err != nil {

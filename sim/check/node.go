@@ -189,6 +189,23 @@ func (n *Node) Listen() func(engine.Event) {
 	}
 }
 
+// ListenCoarse replaces Listen for a run that only clients check. The checks of a graceful stop
+// still apply, and must know whether the WAL has failed: it then leaves its refused write to the
+// next start (WAL-11).
+func (n *Node) ListenCoarse() func(engine.Event) {
+	run := n.run
+	n.tail.latched = false
+	return func(v engine.Event) {
+		if n.World.Logging() {
+			n.World.Logf("%T %+v", v, v)
+		}
+		inWAL, _ := v.(event.WAL)
+		if _, failed := inWAL.Event.(wal.Failed); failed && run == n.run {
+			n.tail.latched = true
+		}
+	}
+}
+
 // forgetWaiters resets the queues of parked requests.
 func (n *Node) forgetWaiters() {
 	n.waiters, n.topics = map[topicKey]*waitShadow{}, nil

@@ -6,6 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
+	"narad/sim"
+	"narad/sim/disk"
 	"narad/wal"
 )
 
@@ -77,4 +80,30 @@ func TestCheckpointPassesDamage(t *testing.T) {
 		require.Equal(t, c.legal, err == nil, "%s: %v", name, err)
 		require.Error(t, s.see(wal.CheckpointStored{Seq: 6}, 0), "%s: record 5 is whole", name)
 	}
+}
+
+// INV-10, WAL-11: a graceful stop leaves an unsynced write only in a WAL that failed in that run.
+func TestStopWithCoarseEvents(t *testing.T) {
+	failure := log(wal.Failed{Err: errors.New("EIO")})
+	stop := func(runs ...[]engine.Event) error {
+		return watched(t, func(_ *sim.World, n *Node, _ func(...engine.Event)) {
+			dir, err := disk.FS(n.Machine.Disk()).OpenRoot(ingressPath, true)
+			require.NoError(t, err)
+			file, err := dir.Create("00000000000000000001.wal")
+			require.NoError(t, err)
+			n.Machine.Disk().SyncAll()
+			_, err = file.WriteAt([]byte("refused"), 0)
+			require.NoError(t, err)
+			for _, events := range runs {
+				listen := n.ListenCoarse()
+				for _, v := range events {
+					listen(v)
+				}
+			}
+			n.checkWALClosed()
+		})
+	}
+	require.NoError(t, stop([]engine.Event{failure}))
+	require.ErrorContains(t, stop([]engine.Event{log(wal.BatchSynced{})}), "INV-10")
+	require.ErrorContains(t, stop([]engine.Event{failure}, nil), "INV-10")
 }

@@ -278,11 +278,7 @@ func (n *node) options(e *env.Env) engine.Options {
 		o.Metastore = n.store
 	}
 	if n.blackBox {
-		o.Listener = func(v engine.Event) {
-			if n.run.w.Logging() {
-				n.run.w.Logf("%T %+v", v, v)
-			}
-		}
+		o.Listener = n.check.ListenCoarse()
 		o.Coarse = true
 		o.Counters = &tally{}
 	} else {
