@@ -388,6 +388,32 @@ func TestCommitAtALaggingOwnerDuringAMove(t *testing.T) {
 	})
 }
 
+// A freeze ends soon, so the sender must keep the records in order and not reroute them.
+func TestCommitToAFrozenPartitionIsPutOff(t *testing.T) {
+	withCommits(t, 1, func(s commitScenario) {
+		frozen := false
+		s.sender.Machine.Hold = func(point string) time.Duration {
+			if point != "move: copy complete, flip not proposed" {
+				return 0
+			}
+			frozen = true
+			return time.Second
+		}
+		s.sender.Do(func(n *node.Node) {
+			at := metastore.PartitionEpoch{Topic: "t", Incarnation: s.topic.ID, Epoch: 1}
+			require.NoError(t, n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
+				return metastore.SetTarget(at, s.sender.ID), nil
+			}))
+		})
+		s.Await("the freeze", time.Minute, func() bool { return frozen })
+		s.sender.Do(func(n *node.Node) {
+			at := dispatch.Address{Topic: "t", Incarnation: s.topic.ID}
+			_, err := cluster.CommitSenderOf(n.Node).Send(routing.Commit{At: at})
+			require.ErrorIs(t, err, dispatch.ErrLater)
+		})
+	})
+}
+
 // An owner may forget what it has stored only if every member that could resend it has reported.
 func TestEverySenderMustReport(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {

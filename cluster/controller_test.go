@@ -538,6 +538,44 @@ func TestRemovedMemberJoinsWithANewVolume(t *testing.T) {
 	})
 }
 
+// A removed member stays listed only while the operator must keep that very server running.
+func TestWhichRemovedMembersAreListed(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		for _, id := range []string{"a", "b", "c", "d"} { // a is this node
+			edit(t, raft, id, func(m *metastore.Member) { m.Removed, m.Dead = true, id == "c" })
+		}
+		raft.servers[3].Volume = "new"
+		n.calls = rpc.New(rpc.Options{Env: n.env})
+		views := n.Members()
+		n.calls = nil
+		require.Len(t, views, 1)
+		require.Equal(t, "b", views[0].ID)
+		require.True(t, views[0].Draining)
+	})
+}
+
+// Statistics do not guess an owner, or the age of a message that is not known to be waiting.
+func TestStatsLeaveOutWhatIsUnknown(t *testing.T) {
+	withLeader(t, func(n *Node, _ *fixedRaft) {
+		ownerless := n.statsAt("", wire.StatsRequest{Partitions: []int32{0}})
+		require.Equal(t, OwnerUnassigned, ownerless.Partitions[0].Missing)
+
+		_, err := n.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+		require.NoError(t, err)
+		require.NoError(t, n.Produce(engine.Message{Topic: "t", Payload: []byte("x")}))
+		n.env.Sleep(5 * time.Second)
+		age := func(known bool, first, end int64) int64 {
+			v := private.PartitionView{Committed: first - 1, HighWatermark: end}
+			v.ConsumerKnown = known
+			return n.oldestAgeMs("t", &PartitionStats{PartitionView: v})
+		}
+		require.InDelta(t, 5000, age(true, 0, 1), 500)
+		require.Zero(t, age(false, 0, 1), "it may have been acked")
+		require.Zero(t, age(true, 0, 0), "it came after the view")
+		require.Zero(t, age(true, 1, 2), "it cannot be read")
+	})
+}
+
 // A node answers only for the member record of its own volume. It leaves once it owns nothing.
 func TestWhenANodeIsLeaving(t *testing.T) {
 	withLeader(t, func(n *Node, raft *fixedRaft) {

@@ -108,6 +108,7 @@ func TestSpilledMessagesDegradeANode(t *testing.T) {
 		sender.Produce("t", 0, "x")
 		c.Sleep(10 * time.Second)
 		sender.Do(func(n *node.Node) { require.Equal(t, []string{"messages_parked"}, n.Degraded()) })
+		sender.Do(func(n *node.Node) { require.Empty(t, n.Status().Awaits, "none has an ID") })
 		owner.Start()
 		c.Sleep(30 * time.Second)
 		sender.Do(func(n *node.Node) { require.Empty(t, n.Degraded()) })

@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"io/fs"
+	"strings"
 	"testing"
 	"time"
 
@@ -83,6 +84,11 @@ func TestDeadMarksLeaveAMajority(t *testing.T) {
 		others := c.Others(leader)
 		require.False(t, memberRecord(c, others[0]).Dead && memberRecord(c, others[1]).Dead)
 		require.Len(t, simcluster.EventsOf[cluster.VerdictRefused](leader), 1)
+		leader.Do(func(n *node.Node) {
+			require.True(t, n.Status().VerdictRefused)
+			require.NoError(t, n.Store().TransferLeadership())
+			require.False(t, n.Status().VerdictRefused, "only a leader has a verdict")
+		})
 	})
 }
 
@@ -202,6 +208,27 @@ func TestReportsForOperators(t *testing.T) {
 			require.Equal(t, v.ID == down.ID, v.StatusErr != nil)
 			require.Equal(t, v.ID == down.ID, v.Silence > cluster.DeadAfter)
 		}
+	})
+}
+
+func TestStatsOfAnUnreadablePartition(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 1}, func(c *simcluster.Cluster) {
+		m := c.Members[0]
+		m.Create(engine.TopicSpec{Name: "a", Partitions: 1})
+		m.Produce("a", 0, "stored")
+		m.Stop()
+		isLog := func(path string) bool { return strings.Contains(path, "a/p00000/0") }
+		m.Start()
+		m.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: isLog})
+		m.AwaitReady()
+		m.Produce("a", 0, "spilled")
+		c.Sleep(10 * time.Second)
+		m.Do(func(n *node.Node) {
+			s, err := n.TopicStats("a", 0)
+			require.NoError(t, err)
+			require.Equal(t, cluster.OwnerUnknown, s.Partitions[0].Missing)
+			require.EqualValues(t, 1, s.Partitions[0].SpilledMessages)
+		})
 	})
 }
 

@@ -296,6 +296,28 @@ func TestFailureIsReportedUntilTheMoveRecovers(t *testing.T) {
 	require.False(t, reported("c", 1, 0), "the partition no longer has to move")
 }
 
+func TestFailureEndsWhenThePartitionHasMoved(t *testing.T) {
+	p := newPlanning(t, 1)
+	p.edit("a", draining)
+	p.failAt("b")
+	apply(t, p, metastore.CancelMove(p.at(0)))
+	p.move("c", 0)
+	apply(t, p, metastore.Flip(p.at(0)))
+	p.round(time.Second, nil)
+	require.Empty(t, p.tracker.stuckMoves(p.State()))
+}
+
+func TestFullTargetIsAvoidedUntilTheCopyFits(t *testing.T) {
+	p := newPlanning(t, 1)
+	p.move("b", 0)
+	for _, room := range []int64{10, 99, 100} {
+		reports := failing("b", 0)
+		reports["b"].Work.Moves[0].Total, reports["b"].MoveRoom = 100, room
+		p.round(time.Second, reports)
+		require.Equal(t, room < 100, p.tracker.history(p.at(0), "b").retryAt > p.tracker.now, room)
+	}
+}
+
 func TestMoveIsCancelledOnlyForABetterTarget(t *testing.T) {
 	p := newPlanning(t, 1)
 	p.edit("a", draining)

@@ -9,9 +9,11 @@ import (
 	"narad/cluster"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/inflight"
 	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
+	"narad/sim"
 	"narad/sim/simcluster"
 )
 
@@ -52,6 +54,11 @@ func TestReceiptsAndCountsReachEveryOwner(t *testing.T) {
 			_, err = n.Count("plain")
 			require.ErrorIs(t, err, engine.ErrNotDurable)
 		})
+		fake(c.Owner("t", 1), wire.OpCount, &wire.Copied{Count: 100}, nil)
+		front.Do(func(n *node.Node) {
+			counts, _ := n.Count("t")
+			require.Equal(t, engine.Counts{NotVisible: 2}, counts, "a truncated reply is left out")
+		})
 		require.Equal(t, make([]error, 3), deleteReceipts(front, rs...))
 		for _, err := range deleteReceipts(front, rs...) {
 			require.ErrorIs(t, err, engine.ErrMessageGone)
@@ -63,6 +70,32 @@ func TestReceiptsAndCountsReachEveryOwner(t *testing.T) {
 		require.ErrorIs(t, errs[1], private.ErrOwnerSilent)
 		require.ErrorIs(t, errs[2], engine.ErrUnavailable)
 		require.NotErrorIs(t, errs[2], private.ErrOwnerSilent)
+	})
+}
+
+// C3: only a request that seems stale waits for the metastore, and a plain extension needs no
+// setting that a node could have missed.
+func TestValidRequestsDoNotCatchUp(t *testing.T) {
+	withReceipts(t, func(c *simcluster.Cluster, rs []private.Receipt) {
+		front := aFollower(c)
+		hang := sim.Range{Min: time.Minute, Max: time.Minute}
+		front.Machine.SetLatency(sim.Latency{Stalls: 1_000_000, Stall: hang})
+		c.Leader().Create(engine.TopicSpec{Name: "stuck", Partitions: 3})
+		c.Leader().Create(engine.TopicSpec{Name: "u", Partitions: 3})
+		away := func(topic string) (p int32) {
+			for c.Owner(topic, p) == front {
+				p++
+			}
+			return p
+		}
+		require.Less(t, c.Took(func() {
+			require.NoError(t, deleteReceipts(front, rs[away("t")])[0])
+			front.Do(func(n *node.Node) {
+				err := n.Extend("u", inflight.Handle{Partition: away("u")})
+				require.ErrorIs(t, err, engine.ErrLeaseGone)
+			})
+		}), time.Second)
+		front.Kill()
 	})
 }
 

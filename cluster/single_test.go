@@ -97,6 +97,8 @@ func TestSingleNodeIgnoresMembers(t *testing.T) {
 	require.Empty(t, stats.Partitions[0].Missing)
 	require.ErrorIs(t, n.AckBatch("t", []inflight.Handle{{}}, private.OpAck)[0], engine.ErrLeaseGone)
 	require.ErrorIs(t, n.Ack("t", inflight.Handle{}), engine.ErrLeaseGone)
+	_, err = n.SetDeliveryPaused("t", true)
+	require.NoError(t, err)
 	require.NoError(t, n.DeleteTopic("t"))
 	require.ErrorIs(t, n.DeleteTopic("t"), engine.ErrTopicNotFound)
 	_, err = n.PurgeTopic("t")
@@ -108,6 +110,33 @@ func TestSingleNodeIgnoresMembers(t *testing.T) {
 	replicated.Replicas = 3
 	require.NoError(t, n.Metastore().Create(replicated))
 	require.Empty(t, n.Groups())
+
+	durable, err := n.CreateTopic(engine.TopicSpec{Name: "d", DurableLeases: true})
+	require.NoError(t, err)
+	del := []private.ReceiptAction{{Receipt: private.Receipt{Incarnation: durable.ID}, Delete: true}}
+	require.ErrorIs(t, n.ApplyReceipts("d", del)[0], engine.ErrMessageGone)
+}
+
+// A member that goes on alone has nobody to wait for, and nobody to send its producers to.
+func TestSingleNodeNeitherFormsNorLeaves(t *testing.T) {
+	alone := false
+	config := simcluster.Config{Nodes: 1, Options: func(_ *simcluster.Member, o *node.Options) {
+		if alone {
+			o.Net, o.Expected = nil, 3
+		}
+	}}
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
+		m := c.Members[0]
+		m.Kill()
+		alone = true
+		m.Start()
+		c.Leader()
+		require.Less(t, c.Took(func() { m.Create(engine.TopicSpec{Name: "t"}) }), time.Second)
+		m.Do(func(n *node.Node) {
+			editRecord(t, n, n.ID(), func(m *metastore.Member) { m.Draining = true })
+		})
+		require.NoError(t, produceAt(m, "t"))
+	})
 }
 
 func TestStalledSingleNodeRefusesConsumes(t *testing.T) {

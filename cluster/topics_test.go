@@ -150,6 +150,36 @@ func TestMemberThatConfirmsNothing(t *testing.T) {
 	})
 }
 
+// A node may be unable to reach its own address, as behind a NAT.
+func TestNodeDoesNotCallItself(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := c.Leader()
+		m.Create(engine.TopicSpec{Name: "a", Partitions: 3})
+		fake(m, wire.OpFollow, nil, wire.Errorf(wire.Failed, "called"))
+		fake(m, wire.OpStatus, nil, wire.Errorf(wire.Failed, "called"))
+		m.Do(func(n *node.Node) {
+			_, err := n.SetDeliveryPaused("a", true)
+			require.NoError(t, err)
+			_, err = n.StatusOf(n.ID())
+			require.NoError(t, err)
+		})
+	})
+}
+
+func TestStopInterruptsAPause(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := c.Leader()
+		m.Create(engine.TopicSpec{Name: "a", Partitions: 3})
+		fake(aFollower(c), wire.OpFollow, nil, wire.Errorf(wire.Unavailable, "behind"))
+		m.Go(func(n *node.Node) {
+			_, err := n.SetDeliveryPaused("a", true)
+			require.ErrorIs(t, err, metastore.ErrUncertain)
+		})
+		c.Sleep(time.Second)
+		require.Less(t, c.Took(m.Stop), 2*time.Second)
+	})
+}
+
 func TestFirstTopicDoesNotNeedEveryInitialMember(t *testing.T) {
 	expectsMore := func(_ *simcluster.Member, o *node.Options) { o.Expected = 4 }
 	simcluster.Run(t, simcluster.Config{Options: expectsMore}, func(c *simcluster.Cluster) {
@@ -476,7 +506,18 @@ func TestFirstReplicatedTopicDoesNotNeedAnElection(t *testing.T) {
 		}
 		spec := engine.TopicSpec{Name: "a"}
 		spec.Replicas = 3
-		require.Less(t, c.Took(func() { c.Leader().Create(spec) }), 10*time.Second)
+		var took []time.Duration
+		create := func(n *node.Node) {
+			took = append(took, c.Took(func() { _, _ = n.CreateTopic(spec) }))
+		}
+		rival := aFollower(c).Go(create)
+		c.Leader().Do(create)
+		rival()
+		require.Less(t, took[0], time.Second, "only the create that founds the groups waits")
+		require.Less(t, took[1], 10*time.Second)
+		require.Equal(t, 1, c.Quorum.State().Topics())
+		spec.Name = "b"
+		require.Less(t, c.Took(func() { c.Leader().Create(spec) }), time.Second)
 	})
 }
 

@@ -2,6 +2,7 @@ package consume_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -263,6 +264,60 @@ func TestOlderOwner(t *testing.T) {
 		s.ask(s.b2, 0, 10).gets(1)
 		s.Len(*refused, 3, "the memory has ended")
 	})
+}
+
+// CON-43, CON-44: a request without optional fields has nothing to drop.
+func TestRefusedPlainProbeIsNotRepeated(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		fake(s.b1, wire.OpConsume, nil, wire.ErrTrailing)
+		s.ask(s.a1, 0, 1).wait()
+		s.Equal(1, s.calls[wire.OpConsume])
+	})
+}
+
+// CON-18
+func TestOnlyOwnerReportsItsRefusal(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(0, 1)
+		s.b1.Stop()
+		s.b1.Start()
+		isLog := func(path string) bool { return strings.Contains(path, "t/p00000/0") }
+		s.b1.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: isLog})
+		s.b1.AwaitReady()
+		s.ask(s.b1, 0, 1).fails(engine.ErrRefused)
+	})
+}
+
+// A pinned request waits for its node's engine to apply a move or a deletion that the node knows.
+func TestPinnedRequestWaitsForItsOwnEngine(t *testing.T) {
+	for _, want := range []error{nil, engine.ErrTopicNotFound} {
+		run(t, 1, func(s *stage) {
+			s.store(0, 1)
+			s.a2.Create(engine.TopicSpec{Name: "other", Partitions: 4})
+			remove := func(name string) { s.a2.Go(func(n *node.Node) { _ = n.DeleteTopic(name) }) }
+			s.a1.Machine.Hold = func(point string) time.Duration {
+				switch point {
+				case "move: copy complete, flip not proposed":
+					remove("other")
+					return 10 * hop
+				case "engine: topic retired, directory in place":
+					return time.Second
+				}
+				return 0
+			}
+			if want == nil {
+				s.move(s.a1)
+			} else {
+				remove("other")
+				s.Sleep(10 * hop)
+				remove("t")
+				s.Sleep(10 * hop)
+			}
+			_, err := s.replay(s.a1, 0)
+			s.ErrorIs(err, want)
+			s.Zero(s.calls[wire.OpReplay])
+		})
+	}
 }
 
 // TOK-38

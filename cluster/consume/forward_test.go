@@ -58,6 +58,11 @@ func TestForwardedBatchKeepsWhatFits(t *testing.T) {
 		firstThree := func(d *engine.Delivery) bool { return d.Offset < 3 }
 		s.startFitting(s.a1, &private.ConsumeRequest{}, 10, firstThree).gets(3)
 		s.Equal(3, s.leases())
+
+		seen := 0
+		count := func(*engine.Delivery) bool { seen++; return true }
+		s.startFitting(s.b1, &private.ConsumeRequest{}, 1, count).gets(1)
+		s.Equal(1, seen, "the caller counts the size of a lone message too")
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/internal/waitqueue"
+	"narad/sim/simcluster"
 )
 
 // These tests script the token protocol on real nodes. "Rule X" labels a rule of the protocol
@@ -169,6 +170,42 @@ func TestSharing(t *testing.T) {
 	})
 }
 
+// TOK-24, TOK-25, Q-30: a registration is shared only within its window, and covers only the
+// consumers that are parked.
+func TestRegistrationsThatAreNotShared(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		free := s.addMessages(0, 1)
+		first := s.ask(s.a1, time.Second, 1)
+		s.Sleep(4 * hop)
+		free(1)
+		first.gets(1)
+		s.park(s.a1).Cancel()
+		s.Zero(atHome(s.a1, consume.ShareRefused), "a spent token is not there to share")
+
+		s.Sleep(consume.ShareWindow)
+		s.a1.Events = nil
+		clear(s.calls)
+		s.ask(s.a1, time.Second, 1).fails(engine.ErrEmpty)
+		steps := simcluster.EventsOf[consume.Event](s.a1)
+		s.Len(steps, 1)
+		s.Equal(consume.Registered, steps[0].Step)
+		s.LessOrEqual(steps[0].TTL, time.Second+consume.ShareWindow)
+		s.Equal(1, s.calls[wire.OpConsume], "no probe follows the end of the wait")
+	})
+}
+
+// CON-35
+func TestClaimFromACurrentOwnerIsNotToppedUp(t *testing.T) {
+	run(t, 2, func(s *stage) {
+		free, freeLocal := s.addMessages(0, 1), s.addMessages(1, 1)
+		c := s.ask(s.b2, long, 10).parked()
+		free(1)
+		s.Sleep(2 * hop)
+		freeLocal(1)
+		c.gets(1)
+	})
+}
+
 // TOK-34, TOK-17. Rule DurationNotTime.
 func TestClockSkew(t *testing.T) {
 	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
@@ -252,6 +289,7 @@ func TestParkedConsumersDoNotPoll(t *testing.T) {
 		s.Sleep(5 * consume.Refresh)
 		s.Equal(5*3, s.calls[wire.OpRegister])
 		s.Equal(5*2, s.calls[wire.OpConsume], "only the gateway probes")
+		s.Equal(5*2, atHome(s.a1, consume.Refreshed))
 	})
 }
 

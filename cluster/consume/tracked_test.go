@@ -438,3 +438,18 @@ func TestTopUpKeepsIsolation(t *testing.T) {
 		})
 	}
 }
+
+// An owner that still has the topic must not lease for longer or shorter than the client asked.
+func TestVisibilityOutlastsADeletionAtTheGateway(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
+		var got wire.Consume
+		calls := s.b1.Node.Calls()
+		calls.Handle(wire.OpConsume, rpc.Inline, func(r *rpc.Request) (wire.Message, error) {
+			return &wire.Deliveries{}, r.Decode(&got)
+		})
+		r := &private.ConsumeRequest{Partition: engine.Pin(0), Visibility: time.Minute}
+		r.Waiting = func() { s.NoError(s.a1.Node.DeleteTopic("t")) } // runs just before the call
+		s.start(s.a1, r, 1).wait()
+		s.Equal(time.Minute, got.Visibility)
+	})
+}

@@ -318,6 +318,27 @@ func TestClosedLogIsNotAGap(t *testing.T) {
 	})
 }
 
+// FAN-07: the log has been closed as idle by the time a record is due, and does not open at first.
+func TestDueRecordWaitsForItsLog(t *testing.T) {
+	config := singleNode
+	config.Options = func(m *simcluster.Member, o *node.Options) {
+		singleNodeOptions(m, o)
+		o.Engine.IdleAfter = time.Minute
+		o.Fanout.Event = nil // it is optional
+	}
+	report(t, config, func(f *rig) {
+		f.createChild(1, 5*time.Minute)
+		want := f.produce(0, 2)
+		f.Sleep(4 * time.Minute)
+		f.at.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: isFirstLog})
+		f.Sleep(2 * time.Minute)
+		f.requireChild()
+		f.at.Machine.ClearFaults()
+		f.Sleep(5 * time.Second)
+		f.requireChild(want)
+	})
+}
+
 // FAN-14
 func TestOnlyFailedPartitionIsResent(t *testing.T) {
 	report(t, three, func(f *rig) {
@@ -404,6 +425,9 @@ func TestCopiesContinueAcrossMoves(t *testing.T) {
 			f.Sleep(5 * time.Second)
 			f.awaitLevel()
 			f.requireChild(want)
+			for _, m := range f.Members {
+				require.Empty(t, simcluster.EventsOf[fanout.CursorsFailed](m))
+			}
 			for _, v := range simcluster.EventsOf[fanout.Sending](target) {
 				stayedBehind := topic == "parent" && v.Parent.Partition == 0 && v.From < 100
 				require.False(t, stayedBehind, "the cursor did not travel")

@@ -166,6 +166,10 @@ func TestInboxRefusesAnEndedLink(t *testing.T) {
 		require.ErrorContains(t, f.Others(owner)[0].Try(func(n *node.Node) error {
 			return n.Calls().Call(rpc.Call{Peer: owner.ID, Op: wire.OpCopy, Body: late}, new(wire.Copied))
 		}), metastore.ErrNotAttached.Error())
+		require.ErrorContains(t, f.Others(owner)[0].Try(func(n *node.Node) error {
+			count := &wire.CountCopies{In: late.To}
+			return n.Calls().Call(rpc.Call{Peer: owner.ID, Op: wire.OpCountCopies, Body: count}, nil)
+		}), metastore.ErrNotAttached.Error())
 		f.requireChild()
 	})
 }
@@ -173,7 +177,9 @@ func TestInboxRefusesAnEndedLink(t *testing.T) {
 // A request that was authorized for one incarnation must not change the links of the next.
 func TestDetachNeedsALinkOfThatParent(t *testing.T) {
 	report(t, singleNode, func(f *rig) {
-		require.ErrorIs(t, f.at.Try(f.detach), metastore.ErrNotAttached)
+		f.produce(0, 1)
+		took := f.Took(func() { require.ErrorIs(t, f.at.Try(f.detach), metastore.ErrNotAttached) })
+		require.Less(t, took, time.Second, "there is no child to wait for")
 		f.createChild(3, 0)
 		f.parent.ID += "0"
 		require.ErrorIs(t, f.at.Try(func(n *node.Node) error {
@@ -189,11 +195,12 @@ func TestHereCountsOnlyLocalPartitions(t *testing.T) {
 		f.pause(true)
 		f.produce(0, 5)
 		f.produce(1, 7)
-		f.Sleep(time.Second)
+		f.drain("parent")
 		f.Owner("parent", 0).Do(func(n *node.Node) {
 			here := n.Fanout.Here()
 			require.Len(t, here, 1)
 			require.EqualValues(t, 5, here[0].Lag)
+			require.EqualValues(t, 4, here[0].Partitions[0].Of.Frontier)
 		})
 	})
 }
@@ -276,6 +283,18 @@ func TestDelayChildIsNeitherEarlyNorLate(t *testing.T) {
 			})
 			require.InDelta(t, 45.5, f.World.Now().Sub(at).Seconds(), 0.5)
 		}
+	})
+}
+
+// F6: the node that stamped a record goes by its own wall clock, even if that is set back.
+func TestDelayFollowsAClockThatIsSetBack(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.createChild(1, 5*time.Second)
+		f.produce(0, 1)
+		f.Sleep(time.Second)
+		f.at.Machine.JumpWall(-time.Minute)
+		took := f.Await("the copy", 2*time.Minute, func() bool { return sent(f.at) > 0 })
+		require.InDelta(t, 64, took.Seconds(), 1)
 	})
 }
 
@@ -417,6 +436,49 @@ func TestAttachNeedsEachLiveNode(t *testing.T) {
 		require.ErrorIs(t, f.at.Try(f.attach), fanout.ErrNoAttachPoint)
 		f.Sleep(time.Minute)
 		f.must(f.attach)
+	})
+}
+
+// An attach calls neither a node that has been decommissioned nor its own address.
+func TestAttachCallsOnlyPeers(t *testing.T) {
+	report(t, simcluster.Config{Nodes: 4}, func(f *rig) {
+		f.at = f.Leader()
+		gone := f.Others(f.at)[2]
+		f.must(func(n *node.Node) error { return n.Decommission(gone.ID) })
+		f.Await("the removal", time.Minute, func() bool { return len(f.Quorum.Servers()) == 3 })
+		gone.Kill()
+		f.at.Node.Calls().Handle(wire.OpFlush, rpc.Inline, func(*rpc.Request) (wire.Message, error) {
+			return nil, errors.New("called")
+		})
+		f.createChild(1, 0)
+	})
+}
+
+// A node that may have missed a change says so, instead of judging a request by what it knows.
+func TestCutOffNodeJudgesNoLink(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.at = f.Others(f.Leader())[0]
+		f.World.Net().Isolate(f.at.ID)
+		require.ErrorIs(t, f.at.Try(f.attach), metastore.ErrNoLeader)
+		require.ErrorIs(t, f.at.Try(f.detach), metastore.ErrNoLeader)
+		f.at.Do(func(n *node.Node) {
+			_, err := n.Fanout.Create(f.parent, engine.TopicSpec{Name: "child"}, 0)
+			require.ErrorIs(t, err, metastore.ErrNoLeader)
+		})
+	})
+}
+
+// F1: an engine that is behind its replica may still take the wrong partitions for its own.
+func TestLaggingEngineConfirmsNoFlush(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.at.Create(engine.TopicSpec{Name: "other", Partitions: 3})
+		f.holdAt("engine: topic retired, directory in place", 10*time.Second)
+		for _, m := range f.Others(f.at) {
+			m.Machine.Hold = nil
+		}
+		f.at.Go(func(n *node.Node) { _ = n.DeleteTopic("other") })
+		f.Sleep(time.Second)
+		f.at.Do(func(n *node.Node) { require.Error(t, n.Fanout.Flush(f.parent, time.Second)) })
 	})
 }
 

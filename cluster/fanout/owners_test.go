@@ -57,7 +57,65 @@ func TestLastCursorsBelongToOneTerm(t *testing.T) {
 			require.True(t, has(at, term))
 			require.False(t, has(recreated, term))
 			require.False(t, has(at, term+1))
+			require.False(t, has(dispatch.Address{Topic: "childless"}, term))
 		})
+	})
+}
+
+// A remote child gets nothing once its cursors have been taken, whether its worker was idle or had
+// begun to read. The worker reads the head once, for its age (INV-39). It resumes unprompted a
+// second after the deadline of a handover, but never after a move.
+func TestQuietWorkerWaits(t *testing.T) {
+	for _, replicas := range []int{1, 3} {
+		for _, reading := range []bool{false, true} {
+			far := &farChild{}
+			far.run(t, replicas, func(f *rig, owner *simcluster.Member) {
+				reads := f.countReads(500 * time.Millisecond)
+				if reading {
+					f.produce(0, 1)
+					f.Await("the read", time.Second, func() bool { return *reads > 0 })
+				}
+				term, until := f.viewOn(owner).Term, f.World.Now().Add(10*time.Second)
+				first := metastore.PartitionEpoch{Topic: "parent", Epoch: 1}
+				first.Incarnation = f.parent.ID
+				owner.Do(func(n *node.Node) {
+					if replicas == 1 {
+						n.Fanout.FinalCursors(first)
+					} else {
+						deadline := n.Env().Now().Add(10 * time.Second)
+						fanout.LastCursors(n.Fanout, f.firstAddress(), term, deadline)
+					}
+				})
+				require.Less(t, f.World.Now(), until, "no request was in flight")
+				for i := 0; i < 3 && !reading; i++ { // each one wakes the worker
+					f.produce(0, 1)
+					f.Sleep(time.Second)
+				}
+				f.Sleep(until.Sub(f.World.Now()))
+				at := f.child().Partitions[0]
+				require.InDelta(t, 10_000, at.AgeMs, 500)
+				require.False(t, at.Failing)
+				require.Equal(t, 1, *reads)
+				require.Zero(t, far.calls)
+
+				f.Sleep(2 * time.Second)
+				require.Equal(t, replicas > 1, far.calls > 0)
+			})
+		}
+	}
+}
+
+// F3: a local child drops what a new leader resends, so there is nothing to warn of.
+func TestNewLeaderRepeatsNothingToALocalChild(t *testing.T) {
+	replicatedParent(t, func(f *rig) {
+		f.createChild(1, time.Hour)
+		f.produce(0, 1)
+		f.Sleep(2 * time.Second)
+		successor := f.Others(f.Owner("parent", 0))[0]
+		f.prefer(successor)
+		f.awaitLeading(successor)
+		f.Sleep(2 * time.Second)
+		require.Empty(t, f.replayReasons())
 	})
 }
 

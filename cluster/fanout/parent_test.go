@@ -16,6 +16,8 @@ import (
 	"narad/env/vfs"
 	"narad/internal/dispatch"
 	"narad/internal/topicdir"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
@@ -216,6 +218,27 @@ func TestBehindIgnoresLaterMessages(t *testing.T) {
 	})
 }
 
+// F9: an owner answers only before, or only after, the wait for the children begins.
+func TestOwnerComesOrGoesDuringACatchUp(t *testing.T) {
+	for _, goes := range []bool{true, false} {
+		report(t, three, func(f *rig) {
+			f.createChild(1, 0)
+			f.at = f.Owner("parent", 0)
+			calls, asked := f.Owner("parent", 1).Node.Calls(), 0
+			class, serve := calls.Handler(wire.OpCursors)
+			calls.Handle(wire.OpCursors, class, func(r *rpc.Request) (wire.Message, error) {
+				if asked++; goes == (asked > 1) {
+					return nil, errors.New("away")
+				}
+				return serve(r)
+			})
+			f.holdAt("fanout: log found, not read", time.Second)
+			f.produce(0, 1)
+			f.at.Do(func(n *node.Node) { require.Equal(t, goes, n.Fanout.Behind(f.parent) != nil) })
+		})
+	}
+}
+
 // A message that is still in a WAL is in no partition's lag.
 func TestUndispatchedMessageMakesALagIncomplete(t *testing.T) {
 	report(t, singleNode, func(f *rig) {
@@ -227,6 +250,14 @@ func TestUndispatchedMessageMakesALagIncomplete(t *testing.T) {
 		f.produce(anyPartition, 1)
 		require.False(t, f.child().Complete)
 		f.at.Do(func(n *node.Node) { require.NotEmpty(t, n.Fanout.Behind(f.parent)) })
+
+		other := f.at.Create(engine.TopicSpec{Name: "other"})
+		f.Sleep(time.Minute)
+		f.at.Do(func(n *node.Node) {
+			require.NotEmpty(t, n.Engine.SpillLogs())
+			require.Error(t, n.Fanout.Flush(f.parent, time.Second), "nor is one in a spill log")
+			require.NoError(t, n.Fanout.Flush(other, time.Second))
+		})
 	})
 }
 

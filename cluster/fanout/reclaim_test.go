@@ -12,6 +12,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/private"
 	"narad/segment"
+	"narad/sim"
 	"narad/sim/simcluster"
 )
 
@@ -141,6 +142,25 @@ func TestSilentNodePinsATopic(t *testing.T) {
 		silent.Start()
 		f.awaitFreed("parent")
 		require.Empty(t, f.drain("parent"))
+	})
+}
+
+// RCL-04, F3: a child keeps the acked copies that a crash would make its parent resend.
+func TestUnsavedCursorPinsAChild(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.createChild(1, 0)
+		f.alter("child", deleteAcked)
+		f.Sleep(2 * time.Second)
+		f.at.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: isFirstCursors})
+		f.produce(0, 5)
+		require.Len(t, f.drain("child"), 5)
+		f.Sleep(time.Minute)
+		f.at.Kill()
+		f.at.Machine.ClearFaults()
+		f.restart(f.at)
+		require.Empty(t, f.drain("child"))
+		require.EqualValues(t, 10, sent(f.at))
+		f.awaitFreed("child")
 	})
 }
 

@@ -13,6 +13,9 @@ import (
 	"narad/env"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/segment"
 	"narad/sim"
 	"narad/sim/simcluster"
 )
@@ -23,6 +26,7 @@ type farChild struct {
 	refusal   error
 	calls     int
 	offsets   []int64
+	fields    []segment.Fields
 }
 
 type farSink struct {
@@ -37,6 +41,7 @@ func (s farSink) Send(b fanout.Batch) (int, error) {
 	}
 	for i := range b.Records {
 		s.offsets = append(s.offsets, b.First+int64(i))
+		s.fields = append(s.fields, b.Records[i].Fields)
 	}
 	if s.closed.WaitUntil(s.env.Now().Add(s.answersIn)) {
 		return 0, errors.New("cancelled")
@@ -63,22 +68,29 @@ func (c *farChild) run(t *testing.T, replicas int, scenario func(*rig, *simclust
 		spec := engine.TopicSpec{Name: "parent", Partitions: 1}
 		spec.Replicas = replicas
 		f.parent = f.at.Create(spec)
-		f.must(func(n *node.Node) error {
-			tie := n.Fanout.NewTie(f.parent, "child", 0)
-			tie.Remote = &metastore.RemoteLink{Name: "far", Topic: "t", Lanes: 1}
-			change := func(c metastore.Change) error {
-				return n.Fanout.Change(func(*metastore.State) (metastore.Change, error) { return c, nil })
-			}
-			return errors.Join(change(metastore.PutRemote(metastore.Remote{
-				Name: "far", ID: "1", URL: "x", Username: "u", Limits: metastore.DefaultRemoteLimits,
-				Password: metastore.Sealed{Box: []byte{1}},
-			})), change(metastore.AttachRemote(tie)))
-		})
+		f.change(metastore.PutRemote(metastore.Remote{
+			Name: "far", ID: "1", URL: "x", Username: "u", Limits: metastore.DefaultRemoteLimits,
+			Password: metastore.Sealed{Box: []byte{1}},
+		}))
+		f.attachFar()
 		f.Sleep(5 * time.Second)
 		owner := f.Owner("parent", 0)
 		f.at = f.Others(owner)[0]
 		scenario(f, owner)
 	})
+}
+
+func (f *rig) change(c metastore.Change) {
+	f.must(func(n *node.Node) error {
+		return n.Fanout.Change(func(*metastore.State) (metastore.Change, error) { return c, nil })
+	})
+}
+
+func (f *rig) attachFar() {
+	var tie metastore.ParentLink
+	f.at.Do(func(n *node.Node) { tie = n.Fanout.NewTie(f.parent, "child", 0) })
+	tie.Remote = &metastore.RemoteLink{Name: "far", Topic: "t", Lanes: 1}
+	f.change(metastore.AttachRemote(tie))
 }
 
 func (f *rig) replayReasons() (all []string) {
@@ -210,4 +222,114 @@ func TestSlowSaveDoesNotProlongALink(t *testing.T) {
 		f.Sleep(20 * time.Second)
 		require.Equal(t, calls, far.calls)
 	})
+}
+
+// RTY-04, RTY-05: a remote child gets the ID of a record from before the switch, and what is left
+// of a delay. An older member of this cluster has no bearing on that.
+func TestFieldsForARemoteChild(t *testing.T) {
+	far := &farChild{}
+	far.run(t, 1, func(f *rig, _ *simcluster.Member) {
+		f.pause(true)
+		f.produce(0, 1)
+		f.Sleep(time.Second)
+		f.alter("parent", track)
+		old := metastore.Member{ID: "old", Volume: "old", Dead: true}
+		old.Level = metastore.LevelRemainingDelay - 1
+		f.change(metastore.PutMember(old))
+		f.send(engine.Message{Delay: time.Minute})
+		f.Sleep(20 * time.Second)
+		f.pause(false)
+		f.send(engine.Message{Delay: time.Minute})
+		f.awaitLevel()
+		require.NotEmpty(t, far.fields[0])
+		require.InDelta(t, 40_000, far.fields[1].DelayMs(), 1000)
+		require.LessOrEqual(t, far.fields[2].DelayMs(), int64(60_000))
+	})
+}
+
+// A feed ends with unsaved cursors and a hung request. It neither tries to save them for a
+// partition that has gone, nor reports anything in the name of a later parent or link.
+func TestEndedFeedKeepsQuiet(t *testing.T) {
+	for _, moves := range []bool{false, true} {
+		far := &farChild{}
+		far.run(t, 1, func(f *rig, owner *simcluster.Member) {
+			f.produce(0, 2)
+			f.Await("two copies", time.Second, func() bool { return far.calls == 2 })
+			far.answersIn = time.Hour
+			f.produce(0, 1)
+			f.Await("the request", time.Second, func() bool { return far.calls == 3 })
+			far.answersIn = 0
+			if moves {
+				owner.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: isFirstCursors})
+				f.move("parent", f.at)
+			} else {
+				f.must(func(n *node.Node) (err error) {
+					f.parent, err = n.Node.PurgeTopic("parent")
+					return err
+				})
+				c := f.child()
+				require.Zero(t, c.Partitions[0].Next)
+				detach := metastore.Detach("parent", c.Link) // without waiting for the child
+				f.must(func(n *node.Node) error { return n.Fanout.Change(detach) })
+				f.attachFar()
+			}
+			f.Sleep(10 * time.Second)
+			require.Empty(t, simcluster.EventsOf[fanout.CursorsFailed](owner))
+			require.Equal(t, moves, f.replayReasons() != nil)
+		})
+	}
+}
+
+// A local child drops repeats, so a stop neither waits for it nor warns about it.
+func TestStopDoesNotWaitForALocalChild(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.createChild(3, 0)
+		f.at = f.Owner("parent", 0)
+		for _, m := range f.Others(f.at) {
+			calls := m.Node.Calls()
+			calls.Handle(wire.OpCopy, rpc.Unbounded, func(*rpc.Request) (wire.Message, error) {
+				m.Node.Env().Sleep(time.Minute)
+				return nil, nil
+			})
+		}
+		f.holdAt("fanout: log found, not read", time.Second) // the call starts after the stop
+		f.produce(0, 10)
+		f.Sleep(500 * time.Millisecond)
+		require.Less(t, f.Took(f.at.Stop), 5*time.Second)
+		require.Empty(t, f.replayReasons())
+	})
+}
+
+func TestFourWorkersCopyAtATime(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.grow("parent", 8)
+		f.createChild(1, 0)
+		f.pause(true)
+		for p := range int32(8) {
+			f.produce(p, 1)
+		}
+		f.Sleep(time.Second)
+		reads := f.countReads(time.Minute)
+		f.pause(false)
+		f.Await("a read", time.Second, func() bool { return *reads > 0 })
+		f.Sleep(50 * time.Millisecond)
+		require.Equal(t, 4, *reads)
+		f.Sleep(100 * time.Millisecond)
+		require.Equal(t, 8, *reads, "a stuck worker loses its turn")
+	})
+}
+
+// countReads counts the workers' reads from now on, and delays each.
+func (f *rig) countReads(delay time.Duration) *int {
+	reads := new(int)
+	for _, m := range f.Members {
+		m.Machine.Hold = func(point string) time.Duration {
+			if point != "fanout: log found, not read" {
+				return 0
+			}
+			*reads++
+			return delay
+		}
+	}
+	return reads
 }

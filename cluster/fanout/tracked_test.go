@@ -158,6 +158,20 @@ func TestChildFollowsItsParentsVerdicts(t *testing.T) {
 	}
 }
 
+// F12: the parent's other partitions do not push an original out of the child's window.
+func TestChildRemembersAsManyRecordsAsItsParent(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.alter("parent", engine.TopicPatch{DedupWindow: new(time.Hour), DedupRecords: new(2)})
+		f.createChild(1, 0)
+		for i, id := range []string{"a", "b", "c", "d", "e", "a"} {
+			f.send(engine.Message{ID: id, Partition: engine.Pin([]int32{0, 1, 1, 2, 2, 0}[i])})
+			f.Sleep(time.Second)
+		}
+		require.Len(t, f.drain("parent"), 5)
+		require.Len(t, f.drain("child"), 5)
+	})
+}
+
 // RTY-10, F12: a child that lacks the original delivers its first repeat, which does not shift the
 // window against the parent's.
 func TestChildAttachedAfterTheOriginal(t *testing.T) {

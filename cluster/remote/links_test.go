@@ -16,6 +16,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
+	"narad/sim"
 	"narad/sim/simcluster"
 )
 
@@ -393,6 +394,95 @@ func TestDeadBystanderMayHaveUnshippedRecords(t *testing.T) {
 		r.must(func(m *remote.Remotes) error { return m.Shipped("orders", "a local child") })
 		err := r.try(func(m *remote.Remotes) error { return m.Shipped("orders", "") })
 		require.ErrorAs(t, err, new(*remote.UnshippedError))
+
+		r.first.Do(func(n *node.Node) {
+			_, err := n.Forget(bystander.ID)
+			require.NoError(t, err)
+		})
+		r.Sleep(time.Minute)
+		r.must(func(m *remote.Remotes) error { return m.Shipped("orders", "") })
+	})
+}
+
+// A backlog covers all topics, so a refusal names it only if the parent has messages in one.
+func TestRefusedDetachNamesTheBacklog(t *testing.T) {
+	run(t, three, func(r *rig) {
+		r.first.Create(engine.TopicSpec{Name: "other"})
+		r.attach(1)
+		r.always(respond(503, "away"))
+		r.produce(1, 0)
+		for _, topic := range []string{"other", "orders"} {
+			r.Sleep(time.Second)
+			for _, m := range r.Members {
+				m.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: func(path string) bool {
+					return strings.Contains(path, "topics/"+topic) ||
+						strings.Contains(path, "topics/other")
+				}})
+			}
+			r.first.Produce(topic, 0, "{}")
+			r.Sleep(time.Minute)
+			var refusal *remote.UnshippedError
+			err := r.try(func(m *remote.Remotes) error { return m.Shipped("orders", "") })
+			require.ErrorAs(t, err, &refusal)
+			if topic == "other" {
+				require.Empty(t, refusal.Backlog)
+			} else {
+				require.Equal(t, map[string]int64{r.first.ID: 2}, refusal.Backlog)
+			}
+		}
+	})
+}
+
+// A node that may have missed the creation of a remote does not deny that it exists.
+func TestCutOffNodeDeniesNoRemote(t *testing.T) {
+	run(t, three, func(r *rig) {
+		r.first = r.Others(r.Leader())[0]
+		r.World.Net().Isolate(r.first.ID)
+		r.first.Do(func(n *node.Node) {
+			_, err := n.Remotes.Get("new")
+			require.ErrorIs(t, err, metastore.ErrNoLeader)
+			require.ErrorIs(t, n.Remotes.Delete("new", false), metastore.ErrNoLeader)
+		})
+	})
+}
+
+func TestPasswordNeedsSecurityOnEveryNode(t *testing.T) {
+	run(t, three, func(r *rig) {
+		r.insecure = true
+		r.restart(r.Members[2])
+		r.Sleep(5 * time.Second)
+		err := r.update(remote.Edit{Password: new(password)})
+		require.ErrorContains(t, err, "security is off on n3")
+	})
+}
+
+func TestMalformedRemoteQueriesAreRefused(t *testing.T) {
+	run(t, three, func(r *rig) {
+		ask := func(body wire.Message) error {
+			call := rpc.Call{Peer: "n2", Op: wire.OpRemotes, Body: body}
+			return r.first.Try(func(n *node.Node) error { return n.Calls().Call(call, nil) })
+		}
+		require.Equal(t, wire.Refused, wire.StatusOf(ask(&wire.Copied{Count: 100})))
+		require.Equal(t, wire.Failed, wire.StatusOf(ask(&wire.AboutRemotes{JSON: []byte("{")})))
+	})
+}
+
+func TestRemoteIsDeletedDuringAReencryption(t *testing.T) {
+	run(t, one, func(r *rig) {
+		e := remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(password)}
+		r.must(func(m *remote.Remotes) error { return m.Create("gone", e, "") })
+		r.settings.Secret, r.settings.PreviousSecret = secret+" and more", secret
+		r.restart(r.first)
+		r.first.Do(func(n *node.Node) {
+			done, err := n.Remotes.Reencrypt(func(*metastore.State) error { // first for far
+				rival := metastore.DeleteRemote("gone", true)
+				n.Env().Go("rival", func() { _ = n.Store().Propose(rival) })
+				return nil
+			})
+			require.NoError(t, err)
+			require.Equal(t, []string{"far"}, done.Reencrypted)
+			require.Len(t, done.Failed, 1)
+		})
 	})
 }
 

@@ -45,8 +45,10 @@ type other struct {
 
 	anyHost bool  // there is no allowlist
 	refusal error // of Connect
+	// broken, if set, ends a request without a response at once, instead of after a timeout.
+	broken *remote.Failure
 
-	requests, packed, inFlight, peakInFlight int
+	requests, packed, inFlight, peakInFlight, open int
 }
 
 func respond(status int, text string) remote.Response {
@@ -101,9 +103,9 @@ type line struct {
 	env *env.Env
 }
 
-func (l line) Connect(*metastore.Remote) (remote.Conn, error) { return l, l.refusal }
+func (l line) Connect(*metastore.Remote) (remote.Conn, error) { l.open++; return l, l.refusal }
 func (l line) Restricted() bool                               { return !l.anyHost }
-func (l line) Close()                                         {}
+func (l line) Close()                                         { l.open-- }
 
 func (l line) Prepare(q remote.Request) (func() (remote.Response, error), func()) {
 	cancelled := l.env.NewEvent()
@@ -116,6 +118,9 @@ func (l line) Prepare(q remote.Request) (func() (remote.Response, error), func()
 		}
 		if r = l.intercept(q, func() remote.Response { return l.serve(q) }); r.Status != 0 {
 			return r, nil
+		}
+		if l.broken != nil {
+			return r, l.broken
 		}
 		cancelled.WaitUntil(l.env.Now().Add(30 * time.Second))
 		return r, &remote.Failure{Class: remote.Unavailable, TimedOut: true}
@@ -147,6 +152,7 @@ func run(t *testing.T, config simcluster.Config, scenario func(r *rig)) {
 		if r.singleNode {
 			o.Engine.Metastore = o.Store
 			o.Net, o.Store = nil, nil
+			return // and without a listener, which is optional
 		}
 		o.Remote.Event = func(v remote.Event) { m.Events = append(m.Events, v) }
 	}
@@ -196,6 +202,14 @@ func (r *rig) attachSecond() {
 		_, err := m.Attach(r.parent, remote.Spec{Child: "second", RemoteLink: link})
 		return err
 	})
+}
+
+func (r *rig) pause(paused bool) {
+	r.must(func(m *remote.Remotes) error { return m.Pause(r.tie, metastore.Pause{Paused: paused}) })
+}
+
+func (r *rig) forceDetach() {
+	r.must(func(m *remote.Remotes) error { return m.Detach(r.tie, true) })
 }
 
 // test runs the thorough check, once the quota allows it.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/engine"
 	"narad/internal/metastore"
@@ -348,6 +349,26 @@ func TestCheckOvertakenByItsRemote(t *testing.T) {
 	}
 }
 
+// A change to another topic neither repeats a link's check nor starts a second one beside it.
+func TestUnrelatedChangeCostsNoCheck(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.track()
+		r.topic = trackedTopic
+		r.attach(1)
+		requests := func(do func()) int {
+			before := r.requests
+			r.duringCheck(do)
+			return r.requests - before
+		}
+		usual := requests(func() {})
+		require.Equal(t, usual, requests(func() { r.first.Create(engine.TopicSpec{Name: "other"}) }))
+		before := r.requests
+		r.first.Create(engine.TopicSpec{Name: "another"})
+		r.Sleep(time.Second)
+		require.Equal(t, before, r.requests)
+	})
+}
+
 func TestStopDoesNotWaitForACheck(t *testing.T) {
 	run(t, one, func(r *rig) {
 		r.attach(1)
@@ -356,6 +377,9 @@ func TestStopDoesNotWaitForACheck(t *testing.T) {
 		r.produce(9, 0)
 		r.Sleep(time.Second)
 		require.Less(t, r.Took(r.first.Stop), 5*time.Second)
+		require.Empty(t, simcluster.EventsOf[remote.Failed](r.first), "the remote is not to blame")
+		require.Len(t, simcluster.EventsOf[remote.LinkLeft](r.first), 1)
+		require.Zero(t, r.open, "the connections of both revisions are closed")
 	})
 }
 
@@ -367,14 +391,65 @@ func TestStoppedLanesLeaveTheLimit(t *testing.T) {
 		r.always(remote.Response{})
 		r.produce(90, 0)
 		r.Sleep(time.Second)
-		r.must(func(m *remote.Remotes) error { return m.Detach(r.tie, true) })
+		r.forceDetach()
 		r.Sleep(5 * time.Second)
+		require.Empty(t, simcluster.EventsOf[remote.Failed](r.first), "the remote is not to blame")
 		r.intercept = nil
 		r.attach(8)
 		r.peakInFlight = 0
 		r.produce(90, 0)
 		r.catchUp()
 		require.Equal(t, 2, r.peakInFlight)
+	})
+}
+
+// Nor may they let the lanes of another link pass the limit, even briefly.
+func TestStoppedLanesAdmitNoOthers(t *testing.T) {
+	run(t, one, func(r *rig) {
+		require.NoError(t, r.update(remote.Edit{Limits: []byte(`{"max_in_flight":1}`)}))
+		r.attach(1)
+		r.attachSecond()
+		r.pause(true) // so that its lanes will be last in line
+		sent := 0
+		r.onRecords(func(remote.Request, func() remote.Response) remote.Response {
+			sent++
+			return remote.Response{}
+		})
+		r.produce(9, 0)
+		r.Sleep(time.Second)
+		r.pause(false)
+		r.Sleep(time.Second)
+		r.forceDetach()
+		r.Sleep(5 * time.Second)
+		require.Equal(t, 1, sent)
+	})
+}
+
+// The connection knows why there was no response, and whether that was a timeout.
+func TestFailureOfTheConnectionIsKept(t *testing.T) {
+	for _, f := range []remote.Failure{
+		{Class: remote.TLSFailed}, {Class: remote.Unavailable, TimedOut: true},
+	} {
+		run(t, one, func(r *rig) {
+			r.attach(1)
+			full := useOn(r.first).ChunkBytes
+			r.always(remote.Response{})
+			r.broken = &f
+			r.produce(1, 0)
+			r.awaitState(f.Class)
+			require.Equal(t, f.TimedOut, useOn(r.first).ChunkBytes < full)
+		})
+	}
+}
+
+func TestRequestsThatFailTogetherBackOffOnce(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(8)
+		r.always(remote.Response{Status: 429, RetryAfter: time.Minute})
+		r.produce(90, 0)
+		r.Sleep(time.Second)
+		require.Greater(t, len(simcluster.EventsOf[remote.Failed](r.first)), 1)
+		require.Equal(t, 250*time.Millisecond, useOn(r.first).Backoff)
 	})
 }
 
@@ -394,6 +469,7 @@ func TestRemoteNamesTheWrongRecord(t *testing.T) {
 		r.awaitState(remote.RecordTooLarge)
 		_, s := r.status()
 		require.Equal(t, metastore.Skip{Offset: 4}, s.BlockedAt.Skip)
+		require.Positive(t, s.LagSeconds, "the blocked record's age is known before the next retry")
 		require.Equal(t, before, useOn(r.first).ChunkBytes)
 	})
 }
@@ -490,6 +566,14 @@ func TestWaitingLanesSeeAChange(t *testing.T) {
 			require.NoError(t, r.update(remote.Edit{Password: &r.password}))
 		},
 		"deleted target": func(r *rig) { r.topic = "" },
+		"detach": func(r *rig) {
+			r.Sleep(500 * time.Millisecond)
+			r.first.Do(func(n *node.Node) { // the feeds then drain, and leave their sinks open
+				_, err := n.Node.PurgeTopic("orders")
+				require.NoError(t, err)
+			})
+			r.forceDetach()
+		},
 	} {
 		run(t, one, func(r *rig) {
 			require.NoError(t, r.update(remote.Edit{Limits: []byte(`{"max_in_flight":1}`)}))
@@ -507,6 +591,9 @@ func TestWaitingLanesSeeAChange(t *testing.T) {
 			change(r)
 			r.Sleep(10 * time.Second)
 			require.Equal(t, 1, sent, name)
+			if name == "pause" {
+				r.awaitState(remote.Paused)
+			}
 		})
 	}
 }
