@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -87,6 +88,9 @@ func (d *Dispatcher) enterDedupLog(home Destination) (*spillLog, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	id := spillID{Address: home.Address(), dedup: true}
+	if _, err := d.route(id.Address); errors.Is(err, ErrDiscard) {
+		return nil, err // nothing would discard a log that starts after Retire
+	}
 	p := d.spillOf(id)
 	switch {
 	case p == nil:
