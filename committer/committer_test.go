@@ -1343,6 +1343,18 @@ func TestWarnings(t *testing.T) {
 	require.InDelta(t, 2*time.Second, waits[0].Oldest, float64(150*time.Millisecond))
 	require.Greater(t, waits[2].Oldest, 2*time.Minute)
 	require.Equal(t, 1, waits[0].Partitions)
+
+	// Partitions that a late tick writes out or abandons are no longer waiting.
+	r = newRig(t, 2, nil)
+	r.ack(part0(0), 0)
+	r.ack(part0(1), 0)
+	r.tick()
+	r.replaceDir(part0(1))
+	r.still.now = r.still.now.Add(5 * time.Second)
+	r.tick()
+	require.Len(t, all[Abandoned](r), 1)
+	require.Len(t, all[WrittenOut](r), 1)
+	require.Empty(t, all[WriteoutLate](r))
 }
 
 // COM-54: the next tick starts T after the previous one started, or immediately if that has passed.

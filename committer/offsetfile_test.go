@@ -210,3 +210,14 @@ func TestExact(t *testing.T) {
 	r.c.Dirty(k)
 	require.Len(t, r.c.schedule.dirty, 1, "marked once")
 }
+
+// COM-28: a partition whose writeouts fail is not quiet, so its consumer.offset waits.
+func TestOffsetFileWaitsForAWriteout(t *testing.T) {
+	r, k := newRig(t, 1, nil), part0(0)
+	r.ack(k, 0)
+	r.flush()
+	r.failOn(disk.OpSync, "p0/consumer.ahead", -1, errIO)
+	r.ack(k, 1)
+	r.ticks(40 * seconds)
+	require.Empty(t, all[OffsetFileWritten](r))
+}

@@ -477,6 +477,7 @@ func (o *offering) Advance(env.Instant) bool { return o.due }
 func (o *offering) Available() int64         { return int64(len(o.ready)) }
 func (o *offering) Taken() int               { return o.taken }
 func (o *offering) Frontier() int64          { return -1 }
+func (o *offering) DropBelow(int64)          {}
 
 func (o *offering) Take() (int64, bool) {
 	offset := o.ready[0]
@@ -499,4 +500,14 @@ func TestTrackedEffects(t *testing.T) {
 	_, _, effect = s.Reserve(start, 8)
 	require.Equal(t, Freed, effect)
 	require.EqualValues(t, 1, s.Available(8, 0))
+}
+
+// Retention ends a lease even if the frontier has already passed it.
+func TestTrackedJumpBelowTheFrontier(t *testing.T) {
+	s := Restore(Options{MaxInFlight: 1}, State{Committed: 4})
+	s.Track(&offering{ready: []int64{2, 5}}, 8)
+	s.Reserve(start, 8)
+	s.JumpTo(3)
+	_, outcome, _ := s.Reserve(start, 8)
+	require.Equal(t, Reserved, outcome)
 }

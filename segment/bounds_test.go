@@ -97,6 +97,8 @@ func TestBoundsOfTwoCells(t *testing.T) {
 	s = CombineBounds(file, 1)
 	require.Equal(t, Bounds{Identity: 1}, s.Bounds)
 	require.ErrorIs(t, s.Cells[0], errOtherLog)
+	PutBounds(file[BoundsCellAt:], Bounds{Identity: 1})
+	require.Equal(t, 1, CombineBounds(file, 1).Newest, "the only valid cell must not be written next")
 }
 
 func FuzzParseBounds(f *testing.F) {

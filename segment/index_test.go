@@ -132,6 +132,7 @@ func TestIndexIsUsedOrRebuilt(t *testing.T) {
 		{"empty", func(b []byte) []byte { return []byte{} }, true},
 		{"torn", func(b []byte) []byte { return b[:100] }, true},
 		{"of another end", with(func(x *Index) { x.End++ }), true},
+		{"of another end and frame", with(func(x *Index) { x.End++; x.LastCRC++ }), true},
 		{"wrong position", with(func(x *Index) { x.Entries[3].At++ }), true},
 		{"wrong offset", with(func(x *Index) { x.Entries[3].Offset++ }), true},
 	} {
@@ -183,6 +184,43 @@ func TestDamagedSegmentIndex(t *testing.T) {
 			}
 		}
 		require.Equal(t, 1, lost)
+	}
+}
+
+// A scan remembers where a segment is corrupt, so reads neither repeat it nor decode across it.
+func TestKnownDamageIsNotReadAgain(t *testing.T) {
+	for _, sealed := range []bool{false, true} {
+		dir, h := memDir(t)
+		var b []byte
+		var at int
+		for i := range 200 {
+			if i == 100 {
+				at = len(b)
+			}
+			b = append(b, frames(1000, i)...)
+		}
+		b[at] ^= 1
+		writeFile(t, dir, fileName(0), b)
+		if sealed {
+			writeFile(t, dir, fileName(200), frames(10, 200))
+		}
+		l := open(t, dir, Options{})
+		requireRead(t, l, 199, rec(199, 1000))
+		for _, offset := range []int{0, 99, 101} {
+			h.reset()
+			requireRead(t, l, int64(offset), rec(offset, 1000))
+			require.Equal(t, 1, h.count("read"), "offset %d", offset)
+			require.Less(t, h.calls[0].size, 2*indexStride)
+		}
+		h.reset()
+		_, err := l.Read(100)
+		var corrupt *CorruptError
+		require.ErrorAs(t, err, &corrupt)
+		require.EqualValues(t, at, corrupt.At)
+		require.ErrorIs(t, err, record.ErrMagic)
+		require.Zero(t, h.count("read"))
+		_, err = dir.Stat(indexName(0))
+		require.ErrorIs(t, err, fs.ErrNotExist)
 	}
 }
 

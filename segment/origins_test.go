@@ -182,3 +182,31 @@ func TestStoredAfterATailingReader(t *testing.T) {
 	_, err = l.Stored(Origin{Log: 1 << 32})
 	require.ErrorIs(t, err, ErrClosed)
 }
+
+// A frame stores its origins once, and a search passes a frame whose origins it cannot decode.
+func TestOriginsOfAFrame(t *testing.T) {
+	dir, _ := memDir(t)
+	l := open(t, dir, Options{})
+	commit(t, l, 0, placed(1, 1), placed(1, 2))
+	require.NoError(t, l.Close())
+	b := fileBytes(t, dir, 0)
+	f, _, err := record.ParseFrame(b)
+	require.NoError(t, err)
+	for i, encoded := range f.Records() {
+		r, err := record.ParseRecord(encoded)
+		require.NoError(t, err)
+		require.Equal(t, i == 0, len(r.Fields) > 0)
+	}
+
+	var w record.FrameWriter
+	w.Reset(b, 2, CodecNone)
+	w.AddRecordFields(nil, 1, record.AppendField(nil, record.FieldOrigins, []byte{9}), nil)
+	b, err = w.Finish()
+	require.NoError(t, err)
+	writeFile(t, dir, fileName(0), b)
+	l = open(t, dir, Options{})
+	commit(t, l, 3, placed(1, 3))
+	all, err := l.Stored(placed(1, 1).Origin)
+	require.NoError(t, err)
+	require.Len(t, all, 3)
+}

@@ -115,9 +115,43 @@ func TestRotBehindAnOutline(t *testing.T) {
 		requireRead(t, s.Log, 0, s.want[0]) // evicts the block
 
 		offset := o.from + int64(p.first)
-		_, err = s.Read(offset)
-		require.True(t, isCorrupt(err), "%v", err)
+		for range 2 {
+			_, err = s.Read(offset)
+			require.True(t, isCorrupt(err), "%v", err)
+			requireRead(t, s.Log, 0, s.want[0])
+		}
 	}
+}
+
+func TestOutlineOfASegmentThatDoesNotOpen(t *testing.T) {
+	s := newScatteredLog(t, CodecNone, 0, 0, 1)
+	for range hotSegments + 2 {
+		batch := recs(len(s.want), 10, 1000)
+		commit(t, s.Log, int64(len(s.want)), batch...)
+		s.want = append(s.want, batch...)
+		require.NoError(t, s.Seal())
+	}
+	requireAll(t, s.Log, s.want)
+	requireRead(t, s.Log, 5, s.want[5])
+	for i := 10; i < len(s.want); i += 10 { // closes the first segment
+		requireRead(t, s.Log, int64(i), s.want[i])
+	}
+	s.hook.before = failOn("open")
+	_, err := s.Read(5)
+	require.ErrorIs(t, err, errDisk)
+}
+
+// The cache is charged for decompressed records, and a reader gets a copy of their fields too.
+func TestCachedRecordsWithFields(t *testing.T) {
+	const n, size = 100, 1000
+	s := newScatteredLog(t, CodecZstd, n, size, n)
+	for range 2 {
+		got, err := s.Read(1)
+		require.NoError(t, err)
+		require.Equal(t, s.want[1].Fields, got.Fields)
+		clear(got.Fields)
+	}
+	require.Greater(t, s.share.used.Load(), int64(n*size))
 }
 
 func TestOutlinesAreBounded(t *testing.T) {
@@ -137,4 +171,6 @@ func TestOutlinesAreBounded(t *testing.T) {
 	require.Len(t, shared.outlines.all, 10)
 	shared.dropBelow(1000)
 	require.Zero(t, shared.share.used.Load())
+	shared.putOutline(&outline{extent: extent{to: 10}, bytes: 2 << 20})
+	require.NotNil(t, shared.outlineFor(1), "even if it exceeds the limit alone")
 }

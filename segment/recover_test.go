@@ -620,6 +620,32 @@ func TestFrameOverlapsTheNextSegment(t *testing.T) {
 	requireRead(t, l, 1, rec(1, 10))
 }
 
+// Bounds that lag do not make Open scan a sealed segment. It reads its last frame, through the
+// index, and only if the newest segment has none.
+func TestOpenScansNoSealedSegment(t *testing.T) {
+	for _, empty := range []bool{true, false} {
+		dir, h := memDir(t)
+		l := open(t, dir, Options{})
+		commit(t, l, 0, rec(0, 10_000))
+		bounds, err := vfs.ReadFile(dir, BoundsFile, 1<<20)
+		require.NoError(t, err)
+		if empty {
+			commit(t, l, 1, rec(1, 10))
+		}
+		require.NoError(t, l.Seal())
+		if !empty {
+			commit(t, l, 1, rec(1, 10))
+		}
+		require.NoError(t, l.Close())
+		writeFile(t, dir, BoundsFile, bounds)
+		h.reset()
+		open(t, dir, Options{})
+		for _, c := range h.calls {
+			require.True(t, c.name != fileName(0) || empty && c.size < 100, "%v of %d bytes", c, c.size)
+		}
+	}
+}
+
 // A frame whose sync failed stays readable until its pages are evicted, which can happen between
 // any two calls of recovery. The log then opens without it, even if some of its sectors reached the
 // disk.

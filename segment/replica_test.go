@@ -82,7 +82,7 @@ func TestLateBoundsFileIsNamedDurably(t *testing.T) {
 }
 
 func TestPeekLast(t *testing.T) {
-	dir, _ := realDir(t)
+	dir, h := realDir(t)
 	last := func(limit int64) int64 {
 		s, err := PeekLast(dir, limit)
 		require.NoError(t, err)
@@ -98,6 +98,21 @@ func TestPeekLast(t *testing.T) {
 	for limit := range int64(8) {
 		require.Equal(t, min(limit, 5), last(limit))
 	}
+
+	h.reset()
+	last(2)
+	require.Equal(t, 1, h.count("open"), "later segments are not read")
+
+	h.after = func(c call, p []byte, err error) error {
+		if c.op == "read" && h.count("read") == 2 { // the one after the scan
+			p[len(p)-1] ^= 1
+		}
+		return err
+	}
+	h.reset()
+	_, err := PeekLast(dir, 4)
+	require.ErrorIs(t, err, record.ErrChecksum, "a bad read must not pass for a shorter log")
+	h.after = nil
 
 	b := fileBytes(t, dir, 3)
 	b[40] ^= 1

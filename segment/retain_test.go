@@ -566,3 +566,14 @@ func TestRetainConcurrently(t *testing.T) {
 		require.NoError(t, l.Close())
 	}
 }
+
+// After a restart, the age of the active segment is still that of its first record.
+func TestRetainReadsTheFirstRecord(t *testing.T) {
+	dir, _ := memDir(t)
+	o := Options{Replica: true, FrameBytes: indexStride}
+	l := open(t, dir, o)
+	require.NoError(t, l.CommitAt(0, stamped(0, 1000)))
+	r, err := reopen(t, l, dir, o).Retain(0)
+	require.NoError(t, err)
+	require.EqualValues(t, 10, r.Next)
+}

@@ -1,6 +1,8 @@
 package wal
 
 import (
+	"io/fs"
+	"strings"
 	"testing"
 	"time"
 
@@ -250,4 +252,32 @@ func TestSingleWriterIsNotDelayed(t *testing.T) {
 	for _, d := range took {
 		require.LessOrEqual(t, d, 2*time.Millisecond+time.Millisecond/waitShare)
 	}
+}
+
+// A roll that was requested during a writer's own commit follows it. On a full disk nothing else
+// would free the processed segment.
+func TestIdleRollFollowsCommittingWriter(t *testing.T) {
+	w := sim.New(sim.Options{Seed: 1})
+	latency := sim.Latency{Sync: sim.Range{Min: time.Millisecond, Max: time.Millisecond}}
+	m := w.Machine("m", sim.MachineConfig{Latency: latency})
+	m.Boot(func(e *env.Env) {
+		dir, err := e.FS().OpenRoot("wal", true)
+		require.NoError(t, err)
+		l, err := Open(e, dir, Options{IdleRollBytes: 1, CheckpointSync: time.Millisecond})
+		require.NoError(t, err)
+		_, err = l.Append([]byte("processed"))
+		require.NoError(t, err)
+		m.SetFaults(sim.FaultPlan{NoSpace: 1e6, Op: sim.OpWrite, Only: func(path string) bool {
+			return strings.HasSuffix(path, segmentName(1))
+		}})
+		require.NoError(t, l.SetCheckpoint(2))
+		for i := 0; i < 20 && l.Next() == 2; i++ {
+			_, _ = l.Append([]byte("refused, until the log has rolled"))
+		}
+		e.Sleep(time.Minute)
+		_, err = dir.Stat(segmentName(1))
+		require.ErrorIs(t, err, fs.ErrNotExist)
+		require.NoError(t, l.Close())
+	})
+	require.NoError(t, w.Run(time.Hour))
 }

@@ -13,6 +13,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/internal/statefile"
 	"narad/segment"
 	"narad/sim"
 	"narad/wal"
@@ -116,6 +117,8 @@ type rig struct {
 	partitions int32
 	files      int         // Options.Files at the next start
 	event      func(Event) // Options.Event at the next start
+	// ends is the clean mark's list of spill logs at the next start.
+	ends []statefile.SpillEnd
 }
 
 func (r *rig) Partitions(Address) int32 { return r.partitions }
@@ -126,6 +129,9 @@ func (r *rig) Route(a Address) (Destination, error) {
 	}
 	if r.deleted[string(a.Incarnation)] {
 		return nil, fmt.Errorf("%w: %s", ErrDiscard, a.Incarnation)
+	}
+	if a.Topic == "later" {
+		return nil, ErrLater
 	}
 	return nil, errors.New("nothing is there yet")
 }
@@ -160,9 +166,9 @@ func (r *rig) start() {
 	require.NoError(r.t, err)
 	o := Options{Env: r.env, Root: root, Router: r, Bytes: 64 << 20, SegmentBytes: 1 << 20}
 	o.Files, o.Event = r.files, r.event
-	if r.d = New(o); r.d.FindSpillLogs(nil) != nil { // a test may fail one call
+	if r.d = New(o); r.d.FindSpillLogs(r.ends) != nil { // a test may fail one call
 		r.d = New(o)
-		require.NoError(r.t, r.d.FindSpillLogs(nil))
+		require.NoError(r.t, r.d.FindSpillLogs(r.ends))
 	}
 	r.log, err = wal.Open(r.env, dir, wal.Options{OnDurable: r.d.Durable})
 	require.NoError(r.t, err)
@@ -186,10 +192,19 @@ func (r *rig) sendMany(at Address, payload string, n int) {
 	require.NoError(r.t, err)
 }
 
+// steadyDisk makes each sync take a millisecond, and other file calls no time.
+func (r *rig) steadyDisk() {
+	r.machine.SetLatency(sim.Latency{Sync: sim.Range{Min: time.Millisecond, Max: time.Millisecond}})
+}
+
 // collect gathers the running dispatcher's events of type E.
 func collect[E Event](r *rig) *[]E {
 	var all []E
+	others := r.d.opts.Event
 	r.d.opts.Event = func(v Event) {
+		if others != nil {
+			others(v)
+		}
 		if v, ok := v.(E); ok {
 			all = append(all, v)
 		}
@@ -205,12 +220,16 @@ func (r *rig) checkpoint() uint64 {
 // At most 16 commits run at a time, and at most one per destination.
 func TestCommitSlots(t *testing.T) {
 	withRig(t, func(r *rig) {
+		retried := r.target(to(40)) // its retry waits for a slot too
+		retried.failing = errBroken
+		r.sendMany(retried.at, "x", 3)
 		for i := range int32(40) {
 			r.target(to(i)).takes = 100 * time.Millisecond
 		}
 		for i := range int32(120) {
 			r.send(to(i%40), "x")
 		}
+		retried.failing = nil
 		r.env.Sleep(3 * time.Second)
 		require.Equal(t, commitSlots, r.peak)
 		for _, d := range r.targets {
@@ -226,19 +245,29 @@ func TestCommitSlots(t *testing.T) {
 // for a deleted topic are discarded (WAL-19, WAL-27).
 func TestRouting(t *testing.T) {
 	withRig(t, func(r *rig) {
-		first := r.log.Next()
+		first, held := r.log.Next(), collect[RecordHeld](r)
 		r.deleted["0"] = true
 		r.send(Address{"t", "0", 0}, "old")
 		r.send(to(0), "early")
 		r.env.Sleep(time.Second)
 		require.Equal(t, first+1, r.checkpoint(), "the first is discarded, the second is kept")
+		r.target(to(1))
+		for range 2 {
+			r.send(to(1), "x")
+			r.env.Sleep(maxLinger)
+		}
 		require.Equal(t, 1, r.d.State().Unplaced)
 		d := r.target(to(0))
 		r.send(to(0), "late")
 		r.env.Sleep(2 * time.Second)
 		require.Equal(t, []string{"early", "late"}, d.payloads())
 		require.Zero(t, r.d.State().Unplaced)
+		require.Equal(t, 2, r.d.State().Queues)
 		require.Equal(t, r.log.Next(), r.checkpoint())
+
+		r.send(Address{"later", "1", 0}, "x")
+		r.env.Sleep(time.Second)
+		require.Equal(t, []RecordHeld{{first + 1, to(0), errors.New("nothing is there yet")}}, *held)
 	})
 }
 
@@ -256,6 +285,9 @@ func TestFailingTarget(t *testing.T) {
 		r.env.Sleep(SpillAfter + time.Second)
 		require.Equal(t, r.log.Next(), r.checkpoint())
 		require.EqualValues(t, 1, r.d.SpillLogs()[0].Messages)
+		offered := bad.offered
+		r.env.Sleep(time.Minute)
+		require.Equal(t, offered, bad.offered, "probes carry no message")
 		r.send(to(0), "b")
 		bad.failing = nil
 		r.env.Sleep(MaxDrainRetry + time.Second)
@@ -282,6 +314,55 @@ func TestRetire(t *testing.T) {
 		require.Zero(t, d.gathering)
 		require.Equal(t, r.log.Next(), r.checkpoint())
 	})
+}
+
+// E9: whenever a topic is deleted, a commit in flight starts no spill log that would outlive it.
+func TestRetireDuringACommit(t *testing.T) {
+	for _, partitions := range []int32{0, 2} {
+		for after := time.Duration(0); after < 3*SpillAfter; after += 200 * time.Millisecond {
+			withRig(t, func(r *rig) {
+				r.partitions = partitions
+				home, other := r.target(to(0)), r.target(to(1))
+				home.failing, home.takes, other.takes = ErrNotStored, commitHung/2, commitHung/2
+				r.send(to(0), "a")
+				r.send(to(0), "b")
+				r.sendHashed(to(0), "C")
+				r.env.Sleep(after)
+				clear(r.targets)
+				r.deleted["1"] = true
+				spills := collect[SpillBegan](r)
+				r.d.Retire([]Destination{home, other})
+				r.env.Sleep(time.Minute)
+				require.Empty(t, *spills, "after %v", after)
+				require.Zero(t, r.d.Backlog(nil))
+			})
+		}
+	}
+}
+
+// E9: a member discards only what it failed to commit, and asks the leader only about a topic that
+// seems to be gone.
+func TestMemberDiscards(t *testing.T) {
+	for _, c := range []struct {
+		at        Address
+		failing   error
+		discarded int
+	}{
+		{Address{"t", "0", 0}, errBroken, 1},
+		{Address{"t", "0", 0}, nil, 0},
+		{to(0), errBroken, 0},
+	} {
+		withRig(t, func(r *rig) {
+			asked, discarded := 0, collect[RecordDiscarded](r)
+			r.d.opts.Authority = &slowLeader{responds: true, asked: func() { asked++ }}
+			r.target(c.at).failing = c.failing
+			r.send(c.at, "a")
+			r.env.Sleep(time.Second)
+			require.Len(t, *discarded, c.discarded, "%+v", c)
+			require.Equal(t, c.discarded, asked, "%+v", c)
+			require.Equal(t, 1-c.discarded, r.d.State().Queues, "%+v", c)
+		})
+	}
 }
 
 func TestUnplacedRecordsEndWithTheirTopic(t *testing.T) {
@@ -319,7 +400,21 @@ func TestStopEndsAFlush(t *testing.T) {
 	})
 }
 
-// WAL-19: queues stay within their limits, and one destination gets a quarter of them.
+func TestStopStartsNoCommit(t *testing.T) {
+	withRig(t, func(r *rig) {
+		d := r.target(to(0))
+		d.takes = commitHung / 2
+		for _, payload := range []string{"in flight", "queued"} {
+			r.send(to(0), payload)
+			r.env.Sleep(100 * time.Millisecond)
+		}
+		r.d.Stop()
+		require.Equal(t, []string{"in flight"}, d.payloads())
+	})
+}
+
+// WAL-19: queues stay within their limits, and one destination gets a quarter of them. That also
+// holds while skipped records are reread.
 func TestQueuesAreBounded(t *testing.T) {
 	for _, c := range []struct{ window, bytes, targets, queued int }{
 		{16, 1 << 20, 1, 4},
@@ -330,7 +425,9 @@ func TestQueuesAreBounded(t *testing.T) {
 		withRig(t, func(r *rig) {
 			r.d.opts.Window, r.d.opts.Bytes = c.window, c.bytes
 			for i := range int32(c.targets) {
-				r.target(to(i)).takes = commitHung / 2
+				d := r.target(to(i))
+				d.takes, d.failing = commitHung/2, errBroken
+				r.env.Go("repair", func() { r.env.Sleep(2 * time.Second); d.failing = nil })
 				r.sendMany(to(i), strings.Repeat("x", 100), 10)
 			}
 			peak := 0
@@ -338,6 +435,32 @@ func TestQueuesAreBounded(t *testing.T) {
 				peak = max(peak, r.d.State().Queued)
 			}
 			require.Equal(t, c.queued, peak, "%+v", c)
+		})
+	}
+}
+
+// Slow partitions that would fill the queues leave room for others: remote ones at once, and local
+// ones when their commits count as hung. Those then take no more records.
+func TestSlowPartitionsLeaveRoom(t *testing.T) {
+	for reach, within := range []time.Duration{Here: commitHung, Remote: 0} {
+		withRig(t, func(r *rig) {
+			r.machine.SetLatency(sim.Latency{}) // so that the commits all hang at one instant
+			r.d.opts.Bytes = 1600
+			for i := range int32(8) {
+				d := r.target(to(i))
+				d.reach, d.takes = Reach(reach), time.Minute
+				r.sendMany(d.at, strings.Repeat("x", 100), 2)
+			}
+			healthy := r.target(to(8))
+			r.send(healthy.at, "x")
+			r.env.Sleep(within + maxLinger)
+			require.Len(t, healthy.got, 1)
+
+			r.env.Sleep(commitHung)
+			behind, first := collect[DestinationBehind](r), r.log.Next()
+			r.send(to(0), "x")
+			r.env.Sleep(maxLinger)
+			require.Equal(t, []DestinationBehind{{to(0).key(), first}}, *behind)
 		})
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"narad/segment"
 )
 
+const firstWALSegment = "00000000000000000001.wal"
+
 // A slow destination is spilled if it keeps an idle one from its records, and not in ordinary
 // overload. Either way it receives its own once and in order.
 func TestLaggard(t *testing.T) {
@@ -62,6 +64,8 @@ func TestLaggard(t *testing.T) {
 					require.Equal(t, []string{"x"}, r.targets[to(c.slow)].payloads())
 				}
 				require.Equal(t, c.spills, spilled)
+				r.d.Stop()
+				require.Equal(t, 1, r.machine.Disk().Held(firstWALSegment), "a reader is still open")
 				for i := range c.slow {
 					require.Equal(t, sent[i], r.targets[to(i)].payloads())
 				}
@@ -98,6 +102,87 @@ func TestLaggardIsNotSpilledInVain(t *testing.T) {
 		r.env.Sleep(10 * time.Second)
 		require.Empty(t, r.fallBehind())
 	})
+	withRig(t, func(r *rig) { // its spill log has yet to find the destination
+		r.send(to(1), "a")
+		r.env.Sleep(20 * time.Second)
+		r.target(to(1)).failing = errBroken
+		require.Empty(t, r.fallBehind())
+	})
+}
+
+// Only a remote partition whose backlog keeps an idle one waiting for some time is spilled.
+func TestNotALaggard(t *testing.T) {
+	const slow = commitHung / 2
+	type durations = [3]time.Duration
+	for name, c := range map[string]struct {
+		takes durations
+		sends [][2]int // partition and count; the look-ahead is 128
+	}{
+		"a short burst":      {durations{10 * time.Millisecond}, [][2]int{{0, 150}, {1, 1}}},
+		"nothing is waiting": {durations{slow}, [][2]int{{1, 1}, {0, 300}}},
+		"the other is busy": {
+			durations{slow, time.Minute}, [][2]int{{0, 99}, {1, 1}, {0, 200}, {1, 1}},
+		},
+		"another pins the WAL":    {durations{slow, 0, time.Minute}, [][2]int{{2, 1}, {0, 300}, {1, 1}}},
+		"only one commit is slow": {durations{4 * slow}, [][2]int{{0, 1}, {1, 300}}},
+	} {
+		withRig(t, func(r *rig) {
+			r.steadyDisk()
+			r.env.Sleep(time.Minute)
+			r.d.opts.Window = 8
+			spills := collect[SpillBegan](r)
+			for i, takes := range c.takes {
+				r.target(to(int32(i))).takes = takes
+			}
+			r.targets[to(0)].reach = Remote
+			for _, s := range c.sends {
+				r.sendMany(to(int32(s[0])), "x", s[1])
+			}
+			r.env.Sleep(10 * time.Second)
+			require.Empty(t, *spills, name)
+		})
+	}
+}
+
+// A laggard is spilled at the end of its next commit, however far back the bystander is, unless
+// that commit fails or is its last. Neither a failed commit nor an earlier spill spares it later.
+func TestLaggardIsSpilledAfterItsCommit(t *testing.T) {
+	const takes = 900 * time.Millisecond
+	for _, rival := range []string{"none", "Stop", "Retire", "failure"} {
+		withRig(t, func(r *rig) {
+			r.steadyDisk()
+			r.d.opts.Window, r.d.opts.Authority = 64, noneEnded{}
+			spills, d := collect[SpillBegan](r), r.target(to(0))
+			lag := func(records int) {
+				d.reach, d.takes = Remote, takes
+				r.sendMany(to(0), "x", records)
+				r.send(to(1), "y")
+			}
+			r.target(to(1))
+			lag(readChunk * (2 + 6*count(rival == "none")))
+			r.env.Sleep(takes / 2)
+			switch rival {
+			case "Stop":
+				r.d.Stop()
+			case "Retire":
+				r.d.Retire([]Destination{d})
+			case "failure":
+				d.failing = errBroken
+			}
+			r.env.Sleep(takes)
+			require.Len(t, *spills, count(rival == "none"), rival)
+			if rival == "failure" {
+				d.failing = nil
+				r.env.Sleep(3 * takes)
+				require.Len(t, *spills, 1)
+				d.takes = 0
+				r.env.Sleep(10 * time.Second)
+				lag(2 * readChunk)
+				r.env.Sleep(2 * takes)
+				require.Len(t, *spills, 2)
+			}
+		})
+	}
 }
 
 func TestLaggardIsSparedAfterAFailedSpill(t *testing.T) {

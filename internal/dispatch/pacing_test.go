@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/segment"
 )
 
 // WAL-23, CFG-10: how long records linger before a commit starts.
@@ -66,4 +67,74 @@ func TestBusy(t *testing.T) {
 		p.running--
 	}
 	require.False(t, p.isBusy(8, env.Instant(22*time.Millisecond)))
+}
+
+// WAL-23: records that no consumer is waiting for linger, unless no more can join them.
+func TestFullQueueDoesNotLinger(t *testing.T) {
+	for _, c := range []struct {
+		targets, each int
+		lingers       bool
+	}{{1, 4, true}, {1, 5, false}, {4, 4, false}} {
+		withRig(t, func(r *rig) {
+			r.steadyDisk()
+			r.d.opts.Window = 16
+			r.send(r.target(to(9)).at, "the first after a pause")
+			r.env.Sleep(5 * time.Millisecond)
+			stored := collect[Stored](r)
+			for i := range int32(c.targets) {
+				r.target(to(i)).awaited = false
+				r.sendMany(to(i), "x", c.each)
+			}
+			r.env.Sleep(maxLinger / 2)
+			require.Equal(t, c.lingers, len(*stored) == 0, "%+v", c)
+		})
+	}
+}
+
+// The dispatcher ignores Durable only while no consumer is waiting for any queued record.
+func TestPolling(t *testing.T) {
+	for awaited := range int32(3) {
+		withRig(t, func(r *rig) {
+			for i := range int32(2) {
+				d := r.target(to(i))
+				d.awaited, d.failing = i == awaited, errBroken
+				r.send(d.at, "x")
+			}
+			r.env.Sleep(time.Second + pollInterval/2)
+			require.Equal(t, awaited == 2, r.d.Polling())
+		})
+	}
+}
+
+// Partitions that are failing, spilling or rerouted leave some slots to the others.
+func TestTroubledSlots(t *testing.T) {
+	const n, slow = 40, 900 * time.Millisecond
+	for _, trouble := range []string{"failing", "spilling", "rerouted"} {
+		withRig(t, func(r *rig) {
+			r.steadyDisk()
+			r.target(to(n)).takes = slow
+			for i := range int32(n) {
+				if d := r.target(to(i)); trouble == "rerouted" {
+					d.reach, r.partitions = Dead, n+1
+				} else {
+					d.failing = errBroken
+					r.send(d.at, "x")
+				}
+			}
+			r.env.Sleep(time.Second)
+			if trouble == "spilling" {
+				r.env.Sleep(2 * SpillAfter)
+				r.d.opts.WithSpace = func(_ []segment.Record, write func() error) error {
+					r.env.Sleep(slow)
+					return write()
+				}
+			}
+			for i := range int32(n) {
+				r.targets[to(i)].takes = slow
+				r.send(to(i), "x")
+			}
+			r.env.Sleep(slow * 2 / 3)
+			require.Equal(t, troubledSlots, r.d.State().Running, trouble)
+		})
+	}
 }

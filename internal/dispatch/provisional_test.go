@@ -38,9 +38,13 @@ func (r *rig) sendEnded(at Address, payload string) {
 type slowLeader struct {
 	successor
 	responds bool
+	asked    func() // if set, runs during each Confirm
 }
 
 func (l *slowLeader) Confirm() error {
+	if l.asked != nil {
+		defer l.asked()
+	}
 	if !l.responds {
 		return errBroken
 	}
@@ -65,6 +69,36 @@ func TestRedirectSurvivesAReadError(t *testing.T) {
 			require.Zero(t, r.d.Backlog(nil))
 		})
 	}
+}
+
+// A redirect's batches are bounded in bytes, and never empty.
+func TestRedirectBatches(t *testing.T) {
+	large := strings.Repeat("x", drainBytes/2)
+	withEnded(t, []string{large, large, large}, func(r *rig, next *target) {
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []int{2, 1}, next.batches)
+	})
+	withEnded(t, []string{"rotten"}, func(r *rig, _ *target) {
+		redirected := collect[Redirected](r)
+		r.damageWAL("rotten")
+		r.env.Sleep(time.Minute)
+		require.Empty(t, *redirected)
+		require.Zero(t, r.d.Backlog(nil))
+	})
+}
+
+// A confirmation covers only the records that were accepted before it was requested.
+func TestRedirectEndsWithItsConfirmation(t *testing.T) {
+	withEnded(t, []string{"a", "rotten"}, func(r *rig, next *target) {
+		r.damageWAL("rotten") // so that the reader passes the end of the span
+		leader := r.d.opts.Authority.(*slowLeader)
+		leader.asked = func() {
+			leader.responds, leader.asked = false, nil
+			r.sendEnded(Address{"t", "0", 0}, "b")
+		}
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"a"}, next.payloads())
+	})
 }
 
 // Stop waits for one commit of limited size. The other records stay in the WAL.

@@ -2,12 +2,14 @@ package dispatch
 
 import (
 	"bytes"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env"
 	"narad/sim"
 )
 
@@ -125,4 +127,21 @@ func TestWALErrorIsRetried(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Skipped records are reread without waiting for a commit, and committed in bounded batches.
+func TestLongRunOfSkippedRecords(t *testing.T) {
+	withSkipped(t, func(r *rig, d *target) {
+		r.steadyDisk()
+		r.sendMany(to(0), "x", 3*readChunk)
+		r.env.Sleep(maxLinger)
+		d.failing, d.responded = nil, func() { d.takes = commitHung / 2 }
+		for len(d.got) == 0 {
+			r.env.Sleep(maxLinger)
+		}
+		r.env.Sleep(maxLinger)
+		require.Equal(t, 2+3*readChunk, r.d.State().Queued)
+		require.True(t, r.d.Flush(env.Forever))
+		require.Equal(t, commitRecords, slices.Max(d.batches))
+	})
 }

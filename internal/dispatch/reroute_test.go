@@ -53,6 +53,103 @@ func TestRerouteAfterFailures(t *testing.T) {
 	})
 }
 
+// An operator sees one reroute for as long as it is used, with its cause, and no events for single
+// messages. The checkpoint is reported when it moves.
+func TestEventsOfAnOutage(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		var got []Event
+		checkpoint := r.checkpoint()
+		r.d.opts.Coarse, r.d.opts.Event = true, func(v Event) {
+			switch v := v.(type) {
+			case Checkpointed:
+				require.Greater(t, v.Seq, checkpoint)
+				checkpoint = v.Seq
+			case DispatchFailed, Rerouted, Stored, Spilled:
+			default:
+				got = append(got, v)
+			}
+		}
+		p[0].failing = ErrNotStored
+		for range 8 {
+			r.send(to(0), "a")
+			r.env.Sleep(rerouteIdle - time.Second)
+		}
+		r.sendHashed(to(0), "B")
+		r.env.Sleep(time.Minute)
+		p[0].failing = nil
+		r.env.Sleep(time.Minute)
+		key := to(0).key()
+		require.Equal(t, []Event{
+			RerouteBegan{key, 1, ErrNotStored},
+			SpillBegan{key, "1", spillID{to(0), true}.path(), ErrNotStored, true},
+			RerouteEnded{key, 1},
+			SpillDelivered{key, 1},
+			SpillEnded{key, "1", true},
+		}, got)
+	})
+}
+
+// a sibling is asked only if its commit had an unknown outcome. Once the partitions work
+// again, they are not probed.
+func TestCallsAfterAFailedReroute(t *testing.T) {
+	for _, why := range []error{errBroken, ErrNotStored, ErrLater} {
+		withSiblings(t, func(r *rig, p []*target) {
+			p[0].failing = errBroken
+			r.send(to(0), "a")
+			r.env.Sleep(time.Second)
+			p[0].reach, p[1].failing = Dead, why
+			for p[1].offered == 0 {
+				r.env.Sleep(time.Millisecond)
+			}
+			r.env.Sleep(5 * time.Millisecond)
+			calls, stored := collect[CallBegan](r), collect[Stored](r)
+			p[0].reach, p[0].failing, p[1].failing = Remote, nil, nil
+			r.env.Sleep(time.Minute)
+			require.Len(t, *stored, 1, "the sibling has stored nothing")
+			finds := slices.DeleteFunc(slices.Clone(*calls), func(v CallBegan) bool { return !v.Find })
+			require.Len(t, finds, count(why == errBroken), "%v", why)
+			home := slices.DeleteFunc(*calls, func(v CallBegan) bool { return v.At != to(0) })
+			require.Len(t, home, 1)
+		})
+	}
+}
+
+// WAL-21, WAL-22: a partition on probation takes messages, its own and rerouted ones. A slow commit
+// ends that only if it is remote and has taken RerouteAfter.
+func TestSlowCommitOnProbation(t *testing.T) {
+	for _, c := range []struct {
+		reach Reach
+		after time.Duration
+		want  int
+	}{{Remote, 1200 * time.Millisecond, 1}, {Remote, 4 * time.Second, 2}, {Here, 4 * time.Second, 1}} {
+		withSiblings(t, func(r *rig, p []*target) {
+			r.steadyDisk()
+			p[1].reach, p[1].failing = c.reach, ErrNotStored
+			r.send(to(1), "x")
+			r.env.Sleep(RerouteAfter + probeEvery/2)
+			p[1].failing = nil
+			r.env.Sleep(probeEvery * 3 / 4)
+			p[0].reach, p[1].takes = Dead, time.Minute
+			r.send(to(0), "a")
+			r.env.Sleep(maxLinger)
+			p[1].takes = 0
+			r.env.Sleep(c.after)
+			r.send(to(1), "b")
+			r.env.Sleep(maxLinger)
+			require.Contains(t, p[c.want].payloads(), "b", "%+v", c)
+		})
+	}
+}
+
+// A partition that this node does not know of yet has no siblings.
+func TestNoRerouteFromBeyondThePartitionCount(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		r.send(to(4), "a")
+		r.env.Sleep(time.Minute)
+		require.EqualValues(t, 1, r.d.Backlog(nil))
+	})
+}
+
 // WAL-21, WAL-22: an owner marked dead triggers an immediate reroute, and only to a live sibling.
 func TestRerouteFromDeadOwner(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
@@ -82,7 +179,10 @@ func TestFreezeIsNotAFailure(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[0].failing = ErrLater
 		r.send(to(0), "a")
-		r.env.Sleep(20 * time.Second)
+		r.env.Sleep(2*SpillAfter - time.Second)
+		require.Empty(t, r.d.SpillLogs(), "a freeze puts off the spill")
+		r.env.Sleep(15 * time.Second)
+		require.Len(t, r.d.SpillLogs(), 1, "but not indefinitely")
 		p[0].failing = nil
 		r.env.Sleep(2 * time.Second)
 		require.Equal(t, []string{"a"}, p[0].payloads())
@@ -104,9 +204,36 @@ func TestSilentCommitIsOvertaken(t *testing.T) {
 			r.env.Sleep(20 * time.Second)
 			require.Equal(t, []string{"b", "a"}, append(p[1].payloads(), p[0].payloads()...))
 			require.Zero(t, r.d.Backlog(nil))
+			r.send(to(0), "c")
+			r.env.Sleep(maxLinger)
 			require.Equal(t, 1, r.d.State().Queues)
 		})
 	}
+}
+
+// WAL-27: the records of an overtaken commit are spilled too, if it fails and no sibling is left.
+func TestOvertakenCommitIsSpilled(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].takes, p[0].failing = 20*time.Second, errBroken
+		r.send(to(0), "a")
+		r.env.Sleep(2 * RerouteAfter)
+		p[0].takes, p[1].reach, p[2].reach, p[3].reach = 0, Dead, Dead, Dead
+		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
+	})
+}
+
+// Overtaking would leave a new queue for a destination that is gone.
+func TestRetiredDestinationIsNotOvertaken(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		r.d.opts.Authority, p[0].takes = noneEnded{}, 20*time.Second
+		for range 2 {
+			r.send(to(0), "a")
+			r.env.Sleep(commitHung / 4)
+		}
+		r.d.Retire([]Destination{p[0]})
+		r.env.Sleep(time.Minute)
+		require.Zero(t, r.d.State().Queues)
+	})
 }
 
 // WAL-27: without a live sibling, messages are spilled. They drain to the first one that recovers.
@@ -147,6 +274,7 @@ func TestNoRerouteAfterRecovery(t *testing.T) {
 func TestUnresponsiveSiblingIsChecked(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[0].reach, p[1].mute = Dead, true
+		p[2].failing = ErrLater // it is not needed
 		r.send(to(0), "a")
 		r.env.Sleep(time.Second)
 		require.Equal(t, []string{"a"}, p[1].payloads())
@@ -178,7 +306,9 @@ func TestRestartAfterReroute(t *testing.T) {
 		require.NoError(t, r.log.Close())
 		p[0].reach, p[3].takes, p[3].failing = Remote, 0, nil
 		r.start()
-		r.env.Sleep(time.Second)
+		ended := collect[RerouteEnded](r)
+		r.env.Sleep(time.Minute)
+		require.Empty(t, *ended, "this run has reported no beginning")
 		require.Empty(t, p[0].got)
 		require.Equal(t, []string{"a"}, p[1].payloads())
 		require.Zero(t, r.d.Backlog(nil))
@@ -309,6 +439,19 @@ func TestSpillLogRemembersItsReroute(t *testing.T) {
 		r.env.Sleep(time.Minute)
 		require.Empty(t, p[0].got)
 		require.Zero(t, r.d.Backlog(nil))
+	})
+}
+
+// Later records do not wait for a sibling that can only have earlier ones.
+func TestLaterRecordsAreNotInDoubt(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].reach, p[1].mute = Dead, true
+		r.send(to(0), "a")
+		r.env.Sleep(time.Second)
+		p[0].reach, p[1].failing = Remote, errBroken
+		r.send(to(0), "b")
+		r.env.Sleep(maxLinger)
+		require.Equal(t, []string{"b"}, p[0].payloads())
 	})
 }
 

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env"
+	"narad/env/vfs"
 	"narad/internal/record"
 	"narad/segment"
 	"narad/sim"
@@ -41,6 +43,39 @@ func TestSpillDrainWaitsForInFlightCommit(t *testing.T) {
 			require.Equal(t, sent, d.payloads())
 		}
 	})
+}
+
+// A message that arrives as a drain ends is delivered without further traffic. It is not offered to
+// the closed log, which would look like a failure.
+func TestMessageAtTheEndOfADrain(t *testing.T) {
+	for _, hashed := range []bool{false, true} {
+		for delay := time.Duration(0); delay < 10*time.Millisecond; delay += time.Millisecond / 2 {
+			withSiblings(t, func(r *rig, p []*target) {
+				r.steadyDisk()
+				send := r.sendHashed
+				if !hashed {
+					r.partitions, send = 0, r.send
+				}
+				p[0].reach, p[0].failing = Dead, ErrNotStored
+				send(to(0), "a")
+				r.env.Sleep(2 * SpillAfter)
+				failures := collect[DispatchFailed](r)
+				p[0].failing, p[0].takes, p[0].offered = nil, 5*time.Millisecond, 0
+				for p[0].offered == 0 {
+					r.env.Sleep(time.Millisecond / 2)
+				}
+				r.env.Sleep(delay)
+				send(to(0), "b")
+				r.env.Sleep(maxLinger)
+				for _, v := range *failures {
+					require.True(t, v.Postponed(), "after %v: %v", delay, v.Err)
+				}
+				p[0].reach = Remote
+				r.env.Sleep(2 * firstDrainDelay)
+				require.Equal(t, []string{"a", "b"}, p[0].payloads(), "after %v", delay)
+			})
+		}
+	}
 }
 
 func TestAddressNames(t *testing.T) {
@@ -158,12 +193,74 @@ func TestCorruptSpillLogIsBypassed(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, f.Close())
 		r.restart()
+		require.Zero(t, r.d.State().Unplaced)
+		failures := collect[SpillFailed](r)
 		d.failing = nil
+		r.env.Sleep(time.Minute)
+		require.NotEmpty(t, *failures)
 		r.send(to(0), "b")
 		r.env.Sleep(time.Minute)
 		require.Equal(t, []string{"b"}, d.payloads())
 		require.Equal(t, r.log.Next(), r.checkpoint())
 		require.ErrorIs(t, r.d.SpillLogs()[0].Err, errSpillLost)
+	})
+}
+
+// A log that a clean shutdown left is not created anew, so that the operator can put it back.
+func TestMissingSpillLog(t *testing.T) {
+	withSpillLog(t, func(r *rig, d *target, dir string) {
+		r.d.Stop()
+		r.ends, _ = r.d.SpillEnds()
+		require.NoError(t, r.d.opts.Root.Rename(dir, "elsewhere"))
+		d.failing = nil
+		r.restart()
+		r.env.Sleep(time.Minute)
+		require.ErrorContains(t, r.d.SpillLogs()[0].Err, "the log is missing")
+		require.NoError(t, r.d.opts.Root.Rename("elsewhere", dir))
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"a"}, d.payloads())
+	})
+}
+
+// A log that cannot be created holds nothing, so it does not keep a partition from its messages.
+// The attempts to write it back off, even if a sibling could take them.
+func TestSpillLogCannotBeCreated(t *testing.T) {
+	for _, stop := range []bool{false, true} {
+		withSiblings(t, func(r *rig, p []*target) {
+			require.NoError(t, vfs.ReplaceFile(r.d.opts.Root, spillDir, nil))
+			p[0].reach, p[0].failing, p[1].reach, r.partitions = Dead, ErrNotStored, Dead, 2
+			r.send(to(0), "a")
+			for len(r.d.SpillLogs()) == 0 {
+				r.env.Sleep(maxLinger)
+			}
+			if stop {
+				r.d.Stop()
+				ends, _ := r.d.SpillEnds()
+				require.Empty(t, ends)
+				return
+			}
+			failures := collect[DispatchFailed](r)
+			p[1].reach = Remote
+			r.env.Sleep(2 * firstDrainDelay)
+			require.Equal(t, []string{"a"}, p[1].payloads())
+			require.LessOrEqual(t, len(*failures), int(firstDrainDelay/maxCommitRetry)+1)
+		})
+	}
+}
+
+// INV-02: a drain does not pass a record in a newer release's format, and the floor stays below it.
+func TestUndecodableSpilledRecordIsKept(t *testing.T) {
+	withSpillLog(t, func(r *rig, d *target, _ string) {
+		r.send(to(0), "b")
+		require.True(t, r.d.Flush(env.Forever))
+		newer := record.AppendSpilled(nil, r.log.Origin(r.log.Next()), to(0).produce())
+		_, err := r.d.spills[0].log.Append(newer[:len(newer)-1])
+		require.NoError(t, err)
+		r.restart()
+		require.Equal(t, map[string]uint64{"t": 0}, r.d.SpillFloors())
+		d.failing = nil
+		r.env.Sleep(time.Minute)
+		require.Len(t, r.d.SpillLogs(), 1)
 	})
 }
 
@@ -204,8 +301,10 @@ func TestDiscardedSpillLogCannotBeRemoved(t *testing.T) {
 	withSpillLog(t, func(r *rig, d *target, dir string) {
 		r.obstruct(dir)
 		clear(r.targets)
-		r.deleted["1"] = true
 		r.d.Retire([]Destination{d})
+		r.send(to(0), "b") // the router has yet to learn of the deletion
+		r.env.Sleep(time.Second)
+		r.deleted["1"] = true
 		r.env.Sleep(time.Minute)
 		require.Zero(t, r.d.Backlog(nil))
 		require.Empty(t, r.d.SpillFloors())
@@ -301,6 +400,7 @@ func TestSpillLogEndsPromptly(t *testing.T) {
 		}
 		r.d.Stop()
 		require.Equal(t, []string{"a"}, d.payloads())
+		require.ErrorIs(t, r.d.SpillLogs()[0].Err, errBroken, "stopping is not a failure")
 	})
 }
 
@@ -316,6 +416,9 @@ func TestSpillFloors(t *testing.T) {
 			require.Equal(t, want, r.d.SpillFloors())
 			r.restart()
 			require.Equal(t, want, r.d.SpillFloors())
+			r.machine.SetFaults(sim.FaultPlan{ReadEIO: 1e6})
+			require.Equal(t, want, r.d.SpillFloors(), "the logs are read once")
+			r.machine.ClearFaults()
 		})
 	}
 }
@@ -359,6 +462,7 @@ func (r *rig) spillAndReroute() {
 		case Spilled:
 			requireDurable(spillID{to(v.Key.Partition), v.Dedup}.path())
 		case Rerouted:
+			require.NotEmpty(t, v.Seqs, "a probe is no reroute")
 			requireDurable(fmt.Sprintf("%s/%s.to00001", rerouteDir, to(0).dirName()))
 		}
 	}
@@ -376,9 +480,11 @@ func (r *rig) spillAndReroute() {
 		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
 	}
 	require.EqualValues(t, 5, r.d.Backlog(nil), "nothing is spilled twice")
+	require.NotZero(t, r.d.SpillLogs()[0].SinceMs)
 	r.restart()
 	require.Contains(t, r.d.SpillFloors(), "t")
 	require.LessOrEqual(t, r.d.SpillFloors()["t"], first)
+	require.NotZero(t, r.d.SpillLogs()[0].SinceMs)
 
 	const lost = "corrupt.lost"
 	medium, err := disk.FS(r.machine.Disk()).OpenRoot("data", false) // which no fault strikes

@@ -61,6 +61,44 @@ func TestMorePartitionsAreDownThanLogsMayBeOpen(t *testing.T) {
 	}
 }
 
+// A log that is open only for a drain is not closed under it by a write or by SpillFloors. A drain
+// that fails takes no second permit.
+func TestSpillLogStaysOpenForItsDrain(t *testing.T) {
+	for _, fails := range []bool{false, true} {
+		withRig(t, func(r *rig) {
+			r.steadyDisk()
+			r.files = minOpenSpills * spillHandles // one log may stay open
+			if fails {
+				r.files = 0
+			}
+			both := []*target{r.target(to(0)), r.target(to(1))}
+			for _, d := range both {
+				d.failing = errBroken
+				r.sendMany(d.at, "a", 2)
+			}
+			require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
+			r.restart()
+			for _, d := range both {
+				d.failing, d.takes = nil, time.Second
+			}
+			if fails {
+				r.d.SpillFloors() // the logs are opened, and kept
+			}
+			r.env.Sleep(1500 * time.Millisecond) // they have been probed, and have the first record
+			r.d.SpillFloors()
+			for _, d := range both {
+				d.mute = fails
+				r.send(d.at, "b")
+			}
+			r.env.Sleep(2 * time.Second)
+			require.Equal(t, fails, r.d.Backlog(nil) > 0)
+			both[0].mute, both[1].mute = false, false
+			r.env.Sleep(time.Minute)
+			require.Equal(t, newSpillPermits(r.env, r.files).keep.free, r.d.permits.keep.free)
+		})
+	}
+}
+
 func TestFrozenOwnerLeavesSlotsToOthers(t *testing.T) {
 	const frozen = 200
 	withRig(t, func(r *rig) {

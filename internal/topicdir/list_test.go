@@ -122,6 +122,11 @@ func TestFirstJoin(t *testing.T) {
 		_, held := f.Holding(oldID, 0)
 		require.Equal(t, !member, held)
 	}
+
+	f := newFixture(t)
+	f.create("t", oldID)
+	require.NoError(t, f.Join("v"))
+	require.False(t, f.HasLists(), "an empty volume has created nothing")
 }
 
 // A directory from an earlier assignment never passes for the copy that a move brought here,

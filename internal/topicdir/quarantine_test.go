@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/internal/base"
 	"narad/internal/metastore"
 )
@@ -87,4 +88,30 @@ func TestInterruptedReturnIsReported(t *testing.T) {
 	require.NoError(t, f.opts.Store.Delete("t", oldID))
 	require.True(t, f.MayQuarantine("t", oldID))
 	require.Len(t, f.Quarantined(), 1)
+}
+
+// The list shows that the node knew the topic, so Forget decides about its directory.
+func TestNoPlaceholderBesideAListedDirectory(t *testing.T) {
+	f := listed(t)
+	require.NoError(t, f.disk.Remove(Path("t/p00000/log")))
+	require.NoError(t, f.Quarantine(map[base.Incarnation]string{oldID: "t"}))
+	require.False(t, f.has("t"+quarantineMark+string(oldID)))
+}
+
+// A repeated request can make a rename that took effect report that its source is missing.
+func TestQuarantineWhoseRenameIsRepeated(t *testing.T) {
+	f := newFixture(t, owned("t", oldID), "t/p00000/log")
+	kept := Path("t" + quarantineMark + string(oldID))
+	f.faults["rename topics/t"] = func() error {
+		require.NoError(t, f.disk.Rename(Path("t"), kept))
+		return syscall.ENOENT
+	}
+	_ = f.Tidy("t", NoneAddressed) // whether that is an error does not matter
+	require.Contains(t, f.events, event.DirectoryKept{Name: "t", Path: kept, Incarnation: oldID})
+}
+
+func TestOrphanNamedLikeAPurgeOfNoTopic(t *testing.T) {
+	f := newFixture(t, owned(nextMark, oldID), nextMark+"/p00000/log")
+	require.NoError(t, f.Clear(NoneAddressed))
+	require.True(t, f.IsQuarantined(oldID))
 }
