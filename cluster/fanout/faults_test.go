@@ -280,6 +280,9 @@ func TestRetentionLossIsCountedExactly(t *testing.T) {
 		f.Sleep(150 * time.Minute)
 		after := f.produce(0, 4)
 		f.restart(f.at) // so that the child's logs must be opened, which fails at first
+		f.Await("an age, although the cursor's record is gone", time.Minute, func() bool {
+			return f.child().Partitions[0].AgeMs > 0
+		})
 		f.at.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool {
 			return strings.Contains(path, "topics/child/")
 		}})
