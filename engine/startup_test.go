@@ -10,7 +10,11 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/statefile"
+	"narad/internal/topicdir"
+	"narad/segment"
 	"narad/sim"
+	"narad/sim/quorum"
 )
 
 // withEachCallFailing runs try repeatedly on copies of a stopped engine's disk, and fails one more
@@ -107,6 +111,13 @@ func TestUnknownVolumeWithoutItsWAL(t *testing.T) {
 		n.m.CrashProcess()
 		n.m.Wipe()
 		require.NoError(t, n.boot(n.clusterOptions()))
+		n.m.CrashProcess()
+		n.m.Wipe()
+		forgotten := metastore.Member{ID: "x", Volume: n.name, Level: metastore.Level, Removed: true}
+		state, err := c.meta.Apply(metastore.PutMember(forgotten))
+		require.NoError(t, err)
+		n.store.Publish(state)
+		require.NoError(t, n.boot(n.clusterOptions()), "it may never have started")
 	})
 }
 
@@ -121,5 +132,82 @@ func TestMemberDoesNotOpenAlone(t *testing.T) {
 		}
 		l.close()
 		require.ErrorContains(t, l.boot(Options{}), "belongs to a cluster")
+	})
+}
+
+// The error for a log that has become shorter names its last segment.
+func TestShortLogIsNamed(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.produce("t", "a")
+		l.mustConsume("t")
+		l.close()
+		var damage *CorruptError
+		require.ErrorAs(t, checkLogEnd(l.partitionDir(), "p", 0, 1), &damage)
+		require.Equal(t, "p/"+segment.File{}.Name(), damage.File)
+		require.Positive(t, damage.Offset)
+	})
+}
+
+// Close closes the engine's own metastore, but not the caller's.
+func TestCloseOwnsOnlyItsOwnMetastore(t *testing.T) {
+	ann := metastore.User{Name: "ann", PasswordHash: []byte("x")}
+	for _, want := range []error{metastore.ErrClosed, nil} {
+		inWorld(t, func(l *lab) {
+			if want == nil {
+				l.replicated(quorum.New(l.w))
+			} else {
+				l.mustBoot()
+			}
+			l.call(func(e *core) {
+				require.NoError(t, e.Close())
+				require.ErrorIs(t, e.Metastore().CreateUser(ann), want)
+				require.Zero(t, l.m.Disk().Held(""), "open files")
+			})
+		})
+	}
+}
+
+// stop shuts the engine down gracefully.
+func (n *peer) stop() {
+	n.cut = true
+	n.call(func(e *core) { require.NoError(n.t, e.Close()) })
+	n.m.CrashProcess()
+}
+
+// A member's metastore may lag behind the clean mark, since it catches up.
+func TestMemberStartsBehindItsCleanMark(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n, older := c.leader, c.meta
+		n.topic(one(0))
+		n.stop()
+		n.store.Publish(older)
+		c.metaErr = metastore.ErrNoLeader
+		require.NoError(t, n.boot(n.clusterOptions()))
+	})
+}
+
+// A run that cannot read a topic's list does not forget where the topic's logs must end.
+func TestUnreadableListKeepsTheLogEnds(t *testing.T) {
+	check := func(n *peer) {
+		for _, n.c.metaErr = range []error{nil, metastore.ErrNoLeader, nil} {
+			n.stop()
+			b, _ := n.m.Disk().DurableFile("data/" + statefile.CleanMarkName)
+			mark, err := statefile.DecodeCleanMark(b)
+			require.NoError(t, err)
+			require.Len(t, mark.Partitions, 1)
+			n.hide(topicdir.ListDir + "/")
+			n.up()
+			n.sleep(time.Second)
+		}
+	}
+	inMove(t, false, func(s *moveSource) { check(s.peer) })
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(one(0))
+		c.leader.produce("t", "a")
+		c.agree("t")
+		c.compact()
+		check(c.nodes[1])
 	})
 }
