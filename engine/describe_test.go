@@ -8,6 +8,7 @@ import (
 
 	"narad/engine/event"
 	"narad/internal/dispatch"
+	"narad/internal/ledger"
 	"narad/internal/private"
 	"narad/sim"
 )
@@ -62,6 +63,8 @@ func TestDescribe(t *testing.T) {
 	v, err = e.Describe("t")
 	require.NoError(t, err)
 	require.False(t, v.Partitions[1].LogKnown, "not loaded yet")
+	_, ok = e.CommittedAt("t", 1, 0)
+	require.False(t, ok)
 	require.NoError(t, e.LoadStats("t", 1))
 	v, err = e.Describe("t")
 	require.NoError(t, err)
@@ -154,4 +157,83 @@ func TestCoarseEvents(t *testing.T) {
 	delete(fine, "detail")
 	require.Equal(t, map[string]int{"stored": 5, "stored bytes": 40, "delivered": 5, "delivered bytes": 40, "settled": 5}, fine)
 	require.Equal(t, fine, coarse, "and none of the details")
+}
+
+func TestStatsOfAPartitionThatDoesNotOpen(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.m.AimFault(sim.FailEIO, sim.OpOpen, named("p00000"))
+		require.ErrorIs(t, l.stats().Refused, ErrRefused)
+	})
+}
+
+func TestLoadStatsClosesOnlyWhatItOpened(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		l.sleep(time.Second)
+		l.call(func(e *core) { require.NoError(t, e.LoadStats("t", 0)) })
+		require.True(t, l.first().view().Open)
+	})
+}
+
+func TestDescribeShowsAFailingLedger(t *testing.T) {
+	for _, file := range []func(string) bool{named(ledger.JournalName), named(".run")} {
+		inWorld(t, func(l *lab) {
+			require.NoError(t, l.boot(tiny))
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, WriteEIO: 1e6, Only: file})
+			l.send(delayed(50, time.Hour)...)
+			l.sleep(3 * time.Second)
+			require.True(t, l.first().view().LedgerFailing)
+			l.m.ClearFaults()
+			l.sleep(time.Minute)
+			require.False(t, l.first().view().LedgerFailing)
+		})
+	}
+}
+
+// An older metastore leaves spill logs for incarnations and partitions that it does not know.
+func TestDescribeOmitsUnknownSpillLogs(t *testing.T) {
+	for _, knowsTopic := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			older := l.backUpMetastore()
+			if l.topic(one(0)); knowsTopic {
+				older = l.backUpMetastore()
+			}
+			l.alter("t", TopicPatch{Partitions: new(2)})
+			l.hide("topics/t/p")
+			l.sendNumbered("t", 1, 0, 1)
+			l.sleep(spillAfter + 2*time.Second)
+			l.close()
+			l.m.ClearFaults()
+			older()
+			if l.mustBoot(); !knowsTopic {
+				l.topic(TopicSpec{Name: "t", Partitions: 2})
+			}
+			require.Len(t, l.engine.SpillLogs(), 1)
+			v, err := l.engine.Describe("t")
+			require.NoError(t, err)
+			for _, p := range v.Partitions {
+				require.Nil(t, p.Spilled)
+			}
+		})
+	}
+}
+
+// A message that the ledger has not reached is overdue since its commit.
+func TestLoadStatsKnowsTheAgeOfAnUnseenMessage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		l.sleep(time.Minute)
+		stops["graceful"](l)
+		l.alter("t", TopicPatch{Tracked: new(true)})
+		l.call(func(e *core) { require.NoError(t, e.LoadStats("t", 0)) })
+		require.InDelta(t, time.Minute.Milliseconds(), l.first().view().OverdueMs, 1000)
+	})
 }

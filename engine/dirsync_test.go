@@ -153,6 +153,7 @@ func TestClampAfterFailedDirSync(t *testing.T) {
 			l.produce("t", "new")
 			require.Equal(t, "new", string(l.mustConsume("t").Payload))
 			l.sleep(time.Second) // until its commit is checkpointed
+			require.Zero(t, count[event.OffsetFileRepaired](l))
 			for range run {
 				l.w.Choose(2) // a different power loss each time
 			}

@@ -145,6 +145,16 @@ func (l *lab) attach(parent, child string, delay time.Duration) metastore.Link {
 	return link
 }
 
+// eventsOf returns the events of type T.
+func eventsOf[T Event](l *lab) (all []T) {
+	for _, v := range l.events {
+		if v, ok := v.(T); ok {
+			all = append(all, v)
+		}
+	}
+	return all
+}
+
 // count returns the number of events of type T.
 func count[T Event](l *lab) (n int) {
 	for _, v := range l.events {

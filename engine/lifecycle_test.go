@@ -1064,6 +1064,10 @@ func TestAbandonedStateOfDeletedTopic(t *testing.T) {
 			return l.events[len(l.events)-1].(event.Consumer).Event.(committer.Abandoned).Retired
 		}
 		require.False(t, notice())
+		l.failRenames()
+		l.purge("t")
+		require.True(t, notice(), "the directory is the predecessor's")
+		l.m.ClearFaults()
 		l.delete("t")
 		require.True(t, notice())
 		l.close()
@@ -1097,6 +1101,7 @@ func TestPurgeOvertakesAnOpen(t *testing.T) {
 			l.w.Go("purge", func() { l.purge("t") })
 			l.sleep(time.Second)
 			l.call(func(e *core) { require.ErrorIs(t, call(e, d), want) })
+			require.Equal(t, 1, count[event.OpenRefused](l))
 		})
 	}
 }
@@ -1118,6 +1123,8 @@ func TestIdleCloserLooksAgain(t *testing.T) {
 		old := l.first()
 		l.purge("t")
 		l.sleep(2 * time.Second)
+		_, ok := l.first().readStats(nil)
+		require.False(t, ok, "Stats looks again too")
 		l.requireEmpty("t", 0)
 		l.call(func(*core) {
 			for _, p := range []*partition{old, l.first()} {
@@ -1128,22 +1135,25 @@ func TestIdleCloserLooksAgain(t *testing.T) {
 	})
 }
 
-// A purge that the metastore rejects is not tried again unless the topic has changed.
+// A purge is tried again only if the metastore has rejected it, and the topic has changed.
 func TestInvalidReplacementEnds(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
 		l.call(func(e *core) {
 			old, _ := e.meta.Get("t")
-			next, attempts := old, 0
+			next, attempts, refusal := old, 0, metastore.ErrInvalid
 			next.ID = topicdir.NewIncarnation(e.env)
 			store := metastore.Guarded(e.meta, func(*metastore.State) error {
 				attempts++
 				require.Equal(t, 1, attempts)
-				return metastore.ErrInvalid
+				return refusal
 			})
 			_, err := replace(store, old.ID, next)
 			require.ErrorIs(t, err, metastore.ErrInvalid)
+			attempts, refusal, next.Owner = 0, metastore.ErrUncertain, "a former owner"
+			_, err = replace(store, old.ID, next)
+			require.ErrorIs(t, err, refusal)
 		})
 	})
 }
@@ -1153,15 +1163,15 @@ func TestGrowAfterAnIncompletePurge(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, Op: sim.OpRename, Only: func(path string) bool {
-			return strings.Count(path, "/") == 2 && strings.HasPrefix(path, "data/topics/")
-		}})
+		l.failRenames()
 		l.call(func(e *core) {
 			_, err := e.PurgeTopic("t")
 			require.NoError(t, err)
 			_, err = e.AlterTopic("t", TopicPatch{Partitions: new(2)})
 			require.ErrorIs(t, err, ErrNotPlaced)
 			_, err = e.PurgeTopic("t")
+			require.ErrorIs(t, err, ErrNotPlaced)
+			_, err = e.Stats("t")
 			require.ErrorIs(t, err, ErrNotPlaced)
 			_, err = e.AlterTopic("t", TopicPatch{MaxInFlight: new(2)})
 			require.NoError(t, err, "it needs no directory")
@@ -1218,6 +1228,7 @@ func TestTopicChangesInACluster(t *testing.T) {
 		for _, n := range c.nodes {
 			require.Empty(t, n.directories(), n.name)
 			require.Zero(t, count[event.FollowFailed](n.lab), n.name)
+			require.Zero(t, count[event.RetireFailed](n.lab), n.name)
 		}
 	})
 }
@@ -1279,6 +1290,7 @@ func TestSuccessorHasNoAcksDuringAPurge(t *testing.T) {
 				p := l.first()
 				_, _, found := e.consumerState(p.key, nil)
 				require.Equal(t, want, found)
+				require.Equal(t, want, p.view().ConsumerKnown)
 				require.Equal(t, want, p.durablySettled() > 0)
 			})
 		}
@@ -1291,5 +1303,96 @@ func TestSuccessorHasNoAcksDuringAPurge(t *testing.T) {
 		l.sleep(time.Second)
 		requireAcks(false)
 		purged()
+	})
+}
+
+// A single node reports no arrivals, no change that changes nothing, and no limit on the
+// deduplication of a plain topic.
+func TestTopicChangesReportOnlyWhatHappened(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.purge("t")
+		for range 2 {
+			l.alter("t", TopicPatch{Partitions: new(2)})
+		}
+		require.Equal(t, 1, count[event.TopicAltered](l))
+		require.Zero(t, count[event.PartitionArrived](l))
+		require.Zero(t, count[event.DedupLimited](l))
+	})
+}
+
+func TestChildOfATrackedParentIsTracked(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		link := metastore.Link{Child: "child", Epoch: "0123456789abcdef"}
+		link.Starts = make([]metastore.Start, 1)
+		spec := TopicSpec{Name: "child"}
+		spec.Tie = &metastore.ParentLink{Parent: "t", ParentID: l.first().topic.info.ID, Link: link}
+		l.call(func(e *core) {
+			child, err := e.CreateTopic(spec)
+			require.NoError(t, err)
+			require.True(t, child.Tracked && e.IsTracked("child"))
+		})
+	})
+}
+
+// Until the engine has followed its metastore, a topic takes nothing from a newer one of its name.
+func TestNamesakeInTheMetastoreIsIgnored(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.topic(TopicSpec{Name: "child"})
+		l.call(func(e *core) {
+			old, _ := e.meta.Get("t")
+			child, _ := e.meta.Get("child")
+			next := old
+			next.ID, next.Owner = topicdir.NewIncarnation(e.env), "ann"
+			link := metastore.Link{Child: "child", Epoch: "0123456789abcdef"}
+			link.Starts = []metastore.Start{{Offset: 5}}
+			tie := metastore.ParentLink{Parent: "t", ParentID: next.ID, Link: link}
+			require.NoError(t, errors.Join(
+				e.meta.CreateUser(metastore.User{Name: "ann", PasswordHash: []byte("x")}),
+				e.meta.Delete("t", old.ID),
+				e.meta.CreateWithSchema(next, nil),
+				e.meta.Propose(metastore.Attach(tie, child.ID))))
+			got, err := e.Topic("t")
+			require.NoError(t, err)
+			require.Equal(t, old, got)
+		})
+		l.requireEmpty("t", 0)
+		require.Zero(t, count[event.CursorClamped](l))
+	})
+}
+
+// Clients see these texts. A conflict reaches them in the metastore's words.
+func TestMetastoreErrorsAreTranslated(t *testing.T) {
+	for err, want := range map[error]string{
+		ErrInvalid:                "%v",
+		ErrRetryConflict:          "%v",
+		metastore.ErrLinkConflict: "%v",
+		metastore.ErrTooFewNodes:  "%v",
+		metastore.ErrInvalid:      "invalid argument: %v",
+		metastore.ErrNoLeader:     "engine: alter topic t: %v",
+	} {
+		require.EqualError(t, metaError("alter", "t", err), fmt.Sprintf(want, err))
+	}
+	require.ErrorIs(t, metaError("alter", "t", metastore.ErrInvalid), ErrInvalid)
+}
+
+// The fence is held across I/O, so an open partition does not wait for it.
+func TestOpenPartitionNeedsNoFence(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.requireEmpty("t", 0)
+		l.start(func(*core) { l.holdFence(time.Minute) })
+		l.sleep(time.Second)
+		start := l.w.Now()
+		l.produce("t", "a")
+		l.mustConsume("t")
+		l.stats()
+		require.Less(t, l.since(start), time.Second)
 	})
 }

@@ -144,6 +144,11 @@ func TestSealDrainsAPartition(t *testing.T) {
 // arrives in its topic while its directory is still in the way.
 func TestDepartedPartitionSavesItsAcks(t *testing.T) {
 	inMove(t, false, func(s *moveSource) { s.decide(metastore.Flip(s.at)) }) // it has none
+	inMove(t, false, func(s *moveSource) {                                   // it cannot
+		s.mustConsume("t")
+		s.hide("topics/t/p00000")
+		s.decide(metastore.Flip(s.at))
+	})
 	inMove(t, false, func(s *moveSource) {
 		inTopic := func() (err error) {
 			s.call(func(e *core) { err = e.InTopic(s.at, func(vfs.Dir) error { return nil }) })
@@ -170,6 +175,9 @@ func TestDepartedPartitionSavesItsAcks(t *testing.T) {
 		state, _, err := committer.Recover(s.partitionDir(), s.partition().identity(), 3)
 		require.NoError(t, err)
 		require.EqualValues(t, 0, state.Committed)
+		s.m.ClearFaults()
+		s.sleep(2 * topicdir.Retry)
+		require.NoError(t, inTopic())
 	})
 }
 
@@ -325,4 +333,51 @@ func TestSealCostsNoDelivery(t *testing.T) {
 			require.Equal(t, sealed, len(s.all("t")) == 3)
 		})
 	}
+}
+
+// Each step of a move is reported once. A partition that has left has no cursors here.
+func TestEventsOfAMove(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		p, link := s.partition(), metastore.Link{Epoch: "0123456789abcdef"}
+		target := s.c.meta.Placement("t").Of(0).Target
+		s.mustConsume("t")
+		s.call(func(e *core) {
+			file := topicdir.Cursors{Cursors: []topicdir.Cursor{{Epoch: link.Epoch}}}
+			require.NoError(t, e.SaveCursors(p.Address(), 0, file, []uint32{1}))
+			require.NoError(t, e.Seal(s.at, 10*drainPoll))
+		})
+		s.decide(metastore.CancelMove(s.at))
+		s.at.Epoch = s.c.meta.Placement("t").Of(0).Epoch
+		s.decide(metastore.SetTarget(s.at, target))
+		s.decide(metastore.Flip(s.at))
+
+		var phases []event.Phase
+		for _, v := range eventsOf[event.PhaseChanged](s.lab) {
+			phases = append(phases, v.To)
+		}
+		require.Equal(t, []event.Phase{event.Frozen, event.Sealed, event.Serving}, phases)
+		require.Equal(t, 1, count[event.PartitionArrived](s.lab))
+		_, reported := p.savedCursor(link)
+		require.False(t, reported)
+	})
+}
+
+// A purge overtakes a move that waits for the directory, which is then the successor's.
+func TestNoCopyArrivesInASuccessor(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		other := s.c.nodes[slices.IndexFunc(s.c.nodes, func(n *peer) bool { return n != s.peer })]
+		s.m.SetFaults(sim.FaultPlan{ // so that the old list stays
+			MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: contains(topicdir.ListDir),
+		})
+		s.holdChanges(3 * time.Second)
+		s.call(func(e *core) { e.follower.loop.Wake() })
+		s.sleep(time.Second)
+		copied := s.start(func(e *core) {
+			err := e.InTopic(s.at, func(vfs.Dir) error { return nil })
+			require.ErrorIs(t, err, ErrNotPlaced)
+		})
+		s.sleep(time.Second)
+		other.purge("t")
+		copied()
+	})
 }

@@ -16,6 +16,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
@@ -373,7 +374,9 @@ func TestNewDirectoryIsReported(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		require.Contains(t, l.events, Event(event.Opened{New: true}))
+		require.Positive(t, count[event.WAL](l))
 		l.m.CrashProcess()
+		l.tamper(topicdir.Name, vfs.RemoveAll) // only a missing WAL makes it new
 		l.mustBoot()
 		require.Contains(t, l.events, Event(event.Opened{}))
 	})
@@ -533,5 +536,97 @@ func TestQuarantinedMountPointKeepsItsName(t *testing.T) {
 			require.NoError(t, e.root.Remove("topics/t/theirs"))
 		})
 		l.topic(one(0))
+	})
+}
+
+// failRenames makes every rename in topics/ fail.
+func (l *lab) failRenames() {
+	inTopics := func(path string) bool {
+		return strings.Count(path, "/") == 2 && strings.HasPrefix(path, "data/topics/")
+	}
+	l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRename, Only: inTopics})
+}
+
+// After an incomplete purge, a topic has two directories. It is deleted only once both are marked,
+// and neither is then kept, although a message is on its way.
+func TestDeleteMarksBothDirectories(t *testing.T) {
+	for _, crashes := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(one(0))
+			l.failRenames()
+			l.purge("t")
+			l.produce("t", "new")
+			for _, marker := range []string{".next-", "/t/"} {
+				l.m.AimFault(sim.FailEIO, sim.OpCreate, contains(marker))
+				l.call(func(e *core) { require.ErrorIs(t, e.DeleteTopic("t"), syscall.EIO) })
+			}
+			if crashes {
+				l.m.ArmCrashAt(sim.PowerFailure, "engine: topic retired, directory in place", 1)
+			}
+			l.start(func(e *core) { require.NoError(t, e.DeleteTopic("t")) })()
+			if l.m.ClearFaults(); crashes {
+				l.mustBoot()
+			}
+			l.sleep(3 * topicdir.Retry)
+			require.Empty(t, l.directories())
+		})
+	}
+}
+
+// A full disk takes no removal marker. The directory is removed all the same once it can be
+// renamed, and until then a new topic of that name fails with the cause.
+func TestUnmarkedDirectoryOfADeletedTopic(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "old")
+		l.mustConsume("t")
+		l.failRenames()
+		l.m.AimFault(sim.FailNoSpace, sim.OpCreate, contains(metastore.RemovalPrefix))
+		l.delete("t")
+		l.call(func(e *core) {
+			_, err := e.CreateTopic(one(0))
+			require.ErrorIs(t, err, syscall.EIO)
+		})
+		l.m.ClearFaults()
+		l.sleep(3 * topicdir.Retry)
+		require.Empty(t, l.directories())
+	})
+}
+
+// A vetoed change leaves no directory, even if the first attempt to remove it fails.
+func TestVetoedChangeLeavesNothing(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		veto := func(*metastore.State) error { l.hide("topics"); return ErrPaused }
+		l.call(func(e *core) {
+			_, err := e.CreateTopic(TopicSpec{Name: "u"}, veto)
+			require.ErrorIs(t, err, ErrPaused)
+			_, err = e.AlterTopic("t", TopicPatch{MaxInFlight: new(2)}, veto)
+			require.ErrorIs(t, err, ErrPaused)
+		})
+		l.m.ClearFaults()
+		l.sleep(3 * topicdir.Retry)
+		require.Equal(t, []string{"t"}, l.directories())
+		for _, v := range eventsOf[event.TidyFailed](l) {
+			require.Equal(t, "u", v.Name)
+		}
+	})
+}
+
+// In a cluster the list proves the deletion, so the directory waits until that can be read.
+func TestDeletionWaitsForItsList(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		s.m.CrashProcess()
+		s.hide(topicdir.ListDir + "/")
+		s.up()
+		s.sleep(time.Second)
+		s.delete("t")
+		s.sleep(time.Second)
+		s.m.ClearFaults()
+		s.sleep(3 * topicdir.Retry)
+		require.Empty(t, s.directories())
 	})
 }

@@ -93,5 +93,12 @@ func TestPropertiesChangeWithTheSettings(t *testing.T) {
 		last, err := l.change(TopicPatch{Visibility: new(time.Minute)})
 		require.NoError(t, err)
 		require.True(t, last.ModifiedAt.After(bare.ModifiedAt))
+
+		l.delete("t")
+		l.topic(TopicSpec{Name: "t", Tracked: true, Properties: second.Properties})
+		l.sleep(time.Minute)
+		last, err = l.change(TopicPatch{Visibility: new(time.Minute)})
+		require.NoError(t, err)
+		require.True(t, last.ModifiedAt.After(last.CreatedAt))
 	})
 }

@@ -74,6 +74,7 @@ func TestSyncedBatchIsDamaged(t *testing.T) {
 					_, err := l.consume("t", 0)
 					require.ErrorContains(t, err, "narad repair-ledger t 0")
 					l.sleep(time.Second)
+					l.call(func(e *core) { require.ErrorIs(t, e.LoadStats("t", 0), ErrRefused) })
 					stop(l)
 				}
 			})
@@ -142,6 +143,12 @@ func TestOutdatedJournalIsReported(t *testing.T) {
 		l.mustBoot()
 		l.sleep(time.Second)
 		require.Equal(t, []event.LedgerLoss{event.LossOutdated}, l.losses())
+		l.close()
+		l.editPartition(editJournal(func([]byte) []byte { return older }))
+		l.editPartition(func(dir vfs.Dir) error { return dir.Remove(ledger.EndName) })
+		l.mustBoot()
+		l.stats()
+		require.Len(t, l.losses(), 1, "without its end, nothing shows that it had got further")
 	})
 }
 
@@ -153,10 +160,11 @@ func TestMissingRunIsReported(t *testing.T) {
 		l.send(delayed(10, time.Hour)...)
 		l.sleep(time.Second)
 		l.close()
-		require.NoError(t, l.boot(tiny))
-		l.sleep(time.Second)
-		require.Empty(t, l.losses())
-		l.close()
+		l.withEachCallFailing("data/topics/t/p00000", func(failed func() string) {
+			require.NoError(t, l.boot(tiny))
+			l.sleep(time.Second)
+			require.Empty(t, l.losses(), failed())
+		})
 		l.editPartition(func(dir vfs.Dir) error { return ledger.RemoveRuns(dir, func(uint64) bool { return false }) })
 		require.NoError(t, l.boot(tiny))
 		l.sleep(time.Second)
@@ -235,5 +243,20 @@ func TestUnreadableSegmentBlocksNoNewID(t *testing.T) {
 		l.editPartition(func(dir vfs.Dir) error { return dir.Remove("00000000000000000001.log") })
 		l.send(Message{ID: "d", Payload: []byte("new")})
 		require.Equal(t, "d", l.mustConsume("t").ID)
+	})
+}
+
+// A damaged journal is not overwritten, even if nothing in it is needed.
+func TestSettledLedgerWaitsForItsQuarantine(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.ackInBatches(0)
+		l.close()
+		l.editPartition(rotLastBatch)
+		l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: contains(ledger.JournalName)})
+		l.mustBoot()
+		require.ErrorIs(t, l.stats().Refused, ErrRefused)
+		l.m.ClearFaults()
+		require.NoError(t, l.stats().Refused)
+		require.Contains(t, l.partitionFiles(), ledger.JournalName+ledger.QuarantineSuffix)
 	})
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/record"
+	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim"
 )
@@ -256,5 +258,27 @@ func TestManifestReopensTheLog(t *testing.T) {
 			require.NoError(t, err)
 			require.EqualValues(t, 1, m.End)
 		})
+	})
+}
+
+// LOG-25: a log is reopened under its lease table, whose files are the committer's, and needs no
+// cursors unless it has children. A late report of the former log's failure leaves it open.
+func TestReopenedLogIsLeftAlone(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a", "b")
+		l.mustConsume("t")
+		failed := l.first().log
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool {
+			return strings.Contains(path, "/consumer.") || strings.Contains(path, topicdir.CursorsName)
+		}})
+		l.call(func(e *core) {
+			l.first().dropLog(failed)
+			_, err := e.Replay("t", 0, 0)
+			require.NoError(t, err)
+			l.first().dropLog(failed)
+		})
+		require.True(t, l.first().view().Open)
 	})
 }

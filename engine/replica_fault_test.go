@@ -376,3 +376,59 @@ func TestFillReportsEachFailedRequest(t *testing.T) {
 		})
 	})
 }
+
+// What a damaged replica has applied is neither reported as synced, nor dropped by a reset.
+func TestResetProgressKeepsWhatWasApplied(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		n := newLaggard(c)
+		n.call(func(*core) {
+			require.NoError(t, n.group().Apply(n.entries[n.missed:], 0, routing.UnknownClock))
+			losing(topicdir.CursorsName)(n)
+			_, err := n.group().Serve(n.partition().replica.entry(askState, 0).encode(0))
+			require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+			require.ErrorIs(t, n.group().Sync(), routing.ErrReplicaDamaged)
+			n.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: contains(ledger.JournalName)})
+			require.ErrorIs(t, n.group().ResetProgress(), syscall.EIO)
+			n.m.ClearFaults()
+			require.NoError(t, errors.Join(n.group().ResetProgress(), n.group().Sync()))
+			losing(topicdir.CursorsName)(n)
+		})
+		n.restartOn(n.m.Disk().Clone())
+		n.call(func(*core) { // it needs no Verify first
+			require.NoError(t, errors.Join(n.group().ResetProgress(), n.apply(n.entries[0])))
+		})
+	})
+}
+
+// Without keep, Discard drops the copy in use, and leaves the one that waits for a fill.
+func TestDiscardWithoutKeepQuarantinesNothing(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		n := newLaggard(c)
+		n.call(func(*core) {
+			withTwoCopies(n)
+			require.NoError(t, n.group().Discard(false))
+		})
+		require.Empty(t, n.quarantined())
+		require.Contains(t, n.partitionFiles(), discardedDir)
+	})
+}
+
+// A reader finds damage during a fill's last step. The records copied so far have their true age.
+func TestFillMeetsDamageAtItsEnd(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		n := newLaggard(c)
+		r, last := n.partition().replica, false
+		n.m.Hold = func(point string) time.Duration {
+			if last && point == "engine: records applied, consumer state not" {
+				_ = r.damaged(errors.New("a corrupt record"))
+			}
+			if point == "engine: records filled, consumer state not" {
+				last = true
+				require.NoError(t, n.group().Sync())
+			}
+			return 0
+		}
+		n.call(func(*core) { require.ErrorIs(t, n.fill(), routing.ErrReplicaDamaged) })
+		require.Less(t, r.state.clocks.SlowestMs, time.Hour.Milliseconds())
+	})
+}

@@ -61,6 +61,7 @@ type peer struct {
 	silent          string // a member that does not answer its surveys
 	needsFill       bool
 	repairs         int
+	hurries         int
 	clock           routing.Clock // what it knows of the leader's, if anything
 	onFetch         func()        // runs before each request of a fill
 	onSurvey        func()        // runs while a survey asks the other members
@@ -239,7 +240,7 @@ func (t peerTerm) Await(index uint64) error {
 	return nil
 }
 
-func (peerTerm) Hurry() {}
+func (t peerTerm) Hurry() { t.n.hurries++ }
 
 func (t peerTerm) QuorumFull() bool { return t.n.c.quorumFull }
 

@@ -171,6 +171,10 @@ func TestRecordsAreSequencedOnlyByTheirLeader(t *testing.T) {
 		x.version = math.MaxUint64
 		require.ErrorIs(t, sequence(c.leader), routing.ErrNotReady)
 
+		c.nodes[1].call(func(e *core) {
+			e.replicas.log.Store(nil) // as before the groups have started
+			require.ErrorIs(t, e.ProduceBatch("t", delayedMessages(1, 0)), errNoGroups)
+		})
 		c.leader.lapsed = true
 		c.leader.call(func(e *core) {
 			require.ErrorIs(t, e.ProduceBatch("t", delayedMessages(1, 0)), errLeaseLapsed)
@@ -186,6 +190,11 @@ func TestGroupIsAwaitedByConsumers(t *testing.T) {
 			c.leader.waiting(AnyPartition, 20*time.Second)
 			c.sleep(time.Second)
 			c.leader.call(func(e *core) { require.True(t, e.Replica(1).Awaited()) })
+			passes := count[event.PumpPass](c.leader.lab)
+			c.sleep(time.Second)
+			require.Equal(t, passes, count[event.PumpPass](c.leader.lab), "a tick wakes nobody")
+			c.leader.delete("t")
+			c.leader.call(func(e *core) { require.False(t, e.Replica(1).Awaited()) })
 		})
 	}
 }
@@ -199,6 +208,8 @@ func TestFlushWaitsForProposedRecords(t *testing.T) {
 		}
 		c.leader.cut = true
 		c.leader.produce("t", "a")
+		c.leader.requireEmpty("t", 0)
+		require.Positive(t, c.leader.hurries, "a consumer wants the record")
 		require.False(t, flush(c.leader))
 		require.True(t, flush(c.nodes[1]))
 		c.leader.cut = false
@@ -272,6 +283,8 @@ func TestHandoverShipsWhatFollowsAWaitingCheckpoint(t *testing.T) {
 		old.call(func(e *core) {
 			require.NoError(t, e.Ack("t", d.Handle))
 			old.m.ClearFaults()
+			old.partition().replica.ship(led, 0)
+			require.NotNil(t, led.waiting, "it has exceeded its number of chunks")
 			old.always(routing.Replica.Seal)
 		})
 		c.elect(1)
@@ -289,6 +302,7 @@ func TestFollowerHasNothingToHandOverOrCount(t *testing.T) {
 			e.Replica(1).Seal()
 			require.Empty(t, c.log)
 			p := c.nodes[1].partition()
+			require.True(t, p.halted() && !p.inDoubt())
 			_, err := p.replica.commitOnce(routing.Commit{Records: make([]segment.Record, 1)})
 			require.ErrorIs(t, err, private.ErrElsewhere)
 			require.ErrorIs(t, p.replica.saveCursors(1, topicdir.Cursors{}, nil), private.ErrElsewhere)
@@ -417,11 +431,15 @@ func TestUnseatedReplicaIsReleased(t *testing.T) {
 		s := &moveSource{peer: c.nodes[2]}
 		spare := metastore.Member{ID: "n3", Volume: "n3", Level: metastore.Level}
 		s.decide(metastore.PutMember(spare))
+		s.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRename})
 		s.decide(c.meta.Group(1).Replace(s.name, "n3"))
 		s.decide(c.meta.Group(1).Converged())
 		s.call(func(e *core) {
 			_, err := e.Replica(1).Serve(s.partition().replica.entry(askState, 0).encode(0))
 			require.ErrorIs(t, err, routing.ErrNotReady)
+			at := metastore.PartitionEpoch{Topic: "t", Incarnation: s.partition().topic.info.ID}
+			require.ErrorIs(t, e.InTopic(at, func(vfs.Dir) error { return nil }), ErrNotPlaced)
+			require.NoError(t, errors.Join(e.Replica(1).Sync(), e.Replica(1).Discard(false)))
 		})
 		require.Zero(t, s.repairs)
 	})
@@ -438,7 +456,12 @@ func TestFullReplicaStoresNoRecords(t *testing.T) {
 		c.leader.produce("t", "a")
 		n.fill()
 		c.sleep(5 * time.Second)
-		n.call(func(*core) { require.ErrorIs(t, n.catchUp(), ErrDiskFull) })
+		n.call(func(e *core) {
+			require.ErrorIs(t, n.catchUp(), ErrDiskFull)
+			require.ErrorIs(t, e.Replica(1).Sequence(c.log[0].Entry), ErrDiskFull)
+			acks := n.partition().replica.entry(entryAcks, 0).withAcks(inflight.State{Committed: -1})
+			require.NoError(t, e.Replica(1).Apply([][]byte{acks.encode(0)}, 0, routing.UnknownClock))
+		})
 	})
 }
 
@@ -491,10 +514,12 @@ func TestOnlyAFounderSkipsEntriesOfLostMetadata(t *testing.T) {
 		x.at.Topic, x.version = "lost", math.MaxUint64
 		return x.encode(0)
 	}
+	bad := func(x entry) []byte { x.kind = entryCursors; return x.encode(0) }
 	for name, test := range map[string]struct {
 		entry         func(entry) []byte
 		founder, used bool
 		other         bool // the founder is another node
+		converged     bool
 		metaErr, want error
 	}{
 		"hole":            {entry: hole, want: routing.ErrReplicaDamaged},
@@ -502,6 +527,8 @@ func TestOnlyAFounderSkipsEntriesOfLostMetadata(t *testing.T) {
 		"topic":           {entry: unknown, want: routing.ErrNotReady},
 		"founder, hole":   {entry: hole, founder: true},
 		"founder, used":   {entry: hole, founder: true, used: true, want: routing.ErrReplicaDamaged},
+		"founder, error":  {entry: bad, founder: true, want: errBadEntry},
+		"founded":         {entry: hole, founder: true, converged: true, want: routing.ErrReplicaDamaged},
 		"founder, topic":  {entry: unknown, founder: true},
 		"not the founder": {entry: unknown, founder: true, other: true, want: routing.ErrNotReady},
 		"no quorum":       {entry: unknown, founder: true, metaErr: ErrClosed, want: routing.ErrNotReady},
@@ -520,6 +547,9 @@ func TestOnlyAFounderSkipsEntriesOfLostMetadata(t *testing.T) {
 				require.NoError(t, err)
 				c.meta, err = c.meta.Apply(c.meta.Group(1).Refound(n.name))
 				require.NoError(t, err)
+			}
+			if test.converged {
+				(&moveSource{peer: n}).decide(c.meta.Group(1).Converged())
 			}
 			if test.other {
 				n = c.nodes[2]
@@ -2127,6 +2157,8 @@ func TestDelayCountsFromTheCommit(t *testing.T) {
 		_, err := c.leader.consume("t", 10*time.Second)
 		require.ErrorIs(t, err, ErrEmpty)
 		c.leader.mustConsume("t")
+		_, stored := c.agree("t").records[0].Fields.DelayStartMs()
+		require.False(t, stored, "the producer's clock is not the leader's")
 	})
 }
 
@@ -2194,6 +2226,7 @@ func TestCopiesAndCursorsAreReplicated(t *testing.T) {
 			c.onPropose = func() error { return ErrUnavailable }
 			require.ErrorIs(t, e.SaveCursors(at, uint64(c.term), cursors, []uint32{1}), private.ErrElsewhere)
 			c.onPropose = nil
+			c.onApplied = func() { c.onApplied = nil; require.True(t, e.Replica(1).Awaited()) }
 			require.NoError(t, e.SaveCursors(at, uint64(c.term), cursors, []uint32{1}))
 		})
 		c.compact()
@@ -2228,11 +2261,14 @@ func TestCopyIsStoredOnlyIfKnownToBeNew(t *testing.T) {
 		require.NoError(t, errors.Join(commit(0, false), commit(1, false), commit(2, true)))
 		c.elect(1).failReads(".log")
 		require.ErrorIs(t, commit(0, false), syscall.EIO)
+		c.leader.call(func(*core) { c.leader.partition().dropLog(c.leader.partition().log) })
+		require.ErrorIs(t, commit(0, false), syscall.EIO)
 		c.leader.m.ClearFaults()
 
 		for _, refusal := range []error{ErrDiskFull, ErrTopicChanged} { // no other node would do better
 			c.onPropose = func() error { return refusal }
 			require.Equal(t, refusal, commit(3, false))
+			require.NoError(t, commit(0, false), "a repetition needs no entry")
 		}
 		require.EqualValues(t, 2, c.agree("t").end)
 	})
@@ -2241,6 +2277,8 @@ func TestCopyIsStoredOnlyIfKnownToBeNew(t *testing.T) {
 func TestPartlyStoredBatchHasAnUnknownOutcome(t *testing.T) {
 	refused, stored := routing.Proposal{Err: ErrUnavailable}, routing.Proposal{}
 	require.Equal(t, ErrUnavailable, outcomeOf([]routing.Proposal{refused, refused}))
+	unknown := []routing.Proposal{stored, {Err: ErrOutcomeUnknown}}
+	require.Equal(t, ErrOutcomeUnknown, outcomeOf(unknown))
 	for _, other := range []routing.Proposal{stored, {Err: ErrOutcomeUnknown}} {
 		err := outcomeOf([]routing.Proposal{refused, other})
 		require.ErrorIs(t, err, ErrOutcomeUnknown)
@@ -2300,6 +2338,12 @@ func TestMalformedEntries(t *testing.T) {
 	whole := good.encode(0)
 	_, err := parseEntry(whole)
 	require.NoError(t, err)
+	keyless := entry{kind: entryRecords, at: good.at}.encodeRecords(make([]segment.Record, 1))
+	x, err := parseEntry(keyless)
+	require.NoError(t, err)
+	records, err := x.appendRecords(nil)
+	require.NoError(t, err)
+	require.Nil(t, records[0].Key, "as from the log")
 	for name, b := range map[string][]byte{
 		"cut in the head":      whole[:entryHead-1],
 		"cut after the head":   whole[:entryHead],
@@ -2460,6 +2504,8 @@ func TestClosedEngineRefusesItsGroups(t *testing.T) {
 			r, held := e.Replica(1), n.partition().replica
 			require.NoError(t, e.Close())
 			r.Tick()
+			require.True(t, e.gate.isClosed())
+			require.ErrorIs(t, e.Replica(2).Sync(), ErrClosed, "it has no partitions")
 			require.ErrorIs(t, held.fenced(held.save), ErrClosed)
 			require.ErrorIs(t, r.Apply(nil, 0, routing.UnknownClock), ErrClosed)
 			require.ErrorIs(t, r.Sync(), ErrClosed)
@@ -2570,5 +2616,253 @@ func TestWaitingCheckpointIsNotSaved(t *testing.T) {
 		n.m.ClearFaults()
 		c.sleep(2 * time.Second)
 		require.Positive(t, chunks)
+	})
+}
+
+// Nothing that a node does for a partition that it only follows waits for that partition's disk.
+func TestBusyFollowerDelaysNobody(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "a")
+		c.sleep(3 * time.Second)
+		n := c.nodes[1]
+		v := n.partition().view()
+		require.True(t, v.Open, "it is not idle")
+		require.Zero(t, v.Term)
+		require.EqualValues(t, c.term, c.leader.partition().view().Term)
+
+		n.start(func(*core) { n.holdFence(time.Minute) })
+		c.sleep(time.Second)
+		start := c.w.Now()
+		n.topic(TopicSpec{Name: "other"})
+		n.call(func(e *core) {
+			_, err := e.LogAt(n.partition().Address())
+			require.ErrorIs(t, err, private.ErrElsewhere)
+			_, err = e.Stats("t")
+			require.NoError(t, err)
+		})
+		require.Less(t, n.since(start), time.Second)
+	})
+}
+
+// A purge overtakes a fill's read and an Apply. Neither is an error for the group.
+func TestPurgeOvertakesAGroup(t *testing.T) {
+	inTrio(t, Options{CacheBytes: 1, SegmentBytes: 4096}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", strings.Repeat("a", 4096)) // a sealed segment is read from the disk
+		c.agree("t")
+		c.leader.produce("t", "b")
+		c.compact()
+		n := c.nodes[1]
+		n.m.CrashProcess()
+		n.cut = true
+		n.up()
+		ask := n.partition().replica.entry(askRecords, 0).encode(0)
+		n.start(func(*core) { n.holdFence(3 * time.Second) })
+		c.sleep(trioStep)
+		served := n.start(func(e *core) {
+			b, err := e.Replica(1).Serve(ask)
+			require.NoError(t, err)
+			reply, err := parseEntries(b)
+			require.NoError(t, err)
+			require.Equal(t, replyVersion, reply[0].kind)
+		})
+		c.leader.purge("t")
+		n.call(func(e *core) {
+			n.store.Publish(c.meta)
+			e.env.Sleep(time.Second)
+			require.NoError(t, e.Replica(1).Apply([][]byte{c.log[0].Entry}, 0, routing.UnknownClock))
+		})
+		served()
+	})
+}
+
+// A follower has no ledger, but shares out the memory for IDs too, and again once a log has closed.
+func TestFollowerKeepsToTheDedupBudget(t *testing.T) {
+	inTrio(t, Options{DedupEntries: 1024, IdleAfter: 5 * time.Second}, func(c *trio) {
+		spec := TopicSpec{Name: "t", Partitions: 2, Tracked: true}
+		spec.Replicas = 3
+		c.leader.topic(spec)
+		for p := range int32(2) {
+			messages := pinned(delayed(600, time.Hour), p)
+			for i := range messages {
+				messages[i].ID = fmt.Sprint(i)
+			}
+			c.leader.send(messages...)
+		}
+		c.sleep(2 * time.Second)
+		limit := &c.nodes[1].engine.trackers.dedupLimit
+		require.EqualValues(t, 512, limit.Load())
+		for range 8 {
+			c.leader.send(pinned(delayed(1, 0), 0)...)
+			c.sleep(time.Second)
+		}
+		require.Greater(t, limit.Load(), int64(600))
+	})
+}
+
+// Only the group's entries change a replica's journal, even at a shutdown that follows a crash.
+func TestStopLeavesAFollowersJournalAlone(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.withProgress()
+		n := c.nodes[1]
+		n.m.CrashProcess()
+		n.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: contains(ledger.JournalName)})
+		n.cut = true
+		n.up()
+		n.stop()
+	})
+}
+
+// A replica drops the torn tail of its journal before it leads, even if it arrives during the term.
+// Its ledger would otherwise report a loss, although the group's log has the rest.
+func TestTornJournalOfAReplicaIsNoLoss(t *testing.T) {
+	for _, late := range []bool{false, true} {
+		inTrio(t, Options{}, func(c *trio) {
+			c.withProgress()
+			n := c.nodes[1]
+			n.m.CrashProcess()
+			n.editPartition(editJournal(func(b []byte) []byte { return append(b, "torn"...) }))
+			if late {
+				n.hide(topicdir.ListDir + "/")
+			}
+			n.up()
+			c.elect(1).m.ClearFaults()
+			c.sleep(2 * topicdir.Retry)
+			require.Equal(t, []string{"left"}, c.drain("t"))
+			require.Empty(t, n.losses())
+		})
+	}
+}
+
+// A partition with cursors but no records has nothing to lose, and nothing to quarantine. One that
+// has lost its records is kept for an operator.
+func TestOnlyAUsedReplicaIsQuarantined(t *testing.T) {
+	for _, used := range []bool{false, true} {
+		inTrio(t, Options{}, func(c *trio) {
+			if c.topic(TopicSpec{Name: "t"}); used {
+				c.leader.produce("t", "a")
+			}
+			p, n := c.leader.partition(), c.nodes[1]
+			c.leader.call(func(e *core) {
+				require.NoError(t, e.SaveCursors(p.Address(), uint64(c.term), topicdir.Cursors{}, nil))
+			})
+			c.compact()
+			n.m.CrashProcess()
+			n.tamper(p.path()+"/"+segment.File{}.Name(), replaceBy(nil))
+			n.cut = true
+			n.up()
+			_, err := n.verify()
+			require.Equal(t, used, errors.Is(err, routing.ErrReplicaDamaged), err)
+			n.call(func(e *core) {
+				require.NoError(t, e.Replica(1).ResetProgress(), "it leaves other damage as it is")
+				n.m.AimFault(sim.FailEIO, sim.OpOpen, named(topicdir.UsedSuffix))
+				require.ErrorIs(t, e.Replica(1).Quarantine(), syscall.EIO)
+				require.NoError(t, e.Replica(1).Quarantine())
+			})
+			require.Equal(t, used, len(n.quarantined()) > 0)
+		})
+	}
+}
+
+// unusedTerm fails the test if a partition begins to serve in it.
+type unusedTerm struct{ peerTerm }
+
+func (t unusedTerm) AheadMs() int64 { t.n.t.Error("a partition is served"); return 0 }
+
+func TestLeadChecksAllPartitionsFirst(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		second := TopicSpec{Name: "u", Partitions: metastore.Groups}
+		second.Replicas = 3
+		n := c.nodes[1]
+		n.topic(second)
+		n.hide("topics/u")
+		n.call(func(e *core) {
+			require.ErrorIs(t, e.Replica(1).Lead(unusedTerm{peerTerm{n, 1}}), syscall.EIO)
+		})
+	})
+}
+
+// Saved cursors outlast a failed handover, but not their term: another leader may have moved them.
+func TestSavedCursorsLastForTheirTerm(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.withProgress()
+		n := c.leader
+		saved := func() bool { _, ok := n.partition().savedCursor(metastore.Link{}); return ok }
+		n.call(func(e *core) {
+			for range 2 {
+				e.Replica(1).StepDown()
+			}
+			require.False(t, saved())
+			require.NoError(t, e.Replica(1).Lead(peerTerm{n, 1}))
+			require.True(t, saved())
+		})
+		c.elect(1)
+		c.elect(0)
+		require.False(t, saved())
+	})
+}
+
+// A message that may go anywhere stays with a partition that is led here.
+func TestKeylessMessagePrefersALedPartition(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		spec := TopicSpec{Name: "t", Partitions: 2}
+		spec.Replicas = 3
+		c.leader.topic(spec)
+		c.failing = c.meta.Placement("t").Of(0).Group
+		c.leader.call(func(e *core) { e.Replica(c.failing).StepDown() })
+		c.leader.produce("t", "a", "b")
+	})
+}
+
+// The follower may adopt a topic from a state that is no longer the latest.
+func TestTopicEndsBeforeItsGroupIsKnown(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[1]
+		n.cut = true
+		c.topic(TopicSpec{Name: "t"})
+		older := c.meta
+		c.leader.delete("t")
+		n.call(func(e *core) {
+			e.changing.Lock()
+			defer e.changing.Unlock()
+			n.store.Publish(c.meta)
+			require.NoError(t, e.follow(older, "t"))
+			require.Error(t, e.ProduceBatch("t", delayedMessages(1, 0)))
+		})
+	})
+}
+
+// A failed read is no proof that a log without its bounds has lost records.
+func TestReplicaWithoutItsBoundsReportsIOErrors(t *testing.T) {
+	inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
+		n := c.withoutBounds(0)
+		n.remove([]string{segment.File{Base: 1}.Name()})
+		_, err := n.verify()
+		require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+		n.hide("topics/t/p00000/" + committer.AheadFile)
+		_, err = n.verify()
+		require.ErrorIs(t, err, syscall.EIO)
+
+		n.hide("topics/t/p00000")
+		n.call(func(e *core) {
+			n.partition().dropLog(n.partition().log) // as after a failed write
+			require.ErrorIs(t, e.Replica(1).ResetProgress(), syscall.EIO)
+		})
+	})
+}
+
+// A leader that reopens an idle ledger takes the time in it for its own, and not an inherited one.
+func TestReopenedLedgerOfALeaderKeepsItsClock(t *testing.T) {
+	inTrio(t, Options{IdleAfter: time.Second}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		c.sleep(20 * time.Second)
+		n := c.leader
+		n.produce("t", "a")
+		c.sleep(5 * time.Second)
+		require.False(t, n.partition().view().Open)
+		n.stats()
+		require.InDelta(t, 5000, n.partition().view().OverdueMs, 1000)
 	})
 }

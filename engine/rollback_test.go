@@ -230,6 +230,14 @@ func TestUnrecordedTopicNamesAFullDisk(t *testing.T) {
 				require.ErrorContains(t, err, "cannot be recorded")
 			}
 		})
+		n.m.ClearFaults()
+		c.sleep(2 * topicdir.Retry)
+		n.produce("t", "b")
+
+		n.m.CrashProcess()
+		n.m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: contains(statefile.VersionName)})
+		n.up()
+		n.produce("t", "the list protects it by now")
 	})
 }
 

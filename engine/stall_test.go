@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/env"
 	"narad/internal/dispatch"
 	"narad/internal/routing"
@@ -23,6 +24,7 @@ func TestExpiryDuringAStallIsNoFailure(t *testing.T) {
 		l.sleep(time.Second)
 		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
 		require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
+		require.Equal(t, 2, count[event.LeasesExpired](l))
 	})
 }
 
