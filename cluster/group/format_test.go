@@ -100,6 +100,16 @@ func requireRoundTrip(t *testing.T, m, blank wire.Message) {
 	require.Equal(t, b, wire.Append(nil, blank))
 }
 
+// Raft and the write task share the entries, and only one of them holds the mutex.
+func TestEncodingModifiesNothing(t *testing.T) {
+	f := sampleFrame()
+	m := f.Items[0].Message
+	e := m.Entries[0]
+	wire.Append(nil, f)
+	require.Same(t, m, f.Items[0].Message)
+	require.Same(t, e, m.Entries[0])
+}
+
 // Each of these would make the node or the Raft library panic, or leave a proposer waiting.
 func TestMalformedFrames(t *testing.T) {
 	const app, snap, result = 0, 3, 6 // items of the sample

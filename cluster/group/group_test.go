@@ -3,6 +3,7 @@ package group
 import (
 	"bytes"
 	"errors"
+	"reflect"
 	"slices"
 	"strings"
 	"syscall"
@@ -52,6 +53,20 @@ func (r *rig) commit(count int) {
 		err := r.propose(r.members[3], 0)
 		r.check(err == nil, "a proposal failed: %v", err)
 	}
+}
+
+// prefer has each group led by the named member.
+func (r *rig) prefer(leaders ...string) {
+	for group, name := range leaders {
+		r.change(group, func(p *Placement) { p.Preferred = name })
+		r.await("the preferred leader", time.Minute, func() bool { return r.leader(group) == r.member(name) })
+	}
+	r.e.Sleep(patience)
+}
+
+// seat adds a member to group 0.
+func (r *rig) seat(m *member) {
+	r.change(0, func(p *Placement) { p.Wanted = append(p.Wanted, Replica{Member: m.Name()}) })
 }
 
 func (r *rig) awaitSuccessor(old *member, limit time.Duration) {
@@ -125,6 +140,25 @@ func TestCloseWithAFailedWAL(t *testing.T) {
 	}
 }
 
+// A node that closes before it could store a new ID, or a founder's last entries, goes no further.
+func TestCloseCutsAPlacementShort(t *testing.T) {
+	scenario(t, func(r *rig) {
+		founder, added := r.members[0], r.members[3]
+		r.e.Sleep(2 * syncEvery)
+		created := r.events[Created]
+		r.seat(added)
+		r.change(0, func(p *Placement) { p.Lineage, p.Founders = 2, p.Wanted[:1] })
+		for _, m := range r.members {
+			m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, OpenEIO: 1_000_000, Only: isInWAL})
+		}
+		r.e.Sleep(patience)
+		added.stop()
+		founder.stop()
+		r.check(r.events[Created] == created, "a replica is reported although it is not stored")
+		r.check(founder.toys[0].calls["ResetProgress"] == 0, "a founder goes on without its log")
+	})
+}
+
 // Each file call of a start fails in turn. Only a WAL that has lost a record may be set aside (G6).
 func TestStartDespiteAFailedFileCall(t *testing.T) {
 	const id = 7
@@ -152,6 +186,7 @@ func TestStartDespiteAFailedFileCall(t *testing.T) {
 				n := New(Options{
 					Env: e, Dir: dir, Calls: rpc.New(rpc.Options{Env: e, Net: m.Net()}),
 					WAL: wal.Options{SegmentBytes: 8 << 10}, Machine: func(int) StateMachine { return nil },
+					Changed: func() { t.Error("a change is reported without a placement") },
 				})
 				if test.records != nil {
 					log, err := n.openWAL()
@@ -169,8 +204,10 @@ func TestStartDespiteAFailedFileCall(t *testing.T) {
 				struck = m.Armed() == 0
 				m.ClearFaults()
 				if err != nil {
+					require.True(t, test.refuse || errors.Is(err, syscall.EIO), "the cause is hidden: %v", err)
 					err = n.Start()
 				}
+				e.Sleep(tick)
 				require.Equal(t, test.refuse, err != nil, "%s, call %d: %v", test.name, call, err)
 				kept := test.records != nil && !test.lost && !test.refuse
 				require.Equal(t, kept, n.Status(0).ID == id, "%s, call %d", test.name, call)
@@ -204,6 +241,27 @@ func TestResignKeepsItsDeadline(t *testing.T) {
 		})
 		m.stop()
 	})
+}
+
+// Resign waits for proposals on their way, and a limited time for a successor to serve.
+func TestHowLongResignTakes(t *testing.T) {
+	for _, want := range []time.Duration{answerGrace, patience} {
+		scenario(t, func(r *rig) {
+			r.prefer("a", "b")
+			m := r.leader(0)
+			if want == patience {
+				r.members[1].holdUp("Lead", 2*patience)
+				r.members[2].holdUp("Lead", 2*patience)
+			}
+			m.holdUp("Tick", 0)() // so that no tick helps the handover
+			r.e.Sleep(tick / 10)
+			began := r.w.Now()
+			m.Process().Call("resign", env.Forever, func() { m.node.Resign(env.Forever) })
+			took := r.w.Now().Sub(began)
+			r.check(took >= want && took < want+tick/2, "it took %v, not %v", took, want)
+			m.stop()
+		})
+	}
 }
 
 func TestResignWithoutASuccessor(t *testing.T) {
@@ -401,7 +459,9 @@ func TestLeadershipOutlastsCommonFreeze(t *testing.T) {
 		for _, other := range r.members {
 			other.Pause(2 * stallTimeout)
 		}
-		r.e.Sleep(2*stallTimeout + patience)
+		r.e.Sleep(2*stallTimeout + tick/2)
+		r.check(!m.doubts(l), "the doubt outlasts a commit")
+		r.e.Sleep(patience)
 		r.check(m.toys[0].l == l && !m.doubts(l), "the leadership did not resume")
 	})
 }
@@ -412,24 +472,147 @@ func (m *member) doubts(l *Leadership) (inDoubt bool) {
 }
 
 // A voter that campaigned while its vote is being synced would depose the winner, whose log is by
-// then too long for it to vote in return.
-func TestVoterDoesNotCampaignBeforeItsVoteIsStored(t *testing.T) {
+// then too long for it to vote in return. Any other request must not delay the election.
+func TestOnlyAVoteDelaysACampaign(t *testing.T) {
 	scenario(t, func(r *rig) {
 		voter, candidate := r.followers()
-		n, from := voter.node, candidate.node.ID(0)
-		voter.Process().Call("vote", env.Forever, func() {
-			n.mu.Lock()
-			defer n.unlock()
-			v := n.groups[0].replica
-			r.check(v.raw.ForgetLeader() == nil, "the voter still has a leader")
-			v.campaignAt = n.env.Now()
-			v.receive(candidate.Name(), &item{Lineage: v.lineage, Message: &pb.Message{
-				Type: pb.MsgVote.Enum(), From: &from, To: &v.id, Term: new(v.term + 1),
-				Index: new(v.last), LogTerm: new(v.term),
-			}})
-			r.check(v.raw.BasicStatus().GetVote() == from, "the vote was refused")
-			r.check(v.campaignAt > n.env.Now(), "the voter is about to campaign")
+		r.w.Net().Isolate(voter.Name())
+		r.e.Sleep(2 * patience)
+		term := voter.node.Status(0).Term
+		for _, test := range []struct {
+			name          string
+			kind          pb.MessageType
+			term, logTerm uint64
+			delays        bool
+		}{
+			{"a pre-vote", pb.MsgPreVote, term + 1, term, false},
+			{"a refusal", pb.MsgVote, term + 1, term - 1, false},
+			{"a vote", pb.MsgVote, term + 2, term, true},
+			{"a late request", pb.MsgVote, term + 1, term, false},
+		} {
+			var due env.Instant
+			check := func(v *replica) {
+				r.check((v.campaignAt > due) == test.delays, "%s is misjudged", test.name)
+			}
+			voter.inspect(func(v *replica) {
+				due = v.g.n.env.Now().Add(2 * tick)
+				v.campaignAt = due
+				v.hear(candidate, test.kind, test.term, &pb.Message{Index: new(v.last), LogTerm: &test.logTerm})
+				check(v)
+			})
+			r.e.Sleep(tick)
+			voter.inspect(check)
+		}
+	})
+}
+
+// G7: an unfit replica campaigns only if it waits for a fill, and then as a last resort.
+func TestWhenAnUnfitReplicaCampaigns(t *testing.T) {
+	scenario(t, func(r *rig) {
+		leader := r.leader(0)
+		failing, unfilled := r.followers()
+		failing.broken = true
+		r.commit(1)
+		unfilled.disable()
+		r.e.Sleep(2 * patience)
+		leader.PowerLoss()
+		fromFailing, fromUnfilled := unfilled.tap(failing).messages, failing.tap(unfilled).messages
+		r.e.Sleep(stallTimeout - patience)
+		r.check(fromFailing[pb.MsgPreVote] == 0, "a replica that cannot apply campaigns")
+		r.check(fromUnfilled[pb.MsgPreVote] == 0, "the last resort comes early")
+		r.w.Net().Partition(failing.Name(), unfilled.Name()) // so that neither can win
+		r.e.Sleep(2 * patience)
+		r.check(fromUnfilled[pb.MsgPreVote] > 0, "there is no last resort")
+		failing.inspect(func(v *replica) { r.check(v.campaigns == 0, "the other campaigns too") })
+	})
+}
+
+// Of replicas that start together, the preferred one should win without a handover.
+func TestPreferredReplicaCampaignsFirst(t *testing.T) {
+	scenario(t, func(r *rig) {
+		r.prefer("a")
+		for _, m := range r.members[:3] {
+			m.inspect(func(v *replica) {
+				v.g.stopReplica()
+				v.g.startReplica()
+				atOnce := v.g.replica.campaignAt <= v.g.n.env.Now()
+				r.check(atOnce == (m.Name() == "a"), "%s campaigns out of turn", m.Name())
+			})
+		}
+	})
+}
+
+// A leader is known to be live until a later term of its own lineage begins.
+func TestWhichTermsPutALeaderInDoubt(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, other := r.followers()
+		m.inspect(func(v *replica) {
+			expect := func(live bool, term uint64) {
+				v.hear(other, pb.MsgHeartbeat, term, &pb.Message{})
+				r.check(m.node.Leader(0).Live == live, "term %d misjudges %+v", term, m.node.Leader(0))
+			}
+			v.g.noteLeader(other.Name(), v.lineage, v.term+1)
+			expect(true, v.term+1)
+			expect(false, v.term+1)
+			v.g.noteLeader(other.Name(), v.lineage+1, 1)
+			expect(true, v.term+1)
 		})
+		m.PowerLoss()
+	})
+}
+
+// A leader that gets no response to a snapshot or a probe sends that follower nothing else.
+func TestFollowerRespondsToItsLeader(t *testing.T) {
+	scenario(t, func(r *rig) {
+		leader := r.leader(0)
+		m, _ := r.followers()
+		m.disable()
+		r.w.Net().Partition(leader.Name(), m.Name())
+		r.e.Sleep(tick)
+		got := leader.tap(m).messages
+		for i, name := range []string{"an empty append", "a snapshot within the log", "a stale one"} {
+			m.inspect(func(v *replica) {
+				at, term := position{Index: v.last, Term: v.term, Config: v.config}, v.term
+				kind := pb.MsgSnap
+				switch i {
+				case 0:
+					kind = pb.MsgApp
+				case 2:
+					at.Index, term = at.Index+1, term-1
+				}
+				v.hear(leader, kind, term, &pb.Message{
+					Index: &at.Index, LogTerm: &at.Term, Commit: &at.Index, Snapshot: at.snapshot(),
+				})
+				r.check((v.heard == v.g.n.env.Now()) == (term == v.term), "%s is misjudged", name)
+			})
+			r.e.Sleep(tick)
+			r.check(got[pb.MsgAppResp] == i+1, "%s gets no response", name)
+		}
+	})
+}
+
+// G7: the exception is for a replica whose source needs its help, which is not so here.
+func TestUnfitFollowerTakesNoEntries(t *testing.T) {
+	scenario(t, func(r *rig) {
+		leader := r.leader(0)
+		failing, unfilled := r.followers()
+		failing.broken = true
+		r.commit(1)
+		r.e.Sleep(2 * patience)
+		unfilled.disable()
+		for _, m := range []*member{failing, unfilled} {
+			m.inspect(func(v *replica) {
+				last, commit := v.last, v.committed
+				if m == failing {
+					commit = 0 // as from a new leader
+				}
+				v.hear(leader, pb.MsgApp, v.term, &pb.Message{
+					Index: &last, LogTerm: new(v.term), Commit: &commit,
+					Entries: []*pb.Entry{entryAt(last+1, v.term)},
+				})
+				r.check(v.last == last, "%s takes an entry despite %v", m.Name(), v.g.unfit())
+			})
+		}
 	})
 }
 
@@ -443,6 +626,21 @@ func TestProposalEndsWithItsSession(t *testing.T) {
 		r.check(errors.Is(r.propose(r.members[3], 0), ErrUnknown), "the outcome cannot be known")
 		took := r.w.Now().Sub(began)
 		r.check(took < 4*time.Second, "the proposal took %v", took)
+	})
+}
+
+// The session may also be replaced so soon that the leader never falls silent.
+func TestProposalEndsWithAReset(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, leader, began := r.members[3], r.leader(0), r.w.Now()
+		r.w.Net().Partition(m.Name(), leader.Name())
+		r.w.Go("reset", func() {
+			r.e.Sleep(tick / 2)
+			r.w.Net().Break(m.Name(), leader.Name())
+			r.w.Net().Heal()
+		})
+		_ = r.propose(m, 0)
+		r.check(r.w.Now() < began.Add(patience), "the proposal took %v", r.w.Now().Sub(began))
 	})
 }
 
@@ -468,6 +666,21 @@ func TestUnheardLeaderMayBeDeposed(t *testing.T) {
 		for range 1000 {
 			r.check(old.node.MayBeDeposed(0), "the leader is sure of itself")
 			r.e.Sleep(time.Millisecond)
+		}
+	})
+}
+
+func TestOnlyResponsesOfItsTermReassureALeader(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		follower, _ := r.followers()
+		r.w.Net().Isolate(m.Name())
+		r.e.Sleep(patience/2 + tick)
+		for _, age := range []uint64{1, 0} {
+			m.inspect(func(v *replica) {
+				v.hear(follower, pb.MsgAppResp, v.term-age, &pb.Message{Index: new(v.last)})
+			})
+			r.check(m.node.MayBeDeposed(0) == (age > 0), "a response of age %d is misjudged", age)
 		}
 	})
 }
@@ -566,7 +779,10 @@ func TestLeaderResumesIfItsSuccessorDies(t *testing.T) {
 		r.leader(0).toys[0].atNext("Seal", func() { next.PowerLoss() })
 		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
 		r.await("the handover", patience, func() bool { return !next.up() })
+		began := r.w.Now()
 		r.commit(1)
+		took := r.w.Now().Sub(began)
+		r.check(took < handoverTimeout+4*tick, "the pause lasted %v", took)
 	})
 }
 
@@ -600,6 +816,12 @@ func TestSuccessor(t *testing.T) {
 					"a preferred replica takes over although it is leaving")
 				expect(other.ID, true, Placement{Version: 1, Wanted: actual.Wanted, Preferred: other.Member},
 					"an unfit leader ignores the latest preference")
+				expect(0, false, Placement{Version: 1, Wanted: []Replica{other}},
+					"a leader leaves before its group has the placement")
+				expect(other.ID, false, Placement{Wanted: []Replica{other}},
+					"an unwanted leader passes over a wanted replica")
+				expect(other.ID, true, Placement{Wanted: []Replica{self, other}},
+					"an unfit leader passes over a wanted replica")
 				setFull := func(full bool) {
 					for _, seat := range actual.Wanted {
 						v.contact(seat.ID).full = full
@@ -608,6 +830,9 @@ func TestSuccessor(t *testing.T) {
 				setFull(true)
 				expect(other.ID, false, Placement{Wanted: []Replica{other}},
 					"one leaving replica hands over to another")
+				v.contact(other.ID).full = false
+				expect(other.ID, true, Placement{Wanted: actual.Wanted},
+					"an unfit leader passes over a replica with room")
 				setFull(false)
 			}
 			v.g.placement = actual
@@ -662,6 +887,8 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 					r.check(old.node.Status(0).Err != nil && !r.settled(), "the status hides it")
 				}
 				r.heal()
+				r.e.Sleep(handoverBackoff / 2)
+				r.check(name != "apply" || r.leader(0) != old, "it is trusted as soon as it looks well")
 				r.await("its return", 10*time.Second, func() bool { return r.leader(0) == old })
 				r.check(old.node.ID(0) == id, "an intact log lost its ID")
 			})
@@ -686,6 +913,8 @@ func TestUnfitFollowerIsNotCurrent(t *testing.T) {
 		{func(m *member) { m.toys[0].atNext("Apply", func() { m.sleep(hang) }) },
 			stallTimeout + patience, errApplyStalled, 0},
 		{(*member).disable, 0, ErrDamaged, 2}, // the damage, and then the fill
+		{func(m *member) { m.cause = ErrDamaged; m.disable() }, 0, ErrDamaged, 2},
+		{func(m *member) { m.cause, m.broken = ErrRetry, true }, 2 * patience, ErrRetry, 1},
 	} {
 		scenario(t, func(r *rig) {
 			m, _ := r.followers()
@@ -704,6 +933,40 @@ func TestUnfitFollowerIsNotCurrent(t *testing.T) {
 			m.SetLatency(sim.Latency{})
 		})
 	}
+}
+
+func TestBriefErrRetryIsRoutine(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		failures, calls := r.events[Failing], m.toys[0].calls
+		m.cause, m.broken = ErrRetry, true
+		clear(calls)
+		r.commit(1)
+		r.await("the first attempt", patience, func() bool { return calls["Apply"] > 0 })
+		r.await("one at each tick", 6*tick, func() bool { return calls["Apply"] > 5 })
+		r.check(r.events[Failing] == failures, "it is reported")
+	})
+}
+
+func TestFollowerASecondBehindIsNotCurrent(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		m.slowSyncs(3 * patience)
+		r.commit(1)
+		r.e.Sleep(patience + tick)
+		r.check(!r.leader(0).node.Status(0).Settled, "the group is settled")
+		m.SetLatency(sim.Latency{})
+	})
+}
+
+func TestMemberWithoutASeatReportsOnlyTheLeader(t *testing.T) {
+	scenario(t, func(r *rig) {
+		r.strand()
+		r.e.Sleep(patience)
+		s := r.members[3].node.Status(0)
+		r.check(reflect.DeepEqual(s, Status{Leader: s.Leader}), "it reports %+v", s)
+		r.refound(r.members[0])
+	})
 }
 
 func isInWAL(path string) bool { return strings.Contains(path, DirName) }
@@ -774,7 +1037,12 @@ func TestWorkFollowsTheLoad(t *testing.T) {
 		r.check(calls["Tick"] <= int(took/tick)+2, "%d ticks in %v", calls["Tick"], took)
 		r.check(calls["Sync"] <= int(took/syncEvery)+2, "%d syncs in %v", calls["Sync"], took)
 
-		r.e.Sleep(4 * cutsKept * checkpointEvery)
+		const rest = 4 * cutsKept * checkpointEvery
+		clear(calls)
+		greetings := m.tap(r.members[3])
+		r.e.Sleep(rest)
+		r.check(calls["Tick"] >= int(rest/tick)-2, "%d ticks in %v", calls["Tick"], rest)
+		r.check(greetings.frames <= int(rest/tick)/followerTicks+1, "%d frames", greetings.frames)
 		for _, idle := range r.members {
 			changed, path := idle.LastChange()
 			r.check(changed < r.w.Now().Add(-3*checkpointEvery), "an idle node writes %s", path)
@@ -870,6 +1138,9 @@ func TestQuorumFull(t *testing.T) {
 		expect(false, "one again")
 		b.PowerLoss()
 		expect(true, "one full and one down")
+		a.full = false
+		a.disable()
+		expect(false, "one unfit and one down")
 	})
 }
 
@@ -885,6 +1156,20 @@ func TestStuckFullFollowerIsTrimmed(t *testing.T) {
 		r.await("two trims", 4*trimEvery, func() bool { return m.toys[0].trims >= 2 })
 		r.e.Sleep(trimEvery / 2)
 		r.check(m.toys[0].trims == 2, "the trims come without a pause")
+	})
+}
+
+// The replica is first a leader whose handover hangs, and then a follower without a leader.
+func TestOnlyAFollowerWithALeaderIsTrimmed(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		m.toys[0].atNext("Seal", func() {
+			r.w.Net().Isolate(m.Name())
+			m.full = true
+		})
+		m.disable()
+		r.e.Sleep(2 * handoverTimeout)
+		r.check(m.full && m.toys[0].calls["Trim"] == 0, "it was trimmed")
 	})
 }
 
@@ -931,6 +1216,39 @@ func TestReplicaWithoutASourceReportsItsLog(t *testing.T) {
 		r.e.Sleep(verifyAfter + fetchBudget)
 		r.check(sound.toys[0].calls["Verify"] == 1, "a verdict does not last")
 		r.check(rotten.toys[0].calls["Verify"] <= 3, "Verify is repeated without a pause")
+	})
+}
+
+// Verify may take long, so it runs only once a fill has failed for a while, only once if it finds
+// damage, and never at a stop.
+func TestWhenAReplicaIsVerified(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, stopping := r.followers()
+		m.node.Repair(0, ErrDamaged) // this fill succeeds
+		r.e.Sleep(verifyAfter)
+		m.cause = ErrDamaged
+		m.disable()
+		stopping.disable()
+		r.e.Sleep(verifyAfter - patience)
+		r.check(m.toys[0].calls["Verify"] == 0, "it is verified early")
+		stopping.holdUp("Fill", 2*patience)()
+		stopping.stop()
+		r.check(stopping.toys[0].calls["Verify"] == 0, "Close waits for Verify")
+		r.e.Sleep(2 * verifyAfter)
+		r.check(m.toys[0].calls["Verify"] == 1, "damage is not final")
+	})
+}
+
+// A fill may drop state before its first request.
+func TestNoFillWithoutASource(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.members[3]
+		r.w.Net().Isolate(m.Name())
+		r.seat(m)
+		r.e.Sleep(patience)
+		m.node.Repair(0, ErrDamaged)
+		r.e.Sleep(patience)
+		r.check(m.node.Status(0).Err != nil && m.toys[0].calls["Fill"] == 0, "a fill has begun")
 	})
 }
 
@@ -1040,6 +1358,45 @@ func TestFillLeavesASourceThatHangs(t *testing.T) {
 	})
 }
 
+// A fill starts again only if its source is silent and there is another leader to ask.
+func TestFillKeepsItsSource(t *testing.T) {
+	for name, disturb := range map[string]func(source, m, other *member){ // order-free: as above
+		"handover": func(_, _, other *member) {
+			other.r.change(0, func(p *Placement) { p.Preferred = other.Name() })
+		},
+		"no leader": func(source, _, other *member) {
+			source.Pause(2 * patience)
+			other.PowerLoss()
+		},
+		"freeze": func(_, m, _ *member) { m.Pause(2 * patience) },
+	} {
+		scenario(t, func(r *rig) {
+			source, fills := r.leader(0), r.events[Filled]
+			m, other := r.followers()
+			clear(m.toys[0].calls)
+			await := source.holdUp("Serve", patience)
+			m.node.Repair(0, ErrDamaged)
+			await()
+			disturb(source, m, other)
+			r.await("the fill", 4*patience, func() bool { return r.events[Filled] > fills })
+			r.check(m.toys[0].calls["Fill"] == 1, "%s: the fill has started again", name)
+		})
+	}
+}
+
+func TestUnansweredSnapshotIsRepeatedTwiceASecond(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		m.disable()
+		r.commit(3)
+		r.e.Sleep(3 * syncEvery)
+		got := m.tap(r.leader(0)).messages
+		r.e.Sleep(3 * patience)
+		count := got[pb.MsgSnap]
+		r.check(r.tail > 1 || count >= 4 && count <= 6, "%d snapshots in 3 s", count)
+	})
+}
+
 func TestCloseWaitsForEachServe(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, _ := r.followers()
@@ -1120,6 +1477,7 @@ func TestLostLogGetsNewID(t *testing.T) {
 				r.await("a new ID", 5*time.Second, func() bool {
 					return m.up() && m.node.ID(0) != id && m.node.ID(0) != 0
 				})
+				r.check(len(m.quarantined[0]) == 0, "a copy of the first lineage is quarantined")
 				if name == "corrupt" {
 					d := m.Disk()
 					_, lost, _ := d.Lookup(d.Root(), "data/"+LostDirName)
@@ -1323,6 +1681,7 @@ func TestRecoveryRepeatsAFailedCall(t *testing.T) {
 func TestOnlyTheFounderResetsItsProgress(t *testing.T) {
 	scenario(t, func(r *rig) {
 		founder, loser := r.members[0], r.members[1]
+		r.check(founder.toys[0].calls["ResetProgress"] == 0, "a new replica has reset its progress")
 		r.commit(3)
 		r.strand()
 		for _, m := range []*member{founder, loser} { // they then have entries left to apply
@@ -1401,6 +1760,7 @@ func TestWhichSnapshotsNeedAFill(t *testing.T) {
 		{"beyond the log", 3, position{Index: 6, Term: 3}, true},
 		{"at an overridden entry", 3, position{Index: 5, Term: 3}, true},
 		{"within the log", 3, position{Index: 5, Term: 2}, false},
+		{"before the log", 3, position{Index: 3, Term: 2}, false},
 		{"from an earlier leader", 2, position{Index: 6, Term: 2}, false},
 	} {
 		r := &replica{g: &group{log: newLog(state{Base: samplePosition})}, term: 3, committed: 4}
@@ -1486,6 +1846,76 @@ func TestStuckGroupSurvivesCheckpoints(t *testing.T) {
 	})
 }
 
+// G4: the base advances even if the entries were stored so long ago that the WAL has fallen idle.
+func TestLateSyncAdvancesTheBase(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		m.broken = true
+		r.commit(1)
+		r.e.Sleep(3 * cutsKept * checkpointEvery)
+		m.broken = false
+		r.e.Sleep(3 * cutsKept * checkpointEvery)
+		m.PowerLoss()
+		r.awaitBoot()
+		r.e.Sleep(2 * patience)
+		r.check(m.toys[0].calls["Apply"] == 0, "synced entries are applied again")
+	})
+}
+
+// A large backlog is applied without waiting for ticks, but a replica that cannot apply it must not
+// spin.
+func TestLargeBacklog(t *testing.T) {
+	simulate(t, 2, sim.Policy{}, func(r *rig) {
+		leader := r.leader(0)
+		healthy, m := r.followers()
+		for _, m := range r.members {
+			m.SetLatency(sim.Latency{})
+		}
+		leader.broken, m.broken = true, true
+		entry := wire.Append(nil, &toyEntry{Padding: make([]byte, eagerBytes)})
+		leader.Process().Call("propose", env.Forever, func() {
+			leader.node.Propose(&Proposal{Entry: entry}, &Proposal{Entry: entry})
+		})
+		last := leader.node.Status(0).Commit
+		clear(m.toys[0].calls)
+		r.await("the commit", patience, func() bool { return healthy.node.Status(0).Commit >= last })
+		r.check(healthy.node.Status(0).Applied >= last, "the backlog waits for a tick")
+		leader.disable()
+		r.e.Sleep(patience)
+		r.check(m.toys[0].calls["Apply"] <= 15, "a failing Apply is repeated without a pause")
+	})
+}
+
+// Whether or not the leader's disk is fast, and even if it is busy, no entry waits for a tick.
+func TestEntriesAreSentAtOnce(t *testing.T) {
+	for _, sync := range []time.Duration{fastWrite / 10, 3 * tick / 2} {
+		scenario(t, func(r *rig) {
+			leader := r.leader(0)
+			m, _ := r.followers()
+			leader.slowSyncs(sync)
+			r.commit(1)
+			for i := range 5 {
+				var want uint64
+				leader.inspect(func(v *replica) { want = v.last + 1 })
+				r.w.Go("producer", func() { _ = r.propose(leader, 0) })
+				r.e.Sleep(tick / 5)
+				m.inspect(func(v *replica) { r.check(v.last >= want, "entry %d is held back", i) })
+			}
+		})
+	}
+}
+
+// G10: only a late tick calls for a proof, or no leadership would begin while commits are slow.
+func TestLeadershipBeginsOnSlowDisks(t *testing.T) {
+	scenario(t, func(r *rig) {
+		for _, m := range r.members {
+			m.slowSyncs(tick + tick/2)
+		}
+		next, _ := r.followers()
+		r.prefer(next.Name())
+	})
+}
+
 func TestLeadership(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m := r.leader(1)
@@ -1527,6 +1957,29 @@ func TestUrgentEntriesDoNotWaitForATick(t *testing.T) {
 	})
 }
 
+// Nobody awaits the toy of group 1, so its entries share a call of Apply unless Await is called.
+func TestOnlyAwaitedEntriesAreAppliedAtOnce(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, began := r.leader(1), r.w.Now()
+		machine := m.toys[1]
+		clear(machine.calls)
+		for range 20 {
+			r.check(r.propose(m, 1) == nil, "a proposal failed")
+		}
+		ticks := int(r.w.Now().Sub(began) / tick)
+		r.check(machine.calls["Apply"] <= ticks+2, "%d calls in %d ticks", machine.calls["Apply"], ticks)
+
+		began = r.w.Now()
+		m.Process().Call("own", env.Forever, func() {
+			for range 20 {
+				index, _ := machine.l.Propose(wire.Append(nil, &toyEntry{}))
+				r.check(machine.l.Await(index) == nil, "an own proposal failed")
+			}
+		})
+		r.check(r.w.Now() < began.Add(10*tick), "Await waits for ticks")
+	})
+}
+
 func TestRejectionsReachTheProposer(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m := r.members[3]
@@ -1561,12 +2014,24 @@ func TestGroupThatHasRefusedGoesFirst(t *testing.T) {
 	})
 }
 
+// An entry whose outcome is unknown has not been refused, so the rest of its batch goes on.
+func TestUnknownOutcomeHoldsNoBatchBack(t *testing.T) {
+	scenario(t, func(r *rig) {
+		r.prefer("a", "b")
+		m, entry := r.member("d"), wire.Append(nil, &toyEntry{})
+		first, rest := &Proposal{Entry: entry}, &Proposal{Group: 1, Entry: entry}
+		m.Process().Call("propose", env.Forever, func() {
+			m.node.Propose(&Proposal{Entry: []byte{0xff}}) // so that group 0 goes first
+			r.member("a").Pause(proposeTimeout)
+			m.node.Propose(first, rest)
+		})
+		r.check(errors.Is(first.Err, ErrUnknown) && rest.Err == nil, "got %v and %v", first.Err, rest.Err)
+	})
+}
+
 func TestBatchWithALeaderlessGroupStoresNothing(t *testing.T) {
 	scenario(t, func(r *rig) {
-		for group, leader := range []string{"a", "b"} {
-			r.change(group, func(p *Placement) { p.Preferred = leader })
-			r.await("the preferred leader", time.Minute, func() bool { return r.leader(group) == r.member(leader) })
-		}
+		r.prefer("a", "b")
 		r.w.Net().Partition("b", "d")
 		r.e.Sleep(2 * patience)
 

@@ -92,8 +92,11 @@ func TestNewReplicaIsFilledOnce(t *testing.T) {
 		added := r.members[3]
 		added.slowSyncs(3 * tick)
 		r.leader(0).holdUp("Tick", 4*patience)()
-		r.change(0, func(p *Placement) { p.Wanted = append(p.Wanted, Replica{Member: added.Name()}) })
+		changes := r.events[Reconfigured]
+		r.seat(added)
 		r.awaitSettled()
+		changes = r.events[Reconfigured] - changes // it joins before it has a log
+		r.check(changes == 3+4, "its joining and its promotion are reported %d times", changes)
 		fills := added.toys[0].calls["Fill"]
 		r.check(fills == 1, "it was filled %d times", fills)
 		added.SetLatency(sim.Latency{})
@@ -139,6 +142,8 @@ func TestHandoverDuringLead(t *testing.T) {
 		await := m.holdUp("Lead", patience)
 		r.change(0, func(p *Placement) { p.Preferred = m.Name() })
 		await()
+		r.e.Sleep(2 * tick)
+		r.check(!next.node.Leader(0).Live, "a leader is announced before it serves")
 		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
 		m.holdUp("Seal", 5*tick)()
 		r.await("the next leader", 5*patience, func() bool { return r.leader(0) == next })
@@ -146,12 +151,14 @@ func TestHandoverDuringLead(t *testing.T) {
 }
 
 // The placement changes during a handover whose successor dies. Seal ends early, or so late that
-// Raft's transfer outlasts the handover, or after the handover has been called off.
+// Raft's transfer outlasts the handover, or after the handover has been called off. Raft takes no
+// proposal during its transfer.
 func TestPlacementChangesDuringAHandover(t *testing.T) {
 	for _, seal := range []time.Duration{patience, handoverTimeout - 3*tick, 2 * handoverTimeout} {
 		scenario(t, func(r *rig) {
 			m := r.leader(0)
 			next, _ := r.followers()
+			r.produce()
 			await := m.holdUp("Seal", seal)
 			r.change(0, func(p *Placement) { p.Preferred = next.Name() })
 			await()
@@ -206,6 +213,13 @@ func TestHowAnUnfitLeaderLeaves(t *testing.T) {
 		}, 0, 0, 0},
 		{"hanging call", func(_ *rig, m *member) { m.holdUp("Tick", hang)() },
 			stallTimeout + handoverTimeout, 1, 0},
+		{"call that outlasts a handover", func(r *rig, m *member) {
+			await := m.holdUp("Apply", stallTimeout+patience)
+			r.commit(1)
+			await()
+			next, _ := r.followers()
+			r.change(0, func(p *Placement) { p.Preferred = next.Name() })
+		}, stallTimeout - patience, 2, 0},
 		{"failing write", func(r *rig, m *member) {
 			m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: isInWAL})
 			writeToOtherGroup(r)

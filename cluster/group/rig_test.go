@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/raft/v3/raftpb"
 
 	"narad/env"
 	"narad/internal/transport/rpc"
@@ -51,7 +52,8 @@ type member struct {
 	node   *Node // nil until it has started
 	calls  *rpc.Endpoint
 	toys   [Count]*toy
-	broken bool // Apply, Fill and Discard fail
+	broken bool  // Apply, Fill and Discard fail
+	cause  error // why Apply, Fill and Verify do; nil means errToy
 	full   bool
 	before *Node // the last run's, unless the disk has been tampered with
 
@@ -146,7 +148,10 @@ func (m *member) main(e *env.Env) {
 	if err != nil {
 		return
 	}
-	m.calls = rpc.New(rpc.Options{Env: e, Net: m.Net(), Addr: func(name string) string { return name }})
+	m.calls = rpc.New(rpc.Options{Env: e, Net: m.Net(), Addr: func(name string) string {
+		r.check(name != m.Name(), "%s dials itself", name)
+		return name
+	}})
 	n := New(Options{
 		Env: e, Dir: dir, Self: m.Name(), Calls: m.calls, TailBytes: r.tail,
 		WAL:     wal.Options{SegmentBytes: 8 << 10},
@@ -156,6 +161,8 @@ func (m *member) main(e *env.Env) {
 			r.events[e.Kind]++
 			r.w.Logf("EVENT %+v", e)
 			r.check(!r.faulty || !errors.Is(e.Err, errLogLost), "a log was damaged by no fault: %v", e.Err)
+			routine := errors.Is(e.Err, ErrClosed) || errors.Is(e.Err, errMoved)
+			r.check(!routine, "a stop or a move is reported as an error: %v", e.Err)
 			if e.Kind == Filled || e.Kind == Founded { // the log cannot bring the state back
 				r.check(!m.toys[e.Group].dirty, "%s relies on a state that is not durable", m.Name())
 			}
@@ -424,6 +431,38 @@ func (m *member) inspect(do func(v *replica)) {
 		defer m.node.unlock()
 		do(m.node.groups[0].replica)
 	})
+}
+
+// hear gives a replica a Raft message of a term. It requires the node's mutex.
+func (v *replica) hear(from *member, kind pb.MessageType, term uint64, m *pb.Message) {
+	m.Type, m.From, m.To, m.Term = &kind, new(from.node.groups[0].log.state.ID), &v.id, &term
+	v.receive(from.Name(), &item{Lineage: v.lineage, Message: m})
+}
+
+// traffic is what a member has received from another.
+type traffic struct {
+	frames   int
+	messages map[pb.MessageType]int // of group 0
+}
+
+// tap counts what the member receives from another from now on.
+func (m *member) tap(from *member) *traffic {
+	t := &traffic{messages: map[pb.MessageType]int{}}
+	class, receive := m.calls.Handler(wire.OpGroupFrame)
+	m.calls.Handle(wire.OpGroupFrame, class, func(request *rpc.Request) (wire.Message, error) {
+		if request.Peer == from.Name() {
+			var f frame
+			m.r.check(request.Decode(&f) == nil, "a frame is malformed")
+			t.frames++
+			for _, it := range f.Items {
+				if it.Kind == itemRaft && it.Group == 0 {
+					t.messages[it.Message.GetType()]++
+				}
+			}
+		}
+		return receive(request)
+	})
+	return t
 }
 
 // destroy stops a member and tampers with its disk.

@@ -2,6 +2,7 @@ package group
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -162,7 +163,7 @@ func (t *toy) Salvage(entries []Entry) error {
 func (t *toy) Apply(entries []Entry) error {
 	t.enter("Apply")
 	if t.injectFault(frequent) || t.cannotWrite() {
-		return errToy
+		return cmp.Or(t.m.cause, errToy)
 	}
 	p := t.progress()
 	if t.damaged || p.lost {
@@ -195,6 +196,7 @@ func (t *toy) Apply(entries []Entry) error {
 
 func (t *toy) Sync() error {
 	t.enter("Sync")
+	t.m.r.check(t.group != 0 || t.m.owed != "ResetProgress", "a failed reset is passed over")
 	if t.injectFault(frequent) || t.stumbles("Sync") {
 		return errToy
 	}
@@ -218,7 +220,7 @@ func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
 	t.enter("Fill")
 	t.m.r.check(t.l == nil, "a leader is being filled")
 	if t.cannotWrite() {
-		return errToy
+		return cmp.Or(t.m.cause, errToy)
 	}
 	if err := t.empty(); err != nil {
 		return err
@@ -282,7 +284,7 @@ func (t *toy) Verify() (Findings, error) {
 	t.enter("Verify")
 	switch {
 	case t.m.broken:
-		return Findings{}, errToy
+		return Findings{}, cmp.Or(t.m.cause, errToy)
 	case t.damaged:
 		return Findings{}, ErrDamaged
 	}
@@ -290,6 +292,7 @@ func (t *toy) Verify() (Findings, error) {
 }
 
 func (t *toy) ResetProgress() error {
+	t.enter("ResetProgress")
 	if t.stumbles("ResetProgress") {
 		return errToy
 	}
@@ -364,6 +367,8 @@ func (t *toy) Seal() {
 }
 
 func (t *toy) StepDown() {
+	known := t.m.node.Leader(t.group)
+	t.m.r.check(!known.Live || known.Member != t.m.Name(), "%s claims to serve", t.m.Name())
 	t.injectFault(rare)
 	if t.onStepDown != nil {
 		t.onStepDown()
