@@ -1042,7 +1042,8 @@ func TestWorkFollowsTheLoad(t *testing.T) {
 		greetings := m.tap(r.members[3])
 		r.e.Sleep(rest)
 		r.check(calls["Tick"] >= int(rest/tick)-2, "%d ticks in %v", calls["Tick"], rest)
-		r.check(greetings.frames <= int(rest/tick)/followerTicks+1, "%d frames", greetings.frames)
+		extra := greetings.frames - int(rest/tick)/followerTicks
+		r.check(-1 <= extra && extra <= 1, "a member without a replica sent %d frames", greetings.frames)
 		for _, idle := range r.members {
 			changed, path := idle.LastChange()
 			r.check(changed < r.w.Now().Add(-3*checkpointEvery), "an idle node writes %s", path)
@@ -1477,7 +1478,7 @@ func TestLostLogGetsNewID(t *testing.T) {
 				r.await("a new ID", 5*time.Second, func() bool {
 					return m.up() && m.node.ID(0) != id && m.node.ID(0) != 0
 				})
-				r.check(len(m.quarantined[0]) == 0, "a copy of the first lineage is quarantined")
+				r.check(m.toys[0].calls["Quarantine"] == 0, "a copy of the first lineage is quarantined")
 				if name == "corrupt" {
 					d := m.Disk()
 					_, lost, _ := d.Lookup(d.Root(), "data/"+LostDirName)
@@ -1871,8 +1872,16 @@ func TestLargeBacklog(t *testing.T) {
 		for _, m := range r.members {
 			m.SetLatency(sim.Latency{})
 		}
-		leader.broken, m.broken = true, true
 		entry := wire.Append(nil, &toyEntry{Padding: make([]byte, eagerBytes)})
+		unawaited := r.leader(1)
+		unawaited.Process().Call("propose", env.Forever, func() {
+			unawaited.node.Propose(&Proposal{Group: 1, Entry: entry})
+		})
+		r.e.Sleep(time.Millisecond)
+		s := unawaited.node.Status(1)
+		r.check(s.Applied == s.Commit, "a leader's backlog waits for a tick")
+
+		leader.broken, m.broken = true, true
 		leader.Process().Call("propose", env.Forever, func() {
 			leader.node.Propose(&Proposal{Entry: entry}, &Proposal{Entry: entry})
 		})

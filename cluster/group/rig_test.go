@@ -134,6 +134,21 @@ func (r *rig) awaitBoot() {
 	})
 }
 
+// heldNet makes posts wait for a flush, as they do over TCP.
+type heldNet struct{ env.Net }
+
+type heldSession struct{ env.Session }
+
+func (heldSession) Ready(int) bool { return false }
+
+func (n heldNet) Dial(node, addr string, until env.Instant) (env.Session, error) {
+	s, err := n.Net.Dial(node, addr, until)
+	if err != nil {
+		return nil, err
+	}
+	return heldSession{s}, nil
+}
+
 func (m *member) main(e *env.Env) {
 	r := m.r
 	dir, err := e.FS().OpenRoot("data", true)
@@ -148,7 +163,7 @@ func (m *member) main(e *env.Env) {
 	if err != nil {
 		return
 	}
-	m.calls = rpc.New(rpc.Options{Env: e, Net: m.Net(), Addr: func(name string) string {
+	m.calls = rpc.New(rpc.Options{Env: e, Net: heldNet{m.Net()}, Addr: func(name string) string {
 		r.check(name != m.Name(), "%s dials itself", name)
 		return name
 	}})

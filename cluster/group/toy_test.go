@@ -304,6 +304,7 @@ func (t *toy) ResetProgress() error {
 }
 
 func (t *toy) Quarantine() error {
+	t.enter("Quarantine")
 	if t.stumbles("Quarantine") {
 		return errToy
 	}

@@ -15,6 +15,7 @@ import (
 	"narad/cluster/move"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/topicdir"
 	"narad/internal/transport/rpc"
@@ -37,6 +38,18 @@ func intercept(m *member, op wire.Op, edit func(wire.Message) error) {
 	})
 }
 
+// refuse has a member fail a peer's requests for op, until restore is called.
+func refuse(m *member, op wire.Op, peer *member) (restore func()) {
+	class, serve := m.Node.Calls().Handler(op)
+	m.Node.Calls().Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
+		if r.Peer == peer.ID {
+			return nil, errors.New("injected")
+		}
+		return serve(r)
+	})
+	return func() { m.Node.Calls().Handle(op, class, serve) }
+}
+
 // failCalls fails all file calls of one kind whose path matches pattern.
 func failCalls(m *member, op sim.Op, pattern string) {
 	const always = 1_000_000
@@ -44,6 +57,18 @@ func failCalls(m *member, op sim.Op, pattern string) {
 		ReadEIO: always, OpenEIO: always, WriteEIO: always, MetaEIO: always, NoEffect: true,
 		Op: op, Only: regexp.MustCompile(pattern).MatchString,
 	})
+}
+
+// countCalls counts the file calls of one kind whose path matches pattern, from now on.
+func countCalls(m *member, op sim.Op, pattern string) *int {
+	count, matches := 0, regexp.MustCompile(pattern).MatchString
+	m.Machine.AimCrash(sim.ProcessCrash, op, func(path string) bool {
+		if matches(path) {
+			count++
+		}
+		return false
+	})
+	return &count
 }
 
 // lastMove waits for the owner's report of the move that has just ended.
@@ -81,6 +106,9 @@ func TestEachFailedCallCostsAnAttempt(t *testing.T) {
 					if was, is := before.Placement("t").Of(0), after.Placement("t").Of(0); was.Owner != is.Owner {
 						path := fmt.Sprintf("data/topics/t/p00000.incoming-%d/%s", was.Epoch, topicdir.ManifestName)
 						assert.Empty(t, s.Member(is.Owner).Machine.Disk().AtRisk(path, 0, -1))
+						path = strings.Replace(path, topicdir.ManifestName, topicdir.CursorsName, 1)
+						cursors, _ := s.Member(is.Owner).Machine.Disk().DurableFile(path)
+						assert.NotEmpty(t, cursors)
 					}
 				}
 				matches := regexp.MustCompile(calls.path).MatchString
@@ -120,11 +148,12 @@ func TestTargetChecksItsSource(t *testing.T) {
 		op   wire.Op
 		edit func(wire.Message)
 	}{
-		"checksum":     {wire.OpChunk, func(m wire.Message) { chunk(m).Data[100]++ }},
-		"sent 0 bytes": {wire.OpChunk, func(m wire.Message) { *chunk(m) = wire.Chunk{} }},
-		"sent 9999":    {wire.OpChunk, func(m wire.Message) { chunk(m).Data = make([]byte, 9999) }},
-		"has shrunk":   {wire.OpSeal, func(m wire.Message) { m.(*wire.Manifest).Files[0].Size-- }},
-		"ends before":  {wire.OpSeal, func(m wire.Message) { m.(*wire.Manifest).End++ }},
+		"checksum":      {wire.OpChunk, func(m wire.Message) { chunk(m).Data[100]++ }},
+		"sent 0 bytes":  {wire.OpChunk, func(m wire.Message) { *chunk(m) = wire.Chunk{} }},
+		"sent 9999":     {wire.OpChunk, func(m wire.Message) { chunk(m).Data = make([]byte, 9999) }},
+		"has shrunk":    {wire.OpSeal, func(m wire.Message) { m.(*wire.Manifest).Files[0].Size-- }},
+		"ends before":   {wire.OpSeal, func(m wire.Message) { m.(*wire.Manifest).End++ }},
+		"repair-ledger": {wire.OpSeal, func(m wire.Message) { m.(*wire.Manifest).Ledger = []byte("x") }},
 	} {
 		run(t, 1, func(s *stage) {
 			s.store(3)
@@ -183,6 +212,120 @@ func TestProgressNamesTheFailure(t *testing.T) {
 	}
 }
 
+// A session that breaks during a request holds the copy up only until the next attempt.
+func TestProgressShowsALostResponse(t *testing.T) {
+	runAt(t, 1, 4000, func(s *stage) {
+		s.store(20)
+		s.beginUntil(sim.OpWrite, ".log", func() {})
+		once(s.source, sim.OpRead, ".log", func() { s.World.Net().Break(s.source.ID, s.target.ID) })
+		var p cluster.MoveProgress
+		s.Await("the failure", time.Second, func() bool { p = work(s.target).Moves[0]; return p.Failures > 0 })
+		require.Equal(t, []string{"waiting_for_source", cluster.MoveStalled}, []string{p.Phase, p.Failure})
+		s.Sleep(time.Second)
+		require.Equal(t, "copying", work(s.target).Moves[0].Phase)
+	})
+}
+
+// The source reads each chunk twice. An error in the first read must not pass for a bad transfer.
+func TestSourceReportsAFailedRead(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(1)
+		s.source.Machine.AimFault(sim.FailEIO, sim.OpRead, regexp.MustCompile(`p00000/.*\.log$`).MatchString)
+		s.moveTo(s.target)
+		require.Contains(t, s.lastMove().LastError, "input/output error")
+	})
+}
+
+func TestFailedAttemptsLeakNoDescriptor(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		failCalls(s.target, sim.OpWrite, topicdir.ManifestName)
+		s.begin(s.target)
+		s.Sleep(2 * time.Second)
+		require.Greater(t, work(s.target).Moves[0].Attempts, 2)
+		require.Zero(t, s.target.Machine.Disk().Held("p00000.incoming-1"))
+	})
+}
+
+// M4: the epoch ends while an attempt waits for the topic's directory. The engine may by then have
+// installed the copy, and would take a new one of that name for it.
+func TestNoCopyIsMadeForAnEndedEpoch(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		at := s.place()
+		wait := s.target.Go(func(n *node.Node) {
+			_ = n.Engine.InTopic(at, func(vfs.Dir) error { n.Env().Sleep(2 * time.Second); return nil })
+		})
+		calls := countCalls(s.target, sim.OpCreate, `\.incoming-`)
+		s.begin(s.target)
+		s.Sleep(time.Second)
+		require.NoError(t, s.propose(metastore.CancelMove(at)))
+		wait()
+		s.Sleep(time.Second)
+		require.Zero(t, *calls)
+	})
+}
+
+// M2, M6: a source whose permit has expired while it was marked dead does not stay halted for the
+// rest of the copy.
+func TestHaltedSourceCancelsMove(t *testing.T) {
+	runAt(t, 1, 40, func(s *stage) {
+		s.store(16)
+		s.begin(s.target)
+		s.Sleep(time.Second)
+		restore := refuse(s.leader, wire.OpHeartbeat, s.source)
+		s.Sleep(cluster.DeadAfter + move.Permit + 5*time.Second)
+		restore()
+		require.Less(t, s.end(), 10*time.Second)
+		require.Equal(t, s.source, s.owner())
+	})
+}
+
+// A restarted source aborts the move, even if its target asks before it has done so.
+func TestRestartedSourceGivesNoCopy(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(1)
+		s.whenCopied(s.source.Machine.CrashProcess)
+		at := wire.Place(s.place())
+		s.source.Start()
+		s.Await("the abort", move.SealTimeout, func() bool {
+			require.Error(t, s.target.Try(func(n *node.Node) error {
+				return n.Calls().Call(rpc.Call{Peer: s.source.ID, Op: wire.OpManifest, Body: &at}, new(wire.Manifest))
+			}))
+			return s.place().Epoch != at.Epoch
+		})
+	})
+}
+
+// M6: a source that has not responded cannot be replaced, so it needs no permit.
+func TestUnaskedSourceKeepsServing(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(1)
+		failCalls(s.target, sim.OpCreate, `\.incoming-`)
+		s.begin(s.target)
+		s.Sleep(time.Second)
+		s.isolate(s.source)()
+		s.Sleep(move.Permit + time.Second)
+		require.NotNil(t, s.take(s.source, 0))
+	})
+}
+
+// The consumers of a sealed partition are waiting, also during a second attempt.
+func TestSealedCopyIsNeverThrottled(t *testing.T) {
+	runAt(t, 1, 1000, func(s *stage) {
+		s.store(4)
+		seals := 0
+		intercept(s.source, wire.OpSeal, func(wire.Message) error {
+			if seals++; seals == 1 {
+				return errors.New("injected")
+			}
+			return nil
+		})
+		s.beginUntil(sim.OpWrite, ".log", func() {})
+		s.store(10)
+		s.end()
+		require.Less(t, s.lastMove().Frozen, time.Second)
+	})
+}
+
 // M10: an interrupted copy saves the transfer of the bytes that the source still has.
 func TestInterruptedSegmentIsReused(t *testing.T) {
 	const size, segment = 40_000, "00000000000000000000.log"
@@ -233,6 +376,7 @@ func TestInterruptedSegmentIsReused(t *testing.T) {
 				require.Less(t, sent, size+8000)
 				require.Equal(t, payload, string(s.take(s.target, time.Second).Payload))
 				s.awaitDirs(s.target, "p00000")
+				require.Zero(t, s.target.Machine.Disk().Held("p00000.spare-1"))
 			})
 		})
 	}
@@ -418,15 +562,6 @@ func TestFailedChunksKeepTheThrottle(t *testing.T) {
 func TestDeadSourceGetsNoPermit(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(3)
-		refuse := func(m *member, op wire.Op, peer *member) {
-			class, serve := m.Node.Calls().Handler(op)
-			m.Node.Calls().Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
-				if r.Peer == peer.ID {
-					return nil, errors.New("injected")
-				}
-				return serve(r)
-			})
-		}
 		refuse(s.source, wire.OpSeal, s.target)
 		refuse(s.leader, wire.OpHeartbeat, s.source)
 		s.whenCopied(func() {})

@@ -31,8 +31,14 @@ func TestOnlyOpenLeasesComeBack(t *testing.T) {
 		s.settle(s.leader, 3)
 		open := s.take(s.leader, time.Second)
 		s.settle(s.leader, 4) // above the frontier, and in memory only
+		rounds := 0
+		intercept(s.source, wire.OpManifest, func(wire.Message) error { rounds++; return nil })
+		needless := countCalls(s.target, sim.OpCreate, `/(ledger|fanout\.cursors)`)
 		s.moveTo(s.target)
 		s.awaitDirs(s.source)
+		require.Equal(t, 1, rounds, "a small copy is sealed after one round")
+		require.Zero(t, *needless, "a plain topic without children has neither file")
+		require.Zero(t, work(s.target))
 		ahead, _ := s.target.Machine.Disk().DurableFile("data/topics/t/p00000/consumer.ahead")
 		require.Len(t, ahead, 4096)
 		require.ErrorIs(t, s.ack(s.source, open), engine.ErrLeaseGone)
@@ -282,13 +288,14 @@ func TestSlowSource(t *testing.T) {
 	})
 }
 
-// A healthy source keeps getting its permit renewed.
+// A healthy source keeps getting its permit renewed, which costs the leader a round every 10 s.
 func TestLongCopy(t *testing.T) {
 	runAt(t, 1, 40, func(s *stage) {
 		s.store(8)
 		s.begin(s.target)
 		s.Sleep(move.Permit + 30*time.Second)
 		s.settle(s.source, 1)
+		require.InDelta(t, 9, s.World.Stats().Points["move: source confirmed, partition not offered"].Passed, 1)
 		s.end()
 		require.Equal(t, s.target, s.owner())
 	})
@@ -346,6 +353,49 @@ func TestUnverifiableCopy(t *testing.T) {
 	})
 }
 
+// The last copy that ends in the wrong place stays as it is, for the operator to inspect.
+func TestUnverifiableCopyIsKept(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(3)
+		rounds := 0
+		intercept(s.source, wire.OpManifest, func(m wire.Message) error {
+			rounds++
+			m.(*wire.Manifest).End++
+			return nil
+		})
+		s.begin(s.target)
+		s.Sleep(2 * time.Second)
+		require.Equal(t, 2, rounds)
+		d := s.target.Machine.Disk()
+		_, _, err := d.Lookup(d.Root(), "data/topics/t/p00000.incoming-1/00000000000000000000.log")
+		require.NoError(t, err)
+	})
+}
+
+// A produce's sync may have to wait for a copy's unsynced bytes, so they are kept to 2 MiB.
+func TestLargeSegmentIsSyncedInParts(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.source.Stop()
+		s.segment = 64 << 20
+		s.source.Start()
+		s.source.AwaitReady()
+		for range 5 {
+			s.source.Produce("t", 0, strings.Repeat("x", 1<<20))
+		}
+		s.Sleep(time.Second)
+		syncs, opened := 0, false
+		once(s.target, sim.OpOpen, "bounds", func() { opened = true }) // which syncs too
+		s.target.Machine.AimCrash(sim.ProcessCrash, sim.OpSync, func(path string) bool {
+			if !opened && strings.Contains(path, ".incoming-") && strings.HasSuffix(path, ".log") {
+				syncs++
+			}
+			return false
+		})
+		s.moveTo(s.target)
+		require.Equal(t, 3, syncs)
+	})
+}
+
 // An I/O error says nothing about the copy, so it uses up no attempt.
 func TestUnreadableCopyIsNotUnverifiable(t *testing.T) {
 	run(t, 1, func(s *stage) {
@@ -381,6 +431,9 @@ func TestSourceServesOnlyItsTarget(t *testing.T) {
 			refuses(s.target, s.source, op, &at)
 			refuses(s.target, s.source, op, &wire.ChunkRequest{Place: at, At: 1 << 20, Size: 1})
 		}
+		long := &wire.ChunkRequest{Place: at, Size: 1}
+		refuses(s.target, s.source, wire.OpHolds, long)
+		refuses(s.target, s.source, wire.OpSilence, long)
 		require.Zero(t, entered(s.source, event.Frozen))
 	})
 }
@@ -442,6 +495,18 @@ func TestTargetWithoutRoom(t *testing.T) {
 	})
 }
 
+// Giving up a copy that lacks nothing would only waste it.
+func TestCompleteCopyNeedsNoSpareRoom(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.source.Produce("t", 0, strings.Repeat("x", 1<<20))
+		s.Sleep(time.Second)
+		d := s.target.Machine.Disk()
+		s.whenCopied(func() { d.SetCapacity(d.Used() + d.Used()/12) })
+		s.end()
+		require.Equal(t, s.target, s.owner())
+	})
+}
+
 // A target that runs out of room frees what it had kept to resume from.
 func TestFullTargetDropsPartialCopies(t *testing.T) {
 	runAt(t, 1, 100<<10, func(s *stage) {
@@ -458,6 +523,7 @@ func TestFullTargetDropsPartialCopies(t *testing.T) {
 		s.Sleep(3 * time.Second)
 		copies := dirs(s.target)
 		require.Len(t, copies, 2)
+		require.Len(t, work(s.target).Partial, 2)
 
 		d := s.target.Machine.Disk()
 		s.target.Kill()
@@ -490,6 +556,9 @@ func TestNoCopyWithoutAnOwnershipList(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		isList := func(path string) bool { return strings.Contains(path, "/owned/") }
 		s.target.Machine.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: isList})
+		s.leader.Create(engine.TopicSpec{Name: "u", Partitions: 1})
+		s.Sleep(time.Second)
+		require.Zero(t, work(s.target), "a topic that has never moved can hide no copy")
 		require.NoError(t, s.leader.Try(func(n *node.Node) error { _, err := n.PurgeTopic("t"); return err }))
 		require.NotEqual(t, s.target, s.owner())
 		s.store(1)
@@ -520,5 +589,20 @@ func TestStopDuringAMove(t *testing.T) {
 		}
 		s.end()
 		require.Equal(t, 18, s.drain())
+	})
+}
+
+// A stop ends the target's waits for its throttle, and must end the copy too.
+func TestStoppingTargetFetchesNothing(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(3)
+		s.target.Stop()
+		s.rate = 100
+		s.target.Start()
+		s.target.AwaitReady()
+		s.beginUntil(sim.OpWrite, ".log", func() {})
+		reads := countCalls(s.source, sim.OpRead, `p00000/.*\.log$`)
+		s.target.Stop()
+		require.Less(t, *reads, 10)
 	})
 }

@@ -139,6 +139,7 @@ func TestSourceReturnsWithReadErrors(t *testing.T) {
 			return len(simcluster.EventsOf[move.CopyQuarantined](s.source)) > 0
 		})
 		require.Greater(t, failures, 3)
+		require.Len(t, simcluster.EventsOf[move.Reingesting](s.source), 1)
 		require.Equal(t, 4+11, s.drain())
 	})
 }

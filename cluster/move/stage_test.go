@@ -1,6 +1,7 @@
 package move_test
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -31,6 +32,7 @@ type stage struct {
 	source, target, leader *member
 
 	rate     int64           // for nodes started from now on
+	segment  int64           // likewise; 0 means 4096 bytes
 	made     int             // number of messages produced
 	accepted []string        // names of the accepted messages
 	acked    map[string]bool // the ack was sent
@@ -59,7 +61,7 @@ func runAt(t testing.TB, seed uint64, rate int64, scenario func(s *stage)) {
 }
 
 func (s *stage) options(m *member, o *node.Options) {
-	o.Engine.SegmentBytes, o.Move.Rate = 4096, s.rate
+	o.Engine.SegmentBytes, o.Move.Rate = cmp.Or(s.segment, 4096), s.rate
 	o.Engine.LedgerEntries = 8
 	record := o.Engine.Listener
 	o.Engine.Listener = func(v engine.Event) {
