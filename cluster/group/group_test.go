@@ -459,7 +459,9 @@ func TestLeadershipOutlastsCommonFreeze(t *testing.T) {
 		for _, other := range r.members {
 			other.Pause(2 * stallTimeout)
 		}
-		r.e.Sleep(2*stallTimeout + tick/2)
+		before := m.node.Status(0).Commit
+		r.e.Sleep(2 * stallTimeout)
+		r.await("the proof", patience, func() bool { return m.node.Status(0).Commit > before })
 		r.check(!m.doubts(l), "the doubt outlasts a commit")
 		r.e.Sleep(patience)
 		r.check(m.toys[0].l == l && !m.doubts(l), "the leadership did not resume")
