@@ -450,15 +450,19 @@ func TestFreezeBetweenLeaderships(t *testing.T) {
 	})
 }
 
-// A stall that all nodes share, as on one host, must not cost a failover.
+// A stall that all nodes share, as on one host, must not cost a failover, even if the followers
+// are the first to run again.
 func TestLeadershipOutlastsCommonFreeze(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m := r.leader(0)
 		l := m.toys[0].l
 		r.e.Sleep(patience)
 		for _, other := range r.members {
-			other.Pause(2 * stallTimeout)
+			if other != m {
+				other.Pause(2*stallTimeout - tick/2)
+			}
 		}
+		m.Pause(2 * stallTimeout)
 		before := m.node.Status(0).Commit
 		r.e.Sleep(2 * stallTimeout)
 		r.await("the proof", patience, func() bool { return m.node.Status(0).Commit > before })
