@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/quorum"
@@ -256,27 +257,23 @@ func TestPendingPurgeKeepsItsDirectory(t *testing.T) {
 
 // A committed change stays pending until the engine has been able to apply it.
 func TestPendingChangeOutlastsADiskError(t *testing.T) {
-	for _, faults := range []sim.FaultPlan{
-		{OpenEIO: 1e6, Only: contains("topics/t")},
-		{MetaEIO: 1e6, NoEffect: true, Op: sim.OpCreate, Only: named("p00003")},
-	} {
-		inWorld(t, func(l *lab) {
-			q := quorum.New(l.w)
-			l.replicated(q)
-			l.topic(one(time.Second))
-			q.Inject = func() quorum.Fault {
-				q.Inject = func() quorum.Fault { q.Inject = nil; return quorum.Fault{NoLeader: true} }
-				l.m.SetFaults(faults)
-				return quorum.Fault{Uncertain: true, Commits: true}
-			}
-			_, err := l.change(TopicPatch{Partitions: new(4)})
-			require.ErrorIs(t, err, metastore.ErrUncertain)
-			l.sleep(3 * time.Second)
-			l.m.ClearFaults()
-			l.sleep(3 * time.Second)
-			l.sendNumbered("t", 3, 0, 1)
-			l.sleep(time.Second)
-			require.Len(t, l.drained("t", 3), 1)
-		})
-	}
+	inWorld(t, func(l *lab) {
+		q := quorum.New(l.w)
+		l.replicated(q)
+		l.topic(one(time.Second))
+		q.Inject = func() quorum.Fault {
+			q.Inject = func() quorum.Fault { q.Inject = nil; return quorum.Fault{NoLeader: true} }
+			l.hide("topics/t")
+			l.tamper("topics/t/p00003", vfs.RemoveAll) // as when recreating it fails halfway
+			return quorum.Fault{Uncertain: true, Commits: true}
+		}
+		_, err := l.change(TopicPatch{Partitions: new(4)})
+		require.ErrorIs(t, err, metastore.ErrUncertain)
+		l.sleep(3 * time.Second)
+		l.m.ClearFaults()
+		l.sleep(3 * time.Second)
+		l.sendNumbered("t", 3, 0, 1)
+		l.sleep(time.Second)
+		require.Len(t, l.drained("t", 3), 1)
+	})
 }
