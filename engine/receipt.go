@@ -316,7 +316,7 @@ func (e *core) Undispatched(topic string) bool {
 // FlushDispatch waits briefly for the messages that Undispatched reports.
 func (e *core) FlushDispatch(topic string) {
 	t, err := e.topic(topic)
-	if err != nil || !e.Undispatched(topic) {
+	if err != nil || e.dispatcher.Passed(t.acceptedEnd.Load()) {
 		return
 	}
 	t.want()
