@@ -8,7 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/committer"
 	"narad/engine/event"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/internal/topicdir"
 	"narad/sim"
@@ -130,5 +132,46 @@ func TestRemovalAfterAFailedSync(t *testing.T) {
 		l.sleep(2 * topicdir.Retry)
 		require.Equal(t, 1, count[event.RetireFailed](l))
 		require.Equal(t, 1, count[event.StaleRemoved](l))
+	})
+}
+
+// LOG-22: an idle partition keeps no file open, even if a failed commit has closed only its log.
+func TestIdlePartitionHoldsNoFile(t *testing.T) {
+	for _, failed := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+			l.topic(one(0))
+			l.produce("t", "a")
+			require.NoError(t, l.ack(l.mustConsume("t")))
+			if failed {
+				l.call(func(*core) { l.first().dropLog(l.first().log) })
+			}
+			l.sleep(time.Minute)
+			require.Equal(t, 1, count[event.LeaseTableDropped](l))
+			for _, name := range l.partitionFiles() {
+				require.Zero(t, l.m.Disk().Held(name), name)
+			}
+		})
+	}
+}
+
+// Acks that do not fit the record of consumer.ahead are only in memory, so closing would undo them.
+func TestIdlePartitionWithTooManyAcksAhead(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+		l.topic(one(0))
+		l.produce("t", "a", "b")
+		a, b := l.mustConsume("t"), l.mustConsume("t")
+		l.apply(a, private.Action{Op: private.OpNack})
+		l.call(func(e *core) { // overflowing a real record takes tens of thousands of messages
+			q := l.first().queue
+			q.mu.Lock()
+			q.table.Ack(e.env.Now(), b.Offset, b.Handle.Nonce)
+			q.mu.Unlock()
+			e.consumerState(l.first().key, nil)
+			e.windowWritten(committer.WindowWritten{Key: l.first().key, Ahead: 1, Stored: 0})
+		})
+		l.sleep(time.Minute)
+		require.Equal(t, []string{"a"}, l.all("t"))
 	})
 }

@@ -186,3 +186,33 @@ func TestDeadLetterMeetsAPurge(t *testing.T) {
 		require.Equal(t, "a", string(l.mustConsume("dead").Payload))
 	})
 }
+
+// RTY-09: a node whose membership has lapsed may not know that the dead-letter topic is gone.
+func TestLapsedMemberForwardsNothing(t *testing.T) {
+	inMove(t, true, func(s *moveSource) {
+		s.topic(TopicSpec{Name: "dead", Tracked: true})
+		s.alter("t", TopicPatch{MaxDeliveries: new(1), DeadLetterTopic: new("dead")})
+		s.lapsed = true
+		s.apply(s.mustConsume("t"), private.Action{Op: private.OpReject})
+		s.sleep(2 * ledgerBackoff)
+		require.Zero(t, count[event.Forwarding](s.lab))
+		s.lapsed = false
+		s.sleep(2 * ledgerBackoff)
+		require.Equal(t, 1, count[event.DeadLettered](s.lab))
+	})
+}
+
+// Large dead letters go in several batches, and one follows the other at once.
+func TestDeadLettersGoInBatches(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.limitDivisor = maxForwardBytes // one at a time
+		l.mustBoot()
+		l.retrying(5)
+		l.send(delayed(5, 0)...)
+		for range 5 {
+			l.apply(l.mustConsume("t"), private.Action{Op: private.OpReject})
+		}
+		l.sleep(2 * timerInterval)
+		require.Equal(t, 5, count[event.Forwarding](l))
+	})
+}

@@ -595,3 +595,61 @@ func TestCommitToAClosingLogLeavesNoOriginals(t *testing.T) {
 		require.Equal(t, "first", l.delivered())
 	})
 }
+
+// RTY-12: originals that retention has removed are a limit, even if it has been lifted since.
+func TestRebuildEndsAtRetention(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(oneTracked)
+		l.send(withID("a", "a1"))
+		require.Equal(t, "a1", l.delivered())
+		l.call(func(*core) { l.first().retain(allExpired, true) })
+		l.into(0, []byte("plain"))
+		stops["graceful"](l)
+		l.send(withID("a", "a2"))
+		l.sleep(time.Second)
+		require.Equal(t, []event.DedupLimit{event.LimitRetention}, l.dedupLimits())
+	})
+}
+
+// The table shrinks to a lower dedup_records only once no record within the higher one needs it,
+// since such records may be interleaved. A record without an ID changes nothing.
+func TestDedupHorizonShrinksLate(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, DedupRecords: 10})
+		horizonAfter := func(messages ...Message) int64 {
+			l.send(messages...)
+			l.sleep(time.Second)
+			return l.first().dedup.Load().horizon
+		}
+		require.EqualValues(t, 10, horizonAfter(withID("a", "a")))
+		l.setDedup(time.Minute, 2)
+		require.EqualValues(t, 10, horizonAfter(withID("b", "b")))
+		require.EqualValues(t, 10, horizonAfter(delayed(10, 0)...))
+		require.EqualValues(t, 10, horizonAfter(delayed(1, 0)...))
+		require.EqualValues(t, 2, horizonAfter(withID("c", "c")))
+	})
+}
+
+// Commits without IDs, as from other nodes, do not prolong the wait for a bad sector.
+func TestPlainCommitsProveNoOriginalReadable(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
+		l.topic(oneTracked)
+		for _, id := range []string{"a", "b", "c"} {
+			l.send(withID(id, strings.Repeat("x", 5<<10)))
+			require.NoError(t, l.ack(l.mustConsume("t")))
+		}
+		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Only: named("00.log")})
+		l.send(withID("a", "a2"))
+		for range 3 * dedupReadTimeout / time.Second {
+			l.sleep(time.Second)
+			l.call(func(*core) {
+				_, err := l.first().Commit([]segment.Record{{Payload: []byte("plain")}})
+				require.NoError(t, err)
+			})
+		}
+		require.Contains(t, l.delivered(), "a2")
+	})
+}

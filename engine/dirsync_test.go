@@ -194,3 +194,17 @@ func TestAlterAfterFailedDirSync(t *testing.T) {
 		})
 	}
 }
+
+// The committer and the log change a partition's directory under one lock; see queueState.naming.
+func TestCommitterWaitsForTheLogsNames(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		d := l.mustConsume("t")
+		l.call(func(*core) { l.first().logOptions().Naming.Lock() })
+		require.NoError(t, l.ack(d))
+		l.sleep(2 * time.Second)
+		require.NotContains(t, l.partitionFiles(), "consumer.ahead")
+	})
+}

@@ -484,8 +484,16 @@ func TestSpaceMonitorThresholds(t *testing.T) {
 			dir.free = reserve / 2
 			w.reclaim()
 			requireReserve(reserve/2 - reserve/reserveSteps)
+			measure(resumeAt(floor))
+			w.reclaim() // it would take the disk below the floor again
+			requireReserve(reserve/2 - reserve/reserveSteps)
 			measure(plenty)
 			requireReserve(reserve)
+			l.m.AimFault(sim.FailEIO, sim.OpCreate, named(reserveFile))
+			l.m.AimFault(sim.FailEIO, sim.OpResize, named(reserveFile))
+			measure(plenty)
+			require.Equal(t, 2, l.m.Armed(), "a whole reserve is left alone")
+			l.m.ClearFaults()
 
 			// Space is set aside for accepted messages until the WAL has no backlog and no append.
 			w.reserveForDispatch(-plenty) // for the messages of an earlier run
@@ -536,4 +544,11 @@ func TestFailedWALIsNoFullDisk(t *testing.T) {
 	err := produceError(&wal.FailedError{Cause: syscall.ENOSPC})
 	require.ErrorIs(t, err, ErrProduceFailed)
 	require.NotErrorIs(t, err, ErrDiskFull)
+	require.NotErrorIs(t, produceError(syscall.EIO), ErrDiskFull)
+}
+
+func TestReleaseReserveOfANewDirectory(t *testing.T) {
+	dir := t.TempDir() + "/new"
+	ReleaseReserve(dir, 0)
+	require.NoDirExists(t, dir)
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,8 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/record"
+	"narad/internal/routing"
+	"narad/segment"
 	"narad/sim"
 )
 
@@ -319,6 +322,10 @@ func TestAwaitDispatchedWaitsForProposals(t *testing.T) {
 		n.call(func(e *core) {
 			require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
 			require.False(t, e.AwaitDispatched(e.Now().Add(100*time.Millisecond)))
+			n.hurries = 0
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
+			require.ErrorIs(t, err, ErrEmpty)
+			require.Equal(t, 1, n.hurries, "a consumer is waiting for the proposal")
 			n.cut = false
 			require.True(t, e.AwaitDispatched(e.Now().Add(time.Second)))
 		})
@@ -401,5 +408,83 @@ func TestFailedCommitIsRecognised(t *testing.T) {
 		require.EqualValues(t, 6, l.engine.Ingress().Checkpoint)
 		require.Less(t, len(l.dispatchedTo(0)), 5, "some were recognised")
 		require.Len(t, l.unsettled(), 5)
+	})
+}
+
+// WAL-23: a remote partition counts as awaited, except just after its owner has said otherwise. The
+// space for a message stays reserved until the owner has stored it.
+func TestWhatARemoteOwnerReports(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		s.decide(metastore.Flip(s.at))
+		records := []segment.Record{{Payload: []byte("m")}}
+		for _, c := range []struct {
+			find, waiters, quiet, stored bool
+			err                          error
+		}{
+			{quiet: true, stored: true},
+			{waiters: true, stored: true},
+			{find: true, quiet: true},
+			{err: dispatch.ErrNotStored},
+		} {
+			s.onSend = func(routing.Commit) (routing.Receipt, error) {
+				return routing.Receipt{Awaited: c.waiters}, c.err
+			}
+			s.call(func(e *core) {
+				p := s.first()
+				e.space.owed.Store(diskSize(records))
+				_, _ = p.send(routing.Commit{Records: records, Find: c.find})
+				require.Equal(t, c.stored, e.space.owed.Load() == 0, c)
+				require.Equal(t, !c.quiet, p.Awaited(e.Now()), c)
+				require.Equal(t, !c.quiet, p.topic.mayBeAwaitedElsewhere(e.Now()), c)
+				require.True(t, p.Awaited(e.Now().Add(wantedFor)), c)
+			})
+		}
+	})
+}
+
+// WAL-23: batching for one topic holds up no message that may be awaited on another node. In turn,
+// messages on their way there hold up no consumer of that topic.
+func TestBatchingBesideARemotePartition(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		s.decide(metastore.CancelMove(s.at))
+		s.topic(TopicSpec{Name: "u", Partitions: 3})
+		s.sleep(time.Second)
+		remote := slices.IndexFunc(s.engine.topics["u"].partitions(), func(p *partition) bool {
+			return !p.here()
+		})
+		sent := 0
+		s.onSend = func(routing.Commit) (routing.Receipt, error) {
+			sent++
+			return routing.Receipt{}, dispatch.ErrNotStored
+		}
+		s.sendTo(0, 3) // sequential, so the last two are batched
+		s.call(func(e *core) {
+			e.env.Sleep(2 * time.Millisecond)
+			require.True(t, e.dispatcher.Polling(), "the test proves nothing")
+			m := Message{Topic: "u", Partition: Pin(int32(remote)), Payload: []byte("x")}
+			require.NoError(t, e.Produce(m))
+			e.env.Sleep(time.Millisecond)
+			require.Positive(t, sent)
+
+			e.env.Sleep(time.Millisecond)
+			topic := e.topics["t"]
+			require.False(t, e.dispatcher.Polling(), "the test proves nothing")
+			require.Positive(t, topic.gathering.Load(), "the test proves nothing")
+			topic.want()
+			e.env.Sleep(time.Millisecond)
+			require.Zero(t, topic.gathering.Load())
+		})
+	})
+}
+
+// The leader's confirmation lets a node discard what it has accepted for a deleted topic.
+func TestClusterDiscardsForADeletedTopic(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		s.decide(metastore.Flip(s.at))
+		s.produce("t", "a")
+		s.delete("t")
+		require.NotContains(t, s.directories(), "t")
+		s.sleep(5 * time.Second)
+		require.Zero(t, s.engine.Backlog())
 	})
 }

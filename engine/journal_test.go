@@ -196,12 +196,15 @@ func TestInheritedJournalSurvivesAFailedCall(t *testing.T) {
 	})
 }
 
-// A stop puts no empty journal in the place of a lost one, which would hide the loss.
+// Neither a stop nor an unfinished clamp puts an empty journal in the place of a lost one, which
+// would hide the loss.
 func TestStopHidesNoLostJournal(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.ackInBatches(time.Hour)
 		l.m.CrashProcess()
-		l.editPartition(func(dir vfs.Dir) error { return dir.Remove(ledger.JournalName) })
+		l.editPartition(func(dir vfs.Dir) error {
+			return dir.Rename(ledger.JournalName, ledger.JournalName+topicdir.ClampingSuffix)
+		})
 		l.bootWithClosedLedger(Options{})
 		l.close()
 		l.mustBoot()
@@ -417,6 +420,9 @@ func TestOfferedPartitionKeepsItsRuns(t *testing.T) {
 		}
 		l.sleep(2 * cleanupBackoff)
 		require.Subset(t, l.partitionFiles(), runs)
+		l.first().permit = env.Forever // the move is cancelled
+		l.sleep(2 * cleanupBackoff)
+		require.Empty(t, slices.DeleteFunc(l.partitionFiles(), isOther))
 	})
 }
 
@@ -480,5 +486,94 @@ func TestAppendFailsDuringASync(t *testing.T) {
 		require.EqualValues(t, 2, l.stats().Waiting)
 		require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
 		require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
+	})
+}
+
+// RTY-08: a journal that has outgrown its checkpoint is replaced. A change that comes meanwhile is
+// appended to the new one, without waiting for another tick.
+func TestChangeDuringACheckpoint(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.limitDivisor = ledger.MinGrowth
+		l.mustBoot()
+		l.topic(oneTracked)
+		l.produce("t", "a", "b")
+		d := l.mustConsume("t")
+		l.sleep(time.Second)
+		var endsAt env.Instant
+		l.m.Hold = func(point string) time.Duration {
+			if point != "engine: ledger read, not written" || !l.first().tracker().journal.IsLong() {
+				return 0
+			}
+			l.m.Hold, l.events, endsAt = nil, nil, l.w.Now().Add(time.Second)
+			return time.Second
+		}
+		for i := 0; endsAt == 0; i++ {
+			require.Less(t, i, 100)
+			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
+			l.sleep(200 * time.Millisecond)
+		}
+		l.apply(d, pauseForHour)
+		l.sleep(endsAt.Sub(l.w.Now()) + 50*time.Millisecond)
+		require.Contains(t, l.events, Event(event.LedgerWritten{
+			Key: l.first().key, Incarnation: l.first().topic.info.ID, Checkpoint: true,
+		}))
+		stops["killed"](l)
+		require.EqualValues(t, 1, l.stats().Delayed)
+	})
+}
+
+// Ledger L4: only a checkpoint makes up for a failed write, so no sync may vouch for the journal.
+func TestNoSyncFollowsAFailedAppend(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.ackInBatches(time.Hour)
+		l.send(delayed(2, 0)...)
+		a, b, tr := l.mustConsume("t"), l.mustConsume("t"), l.first().tracker()
+		l.call(func(*core) { tr.syncing.Lock() }) // the sync job has not got to it yet
+		l.apply(a, pauseForHour)
+		l.sleep(200 * time.Millisecond)
+		l.m.AimFault(sim.FailEIO, sim.OpWrite, named(firstJournal))
+		l.apply(b, pauseForHour)
+		l.sleep(200 * time.Millisecond)
+		l.events = nil
+		l.call(func(*core) { _ = tr.syncLocked(env.Forever) })
+		require.Zero(t, count[event.LedgerSyncing](l))
+	})
+}
+
+// The marker of a clamp may outlast it. Reopening the log must not then replace a journal that an
+// open ledger is appending to.
+func TestClampSparesAnOpenLedger(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.ackInBatches(time.Hour)
+		l.editPartition(func(dir vfs.Dir) error {
+			_, err := dir.Create(ledger.JournalName + topicdir.ClampingSuffix)
+			return err
+		})
+		l.call(func(*core) { l.first().dropLog(l.first().log) })
+		l.produce("t", "a")
+		l.apply(l.mustConsume("t"), pauseForHour)
+		stops["graceful"](l)
+		require.EqualValues(t, 2, l.stats().Delayed)
+	})
+}
+
+// a journal is rewritten only after a crash, and only while its partition has the directory.
+func TestUnchangedJournalIsLeftAlone(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.ackInBatches(time.Hour)
+		stops["graceful"](l)
+		l.m.AimFault(sim.FailEIO, sim.OpCreate, contains(firstJournal))
+		l.requireEmpty("t", time.Second)
+		stops["graceful"](l)
+		require.Equal(t, 1, l.m.Armed())
+
+		l.m.CrashProcess()
+		l.bootWithClosedLedger(Options{})
+		old := l.first()
+		l.purge("t")
+		l.sleep(time.Second)
+		l.m.AimFault(sim.FailEIO, sim.OpAny, contains("/t/p00000"))
+		l.call(func(*core) { require.True(t, old.leaveClosed()) })
+		require.Equal(t, 1, l.m.Armed())
 	})
 }

@@ -21,6 +21,8 @@ type lab struct {
 	events []Event
 	engine *core
 	proc   *sim.Process
+
+	limitDivisor int // for the next boot; see env.Env.Limit
 }
 
 // inWorld runs scenario as a task in a simulation without random faults, and fails the test if the
@@ -50,7 +52,7 @@ func (l *lab) boot(o Options) error {
 	var err error
 	opened := l.w.Env().NewEvent()
 	l.proc = l.m.Boot(func(e *env.Env) {
-		o.Env = e
+		o.Env = e.WithLimitDivisor(l.limitDivisor)
 		o.Listener = func(v Event) { l.events = append(l.events, v) }
 		l.engine, err = OpenInternals("data", o)
 		opened.Set()

@@ -495,7 +495,12 @@ func TestAckReportedAfterADrop(t *testing.T) {
 			_, err := e.PurgeTopic("t")
 			require.NoError(t, err)
 			p.act(effect)
+			_, _, found := e.consumerState(Key{Topic: "t", Partition: 1}, nil)
+			require.False(t, found, "a successor may have fewer partitions")
 		})
+		require.Equal(t, 1, count[event.ReportedLate](l))
+		l.purge("t") // this incarnation has no lease table
+		require.Equal(t, 1, count[event.LeaseTableDropped](l))
 		l.sleep(3 * time.Second)
 		for _, v := range l.events {
 			if c, ok := v.(event.Consumer); ok {
@@ -967,6 +972,15 @@ func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 		require.NoError(t, l.ack(d))
 		l.sleep(10 * time.Second)
 		require.NotNil(t, p.queue.table)
+		// A write that fails in a file that is ready.
+		l.m.ClearFaults()
+		l.produce("t", "f")
+		last := l.mustConsume("t")
+		l.sleep(5 * time.Second)
+		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: contains("consumer.")})
+		require.NoError(t, l.ack(last))
+		l.sleep(time.Second)
+		require.False(t, p.view().Written)
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/dispatch"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/private"
@@ -64,6 +65,9 @@ func (s *moveSource) requireHalted() {
 	s.call(func(e *core) {
 		require.True(s.t, e.Halted(s.at))
 		require.ErrorIs(s.t, s.commit(0), private.ErrFrozen)
+		_, err := s.first().Commit([]segment.Record{{Payload: []byte("m")}})
+		require.ErrorIs(s.t, err, dispatch.ErrLater, "the dispatcher must not reroute")
+		require.Zero(s.t, s.first().topic.Available())
 	})
 }
 
@@ -199,7 +203,7 @@ func TestReclaimWaitsForMovesAndMembers(t *testing.T) {
 		for range 3 {
 			require.NoError(t, s.ack(s.mustConsume("t")))
 		}
-		s.requireKept(0, private.PinMove)
+		require.Equal(t, 1, s.requireKept(0, private.PinMove).Segments, "nor is a segment sealed")
 
 		target := s.c.meta.Placement("t").Of(0).Target
 		s.silent = target

@@ -298,10 +298,12 @@ func TestDeleteAfterAnIncompletePurge(t *testing.T) {
 			l.topic(one(0))
 			l.produce("t", "old")
 			require.NotNil(t, l.mustConsume("t"))
+			stale := "t.stale-" + string(l.first().topic.info.ID)
 			l.m.ArmFault(sim.FailEIO, sim.OpOpen, "data/topics", first+1)
 			l.call(func(e *core) { e.PurgeTopic("t") }) // it may fail
 			l.m.ClearFaults()
 			l.call(func(e *core) { require.NoError(t, e.DeleteTopic("t")) })
+			require.Contains(t, l.events, event.DirQuarantined{Name: "t", Stale: stale})
 			l.m.CrashProcess()
 			l.mustBoot()
 			l.sleep(time.Second)

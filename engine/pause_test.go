@@ -7,7 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/internal/metastore"
 	"narad/internal/private"
+	"narad/sim"
 )
 
 func (l *lab) alter(name string, patch TopicPatch) {
@@ -172,24 +174,84 @@ func TestPauseWarningOfABusyPartition(t *testing.T) {
 	})
 }
 
-// PAU-05: the check waits for no other task, and leaves a closed log closed.
+// PAU-05: the check waits for no other task, and leaves the log closed or open as it was.
 func TestPauseCheckIsUnobtrusive(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		l.produce("t", "a")
+		l.into(0, []byte("a"))
 		l.close()
 		l.mustBoot()
+		l.sleep(time.Second)
 		l.call(func(*core) {
 			p := l.first()
+			l.m.AimFault(sim.FailEIO, sim.OpOpen, contains("p00000"))
 			_, known := p.loadHead(0)
+			require.False(t, known)
+			_, known = p.loadHead(0)
 			require.True(t, known)
 			require.False(t, p.view().Open)
+
+			_, err := p.openLog()
+			require.NoError(t, err)
+			l.sleep(time.Second)
+			p.loadHead(1)
+			require.True(t, p.view().Open)
 
 			p.queue.fence.Lock()
 			defer p.queue.fence.Unlock()
 			_, known = p.hasUnsettledBefore(0)
 			require.False(t, known, "the consumer state has not been read")
 		})
+	})
+}
+
+// PAU-05: only a pause that holds back an old message warns. The check opens a closed log once, and
+// only when it has a record that is old enough.
+func TestWhichPartitionsWarnOfExpiry(t *testing.T) {
+	for name, c := range map[string]struct {
+		paused          bool
+		delay           time.Duration
+		warnings, opens int
+	}{
+		"paused":  {paused: true, warnings: 1, opens: 1},
+		"running": {},
+		"not due": {paused: true, delay: 20 * time.Minute},
+	} {
+		inWorld(t, func(l *lab) {
+			require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+			l.topic(hourly(0))
+			l.alter("t", TopicPatch{DeliveryPaused: &c.paused, Tracked: new(c.delay > 0)})
+			l.send(delayed(1, c.delay)...)
+			l.sleep(time.Second)
+			l.stats()
+			l.sleep(20 * time.Second)
+			check := func(retention time.Duration) (opens int) {
+				l.events = nil
+				l.call(func(e *core) {
+					for range 2 {
+						l.first().warnIfExpiring(e.retention.clock(), retention.Milliseconds())
+					}
+				})
+				return len(l.reported(isOpening))
+			}
+			require.Zero(t, check(time.Hour), name)
+			require.Equal(t, c.opens, check(20*time.Second), name)
+			require.Equal(t, c.warnings, count[event.PausedExpiring](l), name)
+		})
+	}
+}
+
+// PAU-05: the warning is the owner's.
+func TestPauseWarningEndsWithAMove(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		s.alter("t", TopicPatch{DeliveryPaused: new(true), Retention: new(time.Hour)})
+		warns := func() bool {
+			s.call(func(e *core) { s.first().warnIfExpiring(e.retention.clock(), 100) })
+			return s.first().view().PausedExpiring
+		}
+		require.True(t, warns())
+		s.decide(metastore.Flip(s.at))
+		require.False(t, warns())
 	})
 }

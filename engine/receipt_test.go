@@ -270,6 +270,12 @@ func TestDurableLeasesSetting(t *testing.T) {
 		_, err = l.change(TopicPatch{DurableLeases: new(true)})
 		require.NoError(t, err)
 		require.NoError(t, l.deleteMessage(l.mustConsume("t")))
+		l.call(func(e *core) {
+			d, err := e.Replay("t", 0, 0)
+			require.NoError(t, err)
+			require.Nil(t, d.Durable, "a replay has no lease")
+			require.Zero(t, d.DeliveryCount)
+		})
 		_, err = l.change(TopicPatch{DurableLeases: new(false)})
 		require.ErrorIs(t, err, ErrInvalid)
 	})
@@ -346,11 +352,16 @@ func TestReceiptMeetsAReopenedLedger(t *testing.T) {
 		for l.first().tracker() != nil {
 			l.sleep(time.Second)
 		}
-		require.NoError(t, l.changeVisibility(d, 0))
-		l.call(func(*core) {
+		retried := func(*core) {
 			a := private.ReceiptAction{Receipt: d.Durable.Receipt, Delete: true}
 			require.ErrorIs(t, old.tryReceipt(a, true), segment.ErrClosed)
-		})
+		}
+		l.call(retried)
+		require.NoError(t, l.changeVisibility(d, 0))
+		l.call(retried)
+		l.delete("t")
+		l.call(retried)
+		l.call(func(*core) { require.ErrorIs(t, old.p.ack(d.Handle), ErrLeaseGone) })
 	})
 }
 
@@ -370,9 +381,12 @@ func TestReceiptsOfASpilledMessageMeetRivals(t *testing.T) {
 			a := private.ReceiptAction{Receipt: ds[30].Durable.Receipt, Visibility: time.Hour}
 			require.NoError(t, e.ApplyReceipt("t", a))
 		}
+		tr := l.first().tracker()
+		replaced := tr.ledger.RunsOver(ds[30].Offset)
 		rival := l.start(hide)
 		l.call(hide)
 		rival()
+		l.call(func(*core) { require.NoError(t, tr.recall(replaced, ds[30].Offset), "look again") })
 
 		l.call(func(e *core) {
 			p := l.first()
@@ -380,5 +394,61 @@ func TestReceiptsOfASpilledMessageMeetRivals(t *testing.T) {
 			require.NoError(t, p.inEpoch(p.epoch, expire))
 		})
 		require.ErrorIs(t, l.deleteMessage(ds[20]), private.ErrFrozen)
+	})
+}
+
+// SQS-11: a receipt that has outlived its record is of a message that is gone.
+func TestReceiptOfARottenRecord(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10}))
+		l.topic(durableSpec)
+		l.produce("t", "rotten", string(make([]byte, 5<<10)), "in the next segment")
+		d := l.mustConsume("t")
+		require.NoError(t, l.changeVisibility(d, 0))
+		l.close()
+		rotFile(t, l, "topics/t/p00000/00000000000000000000.log", "rotten")
+		l.mustBoot()
+		require.ErrorIs(t, l.deleteMessage(d), ErrMessageGone)
+	})
+}
+
+// A run that cannot be read is a failure only while the ledger and the partition still have it.
+func TestUnreadableRunMayHaveGone(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(oneTracked)
+		l.send(delayed(10, time.Hour)...)
+		l.sleep(time.Second)
+		p, tr := l.first(), l.first().tracker()
+		log, r := p.log, ledger.Refill{Run: tr.ledger.RunsOver(9)[0], Limit: 1}
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(".run")})
+		l.call(func(*core) {
+			require.ErrorIs(t, tr.load(log, r), syscall.EIO)
+			require.Zero(t, count[event.JumpLost](l))
+			merged := r
+			merged.Run.ID++
+			require.NoError(t, tr.load(log, merged))
+			p.queue.fence.Lock()
+			defer p.queue.fence.Unlock()
+			require.NoError(t, p.shut(event.Retired))
+			require.NoError(t, tr.load(log, r))
+		})
+	})
+}
+
+// SQS-10: in a cluster an ack must not wait for the disk, so a closed ledger makes it try again.
+func TestClusterResumesLeasesInTheBackground(t *testing.T) {
+	inMove(t, true, func(s *moveSource) {
+		s.alter("t", TopicPatch{DurableLeases: new(true)})
+		d := s.mustConsume("t")
+		s.sleep(time.Second)
+		s.m.CrashProcess()
+		s.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(firstJournal)})
+		s.up()
+		s.sleep(time.Second)
+		s.m.ClearFaults()
+		require.ErrorIs(t, s.ack(d), ErrUnavailable)
+		s.sleep(time.Second)
+		require.NoError(t, s.ack(d))
 	})
 }

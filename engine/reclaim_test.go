@@ -31,6 +31,7 @@ func TestFailedReclaimIsCompleted(t *testing.T) {
 		}
 		l.sleep(10 * time.Second)
 		require.Equal(t, 1, count[event.ReclaimFailed](l))
+		require.Zero(t, count[event.Reclaimed](l))
 		require.Contains(t, l.partitionFiles(), first)
 
 		l.sleep(2*reclaimBackoff + 2*sweepInterval)
@@ -57,17 +58,30 @@ func TestFailedReclaimWaitsForAMove(t *testing.T) {
 	})
 }
 
-// RCL-06: a large segment is sealed once consumers are within it, without waiting for a lull.
+// RCL-06: a large segment is sealed once consumers are within it, without waiting for a lull. That
+// neither opens a closed partition nor keeps one from going idle.
 func TestLargeSegmentIsSealedEarly(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		l.mustBoot()
+		o := Options{IdleAfter: 10 * time.Second}
+		require.NoError(t, l.boot(o))
 		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
 		for range sealBytes / mib {
 			l.send(Message{Payload: make([]byte, mib)})
 		}
+		expect := func(after time.Duration, segments int, open bool) {
+			t.Helper()
+			l.sleep(after)
+			v := l.first().view()
+			require.Equal(t, []any{segments, open}, []any{v.Segments, v.Open})
+		}
+		expect(sealAfter/2, 1, true)
 		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.sleep(sealAfter / 2)
-		require.Equal(t, 2, l.first().view().Segments)
+		l.close()
+		require.NoError(t, l.boot(o))
+		expect(sealAfter/2, 1, false)
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		expect(sealAfter/2, 2, true)
+		expect(time.Minute, 2, false)
 	})
 }
 
@@ -386,4 +400,33 @@ func TestClosingLogHidesNoOriginalFromTheReclaimer(t *testing.T) {
 			require.True(t, last.found)
 		})
 	})
+}
+
+// RCL-02, RCL-07: the statistics are true before the reclaimer's first round, and that round may
+// find the partition unreadable or busy. It leaves other topics alone.
+func TestFirstRoundOfTheReclaimer(t *testing.T) {
+	for _, busy := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
+			l.topic(TopicSpec{Name: "kept", Partitions: 1})
+			l.produce("kept", "a")
+			l.into(0, []byte("a"))
+			require.Zero(t, l.first().view().PinnedBytes)
+			require.NoError(t, l.ack(l.mustConsume("t")))
+			require.NoError(t, l.ack(l.mustConsume("kept")))
+			require.Equal(t, private.PinPending, l.first().view().Pin.By)
+
+			stops["graceful"](l)
+			if busy {
+				l.call(func(*core) { l.holdFence(3 * sweepInterval) })
+			} else {
+				l.m.AimFault(sim.FailEIO, sim.OpOpen, contains("/t/p00000"))
+			}
+			l.sleep(reclaimBackoff)
+			l.requireKept(1, "")
+			require.Equal(t, busy, count[event.ReclaimFailed](l) == 0)
+			require.Zero(t, l.engine.topics["kept"].partitions()[0].view().Segments)
+		})
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -294,5 +295,59 @@ func TestRepairWakesConsumers(t *testing.T) {
 		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t/away", "t/p00000")) })
 		_, err := result()
 		require.NoError(t, err)
+	})
+}
+
+// A log that cannot be opened is reported by a commit and by a count of the available messages,
+// although the ledger is open. Only a use that succeeds ends the refusal.
+func TestLogCannotBeReopened(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(oneTracked)
+		p := l.first()
+		l.call(func(e *core) {
+			_, err := p.openLog()
+			require.NoError(t, err)
+			require.Zero(t, p.available(), "it has no lease table")
+			require.Zero(t, p.topic.Available())
+			p.dropLog(p.log)
+			l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: contains("p00000")})
+			require.Zero(t, p.available())
+			require.Zero(t, p.topic.Available())
+			require.ErrorIs(t, p.noteOutcome(ErrClosed), ErrClosed)
+			require.Equal(t, 1, e.RefusedPartitions())
+		})
+		l.into(0, []byte("a"))
+		require.Positive(t, count[event.OpenFailed](l))
+	})
+}
+
+// What one node cannot read says nothing about a partition that another node has taken over.
+func TestRefusalsStayWithTheirNode(t *testing.T) {
+	inMove(t, true, func(s *moveSource) {
+		s.alter("t", TopicPatch{DurableLeases: new(true)})
+		s.decide(metastore.Flip(s.at))
+		s.call(func(e *core) {
+			p := s.first()
+			_ = p.noteOutcome(syscall.EIO) // a read that began before the move
+			p.topic.refuse(syscall.EIO)
+			require.Zero(t, e.RefusedPartitions())
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
+			require.ErrorIs(t, err, ErrEmpty)
+			_, err = e.CountHere("t")
+			require.NoError(t, err)
+			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("a")}))
+		})
+	})
+}
+
+// MOV-02: a partition whose directory has not been set up has nothing to offer, which is no error.
+func TestAwaitedPartitionIsEmpty(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		s.call(func(e *core) {
+			e.changing.Lock() // keeps the follower from serving it again
+			s.first().vacate(event.Awaited)
+		})
+		s.requireNoLease("t")
 	})
 }

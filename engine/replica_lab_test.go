@@ -66,6 +66,8 @@ type peer struct {
 	onFetch         func()        // runs before each request of a fill
 	onSurvey        func()        // runs while a survey asks the other members
 	jobs            []func()
+
+	onSend func(routing.Commit) (routing.Receipt, error) // stands in for the other owners
 }
 
 const (
@@ -166,11 +168,20 @@ func (n *peer) Senders() ([]routing.Senders, string) {
 	return nil, n.silent
 }
 
-// The nodes cannot reach each other's ordinary partitions.
-func (n *peer) Reach(dispatch.Address) dispatch.Reach { return dispatch.Unreachable }
-func (n *peer) Owner(dispatch.Address) string         { return "" }
+// Without onSend, the nodes cannot reach each other's ordinary partitions.
+func (n *peer) Reach(dispatch.Address) dispatch.Reach {
+	if n.onSend != nil {
+		return dispatch.Remote
+	}
+	return dispatch.Unreachable
+}
 
-func (n *peer) Send(routing.Commit) (routing.Receipt, error) {
+func (n *peer) Owner(dispatch.Address) string { return "" }
+
+func (n *peer) Send(c routing.Commit) (routing.Receipt, error) {
+	if n.onSend != nil {
+		return n.onSend(c)
+	}
 	return routing.Receipt{}, dispatch.ErrNotStored
 }
 

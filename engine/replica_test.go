@@ -2866,3 +2866,50 @@ func TestReopenedLedgerOfALeaderKeepsItsClock(t *testing.T) {
 		require.InDelta(t, 5000, n.partition().view().OverdueMs, 1000)
 	})
 }
+
+// A leader's acks and failures reach its files only through the group's log, like a follower's.
+func TestLeaderWritesNoStateOfItsOwn(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true, DeleteAcked: true})
+		n := c.leader
+		n.send(delayed(1, 0)...)
+		d := n.mustConsume("t")
+		n.cut = true
+		require.NoError(t, n.ack(d))
+		c.sleep(3 * sweepInterval)
+		n.cut = false
+		n.send(delayed(1, 0)...)
+		n.apply(n.mustConsume("t"), pauseForHour)
+		n.cut = true
+		n.call(func(e *core) { _ = e.Close() })
+		require.Empty(t, n.reported(func(v Event) bool {
+			consumer, _ := v.(event.Consumer)
+			_, written := consumer.Event.(committer.WindowWritten)
+			return written
+		}))
+		require.Zero(t, count[event.LedgerWritten](n.lab))
+	})
+}
+
+// A leader's table of IDs counts once towards DedupEntries, like a follower's.
+func TestLeaderAndFollowerRememberAsMany(t *testing.T) {
+	inTrio(t, Options{DedupEntries: 1024}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		var messages []Message
+		for i := range 1000 {
+			messages = append(messages, withID(fmt.Sprint(i), i))
+		}
+		c.leader.send(messages...)
+		c.sleep(time.Second)
+		require.Empty(t, c.leader.dedupLimits())
+	})
+}
+
+// R5: damage that a consume meets is repaired from another copy.
+func TestConsumeAsksForARepair(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.call(func(*core) { _ = c.leader.first().noteOutcome(segment.ErrHole) })
+		require.Equal(t, 1, c.leader.repairs)
+	})
+}

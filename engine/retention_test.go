@@ -53,6 +53,12 @@ func (l *lab) reported(keep func(Event) bool) (all []Event) {
 	return all
 }
 
+func isOpening(v Event) bool {
+	log, ok := v.(event.Log)
+	_, opened := log.Event.(segment.Recovered)
+	return ok && opened
+}
+
 func isRemoval(v Event) bool { _, ok := v.(event.RetentionRemoved); return ok }
 func isJump(v Event) bool    { _, ok := v.(event.FrontierJumped); return ok }
 
@@ -171,11 +177,6 @@ func TestRetentionZeroKeepsEverything(t *testing.T) {
 // closed again. This also works after a restart and for partitions that are never used.
 func TestRetentionOfClosedPartitions(t *testing.T) {
 	testsize.Require(t, testsize.Default) // simulates many hours
-	isOpening := func(v Event) bool {
-		log, ok := v.(event.Log)
-		_, opened := log.Event.(segment.Recovered)
-		return ok && opened
-	}
 	isClosing := func(v Event) bool {
 		log, ok := v.(event.Log)
 		_, closed := log.Event.(segment.Closed)
@@ -498,4 +499,21 @@ func TestColdRoundClosesNoLogUnderACommit(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A cold round counts the logs that it opens, and has a closed ledger count what it has lost.
+func TestColdRoundReportsWhatItRemoved(t *testing.T) {
+	inHours(t, func(l *lab) {
+		l.mustBoot()
+		l.trackedHourly()
+		l.produce("t", "a")
+		l.sleep(time.Second)
+		stops["graceful"](l)
+		l.sleep(70 * time.Minute)
+		require.Len(t, l.reported(func(v Event) bool {
+			run, ok := v.(event.RetentionRun)
+			return ok && run.Cold && run.Opened == 1
+		}), 1)
+		require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 1})
+	})
 }

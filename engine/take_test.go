@@ -8,6 +8,8 @@ import (
 
 	"narad/engine/event"
 	"narad/inflight"
+	"narad/internal/private"
+	"narad/segment"
 )
 
 // A lease that expires while its read waits for a turn is taken again, but not for ever.
@@ -103,6 +105,58 @@ func TestScanRefillsTheLedger(t *testing.T) {
 		for range 40 {
 			_, err := l.consume("t", 0)
 			require.NoError(t, err)
+		}
+	})
+}
+
+// CON-19: a batch starts again if the lease that the pump took for it has expired, or its topic is
+// purged while it holds one.
+func TestBatchLosesItsOnlyLease(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(time.Second))
+		l.holdNextAt("engine: served, answer not taken", 3*time.Second)
+		l.w.Go("producer", func() { l.sleep(time.Second); l.produce("t", "a") })
+		ds, err := l.batch(&private.ConsumeRequest{Wait: 10 * time.Second}, 1)
+		require.NoError(t, err)
+		l.apply(ds[0], private.Action{Op: private.OpNack})
+
+		purge := func(int) { _, _ = l.engine.PurgeTopic("t") }
+		_, err = l.batch(&private.ConsumeRequest{Holding: purge}, 1)
+		require.ErrorIs(t, err, ErrEmpty)
+	})
+}
+
+// RTY-08: a message that never reached its consumer keeps its place in the queue.
+func TestGivenBackMessageKeepsItsPlace(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(oneTracked)
+		l.into(0, texts(2)...)
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpGiveBack})
+		require.Zero(t, l.mustConsume("t").Offset)
+	})
+}
+
+// A scan goes on past a partition that has just moved away, and ends at an error that is not of one
+// partition.
+func TestPassMeetsAnError(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 3})
+		for met, want := range map[error]error{private.ErrElsewhere: nil, errRetired: errRetired} {
+			for at := range 3 {
+				l.call(func(e *core) {
+					visits := 0
+					visit := func(*partition, *segment.Log) (bool, error) {
+						if visits++; visits == at+1 {
+							return false, met
+						}
+						return false, nil
+					}
+					require.Equal(t, want, e.topics["t"].pass(AnyPartition, visit))
+				})
+			}
 		}
 	})
 }

@@ -450,6 +450,8 @@ func TestDedupBudget(t *testing.T) {
 			l.send(messages...)
 			l.sleep(time.Second)
 		}
+		l.stats() // the tables grow after their ledgers have opened
+		l.sleep(time.Second)
 		send(0, 0, 1000)
 		require.Zero(t, count[event.DedupLimited](l))
 		send(1, 0, 100)

@@ -1,8 +1,12 @@
 package engine
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,8 +14,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/env"
 	"narad/internal/ledger"
 	"narad/internal/private"
+	"narad/segment"
 	"narad/sim"
 )
 
@@ -200,13 +206,14 @@ func TestChangeOfATopicIsNoLedgerFailure(t *testing.T) {
 				old.forwardRetry.note(old, event.OpForward, err)
 			}
 		})
-		require.Zero(t, count[event.LedgerFailed](l))
-
 		l.purge("t")
 		l.stats()
+		require.Nil(t, old.p.tracker())
 		l.call(func(*core) {
 			old.onLedger(func(*ledger.Ledger) { t.Error("a detached ledger is used") })
+			old.spillRetry.note(old, event.OpSpill, fs.ErrNotExist)
 		})
+		require.Zero(t, count[event.LedgerFailed](l))
 	})
 }
 
@@ -241,7 +248,13 @@ func TestLateJobsOfADroppedLedger(t *testing.T) {
 func TestLedgerWorksOnANegativeClock(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		e := openReal(t, dir)
+		var limited atomic.Bool
+		e, err := OpenInternals(dir, Options{Listener: func(v Event) {
+			if _, ok := v.(event.DedupLimited); ok {
+				limited.Store(true)
+			}
+		}})
+		require.NoError(t, err)
 		defer e.Close()
 		require.Negative(t, e.Now())
 		for _, spec := range []TopicSpec{
@@ -257,5 +270,240 @@ func TestLedgerWorksOnANegativeClock(t *testing.T) {
 			require.NoError(t, err, topic)
 			require.NoError(t, e.Nack(topic, d.Handle))
 		}
+		e.topics["t"].partitions()[0].reportDedupLimit(event.LimitDamage, 0)
+		require.True(t, limited.Load())
+	})
+}
+
+// stepsIn returns how often any task runs during d.
+func (l *lab) stepsIn(d time.Duration) int64 {
+	before := l.w.Stats().Steps
+	l.sleep(d)
+	return l.w.Stats().Steps - before
+}
+
+// A ledger rests only once its failures have ended, and then costs no more than a plain partition.
+func TestRestFollowsTheLastFailure(t *testing.T) {
+	for _, op := range []event.LedgerOp{event.OpSpill, event.OpForward} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(one(0))
+			l.requireEmpty("t", 5*time.Second)
+			plain := l.stepsIn(10 * time.Second)
+			l.alter("t", TopicPatch{Tracked: new(true)})
+			tr := l.first().tracker()
+			retry := &tr.spillRetry
+			if op == event.OpForward {
+				retry = &tr.forwardRetry
+			}
+			l.call(func(*core) { // the work has become needless before its retry is due
+				retry.note(tr, op, syscall.EIO)
+				retry.postpone(tr, 5*time.Second)
+				tr.p.queue.rouse()
+			})
+			for !tr.isResting() {
+				require.Less(t, l.w.Now(), env.Instant(time.Minute), op)
+				l.sleep(timerInterval / 4)
+			}
+			require.False(t, retry.failing.Load(), "the next failure of %v would not be reported", op)
+			l.requireNoLease("t") // before the timer has noticed the rest
+			require.Len(t, l.engine.trackers.inRounds(), 1)
+			l.sleep(5 * time.Second)
+			require.InDelta(t, plain, l.stepsIn(10*time.Second), 10)
+		})
+	}
+}
+
+// The intake gets through a long run of delayed records at its own pace, not that of the timer,
+// whether a commit or a consume has begun it.
+func TestIntakeNeedsNoTimer(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		const n = 4 * maxRefills
+		l.limitDivisor = maxRefillBytes // one record at a time
+		l.mustBoot()
+		l.topic(oneTracked)
+		l.call(func(e *core) { e.trackers.timer.Stop() })
+		l.send(delayed(n, time.Hour)...)
+		l.sleep(time.Second)
+		require.EqualValues(t, n, l.first().view().Delayed)
+		l.send(delayed(n, time.Hour)...)
+		l.sleep(time.Second)
+		l.requireEmpty("t", 0)
+		l.sleep(time.Second)
+		require.EqualValues(t, 2*n, l.first().view().Delayed)
+	})
+}
+
+// A scan waits for another task's refill, and the pump leaves it to that task to wake it. A refill
+// that the pump may have begun wakes it only after progress, or it would spin.
+func TestRefillsTakeTurns(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(oneTracked)
+		l.requireEmpty("t", 0)
+		p, tr := l.first(), l.first().tracker()
+		l.call(func(e *core) {
+			e.trackers.timer.Stop()
+			e.trackers.refills.stop()
+		})
+		commitDuringARefill := func() {
+			l.call(func(*core) { tr.refilling.Lock() })
+			l.into(0, []byte("a"))
+		}
+		refillWakes := func(mode refillMode) bool {
+			l.sleep(time.Millisecond) // earlier passes end
+			before := count[event.PumpPass](l)
+			l.call(func(*core) { _, _ = tr.refill(mode) })
+			l.sleep(time.Millisecond)
+			return count[event.PumpPass](l) > before
+		}
+
+		commitDuringARefill()
+		l.call(func(*core) { p.topic.Available() })
+		require.Zero(t, count[event.PartitionRefused](l))
+		l.start(func(e *core) { e.env.Sleep(time.Second); tr.refilling.Unlock() })
+		_, err := l.consume("t", 0)
+		require.NoError(t, err)
+
+		_, result := l.waiting(AnyPartition, 10*time.Second)
+		require.False(t, refillWakes(refillMode{quick: true}))
+		require.True(t, refillWakes(refillMode{}))
+		commitDuringARefill()
+		l.call(func(*core) { tr.refilling.Unlock() })
+		require.True(t, refillWakes(refillMode{quick: true}))
+		_, err = result()
+		require.NoError(t, err)
+
+		l.waiting(AnyPartition, 10*time.Second)
+		commitDuringARefill()
+		l.call(func(*core) { tr.refilling.Unlock(); require.NoError(t, p.log.Close()) })
+		require.False(t, refillWakes(refillMode{quick: true}))
+	})
+}
+
+// A refill reads nothing while the ledger has enough (ledger L6), the partition has stopped for a
+// move (MOV-04), or the log or the ledger has been closed under it.
+func TestRefillThatMustNotRead(t *testing.T) {
+	for name, prepare := range map[string]func(*core, *partition){
+		"enough": func(_ *core, p *partition) { require.NoError(t, p.openFilled(false)) },
+		"halted": func(e *core, p *partition) { p.permit = e.env.Now() }, // Offer needs a cluster
+		"closed": func(_ *core, p *partition) { p.dropLog(p.log) },
+	} {
+		inWorld(t, func(l *lab) {
+			require.NoError(t, l.boot(tiny))
+			l.topic(oneTracked)
+			p := l.first()
+			l.call(func(e *core) {
+				e.trackers.timer.Stop()
+				_, err := p.refillFor(event.HandoutScan, maxRefills)
+				require.NoError(t, err)
+				require.NoError(t, p.openFilled(false))
+			})
+			l.into(0, texts(40)...)
+			l.call(func(e *core) {
+				prepare(e, p)
+				tr := p.tracker()
+				mark := tr.ledger.Mark()
+				_, err := tr.refill(refillMode{eager: true})
+				require.NoError(t, err, name)
+				require.Equal(t, mark, tr.ledger.Mark(), name)
+			})
+		})
+	}
+}
+
+// The intake hands over the records before an unreadable one. It then refuses the partition, even
+// without a consumer, and does not retry at each tick. Records that have expired are no fault.
+func TestIntakeMeetsAnUnreadableSegment(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
+		l.topic(TopicSpec{Name: "t", Partitions: 2})
+		for range 4 {
+			l.into(0, make([]byte, 5<<10))
+		}
+		reads := 0
+		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Op: sim.OpRead, Only: func(path string) bool {
+			if !named("01.log")(path) {
+				return false
+			}
+			reads++
+			return true
+		}})
+		l.alter("t", TopicPatch{Tracked: new(true)})
+		_, err := l.consume("t", 0)
+		require.NoError(t, err)
+		l.sleep(time.Second)
+		require.Equal(t, 1, count[event.PartitionRefused](l))
+
+		const d = 10 * time.Second
+		reads, l.events = 0, nil
+		l.requireEmpty("t", d)
+		require.Less(t, count[event.PumpPass](l), int(d/timerInterval)*3/4)
+		require.Less(t, reads, int(d/timerInterval)*3/4)
+
+		l.call(func(e *core) {
+			e.trackers.timer.Stop() // it would notice first
+			_, err := l.first().log.RemoveWhile(func(s segment.Span) (bool, error) {
+				return s.End <= 2, nil
+			})
+			require.NoError(t, err)
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
+			require.NoError(t, err)
+			require.EqualValues(t, 2, d.Offset)
+		})
+	})
+}
+
+// A delay keeps its ledger open, so that it is counted when it ends. It wakes no pump meanwhile,
+// and a coarse listener does not hear of it.
+func TestDelayRunsQuietly(t *testing.T) {
+	for _, coarse := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			require.NoError(t, l.boot(Options{IdleAfter: time.Second, Coarse: coarse}))
+			l.topic(oneTracked)
+			l.send(delayed(1, 20*time.Second)...)
+			l.sleep(time.Second)
+			l.requireEmpty("t", 5*time.Second)
+			require.Less(t, count[event.PumpPass](l), 5)
+			l.sleep(15 * time.Second)
+			require.EqualValues(t, 1, l.first().view().Waiting)
+			require.Equal(t, coarse, count[event.LedgerChanged](l) == 0)
+		})
+	}
+}
+
+// RTY-08, RTY-13: on a full disk the journal gets a part of the reserve, and a run does not. That
+// failure is reported, and ends when there is nothing left to spill.
+func TestLedgerOnAFullDisk(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		o := tiny
+		o.MinFreeBytes = mib / 4
+		l.m.Disk().SetCapacity(mib)
+		require.NoError(t, l.boot(o))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
+		l.send(delayed(10, 0)...)
+		l.sleep(3 * time.Second)
+		l.close()
+		require.NoError(t, l.boot(o)) // the next write of the journal needs a new file
+		l.fill()
+		l.sleep(2 * spaceInterval)
+		var leased []*Delivery
+		for range 10 {
+			leased = append(leased, l.mustConsume("t"))
+		}
+		for _, d := range leased {
+			l.apply(d, private.Action{Op: private.OpNack})
+		}
+		l.sleep(5 * time.Second)
+		require.Len(t, l.reported(func(v Event) bool {
+			failed, ok := v.(event.LedgerFailed)
+			return ok && failed.Op == event.OpSpill && errors.Is(failed.Err, ErrDiskFull)
+		}), 1)
+		require.True(t, l.first().view().LedgerFailing)
+		for range 10 {
+			l.mustConsume("t")
+		}
+		l.sleep(5 * time.Second)
+		require.False(t, l.first().view().LedgerFailing)
 	})
 }

@@ -497,3 +497,23 @@ func TestDeletionEndsTheWaitOfAPoppedRequest(t *testing.T) {
 		require.Less(t, n.since(start), 2*time.Second)
 	})
 }
+
+// A wait ends with its time or its topic even while the pump is stuck, and is then not requeued.
+func TestWaitEndsWithoutThePump(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.topic(TopicSpec{Name: "u", Partitions: 1})
+		_, result := l.waiting(AnyPartition, 20*time.Second)
+		l.holdNextAt("engine: waiter popped, not served", 10*time.Second)
+		l.requireEmpty("u", time.Second)
+		l.events = nil
+		start := l.w.Now()
+		l.delete("t")
+		_, err := result()
+		require.ErrorIs(t, err, ErrTopicNotFound)
+		require.Less(t, l.since(start), time.Second)
+		l.sleep(10 * time.Second)
+		require.Zero(t, count[event.PumpPutBack](l))
+	})
+}
