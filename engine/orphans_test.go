@@ -292,15 +292,22 @@ func purgeFails(t *testing.T, seed uint64, op sim.Op, fault sim.Fault, first, se
 // A purge fails to rename the old directory, and then the topic is deleted. The next startup
 // removes the old directory, which belongs to the purged incarnation rather than the deleted one.
 func TestDeleteAfterAnIncompletePurge(t *testing.T) {
-	for first := range 8 { // any of the first calls that open topics/ fails
+	for first := range 9 { // any of the first calls that open topics/ fails, or else the rename
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
 			l.topic(one(0))
 			l.produce("t", "old")
 			require.NotNil(t, l.mustConsume("t"))
 			stale := "t.stale-" + string(l.first().topic.info.ID)
-			l.m.ArmFault(sim.FailEIO, sim.OpOpen, "data/topics", first+1)
+			if first < 8 {
+				l.m.ArmFault(sim.FailEIO, sim.OpOpen, "data/topics", first+1)
+			} else {
+				l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: named(stale)})
+			}
 			l.call(func(e *core) { e.PurgeTopic("t") }) // it may fail
+			if first == 8 {
+				l.sleep(10 * time.Millisecond) // the follower fails to complete it too
+			}
 			l.m.ClearFaults()
 			l.call(func(e *core) { require.NoError(t, e.DeleteTopic("t")) })
 			require.Contains(t, l.events, event.DirQuarantined{Name: "t", Stale: stale})
