@@ -90,7 +90,7 @@ type replica struct {
 	held   atomic.Bool                  // it has a directory here; changes under queueState.fence
 	tenure atomic.Pointer[tenure]       // nil unless it is led here; likewise
 	damage atomic.Pointer[error]        // wraps routing.ErrReplicaDamaged; nil once mended
-	probed atomic.Bool                  // Probe has seen it open
+	probed atomic.Bool                  // Probe or a fill has found all its files
 
 	// queueState.fence guards the fields below.
 	state   *appliedState    // nil until it is needed

@@ -154,6 +154,7 @@ func (r *replica) fill(source fillSource) error {
 			r.fetched = nil
 			return fmt.Errorf("%w: %s: a copied run: %s", routing.ErrNotReady, r.p.key, err.Error())
 		}
+		r.probed.Store(true) // older entries may follow, whose runs the source no longer had
 		isJournal := func(id uint64) bool { return r.state.journal.Prefix(id) != nil }
 		r.state.arriving, r.fetched = slices.DeleteFunc(runs, isJournal), nil
 		r.state.clocks, r.state.clocksChanged = clocks, true

@@ -28,11 +28,11 @@ func (g *replicaGroup) Probe() error {
 	return nil
 }
 
-// probe opens a closed partition, which finds any missing files, and closes it again. It requires
-// the fence.
+// probe looks for missing files, which takes opening a closed partition. It closes that again. It
+// requires the fence.
 func (r *replica) probe() error {
 	if r.state != nil {
-		return nil
+		return r.findRuns()
 	}
 	if _, _, err := r.open(); err != nil {
 		_ = r.p.shut(r.p.phase()) // the log may have been opened
@@ -41,11 +41,16 @@ func (r *replica) probe() error {
 	if err := r.save(); err != nil { // as before any close; Sync tries again
 		return err
 	}
-	runs := r.state.journal.Runs()
+	err := r.findRuns()
 	r.state = nil
 	_ = r.p.shut(r.p.phase()) // all records are durable
+	return err
+}
+
+// findRuns fails if a run of the applied ledger is missing. A follower has no other cause to look.
+func (r *replica) findRuns() error {
 	return r.inDir(func(dir vfs.Dir) error {
-		for _, run := range runs { // a follower never opens them
+		for _, run := range r.state.journal.Runs() {
 			if _, err := dir.Stat(run.Name()); err != nil {
 				return err
 			}

@@ -1541,19 +1541,24 @@ func TestProbeFindsTheLostLogOfAnIdleFollower(t *testing.T) {
 }
 
 func TestProbeFindsALostRun(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
-		run := c.withRuns(time.Hour)
-		c.compact()
-		n := c.nodes[1]
-		n.cut = true
-		n.m.CrashProcess()
-		n.tamper(run, vfs.Dir.Remove)
-		n.up()
-		c.await("it has caught up", n.engine.follower.cleared.Load)
-		n.call(func(e *core) { require.ErrorIs(t, e.Replica(1).Probe(), routing.ErrReplicaDamaged) })
-		n.cut = false
-		c.agree("t")
-	})
+	for _, busy := range []bool{false, true} {
+		inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+			run := c.withRuns(time.Hour)
+			c.compact()
+			n := c.nodes[1]
+			n.m.CrashProcess()
+			n.tamper(run, vfs.Dir.Remove)
+			n.up()
+			c.await("it has caught up", n.engine.follower.cleared.Load)
+			if busy {
+				c.leader.produce("t", "opens the partition")
+				c.sleep(time.Second)
+			}
+			require.Equal(t, busy, n.partition().replica.state != nil)
+			n.call(func(e *core) { require.ErrorIs(t, e.Replica(1).Probe(), routing.ErrReplicaDamaged) })
+			c.agree("t")
+		})
+	}
 }
 
 // An empty directory looks like a new partition. Its node would lead, and assign offset 0 again.

@@ -166,10 +166,10 @@ func (r *replica) probeIfDue() error {
 	}
 	// It could not serve that part, so it is not current. But it goes on storing and applying
 	// entries, which are for other parts, or else fail by themselves.
-	if now >= r.reluctantUntil {
+	if now >= r.unreadableUntil {
 		g.emit(Failing, err)
 	}
-	r.reluctantUntil = max(r.reluctantUntil, g.n.env.Now().Add(patience))
+	r.unreadableUntil = g.n.env.Now().Add(patience)
 	return nil
 }
 
