@@ -49,6 +49,7 @@ var lazyChanges = []lazy{
 	{ops: anyOp, paths: []string{"p*.incoming-*/*"}, before: []string{"", "*.partial"}},
 	// The later sync of the directory covers these too, and recovery accepts any subset.
 	{ops: naming, paths: []string{"*.wal", "checkpoint"}, before: []string{"names", "checkpoint"}},
+	{ops: naming, paths: []string{"*.wal"}, before: []string{"*.lost"}},
 	{ops: removing, paths: []string{"*.log"}, before: []string{"*.log"}},
 	{ops: naming, paths: []string{"*.kept-*"}, before: []string{"topics/*"}},
 	{ops: naming, paths: []string{"*.lost"}, before: []string{"*.lost"}},

@@ -98,8 +98,13 @@ func (r *run) drainAgain() bool {
 // Only acked records have to go (RCL-02). A commit that no drain waits for may end at any time,
 // such as a second copy or a deleted parent's last batch, so its records are acked here.
 func (r *run) awaitReclaimed() bool {
-	for drained := r.e.Now(); r.plan.Reclaim; r.e.Sleep(time.Second) {
-		if r.unsettled() != "" {
+	const maxDrains = 10
+	for drained, drains := r.e.Now(), 0; r.plan.Reclaim; r.e.Sleep(time.Second) {
+		if late := r.unsettled(); late != "" {
+			if drains++; drains > maxDrains {
+				r.fail("RCL-02", "records still arrive after %d more drains: %s", maxDrains, late)
+				return false
+			}
 			if !r.drainAgain() {
 				return false
 			}
