@@ -172,6 +172,8 @@ wal Log.Append: if gone
 	equivalent: the site is gone
 wal Log.Append: || seed == 2
 	defensive: TestGone the test is gone
+wal Log.Append: if seed == 3 #2
+	open: it stays a finding
 `)
 	source := instrument(t, root)
 	out, nodeRuns := t.TempDir(), []Run{{Profile: "node"}}
@@ -238,6 +240,7 @@ wal Log.Append: || seed == 2
 		page, err := os.ReadFile(filepath.Join(out, "report.html"))
 		require.NoError(t, err)
 		require.Regexp(t, `if seed == 2 \|\|</div><p id="\w+" class="survived open">`, string(page))
+		require.Contains(t, string(page), "open: it stays a finding")
 	})
 
 	t.Run("changed code", func(t *testing.T) {

@@ -12,16 +12,18 @@ import (
 // ReasonsFile records why some mutants need not be caught. It is relative to the module root.
 const ReasonsFile = "sim/mutants/reasons.txt"
 
-// Reason excuses the mutant of one site.
+// Reason excuses the mutant of one site, or says why that is still open.
 type Reason struct {
-	Text string // "equivalent: why" or "defensive: TEST why"
+	Text string // "equivalent: why", "defensive: TEST why" or "open: why"
 
 	key  string
-	test string // empty for an equivalent mutant
+	test string // of a defensive site
 	line int
 }
 
-var reasonLine = regexp.MustCompile(`^(?:equivalent:|defensive: ((?:Test|Fuzz)\w+)) \S`)
+func (r Reason) isOpen() bool { return strings.HasPrefix(r.Text, "open:") }
+
+var reasonLine = regexp.MustCompile(`^(?:equivalent:|open:|defensive: ((?:Test|Fuzz)\w+)) \S`)
 
 // Reasons returns the recorded reasons by key. It leaves out, and describes in stale, those whose
 // site or test no longer exists.
@@ -71,7 +73,8 @@ func parseReasons(text string) (all []Reason, err error) {
 		default:
 			match := reasonLine.FindStringSubmatch(content)
 			if match == nil || len(keys) == 0 {
-				return nil, fmt.Errorf(`%s:%d: want "equivalent: why" or "defensive: TEST why" after a key`,
+				return nil, fmt.Errorf(
+					`%s:%d: want "equivalent: why", "defensive: TEST why" or "open: why" after a key`,
 					ReasonsFile, i+1)
 			}
 			for _, r := range keys {

@@ -44,6 +44,7 @@ type Finding struct {
 	By        string `json:"by,omitempty"`
 	Error     string `json:"error,omitempty"`
 	Reason    string `json:"reason,omitempty"` // from ReasonsFile
+	Remark    string `json:"remark,omitempty"` // likewise, but it excuses nothing
 	Reproduce string `json:"reproduce"`
 
 	// Tested is the site's status in its package's tests, or "" if they were not run. Test is the
@@ -142,6 +143,8 @@ func (r *Runner) Report(command string, findings []Finding) (*Report, error) {
 	for i, f := range findings {
 		reason, ok := reasons[f.Key]
 		switch {
+		case reason.isOpen():
+			findings[i].Remark = reason.Text
 		case ok && reason.test == "" && f.Status == Caught:
 			rep.Stale = append(rep.Stale, reason.stale("not equivalent, but "+f.Verdict()))
 		case f.refuted:
@@ -233,7 +236,7 @@ func (r *Report) Table() string {
 
 // String returns the finding as one line of tab-separated fields.
 func (f Finding) String() string {
-	fields := []string{f.Position(), f.ID, string(f.Kind), f.Verdict(), f.Key, f.Reason}
+	fields := []string{f.Position(), f.ID, string(f.Kind), f.Verdict(), f.Key, f.Reason + f.Remark}
 	return strings.TrimSpace(strings.Join(fields, "\t"))
 }
 
