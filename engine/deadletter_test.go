@@ -63,9 +63,20 @@ func TestForwardingMeetsAChange(t *testing.T) {
 			next.ID = topicdir.NewIncarnation(e.env)
 			return e.meta.Replace(old.ID, next)
 		},
+		"it is sealed while a corrupt record is read": func(l *lab, e *core) error {
+			p := l.first()
+			p.dropLog(p.log)
+			rotFile(t, l, "topics/t/p00000/"+segment.File{}.Name(), "letter")
+			e.env.Go("seal", func() {
+				p.queue.mu.Lock()
+				defer p.queue.mu.Unlock()
+				p.enter(event.Sealed)
+			})
+			return nil
+		},
 	} {
 		inWorld(t, func(l *lab) {
-			l.dying("a")
+			l.dying("letter")
 			l.call(func(e *core) {
 				e.changing.Lock() // the engine does not follow the metastore yet
 				defer e.changing.Unlock()

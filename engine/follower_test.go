@@ -156,6 +156,17 @@ func TestTopicGrowsInACluster(t *testing.T) {
 	})
 }
 
+// A change to a topic does not make its owner forget what a closed log holds.
+func TestClosedLogStaysKnownAcrossAChange(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		s.call(func(*core) { s.first().dropLog(s.first().log) })
+		s.alter("t", TopicPatch{Partitions: new(2)})
+		v := s.first().view()
+		require.False(t, v.Open)
+		require.EqualValues(t, 3, v.HighWatermark)
+	})
+}
+
 // A member says why it cannot use a directory, neither serves nor changes it, and checks it again.
 func TestMemberRefusesAForeignDirectory(t *testing.T) {
 	inMove(t, false, func(s *moveSource) {

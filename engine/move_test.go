@@ -224,6 +224,35 @@ func TestReclaimWaitsForMovesAndMembers(t *testing.T) {
 	})
 }
 
+// RCL-07: a silent node is not named while the messages would stay even if it answered.
+func TestSilentNodeIsBlamedLast(t *testing.T) {
+	for want, hold := range map[private.PinCause]func(s *moveSource){
+		private.PinChild: func(s *moveSource) {
+			s.topic(TopicSpec{Name: "child", Partitions: 1})
+			s.attach("t", "child", 0)
+		},
+		private.PinPending: func(s *moveSource) {
+			s.m.SetFaults(sim.FaultPlan{SyncEIO: 1e6, Only: named("consumer.ahead")})
+		},
+	} {
+		inMove(t, false, func(s *moveSource) {
+			s.decide(metastore.CancelMove(s.at))
+			s.alter("t", TopicPatch{DeleteAcked: new(true)})
+			s.silent = "another"
+			for range 3 {
+				require.NoError(t, s.ack(s.mustConsume("t")))
+			}
+			s.sleep(sealAfter - sweepInterval)
+			require.Equal(t, private.PinPending, s.first().view().Pin.By, "the segment is active")
+
+			hold(s)
+			s.call(func(*core) { require.NoError(t, s.commit(0)) })
+			require.NoError(t, s.ack(s.mustConsume("t")))
+			require.Equal(t, 2, s.requireKept(0, want).Segments)
+		})
+	}
+}
+
 // MOV-04: a restarted source keeps even a run that its journal no longer names, because the
 // target's manifest may.
 func TestRestartedSourceKeepsItsRuns(t *testing.T) {

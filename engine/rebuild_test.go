@@ -127,6 +127,20 @@ func TestLedgerSaysWhatItLost(t *testing.T) {
 	}
 }
 
+// RTY-01: a single node does not even look for the journal of a plain topic.
+func TestPlainTopicNeedsNoJournal(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.m.AimFault(sim.FailEIO, sim.OpAny, named("p00000/"+ledger.JournalName))
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		stops["graceful"](l)
+		require.Equal(t, "a", l.delivered())
+		l.close()
+		require.Equal(t, 1, l.m.Armed())
+	})
+}
+
 // A journal from an older backup is reported, and so is nothing else that a restart finds.
 func TestOutdatedJournalIsReported(t *testing.T) {
 	inWorld(t, func(l *lab) {

@@ -412,6 +412,33 @@ func TestReceiptOfARottenRecord(t *testing.T) {
 	})
 }
 
+// SQS-11, SQS-14: on a failing disk, a deleted message is still known to be gone, and a count does
+// not try every record.
+func TestReceiptAndCountWithAnUnreadableLog(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		o := tiny
+		o.SegmentBytes, o.CacheBytes = 4<<10, 1
+		require.NoError(t, l.boot(o))
+		l.topic(durableSpec)
+		l.send(Message{Payload: make([]byte, 5<<10)})
+		d := l.mustConsume("t")
+		require.NoError(t, l.deleteMessage(d))
+		for range 40 {
+			l.send(Message{Payload: make([]byte, 5<<10)})
+		}
+		l.sleep(time.Second)
+
+		failed := 0
+		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Op: sim.OpRead, Only: func(string) bool {
+			failed++
+			return true
+		}})
+		require.ErrorIs(t, l.deleteMessage(d), ErrMessageGone)
+		require.Equal(t, Counts{Visible: 40}, l.counts())
+		require.Equal(t, 1, failed)
+	})
+}
+
 // A run that cannot be read is a failure only while the ledger and the partition still have it.
 func TestUnreadableRunMayHaveGone(t *testing.T) {
 	inWorld(t, func(l *lab) {

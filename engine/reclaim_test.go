@@ -26,6 +26,7 @@ func TestFailedReclaimIsCompleted(t *testing.T) {
 		l.produce("t", "a")
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		first := l.logs(l.partitionDir())[0]
+		l.m.SetFaults(sim.FaultPlan{NoEffect: true})
 		for range 2 {
 			l.m.AimFault(sim.FailEIO, sim.OpRemove, contains("p00000/"+first))
 		}
@@ -47,6 +48,7 @@ func TestFailedReclaimWaitsForAMove(t *testing.T) {
 		l.produce("t", "a")
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		first := l.logs(l.partitionDir())[0]
+		l.m.SetFaults(sim.FaultPlan{NoEffect: true})
 		l.m.AimFault(sim.FailEIO, sim.OpRemove, contains("p00000/"+first))
 		l.sleep(10 * time.Second)
 		l.first().permit = env.Forever - 1

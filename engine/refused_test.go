@@ -273,11 +273,25 @@ func TestAvailableFollowsRefusalsAndPauses(t *testing.T) {
 		l.sleep(refusalBackoff)
 		l.call(func(e *core) { require.Equal(t, 3, e.topics["t"].Available()) })
 		l.alter("t", TopicPatch{Tracked: new(true)})
-		l.call(func(e *core) { require.Equal(t, 3, e.topics["t"].Available()) })
+		l.call(func(e *core) {
+			for e.topics["t"].Available() != 3 { // it does not wait for another task's refill
+				require.True(t, slices.ContainsFunc(e.topics["t"].partitions(), awaitRefill))
+			}
+		})
 		l.alter("t", TopicPatch{DeliveryPaused: new(true)})
 		l.call(func(e *core) { require.Zero(t, e.topics["t"].Available()) })
 		require.Equal(t, 1, count[event.TopicPaused](l))
 	})
+}
+
+// awaitRefill waits for a refill of p's ledger that is in progress, and reports whether one was.
+func awaitRefill(p *partition) (busy bool) {
+	refilling := p.tracker().refilling
+	if busy = !refilling.TryLock(); busy {
+		refilling.Lock()
+	}
+	refilling.Unlock()
+	return busy
 }
 
 func TestRepairWakesConsumers(t *testing.T) {

@@ -909,6 +909,12 @@ func TestFailedStatRemovesNoDiscardedFile(t *testing.T) {
 			require.NoError(t, emptyReplica(dir, true))
 			_, err = dir.Stat(kept)
 			require.NoError(t, err)
+
+			// An attempt that keeps nothing must still sync what a failed one has set aside.
+			n.m.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6, Only: named(discardedDir)})
+			require.NoError(t, vfs.ReplaceFile(dir, "more", []byte("x")))
+			require.Error(t, emptyReplica(dir, true))
+			require.Error(t, emptyReplica(dir, false))
 		})
 	})
 }

@@ -149,6 +149,22 @@ func TestSearchOfTheLogForDelays(t *testing.T) {
 	})
 }
 
+// RTY-03: a plain topic has no delays, so a record that cannot be read does not hold up retention.
+func TestPlainTopicIsNotSearchedForDelays(t *testing.T) {
+	inHours(t, func(l *lab) {
+		o := Options{SegmentBytes: 4 << 10, CacheBytes: 1, IdleAfter: 3 * time.Hour}
+		require.NoError(t, l.boot(o))
+		l.topic(hourly(0))
+		for range 2 {
+			l.into(0, make([]byte, 5<<10))
+		}
+		l.sleep(10 * time.Minute) // retention has read the segment's age
+		l.failReads("00.log")
+		l.sleep(2 * time.Hour)
+		require.EqualValues(t, 2, l.first().view().Oldest)
+	})
+}
+
 // RTY-03: whichever call fails, retention waits for a pause, in an open ledger or a closed one.
 func TestRetentionWaitsDespiteAFailedCall(t *testing.T) {
 	for _, closed := range []bool{false, true} {

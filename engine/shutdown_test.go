@@ -1,12 +1,14 @@
 package engine
 
 import (
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/internal/dispatch"
 	"narad/internal/statefile"
 	"narad/sim"
 )
@@ -33,6 +35,28 @@ func TestStopBeforeConsumerStateIsDurable(t *testing.T) {
 		l.m.PowerLoss()
 		l.mustBoot()
 		require.Empty(t, l.all("t"))
+	})
+}
+
+// REC-07: nor is there a clean mark if a spill log could not record how far it has drained.
+func TestStopBeforeASpillLogIsDurable(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: only("p00000")})
+		l.sendNumbered("t", 0, 0, 10)
+		l.sleep(spillAfter + 2*time.Second)
+		l.m.SetFaults(sim.FaultPlan{SyncEIO: 1e6, Only: contains("ingress/parked")})
+		for count[dispatch.SpillDelivered](l) == 0 {
+			l.sleep(100 * time.Microsecond)
+		}
+		l.call(func(e *core) { require.ErrorIs(t, e.Close(), syscall.EIO) })
+		l.proc.Wait()
+		l.m.ClearFaults()
+		l.mustBoot()
+		require.False(t, l.lastStart())
+		l.sleep(5 * time.Second)
+		require.Equal(t, numbered(0, 10), l.drained("t", 0))
 	})
 }
 

@@ -156,6 +156,33 @@ func TestHandoverReportsNoFailedSave(t *testing.T) {
 	})
 }
 
+// A replica that is sealed for a handover has not moved. If the handover fails, it feeds a remote
+// child that was attached meanwhile.
+func TestFeedOutlastsAFailedHandover(t *testing.T) {
+	far := &farChild{}
+	far.run(t, 3, func(f *rig, owner *simcluster.Member) {
+		successor, term := f.at, f.viewOn(owner).Term
+		f.at = owner
+		f.must(f.detach)
+		owner.Do(func(n *node.Node) { // early, since the group steps down right after it seals
+			n.Engine.Replica(n.State().Placement("parent").Of(0).Group).Seal()
+			require.False(t, fanout.MayHaveMoved(n.Fanout, f.firstAddress()))
+		})
+		f.attachFar()
+		f.Sleep(time.Second)
+
+		f.prefer(successor)
+		for f.viewOn(owner).Term != 0 {
+			f.Sleep(50 * time.Microsecond)
+		}
+		successor.Kill()
+		f.awaitLeading(owner)
+		require.Equal(t, term, f.viewOn(owner).Term)
+		f.produce(0, 1)
+		f.Await("the copy", time.Minute, func() bool { return len(far.offsets) == 1 })
+	})
+}
+
 // The next feed starts while the engine still has the partition sealed for the cancelled move.
 func TestFeedOutlastsACancelledMove(t *testing.T) {
 	far := &farChild{}

@@ -173,6 +173,19 @@ func TestChildCatchesUpBeforeItsParentEnds(t *testing.T) {
 	}
 }
 
+// F9: only children are worth waiting for, so a hung node does not delay the end of other topics.
+func TestChildlessTopicEndsAtOnce(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.at = f.Leader()
+		f.Others(f.at)[0].Machine.Pause(time.Minute)
+		f.at.Go(func(n *node.Node) { _ = n.DeleteTopic("parent") }) // only its return waits
+		f.Await("the deletion", time.Second, func() bool {
+			_, found := f.at.Node.State().Topic("parent")
+			return !found
+		})
+	})
+}
+
 func TestTopicEndsQuietlyUnderProducers(t *testing.T) {
 	for _, end := range endings {
 		report(t, three, func(f *rig) {

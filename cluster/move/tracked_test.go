@@ -225,6 +225,18 @@ func TestLeftoverWithDamagedLedger(t *testing.T) {
 	})
 }
 
+// After a move, nothing in the old copy is produced again, so its ledger need not be readable.
+func TestUnreadableLedgerKeepsNoOldCopy(t *testing.T) {
+	runTracked(t, func(s trackedStage) {
+		s.delay(20, 8*time.Minute)
+		s.source.Machine.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Only: func(path string) bool {
+			return strings.HasSuffix(path, "/ledger") && !strings.Contains(path, "/p00000/")
+		}})
+		s.moveTo(s.target)
+		s.awaitDirs(s.source)
+	})
+}
+
 func TestDamagedLedgerFailsTheSource(t *testing.T) {
 	for _, journal := range []bool{true, false} {
 		runTracked(t, func(s trackedStage) {

@@ -51,6 +51,11 @@ func TestVanishedTopicIsKept(t *testing.T) {
 		require.Equal(t, kept, f.MayQuarantine("t", oldID))
 		require.NoError(t, f.Forget(state, NoneAddressed))
 		require.Equal(t, kept, f.IsQuarantined(oldID))
+		if !kept { // the proof went with the list, so a directory that is restored now stays
+			f.add(owned("t", oldID), "t/p00000/log")
+			require.NoError(t, f.Tidy("t", NoneAddressed))
+			require.True(t, f.IsQuarantined(oldID))
+		}
 	}
 }
 
