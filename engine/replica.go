@@ -91,6 +91,8 @@ type replica struct {
 	tenure atomic.Pointer[tenure]       // nil unless it is led here; likewise
 	damage atomic.Pointer[error]        // wraps routing.ErrReplicaDamaged; nil once mended
 	probed atomic.Bool                  // Probe or a fill has found all its files
+	// removeAt is the [env.Instant] at which a failed removal is tried again, or 0.
+	removeAt atomic.Int64
 
 	// queueState.fence guards the fields below.
 	state   *appliedState    // nil until it is needed
@@ -111,6 +113,8 @@ type appliedState struct {
 	clocks  leaderClocks
 	// arriving lists the runs with chunks since the last checkpoint, which the next one will name.
 	arriving []uint64
+	// removeBelow is the offset of a removal that has not succeeded yet, or 0.
+	removeBelow int64
 
 	used       bool     // the log has had records; see [topicdir.UsedName]
 	marked     []string // the files that the mark lists

@@ -185,6 +185,25 @@ func (r *replica) logFailed(log *segment.Log, err error) error {
 	return err
 }
 
+// removeOld removes the segments that the leader has removed. If that fails, Probe tries again: a
+// file that cannot be deleted must not keep the group from applying its entries. It requires the
+// fence.
+func (r *replica) removeOld(log *segment.Log, s *appliedState) error {
+	e := r.p.topic.engine
+	_, err := log.RemoveBelow(s.removeBelow)
+	if err == nil {
+		s.removeBelow = 0
+		r.removeAt.Store(0)
+		return nil
+	}
+	r.removeAt.Store(int64(e.env.Now().Add(reclaimBackoff)))
+	if log.Err() != nil || errors.Is(r.check(err), routing.ErrReplicaDamaged) {
+		return r.logFailed(log, err)
+	}
+	e.emit(event.RetentionFailed{Key: r.p.key, Err: err})
+	return nil
+}
+
 // applyState applies an entry other than records.
 func (r *replica) applyState(log *segment.Log, s *appliedState, x entry) (err error) {
 	p := r.p
@@ -194,13 +213,13 @@ func (r *replica) applyState(log *segment.Log, s *appliedState, x entry) (err er
 	case entryAcks:
 		return r.applyAcks(log, s, x)
 	case entryOldest:
-		// A failed removal raises Oldest too, but leaves files. Only a leader has tasks that retry
-		// it, and that this call might have to wait for.
+		// A failed removal raises Oldest too, but leaves files. A leader has tasks that retry it,
+		// and that this call might have to wait for.
 		if leads := r.tenure.Load() != nil; leads && x.offset <= log.Oldest() {
 			return nil
 		}
-		_, err := log.RemoveBelow(x.offset)
-		return r.logFailed(log, err)
+		s.removeBelow = max(s.removeBelow, x.offset)
+		return r.removeOld(log, s)
 	case entryCheckpoint:
 		p.seenTracked.Store(true)
 		if len(x.body) > 0 {
@@ -286,7 +305,7 @@ func (g *replicaGroup) Sync() error {
 		if err := r.save(); err != nil {
 			return err
 		}
-		idle := env.Instant(r.p.used.Load()) < idleSince
+		idle := env.Instant(r.p.used.Load()) < idleSince && r.removeAt.Load() == 0
 		if idle && !r.partial && r.state != nil && r.tenure.Load() == nil {
 			r.state = nil
 			_ = r.p.shut(r.p.phase()) // all records are durable

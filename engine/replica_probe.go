@@ -1,6 +1,9 @@
 package engine
 
-import "narad/env/vfs"
+import (
+	"narad/env"
+	"narad/env/vfs"
+)
 
 // Probe implements [routing.Replica]. Only an entry would otherwise make a follower open a
 // partition, so an idle one that lost its files while the node was down would count as a copy.
@@ -14,6 +17,11 @@ func (g *replicaGroup) Probe() error {
 		return nil
 	}
 	held := g.held()
+	for _, r := range held {
+		if at := env.Instant(r.removeAt.Load()); at != 0 && e.env.Now() >= at {
+			_ = r.fenced(r.retryRemoval) // it reports damage, and nothing else needs to be
+		}
+	}
 	for range held { // in turn, so that one that keeps failing does not hide the others
 		r := held[g.probes.Add(1)%uint64(len(held))]
 		if r.probed.Load() {
@@ -26,6 +34,19 @@ func (g *replicaGroup) Probe() error {
 		}
 	}
 	return nil
+}
+
+// retryRemoval goes on with a removal that has failed. It requires the fence.
+func (r *replica) retryRemoval() error {
+	if r.state == nil || r.state.removeBelow == 0 { // a fill has started over
+		r.removeAt.Store(0)
+		return nil
+	}
+	log, s, err := r.open()
+	if err != nil {
+		return err
+	}
+	return r.removeOld(log, s)
 }
 
 // probe looks for missing files, which takes opening a closed partition. It closes that again. It
@@ -47,8 +68,11 @@ func (r *replica) probe() error {
 	return err
 }
 
-// findRuns fails if a run of the applied ledger is missing. A follower has no other cause to look.
+// findRuns fails if a run of the applied ledger is missing. It requires the fence.
 func (r *replica) findRuns() error {
+	if len(r.state.journal.Runs()) == 0 {
+		return nil
+	}
 	return r.inDir(func(dir vfs.Dir) error {
 		for _, run := range r.state.journal.Runs() {
 			if _, err := dir.Stat(run.Name()); err != nil {

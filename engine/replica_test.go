@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
+	"path"
 	"slices"
 	"strings"
 	"syscall"
@@ -652,6 +653,43 @@ func TestFormerLeaderCompletesItsRemoval(t *testing.T) {
 
 		c.elect(2)
 		c.await("the segment goes", func() bool { return !hasOldSegment() })
+	})
+}
+
+// RET-05: on two followers, such a file would otherwise stop all the topics of the group.
+func TestUndeletableSegmentHoldsUpNoEntry(t *testing.T) {
+	inTrio(t, Options{IdleAfter: reclaimBackoff / 2}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", DeleteAcked: true})
+		c.leader.produce("t", "a")
+		c.agree("t")
+		n, calls := c.nodes[1], 0
+		old := topicdir.PartitionPath(Key{Topic: "t"}) + "/" + segment.File{}.Name()
+		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: func(path string) bool {
+			if strings.HasSuffix(path, old) {
+				calls++
+			}
+			return strings.HasSuffix(path, old)
+		}, Op: sim.OpRemove})
+		probeFor := func(d time.Duration) {
+			for range d / time.Second {
+				c.sleep(time.Second)
+				n.call(func(e *core) { require.NoError(t, e.Replica(1).Probe()) })
+			}
+		}
+		c.drain("t")
+		c.await("the removal fails", func() bool { return n.partition().replica.removeAt.Load() != 0 })
+		c.leader.produce("t", "b")
+		calls = 0
+		probeFor(3 * reclaimBackoff)
+		require.Len(t, n.files("t").records, 1)
+		require.InDelta(t, 3, calls, 1, "retries")
+
+		n.m.ClearFaults()
+		probeFor(reclaimBackoff)
+		n.call(func(e *core) {
+			_, err := e.root.Stat(old)
+			require.ErrorIs(t, err, fs.ErrNotExist)
+		})
 	})
 }
 
@@ -1565,6 +1603,14 @@ func TestProbeFindsALostRun(t *testing.T) {
 			c.agree("t")
 		})
 	}
+}
+
+func TestReplicaWithoutARunDoesNotLead(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		files := []string{path.Base(c.withRuns(time.Hour))}
+		c.nodes[1].remove(files)
+		c.nodes[1].requireFilled(files)
+	})
 }
 
 // An empty directory looks like a new partition. Its node would lead, and assign offset 0 again.

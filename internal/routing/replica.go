@@ -86,6 +86,7 @@ type Replica interface {
 	Trim(fetch func(request []byte) ([]byte, error)) error
 	// Probe opens and closes at most one of a follower's partitions, until each has been open since
 	// the start. It fails with [ErrReplicaDamaged] or an I/O error, and later tries that one again.
+	// It also retries the removals of old records that Apply has left unfinished.
 	Probe() error
 	// Serve answers a request of Fill or Trim.
 	Serve(request []byte) ([]byte, error)
