@@ -690,6 +690,7 @@ func TestUndeletableSegmentHoldsUpNoEntry(t *testing.T) {
 			_, err := e.root.Stat(old)
 			require.ErrorIs(t, err, fs.ErrNotExist)
 		})
+		require.Zero(t, n.partition().replica.removeAt.Load(), "it goes on trying")
 	})
 }
 
