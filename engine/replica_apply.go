@@ -218,7 +218,8 @@ func (r *replica) applyState(log *segment.Log, s *appliedState, x entry) (err er
 		if leads := r.tenure.Load() != nil; leads && x.offset <= log.Oldest() {
 			return nil
 		}
-		s.removeBelow = max(s.removeBelow, x.offset)
+		// Trim may be ahead of this log, and a refound would give those offsets to new records.
+		s.removeBelow = max(s.removeBelow, min(x.offset, log.HighWatermark()))
 		return r.removeOld(log, s)
 	case entryCheckpoint:
 		p.seenTracked.Store(true)

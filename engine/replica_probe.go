@@ -44,6 +44,7 @@ func (r *replica) retryRemoval() error {
 	}
 	log, s, err := r.open()
 	if err != nil {
+		r.removeAt.Store(int64(r.p.topic.engine.env.Now().Add(reclaimBackoff)))
 		return err
 	}
 	return r.removeOld(log, s)

@@ -694,6 +694,28 @@ func TestUndeletableSegmentHoldsUpNoEntry(t *testing.T) {
 	})
 }
 
+// A refound reuses the offsets beyond the founder's end, which Trim may have been told to remove.
+func TestFailedTrimRemovesNoLaterRecord(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "old")
+		c.agree("t")
+		n := c.nodes[1]
+		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: named(".log")})
+		n.call(func(e *core) {
+			require.NoError(t, e.Replica(1).Trim(func([]byte) ([]byte, error) {
+				b := n.partition().replica.entry(entryOldest, 10).encode(0)
+				return append(binary.AppendUvarint(nil, uint64(len(b))), b...), nil
+			}))
+		})
+		n.m.ClearFaults()
+		c.leader.produce("t", "new")
+		c.sleep(reclaimBackoff)
+		n.call(func(e *core) { require.NoError(t, e.Replica(1).Probe()) })
+		require.EqualValues(t, 1, n.files("t").oldest)
+	})
+}
+
 func TestTrimRemovesOnlyWhatTheSourceHas(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		n := c.nodes[2]

@@ -159,6 +159,9 @@ func (r *replica) probeIfDue() error {
 	if !follows || g.placement.Stranded || g.log.applied.Index == 0 || now < r.probeAt {
 		return nil
 	}
+	if g.log.applied.Index < min(r.lastAtStart, g.log.last()) {
+		return nil // entries that come again may name files that later ones have removed
+	}
 	r.probeAt = now.Add(probeEvery)
 	err := g.call(g.machine.Probe)
 	if err == nil || errors.Is(err, ErrDamaged) || errors.Is(err, ErrRetry) || g.n.closed {

@@ -1033,6 +1033,37 @@ func TestFollowerThatFailsItsProbeIsNotCurrent(t *testing.T) {
 	})
 }
 
+// In the middle of a replay, the state may name files that later entries have removed.
+func TestNoProbeDuringAReplay(t *testing.T) {
+	scenario(t, func(r *rig) {
+		const large = 3 // each takes a call of Apply
+		m, _ := r.followers()
+		m.broken = true
+		for range large {
+			leader := r.leader(0)
+			p := &Proposal{Entry: wire.Append(nil, &toyEntry{Acks: 1, Padding: make([]byte, applyBytes)})}
+			leader.Process().Call("propose", env.Forever, func() { leader.node.Propose(p) })
+			r.check(p.Err == nil, "%v", p.Err)
+		}
+		var last uint64
+		m.inspect(func(v *replica) { last = v.g.log.last() })
+		r.e.Sleep(tick)
+		m.CrashProcess()
+		probed := false
+		m.onProbe = func(t *toy) {
+			if t.group == 0 {
+				probed = true
+				r.check(m.node.Status(0).Applied >= last, "it is probed before it has caught up")
+			}
+		}
+		r.bootAll()
+		r.e.Sleep(patience) // it hears from the leader
+		m.broken = false
+		r.await("a probe", 3*patience, func() bool { return probed })
+		m.onProbe = nil
+	})
+}
+
 func TestWorkFollowsTheLoad(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, began := r.leader(0), r.w.Now()

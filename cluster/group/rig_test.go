@@ -58,7 +58,8 @@ type member struct {
 	before *Node // the last run's, unless the disk has been tampered with
 
 	cannotLead   bool
-	unreadable   bool   // only Probe fails
+	unreadable   bool // only Probe fails
+	onProbe      func(t *toy)
 	untilFailure int    // see [toy.stumbles]
 	owed         string // the method that has failed there, until it is called again
 

@@ -274,6 +274,9 @@ func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
 func (t *toy) Probe() error {
 	t.enter("Probe")
 	t.m.r.check(t.l == nil, "a leader is being probed")
+	if t.m.onProbe != nil {
+		t.m.onProbe(t)
+	}
 	if t.m.unreadable {
 		return errToy
 	}

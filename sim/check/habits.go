@@ -25,6 +25,7 @@ func anyOp(sim.Op) bool       { return true }
 func contents(op sim.Op) bool { return op == sim.OpWrite || op == sim.OpResize }
 func naming(op sim.Op) bool   { return !contents(op) }
 func removing(op sim.Op) bool { return op == sim.OpRemove }
+func renaming(op sim.Op) bool { return op == sim.OpRename }
 func resizing(op sim.Op) bool { return op == sim.OpResize }
 
 var lazyChanges = []lazy{
@@ -49,7 +50,7 @@ var lazyChanges = []lazy{
 	{ops: anyOp, paths: []string{"p*.incoming-*/*"}, before: []string{"", "*.partial"}},
 	// The later sync of the directory covers these too, and recovery accepts any subset.
 	{ops: naming, paths: []string{"*.wal", "checkpoint"}, before: []string{"names", "checkpoint"}},
-	{ops: naming, paths: []string{"*.wal"}, before: []string{"*.lost"}},
+	{ops: renaming, paths: []string{"*.wal"}, before: []string{"*.lost"}},
 	{ops: removing, paths: []string{"*.log"}, before: []string{"*.log"}},
 	{ops: naming, paths: []string{"*.kept-*"}, before: []string{"topics/*"}},
 	{ops: naming, paths: []string{"*.lost"}, before: []string{"*.lost"}},

@@ -8,8 +8,9 @@ import (
 	"narad/sim"
 )
 
-// Hold is a period in which the simulator keeps a task waiting at a point. It excuses no wrong
-// action. It only extends the deadlines of work that has to wait for that task.
+// Hold is a period in which the simulator keeps a task waiting at a point. It extends the deadlines
+// of work that has to wait for that task. In a cluster it can make a peer's call time out, so it
+// also counts as a fault of its node, and excuses what a lost response does.
 type Hold struct {
 	Task        sim.Task
 	Point       string
