@@ -122,6 +122,10 @@ func (s *logStore) GetLog(index uint64, l *hraft.Log) error {
 		return nil
 	}
 
+	if errors.Is(err, hraft.ErrLogNotFound) && s.standsForSnapshot(index, l) {
+		return nil
+	}
+
 	// A compacted entry is routinely missing. An entry that Raft is about to apply must exist.
 	if errors.Is(err, hraft.ErrLogNotFound) && !calledBy(raftProcessLogs) {
 		return err

@@ -17,6 +17,7 @@ const (
 	raftShutdownField  = "ShutdownCh"     // of deferError, which futures embed
 	raftProcessLogs    = "processLogs"    // panics if it cannot read a committed entry
 	raftSetCurrentTerm = "setCurrentTerm" // panics if it cannot persist the term
+	raftAppendEntries  = "appendEntries"  // looks for the previous entry only in the log
 )
 
 // await returns f's error, or hraft.ErrRaftShutdown if the instance shuts down first, in which case
@@ -46,6 +47,24 @@ func exitIfCalledBy(method string) {
 	if calledBy(method) {
 		runtime.Goexit()
 	}
+}
+
+// standsForSnapshot sets l to a stand-in for the last entry of the newest snapshot, if that is the
+// one whose term a follower is looking for.
+//
+// A follower that has installed a snapshot does not have that entry. Once it has any later one,
+// hashicorp/raft rejects an RPC that starts right after the snapshot, as a repeated one does. The
+// leader then sends the snapshot again, and the same RPC, for ever.
+func (s *logStore) standsForSnapshot(index uint64, l *hraft.Log) bool {
+	if !calledBy(raftAppendEntries) {
+		return false
+	}
+	newest, _ := s.snapshots.List() // after an error the leader tries again
+	if len(newest) == 0 || newest[0].Index != index {
+		return false
+	}
+	*l = hraft.Log{Index: index, Term: newest[0].Term}
+	return true
 }
 
 // calledBy reports whether the given hraft.Raft method is among the innermost stack frames.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	hraft "github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 )
 
@@ -30,11 +31,49 @@ func TestWorkaroundsMatchRaftVersion(t *testing.T) {
 		require.Contains(t, body, "panic(", "Raft.%s no longer panics", method)
 	}
 
+	require.Contains(t, source, "\nfunc (r *Raft) "+raftAppendEntries+"(")
+
 	r := open(t, t.TempDir(), Config{}).current().raft
 	future := reflect.ValueOf(r.Barrier(enqueueTimeout)).Elem()
 	field := future.FieldByName(raftShutdownField)
 	require.True(t, field.CanSet(), "%s has no field %s", future.Type(), raftShutdownField)
 	require.Equal(t, reflect.TypeFor[chan struct{}](), field.Type())
+}
+
+// A leader repeats an RPC whose response is lost, and a new one goes back to replace an entry.
+func TestFollowerAcceptsEntriesRightAfterItsSnapshot(t *testing.T) {
+	withMachines(t, func(t *testing.T, c *cluster) {
+		c.tune = func(_ int, cfg *Config) { cfg.TrailingLogs = 1 }
+		c.start(0, 1, 2)
+		c.agree()
+		c.create(0, "a")
+		leader := c.store(c.leader()).current()
+		require.NoError(t, leader.raft.Snapshot().Error())
+		empty := (c.leader() + 1) % 3
+		c.crash(empty)
+		c.wipe(empty)
+		c.start(empty)
+		c.agree("a")
+
+		follower := c.store(empty).current()
+		snapshots, err := follower.files.snapshots.List()
+		require.NoError(t, err)
+		last := snapshots[0]
+		var next hraft.Log
+		require.NoError(t, follower.files.logs.GetLog(last.Index+1, &next))
+		require.ErrorIs(t, follower.files.logs.GetLog(last.Index, new(hraft.Log)), hraft.ErrLogNotFound)
+		for _, term := range []uint64{last.Term + 1, last.Term} {
+			var response hraft.AppendEntriesResponse
+			require.NoError(t, leader.trans.transport.AppendEntries(follower.id, "", &hraft.AppendEntriesRequest{
+				RPCHeader: hraft.RPCHeader{
+					ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(leader.id),
+				},
+				Term: leader.raft.CurrentTerm(), PrevLogEntry: last.Index, PrevLogTerm: term,
+				Entries: []*hraft.Log{&next},
+			}, &response))
+			require.Equal(t, term == last.Term, response.Success)
+		}
+	})
 }
 
 // At shutdown hashicorp/raft drops committed entries that are still waiting for the replica. Their
