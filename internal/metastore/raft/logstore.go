@@ -36,6 +36,8 @@ type logStore struct {
 
 	elections knownElections
 	snapshots *snapshotStore // for the term of an entry that precedes the log
+	// standIn may supply an entry that is missing. It is nil until there is an instance.
+	standIn func(index uint64, l *hraft.Log) bool
 
 	appended atomic.Int64  // bytes since trimLog last measured the log
 	grown    chan struct{} // wakes trimLog; may be nil
@@ -122,7 +124,7 @@ func (s *logStore) GetLog(index uint64, l *hraft.Log) error {
 		return nil
 	}
 
-	if errors.Is(err, hraft.ErrLogNotFound) && s.standsForSnapshot(index, l) {
+	if errors.Is(err, hraft.ErrLogNotFound) && s.standIn != nil && s.standIn(index, l) {
 		return nil
 	}
 

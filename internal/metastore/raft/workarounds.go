@@ -49,21 +49,22 @@ func exitIfCalledBy(method string) {
 	}
 }
 
-// standsForSnapshot sets l to a stand-in for the last entry of the newest snapshot, if that is the
-// one whose term a follower is looking for.
+// standIn sets l to a stand-in for the last entry of Raft's snapshot, if that is the one whose term
+// a follower is looking for.
 //
 // A follower that has installed a snapshot does not have that entry. Once it has any later one,
 // hashicorp/raft rejects an RPC that starts right after the snapshot, as a repeated one does. The
 // leader then sends the snapshot again, and the same RPC, for ever.
-func (s *logStore) standsForSnapshot(index uint64, l *hraft.Log) bool {
-	if !calledBy(raftAppendEntries) {
+func (in *instance) standIn(index uint64, l *hraft.Log) bool {
+	if !calledBy(raftAppendEntries) || calledBy(raftProcessLogs) {
 		return false
 	}
-	newest, _ := s.snapshots.List() // after an error the leader tries again
-	if len(newest) == 0 || newest[0].Index != index {
+	<-in.joined
+	number := in.stats() // a snapshot on disk may have failed to install
+	if number("last_snapshot_index") != index {
 		return false
 	}
-	*l = hraft.Log{Index: index, Term: newest[0].Term}
+	*l = hraft.Log{Index: index, Term: number("last_snapshot_term")}
 	return true
 }
 

@@ -62,17 +62,29 @@ func TestFollowerAcceptsEntriesRightAfterItsSnapshot(t *testing.T) {
 		var next hraft.Log
 		require.NoError(t, follower.files.logs.GetLog(last.Index+1, &next))
 		require.ErrorIs(t, follower.files.logs.GetLog(last.Index, new(hraft.Log)), hraft.ErrLogNotFound)
-		for _, term := range []uint64{last.Term + 1, last.Term} {
-			var response hraft.AppendEntriesResponse
-			require.NoError(t, leader.trans.transport.AppendEntries(follower.id, "", &hraft.AppendEntriesRequest{
+		accepts := func(prevIndex, prevTerm uint64, entries ...*hraft.Log) bool {
+			request := hraft.AppendEntriesRequest{
 				RPCHeader: hraft.RPCHeader{
 					ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(leader.id),
 				},
-				Term: leader.raft.CurrentTerm(), PrevLogEntry: last.Index, PrevLogTerm: term,
-				Entries: []*hraft.Log{&next},
-			}, &response))
-			require.Equal(t, term == last.Term, response.Success)
+				Term: leader.raft.CurrentTerm(), PrevLogEntry: prevIndex, PrevLogTerm: prevTerm,
+				Entries: entries,
+			}
+			var response hraft.AppendEntriesResponse
+			require.NoError(t, leader.trans.transport.AppendEntries(follower.id, "", &request, &response))
+			return response.Success
 		}
+		require.True(t, accepts(last.Index, last.Term, &next))
+		require.False(t, accepts(last.Index, last.Term+1, &next))
+
+		// Raft stores a snapshot before it restores it, which may fail.
+		index, term := follower.raft.LastIndex()+10, leader.raft.CurrentTerm()
+		sink, err := follower.files.snapshots.Create(
+			hraft.SnapshotVersionMax, index, term, last.Configuration, last.ConfigurationIndex, nil)
+		require.NoError(t, err)
+		require.NoError(t, sink.Close())
+		require.False(t, accepts(index, term), "it has not installed that snapshot")
+		require.True(t, accepts(last.Index, last.Term, &next))
 	})
 }
 
