@@ -26,7 +26,7 @@ const LeaderClockName = "leader.clock"
 func UsedName(partition int32) string { return partitionName(partition) + UsedSuffix }
 
 // UsedSuffix ends a [UsedName].
-const UsedSuffix = ".used"
+const UsedSuffix = metastore.UsedSuffix
 
 // CursorsFile is the format of the cursors file.
 const CursorsFile statefile.Kind = "NARADFAN"

@@ -287,6 +287,11 @@ func TestEveryCallFails(t *testing.T) {
 			do:   func(f *fixture) error { return f.MarkStale("t", oldID) },
 			want: paths{"t/"}, inOrder: paths{log, former, "t/a"}, unsynced: "retry",
 		},
+		"reuse a replica's mount point": {
+			paths:   paths{former, log, "t/" + UsedName(0), "t/" + UsedName(1) + ".tmp"},
+			prepare: func(f *fixture) { joined("")(f); mount(f); f.Ended(oldID) },
+			do:      provide, want: paths{ours}, unsynced: "retry",
+		},
 		"empty a lower layer": {
 			paths: paths{former}, do: tidy, unsynced: "retry",
 			prepare: func(f *fixture) { f.fail("rename topics/t", syscall.EXDEV) },

@@ -63,6 +63,8 @@ func TestWhichOrphansAreKept(t *testing.T) {
 		{kept, []string{kept + "/p00000/log", kept + "/removal-0"}, true},
 		{"t", []string{"t/p00000/log", "t/0"}, true},
 		{"t", []string{"t/notes.txt"}, true},
+		{"t", []string{"t/notes.used"}, true},
+		{"t", []string{"t/" + UsedName(0)}, false}, // a removal was interrupted
 		{"t", []string{"t/lost+found/"}, false},
 	} {
 		f := newFixture(t, c.paths...)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 
+	"narad/env/vfs"
 	"narad/internal/dispatch"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
@@ -33,6 +34,7 @@ type removal struct {
 // checkNamed checks that a file is renamed only once its contents are durable, or a power loss
 // could leave a torn file under the name of an intact one. A new file is empty, and so passes.
 func (n *Node) checkNamed(file string) {
+	n.checkRecognized(file)
 	setAside := strings.HasSuffix(file, ledger.QuarantineSuffix) || path.Ext(file) == ".prep"
 	if n.cluster != nil || setAside {
 		return
@@ -41,6 +43,21 @@ func (n *Node) checkNamed(file string) {
 	if lost := n.Machine.Disk().ContentsAtRisk(file); lost != "" {
 		n.fail(model.Violate("INV-02",
 			"%s has got its name, but a power loss now could lose part of it: %s", file, lost))
+	}
+}
+
+// checkRecognized checks that a file in a topic's directory would identify it as the engine's by
+// itself. An interrupted removal can leave any of them behind, and the engine never removes a
+// directory that it does not recognize.
+func (n *Node) checkRecognized(file string) {
+	if path.Dir(path.Dir(file)) != topicsPath {
+		return
+	}
+	d := n.Machine.Disk()
+	entry, _, err := d.Lookup(d.Root(), file)
+	entry.Name = path.Base(file)
+	if err == nil && !entry.Dir && !metastore.IsTopicDir([]vfs.Info{entry}) {
+		n.fail(model.Violate("INV-32", "the engine would not recognize its own file %s", file))
 	}
 }
 
