@@ -74,8 +74,8 @@ type Observer struct {
 	Committed func(before, after *metastore.State)
 	// Stored receives every record when it first becomes visible in a partition.
 	Stored func(*Copy)
-	// Down is called whenever a node crashes or stops.
-	Down func(*Node)
+	// Crashed is called whenever a node's process ends without completing a graceful stop.
+	Crashed func(*Node)
 }
 
 // NewNodes returns a checker for an empty cluster.
@@ -185,13 +185,13 @@ func (c *Nodes) emit(n *Node, v any) {
 }
 
 // down handles a crash or stop. c is nil in single-node mode.
-func (c *Nodes) down(n *Node) {
+func (c *Nodes) crashed(n *Node) {
 	if c == nil {
 		return
 	}
 	for _, o := range c.observers {
-		if o.Down != nil {
-			o.Down(n)
+		if o.Crashed != nil {
+			o.Crashed(n)
 		}
 	}
 }

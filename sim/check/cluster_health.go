@@ -105,6 +105,30 @@ func (c *Nodes) Cause(since env.Instant, nodes ...*Node) Cause {
 	return c.causeExcept("", since, nodes...)
 }
 
+// DiskCause returns a fault that may have failed the node's writes since the given time, or "".
+func (n *Node) DiskCause(since env.Instant) Cause { return n.faultSince(since, DiskFault, DiskFull) }
+
+// DelayCause returns a fault that may have delayed the node's own work since the given time, or "".
+// Faults of the network and of other nodes do not count.
+func (n *Node) DelayCause(since env.Instant) Cause {
+	switch {
+	case n.pausedUntil > since:
+		return Paused
+	case !n.cluster.Prompt:
+		return Delays
+	}
+	return n.faultSince(since, DiskHung, HeldTask)
+}
+
+func (n *Node) faultSince(since env.Instant, causes ...Cause) Cause {
+	for _, f := range n.cluster.faults {
+		if f.node == n.name && f.until > since && slices.Contains(causes, f.cause) {
+			return f.cause
+		}
+	}
+	return ""
+}
+
 // Has reports whether any node has a fault with this cause, or is in its aftermath.
 func (c *Nodes) Has(cause Cause) bool {
 	return slices.ContainsFunc(c.faults, func(f *fault) bool {
@@ -262,6 +286,9 @@ func (n *Node) Follows(replica metastore.Store) {
 	n.appliedAt = n.World.Now()
 	replica.Watch(func() { n.appliedAt = n.World.Now() })
 }
+
+// Metadata returns the state of that replica.
+func (n *Node) Metadata() *metastore.State { return n.replica.State() }
 
 // followMembers checks that a member is marked dead only after 30 s of true time without an
 // acknowledged heartbeat (AVL-09, TOK-35).

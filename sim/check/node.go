@@ -271,7 +271,7 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 		p.crashCopies(n.now())
 	}
 	n.endGone()
-	n.cluster.down(n)
+	n.cluster.crashed(n)
 	n.endRetention(n.run-1, false)
 	// A crash before the next call to Listen must not be checked against this run's ticks.
 	n.ticks = tickShadow{}
@@ -296,7 +296,6 @@ func (n *Node) Stopped() {
 		p.crashCopies(n.now()) // a stop forgets leases too (REC-08)
 	}
 	n.endGone()
-	n.cluster.down(n)
 	n.endRetention(n.run-1, true)
 	// A crash before the next call to Listen must not be checked against this run's ticks.
 	n.ticks = tickShadow{}

@@ -46,7 +46,8 @@ type remoteCluster struct {
 	received map[int]*arrival      // by message
 	records  map[int][]*check.Copy // in the parent, by message
 	sources  map[dispatch.Address]*remoteSource
-	failedAt env.Instant // when a request or a batch last failed
+	// troubledAt is when a request of each node last failed or was refused.
+	troubledAt map[*check.Node]env.Instant
 }
 
 type remoteMessage struct {
@@ -86,6 +87,7 @@ func withRemoteChild(f *clusterRun) part {
 		received:   map[int]*arrival{},
 		records:    map[int][]*check.Copy{},
 		sources:    map[dispatch.Address]*remoteSource{},
+		troubledAt: map[*check.Node]env.Instant{},
 	}
 	if f.replicas == nil {
 		c.proxied, c.heldBytes = f.w.Chance(1, 2), pick[int64](f.w, 0, 0, 1)
@@ -111,27 +113,19 @@ func withRemoteChild(f *clusterRun) part {
 		if attached && len(link.Remote.Skips) > 1 {
 			c.rejecting = false
 		}
-		was, is := before.Placement(c.parent), after.Placement(c.parent)
-		parent, _ := before.Topic(c.parent)
-		if next, _ := after.Topic(c.parent); next.ID != parent.ID {
-			return // a node that has missed the purge still has the old partition and its lineage
-		}
-		for i := range int32(min(was.Len(), is.Len())) {
-			s := c.source(parent.ID, i)
-			if was.Of(i).Lineage != is.Of(i).Lineage {
-				s.takeoverAt = c.e.Now()
-				s.deposed[was.Of(i).Owner] = true
-			}
-			delete(s.deposed, is.Of(i).Owner)
-			s.lineages[is.Of(i).Owner] = is.Of(i).Lineage
+		parent, _ := after.Topic(c.parent)
+		for i, a := range after.Placement(c.parent).All() {
+			c.source(parent.ID, i).lineages[a.Owner] = a.Lineage
 		}
 	}
 	return part{
-		Observer: check.Observer{Event: c.seeWorker, Stored: stored, Committed: committed},
-		traffic:  c.administrate,
-		drain:    c.repairAll,
-		pending:  c.pending,
-		report:   c.report,
+		Observer: check.Observer{
+			Event: c.seeWorker, Stored: stored, Committed: committed, Crashed: c.crashed,
+		},
+		traffic: c.administrate,
+		drain:   c.repairAll,
+		pending: c.pending,
+		report:  c.report,
 	}
 }
 
@@ -147,7 +141,7 @@ func (c *remoteCluster) settings(n *node, e *env.Env) remote.Settings {
 		Connector:    remoteConn{far: c, from: n.check, env: e},
 		Event: func(v remote.Event) {
 			if _, failed := v.(remote.Reread); failed {
-				c.failedAt = c.w.Now()
+				c.batchFailed(n.check)
 			}
 		},
 	}
@@ -295,24 +289,12 @@ func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bo
 	}
 	a := c.received[id]
 	if a == nil {
-		a = &arrival{first: c.e.Now()}
+		a = &arrival{last: map[*check.Copy]shipment{}}
 		c.received[id] = a
 		c.check.Goal("INV-33 remote")
 		c.checkNotShipped(id)
 	}
-	a.count++
-	c.checkResent(id, from, responseLost)
-	if a.count > copies {
-		cause := c.duplicateCause(id, a.count-copies, from)
-		if !c.check.Excuse("duplicate in remote child", cause) {
-			c.fail("INV-33", "the remote cluster got message %d %d times, although its sender had no fault",
-				id, a.count)
-		}
-	}
-	if responseLost {
-		a.lost++
-	}
-	a.from = append(a.from, from)
+	c.checkRepeat(id, copies, from, responseLost)
 }
 
 // checkNotShipped checks that a message which has only now arrived was not said to be shipped.
@@ -348,9 +330,13 @@ func (c remoteConn) Prepare(q remote.Request) (do func() (remote.Response, error
 	return func() (remote.Response, error) {
 		c.env.Sleep(w.Duration(time.Millisecond, 40*time.Millisecond))
 		if c.far.stopping || !c.far.attached() || !percent(w, c.far.failures) {
-			return c.far.serve(c, q, false), nil
+			r := c.far.serve(c, q, false)
+			if q.Body != nil && (r.Status != 202 || c.far.trouble == remote.Edge) {
+				c.far.troubledAt[c.from] = w.Now()
+			}
+			return r, nil
 		}
-		c.far.failedAt = w.Now()
+		c.far.troubledAt[c.from] = w.Now()
 		if c.far.proxied && q.Body != nil && w.Chance(1, 2) {
 			return respond(202, "%s", pick(w, "<html>", "{}", `{"accepted":1001,"ids":["any"]}`)), nil
 		}

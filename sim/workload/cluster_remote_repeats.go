@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -13,23 +14,24 @@ import (
 	"narad/sim/check"
 )
 
-// This file checks the duplicates at a remote child (INV-33). Each needs a cause, and a cause only
-// makes a new worker start from a saved cursor. So whatever the faults:
+// This file checks the duplicates at a remote child (INV-33). Whatever the faults:
 //
-//   - no worker sends a record that a saved cursor of its lineage has passed, and
-//   - no worker sends a record again, unless the response was lost.
+//   - no worker sends a record that a saved cursor of its lineage has passed,
+//   - no worker sends a record again, unless the response was lost, and
+//   - a worker sends what another has sent only if that very shipment could not be remembered.
 
-// saveTime is how soon a healthy node saves a cursor: a second, and the time for two writes.
-const saveTime = 2 * time.Second
+const (
+	// saveTime is how soon a healthy node saves a cursor: a second, and the time for two writes.
+	saveTime = 2 * time.Second
+	// drainTime is how long a worker that is stopped may take to finish its batch.
+	drainTime = time.Second
+)
 
 // remoteSource is what has happened to one partition of the parent.
 type remoteSource struct {
-	cursor     int64             // the offset after the last batch that was reported as copied
-	takeoverAt env.Instant       // when it was last taken over
-	deposed    map[string]bool   // the nodes that lost it in a takeover and have not regained it
-	lineages   map[string]uint64 // in which each node last owned it
-	saved      map[cursorLine]int64
-	workers    map[*check.Node]*remoteWorker // the latest of each node
+	lineages map[string]uint64 // in which each node last owned it
+	saved    map[cursorLine]int64
+	workers  map[*check.Node]*remoteWorker // the latest of each node
 }
 
 // cursorLine identifies a cursor that never moves back once it is saved. A move carries it along,
@@ -41,28 +43,40 @@ type cursorLine struct {
 
 // remoteWorker is a fan-out worker that sends one partition to the remote cluster.
 type remoteWorker struct {
+	node        *check.Node
 	task        int64
 	line        cursorLine
-	from, below int64          // its latest batch
-	confirmed   map[int64]bool // the offsets for which it got a 202
+	from, below int64       // its latest batch
+	sendingAt   env.Instant // when that began
+	deposed     bool        // it has begun a batch although its node knew of another owner
+
+	confirmed   map[int64]bool        // the offsets for which it got a 202
+	passedAt    map[int64]env.Instant // when its cursor passed each offset
+	failedBelow int64                 // the end of the last batch that had a reason to fail
+	crashedAt   env.Instant           // or 0
+
 	// The cursor had reached unsaved at unsavedAt, which is 0 if no save is awaited.
 	unsaved   int64
 	unsavedAt env.Instant
 }
 
-// arrival records when the remote cluster stored a message.
+// shipment is one arrival of a record at the remote cluster.
+type shipment struct {
+	worker       *remoteWorker
+	at           env.Instant
+	responseLost bool
+}
+
+// arrival records how often the remote cluster has stored a message.
 type arrival struct {
-	count int
-	first env.Instant
-	lost  int // responses to it that were lost, each of which excuses one repeat
-	from  []*check.Node
+	count, excused int
+	last           map[*check.Copy]shipment // of each of its records
 }
 
 func (c *remoteCluster) source(id base.Incarnation, partition int32) *remoteSource {
 	at := dispatch.Address{Topic: c.parent, Incarnation: id, Partition: partition}
 	if c.sources[at] == nil {
 		c.sources[at] = &remoteSource{
-			deposed:  map[string]bool{},
 			lineages: map[string]uint64{},
 			saved:    map[cursorLine]int64{},
 			workers:  map[*check.Node]*remoteWorker{},
@@ -83,25 +97,39 @@ func (c *remoteCluster) seeWorker(n *check.Node, e any) {
 		}
 	case fanout.Copied:
 		if v.Child == remoteName {
-			s := c.source(v.Parent.Incarnation, v.Parent.Partition)
-			s.cursor = v.Below
-			if w := s.workers[n]; w.unsavedAt == 0 {
+			w := c.source(v.Parent.Incarnation, v.Parent.Partition).workers[n]
+			for offset := v.From; offset < v.Below; offset++ {
+				w.passedAt[offset] = c.w.Now()
+			}
+			if w.unsavedAt == 0 {
 				w.unsaved, w.unsavedAt = v.Below, c.w.Now()
 			}
 		}
 	}
 }
 
-// sending checks a batch against the saved cursor, and that the cursor is saved in time.
+// sending checks a batch against the owner and the saved cursor, and that the cursor is saved in
+// time.
 func (c *remoteCluster) sending(n *check.Node, v fanout.Sending) {
 	s := c.source(v.Parent.Incarnation, v.Parent.Partition)
 	w, task := s.workers[n], c.w.Current().ID()
 	if w == nil || w.task != task {
-		line := cursorLine{v.Epoch, s.lineages[n.Name()]}
-		w = &remoteWorker{task: task, line: line, confirmed: map[int64]bool{}}
+		w = &remoteWorker{
+			node: n, task: task, line: cursorLine{v.Epoch, s.lineages[n.Name()]},
+			confirmed: map[int64]bool{}, passedAt: map[int64]env.Instant{},
+		}
 		s.workers[n] = w
 	}
-	w.from, w.below = v.From, v.Below
+	w.from, w.below, w.sendingAt = v.From, v.Below, c.w.Now()
+
+	// The news may come while it reads a batch, but it reads no other.
+	if n.Metadata().Placement(c.parent).Of(v.Parent.Partition).Owner != n.Name() {
+		if w.deposed {
+			c.fail("INV-33", "%s keeps sending partition %d to the remote cluster, although it knows "+
+				"of another owner", n.Name(), v.Parent.Partition)
+		}
+		w.deposed = true
+	}
 
 	durable := c.durableCursor(n, v.Parent, w.line)
 	saved := max(s.saved[w.line], durable)
@@ -143,56 +171,92 @@ func (c *remoteCluster) durableCursor(n *check.Node, at dispatch.Address, line c
 	return 0
 }
 
-// checkResent checks that a message is a record of a batch in progress, and that the batch's worker
-// does not know the remote cluster to have that record.
-func (c *remoteCluster) checkResent(id int, sender *check.Node, responseLost bool) {
-	var worker *remoteWorker
-	var due []int64
+// batchFailed notes that the running worker's batch has failed. That counts only if the remote
+// cluster has failed a request meanwhile, or the batch has outlasted a drain.
+func (c *remoteCluster) batchFailed(n *check.Node) {
+	for _, s := range c.sources { // order-free: one worker matches
+		w := s.workers[n]
+		if w == nil || w.task != c.w.Current().ID() {
+			continue
+		}
+		slow := c.w.Now().Sub(w.sendingAt) >= drainTime*9/10 // by a clock that may run fast
+		if slow || c.troubledAt[n] >= w.sendingAt {
+			w.failedBelow = max(w.failedBelow, w.below)
+		}
+	}
+}
+
+// crashed notes the end of a node's workers.
+func (c *remoteCluster) crashed(n *check.Node) {
+	for _, s := range c.sources { // order-free: independent updates
+		if w := s.workers[n]; w != nil && w.crashedAt == 0 {
+			w.crashedAt = c.w.Now()
+		}
+	}
+}
+
+// checkRepeat checks an arrival of a message that has the given number of records in the parent. It
+// must be a record of a batch in progress, whose worker does not know the remote cluster to have
+// it. Each earlier shipment excuses at most one repeat.
+func (c *remoteCluster) checkRepeat(id, records int, sender *check.Node, responseLost bool) {
+	a := c.received[id]
+	var due []*check.Copy
 	for _, k := range c.records[id] {
 		w := c.source(k.Incarnation, k.Key.Partition).workers[sender]
-		if w != nil && w.from <= k.Offset && k.Offset < w.below && !w.confirmed[k.Offset] {
-			worker, due = w, append(due, k.Offset)
+		if w == nil || k.Offset < w.from || k.Offset >= w.below || w.confirmed[k.Offset] {
+			continue
 		}
+		earlier, found := a.last[k]
+		if found && c.check.Excuse("duplicate in remote child", c.repeatCause(earlier, k.Offset, w)) {
+			a.excused++
+		}
+		a.last[k] = shipment{w, c.w.Now(), responseLost}
+		due = append(due, k)
 	}
 	switch len(due) {
 	case 0:
 		c.fail("INV-33", "%s sent message %d to the remote cluster, although its worker had got a "+
 			"202 for it, or had not read it", sender.Name(), id)
 	case 1: // a request does not tell several records of one message apart
-		worker.confirmed[due[0]] = !responseLost
+		a.last[due[0]].worker.confirmed[due[0].Offset] = !responseLost
+	}
+
+	a.count++
+	if a.count > records+a.excused {
+		c.fail("INV-33", "the remote cluster got message %d %d times, although nothing kept %s from "+
+			"knowing of its last shipment", id, a.count, sender.Name())
 	}
 }
 
-// duplicateCause returns why a message may have been repeated that many times, this time by sender,
-// or "". A takeover counts only for the records of its partition. A move alone is no cause, because
-// it carries the cursors, and even with a failed batch it repeats nothing below them.
-func (c *remoteCluster) duplicateCause(id, repeats int, sender *check.Node) check.Cause {
-	a := c.received[id]
-	var promoted, deposed, aboveCursor bool
-	for _, k := range c.records[id] {
-		s := c.source(k.Incarnation, k.Key.Partition)
-		promoted = promoted || s.takeoverAt >= a.first
-		deposed = deposed || s.deposed[sender.Name()]
-		aboveCursor = aboveCursor || k.Offset >= s.cursor
-	}
-
-	// Another lane of the same batch may have failed before the message arrived.
-	const batchTime = time.Second
-	absence := c.check.Cause(a.first, sender)
-	switch cause := c.check.Cause(a.first, a.from...); {
-	case repeats <= a.lost:
+// repeatCause returns why the worker next may not know of an earlier shipment of the record at
+// offset, or "". A move or a graceful stop alone is no cause, because it keeps the cursor.
+func (c *remoteCluster) repeatCause(earlier shipment, offset int64, next *remoteWorker) check.Cause {
+	w := earlier.worker
+	passedAt, passed := w.passedAt[offset]
+	crashed := w.crashedAt != 0
+	switch {
+	case earlier.responseLost:
 		return "lost response"
-	case promoted:
+	case next == w:
+		return ""
+	case next.line.lineage > w.line.lineage:
 		return "parent copy promoted"
-	case deposed && (absence == check.Down || absence == check.Paused):
-		// It resumes from its own cursor, and finishes that batch after it learns of the takeover.
+	case next.line.lineage < w.line.lineage:
 		return "former owner returned after a promotion"
-	case cause != check.Move && cause != check.Membership:
-		return cause
-	case aboveCursor && c.failedAt >= a.first.Add(-batchTime):
-		return "a move interrupted a failed batch"
-	case !c.check.Prompt:
-		return check.Delays
+
+	// Only the worker's memory had the records that were sent beyond its cursor.
+	case !passed && offset < w.failedBelow && c.check.Cause(earlier.at, w.node, next.node) != "":
+		return "worker stopped after a failed batch"
+	case !passed && crashed:
+		return "crash during a batch"
+	case !passed:
+		return ""
+
+	// The cursor had passed the record, but was not saved.
+	case crashed && w.crashedAt.Sub(passedAt) < saveTime:
+		return "crash before the cursor was saved"
+	case crashed:
+		return cmp.Or(w.node.DiskCause(passedAt), w.node.DelayCause(passedAt))
 	}
-	return ""
+	return w.node.DiskCause(passedAt)
 }
