@@ -78,7 +78,7 @@ func (s *Store) startInstance() (*instance, error) {
 	if in.files, err = openFiles(found, s.config, snaps); err != nil {
 		return nil, err
 	}
-	in.files.logs.onFail, in.files.logs.standIn = in.logFailed, in.standIn
+	in.files.logs.onFail, in.files.logs.installed = in.logFailed, in.installed
 	in.files.logs.grown = make(chan struct{}, 1)
 
 	in.fsm = &fsm{

@@ -36,8 +36,8 @@ type logStore struct {
 
 	elections knownElections
 	snapshots *snapshotStore // for the term of an entry that precedes the log
-	// standIn may supply an entry that is missing. It is nil until there is an instance.
-	standIn func(index uint64, l *hraft.Log) bool
+	// installed returns the end of Raft's snapshot. It is nil until there is an instance.
+	installed func() entryID
 
 	appended atomic.Int64  // bytes since trimLog last measured the log
 	grown    chan struct{} // wakes trimLog; may be nil
@@ -124,10 +124,6 @@ func (s *logStore) GetLog(index uint64, l *hraft.Log) error {
 		return nil
 	}
 
-	if errors.Is(err, hraft.ErrLogNotFound) && s.standIn != nil && s.standIn(index, l) {
-		return nil
-	}
-
 	// A compacted entry is routinely missing. An entry that Raft is about to apply must exist.
 	if errors.Is(err, hraft.ErrLogNotFound) && !calledBy(raftProcessLogs) {
 		return err
@@ -154,6 +150,9 @@ func (s *logStore) StoreLog(l *hraft.Log) error { return s.StoreLogs([]*hraft.Lo
 
 // StoreLogs appends entries atomically.
 func (s *logStore) StoreLogs(entries []*hraft.Log) error {
+	if err := s.dropStalePrefix(entries[0].Index); err != nil {
+		return err
+	}
 	size := 0
 	defer func() { s.noteGrowth(size) }()
 

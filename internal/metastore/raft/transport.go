@@ -96,6 +96,11 @@ func (in *instance) newTransport() *trackingTransport {
 // run observes incoming RPCs and passes them to Raft, until the instance shuts down.
 func (t *trackingTransport) run() {
 	defer close(t.finished)
+	select {
+	case <-t.instance.joined: // note needs Raft, which may fail to start
+	case <-t.instance.closing:
+		return
+	}
 	for {
 		select {
 		case rpc := <-t.transport.Consumer():
@@ -120,6 +125,7 @@ func (t *trackingTransport) note(a *hraft.AppendEntriesRequest) {
 	})
 	// hashicorp/raft would commit up to the end of its own log, which this RPC does not vouch for.
 	a.LeaderCommitIndex = committedBy(a)
+	t.instance.matchSnapshot(a)
 }
 
 // committedBy returns the last committed entry that a follower holds after accepting a.

@@ -17,7 +17,6 @@ const (
 	raftShutdownField  = "ShutdownCh"     // of deferError, which futures embed
 	raftProcessLogs    = "processLogs"    // panics if it cannot read a committed entry
 	raftSetCurrentTerm = "setCurrentTerm" // panics if it cannot persist the term
-	raftAppendEntries  = "appendEntries"  // looks for the previous entry only in the log
 )
 
 // await returns f's error, or hraft.ErrRaftShutdown if the instance shuts down first, in which case
@@ -49,23 +48,41 @@ func exitIfCalledBy(method string) {
 	}
 }
 
-// standIn sets l to a stand-in for the last entry of Raft's snapshot, if that is the one whose term
-// a follower is looking for.
+// installed returns the last entry of Raft's snapshot, or zero. The newest one on disk may have
+// failed to install.
+func (in *instance) installed() entryID {
+	<-in.joined // Raft may append before NewRaft has returned
+	number := in.stats()
+	return entryID{number("last_snapshot_index"), number("last_snapshot_term")}
+}
+
+// matchSnapshot spares an RPC the check of its previous entry, if the snapshot ends with that one.
 //
-// A follower that has installed a snapshot does not have that entry. Once it has any later one,
-// hashicorp/raft rejects an RPC that starts right after the snapshot, as a repeated one does. The
-// leader then sends the snapshot again, and the same RPC, for ever.
-func (in *instance) standIn(index uint64, l *hraft.Log) bool {
-	if !calledBy(raftAppendEntries) || calledBy(raftProcessLogs) {
-		return false
+// hashicorp/raft looks for it in the log, unless the snapshot is ahead of the whole log. After an
+// installation the entry there is missing or stale, so it rejects the RPC, and the leader sends the
+// snapshot again for ever. This is safe only together with dropStalePrefix.
+func (in *instance) matchSnapshot(a *hraft.AppendEntriesRequest) {
+	if a.PrevLogEntry != 0 && in.installed() == (entryID{a.PrevLogEntry, a.PrevLogTerm}) {
+		a.PrevLogEntry, a.PrevLogTerm = 0, 0
 	}
-	<-in.joined
-	number := in.stats() // a snapshot on disk may have failed to install
-	if number("last_snapshot_index") != index {
-		return false
+}
+
+// dropStalePrefix deletes the entries before next, if next follows a snapshot that they do not lead
+// up to, as Raft's InstallSnapshot requires. hashicorp/raft keeps them although they may never have
+// been committed, and as leader it would send them to a new node, which would apply them.
+func (s *logStore) dropStalePrefix(next uint64) error {
+	if s.installed == nil {
+		return nil
 	}
-	*l = hraft.Log{Index: index, Term: number("last_snapshot_term")}
-	return true
+	end := s.installed()
+	if end.Index == 0 || next != end.Index+1 {
+		return nil
+	}
+	var l hraft.Log
+	if s.GetLog(end.Index, &l) == nil && l.Term == end.Term {
+		return nil
+	}
+	return s.DeleteRange(0, end.Index)
 }
 
 // calledBy reports whether the given hraft.Raft method is among the innermost stack frames.

@@ -31,8 +31,6 @@ func TestWorkaroundsMatchRaftVersion(t *testing.T) {
 		require.Contains(t, body, "panic(", "Raft.%s no longer panics", method)
 	}
 
-	require.Contains(t, source, "\nfunc (r *Raft) "+raftAppendEntries+"(")
-
 	r := open(t, t.TempDir(), Config{}).current().raft
 	future := reflect.ValueOf(r.Barrier(enqueueTimeout)).Elem()
 	field := future.FieldByName(raftShutdownField)
@@ -86,6 +84,99 @@ func TestFollowerAcceptsEntriesRightAfterItsSnapshot(t *testing.T) {
 		require.False(t, accepts(index, term), "it has not installed that snapshot")
 		require.True(t, accepts(last.Index, last.Term, &next))
 	})
+}
+
+// extendLog appends entries that change nothing, up to the given index.
+func extendLog(t *testing.T, leader *instance, index uint64) {
+	for leader.raft.LastIndex() < index {
+		require.NoError(t, leader.raft.Barrier(time.Second).Error())
+	}
+}
+
+// staleFrom ends hashicorp/raft's first batch. A batch that reached a gap would not be sent.
+const staleFrom = 64
+
+// deposeWithStaleEntries isolates node 0 with uncommitted entries from staleFrom through staleTo,
+// of which the first creates a topic. It returns the new leader, whose log starts at snapshot.
+func deposeWithStaleEntries(t *testing.T, c *cluster, staleTo, snapshot uint64) (leader int) {
+	var cut atomic.Bool
+	c.tune = func(i int, cfg *Config) {
+		switch i {
+		case 0:
+			cfg.failLog = func() error { // the link fails while the leader writes the entry
+				if cut.Swap(false) {
+					c.isolate(0)
+				}
+				return nil
+			}
+		case 1, 2:
+			cfg.TrailingLogs = 1
+		}
+	}
+	c.start(0, 1, 2)
+	c.agree()
+	require.Equal(t, 0, c.leader())
+	deposed := c.store(0).current()
+	extendLog(t, deposed, staleFrom-1)
+	time.Sleep(time.Second)
+	cut.Store(true)
+	go c.try(0, "uncommitted")
+	time.Sleep(20 * time.Millisecond)
+	for range staleTo - staleFrom {
+		deposed.raft.Barrier(time.Second)
+	}
+	time.Sleep(40 * time.Second)
+	require.Equal(t, staleTo, deposed.raft.LastIndex())
+
+	c.reset()
+	leader = c.leader()
+	successor := c.store(leader).current()
+	extendLog(t, successor, snapshot)
+	require.NoError(t, successor.raft.Snapshot().Error())
+	require.Equal(t, snapshot, successor.installed().Index)
+	return leader
+}
+
+// A node that is sent a snapshot in place of its uncommitted entries makes up a quorum again, and
+// does not pass those entries on when it leads.
+func TestSnapshotReplacesStaleEntries(t *testing.T) {
+	const snapshot = staleFrom + 3
+	for name, staleTo := range map[string]uint64{
+		"before its end": staleFrom, "up to its end": snapshot, "beyond its end": snapshot + 3,
+	} {
+		t.Run(name, func(t *testing.T) {
+			withMachines(t, func(t *testing.T, c *cluster) {
+				leader := deposeWithStaleEntries(t, c, staleTo, snapshot)
+				third := 3 - leader
+				c.crash(third)
+				c.heal()
+				c.delay = 20 * time.Millisecond // so that time passes if the snapshot is sent for ever
+				time.Sleep(5 * time.Second)
+				created := make(chan error, 1)
+				go func() { created <- c.try(leader, "a") }()
+				select {
+				case err := <-created:
+					require.NoError(t, err)
+				case <-time.After(15 * time.Second):
+					require.FailNow(t, "two of three nodes commit nothing")
+				}
+				c.delay = time.Millisecond
+				c.start(third)
+				c.agree("a")
+
+				returned := c.store(0).current()
+				self, _ := returned.configuration().find(returned.id)
+				r := c.store(c.leader()).current().raft
+				require.NoError(t, r.LeadershipTransferToServer(self.ID, self.Address).Error())
+				time.Sleep(3 * time.Second)
+				require.Equal(t, 0, c.leader())
+				c.start(3)
+				time.Sleep(10 * time.Second)
+				require.Equal(t, []string{"a"}, c.store(3).State().TopicNames())
+				c.agree("a")
+			})
+		})
+	}
 }
 
 // At shutdown hashicorp/raft drops committed entries that are still waiting for the replica. Their
