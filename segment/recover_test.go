@@ -620,6 +620,28 @@ func TestFrameOverlapsTheNextSegment(t *testing.T) {
 	requireRead(t, l, 1, rec(1, 10))
 }
 
+// Nor does the search for the end of a corruption accept such a frame.
+func TestSearchStaysWithinItsSegment(t *testing.T) {
+	b := frames(10, 0, 1)
+	b[0] ^= 1
+	s := scanner{file: bytes.NewReader(b), size: int64(len(b)), limit: 1, sums: true}
+	_, found, err := s.search(0, 0)
+	require.NoError(t, err)
+	require.False(t, found)
+}
+
+// One write can hold several frames, and tear in two of them. Only a last frame is taken for rot.
+func TestOnlyTheLastFrameIsRotten(t *testing.T) {
+	b := frames(10, 0, 1)
+	size := int64(len(b) / 2)
+	b[size-1] ^= 1
+	for end, want := range map[int64]int64{size: 1, size + 5: 0} {
+		lost, err := Rotten(bytes.NewReader(b), 0, 0, end)
+		require.NoError(t, err)
+		require.Equal(t, want, lost)
+	}
+}
+
 // Bounds that lag do not make Open scan a sealed segment. It reads its last frame, through the
 // index, and only if the newest segment has none.
 func TestOpenScansNoSealedSegment(t *testing.T) {

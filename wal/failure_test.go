@@ -326,6 +326,15 @@ func TestReadsAfterFailure(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
+// A reader that is still opening its segment when Close begins does not make the log fail.
+func TestClosingLogDoesNotLatch(t *testing.T) {
+	l := newRig(t).open(Options{})
+	seg := l.tail.seg
+	require.NoError(t, l.Close())
+	require.ErrorAs(t, l.missing(seg), new(*CorruptError))
+	require.NoError(t, l.err)
+}
+
 // A failure to create a segment fails only the appends in progress, whose sequence numbers are
 // reused.
 func TestFailedCreateDoesNotLatch(t *testing.T) {
@@ -722,6 +731,21 @@ func TestLargeBatchIsRewritten(t *testing.T) {
 		require.Equal(t, 3, len(got))
 		d = d.Durable()
 	}
+}
+
+// The checkpoint is in an earlier segment, so the size of the last one may be unsynced, even if it
+// holds only a hole.
+func TestSizeOfAHoleIsRewritten(t *testing.T) {
+	last := segmentOf(2, "b")
+	last[record.WALHeaderSize] ^= 1
+	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "a"), segmentName(2): last})
+	resized := false
+	r.setHook(func(o op) (int, error) {
+		resized = resized || o.kind == "truncate" && o.name == segmentName(2)
+		return 0, nil
+	})
+	require.NoError(t, r.open(Options{End: 3}).Close())
+	require.True(t, resized)
 }
 
 // INV-02; seed 29959: pages that a failed sync left only in memory can be evicted between

@@ -2,7 +2,9 @@ package wal
 
 import (
 	"io/fs"
+	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -227,6 +229,36 @@ func TestGroupsMerge(t *testing.T) {
 		limit := time.Millisecond + time.Duration(writers)*time.Microsecond
 		require.LessOrEqual(t, took[len(took)/2], limit, "the wait ends when the last writer is back")
 	}
+}
+
+// A writer of an earlier batch has yet to run. A second relay would share the state of the first.
+func TestOneRelayAtATime(t *testing.T) {
+	r := newRig(t)
+	l := r.open(Options{})
+	defer l.Close()
+	slow := r.env.NewWaiter()
+	l.relay.Add(slow)
+	l.relay.Start(&l.wake, env.Forever)
+
+	// A second writer arrives during the first one's write, so its batch calls for a relay.
+	second := r.env.NewGroup()
+	defer second.Wait()
+	defer slow.Park()
+	var once sync.Once
+	r.setHook(func(op) (int, error) {
+		once.Do(func() {
+			second.Go("writer", func() { _, _ = l.Append([]byte("b")) })
+			for staged := false; !staged; runtime.Gosched() {
+				l.mu.Lock()
+				staged, l.groupWait.allBack = l.open.writers.count > 0, true
+				l.mu.Unlock()
+			}
+		})
+		return 0, nil
+	})
+	_, err := l.Append([]byte("a"))
+	require.NoError(t, err)
+	require.True(t, l.relay.UnderWay())
 }
 
 // With more writers than a batch holds, the queue fills and empties again and again. Every append
