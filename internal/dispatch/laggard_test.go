@@ -194,3 +194,19 @@ func TestLaggardIsSparedAfterAFailedSpill(t *testing.T) {
 		require.GreaterOrEqual(t, spills[1].Sub(spills[0]), lagSpillRetry)
 	})
 }
+
+// A spill helps only while the look-ahead is full, and only a destination with nothing to reread.
+func TestWhoIsHeldBack(t *testing.T) {
+	d, now := &Dispatcher{opts: Options{Window: 1}}, env.Instant(heldBackFor)
+	laggard := &sendQueue{dest: &target{reach: Remote}, inFlight: 1, skipped: []uint64{1}}
+	laggard.push(pending{})
+	other := &sendQueue{lag: lag{unreadBelow: lookAhead + 1}}
+	d.all = []*sendQueue{laggard, other}
+	for seq := range uint64(lookAhead) {
+		require.False(t, d.holdsBackOthers(laggard, now))
+		d.window.add(seq)
+	}
+	require.True(t, d.holdsBackOthers(laggard, now))
+	other.skip(2)
+	require.False(t, d.holdsBackOthers(laggard, now))
+}

@@ -145,3 +145,17 @@ func TestLongRunOfSkippedRecords(t *testing.T) {
 		require.Equal(t, commitRecords, slices.Max(d.batches))
 	})
 }
+
+// The oldest record is reread first, since it holds back the checkpoint. Its queue may lose its
+// room during that read.
+func TestRereadNeedsRoom(t *testing.T) {
+	newer := &sendQueue{dest: &target{at: to(0)}, skipped: []uint64{5}}
+	older := &sendQueue{dest: &target{at: to(1)}, skipped: []uint64{3}}
+	d := New(Options{Env: env.OS(), Bytes: 1 << 20})
+	d.all, d.behind = []*sendQueue{newer, older}, 2
+	seq, _ := d.nextSkipped()
+	require.EqualValues(t, 3, seq)
+	older.failing = true
+	require.True(t, d.readmit(seq, to(1).produce()))
+	require.Zero(t, older.size())
+}

@@ -463,3 +463,33 @@ func TestRerouteFromAPartitionWithoutADestination(t *testing.T) {
 		require.Equal(t, []string{"a"}, p[1].payloads())
 	})
 }
+
+// withOverdueCall runs a scenario in which a commit to partition 0 has had no response for long.
+func withOverdueCall(t *testing.T, scenario func(r *rig, silent *target, o *outage)) {
+	withRig(t, func(r *rig) {
+		r.partitions = 2
+		silent := r.target(to(0))
+		silent.reach, silent.takes = Remote, time.Minute
+		r.send(to(0), "a")
+		r.env.Sleep(RerouteAfter + probeEvery/2)
+		silent.takes = 0
+		scenario(r, silent, r.d.outages[to(0)])
+	})
+}
+
+// An empty commit needs no disk, so only its failure says anything while a real one hangs.
+func TestProbesDuringAnOverdueCall(t *testing.T) {
+	withOverdueCall(t, func(r *rig, silent *target, o *outage) {
+		require.NoError(t, r.d.commitAt(silent, &commitBatch{})) // as a spill log probes
+		require.False(t, o.onProbation())
+		silent.failing = errBroken
+		r.env.Sleep(probeEvery)
+		require.ErrorIs(t, o.why, errBroken)
+	})
+}
+
+// A topic that has left service has no outages. A new queue would call the same silent partition.
+func TestCallWithoutAnOutageIsNotOvertaken(t *testing.T) {
+	d := &Dispatcher{}
+	require.False(t, d.mayOvertake(&sendQueue{dest: &target{at: to(0)}, callee: &target{at: to(1)}}))
+}

@@ -17,6 +17,7 @@ import (
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/wal"
 )
 
 // ORD-02: the destination is much faster than the spill log and messages keep arriving, so a commit
@@ -261,6 +262,36 @@ func TestUndecodableSpilledRecordIsKept(t *testing.T) {
 		d.failing = nil
 		r.env.Sleep(time.Minute)
 		require.Len(t, r.d.SpillLogs(), 1)
+	})
+}
+
+// After a crash the WAL offers records again, and the spill log must know which ones it has. It
+// looks past the segments that are compacted meanwhile, but not past a record that it cannot parse.
+func TestSpilledOriginsAreLoaded(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.d.Stop()
+		first := r.log.Next()
+		r.sendMany(to(0), "x", 10)
+		dir, err := r.env.FS().OpenRoot("spill", true)
+		require.NoError(t, err)
+		log, err := wal.Open(r.env, dir, wal.Options{SegmentBytes: 4096})
+		require.NoError(t, err)
+		defer log.Close()
+		start, large := log.Next(), to(0).produce()
+		large.Payload = make([]byte, 3000)
+		for i := range uint64(3) {
+			_, err = log.Append(record.AppendSpilled(nil, r.log.Origin(first+i), large))
+			require.NoError(t, err)
+		}
+		require.NoError(t, log.SetCheckpoint(log.Next()-1))
+		r.env.Sleep(time.Minute)
+
+		p := &spillLog{d: r.d}
+		require.NoError(t, p.loadOrigins(log, start))
+		require.Equal(t, map[record.Origin]struct{}{r.log.Origin(first + 2): {}}, p.spilled)
+		_, err = log.Append([]byte("a newer format"))
+		require.NoError(t, err)
+		require.ErrorIs(t, p.loadOrigins(log, start), record.ErrFormat)
 	})
 }
 
