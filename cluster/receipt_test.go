@@ -73,6 +73,31 @@ func TestReceiptsAndCountsReachEveryOwner(t *testing.T) {
 	})
 }
 
+// The deletion waits for a partition that is being opened, and the count waits for the deletion.
+func TestCountMeetsADeletion(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 1}, func(c *simcluster.Cluster) {
+		m := c.Members[0]
+		m.Create(engine.TopicSpec{Name: "t", Partitions: 2, DurableLeases: true})
+		m.Machine.Hold = func(point string) time.Duration {
+			if point == "engine: consumer state read, lease table not stored" {
+				return 5 * time.Second
+			}
+			return 0
+		}
+		m.Produce("t", 1, "x")
+		m.Go(func(n *node.Node) {
+			_, _ = n.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(1), Wait: time.Second})
+		})
+		c.Sleep(time.Second)
+		m.Go(func(n *node.Node) { _ = n.DeleteTopic("t") })
+		c.Sleep(time.Second)
+		m.Do(func(n *node.Node) {
+			_, err := n.Count("t")
+			require.ErrorIs(t, err, engine.ErrTopicNotFound)
+		})
+	})
+}
+
 // C3: only a request that seems stale waits for the metastore, and a plain extension needs no
 // setting that a node could have missed.
 func TestValidRequestsDoNotCatchUp(t *testing.T) {

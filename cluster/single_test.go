@@ -56,6 +56,9 @@ func TestSingleNodeAnswersForItself(t *testing.T) {
 	require.Equal(t, engine.Counts{NotVisible: 1}, counts)
 	del := private.ReceiptAction{Receipt: ds[0].Durable.Receipt, Delete: true}
 	require.Equal(t, []error{nil}, n.ApplyReceipts("d", []private.ReceiptAction{del}))
+	_, err = n.PurgeTopic("d") // between the check of a receipt and its use
+	require.NoError(t, err)
+	require.ErrorIs(t, cluster.ApplyReceipt(n, "d", del), engine.ErrTopicChanged)
 	_, err = n.SetDeliveryPaused("d", true)
 	require.NoError(t, err)
 

@@ -61,6 +61,20 @@ func TestTokensEndWithTheirSession(t *testing.T) {
 	})
 }
 
+// The peer is still there, and registers again only once a new session has started.
+func TestTokensOutlastTheOwnersOwnSession(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.park(s.a1)
+		s.b1.Do(func(*node.Node) {
+			for _, session := range s.dialled[s.b1] {
+				session.Close()
+			}
+		})
+		s.Sleep(10 * hop)
+		s.Zero(atOwner(s.b1, waitqueue.TokenLeft))
+	})
+}
+
 // TOK-06, TOK-33, TOK-22: a token is enough to make the owner load a closed partition's state.
 func TestOwnerReturnsWithABacklog(t *testing.T) {
 	run(t, 2, func(s *stage) {
@@ -285,6 +299,31 @@ func TestOnlyOwnerReportsItsRefusal(t *testing.T) {
 		s.b1.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: isLog})
 		s.b1.AwaitReady()
 		s.ask(s.b1, 0, 1).fails(engine.ErrRefused)
+	})
+}
+
+// CON-18: the engine refuses the only partition that it knows of, but the topic has grown.
+func TestRefusingNodeAsksTheOtherOwners(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(0, 1)
+		s.a2.Create(engine.TopicSpec{Name: "other", Partitions: 4})
+		s.b1.Stop()
+		s.b1.Start()
+		isLog := func(path string) bool { return strings.Contains(path, "t/p00000/0") }
+		s.b1.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: isLog})
+		s.b1.AwaitReady()
+		s.b1.Machine.Hold = func(point string) time.Duration {
+			if point == "engine: topic retired, directory in place" {
+				return time.Minute
+			}
+			return 0
+		}
+		s.a2.Go(func(n *node.Node) { _ = n.DeleteTopic("other") })
+		s.Sleep(time.Second)
+		s.a2.Go(func(n *node.Node) { _, _ = n.AlterTopic("t", engine.TopicPatch{Partitions: new(2)}) })
+		s.Sleep(time.Second)
+		s.store(1, 1)
+		s.ask(s.b1, 0, 1).gets(1)
 	})
 }
 

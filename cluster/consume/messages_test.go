@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/base"
 	"narad/internal/private"
 	"narad/internal/transport/wire"
 )
@@ -53,4 +54,14 @@ func TestTrackedMessageWithoutAnIDKeepsItsAttributes(t *testing.T) {
 	reply, err := toWire([]*engine.Delivery{sent}, nil)
 	require.NoError(t, err)
 	require.Equal(t, sent.Headers, fromWire("t", "owner", reply.(*wire.Deliveries).Items)[0].Headers)
+}
+
+// CON-06 is about the topic that a consumer has found ownerless, not about its successor.
+func TestOnlyItsOwnTopicEndsAnOwnerlessWait(t *testing.T) {
+	for incarnation, waiting := range map[base.Incarnation]int{"old": 0, "new": 1} {
+		l := topicWaiters{route: &route{incarnation: "old"}}
+		l.add(&waiter{local: new(private.ConsumeRequest)}, false, 0)
+		l.setRoute(&route{incarnation: incarnation, local: true})
+		require.Equal(t, waiting, l.waiters.Len())
+	}
 }

@@ -33,6 +33,22 @@ type stage struct {
 	*require.Assertions
 	b1, b2, a1, a2 *member
 	calls          map[wire.Op]int // completed calls, across all nodes
+	dialled        map[*member][]env.Session
+}
+
+// dialLog records a member's outbound sessions.
+type dialLog struct {
+	env.Net
+	s *stage
+	m *member
+}
+
+func (d dialLog) Dial(node, addr string, until env.Instant) (env.Session, error) {
+	session, err := d.Net.Dial(node, addr, until)
+	if err == nil {
+		d.s.dialled[d.m] = append(d.s.dialled[d.m], session)
+	}
+	return session, err
 }
 
 func run(t *testing.T, partitions int, scenario func(s *stage)) {
@@ -40,8 +56,11 @@ func run(t *testing.T, partitions int, scenario func(s *stage)) {
 }
 
 func runOn(t *testing.T, spec engine.TopicSpec, scenario func(s *stage)) {
-	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
-		s := &stage{Cluster: c, Assertions: require.New(t), calls: map[wire.Op]int{}}
+	s := &stage{Assertions: require.New(t), calls: map[wire.Op]int{}}
+	s.dialled = map[*member][]env.Session{}
+	options := func(m *member, o *node.Options) { o.Net = dialLog{o.Net, s, m} }
+	simcluster.Run(t, simcluster.Config{Nodes: 4, Options: options}, func(c *simcluster.Cluster) {
+		s.Cluster = c
 		spec.Name, spec.Visibility = "t", time.Hour
 		c.Members[0].Create(spec)
 		s.b1, s.b2 = c.Owner("t", 0), c.Owner("t", int32(spec.Partitions-1))

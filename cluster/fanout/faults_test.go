@@ -17,6 +17,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/topicdir"
 	"narad/internal/transport/wire"
+	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
@@ -339,6 +340,19 @@ func TestDueRecordWaitsForItsLog(t *testing.T) {
 		f.at.Machine.ClearFaults()
 		f.Sleep(5 * time.Second)
 		f.requireChild(want)
+	})
+}
+
+// A topic is deleted between the two uses of its log in one copy.
+func TestCopyFailsOnceItsLogHasGone(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.must(endings["delete"])
+		r := segment.Record{Fields: (&segment.Attributes{ID: "a"}).Append(nil)}
+		f.at.Do(func(n *node.Node) {
+			inParent, inChild := fanout.FindDuplicates(n.Fanout, f.firstAddress(), r)
+			require.Error(t, inParent)
+			require.Error(t, inChild)
+		})
 	})
 }
 

@@ -5,8 +5,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/private"
+	"narad/internal/topicdir"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/segment"
@@ -41,4 +44,29 @@ func TestRecordIsTheSameWithoutItsFields(t *testing.T) {
 	tracked.Fields = (&segment.Attributes{ID: "a"}).Append(nil)
 	require.True(t, sameContent(&plain, &tracked))
 	require.True(t, sameContent(&tracked, &plain))
+}
+
+// The partition has been taken over at offset 0. A restored log still matches its cursor file, but
+// the file of a promoted copy counts records that the copy never had.
+func TestSavedCursorAfterATakeover(t *testing.T) {
+	store, topic := metastoretest.NewStore(), metastoretest.Topic("t", 1)
+	put := func(volume string) {
+		require.NoError(t, store.Propose(func(*metastore.State) (metastore.Change, error) {
+			m := metastore.Member{ID: "a", Volume: volume, Level: metastore.Level}
+			return metastore.PutMember(m), nil
+		}))
+	}
+	put("old")
+	require.NoError(t, store.Create(topic))
+	put("new")
+	for copied, want := range map[bool]int64{false: 5, true: 0} {
+		d := feed{
+			fanout: &Fanout{opts: Options{Settings: Settings{Event: func(Event) {}}}},
+			at:     dispatch.Address{Topic: "t", Incarnation: topic.ID},
+			before: store.State(), assignment: metastore.Assignment{Copied: copied},
+			found: &topicdir.Cursors{Cursors: []topicdir.Cursor{{Next: 5}}},
+		}
+		c := d.firstCursor(store.State(), metastore.Link{}, private.PartitionView{HighWatermark: 9})
+		require.Equal(t, want, c.Next)
+	}
 }

@@ -11,9 +11,11 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/env/vfs"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/private"
+	"narad/internal/topicdir"
 	"narad/sim/simcluster"
 )
 
@@ -180,6 +182,74 @@ func TestFeedOutlastsAFailedHandover(t *testing.T) {
 		require.Equal(t, term, f.viewOn(owner).Term)
 		f.produce(0, 1)
 		f.Await("the copy", time.Minute, func() bool { return len(far.offsets) == 1 })
+	})
+}
+
+// A worker sends nothing while its log has no status, and resumes unprompted.
+func TestWorkerWaitsForTheStatusOfItsLog(t *testing.T) {
+	far := &farChild{answersIn: 100 * time.Millisecond}
+	far.run(t, 1, func(f *rig, owner *simcluster.Member) {
+		f.produce(0, 20)
+		f.Await("a request", time.Second, func() bool { return far.calls > 0 })
+		restore, calls := fanout.Depose(owner.Node.Fanout, f.firstAddress()), far.calls
+		f.Sleep(5 * time.Second)
+		require.Equal(t, calls, far.calls)
+		restore()
+		f.Await("the rest", time.Minute, func() bool { return far.calls == 20 })
+	})
+}
+
+// A link's first cursor depends on the status. A successful save must not end the retries.
+func TestNewLinkWaitsForTheStatusOfItsLog(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.createChild(1, 0)
+		f.Sleep(100 * time.Millisecond)
+		f.produce(0, 1)
+		f.awaitLevel() // the cursor is not saved yet
+		restore := fanout.Depose(f.at.Node.Fanout, f.firstAddress())
+		f.must(func(n *node.Node) error {
+			_, err := n.Fanout.Create(f.parent, engine.TopicSpec{Name: "second", Partitions: 1}, 0)
+			return err
+		})
+		requireCursors := func(want int) {
+			f.Sleep(5 * time.Second)
+			f.inParent(func(dir vfs.Dir) error {
+				file, err := topicdir.ReadCursors(dir)
+				require.Len(t, file.Cursors, want)
+				return err
+			})
+		}
+		requireCursors(1)
+		restore()
+		requireCursors(2)
+	})
+}
+
+// The store shows the end of an epoch before its watchers hear of it. The next feed may already
+// have the cursors, so this one sends no more, and starts no link.
+func TestFeedEndsAheadOfTheWatchers(t *testing.T) {
+	far := &farChild{answersIn: 100 * time.Millisecond}
+	far.run(t, 1, func(f *rig, owner *simcluster.Member) {
+		var second metastore.ParentLink
+		f.at.Do(func(n *node.Node) { second = n.Fanout.NewTie(f.parent, "second", 0) })
+		second.Remote = &metastore.RemoteLink{Name: "far", Topic: "u", Lanes: 1}
+		f.produce(0, 20)
+		f.Await("a request", time.Second, func() bool { return far.calls > 0 })
+
+		state := f.Quorum.State()
+		at := metastore.PartitionEpoch{Topic: "parent", Incarnation: f.parent.ID, Epoch: 1}
+		for _, c := range []metastore.Change{
+			metastore.SetTarget(at, f.at.ID), metastore.CancelMove(at), metastore.AttachRemote(second),
+		} {
+			var err error
+			state, err = state.Apply(c)
+			require.NoError(t, err)
+		}
+		calls, sinks := far.calls, far.sinks
+		fanout.UseStore(owner.Node.Fanout, &laggingStore{Replicated: owner.Node.Store(), old: state})
+		f.Sleep(5 * time.Second)
+		require.Equal(t, calls, far.calls)
+		require.Equal(t, sinks, far.sinks)
 	})
 }
 

@@ -24,6 +24,7 @@ import (
 type farChild struct {
 	answersIn time.Duration
 	refusal   error
+	sinks     int
 	calls     int
 	offsets   []int64
 	fields    []segment.Fields
@@ -60,6 +61,7 @@ func (c *farChild) run(t *testing.T, replicas int, scenario func(*rig, *simclust
 		e := o.Engine.Env
 		o.Fanout.BatchRecords = 1 // so that a backlog builds up
 		o.Fanout.Remote = func(dispatch.Address, metastore.Link) fanout.Sink {
+			c.sinks++
 			return farSink{c, e, e.NewEvent()}
 		}
 	}}

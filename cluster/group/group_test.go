@@ -3,6 +3,8 @@ package group
 import (
 	"bytes"
 	"errors"
+	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
 
 	"narad/env"
 	"narad/env/vfs"
@@ -965,6 +968,27 @@ func TestFollowerASecondBehindIsNotCurrent(t *testing.T) {
 	})
 }
 
+// The follower is one entry behind, but the leader has dropped that entry.
+func TestFollowerThatNeedsASnapshotIsNotCurrent(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		leader, id := r.leader(0), m.node.ID(0)
+		r.w.Net().Partition(leader.Name(), m.Name())
+		r.commit(1)
+		leader.inspect(func(v *replica) {
+			v.g.syncAt = 0
+			require.NoError(t, v.g.sync())
+			v.raw.ReportUnreachable(id)
+			v.hear(m, pb.MsgHeartbeatResp, v.term, &pb.Message{})
+			needsOne := v.raw.Status().Progress[id].State == tracker.StateSnapshot
+			r.check(needsOne || r.tail > 1, "no snapshot is sent")
+			for _, s := range v.replicas() {
+				r.check(s.ID != id || s.Current != needsOne, "current: %v", s.Current)
+			}
+		})
+	})
+}
+
 func TestMemberWithoutASeatReportsOnlyTheLeader(t *testing.T) {
 	scenario(t, func(r *rig) {
 		r.strand()
@@ -1208,6 +1232,22 @@ func TestOnlyAFollowerWithALeaderIsTrimmed(t *testing.T) {
 		m.disable()
 		r.e.Sleep(2 * handoverTimeout)
 		r.check(m.full && m.toys[0].calls["Trim"] == 0, "it was trimmed")
+	})
+}
+
+// A deposed leader may be waiting for its WAL, and so not have told its state machine yet.
+func TestReplicaStepsDownBeforeItIsTrimmed(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		next, _ := r.followers()
+		m.inspect(func(v *replica) {
+			v.hear(next, pb.MsgHeartbeat, v.term+1, &pb.Message{})
+			r.check(v.leader != 0 && v.leader != v.id, "it does not follow")
+			m.node.full, m.node.writeErr = true, syscall.ENOSPC
+			v.trimIfStuck()
+			r.check(m.toys[0].calls["Trim"] == 0, "it was trimmed")
+			m.node.full, m.node.writeErr = false, nil
+		})
 	})
 }
 
@@ -1949,6 +1989,41 @@ func TestEntriesAreSentAtOnce(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Entries wait for a write on a fast disk. One that fails quickly is not about to end.
+func TestFailingDiskIsNotFast(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		m.SetLatency(sim.Latency{})
+		m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: isInWAL})
+		r.w.Go("producer", func() { _ = r.propose(m, 0) })
+		r.await("the failure", patience, func() bool { return m.node.writeErr != nil })
+		r.check(!m.node.fastDisk, "the disk counts as fast")
+	})
+}
+
+// The WAL fails between an append's sync and its return. A checkpoint goes on to use it.
+func TestSuccessfulAppendKeepsTheWAL(t *testing.T) {
+	path := t.TempDir()
+	dir, err := env.OS().FS().OpenRoot(path, false)
+	require.NoError(t, err)
+	defer dir.Close()
+	n := &Node{env: env.OS(), o: Options{Dir: dir}}
+	var log *wal.Log
+	n.o.WAL.OnDurable = func() { // a reader misses the active segment
+		_ = os.RemoveAll(filepath.Join(path, DirName))
+		reader := log.NewReader(log.Next() - 1)
+		defer reader.Close()
+		_, _, _, _ = reader.Next()
+	}
+	log, err = n.openWAL()
+	require.NoError(t, err)
+	defer log.Close()
+	n.store.wal, n.store.records = log, [][]byte{{1}}
+	require.NoError(t, n.tryAppend())
+	require.Error(t, log.Err())
+	require.True(t, n.store.wal == log)
 }
 
 // G10: only a late tick calls for a proof, or no leadership would begin while commits are slow.

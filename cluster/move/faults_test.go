@@ -604,3 +604,13 @@ func TestCopyOutlastsItsTask(t *testing.T) {
 		require.Equal(t, 3, s.drain())
 	})
 }
+
+// A flip that has been applied is no failure, whatever its call returned.
+func TestFlipWithoutAResponse(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(1)
+		s.whenSealed(func() { s.doubtful = true })
+		s.end()
+		require.Zero(t, s.lastMove().Failures)
+	})
+}

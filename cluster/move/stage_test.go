@@ -38,6 +38,7 @@ type stage struct {
 	acked    map[string]bool // the ack was sent
 	final    map[string]bool // the ack must be durable
 	onEvent  func(*member, engine.Event)
+	doubtful bool // the target's changes are applied, but return an error
 }
 
 func run(t testing.TB, seed uint64, scenario func(s *stage)) {
@@ -63,6 +64,7 @@ func runAt(t testing.TB, seed uint64, rate int64, scenario func(s *stage)) {
 func (s *stage) options(m *member, o *node.Options) {
 	o.Engine.SegmentBytes, o.Move.Rate = cmp.Or(s.segment, 4096), s.rate
 	o.Engine.LedgerEntries = 8
+	o.Store = doubtfulStore{o.Store, func() bool { return s.doubtful && m == s.target }}
 	record := o.Engine.Listener
 	o.Engine.Listener = func(v engine.Event) {
 		record(v)
@@ -73,6 +75,20 @@ func (s *stage) options(m *member, o *node.Options) {
 			s.onEvent(m, v)
 		}
 	}
+}
+
+// doubtfulStore can lose the response to a change.
+type doubtfulStore struct {
+	metastore.Replicated
+	doubts func() bool
+}
+
+func (s doubtfulStore) Propose(plan metastore.Plan) error {
+	err := s.Replicated.Propose(plan)
+	if err == nil && s.doubts() {
+		return metastore.ErrUncertain
+	}
+	return err
 }
 
 func (s *stage) owner() *member { return s.Owner("t", 0) }
