@@ -226,6 +226,24 @@ func TestLimitOfARebuild(t *testing.T) {
 	}
 }
 
+// RTY-12: commits wait for a rebuild, so it reads only so many bytes.
+func TestRebuildReadsABoundedLog(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{Codec: CodecZstd}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.call(func(e *core) {
+			large := segment.Record{Payload: make([]byte, MaxPayload)}
+			for range maxDedupBytes/MaxPayload + 1 {
+				_, err := l.first().Commit([]segment.Record{large})
+				require.NoError(t, err)
+			}
+		})
+		l.send(withID("a", "a1"))
+		l.sleep(time.Minute)
+		require.Equal(t, []event.DedupLimit{event.LimitRebuild}, l.dedupLimits())
+	})
+}
+
 // RTY-11: an original that may expire undelivered suppresses nothing, unlike one that was acked.
 func TestExpiringOriginalSuppressesNothing(t *testing.T) {
 	inWorld(t, func(l *lab) {

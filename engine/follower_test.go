@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"io/fs"
 	"math"
 	"syscall"
 	"testing"
@@ -164,6 +165,76 @@ func TestClosedLogStaysKnownAcrossAChange(t *testing.T) {
 		v := s.first().view()
 		require.False(t, v.Open)
 		require.EqualValues(t, 3, v.HighWatermark)
+	})
+}
+
+// A state may be of the topic's successor, or lack partitions that it has. Its assignments then say
+// nothing about the topic's directories.
+func TestTopicIsArrangedOnlyByItsOwnState(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.leader
+		n.topic(TopicSpec{Name: "t", Partitions: 3})
+		before := c.meta
+		n.alter("t", TopicPatch{Partitions: new(6)})
+		c.sleep(time.Second)
+		n.cut = true
+		c.nodes[1].call(func(e *core) {
+			_, err := e.PurgeTopic("t")
+			require.NoError(t, err)
+		})
+		successor, _ := c.meta.Topic("t")
+		s := &moveSource{peer: n}
+		for i, a := range c.meta.Placement("t").All() {
+			at := metastore.PartitionEpoch{Topic: "t", Incarnation: successor.ID, Epoch: a.Epoch}
+			at.Partition = int32(i)
+			if a.Owner == n.name {
+				s.decide(metastore.SetTarget(at, c.nodes[1].name))
+				s.decide(metastore.Flip(at))
+			}
+		}
+		for _, state := range []*metastore.State{before, c.meta} {
+			n.call(func(e *core) {
+				e.changing.Lock()
+				defer e.changing.Unlock()
+				require.NoError(t, e.topics["t"].arrange(state, false))
+			})
+			require.Zero(t, count[event.PartitionLeft](n.lab))
+		}
+	})
+}
+
+// A member starts with an unreadable directory, and a state in which the partition is still
+// elsewhere. Once the state has caught up, it gives the real reason for not serving.
+func TestListedPartitionAwaitsItsTopicDirectory(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		s.m.CrashProcess()
+		s.hide("topics/t")
+		s.up()
+		s.sleep(time.Second)
+		s.call(func(e *core) {
+			e.changing.Lock()
+			defer e.changing.Unlock()
+			p := s.first()
+			p.vacate(event.Elsewhere) // as the older state would have
+			require.Error(t, p.topic.arrange(s.c.meta, true))
+			require.ErrorIs(t, p.absent(), syscall.EIO)
+		})
+	})
+}
+
+// A deleted topic's directory loses its name before its consumer state is dropped, as on a single
+// node.
+func TestMemberReleasesTheNameOfADeletedTopic(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		var err error
+		s.m.Hold = func(point string) time.Duration {
+			if point == "engine: directory quarantined, consumer state not dropped" {
+				_, _, err = s.m.Disk().Lookup(s.m.Disk().Root(), "data/topics/t")
+			}
+			return 0
+		}
+		s.call(func(e *core) { require.NoError(t, e.DeleteTopic("t")) })
+		require.ErrorIs(t, err, fs.ErrNotExist)
 	})
 }
 

@@ -141,6 +141,23 @@ func TestPlainTopicNeedsNoJournal(t *testing.T) {
 	})
 }
 
+// The clean mark speaks only for a tracked topic, and only until this process has taken over the
+// journal, which reports its loss.
+func TestWhenTheCleanMarkExpectsAJournal(t *testing.T) {
+	for _, tracked := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: tracked})
+			p := l.first()
+			p.hadJournal.Store(true)
+			p.ownsJournal.Store(false)
+			require.Equal(t, tracked, p.lacksJournal(storedLedger{}))
+			p.ownsJournal.Store(true)
+			require.False(t, p.lacksJournal(storedLedger{}))
+		})
+	}
+}
+
 // A journal from an older backup is reported, and so is nothing else that a restart finds.
 func TestOutdatedJournalIsReported(t *testing.T) {
 	inWorld(t, func(l *lab) {

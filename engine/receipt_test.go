@@ -152,6 +152,28 @@ func TestVisibilityOutlastsUnsentLease(t *testing.T) {
 	})
 }
 
+// RTY-09: the limit is lowered during an unsent lease, so the message dies when that is given back.
+// A receipt does not change it then, as would show once the limit is removed.
+func TestVisibilityOfAMessageThatDiesUnsent(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		stalled := false
+		require.NoError(t, l.boot(Options{Stalled: func() bool { return stalled }}))
+		l.retrying(5)
+		l.alter("t", TopicPatch{DurableLeases: new(true)})
+		l.produce("t", "job")
+		old := l.mustConsume("t")
+		require.NoError(t, l.changeVisibility(old, 0))
+		_, err := l.batch(&private.ConsumeRequest{Tentative: true, Wait: time.Minute}, 1)
+		require.NoError(t, err)
+		stalled = true // so that it is not forwarded
+		l.alter("t", TopicPatch{MaxDeliveries: new(1)})
+		require.NoError(t, l.changeVisibility(old, 10*time.Minute))
+		l.alter("t", TopicPatch{MaxDeliveries: new(0), DeadLetterTopic: new("")})
+		stalled = false
+		l.mustConsume("t")
+	})
+}
+
 // SQS-11: a receipt of the live lease is as good as its handle, even before that is confirmed.
 func TestReceiptOfAnUnconfirmedLease(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -281,21 +303,37 @@ func TestDurableLeasesSetting(t *testing.T) {
 	})
 }
 
-// SQS-10: the partition is sealed after a lease has been reserved, and before it is handed out.
+// SQS-10: the partition is sealed after a lease has been reserved, and before it is handed out. The
+// next owner need not know of a plain one.
 func TestSealEndsUnsentDurableLease(t *testing.T) {
+	for durable, want := range map[bool]error{true: ErrEmpty, false: nil} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, DurableLeases: durable})
+			l.produce("t", "job")
+			l.sleep(time.Second)
+			p := l.first()
+			seal := func(int) {
+				p.queue.mu.Lock()
+				defer p.queue.mu.Unlock()
+				p.enter(event.Sealed)
+			}
+			_, err := l.batch(&private.ConsumeRequest{Topic: "t", Holding: seal}, 1)
+			require.ErrorIs(t, err, want)
+		})
+	}
+}
+
+// A ledger may be closed as soon as it has been opened. A plain partition stands in for that.
+func TestLedgerIsClosedOnceOpened(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(durableSpec)
-		l.produce("t", "job")
-		require.Equal(t, Counts{Visible: 1}, l.counts())
-		p := l.engine.trackers.all()[0].p
-		seal := func(int) {
-			p.queue.mu.Lock()
-			defer p.queue.mu.Unlock()
-			p.enter(event.Sealed)
-		}
-		_, err := l.batch(&private.ConsumeRequest{Topic: "t", Holding: seal}, 1)
-		require.ErrorIs(t, err, ErrEmpty)
+		l.topic(one(0))
+		l.call(func(*core) {
+			_, err := l.first().count()
+			require.ErrorIs(t, err, segment.ErrClosed)
+			require.Equal(t, errLedgerClosed, l.first().resumeLeases())
+		})
 	})
 }
 
@@ -338,6 +376,21 @@ func TestCountReportsARefusal(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A partition whose directory could not be made has no messages yet.
+func TestCountSkipsAnAwaitedPartition(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		for _, n := range c.nodes {
+			n.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true})
+		}
+		c.leader.topic(TopicSpec{Name: "t", Partitions: 3, DurableLeases: true})
+		c.leader.call(func(e *core) {
+			require.NotNil(t, e.topics["t"].dirErr.Load())
+			_, err := e.CountHere("t")
+			require.NoError(t, err)
+		})
+	})
 }
 
 // SQS-11: a deletion that only a closed ledger would know of must not be reported as done.

@@ -702,18 +702,112 @@ func TestFailedTrimRemovesNoLaterRecord(t *testing.T) {
 		c.agree("t")
 		n := c.nodes[1]
 		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: named(".log")})
-		n.call(func(e *core) {
-			require.NoError(t, e.Replica(1).Trim(func([]byte) ([]byte, error) {
-				b := n.partition().replica.entry(entryOldest, 10).encode(0)
-				return append(binary.AppendUvarint(nil, uint64(len(b))), b...), nil
-			}))
-		})
+		require.NoError(t, n.trimBelow(10))
 		n.m.ClearFaults()
 		c.leader.produce("t", "new")
 		c.sleep(reclaimBackoff)
 		n.call(func(e *core) { require.NoError(t, e.Replica(1).Probe()) })
 		require.EqualValues(t, 1, n.files("t").oldest)
 	})
+}
+
+// trimBelow trims t as if the source had removed the records below oldest.
+func (n *peer) trimBelow(oldest int64) (err error) {
+	n.call(func(e *core) {
+		err = e.Replica(1).Trim(func([]byte) ([]byte, error) {
+			b := n.partition().replica.entry(entryOldest, oldest).encode(0)
+			return append(binary.AppendUvarint(nil, uint64(len(b))), b...), nil
+		})
+	})
+	return err
+}
+
+// withIdleFollower runs a scenario on a follower that has one record, and hears nothing more.
+func withIdleFollower(t *testing.T, scenario func(n *peer, r *replica)) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "old")
+		c.agree("t")
+		n := c.nodes[1]
+		n.cut = true
+		scenario(n, n.partition().replica)
+	})
+}
+
+// A fill ends the retries of a removal. A log that does not open only postpones them.
+func TestRemovalIsRetriedAfterAChange(t *testing.T) {
+	for _, change := range []string{"forgotten", "filling", "unreadable"} {
+		withIdleFollower(t, func(n *peer, r *replica) {
+			n.m.SetFaults(sim.FaultPlan{
+				MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: named(".log"),
+			})
+			require.NoError(t, n.trimBelow(1))
+			n.m.ClearFaults()
+			n.call(func(*core) {
+				require.NoError(t, r.fenced(func() error {
+					switch change {
+					case "forgotten":
+						r.forget()
+					case "filling":
+						return r.restart(0, false)
+					case "unreadable":
+						r.p.dropLog(r.p.log)
+						n.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(".log")})
+					}
+					return nil
+				}))
+			})
+			n.sleep(reclaimBackoff)
+			n.call(func(e *core) {
+				_ = e.Replica(1).Probe()
+				at := env.Instant(r.removeAt.Load())
+				if change == "unreadable" {
+					require.Greater(t, at, e.env.Now())
+				} else {
+					require.Zero(t, at, change)
+				}
+			})
+		})
+	}
+}
+
+// Unlike a file that cannot be deleted, a poisoned log or a lost directory fails the removal.
+func TestRemovalReportsABrokenLog(t *testing.T) {
+	withIdleFollower(t, func(n *peer, r *replica) {
+		n.m.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6})
+		require.ErrorIs(t, n.trimBelow(1), syscall.EIO)
+		require.False(t, r.p.view().Open, "the next use must recover the log")
+	})
+	withIdleFollower(t, func(n *peer, r *replica) {
+		n.tamper(r.p.path(), vfs.RemoveAll)
+		require.ErrorIs(t, n.trimBelow(1), routing.ErrReplicaDamaged)
+	})
+}
+
+// RTY-05: only a delayed record has a delay to restart. The lag of another would make all late.
+func TestPlainRecordRestartsNoDelay(t *testing.T) {
+	withIdleFollower(t, func(n *peer, r *replica) {
+		before := r.p.view().Shift
+		n.call(func(*core) { r.restartDelays([]segment.Record{{CommittedMs: 1}}) })
+		require.Equal(t, before, r.p.view().Shift)
+	})
+}
+
+// Files without records are no copy, so the copy that was set aside is not displaced for them.
+func TestSecondCopyHasRecords(t *testing.T) {
+	for content, want := range map[string]bool{"": false, "a record": true} {
+		var dirs [2]vfs.Dir
+		for i := range dirs {
+			dir, err := env.OS().FS().OpenRoot(t.TempDir(), false)
+			require.NoError(t, err)
+			defer dir.Close()
+			require.NoError(t, vfs.ReplaceFile(dir, segment.File{}.Name(), []byte(content)))
+			dirs[i] = dir
+		}
+		second, err := isSecondCopy(dirs[0], dirs[1])
+		require.NoError(t, err)
+		require.Equal(t, want, second)
+	}
 }
 
 func TestTrimRemovesOnlyWhatTheSourceHas(t *testing.T) {
