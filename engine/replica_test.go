@@ -1722,6 +1722,15 @@ func TestProbeFindsALostRun(t *testing.T) {
 	}
 }
 
+// A probe closes only what it has opened.
+func TestProbeLeavesAPartitionOpen(t *testing.T) {
+	withIdleFollower(t, func(n *peer, r *replica) {
+		n.call(func(e *core) { require.NoError(t, e.Replica(1).Probe()) })
+		require.True(t, r.probed.Load())
+		require.True(t, r.p.view().Open)
+	})
+}
+
 func TestReplicaWithoutARunDoesNotLead(t *testing.T) {
 	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
 		files := []string{path.Base(c.withRuns(time.Hour))}
