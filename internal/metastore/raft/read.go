@@ -56,7 +56,8 @@ func (s *recoveryScan) state() (*metastore.State, error) {
 		if err := decodeEntry(payload, &entry); err != nil {
 			return err
 		}
-		if entry.Type != hraft.LogCommand {
+		// An entry below an installed snapshot may never have been committed.
+		if entry.Type != hraft.LogCommand || entry.Index <= s.newest().Index {
 			return nil
 		}
 		_, err := b.add(&entry)

@@ -191,7 +191,8 @@ func (in *instance) isCaughtUp() bool {
 func (in *instance) hasChangesUpTo(to uint64) bool {
 	in.progress.mu.Lock()
 	defer in.progress.mu.Unlock()
-	for i := max(in.quiet, in.fsm.at.Load().index) + 1; i <= to; i++ {
+	// An entry below an installed snapshot may never have been committed.
+	for i := max(in.quiet, in.fsm.at.Load().index, in.installed().Index) + 1; i <= to; i++ {
 		var entry hraft.Log
 		err := in.files.logs.GetLog(i, &entry)
 		if err == nil && entry.Type == hraft.LogCommand {

@@ -69,7 +69,8 @@ func (in *instance) matchSnapshot(a *hraft.AppendEntriesRequest) {
 
 // dropStalePrefix deletes the entries before next, if next follows a snapshot that they do not lead
 // up to, as Raft's InstallSnapshot requires. hashicorp/raft keeps them although they may never have
-// been committed, and as leader it would send them to a new node, which would apply them.
+// been committed, and as leader it would send them to a new node, which would apply them. A
+// new leader gets here in time, because compareOnce sends nothing before it has stored an entry.
 func (s *logStore) dropStalePrefix(next uint64) error {
 	if s.installed == nil {
 		return nil

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	hraft "github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -177,6 +178,77 @@ func TestSnapshotReplacesStaleEntries(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The stale entries stay until the next append, and must mislead nobody meanwhile.
+func TestStaleEntriesInAnIdleCluster(t *testing.T) {
+	withMachines(t, func(t *testing.T, c *cluster) {
+		deposeWithStaleEntries(t, c, staleFrom, staleFrom+3)
+		c.heal()
+		time.Sleep(30 * time.Second)
+		assert.NoError(t, c.store(0).Ready())
+		c.crash(0)
+		topics, _, _, err := Read(c.dir(0))
+		require.NoError(t, err)
+		require.Empty(t, topics)
+	})
+}
+
+// A node that has installed a snapshot may win an election before it has appended anything.
+func TestNewLeaderSendsNoStaleEntry(t *testing.T) {
+	withMachines(t, func(t *testing.T, c *cluster) {
+		var cut, slow atomic.Bool
+		c.tune = func(i int, cfg *Config) {
+			if i != 0 {
+				cfg.TrailingLogs = 1
+				return
+			}
+			cfg.failLog = func() error {
+				if cut.Swap(false) {
+					c.isolate(0)
+				}
+				if slow.Load() {
+					time.Sleep(2 * time.Millisecond)
+				}
+				return nil
+			}
+		}
+		c.start(0, 1, 2)
+		c.agree()
+		c.start(3, 4)
+		c.agree()
+		time.Sleep(30 * time.Second)
+		require.Equal(t, 0, c.leader())
+		deposed := c.store(0).current()
+		c.crash(3) // its log ends just before the stale entry
+		cut.Store(true)
+		go c.try(0, "uncommitted")
+		time.Sleep(40 * time.Second)
+		c.reset()
+		leader := c.leader()
+		successor := c.store(leader).current()
+		c.create(leader, "a")
+		extendLog(t, successor, deposed.raft.LastIndex()+5)
+		require.NoError(t, successor.raft.Snapshot().Error())
+		c.heal()
+		time.Sleep(15 * time.Second)
+		require.Equal(t, successor.installed(), deposed.installed())
+
+		c.delay = 200 * time.Microsecond
+		slow.Store(true)
+		c.crash(leader)
+		c.start(3)
+		var applied atomic.Bool
+		lagging := c.store(3)
+		lagging.Watch(func() {
+			if _, found := lagging.State().Topic("uncommitted"); found {
+				applied.Store(true)
+			}
+		})
+		deposed.trans.campaign()
+		time.Sleep(20 * time.Second)
+		require.False(t, applied.Load(), "an entry was applied that was never committed")
+	})
 }
 
 // At shutdown hashicorp/raft drops committed entries that are still waiting for the replica. Their
