@@ -1,6 +1,7 @@
 package metastore
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -14,18 +15,19 @@ const (
 	UsedSuffix      = ".used"       // after a partition's name: its replica has had records
 )
 
+// topicFile matches the files that the engine puts in a topic's directory, and their temporaries.
+// It must match them all, because an interrupted removal may leave any one behind.
+var topicFile = regexp.MustCompile(
+	`^(` + IncarnationFile + `|` + RemovalPrefix + `\d+|p\d{5,}\` + UsedSuffix + `)(\.tmp)?$`)
+
 // IsTopicDir reports whether a directory in topics/ with these entries was created by the engine.
-// The engine does not serve, move or remove any other directory there. Every file that the engine
-// puts in one must count, because an interrupted removal may leave only that file.
+// The engine does not serve, move or remove any other directory there.
 func IsTopicDir(entries []vfs.Info) bool {
 	return slices.ContainsFunc(entries, func(e vfs.Info) bool {
 		if e.Dir {
 			return isPartitionName(e.Name)
 		}
-		if partition, _, found := strings.Cut(e.Name, UsedSuffix); found && isPartitionName(partition) {
-			return true
-		}
-		return strings.HasPrefix(e.Name, IncarnationFile) || strings.HasPrefix(e.Name, RemovalPrefix)
+		return topicFile.MatchString(e.Name)
 	})
 }
 

@@ -63,7 +63,8 @@ func TestWhichOrphansAreKept(t *testing.T) {
 		{kept, []string{kept + "/p00000/log", kept + "/removal-0"}, true},
 		{"t", []string{"t/p00000/log", "t/0"}, true},
 		{"t", []string{"t/notes.txt"}, true},
-		{"t", []string{"t/notes.used"}, true},
+		{"t", []string{"t/notes.used", "t/p20240101.used-cars.csv"}, true},
+		{"t", []string{"t/removal-notes.txt", "t/incarnations.txt"}, true},
 		{"t", []string{"t/" + UsedName(0)}, false}, // a removal was interrupted
 		{"t", []string{"t/lost+found/"}, false},
 	} {
