@@ -28,6 +28,8 @@ type remoteCluster struct {
 	// proxied makes some failures look like successes, and rejections name the wrong message.
 	proxied   bool
 	heldBytes int64 // of each node
+	// latency bounds the time of a request until the traffic ends. A long one meets stops and moves.
+	latency time.Duration
 
 	password  string
 	lockedOut bool         // no request has had the password since it changed
@@ -43,7 +45,7 @@ type remoteCluster struct {
 	shippedAt env.Instant           // the link was said to have shipped what was accepted before
 
 	owed     []*check.Copy
-	received map[int]*arrival      // by message
+	received map[int][]shipment    // by message, those that have not excused a repeat
 	records  map[int][]*check.Copy // in the parent, by message
 	sources  map[dispatch.Address]*remoteSource
 	// troubledAt is when a request of each node last failed or was refused.
@@ -70,6 +72,8 @@ func (m remoteMessage) attributes() record.Attributes {
 
 const remoteName, remotePassword = "far", "a password of enough length"
 
+const remoteLatency = 40 * time.Millisecond
+
 // withRemoteChild adds a remote cluster to the runs that have that feature.
 func withRemoteChild(f *clusterRun) part {
 	if !f.has(remoteChild) {
@@ -80,17 +84,19 @@ func withRemoteChild(f *clusterRun) part {
 		parent:     f.plan.Topics[0].Name,
 		batchMax:   pick(f.w, 100, 100, 1000),
 		failures:   pick(f.w, 0, 5, 30),
+		latency:    remoteLatency,
 		password:   remotePassword,
 		topicID:    "one",
 		rejected:   -1,
 		caused:     map[remote.Class]bool{},
-		received:   map[int]*arrival{},
+		received:   map[int][]shipment{},
 		records:    map[int][]*check.Copy{},
 		sources:    map[dispatch.Address]*remoteSource{},
 		troubledAt: map[*check.Node]env.Instant{},
 	}
 	if f.replicas == nil {
 		c.proxied, c.heldBytes = f.w.Chance(1, 2), pick[int64](f.w, 0, 0, 1)
+		c.latency = pick(f.w, remoteLatency, 600*time.Millisecond, 1500*time.Millisecond)
 	}
 	f.far = c
 	f.w.Logf("remote cluster: batches of %d, %d%% of requests fail", c.batchMax, c.failures)
@@ -287,10 +293,7 @@ func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bo
 		c.w.Fail(err)
 		return
 	}
-	a := c.received[id]
-	if a == nil {
-		a = &arrival{last: map[*check.Copy]shipment{}}
-		c.received[id] = a
+	if c.received[id] == nil {
 		c.check.Goal("INV-33 remote")
 		c.checkNotShipped(id)
 	}
@@ -328,7 +331,14 @@ func (c remoteConn) Prepare(q remote.Request) (do func() (remote.Response, error
 	w := c.far.w
 	cancelled := c.env.NewEvent()
 	return func() (remote.Response, error) {
-		c.env.Sleep(w.Duration(time.Millisecond, 40*time.Millisecond))
+		latency := c.far.latency
+		if c.far.stopping || q.Body == nil {
+			latency = remoteLatency
+		}
+		if cancelled.WaitUntil(c.env.Now().Add(w.Duration(time.Millisecond, latency))) {
+			c.far.serve(c, q, false) // it arrives, but its sender has chosen not to wait
+			return remote.Response{}, &remote.Failure{Class: remote.Unavailable, TimedOut: true}
+		}
 		if c.far.stopping || !c.far.attached() || !percent(w, c.far.failures) {
 			r := c.far.serve(c, q, false)
 			if q.Body != nil && (r.Status != 202 || c.far.trouble == remote.Edge) {

@@ -3,6 +3,7 @@ package workload
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"narad/cluster/fanout"
@@ -44,33 +45,30 @@ type cursorLine struct {
 // remoteWorker is a fan-out worker that sends one partition to the remote cluster.
 type remoteWorker struct {
 	node        *check.Node
+	run         int
 	task        int64
 	line        cursorLine
 	from, below int64       // its latest batch
 	sendingAt   env.Instant // when that began
 	deposed     bool        // it has begun a batch although its node knew of another owner
 
-	confirmed   map[int64]bool        // the offsets for which it got a 202
-	passedAt    map[int64]env.Instant // when its cursor passed each offset
-	failedBelow int64                 // the end of the last batch that had a reason to fail
-	crashedAt   env.Instant           // or 0
+	confirmed map[int64]bool        // the offsets for which it got a 202
+	passedAt  map[int64]env.Instant // when its cursor passed each offset
+	failedAt  env.Instant           // when a batch last failed for a reason
+	crashedAt env.Instant           // or 0
 
 	// The cursor had reached unsaved at unsavedAt, which is 0 if no save is awaited.
 	unsaved   int64
 	unsavedAt env.Instant
 }
 
-// shipment is one arrival of a record at the remote cluster.
+// shipment is one arrival of a message at the remote cluster.
 type shipment struct {
-	worker       *remoteWorker
+	// workers has the records that it may have been. A request does not tell several records of one
+	// message apart.
+	workers      map[*check.Copy]*remoteWorker
 	at           env.Instant
 	responseLost bool
-}
-
-// arrival records how often the remote cluster has stored a message.
-type arrival struct {
-	count, excused int
-	last           map[*check.Copy]shipment // of each of its records
 }
 
 func (c *remoteCluster) source(id base.Incarnation, partition int32) *remoteSource {
@@ -115,7 +113,7 @@ func (c *remoteCluster) sending(n *check.Node, v fanout.Sending) {
 	w, task := s.workers[n], c.w.Current().ID()
 	if w == nil || w.task != task {
 		w = &remoteWorker{
-			node: n, task: task, line: cursorLine{v.Epoch, s.lineages[n.Name()]},
+			node: n, run: n.RunID(), task: task, line: cursorLine{v.Epoch, s.lineages[n.Name()]},
 			confirmed: map[int64]bool{}, passedAt: map[int64]env.Instant{},
 		}
 		s.workers[n] = w
@@ -181,15 +179,22 @@ func (c *remoteCluster) batchFailed(n *check.Node) {
 		}
 		slow := c.w.Now().Sub(w.sendingAt) >= drainTime*9/10 // by a clock that may run fast
 		if slow || c.troubledAt[n] >= w.sendingAt {
-			w.failedBelow = max(w.failedBelow, w.below)
+			w.failedAt = c.w.Now()
 		}
 	}
 }
 
-// crashed notes the end of a node's workers.
+// crashed notes the end of a node's workers, except those that had ended with a stop or a move.
 func (c *remoteCluster) crashed(n *check.Node) {
-	for _, s := range c.sources { // order-free: independent updates
-		if w := s.workers[n]; w != nil && w.crashedAt == 0 {
+	for at, s := range c.sources { // order-free: independent updates
+		w := s.workers[n]
+		if w == nil || w.run != n.RunID()-1 {
+			continue
+		}
+		a := c.quorum.State().Placement(c.parent).Of(at.Partition)
+		parent, _ := c.quorum.State().Topic(c.parent)
+		moved := parent.ID == at.Incarnation && a.Owner != n.Name() && a.Lineage == w.line.lineage
+		if !moved {
 			w.crashedAt = c.w.Now()
 		}
 	}
@@ -199,40 +204,47 @@ func (c *remoteCluster) crashed(n *check.Node) {
 // must be a record of a batch in progress, whose worker does not know the remote cluster to have
 // it. Each earlier shipment excuses at most one repeat.
 func (c *remoteCluster) checkRepeat(id, records int, sender *check.Node, responseLost bool) {
-	a := c.received[id]
+	now := shipment{map[*check.Copy]*remoteWorker{}, c.w.Now(), responseLost}
 	var due []*check.Copy
 	for _, k := range c.records[id] {
 		w := c.source(k.Incarnation, k.Key.Partition).workers[sender]
-		if w == nil || k.Offset < w.from || k.Offset >= w.below || w.confirmed[k.Offset] {
-			continue
+		if w != nil && w.from <= k.Offset && k.Offset < w.below && !w.confirmed[k.Offset] {
+			now.workers[k], due = w, append(due, k)
 		}
-		earlier, found := a.last[k]
-		if found && c.check.Excuse("duplicate in remote child", c.repeatCause(earlier, k.Offset, w)) {
-			a.excused++
-		}
-		a.last[k] = shipment{w, c.w.Now(), responseLost}
-		due = append(due, k)
 	}
 	switch len(due) {
 	case 0:
 		c.fail("INV-33", "%s sent message %d to the remote cluster, although its worker had got a "+
 			"202 for it, or had not read it", sender.Name(), id)
-	case 1: // a request does not tell several records of one message apart
-		a.last[due[0]].worker.confirmed[due[0].Offset] = !responseLost
+	case 1:
+		now.workers[due[0]].confirmed[due[0].Offset] = !responseLost
 	}
 
-	a.count++
-	if a.count > records+a.excused {
-		c.fail("INV-33", "the remote cluster got message %d %d times, although nothing kept %s from "+
-			"knowing of its last shipment", id, a.count, sender.Name())
+	shipments := c.received[id]
+	used := slices.IndexFunc(shipments, func(earlier shipment) bool {
+		return slices.ContainsFunc(due, func(k *check.Copy) bool {
+			return c.check.Excuse("duplicate in remote child", c.repeatCause(earlier, k, now.workers[k]))
+		})
+	})
+	if used >= 0 {
+		shipments = slices.Delete(shipments, used, used+1)
+	}
+	c.received[id] = append(shipments, now)
+	if len(c.received[id]) > records {
+		c.fail("INV-33", "the remote cluster got message %d again, although nothing kept %s from "+
+			"knowing of its last shipment", id, sender.Name())
 	}
 }
 
-// repeatCause returns why the worker next may not know of an earlier shipment of the record at
-// offset, or "". A move or a graceful stop alone is no cause, because it keeps the cursor.
-func (c *remoteCluster) repeatCause(earlier shipment, offset int64, next *remoteWorker) check.Cause {
-	w := earlier.worker
-	passedAt, passed := w.passedAt[offset]
+// repeatCause returns why the worker next may not know of an earlier shipment of record k, or "". A
+// move or a graceful stop alone is no cause, because it keeps the cursor.
+func (c *remoteCluster) repeatCause(earlier shipment, k *check.Copy, next *remoteWorker) check.Cause {
+	w := earlier.workers[k]
+	if w == nil {
+		return ""
+	}
+	disturbed := c.check.Cause(earlier.at, w.node, next.node) != ""
+	passedAt, passed := w.passedAt[k.Offset]
 	crashed := w.crashedAt != 0
 	switch {
 	case earlier.responseLost:
@@ -241,11 +253,11 @@ func (c *remoteCluster) repeatCause(earlier shipment, offset int64, next *remote
 		return ""
 	case next.line.lineage > w.line.lineage:
 		return "parent copy promoted"
-	case next.line.lineage < w.line.lineage:
+	case next.line.lineage < w.line.lineage && disturbed:
 		return "former owner returned after a promotion"
 
 	// Only the worker's memory had the records that were sent beyond its cursor.
-	case !passed && offset < w.failedBelow && c.check.Cause(earlier.at, w.node, next.node) != "":
+	case !passed && w.failedAt >= earlier.at && disturbed:
 		return "worker stopped after a failed batch"
 	case !passed && crashed:
 		return "crash during a batch"
