@@ -112,9 +112,14 @@ func (p *spillLog) tryDrain() error {
 		return err
 	}
 	if log != nil {
-		err = p.drain(log)
+		p.mu.Lock()
+		reader := log.NewReader(p.done)
+		p.mu.Unlock()
+		err = p.drain(log, reader)
+		readTo := reader.Position()
+		reader.Close()
 		if err == nil {
-			p.checkDrained()
+			p.checkDrained(log, readTo)
 			err = p.finish() // makes the checkpoint durable, so a restart redelivers nothing
 		}
 	}
@@ -143,12 +148,7 @@ func (p *spillLog) endDrain() {
 }
 
 // drain delivers records until the log is empty and no more can arrive.
-func (p *spillLog) drain(log *wal.Log) error {
-	p.mu.Lock()
-	reader := log.NewReader(p.done)
-	p.mu.Unlock()
-	defer reader.Close()
-
+func (p *spillLog) drain(log *wal.Log, reader *wal.Reader) error {
 	// When the log first appears empty, its queue may be about to append more. So drain pauses the
 	// queue and reads again, and only an empty read after that is final.
 	paused := false
@@ -166,6 +166,7 @@ func (p *spillLog) drain(log *wal.Log) error {
 		case paused:
 			return nil
 		default:
+			p.d.env.Point("dispatch: spill log found empty, queue not paused")
 			paused = p.d.pauseQueue(p)
 		}
 		if err != nil {

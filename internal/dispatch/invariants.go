@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"narad/internal/invariant"
+	"narad/wal"
 )
 
 // verify asserts that the dispatcher's totals and lists agree with its queues. A total that drifts
@@ -48,13 +49,14 @@ func (q *sendQueue) verify() {
 		"dispatch: skipped records are reread in order")
 }
 
-// checkDrained asserts that nobody may still append to a log that was found empty and is about to
-// be removed. The append would succeed, and the WAL would let go of the only other copy.
-func (p *spillLog) checkDrained() {
+// checkDrained asserts that a log that is about to be removed is empty, and that nobody may still
+// append to it. The append would succeed, and the WAL would let go of the only other copy.
+func (p *spillLog) checkDrained(log *wal.Log, readTo uint64) {
 	p.d.mu.Lock()
 	idle := p.queue.paused && p.writers == 0
 	p.d.mu.Unlock()
 	invariant.Check(idle, "dispatch: a drained spill log has no writer, and admits none")
+	invariant.Check(readTo >= log.Next(), "dispatch: a drained spill log has no unread record")
 }
 
 func count(is bool) int {

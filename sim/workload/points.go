@@ -36,6 +36,7 @@ var points = []string{
 	"committer: window written, not synced",
 	"dispatch: batch packed, not sent",
 	"dispatch: commit returned, not recorded",
+	"dispatch: spill log found empty, queue not paused",
 	"engine: acked, not reported",
 	"engine: consumer state read, lease table not stored",
 	"engine: directory quarantined, consumer state not dropped",
