@@ -118,6 +118,9 @@ func (p *spillLog) tryDrain() error {
 		err = p.drain(log, reader)
 		readTo := reader.Position()
 		reader.Close()
+		if err == nil && !p.isCurrent(log) {
+			err = errSpillReopened
+		}
 		if err == nil {
 			p.checkDrained(log, readTo)
 			err = p.finish() // makes the checkpoint durable, so a restart redelivers nothing
@@ -137,6 +140,14 @@ func (p *spillLog) openForDrain() (*wal.Log, error) {
 		return nil, p.close()
 	}
 	return p.open()
+}
+
+// isCurrent reports whether writers still append to log. A failed append closes it, and the next
+// one opens another, whose records a reader of the first would never see.
+func (p *spillLog) isCurrent(log *wal.Log) bool {
+	p.file.Lock()
+	defer p.file.Unlock()
+	return p.log == log
 }
 
 // endDrain gives up the permit to drain, and the files that it covers.
