@@ -123,6 +123,9 @@ func (p *spillLog) tryDrain() error {
 		}
 		if err == nil {
 			p.checkDrained(log, readTo)
+			err = log.SetCheckpoint(readTo) // an earlier drain may have failed to store it
+		}
+		if err == nil {
 			err = p.finish() // makes the checkpoint durable, so a restart redelivers nothing
 		}
 	}

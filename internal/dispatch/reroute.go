@@ -27,7 +27,7 @@ type reroute struct {
 	marked     bool        // the marker is durable
 	usedAt     env.Instant // time of the last attempt
 	sentBelow  uint64      // exclusive bound on the sequence numbers sent
-	doubtBelow uint64      // exclusive bound on those the sibling may have stored unconfirmed
+	doubtBelow uint64      // exclusive bound on those it may have, although they may be resent
 }
 
 // reroute commits a batch to a sibling partition.
@@ -39,7 +39,8 @@ func (d *Dispatcher) reroute(from Address, to Destination, s *commitBatch) error
 	}
 	d.emit(Rerouted{from, t.to, s.seqs()})
 	err = d.commitAt(to, s)
-	if mayBeStored(err) {
+	// After a failed append or a crash, a record of a spill log may still be in its queue too.
+	if draining := s.queue == nil; draining && err == nil || mayBeStored(err) {
 		d.mu.Lock()
 		t.doubtBelow = max(t.doubtBelow, next)
 		d.mu.Unlock()

@@ -112,6 +112,57 @@ func TestSpillLogIsReopenedDuringADrain(t *testing.T) {
 	})
 }
 
+// INV-15: a failed append may leave its record in the spill log. If a drain sends that to a sibling
+// before the queue retries, the queue must ask the sibling.
+func TestRecordIsDrainedBeforeItsRetry(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		r.steadyDisk()
+		for _, d := range p {
+			d.reach, d.failing = Unreachable, ErrNotStored
+		}
+		for r.send(to(0), "a"); len(r.d.SpillLogs()) == 0; {
+			r.env.Sleep(10 * time.Millisecond)
+		}
+		r.env.Sleep(time.Second)
+		r.d.opts.WithSpace = func(_ []segment.Record, write func() error) error {
+			require.NoError(t, write())
+			for p[1].reach, p[1].failing = Remote, nil; len(p[1].got) < 2; {
+				r.env.Sleep(10 * time.Millisecond)
+			}
+			p[0].reach, p[0].failing = Remote, nil
+			r.env.Sleep(time.Second)
+			return errBroken
+		}
+		r.send(to(0), "b")
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"a", "b"}, p[1].payloads())
+		require.Empty(t, p[0].payloads())
+		require.Zero(t, r.d.Backlog(nil))
+	})
+}
+
+// A drained log that outlives the process delivers nothing again, even if its last batch could not
+// be checkpointed at first. The partition may have deleted those records, and forgotten them.
+func TestDrainStoresItsLastCheckpoint(t *testing.T) {
+	withSpillLog(t, func(r *rig, d *target, dir string) {
+		r.steadyDisk()
+		r.machine.AimFault(sim.FailEIO, sim.OpWrite, func(path string) bool {
+			return len(d.got) > 0 && strings.Contains(path, dir+"/checkpoint")
+		})
+		r.machine.AimFault(sim.FailEIO, sim.OpRemove, func(path string) bool {
+			return strings.Contains(path, dir) && strings.HasSuffix(path, ".wal")
+		})
+		notRemoved := collect[SpillFailed](r)
+		for d.failing = nil; len(*notRemoved) == 0; {
+			r.env.Sleep(time.Millisecond)
+		}
+		r.restart()
+		again := collect[SpillDelivered](r)
+		r.env.Sleep(time.Minute)
+		require.Empty(t, *again)
+	})
+}
+
 func TestAddressNames(t *testing.T) {
 	for _, a := range []Address{
 		{},
