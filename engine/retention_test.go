@@ -517,3 +517,35 @@ func TestColdRoundReportsWhatItRemoved(t *testing.T) {
 		require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 1})
 	})
 }
+
+// LOG-25: a failed log waits for retention before it closes. Until then nothing else may use its
+// directory: a second log would list segments that the first is removing.
+func TestFailedLogIsClosedBeforeTheNextUse(t *testing.T) {
+	for name, use := range map[string]func(*partition) error{
+		"open":  func(p *partition) error { _, err := p.open(); return err },
+		"close": (*partition).close,
+	} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(one(0))
+			l.into(0, []byte("a"))
+			l.call(func(e *core) {
+				p, closing := l.first(), e.env.NewEvent()
+				failed, err := p.open()
+				require.NoError(t, err)
+				l.m.Hold = func(point string) time.Duration {
+					if closing.IsSet() || point != "segment: closed, files still open" {
+						return 0
+					}
+					closing.Set()
+					return 2 * time.Second
+				}
+				e.env.NewGroup().Go("commit", func() { p.dropLog(failed) })
+				closing.Wait()
+				began := e.env.Now()
+				require.NoError(t, use(p), name)
+				require.Greater(t, e.env.Now().Sub(began), time.Second, name)
+			})
+		})
+	}
+}

@@ -182,10 +182,13 @@ func (n *Node) closedLog(v engine.Event) {
 		}
 		switch v.Event.(type) {
 		case segment.Closed:
-			// A failed log may be closed after its successor was opened.
 			p.openLogs = max(0, p.openLogs-1)
 			p.logClosed = p.openLogs == 0
 		case segment.Recovered:
+			if p.openLogs > 0 {
+				n.failPart(p, model.Violate("LOG-25",
+					"the log is opened again while its predecessor may still change the files"))
+			}
 			p.openLogs++
 			p.logClosed = false
 		}
