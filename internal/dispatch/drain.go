@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"errors"
 	"time"
 
 	"narad/internal/record"
@@ -112,22 +113,7 @@ func (p *spillLog) tryDrain() error {
 		return err
 	}
 	if log != nil {
-		p.mu.Lock()
-		reader := log.NewReader(p.done)
-		p.mu.Unlock()
-		err = p.drain(log, reader)
-		readTo := reader.Position()
-		reader.Close()
-		if err == nil && !p.isCurrent(log) {
-			err = errSpillReopened
-		}
-		if err == nil {
-			p.checkDrained(log, readTo)
-			err = log.SetCheckpoint(readTo) // an earlier drain may have failed to store it
-		}
-		if err == nil {
-			err = p.finish() // makes the checkpoint durable, so a restart redelivers nothing
-		}
+		err = p.drainToEnd(log)
 	}
 	p.d.resumeQueue(p, err == nil)
 	return err
@@ -145,20 +131,39 @@ func (p *spillLog) openForDrain() (*wal.Log, error) {
 	return p.open()
 }
 
-// isCurrent reports whether writers still append to log. A failed append closes it, and the next
-// one opens another, whose records a reader of the first would never see.
-func (p *spillLog) isCurrent(log *wal.Log) bool {
-	p.file.Lock()
-	defer p.file.Unlock()
-	return p.log == log
-}
-
 // endDrain gives up the permit to drain, and the files that it covers.
 func (p *spillLog) endDrain() {
 	p.file.Lock()
 	defer p.file.Unlock()
 	p.suspend()
 	p.d.permits.drain.release()
+}
+
+// drainToEnd drains the log and closes it permanently, with a durable checkpoint at its end, so
+// that a restart redelivers nothing.
+func (p *spillLog) drainToEnd(log *wal.Log) error {
+	p.mu.Lock()
+	reader := log.NewReader(p.done)
+	p.mu.Unlock()
+	err := p.drain(log, reader)
+	readTo := reader.Position()
+	reader.Close()
+	if err != nil {
+		return err
+	}
+	p.checkDrained(log, readTo)
+
+	p.file.Lock()
+	defer p.file.Unlock()
+	// A failed append closes the log, and the next opens another, which the reader has not seen.
+	if p.log != log {
+		return errSpillReopened
+	}
+	// An earlier drain may have failed to store the checkpoint. If this fails too, the next open
+	// replaces the file.
+	err = errors.Join(log.SetCheckpoint(readTo), p.close())
+	p.ended = err == nil
+	return err
 }
 
 // drain delivers records until the log is empty and no more can arrive.

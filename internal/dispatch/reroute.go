@@ -39,8 +39,10 @@ func (d *Dispatcher) reroute(from Address, to Destination, s *commitBatch) error
 	}
 	d.emit(Rerouted{from, t.to, s.seqs()})
 	err = d.commitAt(to, s)
-	// After a failed append or a crash, a record of a spill log may still be in its queue too.
-	if draining := s.queue == nil; draining && err == nil || mayBeStored(err) {
+	// After a failed append or a crash, a drained record may still be in its queue too. One beyond
+	// the end of the WAL is from an earlier WAL, and would put all later messages in doubt.
+	mayBeQueued := s.queue == nil && next <= d.log.Next()
+	if err == nil && mayBeQueued || mayBeStored(err) {
 		d.mu.Lock()
 		t.doubtBelow = max(t.doubtBelow, next)
 		d.mu.Unlock()
