@@ -190,7 +190,12 @@ func (c *remoteCluster) serve(conn remoteConn, q remote.Request, responseLost bo
 	case c.trouble == remote.RedirectRefused:
 		return respond(307, "")
 	case c.trouble == remote.Edge:
-		return respond(pick(c.w, 200, 202, 404), "<html>")
+		status := pick(c.w, 200, 202, 404)
+		if status == 404 && string(q.Body) == `{"messages":[]}` {
+			// It began in the middle of a check, to which it looks just like a missing endpoint.
+			c.caused[remote.NoBatchProduce] = true
+		}
+		return respond(status, "<html>")
 	case c.trouble == remote.TargetSecurityOff && q.Password == "":
 		return respond(200, "{}")
 	case q.Password != c.password:
