@@ -62,12 +62,13 @@ func (h Hold) locksPartition() bool {
 		"segment: recovered", "segment: tail cut", "segment: closed")
 }
 
-// delaysSpills reports whether the held task has locked the names in p's directory. A spill has to
-// create a file there. Until it has, it withholds its entries, and a full ledger takes in no more.
-// Each of these points follows a file call in the directory that is locked.
+// delaysSpills reports whether the held task is a spill of p's ledger, or has locked the names in
+// p's directory, where a spill has to create a file. Until a spill ends it withholds its entries,
+// and a full ledger takes in no more. Each of these points follows a file call in that directory.
 func (h Hold) delaysSpills(p *partition) bool {
 	return strings.HasPrefix(h.Path, p.directory()) &&
-		h.at("segment: created", "segment: renamed", "segment: unlinked", "committer: prime")
+		h.at("engine: run written", "segment: created", "segment: renamed", "segment: unlinked",
+			"committer: prime")
 }
 
 // AckHeldFor returns for how long holds have delayed the ack that the running task began at the
