@@ -185,7 +185,7 @@ func TestCopiesHaveCauses(t *testing.T) {
 		"again below the checkpoint":        {1, true, all(first, []engine.Event{event.WAL{Event: wal.CheckpointStored{Seq: 2}}, nil}, recreated(2), []engine.Event{logged(segment.Recovered{Next: 1}), commit(1), sent(1, 1)})},
 		"failed, stored and stored again":   {1, true, all(first, []engine.Event{logged(segment.CommitFailed{}), logged(segment.Recovered{Next: 2})})},
 		"stored by a commit that failed":    {2, false, all(first, []engine.Event{logged(segment.CommitFailed{}), logged(segment.Recovered{Next: 2})})},
-		"stored by nothing":                 {1, true, all(recreated(1), []engine.Event{logged(segment.Recovered{}), synced, commit(0), sent(1, 0), logged(segment.Recovered{Next: 2})})},
+		"stored by nothing":                 {1, true, all(recreated(1), []engine.Event{logged(segment.Recovered{}), synced, commit(0), sent(1, 0), logged(segment.Closed{Next: 1}), logged(segment.Recovered{Next: 2})})},
 		"visible but unreported at a crash": {2, false, all(first, []engine.Event{commit(1), nil}, recreated(1), []engine.Event{logged(segment.Recovered{Next: 2})})},
 		"a crash before it was visible":     {2, false, all(first, []engine.Event{nil}, recreated(1), []engine.Event{logged(segment.Recovered{Next: 2})})},
 	} {

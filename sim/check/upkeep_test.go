@@ -106,6 +106,9 @@ func TestUpkeepViolations(t *testing.T) {
 			failed := event.RetentionFailed{Key: key, Err: &segment.PoisonedError{Cause: errBroken}}
 			see(logged(segment.Recovered{}), logged(segment.Poisoned{}), failed, failed)
 		}},
+		"a log is opened twice": {"LOG-25", func(_ *sim.World, _ *Node, see see) {
+			see(logged(segment.Recovered{}), logged(segment.Recovered{}))
+		}},
 		//
 		"a record is older than the one before it": {"INV-29", func(_ *sim.World, _ *Node, see see) {
 			see(logged(segment.Committed{Next: 1, StampMs: 100}), logged(segment.Committed{Base: 1, Next: 2, StampMs: 99}))
@@ -243,6 +246,7 @@ func TestUpkeepIsAllowed(t *testing.T) {
 		see(dispatch.Stored{Key: key})
 		// A stopped clock, and a log that lost all its timestamped records.
 		see(logged(segment.Recovered{}), logged(segment.Committed{Next: 5, StampMs: 100}), logged(segment.Committed{Base: 5, Next: 6, StampMs: 100}))
+		see(logged(segment.Closed{Next: 6}))
 		see(logged(segment.Recovered{Oldest: 6, Next: 6}), logged(segment.Committed{Base: 6, Next: 7, StampMs: 50}))
 		// Removing segments below the bounds, and other files.
 		dir := aDirectory(t, n, 7)

@@ -28,7 +28,7 @@ type remoteCluster struct {
 	// proxied makes some failures look like successes, and rejections name the wrong message.
 	proxied   bool
 	heldBytes int64 // of each node
-	// latency bounds the time of a request until the traffic ends. A long one meets stops and moves.
+	// latency bounds the time of a request during the traffic. A long one meets stops and moves.
 	latency time.Duration
 
 	password  string
@@ -48,7 +48,7 @@ type remoteCluster struct {
 	received map[int][]shipment    // by message, those that have not excused a repeat
 	records  map[int][]*check.Copy // in the parent, by message
 	sources  map[dispatch.Address]*remoteSource
-	// troubledAt is when a request of each node last failed or was refused.
+	// troubledAt is when a request of each node last failed or was refused, or a check failed.
 	troubledAt map[*check.Node]env.Instant
 }
 
@@ -146,8 +146,13 @@ func (c *remoteCluster) settings(n *node, e *env.Env) remote.Settings {
 		HeldBytes:    c.heldBytes,
 		Connector:    remoteConn{far: c, from: n.check, env: e},
 		Event: func(v remote.Event) {
-			if _, failed := v.(remote.Reread); failed {
+			switch v := v.(type) {
+			case remote.Reread:
 				c.batchFailed(n.check)
+			case remote.Failed:
+				if v.Check && c.trouble != "" { // that stops the batches in progress
+					c.troubledAt[n.check] = c.w.Now()
+				}
 			}
 		},
 	}
