@@ -16,6 +16,8 @@ type Hold struct {
 	Point       string
 	Path        string      // of the task's last file call before the point
 	From, Until env.Instant // in true time
+
+	awaited bool // by the retirement of the partition that the task was using
 }
 
 // Held records a hold that begins now.
@@ -25,6 +27,20 @@ func (n *Node) Held(h Hold) {
 	if n.cluster != nil && !h.inBackground() {
 		n.cluster.faults = append(n.cluster.faults,
 			&fault{cause: HeldTask, node: n.name, until: h.Until.Add(aftermath)})
+	}
+}
+
+// markAwaitedHolds runs when p's log has closed. If its topic was deleted or purged, requests for
+// the successor have waited for the holds that kept the log open.
+func (n *Node) markAwaitedHolds(p *partition) {
+	topic := n.cycle.known[topicKey{p.key.Topic, p.topic.ID}]
+	if !topic.gone {
+		return
+	}
+	for i, h := range n.taskHolds {
+		if int64(h.Until) > topic.goneAt && h.at("segment:") && strings.HasPrefix(h.Path, p.directory()) {
+			n.taskHolds[i].awaited = true
+		}
 	}
 }
 
@@ -54,10 +70,10 @@ func (h Hold) delaysConsumes() bool {
 	return h.Task.Name() == "pump" || h.Task.Name() == "consume" || h.locksPartition()
 }
 
-// locksPartition reports whether the held task is opening, closing or retiring a partition, which
-// keeps requests out of it.
+// locksPartition reports whether the held task is opening, closing or retiring a partition, or
+// holds up its retirement, which keeps requests out of it.
 func (h Hold) locksPartition() bool {
-	return h.at("engine: consumer state read", "engine: topic retired",
+	return h.awaited || h.at("engine: consumer state read", "engine: topic retired",
 		"engine: directory quarantined", "engine: idle partition closed",
 		"segment: recovered", "segment: tail cut", "segment: closed")
 }

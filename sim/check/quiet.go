@@ -184,6 +184,7 @@ func (n *Node) closedLog(v engine.Event) {
 		case segment.Closed:
 			p.openLogs = max(0, p.openLogs-1)
 			p.logClosed = p.openLogs == 0
+			n.markAwaitedHolds(p)
 		case segment.Recovered:
 			if p.openLogs > 0 {
 				n.failPart(p, model.Violate("LOG-25",
