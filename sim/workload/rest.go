@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"slices"
 	"time"
 
 	"narad/sim/check"
@@ -28,16 +29,32 @@ func (r *run) awaitRest() {
 
 // chargeIdling limits what nodes at rest may do. The rate budgets would let a task poll.
 func (r *run) chargeIdling() {
+	rates, within := r.measureIdling()
+	// The committer writes consumer.offset up to 30 s after the last ack, so that may have been it.
+	if !within && slices.ContainsFunc(r.nodes, func(n *node) bool { return n.writing() != "" }) {
+		r.awaitEach((*node).writing)
+		rates, _ = r.measureIdling()
+	}
+	for i, b := range rateBudgets {
+		r.spend(b.name+" per second at rest", rates[i], b.atRest(r))
+	}
+}
+
+// measureIdling returns the usage of each rate budget per node and second, and whether all are
+// within their allowance at rest.
+func (r *run) measureIdling() (rates []float64, within bool) {
 	const seconds = 2
 	before := make([]int64, len(rateBudgets))
 	for i, b := range rateBudgets {
 		before[i] = b.used(r)
 	}
 	r.e.Sleep(seconds * time.Second)
+	within = true
 	for i, b := range rateBudgets {
-		used := float64(b.used(r)-before[i]) / seconds / float64(len(r.nodes))
-		r.spend(b.name+" per second at rest", used, b.atRest(r))
+		rates = append(rates, float64(b.used(r)-before[i])/seconds/float64(len(r.nodes)))
+		within = within && rates[i] <= b.atRest(r)
 	}
+	return rates, within
 }
 
 // rpcsAtRest allows for heartbeats, and for asking each peer about its free space once a second.
