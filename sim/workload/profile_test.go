@@ -56,7 +56,7 @@ func TestProfiles(t *testing.T) {
 func TestWideSeeds(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	reached := map[string]int{}
-	for _, seed := range []uint64{12, 37, 137} {
+	for _, seed := range []uint64{12, 37, 212} {
 		r := Run(Options{Seed: seed})
 		require.NoError(t, r.Err, "seed %d", seed)
 		for goal, n := range r.Goals { // order-free: sums
