@@ -33,7 +33,7 @@ func withMachines(t *testing.T, test func(*testing.T, *cluster)) {
 	root := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{network: newNetwork(), t: t, root: root, tune: func(int, *Config) {}}
-		c.delay = time.Millisecond
+		c.setDelay(time.Millisecond)
 		defer time.Sleep(time.Minute) // a synctest bubble's clock stops with its test
 		defer c.crash(0, 1, 2, 3, 4)
 		test(t, c)

@@ -18,8 +18,8 @@ type network struct {
 	listeners map[string]*listener
 	ends      map[*end]bool
 	reach     func(from, to int) bool
-	delay     time.Duration // added to each write
-	prefix    string        // address prefix
+	delay     atomic.Int64 // the time.Duration added to each write
+	prefix    string       // address prefix
 }
 
 func newNetwork() *network {
@@ -173,7 +173,7 @@ func (e *end) take(b []byte) (int, error) {
 }
 
 func (e *end) Write(b []byte) (int, error) {
-	time.Sleep(e.net.delay)
+	time.Sleep(time.Duration(e.net.delay.Load()))
 	e.net.mu.Lock()
 	defer e.net.mu.Unlock()
 	if e.closed {
@@ -193,3 +193,5 @@ func (e *end) Close() error {
 	e.other.wake()
 	return nil
 }
+
+func (n *network) setDelay(d time.Duration) { n.delay.Store(int64(d)) }

@@ -151,7 +151,7 @@ func TestSnapshotReplacesStaleEntries(t *testing.T) {
 				third := 3 - leader
 				c.crash(third)
 				c.heal()
-				c.delay = 20 * time.Millisecond // so that time passes if the snapshot is sent for ever
+				c.setDelay(20 * time.Millisecond) // time must pass if the snapshot is sent for ever
 				time.Sleep(5 * time.Second)
 				created := make(chan error, 1)
 				go func() { created <- c.try(leader, "a") }()
@@ -161,7 +161,7 @@ func TestSnapshotReplacesStaleEntries(t *testing.T) {
 				case <-time.After(15 * time.Second):
 					require.FailNow(t, "two of three nodes commit nothing")
 				}
-				c.delay = time.Millisecond
+				c.setDelay(time.Millisecond)
 				c.start(third)
 				c.agree("a")
 
@@ -234,7 +234,7 @@ func TestNewLeaderSendsNoStaleEntry(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		require.Equal(t, successor.installed(), deposed.installed())
 
-		c.delay = 200 * time.Microsecond
+		c.setDelay(200 * time.Microsecond)
 		slow.Store(true)
 		c.crash(leader)
 		c.start(3)
