@@ -9,12 +9,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/committer"
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/topicdir"
+	"narad/sim"
 )
 
 // holdChanges keeps the follower waiting for a while, as a slow disk would.
@@ -219,6 +221,37 @@ func TestListedPartitionAwaitsItsTopicDirectory(t *testing.T) {
 			require.Error(t, p.topic.arrange(s.c.meta, true))
 			require.ErrorIs(t, p.absent(), syscall.EIO)
 		})
+	})
+}
+
+// A partition that leaves unsealed saves its acks while the committer may be rebuilding the same
+// file, whose first write has failed.
+func TestVacatedPartitionKeepsItsAcks(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		const ahead = "data/topics/t/p00000/" + committer.AheadFile
+		latency := sim.DefaultLatency()
+		latency.Stalls, latency.Stall = 0, sim.Range{Min: 2 * time.Second, Max: 2 * time.Second}
+		l.m.SetLatency(latency)
+		l.mustBoot()
+		l.topic(one(0))
+		l.into(0, []byte("a"), []byte("b"))
+		d := l.mustConsume("t")
+		l.m.ArmFault(sim.FailNoSpace, sim.OpWrite, ahead, 2) // the first window write
+		require.NoError(t, l.ack(d))
+		for l.m.Armed() > 0 {
+			l.sleep(time.Millisecond)
+		}
+
+		l.m.ArmFault(sim.Stall, sim.OpSync, ahead+".tmp", 1)
+		l.call(func(e *core) {
+			e.changing.Lock()
+			defer e.changing.Unlock()
+			l.first().vacate(event.Elsewhere)
+		})
+		l.sleep(5 * time.Second)
+		saved, _, err := committer.Recover(l.partitionDir(), l.first().identity(), 2)
+		require.NoError(t, err)
+		require.Equal(t, d.Offset, saved.Committed)
 	})
 }
 
