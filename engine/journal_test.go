@@ -196,6 +196,32 @@ func TestInheritedJournalSurvivesAFailedCall(t *testing.T) {
 	})
 }
 
+// A topic that becomes tracked gives its open lease tables ledgers without the fence. From then on
+// only the tracker may write the journal.
+func TestInheritedJournalIsLeftToANewTracker(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
+		l.topic(oneTracked)
+		l.produce("t", "a", "b")
+		l.apply(l.mustConsume("t"), pauseForHour)
+		l.sleep(time.Second)
+		l.m.CrashProcess()
+		l.bootWithClosedLedger(Options{})
+
+		l.m.ArmFault(sim.FailEIO, sim.OpAny, firstJournal+".tmp", 1)
+		l.call(func(e *core) {
+			p, job := l.first(), e.env.NewGroup()
+			p.queue.naming.Lock()
+			job.Go("open", func() { p.leaveClosed() })
+			e.env.Sleep(time.Second)
+			p.ownsJournal.Store(true) // as track does
+			p.queue.naming.Unlock()
+			job.Wait()
+		})
+		require.Equal(t, 1, l.m.Armed(), "the journal was rewritten")
+	})
+}
+
 // Neither a stop nor an unfinished clamp puts an empty journal in the place of a lost one, which
 // would hide the loss.
 func TestStopHidesNoLostJournal(t *testing.T) {
