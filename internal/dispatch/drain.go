@@ -250,6 +250,7 @@ func (p *spillLog) deliver(log *wal.Log, b spillBatch) error {
 	d.emit(SpillDelivered{p.at.key(), n - len(b.dropped) - b.hashed})
 	p.mu.Lock()
 	p.done = b.next
+	p.end = max(p.end, b.next) // an append that has failed, or not returned yet, has not raised it
 	p.mu.Unlock()
 	return log.SetCheckpoint(b.next)
 }

@@ -271,6 +271,26 @@ func withSpillLog(t *testing.T, scenario func(r *rig, d *target, dir string)) {
 	})
 }
 
+// A failed append may leave records beyond the known end, and a drain may deliver them.
+func TestSpillBacklogIsNeverNegative(t *testing.T) {
+	withSpillLog(t, func(r *rig, d *target, _ string) {
+		r.send(to(0), "b")
+		r.env.Sleep(time.Second)
+		r.d.spills[0].end-- // as if that append had reported an error
+		var backlogs []int64
+		r.machine.Hold = func(point string) time.Duration {
+			if strings.HasPrefix(point, "dispatch: spill log found empty") {
+				backlogs = append(backlogs, r.d.SpillLogs()[0].Messages)
+			}
+			return 0
+		}
+		d.failing = nil
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"a", "b"}, d.payloads())
+		require.Equal(t, []int64{0}, backlogs)
+	})
+}
+
 // A corrupt spill log waits for the operator. Later messages bypass it, or they would pin the WAL.
 func TestCorruptSpillLogIsBypassed(t *testing.T) {
 	withSpillLog(t, func(r *rig, d *target, dir string) {
