@@ -145,6 +145,6 @@ func (e *core) InTopic(at metastore.PartitionEpoch, do func(vfs.Dir) error) erro
 		if lingers || p.phase() == event.Retired || !ready {
 			return fmt.Errorf("%w: %s", ErrNotPlaced, at.Topic)
 		}
-		return p.topic.inDir(do)
+		return e.dirs.In(at.Topic, do)
 	})
 }

@@ -527,13 +527,17 @@ func (r *replica) readUsed() (hadRecords bool, files []string, _ error) {
 // record, the log's bounds and the files are durable, and removed before they are. It requires the
 // fence.
 func (r *replica) markUsed(files []string) error {
-	name := topicdir.UsedName(r.p.index)
-	return r.p.topic.inDir(func(dir vfs.Dir) error {
-		if files != nil {
-			return vfs.ReplaceFile(dir, name, []byte(strings.Join(files, "\n")+"\n"))
-		}
-		return removeMark(dir, name)
-	})
+	p := r.p
+	dir, err := p.topic.engine.root.OpenDir(topicdir.Path(p.key.Topic))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	name := topicdir.UsedName(p.index)
+	if files != nil {
+		return vfs.ReplaceFile(dir, name, []byte(strings.Join(files, "\n")+"\n"))
+	}
+	return removeMark(dir, name)
 }
 
 // removeMark durably removes a file. It syncs even if there is none, because an attempt that failed

@@ -93,13 +93,15 @@ func covers(dir vfs.Dir, oldest int64, other vfs.Dir) bool {
 
 // quarantineSetAside turns discardedDir into a quarantined copy. It requires the fence.
 func (r *replica) quarantineSetAside() error {
-	p := r.p
-	err := p.topic.inDir(func(dir vfs.Dir) error {
-		return topicdir.QuarantineWithin(dir, p.index, discardedDir)
-	})
+	p, e := r.p, r.p.topic.engine
+	dir, err := e.root.OpenDir(topicdir.Path(p.key.Topic))
 	if err != nil {
 		return err
 	}
-	p.topic.engine.emit(event.ReplicaQuarantined{Key: p.key})
+	defer dir.Close()
+	if err := topicdir.QuarantineWithin(dir, p.index, discardedDir); err != nil {
+		return err
+	}
+	e.emit(event.ReplicaQuarantined{Key: p.key})
 	return nil
 }

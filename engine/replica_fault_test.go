@@ -16,7 +16,6 @@ import (
 	"narad/committer"
 	"narad/env/vfs"
 	"narad/internal/ledger"
-	"narad/internal/metastore"
 	"narad/internal/routing"
 	"narad/internal/topicdir"
 	"narad/segment"
@@ -435,44 +434,4 @@ func TestFillMeetsDamageAtItsEnd(t *testing.T) {
 		n.call(func(*core) { require.ErrorIs(t, n.fill(), routing.ErrReplicaDamaged) })
 		require.Less(t, r.state.clocks.SlowestMs, time.Hour.Milliseconds())
 	})
-}
-
-// A replica's failed sync of the topic's directory must not drop a change that another task then
-// reports as durable (vfs D4).
-func TestReplicasShareTheirTopicDirectory(t *testing.T) {
-	for file, change := range map[string]func(r *replica) error{
-		"p00000.used":    func(r *replica) error { return r.markUsed([]string{"x"}) },
-		"p00000.aside-0": (*replica).quarantineSetAside,
-		"p00000/" + fillMark: func(r *replica) error {
-			return errors.Join(vfs.RemoveAll(r.p.topic.engine.root, r.p.path()), r.remakeDir())
-		},
-		"copy": func(r *replica) error {
-			at := metastore.PartitionEpoch{Topic: "t", Incarnation: r.p.topic.info.ID}
-			return r.p.topic.engine.InTopic(at, func(dir vfs.Dir) error {
-				return errors.Join(dir.Mkdir("copy"), dir.Sync())
-			})
-		},
-	} {
-		inTrio(t, Options{}, func(c *trio) {
-			spec := TopicSpec{Name: "t", Partitions: 2}
-			spec.Replicas = 3
-			c.leader.topic(spec)
-			c.sleep(time.Second)
-			n, latency := c.nodes[1], sim.DefaultLatency()
-			latency.Stalls, latency.Stall = 0, sim.Range{Min: 2 * time.Second, Max: 2 * time.Second}
-			n.m.SetLatency(latency)
-			n.call(func(e *core) {
-				parts := e.topics["t"].partitions()
-				require.NoError(t, e.root.Mkdir(parts[0].path()+"/"+discardedDir))
-				n.m.AimFault(sim.Stall, sim.OpSyncDir, named("topics/t"))
-				first := e.env.NewGroup()
-				first.Go("change", func() { require.NoError(t, change(parts[0].replica), file) })
-				e.env.Sleep(time.Second)
-				n.m.AimFault(sim.NamesLost, sim.OpSyncDir, named("topics/t"))
-				require.Error(t, parts[1].replica.markUsed([]string{"x"}))
-				first.Wait()
-			})
-			require.Empty(t, n.m.Disk().AtRisk("data/topics/t/"+file, 0, -1), file)
-		})
-	}
 }

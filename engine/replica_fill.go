@@ -273,24 +273,26 @@ func (r *replica) remakeDir() error {
 	if _, err := root.Stat(p.path()); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return p.topic.inDir(func(parent vfs.Dir) error {
-		// It gets its name only with the mark in it, or a crash would leave it empty and trusted.
-		temp := p.path() + "." + fillMark
-		if err := errors.Join(vfs.RemoveAll(root, temp), root.Mkdir(temp)); err != nil {
-			return err
-		}
-		dir, err := root.OpenDir(temp)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(vfs.ReplaceFile(dir, fillMark, nil), dir.Close()); err != nil {
-			return err
-		}
-		if err := root.Rename(temp, p.path()); err != nil {
-			return err
-		}
-		return parent.Sync()
-	})
+	// It gets its name only with the mark in it, or a crash would leave it empty and trusted.
+	temp := p.path() + "." + fillMark
+	if err := errors.Join(vfs.RemoveAll(root, temp), root.Mkdir(temp)); err != nil {
+		return err
+	}
+	dir, err := root.OpenDir(temp)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(vfs.ReplaceFile(dir, fillMark, nil), dir.Close()); err != nil {
+		return err
+	}
+	if err := root.Rename(temp, p.path()); err != nil {
+		return err
+	}
+	parent, err := root.OpenDir(topicdir.Path(p.key.Topic))
+	if err != nil {
+		return err
+	}
+	return errors.Join(parent.Sync(), parent.Close())
 }
 
 // emptyReplica durably removes a partition's files other than the fill's mark, or moves them to
@@ -473,10 +475,13 @@ func (r *replica) quarantine() error {
 	if !stored && !used {
 		return nil
 	}
+	dir, err := root.OpenDir(topicdir.Path(p.key.Topic))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
 	r.forget()
-	return p.topic.inDir(func(dir vfs.Dir) error {
-		return topicdir.QuarantinePartition(dir, p.index)
-	})
+	return topicdir.QuarantinePartition(dir, p.index)
 }
 
 // hasRecords reports whether a directory exists and has a segment that is not empty.
