@@ -35,7 +35,8 @@ type Call struct {
 	Op   wire.Op
 	Body wire.Message // may be nil; may be modified once the call has started
 	// Budget is the timeout. It excludes the time that the call spends in or behind a transfer that
-	// is making progress. 0 means DefaultBudget; if negative, the call is not sent.
+	// is making progress, and the round trip to a distant peer. 0 means DefaultBudget; if negative,
+	// the call is not sent.
 	Budget time.Duration
 	Bulk   bool // use the lane for large transfers
 	// Late, if set, runs once if the caller abandons a request that was already sent. It receives
@@ -73,11 +74,12 @@ type Pending struct {
 	waiter  env.Waiter
 
 	// Writes to these fields are guarded by link.mu.
-	number uint64 // 0 until the request is sent
-	reply  Reply  // valid once done is set
-	done   atomic.Bool
-	expiry atomic.Int64 // see deadline
-	asking bool         // it has expired, and its ping has had no response (progress.go)
+	number   uint64 // 0 until the request is sent
+	reply    Reply  // valid once done is set
+	done     atomic.Bool
+	expiry   atomic.Int64 // see deadline
+	extended bool         // it has been given the link's round trip (latency.go)
+	asking   bool         // it has expired, and its ping has had no response (progress.go)
 }
 
 // deadline returns when the call times out, unless it is extended.
@@ -128,7 +130,7 @@ func (e *Endpoint) start(p *Pending, c Call) {
 	p.link = e.link(c.route())
 	p.op, p.late = c.Op, c.Late
 	p.body = wire.Append(p.body, c.Body)
-	p.asking = false
+	p.asking, p.extended = false, false
 	p.started = e.env.Now()
 	p.budget = cmp.Or(c.Budget, DefaultBudget)
 	p.setDeadline(p.started.Add(p.budget))

@@ -23,5 +23,6 @@
 //   - User callbacks never run under this package's locks.
 //
 // To follow a call, read call.go and link.go on the caller's side, conn.go for the session, and
-// inbound.go and request.go on the peer's side. progress.go explains budgets on a narrow link.
+// inbound.go and request.go on the peer's side. progress.go and latency.go explain budgets on a
+// narrow link and on a long one.
 package rpc

@@ -37,6 +37,7 @@ type link struct {
 	orphans []uint64            // calls that lost their session; the next one carries their cancels
 	failure error               // of the last dial
 	retryAt env.Instant         // until then, calls fail immediately with failure
+	latency latency             // of conn
 }
 
 // submit sends or queues a call. A sole call is written by its own task, whereas concurrent calls
@@ -267,6 +268,7 @@ func (l *link) detach(cause error) {
 		}
 	}
 	l.conn, l.sent = nil, nil
+	l.latency = latency{}
 	l.breaks.Add(1)
 	l.mu.Unlock()
 	for _, p := range late {

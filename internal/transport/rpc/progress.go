@@ -98,6 +98,14 @@ func (l *link) expire(p *Pending) {
 		l.giveUpLocked(p, ErrTimeout)
 		return
 	}
+	if !p.extended {
+		p.extended = true
+		l.measureLocked()
+		if l.latency.roundTrip > 0 {
+			p.setDeadline(now.Add(l.latency.roundTrip))
+			return
+		}
+	}
 	movedAt := env.Instant(l.conn.movedAt.Load())
 	until := movedAt.Add(transferGap)
 	if len(p.body) >= transferBytes {
@@ -121,6 +129,9 @@ func (l *link) ponged(h wire.Header) {
 	defer l.mu.Unlock()
 	switch h.Code {
 	case wire.PongAnswer:
+		if h.Call != 0 && h.Call == l.latency.ping {
+			l.measuredLocked()
+		}
 		l.grantLocked(l.sent[h.Call], h.Budget)
 	case wire.PongPlain: // an older release, which cannot say which ping it has seen
 		for _, number := range l.sentNumbersLocked() {

@@ -173,15 +173,22 @@ func (p *Port) dial(use purpose, node, addr string, timeout time.Duration) (*con
 		return nil, p.diagnose(addr, err)
 	}
 
-	// Closing the socket interrupts the handshake at the timeout, or when the service closes.
-	disarm := context.AfterFunc(ctx, func() { raw.Close() })
-	c := &conn{Conn: tls.Client(newSocket(raw), p.tls), peer: node}
-	err = p.diagnose(addr, p.clientHandshake(c, use))
-	if err == nil {
-		err = p.services[use].verify(c, addr)
+	// Each step has the whole timeout. Together they take five round trips, so a distant peer would
+	// otherwise be unreachable.
+	step := func(do func() error) error {
+		ctx, cancel := context.WithTimeout(p.services[use].open, timeout)
+		defer cancel()
+		disarm := context.AfterFunc(ctx, func() { raw.Close() }) // which interrupts do
+		err := do()
+		if !disarm() { // too late: the socket is being closed
+			return ctx.Err()
+		}
+		return err
 	}
-	if !disarm() { // too late: the socket is being closed
-		err = ctx.Err()
+	c := &conn{Conn: tls.Client(newSocket(raw), p.tls), peer: node}
+	err = step(func() error { return p.diagnose(addr, p.clientHandshake(c, use)) })
+	if err == nil {
+		err = step(func() error { return p.services[use].verify(c, addr) })
 	}
 	if err != nil {
 		p.warn(raw, err)
