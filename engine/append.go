@@ -25,7 +25,8 @@ type walAppend struct {
 	records    [][]byte // one for each staged message; slices of buf or of its earlier arrays
 	partitions []int32  // one for each record
 	buf        []byte
-	space      int64 // reserved on the disk for the records
+	turnOf     *topic // that of the last message that could go to any partition; see chooseFree
+	space      int64  // reserved on the disk for the records
 
 	// Scratch space for the group that is being staged.
 	fields   []segment.Fields // one for each message; slices of fieldBuf or of its earlier arrays
@@ -131,7 +132,10 @@ func (a *walAppend) encodeRecords(t *topic, messages []Message) {
 	for i := range messages {
 		m := &messages[i]
 		rec.Key, rec.Payload, rec.Fields = m.Key, m.Payload, a.fields[i]
-		rec.Partition = t.choose(m.Partition.Index(), m.Key, rec.Fields)
+		rec.Partition = t.required(m, rec.Fields)
+		if rec.Partition == AnyPartition {
+			rec.Partition = a.chooseFree(t)
+		}
 		begin := len(a.buf)
 		a.buf = record.AppendProduce(a.buf, rec)
 		a.records = append(a.records, a.buf[begin:])
@@ -171,7 +175,7 @@ func (a *walAppend) reportAccepted(first uint64, durable int) {
 		if g.end > durable {
 			return
 		}
-		if g.topic.durable() {
+		if g.topic.settings.Load().Tracked {
 			g.topic.noteAccepted(first + uint64(g.end))
 		}
 		g.topic.accepted()

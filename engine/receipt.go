@@ -306,8 +306,8 @@ func (t *tracker) recall(runs []ledger.Run, offset int64) error {
 // flushWait bounds how long a receive or a count waits for the dispatcher.
 const flushWait = 100 * time.Millisecond
 
-// Undispatched reports whether this node may have accepted messages for a topic with durable leases
-// that have not reached their partitions. It does not block.
+// Undispatched reports whether this node may have accepted messages for a tracked topic that
+// have not reached their partitions. It does not block.
 func (e *core) Undispatched(topic string) bool {
 	t, err := e.topic(topic)
 	return err == nil && !e.dispatcher.Passed(t.acceptedEnd.Load())

@@ -430,8 +430,10 @@ func TestIntakeMeetsAnUnreadableSegment(t *testing.T) {
 			return true
 		}})
 		l.alter("t", TopicPatch{Tracked: new(true)})
-		_, err := l.consume("t", 0)
-		require.NoError(t, err)
+		l.call(func(e *core) {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
+			require.NoError(t, err)
+		})
 		l.sleep(time.Second)
 		require.Equal(t, 1, count[event.PartitionRefused](l))
 

@@ -22,6 +22,10 @@ type Entry struct {
 	Dying     record.Reason // nonzero while it waits to be forwarded to the dead-letter topic
 }
 
+// DueOnArrival reports whether the message has its first place in the queue: it had no delay, and
+// no failure has sent it back.
+func (e Entry) DueOnArrival() bool { return e.DueMs == e.ArrivedMs }
+
 // Policy holds the settings that a ledger applies.
 type Policy struct {
 	// BackoffMs lists the pauses after the first, second and later failures. The last one repeats.
@@ -290,6 +294,23 @@ func (l *Ledger) Take() (offset int64, ok bool) {
 	l.taken++
 	l.traffic++
 	return l.ready.pop().offset, true
+}
+
+// Next returns the entry whose offset Take would return.
+func (l *Ledger) Next() (e Entry, ok bool) {
+	if len(l.ready) == 0 {
+		return Entry{}, false
+	}
+	return l.open[l.ready[0].offset].Entry, true
+}
+
+// Overdue returns how long the Next entry has been due, or 0 if there is none.
+func (l *Ledger) Overdue() time.Duration {
+	e, ok := l.Next()
+	if !ok {
+		return 0
+	}
+	return time.Duration(l.nowMs-max(e.DueMs, e.ArrivedMs)) * time.Millisecond
 }
 
 // Available returns the number of offsets that Take would return without a refill.
@@ -631,10 +652,7 @@ func (l *Ledger) Stats(hw int64) Stats {
 	// Inherited acks at or above the mark are settled, although the intake has not reached them.
 	passed, _ := slices.BinarySearch(l.inherited, l.mark)
 	s.Waiting = max(s.Waiting-int64(len(l.inherited)-passed), 0)
-	if len(l.ready) > 0 {
-		first := l.ready[0]
-		s.OverdueMs = l.nowMs - max(first.dueMs, l.open[first.offset].ArrivedMs)
-	}
+	s.OverdueMs = l.Overdue().Milliseconds()
 
 	count := func(n, firstMs, lastMs int64) {
 		share := float64(l.nowMs-firstMs+1) / float64(lastMs-firstMs+1)

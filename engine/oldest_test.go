@@ -1,0 +1,83 @@
+package engine
+
+import (
+	"fmt"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/private"
+)
+
+// receiveAll consumes n messages of "t" in batches of count, and returns their payloads.
+func receiveAll(l *lab, n, count int) (got []string) {
+	l.call(func(e *core) {
+		for len(got) < n {
+			ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Wait: time.Minute}, count, nil)
+			require.NoError(l.t, err)
+			for _, d := range ds {
+				got = append(got, string(d.Payload))
+			}
+		}
+	})
+	return got
+}
+
+// RTY-15
+func TestIdleQueueDeliversInTheOrderSent(t *testing.T) {
+	for name, c := range map[string]struct {
+		keyed bool
+		then  func(*lab)
+	}{
+		"at once":              {then: func(*lab) {}},
+		"with keys":            {keyed: true, then: func(l *lab) { l.sleep(time.Second) }},
+		"after being unloaded": {keyed: true, then: func(l *lab) { l.sleep(time.Minute) }},
+	} {
+		for _, count := range []int{1, 7} {
+			t.Run(fmt.Sprint(name, " by ", count), func(t *testing.T) {
+				inWorld(t, func(l *lab) {
+					require.NoError(t, l.boot(Options{IdleAfter: 10 * time.Second}))
+					l.topic(TopicSpec{Name: "t", Partitions: 3, Tracked: true})
+					var want []string
+					for i := range 20 {
+						batch := make([]Message, 1+i%3)
+						for j := range batch {
+							batch[j].Payload = []byte(strconv.Itoa(len(want)))
+							if c.keyed {
+								batch[j].Key = batch[j].Payload
+							}
+							want = append(want, string(batch[j].Payload))
+						}
+						l.call(func(e *core) { require.NoError(t, e.ProduceBatch("t", batch)) })
+					}
+					c.then(l)
+					require.Equal(t, want, receiveAll(l, len(want), count))
+				})
+			})
+		}
+	}
+}
+
+// a batch stays together, but not beyond what its partition can lease at once.
+func TestPartitionsTakeTurns(t *testing.T) {
+	for maxInFlight, want := range map[int][]int64{100: {0, 0, 12}, 4: {4, 4, 4}} {
+		inWorld(t, func(l *lab) {
+			require.NoError(t, l.boot(Options{}))
+			l.topic(TopicSpec{Name: "t", Partitions: 3, MaxInFlight: maxInFlight})
+			batch := make([]Message, 12)
+			for i := range batch {
+				batch[i].Payload = []byte("x")
+			}
+			l.call(func(e *core) { require.NoError(t, e.ProduceBatch("t", batch)) })
+			l.sleep(time.Second)
+			l.call(func(e *core) {
+				stats, err := e.Stats("t")
+				require.NoError(t, err)
+				require.ElementsMatch(t, want,
+					[]int64{stats[0].HighWatermark, stats[1].HighWatermark, stats[2].HighWatermark})
+			})
+		})
+	}
+}
