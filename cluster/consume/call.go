@@ -19,13 +19,23 @@ type call struct {
 	body  wire.Consume
 	until env.Instant // one budget covers the call and its downgraded retries (TOK-38)
 
+	older     bool // the call is a [wire.ConsumeOlder] with minWaited
+	minWaited time.Duration
+
 	pending *rpc.Pending
-	reply   wire.Deliveries
+	reply   wire.OlderDeliveries // only an older call has Left
 	err     error
 }
 
 // call sends the request to an owner. body carries the wait or claim, if any.
 func (r *request) call(owner string, body wire.Consume, budget time.Duration) *call {
+	c := r.newCall(owner, body, budget)
+	c.send()
+	return c
+}
+
+// newCall is like call, but leaves it to the caller to send it.
+func (r *request) newCall(owner string, body wire.Consume, budget time.Duration) *call {
 	body.Topic = r.topic
 	body.Partition = r.client.Partition.Index()
 	body.Max = int32(r.count)
@@ -46,22 +56,31 @@ func (r *request) call(owner string, body wire.Consume, budget time.Duration) *c
 	if body.Claim != 0 && r.calls.Refuses(owner, featureClaim) {
 		body.Claim = 0
 	}
-	c := &call{request: r, owner: owner, body: body, until: r.env.Now().Add(budget)}
-	c.send()
-	return c
+	return &call{request: r, owner: owner, body: body, until: r.env.Now().Add(budget)}
 }
 
 // send starts the RPC with what is left of the budget. A call that waits has its own operation, so
 // that it takes none of the owner's handler slots.
 func (c *call) send() {
-	op := wire.OpConsume
-	if c.body.Wait > 0 {
+	op, body := wire.OpConsume, wire.Message(&c.body)
+	switch {
+	case c.older:
+		op, body = wire.OpConsumeOlder, &wire.ConsumeOlder{MinWaited: c.minWaited, Consume: c.body}
+	case c.body.Wait > 0:
 		op = wire.OpLongPoll
 	}
 	budget := max(c.until.Sub(c.env.Now()), 1) // 0 would mean the default
 	c.pending = c.calls.Start(rpc.Call{
-		Peer: c.owner, Op: op, Body: &c.body, Budget: budget, Late: c.late,
+		Peer: c.owner, Op: op, Body: body, Budget: budget, Late: c.late,
 	})
+}
+
+// part returns the part of reply that the owner sends.
+func (c *call) part(reply *wire.OlderDeliveries) wire.Message {
+	if c.older {
+		return reply
+	}
+	return &reply.Deliveries
 }
 
 // await reports whether the call finished by until. It is cancelled if the client disconnects.
@@ -71,7 +90,7 @@ func (c *call) await(until env.Instant) bool {
 		if !c.pending.Await(until) {
 			return false
 		}
-		c.err = c.pending.Wait(&c.reply)
+		c.err = c.pending.Wait(c.part(&c.reply))
 		if !c.downgrade() {
 			return true
 		}
@@ -95,6 +114,8 @@ func (c *call) awaitReply(until env.Instant) bool {
 // to send it again (CON-43, CON-44).
 func (c *call) downgrade() bool {
 	switch {
+	case c.older: // the operation itself was rejected, and no release has it without the fields
+		return false
 	case c.body.Max > 1 && c.calls.NoteRefusal(c.owner, featureMax, c.err):
 		c.body.Max = 1
 		c.emit(MaxRefused, c.topic, c.owner)
@@ -134,15 +155,15 @@ func (c *call) result() ([]*engine.Delivery, error) {
 // abandon cancels a call whose result has not been consumed.
 func (c *call) abandon() {
 	c.pending.Cancel()
-	if c.pending.Wait(&c.reply) == nil {
+	if c.pending.Wait(c.part(&c.reply)) == nil {
 		c.giveBack(c.reply.Items)
 	}
 }
 
 // late handles a reply that raced with the cancel, which may arrive too late for the owner to undo.
 func (c *call) late(r rpc.Reply) {
-	var reply wire.Deliveries
-	if r.Decode(&reply) == nil {
+	var reply wire.OlderDeliveries
+	if r.Decode(c.part(&reply)) == nil {
 		c.giveBack(reply.Items)
 	}
 }

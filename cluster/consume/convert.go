@@ -17,9 +17,21 @@ import (
 // toWire converts an engine result to a reply. The engine limits a batch to 4 MiB plus one message,
 // so a reply stays below 8 MiB (CON-38, CON-39).
 func toWire(ds []*engine.Delivery, err error) (wire.Message, error) {
-	if err != nil && !errors.Is(err, engine.ErrEmpty) {
-		return nil, &wire.Error{Status: statusOf(err), Text: err.Error()}
+	if err := toWireError(err); err != nil {
+		return nil, err
 	}
+	return new(deliveriesOf(ds)), nil
+}
+
+// toWireError converts an engine's error. ErrEmpty is none: it becomes a reply without messages.
+func toWireError(err error) error {
+	if err == nil || errors.Is(err, engine.ErrEmpty) {
+		return nil
+	}
+	return &wire.Error{Status: statusOf(err), Text: err.Error()}
+}
+
+func deliveriesOf(ds []*engine.Delivery) wire.Deliveries {
 	items := make([]wire.Delivery, len(ds))
 	for i, d := range ds {
 		items[i] = wire.Delivery{
@@ -41,7 +53,7 @@ func toWire(ds []*engine.Delivery, err error) (wire.Message, error) {
 			}
 		}
 	}
-	return &wire.Deliveries{Items: items}, nil
+	return wire.Deliveries{Items: items}
 }
 
 // fromWire converts the messages of a peer's reply. They share one allocation.

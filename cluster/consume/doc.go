@@ -8,6 +8,9 @@
 // with waiters, the keeper leaves a token at every remote owner. An owner that has a message spends
 // the token on a notification, which wakes one consumer to claim the message.
 //
+// In a tracked topic, or if the consume asks to be fair, an owner that has waited longer is served
+// before all that (fair.go).
+//
 // Replays, and consumes pinned to a partition, are simply forwarded to the owner.
 //
 // Invariants:

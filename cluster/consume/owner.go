@@ -21,6 +21,7 @@ type owner struct{ *Service }
 func (o owner) handle() {
 	o.calls.Handle(wire.OpConsume, rpc.Messaging, o.consumeWithin(0))
 	o.calls.Handle(wire.OpLongPoll, rpc.Unbounded, o.consumeWithin(engine.MaxWait))
+	o.calls.Handle(wire.OpConsumeOlder, rpc.Messaging, o.serveOlder)
 	o.calls.Handle(wire.OpReplay, rpc.Messaging, o.serveReplay)
 	o.calls.Handle(wire.OpRegister, rpc.Inline, o.serveRegister)
 	o.calls.Handle(wire.OpPass, rpc.Inline, o.servePass)

@@ -55,7 +55,7 @@ type Service struct {
 	env    *env.Env
 	engine *engine.Internals
 	calls  *rpc.Endpoint
-	tasks  *env.Group // one per hold and in-flight registration
+	tasks  *env.Group // one per hold, and per registration or survey in flight
 	routes routes
 	keeper *keeper
 }
@@ -65,7 +65,7 @@ func New(o Options) *Service {
 	s := &Service{
 		opts: o, env: o.Env, engine: o.Engine, calls: o.Calls,
 		tasks:  o.Env.NewGroup(),
-		routes: routes{store: o.Store, self: o.Self},
+		routes: routes{store: o.Store, self: o.Self, backlogs: map[string]*backlogs{}},
 	}
 	s.keeper = startKeeper(s)
 	owner{s}.handle()

@@ -28,11 +28,13 @@ type ReceiveRequest struct {
 	Tentative bool
 	// NoIsolation lets last deliveries share a batch, for a protocol that cannot mark them.
 	NoIsolation bool
+	// Fair is [private.ConsumeRequest.Fair].
+	Fair bool
 	// ZeroVisibility counts the messages as received, and leaves them visible. It needs a tracked
 	// topic, and Visibility must be 0.
 	ZeroVisibility bool
 	// Flush makes a receive that finds nothing, and does not wait, look again once the messages
-	// that this node has just accepted are dispatched. It applies to topics with durable leases.
+	// that this node has just accepted are dispatched. It applies to tracked topics.
 	Flush bool
 }
 
@@ -209,7 +211,7 @@ func (c *Call) newConsumeRequest(r *ReceiveRequest) *private.ConsumeRequest {
 	}
 	return &private.ConsumeRequest{
 		Topic: r.Topic, Partition: r.Partition, Visibility: visibility,
-		Tentative: true, NoIsolation: r.NoIsolation, Holding: c.accountForRead,
+		Tentative: true, NoIsolation: r.NoIsolation, Fair: r.Fair, Holding: c.accountForRead,
 	}
 }
 

@@ -39,6 +39,9 @@ type ConsumeRequest struct {
 	Tentative bool
 	// NoIsolation lets a batch take last deliveries like any others, and marks none as isolated.
 	NoIsolation bool
+	// Fair makes a consume of a plain topic take turns with the nodes that have messages but no
+	// consumers, instead of emptying this node first. Tracked topics are always served by age.
+	Fair bool
 	// Waiting, if set, is called before the request starts to wait, possibly more than once. Use it
 	// to defer costly cancellation setup, which a request that finds a message never needs.
 	Waiting func()

@@ -16,6 +16,8 @@ var (
 	OpRegister = newOp(33, "token_register") // Register → Registered
 	OpNotify   = newOp(34, "token_notify")   // Hold → Notified
 	OpPass     = newOp(35, "token_pass")     // Hold → nothing
+
+	OpConsumeOlder = newOp(36, "consume_older") // ConsumeOlder → OlderDeliveries; never waits
 )
 
 // List length limits.
@@ -65,6 +67,40 @@ func (m *Consume) Fields(c *Codec) {
 	c.Check(m.Max > 1 || m.Version != 0)
 }
 
+// ConsumeOlder is a [Consume] that takes nothing unless the owner's [Backlog] has waited for
+// MinWaited.
+type ConsumeOlder struct {
+	MinWaited time.Duration
+	Consume
+}
+
+// Fields implements [Message].
+func (m *ConsumeOlder) Fields(c *Codec) {
+	Int(c, &m.MinWaited)
+	m.Consume.Fields(c)
+}
+
+// Backlog is an owner's report on the messages of a topic that wait for a consumer.
+type Backlog struct {
+	// Available is set if there are any. An owner of a plain topic sets it only if it has no
+	// consumers of its own.
+	Available bool
+	Waited    time.Duration // how long the oldest has been due; 0 in a plain topic
+}
+
+// OlderDeliveries is the response to [ConsumeOlder].
+type OlderDeliveries struct {
+	Left Backlog // without the deliveries
+	Deliveries
+}
+
+// Fields implements [Message].
+func (m *OlderDeliveries) Fields(c *Codec) {
+	Bool(c, &m.Left.Available)
+	Int(c, &m.Left.Waited)
+	m.Deliveries.Fields(c)
+}
+
 // Replay asks an owner for a stored message.
 type Replay struct {
 	Topic     string
@@ -81,8 +117,13 @@ func (m *Replay) Fields(c *Codec) {
 
 // TopicOf returns the topic of an encoded consume or replay request, and "" for anything else.
 func TopicOf(op Op, body []byte) (topic string) {
-	if op == OpConsume || op == OpReplay { // both begin with it
-		String(&Codec{data: body, decoding: true}, &topic)
+	c := &Codec{data: body, decoding: true}
+	switch op {
+	case OpConsumeOlder:
+		Int(c, new(time.Duration))
+		String(c, &topic)
+	case OpConsume, OpReplay:
+		String(c, &topic)
 	}
 	return topic
 }

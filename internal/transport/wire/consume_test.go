@@ -14,6 +14,8 @@ var (
 	_ = sample("deliveries", &Deliveries{[]Delivery{{1, 2, 3, 4, []byte("key"), []byte("payload"), nil, 0, false, nil}}})
 	_ = sample("deliveries-tracked", &Deliveries{[]Delivery{{1, 2, 3, 4, nil, []byte("p"), []byte("\x02\x01a"), 3, true, nil}}})
 	_ = sample("consume-tracked", &Consume{Topic: "orders", Max: 1, Version: 40, Visibility: time.Minute})
+	_ = sample("consume-older", &ConsumeOlder{time.Second, Consume{Topic: "orders", Max: 10, Version: 40}})
+	_ = sample("deliveries-older", &OlderDeliveries{Backlog{true, time.Second}, Deliveries{[]Delivery{{Count: 1}}}})
 	_ = sample("consume-no-isolation", &Consume{Topic: "orders", Max: 10, Version: 40, NoIsolation: true})
 	_ = sample("register", &Register{[]Token{{"a", "01", time.Second}, {"b", "02", 0}}})
 	_ = sample("registered", &Registered{[]string{"b"}, true})
