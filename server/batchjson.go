@@ -14,6 +14,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/broker"
+	"narad/internal/frames"
 )
 
 // A batch produce body has the form
@@ -38,9 +39,55 @@ func parseBatch(body []byte, dst []engine.Message) ([]engine.Message, error) {
 		return dst, err
 	}
 	if len(p.messages) == 0 {
-		return dst, badf("messages must contain 1 to %d messages", engine.MaxProduceBatch)
+		return dst, errBatchSize
 	}
 	return p.messages, nil
+}
+
+var errBatchSize = badf("messages must contain 1 to %d messages", engine.MaxProduceBatch)
+
+// parseFrames is like parseBatch, for a body of frames.
+func parseFrames(body []byte, dst []engine.Message) ([]engine.Message, error) {
+	var p batchParser
+	messages := dst
+	for len(body) > 0 && len(messages) < engine.MaxProduceBatch {
+		fields, payload, rest, err := frames.Cut(body)
+		if err != nil {
+			return dst, broker.AtMessage(len(messages), badf("%v", err))
+		}
+		m, err := p.frame(fields, payload)
+		if err != nil {
+			return dst, broker.AtMessage(len(messages), err)
+		}
+		messages, body = append(messages, m), rest
+	}
+	if len(messages) == 0 || len(body) > 0 {
+		return dst, errBatchSize
+	}
+	return messages, nil
+}
+
+var errFrameFields = badRequest(
+	"the fields of a frame must be empty, or a JSON object without payload and payload_encoding")
+
+// frame decodes the message of one frame.
+func (p *batchParser) frame(fields, payload []byte) (engine.Message, error) {
+	var raw rawMessage
+	if len(fields) > 0 {
+		p.b, p.i = fields, 0
+		err := p.fields(&raw)
+		if err == nil {
+			err = p.end()
+		}
+		if errors.Is(err, errBatchSyntax) || raw.payload != nil || raw.payloadEncoding != nil {
+			err = errFrameFields
+		}
+		if err != nil {
+			return engine.Message{}, err
+		}
+	}
+	raw.payload = payload // decode takes it verbatim, since it has no encoding
+	return raw.decode()
 }
 
 var errBatchSyntax = badRequest(`request body must be JSON of the form {"messages":[…]}`)

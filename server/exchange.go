@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/broker"
+	"narad/internal/frames"
 	"narad/server/httpfront"
 	"narad/server/internal/plainhttp"
 )
@@ -24,8 +25,9 @@ type exchange struct {
 	deferred handler           // the rest of a produce that waits for the end of the event loop's round
 	batch    *[]engine.Message // of a batch produce; from messageLists
 
-	// A consume builds its response here; see singleEncoder and batchEncoder.
+	// A consume builds its response here; see exchange.encoder.
 	response    []byte
+	framed      bool // the response is frames rather than JSON
 	waitClamped bool
 
 	status int   // 0 until the response has begun
@@ -85,6 +87,7 @@ func (x *exchange) Write(p []byte) (int, error) {
 // them.
 var (
 	headerJSON    = []string{"application/json"}
+	headerFrames  = []string{frames.ContentType}
 	headerNosniff = []string{"nosniff"}
 	headerNoStore = []string{"no-store"}
 	headerOne     = []string{"1"}
@@ -117,16 +120,20 @@ func (x *exchange) noContent() error {
 // json sends body as one line of JSON with a Content-Length. It fails only if the client is
 // unreachable. It does not retain body, but may write the newline into its spare capacity.
 func (x *exchange) json(status int, body []byte) error {
-	body = append(body, '\n')
+	return x.send(status, headerJSON, append(body, '\n'))
+}
+
+// send is like json, for any body. contentType has one element.
+func (x *exchange) send(status int, contentType []string, body []byte) error {
 	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
 		x.call.AwaitClient()
 		x.status = status
 		x.out += int64(len(body))
-		return a.JSON(status, body)
+		return a.Send(status, contentType[0], body)
 	}
 	h := x.Header()
 	h["X-Content-Type-Options"] = headerNosniff
-	h["Content-Type"] = headerJSON
+	h["Content-Type"] = contentType
 	h["Content-Length"] = []string{strconv.Itoa(len(body))}
 	x.WriteHeader(status)
 	_, err := x.Write(body)
@@ -160,13 +167,21 @@ func (x *exchange) value(status int, v any) error {
 	return nil
 }
 
-// deliverJSON sends a response that carries leases, and finds out what became of it.
-func (x *exchange) deliverJSON(body []byte, tracked bool) broker.SendResult {
+// deliver sends x.response, which carries leases, and finds out what became of it.
+func (x *exchange) deliver(tracked bool) broker.SendResult {
 	if x.Disconnected() {
 		x.clientLeft(http.StatusNoContent)
 		return broker.Lost
 	}
-	return x.Deliver(len(body), tracked, func() error { return x.json(http.StatusOK, body) })
+	return x.Deliver(len(x.response), tracked, x.sendMessages)
+}
+
+// sendMessages sends x.response.
+func (x *exchange) sendMessages() error {
+	if x.framed {
+		return x.send(http.StatusOK, headerFrames, x.response)
+	}
+	return x.json(http.StatusOK, x.response)
 }
 
 // clientLeft ends an exchange whose client has disconnected. A client that only half-closed the

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"narad/engine"
+	"narad/internal/frames"
 )
 
 // A message is encoded as one JSON object:
@@ -26,19 +27,31 @@ import (
 //	dead_letter       topic, reason, failures and any error; only in a dead letter
 //	receipt_handle    partition:offset:nonce; omitted in a replay
 //
-// A stored JSON string is indistinguishable from stored text. Clients that need the distinction
-// should produce objects or binary payloads.
+// A stored JSON string is indistinguishable from stored text, so a client that needs the exact
+// bytes asks for frames instead; see package frames.
 
-// appendMessage appends the wire form of a delivery to dst.
+// appendMessage appends a delivery to dst as a JSON object.
 func appendMessage(dst []byte, d *engine.Delivery) []byte {
+	return appendAfterPayload(appendPayload(appendBeforePayload(dst, d), d.Payload), d)
+}
+
+// appendFrame appends a delivery to dst as a frame.
+func appendFrame(dst []byte, d *engine.Delivery) []byte {
+	fields := func(b []byte) []byte { return appendAfterPayload(appendBeforePayload(b, d), d) }
+	return frames.Append(dst, fields, d.Payload)
+}
+
+func appendBeforePayload(dst []byte, d *engine.Delivery) []byte {
 	dst = append(dst, `{"topic":`...)
 	dst = appendString(dst, d.Topic)
 	dst = append(dst, `,"partition":`...)
 	dst = strconv.AppendInt(dst, int64(d.Partition), 10)
 	dst = append(dst, `,"offset":`...)
 	dst = strconv.AppendInt(dst, d.Offset, 10)
-	dst = appendKey(dst, d.Key)
-	dst = appendPayload(dst, d.Payload)
+	return appendKey(dst, d.Key)
+}
+
+func appendAfterPayload(dst []byte, d *engine.Delivery) []byte {
 	dst = append(dst, `,"timestamp":`...)
 	dst = strconv.AppendInt(dst, d.Timestamp.UnixMilli()/1000, 10)
 	dst = appendAttributes(dst, d)

@@ -54,7 +54,9 @@ paths:
         - {name: Content-Encoding, in: header, schema: {type: string}, description: zstd or gzip.}
       requestBody:
         required: true
-        content: {application/json: {schema: {$ref: "#/components/schemas/Batch"}}}
+        content:
+          application/json: {schema: {$ref: "#/components/schemas/Batch"}}
+          application/vnd.narad.frames: {schema: {$ref: "#/components/schemas/Frames"}}
       responses:
         "202":
           description: All messages are on disk.
@@ -72,6 +74,7 @@ paths:
         - {name: max, in: query, schema: {type: integer, minimum: 1, maximum: 100}, description: Returns a batch. Needs X-Narad-Client.}
         - {$ref: "#/components/parameters/visibility"}
         - {name: tentative, in: query, schema: {type: boolean, default: false}, description: "If true, the expiry of a last delivery that is or can become isolated is a failure only after an extend with a visibility."}
+        - {name: fair, in: query, schema: {type: boolean, default: false}, description: "If true, a consume of a plain topic takes turns with the nodes that have messages but no consumers."}
         - {name: offset, in: query, schema: {type: integer, format: int64}, description: Reads this message of the partition without a lease.}
         - {$ref: "#/components/parameters/client"}
       responses:
@@ -83,6 +86,8 @@ paths:
             application/json:
               schema:
                 oneOf: [{$ref: "#/components/schemas/Message"}, {$ref: "#/components/schemas/Messages"}]
+            application/vnd.narad.frames:
+              schema: {$ref: "#/components/schemas/Frames"}
         "204": {description: No message is available.}
         "410":
           description: The message at this offset is gone.
@@ -688,6 +693,13 @@ components:
         text/plain: {schema: {type: string}}
 
   schemas:
+    Frames:
+      type: string
+      format: binary
+      description: >-
+        One frame for each message. A frame has the message's JSON object without payload and
+        payload_encoding, and then the payload's exact bytes. Each of the two follows its length,
+        a big-endian uint32.
     Duration: {type: string, example: 10s, description: "A number and a unit, such as 500ms, 10s or 1h30m."}
     JSON: {nullable: true, description: Any JSON value.}
     Encoding: {type: string, enum: [base64, ""]}

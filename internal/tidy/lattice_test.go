@@ -57,12 +57,14 @@ cluster < cluster/move # a member serves without knowing how partitions move
 cluster/move, cluster/remote < cluster/node # one assembly of a broker, for the binary and the simulator
 
 internal/rawsock < server/internal/plainhttp # a faster net/http, unaware of queues
+NONE < internal/frames # both ends of the HTTP API use the format
 cluster/node, internal/schema, internal/auth < internal/broker # its rules hold for every protocol, so it knows none
 internal/broker < internal/broker/brokertest # a conformance suite depends on no front
 internal/broker, internal/certs, server/internal/plainhttp < server/httpfront # every HTTP front has the same listener and limits
-server/httpfront < server # production links no simulator
+server/httpfront, internal/frames < server # production links no simulator
 server/httpfront < server/sqs # fronts share the broker, not each other's code
-NONE < server/conformance, client # black-box users share no code with the server
+NONE < server/conformance # black-box tests share no code with the server
+internal/frames < client # it shares only a format with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
 cluster < internal/health # the CLI and the console share its words
 cluster/node < internal/observe/eventlog # it words events, and counts nothing

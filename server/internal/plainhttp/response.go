@@ -140,11 +140,6 @@ func hasBody(status int) bool {
 	return status != http.StatusNoContent && status != http.StatusNotModified
 }
 
-// JSON is [Response.Send] for a JSON body.
-func (a *Response) JSON(status int, body []byte) error {
-	return a.Send(status, "application/json", body)
-}
-
 // Send responds with a body of the given type, without retaining it. It writes
 // immediately, so that the handler learns of a failure. The exception is a request whose body has
 // not fully arrived: Send then buffers the response and returns nil.
