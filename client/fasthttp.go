@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/valyala/fasthttp"
 )
@@ -48,8 +49,14 @@ func isMessageRoute(path string) bool {
 
 func (t *fastTransport) closeIdle() {
 	for _, p := range t.pools {
-		p.closeIdle()
+		p.closeIdleFor(0)
 	}
+}
+
+// closeIdleFor closes the connections to n that have been idle for at least d.
+func (t *fastTransport) closeIdleFor(n *node, d time.Duration) {
+	t.pools[poolKey{n, true}].closeIdleFor(d)
+	t.pools[poolKey{n, false}].closeIdleFor(d)
 }
 
 func (t *fastTransport) roundTrip(ctx context.Context, n *node, op *call) (response, error) {
@@ -62,6 +69,12 @@ func (t *fastTransport) roundTrip(ctx context.Context, n *node, op *call) (respo
 		return response{}, unsentError{err}
 	}
 
+	// A request that is merely slow must not be repeated, so it waits for its timeout. But no other
+	// should meanwhile use a connection that has not worked since this response was due.
+	due := time.Now().Add(op.wait)
+	overdue := time.AfterFunc(op.wait+overdueAfter, func() { t.closeIdleFor(n, overdueAfter) })
+	defer overdue.Stop()
+
 	// Closing the connection is also how the server learns that nobody waits for a long poll.
 	stop := context.AfterFunc(ctx, c.close)
 	a, keepAlive, err := t.exchange(c, n, op)
@@ -72,8 +85,15 @@ func (t *fastTransport) roundTrip(ctx context.Context, n *node, op *call) (respo
 	} else {
 		c.close()
 	}
-	if err != nil && cancelled {
+	switch {
+	case err == nil:
+	case !cancelled:
+		t.closeIdleFor(n, 0)
+	default:
 		err = ctx.Err()
+		if late := time.Since(due); late > 0 { // a short deadline ends it before it is overdue
+			t.closeIdleFor(n, late)
+		}
 	}
 	return a, err
 }

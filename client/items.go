@@ -113,10 +113,10 @@ type leaseResults struct {
 	each []response // what each lease would have got alone
 }
 
-func (l *leaseResults) decode(body []byte) error {
+func (l *leaseResults) decode(a response) error {
 	// Nearly always every lease has succeeded, which is much cheaper to recognize than to parse.
 	const success = `{"status":204}`
-	n := l.n
+	body, n := a.body, l.n
 	if bytes.Count(body, []byte(success)) == n && bytes.Count(body, []byte(`"status"`)) == n {
 		l.each = slices.Repeat([]response{{status: http.StatusNoContent, ok: true}}, n)
 		return nil

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -19,6 +20,9 @@ import (
 type stdTransport struct {
 	client  *http.Client
 	headers *headers
+
+	mu       sync.Mutex
+	firstUse map[net.Conn]time.Time
 }
 
 // newStdTransport returns a transport that uses a copy of client. It follows no redirects, which
@@ -26,7 +30,7 @@ type stdTransport struct {
 func newStdTransport(client *http.Client, h *headers) *stdTransport {
 	own := *client
 	own.CheckRedirect = noRedirect
-	return &stdTransport{&own, h}
+	return &stdTransport{client: &own, headers: h, firstUse: map[net.Conn]time.Time{}}
 }
 
 // newHTTPClient returns the default for Options.HTTP.
@@ -40,6 +44,8 @@ func newHTTPClient(connections int, roots *x509.CertPool) *http.Client {
 		IdleConnTimeout:     idleTimeout,
 		DisableCompression:  true,
 		ForceAttemptHTTP2:   true,
+		// A shared connection may never be idle, so only a ping reveals that it is dead.
+		HTTP2: &http.HTTP2Config{SendPingTimeout: deadPeerTimeout / 2, PingTimeout: deadPeerTimeout / 2},
 	}}
 }
 
@@ -49,8 +55,14 @@ func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastRe
 func (t *stdTransport) closeIdle() { t.client.CloseIdleConnections() }
 
 func (t *stdTransport) roundTrip(ctx context.Context, n *node, op *call) (response, error) {
+	overdueAt := time.Now().Add(op.wait + overdueAfter)
 	resp, err := t.send(ctx, n, op)
 	if err != nil {
+		_, unsent := errors.AsType[unsentError](err)
+		cancelledInTime := ctx.Err() != nil && time.Now().Before(overdueAt)
+		if !unsent && !cancelledInTime {
+			t.closeIdle()
+		}
 		return response{}, err
 	}
 	defer resp.Body.Close()
@@ -99,14 +111,20 @@ func (t *stdTransport) send(ctx context.Context, n *node, op *call) (*http.Respo
 		waitIfSecond()
 		cancel()
 	})
+	r := t.request(n, op)
 	var connecting, connected atomic.Bool
 	trace := &httptrace.ClientTrace{
 		GetConn: func(string) { connecting.Store(true) },
-		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+		GotConn: func(got httptrace.GotConnInfo) {
+			connected.Store(true)
+			if t.retire(got.Conn) {
+				r.Header.Set("Connection", "close") // the header has not been written yet
+			}
+		},
 		// The hook runs again if a transport repeats the request.
 		GotFirstResponseByte: sync.OnceFunc(waitIfSecond),
 	}
-	resp, err := t.client.Do(t.request(httptrace.WithClientTrace(detached, trace), n, op))
+	resp, err := t.client.Do(r.WithContext(httptrace.WithClientTrace(detached, trace)))
 
 	// Without a connection nothing was sent, whether the dial, a proxy or the handshake has failed.
 	// A transport that calls no hooks shows it only by its error.
@@ -119,9 +137,25 @@ func (t *stdTransport) send(ctx context.Context, n *node, op *call) (*http.Respo
 	return resp, err
 }
 
+// retire reports whether a connection has reached maxConnAge, for which net/http has no setting.
+func (t *stdTransport) retire(c net.Conn) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	if first, known := t.firstUse[c]; known {
+		return now.Sub(first) >= maxConnAge
+	}
+	// net/http does not say when it closes one.
+	maps.DeleteFunc(t.firstUse, func(_ net.Conn, first time.Time) bool {
+		return now.Sub(first) > maxConnAge+idleTimeout
+	})
+	t.firstUse[c] = now
+	return false
+}
+
 // request builds a request by hand, because [http.NewRequest] would reparse the URL. It copies the
 // headers, to which a cookie jar or a transport may add.
-func (t *stdTransport) request(ctx context.Context, n *node, op *call) *http.Request {
+func (t *stdTransport) request(n *node, op *call) *http.Request {
 	u := op.url(n)
 	r := &http.Request{
 		Method: op.method, URL: &u, Host: u.Host, Header: t.headers[op.kind].Clone(),
@@ -133,7 +167,7 @@ func (t *stdTransport) request(ctx context.Context, n *node, op *call) *http.Req
 		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
 		r.Body, _ = r.GetBody()
 	}
-	return r.WithContext(ctx)
+	return r
 }
 
 // readResponse reads a response body, with a single allocation if its length is known.

@@ -23,6 +23,7 @@ type conn struct {
 	socket    syscall.RawConn // of tcp
 	stream    net.Conn        // tcp, or TLS over it
 	reader    *bufio.Reader   // of stream
+	dialled   time.Time
 	idleSince time.Time
 }
 
@@ -81,7 +82,7 @@ func (p *pool) dial(ctx context.Context) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &conn{tcp: tcp, stream: tcp}
+	c := &conn{tcp: tcp, stream: tcp, dialled: time.Now()}
 	c.socket, err = tcp.(*net.TCPConn).SyscallConn()
 	if err == nil && p.tls != nil {
 		c.stream, err = handshake(ctx, tcp, p.tls)
@@ -105,11 +106,11 @@ func handshake(ctx context.Context, tcp net.Conn, config *tls.Config) (net.Conn,
 func (p *pool) put(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.idle) >= p.maxIdle {
+	c.idleSince = time.Now()
+	if len(p.idle) >= p.maxIdle || c.idleSince.Sub(c.dialled) >= maxConnAge {
 		c.close()
 		return
 	}
-	c.idleSince = time.Now()
 	p.idle = append(p.idle, c)
 	if p.expiry == nil {
 		p.expiry = time.AfterFunc(idleTimeout, p.expire)
@@ -117,21 +118,13 @@ func (p *pool) put(c *conn) {
 }
 
 // expire closes the connections that have been idle for idleTimeout, and schedules its next run.
-func (p *pool) expire() {
+func (p *pool) expire() { p.closeIdleFor(idleTimeout) }
+
+// closeIdleFor closes the connections that have been idle for at least d, and sets the timer for
+// the oldest of the rest.
+func (p *pool) closeIdleFor(d time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.closeIdleForLocked(idleTimeout)
-}
-
-func (p *pool) closeIdle() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.closeIdleForLocked(0)
-}
-
-// closeIdleForLocked closes the connections that have been idle for at least d, and sets the timer
-// for the oldest of the rest.
-func (p *pool) closeIdleForLocked(d time.Duration) {
 	for len(p.idle) > 0 && time.Since(p.idle[0].idleSince) >= d {
 		p.idle[0].close()
 		p.idle = slices.Delete(p.idle, 0, 1)

@@ -17,6 +17,7 @@ import (
 type response struct {
 	status int
 	body   []byte
+	framed bool // the body is frames rather than JSON
 	hasID  bool // the server gave the produced message an ID
 
 	code, outcome, retryAfter string // the headers of an error
@@ -46,7 +47,7 @@ func (op *call) succeedsWith(a response) bool {
 	case a.status == http.StatusNoContent:
 		return true
 	case op.into != nil:
-		return op.into.decode(a.body) == nil
+		return op.into.decode(a) == nil
 	case a.status == http.StatusAccepted:
 		return len(a.body) == 0
 	}
@@ -82,8 +83,8 @@ func (a response) asError() *Error {
 
 // decoder takes in the body of a response with a successful status.
 type decoder interface {
-	// decode fails if body is not what Narad sends. It may then be called again.
-	decode(body []byte) error
+	// decode fails if the body is not what Narad sends. It may then be called again.
+	decode(a response) error
 }
 
 var errForeign = errors.New("not a response of Narad's")
@@ -91,8 +92,8 @@ var errForeign = errors.New("not a response of Narad's")
 // jsonResponse decodes JSON into a value.
 type jsonResponse struct{ into any }
 
-func (r jsonResponse) decode(body []byte) error {
-	if err := json.Unmarshal(body, r.into); err != nil {
+func (r jsonResponse) decode(a response) error {
+	if err := json.Unmarshal(a.body, r.into); err != nil {
 		return err
 	}
 	// Any JSON object decodes as a topic, and Work takes the length of its leases from one.
@@ -105,21 +106,21 @@ func (r jsonResponse) decode(body []byte) error {
 // anyResponse is the decoder of [Client.Call], whose routes may also send plain text or nothing.
 type anyResponse struct{ into any }
 
-func (r anyResponse) decode(body []byte) error {
+func (r anyResponse) decode(a response) error {
 	switch {
-	case bytes.HasPrefix(bytes.TrimSpace(body), []byte("<")):
+	case bytes.HasPrefix(bytes.TrimSpace(a.body), []byte("<")):
 		return errForeign
-	case r.into == nil || len(body) == 0:
+	case r.into == nil || len(a.body) == 0:
 		return nil
 	}
-	return jsonResponse(r).decode(body)
+	return jsonResponse(r).decode(a)
 }
 
 // batchAccepted is the decoder of a batch produce.
 type batchAccepted struct{}
 
-func (batchAccepted) decode(body []byte) error {
-	if !bytes.HasPrefix(body, []byte("{")) || !bytes.Contains(body, []byte(`"accepted"`)) {
+func (batchAccepted) decode(a response) error {
+	if !bytes.HasPrefix(a.body, []byte("{")) || !bytes.Contains(a.body, []byte(`"accepted"`)) {
 		return errForeign
 	}
 	return nil

@@ -12,9 +12,15 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"narad/internal/frames"
 )
 
 // roundTripper is a transport. It knows nothing of retries, and is safe for concurrent use.
+//
+// Connections tend to die together, as when a load balancer fails over, and an idle one does not
+// show it. So when a request gets no response, a transport closes its idle connections to that
+// node, and the retry dials a new one.
 type roundTripper interface {
 	// roundTrip sends a request to n and reads the response, whatever its status. It gives up when
 	// ctx ends, which the caller must ensure eventually. It does not use op.body after it returns.
@@ -36,9 +42,21 @@ const (
 	// idleTimeout is how long an unused connection stays open. The server's default is 60 s, so a
 	// request never races with the server closing its connection.
 	idleTimeout = 45 * time.Second
+	// maxConnAge is how long a connection is reused. A client resolves its server's name only when
+	// it dials, so a busy one would otherwise never follow a change in the DNS.
+	maxConnAge = time.Minute
+	// deadPeerTimeout is how long TCP waits for any sign of the other end. A server that is merely
+	// slow or frozen does not exceed it, because its kernel still responds.
+	deadPeerTimeout = 8 * time.Second
 )
 
-var dialer = net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}
+var dialer = net.Dialer{
+	Timeout: 5 * time.Second,
+	KeepAliveConfig: net.KeepAliveConfig{
+		Enable: true, Idle: deadPeerTimeout / 2, Interval: deadPeerTimeout / 8, Count: 4,
+	},
+	Control: limitRetransmission,
+}
 
 // proxyFromEnvironment is a variable for tests, because net/http reads the environment only once.
 var proxyFromEnvironment = http.ProxyFromEnvironment
@@ -89,14 +107,15 @@ func needsProxy(n *node) bool {
 	return proxy != nil || err != nil
 }
 
-// bodyKind selects the Content-Type of a request.
+// bodyKind selects the Content-Type and Accept headers of a request.
 type bodyKind int
 
 const (
 	noBody bodyKind = iota
 	bytesBody
 	jsonBody
-	bodyKinds // the number of kinds
+	acceptsFrames // no body, and the response may carry messages
+	bodyKinds     // the number of kinds
 )
 
 // headers holds the request headers for each kind of body. They are shared between requests and
@@ -109,7 +128,11 @@ func newHeaders(o Options) *headers {
 		login := base64.StdEncoding.EncodeToString([]byte(o.Username + ":" + o.Password))
 		common.Set("Authorization", "Basic "+login)
 	}
-	h := &headers{noBody: common, bytesBody: common.Clone(), jsonBody: common.Clone()}
+	h := new(headers)
+	for kind := range h {
+		h[kind] = common.Clone()
+	}
+	h[acceptsFrames].Set("Accept", frames.ContentType)
 	h[bytesBody].Set("Content-Type", "application/octet-stream")
 	h[jsonBody].Set("Content-Type", "application/json")
 	return h
@@ -129,6 +152,9 @@ func (op *call) url(n *node) url.URL {
 // newResponse builds a response. header returns the value of one of its headers.
 func newResponse(status int, body []byte, header func(name string) string) response {
 	a := response{status: status, body: body, hasID: header("X-Narad-Id") != ""}
+	if status == http.StatusOK {
+		a.framed = frames.Named(header("Content-Type"))
+	}
 	if status >= http.StatusMultipleChoices {
 		a.code = header("X-Narad-Error-Code")
 		a.outcome = header("X-Narad-Outcome")

@@ -131,7 +131,7 @@ func (w *work) consume(f *fetch) error {
 
 	o := ConsumeOptions{
 		Wait: w.client.isolator.shorten(w.opts.Wait), Partition: w.opts.Partition, Max: f.size,
-		retryCtx: w.leasing.ctx, detour: &f.detour,
+		Fair: true, retryCtx: w.leasing.ctx, detour: &f.detour,
 	}
 	if f.terms.tracked {
 		o.Visibility = f.terms.length

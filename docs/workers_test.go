@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/frames"
 	"narad/internal/testsize"
 )
 
@@ -24,7 +25,7 @@ import (
 
 const (
 	describe = "GET /v1/topics/jobs?partition=0"
-	consume  = "GET /v1/topics/jobs/consume?wait=2s"
+	consume  = "GET /v1/topics/jobs/consume?wait=2s&fair=true"
 	ack      = "POST /v1/topics/jobs/ack?receipt_handle=0%3A0%3A1"
 	extend   = ack + "&extend=true"
 	release  = ack + "&extend=release"
@@ -39,7 +40,8 @@ const (
 )
 
 func delivery(payload string) string {
-	return `{"payload":` + payload + `,"receipt_handle":"0:0:1"}`
+	fields := func(b []byte) []byte { return append(b, `{"receipt_handle":"0:0:1"}`...) }
+	return string(frames.Append(nil, fields, []byte(payload)))
 }
 
 // request is a worker's request, which waits until the test responds to it.

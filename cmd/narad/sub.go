@@ -135,7 +135,9 @@ func (s *subscription) run(ctx context.Context) error {
 
 // consume leases one message. It returns nil if there is none.
 func (s *subscription) consume(ctx context.Context) (*client.Message, error) {
-	o := client.ConsumeOptions{Partition: s.partition, Visibility: s.visibility, Grace: time.Second}
+	o := client.ConsumeOptions{
+		Partition: s.partition, Visibility: s.visibility, Grace: time.Second, Fair: true,
+	}
 	if s.reached && !s.down { // a long poll would delay the proof that the server is up
 		o.Wait = subWait
 	}

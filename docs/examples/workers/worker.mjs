@@ -3,7 +3,7 @@
 import { readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
-import { text } from "node:stream/consumers";
+import { buffer } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 
 const { NARAD_ADDR = "http://127.0.0.1:7942", NARAD_USER, NARAD_PASS } = process.env;
@@ -15,7 +15,8 @@ if (ca && !servers.every((server) => server.startsWith("https://"))) {
   console.error("NARAD_CACERT needs https:// URLs in NARAD_ADDR");
   process.exit(1);
 }
-const headers = { "X-Narad-Client": "worker.mjs" };
+const frames = "application/vnd.narad.frames"; // unlike JSON, it carries a payload byte for byte
+const headers = { "X-Narad-Client": "worker.mjs", Accept: `${frames}, application/json` };
 if (NARAD_USER) {
   headers.Authorization = "Basic " + Buffer.from(`${NARAD_USER}:${NARAD_PASS}`).toString("base64");
 }
@@ -27,7 +28,7 @@ let stopping = false;
 
 // Your code goes here. Return to ack the message, or throw to fail it.
 async function handle(message) {
-  const { n, seconds } = message.payload;
+  const { n, seconds } = JSON.parse(message.payload); // a Buffer of the bytes that were produced
   if (!(n >= 0)) throw new Error("bad job");
   if (seconds) await sleep(seconds * 1000);
   console.log(`job ${n} done`);
@@ -41,7 +42,7 @@ async function send(url, method, timeoutMs) {
     request(url, options, resolve).on("error", reject).end();
   });
   const hasCode = "x-narad-error-code" in response.headers;
-  return { status: response.statusCode, body: await text(response), hasCode };
+  return { status: response.statusCode, body: await buffer(response), hasCode };
 }
 
 // Tries the servers in turn. Returns the status and the body, or status 0 once giveUp().
@@ -56,7 +57,7 @@ async function call(method, path, timeoutMs, giveUp, field) {
       const hasField = status === 200 && field && body.includes(`"${field}":`);
       const leaseGone = status === 410 && hasCode;
       if (status === 204 || hasField || leaseGone) return { status, body };
-      problem = `${status} ${body.trim().slice(0, 200)}`;
+      problem = `${status} ${String(body).trim().slice(0, 200)}`;
       if (hasCode && status < 500 && status !== 421 && status !== 429) {
         console.error(problem);
         process.exit(1);
@@ -78,6 +79,12 @@ async function post(receipt, ms, params) {
   const timeoutMs = Math.min(ms / 4, 5000); // leaves time for another server if one is silent
   const { status } = await call("POST", path, timeoutMs, () => performance.now() > deadline);
   return status === 204;
+}
+
+// A frame has the length of a message's JSON fields, those, and likewise its payload.
+function decode(frame) {
+  const end = 4 + frame.readUInt32BE(0);
+  return { ...JSON.parse(frame.subarray(4, end)), payload: frame.subarray(end + 4) };
 }
 
 // Does one job. Returns false if its lease was lost.
@@ -116,10 +123,10 @@ async function main() {
   const topic = JSON.parse(described.body);
   const leaseMs = Math.min(topic.visibility_timeout_ms, 12 * 3600 * 1000);
   // The wait is short because a stop lets it finish. A tracked topic's timeout can change.
-  const consume = "/consume?wait=2s" + (topic.tracked ? `&visibility=${leaseMs}ms` : "");
+  const consume = "/consume?wait=2s&fair=true" + (topic.tracked ? `&visibility=${leaseMs}ms` : "");
   while (!stopping) {
     const { status, body } = await call("GET", consume, 7000, () => stopping, "receipt_handle");
-    if (status === 200 && !(await run(JSON.parse(body), leaseMs, topic.tracked))) {
+    if (status === 200 && !(await run(decode(body), leaseMs, topic.tracked))) {
       console.error("the lease is gone: the job may run again");
     }
   }

@@ -5,9 +5,9 @@ import http.client
 import itertools
 import json
 import os
-import re
 import signal
 import ssl
+import struct
 import sys
 import threading
 import time
@@ -26,7 +26,8 @@ OPENER.add_handler(urllib.request.HTTPSHandler(context=TLS))
 OPENER.add_handler(urllib.request.UnknownHandler())
 if CACERT and not all(server.strip().startswith("https://") for server in SERVERS):
     sys.exit("NARAD_CACERT needs https:// URLs in NARAD_ADDR")
-HEADERS = {"X-Narad-Client": "worker.py"}
+FRAMES = "application/vnd.narad.frames"  # unlike JSON, it carries a payload byte for byte
+HEADERS = {"X-Narad-Client": "worker.py", "Accept": f"{FRAMES}, application/json"}
 if "NARAD_USER" in os.environ:
     login = f"{os.environ['NARAD_USER']}:{os.environ['NARAD_PASS']}"
     HEADERS["Authorization"] = "Basic " + base64.b64encode(login.encode()).decode()
@@ -38,7 +39,7 @@ stopping = threading.Event()
 
 def handle(message):
     """Your code goes here. Return to ack the message, or raise to fail it."""
-    job = message["payload"]
+    job = json.loads(message["payload"])  # the bytes that were produced
     if job["n"] < 0:
         raise ValueError("bad job")
     time.sleep(job.get("seconds", 0))
@@ -48,8 +49,7 @@ def handle(message):
 def send(method, url, timeout):
     request = urllib.request.Request(url, None, HEADERS, method=method)
     with OPENER.open(request, timeout=timeout) as response:
-        body = response.read().decode(errors="replace")
-        return response.status, body, "X-Narad-Error-Code" in response.headers
+        return response.status, response.read(), "X-Narad-Error-Code" in response.headers
 
 
 def call(method, path, timeout, give_up, field=None):
@@ -60,16 +60,16 @@ def call(method, path, timeout, give_up, field=None):
     global current
     for attempt in itertools.count(1):
         if give_up():
-            return 0, ""
+            return 0, b""
         server = current
         url = f"{SERVERS[server].strip().rstrip('/')}/v1/topics/{sys.argv[1]}{path}"
         try:
             status, body, has_code = send(method, url, timeout)
-            has_field = status == 200 and field and f'"{field}":' in body
+            has_field = status == 200 and field and f'"{field}":'.encode() in body
             lease_gone = status == 410 and has_code
             if status == 204 or has_field or lease_gone:
                 return status, body
-            problem = f"{status} {body.strip()[:200]}"
+            problem = f"{status} {body.decode(errors='replace').strip()[:200]}"
             if has_code and status < 500 and status not in (421, 429):
                 sys.exit(problem)
         except (OSError, http.client.HTTPException) as error:
@@ -93,17 +93,22 @@ def renew(receipt, lease, done):
         pass
 
 
-def run(body, lease, tracked):
+def decode(frame):
+    """A frame has the length of a message's JSON fields, those, and likewise its payload."""
+    end = 4 + struct.unpack_from(">I", frame)[0]
+    return {**json.loads(frame[4:end]), "payload": frame[end + 4:]}
+
+
+def run(message, lease, tracked):
     """Does one job. Returns False if its lease was lost."""
     global running
-    # The handle follows the payload, which may be JSON that Python cannot decode.
-    receipt = re.findall(r'"receipt_handle":"([^"]*)"', body)[-1]
+    receipt = message["receipt_handle"]
     if stopping.is_set():
         return post(receipt, lease, extend="release")
     running, done, outcome = receipt, threading.Event(), {}
     threading.Thread(target=renew, args=(receipt, lease, done), daemon=True).start()
     try:
-        handle(json.loads(body))
+        handle(message)
     except Exception as error:
         outcome = {"extend": 0, "error": (str(error) or repr(error))[:256]}
         print(f"job failed: {outcome['error']}", file=sys.stderr)
@@ -138,10 +143,10 @@ def main():
     tracked = topic.get("tracked")
     lease_ms = min(topic["visibility_timeout_ms"], 12 * 3600 * 1000)
     # The wait is short because a stop lets it finish. A tracked topic's timeout can change.
-    consume = "/consume?wait=2s" + (f"&visibility={lease_ms}ms" if tracked else "")
+    consume = "/consume?wait=2s&fair=true" + (f"&visibility={lease_ms}ms" if tracked else "")
     while not stopping.is_set():
         status, body = call("GET", consume, 7, stopping.is_set, "receipt_handle")
-        if status == 200 and not run(body, lease_ms / 1000, tracked):
+        if status == 200 and not run(decode(body), lease_ms / 1000, tracked):
             print("the lease is gone: the job may run again", file=sys.stderr)
 
 

@@ -1,5 +1,5 @@
 // Peeking, sending, redriving and purging. All of them use the public API, which checks the grants.
-import { at, make, number, plural, request, size, span, tag } from "./ui.js";
+import { at, make, number, plural, request, requestBytes, size, span, tag } from "./ui.js";
 
 const peekCount = 20;
 const maxShown = 64 * 1024; // characters of a payload
@@ -14,17 +14,14 @@ const visible = (text) => text.replace(/(?![\n\t])[\p{Cc}\p{Cf}\u2028\u2029]/gu,
 
 const tokens = (json) => json.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g);
 
-// payloadText cuts the payload out of a response. JSON.parse would round large numbers, and drop
-// repeated keys.
-function payloadText(response) {
-  let depth = 0, from = 0, before = "";
-  for (const { 0: token, index } of tokens(response)) {
-    if (depth === 1 && from && (token === "," || token === "}")) return response.slice(from, index);
-    if (depth === 1 && token === ":" && before === '"payload"') from = index + 1;
-    depth += token === "{" || token === "[" ? 1 : token === "}" || token === "]" ? -1 : 0;
-    before = token;
-  }
-  return "";
+// replay returns a stored message, or nothing beyond the end of its partition. It asks for a frame,
+// in which the fields and the payload's exact bytes each follow their length.
+async function replay(topic, partition, offset) {
+  const frame = await requestBytes(path(topic, "/consume"), { partition, offset },
+    { headers: { Accept: "application/vnd.narad.frames" } });
+  if (frame.byteLength === 0) return undefined;
+  const end = 4 + new DataView(frame).getUint32(0);
+  return { ...JSON.parse(new TextDecoder().decode(frame.slice(4, end))), payload: new Uint8Array(frame, end + 4) };
 }
 
 function indent(json) {
@@ -43,7 +40,7 @@ function indent(json) {
 function hexDump(bytes) {
   const lines = [];
   for (let i = 0; i < bytes.length && i <= maxShown / 4; i += 16) {
-    const row = bytes.slice(i, i + 16);
+    const row = String.fromCharCode(...bytes.subarray(i, i + 16));
     const hex = [...row].map((c) => c.charCodeAt(0).toString(16).padStart(2, "0")).join(" ");
     lines.push(`${i.toString(16).padStart(6, "0")}  ${hex.padEnd(47)}  ${row.replace(/[^ -~]/g, ".")}`);
   }
@@ -51,14 +48,19 @@ function hexDump(bytes) {
 }
 
 // payloadOf returns a payload's kind, a line that sums it up, and its full text.
-function payloadOf(m) {
-  if (m.payload_encoding === "base64") {
-    const bytes = atob(m.payload);
-    return ["binary", size(bytes.length) + " of binary data", hexDump(bytes)];
+function payloadOf({ payload }) {
+  let text;
+  try {
+    text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(payload);
+  } catch {
+    return ["binary", size(payload.length) + " of binary data", hexDump(payload)];
   }
-  if (typeof m.payload === "string") return ["text", m.payload, m.payload];
-  const json = payloadText(m.response);
-  return ["JSON", json, indent(json)];
+  try {
+    JSON.parse(text); // only to check it: the result has rounded numbers, and lacks repeated keys
+  } catch {
+    return ["text", text, text];
+  }
+  return ["JSON", text, indent(text)];
 }
 
 function message(m) {
@@ -115,9 +117,8 @@ export async function peek(topic) {
     const wanted = positions(chosen.filter((p) => p.status === "ok"), from, Number(at("peek-offset").value));
     found = await Promise.all(wanted.map(async ([p, offset]) => {
       try {
-        // With an offset, a consume is a replay.
-        const response = await request(path(topic, "/consume"), { partition: p.index, offset });
-        return response && { ...JSON.parse(response), response, acked: offset < p.first_unconsumed_offset };
+        const m = await replay(topic, p.index, offset);
+        return m && { ...m, acked: offset < p.first_unconsumed_offset };
       } catch (err) {
         notes.add(`Partition ${p.index}: ${err.message}.`);
       }

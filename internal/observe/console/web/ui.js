@@ -102,18 +102,22 @@ export function chart(title, unit, { samples, step_s }, lines, format = rate) {
 }
 
 // request calls the server, and throws its error text if it refuses.
-export async function request(path, query = {}, options = {}) {
+export const request = async (...args) => new TextDecoder().decode(await requestBytes(...args));
+
+// requestBytes is like request, but returns an ArrayBuffer.
+export async function requestBytes(path, query = {}, options = {}) {
   // Not relative to the document, whose URL may hold credentials, which fetch rejects.
   const url = new URL(path, location.origin + location.pathname);
   url.search = new URLSearchParams(Object.entries(query).filter(([, value]) => value !== ""));
-  let response, text;
+  let response, body;
   try {
-    response = await fetch(url, { ...options, headers: { "X-Narad-Client": "console" } });
-    text = await response.text();
+    response = await fetch(url, { ...options, headers: { ...options.headers, "X-Narad-Client": "console" } });
+    body = await response.arrayBuffer();
   } catch {
     throw new Error("the server is not responding");
   }
-  if (response.ok) return text;
+  if (response.ok) return body;
+  let text = new TextDecoder().decode(body);
   if (response.headers.get("Content-Type")?.includes("json")) text = JSON.parse(text).error;
   throw Object.assign(new Error(`${String(text).trim().slice(0, 500)} (${response.status})`), { status: response.status });
 }
