@@ -65,7 +65,7 @@ func New(o Options) *Service {
 	s := &Service{
 		opts: o, env: o.Env, engine: o.Engine, calls: o.Calls,
 		tasks:  o.Env.NewGroup(),
-		routes: routes{store: o.Store, self: o.Self, backlogs: map[string]*backlogs{}},
+		routes: routes{store: o.Store, self: o.Self, byTopic: map[string]*route{}},
 	}
 	s.keeper = startKeeper(s)
 	owner{s}.handle()

@@ -29,7 +29,7 @@ var lastingMaps = []string{
 	"cluster.moveTracker.reports", "engine.replicas.groups", "engine.tenure.copying",
 	"group.replica.contacts", "rpc.Endpoint.inbound", "rpc.Endpoint.links",
 	"rpc.Endpoint.refusals", "rpc.Endpoint.timeouts", "cluster.moveTracker.routes",
-	"consume.batchLimits.byOwner", "engine.flush.goals",
+	"consume.batchLimits.byOwner", "consume.backlogs.byOwner", "engine.flush.goals",
 	// By kind of warning.
 	"engine.dedupReports.quietUntil",
 }

@@ -243,10 +243,11 @@ func Batch(responses []*engine.Delivery, asked, fits int) error {
 	bytes := 0
 	last := map[int32]int64{} // by partition: its last offset so far
 	for i, d := range responses {
-		// A batch may return only to the partition of its first message (CON-28).
+		// A batch may return only to the partition of its first message (CON-28), unless the
+		// topic is tracked, and so merges its partitions by age (RTY-15).
 		before, seen := last[d.Partition]
 		returns := seen && i > 1 && responses[i-1].Partition != d.Partition
-		if returns && responses[0].Partition != d.Partition {
+		if returns && responses[0].Partition != d.Partition && d.DeliveryCount == 0 {
 			return model.Violate("INV-28", "a batch returns to partition %d after partition %d",
 				d.Partition, responses[i-1].Partition)
 		}
