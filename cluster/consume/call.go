@@ -71,7 +71,7 @@ func (c *call) send() {
 	}
 	budget := max(c.until.Sub(c.env.Now()), 1) // 0 would mean the default
 	c.pending = c.calls.Start(rpc.Call{
-		Peer: c.owner, Op: op, Body: body, Budget: budget, Late: c.late,
+		Peer: c.owner, Op: op, Body: body, Budget: budget, PlusRoundTrip: true, Late: c.late,
 	})
 }
 

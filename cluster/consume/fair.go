@@ -160,7 +160,9 @@ func (s *Service) survey(topic string, route *route) {
 		}
 		// No message has waited that long, so the owner only reports.
 		body := &wire.ConsumeOlder{MinWaited: math.MaxInt64, Consume: wire.Consume{Topic: topic}}
-		c := s.calls.Start(rpc.Call{Peer: owner, Op: wire.OpConsumeOlder, Body: body, Budget: CallBudget})
+		c := s.calls.Start(rpc.Call{
+			Peer: owner, Op: wire.OpConsumeOlder, Body: body, Budget: CallBudget, PlusRoundTrip: true,
+		})
 		s.tasks.Go("survey", func() {
 			var reply wire.OlderDeliveries
 			err := c.Wait(&reply)

@@ -50,7 +50,9 @@ func (k *keeper) renew(l *topicWaiters, t *token, now env.Instant, out *frames) 
 // register sends a frame. A separate task awaits the response, so that an unresponsive owner does
 // not delay the others.
 func (k *keeper) register(f *frame) {
-	c := k.calls.Start(rpc.Call{Peer: f.owner, Op: wire.OpRegister, Body: &f.body, Budget: CallBudget})
+	c := k.calls.Start(rpc.Call{
+		Peer: f.owner, Op: wire.OpRegister, Body: &f.body, Budget: CallBudget, PlusRoundTrip: true,
+	})
 	k.tasks.Go("registration", func() {
 		var reply wire.Registered
 		err := c.Wait(&reply)

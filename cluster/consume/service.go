@@ -15,7 +15,7 @@ const (
 	ShareWindow = 250 * time.Millisecond
 	// Refresh is the interval between a token's registrations, and between a gateway's probes.
 	Refresh = 2 * time.Second
-	// CallBudget bounds a probe, a claim and a registration.
+	// CallBudget bounds a probe, a claim and a registration, apart from a long round trip.
 	CallBudget = 500 * time.Millisecond
 	// ProbeTimeout is how long a consumer waits for one owner before it probes the next.
 	ProbeTimeout = 50 * time.Millisecond

@@ -35,10 +35,11 @@ type Call struct {
 	Op   wire.Op
 	Body wire.Message // may be nil; may be modified once the call has started
 	// Budget is the timeout. It excludes the time that the call spends in or behind a transfer that
-	// is making progress, and the round trip to a distant peer. 0 means DefaultBudget; if negative,
-	// the call is not sent.
+	// is making progress. 0 means DefaultBudget; if negative, the call is not sent.
 	Budget time.Duration
-	Bulk   bool // use the lane for large transfers
+	// PlusRoundTrip adds [Endpoint.RoundTrip] to a budget that is too short for a distant peer.
+	PlusRoundTrip bool
+	Bulk          bool // use the lane for large transfers
 	// Late, if set, runs once if the caller abandons a request that was already sent. It receives
 	// the reply, or an error if the session ends first. It blocks the session while it runs.
 	Late func(Reply)
@@ -74,12 +75,12 @@ type Pending struct {
 	waiter  env.Waiter
 
 	// Writes to these fields are guarded by link.mu.
-	number   uint64 // 0 until the request is sent
-	reply    Reply  // valid once done is set
-	done     atomic.Bool
-	expiry   atomic.Int64 // see deadline
-	extended bool         // it has been given the link's round trip (latency.go)
-	asking   bool         // it has expired, and its ping has had no response (progress.go)
+	number     uint64 // 0 until the request is sent
+	reply      Reply  // valid once done is set
+	done       atomic.Bool
+	expiry     atomic.Int64 // see deadline
+	extensible bool         // it can still be given the link's round trip (latency.go)
+	asking     bool         // it has expired, and its ping has had no response (progress.go)
 }
 
 // deadline returns when the call times out, unless it is extended.
@@ -130,7 +131,7 @@ func (e *Endpoint) start(p *Pending, c Call) {
 	p.link = e.link(c.route())
 	p.op, p.late = c.Op, c.Late
 	p.body = wire.Append(p.body, c.Body)
-	p.asking, p.extended = false, false
+	p.asking, p.extensible = false, c.PlusRoundTrip
 	p.started = e.env.Now()
 	p.budget = cmp.Or(c.Budget, DefaultBudget)
 	p.setDeadline(p.started.Add(p.budget))

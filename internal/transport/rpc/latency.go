@@ -7,10 +7,10 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// A budget does not include the link's latency either. Otherwise every call to a distant peer would
-// time out, and that peer would look as if it had nothing to say. When a call reaches its deadline,
-// its link measures the round trip with two pings, and later calls get that much longer. It takes
-// the lower of the two, because the first may have waited for a peer that was only stalled.
+// With a short budget, every call to a distant peer would time out, and that peer would look as if
+// it had nothing to say. When a call with [Call.PlusRoundTrip] reaches its deadline, its link
+// measures the round trip with two pings, and later such calls get that much longer. It takes the
+// lower of the two, because the first may have waited for a peer that was only stalled.
 const (
 	minRoundTrip = 100 * time.Millisecond // a shorter one is ignored; every budget has room for it
 	maxRoundTrip = 3 * time.Second
@@ -25,8 +25,8 @@ type latency struct {
 	first time.Duration // the result of the first ping, or 0 if that is in flight
 }
 
-// RoundTrip returns how much longer than their budgets calls to a peer may take because it is
-// distant. It is 0 for a peer that is near, and until a call has run out of its budget.
+// RoundTrip returns the round trip to a distant peer. It is 0 for one that is near, and until a
+// call with [Call.PlusRoundTrip] has run out of its budget.
 func (e *Endpoint) RoundTrip(peer string) time.Duration {
 	l := e.findLink(route{peer: peer})
 	if l == nil {

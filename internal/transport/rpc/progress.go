@@ -98,8 +98,8 @@ func (l *link) expire(p *Pending) {
 		l.giveUpLocked(p, ErrTimeout)
 		return
 	}
-	if !p.extended {
-		p.extended = true
+	if p.extensible {
+		p.extensible = false
 		l.measureLocked()
 		if l.latency.roundTrip > 0 {
 			p.setDeadline(now.Add(l.latency.roundTrip))
