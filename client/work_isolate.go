@@ -8,9 +8,10 @@ import (
 
 // A crash fails every message that the process has leased, started or not. The exception is a last
 // delivery, which counts only once it has been started alone (see job.confirm). The server asks for
-// that, by marking it as isolated, if the message may have been through a crash before. When one
+// that, by marking it as isolated, if an earlier lease of the message has expired. When one
 // arrives, all of the client's calls to Work pause: they start nothing, release what they have not
-// started, and finish the rest. Then the last delivery runs alone.
+// started, and finish the rest. Then the last delivery runs alone. Other topics must pause too,
+// because a crash in one of their jobs would dead-letter it just the same.
 
 // isolate pauses the client for a last delivery, and has it started once the client is quiet.
 func (w *work) isolate(j *job) {

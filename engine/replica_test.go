@@ -2372,6 +2372,29 @@ func TestRetriesSurviveFailovers(t *testing.T) {
 	})
 }
 
+// RTY-09: a new leader isolates the messages whose lease has expired, and no others.
+func TestExpirySurvivesAFailover(t *testing.T) {
+	for _, expires := range []bool{false, true} {
+		inTrio(t, Options{}, func(c *trio) {
+			c.topic(TopicSpec{Name: "dead", Tracked: true})
+			c.topic(TopicSpec{Name: "t", MaxDeliveries: 3, DeadLetterTopic: "dead"})
+			c.leader.produce("t", "a")
+			for i := range 2 {
+				n := c.elect(i)
+				if d := n.mustConsume("t"); expires && i == 0 {
+					c.sleep(31 * time.Second)
+				} else {
+					n.call(func(e *core) { require.NoError(t, e.Nack("t", d.Handle)) })
+				}
+				c.sleep(time.Second)
+			}
+			last := c.elect(2).mustConsume("t")
+			require.Equal(t, 3, last.DeliveryCount)
+			require.Equal(t, expires, last.Isolated)
+		})
+	}
+}
+
 func TestDurableLeaseSurvivesAFailover(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		c.topic(TopicSpec{Name: "t", DurableLeases: true})

@@ -44,8 +44,8 @@ type Delivery struct {
 	// by the failures within the ack window (see [Options.CommitInterval]). It is 0 in a replay.
 	DeliveryCount int
 	// Isolated marks the last delivery before the message is dead-lettered, in a topic that allows
-	// at least three, unless all earlier ones are known to have been nacked. It is alone in its
-	// batch, so that another message cannot make it fail.
+	// at least three, if a consumer has let an earlier lease expire. It is alone in its batch,
+	// so that another message cannot make it fail.
 	Isolated   bool
 	DeadLetter *DeadLetter // nil unless the message was dead-lettered into this topic
 	// Durable is nil unless the topic has [TopicSpec.DurableLeases] and the message is leased.

@@ -280,8 +280,8 @@ func TestVisibilityPerConsume(t *testing.T) {
 	})
 }
 
-// RTY-09: a last delivery shares its batch with no other, unless the owner knows that all earlier
-// ones were nacked.
+// RTY-09: a last delivery shares its batch with no other if an earlier lease has expired, also
+// before a restart.
 func TestLastDeliveryIsIsolated(t *testing.T) {
 	nack := func(l *lab, batch []*Delivery) {
 		for _, d := range batch {
@@ -298,10 +298,11 @@ func TestLastDeliveryIsIsolated(t *testing.T) {
 		failures []func(*lab, []*Delivery)
 		isolated bool
 	}{
-		"only nacks":   {[]func(*lab, []*Delivery){nack, nack}, false},
-		"expiry first": {[]func(*lab, []*Delivery){expire, nack}, true},
-		"expiry last":  {[]func(*lab, []*Delivery){nack, expire}, true},
-		"forgotten":    {[]func(*lab, []*Delivery){nackAndRestart, nack}, true},
+		"only nacks":         {[]func(*lab, []*Delivery){nack, nack}, false},
+		"expiry first":       {[]func(*lab, []*Delivery){expire, nack}, true},
+		"expiry last":        {[]func(*lab, []*Delivery){nack, expire}, true},
+		"nacks and restarts": {[]func(*lab, []*Delivery){nackAndRestart, nackAndRestart}, false},
+		"expiry and restart": {[]func(*lab, []*Delivery){expire, nackAndRestart}, true},
 	} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()

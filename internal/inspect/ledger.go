@@ -113,7 +113,7 @@ func (x *inspector) ledgerDamage(n *Node, err error) {
 func (x *inspector) listEntry(n *Node, s *ledger.State, e ledger.Entry) {
 	if x.takeRecordSlot(len(n.Entries)) {
 		dueMs := e.DueMs - s.ClockMs + s.WallMs
-		entry := LedgerEntry{Offset: e.Offset, DueMs: dueMs, Failures: e.Failures}
+		entry := LedgerEntry{Offset: e.Offset, DueMs: dueMs, Failures: e.Failures, Expired: e.Expired}
 		if e.Dying != 0 {
 			entry.Dying = e.Dying.String()
 		}

@@ -257,7 +257,8 @@ type LedgerEntry struct {
 	Offset   int64  `json:"offset"`
 	DueMs    int64  `json:"due_ms"`
 	Failures int32  `json:"failures"`
-	Dying    string `json:"dying,omitempty"` // the reason, if it is waiting for the dead-letter topic
+	Expired  bool   `json:"expired,omitempty"` // a consumer has let a lease run out
+	Dying    string `json:"dying,omitempty"`   // the reason, if it is waiting for the dead-letter topic
 }
 
 // AheadFile is a consumer.ahead.

@@ -29,7 +29,7 @@ import (
 //	  mark, clock, wall clock
 //	  count, and for each run: ID (u64), count, cursor, low, high, next, last
 //	  count, and for each entry, by offset: offset minus the previous one, clock minus due, clock
-//	         minus arrived, failures, reason for dying
+//	         minus arrived, failures, reason for dying plus 256 if a lease has expired
 //	  count, and for each settled offset, ascending: offset minus the previous one
 //	  to the end of the body, for each of the entries
 //	    that has an error text: offset, size, text
@@ -44,8 +44,9 @@ const (
 
 	journalMagic = "NLDG\x01\x00\x00\x00" // includes the version
 	headerSize   = 16
-	batchHead    = 8 // a batch's length and checksum
-	minEntrySize = 5 // five varints of one byte each
+	batchHead    = 8      // a batch's length and checksum
+	minEntrySize = 5      // five varints of one byte each
+	expiredFlag  = 1 << 8 // is added to an entry's reason for dying
 	// maxJournal bounds what Read allocates. It is far above the size of a journal that is
 	// checkpointed on time.
 	maxJournal = 1 << 30
@@ -93,7 +94,11 @@ func appendBatch(dst []byte, sum uint32, b Batch) ([]byte, uint32) {
 	for _, e := range b.Entries {
 		// Differences are small, so their varints are short.
 		put(e.Offset-previous, b.ClockMs-e.DueMs, b.ClockMs-e.ArrivedMs)
-		put(int64(e.Failures), int64(e.Dying))
+		flags := int64(e.Dying)
+		if e.Expired {
+			flags |= expiredFlag
+		}
+		put(int64(e.Failures), flags)
 		previous = e.Offset
 	}
 
@@ -236,7 +241,9 @@ func (r *replay) applyEntries() {
 		e.DueMs = r.ClockMs - r.varint()
 		e.ArrivedMs = r.ClockMs - r.varint()
 		e.Failures = int32(r.within(0, math.MaxInt32))
-		e.Dying = record.Reason(r.within(0, math.MaxUint8))
+		flags := r.within(0, expiredFlag|math.MaxUint8)
+		e.Dying = record.Reason(flags &^ expiredFlag)
+		e.Expired = flags&expiredFlag != 0
 		r.put(e)
 	}
 }

@@ -65,29 +65,49 @@ func TestOutcomesOfANack(t *testing.T) {
 	}
 }
 
-// Only a last delivery is isolated, and only after an expiry.
+// RTY-09: only a last delivery is isolated, and only if a consumer has let a lease expire. A restart
+// changes nothing about that, unless the files are written for an older release.
 func TestIsolation(t *testing.T) {
 	for _, c := range []struct {
 		maxDeliveries int32
-		ends          string // of the earlier leases: expiry, nack or requeue
-		isolated      bool
-	}{{3, "en", true}, {3, "enr", true}, {3, "nn", false}, {3, "e", false}, {2, "e", false}} {
-		o := Options{Policy: Policy{MaxDeliveries: c.maxDeliveries}}
-		l := New(o, State{Mark: 1, Entries: []Entry{{}}}, noAcks)
-		for _, end := range c.ends {
-			l.Take()
-			l.Offer(0)
-			l.Confirm(0)
-			require.Empty(t, l.Leases(), "none is durable")
-			if end == 'e' {
-				l.Expire(0)
-			} else {
-				l.Fail(0, inflight.Retry{Requeue: end == 'r'})
+		// How the earlier leases ended: by an expiry, a nack, a requeue, an expiry without a
+		// confirmation, or one in a stalled owner.
+		ends     string
+		isolated bool
+	}{
+		{3, "en", true}, {3, "enr", true}, {3, "nn", false}, {3, "e", false}, {2, "e", false},
+		{3, "nnu", true}, {3, "nun", false}, {3, "nsn", false}, {3, "nns", false},
+	} {
+		for _, mode := range []string{"running", "restarting", "older release"} {
+			o := Options{
+				Policy:      Policy{MaxDeliveries: c.maxDeliveries},
+				OmitExpired: func() bool { return mode == "older release" },
 			}
+			l := New(o, State{Mark: 1, Entries: []Entry{{}}}, noAcks)
+			for _, end := range c.ends {
+				l.Take()
+				l.Offer(0)
+				if end != 'u' {
+					l.Confirm(0)
+				}
+				require.Empty(t, l.Leases(), "none is durable")
+				l.SetStalled(end == 's')
+				if end == 'n' || end == 'r' {
+					l.Fail(0, inflight.Retry{Requeue: end == 'r'})
+				} else {
+					l.Expire(0)
+				}
+				if mode != "running" {
+					require.True(t, l.Changed() || !c.isolated)
+					s, _, err := Decode(identity, Encode(identity, l.Checkpoint(0, 0)))
+					require.NoError(t, err)
+					l = New(o, s, noAcks)
+				}
+			}
+			l.Take()
+			_, isolated := l.Delivery(0)
+			require.Equal(t, c.isolated && mode != "older release", isolated, "%+v, %s", c, mode)
 		}
-		l.Take()
-		_, isolated := l.Delivery(0)
-		require.Equal(t, c.isolated, isolated, "%+v", c)
 	}
 }
 

@@ -20,6 +20,9 @@ type Entry struct {
 	FirstMs   int64 // its first receive on the wall clock; 0 unless it has had a durable lease
 	Failures  int32
 	Dying     record.Reason // nonzero while it waits to be forwarded to the dead-letter topic
+	// Expired is set once a consumer has let a lease run out. That is the only sign of a crash that
+	// an owner gets; see [Ledger.Delivery].
+	Expired bool
 }
 
 // DueOnArrival reports whether the message has its first place in the queue: it had no delay, and
@@ -75,6 +78,9 @@ type Options struct {
 	Seed     [32]byte // for jitter and run IDs; use a fresh one for each ledger
 	// Observe, if set, is called for each [Change]. It must not call the ledger.
 	Observe func(Change)
+	// OmitExpired, if set, reports whether the files must be written without [Entry.Expired],
+	// because a release that does not know it may have to read them.
+	OmitExpired func() bool
 }
 
 // Ledger holds the open messages of one partition. It is not safe for concurrent use, and no method
@@ -85,6 +91,8 @@ type Ledger struct {
 	overflow int // see Share
 	observe  func(Change)
 	random   *env.Stream
+
+	omitExpired func() bool // may be nil
 
 	// The ledger's clock; see the package comment.
 	opened   env.Instant // when New was called
@@ -129,9 +137,6 @@ type openEntry struct {
 	offered    bool          // the current lease is on its way to a consumer, or has reached it
 	confirmed  bool          // the current lease has reached its consumer
 	adopted    bool          // the current lease is older than the ledger
-	// nacks is how many of the failures are nacks since the last expiry. It is not saved, so a
-	// restart, a move or a spill errs towards isolation.
-	nacks int32
 }
 
 // New returns a ledger with the entries of s that are not in settled, the state from
@@ -156,6 +161,7 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 	if l.observe == nil {
 		l.observe = func(Change) {}
 	}
+	l.omitExpired = o.OmitExpired
 	l.nowMs = l.openedMs
 	l.journaled = l.mark
 	l.SetPolicy(o.Policy)
@@ -239,7 +245,7 @@ func (l *Ledger) add(e Entry) {
 	}
 
 	l.endLease(e.Offset)
-	l.open[e.Offset] = openEntry{Entry: e, nacks: l.open[e.Offset].nacks}
+	l.open[e.Offset] = openEntry{Entry: e}
 	switch {
 	case e.Dying != 0:
 		l.dying = append(l.dying, e.Offset)
@@ -327,13 +333,12 @@ func MayIsolate(count, maxDeliveries int) bool {
 
 // Delivery returns the number of the delivery that a leased offset is about to have, from 1, and
 // whether it must be alone in its batch. A message that kills its worker takes the rest of the
-// batch with it, and their leases expire. So the last delivery is isolated if an earlier one may
-// have expired, unless MaxDeliveries is too low for batching.
+// batch with it, and their leases expire. So the last delivery is isolated if an earlier one has
+// expired, unless MaxDeliveries is too low for batching.
 func (l *Ledger) Delivery(offset int64) (count int, isolated bool) {
 	e := l.open[offset]
 	count = int(e.Failures) + 1
-	mayHaveExpired := e.nacks < e.Failures
-	return count, MayIsolate(count, int(l.policy.MaxDeliveries)) && mayHaveExpired
+	return count, MayIsolate(count, int(l.policy.MaxDeliveries)) && e.Expired
 }
 
 // SetVisibility records the length of an offset's lease.
@@ -383,7 +388,7 @@ func (l *Ledger) Visibility(offset int64) time.Duration {
 func (l *Ledger) Unconfirm() {
 	for offset, e := range l.open { // order-free: each entry is updated on its own
 		if e.offered {
-			l.open[offset] = openEntry{Entry: e.Entry, nacks: e.nacks}
+			l.open[offset] = openEntry{Entry: e.Entry}
 		}
 	}
 }
@@ -408,34 +413,25 @@ func (l *Ledger) SetStalled(stalled bool) { l.stalled = stalled }
 
 // Expire ends a lease that has run out.
 func (l *Ledger) Expire(offset int64) {
-	if l.open[offset].confirmed && !l.stalled {
-		l.fail(offset, inflight.Retry{})
+	e := l.open[offset]
+	// A tentative consumer confirms a last delivery only if it is isolated. The expiry of any other
+	// is no failure, but must lead to isolation, or a message that crashes it would never die.
+	isLast := e.offered && MayIsolate(int(e.Failures)+1, int(l.policy.MaxDeliveries))
+	if (e.confirmed || isLast) && !l.stalled {
+		e.Expired = true
+		l.open[offset] = e
+		l.touch(offset)
+	}
+
+	if e.confirmed && !l.stalled {
+		l.Fail(offset, inflight.Retry{})
 	} else {
 		l.Release(offset)
 	}
-	l.suspect(offset)
-}
-
-// suspect has the last delivery of a message that has failed isolated. An expiry needs this even if
-// it is no failure: a tentative consumer confirms only an isolated last delivery, so a message that
-// crashes it on any other would never die.
-func (l *Ledger) suspect(offset int64) {
-	e := l.open[offset]
-	e.nacks = 0
-	l.open[offset] = e
 }
 
 // Fail counts a failure of a leased offset, unless r says Requeue, and schedules its next delivery.
 func (l *Ledger) Fail(offset int64, r inflight.Retry) {
-	if e := l.open[offset]; !r.Requeue && e.nacks < math.MaxInt32 {
-		e.nacks++
-		l.open[offset] = e
-	}
-	l.fail(offset, r)
-}
-
-// fail is what a nack and an expiry have in common.
-func (l *Ledger) fail(offset int64, r inflight.Retry) {
 	e := l.open[offset].Entry
 	overdue := l.IsOverdue(offset)
 	if overdue && r.Requeue && r.Pause == 0 {

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"hash/crc32"
-	"math"
 	"slices"
 	"testing"
 	"time"
@@ -298,13 +297,6 @@ func TestUnreadRecordKeepsLaterDelays(t *testing.T) {
 	r, _ := l.NextRefill(2, true)
 	l.Intake(r, []Arrival{{Unread: true}, {AgeMs: 60_000, DelayMs: 30_000}})
 	require.EqualValues(t, 2, l.Available())
-}
-
-func TestCountOfNacksSaturates(t *testing.T) {
-	l := New(Options{}, State{Mark: 1}, inflight.State{Committed: -1})
-	l.open[0] = openEntry{nacks: math.MaxInt32}
-	l.Fail(0, inflight.Retry{})
-	require.EqualValues(t, math.MaxInt32, l.open[0].nacks)
 }
 
 // L4: a batch never follows anything but the batch before it.

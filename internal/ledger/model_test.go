@@ -27,6 +27,7 @@ type message struct {
 	failures  int32
 	notBefore int64 // true time in milliseconds
 	dying     bool
+	expired   bool
 }
 
 // world is the model: the open messages of a log, all of them, with no mark and no runs.
@@ -178,7 +179,7 @@ func (m *machine) compare(entries map[int64]Entry, h moment) error {
 		if offset >= h.mark || offset < m.oldest {
 			continue
 		}
-		if e, found := entries[offset]; !found || e.Failures != msg.failures {
+		if e, found := entries[offset]; !found || e.Failures != msg.failures || e.Expired != msg.expired {
 			return errors.New("an entry is missing or has the wrong count")
 		}
 		want++
@@ -229,6 +230,9 @@ func (m *machine) advance(ms int64) {
 			return false
 		}
 		if m.ledger.Visibility(l.Offset) > 0 {
+			msg := m.open[l.Offset]
+			msg.expired = true
+			m.open[l.Offset] = msg
 			m.fail(l.Offset, inflight.Retry{})
 		}
 		return true

@@ -25,7 +25,7 @@ import (
 //	     8    8  due
 //	    16    8  arrived
 //	    24    3  failures, saturating
-//	    27    1  format, 1
+//	    27    1  format, 1; plus 128 if a lease has expired
 //	    28    4  CRC-32C of bytes 0 to 27, seeded with the run's ID and the entry's index
 //
 // An entry with a first receive has format 2. Its first 24 bytes are four signed values of 6 bytes:
@@ -34,6 +34,7 @@ const (
 	runEntrySize   = 32
 	runFormat      = 1
 	receivedFormat = 2
+	runExpiredFlag = 1 << 7
 	maxRunFailures = 1<<24 - 1
 	// runChunk is how many entries a sequential reader or writer buffers.
 	runChunk = 2048
@@ -87,6 +88,9 @@ func (r *Run) appendEntry(dst []byte, e Entry) []byte {
 			dst = le.AppendUint64(dst, uint64(v))
 		}
 	}
+	if e.Expired {
+		format |= runExpiredFlag
+	}
 	failures := uint32(min(e.Failures, maxRunFailures))
 	dst = le.AppendUint32(dst, format<<24|failures)
 	dst = le.AppendUint32(dst, r.checksum(r.Count, dst[start:]))
@@ -114,9 +118,11 @@ func DecodeRun(r Run, b []byte) ([]Entry, error) {
 	le := binary.LittleEndian
 	entries := make([]Entry, 0, len(b)/runEntrySize)
 	for i := r.Cursor; len(b) > 0; i++ {
-		intact := len(b) >= runEntrySize && (b[27] == runFormat || b[27] == receivedFormat) &&
-			le.Uint32(b[28:]) == r.checksum(i, b)
-		if !intact {
+		var format byte // stays 0 unless the entry is intact
+		if len(b) >= runEntrySize && le.Uint32(b[28:]) == r.checksum(i, b) {
+			format = b[27] &^ runExpiredFlag
+		}
+		if format != runFormat && format != receivedFormat {
 			return nil, &DamageError{r.Name(), i * runEntrySize, "an entry does not match its checksum"}
 		}
 		e := Entry{
@@ -124,8 +130,9 @@ func DecodeRun(r Run, b []byte) ([]Entry, error) {
 			DueMs:     int64(le.Uint64(b[8:])),
 			ArrivedMs: int64(le.Uint64(b[16:])),
 			Failures:  int32(le.Uint32(b[24:]) & maxRunFailures),
+			Expired:   b[27]&runExpiredFlag != 0,
 		}
-		if b[27] == receivedFormat {
+		if format == receivedFormat {
 			e.Offset, e.DueMs = int48(b), int48(b[6:])
 			e.ArrivedMs, e.FirstMs = int48(b[12:]), int48(b[18:])
 			if e.FirstMs == 0 {

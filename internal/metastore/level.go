@@ -25,9 +25,12 @@ const (
 	// older owner isolates no durable lease.
 	LevelIsolation = 12
 	LevelTakeBack  = 13 // a leaving seat can be wanted again
+	// LevelExpired has no change of its own. A ledger's files, which moves and replicas copy, say
+	// which messages have had an expired lease.
+	LevelExpired = 14
 
 	// Level is this binary's feature level.
-	Level = LevelTakeBack
+	Level = LevelExpired
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

@@ -102,7 +102,6 @@ func (h hop) explains(topic string, note *record.DeadLetter) bool {
 type terms struct {
 	tracked     bool // it was granted from a ledger
 	least, most int  // bounds on the message's failures
-	expired     bool // a lease has certainly expired as one of them, or after one
 	undone      Cause
 	limit       int           // max_deliveries, or 0 if that has changed since
 	delivered   bool          // its owner has passed it on
@@ -117,6 +116,8 @@ type terms struct {
 	viaClosing bool
 	extension  time.Duration // the length that an extension has set, if any
 	action     private.Action
+	// whether the owner must isolate a last delivery, and whether it may
+	expired, mayHaveExpired bool
 }
 
 // Sends records the attributes of a message that is about to be produced.
@@ -277,6 +278,8 @@ func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, ba
 	case t.limit >= 3 && d.DeliveryCount == t.limit && t.expired && !d.Isolated:
 		return model.Violate("RTY-09",
 			"the last delivery of message %d is not isolated, although a lease has expired", id)
+	case d.Isolated && !t.mayHaveExpired:
+		return model.Violate("RTY-09", "message %d is isolated, although no consumer has let a lease expire", id)
 	case d.Isolated && batch > 1:
 		return model.Violate("RTY-09", "the last delivery of message %d shares its batch with %d others", id, batch-1)
 	case visibility > 0 && t.length != visibility, visibility == 0 && t.length != t.standard:

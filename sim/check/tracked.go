@@ -204,12 +204,12 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 		tracked:  p.model.Tracked(),
 		undone:   Cause(m.Undone),
 		limit:    p.model.Policy().MaxDeliveries,
-		expired:  m.HasExpired(),
 		began:    v.At,
 		standard: length,
 		length:   length,
 	}
 	t.least, t.most = m.Failures()
+	t.expired, t.mayHaveExpired = m.HasExpired()
 	n.Messages.terms[v.Lease.Nonce] = t
 	p.stuckAt = 0
 	p.model.Offered(o, now.True)
@@ -348,6 +348,9 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 		if !t.tracked || at < lease.Expiry || t.interrupted {
 			continue
 		}
+		if !stalled {
+			p.model.Expired(o, t.received != 0, t.confirmed, now.True)
+		}
 		switch {
 		case t.received == 0:
 			n.Goal("a lease expired before its delivery")
@@ -359,7 +362,6 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 			ago := at - lease.Expiry // both are on the owner's clock
 			n.checkUncounted(p, o, t, env.Instant(now.True-ago))
 		}
-		p.model.Message(o).Expired()
 	}
 }
 

@@ -66,7 +66,7 @@ type progress struct {
 	pause    wait // after the last failure
 	lapsed   bool // an earlier wait may have ended beyond its retention, so this one is not awaited
 	doomed   bool // it must go to the dead-letter topic, whatever its failures
-	expired  bool // a lease has expired as one of the failures, or after one
+	expired  bool // a consumer has let a lease expire
 	settled  bool
 	lastText int // index in Message.texts of the last failure's
 }
@@ -82,6 +82,7 @@ type Message struct {
 	longest  time.Duration // its longest delay or pause
 	dueBy    int64         // true time at which all its waits are over, unless a wall clock was set back
 	leases   int
+	expiries int   // leases that the owner may have taken for a sign of a crash
 	leasedAt int64 // true time of its latest lease
 	// why it may be waiting for the dead-letter topic
 	exhausted, rejected, outlasting bool
@@ -95,12 +96,9 @@ type Message struct {
 // Failures returns the bounds on the number of failures that the owner has counted.
 func (m *Message) Failures() (least, most int) { return m.least.failures, m.failures }
 
-// HasExpired reports whether a lease has expired as one of the failures that the owner certainly
-// remembers, or after one of them.
-func (m *Message) HasExpired() bool { return m.least.expired }
-
-// Expired records that a lease has expired, whether or not that is a failure.
-func (m *Message) Expired() { m.least.expired = m.least.failures > 0 }
+// HasExpired reports whether the owner certainly remembers an expiry that calls for isolation, and
+// whether there has been one at all.
+func (m *Message) HasExpired() (certainly, possibly bool) { return m.least.expired, m.expiries > 0 }
 
 // MayDie reports the reasons for which the message may be dead-lettered.
 func (m *Message) MayDie() (exhausted, rejected, outlasting bool) {
@@ -273,6 +271,20 @@ func (p *Partition) Fail(offset int64, r Retry, now Time) {
 	m.texts = append(slices.Clip(m.texts), r.Error)
 	if !doomed && !p.policy.exhausts(m.least.failures) {
 		m.MayLoseText()
+	}
+}
+
+// Expired records an expiry that the owner has no reason to blame on itself. It calls for isolation
+// if it is a failure, or if it ends a last delivery that a consumer has received (RTY-09). Call it
+// before Fail.
+func (p *Partition) Expired(offset int64, received, isFailure bool, now int64) {
+	m := p.Message(offset)
+	isLast := func(failures int) bool { return p.policy.MaxDeliveries >= 3 && p.policy.exhausts(failures+1) }
+	if isFailure || isLast(m.failures) {
+		m.expiries++
+	}
+	if isFailure || (received && isLast(m.least.failures)) {
+		p.step(offset, now).least.expired = true
 	}
 }
 
