@@ -57,6 +57,7 @@ func (p *partition) sweep() {
 		return
 	}
 	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
+		p.warnIfCapped(table)
 		// In a tracked topic the sweep also looks after the ledger, so it runs without leases too.
 		if table.Leases() == 0 && !p.tracked() {
 			return 0
@@ -64,6 +65,28 @@ func (p *partition) sweep() {
 		return p.sweepLocked(p.topic.engine.env.Now())
 	})
 	p.act(effect)
+}
+
+// cappedFor is the number of consecutive sweeps that must find a partition at its acked-ahead limit
+// before that is reported. Fast consumers touch the limit without being held up by it.
+const cappedFor = 2
+
+// warnIfCapped reports a partition whose acked-ahead limit keeps messages from being delivered. It
+// requires p.queue.mu.
+func (p *partition) warnIfCapped(table *inflight.Table) {
+	first := table.Committed() + 1
+	handedOut := int64(table.AckedAhead() + table.Skipped() + table.Leases())
+	if !table.AheadCapped() || p.log == nil || p.log.HighWatermark()-first <= handedOut {
+		p.cappedSweeps = 0
+		return
+	}
+	if p.cappedSweeps == cappedFor {
+		return
+	}
+	p.cappedSweeps++
+	if p.cappedSweeps == cappedFor {
+		p.topic.engine.emit(event.AheadCapped{Key: p.key, Offset: first, AckedAhead: table.AckedAhead()})
+	}
 }
 
 // sweepLocked releases expired leases. Every lease table operation starts with it (INF-20). It

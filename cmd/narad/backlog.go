@@ -115,23 +115,36 @@ func noteOn(t client.Topic) string {
 // whyBlocked explains why a partition is blocked: it has failed, or it has reached the topic's
 // in-flight or acked-ahead limit.
 func whyBlocked(t client.Topic, p client.PartitionStats) string {
-	switch {
-	case p.Spilled > 0:
+	if p.Spilled > 0 {
 		return fmt.Sprintf("unavailable (%d spilled)", p.Spilled)
-	case p.Backlog == nil:
-		return ""
 	}
-	b := health.Backlog{
+	return healthOf(p).Blocked(limitsOf(t))
+}
+
+// remedyFor says what to change about a blocked topic, or returns "".
+func remedyFor(t client.Topic) string {
+	capped := func(p client.PartitionStats) bool { return healthOf(p).AheadCapped(limitsOf(t)) }
+	if slices.ContainsFunc(t.PartitionStats, capped) {
+		return health.AheadRemedy(t.Name)
+	}
+	return ""
+}
+
+// healthOf returns what decides whether a partition is blocked, or zero if that is unknown.
+func healthOf(p client.PartitionStats) health.Backlog {
+	if p.Backlog == nil {
+		return health.Backlog{}
+	}
+	return health.Backlog{
 		Waiting:    p.Waiting,
 		Leased:     p.Leased,
 		AckedAhead: p.AckedAhead,
 		First:      p.FirstUnconsumed,
 	}
-	return b.Blocked(health.Limits{
-		Tracked:    t.Tracked,
-		InFlight:   t.MaxInFlight,
-		AckedAhead: t.MaxAckedAhead,
-	})
+}
+
+func limitsOf(t client.Topic) health.Limits {
+	return health.Limits{Tracked: t.Tracked, InFlight: t.MaxInFlight, AckedAhead: t.MaxAckedAhead}
 }
 
 // partitionState returns "ok", "degraded", "blocked" or "unavailable", with the reason.

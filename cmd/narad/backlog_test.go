@@ -31,10 +31,11 @@ func TestBacklog(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []int64{3, 1}, []int64{line().Waiting, line().Leased})
 	require.Equal(t, 0, narad("", s, "sub", "orders", "--count=1").status)
-	require.Equal(t, "partition 0 is waiting for the ack of message 0", line().Note, "acked-ahead is at its limit")
+	require.Equal(t, "partition 0 is at its acked-ahead limit (1), waiting for the ack of message 0", line().Note, "acked-ahead is at its limit")
 	info := narad("", s, "topic", "info", "orders").stdout
 	require.Contains(t, info, "waiting          2 messages\nleased           1 message\n")
-	require.Contains(t, info, "blocked: waiting for the ack of message 0\n")
+	require.Contains(t, info, "blocked: at its acked-ahead limit (1), waiting for the ack of message 0\n")
+	require.Regexp(t, `remedy +if some jobs take long, run "narad topic edit orders --tracked"`, info)
 
 	require.NoError(t, c.Ack(t.Context(), "orders", first.Handle))
 	require.Equal(t, 0, narad("", s, "sub", "orders", "--count=2").status)
@@ -83,11 +84,11 @@ func TestNotes(t *testing.T) {
 	idle := client.PartitionStats{Status: "ok", Backlog: &client.Backlog{Waiting: 5, OldestAgeMs: 60_000}}
 	fresh := client.PartitionStats{Status: "ok", Backlog: &client.Backlog{Waiting: 5, OldestAgeMs: 1000}}
 	for want, topic := range map[string]client.Topic{
-		"partition 0 is waiting for the ack of message 17": {MaxAckedAhead: 9, PartitionStats: []client.PartitionStats{stuck}},
-		"partition 0 is at its in-flight limit (2)":        {MaxInFlight: 2, PartitionStats: []client.PartitionStats{stuck}},
-		"partition 0 is unavailable (3 spilled)":           {PartitionStats: []client.PartitionStats{{Status: "owner_unavailable", Spilled: 3}}},
-		"no consumers":                                     {PartitionStats: []client.PartitionStats{idle}},
-		"":                                                 {PartitionStats: []client.PartitionStats{fresh, {Status: "owner_unavailable"}}},
+		"partition 0 is at its acked-ahead limit (9), waiting for the ack of message 17": {MaxAckedAhead: 9, PartitionStats: []client.PartitionStats{stuck}},
+		"partition 0 is at its in-flight limit (2)":                                      {MaxInFlight: 2, PartitionStats: []client.PartitionStats{stuck}},
+		"partition 0 is unavailable (3 spilled)":                                         {PartitionStats: []client.PartitionStats{{Status: "owner_unavailable", Spilled: 3}}},
+		"no consumers":                                                                   {PartitionStats: []client.PartitionStats{idle}},
+		"":                                                                               {PartitionStats: []client.PartitionStats{fresh, {Status: "owner_unavailable"}}},
 		"partition 0 is at its in-flight limit (2); 2 more partitions are blocked": {MaxInFlight: 2, PartitionStats: []client.PartitionStats{stuck, stuck, stuck}},
 	} {
 		require.Equal(t, want, noteOn(topic))

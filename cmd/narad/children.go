@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/client"
+	"narad/internal/terms"
 )
 
 // childCommands returns the commands that manage fan-out to child topics.
@@ -245,7 +246,7 @@ func (w childWait) run(ctx context.Context, c *client.Client) error {
 		}
 		if now.Sub(began) >= w.timeout {
 			return fmt.Errorf("%s did not catch up within %s: it is %d messages behind",
-				w.child, durationText(w.timeout), s.Lag)
+				w.child, terms.Duration(w.timeout), s.Lag)
 		}
 		time.Sleep(w.interval)
 	}

@@ -1,66 +1,18 @@
 package main
 
 import (
-	"errors"
-	"fmt"
-	"math"
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"narad/internal/terms"
 )
 
 const day = 24 * time.Hour
 
-var (
-	leadingDays = regexp.MustCompile(`^(\d+(?:\.\d+)?)d(\d.*)?$`)
-	errDuration = errors.New("expected a duration with units, such as 500ms, 30s, 5m, 12h, 7d or 1d12h")
-)
-
-// parseDuration is [time.ParseDuration] with the unit "d" for 24 hours, which must come first.
-func parseDuration(text string) (time.Duration, error) {
-	days, rest := "0", text
-	if m := leadingDays.FindStringSubmatch(text); m != nil {
-		days, rest = m[1], "0s"+m[2] // valid even if nothing follows the days
-	}
-
-	// Parse the days as if they were hours, which handles fractions, and multiply afterwards.
-	daysAsHours, err := time.ParseDuration(days + "h")
-	if err != nil {
-		return 0, errDuration
-	}
-	d, err := time.ParseDuration(rest)
-	if err != nil {
-		return 0, errDuration
-	}
-	if daysAsHours > (math.MaxInt64-max(d, 0))/24 {
-		return 0, errDuration // the sum would overflow
-	}
-	return 24*daysAsHours + d, nil
-}
-
-// durationText formats a duration exactly, as parseDuration reads it: "7d", "1h30m".
-func durationText(d time.Duration) string {
-	if d <= 0 {
-		return d.String()
-	}
-	var b strings.Builder
-	for i, unit := range []time.Duration{day, time.Hour, time.Minute} {
-		if d >= unit {
-			fmt.Fprintf(&b, "%d%c", d/unit, "dhm"[i])
-			d %= unit
-		}
-	}
-	if d > 0 {
-		b.WriteString(d.String())
-	}
-	return b.String()
-}
-
 func millis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
-func millisText(ms int64) string { return durationText(millis(ms)) }
+func millisText(ms int64) string { return terms.Duration(millis(ms)) }
 
 // durationVar is [pflag.FlagSet.DurationVar] with days.
 func durationVar(f *pflag.FlagSet, p *time.Duration, name string, value time.Duration, usage string) {
@@ -74,7 +26,7 @@ type durationValue time.Duration
 func (v *durationValue) Type() string { return "duration" }
 
 func (v *durationValue) Set(text string) error {
-	d, err := parseDuration(text)
+	d, err := terms.ParseDuration(text)
 	*v = durationValue(d)
 	return err
 }
@@ -83,5 +35,5 @@ func (v *durationValue) String() string {
 	if *v == 0 {
 		return "0" // pflag then shows no default
 	}
-	return durationText(time.Duration(*v))
+	return terms.Duration(time.Duration(*v))
 }

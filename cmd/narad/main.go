@@ -80,10 +80,10 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 		a.note("%v\nTry %q.", err, helpFor(ran))
 		return exitUsage
 	case errors.As(err, &exit):
-		a.note("%v", err)
+		a.note("%s", inFlags(ran, err))
 		return exit.status
 	default:
-		a.note("%v", withAdvice(err))
+		a.note("%s", inFlags(ran, withAdvice(err)))
 		return exitFailed
 	}
 }

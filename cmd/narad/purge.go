@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -44,25 +43,10 @@ You must own the topic or have the purge grant. With a node down, a purge can ta
 	return cmd
 }
 
-// withPurgeAdvice says what the user can do after a failed purge.
+// withPurgeAdvice says how to find out whether a purge with an unknown outcome took effect.
 func withPurgeAdvice(err error) error {
-	e, ok := errors.AsType[*client.Error](err)
-	switch {
-	case !ok:
-		return err
-	case !e.NotDone():
+	if e, ok := errors.AsType[*client.Error](err); ok && !e.NotDone() {
 		return fmt.Errorf("%w; the topic may have been purged, in which case it has a new id", err)
-	case reportsLag(e):
-		return fmt.Errorf("%w (--abandon)", err)
 	}
 	return err
-}
-
-// reportsLag reports whether a request was refused because a child has not caught up. Only such a
-// refusal has the field lag_messages.
-func reportsLag(e *client.Error) bool {
-	var details struct {
-		Lag *int64 `json:"lag_messages"`
-	}
-	return json.Unmarshal(e.Body, &details) == nil && details.Lag != nil
 }

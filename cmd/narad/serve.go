@@ -19,6 +19,7 @@ import (
 	"narad/internal/config"
 	"narad/internal/daemon"
 	"narad/internal/observe/eventlog"
+	"narad/internal/terms"
 	"narad/internal/version"
 )
 
@@ -88,7 +89,7 @@ func showServeDefaults(flags *pflag.FlagSet, dev map[string]string) {
 		"cluster-port": strings.TrimPrefix(d.Cluster.Addr, ":"), "node-id": "the host name",
 		"data-dir": d.Storage.DataDir, "log-level": d.Log.Level, "log-format": d.Log.Format,
 		"sqs-addr": "none", "pprof-addr": "none",
-		"consumer-offset-commit-interval": durationText(d.Storage.CommitInterval),
+		"consumer-offset-commit-interval": terms.Duration(d.Storage.CommitInterval),
 	} {
 		if other, ok := dev[name]; ok {
 			value += "; with --dev, " + other

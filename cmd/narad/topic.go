@@ -390,6 +390,9 @@ func addBacklogRows(w table, t client.Topic) {
 	if note := noteOn(t); note != "" {
 		w.row("note", note)
 	}
+	if remedy := remedyFor(t); remedy != "" {
+		w.row("remedy", remedy)
+	}
 }
 
 // pinTexts explains the values of [client.PartitionStats.PinnedBy].

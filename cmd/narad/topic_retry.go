@@ -13,6 +13,7 @@ import (
 
 	"narad/client"
 	"narad/internal/broker"
+	"narad/internal/terms"
 )
 
 // retryFlags are the flags for a topic's retry settings.
@@ -60,7 +61,7 @@ func (r *retryFlags) settings(f *pflag.FlagSet) (s client.Retry, err error) {
 		s.BackoffMs = []int64{} // in a patch, this removes the backoff
 	}
 	for text := range strings.FieldsFuncSeq(r.backoff, func(c rune) bool { return c == ',' }) {
-		d, err := parseDuration(strings.TrimSpace(text))
+		d, err := terms.ParseDuration(strings.TrimSpace(text))
 		if err != nil || d < 0 || d%time.Millisecond != 0 {
 			return s, usagef(
 				"--backoff has %q, but must list whole milliseconds with units, such as 1s,10s,1m", text)

@@ -210,6 +210,13 @@ type (
 		Key         base.Key
 		RetentionMs int64
 	}
+	// AheadCapped reports that a plain partition has messages waiting, but has reached its limit
+	// on acks above Offset, which is still leased. It is not repeated while that lasts.
+	AheadCapped struct {
+		Key        base.Key
+		Offset     int64
+		AckedAhead int
+	}
 	// Reclaimed reports the removal of settled segments from a topic that deletes acked messages.
 	Reclaimed RetentionRemoved
 	// ReclaimFailed reports that settled segments could not be examined or removed. It is retried.
@@ -340,6 +347,7 @@ func (CorruptSkipped) IsEvent()   {}
 func (FrontierJumped) IsEvent()   {}
 func (RetentionRemoved) IsEvent() {}
 func (PausedExpiring) IsEvent()   {}
+func (AheadCapped) IsEvent()      {}
 func (Reclaimed) IsEvent()        {}
 func (ReclaimFailed) IsEvent()    {}
 func (RetentionHeld) IsEvent()    {}

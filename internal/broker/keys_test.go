@@ -189,6 +189,13 @@ func TestSenderCannotBeForged(t *testing.T) {
 			require.Equal(t, sent, d.Attributes)
 		}
 	}
+
+	r.Broker = New(r.queue, Options{}) // without security, there is no sender
+	forged := []engine.Attribute{{Name: SenderAttribute, Type: "String", Value: "root"}}
+	require.NoError(t, batch(r.begin(), engine.Message{Payload: []byte("job"), Attributes: forged}))
+	d, err := r.engine.Consume(&private.ConsumeRequest{Topic: "q", Wait: time.Minute})
+	require.NoError(t, err)
+	require.Empty(t, d.Attributes)
 }
 
 // SQS-30

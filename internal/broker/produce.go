@@ -215,10 +215,11 @@ func (c *Call) PrepareBatch(topic string, messages []engine.Message, bodySize in
 // SenderAttribute is the attribute that names the user who produced a message. Consumers trust it.
 const SenderAttribute = "AWS.SenderId"
 
-// dropFalseSender removes a [SenderAttribute] that names anyone but the call's user. It is not an
-// error, because a remote child forwards the names of another cluster's users.
+// dropFalseSender removes a [SenderAttribute] that names anyone but the call's user, of whom there
+// is none without security. It is not an error, because a remote child forwards the names of
+// another cluster's users.
 func (c *Call) dropFalseSender(m *engine.Message) {
-	if len(m.Attributes) == 0 || !c.b.Secured() {
+	if len(m.Attributes) == 0 {
 		return
 	}
 	m.Attributes = slices.DeleteFunc(m.Attributes, func(a engine.Attribute) bool {

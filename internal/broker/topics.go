@@ -168,7 +168,7 @@ func (c *Call) requireDeadLetterRights(source, target string) error {
 		t, found := s.Topic(target)
 		if found && !t.Tracked && !c.mayIn(s, auth.Manage, target) {
 			return Errorf(CodePermissionDenied, "the dead-letter topic %q is not tracked, and user %q may "+
-				"not change it; ask its owner or an admin to set tracked", target, c.User())
+				"not change it; ask its owner or an admin to set tracked on topic %[1]s", target, c.User())
 		}
 		return nil
 	})

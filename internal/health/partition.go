@@ -35,13 +35,25 @@ type Limits struct {
 // Blocked completes "partition 1 is …" with the limit that stops its deliveries, or returns "".
 func (b Backlog) Blocked(l Limits) string {
 	switch {
-	case b.Waiting == 0 || b.Leased == 0: // nothing to deliver, or no lease that holds it up
-	case !l.Tracked && l.AckedAhead > 0 && b.AckedAhead >= l.AckedAhead:
-		return fmt.Sprintf("waiting for the ack of message %d", b.First)
-	case l.InFlight > 0 && b.Leased >= l.InFlight:
+	case b.AheadCapped(l):
+		return fmt.Sprintf("at its acked-ahead limit (%d), waiting for the ack of message %d",
+			l.AckedAhead, b.First)
+	case b.Waiting > 0 && l.InFlight > 0 && b.Leased >= l.InFlight:
 		return fmt.Sprintf("at its in-flight limit (%d)", b.Leased)
 	}
 	return ""
+}
+
+// AheadCapped reports whether the acked-ahead limit keeps a partition's messages waiting.
+func (b Backlog) AheadCapped(l Limits) bool {
+	full := !l.Tracked && l.AckedAhead > 0 && b.AckedAhead >= l.AckedAhead
+	return full && b.Waiting > 0 && b.Leased > 0
+}
+
+// AheadRemedy says how to keep long jobs from stopping a topic at its acked-ahead limit.
+func AheadRemedy(topic string) string {
+	return `if some jobs take long, run "narad topic edit ` + topic + ` --tracked", which removes ` +
+		"the limit, or raise --max-acked-ahead"
 }
 
 // idleFor allows for consumers that poll only occasionally.

@@ -3,6 +3,7 @@ package sqs
 import (
 	"encoding/json"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -50,14 +51,16 @@ func (a numericAttribute) parse(text string) (n int, ok bool) {
 }
 
 const (
+	policyName        = "Policy"
 	redrivePolicyName = "RedrivePolicy"
+	allowPolicyName   = "RedriveAllowPolicy"
 	managedSSEName    = "SqsManagedSseEnabled"
 	kmsKeyName        = "KmsMasterKeyId"
 )
 
 var (
 	// inertAttributes are stored and have no effect. Tools such as Terraform read them back.
-	inertAttributes = []string{"Policy", "RedriveAllowPolicy", managedSSEName, kmsKeyName, keyReusePeriod.name}
+	inertAttributes = []string{policyName, allowPolicyName, managedSSEName, kmsKeyName, keyReusePeriod.name}
 	fifoAttributes  = []string{"FifoQueue", "ContentBasedDeduplication", "DeduplicationScope", "FifoThroughputLimit"}
 )
 
@@ -107,7 +110,7 @@ func normalizeOne(name, value string) (string, error) {
 	case redrivePolicyName:
 		_, err := parseRedrivePolicy(value)
 		return value, err
-	case "Policy", "RedriveAllowPolicy":
+	case policyName, allowPolicyName:
 		if value != "" && !isJSONObject(value) {
 			return invalid("a JSON object")
 		}
@@ -253,29 +256,36 @@ func (x *exchange) redrivePolicyOf(t *metastore.Topic) string {
 	return string(b)
 }
 
-// isUnsetDefault reports whether t lacks an attribute that SQS gives this value by default. Such a
-// queue does not read back with the value, because it is not encrypted.
+// unsetDefaults has the values that SQS gives by default to attributes that a queue here lacks
+// until they are set. It does not read back with them, because it is not encrypted and has no
+// policies.
+var unsetDefaults = map[string]string{
+	managedSSEName:      "true",
+	keyReusePeriod.name: strconv.Itoa(keyReusePeriod.initial),
+	allowPolicyName:     `{"redrivePermission":"allowAll"}`,
+}
+
+// isUnsetDefault reports whether t lacks an attribute that SQS gives this value by default.
 func isUnsetDefault(t *metastore.Topic, name, value string) bool {
-	if _, set := t.Properties.Get(name); set {
-		return false
-	}
-	switch name {
-	case managedSSEName:
-		return value == "true"
-	case keyReusePeriod.name:
-		return value == strconv.Itoa(keyReusePeriod.initial)
-	}
-	return false
+	_, set := t.Properties.Get(name)
+	initial, found := unsetDefaults[name]
+	return !set && found && sameAttribute(name, value, initial)
 }
 
 // sameAttribute reports whether two normalized values of an attribute mean the same.
 func sameAttribute(name, a, b string) bool {
-	if name != redrivePolicyName {
-		return a == b
+	switch name {
+	case redrivePolicyName:
+		p, _ := parseRedrivePolicy(a)
+		q, _ := parseRedrivePolicy(b)
+		return p == q
+	case policyName, allowPolicyName: // clients differ in their spacing and their order of keys
+		var p, q any
+		_ = json.Unmarshal([]byte(a), &p) // an empty value leaves nil
+		_ = json.Unmarshal([]byte(b), &q)
+		return reflect.DeepEqual(p, q)
 	}
-	p, _ := parseRedrivePolicy(a)
-	q, _ := parseRedrivePolicy(b)
-	return p == q
+	return a == b
 }
 
 // warnOfInert logs the attributes that a user may wrongly believe to protect a queue.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"narad/engine"
@@ -78,11 +79,17 @@ func isAttributeName(name string) bool {
 		return false
 	}
 	for part := range strings.SplitSeq(name, ".") {
-		if part == "" || strings.ContainsFunc(part, notInName) {
+		if part == "" || strings.ContainsFunc(part, notInAttributeName) {
 			return false
 		}
 	}
 	return true
+}
+
+// notInAttributeName allows the letters and digits of any script. Many scripts need marks to form
+// their letters.
+func notInAttributeName(r rune) bool {
+	return notInName(r) && !unicode.In(r, unicode.Letter, unicode.Mark, unicode.Digit)
 }
 
 var decimal = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?$`)
@@ -106,7 +113,7 @@ func checkAttribute(a engine.Attribute) error {
 	var problem string
 	switch {
 	case !isAttributeName(a.Name):
-		problem = "must have a name of 1 to 256 alphanumeric characters, hyphens, underscores or " +
+		problem = "must have a name of 1 to 256 bytes: letters, digits, hyphens, underscores or " +
 			"single inner periods, without the prefix AWS. or Amazon."
 	case !knownType:
 		problem = "must have the type String, Number or Binary, with an optional .suffix."

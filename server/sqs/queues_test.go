@@ -73,7 +73,21 @@ func TestCreateWithDefaults(t *testing.T) {
 		require.Empty(t, create("unset", sse, "false"))
 		require.Equal(t, queueExists.code, create("unset", period, "60"))
 
-		r.create("set", object{period: "60", sse: "false"})
+		defaults := object{
+			"VisibilityTimeout": "30", "MessageRetentionPeriod": "345600", "DelaySeconds": "0",
+			"MaximumMessageSize": "1048576", "ReceiveMessageWaitTimeSeconds": "0", period: "300", sse: "true",
+			"Policy": "", "RedrivePolicy": "", "KmsMasterKeyId": "",
+			"RedriveAllowPolicy": `{"redrivePermission": "allowAll"}`,
+		}
+		r.create("unset", defaults)
+		r.create("spelled", defaults)
+		r.create("spelled", defaults)
+		r.create("spelled", nil)
+		require.Equal(t, queueExists.code, create("unset", "RedriveAllowPolicy", `{"redrivePermission":"denyAll"}`))
+
+		r.create("set", object{period: "60", sse: "false", "Policy": `{"a":1,"b":2}`})
+		require.Empty(t, create("set", "Policy", `{"b": 2, "a": 1}`))
+		require.Equal(t, queueExists.code, create("set", "Policy", ""))
 		require.Equal(t, queueExists.code, create("set", period, "300"))
 		require.Equal(t, queueExists.code, create("set", sse, "true"))
 
@@ -216,4 +230,13 @@ func TestLastReceivesShareABatch(t *testing.T) {
 			require.Equal(t, count, got[0].Attributes["ApproximateReceiveCount"])
 		}
 	})
+}
+
+func TestAttributeNames(t *testing.T) {
+	for _, name := range []string{"größe", "attr.1øßä", "名前", "नाम", "a-b_٣"} {
+		require.True(t, isAttributeName(name), name)
+	}
+	for _, name := range []string{"a§b", "a b", "a\u00a0b", "€", "ä..ö", "aws.ä", "\xff"} {
+		require.False(t, isAttributeName(name), name)
+	}
 }

@@ -32,9 +32,9 @@ func TestStatusNamesAHeldPartition(t *testing.T) {
 
 	require.NoError(t, r.e.Ack("orders", second.Handle))
 	s := status()
-	require.Equal(t, health.Problems{{Text: "partition 1 is waiting for the ack of message 0"}}, s.Topic.Notes)
-	require.Equal(t, "waiting for the ack of message 0", s.Topic.Parts[1].Note)
-	require.Equal(t, health.Problems{{Text: "orders: partition 1 is waiting for the ack of message 0.", Topic: "orders"}}, s.Problems)
+	require.Equal(t, health.Problems{{Text: "partition 1 is at its acked-ahead limit (1), waiting for the ack of message 0"}}, s.Topic.Notes)
+	require.Equal(t, "at its acked-ahead limit (1), waiting for the ack of message 0", s.Topic.Parts[1].Note)
+	require.Equal(t, health.Problems{{Text: "orders: partition 1 is at its acked-ahead limit (1), waiting for the ack of message 0.", Topic: "orders"}}, s.Problems)
 
 	require.NoError(t, r.e.Ack("orders", held.Handle))
 	require.Empty(t, status().Problems)

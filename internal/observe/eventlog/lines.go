@@ -9,6 +9,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/dispatch"
+	"narad/internal/health"
 )
 
 // lineOf returns the log line for an event. Frequent events get debug level and no text, so they
@@ -50,6 +51,10 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case event.PausedExpiring:
 		return slog.LevelWarn, "retention is about to remove messages of a paused topic: resume it, or increase its retention",
 			partitionAttrs(v.Key, "retention_ms", v.RetentionMs)
+	case event.AheadCapped:
+		return slog.LevelWarn, "partition is at its acked-ahead limit, and delivers nothing until its first unacked message is acked",
+			partitionAttrs(v.Key, "offset", v.Offset, "acked_ahead", v.AckedAhead,
+				"remedy", health.AheadRemedy(v.Key.Topic))
 	case event.RetentionHeld:
 		return slog.LevelWarn, "retention is waiting for a delayed or paused message; later messages stay on the disk too",
 			partitionAttrs(v.Key, "below_offset", v.Below)

@@ -1,0 +1,59 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/client"
+)
+
+func TestErrorsNameFlags(t *testing.T) {
+	s := served(t)
+	for _, setup := range []string{
+		"topic add a", "topic add max_deliveries --tracked", `topic add strict --schema {"required":["delay_ms"]}`,
+		"topic add late --parent a --delay 1h", "pub a x",
+	} {
+		require.Zero(t, narad("", append(strings.Fields(setup), s)...).status, setup)
+	}
+	for line, want := range map[string]string{
+		"topic add b --retention 5m":                          "--retention is 5m, must be 0 (forever) or at least 1h",
+		"topic add b --partitions 2":                          "--partitions is 2,",
+		"topic add b --replicas 2":                            "--replicas is 2,",
+		"topic add b --max-in-flight 900000 --durable-leases": "--max-in-flight is 900000, must be at most 131072 with --durable-leases",
+		"topic add b --max-acked-ahead -1":                    "--max-acked-ahead is -1,",
+		"topic add b --backoff 2h --retention 1h":             "--backoff has a pause of 2h, which outlasts --retention of 1h;",
+		"topic add b --backoff 400d":                          "--backoff must be 0 to 365d",
+		"topic add b --backoff " + strings.Repeat("1s,", 17):  "--backoff has 17 pauses, must have at most 16",
+		"topic add b --dedup-window 2d":                       "--dedup-window must be 1ms to 1d",
+		"topic add b --dedup-records 9999999":                 "--dedup-records must be 1 to 1000000",
+		"topic add b --max-deliveries 2 --dead-letter b":      "its own --dead-letter;",
+		"topic add b --delay 1s":                              "--delay requires --parent",
+		"topic add max_deliveries":                            "max_deliveries",
+		"topic edit a --visibility 1m":                        "also set --tracked",
+		"topic edit a --max-deliveries 3":                     "set both --max-deliveries (1 to 1000) and --dead-letter,",
+		"topic attach a strict --delay 400d":                  "--delay is 400d, must be between 0 and 365d",
+		"topic attach a strict --lanes 3":                     "--remote-topic, --from, --lanes and --dry-run require --remote",
+		"topic purge a -f":                                    "use --abandon to",
+		"pub a x --delay 1s":                                  `run "narad topic edit a --tracked"`,
+		"pub max_deliveries x --delay 400d":                   "--delay is ",
+		"pub strict {}":                                       "delay_ms",
+		"sub a --visibility 1m":                               `run "narad topic edit a --tracked"`,
+		"sub max_deliveries --visibility 1d":                  "--visibility must be",
+		"redrive max_deliveries --to a":                       `run "narad topic edit a --tracked"`,
+	} {
+		require.Contains(t, narad("", append(strings.Fields(line), s)...).stderr, want, line)
+	}
+
+	set, _, err := new(app).root().Find([]string{"remote", "set"})
+	require.NoError(t, err)
+	for text, want := range map[string]string{
+		"conn_max_age_ms is 1, must be 10000 to 3600000":         "--conn-max-age is 1ms, must be 10s to 1h",
+		"max_in_flight is 999, must be 1 to 256":                 "--max-in-flight is 999, must be 1 to 256",
+		"changing url, username or ca_pem requires the password": "changing --url, --username or --ca-file requires the password",
+		"set http.tls_cert_file":                                 "set http.tls_cert_file",
+	} {
+		require.Equal(t, "the server responded 400: "+want, inFlags(set, &client.Error{Status: 400, Text: text}))
+	}
+}

@@ -1,0 +1,57 @@
+package terms
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"regexp"
+	"strings"
+	"time"
+)
+
+const day = 24 * time.Hour
+
+var (
+	leadingDays = regexp.MustCompile(`^(\d+(?:\.\d+)?)d(\d.*)?$`)
+	errDuration = errors.New("expected a duration with units, such as 500ms, 30s, 5m, 12h, 7d or 1d12h")
+)
+
+// ParseDuration is [time.ParseDuration] with the unit "d" for 24 hours, which must come first.
+func ParseDuration(text string) (time.Duration, error) {
+	days, rest := "0", text
+	if m := leadingDays.FindStringSubmatch(text); m != nil {
+		days, rest = m[1], "0s"+m[2] // valid even if nothing follows the days
+	}
+
+	// Parse the days as if they were hours, which handles fractions, and multiply afterwards.
+	daysAsHours, err := time.ParseDuration(days + "h")
+	if err != nil {
+		return 0, errDuration
+	}
+	d, err := time.ParseDuration(rest)
+	if err != nil {
+		return 0, errDuration
+	}
+	if daysAsHours > (math.MaxInt64-max(d, 0))/24 {
+		return 0, errDuration // the sum would overflow
+	}
+	return 24*daysAsHours + d, nil
+}
+
+// Duration formats a duration exactly, as ParseDuration reads it: "7d", "1h30m".
+func Duration(d time.Duration) string {
+	if d <= 0 {
+		return d.String()
+	}
+	var b strings.Builder
+	for i, unit := range []time.Duration{day, time.Hour, time.Minute} {
+		if d >= unit {
+			fmt.Fprintf(&b, "%d%c", d/unit, "dhm"[i])
+			d %= unit
+		}
+	}
+	if d > 0 {
+		b.WriteString(d.String())
+	}
+	return b.String()
+}
