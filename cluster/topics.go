@@ -107,6 +107,18 @@ func (n *Node) AlterTopic(
 	return t, n.Spread(err)
 }
 
+// RehearseCreate validates a new topic, and records it only in a scratch store.
+func (n *Node) RehearseCreate(scratch metastore.Store, spec engine.TopicSpec) (metastore.Topic, error) {
+	return n.Engine.RehearseCreate(scratch, spec)
+}
+
+// RehearseAlter validates a patch, and applies it only to a scratch store.
+func (n *Node) RehearseAlter(
+	scratch metastore.Store, name string, patch engine.TopicPatch,
+) (metastore.Topic, error) {
+	return n.Engine.RehearseAlter(scratch, name, patch)
+}
+
 // DeleteTopic is [engine.Engine.DeleteTopic] for the cluster. Once it returns nil, no live member
 // accepts messages for the topic. It can take up to [EndWait] if a member is not responding.
 func (n *Node) DeleteTopic(name string, guards ...metastore.Guard) error {

@@ -287,11 +287,12 @@ type MapEdit struct {
 	Remove []string
 }
 
-// applyTo returns the edited map, and may modify m. A nil edit changes nothing.
+// applyTo returns the edited copy of m. A nil edit changes nothing.
 func (e *MapEdit) applyTo(m map[string]string) map[string]string {
 	if e == nil {
 		return m
 	}
+	m = maps.Clone(m)
 	if m == nil {
 		m = map[string]string{}
 	}
@@ -374,29 +375,50 @@ func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
 	now := topicOf(t)
 	spec := TopicSpec{
 		Name:            now.Name,
-		Partitions:      valueOr(patch.Partitions, now.Partitions),
-		Visibility:      valueOr(patch.Visibility, now.Visibility),
-		MaxInFlight:     valueOr(patch.MaxInFlight, now.MaxInFlight),
-		MaxAckedAhead:   valueOr(patch.MaxAckedAhead, now.MaxAckedAhead),
-		DeleteAcked:     valueOr(patch.DeleteAcked, now.DeleteAcked),
+		Partitions:      now.Partitions,
+		Visibility:      now.Visibility,
+		MaxInFlight:     now.MaxInFlight,
+		MaxAckedAhead:   now.MaxAckedAhead,
+		DeleteAcked:     now.DeleteAcked,
 		Owner:           now.Owner,
-		Tracked:         now.Tracked || valueOr(patch.Tracked, false),
-		Backoff:         valueOr(patch.Backoff, now.Backoff),
-		MaxDeliveries:   valueOr(patch.MaxDeliveries, now.MaxDeliveries),
-		DeadLetterTopic: valueOr(patch.DeadLetterTopic, now.DeadLetterTopic),
-		DedupWindow:     valueOr(patch.DedupWindow, now.DedupWindow),
-		DedupRecords:    valueOr(patch.DedupRecords, now.DedupRecords),
-		DurableLeases:   valueOr(patch.DurableLeases, now.DurableLeases),
-		Properties:      patch.Properties.applyTo(now.Properties),
-		Tags:            patch.Tags.applyTo(now.Tags),
+		Tracked:         now.Tracked,
+		Backoff:         now.Backoff,
+		MaxDeliveries:   now.MaxDeliveries,
+		DeadLetterTopic: now.DeadLetterTopic,
+		DedupWindow:     now.DedupWindow,
+		DedupRecords:    now.DedupRecords,
+		DurableLeases:   now.DurableLeases,
+		Properties:      now.Properties,
+		Tags:            now.Tags,
 	}
 	spec.Replicas = int(t.Replicas)
-	if patch.Retention != nil {
-		spec.Retention = *patch.Retention
-	} else {
-		spec.RetentionMs = valueOr(patch.RetentionMs, t.RetentionMs) // now.Retention may be saturated
+	spec.RetentionMs = t.RetentionMs // now.Retention may be saturated
+	return spec.With(patch)
+}
+
+// With returns s with the values of a patch in their place. It validates nothing.
+func (s TopicSpec) With(patch TopicPatch) TopicSpec {
+	s.Partitions = valueOr(patch.Partitions, s.Partitions)
+	s.Visibility = valueOr(patch.Visibility, s.Visibility)
+	s.MaxInFlight = valueOr(patch.MaxInFlight, s.MaxInFlight)
+	s.MaxAckedAhead = valueOr(patch.MaxAckedAhead, s.MaxAckedAhead)
+	s.DeleteAcked = valueOr(patch.DeleteAcked, s.DeleteAcked)
+	s.Tracked = s.Tracked || valueOr(patch.Tracked, false)
+	s.Backoff = valueOr(patch.Backoff, s.Backoff)
+	s.MaxDeliveries = valueOr(patch.MaxDeliveries, s.MaxDeliveries)
+	s.DeadLetterTopic = valueOr(patch.DeadLetterTopic, s.DeadLetterTopic)
+	s.DedupWindow = valueOr(patch.DedupWindow, s.DedupWindow)
+	s.DedupRecords = valueOr(patch.DedupRecords, s.DedupRecords)
+	s.DurableLeases = valueOr(patch.DurableLeases, s.DurableLeases)
+	s.Properties = patch.Properties.applyTo(s.Properties)
+	s.Tags = patch.Tags.applyTo(s.Tags)
+	switch {
+	case patch.Retention != nil:
+		s.Retention, s.RetentionMs = *patch.Retention, 0
+	case patch.RetentionMs != nil:
+		s.Retention, s.RetentionMs = 0, *patch.RetentionMs
 	}
-	return spec
+	return s
 }
 
 func valueOr[T any](p *T, fallback T) T {

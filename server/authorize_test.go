@@ -142,6 +142,11 @@ func TestChangesAreGuarded(t *testing.T) {
 		check("DELETE /topics/t/children/c", "")
 		check("POST /topics/t/children", `{"child":"c"}`)
 		check("PATCH /topics/c", `{"partitions":4}`)
+		check("POST /apply", `{"file":"topics: {c: {partitions: 5}}"}`)
+		check("POST /apply", `{"file":"topics: {declared: {}}"}`)
+		user = "root"
+		require.Equal(t, 204, send("DELETE /topics/declared", "").Code)
+		user = "boss"
 		check("POST /topics/c/pause", "")
 		check("POST /topics/c/resume", "")
 		check("POST /topics/c/purge", "")

@@ -38,7 +38,11 @@ func (s *Server) ready(x *exchange) error {
 	if s.broker.Stopping() {
 		return rejection(broker.CodeShuttingDown, "shutting down")
 	}
-	if err := s.node.Ready(); err != nil {
+	err := s.node.Ready()
+	if err == nil && s.opts.Ready != nil {
+		err = s.opts.Ready()
+	}
+	if err != nil {
 		return rejection(broker.CodeUnavailable, "not ready: "+err.Error())
 	}
 	return x.value(http.StatusOK, readyBody{

@@ -201,6 +201,19 @@ paths:
       responses:
         "204": {description: The topic is gone.}
         default: {$ref: "#/components/responses/Error"}
+  /v1/apply:
+    post:
+      operationId: apply
+      tags: [topics]
+      summary: Create and change topics and queues to match a file
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Declarations"}}}
+      responses:
+        "200":
+          description: What was done to each declared topic, or would be done.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Applied"}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/purge:
     parameters: [{$ref: "#/components/parameters/topic"}]
     post:
@@ -710,6 +723,7 @@ components:
         error: {type: string}
         unconfirmed_nodes: {type: array, items: {type: string}, description: The owners that did not confirm a pause or resume.}
         limit: {type: string, description: The limit that refused the request.}
+        line: {type: integer, description: The line at fault in a file of declared topics.}
         reasons: {type: array, items: {$ref: "#/components/schemas/Reason"}, description: Why a change to the cluster was refused.}
         class: {type: string, description: How a check of a remote failed.}
         checks: {type: array, items: {$ref: "#/components/schemas/RemoteCheck"}}
@@ -924,6 +938,32 @@ components:
             paused: {type: boolean, description: Copying from the parent is paused.}
             delivery_paused: {type: boolean, description: The topic is paused and grants no new lease.}
             remote: {$ref: "#/components/schemas/RemoteLink"}
+    Declarations:
+      type: object
+      required: [file]
+      properties:
+        file: {type: string, description: "The YAML text, of at most 256 KiB."}
+        dry_run: {type: boolean, default: false}
+    Applied:
+      type: object
+      required: [topics]
+      properties:
+        topics: {type: array, items: {$ref: "#/components/schemas/AppliedTopic"}}
+    AppliedTopic:
+      type: object
+      required: [name, kind, action]
+      properties:
+        name: {type: string}
+        kind: {type: string, enum: [topic, queue]}
+        action: {type: string, enum: [create, change, none]}
+        settings: {type: array, items: {$ref: "#/components/schemas/AppliedSetting"}}
+    AppliedSetting:
+      type: object
+      required: [name, to]
+      properties:
+        name: {type: string}
+        from: {type: string, description: Absent for a new topic.}
+        to: {type: string}
     TopicPage:
       type: object
       required: [topics, next_page_token]

@@ -148,6 +148,7 @@ func (s *Server) topicRoutes() []route {
 	return []route{
 		{"POST /v1/topics", s.withLongDeadline(s.createTopic)},
 		{"GET /v1/topics", s.listTopics},
+		{"POST /v1/apply", s.withLongDeadline(s.apply)},
 		{patternDescribe, s.getTopic},
 		{"PATCH /v1/topics/{topic}", s.patchTopic},
 		{patternDelete, s.withLongDeadline(s.deleteTopic)},

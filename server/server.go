@@ -51,6 +51,10 @@ type Options struct {
 	MetricsOpen, MetricsAway bool
 	// MetricsUsers, unless empty, restricts /metrics on this listener to these users and admins.
 	MetricsUsers []string
+	// QueueReplicas is the number of copies of a declared SQS queue that names none. Default 1.
+	QueueReplicas int
+	// Ready, if set, returns a further reason why /readyz must fail, or nil.
+	Ready func() error
 	// StatusPage, if set, serves the console.
 	StatusPage StatusPage
 }

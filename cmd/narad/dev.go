@@ -70,7 +70,7 @@ you kill a node, the others keep running; restart it with the same command plus 
 	r.addCommonFlags(f)
 	for _, flag := range serveFlags {
 		switch flag.name {
-		case "port", "sqs-addr", "data-dir", "log-level", "log-format", "pprof-addr":
+		case "port", "sqs-addr", "data-dir", "topic-file", "log-level", "log-format", "pprof-addr":
 			f.String(flag.name, "", flag.usage)
 		}
 	}

@@ -85,6 +85,7 @@ var examples = map[string][]string{
 	"replay":  {"narad replay orders --partition 0 --from 100 --to 200"},
 	"redrive": {"narad redrive jobs-dead", "narad redrive jobs-dead --to jobs-v2 --max 10"},
 	"bench":   {"narad bench --count 100000 --batch 100 --consume"},
+	"apply":   {"narad apply -f topics.yaml --dry-run", "narad apply -f topics.yaml"},
 
 	"user":         {"narad -u admin user add billing --grant produce:invoices", "narad -u admin user ls"},
 	"user key":     {"narad -u admin user key add billing", "narad -u admin user key ls billing"},

@@ -4,6 +4,7 @@
 //	narad server start --dev           run a development server
 //	narad server report                show the backlog of each topic
 //	narad topic add|ls|info|edit|…     manage topics
+//	narad apply                        make topics match a file
 //	narad pub, sub, replay             produce, consume and reread messages
 //	narad redrive                      move dead letters back to their topics
 //	narad bench                        measure a server
@@ -149,7 +150,7 @@ func (a *app) root() *cobra.Command {
 	root.AddCommand(
 		a.serveCommand(), a.serverCommand(),
 		a.topicCommand(), a.pubCommand(), a.subCommand(), a.replayCommand(), a.redriveCommand(),
-		a.benchCommand(),
+		a.applyCommand(), a.benchCommand(),
 		a.userCommand(), a.contextCommand(), a.clusterCommand(), a.remoteCommand(),
 		a.inspectCommand(), a.repairLedgerCommand(), a.versionCommand(),
 	)

@@ -28,7 +28,7 @@ func inFlags(cmd *cobra.Command, err error) string {
 		m := setOnTopic.FindStringSubmatch(advice)
 		return `run "narad topic edit ` + m[2] + " --" + terms.Name(m[1]) + `"`
 	})
-	text = terms.Reword(text, func(name string) string {
+	text = terms.Reword(text, cmd.Flags().Args(), func(name string) string {
 		if name == "force" && cmd.Flag("abandon") != nil {
 			name = "abandon" // --force only skips the prompt
 		}

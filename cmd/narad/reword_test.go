@@ -10,7 +10,7 @@ import (
 )
 
 func TestErrorsNameFlags(t *testing.T) {
-	s := served(t)
+	s := "--server=http://" + start(t, t.TempDir()).serving().addr
 	for _, setup := range []string{
 		"topic add a", "topic add max_deliveries --tracked", `topic add strict --schema {"required":["delay_ms"]}`,
 		"topic add late --parent a --delay 1h", "pub a x",
@@ -41,7 +41,6 @@ func TestErrorsNameFlags(t *testing.T) {
 		"pub strict {}":                                       "delay_ms",
 		"sub a --visibility 1m":                               `run "narad topic edit a --tracked"`,
 		"sub max_deliveries --visibility 1d":                  "--visibility must be",
-		"redrive max_deliveries --to a":                       `run "narad topic edit a --tracked"`,
 	} {
 		require.Contains(t, narad("", append(strings.Fields(line), s)...).stderr, want, line)
 	}

@@ -34,6 +34,7 @@ var serveFlags = []struct{ name, key, usage string }{
 	{"cluster-port", "cluster.port", "cluster port, keeping the configured host"},
 	{"node-id", "cluster.node_id", "name of this node (NARAD_NODE_ID)"},
 	{"data-dir", "storage.data_dir", "data directory (NARAD_DATA_DIR)"},
+	{"topic-file", "topic.file", "YAML file of topics and queues to apply at start (NARAD_TOPIC_FILE)"},
 	{"log-level", "log.level", "log level: debug, info, warn or error (NARAD_LOG_LEVEL)"},
 	{"log-format", "log.format", "log format: json or text (NARAD_LOG_FORMAT)"},
 	{"pprof-addr", "http.pprof_addr", "address for the pprof listener (NARAD_HTTP_PPROF_ADDR)"},
@@ -88,7 +89,7 @@ func showServeDefaults(flags *pflag.FlagSet, dev map[string]string) {
 		"addr": d.HTTP.Addr, "port": strings.TrimPrefix(d.HTTP.Addr, ":"),
 		"cluster-port": strings.TrimPrefix(d.Cluster.Addr, ":"), "node-id": "the host name",
 		"data-dir": d.Storage.DataDir, "log-level": d.Log.Level, "log-format": d.Log.Format,
-		"sqs-addr": "none", "pprof-addr": "none",
+		"sqs-addr": "none", "topic-file": "none", "pprof-addr": "none",
 		"consumer-offset-commit-interval": terms.Duration(d.Storage.CommitInterval),
 	} {
 		if other, ok := dev[name]; ok {
@@ -136,6 +137,9 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 	case r.check:
 		// A running node survives bad files, so they may otherwise show only at its restart.
 		if _, err := daemon.ClientCerts(c.HTTP); err != nil {
+			return err
+		}
+		if _, err := daemon.DeclaredTopics(c); err != nil {
 			return err
 		}
 		return r.app.printWarnings(c)

@@ -85,6 +85,7 @@ func (o Options) withDefaults() Options {
 // Broker is the state that the calls of one node share. It is safe for concurrent use.
 type Broker struct {
 	queue     Queue
+	children  linker // Options.Children, or nil
 	opts      Options
 	clustered bool
 	started   time.Time
@@ -113,6 +114,9 @@ func New(q Queue, o Options) *Broker {
 	b.stopping, b.stop = context.WithCancel(context.Background())
 	b.limits = newLimits(&b.opts, b.clustered)
 	b.sockets = newSockets(b.limits.Connections)
+	if o.Children != nil {
+		b.children = o.Children
+	}
 
 	store := q.Metastore()
 	b.schemas = schemas{store: store, checker: b.opts.Checker}

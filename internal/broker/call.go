@@ -101,3 +101,32 @@ func (c *Call) End(r Request) {
 
 // disconnected reports whether the client has disconnected.
 func (c *Call) disconnected() bool { return c.client.Context().Err() != nil }
+
+// RunAs runs a task of the node's own as a call of a user, who is "" if security is off. The task's
+// name is its route in metrics.
+func (b *Broker) RunAs(user, task string, run func(*Call) error) error {
+	var c Call
+	c.Begin(b, taskClient(task), nil)
+	var p Principal
+	if user != "" {
+		p = NewPrincipal(b.state(), user, passwordCredential{})
+	}
+	c.Identify(p)
+	err := run(&c)
+
+	report := Request{Protocol: "internal", Route: task, Method: "OTHER", Status: 200}
+	if err != nil {
+		report.Status = 500
+	}
+	c.End(report)
+	return err
+}
+
+// taskClient is the [Client] of a call that the node makes itself. It holds the task's name.
+type taskClient string
+
+func (taskClient) Context() context.Context { return context.Background() }
+func (t taskClient) Address() string        { return string(t) }
+func (taskClient) Detach()                  {}
+func (taskClient) Parking()                 {}
+func (taskClient) Delayed(time.Duration)    {}

@@ -81,6 +81,9 @@ var classes = map[Code]class{
 	CodeClientLeft: failed, CodeInternal: failed,
 }
 
+// IsClientFault reports whether the request is at fault, rather than the node.
+func (c Code) IsClientFault() bool { return classes[c] == rejected }
+
 // Codes returns all codes, in no particular order.
 func Codes() (all []Code) {
 	for code := range classes {

@@ -101,7 +101,7 @@ func inDoubt(err error) bool {
 }
 
 // isClientFault reports whether err is an error that the client could have avoided.
-func isClientFault(err error) bool { return err != nil && classes[codeOf(err)] == rejected }
+func isClientFault(err error) bool { return err != nil && codeOf(err).IsClientFault() }
 
 // sentinel gives the errors that match err a code.
 type sentinel struct {

@@ -62,6 +62,8 @@ type Messages interface {
 type Topics interface {
 	CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (metastore.Topic, error)
 	AlterTopic(name string, patch engine.TopicPatch, guards ...metastore.Guard) (metastore.Topic, error)
+	RehearseCreate(scratch metastore.Store, spec engine.TopicSpec) (metastore.Topic, error)
+	RehearseAlter(scratch metastore.Store, name string, patch engine.TopicPatch) (metastore.Topic, error)
 	SetDeliveryPaused(name string, paused bool, guards ...metastore.Guard) (metastore.Topic, error)
 	DeleteTopic(name string, guards ...metastore.Guard) error
 	PurgeTopic(name string, guards ...metastore.Guard) (metastore.Topic, error)

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -327,28 +326,10 @@ func (b *Broker) saveProgress(topic string, task *RedriveTask, moved int64) erro
 }
 
 // redriveAs makes a redrive as a call of the user, with that user's grants and limits.
-func (b *Broker) redriveAs(user string, r engine.RedriveRequest) (engine.RedriveResult, error) {
-	var c Call
-	c.Begin(b, taskClient{}, nil)
-	report := Request{Protocol: "internal", Route: "redrive task", Method: "OTHER", Status: 200}
-	var p Principal
-	if user != "" {
-		p = NewPrincipal(b.state(), user, passwordCredential{})
-	}
-	c.Identify(p)
-	result, err := c.Redrive(r)
-	if err != nil {
-		report.Status = 500
-	}
-	c.End(report)
+func (b *Broker) redriveAs(user string, r engine.RedriveRequest) (result engine.RedriveResult, err error) {
+	err = b.RunAs(user, "redrive task", func(c *Call) error {
+		result, err = c.Redrive(r)
+		return err
+	})
 	return result, err
 }
-
-// taskClient is the [Client] of a call that the broker makes itself.
-type taskClient struct{}
-
-func (taskClient) Context() context.Context { return context.Background() }
-func (taskClient) Address() string          { return "redrive task" }
-func (taskClient) Detach()                  {}
-func (taskClient) Parking()                 {}
-func (taskClient) Delayed(time.Duration)    {}

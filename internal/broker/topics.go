@@ -81,7 +81,7 @@ func (c *Call) createChild(n NewTopic) (t metastore.Topic, err error) {
 	if err := c.requireLinkRights(parent.Name, spec.Name); err != nil {
 		return t, err
 	}
-	if c.b.opts.Children == nil {
+	if c.b.children == nil {
 		return t, errNoFanout
 	}
 	if n.InheritPartitions {
@@ -94,7 +94,7 @@ func (c *Call) createChild(n NewTopic) (t metastore.Topic, err error) {
 	if err := c.requireQuotaForTopic(spec, parent.Partitions); err != nil {
 		return t, err
 	}
-	return c.b.opts.Children.Create(parent, spec, n.DelayMs, c.Guard)
+	return c.b.children.Create(parent, spec, n.DelayMs, c.Guard)
 }
 
 // requireQuotaForTopic checks the quota for a new topic and the cursors that feed it.
@@ -120,7 +120,7 @@ func (c *Call) AttachChild(parentName, childName string, delayMs int64) (metasto
 	if err := c.requireLinkRights(parent.Name, child.Name); err != nil {
 		return parent, err
 	}
-	if c.b.opts.Children == nil {
+	if c.b.children == nil {
 		return parent, errNoFanout
 	}
 
@@ -136,7 +136,7 @@ func (c *Call) AttachChild(parentName, childName string, delayMs int64) (metasto
 	if err != nil {
 		return parent, err
 	}
-	return parent, c.b.opts.Children.Attach(parent, child, delayMs, c.Guard)
+	return parent, c.b.children.Attach(parent, child, delayMs, c.Guard)
 }
 
 // requireLinkRights rejects a link that would let the user read the parent without a consume grant

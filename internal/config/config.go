@@ -99,6 +99,7 @@ type Topic struct {
 	DefaultVisibilityMs  int64
 	DefaultMaxInFlight   int
 	DefaultMaxAckedAhead int
+	File                 string // of declared topics; empty for none
 }
 
 // Fanout configures how messages are copied from parent topics to their children.

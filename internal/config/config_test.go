@@ -112,6 +112,7 @@ func TestEveryKey(t *testing.T) {
 	other["cluster.advertise_addr"] = "h:5"
 	other["sqs.addr"], other["sqs.public_url"] = ":9324", "https://sqs.example"
 	other["sqs.replicas"] = "3"
+	other["topic.file"] = "topics.yaml"
 	needed := map[string]string{"NARAD_CLUSTER_SECRET": "secret", "cluster.advertise_addr": "h:4"}
 	needed["cluster.peers"] = "a@h:1,b@h:2,d@h:3"
 	for _, name := range []string{"cert", "key", "ca"} {

@@ -192,6 +192,9 @@ var settings = []setting{
 		func(c *Config) *bool { return &c.Storage.WALPrealloc }, true).
 		means("Preallocate WAL segments. Speeds up produces and uses up to 128 MiB more disk space."),
 
+	text("topic.file", "NARAD_TOPIC_FILE", func(c *Config) *string { return &c.Topic.File },
+		"", "a file path", nil).
+		means("YAML file of [declared topics and queues](../guides/declare.md), applied at each start."),
 	number("topic.default_partitions", "NARAD_TOPIC_DEFAULT_PARTITIONS",
 		func(c *Config) *int { return &c.Topic.DefaultPartitions }, 3, 3, 108, "").
 		means("Default partition count for new topics."),

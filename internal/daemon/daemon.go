@@ -35,6 +35,7 @@ import (
 	"narad/internal/broker"
 	"narad/internal/certs"
 	"narad/internal/config"
+	"narad/internal/declare"
 	"narad/internal/metastore/raft"
 	"narad/internal/observe"
 	"narad/internal/observe/metrics"
@@ -116,6 +117,9 @@ type daemon struct {
 	broker       *broker.Broker
 	server       *server.Server
 
+	declared  *declare.File // nil without topic.file
+	declaring atomic.Bool   // declared has yet to be applied
+
 	closers []closer // in the order of opening
 	// recovered is set once the metastore and the engine are open. Callbacks that may run earlier,
 	// on other goroutines, check it before they use either.
@@ -151,6 +155,12 @@ func (n *daemon) run(ctx context.Context) (err error) {
 		n.broker.RunRedriveTasks()
 		return nil
 	})
+	others.Go(func() error {
+		if err := n.keepDeclaring(ctx); err != nil {
+			fail(err)
+		}
+		return nil
+	})
 	if ln := n.listeners.sqs; ln != nil {
 		n.logger.Info("listening", "listener", "sqs", "addr", ln.Addr().String())
 		others.Go(func() error { return sqs.New(n.broker, n.sqsOptions()).Serve(ctx, ln) })
@@ -176,8 +186,9 @@ func (n *daemon) run(ctx context.Context) (err error) {
 // that closeAll also undoes a partial start.
 func (n *daemon) openAll(ctx context.Context, fail context.CancelCauseFunc) error {
 	steps := []func() error{
-		// A bad certificate or a port conflict must be detected before any data is touched.
+		// A bad file or a port conflict must be detected before any data is touched.
 		n.loadClientCerts,
+		n.loadDeclared,
 		n.listen,
 		// From here on, health checks get a response and other requests wait for recovery.
 		n.serveStartup,
@@ -189,6 +200,7 @@ func (n *daemon) openAll(ctx context.Context, fail context.CancelCauseFunc) erro
 		n.openBroker,
 		func() error { return n.openAuth(ctx) },
 		n.openServer,
+		func() error { return n.declareAlone(ctx) },
 	}
 	for _, open := range steps {
 		if err := open(); err != nil {
@@ -470,16 +482,9 @@ func orNever(d time.Duration) time.Duration {
 
 // brokerOptions returns the limits and the observers that all fronts share.
 func (n *daemon) brokerOptions() broker.Options {
-	h, t := n.config.HTTP, n.config.Topic
+	h := n.config.HTTP
 	return broker.Options{
-		Topics: broker.TopicDefaults{
-			Partitions:    t.DefaultPartitions,
-			MaxPartitions: t.MaxPartitions,
-			RetentionMs:   orNegative(t.DefaultRetentionMs),
-			Visibility:    time.Duration(t.DefaultVisibilityMs) * time.Millisecond,
-			MaxInFlight:   t.DefaultMaxInFlight,
-			MaxAckedAhead: t.DefaultMaxAckedAhead,
-		},
+		Topics:                 topicDefaults(n.config),
 		MaxConsumesPerIdentity: orNegative(h.MaxConsumes),
 		MaxProducesPerIdentity: orNegative(h.MaxProduces),
 		MaxBatchBodyBytes:      orNegative(h.MaxBatchBytes),
@@ -488,6 +493,18 @@ func (n *daemon) brokerOptions() broker.Options {
 		OpenFiles:              vfs.OS{}.OpenFileLimit,
 		Observer:               n.observer.Metrics,
 		Logger:                 n.logger,
+	}
+}
+
+func topicDefaults(c *config.Loaded) broker.TopicDefaults {
+	t := c.Topic
+	return broker.TopicDefaults{
+		Partitions:    t.DefaultPartitions,
+		MaxPartitions: t.MaxPartitions,
+		RetentionMs:   orNegative(t.DefaultRetentionMs),
+		Visibility:    time.Duration(t.DefaultVisibilityMs) * time.Millisecond,
+		MaxInFlight:   t.DefaultMaxInFlight,
+		MaxAckedAhead: t.DefaultMaxAckedAhead,
 	}
 }
 
@@ -511,6 +528,8 @@ func (n *daemon) serverOptions() server.Options {
 		Metrics:        n.observer.Metrics.Handler(),
 		MetricsOpen:    h.MetricsOpen,
 		MetricsAway:    h.MetricsAddr != "",
+		QueueReplicas:  n.config.SQS.Replicas,
+		Ready:          n.awaitsDeclared,
 		StatusPage:     n.observer.Console.ServeStatus,
 	}
 }

@@ -5,6 +5,7 @@ package terms
 import (
 	"math"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -38,13 +39,13 @@ var (
 	// fieldList matches "a_b, c and d_e", in which every word is a field.
 	fieldList = regexp.MustCompile(`(?:\w+, )+\w+ (?:and|or) \w+_\w+`)
 
-	beforeTopic = regexp.MustCompile(`\b(?:topic|child) $`) // a topic may be named like a field
-	afterList   = regexp.MustCompile(`^ has \d`)            // the numbers that follow are lengths
+	afterList = regexp.MustCompile(`^ has \d`) // the numbers that follow are lengths
 )
 
 // Reword replaces the API's fields in an error text, and writes their milliseconds as durations.
 // spell returns how the user writes a [Name], or "" if the user cannot set it; such a field stays.
-func Reword(text string, spell func(name string) string) string {
+// So do the names in topics, which may look like fields.
+func Reword(text string, topics []string, spell func(name string) string) string {
 	list := fieldList.FindStringIndex(text)
 	inMillis := false // the text has named a field that is in milliseconds
 
@@ -58,7 +59,7 @@ func Reword(text string, spell func(name string) string) string {
 		inList := list != nil && list[0] <= at[0] && at[1] <= list[1]
 		isField := strings.Contains(word, "_") || inList ||
 			beforeField.MatchString(before) || afterField.MatchString(after)
-		if isField && !beforeTopic.MatchString(before) && spell(Name(word)) != "" {
+		if isField && !slices.Contains(topics, word) && spell(Name(word)) != "" {
 			inMillis = strings.HasSuffix(word, "_ms") && !afterList.MatchString(after)
 			word = spell(Name(word))
 		} else if inMillis {

@@ -61,8 +61,11 @@ NONE < internal/frames # both ends of the HTTP API use the format
 cluster/node, internal/schema, internal/auth < internal/broker # its rules hold for every protocol, so it knows none
 internal/broker < internal/broker/brokertest # a conformance suite depends on no front
 internal/broker, internal/certs, server/internal/plainhttp < server/httpfront # every HTTP front has the same listener and limits
-server/httpfront, internal/frames < server # production links no simulator
-server/httpfront < server/sqs # fronts share the broker, not each other's code
+NONE < internal/terms # the CLI and declared topics share its words
+engine < internal/sqsqueue # a queue is a topic, whichever protocol creates it
+internal/broker, internal/sqsqueue, internal/terms < internal/declare # a request and a starting node apply a file alike
+server/httpfront, internal/frames, internal/declare < server # production links no simulator
+server/httpfront, internal/sqsqueue < server/sqs # fronts share the broker, not each other's code
 NONE < server/conformance # black-box tests share no code with the server
 internal/frames < client # it shares only a format with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
@@ -72,13 +75,12 @@ internal/broker, internal/certs < internal/observe/metrics # the engine and the 
 internal/observe/metrics, internal/webstyle, internal/health < internal/observe/console # no series depends on the console
 internal/observe/metrics < internal/observe/tracing # only it links the trace exporter
 internal/observe/eventlog, internal/observe/console, internal/observe/tracing < internal/observe # it only connects them
-NONE < internal/terms # the CLI and declared topics share its words
 NONE < internal/version # all binaries report their build in the same way
 NONE < internal/config # configuration is validated before anything starts
 internal/topicdir < internal/inspect # it reads files without running a broker
 server, server/sqs, internal/config, internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < internal/daemon # the server does not depend on the CLI
 NONE < sim/systemtest # it has only tests, so no binary links the simulator through it
-client, internal/inspect, internal/daemon, internal/terms, internal/version < cmd/narad # the shipped binary contains no simulator
+client, internal/inspect, internal/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
 
 env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them

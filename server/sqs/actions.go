@@ -8,6 +8,7 @@ import (
 	"narad/cluster"
 	"narad/internal/auth"
 	"narad/internal/metastore"
+	"narad/internal/sqsqueue"
 )
 
 // action is an operation of the API.
@@ -119,7 +120,7 @@ func (x *exchange) checkBatch() error {
 	}
 	for i := range entries {
 		id := entries[i].id
-		if !isName(id) {
+		if !sqsqueue.IsName(id) {
 			return invalidID.errorf("A batch entry id can only contain alphanumeric characters, " +
 				"hyphens and underscores. It can be at most 80 letters long.")
 		}

@@ -7,48 +7,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/sqsqueue"
 )
 
-// A queue attribute is a setting of its topic, a property under the attribute's name, or both. The
-// native API can change the settings, so they take precedence when an attribute is read.
-
-// numericAttribute is a queue attribute whose value is an integer.
-type numericAttribute struct {
-	name               string
-	initial, low, high int
-}
-
-var (
-	visibilityTimeout  = numericAttribute{"VisibilityTimeout", 30, 0, maxVisibility}
-	retentionPeriod    = numericAttribute{"MessageRetentionPeriod", 4 * 86_400, 60, 14 * 86_400}
-	delaySeconds       = numericAttribute{"DelaySeconds", 0, 0, maxDelay}
-	maximumMessageSize = numericAttribute{"MaximumMessageSize", maxMessageBytes, 1024, maxMessageBytes}
-	receiveWait        = numericAttribute{"ReceiveMessageWaitTimeSeconds", 0, 0, maxWait}
-	keyReusePeriod     = numericAttribute{"KmsDataKeyReusePeriodSeconds", 300, 60, 86_400}
-
-	numericAttributes = []numericAttribute{
-		visibilityTimeout, retentionPeriod, delaySeconds, maximumMessageSize, receiveWait, keyReusePeriod,
-	}
-)
-
-// of returns the attribute's property in t, or its default.
-func (a numericAttribute) of(t *metastore.Topic) int {
-	if text, found := t.Properties.Get(a.name); found {
-		if n, ok := a.parse(text); ok {
-			return n
-		}
-	}
-	return a.initial
-}
-
-func (a numericAttribute) parse(text string) (n int, ok bool) {
-	n, err := strconv.Atoi(text)
-	return n, err == nil && a.low <= n && n <= a.high
-}
+// Package sqsqueue has the numeric queue attributes. The others are properties of the topic.
 
 const (
 	policyName        = "Policy"
@@ -60,19 +25,13 @@ const (
 
 var (
 	// inertAttributes are stored and have no effect. Tools such as Terraform read them back.
-	inertAttributes = []string{policyName, allowPolicyName, managedSSEName, kmsKeyName, keyReusePeriod.name}
-	fifoAttributes  = []string{"FifoQueue", "ContentBasedDeduplication", "DeduplicationScope", "FifoThroughputLimit"}
+	inertAttributes = []string{
+		policyName, allowPolicyName, managedSSEName, kmsKeyName, sqsqueue.KeyReusePeriod.Name,
+	}
+	fifoAttributes = []string{"FifoQueue", "ContentBasedDeduplication", "DeduplicationScope", "FifoThroughputLimit"}
 )
 
 const noFIFO = "Narad has only standard queues, and does not support FIFO queues."
-
-// zeroVisibility is the topic's visibility timeout that stands for a queue's 0. It is the longest
-// that is 0 in whole seconds, because a receive must read its messages within that time, whatever
-// visibility it asks for.
-const zeroVisibility = time.Second - time.Millisecond
-
-// retentionFor allows for a topic's minimum retention, which is higher than a queue's.
-func retentionFor(period int) time.Duration { return max(seconds(period), time.Hour) }
 
 // normalize validates the queue attributes of a request, and returns them in the form in which they
 // are read back. An empty value removes its attribute.
@@ -95,13 +54,10 @@ func normalizeOne(name, value string) (string, error) {
 	invalid := func(rule string) (string, error) {
 		return "", invalidAttributeValue.errorf("Invalid value for the parameter %s. It must be %s.", name, rule)
 	}
-	for _, a := range numericAttributes {
-		if a.name != name {
-			continue
-		}
-		n, ok := a.parse(value)
+	if a, numeric := numericAttribute(name); numeric {
+		n, ok := a.Parse(value)
 		if !ok {
-			return invalid("an integer from " + strconv.Itoa(a.low) + " to " + strconv.Itoa(a.high))
+			return invalid("an integer from " + strconv.Itoa(a.Low) + " to " + strconv.Itoa(a.High))
 		}
 		return strconv.Itoa(n), nil
 	}
@@ -128,6 +84,15 @@ func normalizeOne(name, value string) (string, error) {
 		return value, nil
 	}
 	return "", unknownAttribute(name)
+}
+
+func numericAttribute(name string) (sqsqueue.Attribute, bool) {
+	for _, a := range sqsqueue.Attributes {
+		if a.Name == name {
+			return a, true
+		}
+	}
+	return sqsqueue.Attribute{}, false
 }
 
 func unknownAttribute(name string) error {
@@ -184,15 +149,12 @@ func patchFor(attributes map[string]string) engine.TopicPatch {
 	edit := &engine.MapEdit{Set: map[string]string{}}
 	patch := engine.TopicPatch{Properties: edit}
 	for name, value := range attributes {
-		switch name {
-		case visibilityTimeout.name:
-			n, _ := visibilityTimeout.parse(value)
-			patch.Visibility = new(max(seconds(n), zeroVisibility))
+		if a, numeric := numericAttribute(name); numeric {
+			n, _ := a.Parse(value)
+			a.Set(&patch, n)
 			continue
-		case retentionPeriod.name:
-			n, _ := retentionPeriod.parse(value)
-			patch.Retention = new(retentionFor(n))
-		case redrivePolicyName:
+		}
+		if name == redrivePolicyName {
 			p, _ := parseRedrivePolicy(value)
 			patch.DeadLetterTopic, patch.MaxDeliveries = &p.target, &p.maxReceives
 			value = strings.ReplaceAll(value, ":"+p.target+`"`, targetPlaceholder)
@@ -211,26 +173,19 @@ func patchFor(attributes map[string]string) engine.TopicPatch {
 
 // attributesOf returns the attributes of a queue, except for its counts.
 func (x *exchange) attributesOf(t *metastore.Topic) map[string]string {
-	retention := retentionPeriod.of(t)
-	switch {
-	case t.RetentionMs == 0: // forever
-		retention = retentionPeriod.high
-	case t.RetentionMs != retentionFor(retention).Milliseconds():
-		retention = int(t.RetentionMs / 1000)
-	}
 	attributes := map[string]string{
 		"QueueArn":              x.arnOf(t.Name),
 		"CreatedTimestamp":      strconv.FormatInt(t.CreatedAt, 10),
 		"LastModifiedTimestamp": strconv.FormatInt(max(t.ModifiedAt, t.CreatedAt), 10),
-		visibilityTimeout.name:  strconv.FormatInt(t.VisibilityMs/1000, 10),
-		retentionPeriod.name:    strconv.Itoa(retention),
 		managedSSEName:          "false",
 	}
-	for _, a := range []numericAttribute{delaySeconds, maximumMessageSize, receiveWait} {
-		attributes[a.name] = strconv.Itoa(a.of(t))
+	for _, a := range sqsqueue.Attributes {
+		if a != sqsqueue.KeyReusePeriod {
+			attributes[a.Name] = strconv.Itoa(a.Of(t))
+		}
 	}
 	if _, found := t.Properties.Get(kmsKeyName); found {
-		attributes[keyReusePeriod.name] = strconv.Itoa(keyReusePeriod.initial)
+		attributes[sqsqueue.KeyReusePeriod.Name] = strconv.Itoa(sqsqueue.KeyReusePeriod.Initial)
 	}
 	for _, name := range inertAttributes {
 		if value, found := t.Properties.Get(name); found {
@@ -260,9 +215,9 @@ func (x *exchange) redrivePolicyOf(t *metastore.Topic) string {
 // until they are set. It does not read back with them, because it is not encrypted and has no
 // policies.
 var unsetDefaults = map[string]string{
-	managedSSEName:      "true",
-	keyReusePeriod.name: strconv.Itoa(keyReusePeriod.initial),
-	allowPolicyName:     `{"redrivePermission":"allowAll"}`,
+	managedSSEName:               "true",
+	sqsqueue.KeyReusePeriod.Name: strconv.Itoa(sqsqueue.KeyReusePeriod.Initial),
+	allowPolicyName:              `{"redrivePermission":"allowAll"}`,
 }
 
 // isUnsetDefault reports whether t lacks an attribute that SQS gives this value by default.
@@ -291,7 +246,7 @@ func sameAttribute(name, a, b string) bool {
 // warnOfInert logs the attributes that a user may wrongly believe to protect a queue.
 func (x *exchange) warnOfInert(attributes map[string]string) {
 	for _, name := range inertAttributes {
-		if value := attributes[name]; value != "" && value != "false" && name != keyReusePeriod.name {
+		if value := attributes[name]; value != "" && value != "false" && name != sqsqueue.KeyReusePeriod.Name {
 			x.s.broker.Logger().Warn("an SQS queue attribute is stored but has no effect",
 				"topic", x.queue, "attribute", name)
 		}

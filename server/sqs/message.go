@@ -60,17 +60,6 @@ func isText(b []byte) bool {
 	return true
 }
 
-// isName reports whether s may be the name of a new queue, or the ID of a batch entry.
-func isName(s string) bool {
-	return s != "" && len(s) <= 80 && !strings.ContainsFunc(s, notInName)
-}
-
-func notInName(r rune) bool {
-	letter := ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z')
-	digit := '0' <= r && r <= '9'
-	return !letter && !digit && r != '-' && r != '_'
-}
-
 // isAttributeName reports whether a user may give an attribute this name.
 func isAttributeName(name string) bool {
 	first, _, dotted := strings.Cut(name, ".")
@@ -89,7 +78,7 @@ func isAttributeName(name string) bool {
 // notInAttributeName allows the letters and digits of any script. Many scripts need marks to form
 // their letters.
 func notInAttributeName(r rune) bool {
-	return notInName(r) && !unicode.In(r, unicode.Letter, unicode.Mark, unicode.Digit)
+	return r != '-' && r != '_' && !unicode.In(r, unicode.Letter, unicode.Mark, unicode.Digit)
 }
 
 var decimal = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?$`)

@@ -13,11 +13,8 @@ import (
 	"narad/internal/auth"
 	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/internal/sqsqueue"
 )
-
-// maxInFlight is the cap on the leases of each partition. With three partitions, a queue has the
-// 120,000 of SQS.
-const maxInFlight = 40_000
 
 // createQueue succeeds for an existing queue too, unless an attribute of the request differs.
 func createQueue(x *exchange) error {
@@ -27,7 +24,7 @@ func createQueue(x *exchange) error {
 		return missing("QueueName")
 	case strings.HasSuffix(x.queue, ".fifo"):
 		return invalidValue("QueueName", x.queue, "%s", noFIFO)
-	case !isName(x.queue):
+	case !sqsqueue.IsName(x.queue):
 		return invalidParameter.errorf("Can only include alphanumeric characters, hyphens, " +
 			"or underscores. 1 to 80 in length")
 	}
@@ -65,20 +62,9 @@ func createQueue(x *exchange) error {
 
 // create creates the request's queue. If another request is faster, it returns that one's.
 func (x *exchange) create(attributes map[string]string) (t metastore.Topic, err error) {
-	patch := patchFor(attributes)
-	spec := engine.TopicSpec{
-		Name:            x.queue,
-		Partitions:      x.s.partitions,
-		MaxInFlight:     maxInFlight,
-		DurableLeases:   true,
-		DeleteAcked:     true,
-		Visibility:      valueOr(patch.Visibility, seconds(visibilityTimeout.initial)),
-		Retention:       valueOr(patch.Retention, seconds(retentionPeriod.initial)),
-		MaxDeliveries:   valueOr(patch.MaxDeliveries, 0),
-		DeadLetterTopic: valueOr(patch.DeadLetterTopic, ""),
-		Properties:      patch.Properties.Set,
-		Tags:            x.q.tags,
-	}
+	spec := sqsqueue.Spec(x.queue).With(patchFor(attributes))
+	spec.Partitions = x.s.partitions
+	spec.Tags = x.q.tags
 	spec.Replicas = x.s.opts.Replicas
 	err = x.change(func() error {
 		t, err = x.call.CreateTopic(broker.NewTopic{Spec: spec})
@@ -91,13 +77,6 @@ func (x *exchange) create(attributes map[string]string) (t metastore.Topic, err 
 		return x.call.DurableTopic(auth.Read, x.queue)
 	}
 	return t, err
-}
-
-func valueOr[T any](p *T, fallback T) T {
-	if p == nil {
-		return fallback
-	}
-	return *p
 }
 
 func getQueueURL(x *exchange) error {

@@ -12,6 +12,7 @@ import (
 	"narad/engine"
 	"narad/internal/auth"
 	"narad/internal/broker"
+	"narad/internal/sqsqueue"
 )
 
 func receiveMessage(x *exchange) error {
@@ -32,9 +33,9 @@ func receiveMessage(x *exchange) error {
 	r := broker.ReceiveRequest{
 		Topic:          x.queue,
 		Max:            q.maxMessages.or(1),
-		Wait:           seconds(q.waitSeconds.or(receiveWait.of(&t))),
+		Wait:           seconds(q.waitSeconds.or(sqsqueue.ReceiveWait.Of(&t))),
 		Visibility:     seconds(q.visibility.value),
-		ZeroVisibility: t.VisibilityMs == zeroVisibility.Milliseconds(),
+		ZeroVisibility: t.VisibilityMs == sqsqueue.ZeroVisibility.Milliseconds(),
 		NoIsolation:    true,
 		Flush:          true,
 	}

@@ -8,6 +8,7 @@ import (
 	"narad/internal/auth"
 	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/internal/sqsqueue"
 	"narad/server/internal/plainhttp"
 )
 
@@ -56,12 +57,12 @@ func sendMessageBatch(x *exchange) error {
 
 // addMessage appends e to x.messages if it is valid.
 func (x *exchange) addMessage(t *metastore.Topic, e *entry) error {
-	if err := e.checkMessage(maximumMessageSize.of(t)); err != nil {
+	if err := e.checkMessage(sqsqueue.MaximumMessageSize.Of(t)); err != nil {
 		return err
 	}
 	m := engine.Message{
 		Payload:    e.body,
-		Delay:      seconds(e.delay.or(delaySeconds.of(t))),
+		Delay:      seconds(e.delay.or(sqsqueue.DelaySeconds.Of(t))),
 		Attributes: slices.Clone(e.attributes), // the checksum is of the user's own
 	}
 	add := func(name, value string) {

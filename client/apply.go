@@ -1,0 +1,45 @@
+package client
+
+import (
+	"context"
+	"net/http"
+)
+
+// ApplyOptions configures [Client.Apply].
+type ApplyOptions struct {
+	// DryRun makes the same checks and returns the same results, but changes nothing.
+	DryRun bool
+}
+
+// Applied says what [Client.Apply] has done to one declared topic.
+type Applied struct {
+	Name   string `json:"name"`
+	Kind   string `json:"kind"`   // "topic" or "queue"
+	Action string `json:"action"` // "create", "change" or "none"
+	// Settings has those that the file gives a new topic, or those that changed in an old one.
+	Settings []AppliedSetting `json:"settings,omitempty"`
+}
+
+// AppliedSetting is a setting's old and new value, in the words of the file.
+type AppliedSetting struct {
+	Name string `json:"name"`
+	From string `json:"from,omitempty"` // empty for a new topic
+	To   string `json:"to"`
+}
+
+// Apply creates and changes topics and SQS queues so that they match a YAML file of declarations;
+// see docs/guides/declare.md. It never deletes anything, and is safe to repeat or to call from
+// several processes at once. A file that the server rejects changes nothing, and [Error.Text] then
+// begins with "line N: ". After any other error, some of the topics may have been applied.
+func (c *Client) Apply(ctx context.Context, file []byte, o ApplyOptions) ([]Applied, error) {
+	request := struct {
+		File   string `json:"file"`
+		DryRun bool   `json:"dry_run"`
+	}{string(file), o.DryRun}
+	var response struct {
+		Topics []Applied `json:"topics"`
+	}
+	op := call{method: http.MethodPost, path: "/v1/apply", want: http.StatusOK, wait: endWait}
+	err := c.change(ctx, op, request, &response)
+	return response.Topics, err
+}

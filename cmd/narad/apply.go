@@ -1,0 +1,119 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"narad/client"
+	"narad/internal/declare"
+)
+
+func (a *app) applyCommand() *cobra.Command {
+	var name string
+	var o client.ApplyOptions
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "apply -f FILE",
+		Short: "Create and change topics to match a file",
+		Long: `Create the topics and SQS queues that a YAML file declares, and change the settings in which they
+differ from it. Nothing is deleted, and a setting that the file does not name keeps its value. If
+the file is rejected, nothing changes.
+
+  topics:
+    orders:
+      max-deliveries: 5
+      dead-letter: orders-dead
+    orders-dead:
+  queues:
+    mail:
+      visibility: 2m
+
+A topic's settings are the flags of "narad topic add". docs/guides/declare.md has those of a queue.`,
+		Args: noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			file, err := a.readDeclarations(name)
+			if err != nil {
+				return err
+			}
+			c, err := a.client()
+			if err != nil {
+				return err
+			}
+			results, err := c.Apply(cmd.Context(), file, o)
+			if err != nil {
+				return applyError(name, err)
+			}
+			if asJSON {
+				return a.printJSON(results)
+			}
+			return a.printApplied(results, o.DryRun)
+		},
+	}
+	cmd.Flags().StringVarP(&name, "file", "f", "", "YAML file of declarations, or - for standard input")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show what would change, and change nothing")
+	jsonFlag(cmd, &asJSON)
+	return cmd
+}
+
+// readDeclarations reads a file, or enough of it for the server to report that it is too large.
+func (a *app) readDeclarations(name string) (text []byte, err error) {
+	switch name {
+	case "":
+		return nil, usagef("narad apply needs --file")
+	case "-":
+		text, err = io.ReadAll(io.LimitReader(a.stdin, declare.MaxFileBytes+1))
+	default:
+		text, err = readFileUpTo(name, declare.MaxFileBytes+1)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s: %w", name, cause(err))
+	}
+	return text, nil
+}
+
+// applyError names the file if it is at fault, and says whether anything has changed.
+func applyError(name string, err error) error {
+	e, ok := errors.AsType[*client.Error](err)
+	switch {
+	case !ok:
+		return err
+	case !e.NotDone():
+		return fmt.Errorf("%w; some topics may have been applied, so run the command again", err)
+	case strings.HasPrefix(e.Text, "line "):
+		if name == "-" {
+			name = "standard input"
+		}
+		return fmt.Errorf("%s, %s; nothing was changed", name, e.Text)
+	}
+	return err
+}
+
+// printApplied prints each topic that is created or changed, and then the counts.
+func (a *app) printApplied(results []client.Applied, dryRun bool) error {
+	var b strings.Builder
+	counts := map[string]int{}
+	for _, r := range results {
+		counts[r.Action]++
+		switch r.Action {
+		case declare.Create:
+			fmt.Fprintf(&b, "+ %s %s\n", r.Kind, r.Name)
+		case declare.Change:
+			fmt.Fprintf(&b, "~ %s %s\n", r.Kind, r.Name)
+		}
+		for _, s := range r.Settings {
+			if s.From != "" {
+				s.To = s.From + " -> " + s.To
+			}
+			fmt.Fprintf(&b, "    %s: %s\n", s.Name, s.To)
+		}
+	}
+	summary := "%s%d created, %d changed, %d unchanged\n"
+	if dryRun {
+		summary = "%s%d to create, %d to change, %d unchanged (dry run)\n"
+	}
+	return a.print(summary, b.String(), counts[declare.Create], counts[declare.Change], counts[declare.None])
+}

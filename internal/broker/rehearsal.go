@@ -1,0 +1,101 @@
+package broker
+
+import (
+	"slices"
+
+	"narad/engine"
+	"narad/internal/metastore"
+)
+
+// A request that makes several changes cannot make them atomically. It first rehearses them, by
+// running the same code against a copy of the metadata. Every check of rights, quotas, settings,
+// links and schemas then comes before its first effect, and a dry run is the rehearsal alone.
+
+// Rehearse runs changes with a call of the same user, on which CreateTopic, AlterTopic and
+// AttachChild affect only a copy of the metadata. That call supports no other change.
+func (c *Call) Rehearse(changes func(*Call) error) error {
+	if err := c.admitChange(); err != nil {
+		return err
+	}
+	q := rehearsalQueue{Queue: c.b.queue, store: metastore.Scratch(c.b.state())}
+	b := &Broker{
+		queue: q, opts: c.b.opts, limits: c.b.limits, stopping: c.b.stopping,
+		schemas: schemas{store: q.store, checker: c.b.schemas.checker},
+	}
+	if c.b.children != nil {
+		b.children = rehearsalLinks{q, c.b.children}
+	}
+
+	r := &Call{b: b, client: c.client, conn: c.conn, principal: c.principal, change: c.change}
+	r.change.guards = slices.Clone(c.change.guards)
+	r.setTenant(c.tenant())
+	return changes(r)
+}
+
+// Step runs one of several changes. The checks that it makes are not repeated for later steps.
+func (c *Call) Step(change func() error) error {
+	shared := len(c.change.guards)
+	err := change()
+	c.change.guards = c.change.guards[:shared]
+	if err == nil {
+		c.partlyDone = true
+	}
+	return err
+}
+
+// rehearsalQueue redirects a queue's topics to a scratch store.
+type rehearsalQueue struct {
+	Queue
+	store metastore.Store
+}
+
+func (q rehearsalQueue) Metastore() metastore.Store { return q.store }
+
+func (q rehearsalQueue) Topic(name string) (metastore.Topic, error) {
+	t, found := q.store.Get(name)
+	if !found {
+		return t, engine.ErrTopicNotFound
+	}
+	return t, nil
+}
+
+func (q rehearsalQueue) CreateTopic(
+	spec engine.TopicSpec, guards ...metastore.Guard,
+) (metastore.Topic, error) {
+	return q.RehearseCreate(metastore.Guarded(q.store, guards...), spec)
+}
+
+func (q rehearsalQueue) AlterTopic(
+	name string, patch engine.TopicPatch, guards ...metastore.Guard,
+) (metastore.Topic, error) {
+	return q.RehearseAlter(metastore.Guarded(q.store, guards...), name, patch)
+}
+
+// linker makes fan-out links. It is implemented by [*fanout.Fanout], which documents the methods.
+type linker interface {
+	NewTie(parent metastore.Topic, child string, delayMs int64) metastore.ParentLink
+	Attach(parent, child metastore.Topic, delayMs int64, guards ...metastore.Guard) error
+	Create(
+		parent metastore.Topic, spec engine.TopicSpec, delayMs int64, guards ...metastore.Guard,
+	) (metastore.Topic, error)
+}
+
+// rehearsalLinks makes links in a scratch store, where they need no attach points.
+type rehearsalLinks struct {
+	queue rehearsalQueue
+	linker
+}
+
+func (l rehearsalLinks) Create(
+	parent metastore.Topic, spec engine.TopicSpec, delayMs int64, guards ...metastore.Guard,
+) (metastore.Topic, error) {
+	spec.Tie = new(l.NewTie(parent, spec.Name, delayMs))
+	return l.queue.CreateTopic(spec, guards...)
+}
+
+func (l rehearsalLinks) Attach(
+	parent, child metastore.Topic, delayMs int64, guards ...metastore.Guard,
+) error {
+	attach := metastore.Attach(l.NewTie(parent, child.Name, delayMs), child.ID)
+	return metastore.Guarded(l.queue.store, guards...).Propose(attach)
+}

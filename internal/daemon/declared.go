@@ -1,0 +1,126 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"narad/internal/auth"
+	"narad/internal/broker"
+	"narad/internal/config"
+	"narad/internal/declare"
+	"narad/internal/metastore"
+)
+
+// A node applies topic.file at each start. A new cluster can do that only once it has a leader, and
+// a node that restarts without one must still serve the topics that it has. So the node retries in
+// the background, and is unready only while it lacks a declared topic.
+
+// declareRetry is the pause between attempts to apply the file.
+const declareRetry = 500 * time.Millisecond
+
+// DeclaredTopics reads and validates topic.file, or returns nil if there is none.
+func DeclaredTopics(c *config.Loaded) (*declare.File, error) {
+	if c.Topic.File == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(c.Topic.File)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the declared topics: %w", err)
+	}
+	f, err := declare.Parse(text, declare.Defaults{Topics: topicDefaults(c), QueueReplicas: c.SQS.Replicas})
+	if err != nil {
+		return nil, fmt.Errorf("%s, %w", c.Topic.File, err)
+	}
+	return f, nil
+}
+
+func (n *daemon) loadDeclared() (err error) {
+	n.declared, err = DeclaredTopics(n.config)
+	n.declaring.Store(n.declared != nil)
+	return err
+}
+
+// declareAlone applies the file before a single node serves, so that no request misses its topics.
+func (n *daemon) declareAlone(ctx context.Context) error {
+	if !n.declaring.Load() || !n.node.SingleNode() {
+		return nil
+	}
+	_, err := n.tryDeclaring(ctx)
+	return err
+}
+
+// keepDeclaring applies the file unless that has been done, and retries until ctx ends. An error
+// means that the node must stop.
+func (n *daemon) keepDeclaring(ctx context.Context) error {
+	var logged string
+	for n.declaring.Load() {
+		obstacle, err := n.tryDeclaring(ctx)
+		if obstacle == nil || ctx.Err() != nil {
+			return err
+		}
+		if text := obstacle.Error(); text != logged {
+			logged = text
+			n.logger.Warn("cannot apply the declared topics yet; retrying", "error", text)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(declareRetry):
+		}
+	}
+	return nil
+}
+
+// tryDeclaring applies the file once. It returns an obstacle that may pass, or an error if the node
+// must stop.
+func (n *daemon) tryDeclaring(ctx context.Context) (obstacle, err error) {
+	var root string
+	if n.broker.Secured() {
+		root, _ = auth.Root(n.meta) // openAuth has waited for it
+	}
+	var results []declare.Result
+	err = n.broker.RunAs(root, "declared topics", func(c *broker.Call) (err error) {
+		results, err = n.declared.Apply(ctx, c)
+		return err
+	})
+	for _, r := range results {
+		if r.Action != declare.None {
+			n.logger.Info("applied a declared "+r.Kind, "topic", r.Name, "action", r.Action,
+				"settings", r.Settings)
+		}
+	}
+
+	file := n.config.Topic.File
+	switch {
+	case err == nil:
+		n.logger.Info("the declared topics are in place", "file", file, "topics", len(results))
+	case !isFileAtFault(err):
+		return err, nil
+	case !n.declared.AllExist(n.meta.State()):
+		return nil, fmt.Errorf("%s, %w", file, err)
+	default:
+		// Someone has changed a topic in a way that the file cannot undo, for example by adding
+		// partitions. That must not turn the next restart into an outage.
+		n.logger.Error("the declared topics conflict with the existing ones, which stay as they are",
+			"file", file, "error", err)
+	}
+	n.declaring.Store(false)
+	return nil, nil
+}
+
+// isFileAtFault reports whether applying the file again would fail again.
+func isFileAtFault(err error) bool {
+	mayPass := errors.Is(err, metastore.ErrTooFewNodes) || errors.Is(err, broker.ErrCredentials)
+	return !mayPass && broker.Classify(err).Code.IsClientFault()
+}
+
+// awaitsDeclared returns an error while a declared topic has yet to be created.
+func (n *daemon) awaitsDeclared() error {
+	if n.declaring.Load() && !n.declared.AllExist(n.meta.State()) {
+		return errors.New("the declared topics have not been created yet")
+	}
+	return nil
+}

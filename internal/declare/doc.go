@@ -1,0 +1,25 @@
+// Package declare reads a file of declared topics and SQS queues, and makes a server match it.
+//
+//	topics:
+//	  orders: {retention: 3d, max-deliveries: 5, dead-letter: orders-dead}
+//	  orders-dead:
+//	queues:
+//	  mail: {visibility: 2m}
+//
+// [Parse] checks what the file alone decides, and [File.Apply] does the rest through a broker call,
+// with the rights of that call's user.
+//
+// # Invariants
+//
+//	A1  Nothing is deleted or detached, and a setting that the file does not name keeps its value.
+//	A2  Every change is rehearsed before the first is made, so a rejected file has no effect.
+//	    Only a fault or a concurrent change can interrupt it. Applying it again does the rest.
+//	A3  A file that the server already matches changes nothing, and needs only the right to read.
+//	A4  Callers that apply the same file at once all succeed.
+//
+// # Adding a setting
+//
+// A setting is one row of a table in settings.go, under the name of its flag in "narad topic add".
+// The row says how to read its value, how to find that in a topic, and how to set it: with
+// [changeable] in a patch, or with [fixed] only at creation.
+package declare
