@@ -44,7 +44,7 @@ type Delivery struct {
 	// by the failures within the ack window (see [Options.CommitInterval]). It is 0 in a replay.
 	DeliveryCount int
 	// Isolated marks the last delivery before the message is dead-lettered, in a topic that allows
-	// at least three, if a consumer has let an earlier lease expire. It is alone in its batch,
+	// at least two, if a consumer has let an earlier lease expire. It is alone in its batch,
 	// so that another message cannot make it fail.
 	Isolated   bool
 	DeadLetter *DeadLetter // nil unless the message was dead-lettered into this topic

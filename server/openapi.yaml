@@ -763,7 +763,7 @@ components:
         headers: {type: object, additionalProperties: {type: string}}
         attributes: {type: array, items: {$ref: "#/components/schemas/Attribute"}, description: Sorted by name.}
         delivery_count: {type: integer, description: 1 plus the message's nacks and expired leases.}
-        isolated: {type: boolean, description: "Present on a last delivery, if max_deliveries is 3 or more and an earlier lease has expired."}
+        isolated: {type: boolean, description: "Present on a last delivery, if max_deliveries is 2 or more and an earlier lease has expired."}
         dead_letter: {$ref: "#/components/schemas/DeadLetter"}
     Attribute:
       type: object

@@ -22,7 +22,8 @@ func TestTentativeLastDeliveryAfterNacks(t *testing.T) {
 		"tentative":      {`"max_deliveries":3`, "&tentative=true", 2, true},
 		"in a batch":     {`"max_deliveries":4`, "&tentative=true&max=10", 3, true},
 		"not tentative":  {`"max_deliveries":3`, "", 2, false},
-		"low limit":      {`"max_deliveries":2`, "&tentative=true", 1, false},
+		"two deliveries": {`"max_deliveries":2`, "&tentative=true", 1, true},
+		"one delivery":   {`"max_deliveries":1`, "&tentative=true", 0, false},
 		"durable leases": {`"max_deliveries":3,"durable_leases":true`, "&tentative=true", 2, true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -133,26 +133,29 @@ func (q *confirming) Confirm(ds []*engine.Delivery) { q.confirmed += len(ds) }
 
 // RTY-09: a last delivery is left unconfirmed only if its owner will repeat it in isolation.
 func TestLastDeliveryIsConfirmedForAnOlderOwner(t *testing.T) {
-	for level, want := range map[int]int{metastore.LevelIsolation - 1: 1, metastore.LevelIsolation: 0} {
+	for _, tc := range []struct{ level, limit, want int }{
+		{metastore.LevelIsolation - 1, 3, 1}, {metastore.LevelIsolation, 3, 0},
+		{metastore.LevelExpired - 1, 2, 1}, {metastore.LevelExpired, 2, 0},
+	} {
 		r := newRig(t, Options{})
 		q := &confirming{Queue: r.queue, store: metastoretest.NewStore()}
 		r.queue = q
 		topic := metastoretest.Topic("q", 2)
 		topic.Retry = metastore.Retry{
-			Tracked: true, DurableLeases: true, MaxDeliveries: 3, DeadLetterTopic: "dead",
+			Tracked: true, DurableLeases: true, MaxDeliveries: int32(tc.limit), DeadLetterTopic: "dead",
 		}.WithDefaults()
 		require.NoError(t, q.store.Create(metastoretest.Topic("dead", 1)))
 		require.NoError(t, q.store.Create(topic))
-		member := metastore.Member{ID: "n1", Volume: "v1", Level: level}
+		member := metastore.Member{ID: "n1", Volume: "v1", Level: tc.level}
 		require.NoError(t, q.store.Propose(func(*metastore.State) (metastore.Change, error) {
 			return metastore.PutMember(member), nil
 		}))
 
 		r.do(func(c *Call) error {
 			c.receive.tentative = true
-			c.confirm([]*engine.Delivery{{Topic: "q", DeliveryCount: 3}})
+			c.confirm([]*engine.Delivery{{Topic: "q", DeliveryCount: tc.limit}})
 			return nil
 		})
-		require.Equal(t, want, q.confirmed, "level %d", level)
+		require.Equal(t, tc.want, q.confirmed, "%+v", tc)
 	}
 }

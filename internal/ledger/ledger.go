@@ -322,8 +322,9 @@ func (l *Ledger) Overdue() time.Duration {
 // Available returns the number of offsets that Take would return without a refill.
 func (l *Ledger) Available() int64 { return int64(len(l.ready)) }
 
-// minIsolatingLimit is the lowest Policy.MaxDeliveries at which a last delivery is isolated.
-const minIsolatingLimit = 3
+// minIsolatingLimit is the lowest Policy.MaxDeliveries at which a last delivery is isolated. A
+// topic that allows one delivery would rather have a dead letter than a second run.
+const minIsolatingLimit = 2
 
 // MayIsolate reports whether the delivery with the given count is isolated once a lease of its
 // message has expired.
@@ -334,7 +335,7 @@ func MayIsolate(count, maxDeliveries int) bool {
 // Delivery returns the number of the delivery that a leased offset is about to have, from 1, and
 // whether it must be alone in its batch. A message that kills its worker takes the rest of the
 // batch with it, and their leases expire. So the last delivery is isolated if an earlier one has
-// expired, unless MaxDeliveries is too low for batching.
+// expired.
 func (l *Ledger) Delivery(offset int64) (count int, isolated bool) {
 	e := l.open[offset]
 	count = int(e.Failures) + 1

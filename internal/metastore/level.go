@@ -26,7 +26,8 @@ const (
 	LevelIsolation = 12
 	LevelTakeBack  = 13 // a leaving seat can be wanted again
 	// LevelExpired has no change of its own. A ledger's files, which moves and replicas copy, say
-	// which messages have had an expired lease.
+	// which messages have had an expired lease. An older owner isolates nothing in a topic that
+	// allows two deliveries.
 	LevelExpired = 14
 
 	// Level is this binary's feature level.

@@ -275,7 +275,7 @@ func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, ba
 	case t.limit > 0 && failures >= t.limit:
 		return model.Violate("RTY-09",
 			"message %d has delivery count %d, but max_deliveries is %d", id, d.DeliveryCount, t.limit)
-	case t.limit >= 3 && d.DeliveryCount == t.limit && t.expired && !d.Isolated:
+	case t.limit >= 2 && d.DeliveryCount == t.limit && t.expired && !d.Isolated:
 		return model.Violate("RTY-09",
 			"the last delivery of message %d is not isolated, although a lease has expired", id)
 	case d.Isolated && !t.mayHaveExpired:

@@ -279,7 +279,7 @@ func (p *Partition) Fail(offset int64, r Retry, now Time) {
 // before Fail.
 func (p *Partition) Expired(offset int64, received, isFailure bool, now int64) {
 	m := p.Message(offset)
-	isLast := func(failures int) bool { return p.policy.MaxDeliveries >= 3 && p.policy.exhausts(failures+1) }
+	isLast := func(failures int) bool { return p.policy.MaxDeliveries >= 2 && p.policy.exhausts(failures+1) }
 	if isFailure || isLast(m.failures) {
 		m.expiries++
 	}
