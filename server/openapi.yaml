@@ -75,6 +75,7 @@ paths:
         - {$ref: "#/components/parameters/visibility"}
         - {name: tentative, in: query, schema: {type: boolean, default: false}, description: "If true, the expiry of a last delivery that is or can become isolated is a failure only after an extend with a visibility."}
         - {name: fair, in: query, schema: {type: boolean, default: false}, description: "If true, a consume of a plain topic takes turns with the nodes that have messages but no consumers."}
+        - {name: flexible, in: query, schema: {type: boolean, default: false}, description: "If true, a batch counts as one consume towards its user's limit, and may be smaller than max when that user asks for many."}
         - {name: offset, in: query, schema: {type: integer, format: int64}, description: Reads this message of the partition without a lease.}
         - {$ref: "#/components/parameters/client"}
       responses:
@@ -109,6 +110,7 @@ paths:
           description: Absent or false acks. true or 1 extends the lease. 0 nacks. release ends it without a failure.
         - {$ref: "#/components/parameters/visibility"}
         - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "With a nack or a release, the pause before the next delivery. Tracked topics only."}
+        - {name: keep_place, in: query, schema: {type: boolean}, description: "With a release, the message stays ahead of those that came after it."}
         - {name: dead, in: query, schema: {type: boolean}, description: "With a nack, dead-letters the message. Tracked topics only."}
         - {name: error, in: query, allowEmptyValue: true, schema: {type: string}, description: "With a nack, what went wrong, for the dead letter. Truncated to 256 bytes. A plain topic ignores it."}
         - {$ref: "#/components/parameters/client"}

@@ -86,6 +86,7 @@ const (
 type Limits struct {
 	Connections                 *admit.Pool
 	Consumes, Produces, Changes *admit.Pool // requests in flight, per tenant
+	Extras                      *admit.Pool // see ReceiveRequest.Flexible
 	Handshakes                  *admit.Pool // slots, shared among addresses
 	Decoders, CPU, Forwarding   *admit.Pool // slots
 	// Memory covers request bodies and messages, so that clients cannot push a node past its
@@ -124,6 +125,7 @@ func newLimits(o *Options, clustered bool) Limits {
 
 	l.Connections = pool(admit.Limit{Name: limitConnections, Capacity: int64(o.MaxConnections)})
 	l.Consumes = pool(admit.Limit{Name: limitConsumes, PerTenant: int64(o.MaxConsumesPerIdentity)})
+	l.Extras = pool(admit.Limit{Name: limitConsumes, PerTenant: int64(o.MaxConsumesPerIdentity)})
 	l.Produces = pool(admit.Limit{Name: limitProduces, PerTenant: int64(o.MaxProducesPerIdentity)})
 	l.Changes = pool(admit.Limit{Name: limitChanges, PerTenant: maxChanges})
 

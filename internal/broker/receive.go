@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/internal/admit"
 	"narad/internal/auth"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
@@ -23,6 +24,10 @@ type ReceiveRequest struct {
 	Visibility time.Duration
 	// Max is the size of a batch. Zero asks for a single message.
 	Max int
+	// Flexible makes a batch count as one consume towards its user's limit, instead of Max. The rest
+	// of Max counts towards a second limit of that size, which makes the batch smaller rather than
+	// refuse it, and only until the receive waits.
+	Flexible bool
 	// Tentative leaves it to the consumer to confirm a last delivery that is or can become
 	// isolated, by extending its lease with a length. Until then an expiry is no failure (RTY-08).
 	Tentative bool
@@ -71,9 +76,11 @@ const (
 // receiveState is the part of a [Call] that only receives use.
 type receiveState struct {
 	encoder   Encoder
-	appended  int  // messages in the response
-	tentative bool // see ReceiveRequest
-	unleased  bool // ReceiveRequest.ZeroVisibility
+	extras    admit.Claim // of a flexible batch
+	read      int         // bytes of the messages that this node has read for the response
+	appended  int         // messages in the response
+	tentative bool        // see ReceiveRequest
+	unleased  bool        // ReceiveRequest.ZeroVisibility
 
 	// owed is the memory that the response needs, but could not get without waiting. retried is set
 	// once the call has waited for it; see errNoRoom.
@@ -98,8 +105,17 @@ var errNoRoom = errors.New("no memory for the response")
 // respond itself: engine.ErrEmpty means that no message came in time or that the broker is
 // stopping, and [ErrClientLeft] that the client disconnected while it waited.
 func (c *Call) Receive(r ReceiveRequest, enc Encoder) error {
-	if err := c.admitReceive(r.Topic, max(r.Max, 1), false); err != nil {
+	weight := max(r.Max, 1)
+	if r.Flexible && r.Max > 1 {
+		c.client.Detach()
+		weight = 1
+	}
+	if err := c.admitReceive(r.Topic, weight, false); err != nil {
 		return err
+	}
+	if weight < r.Max {
+		r.Max = 1 + c.claimExtras(r.Max-1)
+		defer c.receive.extras.Release()
 	}
 	c.receive.encoder = enc
 	c.receive.tentative = r.Tentative
@@ -193,6 +209,20 @@ func (c *Call) admitReceive(topic string, count int, replay bool) error {
 	return c.takeForwardSlots(1)
 }
 
+// claimExtras claims room for up to n more messages of a flexible batch, and returns for how many.
+func (c *Call) claimExtras(n int) int {
+	claim := &c.receive.extras
+	claim.Pool, claim.Tenant = c.b.limits.Extras, c.inFlight.Tenant
+	for n > 0 && !claim.Try(int64(n)) {
+		n /= 2
+	}
+	return n
+}
+
+// ExpectedBytes returns about how large the response to a receive will be, so that an [Encoder] can
+// allocate it at once. It is 0 for messages of another node.
+func (c *Call) ExpectedBytes() int64 { return int64(c.receive.read + c.receive.read/4) }
+
 // queuedForMemory reports whether the call would have to wait for even one byte.
 func (c *Call) queuedForMemory() bool {
 	pool := c.b.limits.Memory
@@ -218,6 +248,7 @@ func (c *Call) newConsumeRequest(r *ReceiveRequest) *private.ConsumeRequest {
 // accountForRead is the [private.ConsumeRequest.Holding] of a receive. Waiting for a CPU here
 // limits reading as well as encoding, and lets the engine drop the leases that expire meanwhile.
 func (c *Call) accountForRead(bytes int) {
+	c.receive.read = bytes
 	if bytes == 0 {
 		c.cpu.Release()
 		if !c.receive.retried {
@@ -241,6 +272,7 @@ func (c *Call) park(req *private.ConsumeRequest) {
 	c.client.Parking()
 	r.stopLeft = context.AfterFunc(c.client.Context(), req.Cancel)
 	r.stopOnStop = context.AfterFunc(c.b.stopping, req.Cancel)
+	r.extras.Release()
 	c.forward.Release()
 	c.memory.Release()
 	if c.b.Secured() {
