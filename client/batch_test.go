@@ -1,7 +1,6 @@
 package client
 
 import (
-	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -9,35 +8,23 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/frames"
 )
 
-// wireBatch is the body of a batch produce request.
-type wireBatch struct {
-	Messages []struct {
-		Key             string          `json:"key"`
-		KeyEncoding     string          `json:"key_encoding"`
-		Payload         json.RawMessage `json:"payload"`
-		PayloadEncoding string          `json:"payload_encoding"`
-		Partition       *int            `json:"partition"`
-	} `json:"messages"`
+// split decodes the body of a batch.
+func split(t *testing.T, body string) (fields, payloads []string) {
+	t.Helper()
+	for rest := []byte(body); len(rest) > 0; {
+		f, p, more, err := frames.Cut(rest)
+		require.NoError(t, err)
+		fields, payloads, rest = append(fields, string(f)), append(payloads, string(p)), more
+	}
+	return fields, payloads
 }
 
-// payloads decodes the body of a batch into the payloads that a server would store.
-func payloads(t *testing.T, body string) (all []string) {
-	t.Helper()
-	var b wireBatch
-	require.NoError(t, json.Unmarshal([]byte(body), &b), body)
-	for _, m := range b.Messages {
-		payload := string(m.Payload)
-		if m.PayloadEncoding == "base64" {
-			var text string
-			require.NoError(t, json.Unmarshal(m.Payload, &text))
-			plain, err := base64.StdEncoding.DecodeString(text)
-			require.NoError(t, err)
-			payload = string(plain)
-		}
-		all = append(all, payload)
-	}
+func payloads(t *testing.T, body string) []string {
+	_, all := split(t, body)
 	return all
 }
 
@@ -54,14 +41,10 @@ func TestProduceBatch(t *testing.T) {
 		require.NoError(t, c.ProduceBatch(t.Context(), "a b", messages))
 		require.NoError(t, c.ProduceBatch(t.Context(), "a b", nil))
 		require.Equal(t, []string{"POST /v1/topics/a%20b/produce/batch"}, tr.paths())
-		require.Equal(t, "application/json", tr.requests[0].header.Get("Content-Type"))
+		require.Equal(t, frames.ContentType, tr.requests[0].header.Get("Content-Type"))
 		require.Equal(t, want, payloads(t, tr.requests[0].body))
-		var b wireBatch
-		require.NoError(t, json.Unmarshal([]byte(tr.requests[0].body), &b))
-		require.Equal(t, "k\"<\x01", b.Messages[0].Key)
-		require.Equal(t, 7, *b.Messages[0].Partition)
-		require.Equal(t, "/w== base64", b.Messages[1].Key+" "+b.Messages[1].KeyEncoding)
-		require.Nil(t, b.Messages[1].Partition)
+		fields, _ := split(t, tr.requests[0].body)
+		require.Equal(t, []string{`{"key":"k\"<\u0001","partition":7}`, `{"key":"/w==","key_encoding":"base64"}`, ""}, fields[:3])
 	})
 }
 

@@ -50,6 +50,6 @@ func BenchmarkAppendBatch(b *testing.B) {
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		appendBatch(nil, messages)
+		encodeBatch(messages)
 	}
 }

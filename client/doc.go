@@ -12,16 +12,16 @@
 // # Shared requests
 //
 // A call of [Client.Produce], or of [Client.Ack] or another operation on one lease, is sent at once
-// unless others like it are in flight to the same node: two produces to its topic, or one request
-// about leases of its partition. It then waits until one of them ends, but at most 20 ms, and
+// unless another like it is in flight: a produce to its topic, or a request about leases of its
+// partition. It then waits until that ends, but only for a few milliseconds and at most 20, and
 // leaves in one batch with the others that have arrived meanwhile. Use one Client for all
 // goroutines to benefit.
 //
-// Each call keeps its own result, context and retries. If the server refuses a batch, for example
-// because one message is invalid, each call is sent again alone. A call whose context ends while it
-// waits is never sent. Messages of more than about 12 KiB always travel alone. Leases, and
-// messages with a Partition, share a request only with those of the same partition. Messages that
-// need a tracked topic share none with those that do not.
+// Each call keeps its own result, context and retries: only its first attempt is shared. If the
+// server refuses a batch, for example because one message is invalid, each call starts again alone.
+// A call whose context ends while it waits is never sent. Messages of more than about 16 KiB always
+// travel alone. Leases, and messages with a Partition, share a request only with those of the same
+// partition. Messages that need a tracked topic share none with those that do not.
 //
 // # Retries
 //

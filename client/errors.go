@@ -51,6 +51,7 @@ type Error struct {
 
 	outcome   string // what the server says about the last attempt; empty from a proxy
 	foreign   bool   // the response is not recognizably Narad's
+	ofBatch   bool   // it is the error of a whole request that the operation shared with others
 	replay    bool   // the operation was a replay: 410 means ErrOffsetGone
 	abandoned bool   // the caller's context was cancelled
 	uncertain bool   // an earlier attempt may have taken effect

@@ -118,7 +118,7 @@ func TestBusyClientDialsAgain(t *testing.T) {
 		produceThrice()
 		require.EqualValues(t, 1, b.dialled.Load())
 
-		switch tr := c.merger.transport.(type) {
+		switch tr := c.transport.(type) {
 		case *fastTransport:
 			tr.pools[poolKey{c.nodes[0], true}].idle[0].dialled = time.Now().Add(-maxConnAge)
 		case *stdTransport:

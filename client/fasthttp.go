@@ -169,6 +169,14 @@ func read(from *bufio.Reader, op *call) (a response, keepAlive bool, err error) 
 	}
 
 	header := func(name string) string { return string(r.Header.Peek(name)) }
-	a = newResponse(r.StatusCode(), bytes.Clone(r.Body()), header)
+	a = newResponse(r.StatusCode(), takeBody(r), header)
 	return a, !r.ConnectionClose() && from.Buffered() == 0, nil
+}
+
+// takeBody returns a body that outlives r. It takes over r's buffer if the body fills much of that.
+func takeBody(r *fasthttp.Response) []byte {
+	if body := r.Body(); len(body) < readBufferBytes || 2*len(body) < cap(body) {
+		return bytes.Clone(body)
+	}
+	return r.SwapBody(nil)
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"net/http"
 	"slices"
@@ -12,7 +13,7 @@ import (
 // item is the form that a call takes as part of a batch.
 type item interface {
 	key() batchKey
-	// appendTo appends the item as an element of the batch's JSON array.
+	// appendTo appends a message's frame, or a handle as an element of a JSON array.
 	appendTo(dst []byte) []byte
 }
 
@@ -40,7 +41,7 @@ func (m *produceItem) key() batchKey {
 	return key
 }
 
-func (m *produceItem) appendTo(dst []byte) []byte { return appendOutgoing(dst, Outgoing(*m)) }
+func (m *produceItem) appendTo(dst []byte) []byte { return appendFrame(dst, (*Outgoing)(m)) }
 
 // leaseItem is the item of an operation on a lease.
 type leaseItem struct {
@@ -57,54 +58,80 @@ func newLeaseItem(topic, handle string, v action) item {
 	if !found || len(handle) > maxHandleBytes {
 		return nil
 	}
+	key := leaseKey(topic, v)
+	key.partition = partition
+	return &leaseItem{key, handle}
+}
+
+func leaseKey(topic string, v action) batchKey {
 	var q params
 	v.addParams(&q)
-	key := batchKey{leases: true, topic: topic, query: q.String(), partition: partition}
-	return &leaseItem{key, handle}
+	return batchKey{leases: true, topic: topic, query: q.String()}
 }
 
 func (l *leaseItem) key() batchKey { return l.batch }
 
-func (l *leaseItem) appendTo(dst []byte) []byte { return appendQuoted(dst, l.handle) }
+func (l *leaseItem) appendTo(dst []byte) []byte { return appendHandle(dst, l.handle) }
 
-// call returns the request for a batch of encoded items. Its body is written to buf.
-func (k batchKey) call(buf *buffer, items [][]byte) call {
-	if !k.leases {
-		buf.bytes = appendList(buf.bytes, "messages", items)
-		return batchCall(k.topic, k.query, buf.bytes)
+func appendHandle(dst []byte, handle string) []byte { return append(appendQuoted(dst, handle), ',') }
+
+// sendBatch makes one attempt to send count encoded items to n. It returns the responses that they
+// would have got alone, or the error of the whole request.
+func (c *Client) sendBatch(
+	ctx context.Context, n *node, key batchKey, items []byte, count int,
+) ([]response, error) {
+	mayLeave := c.opts.Attempts > 1
+	if key.leases {
+		return c.sendHandles(ctx, n, key, items, count, mayLeave)
 	}
-	buf.bytes = appendList(buf.bytes, "receipt_handles", items)
-	return leaseBatchCall(k.topic, k.query, buf.bytes, &leaseResults{n: len(items)})
+	a, err := c.attempt(ctx, n, batchCall(key.topic, key.query, items), mayLeave)
+	if err != nil {
+		return nil, err
+	}
+	each := response{status: a.status, ok: true, hasID: key.needsTracked && listsIDs(a, count)}
+	return slices.Repeat([]response{each}, count), nil
 }
 
-// leaseBatchCall returns the request for an encoded batch of receipt handles.
-func leaseBatchCall(topic, query string, body []byte, results *leaseResults) call {
-	return call{
-		method: http.MethodPost, path: topicPath(topic, "/ack"), query: query,
-		kind: jsonBody, body: body, want: http.StatusOK, into: results, onLease: true,
-	}
+// sendHandles is sendBatch for receipt handles. For mayLeave, see [Client.attempt].
+func (c *Client) sendHandles(
+	ctx context.Context, n *node, key batchKey, items []byte, count int, mayLeave bool,
+) ([]response, error) {
+	results := leaseResults{n: count}
+	body := slices.Concat([]byte(`{"receipt_handles":[`), items[:len(items)-len(",")], []byte("]}"))
+	_, err := c.attempt(ctx, n, call{
+		method: http.MethodPost, path: topicPath(key.topic, "/ack"), query: key.query,
+		kind: jsonBody, body: body, want: http.StatusOK, into: &results, onLease: true,
+	}, mayLeave)
+	return results.each, err
 }
 
-// appendList appends a JSON object whose only field is an array of the given encoded elements.
-func appendList(dst []byte, name string, elements [][]byte) []byte {
-	dst = append(appendQuoted(append(dst, '{'), name), ":["...)
-	for i, e := range elements {
-		if i > 0 {
-			dst = append(dst, ',')
+// applyOnce makes one attempt to apply v to up to maxSettle leases at n, and returns their errors.
+func (c *Client) applyOnce(
+	ctx context.Context, n *node, topic string, v action, handles []string, mayLeave bool,
+) []error {
+	items := newBuffer()
+	defer items.free()
+	for _, h := range handles {
+		items.bytes = appendHandle(items.bytes, h)
+	}
+	each, err := c.sendHandles(ctx, n, leaseKey(topic, v), items.bytes, len(handles), mayLeave)
+	errs := make([]error, len(handles))
+	for i := range errs {
+		if err != nil {
+			errs[i] = ownCopy(err)
+		} else {
+			errs[i] = each[i].outcomeAt(n).err
 		}
-		dst = append(dst, e...)
 	}
-	return append(dst, "]}"...)
+	return errs
 }
 
-// split turns the successful response to a batch of n items into the responses that they would have
-// got alone.
-func split(op *call, a response, n int) []response {
-	if results, ok := op.into.(*leaseResults); ok {
-		return results.each
+// outcomeAt returns the outcome of an attempt to which n has responded with a.
+func (a response) outcomeAt(n *node) outcome {
+	if !a.ok {
+		return outcome{node: n, err: a.asError()}
 	}
-	each := response{status: a.status, ok: true, hasID: listsIDs(a, n)}
-	return slices.Repeat([]response{each}, n)
+	return outcome{node: n, response: a}
 }
 
 // leaseResults is the decoder of a batch of n leases.

@@ -105,6 +105,9 @@ func (c *Client) pickExcept(failed *node, excluded []*node) *node {
 	return c.nodes[slices.IndexFunc(c.nodes, allowed)]
 }
 
+// isHealthy reports whether n is neither suspected nor avoided.
+func (n *node) isHealthy() bool { return !n.suspected.Load() && n.avoidUntil.Load() == 0 }
+
 // usable reports whether n may be tried. Once its pause has elapsed, only one caller gets true and
 // the pause restarts for the rest.
 func (n *node) usable(now int64) bool {

@@ -26,6 +26,8 @@ type action struct {
 	// it is nil, the topic's settings apply.
 	d    *time.Duration
 	text string // why the message failed
+	// keepPlace makes VerbRelease leave the message ahead of those that came after it.
+	keepPlace bool
 }
 
 // extendParam maps each verb to its "extend" query parameter. Empty means omit it.
@@ -116,7 +118,16 @@ func (c *Client) ReleaseAfter(ctx context.Context, topic, handle string, d time.
 
 // settle applies an action to one lease.
 func (c *Client) settle(ctx context.Context, topic, handle string, v action) error {
-	_, err := c.do(ctx, settleCall(topic, handle, v))
+	return c.doSettle(ctx, settleCall(topic, handle, v), newLeaseItem(topic, handle, v))
+}
+
+// doSettle runs op, which may share its first attempt as it unless that is nil.
+func (c *Client) doSettle(ctx context.Context, op call, it item) (err error) {
+	if it == nil || ctx.Err() != nil {
+		_, err = c.do(ctx, op)
+	} else {
+		_, err = c.doShared(ctx, it, func() call { return op })
+	}
 	return err
 }
 
@@ -126,7 +137,7 @@ func settleCall(topic, handle string, v action) call {
 	v.addParams(&q)
 	op := call{
 		method: http.MethodPost, path: topicPath(topic, "/ack"), query: q.String(),
-		want: http.StatusNoContent, item: newLeaseItem(topic, handle, v), onLease: true,
+		want: http.StatusNoContent, onLease: true,
 	}
 	if v.ends() {
 		// If a retry finds the lease gone, the attempt whose outcome is unknown probably ended it.
@@ -146,6 +157,9 @@ func (v action) addParams(q *params) {
 	}
 	if v.verb == VerbReject {
 		q.add("dead", "true")
+	}
+	if v.keepPlace {
+		q.add("keep_place", "true")
 	}
 	if v.text != "" {
 		q.add("error", v.text)

@@ -29,7 +29,7 @@ func TestCAFile(t *testing.T) {
 			if std { // as with a proxy
 				roots, err := readAuthorities(caFile)
 				require.NoError(t, err)
-				c.merger.transport = newStdTransport(newHTTPClient(1, roots), newHeaders(c.opts))
+				c.transport = newStdTransport(newHTTPClient(1, roots), newHeaders(c.opts))
 			}
 			return c.Produce(t.Context(), hello)
 		}

@@ -29,7 +29,7 @@ func TestProduceToATrackedTopic(t *testing.T) {
 			"id=a+b x":           {ID: "a b"},
 			"id=a&dedup=false x": {ID: "a", NoDedup: true},
 			"delay=1m0s x":       {Delay: time.Minute},
-			`dedup=false {"messages":[{"payload":"eA==","payload_encoding":"base64","id":"\"","delay_ms":1,"headers":{"a":" \u0009","b":""}}]}`: {
+			"dedup=false \x00\x00\x00\x39" + `{"id":"\"","delay_ms":1,"headers":{"a":" \u0009","b":""}}` + "\x00\x00\x00\x01x": {
 				ID: `"`, NoDedup: true, Delay: time.Microsecond, Headers: map[string]string{"b": "", "a": " \t"},
 			},
 		} {

@@ -114,6 +114,7 @@ const (
 	noBody bodyKind = iota
 	bytesBody
 	jsonBody
+	framesBody
 	acceptsFrames // no body, and the response may carry messages
 	bodyKinds     // the number of kinds
 )
@@ -132,6 +133,7 @@ func newHeaders(o Options) *headers {
 	for kind := range h {
 		h[kind] = common.Clone()
 	}
+	h[framesBody].Set("Content-Type", frames.ContentType)
 	h[acceptsFrames].Set("Accept", frames.ContentType)
 	h[bytesBody].Set("Content-Type", "application/octet-stream")
 	h[jsonBody].Set("Content-Type", "application/json")

@@ -25,7 +25,7 @@ func sockets(t *testing.T, server string) (*Client, *pool) {
 	c, err := New(server, Options{Attempts: 1})
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
-	return c, c.merger.transport.(*fastTransport).pools[poolKey{c.nodes[0], true}]
+	return c, c.transport.(*fastTransport).pools[poolKey{c.nodes[0], true}]
 }
 
 var hello = Outgoing{Topic: "t", Payload: []byte("hello")}

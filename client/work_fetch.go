@@ -9,8 +9,8 @@ import (
 const (
 	maxFetch   = 100 // messages; the server's limit for one consume
 	maxFetches = 4   // in flight for one call to Work
-	// fetchGrowth is how many times more messages a fetch asks for than the previous one got.
-	fetchGrowth = 4
+	// describeEvery is how often Work checks, while it prefetches, that the topic still allows that.
+	describeEvery = 10 * time.Second
 	// maxVisibility is the longest lease that a consume can ask for.
 	maxVisibility = 12 * time.Hour
 	// avoidWaits is for how many long polls' time Work avoids a node that alone has no messages.
@@ -19,15 +19,13 @@ const (
 
 // fetcher is the state from which Work decides when to fetch, and how much.
 type fetcher struct {
-	terms leaseTerms // zero until the topic has been described
-	// limit caps the size of a fetch. A waiting consume counts against its user's limit with all
-	// that it asks for, so the cap follows the supply: 1 in an idle topic, maxFetch in a busy one.
-	limit    int
-	backlog  bool // the last fetch got all that it asked for
-	inFlight int
-	claimed  int              // sum of the claims of the fetches in flight
-	failures int              // consecutive failed fetches
-	backoff  <-chan time.Time // if not nil, no fetch starts until it fires
+	terms      leaseTerms // zero until the topic has been described
+	describeAt time.Time
+	backlog    bool // the last fetch got all that it asked for
+	inFlight   int
+	claimed    int              // sum of the claims of the fetches in flight
+	failures   int              // consecutive failed fetches
+	backoff    <-chan time.Time // if not nil, no fetch starts until it fires
 
 	supplied bool  // the last successful fetch got messages
 	dry      *node // see noteSupply
@@ -57,15 +55,20 @@ type fetch struct {
 	// The fetch's goroutine owns these until it sends the fetch to work.fetched.
 	terms  leaseTerms
 	detour detour
-	jobs   []*job
+	batch  *batch // nil if it got nothing
 	err    error
 }
 
 // startFetches asks for as many messages as there is room for. Workers that become idle during a
 // fetch wait for the next one, unless they could fill a whole batch of their own.
 func (w *work) startFetches() {
+	room, ahead := w.room()
+	if ahead > 0 && time.Now().After(w.describeAt) {
+		w.describeAt = time.Now().Add(describeEvery)
+		w.pending.Go(func() { _, _ = w.describe() }) // the fetches report any lasting failure
+	}
 	for w.backoff == nil && w.inFlight < maxFetches {
-		size := min(w.room()-w.claimed, w.limit)
+		size := min(room-w.claimed, maxFetch)
 		first := w.claimed == 0 && size > 0
 		worthAnother := w.backlog && size == maxFetch
 		if !first && !worthAnother {
@@ -97,9 +100,9 @@ func (w *work) runFetch(f *fetch) {
 	defer timer.Stop()
 
 	f.err = w.consume(f)
-	if !send(w.leasing, w.fetched, f) {
-		for _, j := range f.jobs {
-			j.release()
+	if !send(w.leasing, w.fetched, f) && f.batch != nil {
+		for i := range f.batch.jobs {
+			f.batch.jobs[i].release()
 		}
 	}
 }
@@ -114,16 +117,29 @@ func send[T any](p phase, to chan<- T, v T) bool {
 	}
 }
 
-// consume fills in f.jobs, and f.terms if they are unknown or out of date.
+// describe returns the terms that the topic's settings allow, and sets w.mayPrefetch.
+//
+// A crash fails the jobs that have not started too. Only isolation keeps that from being their last
+// failure (see job.confirm), and a topic that allows one delivery isolates nothing.
+func (w *work) describe() (leaseTerms, error) {
+	t, err := w.client.Topic(w.leasing.ctx, w.topic)
+	if err != nil {
+		return leaseTerms{}, err
+	}
+	w.mayPrefetch.Store(t.MaxDeliveries == 0 || (t.MaxDeliveries > 1 && w.opts.isolates()))
+	return w.termsFor(time.Duration(t.VisibilityMs)*time.Millisecond, t.Tracked), nil
+}
+
+// consume fills in f.batch, and f.terms if they are unknown or out of date.
 func (w *work) consume(f *fetch) error {
 	inDoubt := w.termsInDoubt.Swap(false)
 	termsKnown := f.terms != leaseTerms{} && !inDoubt
 	if !termsKnown {
-		t, err := w.client.Topic(w.leasing.ctx, w.topic)
+		terms, err := w.describe()
 		if err != nil {
 			return err
 		}
-		f.terms = w.termsFor(time.Duration(t.VisibilityMs)*time.Millisecond, t.Tracked)
+		f.terms = terms
 	}
 	if w.leasing.ended() {
 		return nil
@@ -131,7 +147,7 @@ func (w *work) consume(f *fetch) error {
 
 	o := ConsumeOptions{
 		Wait: w.client.isolator.shorten(w.opts.Wait), Partition: w.opts.Partition, Max: f.size,
-		Fair: true, retryCtx: w.leasing.ctx, detour: &f.detour,
+		Fair: true, flexible: true, retryCtx: w.leasing.ctx, detour: &f.detour,
 	}
 	if f.terms.tracked {
 		o.Visibility = f.terms.length
@@ -150,14 +166,11 @@ func (w *work) consume(f *fetch) error {
 		return err
 	}
 
-	becameTracked := !f.terms.tracked && len(got) > 0 && got[0].DeliveryCount > 0
+	becameTracked := !f.terms.tracked && got[0].DeliveryCount > 0
 	if becameTracked {
 		f.terms = w.termsFor(f.terms.length, true)
 	}
-	f.jobs = make([]*job, len(got))
-	for i := range got {
-		f.jobs[i] = w.newJob(&got[i], f.terms.length, becameTracked)
-	}
+	f.batch = w.newBatch(f.detour.asked, got, f.terms.length, becameTracked)
 	return nil
 }
 
@@ -171,30 +184,27 @@ func (w *work) unclaim(f *fetch) {
 // and each of its turns would then leave the workers idle for a whole long poll.
 func (w *work) noteSupply(f *fetch) {
 	switch {
-	case len(f.jobs) > 0:
+	case f.batch != nil:
 	case w.supplied:
 		w.dry, w.dryUntil = f.detour.asked, time.Now().Add(avoidWaits*w.opts.Wait)
 	case f.detour.asked != w.dry: // the topic is idle
 		w.dry = nil
 	}
-	w.supplied = len(f.jobs) > 0
+	w.supplied = f.batch != nil
 }
 
 // receive takes in the result of a fetch.
 func (w *work) receive(f *fetch) {
 	w.unclaim(f)
 	w.inFlight--
+	if w.terms == (leaseTerms{}) {
+		w.describeAt = time.Now().Add(describeEvery) // f has just done that
+	}
 	w.terms = f.terms
-	for _, j := range f.jobs {
-		w.accept(j)
+	w.backlog = f.batch != nil && len(f.batch.jobs) >= f.size
+	if f.batch != nil {
+		w.accept(f.batch)
 	}
-
-	w.backlog = len(f.jobs) >= f.size
-	limit := min(max(fetchGrowth*len(f.jobs), 1), maxFetch)
-	if w.backlog {
-		limit = max(limit, w.limit) // it was small for lack of room, not of messages
-	}
-	w.limit = limit
 
 	switch {
 	case f.err == nil:

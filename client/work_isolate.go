@@ -20,12 +20,12 @@ func (w *work) isolate(j *job) {
 		j.release()
 		return
 	}
-	j.ticket.leave() // or it would wait for itself
+	j.batch.ticket.leave() // or it would wait for itself
 
 	w.pending.Go(func() {
 		defer iso.resume()
 		iso.awaitQuiet(w.leasing.ctx, w.opts.Isolation)
-		j.ticket = iso.enter()
+		j.batch.ticket = iso.enter()
 		if !send(w.leasing, w.isolated, j) {
 			j.release()
 			return
@@ -36,13 +36,15 @@ func (w *work) isolate(j *job) {
 
 // startIsolated starts a last delivery although the client is paused.
 func (w *work) startIsolated(j *job) {
-	w.collectReturned()
-	if len(w.running) == w.opts.Workers || w.leasing.ended() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.running) >= w.opts.Workers || w.leasing.ended() {
 		j.release()
-		w.backoff = time.After(w.opts.Wait) // with Prefetch, it would be fetched again at once
+		w.backoff = time.After(w.opts.Wait) // with a prefetch, it would be fetched again at once
 		return
 	}
-	w.start(j)
+	w.running[j] = struct{}{}
+	go j.run()
 }
 
 // isolator pauses a client's calls to Work. The zero value is ready for use.
@@ -61,7 +63,7 @@ type cohort struct {
 	quiet   chan struct{} // if not nil, closed when no ticket is left
 }
 
-// ticket stands for a fetch in flight or a leased message.
+// ticket stands for a fetch in flight, or the leases that it has brought.
 type ticket struct {
 	isolator *isolator
 	cohort   *cohort

@@ -5,126 +5,121 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"sync"
 	"time"
 )
 
 // job is a message that Work has leased. Its lease is renewed until somebody calls take, and that
-// caller must then call settle.
+// caller must then see to it that end is called.
 type job struct {
-	work    *work
+	batch   *batch
 	message *Message // belongs to the handler, which may change it
-	ticket  *ticket
 
 	handle    string
 	partition int
 	offset    int64
 	tracked   bool
-	length    time.Duration // of the lease
-	renewal   action
+	isolated  bool
 	trail     trail // of the requests about the lease
 
-	ctx    context.Context // the handler's
-	cancel context.CancelCauseFunc
-
-	mu      sync.Mutex
-	timer   *time.Timer // for the next renewal
-	expiry  time.Time   // the lease cannot last longer, as far as the client knows
-	refused bool        // the server has refused a renewal
-	taken   bool
+	// batch.mu guards the rest.
+	cancel   context.CancelCauseFunc // of the handler's context; nil until it starts
+	expiry   time.Time               // the lease cannot last longer, as far as the client knows
+	lost     error                   // wraps ErrLeaseLost once a renewal has failed
+	refused  bool                    // the server has refused that renewal
+	renewing bool
+	taken    bool
 }
 
-// newJob starts to look after a message's lease. If the lease may have another length than the
-// given one, set resize.
-func (w *work) newJob(m *Message, length time.Duration, resize bool) *job {
-	j := &job{
-		work: w, message: m, ticket: w.client.isolator.enter(),
-		handle: m.Handle, partition: m.Partition, offset: m.Offset, tracked: m.DeliveryCount > 0,
-		length: length, renewal: action{verb: VerbExtend}, expiry: time.Now().Add(length),
-	}
-	j.ctx, j.cancel = context.WithCancelCause(w.handling.ctx)
-	w.pending.Add(1)
-
-	first := j.renewEvery()
-	if resize {
-		j.renewal.d = &j.length
-		first = 0
-	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.timer = time.AfterFunc(first, j.renew)
-	return j
+func (j *job) init(b *batch, m *Message) {
+	j.batch, j.message, j.expiry = b, m, b.received.Add(b.length)
+	j.handle, j.partition, j.offset = m.Handle, m.Partition, m.Offset
+	j.tracked, j.isolated = m.DeliveryCount > 0, m.Isolated
 }
 
-// renewEvery is the time between renewals, and the limit for one request about the lease. If a
-// request gets no response, that leaves a third of the lease to ask another node.
-func (j *job) renewEvery() time.Duration { return j.length / 3 }
+// runsAlone reports whether the job is a last delivery that Work isolates.
+func (j *job) runsAlone() bool { return j.isolated && j.batch.work.opts.isolates() }
 
-// renew extends the lease and schedules the next renewal, or else cancels the handler's context.
-func (j *job) renew() {
-	began := time.Now()
-	err := j.persist(j.renewal)
+func (j *job) failedAtItsNode() bool { return j.trail.unanswered() == j.batch.node }
 
-	j.mu.Lock()
-	defer j.mu.Unlock()
+// renewed takes in the result of a renewal. After an error it cancels the handler's context.
+func (j *job) renewed(err error) {
+	j.batch.mu.Lock()
+	defer j.batch.mu.Unlock()
+	j.renewing = false
 	switch {
 	case j.taken:
 	case err == nil:
-		j.expiry = time.Now().Add(j.length)
-		j.timer.Reset(j.renewEvery() - time.Since(began))
+		j.expiry = time.Now().Add(j.batch.length)
 	default:
-		j.refused = !isTransient(err)
-		j.cancel(errors.Join(ErrLeaseLost, err))
+		j.lost, j.refused = errors.Join(ErrLeaseLost, err), !isTransient(err)
+		if j.cancel != nil {
+			j.cancel(j.lost)
+		}
 	}
 }
 
-// confirm tells the server that a last delivery is about to start, or else cancels the handler's
-// context. Until then its lease is tentative: if another job crashes the process, the expiry is no
-// failure. The server takes an extension for a confirmation only if it names a length.
+// confirm tells the server that a last delivery is about to start. Until then its lease is
+// tentative: if another job crashes the process, the expiry is no failure. The server takes an
+// extension for a confirmation only if it names a length.
 func (j *job) confirm() {
-	if err := j.persist(action{verb: VerbExtend, d: &j.length}); err != nil {
-		j.cancel(errors.Join(ErrLeaseLost, err))
+	j.renewed(j.persist(action{verb: VerbExtend, d: &j.batch.length}, nil))
+}
+
+// newContext returns the handler's context. It has ended already if the lease is lost.
+func (j *job) newContext() (context.Context, context.CancelCauseFunc) {
+	ctx, cancel := context.WithCancelCause(j.batch.work.handling.ctx)
+	j.batch.mu.Lock()
+	defer j.batch.mu.Unlock()
+	j.cancel = cancel
+	if j.lost != nil {
+		cancel(j.lost)
 	}
+	return ctx, cancel
 }
 
 // errGoexit is the failure of a handler that neither returned nor panicked.
 var errGoexit = errors.New("the handler called runtime.Goexit")
 
-// run calls the handler and settles the message.
+// run calls the handler, and has the message settled in the background.
 func (j *job) run() {
+	w, began := j.batch.work, time.Now()
+	ctx, cancel := j.newContext()
 	// These stand unless the handler returns or panics.
-	outcome, complaint := action{verb: VerbNack, text: errGoexit.Error()}, errGoexit
+	result, complaint := action{verb: VerbNack, text: errGoexit.Error()}, errGoexit
 	defer func() {
 		if p := recover(); p != nil {
 			err := fmt.Errorf("panic: %v", p)
-			outcome, complaint = failure(err), fmt.Errorf("%w\n%s", err, debug.Stack())
+			result, complaint = failure(err), fmt.Errorf("%w\n%s", err, debug.Stack())
 		}
 		taken := j.take()
-		j.work.returned <- j
-		if taken {
-			j.conclude(outcome, complaint)
+		cancel(nil)
+		succeeded := taken && result.verb == VerbAck && j.lost == nil
+		w.finish(j, began, succeeded)
+		if taken && !succeeded {
+			go j.conclude(result, complaint)
 		}
 	}()
 
-	if j.message.Isolated && j.work.opts.isolates() {
+	if j.runsAlone() {
 		j.confirm()
 	}
-	if j.ctx.Err() != nil { // the lease was lost before the start
-		outcome, complaint = action{verb: VerbRelease}, nil
+	if ctx.Err() != nil { // the lease was lost before the start
+		result, complaint = action{verb: VerbRelease}, nil
 		return
 	}
-	outcome, complaint = j.classify(j.work.handle(j.ctx, j.message))
+	result, complaint = w.classify(ctx, w.handle(ctx, j.message))
 }
 
-// classify returns what to do with the message, given its handler's result, and what to report.
-func (j *job) classify(err error) (action, error) {
+// classify returns what to do with a message, given its handler's result, and what to report.
+func (w *work) classify(ctx context.Context, err error) (action, error) {
+	if err == nil {
+		return action{verb: VerbAck}, nil
+	}
 	// Once the handler's context has ended, any error but a deliberate one is taken to come from
 	// that. A handler may also have used Work's own context, which ends earlier.
-	sawStop := j.work.leasing.ended() && errors.Is(err, context.Canceled)
-	interrupted := j.ctx.Err() != nil || sawStop
+	sawStop := w.leasing.ended() && errors.Is(err, context.Canceled)
+	interrupted := ctx.Err() != nil || sawStop
 	switch {
-	case err == nil:
-		return action{verb: VerbAck}, nil
 	case errors.Is(err, ErrNack):
 		return failure(err), nil
 	case interrupted && !errors.Is(err, ErrReject):
@@ -133,22 +128,22 @@ func (j *job) classify(err error) (action, error) {
 	return failure(err), err
 }
 
-// conclude reports how a handler ended, and settles its message.
-func (j *job) conclude(outcome action, complaint error) {
-	cause := context.Cause(j.ctx)
+// conclude reports why a handler has not succeeded, and settles its message.
+func (j *job) conclude(result action, complaint error) {
 	switch {
-	case errors.Is(cause, ErrLeaseLost):
-		j.report(cause)
+	case j.lost != nil:
+		j.report(j.lost)
 	case complaint != nil:
 		j.report(fmt.Errorf("handler failed: %w", complaint))
 	}
-	j.settle(outcome)
+	j.settle(result)
 }
 
-// release gives back, in the background, a message whose handler has not been started.
+// release gives back, in the background, a message whose handler has not been started. It keeps its
+// place, unless it is a last delivery, which this client may be unable to run for a while.
 func (j *job) release() {
 	if j.take() {
-		go j.settle(action{verb: VerbRelease})
+		go j.settle(action{verb: VerbRelease, keepPlace: !j.runsAlone()})
 	}
 }
 
@@ -161,39 +156,45 @@ func (j *job) abandon() {
 	}
 }
 
-// take ends the renewals. It returns true only to its first caller.
+// take ends the renewals, after which lost and refused do not change. It returns true only to its
+// first caller.
 func (j *job) take() bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+	j.batch.mu.Lock()
+	defer j.batch.mu.Unlock()
 	first := !j.taken
 	j.taken = true
-	j.timer.Stop()
 	return first
 }
 
-// settle acks, nacks or releases the message, and ends the job.
+// end ends a job, given the result of settling its message.
+func (j *job) end(err error) {
+	if err != nil {
+		j.report(fmt.Errorf("ack or nack failed; the message will be redelivered: %w", err))
+	}
+	j.batch.settled()
+}
+
+// settle acks, nacks or releases the message by itself, and ends the job.
 func (j *job) settle(a action) {
-	defer j.work.pending.Done()
-	defer j.ticket.leave()
-	j.cancel(nil)
 	// If renewals merely got no response, the lease may be alive, so it is worth one try.
 	if j.refused {
+		j.end(nil)
 		return
 	}
 
 	// A plain topic counts no failures, so it needs neither an error text nor a release.
 	if !j.tracked {
-		a.text = ""
+		a.text, a.keepPlace = "", false
 		if a.verb == VerbRelease {
 			a.verb = VerbNack
 		}
 	}
-	err := j.persist(a)
+	err := j.persist(a, nil)
 
 	// A pause beyond the retention is refused. Without any pause the job would be retried at once.
 	for errors.Is(err, ErrBadRequest) && a.d != nil && *a.d > time.Second {
 		a.d = new(*a.d / 2)
-		err = j.persist(a)
+		err = j.persist(a, nil)
 		if err == nil {
 			j.report(fmt.Errorf("the topic refused the pause, so it was cut to %v", *a.d))
 		}
@@ -205,32 +206,37 @@ func (j *job) settle(a action) {
 	refused := errors.Is(err, ErrBadRequest) || errors.Is(err, ErrExists)
 	if refused && a.verb != VerbAck && a != nack {
 		j.report(err)
-		err = j.persist(nack)
+		err = j.persist(nack, nil)
 	}
-	if err != nil {
-		j.report(fmt.Errorf("ack or nack failed; the message will be redelivered: %w", err))
-	}
+	j.end(err)
 }
 
-// minLeaseTimeout keeps a very short lease from cutting off every request about it.
-const minLeaseTimeout = 250 * time.Millisecond
-
 // persist applies a to the lease. It tries once, and then again for as long as the lease can last.
-func (j *job) persist(a action) error {
-	c, settling := j.work.client, j.work.settling.ctx
-	op := settleCall(j.work.topic, j.handle, a)
+// first, if not nil, is the failure of an attempt in a batch.
+func (j *job) persist(a action, first *outcome) error {
+	w := j.batch.work
+	c, settling := w.client, w.settling.ctx
+	op := settleCall(w.topic, j.handle, a)
 	op.trail = &j.trail
-	op.maxPause = j.length / 10
+	op.maxPause = j.batch.length / 10
 	mayBeDone := false // as in Client.do
 	for tries := 1; ; tries++ {
-		ctx, cancel := context.WithTimeout(settling, max(j.renewEvery(), minLeaseTimeout))
-		_, err := c.do(ctx, op)
+		op.first = nil
+		var it item
+		switch {
+		case tries == 1 && first != nil && !isRefusedBatch(first.err):
+			op.first = first
+		case j.trail.unanswered() == nil: // a shared request could go to that node again
+			it = newLeaseItem(w.topic, j.handle, a)
+		}
+		ctx, cancel := j.batch.requestContext()
+		err := c.doSettle(ctx, op, it)
 		cancel()
 		if mayBeDone && errors.Is(err, ErrLeaseLost) {
 			return nil
 		}
 		if !j.tracked && errors.Is(err, ErrLeaseLost) {
-			j.work.termsInDoubt.Store(true)
+			w.termsInDoubt.Store(true)
 		}
 		if !isTransient(err) {
 			return err
@@ -247,8 +253,8 @@ func (j *job) persist(a action) error {
 
 // stillWants reports whether it is worth trying a again.
 func (j *job) stillWants(a action) bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+	j.batch.mu.Lock()
+	defer j.batch.mu.Unlock()
 	superseded := j.taken && !a.ends()
 	return !superseded && time.Now().Before(j.expiry)
 }
@@ -260,5 +266,5 @@ func isTransient(err error) bool {
 
 // report passes an error about the message to WorkOptions.Report.
 func (j *job) report(err error) {
-	j.work.opts.Report(fmt.Errorf("[p%d @%d]: %w", j.partition, j.offset, err))
+	j.batch.work.opts.Report(fmt.Errorf("[p%d @%d]: %w", j.partition, j.offset, err))
 }

@@ -17,12 +17,13 @@ import (
 
 // fakeQueue models topics with leases that expire, long polls and a max_deliveries of 3.
 type fakeQueue struct {
-	mu       sync.Mutex
-	plain    bool
-	timeout  time.Duration // the topics' visibility timeout
-	entries  []*entry      // in the order of delivery
-	leases   int           // granted so far
-	consumes []url.Values
+	mu        sync.Mutex
+	plain     bool
+	timeout   time.Duration // the topics' visibility timeout
+	entries   []*entry      // in the order of delivery
+	described int           // the max_deliveries that a describe shows
+	leases    int           // granted so far
+	consumes  []url.Values
 }
 
 // entry is a message in a fakeQueue.
@@ -41,7 +42,9 @@ type entry struct {
 
 const fakeMaxDeliveries = 3
 
-func newFakeQueue() *fakeQueue { return &fakeQueue{timeout: 30 * time.Second} }
+func newFakeQueue() *fakeQueue {
+	return &fakeQueue{timeout: 30 * time.Second, described: fakeMaxDeliveries}
+}
 
 // add produces a message that has already failed so often.
 func (q *fakeQueue) add(topic, name string, failures int) *entry {
@@ -96,10 +99,32 @@ func (q *fakeQueue) respond(r request) reply {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if route == "ack" {
-		return q.settle(query)
+		return settleEach(r, func(handle string) reply { return q.settle(handle, query) })
 	}
-	const format = `{"visibility_timeout_ms":%d,"tracked":%t}`
-	return reply{status: 200, body: fmt.Sprintf(format, q.timeout.Milliseconds(), !q.plain)}
+	const format = `{"visibility_timeout_ms":%d,"tracked":%t,"max_deliveries":%d}`
+	return reply{status: 200, body: fmt.Sprintf(format, q.timeout.Milliseconds(), !q.plain, q.described)}
+}
+
+// settleEach responds to a request about one lease or several.
+func settleEach(r request, settle func(handle string) reply) reply {
+	if query, _ := url.ParseQuery(r.query); r.body == "" {
+		return settle(query.Get("receipt_handle"))
+	}
+	var results []string
+	for _, h := range handlesOf(r) {
+		results = append(results, fmt.Sprintf(`{"status":%d,"code":"test"}`, settle(h).status))
+	}
+	return reply{status: 200, body: `{"results":[` + strings.Join(results, ",") + `]}`}
+}
+
+// handlesOf returns the receipt handles in a request.
+func handlesOf(r request) []string {
+	var batch struct {
+		Handles []string `json:"receipt_handles"`
+	}
+	_ = json.Unmarshal([]byte(r.body), &batch)
+	query, _ := url.ParseQuery(r.query)
+	return append(batch.Handles, query["receipt_handle"]...)
 }
 
 func (q *fakeQueue) consume(topic string, query url.Values) reply {
@@ -154,9 +179,9 @@ func (q *fakeQueue) lease(topic string, query url.Values) (batch []map[string]an
 	return batch
 }
 
-func (q *fakeQueue) settle(query url.Values) reply {
+func (q *fakeQueue) settle(handle string, query url.Values) reply {
 	q.expire()
-	i := slices.IndexFunc(q.entries, func(e *entry) bool { return e.handle == query.Get("receipt_handle") })
+	i := slices.IndexFunc(q.entries, func(e *entry) bool { return e.handle == handle })
 	if i < 0 {
 		return reply{status: 410}
 	}
@@ -172,7 +197,9 @@ func (q *fakeQueue) settle(query url.Values) reply {
 		return reply{status: 204}
 	case "release":
 		e.releases++
-		q.entries = append(slices.Delete(q.entries, i, i+1), e)
+		if !query.Has("keep_place") {
+			q.entries = append(slices.Delete(q.entries, i, i+1), e)
+		}
 	case "0":
 		e.failures++
 		e.text = query.Get("error")

@@ -6,12 +6,13 @@ import (
 	"io"
 	"net/http"
 	"runtime"
+	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -332,87 +333,145 @@ func TestStuckAcksDoNotHoldWorkers(t *testing.T) {
 	q := newFakeQueue()
 	q.addMany("t", 20)
 	respond := func(r request) reply {
-		if strings.HasSuffix(r.query, "=h1") || strings.HasSuffix(r.query, "=h2") {
+		if slices.Contains(handlesOf(r), "h1") || slices.Contains(handlesOf(r), "h2") {
 			return reply{status: 502, after: 2 * time.Second}
 		}
 		return q.respond(r)
 	}
 	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
-		stop := startWork(t, c, "t", WorkOptions{Workers: 2}, taking(time.Millisecond))
+		stop := startWork(t, c, "t", WorkOptions{Workers: 2}, taking(2*paceWindow))
 		time.Sleep(time.Second)
 		require.Equal(t, 18, q.count(isAcked))
 		stop()
 	})
 }
 
-// A waiting consume counts against its user's limit with its whole size.
-func TestFetchesFollowTheSupply(t *testing.T) {
-	q := newFakeQueue()
-	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
-		sizesDuring := func(d time.Duration) (sizes []string) {
-			time.Sleep(d)
-			q.mu.Lock()
-			defer q.mu.Unlock()
-			for _, query := range q.consumes {
-				sizes = append(sizes, query.Get("max"))
+// Work leases ahead only for jobs that are short, and only where a crash cannot be their end.
+func TestPrefetchFollowsThePace(t *testing.T) {
+	for name, c := range map[string]struct {
+		o             WorkOptions
+		job           time.Duration
+		maxDeliveries int
+		least, most   int // leased at once
+	}{
+		"short jobs":   {job: time.Millisecond, maxDeliveries: 3, least: 100, most: 8 + 160 + 48},
+		"slow jobs":    {job: 50 * time.Millisecond, maxDeliveries: 3, least: 8, most: 16},
+		"a limit":      {o: WorkOptions{Prefetch: 5}, job: 6 * time.Millisecond, least: 13, most: 21},
+		"none":         {o: WorkOptions{Prefetch: -1}, job: 6 * time.Millisecond, least: 8, most: 16},
+		"one delivery": {job: 6 * time.Millisecond, maxDeliveries: 1, least: 8, most: 16},
+		"no isolation": {o: WorkOptions{Isolation: -1}, job: 6 * time.Millisecond, maxDeliveries: 3, least: 8, most: 16},
+	} {
+		q := newFakeQueue()
+		q.described = c.maxDeliveries
+		q.addMany("t", 600)
+		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, client *Client, _ *transport) {
+			stop := startWork(t, client, "t", c.o, taking(c.job))
+			peak := 0 // which includes the jobs whose acks are gathering
+			for q.count(isAcked) < 600 {
+				peak = max(peak, q.count(isLeased))
+				time.Sleep(time.Millisecond)
 			}
-			q.consumes = nil
-			return sizes
+			stop()
+			require.GreaterOrEqual(t, peak, c.least, name)
+			require.LessOrEqual(t, peak, c.most, name)
+			require.Equal(t, 600, q.leases, name)
+		})
+	}
+}
+
+// slowFrom returns a handler that takes a millisecond, but an hour from the given offset on.
+func slowFrom(offset int64) handler {
+	return func(ctx context.Context, m *Message) error {
+		if m.Offset >= offset {
+			return taking(time.Hour)(ctx, m)
 		}
-		stop := startWork(t, c, "t", WorkOptions{Workers: 300}, taking(time.Hour))
-		require.Equal(t, []string{"100", "1", "1"}, sizesDuring(2500*time.Millisecond))
-		q.addMany("t", 1000)
-		require.Equal(t, []string{"4", "16", "64", "100", "100", "15"}, sizesDuring(time.Second))
+		return taking(time.Millisecond)(ctx, m)
+	}
+}
+
+func TestPrefetchGoesBackWhenHandlersSlowDown(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 1000)
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{}, slowFrom(400))
+		for q.count(isAcked) < 400 {
+			time.Sleep(time.Millisecond)
+		}
+		require.Greater(t, q.count(isLeased), 50)
+		time.Sleep(2 * maxQueued)
+		require.Equal(t, 8, q.count(isLeased))
+		require.Zero(t, q.count(hasFailed))
+		require.True(t, slices.IsSortedFunc(q.entries, func(a, b *entry) int { return a.offset - b.offset }),
+			"they have kept their places")
 		stop()
 	})
 }
 
-func TestPrefetch(t *testing.T) {
-	for _, prefetch := range []int{0, 5} {
-		q := newFakeQueue()
-		q.addMany("t", 20)
-		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
-			var mu sync.Mutex
-			var started []int64
-			o := WorkOptions{Workers: 1, Prefetch: prefetch}
-			stop := startWork(t, c, "t", o, func(ctx context.Context, m *Message) error {
-				mu.Lock()
-				started = append(started, m.Offset)
-				mu.Unlock()
-				return taking(time.Minute)(ctx, m)
-			})
-			time.Sleep(150 * time.Second)
-			require.Equal(t, 1+prefetch, q.count(isLeased))
-			stop()
-			require.Equal(t, []int64{0, 1, 2}, started)
-			require.Zero(t, q.count(isLeased))
-			require.Zero(t, q.count(hasFailed))
-		})
-	}
+// A topic may come to allow only one delivery while Work runs.
+func TestPrefetchEndsWhenTheTopicChanges(t *testing.T) {
+	q := newFakeQueue()
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{Workers: 1}, taking(time.Millisecond))
+		time.Sleep(time.Second)
+		q.mu.Lock()
+		q.described = 1
+		q.mu.Unlock()
+		time.Sleep(describeEvery)
+		q.addMany("t", 100)
+		time.Sleep(time.Second)
+		stop()
+		for _, query := range q.consumes[len(q.consumes)-50:] {
+			require.Equal(t, "1", query.Get("max"))
+		}
+	})
+}
+
+// Acks and renewals go to the node that delivered the messages, in one request for all of them.
+func TestWorkSettlesInBatches(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 8)
+	virtual(t, threeNodes, Options{}, q.respond, func(t *testing.T, c *Client, tr *transport) {
+		stop := startWork(t, c, "t", WorkOptions{}, taking(25*time.Second))
+		time.Sleep(time.Minute)
+		stop()
+		require.Equal(t, 8, q.count(isAcked))
+		require.Equal(t, 2+1, tr.count("/ack"))
+		delivered := tr.requests[1].node
+		for _, r := range tr.requests {
+			if strings.HasSuffix(r.path, "/ack") {
+				require.Equal(t, delivered, r.node)
+			}
+		}
+	})
 }
 
 // Another consumer may have a prefetched message whose lease was lost.
 func TestLostPrefetchIsNotStarted(t *testing.T) {
 	q := newFakeQueue()
-	q.addMany("t", 2)
+	q.timeout = 60 * time.Millisecond
+	q.addMany("t", 3)
 	respond := func(r request) reply {
-		if strings.Contains(r.query, "=h2&") {
-			return reply{status: 410}
+		if !strings.Contains(r.query, "extend=true") {
+			return q.respond(r)
 		}
-		return q.respond(r)
+		return settleEach(r, func(h string) reply {
+			if h == "h3" {
+				return reply{status: 410}
+			}
+			return q.respond(request{path: r.path, query: "extend=true&receipt_handle=" + h})
+		})
 	}
 	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
 		var lost atomic.Bool
-		o := WorkOptions{Workers: 1, Prefetch: 1, Report: func(err error) { lost.Store(errors.Is(err, ErrLeaseLost)) }}
-		var started atomic.Int32
+		o := WorkOptions{Workers: 1, Report: func(err error) { lost.Store(errors.Is(err, ErrLeaseLost)) }}
 		stop := startWork(t, c, "t", o, func(ctx context.Context, m *Message) error {
-			started.Add(1)
-			return taking(15*time.Second)(ctx, m)
+			assert.NotEqual(t, "h3", m.Handle)
+			return taking(time.Duration(m.Offset)*50*time.Millisecond)(ctx, m)
 		})
-		time.Sleep(20 * time.Second)
+		time.Sleep(time.Second)
 		stop()
-		require.EqualValues(t, 1, started.Load())
 		require.True(t, lost.Load())
+		require.Equal(t, 3, q.count(isAcked))
 	})
 }
 

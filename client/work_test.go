@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -49,20 +48,7 @@ func (b *broker) respond(q request) reply {
 		}
 		return reply{status: 200, body: `{"messages":[` + strings.Join(out, ",") + `]}`}
 	case strings.HasSuffix(q.path, "/ack"):
-		if q.body == "" {
-			return reply{status: b.settle(values.Get("receipt_handle"), values.Get("extend"), q.at)}
-		}
-		var batch struct {
-			Handles []string `json:"receipt_handles"`
-		}
-		if err := json.Unmarshal([]byte(q.body), &batch); err != nil {
-			return reply{status: 400}
-		}
-		var results []string
-		for _, h := range batch.Handles {
-			results = append(results, fmt.Sprintf(`{"status":%d}`, b.settle(h, values.Get("extend"), q.at)))
-		}
-		return reply{status: 200, body: `{"results":[` + strings.Join(results, ",") + `]}`}
+		return settleEach(q, func(h string) reply { return reply{status: b.settle(h, values.Get("extend"), q.at)} })
 	}
 	return reply{status: 200, body: `{"name":"t","visibility_timeout_ms":30000}`}
 }
@@ -90,7 +76,7 @@ func TestWork(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		var mu sync.Mutex
 		seen, now, peak := map[int64]int{}, 0, 0
-		err := c.Work(ctx, "t", WorkOptions{Workers: 7}, func(_ context.Context, m *Message) error {
+		err := c.Work(ctx, "t", WorkOptions{Workers: 7, Prefetch: -1}, func(_ context.Context, m *Message) error {
 			mu.Lock()
 			now++
 			peak = max(peak, now)

@@ -71,3 +71,14 @@ func Named(header string) bool {
 	}
 	return false
 }
+
+// Count returns the number of whole frames at the start of body.
+func Count(body []byte) (n int) {
+	for {
+		var err error
+		if _, _, body, err = Cut(body); err != nil {
+			return n
+		}
+		n++
+	}
+}

@@ -13,10 +13,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/frames"
 )
 
 // tick is how long the requests that fill a lane take.
-const tick = time.Millisecond
+const tick = holdStep / 4
 
 // result is how and when a call ended.
 type result struct {
@@ -39,12 +41,8 @@ func launchProduce(ctx context.Context, c *Client, payload string) <-chan result
 	return launch(func() error { return c.Produce(ctx, Outgoing{Topic: "t", Payload: []byte(payload)}) })
 }
 
-// fillLane starts as many produces to topic t as go without waiting.
-func fillLane(t *testing.T, c *Client) {
-	for range laneWidth {
-		launchProduce(t.Context(), c, "filler")
-	}
-}
+// fillLane starts a produce to topic t, for which the next ones wait.
+func fillLane(t *testing.T, c *Client) { launchProduce(t.Context(), c, "filler") }
 
 // behindFillers responds to the requests of fillLane after d, and to others as respond says.
 func behindFillers(d time.Duration, respond func(request) reply) func(request) reply {
@@ -60,15 +58,13 @@ func isBatch(q request) bool { return strings.HasSuffix(q.path, "/batch") }
 
 func TestMergedProducesKeepTheirFields(t *testing.T) {
 	accept := func(q request) reply {
-		ids := strings.Repeat(`,"x"`, strings.Count(q.body, `"payload"`))
+		ids := strings.Repeat(`,"x"`, frames.Count([]byte(q.body)))
 		return reply{status: 202, body: `{"accepted":1,"ids":[` + ids[1:] + `]}`}
 	}
 	virtual(t, oneNode, Options{}, behindFillers(tick, accept), func(t *testing.T, c *Client, tr *transport) {
-		for range laneWidth {
-			launch(func() error {
-				return c.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("filler"), ID: "f"})
-			})
-		}
+		launch(func() error {
+			return c.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("filler"), ID: "f"})
+		})
 		messages := []Outgoing{
 			{Topic: "t", Payload: []byte(`{"a": 1.50}`), Key: []byte("\xff"), ID: "b"},
 			{Topic: "t", Payload: []byte(" {} "), ID: "a", Delay: time.Second},
@@ -81,10 +77,10 @@ func TestMergedProducesKeepTheirFields(t *testing.T) {
 		for _, r := range results {
 			require.Equal(t, result{nil, tick}, <-r)
 		}
-		require.Len(t, tr.requests, laneWidth+1)
-		require.Equal(t, string(appendBatch(nil, messages)), tr.requests[laneWidth].body)
+		require.Len(t, tr.requests, 2)
+		require.Equal(t, string(encodeBatch(messages)), tr.requests[1].body)
 		synctest.Wait()
-		require.Empty(t, c.merger.lanes)
+		require.Empty(t, c.lanes.byKey)
 	})
 }
 
@@ -125,8 +121,46 @@ func TestStuckRequestsHoldCallsOnce(t *testing.T) {
 	virtual(t, oneNode, Options{}, behindFillers(time.Hour, statuses(202)), func(t *testing.T, c *Client, _ *transport) {
 		fillLane(t, c)
 		for range 3 {
-			require.Equal(t, result{nil, maxHold}, <-launchProduce(t.Context(), c, "x"))
+			require.Equal(t, result{nil, holdStep}, <-launchProduce(t.Context(), c, "x"))
 		}
+	})
+}
+
+// On a slow link requests overlap, so steady calls wait for none, and a burst shares one.
+func TestRequestsOverlapOnASlowLink(t *testing.T) {
+	const roundTrip, gap = 20 * time.Millisecond, 10 * time.Millisecond
+	slow := func(request) reply { return reply{status: 202, after: roundTrip} }
+	virtual(t, threeNodes, Options{}, slow, func(t *testing.T, c *Client, tr *transport) {
+		var results []<-chan result
+		for range 10 {
+			results = append(results, launchProduce(t.Context(), c, "x"))
+			time.Sleep(gap)
+		}
+		for i, r := range results {
+			require.Equal(t, result{nil, time.Duration(i)*gap + roundTrip}, <-r)
+		}
+		for range 30 {
+			results[0] = launchProduce(t.Context(), c, "x")
+		}
+		require.NoError(t, (<-results[0]).err)
+		require.Len(t, tr.requests, 12)
+	})
+}
+
+// A message that fails keeps no neighbour from being stored.
+func TestCallsRetryAloneAfterAFailedBatch(t *testing.T) {
+	respond := func(q request) reply {
+		if strings.Contains(q.body, "doomed") {
+			return reply{status: 502}
+		}
+		return reply{status: 202}
+	}
+	virtual(t, threeNodes, Options{}, behindFillers(tick, respond), func(t *testing.T, c *Client, tr *transport) {
+		fillLane(t, c)
+		doomed, healthy := launchProduce(t.Context(), c, "doomed"), launchProduce(t.Context(), c, "healthy")
+		require.NoError(t, (<-healthy).err)
+		require.ErrorIs(t, (<-doomed).err, ErrServer)
+		require.Len(t, tr.requests, 1+1+1+3, "the batch was each call's first attempt")
 	})
 }
 
@@ -173,7 +207,7 @@ func TestBatchWithUnknownOutcomeIsNotSplit(t *testing.T) {
 				require.ErrorAs(t, (<-r).err, &e)
 				require.False(t, e.NotDone())
 			}
-			require.Len(t, tr.requests, laneWidth+1)
+			require.Len(t, tr.requests, 2)
 		})
 	}
 }
@@ -200,7 +234,7 @@ func TestCallersLeaveAGroupIndependently(t *testing.T) {
 		require.False(t, asError(r.err).NotDone())
 		require.Equal(t, 3*tick, r.at)
 		require.Equal(t, result{nil, 12 * tick}, <-patient)
-		require.Equal(t, []string{"sent", "patient"}, payloads(t, tr.requests[laneWidth].body))
+		require.Equal(t, []string{"sent", "patient"}, payloads(t, tr.requests[1].body))
 	})
 }
 
@@ -215,7 +249,7 @@ func TestRequestEndsWithItsLastCaller(t *testing.T) {
 			time.Sleep(2 * maxHold)
 			synctest.Wait()
 			require.Equal(t, batches, tr.count("/batch"))
-			require.Empty(t, c.merger.lanes)
+			require.Empty(t, c.lanes.byKey)
 		})
 	}
 }
@@ -292,7 +326,7 @@ func TestThrottledMergedProduces(t *testing.T) {
 			header := http.Header{"Retry-After": {"1"}, "X-Narad-Outcome": {"no_effect"}}
 			return reply{status: 429, header: header, after: tick}
 		}
-		stored.Add(int32(max(strings.Count(q.body, `"payload"`), 1)))
+		stored.Add(int32(max(frames.Count([]byte(q.body)), 1)))
 		return reply{status: 202, after: tick}
 	}
 	virtual(t, oneNode, Options{Attempts: 2}, respond, func(t *testing.T, c *Client, _ *transport) {

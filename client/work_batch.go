@@ -1,0 +1,158 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Work renews and acks leases in batches, at the node that delivered them, which usually owns them.
+// Each batch gets one attempt. A job for which that fails goes on alone; see [job.persist].
+
+// batch is the jobs of one fetch.
+type batch struct {
+	work     *work
+	node     *node // that delivered them
+	received time.Time
+	length   time.Duration // of their leases
+	renewal  action
+	ticket   *ticket
+	jobs     []job
+	open     atomic.Int32 // jobs that are not settled
+
+	mu    sync.Mutex  // guards timer, and the jobs as their comments say
+	timer *time.Timer // for the next renewal
+}
+
+// newBatch starts to look after the leases of messages. If they may have another length than the
+// given one, set resize.
+func (w *work) newBatch(n *node, messages []Message, length time.Duration, resize bool) *batch {
+	b := &batch{
+		work: w, node: n, received: time.Now(), length: length, renewal: action{verb: VerbExtend},
+		ticket: w.client.isolator.enter(), jobs: make([]job, len(messages)),
+	}
+	for i := range messages {
+		b.jobs[i].init(b, &messages[i])
+	}
+	b.open.Store(int32(len(messages)))
+	w.pending.Add(1)
+
+	first := b.renewEvery()
+	if resize {
+		b.renewal.d = &b.length
+		first = 0
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.timer = time.AfterFunc(first, b.renew)
+	return b
+}
+
+// renewEvery is the time between renewals.
+func (b *batch) renewEvery() time.Duration { return b.length / 3 }
+
+// minLeaseTimeout keeps a very short lease from cutting off every request about it.
+const minLeaseTimeout = 250 * time.Millisecond
+
+// requestContext limits one request about the leases. If it gets no response, that leaves a third
+// of the lease to ask another node.
+func (b *batch) requestContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(b.work.settling.ctx, max(b.renewEvery(), minLeaseTimeout))
+}
+
+// renew extends the leases that are still wanted, unless their last renewal is still being retried.
+func (b *batch) renew() {
+	var due []*job
+	b.mu.Lock()
+	for i := range b.jobs {
+		if j := &b.jobs[i]; !j.taken && !j.renewing && j.lost == nil {
+			j.renewing = true
+			due = append(due, j)
+		}
+	}
+	if b.open.Load() > 0 {
+		b.timer.Reset(b.renewEvery())
+	}
+	b.mu.Unlock()
+	if len(due) > 0 {
+		b.work.apply(b.renewal, due, (*job).renewed)
+	}
+}
+
+// settled notes that one of the jobs has ended.
+func (b *batch) settled() {
+	if b.open.Add(-1) > 0 {
+		return
+	}
+	b.mu.Lock()
+	b.timer.Stop()
+	b.mu.Unlock()
+	b.ticket.leave()
+	b.work.pending.Done()
+}
+
+// apply applies a to the leases of jobs that one node has delivered, and calls done with each
+// result. It waits for the first attempt only.
+func (w *work) apply(a action, jobs []*job, done func(*job, error)) {
+	c, b := w.client, jobs[0].batch
+	n := b.node
+	// A node can pass its health checks and yet be cut off from an owner.
+	if failed := slices.ContainsFunc(jobs, (*job).failedAtItsNode); failed || !n.isHealthy() {
+		n = c.pick(n)
+	}
+	handles := make([]string, len(jobs))
+	for i, j := range jobs {
+		handles[i] = j.handle
+	}
+	ctx, cancel := b.requestContext()
+	defer cancel()
+	for i, err := range c.applyOnce(ctx, n, w.topic, a, handles, true) {
+		if j := jobs[i]; err == nil {
+			done(j, nil)
+		} else {
+			go func() { done(j, j.persist(a, &outcome{node: n, err: err})) }()
+		}
+	}
+}
+
+// ackLinger is how long an ack waits for others while Work has more jobs.
+const ackLinger = 5 * time.Millisecond
+
+// ackQueue gathers the acks for one node. work.mu guards it.
+type ackQueue struct {
+	jobs  []*job
+	timer *time.Timer // runs while there are jobs
+}
+
+// ackLocked queues the ack of a job that has been taken. No batch waits for an earlier one, so a
+// silent owner holds up no other partition's acks.
+func (w *work) ackLocked(j *job) {
+	q := w.acks[j.batch.node]
+	if q == nil {
+		q = new(ackQueue)
+		q.timer = time.AfterFunc(ackLinger, func() {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.flushLocked(q)
+		})
+		w.acks[j.batch.node] = q
+	}
+	q.jobs = append(q.jobs, j)
+	switch len(q.jobs) {
+	case 1:
+		q.timer.Reset(ackLinger)
+	case maxSettle:
+		w.flushLocked(q)
+	}
+}
+
+// flushLocked sends the acks in q, if there are any.
+func (w *work) flushLocked(q *ackQueue) {
+	q.timer.Stop()
+	if len(q.jobs) > 0 {
+		go w.apply(action{verb: VerbAck}, q.jobs, (*job).end)
+		q.jobs = nil
+	}
+}
