@@ -53,17 +53,24 @@ const (
 	produce = "produce"
 	flow    = "flow"
 	paced   = "paced"
+	// These are flows with one difference each.
+	tracked = "tracked"
+	large   = "large"
+	topics  = "topics"
 )
 
 // Workloads returns the names of the workloads.
-func Workloads() []string { return []string{produce, flow, paced} }
+func Workloads() []string { return []string{produce, flow, paced, tracked, large, topics} }
+
+// fixedClients has the number of producers in the workloads that run at one level of concurrency.
+var fixedClients = map[string]int{paced: pacedClients, tracked: 64, large: 64, topics: 256}
 
 const (
 	pacedRate    = 100 // messages per second
 	pacedClients = 4
 	maxClients   = 1000
-	// prefetch is for Narad and pipelined Redis. The other clients have their own recommendations.
-	prefetch = 300
+	largeBytes   = 64 << 10
+	manyTopics   = 100
 )
 
 // MinDuration is the shortest run. In a shorter one, a few slow syncs leave nothing to measure.
@@ -130,20 +137,27 @@ func (f firstError) set(err error) {
 // row is a workload at one level of concurrency.
 type row struct {
 	workload string
-	clients  int // producers; flow and paced have as many consumers
+	clients  int // producers; all but produce have as many consumers
 }
 
 func (r row) String() string {
-	if r.workload == paced {
+	switch r.workload {
+	case paced:
 		return fmt.Sprintf("%s %d/s", paced, pacedRate)
+	case tracked:
+		return fmt.Sprintf("%s %d, tracked", flow, r.clients)
+	case large:
+		return fmt.Sprintf("%s %d, %d KiB", flow, r.clients, largeBytes>>10)
+	case topics:
+		return fmt.Sprintf("%s %d, %d topics", flow, r.clients, manyTopics)
 	}
 	return fmt.Sprintf("%s %d", r.workload, r.clients)
 }
 
 func (o Options) rows() (rows []row) {
 	for _, w := range o.Workloads {
-		if w == paced {
-			rows = append(rows, row{w, pacedClients})
+		if n, fixed := fixedClients[w]; fixed {
+			rows = append(rows, row{w, n})
 			continue
 		}
 		for _, n := range slices.Compact(slices.Sorted(slices.Values(o.Clients))) {
@@ -162,6 +176,8 @@ func (o Options) spec(r row) load.Spec {
 		s.Mode, s.Clients = load.Produce, r.clients
 	case paced:
 		s.Rate = pacedRate
+	case large:
+		s.Size = largeBytes
 	}
 	return s
 }
@@ -284,7 +300,7 @@ func (o Options) rounds(ctx context.Context, dir string, systems []system) (samp
 					continue
 				}
 				samples = append(samples, Sample{s.name, r.String(), round + 1, res})
-				o.Progress("%d/%d  %-11v  %-15s  %7s/s  p50 %s", done, total, r, s.name,
+				o.Progress("%d/%d  %-20v  %-15s  %7s/s  p50 %s", done, total, r, s.name,
 					report.Number(res.Messages()), report.Duration(latency(res).P50))
 			}
 		}
@@ -295,6 +311,10 @@ func (o Options) rounds(ctx context.Context, dir string, systems []system) (samp
 // measure executes one run on new servers.
 func (o Options) measure(ctx context.Context, dir string, s system, r row) (res load.Result, err error) {
 	group := &servers{ctx: ctx, dir: filepath.Join(dir, "run"), nodes: o.Nodes, copies: 1}
+	group.queues, group.tracked = newQueues(1), r.workload == tracked
+	if r.workload == topics {
+		group.queues = newQueues(manyTopics)
+	}
 	if s.replicated {
 		group.copies = o.Nodes
 	}

@@ -41,7 +41,7 @@ func findNarad(dir string, binaries []string) (builds []system, err error) {
 		builds = append(builds, system{
 			name: name, version: strings.TrimSpace(version), clusters: true, overhead: 700 * time.Millisecond,
 			settings: "narad serve and a topic with default settings, without authentication; package " +
-				fmt.Sprintf("client, Produce, and Work with a prefetch of %d, which acks in the background.", prefetch),
+				"client, Produce, and one call of Work per topic with default options.",
 			replication: "The topic has three replicas. A node stores a message in a partition that it " +
 				"leads, and acks are replicated every 100 ms.",
 			produce: "synced before the response.",
@@ -70,16 +70,15 @@ func startNarad(g *servers, path string) (connect, error) {
 			return nil, err
 		}
 		context.AfterFunc(ctx, c.Close)
-		topic := client.TopicSpec{Name: queueName}
-		if g.copies > 1 { // older builds reject the field
-			topic.Replicas = g.copies
-		}
-		if _, err := c.CreateTopic(ctx, topic); err != nil {
-			return nil, err
+		for _, name := range g.queues {
+			topic := client.TopicSpec{Name: name, Replicas: g.copies, Retry: client.Retry{Tracked: g.tracked}}
+			if _, err := c.CreateTopic(ctx, topic); err != nil {
+				return nil, err
+			}
 		}
 		for _, n := range cluster.Nodes {
 			err := g.await(n.Process(), func() error {
-				_, err := n.Get("/v1/topics/" + queueName)
+				_, err := n.Get("/v1/topics/" + g.queues[len(g.queues)-1])
 				return err
 			})
 			if err != nil {
@@ -93,11 +92,13 @@ func startNarad(g *servers, path string) (connect, error) {
 				return nil, err
 			}
 		}
-		q := naradQueue{client: c, payloads: make(chan []byte), failed: make(firstError, 1)}
+		q := naradQueue{client: c, topics: g.queues, payloads: make(chan []byte), failed: make(firstError, 1)}
 		if s.Mode == load.Full {
 			working, stop := context.WithCancel(ctx)
 			var worker sync.WaitGroup
-			worker.Go(func() { q.work(working, s.Clients/2) })
+			for _, topic := range g.queues {
+				worker.Go(func() { q.work(working, topic) })
+			}
 			g.stops = append(g.stops, func() error { stop(); worker.Wait(); return nil })
 		}
 		return q, nil
@@ -106,15 +107,16 @@ func startNarad(g *servers, path string) (connect, error) {
 
 type naradQueue struct {
 	client   *client.Client
+	topics   queues
 	payloads chan []byte
 	failed   firstError // of Work
 }
 
 // work consumes until ctx is done. Each handler passes its message to a consumer, and Work then
 // acks it in the background.
-func (q naradQueue) work(ctx context.Context, workers int) {
-	o := client.WorkOptions{Workers: workers, Prefetch: prefetch, Report: q.failed.set}
-	err := q.client.Work(ctx, queueName, o, func(_ context.Context, m *client.Message) error {
+func (q naradQueue) work(ctx context.Context, topic string) {
+	o := client.WorkOptions{Report: q.failed.set}
+	err := q.client.Work(ctx, topic, o, func(_ context.Context, m *client.Message) error {
 		select {
 		case q.payloads <- m.Payload:
 		case <-ctx.Done():
@@ -125,7 +127,7 @@ func (q naradQueue) work(ctx context.Context, workers int) {
 }
 
 func (q naradQueue) Produce(ctx context.Context, payload []byte) error {
-	return q.client.Produce(ctx, client.Outgoing{Topic: queueName, Payload: payload})
+	return q.client.Produce(ctx, client.Outgoing{Topic: q.topics.any(), Payload: payload})
 }
 
 func (q naradQueue) Consume(ctx context.Context) ([]byte, func() error, error) {

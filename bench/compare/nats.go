@@ -65,7 +65,9 @@ func startNATS(g *servers, path string) (connect, error) {
 		}
 	}
 	return func(ctx context.Context, s load.Spec) (load.Queue, error) {
-		q := &natsQueue{messages: make(chan jetstream.Msg)}
+		q := &natsQueue{
+			streams: g.queues, producers: map[string][]jetstream.JetStream{}, messages: make(chan jetstream.Msg),
+		}
 		for _, port := range ports {
 			conn, err := nats.Connect(loopback(port), nats.NoReconnect())
 			if err != nil {
@@ -79,19 +81,20 @@ func startNATS(g *servers, path string) (connect, error) {
 			q.nodes = append(q.nodes, js)
 		}
 
-		// A cluster refuses or ignores requests until it has elected a leader.
-		var producers, consumers []jetstream.JetStream
-		err := g.await(p, func() (err error) {
-			producers, consumers, err = q.create(ctx, g.copies, s.Mode)
-			return err
-		})
-		if err != nil {
-			return nil, err
-		}
-		q.nodes = producers
-		for _, js := range consumers {
-			if err := g.await(p, func() error { return q.subscribe(ctx, js) }); err != nil {
+		for _, name := range g.queues {
+			// A cluster refuses or ignores requests until it has elected a leader.
+			var consumers []jetstream.JetStream
+			err := g.await(p, func() (err error) {
+				q.producers[name], consumers, err = q.create(ctx, name, g.copies, s.Mode)
+				return err
+			})
+			if err != nil {
 				return nil, err
+			}
+			for _, js := range consumers {
+				if err := g.await(p, func() error { return q.subscribe(ctx, js, name) }); err != nil {
+					return nil, err
+				}
 			}
 		}
 		return q, nil
@@ -101,22 +104,24 @@ func startNATS(g *servers, path string) (connect, error) {
 const natsConsumer = "workers"
 
 type natsQueue struct {
-	nodes    []jetstream.JetStream
-	turn     atomic.Uint32 // round-robin counter
-	messages chan jetstream.Msg
+	nodes     []jetstream.JetStream
+	streams   queues
+	producers map[string][]jetstream.JetStream // the nodes at which to produce, by stream
+	turn      atomic.Uint32                    // round-robin counter
+	messages  chan jetstream.Msg
 }
 
 // create creates the stream and the consumer unless they exist. It returns the nodes at which to
 // produce and to consume.
 func (q *natsQueue) create(
-	ctx context.Context, copies int, mode load.Mode,
+	ctx context.Context, name string, copies int, mode load.Mode,
 ) (producers, consumers []jetstream.JetStream, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	// As in Narad and Redis, an ack does not delete the message. Work-queue retention would add a
 	// write to each ack.
 	stream, err := q.nodes[0].CreateStream(ctx, jetstream.StreamConfig{
-		Name: queueName, Storage: jetstream.FileStorage, Replicas: copies,
+		Name: name, Storage: jetstream.FileStorage, Replicas: copies,
 	})
 	if err != nil {
 		return nil, nil, err
@@ -150,10 +155,10 @@ func (q *natsQueue) nodesFor(c *jetstream.ClusterInfo, copies int) ([]jetstream.
 }
 
 // subscribe passes the messages that js receives to q.messages, until ctx is done.
-func (q *natsQueue) subscribe(ctx context.Context, js jetstream.JetStream) error {
+func (q *natsQueue) subscribe(ctx context.Context, js jetstream.JetStream, stream string) error {
 	attempt, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	consumer, err := js.Consumer(attempt, queueName, natsConsumer)
+	consumer, err := js.Consumer(attempt, stream, natsConsumer)
 	if err != nil {
 		return err
 	}
@@ -170,7 +175,9 @@ func (q *natsQueue) subscribe(ctx context.Context, js jetstream.JetStream) error
 }
 
 func (q *natsQueue) Produce(ctx context.Context, payload []byte) error {
-	_, err := q.nodes[q.turn.Add(1)%uint32(len(q.nodes))].Publish(ctx, queueName, payload)
+	stream := q.streams.any()
+	nodes := q.producers[stream]
+	_, err := nodes[q.turn.Add(1)%uint32(len(nodes))].Publish(ctx, stream, payload)
 	return err
 }
 

@@ -4,61 +4,62 @@ import (
 	"context"
 	"fmt"
 	"sync"
-
-	"github.com/redis/go-redis/v9"
+	"time"
 
 	"narad/bench/load"
 )
 
 // go-redis pipelines only the commands that one caller hands it. This file gives Redis what Narad's
-// client does by itself: concurrent calls share a round trip, messages are fetched ahead, and a
-// consumer does not wait for its ack.
+// client does by itself: concurrent calls share a round trip, messages are fetched ahead, and acks
+// gather in the background.
 
 const (
-	redisInFlight = 2   // round trips of each kind, as in package client
+	redisInFlight = 2   // pipelines of produces
 	redisFetchers = 2   // concurrent XREADGROUPs
 	redisFetch    = 100 // messages per XREADGROUP, which is Narad's limit
+	// These two are as in package client.
+	redisPrefetch  = 300
+	redisAckLinger = 5 * time.Millisecond
 )
 
 func findPipelinedRedis(string) (system, error) {
-	usage := fmt.Sprintf("with concurrent XADDs in one pipeline and concurrent acks in one XACK, %d "+
-		"of each in flight, acks in the background, and a prefetch of %d.", redisInFlight, prefetch)
+	usage := fmt.Sprintf("with concurrent XADDs in one pipeline and %d of those in flight, a prefetch "+
+		"of %d, and the acks of %v in one XACK.", redisInFlight, redisPrefetch, redisAckLinger)
 	return redisSystem("Redis pipelined", usage, newPipelinedQueue)
 }
 
 type pipelinedQueue struct {
+	plain    redisQueue
 	adds     sharedTrips[[]byte]
-	acks     sharedTrips[string]
-	messages chan redis.XMessage
+	messages chan redisMessage
 	failed   firstError // holds the first error of a fetch or an ack
+
+	mu   sync.Mutex
+	acks map[string][]string // IDs by stream; nil while none are gathering
 }
 
-func newPipelinedQueue(ctx context.Context, c *redis.Client, s load.Spec) load.Queue {
-	q := &pipelinedQueue{messages: make(chan redis.XMessage, prefetch), failed: make(firstError, 1)}
+func newPipelinedQueue(ctx context.Context, plain redisQueue, s load.Spec) load.Queue {
+	q := &pipelinedQueue{plain: plain, messages: make(chan redisMessage, redisPrefetch)}
+	q.failed = make(firstError, 1)
 	q.adds.send = func(payloads [][]byte) error {
-		p := c.Pipeline()
+		p := plain.client.Pipeline()
 		for _, payload := range payloads {
-			p.XAdd(ctx, &redis.XAddArgs{Stream: queueName, Values: []any{"p", payload}})
+			p.XAdd(ctx, plain.add(payload))
 		}
 		_, err := p.Exec(ctx)
 		return err
 	}
-	q.acks.send = func(ids []string) error {
-		err := c.XAck(ctx, queueName, redisGroup, ids...).Err()
-		q.failed.set(err)
-		return err
-	}
 	if s.Mode == load.Full {
 		for range redisFetchers {
-			go func() { q.failed.set(q.fetch(ctx, c)) }()
+			go func() { q.failed.set(q.fetch(ctx)) }()
 		}
 	}
 	return q
 }
 
-func (q *pipelinedQueue) fetch(ctx context.Context, c *redis.Client) error {
+func (q *pipelinedQueue) fetch(ctx context.Context) error {
 	for {
-		messages, err := readGroup(ctx, c, redisFetch)
+		messages, err := q.plain.read(ctx, redisFetch)
 		if err != nil {
 			return err
 		}
@@ -79,12 +80,36 @@ func (q *pipelinedQueue) Produce(_ context.Context, payload []byte) error {
 func (q *pipelinedQueue) Consume(ctx context.Context) ([]byte, func() error, error) {
 	select {
 	case m := <-q.messages:
-		return payloadOf(m), func() error { q.acks.start(m.ID); return nil }, nil
+		return m.payload, func() error { q.ack(ctx, m); return nil }, nil
 	case err := <-q.failed:
 		return nil, nil, err
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
 	}
+}
+
+// ack acks m in the background, with the others of the next redisAckLinger.
+func (q *pipelinedQueue) ack(ctx context.Context, m redisMessage) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.acks == nil {
+		q.acks = map[string][]string{}
+		time.AfterFunc(redisAckLinger, func() { q.failed.set(q.flushAcks(ctx)) })
+	}
+	q.acks[m.stream] = append(q.acks[m.stream], m.id)
+}
+
+func (q *pipelinedQueue) flushAcks(ctx context.Context) error {
+	q.mu.Lock()
+	acks := q.acks
+	q.acks = nil
+	q.mu.Unlock()
+	p := q.plain.client.Pipeline()
+	for stream, ids := range acks {
+		p.XAck(ctx, stream, redisGroup, ids...)
+	}
+	_, err := p.Exec(ctx)
+	return err
 }
 
 // sharedTrips sends a lone item at once. Items that arrive while redisInFlight round trips are
@@ -111,16 +136,6 @@ func (s *sharedTrips[T]) do(item T) error {
 	}
 	<-t.done
 	return t.err
-}
-
-// start is like do, but does not wait for the result.
-func (s *sharedTrips[T]) start(item T) {
-	if s.join(item) == nil {
-		go func() {
-			defer s.leave()
-			_ = s.send([]T{item})
-		}()
-	}
 }
 
 // join returns the trip that item waits in, or nil if the caller must send it and call leave.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os/exec"
 	"path/filepath"
@@ -17,21 +18,33 @@ import (
 	"narad/internal/testcluster"
 )
 
-// queueName is the name of the topic, stream, queue or table.
-const queueName = "jobs"
+// queues holds the names of a run's topics, streams or queues.
+type queues []string
+
+func newQueues(n int) (names queues) {
+	for i := range n {
+		names = append(names, fmt.Sprint("jobs", i))
+	}
+	return names
+}
+
+// any returns the queue for a message.
+func (q queues) any() string { return q[rand.N(len(q))] }
 
 // startLimit is generous because RabbitMQ needs over a minute to start on a busy machine.
 const startLimit = 3 * time.Minute
 
 // servers holds the processes of one run.
 type servers struct {
-	ctx    context.Context // done after an interrupt
-	dir    string          // working directory, initially empty
-	nodes  int
-	copies int                 // of each message
-	user   *syscall.Credential // nil: the current user
-	pids   []int
-	stops  []func() error
+	ctx     context.Context // done after an interrupt
+	dir     string          // working directory, initially empty
+	nodes   int
+	copies  int // of each message
+	queues  queues
+	tracked bool                // Narad's topics count failures, as all other systems' queues do
+	user    *syscall.Credential // nil: the current user
+	pids    []int
+	stops   []func() error
 }
 
 // run starts a process that stop ends with the given signal.

@@ -110,9 +110,9 @@ func startRabbitMQ(g *servers, path, epmd string) (connect, error) {
 	}
 
 	return func(ctx context.Context, s load.Spec) (load.Queue, error) {
-		q, err := connectRabbitMQ(ctx, rabbitURL(ports[0]), s) // the declaring node leads the queue
+		q, err := connectRabbitMQ(ctx, rabbitURL(ports[0]), g.queues, s) // the declaring node leads the queue
 		for _, port := range ports[1:] {
-			err = cmp.Or(err, findRabbitQueue(rabbitURL(port)))
+			err = cmp.Or(err, findRabbitQueue(rabbitURL(port), g.queues[0]))
 		}
 		return q, err
 	}, nil
@@ -122,7 +122,7 @@ func rabbitURL(port string) string { return "amqp://guest:guest@" + loopback(por
 
 // findRabbitQueue fails unless a node knows the queue. One that has not joined the cluster has no
 // member of it, and RabbitMQ declares the queue with fewer members without saying so.
-func findRabbitQueue(url string) error {
+func findRabbitQueue(url, name string) error {
 	conn, err := amqp.Dial(url)
 	if err != nil {
 		return err
@@ -130,17 +130,18 @@ func findRabbitQueue(url string) error {
 	defer conn.Close()
 	ch, err := conn.Channel()
 	if err == nil {
-		_, err = ch.QueueDeclarePassive(queueName, true, false, false, false, nil)
+		_, err = ch.QueueDeclarePassive(name, true, false, false, false, nil)
 	}
 	return err
 }
 
 type rabbitQueue struct {
 	channels   chan *amqp.Channel // idle publishing channels
-	deliveries <-chan amqp.Delivery
+	names      queues
+	deliveries chan amqp.Delivery
 }
 
-func connectRabbitMQ(ctx context.Context, url string, s load.Spec) (load.Queue, error) {
+func connectRabbitMQ(ctx context.Context, url string, names queues, s load.Spec) (load.Queue, error) {
 	// Flow control of the publishers must not hold up the acks, so each side has a connection.
 	var conns [2]*amqp.Connection
 	for i := range conns {
@@ -155,7 +156,8 @@ func connectRabbitMQ(ctx context.Context, url string, s load.Spec) (load.Queue, 
 	if s.Mode == load.Full {
 		producers /= 2
 	}
-	q := rabbitQueue{channels: make(chan *amqp.Channel, producers)}
+	q := rabbitQueue{channels: make(chan *amqp.Channel, producers), names: names}
+	q.deliveries = make(chan amqp.Delivery)
 	for range producers {
 		ch, err := conns[0].Channel()
 		if err != nil {
@@ -170,22 +172,44 @@ func connectRabbitMQ(ctx context.Context, url string, s load.Spec) (load.Queue, 
 	if err != nil {
 		return nil, err
 	}
-	const durable = true
-	_, err = ch.QueueDeclare(queueName, durable, false, false, false, amqp.Table{amqp.QueueTypeArg: amqp.QueueTypeQuorum})
-	if err != nil || s.Mode == load.Produce {
-		return q, err
-	}
 	if err := ch.Qos(rabbitPrefetch, 0, false); err != nil {
 		return nil, err
 	}
-	q.deliveries, err = ch.Consume(queueName, "", false, false, false, false, nil)
-	return q, err
+	for _, name := range names {
+		const durable = true
+		quorum := amqp.Table{amqp.QueueTypeArg: amqp.QueueTypeQuorum}
+		_, err = ch.QueueDeclare(name, durable, false, false, false, quorum)
+		if err == nil && s.Mode == load.Full {
+			err = q.subscribe(ctx, ch, name)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return q, nil
+}
+
+// subscribe passes a queue's messages to q.deliveries, until ctx is done.
+func (q rabbitQueue) subscribe(ctx context.Context, ch *amqp.Channel, name string) error {
+	deliveries, err := ch.Consume(name, "", false, false, false, false, nil)
+	if err != nil {
+		return err
+	}
+	go func() {
+		for d := range deliveries {
+			select {
+			case q.deliveries <- d:
+			case <-ctx.Done():
+			}
+		}
+	}()
+	return nil
 }
 
 func (q rabbitQueue) Produce(ctx context.Context, payload []byte) error {
 	ch := <-q.channels
 	defer func() { q.channels <- ch }()
-	confirmation, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", queueName, false, false,
+	confirmation, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", q.names.any(), false, false,
 		amqp.Publishing{DeliveryMode: amqp.Persistent, Body: payload})
 	if err != nil {
 		return err
@@ -197,10 +221,11 @@ func (q rabbitQueue) Produce(ctx context.Context, payload []byte) error {
 	return err
 }
 
-func (q rabbitQueue) Consume(context.Context) ([]byte, func() error, error) {
-	d, ok := <-q.deliveries
-	if !ok {
-		return nil, nil, amqp.ErrClosed
+func (q rabbitQueue) Consume(ctx context.Context) ([]byte, func() error, error) {
+	select {
+	case d := <-q.deliveries:
+		return d.Body, func() error { return d.Ack(false) }, nil
+	case <-ctx.Done():
+		return nil, nil, ctx.Err()
 	}
-	return d.Body, func() error { return d.Ack(false) }, nil
 }

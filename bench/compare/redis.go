@@ -3,6 +3,7 @@ package compare
 import (
 	"context"
 	"fmt"
+	"slices"
 	"syscall"
 	"time"
 
@@ -14,13 +15,13 @@ import (
 const redisGroup = "workers"
 
 func findRedis(string) (system, error) {
-	plain := func(_ context.Context, c *redis.Client, _ load.Spec) load.Queue { return redisQueue{c} }
+	plain := func(_ context.Context, q redisQueue, _ load.Spec) load.Queue { return q }
 	usage := "one XADD, XREADGROUP and XACK per message, a connection per client."
 	return redisSystem("Redis", usage, plain)
 }
 
-// redisAdapter turns a client into a queue that lasts until ctx is done.
-type redisAdapter func(ctx context.Context, c *redis.Client, s load.Spec) load.Queue
+// redisAdapter turns the plain queue into one that lasts until ctx is done.
+type redisAdapter func(ctx context.Context, q redisQueue, s load.Spec) load.Queue
 
 func redisSystem(name, usage string, adapt redisAdapter) (system, error) {
 	path, version, err := findProgram("redis-server")
@@ -55,41 +56,65 @@ func startRedis(g *servers, path string, adapt redisAdapter) (connect, error) {
 			MaxRetries: -1, ReadTimeout: 30 * time.Second,
 		})
 		context.AfterFunc(ctx, func() { c.Close() })
-		if err := c.XGroupCreateMkStream(ctx, queueName, redisGroup, "0").Err(); err != nil {
-			return nil, err
+		for _, name := range g.queues {
+			if err := c.XGroupCreateMkStream(ctx, name, redisGroup, "0").Err(); err != nil {
+				return nil, err
+			}
 		}
-		return adapt(ctx, c, s), nil
+		fromAll := slices.Concat([]string(g.queues), slices.Repeat([]string{">"}, len(g.queues)))
+		return adapt(ctx, redisQueue{c, g.queues, fromAll, make(chan redisMessage, s.Clients*len(g.queues))}, s), nil
 	}, g.awaitPort(p, ports[0])
 }
 
-type redisQueue struct{ client *redis.Client }
+type redisQueue struct {
+	client  *redis.Client
+	streams queues
+	fromAll []string // the arguments with which XREADGROUP reads all streams
+	// spare holds messages that no consumer has taken yet. One read returns some of each stream.
+	spare chan redisMessage
+}
+
+type redisMessage struct {
+	stream, id string
+	payload    []byte
+}
+
+func (q redisQueue) add(payload []byte) *redis.XAddArgs {
+	return &redis.XAddArgs{Stream: q.streams.any(), Values: []any{"p", payload}}
+}
 
 func (q redisQueue) Produce(ctx context.Context, payload []byte) error {
-	return q.client.XAdd(ctx, &redis.XAddArgs{Stream: queueName, Values: []any{"p", payload}}).Err()
+	return q.client.XAdd(ctx, q.add(payload)).Err()
 }
 
 func (q redisQueue) Consume(ctx context.Context) ([]byte, func() error, error) {
-	messages, err := readGroup(ctx, q.client, 1)
-	if err != nil {
-		return nil, nil, err
+	var m redisMessage
+	select {
+	case m = <-q.spare:
+	default:
+		messages, err := q.read(ctx, 1)
+		if err != nil {
+			return nil, nil, err
+		}
+		m = messages[0]
+		for _, more := range messages[1:] {
+			q.spare <- more
+		}
 	}
-	m := messages[0]
-	return payloadOf(m), func() error { return q.client.XAck(ctx, queueName, redisGroup, m.ID).Err() }, nil
+	return m.payload, func() error { return q.client.XAck(ctx, m.stream, redisGroup, m.id).Err() }, nil
 }
 
-// readGroup waits for a message, and returns up to count.
-func readGroup(ctx context.Context, c *redis.Client, count int64) ([]redis.XMessage, error) {
-	streams, err := c.XReadGroup(ctx, &redis.XReadGroupArgs{
-		Group: redisGroup, Consumer: "narad-bench", Streams: []string{queueName, ">"}, Count: count,
+// read waits for a message, and returns up to count of each stream.
+func (q redisQueue) read(ctx context.Context, count int64) (messages []redisMessage, err error) {
+	streams, err := q.client.XReadGroup(ctx, &redis.XReadGroupArgs{
+		Group: redisGroup, Consumer: "narad-bench", Streams: q.fromAll, Count: count,
 		Block: 0, // until there is a message
 	}).Result()
-	if err != nil {
-		return nil, err
+	for _, s := range streams {
+		for _, m := range s.Messages {
+			payload, _ := m.Values["p"].(string)
+			messages = append(messages, redisMessage{s.Stream, m.ID, []byte(payload)})
+		}
 	}
-	return streams[0].Messages, nil
-}
-
-func payloadOf(m redis.XMessage) []byte {
-	payload, _ := m.Values["p"].(string)
-	return []byte(payload)
+	return messages, err
 }

@@ -70,9 +70,9 @@ func ratio(v float64) string {
 }
 
 func (o Options) section(systems []system, samples []Sample) report.Section {
-	s := report.Section{Title: "One node, 1 KiB messages, synced before the confirmation", Data: samples}
+	s := report.Section{Title: "One node, 1 KiB messages unless noted, synced before the confirmation", Data: samples}
 	if o.Nodes > 1 {
-		s.Title = "Three nodes, one copy of each 1 KiB message or three (×3), synced before the confirmation"
+		s.Title = "Three nodes, one copy of each message (1 KiB unless noted) or three (×3), synced before the confirmation"
 	}
 	s.Table.Columns = []string{"run", "messages/s", "ratio", "p50", "p99", "CPU µs", "cores", "client µs"}
 	plots := map[string]*report.Plot{
@@ -118,7 +118,8 @@ func (o Options) section(systems []system, samples []Sample) report.Section {
 	s.Notes = []string{
 		fmt.Sprintf("Median (range) over the rounds. Rounds: %d; each run lasts %v after a warm-up of %v. "+
 			"“produce N” has N producers that each wait for their confirmation. “flow N” adds N consumers "+
-			"that ack each message. “paced” is a flow with %d of each at a fixed rate.",
+			"that ack each message. “paced” is a flow with %d of each at a fixed rate. With many topics, each "+
+			"message goes to a random one; PostgreSQL keeps them all in its one table.",
 			o.Rounds, o.Duration, o.warmUp(), pacedClients),
 		fmt.Sprintf("A ratio above 1 means that %s was faster within a round: by throughput, or by p50 "+
 			"when paced. p50 and p99 are the time until the confirmation in produce, and otherwise until "+

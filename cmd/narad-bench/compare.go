@@ -28,10 +28,13 @@ concurrent calls pipelined. The systems take turns, each run on a new server und
 With --nodes 3, Narad and NATS run with one copy of each message. Narad, NATS and RabbitMQ also run
 with three, as narad-replicated, nats-replicated and rabbitmq-replicated.
 
-Workloads, all with 1 KiB messages:
+Workloads, with 1 KiB messages unless noted:
   produce  each client sends a message and waits for the confirmation
   flow     as many consumers as producers; each message is produced, consumed and acked
   paced    the same at 100 messages per second, with 4 producers and 4 consumers
+  tracked  a flow of 64 in which Narad's topic is tracked
+  large    a flow of 64 with 64 KiB messages
+  topics   a flow of 256 over 100 topics
 
 The command looks for redis-server, nats-server, rabbitmq-server and postgres in PATH and where
 Debian installs them. It does not touch servers that are already running.`,
