@@ -29,6 +29,9 @@ const (
 	AgeSlack = 25 * time.Millisecond
 	// unattendedAfter is how long an owner of a plain topic must have been without a consumer.
 	unattendedAfter = 100 * time.Millisecond
+	// restFactor bounds what a distant or overloaded owner costs the consumers here. After a take
+	// that was slower than ProbeTimeout, it is not preferred for this many times as long.
+	restFactor = 4
 	// surveyBackoff is how long an owner is left out after a failed call.
 	surveyBackoff = 2 * time.Second
 )
@@ -46,7 +49,11 @@ type backlog struct {
 	available bool
 	since     env.Instant // when its wait began, on this node's clock
 	surveyAt  env.Instant // the earliest time for the next query
+	restUntil env.Instant // see restFactor
 }
+
+// isCandidate reports whether the owner may be served before this node.
+func (b backlog) isCandidate(now env.Instant) bool { return b.available && now >= b.restUntil }
 
 // note records the result of a call to an owner.
 func (b *backlogs) note(owner string, report wire.Backlog, err error, now env.Instant) {
@@ -56,7 +63,22 @@ func (b *backlogs) note(owner string, report wire.Backlog, err error, now env.In
 		b.byOwner[owner] = backlog{surveyAt: now.Add(surveyBackoff)}
 		return
 	}
-	b.byOwner[owner] = backlog{report.Available, now.Add(-report.Waited), now.Add(SurveyInterval)}
+	known := b.byOwner[owner]
+	known.available, known.since = report.Available, now.Add(-report.Waited)
+	known.surveyAt = now.Add(SurveyInterval)
+	b.byOwner[owner] = known
+}
+
+// noteTake records how long a consumer has waited for an owner.
+func (b *backlogs) noteTake(owner string, took time.Duration, now env.Instant) {
+	if took <= ProbeTimeout {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	known := b.byOwner[owner]
+	known.restUntil = now.Add(restFactor * took)
+	b.byOwner[owner] = known
 }
 
 // beginSurvey reports whether an owner is due for a query. The caller must then note its result.
@@ -73,12 +95,12 @@ func (b *backlogs) beginSurvey(owner string, now env.Instant) bool {
 }
 
 // oldest returns the owner that has waited longest, or "" if none is known to have messages.
-func (b *backlogs) oldest(owners []string) (oldest string, since env.Instant) {
+func (b *backlogs) oldest(owners []string, now env.Instant) (oldest string, since env.Instant) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	since = env.Forever
 	for _, owner := range owners {
-		if known := b.byOwner[owner]; known.available && known.since < since {
+		if known := b.byOwner[owner]; known.isCandidate(now) && known.since < since {
 			oldest, since = owner, known.since
 		}
 	}
@@ -86,12 +108,12 @@ func (b *backlogs) oldest(owners []string) (oldest string, since env.Instant) {
 }
 
 // nextTurn rotates through the unattended owners and this node, for which it returns "".
-func (b *backlogs) nextTurn(owners []string) string {
+func (b *backlogs) nextTurn(owners []string, now env.Instant) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	turns := append(make([]string, 0, 8), "")
 	for _, owner := range owners {
-		if b.byOwner[owner].available {
+		if b.byOwner[owner].isCandidate(now) {
 			turns = append(turns, owner)
 		}
 	}
@@ -119,12 +141,15 @@ func (r *request) takeOlder(route *route) ([]*engine.Delivery, error) {
 		return nil, engine.ErrEmpty
 	}
 	r.watchClient()
+	began := r.env.Now()
 	c := r.newCall(owner, wire.Consume{}, CallBudget)
 	c.older, c.minWaited = true, minWaited
 	c.send()
 	c.await(env.Forever)
 	if !errors.Is(c.err, rpc.ErrCancelled) {
-		route.backlogs.note(owner, c.reply.Left, c.err, r.env.Now())
+		now := r.env.Now()
+		route.backlogs.note(owner, c.reply.Left, c.err, now)
+		route.backlogs.noteTake(owner, now.Sub(began), now)
 	}
 	if ds, err := c.result(); route.final(err) {
 		return ds, err
@@ -136,9 +161,9 @@ func (r *request) takeOlder(route *route) ([]*engine.Delivery, error) {
 // waited. The owner checks that, because other consumers may have served it since its report.
 func (r *request) chooseOlder(route *route) (owner string, minWaited time.Duration) {
 	if !r.engine.IsTracked(r.topic) {
-		return route.backlogs.nextTurn(route.owners), 0
+		return route.backlogs.nextTurn(route.owners, r.env.Now()), 0
 	}
-	owner, since := route.backlogs.oldest(route.owners)
+	owner, since := route.backlogs.oldest(route.owners, r.env.Now())
 	if owner == "" {
 		return "", 0
 	}

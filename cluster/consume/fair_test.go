@@ -200,6 +200,21 @@ func TestSilentOwnerIsLeftOut(t *testing.T) {
 	})
 }
 
+// A distant owner with older messages is served, but takes only a fifth of a consumer's time.
+func TestDistantOwnerDoesNotHoldUpTheOthers(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 2, Tracked: true}, func(s *stage) {
+		s.store(1, 100)
+		s.store(0, 500)
+		s.World.Net().Configure(delay(100 * time.Millisecond))
+		var from [2]int
+		for end := s.World.Now().Add(10 * time.Second); s.World.Now() < end; s.Sleep(hop) {
+			from[s.ask(s.b1, 0, 1).gets(1)[0].Partition]++
+		}
+		s.InDelta(400, from[0], 20)
+		s.InDelta(10, from[1], 2)
+	})
+}
+
 // A node of an older release is served as before.
 func TestOwnerWithoutSurveys(t *testing.T) {
 	runOn(t, engine.TopicSpec{Partitions: 2, Tracked: true}, func(s *stage) {
