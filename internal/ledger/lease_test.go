@@ -75,8 +75,8 @@ func TestIsolation(t *testing.T) {
 		ends     string
 		isolated bool
 	}{
-		{3, "en", true}, {3, "enr", true}, {3, "nn", false}, {3, "e", false}, {2, "e", true},
-		{2, "n", false}, {1, "u", false},
+		{3, "en", true}, {3, "enr", true}, {3, "nn", false}, {3, "e", false}, {2, "e", false},
+		{2, "eu", true}, {2, "n", false}, {1, "u", false},
 		{3, "nnu", true}, {3, "nun", false}, {3, "nsn", false}, {3, "nns", false},
 	} {
 		for _, mode := range []string{"running", "restarting", "older release"} {

@@ -231,7 +231,7 @@ func (m *machine) advance(ms int64) {
 		}
 		if m.ledger.Visibility(l.Offset) > 0 {
 			msg := m.open[l.Offset]
-			msg.expired = true
+			msg.expired = msg.expired || msg.failures > 0 || m.policy.MaxDeliveries != 2
 			m.open[l.Offset] = msg
 			m.fail(l.Offset, inflight.Retry{})
 		}

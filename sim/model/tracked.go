@@ -283,7 +283,8 @@ func (p *Partition) Expired(offset int64, received, isFailure bool, now int64) {
 	if isFailure || isLast(m.failures) {
 		m.expiries++
 	}
-	if isFailure || (received && isLast(m.least.failures)) {
+	isFirstOfTwo := p.policy.MaxDeliveries == 2 && m.least.failures == 0
+	if (isFailure && !isFirstOfTwo) || (received && isLast(m.least.failures)) {
 		p.step(offset, now).least.expired = true
 	}
 }
