@@ -33,7 +33,7 @@ func TestApplyCommand(t *testing.T) {
 	require.Equal(t, exitUsage, narad("", s, "apply").status)
 }
 
-// A node does not start without its declared topics, but does if they have outgrown the file.
+// A node does not start without its declared topics, but does if one has outgrown the file.
 func TestTopicFile(t *testing.T) {
 	dir := t.TempDir()
 	secured := []string{"NARAD_ADMIN_PASSWORD=a long password"}
@@ -50,10 +50,10 @@ func TestTopicFile(t *testing.T) {
 	}
 
 	for _, partitions := range []int{6, 4} {
-		p := startFrom(fmt.Sprintf("topics: {a: {partitions: %d}}", partitions)).serving()
+		p := startFrom(fmt.Sprintf("topics: {a: {partitions: %d}, b%[1]d: }", partitions)).serving()
 		r := narad("a long password\n", "--server=http://"+p.addr, "--user=admin", "--password-stdin", "topic", "ls")
-		require.Equal(t, "TOPIC  PARTS  RETENTION  VISIBILITY\na      6      7d         30s\n", r.stdout, r.stderr)
-		require.Equal(t, partitions == 4, strings.Contains(p.log(), "conflict with the existing ones"))
+		require.Regexp(t, fmt.Sprintf(`(?s)\na +6 .*\nb%d `, partitions), r.stdout, r.stderr)
+		require.Equal(t, partitions == 4, strings.Contains(p.log(), "conflicts with the existing one"))
 		p.kill()
 	}
 }

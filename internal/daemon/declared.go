@@ -82,8 +82,13 @@ func (n *daemon) tryDeclaring(ctx context.Context) (obstacle, err error) {
 		root, _ = auth.Root(n.meta) // openAuth has waited for it
 	}
 	var results []declare.Result
+	var conflicts []error
 	err = n.broker.RunAs(root, "declared topics", func(c *broker.Call) (err error) {
-		results, err = n.declared.Apply(ctx, c)
+		// Someone may have changed a topic in a way that the file cannot undo, for example by adding
+		// partitions. That must not turn a restart into an outage, or hold up the other topics.
+		var rest *declare.File
+		rest, conflicts = n.declared.WithoutConflicts(c)
+		results, err = rest.Apply(ctx, c)
 		return err
 	})
 	for _, r := range results {
@@ -99,13 +104,12 @@ func (n *daemon) tryDeclaring(ctx context.Context) (obstacle, err error) {
 		n.logger.Info("the declared topics are in place", "file", file, "topics", len(results))
 	case !isFileAtFault(err):
 		return err, nil
-	case !n.declared.AllExist(n.meta.State()):
-		return nil, fmt.Errorf("%s, %w", file, err)
 	default:
-		// Someone has changed a topic in a way that the file cannot undo, for example by adding
-		// partitions. That must not turn the next restart into an outage.
-		n.logger.Error("the declared topics conflict with the existing ones, which stay as they are",
-			"file", file, "error", err)
+		return nil, fmt.Errorf("%s, %w", file, err)
+	}
+	for _, conflict := range conflicts {
+		n.logger.Error("a declared topic conflicts with the existing one, which stays as it is",
+			"file", file, "error", conflict)
 	}
 	n.declaring.Store(false)
 	return nil, nil

@@ -57,6 +57,28 @@ func (f *File) Apply(ctx context.Context, c *broker.Call) ([]Result, error) {
 	return f.reconcileAll(ctx, c)
 }
 
+// WithoutConflicts returns f without the existing topics that cannot be made to match it, and an
+// error for each of those.
+func (f *File) WithoutConflicts(c *broker.Call) (rest *File, conflicts []error) {
+	rest = new(File)
+	err := c.Rehearse(func(rehearsal *broker.Call) error {
+		for _, d := range f.topics {
+			_, exists := lookUp(rehearsal, d.name)
+			_, err := d.reconcile(rehearsal)
+			if exists && err != nil && broker.Classify(d.explain(rehearsal, err)).Code.IsClientFault() {
+				conflicts = append(conflicts, d.explain(rehearsal, err))
+			} else {
+				rest.topics = append(rest.topics, d)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return f, nil // Apply meets the same error
+	}
+	return rest, conflicts
+}
+
 // attempts bounds how often a topic is tried. Each attempt but the last loses a race against a
 // caller that makes one of the same changes: creating the topic, attaching it, or adding a schema.
 const attempts = 4

@@ -18,6 +18,11 @@ const (
 
 // readYAML returns the only document in text, or nil if there is none.
 func readYAML(text []byte) (*yaml.Node, error) {
+	// The parser rejects these too, but without a position.
+	if i := bytes.IndexFunc(text, isForbidden); i >= 0 {
+		line := 1 + bytes.Count(text[:i], []byte("\n"))
+		return nil, errorAt(line, "invalid YAML: control characters are not allowed")
+	}
 	d := yaml.NewDecoder(bytes.NewReader(text))
 	var first, second yaml.Node
 	if err := d.Decode(&first); errors.Is(err, io.EOF) {
@@ -35,6 +40,8 @@ func readYAML(text []byte) (*yaml.Node, error) {
 	budget := maxExpanded
 	return root, prepare(root, 0, &budget)
 }
+
+func isForbidden(r rune) bool { return r < ' ' && r != '\t' && r != '\n' && r != '\r' }
 
 // syntaxError converts an error of the parser. A missing bracket or quote is noticed only later, so
 // it also says where the unfinished value began.
