@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -80,4 +81,21 @@ func TestPartitionsTakeTurns(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAlternatingBatchesAreSpread(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{}))
+		l.topic(TopicSpec{Name: "t", Partitions: 2})
+		batch := slices.Repeat([]Message{{Payload: []byte("x")}}, 9)
+		l.call(func(e *core) {
+			for i := range 400 {
+				require.NoError(t, e.ProduceBatch("t", batch[:1+8*(i%2)]))
+			}
+			e.env.Sleep(time.Second)
+			stats, err := e.Stats("t")
+			require.NoError(t, err)
+			require.InDelta(t, 1000, stats[0].HighWatermark, 300)
+		})
+	})
 }
