@@ -41,7 +41,7 @@ func findNarad(dir string, binaries []string) (builds []system, err error) {
 		builds = append(builds, system{
 			name: name, version: strings.TrimSpace(version), clusters: true, overhead: 700 * time.Millisecond,
 			settings: "narad serve and a topic with default settings, without authentication; package " +
-				"client, Produce, and one call of Work per topic with default options.",
+				"client without retries, Produce, and one call of Work per topic with default options.",
 			replication: "The topic has three replicas. A node stores a message in a partition that it " +
 				"leads, and acks are replicated every 100 ms.",
 			produce: "synced before the response.",
@@ -65,7 +65,7 @@ func startNarad(g *servers, path string) (connect, error) {
 	}
 	return func(ctx context.Context, s load.Spec) (load.Queue, error) {
 		// A retry would hide an error.
-		c, err := client.New(strings.Join(urls, ","), client.Options{Connections: s.Clients, Attempts: 1})
+		c, err := client.New(strings.Join(urls, ","), client.Options{Attempts: 1})
 		if err != nil {
 			return nil, err
 		}

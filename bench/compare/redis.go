@@ -6,6 +6,7 @@ import (
 	"slices"
 	"syscall"
 	"time"
+	"unsafe"
 
 	"github.com/redis/go-redis/v9"
 
@@ -113,7 +114,8 @@ func (q redisQueue) read(ctx context.Context, count int64) (messages []redisMess
 	for _, s := range streams {
 		for _, m := range s.Messages {
 			payload, _ := m.Values["p"].(string)
-			messages = append(messages, redisMessage{s.Stream, m.ID, []byte(payload)})
+			uncopied := unsafe.Slice(unsafe.StringData(payload), len(payload)) // it is only read
+			messages = append(messages, redisMessage{s.Stream, m.ID, uncopied})
 		}
 	}
 	return messages, err
