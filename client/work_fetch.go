@@ -9,6 +9,9 @@ import (
 const (
 	maxFetch   = 100 // messages; the server's limit for one consume
 	maxFetches = 4   // in flight for one call to Work
+	// maxClientFetches is how many fetches a client may have in flight before a call to Work gets no
+	// second one. It is just below the server's default limit on a user's consumes.
+	maxClientFetches = 1000
 	// describeEvery is how often Work checks, while it prefetches, that the topic still allows that.
 	describeEvery = 10 * time.Second
 	// maxVisibility is the longest lease that a consume can ask for.
@@ -71,7 +74,8 @@ func (w *work) startFetches() {
 		size := min(room-w.claimed, maxFetch)
 		first := w.claimed == 0 && size > 0
 		worthAnother := w.backlog && size == maxFetch
-		if !first && !worthAnother {
+		crowded := w.inFlight > 0 && w.client.fetchSlots.Load() >= maxClientFetches
+		if (!first && !worthAnother) || crowded {
 			return
 		}
 		ticket, ok := w.client.isolator.tryEnter()
@@ -82,6 +86,9 @@ func (w *work) startFetches() {
 		f := &fetch{size: size, claim: size, terms: w.terms}
 		if time.Now().Before(w.dryUntil) {
 			f.detour.avoid = w.dry
+		}
+		if w.inFlight > 0 {
+			w.client.fetchSlots.Add(1)
 		}
 		w.inFlight++
 		w.claimed += size
@@ -119,14 +126,16 @@ func send[T any](p phase, to chan<- T, v T) bool {
 
 // describe returns the terms that the topic's settings allow, and sets w.mayPrefetch.
 //
-// A crash fails the jobs that have not started too. Only isolation keeps that from being their last
-// failure (see job.confirm), and a topic that allows one delivery isolates nothing.
+// A crash fails the jobs that have not started too. Where failures lead to a dead letter, that costs
+// each of them a delivery, so it takes an explicit Prefetch. Even then it needs isolation, which
+// keeps that failure from being the last (see job.confirm) and needs two deliveries.
 func (w *work) describe() (leaseTerms, error) {
 	t, err := w.client.Topic(w.leasing.ctx, w.topic)
 	if err != nil {
 		return leaseTerms{}, err
 	}
-	w.mayPrefetch.Store(t.MaxDeliveries == 0 || (t.MaxDeliveries > 1 && w.opts.isolates()))
+	isolates := t.MaxDeliveries > 1 && w.opts.isolates()
+	w.mayPrefetch.Store(t.MaxDeliveries == 0 || (isolates && w.opts.Prefetch > 0))
 	return w.termsFor(time.Duration(t.VisibilityMs)*time.Millisecond, t.Tracked), nil
 }
 
@@ -197,6 +206,9 @@ func (w *work) noteSupply(f *fetch) {
 func (w *work) receive(f *fetch) {
 	w.unclaim(f)
 	w.inFlight--
+	if w.inFlight > 0 {
+		w.client.fetchSlots.Add(-1)
+	}
 	if w.terms == (leaseTerms{}) {
 		w.describeAt = time.Now().Add(describeEvery) // f has just done that
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -48,7 +49,7 @@ func (w *work) prefetchLimit() int {
 	if !w.mayPrefetch.Load() {
 		return 0
 	}
-	return max(w.opts.Prefetch, 0)
+	return max(cmp.Or(w.opts.Prefetch, defaultPrefetch), 0)
 }
 
 // room returns how many more messages Work should lease, and how many of those are ahead of need.

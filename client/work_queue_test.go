@@ -43,7 +43,7 @@ type entry struct {
 const fakeMaxDeliveries = 3
 
 func newFakeQueue() *fakeQueue {
-	return &fakeQueue{timeout: 30 * time.Second, described: fakeMaxDeliveries}
+	return &fakeQueue{timeout: 30 * time.Second}
 }
 
 // add produces a message that has already failed so often.

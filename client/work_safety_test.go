@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -354,12 +355,13 @@ func TestPrefetchFollowsThePace(t *testing.T) {
 		maxDeliveries int
 		least, most   int // leased at once
 	}{
-		"short jobs":   {job: time.Millisecond, maxDeliveries: 3, least: 100, most: 8 + 160 + 48},
-		"slow jobs":    {job: 50 * time.Millisecond, maxDeliveries: 3, least: 8, most: 16},
-		"a limit":      {o: WorkOptions{Prefetch: 5}, job: 6 * time.Millisecond, least: 13, most: 21},
+		"short jobs":   {job: time.Millisecond, least: 100, most: 8 + 160 + 48},
+		"slow jobs":    {job: 50 * time.Millisecond, least: 8, most: 16},
+		"a limit":      {o: WorkOptions{Prefetch: 5}, job: 6 * time.Millisecond, maxDeliveries: 2, least: 13, most: 21},
 		"none":         {o: WorkOptions{Prefetch: -1}, job: 6 * time.Millisecond, least: 8, most: 16},
-		"one delivery": {job: 6 * time.Millisecond, maxDeliveries: 1, least: 8, most: 16},
-		"no isolation": {o: WorkOptions{Isolation: -1}, job: 6 * time.Millisecond, maxDeliveries: 3, least: 8, most: 16},
+		"dead letters": {job: 6 * time.Millisecond, maxDeliveries: 5, least: 8, most: 16},
+		"one delivery": {o: WorkOptions{Prefetch: 50}, job: 6 * time.Millisecond, maxDeliveries: 1, least: 8, most: 16},
+		"no isolation": {o: WorkOptions{Prefetch: 50, Isolation: -1}, job: 6 * time.Millisecond, maxDeliveries: 3, least: 8, most: 16},
 	} {
 		q := newFakeQueue()
 		q.described = c.maxDeliveries
@@ -423,6 +425,29 @@ func TestPrefetchEndsWhenTheTopicChanges(t *testing.T) {
 		for _, query := range q.consumes[len(q.consumes)-50:] {
 			require.Equal(t, "1", query.Get("max"))
 		}
+	})
+}
+
+// A slow server must not make a client's calls to Work exceed their user's limit on consumes.
+func TestOverdueFetchesAreBounded(t *testing.T) {
+	q := newFakeQueue()
+	respond := func(r request) reply {
+		if strings.HasSuffix(r.path, "/consume") {
+			return reply{status: 204, after: 10 * time.Second}
+		}
+		return q.respond(r)
+	}
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
+		ctx, stop := context.WithCancel(t.Context())
+		var calls sync.WaitGroup
+		for range maxClientFetches - 10 {
+			calls.Go(func() { assert.NoError(t, c.Work(ctx, "t", WorkOptions{}, taking(0))) })
+		}
+		time.Sleep(9 * time.Second)
+		require.InDelta(t, maxClientFetches, tr.count("/consume"), 20)
+		stop()
+		calls.Wait()
+		require.Zero(t, c.fetchSlots.Load())
 	})
 }
 

@@ -64,7 +64,7 @@ func (r *run) startWorkers(connect func() *client.Client) *Workers {
 	w.running.Go(func() { w.produce(stream(0)) })
 	plain := client.WorkOptions{Workers: handlers, Drain: r.Visibility / 8}
 	prefetching := plain
-	prefetching.Workers = 2 // so that jobs wait for a handler
+	prefetching.Workers, prefetching.Prefetch = 2, handlers // so that jobs wait for a handler
 	w.running.Go(func() { w.redeploy(plain, stream(1)) })
 	w.running.Go(func() { w.redeploy(prefetching, stream(2)) })
 	w.running.Go(func() { w.work(w.alive, deadJobTopic, client.WorkOptions{}, w.noteDeadLetter) })
