@@ -24,6 +24,8 @@ const (
 type ReplicaSettings struct {
 	// TailBytes is [group.Options.TailBytes].
 	TailBytes int
+	// MaxProbation is [group.Options.MaxProbation].
+	MaxProbation time.Duration
 }
 
 // GroupsFailed reports that the node could not open its replicas. It keeps trying.
@@ -63,7 +65,7 @@ func newGroups(n *Node, o *overlay) *groups {
 		WAL: wal.Options{
 			SegmentBytes: e.WALSegmentBytes, Preallocate: e.WALPreallocate, KeepFree: max(e.MinFreeBytes, 0),
 		},
-		TailBytes: n.opts.Replicas.TailBytes,
+		TailBytes: n.opts.Replicas.TailBytes, MaxProbation: n.opts.Replicas.MaxProbation,
 	})
 	return g
 }
@@ -215,6 +217,8 @@ type GroupStatus struct {
 	ID      uint64 `json:"id,omitempty"`
 	Applied uint64 `json:"applied,omitempty"` // 0 until it has been filled
 	Error   string `json:"error,omitempty"`   // why it is unfit
+	// Behind means that the group counts on the replica, which is not current.
+	Behind bool `json:"behind,omitempty"`
 	// End is set while the group waits to be founded again after a recovery.
 	End *group.LogEnd `json:"log_end,omitempty"`
 	// Unfilled is the end of its log while it waits to be filled from another replica.
@@ -226,6 +230,7 @@ type GroupStatus struct {
 	// survives the loss of any of them.
 	Complete bool     `json:"complete,omitempty"`
 	Missing  []string `json:"missing,omitempty"` // wanted members that are not current voters
+	Needed   []string `json:"needed,omitempty"`  // members without any of which it loses its majority
 	Lag      uint64   `json:"lag,omitempty"`     // entries that the slowest replica lacks
 }
 
@@ -243,7 +248,8 @@ func (n *Node) Groups() (all []GroupStatus) {
 
 func (g *groups) status(wanted *metastore.Group) GroupStatus {
 	if !g.running.Load() {
-		status := GroupStatus{Group: wanted.Number}
+		_, seated := wanted.SeatOf(g.node.ID())
+		status := GroupStatus{Group: wanted.Number, Behind: seated && len(wanted.Founders) > 0}
 		if err := g.failure.Load(); err != nil {
 			status.Error = (*err).Error()
 		}
@@ -255,6 +261,7 @@ func (g *groups) status(wanted *metastore.Group) GroupStatus {
 // describeGroup compares what the member self knows about a group with what the metastore wants.
 func describeGroup(self string, wanted *metastore.Group, s group.Status) GroupStatus {
 	status := GroupStatus{Group: wanted.Number, ID: s.ID, Applied: s.Applied, Unfilled: s.Unfilled}
+	status.Behind = s.Behind && len(wanted.Founders) > 0
 	if wanted.Stranded {
 		status.End = s.End
 	}
@@ -272,6 +279,7 @@ func describeGroup(self string, wanted *metastore.Group, s group.Status) GroupSt
 	}
 
 	status.Complete = serving && isSettled(s, wanted) && !wanted.Converging
+	status.Needed = s.Needed
 	for _, seat := range wanted.Seats {
 		isCurrent := func(r group.ReplicaStatus) bool { return r.ID == seat.ID && r.Voter && r.Current }
 		if !slices.ContainsFunc(s.Replicas, isCurrent) {

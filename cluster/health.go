@@ -12,6 +12,7 @@ import (
 )
 
 // Readiness is decided here and nowhere else: /readyz and "narad cluster status" report the same.
+// /readyz adds [Node.CopiesCurrent], which the status reports for each group instead.
 
 // pingTimeout leaves a link check enough of reportWait to send its response.
 const pingTimeout = reportWait * 3 / 4

@@ -71,7 +71,26 @@ func (g *groups) aheadMs() (ahead int64, complete bool) {
 	return ahead, complete
 }
 
+// Skews implements [routing.Groups].
+func (g *groups) Skews() map[string]int64 {
+	skews := map[string]int64{}
+	for _, m := range g.node.State().Members() {
+		if skew, known := g.raft.Skew(m.ID); known && m.ID != g.node.ID() && !m.Removed {
+			skews[m.ID] = skew.Milliseconds()
+		}
+	}
+	return skews
+}
+
 func (m machine) Sync() error { return toGroup(m.Replica.Sync()) }
+
+func (m machine) BeginSync() func() (bool, error) {
+	next := m.Replica.BeginSync()
+	return func() (bool, error) {
+		done, err := next()
+		return done, toGroup(err)
+	}
+}
 
 func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead(term{l, m.node})) }
 

@@ -18,6 +18,7 @@ type Status struct {
 	Release   string `json:",omitempty"` // see Options.Release
 	Version   uint64 // metastore version of its replica
 	Leaving   bool   // it has reached the last step of its decommission
+	Stopping  bool   `json:",omitempty"` // it has been told to stop
 	Producing int64  // produces in progress
 	Backlog   uint64 // accepted messages that may not be in their partitions yet
 	// Awaits names some of the unavailable partitions for which it holds idempotent messages.
@@ -55,6 +56,7 @@ func (n *Node) Status() Status {
 	status := Status{
 		Volume: n.Volume(), Release: n.opts.Release,
 		Version: s.Sequence(), Leaving: n.leaves(s),
+		Stopping: n.lingering.Load() || n.shuttingDown.Load() || n.stopping.Load(),
 	}
 	if err := n.Ready(); err != nil {
 		status.NotReady = err.Error()

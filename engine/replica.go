@@ -11,6 +11,7 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
+	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/dispatch"
@@ -41,11 +42,16 @@ import (
 //	    (replica_clock.go).
 //	R7  A copy that is set aside for a fill is removed only once another is verified to have its
 //	    records. Otherwise it is quarantined (replica_aside.go).
+//	R8  A replica is damaged if its files are behind what it had synced, or if a record that it
+//	    skips differs from the entry's (replica_witness.go).
 
 // replicas holds the node's part of each group.
 type replicas struct {
 	log         atomic.Pointer[routing.Groups]
 	lastCursors atomic.Pointer[LastCursors]
+	// Both clocks when the engine started.
+	started   env.Wall
+	startedAt env.Instant
 
 	mu     sync.Mutex // guards groups; ordered last
 	groups map[int]*replicaGroup
@@ -65,7 +71,7 @@ func (e *core) group(number int) *replicaGroup {
 		s.groups = map[int]*replicaGroup{}
 	}
 	if s.groups[number] == nil {
-		s.groups[number] = &replicaGroup{engine: e, number: number}
+		s.groups[number] = &replicaGroup{engine: e, number: number, witness: parseWitness(nil)}
 	}
 	return s.groups[number]
 }
@@ -77,10 +83,14 @@ type replicaGroup struct {
 	applied atomic.Uint64 // the index of the last entry applied
 	waiters atomic.Int32  // tasks that wait for an entry to be applied
 	probes  atomic.Uint64 // where in members Probe goes on
+	steps   atomic.Uint64 // see Steps
+	// steppedMs is [core.steppedMs] as of the last saveClockStep. It belongs to the group's task.
+	steppedMs int64
 
 	mu      sync.Mutex   // guards the fields below; ordered last
 	members []*replica   // those that have had a directory here; replaced, never modified
 	term    routing.Term // nil unless this node leads the group
+	witness witness
 }
 
 // replica is what a replicated partition adds to an ordinary one.
@@ -111,6 +121,9 @@ type appliedState struct {
 	acks    inflight.State
 	journal ledger.Mirror
 	clocks  leaderClocks
+	// acksIndex is an index of the group's log by which it had these acks. It is 0 for those from a
+	// fill or the file, which entries that are applied later may take back (R4).
+	acksIndex uint64
 	// arriving lists the runs with chunks since the last checkpoint, which the next one will name.
 	arriving []uint64
 	// removeBelow is the offset of a removal that has not succeeded yet, or 0.
@@ -165,18 +178,53 @@ func (g *replicaGroup) held() []*replica {
 
 // each runs do under the fence of each partition that has a directory here, and keeps the engine
 // open meanwhile.
-func (g *replicaGroup) each(do func(*replica) error) (err error) {
+func (g *replicaGroup) each(do func(*replica) error) error { return g.eachOn(1, do) }
+
+// eachOn is like each, with up to the given number of partitions at a time.
+func (g *replicaGroup) eachOn(tasks int, do func(*replica) error) error {
 	if !g.engine.gate.enter() {
 		return ErrClosed
 	}
 	defer g.engine.gate.leave()
-	for _, r := range g.held() {
-		if failed := r.fenced(func() error { return do(r) }); failed != errRetired {
-			err = errors.Join(err, failed)
+	held := g.held()
+	return errors.Join(g.spread(tasks, len(held), env.Forever, func(i int) error {
+		return held[i].fenced(func() error { return do(held[i]) })
+	})...)
+}
+
+// diskTasks is how many of a group's partitions may wait for the disk at once. Each has its own
+// files to sync, and on a network volume one after the other would take seconds. Many more would
+// crowd out the syncs of the groups' log, which produces wait for.
+const diskTasks = 4
+
+// spread calls do for each index below count, on up to the given number of tasks, of which one is
+// the caller's. A task begins no further call after until. spread returns the results of those that
+// were made, with nil for errRetired.
+func (g *replicaGroup) spread(tasks, count int, until env.Instant, do func(i int) error) []error {
+	errs := make([]error, count)
+	var next atomic.Int64
+	work := func() {
+		for i := int(next.Add(1)) - 1; i < count; i = int(next.Add(1)) - 1 {
+			if err := do(i); err != errRetired {
+				errs[i] = err
+			}
+			g.steps.Add(1)
+			if g.engine.env.Now() > until {
+				return
+			}
 		}
 	}
-	return err
+	helpers := g.engine.env.NewGroup()
+	for range min(tasks, count) - 1 {
+		helpers.Go("replica disk", work)
+	}
+	work()
+	helpers.Wait()
+	return errs[:min(int(next.Load()), count)]
 }
+
+// Steps implements [routing.Replica].
+func (g *replicaGroup) Steps() uint64 { return g.steps.Load() }
 
 // find returns the partition that an entry is for. It returns errRetired if that has ended.
 func (g *replicaGroup) find(at dispatch.Address, version uint64) (*replica, error) {
@@ -274,10 +322,14 @@ func (r *replica) damaged(cause error) error {
 		return err // its files are being removed
 	}
 	r.damage.Store(&err)
-	if log := r.p.topic.engine.replicas.log.Load(); log != nil {
-		(*log).Repair(r.group.Load().number, err)
-	}
+	r.askForFill(err)
 	return err
+}
+
+func (r *replica) askForFill(cause error) {
+	if log := r.p.topic.engine.replicas.log.Load(); log != nil {
+		(*log).Repair(r.group.Load().number, cause)
+	}
 }
 
 // reportRefusal tells the groups that this node's copies of a refused topic are unusable. It would
@@ -311,6 +363,9 @@ func (r *replica) openPartial() (*segment.Log, *appliedState, error) {
 	log, err := r.openLog()
 	if err == nil && r.state == nil {
 		err = r.inDir(func(dir vfs.Dir) error { return r.load(dir, log.HighWatermark()) })
+	}
+	if err == nil {
+		err = r.checkExtent(log)
 	}
 	return log, r.state, err
 }

@@ -1,10 +1,12 @@
 package engine
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"narad/committer"
 	"narad/engine/event"
@@ -52,11 +54,11 @@ func (g *replicaGroup) Apply(entries [][]byte, last uint64, from routing.Clock) 
 		all[i].entries = append(all[i].entries, x)
 	}
 
-	for _, c := range all {
-		err := c.replica.fenced(func() error { return g.applyChanges(c, from) })
-		if err != nil && err != errRetired {
-			return err
-		}
+	errs := g.spread(diskTasks, len(all), env.Forever, func(i int) error {
+		return all[i].replica.fenced(func() error { return g.applyChanges(all[i], last, from) })
+	})
+	if err := cmp.Or(errs...); err != nil {
+		return err
 	}
 	g.applied.Store(last)
 	return nil
@@ -65,9 +67,9 @@ func (g *replicaGroup) Apply(entries [][]byte, last uint64, from routing.Clock) 
 // applyChanges applies a partition's entries, unless they continue a log that a purge or a delete
 // has removed, and that a recovery has since forgotten. The founder finds such a partition empty,
 // but not damaged as it would be after any other loss. It requires the fence.
-func (g *replicaGroup) applyChanges(c changes, from routing.Clock) error {
+func (g *replicaGroup) applyChanges(c changes, last uint64, from routing.Clock) error {
 	r := c.replica
-	log, _, err := r.open()
+	log, s, err := r.open()
 	if err != nil {
 		return err
 	}
@@ -75,6 +77,10 @@ func (g *replicaGroup) applyChanges(c changes, from routing.Clock) error {
 	if errors.Is(err, routing.ErrReplicaDamaged) && log.HighWatermark() == 0 && g.foundsAlone() {
 		r.forget()
 		return nil
+	}
+	isAcks := func(x entry) bool { return x.kind == entryAcks }
+	if err == nil && slices.ContainsFunc(c.entries, isAcks) {
+		s.acksIndex = last
 	}
 	return err
 }
@@ -149,6 +155,9 @@ func (r *replica) apply(entries []entry, from routing.Clock) error {
 func (r *replica) commit(log *segment.Log, base int64, records []segment.Record) error {
 	if len(records) == 0 {
 		return nil
+	}
+	if err := r.checkSkipped(log, base, records); err != nil {
+		return err
 	}
 	p, e := r.p, r.p.topic.engine
 	size := diskSize(records)
@@ -264,6 +273,7 @@ func (r *replica) applyAcks(log *segment.Log, s *appliedState, x entry) error {
 		return r.damaged(fmt.Errorf("its acks pass the end of its log at offset %d", hw))
 	}
 	s.acks, s.acksChanged, s.unsaved = acks, true, true
+	s.acksIndex = 0
 
 	q := r.p.queue
 	q.mu.Lock()
@@ -294,25 +304,56 @@ func (r *replica) writeChunk(x entry) error {
 	return r.inDir(func(dir vfs.Dir) error { return ledger.WriteChunk(dir, x.id, x.offset, x.body) })
 }
 
-// Sync implements [routing.Replica]. It also closes the partitions that a follower has not used for
-// a while; a leader's are left to the idle closer.
+// Sync implements [routing.Replica].
 func (g *replicaGroup) Sync() error {
-	e := g.engine
-	idleSince := e.env.Now().Add(-e.opts.IdleAfter)
-	if e.trackers.dedupResized.Swap(false) {
-		e.trackers.shareDedup() // a node that leads nothing has no ledger, and so no timer
-	}
-	return g.each(func(r *replica) error {
-		if err := r.save(); err != nil {
+	for next := g.BeginSync(); ; {
+		if done, err := next(); done {
 			return err
 		}
-		idle := env.Instant(r.p.used.Load()) < idleSince && r.removeAt.Load() == 0
-		if idle && !r.partial && r.state != nil && r.tenure.Load() == nil {
-			r.state = nil
-			_ = r.p.shut(r.p.phase()) // all records are durable
+	}
+}
+
+// syncPart is the time after which a part of a sync begins no further partition.
+const syncPart = 100 * time.Millisecond
+
+// BeginSync implements [routing.Replica]. A partition that fails holds up no other.
+func (g *replicaGroup) BeginSync() func() (done bool, err error) {
+	e, left, index := g.engine, g.held(), g.applied.Load()
+	var failed error
+	return func() (bool, error) {
+		if !e.gate.enter() {
+			return true, ErrClosed
 		}
-		return nil
-	})
+		defer e.gate.leave()
+		if e.trackers.dedupResized.Swap(false) {
+			e.trackers.shareDedup() // a node that leads nothing has no ledger, and so no timer
+		}
+		errs := g.spread(diskTasks, len(left), e.env.Now().Add(syncPart), func(i int) error {
+			return left[i].fenced(func() error { return left[i].sync(index) })
+		})
+		failed = errors.Join(failed, errors.Join(errs...))
+		if left = left[len(errs):]; len(left) > 0 {
+			return false, nil
+		}
+		g.pruneWitness()
+		return true, failed
+	}
+}
+
+// sync saves the partition for a sync that began at an index. It also closes one that a follower
+// has not used for a while; a leader's are left to the idle closer. It requires the fence.
+func (r *replica) sync(index uint64) error {
+	if err := r.save(); err != nil || r.state == nil || r.partial {
+		return err
+	}
+	r.noteExtent(index)
+	e := r.p.topic.engine
+	idle := env.Instant(r.p.used.Load()) < e.env.Now().Add(-e.opts.IdleAfter) && r.removeAt.Load() == 0
+	if idle && r.tenure.Load() == nil {
+		r.state = nil
+		_ = r.p.shut(r.p.phase()) // all records are durable
+	}
+	return nil
 }
 
 // save makes the applied state durable, and removes the runs that it no longer names. It requires

@@ -3,7 +3,9 @@ package engine
 import (
 	"errors"
 	"io/fs"
+	"time"
 
+	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/age"
 	"narad/internal/routing"
@@ -15,7 +17,7 @@ import (
 // Commit times and the time in a journal are readings of a leader's wall clock, which may be hours
 // from its successor's. A replica therefore notes how far its own clock is ahead whenever it
 // applies a reading, and keeps that in a file. By the time that it leads, the node that took the
-// reading may be gone (R6).
+// reading may be gone (R6). Its own clock may have stepped too, so the file also describes that.
 
 const (
 	clockFile statefile.Kind = "NARADCLK"
@@ -24,6 +26,8 @@ const (
 	// commitMarginMs is how long after its commit time an inherited record is taken to have been
 	// accepted. A leader that is without a majority for that long steps down.
 	commitMarginMs = 2000
+	// skewNoiseMs is the change in the skew from another member that its frames' latency explains.
+	skewNoiseMs = 1000
 )
 
 // leaderClocks is the content of the file. Without one, the clocks are taken to agree.
@@ -32,7 +36,92 @@ type leaderClocks struct {
 	Records skew `json:"records"` // for the newest record
 	// SlowestMs is the largest skew of any record. The clock that stamped it may no longer exist.
 	SlowestMs int64 `json:"slowest_ms"`
+	// Own is the state of this node's clock for which the skews hold.
+	Own ownClock `json:"own"`
 }
+
+// ownClock relates this node's wall clock to the clocks by which a step of it shows.
+type ownClock struct {
+	Started   env.Wall         `json:"started"`    // identifies the process
+	SteppedMs int64            `json:"stepped_ms"` // see [core.steppedMs]
+	AheadMs   map[string]int64 `json:"ahead_ms"`   // see [routing.Groups.Skews]
+}
+
+// steppedMs returns how far the wall clock has stepped forward since the engine started.
+func (e *core) steppedMs() int64 {
+	elapsed := e.env.Now().Sub(e.replicas.startedAt) // first, so that a pause in between errs late
+	return (time.Duration(e.env.Wall()-e.replicas.started) - elapsed).Milliseconds()
+}
+
+func (e *core) ownClock() ownClock {
+	c := ownClock{Started: e.replicas.started, SteppedMs: e.steppedMs()}
+	if log := e.replicas.log.Load(); log != nil {
+		c.AheadMs = (*log).Skews()
+	}
+	return c
+}
+
+// stepSince returns how far the wall clock has stepped forward since an earlier state.
+//
+// Within a process the monotonic clock tells. It does not span a restart, where a step looks like
+// downtime, except that the skews from the other members have changed. A step back by one of those
+// looks the same, and then only makes things late.
+func (c ownClock) stepSince(was ownClock) int64 {
+	if c.Started == was.Started {
+		return c.SteppedMs - was.SteppedMs
+	}
+	stepMs := c.SteppedMs
+	for member, ahead := range c.AheadMs { // order-free: a maximum
+		if before, known := was.AheadMs[member]; known && ahead-before > c.SteppedMs+skewNoiseMs {
+			stepMs = max(stepMs, ahead-before)
+		}
+	}
+	return stepMs
+}
+
+// followOwnClock corrects the skews for any step of this node's clock since they were noted. It
+// precedes each use of them, and requires the fence.
+func (r *replica) followOwnClock(s *appliedState) {
+	e, c := r.p.topic.engine, &s.clocks
+	if c.Own.Started == e.replicas.started && isSlack(e.steppedMs()-c.Own.SteppedMs) {
+		return
+	}
+	now := e.ownClock()
+	if c.Own.Started == 0 { // nothing has been noted
+		c.Own = now
+	}
+	stepMs := now.stepSince(c.Own)
+	if isSlack(stepMs) && len(now.AheadMs) == 0 {
+		return // only a member that it has yet to hear from could tell
+	}
+	c.Journal.AheadMs += stepMs
+	c.Records.AheadMs += stepMs
+	c.SlowestMs = max(c.SlowestMs+stepMs, 0)
+	c.Own = now
+	if !isSlack(stepMs) {
+		s.clocksChanged, s.unsaved = true, true
+	}
+}
+
+// saveClockStep corrects the files of all partitions after a step of this node's clock. The next
+// process could not see the step if the other members' clocks have made it too.
+func (g *replicaGroup) saveClockStep() {
+	steppedMs := g.engine.steppedMs()
+	if stepMs := steppedMs - g.steppedMs; max(stepMs, -stepMs) <= skewNoiseMs {
+		return
+	}
+	g.steppedMs = steppedMs
+	_ = g.eachOn(diskTasks, func(r *replica) error { // the next use of a partition tries again
+		_, s, err := r.open()
+		if err != nil {
+			return err
+		}
+		r.followOwnClock(s)
+		return r.save()
+	})
+}
+
+func isSlack(ms int64) bool { return max(ms, -ms) <= clockSlackMs }
 
 // skew says that this node's wall clock was at most AheadMs ahead of the leader's in a term.
 type skew struct {
@@ -50,7 +139,7 @@ func (s *skew) observe(from routing.Clock, ageMs int64) bool {
 		ahead = s.AheadMs
 	}
 	ahead = min(ahead, ageMs) // no reading is from the future
-	if from.Term == s.Term && max(ahead-s.AheadMs, s.AheadMs-ahead) <= clockSlackMs {
+	if from.Term == s.Term && isSlack(ahead-s.AheadMs) {
 		return false
 	}
 	*s = skew{from.Term, ahead}
@@ -59,6 +148,7 @@ func (s *skew) observe(from routing.Clock, ageMs int64) bool {
 
 // noteClock observes the reading in an entry, if it has one. It requires the fence.
 func (r *replica) noteClock(s *appliedState, x entry, from routing.Clock) {
+	r.followOwnClock(s)
 	ageMs := r.p.topic.engine.env.Wall().UnixMilli() - x.stampMs
 	changed := false
 	switch x.kind {
@@ -76,6 +166,7 @@ func (r *replica) noteClock(s *appliedState, x entry, from routing.Clock) {
 		s.clocks.SlowestMs = max(s.clocks.SlowestMs, s.clocks.Records.AheadMs)
 	}
 	if changed {
+		s.clocks.Own = r.p.topic.engine.ownClock()
 		s.clocksChanged, s.unsaved = true, true
 	}
 }
@@ -120,5 +211,6 @@ func (r *replica) localWallMs(ms int64) int64 {
 	if t == nil || ms != t.inheritedMs {
 		return ms // this node's own
 	}
-	return min(ms+t.aheadMs+clockSlackMs, t.beganMs)
+	stepMs := r.p.topic.engine.steppedMs() - t.steppedMs // the ledger may open much later
+	return min(ms+t.aheadMs+clockSlackMs, t.beganMs) + stepMs
 }

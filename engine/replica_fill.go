@@ -102,7 +102,7 @@ func (r *replica) fill(source fillSource) error {
 	}
 	// The source describes the clocks of its leaders by what they would read now.
 	nowMs := r.p.topic.engine.env.Wall().UnixMilli()
-	clocks := leaderClocks{SlowestMs: max(nowMs-state[0].stampMs, 0)}
+	clocks := leaderClocks{SlowestMs: max(nowMs-state[0].stampMs, 0), Own: r.p.topic.engine.ownClock()}
 	end, state := state[0].offset, state[1:]
 	for _, x := range state {
 		if x.kind == entryCheckpoint {
@@ -239,6 +239,7 @@ func (r *replica) fillChunk(source fillSource, run entry, at int64) error {
 func (r *replica) restart(base int64, keep bool) error {
 	p := r.p
 	r.forget()
+	r.dropExtent()
 	r.partial = true
 	r.damage.Store(new(fmt.Errorf("%w: %w", routing.ErrReplicaDamaged, errPartial))) // until it is empty
 	if err := r.remakeDir(); err != nil {
@@ -506,6 +507,7 @@ func (g *replicaGroup) Discard(keep bool) error {
 		return err
 	}
 	g.setTerm(nil)
+	g.Expect(nil)
 	return g.each(func(r *replica) error {
 		r.forget()
 		if err := r.remakeDir(); err != nil {
@@ -577,6 +579,7 @@ func (r *replica) serve(x entry) (reply []byte, err error) {
 // serveState describes the applied state. It requires the fence.
 func (r *replica) serveState(log *segment.Log, s *appliedState) (reply []byte, err error) {
 	add := func(x entry) { reply = appendSized(reply, x.encode(0)) }
+	r.followOwnClock(s)
 	nowMs := r.p.topic.engine.env.Wall().UnixMilli()
 	end := r.entry(replyEnd, log.HighWatermark())
 	end.stampMs = nowMs - s.clocks.SlowestMs

@@ -190,6 +190,16 @@ func (n *peer) Repair(int, error) {
 	n.repairs++
 }
 
+func (n *peer) Skews() map[string]int64 {
+	skews := map[string]int64{}
+	for _, other := range n.c.nodes {
+		if other != n {
+			skews[other.name] = n.m.Wall().UnixMilli() - other.m.Wall().UnixMilli()
+		}
+	}
+	return skews
+}
+
 // on runs do on another peer's task, for a task of n.
 func (n *peer) on(other *peer, do func()) {
 	done := false

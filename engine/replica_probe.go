@@ -16,6 +16,7 @@ func (g *replicaGroup) Probe() error {
 	if !e.follower.cleared.Load() { // it may hold directories of topics that no longer exist
 		return nil
 	}
+	g.saveClockStep()
 	held := g.held()
 	for _, r := range held {
 		if at := env.Instant(r.removeAt.Load()); at != 0 && e.env.Now() >= at {

@@ -39,6 +39,9 @@ func (s *Server) ready(x *exchange) error {
 		return rejection(broker.CodeShuttingDown, "shutting down")
 	}
 	err := s.node.Ready()
+	if err == nil {
+		err = s.node.CopiesCurrent()
+	}
 	if err == nil && s.opts.Ready != nil {
 		err = s.opts.Ready()
 	}

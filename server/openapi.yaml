@@ -1287,6 +1287,7 @@ components:
             lost_bounds: {type: boolean, description: "The replica has lost its bounds, and so loses to one with more records if it has caught up."}
             records: {type: integer, format: int64, description: The sum of its partitions' high watermarks.}
             scope: {type: integer, format: int64, description: A hash of those partitions. Only sums over the same ones are compared.}
+        behind: {type: boolean, description: "The group counts on the node's own replica, which is not current."}
         unfilled:
           type: object
           description: Only while the node's own replica has no source to be filled from, once it is verified. Its last entry.
@@ -1302,6 +1303,7 @@ components:
             scope: {type: integer, format: int64, description: As in the last entry after a recovery.}
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}
         missing: {type: array, items: {type: string}, description: "Only from the leader: the nodes whose replicas are not current voters."}
+        needed: {type: array, items: {type: string}, description: "Only from the leader: the nodes without any one of which the group would lose its majority."}
         lag: {type: integer, format: int64, description: "Only from the leader: the entries that the slowest replica lacks."}
     QuarantinedCopy:
       type: object

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"time"
 
 	"narad/env"
 	"narad/env/vfs"
@@ -60,6 +61,17 @@ type StateMachine interface {
 	Salvage(entries []Entry) error
 	// Sync makes the state durable.
 	Sync() error
+	// BeginSync is Sync in parts, between which entries are applied. Each call of next does one,
+	// and counts as a method. Once it is done, the state is durable as of BeginSync at least. It is
+	// not called after an error or a Sync. BeginSync runs under the node's mutex.
+	BeginSync() (next func() (done bool, err error))
+	// Witness describes the state as of the last Sync, in a few bytes for each part. It is stored
+	// with the log's base, because the state's own files cannot show that they are older than the
+	// entries which the log has dropped. It runs under the node's mutex.
+	Witness() []byte
+	// Expect passes the stored witness, or nil, before any other call. From then on a state that
+	// falls short of it is damaged. A founder gets nil again, since it has no source for a fill.
+	Expect(witness []byte)
 	// Fill brings the state up to another replica's, as of any time after the call began, and mends
 	// any damage. fetch calls Serve there. Fill never runs between Lead and StepDown.
 	Fill(fetch func(request []byte) ([]byte, error)) error
@@ -101,6 +113,9 @@ type StateMachine interface {
 	// Awaited reports whether a leader should apply entries as soon as they are committed, instead
 	// of at the next tick. It runs under the node's mutex.
 	Awaited() bool
+	// Steps returns a count that rises as any call gets on with its work, so that a long call is
+	// not taken for a stalled one. It runs under the node's mutex.
+	Steps() uint64
 	// Serve answers a request of another replica's Fill or Trim with at most [MaxEntry] bytes. It
 	// runs concurrently with all other methods.
 	Serve(request []byte) ([]byte, error)
@@ -173,6 +188,9 @@ type Options struct {
 	// TailBytes is how much of each group's synced log is kept in memory, so that a follower can
 	// catch up without a fill. The default is 8 MiB.
 	TailBytes int
+	// MaxProbation bounds how long a member that has failed must stay well before it is handed the
+	// leadership. One that stays well for this long starts afresh. The default is 5 minutes.
+	MaxProbation time.Duration
 }
 
 // Leader is the last member known to have led a group.
@@ -192,6 +210,9 @@ type Status struct {
 	Err                       error   // why it cannot keep up, if it cannot
 	End                       *LogEnd // nil unless the group is stranded and the replica is verified
 	Unfilled                  *LogEnd // nil unless it has no source for a fill, and is verified
+	// Behind is set if the group counts on a replica here that no leader has found current: not
+	// since the start, not for 5 s, or not since it began to need a fill.
+	Behind bool
 
 	// The other fields are set only on the Raft leader.
 	Replicas []ReplicaStatus
@@ -199,6 +220,8 @@ type Status struct {
 	// Settled reports that the voters are exactly the wanted replicas, and all are current. The
 	// group then survives the loss of any one.
 	Settled bool
+	// Needed lists the current voters, if the others are no majority without any one of them.
+	Needed []string
 }
 
 // LogEnd identifies the last entry that a replica has stored.

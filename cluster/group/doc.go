@@ -17,7 +17,8 @@
 //	G3  A state machine leads only after it has applied the leader's whole log, which ends with an
 //	    entry of the leader's term. Whatever it sequences is appended in that order.
 //	G4  The WAL holds every entry above a replica's base. The base advances only to an index that
-//	    the state machine has applied and synced, or directly after a fill.
+//	    the state machine has applied and synced, or directly after a fill. It is stored with the
+//	    state machine's witness of that sync.
 //	G5  A snapshot has no data. Raft sees it only after the state machine has been filled, from a
 //	    replica that has applied at least as much, and synced. Nothing is applied between the start
 //	    of a fill and the end of a successful one, even across a restart. A founder that has no
@@ -37,10 +38,13 @@
 //	    commits an entry that it appended afterwards. None begins before that either.
 //	G11 A state is discarded only for a lineage that is known to have all of it. Otherwise it is
 //	    quarantined first, along with whatever an earlier discard has set aside.
+//	G12 A member that has failed is handed the leadership only once it has stayed well, or if the
+//	    leader must go and no other can take it.
 //
 // # Reading order
 //
 // api.go has the contracts. A proposal goes through propose.go, replica.go (Raft), store.go (the
-// WAL) and apply.go. timer.go has elections and handovers, fill.go catch-up, and members.go the
-// life of a replica and the changes of a configuration. format.go has all bytes on disk and wire.
+// WAL) and apply.go. timer.go and probation.go have elections and handovers, fill.go catch-up, and
+// members.go the life of a replica and the changes of a configuration. format.go has all bytes on
+// disk and wire.
 package group

@@ -119,6 +119,7 @@ func (r *replica) fill() error {
 	}
 
 	g.emit(Filled, nil)
+	g.noteSynced(g.log.applied)
 	if r.repairs == repairs {
 		r.damage = nil
 	}

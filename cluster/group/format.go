@@ -141,6 +141,7 @@ type state struct {
 	Term, Vote uint64
 	Base       position // replay starts after it
 	NeedsFill  bool
+	Witness    []byte // see [StateMachine.Witness]; the record encodes it
 }
 
 func (m *state) Fields(c *wire.Codec) {
@@ -160,6 +161,8 @@ const (
 	recordEntry recordKind = iota + 1 // overrides any entry of another term, and those after it
 	recordState                       // replaces the state
 	recordReset                       // replaces the state and drops all entries
+
+	withWitness recordKind = 1 << 4 // added to the kind of a state that has one
 )
 
 // record is the payload of a WAL record.
@@ -171,13 +174,25 @@ type record struct {
 }
 
 func (m *record) Fields(c *wire.Codec) {
-	wire.Int(c, &m.Kind)
+	kind := m.Kind
+	if len(m.State.Witness) > 0 {
+		kind |= withWitness
+	}
+	wire.Int(c, &kind)
+	m.Kind = kind &^ withWitness
 	groupField(c, &m.Group)
-	switch m.Kind {
+	switch kind {
 	case recordEntry:
 		entryFields(c, &m.Entry)
 	case recordState, recordReset:
 		m.State.Fields(c)
+	case recordState | withWitness, recordReset | withWitness:
+		m.State.Fields(c)
+		witness := m.State.Witness
+		wire.Bytes(c, &witness)
+		if c.Decoding() {
+			m.State.Witness = slices.Clone(witness)
+		}
 	default:
 		c.Check(false)
 	}

@@ -100,6 +100,15 @@ func requireRoundTrip(t *testing.T, m, blank wire.Message) {
 	require.Equal(t, b, wire.Append(nil, blank))
 }
 
+func TestWitnessIsStoredWithAState(t *testing.T) {
+	for _, kind := range []recordKind{recordState, recordReset} {
+		r, got := stateRecord(kind), record{}
+		r.State.Witness = []byte("witness")
+		require.NoError(t, wire.Decode(wire.Append(nil, &r), &got))
+		require.Equal(t, r, got)
+	}
+}
+
 // Raft and the write task share the entries, and only one of them holds the mutex.
 func TestEncodingModifiesNothing(t *testing.T) {
 	f := sampleFrame()
@@ -183,7 +192,7 @@ func TestLogKeepsATailAndServesItInParts(t *testing.T) {
 	size := uint64(sizeOf(all[0]))
 	l.append(all)
 	l.applied = l.applied.after(all)
-	l.markSynced(3 * int(size))
+	l.markSynced(l.applied, 3*int(size))
 	_, err := l.Entries(5, 9, size)
 	require.ErrorIs(t, err, raft.ErrCompacted)
 	_, err = l.Entries(6, 10, size)

@@ -110,7 +110,7 @@ func TestNodeNeedsNoCallbacks(t *testing.T) {
 		require.NoError(t, err)
 		n := New(Options{
 			Env: e, Dir: dir, Calls: rpc.New(rpc.Options{Env: e, Net: m.Net()}),
-			Machine: func(int) StateMachine { return nil },
+			Machine: func(int) StateMachine { return &toy{} },
 		})
 		require.NoError(t, n.Start())
 		e.Sleep(patience)
@@ -188,7 +188,7 @@ func TestStartDespiteAFailedFileCall(t *testing.T) {
 				require.NoError(t, err)
 				n := New(Options{
 					Env: e, Dir: dir, Calls: rpc.New(rpc.Options{Env: e, Net: m.Net()}),
-					WAL: wal.Options{SegmentBytes: 8 << 10}, Machine: func(int) StateMachine { return nil },
+					WAL: wal.Options{SegmentBytes: 8 << 10}, Machine: func(int) StateMachine { return &toy{} },
 					Changed: func() { t.Error("a change is reported without a placement") },
 				})
 				if test.records != nil {

@@ -19,12 +19,21 @@ type raftLog struct {
 	start, startTerm uint64 // of the entry before entries[0]
 	entries          []*pb.Entry
 	applied, synced  position
-	tailBytes        int // the size of the entries up to synced
+	witness          []byte       // as of synced, or of a later fill
+	syncing          *partialSync // nil unless one is under way
+	tailBytes        int          // the size of the entries up to synced
+}
+
+// partialSync is a sync of the state machine that has parts left.
+type partialSync struct {
+	upTo position
+	next func() (done bool, err error)
 }
 
 func newLog(s state) *raftLog {
 	return &raftLog{
 		state: s, start: s.Base.Index, startTerm: s.Base.Term, applied: s.Base, synced: s.Base,
+		witness: s.Witness,
 	}
 }
 
@@ -62,11 +71,11 @@ func (l *raftLog) append(entries []*pb.Entry) {
 	l.entries = append(l.entries, entries...)
 }
 
-// markSynced records that the state machine is durable up to applied, and trims the entries that
+// markSynced records that the state machine is durable up to a position, and trims the entries that
 // are then needed only by followers to at most keep bytes.
-func (l *raftLog) markSynced(keep int) {
-	l.tailBytes += sizeOf(l.between(l.synced.Index, l.applied.Index)...)
-	l.synced = l.applied
+func (l *raftLog) markSynced(upTo position, keep int) {
+	l.tailBytes += sizeOf(l.between(l.synced.Index, upTo.Index)...)
+	l.synced, l.syncing = upTo, nil
 	for l.tailBytes > keep {
 		e := l.entries[0]
 		l.entries[0] = nil

@@ -184,7 +184,10 @@ func (g *group) join(p *Placement) error {
 	}
 	g.stopReplica()
 	g.stepDown()
-	if err := g.save(false, func(*state) {}); err != nil { // wait for Raft's last writes
+	g.log.witness = nil // a founder goes on with what it has
+	g.machine.Expect(nil)
+	// This also waits for Raft's last writes.
+	if err := g.save(false, func(s *state) { s.Witness = nil }); err != nil {
 		return err
 	}
 	l, apply := g.log, g.machine.Apply
@@ -215,8 +218,10 @@ func (g *group) join(p *Placement) error {
 	}
 	// The version is 0 because the founders may have seen different ones.
 	base := position{Index: l.last() + 1, Term: l.state.Term + 1, Config: config{Voters: p.Founders}}
+	witness := l.witness
 	err := g.save(true, func(s *state) {
 		*s = state{ID: s.ID, Created: s.Created, Lineage: p.Lineage, Term: base.Term, Base: base}
+		s.Witness = witness
 	})
 	if err == nil {
 		g.emit(Founded, nil)
@@ -239,7 +244,7 @@ func (r *replica) replicas() []ReplicaStatus {
 	for i, member := range r.config.all() {
 		list = append(list, ReplicaStatus{Replica: member, Voter: i < len(r.config.Voters)})
 	}
-	recent := max(r.lead.marks[0], r.lead.first, r.configIndex)
+	recent := r.recent()
 	r.raw.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		s := &list[slices.IndexFunc(list, func(s ReplicaStatus) bool { return s.ID == id })]
 		healthy := r.g.unfit() == nil
@@ -251,6 +256,55 @@ func (r *replica) replicas() []ReplicaStatus {
 		s.Lag = r.committed - min(p.Match, r.committed)
 	})
 	return list
+}
+
+// recent returns the index that a leader's follower must have in order to be current.
+func (r *replica) recent() uint64 { return max(r.lead.marks[0], r.lead.first, r.configIndex) }
+
+// needed returns [Status.Needed].
+func needed(replicas []ReplicaStatus) (members []string) {
+	voters := 0
+	for _, s := range replicas {
+		if s.Voter {
+			voters++
+		}
+		if s.Voter && s.Current {
+			members = append(members, s.Member)
+		}
+	}
+	if len(members)-1 > voters/2 {
+		return nil
+	}
+	return members
+}
+
+// isCountedOn reports whether the group is short of a copy unless this node's is current. That is
+// not so for a newcomer, since the replica that it replaces keeps voting meanwhile.
+func (g *group) isCountedOn() bool {
+	p, r := g.placement, g.replica
+	if _, seated := p.seat(g.n.o.Self); !seated || p.Lineage == 0 {
+		return false
+	}
+	return len(p.Leaving) == 0 || r != nil && r.votes()
+}
+
+func (r *replica) votes() bool { return hasID(r.config.Voters, r.id) }
+
+// noteCurrent is called whenever the replica is known to have the leader's recent entries. A new
+// voter counts only once it would know that after a restart (G8).
+func (r *replica) noteCurrent() {
+	if r.votes() && r.config.Confirmed && r.g.unfit() == nil {
+		r.g.currentAt = r.g.n.env.Now()
+	}
+}
+
+// behind returns [Status.Behind].
+func (g *group) behind() bool {
+	if g.placement == nil {
+		return true
+	}
+	lapsed := g.currentAt == 0 || g.n.env.Now() > g.currentAt.Add(behindAfter)
+	return g.isCountedOn() && (lapsed || g.log.state.NeedsFill)
 }
 
 // settled reports whether the group has the wanted voters, and each of them knows it (G8).

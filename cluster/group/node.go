@@ -62,11 +62,14 @@ type group struct {
 
 	placement *Placement  // nil before Place
 	announced env.Instant // when its leader last did
+	currentAt env.Instant // when its replica last was current, or 0
 	log       *raftLog    // only the write task replaces it
 	replica   *replica    // nil unless one is running
 	lost      error       // why the log's ID must not be used again
 
-	// Only the apply task changes these, apart from tickDue.
+	standings map[string]*standing // by member
+
+	// Only the apply task changes these, apart from tickDue, overdue and steps.
 	leadership *Leadership // the state machine has had Lead but not StepDown
 	tickDue    bool
 	clean      bool        // the state machine is known to be empty
@@ -76,6 +79,7 @@ type group struct {
 	reported   bool        // the Failing event for it has been emitted
 	failing    env.Instant // since when rounds have been failing, or env.Forever
 	overdue    env.Instant // when the call of the state machine is, or env.Forever
+	steps      uint64      // of the state machine, at the last tick
 	syncAt     env.Instant // when the next Sync is due
 }
 
@@ -83,6 +87,7 @@ type group struct {
 // which must not be serving yet.
 func New(o Options) *Node {
 	o.TailBytes = cmp.Or(o.TailBytes, defaultTailBytes)
+	o.MaxProbation = cmp.Or(o.MaxProbation, defaultMaxProbation)
 	n := &Node{
 		o: o, env: o.Env, writing: env.Forever, served: o.Env.NewEvent(),
 		timer: o.Env.NewLoop(), writer: o.Env.NewLoop(), notifier: o.Env.NewLoop(),
@@ -103,8 +108,9 @@ func (n *Node) Start() error {
 	for i := range groups {
 		groups[i] = &group{
 			n: n, number: i, machine: n.o.Machine(i), task: n.env.NewLoop(), log: logs[i],
-			failing: env.Forever, overdue: env.Forever,
+			standings: map[string]*standing{}, failing: env.Forever, overdue: env.Forever,
 		}
+		groups[i].machine.Expect(logs[i].witness)
 	}
 	random := n.env.Stream("groups")
 	n.mu.Lock()
@@ -190,7 +196,7 @@ func (n *Node) Status(group int) Status {
 	}
 	g := n.groups[group]
 	s.ID, s.Applied, s.Err = g.log.state.ID, g.log.applied.Index, g.unfit()
-	s.End = g.end
+	s.End, s.Behind = g.end, g.behind()
 	if r := g.replica; r != nil && r.verdict != nil {
 		s.Unfilled = g.logEnd(r.verdict.err != nil)
 		s.Unfilled.Findings = r.verdict.found
@@ -200,7 +206,7 @@ func (n *Node) Status(group int) Status {
 		s.Term, s.Commit, s.Voters = r.term, r.committed, len(r.config.Voters)
 		if r.lead != nil {
 			s.Replicas, s.Version = r.replicas(), g.placement.Version
-			s.Settled = r.settled(s.Replicas)
+			s.Settled, s.Needed = r.settled(s.Replicas), needed(s.Replicas)
 		}
 	}
 	return s

@@ -215,6 +215,8 @@ func (m *member) main(e *env.Env) {
 func (m *member) checkRecovery(n *Node) {
 	for g := 0; g < testGroups && m.before != nil; g++ {
 		old, l := m.before.groups[g].log, n.groups[g].log
+		witnessed := bytes.Contains(m.toys[g].Messages, m.toys[g].expected)
+		m.r.check(witnessed || l.state.NeedsFill, "a witness is ahead of an intact state (G4)")
 		if old.state.ID != l.state.ID {
 			m.r.check(old.state.ID == 0 || m.before.groups[g].obsolete() != nil, "a restart lost a replica")
 			continue

@@ -48,12 +48,13 @@ func (m *toyState) Fields(c *wire.Codec) {
 // toy is a state machine shaped like a partition.
 type toy struct {
 	toyState
-	m       *member
-	dir     vfs.Dir
-	group   int
-	damaged bool
-	trims   int
-	dirty   bool // the state has changed since it was stored
+	m        *member
+	dir      vfs.Dir
+	group    int
+	damaged  bool
+	trims    int
+	expected []byte
+	dirty    bool // the state has changed since it was stored
 
 	l          *Leadership
 	sealed     bool
@@ -201,6 +202,16 @@ func (t *toy) Sync() error {
 		return errToy
 	}
 	return t.store()
+}
+
+func (t *toy) BeginSync() func() (bool, error) {
+	return func() (bool, error) {
+		if r := t.m.r; r.faulty && r.w.Chance(1, 2) {
+			t.m.sleep(tick)
+			return false, nil
+		}
+		return true, t.Sync()
+	}
 }
 
 func (t *toy) store() error {
@@ -379,6 +390,15 @@ func (t *toy) StepDown() {
 	}
 	t.l, t.sealed = nil, false
 }
+
+// Witness returns the last message.
+func (t *toy) Witness() []byte {
+	return slices.Clone(t.Messages[max(len(t.Messages)-messageSize, 0):])
+}
+
+func (t *toy) Expect(witness []byte) { t.expected = witness }
+
+func (t *toy) Steps() uint64 { return 0 }
 
 func (t *toy) Awaited() bool { return t.group == 0 }
 

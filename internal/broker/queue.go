@@ -26,6 +26,7 @@ var _ Queue = (*cluster.Node)(nil)
 // Node is the part of a [Queue] that a front may use directly. It has no access to messages.
 type Node interface {
 	Ready() error
+	CopiesCurrent() error
 	Degraded() []string
 	Status() cluster.Status
 	Metastore() metastore.Store

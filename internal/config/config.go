@@ -71,6 +71,7 @@ type Cluster struct {
 	SnapshotInterval  time.Duration // how often the threshold is checked
 	TrailingLogs      int           // Raft log entries kept after a snapshot
 	MoveRate          int           // bytes per second
+	StopWait          time.Duration // for a majority of replicas without this node; 0: do not wait
 }
 
 // Storage configures the data directory and how the engine uses it.

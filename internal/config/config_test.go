@@ -109,7 +109,7 @@ func TestEveryKey(t *testing.T) {
 	other["cluster.peers"], other["cluster.initial_members"] = "a@h:1,b@h:2,c@h:3", "a"
 	other["remotes.allowed_hosts"], other["remotes.allowed_ports"] = "*.example", "443,8443"
 	other["remotes.allow_addresses"] = "10.0.0.0/8,::1"
-	other["cluster.advertise_addr"] = "h:5"
+	other["cluster.advertise_addr"], other["cluster.stop_wait"] = "h:5", "1m"
 	other["sqs.addr"], other["sqs.public_url"] = ":9324", "https://sqs.example"
 	other["sqs.replicas"] = "3"
 	other["topic.file"] = "topics.yaml"

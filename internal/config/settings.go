@@ -143,6 +143,11 @@ var settings = []setting{
 	number("cluster.move_bytes_per_second", "NARAD_CLUSTER_MOVE_BYTES_PER_SECOND",
 		func(c *Config) *int { return &c.Cluster.MoveRate }, 32<<20, 1<<16, 1<<30, "").
 		means("Combined rate limit for partition moves to and from this node."),
+	duration("cluster.stop_wait", "NARAD_CLUSTER_STOP_WAIT",
+		func(c *Config) *time.Duration { return &c.Cluster.StopWait }, 0, time.Second, 24*time.Hour,
+		"do not wait").
+		means("How long the node goes on serving after SIGTERM while replicated partitions would " +
+			"lose their majority without it."),
 
 	text("storage.data_dir", "NARAD_DATA_DIR",
 		func(c *Config) *string { return &c.Storage.DataDir },

@@ -149,6 +149,9 @@ func (n *daemon) run(ctx context.Context) (err error) {
 		return err
 	}
 
+	serving, release := n.linger(ctx)
+	defer release()
+
 	// These end when the broker stops, which Serve makes it do.
 	var others errgroup.Group
 	others.Go(func() error {
@@ -163,7 +166,7 @@ func (n *daemon) run(ctx context.Context) (err error) {
 	})
 	if ln := n.listeners.sqs; ln != nil {
 		n.logger.Info("listening", "listener", "sqs", "addr", ln.Addr().String())
-		others.Go(func() error { return sqs.New(n.broker, n.sqsOptions()).Serve(ctx, ln) })
+		others.Go(func() error { return sqs.New(n.broker, n.sqsOptions()).Serve(serving, ln) })
 	}
 
 	addr := n.listeners.main.Addr().String()
@@ -174,12 +177,28 @@ func (n *daemon) run(ctx context.Context) (err error) {
 		n.serving(addr)
 	}
 
-	context.AfterFunc(ctx, n.node.BeginShutdown)
-	err = n.server.Serve(ctx, n.listeners.main)
+	context.AfterFunc(serving, n.node.BeginShutdown)
+	err = n.server.Serve(serving, n.listeners.main)
 	err = errors.Join(err, others.Wait())
 	n.startup.close() // its remaining requests still use the other components
 	n.logger.Info("stopping")
 	return errors.Join(err, failureOf(ctx))
+}
+
+// linger returns a context that ends after ctx, once replicated partitions can do without the node
+// or cluster.stop_wait is over. A node that has failed does not wait.
+func (n *daemon) linger(ctx context.Context) (serving context.Context, release func() bool) {
+	limit := n.config.Cluster.StopWait
+	if limit == 0 {
+		return ctx, func() bool { return false }
+	}
+	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
+	return serving, context.AfterFunc(ctx, func() {
+		defer stop()
+		if failureOf(ctx) == nil {
+			n.node.Linger(limit)
+		}
+	})
 }
 
 // openAll opens the components, and stops at the first error. Each one registers with onClose, so

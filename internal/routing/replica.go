@@ -33,6 +33,9 @@ type Groups interface {
 	Propose(batch []Proposal)
 	// Repair reports that a reader has found the local replica damaged. It must not block.
 	Repair(group int, cause error)
+	// Skews returns by how many milliseconds this node's wall clock is ahead of that of each other
+	// member that it has heard from. The caller owns the map. It must not block.
+	Skews() map[string]int64
 }
 
 // Term is one node's leadership of a group, from [Replica.Lead] to [Replica.StepDown].
@@ -70,7 +73,7 @@ type Clock struct {
 var UnknownClock = Clock{AheadMs: math.MaxInt64}
 
 // Replica is an engine's copy of the partitions of one group. Calls must not overlap, except for
-// Sequence, Awaited and Serve. After the engine has closed they fail or do nothing.
+// Sequence, Awaited, Steps and Serve. After the engine has closed they fail or do nothing.
 type Replica interface {
 	// Apply applies committed entries of one term, of which the last has the given index. It is
 	// idempotent, and older entries over a newer state converge. It fails with [ErrNotReady],
@@ -80,6 +83,15 @@ type Replica interface {
 	ApplyRecords(entries [][]byte, last uint64, from Clock) error
 	// Sync makes everything that was applied durable.
 	Sync() error
+	// BeginSync is Sync in parts of about 100 ms, or of one partition if that takes longer. It does
+	// not block. Each call of next does a part, and other calls may come in between. Once it is
+	// done, everything that was applied before BeginSync is durable.
+	BeginSync() (next func() (done bool, err error))
+	// Witness encodes how far each partition had got at the last Sync. It does not block.
+	Witness() []byte
+	// Expect replaces that knowledge with an earlier Witness, or with nothing. A partition whose
+	// files fall short of it is damaged. It does not block.
+	Expect(witness []byte)
 	// Fill brings the replica up to another one, and mends it. fetch calls Serve there.
 	Fill(fetch func(request []byte) ([]byte, error)) error
 	// Trim removes the old records that another replica has removed. fetch calls Serve there.
@@ -119,6 +131,8 @@ type Replica interface {
 	Sequence(entry []byte) error
 	// Awaited reports whether entries should be applied without delay. It does not block.
 	Awaited() bool
+	// Steps counts the partitions that calls have finished with. It does not block.
+	Steps() uint64
 }
 
 // Findings is the result of [Replica.Verify].

@@ -31,6 +31,12 @@ func (l *Log) ListenCluster(v cluster.Event) {
 		l.moveEnded(v)
 	case cluster.GroupsFailed:
 		l.report(slog.LevelError, "cannot start this node's replicas; retrying", "error", v.Err)
+	case cluster.Lingering:
+		if v.GaveUp {
+			l.report(slog.LevelWarn, "cluster.stop_wait is over; replicated partitions lose their majority")
+		} else {
+			l.report(slog.LevelWarn, "not stopping yet: replicated partitions need this node for their majority")
+		}
 	case group.Event:
 		l.groupEvent(v)
 	case move.Reingesting:
