@@ -61,6 +61,10 @@ resources:
 # Must exceed http.shutdown_grace by more than the 5 seconds of the preStop hook.
 terminationGracePeriodSeconds: 30
 
+# How much longer a pod that is told to stop goes on while replicated partitions would lose their
+# majority without it. Allow for refilling a whole volume.
+stopWaitSeconds: 1800
+
 service:
   type: ClusterIP # without https.secret, expose it only behind TLS
   annotations: {}

@@ -12,7 +12,7 @@ spec:
   serviceName: {{ $name }}-headless
   # No node is ready without its peers, so an ordered start would wait forever for the first.
   podManagementPolicy: Parallel
-  # Lets a restarted node catch up before an upgrade stops the next one.
+  # A node is ready only once its replicated partitions have caught up. This is for the others.
   minReadySeconds: 10
   selector:
     matchLabels: {{- include "narad.selector" . | nindent 6 }}
@@ -27,7 +27,7 @@ spec:
         {{- end }}
     spec:
       {{- include "narad.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ add .Values.terminationGracePeriodSeconds .Values.stopWaitSeconds }}
       affinity:
         {{- with .Values.affinity }}
         {{- toYaml . | nindent 8 }}
@@ -54,6 +54,8 @@ spec:
               value: $(NARAD_NODE_ID).{{ include "narad.domain" . }}:7943
             - name: NARAD_CLUSTER_PEERS
               value: {{ include "narad.peers" . }}
+            # An update does not wait for unready pods that it has yet to replace, so the node does.
+            - {name: NARAD_CLUSTER_STOP_WAIT, value: "{{ int .Values.stopWaitSeconds }}s"}
             - name: NARAD_ADMIN_PASSWORD
               valueFrom:
                 secretKeyRef: {name: {{ include "narad.secret" . }}, key: admin-password}
@@ -99,6 +101,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: {{ include "narad.scheme" . | upper }}}
             periodSeconds: 2
