@@ -21,6 +21,7 @@ var lastingMaps = []string{
 	"engine.core.topics", "engine.queueStates.byKey", "fanout.Fanout.feeds",
 	"move.leftovers.topics", "topicdir.Tree.lists", "topicdir.list.Partitions",
 	"committer.schedule.suspect", "topicdir.Tree.quarantinedNames", "topicdir.Tree.unidentified",
+	"engine.witness.extents",
 	// By message or run file. A message can arrive late, or return because its ack was lost.
 	"ledger.Ledger.errors", "ledger.Ledger.leases", "ledger.Ledger.open", "ledger.State.Errors",
 	"ledger.State.Leases", "engine.replica.fetched",
@@ -30,6 +31,7 @@ var lastingMaps = []string{
 	"group.replica.contacts", "rpc.Endpoint.inbound", "rpc.Endpoint.links",
 	"rpc.Endpoint.refusals", "rpc.Endpoint.timeouts", "cluster.moveTracker.routes",
 	"consume.batchLimits.byOwner", "consume.backlogs.byOwner", "engine.flush.goals",
+	"engine.ownClock.AheadMs", "group.group.standings",
 	// By kind of warning.
 	"engine.dedupReports.quietUntil",
 }

@@ -556,17 +556,21 @@ func (s *specimen) restore(name string) { s.copyFrom(s.intact, name, name) }
 
 // copyFrom replaces a file or directory by a copy of the one that source has at from.
 func (s *specimen) copyFrom(source *disk.Disk, from, name string) {
-	d := s.m.Disk()
 	s.remove(name)
+	s.copyAll(source, from, s.m.Disk(), name)
+}
+
+// copyAll copies a file or directory of source to a name that d does not have.
+func (r *run) copyAll(source *disk.Disk, from string, d *disk.Disk, name string) {
 	for _, f := range filesUnder(source, from) {
 		to := name + strings.TrimPrefix(f.path, from)
 		if f.dir {
-			s.must(errOf(d.Mkdir(d.Root(), to)))
+			r.must(errOf(d.Mkdir(d.Root(), to)))
 			continue
 		}
 		ino, err := d.Create(d.Root(), to)
-		s.must(err)
-		s.must(d.WriteAt(ino, contents(source, f), 0))
+		r.must(err)
+		r.must(d.WriteAt(ino, contents(source, f), 0))
 	}
 }
 

@@ -38,6 +38,9 @@ const (
 	twoLosses   feature = "two lost volumes" // a quarter of those without random delays
 )
 
+// shortProbation has a node that was struck lead again within a step of the run.
+const shortProbation = 2 * time.Second
+
 func withReplicas(w *sim.World, p *plan) {
 	clustered(w, p)
 	c := p.Cluster
@@ -518,7 +521,7 @@ func (r *replicasRun) strikeLeader(d time.Duration) {
 // openReplica opens a member whose events go only to the log, except for saves and reroutes.
 func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 	f := n.run.cluster
-	o.Replicas = cluster.ReplicaSettings{TailBytes: n.run.plan.Cluster.TailBytes}
+	o.Replicas = cluster.ReplicaSettings{MaxProbation: shortProbation, TailBytes: n.run.plan.Cluster.TailBytes}
 	log := func(v any) {
 		if f.w.Logging() {
 			f.w.Logf("%T %+v", v, v)

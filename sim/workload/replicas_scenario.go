@@ -189,9 +189,36 @@ func (r *replicasRun) damageLeader() {
 	r.judge.Quiet = false
 	r.awaitVoters()
 	n, _ := r.leader(r.firstGroup())
+	r.revertFiles(n)
 	for range 3 {
 		r.damageOneFile(n)
 	}
+}
+
+// revertFiles puts an earlier copy of a node's partitions back, and leaves its Raft log as it is.
+func (r *replicasRun) revertFiles(n *node) {
+	topic := "data/topics/" + r.topics[0].Name
+	dir, earlier := pick(r.w, topic, topic+"/p00000"), n.m.Disk().Durable()
+	for range 5 {
+		r.produce(r.anyNode())
+	}
+	r.e.Sleep(pick(r.w, time.Second, 6*time.Second)) // the group's log may no longer have them
+	r.awaitVoters()
+	r.judge.Calm = false
+	release := n.keepDown()
+	n.m.PowerLoss()
+	d := n.m.Disk()
+	r.removeAll(d, dir)
+	r.copyAll(earlier, dir, d, dir)
+	d.SyncAll()
+	r.w.Logf("nemesis: on %s, %s is put back from an earlier copy", n.name, dir)
+	r.check.Goal("a replica's files were older than its log")
+	release()
+
+	r.e.Sleep(10 * time.Second) // until it leads again
+	r.awaitReady()
+	r.awaitComplete()
+	r.drain()
 }
 
 func (r *replicasRun) damageOneFile(n *node) {
@@ -239,7 +266,7 @@ func (r *replicasRun) damageOneFile(n *node) {
 }
 
 // outlastDelay has a delay span a power loss and the end of its leader. It must end on time,
-// however far apart the wall clocks are (REP-06).
+// however far apart the wall clocks are, and although one of them may step (REP-06).
 func (r *replicasRun) outlastDelay() {
 	const third, slack = 20 * time.Second, 10 * time.Second
 	if !r.uses(delays) || !r.has(clockSkew) || !r.plan.Cluster.Prompt {
@@ -255,6 +282,9 @@ func (r *replicasRun) outlastDelay() {
 	due := r.e.Now().Add(m.Delay)
 
 	r.e.Sleep(third)
+	if len(r.judge.Children) == 0 { // the delays of a child with one copy follow its owner's clock
+		r.anyNode().m.JumpWall(pick(r.w, 0, time.Hour))
+	}
 	for _, n := range pick(r.w, r.present(), []*node{r.anyNode()}) {
 		n.m.PowerLoss()
 	}
