@@ -9,10 +9,11 @@ import (
 const (
 	maxFetch   = 100 // messages; the server's limit for one consume
 	maxFetches = 4   // in flight for one call to Work
-	// maxClientFetches is how many fetches a client may have in flight before a call to Work gets no
-	// second one. It is just below the server's default limit on a user's consumes.
+	// maxClientFetches is how many fetches a client may have in flight before a call to Work gets
+	// no second one. It is just below the server's default limit on a user's consumes.
 	maxClientFetches = 1000
-	// describeEvery is how often Work checks, while it prefetches, that the topic still allows that.
+	// describeEvery is how often Work checks, while it prefetches, that the topic still allows
+	// that.
 	describeEvery = 10 * time.Second
 	// maxVisibility is the longest lease that a consume can ask for.
 	maxVisibility = 12 * time.Hour
@@ -126,9 +127,9 @@ func send[T any](p phase, to chan<- T, v T) bool {
 
 // describe returns the terms that the topic's settings allow, and sets w.mayPrefetch.
 //
-// A crash fails the jobs that have not started too. Where failures lead to a dead letter, that costs
-// each of them a delivery, so it takes an explicit Prefetch. Even then it needs isolation, which
-// keeps that failure from being the last (see job.confirm) and needs two deliveries.
+// A crash fails the jobs that have not started too. Where failures lead to a dead letter, that
+// costs each of them a delivery, so it takes an explicit Prefetch. Even then it needs isolation,
+// which keeps that failure from being the last (see job.confirm) and needs two deliveries.
 func (w *work) describe() (leaseTerms, error) {
 	t, err := w.client.Topic(w.leasing.ctx, w.topic)
 	if err != nil {

@@ -24,9 +24,9 @@ type ReceiveRequest struct {
 	Visibility time.Duration
 	// Max is the size of a batch. Zero asks for a single message.
 	Max int
-	// Flexible makes a batch count as one consume towards its user's limit, instead of Max. The rest
-	// of Max counts towards a second limit of that size, which makes the batch smaller rather than
-	// refuse it, and only until the receive waits.
+	// Flexible makes a batch count as one consume towards its user's limit, instead of Max. The
+	// rest of Max counts towards a second limit of that size, which makes the batch smaller rather
+	// than refuse it, and only until the receive waits.
 	Flexible bool
 	// Tentative leaves it to the consumer to confirm a last delivery that is or can become
 	// isolated, by extending its lease with a length. Until then an expiry is no failure (RTY-08).

@@ -84,8 +84,9 @@ func (n *daemon) tryDeclaring(ctx context.Context) (obstacle, err error) {
 	var results []declare.Result
 	var conflicts []error
 	err = n.broker.RunAs(root, "declared topics", func(c *broker.Call) (err error) {
-		// Someone may have changed a topic in a way that the file cannot undo, for example by adding
-		// partitions. That must not turn a restart into an outage, or hold up the other topics.
+		// Someone may have changed a topic in a way that the file cannot undo, for example by
+		// adding partitions. That must not turn a restart into an outage, or hold up the other
+		// topics.
 		var rest *declare.File
 		rest, conflicts = n.declared.WithoutConflicts(c)
 		results, err = rest.Apply(ctx, c)

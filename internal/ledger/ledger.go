@@ -418,8 +418,8 @@ func (l *Ledger) Expire(offset int64) {
 	// A tentative consumer confirms a last delivery only if it is isolated. The expiry of any other
 	// is no failure, but must lead to isolation, or a message that crashes it would never die.
 	isLast := e.offered && MayIsolate(int(e.Failures)+1, int(l.policy.MaxDeliveries))
-	// With a limit of two, counting the first expiry would have every neighbour of one killed worker
-	// run alone. Their last deliveries get a chance together first.
+	// With a limit of two, counting the first expiry would have every neighbour of one killed
+	// worker run alone. Their last deliveries get a chance together first.
 	isFirstOfTwo := e.Failures == 0 && l.policy.MaxDeliveries == minIsolatingLimit
 	if (e.confirmed || isLast) && !isFirstOfTwo && !l.stalled {
 		e.Expired = true
