@@ -11,6 +11,7 @@ import (
 
 func (a *app) reclaimCommand() *cobra.Command {
 	var server serverFlags
+	var sqs bool
 	o := load.ReclaimOptions{Progress: a.progress}
 	c := &cobra.Command{
 		Use: "reclaim", Short: "Measure the disk use of a topic that deletes acked messages", Args: cobra.NoArgs,
@@ -18,7 +19,10 @@ func (a *app) reclaimCommand() *cobra.Command {
 keep up. Report the throughput, the largest size of the data directory, its size once idle, and
 any lost messages.
 
-The ordinary topic needs about 1.1 times --bytes of disk.`,
+The ordinary topic needs about 1.1 times --bytes of disk.
+
+With --sqs, the messages go through an SQS queue on three nodes instead, while one in 300 waits for
+an hour: with one copy and with three, and again with a node down.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.Bytes < 1 || o.Kills < 0 {
 				return errors.New("--bytes must be positive, and --kills must not be negative")
@@ -30,6 +34,9 @@ The ordinary topic needs about 1.1 times --bytes of disk.`,
 				o.Dir, o.Args = dir, server.args
 				if o.Narad, err = load.FindServer(server.narad, dir); err != nil {
 					return nil, err
+				}
+				if sqs {
+					return load.ReclaimSQS(o)
 				}
 				return load.Reclaim(o)
 			})
@@ -43,5 +50,9 @@ The ordinary topic needs about 1.1 times --bytes of disk.`,
 	f.IntVar(&o.Spec.Clients, "clients", 16, "connections; half of them produce")
 	f.IntVar(&o.Spec.Batch, "batch", 100, "messages per request")
 	f.BoolVar(&o.Spec.Tracked, "tracked", false, "use tracked topics")
+	f.BoolVar(&sqs, "sqs", false, "use an SQS queue on three nodes, in which some jobs wait")
+	for _, other := range []string{"kills", "batch", "tracked"} {
+		c.MarkFlagsMutuallyExclusive("sqs", other)
+	}
 	return c
 }
