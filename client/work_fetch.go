@@ -19,6 +19,8 @@ const (
 	maxVisibility = 12 * time.Hour
 	// avoidWaits is for how many long polls' time Work avoids a node that alone has no messages.
 	avoidWaits = 10
+	// hurryFactor shortens the long polls for as long, if that node cannot be avoided.
+	hurryFactor = 20
 )
 
 // fetcher is the state from which Work decides when to fetch, and how much.
@@ -31,9 +33,10 @@ type fetcher struct {
 	failures   int              // consecutive failed fetches
 	backoff    <-chan time.Time // if not nil, no fetch starts until it fires
 
-	supplied bool  // the last successful fetch got messages
-	dry      *node // see noteSupply
-	dryUntil time.Time
+	supplied   bool  // the last successful fetch got messages
+	dry        *node // see noteSupply
+	dryUntil   time.Time
+	hurryUntil time.Time
 }
 
 // leaseTerms describes the leases that Work takes.
@@ -55,6 +58,8 @@ func (w *work) termsFor(timeout time.Duration, tracked bool) leaseTerms {
 type fetch struct {
 	size  int // messages asked for
 	claim int // room that dispatch keeps for it: size, or 0 once it is overdue
+	began time.Time
+	wait  time.Duration
 
 	// The fetch's goroutine owns these until it sends the fetch to work.fetched.
 	terms  leaseTerms
@@ -84,9 +89,12 @@ func (w *work) startFetches() {
 			return
 		}
 
-		f := &fetch{size: size, claim: size, terms: w.terms}
-		if time.Now().Before(w.dryUntil) {
+		f := &fetch{size: size, claim: size, began: time.Now(), wait: w.opts.Wait, terms: w.terms}
+		if f.began.Before(w.dryUntil) {
 			f.detour.avoid = w.dry
+		}
+		if f.began.Before(w.hurryUntil) {
+			f.wait /= hurryFactor
 		}
 		if w.inFlight > 0 {
 			w.client.fetchSlots.Add(1)
@@ -156,7 +164,7 @@ func (w *work) consume(f *fetch) error {
 	}
 
 	o := ConsumeOptions{
-		Wait: w.client.isolator.shorten(w.opts.Wait), Partition: w.opts.Partition, Max: f.size,
+		Wait: w.client.isolator.shorten(f.wait), Partition: w.opts.Partition, Max: f.size,
 		Fair: true, flexible: true, retryCtx: w.leasing.ctx, detour: &f.detour,
 	}
 	if f.terms.tracked {
@@ -192,8 +200,15 @@ func (w *work) unclaim(f *fetch) {
 
 // noteSupply avoids a node that has no messages while the others do. It may be cut off from them,
 // and each of its turns would then leave the workers idle for a whole long poll.
+//
+// If one address has nothing for a whole long poll, and a backlog right afterwards, such a node may
+// be behind a load balancer. Work then shortens its polls, so that each of those turns costs little.
 func (w *work) noteSupply(f *fetch) {
+	wasDry := !w.supplied && f.detour.asked == w.dry && f.began.Before(w.dryUntil)
+	hadBacklog := w.backlog && time.Since(f.began) < w.opts.Wait/hurryFactor
 	switch {
+	case wasDry && hadBacklog && f.began.After(w.hurryUntil):
+		w.hurryUntil = time.Now().Add(avoidWaits * w.opts.Wait)
 	case f.batch != nil:
 	case w.supplied:
 		w.dry, w.dryUntil = f.detour.asked, time.Now().Add(avoidWaits*w.opts.Wait)

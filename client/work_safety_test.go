@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/url"
 	"runtime"
 	"slices"
 	"strings"
@@ -304,6 +305,30 @@ func TestWorkAvoidsANodeWithoutMessages(t *testing.T) {
 		acked := q.count(isAcked)
 		stop()
 		require.Greater(t, acked, 1300, "of the 1600 that eight workers could do")
+	})
+}
+
+// Such a node cannot be avoided behind a load balancer that takes turns.
+func TestWorkHurriesPastANodeWithoutMessages(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 2000)
+	var turn atomic.Int32
+	respond := func(r request) reply {
+		if strings.HasSuffix(r.path, "/consume") && turn.Add(1)%3 == 0 {
+			query, _ := url.ParseQuery(r.query)
+			wait, _ := time.ParseDuration(query.Get("wait"))
+			return reply{status: 204, after: wait}
+		}
+		return q.respond(r)
+	}
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{}, taking(100*time.Millisecond))
+		time.Sleep(20 * time.Second)
+		acked := q.count(isAcked)
+		time.Sleep(time.Minute)
+		stop()
+		require.Greater(t, acked, 900, "of the 1600 that eight workers could do")
+		require.Equal(t, "1s", q.consumes[len(q.consumes)-1].Get("wait"), "polls are long again")
 	})
 }
 
