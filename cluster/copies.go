@@ -96,13 +96,12 @@ func (n *Node) surveyGroups() (peers []peerStatus, led map[int]GroupStatus) {
 type Lingering struct{ GaveUp bool }
 
 // Linger blocks, for about limit at most, while a group would lose its majority without this node.
-// Call it before a graceful stop, while the node still serves. Of two nodes that linger, the one
-// with the lower ID goes first. If all that respond are stopping, the whole cluster is meant to.
+// Call it before a graceful stop, while the node still serves. Nodes that linger together stop one
+// at a time. If all that respond are stopping, the whole cluster is meant to.
 func (n *Node) Linger(limit time.Duration) {
 	n.lingering.Store(true)
 	until, lastNeeded := n.env.Now().Add(limit), n.env.Now()
 	staysUp := func(p peerStatus) bool { return !p.Stopping }
-	goesFirst := func(p peerStatus) bool { return p.Stopping && p.id < n.ID() }
 	reported := false
 	for ; seatsOf(n.State(), n.ID()) > 0 && !n.stopping.Load(); n.env.Sleep(lingerPoll) {
 		asked := n.env.Now()
@@ -110,7 +109,8 @@ func (n *Node) Linger(limit time.Duration) {
 		if len(peers) > 0 && !slices.ContainsFunc(peers, staysUp) {
 			return
 		}
-		needed, unled := n.isNeeded(led)
+		needed, unled := n.isNeeded(n.ID(), led)
+		goesFirst := func(p peerStatus) bool { return n.yieldsTo(p, led) }
 		needed = needed || slices.ContainsFunc(peers, goesFirst)
 		calm := lingerCalm
 		if unled {
@@ -131,12 +131,23 @@ func (n *Node) Linger(limit time.Duration) {
 	}
 }
 
-// isNeeded reports whether any of the node's groups needs it for a majority, and whether any has no
+// yieldsTo reports whether a peer stops before this node. One that is closing still counts as
+// current while its requests drain, but can no longer stay. Otherwise the lower ID goes first,
+// unless that node is needed: it may be waiting for a copy that only this node's restart repairs.
+func (n *Node) yieldsTo(p peerStatus, led map[int]GroupStatus) bool {
+	if p.Closing {
+		return true
+	}
+	needed, _ := n.isNeeded(p.id, led)
+	return p.Stopping && !needed && p.id < n.ID()
+}
+
+// isNeeded reports whether any of a member's groups needs it for a majority, and whether any has no
 // leader to say so.
-func (n *Node) isNeeded(led map[int]GroupStatus) (needed, unled bool) {
+func (n *Node) isNeeded(member string, led map[int]GroupStatus) (needed, unled bool) {
 	for _, g := range n.State().Groups() {
-		if _, seated := g.SeatOf(n.ID()); seated {
-			needed = needed || slices.Contains(led[g.Number].Needed, n.ID())
+		if _, seated := g.SeatOf(member); seated {
+			needed = needed || slices.Contains(led[g.Number].Needed, member)
 			unled = unled || led[g.Number].Leader == ""
 		}
 	}

@@ -136,6 +136,9 @@ func TestLeadershipReturnsToANodeThatStaysWell(t *testing.T) {
 					}
 				}
 				require.LessOrEqual(t, retaken, 2)
+				if test.well < 5*time.Second {
+					require.Zero(t, retaken, "it has never been well for the shortest probation")
+				}
 				c.Await("it to lead again", 2*time.Minute, func() bool { return groupLeader(c) == m })
 			})
 		})
@@ -509,5 +512,37 @@ func TestNodeLingersWhileItIsNeeded(t *testing.T) {
 		third.Kill()
 		c.Sleep(2 * time.Second)
 		require.Less(t, c.Took(linger(b)), 5*time.Second, "all that run are stopping")
+	})
+}
+
+// Of two nodes that are told to stop, the one with the lower ID does not always go first.
+func TestLingeringNodesTakeTurns(t *testing.T) {
+	const limit = 20 * time.Second
+	linger := func(m *simcluster.Member) (wait func()) {
+		return m.Go(func(n *node.Node) { n.Linger(limit) })
+	}
+	t.Run("the other has begun its shutdown", func(t *testing.T) {
+		simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+			createReplicated(c, "t")
+			c.Members[1].Go(func(n *node.Node) { n.BeginShutdown() })()
+			require.GreaterOrEqual(t, c.Took(linger(c.Members[0])), limit)
+		})
+	})
+	t.Run("it waits for the other's copy", func(t *testing.T) {
+		simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+			createReplicated(c, "t")
+			a, third := c.Members[0], c.Members[2]
+			third.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: inGroupsLog})
+			c.Await("a stale copy", time.Minute, func() bool {
+				_ = a.Try(func(n *node.Node) error {
+					return n.Produce(engine.Message{Topic: "t", Payload: []byte("a")})
+				})
+				return lacksCopy(c, third)
+			})
+			first := linger(a)
+			require.Less(t, c.Took(linger(third)), limit/2)
+			third.Machine.ClearFaults()
+			first()
+		})
 	})
 }

@@ -19,6 +19,7 @@ type Status struct {
 	Version   uint64 // metastore version of its replica
 	Leaving   bool   // it has reached the last step of its decommission
 	Stopping  bool   `json:",omitempty"` // it has been told to stop
+	Closing   bool   `json:",omitempty"` // it has begun to stop, and waits for no other node
 	Producing int64  // produces in progress
 	Backlog   uint64 // accepted messages that may not be in their partitions yet
 	// Awaits names some of the unavailable partitions for which it holds idempotent messages.
@@ -56,8 +57,9 @@ func (n *Node) Status() Status {
 	status := Status{
 		Volume: n.Volume(), Release: n.opts.Release,
 		Version: s.Sequence(), Leaving: n.leaves(s),
-		Stopping: n.lingering.Load() || n.shuttingDown.Load() || n.stopping.Load(),
+		Closing: n.shuttingDown.Load() || n.stopping.Load(),
 	}
+	status.Stopping = status.Closing || n.lingering.Load()
 	if err := n.Ready(); err != nil {
 		status.NotReady = err.Error()
 		status.Faulty = err != errFull && err != errLeaving

@@ -73,7 +73,11 @@ func (r *replica) observeFollowers() {
 			continue
 		}
 		c := r.contact(seat.ID)
-		well := c.willing && c.followed > r.lead.began && now < c.followed.Add(patience)
+		// A quick restart leaves too short a silence to notice, but it does end the sessions.
+		if breaks := r.g.n.o.Calls.Breaks(seat.Member); breaks != c.breaks {
+			c.breaks, c.brokeAt = breaks, now
+		}
+		well := c.willing && c.followed > max(r.lead.began, c.brokeAt) && now < c.followed.Add(patience)
 		if well || hadTimeToRespond {
 			r.g.standingOf(seat.Member).observe(now, well)
 		}
