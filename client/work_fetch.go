@@ -202,7 +202,7 @@ func (w *work) unclaim(f *fetch) {
 // and each of its turns would then leave the workers idle for a whole long poll.
 //
 // If one address has nothing for a whole long poll, and a backlog right afterwards, such a node may
-// be behind a load balancer. Work then shortens its polls, so that each of those turns costs little.
+// be behind a load balancer. Work then shortens its polls, so that those turns cost little.
 func (w *work) noteSupply(f *fetch) {
 	wasDry := !w.supplied && f.detour.asked == w.dry && f.began.Before(w.dryUntil)
 	hadBacklog := w.backlog && time.Since(f.began) < w.opts.Wait/hurryFactor
