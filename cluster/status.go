@@ -39,9 +39,10 @@ type Status struct {
 	VerdictRefused bool     // the condition behind the VerdictRefused event persists
 	Work           Work
 
-	Forked          []string       `json:",omitempty"` // see Options.Forked
-	StalledChildren []StalledChild `json:",omitempty"`
-	Groups          []GroupStatus  `json:",omitempty"`
+	Forked          []string          `json:",omitempty"` // see Options.Forked
+	Kept            []QuarantinedCopy `json:",omitempty"` // see Options.Kept
+	StalledChildren []StalledChild    `json:",omitempty"`
+	Groups          []GroupStatus     `json:",omitempty"`
 }
 
 // StalledChild is a remote child that ships nothing from some of a node's partitions.
@@ -74,6 +75,9 @@ func (n *Node) Status() Status {
 		status.Work.Owes = true // unknown, because the report needs the disk
 	} else if n.work != nil {
 		status.Work = n.work()
+	}
+	if n.opts.Kept != nil && !n.Stalled() {
+		status.Kept = n.opts.Kept()
 	}
 	if n.opts.Forked != nil {
 		status.Forked = n.opts.Forked()

@@ -41,7 +41,7 @@ type MoveProgress struct {
 
 // QuarantinedCopy is a copy that a node keeps for the operator and does not serve.
 type QuarantinedCopy struct {
-	Kind      string    `json:"kind"` // partition or topic_incarnation
+	Kind      string    `json:"kind"` // in Work, partition or topic_incarnation
 	Topic     string    `json:"topic"`
 	Partition int32     `json:"partition"` // -1: the whole topic
 	Dir       string    `json:"dir"`

@@ -76,7 +76,7 @@ groups:
         expr: 'narad_quarantined_copies > 0'
         for: 10m
         labels: {severity: ticket}
-        annotations: {summary: '`narad cluster members --detail` names the directory. Remove it once you no longer need its messages.'}
+        annotations: {summary: '`narad cluster members --detail` names the directory. `narad salvage` gets its messages back. Then remove it.'}
       - alert: A certificate expires soon
         expr: 'narad_raft_tls_cert_not_after_seconds - time() < 14*24*3600'
         for: 1h

@@ -76,8 +76,8 @@ func checkWALEnd(m *statefile.CleanMark, next base.Seq) error {
 	}
 	return &topicdir.CorruptError{File: walDirName, Cause: fmt.Errorf(
 		"the WAL ended before record %d at shutdown but now ends before %d; "+
-			"restore it, or remove the file %s to continue without the missing records",
-		m.WALNext, next, statefile.CleanMarkName)}
+			`restore it, or run "narad repair" to continue without the missing records`,
+		m.WALNext, next)}
 }
 
 // checkMetastoreVersion returns an error if the metastore is older than it was at shutdown. The
@@ -92,9 +92,9 @@ func checkMetastoreVersion(m *statefile.CleanMark, version uint64) error {
 	}
 	return &topicdir.CorruptError{File: metastoreDirName, Cause: fmt.Errorf(
 		"the metastore was at version %d at shutdown but is now at version %d, so it is older "+
-			"than the messages; restore it, or remove the file %s to continue without the topics "+
+			`than the messages; restore it, or run "narad repair" to continue without the topics `+
 			"it lacks (their directories are quarantined)",
-		m.Metastore, version, statefile.CleanMarkName)}
+		m.Metastore, version)}
 }
 
 // checkLogEnd returns an error if the partition log at path is shorter than when it was closed.
@@ -105,8 +105,8 @@ func checkLogEnd(dir vfs.Dir, path string, hw, end base.Offset) error {
 	file, size := newestSegment(dir)
 	return &topicdir.CorruptError{File: path + "/" + file, Offset: size, Cause: fmt.Errorf(
 		"the log ended before offset %d when it was closed but now ends before %d; restore it, "+
-			"or stop the engine and remove the file %s to continue without the missing records",
-		end, hw, statefile.CleanMarkName)}
+			`or stop the node and run "narad repair" to continue without the missing records`,
+		end, hw)}
 }
 
 // newestSegment returns the name and size of a partition's last segment file, on a best-effort

@@ -52,7 +52,7 @@ func (p *partition) recoverLedger(
 		return storedLedger{}, err
 	case p.lacksJournal(stored):
 		lost.Cause = event.LossMissing
-		lost.Detail = "it was removed, or quarantined by repair-ledger"
+		lost.Detail = "it was removed, or quarantined by narad repair"
 	case stored.Found && stored.Mark < mark && stored.End.Size > 0:
 		lost.Cause = event.LossOutdated
 		lost.Detail = fmt.Sprintf("it ends at offset %d, but had reached %d", stored.Mark, mark)

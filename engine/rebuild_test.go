@@ -72,7 +72,7 @@ func TestSyncedBatchIsDamaged(t *testing.T) {
 				for range 2 {
 					l.mustBoot()
 					_, err := l.consume("t", 0)
-					require.ErrorContains(t, err, "narad repair-ledger t 0")
+					require.ErrorContains(t, err, "narad repair")
 					l.sleep(time.Second)
 					l.call(func(e *core) { require.ErrorIs(t, e.LoadStats("t", 0), ErrRefused) })
 					stop(l)

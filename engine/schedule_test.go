@@ -261,7 +261,7 @@ func TestSearchOfTheLedgerMissesARun(t *testing.T) {
 		l.call(func(*core) {
 			p := l.partition()
 			_, _, err := p.ledgerAwaits(1, 0)
-			require.ErrorContains(t, err, "repair-ledger")
+			require.ErrorContains(t, err, "narad repair")
 			require.True(t, p.hasDropped([]ledger.Run{{ID: 1 << 40}}))
 		})
 	})

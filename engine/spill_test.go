@@ -356,7 +356,7 @@ func TestWALIsMissingAfterACrash(t *testing.T) {
 				l.m.ClearFaults()
 				l.tamper(name, moveAway)
 				for range 2 { // a refusal must not leave a new WAL behind
-					require.ErrorContains(t, l.boot(Options{}), "create an empty file "+firstSegment[1:])
+					require.ErrorContains(t, l.boot(Options{}), "narad repair")
 				}
 				refused := l.m.Disk().Clone()
 
@@ -391,7 +391,8 @@ func TestWALHasOnlyItsCheckpointAfterACrash(t *testing.T) {
 		l.tamper(walDirName+firstSegment, moveAway)
 		const next = "00000000000000000011.wal"
 		err := l.boot(Options{})
-		require.ErrorContains(t, err, "create an empty file "+next)
+		require.ErrorContains(t, err, next)
+		require.ErrorContains(t, err, "narad repair")
 		require.NotContains(t, err.Error(), "delete the checkpoint")
 
 		l.tamper(walDirName+"/"+next, replaceBy(nil))

@@ -107,7 +107,7 @@ func TestUnknownVolumeWithoutItsWAL(t *testing.T) {
 		n.m.CrashProcess()
 		n.name = "restored"
 		n.tamper(ingressDirName, moveAway)
-		require.ErrorContains(t, n.boot(n.clusterOptions()), "create an empty file")
+		require.ErrorContains(t, n.boot(n.clusterOptions()), "narad repair")
 		n.m.CrashProcess()
 		n.m.Wipe()
 		require.NoError(t, n.boot(n.clusterOptions()))

@@ -95,6 +95,18 @@ func ParseBounds(src []byte) (b Bounds, err error) {
 	return b, nil
 }
 
+// ReadBounds reads the bounds in dir for whichever log the first valid cell names. A file that is
+// missing, unreadable or corrupt gives the zero value.
+func ReadBounds(dir vfs.Dir) StoredBounds {
+	file, _ := vfs.ReadFile(dir, BoundsFile, 2*BoundsCellAt)
+	for _, at := range []int{0, BoundsCellAt} {
+		if cell, err := ParseBounds(file[min(at, len(file)):]); err == nil {
+			return CombineBounds(file, cell.Identity)
+		}
+	}
+	return StoredBounds{}
+}
+
 // StoredBounds is the result of combining both cells of a bounds file. Cells holds, for each cell,
 // the reason it was ignored, or nil.
 type StoredBounds struct {
@@ -144,7 +156,7 @@ var (
 
 // The remedies that a bounds error suggests. A replica without bounds counts as damaged.
 const (
-	acceptLoss  = "restore it, or delete the " + BoundsFile + " file to accept the loss"
+	acceptLoss  = `restore it, or stop the node and run "narad repair" to accept the loss`
 	awaitRefill = "this copy is refilled from another replica, so do not delete the " + BoundsFile + " file"
 )
 

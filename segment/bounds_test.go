@@ -542,7 +542,7 @@ func TestRemedyForAReplica(t *testing.T) {
 		require.NoError(t, l.Close())
 		damage(dir)
 		_, err := Open(env.OS(), dir, Options{})
-		require.ErrorContains(t, err, "delete the bounds file to accept the loss", name)
+		require.ErrorContains(t, err, `"narad repair" to accept the loss`, name)
 		_, err = Open(env.OS(), dir, Options{Replica: true})
 		require.ErrorContains(t, err, "do not delete the bounds file", name)
 		require.NotContains(t, err.Error(), "accept the loss", name)

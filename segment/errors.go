@@ -60,6 +60,9 @@ func (e *CorruptError) Unwrap() error { return e.Cause }
 // rejects such a log, because continuing would reassign offsets that were already used. Reads
 // return it, with cause [ErrOtherSegment], for a sealed segment that was swapped. The files are
 // left unmodified.
+//
+// The text advises "narad repair", which needs a node's data directory. Any other log accepts the
+// loss once its [BoundsFile] and its indexes are removed.
 type DamageError struct {
 	File  string // name within the log's directory
 	At    int64  // byte position in the file

@@ -1240,6 +1240,10 @@ components:
         produce_in_flight: {type: integer, format: int64}
         dispatch_backlog: {type: integer, format: int64}
         quarantine: {$ref: "#/components/schemas/Quarantine"}
+        kept:
+          type: array
+          items: {$ref: "#/components/schemas/QuarantinedCopy"}
+          description: "The first 100 files and directories of any kind that the node keeps for its operator, as `narad salvage` lists them. Up to 30 s old."
         moves: {type: array, items: {$ref: "#/components/schemas/MoveProgress"}}
     StalledChild:
       type: object

@@ -22,7 +22,7 @@ import (
 // Open rejects a log only when continuing could lose more than the corruption did:
 //
 //   - A segment is missing, or ends on a frame boundary short of its successor. The file may exist
-//     elsewhere. To continue without it, the operator creates the empty file named in the error.
+//     elsewhere. To continue without it, "narad repair" creates an empty file in its place.
 //   - The checkpoint is past the end of the log. One of the two is wrong, and trusting the wrong
 //     one loses messages.
 //   - Two segments overlap, or a file has the segment suffix but a malformed name.

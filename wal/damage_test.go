@@ -202,7 +202,7 @@ func TestMissingEnd(t *testing.T) {
 	files := map[string][]byte{segmentName(1): cut, checkpointName: point(7)}
 	_, err := writeLog(t, files).tryOpen(Options{})
 	require.ErrorIs(t, err, errAhead)
-	require.ErrorContains(t, err, segmentName(7))
+	require.ErrorContains(t, err, "narad repair")
 	requireLost(t, writeLog(t, files), Options{End: 7}, payloads, 4, 5, 6)
 	files[segmentName(7)] = nil // as the error advises
 	l, err := writeLog(t, files).tryOpen(Options{})
@@ -232,7 +232,7 @@ func TestMissingSegments(t *testing.T) {
 	files := map[string][]byte{checkpointName: appendCheckpoint(nil, 7)}
 	_, err := writeLog(t, files).tryOpen(Options{})
 	require.ErrorIs(t, err, errAhead)
-	require.ErrorContains(t, err, segmentName(7), "the error names the remedy")
+	require.ErrorContains(t, err, "narad repair", "the error names the remedy")
 	r := writeLog(t, files)
 	l, err := r.tryOpen(Options{End: 7})
 	require.NoError(t, err)

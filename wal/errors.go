@@ -36,6 +36,10 @@ var (
 
 // CorruptError reports corruption that cannot be repaired without risking acknowledged records. The
 // files are left unmodified.
+//
+// The text advises "narad repair", which needs a node's data directory. Any other log continues
+// without missing records once it has an empty segment named after the first of them, or after
+// the checkpoint if that is later.
 type CorruptError struct {
 	File   string // name within the log's directory
 	Offset int64  // byte offset of the corruption

@@ -97,7 +97,7 @@ func (l *Log) recovered(inv *inventory) Recovered {
 // the missing segments are known to have been fully processed.
 func (l *Log) loadEmpty(inv *inventory) (Recovered, error) {
 	first := max(inv.point, 1)
-	if l.options.MustExist { // removing the checkpoint, as endMissing suggests, would not help
+	if l.options.MustExist {
 		return Recovered{}, allMissing(first)
 	}
 	if first > 1 && first != l.options.End {

@@ -148,12 +148,12 @@ func TestTargetChecksItsSource(t *testing.T) {
 		op   wire.Op
 		edit func(wire.Message)
 	}{
-		"checksum":      {wire.OpChunk, func(m wire.Message) { chunk(m).Data[100]++ }},
-		"sent 0 bytes":  {wire.OpChunk, func(m wire.Message) { *chunk(m) = wire.Chunk{} }},
-		"sent 9999":     {wire.OpChunk, func(m wire.Message) { chunk(m).Data = make([]byte, 9999) }},
-		"has shrunk":    {wire.OpSeal, func(m wire.Message) { m.(*wire.Manifest).Files[0].Size-- }},
-		"ends before":   {wire.OpSeal, func(m wire.Message) { m.(*wire.Manifest).End++ }},
-		"repair-ledger": {wire.OpSeal, func(m wire.Message) { m.(*wire.Manifest).Ledger = []byte("x") }},
+		"checksum":     {wire.OpChunk, func(m wire.Message) { chunk(m).Data[100]++ }},
+		"sent 0 bytes": {wire.OpChunk, func(m wire.Message) { *chunk(m) = wire.Chunk{} }},
+		"sent 9999":    {wire.OpChunk, func(m wire.Message) { chunk(m).Data = make([]byte, 9999) }},
+		"has shrunk":   {wire.OpSeal, func(m wire.Message) { m.(*wire.Manifest).Files[0].Size-- }},
+		"ends before":  {wire.OpSeal, func(m wire.Message) { m.(*wire.Manifest).End++ }},
+		"narad repair": {wire.OpSeal, func(m wire.Message) { m.(*wire.Manifest).Ledger = []byte("x") }},
 	} {
 		run(t, 1, func(s *stage) {
 			s.store(3)

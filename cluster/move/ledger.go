@@ -66,7 +66,7 @@ func (c *incoming) copyRuns(goal topicdir.Manifest, fetch fetcher) error {
 // blameSource makes ledger damage count as a failure of the source.
 func blameSource(err error) error {
 	if _, damaged := errors.AsType[*ledger.DamageError](err); damaged {
-		return wire.Errorf(wire.Invalid, `the source's %v; stop the source and run "narad repair-ledger"`, err)
+		return wire.Errorf(wire.Invalid, `the source's %v; stop the source and run "narad repair"`, err)
 	}
 	return err
 }

@@ -256,7 +256,7 @@ func TestDamagedLedgerFailsTheSource(t *testing.T) {
 			s.Sleep(3 * time.Second)
 			p := work(s.target).Moves[0]
 			require.Equal(t, cluster.SourceFailing, p.Failure)
-			require.Contains(t, p.LastError, "repair-ledger")
+			require.Contains(t, p.LastError, "narad repair")
 			require.NoError(t, s.propose(metastore.CancelMove(s.place())))
 		})
 	}

@@ -15,12 +15,12 @@ const completionTimeout = 2 * time.Second
 var (
 	// topicArgs are the words in a command's Use that stand for a topic.
 	topicArgs = []string{"TOPIC", "PARENT", "CHILD"}
-	// notOnServer lists the commands whose topic is new, or belongs to a stopped node.
-	notOnServer = []string{"topic add", "repair-ledger"}
+	// notOnServer lists the commands whose topic is new.
+	notOnServer = []string{"topic add"}
 	// flagsWithTopic lists the flags that take a topic, by command.
 	flagsWithTopic = map[string][]string{
 		"topic add": {"parent", "dead-letter"}, "topic edit": {"dead-letter"},
-		"redrive": {"to"}, "remote test": {"source"},
+		"redrive": {"to"}, "salvage": {"to"}, "remote test": {"source"},
 	}
 )
 

@@ -130,8 +130,13 @@ var examples = map[string][]string{
 	"remote test":      {"narad remote test dr --source orders --topic orders"},
 	"remote reencrypt": {"narad remote reencrypt"},
 
-	"inspect":       {"narad inspect /var/lib/narad", "narad inspect /var/lib/narad --verify"},
-	"repair-ledger": {"narad repair-ledger jobs 2 --data-dir /var/lib/narad --dry-run"},
-	"version":       {"narad version"},
-	"completion":    {"narad completion bash > ~/.local/share/bash-completion/completions/narad"},
+	"inspect": {"narad inspect /var/lib/narad", "narad inspect /var/lib/narad --verify"},
+	"repair":  {"narad repair --data-dir /var/lib/narad --dry-run"},
+	"salvage": {
+		"narad salvage /var/lib/narad",
+		"narad salvage /var/lib/narad --topic orders --to orders",
+		"narad salvage /var/lib/narad/topics/orders/p00003.aside-7 --json",
+	},
+	"version":    {"narad version"},
+	"completion": {"narad completion bash > ~/.local/share/bash-completion/completions/narad"},
 }

@@ -56,12 +56,7 @@ func (a *app) inspect(path string, o inspect.Options, asJSON bool) error {
 		return usageError{err}
 	}
 
-	progress := newProgress(a.stderr)
-	progress.bytes = true
-	o.Progress = func(done, total int64, _ string) { progress.set(done, total) }
-	o.Metastore = raft.Read
-	report, err := inspect.Run(worldenv.OS(), path, o)
-	progress.clear()
+	report, err := a.examine(path, o)
 	if err != nil {
 		return cannotInspect(path, err)
 	}
@@ -75,6 +70,16 @@ func (a *app) inspect(path string, o inspect.Options, asJSON bool) error {
 		return err
 	}
 	return inspectOutcome(report)
+}
+
+// examine inspects an absolute path, and shows the progress.
+func (a *app) examine(path string, o inspect.Options) (*inspect.Report, error) {
+	progress := newProgress(a.stderr)
+	progress.bytes = true
+	defer progress.clear()
+	o.Progress = func(done, total int64, _ string) { progress.set(done, total) }
+	o.Metastore = raft.Read
+	return inspect.Run(worldenv.OS(), path, o)
 }
 
 // inspectOutcome maps a report's outcome to an error and exit status.

@@ -13,6 +13,7 @@
 //	narad ctx add|select|ls|rm         save servers with credentials
 //	narad cluster, narad remote        manage nodes and other clusters, if the server has them
 //	narad inspect                      read the files of a data directory
+//	narad repair, narad salvage        accept a loss; get quarantined messages back
 //	narad version, narad completion
 //
 // Exit status: 0 success; 1 the operation failed; 2 usage error; 3 a second signal interrupted a
@@ -152,7 +153,7 @@ func (a *app) root() *cobra.Command {
 		a.topicCommand(), a.pubCommand(), a.subCommand(), a.replayCommand(), a.redriveCommand(),
 		a.applyCommand(), a.benchCommand(),
 		a.userCommand(), a.contextCommand(), a.clusterCommand(), a.remoteCommand(),
-		a.inspectCommand(), a.repairLedgerCommand(), a.versionCommand(),
+		a.inspectCommand(), a.repairCommand(), a.salvageCommand(), a.versionCommand(),
 	)
 
 	root.SetIn(a.stdin)

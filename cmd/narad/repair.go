@@ -3,161 +3,140 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
-	"strconv"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
-	worldenv "narad/env"
 	"narad/env/vfs"
-	"narad/internal/base"
 	"narad/internal/inspect"
-	"narad/internal/ledger"
-	"narad/internal/metastore"
-	"narad/internal/metastore/raft"
-	"narad/internal/topicdir"
+	"narad/internal/repair"
+	"narad/internal/salvage"
 )
 
-const repairLedgerLong = `Quarantine the damaged ledger of one partition of a tracked topic. Run it as the service user on
-the node that owns the partition, with that node stopped. Its next start builds a new ledger.
+const repairLong = `Let a node continue without files that are missing or corrupt. The command reads the whole data
+directory, lists what the node would give up, asks, and does it. It deletes no message. Run it as
+the service user, with the node stopped.
 
-No message is lost, and delays given at produce still hold. But every retained message after the
-oldest open one is delivered again, even if it was acked, and failure counts and backoffs start
-over. See docs/operations/recovery.md.`
+Look for the files first: a disk may not be mounted, or a backup may have them. Replicated
+partitions are left alone, because their nodes refill them. See docs/operations/recovery.md.`
 
-// ledgerRepair is one run of repair-ledger.
-type ledgerRepair struct {
+// repairer is one run of repair.
+type repairer struct {
 	*app
-	topic         string
-	partition     int32
 	dryRun, force bool
+	done          []repair.Step
 }
 
-func (a *app) repairLedgerCommand() *cobra.Command {
-	r := ledgerRepair{app: a}
+func (a *app) repairCommand() *cobra.Command {
+	r := &repairer{app: a}
 	cmd := onVolume(&cobra.Command{
-		Use:   "repair-ledger TOPIC PARTITION",
-		Short: "Replace the damaged ledger of a stopped node's partition",
-		Long:  repairLedgerLong,
+		Use:   "repair",
+		Short: "Let a stopped node continue without missing or corrupt files",
+		Long:  repairLong,
 	}, r.run)
-	cmd.Args = args(2, 2, "a topic and a partition")
-	cmd.PreRunE = func(_ *cobra.Command, words []string) error {
-		partition, err := strconv.ParseUint(words[1], 10, 31)
-		if err != nil {
-			return usagef("the partition is %q, but must be a number", words[1])
-		}
-		if err := metastore.ValidateName(words[0]); err != nil {
-			return usageError{err}
-		}
-		r.topic = words[0]
-		r.partition = int32(partition)
-		return nil
-	}
-	cmd.Flags().BoolVar(&r.dryRun, "dry-run", false, "only say what would be delivered again")
-	cmd.Flags().BoolVarP(&r.force, "force", "f", false, "replace the ledger even if no damage is found")
+	cmd.Flags().BoolVar(&r.dryRun, "dry-run", false, "only list what would be given up")
+	cmd.Flags().BoolVarP(&r.force, "force", "f", false, "skip the confirmation prompt")
 	return cmd
 }
 
-// run quarantines the ledger, after saying what that will deliver again.
-func (r *ledgerRepair) run(dataDir string) error {
+func (r *repairer) run(dataDir string) error {
+	dataDir, err := filepath.Abs(dataDir)
+	if err != nil {
+		return err
+	}
 	root, err := vfs.OS{}.OpenRoot(dataDir, false)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	path := fmt.Sprintf("topics/%s/p%05d", r.topic, r.partition)
-	dir, err := root.OpenDir(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s has no %s: check the names, and run this on the node that owns the partition",
-			dataDir, path)
+	if !salvage.IsDataDir(root) {
+		return fmt.Errorf("%s is not a data directory", dataDir)
 	}
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-
 	// A running node holds this lock. onVolume turns the error into advice.
 	lock, err := root.Lock("lock")
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	id, err := vfs.ReadFile(root, "topics/"+r.topic+"/incarnation", 64)
-	if err != nil {
-		return err
-	}
 
-	if err := r.checkCopies(dataDir); err != nil {
-		return err
-	}
-	if err := r.check(dir, base.Incarnation(id)); err != nil {
-		return err
-	}
-	if err := r.printEffect(filepath.Join(dataDir, path)); err != nil || r.dryRun {
-		return err
-	}
-
-	if err := ledger.Quarantine(dir); err != nil {
-		return err
-	}
-	return r.print("The ledger is quarantined as %s/ledger*%s. Start the node now.\n", path,
-		ledger.QuarantineSuffix)
-}
-
-// checkCopies refuses a replicated partition, whose node takes a missing ledger for damage.
-func (r *ledgerRepair) checkCopies(dataDir string) error {
-	topics, _, _, _ := raft.Read(dataDir) // the repair itself needs no metastore
-	for _, t := range topics {
-		if t.Name == r.topic && t.Replicated() {
-			return errors.New("the topic is replicated, so nothing was changed: start the node, " +
-				"which replaces a damaged ledger from another copy without undoing acks")
+	// One repair can reveal the need for another, which gets a question of its own.
+	for {
+		report, err := r.examine(dataDir, inspect.Options{Verify: true, ForRepair: true})
+		if err != nil {
+			return err
+		}
+		steps, left := repair.Plan(root, report)
+		if len(steps) == 0 {
+			return r.finish(left)
+		}
+		if err := r.printSteps(steps); err != nil {
+			return err
+		}
+		if r.dryRun {
+			return r.print("%sNothing was changed.\n", leftText(left))
+		}
+		if err := r.apply(steps); err != nil {
+			return err
 		}
 	}
+}
+
+func (r *repairer) printSteps(steps []repair.Step) error {
+	var text strings.Builder
+	for _, step := range steps {
+		for _, f := range step.Findings {
+			fmt.Fprintf(&text, "%s: %s\n", f.File, f.What)
+		}
+		fmt.Fprintf(&text, "  Gives up: %s\n\n", step.GivesUp)
+	}
+	return r.print("%s", text.String())
+}
+
+func (r *repairer) apply(steps []repair.Step) error {
+	declined := "nothing was changed"
+	if len(r.done) > 0 {
+		declined = "nothing more was changed"
+	}
+	if err := r.confirmOr(r.force, "Give this up?", declined); err != nil {
+		return err
+	}
+	for _, step := range steps {
+		repeats := func(done repair.Step) bool { return slices.Equal(done.Findings, step.Findings) }
+		if slices.ContainsFunc(r.done, repeats) {
+			return fmt.Errorf("%s is still damaged after its repair: check the disk", step.Path)
+		}
+		if err := step.Apply(); err != nil {
+			return fmt.Errorf("repair %s: %w", step.Path, err)
+		}
+		r.done = append(r.done, step)
+	}
 	return nil
 }
 
-// check returns nil if the ledger in dir should be replaced: it is damaged, or --force is set.
-func (r *ledgerRepair) check(dir vfs.Dir, id base.Incarnation) error {
-	report, err := ledger.Verify(dir, topicdir.Identity(id, r.partition))
-	_, damaged := errors.AsType[*ledger.DamageError](err)
+// leftText describes the damage that the command leaves alone. A node runs with most of it.
+func leftText(left []inspect.Finding) string {
+	var text strings.Builder
+	for _, f := range left {
+		fmt.Fprintf(&text, "%s: %s\n  Left as it is. %s\n\n", f.File, f.What, f.Effect)
+	}
+	return text.String()
+}
+
+func (r *repairer) finish(left []inspect.Finding) error {
+	if err := r.print("%s", leftText(left)); err != nil {
+		return err
+	}
 	switch {
-	case damaged || (err != nil && r.force):
-		return r.print("%v.\n", err)
-	case err != nil:
-		return fmt.Errorf("%w; use --force if the file will never be readable again", err)
-	case !report.Found:
-		return errors.New("the partition has no ledger: it has been repaired already, or the topic is not tracked")
-	case !r.force && report.Torn > 0:
-		return fmt.Errorf("the journal's last %d bytes are unusable, which the node drops and logs by itself; "+
-			"nothing was changed, because replacing the ledger with --force undoes more acks",
-			report.Torn)
-	case !r.force:
-		return errors.New("the ledger is intact, so nothing was changed; --force replaces it anyway, which undoes acks")
+	case slices.ContainsFunc(left, inspect.Finding.AdvisesRepair):
+		return errors.New("some directories were not repaired, because the metastore does not show " +
+			`that they belong here: put the right ones in place, or run "narad salvage" on them ` +
+			"and delete their topics")
+	case len(r.done) > 0:
+		return r.print("Repaired. Start the node now.\n")
+	case len(left) > 0:
+		return r.print("Nothing was changed. \"narad inspect --verify\" has advice for this damage.\n")
 	}
-	return nil
-}
-
-// printEffect says what the partition at path delivers without its ledger.
-func (r *ledgerRepair) printEffect(path string) error {
-	path, err := filepath.Abs(path)
-	if err != nil {
-		return err
-	}
-	report, err := inspect.Run(worldenv.OS(), path, inspect.Options{})
-	if err != nil {
-		return err
-	}
-
-	p := report.Root.Partition
-	from, ahead := p.Oldest, 0
-	if c := p.Consumer; c != nil { // nil if a file is unreadable
-		from, ahead = max(from, c.Frontier+1), c.Ahead
-	}
-	if from >= p.HighWatermark {
-		return r.print("All messages are settled, so none will be delivered again.\n")
-	}
-	return r.print("Up to %d messages, at offsets %d to %d, will be delivered, including those that were acked.\n"+
-		"Their delays still hold. Their failure counts and backoffs start over.\n",
-		p.HighWatermark-from-int64(ahead), from, p.HighWatermark-1)
+	return r.print("Nothing needs a repair.\n")
 }

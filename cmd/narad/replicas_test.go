@@ -141,8 +141,6 @@ func TestReplicasRecoverFromOneNode(t *testing.T) {
 	require.Equal(t, exitOK, r.status, r)
 	require.Contains(t, r.stdout, "Raft log of the replicated topics")
 	require.NotContains(t, r.stdout, "unknown")
-	r = narad("", "repair-ledger", "orders", "0", "--force", "--data-dir", dataDir)
-	require.Contains(t, r.stderr, "the topic is replicated")
 	r = narad("", "cluster", "recover", "--force", "--data-dir", dataDir)
 	require.Equal(t, exitOK, r.status, r)
 	require.Contains(t, r.stdout, "Replicated topics resume once")
@@ -168,6 +166,10 @@ func TestReplicasRecoverFromADamagedNode(t *testing.T) {
 	require.NoError(t, os.Remove(c.awaitFile(survivor, "p00000/"+committer.AheadFile)))
 	require.NoError(t, os.Remove(c.awaitFile(survivor, "p00001/*.log")))
 	c.sent["orders"] = slices.Delete(c.sent["orders"], 1, 2)
+	before := filesOf(t, dataDirOf(survivor))
+	r := narad("", "repair", "--force", "--data-dir", dataDirOf(survivor))
+	require.Contains(t, r.stdout, "This is one of three copies")
+	require.Equal(t, before, filesOf(t, dataDirOf(survivor)))
 
 	c.offline(survivor, "cluster", "recover", "--force")
 	c.start(survivor)
@@ -250,6 +252,9 @@ func TestReplicaWithoutItsLogOutlastsARecovery(t *testing.T) {
 		c.awaitFile(last, fmt.Sprintf("p%05d.aside-*/*.log", p))
 	}
 	c.command(last, "cluster status", exitOK, last.ID+" has quarantined partition copies")
+	c.command(last, "cluster members --detail", exitOK, "raft.before")
+	c.command(last, "salvage --to orders "+dataDirOf(last), exitOK, "produced 6 messages")
+	c.drain(last, "orders")
 }
 
 func TestReplicaWithoutItsLogOutlastsARefound(t *testing.T) {

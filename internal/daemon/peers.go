@@ -10,6 +10,7 @@ import (
 	"narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/cluster/remote/https"
+	"narad/env"
 	"narad/internal/certs"
 	"narad/internal/metastore/raft"
 	"narad/internal/observe/console"
@@ -114,6 +115,8 @@ func (n *daemon) nodeOptions() node.Options {
 	o.Remote = n.remoteSettings()
 	o.Store = n.meta
 	o.Forked = n.meta.Forked
+	kept := &keptData{env: cmp.Or(n.host.Env, env.OS()), dataDir: n.config.Storage.DataDir}
+	o.Kept = kept.list
 	o.Check = n.watchdog.filesErr
 	o.Degraded = n.degraded
 	o.Listener = n.observer.ListenCluster

@@ -11,7 +11,6 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/base"
-	"narad/internal/statefile"
 	"narad/wal"
 )
 
@@ -102,8 +101,8 @@ func (s spillDirs) open(a spillID, mustExist bool) (vfs.Dir, error) {
 	}
 	if mustExist {
 		return nil, fmt.Errorf("%w: the log is missing: restore "+
-			"it, or stop the engine and remove the file %s to continue without its messages",
-			errSpillLost, statefile.CleanMarkName)
+			`it, or stop the node and run "narad repair" to continue without its messages`,
+			errSpillLost)
 	}
 	return s.create(a)
 }

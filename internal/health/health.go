@@ -229,7 +229,7 @@ func (c Cluster) Notices() (all Problems) {
 		}
 		if m.Report.Quarantine.Copies > 0 {
 			own.Add(false, `%s has quarantined partition copies; `+
-				`"narad cluster members --detail" lists them.`, m.ID)
+				`"narad cluster members --detail" lists them, and "narad salvage" reads them.`, m.ID)
 		}
 		all.AddNode(m.ID, own)
 	}

@@ -46,7 +46,7 @@ func TestProblems(t *testing.T) {
 			Problems{{Severe: true, Node: "a", Text: `The metadata of a has forked from that of d, because older copies of raft/ were started. ` +
 				`Run "narad cluster restored" on the side that is to give way; see "Forked metadata" in docs/operations/recovery.md.`}}, nil},
 		"quarantine": {func(_, c *cluster.MemberView) { c.Status.Work.Quarantined = make([]cluster.QuarantinedCopy, 1) }, "alive",
-			nil, Problems{{Node: "c", Text: `c has quarantined partition copies; "narad cluster members --detail" lists them.`}}},
+			nil, Problems{{Node: "c", Text: `c has quarantined partition copies; "narad cluster members --detail" lists them, and "narad salvage" reads them.`}}},
 	} {
 		var views []cluster.MemberView
 		for _, id := range []string{"a", "b", "c"} {

@@ -74,7 +74,7 @@ func TestBounds(t *testing.T) {
 			_, err = segment.Open(env.OS(), openDir(t, path), segment.Options{Identity: 5})
 			require.Equal(t, c.code != "bounds-ignored", err != nil)
 			if err != nil {
-				require.Contains(t, codes[c.code].Effect, segment.BoundsFile)
+				require.Contains(t, codes[c.code].Advice, "narad repair")
 			}
 		})
 	}
@@ -109,7 +109,7 @@ func TestSwappedSegment(t *testing.T) {
 		codes[f.Code] = f
 	}
 	require.Contains(t, codes, "log-other-segment")
-	require.Contains(t, codes["log-other-segment"].Effect, fmt.Sprintf("%020d.idx", 0))
+	require.Contains(t, codes["log-other-segment"].What, fmt.Sprintf("%020d.idx", 0))
 	l, err = segment.Open(env.OS(), openDir(t, path), o)
 	require.NoError(t, err)
 	_, err = l.Read(0)

@@ -46,8 +46,7 @@ func (x *inspector) listDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			c.Summary = "damaged list"
 			x.damage(c, 0, c.Size, "list", err.Error(),
 				"The node refuses to serve its partitions of this topic.",
-				"Remove the file. The node then serves the partitions as they are and creates "+
-					"any missing ones.")
+				adviceRepair)
 		case err != nil:
 			x.unread(c, err)
 		default:
@@ -64,7 +63,8 @@ func (x *inspector) copyDirectory(d vfs.Dir, n *Node, c topicdir.Copy) {
 		c.Kind, c.Partition, c.Epoch)
 	if c.Kind == topicdir.Quarantined {
 		x.warn(n, -1, "aside", "a partition copy that was quarantined after a takeover",
-			"It is not served, and uses "+bytesText(n.Size)+" until you remove it.")
+			"It is not served, and uses "+bytesText(n.Size)+` until you remove it. `+
+				`"narad salvage" gets its messages back.`)
 		return
 	}
 	x.note(n, -1, "move", "a partition copy from a current or finished move",

@@ -10,6 +10,12 @@ import (
 	"narad/internal/topicdir"
 )
 
+const repairCommand = `"narad repair"`
+
+// AdvisesRepair reports whether the finding sends the operator to "narad repair". That command acts
+// on no other finding, so it cannot disagree with the advice.
+func (f Finding) AdvisesRepair() bool { return strings.Contains(f.Advice, repairCommand) }
+
 // add records a finding for n. At most maxFindings are kept per file, but the totals count all.
 func (x *inspector) add(n *Node, f Finding) {
 	f.File = n.file
@@ -79,6 +85,8 @@ func (x *inspector) unread(n *Node, err error) {
 	if errors.Is(err, fs.ErrPermission) {
 		effect = "Its state is unknown."
 		advice = "Run this as the user that owns the data directory."
+	} else if n.Kind == KindLedger || n.Kind == KindLedgerRun {
+		advice += " If it will never be readable again, run " + repairCommand + "."
 	}
 	n.Summary = "could not be read"
 	x.add(n, Finding{
@@ -123,7 +131,7 @@ func (x *inspector) orphan(d vfs.Dir, n *Node) {
 // leftover reports a file that the broker no longer needs.
 func (x *inspector) leftover(n *Node) {
 	if strings.HasSuffix(n.Name, ledger.QuarantineSuffix) {
-		n.Summary = "quarantined by repair-ledger; not read"
+		n.Summary = "quarantined by narad repair; not read"
 		x.note(n, -1, "ledger-quarantined",
 			"a file of a ledger that was repaired",
 			"None: it is kept for investigation. Remove it when you are done.")

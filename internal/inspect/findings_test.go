@@ -145,7 +145,7 @@ func TestFindings(t *testing.T) {
 func TestAdviceForAWALWithoutSegments(t *testing.T) {
 	r := fixture(t).without("clean").without(wal1).without(wal2).with(pointFile, point(7)).verify()
 	require.Len(t, r.Findings, 1)
-	require.Contains(t, r.Findings[0].Advice, "create the empty file 00000000000000000007.wal")
+	require.Contains(t, r.Findings[0].Advice, "narad repair")
 }
 
 // The effects of a crash are not reported as damage.

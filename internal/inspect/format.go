@@ -19,14 +19,10 @@ import (
 const (
 	adviceKeep = "Copy the whole data directory first. Then have producers resend " +
 		"unconfirmed messages, or restore from a volume snapshot."
-	adviceRefuses = "Copy the whole data directory first. Restore the file from a volume " +
-		"snapshot if you have one. Do not truncate or remove it: " +
-		"the records after the damage are intact."
+	adviceRepair = "Restore the files from a volume snapshot if you have one. " +
+		"To continue without them, stop the node and run " + repairCommand + "."
 	adviceLost = "The broker can still run. To get the messages back, " +
 		"stop it and restore the file from a volume snapshot."
-	adviceRewind = "Copy the data directory first, then remove the checkpoint file. " +
-		"The broker starts, truncates the damaged tail and dispatches the whole WAL again; " +
-		"partitions discard the duplicates."
 	adviceNone       = "No action needed: the broker rewrites the file."
 	effectCheckpoint = "The broker ignores it and dispatches the whole WAL again. " +
 		"No message is lost, and partitions discard the duplicates."

@@ -50,7 +50,7 @@ func (x *inspector) boundsFile(d vfs.Dir, n *Node, o owner) *segment.StoredBound
 			"the directory belongs to "+x.partitionOf(last),
 			"The broker refuses every call to this partition; others are unaffected.",
 			"Stop the broker and put the correct directory in its place. "+
-				"If this is the correct one, remove its bounds file.")
+				"If this is the correct one, run "+repairCommand+".")
 		return nil
 	}
 	for i, err := range s.Cells {
@@ -109,19 +109,18 @@ func (x *inspector) partitionOf(identity uint64) string {
 
 // checkBounds checks a partition log against its bounds, as the broker does at startup.
 func (x *inspector) checkBounds(n *Node, s *segment.StoredBounds, p *Partition) {
-	const effect = "The broker refuses every call to this partition until the log is restored or " +
-		"the bounds file is removed."
+	const effect = "The broker refuses every call to this partition."
 	switch {
 	case s == nil:
 	case p.Oldest > s.Oldest:
 		x.damage(n, -1, 0, "log-oldest-missing",
 			fmt.Sprintf("the log started at offset %d but now starts at %d", s.Oldest, p.Oldest),
-			effect, adviceLost)
+			effect, adviceRepair)
 	case p.HighWatermark < s.End:
 		x.damage(n, -1, 0, "log-end-missing",
 			fmt.Sprintf("the log's durable end offset was %d but is now %d",
 				s.End, p.HighWatermark),
-			effect, adviceLost)
+			effect, adviceRepair)
 	case s.HasCRC:
 		for _, c := range n.Children {
 			isNewest := c.Log != nil && !c.Log.Sealed
@@ -130,7 +129,7 @@ func (x *inspector) checkBounds(n *Node, s *segment.StoredBounds, p *Partition) 
 					fmt.Sprintf("the frame ending at offset %d has checksum %08x, "+
 						"but the committed frame had %08x",
 						s.End, c.Log.lastCRC, s.CRC),
-					effect, adviceLost)
+					effect, adviceRepair)
 			}
 		}
 	}
@@ -149,9 +148,8 @@ func (x *inspector) checkIndexes(n *Node, indexes []*segment.Index) {
 				fmt.Sprintf("the segment has %d bytes of frames and last checksum %08x, "+
 					"but %s was built for %d bytes and %08x",
 					c.Log.End, c.Log.lastCRC, name, index.Bytes, index.LastCRC),
-				fmt.Sprintf("The broker refuses to read this segment until it is restored or "+
-					"%s is removed.", name),
-				adviceLost)
+				"The broker refuses to read this segment.",
+				adviceRepair)
 		}
 	}
 }
@@ -174,7 +172,6 @@ func (x *inspector) checkSuccessor(n *Node, index *segment.Index, newest int64) 
 	}
 	x.damage(n, 0, 0, "log-missing",
 		fmt.Sprintf("the segment starting at offset %d is missing", index.End),
-		"The broker refuses every call to this partition until the file is restored or this "+
-			"index is removed.",
-		adviceLost)
+		"The broker refuses every call to this partition.",
+		adviceRepair)
 }

@@ -20,6 +20,9 @@ var ErrInUse = errors.New("the data directory is in use by a running broker")
 type Options struct {
 	// Verify reads every byte and cross-checks the files while holding the data directory's lock.
 	Verify bool
+	// ForRepair says that the path is a data directory, even if parts of it are missing, and that
+	// the caller holds its lock.
+	ForRepair bool
 	// Records includes records in the report: at most Limit per file (default 20) and 10,000 in
 	// total.
 	Records bool
@@ -113,7 +116,8 @@ func (x *inspector) enter() (unlock func(), err error) {
 	if x.inGroups(".") {
 		x.mark.WALNext = 0 // it is the end of another log
 	}
-	if !x.o.Verify {
+	if !x.o.Verify || x.o.ForRepair {
+		x.report.Locked = x.o.ForRepair
 		return unlock, root.Close()
 	}
 
@@ -140,7 +144,7 @@ func (x *inspector) dataDir() vfs.Dir {
 	at := x.path
 	for range maxParentDirs {
 		if d, err := x.fs.OpenRoot(at, false); err == nil {
-			if isDataDir(d) {
+			if isDataDir(d) || x.o.ForRepair {
 				x.root = at
 				return d
 			}
@@ -272,6 +276,9 @@ func kindOfDir(name string, entries []vfs.Info) Kind {
 func (x *inspector) finish() {
 	x.rollUp(x.report.Root)
 	x.report.Complete = x.deep
+	if x.o.ForRepair {
+		x.report.Topics = x.topics
+	}
 	t := &x.report.Totals
 	x.report.Outcome = Clean
 	if t.Unread > 0 {

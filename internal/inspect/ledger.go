@@ -19,7 +19,7 @@ const (
 	effectRebuilt = "The broker rebuilds it from the log. Messages that were acked above the " +
 		"frontier are delivered again, and failure counts and pauses start over. " +
 		"No message is lost."
-	adviceLedger = `Stop the broker and run "narad repair-ledger TOPIC PARTITION". ` +
+	adviceLedger = "Stop the node and run " + repairCommand + ". " +
 		`Messages that were acked above the frontier are then delivered again.`
 )
 

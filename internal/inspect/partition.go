@@ -97,7 +97,7 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 	}
 	if hadJournal && journal == nil {
 		x.warn(n, -1, "ledger-missing",
-			"its ledger is missing, or was quarantined by repair-ledger",
+			"its ledger is missing, or was quarantined by narad repair",
 			effectRebuilt)
 	}
 	x.partitionSummary(n)
@@ -110,9 +110,7 @@ func (x *inspector) checkLogEnd(n *Node, o owner) {
 		x.damage(n, -1, 0, "log-shorter-than-it-was",
 			fmt.Sprintf("the log's end offset was %d at the last clean shutdown but is now %d",
 				was, is),
-			"The broker refuses every call to this partition until the log is restored or the "+
-				"clean file is removed.",
-			adviceLost)
+			"The broker refuses every call to this partition.", adviceRepair)
 	}
 }
 

@@ -80,13 +80,14 @@ func (x *inspector) olderMetastore(n *Node, sequence uint64) {
 	if sequence >= x.mark.Metastore {
 		return
 	}
+	advice := adviceRepair
+	if sequence == 0 {
+		advice = "Restore the metastore from a volume snapshot."
+	}
 	x.damage(n, -1, 0, "metastore-older",
 		fmt.Sprintf("the metastore had %d changes at the last clean shutdown but now has %d",
 			x.mark.Metastore, sequence),
-		"The broker refuses to start until the metastore is restored or the clean file is removed.",
-		"Copy the whole data directory. Then restore the newer metastore, "+
-			"or remove the clean file to continue without the missing topics. "+
-			"Their directories are quarantined.")
+		"The broker refuses to start.", advice)
 }
 
 // raftFile describes the other top-level files of a Raft node. It returns false for an unknown

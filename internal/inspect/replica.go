@@ -59,7 +59,7 @@ func (x *inspector) replicated(topic string) bool {
 
 // allowForCopies corrects the effect of damage that other nodes can repair.
 func (x *inspector) allowForCopies(f *Finding) {
-	needsRefill := f.Severity == SeverityDamage || f.Code == "ledger-missing"
+	needsRefill := f.Severity == SeverityDamage || f.Code == "ledger-missing" || f.AdvisesRepair()
 	switch {
 	case !needsRefill:
 	case x.inGroups(f.File):

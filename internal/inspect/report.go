@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"narad/internal/base"
+	"narad/internal/metastore"
 	"narad/internal/topicdir"
 )
 
@@ -20,6 +21,8 @@ type Report struct {
 	Totals   Totals    `json:"totals"`
 	Findings []Finding `json:"findings"`
 	Root     *Node     `json:"root"`
+	// Topics has the metastore's topics by name, under Options.ForRepair and if it is readable.
+	Topics map[string]metastore.Topic `json:"-"`
 }
 
 // Outcome summarizes a report.

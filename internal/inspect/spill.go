@@ -12,6 +12,8 @@ import (
 // A spill log has the WAL's format, with an extra header before each message. See
 // [record.ParseSpilled].
 
+const effectSpillRefused = "The broker starts, but the partition accepts no messages."
+
 // spillDirectory inspects the spill logs. Each holds the messages of one unavailable partition.
 func (x *inspector) spillDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindIngressDir
@@ -65,9 +67,7 @@ func (x *inspector) checkSpillLogs(ingress vfs.Dir, n *Node) {
 			x.damage(n, -1, 0, "parked-missing",
 				fmt.Sprintf("spill log %s existed at the last clean shutdown but is missing",
 					p.Log),
-				"Its messages are gone. The broker starts, but the partition accepts no messages "+
-					"until the log is restored or the clean file is removed.",
-				adviceLost)
+				"Its messages are gone. "+effectSpillRefused, adviceRepair)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		case has(entries, name):
 		case name == ingressName:
 			x.damage(n, -1, 0, "missing-directory", "the directory ingress is missing",
-				effectNoWAL, adviceNoWAL)
+				effectNoWAL, adviceRepair)
 		default:
 			x.damage(n, -1, 0, "missing-directory",
 				fmt.Sprintf("the directory %s is missing", name),
@@ -151,7 +151,7 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 	if !has(entries, produceName) {
 		x.damage(n, -1, 0, "missing-directory",
 			"the directory produce is missing",
-			effectNoWAL, adviceNoWAL)
+			effectNoWAL, adviceRepair)
 	}
 }
 
@@ -178,7 +178,7 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			x.warn(c, -1, "kept",
 				"this directory matched no topic in the metastore, and may hold messages",
 				"It is not served, and uses "+bytesText(c.Size)+". Restore the newer metastore "+
-					"to have the next start reinstate it, or remove it if it is not needed.")
+					`to have the next start reinstate it, or run "narad salvage" on it.`)
 		case stale:
 			c.Kind = KindStaleDir
 			c.Size = x.sizeBelow(d, e.Name)
@@ -324,8 +324,7 @@ func adviceIncarnation(want base.Incarnation) string {
 	if want == "" {
 		return ""
 	}
-	return fmt.Sprintf("If you are sure that the directory belongs to this topic, "+
-		"write %s to the file without a newline; otherwise restore it.", want)
+	return "Stop the node and run " + repairCommand + ", which rewrites the file."
 }
 
 // incarnationBytes is the length of an incarnation.
@@ -365,7 +364,8 @@ func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want base.Incarnation) {
 				"The broker refuses the topic rather than serve another incarnation's messages; "+
 					"other topics are unaffected.",
 				"Either the metastore or the directory was restored or copied from elsewhere. "+
-					"Restore both from the same snapshot, or delete the topic.")
+					"Restore both from the same snapshot, or delete the topic. "+
+					"If only this file is wrong, run "+repairCommand+".")
 		}
 	})
 }

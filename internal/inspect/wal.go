@@ -83,8 +83,7 @@ func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			fmt.Sprintf("records %d to %d were waiting at the last clean shutdown but are missing",
 				start, in.First-1),
 			"The broker refuses this log until its first segments are restored.",
-			"Restore them from a volume snapshot, or follow the broker's error to continue "+
-				"without their messages.")
+			adviceRepair)
 	}
 	x.ingressSummary(n, point)
 	if checkpoint != nil {
@@ -92,23 +91,20 @@ func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	}
 }
 
-// These describe a WAL without segments.
-const (
-	effectNoWAL = "Messages that were accepted but not dispatched are gone. " +
-		"The broker refuses to start, unless it can tell that there were none."
-	adviceNoWAL = "Restore ingress from a volume snapshot, or follow the broker's error to " +
-		"continue without those messages."
-)
+// effectNoWAL describes a WAL without segments.
+const effectNoWAL = "Messages that were accepted but not dispatched are gone. " +
+	"The broker refuses to start, unless it can tell that there were none."
 
 // checkWALExists reports an inspected WAL that has no segments, if neither the clean mark nor the
 // checkpoint has shown that already. Topics are created only once the WAL is durable.
 func (x *inspector) checkWALExists(n *Node) {
 	in := n.Ingress
-	if in == nil || x.clean || len(x.topics) == 0 || (in.Checkpoint != nil && *in.Checkpoint > 1) {
+	mayBeNew := len(x.topics) == 0 && !x.o.ForRepair // a member refuses even without topics
+	if in == nil || x.clean || mayBeNew || (in.Checkpoint != nil && *in.Checkpoint > 1) {
 		return
 	}
 	if !slices.ContainsFunc(n.Children, func(c *Node) bool { return c.Kind == KindWAL }) {
-		x.damage(n, -1, 0, "wal-missing", "all segments are missing", effectNoWAL, adviceNoWAL)
+		x.damage(n, -1, 0, "wal-missing", "all segments are missing", effectNoWAL, adviceRepair)
 	}
 }
 
@@ -117,6 +113,10 @@ func (x *inspector) checkWALExists(n *Node) {
 func (x *inspector) shortened(n *Node, end, next uint64, done bool) {
 	what := fmt.Sprintf("the WAL's next record was %d at the last clean shutdown but is now %d",
 		end, next)
+	if x.spill {
+		x.damage(n, -1, 0, "wal-shorter-than-it-was", what, effectSpillRefused, adviceRepair)
+		return
+	}
 	if done {
 		x.damage(n, -1, 0, "wal-shorter-than-it-was", what,
 			"None for the messages: all are already in their partitions. "+
@@ -125,9 +125,7 @@ func (x *inspector) shortened(n *Node, end, next uint64, done bool) {
 		return
 	}
 	x.damage(n, -1, 0, "wal-shorter-than-it-was", what,
-		"The broker refuses to start until the WAL is restored or the clean file is removed.",
-		"Copy the whole data directory. Then restore ingress/produce from a volume snapshot, "+
-			"or remove the clean file to continue without the missing records.")
+		"The broker refuses to start.", adviceRepair)
 }
 
 // ingressSummary describes the WAL in one line.
@@ -197,8 +195,7 @@ func (x *inspector) checkChain(n *Node, w *walScan) {
 		fmt.Sprintf("The broker refuses to start: records %d to %d are missing, "+
 			"possibly in a misplaced file.",
 			n.WAL.Next, w.end-1),
-		fmt.Sprintf("Restore %020d.wal, or create an empty file with that name to continue "+
-			"without the missing records.", n.WAL.Next))
+		adviceRepair)
 }
 
 // refusal returns the effect of two overlapping segments. done means that the older one lies below
@@ -320,11 +317,6 @@ func (x *inspector) checkpoint(
 	switch {
 	case *point == x.mark.WALNext: // gaps are reported for the directory
 	case *point > in.Next || logIsGone:
-		advice := adviceRewind
-		if logIsGone { // the broker would refuse it without the checkpoint too
-			advice = fmt.Sprintf("Restore ingress from a volume snapshot, or create the empty file "+
-				"%020d.wal next to the checkpoint to continue without the missing records.", *point)
-		}
 		x.damage(n, 0, 8, "checkpoint-ahead",
 			fmt.Sprintf("it claims that everything below record %d is dispatched, "+
 				"but the log's next record is %d",
@@ -332,7 +324,7 @@ func (x *inspector) checkpoint(
 			"The broker refuses to start because the end of the WAL is missing. "+
 				"Messages below the checkpoint are already in their partitions; "+
 				"there is no way to tell whether later ones were accepted.",
-			advice)
+			adviceRepair)
 	case *point < in.First && in.First > 1:
 		x.note(n, 0, "checkpoint-behind",
 			fmt.Sprintf("it is %d, but the oldest record in the log is %d", *point, in.First),

@@ -297,7 +297,7 @@ func (w *walScan) tornTail(cause error, left int64) {
 			w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what,
 				"The broker refuses to start because the checkpoint is past the last record. "+
 					"Messages below the checkpoint are already in their partitions.",
-				adviceRewind)
+				adviceRepair)
 			return
 		}
 		w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what,
@@ -305,6 +305,11 @@ func (w *walScan) tornTail(cause error, left int64) {
 				"The broker skips the damage.",
 			"")
 		w.seq = max(w.point, w.x.mark.WALNext)
+
+	case w.x.spill && w.seq < w.x.mark.WALNext:
+		w.x.damage(w.n, w.at, left, "wal-tail-after-clean-stop",
+			fmt.Sprintf("record %d is incomplete: %s", w.seq, reason(cause)),
+			effectSpillRefused, adviceRepair)
 
 	case w.x.clean:
 		w.x.damage(w.n, w.at, left, "wal-tail-after-clean-stop",
@@ -378,7 +383,7 @@ func (w *walScan) advice() string {
 	case w.seg.Done:
 		return ""
 	case w.refuses():
-		return adviceRefuses
+		return adviceRepair
 	}
 	return adviceKeep
 }

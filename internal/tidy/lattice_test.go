@@ -78,9 +78,11 @@ internal/observe/eventlog, internal/observe/console, internal/observe/tracing < 
 NONE < internal/version # all binaries report their build in the same way
 NONE < internal/config # configuration is validated before anything starts
 internal/topicdir < internal/inspect # it reads files without running a broker
-server, server/sqs, internal/config, internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < internal/daemon # the server does not depend on the CLI
+internal/inspect < internal/repair # inspect itself changes nothing
+internal/topicdir < internal/salvage # it needs no engine, and does not know where the messages go
+server, server/sqs, internal/config, internal/observe, internal/metastore/raft, internal/transport/tcp, internal/salvage, cluster/remote/https < internal/daemon # the server does not depend on the CLI
 NONE < sim/systemtest # it has only tests, so no binary links the simulator through it
-client, internal/inspect, internal/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
+client, internal/repair, internal/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
 
 env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them
@@ -133,6 +135,7 @@ cluster/remote/https, internal/transport/tcp # sockets to other clusters and nod
 cmd # flags, signals, sockets
 internal/config, internal/daemon # the process: its environment, files, signals and listeners
 internal/inspect # its reports name real paths
+internal/repair # it works from those reports
 internal/observe/metrics, internal/observe/console, internal/observe/tracing # serve pages, measure the disk, send traces
 bench, bench/report, bench/load, bench/compare # measure real disks, processes and sockets
 sim # prints stacks when a run is stuck

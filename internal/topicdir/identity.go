@@ -54,7 +54,7 @@ func (t *Tree) Belongs(dir vfs.Dir, key base.Key, id base.Incarnation) error {
 		Offset: at,
 		Cause: fmt.Errorf("the directory belongs to %s, not to partition %d of topic %s: "+
 			"put the correct directory in its place or, if this is the correct one, "+
-			"remove this file", t.ownerOf(other), key.Partition, key.Topic),
+			`stop the node and run "narad repair"`, t.ownerOf(other), key.Partition, key.Topic),
 	}
 }
 

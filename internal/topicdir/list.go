@@ -187,7 +187,7 @@ func (t *Tree) readList(id base.Incarnation) {
 		return
 	case errors.Is(err, statefile.ErrDamaged):
 		l = &list{readErr: &CorruptError{File: path, Cause: fmt.Errorf(
-			"%w: remove it to serve the partitions of its topic as they are", err)}}
+			`%w: stop the node and run "narad repair" to serve its topic as it is`, err)}}
 	case err != nil:
 		l = &list{readErr: err}
 	default:

@@ -198,7 +198,7 @@ func (t *Tree) locateOnce(info metastore.Topic) error {
 	}
 	return damagedTopic(info, fmt.Errorf("the directory belongs to incarnation %.40q, but the "+
 		"topic is incarnation %q: restore the correct directory from a snapshot, or delete the "+
-		"topic; if the directory is correct, write %s into the file", id, info.ID, info.ID))
+		`topic; if the directory is correct, stop the node and run "narad repair"`, id, info.ID))
 }
 
 // findMoved renames a topic's directory into place if a purge or quarantine left it under another
@@ -245,8 +245,8 @@ func (t *Tree) missing(info metastore.Topic, err error) error {
 		return &CorruptError{File: Path(info.Name), Cause: cause}
 	}
 	return damagedTopic(info, fmt.Errorf("the file is missing: restore the directory from a "+
-		"snapshot, or delete the topic; if the directory is correct, write %s into the file: %w",
-		info.ID, err))
+		"snapshot, or delete the topic; if the directory is correct, "+
+		`stop the node and run "narad repair": %w`, err))
 }
 
 // damagedTopic returns a CorruptError for a topic's incarnation file.

@@ -261,7 +261,7 @@ func (s *specimen) round() {
 
 func isLedgerFile(name string) bool { return strings.HasPrefix(path.Base(name), ledger.JournalName) }
 
-// repairLedger does what "narad repair-ledger" does to a partition's directory. That may undo acks,
+// repairLedger does what "narad repair" does to a partition's directory. That may undo acks,
 // but must bring back every other message, whenever power is lost.
 func (s *specimen) repairLedger(partition string) {
 	s.damage += ", refused and repaired"

@@ -631,7 +631,7 @@ func recurringID(s *stage) {
 	}
 }
 
-// quarantineIfAny does what narad repair-ledger does.
+// quarantineIfAny does what narad repair does.
 func quarantineIfAny(dir vfs.Dir) error {
 	if err := ledger.Quarantine(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err

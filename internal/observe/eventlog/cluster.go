@@ -45,7 +45,8 @@ func (l *Log) ListenCluster(v cluster.Event) {
 	case move.CopyQuarantined:
 		if v.Damage != nil {
 			l.report(slog.LevelError, "quarantined a corrupt old copy of a partition; "+
-				"it may hold messages that the owner lacks", "dir", v.Dir, "error", v.Damage)
+				`it may hold messages that the owner lacks, which "narad salvage" gets back`,
+				"dir", v.Dir, "error", v.Damage)
 		} else {
 			l.report(slog.LevelWarn, "quarantined an old copy of a partition; remove it when no longer needed",
 				"dir", v.Dir)

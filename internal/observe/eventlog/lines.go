@@ -78,7 +78,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 			"without it; messages may be repeated or missing", partitionAttrs(v.Key, "file", v.File)
 	case event.ReplicaQuarantined:
 		return slog.LevelWarn, "quarantined a replica's former copy, which may have messages " +
-			"that the partition has lost", partitionAttrs(v.Key)
+			`that the partition has lost; "narad salvage" gets them back`, partitionAttrs(v.Key)
 	case event.PartitionKept:
 		return slog.LevelWarn, "quarantined a partition that is newer than the metastore: " +
 			"raise the topic's partition count to deliver its messages", []any{"path", v.Path}
@@ -183,7 +183,7 @@ func topicLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 			[]any{"topic", v.Name, "id", v.Incarnation, "error", v.Err}
 	case event.DirectoryKept:
 		return slog.LevelWarn, "quarantined a directory that matches no known topic but may hold messages: restore the newer metastore and restart, " +
-				"or remove the directory if it is not needed",
+				`or run "narad salvage" on the directory`,
 			[]any{"path", v.Path, "topic", v.Name, "id", v.Incarnation}
 	case event.TidyFailed:
 		return slog.LevelWarn, "could not clean up a directory; retrying",

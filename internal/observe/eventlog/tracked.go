@@ -22,7 +22,7 @@ var ledgerLosses = map[event.LedgerLoss]string{
 	event.LossMissing:     "ledger journal is missing and is rebuilt from the log: acked messages at these offsets are delivered again, and failure counts and pauses start over",
 	event.LossOutdated:    "ledger journal is older than the one last synced: acks, failures and pauses at these offsets may be undone",
 	event.LossSettled:     "quarantined a damaged ledger journal whose messages were all settled, and rebuilt it from the log",
-	event.LossRun:         `ledger run is missing: the partition stops delivering when its messages are due; stop the node and run "narad repair-ledger"`,
+	event.LossRun:         `ledger run is missing: the partition stops delivering when its messages are due; stop the node and run "narad repair"`,
 }
 
 // lossLine returns the log line for a ledger that lacks a part of its files.

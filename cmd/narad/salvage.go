@@ -1,0 +1,337 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"narad/client"
+	groups "narad/cluster/group"
+	"narad/env/vfs"
+	"narad/internal/salvage"
+)
+
+const salvageLong = `List the data that a node has quarantined, and get its unacked messages back. DIR is a data
+directory, or any directory in one, such as a topic, a partition or a quarantined copy. DIR is never
+changed, and its node may be running. Corrupt records are skipped and counted.
+
+--to produces the messages with their keys, IDs, headers and the rest of their delays. The topic may
+have some of them already, and each run produces them all again. --json writes them in full, one
+per line. See docs/operations/recovery.md.`
+
+// A batch ends at either limit, well within those of the server.
+const (
+	salvageBatchMessages = 500
+	salvageBatchBytes    = 1 << 20
+)
+
+// salvager is one run of salvage.
+type salvager struct {
+	*app
+	to          string
+	all, asJSON bool
+
+	reader   salvage.Reader
+	sources  []salvageSource
+	keptOnly bool  // the sources leave out what the node serves
+	findErr  error // the directories that could not be listed
+	readErr  error // the files that the last pass could not read
+}
+
+// salvageSource is a row of the list.
+type salvageSource struct {
+	salvage.Item
+	logs   []salvage.Item
+	counts salvage.Counts // of the last pass
+}
+
+func (a *app) salvageCommand() *cobra.Command {
+	s := salvager{app: a}
+	cmd := &cobra.Command{
+		Use:   "salvage DIR",
+		Short: "List quarantined data, and get its unacked messages back",
+		Long:  salvageLong,
+		Args:  args(1, 1, "one directory"),
+		RunE:  func(cmd *cobra.Command, dirs []string) error { return s.run(cmd.Context(), dirs[0]) },
+	}
+	f := cmd.Flags()
+	f.StringVar(&s.to, "to", "", "produce the messages to this topic")
+	f.BoolVar(&s.asJSON, "json", false, "write the messages as JSON lines")
+	f.StringVar(&s.reader.Topic, "topic", "", "read only the messages of this topic")
+	f.BoolVar(&s.all, "all", false, "in a data directory, also read the WAL and the partitions in use")
+	return cmd
+}
+
+func (s *salvager) run(ctx context.Context, dir string) error {
+	if s.asJSON && s.to != "" {
+		return usagef("specify either --to or --json")
+	}
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return err
+	}
+	root, err := vfs.ReadOnly(vfs.OS{}).OpenRoot(dir, false)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	s.reader.Root = root
+	s.find(filepath.ToSlash(dir))
+
+	switch {
+	case len(s.sources) == 0 && s.keptOnly:
+		s.note("found no quarantined data; --all also reads the WAL and the partitions in use")
+	case len(s.sources) == 0:
+		err = fmt.Errorf("found no log of messages in %s", dir)
+	case s.asJSON:
+		err = s.writeJSON()
+	case s.to != "":
+		err = s.produce(ctx)
+	default:
+		err = s.list()
+	}
+	if _, statErr := root.Stat(groups.DirName); statErr == nil && s.all {
+		s.note("the Raft log in %s/ is not read; after a crash it alone may have "+
+			"the last second of a replicated topic", groups.DirName)
+	}
+	if unread := errors.Join(s.findErr, s.readErr); unread != nil {
+		return errors.Join(err, fmt.Errorf("some files could not be read, so keep %s: %w", dir, unread))
+	}
+	return err
+}
+
+// find sets s.sources.
+func (s *salvager) find(rootPath string) {
+	root := s.reader.Root
+	var items []salvage.Item
+	s.keptOnly = salvage.IsDataDir(root) && !s.all
+	if s.keptOnly {
+		items, s.findErr = salvage.Kept(root)
+	} else {
+		items, s.findErr = salvage.Logs(root, rootPath)
+	}
+	for _, item := range items {
+		source := salvageSource{Item: item}
+		switch {
+		case !s.reader.Wants(item):
+			continue
+		case !s.keptOnly:
+			source.logs = []salvage.Item{item}
+		case item.Kind.HasMessages():
+			logs, err := item.Logs(root, rootPath)
+			source.logs, s.findErr = logs, errors.Join(s.findErr, err)
+		}
+		s.sources = append(s.sources, source)
+	}
+}
+
+// read makes one pass over all messages. Its error is from visit.
+func (s *salvager) read(visit func(salvage.Message) error) (sum salvage.Counts, err error) {
+	var done, total int64
+	for _, source := range s.sources {
+		for _, log := range source.logs {
+			total += log.Bytes
+		}
+	}
+	progress := newProgress(s.stderr)
+	progress.bytes = true
+	defer progress.clear()
+
+	s.readErr = nil
+	r := s.reader
+	r.Visit = visit
+	r.Failed = func(err error) { s.readErr = errors.Join(s.readErr, err) }
+	r.Progress = func(bytes int64) {
+		done += bytes
+		progress.set(done, total)
+	}
+	for i, source := range s.sources {
+		r.Counts = salvage.Counts{}
+		for _, log := range source.logs {
+			if err := r.Read(log); err != nil {
+				return sum, err
+			}
+		}
+		s.sources[i].counts = r.Counts
+		sum.Unacked += r.Counts.Unacked
+		sum.Settled += r.Counts.Settled
+		sum.Corrupt += r.Counts.Corrupt
+	}
+	return sum, nil
+}
+
+func skippedText(c salvage.Counts) string {
+	return fmt.Sprintf("skipped %d settled and %d corrupt or missing", c.Settled, c.Corrupt)
+}
+
+func (s *salvager) list() error {
+	sum, err := s.read(func(salvage.Message) error { return nil })
+	if err != nil {
+		return err
+	}
+	t := s.table("PATH", "KIND", "TOPIC", "SIZE", "UNACKED", "CORRUPT")
+	for _, source := range s.sources {
+		var unacked, corrupt any = "-", "-"
+		if source.Kind.HasMessages() {
+			unacked, corrupt = source.counts.Unacked, source.counts.Corrupt
+		}
+		t.row(source.Path, source.Kind, cmp.Or(source.Topic, "-"), sizeText(source.Bytes), unacked, corrupt)
+	}
+	if err := t.flush(); err != nil || sum.Unacked == 0 {
+		return err
+	}
+	return s.print("\nAdd --to TOPIC to produce the unacked messages, or --json to write them out.\n")
+}
+
+// salvagedLine is a line of --json. Bytes that are not UTF-8 go into the base64 fields.
+type salvagedLine struct {
+	Source        string              `json:"source"`
+	Topic         string              `json:"topic"`
+	Partition     int32               `json:"partition"`
+	Offset        int64               `json:"offset"`
+	StoredMs      int64               `json:"stored_ms"`
+	SentMs        int64               `json:"sent_ms,omitempty"`
+	DueMs         int64               `json:"due_ms,omitempty"`
+	ID            string              `json:"id,omitempty"`
+	Headers       map[string]string   `json:"headers,omitempty"`
+	Attributes    []salvagedAttribute `json:"attributes,omitempty"`
+	DeadLetter    map[string]any      `json:"dead_letter,omitempty"`
+	Key           string              `json:"key,omitempty"`
+	KeyBase64     []byte              `json:"key_base64,omitempty"`
+	Payload       string              `json:"payload,omitempty"`
+	PayloadBase64 []byte              `json:"payload_base64,omitempty"`
+}
+
+type salvagedAttribute struct {
+	Name        string `json:"name"`
+	Type        string `json:"type"`
+	Value       string `json:"value,omitempty"`
+	ValueBase64 []byte `json:"value_base64,omitempty"`
+}
+
+func textOrBinary(b []byte) (text string, binary []byte) {
+	if utf8.Valid(b) {
+		return string(b), nil
+	}
+	return "", b
+}
+
+func newSalvagedLine(m salvage.Message) salvagedLine {
+	line := salvagedLine{
+		Source: m.Source, Topic: m.Topic, Partition: m.Partition, Offset: m.Offset,
+		StoredMs: m.StoredMs, SentMs: m.SentMs, DueMs: m.DueMs, ID: m.ID, Headers: m.Headers,
+	}
+	line.Key, line.KeyBase64 = textOrBinary(m.Key)
+	line.Payload, line.PayloadBase64 = textOrBinary(m.Payload)
+	for _, a := range m.Typed {
+		text, binary := textOrBinary([]byte(a.Value))
+		line.Attributes = append(line.Attributes, salvagedAttribute{a.Name, a.Type, text, binary})
+	}
+	if d := m.DeadLetter; d != nil {
+		line.DeadLetter = map[string]any{
+			"topic": d.Topic, "reason": d.Reason.String(), "failures": d.Failures, "error": d.Error,
+		}
+	}
+	return line
+}
+
+func (s *salvager) writeJSON() error {
+	out := bufio.NewWriter(s.stdout)
+	lines := json.NewEncoder(out)
+	lines.SetEscapeHTML(false)
+	sum, err := s.read(func(m salvage.Message) error { return lines.Encode(newSalvagedLine(m)) })
+	if err := cmp.Or(err, out.Flush()); err != nil {
+		return err
+	}
+	s.note("wrote %d messages; %s", sum.Unacked, skippedText(sum))
+	return nil
+}
+
+// restOfDelay returns how much longer a message has to wait.
+func restOfDelay(m salvage.Message) time.Duration {
+	return millis(max(m.DueMs-time.Now().UnixMilli(), 0))
+}
+
+// checkTarget reads all messages before any is produced, because a run that fails halfway leaves
+// duplicates.
+func (s *salvager) checkTarget(target client.Topic) error {
+	topics := map[string]bool{}
+	reduced := 0
+	_, err := s.read(func(m salvage.Message) error {
+		topics[m.Topic] = true
+		if len(m.Typed) > 0 || m.DeadLetter != nil {
+			reduced++
+		}
+		delay := restOfDelay(m)
+		if !target.Tracked && (m.ID != "" || delay > 0) {
+			return fmt.Errorf(`the messages come from a tracked topic: run "narad topic edit %s --tracked"`, s.to)
+		}
+		if target.RetentionMs > 0 && delay > millis(target.RetentionMs)/2 {
+			return fmt.Errorf("a message is due in %v: raise the retention of %s to twice that", delay, s.to)
+		}
+		return nil
+	})
+	if len(topics) > 1 {
+		return fmt.Errorf("the messages come from the topics %q: choose one with --topic",
+			slices.Sorted(maps.Keys(topics)))
+	}
+	if err == nil && reduced > 0 {
+		s.note("%d messages are produced without their SQS attributes or dead-letter details; "+
+			"--json has those", reduced)
+	}
+	return err
+}
+
+func (s *salvager) produce(ctx context.Context) error {
+	c, err := s.client()
+	if err != nil {
+		return err
+	}
+	target, err := c.Topic(ctx, s.to)
+	if err != nil {
+		return err
+	}
+	if err := s.checkTarget(target); err != nil {
+		return fmt.Errorf("nothing was produced, because %w", err)
+	}
+
+	var batch []client.Outgoing
+	var bytes, produced int
+	flush := func() error {
+		if err := c.ProduceBatch(ctx, s.to, batch); err != nil {
+			return fmt.Errorf("stopped after %d messages, which another run repeats: %w", produced, err)
+		}
+		produced += len(batch)
+		batch, bytes = nil, 0
+		return nil
+	}
+	sum, err := s.read(func(m salvage.Message) error {
+		// Different messages can have the same ID, so deduplication could drop one.
+		batch = append(batch, client.Outgoing{
+			Key: m.Key, Payload: m.Payload,
+			ID: m.ID, NoDedup: m.ID != "", Headers: m.Headers, Delay: restOfDelay(m),
+		})
+		bytes += len(m.Key) + len(m.Payload)
+		if len(batch) < salvageBatchMessages && bytes < salvageBatchBytes {
+			return nil
+		}
+		return flush()
+	})
+	if err == nil {
+		err = flush()
+	}
+	if err != nil {
+		return err
+	}
+	return s.print("produced %d messages to %s; %s\n", produced, s.to, skippedText(sum))
+}

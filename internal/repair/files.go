@@ -1,0 +1,175 @@
+package repair
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/statefile"
+	"narad/segment"
+	"narad/wal"
+)
+
+const (
+	ingressDir = "ingress"
+	walDir     = ingressDir + "/produce"
+	spillDir   = ingressDir + "/parked"
+)
+
+// files makes durable changes to a data directory. Paths are relative to it.
+type files struct{ root vfs.Dir }
+
+func (f files) in(at string, do func(vfs.Dir) error) error {
+	dir, err := f.root.OpenDir(at)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return do(dir)
+}
+
+func (f files) list(at string) (entries []vfs.Info, err error) {
+	err = f.in(at, func(dir vfs.Dir) error {
+		entries, err = dir.List()
+		return err
+	})
+	return entries, err
+}
+
+func (f files) write(file string, b []byte) error {
+	return f.in(path.Dir(file), func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, path.Base(file), b) })
+}
+
+func (f files) remove(file string) error {
+	if err := f.root.Remove(file); err != nil {
+		return err
+	}
+	return f.in(path.Dir(file), vfs.Dir.Sync)
+}
+
+// editMark changes the clean mark, if there is a usable one. Removing the mark would also hide the
+// losses of other logs, which the operator has not accepted.
+func (f files) editMark(edit func(*statefile.CleanMark)) error {
+	m, err := statefile.ReadCleanMark(f.root, func(error) {})
+	if m == nil {
+		return err
+	}
+	edit(m)
+	return statefile.WriteCleanMark(f.root, *m)
+}
+
+// acceptLog removes all that says which records a partition should have. The node rebuilds it.
+func (f files) acceptLog(dir string, id base.Incarnation, partition int32) error {
+	entries, err := f.list(dir)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if e.Name == segment.BoundsFile || strings.HasSuffix(e.Name, ".idx") {
+			if err := f.remove(path.Join(dir, e.Name)); err != nil {
+				return err
+			}
+		}
+	}
+	return f.editMark(func(m *statefile.CleanMark) {
+		for i, end := range m.Partitions {
+			if end.ID == id && end.Partition == partition {
+				m.Partitions[i].HighWatermark = 0
+			}
+		}
+	})
+}
+
+// acceptExtent lets the WAL or spill log in dir start anywhere, and end before record next.
+func (f files) acceptExtent(dir string, next uint64) error {
+	return f.editMark(func(m *statefile.CleanMark) {
+		if dir == walDir {
+			m.WALStart, m.WALNext = 0, min(m.WALNext, next)
+		}
+		m.SpillLogs = slices.DeleteFunc(m.SpillLogs, func(s statefile.SpillEnd) bool {
+			return path.Join(spillDir, s.Log) == dir
+		})
+	})
+}
+
+func (f files) forgetMissingSpillLogs() error {
+	return f.editMark(func(m *statefile.CleanMark) {
+		m.SpillLogs = slices.DeleteFunc(m.SpillLogs, func(s statefile.SpillEnd) bool {
+			_, err := f.root.Stat(path.Join(spillDir, s.Log))
+			return errors.Is(err, fs.ErrNotExist)
+		})
+	})
+}
+
+// createWAL starts an empty WAL in place of one that is gone.
+func (f files) createWAL() error {
+	for _, dir := range []string{ingressDir, walDir} {
+		if err := f.root.Mkdir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	if err := errors.Join(f.in(ingressDir, vfs.Dir.Sync), f.root.Sync()); err != nil {
+		return err
+	}
+	if err := f.createSegment(walDir, 1); err != nil {
+		return err
+	}
+	return f.acceptExtent(walDir, 1)
+}
+
+// createSegment creates an empty segment, which package wal takes as consent to skip its records.
+func (f files) createSegment(dir string, first uint64) error {
+	file, err := f.root.Create(fmt.Sprintf("%s/%020d.wal", dir, first))
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(file.Sync(), file.Close()); err != nil {
+		return err
+	}
+	return f.in(dir, vfs.Dir.Sync)
+}
+
+// rewind repairs a log that ends before its checkpoint. The checkpoint may be the file that is
+// wrong, so any remaining records are dispatched again. Partitions drop those that they have.
+func (f files) rewind(dir string, checkpoint uint64) error {
+	entries, err := f.list(dir)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if _, isSegment := wal.ParseSegmentName(e.Name); isSegment {
+			return f.remove(dir + "/checkpoint")
+		}
+	}
+	return f.createSegment(dir, checkpoint)
+}
+
+// keepTail moves the bytes of a WAL segment from position at onward into a .lost file.
+func (f files) keepTail(name string, at int64) error {
+	file, err := f.root.Open(name)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	size, err := file.Size()
+	if err != nil {
+		return err
+	}
+	tail, err := io.ReadAll(io.NewSectionReader(file, at, size-at))
+	if err != nil {
+		return err
+	}
+	if err := f.write(fmt.Sprintf("%s-%d.lost", name, at), tail); err != nil {
+		return err
+	}
+	if err := file.Truncate(at); err != nil {
+		return err
+	}
+	return file.Sync()
+}

@@ -1,0 +1,217 @@
+package salvage
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"narad/committer"
+	"narad/env/vfs"
+	"narad/internal/ledger"
+	"narad/internal/record"
+	"narad/segment"
+	"narad/wal"
+)
+
+// Message is an unacked message. Its attributes are zero unless its topic was tracked.
+type Message struct {
+	record.Attributes
+	Source       string // the path of its log
+	Topic        string
+	Partition    int32
+	Offset       int64 // -1 if it had not reached its partition
+	Key, Payload []byte
+	StoredMs     int64 // Unix milliseconds
+	DueMs        int64 // when its delay or backoff ends, in Unix milliseconds; 0 if it has none
+}
+
+// Counts counts records.
+type Counts struct {
+	Unacked int64
+	Settled int64 // acked, or dropped as duplicates
+	Corrupt int64 // unreadable or missing, and not known to be settled
+}
+
+// Reader reads the logs that [Logs] has found. All its functions must be set.
+type Reader struct {
+	Root  vfs.Dir
+	Topic string // if set, other topics are ignored
+	// Visit is called for each unacked message, which it may retain.
+	Visit func(Message) error
+	// Progress is called with the number of bytes read since the last call.
+	Progress func(bytes int64)
+	// Failed is called for each I/O error. The reader goes on with what it can still read.
+	Failed func(error)
+
+	Counts  Counts // of all calls of Read
+	stopped error  // from Visit
+}
+
+// Read reads one log. The only error that it returns is one from Visit.
+func (r *Reader) Read(log Item) error {
+	err := within(r.Root, log.Path, func(dir vfs.Dir) error {
+		if log.Kind == KindPartition {
+			return r.readPartition(dir, log)
+		}
+		return r.readWAL(dir, log)
+	})
+	if r.stopped == nil {
+		r.fail(log, err)
+	}
+	return r.stopped
+}
+
+// Wants reports whether an item can belong to r.Topic.
+func (r *Reader) Wants(item Item) bool {
+	return r.Topic == "" || item.Topic == r.Topic || item.Kind == KindWAL
+}
+
+func (r *Reader) fail(log Item, err error) {
+	if err != nil {
+		r.Failed(fmt.Errorf("%s: %w", log.Path, err))
+	}
+}
+
+func (r *Reader) visit(m Message) error {
+	if m.DueMs == 0 && m.DelayMs > 0 {
+		m.DueMs = m.StoredMs + m.DelayMs
+	}
+	r.Counts.Unacked++
+	r.stopped = r.Visit(m)
+	return r.stopped
+}
+
+func (r *Reader) readWAL(dir vfs.Dir, log Item) error {
+	lost, err := wal.Scan(dir, func(_ uint64, payload []byte) error {
+		p, damage := parseProduce(log.Kind, bytes.Clone(payload))
+		if damage != nil {
+			r.Counts.Corrupt++
+			return nil
+		}
+		otherTopic := r.Topic != "" && p.Topic != r.Topic
+		otherIncarnation := log.only != "" && p.Incarnation != log.only
+		if otherTopic || otherIncarnation {
+			return nil
+		}
+		return r.visit(Message{
+			Attributes: p.Fields.Attributes(), Key: p.Key, Payload: p.Payload, StoredMs: p.CreatedMs,
+			Source: log.Path, Topic: p.Topic, Partition: p.Partition, Offset: -1,
+		})
+	})
+	r.Counts.Corrupt += int64(lost)
+	r.Progress(log.Bytes)
+	return err
+}
+
+func parseProduce(kind Kind, b []byte) (record.Produce, error) {
+	if kind == KindSpill {
+		_, p, err := record.ParseSpilled(b)
+		return p, err
+	}
+	return record.ParseProduce(b)
+}
+
+func (r *Reader) readPartition(dir vfs.Dir, log Item) error {
+	// The identity comes from the bounds, because a copy may have been moved away from its topic.
+	// Without them it is 0, which matches any.
+	bounds := segment.ReadBounds(dir)
+	acks := readAcks(dir, bounds.Identity)
+	seen := originals{}
+	return segment.Scan(dir, bounds, segment.Visitor{
+		Record: func(offset int64, rec segment.Record) error {
+			duplicate := seen.note(offset, rec.Fields)
+			// No message is empty. A record without a payload only holds a settled one's offset.
+			if duplicate || acks.isSettled(offset) || len(rec.Payload) == 0 {
+				r.Counts.Settled++
+				return nil
+			}
+			m := Message{
+				Key: rec.Key, Payload: rec.Payload, StoredMs: rec.CommittedMs, DueMs: acks.open[offset],
+				Source: log.Path, Topic: log.Topic, Partition: log.Partition, Offset: offset,
+			}
+			if len(rec.Fields) > 0 {
+				m.Attributes = rec.Attributes()
+			}
+			return r.visit(m)
+		},
+		Lost: func(from, to int64) { r.Counts.Corrupt += acks.countUnsettled(from, to) },
+		Segment: func(bytes int64, err error) {
+			r.Progress(bytes)
+			r.fail(log, err)
+		},
+	})
+}
+
+// acks is what a partition's files prove to be settled.
+type acks struct {
+	committer.State
+	mark int64           // an offset below it is settled unless it is open
+	open map[int64]int64 // the ledger's entries, each with its Message.DueMs
+}
+
+// readAcks ignores a file that is unreadable or corrupt, and consumer.offset, which has no
+// checksum.
+func readAcks(dir vfs.Dir, identity uint64) acks {
+	a := acks{State: committer.State{Committed: -1}}
+	if slots, err := committer.ReadSlots(dir, identity); err == nil && slots.Newest >= 0 {
+		a.State = slots.Slot[slots.Newest].State
+	}
+	s, _, err := ledger.Read(dir, identity)
+	if err != nil {
+		return a
+	}
+	open := map[int64]int64{}
+	for e, err := range s.All(dir) {
+		if err != nil {
+			return a
+		}
+		open[e.Offset] = 0
+		if e.DueMs > s.ClockMs {
+			open[e.Offset] = e.DueMs - s.ClockMs + s.WallMs
+		}
+	}
+	a.mark, a.open = s.Mark, open
+	return a
+}
+
+func (a *acks) isSettled(offset int64) bool {
+	_, ahead := slices.BinarySearch(a.Ahead, offset)
+	_, open := a.open[offset]
+	return offset <= a.Committed || ahead || (offset < a.mark && !open)
+}
+
+func (a *acks) countUnsettled(from, to int64) (count int64) {
+	known := max(a.Committed+1, a.mark) // nothing is settled from here on
+	if n := len(a.Ahead); n > 0 {
+		known = max(known, a.Ahead[n-1]+1)
+	}
+	for offset := max(from, a.Committed+1); offset < min(to, known); offset++ {
+		if !a.isSettled(offset) {
+			count++
+		}
+	}
+	return count + max(to-max(from, known), 0)
+}
+
+// originals has the hashes of a log's idempotent messages, by offset. A log also stores their
+// duplicates, which are needed only if the original is unreadable.
+type originals map[int64]record.Hash
+
+// maxOriginals bounds the memory. A forgotten original only causes a repeat.
+const maxOriginals = 1 << 20
+
+// note takes the next record, and reports whether it duplicates an earlier one.
+func (o originals) note(offset int64, f record.Fields) (duplicate bool) {
+	hash, idempotent := f.Hash()
+	if !idempotent {
+		return false
+	}
+	if distance, _ := f.Verdict(); distance > 0 {
+		return o[offset-distance] == hash
+	}
+	if len(o) == maxOriginals {
+		clear(o)
+	}
+	o[offset] = hash
+	return false
+}
