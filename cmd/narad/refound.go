@@ -1,9 +1,16 @@
 package main
 
 import (
+	"errors"
+	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/spf13/cobra"
+
+	"narad/client"
+	"narad/internal/health"
+	"narad/internal/metastore"
 )
 
 func (a *app) refoundCommand() *cobra.Command {
@@ -27,6 +34,9 @@ its last copy, and the messages that this copy lacks are lost.`,
 			}
 			var result struct{ Groups []int }
 			err = c.Call(cmd.Context(), http.MethodPost, "/v1/cluster/groups/refound", nil, nil, &result)
+			if errors.Is(err, client.ErrUnavailable) && strings.Contains(err.Error(), metastore.ErrNoLeader.Error()) {
+				return fmt.Errorf("%w. %s", err, health.RegainLeader)
+			}
 			if err != nil {
 				return err
 			}

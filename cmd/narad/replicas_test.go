@@ -135,6 +135,15 @@ func TestReplicasRecoverFromOneNode(t *testing.T) {
 	c.destroy(c.Nodes[2])
 	c.produce(survivor, "orders", sixPartitions...) // so the survivor is part of every majority
 	c.destroy(c.Nodes[1])
+	empty := c.Nodes[1]
+	require.NoError(t, empty.Start())
+	const next = "narad cluster recover"
+	c.command(survivor, "cluster status", exitFailed, next)
+	require.Contains(t, narad("", "cluster", "refound", "-f", "-s", survivor.URL()).stderr, next)
+	for _, n := range []*testcluster.Node{survivor, empty} {
+		c.until(func() error { return unless(strings.Contains(n.Process().Log(), next), n.ID+" logs no advice") })
+	}
+	require.NoError(t, empty.Kill())
 	require.NoError(t, survivor.Kill())
 	dataDir := dataDirOf(survivor)
 	r := narad("", "inspect", "--verify", dataDir)

@@ -15,6 +15,9 @@ const noLeader = `Replicated partitions have no leader. If two of their disks ar
 const noSource = `Replicated partitions have no leader, and their copies wait to be mended from each ` +
 	`other. Wipe no node. If this lasts with all nodes up, run "narad cluster refound"`
 
+// Every remedy for a group is a change of the metadata, which needs the cluster's leader.
+const noClusterLeader = "Replicated partitions have no leader. The cluster needs one first"
+
 const stranded = "Replicated partitions resume once all their nodes are back from the recovery. " +
 	"Start the lost ones with empty directories"
 
@@ -78,6 +81,8 @@ func (c Cluster) groupProblems() (all Problems) {
 	}
 	for _, g := range c.Groups() {
 		switch {
+		case g.Leader == "" && !c.hasLeader():
+			add(g, Problem{Severe: true, Text: noClusterLeader})
 		case g.Leader == "" && g.End != nil:
 			add(g, Problem{Severe: true, Text: stranded})
 		case g.Leader == "" && c.unfilled(g.Group) > 1:

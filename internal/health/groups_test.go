@@ -13,7 +13,7 @@ func TestGroups(t *testing.T) {
 	var c Cluster
 	require.Empty(t, c.GroupLeaders())
 	report := func(id string, groups ...cluster.GroupStatus) {
-		m := Member{ID: id}
+		m := Member{ID: id, Leader: id == "a"}
 		for i, g := range groups {
 			g.Group = i + 1
 			m.Report.Groups = append(m.Report.Groups, g)
@@ -37,4 +37,7 @@ func TestGroups(t *testing.T) {
 		{Severe: true, Text: noSource + " (group 6)."},
 		{Severe: true, Node: "a", Text: "a cannot keep its copy: disk full (group 3)."},
 	}, c.groupProblems())
+
+	c.Members[0].Leader = false
+	require.Contains(t, c.groupProblems(), Problem{Severe: true, Text: noClusterLeader + " (group 4, 5, 6)."})
 }

@@ -119,12 +119,22 @@ func (p *Problems) AddNode(id string, own Problems) {
 	}
 }
 
+// RegainLeader is the next step for a cluster without a leader. A node cannot tell lost disks from
+// a cut network, and recovering after the latter would make two clusters, so the operator decides.
+const RegainLeader = `Start or reconnect the nodes that have their disks. If half of the disks ` +
+	`or more are lost for good, empty nodes cannot join: stop all nodes and run ` +
+	`"narad cluster recover" on one that has its disk`
+
+func (c Cluster) hasLeader() bool {
+	return slices.ContainsFunc(c.Members, func(m Member) bool { return m.Leader })
+}
+
 // Problems returns a sentence for each reason why the cluster is not healthy.
 func (c Cluster) Problems() (all Problems) {
 	if len(c.Members) == 0 {
 		all.Add(true, "This node has not joined a cluster yet; its /readyz gives the reason.")
-	} else if !slices.ContainsFunc(c.Members, func(m Member) bool { return m.Leader }) {
-		all.Add(true, "There is no leader, so topics and users cannot be changed.")
+	} else if !c.hasLeader() {
+		all.Add(true, "There is no leader, so topics and users cannot be changed. %s.", RegainLeader)
 	}
 	for _, m := range c.Members {
 		all.AddNode(m.ID, c.problemsOf(m))

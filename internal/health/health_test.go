@@ -20,7 +20,8 @@ func TestProblems(t *testing.T) {
 	}{
 		"healthy": {func(_, _ *cluster.MemberView) {}, "alive", nil, nil},
 		"no leader": {func(a, _ *cluster.MemberView) { a.Leader = false }, "alive",
-			Problems{{Severe: true, Text: "There is no leader, so topics and users cannot be changed."}}, nil},
+			Problems{{Severe: true, Text: "There is no leader, so topics and users cannot be changed. " +
+				RegainLeader + "."}}, nil},
 		"broken link": {func(a, _ *cluster.MemberView) { a.BrokenLinks = toC }, "alive",
 			Problems{{Severe: true, Node: "a", Text: "a cannot reach c: timeout."}}, nil},
 		"a node that is down is reported once": {

@@ -102,7 +102,7 @@ func (j *joiner) search(session *leaderSession) error {
 
 	err := firstRejection(seen)
 	if err == nil && j.raft.LastIndex() == 0 {
-		err = j.bootstrap(seen)
+		err = cmp.Or(j.bootstrap(seen), checkHasLeader(seen))
 	}
 	if len(failures) == 0 {
 		return err
@@ -188,6 +188,19 @@ func checkOneCluster(seen []probeResult) error {
 		}
 	}
 	return nil
+}
+
+const adviceNoMajority = "if half of the disks or more are lost for good, " +
+	"stop all nodes and run `narad cluster recover` on one that has its disk"
+
+// checkHasLeader returns an error if a cluster responds, but has no leader to admit this server.
+func checkHasLeader(seen []probeResult) error {
+	hasCluster := slices.ContainsFunc(seen, func(s probeResult) bool { return s.Cluster != "" })
+	hasLeader := slices.ContainsFunc(seen, func(s probeResult) bool { return s.HasLeader })
+	if !hasCluster || hasLeader {
+		return nil
+	}
+	return errors.New("the cluster has no leader to admit this node; " + adviceNoMajority)
 }
 
 // bootstrap starts a cluster if this is the first initial member and the others are empty (V4).

@@ -170,7 +170,7 @@ func (sl *stateLogger) logLeader() {
 	case id == "" && !sl.warned:
 		sl.warned = true
 		sl.instance.config.Logger.Warn("metastore: no leader: " +
-			"topics and users cannot be changed until a majority is connected")
+			"topics and users cannot be changed until a majority is connected; " + adviceNoMajority)
 	case id != "" && (sl.warned || id != sl.leader):
 		sl.warned = false
 		sl.leader = id
