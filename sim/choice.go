@@ -15,6 +15,19 @@ type entropy struct {
 	record bool
 	drawn  int  // the number of choices so far
 	tail   bool // past the end of replay, draw from the generator instead of choosing 0
+	// checkedAt is World.steps when drawn was last a multiple of spinChoices.
+	checkedAt int64
+}
+
+// spinChoices is more choices than any step makes. A task that loops without parking could record
+// gigabytes of them before the watchdog noticed.
+const spinChoices = 1 << 22
+
+func (w *World) checkSpin() {
+	if w.current != nil && w.entropy.checkedAt == w.steps {
+		panic("sim: a task keeps making choices and never parks")
+	}
+	w.entropy.checkedAt = w.steps
 }
 
 // Choose returns a choice in [0,n). All randomness in a world comes from its choices. Choose(1)
@@ -72,6 +85,9 @@ func (w *World) draw(n uint64) uint32 {
 	}
 
 	e.drawn++
+	if e.drawn%spinChoices == 0 {
+		w.checkSpin()
+	}
 	if e.record {
 		e.made = append(e.made, v)
 	}

@@ -296,6 +296,9 @@ func (f *file) WriteAt(b []byte, off int64) (n int, err error) {
 	if a.p.w.Logging() {
 		a.log("[%d,+%d) %d %v", off, len(b), n, outcome(err))
 	}
+	if tr := a.p.w.options.Trace; tr != nil && tr.Write != nil && n > 0 {
+		tr.Write(Write{f.p.machine, disk.Ino(f.inner.ID().Inode), f.path, off, b[:n]})
+	}
 	if m := f.p.machine; a.t != nil && odds(part(a.choice, partWriteback), m.config.Writeback) && !f.p.dead {
 		m.disk.Background(m.w)
 	}

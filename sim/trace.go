@@ -16,6 +16,7 @@ type Trace struct {
 	Choice func(Choice)   // a choice was drawn
 	Line   func(Line)     // a line for the event log
 	Disk   func(DiskCall) // a file or directory call returned
+	Write  func(Write)    // a write returned; follows Disk
 	Power  func(Power)    // a machine lost power
 	// End is called when the run is over. World.Parked still lists the remaining tasks.
 	End func()
@@ -53,6 +54,15 @@ type DiskCall struct {
 	Op         Op
 	Path       string
 	Text       string // byte range and outcome
+}
+
+// Write is the data that a file call has written. Data is valid only during the callback.
+type Write struct {
+	Machine *Machine
+	File    disk.Ino
+	Path    string // by which the file was opened
+	Offset  int64
+	Data    []byte
 }
 
 // Power describes a power loss. Before and After are clones of the disk.

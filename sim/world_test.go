@@ -497,3 +497,13 @@ func TestRunWithoutTimeLimit(t *testing.T) {
 	require.NoError(t, w.Run(0))
 	require.Equal(t, env.Instant(1000*time.Hour), w.Now())
 }
+
+func TestSpinningTaskFailsTheRun(t *testing.T) {
+	w := New(Options{})
+	w.Go("spinner", func() {
+		for range 3 * spinChoices {
+			w.Choose(2)
+		}
+	})
+	require.ErrorContains(t, w.Run(0), "never parks")
+}

@@ -22,6 +22,7 @@ func (s *search) passes(smallFirst bool) []pass {
 		list[1], list[2] = list[2], list[1]
 	}
 	return append(list, []pass{
+		{"drop parts", s.dropParts},
 		{"omit calls", s.omitCalls},
 		{"simplify plan", s.simplifyPlan},
 		{"other plans", s.otherPlans},
@@ -56,7 +57,68 @@ func (s *search) all(passes []pass) error {
 
 // with returns the best input so far with other choices.
 func (s *search) with(choices []uint32) Input {
-	return Input{Choices: choices, Bounds: s.best.Bounds, Without: s.best.Without}
+	in := s.best
+	in.Choices, in.Tail = choices, 0
+	return in
+}
+
+// dropParts omits whole parts. A slow run leaves time for few candidates, so it begins with the
+// boldest: all parts, then all of one kind, and only then single ones.
+func (s *search) dropParts() error {
+	var kinds []int
+	var all []string
+	for _, p := range s.outcome.Parts {
+		kinds, all = append(kinds, p.Kind), append(all, p.Name)
+	}
+	if err := s.dropMost(all); err != nil {
+		return err
+	}
+	slices.Sort(kinds)
+	kinds = slices.Compact(kinds)
+	for _, kind := range kinds {
+		if err := s.dropMost(s.partsOf(kind)); err != nil {
+			return err
+		}
+	}
+	for _, kind := range kinds {
+		for _, name := range s.partsOf(kind) {
+			if !slices.Contains(s.partsOf(kind), name) {
+				continue // it went with another
+			}
+			if err := s.drop(name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// dropMost omits several parts, or else all but the last, in which the run may have failed.
+func (s *search) dropMost(names []string) error {
+	if len(names) < 2 {
+		return nil
+	}
+	before := s.accepted
+	if err := s.drop(names...); err != nil || s.accepted > before || len(names) == 2 {
+		return err
+	}
+	return s.drop(names[:len(names)-1]...)
+}
+
+func (s *search) partsOf(kind int) (names []string) {
+	for _, p := range s.outcome.Parts {
+		if p.Kind == kind {
+			names = append(names, p.Name)
+		}
+	}
+	return names
+}
+
+func (s *search) drop(names ...string) error {
+	in := s.with(s.best.Choices)
+	in.Dropped = slices.Concat(in.Dropped, names)
+	_, err := s.try(s.variants(in)[:fewVariants])
+	return err
 }
 
 // smallRuns is the number of runs generated for each set of small bounds.
@@ -109,7 +171,9 @@ func (s *search) variants(in Input) []Input {
 		if i%2 == 1 {
 			from += (len(in.Choices) - from) * i / (tailsPerCandidate + 1)
 		}
-		list = append(list, Input{Choices: in.Choices[:from], Tail: s.tail(), Bounds: in.Bounds, Without: in.Without})
+		variant := in
+		variant.Choices, variant.Tail = in.Choices[:from], s.tail()
+		list = append(list, variant)
 	}
 	return list
 }

@@ -17,7 +17,8 @@ type Input struct {
 	Tail uint64
 	// limits on the run, such as the number of operations; see Options.Least
 	Bounds  []int64
-	Without []int // numbers of the calls to omit, ascending
+	Without []int    // numbers of the calls to omit, ascending
+	Dropped []string // names of the parts to omit
 }
 
 // Outcome is the result of a run.
@@ -26,13 +27,21 @@ type Outcome struct {
 	Choices     []uint32 // all choices that the run made
 	// the bounds the run actually reached; using them as limits yields the same run
 	Bounds  []int64
-	Weight  int64  // how hard the run is to read (operations, faults); minimized first
-	Plan    int    // number of leading choices that determined the run's plan
-	Without []int  // calls that were omitted
-	Calls   []Call // calls that can be omitted, in order
+	Weight  int64    // how hard the run is to read (operations, faults); minimized first
+	Plan    int      // number of leading choices that determined the run's plan
+	Without []int    // calls that were omitted
+	Calls   []Call   // calls that can be omitted, in order
+	Dropped []string // parts that were omitted
+	Parts   []Part   // parts that can be omitted, in the order in which the run reached them
 }
 
-// Call is a part of a run that can be omitted.
+// Part is a large share of a run, such as a kind of fault or all clients of a node.
+type Part struct {
+	Kind int // lower kinds are dropped first
+	Name string
+}
+
+// Call is a single operation that can be omitted.
 type Call struct {
 	Number int
 	Groups []string // groups it belongs to; whole groups are omitted first
@@ -41,7 +50,7 @@ type Call struct {
 // Options configure [Shrink]. Only Run is required.
 type Options struct {
 	// Run executes an input. It must be deterministic and safe for concurrent use, and must not
-	// modify the input's slices.
+	// modify the input's slices. See [Guard] for runs that may hang or panic.
 	Run   func(Input) Outcome
 	Label func(Input) []string // returns the Site of each choice; optional
 	Least []int64              // minimum of each bound; default 0
@@ -119,8 +128,15 @@ func Shrink(ctx context.Context, in Input, o Options) (Result, error) {
 		return Result{}, ErrPasses
 	}
 	s.adopt(first)
+	s.pass = "drop parts"
 	s.report()
-	err := s.twice()
+	err := s.dropParts()
+	if err == nil {
+		err = s.twice()
+	}
+	if s.accepted == 0 {
+		s.best = in // what adopt made of it has not been run (S1)
+	}
 	return Result{
 		Input: s.best, Outcome: s.outcome, Runs: s.runs, Accepted: s.accepted,
 		Elapsed: time.Since(s.start), Done: err == nil,
@@ -163,10 +179,22 @@ func (s *search) restore(earlier *search) {
 	s.size = earlier.size
 }
 
-// adopt makes o the best run so far. The new input is what the run actually used: its choices
-// without trailing zeros, and the bounds it reached.
+// used returns what the run actually used: its choices without trailing zeros, and the bounds it
+// reached.
+func (o Outcome) used() Input {
+	return Input{
+		Choices: trim(o.Choices), Bounds: slices.Clone(o.Bounds),
+		Without: slices.Clone(o.Without), Dropped: slices.Clone(o.Dropped),
+	}
+}
+
+// replays reports whether the input that adopt would keep fails as o did (S1). It does not if Run
+// has understated a bound.
+func (s *search) replays(o Outcome) bool { return s.Run(o.used()).Fingerprint == o.Fingerprint }
+
+// adopt makes o the best run so far.
 func (s *search) adopt(o Outcome) {
-	s.best = Input{Choices: trim(o.Choices), Bounds: slices.Clone(o.Bounds), Without: slices.Clone(o.Without)}
+	s.best = o.used()
 	s.outcome = o
 	s.outcome.Choices = s.best.Choices
 	s.size = sizeOf(s.outcome)
@@ -223,7 +251,7 @@ func (s *search) first(batch []Input) (int, error) {
 	}
 	for i, o := range outcomes {
 		s.runs++
-		if s.smaller(o) {
+		if s.smaller(o) && s.replays(o) {
 			s.accept(o)
 			return i, nil
 		}
@@ -240,7 +268,7 @@ func (s *search) tryBest(candidates []Input) (bool, error) {
 	}
 	found := false
 	for _, o := range outcomes {
-		if s.smaller(o) {
+		if s.smaller(o) && s.replays(o) {
 			s.accept(o)
 			found = true
 		}
@@ -265,13 +293,21 @@ func (s *search) accept(o Outcome) {
 
 // runAll runs the candidates on several workers.
 func (s *search) runAll(candidates []Input) ([]Outcome, error) {
-	outOfTime := s.Time > 0 && time.Since(s.start) > s.Time
-	if s.ctx.Err() != nil || s.runs >= s.Runs || outOfTime {
+	if s.interrupted() || s.runs >= s.Runs {
 		return nil, errBudget
 	}
 	outcomes := make([]Outcome, len(candidates))
-	forEach(len(candidates), s.Workers, func(i int) { outcomes[i] = s.Run(candidates[i]) })
+	forEach(len(candidates), s.Workers, func(i int) {
+		if !s.interrupted() { // a batch of cluster runs can take a minute
+			outcomes[i] = s.Run(candidates[i])
+		}
+	})
 	return outcomes, nil
+}
+
+func (s *search) interrupted() bool {
+	outOfTime := s.Time > 0 && time.Since(s.start) > s.Time
+	return outOfTime || s.ctx.Err() != nil
 }
 
 // forEach calls fn(0) through fn(n-1) on up to the given number of goroutines, and waits for them.

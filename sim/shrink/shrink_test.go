@@ -3,6 +3,7 @@ package shrink
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -234,4 +235,39 @@ func TestShrinkDefaults(t *testing.T) {
 	r, err := Shrink(context.Background(), Input{Bounds: []int64{100}}, Options{Run: run})
 	require.NoError(t, err)
 	require.Equal(t, []int64{3}, r.Input.Bounds)
+}
+
+// Whole parts go before any single call, and in few runs.
+func TestPartsAreDroppedFirst(t *testing.T) {
+	parts := []Part{{0, "cuts"}, {0, "crashes"}, {0, "pauses"}, {1, "n1"}, {1, "n2"}, {1, "n3"}}
+	run := func(in Input) Outcome {
+		o := Outcome{Dropped: in.Dropped}
+		o.Parts = slices.DeleteFunc(slices.Clone(parts), func(p Part) bool {
+			return slices.Contains(in.Dropped, p.Name)
+		})
+		o.Weight = int64(len(o.Parts))
+		if !slices.Contains(in.Dropped, "crashes") {
+			o.Fingerprint = "lost"
+		}
+		return o
+	}
+	r, err := Shrink(context.Background(), Input{}, Options{Run: run, Runs: 19, Workers: 1})
+	require.NoError(t, err)
+	require.Equal(t, []Part{{0, "crashes"}}, r.Outcome.Parts)
+}
+
+// S1 holds even if a run understates the bounds that it has reached.
+func TestResultReplays(t *testing.T) {
+	run := func(in Input) Outcome {
+		o := Outcome{Bounds: []int64{in.Bounds[0] / 2}}
+		if in.Bounds[0] >= 10 {
+			o.Fingerprint = "lost"
+		}
+		return o
+	}
+	for _, bound := range []int64{10, 1000} {
+		r, err := Shrink(context.Background(), Input{Bounds: []int64{bound}}, Options{Run: run})
+		require.NoError(t, err)
+		require.Equal(t, "lost", run(r.Input).Fingerprint)
+	}
 }
