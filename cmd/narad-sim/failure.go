@@ -41,7 +41,7 @@ func (f *failureFlags) register(set *pflag.FlagSet) {
 		"with --shrink or --plan: add the plan and a regression test to the package in `dir`")
 	set.DurationVar(&f.until, "until", 0,
 		"with --seed or --plan: stop at this virtual time and print every node's and task's state")
-	set.BoolVar(&f.explain, "explain", false, "with --seed or --plan: print the events that led to the failure")
+	set.BoolVar(&f.explain, "explain", false, "with --seed or --plan: tell the story of the message that went wrong")
 	set.IntVar(&f.neighbours, "neighbours", 0,
 		"with --seed or --plan: vary `n` decisions one at a time and print those the failure depends on")
 	set.StringVar(&f.report, "report", "", "with --seed, --plan or --mutant: write an HTML report to `file`")

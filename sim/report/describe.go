@@ -8,6 +8,8 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"narad/cluster/fanout"
+	"narad/cluster/group"
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
@@ -163,7 +165,53 @@ func (e Event) words() string {
 	case event.Consumer:
 		return consumerWords(v.Event)
 	}
-	return plain(e.Event.Event)
+	return clusterWords(e.inner())
+}
+
+// clusterWords describes the events that involve several nodes.
+func clusterWords(v any) string {
+	switch v := v.(type) {
+	case group.Event:
+		text := fmt.Sprintf("group %d, term %d: %s", v.Group+1, v.Term, v.Kind)
+		if v.Group < 0 {
+			text = fmt.Sprint("all groups: ", v.Kind)
+		}
+		if v.Err != nil {
+			text += ": " + firstLine(v.Err.Error())
+		}
+		return text
+	case event.ReplicaSaved:
+		if v.Journal != nil {
+			return fmt.Sprintf("the replica of %v saves its ledger: %d bytes", v.Key, len(v.Journal))
+		}
+		return fmt.Sprintf("the replica of %v saves its acks: frontier %d, acked ahead %v",
+			v.Key, v.Acks.Committed, v.Acks.Ahead)
+	case event.PhaseChanged:
+		return fmt.Sprintf("%v is now %v", v.Key, v.To)
+	case event.PartitionArrived:
+		return fmt.Sprintf("%v is assigned to this node", v.Key)
+	case event.PartitionLeft:
+		return fmt.Sprintf("%v is no longer assigned to this node", v.Key)
+	case dispatch.CallBegan:
+		verb := "commit"
+		if v.Find {
+			verb = "look for"
+		}
+		return fmt.Sprintf("the dispatcher asks the owner of %v to %s records %v",
+			keyOf(v), verb, seqsOf(v.Origins))
+	case dispatch.CallEnded:
+		if v.Err != nil {
+			return "the dispatcher's call fails: " + v.Err.Error()
+		}
+		return "the dispatcher's call returns without an error"
+	case fanout.Sending:
+		return fmt.Sprintf("fan-out sends %s of %v to the child %s",
+			span("offset", v.From, v.Below), keyOf(v), v.Child)
+	case fanout.Copied:
+		return fmt.Sprintf("fan-out has copied %s of %v to the child %s",
+			span("offset", v.From, v.Below), keyOf(v), v.Child)
+	}
+	return fmt.Sprintf("%.200s", plain(v))
 }
 
 func changeWords(c ledger.Change) string {
@@ -220,6 +268,9 @@ func plain(v any) string {
 	}
 	sep := ": "
 	for i := range value.NumField() {
+		if !value.Field(i).CanInterface() || value.Type().Field(i).Name == "Incarnation" {
+			continue
+		}
 		field := value.Field(i).Interface()
 		if k, ok := field.(engine.Key); ok {
 			field = part(k)

@@ -3,8 +3,9 @@
 // [Record] runs a case and captures everything observable. [Recording.Focus] identifies the subject
 // of the failure: a node, a partition, offsets, WAL records and messages. [Recording.Trace] lists
 // only the events about that subject. [Recording.Explore] reruns the case without each call or
-// fault in turn to find out which ones the failure requires. [Recording.HTML] summarizes these
-// results, shows the trace as a sequence diagram, and plots the whole run over virtual time: lanes
+// fault in turn to find out which ones the failure requires. [Recording.Story] follows the message
+// that went wrong through every node and file, in about a page. [Recording.HTML] begins with that
+// story, shows the trace as a sequence diagram, and plots the whole run over virtual time: lanes
 // for clients, engine tasks, files and faults, and each partition's frontier, high watermark,
 // leases and consumer.ahead slots.
 //

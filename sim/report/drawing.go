@@ -10,13 +10,13 @@ import (
 
 // drawing is the data that page.js plots, using the same field names. Times are in seconds.
 type drawing struct {
-	End    float64   `json:"end"`
-	From   float64   `json:"from"` // From and To are the initially visible range
-	To     float64   `json:"to"`
-	Failed bool      `json:"failed"`
-	Down   []down    `json:"down"`
-	Groups []group   `json:"groups"`
-	Parts  []partDoc `json:"parts"`
+	End    float64     `json:"end"`
+	From   float64     `json:"from"` // From and To are the initially visible range
+	To     float64     `json:"to"`
+	Failed bool        `json:"failed"`
+	Down   []down      `json:"down"`
+	Groups []laneGroup `json:"groups"`
+	Parts  []partDoc   `json:"parts"`
 }
 
 // down is a crash. The page draws it across all lanes.
@@ -26,7 +26,7 @@ type down struct {
 	Text  string  `json:"text"`
 }
 
-type group struct {
+type laneGroup struct {
 	Name  string  `json:"name"`
 	Lanes []*lane `json:"lanes"`
 }
@@ -56,7 +56,7 @@ func (r *Recording) draw(f Focus, trace []Entry) drawing {
 			seconds(c.At), c.Kind == sim.PowerFailure, c.Node + ": " + crashWords(c),
 		})
 	}
-	d.Groups = []group{
+	d.Groups = []laneGroup{
 		{"nodes and faults", r.nodeLanes()},
 		{"clients", r.clients()},
 		{"engine tasks", r.tasks()},
@@ -89,7 +89,7 @@ func (r *Recording) dropNode(d *drawing) {
 // window returns the initially visible range: the failure's trace excluding node startup, or the
 // whole run if there is no failure.
 func window(end float64, trace []Entry) (from, to float64) {
-	trace = trace[max(0, slices.IndexFunc(trace, func(e Entry) bool { return !e.minor })):]
+	trace = trace[max(0, slices.IndexFunc(trace, func(e Entry) bool { return e.rank != unrelated })):]
 	if len(trace) < 2 {
 		return 0, end
 	}

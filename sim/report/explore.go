@@ -3,11 +3,13 @@ package report
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize/english"
 
+	"narad/env"
 	"narad/sim"
 	"narad/sim/shrink"
 	"narad/sim/workload"
@@ -59,7 +61,7 @@ func (r *Recording) Explore() error {
 		r.Result.Stats.Steps > exploreSteps {
 		return nil
 	}
-	return r.explore(workload.Run, workload.Neighbours)
+	return r.explore(workload.RunEdited, workload.Neighbours)
 }
 
 func (r *Recording) explore(
@@ -116,7 +118,7 @@ func (x *explorer) run(l workload.Limits, watch *workload.Watch) Outcome {
 		return Same
 	case err == nil:
 		return Gone
-	case errors.Is(err, sim.ErrSteps):
+	case errors.Is(err, sim.ErrSteps), errors.Is(err, shrink.ErrDiscarded):
 		return TooLong
 	}
 	return Other
@@ -189,6 +191,8 @@ func (x *explorer) decisiveFileFault() (what string, found bool) {
 	return "", false
 }
 
+var clusterStrike = regexp.MustCompile(`^nemesis: .* at n\d+ for `)
+
 // lastFault returns a watch that stores a description of the run's latest fault.
 func lastFault(last *string) *workload.Watch {
 	return &workload.Watch{
@@ -202,7 +206,8 @@ func lastFault(last *string) *workload.Watch {
 		Trace: sim.Trace{Line: func(l sim.Line) {
 			switch {
 			case strings.HasPrefix(l.Text, "fault: stall"): // stalls do not count against a run's limits
-			case strings.Contains(l.Text, ": pause"), strings.HasPrefix(l.Text, "fault: "):
+			case strings.Contains(l.Text, ": pause"), strings.HasPrefix(l.Text, "fault: "),
+				clusterStrike.MatchString(l.Text):
 				*last = fmt.Sprintf("%s at %s s", strings.TrimPrefix(l.Text, "fault: "), clock(l.At))
 			}
 		}},
@@ -226,19 +231,21 @@ func (x *explorer) decisions(list []shrink.Decision) {
 
 // decisive describes which fault the failure requires.
 func (r *Recording) decisive() string {
-	faults := r.Result.Faults()
+	faults := r.faults()
 	switch {
 	case faults == 0 && r.asksDisk():
 		return "No fault was injected, and none is required. The check asks the simulated disk " +
 			"whether a power loss at this instant could lose data that the engine has just " +
 			"reported as durable."
 	case faults == 0:
-		return "No fault was injected, and none is required: no crash, power loss or failing " +
-			"file call. The calls below, in this order, are enough."
+		return "No fault was injected, and none is required: no crash, restart, network fault " +
+			"or failing file call."
 	case r.Needed == nil:
-		return fmt.Sprintf("%s. Finding the decisive one requires a run of at most %d calls: "+
-			"shrink this run first (-shrink).",
-			english.Plural(faults, "fault", ""), exploreCalls)
+		return fmt.Sprintf("The run has %s, and is too long to try it without each.",
+			english.Plural(faults, "fault", ""))
+	case r.Needed.Spared["fault"] == "":
+		return fmt.Sprintf("The run has %s from its scenario or its network settings.",
+			english.Plural(faults, "fault", ""))
 	case r.Needed.Spared["fault"] == Same:
 		return fmt.Sprintf("%s, but the run still fails without the random ones.",
 			english.Plural(faults, "fault", ""))
@@ -247,6 +254,18 @@ func (r *Recording) decisive() string {
 	}
 	return fmt.Sprintf("%s. The failure does not occur without faults.",
 		english.Plural(faults, "fault", ""))
+}
+
+// faults counts the instants at which the trace shows a fault. Result.Faults knows nothing of the
+// network, of clocks or of damaged files.
+func (r *Recording) faults() int {
+	instants := map[env.Instant]bool{}
+	for _, e := range r.faultEntries(Focus{}) {
+		if e.Kind == "fault" {
+			instants[e.At] = true
+		}
+	}
+	return len(instants)
 }
 
 // asksDisk reports whether the check asked the disk what a power loss could lose.

@@ -21,7 +21,8 @@ func minor(v engine.Event) bool {
 	switch v := v.(type) {
 	case event.PumpPass, event.PumpPutBack, event.Opened, event.LeaseTableOpened,
 		event.TopicCreated, dispatch.Stored, event.ConsumerSnapshot, event.LimitsSet,
-		event.LedgerOpened, event.LedgerRead, event.LedgerSyncing:
+		event.LedgerOpened, event.LedgerRead, event.LedgerSyncing,
+		dispatch.Routed, dispatch.CallBegan, dispatch.CallEnded:
 		return true
 	case event.Log:
 		_, recovered := v.Event.(segment.Recovered)
@@ -35,7 +36,9 @@ func minor(v engine.Event) bool {
 
 // concerns reports whether an event belongs in the trace.
 func (f *Focus) concerns(e Event) bool {
-	if f.Node != "" && e.Node != f.Node && !f.follows(e.Event.Event) {
+	// On the nodes that the check does not name, only the subject matters; see rankOf.
+	hasSubject := f.cluster && len(f.subject.messages)+len(f.subject.groups) > 0
+	if e.Node != f.Node && (f.Node != "" || hasSubject) {
 		return false
 	}
 	if _, ok := e.Event.Event.(event.Opened); ok {
@@ -109,7 +112,8 @@ func (f *Focus) concerns(e Event) bool {
 	}
 	key, offset, ok := about(e.Event.Event)
 	if !ok {
-		return whole
+		key = keyOf(e.inner())
+		return whole && (key.Topic == "" || f.isPart(key))
 	}
 	return f.isPart(key) && (whole || (f.wide && f.Key == key) || f.hasOffset(offset, offset+1))
 }
@@ -118,15 +122,6 @@ func (f *Focus) concerns(e Event) bool {
 func (f *Focus) concernsRecord(k engine.Key, seq uint64) bool {
 	showsPartition := (f.wide && f.Key == k) || (f.whole() && f.isPart(k))
 	return showsPartition || f.hasSeq(seq, seq+1)
-}
-
-// follows reports whether an event on another node concerns the failing partition.
-func (f *Focus) follows(v engine.Event) bool {
-	key, _, ok := about(v)
-	if log, is := v.(event.Log); is {
-		key, ok = log.Key, true
-	}
-	return f.cluster && ok && key == f.Key
 }
 
 // topicOf returns the topic of an event about parked requests.
@@ -362,5 +357,5 @@ func (f *Focus) ofCommitter() bool {
 }
 
 func (f *Focus) produced(c workload.Call) bool {
-	return slices.ContainsFunc(c.Messages, func(m int) bool { return slices.Contains(f.Messages, m) })
+	return slices.ContainsFunc(c.Messages, func(m int) bool { return slices.Contains(f.subject.messages, m) })
 }

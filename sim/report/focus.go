@@ -8,11 +8,8 @@ import (
 	"strings"
 
 	"narad/engine"
-	"narad/engine/event"
-	"narad/internal/dispatch"
 	"narad/sim"
 	"narad/sim/model"
-	"narad/sim/workload"
 )
 
 // Focus is the subject of a failure. An empty field is unknown.
@@ -27,28 +24,32 @@ type Focus struct {
 	Messages  []int
 	Files     []string // relative to the disk's root
 
+	subject subject
 	cluster bool // the trace includes the partition's events and the faults on other nodes
 	wide    bool // the partition has so few events that the trace covers all its offsets
 }
 
 var (
-	aboutNode = regexp.MustCompile(`\b(n\d+)\b`)
+	aboutNode = regexp.MustCompile(`\b(n\d+|spare)\b`)
 	// the prefix of a message from a per-partition check
-	aboutWhere  = regexp.MustCompile(`\bn\d+ ([\w.-]+)/(\d+): `)
-	aboutPart   = regexp.MustCompile(`\b(topic[\w.-]*)/(\d+)\b`)
-	aboutFile   = regexp.MustCompile(`\bdata/[\w./-]*\w`)
-	aboutDir    = regexp.MustCompile(`^data/topics/([\w.-]+)/p(\d+)(?:/|$)`)
-	aboutHole   = regexp.MustCompile(`the frontier is (-?\d+), expected (-?\d+)`)
-	aboutOffset = regexp.MustCompile(`\b(?:offset|ack of|acked-ahead offset|hole is) (\d+)`)
-	aboutSeq    = regexp.MustCompile(`\b(?:record|records up to|passes record) (\d+)`)
-	aboutMsg    = regexp.MustCompile(`\bmessage (\d+)`)
-	aboutPlace  = regexp.MustCompile(`\{(n\d+) \{(\S+) (\d+)[^}]*\} (\d+)\}`)
+	aboutWhere = regexp.MustCompile(`\bn\d+ ([\w.-]+)/(\d+): `)
+	aboutPart  = regexp.MustCompile(`\b([a-z][\w.-]*)/(\d{1,4})\b`)
+	aboutSpare = regexp.MustCompile(`spare: .*, and (\w+) has ()`) // its topics have one partition
+	// a place as check.Replicas prints it
+	aboutReplica = regexp.MustCompile(`\{([a-z]\w*) \w* (\d+) (\d+)\}`)
+	aboutFile    = regexp.MustCompile(`\bdata/[\w./-]*\w`)
+	aboutDir     = regexp.MustCompile(`^data/topics/([\w.-]+)/p(\d+)(?:/|$)`)
+	aboutHole    = regexp.MustCompile(`the frontier is (-?\d+), expected (-?\d+)`)
+	aboutOffset  = regexp.MustCompile(`\b(?:offset|ack of|acked-ahead offset|hole is) (\d+)`)
+	aboutSeq     = regexp.MustCompile(`\b(?:record|records up to|passes record) (\d+)`)
+	aboutMsg     = regexp.MustCompile(`(?:\bmessage |\{id:|"m)(\d+)`)
+	aboutPlace   = regexp.MustCompile(`\{(n\d+) \{(\S+) (\d+)[^}]*\} (\d+)\}`)
 )
 
 // Focus extracts the failure's subject from the error text, then uses the events to link messages,
 // WAL records and offsets.
 func (r *Recording) Focus() Focus {
-	f := Focus{cluster: r.Case.Profile.Base() == workload.ClusterProfile}
+	f := Focus{cluster: r.Result.Clustered}
 	err := r.Result.Err
 	if err == nil {
 		return f
@@ -57,8 +58,9 @@ func (r *Recording) Focus() Focus {
 	for _, s := range aboutMsg.FindAllStringSubmatch(err.Error(), -1) {
 		f.Messages = append(f.Messages, int(number(s[1])))
 	}
-	for range 2 { // a message leads to a record, the record to an offset, and back
-		r.link(&f)
+	f.subject = r.subjectOf(f)
+	if !f.subject.guessed {
+		f.link()
 	}
 	slices.Sort(f.Offsets)
 	slices.Sort(f.Seqs)
@@ -71,7 +73,7 @@ const maxWideEvents = 60
 
 // small reports whether the failing partition has few enough events to show them all.
 func (r *Recording) small(f Focus) bool {
-	if f.Key.Topic == "" || f.whole() {
+	if f.Key.Topic == "" || f.whole() || f.cluster {
 		return false
 	}
 	n := 0
@@ -111,6 +113,7 @@ func (f *Focus) read(err error) {
 	for _, file := range f.Files {
 		f.keyOf(aboutDir.FindStringSubmatch(file))
 	}
+	f.keyOf(aboutSpare.FindStringSubmatch(text))
 	f.keyOf(aboutWhere.FindStringSubmatch(text))
 	if f.Key.Topic == "" {
 		f.keyOf(aboutPart.FindStringSubmatch(text))
@@ -119,6 +122,10 @@ func (f *Focus) read(err error) {
 		f.Node = s[1]
 		f.Key = engine.Key{Topic: s[2], Partition: int32(number(s[3]))}
 		f.Offsets = append(f.Offsets, number(s[4]))
+	}
+	if s := aboutReplica.FindStringSubmatch(text); s != nil {
+		f.keyOf(s)
+		f.addOffset(number(s[3]))
 	}
 	for _, s := range aboutOffset.FindAllStringSubmatch(text, 2) {
 		f.addOffset(number(s[1]))
@@ -167,43 +174,18 @@ func (f *Focus) addSeq(s uint64) {
 	}
 }
 
-// link completes the subject from events and calls.
-func (r *Recording) link(f *Focus) {
-	tasks := map[int64][]int{} // messages by the task that served their produce
-	for _, c := range r.Calls {
-		if len(c.Messages) > 0 && c.Task != 0 {
-			tasks[c.Task] = c.Messages
+// link adds the records and offsets of the subject's messages.
+func (f *Focus) link() {
+	f.Messages = f.subject.messages
+	for _, r := range f.subject.records {
+		if r.node == f.Node || !f.cluster {
+			f.addSeq(r.seq)
 		}
 	}
-	seen := map[int64]int{} // records accepted by a task so far
-	for _, e := range r.Events {
-		switch v := e.Event.Event.(type) {
-		case event.Accepted:
-			id := e.Task.ID()
-			if i := seen[id]; i < len(tasks[id]) && (f.Node == "" || e.Node == f.Node) {
-				f.join(tasks[id][i], v.Seq)
-			}
-			seen[id]++
-		case dispatch.Dispatched:
-			if f.Node != "" && e.Node != f.Node {
-				continue
-			}
-			if slices.Contains(f.Seqs, v.Seq) && (f.Key.Topic == "" || f.Key == v.Key) {
-				f.Key = v.Key
-				f.addOffset(v.Offset)
-			} else if v.Key == f.Key && slices.Contains(f.Offsets, v.Offset) {
-				f.addSeq(v.Seq)
-			}
+	for _, p := range f.subject.places {
+		if f.isPart(p.key) && p.key.Topic != "" {
+			f.Key = p.key
+			f.addOffset(p.offset)
 		}
-	}
-}
-
-// join links a message and a WAL record.
-func (f *Focus) join(message int, seq uint64) {
-	switch {
-	case slices.Contains(f.Messages, message):
-		f.addSeq(seq)
-	case slices.Contains(f.Seqs, seq):
-		f.Messages = append(f.Messages, message)
 	}
 }

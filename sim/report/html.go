@@ -28,7 +28,8 @@ var pageHTML string
 //go:embed page.js
 var pageJS string
 
-var pageTemplate = template.Must(template.New("page").Parse(pageHTML))
+var pageTemplate = template.Must(
+	template.New("page").Funcs(template.FuncMap{"clock": clock}).Parse(pageHTML))
 
 // page is the data of the template.
 type page struct {
@@ -51,16 +52,20 @@ type page struct {
 	PlanName      string // the file that Reproduce reads, "" when it needs none
 	PlanData      template.URL
 	Facts         [][2]string
-	Steps         []step
+	Story         Story
 	Sequence      sequence
-	Decisions     []step
-	EndAt         string
+	Decisions     []decisionRow
 	Crashes       []crashRow
 	Copies        []copyPage
 	State         string
 	Data          template.JS
 	Script        template.JS
 	Style         template.CSS
+}
+
+type decisionRow struct {
+	At, Text string
+	Raw      float64
 }
 
 type crashRow struct {
@@ -104,6 +109,7 @@ func (r *Recording) HTML(w io.Writer) error {
 	}
 	p.Title = "no violation"
 	if p.Failed {
+		p.Story = r.Story()
 		p.Expected = r.expected(f)
 		p.Missing = r.missing(f)
 		p.Title = f.Invariant
@@ -125,14 +131,11 @@ func (r *Recording) HTML(w io.Writer) error {
 		}
 		p.PlanData = template.URL("data:application/json;base64," + base64.StdEncoding.EncodeToString(plan))
 	}
-	steps := r.sequencer(f)
-	p.Steps = steps.steps(trace)
 	p.Sequence = r.sequence(f, trace)
 	p.NeedText = r.neededWords()
-	p.EndAt = clock(r.End)
 	if r.Needed != nil {
 		for _, d := range r.Needed.Others {
-			p.Decisions = append(p.Decisions, step{
+			p.Decisions = append(p.Decisions, decisionRow{
 				At:   clock(env.Instant(d.At)),
 				Raw:  d.At.Seconds(),
 				Text: decisionWords(d),

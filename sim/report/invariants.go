@@ -62,6 +62,14 @@ var rules = map[string]string{
 	"RTY-13": "Memory does not grow with the number of delayed messages.",
 	"RTY-14": "Everything up to the frontier of a tracked partition is settled.",
 
+	"REP-01": "An ordinary produce never waits for a peer.",
+	"REP-02": "A 202 for a replicated topic survives the loss of any one disk, and the group regains its three copies without an operator.",
+	"REP-03": "A dead leader is replaced within 2 s, and a produce that gets a 503 has stored nothing.",
+	"REP-04": "A failover undoes no ack that was a second old, and a graceful handover undoes nothing.",
+	"REP-05": "An offset has one record and timestamp under every leader, and a produce stores a message at most once.",
+	"REP-06": "A failover neither cuts a delay short nor starts it again.",
+	"REP-07": "A local child gets each message once, and a failover never makes a delivery count too high.",
+
 	"SQS-10": "A durable lease lasts through a restart or a move. A crash undoes only what lies within the ack window.",
 	"SQS-11": "A receipt deletes or hides its message for as long as that is open, and a deleted message stays deleted.",
 	"SQS-12": "A stale or forged receipt settles no other message.",

@@ -2,6 +2,8 @@ package report
 
 import (
 	"bytes"
+	"regexp"
+	"slices"
 	"strings"
 
 	"narad/engine"
@@ -12,24 +14,44 @@ import (
 
 // Recording holds everything observed during a run.
 type Recording struct {
-	Case     workload.Case
-	Result   workload.Result
-	Calls    []workload.Call
-	Events   []Event
-	Disk     []DiskCall
-	Crashes  []Crashed
-	Lines    []Line  // kernel log: boots, faults, pauses
-	State    string  // the state at the end, as text
-	PlanFile string  // the file that the case was read from or written to; "": none
-	Patch    string  // the patch of Case.Mutant, with its header
-	Needed   *Needed // what the failure requires; nil if not explored
-	End      env.Instant
+	Case      workload.Case
+	Result    workload.Result
+	Calls     []workload.Call
+	Responses []Response
+	Events    []Event
+	Disk      []DiskCall
+	Crashes   []Crashed
+	Lines     []Line  // kernel log: boots, faults, pauses
+	State     string  // the state at the end, as text
+	PlanFile  string  // the file that the case was read from or written to; "": none
+	Patch     string  // the patch of Case.Mutant, with its header
+	Needed    *Needed // what the failure requires; nil if not explored
+	End       env.Instant
 
 	names map[int64]string // names of tasks
 	view  workload.View
 	lost  []string // files changed by the power loss that is being reported
 	order int
+
+	options    workload.Options // for running it again
+	stores     []stored
+	groups     map[engine.Key]int
+	failed     bool
+	followed   *follower
+	numberedAt env.Instant // the message numbers of earlier calls mean other messages
 }
+
+// Response is a response to a client, with the name of the task that sent it.
+type Response struct {
+	workload.Response
+	At    env.Instant
+	Who   string
+	Order int
+
+	task int64
+}
+
+func (v Response) isProduce() bool { return v.Key.Topic == "" }
 
 // Event is an engine event. Order is its position among all observations.
 type Event struct {
@@ -63,13 +85,37 @@ type Line struct {
 const maxLines = 400_000
 
 // Record runs the case and returns everything that was observed.
-func Record(c workload.Case, o workload.Options) *Recording {
-	r := &Recording{Case: c, names: map[int64]string{}}
+func Record(c workload.Case, o workload.Options) *Recording { return observe(c, o, &follower{}) }
+
+func observe(c workload.Case, o workload.Options, f *follower) *Recording {
+	r := &Recording{Case: c, options: o, names: map[int64]string{}}
 	w := &workload.Watch{}
 	if o.Watch != nil {
 		w.Until = o.Watch.Until
 	}
 	w.Call = func(v workload.Call) { r.Calls = append(r.Calls, v) }
+	w.Response = func(at env.Instant, t sim.Task, v workload.Response) {
+		response := Response{v, at, r.name(t), r.next(), t.ID()}
+		r.Responses = append(r.Responses, response)
+		if response.isProduce() && slices.Contains(f.messages, v.Message) {
+			f.at202[response.Order] = f.describe(v.Message)
+		}
+	}
+	w.Trace.Write = func(v sim.Write) {
+		for _, s := range storedBy(v) {
+			r.stores = append(r.stores, s)
+			f.wrote(v, s)
+		}
+	}
+	w.Renumber = func(at env.Instant) func() { return r.renumber(at, f) }
+	struck := false // the step that has just ended may have changed a disk without a file call
+	w.Trace.Step = func(sim.Step) {
+		if struck {
+			f.now.order = r.order
+			f.look(anyNode)
+			struck = false
+		}
+	}
 	w.Event = func(v workload.Event) {
 		if len(r.Events) < maxLines {
 			r.name(v.Task)
@@ -79,6 +125,7 @@ func Record(c workload.Case, o workload.Options) *Recording {
 	w.Crashed = func(v workload.Crashed) {
 		r.Crashes = append(r.Crashes, Crashed{v, r.next(), r.lost})
 		r.lost = nil
+		f.now.At, struck = v.At, true
 	}
 	w.Trace.Power = func(p sim.Power) {
 		r.lost = losses(p.Before, p.After)
@@ -92,26 +139,47 @@ func Record(c workload.Case, o workload.Options) *Recording {
 		if len(r.Disk) < maxLines {
 			r.Disk = append(r.Disk, DiskCall{v, r.name(v.Task), r.next()})
 		}
+		f.now.At, f.now.order = v.End, r.order
+		f.look(v.Machine)
 	}
 	w.Trace.Line = func(l sim.Line) {
 		if disk > 0 {
 			disk--
 			return
 		}
+		r.failed = r.failed || strings.HasPrefix(l.Text, "FAIL ")
 		if (kernelLine(l.Text) || clusterLine(l.Text)) && len(r.Lines) < maxLines {
 			r.Lines = append(r.Lines, Line{l.At, r.name(l.Task), l.Text, r.next()})
+			if lineEntry(Line{Text: l.Text}).Kind == "fault" {
+				f.now.At, struck = l.At, true
+			}
 		}
 	}
 	w.End = func(v workload.View) {
 		var state bytes.Buffer
 		v.Dump(&state)
 		r.State = state.String()
-		r.view = v
+		r.view, r.groups = v, v.Groups()
+		f.end()
 	}
 	o.Watch, o.Record = w, true
 	r.Result = workload.Run(o)
 	r.End = env.Instant(r.Result.Simulated)
 	return r
+}
+
+// renumber sets aside all that is known about messages. If the run fails before restore is called,
+// its failure is about the new numbers.
+func (r *Recording) renumber(at env.Instant, f *follower) (restore func()) {
+	stores, responses, followed := r.stores, r.Responses, *f
+	r.stores, r.Responses, r.numberedAt = nil, nil, at
+	f.copies, f.entries = nil, nil
+	return func() {
+		if !r.failed {
+			r.stores, r.Responses, r.numberedAt = stores, responses, 0
+			f.copies, f.entries = followed.copies, followed.entries
+		}
+	}
 }
 
 func (r *Recording) next() int {
@@ -131,13 +199,11 @@ func (r *Recording) name(t sim.Task) string {
 
 // kernelLine reports whether a log line carries information that the other callbacks do not.
 func kernelLine(text string) bool {
-	for _, word := range []string{": boot", ": exited", ": pause", "starve ", "fault: ", ": armed "} {
-		if bytes.Contains([]byte(text), []byte(word)) {
-			return true
-		}
-	}
-	return false
+	return kernelWords.MatchString(text)
 }
+
+var kernelWords = regexp.MustCompile(
+	`^(starve |fault: |scenario: |spare: |[\w.]+: (boot|exited|pause|armed |wall clock|bit |\S+ is damaged))`)
 
 // clusterLine reports whether a log line concerns the whole cluster.
 func clusterLine(text string) bool {

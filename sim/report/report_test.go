@@ -218,7 +218,7 @@ func TestThin(t *testing.T) {
 func TestDownsampleDrawing(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	d := drawing{End: 1000}
-	d.Groups = []group{{Name: "disk"}}
+	d.Groups = []laneGroup{{Name: "disk"}}
 	for i := range 100 {
 		l := &lane{Name: "lane"}
 		for j := range 10 + 100*i {

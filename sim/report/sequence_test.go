@@ -59,39 +59,6 @@ func TestSequence(t *testing.T) {
 	require.NotEmpty(t, q.Rows[len(q.Rows)-1].Frontier, "the last row shows the partition's state")
 }
 
-// The summary has few steps, in order. A call and its consequences form one step.
-func TestSteps(t *testing.T) {
-	text := ""
-	for _, seed := range []uint64{1, 2, 3} { // any one summary may leave out the produce or the ack
-		r := failing(t, seed)
-		s := r.sequencer(r.Focus())
-		list := s.steps(r.Trace())
-		require.NotEmpty(t, list)
-		require.LessOrEqual(t, len(list), maxSteps)
-		for i, st := range list {
-			if i > 0 && st.At != "" && list[i-1].At != "" {
-				require.GreaterOrEqual(t, st.Raw, list[i-1].Raw)
-			}
-			require.Empty(t, dumped.FindString(st.Text), st.Text)
-			text += st.Who + ": " + st.Text + "\n"
-		}
-	}
-	require.Regexp(t, `producer \d+: produce of message .*202 for record`, text)
-	require.Regexp(t, `(consumer|drainer) \d+: settle .*accepted; the frontier is`, text)
-}
-
-func TestFewSteps(t *testing.T) {
-	var list []step
-	for i := range 40 {
-		list = append(list, step{At: "x", Text: "s", Raw: float64(i), core: i > 5})
-	}
-	few := fewSteps(list)
-	require.Len(t, few, maxSteps)
-	require.InDelta(t, 6, few[0].Raw, 0, "steps before the failure's first are dropped")
-	require.InDelta(t, 39, few[len(few)-1].Raw, 0, "the end is kept")
-	require.Contains(t, few[maxSteps/4].Text, "more steps, see below")
-}
-
 // No event is printed as a raw Go value, even one with no dedicated description. Instants are shown
 // in true time.
 func TestWords(t *testing.T) {

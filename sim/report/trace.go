@@ -4,13 +4,16 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
 
+	"narad/cluster/group"
 	"narad/env"
+	"narad/internal/dispatch"
 	"narad/sim"
 	"narad/sim/workload"
 )
@@ -20,53 +23,31 @@ type Entry struct {
 	At   env.Instant
 	Who  string
 	Text string
-	Kind string // client, engine, disk, fault, failure
+	Kind string // client, response, engine, disk, process, fault, failure
 
 	order int
-	core  bool  // the entry is about the offsets, records or messages of the failure
-	minor bool  // the entry is routine: part of every start or pump pass
+	core  bool // the entry is about the offsets, records or messages of the failure
+	rank  rank
+	lasts bool  // it may still matter to a message that is produced later
 	task  int64 // the task that reported it; for a call, the task that served it
 }
 
 // Trace returns the events about the failure's subject, from when it was produced until the
-// failure, along with the node's crashes and restarts. Without a subject it returns all events
-// except file calls.
+// failure, along with faults and restarts. Without a subject it returns all events except file
+// calls.
 func (r *Recording) Trace() []Entry {
 	f := r.Focus()
-	var list []Entry
-	tasks := map[int64]bool{} // tasks with an event in the trace
-	cores := map[int64]bool{} // the tasks among these with an event about the failure itself
-	for _, e := range r.Events {
-		if f.concerns(e) {
-			id, core := e.Task.ID(), f.core(e.Event.Event)
-			list = append(list, Entry{
-				At:    e.At,
-				Who:   r.names[id],
-				Kind:  "engine",
-				Text:  e.words(),
-				order: e.Order,
-				core:  core,
-				minor: minor(e.Event.Event) && !(core && f.ofCommitter()),
-				task:  id,
-			})
-			tasks[id] = tasks[id] || core || f.whole() || f.wide
-			cores[id] = cores[id] || core
-		}
+	list := fold(trimStart(r.entries(f)))
+	if f.Invariant != "" {
+		text := f.Invariant + ": " + firstLine(f.Detail)
+		list = append(list, Entry{At: r.End, Who: "check", Kind: "failure", Text: text})
 	}
-	began := r.began()
-	for _, c := range r.Calls {
-		if (tasks[c.Task] && c.Task != 0) || f.produced(c) || (f.everything() && ofTopic(c)) {
-			list = append(list, Entry{
-				At:    c.Start,
-				Who:   c.Client,
-				Kind:  "client",
-				Text:  callWords(c),
-				order: began[c.Task] - 1,
-				core:  cores[c.Task] || !f.ofCommitter(),
-				task:  c.Task,
-			})
-		}
-	}
+	return list
+}
+
+// entries returns everything that may have to do with the failure, in order.
+func (r *Recording) entries(f Focus) (list []Entry) {
+	list = r.taskEntries(f)
 	for _, c := range f.fileCalls(r.Disk) {
 		list = append(list, Entry{
 			At:    c.End,
@@ -75,21 +56,85 @@ func (r *Recording) Trace() []Entry {
 			Text:  diskWords(c),
 			order: c.Order,
 			core:  len(f.Files) > 0,
+			rank:  nearby.when(len(f.Files) > 0 || f.ofCommitter()),
 			task:  c.Task.ID(),
 		})
 	}
-	list = append(list, r.faultEntries(f)...)
+	list = slices.Concat(list, r.faultEntries(f), r.responseEntries(f),
+		r.follow(f.subject.messages).entries)
 	slices.SortStableFunc(list, func(a, b Entry) int {
 		return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.order, b.order))
 	})
-	list = fold(trimStart(list))
-	if f.Invariant != "" {
-		list = append(list, Entry{
-			At:   r.End,
-			Who:  "check",
-			Kind: "failure",
-			Text: f.Invariant + ": " + firstLine(f.Detail),
-		})
+	return list
+}
+
+// taskEntries returns the events, and the calls that caused them.
+func (r *Recording) taskEntries(f Focus) (list []Entry) {
+	tasks := map[int64]bool{} // tasks with an event in the trace
+	cores := map[int64]bool{} // the tasks among these with an event about the failure itself
+	sends := map[int64]bool{} // tasks that are dispatching one of the subject's records
+	for _, e := range r.Events {
+		id, rank := e.Task.ID(), f.subject.rankOf(e)
+		switch e.Event.Event.(type) {
+		case dispatch.CallBegan:
+			rank = rank.when(f.cluster) // a single node sends only to itself
+			sends[id] = rank == own
+		case dispatch.CallEnded:
+			rank = own.when(sends[id])
+		}
+		if rank != unrelated || f.concerns(e) {
+			core := rank == own || f.core(e.Event.Event)
+			routine := minor(e.Event.Event) && !(core && f.ofCommitter())
+			change, _ := e.inner().(group.Event)
+			list = append(list, Entry{
+				At:    e.At,
+				Who:   r.names[id],
+				Kind:  "engine",
+				Text:  e.words(),
+				order: e.Order,
+				core:  core,
+				rank:  max(rank, nearby.when(!routine)),
+				lasts: change.Kind == group.Leading,
+				task:  id,
+			})
+			tasks[id] = tasks[id] || core || f.whole() || f.wide
+			cores[id] = cores[id] || core
+		}
+	}
+	began := r.began()
+	for i, c := range r.Calls {
+		produced := f.produced(c) && c.Start >= r.numberedAt
+		// The check may have judged the last call, although that has caused no event.
+		last := i == len(r.Calls)-1 && f.Invariant != ""
+		if (tasks[c.Task] && c.Task != 0) || produced || last || (f.everything() && ofTopic(c)) {
+			list = append(list, Entry{
+				At:    c.Start,
+				Who:   c.Client,
+				Kind:  "client",
+				Text:  callWords(c),
+				order: began[c.Task] - 1,
+				core:  cores[c.Task] || !f.ofCommitter(),
+				rank:  max(own.when(produced), nearby.when(last || c.Pending || len(f.subject.messages) == 0)),
+				lasts: last,
+				task:  c.Task,
+			})
+		}
+	}
+	return list
+}
+
+// responseEntries returns what clients were told about the subject.
+func (r *Recording) responseEntries(f Focus) (list []Entry) {
+	for _, v := range r.Responses {
+		if !f.subject.isTold(v) {
+			continue
+		}
+		e := Entry{At: v.At, Who: v.Who, Kind: "response", Text: v.Text, order: v.Order, task: v.task}
+		e.core, e.rank = true, own
+		if copies := r.follow(f.subject.messages).at202[v.Order]; copies != "" {
+			e.Text += "; copies now: " + copies
+		}
+		list = append(list, e)
 	}
 	return list
 }
@@ -109,31 +154,68 @@ func (r *Recording) began() map[int64]int {
 	for _, c := range r.Disk {
 		see(c.Task.ID(), c.Order)
 	}
+	for _, v := range r.Responses {
+		see(v.task, v.Order)
+	}
 	return first
 }
 
-// faultEntries returns the events of the node itself: crashes, starts, pauses, failing calls.
+// faultEntries returns crashes, starts, pauses, network faults and failing calls.
 func (r *Recording) faultEntries(f Focus) (list []Entry) {
 	for _, c := range r.Crashes {
-		if f.Node == "" || c.Node == f.Node || f.cluster {
-			list = append(list, Entry{
-				At:    c.At,
-				Who:   c.Node,
-				Kind:  "fault",
-				Text:  crashWords(c),
-				order: c.Order,
-			})
-		}
+		e := Entry{At: c.At, Who: c.Node, Kind: "fault", Text: f.crashWords(c), order: c.Order}
+		e.rank, e.lasts = turning.when(f.touches(c.Node)), true
+		list = append(list, e)
 	}
 	for _, l := range r.Lines {
-		otherNode := f.Node != "" && !f.cluster && !strings.Contains(l.Text, f.Node)
-		isFault := strings.HasPrefix(l.Text, "fault: ")
-		if brief(l.Text) || (otherNode && !isFault) {
-			continue
+		e := lineEntry(l)
+		switch {
+		case strings.HasPrefix(l.Text, "starve "):
+			continue // a run can have thousands; the timeline shows them
+		case strings.HasPrefix(l.Text, "fault: "):
+			e.rank = turning.when(f.touches(nodeOf(l.Who)) && f.touchesFile(l.Text))
+		case strings.HasPrefix(l.Text, "metastore: "):
+			e.rank = nearby.when(strings.Contains(l.Text, f.Key.Topic))
+		case strings.HasPrefix(l.Text, "network: a session"):
+			e.rank = nearby.when(f.touches(l.Text))
+		default:
+			e.rank, e.lasts = turning.when(f.touches(l.Text) && l.At > 0), true
 		}
-		list = append(list, lineEntry(l))
+		list = append(list, e)
 	}
 	return list
+}
+
+// touches reports whether text names one of the subject's nodes, or no node at all. Any node may
+// vote in a replica group.
+func (f *Focus) touches(text string) bool {
+	s, named := &f.subject, aboutNode.FindAllString(text, -1)
+	if len(named) == 0 || len(s.places) == 0 || len(s.groups) > 0 {
+		return true
+	}
+	return slices.ContainsFunc(named, func(n string) bool { return slices.Contains(s.nodes, n) })
+}
+
+var (
+	anyPartitionDir = regexp.MustCompile(`topics/([\w.-]+)/p(\d+)`)
+	linkChange      = regexp.MustCompile(`^(network: (?:cut|reopened) )(.*)`)
+)
+
+// touchesFile reports whether text names a file other than those of unrelated partitions.
+func (f *Focus) touchesFile(text string) bool {
+	var named Focus
+	named.keyOf(anyPartitionDir.FindStringSubmatch(text))
+	keys := f.subject.keys
+	return named.Key.Topic == "" || len(keys) == 0 || slices.Contains(keys, named.Key)
+}
+
+// crashWords describes a crash, without its effects on unrelated partitions.
+func (f *Focus) crashWords(c Crashed) string {
+	if c.Kind == sim.ProcessCrash {
+		return crashWords(c)
+	}
+	files := slices.DeleteFunc(slices.Clone(c.Files), func(s string) bool { return !f.touchesFile(s) })
+	return strings.Join(append([]string{"POWER LOSS"}, files[:min(len(files), maxFiles)]...), "; ")
 }
 
 // lineEntry converts a line of the simulator's log.
@@ -147,13 +229,12 @@ func lineEntry(l Line) Entry {
 	case what == "exited":
 		e.Kind = "process"
 		e.Text = "process " + process + " exits"
-	case strings.HasPrefix(l.Text, "starve "):
+	case strings.HasPrefix(l.Text, "starve "), process == "scenario",
+		strings.HasPrefix(l.Text, "network: reopened"), l.Text == "network: healed":
 		e.Kind = "process"
-		e.Text = "the scheduler delays " + strings.TrimPrefix(l.Text, "starve ")
 	case strings.HasPrefix(l.Text, "metastore: "):
-		e.Kind = "engine"
+		e.Kind, e.Text = "engine", fmt.Sprintf("%.200s", l.Text)
 	}
-	e.minor = e.Kind == "process"
 
 	if process, ok := strings.CutPrefix(e.Text, "process "); ok {
 		e.Who, _, _ = strings.Cut(process, ".") // its node
@@ -165,7 +246,9 @@ func lineEntry(l Line) Entry {
 
 func callWords(c workload.Call) string {
 	text := c.Name
-	if len(c.Messages) > 0 {
+	if n := len(c.Messages); n > 3 {
+		text += fmt.Sprintf(" of messages %d to %d", c.Messages[0], c.Messages[n-1])
+	} else if n > 0 {
 		text += fmt.Sprintf(" of message %s", strings.Trim(fmt.Sprint(c.Messages), "[]"))
 	}
 	took := c.End.Sub(c.Start).Round(time.Microsecond)
@@ -212,7 +295,7 @@ func firstLine(s string) string {
 	return s
 }
 
-// minDelay is the shortest scheduler delay that appears in a trace. Shorter ones occur in every
+// minDelay is the shortest scheduler delay that the timeline shows. Shorter ones occur in every
 // run.
 const minDelay = 10 * time.Millisecond
 
@@ -269,7 +352,7 @@ func noDigits(c rune) rune {
 	return c
 }
 
-// Explain writes the analysis and the trace as text.
+// Explain writes the violated rule and the story as text.
 func (r *Recording) Explain(w io.Writer) {
 	f := r.Focus()
 	if r.Result.Err == nil {
@@ -280,26 +363,29 @@ func (r *Recording) Explain(w io.Writer) {
 	if f.Demand != "" {
 		fmt.Fprintf(w, "rule: %s\n", f.Demand)
 	}
-	fmt.Fprintf(w, "about: %s\nfaults: %s\n", f, r.decisive())
-	for _, text := range []string{r.missing(f), r.neededWords()} {
-		if text != "" {
-			fmt.Fprintf(w, "%s\n", text)
-		}
+	story := r.Story()
+	fmt.Fprintf(w, "about: %s\n\n%s\n", f, story.Title)
+	for _, e := range story.Entries {
+		fmt.Fprintf(w, "%11s %s %-6s %s\n", clock(e.At), marks[e.Kind], e.Who, e.Text)
 	}
 	fmt.Fprintln(w)
-	for _, e := range r.Trace() {
-		fmt.Fprintf(w, "%14.9f %s %-26s %s\n", float64(e.At)/1e9, marks[e.Kind], e.Who, e.Text)
+	notes := []string{r.missing(f), r.topicWords(f), r.decisive(), r.neededWords(), story.Folded}
+	for _, text := range slices.Concat(story.Copies, notes) {
+		if text != "" {
+			fmt.Fprintln(w, text)
+		}
 	}
 }
 
 // marks holds the symbol for each kind of entry in a text trace.
 var marks = map[string]string{
-	"client":  "→",
-	"engine":  " ",
-	"disk":    "·",
-	"fault":   "✗",
-	"process": "○",
-	"failure": "!",
+	"client":   "→",
+	"response": "←",
+	"engine":   " ",
+	"disk":     "·",
+	"fault":    "✗",
+	"process":  "○",
+	"failure":  "!",
 }
 
 // String describes the subject of the failure.

@@ -37,9 +37,9 @@ type queue interface {
 // front returns the queue that clients of eng use. Call it from the node's process.
 func (n *node) front(eng *engine.Internals) queue {
 	if n.member == nil {
-		return notedQueue{eng, &n.run.usage}
+		return notedQueue{eng, &n.run.usage, n.run}
 	}
-	return notedQueue{n.member, &n.run.usage}
+	return notedQueue{n.member, &n.run.usage, n.run}
 }
 
 // site names the scope in which the node's topics exist.

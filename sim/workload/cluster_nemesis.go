@@ -84,6 +84,9 @@ func (f *clusterRun) nemesis() {
 
 // strike starts the named strike in a task of its own.
 func (f *clusterRun) strike(name string, n *node, d time.Duration) {
+	if !f.includes(faultPart, "strike: "+name) {
+		return
+	}
 	f.w.Logf("nemesis: %s at %s for %v", name, n.name, d)
 	f.check.Goal(FaultGoal + name)
 	at := slices.IndexFunc(clusterStrikes, func(s clusterStrike) bool { return s.name == name })

@@ -163,7 +163,11 @@ func (n *node) open(e *env.Env) (*engine.Internals, error) {
 
 	n.watchAdoptions(o.Store)
 	n.check.Follows(o.Store)
-	listen := n.check.ListenAbove()
+	checkEvent := n.check.ListenAbove()
+	listen := func(v any) {
+		f.watch.above(n, v)
+		checkEvent(v)
+	}
 	o.Listener = func(v cluster.Event) { listen(v) }
 	settings := f.fanout
 	settings.Event = func(v fanout.Event) { listen(v) }

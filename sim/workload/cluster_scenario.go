@@ -41,7 +41,7 @@ func (f *clusterRun) playScenario() bool {
 		return false
 	}
 	s := pick(f.w, clusterScenarios...)
-	f.w.Logf("nemesis: scenario %q begins", s.name)
+	f.w.Logf("scenario: %s", s.name)
 	f.check.Goal("cluster scenario: " + s.name)
 
 	f.stopping = false

@@ -110,6 +110,7 @@ func (s *specimen) serve(use func(*engine.Internals)) (err error) {
 }
 
 func (s *specimen) listen(v engine.Event) {
+	s.watch.event(s.run, s.m, 0, v)
 	switch v := v.(type) {
 	case event.CorruptSkipped:
 		s.lost[v.Key.Topic]++

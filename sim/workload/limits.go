@@ -31,6 +31,8 @@ type Limits struct {
 	// Without lists the client calls to skip, in ascending order. Calls are numbered from 0,
 	// including skipped ones. Clients do not retry a skipped call.
 	Without []int `json:"without,omitempty"`
+	// Dropped names whole parts to skip: scenarios, kinds of fault, the clients of a node, topics.
+	Dropped []string `json:"dropped,omitempty"`
 }
 
 // cut applies the limits to a plan.
@@ -80,6 +82,7 @@ func (r *run) used(policy sim.Policy) Limits {
 		ScenariosBelow: r.scenarios + 1,
 	}
 	if r.limits != nil {
+		l.Dropped = r.limits.Dropped
 		for _, number := range r.limits.Without {
 			if number < r.operations {
 				l.Without = append(l.Without, number)
@@ -113,13 +116,17 @@ func (r *run) linger(point string, d time.Duration) {
 
 // mayCall counts a client call and reports whether it may be made. The first call beyond the limit
 // ends the traffic.
-func (r *run) mayCall(name string) callOutcome {
+func (r *run) mayCall(n *node, name string) callOutcome {
 	if r.draining {
 		return responded
 	}
 	if r.limits != nil && r.operations >= r.limits.Operations {
 		r.stopping = true
 		return unsent
+	}
+	if !r.includes(clientPart, "clients of "+n.name) {
+		r.operations++
+		return omitted
 	}
 	if r.record {
 		r.calls = append(r.calls, CallMade{r.operations, r.w.Current().String(), name})
@@ -142,6 +149,9 @@ type CallMade struct {
 // mayFail counts a file call that is about to fail, and reports whether it may.
 func (r *run) mayFail() bool {
 	if r.limits != nil && r.limits.FaultsBelow > 0 && r.faults+1 >= r.limits.FaultsBelow {
+		return false
+	}
+	if !r.includes(faultPart, "failing file calls") {
 		return false
 	}
 	r.faults++
@@ -169,6 +179,9 @@ func (r *run) batchOf(n int) int {
 // mayStrike counts a crash or pause and reports whether it may happen.
 func (r *run) mayStrike() bool {
 	if r.limits != nil && r.strikes >= r.limits.Strikes {
+		return false
+	}
+	if !r.includes(faultPart, "all strikes") {
 		return false
 	}
 	r.strikes++

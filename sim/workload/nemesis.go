@@ -37,10 +37,20 @@ func (n *node) crashServing() {
 	n.m.CrashProcess()
 }
 
+// localStrikes names the cases of strike.
+var localStrikes = []string{
+	"crash", "crash", "power loss", "power loss", "crash", "power loss",
+	"crash at a point", "crash at a point", "pause", "stop", "stop",
+}
+
 // strike crashes, pauses or stops the node, now or at a later step.
 func (n *node) strike() {
 	w := n.run.w
-	switch w.Choose(11) {
+	kind := w.Choose(len(localStrikes))
+	if !n.run.includes(faultPart, "strike: "+localStrikes[kind]) {
+		return
+	}
+	switch kind {
 	case 0, 1:
 		n.m.CrashProcess()
 	case 2, 3:
@@ -183,6 +193,7 @@ func (n *node) stopGracefully() (stopped bool) {
 	if n.run.plan.LookupErrors {
 		n.m.ClearFaults()
 	}
+	n.run.w.Logf("nemesis: %s is asked to stop gracefully", n.name)
 	n.check.Closing()
 	var err error
 	outcome := proc.Call("close", n.run.e.Now().Add(time.Minute), func() {

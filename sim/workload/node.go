@@ -278,7 +278,7 @@ func (n *node) options(e *env.Env) engine.Options {
 		o.Metastore = n.store
 	}
 	if n.blackBox {
-		o.Listener = n.check.ListenCoarse()
+		o.Listener = n.run.watch.listen(n, n.check.ListenCoarse())
 		o.Coarse = true
 		o.Counters = &tally{}
 	} else {
@@ -317,7 +317,7 @@ func (n *node) call(name string, timeout time.Duration, fn func(*engine.Internal
 		if !n.run.draining {
 			number = n.run.operations
 		}
-		if may := n.run.mayCall(name); may != responded {
+		if may := n.run.mayCall(n, name); may != responded {
 			return may
 		}
 	}

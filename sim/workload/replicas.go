@@ -377,12 +377,13 @@ func (r *replicasRun) draft(topic string) engine.Message {
 
 // submit makes one attempt to produce registered messages, whose numbers begin with first.
 func (r *replicasRun) submit(n *node, first int, batch ...engine.Message) error {
+	r.watch.producesFrom(r.run, first, len(batch))
 	_, err := r.try(n, "produce", func(b *broker.Node) error {
 		for i := range batch {
 			r.judge.Sending(first + i)
 		}
 		err := send(b, batch)
-		r.w.Logf("client: produce of messages %d to %d: %v", first, first+len(batch)-1, err)
+		r.logProduced(err, batch...)
 		for i := range batch {
 			r.report(r.judge.Responded(first+i, err))
 		}
@@ -423,7 +424,7 @@ func (r *replicasRun) receive(spec engine.TopicSpec) ([]*engine.Delivery, []int)
 		got, err = b.ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
 		for _, d := range got {
 			id, _ := check.MessageID(d.Payload) // the judge compares the whole payload
-			r.w.Logf("client: got message %d at %s/%d/%d", id, d.Topic, d.Partition, d.Offset)
+			r.logDelivered("consume", d)
 			r.report(r.judge.Delivered(id, d))
 			ids = append(ids, id)
 		}
@@ -445,9 +446,10 @@ func (r *replicasRun) consume(spec engine.TopicSpec) bool {
 			_, _ = r.try(r.anyNode(), "nack", func(b *broker.Node) error { return b.Nack(d.Topic, d.Handle) })
 		default:
 			outcome, err := r.try(r.runningNode(), "ack", func(b *broker.Node) error {
-				return b.Ack(d.Topic, d.Handle)
+				err := b.Ack(d.Topic, d.Handle)
+				r.logSettled("ack", d.Topic, d.Handle, err)
+				return err
 			})
-			r.w.Logf("client: ack of message %d: %v", ids[i], err)
 			if !outcome.neverSent() && !errors.Is(err, engine.ErrLeaseGone) {
 				r.judge.Acked(ids[i], d, err == nil)
 			}
@@ -523,6 +525,7 @@ func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 	f := n.run.cluster
 	o.Replicas = cluster.ReplicaSettings{MaxProbation: shortProbation, TailBytes: n.run.plan.Cluster.TailBytes}
 	log := func(v any) {
+		f.watch.above(n, v)
 		if f.w.Logging() {
 			f.w.Logf("%T %+v", v, v)
 		}
@@ -531,6 +534,7 @@ func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 	o.Engine.Listener = func(v engine.Event) {
 		switch v := v.(type) {
 		case event.ReplicaSaved:
+			f.watch.event(f.run, n.m, n.boots, v)
 			f.replicas.checkSaved(n, v)
 			return // a journal is too long for the log
 		case dispatch.Rerouted:

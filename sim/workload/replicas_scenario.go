@@ -24,6 +24,9 @@ import (
 // handOver restarts a node gracefully just after some acks, which must stay done (REP-04). The node
 // then gets its groups back under traffic.
 func (r *replicasRun) handOver() {
+	if !r.begins("a graceful restart") {
+		return
+	}
 	n := r.anyNode()
 	for range 5 {
 		r.produce(r.anyNode())
@@ -44,7 +47,7 @@ func (r *replicasRun) handOver() {
 // losePower takes the power of all nodes some time after acks that they could not write at first.
 // The groups' logs may have dropped those acks, which must stay done (REP-04).
 func (r *replicasRun) losePower() {
-	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 4) {
+	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 4) || !r.begins("all nodes lose power") {
 		return
 	}
 	for range 5 {
@@ -95,7 +98,10 @@ func (r *replicasRun) firstGroup() int {
 func (r *replicasRun) loseLeader() {
 	r.awaitVoters()
 	r.e.Sleep(time.Second)
-	r.judge.Calm = false
+	r.judge.Calm = false // the later steps rely on this
+	if !r.begins("a leader loses its volume") {
+		return
+	}
 	for i := range 5 {
 		r.produce(r.anyNode())
 		if i == 2 {
@@ -128,7 +134,7 @@ func (r *replicasRun) loseLeader() {
 // failLeaderDisk makes a leader's writes fail, to its partitions or to all files. It stays in touch
 // with its peers, and must give way to one of them (REP-03).
 func (r *replicasRun) failLeaderDisk() {
-	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 3) {
+	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 3) || !r.begins("a leader's writes fail") {
 		return
 	}
 	n, _ := r.leader(r.firstGroup())
@@ -160,7 +166,7 @@ func (r *replicasRun) failLeaderDisk() {
 // corruptLeader flips a bit in a leader's copy of a message that nobody has consumed. The node then
 // restarts, so that it has to read the file, and leads again. The message must arrive (REP-02).
 func (r *replicasRun) corruptLeader() {
-	if !r.uses(bitFlips) {
+	if !r.uses(bitFlips) || !r.begins("a bit flips in a leader's copy") {
 		return
 	}
 	r.judge.Quiet = false
@@ -197,6 +203,9 @@ func (r *replicasRun) damageLeader() {
 
 // revertFiles puts an earlier copy of a node's partitions back, and leaves its Raft log as it is.
 func (r *replicasRun) revertFiles(n *node) {
+	if !r.begins("a node gets older files") {
+		return
+	}
 	topic := "data/topics/" + r.topics[0].Name
 	dir, earlier := pick(r.w, topic, topic+"/p00000"), n.m.Disk().Durable()
 	for range 5 {
@@ -222,6 +231,9 @@ func (r *replicasRun) revertFiles(n *node) {
 }
 
 func (r *replicasRun) damageOneFile(n *node) {
+	if !r.begins("a file is damaged") {
+		return
+	}
 	r.judge.Calm = r.plan.Cluster.Prompt // these acks must stay done (REP-04)
 	for i := range 8 {
 		r.produce(r.anyNode())
@@ -272,6 +284,9 @@ func (r *replicasRun) outlastDelay() {
 	if !r.uses(delays) || !r.has(clockSkew) || !r.plan.Cluster.Prompt {
 		return
 	}
+	if !r.begins("a delay outlasts its leader") {
+		return
+	}
 	// A message whose ack was lost returns, and could keep the ledger from reaching the next one.
 	r.e.Sleep(r.topics[0].Visibility)
 	r.drain()
@@ -305,7 +320,7 @@ func (r *replicasRun) outlastDelay() {
 // loseMajority cuts a node off. It must accept no replicated message (REP-02), and meanwhile accept
 // ordinary ones at once (REP-01).
 func (r *replicasRun) loseMajority() {
-	if !r.uses(mixedTopics) || !r.plan.Cluster.Prompt {
+	if !r.uses(mixedTopics) || !r.plan.Cluster.Prompt || !r.begins("a node is cut off") {
 		return
 	}
 	r.awaitReady()
@@ -335,7 +350,7 @@ func (r *replicasRun) loseMajority() {
 // founded again, after which nothing may be missing. If the last copy is corrupt, purging its topic
 // must bring the group back.
 func (r *replicasRun) loseTwoVolumes() {
-	if !r.uses(twoLosses) || len(r.present()) < 5 {
+	if !r.uses(twoLosses) || len(r.present()) < 5 || !r.begins("two volumes are lost") {
 		return
 	}
 	r.judge.Quiet = false
@@ -362,6 +377,9 @@ func (r *replicasRun) loseTwoVolumes() {
 // in quarantine. Clients would miss its messages, so nothing may follow.
 func (r *replicasRun) loseLastLog() {
 	if !r.plan.Cluster.Prompt || r.uses(bitFlips) || len(r.present()) < 5 {
+		return
+	}
+	if !r.begins("the last Raft log is lost") {
 		return
 	}
 	r.awaitVoters()
@@ -448,7 +466,7 @@ func isLastAndDamaged(g cluster.GroupStatus) bool {
 
 // expire occasionally lets all records pass their retention, so that the last fill finds none.
 func (r *replicasRun) expire() {
-	if r.has(retention) && r.w.Chance(1, 12) {
+	if r.has(retention) && r.w.Chance(1, 12) && r.begins("all records expire") {
 		r.expired = true
 		r.e.Sleep(70 * time.Minute)
 		r.check.Goal("replicated records expired")
@@ -463,6 +481,7 @@ func (r *replicasRun) replay() {
 			_, err := r.try(r.anyNode(), "replay", func(b *broker.Node) error {
 				d, err := b.Replay(was.Topic, was.Partition, was.Offset)
 				if err == nil {
+					r.logDelivered("replay", d)
 					r.report(r.judge.Replayed(was, d))
 				}
 				return err

@@ -11,6 +11,7 @@ import (
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"
+	"narad/sim/shrink"
 )
 
 // Profile names a workload: the kind of traffic and faults that a run emphasizes.
@@ -74,6 +75,8 @@ type Options struct {
 	Watch    *Watch    // nil: no observer
 	Log      io.Writer // receives a human-readable event log; may be nil
 	Record   bool      // keep the choices and client calls in the result
+
+	hang func(report string) // see sim.Options.Hang
 }
 
 // Result is the outcome of a run, with its statistics.
@@ -88,8 +91,10 @@ type Result struct {
 	Simulated time.Duration
 	Real      time.Duration // wall-clock time; set by Campaign, not by Run
 	Stats     sim.Stats
-	Used      Limits     // the tightest limits that would not have changed the run
-	Calls     []CallMade // the client calls of the traffic, with Options.Record
+	Used      Limits        // the tightest limits that would not have changed the run
+	Calls     []CallMade    // the client calls of the traffic, with Options.Record
+	Parts     []shrink.Part // what Limits.Dropped may name, with Options.Record
+	Clustered bool          // the nodes formed a cluster
 
 	PlanChoices int // number of leading choices that determined the plan
 	Operations  int // client requests that reached a node, including those of the drain
@@ -145,6 +150,7 @@ type run struct {
 	batch      int // messages in the largest call
 	record     bool
 	calls      []CallMade
+	reached    []shrink.Part
 	strikes    int
 	scenarios  int
 	lingered   bool // something other than the policy asked to hold tasks at a point
@@ -178,6 +184,7 @@ func Run(o Options) Result {
 		Trace:    o.Watch.trace(),
 		MaxSteps: cmp.Or(o.MaxSteps, maxSteps),
 		MaxBurst: maxBurstSteps,
+		Hang:     o.hang,
 	}
 	if o.Tail != 0 {
 		so.Seed = o.Tail
@@ -204,6 +211,7 @@ func Run(o Options) Result {
 	} else {
 		r.plan = planFor(w, o.Seed, policy, cmp.Or(o.Profile, NodeProfile))
 	}
+	r.dropTopics()
 	r.plan = o.Limits.cut(r.plan)
 	if r.plan.Tracked.Entries > 0 {
 		r.messages.Track(r.plan.Tracked.Entries)
@@ -219,7 +227,8 @@ func Run(o Options) Result {
 	res.Used = r.used(policy)
 	res.PlanChoices = r.planned
 	res.Operations = r.requests
-	res.Calls = r.calls
+	res.Calls, res.Parts = r.calls, r.reached
+	res.Clustered = r.plan.Cluster != nil
 	r.watch.done(res)
 	return res
 }

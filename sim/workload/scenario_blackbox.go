@@ -58,6 +58,7 @@ const never env.Instant = math.MaxInt64
 
 // asBroker runs the black-box scenario: consumers race with messages, and stops race with acks.
 func asBroker(s *stage) {
+	defer s.run.watch.renumber(s.run)()
 	r := s.run
 	s.node.blackBox = true
 	s.restart(nil)
@@ -156,7 +157,10 @@ func (c *blackBox) send() {
 	c.messages.Attempted(id)
 	c.available = append(c.available, availability{never, m.Partition.Index()})
 	var err error
-	produce := func(eng *engine.Internals) { err = eng.Produce(m) }
+	produce := func(eng *engine.Internals) {
+		err = eng.Produce(m)
+		r.logProduced(err, m)
+	}
 	if c.node.call("produce", time.Minute, produce) != responded || err != nil {
 		r.fail("AVL-02", "%s: a produce failed on a healthy disk: %v", c.node.name, err)
 	}
@@ -178,13 +182,13 @@ func (c *blackBox) visit(partition int32, wait time.Duration) {
 			c.nack(d)
 		case 1: // forgotten
 		default:
-			c.settle(d, (*engine.Internals).Ack, c.acked)
+			c.settle(d, "ack", (*engine.Internals).Ack, c.acked)
 		}
 	}
 }
 
 func (c *blackBox) nack(d *engine.Delivery) {
-	c.settle(d, (*engine.Internals).Nack, func(at *copySeen) {
+	c.settle(d, "nack", (*engine.Internals).Nack, func(at *copySeen) {
 		at.held = false
 		c.available[at.message].since = c.run.e.Now()
 	})
@@ -198,14 +202,17 @@ func (c *blackBox) acked(at *copySeen) {
 
 // settle ends a lease. done is called at the instant at which the engine confirms it.
 func (c *blackBox) settle(
-	d *engine.Delivery, do func(*engine.Internals, string, inflight.Handle) error, done func(*copySeen),
+	d *engine.Delivery, op string,
+	do func(*engine.Internals, string, inflight.Handle) error, done func(*copySeen),
 ) {
 	at := c.copies[position{d.Partition, d.Offset}]
 	if err := c.messages.Intact(at.message, d); err != nil {
 		c.run.w.Fail(err)
 	}
 	c.node.call("settle", time.Minute, func(eng *engine.Internals) {
-		if do(eng, c.spec.Name, d.Handle) == nil {
+		err := do(eng, c.spec.Name, d.Handle)
+		c.run.logSettled(op, c.spec.Name, d.Handle, err)
+		if err == nil {
 			done(at)
 		}
 	})
@@ -235,6 +242,7 @@ func (c *blackBox) ask(partition int32, wait time.Duration, count int) []*engine
 	case len(q.deliveries) == 0:
 		r.fail("INV-28", "%s: a batch returned no message and no error", c.node.name)
 	}
+	r.logDelivered("consume", q.deliveries...)
 	for _, d := range q.deliveries {
 		c.got(&q, d)
 	}
@@ -296,7 +304,9 @@ func (c *blackBox) stopAmongAcks() {
 		after := r.w.Duration(0, 40*time.Millisecond)
 		n.proc.Env().Go("ack", func() {
 			n.proc.Env().Sleep(after)
-			if eng.Ack(c.spec.Name, d.Handle) == nil {
+			err := eng.Ack(c.spec.Name, d.Handle)
+			r.logSettled("ack", c.spec.Name, d.Handle, err)
+			if err == nil {
 				c.acked(at)
 			}
 		})
@@ -320,7 +330,7 @@ func (c *blackBox) finish() {
 			r.w.Fail(c.messages.Lost())
 		}
 		for _, d := range c.ask(engine.AnyPartition, time.Second, 20) {
-			c.settle(d, (*engine.Internals).Ack, c.acked)
+			c.settle(d, "ack", (*engine.Internals).Ack, c.acked)
 		}
 	}
 }

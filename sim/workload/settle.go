@@ -100,6 +100,10 @@ func (c *consumer) settleBatch(hs []held, op model.CopyOp, do private.AckOp) {
 	})
 }
 
+var settleNames = map[model.CopyOp]string{
+	model.OpAck: "ack", model.OpNack: "nack", model.OpExtend: "extend",
+}
+
 // settleAll sends one request that applies op to the held messages, and records each outcome.
 func (c *consumer) settleAll(
 	hs []held, op model.CopyOp, do func(queue, string, []inflight.Handle) []error,
@@ -126,6 +130,7 @@ func (c *consumer) settleAll(
 			end()
 		}
 		for i, err := range errs {
+			r.logSettled(settleNames[op], c.spec.Name, handles[i], err)
 			if err == nil && op == model.OpAck && boot == n.boots {
 				n.check.AckReturned(c.spec.Name, handles[i])
 			}

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -35,17 +36,23 @@ func shrinkWith(
 	o.Run = at.run
 	o.Label = at.label
 	o.Least = minLimits
-	o.Small = smallLimits
+	if !r.Clustered { // hundreds of fresh clusters would take the whole budget
+		o.Small = smallLimits
+	}
 	o.Enough = smallEnough
 	all := at.outcome(r)
-	in := shrink.Input{Choices: r.Choices, Bounds: all.Bounds, Without: all.Without}
+	in := shrink.Input{Choices: r.Choices, Bounds: all.Bounds, Without: all.Without, Dropped: all.Dropped}
 	res, err := shrink.Shrink(ctx, in, o)
+	if r.Err != nil && (errors.Is(err, shrink.ErrPasses) || errors.Is(err, context.Canceled)) {
+		// The search could not begin, so the original is the smallest failing run.
+		c.setResult(r)
+		return c, shrink.Result{Input: in, Outcome: all}, nil
+	}
 	if err != nil {
 		return c, res, err
 	}
 	c.Choices = res.Input.Choices
-	c.Limits = boundsToLimits(res.Input.Bounds)
-	c.Limits.Without = res.Input.Without
+	c.Limits = at.options(res.Input).Limits
 	c.setResult(run(c.Options()))
 	return c, res, nil
 }
@@ -61,7 +68,7 @@ func (s *shrinker) options(in shrink.Input) Options {
 	o.Choices = in.Choices
 	o.Tail = in.Tail
 	o.Limits = boundsToLimits(in.Bounds)
-	o.Limits.Without = in.Without
+	o.Limits.Without, o.Limits.Dropped = in.Without, in.Dropped
 	if o.Choices == nil {
 		o.Choices = []uint32{}
 	}
@@ -69,7 +76,24 @@ func (s *shrinker) options(in shrink.Input) Options {
 	return o
 }
 
-func (s *shrinker) run(in shrink.Input) shrink.Outcome { return s.outcome(s.world(s.options(in))) }
+func (s *shrinker) run(in shrink.Input) shrink.Outcome {
+	return s.outcome(guarded(s.world, s.options(in)))
+}
+
+// RunEdited is [Run] for edited choices or limits, which may describe no valid run. If it hangs, or
+// panics outside a task, the result has only an error that wraps [shrink.ErrDiscarded].
+func RunEdited(o Options) Result { return guarded(Run, o) }
+
+func guarded(run func(Options) Result, o Options) Result {
+	r, err := shrink.Guard(func(hang func(string)) Result {
+		o.hang = hang
+		return run(o)
+	})
+	if err != nil {
+		return Result{Err: err}
+	}
+	return r
+}
 
 func (s *shrinker) outcome(r Result) shrink.Outcome {
 	calls := make([]shrink.Call, len(r.Calls))
@@ -82,11 +106,13 @@ func (s *shrinker) outcome(r Result) shrink.Outcome {
 	return shrink.Outcome{
 		Without:     r.Used.Without,
 		Calls:       calls,
+		Dropped:     r.Used.Dropped,
+		Parts:       r.Parts,
 		Fingerprint: Fingerprint(r.Err),
 		Choices:     r.Choices,
 		Bounds:      limitsToBounds(r.Used),
 		Plan:        r.PlanChoices,
-		Weight:      int64(r.Operations + faultWeight*r.Faults()),
+		Weight:      int64(r.Operations + faultWeight*max(r.Faults(), r.Used.Strikes) + len(r.Parts)),
 	}
 }
 
@@ -180,6 +206,7 @@ func Neighbours(c Case, o shrink.NeighbourOptions) ([]shrink.Decision, error) {
 			Choices: choices,
 			Bounds:  limitsToBounds(limits),
 			Without: limits.Without,
+			Dropped: limits.Dropped,
 		}).Fingerprint
 	}
 	o.Fingerprint = Fingerprint(r.Err)

@@ -100,6 +100,7 @@ func TestFingerprint(t *testing.T) {
 	same(model.Violate("INV-02", "left: n1 topic0/1: 3 records; n1 topic1/0: more"), model.Violate("INV-02", "left: n1 topic1/0: 8 records"))
 	same(&sim.PanicError{Value: "index 3 out of 2", Task: "a"}, &sim.PanicError{Value: "index 7 out of 5", Task: "b"})
 	same(fmt.Errorf("%w at 3s: tasks", sim.ErrTime), fmt.Errorf("%w at 9s", sim.ErrTime))
+	same(model.Violate("REP-04", "{topic0 ab12 0 5} was undone"), model.Violate("REP-04", "{kid1  2 7} was undone"))
 	require.Empty(t, Fingerprint(nil))
 	require.Equal(t, "deadlock", Fingerprint(&sim.DeadlockError{}))
 	require.Equal(t, "INV-09: the ack of offset N came back, it was N older", Fingerprint(model.Violate("INV-09", "the ack of offset 3 came back, it was 41.6ms older")))
@@ -172,4 +173,65 @@ func TestLimitsSpareFileCalls(t *testing.T) {
 	cut := Run(o)
 	require.NoError(t, cut.Err)
 	require.Equal(t, 3, cut.Used.FaultsBelow)
+}
+
+// Candidates that hang or panic are discarded, and the smallest failing run is still reported.
+func TestShrinkSurvivesBrokenCandidates(t *testing.T) {
+	run := func(o Options) Result {
+		r := Result{Operations: 100, Err: model.Violate("INV-00", "planted"), Clustered: true}
+		if o.Limits != nil {
+			r.Operations = o.Limits.Operations
+		}
+		switch {
+		case r.Operations < 20:
+			panic("invalid plan")
+		case r.Operations < 50:
+			o.hang("")
+			<-t.Context().Done()
+		}
+		r.Used.Operations = r.Operations
+		return r
+	}
+	small, _, err := shrinkWith(t.Context(), Case{}, shrink.Options{Runs: 50}, run)
+	require.NoError(t, err)
+	require.Equal(t, 50, small.Limits.Operations)
+
+	interrupted, cancel := context.WithCancel(t.Context())
+	cancel()
+	same, _, err := shrinkWith(interrupted, Case{}, shrink.Options{}, run)
+	require.NoError(t, err)
+	require.Equal(t, "INV-00: planted", same.Fingerprint)
+}
+
+// A shrunk plan may ask for pauses below its grid.
+func TestRestTakesTime(t *testing.T) {
+	w := sim.New(sim.Options{Choices: []uint32{}})
+	r := &run{w: w, e: w.Env(), plan: plan{Grid: time.Millisecond}}
+	w.Go("client", func() { r.rest(time.Millisecond / 2) })
+	require.NoError(t, w.Run(0))
+	require.Positive(t, w.Now())
+}
+
+// Dropping parts must not make a healthy run fail, or a report could tell of another failure.
+func TestDroppedPartsBreakNothing(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	for _, profile := range []Profile{NodeProfile, ClusterProfile, ReplicasProfile} {
+		for seed := range testsize.Pick[uint64](1, 1, 1, 10) {
+			o := Options{Seed: seed, Profile: profile, Record: true}
+			whole := Run(o)
+			require.NotEmpty(t, whole.Parts)
+			for half := range 2 {
+				l := whole.Used
+				for i := half; i < len(whole.Parts); i += 2 {
+					l.Dropped = append(l.Dropped, whole.Parts[i].Name)
+				}
+				o.Limits = &l
+				cut := Run(o)
+				require.NoError(t, cut.Err, "%s seed %d without %q", profile, seed, l.Dropped)
+				for _, p := range cut.Parts {
+					require.NotContains(t, l.Dropped, p.Name)
+				}
+			}
+		}
+	}
 }

@@ -379,6 +379,7 @@ func (n *node) startTracked() {
 
 // rest pauses for up to d, and reports whether the traffic goes on.
 func (r *run) rest(d time.Duration) bool {
+	d = max(d, r.plan.Grid, time.Microsecond) // or every pause would be 0, and the caller would spin
 	for end := r.e.Now().Add(r.pause(d)); r.e.Now() < end && !r.stopping; {
 		r.e.Sleep(min(end.Sub(r.e.Now()), r.plan.Traffic/20+time.Millisecond))
 	}

@@ -94,16 +94,19 @@ func (u *usage) addTo(goals map[string]int) {
 type notedQueue struct {
 	queue
 	usage *usage
+	run   *run
 }
 
 func (q notedQueue) Produce(m engine.Message) error {
 	err := q.queue.Produce(m)
+	q.run.logProduced(err, m)
 	q.usage.note("Produce", &m, err)
 	return err
 }
 
 func (q notedQueue) ProduceBatch(topic string, messages []engine.Message) error {
 	err := q.queue.ProduceBatch(topic, messages)
+	q.run.logProduced(err, messages...)
 	for i := range messages {
 		q.usage.note("ProduceBatch", &messages[i], err)
 	}
@@ -112,6 +115,7 @@ func (q notedQueue) ProduceBatch(topic string, messages []engine.Message) error 
 
 func (q notedQueue) Consume(r *private.ConsumeRequest) (*engine.Delivery, error) {
 	d, err := q.queue.Consume(r)
+	q.run.logDelivered("consume", d)
 	q.usage.note("Consume", r, err)
 	return d, err
 }
@@ -120,12 +124,14 @@ func (q notedQueue) ConsumeBatch(
 	r *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool,
 ) ([]*engine.Delivery, error) {
 	ds, err := q.queue.ConsumeBatch(r, count, fit)
+	q.run.logDelivered("consume", ds...)
 	q.usage.note("ConsumeBatch", r, err)
 	return ds, err
 }
 
 func (q notedQueue) Replay(topic string, partition int32, offset int64) (*engine.Delivery, error) {
 	d, err := q.queue.Replay(topic, partition, offset)
+	q.run.logDelivered("replay", d)
 	q.usage.note("Replay", nil, err)
 	return d, err
 }

@@ -26,6 +26,11 @@ type Watch struct {
 	End     func(View)    // the run is over, and its tasks still exist
 	Done    func(Result)
 
+	Response func(env.Instant, sim.Task, Response) // a task responds to a client
+	// Renumber is called when a scenario begins to number its messages from 0, and restore when the
+	// scenario returns or is unwound.
+	Renumber func(env.Instant) (restore func())
+
 	open     []*seenCall     // calls in progress
 	messages map[int64][]int // the next produce's messages, by client task
 }
@@ -116,12 +121,31 @@ func (w *Watch) listen(n *node, next func(engine.Event)) func(engine.Event) {
 	}
 	boot := n.boots
 	return func(v engine.Event) {
-		e := Event{At: n.run.w.Now(), Node: n.name, Boot: boot, Task: n.run.w.Current(), Event: v}
-		if p := n.m.Process(); p != nil {
-			e.Clock = p.Env().Now()
-		}
-		w.Event(e)
+		w.event(n.run, n.m, boot, v)
 		next(v)
+	}
+}
+
+func (w *Watch) event(r *run, m *sim.Machine, boot int, v engine.Event) {
+	if w == nil || w.Event == nil {
+		return
+	}
+	e := Event{At: r.w.Now(), Node: m.Name(), Boot: boot, Task: r.w.Current(), Event: v}
+	if p := m.Process(); p != nil {
+		e.Clock = p.Env().Now()
+	}
+	w.Event(e)
+}
+
+// Above is an event of a package above the engine: a replica group, a move or a fan-out.
+type Above struct{ Event any }
+
+// IsEvent implements [engine.Event].
+func (Above) IsEvent() {}
+
+func (w *Watch) above(n *node, v any) {
+	if w != nil {
+		w.event(n.run, n.m, n.boots, Above{v})
 	}
 }
 
@@ -173,6 +197,22 @@ func (w *Watch) produces(r *run, ids []int) {
 	w.messages[r.w.Current().ID()] = ids
 }
 
+// producesFrom is produces for count consecutive messages.
+func (w *Watch) producesFrom(r *run, first, count int) {
+	ids := make([]int, count)
+	for i := range ids {
+		ids[i] = first + i
+	}
+	w.produces(r, ids)
+}
+
+func (w *Watch) renumber(r *run) (restore func()) {
+	if w == nil || w.Renumber == nil {
+		return func() {}
+	}
+	return w.Renumber(r.w.Now())
+}
+
 // runs records the task that serves the call.
 func (s *seenCall) runs() {
 	if s != nil {
@@ -203,6 +243,22 @@ func (v View) Nodes() (nodes []*check.Node) {
 		nodes = append(nodes, n.check)
 	}
 	return nodes
+}
+
+// Groups returns the group of each replicated partition, counting from 1.
+func (v View) Groups() map[engine.Key]int {
+	if v.run.cluster == nil {
+		return nil
+	}
+	groups, s := map[engine.Key]int{}, v.run.cluster.quorum.State()
+	for _, topic := range s.TopicNames() {
+		for p, a := range s.Placement(topic).All() {
+			if a.Replicated() {
+				groups[engine.Key{Topic: topic, Partition: int32(p)}] = a.Group
+			}
+		}
+	}
+	return groups
 }
 
 // Dump writes the state of every node, and the position of each task.
