@@ -72,9 +72,6 @@ func TestPages(t *testing.T) {
 				if slices.Contains(slowPages, filepath.Base(name)) {
 					testsize.Require(t, testsize.Long)
 				}
-				if filepath.Base(name) == "planted-bug.md" {
-					testsize.Require(t, testsize.Soak) // it builds the simulator a second time
-				}
 				if strings.Contains(page, "getting-started.md#start-a-server") {
 					blocks = slices.Insert(blocks, 0, prelude[0])
 				}
@@ -93,7 +90,7 @@ func TestPages(t *testing.T) {
 }
 
 // slowPages take ten seconds or more each, so they run with "make long", as in CI.
-var slowPages = []string{"README.md", "cadence.md", "children.md", "crash.md"}
+var slowPages = []string{"README.md", "cadence.md", "children.md", "crash.md", "planted-bug.md"}
 
 func read(t *testing.T, name string) string {
 	text, err := os.ReadFile(name)
