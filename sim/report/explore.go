@@ -250,7 +250,8 @@ func (r *Recording) decisive() string {
 		return fmt.Sprintf("%s, but the run still fails without the random ones.",
 			english.Plural(faults, "fault", ""))
 	case r.Needed.Fault != "":
-		return "The decisive fault is " + r.Needed.Fault + ": the earlier faults alone do not cause this failure."
+		return "The decisive fault is " + r.Needed.Fault + ": the earlier faults alone do not " +
+			"cause this failure. It may matter only for the timing of what follows."
 	}
 	return fmt.Sprintf("%s. The failure does not occur without faults.",
 		english.Plural(faults, "fault", ""))

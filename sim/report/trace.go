@@ -101,18 +101,19 @@ func (r *Recording) taskEntries(f Focus) (list []Entry) {
 			cores[id] = cores[id] || core
 		}
 	}
+	var calls []Entry
 	began := r.began()
 	for i, c := range r.Calls {
 		produced := f.produced(c) && c.Start >= r.numberedAt
 		// The check may have judged the last call, although that has caused no event.
 		last := i == len(r.Calls)-1 && f.Invariant != ""
 		if (tasks[c.Task] && c.Task != 0) || produced || last || (f.everything() && ofTopic(c)) {
-			list = append(list, Entry{
+			calls = append(calls, Entry{
 				At:    c.Start,
 				Who:   c.Client,
 				Kind:  "client",
 				Text:  callWords(c),
-				order: began[c.Task] - 1,
+				order: began[c.Task],
 				core:  cores[c.Task] || !f.ofCommitter(),
 				rank:  max(own.when(produced), nearby.when(last || c.Pending || len(f.subject.messages) == 0)),
 				lasts: last,
@@ -120,7 +121,7 @@ func (r *Recording) taskEntries(f Focus) (list []Entry) {
 			})
 		}
 	}
-	return list
+	return append(calls, list...) // a call precedes the observation whose order it shares
 }
 
 // responseEntries returns what clients were told about the subject.
