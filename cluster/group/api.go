@@ -314,6 +314,8 @@ type Event struct {
 	Group int // -1 if it concerns the WAL, and so every group
 	Term  uint64
 	Err   error
+
+	Voter, Candidate uint64 // Raft IDs; only for Voted
 }
 
 // EventKind is the kind of an [Event]. Its value is a phrase for logs.
@@ -324,6 +326,7 @@ const (
 	Created      EventKind = "replica created"
 	Discarded    EventKind = "replica discarded" // Err is why, unless the group has moved
 	Founded      EventKind = "group founded"
+	Voted        EventKind = "voted" // for another replica, as the vote is sent
 	Leading      EventKind = "leading"
 	HandingOver  EventKind = "handing over"
 	SteppedDown  EventKind = "stepped down"

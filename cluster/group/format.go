@@ -198,6 +198,16 @@ func (m *record) Fields(c *wire.Codec) {
 	}
 }
 
+// KeepsVote reports whether a record of the WAL keeps a replica from contradicting the vote of a
+// [Voted] event: it has that vote, or a later term. The simulator checks G2 with it.
+func KeepsVote(payload []byte, v Event) bool {
+	var r record
+	if wire.Decode(payload, &r) != nil || r.Group != v.Group || r.State.ID != v.Voter {
+		return false
+	}
+	return r.State.Term > v.Term || r.State.Term == v.Term && r.State.Vote == v.Candidate
+}
+
 func groupField(c *wire.Codec, group *int) {
 	wire.Int(c, group)
 	c.Check(*group >= 0 && *group < Count)

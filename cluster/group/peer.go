@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"narad/env"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -39,6 +41,11 @@ func (r reading) skew(e *env.Env) time.Duration {
 
 // send adds an item to the frame for a member.
 func (n *Node) send(member string, it item) {
+	if m := it.Message; m.GetType() == pb.MsgVoteResp && !m.GetReject() {
+		n.emit(Event{
+			Kind: Voted, Group: it.Group, Term: m.GetTerm(), Voter: m.GetFrom(), Candidate: m.GetTo(),
+		})
+	}
 	p := n.peer(member)
 	if len(p.frame)+len(it.Data)+sizeOf(it.Message.GetEntries()...) > n.env.Limit(frameBytes) {
 		n.post(p)

@@ -55,6 +55,9 @@ func (l *Log) ListenCluster(v cluster.Event) {
 }
 
 func (l *Log) groupEvent(v group.Event) {
+	if v.Kind == group.Voted { // the winner reports the election
+		return
+	}
 	level := slog.LevelInfo
 	var attrs []any
 	if v.Group >= 0 {
