@@ -29,6 +29,11 @@ const (
 	delayCheck
 	deadLetterCheck
 	duplicateCheck
+	majorityCheck
+	voteCheck
+	pauseCheck
+	promptCheck
+	freedCheck
 	kinds
 )
 
@@ -75,6 +80,11 @@ var checks = [kinds]Count{
 		Rules: "RTY-11",
 		What:  "dropped duplicates: the original is or will be delivered",
 	},
+	majorityCheck: {Rules: "REP-02", What: "202s with three copies: synced on two disks"},
+	voteCheck:     {Rules: "REP-02", What: "votes: a power loss cannot undo them"},
+	pauseCheck:    {Rules: "PAU-02", What: "consumes of a paused replicated topic: the pause holds"},
+	promptCheck:   {Rules: "INV-22, RTY-05", What: "deliveries under steady load: on time"},
+	freedCheck:    {Rules: "RCL-02, INV-29", What: "files under steady load: old messages are gone"},
 }
 
 // Counts holds how often each of the main checks ran. Checkers count where they check, so a check

@@ -83,6 +83,11 @@
 //
 // Topics that delete acked messages (RCL-01 to RCL-05) are checked in reclaim.go.
 //
+// Replicated topics are checked from the client's side in replicas.go and pause.go, and on the
+// disks, at each 202 and vote, in majority.go.
+//
+// Under a steady load, progress.go checks that messages arrive and space is freed in time.
+//
 // Durable leases (SQS-10 to SQS-13) are checked from the client's side, in receipts.go.
 //
 // A corrupt frame may lose its own records and no others (corruption.go, LOG-12).

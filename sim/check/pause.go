@@ -1,9 +1,12 @@
 package check
 
 import (
+	"cmp"
 	"slices"
 
+	"narad/engine"
 	"narad/engine/event"
+	"narad/env"
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/sim/model"
@@ -51,3 +54,51 @@ func (n *Node) checkNotPaused(p *partition, v event.Leased) error {
 // delivers reports whether the partition must offer its messages. It follows the settings that the
 // node has announced, so the checks on waiters apply again from the moment of a resume (PAU-03).
 func (n *Node) delivers(p *partition) bool { return n.serves(p) && !n.topicOf(p).DeliveryPaused }
+
+// replicaPause is a pausePromise for a topic whose leases the checker cannot see.
+type replicaPause struct {
+	topic       string
+	since       env.Instant
+	unconfirmed []string
+}
+
+// Paused records the response to a pause, at the instant the call returns.
+func (c *Replicas) Paused(topic string, unconfirmed []string) {
+	c.pause = &replicaPause{topic, c.Now(), unconfirmed}
+}
+
+// Committed follows the metastore, in which a resume ends the promise of a pause.
+func (c *Replicas) Committed(s *metastore.State) {
+	if c.pause == nil {
+		return
+	}
+	if t, _ := s.Topic(c.pause.topic); !t.DeliveryPaused {
+		c.pause = nil
+	}
+}
+
+// Consumed checks a node's response to a consume against the pause (PAU-02). A lease is younger
+// than both its request and its message.
+func (c *Replicas) Consumed(node, topic string, asked env.Instant, got []*engine.Delivery) error {
+	p := c.pause
+	if p == nil || p.topic != topic {
+		return nil
+	}
+	c.checked[pauseCheck]++
+	for _, d := range got {
+		id, err := MessageID(d.Payload)
+		if err != nil || id >= len(c.sent) {
+			continue // Delivered reports it
+		}
+		lessor := cmp.Or(d.Peer, node)
+		if max(asked, c.sent[id].at) > p.since && !slices.Contains(p.unconfirmed, lessor) {
+			return model.Violate("PAU-02",
+				"%s delivered message %d after a pause of %s had returned without naming it as unconfirmed",
+				lessor, id, topic)
+		}
+	}
+	return nil
+}
+
+// Checks returns how often the checks have run.
+func (c *Replicas) Checks() Counts { return c.checked }

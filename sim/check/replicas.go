@@ -39,6 +39,9 @@ type Replicas struct {
 	reroutes    []rerouteTime
 	// ended holds the incarnations that were deleted or purged since the last recovery.
 	ended map[engine.Incarnation]bool
+
+	pause   *replicaPause // nil unless one is in force
+	checked Counts
 }
 
 // ReplicaChild is a link of which at least one end is replicated.

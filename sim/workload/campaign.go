@@ -30,7 +30,8 @@ type Campaign struct {
 // Summary holds a campaign's totals. Real is wall-clock time; Simulated is summed over all runs.
 type Summary struct {
 	Seeds    int
-	Stopped  bool // Campaign.Stop was closed before all seeds had run
+	Profiles map[Profile]int // the seeds by profile
+	Stopped  bool            // Campaign.Stop was closed before all seeds had run
 	Failures []Result
 	Diverged []Result // runs whose repetition differed
 	// Undecided holds the runs in which a linearizability check timed out. They have not passed.
@@ -140,7 +141,8 @@ func (c Campaign) startWorkers() <-chan Result {
 // newSummary returns an empty Summary, with the maps that add writes to.
 func newSummary() Summary {
 	return Summary{
-		Pairs: map[Pair]int{},
+		Profiles: map[Profile]int{},
+		Pairs:    map[Pair]int{},
 		Total: Result{
 			Goals:   map[string]int{},
 			Causes:  map[string]int{},
@@ -168,8 +170,10 @@ func (c Campaign) Earlier() (count int) {
 // Runs returns the number of runs in the campaign, including the sample.
 func (c Campaign) Runs() int { return c.Seeds + len(c.sample()) }
 
-// clusterSample is the number of cluster seeds in a sample. Other profiles get one seed each.
-const clusterSample = 40
+// sampleSeeds is the number of seeds of a profile in a sample. Other profiles get one seed each.
+var sampleSeeds = map[Profile]uint64{
+	ClusterProfile: 40, ReplicasProfile: 8, SteadyProfile: 9,
+}
 
 // sample returns the runs of other profiles that Sample adds.
 func (c Campaign) sample() (runs []Options) {
@@ -177,14 +181,10 @@ func (c Campaign) sample() (runs []Options) {
 		return nil
 	}
 	for _, p := range Profiles() {
-		if p == c.Profile || p == ReplicasProfile { // it has campaigns of its own
+		if p == c.Profile {
 			continue
 		}
-		seeds := uint64(1)
-		if p == ClusterProfile {
-			seeds = clusterSample
-		}
-		for i := range seeds {
+		for i := range max(sampleSeeds[p], 1) {
 			runs = append(runs, Options{Profile: p, Seed: c.First + i})
 		}
 	}
@@ -209,6 +209,7 @@ func timed(o Options) Result {
 
 func (s *Summary) add(r Result) {
 	s.Seeds++
+	s.Profiles[r.Profile]++
 	s.Simulated += r.Simulated
 	s.lengths = append(s.lengths, r.Simulated)
 	if r.Simulated < time.Hour {

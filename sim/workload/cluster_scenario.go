@@ -2,6 +2,7 @@ package workload
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"narad/engine"
@@ -128,7 +129,8 @@ func (f *clusterRun) lostResponse() {
 	f.e.Sleep(pick(f.w, time.Second, 5*time.Second, 40*time.Second))
 }
 
-// ackBurst sends many concurrent acks to one owner, each of them twice (S-35 to S-37).
+// ackBurst sends many concurrent acks to one owner, so that they queue (S-35 to S-37). Each goes
+// either twice by itself, or in a batch with forged handles.
 func (f *clusterRun) ackBurst() {
 	owner := f.ownerOf(0)
 	at := f.other(owner)
@@ -148,9 +150,18 @@ func (f *clusterRun) ackBurst() {
 		leaving := disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)}
 		return at.member.ApplyFor(leaving, topic, h, private.Action{Op: private.OpAck})
 	}
-	for _, h := range c.accept(q) {
-		f.clients.Go("acker", func() { c.ack(h) })
-		f.clients.Go("acker", func() { c.settle(h, model.OpAck, ackAndLeave) })
+	for part := range slices.Chunk(c.accept(q), pick(f.w, 2, 3, 8)) {
+		var batch []held
+		for _, h := range part {
+			if f.w.Chance(1, 2) {
+				batch = append(batch, c.forged(h), h)
+				continue
+			}
+			batch = append(batch, c.forged(h))
+			f.clients.Go("acker", func() { c.ack(h) })
+			f.clients.Go("acker", func() { c.settle(h, model.OpAck, ackAndLeave) })
+		}
+		f.clients.Go("acker", func() { c.settleBatch(batch, model.OpAck, private.OpAck) })
 	}
 	f.e.Sleep(pick(f.w, 100*time.Millisecond, 3*time.Second))
 }

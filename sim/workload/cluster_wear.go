@@ -8,6 +8,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/topicdir"
 	"narad/sim"
+	"narad/sim/check"
 )
 
 // In some cluster runs, files that the cluster can do without are damaged. As on a single node, no
@@ -25,6 +26,8 @@ func (f *clusterRun) beforeFileCall(n *node, op sim.Op, file string) {
 	switch {
 	case op == sim.OpRename && path.Base(file) == topicdir.ManifestName:
 		n.check.ReplacesManifest(file)
+	case (op == sim.OpRemove || op == sim.OpRename) && strings.HasPrefix(file, check.RaftLogDir):
+		f.replicas.disks.Inspect(n.m.Disk())
 	case op == sim.OpOpen && f.wears && f.isSuperfluous(file) && f.w.Chance(1, 2):
 		files := slices.DeleteFunc(filesUnder(n.m.Disk(), file), func(f diskFile) bool { return f.dir })
 		if len(files) > 0 && n.spoil(pick(f.w, files...)) {

@@ -83,6 +83,9 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 	if profile.hasDurableLeases(seed, policy) {
 		return durablePlan(w, seed, policy, profile)
 	}
+	if profile.isSteady(seed) {
+		return steadyPlan(w, seed, policy, profile)
+	}
 	p := drawPlan(w, policy)
 	base := profile.Base()
 	switch {

@@ -11,12 +11,10 @@ import (
 
 	broker "narad/cluster/node"
 	"narad/engine"
-	"narad/env"
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/check"
-	"narad/sim/quorum"
 )
 
 // Some seeds of the node and cluster profiles run a queue with durable leases instead. One client
@@ -79,42 +77,22 @@ func durablePlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) 
 
 // durableRun is the state of a run with durable leases.
 type durableRun struct {
-	*run
-	check   *check.Receipts
-	servers []*server
-	quorum  *quorum.Quorum // nil for a single node
+	*brokers
+	check *check.Receipts
 
 	topic  engine.Incarnation // of the queue
 	paused bool               // every owner has confirmed a pause
 	purged []engine.Receipt   // of earlier incarnations
 	got    []*engine.Delivery // every delivery of this incarnation
 	unseen map[string]bool    // the payloads that were accepted and never delivered
-
-	sent, accepted int // messages
-}
-
-// server is a machine, and its node while that is open.
-type server struct {
-	m    *sim.Machine
-	node *broker.Node
 }
 
 func (r *run) driveDurable() error {
-	d := &durableRun{run: r, unseen: map[string]bool{}}
-	r.durable = d
+	skew := func(int) time.Duration { return pick(r.w, 0, time.Hour, -time.Hour) }
+	d := &durableRun{brokers: r.newBrokers(skew), unseen: map[string]bool{}}
 	d.check = &check.Receipts{Now: r.w.Now, Window: 2 * r.plan.Interval}
 	if r.plan.Policy.Starve {
 		d.check.Window = stepTimeout
-	}
-	var machines []*sim.Machine
-	for i := range r.plan.Machines {
-		m := r.w.Machine(fmt.Sprint("n", i+1), sim.MachineConfig{Latency: calm(), RatePPM: r.rate()})
-		m.JumpWall(pick(r.w, 0, time.Hour, -time.Hour))
-		machines = append(machines, m)
-		d.servers = append(d.servers, &server{m: m})
-	}
-	if len(machines) > 1 {
-		d.quorum = quorum.New(r.w, machines...)
 	}
 	r.w.Go("script", d.script)
 	return r.w.Run(r.watch.limit(time.Hour))
@@ -264,47 +242,6 @@ func (d *durableRun) count() error {
 	return d.call(func(n *broker.Node) error { return errOf(n.Count(d.plan.Topics[0].Name)) })
 }
 
-// start opens a server's node in a new process.
-func (d *durableRun) start(s *server) {
-	opened := d.e.NewEvent()
-	s.m.Boot(func(e *env.Env) {
-		var o broker.Options
-		o.Engine = engine.Options{
-			Env: e, CommitInterval: d.plan.Interval, TickInterval: d.plan.Tick,
-			LedgerEntries: d.plan.Tracked.Entries, SegmentBytes: d.plan.Segment,
-			IdleAfter: d.plan.IdleAfter,
-		}
-		if d.quorum != nil {
-			o.Store, o.Net, o.Expected = d.quorum.Open(s.m), s.m.Net(), len(d.servers)
-		}
-		n, err := broker.Open("data", o)
-		if err != nil {
-			d.fail("INV-02", "%s failed to start: %v", s.m.Name(), err)
-		}
-		s.node = n
-		opened.Set()
-	})
-	opened.Wait()
-}
-
-// restart stops a server gracefully, and starts it again after a while.
-func (d *durableRun) restart(s *server) {
-	n, proc := s.node, s.m.Process()
-	s.node = nil
-	proc.Call("stop", env.Forever, func() {
-		if err := n.Close(); err != nil {
-			d.fail("INV-10", "%s failed to stop: %v", s.m.Name(), err)
-		}
-		if d.quorum != nil {
-			n.Store().Close()
-		}
-	})
-	proc.Wait()
-	d.stops++
-	d.e.Sleep(d.w.Duration(0, 2*time.Second))
-	d.start(s)
-}
-
 // nemesis strikes one server at a time. It begins with a process crash, so that every seed has one.
 func (d *durableRun) nemesis() {
 	if d.replicated() {
@@ -324,8 +261,6 @@ func (d *durableRun) nemesis() {
 		}
 	}
 }
-
-func (d *durableRun) replicated() bool { return d.plan.Topics[0].Replicas > 1 }
 
 // strikeReplicas is the nemesis of a replicated queue. Any failure may depose a leader, which
 // counts as a crash, and a leader without a majority answers in vain. It destroys one volume at the
@@ -354,41 +289,14 @@ func (d *durableRun) strikeReplicas() {
 	}
 }
 
-// awaitGroups waits until every group has had three current voters for longer than it takes a
-// leader to notice a loss.
-func (d *durableRun) awaitGroups() {
-	began := d.e.Now()
-	for since := began; d.e.Now() < since.Add(2*time.Second); d.e.Sleep(100 * time.Millisecond) {
-		complete := 0
-		for _, s := range d.servers {
-			for _, g := range s.node.Groups() {
-				if g.Complete {
-					complete++
-				}
-			}
-		}
-		if complete != metastore.Groups {
-			since = d.e.Now()
-		}
-		if d.e.Now() > began.Add(drainLimit) {
-			d.fail("REP-02", "only %d groups are complete despite having no faults", complete)
-		}
-	}
-}
-
 func (d *durableRun) crash(s *server) {
 	d.kill(s, pick(d.w, s.m.CrashProcess, func() { s.m.PowerLoss() }))
 }
 
 // kill ends a server's process, and starts it again.
 func (d *durableRun) kill(s *server, how func()) {
-	proc := s.m.Process()
-	s.node = nil
 	d.check.Crashed()
-	how()
-	proc.Wait()
-	s.m.ClearFaults()
-	d.start(s)
+	d.reboot(s, how)
 }
 
 func (d *durableRun) freeze(s *server) {
@@ -425,54 +333,6 @@ func (d *durableRun) failDisk(s *server) {
 	d.e.Sleep(d.w.Duration(0, 5*time.Second))
 	d.crash(s)
 	end()
-}
-
-// move asks for a partition to be moved to a server. It does not matter if that is refused.
-func (d *durableRun) move(to *server) {
-	spec := d.plan.Topics[0]
-	partition := int32(d.w.Choose(spec.Partitions))
-	_ = d.call(func(n *broker.Node) error {
-		return n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
-			t, _ := s.Topic(spec.Name)
-			at := metastore.PartitionEpoch{
-				Topic: t.Name, Incarnation: t.ID, Partition: partition,
-				Epoch: s.Placement(t.Name).Of(partition).Epoch,
-			}
-			return metastore.SetTarget(at, to.m.Name()), nil
-		})
-	})
-}
-
-// call runs fn at any server.
-func (d *durableRun) call(fn func(*broker.Node) error) error {
-	s := pick(d.w, d.servers...)
-	n := s.node
-	if n == nil {
-		return engine.ErrUnavailable
-	}
-	d.requests++
-	var err error
-	if s.m.Process().Call("request", env.Forever, func() { err = fn(n) }) != sim.Done {
-		return engine.ErrOutcomeUnknown
-	}
-	return err
-}
-
-// insist repeats a call until it succeeds.
-func (d *durableRun) insist(what string, fn func(*broker.Node) error) {
-	end := d.e.Now().Add(drainLimit)
-	for err := d.call(fn); err != nil; err = d.call(fn) {
-		if d.e.Now() > end {
-			d.fail("SQS-14", "could not %s without faults: %v", what, err)
-		}
-		d.e.Sleep(500 * time.Millisecond)
-	}
-}
-
-func (d *durableRun) verify(err error) {
-	if err != nil {
-		d.w.Fail(err)
-	}
 }
 
 func (d *durableRun) drawHide() time.Duration {

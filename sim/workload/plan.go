@@ -159,7 +159,7 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 	}
 	isCluster := profile.Base() == ClusterProfile || profile == ReplicasProfile ||
 		profile == RestoreClusterProfile
-	if isCluster && h>>56%3 == 0 {
+	if profile.isSteady(seed) || isCluster && h>>56%3 == 0 {
 		return p // more runs in which time bounds can be checked
 	}
 	p.Starve = h>>50%4 == 0

@@ -66,3 +66,12 @@ func TestWideSeeds(t *testing.T) {
 	require.Positive(t, reached["S-11 torn"])
 	require.Positive(t, reached["S-23"])
 }
+
+// The README's command leaves out no profile.
+func TestSampleHasEveryProfile(t *testing.T) {
+	sampled := []Profile{NodeProfile}
+	for _, run := range (Campaign{Profile: NodeProfile, Sample: true}).sample() {
+		sampled = append(sampled, run.Profile)
+	}
+	require.Equal(t, Profiles(), slices.Compact(sampled))
+}

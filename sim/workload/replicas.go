@@ -86,6 +86,7 @@ func (p *plan) hasReplicas() bool { return p.Cluster != nil && p.Cluster.TailByt
 type replicasRun struct {
 	*clusterRun
 	judge   *check.Replicas
+	disks   check.Majority
 	topics  []engine.TopicSpec // those of the plan, then the ordinary one, then the children
 	expired bool               // the retention has passed
 	corrupt *corruption        // the one that was made during the strikes, if any
@@ -102,6 +103,7 @@ type corruption struct {
 // volumeLost is called before a node's volume is destroyed.
 func (r *replicasRun) volumeLost(n *node) {
 	r.judge.VolumeLost()
+	r.disks.Inspect(n.m.Disk())
 	c := r.corrupt
 	if c == nil || c.node == n || !c.frame.isCorruptOn(c.node.m.Disk()) {
 		return
@@ -122,9 +124,11 @@ func (f *clusterRun) newReplicasRun() *replicasRun {
 	r := &replicasRun{clusterRun: f}
 	f.replicas = r
 	r.judge = &check.Replicas{Now: f.w.Now, Current: r.incarnation, Redrives: r.uses(redrives)}
+	f.counted = append(f.counted, r.judge.Checks, r.disks.Checks)
 	r.drawTopics()
 	f.parts = []part{members(f), withRemoteChild(f)}
 	f.quorum.OnCommit = func(before, after *metastore.State) {
+		r.judge.Committed(after)
 		for _, p := range f.parts {
 			if p.Committed != nil {
 				p.Committed(before, after)
@@ -167,6 +171,7 @@ func (r *replicasRun) script() {
 
 	r.w.Net().Configure(r.plan.Cluster.Net)
 	r.startClients()
+	r.clients.Go("producer", r.produceTogether)
 	r.clients.Go("nemesis", r.nemesis)
 	r.clients.Go("nemesis", r.aim)
 	r.clients.Go("operator", r.operate)
@@ -187,6 +192,8 @@ func (r *replicasRun) script() {
 	r.failLeaderDisk()
 	r.corruptLeader()
 	r.outlastDelay()
+	r.failOverWhilePaused()
+	r.failOverWhileWaiting()
 	r.loseMajority()
 	r.damageLeader()
 	r.loseTwoVolumes()
@@ -260,18 +267,6 @@ func (r *replicasRun) insist(what string, do func(*broker.Node) error) {
 		}
 		return ""
 	})
-}
-
-func (r *replicasRun) setPaused(paused bool) {
-	set := func(b *broker.Node) error {
-		_, err := b.SetDeliveryPaused(r.plan.Topics[0].Name, paused)
-		return err
-	}
-	if r.draining {
-		r.insist("resume the topic", set)
-	} else {
-		_, _ = r.try(r.anyNode(), "pause", set) // heal resumes it
-	}
 }
 
 // operate pauses, purges, grows and redrives. The judge follows the metastore, so outcomes do not
@@ -366,6 +361,19 @@ func (r *replicasRun) produce(n *node) {
 	}
 }
 
+// produceTogether now and then gives one group several entries that are in different stages of
+// their commit.
+func (r *replicasRun) produceTogether() {
+	for r.plan.Producers > 0 && r.rest(r.plan.Traffic/2) {
+		for range 4 {
+			r.clients.Go("producer", func() {
+				_ = r.produceToFirst(r.anyNode()) // the judge has the outcome
+			})
+			r.e.Sleep(r.w.Duration(0, 3*time.Millisecond))
+		}
+	}
+}
+
 // draft returns the next message, which the caller must register with the judge.
 func (r *replicasRun) draft(topic string) engine.Message {
 	padding := strings.Repeat("x", r.w.Choose(r.plan.Size))
@@ -378,6 +386,8 @@ func (r *replicasRun) draft(topic string) engine.Message {
 // submit makes one attempt to produce registered messages, whose numbers begin with first.
 func (r *replicasRun) submit(n *node, first int, batch ...engine.Message) error {
 	r.watch.producesFrom(r.run, first, len(batch))
+	accepted, end := r.watchDisks(first, batch)
+	defer end()
 	_, err := r.try(n, "produce", func(b *broker.Node) error {
 		for i := range batch {
 			r.judge.Sending(first + i)
@@ -386,6 +396,9 @@ func (r *replicasRun) submit(n *node, first int, batch ...engine.Message) error 
 		r.logProduced(err, batch...)
 		for i := range batch {
 			r.report(r.judge.Responded(first+i, err))
+		}
+		if err == nil {
+			accepted()
 		}
 		return err
 	})
@@ -418,9 +431,16 @@ func (r *replicasRun) runningNode() *node {
 func (r *replicasRun) receive(spec engine.TopicSpec) ([]*engine.Delivery, []int) {
 	req := &private.ConsumeRequest{Topic: spec.Name, Wait: pick(r.w, 0, time.Second)}
 	count := pick(r.w, 1, 5, 30)
+	return r.receiveAt(r.runningNode(), req, count)
+}
+
+func (r *replicasRun) receiveAt(
+	n *node, req *private.ConsumeRequest, count int,
+) ([]*engine.Delivery, []int) {
+	asked := r.e.Now()
 	var got []*engine.Delivery
 	var ids []int
-	_, err := r.try(r.runningNode(), "consume", func(b *broker.Node) (err error) {
+	_, err := r.try(n, "consume", func(b *broker.Node) (err error) {
 		got, err = b.ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
 		for _, d := range got {
 			id, _ := check.MessageID(d.Payload) // the judge compares the whole payload
@@ -428,6 +448,7 @@ func (r *replicasRun) receive(spec engine.TopicSpec) ([]*engine.Delivery, []int)
 			r.report(r.judge.Delivered(id, d))
 			ids = append(ids, id)
 		}
+		r.report(r.judge.Consumed(n.name, req.Topic, asked, got))
 		return err
 	})
 	if err != nil {
@@ -439,6 +460,11 @@ func (r *replicasRun) receive(spec engine.TopicSpec) ([]*engine.Delivery, []int)
 // consume takes some messages and settles them through any node. It reports whether there were any.
 func (r *replicasRun) consume(spec engine.TopicSpec) bool {
 	got, ids := r.receive(spec)
+	r.settle(got, ids)
+	return len(got) > 0
+}
+
+func (r *replicasRun) settle(got []*engine.Delivery, ids []int) {
 	for i, d := range got {
 		switch {
 		case !r.stopping && percent(r.w, r.plan.Clients.Forget):
@@ -455,7 +481,6 @@ func (r *replicasRun) consume(spec engine.TopicSpec) bool {
 			}
 		}
 	}
-	return len(got) > 0
 }
 
 // drain consumes until every accepted message is acked, and nothing more is ready.
@@ -520,7 +545,7 @@ func (r *replicasRun) strikeLeader(d time.Duration) {
 	}
 }
 
-// openReplica opens a member whose events go only to the log, except for saves and reroutes.
+// openReplica opens a member whose events are only logged, except for saves, votes and reroutes.
 func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 	f := n.run.cluster
 	o.Replicas = cluster.ReplicaSettings{MaxProbation: shortProbation, TailBytes: n.run.plan.Cluster.TailBytes}
@@ -542,7 +567,10 @@ func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 		}
 		logEngine(v)
 	}
-	o.Listener = func(v cluster.Event) { log(v) }
+	o.Listener = func(v cluster.Event) {
+		log(v)
+		f.replicas.checkVote(n, v)
+	}
 	settings := f.fanout
 	settings.Event = func(v fanout.Event) { log(v) }
 	all := broker.Options{Options: o, Fanout: settings, Remote: f.far.settings(n, o.Engine.Env)}

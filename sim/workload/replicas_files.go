@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"narad/cluster"
+	"narad/cluster/group"
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
@@ -18,6 +20,40 @@ import (
 
 // This file checks what followers have on their disks, which no client sees until one of them
 // leads. It takes no simulated time.
+
+// watchDisks follows a produce to the disks, until end is called. The node's process must call
+// accepted at the instant of a 202. A restore may take back any log, so those runs are left out.
+func (r *replicasRun) watchDisks(first int, batch []engine.Message) (accepted, end func()) {
+	if r.restores == nil && !slices.Contains(r.judge.Single, batch[0].Topic) {
+		for i, m := range batch {
+			r.disks.Sending(first+i, m.Payload)
+		}
+	}
+	waiting := true
+	accepted = func() {
+		if !waiting { // the client has given up, and may be sending the messages again
+			return
+		}
+		for _, n := range r.nodes {
+			r.disks.Inspect(n.m.Disk())
+		}
+		for i := range batch {
+			r.report(r.disks.Accepted(first + i))
+		}
+	}
+	return accepted, func() {
+		waiting = false
+		for i := range batch {
+			r.disks.Ended(first + i)
+		}
+	}
+}
+
+func (r *replicasRun) checkVote(n *node, v cluster.Event) {
+	if v, ok := v.(group.Event); ok && v.Kind == group.Voted {
+		r.report(r.disks.Voted(n.m, v))
+	}
+}
 
 // eachReplica calls do for each seat of each replicated partition, with the files in that copy.
 func (r *replicasRun) eachReplica(do func(key engine.Key, group int, n *node, files []string)) {

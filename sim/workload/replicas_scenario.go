@@ -87,6 +87,15 @@ func (r *replicasRun) awaitVoters() {
 	})
 }
 
+func (r *replicasRun) awaitLeader(number int, limit time.Duration) {
+	r.await("REP-03", "a group has no leader", limit, func() string {
+		if n, _ := r.leader(number); n == nil {
+			return fmt.Sprint("group ", number)
+		}
+		return ""
+	})
+}
+
 // firstGroup returns the group of the first partition.
 func (r *replicasRun) firstGroup() int {
 	return r.quorum.State().Placement(r.topics[0].Name).Of(0).Group
@@ -116,12 +125,7 @@ func (r *replicasRun) loseLeader() {
 		if r.plan.Cluster.Prompt {
 			limit = 2 * time.Second
 		}
-		r.await("REP-03", "a group has no leader", limit, func() string {
-			if n, _ := r.leader(number); n == nil {
-				return fmt.Sprint("group ", number)
-			}
-			return ""
-		})
+		r.awaitLeader(number, limit)
 		if len(r.judge.Single) == 0 { // otherwise some partitions wait for the node
 			r.drain()
 		}
@@ -147,9 +151,7 @@ func (r *replicasRun) failLeaderDisk() {
 	accepted := false
 	r.await("REP-03", "a leader that cannot write has not been replaced", 20*time.Second, func() string {
 		if !accepted {
-			m := r.draft(r.topics[0].Name)
-			m.Partition = engine.Pin(0)
-			if err := r.produceOne(r.other(n), m); err != nil {
+			if err := r.produceToFirst(r.other(n)); err != nil {
 				return err.Error()
 			}
 			accepted = true
@@ -171,9 +173,7 @@ func (r *replicasRun) corruptLeader() {
 	}
 	r.judge.Quiet = false
 	for range 3 {
-		m := r.draft(r.topics[0].Name)
-		m.Partition = engine.Pin(0)
-		_ = r.produceOne(r.anyNode(), m) // the judge has the outcome
+		_ = r.produceToFirst(r.anyNode()) // the judge has the outcome
 		r.e.Sleep(200 * time.Millisecond)
 	}
 	r.e.Sleep(pick(r.w, 0, 5*time.Second)) // until the group's log no longer has them

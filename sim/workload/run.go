@@ -52,7 +52,7 @@ func Profiles() []Profile {
 	list := []Profile{NodeProfile, LongProfile}
 	return append(append(list, optionProfiles...),
 		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile, ReplicasProfile,
-		RestoreClusterProfile)
+		RestoreClusterProfile, SteadyProfile)
 }
 
 // optionProfiles are the profiles that apply one [option] to the base plan.
@@ -123,7 +123,7 @@ type run struct {
 	messages    *check.Messages
 	nodes       []*node
 	cluster     *clusterRun   // nil in single-node mode
-	durable     *durableRun   // nil unless the run has durable leases
+	brokers     *brokers      // nil without durable leases or a steady load
 	checkers    []*check.Node // of all volumes that ever existed
 	verdict     check.Verdict
 	spending    spending
@@ -140,6 +140,8 @@ type run struct {
 	usage       usage
 	idempotent  []sentMessage // the latest ones, oldest first
 	nextID      int           // number of clients so far
+
+	counted []func() check.Counts // of the checkers that belong to no node
 
 	limits     *Limits
 	watch      *Watch
@@ -238,6 +240,9 @@ func (r *run) drive() error {
 	r.clients = r.e.NewGroup()
 	if slices.Contains(r.plan.Mix, string(durableLeases)) {
 		return r.driveDurable()
+	}
+	if slices.Contains(r.plan.Mix, string(SteadyProfile)) {
+		return r.driveSteady()
 	}
 	for i := range r.plan.Machines {
 		r.addNode(fmt.Sprintf("n%d", i+1))
@@ -385,6 +390,7 @@ func (r *run) script() {
 	r.restartQuietly()
 	for _, n := range r.nodes {
 		n.playScenario()
+		n.queueAppends()
 	}
 	r.awaitForgotten() // the scenario has deleted its topic
 	if r.plan.Wears && r.mayPlay() {
@@ -414,13 +420,16 @@ func (r *run) result(o Options, err error) Result {
 	if r.cluster != nil && r.cluster.replicas != nil {
 		res.Tried, res.Accepted, res.Acked = r.cluster.replicas.judge.Counts()
 	}
-	if r.durable != nil {
-		res.Tried, res.Accepted = r.durable.sent, r.durable.accepted
+	if r.brokers != nil {
+		res.Tried, res.Accepted = r.brokers.sent, r.brokers.accepted
 	}
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
 	res.Histories = r.verdict.Checked
 	res.UnknownHistories = r.verdict.Unknown
 	res.Checks = r.messages.Checks()
+	for _, counts := range r.counted {
+		res.Checks.Add(counts())
+	}
 	r.usage.addTo(res.Goals)
 	for _, n := range r.checkers {
 		res.Checks.Add(n.Checks())

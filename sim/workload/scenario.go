@@ -77,7 +77,12 @@ func (n *node) playScenario() {
 			Tracked:    true,
 		}
 	}
+	s.perform(sc)
+}
 
+// perform plays a scenario, between the creation and the deletion of the stage's topic.
+func (s *stage) perform(sc scenario) {
+	r, n := s.run, s.node
 	n.check.Goal("scenario: " + sc.name)
 	if r.w.Logging() {
 		r.w.Logf("scenario: %s", sc.name)

@@ -49,13 +49,22 @@ func (c *consumer) handle(h held) {
 		c.ack(h)
 		c.ack(h)
 	case under(mix.Forge):
-		forged := h
-		forged.handle.Nonce = base.Nonce(1 + int64(r.w.Choose(1<<30)))
-		c.settle(forged, model.OpAck, queue.Ack)
+		c.ack(c.forged(h))
 		c.ack(h)
 	default:
 		c.ack(h)
 	}
+}
+
+// forge returns a handle with a guessed nonce.
+func (r *run) forge(h inflight.Handle) inflight.Handle {
+	h.Nonce = base.Nonce(1 + int64(r.w.Choose(1<<30)))
+	return h
+}
+
+func (c *consumer) forged(h held) held {
+	h.handle = c.node.run.forge(h.handle)
+	return h
 }
 
 // ackHeld acks the held messages in random order, one by one or in one batch.
@@ -176,6 +185,8 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 	case err != nil:
 		r.fail("API-04", "%s: settle returned %v", n.name, err)
 		return
+	case h.handle != h.delivery.Handle:
+		r.fail("INV-06", "%s accepted a forged handle for message %d", n.name, h.message)
 	}
 	n.check.Client(c.id, c.spec.Name, h.handle, op, call, ret, out)
 	if op == model.OpAck && out != model.Gone && !h.passedOn {

@@ -1,0 +1,121 @@
+package check
+
+import (
+	"bytes"
+	"iter"
+	"slices"
+
+	"narad/cluster/group"
+	"narad/internal/record"
+	"narad/sim"
+	"narad/sim/disk"
+	"narad/sim/model"
+)
+
+// RaftLogDir is the directory of the groups' WAL on a simulated disk.
+const RaftLogDir = "data/" + group.DirName
+
+// Majority asks the simulated disks what a power loss would leave of the Raft logs, at the instants
+// when a node vouches for them (REP-02). An early 202 or vote is thus caught without any crash.
+type Majority struct {
+	open    map[int]*proposed // the messages whose produce has not returned
+	checked Counts
+}
+
+// proposed is a message, and the disks that are known to have had it durably.
+type proposed struct {
+	payload []byte
+	disks   []*disk.Disk
+}
+
+// Sending records the start of a produce to a replicated topic.
+func (c *Majority) Sending(id int, payload []byte) {
+	if c.open == nil {
+		c.open = map[int]*proposed{}
+	}
+	c.open[id] = &proposed{payload: payload}
+}
+
+// Inspect notes which of the messages on their way are durable in a disk's Raft log. Call it for
+// every disk at a 202, and before a disk loses any part of that log: a slow response may arrive
+// after the log has been compacted, or the volume destroyed.
+func (c *Majority) Inspect(d *disk.Disk) {
+	if len(c.open) == 0 {
+		return
+	}
+	for data := range durableRaftLog(d) {
+		for _, p := range c.open { // order-free: each message is independent
+			if !slices.Contains(p.disks, d) && bytes.Contains(data, p.payload) {
+				p.disks = append(p.disks, d)
+			}
+		}
+	}
+}
+
+// Accepted checks a message at the instant of its 202, if Sending has announced it.
+func (c *Majority) Accepted(id int) error {
+	p := c.open[id]
+	if p == nil {
+		return nil
+	}
+	c.checked[majorityCheck]++
+	if len(p.disks) < 2 {
+		return model.Violate("REP-02",
+			"message %d got a 202, but only %d of its 3 copies would survive a power loss now",
+			id, len(p.disks))
+	}
+	return nil
+}
+
+// Ended records that no client waits for a produce any more.
+func (c *Majority) Ended(id int) { delete(c.open, id) }
+
+// Voted checks a vote at the instant when it is sent. A replica that forgot it could vote again in
+// that term, and two leaders would overwrite each other's accepted messages.
+func (c *Majority) Voted(m *sim.Machine, v group.Event) error {
+	c.checked[voteCheck]++
+	for data := range durableRaftLog(m.Disk()) {
+		for payload := range walPayloads(data) {
+			if group.KeepsVote(payload, v) {
+				return nil
+			}
+		}
+	}
+	return model.Violate("REP-02",
+		"%s has voted in term %d of group %d, but a power loss now would erase the vote from %s",
+		m.Name(), v.Term, v.Group+1, RaftLogDir)
+}
+
+// Checks returns how often the checks have run.
+func (c *Majority) Checks() Counts { return c.checked }
+
+// durableRaftLog yields the synced contents of each file of a Raft log, newest first.
+func durableRaftLog(d *disk.Disk) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		_, dir, err := d.Lookup(d.Root(), RaftLogDir)
+		if err != nil {
+			return
+		}
+		files, _ := d.List(dir)
+		for _, f := range slices.Backward(files) {
+			if data, found := d.DurableFile(RaftLogDir + "/" + f.Name); found && !yield(data) {
+				return
+			}
+		}
+	}
+}
+
+// walPayloads yields the intact records of a WAL file. It goes on after damage, which is harmless
+// below the checkpoint.
+func walPayloads(data []byte) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		for len(data) > 0 {
+			header, _ := record.ParseWALHeader(data) // parsing the frame repeats any error
+			payload, size, err := record.ParseWALFrame(data, header.Sequence)
+			if err == nil && !yield(payload) {
+				return
+			}
+			data = data[max(size, 1):]
+		}
+	}
+}

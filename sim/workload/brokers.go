@@ -1,0 +1,175 @@
+package workload
+
+import (
+	"fmt"
+	"time"
+
+	broker "narad/cluster/node"
+	"narad/engine"
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/sim"
+	"narad/sim/quorum"
+)
+
+// brokers are the nodes of a run that only its clients judge: one with durable leases, or with a
+// steady load.
+type brokers struct {
+	*run
+	servers []*server
+	quorum  *quorum.Quorum // nil for a single node
+
+	sent, accepted int // messages
+}
+
+// server is a machine, and its node while that is open.
+type server struct {
+	m    *sim.Machine
+	node *broker.Node
+}
+
+// newBrokers adds the plan's machines, and sets the wall clock of each forward by its skew.
+func (r *run) newBrokers(skew func(machine int) time.Duration) *brokers {
+	b := &brokers{run: r}
+	r.brokers = b
+	var machines []*sim.Machine
+	for i := range r.plan.Machines {
+		m := r.w.Machine(fmt.Sprint("n", i+1), sim.MachineConfig{Latency: calm(), RatePPM: r.rate()})
+		m.JumpWall(skew(i))
+		machines = append(machines, m)
+		b.servers = append(b.servers, &server{m: m})
+	}
+	if len(machines) > 1 {
+		b.quorum = quorum.New(r.w, machines...)
+	}
+	return b
+}
+
+// start opens a server's node in a new process.
+func (b *brokers) start(s *server) {
+	opened := b.e.NewEvent()
+	s.m.Boot(func(e *env.Env) {
+		var o broker.Options
+		o.Engine = engine.Options{
+			Env: e, CommitInterval: b.plan.Interval, TickInterval: b.plan.Tick,
+			LedgerEntries: b.plan.Tracked.Entries, SegmentBytes: b.plan.Segment,
+			IdleAfter: b.plan.IdleAfter, WALSegmentBytes: b.plan.WALSegment,
+		}
+		if c := b.plan.Cluster; c != nil {
+			o.AckWindow = c.AckWindow
+		}
+		if b.quorum != nil {
+			o.Store, o.Net, o.Expected = b.quorum.Open(s.m), s.m.Net(), len(b.servers)
+		}
+		n, err := broker.Open("data", o)
+		if err != nil {
+			b.fail("INV-02", "%s failed to start: %v", s.m.Name(), err)
+		}
+		s.node = n
+		opened.Set()
+	})
+	opened.Wait()
+}
+
+// restart stops a server gracefully, and starts it again after a while.
+func (b *brokers) restart(s *server) {
+	n, proc := s.node, s.m.Process()
+	s.node = nil
+	proc.Call("stop", env.Forever, func() {
+		if err := n.Close(); err != nil {
+			b.fail("INV-10", "%s failed to stop: %v", s.m.Name(), err)
+		}
+		if b.quorum != nil {
+			n.Store().Close()
+		}
+	})
+	proc.Wait()
+	b.stops++
+	b.e.Sleep(b.w.Duration(0, 2*time.Second))
+	b.start(s)
+}
+
+// reboot ends a server's process with kill, and starts it again.
+func (b *brokers) reboot(s *server, kill func()) {
+	proc := s.m.Process()
+	s.node = nil
+	kill()
+	proc.Wait()
+	s.m.ClearFaults()
+	b.start(s)
+}
+
+// awaitGroups waits until every group has had three current voters for longer than it takes a
+// leader to notice a loss.
+func (b *brokers) awaitGroups() {
+	began := b.e.Now()
+	for since := began; b.e.Now() < since.Add(2*time.Second); b.e.Sleep(100 * time.Millisecond) {
+		complete := 0
+		for _, s := range b.servers {
+			for _, g := range s.node.Groups() {
+				if g.Complete {
+					complete++
+				}
+			}
+		}
+		if complete != metastore.Groups {
+			since = b.e.Now()
+		}
+		if b.e.Now() > began.Add(drainLimit) {
+			b.fail("REP-02", "only %d groups are complete despite having no faults", complete)
+		}
+	}
+}
+
+// move asks for a partition to be moved to a server. It does not matter if that is refused.
+func (b *brokers) move(to *server) {
+	spec := b.plan.Topics[0]
+	partition := int32(b.w.Choose(spec.Partitions))
+	_ = b.call(func(n *broker.Node) error {
+		return n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
+			t, _ := s.Topic(spec.Name)
+			at := metastore.PartitionEpoch{
+				Topic: t.Name, Incarnation: t.ID, Partition: partition,
+				Epoch: s.Placement(t.Name).Of(partition).Epoch,
+			}
+			return metastore.SetTarget(at, to.m.Name()), nil
+		})
+	})
+}
+
+// call runs fn at any server.
+func (b *brokers) call(fn func(*broker.Node) error) error {
+	return b.callAt(pick(b.w, b.servers...), fn)
+}
+
+func (b *brokers) callAt(s *server, fn func(*broker.Node) error) error {
+	n := s.node
+	if n == nil {
+		return engine.ErrUnavailable
+	}
+	b.requests++
+	var err error
+	if s.m.Process().Call("request", env.Forever, func() { err = fn(n) }) != sim.Done {
+		return engine.ErrOutcomeUnknown
+	}
+	return err
+}
+
+// insist repeats a call until it succeeds.
+func (b *brokers) insist(what string, fn func(*broker.Node) error) {
+	end := b.e.Now().Add(drainLimit)
+	for err := b.call(fn); err != nil; err = b.call(fn) {
+		if b.e.Now() > end {
+			b.fail("AVL-01", "could not %s without faults: %v", what, err)
+		}
+		b.e.Sleep(500 * time.Millisecond)
+	}
+}
+
+func (b *brokers) verify(err error) {
+	if err != nil {
+		b.w.Fail(err)
+	}
+}
+
+func (b *brokers) replicated() bool { return b.plan.Topics[0].Replicas > 1 }

@@ -1,0 +1,450 @@
+package workload
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	broker "narad/cluster/node"
+	"narad/engine"
+	"narad/env"
+	"narad/inflight"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/sim"
+	"narad/sim/check"
+)
+
+// SteadyProfile puts a light, steady load on one node, or on a cluster with one copy or three. It
+// has at most one fault, at the start, and no random delays. So nothing excuses a late message or a
+// full disk, and [check.Progress] can enforce the promised times while the load lasts.
+const SteadyProfile Profile = "steady"
+
+const (
+	steadyChild = "kid"
+	steadySize  = 600              // bytes of a payload, so that a small segment fills within seconds
+	longPoll    = 30 * time.Second // the longest that a server allows
+	steadyDelay = 4 * time.Second
+
+	// wakeWithin is the keeper's period and some round trips (INV-22), and dueWithin is the second
+	// that a delay, a pause, an expiry or a link may each add (RTY-05, INV-23, FAN-08).
+	wakeWithin = 600 * time.Millisecond
+	dueWithin  = time.Second
+)
+
+// isSteady reports whether a seed has a steady load. The profiles whose progress it checks each
+// give it some of theirs.
+func (p Profile) isSteady(seed uint64) bool {
+	switch {
+	case p == RetentionProfile || p.reclaims():
+		return seed%8 == 5
+	case p == ReplicasProfile || p.tracks():
+		return seed%16 == 5
+	case p.Base() == NodeProfile || p.Base() == ClusterProfile:
+		return seed%32 == 21
+	}
+	return p == SteadyProfile
+}
+
+func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
+	if profile == SteadyProfile {
+		profile = [...]Profile{NodeProfile, ClusterProfile, ReplicasProfile}[seed%3]
+	}
+	p := plan{
+		Mix:      []string{string(SteadyProfile)},
+		Machines: 1, Policy: policy, Crashes: 1,
+		Traffic: 8 * time.Second, Think: 200 * time.Millisecond,
+		Interval: time.Second, Tick: 100 * time.Millisecond,
+		Segment: 1 << 12, WALSegment: 1 << 13,
+	}
+	spec := engine.TopicSpec{
+		Name: "queue", Partitions: 1 + w.Choose(3), Visibility: 2 * time.Second,
+		MaxInFlight: pick(w, 0, 16),
+	}
+	if profile.Base() == ClusterProfile || profile == ReplicasProfile {
+		p.Machines, p.Cluster = 3, &clusterPlan{AckWindow: pick(w, 1, 1, 2)}
+		p.note(clockSkew, w.Chance(1, 2))
+	}
+	if profile == ReplicasProfile {
+		spec.Replicas = metastore.ReplicationFactor
+	}
+	if p.note(tracking, w.Chance(2, 3) || profile.tracks()) {
+		spec.Tracked, spec.DedupWindow = true, 2*time.Second
+		p.Tracked = trackedPlan{Entries: pick(w, 64, 8), Delayed: 30}
+		if p.isSkewed() { // a delay that the ledger has not reached may then start again (REP-06)
+			p.Tracked.Entries = 1024
+		}
+	}
+	if p.note(retention, profile == RetentionProfile || profile == NodeProfile && w.Chance(1, 5)) {
+		p.Retention, spec.Retention, p.IdleAfter = time.Hour, time.Hour, 2*time.Hour
+	} else {
+		spec.DeleteAcked = p.note(deletingAcked, true)
+		switch w.Choose(5) {
+		case 1: // a trickle never fills its segment, which overlapping delays would pin (RCL-06)
+			p.Segment, p.Think, p.Tracked.Delayed = 64<<20, 4*p.Think, 0
+		case 2:
+			if p.note(idempotence, spec.Tracked) {
+				p.Think, p.Tracked.Named = 2*p.Think, 30
+			}
+		}
+	}
+	p.Topics = []engine.TopicSpec{spec}
+	if p.note(children, p.isSkewed() || spec.DeleteAcked && w.Chance(2, 3)) {
+		spec.Name = steadyChild
+		p.Topics = append(p.Topics, spec)
+	}
+	return p
+}
+
+func (p *plan) isSkewed() bool { return slices.Contains(p.Mix, string(clockSkew)) }
+
+// steadyRun is the state of a run with a steady load.
+type steadyRun struct {
+	*brokers
+	check     *check.Progress
+	linkDelay time.Duration
+	turn      int          // produces so far
+	failed    map[int]bool // the messages that a consumer has nacked or dropped
+}
+
+func (r *run) driveSteady() error {
+	skew := func(machine int) time.Duration {
+		if r.plan.isSkewed() {
+			return time.Duration(machine) * time.Hour
+		}
+		return 0
+	}
+	s := &steadyRun{
+		brokers: r.newBrokers(skew),
+		check:   &check.Progress{Now: r.w.Now},
+		failed:  map[int]bool{},
+	}
+	r.counted = append(r.counted, s.check.Checks)
+	r.w.Go("script", s.script)
+	return r.w.Run(r.watch.limit(2 * time.Hour))
+}
+
+func (s *steadyRun) script() {
+	s.setUp()
+	began := s.e.Now()
+	s.loadUntil(began.Add(2 * time.Second))
+	if (s.quorum == nil || s.plan.isSkewed() || s.w.Chance(1, 2)) && s.mayStrike() {
+		s.disturb()
+	}
+	s.loadUntil(s.e.Now().Add(s.plan.Traffic))
+	s.checkSpace(began)
+
+	// Under load, the next message makes up for a missed wake-up. From here on there is none.
+	for range 4 {
+		s.awaitDeliveries()
+		s.produce(pick(s.w, 1, 1, 40))
+	}
+	s.holdBack(s.pauseTopic)
+	// A copy's delay starts again if the parent's commit times come from a clock that was ahead.
+	if len(s.plan.Topics) > 1 && !s.plan.isSkewed() {
+		s.holdBack(s.pauseLink)
+	}
+	s.w.Stop()
+}
+
+// setUp starts the nodes, creates the topics and starts their consumers.
+func (s *steadyRun) setUp() {
+	s.w.Net().Configure(healthyNet)
+	for _, at := range s.servers {
+		s.start(at)
+	}
+	for _, spec := range s.plan.Topics {
+		s.insist("create a topic", func(n *broker.Node) error { return errOf(n.CreateTopic(spec)) })
+	}
+	if s.replicated() {
+		s.awaitGroups()
+	}
+	if len(s.plan.Topics) > 1 {
+		s.linkDelay = pick(s.w, 0, 3*time.Second, 3*time.Second)
+		s.insist("attach a child", func(n *broker.Node) error {
+			parent, _ := n.State().Topic(s.plan.Topics[0].Name)
+			child, _ := n.State().Topic(steadyChild)
+			return n.Fanout.Attach(parent, child, s.linkDelay.Milliseconds())
+		})
+	}
+	for _, spec := range s.plan.Topics {
+		pinned := s.w.Chance(1, 4)
+		for partition := range int32(spec.Partitions) {
+			if !pinned {
+				partition = engine.AnyPartition
+			}
+			s.clients.Go("consumer", func() { s.consumeLoop(spec.Name, partition) })
+		}
+	}
+}
+
+func (s *steadyRun) loadUntil(end env.Instant) {
+	for s.e.Now() < end {
+		count := 1
+		if s.w.Chance(1, 200) {
+			count = 40
+		}
+		s.produce(count)
+		s.e.Sleep(s.pause(s.plan.Think))
+		s.verify(s.check.Overdue())
+	}
+}
+
+// disturb restarts a node or moves a partition under load. Progress must then resume by itself.
+func (s *steadyRun) disturb() {
+	s.check.Suspend()
+	over := false
+	s.clients.Go("nemesis", func() {
+		at := pick(s.w, s.servers...)
+		if s.plan.isSkewed() { // the slowest clock then inherits commit times from its future
+			at = s.servers[0]
+		}
+		crash := func(at *server) { s.reboot(at, at.m.CrashProcess) }
+		switch {
+		case s.quorum == nil:
+			crash(at)
+		case s.replicated():
+			pick(s.w, crash, s.restart)(at)
+			s.awaitGroups()
+		case s.plan.isSkewed():
+			for range 2 * s.plan.Topics[0].Partitions {
+				s.move(at)
+			}
+		default:
+			pick(s.w, crash, s.restart, s.move)(at)
+		}
+		// Leaders return, lost tokens are sent again, and delays that have started again end.
+		s.e.Sleep(8*time.Second + s.linkDelay + steadyDelay)
+		over = true
+	})
+	for !over {
+		s.loadUntil(s.e.Now().Add(time.Second))
+	}
+	s.check.Resume()
+}
+
+// checkSpace keeps up the load until the messages that are acked by now must have left every file
+// of every node, including its WALs.
+func (s *steadyRun) checkSpace(began env.Instant) {
+	// A message may wait for its segment to fill, and for its neighbours' delays and retries.
+	rule, ackedBy, within := "RCL-02", s.e.Now(), 25*time.Second
+	switch {
+	case s.plan.Retention > 0: // a full segment goes in the first round after it has expired
+		s.loadUntil(ackedBy.Add(10 * time.Second))
+		s.e.Sleep(began.Add(s.plan.Retention - 5*time.Second).Sub(s.e.Now()))
+		rule, within = "INV-29", within+s.plan.Retention+time.Minute
+	case s.plan.Segment > 1<<20 && s.replicated():
+		// A follower's segment ends a little after its leader's, and so goes with the next one.
+		within += 2 * time.Minute
+	case s.plan.Segment > 1<<20:
+		within += time.Minute
+	case s.plan.Tracked.Named > 0: // two windows, and after each the delays of any repeats (RCL-05)
+		within += 35 * time.Second
+	}
+	s.loadUntil(ackedBy.Add(within))
+	for _, at := range s.servers {
+		d := at.m.Disk().Clone()
+		for _, f := range filesUnder(d, "data") {
+			if !f.dir {
+				s.verify(s.check.Freed(rule, f.path+" on "+at.m.Name(), contents(d, f), ackedBy))
+			}
+		}
+	}
+}
+
+func (s *steadyRun) awaitDeliveries() {
+	for s.check.Waiting() {
+		s.e.Sleep(250 * time.Millisecond)
+		s.verify(s.check.Overdue())
+	}
+}
+
+// holdBack produces during a pause that outlasts all delays. The resume alone must wake the
+// consumers (PAU-03), and no delay may start again (RTY-05).
+func (s *steadyRun) holdBack(set func(n *broker.Node, paused bool) error) {
+	s.awaitDeliveries()
+	s.check.Suspend()
+	s.insist("pause", func(n *broker.Node) error { return set(n, true) })
+	s.produce(12)
+	s.e.Sleep(s.linkDelay + steadyDelay + time.Second)
+	s.insist("resume", func(n *broker.Node) error { return set(n, false) })
+	s.check.Resume()
+	s.awaitDeliveries()
+}
+
+func (s *steadyRun) pauseTopic(n *broker.Node, paused bool) error {
+	return errOf(n.SetDeliveryPaused(s.plan.Topics[0].Name, paused))
+}
+
+func (s *steadyRun) pauseLink(n *broker.Node, paused bool) error {
+	parent, _ := n.State().Topic(s.plan.Topics[0].Name)
+	return n.Fanout.SetPause(parent, steadyChild, metastore.Pause{Paused: paused})
+}
+
+// produce sends a batch. Nodes and partitions take turns, so that every log keeps growing.
+func (s *steadyRun) produce(count int) {
+	s.turn++
+	spec, at := s.plan.Topics[0], s.servers[s.turn%len(s.servers)]
+	first, asked := s.sent, s.e.Now()
+	batch := make([]engine.Message, s.batchOf(count))
+	var owed []*check.Owed
+	for i := range batch {
+		m := &batch[i]
+		m.Topic, m.Partition = spec.Name, engine.Pin(int32(s.turn/len(s.servers)%spec.Partitions))
+		m.Payload = fmt.Appendf(nil, "m%09d %s", s.sent, strings.Repeat("x", steadySize))
+		if percent(s.w, s.plan.Tracked.Delayed) {
+			m.Delay = pick(s.w, steadyDelay, steadyDelay/2, steadyDelay/20)
+		}
+		if percent(s.w, s.plan.Tracked.Named) {
+			m.ID = fmt.Sprint("id", s.sent)
+		}
+		for _, topic := range s.plan.Topics {
+			owed = append(owed, s.expect(topic.Name, s.sent, m.Delay))
+		}
+		s.sent++
+	}
+
+	err := s.callAt(at, func(n *broker.Node) error { return send(n, batch) })
+	s.w.Logf("client: produce of messages %d to %d: %v", first, s.sent-1, err)
+	if err != nil {
+		s.requireFault(asked, "produce", err)
+		return
+	}
+	s.accepted += len(batch)
+	for _, o := range owed {
+		o.Due = s.e.Now().Add(batch[o.Message-first].Delay)
+		if o.Topic == steadyChild {
+			o.Due = o.Due.Add(s.linkDelay)
+		}
+	}
+}
+
+// expect announces a first delivery before its produce, whose response it may overtake.
+func (s *steadyRun) expect(topic string, id int, delay time.Duration) *check.Owed {
+	o := &check.Owed{Topic: topic, Message: id, Due: env.Forever, Rule: "INV-22", Within: wakeWithin}
+	if s.quorum == nil {
+		o.Rule = "INV-17"
+	}
+	if topic == steadyChild {
+		o.Rule, o.Within = "INV-33", o.Within+dueWithin
+	}
+	if delay > 0 {
+		o.Rule, o.Within = "RTY-05", o.Within+dueWithin
+	}
+	s.check.Expect(o)
+	return o
+}
+
+// requireFault fails the run if a request has failed in a healthy service.
+func (s *steadyRun) requireFault(asked env.Instant, what string, err error) {
+	if s.check.Undisturbed(asked) {
+		s.fail("INV-31", "a %s failed although there was no fault: %v", what, err)
+	}
+}
+
+// consumeLoop always has a long poll open at one node. Other tasks handle the messages.
+func (s *steadyRun) consumeLoop(topic string, partition int32) {
+	at := pick(s.w, s.servers...)
+	for {
+		req := &private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: longPoll}
+		var got []*engine.Delivery
+		err := s.callAt(at, func(n *broker.Node) (err error) {
+			got, err = n.ConsumeBatch(req, pick(s.w, 40, 10), nil)
+			return err
+		})
+		if err != nil && !errors.Is(err, engine.ErrEmpty) {
+			s.requireFault(s.e.Now(), "consume", err)
+		}
+		if err != nil {
+			s.e.Sleep(20 * time.Millisecond)
+			continue
+		}
+		var done []*engine.Delivery
+		for _, d := range got {
+			if s.work(d) {
+				done = append(done, d)
+			}
+		}
+		// Simultaneous requests to one node queue there for the owner.
+		via := pick(s.w, s.servers...)
+		for part := range slices.Chunk(done, pick(s.w, 3, 1, 7)) {
+			s.clients.Go("acker", func() { s.ack(via, part) })
+		}
+	}
+}
+
+// work checks a delivery, and reports whether to ack it. Otherwise it has nacked or dropped the
+// message, which must come back in time.
+func (s *steadyRun) work(d *engine.Delivery) (done bool) {
+	id, err := check.MessageID(d.Payload)
+	s.verify(err)
+	s.w.Logf("client: got message %d at %s/%d/%d", id, d.Topic, d.Partition, d.Offset)
+	share, err := s.check.Delivered(d.Topic, id)
+	s.verify(err)
+	s.spend("lateness under steady load", share, 1)
+	if s.failed[id] || !s.w.Chance(1, 15) {
+		return true
+	}
+
+	s.failed[id] = true
+	spec := s.plan.Topics[0]
+	o := &check.Owed{Topic: d.Topic, Message: id, Due: s.e.Now(), Rule: "INV-23", Within: wakeWithin}
+	s.check.Expect(o)
+	nack := private.Action{Op: private.OpNack}
+	switch {
+	case s.w.Chance(1, 4):
+		o.Due, o.Within = o.Due.Add(spec.Visibility), o.Within+dueWithin
+		return false
+	case spec.Tracked && s.w.Chance(1, 2):
+		nack = private.Action{Op: private.OpNackAfter, For: steadyDelay / 2}
+		o.Due, o.Within, o.Rule = o.Due.Add(nack.For), o.Within+dueWithin, "RTY-06"
+	}
+	s.clients.Go("acker", func() {
+		asked := s.e.Now()
+		err := s.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, nack) })
+		if err != nil {
+			s.requireFault(asked, "nack", err)
+		}
+	})
+	return false
+}
+
+// ack sends a batch of acks with some forged handles among them. Each must get its own result
+// (INV-27).
+func (s *steadyRun) ack(via *server, ds []*engine.Delivery) {
+	const forged = -1
+	var handles []inflight.Handle
+	var ids []int
+	for _, d := range ds {
+		count := pick(s.w, 0, 0, 1)
+		if len(ds) > 2 && s.w.Chance(1, 8) {
+			count = 30 // so that the queue does not fit in one call
+		}
+		for range count {
+			handles, ids = append(handles, s.forge(d.Handle)), append(ids, forged)
+		}
+		id, _ := check.MessageID(d.Payload) // work has checked it
+		handles, ids = append(handles, d.Handle), append(ids, id)
+	}
+	var results []error
+	asked := s.e.Now()
+	_ = s.callAt(via, func(n *broker.Node) error { // without a response there are no results
+		results = n.AckBatch(ds[0].Topic, handles, private.OpAck)
+		return nil
+	})
+	for i, err := range results {
+		switch {
+		case ids[i] == forged && err == nil:
+			s.fail("INV-27", "%s accepted a forged handle, number %d in a batch of %d acks",
+				via.m.Name(), i+1, len(handles))
+		case ids[i] == forged:
+		case err == nil:
+			s.check.Acked(ids[i])
+		case s.check.Undisturbed(asked):
+			s.fail("INV-27", "%s refused the valid ack of message %d, number %d in a batch of %d: %v",
+				via.m.Name(), ids[i], i+1, len(handles), err)
+		}
+	}
+}
