@@ -278,6 +278,7 @@ func summarize(f flags, s workload.Summary, hashes []string) int {
 	default:
 		fmt.Print(summaryLine(s))
 	}
+	fmt.Print(profileLines(s.Profiles))
 	if len(v.failures) == 0 {
 		fmt.Print(checkTable(s.Total.Checks.All()))
 	}

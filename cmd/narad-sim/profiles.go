@@ -20,6 +20,7 @@ var profiles = []struct {
 	{workload.ReclaimClusterProfile, "cluster, with the same"},
 	{workload.ReplicasProfile, "cluster, with replicated topics and lost disks"},
 	{workload.RestoreClusterProfile, "cluster, with volumes and metadata restored from backups"},
+	{workload.SteadyProfile, "steady load, under which messages arrive and space is freed in time"},
 	{workload.CancelProfile, "consumers that disconnect early"},
 	{workload.PinnedProfile, "consumers of one partition next to those of the whole topic"},
 	{workload.SparseProfile, "seconds between messages, so that every consumer waits"},
@@ -50,4 +51,32 @@ func profileHelp() string {
 		fmt.Fprintf(&b, "\n  %-16s %s", p.name, p.what)
 	}
 	return b.String()
+}
+
+// profileLines says how many seeds of each profile ran, and which profiles did not.
+func profileLines(seeds map[workload.Profile]int) string {
+	var ran, skipped []string
+	for _, p := range profiles {
+		if n := seeds[p.name]; n > 0 {
+			ran = append(ran, fmt.Sprintf("%s %d", p.name, n))
+		} else {
+			skipped = append(skipped, string(p.name))
+		}
+	}
+	return wrapList("seeds by profile:", ran) + wrapList("profiles that did not run:", skipped)
+}
+
+// wrapList formats a list with commas, in lines of at most 100 columns.
+func wrapList(title string, items []string) string {
+	if len(items) == 0 {
+		return title + " none\n"
+	}
+	text, line := "", title
+	for _, item := range items {
+		if len(line)+len(item)+len(" ,") > 100 {
+			text, line = text+line+"\n", " "
+		}
+		line += " " + item + ","
+	}
+	return text + strings.TrimSuffix(line, ",") + "\n"
 }

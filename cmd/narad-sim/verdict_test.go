@@ -77,3 +77,11 @@ func TestMutantVerdict(t *testing.T) {
 	require.Equal(t, "FAIL  1 of 2 mutants caught in 0s: b survived\nnext  go run ./cmd/narad-sim mutants -only b\n", text)
 	require.Equal(t, exitFailed, code)
 }
+
+func TestProfileLines(t *testing.T) {
+	text := profileLines(map[workload.Profile]int{workload.NodeProfile: 3, workload.ReplicasProfile: 1})
+	ran, skipped, _ := strings.Cut(text, "\n")
+	require.Equal(t, "seeds by profile: node 3, replicas 1", ran)
+	require.Contains(t, skipped, "profiles that did not run: cluster, tracked,")
+	require.NotContains(t, skipped, "replicas")
+}
