@@ -70,6 +70,9 @@ var rules = map[string]string{
 	"REP-06": "A failover neither cuts a delay short nor starts it again.",
 	"REP-07": "A local child gets each message once, and a failover never makes a delivery count too high.",
 
+	"PAU-02": "Once a pause has returned, only the nodes that it names as unconfirmed may deliver.",
+	"RCL-02": "Acked messages that nothing needs leave the disk, also under load.",
+
 	"SQS-10": "A durable lease lasts through a restart or a move. A crash undoes only what lies within the ack window.",
 	"SQS-11": "A receipt deletes or hides its message for as long as that is open, and a deleted message stays deleted.",
 	"SQS-12": "A stale or forged receipt settles no other message.",

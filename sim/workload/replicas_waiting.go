@@ -49,7 +49,7 @@ func (r *replicasRun) produceToFirst(n *node) error {
 // leader. A successor may deliver only if the response has named it (PAU-02).
 func (r *replicasRun) failOverWhilePaused() {
 	leader, _ := r.leader(r.firstGroup())
-	if !r.uses(pausing) || leader == nil {
+	if !r.uses(pausing) || leader == nil || !r.begins("a failover during a pause") {
 		return
 	}
 	r.judge.Quiet, r.judge.Calm = false, false
@@ -80,7 +80,7 @@ func (r *replicasRun) failOverWhilePaused() {
 // failOverWhileWaiting stops a leader while a consumer waits at another node. That consumer must
 // get a message from the successor long before its wait ends (INV-22).
 func (r *replicasRun) failOverWhileWaiting() {
-	if !r.plan.Cluster.Prompt {
+	if !r.plan.Cluster.Prompt || !r.begins("a failover while a consumer waits") {
 		return
 	}
 	// A message whose ack was lost returns, and would end the wait.

@@ -307,7 +307,7 @@ func (s *steadyRun) produce(count int) {
 	}
 
 	err := s.callAt(at, func(n *broker.Node) error { return send(n, batch) })
-	s.w.Logf("client: produce of messages %d to %d: %v", first, s.sent-1, err)
+	s.logProduced(err, batch...)
 	if err != nil {
 		s.requireFault(asked, "produce", err)
 		return
@@ -380,7 +380,7 @@ func (s *steadyRun) consumeLoop(topic string, partition int32) {
 func (s *steadyRun) work(d *engine.Delivery) (done bool) {
 	id, err := check.MessageID(d.Payload)
 	s.verify(err)
-	s.w.Logf("client: got message %d at %s/%d/%d", id, d.Topic, d.Partition, d.Offset)
+	s.logDelivered("consume", d)
 	share, err := s.check.Delivered(d.Topic, id)
 	s.verify(err)
 	s.spend("lateness under steady load", share, 1)
@@ -435,6 +435,7 @@ func (s *steadyRun) ack(via *server, ds []*engine.Delivery) {
 		return nil
 	})
 	for i, err := range results {
+		s.logSettled("ack", ds[0].Topic, handles[i], err)
 		switch {
 		case ids[i] == forged && err == nil:
 			s.fail("INV-27", "%s accepted a forged handle, number %d in a batch of %d acks",
