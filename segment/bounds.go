@@ -246,8 +246,8 @@ func (l *Log) checkSealed(s *segment, b Bounds) error {
 	if last.found == nil {
 		return nil // corrupt, which reads will report
 	}
-	if intact, err := scan.intact(*last.found); err != nil || !intact {
-		return err
+	if compacted, err := scan.mayBeCompacted(last.found); err != nil || compacted {
+		return err // the bounds describe the frame that was committed
 	}
 	return l.checkEnd(last, s.name(), s.size, s.end)
 }

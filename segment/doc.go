@@ -36,6 +36,8 @@
 //	    failed sync produces that state.
 //	G11 Each record that came from a WAL can be found by its origin (Stored). Retention keeps
 //	    records that may still be resent (Options.MayResend); RemoveWhile leaves that to its caller.
+//	G12 Only Compact changes a sealed segment, by replacing its file atomically. Every offset keeps
+//	    its origin and commit time, and every needed record all of its bytes (compact.go).
 //
 // # On-disk format
 //

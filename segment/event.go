@@ -3,7 +3,7 @@ package segment
 import "time"
 
 // Event is a notification passed to [Options.Event]. It is one of [Recovered], [Committed],
-// [CommitFailed], [Rolled], [Removed], [Poisoned], [Closed] and [CorruptRead].
+// [CommitFailed], [Rolled], [Removed], [Compacting], [Poisoned], [Closed] and [CorruptRead].
 type Event interface{ event() }
 
 type (
@@ -39,6 +39,12 @@ type (
 		LastMs   int64 // commit time of the newest removed record, in Unix milliseconds
 		Early    bool  // by RemoveWhile, not because of their age
 	}
+	// Compacting reports that File, which is durable, is about to replace the segment that holds
+	// the offsets [Base, End).
+	Compacting struct {
+		Base, End int64
+		File      string
+	}
 	// Poisoned reports that the log rejects commits until it is reopened.
 	Poisoned struct{ Err error }
 	// Closed reports that the log was closed. Only events from calls that overlapped Close can
@@ -58,6 +64,7 @@ func (Committed) event()    {}
 func (CommitFailed) event() {}
 func (Rolled) event()       {}
 func (Removed) event()      {}
+func (Compacting) event()   {}
 func (Poisoned) event()     {}
 func (Closed) event()       {}
 func (CorruptRead) event()  {}

@@ -57,7 +57,7 @@ func raiseSource(sources []record.Ceiling, o Origin) []record.Ceiling {
 	case i >= 0: // a known source: move it to the end
 		c.Next = max(c.Next, sources[i].Next)
 		copy(sources[i:], sources[i+1:])
-	case len(sources) == maxSources: // forget the least recently used
+	case len(sources) >= maxSources: // forget the least recently used
 		copy(sources, sources[1:])
 	default:
 		return append(sources, c)
@@ -160,7 +160,8 @@ func (b *block) stored(all []Stored, next int64, from Origin) (_ []Stored, ended
 		if record.CeilingOf(o.Ceilings, from.Source()) <= from.Seq {
 			return all, true
 		}
-		for n := range f.records {
+		// A compaction since the last block may have merged frames across next.
+		for n := range min(len(f.records), int(next-f.base)) {
 			r := o.At(n)
 			sameWAL := !r.IsZero() && r.Source() == from.Source()
 			if sameWAL && r.Seq >= from.Seq {

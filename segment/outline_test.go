@@ -169,7 +169,7 @@ func TestOutlinesAreBounded(t *testing.T) {
 	shared := cache{share: NewCacheShare(1 << 20)}
 	put(&shared, 100)
 	require.Len(t, shared.outlines.all, 10)
-	shared.dropBelow(1000)
+	shared.dropRange(0, 1000)
 	require.Zero(t, shared.share.used.Load())
 	shared.putOutline(&outline{extent: extent{to: 10}, bytes: 2 << 20})
 	require.NotNil(t, shared.outlineFor(1), "even if it exceeds the limit alone")

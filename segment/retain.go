@@ -197,7 +197,7 @@ func (l *Log) detach(n int, lastMs int64) Removed {
 	clear(l.hot[len(kept):])
 	l.hot = kept
 
-	l.cache.dropBelow(v.Oldest)
+	l.cache.dropRange(0, v.Oldest)
 	l.oldest.Store(v.Oldest)
 	if invariant.Enabled() {
 		l.verifyLocked()

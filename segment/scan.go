@@ -311,6 +311,21 @@ func (s *scanner) intact(f scanned) (bool, error) {
 	return crc == f.CRC, nil
 }
 
+// mayBeCompacted reports whether compaction wrote f, or f is too corrupt to tell. f may be nil.
+func (s *scanner) mayBeCompacted(f *scanned) (_ bool, err error) {
+	var b []byte
+	switch {
+	case f == nil:
+		return false, nil
+	case f.Size() <= windowBytes:
+		b, err = s.read(f.at, int(f.Size()))
+	default:
+		b, err = readExtent(s.file, extent{at: f.at, endAt: f.endAt()})
+	}
+	frame, _, cause := record.ParseFrame(b)
+	return cause != nil || frame.IsCompacted(), err
+}
+
 // search finds the first intact frame after the corruption at byte at, where offset from was
 // expected.
 //

@@ -23,7 +23,7 @@ func TestCacheShare(t *testing.T) {
 	require.Equal(t, int64(120), share.used.Load())
 	require.True(t, a.put(at(5)))
 	require.Len(t, a.blocks, 2)
-	a.dropBelow(100)
+	a.dropRange(0, 100)
 	require.Equal(t, int64(30), share.used.Load())
 	b.drop()
 	require.Zero(t, share.used.Load())

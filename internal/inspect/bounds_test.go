@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -117,4 +118,31 @@ func TestSwappedSegment(t *testing.T) {
 	_, err = l.Read(3)
 	require.NoError(t, err)
 	require.NoError(t, l.Close())
+}
+
+// RCL-06: a compacted segment is no damage, even with the index that a crash has left.
+func TestCompactedSegment(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "p00000")
+	require.NoError(t, os.Mkdir(path, 0o700))
+	l, err := segment.Open(env.OS(), openDir(t, path), segment.Options{})
+	require.NoError(t, err)
+	_, err = l.Commit([]segment.Record{{Payload: make([]byte, 700)}, {Payload: []byte("open")}})
+	require.NoError(t, err)
+	require.NoError(t, l.Seal())
+	indexPath := filepath.Join(path, "00000000000000000000.idx")
+	index, err := os.ReadFile(indexPath)
+	require.NoError(t, err)
+	_, err = l.Compact(0, segment.Compaction{Needed: func(offset int64) bool { return offset == 1 }})
+	require.NoError(t, err)
+	require.NoError(t, l.Close())
+	require.NoError(t, os.WriteFile(indexPath, index, 0o600))
+
+	for verify, want := range map[bool]string{false: "compacted", true: "compacted, 1 tombstone"} {
+		r, err := Run(env.OS(), path, Options{Verify: verify})
+		require.NoError(t, err)
+		require.Empty(t, r.Findings)
+		var text strings.Builder
+		require.NoError(t, r.WriteText(&text))
+		require.Contains(t, text.String(), want)
+	}
 }

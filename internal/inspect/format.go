@@ -160,6 +160,12 @@ func logSummary(l *LogSegment) string {
 	if l.Zstd > 0 {
 		text += fmt.Sprintf(" (%d zstd)", l.Zstd)
 	}
+	if l.Compacted {
+		text += ", compacted"
+	}
+	if l.Tombstones > 0 {
+		text += ", " + plural(l.Tombstones, "tombstone", "tombstones")
+	}
 	if l.Lost > 0 {
 		text += fmt.Sprintf(", %d LOST", l.Lost)
 	}

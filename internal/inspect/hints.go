@@ -159,7 +159,8 @@ func (x *inspector) checkIndexes(n *Node, indexes []*segment.Index) {
 func contradicts(index *segment.Index, seg *LogSegment) bool {
 	sameOffsets := seg.Base == index.Base && seg.lastNext == index.End
 	sameContent := seg.End == index.Bytes && seg.lastCRC == index.LastCRC
-	return seg.Sealed && seg.Lost == 0 && sameOffsets && !sameContent
+	compacted := seg.Compacted || index.Compacted // a crash may leave the other file's index
+	return seg.Sealed && seg.Lost == 0 && sameOffsets && !sameContent && !compacted
 }
 
 // checkSuccessor reports an index for the newest segment or a later one. Only sealed segments are

@@ -33,6 +33,7 @@ type logScan struct {
 	stamp *int64 // latest commit time seen, across all segments
 
 	at     int64 // position of the next frame
+	lastAt int64 // position of the last accepted frame
 	next   int64 // offset that the next frame must start with
 	budget int64 // what is left of searchBudget
 	gaveUp bool  // the exhausted budget has been reported
@@ -50,6 +51,18 @@ func (l *logScan) run() {
 		l.missing()
 	}
 	l.seg.Next, l.seg.End = l.next, l.at
+	l.seg.Compacted = l.seg.Sealed && l.endsCompacted()
+}
+
+// endsCompacted reports whether compaction wrote the last accepted frame.
+func (l *logScan) endsCompacted() bool {
+	h, cause, err := l.header(l.lastAt)
+	if cause != nil || err != nil || h.Size() > maxDecoded || h.Uncompressed > maxDecoded {
+		return false
+	}
+	b, _ := l.s.at(l.lastAt, int(h.Size())) // a failed read leaves no frame to parse
+	f, _, cause := record.ParseFrame(b)
+	return cause == nil && f.IsCompacted()
 }
 
 // scan reads frames until the file ends, or no intact frame follows some damage.
@@ -99,6 +112,7 @@ func (l *logScan) frame() (ok bool, cause, err error) {
 	if h.Codec == record.CodecZstd {
 		l.seg.Zstd++
 	}
+	l.lastAt = l.at
 	l.at += h.Size()
 	l.next = h.Next()
 	l.seg.lastNext = h.Next()
@@ -191,10 +205,14 @@ func (l *logScan) records(f record.Frame) {
 			continue
 		}
 		l.checkTime(offset, r.CommittedMs)
+		tombstone := r.Fields.OfMessage().IsTombstone()
+		if tombstone {
+			l.seg.Tombstones++
+		}
 
 		if l.x.takeRecordSlot(len(l.n.Records)) {
 			rec := LogRecord{
-				Offset: offset, At: l.at, CommittedMs: r.CommittedMs,
+				Offset: offset, At: l.at, CommittedMs: r.CommittedMs, Tombstone: tombstone,
 				Message: message(r.Key, r.Payload, r.Fields),
 			}
 			if o := origins.At(i); !o.IsZero() {

@@ -199,6 +199,10 @@ type LogSegment struct {
 	Gaps     []Gap `json:"gaps,omitempty"` // the first 100 ranges of lost offsets
 	OldestMs int64 `json:"oldest_ms,omitempty"`
 	NewestMs int64 `json:"newest_ms,omitempty"`
+	// Tombstones counts the acked records that compaction has emptied, if the records were read.
+	Tombstones int64 `json:"tombstones,omitempty"`
+	// Compacted is set if compaction wrote the last frame.
+	Compacted bool `json:"compacted,omitempty"`
 
 	lastNext int64 // the offset after the last accepted frame
 	lastCRC  uint32
@@ -322,6 +326,7 @@ type LogRecord struct {
 	// They are empty if the frame has no origins.
 	OriginLog string `json:"origin_log,omitempty"`
 	OriginSeq uint64 `json:"origin_seq,omitempty"`
+	Tombstone bool   `json:"tombstone,omitempty"` // the message was acked and deleted
 	Message
 }
 

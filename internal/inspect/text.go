@@ -138,6 +138,9 @@ func facts(n *Node) (list [][2]string) {
 			say("committed", "%s to %s", timeText(n.Log.OldestMs), timeText(n.Log.NewestMs))
 		}
 		say("state", "%s", segmentState(n.Log.Sealed))
+		if n.Log.Tombstones > 0 {
+			say("compacted", "%s of acked messages", plural(n.Log.Tombstones, "tombstone", "tombstones"))
+		}
 	case n.Ledger != nil:
 		say("holds", "%s", n.Summary)
 		say("intact", "the checkpoint and %s", plural(int64(n.Ledger.Batches), "batch", "batches"))
@@ -203,6 +206,9 @@ func (t *textWriter) records(n *Node, indent string) {
 		fmt.Fprintf(table, "%sOFFSET\tBYTE\tCOMMITTED\tKEY\tSIZE\tPAYLOAD\n", indent)
 	}
 	for _, r := range n.Records {
+		if r.Tombstone {
+			r.Payload = "(tombstone)"
+		}
 		fmt.Fprintf(table, "%s%d\t%d\t%s\t%s\t%d\t%s\n", indent, r.Offset, r.At,
 			timeText(r.CommittedMs), r.Key, r.PayloadBytes, r.Payload+attributesText(r.Attributes))
 	}

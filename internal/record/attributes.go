@@ -39,6 +39,8 @@ const (
 	fieldError
 	fieldDelayStart
 	fieldAttribute
+	fieldTombstone // this and the next occur in any topic; see tombstone.go
+	fieldCompacted
 )
 
 // headerText is the value type of a header. It is the only type so far.
@@ -341,9 +343,12 @@ func (f Fields) varint(kind uint64) int64 {
 	return n
 }
 
-// OfMessage returns a stored record's fields without its frame's origins, which come first.
+// OfMessage returns a stored record's fields without those of its frame, which come first.
 func (f Fields) OfMessage() Fields {
 	if len(f) > 0 && f[0] == FieldOrigins {
+		_, _, f, _ = f.cut()
+	}
+	if len(f) > 0 && f[0] == fieldCompacted {
 		_, _, f, _ = f.cut()
 	}
 	if len(f) == 0 {

@@ -43,5 +43,5 @@
 //
 // Fields are encoded as type, length and value, and readers skip unknown types. The first record of
 // a frame has a field that gives the origin of every record in the frame: its WAL and sequence
-// number.
+// number. Compaction adds two more; see tombstone.go.
 package record
