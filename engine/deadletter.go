@@ -121,6 +121,12 @@ func (t *tracker) readDying(
 		if err != nil {
 			return nil, nil, err
 		}
+		if rec.IsTombstone() {
+			t.settleDying([]int64{entry.Offset}, func(ledger.Entry) Event {
+				return event.TombstoneSkipped{Key: p.key, Offset: entry.Offset}
+			})
+			continue
+		}
 		offsets = append(offsets, entry.Offset)
 		letters = append(letters, p.deadLetter(&rec, entry, texts[entry.Offset]))
 		bytes += rec.Size()

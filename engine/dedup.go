@@ -502,5 +502,7 @@ func originalOf(
 	if !sameMessage || originalDistance != 0 {
 		return self, "", nil
 	}
-	return private.Original{Offset: offset - distance, SentMs: original.Fields.SentMs()}, "", nil
+	return private.Original{
+		Offset: offset - distance, SentMs: original.Fields.SentMs(), Tombstone: original.IsTombstone(),
+	}, "", nil
 }

@@ -195,7 +195,20 @@ func (w *spaceMonitor) acquire(size int64, accepted bool) error {
 		"is freed", ErrDiskFull, free>>20, floor>>20)
 }
 
-// release ends a write admitted by acquire.
+// borrow is like acquire for a file that is about to replace a larger one. That may be the only way
+// to free space, so it may use most of the headroom too.
+func (w *spaceMonitor) borrow(size int64) error {
+	if w.floor.Load() != 0 {
+		w.refresh()
+		if free := w.free.Load(); size > free-free/8 {
+			return fmt.Errorf("%w: %d bytes free, and a compaction needs %d", ErrDiskFull, free, size)
+		}
+	}
+	w.held.Add(size)
+	return nil
+}
+
+// release ends a write admitted by acquire or borrow.
 func (w *spaceMonitor) release(size int64) {
 	w.taken.Add(size)
 	w.held.Add(-size)

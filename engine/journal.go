@@ -109,8 +109,10 @@ func (t *tracker) syncLocked(by env.Instant) error {
 	}
 	p.queue.mu.Lock()
 	t.unsynced = t.rewrite || t.syncAt != env.Forever // an append may have run during the sync
+	t.synced = end
 	t.unsyncedAt = env.Forever
 	p.queue.mu.Unlock()
+	p.progress.Add(1)
 	if e.detailed() {
 		e.emit(event.LedgerSynced{Key: p.key, Incarnation: p.topic.info.ID, Bytes: end.Size})
 	}
@@ -168,9 +170,11 @@ func (t *tracker) checkpointLocked() error {
 	t.syncAt = env.Forever
 	p.queue.mu.Lock()
 	t.unsynced = false
+	t.synced = t.journal.End()
 	t.unwrittenAt = env.Forever
 	t.unsyncedAt = env.Forever
 	p.queue.mu.Unlock()
+	p.progress.Add(1)
 	if e.detailed() {
 		e.emit(event.LedgerWritten{Key: p.key, Incarnation: p.topic.info.ID, Checkpoint: true})
 	}

@@ -47,6 +47,7 @@ func (e *core) Offer(at metastore.PartitionEpoch, permit env.Instant) error {
 		if err != nil {
 			return err
 		}
+		p.awaitCompaction()
 		return e.dirs.NoteOffer(p.topic.info, p.index, at.Epoch)
 	})
 }

@@ -138,7 +138,7 @@ func (p *partition) applyReceipt(a private.ReceiptAction) error {
 		return ErrMessageGone
 	case err != nil:
 		return err
-	case p.sumOf(a.Receipt.Offset, &rec) != a.Receipt.Sum:
+	case rec.IsTombstone(), p.sumOf(a.Receipt.Offset, &rec) != a.Receipt.Sum:
 		return ErrMessageGone
 	}
 	if err := t.tryReceipt(a, true); err != errOutOfReach {

@@ -20,12 +20,13 @@ import (
 //   - deduplication does not need it (reclaim_dedup.go).
 //
 // All of this is learned anew in each run, from writes that the run has itself made durable, so the
-// reclaimer has no file. The sweeper starts it once there is such a topic.
+// reclaimer has no file. The sweeper starts it once there is such a topic. It compacts the
+// segments that have to stay (compact.go).
 
 const (
 	// The active segment is sealed early if it is settled and has been quiet for sealAfter or in
 	// use for sealEvery, or if consumers are within it and it has sealBytes. Only a log's sole
-	// segment is sealed, so a pinned partition rolls no more often than any other (RCL-06).
+	// segment is sealed for a removal; see compactBytes for the others.
 	sealAfter = 5 * time.Second
 	sealEvery = time.Minute
 	sealBytes = 4 << 20
@@ -62,11 +63,14 @@ func (r *reclaimState) forgetLog() {
 }
 
 // reclaimInfo is allocated on first use, which keeps other partitions small. queueState.mu guards
-// cursors and pin, and the reclaimer owns state.
+// cursors, the pins and compaction.seen, and the reclaimer owns the rest.
 type reclaimInfo struct {
 	cursors []savedCursor   // the fan-out cursors that this process has last made durable
 	pin     private.DiskPin // what stopped the reclaimer in its last round, besides consumers
 	state   reclaimState
+
+	compactPin private.DiskPin // like pin, for the last pass of compaction
+	compaction compactState
 }
 
 // reclaimInfo requires p.queue.mu.
@@ -100,9 +104,16 @@ func (e *core) stopReclaimer() {
 	}
 }
 
-// reclaim is one round. It reads the frontiers before it surveys the senders, so that each report
-// is newer than the records that it releases.
+// reclaim is one round.
 func (e *core) reclaim() env.Instant {
+	e.removeSettled()
+	e.compactAll()
+	return env.Forever
+}
+
+// removeSettled reads the frontiers before it surveys the senders, so that each report is newer
+// than the records that it releases.
+func (e *core) removeSettled() {
 	type candidate struct {
 		p       *partition
 		settled int64
@@ -128,18 +139,18 @@ func (e *core) reclaim() env.Instant {
 		}
 	}
 	if len(candidates) == 0 {
-		return env.Forever
+		return
 	}
 
 	s, pin := e.survey()
 	for _, c := range candidates {
-		if pin.By != "" {
+		unaffected := pin.By == private.PinNode && !s.hasSenders(c.p.key.Topic)
+		if pin.By != "" && !unaffected {
 			c.p.noteReclaim(pin, nil)
 		} else if !e.gate.isClosed() {
 			c.p.noteReclaim(c.p.reclaim(s, c.settled))
 		}
 	}
-	return env.Forever
 }
 
 // prepareReclaim seals the active segment if that is due. If the oldest segment is sealed and may
@@ -244,6 +255,10 @@ func (e *core) writtenOut(v committer.WrittenOut) {
 	if q.table != nil {
 		q.durable = v.Committed + 1
 	}
+	if q.acks != nil {
+		q.acks.synced = q.acks.written
+		q.holder.progress.Add(1)
+	}
 }
 
 // durablyCopied returns the offset below which no child will read the log again.
@@ -336,7 +351,7 @@ func (p *partition) noteReclaim(pin private.DiskPin, err error) {
 // fillPin completes a view with the acked messages that are still on disk. Their size and its cause
 // come from the same snapshot, so there is never one without the other (RCL-07). It requires
 // p.queue.mu.
-func (p *partition) fillPin(v *private.PartitionView) {
+func (p *partition) fillPin(v *private.PartitionView, x segment.Extent) {
 	stored := v.HighWatermark - v.Oldest
 	if !p.topic.settings.Load().DeleteAcked || !v.ConsumerKnown || stored == 0 {
 		return
@@ -345,9 +360,13 @@ func (p *partition) fillPin(v *private.PartitionView) {
 	if v.Tracked {
 		open = v.Waiting + v.Delayed + v.Dying + int64(v.Leases)
 	}
-	v.PinnedBytes = int64(float64(v.Bytes) * float64(max(stored-open, 0)) / float64(stored))
+	whole := stored - x.Tombstones
+	acked := float64(v.Bytes-x.TombstoneBytes) * float64(max(whole-open, 0)) / float64(max(whole, 1))
+	v.PinnedBytes = x.TombstoneBytes + int64(acked)
 	switch {
 	case v.PinnedBytes == 0:
+	case p.reclaimed != nil && p.reclaimed.compactPin.By != "": // it holds payloads
+		v.Pin = p.reclaimed.compactPin
 	case p.reclaimed != nil && p.reclaimed.pin.By != "":
 		v.Pin = p.reclaimed.pin
 	case v.Committed+1 < v.OldestEnd:

@@ -122,7 +122,7 @@ func TestUnreadableSegmentIsNotReclaimed(t *testing.T) {
 			require.NoError(t, l.ack(d))
 		}
 		l.sleep(5 * time.Second)
-		require.Equal(t, 1, count[event.ReclaimFailed](l))
+		require.Equal(t, 2, count[event.ReclaimFailed](l), "its removal and its compaction")
 		l.m.ClearFaults()
 		l.send(withID("a", "repeat"))
 		require.Empty(t, l.delivered())
@@ -220,7 +220,7 @@ func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
 			l.requireKept(0, "")
 			ack(l, ds[0], ds[2])
 			v := l.requireKept(1, private.PinUnacked)
-			require.Equal(t, v.Bytes/2, v.PinnedBytes)
+			require.Less(t, v.PinnedBytes, int64(100), "a tombstone")
 			ack(l, ds[1])
 		},
 		"delay": func(l *lab, produce func() []*Delivery) {
@@ -229,7 +229,7 @@ func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
 			l.apply(ds[0], private.Action{Op: private.OpNackAfter, For: 20 * time.Second})
 			ack(l, ds[1:]...)
 			v := l.requireKept(0, private.PinUnacked)
-			require.Equal(t, v.Bytes*2/3, v.PinnedBytes)
+			require.Less(t, v.PinnedBytes, int64(200), "two tombstones")
 			l.sleep(10 * time.Second)
 			ack(l, l.mustConsume("t"))
 		},

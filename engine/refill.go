@@ -131,6 +131,7 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 		}
 		a.AgeMs = wallMs - shift.Local(rec.CommittedMs)
 		a.DelayMs = rec.Fields.DelayMs()
+		a.Settled = rec.IsTombstone()
 		arrivals = append(arrivals, a)
 		bytes += rec.Size()
 	}

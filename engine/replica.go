@@ -33,7 +33,8 @@ import (
 //	R1  An offset has one record and commit time on all replicas, which the leader assigns. Apply
 //	    skips what a log has and stops at a hole. Only a duplicate's verdict is a replica's own.
 //	R2  The files hold only committed state, so a deposed leader has nothing to repair. The
-//	    exceptions are harmless: a run that no journal names, and the removal of old records.
+//	    exceptions are harmless: a run that no journal names, and the removal or compaction of old
+//	    records.
 //	R3  Consumer state is applied after the records that it covers, and a checkpoint after its runs.
 //	R4  Entries converge: after any state, the entries from an earlier one on lead to the same end.
 //	R5  A replica never skips a corrupt record and never clamps its state. It reports the damage,
@@ -128,6 +129,9 @@ type appliedState struct {
 	arriving []uint64
 	// removeBelow is the offset of a removal that has not succeeded yet, or 0.
 	removeBelow int64
+	// borrowed is the leader's state as of the last trim; see borrowState.
+	borrowed      settledState
+	borrowedUntil env.Instant
 
 	used       bool     // the log has had records; see [topicdir.UsedName]
 	marked     []string // the files that the mark lists

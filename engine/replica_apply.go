@@ -143,6 +143,7 @@ func (r *replica) apply(entries []entry, from routing.Clock) error {
 	}
 
 	r.p.topic.engine.env.Point("engine: records applied, consumer state not")
+	r.p.progress.Add(1)
 	for _, x := range entries {
 		if err := r.applyState(log, s, x); err != nil {
 			return err

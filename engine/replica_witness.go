@@ -154,8 +154,9 @@ func (r *replica) checkSkipped(log *segment.Log, base int64, records []segment.R
 			return err
 		}
 		// The fields include a duplicate's verdict, which is each replica's own.
-		if got.CommittedMs != want.CommittedMs || !bytes.Equal(got.Key, want.Key) ||
-			!bytes.Equal(got.Payload, want.Payload) {
+		sameContent := bytes.Equal(got.Key, want.Key) && bytes.Equal(got.Payload, want.Payload)
+		compacted := got.IsTombstone() || want.IsTombstone()
+		if got.CommittedMs != want.CommittedMs || (!sameContent && !compacted) {
 			return r.damaged(fmt.Errorf("its record at offset %d differs from the leader's", offset))
 		}
 	}

@@ -45,6 +45,7 @@ func (e *core) SaveCursors(
 			p.queue.mu.Lock()
 			defer p.queue.mu.Unlock()
 			p.reclaimInfo().cursors = saved
+			p.progress.Add(1)
 			return nil
 		})
 	})
@@ -110,11 +111,23 @@ type survey struct {
 	reports []routing.Senders
 }
 
+// confirmSettings reports whether the metastore's state is current. A stale one may lack a member
+// or a child, or the end of the setting (RCL-03).
+func (e *core) confirmSettings() bool {
+	return e.opts.Cluster == nil || (!e.isProvisional() && e.meta.Confirm() == nil)
+}
+
+// hasSenders reports whether anything can resend a topic's records. A replicated topic's messages
+// pass through no WAL, so only a parent can.
+func (s survey) hasSenders(topic string) bool {
+	t, _ := s.state.Topic(topic)
+	return !t.Replicated() || s.state.Parent(topic) != ""
+}
+
 // survey asks all nodes. If one does not respond, it returns the pin that this causes.
 func (e *core) survey() (survey, private.DiskPin) {
 	s := survey{began: e.env.Now()}
-	// A stale replica may lack a member or a child, or the end of the setting (RCL-03).
-	if e.opts.Cluster != nil && (e.isProvisional() || e.meta.Confirm() != nil) {
+	if !e.confirmSettings() {
 		return s, private.DiskPin{By: private.PinQuorum}
 	}
 	s.state = e.meta.State()

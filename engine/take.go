@@ -118,6 +118,10 @@ func (p *partition) tryTake(
 	clock.forget()
 	e.env.Point("engine: reserved, not read")
 	rec, err := p.read(log, lease, via)
+	if rec.IsTombstone() {
+		p.settleTombstone(lease)
+		return nil, retryFreely, ErrOffsetGone
+	}
 	if err == nil && p.stillLeased(lease) {
 		return p.delivery(lease, rec), retryNever, nil
 	}
@@ -331,6 +335,21 @@ func (p *partition) skip(lease inflight.Lease, cause error) {
 				Committed: table.Committed(),
 				Err:       cause,
 			})
+		}
+		return effect
+	})
+	p.act(effect)
+}
+
+// settleTombstone settles an offset again whose ack the consumer state has lost (RCL-08).
+func (p *partition) settleTombstone(lease inflight.Lease) {
+	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
+		if !p.phase().HasFiles() {
+			return 0
+		}
+		skipped, effect := table.SkipCorrupt(lease.Offset, lease.Nonce)
+		if skipped {
+			p.topic.engine.emit(event.TombstoneSkipped{Key: p.key, Offset: lease.Offset})
 		}
 		return effect
 	})

@@ -726,6 +726,7 @@ components:
         unconfirmed_nodes: {type: array, items: {type: string}, description: The owners that did not confirm a pause or resume.}
         limit: {type: string, description: The limit that refused the request.}
         line: {type: integer, description: The line at fault in a file of declared topics.}
+        next_offset: {type: integer, format: int64, description: Where a replay goes on after acked and deleted messages.}
         reasons: {type: array, items: {$ref: "#/components/schemas/Reason"}, description: Why a change to the cluster was refused.}
         class: {type: string, description: How a check of a remote failed.}
         checks: {type: array, items: {$ref: "#/components/schemas/RemoteCheck"}}

@@ -158,6 +158,9 @@ func fromOwner(err error) error {
 		kind = private.ErrElsewhere
 	case wire.Gone:
 		kind = engine.ErrOffsetGone
+		if deleted, found := private.ParseDeleted(err.Error()); found {
+			return fmt.Errorf("%w: %w", kind, deleted)
+		}
 	case wire.Failed:
 		kind = engine.ErrRefused
 	}

@@ -105,27 +105,26 @@ func (in *inbox) storeCollisions(
 // 31 of the checksum is forced on, so that the result always differs from the first origin, even if
 // the checksum is 0.
 func contentOrigin(r *segment.Record) record.Origin {
-	sum := crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload, stableFields(r)))
+	sum := crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload, r.Fields.Stable()))
 	origin := r.Origin
 	origin.Log ^= uint64(sum | 1<<31)
 	return origin
 }
 
 // sameContent ignores the fields if one record has none, because the child may have become tracked
-// between two attempts at the same record.
+// between two attempts at the same record. a, the stored one, may have been compacted.
 func sameContent(a, b *segment.Record) bool {
+	if a.IsTombstone() {
+		return a.Fields.IsTombstoneOf(record.Record{Key: b.Key, Fields: b.Fields, Payload: b.Payload})
+	}
 	if !bytes.Equal(a.Key, b.Key) || !bytes.Equal(a.Payload, b.Payload) {
 		return false
 	}
 	if len(a.Fields) == 0 || len(b.Fields) == 0 {
 		return true
 	}
-	return bytes.Equal(stableFields(a), stableFields(b))
+	return bytes.Equal(a.Fields.Stable(), b.Fields.Stable())
 }
-
-// stableFields returns the fields that are equal in all attempts at a record. It omits the
-// deduplication fields, which may differ, and the delay, which shrinks with each attempt.
-func stableFields(r *segment.Record) []byte { return r.Fields.WithoutDedup().WithDelay(0) }
 
 // count returns how many copies of a range of the parent the partition has. See [Sink.Holds].
 func (in *inbox) count(m *wire.CountCopies) (wire.Copied, error) {

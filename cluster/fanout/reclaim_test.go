@@ -1,6 +1,7 @@
 package fanout_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/private"
+	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/simcluster"
@@ -301,5 +303,29 @@ func TestTrickleIsFreed(t *testing.T) {
 			floors[f.first("parent").Oldest] = true
 		}
 		require.Len(t, floors, 3, "one removal a minute")
+	})
+}
+
+// RCL-04, RCL-08: a parent that has lost its cursors passes its own tombstones, and its child
+// recognizes the other records by theirs.
+func TestResendAfterCompaction(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.alter("parent", engine.TopicPatch{Tracked: new(true)})
+		f.createChild(1, 0)
+		f.alter("child", deleteAcked)
+		f.send(engine.Message{Partition: engine.Pin(0), Delay: time.Hour})
+		f.at.Produce("parent", 0, strings.Repeat("1", 64<<10))
+		for _, topic := range []string{"child", "parent"} {
+			f.alter(topic, deleteAcked)
+			require.Len(t, f.drain(topic), 1)
+			f.requirePinned(topic, private.PinUnacked)
+			require.Less(t, f.first(topic).Bytes, int64(1<<10))
+
+			f.inParent(func(dir vfs.Dir) error { return dir.Remove(topicdir.CursorsName) })
+			f.at.Kill()
+			f.at.Start()
+			f.awaitLevel()
+			require.EqualValues(t, 2, f.first("child").HighWatermark)
+		}
 	})
 }

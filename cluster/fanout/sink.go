@@ -38,6 +38,8 @@ type Batch struct {
 	Records []segment.Record
 	// Duplicates has the original of each record that the parent drops, by the record's offset.
 	Duplicates map[base.Offset]private.Original
+	// TombstonesBelow bounds the records that may have been compacted before they could be sent.
+	TombstonesBelow base.Offset
 }
 
 // RetryError lets a sink choose the backoff before the next attempt. A metastore change ends the

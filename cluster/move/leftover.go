@@ -298,7 +298,8 @@ func (l *leftover) ownerDiffers(a metastore.Assignment, last int64) (bool, error
 	case err != nil:
 		return false, err
 	}
-	return d.Timestamp.UnixMilli() != l.tail.CommittedMs || !bytes.Equal(d.Payload, l.tail.Payload), nil
+	samePayload := l.tail.IsTombstone() || bytes.Equal(d.Payload, l.tail.Payload)
+	return d.Timestamp.UnixMilli() != l.tail.CommittedMs || !samePayload, nil
 }
 
 // askOwner returns the end of the owner's log. The metastore may name an owner that has lost it.

@@ -108,3 +108,26 @@ func TestDuplicateOfASkippedRecordIsSent(t *testing.T) {
 		require.Equal(t, []message{{Payload: []byte("{}"), ID: "x"}}, r.stored)
 	})
 }
+
+// RCL-08: a duplicate stands in for an original that was compacted before the link could send it.
+func TestDuplicateOfATombstoneIsSent(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.track()
+		r.topic = trackedTopic
+		require.NoError(t, r.first.Try(func(n *node.Node) error {
+			_, err := n.AlterTopic("orders", engine.TopicPatch{DeleteAcked: new(true)})
+			require.NoError(t, err)
+			large := engine.Message{ID: "x", Partition: engine.Pin(0), Payload: make([]byte, 64<<10)}
+			return n.ProduceBatch("orders", []engine.Message{large})
+		}))
+		d, err := r.first.Consume("orders", 0, time.Second)
+		require.NoError(t, err)
+		require.NoError(t, r.first.Ack(d))
+		r.Sleep(15 * time.Second)
+
+		require.NoError(t, r.tryAttach(1, remote.FromEarliest))
+		r.send(engine.Message{ID: "x"})
+		r.catchUp()
+		require.Equal(t, []message{{Payload: []byte("{}"), ID: "x"}}, r.stored)
+	})
+}

@@ -123,14 +123,14 @@ func TestPubManyPeekReplay(t *testing.T) {
 // skipped silently.
 func TestReplayGaps(t *testing.T) {
 	describe := `{"name":"t","partitions":1,"partition_stats":[{"index":0,"oldest_offset":%d,"high_watermark":4,"status":"ok"}]}`
-	oldest := 2
+	oldest, gone := 2, `{"error":"gone"}`
 	r := newRecorder(t, nil)
 	calls := 0
 	r.respond = func(_, path string) (int, string) {
 		if strings.HasSuffix(path, "/consume") {
 			calls++
 			if calls == 1 {
-				return 410, `{"error":"gone"}`
+				return 410, gone
 			}
 			return 200, fmt.Sprintf(`{"topic":"t","partition":0,"offset":%d,"payload":{"n":%d}}`, calls, calls)
 		}
@@ -146,6 +146,9 @@ func TestReplayGaps(t *testing.T) {
 	require.Equal(t, 1, got.status)
 	require.Contains(t, got.stderr, "[p0 @0] cannot be read")
 	require.Contains(t, got.stderr, "1 record could not be read")
+	gone, calls = `{"error":"deleted","next_offset":3}`, 0
+	got = narad("", "-s", r.url, "replay", "t", "--partition=0", "--raw", "--to=3")
+	require.Equal(t, result{}, got, "tombstones are skipped in one step")
 
 	r.respond = always(200, `{"name":"t","partitions":1,"partition_stats":[{"index":0,"status":"owner_unavailable"}]}`)
 	require.Contains(t, narad("", "-s", r.url, "replay", "t", "--partition=0").stderr, "partition 0 of t is unavailable")

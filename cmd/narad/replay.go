@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -149,6 +150,9 @@ func (r *replayer) read(
 			return offset, nil
 		case errors.Is(err, client.ErrEmpty):
 			return offset, nil
+		case afterDeleted(err) > offset:
+			offset = afterDeleted(err)
+			continue
 		case errors.Is(err, client.ErrOffsetGone):
 			if offset, err = r.skipUnreadable(ctx, p.Index, offset); err != nil {
 				return offset, err
@@ -164,6 +168,17 @@ func (r *replayer) read(
 		offset = m.Offset + 1
 	}
 	return offset, nil
+}
+
+// afterDeleted returns where to continue if err says that a message was acked and deleted, or 0.
+func afterDeleted(err error) int64 {
+	var body struct {
+		Next int64 `json:"next_offset"`
+	}
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		_ = json.Unmarshal(e.Body, &body) // any other body says nothing
+	}
+	return body.Next
 }
 
 // skipUnreadable returns where to continue after an unreadable offset: the oldest record if

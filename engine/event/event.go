@@ -219,6 +219,18 @@ type (
 	}
 	// Reclaimed reports the removal of settled segments from a topic that deletes acked messages.
 	Reclaimed RetentionRemoved
+	// Compacted reports that the segment with the offsets [Base, End) has become Bytes smaller,
+	// because tombstones have replaced its settled records.
+	Compacted struct {
+		Key              base.Key
+		Base, End, Bytes int64
+	}
+	// TombstoneSkipped reports that a compacted record, whose ack the consumer state had lost, is
+	// settled again.
+	TombstoneSkipped struct {
+		Key    base.Key
+		Offset int64
+	}
 	// ReclaimFailed reports that settled segments could not be examined or removed. It is retried.
 	ReclaimFailed RetentionFailed
 	// RetentionHeld reports that expired segments stay, because a message below the offset Below
@@ -349,6 +361,8 @@ func (RetentionRemoved) IsEvent() {}
 func (PausedExpiring) IsEvent()   {}
 func (AheadCapped) IsEvent()      {}
 func (Reclaimed) IsEvent()        {}
+func (Compacted) IsEvent()        {}
+func (TombstoneSkipped) IsEvent() {}
 func (ReclaimFailed) IsEvent()    {}
 func (RetentionHeld) IsEvent()    {}
 func (RetentionFailed) IsEvent()  {}

@@ -86,6 +86,9 @@ func Classify(err error) Error {
 		e.Code = codeOf(err)
 		e.Text = textOf(err, e.Code)
 	}
+	if deleted, ok := errors.AsType[private.DeletedError](err); ok {
+		e.Text, e.Fields = deleted.Error(), map[string]any{"next_offset": deleted.Next}
+	}
 	e.Cause = err
 
 	if classes[e.Code] != failed && !inDoubt(err) {

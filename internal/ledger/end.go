@@ -125,6 +125,20 @@ func (e End) Decode(identity uint64, b []byte) (State, Report, error) {
 	return State{}, Report{Found: true, End: e}, &DamageError{JournalName, intact, why}
 }
 
+// ReadPrefix returns the state that the journal in dir had at e. It may run while the journal is
+// written. Errors are I/O errors or a [*DamageError], also if a checkpoint has replaced the journal.
+func (e End) ReadPrefix(dir vfs.Dir, identity uint64) (State, error) {
+	b, err := vfs.ReadFile(dir, JournalName, maxJournal)
+	if err != nil {
+		return State{}, err
+	}
+	s, _, err := e.Decode(identity, b[:min(max(e.Size, 0), int64(len(b)))])
+	if err == nil && checkpointSum(b) != e.Checkpoint {
+		return State{}, &DamageError{JournalName, 0, "it has been replaced"}
+	}
+	return s, err
+}
+
 // checkpointSum returns the checksum in the head of a journal's first batch, the checkpoint.
 func checkpointSum(journal []byte) uint32 {
 	return binary.LittleEndian.Uint32(journal[headerSize+4:])

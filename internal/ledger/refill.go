@@ -88,6 +88,8 @@ type Arrival struct {
 	// Unread is set if the record could not be read. Its age is unknown, so it says nothing about
 	// the records after it.
 	Unread bool
+	// Settled is set if only a tombstone is left of the record.
+	Settled bool
 	// Duplicate is set if the record repeats the one at the earlier offset Original.
 	Duplicate bool
 	Original  int64
@@ -114,7 +116,7 @@ func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 			e.ArrivedMs = e.DueMs - 1
 		}
 		switch {
-		case l.isSettled(e.Offset):
+		case a.Settled || l.isSettled(e.Offset):
 			// An inherited ack needs no entry.
 		case a.Duplicate:
 			l.observe(Change{Kind: Duplicate, Entry: e, NowMs: l.nowMs, Original: a.Original})

@@ -29,9 +29,12 @@ const (
 	// which messages have had an expired lease. An older owner isolates nothing in a topic that
 	// allows two deliveries.
 	LevelExpired = 14
+	// LevelTombstones has no change of its own. Logs, which moves and fills copy, may be compacted.
+	// An older owner could take a tombstone for an empty message.
+	LevelTombstones = 15
 
 	// Level is this binary's feature level.
-	Level = LevelExpired
+	Level = LevelTombstones
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

@@ -105,6 +105,7 @@ type Ingress struct {
 
 // Original identifies the record that stands for a message and its duplicates.
 type Original struct {
-	Offset int64
-	SentMs int64 // tells it from an earlier record at that offset, if the log has lost its tail
+	Offset    int64
+	SentMs    int64 // tells it from an earlier record at that offset, if the log has lost its tail
+	Tombstone bool  // it has been compacted
 }

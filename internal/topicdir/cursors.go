@@ -52,6 +52,8 @@ type Cursor struct {
 	Next base.Offset `json:"next_offset"`
 	// Dropped counts the records below Next that were removed before they could be copied.
 	Dropped int64 `json:"dropped,omitempty"`
+	// TombstonesBelow is the offset after the last tombstone that the cursor has passed, or 0.
+	TombstonesBelow base.Offset `json:"tombstones_below,omitempty"`
 	// Layout applies to the record at Next. If Grown is set, it applies from GrownFrom on.
 	Layout    metastore.Layout `json:"layout,omitzero"`
 	Grown     metastore.Layout `json:"grown,omitzero"`

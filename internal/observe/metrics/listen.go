@@ -143,6 +143,10 @@ func (m *Metrics) countRare(v engine.Event) {
 			p.reclaimed.Add(uint64(v.Records))
 			p.reclaimedBytes.Add(uint64(v.Bytes))
 		}
+	case event.Compacted:
+		if p := m.topics.part(v.Key); p != nil {
+			p.reclaimedBytes.Add(uint64(v.Bytes))
+		}
 	case event.RetentionRun:
 		m.node.retentionRun.took(v.Took)
 		m.node.swept.Add(float64(v.Opened))

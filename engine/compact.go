@@ -1,0 +1,286 @@
+package engine
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/internal/routing"
+	"narad/segment"
+)
+
+// The reclaimer compacts the segments that it cannot remove, because of an open message or because
+// a sender or a repeat may still need them. A settled record then becomes a tombstone, which keeps
+// all that resends and deduplication read. So only these must hold (RCL-06):
+//
+//   - no crash can bring the message back (compact_settled.go),
+//   - the saved cursor of every child has passed it, and
+//   - no move is copying the files.
+//
+// Each replica compacts its own files, from the state that it has applied. Consumer state can still
+// be older than the log, as after the repair of a ledger. Every reader therefore takes a tombstone
+// as proof that its message is settled and copied (RCL-08).
+
+const (
+	// compactAfter is how many rounds a segment must outlast once it is sealed and consumers have
+	// passed it. Most are removed by then, which is cheaper.
+	compactAfter = 2
+	// compactBytes is the size below which a log is left alone. Segments are never merged, so a log
+	// of n segments is sealed early only at n times this size. Their number then grows with the
+	// square root of the traffic.
+	compactBytes = 32 << 10
+	// compactTurn is the time after which a partition begins no further segment in a round.
+	compactTurn = time.Second
+	// pausePerOpen spaces out the passes over a large ledger, each of which reads all of it.
+	pausePerOpen = 10 * time.Microsecond
+)
+
+// compactState is what the reclaimer remembers about the compaction of a partition.
+type compactState struct {
+	seen   compactInputs
+	done   bool        // nothing is left to do until the inputs change
+	nextAt env.Instant // no pass begins earlier
+
+	history    [compactAfter]logPosition // of the last passes, oldest first
+	end        int64                     // the high watermark in the last pass
+	quietSince env.Instant               // when that last changed
+	sealedAt   env.Instant               // when the active segment last changed
+}
+
+// compactInputs changes whenever there may be more to compact.
+type compactInputs struct {
+	progress uint32 // see partition.progress
+	children int
+	segments int
+}
+
+// logPosition says how far a log and its consumers have got.
+type logPosition struct {
+	active int64 // the base of the active segment
+	reach  int64 // see settledState.reach
+}
+
+// passed reports whether a segment was sealed, and consumers had got through nearly all of it. A
+// backlog is thus not rewritten just before it is consumed.
+func (at logPosition) passed(u segment.Usage) bool {
+	return u.End <= at.active && at.reach >= u.End-(u.End-u.Base)/8
+}
+
+// compactUnit is compactBytes, scaled down for small segments.
+func (e *core) compactUnit() int64 {
+	return min(compactBytes, cmp.Or(e.opts.SegmentBytes/4, compactBytes))
+}
+
+// segmentBytes returns the size of a log's segments. If they may be compacted, a new file must fit
+// in the space that messages never use, or a disk that a backlog has filled would stay full.
+func (p *partition) segmentBytes() int64 {
+	const smallest = 1 << 20
+	e := p.topic.engine
+	floor := e.space.floor.Load()
+	if floor == 0 || !p.topic.settings.Load().DeleteAcked {
+		return e.opts.SegmentBytes
+	}
+	limit := max(headroom(floor), smallest)
+	return min(cmp.Or(e.opts.SegmentBytes, limit), limit)
+}
+
+// compactAll gives each partition that has files here one pass, if it needs one.
+func (e *core) compactAll() {
+	if e.meta.State().Knows(metastore.LevelTombstones) != nil {
+		return
+	}
+	quorum := true
+	confirm := func() bool { // without a quorum, only one partition waits for the timeout
+		quorum = quorum && e.confirmSettings()
+		return quorum
+	}
+	for _, t := range e.allTopics() {
+		if !t.settings.Load().DeleteAcked {
+			continue
+		}
+		for _, p := range t.partitions() {
+			if p.emptied.Load() || e.gate.isClosed() {
+				continue
+			}
+			if c := p.dueCompaction(); c != nil {
+				pin, err := p.compact(c, confirm)
+				p.noteCompaction(c, pin, err)
+			}
+		}
+	}
+}
+
+// dueCompaction returns the partition's state if it needs a pass, and otherwise nil. It does no I/O.
+func (p *partition) dueCompaction() *compactState {
+	e, r := p.topic.engine, p.replica
+	follows := r != nil && r.held.Load() && !p.here() // its size is unknown until it has been opened
+	if !follows && !p.phase().HasFiles() {
+		return nil
+	}
+	v := p.view()
+	inputs := compactInputs{p.progress.Load(), len(e.meta.State().Children(p.key.Topic)), v.Segments}
+
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if v.Bytes < e.compactUnit() || (!follows && v.PinnedBytes == 0) {
+		if p.reclaimed != nil {
+			p.reclaimed.compactPin = private.DiskPin{}
+		}
+		return nil
+	}
+	c := &p.reclaimInfo().compaction
+	if e.env.Now() < c.nextAt || (c.done && c.seen == inputs) {
+		return nil
+	}
+	c.seen, c.done = inputs, false
+	return c
+}
+
+// compact is one pass. It returns what keeps it from freeing payloads, besides consumers.
+func (p *partition) compact(c *compactState, confirm func() bool) (pin private.DiskPin, err error) {
+	e := p.topic.engine
+	if p.isMoving(e.meta.State()) {
+		return private.DiskPin{By: private.PinMove}, nil
+	}
+	s, err := p.readSettled()
+	if err != nil {
+		return pin, err
+	}
+	defer func() {
+		if s.log.Err() != nil {
+			p.dropLog(s.log)
+		}
+	}()
+	copied := s.copied(p, e.meta.State())
+	sealWaits, sealErr := c.sealIfDue(e, s.log, min(s.reach(), copied)) // it may lack the space
+	segments := s.log.Usage()
+	if len(segments) == 0 {
+		return pin, sealErr
+	}
+	now := logPosition{active: segments[len(segments)-1].Base, reach: s.reach()}
+	then := c.advance(e, now)
+
+	if copied < then.reach {
+		pin.By = private.PinChild
+	}
+	ripe := slices.DeleteFunc(segments, func(u segment.Usage) bool {
+		return !then.passed(u) || u.End > copied || u.CompactAt < 0
+	})
+	open, err := p.readOpen(s, ripe)
+	if err != nil {
+		return pin, err
+	}
+	c.nextAt = e.env.Now().Add(time.Duration(open.entries) * pausePerOpen)
+
+	due := slices.DeleteFunc(ripe, func(u segment.Usage) bool { return open.count(u) > u.CompactAt })
+	if len(due) > 0 && !confirm() {
+		return private.DiskPin{By: private.PinQuorum}, nil
+	}
+	until := max(c.nextAt, e.env.Now().Add(compactTurn))
+	err = sealErr
+	for _, u := range slices.Backward(due) { // after a restart, the older ones are mostly compacted
+		if e.env.Now() > until || e.gate.isClosed() {
+			break
+		}
+		err = cmp.Or(err, p.compactSegment(s, open, u)) // one that fails holds up no other
+	}
+	c.done = len(due) == 0 && then == now && !sealWaits && err == nil
+	return pin, err
+}
+
+// advance records the position in this pass, and returns the one compactAfter passes ago.
+func (c *compactState) advance(e *core, now logPosition) (then logPosition) {
+	then = c.history[0]
+	if c.history[compactAfter-1].active != now.active {
+		c.sealedAt = e.env.Now()
+	}
+	copy(c.history[:], c.history[1:])
+	c.history[compactAfter-1] = now
+	return then
+}
+
+// sealIfDue seals the active segment so that it can be compacted, if it has offsets below reach. It
+// reports whether that is only a matter of time.
+func (c *compactState) sealIfDue(e *core, log *segment.Log, reach int64) (waits bool, err error) {
+	segments, now := log.Usage(), e.env.Now()
+	if len(segments) == 0 {
+		return false, nil
+	}
+	active := segments[len(segments)-1]
+	if c.end != active.End {
+		c.end, c.quietSince = active.End, now
+	}
+	if reach <= active.Base || active.Bytes < int64(len(segments))*e.compactUnit() {
+		return false, nil
+	}
+	quiet, old := now.Sub(c.quietSince) >= sealAfter, now.Sub(c.sealedAt) >= sealEvery
+	if !quiet && !old && active.Bytes < sealBytes {
+		return true, nil
+	}
+	return false, log.Seal()
+}
+
+// isMoving reports whether a target may be copying the files. A fill copies records instead.
+func (p *partition) isMoving(s *metastore.State) bool {
+	return p.replica == nil && p.movePin(s).By != ""
+}
+
+func (p *partition) compactSegment(s settledState, open openSet, u segment.Usage) error {
+	e := p.topic.engine
+	var reserved int64
+	saved, err := s.log.Compact(u.Base, segment.Compaction{
+		Needed:   open.has,
+		Digests:  e.meta.State().Parent(p.key.Topic) != "", // a parent's origins can collide
+		MinBytes: e.compactUnit() / 8,
+		Reserve: func(bytes int64) error {
+			err := e.space.borrow(bytes)
+			if err == nil {
+				reserved = bytes
+			}
+			return err
+		},
+		Allowed: func() bool {
+			state := e.meta.State() // a link or a move may have begun meanwhile
+			t, _ := state.Topic(p.key.Topic)
+			wanted := t.ID == p.topic.info.ID && t.DeleteAcked
+			return wanted && !p.isMoving(state) && u.End <= s.copied(p, state)
+		},
+	})
+	e.space.release(reserved)
+	if saved > 0 {
+		e.emit(event.Compacted{Key: p.key, Base: u.Base, End: u.End, Bytes: saved})
+	}
+	return err
+}
+
+// awaitCompaction waits for a compaction that was allowed before the partition was offered. A
+// target would otherwise copy parts of two different files under one name.
+func (p *partition) awaitCompaction() {
+	p.queue.mu.Lock()
+	mayCompact := p.reclaimed != nil && p.reclaimed.compaction.seen != compactInputs{}
+	p.queue.mu.Unlock()
+	if mayCompact {
+		p.queue.naming.Lock()
+		defer p.queue.naming.Unlock()
+	}
+}
+
+// noteCompaction publishes the outcome of a pass.
+func (p *partition) noteCompaction(c *compactState, pin private.DiskPin, err error) {
+	e := p.topic.engine
+	awaitsFill := errors.Is(err, routing.ErrReplicaDamaged) || errors.Is(err, routing.ErrNotReady)
+	hasFiles := p.phase().HasFiles() || (p.replica != nil && p.phase() == event.Elsewhere)
+	if isRefusal(err) && err != errLedgerChanged && !awaitsFill && hasFiles {
+		pin = private.DiskPin{By: private.PinError}
+		c.nextAt = e.env.Now().Add(reclaimBackoff)
+		e.emit(event.ReclaimFailed{Key: p.key, Err: err})
+	}
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	p.reclaimed.compactPin = pin
+}
