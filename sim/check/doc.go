@@ -81,7 +81,7 @@
 // Tracked topics (RTY-02 to RTY-14) have their own model of what may be leased. retries.go follows
 // their messages, tracked.go their partitions, and ledger.go their files and memory.
 //
-// Topics that delete acked messages (RCL-01 to RCL-05) are checked in reclaim.go.
+// Topics that delete acked messages (RCL-01 to RCL-09) are checked in reclaim.go and compact.go.
 //
 // Replicated topics are checked from the client's side in replicas.go and pause.go, and on the
 // disks, at each 202 and vote, in majority.go.

@@ -69,15 +69,23 @@ func (k *Copy) outgrew(earlier []*Copy) bool {
 
 // seeReclaimed checks that a parent removes nothing that a child lacks (RCL-03).
 func (c *Children) seeReclaimed(v event.Log) {
-	removed, ok := v.Event.(segment.Removed)
-	if !ok || !removed.Early {
+	var below int64
+	switch v := v.Event.(type) {
+	case segment.Removed:
+		if v.Early {
+			below = v.Oldest
+		}
+	case segment.Compacting:
+		below = v.End
+	}
+	if below == 0 {
 		return
 	}
 	for _, l := range c.links {
 		for _, k := range l.owed {
 			// After a wipe or a promotion, another record has its offset.
 			inThisLog := k.home() == incKey{v.Key, v.Incarnation} && !k.Node.destroyed && !k.Behind
-			gone := inThisLog && k.Offset < removed.Oldest
+			gone := inThisLog && k.Offset < below
 			if gone && !l.ended && !c.has(l, k) {
 				c.nodes.World.Fail(model.Violate("RCL-03", "%v was removed, but %s does not have it", k, l.Child))
 			}
@@ -88,7 +96,9 @@ func (c *Children) seeReclaimed(v event.Log) {
 // MayBeReclaimed reports whether some owner of a partition has removed an offset as acked.
 func (c *Nodes) MayBeReclaimed(key engine.Key, offset int64) bool {
 	removed := func(p *partition) bool { return p.key == key && offset < p.ages.reclaimed }
-	return slices.ContainsFunc(c.all, func(n *Node) bool { return slices.ContainsFunc(n.order, removed) })
+	return slices.ContainsFunc(c.all, func(n *Node) bool {
+		return slices.ContainsFunc(n.order, removed) || n.MayBeCompacted(key, offset)
+	})
 }
 
 // Reclaimable reports whether a record is durably settled in a topic that deletes acked messages. A
@@ -96,7 +106,8 @@ func (c *Nodes) MayBeReclaimed(key engine.Key, offset int64) bool {
 func (c *Nodes) Reclaimable(k *Copy) bool {
 	p := c.shadow(k.home())
 	settled := p.model.Durable != nil && k.Offset <= p.model.Durable.Committed
-	return k.Offset < p.ages.reclaimed || (p.topic.DeleteAcked && settled)
+	return k.Offset < p.ages.reclaimed || slices.Contains(p.ages.compacted, k.Offset) ||
+		(p.topic.DeleteAcked && settled)
 }
 
 // longestWindow is the longest deduplication window that a run waits for.

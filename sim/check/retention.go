@@ -21,6 +21,7 @@ type recordAges struct {
 	records   []written
 	bases     []int64 // the first offsets of the segments that were seen to begin
 	jumps     []jump
+	compacted []int64 // the offsets that may be tombstones
 	// ahead is how far a former owner's clock was ahead. Its records are retained that much longer.
 	ahead int64
 
@@ -36,6 +37,10 @@ func (k *recordAges) movedTo(n *Node, end int64) recordAges {
 	end = min(end, int64(len(k.records)))
 	moved := recordAges{highest: k.highest, reclaimed: k.reclaimed, records: slices.Clone(k.records[:end])}
 	moved.bases = slices.Clone(k.bases)
+	moved.compacted = slices.Clone(k.compacted)
+	if slices.ContainsFunc(k.compacted, func(offset int64) bool { return offset >= k.low }) {
+		n.Goal("RCL-06 moved tombstones")
+	}
 	for i := range moved.records {
 		moved.ahead = max(moved.ahead, k.ahead+moved.records[i].wall-n.wallOffset())
 		moved.records[i].wall = n.wallOffset()
@@ -187,6 +192,8 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 			s.wall = min(s.wall, last.wall)
 		}
 		k.write(v.Next, s)
+	case segment.Compacting:
+		return n.compacting(p, v)
 	case segment.Removed:
 		k.low = v.Oldest
 		if v.Early {

@@ -359,6 +359,17 @@ func (p *Partition) Settled(offset, now int64) { p.step(offset, now).least.settl
 // IsSettledForGood reports whether the owner certainly remembers that an offset is settled.
 func (p *Partition) IsSettledForGood(offset int64) bool { return p.Message(offset).least.settled }
 
+// IsDurablySettled reports whether no crash can bring an offset back to consumers. One that was
+// discarded would only be discarded again.
+func (p *Partition) IsDurablySettled(offset int64) bool {
+	if p.WasDiscarded(offset) || (p.Durable != nil && p.Durable.Settled(offset)) {
+		return true
+	}
+	mayBeUndone := func(c change) bool { return c.offset == offset && !c.before.settled }
+	// After a crash, the owner may remember an ack that it need not.
+	return p.everTracked && !p.isOpen(offset) && !slices.ContainsFunc(p.changes, mayBeUndone)
+}
+
 // Discard records that an offset was settled without a lease: it was a duplicate or unreadable, or
 // it has been dead-lettered.
 func (p *Partition) Discard(offset int64) {

@@ -139,6 +139,7 @@ func (f *clusterRun) script() {
 	if f.playScenario() {
 		f.drainAll()
 	}
+	f.nodes[0].pinSpace()
 
 	f.await("INV-32", "a directory is left over", drainLimit, f.check.Residue)
 	f.awaitCleanReports()

@@ -320,7 +320,8 @@ func (c *consumer) replayOf(partition int32, offset int64) {
 	}
 
 	key := engine.Key{Topic: c.spec.Name, Partition: partition}
-	mayBeGone := offset < n.check.Low(c.spec.Name, partition) || n.check.IsRotten(key, offset)
+	mayBeGone := offset < n.check.Low(c.spec.Name, partition) || n.check.IsRotten(key, offset) ||
+		n.check.MayBeCompacted(key, offset)
 	if r.cluster != nil && r.cluster.check.MayBeReclaimed(key, offset) {
 		mayBeGone = true
 	}

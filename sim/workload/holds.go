@@ -27,6 +27,9 @@ func drawHolds(w *sim.World, p *plan) {
 	if p.Tracked.Entries > 0 {
 		all = slices.Concat(all, trackedPoints)
 	}
+	if p.Reclaim {
+		all = slices.Concat(all, compactionPoints)
+	}
 	if p.Cluster != nil {
 		all = slices.Concat(all, clusterPoints)
 	}

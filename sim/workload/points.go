@@ -96,9 +96,9 @@ var beyond = map[string]string{
 }
 
 // elsewhere lists the points that Points leaves out.
-var elsewhere = append([]string{
+var elsewhere = slices.Concat([]string{
 	"committer: at the device, not flushed", // a simulated disk has no device cache to flush
-}, replicaPoints...)
+}, replicaPoints, compactionPoints)
 
 // replicaPoints are only reached by ReplicasProfile.
 var replicaPoints = []string{
@@ -110,4 +110,10 @@ var replicaPoints = []string{
 	"group: applied, not synced",
 	"group: bases written, checkpoint not moved",
 	"group: filled, not recorded",
+}
+
+// compactionPoints are only reached in topics that delete acked messages.
+var compactionPoints = []string{
+	"segment: compacted, not renamed",
+	"segment: compacted file renamed, old one still in use",
 }

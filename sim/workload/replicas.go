@@ -16,6 +16,7 @@ import (
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/private"
+	"narad/segment"
 	"narad/sim"
 	"narad/sim/check"
 )
@@ -188,6 +189,7 @@ func (r *replicasRun) script() {
 	r.awaitRest()
 	r.expire()
 	r.losePower()
+	r.pinSpace()
 	r.loseLeader()
 	r.failLeaderDisk()
 	r.corruptLeader()
@@ -562,6 +564,12 @@ func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 			f.watch.event(f.run, n.m, n.boots, v)
 			f.replicas.checkSaved(n, v)
 			return // a journal is too long for the log
+		case event.Log:
+			if c, ok := v.Event.(segment.Compacting); ok {
+				_, err := check.Rewritten(n.m.Disk(), directoryOf(v.Key), c)
+				f.replicas.report(err)
+				f.check.Goal("RCL-06 compacted")
+			}
 		case dispatch.Rerouted:
 			f.replicas.judge.Rerouted(v.To.Topic, v.To.Incarnation)
 		}

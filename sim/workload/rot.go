@@ -187,6 +187,10 @@ func framesIn(f vfs.File, path string) (frames []storedFrame, err error) {
 			if err != nil {
 				return nil, err
 			}
+			if rec.Fields.OfMessage().IsTombstone() {
+				s.ids = append(s.ids, -1)
+				continue
+			}
 			id, err := check.MessageID(rec.Payload)
 			if err != nil {
 				return nil, err

@@ -389,6 +389,7 @@ func (r *run) script() {
 	r.checkRetainedState()
 	r.restartQuietly()
 	for _, n := range r.nodes {
+		n.pinSpace()
 		n.playScenario()
 		n.queueAppends()
 	}

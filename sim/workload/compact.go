@@ -1,0 +1,240 @@
+package workload
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"time"
+
+	broker "narad/cluster/node"
+	"narad/engine"
+	"narad/internal/private"
+	"narad/sim"
+	"narad/sim/check"
+)
+
+// After the drain, some runs that delete acked messages pass a batch of jobs through a new topic,
+// and keep the leases of a few. The others must give up their space, in a cluster while a node is
+// down. After a power loss, exactly those few must be delivered again (RCL-06, RCL-09).
+const (
+	pinnedJobs     = 36
+	pinnedEvery    = 12
+	pinnedJobBytes = 8 << 10
+	pinnedBytes    = pinnedJobs / pinnedEvery * pinnedJobBytes
+)
+
+func (r *run) pinnedTopic() engine.TopicSpec {
+	return engine.TopicSpec{
+		Name: "pinned", Partitions: 1, Visibility: time.Hour, DeleteAcked: true,
+		Tracked: r.plan.Tracked.Entries > 0,
+	}
+}
+
+// pinSpace is that step for a single node or a cluster with one copy.
+func (n *node) pinSpace() {
+	r := n.run
+	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.isReplicated()
+	if !r.plan.Reclaim || unreliable || !r.w.Chance(1, 2) || !r.mayPlay() {
+		return
+	}
+	s := &stage{r, n, r.pinnedTopic()}
+	n.check.Goal("RCL-06 space bounded")
+	if f := r.cluster; f != nil {
+		f.pinSpace(s)
+		return
+	}
+	for !n.createTopic(s.spec) {
+		r.e.Sleep(50 * time.Millisecond)
+	}
+	s.sendJobs()
+	s.ackMostJobs()
+	if r.w.Chance(1, 2) {
+		n.m.ArmCrashAt(sim.CrashKind(r.w.Choose(2)), pick(r.w, compactionPoints...), 1)
+		r.e.Sleep(20 * time.Second)
+		n.m.Disarm()
+		if !n.proc.Alive() {
+			s.boot()
+		}
+	}
+	s.awaitCompacted()
+	n.m.PowerLoss()
+	s.boot()
+	s.finishJobs()
+	for o := (&operator{node: n}); !o.delete(s.spec.Name); {
+		r.e.Sleep(50 * time.Millisecond)
+	}
+}
+
+func (f *clusterRun) pinSpace(s *stage) {
+	owner := func() *node { return f.named(f.quorum.State().Placement(s.spec.Name).Of(0).Owner) }
+	for !f.create(f.anyNode(), s.spec) {
+		f.e.Sleep(time.Second)
+	}
+	f.e.Sleep(10 * time.Second) // until every node knows the topic
+	sender := f.other(owner())
+	s.node = sender
+	f.staying = true // no client goes to the node that is down
+	defer func() { f.staying = false }()
+	f.awaitStored(time.Minute, s.sendJobs())
+
+	release := func() {}
+	if f.allVote() && sender != owner() { // it resends what its checkpoint has not passed
+		release = sender.keepDown()
+		sender.m.PowerLoss()
+	}
+	s.node = owner()
+	s.ackMostJobs()
+	s.awaitCompacted()
+	release()
+	f.awaitReady()
+	if f.w.Chance(1, 2) {
+		f.beginMove(s.spec.Name, 0, f.other(owner()))
+		f.e.Sleep(f.w.Duration(0, 10*time.Second))
+	}
+	s.node.m.PowerLoss()
+	f.awaitReady()
+	s.finishJobs()
+	for !f.delete(f.anyNode(), s.spec.Name) {
+		f.e.Sleep(time.Second)
+	}
+	f.heal()
+	f.drainAll()
+}
+
+func (s *stage) sendJobs() (ids []int) {
+	var messages []engine.Message
+	for range pinnedJobs {
+		id, payload := s.run.messages.New(s.node.site(), s.spec.Name, pinnedJobBytes)
+		ids = append(ids, id)
+		messages = append(messages,
+			engine.Message{Topic: s.spec.Name, Partition: engine.Pin(0), Payload: payload})
+	}
+	s.send(ids, messages)
+	return ids
+}
+
+func (s *stage) ackMostJobs() {
+	taken := 0
+	s.eventually("INV-02", "all jobs are delivered", func() bool {
+		for _, h := range s.takeMany(0, pinnedJobs) {
+			taken++
+			if h.handle.Offset%pinnedEvery != 0 {
+				s.ack(h)
+			}
+		}
+		return taken >= pinnedJobs
+	})
+}
+
+func (s *stage) awaitCompacted() {
+	r := s.run
+	for end := r.e.Now().Add(reclaimLimit); ; r.e.Sleep(2 * time.Second) {
+		excess := check.Oversized(s.node.m.Disk(), s.dir(0), pinnedBytes)
+		if excess == "" {
+			return
+		}
+		if r.e.Now() > end {
+			r.fail("RCL-06", "%v after the acks, %s: %s", reclaimLimit, s.node.name, excess)
+		}
+	}
+}
+
+// finishJobs acks the jobs that were kept. The checkers judge any other delivery.
+func (s *stage) finishJobs() {
+	kept := map[int64]bool{}
+	s.eventually("RCL-06", "the open jobs are delivered again", func() bool {
+		for _, h := range s.takeMany(0, pinnedJobs) {
+			if h.handle.Offset%pinnedEvery == 0 {
+				kept[h.handle.Offset] = true
+			}
+			s.ack(h)
+		}
+		return len(kept) == pinnedJobs/pinnedEvery
+	})
+}
+
+// pinSpace is the step for three copies. The node that was down may need a fill, with tombstones.
+func (r *replicasRun) pinSpace() {
+	if !r.uses(deletingAcked) || !r.plan.Cluster.Prompt {
+		return
+	}
+	spec := r.pinnedTopic()
+	spec.Replicas = 3
+	r.insist("create a topic", func(b *broker.Node) error {
+		if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
+			return err
+		}
+		return nil
+	})
+	r.awaitVoters()
+	s := r.quorum.State()
+	away := r.named(pick(r.w, s.Group(s.Placement(spec.Name).Of(0).Group).Seats...).Member)
+	release := away.keepDown()
+	away.m.PowerLoss()
+	r.judge.Calm = false
+	r.e.Sleep(5 * time.Second) // for the failover
+
+	jobs := make([]engine.Message, pinnedJobs)
+	for i := range jobs {
+		jobs[i] = engine.Message{Topic: spec.Name, Payload: bytes.Repeat([]byte{byte(i)}, pinnedJobBytes)}
+	}
+	_, err := r.try(r.runningNode(), "produce", func(b *broker.Node) error { return send(b, jobs) })
+	if err != nil {
+		r.fail("REP-03", "a produce failed while only %s was down: %v", away.name, err)
+	}
+	isKept := func(d *engine.Delivery) bool { return d.Offset%pinnedEvery == 0 }
+	r.receiveJobs(jobs, pinnedJobs, func(d *engine.Delivery) bool { return !isKept(d) })
+	r.awaitCompacted(spec.Name)
+	release()
+	r.awaitComplete()
+	r.awaitCompacted(spec.Name)
+	r.check.Goal("RCL-06 space bounded")
+
+	for _, n := range r.present() {
+		n.m.PowerLoss()
+	}
+	r.awaitReady()
+	r.e.Sleep(10 * time.Second) // until the preferred leaders are back
+	r.awaitComplete()
+	r.receiveJobs(jobs, pinnedJobs/pinnedEvery, func(d *engine.Delivery) bool {
+		if !isKept(d) {
+			r.fail("RCL-08", "offset %d was delivered again after its compaction", d.Offset)
+		}
+		return true
+	})
+	r.drain()
+}
+
+// receiveJobs consumes count different jobs, which must be intact, and acks those that ack selects.
+func (r *replicasRun) receiveJobs(jobs []engine.Message, count int, ack func(*engine.Delivery) bool) {
+	seen := map[int64]bool{}
+	consume := func(b *broker.Node) error {
+		req := &private.ConsumeRequest{Topic: jobs[0].Topic, Wait: time.Second}
+		got, err := b.ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
+		for _, d := range got {
+			if !bytes.Equal(d.Payload, jobs[d.Offset].Payload) {
+				r.fail("RCL-06", "offset %d was delivered with another payload", d.Offset)
+			}
+			if !ack(d) || b.Ack(d.Topic, d.Handle) == nil {
+				seen[d.Offset] = true
+			}
+		}
+		return err
+	}
+	r.await("RCL-06", "an open job is lost", drainLimit, func() string {
+		if _, err := r.try(r.runningNode(), "consume", consume); len(seen) < count {
+			return fmt.Sprintf("%d of %d were delivered: %v", len(seen), count, err)
+		}
+		return ""
+	})
+}
+
+func (r *replicasRun) awaitCompacted(topic string) {
+	r.await("RCL-06", "acked messages keep their space", 40*time.Second, func() (excess string) {
+		r.e.Sleep(2 * time.Second)
+		for _, n := range r.present() {
+			excess += check.Oversized(n.m.Disk(), directoryOf(engine.Key{Topic: topic}), pinnedBytes)
+		}
+		return excess
+	})
+}
