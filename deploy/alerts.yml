@@ -112,6 +112,11 @@ groups:
         for: 30m
         labels: {severity: ticket}
         annotations: {summary: 'Free space, shorten retention, or add capacity soon. Nodes younger than six hours are ignored, because their disk usage has not levelled off yet.'}
+      - alert: Acked messages are pinned
+        expr: 'sum by (topic) (narad_partition_pinned_bytes) > 1e9'
+        for: 30m
+        labels: {severity: ticket}
+        annotations: {summary: 'Run `narad topic info` for the cause (docs/operations/delete-acked.md#what-is-pinned-and-why). The topic deletes acked messages, but something keeps them on the disk, most often a child that is behind.'}
       - alert: Consumers are behind
         expr: 'max by (topic) (narad_oldest_unconsumed_message_age_seconds) > 600'
         for: 10m

@@ -72,6 +72,7 @@ var alertCases = map[string]struct {
 		`narad_data_dir_available_bytes{instance="small"}`: "4e9x20",
 		`narad_data_dir_capacity_bytes{instance="small"}`:  "8e9x20",
 	}},
+	"Acked messages are pinned": {30, series{`narad_partition_pinned_bytes{topic="t"}`: "2000000000x40"}},
 	// It loses 100 MB a minute, and is ignored for the first six hours.
 	"The disk will be full in a day": {390, series{`narad_data_dir_available_bytes`: "100000000000-100000000x400"}},
 	"Consumers are behind":           {21, series{`narad_oldest_unconsumed_message_age_seconds{topic="t",partition="0"}`: "0+60x30"}},
