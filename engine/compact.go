@@ -115,7 +115,7 @@ func (e *core) compactAll() {
 	}
 }
 
-// dueCompaction returns the partition's state if it needs a pass, and otherwise nil. It does no I/O.
+// dueCompaction returns the partition's state if it needs a pass, or else nil. It does no I/O.
 func (p *partition) dueCompaction() *compactState {
 	e, r := p.topic.engine, p.replica
 	follows := r != nil && r.held.Load() && !p.here() // its size is unknown until it has been opened
@@ -127,7 +127,7 @@ func (p *partition) dueCompaction() *compactState {
 
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	if v.Bytes < e.compactUnit() || (!follows && v.PinnedBytes == 0) {
+	if v.Bytes < e.compactUnit() || (!follows && !mayHaveGarbage(&v)) {
 		if p.reclaimed != nil {
 			p.reclaimed.compactPin = private.DiskPin{}
 		}
@@ -139,6 +139,14 @@ func (p *partition) dueCompaction() *compactState {
 	}
 	c.seen, c.done = inputs, false
 	return c
+}
+
+// mayHaveGarbage reports whether an owner's partition is worth a pass. A closed one is not opened
+// for a backlog that consumers have merely begun.
+func mayHaveGarbage(v *private.PartitionView) bool {
+	ackedInOrder := openIn(v) >= v.HighWatermark-(v.Committed+1)
+	onlyBegun := ackedInOrder && v.Committed+1 < v.OldestEnd
+	return v.PinnedBytes > 0 && (v.Open || !onlyBegun)
 }
 
 // compact is one pass. It returns what keeps it from freeing payloads, besides consumers.

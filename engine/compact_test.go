@@ -23,7 +23,7 @@ var largeJob = strings.Repeat("x", 2*compactBytes)
 func (l *lab) awaitCompacted(tombstones int64) {
 	l.t.Helper()
 	l.sleep(sealAfter + reclaimBackoff)
-	require.Equal(l.t, tombstones, l.first().log.Extent().Tombstones)
+	require.Equal(l.t, tombstones, l.first().log.Tombstones().Count)
 }
 
 // ackBehindALease leaves the message "open" leased, and acks m behind it.

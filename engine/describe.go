@@ -174,7 +174,7 @@ func (p *partition) view() private.PartitionView {
 		}
 	}
 	s.fill(&v)
-	p.fillPin(&v, s.extent)
+	p.fillPin(&v)
 	if v.Waiting > 0 { // messages keep waiting while the partition is closed
 		v.OverdueMs = s.open.OverdueMs + p.topic.engine.env.Now().Sub(s.openAt).Milliseconds()
 	}

@@ -63,7 +63,7 @@ func (r *reclaimState) forgetLog() {
 }
 
 // reclaimInfo is allocated on first use, which keeps other partitions small. queueState.mu guards
-// cursors, the pins and compaction.seen, and the reclaimer owns the rest.
+// cursors, the pins, tombstones and compaction.seen, and the reclaimer owns the rest.
 type reclaimInfo struct {
 	cursors []savedCursor   // the fan-out cursors that this process has last made durable
 	pin     private.DiskPin // what stopped the reclaimer in its last round, besides consumers
@@ -71,6 +71,7 @@ type reclaimInfo struct {
 
 	compactPin private.DiskPin // like pin, for the last pass of compaction
 	compaction compactState
+	tombstones segment.Tombstones // as of the last view of the open log
 }
 
 // reclaimInfo requires p.queue.mu.
@@ -351,18 +352,22 @@ func (p *partition) noteReclaim(pin private.DiskPin, err error) {
 // fillPin completes a view with the acked messages that are still on disk. Their size and its cause
 // come from the same snapshot, so there is never one without the other (RCL-07). It requires
 // p.queue.mu.
-func (p *partition) fillPin(v *private.PartitionView, x segment.Extent) {
+func (p *partition) fillPin(v *private.PartitionView) {
 	stored := v.HighWatermark - v.Oldest
 	if !p.topic.settings.Load().DeleteAcked || !v.ConsumerKnown || stored == 0 {
 		return
 	}
-	open := v.HighWatermark - max(v.Committed+1, v.Oldest) - int64(v.AckedAhead)
-	if v.Tracked {
-		open = v.Waiting + v.Delayed + v.Dying + int64(v.Leases)
+	var tombstones segment.Tombstones
+	if info := p.reclaimed; info != nil {
+		if p.log != nil {
+			info.tombstones = p.log.Tombstones()
+		}
+		tombstones = info.tombstones
 	}
-	whole := stored - x.Tombstones
-	acked := float64(v.Bytes-x.TombstoneBytes) * float64(max(whole-open, 0)) / float64(max(whole, 1))
-	v.PinnedBytes = x.TombstoneBytes + int64(acked)
+	open := openIn(v)
+	whole := stored - tombstones.Count
+	acked := float64(v.Bytes-tombstones.Bytes) * float64(max(whole-open, 0)) / float64(max(whole, 1))
+	v.PinnedBytes = tombstones.Bytes + int64(acked)
 	switch {
 	case v.PinnedBytes == 0:
 	case p.reclaimed != nil && p.reclaimed.compactPin.By != "": // it holds payloads
@@ -374,4 +379,12 @@ func (p *partition) fillPin(v *private.PartitionView, x segment.Extent) {
 	default:
 		v.Pin.By = private.PinPending
 	}
+}
+
+// openIn returns the number of messages that are not settled.
+func openIn(v *private.PartitionView) int64 {
+	if v.Tracked {
+		return v.Waiting + v.Delayed + v.Dying + int64(v.Leases)
+	}
+	return v.HighWatermark - max(v.Committed+1, v.Oldest) - int64(v.AckedAhead)
 }

@@ -36,7 +36,7 @@ type Compaction struct {
 type Usage struct {
 	Base, End, Bytes int64
 	// CompactAt is the number of needed records at or below which [Log.Compact] is worth calling:
-	// half of the bytes that it last found needed may then be free. It is negative if none are left.
+	// half of the bytes that it last found needed may then be free. It is -1 if none are left.
 	CompactAt int64
 }
 
@@ -56,6 +56,25 @@ func (l *Log) Usage() []Usage {
 		all[i] = Usage{Base: s.base, End: s.end, Bytes: s.size, CompactAt: s.end - s.base - 1}
 		if s.warmState != nil && s.census != nil {
 			all[i].CompactAt = s.census.compactAt
+		}
+	}
+	return all
+}
+
+// Tombstones describes those that [Log.Compact] has made or seen since the log was opened.
+type Tombstones struct {
+	Count int64
+	Bytes int64 // an estimate
+}
+
+// Tombstones does no I/O.
+func (l *Log) Tombstones() (all Tombstones) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, s := range l.segs {
+		if s.warmState != nil && s.census != nil {
+			all.Count += s.census.tombstones
+			all.Bytes += s.census.tombstoneBytes
 		}
 	}
 	return all

@@ -126,7 +126,7 @@ func (e End) Decode(identity uint64, b []byte) (State, Report, error) {
 }
 
 // ReadPrefix returns the state that the journal in dir had at e. It may run while the journal is
-// written. Errors are I/O errors or a [*DamageError], also if a checkpoint has replaced the journal.
+// written. Errors are I/O errors or a [*DamageError], also if a checkpoint has replaced it.
 func (e End) ReadPrefix(dir vfs.Dir, identity uint64) (State, error) {
 	b, err := vfs.ReadFile(dir, JournalName, maxJournal)
 	if err != nil {

@@ -105,7 +105,7 @@ func (c *Nodes) MayBeReclaimed(key engine.Key, offset int64) bool {
 // child that is attached now has no claim to it.
 func (c *Nodes) Reclaimable(k *Copy) bool {
 	p := c.shadow(k.home())
-	settled := p.model.Durable != nil && k.Offset <= p.model.Durable.Committed
+	settled := p.model.IsDurablySettled(k.Offset)
 	return k.Offset < p.ages.reclaimed || slices.Contains(p.ages.compacted, k.Offset) ||
 		(p.topic.DeleteAcked && settled)
 }
