@@ -35,6 +35,9 @@ func newRecorder(t *testing.T, resp func(method, path string) (int, string)) *re
 		r.asked = append(r.asked, strings.TrimSpace(fmt.Sprintf("%s %s %s:%s %s", q.Method, q.URL.RequestURI(), user, password, body)))
 		r.mu.Unlock()
 		status, text := r.respond(q.Method, q.URL.Path)
+		if strings.Contains(text, `"next_offset"`) && status == http.StatusGone {
+			w.Header().Set("X-Narad-Error-Code", "offset_gone")
+		}
 		if status == http.StatusConflict {
 			w.Header().Set("X-Narad-Error-Code", "conflict") // the body may have fields besides the text
 		}

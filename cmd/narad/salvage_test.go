@@ -97,7 +97,8 @@ func logFrame(offset int64, payload string) []byte {
 func TestSalvageReadsRefusedLogs(t *testing.T) {
 	v := volume{t, t.TempDir()}
 	v.write("topics/jobs/incarnation", []byte("0123456789abcdef"))
-	v.write(jobsLog, append(logFrame(0, "a"), logFrame(1, "")...)) // as compaction leaves it
+	tombstone := record.AppendRecordFields(nil, nil, 1, record.Record{}.Tombstone(nil, false).Fields, nil)
+	v.write(jobsLog, record.AppendFrame(logFrame(0, "a"), 1, tombstone))
 	misplaced := bytes.Join([][]byte{logFrame(4, "b"), logFrame(4, "b"), logFrame(5, "c")}, nil)
 	v.write("topics/jobs/p00000/00000000000000000004.log", misplaced)
 	v.write(walFile(1), bytes.Replace(v.walFrames(1, "d", "rotten", "e"), []byte("rot"), []byte("ROT"), 1))

@@ -120,8 +120,7 @@ func (r *Reader) readPartition(dir vfs.Dir, log Item) error {
 	return segment.Scan(dir, bounds, segment.Visitor{
 		Record: func(offset int64, rec segment.Record) error {
 			duplicate := seen.note(offset, rec.Fields)
-			// No message is empty. A record without a payload only holds a settled one's offset.
-			if duplicate || acks.isSettled(offset) || len(rec.Payload) == 0 {
+			if duplicate || acks.isSettled(offset) || rec.IsTombstone() {
 				r.Counts.Settled++
 				return nil
 			}
