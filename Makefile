@@ -51,7 +51,7 @@ soak: ## run the deepest enumerations and the real-process suites (hours)
 	NARAD_TEST_SIZE=soak go test -timeout 0 $(SIZED)
 
 lint: ## run gofmt, vet and staticcheck
-	test -z "$$(gofmt -l . | tee /dev/stderr)"
+	unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "$$unformatted"; exit 1; }
 	go vet $(PKG)
 	go tool staticcheck $(PKG)
 	go mod verify
