@@ -253,7 +253,8 @@ func summarize(f flags, s workload.Summary, hashes []string) int {
 
 	// Only a whole campaign can be expected to reach every goal.
 	var missed []string
-	if !s.Stopped && f.shard.Of == 0 && goalsRequired(f.goals, f.campaign) {
+	whole := !s.Stopped && len(s.Failures) == 0 && f.shard.Of == 0
+	if whole && goalsRequired(f.goals, f.campaign) {
 		missed = missedGoals(s.Total.Goals, scopeOf(f.campaign))
 	}
 	v := campaignVerdict(s, f.campaign, missed)

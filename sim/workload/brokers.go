@@ -20,6 +20,7 @@ type brokers struct {
 	quorum  *quorum.Quorum // nil for a single node
 
 	sent, accepted int // messages
+	acked          int // successful acks
 }
 
 // server is a machine, and its node while that is open.

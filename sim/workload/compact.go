@@ -2,6 +2,7 @@ package workload
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"time"
@@ -176,7 +177,7 @@ func (r *replicasRun) pinSpace() {
 
 	jobs := make([]engine.Message, pinnedJobs)
 	for i := range jobs {
-		jobs[i] = engine.Message{Topic: spec.Name, Payload: bytes.Repeat([]byte{byte(i)}, pinnedJobBytes)}
+		jobs[i] = engine.Message{Topic: spec.Name, Payload: incompressibleJob(i)}
 	}
 	_, err := r.try(r.runningNode(), "produce", func(b *broker.Node) error { return send(b, jobs) })
 	if err != nil {
@@ -205,6 +206,17 @@ func (r *replicasRun) pinSpace() {
 	r.drain()
 }
 
+// incompressibleJob returns a job's payload. With a regular one, a compressed log would be too
+// small to need compaction.
+func incompressibleJob(job int) (payload []byte) {
+	block := [sha256.Size]byte{byte(job)}
+	for len(payload) < pinnedJobBytes {
+		block = sha256.Sum256(block[:])
+		payload = append(payload, block[:]...)
+	}
+	return payload
+}
+
 // receiveJobs consumes count different jobs, which must be intact, and acks those that ack selects.
 func (r *replicasRun) receiveJobs(jobs []engine.Message, count int, ack func(*engine.Delivery) bool) {
 	seen := map[int64]bool{}
@@ -230,11 +242,14 @@ func (r *replicasRun) receiveJobs(jobs []engine.Message, count int, ack func(*en
 }
 
 func (r *replicasRun) awaitCompacted(topic string) {
-	r.await("RCL-06", "acked messages keep their space", 40*time.Second, func() (excess string) {
+	r.await("RCL-06", "acked messages keep their space", 40*time.Second, func() string {
 		r.e.Sleep(2 * time.Second)
 		for _, n := range r.present() {
-			excess += check.Oversized(n.m.Disk(), directoryOf(engine.Key{Topic: topic}), pinnedBytes)
+			excess := check.Oversized(n.m.Disk(), directoryOf(engine.Key{Topic: topic}), pinnedBytes)
+			if excess != "" {
+				return n.name + ": " + excess
+			}
 		}
-		return excess
+		return ""
 	})
 }

@@ -361,6 +361,9 @@ func (d *durableRun) step() {
 	case 6:
 		err := d.call(func(n *broker.Node) error { return n.Ack(got.Topic, got.Handle) })
 		d.verify(d.check.Acked(r, asked, err))
+		if err == nil {
+			d.acked++
+		}
 	case 7:
 		d.forge(r)
 	case 8:

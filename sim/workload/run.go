@@ -422,7 +422,7 @@ func (r *run) result(o Options, err error) Result {
 		res.Tried, res.Accepted, res.Acked = r.cluster.replicas.judge.Counts()
 	}
 	if r.brokers != nil {
-		res.Tried, res.Accepted = r.brokers.sent, r.brokers.accepted
+		res.Tried, res.Accepted, res.Acked = r.brokers.sent, r.brokers.accepted, r.brokers.acked
 	}
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
 	res.Histories = r.verdict.Checked

@@ -82,7 +82,7 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 	} else {
 		spec.DeleteAcked = p.note(deletingAcked, true)
 		switch w.Choose(5) {
-		case 1: // a trickle never fills its segment, which overlapping delays would pin (RCL-06)
+		case 1: // a trickle never fills its segment, and is too small to be compacted in time
 			p.Segment, p.Think, p.Tracked.Delayed = 64<<20, 4*p.Think, 0
 		case 2:
 			if p.note(idempotence, spec.Tracked) {
@@ -443,6 +443,7 @@ func (s *steadyRun) ack(via *server, ds []*engine.Delivery) {
 		case ids[i] == forged:
 		case err == nil:
 			s.check.Acked(ids[i])
+			s.acked++
 		case s.check.Undisturbed(asked):
 			s.fail("INV-27", "%s refused the valid ack of message %d, number %d in a batch of %d: %v",
 				via.m.Name(), ids[i], i+1, len(handles), err)
