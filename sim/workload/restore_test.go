@@ -11,7 +11,8 @@ import (
 // AVL-16: a restore loses only what its snapshot lacks, and a recovery deletes no message.
 func TestRestoreClusterProfile(t *testing.T) {
 	testsize.Require(t, testsize.Default)
-	c := Campaign{Profile: RestoreClusterProfile, First: 1, Seeds: testsize.Pick(1, 4, 60), Twice: true}
+	// Only about one seed in a hundred grows a recovered topic. These include two.
+	c := Campaign{Profile: RestoreClusterProfile, First: 161, Seeds: testsize.Pick(1, 4, 60), Twice: true}
 	s := c.Run(func(r Result) {
 		require.NoError(t, r.Err, "seed %d", r.Seed)
 		require.False(t, r.Diverged, "seed %d", r.Seed)

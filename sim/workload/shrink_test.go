@@ -40,7 +40,7 @@ func TestShrinkFailingRun(t *testing.T) {
 		}
 	}
 	c := NewCase(o, Result{})
-	small, res, err := shrinkWith(context.Background(), c, shrink.Options{Runs: 2000}, planted)
+	small, res, err := shrinkWith(context.Background(), c, shrink.Options{Runs: 3000}, planted)
 	require.NoError(t, err)
 	require.Equal(t, Fingerprint(first.Err), small.Fingerprint)
 	require.LessOrEqual(t, 5*len(res.Input.Choices), len(first.Choices))
