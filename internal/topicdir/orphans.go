@@ -75,7 +75,7 @@ func (t *Tree) examine(name string) (r orphan, err error) {
 	}
 	if incarnationID.Match(id) {
 		r.id = base.Incarnation(id)
-		r.ended = t.gone[r.id] || strings.HasSuffix(name, staleMark+string(r.id))
+		r.ended = t.gone[r.id] || isMarkedStale(name, r.id)
 		// A quarantined directory is kept even if empty: its messages may be in a spill log.
 		r.mayHaveMessages = strings.HasSuffix(name, quarantineMark+string(r.id))
 	}
@@ -119,6 +119,13 @@ func (t *Tree) examine(name string) (r orphan, err error) {
 		r.mayHaveMessages = true
 	}
 	return r, nil
+}
+
+// isMarkedStale reports whether a directory's name proves that its incarnation has ended. The mark
+// need not be the last one: a stale directory whose incarnation file has been removed is marked
+// again with a random ID, and a power loss can then bring that file back.
+func isMarkedStale(name string, id base.Incarnation) bool {
+	return strings.Contains(name, staleMark+string(id)) && !quarantineName.MatchString(name)
 }
 
 // provesRemoval reports whether file is a removal marker that proves the metastore has advanced
