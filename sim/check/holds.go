@@ -94,6 +94,12 @@ func (n *Node) AckHeldFor(since env.Instant) time.Duration {
 	return n.HeldFor(since, func(h Hold) bool { return h.Task == task || h.locksPartition() })
 }
 
+// ChangesHeldSince reports whether a hold may have kept topic changes waiting since the given true
+// time. They run one at a time, and a purge or a delete waits for a partition that is locked.
+func (n *Node) ChangesHeldSince(since env.Instant) bool {
+	return n.HeldFor(since, Hold.locksPartition) > 0
+}
+
 // HeldFor returns for how long since the given true time some task was held in a way that delays
 // selects. Holds that overlap count once.
 func (n *Node) HeldFor(since env.Instant, delays func(Hold) bool) (total time.Duration) {

@@ -281,7 +281,7 @@ func (c *consumer) checkError(partition int32, err error, asked env.Instant) {
 	case r.plan.ReadErrors > 0: // the disk causes such errors
 	case n.endedEarly(err), r.cluster.explains(n, c.spec.Name, partition, err, asked):
 	case diskMayFail && ioError(err):
-	case diskMayFail && n.faulted && errors.Is(err, engine.ErrNotPlaced):
+	case diskMayFail && errors.Is(err, engine.ErrNotPlaced) && n.mayBeUnplaced():
 	default:
 		r.fail("INV-02", "%s: consume from %s failed on a healthy disk: %v", n.name, c.spec.Name, err)
 	}

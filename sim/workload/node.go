@@ -38,11 +38,12 @@ type node struct {
 	boots   int
 	stopped bool // set by run.script to keep the supervisor from restarting the node
 
-	stopping bool // a graceful stop is in progress
-	failing  bool // disk faults are being injected
-	faulted  bool // disk faults were injected since the last boot
-	killed   bool // the last process ended in a process crash
-	garbage  bool // a power loss left garbage in new sectors
+	stopping  bool // a graceful stop is in progress
+	failing   bool // disk faults are being injected
+	faulted   bool // disk faults were injected since the last boot
+	recovered bool // faulted was cleared since then; see recovers
+	killed    bool // the last process ended in a process crash
+	garbage   bool // a power loss left garbage in new sectors
 	// outageEnding is set while a stuck partition is about to recover; see outagePoints.
 	outageEnding bool
 	// blackBox is set if the engine emits only coarse events, so that only clients check it.
@@ -224,7 +225,7 @@ func (n *node) boot() {
 	n.abandonLocalAcks()
 	n.boots++
 	n.stopping = false
-	n.faulted = n.failing
+	n.faulted, n.recovered = n.failing, false
 	n.changeFailed = false
 	if n.run.plan.LookupErrors {
 		n.m.ClearFaults() // disarm the faults meant for the previous process

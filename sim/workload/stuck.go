@@ -139,13 +139,22 @@ func (n *node) recoverUnderDrain(faults sim.FaultPlan) {
 	n.m.SetLatency(r.plan.Latency)
 }
 
+// recoveryTime is how long a node gets to finish its retries once its disk works again.
+const recoveryTime = 4 * time.Second
+
+// mayBeUnplaced reports whether a purged topic may still lack its new directory. The retry of that
+// rename waits for other topic changes, so a hold postpones the node's recovery.
+func (n *node) mayBeUnplaced() bool {
+	return n.faulted || (n.recovered && n.check.ChangesHeldSince(n.run.w.Now().Add(-recoveryTime)))
+}
+
 // recovers waits until no delayed response can still report the disk failure. From then on the node
 // must work without a restart.
 func (n *node) recovers() {
 	boot := n.boots
-	n.run.e.Sleep(4 * time.Second)
+	n.run.e.Sleep(recoveryTime)
 	if n.boots == boot {
-		n.faulted = false
+		n.faulted, n.recovered = false, true
 	}
 }
 
