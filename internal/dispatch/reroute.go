@@ -178,6 +178,19 @@ func (d *Dispatcher) inDoubt(home, to Destination, s *commitBatch) (all []Destin
 	})
 }
 
+// checkSiblings returns [ErrDiscard] if a partition has reroutes and its topic has been deleted or
+// purged. Its siblings can then no longer be asked, while it may still take a second copy.
+func (d *Dispatcher) checkSiblings(at Address) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, t := range d.reroutes[at] {
+		if _, err := d.route(t.to); errors.Is(err, ErrDiscard) {
+			return err
+		}
+	}
+	return nil
+}
+
 // rerouteDir holds an empty marker file per reroute, named
 // <topic>.<incarnation>.p<partition>.to<sibling>. It is created on first use.
 const rerouteDir = "ingress/detours"
