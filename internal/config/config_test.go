@@ -2,10 +2,8 @@ package config
 
 import (
 	"encoding/json"
-	"flag"
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -307,20 +305,6 @@ func TestSecrets(t *testing.T) {
 	_, err = load(Sources{Environ: []string{"NARAD_ADMIN_PASSWORD=" + long}})
 	require.ErrorContains(t, err, "1 to 72 bytes")
 	require.NotContains(t, err.Error(), long)
-}
-
-var update = flag.Bool("update", false, "regenerate the config table in docs/operations/operators.md")
-
-// docs/operations/operators.md contains the current table of config keys.
-func TestDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/operations/operators.md")
-	require.NoError(t, err)
-	if *update {
-		table := regexp.MustCompile(`\| key \| variable .*\n(\|.*\n)*`)
-		page = table.ReplaceAllLiteral(page, []byte(Table()))
-		require.NoError(t, os.WriteFile("../../docs/operations/operators.md", page, 0o644))
-	}
-	require.True(t, strings.Contains(string(page), Table()), "run this test with -update")
 }
 
 // The example file is valid and contains every supported key.

@@ -1,8 +1,6 @@
 package config
 
 import (
-	"fmt"
-	"strings"
 	"time"
 )
 
@@ -64,7 +62,7 @@ var settings = []setting{
 		func(c *Config) *[]string { return &c.HTTP.AllowedHosts },
 		"", "host names without a port, *.domain, or *", isHostPattern).
 		means("Public host names that clients may use if security is off. See " +
-			"[security.md](security.md#browsers)."),
+			"[security.md](../operations/security.md#browsers)."),
 	boolean("http.direct", "NARAD_HTTP_DIRECT", func(c *Config) *bool { return &c.HTTP.Direct },
 		true).
 		means("Serve simple produce, consume and ack requests on an event loop instead of " +
@@ -119,7 +117,7 @@ var settings = []setting{
 		func(c *Config) *[]string { return &c.Cluster.Peers },
 		"", "three or more id@host:port, or none", isPeer).
 		means("The nodes of the cluster, each with its `cluster.addr`. A node that is not in " +
-			"the list joins them. See [cluster.md](cluster.md)."),
+			"the list joins them. See [cluster.md](../operations/cluster.md)."),
 	text("cluster.advertise_addr", "NARAD_CLUSTER_ADVERTISE_ADDR",
 		func(c *Config) *string { return &c.Cluster.AdvertiseAddr }, "",
 		"a host:port that peers can dial; empty to use this node's entry in cluster.peers",
@@ -271,7 +269,7 @@ var settings = []setting{
 	list("remotes.allowed_hosts", "NARAD_REMOTES_ALLOWED_HOSTS",
 		func(c *Config) *[]string { return &c.Remotes.AllowedHosts },
 		"", "host names", notEmpty).
-		means("Hosts that a [remote](remotes.md) may use; `*.domain` is a wildcard. Empty allows all."),
+		means("Hosts that a [remote](../operations/remotes.md) may use; `*.domain` is a wildcard. Empty allows all."),
 	list("remotes.allowed_ports", "NARAD_REMOTES_ALLOWED_PORTS",
 		func(c *Config) *[]string { return &c.Remotes.AllowedPorts },
 		"443", "ports from 1 to 65535", func(s string) bool { return isPort(s, 1) }).
@@ -334,22 +332,4 @@ var foreign = map[string]bool{
 	"NARAD_ADDR": true, "NARAD_USER": true, "NARAD_PASS": true, "NARAD_CONFIG_DIR": true,
 	"NARAD_CACERT": true,
 	"NARAD_KILLS":  true, "NARAD_TEST_SIZE": true, "NARAD_BINARY": true, "NARAD_CONFORMANCE_URL": true,
-}
-
-// Table returns the documentation of all keys as a Markdown table.
-func Table() string {
-	var b strings.Builder
-	b.WriteString("| key | variable | default | allowed | meaning |\n|---|---|---|---|---|\n")
-	for _, s := range settings {
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n",
-			code(s.key), code(s.env), code(s.initial), strings.ReplaceAll(s.allowed, "|", "\\|"), s.doc)
-	}
-	return b.String()
-}
-
-func code(s string) string {
-	if s == "" {
-		return ""
-	}
-	return "`" + s + "`"
 }

@@ -116,6 +116,7 @@ engine < fuzz # cross-package targets, without HTTP
 NONE < server/sqs/clienttest # it has only tests, which treat the server as a black box
 NONE < deploy/test # it has only tests, which treat the server as a black box
 internal/invariant < internal/testsize # only tests import it
+NONE < internal/docgen # only tests import it
 NONE < docs # its tests run the commands in the pages
 NONE < internal/tidy # it reads source files
 `
@@ -145,6 +146,7 @@ sim/disk # Export writes an image to a real directory
 internal/faultdisk # mounts a file system
 internal/testcluster, sim/torture, sim/crash, sim/crash/serve # start, load and kill processes
 internal/testsize # reads the environment
+internal/docgen # rewrites pages
 `
 
 type layer struct {

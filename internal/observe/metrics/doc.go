@@ -27,5 +27,5 @@
 // The console reads the same counters and polled values, through [Metrics.State] and
 // [Metrics.Traffic].
 //
-// docs/operations/observability.md lists all metrics. A test compares the list with the code.
+// docs/reference/metrics.md is generated from the help texts.
 package metrics

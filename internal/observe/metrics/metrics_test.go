@@ -2,15 +2,9 @@ package metrics
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
-	"os"
-	"path/filepath"
-	"regexp"
-	"sort"
 	"strings"
 	"testing"
 	"time"
@@ -123,50 +117,10 @@ func gather(t *testing.T, r *rig) map[string]*dto.MetricFamily {
 	return all
 }
 
-// documented is a row of the metrics table in docs/operations/observability.md.
-type documented struct {
-	kind   string
-	labels []string
-}
-
-// metricTable parses that table.
-func metricTable(t *testing.T) map[string]documented { return metricsOn(t, "observability.md") }
-
-func metricsOn(t *testing.T, page string) map[string]documented {
-	text, err := os.ReadFile("../../../docs/operations/" + page)
-	require.NoError(t, err)
-	line := regexp.MustCompile("(?m)^\\| `(narad_[a-z_]+)` \\| ([a-z]+) \\| ([^|]*) \\|")
-	all := map[string]documented{}
-	for _, m := range line.FindAllStringSubmatch(string(text), -1) {
-		d := documented{kind: m[2]}
-		d.labels = regexp.MustCompile("[a-z_]+").FindAllString(m[3], -1)
-		sort.Strings(d.labels)
-		require.NotContains(t, all, m[1], "twice in the table")
-		all[m[1]] = d
-	}
-	require.NotEmpty(t, all)
-	return all
-}
-
-// The documented and exported metrics agree in name, type and labels. OBS-01…OBS-04, OBS-09,
-// OBS-10: they include the series that the contract names, with the values that the workload
-// implies.
-func TestMetricsMatchDocs(t *testing.T) {
-	r := workload(t)
-	got, want := map[string]documented{}, metricTable(t)
-	families := gather(t, r)
-	for name, f := range families {
-		d := documented{kind: strings.ToLower(f.GetType().String())}
-		require.NotEmpty(t, f.GetMetric(), name)
-		for _, l := range f.Metric[0].GetLabel() {
-			d.labels = append(d.labels, l.GetName())
-		}
-		sort.Strings(d.labels)
-		require.NotEmpty(t, f.GetHelp(), name)
-		got[name] = d
-	}
-	require.Equal(t, want, got)
-
+// OBS-01…OBS-04, OBS-09, OBS-10: the series that the contract names have the values that the
+// workload implies. TestReferencePageOfMetrics pins the names, types and labels of all series.
+func TestValues(t *testing.T) {
+	families := gather(t, workload(t))
 	for _, c := range []struct {
 		name   string
 		labels string
@@ -348,71 +302,4 @@ func TestLint(t *testing.T) {
 	for _, name := range []string{"go_goroutines", "process_open_fds"} {
 		require.Contains(t, string(body), "\n"+name+" ")
 	}
-}
-
-// Every metric used by the dashboard and the alerts exists.
-func TestDashboard(t *testing.T) {
-	metrics := metricTable(t)
-	maps.Copy(metrics, metricsOn(t, "remotes.md"))
-	files, err := filepath.Glob("../../../deploy/grafana/*.json")
-	require.NoError(t, err)
-	require.NotEmpty(t, files)
-	for _, file := range append(files, "../../../docs/operations/observability.md") {
-		text, err := os.ReadFile(file)
-		require.NoError(t, err)
-		used := 0
-		for _, name := range regexp.MustCompile(`narad_[a-z0-9_]+`).FindAllString(string(text), -1) {
-			if known(metrics, name) {
-				used++
-				continue
-			}
-			t.Errorf("%s: there is no metric %s", file, name)
-		}
-		require.Greater(t, used, 20, file)
-	}
-}
-
-// known also accepts the derived series of a histogram or summary.
-func known(metrics map[string]documented, name string) bool {
-	if _, ok := metrics[name]; ok {
-		return true
-	}
-	for _, suffix := range []string{"_bucket", "_sum", "_count"} {
-		if base, cut := strings.CutSuffix(name, suffix); cut && (metrics[base].kind == "histogram" || metrics[base].kind == "summary") {
-			return true
-		}
-	}
-	return false
-}
-
-var update = flag.Bool("update", false, "regenerate deploy/alerts.yml")
-
-// deploy/alerts.yml matches the table in the documentation.
-func TestAlerts(t *testing.T) {
-	const file = "../../../deploy/alerts.yml"
-	doc, err := os.ReadFile("../../../docs/operations/observability.md")
-	require.NoError(t, err)
-	rows := regexp.MustCompile("(?m)^\\| ([^|]+) \\| `(.+?)` \\| (\\w+) \\| (page|ticket) \\| (.*) \\|$").FindAllStringSubmatch(string(doc), -1)
-	require.Greater(t, len(rows), 10)
-	want := "# Prometheus alerting rules, generated from the table in docs/operations/observability.md by TestAlerts.\ngroups:\n  - name: narad\n    rules:\n"
-	quote := func(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
-	link := regexp.MustCompile(`\[([^]]+)\]\(([^)]+)\)`) // links cannot be followed from an alert
-	for _, r := range rows {
-		wait := r[3]
-		if wait == "0" {
-			wait = "0s"
-		}
-		want += fmt.Sprintf(`      - alert: %s
-        expr: %s
-        for: %s
-        labels: {severity: %s}
-        annotations: {summary: %s}
-`, r[1], quote(r[2]), wait, r[4], quote(link.ReplaceAllString(r[5], "$1 (docs/operations/$2)")))
-	}
-	if *update {
-		require.NoError(t, os.WriteFile(file, []byte(want), 0o644))
-	}
-	got, err := os.ReadFile(file)
-	require.NoError(t, err)
-	require.Equal(t, want, string(got), "the table has changed: run this test with -update")
 }

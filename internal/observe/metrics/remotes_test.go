@@ -1,7 +1,6 @@
 package metrics
 
 import (
-	"regexp"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -9,16 +8,6 @@ import (
 
 	"narad/cluster/remote"
 )
-
-func TestMetricsOfRemotesAreDocumented(t *testing.T) {
-	want, descs := metricsOn(t, "remotes.md"), make(chan *prometheus.Desc, 100)
-	newRemoteCollector(nil).Describe(descs)
-	close(descs)
-	require.Len(t, want, len(descs))
-	for d := range descs {
-		require.Contains(t, want, regexp.MustCompile(`narad_\w+`).FindString(d.String()))
-	}
-}
 
 func TestSeriesEndWithTheirRemote(t *testing.T) {
 	o := &Metrics{remotes: newRemoteCollector(nil)}
