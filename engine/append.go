@@ -17,9 +17,8 @@ import (
 // dead-lettered. The caller validates its messages, stages them in one or more groups, commits them
 // all with one WAL append, and then frees the walAppend.
 type walAppend struct {
-	engine      *core
-	nowMs       int64 // the time sent, and the start of any delay
-	provisional bool  // see core.isProvisional
+	engine *core
+	produceCall
 
 	groups     []stagedGroup
 	records    [][]byte // one for each staged message; slices of buf or of its earlier arrays
@@ -47,11 +46,10 @@ var walAppends = sync.Pool{New: func() any { return new(walAppend) }}
 // a thousand times the size of a message, and small produces would keep its buffer alive.
 const maxPooledBatch = 256 << 10
 
-func (e *core) newAppend(provisional bool) *walAppend {
+func (e *core) newAppend(call produceCall) *walAppend {
 	a := walAppends.Get().(*walAppend)
 	a.engine = e
-	a.nowMs = e.env.Wall().UnixMilli()
-	a.provisional = provisional
+	a.produceCall = call
 	return a
 }
 
@@ -86,6 +84,9 @@ func (a *walAppend) reset() {
 // stage reserves disk space for valid messages of t, and encodes them. After an error it has staged
 // none of them. After a success the caller must call commit, which releases the space.
 func (a *walAppend) stage(t *topic, messages []Message) error {
+	if err := t.unprotected.Load(); err != nil {
+		return *err
+	}
 	bytes := a.encodeFields(t, messages)
 	for i := range messages {
 		bytes += len(messages[i].Key) + len(messages[i].Payload)

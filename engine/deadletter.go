@@ -70,7 +70,8 @@ func (t *tracker) forward() (more bool, err error) {
 			Target: target.Name, TargetIncarnation: target.ID,
 		})
 	}
-	err = e.produceBatch(target.Name, letters, false)
+	call := produceCall{nowMs: e.env.Wall().UnixMilli()} // not provisional, as checked above
+	err = e.produceBatch(call, target.Name, letters)
 	offsets = storedOf(offsets, err)
 	if len(offsets) == 0 {
 		return false, err

@@ -24,7 +24,7 @@
 //	partition        an ordered log of messages in its own directory, topics/TOPIC/pNNNNN
 //	offset           a message's position in its partition, starting at 0
 //	high watermark   a partition's next offset; messages below it are visible to consumers
-//	WAL              the node's ingress write-ahead log, where every message is written first
+//	WAL              the node's ingress write-ahead log, where a message is written first
 //	checkpoint       the WAL position below which every message is stored elsewhere
 //	lease            one consumer's exclusive right to a message for the visibility timeout
 //	lease table      a partition's in-memory leases and acks (package inflight)
@@ -61,6 +61,9 @@
 //  6. After a restart, a partition's first consume seeds its lease table from those files. Leases
 //     are not persisted, so messages that were leased are redelivered.
 //  7. If the topic has a retention period, old segments are removed, acked or not.
+//
+// Steps 1 and 2 are the buffered path. A produce to a replicated topic takes the direct path
+// instead: it bypasses the WAL, and returns once a majority of the replicas has the message.
 //
 // # Tracked topics
 //
@@ -118,4 +121,5 @@ package engine
 //
 // Reading order: api.go is the facade that applications call, and engine.go has the state behind it
 // and its lock order. Then follow a message through produce.go, append.go, dispatch.go, consume.go,
-// take.go and ack.go. Tracked topics begin in tracked.go, and the cluster's part in follower.go.
+// take.go and ack.go. Tracked topics begin in tracked.go, the cluster's part in follower.go, and
+// replicated topics in replica.go.
