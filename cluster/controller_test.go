@@ -10,7 +10,6 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/inflight"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/internal/private"
@@ -408,11 +407,6 @@ func TestRemovalBlockers(t *testing.T) {
 		edit(t, raft, "d", draining)
 		require.ErrorContains(t, blockers("a"), "no other live member can take the partitions")
 	})
-	withLeader(t, func(n *Node, raft *fixedRaft) {
-		require.NoError(t, raft.Create(metastoretest.Topic("t", 1)))
-		edit(t, raft, "d", func(m *metastore.Member) { m.Level = metastore.LevelMembers })
-		require.ErrorContains(t, n.MayDecommission("a"), "upgrade d first")
-	})
 }
 
 // A refusal is reported as such, and names what the operator has to remedy first.
@@ -616,21 +610,9 @@ func TestNodeWithRoomIsReadyAtOnce(t *testing.T) {
 	})
 }
 
-func TestOlderMemberGetsAGiveBackForARelease(t *testing.T) {
-	withLeader(t, func(n *Node, raft *fixedRaft) {
-		_, err := n.Engine.CreateTopic(engine.TopicSpec{Name: "tracked", Tracked: true})
-		require.NoError(t, err)
-		nack := private.Action{Op: private.OpNack}
+func TestNackKeepsItsErrorText(t *testing.T) {
+	withLeader(t, func(n *Node, _ *fixedRaft) {
 		failed := private.Action{Op: private.OpNack, Error: "why"}
 		require.Equal(t, failed, n.portable("t", failed), "the owner may know that it is tracked")
-
-		edit(t, raft, "d", func(m *metastore.Member) { m.Level = metastore.LevelRelease - 1 })
-		sent := n.portable("t", private.Action{Op: private.OpRelease})
-		require.Equal(t, private.OpGiveBack, sent.Op)
-		require.Equal(t, nack, n.portable("tracked", failed))
-		later := private.Action{Op: private.OpReleaseAfter, For: time.Second}
-		require.ErrorIs(t, n.Apply("tracked", inflight.Handle{}, later), metastore.ErrOlderMember)
-		errs := n.ApplyBatch("tracked", make([]inflight.Handle, 1), later)
-		require.ErrorIs(t, errs[0], metastore.ErrOlderMember)
 	})
 }

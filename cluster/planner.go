@@ -115,7 +115,7 @@ func nextStep(s *metastore.State, t *moveTracker) metastore.Change {
 			evict = metastore.CancelMove(m.PartitionEpoch)
 		}
 	}
-	if len(p.receivers) == 0 || s.Knows(metastore.LevelMoves) != nil {
+	if len(p.receivers) == 0 {
 		return metastore.Change{}
 	}
 

@@ -133,10 +133,6 @@ func TestPlannerHasNoStep(t *testing.T) {
 			p.edit("b", dead)
 			p.edit("c", dead)
 		},
-		"a member does not know moves": func(p *planning) {
-			p.edit("a", draining)
-			p.edit("c", func(m *metastore.Member) { m.Level = metastore.LevelMembers })
-		},
 		"the filling member is full": func(p *planning) {
 			p.edit("b", filling)
 			p.round(0, map[string]*Status{"b": {DiskFull: true}})

@@ -97,7 +97,7 @@ func replaceSeat(
 ) metastore.Change {
 	for _, to := range receivers {
 		for _, g := range s.Groups() {
-			if !s.MaySeat(g, to) {
+			if !g.MaySeat(to) {
 				continue
 			}
 			for _, seat := range g.Seats {

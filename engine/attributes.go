@@ -132,8 +132,7 @@ func (t *topic) checkTyped(m *Message) error {
 			return fmt.Errorf("%w: attribute %q is repeated", ErrInvalid, a.Name)
 		}
 	}
-	// An older owner would drop them from its deliveries and dead letters.
-	return t.engine.meta.State().Knows(metastore.LevelSQS)
+	return nil
 }
 
 // checkDelay rejects a delay that leaves too little of the retention, here or in a child.

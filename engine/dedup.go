@@ -297,7 +297,6 @@ func (t *dedupTable) cover(base int64, records []segment.Record) error {
 func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 	p, e := t.p, t.p.topic.engine
 	var seen []ledger.Sighting // newest first
-	var noVerdict recordsWithoutVerdict
 	var limit event.DedupLimit
 	offset := end // the records from here to end have been read
 	bytes := 0
@@ -312,9 +311,8 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 		} else if err != nil {
 			return err
 		}
-		if distance, hasVerdict := r.Fields.Verdict(); isIdempotent(r) && distance == 0 {
+		if distance, hasVerdict := r.Fields.Verdict(); hasVerdict && distance == 0 {
 			seen = p.appendSightings(seen, offset-1, &r)
-			noVerdict.note(offset-1, &r, hasVerdict)
 			t.setSize(len(seen)) // after a restart, many tables grow at once
 		}
 		bytes += r.Size()
@@ -337,45 +335,10 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 	seed := e.env.Seed("dedup")
 	t.originals = ledger.Dedup{Seed: binary.LittleEndian.Uint64(seed[:])}
 	t.limit()
-	windowMs := dedupOf(p.topic.settings.Load(), AnyPartition).WindowMs
 	for _, s := range slices.Backward(seen) {
-		// A record with a verdict is certainly an original. One without is only if it repeats
-		// neither a record that was read nor, possibly, one beyond the limit.
-		repeats, lacksVerdict := noVerdict.repeats[s.Offset]
-		mayRepeatUnread := limit != "" && s.SentMs-reachedMs <= windowMs
-		doubtful := lacksVerdict && (repeats || mayRepeatUnread)
-		if !doubtful {
-			t.originals.Add(s)
-		} else if s.SentMs >= sinceMs {
-			p.reportDedupLimit(event.LimitUpgrade, 0)
-		}
+		t.originals.Add(s)
 	}
 	return nil
-}
-
-// recordsWithoutVerdict collects the idempotent records that an older build committed, during a
-// rebuild. That build may have dropped any of them whose hash occurs earlier in the log, so only
-// the others are originals.
-type recordsWithoutVerdict struct {
-	repeats  map[int64]bool        // by offset: the hash occurs earlier
-	earliest map[record.Hash]int64 // the lowest offset so far
-}
-
-// note records an idempotent record. It must be called in descending order of offsets.
-func (u *recordsWithoutVerdict) note(offset int64, r *segment.Record, hasVerdict bool) {
-	hash, _ := r.Fields.Hash()
-	if later, found := u.earliest[hash]; found {
-		u.repeats[later] = true
-	}
-	if hasVerdict {
-		return
-	}
-	if u.repeats == nil {
-		u.repeats = map[int64]bool{}
-		u.earliest = map[record.Hash]int64{}
-	}
-	u.repeats[offset] = false
-	u.earliest[hash] = offset
 }
 
 // limit keeps the table within its share of [Options.DedupEntries]. It requires t.mu.
@@ -461,9 +424,6 @@ func (p *partition) reportDedupLimit(limit event.DedupLimit, records int64) {
 func (p *partition) isDuplicate(
 	log *segment.Log, offset int64, r *segment.Record,
 ) (original int64, drop bool, err error) {
-	if _, hasVerdict := r.Fields.Verdict(); !hasVerdict && isIdempotent(*r) {
-		p.reportDedupLimit(event.LimitUpgrade, 0)
-	}
 	o, limit, err := originalOf(log, offset, r)
 	if limit != "" {
 		p.reportDedupLimit(limit, 0)

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -261,24 +260,15 @@ func TestExpiringOriginalSuppressesNothing(t *testing.T) {
 	})
 }
 
-// RTY-11: the records of an older build have only a hash. They are delivered, and only those that
-// it cannot have dropped suppress a repeat.
-func TestRecordsOfAnOlderBuild(t *testing.T) {
+// RTY-11: an old record without a verdict may have been dropped, so it suppresses no repeat.
+func TestRecordWithoutAVerdict(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: 25 * time.Second})
-		old := func(id, key, payload string, age time.Duration) segment.Record {
-			a := segment.Attributes{ID: id, SentMs: l.m.Wall().UnixMilli() - age.Milliseconds(), Hash: record.HashID("", id)}
-			return segment.Record{Key: []byte(key), Payload: []byte(payload), Fields: a.Append(nil)}
-		}
-		l.commitByHand(
-			old("a", "", "a1", 30*time.Second), old("a", "", "a2", 10*time.Second),
-			old("b", "k", "b1", 0), old("b", "l", "b2", 0),
-		)
-		retry := Message{ID: "b", Key: []byte("k"), Partition: Pin(0), Payload: []byte("b3")}
-		l.send(withID("a", "a3"), retry, Message{ID: "b", Key: []byte("l"), Payload: []byte("b4")})
-		require.Equal(t, "a1 a2 b1 b2 a3 b4", l.delivered())
-		require.Equal(t, []event.DedupLimit{event.LimitUpgrade}, l.dedupLimits())
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		a := segment.Attributes{ID: "a", SentMs: l.m.Wall().UnixMilli(), Hash: record.HashID("", "a")}
+		l.commitByHand(segment.Record{Payload: []byte("1"), Fields: a.Append(nil)})
+		l.send(withID("a", 2))
+		require.Equal(t, "1 2", l.delivered())
 	})
 }
 
@@ -538,36 +528,6 @@ func TestRemovedOriginalSuppressesNothing(t *testing.T) {
 			l.send(withID("a", "a2"))
 			require.Equal(t, "a2", l.delivered())
 			require.Equal(t, limits, l.dedupLimits())
-		})
-	}
-}
-
-// RTY-11: an older build may have dropped a record as a repeat of one beyond the rebuild.
-func TestOlderBuildBeyondTheRebuild(t *testing.T) {
-	for _, c := range []struct {
-		records int
-		gap     time.Duration
-		want    string
-	}{{2, 0, "c2"}, {4, 0, ""}, {2, 2 * time.Minute, ""}} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(TopicSpec{
-				Name: "t", Partitions: 1, DedupWindow: time.Minute, DedupRecords: c.records,
-			})
-			for _, id := range []string{"a", "b", "c"} {
-				a := segment.Attributes{ID: id, Hash: record.HashID("", id)}
-				if a.SentMs = l.m.Wall().UnixMilli(); id != "c" {
-					a.SentMs -= c.gap.Milliseconds()
-				}
-				l.commitByHand(segment.Record{Payload: []byte(id), Fields: a.Append(nil)})
-			}
-			require.Equal(t, "a b c", l.delivered())
-			l.close()
-			l.events = nil // the intake has reported those records too
-			l.mustBoot()
-			l.send(withID("c", "c2"))
-			require.Equal(t, c.want, l.delivered(), c)
-			require.Equal(t, c.want != "", slices.Contains(l.dedupLimits(), event.LimitUpgrade), c)
 		})
 	}
 }

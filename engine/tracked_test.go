@@ -17,7 +17,6 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/internal/ledger"
-	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/statefile"
 	"narad/internal/testsize"
@@ -355,23 +354,6 @@ func TestTrackedBatchAroundAnIsolatedMessage(t *testing.T) {
 		requireBatch(2)
 		require.True(t, requireBatch(0)[0].Isolated)
 		requireBatch(3)
-	})
-}
-
-func TestOlderMemberRulesOutOnlyAttributes(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Tracked: true})
-		l.call(func(e *core) {
-			old := metastore.Member{ID: "old", Volume: "old", Level: metastore.LevelSQS - 1}
-			require.NoError(t, e.meta.Propose(func(*metastore.State) (metastore.Change, error) {
-				return metastore.PutMember(old), nil
-			}))
-			m := Message{Topic: "t", ID: "a", Payload: []byte("p")}
-			require.NoError(t, e.Produce(m))
-			m.Attributes = []Attribute{{Name: "a", Type: "S"}}
-			require.ErrorIs(t, e.Produce(m), metastore.ErrOlderMember)
-		})
 	})
 }
 

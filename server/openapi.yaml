@@ -913,7 +913,7 @@ components:
             parent: {type: string, description: Creates the topic as a child of this one.}
             fanout_delay_ms: {type: integer, format: int64}
             owner: {nullable: true, description: Ignored.}
-            replicas: {type: integer, description: "The copies of each message: 1, the default, or 3. It cannot be changed. 3 gets 409 with fewer than three nodes, with a node of an older release, or with a dead-letter topic that has one copy."}
+            replicas: {type: integer, description: "The copies of each message: 1, the default, or 3. It cannot be changed. 3 gets 409 with fewer than three nodes, or with a dead-letter topic that has one copy."}
     TopicChange:
       allOf:
         - {$ref: "#/components/schemas/TopicSettings"}

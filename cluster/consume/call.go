@@ -6,7 +6,6 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -44,8 +43,7 @@ func (r *request) newCall(owner string, body wire.Consume, budget time.Duration)
 	if r.client.Visibility > 0 || r.engine.IsTracked(r.topic) {
 		body.Version = r.opts.Store.Version()
 		body.Visibility = r.client.Visibility
-		body.NoIsolation = r.client.NoIsolation &&
-			r.opts.Store.State().Knows(metastore.LevelIsolation) == nil
+		body.NoIsolation = r.client.NoIsolation
 	}
 	if body.Max > 1 {
 		body.Max = r.routes.of(r.topic).limits.apply(owner, body.Max)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -64,9 +63,8 @@ func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error
 	local := &private.ConsumeRequest{
 		Topic: m.Topic, Partition: engine.Pin(m.Partition), Wait: m.Wait, Visibility: m.Visibility,
 		NoIsolation: m.NoIsolation,
-		// The reply may wait at the caller for longer than the lease. An older caller would not
-		// confirm, and its consumers' crashes would go uncounted.
-		Tentative: o.opts.Store.State().Knows(metastore.LevelRelease) == nil,
+		// The reply may wait at the caller for longer than the lease.
+		Tentative: true,
 	}
 	r.OnCancel(local.Cancel)
 	ds, err := take(o.engine, local, count, nil)

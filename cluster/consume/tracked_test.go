@@ -381,27 +381,6 @@ func TestReleaseAndErrorTextThroughAGateway(t *testing.T) {
 	})
 }
 
-// An older owner would refuse the field, and isolates no durable lease anyway.
-func TestNoIsolationIsNotSentToOlderMembers(t *testing.T) {
-	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
-		old := metastore.Member{ID: "old", Volume: "old", Dead: true}
-		old.Level = metastore.LevelIsolation - 1
-		s.NoError(s.a1.Try(func(n *node.Node) error {
-			return n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
-				return metastore.PutMember(old), nil
-			})
-		}))
-		var got wire.Consume
-		calls := s.b1.Node.Calls()
-		calls.Handle(wire.OpConsume, rpc.Inline, func(r *rpc.Request) (wire.Message, error) {
-			return &wire.Deliveries{}, r.Decode(&got)
-		})
-		s.start(s.a1, &private.ConsumeRequest{NoIsolation: true}, 1).fails(engine.ErrEmpty)
-		s.Equal("t", got.Topic)
-		s.False(got.NoIsolation)
-	})
-}
-
 // A last delivery stays alone when a limited claim is topped up, whichever node it comes from.
 func TestTopUpKeepsIsolation(t *testing.T) {
 	for _, isolated := range []int32{0, 1} {

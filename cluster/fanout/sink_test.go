@@ -227,7 +227,7 @@ func TestSlowSaveDoesNotProlongALink(t *testing.T) {
 }
 
 // RTY-04, RTY-05: a remote child gets the ID of a record from before the switch, and what is left
-// of a delay. An older member of this cluster has no bearing on that.
+// of a delay.
 func TestFieldsForARemoteChild(t *testing.T) {
 	far := &farChild{}
 	far.run(t, 1, func(f *rig, _ *simcluster.Member) {
@@ -235,9 +235,6 @@ func TestFieldsForARemoteChild(t *testing.T) {
 		f.produce(0, 1)
 		f.Sleep(time.Second)
 		f.alter("parent", track)
-		old := metastore.Member{ID: "old", Volume: "old", Dead: true}
-		old.Level = metastore.LevelRemainingDelay - 1
-		f.change(metastore.PutMember(old))
 		f.send(engine.Message{Delay: time.Minute})
 		f.Sleep(20 * time.Second)
 		f.pause(false)

@@ -36,8 +36,7 @@ const (
 
 // Additional check results.
 const (
-	OldRelease         Class = "old_release" // this and the next three concern local nodes
-	Unreachable        Class = "unreachable"
+	Unreachable        Class = "unreachable" // this and the next two concern local nodes
 	Stale              Class = "stale"
 	TargetDisagreement Class = "target_disagreement"
 	TargetSecurityOff  Class = "target_security_off"

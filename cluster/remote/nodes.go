@@ -248,12 +248,9 @@ func (m *Remotes) checkAll(p Probe) (all Checks) {
 			continue
 		}
 		v := r.Verdict
-		member, _ := m.store.State().Member(r.Node)
 		// A link stores one target ID, so every node must reach the topic that the first one did.
 		bothPassed := v.Failure == nil && len(all) > 0 && all[0].Failure == nil
 		switch {
-		case r.Silent && member.Level < metastore.LevelChildren:
-			v.Failure = Failf(OldRelease, "node %s runs an older release", r.Node)
 		case r.Silent:
 			v.Failure = Failf(Unreachable, "node %s is not responding", r.Node)
 		case bothPassed && v.TargetID != all[0].TargetID:

@@ -235,16 +235,13 @@ func TestRollingSecretRotation(t *testing.T) {
 	c.roll("new", func(n *testcluster.Node) { n.Env = both[:1] })
 }
 
-// olderBinary builds a narad that supports neither moves nor children, and would stop on their Raft
-// entries.
+// olderBinary builds a narad that reports the oldest feature level.
 func olderBinary(t *testing.T) string {
 	source, err := filepath.Abs("../../internal/metastore/level.go")
 	require.NoError(t, err)
 	text, err := os.ReadFile(source)
 	require.NoError(t, err)
-	text = regexp.MustCompile(`\tLevel = \w+`).ReplaceAll(text, []byte("\tLevel = LevelMembers"))
-	newer := regexp.MustCompile(`wideChange\{Level(Moves|Children),.*`)
-	text = newer.ReplaceAll(text, []byte("wideChange{}"))
+	text = regexp.MustCompile(`\tLevel = \w+`).ReplaceAll(text, []byte("\tLevel = OldestLevel"))
 	dir := t.TempDir()
 	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{source: dir + "/level.go"}})
 	require.NoError(t, err)
@@ -265,17 +262,16 @@ func TestRollingUpgrade(t *testing.T) {
 	c.start(c.Nodes...)
 	c.create(c.Nodes[0], "parent", 3)
 	c.create(c.Nodes[0], "child", 3)
-	const attach = "topic attach parent child"
 	var upgraded *testcluster.Node
 	c.roll("upgrade", func(n *testcluster.Node) {
 		if upgraded != nil {
 			c.start(n) // restart on the older binary, in a mixed-version cluster
-			c.command(upgraded, attach, exitFailed, "older release")
+			c.command(upgraded, "topic list", exitOK, "")
 			require.NoError(t, n.Stop())
 		}
 		n.Binary, upgraded = newer, n
 	})
-	c.command(upgraded, attach, exitOK, "")
+	c.command(upgraded, "topic attach parent child", exitOK, "")
 }
 
 func TestDecommissionDryRun(t *testing.T) {

@@ -143,7 +143,6 @@ const (
 	LimitRetention  DedupLimit = "retention"  // the original has expired, or may expire undelivered
 	LimitDamage     DedupLimit = "damage"     // the original is unreadable
 	LimitPartitions DedupLimit = "partitions" // the topic has grown, so a retry may go elsewhere
-	LimitUpgrade    DedupLimit = "upgrade"    // an older build committed records without a verdict
 )
 
 // LedgerOp names background work on a ledger.

@@ -289,7 +289,7 @@ func RemoteError(err error) error {
 // remote.
 func checkCode(c remote.Class) Code {
 	switch c {
-	case remote.OldRelease, remote.Unreachable, remote.Stale, remote.TargetDisagreement,
+	case remote.Unreachable, remote.Stale, remote.TargetDisagreement,
 		remote.CredentialUnreadable, remote.NodeInsecure:
 		return CodePreconditionFailed
 	case remote.Edge, remote.Unavailable, remote.Throttled, remote.TLSFailed, remote.Unknown:

@@ -134,7 +134,7 @@ func (q *confirming) Confirm(ds []*engine.Delivery) { q.confirmed += len(ds) }
 // RTY-09: a last delivery is left unconfirmed only if its owner will repeat it in isolation.
 func TestLastDeliveryIsConfirmedForAnOlderOwner(t *testing.T) {
 	for _, tc := range []struct{ level, limit, want int }{
-		{metastore.LevelIsolation - 1, 3, 1}, {metastore.LevelIsolation, 3, 0},
+		{metastore.OldestLevel, 3, 0},
 		{metastore.LevelExpired - 1, 2, 1}, {metastore.LevelExpired, 2, 0},
 	} {
 		r := newRig(t, Options{})

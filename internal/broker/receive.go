@@ -440,24 +440,13 @@ func (c *Call) confirm(ds []*engine.Delivery) {
 	if c.receive.tentative {
 		state := c.b.state()
 		t, _ := state.Topic(ds[0].Topic)
-		isolates := state.Knows(isolationLevel(&t)) == nil
+		isolates := t.MaxDeliveries != 2 || state.Knows(metastore.LevelExpired) == nil
 		ds = slices.DeleteFunc(ds, func(d *engine.Delivery) bool {
 			isolatedNext := isolates && ledger.MayIsolate(d.DeliveryCount, int(t.MaxDeliveries))
 			return d.Isolated || isolatedNext
 		})
 	}
 	c.b.queue.Confirm(ds)
-}
-
-// isolationLevel returns the feature level from which an owner isolates last deliveries in t.
-func isolationLevel(t *metastore.Topic) int {
-	switch {
-	case t.MaxDeliveries == 2:
-		return metastore.LevelExpired
-	case t.DurableLeases:
-		return metastore.LevelIsolation
-	}
-	return metastore.LevelMembers
 }
 
 // renewLeases extends the leases if the call has waited for a limit since their owner last checked

@@ -59,10 +59,6 @@ func (s *State) AccessKeys() iter.Seq[*AccessKey] {
 	}
 }
 
-func (s *State) hasAccessKeys() bool {
-	return slices.ContainsFunc(s.users, func(u *userRecord) bool { return len(u.AccessKeys) > 0 })
-}
-
 func (u *userRecord) findKey(id string) int {
 	return slices.IndexFunc(u.AccessKeys, func(k AccessKey) bool { return k.ID == id })
 }

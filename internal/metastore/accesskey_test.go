@@ -42,13 +42,3 @@ func TestAccessKeys(t *testing.T) {
 	h.user(opCreateUser, "ann")
 	require.Nil(t, h.AccessKey("ann", "B"), "a new user of the same name has no keys")
 }
-
-func TestAccessKeysNeedEveryMember(t *testing.T) {
-	h := &history{&State{}, t}
-	h.user(opCreateUser, "ann")
-	h.put(Member{ID: "a", Volume: "1", Level: LevelSQS - 1})
-	require.ErrorIs(t, h.try(CreateAccessKey(keyOf("ann", "A"))), ErrOlderMember)
-	h.put(Member{ID: "a", Volume: "1", Level: LevelSQS})
-	require.NoError(t, h.try(CreateAccessKey(keyOf("ann", "A"))))
-	require.ErrorIs(t, h.try(PutMember(Member{ID: "b", Volume: "1", Level: LevelSQS - 1})), ErrOlderMember)
-}

@@ -41,11 +41,10 @@ type Change struct {
 	ParentLink *ParentLink     `json:"tie,omitempty"`
 	UpTo       uint64          `json:"up_to,omitempty"` // a state sequence number
 	// AvoidTargets keeps a child's new partitions off the targets of its parent's moves. It is part
-	// of the change so that entries from older releases replay as before.
+	// of the change because members at [OldestLevel] avoid them only if it is set.
 	AvoidTargets bool `json:"avoid_targets,omitempty"`
 
-	// Level is the feature level that a user change needs, if any. Without it, an older binary
-	// would reject the change and diverge instead of stopping.
+	// Level is the feature level that every member must have for the change, if any.
 	Level int `json:"level,omitempty"`
 }
 

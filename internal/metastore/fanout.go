@@ -273,8 +273,7 @@ func (s *State) awayFromParent(child *entry, candidates []Member, usual Member) 
 
 // hasTargetsToAvoid returns the value of [Change.AvoidTargets] for a child of parent.
 func (s *State) hasTargetsToAvoid(parent string) bool {
-	moving := slices.ContainsFunc(s.Placement(parent).assignments, Assignment.Moving)
-	return moving && s.Knows(LevelOperations) == nil
+	return slices.ContainsFunc(s.Placement(parent).assignments, Assignment.Moving)
 }
 
 // awayFromTarget replaces the owner chosen for a child's next partition if the parent's partition

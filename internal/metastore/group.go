@@ -122,11 +122,9 @@ func (g *Group) Wants(member string) bool {
 
 // MaySeat reports whether g can give a seat to a member: one that has none, or whose seat is
 // leaving.
-func (s *State) MaySeat(g *Group, member string) bool {
-	if _, seated := g.SeatOf(member); !seated {
-		return true
-	}
-	return !g.Wants(member) && s.Knows(LevelTakeBack) == nil
+func (g *Group) MaySeat(member string) bool {
+	_, seated := g.SeatOf(member)
+	return !seated || !g.Wants(member)
 }
 
 // Groups returns the groups in order. There are none until the first replicated topic is created,
@@ -182,9 +180,6 @@ func (s *State) resolve(a Assignment) Assignment {
 
 // assignToGroups gives a group to each unassigned partition of e, and founds the groups if needed.
 func (s *State) assignToGroups(e *entry) error {
-	if err := s.Knows(LevelReplicas); err != nil {
-		return err
-	}
 	if len(s.groups) == 0 {
 		if err := s.foundGroups(); err != nil {
 			return err
@@ -355,7 +350,7 @@ func (s *State) stepGroup(c *Change) error {
 		g.Preferred = step.To
 	case c.Op == opReplaceSeat && g.Wants(step.From):
 		to, found := s.Member(step.To)
-		if !found || !to.Receives() || !s.MaySeat(g, to.ID) {
+		if !found || !to.Receives() || !g.MaySeat(to.ID) {
 			return fmt.Errorf("member %q: %w", step.To, ErrNoReceiver)
 		}
 		g.replace(step.From, to)

@@ -78,8 +78,6 @@ func TestReplicationRefusals(t *testing.T) {
 
 	g = newGrouped(t, "a", "b")
 	require.ErrorIs(t, g.create(g.topic("t", 3)), ErrReplication)
-	g.must(PutMember(Member{ID: "c", Volume: "c1", Level: LevelReplicas - 1}))
-	require.ErrorIs(t, g.create(g.topic("t", 3)), ErrOlderMember)
 	g.must(PutMember(Member{ID: "c", Volume: "c1", Level: Level, Dead: true}))
 	require.ErrorIs(t, g.create(g.topic("t", 3)), ErrReplication)
 	g.must(PutMember(Member{ID: "c", Volume: "c1", Level: Level}))
@@ -95,10 +93,6 @@ func TestReplicationRefusals(t *testing.T) {
 	require.ErrorIs(t, g.try(Change{Op: opUpdate, Topic: g.topic("t", 0)}), ErrInvalid)
 	require.ErrorIs(t, g.try(Change{Op: opUpdate, Topic: g.topic("single", 3)}), ErrInvalid)
 	require.ErrorIs(t, g.try(SetTarget(PartitionEpoch{"t", source.ID, 0, 1}, "b")), ErrInvalid)
-
-	// The groups outlive the topic, and so do their demands.
-	g.must(Change{Op: opDelete, Topic: g.topic("t", 3)})
-	require.ErrorIs(t, g.try(PutMember(Member{ID: "d", Volume: "d1", Level: LevelReplicas - 1})), ErrOlderMember)
 }
 
 func TestGroupLife(t *testing.T) {
@@ -156,9 +150,6 @@ func TestTakeBackFoundsAGroup(t *testing.T) {
 	g.report("d1", 4)
 	require.Empty(t, g.Group(1).Founders)
 
-	g.must(PutMember(Member{ID: "c", Volume: "c1", Level: LevelTakeBack - 1}))
-	require.ErrorIs(t, g.try(g.Group(1).Replace("c", "a")), ErrNoReceiver)
-	g.must(PutMember(Member{ID: "c", Volume: "c1", Level: Level}))
 	g.must(g.Group(1).Replace("c", "a"))
 	require.Empty(t, g.Group(1).Leaving)
 	require.Equal(t, g.Group(1).Seats, g.Group(1).Founders)

@@ -7,19 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// SQS-21
-func TestAnnotationsNeedEveryMember(t *testing.T) {
-	h := &history{&State{}, t}
-	topic := trackedTopic("a", "")
-	topic.Tags = NewLabels(map[string]string{"k": "v"})
-	old := Member{ID: "old", Volume: "1", Level: LevelSQS - 1}
-	h.put(old)
-	require.ErrorIs(t, h.try(Change{Op: opCreate, Topic: &topic}), ErrOlderMember)
-	h.put(Member{ID: "old", Volume: "1", Level: Level})
-	require.NoError(t, h.try(Change{Op: opCreate, Topic: &topic}))
-	require.ErrorIs(t, h.try(PutMember(old)), ErrOlderMember, "a downgrade")
-}
-
 // Valid labels come back from their JSON unchanged, or else replicas would differ from the leader.
 func FuzzLabels(f *testing.F) {
 	f.Add("a", "<\u2028\x00", "é", "")

@@ -61,7 +61,7 @@ func (s *State) findMember(id string) (int, bool) {
 
 // PutMember returns a change that adds or replaces a member record. The first member is assigned
 // every existing partition. A member with a new volume takes over its old volume's partitions in a
-// new epoch. Errors: ErrInvalid, ErrMemberRemoved, ErrMemberOwns, ErrOlderMember.
+// new epoch. Errors: ErrInvalid, ErrMemberRemoved, ErrMemberOwns.
 func PutMember(m Member) Change { return Change{Op: opPutMember, Member: &m} }
 
 func (s *State) putMember(c *Change) error {
@@ -70,7 +70,6 @@ func (s *State) putMember(c *Change) error {
 	}
 	m := *c.Member
 	before, found := s.Member(m.ID)
-	lowersLevel := !found || m.Level < before.Level // a member that was old already may stay so
 	switch {
 	case m.ID == "" || m.Volume == "":
 		return fmt.Errorf("%w member: it needs an id and a volume", ErrInvalid)
@@ -78,13 +77,6 @@ func (s *State) putMember(c *Change) error {
 		return ErrMemberRemoved
 	case m.Removed && s.Involves(m.ID):
 		return ErrMemberOwns
-	case m.Level < LevelSQS && lowersLevel && s.hasAccessKeys():
-		return fmt.Errorf("%w: %s cannot store access keys; upgrade it", ErrOlderMember, m.ID)
-	case m.Level < LevelTracked && lowersLevel && s.Tracks():
-		return fmt.Errorf("%w: %s cannot serve tracked topics; upgrade it", ErrOlderMember, m.ID)
-	case lowersLevel && max(m.Level, LevelMembers) < s.topicLevel():
-		return fmt.Errorf("%w: %s does not know the settings of some topics; upgrade it",
-			ErrOlderMember, m.ID)
 	}
 	at, _ := s.findMember(m.ID)
 	s.members = slices.Clone(s.members)

@@ -85,32 +85,11 @@ func TestNoChangeAboveMemberLevel(t *testing.T) {
 	h := &history{&State{}, t}
 	h.put(Member{ID: "a", Volume: "1", Level: Level})
 	h.put(Member{ID: "b", Volume: "1", Level: Level})
-	h.put(Member{ID: "c", Volume: "1", Level: LevelMembers, Dead: true})
+	h.put(Member{ID: "c", Volume: "1", Level: OldestLevel, Dead: true})
 	require.NoError(t, h.topic(opCreate, "t", 1))
 	move := SetTarget(PartitionEpoch{Topic: "t", Incarnation: "0123456789abcdef", Epoch: 1}, "b")
+	move.Level = Level
 	require.ErrorIs(t, h.try(move), ErrOlderMember)
 	h.put(Member{ID: "c", Volume: "1", Level: Level})
 	require.NoError(t, h.try(move))
-}
-
-func TestPurgeGrantNeedsEveryMember(t *testing.T) {
-	h := &history{&State{}, t}
-	h.put(Member{ID: "a", Volume: "1", Level: LevelPurge})
-	h.put(Member{ID: "b", Volume: "1", Level: LevelPurge - 1, Dead: true})
-	var last Change
-	store := proposer{func(plan Plan) error {
-		last, _ = plan(h.State)
-		return h.try(last)
-	}}
-	grants := []Grant{{Action: ActionPurge, Patterns: []string{"t"}}}
-	user := User{Name: "u", PasswordHash: []byte("h"), Grants: grants}
-	require.ErrorIs(t, store.CreateUser(user), ErrOlderMember)
-	user.Grants = nil
-	require.NoError(t, store.CreateUser(user))
-	encoded, err := last.Encode()
-	require.NoError(t, err)
-	require.NotContains(t, string(encoded), "level", "an older member would stop")
-	require.ErrorIs(t, store.SetGrants("u", grants, 1), ErrOlderMember)
-	h.put(Member{ID: "b", Volume: "1", Level: LevelPurge})
-	require.NoError(t, store.SetGrants("u", grants, 1))
 }

@@ -242,7 +242,7 @@ func (r proposer) AppendSchema(name string, id base.Incarnation, base int, docum
 func (r proposer) CreateUser(u User) error {
 	record := userRecord(u.clone())
 	record.AccessKeys = nil
-	c := Change{Op: opCreateUser, User: &record, Level: grantsLevel(u.Grants)}
+	c := Change{Op: opCreateUser, User: &record}
 	return annotate("create user", u.Name, r.propose(c.always))
 }
 
@@ -256,7 +256,7 @@ func (r proposer) SetPassword(name string, hash []byte, atMs int64) error {
 // SetGrants implements [Store].
 func (r proposer) SetGrants(name string, grants []Grant, atMs int64) error {
 	user := &userRecord{Name: name, Grants: cloneGrants(grants), UpdatedAtMs: atMs}
-	c := Change{Op: opSetGrants, User: user, Level: grantsLevel(grants)}
+	c := Change{Op: opSetGrants, User: user}
 	return annotate("set grants of user", name, r.propose(c.always))
 }
 

@@ -132,9 +132,6 @@ func (s *State) Downstream(name string) (names []string) {
 func (s *State) propagateRetry(name string, before *entry) error {
 	e := s.entry(name)
 	if e != nil {
-		if err := s.Knows(e.level()); err != nil {
-			return err
-		}
 		if err := s.checkReplication(e); err != nil {
 			return err
 		}
@@ -152,9 +149,6 @@ func (s *State) propagateRetry(name string, before *entry) error {
 		return nil // nothing tracked leads here, so no dead letter does
 	}
 	s.trackDownstream(name, before)
-	if err := s.Knows(LevelTracked); err != nil {
-		return err
-	}
 	return s.checkRetry()
 }
 

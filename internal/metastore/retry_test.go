@@ -93,20 +93,6 @@ func TestRemoteChildIsNoDeadLetterTopic(t *testing.T) {
 	require.ErrorContains(t, err, "far cannot be both a child and a dead-letter topic")
 }
 
-func TestTrackingNeedsEveryMember(t *testing.T) {
-	h := &history{&State{}, t}
-	create := Change{Op: opCreate, Topic: new(trackedTopic("a", ""))}
-	old := Member{ID: "old", Volume: "1", Level: LevelTracked - 1, Dead: true}
-	h.put(Member{ID: "new", Volume: "1", Level: Level})
-	h.put(old)
-	require.ErrorIs(t, h.try(create), ErrOlderMember)
-	h.put(Member{ID: "old", Volume: "1", Level: Level})
-	require.NoError(t, h.try(create))
-	require.ErrorIs(t, h.try(PutMember(old)), ErrOlderMember, "a downgrade")
-	old.ID = "joiner"
-	require.ErrorIs(t, h.try(PutMember(old)), ErrOlderMember)
-}
-
 // Older binaries read versions up to 2. Other files may hold tracked messages after the last
 // tracked topic is gone, so the journal keeps its version.
 func TestTrackingRaisesTheFormat(t *testing.T) {

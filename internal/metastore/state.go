@@ -167,19 +167,16 @@ func (s *State) Apply(c Change) (*State, error) {
 // its slices and entries with the original, so they must be replaced rather than modified. After an
 // error s may be half changed, and is discarded.
 func (s *State) apply(c *Change) error {
-	if kind := c.wide(); kind.apply != nil {
-		if err := s.Knows(kind.level); err != nil {
-			return err
-		}
-		return kind.apply(s, c)
+	if err := s.Knows(c.Level); err != nil {
+		return err
+	}
+	if apply := c.wide(); apply != nil {
+		return apply(s, c)
 	}
 	if err := c.check(s); err != nil {
 		return err
 	}
 	if c.aboutUser() {
-		if err := s.Knows(c.Level); err != nil {
-			return err
-		}
 		s.applyUser(c)
 		return nil
 	}

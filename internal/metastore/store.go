@@ -156,12 +156,12 @@ type OldFormatError struct {
 
 func (e *OldFormatError) Error() string {
 	return fmt.Sprintf("metastore: %s has format %d, but the oldest supported format is %d: "+
-		"open the data directory once with the build of commit %s, which upgrades it",
+		"open the data directory once with the build of commit 6ac57af7, and then with that of %s",
 		e.File, e.Format, e.Oldest, upgradingCommit)
 }
 
-// upgradingCommit is a build that reads every earlier format, and writes supported ones.
-const upgradingCommit = "6ac57af7"
+// upgradingCommit is the oldest build whose data directories and nodes are supported.
+const upgradingCommit = "dc230341"
 
 // CorruptError reports corruption that a crash cannot explain.
 type CorruptError struct {

@@ -135,14 +135,6 @@ func ValidateGrants(grants []Grant) error {
 	return nil
 }
 
-// grantsLevel returns the value of [Change.Level] for a change that sets grants.
-func grantsLevel(grants []Grant) int {
-	if slices.ContainsFunc(grants, func(g Grant) bool { return g.Action == ActionPurge }) {
-		return LevelPurge
-	}
-	return 0
-}
-
 func checkPattern(p string) error {
 	if p == "" || len(p) > MaxPatternLength || !allNameBytes(strings.TrimSuffix(p, "*")) {
 		return fmt.Errorf("%w grant: pattern %q must be 1 to %d characters from A-Z a-z 0-9 . _ -, "+

@@ -127,6 +127,9 @@ func (p *proposal) prepare(s *Store) (done bool, err error) {
 	case err != nil:
 		return true, err
 	}
+	if err := now.CheckSupported(c); err != nil {
+		return true, err
+	}
 	next, err := now.Apply(c)
 	if err != nil {
 		return true, err

@@ -111,6 +111,9 @@ func (s *Store) checkMayStart(found *recoveryScan) error {
 	restarting := s.current() != nil
 	switch {
 	case !restarting && !s.config.singleNode():
+		if err := found.replica.state.CheckUpgradable(s.config.NodeID); err != nil {
+			return err
+		}
 		return s.checkFenced(found)
 	case restarting && s.config.singleNode():
 		// Readers have already seen s.Version. A cluster member that is behind it catches up, but a

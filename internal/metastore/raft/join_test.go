@@ -85,6 +85,24 @@ func TestRefusedJoiners(t *testing.T) {
 	})
 }
 
+func TestUnsupportedLevel(t *testing.T) {
+	withThree(t, func(t *testing.T, c *cluster) {
+		c.mark(2, func(m *metastore.Member) { m.Level = metastore.OldestLevel })
+		c.create(0, "t")
+		c.agree("t")
+		c.stop(2)
+		c.start(2)
+		c.agree("t")
+
+		c.mark(2, func(m *metastore.Member) { m.Level = metastore.OldestLevel - 1 })
+		require.ErrorContains(t, c.try(0, "u"), "upgrade n2 first")
+		c.agree("t")
+		c.stop(2)
+		_, err := Open(c.dir(2), c.config(2))
+		require.ErrorContains(t, err, "upgrade every node to the build of commit dc230341")
+	})
+}
+
 func TestRemoval(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		require.ErrorIs(t, c.store(1).RemoveServer("n2"), metastore.ErrNoLeader)

@@ -147,6 +147,8 @@ func (in *instance) makeRoom(joiner handshake, level int) error {
 	case m.Volume == volume && (m.Removed || m.Draining):
 		return fmt.Errorf("%w; it can join again with an empty data directory",
 			metastore.ErrMemberRemoved)
+	case level < metastore.OldestLevel:
+		return errors.New("the node runs an older release than the cluster supports: upgrade it")
 	case len(state.Members()) > 0 && state.Knows(level+1) == nil: // all are above its level
 		return errors.New("the node runs an older release than every member: upgrade it")
 	case !replaces:

@@ -52,7 +52,6 @@ var dedupLimits = map[event.DedupLimit]string{
 	event.LimitRetention:  "retention ends dedup before dedup_window_ms does: late retries may be delivered twice",
 	event.LimitDamage:     "dedup found the first message with an ID unreadable: its retries are delivered",
 	event.LimitPartitions: "partitions were added, so dedup may miss retries of earlier messages: they may be delivered twice",
-	event.LimitUpgrade:    "an older version stored these messages without a dedup verdict: their retries may be delivered twice",
 }
 
 // trackedLine returns the log line for an event of a tracked topic.

@@ -38,7 +38,7 @@ type Consume struct {
 	// Version is the sender's metastore version if the topic is tracked there, and otherwise 0.
 	Version    uint64
 	Visibility time.Duration // sent only with Version
-	// NoIsolation is sent only with Version, and only if every member has metastore.LevelIsolation.
+	// NoIsolation is sent only with Version.
 	NoIsolation bool
 }
 
