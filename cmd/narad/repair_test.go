@@ -118,6 +118,19 @@ func TestRepairLedger(t *testing.T) {
 	}
 }
 
+// Compaction has deleted acked messages, so no repair brings them back.
+func TestRepairDoesNotCountTombstones(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	p := startSmallLedger(t, v.home)
+	require.Equal(t, exitOK, p.narad("topic", "add", "jobs", "--tracked").status)
+	p.stop()
+	tombstone := record.AppendRecordFields(nil, nil, 1, record.Record{}.Tombstone(nil, false).Fields, nil)
+	v.write(jobsLog, append(record.AppendFrame(logFrame(0, "open"), 1, tombstone), logFrame(2, "open")...))
+	v.write("topics/jobs/p00000/"+ledger.JournalName, []byte(strings.Repeat("rotten", 20)))
+	r := narad("", "repair", "--dry-run", "--data-dir", v.path(""))
+	require.Contains(t, r.stdout, "Up to 2 messages, at offsets 0 to 2", r)
+}
+
 func flipByte(t *testing.T, path string, at int64) {
 	b, err := os.ReadFile(path)
 	require.NoError(t, err)
@@ -263,6 +276,8 @@ func TestRepair(t *testing.T) {
 			v.write("topics/jobs/incarnation", []byte("0123456789abcdef"))
 			cutLog(v)
 		}},
+		"a partition":           {"", func(v volume) { v.remove("topics/jobs/p00000") }},
+		"a topic":               {"", func(v volume) { v.remove("topics/jobs") }},
 		"ingress":               {"a b", func(v volume) { v.remove("ingress") }},
 		"ingress after a crash": {"a b", func(v volume) { v.remove("ingress", "clean") }},
 		"all WAL segments":      {"a b", func(v volume) { v.remove(walFile(1), "clean") }},
@@ -297,7 +312,7 @@ func TestRepair(t *testing.T) {
 			require.Contains(t, narad("", "repair", dir, "--dry-run", "--force").stdout, "Gives up: ")
 			require.Contains(t, narad("n\n", "repair", dir).stderr, "nothing was changed")
 			require.Equal(t, before, filesOf(t, v.home))
-			r := narad("y\ny\n", "repair", dir)
+			r := narad(strings.Repeat("y\n", 4), "repair", dir)
 			require.Contains(t, r.stdout, "Start the node now", r.stderr)
 
 			p := startSmallLedger(t, v.home)
@@ -340,5 +355,15 @@ func TestRepairOwnershipList(t *testing.T) {
 	flipByte(t, list, 20)
 	c.offline(n, "repair", "--force")
 	c.start(n)
+	c.drain(n, "jobs")
+
+	// Losing the directory does not cost the messages of the topic's other partitions.
+	own := c.partitionOf(n, "jobs")
+	require.NoError(t, n.Stop())
+	require.NoError(t, os.RemoveAll(filepath.Join(dataDirOf(n), "topics/jobs")))
+	c.offline(n, "repair", "--force")
+	c.start(n)
+	c.healthy(n)
+	c.produce(n, "jobs", own)
 	c.drain(n, "jobs")
 }

@@ -106,7 +106,7 @@ func (x *inspector) orphan(d vfs.Dir, n *Node) {
 		n.Kind, n.Summary = KindLeftover, "saved bytes of lost messages"
 		x.note(n, -1, "lost-bytes",
 			"a copy of a damaged WAL region that held undispatched messages",
-			"None: it is kept for investigation. Remove it when you are done.")
+			`None. "narad salvage" gets back any that are intact. Remove it afterwards.`)
 	case n.Kind == KindOther:
 		n.Summary = "from another Narad release; not read"
 		x.note(n, -1, "other-release",

@@ -148,8 +148,8 @@ func (x *inspector) checkConsumerState(
 	c := &Consumers{Frontier: s.Committed, Ahead: len(s.Ahead), Wins: "none"}
 	p.Consumer = c
 	p.LostUnsettled = p.Lost - settledOf(n.Children, s)
-	firstOpen := max(s.Committed+1, p.Oldest)
-	c.Waiting = max(0, p.HighWatermark-firstOpen-int64(len(s.Ahead))-p.LostUnsettled)
+	_, open := n.OpenWithoutLedger()
+	c.Waiting = max(0, open-p.LostUnsettled)
 	if tracked != nil {
 		countOpen(d, n, *tracked, s)
 	}
@@ -189,6 +189,25 @@ func (x *inspector) checkConsumerState(
 	if r.Clamped {
 		x.settledAboveLog(ahead, offset, p, r)
 	}
+}
+
+// OpenWithoutLedger returns the first offset that a partition would deliver if it had no ledger,
+// and an upper bound on the number of its messages. n must be a partition's directory.
+func (n *Node) OpenWithoutLedger() (from, count int64) {
+	p := n.Partition
+	from = p.Oldest
+	var ahead, tombstones int64
+	if c := p.Consumer; c != nil { // nil if a file is unreadable
+		from, ahead = max(from, c.Frontier+1), int64(c.Ahead)
+	}
+	for _, c := range n.Children {
+		if c.Log != nil {
+			earlier := max(from-c.Log.Base, 0) // records of the file, all of which may be tombstones
+			tombstones += max(c.Log.Tombstones-earlier, 0)
+		}
+	}
+	// A record may be both acked ahead and a tombstone.
+	return from, max(p.HighWatermark-from-max(ahead, tombstones), 0)
 }
 
 // settledOf counts the lost offsets that were already settled, and so would never have been

@@ -95,7 +95,7 @@ func (x *inspector) lostGroupsDirectory(d vfs.Dir, n *Node) {
 	n.Summary = "quarantined Raft log of the replicated topics; not read"
 	x.note(n, -1, "groups-lost",
 		"the node found this log corrupt, and refills its copies from other nodes",
-		`None: it is kept for investigation. Remove it once "narad cluster status" succeeds.`)
+		`None. "narad salvage" gets back any messages that only it has. Remove it afterwards.`)
 }
 
 // checkGroups reports a node that has replicated topics, but not their log.

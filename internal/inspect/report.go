@@ -158,6 +158,8 @@ type Node struct {
 	Withheld int64 `json:"withheld,omitempty"`
 
 	Children []*Node `json:"children,omitempty"`
+	// Missing names the topics or partitions that should be among Children. Each has a finding.
+	Missing []string `json:"-"`
 
 	file string // relative to the path of the report
 	dir  bool

@@ -206,10 +206,11 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		if !has(entries, name) && len(x.expected(x.topics[name])) > 0 {
 			effect := "The broker refuses the topic, whose messages are all gone; " +
 				"other topics are unaffected."
-			advice := "Restore topics/" + name + " from a volume snapshot, or delete the topic."
+			advice := adviceRepair
 			if x.replicated(name) {
 				effect, advice = effectReplicatedTopic, adviceReplicatedTopic
 			}
+			n.Missing = append(n.Missing, name)
 			x.damage(n, -1, 0, "topic-missing",
 				fmt.Sprintf("topic %s is in the metastore but has no directory", name), effect, advice)
 		}
@@ -309,10 +310,11 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	for _, i := range x.expected(*t) {
 		if name := fmt.Sprintf("p%05d", i); !has(entries, name) {
 			effect := "All its messages are gone, and new messages for it cannot be dispatched."
-			advice := "Restore " + name + " from a volume snapshot."
+			advice := adviceRepair
 			if t.Replicated() {
 				effect, advice = effectReplica, adviceReplica
 			}
+			n.Missing = append(n.Missing, name)
 			x.damage(n, -1, 0, "partition-missing",
 				fmt.Sprintf("partition %d has no directory", i), effect, advice)
 		}

@@ -53,6 +53,17 @@ func (f files) remove(file string) error {
 	return f.in(path.Dir(file), vfs.Dir.Sync)
 }
 
+func (f files) createDirs(parent string, names []string) error {
+	return f.in(parent, func(dir vfs.Dir) error {
+		for _, name := range names {
+			if err := dir.Mkdir(name); err != nil {
+				return err
+			}
+		}
+		return dir.Sync()
+	})
+}
+
 // editMark changes the clean mark, if there is a usable one. Removing the mark would also hide the
 // losses of other logs, which the operator has not accepted.
 func (f files) editMark(edit func(*statefile.CleanMark)) error {

@@ -68,6 +68,8 @@ func (p planner) stepFor(f inspect.Finding) Step {
 	switch {
 	case !f.AdvisesRepair():
 		return Step{}
+	case f.Code == "topic-missing":
+		return p.missingTopicsStep()
 	case strings.HasPrefix(f.File, topicdir.Name+"/"):
 		return p.topicStep(f)
 	case f.Code == "list":
@@ -126,6 +128,9 @@ func (p planner) topicStep(f inspect.Finding) Step {
 	if p.node(topicdir.Path(topic.Name)).ID != topic.ID {
 		return Step{} // intact files look damaged if they are checked against the wrong ID
 	}
+	if f.Code == "partition-missing" {
+		return p.missingPartitionsStep(topic)
+	}
 
 	dir := path.Join(names[:3]...)
 	index, _ := strconv.Atoi(strings.TrimPrefix(names[2], "p"))
@@ -142,42 +147,74 @@ func (p planner) topicStep(f inspect.Finding) Step {
 	}
 	return Step{
 		Path:    path.Join(dir, ledger.JournalName),
-		GivesUp: ledgerCost(p.node(dir).Partition),
+		GivesUp: ledgerCost(p.node(dir)),
 		Apply:   func() error { return p.in(dir, ledger.Quarantine) },
 	}
 }
 
 // ledgerCost says what a partition delivers without its ledger.
-func ledgerCost(p *inspect.Partition) string {
-	from, ahead := p.Oldest, 0
-	if c := p.Consumer; c != nil { // nil if a file is unreadable
-		from, ahead = max(from, c.Frontier+1), c.Ahead
-	}
-	if from >= p.HighWatermark {
+func ledgerCost(partition *inspect.Node) string {
+	from, count := partition.OpenWithoutLedger()
+	if count == 0 {
 		return "nothing, because all its messages are settled."
 	}
 	return fmt.Sprintf("acks, failure counts and backoffs, but no message or delay. "+
 		"Up to %d messages, at offsets %d to %d, will be delivered, even if they were acked.",
-		p.HighWatermark-from-int64(ahead), from, p.HighWatermark-1)
+		count, from, partition.Partition.HighWatermark-1)
+}
+
+// missingTopicsStep gives each topic that has no directory an empty one. The next plan adds the
+// incarnation file, and the one after that the partitions.
+func (p planner) missingTopicsStep() Step {
+	names := slices.DeleteFunc(slices.Clone(p.node(topicdir.Name).Missing), func(name string) bool {
+		topic := p.report.Topics[name]
+		return topic.Replicated() || p.isMoved(topic)
+	})
+	if len(names) == 0 {
+		return Step{}
+	}
+	return Step{
+		Path:    topicdir.Name,
+		GivesUp: "this node's messages of " + strings.Join(names, ", ") + ".",
+		Apply:   func() error { return p.createDirs(topicdir.Name, names) },
+	}
+}
+
+// missingPartitionsStep creates a topic's missing partitions, unless they may be under other names.
+func (p planner) missingPartitionsStep(topic metastore.Topic) Step {
+	dir := topicdir.Path(topic.Name)
+	n := p.node(dir)
+	if _, foreign := p.checkAllBounds(topic); foreign {
+		return Step{}
+	}
+	for _, sibling := range n.Children {
+		c, isCopy := topicdir.ParseCopy(sibling.Name)
+		name, _, _ := strings.Cut(sibling.Name, ".")
+		if isCopy && c.Kind != topicdir.Quarantined && slices.Contains(n.Missing, name) {
+			return Step{} // the next start completes the move
+		}
+	}
+	return Step{
+		Path:    dir,
+		GivesUp: "the messages of " + strings.Join(n.Missing, ", ") + ", which will start empty.",
+		Apply:   func() error { return p.createDirs(dir, n.Missing) },
+	}
+}
+
+// isMoved reports whether a topic's directory has another name, which the next start corrects.
+func (p planner) isMoved(topic metastore.Topic) bool {
+	return slices.ContainsFunc(p.node(topicdir.Name).Children, func(sibling *inspect.Node) bool {
+		return strings.HasSuffix(sibling.Name, "-"+string(topic.ID))
+	})
 }
 
 // incarnationStep rewrites a topic's incarnation file, unless the directory may belong to another
 // incarnation, whose messages must never be served.
 func (p planner) incarnationStep(topic metastore.Topic) Step {
-	for _, sibling := range p.node(topicdir.Name).Children {
-		if strings.HasSuffix(sibling.Name, "-"+string(topic.ID)) {
-			return Step{} // the next start moves the right directory into place
-		}
-	}
 	dir := topicdir.Path(topic.Name)
-	confirmed := false
-	for i := range topic.Partitions {
-		partition := topicdir.PartitionPath(base.Key{Topic: topic.Name, Partition: i})
-		own, foreign := p.checkBounds(partition, topicdir.Identity(topic.ID, i))
-		if foreign {
-			return Step{}
-		}
-		confirmed = confirmed || own
+	confirmed, foreign := p.checkAllBounds(topic)
+	if foreign || p.isMoved(topic) {
+		return Step{}
 	}
 	if namesAnother := p.node(dir).ID != ""; namesAnother && !confirmed {
 		return Step{}
@@ -187,6 +224,16 @@ func (p planner) incarnationStep(topic metastore.Topic) Step {
 		GivesUp: "nothing. The file gets the ID " + string(topic.ID) + " from the metastore.",
 		Apply:   func() error { return p.write(dir+"/incarnation", []byte(topic.ID)) },
 	}
+}
+
+// checkAllBounds is like checkBounds for any of a topic's partitions.
+func (p planner) checkAllBounds(topic metastore.Topic) (anyOwn, anyForeign bool) {
+	for i := range topic.Partitions {
+		partition := topicdir.PartitionPath(base.Key{Topic: topic.Name, Partition: i})
+		own, foreign := p.checkBounds(partition, topicdir.Identity(topic.ID, i))
+		anyOwn, anyForeign = anyOwn || own, anyForeign || foreign
+	}
+	return anyOwn, anyForeign
 }
 
 // checkBounds reports whether the bounds in dir have the given identity or another. A missing or

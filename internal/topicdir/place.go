@@ -237,7 +237,7 @@ func unplaced(err error) error {
 // missing returns an error that says whether the directory or only its incarnation file is missing.
 func (t *Tree) missing(info metastore.Topic, err error) error {
 	if _, statErr := t.root.Stat(Path(info.Name)); errors.Is(statErr, fs.ErrNotExist) {
-		remedy := "restore it from a snapshot, or delete the topic to abandon its messages"
+		remedy := `restore it, or stop the node and run "narad repair" to continue without its messages`
 		if info.Replicated() {
 			remedy = `stop the node and run "narad cluster restored", to refill it from other nodes`
 		}
