@@ -10,8 +10,11 @@ import (
 )
 
 const (
-	// keptFor is how long a list is reused. Peers ask for a node's status far more often.
-	keptFor = 30 * time.Second
+	// A list is reused for restFactor times as long as its search took, within these limits. Peers
+	// ask for a node's status often, but an operator should see at once what a recovery has kept.
+	restFactor             = 100
+	minKeptFor, maxKeptFor = time.Second, 30 * time.Second
+
 	maxKept = 100
 )
 
@@ -30,11 +33,13 @@ func (k *keptData) list() []cluster.QuarantinedCopy {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if now := k.env.Now(); now >= k.expires {
-		k.expires = now.Add(keptFor)
+		k.expires = now.Add(maxKeptFor)
 		k.mu.Unlock()
 		found := k.search()
 		k.mu.Lock()
 		k.last = found
+		took := k.env.Now().Sub(now)
+		k.expires = now.Add(min(max(restFactor*took, minKeptFor), maxKeptFor))
 	}
 	return k.last
 }
