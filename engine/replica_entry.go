@@ -154,6 +154,17 @@ func (x entry) appendRecords(dst []segment.Record) ([]segment.Record, error) {
 	return dst, nil
 }
 
+// EntryRecords returns the records that an entry of a group's log appends to a partition, and the
+// offset of the first. Other entries have none. It is for Narad's own packages.
+func EntryRecords(b []byte) (dispatch.Address, int64, []segment.Record, error) {
+	x, err := parseEntry(b)
+	if err != nil || x.kind != entryRecords {
+		return x.at, 0, nil, err
+	}
+	records, err := x.appendRecords(nil)
+	return x.at, x.offset, records, err
+}
+
 // withAcks returns x as an entry for a consumer state.
 func (x entry) withAcks(s inflight.State) entry {
 	x.kind, x.offset, x.body = entryAcks, s.Committed+1, nil

@@ -10,6 +10,8 @@ import (
 
 // Visitor receives what [Scan] finds, in the order of the offsets. All its functions must be set.
 type Visitor struct {
+	// From lets the scan leave out the files that have only earlier offsets.
+	From int64
 	// Record is called for each intact record, which it may retain. An error ends the scan.
 	Record func(offset int64, r Record) error
 	// Lost is called for offsets [from, to) that the log has had, and that cannot be read.
@@ -35,6 +37,10 @@ func Scan(dir vfs.Dir, bounds StoredBounds, v Visitor) error {
 			limit = noLimit
 		}
 		w.skipTo(s.base)
+		if limit <= v.From {
+			w.next = max(w.next, limit)
+			continue
+		}
 		err := w.readSegment(s, limit)
 		if w.stopped != nil {
 			return w.stopped

@@ -2,10 +2,13 @@ package wal
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 
 	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // Scan calls visit for every intact record at or above the checkpoint of the log in dir, even if
@@ -73,4 +76,57 @@ func (l *Log) visitSegment(
 		seq++
 	}
 	return visited, nil
+}
+
+// ScanLost calls visit for each payload in a file of quarantined bytes that matches its checksum,
+// even if the rest of its header is corrupt. See [IsLost]. An error from visit ends the scan. lost
+// is a lower bound on the records that were skipped.
+func ScanLost(b []byte, visit func(payload []byte) error) (lost uint64, err error) {
+	for !isZero(b) { // a prepared segment ends in zeros
+		end, intact := measureFrame(b)
+		if !intact {
+			lost++
+		} else if err := visit(b[record.WALHeaderSize:end]); err != nil {
+			return lost, err
+		}
+		b = b[end:]
+	}
+	return lost, nil
+}
+
+// measureFrame returns where the frame at the start of b ends, and whether its payload is intact.
+//
+// A producer can embed valid frames in a payload. A corrupt frame therefore ends where its checksum
+// or else its length says, and at the next magic only if its header has neither.
+func measureFrame(b []byte) (end int, intact bool) {
+	if len(b) <= record.WALHeaderSize {
+		return len(b), false
+	}
+	checksum := binary.BigEndian.Uint32(b[16:]) // the header may be too corrupt to parse
+	h, badHeader := record.ParseWALHeader(b)
+	fits := badHeader == nil && h.Size() <= len(b)
+	if fits && record.WALChecksum(b[record.WALHeaderSize:h.Size()]) == checksum {
+		return h.Size(), true
+	}
+
+	search := frameSearch{rest: b}
+	nextFrame := func(after int) int {
+		if at := search.magic(after + 1); at >= 0 {
+			return at
+		}
+		return len(b)
+	}
+	var sum uint32
+	for at := record.WALHeaderSize; at < min(len(b), record.WALHeaderSize+record.MaxWALRecord); {
+		next := nextFrame(at)
+		sum = crc32.Update(sum, crc32.IEEETable, b[at:next])
+		if sum == checksum {
+			return next, true
+		}
+		at = next
+	}
+	if badHeader != nil {
+		return nextFrame(0), false
+	}
+	return min(h.Size(), len(b)), false
 }

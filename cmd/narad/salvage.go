@@ -9,15 +9,17 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
 	"narad/client"
-	groups "narad/cluster/group"
 	"narad/env/vfs"
+	"narad/internal/record"
 	"narad/internal/salvage"
 )
 
@@ -25,13 +27,13 @@ const salvageLong = `List the data that a node has quarantined, and get its unac
 directory, or any directory in one, such as a topic, a partition or a quarantined copy. DIR is never
 changed, and its node may be running. Corrupt records are skipped and counted.
 
---to produces the messages with their keys, IDs, headers and the rest of their delays. The topic may
-have some of them already, and each run produces them all again. --json writes them in full, one
-per line. See docs/operations/recovery.md.`
+--to produces the messages with their keys, IDs, headers, attributes and the rest of their delays.
+The topic may have some of them already, and each run produces them all again. --json writes them
+in full, one per line. See docs/operations/recovery.md.`
 
 // A batch ends at either limit, well within those of the server.
 const (
-	salvageBatchMessages = 500
+	salvageBatchMessages = 250 // each may have 16 KiB of headers, and escapes can double that
 	salvageBatchBytes    = 1 << 20
 )
 
@@ -98,11 +100,7 @@ func (s *salvager) run(ctx context.Context, dir string) error {
 	case s.to != "":
 		err = s.produce(ctx)
 	default:
-		err = s.list()
-	}
-	if _, statErr := root.Stat(groups.DirName); statErr == nil && s.all {
-		s.note("the Raft log in %s/ is not read; after a crash it alone may have "+
-			"the last second of a replicated topic", groups.DirName)
+		err = s.list(dir)
 	}
 	if unread := errors.Join(s.findErr, s.readErr); unread != nil {
 		return errors.Join(err, fmt.Errorf("some files could not be read, so keep %s: %w", dir, unread))
@@ -174,8 +172,12 @@ func skippedText(c salvage.Counts) string {
 	return fmt.Sprintf("skipped %d settled and %d corrupt or missing", c.Settled, c.Corrupt)
 }
 
-func (s *salvager) list() error {
-	sum, err := s.read(func(salvage.Message) error { return nil })
+func (s *salvager) list(dir string) error {
+	topics := map[string]bool{}
+	sum, err := s.read(func(m salvage.Message) error {
+		topics[m.Topic] = true
+		return nil
+	})
 	if err != nil {
 		return err
 	}
@@ -190,7 +192,35 @@ func (s *salvager) list() error {
 	if err := t.flush(); err != nil || sum.Unacked == 0 {
 		return err
 	}
-	return s.print("\nAdd --to TOPIC to produce the unacked messages, or --json to write them out.\n")
+	var commands strings.Builder
+	for _, topic := range slices.Sorted(maps.Keys(topics)) {
+		fmt.Fprintf(&commands, "  %s\n", s.commandFor(dir, topic))
+	}
+	return s.print("\nTo produce the unacked messages again, run:\n%s"+
+		"With --json in place of --to, it writes them out.\n", commands.String())
+}
+
+// commandFor returns the command line that returns a topic's messages to it. The topic is empty for
+// a partition that was copied away from its topic's directory.
+func (s *salvager) commandFor(dir, topic string) string {
+	line := "narad salvage " + shellWord(dir)
+	if s.all {
+		line += " --all"
+	}
+	if topic == "" {
+		return line + " --to TOPIC"
+	}
+	return fmt.Sprintf("%s --topic %s --to %[2]s", line, topic)
+}
+
+var plainWord = regexp.MustCompile(`^[\w./:@+-]+$`)
+
+// shellWord quotes s for a POSIX shell, if it needs that.
+func shellWord(s string) string {
+	if plainWord.MatchString(s) {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
 // salvagedLine is a line of --json. Bytes that are not UTF-8 go into the base64 fields.
@@ -269,7 +299,7 @@ func (s *salvager) checkTarget(target client.Topic) error {
 	reduced := 0
 	_, err := s.read(func(m salvage.Message) error {
 		topics[m.Topic] = true
-		if len(m.Typed) > 0 || m.DeadLetter != nil {
+		if m.DeadLetter != nil {
 			reduced++
 		}
 		delay := restOfDelay(m)
@@ -286,10 +316,22 @@ func (s *salvager) checkTarget(target client.Topic) error {
 			slices.Sorted(maps.Keys(topics)))
 	}
 	if err == nil && reduced > 0 {
-		s.note("%d messages are produced without their SQS attributes or dead-letter details; "+
-			"--json has those", reduced)
+		s.note("%d messages are produced without their dead-letter details; --json has those", reduced)
 	}
 	return err
+}
+
+func outgoingOf(m salvage.Message) client.Outgoing {
+	// Different messages can have the same ID, so deduplication could drop one.
+	out := client.Outgoing{
+		Key: m.Key, Payload: m.Payload,
+		ID: m.ID, NoDedup: m.ID != "", Headers: m.Headers, Delay: restOfDelay(m),
+	}
+	for _, a := range m.Typed {
+		typed := client.Attribute{Name: a.Name, Type: a.Type, Value: []byte(a.Value)}
+		out.Attributes = append(out.Attributes, typed)
+	}
+	return out
 }
 
 func (s *salvager) produce(ctx context.Context) error {
@@ -298,6 +340,9 @@ func (s *salvager) produce(ctx context.Context) error {
 		return err
 	}
 	target, err := c.Topic(ctx, s.to)
+	if errors.Is(err, client.ErrNotFound) {
+		return fmt.Errorf(`there is no topic %s: choose another with --to, or run "narad topic add %[1]s"`, s.to)
+	}
 	if err != nil {
 		return err
 	}
@@ -316,12 +361,8 @@ func (s *salvager) produce(ctx context.Context) error {
 		return nil
 	}
 	sum, err := s.read(func(m salvage.Message) error {
-		// Different messages can have the same ID, so deduplication could drop one.
-		batch = append(batch, client.Outgoing{
-			Key: m.Key, Payload: m.Payload,
-			ID: m.ID, NoDedup: m.ID != "", Headers: m.Headers, Delay: restOfDelay(m),
-		})
-		bytes += len(m.Key) + len(m.Payload)
+		batch = append(batch, outgoingOf(m))
+		bytes += len(m.Key) + len(m.Payload) + record.AttributeBytes(m.Typed)
 		if len(batch) < salvageBatchMessages && bytes < salvageBatchBytes {
 			return nil
 		}

@@ -14,6 +14,7 @@ import (
 
 	"narad/client"
 	"narad/internal/record"
+	"narad/internal/testsize"
 )
 
 // salvagedPayloads returns what "salvage --json" writes, and its summary.
@@ -42,6 +43,7 @@ func TestSalvageAfterRestore(t *testing.T) {
 	full := client.Outgoing{
 		Key: []byte("k"), Payload: bytes.Repeat([]byte{0xff, 0}, 500),
 		ID: "id", Headers: map[string]string{"h": "v"},
+		Attributes: []client.Attribute{{Name: "Image", Type: "Binary.png", Value: []byte{0xff, 0}}},
 	}
 	p.storeJobs(
 		client.Outgoing{Payload: []byte("delayed"), Delay: time.Hour},
@@ -70,6 +72,7 @@ func TestSalvageAfterRestore(t *testing.T) {
 	got, _ = salvagedPayloads(t, v.path(""))
 	require.ElementsMatch(t, want, got)
 
+	require.Contains(t, p.narad("salvage", v.path(""), "--to=jobs").stderr, "narad topic add jobs")
 	require.Contains(t, p.narad("salvage", v.path(""), "--to=saved").stderr, "narad topic edit saved --tracked")
 	require.Equal(t, exitOK, p.narad("topic", "edit", "saved", "--tracked").status)
 	r := p.narad("salvage", v.path(""), "--to=saved")
@@ -81,7 +84,9 @@ func TestSalvageAfterRestore(t *testing.T) {
 	if m.ID != full.ID {
 		m, other = other, m
 	}
-	require.Equal(t, full, client.Outgoing{Key: m.Key, Payload: m.Payload, ID: m.ID, Headers: m.Headers})
+	require.Equal(t, full, client.Outgoing{
+		Key: m.Key, Payload: m.Payload, ID: m.ID, Headers: m.Headers, Attributes: m.Attributes,
+	})
 	require.Equal(t, "undispatched", string(other.Payload))
 	_, err := p.client().Consume(t.Context(), "saved", client.ConsumeOptions{})
 	require.ErrorIs(t, err, client.ErrEmpty)
@@ -122,20 +127,49 @@ func TestSalvageListsEveryKind(t *testing.T) {
 		v.write(dir+"/"+filepath.Base(jobsLog), logFrame(0, dir))
 	}
 	others := []string{
-		"ingress/produce/1.lost", "groups.lost", "topics/t/p00002/ledger.quarantined",
+		"ingress/produce/1.lost", "topics/t/p00002/ledger.quarantined",
 		"raft/fsm.db.damaged", "raft.before", "metastore.imported",
 	}
 	for _, name := range others {
 		v.write(name, nil)
 	}
+	v.write("groups.lost/checkpoint", nil)
+	others = append(others, "groups.lost")
 	v.write("topics/jobs/incarnation", []byte("0123456789abcdef"))
 	v.write(walFile(1), v.walFrames(1, "of the kept topic"))
 	v.write("topics/jobs/incarnation", []byte("fedcba9876543210"))
+	lost := v.walFrames(7, "corrupt header", "rotten", "behind the damage")
+	lost[0] ^= 4
+	v.write(others[0], bytes.Replace(lost, []byte("rot"), []byte("ROT"), 1))
 	v.write(walFile(2), v.walFrames(2, "served"))
 	list := narad("", "salvage", v.path("")).stdout
 	for _, name := range append(others, dirs...) {
 		require.Contains(t, list, name+" ")
 	}
-	got, _ := salvagedPayloads(t, v.path(""))
-	require.ElementsMatch(t, append(dirs, "of the kept topic"), got)
+	require.Contains(t, list, "narad salvage "+v.path("")+" --topic jobs --to jobs\n")
+	want := append(dirs, "of the kept topic", "corrupt header", "behind the damage")
+	got, summary := salvagedPayloads(t, v.path(""))
+	require.ElementsMatch(t, want, got)
+	require.Contains(t, summary, " 1 corrupt")
+	got, _ = salvagedPayloads(t, v.path(""), "--all")
+	require.ElementsMatch(t, append(want, "served", "served"), got)
+}
+
+// A message that is only in the Raft log is salvaged from there, and no other is repeated.
+func TestSalvageReadsTheRaftLog(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 3)
+	n := c.Nodes[0]
+	require.NoError(t, c.Nodes[2].Kill())
+	c.produce(n, "orders", sixPartitions...) // so n is part of every majority
+	require.NoError(t, n.Kill())
+	v := volume{t, n.Dir}
+	v.remove("topics/orders/p00001", "groups/checkpoint") // however long the kill has taken
+	got, _ := salvagedPayloads(t, v.path(""), "--all")
+	require.Subset(t, got, c.sent["orders"])
+	require.Less(t, len(got), 9, "a produce may have been retried, but not most")
+
+	v.rename("groups", "groups.lost")
+	got, _ = salvagedPayloads(t, v.path(""), "--topic=orders")
+	require.Contains(t, got, c.sent["orders"][1])
 }

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"narad/cluster/group"
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/ledger"
@@ -31,12 +32,13 @@ const (
 	KindReplica   Kind = "former_replica"    // pN/discarded
 	KindSpill     Kind = "spill_log"
 	KindWAL       Kind = "wal"
+	KindWALBytes  Kind = "corrupt_wal_bytes" // N.lost
+	KindRaftLog   Kind = "raft_log"          // groups; for Logs, groups.lost too
+	KindGroups    Kind = "corrupt_raft_log"  // groups.lost
 )
 
 // The kinds that are kept only for investigation.
 const (
-	KindWALBytes Kind = "corrupt_wal_bytes" // N.lost
-	KindGroups   Kind = "corrupt_raft_log"  // groups.lost
 	KindLedger   Kind = "corrupt_ledger"    // ledger.quarantined, which stands for its runs too
 	KindDamaged  Kind = "corrupt_metadata"  // raft/*.damaged
 	KindBefore   Kind = "former_metadata"   // raft.before
@@ -45,7 +47,7 @@ const (
 
 // HasMessages reports whether [Logs] can find anything in an item of this kind.
 func (k Kind) HasMessages() bool {
-	return slices.Contains([]Kind{KindTopic, KindPartition, KindReplica, KindSpill, KindWAL}, k)
+	return !slices.Contains([]Kind{KindLedger, KindDamaged, KindBefore, KindImported}, k)
 }
 
 // Item is a file or directory.
@@ -56,7 +58,8 @@ type Item struct {
 	Partition int32  // likewise -1
 	Bytes     int64
 
-	only base.Incarnation // if set, a WAL's records of other incarnations are ignored
+	only    base.Incarnation // if set, a WAL's records of other incarnations are ignored
+	spilled bool             // its records have the format of a spill log
 }
 
 const (
@@ -111,7 +114,7 @@ func Kept(root vfs.Dir) ([]Item, error) {
 	}
 	f.addBySuffix(KindWALBytes, ingressDir, ".lost")
 	f.addBySuffix(KindDamaged, "raft", ".damaged")
-	f.add(KindGroups, "groups.lost", "", -1)
+	f.add(KindGroups, group.LostDirName, "", -1)
 	f.add(KindBefore, "raft.before", "", -1)
 	f.add(KindImported, "metastore.imported", "", -1)
 	return f.items, f.err
@@ -146,6 +149,9 @@ func Logs(root vfs.Dir, rootPath string) ([]Item, error) {
 // Logs is like the function [Logs] for a result of [Kept]. A quarantined topic's logs include the
 // WAL, because its messages there reach a spill log only once the node has run for a while.
 func (item Item) Logs(root vfs.Dir, rootPath string) ([]Item, error) {
+	if item.Kind == KindWALBytes {
+		return []Item{lostBytes(rootPath, item.Path, item.Bytes)}, nil
+	}
 	f := &finder{root: root}
 	if item.Kind == KindTopic {
 		f.findLogs(rootPath, walDir)
@@ -154,12 +160,21 @@ func (item Item) Logs(root vfs.Dir, rootPath string) ([]Item, error) {
 		}
 	}
 	f.findLogs(rootPath, item.Path)
-	return f.items, f.err
+	hasOwnItem := func(log Item) bool { return log.Kind == KindWALBytes }
+	return slices.DeleteFunc(f.items, hasOwnItem), f.err
+}
+
+// lostBytes returns the item for a file of bytes that a WAL or a spill log has quarantined. Those
+// of a spill log move to its parent when it is removed.
+func lostBytes(rootPath, at string, size int64) Item {
+	inWAL := path.Base(path.Dir(path.Join(rootPath, at))) == path.Base(walDir)
+	return Item{Kind: KindWALBytes, Path: at, Partition: -1, Bytes: size, spilled: !inWAL}
 }
 
 func (f *finder) findLogs(rootPath, at string) {
 	full := path.Join(rootPath, at)
 	item := Item{Path: at, Partition: -1}
+	isRaftLog := path.Base(full) == group.DirName || path.Base(full) == group.LostDirName
 	for _, e := range f.list(at) {
 		_, isWAL := wal.ParseSegmentName(e.Name)
 		spill := spillName.FindStringSubmatch(path.Base(full))
@@ -167,12 +182,18 @@ func (f *finder) findLogs(rootPath, at string) {
 		case e.Dir && !staleName.MatchString(e.Name):
 			f.findLogs(rootPath, path.Join(at, e.Name))
 			continue
+		case wal.IsLost(e.Name) && !e.Dir && !isRaftLog:
+			f.items = append(f.items, lostBytes(rootPath, path.Join(at, e.Name), e.Size))
+			continue
 		case segmentName.MatchString(e.Name):
 			item.Kind = KindPartition
 			item.Topic, item.Partition = partitionAt(full)
 		case isWAL && spill != nil:
 			item.Kind, item.Topic, item.Partition = KindSpill, spill[1], partitionNumber(spill[3])
-		case isWAL && path.Base(full) == path.Base(walDir): // groups/ has the same file names
+			item.spilled = true
+		case isWAL && isRaftLog:
+			item.Kind = KindRaftLog
+		case isWAL && path.Base(full) == path.Base(walDir):
 			item.Kind = KindWAL
 		default:
 			continue

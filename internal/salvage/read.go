@@ -7,6 +7,7 @@ import (
 
 	"narad/committer"
 	"narad/env/vfs"
+	"narad/internal/base"
 	"narad/internal/ledger"
 	"narad/internal/record"
 	"narad/segment"
@@ -49,12 +50,17 @@ type Reader struct {
 
 // Read reads one log. The only error that it returns is one from Visit.
 func (r *Reader) Read(log Item) error {
-	err := within(r.Root, log.Path, func(dir vfs.Dir) error {
-		if log.Kind == KindPartition {
-			return r.readPartition(dir, log)
-		}
-		return r.readWAL(dir, log)
-	})
+	var err error
+	switch log.Kind {
+	case KindWALBytes:
+		err = r.readLostBytes(log)
+	case KindRaftLog:
+		err = r.readRaftLog(log)
+	case KindPartition:
+		err = within(r.Root, log.Path, func(dir vfs.Dir) error { return r.readPartition(dir, log) })
+	default:
+		err = within(r.Root, log.Path, func(dir vfs.Dir) error { return r.readWAL(dir, log) })
+	}
 	if r.stopped == nil {
 		r.fail(log, err)
 	}
@@ -63,7 +69,8 @@ func (r *Reader) Read(log Item) error {
 
 // Wants reports whether an item can belong to r.Topic.
 func (r *Reader) Wants(item Item) bool {
-	return r.Topic == "" || item.Topic == r.Topic || item.Kind == KindWAL
+	hasAllTopics := slices.Contains([]Kind{KindWAL, KindWALBytes, KindRaftLog, KindGroups}, item.Kind)
+	return r.Topic == "" || item.Topic == r.Topic || hasAllTopics
 }
 
 func (r *Reader) fail(log Item, err error) {
@@ -82,29 +89,43 @@ func (r *Reader) visit(m Message) error {
 }
 
 func (r *Reader) readWAL(dir vfs.Dir, log Item) error {
-	lost, err := wal.Scan(dir, func(_ uint64, payload []byte) error {
-		p, damage := parseProduce(log.Kind, bytes.Clone(payload))
-		if damage != nil {
-			r.Counts.Corrupt++
-			return nil
-		}
-		otherTopic := r.Topic != "" && p.Topic != r.Topic
-		otherIncarnation := log.only != "" && p.Incarnation != log.only
-		if otherTopic || otherIncarnation {
-			return nil
-		}
-		return r.visit(Message{
-			Attributes: p.Fields.Attributes(), Key: p.Key, Payload: p.Payload, StoredMs: p.CreatedMs,
-			Source: log.Path, Topic: p.Topic, Partition: p.Partition, Offset: -1,
-		})
-	})
+	lost, err := wal.Scan(dir, func(_ uint64, b []byte) error { return r.visitProduce(log, b) })
 	r.Counts.Corrupt += int64(lost)
 	r.Progress(log.Bytes)
 	return err
 }
 
-func parseProduce(kind Kind, b []byte) (record.Produce, error) {
-	if kind == KindSpill {
+func (r *Reader) readLostBytes(log Item) error {
+	defer r.Progress(log.Bytes)
+	b, err := vfs.ReadFile(r.Root, log.Path, log.Bytes)
+	if err != nil {
+		return err
+	}
+	lost, err := wal.ScanLost(b, func(b []byte) error { return r.visitProduce(log, b) })
+	r.Counts.Corrupt += int64(lost)
+	return err
+}
+
+// visitProduce takes a record of a WAL or a spill log.
+func (r *Reader) visitProduce(log Item, b []byte) error {
+	p, damage := parseProduce(log, bytes.Clone(b))
+	if damage != nil {
+		r.Counts.Corrupt++
+		return nil
+	}
+	otherTopic := r.Topic != "" && p.Topic != r.Topic
+	otherIncarnation := log.only != "" && p.Incarnation != log.only
+	if otherTopic || otherIncarnation {
+		return nil
+	}
+	return r.visit(Message{
+		Attributes: p.Fields.Attributes(), Key: p.Key, Payload: p.Payload, StoredMs: p.CreatedMs,
+		Source: log.Path, Topic: p.Topic, Partition: p.Partition, Offset: -1,
+	})
+}
+
+func parseProduce(log Item, b []byte) (record.Produce, error) {
+	if log.spilled {
 		_, p, err := record.ParseSpilled(b)
 		return p, err
 	}
@@ -124,13 +145,8 @@ func (r *Reader) readPartition(dir vfs.Dir, log Item) error {
 				r.Counts.Settled++
 				return nil
 			}
-			m := Message{
-				Key: rec.Key, Payload: rec.Payload, StoredMs: rec.CommittedMs, DueMs: acks.open[offset],
-				Source: log.Path, Topic: log.Topic, Partition: log.Partition, Offset: offset,
-			}
-			if len(rec.Fields) > 0 {
-				m.Attributes = rec.Attributes()
-			}
+			m := newMessage(log.Path, base.Key{Topic: log.Topic, Partition: log.Partition}, offset, rec)
+			m.DueMs = acks.open[offset]
 			return r.visit(m)
 		},
 		Lost: func(from, to int64) { r.Counts.Corrupt += acks.countUnsettled(from, to) },
@@ -139,6 +155,17 @@ func (r *Reader) readPartition(dir vfs.Dir, log Item) error {
 			r.fail(log, err)
 		},
 	})
+}
+
+func newMessage(source string, at base.Key, offset int64, rec segment.Record) Message {
+	m := Message{
+		Key: rec.Key, Payload: rec.Payload, StoredMs: rec.CommittedMs,
+		Source: source, Topic: at.Topic, Partition: at.Partition, Offset: offset,
+	}
+	if len(rec.Fields) > 0 {
+		m.Attributes = rec.Attributes()
+	}
+	return m
 }
 
 // acks is what a partition's files prove to be settled.

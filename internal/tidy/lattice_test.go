@@ -79,7 +79,7 @@ NONE < internal/version # all binaries report their build in the same way
 NONE < internal/config # configuration is validated before anything starts
 internal/topicdir < internal/inspect # it reads files without running a broker
 internal/inspect < internal/repair # inspect itself changes nothing
-internal/topicdir < internal/salvage # it needs no engine, and does not know where the messages go
+engine, cluster/group < internal/salvage # it only reads their formats, and does not know where the messages go
 server, server/sqs, internal/config, internal/observe, internal/metastore/raft, internal/transport/tcp, internal/salvage, cluster/remote/https < internal/daemon # the server does not depend on the CLI
 NONE < sim/systemtest # it has only tests, so no binary links the simulator through it
 client, internal/repair, internal/daemon, internal/version < cmd/narad # the shipped binary contains no simulator

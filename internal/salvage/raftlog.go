@@ -1,0 +1,110 @@
+package salvage
+
+import (
+	"path"
+
+	"narad/cluster/group"
+	"narad/engine"
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/topicdir"
+	"narad/segment"
+)
+
+// A node applies an entry only once it knows of the commit, and syncs its partitions later still.
+// After a crash, the Raft log may therefore be alone in having the newest accepted messages. Most
+// of its records are in their partitions, however, which also know whether they were acked.
+
+// recordID identifies a record of a partition. Its offset alone does not, because a new leader or a
+// recovery gives the offsets of lost records to new ones.
+type recordID struct{ offset, committedMs int64 }
+
+// logged is what a Raft log has for one partition.
+type logged struct {
+	at      base.Key
+	from    int64      // the lowest offset
+	order   []recordID // as in the log, which writes some entries twice
+	records map[recordID]segment.Record
+}
+
+func (l *logged) add(offset int64, rec segment.Record) {
+	id := recordID{offset, rec.CommittedMs}
+	l.from = min(l.from, offset)
+	l.order = append(l.order, id)
+	l.records[id] = rec
+}
+
+// readRaftLog visits the records that no copy of their partition has. They fit in memory, since
+// their node has had them there.
+func (r *Reader) readRaftLog(log Item) error {
+	defer r.Progress(log.Bytes)
+	partitions, err := r.scanRaftLog(log)
+	for _, l := range partitions {
+		r.dropApplied(path.Dir(log.Path), l)
+		for _, id := range l.order {
+			rec, unapplied := l.records[id]
+			if !unapplied {
+				continue
+			}
+			delete(l.records, id)
+			if err := r.visit(newMessage(log.Path, l.at, id.offset, rec)); err != nil {
+				return err
+			}
+		}
+	}
+	return err
+}
+
+func (r *Reader) scanRaftLog(log Item) (all []*logged, err error) {
+	byKey := map[base.Key]*logged{}
+	add := func(entry []byte) {
+		address, first, records, damage := engine.EntryRecords(entry)
+		if damage != nil {
+			r.Counts.Corrupt++
+		}
+		if len(records) == 0 || (r.Topic != "" && address.Topic != r.Topic) {
+			return
+		}
+		at := base.Key{Topic: address.Topic, Partition: address.Partition}
+		if byKey[at] == nil {
+			byKey[at] = &logged{at: at, from: first, records: map[recordID]segment.Record{}}
+			all = append(all, byKey[at])
+		}
+		for i, rec := range records {
+			byKey[at].add(first+int64(i), rec)
+		}
+	}
+	err = within(r.Root, log.Path, func(dir vfs.Dir) error {
+		lost, err := group.ScanLog(dir, add)
+		r.Counts.Corrupt += int64(lost)
+		return err
+	})
+	return all, err
+}
+
+// dropApplied removes the records that the partition has in dataDir, or that a quarantined copy of
+// it has. It ignores errors, which only cause repeats.
+func (r *Reader) dropApplied(dataDir string, l *logged) {
+	served := path.Join(dataDir, topicdir.PartitionPath(l.at))
+	f := &finder{root: r.Root}
+	copies := []string{served}
+	for _, e := range f.list(path.Dir(served)) {
+		c, _ := topicdir.ParseCopy(e.Name)
+		if c.Kind == topicdir.Quarantined && c.Partition == l.at.Partition {
+			copies = append(copies, path.Join(path.Dir(served), e.Name))
+		}
+	}
+	for _, at := range copies {
+		_ = within(r.Root, at, func(dir vfs.Dir) error {
+			return segment.Scan(dir, segment.StoredBounds{}, segment.Visitor{
+				From: l.from,
+				Record: func(offset int64, rec segment.Record) error {
+					delete(l.records, recordID{offset, rec.CommittedMs})
+					return nil
+				},
+				Lost:    func(_, _ int64) {},
+				Segment: func(int64, error) {},
+			})
+		})
+	}
+}
