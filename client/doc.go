@@ -1,13 +1,58 @@
-// Package client is the Go client for Narad's HTTP API.
+// Package client is the Go client for Narad's HTTP API. Most programs need only Produce and Work.
 //
 //	c, err := client.New("http://127.0.0.1:7942", client.Options{})
-//	err = c.Produce(ctx, client.Outgoing{Topic: "orders", Payload: []byte("hello")})
-//	err = c.Work(ctx, "orders", client.WorkOptions{Workers: 16}, handle)
 //
-// [Client] has methods for the message, topic and user routes, and [Client.Call] reaches the rest.
-// [Client.Work] runs a handler for each of a topic's messages and renews their leases. All are safe
-// for concurrent use. Failed requests return an [*Error]; use errors.Is to test for kinds such as
-// [ErrNotFound].
+// # Produce
+//
+// [Client.Produce] stores a message. Once it returns nil, the message is on the server's disk.
+//
+//	err = c.Produce(ctx, client.Outgoing{Topic: "orders", Payload: []byte("hello")})
+//
+// # Work
+//
+// [Client.Work] calls a handler for each of a topic's messages, until its context ends. It renews a
+// message's lease while the handler runs, and acks the message if the handler returns nil. After an
+// error or a panic, the server delivers the message again.
+//
+//	err = c.Work(ctx, "orders", client.WorkOptions{Workers: 16},
+//		func(ctx context.Context, m *client.Message) error {
+//			return ship(ctx, m.Payload)
+//		})
+//
+// Delivery is at least once, so a handler must be safe to run twice for one message.
+//
+// # Other calls
+//
+// [Client.Consume] and [Client.Ack] handle leases by hand. [Client] also has methods for topics and
+// users, and [Client.Call] reaches all other routes. All methods are safe for concurrent use. A
+// failed request returns an [*Error]; use errors.Is to test for kinds such as [ErrNotFound].
+//
+// # Retries
+//
+// The client retries after a 421, 429 or 5xx status, or when there is no response, up to
+// Options.Attempts attempts in total. It uses exponential backoff with full jitter, and waits at
+// least as long as the server's Retry-After. With several nodes, each retry goes to a different
+// one, and a node that fails five times in a row is avoided for two seconds if another is usable.
+// A call about a lease tries the other nodes before it waits for a Retry-After.
+//
+// Retries have the following consequences:
+//
+//   - A retried produce may store its message twice: delivery is at least once, not exactly once.
+//     In a tracked topic, an [Outgoing.ID] prevents that.
+//     If Produce fails, the message may still have been stored unless [Error.NotDone] is true.
+//   - If an ack attempt has an unknown outcome and the retry finds no lease (410), Ack returns nil,
+//     because the first attempt most likely succeeded. An attempt that got a 503 definitely had no
+//     effect, so in that case Ack returns [ErrLeaseLost]. Nacks and deletes follow the same rule.
+//   - If the response to a consume is lost, its message stays leased until the visibility timeout
+//     expires, even though no consumer has it.
+//
+// A response that is not recognizably Narad's, such as a proxy's page or a redirect, is retried
+// too, whatever its status. Its outcome is unknown, and its kind is [ErrUnavailable] unless the
+// status is 429 or 5xx. Only 413, 414 and 431 are believed from anyone. All other outcomes are
+// final.
+//
+// With several nodes, the client also avoids one whose response is half a second overdue, until it
+// responds to a health check. If that takes two seconds, the attempt is retried at another node.
 //
 // # Shared requests
 //
@@ -22,31 +67,4 @@
 // A call whose context ends while it waits is never sent. Messages of more than about 16 KiB always
 // travel alone. Leases, and messages with a Partition, share a request only with those of the same
 // partition. Messages that need a tracked topic share none with those that do not.
-//
-// # Retries
-//
-// The client retries after a 421, 429 or 5xx status, or when there is no response, up to
-// Options.Attempts attempts in total. It uses exponential backoff with full jitter, and waits at
-// least as long as the server's Retry-After. With several nodes, each retry goes to a different
-// one, and a node that fails five times in a row is avoided for two seconds if another is usable.
-// A call about a lease tries the other nodes before it waits for a Retry-After.
-//
-// A response that is not recognizably Narad's, such as a proxy's page or a redirect, is retried
-// too, whatever its status. Its outcome is unknown, and its kind is [ErrUnavailable] unless the
-// status is 429 or 5xx. Only 413, 414 and 431 are believed from anyone. All other outcomes are
-// final.
-//
-// With several nodes, the client also avoids one whose response is half a second overdue, until it
-// responds to a health check. If that takes two seconds, the attempt is retried at another node.
-//
-// Retries have the following consequences:
-//
-//   - A retried produce may store its message twice: delivery is at least once, not exactly once.
-//     In a tracked topic, an [Outgoing.ID] prevents that.
-//     If Produce fails, the message may still have been stored unless [Error.NotDone] is true.
-//   - If an ack attempt has an unknown outcome and the retry finds no lease (410), Ack returns nil,
-//     because the first attempt most likely succeeded. An attempt that got a 503 definitely had no
-//     effect, so in that case Ack returns [ErrLeaseLost]. Nacks and deletes follow the same rule.
-//   - If the response to a consume is lost, its message stays leased until the visibility timeout
-//     expires, even though no consumer has it.
 package client
