@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -24,6 +25,47 @@ func (a *app) finish(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		a.finish(sub)
 	}
+}
+
+// addSection adds commands to root, under one heading of its help.
+func addSection(root *cobra.Command, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+	for _, cmd := range commands {
+		cmd.GroupID = title
+	}
+	root.AddCommand(commands...)
+}
+
+// unconnected lists the commands that, like their subcommands, use no server or credentials.
+var unconnected = []string{
+	"serve", "server start", "inspect", "repair", "cluster restored",
+	"ctx select", "ctx ls", "ctx rm", "version", "completion",
+}
+
+// connects reports whether the flags that select a server and credentials apply to cmd.
+func connects(cmd *cobra.Command) bool {
+	for ; cmd != nil; cmd = cmd.Parent() {
+		if slices.Contains(unconnected, strings.TrimPrefix(cmd.CommandPath(), "narad ")) {
+			return false
+		}
+	}
+	return true
+}
+
+// adjustHelp ends the top-level help with the exit statuses, and hides the connection flags where
+// they have no effect. They are still accepted there, so that an alias such as "narad -s URL"
+// works with every command.
+func adjustHelp(root *cobra.Command) {
+	standard := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		if !connects(cmd) {
+			root.PersistentFlags().VisitAll(func(f *pflag.Flag) { f.Hidden = true })
+		}
+		standard(cmd, args)
+		if cmd == root {
+			cmd.Println("\n" + exitSection)
+		}
+	})
 }
 
 // showDefault adds a default to the help of a flag that is sent or applied only if it is set.

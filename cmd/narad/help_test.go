@@ -41,6 +41,26 @@ func TestExamples(t *testing.T) {
 	walk(new(app).root())
 }
 
+func TestHelpIsGrouped(t *testing.T) {
+	require.Regexp(t, `(?s)\nMessages:\n.*  pub .*\nAdministration:\n.*  topic .*\nServer:\n  serve .*`+
+		`\nOffline.*  inspect .*\nAdditional Commands:\n  completion [^\n]*\n  help [^\n]*\n  version [^\n]*\n\n.*\nExit status:`,
+		narad("", "--help").stdout)
+}
+
+func TestHelpShowsConnectionFlagsWhereTheyApply(t *testing.T) {
+	for _, path := range append([]string{"completion bash"}, unconnected...) {
+		for _, line := range []string{path + " --help", "help " + path} {
+			help := narad("", strings.Fields(line)...).stdout
+			require.Contains(t, help, "Usage:\n  narad "+path)
+			require.NotContains(t, help, "--password-stdin", line)
+			require.NotContains(t, help, "Global Flags", line)
+		}
+	}
+	for _, path := range []string{"", "pub", "server report", "cluster join", "ctx add", "salvage"} {
+		require.Contains(t, narad("", strings.Fields(path+" --help")...).stdout, "--server string", path)
+	}
+}
+
 func TestSynonymsAndDefaults(t *testing.T) {
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "create", "orders", "--retention", "30d", "--backoff", "1m,1d").status)

@@ -136,7 +136,7 @@ func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "narad",
 		Short:         "A durable, at-least-once work queue",
-		Long:          "Narad is a durable, at-least-once work queue on partitioned logs.\n\n" + exitSection,
+		Long:          "Narad is a durable, at-least-once work queue on partitioned logs.",
 		Example:       firstSteps,
 		Version:       version.String(),
 		SilenceUsage:  true,
@@ -148,13 +148,15 @@ func (a *app) root() *cobra.Command {
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	a.global.add(root.PersistentFlags())
 
-	root.AddCommand(
-		a.serveCommand(), a.serverCommand(),
-		a.topicCommand(), a.pubCommand(), a.subCommand(), a.replayCommand(), a.redriveCommand(),
-		a.applyCommand(), a.benchCommand(),
-		a.userCommand(), a.contextCommand(), a.clusterCommand(), a.remoteCommand(),
-		a.inspectCommand(), a.repairCommand(), a.salvageCommand(), a.versionCommand(),
-	)
+	addSection(root, "Messages",
+		a.pubCommand(), a.subCommand(), a.replayCommand(), a.redriveCommand(), a.benchCommand())
+	addSection(root, "Administration", a.topicCommand(), a.applyCommand(), a.userCommand(),
+		a.clusterCommand(), a.remoteCommand(), a.contextCommand())
+	addSection(root, "Server", a.serveCommand(), a.serverCommand())
+	addSection(root, "Offline, on a data directory",
+		a.inspectCommand(), a.repairCommand(), a.salvageCommand())
+	root.AddCommand(a.versionCommand())
+	adjustHelp(root)
 
 	root.SetIn(a.stdin)
 	root.SetOut(a.stdout) // InitDefaultCompletionCmd copies it

@@ -61,7 +61,7 @@ gracefully, finishing in-flight requests and syncing consumer state. A second si
 immediately.
 
 Configuration comes from defaults, the --config file, the environment and flags, in increasing order
-of precedence. docs/operations/operators.md describes every key. --print-config shows the effective
+of precedence. docs/reference/config.md describes every key. --print-config shows the effective
 values and their sources.
 
 ` + exitSection,
