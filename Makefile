@@ -113,7 +113,7 @@ mutate: build ## score SAMPLE automatic mutants, or with DIFF=main those of a ch
 	$(SIM) mutate $(if $(DIFF),--diff $(DIFF),--sample $(SAMPLE) --sample-seed $(DAY))
 
 reference: ## regenerate the pages in docs/reference from their sources
-	go test -run '^TestReferencePage' ./internal/config ./internal/observe/metrics -update
+	go test -run '^TestReferencePage' ./cmd/narad ./server ./internal/config ./internal/observe/metrics -update
 
 refresh-mutants: ## adapt the mutant patches after a refactoring
 	go run ./cmd/narad-sim mutants -refresh

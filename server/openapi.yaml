@@ -15,7 +15,26 @@ servers:
 security:
   - basic: []
   - {} # a development server needs no credentials
-tags: [{name: messages}, {name: topics}, {name: children}, {name: users}, {name: cluster}, {name: remotes}, {name: node}]
+tags:
+  - name: messages
+  - name: topics
+  - name: children
+  - name: users
+    description: >-
+      Only administrators may use these routes, unless the route says otherwise. An unknown user is
+      404, and a body that is too large is 400.
+  - name: cluster
+    description: >-
+      Only administrators may use these routes. Any node serves them, and a node without peers lists
+      itself as the only member. An unknown member is 404. A 409 has `reasons`, each with a `code`
+      and a `message`. Changes are 503 without a majority.
+  - name: remotes
+    description: >-
+      Only administrators may use these routes, or change a remote child other than by detaching it.
+      They respond 412 while security is off. Each minute, a node accepts 10 changes to remotes and
+      60 to remote children. It accepts one test or dry run per remote every 5 s, and a rejected
+      detach can be retried after 10 s. Further requests get 429.
+  - name: node
 
 paths:
   /v1/topics/{topic}/produce:
@@ -272,6 +291,12 @@ paths:
       operationId: attachChild
       tags: [children]
       summary: Attach a topic, or a remote child
+      description: >-
+        400 for a topic as its own child, or a delay below 0 or above a year. 404 if the parent or
+        the child does not exist. 409 if the parent is a child or has 108 children, the child has a
+        parent or children, the schemas differ, or the retention is too short. 503 if the node
+        cannot reach every owner of the parent and every live node, or if accepted messages are
+        still spilled, as they may be for 10 s after a disk has recovered; nothing was linked.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Attach"}}}
@@ -303,6 +328,8 @@ paths:
       operationId: detachChild
       tags: [children]
       summary: Detach a child
+      description: >-
+        404 if there is no such link.
       parameters: [{$ref: "#/components/parameters/force"}]
       responses:
         "204": {description: The child is detached.}
@@ -390,6 +417,8 @@ paths:
       operationId: deleteUser
       tags: [users]
       summary: Delete a user
+      description: >-
+        403 for oneself and for the root user.
       responses:
         "204": {description: The user is gone.}
         default: {$ref: "#/components/responses/Error"}
@@ -399,6 +428,8 @@ paths:
       operationId: setGrants
       tags: [users]
       summary: Replace a user's grants
+      description: >-
+        403 for oneself and for the root user.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Grants"}}}
@@ -413,6 +444,9 @@ paths:
       operationId: setPassword
       tags: [users]
       summary: Change a password
+      description: >-
+        Any user may change their own password by giving `current_password`: 400 without it, 403 if
+        it is wrong, and 429 after too many failures. Only the root user may change the root user's.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/PasswordChange"}}}
@@ -425,6 +459,9 @@ paths:
       operationId: createAccessKey
       tags: [users]
       summary: Create an access key for SQS clients
+      description: >-
+        Users may manage their own keys, and only the root user may manage the root user's. 409 for
+        a third key. 412 unless every node has a strong cluster secret.
       parameters: [{$ref: "#/components/parameters/client"}]
       responses:
         "201":
@@ -457,6 +494,9 @@ paths:
       operationId: listMembers
       tags: [cluster]
       summary: List the members
+      description: >-
+        With `detail`, it waits at most 2 s for the other members, and gives each a `node_status` or
+        a `status_error`.
       parameters: [{$ref: "#/components/parameters/detail"}]
       responses:
         "200":
@@ -469,6 +509,11 @@ paths:
       operationId: decommission
       tags: [cluster]
       summary: Move a member's partitions away, then remove it
+      description: >-
+        The reasons for a 409 are `below_min_voters`, `below_replicas`, `no_healthy_majority`,
+        `no_receivers` and
+        `owner_dead`. A dry run changes nothing. An empty
+        `dry_run`, or any other parameter, is 400.
       parameters:
         - {name: dry_run, in: query, schema: {type: boolean}}
         - {$ref: "#/components/parameters/client"}
@@ -494,6 +539,9 @@ paths:
       operationId: forgetMember
       tags: [cluster]
       summary: Remove a dead member that owns no partitions
+      description: >-
+        400 for the leader. 409 if the member is alive or owns partitions, if the node is joining
+        and responds, or if no majority would be left.
       parameters: [{$ref: "#/components/parameters/client"}]
       responses:
         "200":
@@ -508,6 +556,7 @@ paths:
       operationId: refoundGroups
       tags: [cluster]
       summary: Revive the replication groups that have lost two disks
+      description: The reason for a 409 is `replica_unknown`.
       parameters: [{$ref: "#/components/parameters/client"}]
       responses:
         "200":
@@ -522,6 +571,7 @@ paths:
       operationId: listMoves
       tags: [cluster]
       summary: List the partition moves in progress
+      description: With `detail`, each move has a `worker` or a `worker_error`.
       parameters: [{$ref: "#/components/parameters/detail"}]
       responses:
         "200":
@@ -536,6 +586,9 @@ paths:
       operationId: abortMove
       tags: [cluster]
       summary: Abort a partition move
+      description: >-
+        404 if there is no such partition, or the node has no peers. The reasons for a 409 are
+        `no_move`, `other_target` and `source_dead`.
       parameters:
         - {name: target, in: query, schema: {type: string}, description: Aborts only a move to this member.}
         - {$ref: "#/components/parameters/client"}
@@ -553,6 +606,7 @@ paths:
       operationId: createRemote
       tags: [remotes]
       summary: Register another cluster
+      description: A cluster has at most 64 remotes.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/NewRemote"}}}
@@ -755,26 +809,26 @@ components:
         topic: {type: string}
         partition: {type: integer}
         offset: {type: integer, format: int64}
-        key: {type: string}
+        key: {type: string, description: "Absent without a key. In base64 if it is not UTF-8."}
         key_encoding: {$ref: "#/components/schemas/Encoding"}
         payload: {nullable: true, description: "The message itself if it is JSON, a string if it is other text, and otherwise base64."}
         payload_encoding: {$ref: "#/components/schemas/Encoding"}
-        timestamp: {type: integer, format: int64, description: When the message was committed to its partition.}
-        receipt_handle: {type: string, description: Identifies the lease. Absent in a replay.}
+        timestamp: {type: integer, format: int64, description: "When the message was committed to its partition."}
+        receipt_handle: {type: string, description: "Identifies the lease for ack, extend and nack. Absent in a replay. Always the last field, so that a client can find it without decoding the payload."}
         id: {type: string, description: "Tracked topics only, like the remaining fields."}
-        sent_at_ms: {type: integer, format: int64}
-        headers: {type: object, additionalProperties: {type: string}}
-        attributes: {type: array, items: {$ref: "#/components/schemas/Attribute"}, description: Sorted by name.}
-        delivery_count: {type: integer, description: 1 plus the message's nacks and expired leases.}
-        isolated: {type: boolean, description: "Present on a last delivery, if max_deliveries is 2 or more and an earlier lease has expired."}
+        sent_at_ms: {type: integer, format: int64, description: "When the message was first produced."}
+        headers: {type: object, additionalProperties: {type: string}, description: "Absent without any."}
+        attributes: {type: array, items: {$ref: "#/components/schemas/Attribute"}, description: "Sorted by name; absent without any. `Binary` values are in base64. Names that begin with `AWS.` hold the system attributes of SQS."}
+        delivery_count: {type: integer, description: "1 plus the message's failures. Absent in a replay."}
+        isolated: {type: boolean, description: "Present on a last delivery, if `max_deliveries` is 2 or more and an earlier lease has expired. Such a message is alone in its batch."}
         dead_letter: {$ref: "#/components/schemas/DeadLetter"}
     Attribute:
       type: object
       required: [name, type, value]
       properties:
-        name: {type: string}
-        type: {type: string, description: "String, Number or Binary, optionally followed by a dot and a label."}
-        value: {type: string}
+        name: {type: string, description: "1 to 256 bytes. Names are distinct and keep their case."}
+        type: {type: string, description: "`String`, `Number` or `Binary`, optionally followed by a dot and a label; at most 256 bytes."}
+        value: {type: string, description: "UTF-8, unless the type is `Binary` or begins with `Binary.`."}
         value_encoding: {$ref: "#/components/schemas/Encoding"}
     DeadLetter:
       type: object
@@ -798,14 +852,14 @@ components:
       type: object
       required: [payload]
       properties:
-        payload: {nullable: true, description: "Any JSON value, stored exactly as written, or a base64 string."}
+        payload: {nullable: true, description: "Any JSON value, stored exactly as written: a string keeps its quotes. With `payload_encoding`, a base64 string. 1 byte to 1 MiB."}
         payload_encoding: {$ref: "#/components/schemas/Encoding"}
-        key: {type: string, nullable: true}
+        key: {type: string, nullable: true, description: "Absent, `null` and `\"\"` mean no key."}
         key_encoding: {$ref: "#/components/schemas/Encoding"}
-        partition: {type: integer, minimum: 0, nullable: true}
+        partition: {type: integer, minimum: 0, nullable: true, description: "If absent, chosen by key, or round-robin."}
         id: {type: string, description: "Tracked topics only, like the remaining fields."}
         headers: {type: object, additionalProperties: {type: string}}
-        attributes: {type: array, maxItems: 16, items: {$ref: "#/components/schemas/Attribute"}}
+        attributes: {type: array, maxItems: 16, items: {$ref: "#/components/schemas/Attribute"}, description: "Typed attributes, as SQS has them. Payload and attributes together take at most 1 MiB + 16 KiB. With security on, an `AWS.SenderId` that is not the user's own name is dropped."}
         delay_ms: {type: integer, format: int64}
     Accepted:
       type: object
@@ -839,46 +893,46 @@ components:
       type: string
       description: The kind of an error; see docs/reference/errors.md. Later releases may add codes.
       x-extensible-enum:
-        - invalid_argument
-        - schema_rejected
-        - too_large
-        - unauthenticated
-        - permission_denied
-        - topic_not_found
-        - not_found
-        - topic_exists
-        - user_exists
-        - name_clash
-        - topic_changed
-        - not_tracked
-        - no_dead_letter_topic
-        - dead_letter_topic_not_found
-        - quota_exceeded
-        - conflict
-        - lease_gone
-        - offset_gone
-        - precondition_failed
-        - wrong_node
-        - too_many_requests
-        - overloaded
-        - unavailable
-        - shutting_down
-        - disk_full
-        - no_leader
-        - owner_down
-        - ack_not_applied
-        - not_supported
-        - change_uncertain
-        - out_of_resources
-        - owner_silent
-        - remote_unreachable
-        - produce_failed
-        - partition_refused
-        - client_left
-        - internal
-        - route_not_found
-        - method_not_allowed
-        - unsupported_media_type
+        - {value: invalid_argument, description: "A parameter, a header or the body is not valid."}
+        - {value: schema_rejected, description: "A message does not match its schema, or a schema is invalid or incompatible."}
+        - {value: too_large, description: The body or a message exceeds its limit.}
+        - {value: unauthenticated, description: "The credentials are missing, wrong or revoked."}
+        - {value: permission_denied, description: "The user lacks a grant, or the request is not allowed from a browser or for this host name."}
+        - {value: topic_not_found, description: The topic does not exist.}
+        - {value: not_found, description: "A user, member, child, move or remote does not exist."}
+        - {value: topic_exists, description: A topic of this name exists.}
+        - {value: user_exists, description: A user of this name exists.}
+        - {value: name_clash, description: The name differs from another topic's only in letter case.}
+        - {value: topic_changed, description: "The topic was replaced, or got a newer schema, during the request."}
+        - {value: not_tracked, description: The request needs a tracked topic.}
+        - {value: no_dead_letter_topic, description: The topic has no dead-letter topic.}
+        - {value: dead_letter_topic_not_found, description: The request names a dead-letter topic that does not exist.}
+        - {value: quota_exceeded, description: "There are too many partitions, children or bytes of schemas."}
+        - {value: conflict, description: Any other conflict with the current state.}
+        - {value: lease_gone, description: The receipt handle matches no live lease.}
+        - {value: offset_gone, description: The offset was deleted or cannot be read.}
+        - {value: precondition_failed, description: Remotes cannot be used in the cluster's current state.}
+        - {value: wrong_node, description: The partition has moved to another node.}
+        - {value: too_many_requests, description: "The user has too many requests in flight, failed logins or remote checks."}
+        - {value: overloaded, description: A limit of the node was reached.}
+        - {value: unavailable, description: "The node cannot serve the request now, for example because it is catching up or leaving."}
+        - {value: shutting_down, description: The node is stopping.}
+        - {value: disk_full, description: Produces are refused until space is freed.}
+        - {value: no_leader, description: Metadata cannot be changed without a leader.}
+        - {value: owner_down, description: The partition's owner is marked dead.}
+        - {value: ack_not_applied, description: The ack did not reach the partition's owner.}
+        - {value: not_supported, description: This server was built without the feature.}
+        - {value: change_uncertain, description: "A metadata change was proposed, but not confirmed."}
+        - {value: out_of_resources, description: The node ran out of open files or disk space.}
+        - {value: owner_silent, description: The partition's owner did not respond.}
+        - {value: remote_unreachable, description: A remote cluster could not be reached.}
+        - {value: produce_failed, description: The write-ahead log has failed.}
+        - {value: partition_refused, description: The files of a partition or topic cannot be used.}
+        - {value: client_left, description: The client closed its side of the connection before the response.}
+        - {value: internal, description: See the node's log.}
+        - {value: route_not_found, description: No route has this path.}
+        - {value: method_not_allowed, description: The route does not take this method.}
+        - {value: unsupported_media_type, description: "The `Content-Type` or `Content-Encoding` is not supported."}
     Redriven:
       type: object
       required: [moved, refused]
@@ -889,30 +943,30 @@ components:
     TopicSettings:
       type: object
       properties:
-        partitions: {type: integer, description: 3 to 108. It can only grow.}
-        retention_ms: {type: integer, format: int64, description: "0 is forever, and otherwise at least an hour. Applies to unacked messages too."}
-        visibility_timeout_ms: {type: integer, format: int64, description: The length of a lease.}
-        max_in_flight_per_partition: {type: integer}
-        max_acked_ahead_per_partition: {type: integer}
+        partitions: {type: integer, description: "3, the default, to 108. It can only grow."}
+        retention_ms: {type: integer, format: int64, description: "0 (forever), or at least an hour; by default 7 days. A message is kept for at least this long, acked or not, and is removed after about twice this time. For a delayed message, or one in a backoff, it counts from the due time."}
+        visibility_timeout_ms: {type: integer, format: int64, description: "The length of a lease: at least 1, and by default 30,000. It can be changed later only on a tracked topic."}
+        max_in_flight_per_partition: {type: integer, description: "The limit on leases: 1 to 1,048,576, or 0 for the default of 1024."}
+        max_acked_ahead_per_partition: {type: integer, description: "The limit on messages acked above the first unacked one: 1 to 1,048,576, or 0 for the default of 1024. It has no effect in a tracked topic."}
         delete_acked: {type: boolean, description: "Removes messages once they are acked, without waiting for the retention."}
-        tracked: {type: boolean, description: "Gives messages IDs, headers, delays and delivery counts. Each field below turns it on, for good."}
-        backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The pauses after the first, second and later failures."}
-        max_deliveries: {type: integer, description: Failures after which a message moves to dead_letter_topic.}
-        dead_letter_topic: {type: string}
-        dedup_window_ms: {type: integer, format: int64}
-        dedup_records: {type: integer}
-        durable_leases: {type: boolean, description: "Keeps leases through restarts and moves. It cannot be turned off."}
+        tracked: {type: boolean, description: "Gives messages IDs, headers, delays and delivery counts. Each field below turns it on, and it cannot be turned off."}
+        backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The pauses after a message's first, second and later failures; the last one repeats. At most 16, each from 0 to a year, and less than `retention_ms` without a dead-letter topic."}
+        max_deliveries: {type: integer, description: "After this many failures, 1 to 1000, a message moves to `dead_letter_topic`. Set both or neither."}
+        dead_letter_topic: {type: string, description: "PATCH removes it with `\"\"`, and 0 for `max_deliveries`."}
+        dedup_window_ms: {type: integer, format: int64, description: "How long after a delivered message its `id` suppresses duplicates: 1 to 86,400,000, or 0 for the default of 600,000. A change applies to messages accepted after it."}
+        dedup_records: {type: integer, description: "How many earlier records of a partition are checked for duplicates: 1 to 1,000,000, or 0 for the default of 100,000. A change applies likewise."}
+        durable_leases: {type: boolean, description: "Stores leases as durably as acks, so that they and their handles outlast a restart or a move. It limits `max_in_flight_per_partition` to 131,072, and cannot be turned off."}
     NewTopic:
       allOf:
         - {$ref: "#/components/schemas/TopicSettings"}
         - type: object
           required: [name]
           properties:
-            name: {type: string, pattern: "^[A-Za-z0-9._-]{1,200}$"}
+            name: {type: string, pattern: "^[A-Za-z0-9._-]{1,200}$", description: "1 to 200 characters of `A-Z a-z 0-9 . _ -`, but not `.` or `..`."}
             schema: {$ref: "#/components/schemas/JSON"}
-            parent: {type: string, description: Creates the topic as a child of this one.}
-            fanout_delay_ms: {type: integer, format: int64}
-            owner: {nullable: true, description: Ignored.}
+            parent: {type: string, description: "Creates the topic as a child of this one. If the link is rejected, nothing is created."}
+            fanout_delay_ms: {type: integer, format: int64, description: "With `parent`, the delay before each message is copied."}
+            owner: {nullable: true, description: "Ignored: the owner is the user who creates the topic."}
             replicas: {type: integer, description: "The copies of each message: 1, the default, or 3. It cannot be changed. 3 gets 409 with fewer than three nodes, or with a dead-letter topic that has one copy."}
     TopicChange:
       allOf:
@@ -984,7 +1038,7 @@ components:
             schema: {$ref: "#/components/schemas/JSON"}
             partition_stats: {type: array, items: {$ref: "#/components/schemas/Partition"}}
             partial: {type: boolean, description: Some partitions are unavailable.}
-            waiting_consumers: {type: integer}
+            waiting_consumers: {type: integer, description: "Consumes that are waiting for a message."}
             delayed_messages: {type: integer, format: int64}
             dying_messages: {type: integer, format: int64}
     Partition:
@@ -998,17 +1052,17 @@ components:
         paused_expiring: {type: boolean, description: The topic is paused and an unacked message has used three quarters of its retention.}
         segments: {type: integer}
         size_bytes: {type: integer, format: int64}
-        oldest_offset: {type: integer, format: int64}
-        oldest_segment_at: {type: integer, format: int64}
+        oldest_offset: {type: integer, format: int64, description: "The lowest offset that can be replayed."}
+        oldest_segment_at: {type: integer, format: int64, description: "Absent in an empty partition."}
         next_offset: {type: integer, format: int64}
         high_watermark: {type: integer, format: int64, description: The offset after the last consumable message.}
         waiting_messages: {type: integer, format: int64, description: Neither leased nor acked.}
-        leased_messages: {type: integer}
-        acked_ahead_messages: {type: integer}
-        first_unconsumed_offset: {type: integer, format: int64}
-        oldest_unconsumed_age_ms: {type: integer, format: int64}
-        delayed_messages: {type: integer, format: int64, description: Waiting for a delay or a backoff to end.}
-        dying_messages: {type: integer, format: int64, description: On their way to the dead-letter topic.}
+        leased_messages: {type: integer, description: "Currently leased."}
+        acked_ahead_messages: {type: integer, description: "Acked above `first_unconsumed_offset`."}
+        first_unconsumed_offset: {type: integer, format: int64, description: "The lowest offset that is not acked."}
+        oldest_unconsumed_age_ms: {type: integer, format: int64, description: "The age of the message at that offset; absent without one."}
+        delayed_messages: {type: integer, format: int64, description: "Waiting for a delay or a backoff to end. Tracked topics only."}
+        dying_messages: {type: integer, format: int64, description: "On their way to the dead-letter topic. Tracked topics only."}
         parked_messages: {type: integer, format: int64, description: Spilled because the partition rejects commits.}
         pinned_bytes: {type: integer, format: int64, description: "With delete_acked, about how much of size_bytes is acked messages."}
         pinned_by: {type: string, enum: [pending, unacked, child, move, dedup, ingress, parent, node, quorum, error], description: Why those are still stored.}
@@ -1089,7 +1143,7 @@ components:
       type: object
       required: [state]
       properties:
-        state: {type: string, description: "running, paused or unavailable; a remote child has more states."}
+        state: {type: string, description: "`running`, `paused`, or `unavailable` if the lag is not complete or a copy fails. A remote child has more states."}
         blocked_at: {type: object, nullable: true, properties: {partition: {type: integer}, offset: {type: integer, format: int64}, state: {type: string}}}
         last_success_at: {type: integer, format: int64}
         target_verified_at: {type: integer, format: int64}
@@ -1101,10 +1155,10 @@ components:
           properties:
             name: {type: string}
             delay_ms: {type: integer, format: int64}
-            lag_messages: {type: integer, format: int64, description: Parent records that are not copied yet.}
-            lag_complete: {type: boolean, description: "If false, the lag may be larger."}
-            dropped_messages: {type: integer, format: int64}
-            paused: {type: boolean}
+            lag_messages: {type: integer, format: int64, description: "Parent records that are not copied yet, due or not."}
+            lag_complete: {type: boolean, description: "All owners of the parent have responded, and no live node holds an earlier message back. Otherwise the lag may be larger."}
+            dropped_messages: {type: integer, format: int64, description: "Records that the parent lost before they were copied; absent if none."}
+            paused: {type: boolean, description: "Present only while paused. The parent's retention still applies."}
             pause_reason: {type: string}
             partitions: {type: array, items: {$ref: "#/components/schemas/Cursor"}}
             remote: {$ref: "#/components/schemas/RemoteLink"}
@@ -1127,7 +1181,7 @@ components:
     Pause:
       type: object
       properties:
-        reason: {type: string}
+        reason: {type: string, description: "Up to 256 bytes."}
     Resume:
       type: object
       properties:
@@ -1144,7 +1198,7 @@ components:
       required: [action]
       properties:
         action: {type: string, enum: [produce, consume, create, purge, admin]}
-        patterns: {type: array, items: {type: string}, description: "Topic names, or prefixes followed by *. The admin grant has none."}
+        patterns: {type: array, items: {type: string}, description: "Topic names, or prefixes followed by `*`. The `admin` grant has none, and every other needs at least one."}
     Grants:
       type: object
       required: [grants]
@@ -1154,8 +1208,8 @@ components:
       type: object
       required: [username, password]
       properties:
-        username: {type: string}
-        password: {type: string, format: password}
+        username: {type: string, description: "1 to 64 characters of `A-Z a-z 0-9 . _ -`."}
+        password: {type: string, format: password, description: "1 to 72 bytes, because bcrypt ignores further ones."}
         grants: {type: array, items: {$ref: "#/components/schemas/Grant"}}
     User:
       type: object
@@ -1187,14 +1241,14 @@ components:
       required: [members]
       properties:
         members: {type: array, items: {$ref: "#/components/schemas/Member"}}
-        joining: {type: array, items: {$ref: "#/components/schemas/JoiningMember"}}
+        joining: {type: array, items: {$ref: "#/components/schemas/JoiningMember"}, description: "Nodes that are not members yet."}
     JoiningMember:
       type: object
       required: [id, addr, status, voter]
       properties:
         id: {type: string}
         addr: {type: string}
-        status: {type: string}
+        status: {type: string, description: "Of a member: `alive` or `dead`."}
         voter: {type: boolean}
     Member:
       allOf:
@@ -1230,13 +1284,13 @@ components:
         node: {type: string}
         version: {type: string}
         draining: {type: boolean}
-        not_ready: {type: string}
-        faulty: {type: boolean}
+        not_ready: {type: string, description: "The reason, if the node is not ready."}
+        faulty: {type: boolean, description: "That reason is neither a full disk nor a decommission."}
         degraded: {type: array, items: {type: string}}
         partitions_refused: {type: integer}
         groups: {type: array, items: {$ref: "#/components/schemas/GroupStatus"}}
         broken_links: {type: array, items: {$ref: "#/components/schemas/BrokenLink"}}
-        forked_from: {type: array, items: {type: string}}
+        forked_from: {type: array, items: {type: string}, description: "Nodes whose metadata has another history."}
         stalled_children: {type: array, items: {$ref: "#/components/schemas/StalledChild"}}
         produce_in_flight: {type: integer, format: int64}
         dispatch_backlog: {type: integer, format: int64}
@@ -1356,7 +1410,7 @@ components:
         to: {type: string}
         from_status: {type: string}
         to_status: {type: string}
-        blocked: {type: string}
+        blocked: {type: string, description: "Present if one of the two nodes is dead."}
         worker: {$ref: "#/components/schemas/MoveProgress"}
         worker_error: {type: string}
     MoveProgress:
@@ -1375,8 +1429,8 @@ components:
         total_bytes: {type: integer, format: int64}
         bytes_per_second: {type: integer, format: int64}
         blocked: {type: string}
-        failures: {type: integer}
-        failure: {type: string}
+        failures: {type: integer, description: "Failures in a row."}
+        failure: {type: string, description: "The code of the last one."}
     AbortedMove:
       type: object
       required: [move, note]
@@ -1402,12 +1456,12 @@ components:
     RemoteLimits:
       type: object
       properties:
-        max_in_flight: {type: integer, format: int64}
-        request_timeout_ms: {type: integer, format: int64}
-        idle_conn_timeout_ms: {type: integer, format: int64}
-        conn_max_age_ms: {type: integer, format: int64}
-        check_interval_ms: {type: integer, format: int64}
-        compression: {type: string, description: none or zstd.}
+        max_in_flight: {type: integer, format: int64, description: "Per node: 1 to 256, and by default 16."}
+        request_timeout_ms: {type: integer, format: int64, description: "5000 to 120,000, and by default 30,000."}
+        idle_conn_timeout_ms: {type: integer, format: int64, description: "1000 to 300,000, and by default 30,000."}
+        conn_max_age_ms: {type: integer, format: int64, description: "10,000 to 3,600,000, and by default 300,000."}
+        check_interval_ms: {type: integer, format: int64, description: "10,000 to 3,600,000, and by default 60,000."}
+        compression: {type: string, description: "`none`, the default, or `zstd`."}
     Remote:
       type: object
       required: [name, id, url, username, password, credential_version, limits, revision, created_at, created_by, links]

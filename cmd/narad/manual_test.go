@@ -3,36 +3,25 @@ package main
 import (
 	"flag"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"github.com/stretchr/testify/require"
+
+	"narad/internal/docgen"
 )
 
 var update = flag.Bool("update", false, "update the reference in docs/reference/cli.md")
 
-const manual, reference = "../../docs/reference/cli.md", "\n## Reference\n"
-
-// The manual's reference lists every command and flag with its help text.
-func TestManual(t *testing.T) {
-	text, err := os.ReadFile(manual)
-	require.NoError(t, err)
-	prose, _, found := strings.Cut(string(text), reference)
-	require.True(t, found)
-	want := prose + reference + referenceOf(new(app).root())
-	if *update {
-		require.NoError(t, os.WriteFile(manual, []byte(want), 0o644))
-		return
-	}
-	require.Equal(t, want, string(text), "go test ./cmd/narad -run TestManual -update updates it")
+// The reference lists every command and flag with its help text.
+func TestReferencePage(t *testing.T) {
+	docgen.Check(t, "../../docs/reference/cli.md", "the help in cmd/narad", referenceOf(new(app).root()), *update)
 }
 
 func referenceOf(root *cobra.Command) string {
 	var b strings.Builder
-	b.WriteString("\nFlags of every command:\n\n")
+	b.WriteString("## Reference\n\nFlags of every command that sends requests:\n")
 	writeFlags(&b, root.PersistentFlags())
 	var walk func(cmd *cobra.Command)
 	walk = func(cmd *cobra.Command) {
@@ -61,7 +50,7 @@ func writeFlags(b *strings.Builder, flags *pflag.FlagSet) {
 			return
 		}
 		if first {
-			b.WriteString("\n| flag | default | meaning |\n|---|---|---|\n")
+			b.WriteString(docgen.Header("flag", "default", "meaning"))
 			first = false
 		}
 		name := "`--" + f.Name + "`"
@@ -79,6 +68,6 @@ func writeFlags(b *strings.Builder, flags *pflag.FlagSet) {
 		if rest, value, ok := strings.Cut(usage, " (default: "); ok { // see showDefault
 			usage, initial = rest, strings.TrimSuffix(value, ")")
 		}
-		fmt.Fprintf(b, "| %s | %s | %s |\n", name, initial, strings.ReplaceAll(usage, "|", "\\|"))
+		b.WriteString(docgen.Row(name, initial, usage))
 	})
 }
