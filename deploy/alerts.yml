@@ -11,7 +11,7 @@ groups:
           summary: >-
             Repair the disk (`dmesg`, free space), then restart the node. Until then every produce
             gets 500. Consumers keep working, and accepted messages are safe.
-          runbook: docs/operations/operators.md#the-ingress-wal-has-failed
+          runbook: docs/operations/troubleshooting.md#the-ingress-wal-has-failed
       - alert: The disk is full
         expr: 'narad_produce_refused_disk_full == 1'
         for: 0s
@@ -20,7 +20,7 @@ groups:
           summary: >-
             Free some space. Produces get 503 and resume automatically once space is freed.
             Consumers keep working.
-          runbook: docs/operations/operators.md#the-disk-is-full
+          runbook: docs/operations/troubleshooting.md#the-disk-is-full
       - alert: The disk is stalled
         expr: 'narad_disk_stalled == 1'
         for: 0s
@@ -28,7 +28,7 @@ groups:
         annotations:
           summary: >-
             Check the disk. Produces get 503, and the node recovers when the disk does.
-          runbook: docs/operations/operators.md#the-disk-is-stalled
+          runbook: docs/operations/troubleshooting.md#the-disk-is-stalled
       - alert: A partition cannot be served
         expr: 'narad_partitions_refused > 0'
         for: 1m
@@ -44,7 +44,7 @@ groups:
         annotations:
           summary: >-
             The log names each corrupt WAL region and the file where its bytes were saved.
-          runbook: docs/operations/operators.md#the-ingress-wal-is-damaged
+          runbook: docs/operations/troubleshooting.md#a-file-is-damaged-or-missing
       - alert: The metastore has no leader
         expr: 'narad_raft_has_leader == 0'
         for: 1m
@@ -79,7 +79,7 @@ groups:
           summary: >-
             Start their nodes; each needs two of its three. Until then its produces get 503 and it
             delivers nothing.
-          runbook: docs/operations/cluster.md#replicated-partitions-have-no-leader
+          runbook: docs/operations/troubleshooting.md#replicated-partitions-have-no-leader
       - alert: Replicated partitions lack a copy
         expr: 'max(narad_replication_missing_copies) > 0'
         for: 15m
@@ -88,7 +88,7 @@ groups:
           summary: >-
             Start or replace the node that `narad cluster status` names. Messages keep flowing, but
             another failure would stop them.
-          runbook: docs/operations/cluster.md#replicated-partitions-lack-a-copy
+          runbook: docs/operations/troubleshooting.md#replicated-partitions-lack-a-copy
       - alert: A node cannot keep its copies
         expr: 'max by (instance) (narad_replication_copy_failing) == 1'
         for: 5m
@@ -97,7 +97,7 @@ groups:
           summary: >-
             Free space or repair the disk. `narad cluster status` gives the cause. The other two
             copies keep serving.
-          runbook: docs/operations/cluster.md#a-node-cannot-keep-its-copies
+          runbook: docs/operations/troubleshooting.md#a-node-cannot-keep-its-copies
       - alert: The leader is missing most heartbeats
         expr: 'narad_dead_marking_refused == 1'
         for: 1m
@@ -136,7 +136,7 @@ groups:
           summary: >-
             Replace the files; the node reloads them without a restart. A node with an expired
             certificate cannot open new connections.
-          runbook: docs/operations/cluster.md
+          runbook: docs/operations/tls.md#renew-a-certificate
       - alert: The HTTPS certificate expires soon
         expr: 'narad_http_tls_cert_not_after_seconds - time() < 14*24*3600'
         for: 1h
@@ -145,7 +145,7 @@ groups:
           summary: >-
             Replace the files; the node reloads them without a restart. Once it has expired, clients
             cannot connect and the node cannot restart.
-          runbook: docs/operations/security.md#https
+          runbook: docs/operations/tls.md#renew-a-certificate
       - alert: A certificate cannot be reloaded
         expr: 'narad_tls_cert_reload_failing == 1'
         for: 5m
@@ -274,7 +274,7 @@ groups:
           summary: >-
             Repair the partition. The log and the console show which one, since when and why. Its
             messages wait in a spill log, and other partitions are unaffected.
-          runbook: docs/operations/operators.md#a-partition-takes-no-messages
+          runbook: docs/operations/troubleshooting.md#a-partition-takes-no-messages
       - alert: A message matches no topic
         expr: 'increase(narad_dispatch_held_records_total[15m]) > 0'
         for: 0s
@@ -307,7 +307,7 @@ groups:
         annotations:
           summary: >-
             Find the message that keeps being redelivered. Everything after it has been acked.
-          runbook: docs/operations/operators.md#a-partition-delivers-nothing-and-messages-wait
+          runbook: docs/operations/troubleshooting.md#one-message-blocks-a-partition
       - alert: A poller is stuck
         expr: 'time() - narad_poller_last_success_timestamp_seconds > 30'
         for: 1m

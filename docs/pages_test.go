@@ -1,7 +1,7 @@
 //go:build unix
 
 // Package docs tests the documentation. It pastes the commands of the README, the getting-started
-// page and the guides into bash, from top to bottom, and compares their output with the page.
+// page, the guides and the TLS page into bash, from top to bottom, and compares their output.
 //
 // Commands are in a block fenced as "sh". A "text" block directly after it shows what they print,
 // on standard output and standard error; without one they must print nothing. In the output, "…"
@@ -63,7 +63,7 @@ func TestPages(t *testing.T) {
 	require.NoError(t, err)
 	var pages sync.WaitGroup // pages mostly wait, so t.Parallel would allow too few at a time
 	defer pages.Wait()
-	for _, name := range append(guides, "getting-started.md", "../README.md") {
+	for _, name := range append(guides, "getting-started.md", "operations/tls.md", "../README.md") {
 		pages.Go(func() {
 			t.Run(filepath.Base(name), func(t *testing.T) {
 				page := read(t, name)
@@ -90,7 +90,7 @@ func TestPages(t *testing.T) {
 }
 
 // slowPages take ten seconds or more each, so they run with "make long", as in CI.
-var slowPages = []string{"README.md", "cadence.md", "children.md", "crash.md", "planted-bug.md"}
+var slowPages = []string{"README.md", "cadence.md", "children.md", "crash.md", "planted-bug.md", "simulator.md"}
 
 func read(t *testing.T, name string) string {
 	text, err := os.ReadFile(name)

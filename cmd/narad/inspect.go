@@ -14,7 +14,7 @@ import (
 )
 
 const inspectLong = `Describe a Narad file or directory and locate corruption to the byte. The command is read-only and
-needs no running server. docs/operations/inspect.md explains the output.
+needs no running server. docs/reference/inspect.md explains the output.
 
 A single file is read in full. For a directory (the data directory or one inside it), only frame
 headers are read, and one line is printed per file. --verify reads every byte, verifies all

@@ -49,7 +49,7 @@ func TestBackupAndRestore(t *testing.T) {
 				require.NoError(t, n.Stop())
 			}
 			for _, n := range c.nodes {
-				require.NoError(t, n.sh(guide(t, "Back up")))
+				require.NoError(t, n.sh(guide(t, "backup.md", "Back up")))
 			}
 			c.start(c.nodes...)
 			later := c.fill("later")
@@ -64,11 +64,11 @@ func TestBackupAndRestore(t *testing.T) {
 				require.NoError(t, n.sh(`rm -r "$NARAD_DATA_DIR"`))
 			}
 			for i, n := range lost {
-				require.NoError(t, n.sh(guide(t, "Restore")))
+				require.NoError(t, n.sh(guide(t, "backup.md", "Restore")))
 				if whole && i == 0 {
-					require.NoError(t, n.sh(guide(t, "All volumes")))
+					require.NoError(t, n.sh(guide(t, "backup.md", "All volumes")))
 				} else {
-					require.NoError(t, n.sh(guide(t, "One volume")))
+					require.NoError(t, n.sh(guide(t, "backup.md", "One volume")))
 				}
 			}
 			c.start(lost...)

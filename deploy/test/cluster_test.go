@@ -209,9 +209,9 @@ func shipped(t *testing.T, name string, oldNew ...string) string {
 	return strings.NewReplacer(oldNew...).Replace(string(text))
 }
 
-// guide returns the first code block after a heading of the production guide.
-func guide(t *testing.T, heading string) string {
-	page, err := os.ReadFile("../../docs/operations/production.md")
+// guide returns the first code block after a heading of a page in docs/operations.
+func guide(t *testing.T, name, heading string) string {
+	page, err := os.ReadFile("../../docs/operations/" + name)
 	require.NoError(t, err)
 	_, section, _ := strings.Cut(string(page), "# "+heading+"\n")
 	block := regexp.MustCompile(`\n(\n {4}.*)+`).FindString("\n" + section)

@@ -25,7 +25,7 @@ import (
 func TestPrometheus(t *testing.T) {
 	needs(t, "prometheus", "promtool", "openssl")
 	c := boot(t, composeNodes(t))
-	require.NoError(t, c.nodes[0].sh(guide(t, "Monitoring")))
+	require.NoError(t, c.nodes[0].sh(guide(t, "observability.md", "Collect metrics")))
 	stop := c.traffic()
 	defer stop()
 

@@ -62,7 +62,7 @@ var settings = []setting{
 		func(c *Config) *[]string { return &c.HTTP.AllowedHosts },
 		"", "host names without a port, *.domain, or *", isHostPattern).
 		means("Public host names that clients may use if security is off. See " +
-			"[security.md](../operations/security.md#browsers)."),
+			"[Browsers](security-model.md#browsers)."),
 	boolean("http.direct", "NARAD_HTTP_DIRECT", func(c *Config) *bool { return &c.HTTP.Direct },
 		true).
 		means("Serve simple produce, consume and ack requests on an event loop instead of " +

@@ -117,7 +117,7 @@ func (r *run) settled() error {
 }
 
 // isDegraded ignores messages that are parked for a topic that a recovery has lost. They stay until
-// the operator removes them (docs/operations/operators.md).
+// the operator removes them (docs/operations/troubleshooting.md).
 func (r *run) isDegraded(m member) bool {
 	all := r.latest()
 	i := slices.IndexFunc(all, func(p *process) bool { return p.name == m.ID })
@@ -326,7 +326,7 @@ func (r *run) checkMoves(
 }
 
 const (
-	maxMoves = 8 // docs/operations/moves.md
+	maxMoves = 8 // docs/reference/moves.md
 	// A move is stuck after 20 s without progress. The margin is for a replica that saw it late.
 	mayBeStuckAfter = 15 * time.Second
 )

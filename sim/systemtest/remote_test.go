@@ -262,7 +262,7 @@ func (r *run) detachRemote(p *process) error {
 	return err
 }
 
-// checkRemote ends the link, and checks "Guarantees" in docs/operations/remotes.md.
+// checkRemote ends the link, and checks "Remote children" in docs/reference/delivery.md.
 func (r *run) checkRemote() {
 	if r.remote == nil {
 		return

@@ -249,7 +249,7 @@ func (r *run) rottedIn(path string) string {
 	return ""
 }
 
-// acceptLoss follows "A partition is refused" in docs/operations/operators.md. Only bit rot in that partition's
+// acceptLoss follows "Repair a node" in docs/operations/recovery.md. Only bit rot in that partition's
 // last frame may make it necessary.
 func (r *run) acceptLoss(p *process, at torture.Partition) {
 	dir := fmt.Sprintf("topics/%s/p%05d", at.Topic, at.Index)

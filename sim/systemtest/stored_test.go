@@ -269,7 +269,7 @@ func (r *run) isQuarantined(m unconsumed) bool {
 	})
 }
 
-// checkChild checks "What a child gets" in docs/guides/children.md.
+// checkChild checks "Children" in docs/reference/delivery.md.
 func (r *run) checkChild(c child) {
 	copies, found := r.consumeAll(r.any, c.name)
 	rolledBack := r.cause("", c.requested, []string{"recover"})

@@ -163,7 +163,7 @@ func (e *evidence) undoing(s *settleOp, d *delivery) *Fault {
 	return f
 }
 
-// explainsCopies applies "When a message is stored twice" in docs/reference/produce-anywhere.md.
+// explainsCopies applies "When a message is stored twice" in docs/reference/delivery.md.
 func (e *evidence) explainsCopies(message int, copies []copyID, leases map[copyID][]*lease) bool {
 	if e == nil || e.replicated(message) {
 		return false
