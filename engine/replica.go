@@ -6,15 +6,12 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"narad/committer"
 	"narad/engine/event"
-	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/dispatch"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/routing"
@@ -46,54 +43,6 @@ import (
 //	R8  A replica is damaged if its files are behind what it had synced, or if a record that it
 //	    skips differs from the entry's (replica_witness.go).
 
-// replicas holds the node's part of each group.
-type replicas struct {
-	log         atomic.Pointer[routing.Groups]
-	lastCursors atomic.Pointer[LastCursors]
-	// Both clocks when the engine started.
-	started   env.Wall
-	startedAt env.Instant
-
-	mu     sync.Mutex // guards groups; ordered last
-	groups map[int]*replicaGroup
-}
-
-// AttachGroups gives the engine the logs for its replicated topics.
-func (e *core) AttachGroups(g routing.Groups) { e.replicas.log.Store(&g) }
-
-// Replica returns the engine's copy of a group's partitions.
-func (e *core) Replica(group int) routing.Replica { return e.group(group) }
-
-func (e *core) group(number int) *replicaGroup {
-	s := &e.replicas
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.groups == nil {
-		s.groups = map[int]*replicaGroup{}
-	}
-	if s.groups[number] == nil {
-		s.groups[number] = &replicaGroup{engine: e, number: number, witness: parseWitness(nil)}
-	}
-	return s.groups[number]
-}
-
-// replicaGroup implements [routing.Replica].
-type replicaGroup struct {
-	engine  *core
-	number  int
-	applied atomic.Uint64 // the index of the last entry applied
-	waiters atomic.Int32  // tasks that wait for an entry to be applied
-	probes  atomic.Uint64 // where in members Probe goes on
-	steps   atomic.Uint64 // see Steps
-	// steppedMs is [core.steppedMs] as of the last saveClockStep. It belongs to the group's task.
-	steppedMs int64
-
-	mu      sync.Mutex   // guards the fields below; ordered last
-	members []*replica   // those that have had a directory here; replaced, never modified
-	term    routing.Term // nil unless this node leads the group
-	witness witness
-}
-
 // replica is what a replicated partition adds to an ordinary one.
 type replica struct {
 	p      *partition
@@ -117,45 +66,6 @@ type replica struct {
 	cursorsTerm uint64
 }
 
-// appliedState is the consumer state as of the last entry applied.
-type appliedState struct {
-	acks    inflight.State
-	journal ledger.Mirror
-	clocks  leaderClocks
-	// acksIndex is an index of the group's log by which it had these acks. It is 0 for those from a
-	// fill or the file, which entries that are applied later may take back (R4).
-	acksIndex uint64
-	// arriving lists the runs with chunks since the last checkpoint, which the next one will name.
-	arriving []uint64
-	// removeBelow is the offset of a removal that has not succeeded yet, or 0.
-	removeBelow int64
-	// borrowed is the leader's state as of the last trim; see borrowState.
-	borrowed      settledState
-	borrowedUntil env.Instant
-
-	used       bool     // the log has had records; see [topicdir.UsedName]
-	marked     []string // the files that the mark lists
-	hasCursors bool     // the file, which is not kept in memory
-
-	unsaved       bool // something below is not in the files
-	endChanged    bool // the log's bounds file may not have its end
-	acksChanged   bool
-	clocksChanged bool
-	removeRuns    bool // a checkpoint may have dropped some
-}
-
-// progressFiles lists the files of consumer state that a used partition has once it is saved.
-func (s *appliedState) progressFiles() []string {
-	names := []string{committer.AheadFile}
-	if s.journal.Bytes() != nil {
-		names = append(names, ledger.JournalName)
-	}
-	if s.hasCursors {
-		names = append(names, topicdir.CursorsName)
-	}
-	return names
-}
-
 // newReplica returns nil for a partition of an ordinary topic.
 func newReplica(p *partition) *replica {
 	if !p.topic.info.Replicated() {
@@ -169,82 +79,8 @@ func newReplica(p *partition) *replica {
 	return r
 }
 
-// held returns the partitions that have a directory here.
-func (g *replicaGroup) held() []*replica {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	gone := func(r *replica) bool { return !r.held.Load() || r.p.phase() == event.Retired }
-	if slices.ContainsFunc(g.members, gone) {
-		g.members = slices.DeleteFunc(slices.Clone(g.members), gone)
-	}
-	return g.members
-}
-
-// each runs do under the fence of each partition that has a directory here, and keeps the engine
-// open meanwhile.
-func (g *replicaGroup) each(do func(*replica) error) error { return g.eachOn(1, do) }
-
-// eachOn is like each, with up to the given number of partitions at a time.
-func (g *replicaGroup) eachOn(tasks int, do func(*replica) error) error {
-	if !g.engine.gate.enter() {
-		return ErrClosed
-	}
-	defer g.engine.gate.leave()
-	held := g.held()
-	return errors.Join(g.spread(tasks, len(held), env.Forever, func(i int) error {
-		return held[i].fenced(func() error { return do(held[i]) })
-	})...)
-}
-
-// diskTasks is how many of a group's partitions may wait for the disk at once. Each has its own
-// files to sync, and on a network volume one after the other would take seconds. Many more would
-// crowd out the syncs of the groups' log, which produces wait for.
-const diskTasks = 4
-
-// spread calls do for each index below count, on up to the given number of tasks, of which one is
-// the caller's. A task begins no further call after until. spread returns the results of those that
-// were made, with nil for errRetired.
-func (g *replicaGroup) spread(tasks, count int, until env.Instant, do func(i int) error) []error {
-	errs := make([]error, count)
-	var next atomic.Int64
-	work := func() {
-		for i := int(next.Add(1)) - 1; i < count; i = int(next.Add(1)) - 1 {
-			if err := do(i); err != errRetired {
-				errs[i] = err
-			}
-			g.steps.Add(1)
-			if g.engine.env.Now() > until {
-				return
-			}
-		}
-	}
-	helpers := g.engine.env.NewGroup()
-	for range min(tasks, count) - 1 {
-		helpers.Go("replica disk", work)
-	}
-	work()
-	helpers.Wait()
-	return errs[:min(int(next.Load()), count)]
-}
-
-// Steps implements [routing.Replica].
-func (g *replicaGroup) Steps() uint64 { return g.steps.Load() }
-
-// find returns the partition that an entry is for. It returns errRetired if that has ended.
-func (g *replicaGroup) find(at dispatch.Address, version uint64) (*replica, error) {
-	e := g.engine
-	known := e.AppliedVersion() >= version // read first, since the engine may catch up meanwhile
-	p, err := (&router{engine: e}).find(at)
-	switch {
-	case err != nil && known:
-		return nil, errRetired
-	case err != nil:
-		return nil, fmt.Errorf("%w: the metastore is behind version %d", routing.ErrNotReady, version)
-	case p.replica == nil || p.replica.group.Load() != g:
-		return nil, fmt.Errorf("%w: %s is not in group %d", routing.ErrNotReady, p.key, g.number)
-	}
-	return p.replica, nil
-}
+// leads reports whether this node serves the partition as its leader.
+func (r *replica) leads() bool { return r.tenure.Load() != nil }
 
 // hold starts using the partition's directory. It requires e.changing.
 func (r *replica) hold(a metastore.Assignment) {
@@ -331,7 +167,7 @@ func (r *replica) damaged(cause error) error {
 }
 
 func (r *replica) askForFill(cause error) {
-	if log := r.p.topic.engine.replicas.log.Load(); log != nil {
+	if log := r.p.topic.engine.replicas.groups.Load(); log != nil {
 		(*log).Repair(r.group.Load().number, cause)
 	}
 }
@@ -340,7 +176,7 @@ func (r *replica) askForFill(cause error) {
 // otherwise lead partitions that it cannot serve, and count as one of their three copies.
 func (t *topic) reportRefusal(placement metastore.Placement) {
 	e := t.engine
-	cause, log := t.whyRefused(), e.replicas.log.Load()
+	cause, log := t.whyRefused(), e.replicas.groups.Load()
 	if cause == nil || log == nil {
 		return
 	}
@@ -443,8 +279,8 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	if cursors != nil && slices.ContainsFunc(cursors.Cursors, pastEnd) {
 		return r.lacks(topicdir.CursorsName)
 	}
-	if cursors != nil && !s.hasCursors {
-		s.hasCursors, s.unsaved = true, true
+	if cursors != nil {
+		s.noteCursors()
 	}
 	p.ownsJournal.Store(true) // so that nothing else rewrites it
 	r.state = s

@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
-	"narad/committer"
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
@@ -18,24 +16,43 @@ import (
 	"narad/segment"
 )
 
-// changes is what a call of Apply has for one partition.
-type changes struct {
-	replica *replica
-	entries []entry
-}
-
-// Apply implements [routing.Replica]. Each partition gets one commit, however many entries it has.
+// Apply implements [routing.Replica]. It applies each partition's entries together, so that their
+// records share one commit.
 func (g *replicaGroup) Apply(entries [][]byte, last uint64, from routing.Clock) error {
 	if !g.engine.gate.enter() {
 		return ErrClosed
 	}
 	defer g.engine.gate.leave()
 
-	var all []changes
+	batches, err := g.splitByPartition(entries)
+	if err != nil {
+		return err
+	}
+	errs := g.spread(diskTasks, len(batches), env.Forever, func(i int) error {
+		r := batches[i].replica
+		return r.fenced(func() error { return r.applyCommitted(batches[i].entries, last, from) })
+	})
+	if err := cmp.Or(errs...); err != nil {
+		return err
+	}
+	g.applied.Store(last)
+	return nil
+}
+
+// partitionEntries is one partition's share of a call of Apply, in log order.
+type partitionEntries struct {
+	replica *replica
+	entries []entry
+}
+
+// splitByPartition parses entries and groups them by partition. It drops those for incarnations
+// that have ended.
+func (g *replicaGroup) splitByPartition(entries [][]byte) ([]partitionEntries, error) {
+	var batches []partitionEntries
 	for _, b := range entries {
 		x, err := parseEntry(b)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		r, err := g.find(x.at, x.version)
 		if errors.Is(err, routing.ErrNotReady) && g.isFromLostMetadata(x) {
@@ -45,48 +62,49 @@ func (g *replicaGroup) Apply(entries [][]byte, last uint64, from routing.Clock) 
 			continue
 		}
 		if err != nil {
-			return err
+			return nil, err
 		}
-		i := slices.IndexFunc(all, func(c changes) bool { return c.replica == r })
+		i := slices.IndexFunc(batches, func(b partitionEntries) bool { return b.replica == r })
 		if i < 0 {
-			i, all = len(all), append(all, changes{replica: r})
+			i = len(batches)
+			batches = append(batches, partitionEntries{replica: r})
 		}
-		all[i].entries = append(all[i].entries, x)
+		batches[i].entries = append(batches[i].entries, x)
 	}
-
-	errs := g.spread(diskTasks, len(all), env.Forever, func(i int) error {
-		return all[i].replica.fenced(func() error { return g.applyChanges(all[i], last, from) })
-	})
-	if err := cmp.Or(errs...); err != nil {
-		return err
-	}
-	g.applied.Store(last)
-	return nil
+	return batches, nil
 }
 
-// applyChanges applies a partition's entries, unless they continue a log that a purge or a delete
-// has removed, and that a recovery has since forgotten. The founder finds such a partition empty,
-// but not damaged as it would be after any other loss. It requires the fence.
-func (g *replicaGroup) applyChanges(c changes, last uint64, from routing.Clock) error {
-	r := c.replica
+// applyCommitted applies entries from the group's log, whose indexes are at most last. It requires
+// the fence.
+func (r *replica) applyCommitted(entries []entry, last uint64, from routing.Clock) error {
 	log, s, err := r.open()
 	if err != nil {
 		return err
 	}
-	err = r.check(r.apply(c.entries, from))
-	if errors.Is(err, routing.ErrReplicaDamaged) && log.HighWatermark() == 0 && g.foundsAlone() {
+	err = r.check(r.apply(entries, from))
+
+	// A recovery can take the metastore back to before a purge or a delete. The old incarnation then
+	// exists again, with an empty log, while the group's log still has entries that continue its
+	// former one. Applying them looks like damage, which a sole founder has no peer to repair. So
+	// they are dropped. Any other loss of the log would have made open fail.
+	continuesRemovedLog := errors.Is(err, routing.ErrReplicaDamaged) && log.HighWatermark() == 0
+	if continuesRemovedLog && r.group.Load().foundsAlone() {
 		r.forget()
 		return nil
 	}
-	isAcks := func(x entry) bool { return x.kind == entryAcks }
-	if err == nil && slices.ContainsFunc(c.entries, isAcks) {
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(entries, func(x entry) bool { return x.kind == entryAcks }) {
 		s.acksIndex = last
 	}
-	return err
+	return nil
 }
 
-// isFromLostMetadata reports whether an entry names a version beyond the end of the metastore. The
-// founder of a recovered group may have such entries, and would wait for that version in vain.
+// isFromLostMetadata reports whether an entry names a metastore version that a recovery has lost.
+// Normally a replica waits until its metastore has caught up with an entry. But the founder of a
+// recovered group may have entries from beyond the end of the recovered metastore, and would wait
+// forever.
 func (g *replicaGroup) isFromLostMetadata(x entry) bool {
 	meta := g.engine.meta
 	return g.foundsAlone() && meta.Confirm() == nil && x.version > meta.Version()
@@ -100,8 +118,9 @@ func (g *replicaGroup) foundsAlone() bool {
 		wanted.Founders[0].Volume == e.opts.Cluster.Volume()
 }
 
-// ApplyRecords implements [routing.Replica]. An older checkpoint may name runs that a fill has
-// removed, whereas any state that was once true is safe to keep.
+// ApplyRecords implements [routing.Replica]. After a fill, the log's older checkpoints may name
+// runs that the fill has removed, so they cannot be applied. Skipping them is safe, because a
+// replica may keep any consumer state that was once true.
 func (g *replicaGroup) ApplyRecords(entries [][]byte, last uint64, from routing.Clock) error {
 	isState := func(b []byte) bool {
 		x, err := parseEntry(b)
@@ -110,36 +129,18 @@ func (g *replicaGroup) ApplyRecords(entries [][]byte, last uint64, from routing.
 	return g.Apply(slices.DeleteFunc(slices.Clone(entries), isState), last, from)
 }
 
-// apply applies a partition's entries, the records first (R3). It requires the fence.
+// apply applies a partition's entries, which come from the group's log or from a fill. The records
+// go first (R3). It requires the fence.
 func (r *replica) apply(entries []entry, from routing.Clock) error {
 	log, s, err := r.openPartial()
 	if err != nil {
 		return err
 	}
-	var records []segment.Record
-	var base int64
-	for _, x := range entries {
-		r.noteClock(s, x, from)
-		if x.kind != entryRecords {
-			continue
-		}
-		s.endChanged, s.unsaved = true, true
-		if x.offset != base+int64(len(records)) {
-			if err := r.commit(log, base, records); err != nil {
-				return err
-			}
-			base, records = x.offset, nil
-		}
-		if records, err = x.appendRecords(records); err != nil {
-			return err
-		}
-	}
-	if err := r.commit(log, base, records); err != nil {
+	if err := r.applyRecords(log, s, entries, from); err != nil {
 		return err
 	}
-
 	if !s.used && log.HighWatermark() > 0 {
-		s.used, s.endChanged, s.acksChanged, s.unsaved = true, true, true, true
+		s.noteFirstRecord()
 	}
 
 	r.p.topic.engine.env.Point("engine: records applied, consumer state not")
@@ -152,7 +153,35 @@ func (r *replica) apply(entries []entry, from routing.Clock) error {
 	return nil
 }
 
-// commit stores the records that belong at the offsets from base on.
+// applyRecords stores the records in entries, with one commit for each run of consecutive offsets.
+// It also notes the clock reading in every entry that has one.
+func (r *replica) applyRecords(
+	log *segment.Log, s *appliedState, entries []entry, from routing.Clock,
+) (err error) {
+	var pending []segment.Record
+	var base int64 // the offset of pending[0]
+	for _, x := range entries {
+		r.noteClock(s, x, from)
+		if x.kind != entryRecords {
+			continue
+		}
+		s.noteRecords()
+		if x.offset != base+int64(len(pending)) {
+			if err := r.commit(log, base, pending); err != nil {
+				return err
+			}
+			base, pending = x.offset, nil
+		}
+		pending, err = x.appendRecords(pending)
+		if err != nil {
+			return err
+		}
+	}
+	return r.commit(log, base, pending)
+}
+
+// commit durably stores records at the offsets from base on. It skips those that the log already
+// has (R1).
 func (r *replica) commit(log *segment.Log, base int64, records []segment.Record) error {
 	if len(records) == 0 {
 		return nil
@@ -162,109 +191,63 @@ func (r *replica) commit(log *segment.Log, base int64, records []segment.Record)
 	}
 	p, e := r.p, r.p.topic.engine
 	size := diskSize(records)
-	if err := e.space.acquire(size, true); err != nil {
+	const accepted = true // the group has committed them, so they may use the space below the floor
+	if err := e.space.acquire(size, accepted); err != nil {
 		return err
 	}
 	defer e.space.release(size)
 
 	for i := range records {
-		// A message gets its ID from its origin if its topic becomes tracked later.
-		if o := &records[i].Origin; o.IsZero() {
-			*o = segment.Origin{Log: p.identity(), Seq: uint64(base) + uint64(i)}
+		// If the topic becomes tracked later, a message's ID is derived from its origin. A direct
+		// produce has none, so its position stands in, which is the same on every replica.
+		if records[i].Origin.IsZero() {
+			records[i].Origin = segment.Origin{Log: p.identity(), Seq: uint64(base) + uint64(i)}
 		}
 	}
 	p.noteFields(records)
-	t := r.tenure.Load()
-	if t != nil {
+	leads := r.leads()
+	if leads {
 		r.restartDelays(records)
 	}
 	if err := log.CommitAt(base, records); err != nil {
-		return r.logFailed(log, err)
+		r.dropIfFailed(log)
+		return err
 	}
-	if t != nil {
+	if leads {
 		e.trackers.want(p, false) // delays run, and are counted, without a consumer
 	}
 	return nil
 }
 
-// logFailed returns the error of a write, and has a poisoned log recovered before the next.
-func (r *replica) logFailed(log *segment.Log, err error) error {
+// dropIfFailed closes a log that accepts no more writes, so that its next use recovers it (E6).
+func (r *replica) dropIfFailed(log *segment.Log) {
 	if log.Err() != nil {
 		r.p.dropLog(log)
 	}
-	return err
-}
-
-// removeOld removes the segments that the leader has removed. If that fails, Probe tries again: a
-// file that cannot be deleted must not keep the group from applying its entries. It requires the
-// fence.
-func (r *replica) removeOld(log *segment.Log, s *appliedState) error {
-	e := r.p.topic.engine
-	_, err := log.RemoveBelow(s.removeBelow)
-	if err == nil {
-		s.removeBelow = 0
-		r.removeAt.Store(0)
-		return nil
-	}
-	r.removeAt.Store(int64(e.env.Now().Add(reclaimBackoff)))
-	if log.Err() != nil || errors.Is(r.check(err), routing.ErrReplicaDamaged) {
-		return r.logFailed(log, err)
-	}
-	e.emit(event.RetentionFailed{Key: r.p.key, Err: err})
-	return nil
 }
 
 // applyState applies an entry other than records.
-func (r *replica) applyState(log *segment.Log, s *appliedState, x entry) (err error) {
-	p := r.p
+func (r *replica) applyState(log *segment.Log, s *appliedState, x entry) error {
 	switch x.kind {
 	case entryRecords:
 		return nil
 	case entryAcks:
 		return r.applyAcks(log, s, x)
 	case entryOldest:
-		// A failed removal raises Oldest too, but leaves files. A leader has tasks that retry it,
-		// and that this call might have to wait for.
-		if leads := r.tenure.Load() != nil; leads && x.offset <= log.Oldest() {
-			return nil
-		}
-		// Trim may be ahead of this log, and a refound would give those offsets to new records.
-		s.removeBelow = max(s.removeBelow, min(x.offset, log.HighWatermark()))
-		return r.removeOld(log, s)
+		return r.applyOldest(log, s, x)
 	case entryCheckpoint:
-		p.seenTracked.Store(true)
-		if len(x.body) > 0 {
-			err = s.journal.Reset(x.body)
-		} else {
-			err = r.inDir(func(dir vfs.Dir) error { return s.journal.ResetFromRun(dir, x.id) })
-		}
-		if err == nil {
-			s.arriving, s.removeRuns = nil, true
-		}
+		return r.applyCheckpoint(log, s, x)
 	case entryBatch:
-		err = s.journal.Append(ledger.Position{Checkpoint: uint32(x.id), At: x.offset}, x.body)
+		return r.applyBatch(log, s, x)
 	case entryRun:
 		return r.applyChunk(s, x)
 	case entryCursors:
-		var file topicdir.Cursors
-		if json.Unmarshal(x.body, &file) != nil {
-			return errBadEntry
-		}
-		if err := r.inDir(file.Write); err != nil || s.hasCursors {
-			return err
-		}
-		s.hasCursors = true // for the mark
-	default:
-		return errBadEntry
+		return r.applyCursors(s, x)
 	}
-
-	s.unsaved = true
-	if hw := log.HighWatermark(); err == nil && s.journal.Mark() > hw {
-		return r.damaged(fmt.Errorf("its ledger passes the end of its log at offset %d", hw))
-	}
-	return err
+	return errBadEntry
 }
 
+// applyAcks replaces the applied acks.
 func (r *replica) applyAcks(log *segment.Log, s *appliedState, x entry) error {
 	acks, end, err := x.acks()
 	if err != nil {
@@ -273,8 +256,7 @@ func (r *replica) applyAcks(log *segment.Log, s *appliedState, x entry) error {
 	if hw := log.HighWatermark(); end > hw {
 		return r.damaged(fmt.Errorf("its acks pass the end of its log at offset %d", hw))
 	}
-	s.acks, s.acksChanged, s.unsaved = acks, true, true
-	s.acksIndex = 0
+	s.setAcks(acks)
 
 	q := r.p.queue
 	q.mu.Lock()
@@ -285,16 +267,99 @@ func (r *replica) applyAcks(log *segment.Log, s *appliedState, x entry) error {
 	return nil
 }
 
-// applyChunk lists a run as arriving only once it has a file. A fill's request would take a listed
-// run without one for damage.
+// applyOldest removes the records that the leader has removed.
+func (r *replica) applyOldest(log *segment.Log, s *appliedState, x entry) error {
+	// A removal that fails still raises Oldest, but leaves files behind, so a follower goes on even
+	// if Oldest has reached the offset. A leader must not: its own tasks retry the removal, and this
+	// call might have to wait for them.
+	if r.leads() && x.offset <= log.Oldest() {
+		return nil
+	}
+	// An offset from Trim may be beyond the end of this log. If the group were then recovered from
+	// this replica, new records would get the offsets in between, and must not be removed.
+	below := min(x.offset, log.HighWatermark())
+	s.removeBelow = max(s.removeBelow, below)
+	return r.removeOld(log, s)
+}
+
+// removeOld removes the segments below s.removeBelow. A file that cannot be deleted must not keep
+// the group from applying entries, so it returns an error only if the log has failed or is damaged.
+// Probe retries after any failure. It requires the fence.
+func (r *replica) removeOld(log *segment.Log, s *appliedState) error {
+	e := r.p.topic.engine
+	_, err := log.RemoveBelow(s.removeBelow)
+	if err == nil {
+		s.removeBelow = 0
+		r.removeAt.Store(0)
+		return nil
+	}
+	r.removeAt.Store(int64(e.env.Now().Add(reclaimBackoff)))
+	if log.Err() != nil || errors.Is(r.check(err), routing.ErrReplicaDamaged) {
+		r.dropIfFailed(log)
+		return err
+	}
+	e.emit(event.RetentionFailed{Key: r.p.key, Err: err})
+	return nil
+}
+
+// applyCheckpoint replaces the ledger's journal.
+func (r *replica) applyCheckpoint(log *segment.Log, s *appliedState, x entry) (err error) {
+	r.p.seenTracked.Store(true)
+	s.unsaved = true
+	if len(x.body) > 0 {
+		err = s.journal.Reset(x.body)
+	} else { // it was too large for one entry, and has arrived as a run
+		err = r.inDir(func(dir vfs.Dir) error { return s.journal.ResetFromRun(dir, x.id) })
+	}
+	if err != nil {
+		return err
+	}
+	s.noteCheckpoint()
+	return r.checkJournalEnd(log, s)
+}
+
+// applyBatch appends a batch of changes to the ledger's journal.
+func (r *replica) applyBatch(log *segment.Log, s *appliedState, x entry) error {
+	s.unsaved = true
+	at := ledger.Position{Checkpoint: uint32(x.id), At: x.offset}
+	if err := s.journal.Append(at, x.body); err != nil {
+		return err
+	}
+	return r.checkJournalEnd(log, s)
+}
+
+// checkJournalEnd reports damage if the journal covers records that the log lacks (R3, R5).
+func (r *replica) checkJournalEnd(log *segment.Log, s *appliedState) error {
+	if hw := log.HighWatermark(); s.journal.Mark() > hw {
+		return r.damaged(fmt.Errorf("its ledger passes the end of its log at offset %d", hw))
+	}
+	return nil
+}
+
+// applyCursors replaces the file of fan-out cursors. Unlike other state, it is written at once.
+func (r *replica) applyCursors(s *appliedState, x entry) error {
+	var file topicdir.Cursors
+	if err := json.Unmarshal(x.body, &file); err != nil {
+		return errBadEntry
+	}
+	if err := r.inDir(file.Write); err != nil {
+		return err
+	}
+	s.noteCursors()
+	return nil
+}
+
+// applyChunk stores part of a run that a later checkpoint will name.
 func (r *replica) applyChunk(s *appliedState, x entry) error {
 	t := r.tenure.Load()
-	readFromThisFile := t != nil && t.names(x.id)
-	if !readFromThisFile {
+	isOwnRun := t != nil && t.names(x.id) // the leader read the chunk from this very file
+	if !isOwnRun {
 		if err := r.writeChunk(x); err != nil {
 			return err
 		}
 	}
+	// List the run only once it has a file. Serving a fill would otherwise find it missing, and take
+	// that for damage.
 	if !slices.Contains(s.arriving, x.id) {
 		s.arriving = append(s.arriving, x.id)
 	}
@@ -303,127 +368,4 @@ func (r *replica) applyChunk(s *appliedState, x entry) error {
 
 func (r *replica) writeChunk(x entry) error {
 	return r.inDir(func(dir vfs.Dir) error { return ledger.WriteChunk(dir, x.id, x.offset, x.body) })
-}
-
-// Sync implements [routing.Replica].
-func (g *replicaGroup) Sync() error {
-	for next := g.BeginSync(); ; {
-		if done, err := next(); done {
-			return err
-		}
-	}
-}
-
-// syncPart is the time after which a part of a sync begins no further partition.
-const syncPart = 100 * time.Millisecond
-
-// BeginSync implements [routing.Replica]. A partition that fails holds up no other.
-func (g *replicaGroup) BeginSync() func() (done bool, err error) {
-	e, left, index := g.engine, g.held(), g.applied.Load()
-	var failed error
-	return func() (bool, error) {
-		if !e.gate.enter() {
-			return true, ErrClosed
-		}
-		defer e.gate.leave()
-		if e.trackers.dedupResized.Swap(false) {
-			e.trackers.shareDedup() // a node that leads nothing has no ledger, and so no timer
-		}
-		errs := g.spread(diskTasks, len(left), e.env.Now().Add(syncPart), func(i int) error {
-			return left[i].fenced(func() error { return left[i].sync(index) })
-		})
-		failed = errors.Join(failed, errors.Join(errs...))
-		if left = left[len(errs):]; len(left) > 0 {
-			return false, nil
-		}
-		g.pruneWitness()
-		return true, failed
-	}
-}
-
-// sync saves the partition for a sync that began at an index. It also closes one that a follower
-// has not used for a while; a leader's are left to the idle closer. It requires the fence.
-func (r *replica) sync(index uint64) error {
-	if err := r.save(); err != nil || r.state == nil || r.partial {
-		return err
-	}
-	r.noteExtent(index)
-	e := r.p.topic.engine
-	idle := env.Instant(r.p.used.Load()) < e.env.Now().Add(-e.opts.IdleAfter) && r.removeAt.Load() == 0
-	if idle && r.tenure.Load() == nil {
-		r.state = nil
-		_ = r.p.shut(r.p.phase()) // all records are durable
-	}
-	return nil
-}
-
-// save makes the applied state durable, and removes the runs that it no longer names. It requires
-// the fence.
-func (r *replica) save() error {
-	s := r.state
-	if s == nil || !s.unsaved {
-		return nil
-	}
-	if s.endChanged { // the group's log is about to drop the records (R5)
-		log, _, err := r.openPartial()
-		if err != nil {
-			return err
-		}
-		if err := log.SyncBounds(); err != nil {
-			return err
-		}
-		s.endChanged = false
-	}
-	return r.inDir(func(dir vfs.Dir) error {
-		if s.acksChanged {
-			acks := committer.State{Committed: s.acks.Committed, Ahead: s.acks.Ahead}
-			if err := committer.Seed(dir, r.p.identity(), acks); err != nil {
-				return err
-			}
-			s.acksChanged = false
-		}
-		if s.clocksChanged {
-			if err := clockFile.Write(dir, topicdir.LeaderClockName, s.clocks); err != nil {
-				return err
-			}
-			s.clocksChanged = false
-		}
-		if err := s.journal.Save(dir); err != nil {
-			return err
-		}
-		if files := s.progressFiles(); s.used && !slices.Equal(files, s.marked) {
-			if err := r.markUsed(files); err != nil {
-				return err
-			}
-			s.marked = files
-		}
-		if s.removeRuns {
-			r.p.topic.engine.env.Point("engine: replicated ledger saved, runs not removed")
-			_ = ledger.RemoveRuns(dir, r.needsRun) // a failure leaves garbage for the next time
-		}
-		s.unsaved, s.removeRuns = false, false
-		r.p.topic.engine.emit(event.ReplicaSaved{
-			Key: r.p.key, Incarnation: r.p.topic.info.ID, Acks: s.acks, Journal: s.journal.Bytes(),
-		})
-		return nil
-	})
-}
-
-// needsRun reports whether a run is named by the applied journal, or may be by a later one.
-func (r *replica) needsRun(id uint64) bool {
-	s := r.state
-	if hasRun(s.journal.Runs(), id) || slices.Contains(s.arriving, id) || r.fetched[id] > 0 {
-		return true
-	}
-	if t := r.tenure.Load(); t != nil && t.names(id) {
-		return true
-	}
-	q := r.p.queue
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.tracker != nil && q.tracker.ledger.Uses(id)
-}
-
-func hasRun(runs []ledger.Run, id uint64) bool {
-	return slices.ContainsFunc(runs, func(r ledger.Run) bool { return r.ID == id })
 }

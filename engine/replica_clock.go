@@ -55,8 +55,8 @@ func (e *core) steppedMs() int64 {
 
 func (e *core) ownClock() ownClock {
 	c := ownClock{Started: e.replicas.started, SteppedMs: e.steppedMs()}
-	if log := e.replicas.log.Load(); log != nil {
-		c.AheadMs = (*log).Skews()
+	if groups := e.replicas.groups.Load(); groups != nil {
+		c.AheadMs = (*groups).Skews()
 	}
 	return c
 }
@@ -99,7 +99,7 @@ func (r *replica) followOwnClock(s *appliedState) {
 	c.SlowestMs = max(c.SlowestMs+stepMs, 0)
 	c.Own = now
 	if !isSlack(stepMs) {
-		s.clocksChanged, s.unsaved = true, true
+		s.noteClocks()
 	}
 }
 
@@ -167,7 +167,7 @@ func (r *replica) noteClock(s *appliedState, x entry, from routing.Clock) {
 	}
 	if changed {
 		s.clocks.Own = r.p.topic.engine.ownClock()
-		s.clocksChanged, s.unsaved = true, true
+		s.noteClocks()
 	}
 }
 

@@ -65,8 +65,7 @@ func (r *replica) probe() error {
 		return err
 	}
 	err := r.findRuns()
-	r.state = nil
-	_ = r.p.shut(r.p.phase()) // all records are durable
+	r.closeSaved()
 	return err
 }
 

@@ -173,7 +173,7 @@ func TestRecordsAreSequencedOnlyByTheirLeader(t *testing.T) {
 		require.ErrorIs(t, sequence(c.leader), routing.ErrNotReady)
 
 		c.nodes[1].call(func(e *core) {
-			e.replicas.log.Store(nil) // as before the groups have started
+			e.replicas.groups.Store(nil) // as before the groups have started
 			require.ErrorIs(t, e.ProduceBatch("t", delayedMessages(1, 0)), errNoGroups)
 		})
 		c.leader.lapsed = true
@@ -2103,7 +2103,7 @@ func TestRefusedTopicIsReportedToItsGroups(t *testing.T) {
 			n.repairs, n.name = 0, "a volume without a seat"
 			refused.reportRefusal(placement)
 			n.name = "n1"
-			e.replicas.log.Store(nil) // as before the groups have started
+			e.replicas.groups.Store(nil) // as before the groups have started
 			refused.reportRefusal(placement)
 			require.Zero(t, n.repairs)
 		})

@@ -27,7 +27,7 @@ var lastingMaps = []string{
 	"ledger.State.Leases", "engine.replica.fetched",
 	// By peer, group or source.
 	"cluster.Status.Silence", "cluster.ackQueues.byOwner", "cluster.controller.members",
-	"cluster.moveTracker.reports", "engine.replicas.groups", "engine.tenure.copying",
+	"cluster.moveTracker.reports", "engine.replicas.byNumber", "engine.tenure.copying",
 	"group.replica.contacts", "rpc.Endpoint.inbound", "rpc.Endpoint.links",
 	"rpc.Endpoint.refusals", "rpc.Endpoint.timeouts", "cluster.moveTracker.routes",
 	"consume.batchLimits.byOwner", "consume.backlogs.byOwner", "engine.flush.goals",
