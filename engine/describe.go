@@ -266,7 +266,7 @@ func (p *partition) loadConsumerStats(log *segment.Log) error {
 	}
 	// These change with time, but only in an open ledger.
 	if open.Delayed+open.Dying > 0 || len(stored.Leases) > 0 {
-		p.topic.engine.trackers.want(p, false)
+		p.topic.engine.trackers.want(p)
 	}
 
 	p.queue.mu.Lock()

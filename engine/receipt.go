@@ -408,7 +408,7 @@ func (p *partition) countDelayed(log *segment.Log, from, end int64) (n int64) {
 func (p *partition) resumeLeases() error {
 	e := p.topic.engine
 	if e.opts.Cluster != nil {
-		e.trackers.want(p, false)
+		e.trackers.want(p)
 		return errLedgerClosed
 	}
 	_, _, err := p.openTracker()

@@ -214,7 +214,7 @@ func (r *replica) commit(log *segment.Log, base int64, records []segment.Record)
 		return err
 	}
 	if leads {
-		e.trackers.want(p, false) // delays run, and are counted, without a consumer
+		e.trackers.want(p) // delays run, and are counted, without a consumer
 	}
 	return nil
 }

@@ -114,7 +114,7 @@ func (p *partition) ledgerAwaits(end, cutoff int64) (mark int64, found bool, err
 	}
 	if !open {
 		if stored, err = p.readLedger(dir); err != nil {
-			e.trackers.want(p, false) // opening it discards a damaged ledger that has nothing open
+			e.trackers.want(p) // opening it discards a damaged ledger that has nothing open
 			return 0, false, err
 		}
 	}

@@ -239,17 +239,24 @@ func (s *trackers) shareEntries(all []*tracker) []ledger.Share {
 }
 
 // want has p's ledger opened in the background, if it is tracked and closed. It does not block.
-func (s *trackers) want(p *partition, ifBusy bool) {
-	if !p.tracked() || p.tracker() != nil {
+func (s *trackers) want(p *partition) {
+	if !p.hasClosedLedger() {
 		return
 	}
-	if !ifBusy {
-		if alreadyWanted := p.wanted.Swap(true); alreadyWanted {
-			return
-		}
+	if alreadyWanted := p.wanted.Swap(true); alreadyWanted {
+		return
 	}
-	s.opens.newJob(wantedLedger{p, ifBusy}.open).request()
+	s.opens.newJob(wantedLedger{p: p}.open).request()
 }
+
+// wantIfBusy is like want, but leaves the ledger closed unless [partition.ledgerIsBusy].
+func (s *trackers) wantIfBusy(p *partition) {
+	if p.hasClosedLedger() {
+		s.opens.newJob(wantedLedger{p: p, ifBusy: true}.open).request()
+	}
+}
+
+func (p *partition) hasClosedLedger() bool { return p.tracked() && p.tracker() == nil }
 
 // tick is one round of the timer.
 func (s *trackers) tick() env.Instant {
