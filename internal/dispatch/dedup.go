@@ -63,20 +63,20 @@ func (d *Dispatcher) splitHashed(home, to Destination, s *commitBatch) error {
 
 // spillHashed durably appends a batch to home's dedup log.
 func (d *Dispatcher) spillHashed(home Destination, s *commitBatch) error {
-	p, err := d.enterDedupLog(home)
+	spill, err := d.enterDedupLog(home)
 	if err != nil {
 		return err
 	}
 	d.env.Point("dispatch: dedup log entered, not written")
-	err = p.append(s.records)
+	err = spill.append(s.records)
 	if err == nil {
-		d.emit(Spilled{p.at.key(), p.at.Incarnation, s.seqs(), true})
+		d.emit(Spilled{spill.at.key(), spill.at.Incarnation, s.seqs(), true})
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	p.writers--
-	if p.queue.paused {
-		p.wake.Unpark() // the spill log is waiting for its writers in pauseQueue
+	spill.writers--
+	if spill.queue.paused {
+		spill.wake.Unpark() // the spill log is waiting for its writers in pauseQueue
 	}
 	return err
 }
@@ -91,17 +91,17 @@ func (d *Dispatcher) enterDedupLog(home Destination) (*spillLog, error) {
 	if _, err := d.route(id.Address); errors.Is(err, ErrDiscard) {
 		return nil, err // nothing would discard a log that starts after Retire
 	}
-	p := d.spillOf(id)
+	s := d.spillOf(id)
 	switch {
-	case p == nil:
-		p = d.newDedupLog(home, id)
-		p.why = d.whyRerouted(id.Address)
-		d.startSpill(p, firstDrainDelay)
-	case p.queue.spill != p, p.queue.paused, p.queue.retired:
+	case s == nil:
+		s = d.newDedupLog(home, id)
+		s.why = d.whyRerouted(id.Address)
+		d.startSpill(s, firstDrainDelay)
+	case s.queue.spill != s, s.queue.paused, s.queue.retired:
 		return nil, errDedupLogEnding
 	}
-	p.writers++
-	return p, nil
+	s.writers++
+	return s, nil
 }
 
 // newDedupLog returns a dedup log with a private, unregistered queue.
@@ -113,7 +113,7 @@ func (d *Dispatcher) newDedupLog(dest Destination, id spillID) *spillLog {
 
 // abandonDedupLog discards a deleted topic's dedup log, if there is one. d.mu must be held.
 func (d *Dispatcher) abandonDedupLog(at Address) {
-	if p := d.spillOf(spillID{Address: at, dedup: true}); p != nil {
-		d.abandon(p.queue)
+	if s := d.spillOf(spillID{Address: at, dedup: true}); s != nil {
+		d.abandon(s.queue)
 	}
 }

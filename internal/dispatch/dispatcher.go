@@ -142,8 +142,8 @@ func (d *Dispatcher) Durable() {
 func (d *Dispatcher) Stop() {
 	d.mu.Lock()
 	d.stopping = true
-	for _, p := range d.spills {
-		p.wake.Unpark()
+	for _, s := range d.spills {
+		s.wake.Unpark()
 	}
 	d.mu.Unlock()
 	d.halted.Set()
@@ -314,9 +314,9 @@ func (d *Dispatcher) FlushTo(end uint64, until env.Instant) bool {
 func (d *Dispatcher) Backlog(ignore func(SpillLog) bool) int64 {
 	done := d.lowestNeeded() // read first, because a message is spilled before it is marked done
 	n := int64(d.log.Next() - done)
-	for _, p := range d.SpillLogs() {
-		if ignore == nil || !ignore(p) {
-			n += max(p.Messages, 1) // the size of a log from a previous run may be unknown
+	for _, s := range d.SpillLogs() {
+		if ignore == nil || !ignore(s) {
+			n += max(s.Messages, 1) // the size of a log from a previous run may be unknown
 		}
 	}
 	return n

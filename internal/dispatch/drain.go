@@ -22,171 +22,171 @@ const (
 
 // run is the spill log's task. It probes the destination with backoff until it accepts records,
 // then delivers the spilled ones and removes the log.
-func (p *spillLog) run(pause time.Duration) {
+func (s *spillLog) run(pause time.Duration) {
 	for {
-		p.sleep(pause)
+		s.sleep(pause)
 		switch {
-		case p.d.stopped():
-			p.stop()
+		case s.d.stopped():
+			s.stop()
 			return
-		case p.isDiscarded():
-			p.destroy()
+		case s.isDiscarded():
+			s.destroy()
 			return
 		}
-		err := p.tryDrain()
+		err := s.tryDrain()
 		if err == nil {
-			p.remove()
+			s.remove()
 			return
 		}
-		p.noteError(err)
-		pause = min(max(2*pause, minDrainRetry), p.maxPause())
+		s.noteError(err)
+		pause = min(max(2*pause, minDrainRetry), s.maxPause())
 	}
 }
 
 // maxPause returns the limit of the backoff. It is short for remote partitions, which usually fail
 // only because their node is restarting.
-func (p *spillLog) maxPause() time.Duration {
-	if p.target().Reach() != Here {
+func (s *spillLog) maxPause() time.Duration {
+	if s.target().Reach() != Here {
 		return probeEvery
 	}
 	return MaxDrainRetry
 }
 
 // sleep waits for pause, or until the log is discarded or the dispatcher stops.
-func (p *spillLog) sleep(pause time.Duration) {
-	until := p.d.now().Add(pause)
-	for p.d.now() < until && !p.isEnding() {
-		p.wake.ParkUntil(until)
+func (s *spillLog) sleep(pause time.Duration) {
+	until := s.d.now().Add(pause)
+	for s.d.now() < until && !s.isEnding() {
+		s.wake.ParkUntil(until)
 	}
 }
 
 // discard asks run to delete the spilled records. d.mu must be held.
-func (p *spillLog) discard() {
-	p.mu.Lock()
-	p.discarded = true
-	p.mu.Unlock()
-	p.wake.Unpark()
+func (s *spillLog) discard() {
+	s.mu.Lock()
+	s.discarded = true
+	s.mu.Unlock()
+	s.wake.Unpark()
 }
 
-func (p *spillLog) isDiscarded() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.discarded
+func (s *spillLog) isDiscarded() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.discarded
 }
 
 // isEnding reports whether the log's task must give up draining.
-func (p *spillLog) isEnding() bool { return p.isDiscarded() || p.d.stopped() }
+func (s *spillLog) isEnding() bool { return s.isDiscarded() || s.d.stopped() }
 
 // noteError records an error for Dispatcher.SpillLogs.
-func (p *spillLog) noteError(err error) {
-	if p.isEnding() {
+func (s *spillLog) noteError(err error) {
+	if s.isEnding() {
 		return
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.why = err
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.why = err
 }
 
 // target returns the current destination, which changes when an unplaced address is resolved.
-func (p *spillLog) target() Destination {
-	p.d.mu.Lock()
-	defer p.d.mu.Unlock()
-	return p.queue.dest
+func (s *spillLog) target() Destination {
+	s.d.mu.Lock()
+	defer s.d.mu.Unlock()
+	return s.queue.dest
 }
 
 // tryDrain delivers all spilled records in order, then switches the queue back to its destination.
 // It probes the destination before reading anything. The caller must retry on error.
-func (p *spillLog) tryDrain() error {
-	probe := commitBatch{direct: p.at.dedup}
-	if err := p.d.send(p.target(), &probe); err != nil {
+func (s *spillLog) tryDrain() error {
+	probe := commitBatch{direct: s.at.dedup}
+	if err := s.d.send(s.target(), &probe); err != nil {
 		return err
 	}
 
-	p.d.permits.drain.acquire()
-	defer p.endDrain()
-	if p.isEnding() {
+	s.d.permits.drain.acquire()
+	defer s.endDrain()
+	if s.isEnding() {
 		return errSpillEnded
 	}
-	log, err := p.openForDrain()
+	log, err := s.openForDrain()
 	if err != nil {
-		p.d.emit(SpillFailed{p.at.key(), err})
+		s.d.emit(SpillFailed{s.at.key(), err})
 		return err
 	}
 	if log != nil {
-		err = p.drainToEnd(log)
+		err = s.drainToEnd(log)
 	}
-	p.d.resumeQueue(p, err == nil)
+	s.d.resumeQueue(s, err == nil)
 	return err
 }
 
 // openForDrain returns the log. If it was never written to, openForDrain closes it permanently and
 // returns nil.
-func (p *spillLog) openForDrain() (*wal.Log, error) {
-	p.file.Lock()
-	defer p.file.Unlock()
-	if !p.used {
-		p.ended = true
-		return nil, p.close()
+func (s *spillLog) openForDrain() (*wal.Log, error) {
+	s.file.Lock()
+	defer s.file.Unlock()
+	if !s.used {
+		s.ended = true
+		return nil, s.close()
 	}
-	return p.open()
+	return s.open()
 }
 
 // endDrain gives up the permit to drain, and the files that it covers.
-func (p *spillLog) endDrain() {
-	p.file.Lock()
-	defer p.file.Unlock()
-	p.suspend()
-	p.d.permits.drain.release()
+func (s *spillLog) endDrain() {
+	s.file.Lock()
+	defer s.file.Unlock()
+	s.suspend()
+	s.d.permits.drain.release()
 }
 
 // drainToEnd drains the log and closes it permanently, with a durable checkpoint at its end, so
 // that a restart redelivers nothing.
-func (p *spillLog) drainToEnd(log *wal.Log) error {
-	p.mu.Lock()
-	reader := log.NewReader(p.done)
-	p.mu.Unlock()
-	err := p.drain(log, reader)
+func (s *spillLog) drainToEnd(log *wal.Log) error {
+	s.mu.Lock()
+	reader := log.NewReader(s.done)
+	s.mu.Unlock()
+	err := s.drain(log, reader)
 	readTo := reader.Position()
 	reader.Close()
 	if err != nil {
 		return err
 	}
-	p.checkDrained(log, readTo)
+	s.checkDrained(log, readTo)
 
-	p.file.Lock()
-	defer p.file.Unlock()
+	s.file.Lock()
+	defer s.file.Unlock()
 	// A failed append closes the log, and the next opens another, which the reader has not seen.
-	if p.log != log {
+	if s.log != log {
 		return errSpillReopened
 	}
 	// An earlier drain may have failed to store the checkpoint. If this fails too, the next open
 	// replaces the file.
-	err = errors.Join(log.SetCheckpoint(readTo), p.close())
-	p.ended = err == nil
+	err = errors.Join(log.SetCheckpoint(readTo), s.close())
+	s.ended = err == nil
 	return err
 }
 
 // drain delivers records until the log is empty and no more can arrive.
-func (p *spillLog) drain(log *wal.Log, reader *wal.Reader) error {
+func (s *spillLog) drain(log *wal.Log, reader *wal.Reader) error {
 	// When the log first appears empty, its queue may be about to append more. So drain pauses the
 	// queue and reads again, and only an empty read after that is final.
 	paused := false
 	for limit := 1; ; limit = drainRecords { // risk only one message on the first attempt
-		if p.isEnding() {
+		if s.isEnding() {
 			return errSpillEnded
 		}
-		b, err := readSpilled(reader, limit, p.d.env.Limit(drainBytes))
+		b, err := readSpilled(reader, limit, s.d.env.Limit(drainBytes))
 		if err != nil {
 			return err
 		}
 		switch {
 		case len(b.records) > 0:
-			err = p.deliver(log, b)
+			err = s.deliver(log, b)
 		case paused:
 			return nil
 		default:
-			p.d.env.Point("dispatch: spill log found empty, queue not paused")
-			paused = p.d.pauseQueue(p)
+			s.d.env.Point("dispatch: spill log found empty, queue not paused")
+			paused = s.d.pauseQueue(s)
 		}
 		if err != nil {
 			return err
@@ -238,89 +238,89 @@ func mayFollow(prev, next record.Origin) bool {
 }
 
 // deliver commits a batch and advances the spill log's checkpoint past it.
-func (p *spillLog) deliver(log *wal.Log, b spillBatch) error {
-	d := p.d
-	b.direct = p.at.dedup
+func (s *spillLog) deliver(log *wal.Log, b spillBatch) error {
+	d := s.d
+	b.direct = s.at.dedup
 	start := d.now()
 	n := len(b.records) // before send removes any
-	if err := d.send(p.target(), &b.commitBatch); err != nil {
+	if err := d.send(s.target(), &b.commitBatch); err != nil {
 		return err
 	}
 	d.report(&b.commitBatch, d.now().Sub(start))
-	d.emit(SpillDelivered{p.at.key(), n - len(b.dropped) - b.hashed})
-	p.mu.Lock()
-	p.done = b.next
-	p.end = max(p.end, b.next) // an append that has failed, or not returned yet, has not raised it
-	p.mu.Unlock()
+	d.emit(SpillDelivered{s.at.key(), n - len(b.dropped) - b.hashed})
+	s.mu.Lock()
+	s.done = b.next
+	s.end = max(s.end, b.next) // an append that has failed, or not returned yet, has not raised it
+	s.mu.Unlock()
 	return log.SetCheckpoint(b.next)
 }
 
-// pauseQueue stops p's queue from starting commits. If one is in flight, it waits and returns
+// pauseQueue stops s's queue from starting commits. If one is in flight, it waits and returns
 // false.
-func (d *Dispatcher) pauseQueue(p *spillLog) bool {
+func (d *Dispatcher) pauseQueue(s *spillLog) bool {
 	d.mu.Lock()
-	p.queue.paused = true
-	busy := p.queue.inFlight > 0 || p.writers > 0
+	s.queue.paused = true
+	busy := s.queue.inFlight > 0 || s.writers > 0
 	d.mu.Unlock()
 	if busy {
-		p.wake.Park() // woken by commitDone, spillHashed, discard and Stop
+		s.wake.Park() // woken by commitDone, spillHashed, discard and Stop
 	}
 	return !busy
 }
 
 // resumeQueue undoes pauseQueue. If the log is empty, the queue switches back to its destination.
-func (d *Dispatcher) resumeQueue(p *spillLog, empty bool) {
+func (d *Dispatcher) resumeQueue(s *spillLog, empty bool) {
 	d.mu.Lock()
-	p.queue.paused = false
+	s.queue.paused = false
 	if empty {
-		p.queue.spill = nil
-		p.queue.failing = false
-		p.queue.backoff = 0
-		d.emit(SpillEnded{p.at.key(), p.at.Incarnation, p.at.dedup})
+		s.queue.spill = nil
+		s.queue.failing = false
+		s.queue.backoff = 0
+		d.emit(SpillEnded{s.at.key(), s.at.Incarnation, s.at.dedup})
 	}
-	if p.queue.isFinished() {
-		d.forget(p.queue)
+	if s.queue.isFinished() {
+		d.forget(s.queue)
 	}
 	d.mu.Unlock()
 	d.Wake()
 }
 
 // stop closes the log at shutdown.
-func (p *spillLog) stop() {
-	err := p.finish()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.closeErr = err
+func (s *spillLog) stop() {
+	err := s.finish()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closeErr = err
 }
 
 // remove deletes an empty log's files, retrying on failure.
-func (p *spillLog) remove() {
+func (s *spillLog) remove() {
 	for pause := minDrainRetry; ; pause = min(2*pause, MaxDrainRetry) {
-		err := p.d.dirs.remove(p.at)
+		err := s.d.dirs.remove(s.at)
 		if err == nil {
-			p.d.forgetSpill(p)
+			s.d.forgetSpill(s)
 			return
 		}
-		p.d.emit(SpillFailed{p.at.key(), err})
-		until := p.d.now().Add(pause)
-		for p.d.now() < until {
-			if p.d.stopped() {
+		s.d.emit(SpillFailed{s.at.key(), err})
+		until := s.d.now().Add(pause)
+		for s.d.now() < until {
+			if s.d.stopped() {
 				return // the next run finds an empty log
 			}
-			p.wake.ParkUntil(until)
+			s.wake.ParkUntil(until)
 		}
 	}
 }
 
 // destroy removes the log and its contents after the topic was deleted.
-func (p *spillLog) destroy() {
-	p.file.Lock()
-	p.close()
-	p.ended = true
-	p.file.Unlock()
-	p.mu.Lock()
-	n := p.end - p.done
-	p.mu.Unlock()
-	p.d.emit(SpillDiscarded{p.at.key(), p.at.Incarnation, int64(n)})
-	p.remove()
+func (s *spillLog) destroy() {
+	s.file.Lock()
+	s.close()
+	s.ended = true
+	s.file.Unlock()
+	s.mu.Lock()
+	n := s.end - s.done
+	s.mu.Unlock()
+	s.d.emit(SpillDiscarded{s.at.key(), s.at.Incarnation, int64(n)})
+	s.remove()
 }

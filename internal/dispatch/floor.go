@@ -14,36 +14,36 @@ import (
 func (d *Dispatcher) SpillFloors() map[string]uint64 {
 	var spills []*spillLog
 	d.mu.Lock()
-	for _, p := range d.spills {
-		if p.queue.spill == p && !p.queue.retired {
-			spills = append(spills, p)
+	for _, s := range d.spills {
+		if s.queue.spill == s && !s.queue.retired {
+			spills = append(spills, s)
 		}
 	}
 	d.mu.Unlock()
 
 	floors := map[string]uint64{}
-	for _, p := range spills {
-		floor := p.lowestOrigin()
-		if other, found := floors[p.at.Topic]; !found || floor < other {
-			floors[p.at.Topic] = floor
+	for _, s := range spills {
+		floor := s.lowestOrigin()
+		if other, found := floors[s.at.Topic]; !found || floor < other {
+			floors[s.at.Topic] = floor
 		}
 	}
 	return floors
 }
 
 // lowestOrigin returns a lower bound on the origins of the records that the log may yet deliver.
-func (p *spillLog) lowestOrigin() uint64 {
-	p.file.Lock()
-	defer p.file.Unlock()
-	if !p.inherited {
-		return p.lowest
+func (s *spillLog) lowestOrigin() uint64 {
+	s.file.Lock()
+	defer s.file.Unlock()
+	if !s.inherited {
+		return s.lowest
 	}
-	if p.log == nil && !p.staysOpen() { // open it for this read only (spillfiles.go)
-		p.d.permits.write.acquire()
-		defer p.d.permits.write.release()
-		defer p.suspend()
+	if s.log == nil && !s.staysOpen() { // open it for this read only (spillfiles.go)
+		s.d.permits.write.acquire()
+		defer s.d.permits.write.release()
+		defer s.suspend()
 	}
-	log, err := p.open()
+	log, err := s.open()
 	if err != nil {
 		return 0
 	}
@@ -51,9 +51,9 @@ func (p *spillLog) lowestOrigin() uint64 {
 	if err != nil {
 		return 0
 	}
-	p.lowest = min(p.lowest, lowest)
-	p.inherited = false
-	return p.lowest
+	s.lowest = min(s.lowest, lowest)
+	s.inherited = false
+	return s.lowest
 }
 
 // scanOrigins returns the lowest origin from a spill log's durable checkpoint on. A dedup log is

@@ -51,10 +51,10 @@ func (q *sendQueue) verify() {
 
 // checkDrained asserts that a log that is about to be removed is empty, and that nobody may still
 // append to it. The append would succeed, and the WAL would let go of the only other copy.
-func (p *spillLog) checkDrained(log *wal.Log, readTo uint64) {
-	p.d.mu.Lock()
-	idle := p.queue.paused && p.writers == 0
-	p.d.mu.Unlock()
+func (s *spillLog) checkDrained(log *wal.Log, readTo uint64) {
+	s.d.mu.Lock()
+	idle := s.queue.paused && s.writers == 0
+	s.d.mu.Unlock()
 	invariant.Check(idle, "dispatch: a drained spill log has no writer, and admits none")
 	invariant.Check(readTo >= log.Next(), "dispatch: a drained spill log has no unread record")
 }

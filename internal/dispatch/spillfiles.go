@@ -84,19 +84,19 @@ func (s *semaphore) release() {
 	s.waiting.Pop()
 }
 
-// staysOpen reports whether the log may stay open after its use. p.file must be held.
-func (p *spillLog) staysOpen() bool {
-	if !p.kept && !p.ended {
-		p.kept = p.d.permits.keep.tryAcquire()
+// staysOpen reports whether the log may stay open after its use. s.file must be held.
+func (s *spillLog) staysOpen() bool {
+	if !s.kept && !s.ended {
+		s.kept = s.d.permits.keep.tryAcquire()
 	}
-	return p.kept
+	return s.kept
 }
 
-// suspend closes the log until its next use, unless it may stay open. p.file must be held.
-func (p *spillLog) suspend() {
-	if p.log == nil || p.staysOpen() {
+// suspend closes the log until its next use, unless it may stay open. s.file must be held.
+func (s *spillLog) suspend() {
+	if s.log == nil || s.staysOpen() {
 		return
 	}
-	p.suspended, _ = p.log.Suspend() // after an error, the next use recovers the log
-	p.log = nil
+	s.suspended, _ = s.log.Suspend() // after an error, the next use recovers the log
+	s.log = nil
 }

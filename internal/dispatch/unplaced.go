@@ -48,8 +48,8 @@ func (d *Dispatcher) tryPlace(u unplaced) (Destination, error) {
 	dest, err := d.route(u.at)
 	switch {
 	case err == nil:
-		if p := d.spillOf(spillID{Address: u.at, dedup: true}); p != nil {
-			p.queue.dest = dest
+		if s := d.spillOf(spillID{Address: u.at, dedup: true}); s != nil {
+			s.queue.dest = dest
 		}
 		if q != nil {
 			d.reassign(q, dest)
