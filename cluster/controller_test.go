@@ -482,7 +482,7 @@ func TestAddressOfAPeer(t *testing.T) {
 // A node that may have been removed asks the other members in turn, if it knows any.
 func TestWhoIsAskedForTheState(t *testing.T) {
 	withLeader(t, func(n *Node, raft *fixedRaft) {
-		r := &replica{Replicated: raft, node: n}
+		r := &localStore{Replicated: raft, node: n}
 		ask := func() []string {
 			return withSilentPeers(n, func() { require.ErrorIs(t, r.copyState(), metastore.ErrNoLeader) })
 		}

@@ -23,7 +23,7 @@ const (
 // heartbeater sends this node's heartbeats to the leader.
 type heartbeater struct {
 	node         *Node
-	replica      *replica
+	store        *localStore
 	loop         *env.Loop
 	removalCheck *env.Loop                   // polls other members while the leader is not responding
 	failing      atomic.Bool                 // the last heartbeat failed
@@ -31,15 +31,15 @@ type heartbeater struct {
 	failures     atomic.Int64                // since the last confirmed heartbeat
 }
 
-func newHeartbeater(n *Node, r *replica) *heartbeater {
-	return &heartbeater{node: n, replica: r, loop: n.env.NewLoop(), removalCheck: n.env.NewLoop()}
+func newHeartbeater(n *Node, store *localStore) *heartbeater {
+	return &heartbeater{node: n, store: store, loop: n.env.NewLoop(), removalCheck: n.env.NewLoop()}
 }
 
 func (h *heartbeater) start() {
 	h.loop.Start("heartbeat", h.beat)
 	h.removalCheck.Every("lookout", removalCheckEvery, func() {
 		if h.failing.Load() {
-			_ = h.replica.copyState() // fails unless this node was removed
+			_ = h.store.copyState() // fails unless this node was removed
 		}
 	})
 }

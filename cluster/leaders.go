@@ -27,31 +27,31 @@ type overlaid struct {
 }
 
 // State implements [metastore.Store].
-func (r *replica) State() *metastore.State {
-	stored, leaders := r.Replicated.State(), r.leaders.Load()
+func (l *localStore) State() *metastore.State {
+	stored, leaders := l.Replicated.State(), l.leaders.Load()
 	if leaders == nil {
 		return stored
 	}
-	v := r.view.Load()
+	v := l.view.Load()
 	if v == nil || v.stored != stored || v.leaders != leaders {
 		v = &overlaid{stored, leaders, stored.WithLeaders(leaders)}
-		r.view.Store(v)
+		l.view.Store(v)
 	}
 	return v.state
 }
 
 // Watch implements [metastore.Store]. fn is also called when a group has a new leader.
-func (r *replica) Watch(fn func()) (cancel func()) {
-	unwatch := r.Replicated.Watch(fn)
-	r.watchMu.Lock()
-	defer r.watchMu.Unlock()
-	r.watchers = append(slices.Clip(r.watchers), &fn)
+func (l *localStore) Watch(fn func()) (cancel func()) {
+	unwatch := l.Replicated.Watch(fn)
+	l.watchMu.Lock()
+	defer l.watchMu.Unlock()
+	l.watchers = append(slices.Clip(l.watchers), &fn)
 	return func() {
 		unwatch()
-		r.watchMu.Lock()
-		defer r.watchMu.Unlock()
+		l.watchMu.Lock()
+		defer l.watchMu.Unlock()
 		isMine := func(w *func()) bool { return w == &fn }
-		r.watchers = slices.DeleteFunc(slices.Clone(r.watchers), isMine)
+		l.watchers = slices.DeleteFunc(slices.Clone(l.watchers), isMine)
 	}
 }
 

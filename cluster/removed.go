@@ -15,10 +15,11 @@ import (
 // removalCheckEvery is how often a node without a leader asks whether it was removed.
 const removalCheckEvery = 3 * time.Second
 
-// replica is a member's store, which keeps working after the member is removed. The leader sends no
-// entries to a removed node, yet that node may hold accepted messages and needs the current owners
-// to hand them over. It therefore fetches an in-memory copy of the state from a member.
-type replica struct {
+// localStore is a member's metastore, which keeps working after the member is removed. The leader
+// sends no entries to a removed node, yet that node may hold accepted messages and needs the
+// current owners to hand them over. It therefore fetches an in-memory copy of the state from a
+// member.
+type localStore struct {
 	metastore.Replicated
 	overlay
 	node     *Node
@@ -28,11 +29,11 @@ type replica struct {
 }
 
 // Confirm implements [metastore.Store].
-func (r *replica) Confirm() error {
-	if isRemoved(r.State(), r.node.ID(), r.node.Volume()) {
-		return r.copyState()
+func (l *localStore) Confirm() error {
+	if isRemoved(l.State(), l.node.ID(), l.node.Volume()) {
+		return l.copyState()
 	}
-	return r.Replicated.Confirm()
+	return l.Replicated.Confirm()
 }
 
 // isRemoved reports whether a member was removed with this volume. With another one it may rejoin.
@@ -42,31 +43,31 @@ func isRemoved(s *metastore.State, id, volume string) bool {
 }
 
 // copyState fetches the confirmed state from one member. It succeeds only on a removed node.
-func (r *replica) copyState() error {
-	peers := slices.DeleteFunc(slices.Clone(r.State().Members()), func(m metastore.Member) bool {
-		return m.Removed || m.ID == r.node.ID()
+func (l *localStore) copyState() error {
+	peers := slices.DeleteFunc(slices.Clone(l.State().Members()), func(m metastore.Member) bool {
+		return m.Removed || m.ID == l.node.ID()
 	})
 	if len(peers) == 0 {
 		return metastore.ErrNoLeader
 	}
-	turn := r.nextPeer.Load()
+	turn := l.nextPeer.Load()
 	var got wire.State
 	call := rpc.Call{
 		Peer: peers[int(turn)%len(peers)].ID, Op: wire.OpState, Budget: reportWait,
-		Body: &wire.StateRequest{Volume: r.node.Volume(), Has: r.Version()},
+		Body: &wire.StateRequest{Volume: l.node.Volume(), Has: l.Version()},
 	}
-	if err := r.node.calls.Call(call, &got); err != nil {
-		r.nextPeer.Store(turn + 1)
+	if err := l.node.calls.Call(call, &got); err != nil {
+		l.nextPeer.Store(turn + 1)
 		return errors.Join(metastore.ErrNoLeader, err)
 	}
-	return r.publishCopy(got)
+	return l.publishCopy(got)
 }
 
 // publishCopy makes a fetched state visible, unless the replica has a newer one.
-func (r *replica) publishCopy(got wire.State) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if got.Sequence <= r.Version() {
+func (l *localStore) publishCopy(got wire.State) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if got.Sequence <= l.Version() {
 		return nil
 	}
 	records := make([]metastore.Record, len(got.Records))
@@ -75,7 +76,7 @@ func (r *replica) publishCopy(got wire.State) error {
 	}
 	s, err := metastore.LoadState(got.Sequence, slices.Values(records))
 	if err == nil {
-		r.Publish(s)
+		l.Publish(s)
 	}
 	return err
 }
