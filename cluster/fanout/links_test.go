@@ -547,7 +547,7 @@ func TestVetoedDetachAbandonsNothing(t *testing.T) {
 
 func TestMalformedFanoutRequestsAreRefused(t *testing.T) {
 	report(t, three, func(f *rig) {
-		for _, op := range []wire.Op{wire.OpCopy, wire.OpCountCopies, wire.OpSettle} {
+		for _, op := range []wire.Op{wire.OpCopy, wire.OpCountCopies, wire.OpBarrier} {
 			err := f.at.Try(func(n *node.Node) error {
 				call := rpc.Call{Peer: "n2", Op: op, Body: &wire.Copied{Count: 100}}
 				return n.Calls().Call(call, new(wire.ParentPartitions))

@@ -136,7 +136,7 @@ func (f *Fanout) Flush(parent metastore.Topic, budget time.Duration) error {
 // waitForNodes waits until all nodes have applied the current links. The change is already
 // committed, so an unresponsive node is not an error.
 func (f *Fanout) waitForNodes() {
-	_, _ = f.askAll(wire.OpSettle, metastore.Topic{}, appliedBudget)
+	_, _ = f.askAll(wire.OpBarrier, metastore.Topic{}, appliedBudget)
 }
 
 // askAll queries every live node. It returns all responses and the first error.
@@ -167,7 +167,7 @@ func (f *Fanout) askAll(op wire.Op, parent metastore.Topic, budget time.Duration
 }
 
 func (f *Fanout) serveQueries(calls *rpc.Endpoint) {
-	for _, op := range []wire.Op{wire.OpSettle, wire.OpFlush, wire.OpCursors, wire.OpHurry} {
+	for _, op := range []wire.Op{wire.OpBarrier, wire.OpFlush, wire.OpCursors, wire.OpHurry} {
 		calls.Handle(op, rpc.Unbounded, func(r *rpc.Request) (wire.Message, error) {
 			var q wire.AboutParent
 			if err := r.Decode(&q); err != nil {
@@ -195,7 +195,7 @@ func (f *Fanout) respond(op wire.Op, q *wire.AboutParent, until env.Instant) ([]
 		return nil, errBehind
 	}
 	switch op {
-	case wire.OpSettle:
+	case wire.OpBarrier:
 		f.inbox.waitForCommits(until)
 	case wire.OpFlush:
 		// A spilled message has left the ingress WAL, but is not in its partition yet.

@@ -10,7 +10,7 @@ import (
 var (
 	OpCopy        = newOp(60, "fanout_copy")    // Copy → Copied
 	OpCountCopies = newOp(61, "fanout_count")   // CountCopies → Copied
-	OpSettle      = newOp(62, "fanout_settle")  // AboutParent → an empty ParentPartitions
+	OpBarrier     = newOp(62, "fanout_settle")  // AboutParent → an empty ParentPartitions
 	OpFlush       = newOp(63, "fanout_flush")   // AboutParent → an empty ParentPartitions
 	OpCursors     = newOp(64, "fanout_cursors") // AboutParent → ParentPartitions
 	OpHurry       = newOp(65, "fanout_hurry")   // AboutParent → an empty ParentPartitions
