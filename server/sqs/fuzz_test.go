@@ -22,7 +22,7 @@ func checkDecoded(t *testing.T, q *request, err error) {
 	errs := []error{err, attributesErr, checkTags(q.tags), x.checkBatch()}
 	entries := append(q.entries, q.entry)
 	for _, e := range entries {
-		errs = append(errs, e.checkMessage(maxMessageBytes), e.receiptItem(true).Err)
+		errs = append(errs, e.checkMessage(maxMessageBytes), e.receiptItem(actionChangeVisibility).Err)
 	}
 
 	for w, unmarshal := range map[writer]func([]byte, any) error{new(jsonWriter): json.Unmarshal, new(xmlWriter): xml.Unmarshal} {

@@ -8,26 +8,38 @@ import (
 	"narad/internal/broker"
 )
 
-func deleteMessage(x *exchange) error         { return x.settleOne(false) }
-func changeVisibility(x *exchange) error      { return x.settleOne(true) }
-func deleteMessageBatch(x *exchange) error    { return x.settleBatch(false, deletedEntries) }
-func changeVisibilityBatch(x *exchange) error { return x.settleBatch(true, changedEntries) }
+// receiptAction is what a request does with the messages that its receipts name.
+type receiptAction int
+
+const (
+	actionDelete receiptAction = iota
+	actionChangeVisibility
+)
+
+func deleteMessage(x *exchange) error    { return x.settleOne(actionDelete) }
+func changeVisibility(x *exchange) error { return x.settleOne(actionChangeVisibility) }
+
+func deleteMessageBatch(x *exchange) error { return x.settleBatch(actionDelete, deletedEntries) }
+
+func changeVisibilityBatch(x *exchange) error {
+	return x.settleBatch(actionChangeVisibility, changedEntries)
+}
 
 // errMessageGone fails a batch entry that changes the visibility of a deleted message. Clients
 // ignore it by its code. SQS gives a single request another code.
 var errMessageGone = invalidReceipt.errorf(
 	"Message does not exist or is not available for visibility timeout change")
 
-func (x *exchange) settleOne(change bool) error {
+func (x *exchange) settleOne(action receiptAction) error {
 	if _, err := x.open(auth.Consume); err != nil {
 		return err
 	}
 	// It is optional in a batch, where some SDKs leave out a 0.
-	if change && !x.q.visibility.given {
+	if action == actionChangeVisibility && !x.q.visibility.given {
 		return missing("VisibilityTimeout")
 	}
 	entries := append(x.entryRoom[:0], x.q.entry)
-	if err := x.settle(entries, change); err != nil {
+	if err := x.settle(entries, action); err != nil {
 		return err
 	}
 	if entries[0].err == errMessageGone {
@@ -37,14 +49,14 @@ func (x *exchange) settleOne(change bool) error {
 	return entries[0].err
 }
 
-func (x *exchange) settleBatch(change bool, successful *collection) error {
+func (x *exchange) settleBatch(action receiptAction, successful *collection) error {
 	if _, err := x.open(auth.Consume); err != nil {
 		return err
 	}
 	if err := x.checkBatch(); err != nil {
 		return err
 	}
-	if err := x.settle(x.q.entries, change); err != nil {
+	if err := x.settle(x.q.entries, action); err != nil {
 		return err
 	}
 	x.writeBatch(successful, nil)
@@ -52,13 +64,13 @@ func (x *exchange) settleBatch(change bool, successful *collection) error {
 }
 
 // settle deletes messages, or changes their visibility, and leaves each result in its entry.
-func (x *exchange) settle(entries []entry, change bool) (err error) {
+func (x *exchange) settle(entries []entry, action receiptAction) (err error) {
 	items := x.receiptRoom[:len(entries)]
 	for i := range entries {
-		items[i] = entries[i].receiptItem(change)
+		items[i] = entries[i].receiptItem(action)
 	}
 	x.call.ReleaseCPU() // the rest may wait for another node
-	if change {
+	if action == actionChangeVisibility {
 		err = x.call.ChangeVisibility(x.queue, items)
 	} else {
 		err = x.call.DeleteMessages(x.queue, items)
@@ -75,7 +87,7 @@ func (x *exchange) settle(entries []entry, change bool) (err error) {
 }
 
 // receiptItem parses an entry. The item has an error if the entry is invalid.
-func (e *entry) receiptItem(change bool) (item broker.ReceiptItem) {
+func (e *entry) receiptItem(action receiptAction) (item broker.ReceiptItem) {
 	receipt, err := engine.ParseReceipt(e.receipt)
 	switch {
 	case e.receipt == "":
@@ -83,7 +95,7 @@ func (e *entry) receiptItem(change bool) (item broker.ReceiptItem) {
 	case err != nil:
 		item.Err = invalidReceipt.errorf("The input receipt handle \"%.1024s\" is not a valid receipt handle.",
 			e.receipt)
-	case change:
+	case action == actionChangeVisibility:
 		item.Err = e.visibility.check("VisibilityTimeout", 0, maxVisibility)
 		item.Visibility = seconds(e.visibility.value)
 	}
