@@ -105,7 +105,7 @@ func readBlock(file io.ReaderAt, name string, x extent) (*block, error) {
 	if b, intact := decode(buf, name, x); intact {
 		return b, nil
 	}
-	return salvage(buf, name, x)
+	return decodeIntactFrames(buf, name, x)
 }
 
 // readExtent returns the bytes of an extent, or fewer if the file ends early.
@@ -171,8 +171,8 @@ func (b *block) add(f record.Frame) {
 	b.bytes += sliceHeaderSize * len(d.records)
 }
 
-// salvage decodes the intact frames of a corrupt extent.
-func salvage(buf []byte, name string, x extent) (*block, error) {
+// decodeIntactFrames decodes the intact frames of a corrupt extent.
+func decodeIntactFrames(buf []byte, name string, x extent) (*block, error) {
 	b := newBlock(buf, name, x)
 	s := scanner{file: bytes.NewReader(buf), size: int64(len(buf)), limit: x.to, sums: true}
 	_, _, lost, err := s.scan(x.from, func(found scanned) {

@@ -305,8 +305,8 @@ func (c *incoming) verify() error {
 	return err
 }
 
-// salvage finalizes the copy for a promotion, with the records that it actually has.
-func (c *incoming) salvage() error {
+// finishForPromotion finalizes the copy with the records that it actually has.
+func (c *incoming) finishForPromotion() error {
 	files, end, err := c.recovered()
 	if err != nil {
 		return err

@@ -149,7 +149,7 @@ func (t *target) complete(c *incoming) error {
 		return err
 	}
 	if c.Whole && t.sourceIsGone() {
-		return c.salvage()
+		return c.finishForPromotion()
 	}
 	if t.badCopies == maxCopies {
 		return errUnverifiable
