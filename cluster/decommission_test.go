@@ -349,7 +349,7 @@ func TestControlRequestsNeedACurrentReplica(t *testing.T) {
 			require.ErrorIs(t, n.MayDecommission("nobody"), engine.ErrUnavailable)
 			_, err := n.AbortMove("t", 0, "")
 			require.ErrorIs(t, err, engine.ErrUnavailable)
-			_, err = n.RefoundGroups()
+			_, err = n.RecoverGroups()
 			require.Error(t, err)
 		})
 	})

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"narad/cluster/group"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/routing"
 	"narad/wal"
 )
 
@@ -212,6 +214,12 @@ type GroupStatus struct {
 	Leader string `json:"leader,omitempty"` // empty unless it has been heard from within a second
 	Term   uint64 `json:"term,omitempty"`
 
+	// These are set only while it has no leader.
+
+	Members  []string `json:"members,omitempty"`  // those that hold it
+	Stranded bool     `json:"stranded,omitempty"` // a recovery has yet to choose its survivor
+	Stuck    bool     `json:"stuck,omitempty"`    // see [group.Status.Stuck]
+
 	// These describe this node's replica, if it has one.
 
 	ID      uint64 `json:"id,omitempty"`
@@ -219,10 +227,11 @@ type GroupStatus struct {
 	Error   string `json:"error,omitempty"`   // why it is unfit
 	// Behind means that the group counts on the replica, which is not current.
 	Behind bool `json:"behind,omitempty"`
-	// End is set while the group waits to be founded again after a recovery.
+	// End is set while the group is stranded, once the replica has been verified.
 	End *group.LogEnd `json:"log_end,omitempty"`
-	// Unfilled is the end of its log while it waits to be filled from another replica.
-	Unfilled *group.LogEnd `json:"unfilled,omitempty"`
+	// DamagedTopic is set if the replica is the survivor of a recovery, and cannot fill its peers
+	// because its copy of that topic is damaged.
+	DamagedTopic string `json:"damaged_topic,omitempty"`
 
 	// Only the leader fills in the rest.
 
@@ -255,12 +264,36 @@ func (g *groups) status(wanted *metastore.Group) GroupStatus {
 		}
 		return status
 	}
-	return describeGroup(g.node.ID(), wanted, g.raft.Status(wanted.Number-1))
+	s := g.raft.Status(wanted.Number - 1)
+	status := describeGroup(g.node.ID(), wanted, s)
+	if status.Leader == "" && isLastCopy(wanted, s) {
+		status.DamagedTopic = damagedTopic(g.node.State(), s.Err)
+	}
+	return status
+}
+
+// isLastCopy reports whether a replica is the survivor of a recovery, and has filled no peer yet.
+func isLastCopy(wanted *metastore.Group, s group.Status) bool {
+	isSurvivor := len(wanted.Founders) == 1 && wanted.Founders[0].ID == s.ID
+	return isSurvivor && (s.Lineage < wanted.Lineage || s.Voters <= 1)
+}
+
+// damagedTopic returns the topic that a replica's error is about, unless that has since been purged
+// or deleted.
+func damagedTopic(s *metastore.State, err error) string {
+	damage, found := errors.AsType[*routing.DamageError](err)
+	if !found {
+		return ""
+	}
+	if topic, _ := s.Topic(damage.Key.Topic); topic.ID != damage.Incarnation {
+		return ""
+	}
+	return damage.Key.Topic
 }
 
 // describeGroup compares what the member self knows about a group with what the metastore wants.
 func describeGroup(self string, wanted *metastore.Group, s group.Status) GroupStatus {
-	status := GroupStatus{Group: wanted.Number, ID: s.ID, Applied: s.Applied, Unfilled: s.Unfilled}
+	status := GroupStatus{Group: wanted.Number, ID: s.ID, Applied: s.Applied}
 	status.Behind = s.Behind && len(wanted.Founders) > 0
 	if wanted.Stranded {
 		status.End = s.End
@@ -270,11 +303,14 @@ func describeGroup(self string, wanted *metastore.Group, s group.Status) GroupSt
 	}
 	if s.Leader.Live {
 		status.Leader, status.Term = s.Leader.Member, s.Leader.Term
+	} else {
+		status.Stranded, status.Stuck = wanted.Stranded, s.Stuck
+		for _, seat := range wanted.Holders() {
+			status.Members = append(status.Members, seat.Member)
+		}
 	}
 	serving := status.Leader == self
-	soleFounder := len(wanted.Founders) == 1 && wanted.Founders[0].ID == s.ID
-	founding := soleFounder && (s.Lineage < wanted.Lineage || s.Voters <= 1) // it serves with a peer
-	if !serving && !founding {
+	if !serving && !isLastCopy(wanted, s) { // a survivor serves only once it has a peer
 		return status
 	}
 

@@ -27,7 +27,7 @@ func (g *groups) machine(index int) group.StateMachine {
 
 func (m machine) Apply(entries []group.Entry) error { return m.byTerm(entries, m.Replica.Apply) }
 
-func (m machine) Salvage(entries []group.Entry) error {
+func (m machine) ApplyRecords(entries []group.Entry) error {
 	return m.byTerm(entries, m.Replica.ApplyRecords)
 }
 
@@ -94,24 +94,24 @@ func (m machine) BeginSync() func() (bool, error) {
 
 func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead(term{l, m.node})) }
 
-func (m machine) Verify() (group.Findings, error) {
-	found, err := m.Replica.Verify()
-	return group.Findings(found), toGroup(err)
+func (m machine) Verify() error { return toGroup(m.Replica.Verify()) }
+
+func (m machine) Serve(request []byte) ([]byte, error) {
+	reply, err := m.Replica.Serve(request)
+	return reply, toGroup(err)
 }
 
 func (m machine) Probe() error { return toGroup(m.Replica.Probe()) }
 
-func (m machine) ResetProgress() error { return toGroup(m.Replica.ResetProgress()) }
+func (m machine) SetAside() error { return toGroup(m.Replica.SetAside()) }
 
-func (m machine) Quarantine() error { return toGroup(m.Replica.Quarantine()) }
-
-func (m machine) Discard(lost bool) error { return toGroup(m.Replica.Discard(lost)) }
+func (m machine) RemoveAside() error { return toGroup(m.Replica.RemoveAside()) }
 
 // toGroup marks the errors after which a replica must be refilled, and the transient ones.
 func toGroup(err error) error {
 	switch {
 	case errors.Is(err, routing.ErrReplicaDamaged):
-		return &textError{err.Error(), group.ErrDamaged}
+		return &textError{err.Error(), errors.Join(group.ErrDamaged, err)}
 	case errors.Is(err, routing.ErrNotReady):
 		return &textError{err.Error(), group.ErrRetry}
 	}

@@ -2,7 +2,6 @@ package cluster_test
 
 import (
 	"errors"
-	"slices"
 	"testing"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"narad/cluster"
 	"narad/cluster/group"
 	"narad/cluster/node"
+	"narad/committer"
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/metastore"
@@ -197,9 +197,9 @@ func TestGroupsWithoutAReplicaAreIncomplete(t *testing.T) {
 		c.Sleep(5 * time.Second)
 		for _, m := range c.Others(lost) {
 			m.Do(func(n *node.Node) {
-				refounded, err := n.RefoundGroups()
+				result, err := n.RecoverGroups()
 				require.NoError(t, err)
-				require.Empty(t, refounded, "the groups still work")
+				require.Zero(t, result, "the groups still work")
 				for _, g := range n.Groups() {
 					require.False(t, g.Complete)
 					if g.Leader == m.ID {
@@ -240,7 +240,7 @@ func TestStrandedGroupWaitsForEveryReplica(t *testing.T) {
 		c.Members[1].Start()
 		c.Sleep(20 * time.Second)
 		c.Members[0].Do(func(n *node.Node) {
-			_, err := n.RefoundGroups()
+			_, err := n.RecoverGroups()
 			requireRefusal(t, "replica_unknown", err)
 			require.Len(t, err, 1, "the member is named once")
 		})
@@ -282,7 +282,7 @@ func TestPartlyStrandedGroupsStayPut(t *testing.T) {
 }
 
 // Two of five volumes are lost, which leaves some groups with one replica.
-func TestRefoundAfterTwoLostVolumes(t *testing.T) {
+func TestRecoverAfterTwoLostVolumes(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
 		createReplicated(c, "t")
 		leader := c.Leader()
@@ -304,26 +304,14 @@ func TestRefoundAfterTwoLostVolumes(t *testing.T) {
 			}
 		})
 		leader.Node.Calls().Handle(wire.OpHeartbeat, class, heartbeat)
-		c.Sleep(10 * time.Second)
-
-		// A founder is at work from the moment that it is named until it has filled a peer, or another
-		// call would name it again.
-		hasPeer := func(group int) bool {
-			return slices.ContainsFunc(lost, func(m *simcluster.Member) bool {
-				return m.Node.Groups()[group-1].Applied > 0
-			})
-		}
-		for _, m := range c.Others(lost...) {
-			n := m.Node
-			n.Store().Watch(func() {
-				for _, status := range n.Groups() {
-					g := n.State().Group(status.Group)
-					if len(g.Founders) == 1 && g.Founders[0].Member == m.ID && !hasPeer(g.Number) {
-						require.True(t, status.Leader != "" || len(status.Missing) > 0, "%+v", status)
-					}
-				}
-			})
-		}
+		c.Sleep(6 * time.Second)
+		leader.Do(func(n *node.Node) {
+			result, err := n.RecoverGroups()
+			require.NoError(t, err)
+			require.Empty(t, result.Stranded, "a node that has just started may bring a majority")
+			require.NotEmpty(t, result.Waiting)
+		})
+		c.Sleep(20 * time.Second)
 
 		// Each call is cut short after one group.
 		errVeto := errors.New("veto")
@@ -338,11 +326,80 @@ func TestRefoundAfterTwoLostVolumes(t *testing.T) {
 				return nil
 			}
 			leader.Do(func(n *node.Node) {
-				refounded, _ := n.RefoundGroups(veto)
-				require.Equal(t, []int{g.Number}, refounded)
+				result, _ := n.RecoverGroups(veto)
+				require.Equal(t, []int{g.Number}, result.Stranded)
 			})
 		}
 		awaitGroups(c)
+	})
+}
+
+// No copy can fill another. The status names the topic until it is purged, and the group's other
+// topics lose nothing.
+func TestDamagedLastCopyIsNamed(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := c.Members[0]
+		createReplicated(c, "t")
+		spec := engine.TopicSpec{Name: "u", Partitions: metastore.Groups}
+		spec.Replicas = 3
+		m.Create(spec)
+		const sameGroup = metastore.Groups - 1
+		m.Produce("t", 0, "a")
+		m.Produce("u", sameGroup, "b")
+		c.Sleep(10 * time.Second)
+		for _, m := range c.Members {
+			m.Kill()
+			acks := topicdir.PartitionPath(engine.Key{Topic: "t"}) + "/" + committer.AheadFile
+			require.NoError(t, dataDir(t, m).Remove(acks))
+		}
+		for _, m := range c.Members {
+			m.Start()
+		}
+		damaged := func() (topics string) {
+			c.Sleep(30 * time.Second)
+			for _, m := range c.Members {
+				m.Do(func(n *node.Node) { topics += n.Groups()[0].DamagedTopic })
+			}
+			return topics
+		}
+		recoverGroup := func(n *node.Node) {
+			result, err := n.RecoverGroups()
+			require.NoError(t, err)
+			require.Equal(t, []int{1}, result.Stranded)
+		}
+
+		require.Empty(t, damaged(), "no survivor has been chosen")
+		m.Do(recoverGroup)
+		require.Equal(t, "t", damaged())
+		m.Do(func(n *node.Node) {
+			_, err := n.PurgeTopic("t")
+			require.NoError(t, err)
+		})
+		require.Empty(t, damaged())
+		m.Do(recoverGroup)
+		awaitGroups(c)
+		d, err := m.Consume("u", sameGroup, 10*time.Second)
+		require.NoError(t, err)
+		require.Equal(t, "b", string(d.Payload))
+	})
+}
+
+// A replica is filled from the others even if its whole topic is gone.
+func TestReplicaWithoutItsTopicIsFilled(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		createReplicated(c, "t")
+		c.Members[0].Produce("t", 0, "a")
+		for _, m := range c.Members {
+			c.Sleep(10 * time.Second)
+			m.Kill()
+			require.NoError(t, vfs.RemoveAll(dataDir(t, m), topicdir.Path("t")))
+			m.Start()
+			c.Sleep(10 * time.Second)
+			awaitGroups(c)
+		}
+		d, err := c.Members[0].Consume("t", 0, 10*time.Second)
+		require.NoError(t, err)
+		require.Equal(t, "a", string(d.Payload))
 	})
 }
 

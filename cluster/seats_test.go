@@ -134,8 +134,7 @@ func TestGroupSettlesOnlyInItsRevision(t *testing.T) {
 	require.False(t, isSettled(s, &metastore.Group{Revision: 3}))
 }
 
-// Missing also tells RefoundGroups that a group is being repaired, so only its leader and a founder
-// at work may report it.
+// Only a group's leader, and a survivor at work, know which copies it is missing.
 func TestWhatAGroupIsMissing(t *testing.T) {
 	seats := []metastore.Seat{{Member: "a", ID: 1}, {Member: "b", ID: 2}, {Member: "c", ID: 3}}
 	wanted := &metastore.Group{Revision: 1, Lineage: 2, Seats: seats, Founders: seats[:1]}

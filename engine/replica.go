@@ -38,8 +38,8 @@ import (
 //	    and neither leads nor serves as a source until a fill has mended it (replica_fill.go).
 //	R6  A new leader takes every time that it inherits to be as late as it can have been
 //	    (replica_clock.go).
-//	R7  A copy that is set aside for a fill is removed only once another is verified to have its
-//	    records. Otherwise it is quarantined (replica_aside.go).
+//	R7  A copy is set aside by one rename, and is never compared with another. Only its group knows
+//	    when it may be removed (replica_aside.go).
 //	R8  A replica is damaged if its files are behind what it had synced, or if a record that it
 //	    skips differs from the entry's (replica_witness.go).
 
@@ -58,8 +58,6 @@ type replica struct {
 	state   *appliedState    // nil until it is needed
 	partial bool             // a fill has emptied it, and has not finished
 	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
-	// lostFile names the file whose loss is the only damage known, or is ""; see lacks.
-	lostFile string
 	// cursors are those that were saved in cursorsTerm. They stay current if a failed handover
 	// gives this node another tenure in that term.
 	cursors     []savedCursor
@@ -117,7 +115,7 @@ func (r *replica) forget() {
 	_ = r.p.shut(event.Elsewhere) // all records are durable
 	r.p.forgetLog()
 	r.p.hadJournal.Store(false)
-	r.state, r.partial, r.fetched, r.lostFile = nil, false, nil, ""
+	r.state, r.partial, r.fetched = nil, false, nil
 	r.damage.Store(nil)
 }
 
@@ -154,10 +152,14 @@ func (r *replica) check(err error) error {
 	return err
 }
 
-// damaged marks the partition as damaged, and asks for a fill. The result does not wrap cause,
-// because readers skip a record whose error is a [segment.CorruptError] (R5).
+// damageError describes damage to the partition.
+func (r *replica) damageError(cause error) error {
+	return &routing.DamageError{Key: r.p.key, Incarnation: r.p.topic.info.ID, Cause: cause.Error()}
+}
+
+// damaged marks the partition as damaged, and asks for a fill (R5).
 func (r *replica) damaged(cause error) error {
-	err := fmt.Errorf("%w: %s: %s", routing.ErrReplicaDamaged, r.p.key, cause.Error())
+	err := r.damageError(cause)
 	if r.p.phase() == event.Retired || !r.held.Load() {
 		return err // its files are being removed
 	}
@@ -190,7 +192,7 @@ func (t *topic) reportRefusal(placement metastore.Placement) {
 // open returns the log and the applied state, in any phase. It requires the fence.
 func (r *replica) open() (*segment.Log, *appliedState, error) {
 	if r.partial {
-		return nil, nil, fmt.Errorf("%w: %s: %w", routing.ErrReplicaDamaged, r.p.key, errPartial)
+		return nil, nil, r.damageError(errPartial)
 	}
 	return r.openPartial()
 }
@@ -260,11 +262,9 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	case report.Clamped || s.journal.Mark() > hw:
 		return r.damaged(fmt.Errorf("its consumer state passes the end of its log at offset %d", hw))
 	case report.Slots.Newest < 0 && (hadAcks || report.Slots.Exists): // save tears no file
-		return r.lacks(committer.AheadFile)
+		return r.damaged(errLostFile(committer.AheadFile))
 	case !found && hadJournal:
-		return r.lacks(ledger.JournalName)
-	case slices.Contains(marked, lostBounds):
-		return r.lacks(segment.BoundsFile)
+		return r.damaged(errLostFile(ledger.JournalName))
 	case found:
 		p.seenTracked.Store(true)
 		s.unsaved = true // it may have a torn tail
@@ -277,7 +277,7 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	// New records would pass such a cursor before its feed could see that it is too high.
 	pastEnd := func(c topicdir.Cursor) bool { return c.Next > hw }
 	if cursors != nil && slices.ContainsFunc(cursors.Cursors, pastEnd) {
-		return r.lacks(topicdir.CursorsName)
+		return r.damaged(errLostFile(topicdir.CursorsName))
 	}
 	if cursors != nil {
 		s.noteCursors()
@@ -295,105 +295,14 @@ func (r *replica) readCursors(dir vfs.Dir, s *appliedState) (*topicdir.Cursors, 
 	case missing && !s.hasCursors:
 		return nil, nil
 	case missing || errors.Is(err, topicdir.ErrDamaged):
-		return nil, r.lacks(topicdir.CursorsName)
+		return nil, r.damaged(errLostFile(topicdir.CursorsName))
 	case err != nil:
 		return nil, err
 	}
 	return &cursors, nil
 }
 
-// lacks reports a replica as damaged because it has lost a file that the last copy can go on
-// without: consumer state, which repeats messages, or the log's bounds.
-func (r *replica) lacks(name string) error {
-	r.lostFile = name
-	return r.damaged(fmt.Errorf("its %s is missing or corrupt", name))
-}
-
-// resetProgress durably accepts the loss that lacks has reported, by writing an empty file. A
-// ledger needs one in order to ignore the rest of the lost journal in the group's log. It requires
-// the fence.
-func (r *replica) resetProgress() error {
-	p, lost := r.p, r.lostFile
-	r.lostFile = ""
-	r.damage.Store(nil) // the next load finds whatever is left
-	if err := r.save(); err != nil {
-		return err
-	}
-	r.state = nil
-	p.topic.engine.emit(event.ProgressReset{Key: p.key, File: lost})
-	if lost == segment.BoundsFile {
-		return r.resetBounds()
-	}
-	return r.inDir(func(dir vfs.Dir) error {
-		switch lost {
-		case committer.AheadFile:
-			return committer.Seed(dir, p.identity(), committer.State{Committed: -1})
-		case topicdir.CursorsName:
-			return topicdir.Cursors{Incarnation: p.topic.info.ID, Partition: p.index}.Write(dir)
-		}
-		journal := ledger.Mirror{Identity: p.identity()}
-		empty := ledger.State{WallMs: p.topic.engine.env.Wall().UnixMilli()}
-		if err := journal.Reset(ledger.Encode(p.identity(), empty)); err != nil {
-			return err
-		}
-		return journal.Save(dir)
-	})
-}
-
-// openWithoutBounds opens the log even if it has lost its bounds. That writes new ones, so it first
-// records the loss in the mark, from which load reports it. It requires the fence.
-func (r *replica) openWithoutBounds() (*segment.Log, error) {
-	log, err := r.openLog()
-	if !errors.Is(err, segment.ErrBoundsMissing) {
-		return log, err
-	}
-	_, marked, err := r.readUsed()
-	if err != nil {
-		return nil, err
-	}
-	if err := r.markUsed(append(withoutLostBounds(marked), lostBounds)); err != nil {
-		return nil, err
-	}
-	r.state = nil
-	r.damage.Store(nil) // the next load finds it again, or something worse
-	return r.p.loadLogWith(r.p.logOptions())
-}
-
-// lostBounds is in the mark from openWithoutBounds until a fill or resetBounds.
-const lostBounds = "!" + segment.BoundsFile
-
-func withoutLostBounds(marked []string) []string {
-	return slices.DeleteFunc(marked, func(name string) bool { return name == lostBounds })
-}
-
-// resetBounds durably takes what is left of the log for the whole. It requires the fence.
-func (r *replica) resetBounds() error {
-	log, err := r.openLog()
-	if err != nil {
-		return err
-	}
-	if err := log.SyncBounds(); err != nil {
-		return err
-	}
-	_, marked, err := r.readUsed()
-	if err != nil {
-		return err
-	}
-	return r.markUsed(withoutLostBounds(marked))
-}
-
-// verifyStart returns an error if a log without its bounds starts after a message that is not known
-// to be acked. That may have expired, but another copy may still have it. It requires the fence.
-func (r *replica) verifyStart(log *segment.Log) error {
-	return r.inDir(func(dir vfs.Dir) error {
-		acks, _, err := committer.Recover(dir, r.p.identity(), log.HighWatermark())
-		if err == nil && log.Oldest() > acks.Committed+1 {
-			return fmt.Errorf("%w: %s may have lost the records below offset %d",
-				routing.ErrReplicaDamaged, r.p.key, log.Oldest())
-		}
-		return err
-	})
-}
+func errLostFile(name string) error { return fmt.Errorf("its %s is missing or corrupt", name) }
 
 // unnamedRuns lists the runs in a directory other than the named ones. Only the next checkpoint
 // tells those that were arriving from garbage. Empty ones are left out, since a fill copies chunks.

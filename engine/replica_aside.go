@@ -2,106 +2,190 @@ package engine
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
-	"math"
 	"slices"
+	"strings"
 
 	"narad/engine/event"
 	"narad/env/vfs"
+	"narad/internal/ledger"
+	"narad/internal/routing"
 	"narad/internal/topicdir"
 	"narad/segment"
 )
 
-// This file decides what becomes of a copy that waits in discardedDir for a fill (R7). The group
-// cannot: it compares logs of entries, and takes each replica's word for what its files hold.
+// A copy of a replicated partition is intact or damaged. Nothing repairs one in place: its
+// directory is renamed to pN.aside-0, and a new one is filled (R7). A crash in between leaves the
+// partition without a directory, which is damage too, and so leads to the same steps.
 
-// endFill removes what a partition's directory has until it is complete. The new copy must be
-// verified and durable, and begin at oldest. It requires the fence and the naming lock.
-func (r *replica) endFill(dir vfs.Dir, oldest int64) error {
-	aside, err := dir.OpenDir(discardedDir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return removeMark(dir, fillMark)
-	} else if err != nil {
+// Verify implements [routing.Replica].
+func (g *replicaGroup) Verify() error {
+	if err := g.checkPlaced(); err != nil {
 		return err
 	}
-	replaced := covers(dir, oldest, aside)
-	aside.Close()
-	if replaced {
-		err = vfs.RemoveAll(dir, discardedDir)
-	} else {
-		err = r.quarantineSetAside()
-	}
+	return g.each((*replica).verify)
+}
+
+// verify reads all the partition's consumer state and records. It requires the fence.
+func (r *replica) verify() error {
+	log, _, err := r.open()
 	if err != nil {
 		return err
 	}
-	return removeMark(dir, fillMark)
-}
-
-// empty is emptyReplica for a partition that may have set an earlier copy aside. Only one fits, so
-// the later copy is removed if the earlier covers it, and otherwise the earlier is quarantined. It
-// requires the fence and the naming lock.
-func (r *replica) empty(dir vfs.Dir, keep bool) error {
-	if !keep {
-		return emptyReplica(dir, false)
-	}
-	aside, err := dir.OpenDir(discardedDir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return emptyReplica(dir, keep)
-	} else if err != nil {
+	if err := r.verifyRuns(); err != nil {
 		return err
 	}
-	defer aside.Close()
-	switch second, err := isSecondCopy(dir, aside); {
-	case err != nil:
-		return err
-	case !second:
-	case covers(aside, 0, dir):
-		keep = false
-	default:
-		if err := r.quarantineSetAside(); err != nil {
+	for offset := log.Oldest(); offset < log.HighWatermark(); offset++ {
+		if r.p.topic.engine.gate.isClosed() {
+			return ErrClosed
+		}
+		if _, err := log.View(offset); err != nil {
 			return err
 		}
 	}
-	return emptyReplica(dir, keep)
+	return nil
 }
 
-// isSecondCopy reports whether dir has records that are not just the rest of an interrupted move to
-// aside. Two copies have a name in common, if only that of their bounds.
-func isSecondCopy(dir, aside vfs.Dir) (bool, error) {
-	files, err := dir.List()
-	if err != nil || !slices.ContainsFunc(files, isUsedSegment) {
-		return false, err
+// verifyRuns reads the runs that the applied journal names. It requires the fence.
+func (r *replica) verifyRuns() error {
+	return r.inDir(func(dir vfs.Dir) error { return ledger.VerifyRuns(dir, r.state.journal.Runs()...) })
+}
+
+// checkPlaced fails unless the engine holds all the directories that the group has on this volume.
+func (g *replicaGroup) checkPlaced() error {
+	e := g.engine
+	if !e.follower.cleared.Load() || e.AppliedVersion() < e.meta.Version() {
+		return fmt.Errorf("%w: the engine has not caught up with the metastore", routing.ErrNotReady)
 	}
-	moved, err := aside.List()
-	return slices.ContainsFunc(moved, func(m vfs.Info) bool {
-		return slices.ContainsFunc(files, func(f vfs.Info) bool { return f.Name == m.Name })
-	}), err
-}
-
-// covers reports whether the log in dir has the last intact record of the log in other, and thus
-// the earlier ones (R1). Offsets below oldest have expired. Length alone proves nothing, because a
-// short copy that has led has reused offsets. A read error counts as no: a bad sector must not stop
-// the fill that replaces it.
-func covers(dir vfs.Dir, oldest int64, other vfs.Dir) bool {
-	last, err := segment.PeekLast(other, math.MaxInt64)
-	if err != nil || last.Offset < oldest {
-		return err == nil
+	state := e.meta.State()
+	for _, r := range g.all() {
+		a := state.Placement(r.p.key.Topic).Of(r.p.index)
+		if a.Group == g.number && a.HeldBy(e.opts.Cluster.Volume()) && !r.held.Load() {
+			return r.notHeld()
+		}
 	}
-	same, err := segment.PeekLast(dir, last.Offset)
-	return err == nil && same == last
+	return nil
 }
 
-// quarantineSetAside turns discardedDir into a quarantined copy. It requires the fence.
-func (r *replica) quarantineSetAside() error {
+// SetAside implements [routing.Replica]. The replica then is one that has applied nothing.
+func (g *replicaGroup) SetAside() error {
+	// A directory that is put to use later would bring its old contents along.
+	if err := g.checkPlaced(); err != nil {
+		return err
+	}
+	g.setTerm(nil)
+	g.Expect(nil)
+	return g.each((*replica).setAside)
+}
+
+// RemoveAside implements [routing.Replica].
+func (g *replicaGroup) RemoveAside() error {
+	return g.each(func(r *replica) error {
+		return r.inTopicDir(func(topic vfs.Dir) error {
+			return topicdir.RemoveQuarantined(topic, r.p.index)
+		})
+	})
+}
+
+// The functions below require the fence.
+
+// setAside leaves the partition as if it were new.
+func (r *replica) setAside() error {
+	r.forget()
+	files, err := r.listFiles()
+	if isNew := err == nil && len(files) == 0; !isNew {
+		if err := r.replaceDir(fateOf(files, err)); err != nil {
+			return err
+		}
+	}
+	if err := r.markUsed(nil); err != nil {
+		return err
+	}
+	return r.inDir(removeFillMark)
+}
+
+// replaceDamaged begins a fill from offset 0. What an interrupted fill has left is removed instead
+// of kept: it came from a peer in the source's lineage, and a node that keeps crashing would
+// otherwise fill its disk with such copies.
+func (r *replica) replaceDamaged() error {
+	files, err := r.listFiles()
+	if slices.ContainsFunc(files, func(f vfs.Info) bool { return f.Name == fillMark }) {
+		return r.startOver(0, topicdir.Spare)
+	}
+	return r.startOver(0, fateOf(files, err))
+}
+
+// replaceExpired continues a fill at the source's oldest offset, which is past the copy's end.
+func (r *replica) replaceExpired(oldest int64) error { return r.startOver(oldest, topicdir.Spare) }
+
+// fateOf says what becomes of a directory, given the result of listing it. It is kept if it may
+// have records.
+func fateOf(files []vfs.Info, listErr error) topicdir.Kind {
+	mayHaveRecords := func(f vfs.Info) bool {
+		isSegment := strings.HasSuffix(f.Name, ".log")
+		return f.Dir || (isSegment && f.Size > 0)
+	}
+	if listErr != nil || slices.ContainsFunc(files, mayHaveRecords) {
+		return topicdir.Quarantined
+	}
+	return topicdir.Spare
+}
+
+// startOver gives a fill an empty partition whose next offset is base.
+func (r *replica) startOver(base int64, fate topicdir.Kind) error {
+	p := r.p
+	r.forget()
+	r.dropExtent()
+	r.partial = true
+	r.damage.Store(new(r.damageError(errPartial))) // so that a failure below leads here again
+	if err := r.replaceDir(fate); err != nil {
+		return err
+	}
+	if err := r.markUsed(nil); err != nil {
+		return err
+	}
+	if err := r.inDir(func(dir vfs.Dir) error { return segment.StartAt(dir, base) }); err != nil {
+		return err
+	}
+	r.state = &appliedState{journal: ledger.Mirror{Identity: p.identity()}}
+	r.state.acks.Committed = -1
+	p.ownsJournal.Store(true)
+	r.damage.Store(nil)
+	return nil
+}
+
+// replaceDir durably quarantines or removes the closed partition's directory, if it has one, and
+// creates another that has only the fill's mark.
+func (r *replica) replaceDir(fate topicdir.Kind) error {
 	p, e := r.p, r.p.topic.engine
-	dir, err := e.root.OpenDir(topicdir.Path(p.key.Topic))
+	return r.inTopicDir(func(topic vfs.Dir) error {
+		switch err := topicdir.SetAside(topic, p.index, fate); {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			return err
+		case fate == topicdir.Quarantined:
+			e.emit(event.ReplicaQuarantined{Key: p.key})
+		}
+		e.env.Point("engine: copy set aside, directory not created")
+		return topicdir.CreateMarked(topic, p.index, fillMark)
+	})
+}
+
+func (r *replica) listFiles() ([]vfs.Info, error) {
+	dir, err := r.p.topic.engine.root.OpenDir(r.p.path())
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	return dir.List()
+}
+
+func (r *replica) inTopicDir(do func(topic vfs.Dir) error) error {
+	dir, err := r.p.topic.engine.root.OpenDir(topicdir.Path(r.p.key.Topic))
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	if err := topicdir.QuarantineWithin(dir, p.index, discardedDir); err != nil {
-		return err
-	}
-	e.emit(event.ReplicaQuarantined{Key: p.key})
-	return nil
+	return do(dir)
 }

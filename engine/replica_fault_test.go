@@ -34,7 +34,6 @@ type laggard struct {
 // replicaOutcome is what an operation has left after a power loss.
 type replicaOutcome struct {
 	found    string
-	setAside bool // a copy was waiting for a fill just before
 	verified string
 	live     map[string]string // the files in use, with the contents that do not depend on time
 }
@@ -120,9 +119,6 @@ func (n *laggard) restartOn(d *disk.Disk) {
 
 // outcome cuts the power. It also returns the segments of the copies that are not in use.
 func (n *laggard) outcome() (o replicaOutcome, kept []string) {
-	walk(n.m.Disk(), func(name string, _ int64) {
-		o.setAside = o.setAside || strings.Contains(name, discardedDir)
-	})
 	image := n.m.Disk().Clone()
 	image.PowerLoss(nil)
 	root, err := disk.FS(image).OpenRoot("data/topics/t", false)
@@ -132,10 +128,11 @@ func (n *laggard) outcome() (o replicaOutcome, kept []string) {
 		name = strings.TrimPrefix(name, "/")
 		b, _ := vfs.ReadFile(root, name, mib) // fails for a directory
 		switch base, ext := path.Base(name), path.Ext(name); {
-		case strings.Contains(name, ".aside-") || strings.Contains(name, discardedDir+"/"):
+		case strings.Contains(name, ".aside-"):
 			if ext == ".log" && len(b) > 0 {
 				kept = append(kept, string(b))
 			}
+		case strings.Contains(name, ".spare-"): // package move removes it
 		case base == ledger.EndName, base == segment.BoundsFile && len(b) == 0:
 			// A replica is complete without them.
 		case ext == topicdir.UsedSuffix || slices.Contains(steadyFiles, base):
@@ -182,7 +179,7 @@ func losing(names ...string) func(*laggard) {
 
 // withTwoCopies sets the replica's copy aside, and gives it a longer one.
 func withTwoCopies(n *laggard) {
-	require.NoError(n.t, errors.Join(n.group().Discard(true), n.apply(n.entries...)))
+	require.NoError(n.t, errors.Join(n.group().SetAside(), n.apply(n.entries...)))
 }
 
 // withExpiredSource has the leader remove all its records.
@@ -282,16 +279,6 @@ func TestReplicaFaultsInFillFromALaterOffset(t *testing.T) {
 	sweepReplica(t, withExpiredSource, (*laggard).fill)
 }
 
-func TestReplicaFaultsInFillFromAShorterCopy(t *testing.T) {
-	sweepReplica(t, func(n *laggard) {
-		end := n.c.leader.partition().replica.tenure.Load().next
-		x := n.partition().replica.entry(entryRecords, end)
-		extra := x.encodeRecords(make([]segment.Record, 1))
-		require.NoError(n.t, n.apply(append(n.entries, extra)...))
-		require.NoError(n.t, n.group().Discard(true))
-	}, (*laggard).fill)
-}
-
 // RET-05: a removal that has failed is completed later.
 func TestReplicaFaultsInRemoval(t *testing.T) {
 	sweepReplica(t, nil, func(n *laggard) error {
@@ -307,50 +294,18 @@ func TestReplicaFaultsInTrim(t *testing.T) {
 	sweepReplica(t, withExpiredSource, func(n *laggard) error { return n.group().Trim(n.fetch) })
 }
 
-func TestReplicaFaultsInDiscard(t *testing.T) {
-	sweepReplica(t, withTwoCopies, func(n *laggard) error { return n.group().Discard(true) })
-	sweepReplica(t, losing(""), func(n *laggard) error { return n.group().Discard(false) })
+func TestReplicaFaultsInSetAside(t *testing.T) {
+	setAside := func(n *laggard) error { return n.group().SetAside() }
+	sweepReplica(t, withTwoCopies, setAside)
+	sweepReplica(t, losing(""), setAside)
 }
 
-// A copy that is set aside in two attempts stays whole.
-func TestReplicaFaultsInFirstDiscard(t *testing.T) {
-	sweepReplica(t, nil, func(n *laggard) error {
-		if err := n.group().Discard(true); err != nil {
-			return err
-		}
-		n.m.ClearFaults()
-		aside, err := n.engine.root.OpenDir(n.partition().path() + "/" + discardedDir)
-		require.NoError(n.t, err)
-		defer aside.Close()
-		n.found = ""
-		walkDir(aside, "", func(name string, _ int64) { n.found += name })
-		return nil
-	})
-}
-
-func TestReplicaFaultsInQuarantine(t *testing.T) {
-	sweepReplica(t, func(n *laggard) {
-		withTwoCopies(n)
-		losing("../" + topicdir.UsedName(0))(n) // the mark follows the records
-	}, func(n *laggard) error {
-		if err := n.group().Quarantine(); err != nil {
-			return err
-		}
-		return n.group().Discard(false)
-	})
+func TestReplicaFaultsInRemoveAside(t *testing.T) {
+	sweepReplica(t, withTwoCopies, func(n *laggard) error { return n.group().RemoveAside() })
 }
 
 func TestReplicaFaultsInVerify(t *testing.T) {
-	sweepReplica(t, losing(segment.BoundsFile), func(n *laggard) error {
-		found, err := n.group().Verify()
-		n.found = fmt.Sprint(found)
-		return err
-	})
-}
-
-func TestReplicaFaultsInResetProgress(t *testing.T) {
-	lose := losing(append(steadyFiles, ledger.JournalName, ledger.EndName)...)
-	sweepReplica(t, lose, func(n *laggard) error { return n.group().ResetProgress() })
+	sweepReplica(t, nil, func(n *laggard) error { return n.group().Verify() })
 }
 
 // A source may fail at any request. The fill then fails too, and the next one completes the copy.
@@ -359,7 +314,7 @@ func TestFillReportsEachFailedRequest(t *testing.T) {
 		n := newLaggard(c)
 		n.call(func(*core) {
 			for nth, calls := 1, 1; calls >= nth-1; nth++ {
-				require.NoError(t, n.group().Discard(false))
+				require.NoError(t, n.group().SetAside())
 				calls = 0
 				var failed error
 				err := n.group().Fill(func(request []byte) ([]byte, error) {
@@ -377,42 +332,6 @@ func TestFillReportsEachFailedRequest(t *testing.T) {
 			empty := func([]byte) ([]byte, error) { return nil, nil }
 			require.ErrorIs(t, n.group().Trim(empty), errBadEntry)
 		})
-	})
-}
-
-// What a damaged replica has applied is neither reported as synced, nor dropped by a reset.
-func TestResetProgressKeepsWhatWasApplied(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
-		n := newLaggard(c)
-		n.call(func(*core) {
-			require.NoError(t, n.group().Apply(n.entries[n.missed:], 0, routing.UnknownClock))
-			losing(topicdir.CursorsName)(n)
-			_, err := n.group().Serve(n.partition().replica.entry(askState, 0).encode(0))
-			require.ErrorIs(t, err, routing.ErrReplicaDamaged)
-			require.ErrorIs(t, n.group().Sync(), routing.ErrReplicaDamaged)
-			n.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: contains(ledger.JournalName)})
-			require.ErrorIs(t, n.group().ResetProgress(), syscall.EIO)
-			n.m.ClearFaults()
-			require.NoError(t, errors.Join(n.group().ResetProgress(), n.group().Sync()))
-			losing(topicdir.CursorsName)(n)
-		})
-		n.restartOn(n.m.Disk().Clone())
-		n.call(func(*core) { // it needs no Verify first
-			require.NoError(t, errors.Join(n.group().ResetProgress(), n.apply(n.entries[0])))
-		})
-	})
-}
-
-// Without keep, Discard drops the copy in use, and leaves the one that waits for a fill.
-func TestDiscardWithoutKeepQuarantinesNothing(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
-		n := newLaggard(c)
-		n.call(func(*core) {
-			withTwoCopies(n)
-			require.NoError(t, n.group().Discard(false))
-		})
-		require.Empty(t, n.quarantined())
-		require.Contains(t, n.partitionFiles(), discardedDir)
 	})
 }
 

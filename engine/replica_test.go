@@ -126,8 +126,7 @@ func TestReplicaBehindItsMetastoreIsNotReady(t *testing.T) {
 		n := c.nodes[1]
 		notReady := func(e *core) {
 			r := e.Replica(1)
-			_, err := r.Verify()
-			for _, err := range []error{err, r.ResetProgress(), r.Quarantine(), r.Discard(false)} {
+			for _, err := range []error{r.Verify(), r.SetAside()} {
 				require.ErrorIs(t, err, routing.ErrNotReady)
 			}
 		}
@@ -143,8 +142,7 @@ func TestReplicaBehindItsMetastoreIsNotReady(t *testing.T) {
 			notReady(e) // it has failed
 		})
 		n.m.ClearFaults()
-		_, err := n.verify()
-		require.NoError(t, err)
+		require.NoError(t, n.verify())
 
 		n.m.CrashProcess()
 		c.metaErr = metastore.ErrNoLeader
@@ -440,7 +438,7 @@ func TestUnseatedReplicaIsReleased(t *testing.T) {
 			require.ErrorIs(t, err, routing.ErrNotReady)
 			at := metastore.PartitionEpoch{Topic: "t", Incarnation: s.partition().topic.info.ID}
 			require.ErrorIs(t, e.InTopic(at, func(vfs.Dir) error { return nil }), ErrNotPlaced)
-			require.NoError(t, errors.Join(e.Replica(1).Sync(), e.Replica(1).Discard(false)))
+			require.NoError(t, errors.Join(e.Replica(1).Sync(), e.Replica(1).SetAside()))
 		})
 		require.Zero(t, s.repairs)
 	})
@@ -749,7 +747,7 @@ func TestRemovalIsRetriedAfterAChange(t *testing.T) {
 					case "forgotten":
 						r.forget()
 					case "filling":
-						return r.restart(0, false)
+						return r.replaceExpired(0)
 					case "unreadable":
 						r.p.dropLog(r.p.log)
 						n.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(".log")})
@@ -791,23 +789,6 @@ func TestPlainRecordRestartsNoDelay(t *testing.T) {
 		n.call(func(*core) { r.restartDelays([]segment.Record{{CommittedMs: 1}}) })
 		require.Equal(t, before, r.p.view().Shift)
 	})
-}
-
-// Files without records are no copy, so the copy that was set aside is not displaced for them.
-func TestSecondCopyHasRecords(t *testing.T) {
-	for content, want := range map[string]bool{"": false, "a record": true} {
-		var dirs [2]vfs.Dir
-		for i := range dirs {
-			dir, err := env.OS().FS().OpenRoot(t.TempDir(), false)
-			require.NoError(t, err)
-			defer dir.Close()
-			require.NoError(t, vfs.ReplaceFile(dir, segment.File{}.Name(), []byte(content)))
-			dirs[i] = dir
-		}
-		second, err := isSecondCopy(dirs[0], dirs[1])
-		require.NoError(t, err)
-		require.Equal(t, want, second)
-	}
 }
 
 func TestTrimRemovesOnlyWhatTheSourceHas(t *testing.T) {
@@ -1046,70 +1027,9 @@ func TestFillOmitsARunWhoseFirstChunkFailed(t *testing.T) {
 	})
 }
 
-// The damaged copy may be all that is left if the source is lost during the fill.
-func TestFailedStatRemovesNoDiscardedFile(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		n := c.nodes[1]
-		n.call(func(e *core) {
-			require.NoError(t, e.root.Mkdir("copy"))
-			dir, err := e.root.OpenDir("copy")
-			require.NoError(t, err)
-			defer dir.Close()
-			require.NoError(t, vfs.ReplaceFile(dir, "records", []byte("x")))
-
-			kept := discardedDir + "/records"
-			isKept := func(path string) bool { return strings.HasSuffix(path, kept) }
-			n.m.AimFault(sim.FailEIO, sim.OpOpen, isKept)
-			require.Error(t, emptyReplica(dir, true))
-			require.NoError(t, emptyReplica(dir, true))
-			_, err = dir.Stat(kept)
-			require.NoError(t, err)
-
-			// An attempt that keeps nothing must still sync what a failed one has set aside.
-			n.m.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6, Only: named(discardedDir)})
-			require.NoError(t, vfs.ReplaceFile(dir, "more", []byte("x")))
-			require.Error(t, emptyReplica(dir, true))
-			require.Error(t, emptyReplica(dir, false))
-		})
-	})
-}
-
-// INV-38: a discard that finds some names taken renames nothing after an unsynced removal.
-func TestDiscardRemovesDuplicatesLast(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		n := c.nodes[1]
-		n.call(func(e *core) {
-			require.NoError(t, e.root.Mkdir("copy"))
-			dir, err := e.root.OpenDir("copy")
-			require.NoError(t, err)
-			defer dir.Close()
-			require.NoError(t, vfs.ReplaceFile(dir, "b", []byte("older")))
-			require.NoError(t, emptyReplica(dir, true))
-			for _, name := range []string{"a", "b", "c"} {
-				require.NoError(t, vfs.ReplaceFile(dir, name, []byte("newer")))
-			}
-
-			var early []sim.Unsynced
-			n.m.OnUnsynced = func(u sim.Unsynced) {
-				if u.Op == sim.OpRemove && strings.Contains(u.Path, "copy/") {
-					early = append(early, u)
-				}
-			}
-			require.NoError(t, emptyReplica(dir, true))
-			require.Empty(t, early)
-			left, err := dir.List()
-			require.NoError(t, err)
-			require.Len(t, left, 1)
-			kept, err := vfs.ReadFile(dir, discardedDir+"/b", mib)
-			require.NoError(t, err)
-			require.Equal(t, "older", string(kept))
-		})
-	})
-}
-
 // A removal that failed may have taken effect (vfs D6). The retry then has nothing left to remove,
 // but must still sync.
-func TestRepeatedDiscardIsDurable(t *testing.T) {
+func TestRepeatedSetAsideIsDurable(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		c.topic(TopicSpec{Name: "t"})
 		c.leader.produce("t", "discarded")
@@ -1129,7 +1049,7 @@ func TestRepeatedDiscardIsDurable(t *testing.T) {
 				require.NoError(t, dir.Remove(f.Name))
 			}
 			require.NoError(t, e.root.Remove(path+topicdir.UsedSuffix))
-			require.NoError(t, e.Replica(1).Discard(false))
+			require.NoError(t, e.Replica(1).SetAside())
 
 			image := n.m.Disk().Clone()
 			image.PowerLoss(nil)
@@ -1140,30 +1060,6 @@ func TestRepeatedDiscardIsDurable(t *testing.T) {
 				require.ErrorIs(t, err, fs.ErrNotExist, name)
 			}
 		})
-	})
-}
-
-// Without the mark, files that a power loss brought back would pass for a complete copy.
-func TestDiscardRemovesTheFillMarkLast(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
-		c.leader.produce("t", "discarded")
-		c.agree("t")
-		n := c.nodes[1]
-		n.cut = true
-		const dir = "topics/t/p00000/"
-		n.tamper(dir+fillMark, replaceBy(nil))
-		survives := func(name string) bool {
-			image := n.m.Disk().Clone()
-			image.PowerLoss(nil)
-			_, _, err := image.Lookup(image.Root(), "data/"+dir+name)
-			return err == nil
-		}
-		n.m.AimCrash(sim.PowerFailure, sim.OpRemove, func(path string) bool {
-			return strings.HasSuffix(path, fillMark) && survives(segment.File{}.Name())
-		})
-		n.call(func(e *core) { require.NoError(t, e.Replica(1).Discard(false)) })
-		require.False(t, survives(fillMark))
 	})
 }
 
@@ -1183,49 +1079,33 @@ func TestSyncRecordsTheEndOfAReplica(t *testing.T) {
 		require.NoError(t, err)
 		n.tamper("topics/t/p00000/"+name, replaceBy(b[:len(b)-1]))
 		n.up()
-		_, err = n.verify()
-		require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+		require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged)
 	})
 }
 
-func TestQuarantineKeepsEveryRecord(t *testing.T) {
-	discard := func(e *core) error { return e.Replica(1).Discard(true) }
-	path := topicdir.PartitionPath(Key{Topic: "t"})
-	for name, before := range map[string]func(e *core) error{
-		"in use":         func(*core) error { return nil },
-		"set aside":      discard,
-		"not yet marked": func(e *core) error { return e.root.Remove(path + topicdir.UsedSuffix) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			inTrio(t, Options{}, func(c *trio) {
-				c.topic(TopicSpec{Name: "t"})
-				c.leader.produce("t", "precious")
-				c.agree("t")
-				n := c.nodes[1]
-				n.cut = true
-				n.call(func(e *core) {
-					require.NoError(t, before(e))
-					for range 2 { // the second time there is nothing to keep
-						require.NoError(t, e.Replica(1).Quarantine())
-						_, err := e.root.Stat(path + ".aside-0")
-						require.NoError(t, errors.Join(err, discard(e)))
-					}
-				})
-				n.m.PowerLoss()
-				n.up()
-				n.cut, n.needsFill = false, true
-				c.agree("t")
+// R7
+func TestSetAsideKeepsEveryRecord(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "precious")
+		c.agree("t")
+		n := c.nodes[1]
+		n.cut = true
+		for range 2 { // the second time there is nothing to keep
+			n.call(func(e *core) { require.NoError(t, e.Replica(1).SetAside()) })
+		}
+		n.m.PowerLoss()
+		n.up()
+		n.cut, n.needsFill = false, true
+		c.agree("t")
 
-				n.call(func(e *core) {
-					kept, err := vfs.ReadFile(e.root, path+".aside-0/"+segment.File{}.Name(), 1<<20)
-					require.NoError(t, err)
-					require.Contains(t, string(kept), "precious")
-					_, err = e.root.Stat(path + ".aside-0+")
-					require.ErrorIs(t, err, fs.ErrNotExist)
-				})
-			})
-		})
-	}
+		kept := n.quarantined()
+		require.Len(t, kept, 1)
+		require.Contains(t, kept[0], "precious")
+		n.call(func(e *core) { require.NoError(t, e.Replica(1).RemoveAside()) })
+		require.Empty(t, n.quarantined())
+		c.agree("t")
+	})
 }
 
 // quarantined returns the first segments of a node's quarantined copies of the topic t.
@@ -1241,102 +1121,6 @@ func (n *peer) quarantined() (all []string) {
 		}
 	})
 	return all
-}
-
-func (n *peer) discard() {
-	n.call(func(e *core) { require.NoError(n.t, e.Replica(1).Discard(true)) })
-}
-
-// R7: the source has missed an entry, like a founder whose files are older than its group's log.
-func TestFillRemovesOnlyACopyThatItCovers(t *testing.T) {
-	for name, test := range map[string]struct {
-		missed bool
-		later  []string
-	}{
-		"equal":          {},
-		"longer":         {later: []string{"x", "y"}},
-		"shorter":        {missed: true},
-		"offsets reused": {missed: true, later: []string{"x", "y"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			inTrio(t, Options{}, func(c *trio) {
-				c.topic(TopicSpec{Name: "t"})
-				c.leader.produce("t", "first")
-				c.agree("t")
-				source, n := c.nodes[1], c.nodes[2]
-				source.cut = test.missed
-				c.leader.produce("t", "precious")
-				c.compact()
-				c.nodes[0].cut, n.cut = true, true
-				n.discard()
-				source.applied, source.cut = len(c.log), false
-				c.elect(1)
-				if test.later != nil {
-					source.produce("t", test.later...)
-				}
-
-				n.cut, n.needsFill = false, true
-				c.await("the fill", func() bool { return !n.needsFill })
-				if kept := n.quarantined(); test.missed {
-					require.Len(t, kept, 1)
-					require.Contains(t, kept[0], "precious")
-				} else {
-					require.Empty(t, kept)
-				}
-				n.call(func(e *core) {
-					_, err := e.root.Stat(topicdir.PartitionPath(Key{Topic: "t"}) + "/" + discardedDir)
-					require.ErrorIs(t, err, fs.ErrNotExist)
-				})
-			})
-		})
-	}
-}
-
-func TestExpiredCopyIsNotQuarantined(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", DeleteAcked: true})
-		c.leader.produce("t", "acked")
-		c.agree("t")
-		n := c.nodes[1]
-		n.cut = true
-		n.discard()
-		c.drain("t")
-		c.sleep(20 * time.Second)
-		n.cut, n.needsFill = false, true
-		require.EqualValues(t, 1, c.agree("t").oldest)
-		require.Empty(t, n.quarantined())
-	})
-}
-
-// R7: a fill is cut short, and its files are discarded too.
-func TestSecondDiscardKeepsTheLongerCopy(t *testing.T) {
-	for _, longer := range []bool{false, true} {
-		inTrio(t, Options{}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t"})
-			c.leader.produce("t", "first")
-			c.agree("t")
-			n, want := c.nodes[1], "first"
-			n.cut = true
-			n.discard()
-			if longer {
-				want = "second"
-				c.leader.produce("t", want)
-			}
-			n.m.ArmCrashAt(sim.PowerFailure, "engine: records filled, consumer state not", 1)
-			n.cut, n.needsFill = false, true
-			c.await("the crash", func() bool { return !n.proc.Alive() })
-			n.cut = true
-			n.up()
-			c.await("the discard", func() (ok bool) {
-				n.call(func(e *core) { ok = e.Replica(1).Discard(true) == nil })
-				return ok
-			})
-			require.Equal(t, longer, len(n.quarantined()) > 0)
-
-			n.call(func(e *core) { require.NoError(t, e.Replica(1).Quarantine()) })
-			require.Contains(t, strings.Join(n.quarantined(), ""), want)
-		})
-	}
 }
 
 // corrupt flips a byte in the first record of a node's copy, and restarts the node.
@@ -1360,41 +1144,19 @@ func TestVerifyFindsCorruptionInASealedSegment(t *testing.T) {
 			c.agree("t")
 		}
 		n := c.nodes[1]
-		needsReset, err := n.verify()
-		require.NoError(t, err)
-		require.False(t, needsReset)
+		require.NoError(t, n.verify())
 		n.cut = true // so that nothing repairs it first
 		n.corrupt("t")
-		_, err = n.verify()
-		require.ErrorIs(t, err, routing.ErrReplicaDamaged)
-
-		n.remove([]string{committer.AheadFile}) // the lesser loss must not hide the greater
-		n.m.CrashProcess()
-		n.up()
-		_, err = n.verify()
-		require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+		require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged)
 	})
 }
 
-func (n *peer) verify() (needsReset bool, err error) {
-	var found routing.Findings
+func (n *peer) verify() (err error) {
 	n.c.await("the replica to be ready", func() bool {
-		n.call(func(e *core) { found, err = e.Replica(1).Verify() })
+		n.call(func(e *core) { err = e.Replica(1).Verify() })
 		return !errors.Is(err, routing.ErrNotReady)
 	})
-	return found.NeedsReset, err
-}
-
-// resetProgress requires that Verify reports lost progress until ResetProgress is called.
-func (n *peer) resetProgress() {
-	for i := range 3 {
-		if i == 2 {
-			n.call(func(e *core) { require.NoError(n.t, e.Replica(1).ResetProgress()) })
-		}
-		needsReset, err := n.verify()
-		require.NoError(n.t, err)
-		require.Equal(n.t, i < 2, needsReset)
-	}
+	return err
 }
 
 // withRuns gives all replicas 1,000 delayed messages, and returns the path of a run that has some.
@@ -1421,12 +1183,11 @@ func (n *peer) harm(path string, harm func(vfs.File, int64) error) {
 	require.NoError(n.t, errors.Join(err, harm(f, size), f.Sync(), f.Close()))
 }
 
-// The source finds its own damage, so that it is mended, or goes on without its ledger as a founder.
+// The source finds its own damage, so that it is filled in turn.
 func TestDamagedRunIsNotCopied(t *testing.T) {
 	for name, harm := range runHarms {
 		t.Run(name, func(t *testing.T) {
 			inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
-				due := c.w.Now().Add(time.Minute)
 				run := c.withRuns(time.Minute)
 				source := c.nodes[1]
 				source.cut = true
@@ -1441,14 +1202,6 @@ func TestDamagedRunIsNotCopied(t *testing.T) {
 				})
 				require.True(t, source.needsFill)
 				n.files("t") // which reads its runs
-
-				source.resetProgress()
-				source.cut, source.needsFill = false, false
-				c.elect(1)
-				_, err := source.consume("t", due.Sub(c.w.Now()))
-				require.ErrorIs(t, err, ErrEmpty)
-				c.sleep(10 * time.Second)
-				require.ElementsMatch(t, numberedPayloads(0, 1000), c.drain("t"))
 			})
 		})
 	}
@@ -1487,9 +1240,7 @@ func TestUnfinishedFillIsKeptButNotUsed(t *testing.T) {
 				reply[len(reply)-1] ^= 1
 			}
 		}), "a copied run")
-		needsReset, err := n.verify()
-		require.ErrorIs(t, err, errPartial)
-		require.False(t, needsReset)
+		require.ErrorContains(t, n.verify(), errPartial.Error())
 
 		for range 2 { // the first one saves, which counts as a use
 			c.sleep(2 * time.Second)
@@ -1535,7 +1286,7 @@ func TestFillChecksTheRunsThatItHasCopied(t *testing.T) {
 	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
 		run, n := c.withRuns(time.Hour), c.nodes[1]
 		n.cut = true
-		n.discard()
+		n.call(func(e *core) { require.NoError(t, e.Replica(1).SetAside()) })
 		harmed := false
 		n.onFetch = func() {
 			if _, err := n.engine.root.Stat(run); err == nil && !harmed {
@@ -1551,7 +1302,7 @@ func TestFillChecksTheRunsThatItHasCopied(t *testing.T) {
 
 func TestCorruptRecordIsMendedNotSkipped(t *testing.T) {
 	points := []string{
-		"", "engine: fill marked, files not removed", "engine: records filled, consumer state not",
+		"", "engine: copy set aside, directory not created", "engine: records filled, consumer state not",
 	}
 	for _, point := range points {
 		t.Run(point, func(t *testing.T) {
@@ -1584,7 +1335,7 @@ func TestCorruptRecordIsMendedNotSkipped(t *testing.T) {
 				c.agree("t")
 				c.elect(1)
 				require.Equal(t, payloads, c.drain("t"))
-				require.Empty(t, n.quarantined())
+				require.Len(t, n.quarantined(), 1, "the corrupt copy is kept, and no partial one")
 			})
 		})
 	}
@@ -1655,8 +1406,7 @@ func TestReplicaWithoutItsDirectoryIsFilled(t *testing.T) {
 		n.cut = true // so that no second fill completes it
 		n.m.PowerLoss()
 		n.up()
-		_, err := n.verify()
-		require.NoError(t, err)
+		require.NoError(t, n.verify())
 	})
 }
 
@@ -1895,8 +1645,7 @@ func TestReplicaWithAnOlderLogIsDamaged(t *testing.T) {
 				n.tamper("topics/t/p00000/"+name, replaceBy(older[name]))
 			}
 			n.up()
-			_, err := n.verify()
-			require.ErrorIs(t, err, routing.ErrReplicaDamaged, witness)
+			require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged, witness)
 		})
 	}
 }
@@ -1920,9 +1669,7 @@ func TestEmptyUsedMarkHidesNoOtherEvidence(t *testing.T) {
 			n.tamper("topics/t/p00000"+topicdir.UsedSuffix, replaceBy(nil))
 			n.editPartition(harm)
 			n.up()
-			needsReset, err := n.verify()
-			require.NoError(t, err, name)
-			require.True(t, needsReset, name)
+			require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged, name)
 		})
 	}
 }
@@ -1947,32 +1694,6 @@ func TestRunningReplicaMissesItsCursors(t *testing.T) {
 			})
 		})
 	})
-}
-
-// Repeating messages is better than a purge. The group's log may go on with the lost ledger.
-func TestLastReplicaGoesOnWithoutItsLedgerOrCursors(t *testing.T) {
-	for name, files := range progressLosses {
-		t.Run(name, func(t *testing.T) {
-			inTrio(t, Options{}, func(c *trio) {
-				c.withProgress()
-				n := c.nodes[1]
-				n.cut = true
-				c.leader.produce("t", "later")
-				c.leader.mustConsume("t")
-				c.sleep(time.Second)
-				n.remove(files)
-				n.m.CrashProcess()
-				n.up()
-				n.resetProgress()
-				n.m.PowerLoss()
-				n.up()
-				n.cut = false
-				n.onFetch = func() { t.Error("it is filled") }
-				c.elect(1)
-				require.Subset(t, c.drain("t"), []string{"left", "later"})
-			})
-		})
-	}
 }
 
 // withoutBounds gives all replicas three segments of one message each. It then stops a follower,
@@ -2007,14 +1728,12 @@ func (c *trio) withoutBounds(offset int64) *peer {
 // As a leader it would have the others delete the oldest records, or assign the newest offsets
 // again. REP-02
 func TestReplicaWithoutItsBoundsDoesNotLead(t *testing.T) {
-	for name, offset := range map[string]int64{"oldest": 0, "newest": 2} {
+	for name, offset := range map[string]int64{"oldest": 0, "newest": 2, "none": -1} {
 		t.Run(name, func(t *testing.T) {
 			inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
 				n := c.withoutBounds(offset)
 				for range 2 { // looking must not hide the loss
-					needsReset, err := n.verify()
-					require.True(t, needsReset)
-					require.Equal(t, offset == 0, errors.Is(err, routing.ErrReplicaDamaged))
+					require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged)
 					n.m.CrashProcess()
 					n.up()
 				}
@@ -2025,37 +1744,6 @@ func TestReplicaWithoutItsBoundsDoesNotLead(t *testing.T) {
 			})
 		})
 	}
-}
-
-// Such a copy must not lose a recovery to one that was down for an hour.
-func TestCompleteReplicaWithoutItsBoundsOnlyLosesATie(t *testing.T) {
-	inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
-		n := c.withoutBounds(-1)
-		_, err := n.verify()
-		require.NoError(t, err)
-		n.m.PowerLoss() // the new bounds prove nothing
-		n.up()
-		n.resetProgress()
-	})
-}
-
-func TestLastReplicaGoesOnWithoutItsBounds(t *testing.T) {
-	inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
-		n := c.withoutBounds(0)
-		_, err := n.verify()
-		require.ErrorIs(t, err, routing.ErrReplicaDamaged)
-		n.call(func(e *core) { require.NoError(t, e.Replica(1).ResetProgress()) })
-		require.Empty(t, n.m.Disk().AtRisk("data/topics/t/p00000/"+segment.BoundsFile, 0, -1))
-		_, err = n.verify()
-		require.NoError(t, err)
-
-		n.m.PowerLoss()
-		n.up()
-		n.cut, n.needsFill = false, false
-		n.onFetch = func() { t.Error("it is filled") }
-		c.elect(1)
-		require.Len(t, c.drain("t"), 2)
-	})
 }
 
 // Earlier builds left the mark empty, and wrote no consumer state before the first ack.
@@ -2093,7 +1781,7 @@ func TestRefusedTopicIsReportedToItsGroups(t *testing.T) {
 		c.topic(TopicSpec{Name: "t"})
 		c.agree("t")
 		n := c.nodes[1]
-		n.call(func(e *core) { require.NoError(t, vfs.RemoveAll(e.root, topicdir.Path("t"))) })
+		n.call(func(e *core) { require.NoError(t, e.root.Remove(topicdir.Path("t")+"/incarnation")) })
 		n.m.CrashProcess()
 		n.up()
 		c.await("a request for a repair", func() bool { return n.repairs > 0 })
@@ -2134,7 +1822,7 @@ func TestDiscardedReplicaStartsOver(t *testing.T) {
 		n := c.nodes[1]
 		n.cut = true
 		n.call(func(*core) {
-			require.NoError(t, n.groups(func(_ int, r routing.Replica) error { return r.Discard(true) }))
+			require.NoError(t, n.groups(func(_ int, r routing.Replica) error { return r.SetAside() }))
 		})
 		require.Zero(t, n.files("t").end)
 
@@ -2734,7 +2422,7 @@ func TestCloseEndsAFillAndAVerify(t *testing.T) {
 		fence := n.partition().queue.fence
 		n.call(func(*core) { fence.Lock() })
 		verified := n.start(func(e *core) {
-			_, err := e.Replica(1).Verify()
+			err := e.Replica(1).Verify()
 			require.ErrorIs(t, err, ErrClosed)
 		})
 		require.ErrorIs(t, n.fillWith(func(request entry, _ []byte) {
@@ -2777,7 +2465,7 @@ func TestFillRejectsWrongReplies(t *testing.T) {
 			}
 			run.offset = r.chunkSize() + 4
 			last := entry{kind: entryRun, id: 7, body: []byte("four"), offset: r.chunkSize()}
-			_, err = r.fillRuns(replying(last), []entry{run})
+			err = r.fillRuns(replying(last), []entry{run})
 			require.ErrorIs(t, err, errBadEntry, "a good chunk hides the failure of an earlier one")
 
 			garbage := func([]byte) ([]byte, error) { return []byte{0xff}, nil }
@@ -2941,36 +2629,6 @@ func TestTornJournalOfAReplicaIsNoLoss(t *testing.T) {
 	}
 }
 
-// A partition with cursors but no records has nothing to lose, and nothing to quarantine. One that
-// has lost its records is kept for an operator.
-func TestOnlyAUsedReplicaIsQuarantined(t *testing.T) {
-	for _, used := range []bool{false, true} {
-		inTrio(t, Options{}, func(c *trio) {
-			if c.topic(TopicSpec{Name: "t"}); used {
-				c.leader.produce("t", "a")
-			}
-			p, n := c.leader.partition(), c.nodes[1]
-			c.leader.call(func(e *core) {
-				require.NoError(t, e.SaveCursors(p.Address(), uint64(c.term), topicdir.Cursors{}, nil))
-			})
-			c.compact()
-			n.m.CrashProcess()
-			n.tamper(p.path()+"/"+segment.File{}.Name(), replaceBy(nil))
-			n.cut = true
-			n.up()
-			_, err := n.verify()
-			require.Equal(t, used, errors.Is(err, routing.ErrReplicaDamaged), err)
-			n.call(func(e *core) {
-				require.NoError(t, e.Replica(1).ResetProgress(), "it leaves other damage as it is")
-				n.m.AimFault(sim.FailEIO, sim.OpOpen, named(topicdir.UsedSuffix))
-				require.ErrorIs(t, e.Replica(1).Quarantine(), syscall.EIO)
-				require.NoError(t, e.Replica(1).Quarantine())
-			})
-			require.Equal(t, used, len(n.quarantined()) > 0)
-		})
-	}
-}
-
 // unusedTerm fails the test if a partition begins to serve in it.
 type unusedTerm struct{ peerTerm }
 
@@ -3036,25 +2694,6 @@ func TestTopicEndsBeforeItsGroupIsKnown(t *testing.T) {
 			n.store.Publish(c.meta)
 			require.NoError(t, e.follow(older, "t"))
 			require.Error(t, e.ProduceBatch("t", delayedMessages(1, 0)))
-		})
-	})
-}
-
-// A failed read is no proof that a log without its bounds has lost records.
-func TestReplicaWithoutItsBoundsReportsIOErrors(t *testing.T) {
-	inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
-		n := c.withoutBounds(0)
-		n.remove([]string{segment.File{Base: 1}.Name()})
-		_, err := n.verify()
-		require.ErrorIs(t, err, routing.ErrReplicaDamaged)
-		n.hide("topics/t/p00000/" + committer.AheadFile)
-		_, err = n.verify()
-		require.ErrorIs(t, err, syscall.EIO)
-
-		n.hide("topics/t/p00000")
-		n.call(func(e *core) {
-			n.partition().dropLog(n.partition().log) // as after a failed write
-			require.ErrorIs(t, e.Replica(1).ResetProgress(), syscall.EIO)
 		})
 	})
 }

@@ -56,7 +56,7 @@ func (r *replica) borrowState(state []entry) error {
 	if err != nil {
 		return err
 	}
-	// A refound could give the offsets beyond this log's end to other records.
+	// A recovery could give the offsets beyond this log's end to other records.
 	s := settledState{log: log, below: log.HighWatermark()}
 	s.acks.Committed = -1
 	for _, x := range state {

@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"narad/engine/event"
-	"narad/internal/routing"
 	"narad/segment"
 )
 
@@ -134,9 +133,8 @@ func (r *replica) checkExtent(log *segment.Log) error {
 	if end >= had.end && frontier >= had.frontier {
 		return nil
 	}
-	err := fmt.Errorf("%w: %s: its files are older than its Raft log: they end at offset %d and are "+
-		"acked below %d, but had reached %d and %d",
-		routing.ErrReplicaDamaged, r.p.key, end, frontier, had.end, had.frontier)
+	err := r.damageError(fmt.Errorf("its files are older than its Raft log: they end at offset %d "+
+		"and are acked below %d, but had reached %d and %d", end, frontier, had.end, had.frontier))
 	r.askForFill(err)
 	return err
 }

@@ -100,7 +100,6 @@ func TestEveryFailedCallIsReported(t *testing.T) {
 		"Retain some": func(l *Log, _ vfs.Dir) (any, error) { return next(l.Retain(45)) },
 		"Retain all":  func(l *Log, _ vfs.Dir) (any, error) { return next(l.Retain(100)) },
 		"RemoveBelow": func(l *Log, _ vfs.Dir) (any, error) { return next(l.RemoveBelow(8)) },
-		"PeekLast":    func(_ *Log, dir vfs.Dir) (any, error) { return PeekLast(dir, 5) },
 		"Peek":        func(_ *Log, dir vfs.Dir) (any, error) { return peek(dir) },
 		"Peek at one segment": func(l *Log, dir vfs.Dir) (any, error) {
 			if _, err := l.RemoveBelow(6); err != nil {

@@ -122,7 +122,6 @@ func TestEveryReadErrorIsReported(t *testing.T) { // LOG-13
 			return l.Close()
 		},
 		"Peek":     func(dir hooked) error { _, _, err := Peek(dir); return err },
-		"PeekLast": func(dir hooked) error { _, err := PeekLast(dir, 3); return err },
 	} {
 		for _, rotten := range []int{size, 2*size - 1, 4*size - 1} { // a header, a body, the end
 			b := bytes.Clone(intact)

@@ -476,9 +476,6 @@ func TestForeignFiles(t *testing.T) {
 	commit(t, l, 0, rec(0, 10))
 	l = reopen(t, l, dir, Options{})
 	requireAll(t, l, recs(0, 1, 10))
-	last, err := PeekLast(dir, math.MaxInt64)
-	require.NoError(t, err)
-	require.Zero(t, last.Offset)
 	for _, c := range h.calls {
 		require.NotContains(t, names, c.name)
 	}

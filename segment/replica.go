@@ -3,10 +3,8 @@ package segment
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"narad/env/vfs"
-	"narad/internal/record"
 )
 
 // A replica's log holds the same records, at the same offsets and with the same commit times, as
@@ -72,62 +70,4 @@ func StartAt(dir vfs.Dir, base int64) error {
 		return err
 	}
 	return dir.Sync()
-}
-
-// Stamp identifies a record among the replicas of a log. Its Offset is -1 if there is no record.
-type Stamp struct{ Offset, CommittedMs int64 }
-
-// PeekLast finds the last intact record in dir whose offset is at most limit. It neither opens nor
-// modifies the log, which may be damaged.
-func PeekLast(dir vfs.Dir, limit int64) (Stamp, error) {
-	files, err := dir.List()
-	if err != nil {
-		return Stamp{}, err
-	}
-	for _, f := range slices.Backward(files) {
-		base, ok := parseName(f.Name, fileSuffix)
-		if !ok || f.Dir || base > limit {
-			continue
-		}
-		if last, err := peekLast(dir, base, f.Size, limit); err != nil || last.Offset >= 0 {
-			return last, err
-		}
-	}
-	return Stamp{Offset: -1}, nil
-}
-
-// peekLast is PeekLast for one segment.
-func peekLast(dir vfs.Dir, base, size, limit int64) (Stamp, error) {
-	found := Stamp{Offset: -1}
-	file, err := dir.Open(fileName(base))
-	if err != nil {
-		return found, err
-	}
-	defer file.Close()
-	var last *scanned
-	s := scanner{file: file, name: fileName(base), size: size, limit: noLimit, sums: true}
-	_, _, _, err = s.scan(base, func(f scanned) {
-		if f.Base <= limit {
-			last = f.copyTo(last)
-		}
-	})
-	if err != nil || last == nil {
-		return found, err
-	}
-
-	b := make([]byte, last.Size())
-	if n, err := file.ReadAt(b, last.at); n < len(b) {
-		return found, noEOF(err)
-	}
-	frame, _, err := record.ParseFrame(b)
-	if err != nil {
-		return found, err
-	}
-	for i, b := range frame.Records() {
-		offset := last.Base + int64(i)
-		if r, err := record.ParseRecord(b); err == nil && offset <= limit {
-			found = Stamp{Offset: offset, CommittedMs: r.CommittedMs}
-		}
-	}
-	return found, nil
 }

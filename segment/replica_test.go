@@ -81,56 +81,6 @@ func TestLateBoundsFileIsNamedDurably(t *testing.T) {
 	}
 }
 
-func TestPeekLast(t *testing.T) {
-	dir, h := realDir(t)
-	last := func(limit int64) int64 {
-		s, err := PeekLast(dir, limit)
-		require.NoError(t, err)
-		return s.Offset
-	}
-	require.EqualValues(t, -1, last(math.MaxInt64))
-	l := open(t, dir, Options{})
-	commit(t, l, 0, recs(0, 3, 10)...)
-	require.NoError(t, l.Seal())
-	commit(t, l, 3, recs(3, 2, 10)...)
-	commit(t, l, 5, rec(5, 10))
-	require.NoError(t, l.Seal())
-	for limit := range int64(8) {
-		require.Equal(t, min(limit, 5), last(limit))
-	}
-
-	h.reset()
-	last(2)
-	require.Equal(t, 1, h.count("open"), "later segments are not read")
-
-	h.after = func(c call, p []byte, err error) error {
-		if c.op == "read" && h.count("read") == 2 { // the one after the scan
-			p[len(p)-1] ^= 1
-		}
-		return err
-	}
-	h.reset()
-	_, err := PeekLast(dir, 4)
-	require.ErrorIs(t, err, record.ErrChecksum, "a bad read must not pass for a shorter log")
-	h.after = nil
-
-	b := fileBytes(t, dir, 3)
-	b[40] ^= 1
-	writeFile(t, dir, fileName(3), b)
-	require.EqualValues(t, 5, last(math.MaxInt64))
-	require.EqualValues(t, 2, last(4))
-}
-
-func TestPeekLastSkipsAnUndecodableRecord(t *testing.T) {
-	dir, _ := memDir(t)
-	retired := []byte{1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}
-	b := record.AppendFrame(nil, 0, record.AppendRecord(nil, nil, 7, nil), retired)
-	writeFile(t, dir, fileName(0), b)
-	last, err := PeekLast(dir, 1)
-	require.NoError(t, err)
-	require.Equal(t, Stamp{Offset: 0, CommittedMs: 7}, last)
-}
-
 func TestRemoveBelowOfNothing(t *testing.T) {
 	dir, _ := memDir(t)
 	removed, err := open(t, dir, Options{}).RemoveBelow(5)

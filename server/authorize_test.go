@@ -186,7 +186,7 @@ func TestChangesAreGuarded(t *testing.T) {
 		c.Member("n5").Kill()
 		c.Sleep(time.Minute)
 		check("POST /cluster/members/n5/forget", "")
-		check("POST /cluster/groups/refound", "")
+		check("POST /cluster/recover", "")
 	})
 	require.Empty(t, slices.DeleteFunc(Routes(), func(r string) bool { return covered[r] || !changesMetadata(r) }))
 }

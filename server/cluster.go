@@ -22,7 +22,7 @@ type Cluster interface {
 	MayDecommission(id string) error
 	CancelDecommission(id string, guards ...metastore.Guard) error
 	Forget(id string, guards ...metastore.Guard) (voter bool, err error)
-	RefoundGroups(guards ...metastore.Guard) ([]int, error)
+	RecoverGroups(guards ...metastore.Guard) (cluster.Recovery, error)
 	Moves() []cluster.Move
 	AbortMove(
 		topic string, partition int32, target string, guards ...metastore.Guard,
@@ -38,7 +38,7 @@ func (s *Server) clusterRoutes() []route {
 		{"POST /v1/cluster/members/{id}/decommission", admin(s.decommission)},
 		{"DELETE /v1/cluster/members/{id}/decommission", admin(s.cancelDecommission)},
 		{"POST /v1/cluster/members/{id}/forget", admin(s.forget)},
-		{"POST /v1/cluster/groups/refound", admin(s.refoundGroups)},
+		{"POST /v1/cluster/recover", admin(s.recoverGroups)},
 		{"GET /v1/cluster/moves", admin(s.moves)},
 		{"POST /v1/cluster/moves/{topic}/{partition}/abort", admin(s.abortMove)},
 	}
@@ -149,13 +149,15 @@ func (s *Server) forget(x *exchange) error {
 	return x.value(http.StatusOK, map[string]any{"id": id, "voter": voter})
 }
 
-func (s *Server) refoundGroups(x *exchange) error {
-	if err := x.onlyParams(); err != nil { // ignoring dry_run would refound for real
+func (s *Server) recoverGroups(x *exchange) error {
+	if err := x.onlyParams(); err != nil { // ignoring dry_run would recover for real
 		return err
 	}
-	groups, err := s.opts.Cluster.RefoundGroups(x.call.Guard)
+	result, err := s.opts.Cluster.RecoverGroups(x.call.Guard)
 	if err != nil {
 		return err
 	}
-	return x.value(http.StatusOK, map[string]any{"groups": listOf(groups)})
+	return x.value(http.StatusOK, map[string]any{
+		"groups": listOf(result.Stranded), "waiting": listOf(result.Waiting),
+	})
 }

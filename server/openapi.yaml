@@ -551,17 +551,17 @@ paths:
           description: Refused; see reasons.
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         default: {$ref: "#/components/responses/Error"}
-  /v1/cluster/groups/refound:
+  /v1/cluster/recover:
     post:
-      operationId: refoundGroups
+      operationId: recoverGroups
       tags: [cluster]
-      summary: Revive the replication groups that have lost two disks
       description: The reason for a 409 is `replica_unknown`.
+      summary: Recover the replication groups that cannot elect a leader
       parameters: [{$ref: "#/components/parameters/client"}]
       responses:
         "200":
-          description: The groups that now start again from their last replica.
-          content: {application/json: {schema: {$ref: "#/components/schemas/Refounded"}}}
+          description: The groups that have no leader.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Recovery"}}}
         "409":
           description: Refused; see reasons.
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
@@ -1341,25 +1341,11 @@ components:
             lineage: {type: integer, format: int64}
             term: {type: integer, format: int64}
             index: {type: integer, format: int64}
-            lost_progress: {type: boolean, description: "The replica has lost acks, cursors, its ledger or its bounds, and so loses a tie."}
-            caught_up: {type: boolean, description: Only empty entries are left for it to apply.}
-            lost_bounds: {type: boolean, description: "The replica has lost its bounds, and so loses to one with more records if it has caught up."}
-            records: {type: integer, format: int64, description: The sum of its partitions' high watermarks.}
-            scope: {type: integer, format: int64, description: A hash of those partitions. Only sums over the same ones are compared.}
         behind: {type: boolean, description: "The group counts on the node's own replica, which is not current."}
-        unfilled:
-          type: object
-          description: Only while the node's own replica has no source to be filled from, once it is verified. Its last entry.
-          properties:
-            damaged: {type: boolean, description: The replica is corrupt or partly refilled.}
-            lineage: {type: integer, format: int64}
-            term: {type: integer, format: int64}
-            index: {type: integer, format: int64}
-            lost_progress: {type: boolean, description: As in the last entry after a recovery.}
-            caught_up: {type: boolean, description: As in the last entry after a recovery.}
-            lost_bounds: {type: boolean, description: As in the last entry after a recovery.}
-            records: {type: integer, format: int64, description: As in the last entry after a recovery.}
-            scope: {type: integer, format: int64, description: As in the last entry after a recovery.}
+        members: {type: array, items: {type: string}, description: "Only without a leader: the nodes that hold the group."}
+        stranded: {type: boolean, description: A recovery has yet to choose the copy from which the group continues.}
+        stuck: {type: boolean, description: "The group has had no leader for 10 s, and this node is not about to give it one."}
+        damaged_topic: {type: string, description: "The node has the group's last copy, and cannot pass it on because this topic is damaged."}
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}
         missing: {type: array, items: {type: string}, description: "Only from the leader: the nodes whose replicas are not current voters."}
         needed: {type: array, items: {type: string}, description: "Only from the leader: the nodes without any one of which the group would lose its majority."}
@@ -1384,11 +1370,12 @@ components:
         voter: {type: boolean}
         owned_partitions: {type: integer}
         inbound_moves: {type: integer}
-    Refounded:
+    Recovery:
       type: object
-      required: [groups]
+      required: [groups, waiting]
       properties:
-        groups: {type: array, items: {type: integer}}
+        groups: {type: array, items: {type: integer}, description: They now continue from their best copies.}
+        waiting: {type: array, items: {type: integer}, description: "Not changed: they may yet elect a leader, or are being recovered already."}
     Forgotten:
       type: object
       required: [id, voter]

@@ -34,7 +34,9 @@ func (singleNode) Joining() []metastore.Server                 { return nil }
 func (singleNode) Blocked(cluster.MemberView) []cluster.Reason { return nil }
 func (singleNode) Moves() []cluster.Move                       { return nil }
 
-func (singleNode) RefoundGroups(...metastore.Guard) ([]int, error) { return nil, nil }
+func (singleNode) RecoverGroups(...metastore.Guard) (cluster.Recovery, error) {
+	return cluster.Recovery{}, nil
+}
 
 func (n singleNode) MayDecommission(id string) error { return n.forSelf(id, errOnlyMember) }
 

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -56,9 +55,9 @@ type StateMachine interface {
 	// log from an older position must therefore converge on the same state. Apply should fail
 	// rather than wait.
 	Apply(entries []Entry) error
-	// Salvage replaces Apply for the last entries of a founder whose fill was cut short. Its state
-	// may be ahead of all of them, and no later entries would make up for a step back.
-	Salvage(entries []Entry) error
+	// ApplyRecords replaces Apply for the last entries of a survivor whose fill was cut short. Its
+	// state may be ahead of all of them, and no later entries would make up for a step back.
+	ApplyRecords(entries []Entry) error
 	// Sync makes the state durable.
 	Sync() error
 	// BeginSync is Sync in parts, between which entries are applied. Each call of next does one,
@@ -82,18 +81,14 @@ type StateMachine interface {
 	// follower calls it regularly while it has a leader. [ErrDamaged] asks for a Fill. While it
 	// returns any other error but [ErrRetry], the replica does not count as current.
 	Probe() error
-	// Discard durably drops the state, of which there may be none. lost is false if the group has
-	// moved to other members, and true if the state might be worth quarantining.
-	Discard(lost bool) error
-	// Quarantine keeps the state for an operator, and any that Discard or an unfinished Fill has
-	// set aside. It precedes Discard if these may have entries that the group's founder lacked.
-	Quarantine() error
-	// Verify reads the state of a replica that may found its group again, and mends nothing. An
-	// error wrapping [ErrDamaged] reports a loss that needs a fill. It may take long.
-	Verify() (Findings, error)
-	// ResetProgress durably gives up any lost state that the application can go on without. It is
-	// called only on a replica that founds its group again, and so has no source to be filled from.
-	ResetProgress() error
+	// SetAside durably replaces the state, of which there may be none, with an empty one. It keeps
+	// the former state for an operator, as Fill does with one that is damaged.
+	SetAside() error
+	// RemoveAside removes all that has been set aside. It follows a Fill and a Sync (G11).
+	RemoveAside() error
+	// Verify reads all the state of a stranded replica, and changes nothing. It returns an error
+	// wrapping [ErrDamaged] if any is missing or corrupt. It may take long.
+	Verify() error
 
 	// Lead starts serving. Every entry of the log has been applied. Unless it fails, StepDown
 	// follows.
@@ -145,8 +140,8 @@ type Placement struct {
 	// Leaving are replicas that must keep running until the group is [Status.Settled]. A member
 	// that is in neither list discards its replica.
 	Leaving []Replica
-	// Stranded keeps stored replicas from starting until a later placement founds the group again.
-	// They may be backups from different times, which Raft cannot reconcile.
+	// Stranded stops the replicas until a later placement names the survivor. They may be a
+	// minority, or backups from different times, which Raft cannot reconcile.
 	Stranded bool
 	// Preferred is the member that should lead, if any.
 	Preferred string
@@ -209,10 +204,12 @@ type Status struct {
 	Voters                    int     // in its configuration, once it runs
 	Err                       error   // why it cannot keep up, if it cannot
 	End                       *LogEnd // nil unless the group is stranded and the replica is verified
-	Unfilled                  *LogEnd // nil unless it has no source for a fill, and is verified
 	// Behind is set if the group counts on a replica here that no leader has found current: not
 	// since the start, not for 5 s, or not since it began to need a fill.
 	Behind bool
+	// Stuck is set if the group has had no leader for 10 s, and this node is not about to give it
+	// one. If all its members say so, it needs an operator.
+	Stuck bool
 
 	// The other fields are set only on the Raft leader.
 	Replicas []ReplicaStatus
@@ -222,82 +219,6 @@ type Status struct {
 	Settled bool
 	// Needed lists the current voters, if the others are no majority without any one of them.
 	Needed []string
-}
-
-// LogEnd identifies the last entry that a replica has stored.
-type LogEnd struct {
-	// Damaged is set if the replica lacks some of the state that precedes its entries.
-	Damaged bool   `json:"damaged,omitempty"`
-	Lineage uint64 `json:"lineage"`
-	Term    uint64 `json:"term"`
-	Index   uint64 `json:"index"`
-	// CaughtUp is set if the replica has applied all its entries, except empty ones such as each
-	// election leaves. Older releases neither set nor read it.
-	CaughtUp bool `json:"caught_up,omitempty"`
-	Findings
-}
-
-// Findings is the result of [StateMachine.Verify]. Older releases neither set nor read it.
-type Findings struct {
-	// NeedsReset reports a loss that ResetProgress can accept.
-	NeedsReset bool `json:"lost_progress,omitempty"`
-	// LostBounds is set if the state cannot tell whether it has lost its newest records.
-	LostBounds bool `json:"lost_bounds,omitempty"`
-	// Records counts those that the state has applied, including any that it has since deleted.
-	Records int64 `json:"records,omitempty"`
-	// Scope identifies the logs that were counted. A topic may be deleted or purged between the
-	// counts of two replicas.
-	Scope uint32 `json:"scope,omitempty"`
-}
-
-// BestFounder returns the index of the best of the replicas, of which there must be at least one.
-func BestFounder(ends []LogEnd) int {
-	best, bestEnd := 0, LogEnd{}
-	for i, e := range ends {
-		if slices.ContainsFunc(ends, e.shorterThan) {
-			e.Damaged = true
-		}
-		if i == 0 || e.better(bestEnd) {
-			best, bestEnd = i, e
-		}
-	}
-	return best
-}
-
-// shorterThan reports whether a replica without its bounds must count as damaged because another
-// has more records. Its own files cannot show that it has lost its newest ones. But unless it has
-// caught up, it may only have yet to apply them, and its log may have the last copy of others.
-func (e LogEnd) shorterThan(other LogEnd) bool {
-	return e.LostBounds && e.CaughtUp &&
-		!other.Damaged && other.Lineage == e.Lineage && other.hasMoreRecords(e.Findings)
-}
-
-func (f Findings) hasMoreRecords(other Findings) bool {
-	return f.Scope == other.Scope && f.Records > other.Records
-}
-
-// better reports whether a replica that ends at e is a better founder than one that ends at other.
-// The best of a majority has every committed entry, as the winner of an election does. An intact
-// replica beats a damaged one, unless it is empty, as on a wiped node. Needing a reset only breaks
-// a tie, because repeating messages is better than losing some.
-func (e LogEnd) better(other LogEnd) bool {
-	if empty := e.Index == 0; empty != (other.Index == 0) {
-		return !empty
-	}
-	if e.Damaged != other.Damaged {
-		return other.Damaged
-	}
-	order := cmp.Or(cmp.Compare(e.Lineage, other.Lineage), cmp.Compare(e.Term, other.Term),
-		cmp.Compare(e.Index, other.Index))
-	switch {
-	case order != 0:
-		return order > 0
-	case e.LostBounds != other.LostBounds:
-		return other.LostBounds
-	case e.LostBounds: // either may have lost its newest records unnoticed
-		return e.hasMoreRecords(other.Findings)
-	}
-	return other.NeedsReset && !e.NeedsReset
 }
 
 // ReplicaStatus is a leader's view of a replica.
@@ -333,4 +254,8 @@ const (
 	Reconfigured EventKind = "membership changed"
 	Filled       EventKind = "replica filled"
 	Failing      EventKind = "replica failing" // once for each run of failures
+	// Stuck and LastCopyFailing report the start of [Status.Stuck]. The latter is for a survivor
+	// that cannot fill its peers.
+	Stuck           EventKind = "group has no leader"
+	LastCopyFailing EventKind = "last copy is unusable"
 )

@@ -21,8 +21,8 @@
 //	    state machine's witness of that sync.
 //	G5  A snapshot has no data. Raft sees it only after the state machine has been filled, from a
 //	    replica that has applied at least as much, and synced. Nothing is applied between the start
-//	    of a fill and the end of a successful one, even across a restart. A founder that has no
-//	    source left only salvages its entries.
+//	    of a fill and the end of a successful one, even across a restart. A survivor has no source
+//	    left, and applies only the records of its entries.
 //	G6  A Raft ID is drawn at random, and stored in the log that it names before anyone learns it.
 //	    A replica that may have lost any part of that log never uses the ID again. Messages for
 //	    another ID or lineage are dropped.
@@ -36,15 +36,16 @@
 //	    only leaders are ticked and this package decides when to campaign.
 //	G10 A leadership whose timer has stood still until the followers campaign is in doubt until it
 //	    commits an entry that it appended afterwards. None begins before that either.
-//	G11 A state is discarded only for a lineage that is known to have all of it. Otherwise it is
-//	    quarantined first, along with whatever an earlier discard has set aside.
+//	G11 A state is never deleted to make room for another, but set aside. It is removed after a fill
+//	    in the first lineage, where Raft guarantees that the source had all of it. The survivor that
+//	    began a later lineage may have lacked some, so the state is then left for an operator.
 //	G12 A member that has failed is handed the leadership only once it has stayed well, or if the
 //	    leader must go and no other can take it.
 //
 // # Reading order
 //
 // api.go has the contracts. A proposal goes through propose.go, replica.go (Raft), store.go (the
-// WAL) and apply.go. timer.go and probation.go have elections and handovers, fill.go catch-up, and
-// members.go the life of a replica and the changes of a configuration. format.go has all bytes on
-// disk and wire.
+// WAL) and apply.go. timer.go and probation.go have elections and handovers, and fill.go catch-up.
+// placement.go has the life of a replica, members.go the changes of a configuration, and
+// survivor.go the recovery from a lost majority. format.go has all bytes on disk and wire.
 package group

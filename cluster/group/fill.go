@@ -1,7 +1,6 @@
 package group
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,8 +15,6 @@ const (
 	fetchBudget = 10 * time.Second
 	trimEvery   = 2 * time.Second
 	probeEvery  = tick
-	// verifyAfter is how long a fill lacks a source before its replica may be among the last ones.
-	verifyAfter = 5 * time.Second
 )
 
 var (
@@ -52,43 +49,13 @@ func (r *replica) needsFill() bool {
 	return r.snapshot != nil || r.damage != nil || r.g.log.state.NeedsFill
 }
 
-// verdict is what Verify has found in a replica that waits for a fill.
-type verdict struct {
-	err   error // any but ErrDamaged may pass, so Verify is then repeated
-	found Findings
-}
-
-func (v *verdict) final() bool { return v != nil && (v.err == nil || errors.Is(v.err, ErrDamaged)) }
-
-// fillOrVerify tries a fill. If no replica has served one for a while, all may need it, and an
-// operator may have the best one found the group again. It then verifies this one.
-func (r *replica) fillOrVerify() error {
-	g := r.g
-	err := r.fill()
-	if err == nil {
-		r.sourceless, r.verdict = 0, nil
-		return nil
-	}
-	now := g.n.env.Now()
-	r.sourceless = cmp.Or(r.sourceless, now)
-	if g.replica == r && !r.verdict.final() && now.Sub(r.sourceless) >= verifyAfter {
-		var v verdict
-		v.err = g.call(func() (err error) {
-			v.found, err = g.machine.Verify()
-			return err
-		})
-		r.sourceless, r.verdict = g.n.env.Now(), &v
-	}
-	return err
-}
-
 // fill brings the state machine up to date from another replica, and then shows Raft the snapshot
 // that called for it, if one did (G5).
 func (r *replica) fill() error {
 	g := r.g
 	g.stepDown()
 	if !g.log.state.NeedsFill {
-		if err := g.save(false, func(s *state) { s.NeedsFill = true }); err != nil {
+		if err := g.saveState(func(s *state) { s.NeedsFill = true }); err != nil {
 			return err
 		}
 	}
@@ -107,6 +74,9 @@ func (r *replica) fill() error {
 		err := g.machine.Fill(func(data []byte) ([]byte, error) { return r.fetch(member, request, data) })
 		if err == nil {
 			err = g.machine.Sync()
+		}
+		if err == nil && r.lineage == firstLineage { // G11
+			err = g.machine.RemoveAside()
 		}
 		g.n.env.Point("group: filled, not recorded")
 		return err
@@ -132,7 +102,7 @@ func (r *replica) fill() error {
 	if r.installing { // that write ends the need
 		return nil
 	}
-	return g.save(false, func(s *state) { s.NeedsFill = false })
+	return g.saveState(func(s *state) { s.NeedsFill = false })
 }
 
 // trimIfStuck frees space on a follower that has run out of it. The entries that would do so are
@@ -217,7 +187,6 @@ func (r *replica) fetch(member string, request fetchRequest, data []byte) ([]byt
 	if g.replica != r || g.obsolete() != nil {
 		return nil, rpc.ErrCancelled
 	}
-	r.sourceless, r.verdict = 0, nil // the reply may change the state
 	return reply, nil
 }
 

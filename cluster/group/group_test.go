@@ -148,7 +148,7 @@ func TestCloseCutsAPlacementShort(t *testing.T) {
 	scenario(t, func(r *rig) {
 		founder, added := r.members[0], r.members[3]
 		r.e.Sleep(2 * syncEvery)
-		created := r.events[Created]
+		created, founded := r.events[Created], r.events[Founded]
 		r.seat(added)
 		r.change(0, func(p *Placement) { p.Lineage, p.Founders = 2, p.Wanted[:1] })
 		for _, m := range r.members {
@@ -158,7 +158,7 @@ func TestCloseCutsAPlacementShort(t *testing.T) {
 		added.stop()
 		founder.stop()
 		r.check(r.events[Created] == created, "a replica is reported although it is not stored")
-		r.check(founder.toys[0].calls["ResetProgress"] == 0, "a founder goes on without its log")
+		r.check(r.events[Founded] == founded, "a founder goes on without its log")
 	})
 }
 
@@ -1269,51 +1269,36 @@ func TestFollowerWithFullWALIsTrimmed(t *testing.T) {
 	}
 }
 
-func TestReplicaWithoutASourceReportsItsLog(t *testing.T) {
+// An operator recovers a group only if all its members are stuck, so a survivor that takes long to
+// fill its peers must not be.
+func TestWhenAGroupIsStuck(t *testing.T) {
 	scenario(t, func(r *rig) {
-		sound, rotten := r.followers()
+		survivor, _ := r.followers()
 		r.commit(3)
-		r.e.Sleep(patience)
-		rotten.broken = true
-		for _, m := range []*member{sound, rotten} {
-			r.check(m.node.Status(0).Unfilled == nil, "an intact replica waits for a fill")
-			r.w.Net().Isolate(m.Name())
-			m.node.Repair(0, ErrDamaged)
-		}
-		for _, m := range []*member{sound, rotten} {
-			r.await("the end of its log", verifyAfter+2*fetchBudget, func() bool {
-				s := m.node.Status(0)
-				return s.Unfilled != nil && s.Unfilled.Index >= s.Applied
-			})
-			r.check(m.node.Status(0).Unfilled.Damaged == (m == rotten), "%s is misjudged", m.Name())
-		}
-		rotten.broken = false
-		r.await("a second verdict", verifyAfter+2*fetchBudget, func() bool {
-			return !rotten.node.Status(0).Unfilled.Damaged
-		})
-		r.e.Sleep(verifyAfter + fetchBudget)
-		r.check(sound.toys[0].calls["Verify"] == 1, "a verdict does not last")
-		r.check(rotten.toys[0].calls["Verify"] <= 3, "Verify is repeated without a pause")
-	})
-}
+		r.e.Sleep(2 * stuckAfter)
+		r.check(r.events[Stuck] == 0, "a group with a leader is stuck")
 
-// Verify may take long, so it runs only once a fill has failed for a while, only once if it finds
-// damage, and never at a stop.
-func TestWhenAReplicaIsVerified(t *testing.T) {
-	scenario(t, func(r *rig) {
-		m, stopping := r.followers()
-		m.node.Repair(0, ErrDamaged) // this fill succeeds
-		r.e.Sleep(verifyAfter)
-		m.cause = ErrDamaged
-		m.disable()
-		stopping.disable()
-		r.e.Sleep(verifyAfter - patience)
-		r.check(m.toys[0].calls["Verify"] == 0, "it is verified early")
-		stopping.holdUp("Fill", 2*patience)()
-		stopping.stop()
-		r.check(stopping.toys[0].calls["Verify"] == 0, "Close waits for Verify")
-		r.e.Sleep(2 * verifyAfter)
-		r.check(m.toys[0].calls["Verify"] == 1, "damage is not final")
+		r.w.Net().Isolate(survivor.Name())
+		r.e.Sleep(stuckAfter - patience)
+		r.check(!survivor.node.Status(0).Stuck, "it is stuck early")
+		r.e.Sleep(3 * patience)
+		r.check(survivor.node.Status(0).Stuck && r.events[Stuck] > 0, "it is not stuck")
+
+		r.strand()
+		r.e.Sleep(patience)
+		r.check(!survivor.node.Status(0).Stuck, "a stranded group is stuck")
+		r.check(r.leader(0) == nil, "a stranded group runs")
+		r.refound(survivor)
+		r.e.Sleep(2 * stuckAfter)
+		r.check(!survivor.node.Status(0).Stuck, "a survivor at work is stuck")
+
+		survivor.node.Repair(0, ErrDamaged)
+		r.e.Sleep(stuckAfter + patience)
+		r.check(survivor.node.Status(0).Stuck && r.events[LastCopyFailing] == 1, "its damage is ignored")
+		r.heal()
+		r.strand()
+		r.e.Sleep(patience)
+		r.refound(survivor)
 	})
 }
 
@@ -1555,7 +1540,8 @@ func TestLostLogGetsNewID(t *testing.T) {
 				r.await("a new ID", 5*time.Second, func() bool {
 					return m.up() && m.node.ID(0) != id && m.node.ID(0) != 0
 				})
-				r.check(m.toys[0].calls["Quarantine"] == 0, "a copy of the first lineage is quarantined")
+				r.awaitSettled()
+				r.check(m.quarantined[0] == nil, "a copy of the first lineage outlasts its fill")
 				if name == "corrupt" {
 					d := m.Disk()
 					_, lost, _ := d.Lookup(d.Root(), "data/"+LostDirName)
@@ -1710,7 +1696,7 @@ func TestSetAsideCopiesOutlastTheirFounder(t *testing.T) {
 			founder.toys[0].damaged = true // so that it serves no fill
 			r.refound(founder)
 			for _, m := range others {
-				r.await("the discard", time.Minute, func() bool { return m.setAside[0] != nil })
+				r.await("the discard", time.Minute, func() bool { return m.quarantined[0] != nil })
 			}
 			r.e.Sleep(patience)
 			founder.destroy(founder.Wipe)
@@ -1753,29 +1739,6 @@ func TestRecoveryRepeatsAFailedCall(t *testing.T) {
 				r.check(r.events[Founded] == founded+testGroups, "a founding is not reported")
 			}
 		}
-	})
-}
-
-func TestOnlyTheFounderResetsItsProgress(t *testing.T) {
-	scenario(t, func(r *rig) {
-		founder, loser := r.members[0], r.members[1]
-		r.check(founder.toys[0].calls["ResetProgress"] == 0, "a new replica has reset its progress")
-		r.commit(3)
-		r.strand()
-		for _, m := range []*member{founder, loser} { // they then have entries left to apply
-			m.PowerLoss()
-			m.progress[0] = toyProgress{lost: true, applyLoses: m == founder}
-		}
-		r.awaitBoot()
-		for _, m := range r.members[:3] {
-			r.await("its verdict", time.Minute, func() bool { return m.node.Status(0).End != nil })
-			lost := m == founder || m == loser
-			r.check(m.node.Status(0).End.NeedsReset == lost, "%s misreports its progress", m.Name())
-		}
-		r.refound(founder)
-		r.verify()
-		r.check(founder.progress[0].resets == 2, "the founder must reset before and after its entries")
-		r.check(loser.progress[0].resets == 0, "a replica with a source has reset its progress")
 	})
 }
 
@@ -1862,25 +1825,6 @@ func withoutLog(t *testing.T, d *disk.Disk) *disk.Disk {
 	require.NoError(t, err)
 	require.NoError(t, errors.Join(vfs.RemoveAll(dir, DirName), dir.Sync(), dir.Close()))
 	return d
-}
-
-// A quarantine needs an operator, so it must not follow each recovery, or each restore after one.
-func TestCoveredCopyIsNotQuarantined(t *testing.T) {
-	scenario(t, func(r *rig) {
-		m := r.members[1]
-		r.commit(3)
-		r.e.Sleep(2 * syncEvery)
-		r.strand()
-		r.e.Sleep(patience)
-		m.broken = true // so that the discard has to be repeated
-		r.refound(r.members[0])
-		r.e.Sleep(patience)
-		r.verify()
-
-		r.change(0, func(p *Placement) { p.Wanted[1] = Replica{Member: m.Name(), Since: p.Version} })
-		r.verify()
-		r.check(len(m.quarantined[0]) == 0, "a copy is quarantined although the group has all of it")
-	})
 }
 
 // The entries in a founder's log may be older than what it has copied of another replica (G5).

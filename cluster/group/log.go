@@ -54,12 +54,6 @@ func (l *raftLog) between(after, upTo uint64) []*pb.Entry {
 	return slices.Clip(l.entries[after-l.start : upTo-l.start])
 }
 
-// caughtUp reports whether only empty entries are left to apply.
-func (l *raftLog) caughtUp() bool {
-	hasData := func(e *pb.Entry) bool { return len(e.Data) > 0 }
-	return !slices.ContainsFunc(l.between(l.applied.Index, l.last()), hasData)
-}
-
 // append adds entries, which replace any from their first index on.
 func (l *raftLog) append(entries []*pb.Entry) {
 	if len(entries) == 0 {

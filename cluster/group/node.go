@@ -67,13 +67,15 @@ type group struct {
 	replica   *replica    // nil unless one is running
 	lost      error       // why the log's ID must not be used again
 
+	progressAt env.Instant // when mayResume last held
+	stuck      bool        // that was at least stuckAfter ago
+
 	standings map[string]*standing // by member
 
 	// Only the apply task changes these, apart from tickDue, overdue and steps.
 	leadership *Leadership // the state machine has had Lead but not StepDown
 	tickDue    bool
 	clean      bool        // the state machine is known to be empty
-	coveredBy  uint64      // the lineage that has all that was last discarded, or 0 if unknown
 	end        *LogEnd     // of a stranded replica, once it has been verified
 	err        error       // why the last round failed
 	reported   bool        // the Failing event for it has been emitted
@@ -109,6 +111,7 @@ func (n *Node) Start() error {
 		groups[i] = &group{
 			n: n, number: i, machine: n.o.Machine(i), task: n.env.NewLoop(), log: logs[i],
 			standings: map[string]*standing{}, failing: env.Forever, overdue: env.Forever,
+			progressAt: n.env.Now(),
 		}
 		groups[i].machine.Expect(logs[i].witness)
 	}
@@ -196,11 +199,7 @@ func (n *Node) Status(group int) Status {
 	}
 	g := n.groups[group]
 	s.ID, s.Applied, s.Err = g.log.state.ID, g.log.applied.Index, g.unfit()
-	s.End, s.Behind = g.end, g.behind()
-	if r := g.replica; r != nil && r.verdict != nil {
-		s.Unfilled = g.logEnd(r.verdict.err != nil)
-		s.Unfilled.Findings = r.verdict.found
-	}
+	s.End, s.Behind, s.Stuck = g.end, g.behind(), g.stuck
 	s.Lineage = g.log.state.Lineage
 	if r := g.replica; r != nil {
 		s.Term, s.Commit, s.Voters = r.term, r.committed, len(r.config.Voters)

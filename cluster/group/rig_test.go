@@ -63,14 +63,12 @@ type member struct {
 	untilFailure int    // see [toy.stumbles]
 	owed         string // the method that has failed there, until it is called again
 
-	progress [Count]toyProgress
 	// replicaFull marks those that can store nothing until they are trimmed or discarded.
 	replicaFull [testGroups]bool
 	// emptied is when a fill, a discard or the loss of the volume last took each copy away.
 	emptied [testGroups]env.Instant
-	// setAside has the messages that Discard keeps until the next fill, and quarantined those that
-	// are kept for good.
-	setAside, quarantined [testGroups][]byte
+	// quarantined has the messages that were set aside, and have not been removed.
+	quarantined [testGroups][]byte
 	// slept is rig.lastTerm as of the end of the member's last long freeze.
 	slept [testGroups]uint64
 }

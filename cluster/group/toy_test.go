@@ -64,15 +64,6 @@ type toy struct {
 	next, acks int               // the leader's, ahead of the state
 }
 
-// toyProgress outlasts a restart.
-type toyProgress struct {
-	lost       bool // Apply fails until ResetProgress
-	applyLoses bool // the next Apply sets lost, like a checkpoint that names a damaged run
-	resets     int
-}
-
-func (t *toy) progress() *toyProgress { return &t.m.progress[t.group] }
-
 // atNext runs do in the next call of a method, which must be one that calls enter.
 func (t *toy) atNext(method string, do func()) { t.hooks[method] = do }
 
@@ -151,7 +142,7 @@ func (t *toy) checkDoubt() {
 	t.m.r.check(!replaced || t.l.InDoubt(), "%s serves term %d after a freeze", t.m.Name(), t.l.Term)
 }
 
-func (t *toy) Salvage(entries []Entry) error {
+func (t *toy) ApplyRecords(entries []Entry) error {
 	was := t.toyState
 	err := t.Apply(entries)
 	t.Acks = was.Acks
@@ -166,11 +157,9 @@ func (t *toy) Apply(entries []Entry) error {
 	if t.injectFault(frequent) || t.cannotWrite() {
 		return cmp.Or(t.m.cause, errToy)
 	}
-	p := t.progress()
-	if t.damaged || p.lost {
+	if t.damaged {
 		return ErrDamaged
 	}
-	p.lost, p.applyLoses = p.applyLoses, false
 	r := t.m.r
 	t.dirty = true
 	for _, e := range entries {
@@ -197,7 +186,6 @@ func (t *toy) Apply(entries []Entry) error {
 
 func (t *toy) Sync() error {
 	t.enter("Sync")
-	t.m.r.check(t.group != 0 || t.m.owed != "ResetProgress", "a failed reset is passed over")
 	if t.injectFault(frequent) || t.stumbles("Sync") {
 		return errToy
 	}
@@ -221,7 +209,7 @@ func (t *toy) store() error {
 }
 
 func (t *toy) empty() error {
-	t.toyState, t.damaged, t.progress().lost = toyState{}, false, false
+	t.toyState, t.damaged = toyState{}, false
 	t.m.emptied[t.group] = t.m.r.w.Now()
 	return t.store()
 }
@@ -253,7 +241,6 @@ func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
 	marked := t.m.node.groups[t.group].log.state.NeedsFill
 	t.m.r.check(marked, "a restart during the fill would not repeat it (G5)")
 	t.m.r.agree(t)
-	t.m.setAside[t.group] = nil
 	return nil
 }
 
@@ -294,56 +281,37 @@ func (t *toy) Probe() error {
 	return nil
 }
 
-func (t *toy) Verify() (Findings, error) {
+func (t *toy) Verify() error {
 	t.enter("Verify")
 	switch {
 	case t.m.broken:
-		return Findings{}, cmp.Or(t.m.cause, errToy)
+		return cmp.Or(t.m.cause, errToy)
 	case t.damaged:
-		return Findings{}, ErrDamaged
-	}
-	return Findings{NeedsReset: t.progress().lost}, nil
-}
-
-func (t *toy) ResetProgress() error {
-	t.enter("ResetProgress")
-	if t.stumbles("ResetProgress") {
-		return errToy
-	}
-	if p := t.progress(); p.lost {
-		p.lost = false
-		p.resets++
+		return ErrDamaged
 	}
 	return nil
 }
 
-func (t *toy) Quarantine() error {
-	t.enter("Quarantine")
-	if t.stumbles("Quarantine") {
-		return errToy
-	}
-	if t.group < testGroups {
-		m := t.m
-		m.quarantined[t.group] = slices.Concat(m.quarantined[t.group], m.setAside[t.group], t.Messages)
-	}
-	return nil
-}
-
-func (t *toy) Discard(lost bool) error {
-	t.enter("Discard")
-	t.m.r.check(t.l == nil, "a leader is being discarded")
+func (t *toy) SetAside() error {
+	t.enter("SetAside")
+	t.m.r.check(t.l == nil, "a leader is being set aside")
 	if t.group >= testGroups {
 		return nil
 	}
-	t.m.r.check(t.group != 0 || t.m.owed != "Quarantine", "a failed quarantine is passed over (G11)")
-	if t.injectFault(rare) || t.m.broken || t.stumbles("Discard") {
+	if t.injectFault(rare) || t.m.broken || t.stumbles("SetAside") {
 		return errToy
 	}
-	if lost {
-		t.m.setAside[t.group] = slices.Concat(t.m.setAside[t.group], t.Messages)
-	}
+	t.m.quarantined[t.group] = slices.Concat(t.m.quarantined[t.group], t.Messages)
 	t.m.replicaFull[t.group] = false
 	return t.empty()
+}
+
+func (t *toy) RemoveAside() error {
+	t.m.r.check(!t.dirty, "the former state is removed before the new one is durable (G11)")
+	if t.group < testGroups {
+		t.m.quarantined[t.group] = nil
+	}
+	return nil
 }
 
 func (t *toy) Lead(l *Leadership) error {

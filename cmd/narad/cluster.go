@@ -23,8 +23,7 @@ const membersPath = "/v1/cluster/members"
 func (a *app) clusterCommand() *cobra.Command {
 	return group("cluster", "Manage cluster members and partition moves",
 		a.clusterStatusCommand(), a.membersCommand(), a.joinCommand(),
-		a.movesCommand(), a.decommissionCommand(), a.restoredCommand(), a.recoverCommand(),
-		a.refoundCommand())
+		a.movesCommand(), a.decommissionCommand(), a.restoredCommand(), a.recoverCommand())
 }
 
 // stateText returns the STATUS column.

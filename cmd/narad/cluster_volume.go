@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -14,6 +13,13 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore/raft"
 )
+
+// inUseError is the data directory of a running node.
+type inUseError string
+
+func (dir inUseError) Error() string {
+	return fmt.Sprintf("the data directory %s is in use: stop the node first", string(dir))
+}
 
 // onVolume completes a command that operates on a stopped node's data directory. It adds
 // --data-dir, and calls run with the directory.
@@ -35,7 +41,7 @@ func onVolume(cmd *cobra.Command, run func(dataDir string) error) *cobra.Command
 
 		err = run(dir)
 		if errors.Is(err, vfs.ErrLocked) {
-			return fmt.Errorf("the data directory %s is in use: stop the node first", shown)
+			return inUseError(shown)
 		}
 		return err
 	}
@@ -59,46 +65,4 @@ are kept, and replicated ones are brought up to date. See docs/operations/recove
 		}
 		return a.print("Start the node now. It will rejoin as a new server and keep its messages.\n")
 	})
-}
-
-func (a *app) recoverCommand() *cobra.Command {
-	var dryRun, force bool
-	cmd := onVolume(&cobra.Command{
-		Use:   "recover",
-		Short: "Rebuild the cluster from one stopped node after a permanent loss of quorum",
-		Long: `Make a stopped node the only voter after a majority of the cluster's volumes are permanently lost.
-Topic and user changes that this node has not seen are lost. Stop all nodes first and compare them
-with --dry-run, then recover the one with the highest term, breaking ties by the highest entry. See
-docs/operations/recovery.md.`,
-	}, func(dir string) error {
-		s, err := raft.Describe(dir)
-		if err != nil {
-			return err
-		}
-		err = a.print("node %s: term %d, entry %d, %d topics, servers %s\n",
-			s.Node, s.Term, s.Index, s.Topics, strings.Join(s.Servers, " "))
-		if err == nil && s.Replicated() {
-			err = a.print("Replicated topics resume once all nodes have started again, from their best copies.\n")
-		}
-		if err != nil || dryRun {
-			return err
-		}
-		return a.recoverVolume(dir, force)
-	})
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only describe this node's metadata")
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
-	return cmd
-}
-
-// recoverVolume makes the node in dir the only voter, once the user has confirmed.
-func (a *app) recoverVolume(dir string, force bool) error {
-	const question = "All other nodes must be stopped. Replace their metadata with this node's?"
-	if err := a.confirmOr(force, question, "nothing was changed"); err != nil {
-		return err
-	}
-	if _, err := raft.Recover(dir); err != nil {
-		return err
-	}
-	return a.print("Start this node now. Start each other node with an empty data directory,\n" +
-		"or after `narad cluster restored`.\n")
 }

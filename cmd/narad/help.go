@@ -160,7 +160,7 @@ var examples = map[string][]string{
 		"narad cluster decommission n4 --wait",
 	},
 	"cluster restored": {"narad cluster restored --data-dir /var/lib/narad"},
-	"cluster recover":  {"narad cluster recover --data-dir /var/lib/narad --dry-run"},
+	"cluster recover":  {"narad cluster recover", "narad cluster recover --data-dir /var/lib/narad --dry-run"},
 
 	"remote": {"narad remote ls", "narad remote test dr"},
 	"remote add": {

@@ -14,7 +14,6 @@ import (
 
 	"narad/client"
 	replication "narad/cluster/group"
-	"narad/committer"
 	"narad/internal/testcluster"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
@@ -65,11 +64,11 @@ func (c *processes) offline(n *testcluster.Node, args ...string) {
 	require.Equal(c.t, exitOK, r.status, r)
 }
 
-// refound repeats that command until the cluster is healthy.
-func (c *processes) refound(n *testcluster.Node) {
+// recover repeats that command until the cluster is healthy.
+func (c *processes) recover(n *testcluster.Node) {
 	c.t.Helper()
 	c.until(func() error {
-		narad("", "cluster", "refound", "--force", "--server", n.URL())
+		narad("", "cluster", "recover", "--force", "--server", n.URL())
 		r := narad("", "cluster", "status", "--server", n.URL())
 		return unless(r.status == exitOK, r)
 	})
@@ -139,7 +138,7 @@ func TestReplicasRecoverFromOneNode(t *testing.T) {
 	require.NoError(t, empty.Start())
 	const next = "narad cluster recover"
 	c.command(survivor, "cluster status", exitFailed, next)
-	require.Contains(t, narad("", "cluster", "refound", "-f", "-s", survivor.URL()).stderr, next)
+	require.Contains(t, narad("", "cluster", "recover", "-f", "-s", survivor.URL()).stderr, next)
 	for _, n := range []*testcluster.Node{survivor, empty} {
 		c.until(func() error { return unless(strings.Contains(n.Process().Log(), next), n.ID+" logs no advice") })
 	}
@@ -160,19 +159,17 @@ func TestReplicasRecoverFromOneNode(t *testing.T) {
 	c.drain(c.Nodes[1], "orders")
 }
 
-// The last copies are damaged. They must not lose to the empty ones of the wiped nodes, and the loss
-// of acks must cost no message.
+// The last copies are damaged. They must not lose to the empty ones of the wiped nodes, nor hold up
+// the other partitions.
 func TestReplicasRecoverFromADamagedNode(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	c := newReplicated(t, 3)
 	survivor := c.Nodes[0]
 	c.destroy(c.Nodes[2])
 	c.produce(survivor, "orders", sixPartitions...) // so the survivor is part of every majority
-	c.awaitFile(survivor, topicdir.UsedName(0))
 	c.awaitFile(survivor, topicdir.UsedName(1))
 	c.destroy(c.Nodes[1])
 	require.NoError(t, survivor.Kill())
-	require.NoError(t, os.Remove(c.awaitFile(survivor, "p00000/"+committer.AheadFile)))
 	require.NoError(t, os.Remove(c.awaitFile(survivor, "p00001/*.log")))
 	c.sent["orders"] = slices.Delete(c.sent["orders"], 1, 2)
 	before := filesOf(t, dataDirOf(survivor))
@@ -183,25 +180,8 @@ func TestReplicasRecoverFromADamagedNode(t *testing.T) {
 	c.offline(survivor, "cluster", "recover", "--force")
 	c.start(survivor)
 	c.start(c.Nodes[1:]...)
-	c.command(survivor, "cluster status", exitFailed, "orders/1")
+	c.command(survivor, "cluster status", exitFailed, "narad topic purge orders")
 	c.drain(c.Nodes[1], "orders")
-}
-
-// No copy can mend another, so the operator has one go on without its acks.
-func TestReplicasRefoundWithoutAcks(t *testing.T) {
-	testsize.Require(t, testsize.Long)
-	c := newReplicated(t, 3)
-	c.produce(c.Nodes[0], "orders", sixPartitions...)
-	for _, n := range c.Nodes {
-		c.awaitFile(n, topicdir.UsedName(0))
-	}
-	for _, n := range c.Nodes {
-		require.NoError(t, n.Kill())
-		require.NoError(t, os.Remove(c.awaitFile(n, "p00000/"+committer.AheadFile)))
-	}
-	c.start(c.Nodes...)
-	c.refound(c.Nodes[0])
-	c.drain(c.Nodes[0], "orders")
 }
 
 // An intact backup wins against a damaged copy, which alone has the later messages.
@@ -240,7 +220,7 @@ func (c *processes) loseLog(n, destroyed *testcluster.Node, partitions ...int) {
 	require.NoError(c.t, os.RemoveAll(filepath.Join(dataDirOf(n), replication.DirName)))
 	c.start(n)
 	for _, p := range partitions {
-		c.awaitFile(n, fmt.Sprintf("p%05d/discarded/*.log", p))
+		c.awaitFile(n, fmt.Sprintf("p%05d.aside-*/*.log", p))
 	}
 }
 
@@ -266,14 +246,14 @@ func TestReplicaWithoutItsLogOutlastsARecovery(t *testing.T) {
 	c.drain(last, "orders")
 }
 
-func TestReplicaWithoutItsLogOutlastsARefound(t *testing.T) {
+func TestReplicaWithoutItsLogOutlastsAnOnlineRecovery(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	c := newReplicated(t, 5)
 	last := c.Nodes[0] // partition 0 is on the first three nodes
 	c.loseLog(last, c.Nodes[1], 0)
 	c.destroy(c.Nodes[2])
 	c.start(c.Nodes[1:3]...)
-	c.refound(last)
+	c.recover(last)
 	c.awaitFile(last, "p00000.aside-*/*.log")
 	c.command(last, "cluster status", exitOK, last.ID+" has quarantined partition copies")
 }
@@ -357,17 +337,17 @@ func TestReplicasThatMissedARecoveryAreKept(t *testing.T) {
 }
 
 // Five nodes keep their metadata through the loss of two, but some groups do not keep their quorum.
-func TestReplicasRefoundAfterTwoLostDisks(t *testing.T) {
+func TestReplicasRecoverAfterTwoLostDisks(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	c := newReplicated(t, 5)
 	survivor, lost := c.Nodes[0], c.Nodes[1:3]
-	c.command(survivor, "cluster refound --force", exitOK, "refounded 0 ")
+	c.command(survivor, "cluster recover --force", exitOK, "Nothing to recover")
 	c.destroy(lost[0])
 	c.produce(survivor, "orders", sixPartitions...) // so the survivors are part of every majority
 	c.destroy(lost[1])
-	c.command(survivor, "cluster refound --force", exitFailed, "may have the best copy")
+	c.command(survivor, "cluster recover --force", exitFailed, "may have the best copy")
 	c.start(lost...)
-	c.command(survivor, "cluster status", exitFailed, "narad cluster refound")
-	c.refound(survivor)
+	c.command(survivor, "cluster status", exitFailed, "narad cluster recover")
+	c.recover(survivor)
 	c.drain(lost[0], "orders")
 }

@@ -122,7 +122,7 @@ func TestSalvageReadsRefusedLogs(t *testing.T) {
 func TestSalvageListsEveryKind(t *testing.T) {
 	v := volume{t, t.TempDir()}
 	v.write(jobsLog, logFrame(0, "served"))
-	dirs := []string{"topics/t.kept-0123456789abcdef", "topics/t/p00001.aside-7", "topics/t/p00002/discarded"}
+	dirs := []string{"topics/t.kept-0123456789abcdef", "topics/t/p00001.aside-7"}
 	for _, dir := range dirs {
 		v.write(dir+"/"+filepath.Base(jobsLog), logFrame(0, dir))
 	}

@@ -88,15 +88,8 @@ type (
 		Child    string
 		From, To int64
 	}
-	// ProgressReset reports that a replica has lost its acks, ledger or cursors, and goes on
-	// without them because it may be the last copy. Messages are then repeated. It also reports
-	// lost bounds, after which nothing shows whether the log has lost its first or last records.
-	ProgressReset struct {
-		Key  base.Key
-		File string // the name of the missing or corrupt file
-	}
-	// ReplicaQuarantined reports that a replica has quarantined the copy that it had set aside for
-	// a fill, because that may have records which the fill did not bring.
+	// ReplicaQuarantined reports that a replica has set its copy of a partition aside, to be filled
+	// anew. The fill removes that copy, unless the partition's group has ever been recovered.
 	ReplicaQuarantined struct{ Key base.Key }
 	// ConsumerSnapshot reports that the committer took a snapshot of a partition's state to write
 	// it.
@@ -382,7 +375,6 @@ func (PumpPass) IsEvent()         {}
 
 func (OffsetFileRepaired) IsEvent() {}
 func (CursorClamped) IsEvent()      {}
-func (ProgressReset) IsEvent()      {}
 func (ReplicaQuarantined) IsEvent() {}
 
 // Disk space events.

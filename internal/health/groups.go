@@ -9,17 +9,27 @@ import (
 	"narad/cluster"
 )
 
-const noLeader = `Replicated partitions have no leader. If two of their disks are lost, start those ` +
-	`nodes empty and run "narad cluster refound"`
+// The next step for a group without a leader, by its state. See [Cluster.outage].
+const (
+	// Every remedy for a group is a change of the metadata, which needs the cluster's leader.
+	noClusterLeader = "Replicated partitions have no leader. The cluster needs one first"
 
-const noSource = `Replicated partitions have no leader, and their copies wait to be mended from each ` +
-	`other. Wipe no node. If this lasts with all nodes up, run "narad cluster refound"`
+	membersDown = "Replicated partitions have no leader. Start or reconnect %s. If a disk is lost " +
+		"for good, start its node with an empty data directory"
 
-// Every remedy for a group is a change of the metadata, which needs the cluster's leader.
-const noClusterLeader = "Replicated partitions have no leader. The cluster needs one first"
+	strandedMembersDown = "Replicated partitions resume once all their nodes are back from the " +
+		"recovery. Start %s, with an empty data directory if the disk is lost"
 
-const stranded = "Replicated partitions resume once all their nodes are back from the recovery. " +
-	"Start the lost ones with empty directories"
+	resuming = "Replicated partitions have no leader yet. Wait: their nodes are electing one, " +
+		"or checking and filling copies"
+
+	stuck = "Replicated partitions cannot elect a leader, because too few of their copies are " +
+		`intact. Wipe no node. Run "narad cluster recover" to continue from the best copy`
+
+	lastCopyDamaged = "The last copy of topic %[1]s, on %[2]s, is damaged. Save its messages on " +
+		`every node with "narad salvage DATA_DIR/topics/%[1]s", adding --json or --to and a ` +
+		`topic with one copy. Then run "narad topic purge %[1]s" and "narad cluster recover"`
+)
 
 // MissingCopies returns the note on replicated partitions that lack the copies of these nodes,
 // which may repeat.
@@ -29,15 +39,12 @@ func MissingCopies(nodes []string) string {
 }
 
 // Groups returns the state of each replication group as its leader reports it. A group without a
-// leader has only its number set, and an End if it is stranded.
+// leader has only its number set.
 func (c Cluster) Groups() (all []cluster.GroupStatus) {
 	for _, m := range c.Members {
 		for i, g := range m.Report.Groups {
 			if i == len(all) {
 				all = append(all, cluster.GroupStatus{Group: g.Group})
-			}
-			if g.End != nil && all[i].Leader == "" {
-				all[i].End = g.End
 			}
 			if g.Leader == m.ID && g.Term > all[i].Term {
 				all[i] = g
@@ -56,7 +63,7 @@ func (c Cluster) GroupLeaders() string {
 	var parts []string
 	for _, m := range c.Members {
 		if groups := led[m.ID]; len(groups) > 0 {
-			parts = append(parts, m.ID+" leads "+numbers(groups))
+			parts = append(parts, m.ID+" leads "+Numbers(groups))
 		}
 	}
 	if len(parts) == 0 {
@@ -81,14 +88,8 @@ func (c Cluster) groupProblems() (all Problems) {
 	}
 	for _, g := range c.Groups() {
 		switch {
-		case g.Leader == "" && !c.hasLeader():
-			add(g, Problem{Severe: true, Text: noClusterLeader})
-		case g.Leader == "" && g.End != nil:
-			add(g, Problem{Severe: true, Text: stranded})
-		case g.Leader == "" && c.unfilled(g.Group) > 1:
-			add(g, Problem{Severe: true, Text: noSource})
 		case g.Leader == "":
-			add(g, Problem{Severe: true, Text: noLeader})
+			add(g, Problem{Severe: true, Text: c.outage(g.Group)})
 		case len(g.Missing) > 0:
 			add(g, Problem{Text: "Replicated partitions have " + MissingCopies(g.Missing)})
 		case !g.Complete:
@@ -104,7 +105,7 @@ func (c Cluster) groupProblems() (all Problems) {
 		}
 	}
 	for i := range all {
-		detail := "group " + numbers(affected[i])
+		detail := "group " + Numbers(affected[i])
 		if lags[i] > 0 {
 			detail += fmt.Sprintf("; lag up to %d", lags[i])
 		}
@@ -113,19 +114,49 @@ func (c Cluster) groupProblems() (all Problems) {
 	return all
 }
 
-// unfilled counts a group's replicas that have had data, and wait to be filled from another.
-func (c Cluster) unfilled(group int) (count int) {
+// outage says why a group has no leader, and what to do next. It advises a recovery only in the
+// state in which [cluster.Node.RecoverGroups] makes one.
+func (c Cluster) outage(group int) string {
+	if !c.hasLeader() {
+		return noClusterLeader
+	}
+	reports := map[string]cluster.GroupStatus{}
+	var members []string
+	stranded := false
 	for _, m := range c.Members {
-		for _, g := range m.Report.Groups {
-			if g.Group == group && g.Applied > 0 && g.Unfilled != nil {
-				count++
-			}
+		if len(m.Report.Groups) >= group {
+			g := m.Report.Groups[group-1]
+			reports[m.ID] = g
+			members = append(members, g.Members...)
+			stranded = stranded || g.Stranded
 		}
 	}
-	return count
+
+	var down []string
+	allStuck, advice := len(members) > 0, stuck
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(members))) {
+		g, responds := reports[id]
+		if !responds {
+			down = append(down, id)
+		}
+		allStuck = allStuck && g.Stuck
+		if g.DamagedTopic != "" {
+			advice = fmt.Sprintf(lastCopyDamaged, g.DamagedTopic, id)
+		}
+	}
+	switch {
+	case len(down) > 0 && stranded:
+		return fmt.Sprintf(strandedMembersDown, strings.Join(down, " and "))
+	case len(down) > 0:
+		return fmt.Sprintf(membersDown, strings.Join(down, " and "))
+	case stranded || !allStuck:
+		return resuming
+	}
+	return advice
 }
 
-func numbers(list []int) string {
+// Numbers returns a list of groups as text.
+func Numbers(list []int) string {
 	texts := make([]string, len(list))
 	for i, n := range list {
 		texts[i] = strconv.Itoa(n)

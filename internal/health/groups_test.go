@@ -1,12 +1,12 @@
 package health
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cluster/group"
 )
 
 func TestGroups(t *testing.T) {
@@ -23,21 +23,38 @@ func TestGroups(t *testing.T) {
 	whole := cluster.GroupStatus{Leader: "a", Term: 1, Complete: true}
 	short := cluster.GroupStatus{Leader: "b", Term: 2, Missing: []string{"c"}, Lag: 7}
 	hearsay := cluster.GroupStatus{Leader: "c", Term: 1}
-	recovered := cluster.GroupStatus{End: &group.LogEnd{}}
-	unfilled := cluster.GroupStatus{Applied: 1, Unfilled: &group.LogEnd{}}
 	full := cluster.GroupStatus{Error: "disk full"}
-	report("a", whole, whole, full, hearsay, recovered, unfilled) // deposed in group 2
-	report("b", cluster.GroupStatus{Leader: "a", Term: 1}, short, short, unfilled, recovered, unfilled)
+	report("a", whole, whole, full, hearsay) // deposed in group 2
+	report("b", cluster.GroupStatus{Leader: "a", Term: 1}, short, short, cluster.GroupStatus{})
 
 	require.Equal(t, "Replication groups: a leads 1; b leads 2, 3.", c.GroupLeaders())
 	require.Equal(t, Problems{
 		{Text: "Replicated partitions have no current copy on c (group 2, 3; lag up to 7)."},
-		{Severe: true, Text: noLeader + " (group 4)."},
-		{Severe: true, Text: stranded + " (group 5)."},
-		{Severe: true, Text: noSource + " (group 6)."},
+		{Severe: true, Text: resuming + " (group 4)."},
 		{Severe: true, Node: "a", Text: "a cannot keep its copy: disk full (group 3)."},
 	}, c.groupProblems())
 
 	c.Members[0].Leader = false
-	require.Contains(t, c.groupProblems(), Problem{Severe: true, Text: noClusterLeader + " (group 4, 5, 6)."})
+	require.Contains(t, c.groupProblems(), Problem{Severe: true, Text: noClusterLeader + " (group 4)."})
+}
+
+func TestNextStepForAGroupWithoutALeader(t *testing.T) {
+	type status = cluster.GroupStatus
+	advice := func(reports ...status) string {
+		c := Cluster{Members: []Member{{ID: "a", Leader: true}, {ID: "b"}, {ID: "c"}, {ID: "other"}}}
+		for i, g := range reports {
+			g.Group, g.Members = 1, []string{"a", "b", "c"}
+			c.Members[i].Report.Groups = []status{g}
+		}
+		return c.outage(1)
+	}
+	waits, stranded := status{Stuck: true}, status{Stranded: true}
+	damaged := status{Stuck: true, DamagedTopic: "t"}
+
+	require.Equal(t, fmt.Sprintf(membersDown, "b and c"), advice(waits))
+	require.Equal(t, resuming, advice(waits, waits, status{}))
+	require.Equal(t, stuck, advice(waits, waits, waits))
+	require.Equal(t, fmt.Sprintf(strandedMembersDown, "c"), advice(stranded, stranded))
+	require.Equal(t, resuming, advice(stranded, stranded, stranded))
+	require.Equal(t, fmt.Sprintf(lastCopyDamaged, "t", "b"), advice(waits, damaged, waits))
 }

@@ -123,7 +123,7 @@ func (p *Problems) AddNode(id string, own Problems) {
 // a cut network, and recovering after the latter would make two clusters, so the operator decides.
 const RegainLeader = `Start or reconnect the nodes that have their disks. If half of the disks ` +
 	`or more are lost for good, empty nodes cannot join: stop all nodes and run ` +
-	`"narad cluster recover" on one that has its disk`
+	`"narad cluster recover --data-dir DIR" on one that has its disk`
 
 func (c Cluster) hasLeader() bool {
 	return slices.ContainsFunc(c.Members, func(m Member) bool { return m.Leader })

@@ -62,7 +62,7 @@ func (x *inspector) copyDirectory(d vfs.Dir, n *Node, c topicdir.Copy) {
 	n.Summary = fmt.Sprintf("%s copy of partition %d, from epoch %d; not read",
 		c.Kind, c.Partition, c.Epoch)
 	if c.Kind == topicdir.Quarantined {
-		x.warn(n, -1, "aside", "a partition copy that was quarantined after a takeover",
+		x.warn(n, -1, "aside", "a partition copy that was quarantined after a takeover, or to be filled anew",
 			"It is not served, and uses "+bytesText(n.Size)+` until you remove it. `+
 				`"narad salvage" gets its messages back.`)
 		return

@@ -44,7 +44,7 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 	for _, e := range entries {
 		c := x.child(n, e)
 		switch {
-		case e.Name == fillMarkName, e.Name == discardedName:
+		case e.Name == fillMarkName:
 			x.fillEntry(d, c)
 		case e.Dir:
 			x.orphan(d, c)

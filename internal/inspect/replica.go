@@ -12,8 +12,7 @@ import (
 const (
 	groupsName     = "groups"
 	lostGroupsName = "groups.lost"
-	fillMarkName   = "filling"   // in a partition's directory, or a suffix of its name
-	discardedName  = "discarded" // in a partition's directory
+	fillMarkName   = "filling" // in a partition's directory, or a suffix of its name
 )
 
 // Damage to one of three copies has the same consequence, whatever it is.
@@ -22,11 +21,8 @@ const (
 		"refills all its copies from other nodes. No message is lost while those are intact."
 	effectReplica = "This is one of three copies. The node refills it from another if it needs " +
 		"this part. No message is lost while the others are intact."
-	effectReplicatedTopic = "The node's copies of this replicated topic are unusable. " +
-		"The other nodes serve it, and no message is lost while their copies are intact."
 	adviceReplica = `Start the node, and change no other until "narad cluster status" succeeds. ` +
 		"If this may be the last copy, back up the data directory first."
-	adviceReplicatedTopic = `Run "narad cluster restored" and start the node, which refills it.`
 )
 
 // inDataDir returns the elements of a file's path in the data directory, or nil if there is none.
@@ -115,10 +111,6 @@ func (x *inspector) fillEntry(d vfs.Dir, n *Node) {
 	n.Kind = KindLeftover
 	if n.dir {
 		n.Size = x.sizeBelow(d, n.Name)
-	}
-	if n.Name == discardedName {
-		n.Summary = "the former copy, kept until a refill has replaced it; not read"
-		return
 	}
 	n.Summary = "marks an unfinished refill"
 	x.note(n, -1, "filling",

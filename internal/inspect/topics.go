@@ -208,7 +208,7 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 				"other topics are unaffected."
 			advice := adviceRepair
 			if x.replicated(name) {
-				effect, advice = effectReplicatedTopic, adviceReplicatedTopic
+				effect, advice = effectReplica, adviceReplica
 			}
 			n.Missing = append(n.Missing, name)
 			x.damage(n, -1, 0, "topic-missing",

@@ -21,6 +21,7 @@ const (
 	opReplaceSeat = "replace-seat"
 	opConverged   = "group-converged"
 	opPrefer      = "prefer-leader"
+	opStrand      = "strand-group"
 	opRefound     = "refound-group"
 )
 
@@ -327,6 +328,10 @@ func (g *Group) Converged() Change { return g.step(opConverged, "", "") }
 // Prefer returns a change that sets the preferred leader. Error: ErrGroupChanged.
 func (g *Group) Prefer(member string) Change { return g.step(opPrefer, "", member) }
 
+// Strand returns a change that stops the group's replicas until [Group.Refound] names the survivor.
+// Error: ErrGroupChanged.
+func (g *Group) Strand() Change { return g.step(opStrand, "", "") }
+
 // Refound returns a change that starts a new lineage whose only founder is a member's replica.
 // Error: ErrGroupChanged.
 func (g *Group) Refound(member string) Change { return g.step(opRefound, "", member) }
@@ -344,6 +349,8 @@ func (s *State) stepGroup(c *Change) error {
 	switch seat, _ := g.SeatOf(step.To); {
 	case c.Op == opRefound && seat.ID != 0:
 		g.refound(seat)
+	case c.Op == opStrand:
+		g.strand(1)
 	case c.Op == opConverged:
 		g.Leaving, g.Converging = nil, false
 	case c.Op == opPrefer && g.Wants(step.To):
@@ -378,6 +385,12 @@ func (g *Group) replace(from string, to Member) {
 	g.foundIfReported() // a seat that is taken back has nothing left to report
 }
 
+// strand ends the current lineage, and skips some numbers.
+func (g *Group) strand(lineages uint64) {
+	g.Lineage += lineages
+	g.Founders, g.Converging, g.Stranded = nil, true, true
+}
+
 // refound makes a replica the only founder of a new lineage, and has the others start again.
 func (g *Group) refound(survivor Seat) {
 	g.Lineage++
@@ -398,8 +411,7 @@ func (s *State) StrandGroups(nowMs int64) *State {
 		g := next.editGroup(before.Number)
 		// The lost cluster may have gone further than s; see Recovered.
 		g.Revision += uint64(max(nowMs, recoveryGap))
-		g.Lineage += uint64(max(nowMs, recoveryGap))
-		g.Founders, g.Converging, g.Stranded = nil, true, true
+		g.strand(uint64(max(nowMs, recoveryGap)))
 	}
 	return &next
 }

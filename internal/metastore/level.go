@@ -60,7 +60,7 @@ func (c *Change) wide() wideChange {
 		return (*State).changeAccessKey
 	case opReportSeats:
 		return (*State).reportSeats
-	case opReplaceSeat, opConverged, opPrefer, opRefound:
+	case opReplaceSeat, opConverged, opPrefer, opStrand, opRefound:
 		return (*State).stepGroup
 	case opPutMember:
 		return (*State).putMember

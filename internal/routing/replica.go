@@ -2,7 +2,10 @@ package routing
 
 import (
 	"errors"
+	"fmt"
 	"math"
+
+	"narad/internal/base"
 )
 
 // The interfaces below join an engine to the replicated logs of its cluster. Each replicated
@@ -16,6 +19,20 @@ var (
 	// behind. The call can be repeated.
 	ErrNotReady = errors.New("the replica is not ready")
 )
+
+// DamageError is an [ErrReplicaDamaged] that names the partition. It has only the text of its
+// cause, because readers skip a record whose error says that it is corrupt, and a replica must not.
+type DamageError struct {
+	Key         base.Key
+	Incarnation base.Incarnation
+	Cause       string
+}
+
+func (e *DamageError) Error() string {
+	return fmt.Sprintf("%v: %s: %s", ErrReplicaDamaged, e.Key, e.Cause)
+}
+
+func (e *DamageError) Unwrap() error { return ErrReplicaDamaged }
 
 // Proposal is an entry for a group's log, and the outcome of proposing it.
 type Proposal struct {
@@ -102,19 +119,14 @@ type Replica interface {
 	Probe() error
 	// Serve answers a request of Fill or Trim.
 	Serve(request []byte) ([]byte, error)
-	// Discard durably empties the replica. If keep is set, its files are kept until the next Fill
-	// has replaced them.
-	Discard(keep bool) error
-	// Quarantine turns the partitions that have had records into quarantined copies, and likewise
-	// the files that are kept until the next Fill. Discard must follow.
-	Quarantine() error
-	// Verify reads every record and all consumer state, and mends nothing. The error wraps
-	// ErrReplicaDamaged for any damage that ResetProgress cannot accept.
-	Verify() (Findings, error)
-	// ResetProgress durably goes on without any acks, cursors or ledger that the replica has lost,
-	// which repeats messages, and without its logs' bounds. It is for the last replica, and leaves
-	// other damage as it is.
-	ResetProgress() error
+	// SetAside durably empties the replica. Each partition that has records becomes a quarantined
+	// copy, as a damaged one does in Fill.
+	SetAside() error
+	// RemoveAside removes the quarantined copies of the replica's partitions.
+	RemoveAside() error
+	// Verify reads every record and all consumer state, and changes nothing. It fails with
+	// [ErrReplicaDamaged] if any is missing or corrupt.
+	Verify() error
 
 	// Lead starts serving the partitions. All earlier entries must have been applied. It fails like
 	// Apply, and then serves nothing.
@@ -133,12 +145,4 @@ type Replica interface {
 	Awaited() bool
 	// Steps counts the partitions that calls have finished with. It does not block.
 	Steps() uint64
-}
-
-// Findings is the result of [Replica.Verify].
-type Findings struct {
-	NeedsReset bool   // it has lost a file that ResetProgress can go on without
-	LostBounds bool   // one of those is a log's bounds, so the log may have lost its end too
-	Records    int64  // the sum of its logs' high watermarks
-	Scope      uint32 // a hash of those logs' identities
 }

@@ -29,7 +29,6 @@ type Kind string
 const (
 	KindTopic     Kind = "topic_incarnation" // NAME.kept-ID
 	KindPartition Kind = "partition"         // pN.aside-EPOCH; for Logs, any partition's directory
-	KindReplica   Kind = "former_replica"    // pN/discarded
 	KindSpill     Kind = "spill_log"
 	KindWAL       Kind = "wal"
 	KindWALBytes  Kind = "corrupt_wal_bytes" // N.lost
@@ -63,10 +62,9 @@ type Item struct {
 }
 
 const (
-	ingressDir   = "ingress"
-	walDir       = ingressDir + "/produce"
-	spillDir     = ingressDir + "/parked"
-	discardedDir = "discarded"
+	ingressDir = "ingress"
+	walDir     = ingressDir + "/produce"
+	spillDir   = ingressDir + "/parked"
 )
 
 var (
@@ -74,7 +72,7 @@ var (
 	staleName     = regexp.MustCompile(`\.stale-[0-9a-f]{16}$`)
 	spillName     = regexp.MustCompile(`^(.+)\.([0-9a-f]{16})\.p(\d{5})(?:\.dedup)?$`)
 	segmentName   = regexp.MustCompile(`^\d{20}\.log$`)
-	partitionPath = regexp.MustCompile(`([^/]+)/p(\d{5})(?:\.[^/]+)?(?:/` + discardedDir + `)*$`)
+	partitionPath = regexp.MustCompile(`([^/]+)/p(\d{5})(?:\.[^/]+)?$`)
 )
 
 // IsDataDir reports whether dir is a node's data directory, possibly an incomplete one.
@@ -132,7 +130,6 @@ func (f *finder) keptInTopic(dir string) {
 			f.add(KindPartition, at, topic, partition)
 			continue
 		}
-		f.add(KindReplica, path.Join(at, discardedDir), topic, partition)
 		f.add(KindLedger, path.Join(at, ledger.JournalName+ledger.QuarantineSuffix), topic, partition)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"strings"
 
 	"narad/env/vfs"
 	"narad/internal/base"
@@ -22,14 +23,18 @@ func (t *Tree) Found(info metastore.Topic) (bool, error) {
 }
 
 // Provide ensures that a topic has its directory in a cluster. It creates one only if no partition
-// was lost with the missing one.
+// was lost with the missing one, or other nodes have copies.
 func (t *Tree) Provide(info metastore.Topic) error {
 	l, err := t.list(info.ID)
 	if err != nil {
 		return err
 	}
 	if l != nil && len(l.Partitions) > 0 && !t.restored(l) {
-		return t.Locate(info) // a missing directory was lost, and must not be recreated (T3)
+		// A missing directory was lost, and must not be recreated (T3). A replicated topic's hides
+		// nothing: its partitions stay listed and missing, so they are damaged, and get filled.
+		if err := t.Locate(info); err == nil || !info.Replicated() || !t.isVacant(info.Name) {
+			return err
+		}
 	}
 
 	r, err := t.examine(info.Name)
@@ -51,6 +56,18 @@ func (t *Tree) Provide(info metastore.Topic) error {
 	}
 	info.Partitions = 0 // Arrange creates the partitions that are assigned here
 	return t.Make(info.Name, info)
+}
+
+// isVacant reports whether topics/name is known to be missing, or to hold no more than an
+// interrupted [Tree.Make] leaves.
+func (t *Tree) isVacant(name string) bool {
+	var entries []vfs.Info
+	err := t.In(name, func(dir vfs.Dir) (err error) {
+		entries, err = dir.List()
+		return err
+	})
+	isFinal := func(e vfs.Info) bool { return !strings.HasSuffix(e.Name, ".tmp") }
+	return ignoreMissing(err) == nil && !slices.ContainsFunc(entries, isFinal)
 }
 
 // Arranged reports whether the list has exactly the partitions assigned to this volume. A topic

@@ -69,31 +69,64 @@ func (c *Copy) Become(topic vfs.Dir, kind Kind) error {
 	return topic.Sync()
 }
 
-// QuarantinePartition durably turns a partition's directory, if it exists, into a quarantined copy.
-// The partition must be closed.
-func QuarantinePartition(topic vfs.Dir, partition int32) error {
-	c := Copy{Partition: partition, Kind: Quarantined}
-	if err := ignoreMissing(c.renameFrom(topic, partitionName(partition))); err != nil {
-		return err
-	}
-	return topic.Sync()
-}
-
-// QuarantineWithin durably turns a subdirectory of a partition's into a quarantined copy.
-func QuarantineWithin(topic vfs.Dir, partition int32, name string) error {
-	dir, err := topic.OpenDir(partitionName(partition))
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	c := Copy{Partition: partition, Kind: Quarantined}
-	if err := c.renameFrom(topic, partitionName(partition)+"/"+name); err != nil {
+// SetAside durably turns a closed partition's directory into a copy that is Quarantined or Spare.
+// It removes a spare one.
+func SetAside(topic vfs.Dir, partition int32, kind Kind) error {
+	c := Copy{Partition: partition, Kind: kind}
+	if err := c.renameFrom(topic, partitionName(partition)); err != nil {
 		return err
 	}
 	if err := topic.Sync(); err != nil {
 		return err
 	}
-	return dir.Sync()
+	if kind == Spare {
+		c.removeSpare(topic)
+	}
+	return nil
+}
+
+// RemoveQuarantined removes the quarantined copies of a partition.
+func RemoveQuarantined(topic vfs.Dir, partition int32) error {
+	entries, err := topic.List()
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		c, _ := ParseCopy(entry.Name)
+		if c.Kind != Quarantined || c.Partition != partition {
+			continue
+		}
+		if err := c.Become(topic, Spare); err != nil {
+			return err
+		}
+		c.removeSpare(topic)
+	}
+	return nil
+}
+
+// removeSpare ignores errors, because a file that cannot be deleted must not hold up a fill.
+// Package move removes the spare copies that it finds.
+func (c Copy) removeSpare(topic vfs.Dir) { _ = vfs.RemoveAll(topic, c.Name()) }
+
+// CreateMarked durably creates a partition's directory with one empty file, named mark. The
+// directory gets its name last, or a crash could leave it looking like a new partition.
+func CreateMarked(topic vfs.Dir, partition int32, mark string) error {
+	name := partitionName(partition)
+	temp := name + "." + mark
+	if err := errors.Join(vfs.RemoveAll(topic, temp), topic.Mkdir(temp)); err != nil {
+		return err
+	}
+	dir, err := topic.OpenDir(temp)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(vfs.ReplaceFile(dir, mark, nil), dir.Close()); err != nil {
+		return err
+	}
+	if err := topic.Rename(temp, name); err != nil {
+		return err
+	}
+	return topic.Sync()
 }
 
 // renameFrom renames a directory to c. A restored volume may already have a copy of that name, in

@@ -21,8 +21,7 @@ const LeaderClockName = "leader.clock"
 
 // UsedName returns the name of a file in a topic's directory, which says that this node's copy of a
 // replicated partition has had records, and lists its files of consumer state, one to a line. The
-// line "!bounds" says that the log has lost its bounds. The file is outside the partition's
-// directory in order to outlast the loss of everything there.
+// file is outside the partition's directory in order to outlast the loss of everything there.
 func UsedName(partition int32) string { return partitionName(partition) + UsedSuffix }
 
 // UsedSuffix ends a [UsedName].

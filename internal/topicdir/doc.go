@@ -19,7 +19,7 @@
 //	    emptied in place if it cannot be renamed.
 //	T2  A directory that may hold messages is removed only if the metastore is known to be newer.
 //	T3  A lost directory is never replaced by an empty one, unless the metastore assigns a new
-//	    volume.
+//	    volume, or it is a replica's and will be filled.
 //	T4  In a cluster, a partition is used only while it is in the ownership list.
 //	T5  In a cluster, nothing is created or removed until the replica has caught up once.
 //

@@ -401,15 +401,8 @@ func TestEveryCallFails(t *testing.T) {
 		"leave before it converges": leaving("v", converging, Quarantined),
 		"leave it after a restore":  leaving("earlier", refounded, Quarantined),
 		"quarantine a partition": {
-			do:    inTopic(func(d vfs.Dir) error { return QuarantinePartition(d, 0) }),
+			do:    inTopic(func(d vfs.Dir) error { return ignoreMissing(SetAside(d, 0, Quarantined)) }),
 			paths: paths{log}, want: paths{"t/p00000.aside-0/log"}, unsynced: "retry",
-		},
-		"quarantine within": {
-			paths: paths{log, "t/p00000/sub/log"},
-			do: inTopic(func(d vfs.Dir) error {
-				return ignoreMissing(QuarantineWithin(d, 0, "sub"))
-			}),
-			want: paths{log, "t/p00000.aside-0/log"}, unsynced: "retry",
 		},
 		"become": {
 			paths: paths{"t/p00000.old-0/log"},

@@ -238,9 +238,6 @@ func unplaced(err error) error {
 func (t *Tree) missing(info metastore.Topic, err error) error {
 	if _, statErr := t.root.Stat(Path(info.Name)); errors.Is(statErr, fs.ErrNotExist) {
 		remedy := `restore it, or stop the node and run "narad repair" to continue without its messages`
-		if info.Replicated() {
-			remedy = `stop the node and run "narad cluster restored", to refill it from other nodes`
-		}
 		cause := fmt.Errorf("the directory is missing: %s: %w", remedy, err)
 		return &CorruptError{File: Path(info.Name), Cause: cause}
 	}

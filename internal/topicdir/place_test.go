@@ -43,8 +43,3 @@ func TestLocateIgnoresAnotherIncarnation(t *testing.T) {
 	require.ErrorContains(t, f.Locate(purged), "restore it from a snapshot")
 }
 
-func TestMissingDirectoryOfAReplicatedTopic(t *testing.T) {
-	info := purged
-	info.Replicas = metastore.ReplicationFactor
-	require.ErrorContains(t, newFixture(t).Locate(info), "narad cluster restored")
-}

@@ -43,7 +43,7 @@ var lazyChanges = []lazy{
 	// Garbage that returns is removed again.
 	{ops: removing, paths: []string{
 		"*.tmp", "ledger-*.run", "detours/*", "owned/*", "p*.spare-*", "p*.spare-*/*",
-		"p*.incoming-*/*", "*.stale-*/*", "discarded",
+		"p*.incoming-*/*", "*.stale-*/*",
 	}},
 	// What an interrupted move has copied is only a cache, until a manifest names it (move M10).
 	{ops: anyOp, paths: []string{"*.partial"}},
@@ -55,7 +55,6 @@ var lazyChanges = []lazy{
 	{ops: naming, paths: []string{"*.kept-*"}, before: []string{"topics/*"}},
 	{ops: naming, paths: []string{"*.lost"}, before: []string{"*.lost"}},
 	{ops: naming, paths: []string{"*.run.quarantined"}, before: []string{"*.run.quarantined"}},
-	{ops: naming, paths: []string{"discarded", "discarded/*"}, before: []string{"discarded/*"}},
 	{ops: naming, paths: []string{"topics/*/p*"}, before: []string{"topics/*/p*"}},
 }
 

@@ -102,7 +102,7 @@ var elsewhere = slices.Concat([]string{
 
 // replicaPoints are only reached by ReplicasProfile.
 var replicaPoints = []string{
-	"engine: fill marked, files not removed",
+	"engine: copy set aside, directory not created",
 	"engine: records applied, consumer state not",
 	"engine: records filled, consumer state not",
 	"engine: replicated ledger saved, runs not removed",

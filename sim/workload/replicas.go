@@ -242,12 +242,12 @@ func (r *replicasRun) heal() {
 	r.setPaused(false)
 	r.e.Sleep(10 * time.Second) // for connections that a fault has left half open
 	if r.needsOperator() {      // a purge is only for damage that outlasts the first attempt
-		r.insist("found the group again", func(b *broker.Node) error {
-			_, err := b.RefoundGroups()
+		r.insist("recover the group", func(b *broker.Node) error {
+			_, err := b.RecoverGroups()
 			return err
 		})
 		r.e.Sleep(10 * time.Second)
-		r.refound()
+		r.recoverGroups()
 	}
 	r.awaitComplete()
 }

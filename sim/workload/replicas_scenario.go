@@ -369,7 +369,7 @@ func (r *replicasRun) loseTwoVolumes() {
 			n.m.CrashProcess()
 		}
 	}
-	r.refound()
+	r.recoverGroups()
 	r.drain()
 }
 
@@ -402,31 +402,31 @@ func (r *replicasRun) loseLastLog() {
 	r.removeAll(last.m.Disk(), "data/"+group.DirName)
 	r.w.Logf("nemesis: %s loses its Raft log", last.name)
 	r.awaitReady()
-	r.refound()
+	r.recoverGroups()
 	if had && !hasRecords(partition+".aside-") {
 		r.fail("REP-02", "the last copy of %s, on %s, is not in quarantine", partition, last.name)
 	}
 }
 
-// refound does what the guide tells the operator of a group that has lost two disks.
-func (r *replicasRun) refound() {
-	var refounded []int
+// recoverGroups does what the guide tells the operator of a group that has lost two disks.
+func (r *replicasRun) recoverGroups() {
+	var recovered []int
 	mayBeDamaged := r.uses(bitFlips)
 	r.await("REP-02", "a group was not founded again", drainLimit, func() string {
-		_, err := r.try(r.anyNode(), "refound", func(b *broker.Node) error {
+		_, err := r.try(r.anyNode(), "recover", func(b *broker.Node) error {
 			if mayBeDamaged && slices.ContainsFunc(b.Groups(), isLastAndDamaged) {
 				r.check.Goal("a last replica was corrupt")
 				if _, err := b.PurgeTopic(r.topics[0].Name); err != nil {
 					return err
 				}
 			}
-			numbers, err := b.RefoundGroups()
-			for _, number := range numbers {
-				if slices.Contains(refounded, number) && !mayBeDamaged {
+			result, err := b.RecoverGroups()
+			for _, number := range result.Stranded {
+				if slices.Contains(recovered, number) && !mayBeDamaged {
 					r.fail("REP-02", "repeating the request has interrupted the refill of group %d", number)
 				}
 			}
-			refounded = append(refounded, numbers...)
+			recovered = append(recovered, result.Stranded...)
 			return err
 		})
 		if why := r.incomplete(); why != "" {
@@ -451,7 +451,7 @@ func (r *replicasRun) needsOperator() bool {
 		}
 		switch g := n.member.Groups()[c.group-1]; {
 		case g.Applied == 0:
-		case g.Leader != "" || g.Unfilled == nil:
+		case g.Leader != "" || g.Error == "":
 			return false // this one can mend the others
 		default:
 			waiting = append(waiting, n)
@@ -461,7 +461,7 @@ func (r *replicasRun) needsOperator() bool {
 }
 
 func isLastAndDamaged(g cluster.GroupStatus) bool {
-	return g.Leader == "" && strings.Contains(g.Error, "damaged")
+	return g.DamagedTopic != ""
 }
 
 // expire occasionally lets all records pass their retention, so that the last fill finds none.

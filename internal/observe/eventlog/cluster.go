@@ -67,7 +67,18 @@ func (l *Log) groupEvent(v group.Event) {
 		level = slog.LevelWarn
 		attrs = append(attrs, "error", v.Err)
 	}
-	l.report(level, "replication: "+string(v.Kind), attrs...)
+	text := "replication: " + string(v.Kind)
+	switch v.Kind {
+	case group.Stuck:
+		level = slog.LevelError
+		text += `; start its nodes, empty if their disks are lost; if all are up, ` +
+			`"narad cluster status" says whether to run "narad cluster recover"`
+	case group.LastCopyFailing:
+		level = slog.LevelError
+		text += `; if it is damaged, save the topic with "narad salvage" on every node, purge it, ` +
+			`and run "narad cluster recover"`
+	}
+	l.report(level, text, attrs...)
 }
 
 func (l *Log) moveEnded(v cluster.MoveEnded) {

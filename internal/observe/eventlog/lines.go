@@ -73,12 +73,10 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case event.CursorClamped:
 		return slog.LevelWarn, "parent log lost its tail; moved the child's cursor back",
 			partitionAttrs(v.Key, "child", v.Child, "from", v.From, "to", v.To)
-	case event.ProgressReset:
-		return slog.LevelWarn, "a replica that may be the last has lost a file, and goes on " +
-			"without it; messages may be repeated or missing", partitionAttrs(v.Key, "file", v.File)
 	case event.ReplicaQuarantined:
-		return slog.LevelWarn, "quarantined a replica's former copy, which may have messages " +
-			`that the partition has lost; "narad salvage" gets them back`, partitionAttrs(v.Key)
+		return slog.LevelWarn, "quarantined this node's copy of a partition, to fill a new one; " +
+				`if it remains after the fill, "narad salvage" gets back any messages that only it has`,
+			partitionAttrs(v.Key)
 	case event.PartitionKept:
 		return slog.LevelWarn, "quarantined a partition that is newer than the metastore: " +
 			"raise the topic's partition count to deliver its messages", []any{"path", v.Path}

@@ -129,7 +129,7 @@ func neverSuppressed(v engine.Event) bool {
 	case fanout.Dropped, fanout.Abandoned, fanout.Replaying, dispatch.SpillDamaged:
 		return true
 	case event.OffsetFileRepaired, event.LedgerCut, event.LedgerLost, event.CursorClamped,
-		event.ProgressReset, event.ReplicaQuarantined, event.PartitionKept:
+		event.ReplicaQuarantined, event.PartitionKept:
 		return true
 	case event.LeaseTableOpened:
 		return v.Report.OffsetAhead()

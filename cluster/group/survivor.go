@@ -1,0 +1,114 @@
+package group
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+)
+
+// stuckAfter is how long a group goes without a leader before it counts as stuck. It outlasts the
+// slowest election, in which a replica that waits for a fill campaigns as a last resort.
+const stuckAfter = stallTimeout + 5*time.Second
+
+var errDamagedSurvivor = errors.New("no copy was intact, so this one may lack messages")
+
+// noteProgress is called at each tick, and reports the moment at which the group becomes stuck.
+func (g *group) noteProgress() {
+	now := g.n.env.Now()
+	if g.mayResume() {
+		g.progressAt, g.stuck = now, false
+		return
+	}
+	if g.stuck || now < g.progressAt.Add(stuckAfter) {
+		return
+	}
+	g.stuck = true
+	if g.isLastCopy() {
+		g.emit(LastCopyFailing, g.unfit())
+	} else {
+		g.emit(Stuck, g.unfit())
+	}
+}
+
+// mayResume reports whether the group has a leader, or this node is working towards one. Either may
+// take long: a survivor must fill a peer before it serves, and a new leader must read its state.
+func (g *group) mayResume() bool {
+	if g.placement == nil || g.placement.Stranded || g.n.Leader(g.number).Live {
+		return true
+	}
+	starting := g.replica == nil
+	elected := g.replica != nil && g.replica.lead != nil
+	return (starting || elected) && g.unfit() == nil
+}
+
+// isLastCopy reports whether the replica is the survivor of a recovery, and has filled no peer yet.
+func (g *group) isLastCopy() bool {
+	hasPeer := g.replica != nil && len(g.replica.config.Voters) > 1
+	return g.placement.isSurvivor(g.log.state.ID) && !hasPeer
+}
+
+// isSurvivor reports whether a replica is the only founder of the placement's lineage.
+func (p *Placement) isSurvivor(id uint64) bool {
+	return len(p.Founders) == 1 && p.Founders[0].ID == id
+}
+
+// LogEnd describes a replica of a stranded group.
+type LogEnd struct {
+	// Damaged is set if the replica lacks any of the state that precedes its entries.
+	Damaged bool `json:"damaged,omitempty"`
+	// The last entry that it has stored. Index is 0 if there is none.
+	Lineage uint64 `json:"lineage"`
+	Term    uint64 `json:"term"`
+	Index   uint64 `json:"index"`
+}
+
+// Survivor returns the index of the replica from which a stranded group continues. ends must not be
+// empty.
+func Survivor(ends []LogEnd) int {
+	return slices.Index(ends, slices.MaxFunc(ends, compareEnds))
+}
+
+// compareEnds orders replicas from worst to best. An empty one, as on a wiped node, is the worst. A
+// damaged one comes next, because nothing would be left to fill it from. Raft's order decides the
+// rest, so the best of an intact majority has every committed entry.
+func compareEnds(a, b LogEnd) int {
+	return cmp.Or(
+		compareBools(a.Index > 0, b.Index > 0),
+		compareBools(!a.Damaged, !b.Damaged),
+		cmp.Compare(a.Lineage, b.Lineage),
+		cmp.Compare(a.Term, b.Term),
+		cmp.Compare(a.Index, b.Index),
+	)
+}
+
+// compareBools orders false before true.
+func compareBools(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}
+
+// verify stops the replica of a stranded group, and describes it in g.end.
+func (g *group) verify() error {
+	if g.replica != nil {
+		g.stopReplica()
+		g.stepDown()
+		if err := g.saveState(func(*state) {}); err != nil { // waits for Raft's last writes
+			return err
+		}
+	}
+	err := g.call(g.machine.Verify)
+	if err != nil && !errors.Is(err, ErrDamaged) {
+		return err
+	}
+	l := g.log
+	term, _ := l.Term(l.last()) // the log has its own last entry
+	damaged := err != nil || l.state.NeedsFill
+	g.end = &LogEnd{Damaged: damaged, Lineage: l.state.Lineage, Term: term, Index: l.last()}
+	return nil
+}

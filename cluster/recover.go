@@ -1,0 +1,131 @@
+package cluster
+
+import (
+	"slices"
+
+	"narad/cluster/group"
+	"narad/internal/metastore"
+)
+
+// A replication group that has lost its majority resumes in two steps. An operator accepts the
+// loss, which strands the group: its replicas stop, verify their files and report the ends of their
+// logs. The controller then picks the survivor, which starts a new lineage and fills the others.
+// [Node.RecoverGroups] strands the groups that are stuck, and a recovery of the metadata strands
+// all of them.
+
+// Recovery is the result of [Node.RecoverGroups]. It lists the groups without a leader.
+type Recovery struct {
+	Stranded []int // by this call
+	Waiting  []int // they may yet get a leader, or are being recovered already
+}
+
+// RecoverGroups strands the replication groups that cannot elect a leader although all their
+// members are up. The messages that each group's surviving copy lacks are lost. The node must have
+// peers.
+//
+// If a member of a group without a leader does not respond, nothing changes and the error is a
+// [Refusal]. That member may have the best copy, or be all that the group needs.
+func (n *Node) RecoverGroups(guards ...metastore.Guard) (result Recovery, err error) {
+	store := metastore.Guarded(n.store, guards...)
+	propose := func(c metastore.Change) error {
+		return store.Propose(func(*metastore.State) (metastore.Change, error) { return c, nil })
+	}
+	// The reports must be newer than the state, whose revisions the changes name.
+	if err := n.Spread(propose(metastore.Change{})); err != nil {
+		return result, err
+	}
+	groups := n.State().Groups()
+	reports := n.liveReports()
+
+	hasLeader := func(s GroupStatus) bool { return s.Leader != "" }
+	mayResume := func(s GroupStatus) bool { return !s.Stuck }
+	var stuck []*metastore.Group
+	var absent []string
+	for _, g := range groups {
+		replicas, silent := reportsOn(g, reports)
+		switch {
+		case slices.ContainsFunc(replicas, hasLeader):
+		case len(silent) > 0:
+			absent = append(absent, silent...)
+		case g.Stranded || slices.ContainsFunc(replicas, mayResume):
+			result.Waiting = append(result.Waiting, g.Number)
+		default:
+			stuck = append(stuck, g)
+		}
+	}
+	if len(absent) > 0 {
+		return Recovery{}, mayHaveBestCopy(absent)
+	}
+
+	for _, g := range stuck {
+		if err := propose(g.Strand()); err != nil {
+			return result, err
+		}
+		result.Stranded = append(result.Stranded, g.Number)
+	}
+	return result, n.Spread(nil)
+}
+
+// reportsOn returns what the members that hold a group say about it, in the order of
+// [metastore.Group.Holders], and the members that have said nothing.
+func reportsOn(
+	g *metastore.Group, reports map[string]*Status,
+) (replicas []GroupStatus, silent []string) {
+	for _, seat := range g.Holders() {
+		r := reports[seat.Member]
+		if r == nil || r.Volume != seat.Volume || len(r.Groups) < g.Number {
+			silent = append(silent, seat.Member)
+		} else {
+			replicas = append(replicas, r.Groups[g.Number-1])
+		}
+	}
+	return replicas, silent
+}
+
+func mayHaveBestCopy(members []string) (why Refusal) {
+	for _, member := range slices.Compact(slices.Sorted(slices.Values(members))) {
+		why = append(why, refusal("replica_unknown", "%s may have the best copy of some partitions: "+
+			"start it, with an empty data directory if its disk is lost", member)...)
+	}
+	return why
+}
+
+// resumeGroups gives each stranded group its survivor, once that is known. It reports whether there
+// were such groups.
+func (c *controller) resumeGroups() bool {
+	n := c.node
+	groups := n.State().Groups() // read before the reports, as in RecoverGroups
+	if !slices.ContainsFunc(groups, func(g *metastore.Group) bool { return g.Stranded }) {
+		return false
+	}
+	reports := n.liveReports()
+	for _, g := range groups {
+		if !g.Stranded {
+			continue
+		}
+		if member, known := survivor(g, reports); known {
+			resume := func(*metastore.State) (metastore.Change, error) { return g.Refound(member), nil }
+			_ = n.store.Propose(resume) // the next round tries again
+		}
+	}
+	return true
+}
+
+// survivor returns the member with the best copy of a stranded group. That is not known until every
+// member that holds the group has verified its copy.
+func survivor(g *metastore.Group, reports map[string]*Status) (member string, known bool) {
+	replicas, silent := reportsOn(g, reports)
+	if len(silent) > 0 {
+		return "", false
+	}
+	seats := g.Holders()
+	var ends []group.LogEnd
+	for i, r := range replicas {
+		isSeated := r.ID != 0 && r.ID == seats[i].ID
+		if !isSeated || r.End == nil {
+			return "", false
+		}
+		ends = append(ends, *r.End)
+	}
+	return seats[group.Survivor(ends)].Member, true
+}
