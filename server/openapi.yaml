@@ -511,9 +511,8 @@ paths:
       summary: Move a member's partitions away, then remove it
       description: >-
         The reasons for a 409 are `below_min_voters`, `below_replicas`, `no_healthy_majority`,
-        `no_receivers` and
-        `owner_dead`. A dry run changes nothing. An empty
-        `dry_run`, or any other parameter, is 400.
+        `no_receivers` and `owner_dead`. A dry run changes nothing. An empty `dry_run`, or any
+        other parameter, is 400.
       parameters:
         - {name: dry_run, in: query, schema: {type: boolean}}
         - {$ref: "#/components/parameters/client"}

@@ -19,13 +19,16 @@ func TestReferencePage(t *testing.T) {
 			section = "Secrets"
 		}
 		if section != previous {
-			page.WriteString("\n## " + section + "\n" + docgen.Header("key, variable", "default", "meaning"))
+			page.WriteString("\n## " + section + "\n" + docgen.Header("key, variable", "meaning"))
 			previous = section
 		}
 		names := strings.ReplaceAll(docgen.Code(s.key, s.env), ", ", "<br>")
-		// A bare * would start emphasis.
-		allowed := strings.ReplaceAll(s.allowed, "*", `\*`)
-		page.WriteString(docgen.Row(names, docgen.Code(s.initial), s.doc+"<br>Allowed: "+allowed+"."))
+		meaning := s.doc + "<br>"
+		if s.initial != "" {
+			meaning += "Default: " + docgen.Code(s.initial) + ". "
+		}
+		meaning += "Allowed: " + strings.ReplaceAll(s.allowed, "*", `\*`) + "." // not emphasis
+		page.WriteString(docgen.Row(names, meaning))
 	}
 	docgen.Check(t, "../../docs/reference/config.md", "internal/config/settings.go", page.String(), *update)
 }

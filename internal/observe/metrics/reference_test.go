@@ -121,12 +121,16 @@ func TestReferencePageOfMetrics(t *testing.T) {
 		f, section := all[name], sectionOf(name)
 		require.NotEmpty(t, f.help, name)
 		require.NotEmpty(t, section, "add a prefix of %s to sections", name)
-		rows[section] += docgen.Row(docgen.Code(name), f.kind, docgen.Code(f.labels...), f.help)
+		kind := f.kind
+		if labels := docgen.Code(f.labels...); labels != "" {
+			kind += " by " + labels
+		}
+		rows[section] += docgen.Row("**"+docgen.Code(name)+"**<br>"+kind, f.help)
 	}
 	var page strings.Builder
 	for _, s := range sections {
 		page.WriteString("\n## " + s.title + "\n" + docgen.Paragraph(s.note))
-		page.WriteString(docgen.Header("metric", "type", "labels", "meaning") + rows[s.title])
+		page.WriteString(docgen.Header("metric, type, labels", "meaning") + rows[s.title])
 	}
 	docgen.Check(t, root+"docs/reference/metrics.md", "internal/observe/metrics", page.String(), *update)
 }
