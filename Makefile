@@ -30,7 +30,7 @@ ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Fli
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy|.*/systemtest)$$
 
 .PHONY: help build short test long soak lint race race-long sim determinism crash wipe-test mutants mutate \
-	reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test isolation dist
+	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test isolation dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
@@ -111,6 +111,9 @@ mutants: build ## check that every planted bug is caught; PART=k/n runs a share
 
 mutate: build ## score SAMPLE automatic mutants, or with DIFF=main those of a change; see bin/mutate
 	$(SIM) mutate $(if $(DIFF),--diff $(DIFF),--sample $(SAMPLE) --sample-seed $(DAY))
+
+docs: ## build the site into bin/_site/html and check its links; needs mdBook, which .ci/mdbook installs
+	PATH="$$PATH:$(CURDIR)/bin/mdbook/bin" go run ./docs/site -source '$(SOURCE_URL)'
 
 reference: ## regenerate the pages in docs/reference from their sources
 	go test -run '^TestReferencePage' ./cmd/narad ./server ./internal/config ./internal/observe/metrics -update

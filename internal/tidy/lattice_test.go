@@ -117,6 +117,7 @@ NONE < server/sqs/clienttest # it has only tests, which treat the server as a bl
 NONE < deploy/test # it has only tests, which treat the server as a black box
 internal/invariant < internal/testsize # only tests import it
 NONE < internal/docgen # only tests import it
+NONE < docs/site # it reads only pages
 NONE < docs # its tests run the commands in the pages
 NONE < internal/tidy # it reads source files
 `
@@ -146,7 +147,7 @@ sim/disk # Export writes an image to a real directory
 internal/faultdisk # mounts a file system
 internal/testcluster, sim/torture, sim/crash, sim/crash/serve # start, load and kill processes
 internal/testsize # reads the environment
-internal/docgen # rewrites pages
+internal/docgen, docs/site # read and write pages
 `
 
 type layer struct {
