@@ -146,5 +146,6 @@ sqs-test: ## run real SQS clients, which it installs with micromamba, npm and ap
 	go test -v -count 1 -timeout 40m -parallel 3 ./server/sqs/clienttest \
 		-tools $(CURDIR)/bin/sqs-tools -tasks $(TASKS) $(if $(QUICK),-short)
 
-dist: ## cross-compile release archives into dist/
-	.ci/dist $(VERSION) $(PLATFORMS)
+dist: ## cross-compile release archives and their checksums into dist/; VERSION=0.1.0 names them
+	rm -rf dist
+	.ci/dist dist $(VERSION) $(PLATFORMS)

@@ -31,6 +31,7 @@ jobs:
         with:
           go-version-file: go.mod
       - run: make dist
+      - run: go test ./docs -run TestArchive -dist "$PWD/dist"
       - uses: actions/upload-artifact@v4
         with:
           name: dist
