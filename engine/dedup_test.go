@@ -255,6 +255,7 @@ func TestExpiringOriginalSuppressesNothing(t *testing.T) {
 		l.close()
 		l.mustBoot()
 		l.send(withID("acked", 3), withID("open", 4), withID("open", 5))
+		l.sleep(time.Second) // they must be stored before the original is acked
 		require.Equal(t, "2 4", l.delivered())
 		require.Equal(t, []event.DedupLimit{event.LimitRetention}, l.dedupLimits())
 	})

@@ -643,12 +643,12 @@ func TestFormerLeaderCompletesItsRemoval(t *testing.T) {
 		}
 		c.topic(TopicSpec{Name: "t", DeleteAcked: true})
 		n.produce("t", "a", "b")
+		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: named(".log")})
 		c.drain("t")
-		n.m.AimFault(sim.FailEIO, sim.OpRemove, named(".log"))
-		c.await("the removal fails", func() bool { return n.m.Armed() == 0 })
 		c.await("a follower removes it", func() bool { return c.nodes[2].files("t").oldest == 2 })
 		require.True(t, hasOldSegment())
 
+		n.m.ClearFaults()
 		c.elect(2)
 		c.await("the segment goes", func() bool { return !hasOldSegment() })
 	})

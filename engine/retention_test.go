@@ -219,6 +219,7 @@ func (l *lab) closedLog() *partition {
 	l.mustBoot()
 	l.topic(hourly(time.Hour))
 	l.produce("t", "a")
+	l.sleep(time.Second) // or the next process would open the log to dispatch it
 	l.close()
 	l.mustBoot()
 	l.sleep(time.Second)
