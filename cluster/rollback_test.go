@@ -11,7 +11,6 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/dispatch"
-	"narad/internal/statefile"
 	"narad/internal/topicdir"
 	"narad/sim"
 	"narad/sim/simcluster"
@@ -45,7 +44,7 @@ func TestRollbackPastAnUnlistedTopic(t *testing.T) {
 		name     string
 		failing  string
 		later    []string // topics that are created before the node returns
-		restarts bool     // again, after it has caught up but failed to quarantine
+		restarts bool     // again, after it has caught up but failed to tidy
 	}{
 		{name: "no list", failing: topicdir.ListDir},
 		{name: "no directory", failing: topicdir.Name},
@@ -83,42 +82,18 @@ func TestRollbackPastAnUnlistedTopic(t *testing.T) {
 				}
 				m.Start()
 				m.AwaitReady()
-				c.Sleep(5 * time.Second)
+				c.Sleep(30 * time.Second)
 
-				kept := simcluster.EventsOf[event.DirectoryKept](m)
-				require.Len(t, kept, 1)
-				require.Equal(t, created.ID, kept[0].Incarnation)
+				m.Do(func(n *node.Node) {
+					held := n.Engine.SpillLogs()
+					require.Len(t, held, 1)
+					require.Equal(t, created.ID, held[0].Incarnation)
+					require.ErrorContains(t, held[0].Err, "narad salvage")
+					require.Zero(t, n.Engine.Backlog(), "it must not block a decommission")
+				})
 			})
 		})
 	}
-}
-
-// AVL-16: a deletion in one history says nothing about the messages that were accepted in another.
-func TestDeletionAfterARollbackQuarantines(t *testing.T) {
-	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
-		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 1})
-		m := c.Owner("a", 0)
-		version := c.Quorum.State().Sequence()
-		require.NoError(t, m.Try(func(n *node.Node) error {
-			_, err := n.AlterTopic("a", engine.TopicPatch{Partitions: new(2)})
-			return err
-		}))
-		m.Produce("a", 0, "x")
-		c.Sleep(time.Second)
-
-		rewindTo(c, version)
-		others := c.Others(m)
-		for _, other := range others {
-			other.Start()
-		}
-		others[0].AwaitReady()
-		require.NoError(t, deleteAt(others[0], "a"))
-		c.Quorum.Stall(m.Machine, 2*time.Second) // it starts with the topic
-		m.Start()
-		m.AwaitReady()
-		c.Sleep(5 * time.Second)
-		require.Len(t, simcluster.EventsOf[event.DirectoryKept](m), 1)
-	})
 }
 
 // AVL-16: a quarantine ends when the topic returns, so a later deletion discards its messages.
@@ -209,28 +184,5 @@ func TestUnreadableListIsNoRollback(t *testing.T) {
 		})
 		c.Sleep(5 * time.Second)
 		require.Empty(t, simcluster.EventsOf[event.DirectoryKept](m))
-	})
-}
-
-// AVL-16: with neither a list nor a version file, a rollback would pass for a deletion.
-func TestUnrecordedTopicAcceptsNothing(t *testing.T) {
-	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
-		m := c.Members[0]
-		m.Create(engine.TopicSpec{Name: "old", Partitions: 1})
-		failWrites(m, topicdir.ListDir, statefile.VersionName)
-		m.Create(engine.TopicSpec{Name: "new", Partitions: 1})
-		require.ErrorIs(t, produceAt(m, "new"), engine.ErrUnavailable)
-		require.NoError(t, produceAt(m, "old"))
-
-		require.NoError(t, m.Try(func(n *node.Node) error {
-			_, err := n.PurgeTopic("old")
-			return err
-		}))
-		require.ErrorIs(t, produceAt(m, "old"), engine.ErrUnavailable)
-
-		failWrites(m, topicdir.ListDir)
-		c.Sleep(2 * topicdir.Retry)
-		require.NoError(t, produceAt(m, "new"))
-		require.NoError(t, produceAt(m, "old"))
 	})
 }

@@ -12,14 +12,12 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/inflight"
-	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/sim"
-	"narad/sim/quorum"
 	"narad/sim/simcluster"
 )
 
@@ -328,18 +326,11 @@ func TestConsumeWaitsLongerThan30s(t *testing.T) {
 	})
 }
 
-// A topic that leaves a replica without proof of its deletion keeps its stored messages, and those
+// A topic that leaves a replica without a topic tombstone keeps its stored messages, and those
 // still on their way to an owner, also across a restart and if its name is used again.
-func TestVanishedTopicIsQuarantined(t *testing.T) {
-	for _, reused := range []bool{false, true} {
-		var vanished []base.Incarnation
-		noteVanished := func(s metastore.Store) { s.(*quorum.Store).NoteVanished(vanished) }
-		stores := map[string]metastore.Store{}
-		config := simcluster.Config{Options: func(m *simcluster.Member, o *node.Options) {
-			stores[m.ID] = o.Store
-			noteVanished(o.Store)
-		}}
-		simcluster.Run(t, config, func(c *simcluster.Cluster) {
+func TestTopicWithoutATombstoneIsQuarantined(t *testing.T) {
+	for _, op := range []string{"delete", "replace"} {
+		simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 			topic := c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 3})
 			owner, down := c.Owner("t", 0), c.Owner("t", 1)
 			owner.Produce("t", 0, "stored")
@@ -356,13 +347,14 @@ func TestVanishedTopicIsQuarantined(t *testing.T) {
 			owner.Produce("t", 1, "on its way")
 			c.Sleep(time.Minute)
 
-			vanished = append(vanished, topic.ID)
-			noteVanished(stores[owner.ID])
-			if reused {
-				require.NoError(t, owner.Try(func(n *node.Node) error { _, err := n.PurgeTopic("t"); return err }))
-			} else {
-				require.NoError(t, deleteAt(owner, "t"))
+			if op == "replace" {
+				topic.ID = "0123456789abcdef"
 			}
+			require.NoError(t, owner.Try(func(n *node.Node) error {
+				return n.Metastore().Propose(func(*metastore.State) (metastore.Change, error) {
+					return metastore.Change{Op: op, Topic: &topic}, nil // as an older leader would
+				})
+			}))
 			owner.Machine.ClearFaults()
 			for range 2 {
 				c.Sleep(time.Minute)

@@ -84,9 +84,6 @@ func (a *walAppend) reset() {
 // stage reserves disk space for valid messages of t, and encodes them. After an error it has staged
 // none of them. After a success the caller must call commit, which releases the space.
 func (a *walAppend) stage(t *topic, messages []Message) error {
-	if err := t.unprotected.Load(); err != nil {
-		return *err
-	}
 	bytes := a.encodeFields(t, messages)
 	for i := range messages {
 		bytes += len(messages[i].Key) + len(messages[i].Payload)

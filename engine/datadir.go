@@ -81,7 +81,7 @@ func checkWALEnd(m *statefile.CleanMark, next base.Seq) error {
 }
 
 // checkMetastoreVersion returns an error if the metastore is older than it was at shutdown. The
-// engine would otherwise treat the topics missing from it as deleted.
+// operator must accept the loss of the later changes.
 func checkMetastoreVersion(m *statefile.CleanMark, version uint64) error {
 	if m == nil || version >= m.Metastore {
 		return nil
@@ -163,7 +163,7 @@ func (p *partition) checkEnd(dir vfs.Dir, hw int64) error {
 // markClean durably records that everything is on disk, along with the end of each log. A failed
 // WAL may have a refused write beyond its end, which the next start treats as after a crash.
 func (e *core) markClean() error {
-	spillEnds, err := e.dispatcher.SpillEnds()
+	spillEnds, err := e.dispatcher.SpillEnds(e.isHeld) // an operator may remove those
 	if err != nil {
 		return err
 	}

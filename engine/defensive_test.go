@@ -52,8 +52,7 @@ func TestUnusualAddresses(t *testing.T) {
 			_, err := e.CommitHere(routing.Commit{At: negative})
 			require.ErrorIs(t, err, private.ErrElsewhere)
 			require.False(t, e.isDeleted(dispatch.Address{Topic: "t"}), "an old release's record")
-			require.True(t, e.isDeleted(dispatch.Address{Topic: "none"}))
-			require.True(t, e.isDeleted(dispatch.Address{Topic: "t", Incarnation: "0123456789abcdef"}))
+			require.False(t, e.isDeleted(dispatch.Address{Topic: "none"}), "it has no topic tombstone")
 
 			require.False(t, e.Undispatched("none"))
 			require.False(t, e.IsTracked("none"))

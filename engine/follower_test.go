@@ -49,7 +49,7 @@ func TestStartAsksOnlyAKnownLeader(t *testing.T) {
 			s.decide(metastore.PutMember(me))
 			s.m.CrashProcess()
 			o := s.clusterOptions()
-			o.Metastore = leaderlessStore{raftStore{peerStore{s.store}, math.MaxUint64}, &confirms}
+			o.Metastore = leaderlessStore{raftStore{peerStore{s.store}}, &confirms}
 			require.NoError(t, s.boot(o))
 			c.sleep(time.Second)
 			require.Equal(t, removed, confirms > 0)

@@ -20,14 +20,9 @@ func (e *core) Ingress() private.Ingress {
 }
 
 // Backlog counts the accepted messages that may not have reached a partition yet, including spilled
-// ones. It is 0 only if there are none. Messages spilled for a quarantined topic do not count,
-// because no node can take them. Backlog does not block on I/O.
-func (e *core) Backlog() int64 {
-	return e.dispatcher.Backlog(func(p dispatch.SpillLog) bool {
-		now, _ := e.meta.Get(p.Topic)
-		return now.ID != p.Incarnation && e.dirs.IsQuarantined(p.Incarnation)
-	})
-}
+// ones. It is 0 only if there are none. Messages spilled for an unknown topic do not count, because
+// no node can take them. Backlog does not block on I/O.
+func (e *core) Backlog() int64 { return e.dispatcher.Backlog(e.isHeld) }
 
 // AwaitDispatched waits until every message accepted before the call has been committed, spilled or
 // discarded. It returns false if the deadline passes or the engine closes first.

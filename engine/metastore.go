@@ -48,6 +48,10 @@ func (e *core) openMetastore(mark *statefile.CleanMark) error {
 		Changing:  e.changing,
 		Emit:      e.emit,
 		Undecided: e.undecided,
+		HasWAL: func() (bool, error) {
+			empty, err := vfs.IsEmptyDir(e.root, walDirName)
+			return !empty, err
+		},
 		Taken: func(name string) bool {
 			_, err := e.topic(name)
 			return err == nil
@@ -59,9 +63,6 @@ func (e *core) openMetastore(mark *statefile.CleanMark) error {
 	}
 
 	if e.opts.Cluster != nil {
-		if err := e.suspectRollback(); err != nil {
-			return err
-		}
 		if err := e.dirs.Join(e.opts.Cluster.Volume()); err != nil {
 			return err
 		}

@@ -32,7 +32,7 @@ func copyDir(t *testing.T, from, to string) {
 // openRecording opens a real data directory and collects the engine's events.
 func openRecording(t *testing.T, dir string, events *[]Event) *core {
 	e, err := OpenInternals(dir, Options{Listener: func(v Event) {
-		if k, ok := v.(event.DirectoryKept); ok {
+		if k, ok := v.(event.DirectoryKept); ok && strings.HasPrefix(k.Path, topicdir.Name) {
 			*events = append(*events, k)
 		}
 	}})
@@ -494,24 +494,6 @@ func TestDeleteMountPointAfterAnIncompletePurge(t *testing.T) {
 	}
 }
 
-// While a mount point has its incarnation file, messages in the WAL would get it quarantined. Only
-// the removal marker prevents that, so it must outlast the file.
-func TestRemovalMarkerOfAMountPointGoesLast(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		bootMounted(t, l)
-		l.topic(one(0))
-		markers := 0
-		l.m.OnRemove = func(path string) {
-			if strings.HasPrefix(path, "data/topics/t/removal-") {
-				markers++
-				require.False(t, l.m.Disk().MayReturn("data/topics/t/incarnation"))
-			}
-		}
-		l.delete("t")
-		require.Equal(t, 1, markers)
-	})
-}
-
 // The committer may create a file in a partition's directory while the mount point is being emptied.
 func TestFileAppearsWhileAMountPointIsEmptied(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -556,9 +538,9 @@ func (l *lab) failRenames() {
 	l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRename, Only: inTopics})
 }
 
-// After an incomplete purge, a topic has two directories. It is deleted only once both are marked,
-// and neither is then kept, although a message is on its way.
-func TestDeleteMarksBothDirectories(t *testing.T) {
+// After an incomplete purge, a topic has two directories. Neither is kept once it is deleted,
+// although a message is on its way.
+func TestDeleteRemovesBothDirectories(t *testing.T) {
 	for _, crashes := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
@@ -566,10 +548,6 @@ func TestDeleteMarksBothDirectories(t *testing.T) {
 			l.failRenames()
 			l.purge("t")
 			l.produce("t", "new")
-			for _, marker := range []string{".next-", "/t/"} {
-				l.m.AimFault(sim.FailEIO, sim.OpCreate, contains(marker))
-				l.call(func(e *core) { require.ErrorIs(t, e.DeleteTopic("t"), syscall.EIO) })
-			}
 			if crashes {
 				l.m.ArmCrashAt(sim.PowerFailure, "engine: topic retired, directory in place", 1)
 			}
@@ -583,16 +561,15 @@ func TestDeleteMarksBothDirectories(t *testing.T) {
 	}
 }
 
-// A full disk takes no removal marker. The directory is removed all the same once it can be
-// renamed, and until then a new topic of that name fails with the cause.
-func TestUnmarkedDirectoryOfADeletedTopic(t *testing.T) {
+// A deleted topic's directory is removed once it can be renamed, and until then a new topic of that
+// name fails with the cause.
+func TestDeletedDirectoryThatCannotBeRenamedYet(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
 		l.produce("t", "old")
 		l.mustConsume("t")
 		l.failRenames()
-		l.m.AimFault(sim.FailNoSpace, sim.OpCreate, contains(metastore.RemovalPrefix))
 		l.delete("t")
 		l.call(func(e *core) {
 			_, err := e.CreateTopic(one(0))
@@ -625,7 +602,7 @@ func TestVetoedChangeLeavesNothing(t *testing.T) {
 	})
 }
 
-// In a cluster the list proves the deletion, so the directory waits until that can be read.
+// In a cluster the list leads to a deleted topic's directory, which waits until that can be read.
 func TestDeletionWaitsForItsList(t *testing.T) {
 	inMove(t, false, func(s *moveSource) {
 		s.m.CrashProcess()

@@ -55,7 +55,6 @@ type peer struct {
 	cut             bool // it hears nothing, and its proposals go nowhere
 	inDoubt         bool
 	staleMeta       bool
-	asRaft          bool   // its next store is a raftStore
 	unsynced        bool   // it applies entries, but does not sync them
 	lapsed          bool   // its membership lease has expired
 	silent          string // a member that does not answer its surveys
@@ -107,11 +106,8 @@ type peerStore struct{ *metastore.Replica }
 
 func (peerStore) Close() error { return nil }
 
-// raftStore is a peerStore that knows the version that it started with.
-type raftStore struct {
-	peerStore
-	initial uint64
-}
+// raftStore is a peerStore that implements [metastore.Replicated].
+type raftStore struct{ peerStore }
 
 func (raftStore) Self() metastore.Server      { return metastore.Server{} }
 func (raftStore) Leader() (string, uint64)    { return "leader", 1 }
@@ -119,8 +115,6 @@ func (raftStore) Servers() []metastore.Server { return nil }
 func (raftStore) RemoveServer(string) error   { return nil }
 func (raftStore) TransferLeadership() error   { return nil }
 func (raftStore) Ready() error                { return nil }
-func (raftStore) RollbackChecked() error      { return nil }
-func (s raftStore) InitialVersion() uint64    { return s.initial }
 
 // up starts the engine. It applies again what it had not synced.
 func (n *peer) up() {
@@ -142,9 +136,6 @@ func (n *peer) up() {
 	n.store.Publish(n.c.meta)
 	o := n.c.options
 	o.Metastore, o.Cluster = peerStore{n.store}, n
-	if n.asRaft {
-		o.Metastore = raftStore{peerStore{n.store}, n.store.Version()}
-	}
 	n.applied, n.leads, n.jobs, n.needsFill = n.synced, 0, nil, false
 	require.NoError(n.t, n.boot(o))
 	n.call(func(e *core) {

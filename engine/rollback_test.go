@@ -9,11 +9,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/env/vfs"
-	"narad/internal/base"
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/internal/private"
+	"narad/internal/record"
 	"narad/internal/statefile"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
@@ -134,23 +136,6 @@ func TestOlderMetastoreDiscardsNothing(t *testing.T) {
 	}
 }
 
-// A failed deletion leaves its removal marker behind. Later changes to an older metastore must not
-// turn that marker into proof of deletion.
-func TestOlderMetastoreOutgrowsAFailedDeletion(t *testing.T) {
-	rollbackCase{
-		fault: func(l *lab) {
-			name := fmt.Sprint("t/removal-", l.engine.meta.Version())
-			l.onDisk(func(topics vfs.Dir) { require.NoError(t, vfs.ReplaceFile(topics, name, nil)) })
-		},
-		change: func(l *lab) {
-			for _, name := range []string{"a", "b", "c"} {
-				l.topic(TopicSpec{Name: name})
-			}
-			stops["graceful"](l)
-		},
-	}.play(t)
-}
-
 // A purge's new directory was not yet in place. It is quarantined, and found again with the newer
 // metastore.
 func TestOlderMetastoreMeetsAnIncompletePurge(t *testing.T) {
@@ -216,50 +201,9 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// A node of a cluster accepts no message for a topic whose rollback it would not notice.
-func TestUnrecordedTopicNamesAFullDisk(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		n := c.nodes[1]
-		n.m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000})
-		c.leader.topic(TopicSpec{Name: "t"})
-		c.sleep(time.Second)
-		n.call(func(e *core) {
-			m := Message{Topic: "t", Payload: []byte("a")}
-			for _, err := range []error{e.Produce(m), e.ProduceBatch("t", []Message{m})} {
-				require.ErrorIs(t, err, ErrDiskFull)
-				require.ErrorContains(t, err, "cannot be recorded")
-			}
-		})
-		n.m.ClearFaults()
-		c.sleep(2 * topicdir.Retry)
-		n.produce("t", "b")
-
-		n.m.CrashProcess()
-		n.m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: contains(statefile.VersionName)})
-		n.up()
-		n.produce("t", "the list protects it by now")
-	})
-}
-
-// A start records the metastore version if the topic's creation could not.
-func TestStartRecordsTheMetastoreVersion(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.hide(ingressDirName)
-		l.topic(one(0))
-		l.m.ClearFaults()
-		stops["killed"](l)
-		l.call(func(e *core) {
-			version, err := readVersionFile(e.root)
-			require.NoError(t, err)
-			require.Equal(t, e.meta.Version(), version)
-		})
-	})
-}
-
 // A node of a cluster keeps the messages of a topic that an older metastore lacks, whether or not
 // it has the topic's directory, and whichever call fails while it protects them. They count as its
-// backlog until they are quarantined.
+// backlog until it has caught up.
 func TestOlderClusterMetastoreDiscardsNothing(t *testing.T) {
 	for _, has := range []string{"the partition", "the directory", "nothing"} {
 		inTrio(t, Options{}, func(c *trio) {
@@ -286,7 +230,7 @@ func TestOlderClusterMetastoreDiscardsNothing(t *testing.T) {
 			}
 			start := n.m.Disk().Clone()
 
-			n.asRaft = true // without a rollback, a deletion leaves nothing
+			// Without a rollback, a deletion leaves nothing.
 			c.leader.up()
 			c.leader.delete("t")
 			c.leader.m.CrashProcess()
@@ -315,7 +259,7 @@ func TestOlderClusterMetastoreDiscardsNothing(t *testing.T) {
 				n.call(func(e *core) {
 					require.Len(t, e.SpillLogs(), 1, "call %d", nth)
 					require.EqualValues(t, 10, e.SpillLogs()[0].Messages, "call %d", nth)
-					require.Len(t, e.Quarantined(), 1, "call %d", nth)
+					require.Equal(t, has != "nothing", len(e.Quarantined()) == 1, "call %d", nth)
 					require.Zero(t, e.Backlog(), "call %d", nth)
 				})
 			}
@@ -323,17 +267,38 @@ func TestOlderClusterMetastoreDiscardsNothing(t *testing.T) {
 	}
 }
 
-// A topic that leaves a running node's metastore without proof of its deletion keeps its messages.
-func TestVanishedTopicIsQuarantined(t *testing.T) {
+// A topic that leaves a running node's metastore without a topic tombstone keeps its messages.
+func TestTopicWithoutATombstoneIsQuarantined(t *testing.T) {
 	inMove(t, false, func(s *moveSource) {
-		s.m.CrashProcess()
-		s.asRaft = true
-		s.up()
-		s.sleep(time.Second)
-		s.store.NoteVanished([]base.Incarnation{s.at.Incarnation})
-		s.delete("t")
+		s.decide(metastore.Change{
+			Op: "delete", Topic: &metastore.Topic{Name: "t", ID: s.at.Incarnation},
+		})
 		s.sleep(5 * time.Second)
 		s.call(func(e *core) { require.Len(t, e.Quarantined(), 1) })
+	})
+}
+
+// The messages of an unknown topic that has no directory are reported at every start, with the
+// command that gets them back. An operator abandons them by removing their spill log.
+func TestHeldMessagesCanBeAbandoned(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.call(func(e *core) {
+			unknown := record.Produce{Topic: "t", Incarnation: "0123456789abcdef", Payload: []byte("x")}
+			_, err := e.wal.Append(record.AppendProduce(nil, unknown))
+			require.NoError(t, err)
+		})
+		l.sleep(2 * spillAfter)
+		require.ErrorContains(t, eventsOf[dispatch.RecordHeld](l)[0].Err, "narad salvage")
+		stops["graceful"](l)
+		kept := eventsOf[event.DirectoryKept](l)
+		require.Len(t, kept, 1)
+
+		l.sleep(2 * spillAfter)
+		l.close()
+		l.tamper(kept[0].Path, vfs.RemoveAll)
+		l.mustBoot()
+		require.Empty(t, l.engine.SpillLogs())
 	})
 }
 

@@ -76,7 +76,8 @@ func TestOpenReportsEveryFailedCall(t *testing.T) {
 			l.withEachCallFailing("data", func(failed func() string) {
 				err := l.boot(Options{})
 				if path := failed(); err == nil {
-					require.Len(t, l.directories(), 1, "the quarantine, after %s", path)
+					l.sleep(2 * spillAfter)
+					require.Len(t, l.engine.SpillLogs(), 1, "the held message, after %s", path)
 				}
 			})
 		})

@@ -81,14 +81,10 @@ func (d *dir) Mkdir(name string) error {
 
 // Create implements vfs.Dir.
 func (d *dir) Create(name string) (vfs.File, error) {
-	f, err := d.open(OpCreate, name, func(name string) (vfs.File, error) {
+	return d.open(OpCreate, name, func(name string) (vfs.File, error) {
 		f, err := d.inner.Create(name)
 		return f, d.reportName(name, d.changed(OpCreate, name, err))
 	})
-	if onNoSpace := d.p.machine.OnNoSpace; onNoSpace != nil && vfs.IsNoSpace(err) {
-		onNoSpace(d.at(name))
-	}
-	return f, err
 }
 
 // reportName calls Machine.OnName unless the operation failed with err, which it returns.

@@ -62,9 +62,6 @@ type Machine struct {
 	// OnName, if set, is called at the instant a process creates a file or renames one to path.
 	// OnSyncDir is called when it begins to sync a directory. Neither may park.
 	OnName, OnSyncDir func(path string)
-	// OnNoSpace, if set, is called when a process cannot create a file because the disk is full. It
-	// must not park.
-	OnNoSpace func(path string)
 	// OnCall, if set, is called by each task that is about to make a file call. It must not park,
 	// but may crash the machine, which leaves the call without any effect.
 	OnCall func(op Op, path string)

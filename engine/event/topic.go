@@ -39,10 +39,10 @@ type (
 	// DirQuarantined reports that the directory Name in topics/ was renamed to Stale, pending
 	// removal.
 	DirQuarantined struct{ Name, Stale string }
-	// DirectoryKept reports that an orphaned directory in topics/ was quarantined, because it may
-	// hold messages and the metastore may be older than it. It is reported at every startup. If the
-	// topic reappears in the metastore, the next startup restores the directory. Otherwise it is up
-	// to an operator to remove it.
+	// DirectoryKept reports that an orphaned directory in topics/ was quarantined, or that a spill
+	// log is held, because the metastore has neither its topic nor a topic tombstone. It is
+	// reported at every startup. If the topic reappears in the metastore, the next startup uses the
+	// directory again. Otherwise it is up to an operator to remove it.
 	DirectoryKept struct {
 		Name        string           // its original name
 		Path        string           // its current path, relative to the data directory

@@ -315,7 +315,7 @@ func TestCorruptSpillLogIsBypassed(t *testing.T) {
 func TestMissingSpillLog(t *testing.T) {
 	withSpillLog(t, func(r *rig, d *target, dir string) {
 		r.d.Stop()
-		r.ends, _ = r.d.SpillEnds()
+		r.ends, _ = r.d.SpillEnds(nil)
 		require.NoError(t, r.d.opts.Root.Rename(dir, "elsewhere"))
 		d.failing = nil
 		r.restart()
@@ -340,7 +340,7 @@ func TestSpillLogCannotBeCreated(t *testing.T) {
 			}
 			if stop {
 				r.d.Stop()
-				ends, _ := r.d.SpillEnds()
+				ends, _ := r.d.SpillEnds(nil)
 				require.Empty(t, ends)
 				return
 			}
@@ -426,7 +426,7 @@ func TestDrainedSpillLogCannotBeRemoved(t *testing.T) {
 		require.Equal(t, []string{"b"}, d.payloads())
 
 		r.d.Stop()
-		ends, err := r.d.SpillEnds()
+		ends, err := r.d.SpillEnds(nil)
 		require.NoError(t, err)
 		require.Empty(t, ends)
 	})

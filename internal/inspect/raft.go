@@ -16,7 +16,6 @@ const (
 	raftNext      = "raft.next"
 	raftBefore    = "raft.before"
 	raftDraft     = "raft.new"
-	raftStart     = "raft.start"
 	importedName  = "metastore.imported"
 	passwordName  = "admin-password"
 	keySecretName = "access-key-secret"
@@ -116,9 +115,6 @@ func (x *inspector) raftFile(d vfs.Dir, n *Node) bool {
 		n.Kind = KindLeftover
 		n.Size = x.sizeBelow(d, n.Name)
 		n.Summary = "metastore from before the node rejoined as a new server"
-	case !n.dir && n.Name == raftStart:
-		n.Kind = KindVersion
-		n.Summary = "name of the last start, which reveals a replaced raft/"
 	case !n.dir && n.Name == keySecretName:
 		n.Kind = KindPassword
 		n.Summary = "secret that encrypts the access keys; keep it"

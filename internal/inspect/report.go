@@ -117,7 +117,6 @@ const (
 	KindIncarnation  Kind = "incarnation"
 	KindSnapshot     Kind = "metastore_snapshot"
 	KindJournal      Kind = "metastore_journal"
-	KindVersion      Kind = "metastore_version"
 	KindClean        Kind = "clean_mark"
 	KindSlowAppends  Kind = "slow_appends"
 	KindClock        Kind = "clock"

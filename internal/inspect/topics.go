@@ -90,24 +90,6 @@ func has(entries []vfs.Info, name string) bool {
 	return slices.ContainsFunc(entries, func(e vfs.Info) bool { return e.Name == name })
 }
 
-// versionFile inspects the file that lets a node detect a rolled-back metastore.
-func (x *inspector) versionFile(d vfs.Dir, n *Node) {
-	n.Kind = KindVersion
-	var version uint64
-	err := statefile.VersionFile.Read(d, statefile.VersionName, &version)
-	switch {
-	case errors.Is(err, statefile.ErrDamaged):
-		n.Summary = "damaged"
-		x.damage(n, 0, n.Size, "metastore-version", err.Error(),
-			"Undispatched messages of deleted topics are quarantined instead of discarded.",
-			adviceNone)
-	case err != nil:
-		x.unread(n, err)
-	default:
-		n.Summary = fmt.Sprintf("needs metastore version %d or later", version)
-	}
-}
-
 // slowAppendsFile inspects the file that keeps a slow sync from shortening a delay. It is never
 // synced, so a bad checksum is no damage.
 func (x *inspector) slowAppendsFile(d vfs.Dir, n *Node) {
@@ -134,8 +116,6 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 			x.descend(d, c, x.ingressDirectory)
 			n.Summary = c.Summary
 			x.checkWALExists(c)
-		case !e.Dir && e.Name == statefile.VersionName:
-			x.versionFile(d, c)
 		case !e.Dir && e.Name == statefile.SlowAppendsName:
 			x.slowAppendsFile(d, c)
 		case e.Dir && e.Name == reroutesName:
@@ -263,9 +243,6 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		case isCopy && e.Dir:
 			x.copyDirectory(d, x.child(n, e), moved)
 		case e.Name == incarnationName && !e.Dir: // inspected above
-		case strings.HasPrefix(e.Name, removalMark) && !e.Dir:
-			c := x.child(n, e)
-			c.Kind, c.Summary = KindLeftover, "marks an unfinished topic deletion"
 		case isPartition && e.Dir:
 			c := x.child(n, e)
 			o := owner{known: n.ID != "", incarnation: n.ID, partition: index}

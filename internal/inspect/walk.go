@@ -5,6 +5,7 @@ import (
 	"io"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -40,7 +41,6 @@ const (
 	tmpSuffix       = ".tmp"
 	staleMark       = ".stale-"
 	keptMark        = ".kept-"
-	removalMark     = "removal-" // prefix of a file in a topic's directory
 )
 
 // parseLogName returns the first offset of the partition segment with this name.
@@ -139,7 +139,8 @@ func kindOfFile(name string) Kind {
 // fromOtherRelease reports whether a file name is one that only other Narad releases use.
 func fromOtherRelease(name string) bool {
 	isFanoutOffset := strings.HasPrefix(name, "fanout-") && strings.HasSuffix(name, ".offset")
-	return name == "hwm" || name == "move.marker" || isFanoutOffset
+	return isFanoutOffset || strings.HasPrefix(name, "removal-") ||
+		slices.Contains([]string{"hwm", "move.marker", "metastore.version", "raft.start"}, name)
 }
 
 // child adds a node for a directory entry.

@@ -43,6 +43,9 @@ type Change struct {
 	// AvoidTargets keeps a child's new partitions off the targets of its parent's moves. It is part
 	// of the change because members at [OldestLevel] avoid them only if it is set.
 	AvoidTargets bool `json:"avoid_targets,omitempty"`
+	// Tombstone makes a deletion or replacement leave a topic tombstone. It is part of the change
+	// so that old entries replay the same on every node.
+	Tombstone bool `json:"tombstone,omitempty"`
 
 	// Level is the feature level that every member must have for the change, if any.
 	Level int `json:"level,omitempty"`
@@ -307,3 +310,8 @@ func (c *Change) userAfter(before *userRecord) *userRecord {
 
 // foldName returns a case-insensitive key for name.
 func foldName(name string) string { return strings.ToLower(name) }
+
+// leavesTombstone reports whether the change ends an incarnation, and records that.
+func (c *Change) leavesTombstone() bool {
+	return c.Tombstone && (c.Op == opDelete || c.Op == opReplace)
+}

@@ -37,6 +37,8 @@
 //	M13 The children and the dead-letter topic of a tracked topic are tracked. A dead-letter
 //	    topic exists, is not a child and has no schema. Dead-letter and fan-out links form no
 //	    cycle. Deleting a topic atomically removes the dead-letter links to it.
+//	M14 Only the change that deletes or replaces an incarnation adds its topic tombstone. The
+//	    newest [MaxTopicTombstones] are kept.
 //
 // # Files
 //
@@ -45,7 +47,7 @@
 //
 //	offset  size
 //	     0     8  magic, "NARADMSS" (snapshot) or "NARADMSJ" (journal)
-//	     8     2  version, 2 or 3
+//	     8     2  version, 2 to 4
 //	    10     2  zero
 //	    12     4  checksum over bytes [0, 12) and [16, end of the checksummed part)
 //	    16    16  identity of the store, random, the same in both files
@@ -86,7 +88,8 @@
 //	create-, reencrypt- and delete-access-key            "access_key":{…}
 //
 // Version 3 adds the fields of [Retry]. A snapshot has it if a topic is tracked. The journal has it
-// from just before the first such change, and keeps it. Version 1 is an [OldFormatError].
+// from just before the first such change, and keeps it. Version 4 likewise adds topic tombstones.
+// Version 1 is an [OldFormatError].
 //
 // Journal entries up to the snapshot's sequence are skipped, because the snapshot contains them.
 //

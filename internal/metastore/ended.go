@@ -7,18 +7,18 @@ import (
 
 const opEndsKnown = "ends-known"
 
-// End is a tombstone for a deleted or purged topic. It is kept until every live member has applied
+// End announces that a topic was deleted or purged. It is kept until every live member has applied
 // it, because until then a member may accept messages for the old incarnation. A single node keeps
-// none.
+// none. The lasting record is the topic tombstone (tombstone.go).
 type End struct {
 	Topic    string `json:"topic"`
 	Sequence uint64 `json:"sequence"` // the first state without the incarnation
 }
 
-// Ends returns the tombstones sorted by topic. The caller must not modify the result.
+// Ends returns the ends sorted by topic. The caller must not modify the result.
 func (s *State) Ends() []End { return s.ends }
 
-// End returns a topic's latest tombstone, unless every live member is known to have applied it.
+// End returns a topic's latest end, unless every live member is known to have applied it.
 func (s *State) End(topic string) (End, bool) {
 	if at, found := s.findEnd(topic); found {
 		return s.ends[at], true
@@ -32,7 +32,7 @@ func (s *State) findEnd(topic string) (int, bool) {
 	})
 }
 
-// noteEnd adds a topic's tombstone, in place of any earlier one.
+// noteEnd adds a topic's end, in place of any earlier one.
 func (s *State) noteEnd(topic string) {
 	if len(s.members) == 0 {
 		return
@@ -45,7 +45,7 @@ func (s *State) noteEnd(topic string) {
 	s.ends = slices.Concat(s.ends[:at], []End{{topic, s.sequence}}, rest)
 }
 
-// EndsKnown returns a plan that drops tombstones up to a sequence, which every live member must
+// EndsKnown returns a plan that drops ends up to a sequence, which every live member must
 // have applied.
 func EndsKnown(sequence uint64) Plan {
 	return func(s *State) (Change, error) {

@@ -17,10 +17,13 @@ const (
 	// the version written, and the oldest one that is read
 	formatVersion = 2
 	// written instead once a topic is tracked, so that older binaries refuse the store
-	trackedVersion  = 3
-	snapshotMagic   = "NARADMSS"
-	journalMagic    = "NARADMSJ"
-	maxEntryPayload = maxChangeBytes
+	trackedVersion = 3
+	// likewise, once there is a topic tombstone
+	tombstoneVersion = 4
+	newestVersion    = tombstoneVersion
+	snapshotMagic    = "NARADMSS"
+	journalMagic     = "NARADMSJ"
+	maxEntryPayload  = maxChangeBytes
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -69,9 +72,9 @@ func parseHeader(file, magic string, b []byte) (header, error) {
 		return corrupt(0, "magic %q, expected %q", b[:8], magic)
 	}
 	version := binary.LittleEndian.Uint16(b[8:])
-	if version < 1 || version > trackedVersion {
+	if version < 1 || version > newestVersion {
 		return corrupt(8, "version %d, this binary supports %d to %d",
-			version, formatVersion, trackedVersion)
+			version, formatVersion, newestVersion)
 	}
 	if got, want := headerSum(b), binary.LittleEndian.Uint32(b[12:]); got != want {
 		return corrupt(12, "checksum %08x, expected %08x", got, want)
@@ -138,12 +141,25 @@ type snapshotPayload struct {
 	Ends    []End         `json:"ends,omitempty"`
 	Remotes []*Remote     `json:"remotes,omitempty"`
 	Groups  []*Group      `json:"groups,omitempty"`
+
+	Tombstones []topicTombstone `json:"tombstones,omitempty"`
+}
+
+// versionOf returns the lowest format version that can hold s.
+func versionOf(s *State) uint16 {
+	switch {
+	case len(s.tombstones) > 0:
+		return tombstoneVersion
+	case s.Tracks():
+		return trackedVersion
+	}
+	return formatVersion
 }
 
 // encodeSnapshot returns the bytes of a snapshot file.
 func encodeSnapshot(store identity, s *State) ([]byte, error) {
 	payload, err := encodeJSON(snapshotPayload{
-		s.entries, s.users, s.members, s.ends, s.remotes, s.groups,
+		s.entries, s.users, s.members, s.ends, s.remotes, s.groups, s.tombstones,
 	})
 	if err != nil {
 		return nil, err
@@ -152,11 +168,8 @@ func encodeSnapshot(store identity, s *State) ([]byte, error) {
 		return nil, fmt.Errorf("the snapshot of %d topics takes more than %d bytes", len(s.entries), maxSnapshotSize)
 	}
 	h := header{
-		store: store, sequence: s.sequence,
+		version: versionOf(s), store: store, sequence: s.sequence,
 		topics: uint32(len(s.entries)), payload: uint32(len(payload)),
-	}
-	if s.Tracks() {
-		h.version = trackedVersion
 	}
 	return appendHeader(nil, snapshotMagic, h, payload), nil
 }
@@ -182,7 +195,7 @@ func parseSnapshot(b []byte) (identity, *State, error) {
 	}
 	read := State{
 		sequence: h.sequence, entries: p.Topics, users: p.Users, members: p.Members, ends: p.Ends,
-		remotes: p.Remotes, groups: p.Groups,
+		remotes: p.Remotes, groups: p.Groups, tombstones: p.Tombstones,
 	}
 	s, err := read.checked()
 	if err != nil {

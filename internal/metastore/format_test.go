@@ -145,7 +145,7 @@ func TestUnsupportedVersions(t *testing.T) {
 	for _, file := range []string{"snapshot", "journal"} {
 		newer := map[string][]byte{"snapshot": sampleSnapshot(t), "journal": journal}
 		newer[file] = slices.Clone(newer[file])
-		newer[file][8] = trackedVersion + 1
+		newer[file][8] = newestVersion + 1
 		_, err := openFiles(t, newer["snapshot"], newer["journal"])
 		require.EqualValues(t, 8, requireCorrupt(t, err, "topics."+file).Offset)
 	}

@@ -80,9 +80,10 @@ func (l *Local) commit(plan Plan) error {
 // journal if it is long or its version too low. It then confirms the entry in the journal header,
 // so that later corruption of the entry is not mistaken for a torn write.
 func (l *Local) appendLocked(now, next *State, payload []byte) error {
-	upgrade := l.version < trackedVersion && next.Tracks()
+	version := versionOf(next)
+	upgrade := version > max(l.version, formatVersion)
 	if upgrade {
-		l.version = trackedVersion
+		l.version = version
 	}
 	long := l.journalSize >= max(l.compactMin, l.snapshotSize)
 	if upgrade || long {

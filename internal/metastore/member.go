@@ -61,7 +61,7 @@ func (s *State) findMember(id string) (int, bool) {
 
 // PutMember returns a change that adds or replaces a member record. The first member is assigned
 // every existing partition. A member with a new volume takes over its old volume's partitions in a
-// new epoch. Errors: ErrInvalid, ErrMemberRemoved, ErrMemberOwns.
+// new epoch. Errors: ErrInvalid, ErrMemberRemoved, ErrMemberOwns, ErrOlderMember.
 func PutMember(m Member) Change { return Change{Op: opPutMember, Member: &m} }
 
 func (s *State) putMember(c *Change) error {
@@ -77,6 +77,8 @@ func (s *State) putMember(c *Change) error {
 		return ErrMemberRemoved
 	case m.Removed && s.Involves(m.ID):
 		return ErrMemberOwns
+	case !m.Removed && m.Level < LevelTopicTombstones && len(s.tombstones) > 0:
+		return fmt.Errorf("%w: %s cannot store topic tombstones; upgrade it", ErrOlderMember, m.ID)
 	}
 	at, _ := s.findMember(m.ID)
 	s.members = slices.Clone(s.members)

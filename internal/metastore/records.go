@@ -36,6 +36,9 @@ const groupPrefix = "\x00group-"
 
 func groupKey(g *Group) string { return fmt.Sprintf("%s%02d", groupPrefix, g.Number) }
 
+// tombstonePrefix starts the key of a topic tombstone, which is likewise in EndBucket.
+const tombstonePrefix = "\x00tombstone-"
+
 func schemaKey(topic string, version int) []byte {
 	return binary.BigEndian.AppendUint32(append([]byte(topic), 0), uint32(version))
 }
@@ -57,6 +60,8 @@ func (s *State) Changed(before *State) ([]Record, error) {
 	compare(before.users, s.users, func(u *userRecord) string { return u.Name }, d.user)
 	compare(before.groups, s.groups, groupKey, d.group)
 	compare(before.members, s.members, func(m Member) string { return m.ID }, d.member)
+	tombstoneID := func(t topicTombstone) string { return string(t.ID) }
+	compare(before.tombstones, s.tombstones, tombstoneID, d.tombstone)
 	compare(before.ends, s.ends, func(e End) string { return e.Topic }, d.end)
 	compare(before.remotes, s.remotes, func(r *Remote) string { return r.Name }, d.remote)
 	return d.records, d.err
@@ -137,6 +142,14 @@ func (d *difference) group(key string, _, now *Group) { d.put(MemberBucket, key,
 // member writes a member record. Members are never deleted.
 func (d *difference) member(id string, _, now Member) { d.put(MemberBucket, id, now) }
 
+func (d *difference) tombstone(id string, _, now topicTombstone) {
+	if now == (topicTombstone{}) {
+		d.remove(EndBucket, []byte(tombstonePrefix+id))
+		return
+	}
+	d.put(EndBucket, tombstonePrefix+id, now)
+}
+
 func (d *difference) end(topic string, _, now End) {
 	if now == (End{}) {
 		d.remove(EndBucket, []byte(topic))
@@ -193,6 +206,9 @@ func (s *State) load(r Record) error {
 		s.members = append(s.members, m)
 		return sameKey(r, m.ID)
 	case EndBucket:
+		if bytes.HasPrefix(r.Key, []byte(tombstonePrefix)) {
+			return s.loadTombstone(r)
+		}
 		var e End
 		if err := decodeStrict(r.Value, &e); err != nil {
 			return err
@@ -219,6 +235,15 @@ func (s *State) loadGroup(r Record) error {
 	}
 	s.groups = append(s.groups, g)
 	return sameKey(r, groupKey(g))
+}
+
+func (s *State) loadTombstone(r Record) error {
+	var t topicTombstone
+	if err := decodeStrict(r.Value, &t); err != nil {
+		return err
+	}
+	s.tombstones = append(s.tombstones, t)
+	return sameKey(r, tombstonePrefix+string(t.ID))
 }
 
 func sameKey(r Record, name string) error {

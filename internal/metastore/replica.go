@@ -28,9 +28,8 @@ type Replica struct {
 	state atomic.Pointer[State]
 	proposer
 
-	mu       sync.Mutex // guards the fields below
+	mu       sync.Mutex // guards watchers
 	watchers []*func()  // copy-on-write
-	vanished []base.Incarnation
 }
 
 // proposer implements the methods of a [Store] that make changes. It is separate from Replica so
@@ -58,21 +57,6 @@ func (r *Replica) Publish(s *State) {
 	for _, fn := range watchers {
 		(*fn)()
 	}
-}
-
-// NoteVanished makes [Replica.Vanished] report these incarnations. Call it before publishing a
-// state that lacks them.
-func (r *Replica) NoteVanished(ids []base.Incarnation) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.vanished = append(r.vanished, ids...)
-}
-
-// Vanished implements [Replicated].
-func (r *Replica) Vanished(id base.Incarnation) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Contains(r.vanished, id)
 }
 
 // Watch implements [Store].
@@ -215,14 +199,15 @@ func (r proposer) Replace(id base.Incarnation, t Topic) error {
 		if now := s.entry(t.Name); now != nil && now.ID != id {
 			return Change{}, ErrOtherIncarnation
 		}
-		return Change{Op: opReplace, Topic: &t}, nil
+		return s.ending(Change{Op: opReplace, Topic: &t}), nil
 	}))
 }
 
 // Delete implements [Store].
 func (r proposer) Delete(name string, id base.Incarnation) error {
 	c := Change{Op: opDelete, Topic: &Topic{Name: name, ID: id}}
-	return annotate("delete topic", name, r.propose(c.always))
+	plan := func(s *State) (Change, error) { return s.ending(c), nil }
+	return annotate("delete topic", name, r.propose(plan))
 }
 
 // AppendSchema implements [Store].

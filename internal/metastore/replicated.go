@@ -1,7 +1,5 @@
 package metastore
 
-import "narad/internal/base"
-
 // Server is one replica in a replicated store's configuration. Each volume is a distinct server.
 type Server struct {
 	Node   string // member ID
@@ -30,15 +28,6 @@ type Replicated interface {
 	TransferLeadership() error
 	// Ready returns nil if the replica has caught up and is in contact with a leader.
 	Ready() error
-	// InitialVersion returns the lowest version that this replica has had on disk when it was
-	// opened, by this process or by an earlier one that did not call RollbackChecked. It is 0 if
-	// the replica was replaced by a copy that may have another history.
-	InitialVersion() uint64
-	// RollbackChecked durably records that later processes need not know this InitialVersion.
-	RollbackChecked() error
-	// Vanished reports whether an incarnation left this replica without proof that it was deleted
-	// or purged. Its messages must be kept.
-	Vanished(base.Incarnation) bool
 	// Publish replaces the state that reads use, in memory only. It is for a removed server, which
 	// no longer receives entries.
 	Publish(*State)

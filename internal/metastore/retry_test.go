@@ -93,8 +93,7 @@ func TestRemoteChildIsNoDeadLetterTopic(t *testing.T) {
 	require.ErrorContains(t, err, "far cannot be both a child and a dead-letter topic")
 }
 
-// Older binaries read versions up to 2. Other files may hold tracked messages after the last
-// tracked topic is gone, so the journal keeps its version.
+// Older binaries read versions up to 2, or up to 3.
 func TestTrackingRaisesTheFormat(t *testing.T) {
 	l, err := openFiles(t, nil, nil)
 	require.NoError(t, err)
@@ -114,6 +113,6 @@ func TestTrackingRaisesTheFormat(t *testing.T) {
 	require.NoError(t, l.Create(trackedTopic("a", "")))
 	requireVersions(2, 3)
 	require.NoError(t, l.Delete("a", relativeID))
-	requireVersions(3, 3)
-	requireVersions(2, 3)
+	requireVersions(3, tombstoneVersion)
+	requireVersions(tombstoneVersion, tombstoneVersion)
 }

@@ -20,6 +20,8 @@ type State struct {
 	groups   []*Group      // by number; shared between states
 	leaders  *Leaders      // see WithLeaders; usually nil
 	schemas  int64         // total schema size in bytes
+
+	tombstones []topicTombstone // sorted by ID; shared between states
 }
 
 // entry is a topic with its schemas, assignments and links. It is immutable once in a state.
@@ -104,6 +106,9 @@ func (s *State) checked() (*State, error) {
 	}
 	err := errors.Join(s.checkMembers(), s.checkGroups(), s.checkLinks(), s.checkRemotes())
 	if err != nil {
+		return nil, err
+	}
+	if err := s.checkTombstones(); err != nil {
 		return nil, err
 	}
 	if err := s.checkRetry(); err != nil { // relies on valid fan-out links
@@ -205,6 +210,9 @@ func (s *State) applyTopic(c *Change) error {
 	if c.Op == opDelete || c.Op == opReplace {
 		s.noteEnd(c.Topic.Name)
 	}
+	if c.leavesTombstone() {
+		s.addTombstone(before.ID, s.sequence)
+	}
 	if err := s.propagateToLinks(c.Op, before); err != nil {
 		return err
 	}
@@ -250,7 +258,7 @@ func (e *entry) without(owner string) *entry {
 // each change, which would make replay quadratic. The builder keeps topics and users in maps
 // instead, and falls back on State.Apply for a change that reaches beyond one of them.
 type builder struct {
-	rest     State // the parts that only wide changes touch
+	rest     State // everything but the fields below
 	sequence uint64
 	entries  map[string]*entry
 	folded   map[string]string // folded name → name
@@ -312,6 +320,9 @@ func (b *builder) apply(c Change) error {
 	after := c.topicAfter(before)
 	if before != nil {
 		b.schemas -= schemaBytes(before.Schemas)
+	}
+	if c.leavesTombstone() {
+		b.rest.addTombstone(before.ID, b.sequence)
 	}
 	if after == nil {
 		delete(b.entries, name)

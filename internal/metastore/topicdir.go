@@ -11,14 +11,14 @@ import (
 // File names in a topic's directory, topics/<name>.
 const (
 	IncarnationFile = "incarnation" // holds the topic's ID
-	RemovalPrefix   = "removal-"    // a deletion creates this file first
 	UsedSuffix      = ".used"       // after a partition's name: its replica has had records
 )
 
 // topicFile matches the files that the engine puts in a topic's directory, and their temporaries.
-// It must match them all, because an interrupted removal may leave any one behind.
+// It must match them all, because an interrupted removal may leave any one behind. Builds before
+// topic tombstones also wrote removal-N.
 var topicFile = regexp.MustCompile(
-	`^(` + IncarnationFile + `|` + RemovalPrefix + `\d+|p\d{5,}\` + UsedSuffix + `)(\.tmp)?$`)
+	`^(` + IncarnationFile + `|removal-\d+|p\d{5,}\` + UsedSuffix + `)(\.tmp)?$`)
 
 // IsTopicDir reports whether a directory in topics/ with these entries was created by the engine.
 // The engine does not serve, move or remove any other directory there.

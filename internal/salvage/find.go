@@ -18,6 +18,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/ledger"
+	"narad/internal/metastore"
 	"narad/internal/topicdir"
 	"narad/wal"
 )
@@ -94,19 +95,17 @@ type finder struct {
 // running. After an error the list is incomplete.
 func Kept(root vfs.Dir) ([]Item, error) {
 	f := &finder{root: root}
-	var keptIDs []string
 	for _, e := range f.list(topicdir.Name) {
 		at := topicdir.Path(e.Name)
 		if m := keptName.FindStringSubmatch(e.Name); m != nil && e.Dir {
 			f.add(KindTopic, at, m[1], -1)
-			keptIDs = append(keptIDs, m[2])
 		} else if e.Dir && !staleName.MatchString(e.Name) {
 			f.keptInTopic(at)
 		}
 	}
 	for _, e := range f.list(spillDir) {
 		m := spillName.FindStringSubmatch(e.Name)
-		if m != nil && e.Dir && slices.Contains(keptIDs, m[2]) {
+		if m != nil && e.Dir && !f.hasDirectory(m[1], m[2]) {
 			f.add(KindSpill, path.Join(spillDir, e.Name), m[1], partitionNumber(m[3]))
 		}
 	}
@@ -116,6 +115,14 @@ func Kept(root vfs.Dir) ([]Item, error) {
 	f.add(KindBefore, "raft.before", "", -1)
 	f.add(KindImported, "metastore.imported", "", -1)
 	return f.items, f.err
+}
+
+// hasDirectory reports whether an incarnation's directory is in place. A node has one for every
+// topic that it serves, so a spill log without one is held, unless the topic is just being removed.
+func (f *finder) hasDirectory(topic, id string) bool {
+	b, err := vfs.ReadFile(f.root, topicdir.Path(topic)+"/"+metastore.IncarnationFile, 1<<10)
+	f.fail(err)
+	return string(b) == id
 }
 
 // keptInTopic does not list the partitions' directories, because a node calls it for its status.

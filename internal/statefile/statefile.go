@@ -75,10 +75,3 @@ func (k Kind) Decode(b []byte, v any) error {
 	}
 	return nil
 }
-
-// VersionName is the file in the ingress directory that records a metastore version recent
-// enough to contain the topics of all accepted messages.
-const VersionName = "metastore.version"
-
-// VersionFile is the format of that file.
-const VersionFile Kind = "NARADMSV"

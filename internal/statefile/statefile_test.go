@@ -12,20 +12,22 @@ import (
 	"narad/sim/disk"
 )
 
+const testFile Kind = "NARADTST"
+
 func TestValueOfAnotherTypeIsDamage(t *testing.T) {
-	b, err := VersionFile.Encode("text")
+	b, err := testFile.Encode("text")
 	require.NoError(t, err)
-	require.NoError(t, VersionFile.Decode(b, new(string)))
-	require.ErrorIs(t, VersionFile.Decode(b, new(uint64)), ErrDamaged)
+	require.NoError(t, testFile.Decode(b, new(string)))
+	require.ErrorIs(t, testFile.Decode(b, new(uint64)), ErrDamaged)
 }
 
 func TestEveryCutAndFlipIsDamage(t *testing.T) {
-	version, err := VersionFile.Encode(1234)
+	version, err := testFile.Encode(1234)
 	require.NoError(t, err)
 	mark, err := EncodeCleanMark(CleanMark{WALNext: 1234})
 	require.NoError(t, err)
 	for _, b := range damaged(version) {
-		require.ErrorIs(t, VersionFile.Decode(b, new(int)), ErrDamaged, "%q", b)
+		require.ErrorIs(t, testFile.Decode(b, new(int)), ErrDamaged, "%q", b)
 	}
 	for _, b := range damaged(mark) {
 		_, err := DecodeCleanMark(b)
@@ -46,8 +48,8 @@ func damaged(b []byte) (all [][]byte) {
 func TestUnencodableValueIsNotWritten(t *testing.T) {
 	root, err := disk.FS(disk.New(disk.Ordered)).OpenRoot("data", true)
 	require.NoError(t, err)
-	require.Error(t, VersionFile.Write(root, VersionName, func() {}))
-	require.ErrorIs(t, VersionFile.Read(root, VersionName, new(int)), fs.ErrNotExist)
+	require.Error(t, testFile.Write(root, "file", func() {}))
+	require.ErrorIs(t, testFile.Read(root, "file", new(int)), fs.ErrNotExist)
 }
 
 // Whichever file call fails, the error is returned. If none does, the files hold what was written.

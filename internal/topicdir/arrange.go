@@ -44,9 +44,6 @@ func (t *Tree) Provide(info metastore.Topic) error {
 	if r.id == info.ID && r.mayHaveMessages {
 		return err
 	}
-	if former := t.lists[r.id]; former != nil && isUnreadable(former.readErr) {
-		return former.readErr // without that proof of its deletion, Tidy would quarantine it
-	}
 	if found, err := t.findMoved(info); found || err != nil {
 		return err
 	}

@@ -40,20 +40,11 @@ type stage struct {
 // older is a replica that appears to have lost its latest changes while state is non-nil.
 type older struct {
 	metastore.Replicated
-	state   *metastore.State
-	initial uint64
-	kept    bool // initial is for the next process too
+	state *metastore.State
 }
 
-func (o *older) State() *metastore.State { return cmp.Or(o.state, o.Replicated.State()) }
-func (o *older) Version() uint64         { return o.State().Sequence() }
-func (o *older) InitialVersion() uint64  { return o.initial }
-
-func (o *older) RollbackChecked() error {
-	o.kept = false
-	return nil
-}
-
+func (o *older) State() *metastore.State                 { return cmp.Or(o.state, o.Replicated.State()) }
+func (o *older) Version() uint64                         { return o.State().Sequence() }
 func (o *older) Get(name string) (metastore.Topic, bool) { return o.State().Topic(name) }
 
 func (o *older) List(after string, limit int) []metastore.Topic {
@@ -75,9 +66,6 @@ func runScenario(t *testing.T, scenario func(s *stage)) {
 	options := func(_ *member, o *node.Options) {
 		if s.older != nil {
 			s.older.Replicated, o.Store = o.Store, s.older
-			if !s.older.kept {
-				s.older.initial, s.older.kept = s.older.Version(), true
-			}
 		}
 	}
 	simcluster.Run(t, simcluster.Config{Options: options}, func(c *simcluster.Cluster) {
@@ -231,66 +219,6 @@ func TestOlderReplicaDestroysNothing(t *testing.T) {
 	})
 }
 
-// T2: the metadata of all nodes was rolled back without `narad cluster recover`, so the volume is
-// the same. To the node, the cluster then looks as if it had deleted the topic.
-func TestRolledBackReplicaProvesNoDeletion(t *testing.T) {
-	isList := func(path string) bool { return strings.Contains(path, topicdir.ListDir+"/") }
-	crashAfter := func(faults sim.FaultPlan) func(*stage) {
-		return func(s *stage) {
-			s.m.Machine.SetFaults(faults)
-			s.m.Start()
-			s.Sleep(5 * time.Second)
-			s.restartAfter(func() {
-				s.m.Machine.ClearFaults()
-				s.older.state = nil
-			})
-		}
-	}
-	for name, start := range map[string]func(*stage){
-		// The evidence must survive a crash, because the replica's version later passes it.
-		"crash":                       crashAfter(sim.FaultPlan{}),
-		"crash with lists unreadable": crashAfter(sim.FaultPlan{ReadEIO: 1e6, Only: isList}),
-		"crash with lists unwritable": crashAfter(sim.FaultPlan{NoSpace: 1e6, Only: isList}),
-		"lists unreadable at first": func(s *stage) {
-			s.m.Machine.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Only: isList})
-			s.m.Start()
-			s.Sleep(5 * time.Second)
-			s.m.Machine.ClearFaults()
-			s.older.state = nil
-			s.Sleep(10 * time.Second)
-		},
-	} {
-		rollBack := func(s *stage, whileDown func()) {
-			backup := s.Quorum.State()
-			u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 3})
-			for p := range u.Partitions {
-				s.m.Produce("u", p, "stored")
-			}
-			s.Sleep(2 * time.Second)
-			s.m.Produce("u", 0, "accepted")
-			s.m.Kill()
-			whileDown()
-			s.Leader()
-			s.other.Go(func(n *node.Node) { require.NoError(s.T, n.Engine.DeleteTopic("u")) })()
-
-			s.older = &older{state: backup}
-			start(s)
-			require.False(s.T, s.older.kept)
-			require.Equal(s.T, []string{"t", "u.kept-" + string(u.ID)}, s.names(s.m, "topics"))
-			s.expect("t", 0, "a")
-		}
-		t.Run(name, func(t *testing.T) {
-			runScenario(t, func(s *stage) { rollBack(s, func() {}) })
-		})
-		// Only a placeholder keeps the messages in the WAL from being discarded.
-		t.Run(name+", without the directory", func(t *testing.T) {
-			runScenario(t, func(s *stage) {
-				rollBack(s, func() { require.NoError(t, vfs.RemoveAll(s.data(s.m), "topics/u")) })
-			})
-		})
-	}
-}
-
 // A recovered topic may have fewer partitions than it has directories. When it grows again they are
 // reassigned, and a node must hand over its directory even if it gets no new partition.
 func TestExtraPartitionIsHandedOver(t *testing.T) {
@@ -319,11 +247,11 @@ func TestExtraPartitionIsHandedOver(t *testing.T) {
 	})
 }
 
-// AVL-16: a restored volume serves the partitions it has and creates the missing ones. It
-// quarantines the directory of a topic unknown to the metastore.
+// AVL-16: a restored volume serves the partitions it has and creates the missing ones. It removes
+// the directory of a topic that was purged after the backup.
 func TestSuccessorVolume(t *testing.T) {
 	runScenario(t, func(s *stage) {
-		snapshot, old := s.m.Machine.Disk().Durable(), s.topic.ID
+		snapshot := s.m.Machine.Disk().Durable()
 		s.m.Produce("t", 0, "lost")
 		s.expect("t", 0, "a", "lost")
 		s.restartAfter(func() {
@@ -339,7 +267,7 @@ func TestSuccessorVolume(t *testing.T) {
 		s.expect("t", 0, "d")
 
 		s.change(purge)
-		// The replica skips the purge, as with a Raft snapshot. Replaying it would prove the deletion.
+		// The replica skips the purge, as with a Raft snapshot.
 		s.m.Kill()
 		s.m.Machine.ReplaceDisk(snapshot.Clone())
 		s.older = &older{state: s.Quorum.State()}
@@ -348,14 +276,7 @@ func TestSuccessorVolume(t *testing.T) {
 		s.older.state = nil
 		s.m.AwaitReady()
 		s.expect("t", 0)
-		require.Equal(t, []string{"t", "t.kept-" + string(old)}, s.names(s.m, "topics"))
-
-		quarantined := s.status().Work.Quarantined
-		require.Len(t, quarantined, 1)
-		require.Equal(t, "t", quarantined[0].Topic)
-		require.Equal(t, "topics/t.kept-"+string(old), quarantined[0].Dir)
-		require.Greater(t, quarantined[0].Bytes, int64(len(old)))
-		require.NoError(t, vfs.RemoveAll(s.data(s.m), quarantined[0].Dir))
+		require.Equal(t, []string{"t"}, s.names(s.m, "topics"))
 		require.Empty(t, s.status().Work.Quarantined)
 	})
 }
@@ -363,29 +284,6 @@ func TestSuccessorVolume(t *testing.T) {
 func (s *stage) status() (status cluster.Status) {
 	s.m.Do(func(n *node.Node) { status = n.Status() })
 	return status
-}
-
-// T2: a restored volume has only a spilled message for a topic unknown to the metastore.
-func TestSuccessorVolumeKeepsSpilledMessages(t *testing.T) {
-	runScenario(t, func(s *stage) {
-		u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 1})
-		s.other = s.Owner("u", 0)
-		s.m = s.Others(s.other)[0]
-		s.other.Kill()
-		s.m.Produce("u", 0, "parked")
-		s.Sleep(time.Minute)
-		snapshot := s.m.Machine.Disk().Durable()
-		s.other.Start()
-		s.other.AwaitReady()
-		s.change(func(e *engine.Internals) (metastore.Topic, error) { return u, e.DeleteTopic("u") })
-		for _, change := range []func(){func() { s.m.Machine.ReplaceDisk(snapshot) }, func() {}} {
-			s.restartAfter(change)
-			s.Sleep(20 * time.Second)
-			require.Len(t, s.m.Node.Engine.SpillLogs(), 1)
-			require.Zero(t, s.status().Backlog, "quarantine must not block a decommission")
-			require.Contains(t, s.names(s.m, "topics"), "u.kept-"+string(u.ID))
-		}
-	})
 }
 
 // MOV-09: removing a list is not synced, so it may reappear after its topic is recreated.

@@ -17,7 +17,8 @@
 //
 //	T1  A directory is never removed under its topic's name. It is first marked stale (MOV-09), or
 //	    emptied in place if it cannot be renamed.
-//	T2  A directory that may hold messages is removed only if the metastore is known to be newer.
+//	T2  A directory that may hold messages is removed only if its incarnation has a topic
+//	    tombstone in the metastore. A topic that is merely missing proves nothing.
 //	T3  A lost directory is never replaced by an empty one, unless the metastore assigns a new
 //	    volume, or it is a replica's and will be filled.
 //	T4  In a cluster, a partition is used only while it is in the ownership list.
@@ -35,9 +36,8 @@
 //	        crash before │: empty directories remain, which the next alteration reuses
 //	purge   t.next-NEW, synced │ record with the new ID; t → t.stale-OLD; t.next-NEW → t
 //	        crash before │: t.next-NEW is removed; after │: startup completes the renames
-//	delete  a removal-N file in the directory, synced │ record; t → t.stale-OLD
-//	        crash after │: startup sees that file and marks the directory stale. If a purge is
-//	        incomplete, t and t.next-NEW both get the file.
+//	delete  │ record with the topic tombstone; t → t.stale-OLD
+//	        crash after │: startup finds the tombstone, and marks the directory stale
 //
 // # Crash safety in a cluster: record first
 //
@@ -51,8 +51,7 @@
 //	        crash before the rename: the steps are repeated. The list records the offer, so a
 //	        replica that lacks the record serves nothing.
 //	delete  record; close it; t → t.stale-OLD; remove the list
-//	        crash before the rename: the list proves that this volume knew the topic, so a newer
-//	        state without it means that it was deleted
+//	        crash before the rename: the steps are repeated
 //	purge   a delete, after which each partition arrives
 //
 // A partition that is listed but missing was lost. Requests for it fail, and the others are served.
@@ -66,9 +65,5 @@
 //
 // A list also records its volume. An operator gives a restored data directory a new volume ID,
 // which the metastore makes the old one's successor. The successor serves each partition as it
-// finds it, and creates the missing ones (AVL-16). A list from another volume does not prove a
-// deletion, because the metastore may have been restored too. Neither does a list that was newer
-// than the replica at startup, because the other nodes' replicas may also have been rolled back.
-// Nor does the list of a topic that vanished with a snapshot of unknown history. The engine accepts
-// messages before there is a list, and keeps evidence of its own for those (engine/rollback.go).
+// finds it, and creates the missing ones (AVL-16).
 package topicdir

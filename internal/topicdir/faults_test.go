@@ -218,6 +218,7 @@ func TestEveryCallFails(t *testing.T) {
 		seated, left  = assignment{Group: 1}, assignment{Group: 2}
 	)
 	mount := func(f *fixture) { f.mount("t") }
+	bury := func(f *fixture) { f.bury(oldID) }
 	locate := func(f *fixture) error { return f.Locate(purged) }
 	provide := func(f *fixture) error { return f.Provide(purged) }
 	tidy := func(f *fixture) error { return f.Tidy("t", NoneAddressed) }
@@ -250,13 +251,14 @@ func TestEveryCallFails(t *testing.T) {
 			want: paths{ours, "t/p00000/"},
 		},
 		"complete a purge": {
-			paths: paths{former, log, owned(next, newID), next + "/p00000/"},
-			do:    func(f *fixture) error { return f.Place(purged, next) },
-			want:  paths{ours, "t/p00000/"}, unsynced: "retry",
+			paths: paths{former, log, owned(next, newID), next + "/p00000/"}, prepare: bury,
+			do:   func(f *fixture) error { return f.Place(purged, next) },
+			want: paths{ours, "t/p00000/"}, unsynced: "retry",
 		},
 		"purge in a mount point": {
-			paths: paths{former, log, owned(next, newID)}, prepare: mount, do: locate,
-			want: paths{ours, "t/p00000/"}, unsynced: "retry",
+			paths: paths{former, log, owned(next, newID)}, do: locate,
+			prepare: func(f *fixture) { bury(f); mount(f) },
+			want:    paths{ours, "t/p00000/"}, unsynced: "retry",
 		},
 		"locate on a read-only disk": {
 			paths: paths{ours}, do: locate, want: paths{ours},
@@ -274,22 +276,18 @@ func TestEveryCallFails(t *testing.T) {
 			paths: paths{former, log, owned(keptNew, newID)}, do: locate,
 			want: append(paths{ours}, keptFormer...), absorbs: true, unsynced: "retry",
 		},
-		"mark for removal": {
-			paths: paths{former}, do: func(f *fixture) error { return f.MarkForRemoval("t") },
-			want: paths{former, "t/removal-0"},
-		},
 		"remove": {
 			paths: paths{former, log}, do: func(f *fixture) error { return f.tryRemove("t") },
 			inOrder: paths{log, former}, unsynced: "retry",
 		},
 		"empty in place": {
-			paths: paths{former, log, "t/a", "t/removal-0"}, prepare: mount,
+			paths: paths{former, log, "t/a"}, prepare: mount,
 			do:   func(f *fixture) error { return f.MarkStale("t", oldID) },
-			want: paths{"t/"}, inOrder: paths{log, former, "t/a"}, unsynced: "retry",
+			want: paths{"t/"}, inOrder: paths{log, "t/a", former}, unsynced: "retry",
 		},
 		"reuse a replica's mount point": {
 			paths:   paths{former, log, "t/" + UsedName(0), "t/" + UsedName(1) + ".tmp"},
-			prepare: func(f *fixture) { joined("")(f); mount(f); f.Ended(oldID) },
+			prepare: func(f *fixture) { joined("")(f); mount(f); bury(f) },
 			do:      provide, want: paths{ours}, unsynced: "retry",
 		},
 		"empty a lower layer": {
@@ -302,27 +300,6 @@ func TestEveryCallFails(t *testing.T) {
 		},
 		"quarantine without an owner": {
 			paths: paths{log}, do: tidy, want: paths{"t.kept-X/p00000/log"}, unsynced: "retry",
-		},
-		"placeholders": {
-			paths:   paths{owned("t", "0123456789abcdef"), log},
-			prepare: func(f *fixture) { joined("")(f); f.create("u", newID) },
-			do: func(f *fixture) error {
-				return f.Quarantine(map[base.Incarnation]string{oldID: "t", newID: "u"})
-			},
-			want: paths{owned("t", "X"), log, kept + "/"},
-		},
-		"placeholder for a listed topic": {
-			prepare: joined("restored"),
-			do:      func(f *fixture) error { return f.Quarantine(map[base.Incarnation]string{newID: "t"}) },
-			want:    paths{"t" + quarantineMark + string(newID) + "/", "list t[]"},
-		},
-		"placeholder on a single node": {
-			paths: paths{ours},
-			do:    func(f *fixture) error { return f.Quarantine(map[base.Incarnation]string{oldID: "t"}) },
-			want:  paths{ours, kept + "/"},
-		},
-		"quarantine over a placeholder": {
-			paths: paths{former, log, kept + "/"}, do: tidy, want: keptFormer, unsynced: "retry",
 		},
 		"clear": {
 			paths: paths{former, log, "no topic/p00000/log"},
@@ -352,11 +329,12 @@ func TestEveryCallFails(t *testing.T) {
 			want:    paths{ours, "list t[0]"}, unsynced: "retry",
 		},
 		"forget": {
-			paths: paths{ours, log}, prepare: joined("v", 0), unsynced: "ever",
-			do: func(f *fixture) error { return f.Forget(f.opts.Store.State(), NoneAddressed) },
+			paths: paths{ours, log}, unsynced: "ever",
+			prepare: func(f *fixture) { joined("v", 0)(f); f.bury(newID) },
+			do:      func(f *fixture) error { return f.Forget(f.opts.Store.State(), NoneAddressed) },
 		},
-		"forget on a restored volume": {
-			paths: paths{ours, log}, prepare: joined("restored", 0), unsynced: "ever",
+		"forget without a tombstone": {
+			paths: paths{ours, log}, prepare: joined("v", 0), unsynced: "ever",
 			do: func(f *fixture) error { return f.Forget(f.opts.Store.State(), NoneAddressed) },
 			want: paths{
 				owned("t"+quarantineMark+string(newID), newID),

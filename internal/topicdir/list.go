@@ -28,14 +28,8 @@ type list struct {
 	Partitions map[int32]Holding `json:"partitions"`
 	// Count is the number of partitions that the topic had when its directory was arranged.
 	Count int `json:"count,omitempty"`
-	// Version is a metastore version that includes the topic.
-	Version uint64 `json:"version,omitempty"`
-	// RolledBack is set if the node started with an older replica, until the metastore shows the
-	// topic.
-	RolledBack bool `json:"rolled_back,omitempty"`
 
 	readErr error // why the file could not be read
-	unsaved bool  // the file lacks RolledBack
 }
 
 // Holding is a partition's entry in an ownership list.
@@ -59,7 +53,7 @@ func (t *Tree) Join(volume string) error {
 	if err != nil {
 		return err
 	}
-	err = t.in(ListDir, func(dir vfs.Dir) error {
+	return t.in(ListDir, func(dir vfs.Dir) error {
 		entries, err := dir.List()
 		if err != nil {
 			return err
@@ -71,48 +65,6 @@ func (t *Tree) Join(volume string) error {
 		}
 		return dir.Sync() // a previous process may have died before syncing
 	})
-	if err == nil {
-		t.endRollbackCheck()
-	}
-	return err
-}
-
-// checkRollback flags a list that is newer than the replica was at startup. The flag is persisted
-// because the replica soon overtakes the list. A failure does not block startup, since the store
-// keeps its initial version until endRollbackCheck.
-func (t *Tree) checkRollback(id base.Incarnation, l *list) {
-	replica, ok := t.opts.Store.(metastore.Replicated)
-	if !ok || l.RolledBack {
-		return
-	}
-	if l.Version > replica.InitialVersion() {
-		l.RolledBack = true
-		l.unsaved = t.writeIn(ListDir, id, l) != nil
-	}
-}
-
-// endRollbackCheck lets the store forget its initial version, once every list has been compared
-// with it and the flags are durable. Otherwise the next process would suspect all later lists.
-func (t *Tree) endRollbackCheck() {
-	replica, ok := t.opts.Store.(metastore.Replicated)
-	if !ok || t.rollbackChecked || t.rollbackSuspected {
-		return
-	}
-	for _, l := range t.lists { // order-free: any one decides
-		if l.unsaved || isUnreadable(l.readErr) {
-			return
-		}
-	}
-	t.rollbackChecked = replica.RollbackChecked() == nil
-}
-
-// SuspectRollback sets whether the engine has evidence of its own that the replica was rolled back.
-// While it has, the store keeps its initial version, so that the next process finds the same.
-func (t *Tree) SuspectRollback(suspected bool) {
-	t.rollbackSuspected = suspected
-	if !suspected {
-		t.endRollbackCheck()
-	}
 }
 
 // isUnreadable reports whether a list's read failed in a way that a retry may overcome.
@@ -144,8 +96,15 @@ func (t *Tree) listSingleNode() error {
 // node's, which has no members, all the partitions of its topics are listed.
 func (t *Tree) singleNodeLists() (map[base.Incarnation]*list, error) {
 	names, err := t.directories()
-	if err != nil || len(names) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(names) == 0 {
+		// A new volume may already have the founder's state, but has created none of its topics. A
+		// single node that has run has lost them, and must not create them again empty (T3).
+		if used, err := t.opts.HasWAL(); err != nil || !used {
+			return nil, err
+		}
 	}
 	lists := map[base.Incarnation]*list{}
 	for _, name := range names {
@@ -190,8 +149,6 @@ func (t *Tree) readList(id base.Incarnation) {
 			`%w: stop the node and run "narad repair" to serve its topic as it is`, err)}}
 	case err != nil:
 		l = &list{readErr: err}
-	default:
-		t.checkRollback(id, l) // not in Join, where the read may fail
 	}
 	t.lists[id] = l
 }
@@ -210,27 +167,9 @@ func (t *Tree) entriesOf(id base.Incarnation) map[int32]Holding {
 	return held
 }
 
-// upToDate reports whether a list was written by this volume for count partitions, and the
-// metastore has not been rolled back since.
+// upToDate reports whether a list was written by this volume for count partitions.
 func (t *Tree) upToDate(l *list, count int) bool {
-	return l != nil && t.provesDeletion(l) && l.Count == count
-}
-
-// provesDeletion reports whether the absence of the list's topic from a current state proves that
-// it was deleted.
-func (t *Tree) provesDeletion(l *list) bool { return l.Volume == t.volume && !l.RolledBack }
-
-// Vanished reports whether an incarnation left a cluster's metastore without proof that it was
-// deleted. It requires no lock.
-func (t *Tree) Vanished(id base.Incarnation) bool {
-	replica, ok := t.opts.Store.(metastore.Replicated)
-	return ok && replica.Vanished(id)
-}
-
-// MayBeFromAnotherHistory reports whether an incarnation's messages may come from a history in
-// which it was not deleted, even if this replica shows the deletion.
-func (t *Tree) MayBeFromAnotherHistory(id base.Incarnation) bool {
-	return t.Vanished(id) || t.HasList(id) && t.lists[id].RolledBack
+	return l != nil && l.Volume == t.volume && l.Count == count
 }
 
 // writeList durably replaces the list of a topic with count partitions, if it has changed.
@@ -238,13 +177,7 @@ func (t *Tree) writeList(info metastore.Topic, count int, held map[int32]Holding
 	if l := t.lists[info.ID]; t.upToDate(l, count) && maps.Equal(l.Partitions, held) {
 		return nil
 	}
-	l := &list{
-		Topic:      info.Name,
-		Volume:     t.volume,
-		Partitions: held,
-		Count:      count,
-		Version:    t.opts.Store.Version(),
-	}
+	l := &list{Topic: info.Name, Volume: t.volume, Partitions: held, Count: count}
 	if err := t.writeIn(ListDir, info.ID, l); err != nil {
 		return err
 	}
@@ -279,33 +212,6 @@ func (t *Tree) hasRestoredList(id base.Incarnation) bool {
 	return t.HasList(id) && t.restored(t.lists[id])
 }
 
-// MayBeNewer reports whether the directories may be newer than the metastore: the volume was
-// restored, its replica was rolled back, or a list that would show either cannot be read.
-func (t *Tree) MayBeNewer() bool {
-	for _, id := range slices.Sorted(maps.Keys(t.lists)) {
-		_, _ = t.list(id) // retries the read, and keeps the error
-	}
-	newer, err := t.rollbackEvidence()
-	return newer || err != nil
-}
-
-// rollbackEvidence judges the lists as they were last read. It returns an error if the answer
-// depends on one that may yet be read.
-func (t *Tree) rollbackEvidence() (newer bool, err error) {
-	if t.rollbackSuspected || t.newerListRead {
-		return true, nil
-	}
-	for _, id := range slices.Sorted(maps.Keys(t.lists)) {
-		switch l := t.lists[id]; {
-		case isUnreadable(l.readErr):
-			err = l.readErr
-		case l.readErr != nil || t.restored(l) || l.RolledBack:
-			return true, nil
-		}
-	}
-	return false, err
-}
-
 // NoteOffer durably records that a target may copy a listed partition in the given epoch.
 func (t *Tree) NoteOffer(info metastore.Topic, partition int32, epoch uint64) error {
 	held := t.entriesOf(info.ID)
@@ -330,21 +236,17 @@ func (t *Tree) Forget(state *metastore.State, addressed Addressed) (err error) {
 	for _, id := range slices.Sorted(maps.Keys(ended)) {
 		err = errors.Join(err, t.forget(id, addressed))
 	}
-	t.endRollbackCheck()
 	return err
 }
 
-// forget implements Forget for one incarnation. The list is removed last, because it is the proof
-// of the deletion that a retry would need.
+// forget implements Forget for one incarnation. The list is removed last, because a retry finds
+// the directory through it.
 func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 	l, err := t.list(id)
 	if l == nil || isUnreadable(err) {
 		return err
 	}
 
-	if t.provesDeletion(l) && !t.Vanished(id) {
-		t.gone[id] = true
-	}
 	if l.Topic != "" {
 		at, err := t.IncarnationAt(l.Topic)
 		if at == id {
@@ -360,7 +262,6 @@ func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 		return err
 	}
 	delete(t.lists, id)
-	delete(t.gone, id)
 	return nil
 }
 
@@ -368,9 +269,6 @@ func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 func (t *Tree) list(id base.Incarnation) (*list, error) {
 	if l := t.lists[id]; l != nil && l.readErr != nil {
 		t.readList(id)
-		if l := t.lists[id]; l != nil && (t.restored(l) || l.RolledBack) {
-			t.newerListRead = true
-		}
 	}
 	if l := t.lists[id]; l != nil {
 		return l, l.readErr

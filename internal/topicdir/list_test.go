@@ -17,19 +17,10 @@ const oldList = ListDir + "/" + string(oldID)
 // replica makes a single node's store look like a member's.
 type replica struct {
 	metastore.Store
-	unimplemented
-	state    *metastore.State
-	vanished base.Incarnation
-	initial  uint64
-	checked  bool
+	state *metastore.State
 }
 
-type unimplemented struct{ metastore.Replicated }
-
-func (r *replica) State() *metastore.State           { return r.state }
-func (r *replica) Vanished(id base.Incarnation) bool { return id == r.vanished }
-func (r *replica) InitialVersion() uint64            { return r.initial }
-func (r *replica) RollbackChecked() error            { r.checked = true; return nil }
+func (r *replica) State() *metastore.State { return r.state }
 
 // listed returns a cluster's tree with a list and messages of a topic t that is not in the store.
 func listed(t *testing.T) *fixture {
@@ -40,22 +31,15 @@ func listed(t *testing.T) *fixture {
 	return f
 }
 
-// T2: a list proves the deletion of its topic, unless the topic has vanished.
-func TestVanishedTopicIsKept(t *testing.T) {
-	for _, vanished := range []base.Incarnation{oldID, newID} {
+// T2: a list does not prove the deletion of a topic that the metastore lacks.
+func TestListedTopicNeedsItsTombstone(t *testing.T) {
+	for _, buried := range []base.Incarnation{oldID, newID} {
 		f := listed(t)
-		state := f.opts.Store.State()
-		f.opts.Store = &replica{Store: f.opts.Store, vanished: vanished}
-		kept := vanished == oldID
-		require.Equal(t, kept, f.MayBeFromAnotherHistory(oldID))
-		require.Equal(t, kept, f.MayQuarantine("t", oldID))
-		require.NoError(t, f.Forget(state, NoneAddressed))
-		require.Equal(t, kept, f.IsQuarantined(oldID))
-		if !kept { // the proof went with the list, so a directory that is restored now stays
-			f.add(owned("t", oldID), "t/p00000/log")
-			require.NoError(t, f.Tidy("t", NoneAddressed))
-			require.True(t, f.IsQuarantined(oldID))
-		}
+		f.bury(buried)
+		require.NoError(t, f.Forget(f.opts.Store.State(), NoneAddressed))
+		require.Equal(t, buried != oldID, f.has("t.kept-"+string(oldID)+"/p00000/log"))
+		require.False(t, f.has("t"))
+		require.False(t, f.HasLists())
 	}
 }
 
@@ -72,39 +56,14 @@ func TestDamagedListIsForgotten(t *testing.T) {
 }
 
 func TestUnreadableListIsRemovedByHand(t *testing.T) {
-	for _, use := range []func(*fixture){
-		func(f *fixture) { require.False(t, f.MayBeNewer()) },
-		func(f *fixture) { require.NoError(t, f.Forget(f.opts.Store.State(), NoneAddressed)) },
-	} {
-		f := listed(t)
-		f.fail("open "+oldList, syscall.EIO)
-		require.NoError(t, f.Join("v"))
-		require.True(t, f.MayBeNewer())
-		require.ErrorIs(t, f.Forget(f.opts.Store.State(), NoneAddressed), syscall.EIO)
-		clear(f.faults)
-		require.NoError(t, f.disk.Remove(oldList))
-		use(f)
-		require.False(t, f.HasLists())
-	}
-}
-
-// A placeholder waits for an unreadable list, and follows even if that list is then replaced.
-func TestPlaceholderWaitsForAnUnreadableList(t *testing.T) {
-	for _, volume := range []string{"v", "restored"} {
-		f := listed(t)
-		unknown := map[base.Incarnation]string{newID: "u"}
-		f.fail("open "+oldList, syscall.EIO)
-		require.NoError(t, f.Join(volume))
-		require.True(t, f.MayBeNewer())
-		require.ErrorIs(t, f.Quarantine(unknown), syscall.EIO)
-		require.False(t, f.has("u.kept-"+string(newID)))
-
-		clear(f.faults)
-		_, err := f.list(oldID)
-		require.NoError(t, err)
-		require.NoError(t, f.NoteOffer(metastore.Topic{Name: "t", ID: oldID}, 0, 1))
-		require.Equal(t, volume == "restored", f.MayBeNewer())
-	}
+	f := listed(t)
+	f.fail("open "+oldList, syscall.EIO)
+	require.NoError(t, f.Join("v"))
+	require.ErrorIs(t, f.Forget(f.opts.Store.State(), NoneAddressed), syscall.EIO)
+	clear(f.faults)
+	require.NoError(t, f.disk.Remove(oldList))
+	require.NoError(t, f.Forget(f.opts.Store.State(), NoneAddressed))
+	require.False(t, f.HasLists())
 }
 
 // The first Join lists the directories with a valid incarnation. It lists partitions only while
@@ -117,7 +76,7 @@ func TestFirstJoin(t *testing.T) {
 			m := metastore.Member{ID: "n", Volume: "v", Level: metastore.Level}
 			state, err := f.opts.Store.State().Apply(metastore.PutMember(m))
 			require.NoError(t, err)
-			f.opts.Store = struct{ metastore.Store }{&replica{Store: f.opts.Store, state: state}}
+			f.opts.Store = &replica{Store: f.opts.Store, state: state}
 		}
 		f.fail("list topics", syscall.EIO)
 		require.ErrorIs(t, f.Join("v"), syscall.EIO)
@@ -132,6 +91,15 @@ func TestFirstJoin(t *testing.T) {
 	f.create("t", oldID)
 	require.NoError(t, f.Join("v"))
 	require.False(t, f.HasLists(), "an empty volume has created nothing")
+}
+
+// T3: a single node has lost all its topic directories before it is made a cluster.
+func TestFirstJoinAfterALoss(t *testing.T) {
+	f := newFixture(t)
+	f.hasWAL = true
+	info := f.create("t", oldID)
+	require.NoError(t, f.Join("v"))
+	require.ErrorContains(t, f.Provide(info), "the directory is missing")
 }
 
 // A directory from an earlier assignment never passes for the copy that a move brought here,
@@ -151,31 +119,6 @@ func TestEarlierDirectoryIsNotInstalled(t *testing.T) {
 	require.True(t, f.has("t/p00000/log"))
 }
 
-// The store must keep its initial version for as long as it is the only evidence of a rollback.
-func TestEndOfTheRollbackCheck(t *testing.T) {
-	for _, fault := range []string{"", "open " + oldList, "rename " + oldList, "list " + ListDir} {
-		f := listed(t)
-		f.create("other", newID)
-		require.NoError(t, f.NoteOffer(metastore.Topic{Name: "t", ID: oldID}, 0, 1)) // at version 1
-		store := &replica{Store: f.opts.Store}
-		f.opts.Store = store
-		f.Tree = New(f.opts)
-		f.fail(fault, syscall.EIO)
-		require.Equal(t, fault == "list "+ListDir, f.Join("v") != nil)
-		require.Equal(t, fault == "", store.checked, fault)
-
-		clear(f.faults)
-		store.checked = false
-		f.Tree = New(f.opts)
-		f.SuspectRollback(true)
-		require.NoError(t, f.Join("v"))
-		require.False(t, store.checked)
-		f.SuspectRollback(false)
-		require.True(t, store.checked)
-		require.True(t, f.MayBeNewer())
-	}
-}
-
 func TestWhichAssignmentsAreHeld(t *testing.T) {
 	f := listed(t)
 	require.NoError(t, f.NoteOffer(metastore.Topic{Name: "t", ID: oldID}, 0, 1))
@@ -184,9 +127,9 @@ func TestWhichAssignmentsAreHeld(t *testing.T) {
 	require.False(t, f.Holds(oldID, 0, metastore.Assignment{Volume: "w"}))
 	require.NoError(t, f.Join("w"))
 	require.False(t, f.Holds(oldID, 0, metastore.Assignment{Volume: "w"}))
-	require.True(t, f.MayBeNewer())
 	require.NoError(t, f.NoteOffer(metastore.Topic{Name: "t", ID: oldID}, 0, 1))
-	require.False(t, f.MayBeNewer(), "the same entries, but of this volume")
+	require.True(t, f.Holds(oldID, 0, metastore.Assignment{Volume: "w"}),
+		"the same entries, but of this volume")
 }
 
 // A partition that cannot be arranged does not keep the others out of the list.

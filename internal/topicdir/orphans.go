@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"narad/engine/event"
@@ -19,12 +18,8 @@ import (
 
 // An orphan is a directory in topics/ that belongs to no topic. It is removed only in these cases:
 //
-//   - The topic was deleted. A removal-<n> file in the directory proves that the metastore had the
-//     topic at version n, so a later version without it is newer. This does not apply to a
-//     quarantined directory, because an older metastore may have advanced since. In a cluster the
-//     topic's ownership list is the proof.
-//   - The metastore confirmed that the incarnation is gone, and the engine marked the directory
-//     stale. The directory's name includes the incarnation.
+//   - The metastore has a topic tombstone for the ID in its incarnation file.
+//   - The engine has marked it stale already. Its name then includes that ID.
 //   - It never received a message: no partition has a file, and neither the WAL nor a spill log has
 //     a message for it. A creation or purge interrupted before its commit point leaves one of
 //     these.
@@ -34,10 +29,7 @@ import (
 // Every other orphan is quarantined as topics/<name>.kept-<id>, because the metastore may be older
 // than it. If a later startup finds that incarnation in the metastore, the directory gets its name
 // back.
-const (
-	quarantineMark = ".kept-"
-	removalMark    = metastore.RemovalPrefix
-)
+const quarantineMark = ".kept-"
 
 var (
 	incarnationID  = regexp.MustCompile(`^[0-9a-f]{16}$`)
@@ -75,22 +67,15 @@ func (t *Tree) examine(name string) (r orphan, err error) {
 	}
 	if incarnationID.Match(id) {
 		r.id = base.Incarnation(id)
-		r.ended = t.gone[r.id] || isMarkedStale(name, r.id)
+		if t.opts.Store.State().HasTopicTombstone(r.id) || isMarkedStale(name, r.id) {
+			return orphan{id: r.id, ours: true, ended: true}, nil
+		}
 		// A quarantined directory is kept even if empty: its messages may be in a spill log.
 		r.mayHaveMessages = strings.HasSuffix(name, quarantineMark+string(r.id))
 	}
 	entries, err := dir.List()
 	if err != nil {
 		return r, err
-	}
-	if suffix := quarantineName.FindString(name); suffix != "" && r.id == "" {
-		// A placeholder from Quarantine, or a quarantined directory with a corrupt incarnation
-		// file.
-		id := base.Incarnation(strings.TrimPrefix(suffix, quarantineMark))
-		if info, _ := t.opts.Store.Get(strings.TrimSuffix(name, suffix)); info.ID != id {
-			r.id = id
-			r.mayHaveMessages = true
-		}
 	}
 
 	hasEntries := false
@@ -107,9 +92,6 @@ func (t *Tree) examine(name string) (r orphan, err error) {
 			if !empty {
 				r.mayHaveMessages = true
 			}
-		}
-		if !r.ended && t.provesRemoval(entry.Name) && !quarantineName.MatchString(name) {
-			r.ended = true
 		}
 	}
 
@@ -128,65 +110,16 @@ func isMarkedStale(name string, id base.Incarnation) bool {
 	return strings.Contains(name, staleMark+string(id)) && !quarantineName.MatchString(name)
 }
 
-// provesRemoval reports whether file is a removal marker that proves the metastore has advanced
-// since it had the topic.
-func (t *Tree) provesRemoval(file string) bool {
-	n, found := strings.CutPrefix(file, removalMark)
-	if !found {
-		return false
-	}
-	version, err := strconv.ParseUint(n, 10, 64)
-	return err == nil && version < t.opts.Store.Version()
-}
-
-// MarkForRemoval durably writes the removal marker in topics/name before its topic is deleted. On a
-// full disk the deletion proceeds without it, and a crash at that point quarantines the directory.
-func (t *Tree) MarkForRemoval(name string) error {
-	err := t.markRemoval(Path(name))
-	if vfs.IsNoSpace(err) {
-		return nil
-	}
-	return ignoreMissing(err)
-}
-
-// Ended records that an incarnation has ended although its directory could not be marked stale.
-func (t *Tree) Ended(id base.Incarnation) { t.gone[id] = true }
-
-// markRemoval durably creates the removal marker for the current metastore version.
-func (t *Tree) markRemoval(path string) error {
-	dir, err := t.root.OpenDir(path)
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	mark := removalMark + strconv.FormatUint(t.opts.Store.Version(), 10)
-	// Remove a marker left by an attempt whose sync failed (vfs D4).
-	if err := ignoreMissing(dir.Remove(mark)); err != nil {
-		return err
-	}
-	f, err := dir.Create(mark)
-	if err != nil {
-		return err
-	}
-	f.Close()
-	return dir.Sync()
-}
-
 // freeName returns an unused name in topics/. It prefers name+mark+id, but a topic or an earlier
-// directory of the same incarnation may have that name, in which case one part becomes random. A
-// placeholder's name counts as unused, because findMoved looks for the real directory only there.
+// directory of the same incarnation may have that name, in which case one part becomes random.
 func (t *Tree) freeName(topics vfs.Dir, name, mark string, id base.Incarnation) (string, error) {
 	for {
 		if !incarnationID.MatchString(string(id)) {
 			id = NewIncarnation(t.opts.Env)
 		}
 		to := name + mark + string(id)
-		info, err := topics.Stat(to)
-		isPlaceholder := false
-		if err == nil && info.Dir && mark == quarantineMark {
-			isPlaceholder, err = vfs.IsEmptyDir(topics, to)
-		}
-		if errors.Is(err, fs.ErrNotExist) || err == nil && isPlaceholder {
+		_, err := topics.Stat(to)
+		if errors.Is(err, fs.ErrNotExist) {
 			return to, nil
 		}
 		if err != nil {
@@ -200,9 +133,9 @@ func (t *Tree) freeName(topics vfs.Dir, name, mark string, id base.Incarnation) 
 	}
 }
 
-// MarkStale durably renames topics/name and schedules its removal. Its incarnation is gone and must
-// never be served again. A directory that cannot be renamed is emptied in place. A missing
-// directory is not an error.
+// MarkStale durably renames topics/name and schedules its removal. The caller must know whose
+// directory it is, and that it may be removed (T2); [Tree.Tidy] finds that out. A directory that
+// cannot be renamed is emptied in place. A missing directory is not an error.
 func (t *Tree) MarkStale(name string, id base.Incarnation) error {
 	stale, err := t.moveAway(name, staleMark, id)
 	if vfs.IsFixed(err) {
@@ -267,17 +200,19 @@ func (t *Tree) emptyInPlace(name string) error {
 	return t.Sync()
 }
 
-// emptyInOrder durably removes the partitions, then the incarnation file, then the other files. No
-// stale name proves that this directory's topic is gone, so its removal marker must go last.
+// emptyInOrder durably removes everything in dir. No stale name shows that its topic is gone, so
+// the incarnation file, which leads to the topic tombstone, must go last.
 func (t *Tree) emptyInOrder(dir vfs.Dir) error {
 	entries, err := dir.List()
 	if err != nil {
 		return err
 	}
+	isOwner := func(e vfs.Info) bool { return !e.Dir && e.Name == incarnationFile }
+	others := slices.DeleteFunc(entries, isOwner)
 	for _, remove := range []func() error{
-		func() error { return t.emptyDirs(dir, entries) },
+		func() error { return t.emptyDirs(dir, others) },
+		func() error { return t.emptyFiles(dir, others) },
 		func() error { return ignoreMissing(dir.Remove(incarnationFile)) },
-		func() error { return t.emptyFiles(dir, entries) },
 	} {
 		if err := remove(); err != nil {
 			return err
@@ -309,31 +244,29 @@ func (t *Tree) quarantineDir(name string, id base.Incarnation) (err error) {
 		}
 	}
 	t.mu.Lock()
+	delete(t.quarantinedNames, name)
+	delete(t.unidentified, name)
 	t.quarantinedNames[kept] = true
-	if id != "" {
-		t.quarantined[id] = true
-	}
 	t.mu.Unlock()
 	t.opts.Emit(event.DirectoryKept{Name: name, Path: Path(kept), Incarnation: id})
 	return err
 }
 
-// Tidy frees the name of the orphan topics/name, by marking it stale or quarantining it.
+// Tidy frees the name of the orphan topics/name, by marking it stale or quarantining it. A
+// quarantined directory that cannot be renamed keeps the name.
 func (t *Tree) Tidy(name string, addressed Addressed) error {
 	r, err := t.examine(name)
 	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		t.forgetName(name)
+		return nil
 	case err != nil:
-		err = ignoreMissing(err)
+		return err
 	case t.mustKeep(name, r, addressed):
-		err = t.quarantineDir(name, r.id)
-	default:
-		t.identified(name)
-		return t.MarkStale(name, r.id)
+		return t.quarantineDir(name, r.id)
 	}
-	if err == nil {
-		t.identified(name)
-	}
-	return err
+	t.forgetName(name)
+	return t.MarkStale(name, r.id)
 }
 
 // mustKeep reports whether an orphan may hold or receive messages that are not known to be deleted
@@ -352,7 +285,7 @@ func (t *Tree) mustKeep(name string, r orphan, addressed Addressed) bool {
 // Addressed reports whether accepted messages may still be in transit to an incarnation.
 type Addressed func(base.Incarnation) bool
 
-// NoneAddressed is the [Addressed] for an incarnation that has no messages or is known to be gone.
+// NoneAddressed is the [Addressed] for an incarnation to which no message can be in transit.
 func NoneAddressed(base.Incarnation) bool { return false }
 
 func allAddressed(base.Incarnation) bool { return true }
@@ -364,9 +297,9 @@ func AddressedIn(log *wal.Log) Addressed {
 	var err error
 	return func(id base.Incarnation) bool {
 		if topics == nil {
-			topics, err = Addressees(log)
+			topics, err = addressees(log)
 			if err != nil { // a quarantine needs an operator, so one failed read should not cause it
-				topics, err = Addressees(log)
+				topics, err = addressees(log)
 			}
 		}
 		// After an error, the unread remainder could be for any incarnation.
@@ -374,9 +307,9 @@ func AddressedIn(log *wal.Log) Addressed {
 	}
 }
 
-// Addressees returns the incarnations that have undispatched messages in a WAL, with their topic
+// addressees returns the incarnations that have undispatched messages in a WAL, with their topic
 // names. After an error the result is incomplete.
-func Addressees(log *wal.Log) (map[base.Incarnation]string, error) {
+func addressees(log *wal.Log) (map[base.Incarnation]string, error) {
 	topics := map[base.Incarnation]string{}
 	from, _ := log.Checkpoint()
 	r := log.NewReader(from)
@@ -419,7 +352,7 @@ func (t *Tree) Clear(addressed Addressed) error {
 	if err != nil {
 		return err
 	}
-	names = slices.DeleteFunc(names, t.isReported) // by Forget or Quarantine, just now
+	names = slices.DeleteFunc(names, t.isReported) // by Forget, just now
 	// Locate has failed to complete those purges, and will be called again.
 	for _, name := range slices.DeleteFunc(names, t.isNext) {
 		r, err := t.examine(name)

@@ -12,7 +12,6 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
-	"narad/env/vfs"
 	"narad/internal/record"
 	"narad/sim"
 	"narad/sim/disk"
@@ -57,10 +56,13 @@ func TestWhichOrphansAreKept(t *testing.T) {
 		paths []string
 		kept  bool
 	}{
-		{"t", []string{"t/p00000/log", "t/removal-0"}, false},
-		{"t", []string{"t/p00000/log", "t/removal-1"}, true}, // the deletion was not committed
-		{"t", []string{"t/p00000/log", "t/removal-x"}, true},
-		{kept, []string{kept + "/p00000/log", kept + "/removal-0"}, true},
+		{"t", []string{owned("t", oldID), "t/p00000/log"}, false},
+		{kept, []string{owned(kept, oldID), kept + "/p00000/log"}, false},
+		{kept, []string{kept + "/p00000/log"}, true}, // a name is no proof
+		{"t", []string{owned("t", newID), "t/p00000/log"}, true},
+		{"t", []string{owned("t", newID), "t/p00000/"}, false}, // its creation was interrupted
+		{"t", []string{"t/p00000/log", "t/removal-0"}, true},
+		{"t", []string{"t/removal-0"}, false}, // from an older build
 		{"t", []string{"t/p00000/log", "t/0"}, true},
 		{"t", []string{"t/notes.txt"}, true},
 		{"t", []string{"t/notes.used", "t/p20240101.used-cars.csv"}, true},
@@ -69,15 +71,13 @@ func TestWhichOrphansAreKept(t *testing.T) {
 		{"t", []string{"t/lost+found/"}, false},
 	} {
 		f := newFixture(t, c.paths...)
-		f.create("other", newID)
-		require.EqualValues(t, 1, f.opts.Store.Version())
+		f.bury(oldID)
 		require.NoError(t, f.Tidy(c.dir, NoneAddressed))
 		require.Equal(t, c.kept, len(f.Quarantined()) == 1, "%v", c.paths)
 	}
 }
 
-// A retry does not find the old name, and the WAL's messages for an incarnation that is not known
-// to be quarantined are dropped.
+// A retry does not find the old name, but the operator must be told.
 func TestQuarantineWhoseRenameFailsLate(t *testing.T) {
 	f := newFixture(t, owned("t", oldID), "t/p00000/log")
 	f.fail("rename topics/t", syscall.EIO)
@@ -92,14 +92,7 @@ func TestQuarantineWhoseRenameFailsLate(t *testing.T) {
 	require.ErrorIs(t, f.Tidy("t", NoneAddressed), syscall.EIO)
 	f.hook = nil
 	require.NoError(t, f.Tidy("t", NoneAddressed))
-	require.True(t, f.MayQuarantine("t", oldID))
-}
-
-// Deleting a topic is how an operator frees space.
-func TestMarkForRemovalOnAFullDisk(t *testing.T) {
-	f := newFixture(t, owned("t", oldID))
-	f.fail("sync topics/t", vfs.ErrNoSpace)
-	require.NoError(t, f.MarkForRemoval("t"))
+	require.Len(t, f.Quarantined(), 1)
 }
 
 // T1: a directory that cannot be renamed is emptied, and removed if that is possible.
@@ -142,7 +135,7 @@ func TestNamesOfAnotherIncarnation(t *testing.T) {
 	for _, name := range []string{stale, "t.kept-" + string(oldID)} {
 		f := newFixture(t, owned(name, newID), name+"/p00000/log")
 		require.NoError(t, f.Clear(NoneAddressed))
-		require.True(t, f.IsQuarantined(newID), name)
+		require.Len(t, f.Quarantined(), 1, name)
 	}
 
 	f := newFixture(t, owned("t", oldID), "t/p00000/log", owned(stale, oldID))
@@ -161,6 +154,5 @@ func TestOrphanWithoutPermission(t *testing.T) {
 	require.Error(t, f.Tidy("t", NoneAddressed))
 	clear(f.faults)
 	require.NoError(t, f.Tidy("t", NoneAddressed))
-	require.True(t, f.IsQuarantined(oldID))
-	require.False(t, f.MayQuarantine("t", newID))
+	require.Len(t, f.Quarantined(), 1)
 }

@@ -106,7 +106,7 @@ func (t *Tree) IncarnationAt(name string) (base.Incarnation, error) {
 }
 
 // Place renames a topic's directory from its temporary or quarantine name to topics/<name>. Any
-// directory already there belongs to an ended incarnation, and is marked stale.
+// directory already there belongs to another incarnation, and is tidied.
 func (t *Tree) Place(info metastore.Topic, from string) error {
 	id, err := t.IncarnationAt(info.Name)
 	switch {
@@ -118,8 +118,7 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 			return t.finishInPlace(info, from)
 		}
 	case err == nil || errors.Is(err, fs.ErrNotExist):
-		// The directory has lost its incarnation file, or does not exist.
-		err = t.MarkStale(info.Name, id)
+		err = t.vacate(info.Name)
 	}
 	if err != nil {
 		return err
@@ -134,6 +133,17 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 		return err
 	}
 	return t.Sync()
+}
+
+// vacate is like Tidy, but fails unless the name can be used again.
+func (t *Tree) vacate(name string) error {
+	if err := t.Tidy(name, NoneAddressed); err != nil {
+		return err
+	}
+	if t.isReported(name) {
+		return fmt.Errorf("%s: %w", Path(name), ErrOccupied)
+	}
+	return nil
 }
 
 // buildInPlace creates a purged topic's tree inside an empty directory that cannot be replaced. The
@@ -221,7 +231,7 @@ func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
 		if err := t.Tidy(info.Name, allAddressed); err != nil {
 			return false, err
 		}
-		return true, t.unquarantine(info, from)
+		return true, t.Place(info, from)
 	}
 	return false, nil
 }

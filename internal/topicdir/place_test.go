@@ -40,6 +40,22 @@ func TestMessagesBesideAMountPoint(t *testing.T) {
 // The incarnation file says whose a directory is, whatever its name.
 func TestLocateIgnoresAnotherIncarnation(t *testing.T) {
 	f := newFixture(t, owned(NextName(purged), oldID))
-	require.ErrorContains(t, f.Locate(purged), "restore it from a snapshot")
+	require.ErrorContains(t, f.Locate(purged), "the directory is missing")
 }
 
+// T2: an older metastore finds its purge incomplete, and a newer incarnation under the name.
+func TestPlaceKeepsAnUnknownIncarnation(t *testing.T) {
+	for kept, mounted := range map[string]bool{"t.kept-" + string(oldID): false, "t": true} {
+		f := newFixture(t, owned("t", oldID), "t/p00000/log", owned(NextName(purged), newID))
+		if mounted {
+			f.mount("t")
+			require.ErrorIs(t, f.Locate(purged), ErrOccupied)
+		} else {
+			require.NoError(t, f.Locate(purged))
+		}
+		id, err := f.IncarnationAt(kept)
+		require.NoError(t, err)
+		require.Equal(t, oldID, id)
+		require.True(t, f.has(kept+"/p00000/log"))
+	}
+}

@@ -64,41 +64,15 @@ func (t *Tree) measure(path string, k *QuarantinedDir) error {
 	})
 }
 
-// IsQuarantined reports whether an incarnation has a quarantined directory. It requires no lock.
-func (t *Tree) IsQuarantined(id base.Incarnation) bool {
+// InPlace records that topics/NAME belongs to its topic.
+func (t *Tree) InPlace(info metastore.Topic) { t.forgetName(info.Name) }
+
+// forgetName records that topics/name is neither quarantined nor unidentified.
+func (t *Tree) forgetName(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.quarantined[id]
-}
-
-// InPlace records that topics/NAME belongs to its topic. That ends the incarnation's quarantine,
-// which would otherwise keep its undispatched messages even after a deletion.
-func (t *Tree) InPlace(info metastore.Topic) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.quarantined, info.ID)
-	delete(t.quarantinedNames, info.Name)
-	for _, name := range namesOf(info.Name, info.ID) {
-		delete(t.unidentified, name)
-	}
-}
-
-// namesOf returns all the names that an incarnation's directory can have.
-func namesOf(topic string, id base.Incarnation) [4]string {
-	next := topic + nextMark + string(id)
-	kept := quarantineMark + string(id)
-	return [...]string{topic, topic + kept, next, next + kept}
-}
-
-// unquarantine renames a quarantined directory into place. A call that fails may have renamed it
-// (vfs D6), so until [Tree.InPlace] it is reported under either name if its topic is deleted.
-func (t *Tree) unquarantine(info metastore.Topic, from string) error {
-	t.mu.Lock()
-	if t.quarantinedNames[from] {
-		t.quarantinedNames[info.Name] = true
-	}
-	t.mu.Unlock()
-	return t.Place(info, from)
+	delete(t.quarantinedNames, name)
+	delete(t.unidentified, name)
 }
 
 // isReported reports whether this process has quarantined topics/name.
@@ -106,48 +80,6 @@ func (t *Tree) isReported(name string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.quarantinedNames[name]
-}
-
-// Quarantine ensures that each incarnation missing from the metastore will have a quarantined
-// directory. If the real one is missing or unrecognizable, it durably creates an empty placeholder.
-// topics maps incarnations to topic names.
-func (t *Tree) Quarantine(topics map[base.Incarnation]string) error {
-	return t.in(Name, func(dir vfs.Dir) error {
-		for _, id := range slices.Sorted(maps.Keys(topics)) {
-			if info, _ := t.opts.Store.Get(topics[id]); info.ID == id || id == "" {
-				continue
-			}
-			if err := t.quarantineOne(dir, topics[id], id); err != nil {
-				return err
-			}
-		}
-		return dir.Sync()
-	})
-}
-
-// quarantineOne implements Quarantine for one incarnation.
-func (t *Tree) quarantineOne(topics vfs.Dir, name string, id base.Incarnation) error {
-	at, err := t.IncarnationAt(name)
-
-	// An unreadable directory may turn out to be missing or another incarnation's. Forget has to
-	// wait for a listed one anyway. Any other gets a placeholder, so that a single node can start.
-	if t.HasList(id) && ignoreMissing(err) != nil {
-		return err
-	}
-	// Clear and Forget decide about the real directory. In a cluster they would remove an empty one
-	// that has no list.
-	decidedLater := t.volume == "" || t.HasList(id)
-	if decidedLater && at == id {
-		return nil
-	}
-	if r, err := t.examine(name); err == nil && r.id == id && r.mayHaveMessages {
-		return nil
-	}
-	// Only an operator removes a placeholder, so a read error alone must not cause one.
-	if _, err := t.rollbackEvidence(); err != nil {
-		return err
-	}
-	return vfs.MakeDir(topics, name+quarantineMark+string(id))
 }
 
 // partitionDir matches the directory of a partition or of one of its copies.
@@ -193,20 +125,13 @@ func (t *Tree) findExtraPartitions() {
 }
 
 // A directory is unidentified while the tree cannot tell who owns it, because it could not be
-// examined at startup or is not the one the metastore expects. It may be newer than the metastore,
-// so the engine discards no message that might belong to it.
+// examined at startup or is not the one the metastore expects. It may be newer than the metastore.
+// Even if it is empty, it must then be kept for the messages that were on their way to it.
 
 // Unidentified records that topics/name may belong to a different incarnation than its topic. If it
 // does and the topic is deleted, the directory is quarantined.
 func (t *Tree) Unidentified(name string) {
 	t.postpone(name, func(id base.Incarnation) bool { return id != "" })
-}
-
-// identified records that topics/name has been examined, or is gone.
-func (t *Tree) identified(name string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.unidentified, name)
 }
 
 // postpone defers the decision about a directory to its next [Tree.Tidy].
@@ -224,23 +149,4 @@ func (t *Tree) postponed(name string) Addressed {
 		return addressed
 	}
 	return NoneAddressed
-}
-
-// MayQuarantine reports whether an incarnation's directory is quarantined, or may be an
-// unidentified one. It requires no lock.
-func (t *Tree) MayQuarantine(topic string, id base.Incarnation) bool {
-	if t.Vanished(id) {
-		return true
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.quarantined[id] {
-		return true
-	}
-	for _, name := range namesOf(topic, id) {
-		if t.unidentified[name] != nil {
-			return true
-		}
-	}
-	return false
 }

@@ -31,7 +31,9 @@ type Options struct {
 	Taken func(name string) bool
 	// Undecided reports whether a change with an unknown outcome may give a topic the name.
 	Undecided func(name string) bool
-	Emit      func(event.Event)
+	// HasWAL reports whether an engine has run in the data directory before.
+	HasWAL func() (bool, error)
+	Emit   func(event.Event)
 }
 
 // Tree manages an engine's topics/ directory.
@@ -42,24 +44,13 @@ type Tree struct {
 
 	// Options.Changing guards the fields from here to mu.
 
-	// gone holds the incarnations that have ended but whose directories are not marked stale yet.
-	gone   map[base.Incarnation]bool
 	volume string // empty in single-node mode
 	lists  map[base.Incarnation]*list
-	// rollbackChecked is set once the store has been told so.
-	rollbackChecked   bool
-	rollbackSuspected bool // see SuspectRollback
-	// newerListRead is set if a retried read showed a restore or a rollback. Arrange may replace
-	// that list before Quarantine, which was waiting for it, is called again.
-	newerListRead bool
 	// inDoubt holds the entries of lists whose write failed. Their directories are durable and
 	// must not be recreated or reinstalled: a restart in between may find them listed but missing.
 	inDoubt map[base.Incarnation]map[int32]Holding
 
-	mu sync.Mutex // guards the fields below
-	// quarantined holds the incarnations whose directories are quarantined. The metastore may have
-	// one again, and it then stays here until [Tree.InPlace].
-	quarantined      map[base.Incarnation]bool
+	mu               sync.Mutex       // guards the fields below
 	quarantinedNames map[string]bool  // in topics/
 	extra            []QuarantinedDir // partitions that the metastore does not know
 	// unidentified maps a name in topics/ to the predicate that decides whether to quarantine the
@@ -73,8 +64,6 @@ func New(o Options) *Tree {
 		opts:             o,
 		root:             o.Root,
 		cleaner:          cleaner{loop: o.Env.NewLoop()},
-		gone:             map[base.Incarnation]bool{},
-		quarantined:      map[base.Incarnation]bool{},
 		quarantinedNames: map[string]bool{},
 		unidentified:     map[string]Addressed{},
 	}

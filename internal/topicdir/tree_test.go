@@ -27,6 +27,7 @@ type fixture struct {
 	disk      vfs.Dir                 // the data directory, without faults
 	faults    map[string]func() error // by operation and path, such as "remove topics/t"
 	undecided string
+	hasWAL    bool
 	events    []event.Event
 }
 
@@ -58,6 +59,7 @@ func newFixture(t *testing.T, paths ...string) *fixture {
 		Changing:  e.NewMutex(),
 		Taken:     func(name string) bool { _, found := store.Get(name); return found },
 		Undecided: func(name string) bool { return name == f.undecided },
+		HasWAL:    func() (bool, error) { return f.hasWAL, nil },
 		Emit:      func(v event.Event) { f.events = append(f.events, v) },
 	})
 	require.NoError(t, root.Mkdir(Name))
@@ -101,6 +103,12 @@ func (f *fixture) create(name string, id base.Incarnation) metastore.Topic {
 	}
 	require.NoError(f.t, f.opts.Store.Create(info))
 	return info
+}
+
+// bury gives an incarnation a topic tombstone.
+func (f *fixture) bury(id base.Incarnation) {
+	f.create("buried", id)
+	require.NoError(f.t, f.opts.Store.Delete("buried", id))
 }
 
 func (f *fixture) fail(call string, err error) { f.faults[call] = func() error { return err } }

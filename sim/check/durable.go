@@ -151,7 +151,6 @@ func (n *Node) seeDurable(v engine.Event) {
 		n.durableTopic("topic purged", nextPath(v.Topic.Name, v.Topic.ID), v.Topic)
 	case event.TopicDeleted:
 		n.durableMetastore("topic deleted")
-		n.checkRemovalMarked(v.Name)
 	case event.TopicOpened:
 		n.namedDurably("topic opened", topicsPath+"/"+v.Topic.Name)
 	case event.StaleRemoved:
@@ -584,7 +583,7 @@ func (n *Node) durableMetastore(what string) {
 // inPredecessor reports whether p's path leads to the files of an incarnation that has ended, as it
 // does until a purge has put the new directory in place.
 func (n *Node) inPredecessor(p *partition) bool {
-	s := n.incarnationIn(topicsPath + "/" + p.key.Topic)
+	s := n.incarnationIn(p.key.Topic)
 	return s != nil && s.gone && s.key.incarnation != p.topic.ID
 }
 

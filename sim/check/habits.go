@@ -52,7 +52,6 @@ var lazyChanges = []lazy{
 	{ops: naming, paths: []string{"*.wal", "checkpoint"}, before: []string{"names", "checkpoint"}},
 	{ops: renaming, paths: []string{"*.wal"}, before: []string{"*.lost"}},
 	{ops: removing, paths: []string{"*.log"}, before: []string{"*.log"}},
-	{ops: naming, paths: []string{"*.kept-*"}, before: []string{"topics/*"}},
 	{ops: naming, paths: []string{"*.lost"}, before: []string{"*.lost"}},
 	{ops: naming, paths: []string{"*.run.quarantined"}, before: []string{"*.run.quarantined"}},
 	{ops: naming, paths: []string{"topics/*/p*"}, before: []string{"topics/*/p*"}},

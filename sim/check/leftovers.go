@@ -23,7 +23,7 @@ func (n *Node) Leftover() string {
 		return fmt.Sprintf("%s has %d WAL segments, from %s", n.name, len(segments), segments[0])
 	}
 	for _, dir := range slices.Sorted(maps.Values(n.spill.dirs)) {
-		if files := n.list(dir); n.cluster == nil && len(files) > 0 && !n.spillIsKept(dir) {
+		if files := n.list(dir); n.cluster == nil && len(files) > 0 {
 			return fmt.Sprintf("%s has %s/%s, although all is delivered", n.name, dir, files[0])
 		}
 	}
@@ -46,14 +46,6 @@ func (n *Node) Leftover() string {
 		}
 	}
 	return ""
-}
-
-// spillIsKept reports whether a spill log belongs to an incarnation that was quarantined because
-// its deletion was unmarked. The engine keeps its messages for an operator.
-func (n *Node) spillIsKept(dir string) bool {
-	return slices.ContainsFunc(n.cycle.order, func(s *topicShadow) bool {
-		return s.unmarked() && s.kept && strings.Contains(dir, string(s.key.incarnation))
-	})
 }
 
 // journalNames reports whether a partition's durable journal names a run.

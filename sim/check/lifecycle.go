@@ -3,9 +3,7 @@ package check
 import (
 	"errors"
 	"maps"
-	"path"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -31,19 +29,11 @@ type topicShadow struct {
 	gone        bool  // durably deleted or purged
 	goneAt      int64
 	renamedAway bool // its directory was renamed away
-	// A deletion goes ahead without a removal marker if the disk has no room for one, or if the
-	// topic is refused.
-	noRoom, refused bool
-	kept            bool // its directory has been quarantined
-	run             int  // the run in which the engine last announced it
+	run         int  // the run in which the engine last announced it
 
 	topic    metastore.Topic // its last known settings
 	doubtful bool            // an alteration with an unknown outcome may take effect at the next start
 }
-
-// unmarked reports whether the incarnation has ended without a removal marker, so that its
-// directory may be quarantined.
-func (s *topicShadow) unmarked() bool { return s.gone && (s.noRoom || s.refused) }
 
 // lifecycle tracks all incarnations (INV-01, INV-25, INV-26).
 type lifecycle struct {
@@ -61,9 +51,6 @@ type lifecycle struct {
 	failed         map[engine.Key]failure // failed commits that were not stored since
 	failedRemovals map[string]int64       // true time of the last failed removal of a directory, by name
 	tidiedAt       int64                  // true time of the cleanup task's last event
-	// unexamined holds the directories that this run failed to tidy or to identify as it started,
-	// until it has.
-	unexamined map[string]bool
 
 	recordOf  map[uint64]topicKey // destination of each accepted WAL record
 	discarded map[uint64]bool
@@ -79,7 +66,6 @@ func newLifecycle() lifecycle {
 		altering:       map[string]*alteration{},
 		absent:         map[string]*absence{},
 		failedRemovals: map[string]int64{},
-		unexamined:     map[string]bool{},
 		failed:         map[engine.Key]failure{},
 		recordOf:       map[uint64]topicKey{},
 		discarded:      map[uint64]bool{},
@@ -139,16 +125,6 @@ func (n *Node) Changed(name string, known bool) {
 	if !known {
 		n.cycle.doubt[name] = true
 	}
-	n.forgetNoRoom()
-}
-
-// forgetNoRoom keeps the full disk that one deletion met from excusing a later one.
-func (n *Node) forgetNoRoom() {
-	for _, s := range n.cycle.order {
-		if !s.gone && !n.changing(s.key.name) {
-			s.noRoom = false
-		}
-	}
 }
 
 // changing reports whether a topic of this name may appear or disappear.
@@ -171,9 +147,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		n.altered(v.Topic)
 	case event.TopicDeleted:
 		n.forgetFailures(v.Name)
-		key := topicKey{v.Name, v.Incarnation}
-		n.topicGone(key)
-		n.checkMarked(n.cycle.known[key])
+		n.topicGone(topicKey{v.Name, v.Incarnation})
 		n.absence(v.Name).here = false
 	case event.TopicPurged:
 		n.Goal("purged under load")
@@ -184,9 +158,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	case event.DirQuarantined:
 		n.nameVacated(v.Name)
 	case event.DirectoryKept:
-		for _, s := range n.cycle.order {
-			s.kept = s.kept || s.key.incarnation == v.Incarnation
-		}
+		n.checkKept(v)
 	case event.RetireFailed:
 		if n.excused("failed quarantine", v.Err) {
 			n.Goal("a deleted topic's directory could not be quarantined")
@@ -197,9 +169,6 @@ func (n *Node) seeTopic(v engine.Event) bool {
 			v.Name, v.Incarnation, v.Err))
 	case event.TidyFailed:
 		n.seeCleanupFailure(v)
-		if !n.serving {
-			n.cycle.unexamined[v.Name] = true
-		}
 		if n.excused("failed directory removal", v.Err) {
 			break
 		}
@@ -222,12 +191,21 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		}
 		n.seeCleanupFailure(v)
 	case event.Tidied:
-		delete(n.cycle.unexamined, v.Name)
 		n.seeCleanupFailure(v)
 	default:
 		return false
 	}
 	return true
+}
+
+// checkKept checks that no ended incarnation is left to an operator: its topic tombstone is durable
+// with its end, whatever fails afterwards (INV-32).
+func (n *Node) checkKept(v event.DirectoryKept) {
+	for _, s := range n.cycle.order {
+		if s.gone && s.key.incarnation == v.Incarnation {
+			n.fail(model.Violate("INV-32", "%s was quarantined although its topic has ended", v.Path))
+		}
+	}
 }
 
 // nameVacated records that no ended incarnation has its files in topics/name any more.
@@ -252,63 +230,15 @@ func (n *Node) mayBeEmptying(p *partition) bool {
 	return string(id) != string(p.topic.ID) || (!n.serving && n.changing(p.key.Topic))
 }
 
-// MountPointIsKept reports whether the mount point holds an incarnation that was deleted without a
-// removal marker. Only an operator may then empty it.
-func (n *Node) MountPointIsKept() bool {
-	s := n.incarnationIn(n.MountPoint)
-	return s != nil && s.unmarked()
-}
-
-// incarnationIn returns the incarnation that a directory in topics/ belongs to, or nil.
-func (n *Node) incarnationIn(dir string) *topicShadow {
+// incarnationIn returns the incarnation that a topic's directory belongs to, or nil.
+func (n *Node) incarnationIn(topic string) *topicShadow {
 	id := make([]byte, 16)
-	if !n.isThere(dir + "/incarnation") {
+	file := topicsPath + "/" + topic + "/incarnation"
+	if !n.isThere(file) {
 		return nil
 	}
-	size := n.peek(dir+"/incarnation", 0, id)
-	name, _, _ := strings.Cut(path.Base(dir), ".next-")
-	return n.cycle.known[topicKey{name, base.Incarnation(id[:size])}]
-}
-
-// NoSpace records that the disk had no room for a new file.
-func (n *Node) NoSpace(file string) {
-	if !strings.HasPrefix(path.Base(file), metastore.RemovalPrefix) {
-		return
-	}
-	if s := n.incarnationIn(path.Dir(file)); s != nil {
-		s.noRoom = true
-	}
-}
-
-// checkMarked checks that the directory of a deleted topic has a durable removal marker. A crash
-// would otherwise leave it to an operator (INV-32).
-func (n *Node) checkMarked(s *topicShadow) {
-	dir := topicsPath + "/" + s.key.name
-	if n.cluster != nil || s.unmarked() || n.incarnationIn(dir) != s {
-		return
-	}
-	durableMarker := func(name string) bool {
-		return strings.HasPrefix(name, metastore.RemovalPrefix) &&
-			n.Machine.Disk().AtRisk(dir+"/"+name, 0, wholeFile) == ""
-	}
-	if !slices.ContainsFunc(n.list(dir), durableMarker) {
-		n.fail(model.Violate("INV-32",
-			"%s was deleted without a durable removal marker, although the disk had room", s.key.name))
-	}
-}
-
-// recordHeld checks that a single node holds a WAL record only while a directory that it has
-// quarantined, or cannot examine, may be the record's (INV-03).
-func (n *Node) recordHeld(v dispatch.RecordHeld) {
-	s := n.cycle.known[topicKey{v.At.Topic, v.At.Incarnation}]
-	next := v.At.Topic + ".next-" + string(v.At.Incarnation)
-	switch {
-	case s != nil && s.unmarked():
-	case s != nil && s.gone && (n.cycle.unexamined[v.At.Topic] || n.cycle.unexamined[next]):
-		n.Excuse("held record of a deleted topic", DiskFault)
-	default:
-		n.fail(model.Violate("INV-03", "WAL record %d matches no topic: %v", v.Seq, v.Err))
-	}
+	size := n.peek(file, 0, id)
+	return n.cycle.known[topicKey{topic, base.Incarnation(id[:size])}]
 }
 
 // checkEmptied checks that the next topic in the mount point can inherit nothing (MOV-09).
@@ -344,11 +274,6 @@ func (n *Node) foundNewest(t metastore.Topic) {
 
 // refuseAll marks all of a topic's partitions as refused or served.
 func (n *Node) refuseAll(topic string, refused bool) {
-	for _, s := range n.cycle.order {
-		if s.key.name == topic && !s.gone {
-			s.refused = refused
-		}
-	}
 	for _, p := range n.order {
 		if p.key.Topic == topic {
 			p.refused = refused
@@ -360,9 +285,6 @@ func (n *Node) refuseAll(topic string, refused bool) {
 // refusedTopic checks that a topic is refused only because of a disk error, never a crash.
 func (n *Node) refusedTopic(v event.TopicRefused) {
 	n.refuseAll(v.Topic.Name, true)
-	if !n.serving {
-		n.cycle.unexamined[v.Topic.Name] = true
-	}
 	if !errors.Is(v.Err, syscall.EIO) && !errors.Is(v.Err, syscall.ENOSPC) {
 		n.fail(model.Violate("INV-25", "%v", v.Err))
 	}
@@ -378,7 +300,6 @@ func (n *Node) opened() {
 	}
 	clear(n.cycle.doubt)
 	clear(n.cycle.failedRemovals)
-	n.forgetNoRoom()
 }
 
 // vanished handles an incarnation that is missing after a start: a change must have been in
@@ -444,12 +365,6 @@ func (n *Node) topicGone(key topicKey) {
 	s := n.cycle.known[key]
 	s.gone = true
 	s.goneAt = n.now()
-	switch {
-	case s.noRoom:
-		n.Excuse("unrecorded topic deletion", DiskFull)
-	case s.refused:
-		n.Excuse("unrecorded topic deletion", DiskFault)
-	}
 	n.Messages.topicGone(n.name, key.name, n.now())
 	for _, p := range n.order {
 		if p.is(key) {
@@ -675,19 +590,13 @@ func (n *Node) Belongs(id int, d *engine.Delivery) error {
 // Residue checks that names, the entries in topics/, include no leftovers from deleted topics
 // (INV-32, PUMP-13).
 func (n *Node) Residue(names []string) error {
-	living, excused := map[string]bool{}, map[string]bool{}
+	living := map[string]bool{}
 	for _, s := range n.cycle.order {
 		if !s.gone {
 			living[s.key.name] = true
 		}
-		if s.unmarked() {
-			excused[s.key.name+".kept-"+string(s.key.incarnation)] = true
-		}
 	}
 	for _, name := range names {
-		if excused[name] {
-			continue
-		}
 		if !living[name] {
 			return model.Violate("INV-32", "%s: topics/%s belongs to no topic", n.name, name)
 		}

@@ -1,7 +1,6 @@
 package check
 
 import (
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -157,90 +156,17 @@ func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 	}))
 }
 
-// A deletion on a full disk may leave the topic's directory and records, including one whose
-// producer got no response. Regression test for a false alarm at seed 303552.
-func TestRecordsHeldAfterADeletion(t *testing.T) {
-	held := func(full bool, at dispatch.Address) func(*sim.World, *Node, func(...engine.Event)) {
-		return func(_ *sim.World, n *Node, see func(...engine.Event)) {
-			n.Excused = func(error) bool { return true } // other disk faults are no excuse
-			aTopicDirectory(t, n)
-			if full {
-				n.NoSpace(topicsPath + "/t/" + metastore.RemovalPrefix + "1")
-			}
-			see(log(wal.BatchSynced{First: 1, Next: 2}), event.Accepted{Key: key, Seq: 1})
-			n.Changing("t")
-			n.Crashed(sim.ProcessCrash, disk.Report{})
-			listen := n.Listen()
-			listen(event.Opened{})
-			listen(dispatch.RecordHeld{Seq: 1, At: at})
-			listen(dispatch.RecordHeld{Seq: 2, At: at})
-		}
-	}
-	require.NoError(t, watched(t, held(true, dispatch.Address{Topic: "t"})))
-	notices(t, "INV-03", held(false, dispatch.Address{Topic: "t"}))
-	notices(t, "INV-03", held(true, dispatch.Address{Topic: "t", Incarnation: "unknown"}))
-	notices(t, "INV-03", held(true, dispatch.Address{})) // an unreadable record
-}
-
-// aTopicDirectory creates the test topic's directory. The topic's ID is empty.
-func aTopicDirectory(t *testing.T, n *Node) {
-	dir, err := disk.FS(n.Machine.Disk()).OpenRoot(topicsPath+"/t", true)
-	require.NoError(t, err)
-	defer dir.Close()
-	f, err := dir.Create("incarnation")
-	require.NoError(t, err)
-	f.Close()
-}
-
-// INV-32: only a full disk excuses a deletion without a removal marker.
-func TestDeletionNeedsItsMarker(t *testing.T) {
-	deleted := func(noRoomFor string) func(*sim.World, *Node, func(...engine.Event)) {
+// A deletion leaves nothing to an operator, whatever the disk does.
+func TestDeletedTopicIsNotKept(t *testing.T) {
+	after := func(v engine.Event) func(*sim.World, *Node, func(...engine.Event)) {
 		return func(_ *sim.World, n *Node, see func(...engine.Event)) {
 			n.Excused = func(error) bool { return true }
-			aTopicDirectory(t, n)
-			n.NoSpace(topicsPath + "/t/" + noRoomFor)
-			see(event.TopicDeleted{Name: "t"})
+			see(event.TopicDeleted{Name: "t"}, v)
 		}
 	}
-	require.NoError(t, watched(t, deleted(metastore.RemovalPrefix+"1")))
-	notices(t, "INV-32", deleted("another"))
-
-	// The deletion that met the full disk has failed.
-	notices(t, "INV-32", func(_ *sim.World, n *Node, see func(...engine.Event)) {
-		n.Excused = func(error) bool { return true }
-		aTopicDirectory(t, n)
-		n.Changing("t")
-		n.NoSpace(topicsPath + "/t/" + metastore.RemovalPrefix + "1")
-		n.Changed("t", true)
-		see(event.TopicDeleted{Name: "t"})
-	})
-}
-
-// A start that cannot examine a directory holds the records that may be its, until it can.
-// Regression test for false alarms at seeds 2081300071 and 9085.
-func TestRecordsHeldForAnUnreadableDirectory(t *testing.T) {
-	held := func(events ...engine.Event) func(*sim.World, *Node, func(...engine.Event)) {
-		return func(_ *sim.World, n *Node, _ func(...engine.Event)) {
-			n.Excused = func(error) bool { return true }
-			n.Changing("t")
-			n.Crashed(sim.ProcessCrash, disk.Report{})
-			listen := n.Listen()
-			for _, v := range events {
-				listen(v)
-			}
-			listen(dispatch.RecordHeld{Seq: 1, At: dispatch.Address{Topic: "t"}})
-		}
-	}
-	untidied, opened := event.TidyFailed{Name: "t"}, event.Opened{}
-	require.NoError(t, watched(t, held(untidied, opened)))
-	notices(t, "INV-03", held(event.TidyFailed{Name: "another"}, opened))
-	notices(t, "INV-03", held(untidied, opened, event.Tidied{Name: "t"}))
-
-	next := found.Topic
-	next.ID = "next"
-	adopted, refused := event.TopicOpened{Topic: next}, event.TopicRefused{Topic: next, Err: syscall.EIO}
-	require.NoError(t, watched(t, held(adopted, refused, opened)))
-	notices(t, "INV-03", held(adopted, refused, opened, event.TopicServed{Topic: next}))
+	require.NoError(t, watched(t, after(event.DirectoryKept{Name: "t", Incarnation: "another"})))
+	notices(t, "INV-32", after(event.DirectoryKept{Name: "t"}))
+	notices(t, "INV-03", after(dispatch.RecordHeld{Seq: 1, At: dispatch.Address{Topic: "t"}}))
 }
 
 // A change sent while the process was down is in progress in the next run, and if its outcome is

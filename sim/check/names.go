@@ -95,16 +95,6 @@ func (n *Node) namedDurably(what, file string) {
 	}
 }
 
-// checkRemovalMarked checks that any later start would know a deleted topic's directory for what it
-// is. It would otherwise quarantine the directory, and keep its messages for ever.
-func (n *Node) checkRemovalMarked(topic string) {
-	for _, name := range n.list(topicsPath + "/" + topic) {
-		if strings.HasPrefix(name, metastore.RemovalPrefix) {
-			n.namedDurably("topic deleted", topicsPath+"/"+topic+"/"+name)
-		}
-	}
-}
-
 // checkRemovedBelow checks that a removal of segments which is reported as complete has freed their
 // space for good (RET-04).
 func (n *Node) checkRemovedBelow(p *partition, oldest int64) {

@@ -164,7 +164,6 @@ func (n *Node) Listen() func(engine.Event) {
 	n.outages = newOutages()
 	n.forgetWaiters()
 	n.log.began()
-	clear(n.cycle.unexamined)
 	clear(n.newBounds)
 	clear(n.inert)
 	clear(n.taken)
@@ -367,7 +366,7 @@ func (n *Node) see(v engine.Event) {
 		n.seeConsumer(v.Event)
 	case dispatch.RecordHeld:
 		if n.cluster == nil { // a member may hold any record until it has heard from the leader
-			n.recordHeld(v)
+			n.fail(model.Violate("INV-03", "WAL record %d matches no topic: %v", v.Seq, v.Err))
 		}
 	case event.PartitionRefused:
 		if p := n.parts[v.Key]; p != nil {
@@ -381,7 +380,6 @@ func (n *Node) see(v engine.Event) {
 		n.refusedTopic(v)
 	case event.TopicServed:
 		n.refuseAll(v.Topic.Name, false)
-		delete(n.cycle.unexamined, v.Topic.Name)
 	case dispatch.DestinationHung:
 		n.Goal("a hung commit gave up its slot")
 	case dispatch.DestinationBehind:

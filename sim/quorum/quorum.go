@@ -57,8 +57,6 @@ type volume struct {
 	known   bool        // all live members have applied that entry
 	stalled env.Instant // it applies nothing before this time
 	store   *Store      // the latest process's store
-	// unchecked is the version that it was rolled back to, until a process has noticed.
-	unchecked *uint64
 }
 
 // New returns a new cluster's quorum, with the founders' disks as voters. Without founders, the

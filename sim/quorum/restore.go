@@ -65,8 +65,5 @@ func (q *Quorum) Rewind(version uint64) bool {
 func (q *Quorum) rollBack(v *volume, index int) {
 	v.applied = index
 	version := q.log[index].state.Sequence()
-	if v.unchecked == nil || version < *v.unchecked {
-		v.unchecked = &version
-	}
 	q.w.Logf("metastore: %s is rolled back to version %d", v.machine.Name(), version)
 }

@@ -24,7 +24,6 @@ type Store struct {
 	applyAt env.Instant // end of the current lag, or 0
 	goal    int         // the replica has caught up when it has applied this entry
 	ledAt   env.Instant // when it last had a leader, or started
-	initial uint64      // the replica's version when it was opened
 	closed  bool
 }
 
@@ -38,10 +37,6 @@ func (q *Quorum) Open(m *sim.Machine) *Store {
 	s.wake = q.w.Env().NewWaiter()
 	s.Replica = metastore.NewReplica(s.propose)
 	s.Publish(q.log[s.applied].state)
-	s.initial = s.Version()
-	if s.unchecked != nil {
-		s.initial = *s.unchecked
-	}
 	s.ledAt = q.w.Now()
 	if q.last() == 0 {
 		q.bootstrap(m)
@@ -139,15 +134,5 @@ func (s *Store) voteIsKnown() bool {
 func (s *Store) Close() error {
 	s.closed = true
 	s.follow(nil)
-	return nil
-}
-
-// InitialVersion implements [metastore.Replicated]. Earlier processes matter only after
-// [Quorum.RollBack].
-func (s *Store) InitialVersion() uint64 { return s.initial }
-
-// RollbackChecked implements [metastore.Replicated].
-func (s *Store) RollbackChecked() error {
-	s.unchecked = nil
 	return nil
 }

@@ -232,8 +232,7 @@ func (p plan) admits(feature string) bool {
 		// These faults start nodes from older metadata, which lacks the pause.
 		return !slices.ContainsFunc([]string{"recover", "restore", "resurrect", "raft-rot"}, p.enables)
 	case "purges":
-		// A recovery may undo a purge. A restored volume cannot tell one from a rollback, so it
-		// quarantines the purged messages, and is degraded until an operator removes them.
+		// A recovery may undo a purge. Purges on restored volumes are left to the simulator.
 		return !p.enables("recover") && !p.enables("restore") && !p.enables("raft-rot")
 	}
 	return true

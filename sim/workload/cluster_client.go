@@ -154,18 +154,11 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	held := n.check.HeldFor(start, check.Hold.DelaysProduces)
 	slow := took > maxProduceTime+overlapping+held && n.check.Runs(start) && !n.faulted
 	leaving := me.Draining || me.Removed
-	failed := slow || errors.Is(err, engine.ErrUnavailable) && !n.ownDiskRefused(start, err)
+	failed := slow || errors.Is(err, engine.ErrUnavailable)
 	if knew() && !n.stalled("refused produce", err) && !leaving && failed {
 		f.fail("INV-31", "%s: a produce to a known topic took %v and returned %v", n.name, took, err)
 	}
 	return err
-}
-
-// ownDiskRefused reports whether err wraps an error that was injected into the node's own disk, and
-// the node was still troubled at start. A peer's error arrives as text, and so never matches.
-func (n *node) ownDiskRefused(start env.Instant, err error) bool {
-	return n.faulted && errors.Is(err, syscall.EIO) &&
-		n.check.Excuse("refused produce", n.run.cluster.check.Cause(start, n.check))
 }
 
 // stalled reports whether err is the node's report of its own hung disk.

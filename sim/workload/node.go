@@ -9,7 +9,6 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/disk"
@@ -59,7 +58,6 @@ type node struct {
 	// A topic that is recreated loses its added partitions, so operators take turns at these two.
 	growing    string // the topic that is getting partitions, or ""
 	recreating int    // operators, besides the main one, that are recreating a topic
-	vacated    int    // how often an operator has emptied the mount point
 	// calledAt is the true time at which the newest request began or ended.
 	calledAt env.Instant
 	// nextHold is the true time from which each point may hold a task again.
@@ -112,7 +110,6 @@ func (n *node) newChecker() {
 		LimitDivisor: r.plan.nodeLimitDivisor(),
 	})
 	n.m.OnRemove = n.removed
-	n.m.OnNoSpace = n.check.NoSpace
 	n.m.OnName, n.m.OnSyncDir = n.check.Named, n.check.SyncsDir
 	n.m.OnUnsynced, n.m.OnMissedWake = n.unsynced, n.check.MissedWake
 	n.m.Unprobed = check.Unprobed()
@@ -376,32 +373,10 @@ func (n *node) createTopic(spec engine.TopicSpec) (exists bool) {
 				return "", err
 			}
 		}
-		vacated := n.vacated
 		t, err := eng.CreateTopic(spec)
-		if errors.Is(err, topicdir.ErrOccupied) {
-			n.vacateMountPoint()
-			if n.vacated > vacated { // perhaps by another operator
-				t, err = eng.CreateTopic(spec)
-			}
-		}
 		n.run.usage.note("CreateTopic", &spec, err)
 		return string(t.ID), err
 	})
-}
-
-// vacateMountPoint empties the mount point by hand, if the engine had a reason to quarantine it.
-func (n *node) vacateMountPoint() {
-	if !n.check.MountPointIsKept() {
-		return
-	}
-	n.check.Goal("an operator emptied a quarantined mount point")
-	n.vacated++
-	d := n.m.Disk()
-	files := filesUnder(d, n.run.plan.mountPoint())
-	for _, f := range slices.Backward(files[1:]) {
-		_ = d.Remove(d.Root(), f.path) // the next creation would notice a failure
-	}
-	_ = d.SyncDir(files[0].ino)
 }
 
 // watch periodically checks that leases expire on time (INV-23).

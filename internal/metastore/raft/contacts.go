@@ -35,7 +35,6 @@ type contact struct {
 	process *process // the process holding the volume, or nil if unknown
 	seen    mark
 
-	lineage      *lineage  // from its last handshake; nil for an older release
 	forkedAt     time.Time // when it last showed another history
 	comparedTerm uint64    // see instance.compareOnce
 

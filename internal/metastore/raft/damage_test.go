@@ -101,7 +101,7 @@ func TestGroupsRaiseTheFormat(t *testing.T) {
 		require.EqualValues(t, 4, storedFormat(), "after Open has rewritten the file")
 
 		require.NoError(t, c.store(0).Delete(topic.Name, topic.ID))
-		require.EqualValues(t, 4, storedFormat(), "groups outlive their topics")
+		require.EqualValues(t, 5, storedFormat(), "it has a topic tombstone")
 	})
 }
 

@@ -16,10 +16,11 @@ import (
 const (
 	// The formats have one layout. Each allows records that the releases before it would take for
 	// corruption, and would then replace the file.
-	oldestFormat  = 2 // the oldest that is read
-	trackedFormat = 3 // may have tracked topics; the oldest that is written
-	groupsFormat  = 4 // has replication groups
-	newestFormat  = groupsFormat
+	oldestFormat    = 2 // the oldest that is read
+	trackedFormat   = 3 // may have tracked topics; the oldest that is written
+	groupsFormat    = 4 // has replication groups
+	tombstoneFormat = 5 // has topic tombstones
+	newestFormat    = tombstoneFormat
 
 	metaBucket = "meta"
 	metaValues = 5 // records in metaBucket; see position.records
@@ -35,9 +36,12 @@ type position struct {
 	voters uint64
 }
 
-// formatOf returns the format to write s in. A cluster without groups can still be downgraded.
+// formatOf returns the lowest format that can hold s, so that a downgrade stays possible.
 func formatOf(s *metastore.State) uint64 {
-	if len(s.Groups()) > 0 {
+	switch {
+	case s.TopicTombstones() > 0:
+		return tombstoneFormat
+	case len(s.Groups()) > 0:
 		return groupsFormat
 	}
 	return trackedFormat

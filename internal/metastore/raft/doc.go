@@ -56,12 +56,6 @@
 //	    marked dead. A volume that has found its node name in use never joins.
 //	V10 Servers whose logs have different histories reject each other's connections. That happens
 //	    if a majority starts from older copies. Both sides keep running and keep their data.
-//	V11 A topic that is missing from a snapshot counts as deleted only if the snapshot provably
-//	    continues the replica's history. Otherwise it has vanished, and its messages are kept.
-//	V12 A replica that was rolled back soon overtakes its former version. The version with which it
-//	    started is therefore kept on disk, until the engine has compared its own files with it.
-//	V13 Versions of different histories cannot be compared. If the last process in the data
-//	    directory ran on another copy of raft/, the initial version is therefore 0.
 //
 // # Disk failures
 //
@@ -90,9 +84,10 @@
 // All integers are big-endian.
 //
 // The "meta" bucket has five 8-byte values: format, index and term (of the last applied entry),
-// sequence (the state's version) and voters (servers in the latest configuration). The format is 4
-// once there are replication groups, and 3 until then. Format 2 has the same layout, and is the
-// oldest that is read. Open fails on an older or a newer file, and leaves it as it is.
+// sequence (the state's version) and voters (servers in the latest configuration). The format is 5
+// once there is a topic tombstone, else 4 with replication groups, else 3. Format 2 has the same
+// layout, and is the oldest that is read. Open fails on an older or a newer file, and leaves it
+// as it is.
 //
 // Open first verifies both files with its own parser, because bbolt trusts the pages it maps. It
 // then rewrites them (fsm.db.new, raft.db.new), because after a failed fsync the data may exist

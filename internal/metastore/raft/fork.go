@@ -5,9 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"narad/internal/base"
-	"narad/internal/metastore"
-
 	hraft "github.com/hashicorp/raft"
 )
 
@@ -160,10 +157,9 @@ func (in *instance) checkFork(hs handshake) *rejection {
 	return r
 }
 
-// noteLineage records the history of a peer that has passed all checks.
+// noteLineage learns the history of a peer that has passed all checks.
 func (in *instance) noteLineage(hs handshake) {
 	in.contacts.clearFork(nodeOf(hs.From))
-	in.contacts.update(hs.From, func(c *contact) { c.lineage = hs.Lineage })
 	if hs.Lineage == nil || !hs.Lineage.Leads {
 		return
 	}
@@ -225,40 +221,4 @@ func (in *instance) compareOnce(id hraft.ServerID, term uint64) error {
 	}
 	in.contacts.update(id, func(c *contact) { c.comparedTerm = term })
 	return nil
-}
-
-// noteVanished runs before a snapshot replaces the replica. Unless the snapshot provably continues
-// the replica's history, the absence of a topic from it does not show that the topic was deleted,
-// so such topics are durably recorded (V11).
-func (in *instance) noteVanished(next replicaFile) error {
-	if sender := in.trans.snapshotSender.Load(); sender != nil {
-		at := in.fsm.at.Load()
-		continues, _ := sender.Elections.contains(next.at.term, entryID{at.index, at.term})
-		if continues {
-			return nil
-		}
-	}
-
-	vanished := missingFrom(next.state, in.fsm.state)
-	if len(vanished) == 0 || in.config.singleNode() {
-		return nil
-	}
-	in.config.Logger.Warn("metastore: a snapshot lacks topics, and nothing shows that they "+
-		"were deleted; "+"their messages will be quarantined",
-		"incarnations", vanished)
-	err := in.store.updateVolume(func(v *volume) { v.Vanished = append(v.Vanished, vanished...) })
-	if err == nil {
-		in.store.NoteVanished(vanished)
-	}
-	return err
-}
-
-// missingFrom returns the incarnations that before has and next lacks.
-func missingFrom(next, before *metastore.State) (ids []base.Incarnation) {
-	for t := range before.AllTopics() {
-		if now, _ := next.Topic(t.Name); now.ID != t.ID {
-			ids = append(ids, t.ID)
-		}
-	}
-	return ids
 }

@@ -2,8 +2,6 @@ package raft
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -150,90 +148,21 @@ func TestForkRemedies(t *testing.T) {
 	}
 }
 
-// A topic that a snapshot lacks was deleted only if the snapshot provably continues the replica's
-// history. A leader that has forgotten its elections stands in for an older release. (V11)
-func TestSnapshotProvesDeletionOnlyWithItsLineage(t *testing.T) {
-	for _, forgotten := range []bool{false, true} {
-		withThree(t, func(t *testing.T, c *cluster) {
-			id := metastoretest.Topic("t", 1).ID
-			c.create(2, "t")
-			c.crash(2)
-			for range 2 {
-				c.crash(0, 1)
-				c.start(0, 1)
-				c.agree()
-			}
-			require.NoError(t, c.store(0).Delete("t", id))
+// A node that misses a deletion gets its topic tombstone with the snapshot, and keeps it. (M14)
+func TestSnapshotCarriesTopicTombstones(t *testing.T) {
+	withThree(t, func(t *testing.T, c *cluster) {
+		id := metastoretest.Topic("t", 1).ID
+		c.create(2, "t")
+		c.crash(2)
+		c.agree("t")
+		require.NoError(t, c.store(0).Delete("t", id))
+		c.agree()
+		c.compact(0, 1)
+		for range 2 {
+			c.start(2)
 			c.agree()
-			c.compact(0, 1)
-			for i := 0; forgotten && i < 2; i++ {
-				c.store(i).current().files.logs.elections.replace(nil)
-			}
-			for range 2 {
-				c.start(2)
-				c.agree()
-				require.Empty(t, c.store(2).Forked())
-				require.Equal(t, forgotten, c.store(2).Vanished(id))
-				c.crash(2)
-			}
-		})
-	}
-}
-
-// V12
-func TestInitialVersionIsKeptUntilChecked(t *testing.T) {
-	withThree(t, func(t *testing.T, c *cluster) {
-		require.NoError(t, c.store(1).RollbackChecked())
-		restart := func(topics ...string) uint64 {
-			c.create(c.leader(), topics[len(topics)-1])
-			c.agree(topics...)
-			c.crash(1)
-			c.start(1)
-			c.agree(topics...)
-			return c.store(1).InitialVersion()
+			require.True(t, c.store(2).State().HasTopicTombstone(id))
+			c.crash(2)
 		}
-		first := restart("a")
-		require.NotZero(t, first)
-		require.Equal(t, first, restart("a", "b"))
-		require.NoError(t, c.store(1).RollbackChecked())
-		require.Greater(t, restart("a", "b", "c"), first)
-	})
-}
-
-// V13: a copy of raft/ can be ahead of the one that it replaces, and yet lack its topics.
-func TestReplacedDirectoryHasNoInitialVersion(t *testing.T) {
-	withThree(t, func(t *testing.T, c *cluster) {
-		c.create(c.leader(), "a")
-		c.agree("a")
-		path := filepath.Join(c.dir(1), startFile)
-		restart := func(change func()) uint64 {
-			require.NoError(t, c.store(1).RollbackChecked())
-			c.crash(1)
-			change()
-			c.start(1)
-			c.agree("a")
-			return c.store(1).InitialVersion()
-		}
-		setStart := func(name []byte) func() {
-			return func() { require.NoError(t, os.WriteFile(path, name, 0o600)) }
-		}
-		before, err := os.ReadFile(path)
-		require.NoError(t, err)
-		require.NotZero(t, restart(func() {}))
-		require.NotZero(t, restart(setStart(before)), "a crash between the two writes")
-
-		dir, backup := filepath.Join(c.dir(1), raftDir), t.TempDir()
-		restart(func() { require.NoError(t, os.CopyFS(backup, os.DirFS(dir))) })
-		require.Zero(t, restart(func() {
-			require.NoError(t, os.RemoveAll(dir))
-			require.NoError(t, os.CopyFS(dir, os.DirFS(backup)))
-		}))
-		require.NotZero(t, restart(func() {}))
-		require.Zero(t, restart(func() {
-			require.NoError(t, os.Rename(dir, dir+".away"))
-			c.runSingleNode(1)
-			require.NoError(t, os.RemoveAll(dir))
-			require.NoError(t, os.Rename(dir+".away", dir))
-		}))
 	})
 }

@@ -51,8 +51,6 @@ type fsm struct {
 	snapshots     *snapshotStore
 	moved         *signal        // woken after each publish
 	recentChanges *recentChanges // shared with the store
-	// beforeRestore runs before a snapshot replaces the replica. An error fails the instance.
-	beforeRestore func(next replicaFile) error
 }
 
 // ApplyBatch applies entries in order, as many as possible in one transaction. For each entry it
@@ -232,10 +230,6 @@ func (f *fsm) Restore(from io.ReadCloser) error {
 
 	if got.at.index < f.at.Load().index {
 		return nil
-	}
-	if err := f.beforeRestore(got); err != nil {
-		f.fail(err)
-		return err
 	}
 	return f.replace(got)
 }

@@ -66,11 +66,6 @@ func (s *Store) startInstance() (*instance, error) {
 	}
 
 	// The checks have passed, so the log and the replica may now be modified.
-	if s.current() == nil {
-		if err := s.noteStart(found.replica.state.Sequence()); err != nil {
-			return nil, err
-		}
-	}
 	if err := found.quarantine(s.config.Logger); err != nil {
 		return nil, err
 	}
@@ -92,7 +87,6 @@ func (s *Store) startInstance() (*instance, error) {
 		snapshots:     snaps,
 		moved:         &in.moved,
 		recentChanges: &s.recentChanges,
-		beforeRestore: in.noteVanished,
 	}
 	in.fsm.publish(found.replica.state)
 	in.fsm.at.Store(&found.replica.at)

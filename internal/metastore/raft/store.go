@@ -27,7 +27,6 @@ type Store struct {
 	instance atomic.Pointer[instance] // the latest Raft instance
 
 	volume        volume      // as read by Open
-	initial       uint64      // see InitialVersion
 	volumeMu      sync.Mutex  // guards the volume file
 	settled       atomic.Bool // mirrors volume.Settled
 	contacts      contacts
@@ -118,7 +117,6 @@ func start(dataDir string, c Config) (*Store, error) {
 	s.settled.Store(s.volume.Settled || c.singleNode())
 	s.contacts.all = map[hraft.ServerID]contact{}
 	s.Replica = metastore.NewReplica(s.commit)
-	s.NoteVanished(s.volume.Vanished)
 	s.contacts.checked = s.State()
 	s.Watch(s.retireReplaced)
 

@@ -80,8 +80,6 @@ type trackingTransport struct {
 	// so it does not reveal that this node is behind.
 	newest   atomic.Uint64
 	finished chan struct{} // closed when run returns
-	// snapshotSender is the lineage of the server that sent the latest snapshot, or nil if unknown.
-	snapshotSender atomic.Pointer[lineage]
 }
 
 func (in *instance) newTransport() *trackingTransport {
@@ -104,11 +102,8 @@ func (t *trackingTransport) run() {
 	for {
 		select {
 		case rpc := <-t.transport.Consumer():
-			switch q := rpc.Command.(type) {
-			case *hraft.AppendEntriesRequest:
+			if q, ok := rpc.Command.(*hraft.AppendEntriesRequest); ok {
 				t.note(q)
-			case *hraft.InstallSnapshotRequest:
-				t.snapshotSender.Store(t.instance.contacts.get(hraft.ServerID(q.ID)).lineage)
 			}
 			t.pass(rpc)
 		case <-t.instance.closing:

@@ -9,21 +9,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"narad/env/vfs"
-	"narad/internal/base"
 	"narad/internal/metastore"
 
 	hraft "github.com/hashicorp/raft"
 )
 
 const volumeFile = "volume" // in raft/; absent on a single node
-
-// startFile, in the data directory, holds a random name for a cluster node's last start. It is
-// outside raft/, so that it stays when that is replaced.
-const startFile = "raft.start"
 
 // volume is the JSON content of volumeFile, which identifies the directory as a cluster server.
 type volume struct {
@@ -40,12 +34,6 @@ type volume struct {
 	Fenced string `json:"fenced,omitempty"`
 	// Duplicate is the reason why this volume must never join: its node name was in use (V9).
 	Duplicate string `json:"duplicate,omitempty"`
-	// Vanished lists the topics that left the replica without proof that they were deleted (V11).
-	Vanished []base.Incarnation `json:"vanished,omitempty"`
-	// Initial is the store's InitialVersion, until RollbackChecked (V12).
-	Initial *uint64 `json:"initial,omitempty"`
-	// Starts are the contents of startFile before and after this volume's last start (V13).
-	Starts []string `json:"starts,omitempty"`
 }
 
 func randomName() string {
@@ -94,61 +82,6 @@ func (s *Store) updateVolume(change func(*volume)) error {
 	}
 	change(&v)
 	return v.write(s.dir)
-}
-
-// noteStart names this start (V13). version is the replica's, before Raft can raise it.
-func (s *Store) noteStart(version uint64) error {
-	root, err := vfs.OS{}.OpenRoot(filepath.Dir(s.dir), false)
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	b, err := os.ReadFile(filepath.Join(filepath.Dir(s.dir), startFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	last, next := string(b), randomName()
-	if s.volume.singleNode() && last == "" {
-		return nil // no cluster's raft/ has been here, so none can return
-	}
-
-	if !s.volume.singleNode() {
-		if err := root.Sync(); err != nil { // the last process may have died before doing so
-			return err
-		}
-		if err := s.noteInitial(version, last, next); err != nil {
-			return err
-		}
-	}
-	return vfs.ReplaceFile(root, startFile, []byte(next))
-}
-
-// noteInitial records the initial version (V12), and the names of the last start and of this one.
-// The volume accepts both, because a crash may come before startFile is replaced.
-func (s *Store) noteInitial(version uint64, last, next string) error {
-	s.initial = version
-	if earlier := s.volume.Initial; earlier != nil {
-		s.initial = min(version, *earlier)
-	}
-	neverStarted := last == "" && len(s.volume.Starts) == 0
-	if !neverStarted && !slices.Contains(s.volume.Starts, last) {
-		s.initial = 0
-	}
-	return s.updateVolume(func(v *volume) {
-		v.Initial = new(s.initial)
-		v.Starts = []string{last, next}
-	})
-}
-
-// InitialVersion implements [metastore.Replicated].
-func (s *Store) InitialVersion() uint64 { return s.initial }
-
-// RollbackChecked implements [metastore.Replicated].
-func (s *Store) RollbackChecked() error {
-	if s.volume.singleNode() {
-		return nil
-	}
-	return s.updateVolume(func(v *volume) { v.Initial = nil })
 }
 
 func (v volume) singleNode() bool { return v.Name == "" }
