@@ -150,4 +150,3 @@ func (g *replicaGroup) find(at dispatch.Address, version uint64) (*replica, erro
 	}
 	return p.replica, nil
 }
-

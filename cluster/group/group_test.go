@@ -1283,9 +1283,14 @@ func TestWhenAGroupIsStuck(t *testing.T) {
 		r.check(!survivor.node.Status(0).Stuck, "it is stuck early")
 		r.e.Sleep(3 * patience)
 		r.check(survivor.node.Status(0).Stuck && r.events[Stuck] > 0, "it is not stuck")
+		survivor.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, OpenEIO: 1_000_000, Only: isInWAL})
+		survivor.node.Repair(0, ErrDamaged) // so that it has something to write
+		r.e.Sleep(patience)
+		r.check(!survivor.node.Status(0).Stuck, "a recovery is advised for a failing disk")
+		survivor.SetFaults(sim.FaultPlan{})
 
 		r.strand()
-		r.e.Sleep(patience)
+		r.e.Sleep(stuckAfter + 3*patience)
 		r.check(!survivor.node.Status(0).Stuck, "a stranded group is stuck")
 		r.check(r.leader(0) == nil, "a stranded group runs")
 		r.refound(survivor)

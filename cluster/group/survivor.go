@@ -37,6 +37,9 @@ func (g *group) mayResume() bool {
 	if g.placement == nil || g.placement.Stranded || g.n.Leader(g.number).Live {
 		return true
 	}
+	if g.n.writeErr != nil { // a recovery would wait for the disk too
+		return true
+	}
 	starting := g.replica == nil
 	elected := g.replica != nil && g.replica.lead != nil
 	return (starting || elected) && g.unfit() == nil

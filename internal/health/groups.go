@@ -20,8 +20,8 @@ const (
 	strandedMembersDown = "Replicated partitions resume once all their nodes are back from the " +
 		"recovery. Start %s, with an empty data directory if the disk is lost"
 
-	resuming = "Replicated partitions have no leader yet. Wait: their nodes are electing one, " +
-		"or checking and filling copies"
+	resuming = "Replicated partitions have no leader yet. Unless another fault is listed, wait: " +
+		"their nodes are electing one, or checking and filling copies"
 
 	stuck = "Replicated partitions cannot elect a leader, because too few of their copies are " +
 		`intact. Wipe no node. Run "narad cluster recover" to continue from the best copy`
