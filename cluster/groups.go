@@ -196,16 +196,16 @@ func (g *groups) planIDs(s *metastore.State) (metastore.Change, error) {
 
 func (g *groups) planConverged(s *metastore.State) (metastore.Change, error) {
 	for i, wanted := range s.Groups() {
-		if wanted.Converging && isSettled(g.raft.Status(i), wanted) {
+		if wanted.Converging && hasConverged(g.raft.Status(i), wanted) {
 			return wanted.Converged(), nil
 		}
 	}
 	return metastore.Change{}, nil
 }
 
-// isSettled reports whether this node leads a group whose voters are the wanted ones, all current.
-func isSettled(s group.Status, wanted *metastore.Group) bool {
-	return s.Settled && s.Version == wanted.Revision
+// hasConverged reports whether this node leads a group whose voters are the wanted ones, all current.
+func hasConverged(s group.Status, wanted *metastore.Group) bool {
+	return s.Converged && s.Version == wanted.Revision
 }
 
 // GroupStatus is what one node knows about a replication group.
@@ -314,7 +314,7 @@ func describeGroup(self string, wanted *metastore.Group, s group.Status) GroupSt
 		return status
 	}
 
-	status.Complete = serving && isSettled(s, wanted) && !wanted.Converging
+	status.Complete = serving && hasConverged(s, wanted) && !wanted.Converging
 	status.Needed = s.Needed
 	for _, seat := range wanted.Seats {
 		isCurrent := func(r group.ReplicaStatus) bool { return r.ID == seat.ID && r.Voter && r.Current }

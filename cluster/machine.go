@@ -107,7 +107,7 @@ func (m machine) SetAside() error { return toGroup(m.Replica.SetAside()) }
 
 func (m machine) RemoveAside() error { return toGroup(m.Replica.RemoveAside()) }
 
-// toGroup marks the errors after which a replica must be refilled, and the transient ones.
+// toGroup marks the errors after which a replica must be filled, and the transient ones.
 func toGroup(err error) error {
 	switch {
 	case errors.Is(err, routing.ErrReplicaDamaged):
@@ -181,5 +181,5 @@ func fromGroup(err error) error {
 	return fromOwner(err)
 }
 
-// Repair implements [routing.Groups].
-func (g *groups) Repair(number int, cause error) { g.raft.Repair(number-1, cause) }
+// RequestFill implements [routing.Groups].
+func (g *groups) RequestFill(number int, cause error) { g.raft.RequestFill(number-1, cause) }

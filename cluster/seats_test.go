@@ -129,9 +129,9 @@ func TestSeatPlanner(t *testing.T) {
 
 // The metastore may be ahead of the placement that the group's leader has carried out.
 func TestGroupSettlesOnlyInItsRevision(t *testing.T) {
-	s := group.Status{Settled: true, Version: 2}
-	require.True(t, isSettled(s, &metastore.Group{Revision: 2}))
-	require.False(t, isSettled(s, &metastore.Group{Revision: 3}))
+	s := group.Status{Converged: true, Version: 2}
+	require.True(t, hasConverged(s, &metastore.Group{Revision: 2}))
+	require.False(t, hasConverged(s, &metastore.Group{Revision: 3}))
 }
 
 // Only a group's leader, and a survivor at work, know which copies it is missing.
@@ -156,7 +156,7 @@ func TestWhatAGroupIsMissing(t *testing.T) {
 	s.Replicas[2].Voter, s.Replicas[0].Current = true, false
 	require.Equal(t, []string{"a"}, describe(s).Missing, "nor is a voter that lags")
 	require.False(t, describe(s).Complete)
-	s.Replicas[0].Current, s.Settled = true, true
+	s.Replicas[0].Current, s.Converged = true, true
 	require.True(t, describe(s).Complete)
 	wanted.Converging = true
 	require.False(t, describe(s).Complete, "the metastore does not know yet")

@@ -35,7 +35,7 @@ import (
 //	R3  Consumer state is applied after the records that it covers, and a checkpoint after its runs.
 //	R4  Entries converge: after any state, the entries from an earlier one on lead to the same end.
 //	R5  A replica never skips a corrupt record and never clamps its state. It reports the damage,
-//	    and neither leads nor serves as a source until a fill has mended it (replica_fill.go).
+//	    and neither leads nor serves as a source until a fill has replaced it (replica_fill.go).
 //	R6  A new leader takes every time that it inherits to be as late as it can have been
 //	    (replica_clock.go).
 //	R7  A copy is set aside by one rename, and is never compared with another. Only its group knows
@@ -49,7 +49,7 @@ type replica struct {
 	group  atomic.Pointer[replicaGroup] // nil until the assignment is known
 	held   atomic.Bool                  // it has a directory here; changes under queueState.fence
 	tenure atomic.Pointer[tenure]       // nil unless it is led here; likewise
-	damage atomic.Pointer[error]        // wraps routing.ErrReplicaDamaged; nil once mended
+	damage atomic.Pointer[error]        // wraps routing.ErrReplicaDamaged; nil once replaced
 	probed atomic.Bool                  // Probe or a fill has found all its files
 	// removeAt is the [env.Instant] at which a failed removal is tried again, or 0.
 	removeAt atomic.Int64
@@ -170,7 +170,7 @@ func (r *replica) damaged(cause error) error {
 
 func (r *replica) askForFill(cause error) {
 	if log := r.p.topic.engine.replicas.groups.Load(); log != nil {
-		(*log).Repair(r.group.Load().number, cause)
+		(*log).RequestFill(r.group.Load().number, cause)
 	}
 }
 
@@ -184,7 +184,7 @@ func (t *topic) reportRefusal(placement metastore.Placement) {
 	}
 	for _, a := range placement.All() {
 		if a.Replicated() && a.HeldBy(e.opts.Cluster.Volume()) {
-			(*log).Repair(a.Group, cause)
+			(*log).RequestFill(a.Group, cause)
 		}
 	}
 }

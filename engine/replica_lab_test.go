@@ -176,7 +176,7 @@ func (n *peer) Send(c routing.Commit) (routing.Receipt, error) {
 	return routing.Receipt{}, dispatch.ErrNotStored
 }
 
-func (n *peer) Repair(int, error) {
+func (n *peer) RequestFill(int, error) {
 	n.needsFill = true
 	n.repairs++
 }

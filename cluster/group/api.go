@@ -69,10 +69,10 @@ type StateMachine interface {
 	// entries which the log has dropped. It runs under the node's mutex.
 	Witness() []byte
 	// Expect passes the stored witness, or nil, before any other call. From then on a state that
-	// falls short of it is damaged. A founder gets nil again, since it has no source for a fill.
+	// falls short of it is damaged. A survivor gets nil again, since it has no source for a fill.
 	Expect(witness []byte)
-	// Fill brings the state up to another replica's, as of any time after the call began, and mends
-	// any damage. fetch calls Serve there. Fill never runs between Lead and StepDown.
+	// Fill brings the state up to another replica's, as of any time after the call began, and replaces
+	// what is damaged. fetch calls Serve there. Fill never runs between Lead and StepDown.
 	Fill(fetch func(request []byte) ([]byte, error)) error
 	// Trim frees the space of whatever another replica has deleted for good, ahead of the entries
 	// that say so. fetch calls Serve there. Trim never runs between Lead and StepDown.
@@ -137,7 +137,7 @@ type Placement struct {
 	Founders []Replica
 	// Wanted are the replicas that should vote.
 	Wanted []Replica
-	// Leaving are replicas that must keep running until the group is [Status.Settled]. A member
+	// Leaving are replicas that must keep running until the group is [Status.Converged]. A member
 	// that is in neither list discards its replica.
 	Leaving []Replica
 	// Stranded stops the replicas until a later placement names the survivor. They may be a
@@ -214,9 +214,9 @@ type Status struct {
 	// The other fields are set only on the Raft leader.
 	Replicas []ReplicaStatus
 	Version  uint64 // of the placement
-	// Settled reports that the voters are exactly the wanted replicas, and all are current. The
+	// Converged reports that the voters are exactly the wanted replicas, and all are current. The
 	// group then survives the loss of any one.
-	Settled bool
+	Converged bool
 	// Needed lists the current voters, if the others are no majority without any one of them.
 	Needed []string
 }

@@ -30,7 +30,7 @@
 //	    It still votes. One that waits for a fill does either if the group could not otherwise
 //	    provide a source. One that is only short of space prefers not to lead.
 //	G8  Membership changes by one replica at a time, never following a placement older than the
-//	    last change did. A group is settled only when every voter would still know the
+//	    last change did. A group has converged only when every voter would still know the
 //	    configuration after a restart.
 //	G9  All randomness comes from the Env. The library's election timer draws from crypto/rand, so
 //	    only leaders are ticked and this package decides when to campaign.

@@ -22,10 +22,10 @@ var (
 	errNotSource = wire.Errorf(wire.Unavailable, "the replica cannot serve a fill")
 )
 
-// Repair has the node's replica of a group filled from another, because its state machine has found
-// damage outside Apply. A leader hands over first. The Raft log is intact, so the replica keeps its
-// ID and its vote. cause must not be nil. Repair does not wait.
-func (n *Node) Repair(group int, cause error) {
+// RequestFill has the node's replica of a group filled from another, because its state machine has
+// found damage outside Apply. A leader hands over first. The Raft log is intact, so the replica
+// keeps its ID and its vote. cause must not be nil. RequestFill does not wait.
+func (n *Node) RequestFill(group int, cause error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.groups != nil && n.groups[group].replica != nil {
@@ -39,7 +39,7 @@ func (r *replica) noteDamage(err error) {
 		r.g.task.Wake()
 	}
 	r.damage = err
-	r.repairs++
+	r.fillCauses++
 }
 
 func (r *replica) needsFill() bool {
@@ -59,8 +59,8 @@ func (r *replica) fill() error {
 			return err
 		}
 	}
-	r.repairs++ // a Serve in progress may outlast the fill
-	snapshot, repairs := r.snapshot, r.repairs
+	r.fillCauses++ // a Serve in progress may outlast the fill
+	snapshot, fillCauses := r.snapshot, r.fillCauses
 	r.snapshot = nil // the leader repeats it
 	request := fetchRequest{Group: g.number, Lineage: r.lineage, Applied: g.log.applied.Index}
 	if snapshot != nil {
@@ -90,7 +90,7 @@ func (r *replica) fill() error {
 
 	g.emit(Filled, nil)
 	g.noteSynced(g.log.applied)
-	if r.repairs == repairs {
+	if r.fillCauses == fillCauses {
 		r.damage = nil
 	}
 	// A snapshot that came meanwhile is already stale. If the leader's tail does not reach back to
@@ -143,7 +143,7 @@ func (r *replica) probeIfDue() error {
 	if now >= r.unreadableUntil {
 		g.emit(Failing, err)
 	}
-	r.unreadableUntil = g.n.env.Now().Add(patience)
+	r.unreadableUntil = g.n.env.Now().Add(electionTimeout)
 	return nil
 }
 
@@ -170,7 +170,7 @@ func (r *replica) fetch(member string, request fetchRequest, data []byte) ([]byt
 	// it, or there is a leader to ask instead of a silent source.
 	for !call.Await(n.env.Now().Add(tick)) {
 		n.mu.Lock()
-		silent := n.env.Now() > r.contact(request.ID).heard.Add(patience)
+		silent := n.env.Now() > r.contact(request.ID).heard.Add(electionTimeout)
 		replaced := silent && r.leader != 0 && r.leader != request.ID
 		abandon := g.replica != r || replaced
 		n.mu.Unlock()
@@ -202,7 +202,7 @@ func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
 		return nil, errNotSource
 	}
 	n.serving++
-	repairs := source.repairs
+	fillCauses := source.fillCauses
 	n.mu.Unlock()
 
 	reply, err := source.g.machine.Serve(request.Data)
@@ -215,7 +215,7 @@ func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
 	}
 	if errors.Is(err, ErrDamaged) {
 		source.noteDamage(err)
-	} else if n.sourceFor(&request) != source || source.repairs != repairs {
+	} else if n.sourceFor(&request) != source || source.fillCauses != fillCauses {
 		err = errNotSource // it may have read a state that was being discarded or filled
 	}
 	return new(wire.Raw(reply)), err

@@ -36,8 +36,8 @@ func scenario(t *testing.T, test func(r *rig)) {
 			for _, m := range r.members {
 				m.SetLatency(latency)
 			}
-			r.e.Sleep(patience)
-			r.awaitSettled()
+			r.e.Sleep(electionTimeout)
+			r.awaitConverged()
 			test(r)
 		})
 	}
@@ -64,7 +64,7 @@ func (r *rig) prefer(leaders ...string) {
 		r.change(group, func(p *Placement) { p.Preferred = name })
 		r.await("the preferred leader", time.Minute, func() bool { return r.leader(group) == r.member(name) })
 	}
-	r.e.Sleep(patience)
+	r.e.Sleep(electionTimeout)
 }
 
 // seat adds a member to group 0.
@@ -92,7 +92,7 @@ func TestNodeIsInertBeforeStart(t *testing.T) {
 		require.Zero(t, n.Status(0))
 		require.Zero(t, n.ID(0))
 		require.True(t, n.MayBeDeposed(0))
-		n.Repair(0, ErrDamaged)
+		n.RequestFill(0, ErrDamaged)
 		require.True(t, n.Resign(env.Forever))
 		require.NoError(t, n.Close())
 		require.Equal(t, tasks, w.Stats().Tasks)
@@ -113,7 +113,7 @@ func TestNodeNeedsNoCallbacks(t *testing.T) {
 			Machine: func(int) StateMachine { return &toy{} },
 		})
 		require.NoError(t, n.Start())
-		e.Sleep(patience)
+		e.Sleep(electionTimeout)
 		require.NoError(t, n.Close())
 		require.NoError(t, n.Close())
 	})
@@ -130,7 +130,7 @@ func TestCloseWithAFailedWAL(t *testing.T) {
 			r.e.Sleep(2 * syncEvery)
 			m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, OpenEIO: 1_000_000, Only: isInWAL})
 			if repairs {
-				m.node.Repair(0, ErrDamaged)
+				m.node.RequestFill(0, ErrDamaged)
 			} else {
 				r.reseat(m)
 			}
@@ -154,7 +154,7 @@ func TestCloseCutsAPlacementShort(t *testing.T) {
 		for _, m := range r.members {
 			m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, OpenEIO: 1_000_000, Only: isInWAL})
 		}
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		added.stop()
 		founder.stop()
 		r.check(r.events[Created] == created, "a replica is reported although it is not stored")
@@ -230,7 +230,7 @@ func TestClosedNodeIgnoresFrames(t *testing.T) {
 		m, old := r.members[3], r.leader(0)
 		m.Process().Call("close", env.Forever, func() { _ = m.node.Close() })
 		old.PowerLoss()
-		r.e.Sleep(3 * patience)
+		r.e.Sleep(3 * electionTimeout)
 		r.check(m.node.Leader(0).Member == old.Name(), "a closed node has learned of a leader")
 		m.PowerLoss()
 	})
@@ -248,13 +248,13 @@ func TestResignKeepsItsDeadline(t *testing.T) {
 
 // Resign waits for proposals on their way, and a limited time for a successor to serve.
 func TestHowLongResignTakes(t *testing.T) {
-	for _, want := range []time.Duration{answerGrace, patience} {
+	for _, want := range []time.Duration{answerGrace, electionTimeout} {
 		scenario(t, func(r *rig) {
 			r.prefer("a", "b")
 			m := r.leader(0)
-			if want == patience {
-				r.members[1].holdUp("Lead", 2*patience)
-				r.members[2].holdUp("Lead", 2*patience)
+			if want == electionTimeout {
+				r.members[1].holdUp("Lead", 2*electionTimeout)
+				r.members[2].holdUp("Lead", 2*electionTimeout)
 			}
 			m.holdUp("Tick", 0)() // so that no tick helps the handover
 			r.e.Sleep(tick / 10)
@@ -283,25 +283,25 @@ func TestResignWithoutASuccessor(t *testing.T) {
 // disable leaves a member's replica of group 0 waiting for a fill, until the rig heals.
 func (m *member) disable() {
 	m.broken = true
-	m.node.Repair(0, ErrDamaged)
+	m.node.RequestFill(0, ErrDamaged)
 }
 
 func TestResignedNodeDoesNotLeadAgain(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m := r.leader(0)
 		r.change(0, func(p *Placement) { p.Preferred = m.Name() })
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		m.Process().Call("resign", env.Forever, func() {
 			r.check(m.node.Resign(env.Forever), "Resign failed")
 		})
 		term := m.node.Status(0).Term
-		r.e.Sleep(2 * patience)
+		r.e.Sleep(2 * electionTimeout)
 		a, b := r.followers()
 		a.broken, b.broken = a != m, b != m
 		r.commit(1)
-		r.e.Sleep(2 * patience)
+		r.e.Sleep(2 * electionTimeout)
 		r.leader(0).PowerLoss() // no other replica is fit to campaign
-		r.e.Sleep(3 * patience)
+		r.e.Sleep(3 * electionTimeout)
 		r.check(m.node.Status(0).Term == term, "there has been an election")
 		m.stop()
 	})
@@ -385,7 +385,7 @@ func TestTermAndVoteOutlastAPowerLoss(t *testing.T) {
 			r.e.Sleep(tick)
 			voter.PowerLoss()
 			r.awaitBoot()
-			r.await("its replica", patience, func() bool { return voter.node.Status(0).Voters > 0 })
+			r.await("its replica", electionTimeout, func() bool { return voter.node.Status(0).Voters > 0 })
 			s := voter.node.groups[0].log.state
 			r.check(s.Term == term && s.Vote == []uint64{0, 0, from}[i], "after %v it has %+v", kind, s)
 		}
@@ -402,7 +402,7 @@ func TestLeaderIsReplacedWithinTwoSeconds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			scenario(t, func(r *rig) {
 				r.produce()
-				r.e.Sleep(patience)
+				r.e.Sleep(electionTimeout)
 				old, began := r.leader(0), r.w.Now()
 				fault(old)
 				r.awaitSuccessor(old, 2*time.Second)
@@ -421,14 +421,14 @@ func TestFrozenLeadershipIsInDoubt(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m := r.leader(0)
 		l := m.toys[0].l
-		m.Pause(patience / 2)
-		r.e.Sleep(patience / 2)
+		m.Pause(electionTimeout / 2)
+		r.e.Sleep(electionTimeout / 2)
 		r.check(!m.doubts(l), "a short pause put the leadership in doubt")
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 
 		r.w.Net().Isolate(m.Name())
-		m.Pause(2 * patience)
-		r.e.Sleep(2 * patience)
+		m.Pause(2 * electionTimeout)
+		r.e.Sleep(2 * electionTimeout)
 		r.check(m.doubts(l), "the leadership is trusted after a freeze")
 		r.e.Sleep(3 * tick)
 		r.check(m.doubts(l), "ticks alone ended the doubt")
@@ -459,7 +459,7 @@ func TestLeadershipOutlastsCommonFreeze(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m := r.leader(0)
 		l := m.toys[0].l
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		for _, other := range r.members {
 			if other != m {
 				other.Pause(2*stallTimeout - tick/2)
@@ -468,9 +468,9 @@ func TestLeadershipOutlastsCommonFreeze(t *testing.T) {
 		m.Pause(2 * stallTimeout)
 		before := m.node.Status(0).Commit
 		r.e.Sleep(2 * stallTimeout)
-		r.await("the proof", patience, func() bool { return m.node.Status(0).Commit > before })
+		r.await("the proof", electionTimeout, func() bool { return m.node.Status(0).Commit > before })
 		r.check(!m.doubts(l), "the doubt outlasts a commit")
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		r.check(m.toys[0].l == l && !m.doubts(l), "the leadership did not resume")
 	})
 }
@@ -486,7 +486,7 @@ func TestOnlyAVoteDelaysACampaign(t *testing.T) {
 	scenario(t, func(r *rig) {
 		voter, candidate := r.followers()
 		r.w.Net().Isolate(voter.Name())
-		r.e.Sleep(2 * patience)
+		r.e.Sleep(2 * electionTimeout)
 		term := voter.node.Status(0).Term
 		for _, test := range []struct {
 			name          string
@@ -523,14 +523,14 @@ func TestWhenAnUnfitReplicaCampaigns(t *testing.T) {
 		failing.broken = true
 		r.commit(1)
 		unfilled.disable()
-		r.e.Sleep(2 * patience)
+		r.e.Sleep(2 * electionTimeout)
 		leader.PowerLoss()
 		fromFailing, fromUnfilled := unfilled.tap(failing).messages, failing.tap(unfilled).messages
-		r.e.Sleep(stallTimeout - patience)
+		r.e.Sleep(stallTimeout - electionTimeout)
 		r.check(fromFailing[pb.MsgPreVote] == 0, "a replica that cannot apply campaigns")
 		r.check(fromUnfilled[pb.MsgPreVote] == 0, "the last resort comes early")
 		r.w.Net().Partition(failing.Name(), unfilled.Name()) // so that neither can win
-		r.e.Sleep(2 * patience)
+		r.e.Sleep(2 * electionTimeout)
 		r.check(fromUnfilled[pb.MsgPreVote] > 0, "there is no last resort")
 		failing.inspect(func(v *replica) { r.check(v.campaigns == 0, "the other campaigns too") })
 	})
@@ -607,7 +607,7 @@ func TestUnfitFollowerTakesNoEntries(t *testing.T) {
 		failing, unfilled := r.followers()
 		failing.broken = true
 		r.commit(1)
-		r.e.Sleep(2 * patience)
+		r.e.Sleep(2 * electionTimeout)
 		unfilled.disable()
 		for _, m := range []*member{failing, unfilled} {
 			m.inspect(func(v *replica) {
@@ -649,7 +649,7 @@ func TestProposalEndsWithAReset(t *testing.T) {
 			r.w.Net().Heal()
 		})
 		_ = r.propose(m, 0)
-		r.check(r.w.Now() < began.Add(patience), "the proposal took %v", r.w.Now().Sub(began))
+		r.check(r.w.Now() < began.Add(electionTimeout), "the proposal took %v", r.w.Now().Sub(began))
 	})
 }
 
@@ -659,7 +659,7 @@ func TestProposalEndsWithItsLeader(t *testing.T) {
 		began := r.w.Now()
 		r.leader(0).Pause(proposeTimeout)
 		r.check(errors.Is(r.propose(r.members[3], 0), ErrUnknown), "the outcome cannot be known")
-		r.check(r.w.Now() < began.Add(2*patience), "the proposal took %v", r.w.Now().Sub(began))
+		r.check(r.w.Now() < began.Add(2*electionTimeout), "the proposal took %v", r.w.Now().Sub(began))
 	})
 }
 
@@ -671,7 +671,7 @@ func TestUnheardLeaderMayBeDeposed(t *testing.T) {
 		a, b := r.followers()
 		r.w.Net().Partition(old.Name(), a.Name())
 		r.w.Net().Partition(old.Name(), b.Name())
-		r.e.Sleep(patience - tick)
+		r.e.Sleep(electionTimeout - tick)
 		for range 1000 {
 			r.check(old.node.MayBeDeposed(0), "the leader is sure of itself")
 			r.e.Sleep(time.Millisecond)
@@ -684,7 +684,7 @@ func TestOnlyResponsesOfItsTermReassureALeader(t *testing.T) {
 		m := r.leader(0)
 		follower, _ := r.followers()
 		r.w.Net().Isolate(m.Name())
-		r.e.Sleep(patience/2 + tick)
+		r.e.Sleep(electionTimeout/2 + tick)
 		for _, age := range []uint64{1, 0} {
 			m.inspect(func(v *replica) {
 				v.hear(follower, pb.MsgAppResp, v.term-age, &pb.Message{Index: new(v.last)})
@@ -715,7 +715,7 @@ func TestMinorityRefuses(t *testing.T) {
 			b.CrashProcess()
 			r.check(errors.Is(r.propose(m, 0), ErrUnknown), "the first outcome should be unknown")
 			r.check(errors.Is(r.propose(m, 0), ErrNoLeader), "the second should be a refusal")
-			r.check(!leader.node.Status(0).Settled, "a minority is settled")
+			r.check(!leader.node.Status(0).Converged, "a minority is settled")
 		})
 	}
 }
@@ -727,10 +727,10 @@ func TestUnfitMajorityRefuses(t *testing.T) {
 		a, b := r.followers()
 		a.broken, b.broken = true, true
 		r.commit(1)
-		r.e.Sleep(2 * patience)
+		r.e.Sleep(2 * electionTimeout)
 		var err error
 		r.w.Go("producer", func() { err = r.propose(leader, 0) })
-		r.await("its result", stallTimeout+patience, func() bool { return errors.Is(err, ErrUnknown) })
+		r.await("its result", stallTimeout+electionTimeout, func() bool { return errors.Is(err, ErrUnknown) })
 	})
 }
 
@@ -757,11 +757,11 @@ func TestHandoverUndoesNothing(t *testing.T) {
 			old.toys[0].atNext("Seal", func() { old.sleep(2 * tick) })
 			cause(old)
 			r.awaitSuccessor(old, 5*time.Second)
-			r.awaitSettled()
-			r.e.Sleep(patience)
+			r.awaitConverged()
+			r.e.Sleep(electionTimeout)
 		}
 		busy = false
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		acks := r.leader(0).toys[0].Acks
 		r.check(acks == len(r.committed[0]), "%d of %d acks are left", acks, len(r.committed[0]))
 	})
@@ -775,7 +775,7 @@ func TestLeaderResumesAfterAnOverdueHandover(t *testing.T) {
 		m.toys[0].atNext("Tick", func() { m.sleep(2 * handoverTimeout) })
 		r.e.Sleep(2 * tick)
 		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
-		r.await("the handover", patience, func() bool { return r.events[HandingOver] > began })
+		r.await("the handover", electionTimeout, func() bool { return r.events[HandingOver] > began })
 		r.change(0, func(p *Placement) { p.Preferred = "" })
 		r.e.Sleep(2 * handoverTimeout)
 		r.commit(1)
@@ -787,7 +787,7 @@ func TestLeaderResumesIfItsSuccessorDies(t *testing.T) {
 		next, _ := r.followers()
 		r.leader(0).toys[0].atNext("Seal", func() { next.PowerLoss() })
 		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
-		r.await("the handover", patience, func() bool { return !next.up() })
+		r.await("the handover", electionTimeout, func() bool { return !next.up() })
 		began := r.w.Now()
 		r.commit(1)
 		took := r.w.Now().Sub(began)
@@ -855,13 +855,13 @@ func TestDamagedReplicaDoesNotBeginToLead(t *testing.T) {
 		old := r.leader(0)
 		next, other := r.followers()
 		r.commit(1)
-		r.e.Sleep(2 * patience)
+		r.e.Sleep(2 * electionTimeout)
 		found := false
 		for _, m := range []*member{next, other} {
 			m.toys[0].atNext("Apply", func() {
 				if v := m.node.groups[0].replica; v.lead != nil && !found {
 					found = true
-					m.node.Repair(0, ErrDamaged)
+					m.node.RequestFill(0, ErrDamaged)
 					m.toys[0].atNext("Lead", func() { r.check(v.damage == nil, "a damaged replica leads") })
 				}
 			})
@@ -877,7 +877,7 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 	for name, fault := range map[string]func(m *member){ // order-free: each on its own
 		"apply":  func(m *member) { m.broken = true },
 		"write":  func(m *member) { m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000}) },
-		"damage": func(m *member) { m.node.Repair(0, errToy) },
+		"damage": func(m *member) { m.node.RequestFill(0, errToy) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			scenario(t, func(r *rig) {
@@ -885,13 +885,13 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 				r.change(0, func(p *Placement) { p.Preferred = old.Name() })
 				id := old.node.ID(0)
 				r.produce()
-				r.e.Sleep(patience)
+				r.e.Sleep(electionTimeout)
 				fault(old)
 				r.awaitSuccessor(old, 4*time.Second)
 				if name != "damage" {
 					last := old.node.groups[0].log.last()
 					r.commit(5)
-					r.e.Sleep(patience)
+					r.e.Sleep(electionTimeout)
 					r.check(old.node.groups[0].log.last() == last, "an unfit replica takes entries")
 					r.check(old.node.Status(0).Err != nil && !r.settled(), "the status hides it")
 				}
@@ -915,15 +915,15 @@ func TestUnfitFollowerIsNotCurrent(t *testing.T) {
 		want     error
 		failures int
 	}{
-		{func(m *member) { m.broken = true }, 2 * patience, errToy, 1},
+		{func(m *member) { m.broken = true }, 2 * electionTimeout, errToy, 1},
 		{func(m *member) { m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: isInWAL}) },
-			patience, syscall.ENOSPC, 1},
-		{func(m *member) { m.SetLatency(slow) }, stallTimeout + patience, errWriteStalled, 0},
+			electionTimeout, syscall.ENOSPC, 1},
+		{func(m *member) { m.SetLatency(slow) }, stallTimeout + electionTimeout, errWriteStalled, 0},
 		{func(m *member) { m.toys[0].atNext("Apply", func() { m.sleep(hang) }) },
-			stallTimeout + patience, errApplyStalled, 0},
+			stallTimeout + electionTimeout, errApplyStalled, 0},
 		{(*member).disable, 0, ErrDamaged, 2}, // the damage, and then the fill
 		{func(m *member) { m.cause = ErrDamaged; m.disable() }, 0, ErrDamaged, 2},
-		{func(m *member) { m.cause, m.broken = ErrRetry, true }, 2 * patience, ErrRetry, 1},
+		{func(m *member) { m.cause, m.broken = ErrRetry, true }, 2 * electionTimeout, ErrRetry, 1},
 	} {
 		scenario(t, func(r *rig) {
 			m, _ := r.followers()
@@ -934,7 +934,7 @@ func TestUnfitFollowerIsNotCurrent(t *testing.T) {
 				return errors.Is(m.node.Status(0).Err, test.want)
 			})
 			r.e.Sleep(3 * tick)
-			r.check(!r.leader(0).node.Status(0).Settled, "the group is settled despite %v", test.want)
+			r.check(!r.leader(0).node.Status(0).Converged, "the group is settled despite %v", test.want)
 			failures = r.events[Failing] - failures
 			r.check(failures == test.failures, "%v is reported %d times", test.want, failures)
 			r.e.Sleep(trimEvery)
@@ -951,7 +951,7 @@ func TestBriefErrRetryIsRoutine(t *testing.T) {
 		m.cause, m.broken = ErrRetry, true
 		clear(calls)
 		r.commit(1)
-		r.await("the first attempt", patience, func() bool { return calls["Apply"] > 0 })
+		r.await("the first attempt", electionTimeout, func() bool { return calls["Apply"] > 0 })
 		r.await("one at each tick", 6*tick, func() bool { return calls["Apply"] > 5 })
 		r.check(r.events[Failing] == failures, "it is reported")
 	})
@@ -960,10 +960,10 @@ func TestBriefErrRetryIsRoutine(t *testing.T) {
 func TestFollowerASecondBehindIsNotCurrent(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, _ := r.followers()
-		m.slowSyncs(3 * patience)
+		m.slowSyncs(3 * electionTimeout)
 		r.commit(1)
-		r.e.Sleep(patience + tick)
-		r.check(!r.leader(0).node.Status(0).Settled, "the group is settled")
+		r.e.Sleep(electionTimeout + tick)
+		r.check(!r.leader(0).node.Status(0).Converged, "the group is settled")
 		m.SetLatency(sim.Latency{})
 	})
 }
@@ -992,7 +992,7 @@ func TestFollowerThatNeedsASnapshotIsNotCurrent(t *testing.T) {
 func TestMemberWithoutASeatReportsOnlyTheLeader(t *testing.T) {
 	scenario(t, func(r *rig) {
 		r.strand()
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		s := r.members[3].node.Status(0)
 		r.check(reflect.DeepEqual(s, Status{Leader: s.Leader}), "it reports %+v", s)
 		r.refound(r.members[0])
@@ -1025,13 +1025,13 @@ func TestOnlyAFollowerWithALeaderProbes(t *testing.T) {
 		m, other := r.followers()
 		calls := m.toys[0].calls
 		clear(calls)
-		r.await("probes of an idle follower", 3*patience, func() bool { return calls["Probe"] >= 2 })
+		r.await("probes of an idle follower", 3*electionTimeout, func() bool { return calls["Probe"] >= 2 })
 
 		r.leader(0).PowerLoss()
 		other.PowerLoss()
-		r.e.Sleep(2 * patience) // until it has given up on the leader
+		r.e.Sleep(2 * electionTimeout) // until it has given up on the leader
 		clear(calls)
-		r.e.Sleep(3 * patience)
+		r.e.Sleep(3 * electionTimeout)
 		r.check(calls["Probe"] == 0, "a replica without a leader was probed")
 	})
 }
@@ -1040,11 +1040,11 @@ func TestOnlyAFollowerWithALeaderProbes(t *testing.T) {
 func TestFollowerThatFailsItsProbeIsNotCurrent(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, other := r.followers()
-		settled := func() bool { return r.leader(0).node.Status(0).Settled }
+		settled := func() bool { return r.leader(0).node.Status(0).Converged }
 		failures := r.events[Failing]
 		m.unreadable = true
-		r.await("the leader to notice", patience, func() bool { return !settled() })
-		for range 3 * patience / tick {
+		r.await("the leader to notice", electionTimeout, func() bool { return !settled() })
+		for range 3 * electionTimeout / tick {
 			r.e.Sleep(tick)
 			r.check(!settled(), "the copy counts as current again")
 		}
@@ -1081,9 +1081,9 @@ func TestNoProbeDuringAReplay(t *testing.T) {
 			}
 		}
 		r.bootAll()
-		r.e.Sleep(patience) // it hears from the leader
+		r.e.Sleep(electionTimeout) // it hears from the leader
 		m.broken = false
-		r.await("a probe", 3*patience, func() bool { return probed })
+		r.await("a probe", 3*electionTimeout, func() bool { return probed })
 		m.onProbe = nil
 	})
 }
@@ -1112,8 +1112,8 @@ func TestWorkFollowsTheLoad(t *testing.T) {
 		r.check(!m.node.MayBeDeposed(0) && calls["Lead"] == 0, "an idle leader steps down")
 		a, b := r.followers()
 		a.PowerLoss()
-		r.e.Sleep(patience + tick)
-		r.check(!m.node.Status(0).Settled, "an idle leader does not miss a follower")
+		r.e.Sleep(electionTimeout + tick)
+		r.check(!m.node.Status(0).Converged, "an idle leader does not miss a follower")
 		r.check(!m.node.MayBeDeposed(0), "%s and %s are no majority", m.Name(), b.Name())
 	})
 }
@@ -1167,13 +1167,13 @@ func TestFullLeaderHandsOver(t *testing.T) {
 			r.check(r.members[3].node.Leader(0) == term && r.settled(), "%s", why)
 		}
 		old.full = true
-		r.awaitSuccessor(old, patience)
+		r.awaitSuccessor(old, electionTimeout)
 		stays("the group returns to a full replica")
 
 		for _, m := range r.members {
 			m.full = true
 		}
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		stays("full replicas take turns")
 		r.check(r.leader(0).stop(), "Resign failed")
 		r.awaitBoot()
@@ -1189,7 +1189,7 @@ func TestQuorumFull(t *testing.T) {
 		r.change(0, func(p *Placement) { p.Preferred = leader.Name() })
 		a, b := r.followers()
 		expect := func(want bool, when string) {
-			r.e.Sleep(2 * patience)
+			r.e.Sleep(2 * electionTimeout)
 			r.check(leader.toys[0].l.QuorumFull() == want, "QuorumFull is %v with %s", !want, when)
 		}
 		a.full = true
@@ -1261,8 +1261,8 @@ func TestFollowerWithFullWALIsTrimmed(t *testing.T) {
 			m.full = true
 			m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000})
 			r.commit(earlier)
-			r.e.Sleep(patience)
-			m.node.Repair(0, ErrDamaged)
+			r.e.Sleep(electionTimeout)
+			m.node.RequestFill(0, ErrDamaged)
 			trims := m.toys[0].trims
 			r.await("two more trims", 4*trimEvery, func() bool { return m.toys[0].trims >= trims+2 })
 		})
@@ -1279,30 +1279,30 @@ func TestWhenAGroupIsStuck(t *testing.T) {
 		r.check(r.events[Stuck] == 0, "a group with a leader is stuck")
 
 		r.w.Net().Isolate(survivor.Name())
-		r.e.Sleep(stuckAfter - patience)
+		r.e.Sleep(stuckAfter - electionTimeout)
 		r.check(!survivor.node.Status(0).Stuck, "it is stuck early")
-		r.e.Sleep(3 * patience)
+		r.e.Sleep(3 * electionTimeout)
 		r.check(survivor.node.Status(0).Stuck && r.events[Stuck] > 0, "it is not stuck")
 		survivor.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, OpenEIO: 1_000_000, Only: isInWAL})
-		survivor.node.Repair(0, ErrDamaged) // so that it has something to write
-		r.e.Sleep(patience)
+		survivor.node.RequestFill(0, ErrDamaged) // so that it has something to write
+		r.e.Sleep(electionTimeout)
 		r.check(!survivor.node.Status(0).Stuck, "a recovery is advised for a failing disk")
 		survivor.SetFaults(sim.FaultPlan{})
 
 		r.strand()
-		r.e.Sleep(stuckAfter + 3*patience)
+		r.e.Sleep(stuckAfter + 3*electionTimeout)
 		r.check(!survivor.node.Status(0).Stuck, "a stranded group is stuck")
 		r.check(r.leader(0) == nil, "a stranded group runs")
 		r.refound(survivor)
 		r.e.Sleep(2 * stuckAfter)
 		r.check(!survivor.node.Status(0).Stuck, "a survivor at work is stuck")
 
-		survivor.node.Repair(0, ErrDamaged)
-		r.e.Sleep(stuckAfter + patience)
+		survivor.node.RequestFill(0, ErrDamaged)
+		r.e.Sleep(stuckAfter + electionTimeout)
 		r.check(survivor.node.Status(0).Stuck && r.events[LastCopyFailing] == 1, "its damage is ignored")
 		r.heal()
 		r.strand()
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		r.refound(survivor)
 	})
 }
@@ -1313,9 +1313,9 @@ func TestNoFillWithoutASource(t *testing.T) {
 		m := r.members[3]
 		r.w.Net().Isolate(m.Name())
 		r.seat(m)
-		r.e.Sleep(patience)
-		m.node.Repair(0, ErrDamaged)
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
+		m.node.RequestFill(0, ErrDamaged)
+		r.e.Sleep(electionTimeout)
 		r.check(m.node.Status(0).Err != nil && m.toys[0].calls["Fill"] == 0, "a fill has begun")
 	})
 }
@@ -1337,16 +1337,16 @@ func TestOnlyAnIntactReplicaServesAFill(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, _ := r.followers()
 		r.check(r.fetchFrom(m) == nil, "an intact replica is no source")
-		r.members[3].node.Repair(0, ErrDamaged) // it has no replica
+		r.members[3].node.RequestFill(0, ErrDamaged) // it has no replica
 
 		m.toys[0].damaged = true
 		r.check(r.fetchFrom(m) != nil, "a damaged replica is a source")
-		r.await("the repair of what Serve found", patience, func() bool { return !m.toys[0].damaged })
-		r.await("its end", patience, func() bool { return m.node.Status(0).Err == nil })
+		r.await("the repair of what Serve found", electionTimeout, func() bool { return !m.toys[0].damaged })
+		r.await("its end", electionTimeout, func() bool { return m.node.Status(0).Err == nil })
 
 		m.toys[0].atNext("Serve", func() {
-			m.node.Repair(0, ErrDamaged)
-			m.sleep(2 * patience)
+			m.node.RequestFill(0, ErrDamaged)
+			m.sleep(2 * electionTimeout)
 		})
 		r.check(r.fetchFrom(m) != nil, "a reply was read while its source was being filled")
 
@@ -1355,10 +1355,10 @@ func TestOnlyAnIntactReplicaServesAFill(t *testing.T) {
 		m.PowerLoss()
 		r.awaitBoot()
 		r.check(errors.Is(m.node.Status(0).Err, errNeedsFill), "the restart has forgotten the fill")
-		r.e.Sleep(3 * patience)
+		r.e.Sleep(3 * electionTimeout)
 		r.check(m.node.groups[0].replica.damage == nil, "the restart has not forgotten the damage")
 		refuses := func() bool { return wire.StatusOf(r.fetchFrom(m)) == wire.Unavailable }
-		r.await("a half-filled source to refuse", patience, refuses)
+		r.await("a half-filled source to refuse", electionTimeout, refuses)
 	})
 }
 
@@ -1373,7 +1373,7 @@ func TestServeThatSpansAFillIsRefused(t *testing.T) {
 		r.w.Go("lag", func() {
 			m.broken = true
 			r.commit(1)
-			r.e.Sleep(2 * patience)
+			r.e.Sleep(2 * electionTimeout)
 			r.commit(3)
 			r.e.Sleep(2 * syncEvery)
 			m.broken = false
@@ -1400,7 +1400,7 @@ func TestSnapshotAheadOfItsSourceIsNotInstalled(t *testing.T) {
 				Snapshot: at.snapshot(),
 			}})
 		})
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		r.check(m.node.Status(0).Applied < at.Index, "it has skipped entries that its state lacks")
 	})
 }
@@ -1410,8 +1410,8 @@ func TestBaseOfAFillOutlastsAPowerLoss(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, _ := r.followers()
 		r.reseat(m)
-		r.await("the discard", patience, func() bool { return m.node.Status(0).Applied == 0 })
-		r.await("the fill", 5*patience, func() bool { return m.node.Status(0).Applied > 0 })
+		r.await("the discard", electionTimeout, func() bool { return m.node.Status(0).Applied == 0 })
+		r.await("the fill", 5*electionTimeout, func() bool { return m.node.Status(0).Applied > 0 })
 		m.PowerLoss() // see checkRecovery
 	})
 }
@@ -1421,8 +1421,8 @@ func TestFillLeavesASourceThatHangs(t *testing.T) {
 		source, fills := r.leader(0), r.events[Filled]
 		m, _ := r.followers()
 		source.Pause(fetchBudget)
-		m.node.Repair(0, ErrDamaged)
-		r.await("the fill", 2*patience+patience/2, func() bool { return r.events[Filled] > fills })
+		m.node.RequestFill(0, ErrDamaged)
+		r.await("the fill", 2*electionTimeout+electionTimeout/2, func() bool { return r.events[Filled] > fills })
 	})
 }
 
@@ -1433,20 +1433,20 @@ func TestFillKeepsItsSource(t *testing.T) {
 			other.r.change(0, func(p *Placement) { p.Preferred = other.Name() })
 		},
 		"no leader": func(source, _, other *member) {
-			source.Pause(2 * patience)
+			source.Pause(2 * electionTimeout)
 			other.PowerLoss()
 		},
-		"freeze": func(_, m, _ *member) { m.Pause(2 * patience) },
+		"freeze": func(_, m, _ *member) { m.Pause(2 * electionTimeout) },
 	} {
 		scenario(t, func(r *rig) {
 			source, fills := r.leader(0), r.events[Filled]
 			m, other := r.followers()
 			clear(m.toys[0].calls)
-			await := source.holdUp("Serve", patience)
-			m.node.Repair(0, ErrDamaged)
+			await := source.holdUp("Serve", electionTimeout)
+			m.node.RequestFill(0, ErrDamaged)
 			await()
 			disturb(source, m, other)
-			r.await("the fill", 4*patience, func() bool { return r.events[Filled] > fills })
+			r.await("the fill", 4*electionTimeout, func() bool { return r.events[Filled] > fills })
 			r.check(m.toys[0].calls["Fill"] == 1, "%s: the fill has started again", name)
 		})
 	}
@@ -1459,7 +1459,7 @@ func TestUnansweredSnapshotIsRepeatedTwiceASecond(t *testing.T) {
 		r.commit(3)
 		r.e.Sleep(3 * syncEvery)
 		got := m.tap(r.leader(0)).messages
-		r.e.Sleep(3 * patience)
+		r.e.Sleep(3 * electionTimeout)
 		count := got[pb.MsgSnap]
 		r.check(r.tail > 1 || count >= 4 && count <= 6, "%d snapshots in 3 s", count)
 	})
@@ -1470,7 +1470,7 @@ func TestCloseWaitsForEachServe(t *testing.T) {
 		m, _ := r.followers()
 		r.check(r.fetchFrom(m) == nil, "an earlier request failed")
 		serving := 0
-		for _, d := range []time.Duration{patience, 2 * patience} {
+		for _, d := range []time.Duration{electionTimeout, 2 * electionTimeout} {
 			m.toys[0].atNext("Serve", func() {
 				serving++
 				m.sleep(d)
@@ -1491,16 +1491,16 @@ func TestFillEndsWithItsReplica(t *testing.T) {
 		source := r.leader(0)
 		m, _ := r.followers()
 		r.commit(3)
-		source.toys[0].atNext("Serve", func() { source.sleep(3 * patience) })
-		m.node.Repair(0, ErrDamaged)
-		r.e.Sleep(patience)
+		source.toys[0].atNext("Serve", func() { source.sleep(3 * electionTimeout) })
+		m.node.RequestFill(0, ErrDamaged)
+		r.e.Sleep(electionTimeout)
 		return m
 	}
 	scenario(t, func(r *rig) {
 		m := fillSlowly(r)
 		began := r.w.Now()
 		m.stop()
-		r.check(r.w.Now() < began.Add(patience), "Close waits for the source")
+		r.check(r.w.Now() < began.Add(electionTimeout), "Close waits for the source")
 	})
 	scenario(t, func(r *rig) {
 		m := fillSlowly(r)
@@ -1545,7 +1545,7 @@ func TestLostLogGetsNewID(t *testing.T) {
 				r.await("a new ID", 5*time.Second, func() bool {
 					return m.up() && m.node.ID(0) != id && m.node.ID(0) != 0
 				})
-				r.awaitSettled()
+				r.awaitConverged()
 				r.check(m.quarantined[0] == nil, "a copy of the first lineage outlasts its fill")
 				if name == "corrupt" {
 					d := m.Disk()
@@ -1568,7 +1568,7 @@ func TestSettledGroupSurvivesItsLeader(t *testing.T) {
 				m.PowerLoss()
 			}
 			r.bootAll()
-			r.awaitSettled()
+			r.awaitConverged()
 		}
 	})
 }
@@ -1593,11 +1593,11 @@ func TestDamagedReplicaHelpsItsSource(t *testing.T) {
 			}
 			lost.destroy(lost.Wipe)
 			r.w.Net().Isolate(damaged.Name())
-			r.e.Sleep(3 * patience) // it applies the last entry, and steps down
+			r.e.Sleep(3 * electionTimeout) // it applies the last entry, and steps down
 			damaged.toys[0].damaged = true
-			damaged.node.Repair(0, ErrDamaged)
+			damaged.node.RequestFill(0, ErrDamaged)
 			r.heal()
-			r.awaitSettled()
+			r.awaitConverged()
 		})
 	}
 }
@@ -1616,7 +1616,7 @@ func TestRefoundFromOneSurvivor(t *testing.T) {
 				p.Lineage, p.Founders = 2, []Replica{seat}
 			})
 		}
-		r.e.Sleep(2 * patience)
+		r.e.Sleep(2 * electionTimeout)
 		r.check(errors.Is(r.propose(survivor, 0), ErrNoLeader), "a single voter takes proposals")
 	})
 }
@@ -1665,7 +1665,7 @@ func TestLastCopyIsQuarantined(t *testing.T) {
 				r.messages, r.committed = [testGroups][]byte{}, [testGroups][]int{}
 				for step := range strings.FieldsSeq(steps) {
 					r.awaitBoot()
-					r.e.Sleep(patience)
+					r.e.Sleep(electionTimeout)
 					switch step {
 					case "start":
 						last.destroy(func() { last.ReplaceDisk(withoutLog(t, backup)) })
@@ -1697,20 +1697,20 @@ func TestSetAsideCopiesOutlastTheirFounder(t *testing.T) {
 			r.e.Sleep(2 * syncEvery)
 			want := founder.toys[0].Messages
 			r.strand()
-			r.e.Sleep(patience)
+			r.e.Sleep(electionTimeout)
 			founder.toys[0].damaged = true // so that it serves no fill
 			r.refound(founder)
 			for _, m := range others {
 				r.await("the discard", time.Minute, func() bool { return m.quarantined[0] != nil })
 			}
-			r.e.Sleep(patience)
+			r.e.Sleep(electionTimeout)
 			founder.destroy(founder.Wipe)
 			r.messages[0], r.committed[0] = nil, nil
 			r.awaitBoot()
 			if recovers {
 				r.strand()
 			}
-			r.e.Sleep(patience)
+			r.e.Sleep(electionTimeout)
 			r.refound(others[0])
 			r.verify()
 			for _, m := range others {
@@ -1736,11 +1736,11 @@ func TestRecoveryRepeatsAFailedCall(t *testing.T) {
 					r.e.Sleep(3 * tick)
 					founder.destroy(func() { founder.ReplaceDisk(withoutLog(t, founder.Disk().Durable())) })
 					r.awaitBoot()
-					r.e.Sleep(patience)
+					r.e.Sleep(electionTimeout)
 				}
 				founded := r.events[Founded]
 				r.refound(founder)
-				r.awaitSettled()
+				r.awaitConverged()
 				r.check(r.events[Founded] == founded+testGroups, "a founding is not reported")
 			}
 		}
@@ -1755,15 +1755,15 @@ func TestDamagedLosersAreQuarantined(t *testing.T) {
 		r.commit(3)
 		r.e.Sleep(2 * syncEvery)
 		rotten.toys[0].damaged, unfilled.broken = true, true
-		unfilled.node.Repair(0, ErrDamaged)
-		r.e.Sleep(patience)
+		unfilled.node.RequestFill(0, ErrDamaged)
+		r.e.Sleep(electionTimeout)
 		r.strand()
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		r.check(unfilled.node.Status(0).End == nil, "a replica is described although Verify fails")
 		end := rotten.node.Status(0).End
 		r.check(end != nil && end.Damaged, "a damaged replica is described as %+v", end)
 		unfilled.broken = false
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		r.refound(founder)
 		r.verify()
 		for _, m := range []*member{rotten, unfilled} {
@@ -1780,10 +1780,10 @@ func TestFounderReportsDamage(t *testing.T) {
 		r.strand()
 		m.PowerLoss() // it then has entries left to apply
 		r.awaitBoot()
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		m.toys[0].damaged = true
 		r.refound(m)
-		r.await("its report", 3*patience, func() bool { return errors.Is(m.node.Status(0).Err, ErrDamaged) })
+		r.await("its report", 3*electionTimeout, func() bool { return errors.Is(m.node.Status(0).Err, ErrDamaged) })
 		m.toys[0].damaged = false
 	})
 }
@@ -1842,8 +1842,8 @@ func TestHalfFilledFounderDoesNotGoBack(t *testing.T) {
 		r.e.Sleep(2 * tick)
 		r.w.Net().Isolate(m.Name())
 		r.commit(3)
-		m.node.Repair(0, ErrDamaged)
-		r.e.Sleep(patience)
+		m.node.RequestFill(0, ErrDamaged)
+		r.e.Sleep(electionTimeout)
 		copied := leader.toys[0].toyState
 		m.toys[0].toyState = copied
 
@@ -1884,7 +1884,7 @@ func TestLateSyncAdvancesTheBase(t *testing.T) {
 		r.e.Sleep(3 * cutsKept * checkpointEvery)
 		m.PowerLoss()
 		r.awaitBoot()
-		r.e.Sleep(2 * patience)
+		r.e.Sleep(2 * electionTimeout)
 		r.check(m.toys[0].calls["Apply"] == 0, "synced entries are applied again")
 	})
 }
@@ -1913,10 +1913,10 @@ func TestLargeBacklog(t *testing.T) {
 		})
 		last := leader.node.Status(0).Commit
 		clear(m.toys[0].calls)
-		r.await("the commit", patience, func() bool { return healthy.node.Status(0).Commit >= last })
+		r.await("the commit", electionTimeout, func() bool { return healthy.node.Status(0).Commit >= last })
 		r.check(healthy.node.Status(0).Applied >= last, "the backlog waits for a tick")
 		leader.disable()
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		r.check(m.toys[0].calls["Apply"] <= 15, "a failing Apply is repeated without a pause")
 	})
 }
@@ -1947,7 +1947,7 @@ func TestFailingDiskIsNotFast(t *testing.T) {
 		m.SetLatency(sim.Latency{})
 		m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: isInWAL})
 		r.w.Go("producer", func() { _ = r.propose(m, 0) })
-		r.await("the failure", patience, func() bool { return m.node.writeErr != nil })
+		r.await("the failure", electionTimeout, func() bool { return m.node.writeErr != nil })
 		r.check(!m.node.fastDisk, "the disk counts as fast")
 	})
 }
@@ -2103,7 +2103,7 @@ func TestBatchWithALeaderlessGroupStoresNothing(t *testing.T) {
 	scenario(t, func(r *rig) {
 		r.prefer("a", "b")
 		r.w.Net().Partition("b", "d")
-		r.e.Sleep(2 * patience)
+		r.e.Sleep(2 * electionTimeout)
 
 		m, entry := r.member("d"), wire.Append(nil, &toyEntry{})
 		led, leaderless := &Proposal{Entry: entry}, &Proposal{Group: 1, Entry: entry}
@@ -2119,10 +2119,10 @@ func TestSkewFollowsJumpsAndErrsLate(t *testing.T) {
 		leader := r.leader(0)
 		m, _ := r.followers()
 		leader.JumpWall(-time.Minute)
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		want := time.Duration(m.Wall()-leader.Wall()) + time.Hour
 		leader.PowerLoss()
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		m.JumpWall(time.Hour)
 		got, ok := m.node.Skew(leader.Name())
 		r.check(ok && got >= want && got < want+tick, "the skew is %v, not %v", got, want)
@@ -2149,7 +2149,7 @@ func TestLeaderSkewIgnoresItsNextProcess(t *testing.T) {
 		leader.PowerLoss()
 		leader.JumpWall(time.Hour)
 		r.bootAll()
-		r.await("a frame from the new process", patience, func() bool {
+		r.await("a frame from the new process", electionTimeout, func() bool {
 			skew, _ := m.node.Skew(leader.Name())
 			return skew < want-time.Minute
 		})

@@ -23,7 +23,7 @@ func (r *replica) replicas() []ReplicaStatus {
 		healthy := r.g.unfit() == nil
 		if id != r.id {
 			c := r.contact(id)
-			healthy = c.willing && now < c.heard.Add(patience) && p.State != tracker.StateSnapshot
+			healthy = c.willing && now < c.heard.Add(electionTimeout) && p.State != tracker.StateSnapshot
 		}
 		s.Current = healthy && p.Match >= recent
 		s.Lag = r.committed - min(p.Match, r.committed)
@@ -81,8 +81,8 @@ func (g *group) behind() bool {
 	return g.isCountedOn() && (lapsed || g.log.state.NeedsFill)
 }
 
-// settled reports whether the group has the wanted voters, and each of them knows it (G8).
-func (r *replica) settled(replicas []ReplicaStatus) bool {
+// converged reports whether the group has the wanted voters, and each of them knows it (G8).
+func (r *replica) converged(replicas []ReplicaStatus) bool {
 	p := r.g.placement
 	confirmed := r.config.Confirmed && r.config.Version == p.Version
 	changing := r.lead.changing > r.committed

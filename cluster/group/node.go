@@ -182,7 +182,7 @@ func (n *Node) MayBeDeposed(group int) bool {
 	}
 	r, inTouch := l.r, 0
 	for _, voter := range r.config.Voters {
-		if voter.ID == r.id || n.env.Now() < r.contact(voter.ID).followed.Add(patience/2) {
+		if voter.ID == r.id || n.env.Now() < r.contact(voter.ID).followed.Add(electionTimeout/2) {
 			inTouch++
 		}
 	}
@@ -205,7 +205,7 @@ func (n *Node) Status(group int) Status {
 		s.Term, s.Commit, s.Voters = r.term, r.committed, len(r.config.Voters)
 		if r.lead != nil {
 			s.Replicas, s.Version = r.replicas(), g.placement.Version
-			s.Settled, s.Needed = r.settled(s.Replicas), needed(s.Replicas)
+			s.Converged, s.Needed = r.converged(s.Replicas), needed(s.Replicas)
 		}
 	}
 	return s
@@ -246,7 +246,7 @@ func (n *Node) Resign(until env.Instant) bool {
 // need its vote, and the proposals that are on their way to it need to be sent back.
 func (r *replica) stillNeeded() bool {
 	since := r.g.n.env.Now().Sub(r.handedOver)
-	return since < answerGrace || since < patience && !r.g.n.Leader(r.g.number).Live
+	return since < answerGrace || since < electionTimeout && !r.g.n.Leader(r.g.number).Live
 }
 
 // Close fails the proposals in progress, stops the node and closes the WAL. State machines that

@@ -52,7 +52,7 @@ func (g *group) standingOf(member string) *standing {
 // that restarts within a second would otherwise win each election that its crash has caused.
 func (r *replica) hasJustLost(member string) bool {
 	n := r.g.n
-	return member == n.Leader(r.g.number).Member && n.env.Now() < r.heard.Add(patience+patience/2)
+	return member == n.Leader(r.g.number).Member && n.env.Now() < r.heard.Add(electionTimeout+electionTimeout/2)
 }
 
 // blamePredecessor is called when the replica becomes the leader. A preferred leader gives way only
@@ -67,7 +67,7 @@ func (r *replica) blamePredecessor() {
 // observeFollowers is called at each tick of a leader.
 func (r *replica) observeFollowers() {
 	now := r.g.n.env.Now()
-	hadTimeToRespond := now > r.lead.began.Add(patience)
+	hadTimeToRespond := now > r.lead.began.Add(electionTimeout)
 	for _, seat := range r.g.placement.Wanted {
 		if seat.ID == r.id {
 			continue
@@ -77,7 +77,7 @@ func (r *replica) observeFollowers() {
 		if breaks := r.g.n.o.Calls.Breaks(seat.Member); breaks != c.breaks {
 			c.breaks, c.brokeAt = breaks, now
 		}
-		well := c.willing && c.followed > max(r.lead.began, c.brokeAt) && now < c.followed.Add(patience)
+		well := c.willing && c.followed > max(r.lead.began, c.brokeAt) && now < c.followed.Add(electionTimeout)
 		if well || hadTimeToRespond {
 			r.g.standingOf(seat.Member).observe(now, well)
 		}

@@ -40,7 +40,7 @@ func TestRoundEndsWithItsReplica(t *testing.T) {
 			if method == "Apply" {
 				r.commit(1)
 			} else {
-				m.node.Repair(0, ErrDamaged)
+				m.node.RequestFill(0, ErrDamaged)
 			}
 			await()
 			m.inspect(func(v *replica) { v.g.stopReplica() })
@@ -50,7 +50,7 @@ func TestRoundEndsWithItsReplica(t *testing.T) {
 					r.check(m.node.groups[0].replica != nil, "%s follows a stop in %s", next, method)
 				})
 			}
-			r.e.Sleep(2 * patience)
+			r.e.Sleep(2 * electionTimeout)
 			cutShort := method == "Serve" || method == "Sync"
 			r.check(!cutShort || machine.calls["Fill"] > 0, "a stop in %s ends the need", method)
 		})
@@ -79,7 +79,7 @@ func TestServeThatSpansADiscardIsRefused(t *testing.T) {
 		m, _ := r.followers()
 		m.toys[0].atNext("Serve", func() {
 			r.reseat(m)
-			m.sleep(patience)
+			m.sleep(electionTimeout)
 		})
 		r.check(r.fetchFrom(m) != nil, "a reply was read while its source was being discarded")
 	})
@@ -91,10 +91,10 @@ func TestNewReplicaIsFilledOnce(t *testing.T) {
 	scenario(t, func(r *rig) {
 		added := r.members[3]
 		added.slowSyncs(3 * tick)
-		r.leader(0).holdUp("Tick", 4*patience)()
+		r.leader(0).holdUp("Tick", 4*electionTimeout)()
 		changes := r.events[Reconfigured]
 		r.seat(added)
-		r.awaitSettled()
+		r.awaitConverged()
 		changes = r.events[Reconfigured] - changes // it joins before it has a log
 		r.check(changes == 3+4, "its joining and its promotion are reported %d times", changes)
 		fills := added.toys[0].calls["Fill"]
@@ -107,7 +107,7 @@ func TestNewReplicaIsFilledOnce(t *testing.T) {
 func TestSnapshotAtAnEntryBeingReplaced(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, other := r.followers()
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		r.w.Net().Isolate(m.Name())
 		from := other.node.ID(0)
 		var end position
@@ -139,14 +139,14 @@ func TestHandoverDuringLead(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, next := r.followers()
 		r.produce()
-		await := m.holdUp("Lead", patience)
+		await := m.holdUp("Lead", electionTimeout)
 		r.change(0, func(p *Placement) { p.Preferred = m.Name() })
 		await()
 		r.e.Sleep(2 * tick)
 		r.check(!next.node.Leader(0).Live, "a leader is announced before it serves")
 		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
 		m.holdUp("Seal", 5*tick)()
-		r.await("the next leader", 5*patience, func() bool { return r.leader(0) == next })
+		r.await("the next leader", 5*electionTimeout, func() bool { return r.leader(0) == next })
 	})
 }
 
@@ -154,7 +154,7 @@ func TestHandoverDuringLead(t *testing.T) {
 // Raft's transfer outlasts the handover, or after the handover has been called off. Raft takes no
 // proposal during its transfer.
 func TestPlacementChangesDuringAHandover(t *testing.T) {
-	for _, seal := range []time.Duration{patience, handoverTimeout - 3*tick, 2 * handoverTimeout} {
+	for _, seal := range []time.Duration{electionTimeout, handoverTimeout - 3*tick, 2 * handoverTimeout} {
 		scenario(t, func(r *rig) {
 			m := r.leader(0)
 			next, _ := r.followers()
@@ -170,7 +170,7 @@ func TestPlacementChangesDuringAHandover(t *testing.T) {
 			}
 			r.e.Sleep(handoverTimeout - 2*tick)
 			r.check(!follows(), "the configuration changes during a handover")
-			r.await("the change", 2*patience, follows)
+			r.await("the change", 2*electionTimeout, follows)
 		})
 	}
 }
@@ -202,11 +202,11 @@ func TestHowAnUnfitLeaderLeaves(t *testing.T) {
 		noticed          time.Duration
 		handovers, seals int
 	}{
-		{"damage", func(_ *rig, m *member) { m.node.Repair(0, ErrDamaged) }, 0, 1, 1},
+		{"damage", func(_ *rig, m *member) { m.node.RequestFill(0, ErrDamaged) }, 0, 1, 1},
 		{"no willing successor", func(r *rig, m *member) {
 			a, b := r.followers()
 			for _, other := range []*member{a, b} {
-				other.inspect(func(v *replica) { v.reluctantUntil = v.g.n.env.Now().Add(patience) })
+				other.inspect(func(v *replica) { v.reluctantUntil = v.g.n.env.Now().Add(electionTimeout) })
 			}
 			r.e.Sleep(3 * tick)
 			m.disable()
@@ -214,12 +214,12 @@ func TestHowAnUnfitLeaderLeaves(t *testing.T) {
 		{"hanging call", func(_ *rig, m *member) { m.holdUp("Tick", hang)() },
 			stallTimeout + handoverTimeout, 1, 0},
 		{"call that outlasts a handover", func(r *rig, m *member) {
-			await := m.holdUp("Apply", stallTimeout+patience)
+			await := m.holdUp("Apply", stallTimeout+electionTimeout)
 			r.commit(1)
 			await()
 			next, _ := r.followers()
 			r.change(0, func(p *Placement) { p.Preferred = next.Name() })
-		}, stallTimeout - patience, 2, 0},
+		}, stallTimeout - electionTimeout, 2, 0},
 		{"failing write", func(r *rig, m *member) {
 			m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: isInWAL})
 			writeToOtherGroup(r)
@@ -235,7 +235,7 @@ func TestHowAnUnfitLeaderLeaves(t *testing.T) {
 				m, before := r.leader(0), r.events[HandingOver]
 				clear(m.toys[0].calls)
 				test.fault(r, m)
-				r.awaitSuccessor(m, test.noticed+3*patience)
+				r.awaitSuccessor(m, test.noticed+3*electionTimeout)
 				handovers, seals := r.events[HandingOver]-before, m.toys[0].calls["Seal"]
 				r.check(handovers == test.handovers && seals == test.seals,
 					"%d handovers and %d seals", handovers, seals)
@@ -253,9 +253,9 @@ func TestReplicaUnseatedWhileStrandedIsQuarantined(t *testing.T) {
 		r.e.Sleep(2 * syncEvery)
 		want := m.toys[0].Messages
 		r.strand()
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		r.change(0, func(p *Placement) { p.Wanted[1] = Replica{Member: "d", Since: p.Version} })
-		r.e.Sleep(patience)
+		r.e.Sleep(electionTimeout)
 		r.check(len(want) > 0 && bytes.Contains(m.quarantined[0], want), "the copy is gone")
 		r.refound(r.members[0])
 	})

@@ -96,7 +96,7 @@ func simulate(t *testing.T, seed uint64, policy sim.Policy, test func(r *rig)) *
 	finished := false
 	w.Go("test", func() {
 		r.awaitBoot()
-		r.awaitSettled()
+		r.awaitConverged()
 		test(r)
 		r.verify()
 		finished = true
@@ -245,7 +245,7 @@ func (r *rig) change(group int, edit func(p *Placement)) {
 // report does the metastore's part: it records IDs, founds groups and releases leaving replicas.
 func (r *rig) report(group int, name string, id uint64, s Status) {
 	p := r.placements[group]
-	if s.Settled && s.Version == p.Version && len(p.Leaving) > 0 {
+	if s.Converged && s.Version == p.Version && len(p.Leaving) > 0 {
 		for _, w := range p.Wanted {
 			votes := func(s ReplicaStatus) bool { return s.ID == w.ID && s.Voter }
 			r.check(slices.ContainsFunc(s.Replicas, votes), "it is settled before %s votes", w.Member)
@@ -302,7 +302,7 @@ func (r *rig) settled() bool {
 		if m == nil || len(p.Leaving) > 0 {
 			return false
 		}
-		if s := m.node.Status(g); !s.Settled || s.Version != p.Version || !s.Leader.Live {
+		if s := m.node.Status(g); !s.Converged || s.Version != p.Version || !s.Leader.Live {
 			return false
 		}
 		for _, w := range p.Wanted { // a leader takes a second to notice a loss
@@ -328,7 +328,7 @@ func (r *rig) await(what string, limit time.Duration, condition func() bool) {
 	}
 }
 
-func (r *rig) awaitSettled() { r.await("the groups to settle", 40*time.Second, r.settled) }
+func (r *rig) awaitConverged() { r.await("the groups to settle", 40*time.Second, r.settled) }
 
 // agree checks a replica's messages against all others'.
 func (r *rig) agree(t *toy) {
@@ -528,7 +528,7 @@ func (r *rig) verify() {
 		return r.settled()
 	})
 	for g, messages := range r.messages {
-		r.await("the leader's doubt to end", patience, func() bool {
+		r.await("the leader's doubt to end", electionTimeout, func() bool {
 			m := r.leader(g)
 			return m != nil && !m.doubts(m.toys[g].l)
 		})

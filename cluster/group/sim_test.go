@@ -93,13 +93,13 @@ func (r *rig) lose() {
 	case 3:
 		r.move(group, w.Choose(3))
 		if w.Chance(1, 2) {
-			r.e.Sleep(w.Duration(0, patience))
+			r.e.Sleep(w.Duration(0, electionTimeout))
 			r.takeBack(group, w.Choose(3))
 		}
 	case 4: // as when a consume finds the damage
 		if m.up() && m.node.ID(group) != 0 {
 			m.toys[group].damaged = true
-			m.node.Repair(group, ErrDamaged)
+			m.node.RequestFill(group, ErrDamaged)
 		}
 	case 5:
 		m.replicaFull[group] = m.up() && m.node.ID(group) != 0
@@ -115,7 +115,7 @@ func storm(r *rig) {
 		} else {
 			r.strike()
 		}
-		r.e.Sleep(r.w.Duration(0, []time.Duration{tick, patience, 5 * patience}[r.w.Choose(3)]))
+		r.e.Sleep(r.w.Duration(0, []time.Duration{tick, electionTimeout, 5 * electionTimeout}[r.w.Choose(3)]))
 		if r.w.Chance(1, 2) {
 			r.bootAll()
 		}

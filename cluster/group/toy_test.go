@@ -111,7 +111,7 @@ func (t *toy) injectFault(n int) (fails bool) {
 	if !t.m.r.faulty || t.group >= testGroups || !w.Chance(1, n) {
 		return false
 	}
-	d := w.Duration(0, []time.Duration{tick, 3 * patience, 2 * stallTimeout}[w.Choose(3)])
+	d := w.Duration(0, []time.Duration{tick, 3 * electionTimeout, 2 * stallTimeout}[w.Choose(3)])
 	switch w.Choose(5) {
 	case 0:
 		t.m.Process().Env().Sleep(d)

@@ -13,7 +13,7 @@ import (
 
 var (
 	// ErrReplicaDamaged reports that a replica lacks records or state that it once had, or cannot
-	// read them. [Replica.Fill] mends it.
+	// read them. [Replica.Fill] replaces it.
 	ErrReplicaDamaged = errors.New("the replica is damaged")
 	// ErrNotReady reports that a replica cannot take an entry yet, usually because its metastore is
 	// behind. The call can be repeated.
@@ -48,8 +48,8 @@ type Groups interface {
 	// Propose passes each entry to its group's leader, and returns once each has an outcome. It
 	// takes ownership of the entries.
 	Propose(batch []Proposal)
-	// Repair reports that a reader has found the local replica damaged. It must not block.
-	Repair(group int, cause error)
+	// RequestFill reports that a reader has found the local replica damaged. It must not block.
+	RequestFill(group int, cause error)
 	// Skews returns by how many milliseconds this node's wall clock is ahead of that of each other
 	// member that it has heard from. The caller owns the map. It must not block.
 	Skews() map[string]int64
@@ -109,7 +109,7 @@ type Replica interface {
 	// Expect replaces that knowledge with an earlier Witness, or with nothing. A partition whose
 	// files fall short of it is damaged. It does not block.
 	Expect(witness []byte)
-	// Fill brings the replica up to another one, and mends it. fetch calls Serve there.
+	// Fill brings the replica up to another one, replacing what is damaged. fetch calls Serve there.
 	Fill(fetch func(request []byte) ([]byte, error)) error
 	// Trim removes the old records that another replica has removed. fetch calls Serve there.
 	Trim(fetch func(request []byte) ([]byte, error)) error
