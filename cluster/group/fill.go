@@ -39,7 +39,7 @@ func (r *replica) noteDamage(err error) {
 		r.g.task.Wake()
 	}
 	r.damage = err
-	r.fillCauses++
+	r.generation++
 }
 
 func (r *replica) needsFill() bool {
@@ -59,8 +59,8 @@ func (r *replica) fill() error {
 			return err
 		}
 	}
-	r.fillCauses++ // a Serve in progress may outlast the fill
-	snapshot, fillCauses := r.snapshot, r.fillCauses
+	r.generation++ // a Serve in progress may outlast the fill
+	snapshot, generation := r.snapshot, r.generation
 	r.snapshot = nil // the leader repeats it
 	request := fetchRequest{Group: g.number, Lineage: r.lineage, Applied: g.log.applied.Index}
 	if snapshot != nil {
@@ -90,7 +90,7 @@ func (r *replica) fill() error {
 
 	g.emit(Filled, nil)
 	g.noteSynced(g.log.applied)
-	if r.fillCauses == fillCauses {
+	if r.generation == generation {
 		r.damage = nil
 	}
 	// A snapshot that came meanwhile is already stale. If the leader's tail does not reach back to
@@ -202,7 +202,7 @@ func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
 		return nil, errNotSource
 	}
 	n.serving++
-	fillCauses := source.fillCauses
+	generation := source.generation
 	n.mu.Unlock()
 
 	reply, err := source.g.machine.Serve(request.Data)
@@ -215,7 +215,7 @@ func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
 	}
 	if errors.Is(err, ErrDamaged) {
 		source.noteDamage(err)
-	} else if n.sourceFor(&request) != source || source.fillCauses != fillCauses {
+	} else if n.sourceFor(&request) != source || source.generation != generation {
 		err = errNotSource // it may have read a state that was being discarded or filled
 	}
 	return new(wire.Raw(reply)), err

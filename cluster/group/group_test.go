@@ -1136,21 +1136,21 @@ func TestWhenMembershipMayChange(t *testing.T) {
 				func(s []ReplicaStatus) []ReplicaStatus { s[0].Voter = false; return s },
 				func(s []ReplicaStatus) []ReplicaStatus { s[0].Current = false; return s },
 			} {
-				r.check(v.settled(edit(v.replicas())) == (i == 0), "case %d is misjudged", i)
+				r.check(v.converged(edit(v.replicas())) == (i == 0), "case %d is misjudged", i)
 			}
 			for _, c := range []config{{Version: actual.Version}, {Confirmed: true}} {
 				behind := *v
 				behind.config = c
-				r.check(!behind.settled(v.replicas()), "it is settled at %+v", c)
+				r.check(!behind.converged(v.replicas()), "it is settled at %+v", c)
 			}
 			ahead := *v
 			ahead.configIndex = v.last + 1
-			r.check(!v.settled(ahead.replicas()), "it is settled before the voters have the change")
+			r.check(!v.converged(ahead.replicas()), "it is settled before the voters have the change")
 			r.check(!changes(actual.Version-1, v.lineage), "it follows an older placement")
 			r.check(!changes(actual.Version, v.lineage+1), "it follows another lineage")
 			r.check(changes(actual.Version, v.lineage), "it ignores a new replica")
 			r.check(!changes(actual.Version, v.lineage), "it makes two changes at a time")
-			r.check(!v.settled(v.replicas()), "it is settled during a change")
+			r.check(!v.converged(v.replicas()), "it is settled during a change")
 		})
 	})
 }

@@ -52,7 +52,8 @@ func (g *group) standingOf(member string) *standing {
 // that restarts within a second would otherwise win each election that its crash has caused.
 func (r *replica) hasJustLost(member string) bool {
 	n := r.g.n
-	return member == n.Leader(r.g.number).Member && n.env.Now() < r.heard.Add(electionTimeout+electionTimeout/2)
+	recent := n.env.Now() < r.heard.Add(electionTimeout+electionTimeout/2)
+	return member == n.Leader(r.g.number).Member && recent
 }
 
 // blamePredecessor is called when the replica becomes the leader. A preferred leader gives way only
@@ -77,7 +78,8 @@ func (r *replica) observeFollowers() {
 		if breaks := r.g.n.o.Calls.Breaks(seat.Member); breaks != c.breaks {
 			c.breaks, c.brokeAt = breaks, now
 		}
-		well := c.willing && c.followed > max(r.lead.began, c.brokeAt) && now < c.followed.Add(electionTimeout)
+		well := c.willing && c.followed > max(r.lead.began, c.brokeAt) &&
+			now < c.followed.Add(electionTimeout)
 		if well || hadTimeToRespond {
 			r.g.standingOf(seat.Member).observe(now, well)
 		}

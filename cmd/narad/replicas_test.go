@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -342,12 +343,17 @@ func TestReplicasRecoverAfterTwoLostDisks(t *testing.T) {
 	c := newReplicated(t, 5)
 	survivor, lost := c.Nodes[0], c.Nodes[1:3]
 	c.command(survivor, "cluster recover --force", exitOK, "Nothing to recover")
+	inContainer := exec.Command(buildBinary(t), "cluster", "recover", "--force")
+	inContainer.Env = []string{"NARAD_DATA_DIR=" + dataDirOf(survivor), "NARAD_ADDR=" + survivor.URL()}
+	said, _ := inContainer.CombinedOutput()
+	require.Contains(t, string(said), "Nothing to recover", "a running node must not be stopped")
 	c.destroy(lost[0])
 	c.produce(survivor, "orders", sixPartitions...) // so the survivors are part of every majority
 	c.destroy(lost[1])
 	c.command(survivor, "cluster recover --force", exitFailed, "may have the best copy")
 	c.start(lost...)
 	c.command(survivor, "cluster status", exitFailed, "narad cluster recover")
+	require.Contains(t, survivor.Process().Log(), "group has no leader; start its nodes")
 	c.recover(survivor)
 	c.drain(lost[0], "orders")
 }
