@@ -1284,6 +1284,7 @@ func TestWhenAGroupIsStuck(t *testing.T) {
 		r.e.Sleep(3 * electionTimeout)
 		r.check(survivor.node.Status(0).Stuck && r.events[Stuck] > 0, "it is not stuck")
 		survivor.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, OpenEIO: 1_000_000, Only: isInWAL})
+		survivor.broken = true                   // or the fill would empty the toy
 		survivor.node.RequestFill(0, ErrDamaged) // so that it has something to write
 		r.e.Sleep(electionTimeout)
 		r.check(!survivor.node.Status(0).Stuck, "a recovery is advised for a failing disk")
@@ -1292,6 +1293,7 @@ func TestWhenAGroupIsStuck(t *testing.T) {
 		r.strand()
 		r.e.Sleep(stuckAfter + 3*electionTimeout)
 		r.check(!survivor.node.Status(0).Stuck, "a stranded group is stuck")
+		survivor.broken = false
 		r.check(r.leader(0) == nil, "a stranded group runs")
 		r.refound(survivor)
 		r.e.Sleep(2 * stuckAfter)
