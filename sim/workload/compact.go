@@ -168,6 +168,7 @@ func (r *replicasRun) pinSpace() {
 		return nil
 	})
 	r.awaitVoters()
+	r.e.Sleep(time.Second) // a failover may undo acks that are more recent (REP-04)
 	s := r.quorum.State()
 	away := r.named(pick(r.w, s.Group(s.Placement(spec.Name).Of(0).Group).Seats...).Member)
 	release := away.keepDown()

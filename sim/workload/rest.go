@@ -30,6 +30,10 @@ func (r *run) awaitRest() {
 // chargeIdling limits what nodes at rest may do. The rate budgets would let a task poll.
 func (r *run) chargeIdling() {
 	rates, within := r.measureIdling()
+	if !within && r.drainLateMessages() {
+		r.awaitEach((*node).writing)
+		rates, within = r.measureIdling()
+	}
 	// The committer writes consumer.offset up to 30 s after the last ack, so that may have been it.
 	if !within && slices.ContainsFunc(r.nodes, func(n *node) bool { return n.writing() != "" }) {
 		r.awaitEach((*node).writing)
@@ -38,6 +42,22 @@ func (r *run) chargeIdling() {
 	for i, b := range rateBudgets {
 		r.spend(b.name+" per second at rest", rates[i], b.atRest(r))
 	}
+}
+
+// drainLateMessages reports whether there were any. A produce whose client has disconnected may be
+// stored after the drain, and a ledger does not rest while it has open messages.
+func (r *run) drainLateMessages() bool {
+	switch f := r.cluster; {
+	case r.plan.hasReplicas():
+		return false // the allowance for heartbeats is far larger than what a ledger takes
+	case f != nil && f.pending() != "":
+		f.drainAll()
+		return true
+	case f == nil && r.undrained() != "":
+		r.drained = false
+		return r.drain()
+	}
+	return false
 }
 
 // measureIdling returns the usage of each rate budget per node and second, and whether all are
