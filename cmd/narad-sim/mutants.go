@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/sim/mutants"
+	"narad/sim/workload"
 )
 
 // mutantSeeds is the default seed budget per mutant. It takes about a minute of CPU time, more than
@@ -220,6 +222,9 @@ func runAll(
 		if ctx.Err() != nil {
 			break
 		}
+		if err == nil {
+			err = discardFalseCatch(m, &o, workload.Run)
+		}
 		if err != nil {
 			o.Error = err.Error()
 		}
@@ -236,6 +241,22 @@ func runAll(
 		}
 	}
 	return outcomes
+}
+
+// discardFalseCatch replays the seed that caught m without the patch. If it fails then too, it says
+// nothing about the mutant.
+func discardFalseCatch(
+	m mutants.Mutant, o *mutants.Outcome, run func(workload.Options) workload.Result,
+) error {
+	if !o.Caught || o.Seeds == 0 { // a test or a crash caught it
+		return nil
+	}
+	profile := cmp.Or(workload.Profile(m.Profile), workload.NodeProfile)
+	if err := run(workload.Options{Seed: o.Seed, Profile: profile}).Err; err != nil {
+		o.Caught = false
+		return fmt.Errorf("seed %d of %s also fails without the patch: %w", o.Seed, profile, err)
+	}
+	return nil
 }
 
 func mutantTable(outcomes []mutants.Outcome) string {
