@@ -782,6 +782,23 @@ func TestRemovalReportsABrokenLog(t *testing.T) {
 	})
 }
 
+// RTY-05: a delay restarts by the longest lag of replication, not by the sum of all so far.
+func TestReplicationLagsDoNotAddUp(t *testing.T) {
+	withIdleFollower(t, func(n *peer, r *replica) {
+		n.call(func(e *core) {
+			const lagMs = 5000
+			delayed := segment.Record{
+				CommittedMs: e.env.Wall().UnixMilli() - lagMs,
+				Fields:      (&segment.Attributes{DelayMs: 1}).Append(nil),
+			}
+			for range 10 {
+				r.restartDelays([]segment.Record{delayed})
+			}
+			require.InDelta(t, lagMs, r.p.view().Shift.LagMs, 100)
+		})
+	})
+}
+
 // RTY-05: only a delayed record has a delay to restart. The lag of another would make all late.
 func TestPlainRecordRestartsNoDelay(t *testing.T) {
 	withIdleFollower(t, func(n *peer, r *replica) {
