@@ -95,9 +95,10 @@ func (n *Node) AckHeldFor(since env.Instant) time.Duration {
 }
 
 // ChangesHeldSince reports whether a hold may have kept topic changes waiting since the given true
-// time. They run one at a time, and a purge or a delete waits for a partition that is locked.
+// time. They run one at a time, so each waits for one that is held in the metastore. A purge or a
+// delete also waits for a partition that is locked.
 func (n *Node) ChangesHeldSince(since env.Instant) bool {
-	return n.HeldFor(since, Hold.locksPartition) > 0
+	return n.HeldFor(since, func(h Hold) bool { return h.at("metastore:") || h.locksPartition() }) > 0
 }
 
 // HeldFor returns for how long since the given true time some task was held in a way that delays
