@@ -154,18 +154,26 @@ func (d *Dispatcher) forgetReroute(t *reroute) bool {
 
 // inDoubt returns the partitions, other than to, that may already hold records of a batch for home.
 // Unavailable remote partitions are omitted. d.mu must be held.
-func (d *Dispatcher) inDoubt(home, to Destination, s *commitBatch) (all []Destination) {
+//
+// It returns [ErrDiscard] if home has reroutes and its topic has been deleted or purged. The
+// siblings can then no longer be asked, while home may still take a second copy.
+func (d *Dispatcher) inDoubt(home, to Destination, s *commitBatch) ([]Destination, error) {
 	at := home.Address()
 	if to == home && len(d.reroutes[at]) == 0 {
-		return nil
+		return nil, nil
 	}
 
+	var all []Destination
 	lowest, _ := s.span()
 	if o := d.outages[at]; o != nil && lowest < o.doubtBelow {
 		all = append(all, home)
 	}
 	for _, t := range d.reroutes[at] {
-		if sibling, err := d.route(t.to); err == nil && lowest < t.doubtBelow {
+		sibling, err := d.route(t.to)
+		if errors.Is(err, ErrDiscard) {
+			return nil, err
+		}
+		if err == nil && lowest < t.doubtBelow {
 			all = append(all, sibling)
 		}
 	}
@@ -175,20 +183,7 @@ func (d *Dispatcher) inDoubt(home, to Destination, s *commitBatch) (all []Destin
 			return true // Commit itself skips the records that it already has
 		}
 		return dest.Reach() != Here && d.isUnavailable(dest)
-	})
-}
-
-// checkSiblings returns [ErrDiscard] if a partition has reroutes and its topic has been deleted or
-// purged. Its siblings can then no longer be asked, while it may still take a second copy.
-func (d *Dispatcher) checkSiblings(at Address) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, t := range d.reroutes[at] {
-		if _, err := d.route(t.to); errors.Is(err, ErrDiscard) {
-			return err
-		}
-	}
-	return nil
+	}), nil
 }
 
 // rerouteDir holds an empty marker file per reroute, named

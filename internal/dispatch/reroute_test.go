@@ -315,6 +315,28 @@ func TestRestartAfterReroute(t *testing.T) {
 	})
 }
 
+// A purge ends a topic's partitions one at a time. A rerouted record must not go to its own
+// partition merely because the sibling that has it can no longer be asked.
+func TestNoSecondCopyDuringAPurge(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].reach = Dead
+		p[3].reach, p[3].takes, p[3].failing = Here, time.Minute, errBroken
+		r.send(to(3), "holds the checkpoint")
+		r.send(to(0), "a")
+		r.env.Sleep(30 * time.Second)
+		r.d.Stop()
+		require.NoError(t, r.log.Close())
+		require.Equal(t, []string{"a"}, p[1].payloads())
+
+		p[0].reach, p[3].takes, p[3].failing = Remote, 0, nil
+		delete(r.targets, to(1))
+		r.deleted[string(to(1).Incarnation)] = true
+		r.start()
+		r.env.Sleep(time.Minute)
+		require.Empty(t, p[0].got)
+	})
+}
+
 // WAL-21: while a reroute waits for the local disk, the sibling that it has just checked does not
 // count as silent.
 func TestSlowMarkerBlamesNoSibling(t *testing.T) {

@@ -68,13 +68,13 @@ func (d *Dispatcher) send(home Destination, s *commitBatch) error {
 
 // sendInTopic commits the records that no earlier attempt has left in another partition.
 func (d *Dispatcher) sendInTopic(home Destination, s *commitBatch) error {
-	if err := d.checkSiblings(home.Address()); err != nil {
-		return err
-	}
-
 	d.mu.Lock()
 	to := d.choose(home)
-	inDoubt := d.inDoubt(home, to, s)
+	inDoubt, err := d.inDoubt(home, to, s)
+	if err != nil {
+		d.mu.Unlock()
+		return err
+	}
 	if s.direct {
 		to, inDoubt = home, nil
 	}
