@@ -19,13 +19,18 @@ import (
 	"narad/segment"
 )
 
-// A replicated partition has ordinary files on three nodes, which only the entries of its group's
-// log change (replica_apply.go). To the rest of the engine it is Elsewhere, unless this node leads
-// the group. It is then Serving and is consumed like any other, except that its lease table and
-// ledger are proposed to the log instead of written (replica_lead.go).
+// A replicated partition has ordinary files on three nodes. Many partitions share one Raft group
+// (replica_group.go), and their files change only by applying the entries of its log.
+//
+// To the rest of the engine the partition is Elsewhere, unless this node leads the group. It is
+// then Serving and is consumed like any other, except that changes to its lease table and ledger
+// are proposed to the log instead of written (replica_lead.go).
 //
 //	produce ─► entry ─► the leader assigns offsets ─► committed ─► Apply ─► partition log
 //	lease table, ledger ─► Tick ─► entries ─► committed ─► Apply ─► memory ─► Sync ─► files
+//
+// Records begin in replica_produce.go, or in replica_fanout.go if they come from a parent. Apply is
+// in replica_apply.go, and Sync in replica_state.go. The invariants are:
 //
 //	R1  An offset has one record and commit time on all replicas, which the leader assigns. Apply
 //	    skips what a log has and stops at a hole. Only a duplicate's verdict is a replica's own.
@@ -33,33 +38,47 @@ import (
 //	    exceptions are harmless: a run that no journal names, and the removal or compaction of old
 //	    records.
 //	R3  Consumer state is applied after the records that it covers, and a checkpoint after its runs.
-//	R4  Entries converge: after any state, the entries from an earlier one on lead to the same end.
+//	R4  Replay converges: applying the log again from an earlier index leads to the same state.
 //	R5  A replica never skips a corrupt record and never clamps its state. It reports the damage,
 //	    and neither leads nor serves as a source until a fill has replaced it (replica_fill.go).
-//	R6  A new leader takes every time that it inherits to be as late as it can have been
-//	    (replica_clock.go).
+//	R6  A new leader gives each timestamp that it inherits the latest value that clock skew allows,
+//	    so that nothing becomes due or expires early (replica_clock.go).
 //	R7  A copy is set aside by one rename, and is never compared with another. Only its group knows
 //	    when it may be removed (replica_aside.go).
 //	R8  A replica is damaged if its files are behind what it had synced, or if a record that it
 //	    skips differs from the entry's (replica_witness.go).
 
-// replica is what a replicated partition adds to an ordinary one.
+// replica is what a replicated partition adds to an ordinary one. Every node has one, whether or
+// not it stores the partition. It is in one of these states:
+//
+//	absent     !held           it has no directory here; left by hold, entered by release
+//	following  held            it applies entries
+//	leading    tenure != nil   it also serves consumers; entered by lead, left by follow
+//	damaged    damage != nil   open fails, so it applies and serves nothing until a fill
+//	filling    partial         a fill has started it over; only openPartial succeeds
+//
+// "The fence" in comments is queueState.fence, which is held across I/O.
 type replica struct {
-	p      *partition
-	group  atomic.Pointer[replicaGroup] // nil until the assignment is known
-	held   atomic.Bool                  // it has a directory here; changes under queueState.fence
-	tenure atomic.Pointer[tenure]       // nil unless it is led here; likewise
-	damage atomic.Pointer[error]        // wraps routing.ErrReplicaDamaged; nil once replaced
-	probed atomic.Bool                  // Probe or a fill has found all its files
+	p     *partition
+	group atomic.Pointer[replicaGroup] // nil until the assignment is known
+
+	// These change under the fence, and may be read without it.
+	held   atomic.Bool
+	tenure atomic.Pointer[tenure]
+
+	// damage wraps routing.ErrReplicaDamaged. Any reader may set it, even without the fence. A leader
+	// keeps its tenure until the group has stepped down.
+	damage atomic.Pointer[error]
+	probed atomic.Bool // Probe or a fill has found all its files
 	// removeAt is the [env.Instant] at which a failed removal is tried again, or 0.
 	removeAt atomic.Int64
 
-	// queueState.fence guards the fields below.
-	state   *appliedState    // nil until it is needed
-	partial bool             // a fill has emptied it, and has not finished
+	// The fence guards the fields below.
+	state   *appliedState // nil while the partition is closed
+	partial bool
 	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
-	// cursors are those that were saved in cursorsTerm. They stay current if a failed handover
-	// gives this node another tenure in that term.
+	// cursors are the fan-out cursors that this node last saved, as the leader of cursorsTerm. They
+	// are still current if a failed handover gives it another tenure in that term.
 	cursors     []savedCursor
 	cursorsTerm uint64
 }
@@ -69,8 +88,11 @@ func newReplica(p *partition) *replica {
 	if !p.topic.info.Replicated() {
 		return nil
 	}
-	r, e := &replica{p: p}, p.topic.engine
-	at := metastore.PartitionEpoch{Topic: p.key.Topic, Incarnation: p.topic.info.ID, Partition: p.index}
+	e := p.topic.engine
+	r := &replica{p: p}
+	at := metastore.PartitionEpoch{
+		Topic: p.key.Topic, Incarnation: p.topic.info.ID, Partition: p.index,
+	}
 	if a, _ := e.meta.State().Assignment(at); a.Replicated() {
 		r.group.Store(e.group(a.Group))
 	}
@@ -89,13 +111,10 @@ func (r *replica) hold(a metastore.Assignment) {
 	r.group.Store(g)
 	r.p.queue.fence.Lock()
 	defer r.p.queue.fence.Unlock()
-	g.mu.Lock()
-	r.held.Store(true)
-	if !slices.Contains(g.members, r) {
-		g.members = append(slices.Clip(g.members), r)
-	}
-	g.mu.Unlock()
-	_ = r.check(r.lead()) // the next tick tries again
+	g.add(r)
+	// The partition may arrive while this node leads the group. If it cannot be served yet, the next
+	// tick tries again.
+	_ = r.check(r.lead())
 }
 
 // release closes a partition whose directory does not belong here. It requires e.changing.
@@ -115,12 +134,15 @@ func (r *replica) forget() {
 	_ = r.p.shut(event.Elsewhere) // all records are durable
 	r.p.forgetLog()
 	r.p.hadJournal.Store(false)
-	r.state, r.partial, r.fetched = nil, false, nil
+	r.state = nil
+	r.partial = false
+	r.fetched = nil
 	r.damage.Store(nil)
 }
 
-// fenced runs do under the fence if the partition has a directory here, and notes any damage. It
-// returns errRetired, as is, if the incarnation has ended.
+// fenced runs do under the fence, and passes its error through check. It fails without calling do
+// if the partition has no directory here, or if the incarnation has ended. That error is errRetired
+// and is never wrapped, so callers compare it with ==.
 func (r *replica) fenced(do func() error) error {
 	p := r.p
 	p.queue.fence.Lock()
@@ -138,18 +160,26 @@ func (r *replica) notHeld() error {
 	return fmt.Errorf("%w: %s has no directory here", routing.ErrNotReady, r.p.key)
 }
 
-// check returns err, or the partition's damage if err shows that it has lost something.
+// check marks the partition as damaged if err shows a loss of data, and then returns the damage.
+// It returns any other err as it is.
 func (r *replica) check(err error) error {
 	if err == nil || errors.Is(err, routing.ErrReplicaDamaged) {
 		return err
 	}
-	_, inLog := errors.AsType[*segment.DamageError](err)
-	_, inLedger := errors.AsType[*ledger.DamageError](err)
-	_, inFiles := errors.AsType[*CorruptError](err)
-	if inLog || inLedger || inFiles || errors.Is(err, segment.ErrHole) || errors.Is(err, fs.ErrNotExist) {
+	if isDataLoss(err) {
 		return r.damaged(err)
 	}
 	return err
+}
+
+// isDataLoss reports whether err means that stored data is corrupt or missing, unlike an I/O error,
+// which may pass.
+func isDataLoss(err error) bool {
+	_, inLog := errors.AsType[*segment.DamageError](err)
+	_, inLedger := errors.AsType[*ledger.DamageError](err)
+	_, inFiles := errors.AsType[*CorruptError](err)
+	missing := errors.Is(err, segment.ErrHole) || errors.Is(err, fs.ErrNotExist)
+	return inLog || inLedger || inFiles || missing
 }
 
 // damageError describes damage to the partition.
@@ -169,8 +199,8 @@ func (r *replica) damaged(cause error) error {
 }
 
 func (r *replica) askForFill(cause error) {
-	if log := r.p.topic.engine.replicas.groups.Load(); log != nil {
-		(*log).RequestFill(r.group.Load().number, cause)
+	if groups := r.p.topic.engine.replicas.groups.Load(); groups != nil {
+		(*groups).RequestFill(r.group.Load().number, cause)
 	}
 }
 
@@ -178,13 +208,14 @@ func (r *replica) askForFill(cause error) {
 // otherwise lead partitions that it cannot serve, and count as one of their three copies.
 func (t *topic) reportRefusal(placement metastore.Placement) {
 	e := t.engine
-	cause, log := t.whyRefused(), e.replicas.groups.Load()
-	if cause == nil || log == nil {
+	cause := t.whyRefused()
+	groups := e.replicas.groups.Load()
+	if cause == nil || groups == nil {
 		return
 	}
 	for _, a := range placement.All() {
 		if a.Replicated() && a.HeldBy(e.opts.Cluster.Volume()) {
-			(*log).RequestFill(a.Group, cause)
+			(*groups).RequestFill(a.Group, cause)
 		}
 	}
 }
@@ -203,16 +234,22 @@ func (r *replica) openPartial() (*segment.Log, *appliedState, error) {
 		return nil, nil, *err
 	}
 	log, err := r.openLog()
-	if err == nil && r.state == nil {
-		err = r.inDir(func(dir vfs.Dir) error { return r.load(dir, log.HighWatermark()) })
+	if err != nil {
+		return nil, nil, err
 	}
-	if err == nil {
-		err = r.checkExtent(log)
+	if r.state == nil {
+		err := r.inDir(func(dir vfs.Dir) error { return r.load(dir, log.HighWatermark()) })
+		if err != nil {
+			return nil, nil, err
+		}
 	}
-	return log, r.state, err
+	if err := r.checkExtent(log); err != nil {
+		return nil, nil, err
+	}
+	return log, r.state, nil
 }
 
-// openLog returns the log, even if the replica is damaged. It requires the fence.
+// openLog returns the log, and counts as a use of the partition. It requires the fence.
 func (r *replica) openLog() (*segment.Log, error) {
 	p := r.p
 	p.stamp(p.topic.engine.env.Now())
@@ -225,7 +262,7 @@ func (r *replica) openLog() (*segment.Log, error) {
 	return log, nil
 }
 
-// load reads the applied state, and checks it against the end of the log.
+// load sets r.state from the files, given the log's high watermark. It requires the fence.
 func (r *replica) load(dir vfs.Dir, hw int64) error {
 	p := r.p
 	if _, err := dir.Stat(fillMark); err == nil {
@@ -245,45 +282,69 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	if err := r.loadClocks(dir, s); err != nil {
 		return err
 	}
-	if s.arriving, err = unnamedRuns(dir, s.journal.Runs()); err != nil {
+	s.arriving, err = unnamedRuns(dir, s.journal.Runs())
+	if err != nil {
 		return err
 	}
 	hadRecords, marked, err := r.readUsed()
 	if err != nil {
 		return err
 	}
-	hadAcks := slices.Contains(marked, committer.AheadFile)
-	hadJournal := slices.Contains(marked, ledger.JournalName) || p.hadJournal.Load()
-	s.used, s.marked = hadAcks, marked // without acks, the next entry renews the mark
-	found := s.journal.Bytes() != nil
-	switch {
-	case hadRecords && hw == 0: // as a leader it would assign offsets that the others have, and skip
-		return r.damaged(errors.New("its log is missing"))
-	case report.Clamped || s.journal.Mark() > hw:
-		return r.damaged(fmt.Errorf("its consumer state passes the end of its log at offset %d", hw))
-	case report.Slots.Newest < 0 && (hadAcks || report.Slots.Exists): // save tears no file
-		return r.damaged(errLostFile(committer.AheadFile))
-	case !found && hadJournal:
-		return r.damaged(errLostFile(ledger.JournalName))
-	case found:
-		p.seenTracked.Store(true)
-		s.unsaved = true // it may have a torn tail
-	}
+	s.marked = marked
+	s.used = slices.Contains(marked, committer.AheadFile) // if not, the next entry renews the mark
 	s.hasCursors = slices.Contains(marked, topicdir.CursorsName)
-	cursors, err := r.readCursors(dir, s)
-	if err != nil {
+
+	if hadRecords && hw == 0 {
+		// As a leader it would assign offsets that the other replicas already have, and they would
+		// skip its records (R1).
+		return r.damaged(errors.New("its log is missing"))
+	}
+	if err := r.checkLoaded(s, report, hw); err != nil {
 		return err
 	}
-	// New records would pass such a cursor before its feed could see that it is too high.
-	pastEnd := func(c topicdir.Cursor) bool { return c.Next > hw }
-	if cursors != nil && slices.ContainsFunc(cursors.Cursors, pastEnd) {
-		return r.damaged(errLostFile(topicdir.CursorsName))
+	if s.journal.Bytes() != nil {
+		p.seenTracked.Store(true)
+		s.unsaved = true // the file may have a torn tail, which a save removes
 	}
-	if cursors != nil {
-		s.noteCursors()
+	if err := r.loadCursors(dir, s, hw); err != nil {
+		return err
 	}
 	p.ownsJournal.Store(true) // so that nothing else rewrites it
 	r.state = s
+	return nil
+}
+
+// checkLoaded reports damage if the acks or the journal are lost, or cover records that the log
+// lacks. An ordinary partition would clamp its acks and go on, but a replica has a better source.
+func (r *replica) checkLoaded(s *appliedState, acks committer.Report, hw int64) error {
+	if acks.Clamped || s.journal.Mark() > hw {
+		return r.damaged(fmt.Errorf("its consumer state passes the end of its log at offset %d", hw))
+	}
+	// A save replaces the file of acks atomically, so one without a valid slot is corrupt, not torn.
+	hadAcks := slices.Contains(s.marked, committer.AheadFile) || acks.Slots.Exists
+	if hadAcks && acks.Slots.Newest < 0 {
+		return r.damaged(errLostFile(committer.AheadFile))
+	}
+	hadJournal := slices.Contains(s.marked, ledger.JournalName) || r.p.hadJournal.Load()
+	if hadJournal && s.journal.Bytes() == nil {
+		return r.damaged(errLostFile(ledger.JournalName))
+	}
+	return nil
+}
+
+// loadCursors notes whether the partition has cursors, and checks them against the end of the log.
+func (r *replica) loadCursors(dir vfs.Dir, s *appliedState, hw int64) error {
+	file, err := r.readCursors(dir, s)
+	if err != nil || file == nil {
+		return err
+	}
+	// A cursor past the end must be caught now. New records would make it look valid before its feed
+	// could notice, and the child would never get them.
+	pastEnd := func(c topicdir.Cursor) bool { return c.Next > hw }
+	if slices.ContainsFunc(file.Cursors, pastEnd) {
+		return r.damaged(errLostFile(topicdir.CursorsName))
+	}
+	s.noteCursors()
 	return nil
 }
 
@@ -304,8 +365,9 @@ func (r *replica) readCursors(dir vfs.Dir, s *appliedState) (*topicdir.Cursors, 
 
 func errLostFile(name string) error { return fmt.Errorf("its %s is missing or corrupt", name) }
 
-// unnamedRuns lists the runs in a directory other than the named ones. Only the next checkpoint
-// tells those that were arriving from garbage. Empty ones are left out, since a fill copies chunks.
+// unnamedRuns lists the runs in a directory that the journal does not name. Each is either garbage
+// or was still arriving, and only the next checkpoint tells which. Empty files are left out: a fill
+// copies a run by its chunks, and so would not create them.
 func unnamedRuns(dir vfs.Dir, named []ledger.Run) (ids []uint64, err error) {
 	files, err := dir.List()
 	for _, f := range files {
@@ -327,21 +389,20 @@ func (r *replica) readUsed() (hadRecords bool, files []string, _ error) {
 	return err == nil, strings.Fields(string(mark)), err
 }
 
-// markUsed durably sets that mark, or removes it if files is nil. It must be set only after a
-// record, the log's bounds and the files are durable, and removed before they are. It requires the
-// fence.
+// markUsed durably sets the used mark to list files. A record, the log's bounds and those files
+// must be durable first, or a crash would look like their loss. It requires the fence.
 func (r *replica) markUsed(files []string) error {
-	p := r.p
-	dir, err := p.topic.engine.root.OpenDir(topicdir.Path(p.key.Topic))
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	name := topicdir.UsedName(p.index)
-	if files != nil {
-		return vfs.ReplaceFile(dir, name, []byte(strings.Join(files, "\n")+"\n"))
-	}
-	return removeMark(dir, name)
+	return r.inTopicDir(func(topic vfs.Dir) error {
+		list := strings.Join(files, "\n") + "\n"
+		return vfs.ReplaceFile(topic, topicdir.UsedName(r.p.index), []byte(list))
+	})
+}
+
+// unmarkUsed durably removes the used mark of a partition that starts over. It requires the fence.
+func (r *replica) unmarkUsed() error {
+	return r.inTopicDir(func(topic vfs.Dir) error {
+		return removeMark(topic, topicdir.UsedName(r.p.index))
+	})
 }
 
 // removeMark durably removes a file. It syncs even if there is none, because an attempt that failed
@@ -366,7 +427,7 @@ func (r *replica) inDir(do func(vfs.Dir) error) error {
 	return do(dir)
 }
 
-// entry returns an entry for the partition.
+// entry returns an entry for the partition, stamped with the current metastore version.
 func (r *replica) entry(kind entryKind, offset int64) entry {
 	version := r.p.topic.engine.meta.Version()
 	return entry{kind: kind, offset: offset, version: version, at: r.p.Address()}

@@ -99,7 +99,7 @@ func (r *replica) setAside() error {
 			return err
 		}
 	}
-	if err := r.markUsed(nil); err != nil {
+	if err := r.unmarkUsed(); err != nil {
 		return err
 	}
 	return r.inDir(removeFillMark)
@@ -142,7 +142,7 @@ func (r *replica) startOver(base int64, fate topicdir.Kind) error {
 	if err := r.replaceDir(fate); err != nil {
 		return err
 	}
-	if err := r.markUsed(nil); err != nil {
+	if err := r.unmarkUsed(); err != nil {
 		return err
 	}
 	if err := r.inDir(func(dir vfs.Dir) error { return segment.StartAt(dir, base) }); err != nil {

@@ -63,6 +63,16 @@ type replicaGroup struct {
 	witness witness
 }
 
+// add marks a partition as held, and makes it a member. It requires the partition's fence.
+func (g *replicaGroup) add(r *replica) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	r.held.Store(true) // under g.mu, or held might drop a former member that is returning
+	if !slices.Contains(g.members, r) {
+		g.members = append(slices.Clip(g.members), r)
+	}
+}
+
 // held returns the partitions that have a directory here. It drops the others from g.members, so
 // that neither a release nor the end of an incarnation has to.
 func (g *replicaGroup) held() []*replica {
