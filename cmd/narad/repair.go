@@ -20,7 +20,7 @@ directory, lists what the node would give up, asks, and does it. It deletes no m
 the service user, with the node stopped.
 
 Look for the files first: a disk may not be mounted, or a backup may have them. Replicated
-partitions are left alone, because their nodes refill them. See docs/operations/recovery.md.`
+partitions are left alone, because their peers fill them. See docs/operations/recovery.md.`
 
 // repairer is one run of repair.
 type repairer struct {

@@ -75,7 +75,7 @@ func (c *processes) recover(n *testcluster.Node) {
 	})
 }
 
-// Every disk is lost in turn, so the first messages survive only if each node is refilled.
+// Every disk is lost in turn, so the first messages survive only if each node is filled.
 func TestReplicasSurviveLostDisks(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	c := newReplicated(t, 3)
@@ -210,7 +210,7 @@ func TestDamagedReplicaOutlastsARecovery(t *testing.T) {
 }
 
 // loseLog gives a node messages that another, which is destroyed, never had. It then restarts the
-// node without its Raft log, so that the third replica has no majority to refill it with.
+// node without its Raft log, so that the third replica has no majority to fill it with.
 func (c *processes) loseLog(n, destroyed *testcluster.Node, partitions ...int) {
 	c.destroy(destroyed)
 	c.produce(n, "orders", partitions...)

@@ -98,7 +98,7 @@ type corruption struct {
 	node           *node
 	group          int
 	frame          storedFrame
-	outlivedVolume bool // another replica of the group was lost before this one was mended
+	outlivedVolume bool // another replica of the group was lost before this one was filled
 }
 
 // volumeLost is called before a node's volume is destroyed.
@@ -300,7 +300,7 @@ func (r *replicasRun) purge() {
 }
 
 // aim arms crashes in the narrow windows of replication, and corrupts one copy of a frame. It stops
-// at one, because a fill might not mend it before the others were corrupted too.
+// at one, because a fill might not replace it before the others were corrupted too.
 func (r *replicasRun) aim() {
 	for r.rest(r.plan.Traffic/2) && r.mayStrike() {
 		n, spec := r.anyNode(), r.plan.Topics[0]

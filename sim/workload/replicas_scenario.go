@@ -423,7 +423,7 @@ func (r *replicasRun) recoverGroups() {
 			result, err := b.RecoverGroups()
 			for _, number := range result.Stranded {
 				if slices.Contains(recovered, number) && !mayBeDamaged {
-					r.fail("REP-02", "repeating the request has interrupted the refill of group %d", number)
+					r.fail("REP-02", "repeating the request has interrupted the fill of group %d", number)
 				}
 			}
 			recovered = append(recovered, result.Stranded...)
@@ -452,7 +452,7 @@ func (r *replicasRun) needsOperator() bool {
 		switch g := n.member.Groups()[c.group-1]; {
 		case g.Applied == 0:
 		case g.Leader != "" || g.Error == "":
-			return false // this one can mend the others
+			return false // this one can fill the others
 		default:
 			waiting = append(waiting, n)
 		}
