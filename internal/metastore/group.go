@@ -329,7 +329,7 @@ func (g *Group) Converged() Change { return g.step(opConverged, "", "") }
 func (g *Group) Prefer(member string) Change { return g.step(opPrefer, "", member) }
 
 // Strand returns a change that stops the group's replicas until [Group.Refound] names the survivor.
-// Error: ErrGroupChanged.
+// Errors: ErrGroupChanged, ErrOlderMember.
 func (g *Group) Strand() Change { return g.step(opStrand, "", "") }
 
 // Refound returns a change that starts a new lineage whose only founder is a member's replica.
@@ -350,6 +350,9 @@ func (s *State) stepGroup(c *Change) error {
 	case c.Op == opRefound && seat.ID != 0:
 		g.refound(seat)
 	case c.Op == opStrand:
+		if err := s.Knows(LevelTopicTombstones); err != nil {
+			return err
+		}
 		g.strand(1)
 	case c.Op == opConverged:
 		g.Leaving, g.Converging = nil, false

@@ -210,3 +210,20 @@ func TestStrandedGroups(t *testing.T) {
 	require.Greater(t, after.Lineage, before.Lineage)
 	require.Equal(t, Seat{"a", "a2", 0, after.Revision}, after.Seats[0])
 }
+
+// An older member would stop at the change.
+func TestStrandNeedsEveryMemberToKnowIt(t *testing.T) {
+	g := newGrouped(t, "a", "b", "c")
+	g.found()
+	before := g.Group(1)
+	g.must(PutMember(Member{ID: "a", Volume: before.Seats[0].Volume, Level: OldestLevel}))
+	strand := g.Group(1).Strand()
+	next := *g.State
+	require.ErrorIs(t, next.stepGroup(&strand), ErrOlderMember)
+
+	g.must(PutMember(Member{ID: "a", Volume: before.Seats[0].Volume, Level: Level}))
+	g.must(g.Group(1).Strand())
+	require.True(t, g.Group(1).Stranded)
+	require.Empty(t, g.Group(1).Founders)
+	require.Greater(t, g.Group(1).Lineage, before.Lineage, "a copy that leaves now must be kept")
+}

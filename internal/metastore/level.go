@@ -18,7 +18,8 @@ const (
 	// LevelTombstones has no change of its own. Logs, which moves and fills copy, may be compacted.
 	// An older owner could take a tombstone for an empty message.
 	LevelTombstones = 15
-	// LevelTopicTombstones adds Change.Tombstone, which is about topics rather than records.
+	// LevelTopicTombstones adds Change.Tombstone, which is about topics rather than records. It
+	// also adds [Group.Strand].
 	LevelTopicTombstones = 16
 
 	// Level is this binary's feature level.
