@@ -203,7 +203,8 @@ func (g *groups) planConverged(s *metastore.State) (metastore.Change, error) {
 	return metastore.Change{}, nil
 }
 
-// hasConverged reports whether this node leads a group whose voters are the wanted ones, all current.
+// hasConverged reports whether this node leads a group whose voters are the wanted ones, all
+// current.
 func hasConverged(s group.Status, wanted *metastore.Group) bool {
 	return s.Converged && s.Version == wanted.Revision
 }

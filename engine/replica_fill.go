@@ -24,7 +24,7 @@ const (
 	// fillMark is in a partition's directory from before anything is removed until the fill ends.
 	// The group's log may be intact meanwhile, and the replica must not lead with a short copy.
 	fillMark = "filling"
-	// fillMetastoreTimeout is how long a fill waits for the metastore to catch up with the source's.
+	// fillMetastoreTimeout is how long a fill waits for the source's metastore version.
 	fillMetastoreTimeout = time.Second
 )
 

@@ -121,7 +121,7 @@ func TestEveryReadErrorIsReported(t *testing.T) { // LOG-13
 			}
 			return l.Close()
 		},
-		"Peek":     func(dir hooked) error { _, _, err := Peek(dir); return err },
+		"Peek": func(dir hooked) error { _, _, err := Peek(dir); return err },
 	} {
 		for _, rotten := range []int{size, 2*size - 1, 4*size - 1} { // a header, a body, the end
 			b := bytes.Clone(intact)

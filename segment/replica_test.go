@@ -1,13 +1,11 @@
 package segment
 
 import (
-	"math"
 	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/record"
 	"narad/sim/disk"
 )
 

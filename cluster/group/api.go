@@ -71,8 +71,8 @@ type StateMachine interface {
 	// Expect passes the stored witness, or nil, before any other call. From then on a state that
 	// falls short of it is damaged. A survivor gets nil again, since it has no source for a fill.
 	Expect(witness []byte)
-	// Fill brings the state up to another replica's, as of any time after the call began, and replaces
-	// what is damaged. fetch calls Serve there. Fill never runs between Lead and StepDown.
+	// Fill brings the state up to another replica's, as of any time after the call began, and
+	// replaces what is damaged. fetch calls Serve there. Fill never runs between Lead and StepDown.
 	Fill(fetch func(request []byte) ([]byte, error)) error
 	// Trim frees the space of whatever another replica has deleted for good, ahead of the entries
 	// that say so. fetch calls Serve there. Trim never runs between Lead and StepDown.

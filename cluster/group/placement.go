@@ -79,8 +79,8 @@ func (g *group) followPlacement() error {
 	return ErrClosed
 }
 
-// discard forgets the replica's ID and log. Its state is set aside only afterwards, so that no crash
-// leaves an ID without its state.
+// discard forgets the replica's ID and log. Its state is set aside only afterwards, so that no
+// crash leaves an ID without its state.
 func (g *group) discard(cause error) error {
 	g.stopReplica()
 	g.stepDown()

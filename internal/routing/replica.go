@@ -109,7 +109,7 @@ type Replica interface {
 	// Expect replaces that knowledge with an earlier Witness, or with nothing. A partition whose
 	// files fall short of it is damaged. It does not block.
 	Expect(witness []byte)
-	// Fill brings the replica up to another one, replacing what is damaged. fetch calls Serve there.
+	// Fill brings the replica up to another, replacing what is damaged. fetch calls Serve there.
 	Fill(fetch func(request []byte) ([]byte, error)) error
 	// Trim removes the old records that another replica has removed. fetch calls Serve there.
 	Trim(fetch func(request []byte) ([]byte, error)) error
