@@ -46,6 +46,8 @@ func (n *Node) fault() error {
 		return engine.ErrClosed
 	case n.Stalled():
 		return engine.ErrDiskStalled
+	case errors.Is(n.Engine.Ingress().Failed, vfs.ErrLatched):
+		return vfs.ErrLatched
 	case n.Engine.Ingress().Failed != nil:
 		return errIngressFailed
 	}

@@ -97,6 +97,16 @@ func TestFullNodeStaysReadyBesideFailedWALs(t *testing.T) {
 	})
 }
 
+func TestFailedDirSyncNamesTheRestart(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := c.Leader()
+		m.Machine.ArmFault(sim.FailEIO, sim.OpSyncDir, "", 1)
+		c.Others(m)[0].Create(engine.TopicSpec{Name: "t", Partitions: 3})
+		c.Sleep(3 * time.Second)
+		require.ErrorContains(t, m.Try((*node.Node).Ready), "until this process is restarted")
+	})
+}
+
 func TestSpilledMessagesDegradeANode(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 1})

@@ -629,11 +629,8 @@ func failCall(t *testing.T, cached bool, n int) bool {
 		if !fails(op.Kind == disk.OpSync) {
 			return nil
 		}
-		switch op.Kind {
-		case disk.OpSync:
+		if op.Kind == disk.OpSync {
 			r.disk.SyncFails(op.Ino, true)
-		case disk.OpSyncDir:
-			r.disk.SyncDirFails(op.Ino)
 		}
 		return errIO
 	}

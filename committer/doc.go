@@ -111,16 +111,14 @@
 //     rewrites the newest record unchanged and syncs the file and directory. This is harmless if
 //     the record is already on disk (D5), and forces it out if an earlier failed sync left its
 //     pages marked clean. If the prime's own sync fails, the file is rebuilt and renamed into
-//     place. A new or rebuilt file has a blank slot 0, which tells a later prime that its name may
-//     not be durable.
+//     place.
 //   - Resync: after an unclean shutdown, the same prime runs within one interval even if there are
 //     no acks. No state is kept for a partition without a lease table. Forget schedules a resync
 //     itself if anything was unsynced.
 //   - consumer.offset is written after the writeout, so it is never ahead of the settled offsets. A
 //     power loss may roll it back, which is harmless because consumer.ahead has a higher frontier.
 //   - Clamping: if the recovered state extends past the end of the log ([Report.Clamped]), [Reseed]
-//     must persist the clamped state before new records reuse those offsets. It holds its record
-//     in both slots until both files are durable, which tells the next open to repeat it.
+//     must persist the clamped state before new records reuse those offsets.
 //
 // # Directories and descriptors
 //

@@ -54,17 +54,6 @@ type Slots struct {
 	Newest int
 }
 
-// unwritten reports whether no window was written since the file was created or rebuilt. Both leave
-// slot 0 blank, and make it the first window.
-func (s *Slots) unwritten() bool { return errors.Is(s.Slot[0].Err, ErrBlank) }
-
-// ReseedUnfinished reports whether a [Reseed] stopped partway, so that a power loss may still bring
-// back the files that it replaced. Nothing else writes one sequence number to both slots.
-func (s *Slots) ReseedUnfinished() bool {
-	a, b := s.Slot[0], s.Slot[1]
-	return a.Err == nil && b.Err == nil && a.Sequence == b.Sequence
-}
-
 // ReadSlots reads consumer.ahead in dir without modifying it. If identity is zero, slots with any
 // identity are usable. A missing or corrupt file is described in the result; only I/O errors are
 // returned.

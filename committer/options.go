@@ -68,8 +68,8 @@ type Options struct {
 	State func(k Key, dst []int64) (s State, identity uint64, ok bool)
 	// Naming returns the lock for a partition's directory. Every task that changes the directory,
 	// including the committer, must hold it from the change until the directory sync returns.
-	// Otherwise one task's failed sync could silently drop another's entry (rule D4 in package
-	// vfs). Leave it nil if nothing else modifies these directories.
+	// Otherwise one task could replace a state file while another is rewriting it.
+	// Leave it nil if nothing else modifies these directories.
 	Naming func(Key) *env.Mutex
 	// MaxOpen is the number of consumer.ahead files kept open. The default is [DefaultMaxOpen].
 	MaxOpen int

@@ -151,6 +151,9 @@ func (a *walAppend) commit(delayed bool) (durable int, err error) {
 	}
 	e := a.engine
 	defer e.space.release(a.space)
+	if err := e.latch.Err(); err != nil { // the messages might not reach their partitions
+		return 0, produceError(err)
+	}
 
 	first, err := e.appendDelayed(a.records, delayed, a.nowMs)
 	if err == nil {

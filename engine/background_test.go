@@ -127,7 +127,7 @@ func TestRemovalAfterAFailedSync(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		l.m.AimFault(sim.FailEIO, sim.OpSyncDir, func(path string) bool { return strings.HasSuffix(path, "topics") })
+		l.m.AimFault(sim.FailRetryable, sim.OpSyncDir, func(path string) bool { return strings.HasSuffix(path, "topics") })
 		l.delete("t")
 		l.sleep(2 * topicdir.Retry)
 		require.Equal(t, 1, count[event.RetireFailed](l))

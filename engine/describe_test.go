@@ -102,7 +102,7 @@ func TestLoadStatsSurvivesEveryFault(t *testing.T) {
 			l.mustBoot()
 			l.sleep(time.Second)
 			l.call(func(e *core) {
-				l.m.ArmFault(sim.FailEIO, sim.OpAny, "", call)
+				l.m.ArmFault(sim.FailRetryable, sim.OpAny, "", call)
 				err := e.LoadStats("t", 0)
 				injected = l.m.Armed() == 0
 				l.m.ClearFaults()

@@ -51,8 +51,9 @@ var (
 	ErrOutcomeUnknown = private.ErrOutcomeUnknown
 	// ErrUnavailable reports a request that had no effect and may be retried.
 	ErrUnavailable = private.ErrUnavailable
-	// ErrProduceFailed reports a WAL failure. All further produces fail until the engine is
-	// reopened. It matches ErrOutcomeUnknown, because the message may have been stored.
+	// ErrProduceFailed reports a failure of the WAL or of a directory sync. All further produces
+	// fail until the engine is reopened. It matches ErrOutcomeUnknown, because the message may have
+	// been stored.
 	ErrProduceFailed = private.OutcomeUnknown(errors.New("produce failed"))
 	// ErrDiskFull reports a lack of disk space. Writes resume automatically once space is freed.
 	// Normally the call was refused beforehand (see [Options.MinFreeBytes]) and stored nothing. If

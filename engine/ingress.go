@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -16,7 +17,10 @@ import (
 // Ingress returns the state of the WAL. It does not block on I/O.
 func (e *core) Ingress() private.Ingress {
 	stored, _ := e.wal.Checkpoint() // read before Next, so that the difference is never negative
-	return private.Ingress{Failed: e.wal.Err(), Full: e.space.full(), Next: e.wal.Next(), Checkpoint: stored}
+	return private.Ingress{
+		Failed: cmp.Or(e.latch.Err(), e.wal.Err()),
+		Full:   e.space.full(), Next: e.wal.Next(), Checkpoint: stored,
+	}
 }
 
 // Backlog counts the accepted messages that may not have reached a partition yet, including spilled

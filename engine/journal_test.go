@@ -69,7 +69,7 @@ func (l *lab) bootWithClosedLedger(o Options) {
 
 // RTY-08: whichever call fails, pauses become durable, in time or by a stop that succeeds.
 func TestPausesSurviveAFailedCall(t *testing.T) {
-	for _, fault := range []sim.Fault{sim.FailEIO, sim.SyncLost} {
+	for _, fault := range []sim.Fault{sim.FailRetryable, sim.SyncLost} {
 		for _, pauses := range []int{1, 24} {
 			eachPartitionCall(t, fault, func(l *lab, arm func()) {
 				l.mustBoot()
@@ -173,7 +173,7 @@ func TestStallMakesNoChangedLedgerIdle(t *testing.T) {
 func TestInheritedJournalSurvivesAFailedCall(t *testing.T) {
 	o := tiny
 	o.CommitInterval = time.Minute
-	eachPartitionCall(t, sim.FailEIO, func(l *lab, arm func()) {
+	eachPartitionCall(t, sim.FailRetryable, func(l *lab, arm func()) {
 		require.NoError(t, l.boot(o))
 		l.topic(oneTracked)
 		l.send(append(delayed(1, 0), delayed(20, 10*time.Second)...)...)
@@ -222,14 +222,13 @@ func TestInheritedJournalIsLeftToANewTracker(t *testing.T) {
 	})
 }
 
-// Neither a stop nor an unfinished clamp puts an empty journal in the place of a lost one, which
-// would hide the loss.
+// A stop puts no empty journal in the place of a lost one, which would hide the loss.
 func TestStopHidesNoLostJournal(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.ackInBatches(time.Hour)
 		l.m.CrashProcess()
 		l.editPartition(func(dir vfs.Dir) error {
-			return dir.Rename(ledger.JournalName, ledger.JournalName+topicdir.ClampingSuffix)
+			return dir.Remove(ledger.JournalName)
 		})
 		l.bootWithClosedLedger(Options{})
 		l.close()
@@ -241,36 +240,34 @@ func TestStopHidesNoLostJournal(t *testing.T) {
 
 // RTY-03: whichever call fails, the ledger of a lost log settles none of the new records.
 func TestLedgerCutSurvivesAFailedCall(t *testing.T) {
-	for _, fault := range []sim.Fault{sim.FailEIO, sim.NamesLost} {
-		eachPartitionCall(t, fault, func(l *lab, arm func()) {
-			l.ackInBatches(time.Hour)
-			l.close()
-			l.editPartition(func(dir vfs.Dir) error {
-				log := segment.File{}.Name()
-				return errors.Join(dir.Remove(log), dir.Remove(segment.BoundsFile))
-			})
-			l.tamper(statefile.CleanMarkName, vfs.Dir.Remove)
-			arm()
-			l.mustBoot()
-			l.send(delayed(5, 0)...)
-			for count[event.LedgerCut](l) == 0 || l.first().view().HighWatermark < 5 {
-				l.sleep(10 * time.Millisecond)
-			}
-			l.m.ClearFaults()
-			l.m.PowerLoss()
-			l.mustBoot()
-			for offset := range 5 {
-				require.EqualValues(t, offset, l.mustConsume("t").Offset)
-			}
+	eachPartitionCall(t, sim.FailRetryable, func(l *lab, arm func()) {
+		l.ackInBatches(time.Hour)
+		l.close()
+		l.editPartition(func(dir vfs.Dir) error {
+			log := segment.File{}.Name()
+			return errors.Join(dir.Remove(log), dir.Remove(segment.BoundsFile))
 		})
-	}
+		l.tamper(statefile.CleanMarkName, vfs.Dir.Remove)
+		arm()
+		l.mustBoot()
+		l.send(delayed(5, 0)...)
+		for count[event.LedgerCut](l) == 0 || l.first().view().HighWatermark < 5 {
+			l.sleep(10 * time.Millisecond)
+		}
+		l.m.ClearFaults()
+		l.m.PowerLoss()
+		l.mustBoot()
+		for offset := range 5 {
+			require.EqualValues(t, offset, l.mustConsume("t").Offset)
+		}
+	})
 }
 
-// D4: whichever call of a clamp fails and however that process ends, the next one opens the log
+// Whichever call of a clamp fails and however that process ends, the next one commits a record
 // only once no power loss can bring back a ledger or cursor that covers its new records.
 func TestFailedClampOutlastsItsProcess(t *testing.T) {
 	for _, killed := range []bool{false, true} {
-		eachPartitionCall(t, sim.NamesLost, func(l *lab, arm func()) {
+		eachPartitionCall(t, sim.FailRetryable, func(l *lab, arm func()) {
 			l.ackInBatches(0) // the ledger is idle, so that no background task repeats the attempt
 			l.topic(TopicSpec{Name: "child", Partitions: 1, Tracked: true})
 			link := l.attach("t", "child", 0)
@@ -304,9 +301,16 @@ func TestFailedClampOutlastsItsProcess(t *testing.T) {
 			}
 			l.m.ClearFaults()
 			l.mustBoot()
-			require.NoError(t, open())
+			var durable *disk.Disk
+			l.call(func(*core) {
+				log, err := l.first().openLog()
+				require.NoError(t, err)
+				_, err = log.Commit([]segment.Record{{Payload: []byte("new")}})
+				require.NoError(t, err)
+				durable = l.m.Disk().Durable()
+			})
 
-			dir, err := disk.FS(l.m.Disk().Durable()).OpenRoot("data/topics/t/p00000", false)
+			dir, err := disk.FS(durable).OpenRoot("data/topics/t/p00000", false)
 			require.NoError(t, err)
 			stored, _, err := ledger.Read(dir, p.identity())
 			require.NoError(t, err)
@@ -319,7 +323,7 @@ func TestFailedClampOutlastsItsProcess(t *testing.T) {
 }
 
 // Fan-out warns of duplicates only if it finds the cursors damaged.
-func TestClampMarkerHidesNoDamage(t *testing.T) {
+func TestClampHidesNoDamage(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
@@ -329,12 +333,7 @@ func TestClampMarkerHidesNoDamage(t *testing.T) {
 		l.mustConsume("t")
 		l.close()
 		l.editPartition(func(dir vfs.Dir) error {
-			for _, suffix := range []string{"", topicdir.ClampingSuffix} {
-				f, err := dir.Create(topicdir.CursorsName + suffix)
-				require.NoError(t, err)
-				require.NoError(t, f.Close())
-			}
-			return nil
+			return vfs.ReplaceFile(dir, topicdir.CursorsName, nil)
 		})
 		l.mustBoot()
 		l.mustConsume("t")
@@ -563,23 +562,6 @@ func TestNoSyncFollowsAFailedAppend(t *testing.T) {
 		l.events = nil
 		l.call(func(*core) { _ = tr.syncLocked(env.Forever) })
 		require.Zero(t, count[event.LedgerSyncing](l))
-	})
-}
-
-// The marker of a clamp may outlast it. Reopening the log must not then replace a journal that an
-// open ledger is appending to.
-func TestClampSparesAnOpenLedger(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.ackInBatches(time.Hour)
-		l.editPartition(func(dir vfs.Dir) error {
-			_, err := dir.Create(ledger.JournalName + topicdir.ClampingSuffix)
-			return err
-		})
-		l.call(func(*core) { l.first().dropLog(l.first().log) })
-		l.produce("t", "a")
-		l.apply(l.mustConsume("t"), pauseForHour)
-		stops["graceful"](l)
-		require.EqualValues(t, 2, l.stats().Delayed)
 	})
 }
 

@@ -231,7 +231,6 @@ func TestPurgeOnAFailingDisk(t *testing.T) {
 		fault        sim.Fault
 		calls, seeds int
 	}{
-		{sim.OpSyncDir, sim.NamesLost, 4, testsize.Pick(1, 3, 40, 1000)}, // topics/ only, with many possible outcomes
 		{sim.OpSyncDir, sim.FailEIO, 4, testsize.Pick(1, 2, 10, 100)},
 		{sim.OpRename, sim.FailEIO, 5, testsize.Pick(1, 1, 4, 40)},
 		{sim.OpCreate, sim.FailEIO, 8, testsize.Pick(1, 1, 4, 40)},

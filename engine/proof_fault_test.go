@@ -149,7 +149,7 @@ var applicable = map[sim.Op][]sim.Fault{
 	sim.OpRead:    {sim.FailEIO},
 	sim.OpWrite:   {sim.FailEIO, sim.ShortWrite, sim.FailNoSpace},
 	sim.OpSync:    {sim.SyncLost, sim.SyncVisible},
-	sim.OpSyncDir: {sim.FailEIO},
+	sim.OpSyncDir: {sim.FailRetryable},
 	sim.OpOpen:    {sim.FailEIO},
 	sim.OpCreate:  {sim.FailEIO, sim.FailNoSpace},
 	sim.OpRename:  {sim.FailEIO, sim.FailNoSpace},

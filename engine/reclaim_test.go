@@ -319,7 +319,7 @@ func TestReclaimOutlastsEveryFailedCall(t *testing.T) {
 			calls := 0
 			l.m.SetFaults(sim.FaultPlan{
 				OpenEIO: 1e6, ReadEIO: 1e6, WriteEIO: 1e6,
-				SyncEIO: 1e6, SyncDirEIO: 1e6, MetaEIO: 1e6,
+				SyncEIO: 1e6, SyncDirFull: 1e6, MetaEIO: 1e6,
 				Only: func(path string) bool {
 					if !strings.Contains(path, "p00000") {
 						return false

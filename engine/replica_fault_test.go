@@ -57,7 +57,7 @@ func sweepReplica(t *testing.T, prepare func(n *laggard), do func(n *laggard) er
 		for nth := 0; ; nth++ {
 			n.restartOn(start.Clone())
 			calls, failed := 0, ""
-			n.m.AimFault(sim.FailEIO, sim.OpAny, func(path string) bool {
+			n.m.AimFault(sim.FailRetryable, sim.OpAny, func(path string) bool {
 				if strings.Contains(path, "topics/t") {
 					if calls++; calls == nth {
 						failed = fmt.Sprint("call ", nth, ", on ", path)
@@ -70,7 +70,7 @@ func sweepReplica(t *testing.T, prepare func(n *laggard), do func(n *laggard) er
 				n.m.ClearFaults()
 				// The lack of a fill's mark would show only after a crash in the middle.
 				if err != nil || strings.Contains(failed, fillMark) {
-					require.ErrorContains(t, err, syscall.EIO.Error(), failed)
+					require.Regexp(t, syscall.EIO.Error()+"|"+syscall.ENOSPC.Error(), err, failed)
 					require.NoError(t, do(n), failed)
 				}
 				if r := n.partition().replica; r.removeAt.Load() != 0 { // as Probe does later

@@ -772,7 +772,15 @@ func TestRemovalIsRetriedAfterAChange(t *testing.T) {
 // Unlike a file that cannot be deleted, a poisoned log or a lost directory fails the removal.
 func TestRemovalReportsABrokenLog(t *testing.T) {
 	withIdleFollower(t, func(n *peer, r *replica) {
-		n.m.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6})
+		n.m.AimFault(sim.FailEIO, sim.OpSync, named(".log"))
+		n.call(func(*core) {
+			require.Error(t, r.fenced(func() error {
+				log, err := r.openLog()
+				require.NoError(t, err)
+				_, err = log.Commit([]segment.Record{{Payload: []byte("poison")}})
+				return err
+			}))
+		})
 		require.ErrorIs(t, n.trimBelow(1), syscall.EIO)
 		require.False(t, r.p.view().Open, "the next use must recover the log")
 	})

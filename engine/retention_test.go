@@ -237,7 +237,7 @@ func TestRetentionRecoversFromEveryFault(t *testing.T) {
 				if open {
 					l.oldest()
 				}
-				l.m.ArmFault(sim.FailEIO, sim.OpAny, "", call)
+				l.m.ArmFault(sim.FailRetryable, sim.OpAny, "", call)
 				l.call(func(*core) { p.retain(allExpired, true) })
 				if !open { // which takes more calls
 					injected = l.m.Armed() == 0

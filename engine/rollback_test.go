@@ -125,7 +125,7 @@ func TestOlderMetastoreDiscardsNothing(t *testing.T) {
 			for _, path := range []string{"topics", "topics/t", "topics/t/incarnation"} {
 				for call := 1; call <= testsize.Pick(1, 3, 8); call++ {
 					r := r
-					r.fault = func(l *lab) { l.m.ArmFault(sim.FailEIO, sim.OpAny, "data/"+path, call) }
+					r.fault = func(l *lab) { l.m.ArmFault(sim.FailRetryable, sim.OpAny, "data/"+path, call) }
 					t.Run(fmt.Sprint(name, " ", path, " ", call), r.play)
 				}
 			}
@@ -248,7 +248,7 @@ func TestOlderClusterMetastoreDiscardsNothing(t *testing.T) {
 				require.EqualValues(t, 10, n.engine.Backlog())
 
 				calls, c.metaErr = 0, nil
-				n.m.AimFault(sim.FailEIO, sim.OpAny, func(path string) bool {
+				n.m.AimFault(sim.FailRetryable, sim.OpAny, func(path string) bool {
 					if strings.HasPrefix(path, "data/topics") {
 						calls++
 					}

@@ -168,7 +168,7 @@ func TestPlainTopicIsNotSearchedForDelays(t *testing.T) {
 // RTY-03: whichever call fails, retention waits for a pause, in an open ledger or a closed one.
 func TestRetentionWaitsDespiteAFailedCall(t *testing.T) {
 	for _, closed := range []bool{false, true} {
-		eachPartitionCall(t, sim.FailEIO, func(l *lab, arm func()) {
+		eachPartitionCall(t, sim.FailRetryable, func(l *lab, arm func()) {
 			l.mustBoot()
 			l.trackedHourly()
 			l.produce("t", "a")
@@ -195,7 +195,7 @@ func TestRetentionWaitsDespiteAFailedCall(t *testing.T) {
 
 // RTY-05, RTY-11: whichever read fails, no message comes early, and no duplicate comes at all.
 func TestIntakeSurvivesAFailedCall(t *testing.T) {
-	eachPartitionCall(t, sim.FailEIO, func(l *lab, arm func()) {
+	eachPartitionCall(t, sim.FailRetryable, func(l *lab, arm func()) {
 		o := tiny
 		o.CacheBytes, o.SegmentBytes = 1, 4<<10
 		require.NoError(t, l.boot(o))

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -26,7 +25,7 @@ func (l *lab) withEachCallFailing(prefix string, try func(failed func() string))
 		l.m.ReplaceDisk(image.Clone())
 		left := n
 		struck = ""
-		l.m.AimFault(sim.FailEIO, sim.OpAny, func(path string) bool {
+		l.m.AimFault(sim.FailRetryable, sim.OpAny, func(path string) bool {
 			if strings.HasPrefix(path, prefix) {
 				if left--; left == 0 {
 					struck = path
@@ -44,7 +43,7 @@ func (l *lab) requireStrictOpen(o Options, dispensable string) {
 	l.withEachCallFailing("data", func(failed func() string) {
 		err := l.boot(o)
 		if path := failed(); err != nil {
-			require.ErrorIs(l.t, err, syscall.EIO, path)
+			require.True(l.t, ioError(err), "%s: %v", path, err)
 		} else if path != "" {
 			require.Regexp(l.t, "^data/("+dispensable+")", path)
 		}

@@ -232,7 +232,7 @@ func TestLateJobsOfADroppedLedger(t *testing.T) {
 			old := l.first().tracker()
 			l.purge("t")
 			l.sleep(time.Second)
-			l.m.AimFault(sim.FailEIO, sim.OpAny, contains("/t/p00000"))
+			l.m.AimFault(sim.FailRetryable, sim.OpAny, contains("/t/p00000"))
 			l.call(func(*core) {
 				old.append()
 				old.sync()

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -316,9 +318,8 @@ func TestFailedCutPoisons(t *testing.T) { // LOG-25
 	}
 }
 
-// A failure to create a segment fails only that commit; a failure to sync its directory entry
-// poisons the log.
-func TestFailedRoll(t *testing.T) { // LOG-25
+// A failure to create a segment, or to sync its directory entry, fails only that commit.
+func TestFailedRoll(t *testing.T) {
 	for _, op := range []string{"create", "syncdir"} {
 		for _, applied := range []bool{false, true} {
 			t.Run(fmt.Sprint(op, applied), func(t *testing.T) {
@@ -331,26 +332,17 @@ func TestFailedRoll(t *testing.T) { // LOG-25
 				} else {
 					h.before = failOn(op)
 				}
-				for range 2 {
-					_, err := l.Commit([]Record{rec(1, 200)})
-					require.ErrorIs(t, err, syscall.EIO)
-				}
+				_, err := l.Commit([]Record{rec(1, 200)})
+				require.ErrorIs(t, err, syscall.EIO)
 				require.Equal(t, int64(1), l.HighWatermark())
 				h.before, h.after = nil, nil
 				requireAll(t, l, recs(0, 1, 200))
-				if op == "create" {
-					require.NoError(t, l.Err())
-				} else {
-					require.Error(t, l.Err())
-					l = reopen(t, l, dir, o)
-					h.reset()
-				}
+				require.NoError(t, l.Err())
+				h.reset()
 				commit(t, l, 1, rec(1, 200))
 				requireAll(t, l, recs(0, 2, 200))
-				// The directory entry is recreated, not just synced again.
-				if op == "syncdir" {
-					require.Equal(t, "rename "+fileName(1), h.ops()[2])
-				}
+				isDirSync := func(op string) bool { return strings.HasPrefix(op, "syncdir") }
+				require.True(t, slices.ContainsFunc(h.ops(), isDirSync), "G4")
 				l = reopen(t, l, dir, o)
 				requireAll(t, l, recs(0, 2, 200))
 			})

@@ -140,12 +140,6 @@ func (l *Log) compact(s *segment, c Compaction) (saved int64, err error) {
 		return 0, nil
 	}
 
-	if !l.hasDurableSuccessor(s) {
-		// After a power loss s could be the newest segment, which must match the bounds.
-		if err := l.roll(unknownMs); err != nil {
-			return 0, err
-		}
-	}
 	if c.Reserve != nil {
 		if err := c.Reserve(d.size); err != nil {
 			return 0, err

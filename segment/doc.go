@@ -88,9 +88,7 @@
 //
 // A new segment is created, its directory is synced, and only then is it written. A crash before
 // the sync leaves the file missing or empty. Open keeps an empty file for the offset in its name.
-// Because the original directory sync may have failed, a new file is durably renamed over it before
-// the first write, and also before retention leaves it as the only segment, since bounds then
-// promises that one exists.
+// Open syncs the directory, so every segment of an open log has a durable name.
 //
 // Open reads only the newest segment, however long the log is. Each step is safe to interrupt and
 // repeat:

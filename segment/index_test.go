@@ -12,7 +12,6 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/record"
-	"narad/sim/disk"
 )
 
 var goldenIndex = Index{
@@ -399,24 +398,4 @@ func TestSealedSegmentExchanged(t *testing.T) {
 			require.NoError(t, l.Close())
 		})
 	}
-}
-
-// RET-04, LOG-25: a read does not index a segment whose successor's directory entry may not be
-// durable, or a power loss would make the successor look lost.
-func TestNoIndexBeforeALostName(t *testing.T) {
-	d := disk.New(disk.Adversarial)
-	s := newDriver(t, d, crashOptions)
-	require.NoError(t, s.open())
-	s.operation("1")
-	s.operation(namesLost) // reopens the log and reads everything
-	require.Len(t, logFiles(t, s.dir), 2)
-	s.mark("read")
-	for _, st := range s.states {
-		newChecker(t, 0).crash(st, 1)
-	}
-	s.operation("1") // recreates the directory entry
-	require.NoError(t, s.reopen())
-	_, err := s.dir.Stat(indexName(0))
-	require.NoError(t, err, "now it is there")
-	require.NoError(t, s.log.Close())
 }

@@ -213,9 +213,6 @@ func (l *Log) unlink() error {
 	if len(l.obsolete) == 0 {
 		return nil
 	}
-	if err := l.syncLastName(); err != nil {
-		return err
-	}
 	if err := l.raise(); err != nil {
 		return err
 	}
@@ -228,22 +225,6 @@ func (l *Log) unlink() error {
 	}
 	l.obsolete = nil
 	return nil
-}
-
-// syncLastName makes the directory entry of the only remaining segment durable, if it is empty and
-// was found by Open. Its original sync may have failed, and a power loss could then leave no
-// segment although the bounds promise one.
-func (l *Log) syncLastName() error {
-	l.mu.Lock()
-	last := l.segs[len(l.segs)-1]
-	inDoubt := len(l.segs) == 1 && last.size == 0 && !last.named
-	l.mu.Unlock()
-	if !inDoubt {
-		return nil
-	}
-	// Only the leader may replace the file, so queue a roll. No record is older than unknownMs, so
-	// the roll does nothing if a commit gets there first.
-	return l.roll(unknownMs)
 }
 
 // raise makes the current oldest offset durable in the bounds file.

@@ -200,12 +200,11 @@ func TestSimulatedRunsRepeat(t *testing.T) {
 	}
 }
 
-// rollsBesideRetention rolls and removes segments concurrently, on a disk whose failed directory
-// syncs sometimes lose entries permanently. It then cuts the power, and returns how many records
-// were confirmed.
+// rollsBesideRetention rolls and removes segments concurrently, on a disk whose directory syncs
+// sometimes fail. It then cuts the power, and returns how many records were confirmed.
 func rollsBesideRetention(seed uint64) (confirmed int, err error) {
 	w := sim.New(sim.Options{Seed: seed, MaxSteps: 2_000_000})
-	m := w.Machine("m", sim.MachineConfig{Personality: disk.Personality(seed % 2), Faults: sim.FaultPlan{SyncDirLost: 150_000}})
+	m := w.Machine("m", sim.MachineConfig{Personality: disk.Personality(seed % 2), Faults: sim.FaultPlan{SyncDirEIO: 150_000}})
 	o := Options{SegmentBytes: 600, FrameBytes: 500}
 	kept := map[int64]string{}
 	var oldest int64

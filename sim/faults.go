@@ -45,9 +45,11 @@ const (
 	// the write and later syncs succeed, but the data lands elsewhere in the file or in another
 	// file
 	Misdirected
-	BitRot    // one bit is flipped on disk before a read
-	Stall     // the call succeeds after a long delay
-	NamesLost // a directory sync fails with EIO, and no later sync makes its entries durable
+	BitRot // one bit is flipped on disk before a read
+	Stall  // the call succeeds after a long delay
+	// like FailEIO, but a directory sync fails with ENOSPC, so that the call may be retried. After
+	// EIO a directory sync needs a restart (vfs D7).
+	FailRetryable
 	faultCount
 )
 
@@ -62,13 +64,13 @@ func Faults() (list []Fault) {
 // String implements fmt.Stringer.
 func (f Fault) String() string {
 	return [...]string{"none", "EIO", "ENOSPC", "short write", "sync lost", "sync lost but visible",
-		"lost write", "misdirected write", "bit rot", "stall", "names lost"}[f]
+		"lost write", "misdirected write", "bit rot", "stall", "retryable"}[f]
 }
 
 // Strikes reports whether the fault can affect a call of this kind.
 func (f Fault) Strikes(op Op) bool {
 	switch f {
-	case FailEIO, Stall:
+	case FailEIO, FailRetryable, Stall:
 		return true
 	case FailNoSpace:
 		return op == OpWrite || op == OpCreate || op == OpResize || op == OpRename
@@ -78,8 +80,6 @@ func (f Fault) Strikes(op Op) bool {
 		return op == OpRead
 	case SyncLost, SyncVisible:
 		return op == OpSync
-	case NamesLost:
-		return op == OpSyncDir
 	}
 	return false
 }
@@ -99,7 +99,7 @@ type FaultPlan struct {
 	SyncLost    int
 	SyncVisible int
 	SyncDirEIO  int
-	SyncDirLost int // unsynced directory entries never become durable
+	SyncDirFull int // ENOSPC
 	MetaEIO     int // creates, renames, removes and resizes
 	// NoEffect keeps failing creations, renames and removals from taking effect.
 	NoEffect bool
@@ -212,7 +212,7 @@ func (p *FaultPlan) draw(op Op, choice uint32) Fault {
 		}
 		return oneOf(choice, SyncLost, p.SyncLost, SyncVisible, p.SyncVisible)
 	case OpSyncDir:
-		return oneOf(choice, FailEIO, p.SyncDirEIO, NamesLost, p.SyncDirLost)
+		return oneOf(choice, FailEIO, p.SyncDirEIO, FailRetryable, p.SyncDirFull)
 	case OpCreate, OpResize, OpRename:
 		return oneOf(choice, FailEIO, p.MetaEIO, FailNoSpace, p.NoSpace)
 	case OpRemove:
@@ -235,16 +235,15 @@ func oneOf(choice uint32, a Fault, ppmA int, b Fault, ppmB int) Fault {
 // fails reports whether the fault makes its call return an error.
 func (f Fault) fails() bool {
 	switch f {
-	case FailEIO, FailNoSpace, ShortWrite, SyncLost, SyncVisible, NamesLost:
+	case FailEIO, FailNoSpace, ShortWrite, SyncLost, SyncVisible, FailRetryable:
 		return true
 	}
 	return false
 }
 
-// errno returns the error of a fault that makes its call fail.
-func (f Fault) errno() error {
-	switch f {
-	case FailNoSpace, ShortWrite:
+// errno returns the error of a fault that makes a call of this kind fail.
+func (f Fault) errno(op Op) error {
+	if f == FailNoSpace || f == ShortWrite || (f == FailRetryable && op == OpSyncDir) {
 		return syscall.ENOSPC
 	}
 	return syscall.EIO

@@ -181,14 +181,7 @@ func (d *dir) sync(to interface{ Sync() error }) error {
 	if onSyncDir := d.p.machine.OnSyncDir; onSyncDir != nil {
 		onSyncDir(d.path)
 	}
-	if a.fault != NamesLost {
-		return a.sync(to)
-	}
-	if dead := a.wait(pendingOp{}); dead != nil {
-		return dead
-	}
-	d.p.machine.disk.SyncDirFails(d.ino())
-	return a.fail(a.fault.errno())
+	return a.sync(to)
 }
 
 // Lock implements vfs.Dir.
@@ -269,7 +262,7 @@ func (f *file) ReadAt(b []byte, off int64) (n int, err error) {
 		return 0, dead
 	}
 	if a.failing() {
-		return 0, a.fail(a.fault.errno())
+		return 0, a.fail(a.fault.errno(a.op))
 	}
 	if !early {
 		n, err = f.inner.ReadAt(b, off)
@@ -311,7 +304,7 @@ func (f *file) write(a *fsAccess, b []byte, off int64) (int, error) {
 		if dead := a.wait(pendingOp{}); dead != nil {
 			return 0, dead
 		}
-		return n, a.fail(a.fault.errno())
+		return n, a.fail(a.fault.errno(a.op))
 	}
 	if a.fault == LostWrite || a.fault == Misdirected {
 		return f.writeNowhere(a, b, off)
@@ -382,7 +375,7 @@ func (f *file) sync(to interface{ Sync() error }) error {
 		return dead
 	}
 	f.p.machine.disk.SyncFails(f.ino(), a.fault == SyncVisible)
-	return a.fail(a.fault.errno())
+	return a.fail(a.fault.errno(a.op))
 }
 
 // Truncate implements vfs.File.

@@ -221,7 +221,7 @@ func (p *Process) do(op Op, path string, kind *fileKind, apply func() error) err
 		if err := a.wait(pendingOp{}); err != nil {
 			return err
 		}
-		return a.fail(a.fault.errno())
+		return a.fail(a.fault.errno(a.op))
 	}
 	early := a.early()
 	if early {
@@ -262,7 +262,7 @@ func (a *fsAccess) sync(inner interface{ Sync() error }) (err error) {
 	}
 	switch {
 	case a.failing():
-		err = a.fail(a.fault.errno())
+		err = a.fail(a.fault.errno(a.op))
 	case !early:
 		err = inner.Sync()
 	}

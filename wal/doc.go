@@ -15,8 +15,9 @@
 //	    those that are durable always form a prefix.
 //	W3  A failed write, segment sync or directory sync for a new segment latches the log: nothing
 //	    is written or acknowledged until it is reopened. There are two exceptions. A write that
-//	    runs out of space is rolled back (nospace.go), and a failure to create a segment file
-//	    fails only the appends in progress. If it may have left the file, the next append must roll.
+//	    runs out of space is rolled back (nospace.go). A failure to create a segment file, or a lack
+//	    of space to sync its name, fails only the appends in progress. If it may have left the file,
+//	    the next append must roll.
 //	W4  A sync that follows a failed sync is never trusted to have made older writes durable.
 //	    See Recovery.
 //	W5  The checkpoint never moves backwards or past the durable end. A segment is removed only
@@ -142,12 +143,8 @@
 // A killed process can leave unsynced records in the page cache, so Open syncs the last segment
 // before treating them as durable. A sync alone is not enough: after a failed fsync the kernel may
 // mark unwritten pages clean, and no later sync will write them. Open cannot tell whether that
-// happened, so it assumes that it did:
-//
-//   - Trailing frames that could belong to the last write and are not below the checkpoint are
-//     rewritten in place, byte for byte, before the sync.
-//   - The checkpoint and an empty last segment are replaced by new files, because the sync of their
-//     directory entries may have failed.
+// happened, so it assumes that it did. Trailing frames that could belong to the last write and are
+// not below the checkpoint are rewritten in place, byte for byte, before the sync.
 //
 // # Reading order
 //

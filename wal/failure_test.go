@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -130,6 +131,31 @@ func TestRollAfterFullDisk(t *testing.T) {
 	for image := range tally.Crashes(d, 0) {
 		_, got := unprocessed(t, image)
 		require.Equal(t, []string{"x", large}, got)
+	}
+	require.NoError(t, l.Close())
+}
+
+// Some file systems report a full disk only when the directory is synced.
+func TestNoSpaceToSyncARoll(t *testing.T) {
+	d := disk.New(disk.Adversarial)
+	var full atomic.Bool
+	r := newDiskRig(t, d, func(o disk.Op) error {
+		if o.Kind == disk.OpSyncDir && full.Load() {
+			return syscall.ENOSPC
+		}
+		return nil
+	})
+	l := r.open(Options{SegmentBytes: 300})
+	fill(t, l, 1)
+	full.Store(true)
+	_, err := l.Append(make([]byte, 280))
+	require.ErrorIs(t, err, syscall.ENOSPC)
+	full.Store(false)
+	_, err = l.Append([]byte("y"))
+	require.NoError(t, err)
+	for image := range tally.Crashes(d, 0) {
+		_, got := unprocessed(t, image)
+		require.Equal(t, []string{"x", "y"}, got)
 	}
 	require.NoError(t, l.Close())
 }
@@ -507,15 +533,7 @@ func TestFailedDirectorySyncLatches(t *testing.T) {
 	require.ErrorAs(t, l.Err(), &failed)
 	require.NoError(t, l.Close())
 
-	// The next process recreates the directory entry instead of trusting another sync of the old
-	// one.
-	created := false
-	r.hooks.before = func(o op) (int, error) {
-		created = created || o.kind == "rename" && o.name == segmentName(2)
-		return 0, nil
-	}
 	l = r.open(Options{})
-	require.True(t, created)
 	require.EqualValues(t, 2, l.Next())
 	require.NoError(t, l.Close())
 }

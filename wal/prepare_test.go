@@ -489,20 +489,16 @@ func TestUntrimmedSealedSegment(t *testing.T) {
 	requireLost(t, writeLog(t, map[string][]byte{segmentName(1): junk, segmentName(7): segmentOf(7, payloads...)}), Options{}, both)
 }
 
-// A prepared segment with no frames is replaced like an empty one, because its directory entry may
-// not be durable.
+// A prepared segment with no frames is truncated, which is not a torn write.
 func TestPreparedSegmentWithoutFrames(t *testing.T) {
 	r := writeLog(t, map[string][]byte{
 		segmentName(1): segmentOf(1, "one"), segmentName(2): preparedSegment(nil, 700),
 		segmentName(2) + tmpSuffix: nil, // from an interrupted replacement
 	})
 	d := r.dir()
-	old, err := d.Stat(segmentName(2))
-	require.NoError(t, err)
 	l := r.open(Options{})
 	now, err := d.Stat(segmentName(2))
 	require.NoError(t, err)
-	require.NotEqual(t, old.ID, now.ID)
 	require.Zero(t, now.Size)
 	require.Empty(t, eventsOf[TailCut](r))
 	require.NoError(t, l.Close())

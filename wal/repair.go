@@ -10,9 +10,6 @@ import (
 // repairTail truncates the last segment after its last valid frame and makes it durable. A prepared
 // segment grows on demand from then on.
 func (l *Log) repairTail(tail *tailState) error {
-	if tail.emptyFile {
-		return l.replaceEmpty()
-	}
 	file, name := l.tail.file, l.tail.seg.name()
 	if tail.size > tail.end {
 		if err := file.Truncate(tail.end); err != nil {
@@ -96,24 +93,6 @@ func (l *Log) rewrite(from, end int64) error {
 	}
 }
 
-// replaceEmpty replaces a last segment that has no frames with a new, empty file. Its directory
-// entry is visible but may not be on disk, and another successful sync would not prove that it is.
-func (l *Log) replaceEmpty() error {
-	name := l.tail.seg.name()
-	tmp := name + tmpSuffix
-	if err := l.dir.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	file, err := l.dir.Create(tmp)
-	if err != nil {
-		return err
-	}
-	l.tail.file.Close()
-	l.tail.file = file
-	l.env.Point("wal: empty segment about to be replaced")
-	return l.dir.Rename(tmp, name)
-}
-
 // finishRecovery removes leftover files, stores the checkpoint and the log's names, and syncs the
 // directory.
 func (l *Log) finishRecovery(inv *inventory) error {
@@ -145,9 +124,6 @@ func (l *Log) finishRecovery(inv *inventory) error {
 }
 
 // replaceCheckpoint atomically replaces the checkpoint file. The caller must sync the directory.
-//
-// Writing in place would not do: an earlier Open may have replaced the file and then failed to sync
-// the directory. A power loss would bring back the checkpoint that it had rejected.
 func (l *Log) replaceCheckpoint() error {
 	c := &l.point
 	tmp := checkpointName + tmpSuffix

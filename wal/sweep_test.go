@@ -33,11 +33,8 @@ func sweep(t *testing.T, files map[string][]byte, scenario func(*faulty)) {
 			if !f.armed.Load() || o.Kind == disk.OpOpenRoot || calls.Add(1) != n {
 				return nil
 			}
-			switch o.Kind {
-			case disk.OpSync:
+			if o.Kind == disk.OpSync {
 				f.disk.SyncFails(o.Ino, true)
-			case disk.OpSyncDir:
-				f.disk.SyncDirFails(o.Ino)
 			}
 			f.failed.Store(&o)
 			return syscall.EIO
@@ -133,7 +130,7 @@ func TestEveryCallOfOpenFails(t *testing.T) {
 	}
 }
 
-// D4: Open replaces a checkpoint that is beyond the end of the log, and then fails. The old file
+// Open replaces a checkpoint that is beyond the end of the log, and then fails. The old file
 // must not return after the next Open, because it would cover the new records.
 func TestIgnoredCheckpointDoesNotReturn(t *testing.T) {
 	files := map[string][]byte{segmentName(1): segmentOf(1, "a"), checkpointName: point(3)}

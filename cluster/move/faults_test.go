@@ -117,7 +117,7 @@ func TestEachFailedCallCostsAnAttempt(t *testing.T) {
 					if calls.onSource {
 						victim = from
 					}
-					victim.Machine.AimFault(sim.FailEIO, calls.op, func(p string) bool {
+					victim.Machine.AimFault(sim.FailRetryable, calls.op, func(p string) bool {
 						if optional.MatchString(p) || !matches(p) || !s.assignment().Moving() {
 							return false
 						}
@@ -131,7 +131,7 @@ func TestEachFailedCallCostsAnAttempt(t *testing.T) {
 						break
 					}
 					failure := s.lastMove().LastError
-					require.Contains(t, failure, "input/output error", "call %d, on %s", n, path)
+					require.Regexp(t, "input/output error|no space left", failure, "call %d, on %s", n, path)
 				}
 				powerOff(s.owner())
 				s.owner().Start()

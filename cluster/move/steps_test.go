@@ -160,7 +160,7 @@ func (s *stage) arm(b fault, victim *member, step int) (injected func() bool) {
 	case "cut":
 		return s.atStep(step, nil, 0, func(*member) { s.World.Net().Isolate(victim.ID) })
 	}
-	return s.atStep(step, nil, 0, func(at *member) { at.Machine.AimFault(sim.FailEIO, sim.OpAny, ofAMove.MatchString) })
+	return s.atStep(step, nil, 0, func(at *member) { at.Machine.AimFault(sim.FailRetryable, sim.OpAny, ofAMove.MatchString) })
 }
 
 // requireOrder requires that only the owner has the partition, and returns the move's outcome.

@@ -395,6 +395,12 @@ func (DiskFull) IsEvent()       {}
 func (DiskHasRoom) IsEvent()    {}
 func (ReserveRemoved) IsEvent() {}
 
+// DirSyncFailed reports that a directory sync has failed. Until the engine is reopened, it creates,
+// renames and removes no file, and produces fail.
+type DirSyncFailed struct{ Err error }
+
+func (DirSyncFailed) IsEvent() {}
+
 // Token wraps an event about a token or a hold in a topic's wait queue.
 type Token struct {
 	Topic       string

@@ -19,12 +19,15 @@
 //	D2  File.Sync makes the contents and size durable (fdatasync), but not the name.
 //	D3  [Dir.Sync] makes creations, renames and removals in that directory durable, and nothing
 //	    below it. Until then a power loss may undo any of them, in any order.
-//	D4  After a failed Sync the disk's contents are unknown, and the next Sync may return nil
-//	    even though the data is gone. Callers must never rely on retrying a Sync.
+//	D4  After a failed File.Sync the disk's contents are unknown, and the next Sync may return nil
+//	    even though the data is gone. Callers must never rely on retrying a File.Sync.
 //	D5  Sector writes are atomic: after a power loss a sector holds either its old or its new
 //	    512 bytes.
 //	D6  A creation, rename or removal that fails with an I/O error or for lack of space may have
 //	    taken effect all the same.
+//	D7  A Dir.Sync that succeeds has made all the directory's names durable, whatever happened
+//	    before. One that fails with an I/O error means that the file system is broken: the
+//	    process must change no more names in it. A [Latch] enforces that.
 //
 // # Implementations
 //

@@ -9,25 +9,17 @@ import (
 // may contain it.
 const LostFound = "lost+found"
 
-// MakeDir creates a directory whose name becomes durable at the next Sync of dir. It recreates an
-// existing empty directory, because an earlier sync of that name may have failed and retrying would
-// not write it (D4). A non-empty directory has been in use, so its name is durable and it is kept.
+// MakeDir creates a directory unless it exists. Its name is durable after the next Sync of dir.
 func MakeDir(dir Dir, name string) error {
 	err := dir.Mkdir(name)
 	if !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	if empty, err := IsEmptyDir(dir, name); err != nil || !empty {
-		return err
-	}
-	err = dir.Remove(name)
-	if IsFixed(err) {
-		return nil // a mount point, whose name is durable
-	}
+	existing, err := dir.OpenDir(name) // fails if it is a file
 	if err != nil {
 		return err
 	}
-	return dir.Mkdir(name)
+	return existing.Close()
 }
 
 // IsEmptyDir reports whether a directory is empty, ignoring [LostFound].

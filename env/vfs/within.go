@@ -52,7 +52,7 @@ type identifier interface {
 // StillAt is a faster [SameAt] that may follow links. Use it only to recheck a name that referred
 // to id when a file was opened through it.
 func StillAt(root Dir, name string, id ID) error {
-	r, ok := root.(identifier)
+	r, ok := unwrap(root).(identifier)
 	if !ok {
 		return SameAt(root, name, id)
 	}

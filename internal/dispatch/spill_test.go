@@ -561,25 +561,23 @@ func TestSpillFloors(t *testing.T) {
 // INV-02, Q-66: whichever file call fails in the life of spill logs and reroute markers, messages
 // depend only on durable names, arrive once and in order, and leave nothing behind.
 func TestEachFileCallFails(t *testing.T) {
-	for _, fault := range []sim.Fault{sim.FailEIO, sim.NamesLost} {
-		for call, fired := 1, true; fired; call++ {
-			withRig(t, func(r *rig) {
-				left, failed := call, "no call"
-				r.machine.AimFault(fault, sim.OpAny, func(path string) bool {
-					if strings.Contains(path, "ingress") && !strings.Contains(path, "produce") {
-						left, failed = left-1, path
-					}
-					return left == 0
-				})
-				defer func() {
-					if t.Failed() {
-						t.Logf("%v in call %d, on %s", fault, call, failed)
-					}
-				}()
-				r.spillAndReroute()
-				fired = left == 0
+	for call, fired := 1, true; fired; call++ {
+		withRig(t, func(r *rig) {
+			left, failed := call, "no call"
+			r.machine.AimFault(sim.FailEIO, sim.OpAny, func(path string) bool {
+				if strings.Contains(path, "ingress") && !strings.Contains(path, "produce") {
+					left, failed = left-1, path
+				}
+				return left == 0
 			})
-		}
+			defer func() {
+				if t.Failed() {
+					t.Logf("call %d, on %s", call, failed)
+				}
+			}()
+			r.spillAndReroute()
+			fired = left == 0
+		})
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/ledger"
-	"narad/internal/topicdir"
 )
 
 const repairCommand = `"narad repair"`
@@ -135,13 +134,6 @@ func (x *inspector) leftover(n *Node) {
 		x.note(n, -1, "ledger-quarantined",
 			"a file of a ledger that was repaired",
 			"None: it is kept for investigation. Remove it when you are done.")
-		return
-	}
-	if strings.HasSuffix(n.Name, topicdir.ClampingSuffix) {
-		n.Summary = "marks a repair that may not be durable"
-		x.note(n, -1, "leftover",
-			"the marker of an interrupted repair of the file that it is named after",
-			"None if you leave it: the broker writes that file again, and removes the marker.")
 		return
 	}
 	n.Summary = "left by an interrupted write"

@@ -210,7 +210,7 @@ func WriteChunk(dir vfs.Dir, id uint64, at int64, data []byte) error {
 		return err
 	}
 	defer f.Close()
-	// The name comes first, so that a file that is found again has a durable one (vfs D4).
+	// The name comes first, so that a file that is found again has a durable one.
 	if created || at == 0 {
 		if err := dir.Sync(); err != nil {
 			if created {

@@ -93,7 +93,7 @@ func (v *PartitionView) Missed() int64 {
 // Ingress is a snapshot of the WAL's state.
 type Ingress struct {
 	// Failed is the error that fails every produce until the engine is reopened, or nil if the WAL
-	// is healthy (WAL-11).
+	// is healthy and no directory sync has failed (WAL-11).
 	Failed error
 	// Full reports that produces fail with ErrDiskFull until space is freed.
 	Full bool

@@ -47,7 +47,7 @@ func (t *Tree) Provide(info metastore.Topic) error {
 	if found, err := t.findMoved(info); found || err != nil {
 		return err
 	}
-	// Also remove an empty directory from an earlier attempt, whose sync may have failed (vfs D4).
+	// Also remove an empty directory from an earlier attempt.
 	if err := t.Tidy(info.Name, NoneAddressed); err != nil {
 		return err
 	}
@@ -197,12 +197,12 @@ func (r *arrangement) install(p int32, since uint64) (err error) {
 	name := partitionName(p)
 	incoming := Copy{Partition: p, Kind: Incoming, Epoch: since - 1}.Name()
 	_, listed := r.held[p]
+	from := incoming
 	switch {
 	case r.had(incoming):
 		err = r.leave(p, Old) // frees the name, if an older directory has it
 	case r.had(name) && !listed:
-		// An earlier attempt's sync may have failed, so redo the rename (vfs D4).
-		err = r.dir.Rename(name, incoming)
+		from = name // an earlier attempt has renamed it
 	default:
 		err = &CorruptError{File: Path(r.topic) + "/" + incoming,
 			Cause: fmt.Errorf("the copy that this node took over is missing: %w", fs.ErrNotExist)}
@@ -212,11 +212,13 @@ func (r *arrangement) install(p int32, since uint64) (err error) {
 	}
 
 	var m Manifest
-	if err := ignoreMissing(ManifestFile.Read(r.dir, incoming+"/"+ManifestName, &m)); err != nil {
-		return fmt.Errorf("%s/%s/%s: %w", Path(r.topic), incoming, ManifestName, err)
+	if err := ignoreMissing(ManifestFile.Read(r.dir, from+"/"+ManifestName, &m)); err != nil {
+		return fmt.Errorf("%s/%s/%s: %w", Path(r.topic), from, ManifestName, err)
 	}
-	if err := r.dir.Rename(incoming, name); err != nil {
-		return err
+	if from != name {
+		if err := r.dir.Rename(from, name); err != nil {
+			return err
+		}
 	}
 	r.held[p] = Holding{Since: since, Shift: m.Shift}
 	return nil

@@ -366,7 +366,7 @@ func TestRetryAfterAnUncertainListWrite(t *testing.T) {
 	runScenario(t, func(s *stage) {
 		s.arm("disk", 0)
 		failed := false
-		s.m.Machine.AimFault(sim.FailEIO, sim.OpSyncDir, func(path string) bool {
+		s.m.Machine.AimFault(sim.FailRetryable, sim.OpSyncDir, func(path string) bool {
 			failed = failed || strings.HasSuffix(path, topicdir.ListDir)
 			return failed
 		})
@@ -393,7 +393,7 @@ func TestUnlistedDirectoryIsRemoved(t *testing.T) {
 	for _, failing := range []string{"topics/u", topicdir.ListDir} {
 		runScenario(t, func(s *stage) {
 			s.arm("disk", 0)
-			s.m.Machine.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6, Only: func(path string) bool {
+			s.m.Machine.SetFaults(sim.FaultPlan{SyncDirFull: 1e6, Only: func(path string) bool {
 				return strings.HasSuffix(path, failing)
 			}})
 			s.other.Create(engine.TopicSpec{Name: "u", Partitions: 6})
@@ -431,7 +431,7 @@ func (s *stage) arm(damage string, step int) (left *int) {
 		case "power":
 			s.m.Machine.AimCrash(sim.PowerFailure, op, due)
 		default:
-			s.m.Machine.AimFault(sim.FailEIO, op, due)
+			s.m.Machine.AimFault(sim.FailRetryable, op, due)
 		}
 	}
 	return &step

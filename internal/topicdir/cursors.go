@@ -11,10 +11,6 @@ import (
 // fan-out child has copied. It is replaced atomically.
 const CursorsName = "fanout.cursors"
 
-// ClampingSuffix is appended to the name of a cursors file or ledger to name an empty marker, which
-// exists while a clamp of that file may not be durable.
-const ClampingSuffix = ".clamp.tmp"
-
 // LeaderClockName is the file in a replicated partition's directory that records how far this
 // node's wall clock is from that of the partition's last leader.
 const LeaderClockName = "leader.clock"

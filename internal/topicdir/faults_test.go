@@ -101,8 +101,6 @@ func (s step) run(t *testing.T, n int, mode string) bool {
 			return nil
 		}
 		switch {
-		case op.Kind == disk.OpSyncDir:
-			f.medium.SyncDirFails(op.Ino)
 		case op.Kind == disk.OpRename && mode == "late":
 			_ = f.disk.Rename(op.Path, op.Target)
 		case op.Kind == disk.OpRemove && mode == "late":
@@ -195,7 +193,7 @@ func TestPartlyArrangedReplicasAreDurable(t *testing.T) {
 	f := newFixture(t, ours, "t/p00000/", "t/p00001/log")
 	joined("earlier", 0, 1)(f)
 	f.medium.SyncAll()
-	f.fail("remove topics/t/p00000", syscall.EIO)
+	f.fail("open topics/t/p00000", syscall.EIO)
 	seated, left := metastore.Assignment{Group: 1}, metastore.Assignment{Group: 2}
 	require.ErrorIs(t, arranging(t, metastore.Group{Lineage: 1}, seated, left)(f), syscall.EIO)
 	want := []string{ours, "t/p00000/", "t/p00001.old-0/log", "list t[0 1]"}

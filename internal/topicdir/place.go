@@ -111,8 +111,8 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 	id, err := t.IncarnationAt(info.Name)
 	switch {
 	case err == nil && id == info.ID:
-		// An earlier attempt renamed the directory, but its sync failed. Syncing again would prove
-		// nothing about that entry (vfs D4), so redo the rename.
+		// An earlier attempt has either renamed the directory or built it in a mount point. Only
+		// renaming it back tells which.
 		err = t.root.Rename(Path(info.Name), Path(from))
 		if vfs.IsFixed(err) { // it was built in place
 			return t.finishInPlace(info, from)

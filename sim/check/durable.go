@@ -87,10 +87,9 @@ func (n *Node) Named(file string) {
 	}
 }
 
-// SyncsDir checks a directory sync that the running task begins. A sync that fails may drop the
-// directory's new entries for good, and only its caller learns of that. If it covers another task's
-// new WAL segment, that task's own sync then succeeds, and it accepts messages into a file without
-// a name (WAL-02). Like the other checks here, this one does not wait for the fault.
+// SyncsDir checks a directory sync that the running task begins. Only the caller learns
+// of a failure, so the sync that covers a new WAL segment must be its creator's, who has to latch
+// the log (WAL-11). Like the other checks here, this one does not wait for the fault.
 func (n *Node) SyncsDir(dir string) {
 	delete(n.newBounds, dir)
 	named := n.tail.named
@@ -235,7 +234,7 @@ func (n *Node) durableWAL(v wal.Event) {
 	case wal.Failed:
 		n.tail.latched = true
 	case wal.RollFailed:
-		n.tail.latched = n.tail.latched || failedAt(v.Err, "syncdir")
+		n.tail.latched = n.tail.latched || (failedAt(v.Err, "syncdir") && !vfs.IsNoSpace(v.Err))
 		n.tail.named = newName{} // its creator knows that it must not use a file that was left
 	case wal.BatchSynced:
 		if v.Err == nil && n.tail.latched {
@@ -363,7 +362,7 @@ func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
 	d := n.Machine.Disk()
 	switch {
 	case tail.poisoned:
-	case failedAt(err, "sync") || failedAt(err, "syncdir"):
+	case failedAt(err, "sync"):
 		n.failPart(p, model.Violate("INV-04",
 			"the log still accepts commits after a failed sync (LOG-25): %v", err))
 	case p.logFile != "":

@@ -46,8 +46,8 @@ func (t *stateFailures) wroteOut() {
 	t.durableAt = t.windowAt
 }
 
-// Latched reports whether the WAL has failed in this run. Produces may then fail until a
-// restart.
+// Latched reports whether the WAL or a directory sync has failed in this run. Produces may then
+// fail until a restart.
 func (n *Node) Latched() bool { return n.LatchedIn(n.run) }
 
 // LatchedIn is like Latched, for the given run or a later one. A client may receive a response

@@ -31,14 +31,12 @@ func resizing(op sim.Op) bool { return op == sim.OpResize }
 var lazyChanges = []lazy{
 	// Hints, which are verified or rebuilt, and the reserve of free space.
 	{ops: anyOp, paths: []string{"*.idx", "ledger.end", "slow-appends", "data/reserve"}},
-	// A marker that speaks only of the page cache.
-	{ops: naming, paths: []string{"ledger.clamp.tmp", "fanout.cursors.clamp.tmp"}},
 	// Another task syncs these later. durable.go and ledger.go check when.
 	{ops: contents, paths: []string{
 		"bounds", "checkpoint", "checkpoint.tmp", "consumer.ahead", "consumer.offset", "ledger",
 	}},
 	// Preallocated space holds nothing, and recovery accepts any length of it.
-	{ops: resizing, paths: []string{"*.wal", "*.wal.tmp", "*.prep"}},
+	{ops: resizing, paths: []string{"*.wal", "*.prep"}},
 	{ops: naming, paths: []string{"next-segment.prep"}},
 	// Garbage that returns is removed again.
 	{ops: removing, paths: []string{
@@ -61,6 +59,9 @@ var lazyChanges = []lazy{
 func (n *Node) Unsynced(u sim.Unsynced) {
 	if u.Task == "committer" {
 		return // it interleaves its partitions and never idles; durable.go checks each of its steps
+	}
+	if n.namesLatchedIn >= max(n.run, 1) {
+		return // the task may have given up after a refusal, which never reaches the disk
 	}
 	// A new directory may get its first file before its own name is durable, and a rename
 	// supersedes what happened to its target's name.

@@ -52,10 +52,12 @@ type Node struct {
 	cacheLosses int // power losses so far
 	serving     bool
 	closing     bool
-	latchedIn   int         // the newest run in which the WAL failed; 0: none
-	booted      env.Instant // when the current run started, and later when it began serving
-	pausedFrom  env.Instant // start of the last pause, or of the first of several close ones
-	pausedUntil env.Instant // end of the last pause
+	latchedIn   int // the newest run in which the WAL or a directory sync failed; 0: none
+	// namesLatchedIn is the newest run in which a directory sync failed (vfs D7).
+	namesLatchedIn int
+	booted         env.Instant // when the current run started, and later when it began serving
+	pausedFrom     env.Instant // start of the last pause, or of the first of several close ones
+	pausedUntil    env.Instant // end of the last pause
 
 	taskHolds []Hold // of all runs, oldest first
 
@@ -198,6 +200,9 @@ func (n *Node) ListenCoarse() func(engine.Event) {
 		if n.World.Logging() {
 			n.World.Logf("%T %+v", v, v)
 		}
+		if _, failed := v.(event.DirSyncFailed); failed {
+			n.namesLatchedIn = max(n.namesLatchedIn, run)
+		}
 		inWAL, _ := v.(event.WAL)
 		if _, failed := inWAL.Event.(wal.Failed); failed && run == n.run {
 			n.tail.latched = true
@@ -337,6 +342,9 @@ func (n *Node) see(v engine.Event) {
 		n.serving = true
 		n.booted = n.World.Now()
 		n.opened()
+	case event.DirSyncFailed:
+		n.latchedIn, n.namesLatchedIn = n.run, n.run
+		n.Goal("a failed directory sync latched the disk")
 	case event.Accepted:
 		n.checked[acceptCheck]++
 		n.fail(n.log.accepted(v.Seq))

@@ -36,8 +36,6 @@ func TestAtRiskMatchesCrashImages(t *testing.T) {
 					err = d.SyncDir(dir)
 				case k == 5:
 					d.SyncFails(f, next(2) == 0)
-				case next(3) == 0:
-					d.SyncDirFails(dir)
 				default:
 					err = d.Remove(dir, name)
 				}

@@ -31,19 +31,6 @@ func (d *Disk) SyncFails(f Ino, keepVisible bool) {
 	})
 }
 
-// SyncDirFails simulates a failed directory sync. The directory's pending operations are treated as
-// synced, so no later sync makes them durable (rule D4) unless a new operation on the same name is
-// synced. It does nothing on an Ordered disk, whose journal has no such state.
-func (d *Disk) SyncDirFails(dir Ino) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for i := range d.pending {
-		if op := &d.pending[i]; d.personality == Adversarial && op.inDir(dir) {
-			op.stuck = true
-		}
-	}
-}
-
 // Evict drops a file's clean pages from the cache, so that readers see what is on disk.
 func (d *Disk) Evict(f Ino) {
 	d.mu.Lock()

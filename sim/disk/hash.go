@@ -267,7 +267,7 @@ func (s *sector) hash() uint64 {
 
 func (h *stateHash) nameOp(op *nameOp) {
 	h.add(uint64(op.kind), uint64(op.synced), uint64(op.hard), uint64(len(op.deps)))
-	h.bools(op.isDir, op.stuck)
+	h.bools(op.isDir)
 	h.stamp(op.stamp)
 	for _, i := range [...]Ino{op.dir, op.ino, op.toDir, op.replaced} {
 		h.number(i)

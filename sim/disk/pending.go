@@ -26,9 +26,6 @@ type nameOp struct {
 	toName   string
 	replaced Ino   // the inode that lost its name by removal or replacement
 	synced   uint8 // which of its directories were synced: syncedDir, syncedToDir
-	// A sync of its directory failed: no later sync makes it durable, except as a dependency of
-	// another operation.
-	stuck bool
 
 	// Adversarial: stamps of the pending operations that this one depends on. The first `hard` of
 	// them become durable together with it.
@@ -204,7 +201,7 @@ func (d *Disk) syncNames(dir Ino) {
 				op.synced |= syncedDir
 			}
 		}
-		if !op.stuck && op.fullySynced() {
+		if op.fullySynced() {
 			take[i] = true
 		}
 		if !take[i] {

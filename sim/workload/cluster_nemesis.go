@@ -286,8 +286,8 @@ func (f *clusterRun) beginDiskFault(n *node) (end func()) {
 	}
 }
 
-// breakDisk is like beginDiskFault. When the fault ends, the node is also restarted if its WAL has
-// failed, as an operator would do (WAL-11).
+// breakDisk is like beginDiskFault. When the fault ends, the node is also restarted if its WAL or
+// a directory sync has failed, as an operator would do (WAL-11).
 func (f *clusterRun) breakDisk(n *node) (end func()) {
 	endFault := f.beginDiskFault(n)
 	return func() {

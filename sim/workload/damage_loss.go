@@ -100,6 +100,8 @@ func (s *specimen) resend(topic string, unsent map[string]int) {
 			faults = kind.plan(pick(s.w, 300_000, 1_000_000))
 			faults.Only = func(name string) bool { return own(name) && kind.only(name) }
 		}
+		// The produces must succeed, so a directory sync may only run out of space.
+		faults.SyncDirEIO, faults.SyncDirFull = 0, max(faults.SyncDirEIO, faults.SyncDirFull)
 		s.m.SetFaults(faults)
 		s.damage += " with faults"
 	}

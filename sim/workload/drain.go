@@ -22,8 +22,8 @@ func (r *run) heal() {
 	}
 }
 
-// needsRestart reports whether the WAL or the metastore has failed and rejects writes until a
-// restart. A node must recover from every other failure by itself.
+// needsRestart reports whether the WAL, a directory sync or the metastore has failed, which lasts
+// until a restart. A node must recover from every other failure by itself.
 func (n *node) needsRestart() bool {
 	return n.faulted && (n.engine == nil || n.changeFailed || n.check.Latched())
 }

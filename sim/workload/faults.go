@@ -130,9 +130,6 @@ func isConsumerState(path string) bool { return strings.Contains(path, "/consume
 
 func isWAL(path string) bool { return strings.HasSuffix(path, ".wal") }
 
-// isIngressDir matches the only directory in which a failed sync may permanently lose entries,
-// because one lock covers all its changes and syncs. In a partition's directory, the failed sync
-// could belong to another operation.
 func isIngressDir(path string) bool { return strings.HasSuffix(path, "/ingress/produce") }
 
 // isPartitionDir reports whether path is a partition's directory, such as topics/a/p00001.
@@ -179,7 +176,7 @@ var faultKinds = []faultKind{
 	{"syncs of consumer state", isConsumerState, syncFaults},
 	{"writes of consumer state", isConsumerState, writeFaults},
 	{"syncs of consumer directories", isPartitionDir, func(rate int) sim.FaultPlan {
-		return sim.FaultPlan{SyncDirEIO: rate}
+		return sim.FaultPlan{SyncDirEIO: rate / 3, SyncDirFull: rate}
 	}},
 	{"reads", anyPath, func(rate int) sim.FaultPlan { return sim.FaultPlan{ReadEIO: rate / 10} }},
 	{"lookups", anyPath, func(rate int) sim.FaultPlan { return sim.FaultPlan{OpenEIO: rate / 10} }},
@@ -188,7 +185,7 @@ var faultKinds = []faultKind{
 	{"syncs of the ingress log", isWAL, syncFaults},
 	{"writes of the ingress log", isWAL, writeFaults},
 	{"syncs of the ingress directory", isIngressDir, func(rate int) sim.FaultPlan {
-		return sim.FaultPlan{SyncDirEIO: rate / 3, SyncDirLost: rate}
+		return sim.FaultPlan{SyncDirEIO: rate / 3, SyncDirFull: rate}
 	}},
 	{"the checkpoint", isCheckpoint, updateFaults},
 	{"the metastore", isMetastore, updateFaults},
@@ -206,8 +203,8 @@ var faultKinds = []faultKind{
 
 // faultWindows injects one kind of disk fault at a time until the traffic ends. In some runs faults
 // occur only while the node is serving; in others also during startup, which may then fail, and
-// shutdown. A node whose WAL has failed is restarted, as an operator would do, because only a
-// restart clears that failure (WAL-11).
+// shutdown. A node whose WAL or directory sync has failed is restarted, as an operator would do,
+// because only a restart clears that failure (WAL-11).
 func (n *node) faultWindows() {
 	r := n.run
 	for {

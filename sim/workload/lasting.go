@@ -81,6 +81,7 @@ func (r *run) drawLasting() faultKind {
 	r.w.Logf("nemesis: every %v of %s fails", op, p.name)
 	return faultKind{"lasting, of " + p.name, p.only, func(int) sim.FaultPlan {
 		plan := failEverything("", true)
+		plan.SyncDirEIO = 1_000_000
 		plan.Op = op
 		return plan
 	}}

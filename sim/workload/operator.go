@@ -10,6 +10,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"narad/engine"
+	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/disk"
@@ -391,11 +392,12 @@ const (
 
 // failedChange classifies the error from a topic change. After a failure with an unknown outcome
 // the metastore rejects further changes until it is reopened, so the node is restarted, as an
-// operator would do.
+// operator would do. So it is after a failed directory sync.
 func (n *node) failedChange(err error) change {
 	latched := n.changeFailed
 	failed := errors.Is(err, metastore.ErrFailed)
-	n.changeFailed = latched || failed
+	namesLatched := errors.Is(err, vfs.ErrLatched)
+	n.changeFailed = latched || failed || namesLatched
 	switch {
 	case err == nil || !n.faulted:
 		return changeUnaffected
@@ -407,6 +409,8 @@ func (n *node) failedChange(err error) change {
 			n.restartLater()
 		}
 		return changeInDoubt
+	case namesLatched && !latched:
+		n.restartLater()
 	}
 	return changeRefused
 }

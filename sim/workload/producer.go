@@ -8,6 +8,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/sim/check"
 )
 
@@ -169,8 +170,8 @@ func isPinned(m engine.Message) bool { return m.Partition.Pinned() }
 const readmission = 10 * time.Second
 
 // refusedAfterFault reports whether err is the refusal of a topic because of a disk error that was
-// recent at true time asked.
+// recent at true time asked, or that lasts until a restart.
 func (n *node) refusedAfterFault(err error, asked env.Instant) bool {
-	return errors.Is(err, engine.ErrTopicRefused) && ioError(err) &&
-		asked <= n.m.LastFailure().Add(readmission)
+	isRecent := asked <= n.m.LastFailure().Add(readmission) || errors.Is(err, vfs.ErrLatched)
+	return errors.Is(err, engine.ErrTopicRefused) && ioError(err) && isRecent
 }

@@ -261,7 +261,7 @@ func (s *stage) bootOnce(partition int) {
 	if s.run.w.Choose(4) > 0 {
 		op, after = sim.OpOpen, 0
 	}
-	n.m.AimFault(sim.FailEIO, op, func(path string) bool {
+	n.m.AimFault(sim.FailRetryable, op, func(path string) bool {
 		if op == sim.OpOpen && !strings.HasPrefix(path, s.dir(partition)+"/consumer.") {
 			return false
 		}

@@ -206,7 +206,7 @@ func failsForAWhile(s *stage) {
 	}
 	plan := pick(r.w,
 		sim.FaultPlan{MetaEIO: 1_000_000}, sim.FaultPlan{MetaEIO: 1_000_000},
-		sim.FaultPlan{SyncDirEIO: 1_000_000}, sim.FaultPlan{OpenEIO: 1_000_000},
+		sim.FaultPlan{SyncDirFull: 1_000_000}, sim.FaultPlan{OpenEIO: 1_000_000},
 		sim.FaultPlan{WriteEIO: 1_000_000}, sim.FaultPlan{SyncLost: 1_000_000},
 		sim.FaultPlan{SyncVisible: 1_000_000}, sim.FaultPlan{NoSpace: 1_000_000},
 		sim.FaultPlan{ReadEIO: 1_000_000},
@@ -221,7 +221,7 @@ func failsForAWhile(s *stage) {
 			op = sim.OpRename
 			steps = r.w.Choose(2)
 		}
-		n.m.AimFault(sim.FailEIO, op, func(path string) bool {
+		n.m.AimFault(sim.FailRetryable, op, func(path string) bool {
 			nestedRename := op == sim.OpRename && strings.Count(path, "/") > 2
 			if !topics(path) || nestedRename {
 				return false

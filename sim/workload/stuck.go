@@ -30,10 +30,11 @@ func stuck(w *sim.World, p *plan) {
 	}
 }
 
-// failEverything fails every operation under dir, or only the writes if reads is false.
+// failEverything fails every operation under dir, or only the writes if reads is false. It
+// spares directory syncs, whose failure would affect the whole node.
 func failEverything(dir string, reads bool) sim.FaultPlan {
 	all := 1_000_000
-	plan := sim.FaultPlan{WriteEIO: all, MetaEIO: all, SyncEIO: all, SyncDirEIO: all}
+	plan := sim.FaultPlan{WriteEIO: all, MetaEIO: all, SyncEIO: all}
 	if reads {
 		plan.ReadEIO, plan.OpenEIO = all, all
 	}

@@ -193,7 +193,7 @@ const (
 // for lack of space.
 func (n *vitalStatus) problems(full bool) (all health.Problems) {
 	if n.WALFailed != "" {
-		all.Add(true, "The WAL has failed: every produce gets 500 until this process is restarted. %s",
+		all.Add(true, "The disk has failed: every produce gets 500 until this process is restarted. %s",
 			n.WALFailed)
 	}
 	lowOnSpace := n.Available < spaceProblem || n.Available < n.Total/20

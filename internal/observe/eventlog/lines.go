@@ -134,6 +134,9 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelInfo, "topic is being served again", []any{"topic", v.Topic.Name}
 	case event.PartitionServed:
 		return slog.LevelInfo, "partition is being served again", partitionAttrs(v.Key)
+	case event.DirSyncFailed:
+		return slog.LevelError, "directory sync failed: produces get 500 and no file is created " +
+			"or removed; check the disk, then restart this process", []any{"error", v.Err}
 	case event.DiskFull:
 		return slog.LevelError, "disk is nearly full: produces get 503 until space is freed",
 			[]any{"free_bytes", v.Free, "floor_bytes", v.Floor, "out_of_inodes", v.NoInodes}

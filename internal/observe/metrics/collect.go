@@ -294,7 +294,7 @@ func ageOf(p *private.PartitionView, h head, nowMs int64) (seconds float64, ok b
 // Node series, read at scrape time or supplied by a poller loop.
 var (
 	descWALFailed = describe("ingress_wal_failed",
-		"1 if the WAL has failed: every produce gets 500 until a restart.")
+		"1 if the WAL or a directory sync has failed: every produce gets 500 until a restart.")
 	descBacklog = describe("ingress_dispatch_backlog_records",
 		"Accepted messages awaiting dispatch: the WAL's next record minus its checkpoint.")
 	descSpillLogs = describe("parked_logs",
