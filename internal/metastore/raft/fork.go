@@ -11,7 +11,7 @@ import (
 // Raft assumes that no server forgets what it has acknowledged. If a majority starts from older
 // copies, it elects a leader that lacks committed entries, possibly in a term that was used before.
 // Raft would let that leader overwrite an intact log, or take two different entries for the same
-// one. So servers compare their lineages before they exchange entries (V10).
+// one. So servers compare their histories before they exchange entries (V10).
 
 // entryID identifies a log entry.
 type entryID struct {
@@ -19,8 +19,8 @@ type entryID struct {
 	Term  uint64 `json:"term"`
 }
 
-// lineage is what a server tells others about the history of its log.
-type lineage struct {
+// history is what a server tells others about its log.
+type history struct {
 	Committed entryID   `json:"committed"` // the newest entry that it knows to be committed
 	LastTerm  uint64    `json:"last_term"` // term of its last entry
 	Term      uint64    `json:"term"`      // its current term, read after Committed
@@ -60,9 +60,9 @@ func (e elections) termAt(term, index uint64) uint64 {
 	}
 }
 
-// lacks reports whether h provably lacks the other server's committed entry although Raft
-// guarantees that it has it.
-func (h *lineage) lacks(other *lineage) bool {
+// lacks reports whether h's log misses an entry that the other server has committed, in a position
+// where Raft would require it. That cannot be lag, so the histories have forked.
+func (h *history) lacks(other *history) bool {
 	var term uint64
 	switch {
 	case other.Committed.Index == 0:
@@ -79,7 +79,7 @@ func (h *lineage) lacks(other *lineage) bool {
 }
 
 // forkedFrom reports whether two servers of one cluster provably have different histories.
-func (h *lineage) forkedFrom(other *lineage) bool {
+func (h *history) forkedFrom(other *history) bool {
 	for term, own := range h.Elections {
 		if theirs, known := other.Elections[term]; known && theirs.Stamp != own.Stamp {
 			return true // two leaders in one term
@@ -88,12 +88,12 @@ func (h *lineage) forkedFrom(other *lineage) bool {
 	return h.lacks(other) || other.lacks(h)
 }
 
-// lineage describes this server's log. It does not touch the disk.
-func (in *instance) lineage() *lineage {
+// history describes this server's log. It does not touch the disk.
+func (in *instance) history() *history {
 	at := in.fsm.at.Load()
 	committed := in.raft.CommitIndex()
 	number := in.stats()
-	h := &lineage{
+	h := &history{
 		Committed: entryID{at.index, at.term},
 		LastTerm:  number("last_log_term"),
 		Term:      in.raft.CurrentTerm(),
@@ -111,9 +111,9 @@ func (in *instance) lineage() *lineage {
 	return h
 }
 
-// lineage describes the log of a server that has not started yet.
-func (s *recoveryScan) lineage() *lineage {
-	h := &lineage{
+// history describes the log of a server that has not started yet.
+func (s *recoveryScan) history() *history {
+	h := &history{
 		Committed: entryID{s.replica.at.index, s.replica.at.term}, LastTerm: s.log.lastTerm,
 		Term: s.log.term, Elections: s.log.elections(),
 	}
@@ -122,7 +122,7 @@ func (s *recoveryScan) lineage() *lineage {
 }
 
 // addSnapshot accounts for a snapshot, which may be ahead of both the replica and the log.
-func (h *lineage) addSnapshot(end entryID, lastLogIndex uint64) {
+func (h *history) addSnapshot(end entryID, lastLogIndex uint64) {
 	if end.Index > h.Committed.Index {
 		h.Committed = end
 	}
@@ -135,7 +135,7 @@ func (h *lineage) addSnapshot(end entryID, lastLogIndex uint64) {
 // connections to the peer. Neither side stops, because only the operator can choose between them.
 func (in *instance) checkFork(hs handshake) *rejection {
 	sameCluster := hs.Cluster != "" && hs.Cluster == in.configuration().cluster()
-	if !sameCluster || hs.Lineage == nil || !in.lineage().forkedFrom(hs.Lineage) {
+	if !sameCluster || hs.History == nil || !in.history().forkedFrom(hs.History) {
 		return nil
 	}
 
@@ -157,18 +157,18 @@ func (in *instance) checkFork(hs handshake) *rejection {
 	return r
 }
 
-// noteLineage learns the history of a peer that has passed all checks.
-func (in *instance) noteLineage(hs handshake) {
+// noteHistory learns the history of a peer that has passed all checks.
+func (in *instance) noteHistory(hs handshake) {
 	in.contacts.clearFork(nodeOf(hs.From))
-	if hs.Lineage == nil || !hs.Lineage.Leads {
+	if hs.History == nil || !hs.History.Leads {
 		return
 	}
 	// A snapshot does not carry the elections that it covers, so they come from the leader.
 	known := &in.files.logs.elections
 	if in.raft.LastIndex() == 0 {
-		known.replace(hs.Lineage.Elections) // the previous leader may have been of another cluster
+		known.replace(hs.History.Elections) // the previous leader may have been of another cluster
 	} else {
-		known.learn(hs.Lineage.Elections)
+		known.learn(hs.History.Elections)
 	}
 }
 
@@ -211,7 +211,7 @@ func (in *instance) compareOnce(id hraft.ServerID, term uint64) error {
 	if in.contacts.get(id).comparedTerm == term {
 		return nil
 	}
-	for in.lineage().LastTerm < term {
+	for in.history().LastTerm < term {
 		if !in.leads(term) || !sleep(in.ctx, electionPoll) {
 			return hraft.ErrLeadershipLost
 		}

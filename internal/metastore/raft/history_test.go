@@ -106,20 +106,20 @@ func (t register) step(i input) (after register, result string, value int) {
 	return after, "ok", after.value
 }
 
-// history records what clients saw, by name. Times come from a counter, so one operation precedes
+// clientHistory records what clients saw, by name. Times come from a counter, so one operation precedes
 // another only if it returned before the other started.
-type history struct {
+type clientHistory struct {
 	clock atomic.Int64
 	mu    sync.Mutex // guards the fields below
 	ops   map[string][]porcupine.Operation
 	seen  map[string]int // count of each response
 }
 
-func newHistory() *history {
-	return &history{ops: map[string][]porcupine.Operation{}, seen: map[string]int{}}
+func newHistory() *clientHistory {
+	return &clientHistory{ops: map[string][]porcupine.Operation{}, seen: map[string]int{}}
 }
 
-func (h *history) add(client int, i input, call int64, o output) {
+func (h *clientHistory) add(client int, i input, call int64, o output) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.seen[o.result]++
@@ -135,7 +135,7 @@ func (h *history) add(client int, i input, call int64, o output) {
 }
 
 // judge returns the worst verdict over all names. A checker timeout is not a pass.
-func (h *history) judge() porcupine.CheckResult {
+func (h *clientHistory) judge() porcupine.CheckResult {
 	worst := porcupine.Ok
 	for _, ops := range h.ops {
 		if r := porcupine.CheckOperationsTimeout(model, ops, time.Minute); r != porcupine.Ok && worst != porcupine.Illegal {
@@ -149,7 +149,7 @@ func (h *history) judge() porcupine.CheckResult {
 type client struct {
 	id      int
 	cluster *cluster
-	history *history
+	history *clientHistory
 	known   map[string]int // last known incarnation of each topic
 	minted  *atomic.Int64
 	nodes   []int // the nodes it talks to
@@ -308,7 +308,7 @@ func TestModel(t *testing.T) {
 }
 
 // finish adds the final state to the history.
-func (h *history) finish(s *Store) {
+func (h *clientHistory) finish(s *Store) {
 	for n := range 3 {
 		name := fmt.Sprint("x", n)
 		o := output{result: opFinal, number: -1}

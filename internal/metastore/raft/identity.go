@@ -104,7 +104,7 @@ func (in *instance) checkHandshake(c *stream) *rejection {
 	p, r := in.store.register(hs)
 	if r == nil {
 		c.closeWith(p.ctx)
-		in.noteLineage(hs)
+		in.noteHistory(hs)
 	}
 	return r
 }
@@ -168,7 +168,7 @@ func (s *Store) checkFenced(found *recoveryScan) error {
 		return nil
 	}
 	hello := s.introduction(found.servers, found.replica.state)
-	hello.Lineage = found.lineage()
+	hello.History = found.history()
 	addresses := knownAddresses(s.config, found.servers, found.replica.state, s.config.Addr)
 
 	began := time.Now()

@@ -45,7 +45,7 @@ type handshake struct {
 	// MemberAt is the version of the sender's replica if that lists its volume as a member, or 0.
 	MemberAt  uint64     `json:"member_at,omitempty"`
 	HasLeader bool       `json:"has_leader,omitempty"`
-	Lineage   *lineage   `json:"lineage,omitempty"`   // older releases send none
+	History   *history   `json:"lineage,omitempty"`   // older releases send none
 	Rejection *rejection `json:"rejection,omitempty"` // responses only; the stream then closes
 }
 
@@ -164,7 +164,7 @@ func (in *instance) handshake(use string, to hraft.ServerID) handshake {
 	hs.Votes = all.votes(to)
 	hs.Restored = in.store.volume.Restored
 	hs.HasLeader = leader != ""
-	hs.Lineage = in.lineage()
+	hs.History = in.history()
 	return hs
 }
 

@@ -94,7 +94,7 @@ func (w *nemesis) lose(one, lags int, replace func()) {
 
 // stress runs clients against a cluster under faults and returns their history. It fails if the
 // cluster does not heal or the replicas end up different.
-func stress(t *testing.T, plant func(*client)) *history {
+func stress(t *testing.T, plant func(*client)) *clientHistory {
 	h := newHistory()
 	withMachines(t, func(t *testing.T, c *cluster) {
 		c.tune = stressConfig
