@@ -75,8 +75,8 @@ func (j *joiner) round(session *leaderSession) error {
 		return j.search(session)
 	case !all.votes(j.id):
 		return firstRejection(j.visit(session, []string{j.locate(session.leader)}))
-	case !j.store.settled.Load():
-		return j.markSettled()
+	case !j.store.admitted.Load():
+		return j.markAdmitted()
 	case len(all) == 1:
 		return j.findRival(session)
 	}
@@ -238,8 +238,8 @@ func (j *joiner) bootstrap(seen []probeResult) error {
 	return nil
 }
 
-// markSettled sets volume.Settled once every live member knows that this server is a voter (V5).
-func (j *joiner) markSettled() error {
+// markAdmitted sets volume.Admitted once every live member knows that this server is a voter (V5).
+func (j *joiner) markAdmitted() error {
 	if !j.isCaughtUp() {
 		return nil
 	}
@@ -252,8 +252,8 @@ func (j *joiner) markSettled() error {
 			return fmt.Errorf("%s does not know yet that this node is a voter", m.ID)
 		}
 	}
-	err := j.store.updateVolume(func(v *volume) { v.Settled = true })
-	j.store.settled.Store(err == nil)
+	err := j.store.updateVolume(func(v *volume) { v.Admitted = true })
+	j.store.admitted.Store(err == nil)
 	return err
 }
 
@@ -285,7 +285,7 @@ func (s *Store) Ready() error {
 		return obstacle
 	case !in.isCaughtUp():
 		return errors.New("the metastore has not caught up")
-	case !s.settled.Load() || !in.configuration().votes(in.id):
+	case !s.admitted.Load() || !in.configuration().votes(in.id):
 		return errors.New("this node is waiting to become a metastore voter")
 	}
 	return nil

@@ -64,7 +64,7 @@ func Describe(dataDir string) (Summary, error) {
 // be the best that exists.
 func awaitsCluster(dir string) bool {
 	v, _ := readVolume(dir)
-	return v.Restored && !v.Settled
+	return v.Restored && !v.Admitted
 }
 
 // summarize describes one Raft directory.
@@ -157,7 +157,7 @@ func rivalError(peer string) error {
 
 // firstServer returns the directory of a new cluster's only server, on a new volume.
 func firstServer(formerCluster, node, addr string, state *metastore.State) initialState {
-	v := volume{Node: node, Name: randomName(), Settled: true}
+	v := volume{Node: node, Name: randomName(), Admitted: true}
 	self := newVoter(newClusterName(formerCluster), v.id(), addr)
 	return initialState{volume: v, servers: configuration{self}, state: state}
 }

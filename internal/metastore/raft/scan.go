@@ -177,7 +177,7 @@ func (s *recoveryScan) checkConsistent() error {
 	snapshot := s.newest().Index
 	end := max(log.last, snapshot)
 	// Only a volume that has not joined a cluster yet may be empty.
-	needsEntries := s.volume.singleNode() || s.volume.Settled
+	needsEntries := s.volume.singleNode() || s.volume.Admitted
 
 	var why string
 	switch {

@@ -28,7 +28,7 @@ type Store struct {
 
 	volume        volume      // as read by Open
 	volumeMu      sync.Mutex  // guards the volume file
-	settled       atomic.Bool // mirrors volume.Settled
+	admitted      atomic.Bool // mirrors volume.Admitted
 	contacts      contacts
 	recentChanges recentChanges
 
@@ -114,7 +114,7 @@ func start(dataDir string, c Config) (*Store, error) {
 	if s.volume, err = adopt(dataDir, c); err != nil {
 		return nil, err
 	}
-	s.settled.Store(s.volume.Settled || c.singleNode())
+	s.admitted.Store(s.volume.Admitted || c.singleNode())
 	s.contacts.all = map[hraft.ServerID]contact{}
 	s.Replica = metastore.NewReplica(s.commit)
 	s.contacts.checked = s.State()

@@ -79,7 +79,7 @@ func (w *nemesis) restore(i int) {
 // replacement, it first waits for the previously replaced volume to become ready.
 func (w *nemesis) lose(one, lags int, replace func()) {
 	for _, s := range w.running() {
-		if !s.settled.Load() {
+		if !s.admitted.Load() {
 			w.await(s.Ready)
 		}
 	}

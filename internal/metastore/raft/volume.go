@@ -26,8 +26,8 @@ type volume struct {
 	// Restored means that the data directory holds messages from a cluster, so it must never
 	// bootstrap another.
 	Restored bool `json:"restored,omitempty"`
-	// Settled means that every live member has learned that this server is a voter (V5).
-	Settled bool `json:"settled,omitempty"`
+	// Admitted means that every live member has learned that this server is a voter (V5).
+	Admitted bool `json:"settled,omitempty"`
 	// Outdated means that a peer has detected an older copy. The next start creates a new server.
 	Outdated bool `json:"outdated,omitempty"`
 	// Fenced is the reason why this volume must never serve again (V7, V8), or empty.
