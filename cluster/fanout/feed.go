@@ -238,7 +238,7 @@ func (d *feed) firstCursor(
 	// A replica's cursors match its log, but an attach point may be past the end of a founder's.
 	if a := assignmentOf(s, keyOf(d.at)); !saved && a.Refounded() {
 		if lineage == a.LogLineage() {
-			lineage = a.Lineage // it was attached since
+			lineage = a.TruncatedIn // it was attached since
 		} else {
 			c.Next = min(c.Next, log.Oldest)
 		}
@@ -288,7 +288,7 @@ func (d *feed) firstCursor(
 // lineage is the cursor's, and saved says whether it came from the file.
 func (d *feed) replayReason(l metastore.Link, lineage uint64, saved bool) string {
 	switch {
-	case lineage != d.assignment.Lineage:
+	case lineage != d.assignment.TruncatedIn:
 		return "the partition was restored or promoted"
 	case !d.ranBefore(l):
 		return ""
@@ -318,7 +318,7 @@ func (d *feed) isUnsaved() bool {
 // fileLocked returns the current cursors in the form of their file. d.mu must be held.
 func (d *feed) fileLocked() topicdir.Cursors {
 	file := topicdir.Cursors{
-		Incarnation: d.at.Incarnation, Partition: d.at.Partition, Lineage: d.assignment.Lineage,
+		Incarnation: d.at.Incarnation, Partition: d.at.Partition, Lineage: d.assignment.TruncatedIn,
 		Version: d.version,
 	}
 	for _, w := range d.workers {

@@ -170,7 +170,7 @@ func (s *stage) requireOrder() (outcome string) {
 	case !a.Copied:
 		s.awaitDirs(s.target)
 		return "called off"
-	case a.Lineage == 0:
+	case a.TruncatedIn == 0:
 		s.awaitDirs(s.source)
 		return "flipped"
 	}
@@ -187,7 +187,7 @@ func (s *stage) continueWithout(victim *member) (outcome string) {
 	}
 	require.Empty(s.T, s.assignment().Target)
 	outcome = "done without it"
-	if s.assignment().Lineage > 0 { // FAIL-27: only records past the end of the copy are lost
+	if s.assignment().TruncatedIn > 0 { // FAIL-27: only records past the end of the copy are lost
 		end := s.Quorum.State().Common(metastore.PartitionEpoch{Topic: "t"})
 		require.GreaterOrEqual(s.T, end, int64(10))
 		s.accepted, outcome = s.accepted[:end], "promoted for ever"

@@ -96,7 +96,7 @@ func (t *target) run() {
 	now := t.env.Now()
 	t.node.Emit(cluster.MoveEnded{
 		MoveProgress: t.report(), Took: now.Sub(t.began), Frozen: now.Sub(min(t.sealedAt, now)),
-		Promoted: a.Lineage == a.Since,
+		Promoted: a.TruncatedIn == a.Since,
 	})
 }
 

@@ -19,9 +19,9 @@ type Assignment struct {
 	Since uint64 `json:"since,omitempty"`
 	// Copied is set if the volume received the partition in a move, as the copy of epoch Since - 1.
 	Copied bool `json:"copied,omitempty"`
-	// Lineage is the last epoch that may have started without the log's tail, or 0. An offset from
-	// an earlier lineage may now refer to a different record.
-	Lineage uint64 `json:"lineage,omitempty"`
+	// TruncatedIn is the last epoch that may have started without the log's tail, or 0. An offset
+	// from before that epoch may now refer to a different record.
+	TruncatedIn uint64 `json:"lineage,omitempty"`
 	// Group is the replication group of a replicated partition, for life, and otherwise 0. Owner
 	// and Volume are then not stored: the queries fill in the group's leader, and add its term to
 	// Epoch.

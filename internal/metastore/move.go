@@ -184,7 +184,7 @@ func (s *State) revive(member string) {
 // with another state.
 func (e *entry) takeOver(partition int32, end int64) {
 	a := &e.Assignments[partition]
-	a.Since, a.Lineage = a.Epoch, a.Epoch
+	a.Since, a.TruncatedIn = a.Epoch, a.Epoch
 	e.Takeovers = slices.DeleteFunc(slices.Clone(e.Takeovers), func(t takeover) bool {
 		return t.Partition == partition && t.End >= end
 	})

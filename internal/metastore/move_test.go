@@ -47,7 +47,7 @@ func TestMoveChanges(t *testing.T) {
 	require.NoError(t, err)
 	s, err = LoadState(s.Sequence(), slices.Values(records))
 	require.NoError(t, err)
-	require.Equal(t, Assignment{Owner: "b", Volume: "b", Epoch: 5, Since: 5, Copied: true, Lineage: 4}, s.Placement("t").Of(0))
+	require.Equal(t, Assignment{Owner: "b", Volume: "b", Epoch: 5, Since: 5, Copied: true, TruncatedIn: 4}, s.Placement("t").Of(0))
 	require.Equal(t, []int64{5, 9, NoEnd}, []int64{s.Common(at(0)), s.Common(at(3)), s.Common(at(4))})
 
 	s, err = s.Apply(PutMember(Member{ID: "b", Volume: "new", Level: Level}))

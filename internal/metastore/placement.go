@@ -128,12 +128,13 @@ func (a Assignment) Replicated() bool { return a.Group != 0 }
 func (a Assignment) Refounded() bool { return a.group != nil && a.group.Lineage > 1 }
 
 // LogLineage returns a number that changes whenever the partition's log may have lost its tail, so
-// that its offsets are reused: the group's lineage once that has been refounded, or else a.Lineage.
+// that its offsets are reused: the group's lineage once that has been refounded, or else
+// a.TruncatedIn.
 func (a Assignment) LogLineage() uint64 {
 	if a.Refounded() {
 		return a.group.Lineage
 	}
-	return a.Lineage
+	return a.TruncatedIn
 }
 
 // Converging reports whether the partition's group may still lack a copy on one of its seats.

@@ -118,9 +118,9 @@ func (c *Children) committed(_, state *metastore.State) {
 	}
 	for _, a := range state.Placement(c.parent).All() {
 		if a.Copied {
-			c.promoted = c.promoted || a.Lineage == a.Since
+			c.promoted = c.promoted || a.TruncatedIn == a.Since
 		}
-		c.moved = c.moved || a.Copied || a.Lineage != 0
+		c.moved = c.moved || a.Copied || a.TruncatedIn != 0
 	}
 	for _, m := range state.Members() {
 		c.died = c.died || !m.Alive()

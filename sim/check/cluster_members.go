@@ -52,7 +52,7 @@ func (c *Nodes) UnwantedMoves() {
 func (c *Nodes) followPromotions(before *metastore.State) {
 	for _, m := range before.Moves() {
 		a, _ := c.state.Assignment(m.PartitionEpoch)
-		if !a.CopiedIn(m.PartitionEpoch.Epoch) || a.Lineage != a.Since {
+		if !a.CopiedIn(m.PartitionEpoch.Epoch) || a.TruncatedIn != a.Since {
 			continue
 		}
 		since, dead := c.orphaned[m.PartitionEpoch]

@@ -371,7 +371,7 @@ func (r *run) assign(m *machine, at torture.Partition, a metastore.Assignment) {
 	}
 	switch {
 	case !known:
-	case a.Owner != was.Owner && a.Copied && a.Lineage >= a.Since:
+	case a.Owner != was.Owner && a.Copied && a.TruncatedIn >= a.Since:
 		f.Cause, f.Effects = "promotion", torture.EndsLeases|torture.UndoesAcks|torture.Diverges
 		r.faults = append(r.faults, &fault{Fault: f})
 	case a.Epoch > was.Epoch && (m.name == was.Owner || m.name == a.Owner):

@@ -491,7 +491,7 @@ func (f *clusterRun) sourceAway() {
 		f.wipe(from)
 		fate = "S-44 lost"
 	}
-	if a := f.quorum.State().Placement(c.spec.Name).Of(0); a.Owner == to.name && a.Lineage == a.Epoch {
+	if a := f.quorum.State().Placement(c.spec.Name).Of(0); a.Owner == to.name && a.TruncatedIn == a.Epoch {
 		f.check.Goal(fate)
 	}
 }

@@ -121,7 +121,7 @@ func withRemoteChild(f *clusterRun) part {
 		}
 		parent, _ := after.Topic(c.parent)
 		for i, a := range after.Placement(c.parent).All() {
-			c.source(parent.ID, i).lineages[a.Owner] = a.Lineage
+			c.source(parent.ID, i).lineages[a.Owner] = a.TruncatedIn
 		}
 	}
 	return part{

@@ -193,7 +193,7 @@ func (c *remoteCluster) crashed(n *check.Node) {
 		}
 		a := c.quorum.State().Placement(c.parent).Of(at.Partition)
 		parent, _ := c.quorum.State().Topic(c.parent)
-		moved := parent.ID == at.Incarnation && a.Owner != n.Name() && a.Lineage == w.line.lineage
+		moved := parent.ID == at.Incarnation && a.Owner != n.Name() && a.TruncatedIn == w.line.lineage
 		if !moved {
 			w.crashedAt = c.w.Now()
 		}

@@ -73,7 +73,7 @@ func (f *clusterRun) childrenRecognize() bool {
 	}
 	s := f.quorum.State()
 	parent, _ := s.Topic(f.plan.Topics[0].Name)
-	if anyPartition(s.Placement(parent.Name), func(a metastore.Assignment) bool { return a.Lineage != 0 }) {
+	if anyPartition(s.Placement(parent.Name), func(a metastore.Assignment) bool { return a.TruncatedIn != 0 }) {
 		return false // a takeover gives the records new origins
 	}
 	return !slices.ContainsFunc(s.Children(parent.Name), func(l metastore.Link) bool {
