@@ -66,8 +66,8 @@ type replica struct {
 	held   atomic.Bool
 	tenure atomic.Pointer[tenure]
 
-	// damage wraps routing.ErrReplicaDamaged. Any reader may set it, even without the fence. A leader
-	// keeps its tenure until the group has stepped down.
+	// damage wraps routing.ErrReplicaDamaged. Any reader may set it, even without the fence. A
+	// leader keeps its tenure until the group has stepped down.
 	damage atomic.Pointer[error]
 	probed atomic.Bool // Probe or a fill has found all its files
 	// removeAt is the [env.Instant] at which a failed removal is tried again, or 0.
@@ -112,8 +112,8 @@ func (r *replica) hold(a metastore.Assignment) {
 	r.p.queue.fence.Lock()
 	defer r.p.queue.fence.Unlock()
 	g.add(r)
-	// The partition may arrive while this node leads the group. If it cannot be served yet, the next
-	// tick tries again.
+	// The partition may arrive while this node leads the group. If it cannot be served yet, the
+	// next tick tries again.
 	_ = r.check(r.lead())
 }
 
@@ -320,7 +320,8 @@ func (r *replica) checkLoaded(s *appliedState, acks committer.Report, hw int64) 
 	if acks.Clamped || s.journal.Mark() > hw {
 		return r.damaged(fmt.Errorf("its consumer state passes the end of its log at offset %d", hw))
 	}
-	// A save replaces the file of acks atomically, so one without a valid slot is corrupt, not torn.
+	// A save replaces the file of acks atomically, so one without a valid slot is corrupt, not
+	// torn.
 	hadAcks := slices.Contains(s.marked, committer.AheadFile) || acks.Slots.Exists
 	if hadAcks && acks.Slots.Newest < 0 {
 		return r.damaged(errLostFile(committer.AheadFile))
@@ -338,8 +339,8 @@ func (r *replica) loadCursors(dir vfs.Dir, s *appliedState, hw int64) error {
 	if err != nil || file == nil {
 		return err
 	}
-	// A cursor past the end must be caught now. New records would make it look valid before its feed
-	// could notice, and the child would never get them.
+	// A cursor past the end must be caught now. New records would make it look valid before its
+	// feed could notice, and the child would never get them.
 	pastEnd := func(c topicdir.Cursor) bool { return c.Next > hw }
 	if slices.ContainsFunc(file.Cursors, pastEnd) {
 		return r.damaged(errLostFile(topicdir.CursorsName))

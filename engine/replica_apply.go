@@ -83,10 +83,10 @@ func (r *replica) applyCommitted(entries []entry, last uint64, from routing.Cloc
 	}
 	err = r.check(r.apply(entries, from))
 
-	// A recovery can take the metastore back to before a purge or a delete. The old incarnation then
-	// exists again, with an empty log, while the group's log still has entries that continue its
-	// former one. Applying them looks like damage, which a sole founder has no peer to repair. So
-	// they are dropped. Any other loss of the log would have made open fail.
+	// A recovery can take the metastore back to before a purge or a delete. The old incarnation
+	// then exists again, with an empty log, while the group's log still has entries that continue
+	// its former one. Applying them looks like damage, which a sole founder has no peer to repair.
+	// So they are dropped. Any other loss of the log would have made open fail.
 	continuesRemovedLog := errors.Is(err, routing.ErrReplicaDamaged) && log.HighWatermark() == 0
 	if continuesRemovedLog && r.group.Load().foundsAlone() {
 		r.forget()
@@ -270,8 +270,8 @@ func (r *replica) applyAcks(log *segment.Log, s *appliedState, x entry) error {
 // applyOldest removes the records that the leader has removed.
 func (r *replica) applyOldest(log *segment.Log, s *appliedState, x entry) error {
 	// A removal that fails still raises Oldest, but leaves files behind, so a follower goes on even
-	// if Oldest has reached the offset. A leader must not: its own tasks retry the removal, and this
-	// call might have to wait for them.
+	// if Oldest has reached the offset. A leader must not: its own tasks retry the removal, and
+	// this call might have to wait for them.
 	if r.leads() && x.offset <= log.Oldest() {
 		return nil
 	}
@@ -358,8 +358,8 @@ func (r *replica) applyChunk(s *appliedState, x entry) error {
 			return err
 		}
 	}
-	// List the run only once it has a file. Serving a fill would otherwise find it missing, and take
-	// that for damage.
+	// List the run only once it has a file. Serving a fill would otherwise find it missing, and
+	// take that for damage.
 	if !slices.Contains(s.arriving, x.id) {
 		s.arriving = append(s.arriving, x.id)
 	}

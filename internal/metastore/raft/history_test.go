@@ -106,8 +106,8 @@ func (t register) step(i input) (after register, result string, value int) {
 	return after, "ok", after.value
 }
 
-// clientHistory records what clients saw, by name. Times come from a counter, so one operation precedes
-// another only if it returned before the other started.
+// clientHistory records what clients saw, by name. Times come from a counter, so one operation
+// precedes another only if it returned before the other started.
 type clientHistory struct {
 	clock atomic.Int64
 	mu    sync.Mutex // guards the fields below
