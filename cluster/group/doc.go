@@ -38,7 +38,8 @@
 //	    commits an entry that it appended afterwards. None begins before that either.
 //	G11 A state is never deleted to make room for another, but set aside. It is removed after a fill
 //	    in the first lineage, where Raft guarantees that the source had all of it. The survivor that
-//	    began a later lineage may have lacked some, so the state is then left for an operator.
+//	    began a later lineage may have lacked some, so the state is then left for an operator,
+//	    along with the entries that it had not applied.
 //	G12 A member that has failed is handed the leadership only once it has stayed well, or if the
 //	    leader must go and no other can take it.
 //

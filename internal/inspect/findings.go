@@ -104,7 +104,7 @@ func (x *inspector) orphan(d vfs.Dir, n *Node) {
 	case strings.HasSuffix(n.Name, ".lost"):
 		n.Kind, n.Summary = KindLeftover, "saved bytes of lost messages"
 		x.note(n, -1, "lost-bytes",
-			"a copy of a damaged WAL region that held undispatched messages",
+			"messages that had not reached their partitions, from a damaged WAL or a replaced replica",
 			`None. "narad salvage" gets back any that are intact. Remove it afterwards.`)
 	case n.Kind == KindOther:
 		n.Summary = "from another Narad release; not read"

@@ -35,6 +35,7 @@ const (
 	KindWALBytes  Kind = "corrupt_wal_bytes" // N.lost
 	KindRaftLog   Kind = "raft_log"          // groups; for Logs, groups.lost too
 	KindGroups    Kind = "corrupt_raft_log"  // groups.lost
+	KindEntries   Kind = "raft_entries"      // group-N-ID.lost
 )
 
 // The kinds that are kept only for investigation.
@@ -111,6 +112,11 @@ func Kept(root vfs.Dir) ([]Item, error) {
 	}
 	f.addBySuffix(KindWALBytes, ingressDir, ".lost")
 	f.addBySuffix(KindDamaged, "raft", ".damaged")
+	for _, e := range f.list(".") {
+		if group.IsKeptEntries(e.Name) {
+			f.add(KindEntries, e.Name, "", -1)
+		}
+	}
 	f.add(KindGroups, group.LostDirName, "", -1)
 	f.add(KindBefore, "raft.before", "", -1)
 	f.add(KindImported, "metastore.imported", "", -1)
@@ -153,8 +159,11 @@ func Logs(root vfs.Dir, rootPath string) ([]Item, error) {
 // Logs is like the function [Logs] for a result of [Kept]. A quarantined topic's logs include the
 // WAL, because its messages there reach a spill log only once the node has run for a while.
 func (item Item) Logs(root vfs.Dir, rootPath string) ([]Item, error) {
-	if item.Kind == KindWALBytes {
+	switch item.Kind {
+	case KindWALBytes:
 		return []Item{lostBytes(rootPath, item.Path, item.Bytes)}, nil
+	case KindEntries:
+		return []Item{item}, nil
 	}
 	f := &finder{root: root}
 	if item.Kind == KindTopic {
@@ -185,6 +194,9 @@ func (f *finder) findLogs(rootPath, at string) {
 		switch {
 		case e.Dir && !staleName.MatchString(e.Name):
 			f.findLogs(rootPath, path.Join(at, e.Name))
+			continue
+		case group.IsKeptEntries(e.Name):
+			f.add(KindEntries, path.Join(at, e.Name), "", -1)
 			continue
 		case wal.IsLost(e.Name) && !e.Dir && !isRaftLog:
 			f.items = append(f.items, lostBytes(rootPath, path.Join(at, e.Name), e.Size))

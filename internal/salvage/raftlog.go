@@ -74,12 +74,23 @@ func (r *Reader) scanRaftLog(log Item) (all []*logged, err error) {
 			byKey[at].add(first+int64(i), rec)
 		}
 	}
-	err = within(r.Root, log.Path, func(dir vfs.Dir) error {
-		lost, err := group.ScanLog(dir, add)
+	err = r.scanEntries(log, add)
+	return all, err
+}
+
+// scanEntries calls visit with the data of each entry.
+func (r *Reader) scanEntries(log Item, visit func([]byte)) error {
+	if log.Kind == KindEntries {
+		return r.scanLost(log, func(entry []byte) error {
+			visit(entry)
+			return nil
+		})
+	}
+	return within(r.Root, log.Path, func(dir vfs.Dir) error {
+		lost, err := group.ScanLog(dir, visit)
 		r.Counts.Corrupt += int64(lost)
 		return err
 	})
-	return all, err
 }
 
 // dropApplied removes the records that the partition has in dataDir, or that a quarantined copy of

@@ -54,7 +54,7 @@ func (r *Reader) Read(log Item) error {
 	switch log.Kind {
 	case KindWALBytes:
 		err = r.readLostBytes(log)
-	case KindRaftLog:
+	case KindRaftLog, KindEntries:
 		err = r.readRaftLog(log)
 	case KindPartition:
 		err = within(r.Root, log.Path, func(dir vfs.Dir) error { return r.readPartition(dir, log) })
@@ -69,8 +69,8 @@ func (r *Reader) Read(log Item) error {
 
 // Wants reports whether an item can belong to r.Topic.
 func (r *Reader) Wants(item Item) bool {
-	hasAllTopics := slices.Contains([]Kind{KindWAL, KindWALBytes, KindRaftLog, KindGroups}, item.Kind)
-	return r.Topic == "" || item.Topic == r.Topic || hasAllTopics
+	shared := []Kind{KindWAL, KindWALBytes, KindRaftLog, KindGroups, KindEntries}
+	return r.Topic == "" || item.Topic == r.Topic || slices.Contains(shared, item.Kind)
 }
 
 func (r *Reader) fail(log Item, err error) {
@@ -97,11 +97,16 @@ func (r *Reader) readWAL(dir vfs.Dir, log Item) error {
 
 func (r *Reader) readLostBytes(log Item) error {
 	defer r.Progress(log.Bytes)
+	return r.scanLost(log, func(b []byte) error { return r.visitProduce(log, b) })
+}
+
+// scanLost calls visit for the intact payloads in a .lost file.
+func (r *Reader) scanLost(log Item, visit func([]byte) error) error {
 	b, err := vfs.ReadFile(r.Root, log.Path, log.Bytes)
 	if err != nil {
 		return err
 	}
-	lost, err := wal.ScanLost(b, func(b []byte) error { return r.visitProduce(log, b) })
+	lost, err := wal.ScanLost(b, visit)
 	r.Counts.Corrupt += int64(lost)
 	return err
 }
