@@ -241,7 +241,7 @@ func TestReplicaWithoutItsLogOutlastsARecovery(t *testing.T) {
 	for _, p := range sixPartitions { // it founds some of their groups, and is filled in the others
 		c.awaitFile(last, fmt.Sprintf("p%05d.aside-*/*.log", p))
 	}
-	c.command(last, "cluster status", exitOK, last.ID+" has quarantined partition copies")
+	c.command(last, "cluster status", exitOK, last.ID+" has quarantined data")
 	c.command(last, "cluster members --detail", exitOK, "raft.before")
 	c.command(last, "salvage --to orders "+dataDirOf(last), exitOK, "produced 6 messages")
 	c.drain(last, "orders")
@@ -256,7 +256,7 @@ func TestReplicaWithoutItsLogOutlastsAnOnlineRecovery(t *testing.T) {
 	c.start(c.Nodes[1:3]...)
 	c.recover(last)
 	c.awaitFile(last, "p00000.aside-*/*.log")
-	c.command(last, "cluster status", exitOK, last.ID+" has quarantined partition copies")
+	c.command(last, "cluster status", exitOK, last.ID+" has quarantined data")
 }
 
 // The recovered node has no copy of some partitions, and a stale one of the others.
@@ -333,7 +333,7 @@ func TestReplicasThatMissedARecoveryAreKept(t *testing.T) {
 		c.offline(n, "cluster", "restored")
 		c.start(n)
 		c.awaitFile(n, "*.aside-*/*.log")
-		c.command(stale, "cluster status", exitOK, n.ID+" has quarantined partition copies")
+		c.command(stale, "cluster status", exitOK, n.ID+" has quarantined data")
 	}
 }
 

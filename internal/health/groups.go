@@ -27,8 +27,8 @@ const (
 		`intact. Wipe no node. Run "narad cluster recover" to continue from the best copy`
 
 	lastCopyDamaged = "The last copy of topic %[1]s, on %[2]s, is damaged. Save its messages on " +
-		`every node with "narad salvage DATA_DIR/topics/%[1]s", adding --json or --to and a ` +
-		`topic with one copy. Then run "narad topic purge %[1]s" and "narad cluster recover"`
+		`every node with "narad salvage DIR --all --topic %[1]s --to %[1]s-saved". ` +
+		`Then run "narad topic purge %[1]s" and "narad cluster recover"`
 )
 
 // MissingCopies returns the note on replicated partitions that lack the copies of these nodes,

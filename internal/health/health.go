@@ -33,15 +33,16 @@ type Member struct {
 	Stuck       []cluster.StuckMove `json:"stuck_moves"`
 	StatusError string              `json:"status_error"`
 	Report      struct {
-		Version     string                 `json:"version"`
-		NotReady    string                 `json:"not_ready"`
-		Faulty      bool                   `json:"faulty"`
-		Degraded    []string               `json:"degraded"`
-		Refused     int                    `json:"partitions_refused"`
-		Groups      []cluster.GroupStatus  `json:"groups"`
-		BrokenLinks []cluster.BrokenLink   `json:"broken_links"`
-		Forked      []string               `json:"forked_from"`
-		Stalled     []cluster.StalledChild `json:"stalled_children"`
+		Version     string                    `json:"version"`
+		NotReady    string                    `json:"not_ready"`
+		Faulty      bool                      `json:"faulty"`
+		Degraded    []string                  `json:"degraded"`
+		Refused     int                       `json:"partitions_refused"`
+		Groups      []cluster.GroupStatus     `json:"groups"`
+		BrokenLinks []cluster.BrokenLink      `json:"broken_links"`
+		Forked      []string                  `json:"forked_from"`
+		Stalled     []cluster.StalledChild    `json:"stalled_children"`
+		Kept        []cluster.QuarantinedCopy `json:"kept"`
 		Quarantine  struct {
 			Copies int `json:"copies"`
 		} `json:"quarantine"`
@@ -70,6 +71,7 @@ func MemberOf(v cluster.MemberView) Member {
 		r.Groups = s.Groups
 		r.Forked = s.Forked
 		r.Stalled = s.StalledChildren
+		r.Kept = s.Kept
 		r.Quarantine.Copies = len(s.Work.Quarantined)
 	}
 	return m
@@ -93,6 +95,12 @@ func (m Member) Role() string {
 		return "voter"
 	}
 	return "non-voter"
+}
+
+// mayKeepMessages reports whether the member has quarantined a partition, or part of a log.
+func (m Member) mayKeepMessages() bool {
+	isFromLog := func(k cluster.QuarantinedCopy) bool { return strings.HasSuffix(k.Dir, ".lost") }
+	return m.Report.Quarantine.Copies > 0 || slices.ContainsFunc(m.Report.Kept, isFromLog)
 }
 
 // Problem is something that an operator should look at.
@@ -124,6 +132,8 @@ func (p *Problems) AddNode(id string, own Problems) {
 const RegainLeader = `Start or reconnect the nodes that have their disks. If half of the disks ` +
 	`or more are lost for good, empty nodes cannot join: stop all nodes and run ` +
 	`"narad cluster recover --data-dir DIR" on one that has its disk`
+
+const replaceDisk = "If its disk is lost for good, start it with an empty data directory."
 
 func (c Cluster) hasLeader() bool {
 	return slices.ContainsFunc(c.Members, func(m Member) bool { return m.Leader })
@@ -187,7 +197,8 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 	if peers := strings.Join(m.Report.Forked, ", "); peers != "" {
 		all.Add(true,
 			`The metadata of %s has forked from that of %s, because older copies of raft/ were `+
-				`started. Run "narad cluster restored" on the side that is to give way; `+
+				`started. Stop all nodes, run "narad cluster recover --data-dir DIR" on one whose `+
+				`metadata is to stay, and "narad cluster restored --data-dir DIR" on the others; `+
 				`see "Forked metadata" in docs/operations/recovery.md.`,
 			m.ID, peers)
 	}
@@ -199,8 +210,12 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 		if len(c.Groups()) > 0 {
 			messages = "unreplicated messages"
 		}
-		all.Add(true, "%s is not responding; its %s are unavailable until it returns (%s).",
-			m.ID, messages, m.StatusError)
+		var advice string
+		if c.hasLeader() { // otherwise an empty node cannot join
+			advice = " " + replaceDisk
+		}
+		all.Add(true, "%s is not responding; its %s are unavailable until it returns (%s).%s",
+			m.ID, messages, m.StatusError, advice)
 	case m.Status != "alive":
 		all.Add(true, "%s is responding, but its heartbeats are not reaching the leader.", m.ID)
 	case m.Draining && !m.Report.Faulty: // expected to be unready and lose its vote
@@ -237,9 +252,9 @@ func (c Cluster) Notices() (all Problems) {
 		for _, r := range m.Blocked {
 			own.Add(false, "Decommissioning %s is blocked: %s.", m.ID, r.Message)
 		}
-		if m.Report.Quarantine.Copies > 0 {
-			own.Add(false, `%s has quarantined partition copies; `+
-				`"narad cluster members --detail" lists them, and "narad salvage" reads them.`, m.ID)
+		if m.mayKeepMessages() {
+			own.Add(false, `%s has quarantined data, which may hold messages: run `+
+				`"narad salvage DIR" there. "narad cluster members --detail" lists them.`, m.ID)
 		}
 		all.AddNode(m.ID, own)
 	}

@@ -12,6 +12,8 @@ import (
 
 func TestProblems(t *testing.T) {
 	refused := errors.New("refused")
+	const quarantined = `c has quarantined data, which may hold messages: run "narad salvage DIR" there. ` +
+		`"narad cluster members --detail" lists them.`
 	toC := []cluster.BrokenLink{{Peer: "c", Error: "timeout"}}
 	for name, c := range map[string]struct {
 		change            func(a, c *cluster.MemberView)
@@ -26,7 +28,7 @@ func TestProblems(t *testing.T) {
 			Problems{{Severe: true, Node: "a", Text: "a cannot reach c: timeout."}}, nil},
 		"a node that is down is reported once": {
 			func(a, c *cluster.MemberView) { a.BrokenLinks, c.Status, c.StatusErr = toC, nil, refused }, "silent",
-			Problems{{Severe: true, Node: "c", Text: "c is not responding; its messages are unavailable until it returns (refused)."}}, nil},
+			Problems{{Severe: true, Node: "c", Text: "c is not responding; its messages are unavailable until it returns (refused). " + replaceDisk}}, nil},
 		"dead but responding": {func(_, c *cluster.MemberView) { c.Dead = true }, "dead",
 			Problems{{Severe: true, Node: "c", Text: "c is responding, but its heartbeats are not reaching the leader."}}, nil},
 		"draining": {func(_, c *cluster.MemberView) { c.Draining, c.Voter, c.Status.NotReady = true, false, "leaving" }, "alive", nil, nil},
@@ -45,9 +47,13 @@ func TestProblems(t *testing.T) {
 			nil, Problems{{Topic: "t", Text: `The remote child dr of t is not shipping: paused on remote far; "narad topic children t" shows its lag.`}}},
 		"fork": {func(a, _ *cluster.MemberView) { a.Status.Forked = []string{"d"} }, "alive",
 			Problems{{Severe: true, Node: "a", Text: `The metadata of a has forked from that of d, because older copies of raft/ were started. ` +
-				`Run "narad cluster restored" on the side that is to give way; see "Forked metadata" in docs/operations/recovery.md.`}}, nil},
+				`Stop all nodes, run "narad cluster recover --data-dir DIR" on one whose metadata is to stay, ` +
+				`and "narad cluster restored --data-dir DIR" on the others; see "Forked metadata" in docs/operations/recovery.md.`}}, nil},
+		"kept entries": {func(_, c *cluster.MemberView) { c.Status.Kept = []cluster.QuarantinedCopy{{Dir: "group-1-a.lost"}} }, "alive",
+			nil, Problems{{Node: "c", Text: quarantined}}},
+		"kept metadata": {func(_, c *cluster.MemberView) { c.Status.Kept = []cluster.QuarantinedCopy{{Dir: "raft.before"}} }, "alive", nil, nil},
 		"quarantine": {func(_, c *cluster.MemberView) { c.Status.Work.Quarantined = make([]cluster.QuarantinedCopy, 1) }, "alive",
-			nil, Problems{{Node: "c", Text: `c has quarantined partition copies; "narad cluster members --detail" lists them, and "narad salvage" reads them.`}}},
+			nil, Problems{{Node: "c", Text: quarantined}}},
 	} {
 		var views []cluster.MemberView
 		for _, id := range []string{"a", "b", "c"} {

@@ -142,7 +142,8 @@ func (in *instance) checkFork(hs handshake) *rejection {
 	// The names are sorted, so that both sides give the same reason.
 	r := &rejection{Reason: fmt.Sprintf(
 		"the metadata of %s and %s has forked, because older copies of raft/ were started; "+
-			"no message was deleted; run `narad cluster restored` on the side that is to give way, "+
+			"no message was deleted; stop all nodes, run `narad cluster recover --data-dir DIR` on one "+
+			"whose metadata is to stay, and `narad cluster restored --data-dir DIR` on the others; "+
 			"see \"Forked metadata\" in docs/operations/recovery.md",
 		min(nodeOf(in.id), nodeOf(hs.From)), max(nodeOf(in.id), nodeOf(hs.From)))}
 	var isNew bool

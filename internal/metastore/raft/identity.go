@@ -37,7 +37,8 @@ var ErrFenced = errors.New("this data directory is fenced")
 
 func fencedError(reason string) error {
 	return fmt.Errorf(
-		"%w: %s; its messages are kept, see \"A fenced volume\" in docs/operations/recovery.md",
+		"%w: %s; its messages are kept, and `narad salvage DIR --all` gets them back; "+
+			`see "A fenced volume" in docs/operations/recovery.md`,
 		ErrFenced, reason)
 }
 

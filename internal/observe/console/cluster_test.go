@@ -59,7 +59,8 @@ func TestOnlyAdministratorsSeeTheMembers(t *testing.T) {
 	s = r.console.statusFor(q, everything)
 	require.Equal(t, []string{"b", "dead"}, []string{s.Nodes[0].ID, s.Nodes[0].Status})
 	require.Equal(t, []moveStatus{{From: "b", To: "a", Blocked: "source_dead"}}, s.Moves)
-	require.Equal(t, health.Problem{Severe: true, Node: "b", Text: "b is not responding; its messages are unavailable until it returns (" + rpc.ErrNotSent.Error() + ")."}, s.Problems[0])
+	require.Equal(t, health.Problem{Severe: true, Node: "b", Text: "b is not responding; its messages are unavailable until it returns (" + rpc.ErrNotSent.Error() + "). " +
+		"If its disk is lost for good, start it with an empty data directory."}, s.Problems[0])
 	require.Contains(t, s.Problems, health.Problem{Node: "b", Text: "Decommissioning b is blocked: it is dead."})
 	require.Contains(t, s.Problems, health.Problem{Text: "c is still joining."})
 }

@@ -75,8 +75,7 @@ func (l *Log) groupEvent(v group.Event) {
 			`"narad cluster status" says whether to run "narad cluster recover"`
 	case group.LastCopyFailing:
 		level = slog.LevelError
-		text += `; if it is damaged, save the topic with "narad salvage" on every node, purge it, ` +
-			`and run "narad cluster recover"`
+		text += `; if it is damaged, "narad cluster status" says how to save its messages and go on`
 	}
 	l.report(level, text, attrs...)
 }
