@@ -12,16 +12,16 @@ import (
 
 // This file lets an operator get back the entries that no replica will apply.
 
-// IsKeptEntries reports whether a file in the data directory has entries of a discarded replica.
+// IsKeptEntries reports whether a file in the data directory has entries from before a recovery.
 // [wal.ScanLost] reads their data.
 func IsKeptEntries(name string) bool {
 	ok, _ := path.Match("group-*.lost", name)
 	return ok
 }
 
-// keepEntries durably saves the entries that the state machine has not applied, if the group is
-// recovered without them (G11). A follower learns of a commit only later, so these may be the last
-// copy of proposals that have succeeded. They cannot be applied instead: the state may be damaged.
+// keepEntries durably saves the entries that the state machine has not applied, before a recovery
+// resets their log (G11). A follower learns of a commit only later, so these may be the last copy
+// of proposals that have succeeded. Applying them would not do: the state may be damaged.
 func (g *group) keepEntries() error {
 	l, p := g.log, g.placement
 	if recovered := p.Stranded || l.state.Lineage < p.Lineage; !recovered {
@@ -36,7 +36,8 @@ func (g *group) keepEntries() error {
 	if len(b) == 0 {
 		return nil
 	}
-	name := fmt.Sprintf("group-%d-%016x.lost", g.number+1, l.state.ID)
+	// With the index in its name, a retry that has fewer entries left replaces nothing.
+	name := fmt.Sprintf("group-%d-%016x-%d.lost", g.number+1, l.state.ID, l.applied.Index+1)
 	return g.call(func() error { return vfs.ReplaceFile(g.n.o.Dir, name, b) })
 }
 

@@ -151,6 +151,10 @@ func (g *group) found(p *Placement) error {
 			return err
 		}
 	}
+	// The state machine skips the entries of topics that a recovered metastore lacks.
+	if err := g.keepEntries(); err != nil {
+		return err
+	}
 	if err := g.applyWholeLog(); err != nil {
 		return err
 	}

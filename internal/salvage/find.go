@@ -35,7 +35,7 @@ const (
 	KindWALBytes  Kind = "corrupt_wal_bytes" // N.lost
 	KindRaftLog   Kind = "raft_log"          // groups; for Logs, groups.lost too
 	KindGroups    Kind = "corrupt_raft_log"  // groups.lost
-	KindEntries   Kind = "raft_entries"      // group-N-ID.lost
+	KindEntries   Kind = "raft_entries"      // group-*.lost
 )
 
 // The kinds that are kept only for investigation.
