@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"narad/committer"
 	"narad/engine/event"
 	"narad/env/vfs"
 	"narad/internal/ledger"
@@ -120,13 +121,13 @@ func (r *replica) replaceDamaged() error {
 func (r *replica) replaceExpired(oldest int64) error { return r.startOver(oldest, topicdir.Spare) }
 
 // fateOf says what becomes of a directory, given the result of listing it. It is kept if it may
-// have records.
+// have records. Acks show that it had some, and tell an operator what is missing if they are gone.
 func fateOf(files []vfs.Info, listErr error) topicdir.Kind {
-	mayHaveRecords := func(f vfs.Info) bool {
-		isSegment := strings.HasSuffix(f.Name, ".log")
-		return f.Dir || (isSegment && f.Size > 0)
+	showsUse := func(f vfs.Info) bool {
+		hasRecords := strings.HasSuffix(f.Name, ".log") && f.Size > 0
+		return hasRecords || f.Name == committer.AheadFile || f.Dir
 	}
-	if listErr != nil || slices.ContainsFunc(files, mayHaveRecords) {
+	if listErr != nil || slices.ContainsFunc(files, showsUse) {
 		return topicdir.Quarantined
 	}
 	return topicdir.Spare

@@ -57,7 +57,7 @@ func TestRecoverFromQuorumLoss(t *testing.T) {
 	}
 	require.NoError(t, c.Nodes[0].Wipe())
 
-	require.Equal(t, exitUsage, narad("", "cluster", "recover").status)
+	require.Equal(t, exitUsage, narad("", "cluster", "recover", "--dry-run").status)
 	require.Contains(t, narad("", "cluster", "restored", "--data-dir", t.TempDir()).stderr, "is not a node's data directory")
 	require.Contains(t, narad("n\n", "cluster", "recover", data(1)).stderr, "nothing was changed")
 	require.Contains(t, narad("", "cluster", "recover", "--dry-run", data(1)).stdout, "servers n1 n2 n3")
