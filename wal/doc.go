@@ -15,9 +15,8 @@
 //	    those that are durable always form a prefix.
 //	W3  A failed write, segment sync or directory sync for a new segment latches the log: nothing
 //	    is written or acknowledged until it is reopened. There are two exceptions. A write that
-//	    runs out of space is rolled back (nospace.go). A failure to create a segment file, or a lack
-//	    of space to sync its name, fails only the appends in progress. If it may have left the file,
-//	    the next append must roll.
+//	    runs out of space is rolled back (nospace.go), and a failure to create a segment file
+//	    fails only the appends in progress. If it may have left the file, the next append must roll.
 //	W4  A sync that follows a failed sync is never trusted to have made older writes durable.
 //	    See Recovery.
 //	W5  The checkpoint never moves backwards or past the durable end. A segment is removed only

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -131,31 +130,6 @@ func TestRollAfterFullDisk(t *testing.T) {
 	for image := range tally.Crashes(d, 0) {
 		_, got := unprocessed(t, image)
 		require.Equal(t, []string{"x", large}, got)
-	}
-	require.NoError(t, l.Close())
-}
-
-// Some file systems report a full disk only when the directory is synced.
-func TestNoSpaceToSyncARoll(t *testing.T) {
-	d := disk.New(disk.Adversarial)
-	var full atomic.Bool
-	r := newDiskRig(t, d, func(o disk.Op) error {
-		if o.Kind == disk.OpSyncDir && full.Load() {
-			return syscall.ENOSPC
-		}
-		return nil
-	})
-	l := r.open(Options{SegmentBytes: 300})
-	fill(t, l, 1)
-	full.Store(true)
-	_, err := l.Append(make([]byte, 280))
-	require.ErrorIs(t, err, syscall.ENOSPC)
-	full.Store(false)
-	_, err = l.Append([]byte("y"))
-	require.NoError(t, err)
-	for image := range tally.Crashes(d, 0) {
-		_, got := unprocessed(t, image)
-		require.Equal(t, []string{"x", "y"}, got)
 	}
 	require.NoError(t, l.Close())
 }

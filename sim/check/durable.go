@@ -234,7 +234,7 @@ func (n *Node) durableWAL(v wal.Event) {
 	case wal.Failed:
 		n.tail.latched = true
 	case wal.RollFailed:
-		n.tail.latched = n.tail.latched || (failedAt(v.Err, "syncdir") && !vfs.IsNoSpace(v.Err))
+		n.tail.latched = n.tail.latched || failedAt(v.Err, "syncdir")
 		n.tail.named = newName{} // its creator knows that it must not use a file that was left
 	case wal.BatchSynced:
 		if v.Err == nil && n.tail.latched {
