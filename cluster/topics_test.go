@@ -196,9 +196,10 @@ func TestDeadMemberIsNotAsked(t *testing.T) {
 		away := aFollower(c)
 		away.Machine.Pause(time.Hour)
 		awaitDead(c, away)
+		c.Sleep(time.Second) // until the replicas show the mark
 		c.Leader().Do(func(n *node.Node) {
 			n.Calls().Observe(func(op wire.Op, _ time.Duration, err error) {
-				require.False(t, op == wire.OpCount && err != nil)
+				require.False(t, op == wire.OpCount && err != nil, "%v", err)
 			})
 			_, err := n.Count("a")
 			require.NoError(t, err)
