@@ -2,6 +2,7 @@ package bench
 
 import (
 	"errors"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -11,7 +12,6 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
-	"narad/internal/config"
 	"narad/internal/testsize"
 )
 
@@ -95,7 +95,9 @@ func TestQuestionSpecs(t *testing.T) {
 
 // The reports tell the user which config keys to set, so the server must have them.
 func TestConfigKeysExist(t *testing.T) {
+	page, err := os.ReadFile("../docs/reference/config.md") // generated from the server's keys
+	require.NoError(t, err)
 	for _, key := range []string{commitKey, tickKey} {
-		require.True(t, strings.Contains(config.Table(), "storage."+keyPrefix+key), key)
+		require.Contains(t, string(page), "`storage."+keyPrefix+key+"`")
 	}
 }

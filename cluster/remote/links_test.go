@@ -474,10 +474,11 @@ func TestRemoteIsDeletedDuringAReencryption(t *testing.T) {
 		r.settings.Secret, r.settings.PreviousSecret = secret+" and more", secret
 		r.restart(r.first)
 		r.first.Do(func(n *node.Node) {
-			done, err := n.Remotes.Reencrypt(func(*metastore.State) error { // first for far
-				rival := metastore.DeleteRemote("gone", true)
-				n.Env().Go("rival", func() { _ = n.Store().Propose(rival) })
-				return nil
+			done, err := n.Remotes.Reencrypt(func(s *metastore.State) error { // first for far
+				if s.Remote("gone") == nil {
+					return nil
+				}
+				return n.Store().Propose(metastore.DeleteRemote("gone", true))
 			})
 			require.NoError(t, err)
 			require.Equal(t, []string{"far"}, done.Reencrypted)
