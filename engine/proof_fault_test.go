@@ -149,7 +149,7 @@ var applicable = map[sim.Op][]sim.Fault{
 	sim.OpRead:    {sim.FailEIO},
 	sim.OpWrite:   {sim.FailEIO, sim.ShortWrite, sim.FailNoSpace},
 	sim.OpSync:    {sim.SyncLost, sim.SyncVisible},
-	sim.OpSyncDir: {sim.FailRetryable},
+	sim.OpSyncDir: {sim.FailEIO, sim.FailRetryable},
 	sim.OpOpen:    {sim.FailEIO},
 	sim.OpCreate:  {sim.FailEIO, sim.FailNoSpace},
 	sim.OpRename:  {sim.FailEIO, sim.FailNoSpace},
@@ -179,6 +179,9 @@ type trial struct {
 	engine *core
 	sticky error // the WAL has failed
 	leases []*Delivery
+	// latched is set once a directory sync has failed (vfs D7). No file can be created then, so
+	// messages may wait for the next run, and acks may not be stored.
+	latched bool
 }
 
 type call struct {
@@ -230,7 +233,7 @@ func (t *trial) expect(what string, err error, fine ...error) {
 	if err == nil || slices.ContainsFunc(fine, func(f error) bool { return errors.Is(err, f) }) {
 		return
 	}
-	if !t.healed && t.kind != sim.OpAny && ioError(err) {
+	if (t.latched || !t.healed) && t.kind != sim.OpAny && ioError(err) {
 		return
 	}
 	t.failf("%s: %w", what, err)
@@ -240,7 +243,7 @@ func (t *trial) expect(what string, err error, fine ...error) {
 func (t *trial) boot(fn func()) (opened bool) {
 	var err error
 	p := t.m.Boot(func(e *env.Env) {
-		t.env, t.sticky, t.leases = e, nil, nil
+		t.env, t.sticky, t.leases, t.latched = e, nil, nil, false
 		t.oracle.now = e.Now
 		o := proofOptions()
 		o.Env = e.WithFS(tapFS{e.FS(), t.tap})
@@ -259,6 +262,9 @@ func (t *trial) boot(fn func()) (opened bool) {
 }
 
 func (t *trial) observe(v Event) {
+	if _, failed := v.(event.DirSyncFailed); failed {
+		t.latched = true
+	}
 	if s, ok := v.(event.LeaseTableOpened); ok {
 		for at := range t.must { // order-free: each on its own
 			if at.Key == s.Key && !isSettled(s.State, at.Offset) {
@@ -345,7 +351,7 @@ func (t *trial) close() {
 // promised records which acks the next run must remember: all that had time to be stored if the
 // disk was healthy, and otherwise those covered by a graceful shutdown.
 func (t *trial) promised(well bool) {
-	if t.must = maps.Clone(t.oracle.durableAck); well {
+	if t.must = maps.Clone(t.oracle.durableAck); well && !t.latched {
 		t.must = t.oracle.promise().cached
 	}
 }
@@ -396,7 +402,9 @@ func (t *trial) scenario() {
 		t.env.Sleep(500 * time.Millisecond)
 		t.repair()
 		t.env.Sleep(5 * time.Second)
-		t.recovered()
+		if !t.latched {
+			t.recovered()
+		}
 		t.promised(true)
 		switch t.ending {
 		case 0:
@@ -413,6 +421,9 @@ func (t *trial) scenario() {
 	p := t.oracle.promise()
 	if t.ending == 1 {
 		p = p.afterPowerLoss()
+	}
+	if t.latched {
+		p.cached = p.stopped
 	}
 	t.start(func() { t.finish(p) })
 }
