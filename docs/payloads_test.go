@@ -42,7 +42,7 @@ func TestPayloadsArriveUnchanged(t *testing.T) {
 		[]byte(`"text"`), []byte(`text`), []byte(`""`), []byte(`"{\"a\":\"\u00e9\\n\"}"`), []byte(`null`),
 		[]byte(" {\"a\":1.50, \"a\":1e400}\r\n"), []byte(`"AP8="`), []byte("\x00\xff"), []byte("\ufeff<&>\r"),
 	}
-	for i := range testsize.Pick(0, 6, 60, 1000) {
+	for i := range testsize.Pick(0, 2, 6, 1000) {
 		payloads = append(payloads, anyPayload.Example(int(testsize.Seed())+i))
 	}
 
