@@ -60,8 +60,8 @@ func (n *Node) Unsynced(u sim.Unsynced) {
 	if u.Task == "committer" {
 		return // it interleaves its partitions and never idles; durable.go checks each of its steps
 	}
-	if n.namesLatchedIn >= max(n.run, 1) {
-		return // the task may have given up after a refusal, which never reaches the disk
+	if naming(u.Op) && n.namesLatchedIn >= max(n.run, 1) {
+		return // the latch may have refused the directory's sync, which then never reaches the disk
 	}
 	// A new directory may get its first file before its own name is durable, and a rename
 	// supersedes what happened to its target's name.
