@@ -81,22 +81,24 @@ func readReplica(path string) (r replicaFile, err error) {
 	if r.pages, err = openPages(path); err != nil || r.pages == nil {
 		return r, err
 	}
-	defer func() {
-		if err != nil {
-			r.close()
-		}
-	}()
+	if err = r.load(); err != nil {
+		r.close()
+	}
+	return r, err
+}
 
+// load sets the state and the position from r.pages.
+func (r *replicaFile) load() error {
 	// The first pass verifies every checksum, and keeps only the position.
 	var meta []metastore.Record
-	err = r.pages.records(replicaBuckets, func(bucket string, key, payload []byte) error {
+	err := r.pages.records(replicaBuckets, func(bucket string, key, payload []byte) error {
 		if bucket == metaBucket {
 			meta = append(meta, metastore.Record{Bucket: bucket, Key: key, Value: payload})
 		}
 		return nil
 	})
 	if err != nil {
-		return r, err
+		return err
 	}
 
 	r.at, err = positionOf(meta)
@@ -105,12 +107,12 @@ func readReplica(path string) (r replicaFile, err error) {
 	}
 	var newer *newerError
 	if errors.As(err, &newer) {
-		return r, fmt.Errorf("%s: %w", path, err)
+		return fmt.Errorf("%s: %w", r.pages.path, err)
 	}
 	if err != nil {
-		return r, r.pages.damaged("%v", err)
+		return r.pages.damaged("%v", err)
 	}
-	return r, nil
+	return nil
 }
 
 // newerError rejects a file written by a newer release. Such a file is not corrupt.

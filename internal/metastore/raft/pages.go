@@ -16,7 +16,8 @@ import (
 // corrupt page could crash the process or loop forever. This parser checks all bounds and visits
 // each page at most once per walk.
 type pages struct {
-	file *os.File
+	file *os.File // nil if data is a copy in memory
+	data io.ReaderAt
 	path string
 	size int64  // page size in bytes
 	root uint64 // page of the root bucket, which contains the other buckets
@@ -60,7 +61,7 @@ func openPages(path string) (p *pages, err error) {
 	if err != nil || info.Size() == 0 {
 		return nil, err
 	}
-	found := &pages{file: f, path: path}
+	found := &pages{file: f, data: f, path: path}
 	if err := found.readMeta(); err != nil {
 		return nil, err
 	}
@@ -86,7 +87,7 @@ type metaPage struct {
 //	        magic  version  page size  root page  page count  transaction  FNV-1a of 0-55
 func (p *pages) metaAt(offset int64) (metaPage, bool) {
 	b := make([]byte, pageHeader+metaBytes)
-	if _, err := p.file.ReadAt(b, offset); err != nil {
+	if _, err := p.data.ReadAt(b, offset); err != nil {
 		return metaPage{}, false
 	}
 	b = b[pageHeader:]
@@ -220,7 +221,7 @@ func (w *walk) read(id uint64) ([]byte, error) {
 }
 
 func (w *walk) readAt(b []byte, id uint64) error {
-	_, err := w.file.ReadAt(b, int64(id)*w.size)
+	_, err := w.data.ReadAt(b, int64(id)*w.size)
 	if errors.Is(err, io.EOF) {
 		return w.damaged("it ends before page %d", id)
 	}

@@ -1,7 +1,9 @@
 package raft
 
 import (
+	"bytes"
 	"fmt"
+	"os"
 	"path/filepath"
 
 	"narad/internal/metastore"
@@ -31,6 +33,25 @@ func Read(dataDir string) (topics []metastore.Topic, sequence uint64, rebuilt []
 	replica := metastore.NewReplica(nil)
 	replica.Publish(state)
 	return replica.List("", 0), state.Sequence(), rebuilt, nil
+}
+
+// Peek returns the state in a data directory's replica file. Unlike [Read], it works while the node
+// is running, and the state has only committed changes. It may lack the latest ones, and Peek may
+// fail if the node stores a change meanwhile.
+func Peek(dataDir string) (*metastore.State, error) {
+	path := filepath.Join(dataDir, raftDir, fsmFile)
+	b, err := os.ReadFile(path) // a copy, so that no page changes once it has been verified
+	if err != nil {
+		return nil, err
+	}
+	r := replicaFile{pages: &pages{data: bytes.NewReader(b), path: path}}
+	if err := r.pages.readMeta(); err != nil {
+		return nil, err
+	}
+	if err := r.load(); err != nil {
+		return nil, err
+	}
+	return r.state, nil
 }
 
 // state replays the log on top of the replica or the latest snapshot, and returns the result.
