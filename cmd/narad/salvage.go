@@ -19,6 +19,8 @@ import (
 
 	"narad/client"
 	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/internal/metastore/raft"
 	"narad/internal/record"
 	"narad/internal/salvage"
 )
@@ -43,6 +45,8 @@ type salvager struct {
 	to          string
 	all, asJSON bool
 
+	dir      string                      // absolute
+	metadata map[string]*metastore.State // a cache, by log and by data directory
 	reader   salvage.Reader
 	sources  []salvageSource
 	keptOnly bool  // the sources leave out what the node serves
@@ -58,7 +62,7 @@ type salvageSource struct {
 }
 
 func (a *app) salvageCommand() *cobra.Command {
-	s := salvager{app: a}
+	s := salvager{app: a, metadata: map[string]*metastore.State{}}
 	cmd := &cobra.Command{
 		Use:   "salvage DIR",
 		Short: "List quarantined data, and get its unacked messages back",
@@ -87,7 +91,7 @@ func (s *salvager) run(ctx context.Context, dir string) error {
 		return err
 	}
 	defer root.Close()
-	s.reader.Root = root
+	s.dir, s.reader.Root = dir, root
 	s.find(filepath.ToSlash(dir))
 
 	switch {
@@ -100,12 +104,36 @@ func (s *salvager) run(ctx context.Context, dir string) error {
 	case s.to != "":
 		err = s.produce(ctx)
 	default:
-		err = s.list(dir)
+		err = s.list()
 	}
 	if unread := errors.Join(s.findErr, s.readErr); unread != nil {
 		return errors.Join(err, fmt.Errorf("some files could not be read, so keep %s: %w", dir, unread))
 	}
 	return err
+}
+
+// metadataOf returns the metadata of the data directory that contains a log, or an empty state if
+// it cannot be read. That directory may be above or below s.dir.
+func (s *salvager) metadataOf(log string) *metastore.State {
+	if s.metadata[log] == nil {
+		s.metadata[log] = s.metadataAround(filepath.Dir(filepath.Join(s.dir, log)))
+	}
+	return s.metadata[log]
+}
+
+func (s *salvager) metadataAround(dir string) *metastore.State {
+	for range 3 { // a running node may be writing the file
+		if s.metadata[dir] == nil {
+			s.metadata[dir], _ = raft.Peek(dir)
+		}
+	}
+	if s.metadata[dir] != nil {
+		return s.metadata[dir]
+	}
+	if parent := filepath.Dir(dir); parent != dir {
+		return s.metadataAround(parent)
+	}
+	return &metastore.State{}
 }
 
 // find sets s.sources.
@@ -156,6 +184,7 @@ func (s *salvager) read(visit func(salvage.Message) error) (sum salvage.Counts, 
 	for i, source := range s.sources {
 		r.Counts = salvage.Counts{}
 		for _, log := range source.logs {
+			r.State = s.metadataOf(log.Path)
 			if err := r.Read(log); err != nil {
 				return sum, err
 			}
@@ -172,10 +201,10 @@ func skippedText(c salvage.Counts) string {
 	return fmt.Sprintf("skipped %d settled and %d corrupt or missing", c.Settled, c.Corrupt)
 }
 
-func (s *salvager) list(dir string) error {
-	topics := map[string]bool{}
+func (s *salvager) list() error {
+	topics := map[string]*metastore.State{}
 	sum, err := s.read(func(m salvage.Message) error {
-		topics[m.Topic] = true
+		topics[m.Topic] = s.metadataOf(m.Source)
 		return nil
 	})
 	if err != nil {
@@ -192,25 +221,36 @@ func (s *salvager) list(dir string) error {
 	if err := t.flush(); err != nil || sum.Unacked == 0 {
 		return err
 	}
-	var commands strings.Builder
+	var commands, notes strings.Builder
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
-		fmt.Fprintf(&commands, "  %s\n", s.commandFor(dir, topic))
+		to := cmp.Or(topic, "TOPIC")
+		parent := topics[topic].Parent(topic)
+		if link, _ := topics[topic].Link(parent, topic); link.DelayMs > 0 {
+			to = parent
+			fmt.Fprintf(&notes, "%s.\n", delayChildText(topic, parent))
+		}
+		fmt.Fprintf(&commands, "  %s\n", s.commandFor(topic, to))
 	}
-	return s.print("\nTo produce the unacked messages again, run:\n%s"+
-		"With --json in place of --to, it writes them out.\n", commands.String())
+	return s.print("\nTo produce the unacked messages again, run:\n%s%s"+
+		"With --json in place of --to, it writes them out.\n", commands.String(), notes.String())
 }
 
-// commandFor returns the command line that returns a topic's messages to it. The topic is empty for
-// a partition that was copied away from its topic's directory.
-func (s *salvager) commandFor(dir, topic string) string {
-	line := "narad salvage " + shellWord(dir)
+func delayChildText(child, parent string) string {
+	return fmt.Sprintf("%s is a delay child, which takes messages only through %s, "+
+		"whose consumers and other children get them too", child, parent)
+}
+
+// commandFor returns the command line that produces a topic's messages to another or the same
+// topic. The topic is empty for a partition that was copied away from its topic's directory.
+func (s *salvager) commandFor(topic, to string) string {
+	line := "narad salvage " + shellWord(s.dir)
 	if s.all {
 		line += " --all"
 	}
-	if topic == "" {
-		return line + " --to TOPIC"
+	if topic != "" {
+		line += " --topic " + topic
 	}
-	return fmt.Sprintf("%s --topic %s --to %[2]s", line, topic)
+	return line + " --to " + to
 }
 
 var plainWord = regexp.MustCompile(`^[\w./:@+-]+$`)
@@ -345,6 +385,10 @@ func (s *salvager) produce(ctx context.Context) error {
 	}
 	if err != nil {
 		return err
+	}
+	if target.FanoutDelayMs > 0 {
+		return fmt.Errorf("nothing was produced, because %s; run: %s",
+			delayChildText(s.to, target.Parent), s.commandFor(s.reader.Topic, target.Parent))
 	}
 	if err := s.checkTarget(target); err != nil {
 		return fmt.Errorf("nothing was produced, because %w", err)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -172,4 +173,73 @@ func TestSalvageReadsTheRaftLog(t *testing.T) {
 	v.rename("groups", "groups.lost")
 	got, _ = salvagedPayloads(t, v.path(""), "--topic=orders")
 	require.Contains(t, got, c.sent["orders"][1])
+}
+
+// The Raft log keeps its entries after a purge. Only a topic tombstone proves that they may go.
+func TestSalvageSkipsPurgedMessages(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 3)
+	n := c.Nodes[0]
+	require.NoError(t, c.Nodes[2].Kill())
+	c.produce(n, "orders", 0) // so n is part of every majority
+	c.start(c.Nodes[2])
+	c.healthy(n)
+	c.command(n, "topic purge orders -f", exitOK, "purged")
+	c.produce(n, "orders", 0)
+	purged, fresh := c.sent["orders"][0], c.sent["orders"][1]
+	var got []string
+	c.until(func() error {
+		got, _ = salvagedPayloads(t, n.Dir, "--all")
+		return unless(slices.Contains(got, fresh), got)
+	})
+	require.NotContains(t, got, purged)
+
+	require.NoError(t, n.Kill())
+	v := volume{t, n.Dir}
+	v.remove("raft", "groups/checkpoint")
+	got, _ = salvagedPayloads(t, n.Dir, "--all")
+	require.Contains(t, got, purged)
+}
+
+// The parent has the only copy of a message that its consumers have acked and a child still lacks.
+func TestSalvageKeepsWhatAChildLacks(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	p := startSmallLedger(t, v.home)
+	require.Equal(t, exitOK, p.narad("topic", "add", "jobs").status)
+	p.storeJobs(client.Outgoing{Payload: []byte("before")})
+	require.Equal(t, exitOK, p.narad("topic", "add", "late", "--parent=jobs", "--delay=1h").status)
+	owed := client.Outgoing{Topic: "jobs", Partition: new(0), Payload: []byte("owed")}
+	require.NoError(t, p.client().Produce(t.Context(), owed))
+	for range 2 {
+		require.NoError(t, p.client().Ack(t.Context(), "jobs", p.next("jobs").Handle))
+	}
+	p.stop()
+	got, _ := salvagedPayloads(t, v.path("topics/jobs"))
+	require.Equal(t, []string{"owed"}, got)
+
+	const cursors = "topics/jobs/p00000/fanout.cursors"
+	flipByte(t, v.path(jobsLog), int64(bytes.Index(v.read(jobsLog), []byte("owed"))))
+	_, summary := salvagedPayloads(t, v.path("topics/jobs"))
+	require.Contains(t, summary, "skipped 1 settled and 1 corrupt")
+	v.remove(cursors)
+	got, _ = salvagedPayloads(t, v.path("topics/jobs"))
+	require.Equal(t, []string{"before"}, got, "the metadata has a child without a cursor")
+	v.remove("raft")
+	v.write(cursors, []byte("corrupt"))
+	got, _ = salvagedPayloads(t, v.path("topics/jobs"))
+	require.Equal(t, []string{"before"}, got)
+}
+
+func TestSalvageOfADelayChild(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	p := startSmallLedger(t, v.home)
+	require.Equal(t, exitOK, p.narad("topic", "add", "jobs").status)
+	require.Equal(t, exitOK, p.narad("topic", "add", "soon", "--parent=jobs", "--delay=1s").status)
+	v.write("topics/soon/p00000.aside-7/"+filepath.Base(jobsLog), logFrame(0, "kept"))
+
+	command := "salvage " + v.path("") + " --topic soon --to jobs"
+	require.Contains(t, p.narad("salvage", v.path("")).stdout, "narad "+command+"\n")
+	require.Contains(t, p.narad("salvage", v.path(""), "--topic=soon", "--to=soon").stderr, command)
+	require.Equal(t, exitOK, p.narad(strings.Fields(command)...).status)
+	require.Equal(t, "kept", string(p.next("soon").Payload))
 }

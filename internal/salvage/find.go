@@ -1,5 +1,5 @@
 // Package salvage finds the data that a node has kept for its operator, and reads the unacked
-// messages in it. It needs no metastore and modifies nothing.
+// messages in it. It works without a metastore, and modifies nothing.
 //
 // When in doubt it repeats a message: a record counts as acked only if a file with a valid checksum
 // says so.

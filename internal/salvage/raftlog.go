@@ -62,7 +62,7 @@ func (r *Reader) scanRaftLog(log Item) (all []*logged, err error) {
 		if damage != nil {
 			r.Counts.Corrupt++
 		}
-		if len(records) == 0 || (r.Topic != "" && address.Topic != r.Topic) {
+		if len(records) == 0 || r.ignores(address.Topic, address.Incarnation) {
 			return
 		}
 		at := base.Key{Topic: address.Topic, Partition: address.Partition}

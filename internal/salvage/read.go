@@ -2,19 +2,24 @@ package salvage
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"narad/committer"
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/ledger"
+	"narad/internal/metastore"
 	"narad/internal/record"
+	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/wal"
 )
 
-// Message is an unacked message. Its attributes are zero unless its topic was tracked.
+// Message is a message that is unacked, or that a child of its topic may lack. Its attributes are
+// zero unless its topic was tracked.
 type Message struct {
 	record.Attributes
 	Source       string // the path of its log
@@ -29,7 +34,7 @@ type Message struct {
 // Counts counts records.
 type Counts struct {
 	Unacked int64
-	Settled int64 // acked, or dropped as duplicates
+	Settled int64 // acked or dropped as duplicates, and owed to no child
 	Corrupt int64 // unreadable or missing, and not known to be settled
 }
 
@@ -37,6 +42,8 @@ type Counts struct {
 type Reader struct {
 	Root  vfs.Dir
 	Topic string // if set, other topics are ignored
+	// State is the metadata of the log's node. It must be set, but may be empty or out of date.
+	State *metastore.State
 	// Visit is called for each unacked message, which it may retain.
 	Visit func(Message) error
 	// Progress is called with the number of bytes read since the last call.
@@ -71,6 +78,12 @@ func (r *Reader) Read(log Item) error {
 func (r *Reader) Wants(item Item) bool {
 	shared := []Kind{KindWAL, KindWALBytes, KindRaftLog, KindGroups, KindEntries}
 	return r.Topic == "" || item.Topic == r.Topic || slices.Contains(shared, item.Kind)
+}
+
+// ignores reports whether a record of a shared log is of another topic, or of an incarnation that
+// is known to have been deleted or purged.
+func (r *Reader) ignores(topic string, id base.Incarnation) bool {
+	return (r.Topic != "" && topic != r.Topic) || r.State.HasTopicTombstone(id)
 }
 
 func (r *Reader) fail(log Item, err error) {
@@ -118,9 +131,8 @@ func (r *Reader) visitProduce(log Item, b []byte) error {
 		r.Counts.Corrupt++
 		return nil
 	}
-	otherTopic := r.Topic != "" && p.Topic != r.Topic
 	otherIncarnation := log.only != "" && p.Incarnation != log.only
-	if otherTopic || otherIncarnation {
+	if r.ignores(p.Topic, p.Incarnation) || otherIncarnation {
 		return nil
 	}
 	return r.visit(Message{
@@ -142,10 +154,14 @@ func (r *Reader) readPartition(dir vfs.Dir, log Item) error {
 	// Without them it is 0, which matches any.
 	bounds := segment.ReadBounds(dir)
 	acks := readAcks(dir, bounds.Identity)
+	acks.fanned = r.lowestCursor(dir, log, bounds.Identity)
 	seen := originals{}
 	return segment.Scan(dir, bounds, segment.Visitor{
 		Record: func(offset int64, rec segment.Record) error {
-			duplicate := seen.note(offset, rec.Fields)
+			original, duplicate := seen.note(offset, rec.Fields)
+			if original < acks.fanned && offset >= acks.fanned {
+				duplicate = false // a child that was attached after the original needs this one
+			}
 			if duplicate || acks.isSettled(offset) || rec.IsTombstone() {
 				r.Counts.Settled++
 				return nil
@@ -160,6 +176,29 @@ func (r *Reader) readPartition(dir vfs.Dir, log Item) error {
 			r.fail(log, err)
 		},
 	})
+}
+
+// lowestCursor returns the first offset of a partition that a child may lack. A child whose cursor
+// is missing or unreadable may lack everything.
+func (r *Reader) lowestCursor(dir vfs.Dir, log Item, identity uint64) int64 {
+	file, err := topicdir.ReadCursors(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return 0
+	}
+	t, _ := r.State.Topic(log.Topic)
+	if identity == 0 || identity == topicdir.Identity(t.ID, log.Partition) {
+		for _, link := range r.State.Children(log.Topic) {
+			ofLink := func(c topicdir.Cursor) bool { return c.Epoch == link.Epoch }
+			if !slices.ContainsFunc(file.Cursors, ofLink) {
+				return 0
+			}
+		}
+	}
+	lowest := int64(metastore.NoEnd)
+	for _, c := range file.Cursors {
+		lowest = min(lowest, c.Next)
+	}
+	return lowest
 }
 
 func newMessage(source string, at base.Key, offset int64, rec segment.Record) Message {
@@ -178,6 +217,8 @@ type acks struct {
 	committer.State
 	mark int64           // an offset below it is settled unless it is open
 	open map[int64]int64 // the ledger's entries, each with its Message.DueMs
+	// fanned is the first offset that a child may lack. Nothing is settled from there on.
+	fanned int64
 }
 
 // readAcks ignores a file that is unreadable or corrupt, and consumer.offset, which has no
@@ -206,6 +247,9 @@ func readAcks(dir vfs.Dir, identity uint64) acks {
 }
 
 func (a *acks) isSettled(offset int64) bool {
+	if offset >= a.fanned {
+		return false
+	}
 	_, ahead := slices.BinarySearch(a.Ahead, offset)
 	_, open := a.open[offset]
 	return offset <= a.Committed || ahead || (offset < a.mark && !open)
@@ -216,7 +260,8 @@ func (a *acks) countUnsettled(from, to int64) (count int64) {
 	if n := len(a.Ahead); n > 0 {
 		known = max(known, a.Ahead[n-1]+1)
 	}
-	for offset := max(from, a.Committed+1); offset < min(to, known); offset++ {
+	known = min(known, a.fanned)
+	for offset := max(from, min(a.Committed+1, a.fanned)); offset < min(to, known); offset++ {
 		if !a.isSettled(offset) {
 			count++
 		}
@@ -231,18 +276,18 @@ type originals map[int64]record.Hash
 // maxOriginals bounds the memory. A forgotten original only causes a repeat.
 const maxOriginals = 1 << 20
 
-// note takes the next record, and reports whether it duplicates an earlier one.
-func (o originals) note(offset int64, f record.Fields) (duplicate bool) {
+// note takes the next record, and reports whether it duplicates an earlier one, and which.
+func (o originals) note(offset int64, f record.Fields) (original int64, duplicate bool) {
 	hash, idempotent := f.Hash()
 	if !idempotent {
-		return false
+		return 0, false
 	}
 	if distance, _ := f.Verdict(); distance > 0 {
-		return o[offset-distance] == hash
+		return offset - distance, o[offset-distance] == hash
 	}
 	if len(o) == maxOriginals {
 		clear(o)
 	}
 	o[offset] = hash
-	return false
+	return 0, false
 }
