@@ -451,13 +451,19 @@ func (r *replicasRun) needsOperator() bool {
 		}
 		switch g := n.member.Groups()[c.group-1]; {
 		case g.Applied == 0:
-		case g.Leader != "" || g.Error == "":
+		case g.Leader != "" || !awaitsFill(g):
 			return false // this one can fill the others
 		default:
 			waiting = append(waiting, n)
 		}
 	}
 	return len(waiting) == 2 && slices.Contains(waiting, c.node)
+}
+
+// awaitsFill reports whether a replica is damaged, or in the middle of a fill. No other failure is
+// a reason for a recovery. The status has only the error's text.
+func awaitsFill(g cluster.GroupStatus) bool {
+	return strings.Contains(g.Error, "damaged") || strings.Contains(g.Error, "fill")
 }
 
 func isLastAndDamaged(g cluster.GroupStatus) bool {
