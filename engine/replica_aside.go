@@ -161,12 +161,12 @@ func (r *replica) startOver(base int64, fate topicdir.Kind) error {
 func (r *replica) replaceDir(fate topicdir.Kind) error {
 	p, e := r.p, r.p.topic.engine
 	return r.inTopicDir(func(topic vfs.Dir) error {
-		switch err := topicdir.SetAside(topic, p.index, fate); {
+		switch name, err := topicdir.SetAside(topic, p.index, fate); {
 		case errors.Is(err, fs.ErrNotExist):
 		case err != nil:
 			return err
 		case fate == topicdir.Quarantined:
-			e.emit(event.ReplicaQuarantined{Key: p.key})
+			e.emit(event.ReplicaQuarantined{Key: p.key, Dir: topicdir.Path(p.key.Topic) + "/" + name})
 		}
 		e.env.Point("engine: copy set aside, directory not created")
 		return topicdir.CreateMarked(topic, p.index, fillMark)

@@ -90,7 +90,10 @@ type (
 	}
 	// ReplicaQuarantined reports that a replica has set its copy of a partition aside, to be filled
 	// anew. The fill removes that copy, unless the partition's group has ever been recovered.
-	ReplicaQuarantined struct{ Key base.Key }
+	ReplicaQuarantined struct {
+		Key base.Key
+		Dir string // of the copy, in the data directory
+	}
 	// ConsumerSnapshot reports that the committer took a snapshot of a partition's state to write
 	// it.
 	ConsumerSnapshot struct {

@@ -100,7 +100,24 @@ func (m Member) Role() string {
 // mayKeepMessages reports whether the member has quarantined a partition, or part of a log.
 func (m Member) mayKeepMessages() bool {
 	isFromLog := func(k cluster.QuarantinedCopy) bool { return strings.HasSuffix(k.Dir, ".lost") }
-	return m.Report.Quarantine.Copies > 0 || slices.ContainsFunc(m.Report.Kept, isFromLog)
+	// Quarantine omits the copies that replicas have set aside since their topics last changed.
+	hasCopies := m.Report.Quarantine.Copies > 0 || m.quarantinedPartitions() != ""
+	return hasCopies || slices.ContainsFunc(m.Report.Kept, isFromLog)
+}
+
+// quarantinedPartitions names the first few of the member's quarantined copies of partitions.
+func (m Member) quarantinedPartitions() string {
+	const limit = 3
+	var dirs []string
+	for _, k := range m.Report.Kept {
+		if k.Kind == "partition" {
+			dirs = append(dirs, k.Dir)
+		}
+	}
+	if len(dirs) > limit {
+		return fmt.Sprintf("%s and %d more", strings.Join(dirs[:limit], ", "), len(dirs)-limit)
+	}
+	return strings.Join(dirs, ", ")
 }
 
 // Problem is something that an operator should look at.
@@ -227,6 +244,10 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 
 	for _, code := range m.Report.Degraded {
 		all.Add(false, "%s is degraded: %s.", m.ID, degradedWords.Replace(code))
+	}
+	if dirs := m.quarantinedPartitions(); dirs != "" && slices.Contains(m.Report.Degraded, "disk_full") {
+		all.Add(false, `Quarantined copies take up space on %s: %s. If they remain, run `+
+			`"narad salvage DIR" there, and then remove them.`, m.ID, dirs)
 	}
 	if n := m.Report.Refused; n > 0 {
 		all.Add(true, "%s cannot serve %d of its partitions; see its log.", m.ID, n)

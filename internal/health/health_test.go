@@ -34,6 +34,14 @@ func TestProblems(t *testing.T) {
 		"draining": {func(_, c *cluster.MemberView) { c.Draining, c.Voter, c.Status.NotReady = true, false, "leaving" }, "alive", nil, nil},
 		"refused partitions": {func(_, c *cluster.MemberView) { c.Status.Refused = 2 }, "alive",
 			Problems{{Severe: true, Node: "c", Text: "c cannot serve 2 of its partitions; see its log."}}, nil},
+		"a former copy fills the disk": {
+			func(_, c *cluster.MemberView) {
+				c.Status.Degraded = []string{"disk_full"}
+				c.Status.Kept = []cluster.QuarantinedCopy{{Kind: "partition", Dir: "topics/t/p00000.aside-0"}}
+			}, "alive",
+			Problems{{Node: "c", Text: "c is degraded: disk full."}, {Node: "c", Text: "Quarantined copies " +
+				`take up space on c: topics/t/p00000.aside-0. If they remain, run "narad salvage DIR" ` +
+				"there, and then remove them."}}, Problems{{Node: "c", Text: quarantined}}},
 		"a stuck child is reported once": {
 			func(a, c *cluster.MemberView) {
 				a.Status.StalledChildren = []cluster.StalledChild{{Parent: "t", Child: "dr", Remote: "far", State: "unavailable"}}

@@ -70,19 +70,19 @@ func (c *Copy) Become(topic vfs.Dir, kind Kind) error {
 }
 
 // SetAside durably turns a closed partition's directory into a copy that is Quarantined or Spare.
-// It removes a spare one.
-func SetAside(topic vfs.Dir, partition int32, kind Kind) error {
+// It returns the copy's name, and removes a spare one.
+func SetAside(topic vfs.Dir, partition int32, kind Kind) (name string, _ error) {
 	c := Copy{Partition: partition, Kind: kind}
 	if err := c.renameFrom(topic, partitionName(partition)); err != nil {
-		return err
+		return "", err
 	}
 	if err := topic.Sync(); err != nil {
-		return err
+		return "", err
 	}
 	if kind == Spare {
 		c.removeSpare(topic)
 	}
-	return nil
+	return c.Name(), nil
 }
 
 // RemoveQuarantined removes the quarantined copies of a partition.

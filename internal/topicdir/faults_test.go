@@ -377,7 +377,10 @@ func TestEveryCallFails(t *testing.T) {
 		"leave before it converges": leaving("v", converging, Quarantined),
 		"leave it after a restore":  leaving("earlier", refounded, Quarantined),
 		"quarantine a partition": {
-			do:    inTopic(func(d vfs.Dir) error { return ignoreMissing(SetAside(d, 0, Quarantined)) }),
+			do: inTopic(func(d vfs.Dir) error {
+				_, err := SetAside(d, 0, Quarantined)
+				return ignoreMissing(err)
+			}),
 			paths: paths{log}, want: paths{"t/p00000.aside-0/log"}, unsynced: "retry",
 		},
 		"become": {

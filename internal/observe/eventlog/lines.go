@@ -75,8 +75,9 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 			partitionAttrs(v.Key, "child", v.Child, "from", v.From, "to", v.To)
 	case event.ReplicaQuarantined:
 		return slog.LevelWarn, "quarantined this node's copy of a partition, to fill a new one; " +
-				`if it remains after the fill, "narad salvage" gets back any messages that only it has`,
-			partitionAttrs(v.Key)
+				`if it remains after the fill, or leaves no room for it, run "narad salvage" to get ` +
+				"back any messages that only it has, and then remove it",
+			partitionAttrs(v.Key, "dir", v.Dir)
 	case event.PartitionKept:
 		return slog.LevelWarn, "quarantined a partition that is newer than the metastore: " +
 			"raise the topic's partition count to deliver its messages", []any{"path", v.Path}
