@@ -59,10 +59,11 @@ func newGroups(n *Node, o *overlay) *groups {
 	}
 	e := n.opts.Engine
 	g.raft = group.New(group.Options{
-		Env: n.env, Dir: n.Engine.Root(), Self: n.ID(), Calls: n.calls,
+		Env: n.env, Dir: n.Engine.Root(), Self: n.ID(), Calls: n.calls, Restored: n.self.Restored,
 		Machine: g.machine,
 		Changed: g.changed,
 		Full:    n.diskFull,
+		Latched: n.latched,
 		Event:   func(v group.Event) { n.Emit(v) },
 		WAL: wal.Options{
 			SegmentBytes: e.WALSegmentBytes, Preallocate: e.WALPreallocate, KeepFree: max(e.MinFreeBytes, 0),

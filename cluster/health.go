@@ -46,7 +46,7 @@ func (n *Node) fault() error {
 		return engine.ErrClosed
 	case n.Stalled():
 		return engine.ErrDiskStalled
-	case errors.Is(n.Engine.Ingress().Failed, vfs.ErrLatched):
+	case n.latched():
 		return vfs.ErrLatched
 	case n.Engine.Ingress().Failed != nil:
 		return errIngressFailed
@@ -73,6 +73,9 @@ func (n *Node) fault() error {
 }
 
 func (n *Node) diskFull() bool { return n.Engine.Ingress().Full }
+
+// latched reports whether a directory sync has failed; see [vfs.Latch].
+func (n *Node) latched() bool { return errors.Is(n.Engine.Ingress().Failed, vfs.ErrLatched) }
 
 // Degraded returns codes for the conditions that need an operator but may leave the node ready. It
 // does not block.

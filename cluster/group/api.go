@@ -84,7 +84,8 @@ type StateMachine interface {
 	// SetAside durably replaces the state, of which there may be none, with an empty one. It keeps
 	// the former state for an operator, as Fill does with one that is damaged.
 	SetAside() error
-	// RemoveAside removes all that has been set aside. It follows a Fill and a Sync (G11).
+	// RemoveAside removes all that has been set aside. It follows a Fill and a Sync, or precedes
+	// a Fill that needs the space (G11).
 	RemoveAside() error
 	// Verify reads all the state of a stranded replica, and changes nothing. It returns an error
 	// wrapping [ErrDamaged] if any is missing or corrupt. It may take long.
@@ -178,6 +179,12 @@ type Options struct {
 	// then leads only groups whose other replicas are full too, since consumers must be able to
 	// free space. It is called every tick under the node's mutex, and must not block.
 	Full func() bool
+	// Latched, if set, reports whether the state machines can create no more files; see
+	// [vfs.Latch]. The node then leads only groups that no other replica can take, for the sake of
+	// their consumers. It is called as Full is.
+	Latched func() bool
+	// Restored is set if the data directory has ever been declared to come from a backup (G11).
+	Restored bool
 	// WAL configures the log that the groups share.
 	WAL wal.Options
 	// TailBytes is how much of each group's synced log is kept in memory, so that a follower can

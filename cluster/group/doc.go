@@ -28,7 +28,7 @@
 //	    another ID or lineage are dropped.
 //	G7  A replica that cannot write or apply hands over, does not campaign and accepts no entries.
 //	    It still votes. One that waits for a fill does either if the group could not otherwise
-//	    provide a source. One that is only short of space prefers not to lead.
+//	    provide a source. One that is only short of space, or latched, prefers not to lead.
 //	G8  Membership changes by one replica at a time, never following a placement older than the
 //	    last change did. A group has converged only when every voter would still know the
 //	    configuration after a restart.
@@ -37,9 +37,10 @@
 //	G10 A leadership whose timer has stood still until the followers campaign is in doubt until it
 //	    commits an entry that it appended afterwards. None begins before that either.
 //	G11 A state is never deleted to make room for another, but set aside. It is removed after a fill
-//	    in the first lineage, where Raft guarantees that the source had all of it. The survivor that
-//	    began a later lineage may have lacked some, so the state is then left for an operator,
-//	    along with the entries that it had not applied.
+//	    in the first lineage, where Raft guarantees that the source had all of it, or sooner if the
+//	    fill needs its space and two other voters are current. The survivor that began a later
+//	    lineage may have lacked some, so the state is then left for an operator, along with the
+//	    entries that it had not applied. So is the state of a restored volume.
 //	G12 A member that has failed is handed the leadership only once it has stayed well, or if the
 //	    leader must go and no other can take it.
 //

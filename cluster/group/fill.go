@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"narad/env/vfs"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 )
@@ -54,6 +55,10 @@ func (r *replica) needsFill() bool {
 func (r *replica) fill() error {
 	g := r.g
 	g.stepDown()
+	r.makeRoom()
+	if g.replica != r {
+		return nil
+	}
 	if !g.log.state.NeedsFill {
 		if err := g.saveState(func(s *state) { s.NeedsFill = true }); err != nil {
 			return err
@@ -75,7 +80,7 @@ func (r *replica) fill() error {
 		if err == nil {
 			err = g.machine.Sync()
 		}
-		if err == nil && r.lineage == firstLineage { // G11
+		if err == nil && r.asideIsRedundant() {
 			err = g.machine.RemoveAside()
 		}
 		g.n.env.Point("group: filled, not recorded")
@@ -103,6 +108,24 @@ func (r *replica) fill() error {
 		return nil
 	}
 	return g.saveState(func(s *state) { s.NeedsFill = false })
+}
+
+// asideIsRedundant reports whether the group has everything that the replica has set aside (G11).
+// Raft guarantees that in the first lineage, unless a majority has gone back in time. A restored
+// volume is a sign that backups are in use, and its own state may well be the latest.
+func (r *replica) asideIsRedundant() bool {
+	return r.lineage == firstLineage && !r.g.n.o.Restored
+}
+
+// makeRoom removes what has been set aside ahead of a fill that is short of space, since a disk
+// that is more than half full cannot hold both copies. It requires two current copies elsewhere, so
+// that the loss of another disk still loses nothing.
+func (r *replica) makeRoom() {
+	g := r.g
+	short := g.n.full || vfs.IsNoSpace(g.err)
+	if short && r.asideIsRedundant() && g.n.env.Now() < r.coveredUntil {
+		_ = g.call(g.machine.RemoveAside) // the fill reports what is wrong with the disk
+	}
 }
 
 // trimIfStuck frees space on a follower that has run out of it. The entries that would do so are

@@ -905,6 +905,28 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 	}
 }
 
+// A latched node may fail no call, and yet be unable to serve a new partition. If all are latched,
+// one must go on serving the consumers.
+func TestLatchedLeaderHandsOver(t *testing.T) {
+	scenario(t, func(r *rig) {
+		old := r.leader(0)
+		r.change(0, func(p *Placement) { p.Preferred = old.Name() })
+		stays := func(why string) {
+			term := r.members[3].node.Leader(0)
+			r.e.Sleep(2 * handoverBackoff)
+			r.check(r.members[3].node.Leader(0) == term, "%s", why)
+			r.commit(1)
+		}
+		old.latched = true
+		r.awaitSuccessor(old, electionTimeout)
+		stays("the group returns to a latched replica")
+		for _, m := range r.members {
+			m.latched = true
+		}
+		stays("latched replicas give the group up")
+	})
+}
+
 // G7: the replica says why, reports a failure once, and no longer counts as a copy.
 func TestUnfitFollowerIsNotCurrent(t *testing.T) {
 	const hang = 2 * stallTimeout
@@ -1309,6 +1331,51 @@ func TestWhenAGroupIsStuck(t *testing.T) {
 	})
 }
 
+// A recovery would have to write to the same disk.
+func TestStalledDiskIsNotStuck(t *testing.T) {
+	scenario(t, func(r *rig) {
+		const hang = 2 * stuckAfter
+		m, _ := r.followers()
+		m.SetLatency(sim.Latency{Sync: sim.Range{Min: hang, Max: hang}})
+		r.commit(1)
+		r.w.Net().Isolate(m.Name())
+		r.e.Sleep(stuckAfter + 3*electionTimeout)
+		s := m.node.Status(0)
+		r.check(errors.Is(s.Err, errWriteStalled) && !s.Stuck, "the status is %+v", s)
+		m.SetLatency(sim.Latency{})
+	})
+}
+
+// G11, REP-02: a disk may be too small for both the former copy and the new one.
+func TestWhenAFillTakesTheSpaceOfTheFormerCopy(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		prepare func(m, other *member)
+		removed bool
+	}{
+		{"full", func(m, _ *member) { m.full = true }, true},
+		{"out of space", func(m, _ *member) { m.cause = syscall.ENOSPC }, true},
+		{"another failure", func(_, _ *member) {}, false},
+		{"one current copy", func(m, other *member) { m.full, other.unreadable = true, true }, false},
+		{"restored", func(m, _ *member) { m.full, m.node.o.Restored = true, true }, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			scenario(t, func(r *rig) {
+				m, other := r.followers()
+				r.commit(3)
+				test.prepare(m, other)
+				r.e.Sleep(2 * syncEvery)
+				m.quarantined[0] = message(1)
+				m.disable()
+				r.e.Sleep(2 * electionTimeout)
+				removed := m.quarantined[0] == nil
+				r.check(removed == test.removed, "removed: %v", removed)
+				other.unreadable = false
+			})
+		})
+	}
+}
+
 // A fill may drop state before its first request.
 func TestNoFillWithoutASource(t *testing.T) {
 	scenario(t, func(r *rig) {
@@ -1533,12 +1600,15 @@ func TestLostLogGetsNewID(t *testing.T) {
 		"restored secretly": func(_ *member, restore func()) { restore() },
 		"restored": func(m *member, restore func()) {
 			restore()
+			m.restored = true
 			m.r.reseat(m)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			scenario(t, func(r *rig) {
 				m, _ := r.followers()
+				r.commit(1)
+				r.e.Sleep(2 * syncEvery)
 				id, backup := m.node.ID(0), m.Disk().Durable()
 				r.commit(10)
 				r.e.Sleep(2 * tick)
@@ -1548,7 +1618,8 @@ func TestLostLogGetsNewID(t *testing.T) {
 					return m.up() && m.node.ID(0) != id && m.node.ID(0) != 0
 				})
 				r.awaitConverged()
-				r.check(m.quarantined[0] == nil, "a copy of the first lineage outlasts its fill")
+				kept := m.quarantined[0] != nil
+				r.check(kept == m.restored, "the former copy outlasts the fill: %v", kept)
 				if name == "corrupt" {
 					d := m.Disk()
 					_, lost, _ := d.Lookup(d.Root(), "data/"+LostDirName)

@@ -34,6 +34,16 @@ func (r *replica) replicas() []ReplicaStatus {
 // recent returns the index that a leader's follower must have in order to be current.
 func (r *replica) recent() uint64 { return max(r.lead.marks[0], r.lead.first, r.configIndex) }
 
+// currentVotersBesides counts a leader's current voters, including itself, other than id.
+func (r *replica) currentVotersBesides(id uint64) (count uint64) {
+	for _, s := range r.replicas() {
+		if s.ID != id && s.Voter && s.Current {
+			count++
+		}
+	}
+	return count
+}
+
 // needed returns [Status.Needed].
 func needed(replicas []ReplicaStatus) (members []string) {
 	voters := 0

@@ -32,6 +32,7 @@ type Node struct {
 	closed  bool
 	resigns bool
 	full    bool // Options.Full, as of the last tick
+	latched bool // Options.Latched, likewise
 	random  *env.Stream
 	members []string
 	peers   []*peer

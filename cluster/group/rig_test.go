@@ -55,7 +55,9 @@ type member struct {
 	broken bool  // Apply, Fill and Discard fail
 	cause  error // why Apply, Fill and Verify do; nil means errToy
 	full   bool
-	before *Node // the last run's, unless the disk has been tampered with
+	// As in Options. restored takes effect at the next boot.
+	latched, restored bool
+	before            *Node // the last run's, unless the disk has been tampered with
 
 	cannotLead   bool
 	unreadable   bool // only Probe fails
@@ -171,6 +173,7 @@ func (m *member) main(e *env.Env) {
 		WAL:     wal.Options{SegmentBytes: 8 << 10},
 		Machine: func(group int) StateMachine { return m.toys[group] },
 		Full:    func() bool { return m.full || slices.Contains(m.replicaFull[:], true) },
+		Latched: func() bool { return m.latched }, Restored: m.restored,
 		Event: func(e Event) {
 			r.events[e.Kind]++
 			r.w.Logf("EVENT %+v", e)
@@ -419,7 +422,7 @@ func (r *rig) heal() {
 	for _, m := range r.members {
 		m.ClearFaults()
 		m.Disarm()
-		m.broken, m.full = false, false
+		m.broken, m.full, m.latched = false, false, false
 	}
 	r.bootAll()
 }

@@ -37,7 +37,7 @@ func (g *group) mayResume() bool {
 	if g.placement == nil || g.placement.Stranded || g.n.Leader(g.number).Live {
 		return true
 	}
-	if g.n.writeErr != nil { // a recovery would wait for the disk too
+	if g.n.cannotWrite() != nil { // a recovery would wait for the disk too
 		return true
 	}
 	starting := g.replica == nil

@@ -307,7 +307,8 @@ func (t *toy) SetAside() error {
 }
 
 func (t *toy) RemoveAside() error {
-	t.m.r.check(!t.dirty, "the former state is removed before the new one is durable (G11)")
+	t.m.r.check(!t.dirty || t.m.node.full || vfs.IsNoSpace(t.m.node.groups[t.group].err),
+		"the former state is removed before the new one is durable (G11)")
 	if t.group < testGroups {
 		t.m.quarantined[t.group] = nil
 	}

@@ -209,6 +209,22 @@ func TestDamagedReplicaOutlastsARecovery(t *testing.T) {
 	}
 }
 
+// The other nodes may be older copies that nobody has declared, so only this one may have some of
+// its messages.
+func TestRestoredReplicaOutlastsItsFill(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 3)
+	restored := c.Nodes[0]
+	c.produce(restored, "orders", 0)
+	c.awaitFile(restored, topicdir.UsedName(0))
+	require.NoError(t, restored.Stop())
+	c.offline(restored, "cluster", "restored")
+	c.start(restored)
+	c.healthy(restored)
+	c.awaitFile(restored, "p00000.aside-*/*.log")
+	c.command(restored, "cluster status", exitOK, restored.ID+" has quarantined data")
+}
+
 // loseLog gives a node messages that another, which is destroyed, never had. It then restarts the
 // node without its Raft log, so that the third replica has no majority to fill it with.
 func (c *processes) loseLog(n, destroyed *testcluster.Node, partitions ...int) {

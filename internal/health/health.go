@@ -245,7 +245,8 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 	for _, code := range m.Report.Degraded {
 		all.Add(false, "%s is degraded: %s.", m.ID, degradedWords.Replace(code))
 	}
-	if dirs := m.quarantinedPartitions(); dirs != "" && slices.Contains(m.Report.Degraded, "disk_full") {
+	isFull := slices.Contains(m.Report.Degraded, "disk_full")
+	if dirs := m.quarantinedPartitions(); isFull && dirs != "" {
 		all.Add(false, `Quarantined copies take up space on %s: %s. If they remain, run `+
 			`"narad salvage DIR" there, and then remove them.`, m.ID, dirs)
 	}

@@ -6,6 +6,8 @@ type Server struct {
 	Volume string
 	Addr   string // for other nodes
 	Voter  bool
+	// Restored means that the volume was declared to come from a backup. Only Self sets it.
+	Restored bool
 }
 
 // Replicated is a store with a replica on each node. Changes and Confirm work from any node.

@@ -22,7 +22,7 @@ func (s *Store) Self() metastore.Server {
 	in := s.current()
 	return metastore.Server{
 		Node: nodeOf(in.id), Volume: s.volume.Name, Addr: s.config.Addr,
-		Voter: in.configuration().votes(in.id),
+		Voter: in.configuration().votes(in.id), Restored: s.volume.Restored,
 	}
 }
 
