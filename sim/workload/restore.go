@@ -89,6 +89,7 @@ type restoreRun struct {
 	widest  map[engine.Incarnation]int32 // the most partitions that each has had
 	// forgotMove is set from a rewind over a change of assignment until the next recovery.
 	forgotMove bool
+	strandedMs int64 // the clock reading that the last recovery gave to the groups
 }
 
 // driveRestores takes over from driveCluster once the nodes are registered.
@@ -374,7 +375,10 @@ func (r *restoreRun) recover() {
 func (r *restoreRun) recoverAt(first *node, state *metastore.State, from map[*node]*snapshot) {
 	r.replace(from)
 	nowMs := first.m.Wall().UnixMilli()
-	r.quorum.Recover(first.m, state.Recovered(nowMs).StrandGroups(nowMs))
+	// Only the clock orders the lineages of two recoveries from backups, so it must have advanced.
+	// "Known gaps" in docs/internals/bugs.md has the other case.
+	r.strandedMs = max(nowMs, r.strandedMs+time.Second.Milliseconds())
+	r.quorum.Recover(first.m, state.Recovered(nowMs).StrandGroups(r.strandedMs))
 	r.judge.Recovered()
 	r.forgotMove = false
 	r.check.Goal("a cluster was recovered")
