@@ -25,6 +25,8 @@ SIM := bin/narad-sim
 # The packages whose tests depend on the test size.
 SIZED = $(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKG) | \
 	awk '/ .*internal\/testsize/ {print $$1}')
+# The packages that have benchmarks. Linking the other tests would take longer than running these.
+BENCHED = $(sort $(dir $(shell grep -rl --include='*_test.go' '^func Benchmark' $(PKG:%/...=%))))
 CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/raft)$$
 ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy|.*/systemtest)$$
@@ -45,7 +47,7 @@ test: ## run the tests
 	go test $(PKG)
 
 long: ## run the tests with their full enumerations, except those of system-test
-	NARAD_TEST_SIZE=long go test -timeout 30m $(filter-out %/systemtest,$(SIZED))
+	NARAD_TEST_SIZE=long go test -p 3 -timeout 30m $(filter-out %/systemtest,$(SIZED))
 
 soak: ## run the deepest enumerations and the real-process suites (hours)
 	NARAD_TEST_SIZE=soak go test -timeout 0 $(SIZED)
@@ -59,10 +61,14 @@ lint: ## run gofmt, vet and staticcheck
 # Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
 # Only the packages that use real goroutines and sockets run more than their short tests. The
 # whole-node tier has not been run under the detector yet.
-race: ## run the tests under the race detector
+race: ## run the tests under the race detector; QUICK=1 runs only the short, concurrent ones
+ifdef QUICK
+	go test -race -short -vet=off $$(go list ./... | grep -E '$(CONCURRENT)')
+else
 	go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
 	go test -race -short $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
 	go test -race -short ./engine ./wal ./segment -skip '$(ENUMERATIONS)'
+endif
 
 race-long: ## the same, one test size larger
 	NARAD_TEST_SIZE=long go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
@@ -88,13 +94,15 @@ browser-test: ## test the console in Chromium, against three real nodes
 sim-coverage: ## report what the simulator and the whole-node tier execute, with SEEDS and RUNS
 	.ci/coverage $(SEEDS) $(RUNS)
 
-determinism: build ## compare trace hashes across runs, core counts and the race detector
+determinism: build ## compare trace hashes across runs, core counts and, unless QUICK=1, the race detector
 	$(SIM) -twice -seeds 50
 	$(SIM) -profile cluster -twice -seeds 50
-	go build -race -o $(SIM)-race ./cmd/narad-sim
 	$(SIM) -hashes -seeds 30 >bin/hashes
 	GOMAXPROCS=1 $(SIM) -hashes -seeds 30 | cmp bin/hashes -
+ifndef QUICK
+	go build -race -o $(SIM)-race ./cmd/narad-sim
 	$(SIM)-race -hashes -seeds 30 | cmp bin/hashes -
+endif
 
 crash: build ## restart a real server after power losses for CRASHTIME; needs FUSE
 	go build -o bin/crash-serve ./sim/crash/serve
@@ -128,7 +136,7 @@ bench: ## write the benchmark report to figures/; needs an idle machine
 	go run ./cmd/narad-bench all --out figures
 
 bench-smoke: build ## run every benchmark once, without looking at the results
-	go test -short -run '^$$' -bench . -benchtime 1x $(PKG) >bin/bench.log || \
+	go test -short -run '^$$' -bench . -benchtime 1x $(BENCHED) >bin/bench.log || \
 		{ grep -av '^Benchmark.*ns/op' bin/bench.log; exit 1; }
 	bin/narad-bench all --quick --out bin/figures >/dev/null
 	bin/narad-bench compare --quick --systems narad --clients 4 --out bin/figures >/dev/null

@@ -62,7 +62,7 @@ func (noSyncFile) Sync() error { return nil }
 
 // The fuzzer finds the planted bug in seconds.
 func TestCanary(t *testing.T) {
-	testsize.Require(t, testsize.Long) // it builds an instrumented test binary
+	testsize.Require(t, testsize.Soak) // it builds an instrumented test binary
 	out := fuzzElsewhere(t, "FuzzCanary", "60s", nil)
 	require.Contains(t, out, "INV-", "the fuzzer did not find it")
 	require.Contains(t, out, "Failing input written to", out)

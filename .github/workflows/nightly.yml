@@ -21,6 +21,9 @@ jobs:
         target:
           - sim
           - test
+          - long
+          - determinism
+          - crash
           - system-test RUNS=500 FIRST=${{ github.run_number }}000
           - mutants PART=0/2
           - mutants PART=1/2
@@ -35,6 +38,8 @@ jobs:
           go-version-file: go.mod
       - if: matrix.target == 'deploy-test'
         run: sudo apt-get update && sudo apt-get install -y --no-install-recommends haproxy prometheus
+      - if: matrix.target == 'crash'
+        run: sudo apt-get update && sudo apt-get install -y --no-install-recommends fuse3
       - run: make ${{ matrix.target }}
 
   # Every shard must run the same binary, because a seed's run depends on the code.

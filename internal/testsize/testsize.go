@@ -3,7 +3,7 @@
 //
 //	Short    go test -short          seconds per package
 //	Default  go test                 a few minutes in all
-//	Long     NARAD_TEST_SIZE=long    make long; CI runs it on every push
+//	Long     NARAD_TEST_SIZE=long    make long; CI runs some packages, the nightly all
 //	Soak     NARAD_TEST_SIZE=soak    make soak; hours, on a quiet machine
 package testsize
 
