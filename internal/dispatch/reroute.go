@@ -171,6 +171,9 @@ func (d *Dispatcher) inDoubt(home, to Destination, s *commitBatch) ([]Destinatio
 	for _, t := range d.reroutes[at] {
 		sibling, err := d.route(t.to)
 		if errors.Is(err, ErrDiscard) {
+			if _, isUnplaced := to.(unplaced); isUnplaced {
+				return nil, nil // its commit stores nothing, and retires the queue and its spill log
+			}
 			return nil, err
 		}
 		if err == nil && lowest < t.doubtBelow {

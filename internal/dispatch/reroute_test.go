@@ -337,6 +337,29 @@ func TestNoSecondCopyDuringAPurge(t *testing.T) {
 	})
 }
 
+// INV-32: a spill log of a deleted topic is removed after a restart, even if it has reroutes.
+func TestReroutedSpillLogOfADeletedTopic(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].reach, p[0].failing = Dead, ErrNotStored
+		p[3].reach, p[3].takes, p[3].failing = Here, time.Minute, errBroken
+		r.send(to(3), "holds the checkpoint")
+		r.send(to(0), "rerouted")
+		r.env.Sleep(10 * time.Second)
+		p[1].reach, p[2].reach, p[3].reach = Unreachable, Unreachable, Unreachable
+		r.send(to(0), "spilled")
+		r.env.Sleep(20 * time.Second)
+		r.d.Stop()
+		require.NoError(t, r.log.Close())
+
+		clear(r.targets)
+		r.deleted[string(to(0).Incarnation)] = true
+		r.start()
+		require.NotEmpty(t, r.d.SpillLogs())
+		r.env.Sleep(time.Minute)
+		require.Empty(t, r.d.SpillLogs())
+	})
+}
+
 // WAL-21: while a reroute waits for the local disk, the sibling that it has just checked does not
 // count as silent.
 func TestSlowMarkerBlamesNoSibling(t *testing.T) {
