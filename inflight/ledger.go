@@ -77,6 +77,18 @@ func (t *Table) Resume(lease Lease) {
 	t.deadlines.push(lease)
 }
 
+// ReserveWith is like [Table.Reserve] for a tracked table, but take chooses the offset in place of
+// [Ledger.Take]. It does not process expiries.
+func (t *Table) ReserveWith(now env.Instant, take func() (int64, bool)) (Lease, Outcome) {
+	if t.leases.count >= t.opts.MaxInFlight {
+		return Lease{}, InFlightCap
+	}
+	if offset, ok := take(); ok {
+		return t.lease(now, offset), Reserved
+	}
+	return Lease{}, Empty
+}
+
 // followLedger advances the frontier to the ledger's.
 func (t *Table) followLedger() Effect {
 	frontier := t.ledger.Frontier()

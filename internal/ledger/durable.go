@@ -60,13 +60,13 @@ func (l *Ledger) endLease(offset int64) {
 	}
 }
 
-// resume adds a stored entry that had a lease. One that ran out while the ledger was closed is no
-// failure, because its consumer had nowhere to send the ack (RTY-08).
-func (l *Ledger) resume(e Entry, lease Lease) {
+// resume adds a stored entry with its lease, or returns false if that has ended. A lease that ran
+// out while the ledger was closed is no failure, because its consumer had nowhere to send the ack
+// (RTY-08).
+func (l *Ledger) resume(e Entry, lease Lease) bool {
 	if lease.UntilMs <= l.nowMs || e.Dying != 0 {
 		l.touch(e.Offset)
-		l.add(e)
-		return
+		return false
 	}
 	if l.leases == nil {
 		l.leases = map[int64]Lease{}
@@ -78,6 +78,7 @@ func (l *Ledger) resume(e Entry, lease Lease) {
 		offered:    true,
 		confirmed:  lease.Confirmed,
 	}
+	return true
 }
 
 // Leases returns the durable leases in offset order. Those of a new ledger count as taken, so the
@@ -94,11 +95,14 @@ func (l *Ledger) Leases() (leases []inflight.Lease) {
 	return leases
 }
 
-// Seize is like Take for a given offset, whether it is due, delayed or dying. It returns false if
-// the offset is leased, settled or not in memory, or is part of the pending spill.
+// Seize is like Take for a given offset, whether it is due, delayed, dying or held. It returns
+// false if the offset is leased, settled or not in memory, or is part of the pending spill.
 func (l *Ledger) Seize(offset int64) bool {
 	e, inMemory := l.open[offset]
 	switch {
+	case l.isHeld(offset):
+		l.activate(offset)
+		return true
 	case !inMemory:
 		return false
 	case e.Dying != 0:
@@ -138,7 +142,7 @@ func (l *Ledger) Mark() int64 { return l.mark }
 // consumers need it. ok is false if the ledger has no room for it (L6).
 func (l *Ledger) RefillTo(offset int64) (r Refill, ok bool) {
 	r = Refill{From: l.mark, Limit: int(min(int64(l.step()), offset+1-l.mark))}
-	return r, l.waiting()+r.Limit <= max(2*l.capacity, l.overflow) && len(l.dying) < dyingLimit
+	return r, l.waiting()+l.held()+r.Limit <= l.maxWaiting() && len(l.dying) < dyingLimit
 }
 
 // RunsOver returns the runs that may hold an offset.

@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"math"
+	"slices"
 
 	"narad/internal/invariant"
 	"narad/internal/record"
@@ -12,7 +13,7 @@ import (
 
 // Taken implements [inflight.Ledger]. It takes time linear in the pending spill.
 func (l *Ledger) Taken() int {
-	n := len(l.open) - len(l.ready) - len(l.delayed) - len(l.dying)
+	n := l.InMemory() - l.held() - len(l.ready) - len(l.delayed) - len(l.dying)
 	if l.spill != nil {
 		for _, e := range l.spill.Entries {
 			if _, open := l.open[e.Offset]; open { // retention may have dropped it
@@ -30,7 +31,7 @@ func (l *Ledger) verifyOpen(offset int64) {
 }
 
 // auditSize returns the cost of verify. An entry takes several map lookups.
-func (l *Ledger) auditSize() int { return 4*len(l.open) + len(l.errors) + len(l.runs) }
+func (l *Ledger) auditSize() int { return 4*l.InMemory() + len(l.errors) + len(l.runs) }
 
 // verify asserts the invariants in the package comment that concern memory.
 func (l *Ledger) verify() {
@@ -55,6 +56,40 @@ func (l *Ledger) verify() {
 			"ledger: error texts are short, and go with their messages (L8)")
 	}
 	l.verifyRuns()
+	if l.order != nil {
+		l.verifyKeys()
+	}
+}
+
+// verifyKeys asserts L9.
+func (l *Ledger) verifyKeys() {
+	held := 0
+	for _, k := range l.order.keys { // order-free: assertions
+		active := 0
+		for _, offset := range k.offsets {
+			if l.isHeld(offset) {
+				held++
+				continue
+			}
+			l.verifyOpen(offset)
+			active++
+		}
+		invariant.Check(active > 0 && active == k.active, "ledger: a key has an active entry (L9)")
+	}
+	invariant.Check(held == l.order.held, "ledger: the held entries are counted")
+
+	verifyTurn := func(offset int64) {
+		if k := l.order.keys[l.open[offset].Key]; k != nil {
+			invariant.Check(k.offsets[0] == offset && k.active == 1,
+				"ledger: only the lowest offset of a key without leases is queued (L9)")
+		}
+	}
+	for _, s := range slices.Concat(l.ready, l.delayed) {
+		verifyTurn(s.offset)
+	}
+	for _, offset := range l.dying {
+		verifyTurn(offset)
+	}
 }
 
 // verifyQueue asserts that q is a heap of deliverable entries, all due or all not yet due.

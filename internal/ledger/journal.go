@@ -30,6 +30,7 @@ import (
 //	  count, and for each run: ID (u64), count, cursor, low, high, next, last
 //	  count, and for each entry, by offset: offset minus the previous one, clock minus due, clock
 //	         minus arrived, failures, reason for dying plus 256 if a lease has expired
+//	         and 512 if it has a key, and then that key (u64)
 //	  count, and for each settled offset, ascending: offset minus the previous one
 //	  to the end of the body, for each of the entries
 //	    that has an error text: offset, size, text
@@ -47,6 +48,7 @@ const (
 	batchHead    = 8      // a batch's length and checksum
 	minEntrySize = 5      // five varints of one byte each
 	expiredFlag  = 1 << 8 // is added to an entry's reason for dying
+	keyFlag      = 1 << 9 // likewise
 	// maxJournal bounds what Read allocates. It is far above the size of a journal that is
 	// checkpointed on time.
 	maxJournal = 1 << 30
@@ -98,7 +100,13 @@ func appendBatch(dst []byte, sum uint32, b Batch) ([]byte, uint32) {
 		if e.Expired {
 			flags |= expiredFlag
 		}
+		if e.Key != 0 {
+			flags |= keyFlag
+		}
 		put(int64(e.Failures), flags)
+		if e.Key != 0 {
+			dst = binary.LittleEndian.AppendUint64(dst, uint64(e.Key))
+		}
 		previous = e.Offset
 	}
 
@@ -241,9 +249,12 @@ func (r *replay) applyEntries() {
 		e.DueMs = r.ClockMs - r.varint()
 		e.ArrivedMs = r.ClockMs - r.varint()
 		e.Failures = int32(r.within(0, math.MaxInt32))
-		flags := r.within(0, expiredFlag|math.MaxUint8)
-		e.Dying = record.Reason(flags &^ expiredFlag)
+		flags := r.within(0, keyFlag|expiredFlag|math.MaxUint8)
+		e.Dying = record.Reason(flags & math.MaxUint8)
 		e.Expired = flags&expiredFlag != 0
+		if flags&keyFlag != 0 {
+			e.Key = Key(r.uint64())
+		}
 		r.put(e)
 	}
 }
@@ -331,12 +342,7 @@ func (r *replay) finish() State {
 }
 
 func (r *replay) applyRun() {
-	if len(r.body) < 8 {
-		r.bad = true
-		return
-	}
-	run := Run{ID: binary.LittleEndian.Uint64(r.body)}
-	r.body = r.body[8:]
+	run := Run{ID: r.uint64()}
 	run.Count = r.within(1, math.MaxInt64/runEntrySize)
 	run.Cursor = r.within(0, run.Count-1)
 	run.Low = r.within(0, r.Mark-1)
@@ -349,6 +355,17 @@ func (r *replay) applyRun() {
 	} else {
 		r.Runs = append(r.Runs, run)
 	}
+}
+
+// uint64 consumes the next value, which has a fixed size.
+func (r *replay) uint64() uint64 {
+	if len(r.body) < 8 {
+		r.bad = true
+		return 0
+	}
+	v := binary.LittleEndian.Uint64(r.body)
+	r.body = r.body[8:]
+	return v
 }
 
 // varint consumes the next value.

@@ -18,6 +18,7 @@ type Entry struct {
 	DueMs     int64
 	ArrivedMs int64 // its commit, or the last millisecond of its delay; negated once it has lapsed
 	FirstMs   int64 // its first receive on the wall clock; 0 unless it has had a durable lease
+	Key       Key   // 0 unless the topic is ordered
 	Failures  int32
 	Dying     record.Reason // nonzero while it waits to be forwarded to the dead-letter topic
 	// Expired is set once a consumer has let a lease run out. That is the only sign of a crash that
@@ -106,7 +107,7 @@ type Ledger struct {
 	inherited []int64 // offsets that consumer.ahead lists as acked, ascending
 
 	// open holds every entry in memory. Each is also in ready, delayed, dying or the pending spill,
-	// or else leased.
+	// or else leased or held. The backlog of an ordered ledger is the exception; see order.
 	open           map[int64]openEntry
 	ready, delayed queue   // due by nowMs, and due later
 	dying          []int64 // in the order they died
@@ -117,6 +118,8 @@ type Ledger struct {
 	// errors has the text of an open message's last failure, if it had one and there was room (L8).
 	errors map[int64]string
 	leases map[int64]Lease // the durable ones; nil until there is one
+
+	order *order // nil until there is an entry with a key
 
 	runs     []*openRun
 	runsLow  int64    // the lowest Low of all runs
@@ -137,6 +140,7 @@ type openEntry struct {
 	offered    bool          // the current lease is on its way to a consumer, or has reached it
 	confirmed  bool          // the current lease has reached its consumer
 	adopted    bool          // the current lease is older than the ledger
+	held       bool          // it waits for another entry of its key
 }
 
 // New returns a ledger with the entries of s that are not in settled, the state from
@@ -145,6 +149,11 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 	// The clock resumes from the saved one, plus the wall time since. That is reduced by 1 ms, so
 	// that rounding cannot make a message due early.
 	downMs := max(o.WallMs-s.WallMs-1, 0)
+	var ordered []Entry
+	expected := len(s.Entries)
+	if expected > 0 && s.Entries[0].Key != 0 { // most of them go to the backlog
+		ordered, expected = make([]Entry, 0, expected), 0
+	}
 	l := &Ledger{
 		observe:   o.Observe,
 		random:    env.NewStream(o.Seed),
@@ -154,8 +163,8 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 		arrivedMs: math.MinInt64,
 		low:       settled.Committed + 1,
 		inherited: slices.Clone(settled.Ahead),
-		open:      make(map[int64]openEntry, len(s.Entries)),
-		delayed:   make(queue, 0, len(s.Entries)),
+		open:      make(map[int64]openEntry, expected),
+		delayed:   make(queue, 0, expected),
 		errors:    map[int64]string{},
 	}
 	if l.observe == nil {
@@ -171,15 +180,17 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 		if l.isSettled(e.Offset) {
 			continue
 		}
-		if lease, leased := s.Leases[e.Offset]; leased {
-			l.resume(e, lease)
-		} else {
-			l.add(e)
+		lease, leased := s.Leases[e.Offset]
+		if e.Key != 0 {
+			ordered = append(ordered, e)
+		} else if !leased || !l.resume(e, lease) {
+			l.enqueue(e)
 		}
 		if text := s.Errors[e.Offset]; text != "" {
 			l.errors[e.Offset] = text
 		}
 	}
+	l.restoreOrdered(ordered, s.Leases)
 	for _, r := range s.Runs {
 		if r.High <= l.low {
 			r.Cursor = r.Count // all settled, so it need not be readable
@@ -201,7 +212,7 @@ func (l *Ledger) Inherited(offset int64) bool { return l.isSettled(offset) }
 
 // MayBeOpen reports whether an offset is open. It errs towards true for those that a run spans.
 func (l *Ledger) MayBeOpen(offset int64) bool {
-	if _, inMemory := l.open[offset]; inMemory {
+	if _, inMemory := l.open[offset]; inMemory || l.isHeld(offset) {
 		return true
 	}
 	if l.isSettled(offset) {
@@ -232,9 +243,18 @@ func (l *Ledger) SetPolicy(p Policy) {
 	}
 }
 
-// add stores an entry that is neither leased nor queued, and queues it. It is the only place that
-// decides whether a message is deliverable (RTY-09).
+// add stores an entry that is neither leased nor queued, and queues it once it is its key's turn.
 func (l *Ledger) add(e Entry) {
+	if e.Key != 0 {
+		l.yield(e)
+	} else {
+		l.enqueue(e)
+	}
+}
+
+// enqueue stores and queues an entry that waits for no other. It is the only place that decides
+// whether such a message is deliverable (RTY-09).
+func (l *Ledger) enqueue(e Entry) {
 	switch limit := l.policy.MaxDeliveries; {
 	case limit == 0 && e.Dying != 0:
 		e.Dying = 0
@@ -399,10 +419,17 @@ func (l *Ledger) Settle(offset int64) {
 	if invariant.Enabled() {
 		l.verifyOpen(offset)
 	}
+	var e Entry
+	if l.order != nil {
+		e = l.open[offset].Entry
+	}
 	delete(l.open, offset)
 	delete(l.errors, offset)
 	delete(l.leases, offset)
 	l.touch(offset)
+	if e.Key != 0 {
+		l.leave(e)
+	}
 }
 
 // Release returns a leased offset to its place in the queue, without counting a failure.
@@ -554,12 +581,14 @@ func (l *Ledger) Forwarded(offsets []int64) (settled []Entry) {
 		_, found := slices.BinarySearch(offsets, offset)
 		if found {
 			settled = append(settled, l.open[offset].Entry)
-			l.Settle(offset)
 		}
 		return found
 	})
 	copy(l.dying[len(settled):], kept)
 	l.dying = l.dying[len(settled):]
+	for _, e := range settled { // last, because the next entry of a key may join l.dying
+		l.Settle(e.Offset)
+	}
 	return settled
 }
 
@@ -570,6 +599,7 @@ func (l *Ledger) DropBelow(oldest int64) {
 	}
 
 	l.lost += max(oldest-l.mark, 0) // records that the intake never reached
+	keys := l.dropKeysBelow(oldest)
 	before := len(l.open)
 	maps.DeleteFunc(l.open, func(offset int64, _ openEntry) bool { return offset < oldest })
 	l.lost += int64(before - len(l.open))
@@ -578,6 +608,9 @@ func (l *Ledger) DropBelow(oldest int64) {
 	l.ready.dropBelow(oldest)
 	l.delayed.dropBelow(oldest)
 	l.dying = slices.DeleteFunc(l.dying, func(offset int64) bool { return offset < oldest })
+	for _, k := range keys {
+		l.promote(k)
+	}
 
 	// A run that is only partly below oldest stays, and Load drops those entries as it meets them.
 	for _, r := range l.runs {
@@ -607,7 +640,7 @@ func (l *Ledger) TakeLost() (n int64) {
 func (l *Ledger) Frontier() int64 {
 	limit := min(l.mark, l.runsLow)
 	for steps := 0; l.low < limit; steps++ {
-		if _, found := l.open[l.low]; found {
+		if _, found := l.open[l.low]; found || l.order.inBacklog(l.low) != nil {
 			break
 		}
 		l.low++
@@ -626,12 +659,16 @@ func (l *Ledger) lowestOpen(limit int64) int64 {
 	for offset := range l.open { // order-free: a minimum
 		lowest = min(lowest, offset)
 	}
+	if l.order.backlogSize() > 0 {
+		lowest = min(lowest, l.order.backlog[0].offset)
+	}
 	return lowest
 }
 
 // Stats counts a partition's open messages, except for the leased ones.
 type Stats struct {
-	// Waiting counts the due messages, and all records that the intake has not reached.
+	// Waiting counts the due messages, those that are held behind another of their key, and all
+	// records that the intake has not reached.
 	Waiting int64
 	Delayed int64 // waiting for a delay or a pause to end
 	Dying   int64
@@ -644,7 +681,7 @@ type Stats struct {
 // split between Waiting and Delayed as if its due times were evenly spread.
 func (l *Ledger) Stats(hw int64) Stats {
 	s := Stats{
-		Waiting: int64(len(l.ready)) + max(hw-l.mark, 0),
+		Waiting: int64(len(l.ready)+l.held()) + max(hw-l.mark, 0),
 		Delayed: int64(len(l.delayed)),
 		Dying:   int64(len(l.dying)),
 		Runs:    len(l.runs),
@@ -652,7 +689,7 @@ func (l *Ledger) Stats(hw int64) Stats {
 	// Inherited acks at or above the mark are settled, although the intake has not reached them.
 	passed, _ := slices.BinarySearch(l.inherited, l.mark)
 	s.Waiting = max(s.Waiting-int64(len(l.inherited)-passed), 0)
-	s.OverdueMs = l.Overdue().Milliseconds()
+	s.OverdueMs = max(l.Overdue().Milliseconds(), l.backlogOverdueMs())
 
 	count := func(n, firstMs, lastMs int64) {
 		share := float64(l.nowMs-firstMs+1) / float64(lastMs-firstMs+1)

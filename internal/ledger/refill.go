@@ -34,10 +34,21 @@ func (l *Ledger) step() int { return min(l.lookahead(), 256) }
 // while forwarding fails they would otherwise grow with the backlog.
 const dyingLimit = 1 << 16
 
+// maxWaiting returns the number of waiting and held entries at which the intake stops (L6).
+func (l *Ledger) maxWaiting() int {
+	if l.order != nil {
+		return MaxOrdered
+	}
+	return max(2*l.capacity, l.overflow)
+}
+
+// IsFull reports whether the intake has stopped for lack of room.
+func (l *Ledger) IsFull() bool { return l.waiting()+l.held() >= l.maxWaiting() }
+
 // NextRefill returns the refill that should precede the next Take, if any. If eager is set, it also
 // asks for one whenever the ready queue is short. hw is the log's high watermark.
 func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
-	full := l.waiting() >= max(2*l.capacity, l.overflow) // L6
+	full := l.IsFull()
 	r, dueMs := l.oldestSource(hw, full)
 	if full {
 		if len(l.ready) > 0 {
@@ -54,7 +65,9 @@ func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
 		return r, true
 	}
 	short := len(l.ready) < l.lookahead()
-	if eager && short {
+	// The ready queue of a topic with few keys is always short. Reading far ahead for it would only
+	// fill the memory and the journal with held entries.
+	if eager && short && l.held() < l.capacity {
 		return r, true
 	}
 
@@ -85,6 +98,7 @@ func (l *Ledger) oldestSource(hw int64, full bool) (r Refill, dueMs int64) {
 type Arrival struct {
 	AgeMs   int64 // time since its commit
 	DelayMs int64
+	Key     Key // 0 unless the topic is ordered
 	// Unread is set if the record could not be read. Its age is unknown, so it says nothing about
 	// the records after it.
 	Unread bool
@@ -109,7 +123,7 @@ func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 			l.arrivedMs = max(l.arrivedMs, l.nowMs-max(a.AgeMs, 0))
 			arrivedMs = l.arrivedMs
 		}
-		e := Entry{Offset: l.mark, DueMs: arrivedMs, ArrivedMs: arrivedMs}
+		e := Entry{Offset: l.mark, DueMs: arrivedMs, ArrivedMs: arrivedMs, Key: a.Key}
 		l.mark++
 		if a.DelayMs > 0 {
 			e.DueMs += a.DelayMs + 2 // the age and the clock are both rounded
@@ -121,7 +135,7 @@ func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 		case a.Duplicate:
 			l.observe(Change{Kind: Duplicate, Entry: e, NowMs: l.nowMs, Original: a.Original})
 		default:
-			l.add(e)
+			l.admit(e)
 			if e.DueMs > l.nowMs {
 				l.changed(Delayed, e)
 			}

@@ -18,7 +18,7 @@ type Spill struct {
 	recall *recall
 }
 
-// waiting returns the number of entries in memory that are neither leased nor dying.
+// waiting returns the number of entries in memory that are queued, or in the pending spill.
 func (l *Ledger) waiting() int {
 	n := len(l.ready) + len(l.delayed)
 	if l.spill != nil {
@@ -28,14 +28,16 @@ func (l *Ledger) waiting() int {
 }
 
 // InMemory returns the number of entries that are not in a run.
-func (l *Ledger) InMemory() int { return len(l.open) }
+func (l *Ledger) InMemory() int { return len(l.open) + l.order.backlogSize() }
 
 // maxRuns bounds the memory for run descriptors (RTY-13). It is 1024 at the full capacity, which
 // holds 4 million entries before the first merge.
 func (l *Ledger) maxRuns() int { return max(l.capacity/8, 4) }
 
 // NeedsSpill reports whether BeginSpill would return a spill.
-func (l *Ledger) NeedsSpill() bool { return l.spill == nil && l.waiting() > l.capacity }
+func (l *Ledger) NeedsSpill() bool {
+	return l.order == nil && l.spill == nil && l.waiting() > l.capacity
+}
 
 // BeginSpill sets aside the entries that are due last, or returns nil if there is no need.
 func (l *Ledger) BeginSpill() *Spill {

@@ -94,7 +94,7 @@ func (l *Ledger) touch(offset int64) {
 		return
 	}
 	l.touched = append(l.touched, offset)
-	if len(l.touched) > 4*l.capacity+len(l.open) {
+	if len(l.touched) > 4*l.capacity+l.InMemory() {
 		l.needCheckpoint() // the journal has fallen behind, and the whole state is smaller
 	}
 }
@@ -121,11 +121,12 @@ func (l *Ledger) Snapshot(now env.Instant, wallMs int64) State {
 		Mark:    l.mark,
 		ClockMs: l.clockAt(now),
 		WallMs:  wallMs,
-		Entries: make([]Entry, 0, len(l.open)),
+		Entries: make([]Entry, 0, l.InMemory()),
 	}
 	for _, e := range l.open { // order-free: sorted when encoded, outside the caller's lock
 		s.addEntry(l, e.Entry)
 	}
+	s.Entries = l.order.appendBacklog(s.Entries, 0)
 	for _, r := range l.runs {
 		s.Runs = append(s.Runs, r.Run)
 	}
@@ -148,6 +149,8 @@ func (l *Ledger) Batch(now env.Instant, wallMs int64) Batch {
 	for _, offset := range slices.Compact(l.touched) {
 		if e, open := l.open[offset]; open {
 			b.addEntry(l, e.Entry)
+		} else if held := l.order.inBacklog(offset); held != nil {
+			b.addEntry(l, held.entry())
 		} else {
 			b.Settled = append(b.Settled, offset)
 		}
@@ -159,6 +162,7 @@ func (l *Ledger) Batch(now env.Instant, wallMs int64) Batch {
 			b.addEntry(l, e.Entry)
 		}
 	}
+	b.Entries = l.order.appendBacklog(b.Entries, l.journaled)
 
 	for _, r := range l.runs {
 		if r.moved {

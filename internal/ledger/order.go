@@ -1,0 +1,351 @@
+package ledger
+
+import (
+	"cmp"
+	"hash/fnv"
+	"slices"
+)
+
+// In an ordered topic each entry has a key, and the entries of one key take turns (L9). An entry is
+// active while it is queued, dying or leased, and held otherwise. Whenever the last active entry of
+// a key is settled or loses its lease, the key's lowest open offset becomes active.
+//
+// The files store a held entry like any other, with its key. They need not say that it is held,
+// because that follows from the offsets and the leases.
+
+// Key stands for the key of a message, or is 0 if the message waits for no other. Two keys with
+// one hash merely take turns.
+type Key uint64
+
+// KeyOf returns the Key for a message's key. The files store it, so it must not change.
+func KeyOf(key []byte) Key {
+	if len(key) == 0 {
+		return 0
+	}
+	h := fnv.New64a()
+	h.Write(key)
+	return Key(max(h.Sum64(), 1))
+}
+
+// MaxOrdered is the number of waiting entries at which the intake of an ordered ledger stops. It
+// bounds how far the ledger looks beyond a stuck key, and its memory: a run has no room for keys,
+// so such a ledger does not spill.
+const MaxOrdered = 1 << 17
+
+// order is the part of a ledger that exists once it has had an entry with a key.
+type order struct {
+	keys map[Key]*keyQueue
+	held int // entries that are not active, in Ledger.open or in backlog
+
+	// backlog has the held entries that have not changed since their intake, by offset. They are
+	// the bulk of a stuck key, and would take four times the memory in Ledger.open.
+	backlog []backlogEntry
+	removed int // how many of them have left, which the first never has
+
+	promoted bool // see TakePromoted
+}
+
+// keyQueue holds the open messages of one key.
+type keyQueue struct {
+	offsets []int64 // ascending, and never empty
+	active  int     // more than one only if all of those are leased; see TakeAfter
+}
+
+// backlogEntry is an entry whose other fields are zero.
+type backlogEntry struct {
+	offset, dueMs, arrivedMs int64
+	key                      Key // 0 once it has left the backlog
+}
+
+func (b backlogEntry) entry() Entry {
+	return Entry{Offset: b.offset, DueMs: b.dueMs, ArrivedMs: b.arrivedMs, Key: b.key}
+}
+
+// backlogFrom returns the part of the backlog at and above an offset. o may be nil.
+func (o *order) backlogFrom(offset int64) []backlogEntry {
+	if o == nil {
+		return nil
+	}
+	i, _ := slices.BinarySearchFunc(o.backlog, offset, func(b backlogEntry, offset int64) int {
+		return cmp.Compare(b.offset, offset)
+	})
+	return o.backlog[i:]
+}
+
+// inBacklog returns an offset's entry in the backlog, or nil. o may be nil.
+func (o *order) inBacklog(offset int64) *backlogEntry {
+	rest := o.backlogFrom(offset)
+	if len(rest) == 0 || rest[0].offset != offset || rest[0].key == 0 {
+		return nil
+	}
+	return &rest[0]
+}
+
+// appendBacklog appends the backlog's entries at and above an offset. o may be nil.
+func (o *order) appendBacklog(dst []Entry, from int64) []Entry {
+	for _, b := range o.backlogFrom(from) {
+		if b.key != 0 {
+			dst = append(dst, b.entry())
+		}
+	}
+	return dst
+}
+
+// backlogSize returns the number of entries in the backlog. o may be nil.
+func (o *order) backlogSize() int {
+	if o == nil {
+		return 0
+	}
+	return len(o.backlog) - o.removed
+}
+
+// remove takes an entry out of the backlog, in amortized constant time.
+func (o *order) remove(b *backlogEntry) {
+	b.key = 0
+	o.removed++
+	for len(o.backlog) > 0 && o.backlog[0].key == 0 {
+		o.backlog = o.backlog[1:]
+		o.removed--
+	}
+	if len(o.backlog) > 0 && o.removed <= len(o.backlog)/2 {
+		return
+	}
+	kept := slices.DeleteFunc(o.backlog, func(b backlogEntry) bool { return b.key == 0 })
+	o.backlog = append([]backlogEntry(nil), kept...) // frees the memory of a backlog that has drained
+	o.removed = 0
+}
+
+// backlogOverdueMs returns how long the first entry of the backlog has been due, or 0.
+func (l *Ledger) backlogOverdueMs() int64 {
+	if l.order.backlogSize() == 0 {
+		return 0
+	}
+	return max(l.nowMs-l.order.backlog[0].dueMs, 0)
+}
+
+// held returns the number of entries that wait for another of their key.
+func (l *Ledger) held() int {
+	if l.order == nil {
+		return 0
+	}
+	return l.order.held
+}
+
+// join appends a new entry to its key's queue. Its offset must be the highest so far.
+func (l *Ledger) join(e Entry) *keyQueue {
+	if l.order == nil {
+		l.order = &order{keys: map[Key]*keyQueue{}}
+	}
+	k := l.order.keys[e.Key]
+	if k == nil {
+		k = new(keyQueue)
+		l.order.keys[e.Key] = k
+	}
+	k.offsets = append(k.offsets, e.Offset)
+	return k
+}
+
+// admit stores an entry that the intake has made.
+func (l *Ledger) admit(e Entry) {
+	if e.Key == 0 {
+		l.enqueue(e)
+		return
+	}
+	k := l.join(e)
+	if k.active > 0 {
+		l.holdNew(e)
+		return
+	}
+	k.active++
+	l.enqueue(e)
+}
+
+// holdNew stores an entry that has just joined its key, as held.
+func (l *Ledger) holdNew(e Entry) {
+	o := l.order
+	o.held++
+	b := backlogEntry{offset: e.Offset, dueMs: e.DueMs, arrivedMs: e.ArrivedMs, key: e.Key}
+	if b.entry() == e {
+		o.backlog = append(o.backlog, b)
+	} else {
+		l.open[e.Offset] = openEntry{Entry: e, held: true}
+	}
+}
+
+// restoreOrdered adds stored entries that have keys. A key stays with the leases that it had, even
+// if they are not on its lowest offset.
+func (l *Ledger) restoreOrdered(entries []Entry, leases map[int64]Lease) {
+	slices.SortFunc(entries, byOffset)
+	var keys []*keyQueue
+	for _, e := range entries {
+		k := l.join(e)
+		if len(k.offsets) == 1 {
+			keys = append(keys, k)
+		}
+		lease, leased := leases[e.Offset]
+		if leased && l.resume(e, lease) {
+			k.active++
+		} else {
+			l.holdNew(e)
+		}
+	}
+	for _, k := range keys {
+		l.promote(k)
+	}
+}
+
+// activate makes a held entry active, and returns it. It counts as leased until it is queued.
+func (l *Ledger) activate(offset int64) Entry {
+	o := l.order
+	e := l.open[offset].Entry
+	if b := o.inBacklog(offset); b != nil {
+		e = b.entry()
+		o.remove(b)
+	}
+	l.open[offset] = openEntry{Entry: e}
+	o.held--
+	o.keys[e.Key].active++
+	return e
+}
+
+// promote queues the lowest offset of a key that has no active entry. It is the only way by which
+// a held entry becomes deliverable (O2, O3).
+func (l *Ledger) promote(k *keyQueue) {
+	if k.active > 0 {
+		return
+	}
+	l.enqueue(l.activate(k.offsets[0]))
+	l.order.promoted = true
+}
+
+// yield makes an active entry that is not queued wait for its turn, which may come at once.
+func (l *Ledger) yield(e Entry) {
+	l.endLease(e.Offset)
+	l.open[e.Offset] = openEntry{Entry: e, held: true}
+	l.order.held++
+	k := l.order.keys[e.Key]
+	k.active--
+	l.promote(k)
+}
+
+// leave removes an active entry that has been settled from its key's queue.
+func (l *Ledger) leave(e Entry) {
+	k := l.order.keys[e.Key]
+	k.active--
+	if len(k.offsets) == 1 {
+		delete(l.order.keys, e.Key)
+		return
+	}
+	// It is at or near the front, so move the offsets before it and not those behind it.
+	i, _ := slices.BinarySearch(k.offsets, e.Offset)
+	copy(k.offsets[1:], k.offsets[:i])
+	k.offsets = k.offsets[1:]
+	l.promote(k)
+}
+
+// dropKeysBelow removes the offsets below oldest from their keys and from the backlog, and returns
+// the keys that go on, by their lowest offset. The entries must still be in l.open.
+func (l *Ledger) dropKeysBelow(oldest int64) (rest []*keyQueue) {
+	o := l.order
+	if o == nil {
+		return nil
+	}
+	for key, k := range o.keys { // order-free: each key is updated on its own, and rest is sorted
+		n, _ := slices.BinarySearch(k.offsets, oldest)
+		for _, offset := range k.offsets[:n] {
+			if l.isHeld(offset) {
+				o.held--
+			} else {
+				k.active--
+			}
+		}
+		k.offsets = k.offsets[n:]
+		if len(k.offsets) == 0 {
+			delete(o.keys, key)
+		} else if n > 0 {
+			rest = append(rest, k)
+		}
+	}
+	slices.SortFunc(rest, func(a, b *keyQueue) int { return cmp.Compare(a.offsets[0], b.offsets[0]) })
+
+	before := o.backlogSize()
+	o.backlog = slices.DeleteFunc(o.backlog, func(b backlogEntry) bool {
+		return b.key == 0 || b.offset < oldest
+	})
+	o.removed = 0
+	l.lost += int64(before - len(o.backlog))
+	return rest
+}
+
+// isHeld reports whether an offset waits for another of its key.
+func (l *Ledger) isHeld(offset int64) bool {
+	return l.open[offset].held || l.order.inBacklog(offset) != nil
+}
+
+// TakePromoted reports whether a held entry has been queued since the last call, for which a
+// waiting consumer must be woken.
+func (l *Ledger) TakePromoted() bool {
+	if l.order == nil || !l.order.promoted {
+		return false
+	}
+	l.order.promoted = false
+	return true
+}
+
+// TakeAfter is like Take, for the next open message of a leased offset's key. It returns false
+// unless that is held and could be delivered now. The caller must hand both to one consumer, in
+// order. The key then has no other delivery until all of its leases have ended.
+func (l *Ledger) TakeAfter(leased int64) (offset int64, ok bool) {
+	key := l.open[leased].Key
+	if key == 0 {
+		return 0, false
+	}
+	offsets := l.order.keys[key].offsets
+	i, _ := slices.BinarySearch(offsets, leased)
+	if i+1 == len(offsets) || !l.isHeld(offsets[i+1]) {
+		return 0, false
+	}
+
+	offset = offsets[i+1]
+	e := l.open[offset].Entry
+	if b := l.order.inBacklog(offset); b != nil {
+		e = b.entry()
+	}
+	exhausted := l.policy.MaxDeliveries > 0 && e.Failures >= l.policy.MaxDeliveries
+	if e.DueMs > l.nowMs || e.Dying != 0 || exhausted {
+		return 0, false
+	}
+	l.activate(offset)
+	l.taken++
+	l.traffic++
+	return offset, true
+}
+
+// Blocker is the first open message of a key that has others behind it.
+type Blocker struct {
+	Offset   int64
+	Behind   int // those that the intake has reached
+	Failures int
+}
+
+// Blockers returns the limit keys with the most messages behind them, longest first. It takes time
+// linear in the number of keys.
+func (l *Ledger) Blockers(limit int) (top []Blocker) {
+	if l.held() == 0 {
+		return nil
+	}
+	longerFirst := func(a, b Blocker) int {
+		return cmp.Or(cmp.Compare(b.Behind, a.Behind), cmp.Compare(a.Offset, b.Offset))
+	}
+	for _, k := range l.order.keys { // order-free: top is sorted, and no two keys tie
+		b := Blocker{Offset: k.offsets[0], Behind: len(k.offsets) - 1}
+		i, _ := slices.BinarySearchFunc(top, b, longerFirst)
+		if b.Behind == 0 || i == limit {
+			continue
+		}
+		b.Failures = int(l.open[b.Offset].Failures)
+		top = slices.Insert(top, i, b)
+		top = top[:min(len(top), limit)]
+	}
+	return top
+}
