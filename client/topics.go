@@ -54,6 +54,11 @@ type Retry struct {
 	// DurableLeases makes leases last through a restart or a move of their partition. It cannot be
 	// turned off.
 	DurableLeases bool `json:"durable_leases,omitempty"`
+	// Ordered delivers the messages of each key one at a time, in the order in which they were
+	// accepted, to any number of consumers. Each message needs a key, and can have no partition and
+	// no delay. A produce fails while its partition is unavailable. Ordered implies DurableLeases.
+	// It cannot be changed, and neither can the number of partitions.
+	Ordered bool `json:"ordered,omitempty"`
 }
 
 // TopicPatch describes changes to a topic. Nil fields are left unchanged.
@@ -144,7 +149,21 @@ type PartitionStats struct {
 	PinnedNode  string `json:"pinned_node,omitempty"`
 	// Replication is nil unless the topic is replicated. Owner is then the leader of its copies.
 	Replication *Replication `json:"replication,omitempty"`
-	*Backlog                 // nil if unknown
+	// BlockingKeys are the keys of an ordered topic with the longest queues, up to three.
+	BlockingKeys []BlockingKey `json:"blocking_keys,omitempty"`
+	*Backlog                   // nil if unknown
+}
+
+// BlockingKey is a key of an ordered topic whose first message has others waiting behind it.
+type BlockingKey struct {
+	// Key is the first 128 bytes of the key, as UTF-8. It is empty without the consume grant.
+	Key      string `json:"key,omitempty"`
+	Offset   int64  `json:"offset"`   // of the first message
+	Failures int    `json:"failures"` // of the first message
+	// Behind counts the later messages of the key, as far as the partition has looked ahead.
+	Behind int `json:"messages_behind"`
+	// BlocksOthers reports that the partition can look no further, so that other keys may wait too.
+	BlocksOthers bool `json:"blocks_other_keys,omitempty"`
 }
 
 // Replication describes the copies of a replicated partition. Missing and Lag are known only if the

@@ -71,7 +71,8 @@ func (e *Engine) Produce(ctx context.Context, m Message) error {
 //
 // Durability, buffer ownership and the other errors are as for [Engine.Produce] (WAL-13). The write
 // is not atomic. The messages are consecutive in the WAL, so after a crash or [ErrOutcomeUnknown],
-// any prefix of the batch may have been stored (WAL-14).
+// any prefix of the batch may have been stored (WAL-14). In an ordered topic, that holds for each
+// partition's share of the batch.
 func (e *Engine) ProduceBatch(ctx context.Context, topic string, messages []Message) error {
 	if ctx.Done() == nil {
 		return e.core.ProduceBatch(topic, messages)

@@ -24,8 +24,9 @@ func (e *Engine) CreateTopic(ctx context.Context, spec TopicSpec) (Topic, error)
 // success. Waiting consumers rescan the topic, because a higher cap or a new partition may make a
 // message available. Adding partitions changes the partition that a key maps to.
 //
-// After [ErrInvalid], [ErrTopicNotFound], [ErrRetryConflict] or [ErrClosed], nothing has changed.
-// After [ErrOutcomeUnknown] the change may still take effect, at the latest on restart.
+// After [ErrInvalid], [ErrTopicNotFound], [ErrRetryConflict], [ErrOrderConflict] or [ErrClosed],
+// nothing has changed. After [ErrOutcomeUnknown] the change may still take effect, at the latest on
+// restart.
 func (e *Engine) AlterTopic(ctx context.Context, name string, patch TopicPatch) (Topic, error) {
 	if err := ctx.Err(); err != nil {
 		return Topic{}, err
@@ -85,7 +86,10 @@ func changeError(err error) error {
 	if errors.Is(err, metastore.ErrUserNotFound) || errors.Is(err, metastore.ErrSchemaBudget) {
 		return invalidError{err}
 	}
-	refusals := []error{ErrInvalid, ErrTopicExists, ErrTopicNotFound, ErrRetryConflict, ErrNotPlaced, ErrClosed}
+	refusals := []error{
+		ErrInvalid, ErrTopicExists, ErrTopicNotFound, ErrRetryConflict, ErrOrderConflict,
+		ErrNotPlaced, ErrClosed,
+	}
 	for _, refusal := range refusals {
 		if errors.Is(err, refusal) {
 			return err

@@ -63,14 +63,16 @@
 //  7. If the topic has a retention period, old segments are removed, acked or not.
 //
 // Steps 1 and 2 are the buffered path. A produce to a replicated topic takes the direct path
-// instead: it bypasses the WAL, and returns once a majority of the replicas has the message.
+// instead: it bypasses the WAL, and returns once a majority of the replicas has the message. So
+// does one to an ordered topic, which returns once the message is in its partition log.
 //
 // # Tracked topics
 //
 // Any retry setting in a [TopicSpec] makes a topic tracked. Its messages have IDs, headers, delays
 // and delivery counts, back off after a failure, and can end in a dead-letter topic; see [Message],
 // [Engine.Nack] and [Engine.Redrive]. In step 3, a ledger then chooses the message that has been
-// due the longest, and it is persisted on the schedule of step 5.
+// due the longest, and it is persisted on the schedule of step 5. In an ordered topic it chooses
+// only among the first open messages of the keys that have no lease; see [TopicSpec.Ordered].
 package engine
 
 // Implementation notes
@@ -121,5 +123,5 @@ package engine
 //
 // Reading order: api.go is the facade that applications call, and engine.go has the state behind it
 // and its lock order. Then follow a message through produce.go, append.go, dispatch.go, consume.go,
-// take.go and ack.go. Tracked topics begin in tracked.go, the cluster's part in follower.go, and
-// replicated topics in replica.go.
+// take.go and ack.go. Tracked topics begin in tracked.go, the cluster's part in follower.go,
+// replicated topics in replica.go, and ordered topics in ordered.go.

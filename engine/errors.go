@@ -33,6 +33,8 @@ var (
 	// ErrRetryConflict reports a change after which a dead-letter topic would break a rule of
 	// [TopicSpec.DeadLetterTopic].
 	ErrRetryConflict = metastore.ErrRetryConflict
+	// ErrOrderConflict reports a change that [TopicSpec.Ordered] rules out.
+	ErrOrderConflict = metastore.ErrOrderConflict
 	// ErrEmpty reports that no message was available within the wait.
 	ErrEmpty = errors.New("nothing to consume")
 	// ErrOffsetGone reports an offset that retention has deleted or that is no longer readable.

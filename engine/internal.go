@@ -78,6 +78,9 @@ type messageInternals struct {
 	// Fields, if set, holds the encoded attributes of a stored message that is produced again, as a
 	// dead letter or by a redrive. It replaces ID, NoDedup, User, Headers, Attributes and Delay.
 	Fields segment.Fields
+	// TopicDelay says that Delay is a setting of the whole topic, as an SQS queue has one. An
+	// ordered topic accepts no other delay.
+	TopicDelay bool
 }
 
 type deliveryInternals struct {

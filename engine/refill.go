@@ -117,6 +117,9 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 		var rec segment.Record
 		var a ledger.Arrival
 		rec, err = log.View(offset)
+		if p.topic.info.Ordered && isCorrupt(err) {
+			break // see skipUnordered
+		}
 		if t.mayPassUnread(offset, err) {
 			arrivals = append(arrivals, ledger.Arrival{Unread: true})
 			err = nil
@@ -131,6 +134,7 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 		}
 		a.AgeMs = wallMs - shift.Local(rec.CommittedMs)
 		a.DelayMs = rec.Fields.DelayMs()
+		a.Key = p.orderKey(&rec)
 		a.Settled = rec.IsTombstone()
 		arrivals = append(arrivals, a)
 		bytes += rec.Size()
@@ -148,6 +152,10 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 	}
 	if len(arrivals) > 0 {
 		return nil // the next refill meets the error again
+	}
+	if p.topic.info.Ordered && isCorrupt(err) {
+		t.skipUnordered(r.From, err)
+		return nil
 	}
 	return err
 }

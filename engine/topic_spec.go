@@ -37,6 +37,7 @@ type Topic struct {
 	DedupWindow      time.Duration
 	DedupRecords     int
 	DurableLeases    bool
+	Ordered          bool
 	Properties, Tags map[string]string
 	// ModifiedAt is when the settings or properties last changed, in whole seconds. It is kept only
 	// once the topic has been given properties, or a patch for them. Tags do not affect it.
@@ -68,6 +69,7 @@ func topicOf(t metastore.Topic) Topic {
 		DedupWindow:     millis(t.DedupWindowMs),
 		DedupRecords:    int(t.DedupRecords),
 		DurableLeases:   t.DurableLeases,
+		Ordered:         t.Ordered,
 		Properties:      t.Properties.Map(),
 		Tags:            t.Tags.Map(),
 		ModifiedAt:      private.Time(1000 * t.ModifiedAt),
@@ -103,9 +105,9 @@ type TopicSpec struct {
 	// has them, and while deduplication needs them. Replaying a removed one gives [ErrOffsetGone].
 	DeleteAcked bool
 
-	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the six
-	// settings below implies it. It cannot be turned off, it extends to the topic's children, and
-	// it makes MaxAckedAhead irrelevant.
+	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the
+	// seven settings below implies it. It cannot be turned off, it extends to the topic's children,
+	// and it makes MaxAckedAhead irrelevant.
 	Tracked bool
 	// Backoff lists the pauses after a message's first, second and later failures; the last one
 	// repeats. It has at most 16 pauses of 0 to a year, in whole milliseconds. By default a failed
@@ -127,6 +129,12 @@ type TopicSpec struct {
 	// of their partition, and gives each delivery a [Receipt]. It cannot be turned off, and limits
 	// MaxInFlight to [MaxDurableLeases].
 	DurableLeases bool
+	// Ordered delivers the messages of each key one at a time, in the order in which they were
+	// accepted: a message waits until those before it are acked or dead-lettered. Each message then
+	// needs a Key, and can have no Partition and no Delay. A produce writes to the partition
+	// itself, and fails with [ErrUnavailable] while that is unavailable. Ordered implies
+	// DurableLeases. It cannot be changed, and neither can the topic's Partitions.
+	Ordered bool
 
 	// Properties and Tags are stored with a tracked topic, and mean nothing to the engine. The SQS
 	// front keeps a queue's attributes and tags in them. Each has at most 50 entries of UTF-8, with
@@ -169,7 +177,7 @@ func (s TopicSpec) validate() error {
 		return outOfRange("retention_ms", s.RetentionMs, "0 (forever) or at least 3600000")
 	case s.MaxInFlight < 1 || s.MaxInFlight > MaxCap:
 		return outOfRange("max_in_flight_per_partition", s.MaxInFlight, fmt.Sprintf("1 to %d", MaxCap))
-	case s.DurableLeases && s.MaxInFlight > MaxDurableLeases:
+	case (s.DurableLeases || s.Ordered) && s.MaxInFlight > MaxDurableLeases:
 		return outOfRange("max_in_flight_per_partition", s.MaxInFlight,
 			fmt.Sprintf("at most %d with durable_leases", MaxDurableLeases))
 	case s.MaxAckedAhead < 1 || s.MaxAckedAhead > MaxCap:
@@ -215,6 +223,7 @@ func (s TopicSpec) retry() metastore.Retry {
 		DedupWindowMs:   s.DedupWindow.Milliseconds(),
 		DedupRecords:    clamp(s.DedupRecords),
 		DurableLeases:   s.DurableLeases,
+		Ordered:         s.Ordered,
 	}.WithDefaults()
 }
 
@@ -273,6 +282,7 @@ type TopicPatch struct {
 	DedupWindow     *time.Duration // 0 means the default
 	DedupRecords    *int           // 0 means the default
 	DurableLeases   *bool          // applies to later leases; false is invalid once it is set
+	Ordered         *bool          // any value but the topic's own is an [ErrOrderConflict]
 
 	// Properties and Tags are merged into the topic's current ones, so concurrent patches of
 	// different keys all take effect.
@@ -310,12 +320,15 @@ func (patch TopicPatch) edit(now *metastore.Topic) (err error) {
 	return err
 }
 
-// apply returns t with the patch applied, or an error wrapping [ErrInvalid].
+// apply returns t with the patch applied, or an error wrapping [ErrInvalid] or [ErrOrderConflict].
 func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 	var empty TopicPatch
 	empty.nowSeconds = patch.nowSeconds
 	if patch == empty {
 		return t, fmt.Errorf("%w: the patch is empty", ErrInvalid)
+	}
+	if err := t.CheckOrder(patch.Ordered, patch.Partitions); err != nil {
+		return t, err
 	}
 	spec := patch.specFor(t)
 	if spec.Partitions < int(t.Partitions) {
@@ -332,7 +345,7 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 		return t, fmt.Errorf("%w: tracked cannot be turned off, and every retry setting needs it; leave it out",
 			ErrInvalid)
 	}
-	if t.DurableLeases && !after.DurableLeases {
+	if t.DurableLeases && !spec.DurableLeases {
 		return t, fmt.Errorf("%w: durable_leases cannot be turned off", ErrInvalid)
 	}
 	if patch.Visibility != nil && !after.Tracked {
@@ -388,6 +401,7 @@ func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
 		DedupWindow:     now.DedupWindow,
 		DedupRecords:    now.DedupRecords,
 		DurableLeases:   now.DurableLeases,
+		Ordered:         now.Ordered,
 		Properties:      now.Properties,
 		Tags:            now.Tags,
 	}
@@ -410,6 +424,7 @@ func (s TopicSpec) With(patch TopicPatch) TopicSpec {
 	s.DedupWindow = valueOr(patch.DedupWindow, s.DedupWindow)
 	s.DedupRecords = valueOr(patch.DedupRecords, s.DedupRecords)
 	s.DurableLeases = valueOr(patch.DurableLeases, s.DurableLeases)
+	s.Ordered = valueOr(patch.Ordered, s.Ordered)
 	s.Properties = patch.Properties.applyTo(s.Properties)
 	s.Tags = patch.Tags.applyTo(s.Tags)
 	switch {

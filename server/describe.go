@@ -8,6 +8,7 @@ import (
 	"narad/cluster"
 	"narad/internal/base"
 	"narad/internal/metastore"
+	"narad/internal/private"
 )
 
 // topicBody is the wire form of a topic.
@@ -61,8 +62,10 @@ type partitionBody struct {
 	PinnedBy    string `json:"pinned_by,omitempty"`
 	PinnedNode  string `json:"pinned_node,omitempty"`
 	// Replication is nil unless the topic is replicated.
-	Replication  *cluster.Replication `json:"replication,omitempty"`
-	*backlogBody                      // nil if unknown
+	Replication *cluster.Replication `json:"replication,omitempty"`
+	// Blockers are the keys of an ordered topic with the longest queues.
+	Blockers     []private.Blocker `json:"blocking_keys,omitempty"`
+	*backlogBody                   // nil if unknown
 }
 
 // backlogBody shows how much work consumers have left in a partition.
@@ -131,6 +134,7 @@ func (s *Server) getTopic(x *exchange) error {
 			body.Delayed += p.Delayed
 			body.Dying += p.Dying
 		}
+		stat.Blockers = p.Blockers
 		if stat.Status != statusOK {
 			body.Partial = true
 		}

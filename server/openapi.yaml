@@ -955,6 +955,7 @@ components:
         dedup_window_ms: {type: integer, format: int64, description: "How long after a delivered message its `id` suppresses duplicates: 1 to 86,400,000, or 0 for the default of 600,000. A change applies to messages accepted after it."}
         dedup_records: {type: integer, description: "How many earlier records of a partition are checked for duplicates: 1 to 1,000,000, or 0 for the default of 100,000. A change applies likewise."}
         durable_leases: {type: boolean, description: "Stores leases as durably as acks, so that they and their handles outlast a restart or a move. It limits `max_in_flight_per_partition` to 131,072, and cannot be turned off."}
+        ordered: {type: boolean, description: "Delivers the messages of each key one at a time, in the order of their acceptance. A produce then needs a `key`, can have no `partition` or `delay`, and gets 503 while its partition is unavailable. It implies `durable_leases`. Changing it, or the `partitions` of an ordered topic, is 409."}
     NewTopic:
       allOf:
         - {$ref: "#/components/schemas/TopicSettings"}
@@ -1066,7 +1067,18 @@ components:
         pinned_bytes: {type: integer, format: int64, description: "With delete_acked, about how much of size_bytes is acked messages."}
         pinned_by: {type: string, enum: [pending, unacked, child, move, dedup, ingress, parent, node, quorum, error], description: Why those are still stored.}
         pinned_node: {type: string, description: The other node that pinned_by refers to.}
+        blocking_keys: {type: array, items: {$ref: "#/components/schemas/BlockingKey"}, description: "In an ordered topic, up to three keys with the longest queues."}
         replication: {$ref: "#/components/schemas/Replication"}
+    BlockingKey:
+      type: object
+      description: A key of an ordered topic whose first message has others waiting behind it.
+      required: [offset, failures, messages_behind]
+      properties:
+        key: {type: string, description: "Its first 128 bytes, as UTF-8. Absent without the consume grant."}
+        offset: {type: integer, format: int64, description: Of its first message.}
+        failures: {type: integer, description: Of its first message.}
+        messages_behind: {type: integer, description: "Its later messages, as far as the partition has looked ahead."}
+        blocks_other_keys: {type: boolean, description: "The partition can look no further, so other keys may wait too."}
     Replication:
       type: object
       description: The copies of a partition of a replicated topic. Its owner_node is their leader.

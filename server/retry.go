@@ -17,6 +17,7 @@ type retryRequest struct {
 	DedupWindowMs   *int64   `json:"dedup_window_ms"`
 	DedupRecords    *int64   `json:"dedup_records"`
 	DurableLeases   *bool    `json:"durable_leases"`
+	Ordered         *bool    `json:"ordered"`
 }
 
 // retryPatch returns the settings in the engine's form.
@@ -29,6 +30,7 @@ func (q *retryRequest) retryPatch() engine.TopicPatch {
 		DedupWindow:     convert(q.DedupWindowMs, clampDuration),
 		DedupRecords:    convert(q.DedupRecords, clampCount),
 		DurableLeases:   q.DurableLeases,
+		Ordered:         q.Ordered,
 	}
 }
 
@@ -58,13 +60,17 @@ func (q *retryRequest) addTo(spec *engine.TopicSpec) error {
 	spec.DedupWindow = orZero(p.DedupWindow)
 	spec.DedupRecords = orZero(p.DedupRecords)
 	spec.DurableLeases = orZero(p.DurableLeases)
+	spec.Ordered = orZero(p.Ordered)
 
 	// A TopicSpec cannot tell "tracked": false from an absent field, so the engine would miss this.
 	needsTracking := len(spec.Backoff) > 0 || spec.MaxDeliveries != 0 ||
-		spec.DedupWindow != 0 || spec.DedupRecords != 0 || spec.DurableLeases
+		spec.DedupWindow != 0 || spec.DedupRecords != 0 || spec.DurableLeases || spec.Ordered
 	refusesTracking := q.Tracked != nil && !*q.Tracked
 	if needsTracking && refusesTracking {
 		return badf("tracked is false, but every retry setting needs it; leave it out")
+	}
+	if spec.Ordered && !valueOr(q.DurableLeases, true) {
+		return badf("durable_leases is false, but ordered needs it; leave it out")
 	}
 	return nil
 }

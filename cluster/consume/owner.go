@@ -62,7 +62,7 @@ func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error
 	}
 	local := &private.ConsumeRequest{
 		Topic: m.Topic, Partition: engine.Pin(m.Partition), Wait: m.Wait, Visibility: m.Visibility,
-		NoIsolation: m.NoIsolation,
+		NoIsolation: m.NoIsolation, Followers: m.Followers,
 		// The reply may wait at the caller for longer than the lease.
 		Tentative: true,
 	}

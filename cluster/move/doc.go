@@ -45,6 +45,8 @@
 //	    the current epoch.
 //	M11 A copy adopts a ledger only together with the log up to its mark and all of its runs. Until
 //	    then it keeps the previous one.
+//	M12 A copy of an ordered topic is never promoted or reingested, because either would reorder its
+//	    keys. A leftover that has messages which the owner may lack is quarantined instead.
 //
 // Start with mover.go, which runs a task for each move, then read target.go and source.go.
 // leftover.go deals with the copies that remain afterwards.

@@ -246,7 +246,7 @@ func (l *leftover) removeOrQuarantine() error {
 // have them all. It removes the copy if the owner confirms that, and otherwise quarantines it.
 func (l *leftover) reingestAndDispose(common int64, a metastore.Assignment) error {
 	end, err := l.reingest(common)
-	if errors.Is(err, errUnverifiable) || errors.Is(err, statefile.ErrDamaged) {
+	if errors.Is(err, errUnverifiable) || errors.Is(err, statefile.ErrDamaged) || err == errOrdered {
 		return l.quarantine(err)
 	}
 	l.owes = err != nil

@@ -48,10 +48,16 @@ func run(t testing.TB, seed uint64, scenario func(s *stage)) {
 
 func runAt(t testing.TB, seed uint64, rate int64, scenario func(s *stage)) {
 	t.Helper()
+	spec := engine.TopicSpec{Name: "t", Partitions: 1, Visibility: visibility, Retention: 61 * time.Minute}
+	runWith(t, seed, rate, spec, scenario)
+}
+
+func runWith(t testing.TB, seed uint64, rate int64, spec engine.TopicSpec, scenario func(s *stage)) {
+	t.Helper()
 	s := &stage{rate: rate, acked: map[string]bool{}, final: map[string]bool{}}
 	simcluster.Run(t, simcluster.Config{Seed: seed, Options: s.options}, func(c *simcluster.Cluster) {
 		s.Cluster = c
-		c.Members[0].Create(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: visibility, Retention: 61 * time.Minute})
+		c.Members[0].Create(spec)
 		for s.source = s.owner(); c.Leader() == s.source; c.Sleep(time.Second) {
 			c.Quorum.Depose()
 		}

@@ -148,7 +148,7 @@ func (t *target) complete(c *incoming) error {
 	if err := c.trimWith(c.keepPartial); err != nil {
 		return err
 	}
-	if c.Whole && t.sourceIsGone() {
+	if c.Whole && !t.isOrdered() && t.sourceIsGone() {
 		return c.finishForPromotion()
 	}
 	if t.badCopies == maxCopies {
@@ -168,6 +168,13 @@ func (t *target) complete(c *incoming) error {
 		return err
 	}
 	return c.finish(c.Manifest)
+}
+
+// isOrdered reports whether the move must wait for its source, however long that is dead. The copy
+// may lack the last messages of a key, and a promotion would let later ones overtake them (M12).
+func (t *target) isOrdered() bool {
+	topic, _ := t.node.State().Topic(t.at.Topic)
+	return topic.Ordered
 }
 
 // sourceIsGone reports whether both clocks allow a promotion (M6).

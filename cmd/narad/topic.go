@@ -76,6 +76,7 @@ func (a *app) topicAddCommand() *cobra.Command {
 	var parent string
 	var delay time.Duration
 	var replicas int
+	var ordered bool
 	cmd := &cobra.Command{
 		Use:   "add TOPIC",
 		Short: "Create a topic",
@@ -88,6 +89,7 @@ topic with --parent has as many partitions as its parent by default.`,
 				return err
 			}
 			spec.Replicas = replicas
+			spec.Ordered = ordered
 			spec.Parent = parent
 			spec.FanoutDelayMs = delay.Milliseconds()
 
@@ -117,6 +119,8 @@ topic with --parent has as many partitions as its parent by default.`,
 	cmd.Flags().IntVar(&replicas, "replicas", 0,
 		"copies of each message: 1, or 3 in a cluster; cannot be changed")
 	showDefault(cmd.Flags(), "replicas", 1)
+	cmd.Flags().BoolVar(&ordered, "ordered", false,
+		"deliver the messages of each key one at a time, in order; cannot be changed")
 	return cmd
 }
 
@@ -330,6 +334,7 @@ func (a *app) printTopic(t client.Topic) error {
 	w := a.table()
 	addSettingRows(w, t)
 	addBacklogRows(w, t)
+	addBlockingRows(w, t)
 	addPinnedRows(w, t)
 	if err := w.flush(); err != nil {
 		return err
@@ -392,6 +397,38 @@ func addBacklogRows(w table, t client.Topic) {
 	}
 	if remedy := remedyFor(t); remedy != "" {
 		w.row("remedy", remedy)
+	}
+}
+
+// addBlockingRows adds a row for each of the keys with the longest queues in an ordered topic.
+func addBlockingRows(w table, t client.Topic) {
+	const maxRows = 5
+	type row struct {
+		client.BlockingKey
+		partition int
+	}
+	var rows []row
+	for _, p := range t.PartitionStats {
+		for _, k := range p.BlockingKeys {
+			rows = append(rows, row{k, p.Index})
+		}
+	}
+	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(b.Behind, a.Behind) })
+
+	for _, r := range rows[:min(len(rows), maxRows)] {
+		key := "(hidden)"
+		if r.Key != "" {
+			key = fmt.Sprintf("%q", r.Key)
+		}
+		text := fmt.Sprintf("%s: %s behind offset %d of partition %d",
+			key, english.Plural(r.Behind, "message", ""), r.Offset, r.partition)
+		if r.Failures > 0 {
+			text += ", which has failed " + english.Plural(r.Failures, "time", "")
+		}
+		if r.BlocksOthers {
+			text += "; other keys wait too"
+		}
+		w.row("blocking key", text)
 	}
 }
 

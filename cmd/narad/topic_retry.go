@@ -147,6 +147,9 @@ func addRetryRows(w table, r client.Retry) {
 		pauses = append(pauses, millisText(ms))
 	}
 	w.row("tracked", "yes")
+	if r.Ordered {
+		w.row("ordered", "by key")
+	}
 	if r.DurableLeases {
 		w.row("durable leases", "yes")
 	}

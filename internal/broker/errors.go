@@ -143,6 +143,7 @@ var (
 		{metastore.ErrSchemaBudget, CodeQuotaExceeded},
 		{metastore.ErrLinkConflict, CodeConflict},
 		{metastore.ErrRetryConflict, CodeConflict},
+		{metastore.ErrOrderConflict, CodeConflict},
 		{metastore.ErrOlderMember, CodeConflict},
 		{metastore.ErrReplication, CodeConflict},
 		{metastore.ErrNotFound, CodeTopicNotFound},

@@ -112,10 +112,10 @@ func (c *Call) prepare() error {
 	return nil
 }
 
-// leaveRoundFor keeps a produce to a replicated topic out of the front's shared round. It waits for
-// peers, and a group without a leader must not hold up the other requests.
+// leaveRoundFor keeps a produce to a replicated or ordered topic out of the front's shared round.
+// It waits for its partitions, and one that is unavailable must not hold up the other requests.
 func (c *Call) leaveRoundFor(t *metastore.Topic) {
-	if t.Replicated() {
+	if t.Replicated() || t.Ordered {
 		c.client.Detach()
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"narad/engine"
 	"narad/internal/auth"
 	"narad/internal/metastore"
+	"narad/internal/private"
 )
 
 // ReadTopic returns a topic if the user may read it. A missing topic has no owner, so a user
@@ -66,7 +67,13 @@ func (c *Call) DescribeTopic(name string, partition int32) (cluster.TopicStats, 
 	if err := c.ReserveRead(size); err != nil {
 		return cluster.TopicStats{}, err
 	}
-	return c.b.queue.TopicStats(name, partition)
+	stats, err := c.b.queue.TopicStats(name, partition)
+	if !c.mayIn(c.b.state(), auth.Consume, name) { // a key is part of its message
+		for i := range stats.Partitions {
+			stats.Partitions[i].Blockers = private.WithoutKeys(stats.Partitions[i].Blockers)
+		}
+	}
+	return stats, err
 }
 
 // ListTopics returns what the user may read among the names that sort after the given one: the

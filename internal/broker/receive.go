@@ -33,6 +33,8 @@ type ReceiveRequest struct {
 	Tentative bool
 	// NoIsolation lets last deliveries share a batch, for a protocol that cannot mark them.
 	NoIsolation bool
+	// Followers is [private.ConsumeRequest.Followers].
+	Followers bool
 	// Fair is [private.ConsumeRequest.Fair].
 	Fair bool
 	// ZeroVisibility counts the messages as received, and leaves them visible. It needs a tracked
@@ -241,7 +243,8 @@ func (c *Call) newConsumeRequest(r *ReceiveRequest) *private.ConsumeRequest {
 	}
 	return &private.ConsumeRequest{
 		Topic: r.Topic, Partition: r.Partition, Visibility: visibility,
-		Tentative: true, NoIsolation: r.NoIsolation, Fair: r.Fair, Holding: c.accountForRead,
+		Tentative: true, NoIsolation: r.NoIsolation, Followers: r.Followers, Fair: r.Fair,
+		Holding: c.accountForRead,
 	}
 }
 

@@ -184,8 +184,9 @@ type TopicChange struct {
 	SchemaBase *int64
 }
 
-// AlterTopic changes a topic and returns its new settings. All rights and the partition quota are
-// checked first. If a step fails after that, the earlier steps remain applied.
+// AlterTopic changes a topic and returns its new settings. The rights, the partition quota and the
+// rules of ordered topics are checked first. If a step fails after that, the earlier steps remain
+// applied.
 func (c *Call) AlterTopic(name string, change TopicChange) (metastore.Topic, error) {
 	t, err := c.Managed(name)
 	if err != nil {
@@ -193,6 +194,9 @@ func (c *Call) AlterTopic(name string, change TopicChange) (metastore.Topic, err
 	}
 	for _, step := range change.Steps {
 		if err := c.checkStep(name, step); err != nil {
+			return t, err
+		}
+		if err := t.CheckOrder(step.Ordered, step.Partitions); err != nil {
 			return t, err
 		}
 	}

@@ -122,6 +122,7 @@ topics:
     schema: {type: object, properties: {day: {enum: [2030-01-01]}}}
   dead: {tracked: true}
   plain: {max-acked-ahead: 8}
+  accounts: {ordered: true}
 `
 
 func TestApply(t *testing.T) {
@@ -133,7 +134,10 @@ func TestApply(t *testing.T) {
 	r := newRig(t)
 	require.Equal(t, []string{
 		"create mail-dead", "create mail", "create dead", "create orders", "create late", "create plain",
+		"create accounts",
 	}, r.apply("root", everything))
+	accounts, _ := r.store.Get("accounts")
+	require.True(t, accounts.Ordered)
 	orders, _ := r.store.Get("orders")
 	require.EqualValues(t, 7, orders.MaxDeliveries)
 	require.Contains(t, string(r.store.Schemas("orders")[0].Document), `["2030-01-01"]`)
@@ -190,6 +194,8 @@ func TestBadFiles(t *testing.T) {
 		"  a:\n    partitions: 2":                         "line 4: topic a: partitions must be 3 to 108",
 		"  a:\n    tracked: false":                        "line 4: topic a: tracked cannot be turned off",
 		"  a:\n    max-deliveries: 3":                     "line 4: topic a: invalid retry settings: set both max-deliveries",
+		"  plain:\n    ordered: true":                     "line 4: topic plain: ordered is false, and cannot be changed to true",
+		"  accounts:\n    partitions: 4":                  "line 4: topic accounts: the change would reorder messages",
 		"  a:\n    delay: 1s":                             "line 4: topic a: delay needs a parent",
 		"queues:\n  a:\n    delay: 1h":                    "line 5: queue a: delay must be 0s to 15m",
 		"  a:\n    replicas: 3":                           "line 4: topic a: cannot replicate",

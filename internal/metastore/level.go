@@ -21,9 +21,11 @@ const (
 	// LevelTopicTombstones adds Change.Tombstone, which is about topics rather than records. It
 	// also adds [Group.Strand].
 	LevelTopicTombstones = 16
+	// LevelOrdered has ordered topics. An older owner would take them for ordinary ones.
+	LevelOrdered = 17
 
 	// Level is this binary's feature level.
-	Level = LevelTopicTombstones
+	Level = LevelOrdered
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

@@ -70,6 +70,7 @@ func (s *State) putMember(c *Change) error {
 	}
 	m := *c.Member
 	before, found := s.Member(m.ID)
+	isOrdered := func(e *entry) bool { return e.Ordered }
 	switch {
 	case m.ID == "" || m.Volume == "":
 		return fmt.Errorf("%w member: it needs an id and a volume", ErrInvalid)
@@ -79,6 +80,8 @@ func (s *State) putMember(c *Change) error {
 		return ErrMemberOwns
 	case !m.Removed && m.Level < LevelTopicTombstones && len(s.tombstones) > 0:
 		return fmt.Errorf("%w: %s cannot store topic tombstones; upgrade it", ErrOlderMember, m.ID)
+	case !m.Removed && m.level() < LevelOrdered && slices.ContainsFunc(s.entries, isOrdered):
+		return fmt.Errorf("%w: %s cannot serve ordered topics; upgrade it", ErrOlderMember, m.ID)
 	}
 	at, _ := s.findMember(m.ID)
 	s.members = slices.Clone(s.members)

@@ -93,3 +93,19 @@ func TestNoChangeAboveMemberLevel(t *testing.T) {
 	h.put(Member{ID: "c", Volume: "1", Level: Level})
 	require.NoError(t, h.try(move))
 }
+
+// ORD-17: an older member would serve an ordered topic as an ordinary one.
+func TestOrderedTopicNeedsEveryMember(t *testing.T) {
+	h := &history{&State{}, t}
+	old := Member{ID: "a", Volume: "1", Level: LevelOrdered - 1}
+	h.put(old)
+	topic := Topic{
+		Name: "t", ID: "0123456789abcdef", Partitions: 1, VisibilityMs: 1, MaxInFlight: 1, MaxAckedAhead: 1,
+		Retry: Retry{Ordered: true}.WithDefaults(),
+	}
+	create := Change{Op: opCreate, Topic: &topic}
+	require.ErrorIs(t, h.try(create), ErrOlderMember)
+	h.put(Member{ID: "a", Volume: "1", Level: LevelOrdered})
+	require.NoError(t, h.try(create))
+	require.ErrorIs(t, h.try(PutMember(old)), ErrOlderMember)
+}

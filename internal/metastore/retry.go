@@ -25,6 +25,9 @@ type Retry struct {
 	DedupRecords  int32 `json:"dedup_records,omitempty"`
 	// DurableLeases stores leases, and gives deliveries receipts. It is never turned off.
 	DurableLeases bool `json:"durable_leases,omitempty"`
+	// Ordered makes the messages of each key take turns. It implies DurableLeases, and is fixed at
+	// creation.
+	Ordered bool `json:"ordered,omitempty"`
 }
 
 // Defaults for the deduplication settings of a tracked topic.
@@ -62,6 +65,7 @@ func (e *MissingTargetError) Unwrap() error { return ErrRetryConflict }
 func (r Retry) WithDefaults() Retry {
 	if r != (Retry{}) {
 		r.Tracked = true
+		r.DurableLeases = r.DurableLeases || r.Ordered
 		r.DedupWindowMs = cmp.Or(r.DedupWindowMs, DefaultDedupWindowMs)
 		r.DedupRecords = cmp.Or(r.DedupRecords, DefaultDedupRecords)
 	}
@@ -80,6 +84,8 @@ func (r Retry) Validate(topic string) error {
 		return nil
 	case !r.Tracked:
 		return invalid("they need a tracked topic")
+	case r.Ordered && !r.DurableLeases:
+		return invalid("an ordered topic needs durable leases")
 	case len(pauses) > MaxBackoffPauses:
 		return invalid("backoff_ms has %d pauses, must have at most %d", len(pauses), MaxBackoffPauses)
 	case slices.ContainsFunc(pauses, func(ms int64) bool { return ms < 0 || ms > MaxDelayMs }):
@@ -131,6 +137,11 @@ func (s *State) Downstream(name string) (names []string) {
 // rejects a change that breaks M13. before is the topic as it was, or nil.
 func (s *State) propagateRetry(name string, before *entry) error {
 	e := s.entry(name)
+	if e != nil && e.Ordered && before == nil {
+		if err := s.Knows(LevelOrdered); err != nil {
+			return err
+		}
+	}
 	if e != nil {
 		if err := s.checkReplication(e); err != nil {
 			return err

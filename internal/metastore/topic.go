@@ -1,6 +1,9 @@
 package metastore
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+)
 
 // check returns an error that wraps ErrInvalid if the topic is not valid.
 func (t *Topic) check() error {
@@ -58,6 +61,25 @@ func (t *Topic) checkChange(to *Topic) error {
 		return fmt.Errorf("%w topic: the visibility timeout cannot change unless the topic is tracked", ErrInvalid)
 	case to.Partitions < t.Partitions:
 		return fmt.Errorf("%w topic: partitions cannot shrink from %d to %d", ErrInvalid, t.Partitions, to.Partitions)
+	case to.Ordered != t.Ordered || (t.Ordered && to.Partitions != t.Partitions):
+		return fmt.Errorf("%w topic: %w", ErrInvalid, ErrOrderConflict)
 	}
 	return to.check()
+}
+
+// ErrOrderConflict means that a change of a topic would break the order within its keys.
+var ErrOrderConflict = errors.New("the change would reorder messages")
+
+// CheckOrder returns an error wrapping ErrOrderConflict if t cannot be given these settings because
+// of its order, or its lack of one. Nil leaves a setting as it is.
+func (t *Topic) CheckOrder(ordered *bool, partitions *int) error {
+	switch {
+	case ordered != nil && *ordered != t.Ordered:
+		return fmt.Errorf("%w: ordered is fixed when a topic is created; create a new topic instead",
+			ErrOrderConflict)
+	case t.Ordered && partitions != nil && *partitions > int(t.Partitions):
+		return fmt.Errorf("%w: an ordered topic cannot get more partitions, because its keys would "+
+			"move; create a new topic instead", ErrOrderConflict)
+	}
+	return nil
 }

@@ -109,3 +109,23 @@ type Original struct {
 	SentMs    int64 // tells it from an earlier record at that offset, if the log has lost its tail
 	Tombstone bool  // it has been compacted
 }
+
+// Blocker is a key of an ordered topic whose first message has others waiting behind it.
+type Blocker struct {
+	Key      string `json:"key,omitempty"` // for display: cut short, and valid UTF-8
+	Offset   int64  `json:"offset"`        // of the first message
+	Failures int    `json:"failures"`      // of the first message
+	// Behind counts the later messages of the key, as far as the partition has looked ahead.
+	Behind int `json:"messages_behind"`
+	// BlocksOthers reports that the partition can look no further, so that other keys may wait too.
+	BlocksOthers bool `json:"blocks_other_keys,omitempty"`
+}
+
+// WithoutKeys returns a copy of blockers for a user who may not read the messages.
+func WithoutKeys(blockers []Blocker) (hidden []Blocker) {
+	for _, b := range blockers {
+		b.Key = ""
+		hidden = append(hidden, b)
+	}
+	return hidden
+}

@@ -95,7 +95,11 @@ func (c *Console) nodeReport() *nodeReport {
 			if p.Elsewhere {
 				continue
 			}
-			t.Parts[p.Partition] = describePartition(&v, p, state.AgeSeconds(name, p))
+			part := describePartition(&v, p, state.AgeSeconds(name, p))
+			if v.Topic.Ordered {
+				part.Blockers = c.metrics.Blockers(name, p.Partition)
+			}
+			t.Parts[p.Partition] = part
 			if p.LedgerFailing {
 				failingLedgers++
 			}

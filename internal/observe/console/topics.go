@@ -11,6 +11,7 @@ import (
 	"narad/cluster"
 	"narad/internal/health"
 	"narad/internal/metastore"
+	"narad/internal/private"
 )
 
 // figures describe one partition, or the sum of several, in the words of narad server report.
@@ -104,6 +105,7 @@ type (
 		VisibilityMs    int64             `json:"visibility_timeout_ms"`
 		MaxInFlight     int32             `json:"max_in_flight_per_partition"`
 		Tracked         bool              `json:"tracked,omitzero"`
+		Ordered         bool              `json:"ordered,omitzero"`
 		MaxDeliveries   int32             `json:"max_deliveries,omitzero"`
 		DeadLetterTopic string            `json:"dead_letter_topic,omitempty"`
 		May             map[string]bool   `json:"may"` // which buttons to offer
@@ -120,6 +122,8 @@ type (
 		Target string `json:"target,omitempty"` // of a move
 		// Replication is nil unless the topic is replicated. Owner is then the leader.
 		Replication *cluster.Replication `json:"replication,omitempty"`
+		// Blockers are the keys of an ordered topic with the longest queues.
+		Blockers []private.Blocker `json:"blocking_keys,omitempty"`
 		// StaleS is the age of the figures if they are the last ones from an unresponsive owner. No
 		// sum includes those.
 		StaleS float64 `json:"stale_s,omitzero"`
@@ -248,6 +252,12 @@ func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 	t.MaxInFlight = info.MaxInFlight
 	t.Tracked = info.Tracked
 	t.MaxDeliveries = info.MaxDeliveries
+	t.Ordered = info.Ordered
+	if !r.may.consume(info) { // a key is part of its message
+		for i := range t.Parts {
+			t.Parts[i].Blockers = private.WithoutKeys(t.Parts[i].Blockers)
+		}
+	}
 	// Do not reveal the name of a topic that the user may not read.
 	if r.byName[info.DeadLetterTopic] != nil {
 		t.DeadLetterTopic = info.DeadLetterTopic

@@ -9,9 +9,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/internal/auth"
 	"narad/internal/health"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
+	"narad/internal/private"
 )
 
 // A partition blocked by one leased message is flagged on its topic's page and in the list of
@@ -137,4 +139,23 @@ func TestStatusOfATrackedTopic(t *testing.T) {
 	// RemoveAll takes several steps, between which a checkpoint can reuse the name.
 	require.NoError(t, os.Rename(obstacle, filepath.Join(t.TempDir(), "obstacle")))
 	awaitFailing(false)
+}
+
+// ORD-15
+func TestStatusNamesBlockingKeys(t *testing.T) {
+	r := newRig(t, Config{})
+	_, err := r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Ordered: true})
+	require.NoError(t, err)
+	for range 3 {
+		require.NoError(t, r.e.Produce(engine.Message{Topic: "jobs", Key: []byte("ann"), Payload: []byte("x")}))
+	}
+	_, err = r.e.Stats("jobs") // reads ahead
+	require.NoError(t, err)
+	s := askData(t, r, "topic=jobs", everything)
+	require.True(t, s.Topic.Ordered)
+	require.Equal(t, []private.Blocker{{Key: "ann", Behind: 2}}, s.Topic.Parts[0].Blockers)
+
+	onlyRead := func(a auth.Action, _, _ string) bool { return a == auth.Read }
+	s = askData(t, r, "topic=jobs", onlyRead)
+	require.Equal(t, []private.Blocker{{Behind: 2}}, s.Topic.Parts[0].Blockers)
 }

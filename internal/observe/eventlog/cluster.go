@@ -44,7 +44,7 @@ func (l *Log) ListenCluster(v cluster.Event) {
 			"topic", v.Place.Topic, "partition", v.Place.Partition, "messages", len(v.Messages))
 	case move.CopyQuarantined:
 		if v.Damage != nil {
-			l.report(slog.LevelError, "quarantined a corrupt old copy of a partition; "+
+			l.report(slog.LevelError, "quarantined an old copy of a partition that cannot be reingested; "+
 				`it may hold messages that the owner lacks, which "narad salvage" gets back`,
 				"dir", v.Dir, "error", v.Damage)
 		} else {

@@ -74,6 +74,15 @@ func (m *Metrics) RefreshTopics() {
 	}
 }
 
+// Blockers returns the keys with the longest queues in a local partition of an ordered topic. It
+// may read their records.
+func (m *Metrics) Blockers(topic string, partition int32) []private.Blocker {
+	if e := m.engine.Load(); e != nil {
+		return e.Blockers(topic, partition)
+	}
+	return nil
+}
+
 // Traffic holds running totals, from which the console computes rates.
 type Traffic struct {
 	Accepted uint64        // messages synced to the WAL

@@ -196,6 +196,16 @@ function partitionTable(s, t) {
     ], [...t.parts].sort((a, b) => trouble(b) - trouble(a)), (p) => !!p.stale_s && "stale"));
 }
 
+function keyTable(t) {
+  const keys = t.parts.flatMap((p) => (p.blocking_keys ?? []).map((k) => ({ ...k, partition: p.partition })));
+  return keys.length > 0 && panel("keys", "Blocking keys", "The keys with the most messages behind their first.",
+    table("Blocking keys", [
+      { label: "Key", text: true, cell: (k) => named(k.key ?? "(hidden)", k.blocks_other_keys && tag("other keys wait too", "warn")) },
+      { label: "Behind", cell: (k) => number(k.messages_behind) }, { label: "Failures", cell: (k) => number(k.failures) },
+      { label: "Partition", wide: true, cell: (k) => String(k.partition) }, { label: "Offset", wide: true, cell: (k) => String(k.offset) },
+    ], keys.sort((a, b) => b.messages_behind - a.messages_behind).slice(0, 10)));
+}
+
 // The buttons of a topic: what each does, and what the user lacks if it is disabled.
 const actions = {
   redrive: { run: redrive, label: "Redrive", needs: "the consume grant, and the produce grant on a source" },
@@ -214,7 +224,7 @@ function topicView(s) {
       t.retention_ms ? "retention " + span(t.retention_ms / 1000) : "kept forever", " · visibility timeout " + span(t.visibility_timeout_ms / 1000),
       t.replicas && ` · ${t.replicas} copies`,
       t.delete_acked && " · deletes acked messages",
-      t.tracked && " · tracked", t.max_deliveries && ` · at most ${t.max_deliveries === 1 ? "1 delivery" : t.max_deliveries + " deliveries"}`,
+      t.tracked && " · tracked", t.ordered && " · ordered by key", t.max_deliveries && ` · at most ${t.max_deliveries === 1 ? "1 delivery" : t.max_deliveries + " deliveries"}`,
       t.dead_letter_topic && [", then ", topicLink(t.dead_letter_topic)],
       sources?.map((source, i) => [i ? ", " : " · dead letters of ", topicLink(source)]),
     ],
@@ -223,7 +233,7 @@ function topicView(s) {
     problems: [...(t.unavailable ? [{ severe: true, text: unavailable(t) }] : []), ...(t.notes ?? [])]
       .map((p) => ({ ...p, text: p.text[0].toUpperCase() + p.text.slice(1) + "." })),
     summary: [tiles(backlogTiles(t)), charts(flowCharts(s, t))],
-    details: partitionTable(s, t),
+    details: [keyTable(t), partitionTable(s, t)],
   };
 }
 

@@ -1,0 +1,244 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"narad/engine/event"
+	"narad/internal/dispatch"
+	"narad/internal/private"
+	"narad/internal/routing"
+	"narad/segment"
+)
+
+// The dispatcher reorders: each node has its own, and it reroutes and spills. A produce to an
+// ordered topic therefore returns only once its records have their offsets (O1), and fails while
+// their partition is unavailable (O6).
+
+// storeInOrder stores the records of an ordered topic. Errors are as for produceDirect.
+//
+// A large batch needs several commits for one partition. If they ran together, a later one could
+// succeed while an earlier one failed, and the producer's retry would land behind it. So the batch
+// goes in parts, each with one commit per partition, and ends with the first part that fails.
+func (t *topic) storeInOrder(messages []Message, records []segment.Record) error {
+	store := t.commitAtOwners
+	if t.info.Replicated() {
+		store = t.propose
+	}
+	for begin := 0; begin < len(records); {
+		end := begin + t.partLength(records[begin:])
+		err := store(messages[begin:end], records[begin:end])
+		if err == nil {
+			begin = end
+			continue
+		}
+
+		stored := make([]bool, len(records))
+		for i := range begin {
+			stored[i] = true
+		}
+		if partial, ok := errors.AsType[*partialError](err); ok {
+			copy(stored[begin:], partial.stored)
+			return &partialError{error: partial.error, stored: stored}
+		}
+		if begin == 0 {
+			return err
+		}
+		return &partialError{error: partlyStored(err), stored: stored}
+	}
+	return nil
+}
+
+// partLength returns how many of the records one entry or commit would hold.
+func (t *topic) partLength(records []segment.Record) (n int) {
+	for bytes := 0; n < len(records) && bytes < t.engine.env.Limit(entryBytes); n++ {
+		bytes += records[n].Size()
+	}
+	return n
+}
+
+// share is the part of a batch that goes to one partition.
+type share struct {
+	p       *partition
+	records []segment.Record
+	err     error
+}
+
+// commitAtOwners is like propose, for a topic with one copy.
+func (t *topic) commitAtOwners(messages []Message, records []segment.Record) error {
+	var shares []*share
+	shareOf := make([]*share, len(messages))
+	for _, m := range t.route(messages, records) {
+		if len(shares) == 0 || shares[len(shares)-1].p.index != m.partition {
+			shares = append(shares, &share{p: t.partitions()[m.partition]})
+		}
+		s := shares[len(shares)-1]
+		s.records = append(s.records, records[m.index])
+		shareOf[m.index] = s
+	}
+
+	// The partitions that are likely to refuse go first, so that the batch then has no effect.
+	var doubtful, others []*share
+	for _, s := range shares {
+		if s.p.looksAvailable() {
+			others = append(others, s)
+		} else {
+			doubtful = append(doubtful, s)
+		}
+	}
+	if err := t.commitShares(doubtful); err == nil {
+		_ = t.commitShares(others) // each share has its error
+	} else {
+		for _, s := range others {
+			s.err = err
+		}
+	}
+
+	outcomes := make([]routing.Proposal, len(messages))
+	stored := make([]bool, len(messages))
+	for i, s := range shareOf {
+		outcomes[i].Err, stored[i] = s.err, s.err == nil
+	}
+	err := outcomeOf(outcomes)
+	if errors.Is(err, ErrOutcomeUnknown) {
+		return &partialError{error: err, stored: stored}
+	}
+	return err
+}
+
+// commitShares commits to the partitions concurrently, and returns the first error.
+func (t *topic) commitShares(shares []*share) error {
+	if len(shares) == 1 {
+		shares[0].err = shares[0].p.commitAtOwner(shares[0].records)
+		return shares[0].err
+	}
+	commits := t.engine.env.NewGroup()
+	for _, s := range shares {
+		commits.Go("direct commit", func() { s.err = s.p.commitAtOwner(s.records) })
+	}
+	commits.Wait()
+	for _, s := range shares {
+		if s.err != nil {
+			return s.err
+		}
+	}
+	return nil
+}
+
+// looksAvailable reports whether this node knows of no reason for a commit to fail.
+func (p *partition) looksAvailable() bool {
+	if p.here() {
+		return p.phase() == event.Serving && p.refusedNow() == nil
+	}
+	return p.Reach() == dispatch.Remote
+}
+
+const (
+	// directWait is how long a produce waits for a partition that is changing its owner. It covers
+	// the freeze of an ordinary move.
+	directWait = time.Second
+	directPoll = 20 * time.Millisecond
+)
+
+// commitAtOwner stores records in the partition, wherever that is. Unless the error matches
+// ErrOutcomeUnknown, none of them is stored.
+func (p *partition) commitAtOwner(records []segment.Record) error {
+	e := p.topic.engine
+	until := e.env.Now().Add(directWait)
+	for {
+		mayPass, err := p.tryCommit(routing.Commit{At: p.Address(), Records: records})
+		if !mayPass || e.env.Now() >= until || e.gate.isClosed() {
+			return err
+		}
+		e.env.Sleep(directPoll)
+	}
+}
+
+// tryCommit makes one attempt. mayPass is set if it was refused for a reason that may soon be gone.
+func (p *partition) tryCommit(c routing.Commit) (mayPass bool, err error) {
+	e := p.topic.engine
+	local := p.here()
+	switch {
+	case p.topic.replaced.Load():
+		err = ErrTopicChanged
+	case local:
+		_, err = p.admitAndCommit(c)
+	case p.Reach() == dispatch.Dead:
+		return false, p.unavailable()
+	default:
+		_, err = e.opts.Cluster.Send(c)
+	}
+
+	moving := errors.Is(err, dispatch.ErrLater) || errors.Is(err, private.ErrFrozen) ||
+		errors.Is(err, private.ErrElsewhere) || errors.Is(err, ErrNotPlaced)
+	switch {
+	case err == nil:
+		return false, nil
+	case errors.Is(err, ErrTopicChanged):
+		now, _ := e.topic(p.key.Topic)
+		return now == p.topic, err // the caller's retry would find this incarnation again
+	case moving:
+		return true, p.unavailable()
+	case errors.Is(err, dispatch.ErrNotStored):
+		// An owner that responds may have just passed the partition on.
+		return !local && p.Reach() != dispatch.Unreachable, p.unavailable()
+	case !local:
+		return false, private.OutcomeUnknown(fmt.Errorf("%w: %v", private.ErrOwnerSilent, err))
+	}
+	return false, err
+}
+
+// unavailable returns the error for a produce that p has refused. It leaves out the cause, which
+// may name files, and which the owner has reported.
+func (p *partition) unavailable() error {
+	return fmt.Errorf("%w: partition %d of topic %s takes no messages now, and an ordered topic "+
+		"stores them nowhere else", ErrUnavailable, p.index, p.key.Topic)
+}
+
+// isDirect reports whether c comes from commitAtOwner. A dispatcher's records, and a parent's, have
+// origins.
+func (p *partition) isDirect(c routing.Commit) bool {
+	return p.topic.info.Ordered && p.replica == nil && len(c.Records) > 0 &&
+		c.Records[0].Origin.IsZero()
+}
+
+// commitDirect is commit for the records of a direct produce. They are never sent again, so they
+// need no search for their origins, and concurrent producers can share a sync. An error from the
+// partition's files matches either dispatch.ErrNotStored or ErrOutcomeUnknown.
+func (p *partition) commitDirect(c routing.Commit) (r segment.Receipt, err error) {
+	notStored := func(err error) error { return fmt.Errorf("%w: %w", dispatch.ErrNotStored, err) }
+	if err := p.beginCommit(c.Epoch); isRefusal(err) {
+		return r, notStored(err)
+	} else if err != nil {
+		return r, err
+	}
+	defer p.endCommit()
+	log, err := p.openLog()
+	if isRefusal(err) {
+		p.topic.engine.emit(event.OpenFailed{Key: p.key, Err: err})
+		return r, notStored(err)
+	}
+	if err != nil {
+		return r, err
+	}
+	p.openForDedup(c.Records)
+	if c.Abandoned != nil && c.Abandoned() {
+		return r, segment.ErrAbandoned
+	}
+
+	r.Base, err = log.Commit(c.Records)
+	p.topic.engine.trackers.want(p)
+	if err != nil && log.Err() != nil {
+		p.dropLog(log)
+	}
+	switch {
+	case err == nil:
+		return r, nil
+	case errors.Is(err, segment.ErrClosed):
+		return r, notStored(err)
+	case isFull(err):
+		return r, private.OutcomeUnknown(fmt.Errorf("%w: %w", ErrDiskFull, err))
+	}
+	return r, private.OutcomeUnknown(&refusedError{err}) // the records may reappear after a crash
+}

@@ -1,0 +1,269 @@
+package engine
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/env/vfs"
+	"narad/internal/ledger"
+	"narad/internal/private"
+	"narad/sim"
+)
+
+var orderedSpec = TopicSpec{Name: "t", Partitions: 1, Ordered: true}
+
+// keyed returns a message for each payload, whose first letter is its key.
+func keyed(payloads ...string) (messages []Message) {
+	for _, p := range payloads {
+		messages = append(messages, Message{Key: []byte(p[:1]), Payload: []byte(p)})
+	}
+	return messages
+}
+
+// requireBatch consumes a batch, which must have exactly the given payloads.
+func (l *lab) requireBatch(r *private.ConsumeRequest, want ...string) []*Delivery {
+	l.t.Helper()
+	ds, err := l.batch(r, 10)
+	var got []string
+	for _, d := range ds {
+		got = append(got, string(d.Payload))
+	}
+	require.Equal(l.t, want, got, "%v", err)
+	return ds
+}
+
+func (l *lab) requireTurns(want ...string) []*Delivery {
+	l.t.Helper()
+	return l.requireBatch(&private.ConsumeRequest{}, want...)
+}
+
+// ORD-12, ORD-13
+func TestKeysTakeTurns(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "dead", Partitions: 1, Ordered: true})
+		spec := orderedSpec
+		spec.MaxDeliveries, spec.DeadLetterTopic = 5, "dead"
+		l.topic(spec)
+		l.send(keyed("a1", "a2", "b1", "a3", "a4")...)
+		ds := l.requireTurns("a1", "b1")
+
+		l.close()
+		l.mustBoot()
+		l.requireTurns()
+		start := l.w.Now()
+		l.apply(ds[0], private.Action{Op: private.OpNackAfter, For: 5 * time.Second})
+		again := l.consumeAfter(start, 5*time.Second)
+		require.Equal(t, "a1", string(again.Payload))
+		require.NoError(t, l.ack(ds[1]))
+
+		// An ack, a dead letter and a deletion each wake a waiting consumer at once.
+		d := again
+		for i, settle := range []func(){
+			func() { require.NoError(t, l.ack(d)) },
+			func() { l.apply(d, private.Action{Op: private.OpReject}) },
+			func() { require.NoError(t, l.deleteMessage(d)) },
+		} {
+			_, result := l.waiting(AnyPartition, 10*time.Second)
+			start = l.w.Now()
+			settle()
+			next, err := result()
+			require.NoError(t, err)
+			require.Equal(t, fmt.Sprint("a", i+2), string(next.Payload))
+			require.Less(t, l.since(start), time.Second)
+			d = next
+		}
+
+		// A redrive goes to the end of the key's queue.
+		l.send(keyed("a5")...)
+		_, err := l.redrive(RedriveRequest{Topic: "dead"})
+		require.NoError(t, err)
+		require.NoError(t, l.ack(d))
+		require.NoError(t, l.ack(l.requireTurns("a5")[0]))
+		l.requireTurns("a2")
+	})
+}
+
+// ORD-12, ORD-13
+func TestFollowersKeepTheirKeyLocked(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(orderedSpec)
+		followers := func() *private.ConsumeRequest { return &private.ConsumeRequest{Followers: true} }
+		l.send(keyed("a1", "b1")...)
+		l.sleep(time.Second)
+		l.send(keyed("a2", "a3", "a4")...) // the intake has not reached these
+		ds := l.requireBatch(followers(), "a1", "a2", "a3", "a4", "b1")
+		l.send(keyed("a5")...)
+
+		require.NoError(t, l.deleteMessage(ds[1]))
+		require.NoError(t, l.changeVisibility(ds[0], 0))
+		require.NoError(t, l.changeVisibility(ds[2], 0))
+		l.requireBatch(followers())
+		l.close()
+		l.mustBoot()
+		l.requireBatch(followers()) // a4 is still leased
+
+		require.NoError(t, l.changeVisibility(ds[3], 0))
+		require.NoError(t, l.deleteMessage(ds[2])) // although it is held
+		l.requireBatch(followers(), "a1", "a4", "a5")
+	})
+}
+
+// ORD-12: a message whose predecessor's lease has expired during the read is not returned either.
+func TestFollowerDoesNotOutliveItsPredecessor(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(orderedSpec)
+		l.send(keyed("a1", "a2")...)
+		reads := 0
+		l.requireBatch(&private.ConsumeRequest{Followers: true, Holding: func(int) {
+			if reads++; reads <= 2 {
+				l.engine.env.Sleep(20 * time.Second)
+			}
+		}}, "a1")
+	})
+}
+
+// ORD-15
+func TestStuckKeyDelaysNoOther(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(orderedSpec)
+		backlog := make([]Message, MaxProduceBatch)
+		for i := range backlog {
+			backlog[i] = keyed("a")[0]
+		}
+		send := func(batches int) {
+			for range batches {
+				l.send(backlog...)
+			}
+		}
+		blockers := func() (b []private.Blocker) {
+			l.call(func(e *core) { b = e.Blockers("t", 0) })
+			return b
+		}
+		l.send(keyed("a")...)
+		stuck := l.requireBatch(&private.ConsumeRequest{Visibility: time.Hour}, "a")[0]
+		send(120)
+		l.send(keyed("b")...)
+		other := l.mustConsume("t")
+		require.Equal(t, "b", string(other.Payload))
+		require.NoError(t, l.ack(other))
+		require.Equal(t, []private.Blocker{{Key: "a", Behind: 120_000}}, blockers())
+		l.sleep(time.Minute)
+		require.GreaterOrEqual(t, l.first().view().OverdueMs, time.Minute.Milliseconds())
+
+		l.close()
+		l.mustBoot()
+		l.send(keyed("c")...)
+		require.NoError(t, l.ack(l.requireTurns("c")[0]))
+
+		// Beyond the limit the key is named.
+		send(12)
+		l.send(keyed("d")...)
+		l.requireEmpty("t", 5*time.Second)
+		require.True(t, blockers()[0].BlocksOthers)
+		require.InDelta(t, ledger.MaxOrdered, blockers()[0].Behind, 256)
+		require.NoError(t, l.ack(stuck))
+		l.requireTurns("a")
+	})
+}
+
+// ORD-17
+func TestOrderedTopicRefusesWhatWouldReorder(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(orderedSpec)
+		l.topic(TopicSpec{Name: "plain"})
+		key, payload := []byte("a"), []byte("refused")
+		for reason, m := range map[string]Message{
+			"needs a key":           {Payload: payload},
+			"chooses the partition": {Key: key, Payload: payload, Partition: Pin(0)},
+			"cannot have a delay":   {Key: key, Payload: payload, Delay: time.Second},
+		} {
+			l.call(func(e *core) {
+				err := e.ProduceBatch("t", append(keyed("a1"), m))
+				require.ErrorIs(t, err, ErrInvalid)
+				require.ErrorContains(t, err, reason)
+			})
+		}
+		l.requireTurns()
+
+		for _, patch := range []TopicPatch{{Partitions: new(2)}, {Ordered: new(false)}} {
+			_, err := l.change(patch)
+			require.ErrorIs(t, err, ErrOrderConflict)
+			require.NotErrorIs(t, err, ErrOutcomeUnknown)
+		}
+		_, err := l.change(TopicPatch{DurableLeases: new(false)})
+		require.ErrorIs(t, err, ErrInvalid)
+		l.call(func(e *core) { _, err = e.AlterTopic("plain", TopicPatch{Ordered: new(true)}) })
+		require.ErrorIs(t, err, ErrOrderConflict)
+		after, err := l.change(TopicPatch{Ordered: new(true), Partitions: new(1), MaxInFlight: new(5)})
+		require.NoError(t, err)
+		require.True(t, after.Ordered && after.DurableLeases && after.Tracked)
+
+		// The delay of a whole topic keeps the order, even if it is shortened.
+		delayed := keyed("a1")[0]
+		delayed.Delay, delayed.TopicDelay = time.Minute, true
+		start := l.w.Now()
+		l.send(delayed, keyed("a2")[0])
+		require.Equal(t, "a1", string(l.consumeAfter(start, time.Minute).Payload))
+
+		l.purge("t")
+		l.send(keyed("a3", "a4")...)
+		l.requireTurns("a3")
+	})
+}
+
+// ORD-16
+func TestUnreadablePartitionRefusesOrderedProduces(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(orderedSpec)
+		l.send(keyed("a1")...)
+		l.close()
+		l.failReads(".log")
+		l.mustBoot()
+		l.call(func(e *core) {
+			err := e.ProduceBatch("t", keyed("a2"))
+			require.ErrorIs(t, err, ErrUnavailable)
+			require.NotErrorIs(t, err, ErrOutcomeUnknown)
+		})
+		l.m.SetFaults(sim.FaultPlan{})
+		l.sleep(5 * time.Second)
+		l.send(keyed("a3")...)
+		l.requireBatch(&private.ConsumeRequest{Followers: true}, "a1", "a3")
+	})
+}
+
+// ORD-17
+func TestKeyGoesOnAfterACorruptRecord(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(orderedSpec)
+		for _, m := range keyed("a1", "a2", "a3", "a4 is damaged", "a5") {
+			l.send(m)
+		}
+		l.close()
+		l.editPartition(func(dir vfs.Dir) error {
+			name := l.logs(dir)[0]
+			b, err := vfs.ReadFile(dir, name, mib)
+			require.NoError(t, err)
+			b[bytes.Index(b, []byte("damaged"))]++
+			return vfs.ReplaceFile(dir, name, b)
+		})
+		require.NoError(t, l.boot(tiny))
+		for _, want := range []string{"a1", "a2", "a3", "a5"} {
+			d := l.requireTurns(want)[0]
+			l.requireTurns()
+			require.NoError(t, l.ack(d))
+		}
+		require.Equal(t, 1, count[event.CorruptSkipped](l))
+	})
+}
