@@ -34,6 +34,7 @@ const (
 	pauseCheck
 	promptCheck
 	freedCheck
+	keyCheck
 	kinds
 )
 
@@ -85,6 +86,7 @@ var checks = [kinds]Count{
 	pauseCheck:    {Rules: "PAU-02", What: "consumes of a paused replicated topic: the pause holds"},
 	promptCheck:   {Rules: "INV-22, RTY-05", What: "deliveries under steady load: on time"},
 	freedCheck:    {Rules: "RCL-02, INV-29", What: "files under steady load: old messages are gone"},
+	keyCheck:      {Rules: "ORD-11 to 14", What: "keys of ordered topics: linearizable as FIFO queues"},
 }
 
 // Counts holds how often each of the main checks ran. Checkers count where they check, so a check

@@ -88,7 +88,8 @@
 //
 // Under a steady load, progress.go checks that messages arrive and space is freed in time.
 //
-// Durable leases (SQS-10 to SQS-13) are checked from the client's side, in receipts.go.
+// Durable leases (SQS-10 to SQS-13) are checked from the client's side, in receipts.go. So are
+// ordered topics (ORD-11 to ORD-14, ORD-16), in keys.go.
 //
 // A corrupt frame may lose its own records and no others (corruption.go, LOG-12).
 //

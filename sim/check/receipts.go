@@ -64,13 +64,16 @@ func (c *Receipts) DiskFails() (end func()) {
 func (c *Receipts) Purged() { clear(c.copies) }
 
 // holds reports whether p was made, and no crash can have undone it.
-func (c *Receipts) holds(p promise) bool {
+func (c *Receipts) holds(p promise) bool { return p != promise{} && c.undoneAt(p) == env.Forever }
+
+// undoneAt returns the time of the first crash that may have undone p, or env.Forever.
+func (c *Receipts) undoneAt(p promise) env.Instant {
 	for _, at := range c.crashes {
 		if p.asked <= at.to && at.from <= p.answered.Add(c.Window) {
-			return false
+			return at.from
 		}
 	}
-	return p != promise{}
+	return env.Forever
 }
 
 func (c *Receipts) isHidden(m *received) bool {

@@ -12,8 +12,8 @@ import (
 	"narad/sim/quorum"
 )
 
-// brokers are the nodes of a run that only its clients judge: one with durable leases, or with a
-// steady load.
+// brokers are the nodes of a run that only its clients judge: one with durable leases, an ordered
+// topic or a steady load.
 type brokers struct {
 	*run
 	servers []*server
@@ -52,7 +52,9 @@ func (b *brokers) start(s *server) {
 	s.m.Boot(func(e *env.Env) {
 		var o broker.Options
 		o.Engine = engine.Options{
-			Env: e, CommitInterval: b.plan.Interval, TickInterval: b.plan.Tick,
+			Env: e.WithLimitDivisor(b.plan.LimitDivisor),
+
+			CommitInterval: b.plan.Interval, TickInterval: b.plan.Tick,
 			LedgerEntries: b.plan.Tracked.Entries, SegmentBytes: b.plan.Segment,
 			IdleAfter: b.plan.IdleAfter, WALSegmentBytes: b.plan.WALSegment,
 		}

@@ -80,6 +80,9 @@ const wideSeeds = 25
 
 // planFor generates a plan for a profile.
 func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
+	if slices.Contains(orderedProfiles, profile) {
+		return orderedPlan(w, policy, profile)
+	}
 	if profile.hasDurableLeases(seed, policy) {
 		return durablePlan(w, seed, policy, profile)
 	}

@@ -162,6 +162,9 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 	if profile.isSteady(seed) || isCluster && h>>56%3 == 0 {
 		return p // more runs in which time bounds can be checked
 	}
+	if profile == OrderedReplicasProfile {
+		return p // see hasDurableLeases
+	}
 	p.Starve = h>>50%4 == 0
 	if h>>52%3 == 0 || (profile == ChurnProfile && h>>50%4 != 1) {
 		// Many short delays put tens of milliseconds between steps that normally run back to back.

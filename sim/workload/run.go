@@ -50,9 +50,10 @@ const (
 // Profiles lists all profiles.
 func Profiles() []Profile {
 	list := []Profile{NodeProfile, LongProfile}
-	return append(append(list, optionProfiles...),
+	list = append(append(list, optionProfiles...),
 		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile, ReplicasProfile,
 		RestoreClusterProfile, SteadyProfile)
+	return append(list, orderedProfiles...)
 }
 
 // optionProfiles are the profiles that apply one [option] to the base plan.
@@ -76,7 +77,8 @@ type Options struct {
 	Log      io.Writer // receives a human-readable event log; may be nil
 	Record   bool      // keep the choices and client calls in the result
 
-	hang func(report string) // see sim.Options.Hang
+	hang      func(report string) // see sim.Options.Hang
+	unordered bool                // gives the ordered profiles an ordinary topic, to test their checker
 }
 
 // Result is the outcome of a run, with its statistics.
@@ -123,7 +125,7 @@ type run struct {
 	messages    *check.Messages
 	nodes       []*node
 	cluster     *clusterRun   // nil in single-node mode
-	brokers     *brokers      // nil without durable leases or a steady load
+	brokers     *brokers      // nil without durable leases, order or a steady load
 	checkers    []*check.Node // of all volumes that ever existed
 	verdict     check.Verdict
 	spending    spending
@@ -155,6 +157,7 @@ type run struct {
 	reached    []shrink.Part
 	strikes    int
 	scenarios  int
+	unordered  bool // see Options
 	lingered   bool // something other than the policy asked to hold tasks at a point
 }
 
@@ -207,6 +210,7 @@ func Run(o Options) Result {
 		limits:   o.Limits,
 		watch:    o.Watch,
 	}
+	r.unordered = o.unordered
 
 	if o.Profile == LongProfile {
 		r.plan = calmPlan(10 * time.Minute)
@@ -240,6 +244,9 @@ func (r *run) drive() error {
 	r.clients = r.e.NewGroup()
 	if slices.Contains(r.plan.Mix, string(durableLeases)) {
 		return r.driveDurable()
+	}
+	if slices.Contains(r.plan.Mix, string(ordering)) {
+		return r.driveOrdered()
 	}
 	if slices.Contains(r.plan.Mix, string(SteadyProfile)) {
 		return r.driveSteady()

@@ -1,0 +1,295 @@
+package check
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+
+	"narad/engine"
+	"narad/env"
+	"narad/sim/model"
+)
+
+// Keys checks an ordered topic from the outside: it records what concurrent clients ask and are
+// told, and at the end has porcupine check each key's history against [model.Key]. A message is
+// known by its payload, which must be unique. Times are true times.
+type Keys struct {
+	// Crashes has the clock, and knows what a crash may have undone.
+	Crashes *Receipts
+
+	messages map[string]*keyedMessage
+	calls    map[string][]keyCall // by key
+	leases   int
+	checked  Counts
+}
+
+// keyedMessage is what the clients know about one message.
+type keyedMessage struct {
+	key, payload string
+	after        *keyedMessage // the previous one of its key in its batch, or nil
+	produce      promise       // not answered until it is accepted
+	refused      bool          // its producer was told that it had no effect, and gave up
+	offset       int64         // -1 until it is delivered
+	acked, dead  bool
+	place        int // set by history
+}
+
+// keyCall is a delivery, or a call that ends a lease.
+type keyCall struct {
+	model.KeyInput
+	promise
+	message *keyedMessage // the first
+	more    []*keyedMessage
+}
+
+// KeyLease is the messages of one key in one response.
+type KeyLease struct {
+	Messages []*engine.Delivery
+	number   int
+}
+
+// Producing notes the first attempt to produce a batch.
+func (c *Keys) Producing(batch []engine.Message) {
+	if c.messages == nil {
+		c.messages, c.calls = map[string]*keyedMessage{}, map[string][]keyCall{}
+	}
+	last := map[string]*keyedMessage{}
+	for _, m := range batch {
+		key, payload := string(m.Key), string(m.Payload)
+		last[key] = &keyedMessage{
+			key: key, payload: payload, after: last[key], offset: -1,
+			produce: promise{asked: c.Crashes.Now()},
+		}
+		c.messages[payload] = last[key]
+	}
+}
+
+// Accepted notes that an attempt to produce a batch has succeeded.
+func (c *Keys) Accepted(batch []engine.Message) {
+	for _, m := range batch {
+		c.messages[string(m.Payload)].produce.answered = c.Crashes.Now()
+	}
+}
+
+// Refused notes that no attempt to produce a batch has had an effect, and that none will follow.
+func (c *Keys) Refused(batch []engine.Message) {
+	for _, m := range batch {
+		c.messages[string(m.Payload)].refused = true
+	}
+}
+
+// Received notes the response to a consume that began at asked, and splits it by key.
+func (c *Keys) Received(
+	ds []*engine.Delivery, asked env.Instant, visibility time.Duration,
+) (leases []*KeyLease, err error) {
+	for _, d := range ds {
+		m := c.messages[string(d.Payload)]
+		switch {
+		case m == nil || m.key != string(d.Key):
+			return nil, model.Violate("INV-01", "%q of key %q was never produced", d.Payload, d.Key)
+		case m.offset >= 0 && m.offset != d.Offset:
+			return nil, model.Violate("ORD-16", "%q is at offsets %d and %d, although it has one ID",
+				m.payload, m.offset, d.Offset)
+		}
+		m.offset = d.Offset
+
+		i := slices.IndexFunc(leases, func(l *KeyLease) bool { return string(l.Messages[0].Key) == m.key })
+		if i >= 0 {
+			leases[i].Messages = append(leases[i].Messages, d)
+			call := &c.calls[m.key][len(c.calls[m.key])-1]
+			call.more = append(call.more, m)
+			continue
+		}
+		c.leases++
+		leases = append(leases, &KeyLease{Messages: []*engine.Delivery{d}, number: c.leases})
+		until := asked.Add(visibility - visibility/1000) // allows for clock drift
+		c.record(m, asked, model.KeyInput{Op: model.KeyDeliver, Lease: c.leases, Until: int64(until)})
+	}
+	return leases, nil
+}
+
+func (c *Keys) record(m *keyedMessage, asked env.Instant, in model.KeyInput) {
+	call := keyCall{KeyInput: in, promise: promise{asked, c.Crashes.Now()}, message: m}
+	c.calls[m.key] = append(c.calls[m.key], call)
+}
+
+// Acked notes the result of an ack of l.Messages[i] that began at asked.
+func (c *Keys) Acked(l *KeyLease, i int, asked env.Instant, err error) {
+	m := c.messages[string(l.Messages[i].Payload)]
+	in := model.KeyInput{Op: model.KeyAck, Lease: l.number, Last: i == len(l.Messages)-1}
+	if err != nil {
+		in.Op = model.KeyMayAck
+	}
+	m.acked = true
+	c.record(m, asked, in)
+}
+
+// GivingBack notes that the client is about to end the only lease of l that it still has.
+func (c *Keys) GivingBack(l *KeyLease) {
+	m := c.messages[string(l.Messages[0].Payload)]
+	c.record(m, c.Crashes.Now(), model.KeyInput{Op: model.KeyGiveBack, Lease: l.number})
+}
+
+// DeadLettered notes a message that was received from the dead-letter topic.
+func (c *Keys) DeadLettered(d *engine.Delivery) error {
+	m := c.messages[string(d.Payload)]
+	if m == nil || m.key != string(d.Key) {
+		return model.Violate("INV-01", "dead letter %q of key %q was never produced", d.Payload, d.Key)
+	}
+	m.dead = true
+	return nil
+}
+
+// Checks returns how often the checks have run.
+func (c *Keys) Checks() Counts { return c.checked }
+
+// keyRules names the requirement behind each rule of the model.
+var keyRules = [...]struct{ id, broken string }{
+	model.InAcceptedOrder: {"ORD-11", "its offsets are not in the order of acceptance"},
+	model.NoOvertaking:    {"ORD-12", "a message has overtaken another"},
+	model.BoundedRewind:   {"ORD-14", "it has gone back further than a crash explains"},
+	model.OneWorker:       {"ORD-13", "it was delivered while it was leased"},
+}
+
+// Verdict checks all keys, once the topic and its dead letters have been drained. budget is as for
+// [Node.Histories].
+func (c *Keys) Verdict(budget time.Duration) (v Verdict) {
+	defer func() { c.checked[keyCheck] = v.Checked }()
+	byKey := map[string][]*keyedMessage{}
+	for _, payload := range slices.Sorted(maps.Keys(c.messages)) {
+		m := c.messages[payload]
+		switch {
+		case m.refused && (m.offset >= 0 || m.dead):
+			v.Illegal = model.Violate("ORD-16", "%q was delivered, although its produce was refused", payload)
+		case !m.refused && !m.acked && !m.dead:
+			v.Illegal = model.Violate("INV-02", "%q was accepted, but neither acked nor dead-lettered", payload)
+		case m.offset >= 0:
+			byKey[m.key] = append(byKey[m.key], m)
+		}
+		if v.Illegal != nil {
+			return v
+		}
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(byKey)) {
+		ops, err := c.history(byKey[key], c.calls[key])
+		if err != nil {
+			v.Illegal = err
+			return v
+		}
+		switch porcupine.CheckOperationsTimeout(model.Key(model.OneWorker), ops, budget) {
+		case porcupine.Ok:
+			v.Checked++
+		case porcupine.Unknown:
+			v.Unknown++
+		default:
+			v.Illegal = explainKey(key, ops, budget)
+			return v
+		}
+	}
+	return v
+}
+
+// history returns the operations on the delivered messages of one key.
+func (c *Keys) history(
+	messages []*keyedMessage, calls []keyCall,
+) (ops []porcupine.Operation, err error) {
+	slices.SortFunc(messages, func(a, b *keyedMessage) int { return cmp.Compare(a.offset, b.offset) })
+	for i, m := range messages {
+		m.place = i
+	}
+	add := func(in model.KeyInput, p promise) {
+		ops = append(ops, porcupine.Operation{Input: in, Call: int64(p.asked), Return: int64(p.answered)})
+	}
+	for _, m := range messages {
+		in := model.KeyInput{Op: model.KeyProduce, Place: m.place, After: -1}
+		if m.after != nil && m.after.offset >= 0 {
+			in.After = m.after.place
+		}
+		add(in, m.produce)
+	}
+
+	for _, call := range calls {
+		in := call.KeyInput
+		in.Place = call.message.place
+		if in.Op == model.KeyDeliver {
+			for i, m := range call.more {
+				if m.place != in.Place+1+i {
+					return nil, model.Violate("ORD-12", "a response has %q out of its turn", m.payload)
+				}
+			}
+			in.Count, in.Ret = 1+len(call.more), int64(call.answered)
+			in.UndoneAt = int64(c.Crashes.undoneAt(call.promise))
+			in.RewindsTo = c.rewindsTo(calls, call.promise)
+			in.DeadFrom = in.Place
+			for in.DeadFrom > 0 && messages[in.DeadFrom-1].dead {
+				in.DeadFrom--
+			}
+		}
+		add(in, call.promise)
+	}
+	return ops, nil
+}
+
+// rewindsTo returns [model.KeyInput.RewindsTo] for a delivery. An ack shows that its message is
+// settled, and a delivery that its predecessors are.
+func (c *Keys) rewindsTo(calls []keyCall, delivery promise) (place int) {
+	crashed := func(u undoing) bool { return u.from <= delivery.answered }
+	if !slices.ContainsFunc(c.Crashes.crashes, crashed) {
+		return math.MaxInt
+	}
+	for _, call := range calls {
+		if call.answered >= delivery.asked || c.Crashes.undoneAt(call.promise) <= delivery.answered {
+			continue
+		}
+		switch call.Op {
+		case model.KeyAck:
+			place = max(place, call.message.place+1)
+		case model.KeyDeliver:
+			place = max(place, call.message.place)
+		}
+	}
+	return place
+}
+
+// explainKey names the first rule that an illegal history breaks, and shows where it gets stuck.
+func explainKey(key string, ops []porcupine.Operation, budget time.Duration) error {
+	rule := model.InAcceptedOrder
+	result, info := porcupine.CheckOperationsVerbose(model.Key(rule), ops, budget)
+	for result != porcupine.Illegal && rule < model.OneWorker {
+		rule++
+		result, info = porcupine.CheckOperationsVerbose(model.Key(rule), ops, budget)
+	}
+
+	// The culprit is the first operation to return among those that no legal prefix includes.
+	explained := make([]bool, len(ops))
+	for _, prefix := range info.PartialLinearizations()[0] {
+		for _, i := range prefix {
+			explained[i] = true
+		}
+	}
+	stuck := int64(math.MaxInt64)
+	for i, op := range ops {
+		if !explained[i] {
+			stuck = min(stuck, op.Return)
+		}
+	}
+	shown := slices.DeleteFunc(slices.Clone(ops), func(op porcupine.Operation) bool {
+		isProduce := op.Input.(model.KeyInput).Op == model.KeyProduce
+		return op.Call > stuck || isProduce != (rule == model.InAcceptedOrder)
+	})
+	slices.SortStableFunc(shown, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
+
+	const maxShown = 12
+	var text strings.Builder
+	for _, op := range shown[max(len(shown)-maxShown, 0):] {
+		fmt.Fprintf(&text, "\n  %v to %v: %v", time.Duration(op.Call), time.Duration(op.Return), op.Input)
+	}
+	return model.Violate(keyRules[rule].id, "key %q: %s:%s", key, keyRules[rule].broken, text.String())
+}

@@ -1,0 +1,438 @@
+package workload
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	broker "narad/cluster/node"
+	"narad/engine"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/sim"
+	"narad/sim/check"
+)
+
+// These profiles have concurrent producers and workers on an ordered topic, through any node, under
+// the nemesis of durable.go. Jobs fail, are abandoned and die, and an operator pauses and edits the
+// topic. check.Keys judges what the clients are told.
+const (
+	OrderedProfile         Profile = "ordered"
+	OrderedClusterProfile  Profile = "ordered-cluster"
+	OrderedReplicasProfile Profile = "ordered-replicas"
+)
+
+var orderedProfiles = []Profile{OrderedProfile, OrderedClusterProfile, OrderedReplicasProfile}
+
+// The features of those profiles.
+const (
+	ordering  feature = "ordered keys"
+	followers feature = "several messages of a key per response"
+)
+
+// orderedPoints are where a task can race with a key's turn.
+var orderedPoints = []string{
+	"", "engine: reserved, not read", "engine: dead letters durable, not settled",
+	"engine: ledger read, not written", "cluster: commit received, not stored", servedPoint,
+}
+
+// orderedPlan returns the plan of a run with an ordered topic. The second topic, if there is one,
+// gets its dead letters.
+func orderedPlan(w *sim.World, policy sim.Policy, profile Profile) plan {
+	p := plan{
+		Mix:       []string{string(ordering)},
+		Machines:  3,
+		Policy:    policy,
+		Segment:   pick[int64](w, 64<<20, 1<<12),
+		Traffic:   pick(w, 20*time.Second, 45*time.Second),
+		Interval:  time.Second,
+		Tick:      100 * time.Millisecond,
+		Crashes:   1,
+		Producers: 2 + w.Choose(2),
+		Consumers: 2 + w.Choose(4),
+		Think:     pick(w, time.Second, 3*time.Second),
+		Size:      pick(w, 20, 600),
+		IdleAfter: pick(w, 0, 0, time.Second),
+		Tracked:   trackedPlan{Entries: pick(w, 8, 64, 1<<16)},
+	}
+	p.Policy.Linger, p.Policy.LingerFor = pick(w, orderedPoints...), 60*time.Millisecond
+	p.Pauses = p.note(pausing, w.Chance(1, 3))
+	p.note(followers, w.Chance(1, 2))
+	if p.note(tightLimits, w.Chance(1, 3)) {
+		p.LimitDivisor = 1 << 10
+	}
+
+	spec := engine.TopicSpec{
+		Name: "jobs", Partitions: 1 + w.Choose(3), Ordered: true, MaxInFlight: pick(w, 1024, 1024, 3),
+		DeleteAcked: p.note(deletingAcked, w.Chance(1, 3)),
+	}
+	if w.Chance(1, 2) {
+		spec.Backoff = []time.Duration{0, 300 * time.Millisecond}
+	}
+	switch profile {
+	case OrderedProfile:
+		p.Machines = 1
+	case OrderedReplicasProfile:
+		spec.Replicas = metastore.ReplicationFactor
+	}
+	p.Topics = []engine.TopicSpec{spec}
+	if w.Chance(2, 3) {
+		dead := engine.TopicSpec{Name: "dead", Partitions: 2, Tracked: true, Ordered: w.Chance(1, 2)}
+		dead.Replicas = spec.Replicas
+		p.Topics = append(p.Topics, dead)
+	}
+	return p
+}
+
+// orderedRun is the state of a run with an ordered topic.
+type orderedRun struct {
+	*durableRun
+	keys     *check.Keys
+	keyCount int
+}
+
+func (r *run) driveOrdered() error {
+	// A retry at another node is recognized only if the clocks differ by less than the window.
+	skew := func(int) time.Duration { return pick(r.w, 0, 2*time.Minute, -2*time.Minute) }
+	d := &durableRun{brokers: r.newBrokers(skew)}
+	d.check = &check.Receipts{Now: r.w.Now, Window: 2 * r.plan.Interval}
+	if r.plan.Policy.Starve {
+		d.check.Window = stepTimeout
+	}
+	o := &orderedRun{durableRun: d, keys: &check.Keys{Crashes: d.check}, keyCount: pick(r.w, 2, 5, 12)}
+	r.counted = append(r.counted, o.keys.Checks)
+	r.w.Go("script", o.script)
+	if err := r.w.Run(r.watch.limit(time.Hour)); err != nil {
+		return err
+	}
+	r.verdict = o.keys.Verdict(10 * historyBudget) // a key has thousands of operations
+	return r.verdict.Illegal
+}
+
+func (o *orderedRun) name() string { return o.plan.Topics[0].Name }
+
+func (o *orderedRun) hasDeadLetters() bool { return len(o.plan.Topics) > 1 }
+
+func (o *orderedRun) script() {
+	for _, s := range o.servers {
+		o.start(s)
+	}
+	o.createTopics()
+
+	o.clients.Go("nemesis", o.nemesis)
+	for range o.plan.Producers {
+		o.clients.Go("producer", func() {
+			for o.rest(o.plan.Think) {
+				o.produce(o.drawBatch())
+			}
+		})
+	}
+	for range o.plan.Consumers {
+		o.clients.Go("worker", func() {
+			for o.rest(100 * time.Millisecond) {
+				o.work()
+			}
+		})
+	}
+	o.clients.Go("operator", func() {
+		for o.rest(10 * time.Second) {
+			o.operate()
+		}
+	})
+	o.e.Sleep(o.plan.Traffic)
+	o.stopping = true
+	o.clients.Wait()
+
+	o.drain()
+	if !o.unordered && o.begins("a stuck key") {
+		o.passStuckKey()
+	}
+	o.drainDeadLetters()
+	o.w.Stop()
+}
+
+func (o *orderedRun) createTopics() {
+	for i, spec := range slices.Backward(o.plan.Topics) {
+		if i == 0 && o.hasDeadLetters() {
+			spec.MaxDeliveries, spec.DeadLetterTopic = pick(o.w, 6, 3), o.plan.Topics[1].Name
+		}
+		if o.unordered {
+			spec.Ordered, spec.DurableLeases = false, true
+		}
+		o.insist("create a topic", func(n *broker.Node) error {
+			_, err := n.CreateTopic(spec)
+			o.usage.note("CreateTopic", &spec, err)
+			if errors.Is(err, engine.ErrTopicExists) {
+				return nil
+			}
+			return err
+		})
+	}
+	o.e.Sleep(5 * time.Second) // until the partitions are served
+
+	patch := engine.TopicPatch{Ordered: new(!o.unordered)}
+	o.insist("repeat a topic's setting", func(n *broker.Node) error {
+		_, err := n.AlterTopic(o.name(), patch)
+		o.usage.note("AlterTopic", &patch, err)
+		return err
+	})
+}
+
+func (o *orderedRun) newMessage(key string) engine.Message {
+	o.sent++
+	id := fmt.Sprint("m", o.sent)
+	payload := id + strings.Repeat(".", o.plan.Size)
+	return engine.Message{Key: []byte(key), ID: id, Payload: []byte(payload)}
+}
+
+func (o *orderedRun) drawBatch() (batch []engine.Message) {
+	for range o.batchOf(pick(o.w, 1, 1, 3, 8)) {
+		batch = append(batch, o.newMessage(fmt.Sprint("k", o.w.Choose(o.keyCount))))
+	}
+	return batch
+}
+
+// produce repeats a batch until it is accepted. It may give up on one that has had no effect.
+func (o *orderedRun) produce(batch []engine.Message) {
+	o.keys.Producing(batch)
+	mayBeStored := false
+	for end := o.e.Now().Add(drainLimit); ; o.e.Sleep(o.pause(time.Second)) {
+		o.mayBreakSession()
+		err := o.call(func(n *broker.Node) error { return n.ProduceBatch(o.name(), batch) })
+		if o.w.Logging() {
+			o.w.Logf("client: produced %s and %d more: %v", batch[0].ID, len(batch)-1, err)
+		}
+		mayBeStored = mayBeStored || errors.Is(err, engine.ErrOutcomeUnknown)
+		switch {
+		case err == nil:
+			o.keys.Accepted(batch)
+			o.accepted += len(batch)
+			return
+		case !mayBeStored && !o.stopping && o.w.Chance(1, 2):
+			o.keys.Refused(batch)
+			return
+		case o.e.Now() > end:
+			o.fail("AVL-01", "could not produce to an ordered topic: %v", err)
+		}
+	}
+}
+
+// mayBreakSession sometimes breaks a session while a produce is on its way, so that a commit loses
+// its response. With replicas that could depose a leader, which would count as a crash.
+func (o *orderedRun) mayBreakSession() {
+	if o.quorum == nil || o.replicated() || o.stopping || !o.w.Chance(1, 5) {
+		return
+	}
+	i := o.w.Choose(len(o.servers))
+	a, b := o.servers[i].m.Name(), o.servers[(i+1)%len(o.servers)].m.Name()
+	after := o.w.Duration(0, 5*time.Millisecond)
+	o.w.Go("session breaker", func() {
+		o.e.Sleep(after)
+		o.w.Net().Break(a, b)
+	})
+}
+
+// receive consumes a batch at any node.
+func (o *orderedRun) receive(count int, visibility, wait time.Duration) []*check.KeyLease {
+	request := &private.ConsumeRequest{Topic: o.name(), Visibility: visibility, Wait: wait}
+	request.Followers = slices.Contains(o.plan.Mix, string(followers)) && o.w.Chance(1, 2)
+	asked := o.e.Now()
+	var ds []*engine.Delivery
+	if o.call(func(n *broker.Node) (err error) {
+		ds, err = n.ConsumeBatch(request, count, nil)
+		return err
+	}) != nil {
+		return nil
+	}
+	leases, err := o.keys.Received(ds, asked, visibility)
+	o.verify(err)
+	for _, l := range leases {
+		first := l.Messages[0]
+		if o.w.Logging() {
+			o.w.Logf("client: received %s of key %s and %d more as %v, for %v",
+				first.ID, first.Key, len(l.Messages)-1, first.Handle, visibility)
+		}
+		if len(l.Messages) > 1 && !request.Followers && !o.unordered {
+			o.fail("ORD-13", "a batch has %d messages of key %q", len(l.Messages), first.Key)
+		}
+	}
+	return leases
+}
+
+// work receives a batch, and runs its jobs. Some take long enough to meet a restart or a move.
+func (o *orderedRun) work() {
+	visibility := pick(o.w, 20*time.Second, 20*time.Second, 3*time.Second, 300*time.Millisecond)
+	for _, l := range o.receive(pick(o.w, 1, 10), visibility, pick(o.w, 0, 2*time.Second)) {
+		o.e.Sleep(o.pause(pick(o.w, 5*time.Millisecond, 5*time.Millisecond, 50*time.Millisecond)))
+		if o.w.Chance(1, 12) {
+			o.rest(6 * time.Second)
+		}
+		done := 0
+		for done < len(l.Messages) && !o.w.Chance(1, 6) {
+			if o.ack(l, done) != nil {
+				break
+			}
+			done++
+		}
+		abandons := visibility < 5*time.Second && o.w.Chance(1, 2)
+		if done < len(l.Messages) && !abandons {
+			o.giveBack(l, done)
+		}
+	}
+}
+
+func (o *orderedRun) ack(l *check.KeyLease, i int) error {
+	d, asked := l.Messages[i], o.e.Now()
+	err := o.call(func(n *broker.Node) error { return n.Ack(d.Topic, d.Handle) })
+	if o.w.Logging() {
+		o.w.Logf("client: acked %v: %v", d.Handle, err)
+	}
+	o.keys.Acked(l, i, asked, err)
+	if err == nil {
+		o.acked++
+	}
+	return err
+}
+
+// giveBack fails the message at the given index, and releases those behind it.
+func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
+	ops := []private.AckOp{private.OpNack, private.OpNackAfter, private.OpRelease, private.OpReleaseAfter}
+	if o.hasDeadLetters() {
+		ops = append(ops, private.OpReject)
+	}
+	a := private.Action{Op: pick(o.w, ops...)}
+	if a.Op == private.OpNackAfter || a.Op == private.OpReleaseAfter {
+		a.For = 500 * time.Millisecond
+	}
+	for i, d := range l.Messages[failed:] {
+		if failed+i == len(l.Messages)-1 {
+			o.keys.GivingBack(l)
+		}
+		err := o.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, a) })
+		if o.w.Logging() {
+			o.w.Logf("client: %+v for %v: %v", a, d.Handle, err)
+		}
+		a = private.Action{Op: private.OpRelease}
+	}
+}
+
+// operate pauses or edits the topic. No promise depends on that.
+func (o *orderedRun) operate() {
+	if o.plan.Pauses && o.w.Chance(1, 2) {
+		_ = o.call(func(n *broker.Node) error { return errOf(n.SetDeliveryPaused(o.name(), true)) })
+		o.rest(3 * time.Second)
+		o.resume()
+		return
+	}
+	patch := pick(o.w, engine.TopicPatch{DeleteAcked: new(o.w.Chance(1, 2))},
+		engine.TopicPatch{Backoff: new(drawBackoff(o.w, time.Second))})
+	if o.hasDeadLetters() && o.w.Chance(1, 2) {
+		patch = engine.TopicPatch{MaxDeliveries: new(pick(o.w, 6, 2))}
+	}
+	_ = o.call(func(n *broker.Node) error { return errOf(n.AlterTopic(o.name(), patch)) })
+}
+
+// ackAll receives what there is and acks it.
+func (o *orderedRun) ackAll() {
+	for _, l := range o.receive(10, 5*time.Second, time.Second) {
+		for i := range l.Messages {
+			if o.ack(l, i) != nil {
+				break
+			}
+		}
+	}
+}
+
+// openIn returns the number of open messages in a topic, or -1 if a partition is not counted.
+func (o *orderedRun) openIn(topic string) (open int64) {
+	err := o.call(func(n *broker.Node) error {
+		stats, err := n.TopicStats(topic, engine.AnyPartition)
+		for _, p := range stats.Partitions {
+			if p.Missing != "" || !p.ConsumerKnown {
+				return engine.ErrUnavailable
+			}
+			open += p.Waiting + p.Delayed + p.Dying + int64(p.Leases)
+		}
+		return err
+	})
+	if err != nil {
+		return -1
+	}
+	return open
+}
+
+// consumeUntil repeats consume until a topic has the given number of open messages.
+func (o *orderedRun) consumeUntil(topic string, open int64, consume func()) (ok bool) {
+	for end := o.e.Now().Add(drainLimit); o.e.Now() < end; o.e.Sleep(10 * time.Millisecond) {
+		consume()
+		if o.openIn(topic) == open {
+			return true
+		}
+	}
+	return false
+}
+
+func (o *orderedRun) drain() {
+	o.e.Sleep(stepTimeout) // for calls that were given up on
+	if !o.consumeUntil(o.name(), 0, o.ackAll) {
+		o.fail("INV-02", "%d messages of an ordered topic are not delivered", o.openIn(o.name()))
+	}
+}
+
+// passStuckKey leaves a key with more messages than an ordinary ledger of the smallest size holds.
+// The other keys must pass it (ORD-15).
+func (o *orderedRun) passStuckKey() {
+	var backlog []engine.Message
+	for range o.batchOf(24) {
+		backlog = append(backlog, o.newMessage("stuck"))
+	}
+	o.produce(backlog)
+	var stuck []*check.KeyLease
+	o.consumeUntil(o.name(), int64(len(backlog)), func() {
+		for end := o.e.Now().Add(drainLimit); len(stuck) == 0 && o.e.Now() < end; {
+			stuck = o.receive(1, time.Hour, time.Second)
+			o.e.Sleep(10 * time.Millisecond)
+		}
+	})
+	if len(stuck) == 0 {
+		o.fail("INV-02", "the first message of a key is not delivered")
+	}
+
+	for range 3 {
+		o.produce(o.drawBatch())
+	}
+	o.e.Sleep(time.Second) // until they are counted
+	if !o.consumeUntil(o.name(), int64(len(backlog)), o.ackAll) {
+		o.fail("ORD-15", "%d messages are open, of which a stuck key has %d", o.openIn(o.name()), len(backlog))
+	}
+	for end := o.e.Now().Add(drainLimit); o.ack(stuck[0], 0) != nil && o.e.Now() < end; {
+		o.e.Sleep(time.Second)
+	}
+	if !o.consumeUntil(o.name(), 0, o.ackAll) {
+		o.fail("INV-02", "the messages behind a stuck one are not delivered")
+	}
+}
+
+func (o *orderedRun) drainDeadLetters() {
+	if !o.hasDeadLetters() {
+		return
+	}
+	name := o.plan.Topics[1].Name
+	o.e.Sleep(10 * time.Second) // for those in a WAL
+	drained := o.consumeUntil(name, 0, func() {
+		_ = o.call(func(n *broker.Node) error {
+			request := &private.ConsumeRequest{Topic: name, Wait: time.Second}
+			ds, err := n.ConsumeBatch(request, engine.MaxConsumeBatch, nil)
+			for _, d := range ds {
+				o.verify(o.keys.DeadLettered(d))
+			}
+			n.AckDeliveries(ds, private.OpAck) // a failure shows in the count
+			return err
+		})
+	})
+	if !drained {
+		o.fail("INV-02", "%d dead letters are not delivered", o.openIn(name))
+	}
+}

@@ -1,0 +1,34 @@
+package workload
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
+	"narad/sim/model"
+)
+
+// ORD-11..ORD-16
+func TestOrderedProfiles(t *testing.T) {
+	for _, profile := range orderedProfiles {
+		c := Campaign{Profile: profile, First: 1, Seeds: testsize.Pick(1, 2, 12), Twice: true}
+		c.Run(func(r Result) {
+			require.NoError(t, r.Err, "%s, seed %d", profile, r.Seed)
+			require.False(t, r.Diverged, "%s, seed %d", profile, r.Seed)
+			require.Positive(t, r.Histories)
+			require.Zero(t, r.UnknownHistories)
+		})
+	}
+}
+
+// ORD-01: the same clients and the same checker find an ordinary topic out of order.
+func TestOrdinaryTopicIsNotOrdered(t *testing.T) {
+	for seed := range uint64(3) {
+		err := Run(Options{Profile: OrderedProfile, Seed: seed, unordered: true}).Err
+		v, ok := errors.AsType[*model.Violation](err)
+		require.True(t, ok, "seed %d: %v", seed, err)
+		require.Equal(t, "ORD-12", v.Invariant, "seed %d: %v", seed, err)
+	}
+}
