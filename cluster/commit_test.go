@@ -441,7 +441,7 @@ func TestUndecodableRequestIsNotServed(t *testing.T) {
 		c.Members[0].Do(func(n *node.Node) {
 			for _, op := range []wire.Op{
 				wire.OpCommit, wire.OpAck, wire.OpAckBatch, wire.OpReceipts, wire.OpCount, wire.OpStats,
-				wire.OpHeartbeat, wire.OpFollow, wire.OpState,
+				wire.OpHeartbeat, wire.OpFollow, wire.OpState, wire.OpOriginals,
 			} {
 				_, serve := n.Calls().Handler(op)
 				_, err := serve(&rpc.Request{})

@@ -15,7 +15,7 @@ import (
 // ApplyReceipts deletes or hides the messages that receipts name, at the owners of their
 // partitions, and returns one result for each. The owners are called concurrently, and each applies
 // its actions in order. A result is as for [engine.Engine.ChangeVisibility], also for a deletion,
-// or ErrUnavailable or ErrOwnerSilent as for [Node.ApplyFor].
+// or ErrUnavailable or ErrOwnerSilent as for [Node.ApplyFor]. The actions must agree in LiveOnly.
 func (n *Node) ApplyReceipts(topic string, actions []private.ReceiptAction) []error {
 	results := make([]error, len(actions))
 	before := n.State()
@@ -79,7 +79,7 @@ func (n *Node) groupReceipts(
 func (n *Node) forwardReceipts(
 	owner, topic string, actions []private.ReceiptAction, indexes []int, results []error,
 ) {
-	request := wire.Receipts{Topic: topic}
+	request := wire.Receipts{Topic: topic, LiveOnly: actions[0].LiveOnly}
 	for _, i := range indexes {
 		a, r := actions[i], actions[i].Receipt
 		request.Items = append(request.Items, wire.Receipt{
@@ -99,6 +99,8 @@ func (n *Node) forwardReceipts(
 			results[i] = fromOwner(err)
 		case reply.Results[k].Status == wire.Gone:
 			results[i] = engine.ErrMessageGone
+		case reply.Results[k].Status == wire.Conflict:
+			results[i] = private.ErrReceiptExpired
 		default:
 			results[i] = fromOwner(&reply.Results[k])
 		}
@@ -113,12 +115,16 @@ func (n *Node) applyReceipt(topic string, a private.ReceiptAction) error {
 		return err
 	case n.mayLag(err), errors.Is(err, engine.ErrTopicChanged):
 		return errLagging // one of the two replicas is behind
-	case errors.Is(err, engine.ErrMessageGone) && n.mayHaveSuccessor(topic, a.Receipt.Partition):
+	case isStaleReceipt(err) && n.mayHaveSuccessor(topic, a.Receipt.Partition):
 		return errLagging // it may be open at an owner this node does not know of yet
 	case errors.Is(err, private.ErrElsewhere), errors.Is(err, engine.ErrNotPlaced):
 		return fmt.Errorf("%w: %v", engine.ErrUnavailable, err)
 	}
 	return err
+}
+
+func isStaleReceipt(err error) bool {
+	return errors.Is(err, engine.ErrMessageGone) || errors.Is(err, private.ErrReceiptExpired)
 }
 
 func (n *Node) serveReceipts(r *rpc.Request) (wire.Message, error) {
@@ -133,11 +139,14 @@ func (n *Node) serveReceipts(r *rpc.Request) (wire.Message, error) {
 				Incarnation: item.Incarnation, Partition: item.Partition, Offset: item.Offset,
 				Sum: item.Sum, Nonce: item.Nonce,
 			},
-			Delete: item.Delete, Visibility: item.Visibility,
+			Delete: item.Delete, Visibility: item.Visibility, LiveOnly: request.LiveOnly,
 		})
 		results[i].Status = wire.OK
 		if err != nil {
 			results[i] = wire.Error{Status: statusOf(err), Text: err.Error()}
+		}
+		if errors.Is(err, private.ErrReceiptExpired) {
+			results[i].Status = wire.Conflict
 		}
 	}
 	return &wire.AckResults{Results: results}, nil

@@ -216,7 +216,12 @@ func (t *topic) appendFields(dst segment.Fields, m *Message, nowMs int64) segmen
 	}
 	if m.ID == "" {
 		a.ID = t.engine.NewMessageID()
-	} else if !m.NoDedup {
+	}
+	switch {
+	case m.DedupID != "":
+		a.Hash = record.HashID("", m.DedupID)
+		a.Dedup = dedupOf(settings, record.HashOnly)
+	case m.ID != "" && !m.NoDedup:
 		a.Hash = record.HashID(m.User, m.ID)
 		a.Dedup = dedupOf(settings, m.Partition.Index())
 	}

@@ -66,7 +66,7 @@ func (p *partition) appendSightings(
 	hash, _ := r.Fields.Hash()
 	with := func(parameter int64) ledger.Sighting {
 		return ledger.Sighting{
-			Hash:   hash.Within(r.Key, parameter),
+			Hash:   hash.Within(dedupKey(r), parameter),
 			Offset: offset,
 			SentMs: r.Fields.SentMs(),
 		}
@@ -75,6 +75,14 @@ func (p *partition) appendSightings(
 		return append(dst, with(d.Partition))
 	}
 	return append(dst, with(int64(AnyPartition)), with(int64(p.index)))
+}
+
+// dedupKey returns the key that a repeat of r must have too, if any.
+func dedupKey(r *segment.Record) []byte {
+	if r.Fields.IsHashOnly() {
+		return nil
+	}
+	return r.Key
 }
 
 // isIdempotent reports whether r takes part in deduplication.
@@ -458,7 +466,7 @@ func originalOf(
 	hash, _ := r.Fields.Hash()
 	originalHash, _ := original.Fields.Hash()
 	originalDistance, _ := original.Fields.Verdict()
-	sameMessage := originalHash == hash && bytes.Equal(original.Key, r.Key)
+	sameMessage := originalHash == hash && bytes.Equal(dedupKey(&original), dedupKey(r))
 	if !sameMessage || originalDistance != 0 {
 		return self, "", nil
 	}

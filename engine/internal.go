@@ -81,6 +81,9 @@ type messageInternals struct {
 	// TopicDelay says that Delay is a setting of the whole topic, as an SQS queue has one. An
 	// ordered topic accepts no other delay.
 	TopicDelay bool
+	// DedupID, if set, is what a repeat of this message has in common with it, instead of User, ID
+	// and Key. Repeats are still found only within a partition.
+	DedupID string
 }
 
 type deliveryInternals struct {

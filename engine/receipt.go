@@ -140,6 +140,8 @@ func (p *partition) applyReceipt(a private.ReceiptAction) error {
 		return err
 	case rec.IsTombstone(), p.sumOf(a.Receipt.Offset, &rec) != a.Receipt.Sum:
 		return ErrMessageGone
+	case a.LiveOnly:
+		return private.ErrReceiptExpired
 	}
 	if err := t.tryReceipt(a, true); err != errOutOfReach {
 		return err
@@ -361,15 +363,15 @@ func (p *partition) count() (c Counts, err error) {
 	if err != nil {
 		return c, err
 	}
-	var mark, hw int64
+	var mark, hw, heldDelayed int64
 	t.onLedger(func(l *ledger.Ledger) {
-		mark, hw = l.Mark(), log.HighWatermark()
+		mark, hw, heldDelayed = l.Mark(), log.HighWatermark(), l.HeldDelayed()
 		s, hidden := l.Stats(hw), l.Hidden()
 		c.Visible = s.Waiting
 		c.NotVisible = int64(p.queue.table.Leases()) + hidden + s.Dying
 		c.Delayed = s.Delayed - hidden
 	})
-	delayed := min(p.countDelayed(log, mark, hw), c.Visible)
+	delayed := min(heldDelayed+p.countDelayed(log, mark, hw), c.Visible)
 	c.Visible -= delayed
 	c.Delayed += delayed
 	return c, nil

@@ -123,6 +123,7 @@ var (
 		{engine.ErrNoDeadLetterTopic, CodeNoDeadLetterTopic},
 		{engine.ErrLeaseGone, CodeLeaseGone},
 		{engine.ErrMessageGone, CodeLeaseGone},
+		{ErrReceiptExpired, CodeLeaseGone},
 		{engine.ErrBadReceipt, CodeInvalidArgument},
 		{engine.ErrOffsetGone, CodeOffsetGone},
 		{engine.ErrTooLarge, CodeTooLarge},

@@ -9,6 +9,7 @@ import (
 	"narad/engine"
 	"narad/internal/auth"
 	"narad/internal/metastore"
+	"narad/internal/private"
 )
 
 // smallBody is the size up to which a body is read without looking its topic up first.
@@ -247,6 +248,16 @@ func (c *Call) FinishBatch() error {
 		err = c.b.queue.ProduceBatch(topic, p.prepared)
 	}
 	return err
+}
+
+// Placed is a result of [Call.Originals].
+type Placed = private.Placed
+
+// Originals returns the message that stands for each of those that [Call.FinishBatch] has stored:
+// itself, or the one that it repeats. The topic must be ordered, and each must have a DedupID.
+func (c *Call) Originals() ([]Placed, error) {
+	c.client.Detach()
+	return c.b.queue.Originals(c.produce.prepared)
 }
 
 // prepareBatch validates the messages of a batch against the current incarnation of their topic.

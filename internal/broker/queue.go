@@ -40,6 +40,7 @@ type Messages interface {
 	Produce(m engine.Message) error
 	ProduceEach(batches [][]engine.Message, errs []error)
 	ProduceBatch(topic string, messages []engine.Message) error
+	Originals(messages []engine.Message) ([]private.Placed, error)
 	Consume(r *private.ConsumeRequest) (*engine.Delivery, error)
 	ConsumeBatch(
 		r *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool,

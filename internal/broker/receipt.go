@@ -21,6 +21,9 @@ type ReceiptItem struct {
 // DeleteMessages is [engine.Engine.Delete] for each item, at the owner of its partition. If it
 // returns an error, it has applied nothing. Otherwise the results are in items. The receipt of
 // another existing topic gets engine.ErrBadReceipt, because its message will be delivered again.
+//
+// In an ordered topic, a receipt whose lease has ended gets [ErrReceiptExpired]. Another consumer
+// may have its message by then, and would lose the key while it is still at work.
 func (c *Call) DeleteMessages(topic string, items []ReceiptItem) error {
 	return c.applyReceipts(topic, items, true)
 }
@@ -45,7 +48,7 @@ func (c *Call) applyReceipts(topic string, items []ReceiptItem, remove bool) err
 
 	actions := make([]private.ReceiptAction, 0, len(items))
 	for _, item := range items {
-		a := private.ReceiptAction{Receipt: item.Receipt, Delete: remove}
+		a := private.ReceiptAction{Receipt: item.Receipt, Delete: remove, LiveOnly: t.Ordered}
 		if !remove {
 			a.Visibility = item.Visibility
 		}
@@ -74,6 +77,9 @@ func (c *Call) applyReceipts(topic string, items []ReceiptItem, remove bool) err
 	c.paceStale(stale, len(items))
 	return nil
 }
+
+// ErrReceiptExpired is a result of [Call.DeleteMessages] and [Call.ChangeVisibility].
+var ErrReceiptExpired = private.ErrReceiptExpired
 
 var errForeignReceipt = &Error{
 	Code: CodeInvalidArgument, Text: "the receipt is of another queue", Cause: engine.ErrBadReceipt,

@@ -123,6 +123,17 @@ func (l *Ledger) backlogOverdueMs() int64 {
 	return max(l.nowMs-l.order.backlog[0].dueMs, 0)
 }
 
+// HeldDelayed returns how many entries of the backlog are not due yet. [Stats] counts them as
+// waiting. It takes time linear in the backlog.
+func (l *Ledger) HeldDelayed() (n int64) {
+	for _, b := range l.order.backlogFrom(0) {
+		if b.key != 0 && b.dueMs > l.nowMs {
+			n++
+		}
+	}
+	return n
+}
+
 // held returns the number of entries that wait for another of their key.
 func (l *Ledger) held() int {
 	if l.order == nil {

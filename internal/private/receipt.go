@@ -14,6 +14,9 @@ import (
 // ErrBadReceipt is exported by the engine under the same name.
 var ErrBadReceipt = errors.New("malformed receipt")
 
+// ErrReceiptExpired is explained at [ReceiptAction.LiveOnly].
+var ErrReceiptExpired = errors.New("the receipt's lease has ended")
+
 // Receipt names a received message for as long as that is open, whatever becomes of its lease.
 type Receipt struct {
 	Incarnation base.Incarnation
@@ -86,6 +89,9 @@ type ReceiptAction struct {
 	Delete  bool
 	// Visibility is how long to hide the message from now, unless Delete is set.
 	Visibility time.Duration
+	// LiveOnly refuses the receipt of an open message with [ErrReceiptExpired], unless its own
+	// lease still lasts.
+	LiveOnly bool
 }
 
 // Counts divides the open messages of a topic with durable leases.

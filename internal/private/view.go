@@ -129,3 +129,9 @@ func WithoutKeys(blockers []Blocker) (hidden []Blocker) {
 	}
 	return hidden
 }
+
+// Placed is a message that has its place in a partition.
+type Placed struct {
+	ID     string
+	Offset int64
+}

@@ -44,7 +44,17 @@ func (h Hash) Partition(n int32) int32 { return int32(binary.BigEndian.Uint64(h[
 type Dedup struct {
 	WindowMs  int64 // the topic's dedup_window_ms
 	Records   int64 // the topic's dedup_records
-	Partition int64 // the partition that the producer asked for, or -1
+	Partition int64 // the partition that the producer asked for, or -1, or HashOnly
+}
+
+// HashOnly is the [Dedup.Partition] of a message whose hash is its whole identity, so that it can
+// repeat a message with another key. Its hash is of a deduplication ID, not of its message ID.
+const HashOnly = -2
+
+// IsHashOnly reports whether f has a [Dedup] with [HashOnly].
+func (f Fields) IsHashOnly() bool {
+	d, _ := f.Dedup()
+	return d.Partition == HashOnly
 }
 
 func (d Dedup) append(dst Fields) Fields {

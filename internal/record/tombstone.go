@@ -34,6 +34,9 @@ func (r Record) Tombstone(dst Fields, digest bool) Record {
 			t.Fields = AppendField(t.Fields, kind, value)
 		}
 	}
+	if id, ok := r.Fields.Get(fieldID); ok && r.Fields.IsHashOnly() {
+		t.Fields = AppendField(t.Fields, fieldID, id) // the producer of a repeat is told it
+	}
 	return t
 }
 

@@ -1,0 +1,85 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"narad/engine"
+	"narad/internal/dispatch"
+	"narad/internal/private"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+)
+
+// Originals returns the message that stands for each of a batch: itself, or the one that it
+// repeats. The batch must have just been produced to an ordered topic, and each message must have
+// its Topic, Incarnation, Key and DedupID. After an error, the batch can be produced again.
+func (n *Node) Originals(messages []engine.Message) ([]private.Placed, error) {
+	t, err := n.Engine.Topic(messages[0].Topic)
+	if err != nil {
+		return nil, err
+	}
+	byPartition := map[int32][]int{}
+	for i := range messages {
+		partition := engine.PartitionOfKey(messages[i].Key, t.Partitions)
+		byPartition[partition] = append(byPartition[partition], i)
+	}
+
+	originals := make([]private.Placed, len(messages))
+	for _, partition := range slices.Sorted(maps.Keys(byPartition)) {
+		q := wire.FindOriginals{Topic: t.Name, Incarnation: messages[0].Incarnation, Partition: partition}
+		for _, i := range byPartition[partition] {
+			q.DedupIDs = append(q.DedupIDs, messages[i].DedupID)
+		}
+		found, err := n.askOriginals(&q)
+		if err != nil {
+			// The cause is not wrapped, because it could pass for a refusal of the produce.
+			return nil, private.OutcomeUnknown(fmt.Errorf("%w: the messages are stored, but their "+
+				"partition has not confirmed their order: %v", engine.ErrUnavailable, err))
+		}
+		for k, i := range byPartition[partition] {
+			originals[i] = private.Placed(found.Items[k])
+		}
+	}
+	return originals, nil
+}
+
+// askOriginals passes q to the owner of its partition.
+func (n *Node) askOriginals(q *wire.FindOriginals) (reply *wire.Originals, err error) {
+	owner := n.ID()
+	if !n.SingleNode() {
+		if owner, err = n.leaseOwner(q.Topic, q.Partition); err != nil {
+			return nil, err
+		}
+	}
+	if owner == n.ID() {
+		return n.findOriginals(q)
+	}
+	reply = new(wire.Originals)
+	err = n.calls.Call(rpc.Call{Peer: owner, Op: wire.OpOriginals, Body: q, Budget: AckBudget}, reply)
+	if err == nil && len(reply.Items) != len(q.DedupIDs) {
+		err = errors.New("the reply has the wrong number of results")
+	}
+	return reply, err
+}
+
+func (n *Node) findOriginals(q *wire.FindOriginals) (*wire.Originals, error) {
+	at := dispatch.Address{Topic: q.Topic, Incarnation: q.Incarnation, Partition: q.Partition}
+	found, err := n.Engine.FindOriginals(at, q.DedupIDs)
+	reply := new(wire.Originals)
+	for _, original := range found {
+		reply.Items = append(reply.Items, wire.Original(original))
+	}
+	return reply, err
+}
+
+func (n *Node) serveOriginals(r *rpc.Request) (wire.Message, error) {
+	var q wire.FindOriginals
+	if err := r.Decode(&q); err != nil {
+		return nil, err
+	}
+	reply, err := n.findOriginals(&q)
+	return reply, toPeer(err)
+}
