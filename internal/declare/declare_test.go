@@ -14,6 +14,7 @@ import (
 	"narad/internal/auth"
 	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/internal/sqsqueue"
 )
 
 // rig is a single node with security, and the users root and ann.
@@ -186,7 +187,7 @@ func TestBadFiles(t *testing.T) {
 		"  ann-new:":                                      `line 3: "ann-new" is repeated from line 2`,
 		"queues:\n  ann-new:":                             "line 4: queue ann-new: line 2 declares a topic",
 		"  a b:":                                          "line 3: invalid topic: name",
-		"queues:\n  a.fifo:":                              "line 4: queue a.fifo: a name must be",
+		"queues:\n  a.lifo:":                              "line 4: queue a.lifo: a name must be",
 		"  a:\n    retention_ms: 1":                       `line 4: topic a: unknown setting "retention_ms"`,
 		"  a:\n    retention: 3600":                       "line 4: topic a: retention must be a duration",
 		"  a:\n    retention:":                            "line 4: topic a: retention must be a duration",
@@ -270,4 +271,20 @@ func FuzzParse(f *testing.F) {
 			require.Regexp(t, `^line [1-9]\d*: `, err.Error())
 		}
 	})
+}
+
+func TestFIFOQueue(t *testing.T) {
+	r := newRig(t)
+	const text = "queues:\n  q.fifo: {content-dedup: true, delay: 1s}"
+	r.apply("root", text)
+	q, _ := r.store.Get("q.fifo")
+	require.True(t, q.Ordered && sqsqueue.DeduplicatesContent(&q))
+	require.Equal(t, sqsqueue.ScopeQueue, sqsqueue.Scope(&q))
+	version := r.store.Version()
+	r.apply("root", text)
+	require.Equal(t, version, r.store.Version())
+
+	r.apply("root", "topics:\n  unordered.fifo:")
+	_, err := r.run((*File).Apply, "root", "queues:\n  unordered.fifo:")
+	require.ErrorContains(t, err, "ordered is false, and cannot be changed")
 }

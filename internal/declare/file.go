@@ -104,13 +104,19 @@ func parseDeclaration(kind string, entry pair, defaults Defaults) (*declaration,
 	rows := topicRows
 	d.base = defaults.Topics.Spec(d.name)
 	if kind == "queue" {
-		if !sqsqueue.IsName(d.name) {
-			return nil, d.errorAt(d.line, "a name must be 1 to 80 letters, digits, hyphens or underscores")
+		fifo := sqsqueue.IsFIFOName(d.name)
+		if !fifo && !sqsqueue.IsName(d.name) {
+			return nil, d.errorAt(d.line,
+				"a name must be 1 to 80 letters, digits, hyphens or underscores, and may end in .fifo")
 		}
 		rows = queueRows
 		d.base = sqsqueue.Spec(d.name)
 		d.base.Replicas = defaults.QueueReplicas
-		d.settings = []setting{isQueue(d.line)}
+		d.settings = []setting{implied(keyDurable, d.line)}
+		if fifo {
+			rows = fifoRows
+			d.settings = append(d.settings, implied(keyOrdered, d.line))
+		}
 	}
 
 	pairs, err := pairsOf(entry.value, fmt.Sprintf("the settings of %s %s as a mapping", kind, d.name))
@@ -133,10 +139,10 @@ func parseDeclaration(kind string, entry pair, defaults Defaults) (*declaration,
 	return d, d.validate(defaults.Topics.MaxPartitions)
 }
 
-// isQueue returns the setting that every queue implies, and that makes an existing topic one.
-func isQueue(line int) setting {
-	s, _ := topicRows[keyDurable](&yaml.Node{Kind: yaml.ScalarNode, Value: "true"})
-	s.key, s.line, s.implied = keyDurable, line, true
+// implied returns a setting that a queue must have turned on, although the file does not name it.
+func implied(key string, line int) setting {
+	s, _ := topicRows[key](&yaml.Node{Kind: yaml.ScalarNode, Value: "true"})
+	s.key, s.line, s.implied = key, line, true
 	return s
 }
 

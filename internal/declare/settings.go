@@ -23,6 +23,7 @@ const (
 	keyReplicas   = "replicas"
 	keyDeadLetter = "dead-letter"
 	keyDurable    = "durable-leases"
+	keyOrdered    = "ordered"
 	keyParent     = "parent"
 	keyDelay      = "delay"
 	keySchema     = "schema"
@@ -130,7 +131,7 @@ var topicRows = withShared(map[string]row{
 	keyDurable: changeable(forGood,
 		func(t *existing) bool { return t.DurableLeases },
 		func(r *request, on bool) { r.DurableLeases = &on }),
-	"ordered": fixed(boolean,
+	keyOrdered: fixed(boolean,
 		func(t *existing) bool { return t.Ordered },
 		func(r *request, on bool) { r.Ordered = &on }),
 	"backoff": changeable(pauses,
@@ -155,6 +156,14 @@ var queueRows = withShared(map[string]row{
 	"max-message-size": attribute(sqsqueue.MaximumMessageSize, positive),
 	"tags":             tags,
 })
+
+var fifoRows = func() map[string]row {
+	rows := maps.Clone(queueRows)
+	rows["content-dedup"] = changeable(boolean,
+		func(t *existing) bool { return sqsqueue.DeduplicatesContent(&t.Topic) },
+		func(r *request, on bool) { sqsqueue.SetDeduplicatesContent(&r.TopicPatch, on) })
+	return rows
+}()
 
 func withShared(rows map[string]row) map[string]row {
 	maps.Copy(rows, sharedRows)

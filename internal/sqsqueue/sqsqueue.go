@@ -44,9 +44,10 @@ const ZeroVisibility = time.Second - time.Millisecond
 // 120,000 of SQS.
 const maxInFlight = 40_000
 
-// Spec returns the settings of a new queue that has no attributes.
+// Spec returns the settings of a new queue that has no attributes. Its name says whether it is a
+// FIFO queue.
 func Spec(name string) engine.TopicSpec {
-	return engine.TopicSpec{
+	spec := engine.TopicSpec{
 		Name:          name,
 		MaxInFlight:   maxInFlight,
 		DurableLeases: true,
@@ -54,11 +55,21 @@ func Spec(name string) engine.TopicSpec {
 		Visibility:    seconds(VisibilityTimeout.Initial),
 		Retention:     seconds(RetentionPeriod.Initial),
 	}
+	if IsFIFOName(name) {
+		spec.Ordered = true
+		spec.Partitions = 1 // see Scope
+		spec.MaxInFlight = 3 * maxInFlight
+		spec.DedupWindow = 5 * time.Minute
+		spec.DedupRecords = metastore.MaxDedupRecords
+	}
+	return spec
 }
 
-// IsName reports whether s may be the name of a new queue, or the ID of a batch entry.
+const maxName = 80
+
+// IsName reports whether s may be the name of a new standard queue, or the ID of a batch entry.
 func IsName(s string) bool {
-	return s != "" && len(s) <= 80 && !strings.ContainsFunc(s, notInName)
+	return s != "" && len(s) <= maxName && !strings.ContainsFunc(s, notInName)
 }
 
 func notInName(r rune) bool {
@@ -99,9 +110,7 @@ func (a Attribute) Of(t *metastore.Topic) int {
 
 // Set adds to patch what gives the attribute a valid value n.
 func (a Attribute) Set(patch *engine.TopicPatch, n int) {
-	if patch.Properties == nil {
-		patch.Properties = &engine.MapEdit{Set: map[string]string{}}
-	}
+	properties := propertiesOf(patch)
 	switch a {
 	case VisibilityTimeout:
 		patch.Visibility = new(max(seconds(n), ZeroVisibility))
@@ -109,5 +118,13 @@ func (a Attribute) Set(patch *engine.TopicPatch, n int) {
 	case RetentionPeriod:
 		patch.Retention = new(retentionFor(n))
 	}
-	patch.Properties.Set[a.Name] = strconv.Itoa(n)
+	properties[a.Name] = strconv.Itoa(n)
+}
+
+// propertiesOf returns the properties that patch sets, for the caller to add to.
+func propertiesOf(patch *engine.TopicPatch) map[string]string {
+	if patch.Properties == nil {
+		patch.Properties = &engine.MapEdit{Set: map[string]string{}}
+	}
+	return patch.Properties.Set
 }

@@ -97,7 +97,9 @@ func (x *exchange) open(a auth.Action) (metastore.Topic, error) {
 		return metastore.Topic{}, missing("QueueUrl")
 	}
 	x.queue = url[strings.LastIndexByte(url, '/')+1:]
-	return x.call.DurableTopic(a, x.queue)
+	t, err := x.call.DurableTopic(a, x.queue)
+	x.fifo = t.Ordered
+	return t, err
 }
 
 func refusePermissions(*exchange) error {

@@ -23,21 +23,19 @@ const (
 	kmsKeyName        = "KmsMasterKeyId"
 )
 
-var (
-	// inertAttributes are stored and have no effect. Tools such as Terraform read them back.
-	inertAttributes = []string{
-		policyName, allowPolicyName, managedSSEName, kmsKeyName, sqsqueue.KeyReusePeriod.Name,
-	}
-	fifoAttributes = []string{"FifoQueue", "ContentBasedDeduplication", "DeduplicationScope", "FifoThroughputLimit"}
-)
-
-const noFIFO = "Narad has only standard queues, and does not support FIFO queues."
+// inertAttributes are stored and have no effect. Tools such as Terraform read them back.
+var inertAttributes = []string{
+	policyName, allowPolicyName, managedSSEName, kmsKeyName, sqsqueue.KeyReusePeriod.Name,
+}
 
 // normalize validates the queue attributes of a request, and returns them in the form in which they
 // are read back. An empty value removes its attribute.
-func normalize(given map[string]string) (map[string]string, error) {
+func normalize(given map[string]string, fifo bool) (map[string]string, error) {
 	attributes := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(given)) {
+		if fifoValues[name] != nil && !fifo {
+			return nil, unknownAttribute(name)
+		}
 		value, err := normalizeOne(name, given[name])
 		if err != nil {
 			return nil, err
@@ -60,6 +58,13 @@ func normalizeOne(name, value string) (string, error) {
 			return invalid("an integer from " + strconv.Itoa(a.Low) + " to " + strconv.Itoa(a.High))
 		}
 		return strconv.Itoa(n), nil
+	}
+	if values := fifoValues[name]; values != nil {
+		i := slices.IndexFunc(values, func(v string) bool { return strings.EqualFold(v, value) })
+		if i < 0 {
+			return invalid(strings.Join(values, " or "))
+		}
+		return values[i], nil
 	}
 
 	switch name {
@@ -96,9 +101,6 @@ func numericAttribute(name string) (sqsqueue.Attribute, bool) {
 }
 
 func unknownAttribute(name string) error {
-	if slices.Contains(fifoAttributes, name) {
-		return invalidAttributeName.errorf("Unknown Attribute %s. %s", name, noFIFO)
-	}
 	return invalidAttributeName.errorf("Unknown Attribute %.256s.", name)
 }
 
@@ -154,6 +156,9 @@ func patchFor(attributes map[string]string) engine.TopicPatch {
 			a.Set(&patch, n)
 			continue
 		}
+		if name == fifoName { // it follows from the topic's being ordered
+			continue
+		}
 		if name == redrivePolicyName {
 			p, _ := parseRedrivePolicy(value)
 			patch.DeadLetterTopic, patch.MaxDeliveries = &p.target, &p.maxReceives
@@ -183,6 +188,9 @@ func (x *exchange) attributesOf(t *metastore.Topic) map[string]string {
 		if a != sqsqueue.KeyReusePeriod {
 			attributes[a.Name] = strconv.Itoa(a.Of(t))
 		}
+	}
+	if t.Ordered {
+		maps.Copy(attributes, fifoAttributesOf(t))
 	}
 	if _, found := t.Properties.Get(kmsKeyName); found {
 		attributes[sqsqueue.KeyReusePeriod.Name] = strconv.Itoa(sqsqueue.KeyReusePeriod.Initial)

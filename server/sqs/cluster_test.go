@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	sdk "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
@@ -181,4 +182,70 @@ func TestReplicatedQueues(t *testing.T) {
 		}
 		return len(deleted) == messages
 	})
+}
+
+// Each send and each receipt goes through every node, of which one owns the queue. (SQS-06, SQS-42)
+func TestFIFOInACluster(t *testing.T) {
+	testsize.Require(t, testsize.Long) // builds the binary
+	binary, err := testcluster.Binary()
+	require.NoError(t, err)
+	for _, replicas := range []string{"1", "3"} {
+		t.Run("replicas="+replicas, func(t *testing.T) {
+			cluster, err := testcluster.Launch(testcluster.Config{
+				Binary: binary, Dir: t.TempDir(), Nodes: 3,
+				Env: []string{"NARAD_SQS_ADDR=127.0.0.1:0", "NARAD_SQS_REPLICAS=" + replicas},
+			})
+			require.NoError(t, err)
+			defer cluster.Close()
+			var clients []*sdk.Client
+			for _, n := range cluster.Nodes {
+				clients = append(clients, clientOf(t, n))
+			}
+			testFIFOThrough(t, clients)
+		})
+	}
+}
+
+func testFIFOThrough(t *testing.T, clients []*sdk.Client) {
+	ctx, q := t.Context(), new(fifo)
+	_, err := clients[0].CreateQueue(ctx, &sdk.CreateQueueInput{
+		QueueName: q, Attributes: map[string]string{"FifoQueue": "true", "VisibilityTimeout": "3600"},
+	})
+	require.NoError(t, err)
+
+	var want []sent
+	for i := range 9 {
+		var results []sent
+		for k := range clients {
+			c := clients[(i+k)%len(clients)]
+			if i > 0 { // the partition has its owner, and nothing may fail
+				c = sdk.New(c.Options(), func(o *sdk.Options) { o.Retryer = aws.NopRetryer{} })
+			}
+			out, err := c.SendMessage(ctx, &sdk.SendMessageInput{
+				QueueUrl: q, MessageBody: new("x"),
+				MessageGroupId: new(strconv.Itoa(k)), MessageDeduplicationId: new(strconv.Itoa(i)),
+			})
+			require.NoError(t, err)
+			results = append(results, sent{*out.MessageId, *out.SequenceNumber})
+			require.Equal(t, results[0], results[k])
+		}
+		want = append(want, results[0])
+	}
+
+	var stale []*string
+	for _, c := range clients {
+		messages := receiveAll(t, c, q, len(want))
+		for _, handle := range stale {
+			_, err := c.DeleteMessage(ctx, &sdk.DeleteMessageInput{QueueUrl: q, ReceiptHandle: handle})
+			require.ErrorContains(t, err, "The receipt handle has expired")
+		}
+		for i, m := range messages {
+			require.Equal(t, want[i], sent{*m.MessageId, m.Attributes["SequenceNumber"]})
+			_, err := c.ChangeMessageVisibility(ctx, &sdk.ChangeMessageVisibilityInput{
+				QueueUrl: q, ReceiptHandle: m.ReceiptHandle,
+			})
+			require.NoError(t, err)
+			stale = append(stale, m.ReceiptHandle)
+		}
+	}
 }

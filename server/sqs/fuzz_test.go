@@ -14,7 +14,7 @@ import (
 // checkDecoded validates a decoded request, and requires that both writers can quote its texts and
 // any error about them (Q3).
 func checkDecoded(t *testing.T, q *request, err error) {
-	_, attributesErr := normalize(q.attributes)
+	_, attributesErr := normalize(q.attributes, true)
 	if attributesErr == nil {
 		patchFor(q.attributes)
 	}
@@ -22,7 +22,8 @@ func checkDecoded(t *testing.T, q *request, err error) {
 	errs := []error{err, attributesErr, checkTags(q.tags), x.checkBatch()}
 	entries := append(q.entries, q.entry)
 	for _, e := range entries {
-		errs = append(errs, e.checkMessage(maxMessageBytes), e.receiptItem(actionChangeVisibility).Err)
+		errs = append(errs, e.checkMessage(maxMessageBytes), e.receiptItem(actionChangeVisibility).Err,
+			checkToken("MessageGroupId", e.groupID))
 	}
 
 	for w, unmarshal := range map[writer]func([]byte, any) error{new(jsonWriter): json.Unmarshal, new(xmlWriter): xml.Unmarshal} {

@@ -21,7 +21,7 @@ const (
 	maxMessageBytes = 1 << 20 // of the body and the attributes, and of a whole batch
 	maxAttributes   = 10
 	maxNameBytes    = 256 // of an attribute's name or type
-	maxGroupBytes   = 128
+	maxTokenBytes   = 128 // of a group ID, and the like
 	maxTraceBytes   = 4 << 10
 	maxDelay        = 900    // seconds
 	maxVisibility   = 43_200 // seconds
@@ -33,6 +33,7 @@ const (
 	senderAttribute = broker.SenderAttribute
 	traceAttribute  = "AWS.TraceHeader"
 	groupAttribute  = "AWS.MessageGroupId"
+	dedupAttribute  = "AWS.MessageDeduplicationId"
 )
 
 // isTextRune reports whether a message may contain r. These are the characters of XML.
@@ -143,11 +144,6 @@ func (e *entry) checkMessage(limit int) error {
 	case !isText(e.body):
 		return invalidContents.errorf("Invalid characters found. Valid unicode characters are " +
 			"#x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF")
-	case e.dedupID != nil:
-		return invalidValue("MessageDeduplicationId", *e.dedupID, "It needs a FIFO queue. %s", noFIFO)
-	case e.groupID != nil && !isGroupID(*e.groupID):
-		return invalidValue("MessageGroupId", *e.groupID,
-			"Must have 1 to %d alphanumeric or punctuation characters.", maxGroupBytes)
 	case len(e.attributes) > maxAttributes:
 		return invalidParameter.errorf("Number of message attributes [%d] exceeds the allowed maximum [%d].",
 			len(e.attributes), maxAttributes)
@@ -172,11 +168,6 @@ func (e *entry) checkMessage(limit int) error {
 		}
 	}
 	return nil
-}
-
-func isGroupID(s string) bool {
-	invisible := func(r rune) bool { return r < '!' || r > '~' }
-	return s != "" && len(s) <= maxGroupBytes && !strings.ContainsFunc(s, invisible)
 }
 
 func isTraceHeader(s string) bool { return s != "" && len(s) <= maxTraceBytes && isText([]byte(s)) }

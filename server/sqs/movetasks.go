@@ -57,12 +57,21 @@ func startMoveTask(x *exchange) (err error) {
 			return err
 		}
 	}
+	if to != "" && x.isFIFO(to) != x.isFIFO(x.queue) {
+		return invalidValue("DestinationArn", x.q.destinationARN, "Must be the same type of queue as the source.")
+	}
 	task, err := x.call.StartRedriveTask(x.queue, to, x.q.perSecond.value)
 	if err != nil {
 		return err
 	}
 	x.out.text("TaskHandle", x.handleOf(&task))
 	return nil
+}
+
+// isFIFO reports whether a queue that has been resolved is a FIFO queue.
+func (x *exchange) isFIFO(queue string) bool {
+	t, _ := x.s.broker.Node().Metastore().Get(queue)
+	return t.Ordered
 }
 
 func cancelMoveTask(x *exchange) (err error) {

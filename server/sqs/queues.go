@@ -1,6 +1,7 @@
 package sqs
 
 import (
+	"cmp"
 	"encoding/base64"
 	"errors"
 	"maps"
@@ -19,16 +20,13 @@ import (
 // createQueue succeeds for an existing queue too, unless an attribute of the request differs.
 func createQueue(x *exchange) error {
 	x.queue = x.q.queueName
-	switch {
-	case x.queue == "":
+	if x.queue == "" {
 		return missing("QueueName")
-	case strings.HasSuffix(x.queue, ".fifo"):
-		return invalidValue("QueueName", x.queue, "%s", noFIFO)
-	case !sqsqueue.IsName(x.queue):
-		return invalidParameter.errorf("Can only include alphanumeric characters, hyphens, " +
-			"or underscores. 1 to 80 in length")
 	}
-	attributes, err := normalize(x.q.attributes)
+	if err := checkName(x.queue, x.q.attributes); err != nil {
+		return err
+	}
+	attributes, err := normalize(x.q.attributes, sqsqueue.IsFIFOName(x.queue))
 	if err != nil {
 		return err
 	}
@@ -63,7 +61,15 @@ func createQueue(x *exchange) error {
 // create creates the request's queue. If another request is faster, it returns that one's.
 func (x *exchange) create(attributes map[string]string) (t metastore.Topic, err error) {
 	spec := sqsqueue.Spec(x.queue).With(patchFor(attributes))
-	spec.Partitions = x.s.partitions
+	if spec.Ordered {
+		if err := checkFIFO(new(metastore.Topic), attributes); err != nil {
+			return t, err
+		}
+	}
+	if err := x.checkDeadLetterType(spec.Ordered, attributes); err != nil {
+		return t, err
+	}
+	spec.Partitions = cmp.Or(spec.Partitions, x.s.partitions)
 	spec.Tags = x.q.tags
 	spec.Replicas = x.s.opts.Replicas
 	err = x.change(func() error {
@@ -182,14 +188,23 @@ func (x *exchange) writeMap(c *collection, m map[string]string) error {
 }
 
 func setQueueAttributes(x *exchange) error {
-	if _, err := x.open(auth.Read); err != nil {
+	t, err := x.open(auth.Read)
+	if err != nil {
 		return err
 	}
 	if len(x.q.attributes) == 0 {
 		return missing("Attribute.Name")
 	}
-	attributes, err := normalize(x.q.attributes)
+	attributes, err := normalize(x.q.attributes, t.Ordered)
 	if err != nil {
+		return err
+	}
+	if t.Ordered {
+		if err := checkFIFO(&t, attributes); err != nil {
+			return err
+		}
+	}
+	if err := x.checkDeadLetterType(t.Ordered, attributes); err != nil {
 		return err
 	}
 	if err := x.alter(patchFor(attributes)); err != nil {

@@ -26,6 +26,9 @@ func receiveMessage(x *exchange) error {
 		q.waitSeconds.check("WaitTimeSeconds", 0, maxWait),
 		q.visibility.check("VisibilityTimeout", 0, maxVisibility),
 	)
+	if err == nil && t.Ordered {
+		err = checkToken("ReceiveRequestAttemptId", q.attemptID) // it has no effect
+	}
 	if err != nil {
 		return err
 	}
@@ -37,6 +40,7 @@ func receiveMessage(x *exchange) error {
 		Visibility:     seconds(q.visibility.value),
 		ZeroVisibility: t.VisibilityMs == sqsqueue.ZeroVisibility.Milliseconds(),
 		NoIsolation:    true,
+		Followers:      t.Ordered,
 		Flush:          true,
 	}
 	if q.visibility.given {
@@ -210,7 +214,17 @@ func (x *exchange) writeSystemAttributes(d *engine.Delivery) {
 	write("ApproximateReceiveCount", strconv.Itoa(d.ReceiveCount()))
 	write("ApproximateFirstReceiveTimestamp", strconv.FormatInt(d.Durable.FirstReceived.UnixMilli(), 10))
 	write("AWSTraceHeader", stored(traceAttribute))
-	write("MessageGroupId", stored(groupAttribute))
+	if x.fifo {
+		dedupID := stored(dedupAttribute)
+		if dedupID == "" || d.DeadLetter != nil { // SQS replaces that of a dead letter
+			dedupID = messageID(d)
+		}
+		write("MessageGroupId", string(d.Key))
+		write("MessageDeduplicationId", dedupID)
+		write("SequenceNumber", sequenceNumber(d.Offset))
+	} else {
+		write("MessageGroupId", stored(groupAttribute))
+	}
 	if d.DeadLetter != nil {
 		write("DeadLetterQueueSourceArn", x.arnOf(d.DeadLetter.Topic))
 	}

@@ -12,6 +12,7 @@ import (
 type request struct {
 	queueURL, queueName, prefix, nextToken string
 	sourceARN, destinationARN, taskHandle  string
+	attemptID                              *string
 
 	maxResults, maxMessages, waitSeconds, perSecond number
 
@@ -103,6 +104,9 @@ func (q *request) read(from reader) error {
 			return readString(v, &q.destinationARN)
 		case "TaskHandle":
 			return readString(v, &q.taskHandle)
+		case "ReceiveRequestAttemptId":
+			q.attemptID = new(string)
+			return readString(v, q.attemptID)
 		case "MaxResults":
 			return readNumber(v, name, &q.maxResults)
 		case "MaxNumberOfMessages":

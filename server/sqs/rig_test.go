@@ -143,21 +143,27 @@ func (r *rig) serve(request *http.Request) *httptest.ResponseRecorder {
 
 // result has the members of all responses.
 type result struct {
+	sent
 	QueueURL, TaskHandle, NextToken string
 	QueueURLs                       []string
 	Attributes, Tags                map[string]string
 	Messages                        []received
-	Successful, Failed              []struct{ ID, Code string }
-	Results                         []struct {
+	Successful, Failed              []struct {
+		ID, Code string
+		sent
+	}
+	Results []struct {
 		Status, TaskHandle, DestinationArn, FailureReason                   string
 		ApproximateNumberOfMessagesMoved, ApproximateNumberOfMessagesToMove int
 	}
 }
 
+type sent struct{ MessageID, SequenceNumber string }
+
 type received struct {
-	Body, ReceiptHandle string
-	Attributes          map[string]string
-	MessageAttributes   map[string]struct{ StringValue string }
+	MessageID, Body, ReceiptHandle string
+	Attributes                     map[string]string
+	MessageAttributes              map[string]struct{ StringValue string }
 }
 
 // do makes a JSON request that must succeed.

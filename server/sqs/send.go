@@ -17,6 +17,9 @@ func sendMessage(x *exchange) error {
 	if err != nil {
 		return err
 	}
+	if err := x.q.entry.checkRequired(&t); err != nil {
+		return err
+	}
 	x.messages = x.messageRoom[:0]
 	if err := x.addMessage(&t, &x.q.entry); err != nil {
 		return err
@@ -37,6 +40,9 @@ func sendMessageBatch(x *exchange) error {
 	}
 	total := 0
 	for i := range entries {
+		if err := entries[i].checkRequired(&t); err != nil {
+			return err
+		}
 		total += entries[i].size()
 	}
 	if total > maxMessageBytes {
@@ -49,7 +55,7 @@ func sendMessageBatch(x *exchange) error {
 		entries[i].err = x.addMessage(&t, &entries[i])
 	}
 	if len(x.messages) == 0 {
-		x.writeSent()
+		x.writeSent(nil)
 		return nil
 	}
 	return x.store()
@@ -58,6 +64,9 @@ func sendMessageBatch(x *exchange) error {
 // addMessage appends e to x.messages if it is valid.
 func (x *exchange) addMessage(t *metastore.Topic, e *entry) error {
 	if err := e.checkMessage(sqsqueue.MaximumMessageSize.Of(t)); err != nil {
+		return err
+	}
+	if err := e.checkForType(t); err != nil {
 		return err
 	}
 	m := engine.Message{
@@ -78,6 +87,9 @@ func (x *exchange) addMessage(t *metastore.Topic, e *entry) error {
 		add(traceAttribute, e.system[0].Value)
 	} else if trace := x.r.Header["X-Amzn-Trace-Id"]; len(trace) > 0 && isTraceHeader(trace[0]) {
 		add(traceAttribute, trace[0])
+	}
+	if t.Ordered {
+		e.addToGroup(&m, t)
 	}
 	x.messages = append(x.messages, m)
 	return nil
@@ -111,16 +123,29 @@ func (x *exchange) finishSend() error {
 	if err := x.call.FinishBatch(); err != nil {
 		return err
 	}
-	x.writeSent()
-	return nil
+	if !x.fifo {
+		x.writeSent(nil)
+		return nil
+	}
+	originals, err := x.call.Originals()
+	if err == nil {
+		x.writeSent(originals)
+	}
+	return err
 }
 
-// writeSent writes the result of a send whose messages have been stored.
-func (x *exchange) writeSent() {
-	stored := x.messages
+// writeSent writes the result of a send whose messages have been stored. In a FIFO queue, each is
+// described by its original, so that a repeat gets the same result as the first send.
+func (x *exchange) writeSent(originals []broker.Placed) {
+	next := 0
 	write := func(e *entry) {
-		x.out.text("MessageId", stored[0].ID)
-		stored = stored[1:]
+		if x.fifo {
+			x.out.text("MessageId", originals[next].ID)
+			x.out.text("SequenceNumber", sequenceNumber(originals[next].Offset))
+		} else {
+			x.out.text("MessageId", x.messages[next].ID)
+		}
+		next++
 		x.out.text("MD5OfMessageBody", checksum(e.body))
 		writeChecksum(x.out, "MD5OfMessageAttributes", e.attributes)
 		writeChecksum(x.out, "MD5OfMessageSystemAttributes", e.system)

@@ -44,7 +44,7 @@ type Options struct {
 type Server struct {
 	broker     *broker.Broker
 	opts       Options
-	partitions int // of a new queue
+	partitions int // of a new standard queue
 }
 
 // New returns a server for b. Message move tasks make progress only while
@@ -81,6 +81,7 @@ type exchange struct {
 	action    *action          // nil while unknown
 	q         request
 	queue     string // the name of the queue that the request is about
+	fifo      bool   // open has found it to be a FIFO queue
 
 	out  writer // one of the next two
 	json jsonWriter

@@ -25,10 +25,15 @@ func changeVisibilityBatch(x *exchange) error {
 	return x.settleBatch(actionChangeVisibility, changedEntries)
 }
 
-// errMessageGone fails a batch entry that changes the visibility of a deleted message. Clients
-// ignore it by its code. SQS gives a single request another code.
-var errMessageGone = invalidReceipt.errorf(
-	"Message does not exist or is not available for visibility timeout change")
+// These fail a batch entry, and clients ignore them by their code. SQS gives a single request
+// another code.
+var (
+	// errMessageGone is for a change of the visibility of a deleted message.
+	errMessageGone = invalidReceipt.errorf(
+		"Message does not exist or is not available for visibility timeout change")
+	// errExpired is for a receipt of a FIFO queue whose visibility timeout has ended.
+	errExpired = invalidReceipt.errorf("The receipt handle has expired")
+)
 
 func (x *exchange) settleOne(action receiptAction) error {
 	if _, err := x.open(auth.Consume); err != nil {
@@ -42,8 +47,8 @@ func (x *exchange) settleOne(action receiptAction) error {
 	if err := x.settle(entries, action); err != nil {
 		return err
 	}
-	if entries[0].err == errMessageGone {
-		gone := invalidValue("ReceiptHandle", x.q.receipt, "%s.", errMessageGone)
+	if err := entries[0].err; err == errMessageGone || err == errExpired {
+		gone := invalidValue("ReceiptHandle", x.q.receipt, "%s.", err)
 		return &broker.Error{Code: broker.CodeLeaseGone, Text: gone.Error()}
 	}
 	return entries[0].err
@@ -79,8 +84,11 @@ func (x *exchange) settle(entries []entry, action receiptAction) (err error) {
 	for i := range entries {
 		e := &entries[i]
 		e.err = items[i].Err
-		if errors.Is(e.err, engine.ErrMessageGone) {
+		switch {
+		case errors.Is(e.err, engine.ErrMessageGone):
 			e.err = errMessageGone
+		case errors.Is(e.err, broker.ErrReceiptExpired):
+			e.err = errExpired
 		}
 	}
 	return err

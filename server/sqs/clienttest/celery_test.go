@@ -19,12 +19,14 @@ type celery struct {
 	workers []*testcluster.Process
 }
 
-func startCelery(s *service, workers int, visibility time.Duration) *celery {
+// startCelery starts workers. flags override their defaults.
+func startCelery(s *service, workers int, visibility time.Duration, flags ...string) *celery {
 	s.copy("jobs.py")
 	s.env = append(s.env, fmt.Sprint("VISIBILITY=", visibility.Seconds()), "C_FORCE_ROOT=1")
 	c := &celery{service: s}
 	for i := range workers {
 		command := fmt.Sprint("-m celery -A jobs worker --concurrency 2 --loglevel warning --hostname w", i)
+		command += " " + strings.Join(flags, " ")
 		w, err := testcluster.Run(s.dir, s.env, append([]string{tool("python/bin/python")}, strings.Fields(command)...))
 		require.NoError(s.t, err)
 		c.workers = append(c.workers, w)
@@ -105,6 +107,26 @@ func TestCelery(t *testing.T) {
 	want["countdown0"] = 1
 	want["flaky-attempt"], want["flaky"] = 3, 1
 	require.Equal(t, want, c.finish(len(want)))
+}
+
+// A receive returns a run of one group, which a worker with several processes would run at once.
+// (SQS-41, SQS-42)
+func TestCeleryFIFO(t *testing.T) {
+	needs(t)
+	s := secured(t, 1)
+	s.env = append(s.env, "QUEUE=jobs.fifo")
+	c := startCelery(s, 2, 30*time.Minute, "--concurrency 1")
+	const groups, count = "abc", 20
+	c.run(jobs("send-groups", groups, count)...)
+	c.finish(len(groups) * count)
+
+	text, err := os.ReadFile(filepath.Join(c.dir, "runs"))
+	require.NoError(t, err)
+	next := map[byte]int{}
+	for name := range strings.FieldsSeq(string(text)) {
+		require.Equal(t, fmt.Sprint(name[:1], next[name[0]]), name)
+		next[name[0]]++
+	}
 }
 
 // SQS-22

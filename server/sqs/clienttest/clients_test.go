@@ -85,6 +85,7 @@ func TestOpenTofu(t *testing.T) {
 	s.run(tofu, "init", "-plugin-dir", tool("tofu/plugins"))
 	s.run(tofu, "apply", "-auto-approve")
 	require.Contains(t, s.admin("topic ls"), "tofu-jobs")
+	require.Contains(t, s.admin("topic info tofu-accounts.fifo"), "ordered")
 	s.run(tofu, "plan", "-detailed-exitcode") // fails unless the plan is empty
 	s.run(tofu, "destroy", "-auto-approve")
 	require.NotContains(t, s.admin("topic ls"), "tofu-")

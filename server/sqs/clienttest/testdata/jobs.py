@@ -16,6 +16,7 @@ app.conf.update(
         "is_secure": False,
         "visibility_timeout": int(env["VISIBILITY"]),
     },
+    task_default_queue=env.get("QUEUE", "celery"),
     task_acks_late=True,
     worker_proc_alive_timeout=120,  # the default of 4 s is too short on a busy machine
     worker_prefetch_multiplier=50,  # Celery pauses for a second whenever it reaches this limit
@@ -41,10 +42,17 @@ def send(prefix, count, countdown):
         note.apply_async([f"{prefix}{i}"], countdown=int(countdown) or None)
 
 
+def send_groups(groups, count):
+    """Sends each task twice, with one deduplication ID."""
+    for i in range(int(count)):
+        for group in groups * 2:
+            note.apply_async([f"{group}{i}"], MessageGroupId=group, MessageDeduplicationId=f"{group}{i}")
+
+
 def await_held(count):
     """Waits until the queue has exactly this many messages, and workers hold all of them."""
     sqs = boto3.client("sqs")
-    url = sqs.get_queue_url(QueueName="celery")["QueueUrl"]
+    url = sqs.get_queue_url(QueueName=app.conf.task_default_queue)["QueueUrl"]
     names = ["ApproximateNumberOfMessages" + kind for kind in ("", "Delayed", "NotVisible")]
     while True:
         counts = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=names)["Attributes"]
@@ -55,5 +63,5 @@ def await_held(count):
 
 
 if __name__ == "__main__":
-    commands = {"send": send, "send-flaky": flaky.delay, "await-held": await_held}
+    commands = {"send": send, "send-groups": send_groups, "send-flaky": flaky.delay, "await-held": await_held}
     commands[sys.argv[1]](*sys.argv[2:])

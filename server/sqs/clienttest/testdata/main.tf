@@ -28,3 +28,17 @@ resource "aws_sqs_queue" "jobs" {
   redrive_policy             = jsonencode({ deadLetterTargetArn = aws_sqs_queue.dead.arn, maxReceiveCount = 4 })
   tags                       = { Team = "backend" }
 }
+
+resource "aws_sqs_queue" "dead_fifo" {
+  name       = "tofu-dead.fifo"
+  fifo_queue = true
+}
+
+resource "aws_sqs_queue" "accounts" {
+  name                        = "tofu-accounts.fifo"
+  fifo_queue                  = true
+  content_based_deduplication = true
+  deduplication_scope         = "messageGroup"
+  fifo_throughput_limit       = "perMessageGroupId"
+  redrive_policy              = jsonencode({ deadLetterTargetArn = aws_sqs_queue.dead_fifo.arn, maxReceiveCount = 4 })
+}

@@ -133,8 +133,46 @@ class Queues(unittest.TestCase):
         self.assertEqual((m["MessageId"], m["MessageAttributes"]), (sent["MessageId"], attributes))
         self.assertEqual(m["Attributes"]["DeadLetterQueueSourceArn"], attributes_of(url)["QueueArn"])
 
-    def test_fifo_is_refused(self):
-        self.assertRaisesRegex(ClientError, "FIFO", self.create, ".fifo", FifoQueue="true")
+    def test_fifo(self):
+        self.assertRaisesRegex(ClientError, "must end with .fifo", self.create, FifoQueue="true")
+        url = self.create(".fifo", FifoQueue="true", ContentBasedDeduplication="true")
+        self.assertRaisesRegex(ClientError, "MissingParameter", sqs.send_message, QueueUrl=url, MessageBody="x")
+
+        entries = [{"Id": body, "MessageBody": body, "MessageGroupId": body[0]} for body in ("a1", "b1", "a2")]
+        sent = {e["Id"]: e for e in sqs.send_message_batch(QueueUrl=url, Entries=entries)["Successful"]}
+        repeat = sqs.send_message(QueueUrl=url, MessageBody="a1", MessageGroupId="c")
+        self.assertEqual(repeat["MessageId"], sent["a1"]["MessageId"])
+        self.assertLess(int(sent["a1"]["SequenceNumber"]), int(sent["a2"]["SequenceNumber"]))
+
+        [a1] = receive(url, ReceiveRequestAttemptId="first")
+        self.assertEqual(a1["Attributes"]["MessageDeduplicationId"], hashlib.sha256(b"a1").hexdigest())
+        [b1] = receive(url, MaxNumberOfMessages=10)
+        nack(url, a1)
+        run = receive(url, MaxNumberOfMessages=10)
+        self.assertEqual([m["Body"] for m in (b1, *run)], ["b1", "a1", "a2"])
+        with self.assertRaisesRegex(ClientError, "has expired"):
+            sqs.delete_message(QueueUrl=url, ReceiptHandle=a1["ReceiptHandle"])
+        for m in b1, *run:
+            self.assertEqual(m["Attributes"]["SequenceNumber"], sent[m["Body"]]["SequenceNumber"])
+            sqs.delete_message(QueueUrl=url, ReceiptHandle=m["ReceiptHandle"])
+        self.assertEmpty(url)
+
+    def test_fifo_dead_letters(self):
+        dead = self.create("-dead.fifo", FifoQueue="true")
+        arn = attributes_of(dead)["QueueArn"]
+        policy = json.dumps({"deadLetterTargetArn": arn, "maxReceiveCount": 1})
+        self.assertRaisesRegex(ClientError, "same type", self.create, RedrivePolicy=policy)
+        url = self.create(".fifo", FifoQueue="true", RedrivePolicy=policy)
+
+        for body in "poison", "good":
+            sqs.send_message(QueueUrl=url, MessageBody=body, MessageGroupId="g", MessageDeduplicationId=body)
+        nack(url, receive(url)[0])
+        [m] = receive(url)
+        self.assertEqual(m["Body"], "good")
+        sqs.delete_message(QueueUrl=url, ReceiptHandle=m["ReceiptHandle"])
+        sqs.start_message_move_task(SourceArn=arn)
+        [m] = receive(url)
+        self.assertEqual((m["Body"], m["Attributes"]["MessageGroupId"]), ("poison", "g"))
 
 
 class Signatures(unittest.TestCase):
