@@ -50,11 +50,17 @@ func (n *node) pinSpace() {
 	s.sendJobs()
 	s.ackMostJobs()
 	if r.w.Chance(1, 2) {
+		ackWindowEnds := r.e.Now().Add(r.plan.Interval + r.plan.Tick)
 		n.m.ArmCrashAt(sim.CrashKind(r.w.Choose(2)), pick(r.w, compactionPoints...), 1)
 		r.e.Sleep(20 * time.Second)
 		n.m.Disarm()
 		if !n.proc.Alive() {
+			crashedAt, _ := n.m.LastChange()
 			s.boot()
+			if crashedAt < ackWindowEnds { // the jobs whose acks it has undone are open again
+				for s.takeJobs() > 0 {
+				}
+			}
 		}
 	}
 	s.awaitCompacted()
@@ -117,14 +123,20 @@ func (s *stage) sendJobs() (ids []int) {
 func (s *stage) ackMostJobs() {
 	taken := 0
 	s.eventually("INV-02", "all jobs are delivered", func() bool {
-		for _, h := range s.takeMany(0, pinnedJobs) {
-			taken++
-			if h.handle.Offset%pinnedEvery != 0 {
-				s.ack(h)
-			}
-		}
+		taken += s.takeJobs()
 		return taken >= pinnedJobs
 	})
+}
+
+// takeJobs leases the available jobs, and acks all but the few that are kept.
+func (s *stage) takeJobs() int {
+	got := s.takeMany(0, pinnedJobs)
+	for _, h := range got {
+		if h.handle.Offset%pinnedEvery != 0 {
+			s.ack(h)
+		}
+	}
+	return len(got)
 }
 
 func (s *stage) awaitCompacted() {
