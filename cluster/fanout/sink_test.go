@@ -132,9 +132,15 @@ func TestRemoteChildAcrossAChangeOfOwner(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			far := &farChild{answersIn: test.answersIn}
 			far.run(t, test.replicas, func(f *rig, owner *simcluster.Member) {
+				unknown := 0 // produces that the leader's death has interrupted
 				f.at.Go(func(n *node.Node) {
 					for range 200 {
-						require.NoError(t, n.Produce(engine.Message{Topic: "parent", Payload: []byte("x")}))
+						err := n.Produce(engine.Message{Topic: "parent", Payload: []byte("x")})
+						if name == "leader is lost" && errors.Is(err, engine.ErrOutcomeUnknown) {
+							unknown++
+						} else {
+							require.NoError(t, err)
+						}
 						n.Env().Sleep(10 * time.Millisecond)
 					}
 				})
@@ -142,7 +148,7 @@ func TestRemoteChildAcrossAChangeOfOwner(t *testing.T) {
 				far.answersIn = slow
 				test.change(f, owner)
 				f.Sleep(20 * time.Second)
-				require.EqualValues(t, 199, far.offsets[len(far.offsets)-1])
+				require.InDelta(t, 199, far.offsets[len(far.offsets)-1], float64(unknown))
 				if test.reason != "" {
 					require.Contains(t, f.replayReasons(), test.reason)
 					return

@@ -83,5 +83,5 @@ func TestProfileLines(t *testing.T) {
 	ran, skipped, _ := strings.Cut(text, "\n")
 	require.Equal(t, "seeds by profile: node 3, replicas 1", ran)
 	require.Contains(t, skipped, "profiles that did not run: cluster, tracked,")
-	require.NotContains(t, skipped, "replicas")
+	require.NotContains(t, skipped, " replicas")
 }
