@@ -60,10 +60,11 @@ lint: ## run gofmt, vet and staticcheck
 
 # Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
 # Only the packages that use real goroutines and sockets run more than their short tests. The
-# whole-node tier has not been run under the detector yet.
+# whole-node tier has not been run under the detector yet. In Go 1.26 the timers of a synctest bubble
+# share one detector context, which can crash it on several threads, so the gate uses one.
 race: ## run the tests under the race detector; QUICK=1 runs only the short, concurrent ones
 ifdef QUICK
-	go test -race -short -vet=off $$(go list ./... | grep -E '$(CONCURRENT)')
+	go test -race -short -vet=off -p 4 -cpu 1 -parallel 4 $$(go list ./... | grep -E '$(CONCURRENT)')
 else
 	go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
 	go test -race -short $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
