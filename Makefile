@@ -136,10 +136,12 @@ fuzz: ## fuzz a rotating share of the targets; TARGETS=all FUZZTIME=60s runs the
 bench: ## write the benchmark report to figures/; needs an idle machine
 	go run ./cmd/narad-bench all --out figures
 
-bench-smoke: build ## run every benchmark once, without looking at the results
+bench-smoke: build ## run every benchmark once, without looking at the results; QUICK=1 skips the report
 	go test -short -run '^$$' -bench . -benchtime 1x $(BENCHED) >bin/bench.log || \
 		{ grep -av '^Benchmark.*ns/op' bin/bench.log; exit 1; }
+ifndef QUICK
 	bin/narad-bench all --quick --out bin/figures >/dev/null
+endif
 	bin/narad-bench compare --quick --systems narad --clients 4 --out bin/figures >/dev/null
 
 isolation: build ## measure a bystander's p99 under each kind of attack; needs an idle machine

@@ -24,6 +24,7 @@ jobs:
           - long
           - determinism
           - crash
+          - bench-smoke
           - system-test RUNS=500 FIRST=${{ github.run_number }}000
           - mutants PART=0/2
           - mutants PART=1/2
