@@ -48,8 +48,8 @@ func (c *checker) retries(leases []*lease) {
 		}
 		if d.count > 1 && !c.mayHaveFailed(leases, d.count-1, d.ret) &&
 			!c.evidence.diverged(leases, "count too high") {
-			c.violation("RTY-08: %v has delivery count %d at %v, but cannot have failed so often",
-				d.copy, d.count, d.ret)
+			c.violation("RTY-08: %v has delivery count %d at %v, but cannot have failed so often:%s",
+				d.copy, d.count, d.ret, describeLeases(leases))
 		}
 		for _, other := range leases {
 			if other != l && other.delivery.count > 0 {
@@ -57,6 +57,20 @@ func (c *checker) retries(leases []*lease) {
 			}
 		}
 	}
+}
+
+// describeLeases lists deliveries with their settles. A run on real processes cannot be replayed,
+// so its violation must carry the evidence.
+func describeLeases(leases []*lease) (text string) {
+	outcomes := [...]string{unknown: "unknown", ok: "ok", refused: "refused"}
+	for _, l := range leases {
+		d := l.delivery
+		text += fmt.Sprintf("\n    count %d, from %v to %v", d.count, d.call, d.ret)
+		for _, s := range l.settles {
+			text += fmt.Sprintf("; %v from %v to %v: %s", s.verb, s.call, s.ret, outcomes[s.outcome])
+		}
+	}
+	return text
 }
 
 // leasesOf returns the leases of a message. An offset holds several only after a divergence.
