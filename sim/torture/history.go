@@ -29,6 +29,8 @@ const (
 	refused                // 410, or a request that never reached the server
 )
 
+var outcomeNames = [...]string{unknown: "unknown", ok: "ok", refused: "refused"}
+
 // Times are durations since the start of the history. process is the number of the server process
 // that received the request.
 type (
@@ -78,6 +80,11 @@ const (
 	reject
 	release
 )
+
+var verbNames = [...]string{
+	ack: "ack", nack: "nack", extend: "extend",
+	postpone: "postpone", reject: "reject", release: "release",
+}
 
 // fails reports whether v counts as a failure.
 func (v verb) fails() bool { return v == nack || v == postpone || v == reject }

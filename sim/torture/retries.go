@@ -62,12 +62,12 @@ func (c *checker) retries(leases []*lease) {
 // describeLeases lists deliveries with their settles. A run on real processes cannot be replayed,
 // so its violation must carry the evidence.
 func describeLeases(leases []*lease) (text string) {
-	outcomes := [...]string{unknown: "unknown", ok: "ok", refused: "refused"}
 	for _, l := range leases {
 		d := l.delivery
 		text += fmt.Sprintf("\n    count %d, from %v to %v", d.count, d.call, d.ret)
 		for _, s := range l.settles {
-			text += fmt.Sprintf("; %v from %v to %v: %s", s.verb, s.call, s.ret, outcomes[s.outcome])
+			text += fmt.Sprintf("; %s from %v to %v: %s",
+				verbNames[s.verb], s.call, s.ret, outcomeNames[s.outcome])
 		}
 	}
 	return text

@@ -155,19 +155,13 @@ func (t *Traffic) Check(e Evidence) *Report {
 // WriteHistory writes one line for each request. The clients must be idle.
 func (t *Traffic) WriteHistory(w io.Writer) {
 	h := &t.r.history
-	outcomes := [...]string{unknown: "unknown", ok: "ok", refused: "refused"}
-	verbs := [...]string{
-		ack: "ack", nack: "nack", extend: "extend",
-		postpone: "postpone", reject: "reject", release: "release",
-	}
-
 	if t.r.workers != nil {
 		t.r.workers.history.write(w)
 	}
 	for _, p := range h.produced {
 		m := t.r.messages[p.message]
 		fmt.Fprintf(w, "%v produce message %d to %s at %s: %s\n",
-			h.sentAt[p.message], p.message, m.topic, m.nodes, outcomes[p.outcome])
+			h.sentAt[p.message], p.message, m.topic, m.nodes, outcomeNames[p.outcome])
 	}
 	for _, d := range h.deliveries {
 		fmt.Fprintf(w, "%v..%v deliver message %d from %v as %s, count %d, dead letter %v\n",
@@ -177,10 +171,10 @@ func (t *Traffic) WriteHistory(w io.Writer) {
 		fmt.Fprintf(w, "%v..%v consume from %s: unknown\n", l.call, l.ret, l.topic)
 	}
 	for _, op := range h.redrives {
-		fmt.Fprintf(w, "%v..%v redrive %d: %s\n", op.call, op.ret, op.moved, outcomes[op.outcome])
+		fmt.Fprintf(w, "%v..%v redrive %d: %s\n", op.call, op.ret, op.moved, outcomeNames[op.outcome])
 	}
 	for _, s := range h.settled {
 		fmt.Fprintf(w, "%v..%v %s %v as %s: %s\n",
-			s.call, s.ret, verbs[s.verb], s.copy, s.handle, outcomes[s.outcome])
+			s.call, s.ret, verbNames[s.verb], s.copy, s.handle, outcomeNames[s.outcome])
 	}
 }
