@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -369,7 +370,12 @@ func TestReplicasRecoverAfterTwoLostDisks(t *testing.T) {
 	c.command(survivor, "cluster recover --force", exitFailed, "may have the best copy")
 	c.start(lost...)
 	c.command(survivor, "cluster status", exitFailed, "narad cluster recover")
-	require.Contains(t, survivor.Process().Log(), "group has no leader; start its nodes")
+	// Each node times the outage by itself, so the status can be ahead of any one log.
+	advises := func(n *testcluster.Node) bool {
+		return strings.Contains(n.Process().Log(), "group has no leader; start its nodes")
+	}
+	require.Eventually(t, func() bool { return slices.ContainsFunc(c.Nodes, advises) },
+		time.Minute, 50*time.Millisecond)
 	c.recover(survivor)
 	c.drain(lost[0], "orders")
 }
