@@ -113,7 +113,10 @@ func (c Copy) removeSpare(topic vfs.Dir) { _ = vfs.RemoveAll(topic, c.Name()) }
 func CreateMarked(topic vfs.Dir, partition int32, mark string) error {
 	name := partitionName(partition)
 	temp := name + "." + mark
-	if err := errors.Join(vfs.RemoveAll(topic, temp), topic.Mkdir(temp)); err != nil {
+	if err := vfs.RemoveAll(topic, temp); err != nil {
+		return err
+	}
+	if err := topic.Mkdir(temp); err != nil {
 		return err
 	}
 	dir, err := topic.OpenDir(temp)
