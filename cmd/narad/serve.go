@@ -139,6 +139,9 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 		if _, err := daemon.ClientCerts(c.HTTP); err != nil {
 			return err
 		}
+		if _, err := daemon.PeerCerts(c); err != nil {
+			return err
+		}
 		if _, err := daemon.DeclaredTopics(c); err != nil {
 			return err
 		}

@@ -157,6 +157,12 @@ func TestChartValues(t *testing.T) {
 		require.Equal(t, pod.at("metadata.labels"), selector)
 	}
 
+	peerEnv := func(values string) []string {
+		return render(t, "narad", minimal+",clusterTLSSecret=tls"+values).pods(t, "narad")[0].env
+	}
+	require.NotContains(t, peerEnv(""), "NARAD_CLUSTER_TLS_OPTIONAL=true")
+	require.Contains(t, peerEnv(",clusterTLSOptional=true"), "NARAD_CLUSTER_TLS_OPTIONAL=true")
+
 	offline := render(t, "narad", minimal+",offline.node=1,offline.args={cluster,restored}")["Pod/narad-offline"].at("spec")
 	require.Equal(t, "data-narad-1", offline.at("volumes").list()[0].at("persistentVolumeClaim.claimName").value)
 	dataDir := func(spec object) object {

@@ -131,8 +131,26 @@ type Bundle struct {
 	IssuerNotAfter time.Time
 
 	text   contents
-	issued bool // a chain leads from the certificate to the CA file
+	chain  []*x509.Certificate // the certificate and its intermediates
+	issued bool                // a chain leads from the certificate to the CA file
 }
+
+// Verify checks that chain[0] is valid now and that one of the authorities issued it, whatever host
+// it names. The rest of chain are intermediates.
+func (b *Bundle) Verify(chain []*x509.Certificate) error {
+	o := x509.VerifyOptions{
+		Roots: b.Authorities, Intermediates: x509.NewCertPool(),
+		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+	}
+	for _, cert := range chain[1:] {
+		o.Intermediates.AddCert(cert)
+	}
+	_, err := chain[0].Verify(o)
+	return err
+}
+
+// VerifyOwn checks the bundle's certificate as a peer with the same authorities would.
+func (b *Bundle) VerifyOwn() error { return b.Verify(b.chain) }
 
 // contents is the text of the files. Reload compares it to detect a change.
 type contents struct{ cert, key, ca string }
@@ -198,7 +216,8 @@ func (f Files) parse(text contents) (*Bundle, error) {
 	}
 
 	b := &Bundle{
-		Certificate: own, Authorities: x509.NewCertPool(), NotAfter: own.Leaf.NotAfter, text: text,
+		Certificate: own, Authorities: x509.NewCertPool(), NotAfter: own.Leaf.NotAfter,
+		text: text, chain: chain,
 	}
 	for _, root := range roots {
 		b.Authorities.AddCert(root)

@@ -138,6 +138,14 @@ func (l *loader) certificates() {
 	l.allOrNone("HTTPS needs both a certificate and its key", "http.tls_cert_file", "http.tls_key_file")
 	l.allOrNone("mutual TLS needs all three files", "security.cluster_tls_cert_file",
 		"security.cluster_tls_key_file", "security.cluster_tls_ca_file")
+	switch s := l.loaded.Security; {
+	case !s.TLSOptional:
+	case s.TLSCertFile == "":
+		l.conflict("security.cluster_tls_optional", "it needs security.cluster_tls_cert_file")
+	default:
+		l.warn("security.cluster_tls_optional admits nodes without a certificate: " +
+			"remove it once every node has one")
+	}
 }
 
 // allOrNone rejects those of the keys that are empty, unless all are.

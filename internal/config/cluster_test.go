@@ -56,6 +56,7 @@ func TestInvalidClusterIsRejected(t *testing.T) {
 		"CLUSTER_ADDR=:0":                            "fixed port",
 		"NODE_ID=d":                                  "cluster.advertise_addr must give",
 		"CLUSTER_TLS_CA_FILE=ca.pem":                 "all three files",
+		"CLUSTER_TLS_OPTIONAL=true":                  "needs security.cluster_tls_cert_file",
 	} {
 		_, err := member(changes)
 		require.ErrorContains(t, err, want, changes)

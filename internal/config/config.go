@@ -122,6 +122,7 @@ type Security struct {
 	TLSCertFile            string
 	TLSKeyFile             string
 	TLSCAFile              string
+	TLSOptional            bool
 	AllowPlaintextRaft     bool
 	AllowInsecureCluster   bool
 	AllowLegacyClusterAuth bool

@@ -255,6 +255,10 @@ var settings = []setting{
 		func(c *Config) *string { return &c.Security.TLSCAFile },
 		"", "a file path", nil).
 		means("CA certificates that issue the node certificates."),
+	boolean("security.cluster_tls_optional", "NARAD_CLUSTER_TLS_OPTIONAL",
+		func(c *Config) *bool { return &c.Security.TLSOptional }, false).
+		means("Also accept nodes that have no certificate. Set it only while you " +
+			"[introduce certificates](../operations/tls.md#certificates-between-nodes)."),
 	boolean("security.allow_plaintext_raft", "NARAD_SECURITY_ALLOW_PLAINTEXT_RAFT",
 		func(c *Config) *bool { return &c.Security.AllowPlaintextRaft }, false).
 		means("Has no effect: all connections between nodes use TLS."),

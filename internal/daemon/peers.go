@@ -12,6 +12,7 @@ import (
 	"narad/cluster/remote/https"
 	"narad/env"
 	"narad/internal/certs"
+	"narad/internal/config"
 	"narad/internal/metastore/raft"
 	"narad/internal/observe/console"
 	"narad/internal/observe/metrics"
@@ -20,17 +21,35 @@ import (
 	"narad/internal/transport/wire"
 )
 
+// PeerCerts loads the certificate for the cluster port, or returns nil if there is none.
+func PeerCerts(c *config.Loaded) (*certs.Reloader, error) {
+	s := c.Security
+	if s.TLSCertFile == "" || c.Cluster.SingleNode() {
+		return nil, nil
+	}
+	r, err := certs.Load(certs.Files{Cert: s.TLSCertFile, Key: s.TLSKeyFile, CA: s.TLSCAFile})
+	if err != nil || !s.TLSOptional {
+		return r, err
+	}
+	// Peers without certificates would accept a bad one. A rolling restart would then go on until
+	// the last of them is gone, and no two nodes can connect.
+	if err := r.Current().VerifyOwn(); err != nil {
+		return nil, fmt.Errorf("nodes that trust %s would refuse the certificate %s: %w",
+			s.TLSCAFile, s.TLSCertFile, err)
+	}
+	return r, nil
+}
+
 // openPort starts serving the cluster port. A single node has none.
 func (n *daemon) openPort() (err error) {
 	if n.config.Cluster.SingleNode() {
 		return nil
 	}
-	if s := n.config.Security; s.TLSCertFile != "" {
-		files := certs.Files{Cert: s.TLSCertFile, Key: s.TLSKeyFile, CA: s.TLSCAFile}
-		n.certificates, err = certs.Load(files)
-		if err != nil {
-			return err
-		}
+	n.certificates, err = PeerCerts(n.config)
+	if err != nil {
+		return err
+	}
+	if n.certificates != nil {
 		n.watch(n.certificates)
 	}
 
@@ -42,6 +61,8 @@ func (n *daemon) openPort() (err error) {
 		Lookup:         n.host.Lookup,
 		Secret:         string(n.config.Secrets.ClusterSecret),
 		PreviousSecret: string(n.config.Secrets.ClusterSecretPrevious),
+
+		CertificatesOptional: n.config.Security.TLSOptional,
 	})
 	if err != nil {
 		return err

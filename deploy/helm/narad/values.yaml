@@ -25,6 +25,9 @@ https:
 # A Secret with tls.crt, tls.key and ca.crt, for mutual TLS between nodes. Without it the nodes still
 # use TLS, and authenticate each other with the cluster secret. A renewed Secret needs no restart.
 clusterTLSSecret: ""
+# Also accepts nodes without a certificate. To add clusterTLSSecret to a running cluster, set this
+# in the same upgrade, and set it back once every pod has been replaced.
+clusterTLSOptional: false
 
 sqs:
   # Serves the SQS API on port 9324 of the Service. Access keys need a cluster secret of at least 32

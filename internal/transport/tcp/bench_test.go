@@ -52,7 +52,7 @@ func (health) Check(
 }
 
 func grpcCall(b *testing.B) func() error {
-	config, err := tlsConfig(nil)
+	config, err := tlsConfig(Config{})
 	require.NoError(b, err)
 	secure, ln := credentials.NewTLS(config), listen(b)
 	server := grpc.NewServer(grpc.Creds(secure))

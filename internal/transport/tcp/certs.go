@@ -5,51 +5,43 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-
-	"narad/internal/certs"
 )
 
 // protocol is the ALPN name. TLS itself refuses a peer that only offers another version.
 const protocol = "narad-cluster-2"
 
-// verifyPeer checks that the CA issued the peer's certificate, whatever host it names.
-func verifyPeer(authorities *x509.CertPool, state tls.ConnectionState) error {
+// verifyPeer checks the certificates that a peer has presented.
+func (c Config) verifyPeer(state tls.ConnectionState) error {
 	// A node without certificate files presents a blank one.
 	if len(state.PeerCertificates) == 0 || state.PeerCertificates[0].NotAfter.IsZero() {
+		if c.CertificatesOptional {
+			return nil
+		}
 		return mismatch("the peer has no certificate")
 	}
-	o := x509.VerifyOptions{
-		Roots: authorities, Intermediates: x509.NewCertPool(),
-		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
-	}
-	for _, cert := range state.PeerCertificates[1:] {
-		o.Intermediates.AddCert(cert)
-	}
-	if _, err := state.PeerCertificates[0].Verify(o); err != nil {
+	if err := c.Certificates.Current().Verify(state.PeerCertificates); err != nil {
 		return mismatch("the peer's certificate is not valid: " + err.Error())
 	}
 	return nil
 }
 
-// tlsConfig returns the settings for both ends of a connection. If c is nil, it generates a
-// certificate, which serves only to set up encryption.
-func tlsConfig(c *certs.Reloader) (*tls.Config, error) {
+// tlsConfig returns the settings for both ends of a connection. Without c.Certificates, it
+// generates a certificate, which serves only to set up encryption.
+func tlsConfig(c Config) (*tls.Config, error) {
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol},
 		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
 		InsecureSkipVerify: true, // replaced by the proof of the secret, and by verifyPeer
 	}
-	if c != nil {
+	if c.Certificates != nil {
 		config.ClientAuth = tls.RequireAnyClientCert
 		config.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			return &c.Current().Certificate, nil
+			return &c.Certificates.Current().Certificate, nil
 		}
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			return &c.Current().Certificate, nil
+			return &c.Certificates.Current().Certificate, nil
 		}
-		config.VerifyConnection = func(state tls.ConnectionState) error {
-			return verifyPeer(c.Current().Authorities, state)
-		}
+		config.VerifyConnection = c.verifyPeer
 		return config, nil
 	}
 	public, private, err := ed25519.GenerateKey(rand.Reader)

@@ -66,6 +66,24 @@ func TestMutualCertificates(t *testing.T) {
 		require.Error(t, visit(t, good, startWelcomeNode(t, bad).addr()), name)
 	}
 	require.ErrorContains(t, visit(t, good, startWelcomeNode(t, member).addr()), "has no certificate")
+
+	optional := good
+	optional.CertificatesOptional = true
+	for name, peer := range map[string]struct {
+		Config
+		admitted bool
+	}{
+		"no certificate":      {member, true},
+		"optional":            {optional, true},
+		"strict":              {good, true},
+		"another authority":   {with("secret", issue(t, issue(t, nil, time.Hour), time.Hour)), false},
+		"only a wrong secret": {Config{Secret: "guess"}, false},
+	} {
+		err := visit(t, peer.Config, startWelcomeNode(t, optional).addr())
+		require.Equal(t, peer.admitted, err == nil, "from %s: %v", name, err)
+		err = visit(t, optional, startWelcomeNode(t, peer.Config).addr())
+		require.Equal(t, peer.admitted, err == nil, "to %s: %v", name, err)
+	}
 }
 
 // An open port presents renewed files and trusts a new CA, both when it dials and when it accepts.

@@ -37,7 +37,10 @@ type Config struct {
 	// certificate from the CA is accepted as a node's, so the CA should be dedicated to this
 	// cluster.
 	Certificates *certs.Reloader
-	Logger       *slog.Logger // logs failed handshakes and lookups; may be nil
+	// CertificatesOptional also admits a peer that has only the secret, so that certificates can be
+	// introduced one node at a time. A peer that has a certificate must still have a valid one.
+	CertificatesOptional bool
+	Logger               *slog.Logger // logs failed handshakes and lookups; may be nil
 	// Dial and Lookup, if set, replace the operating system's outgoing sockets and DNS.
 	Dial   func(ctx context.Context, addr string) (net.Conn, error)
 	Lookup func(ctx context.Context, host string) ([]string, error)
@@ -65,7 +68,7 @@ func Open(listener net.Listener, c Config) (*Port, error) {
 	if c.Node == "" || len(c.Node) > math.MaxUint8 {
 		return nil, fmt.Errorf("the node name %q must be 1 to 255 bytes long", c.Node)
 	}
-	config, err := tlsConfig(c.Certificates)
+	config, err := tlsConfig(c)
 	if err != nil {
 		return nil, err
 	}

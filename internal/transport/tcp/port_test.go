@@ -147,7 +147,7 @@ func TestPortRequiresTLS13(t *testing.T) {
 }
 
 func TestFakeListenerCannotEchoTheProof(t *testing.T) {
-	config, err := tlsConfig(nil)
+	config, err := tlsConfig(Config{})
 	require.NoError(t, err)
 	ln := tls.NewListener(listen(t), config)
 	go func() {

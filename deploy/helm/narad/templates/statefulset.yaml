@@ -69,6 +69,9 @@ spec:
             - {name: NARAD_CLUSTER_TLS_CERT_FILE, value: /etc/narad-tls/tls.crt}
             - {name: NARAD_CLUSTER_TLS_KEY_FILE, value: /etc/narad-tls/tls.key}
             - {name: NARAD_CLUSTER_TLS_CA_FILE, value: /etc/narad-tls/ca.crt}
+            {{- if .Values.clusterTLSOptional }}
+            - {name: NARAD_CLUSTER_TLS_OPTIONAL, value: {{ quote .Values.clusterTLSOptional }}}
+            {{- end }}
             {{- end }}
             {{- if .Values.https.secret }}
             - {name: NARAD_HTTP_TLS_CERT_FILE, value: /etc/narad-https/tls.crt}
