@@ -70,8 +70,13 @@ func (t *tracker) forward() (more bool, err error) {
 			Target: target.Name, TargetIncarnation: target.ID,
 		})
 	}
-	call := produceCall{nowMs: e.env.Wall().UnixMilli()} // not provisional, as checked above
+	call := produceCall{nowMs: e.env.Wall().UnixMilli(), apart: true} // not provisional; see above
 	err = e.produceBatch(call, target.Name, letters)
+	if err != nil && target.Ordered {
+		// The letters for a partition that is down would otherwise come to fill every batch.
+		tried := slices.Sorted(slices.Values(offsets))
+		defer t.onLedger(func(l *ledger.Ledger) { l.Postpone(tried) })
+	}
 	offsets = storedOf(offsets, err)
 	if len(offsets) == 0 {
 		return false, err

@@ -3,6 +3,7 @@ package engine
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"narad/engine/event"
@@ -48,6 +49,42 @@ func (t *topic) storeInOrder(messages []Message, records []segment.Record) error
 		return &partialError{error: partlyStored(err), stored: stored}
 	}
 	return nil
+}
+
+// storeApart is like storeInOrder, but a partition that refuses its share does not keep the others
+// from storing theirs. It is for a caller that will not repeat the stored messages; see storedOf.
+func (t *topic) storeApart(messages []Message, records []segment.Record) error {
+	indexesOf := make([][]int, len(t.partitions()))
+	for _, m := range t.route(messages, records) {
+		indexesOf[m.partition] = append(indexesOf[m.partition], m.index)
+	}
+	indexesOf = slices.DeleteFunc(indexesOf, func(indexes []int) bool { return len(indexes) == 0 })
+
+	outcomes := make([]routing.Proposal, len(indexesOf))
+	stored := make([]bool, len(messages))
+	stores := t.engine.env.NewGroup()
+	for n, indexes := range indexesOf {
+		stores.Go("direct produce", func() {
+			outcomes[n].Err = t.storeInOrder(itemsAt(messages, indexes), itemsAt(records, indexes))
+			for _, i := range storedOf(indexes, outcomes[n].Err) {
+				stored[i] = true
+			}
+		})
+	}
+	stores.Wait()
+	err := outcomeOf(outcomes)
+	if errors.Is(err, ErrOutcomeUnknown) {
+		return &partialError{error: err, stored: stored}
+	}
+	return err
+}
+
+func itemsAt[T any](all []T, indexes []int) []T {
+	items := make([]T, len(indexes))
+	for n, i := range indexes {
+		items[n] = all[i]
+	}
+	return items
 }
 
 // partLength returns how many of the records one entry or commit would hold.

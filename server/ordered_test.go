@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/sim/simcluster"
 )
 
@@ -62,5 +63,48 @@ func TestOrderedChild(t *testing.T) {
 			handle, _, _ := strings.Cut(rest, `"`)
 			sendTo(t, at, "POST /t/ack?receipt_handle="+handle, "", 204)
 		}
+	})
+}
+
+// ORD-15: dead letters for a partition that is down delay no others, even if they fill a batch.
+func TestDeadLettersPassAnUnavailablePartition(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 3}, func(c *simcluster.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "dead", Ordered: true})
+		c.Leader().Create(engine.TopicSpec{
+			Name: "t", Partitions: 1, Ordered: true, MaxDeliveries: 1, DeadLetterTopic: "dead",
+			Visibility: time.Second,
+		})
+		c.Sleep(time.Second)
+		at := c.Owner("t", 0)
+		down := c.Others(at, c.Leader())[0]
+		down.Kill()
+
+		keys := 0
+		expire := func(owner *simcluster.Member, size int) string {
+			for keys++; c.Owner("dead", engine.PartitionOfKey(fmt.Append(nil, keys), 3)) != owner; {
+				keys++
+			}
+			sendTo(t, at, fmt.Sprint("POST /t/produce?key=", keys), strings.Repeat("x", size), 202)
+			_, err := at.Consume("t", 0, time.Second)
+			require.NoError(t, err)
+			return fmt.Sprint(keys)
+		}
+		sizes := []int{1, engine.MaxPayload, engine.MaxPayload, engine.MaxPayload, engine.MaxPayload}
+		for _, size := range sizes {
+			expire(down, size)
+			key := expire(at, 1)
+			d, err := at.Consume("dead", engine.AnyPartition, 10*time.Second)
+			require.NoError(t, err)
+			require.Equal(t, key, string(d.Key))
+			require.NoError(t, at.Ack(d))
+		}
+
+		down.Start()
+		for range sizes {
+			d, err := at.Consume("dead", engine.AnyPartition, 30*time.Second)
+			require.NoError(t, err)
+			require.NoError(t, at.Ack(d))
+		}
+		sendTo(t, at, "GET /dead/consume", "", 204)
 	})
 }

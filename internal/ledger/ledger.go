@@ -110,7 +110,7 @@ type Ledger struct {
 	// or else leased or held. The backlog of an ordered ledger is the exception; see order.
 	open           map[int64]openEntry
 	ready, delayed queue   // due by nowMs, and due later
-	dying          []int64 // in the order they died
+	dying          []int64 // in the order they died or were postponed
 	taken          int     // calls to Take since the last refill
 	traffic        int     // see Demand
 	lost           int64   // see TakeLost
@@ -563,7 +563,7 @@ func (l *Ledger) causeOfDeath(e Entry, rejected bool) record.Reason {
 // MaxDying is the most entries that Dying returns.
 const MaxDying = 1000
 
-// Dying returns up to limit entries that wait for the dead-letter topic, oldest first.
+// Dying returns up to limit entries that wait for the dead-letter topic, in their turn.
 func (l *Ledger) Dying(limit int) (entries []Entry) {
 	for _, offset := range l.dying[:min(limit, MaxDying, len(l.dying))] {
 		entries = append(entries, l.open[offset].Entry)
@@ -574,22 +574,36 @@ func (l *Ledger) Dying(limit int) (entries []Entry) {
 // Forwarded settles those of the offsets that are still dying, and returns them. offsets must be
 // sorted, and come from Dying.
 func (l *Ledger) Forwarded(offsets []int64) (settled []Entry) {
+	settled = l.takeDying(offsets)
+	for _, e := range settled { // last, because the next entry of a key may join l.dying
+		l.Settle(e.Offset)
+	}
+	return settled
+}
+
+// Postpone moves those of the offsets that are still dying behind the other dying entries. That
+// reorders no key, which has at most one of them (L9). offsets are as for Forwarded.
+func (l *Ledger) Postpone(offsets []int64) {
+	for _, e := range l.takeDying(offsets) {
+		l.dying = append(l.dying, e.Offset)
+	}
+}
+
+// takeDying removes the offsets from l.dying, and returns the entries of those that were in it.
+func (l *Ledger) takeDying(offsets []int64) (taken []Entry) {
 	// Dying returns only the first MaxDying entries, and there may be many more behind them. So
 	// only those are searched, and the ones that stay are moved up against the rest.
 	n := min(MaxDying, len(l.dying))
 	kept := slices.DeleteFunc(l.dying[:n], func(offset int64) bool {
 		_, found := slices.BinarySearch(offsets, offset)
 		if found {
-			settled = append(settled, l.open[offset].Entry)
+			taken = append(taken, l.open[offset].Entry)
 		}
 		return found
 	})
-	copy(l.dying[len(settled):], kept)
-	l.dying = l.dying[len(settled):]
-	for _, e := range settled { // last, because the next entry of a key may join l.dying
-		l.Settle(e.Offset)
-	}
-	return settled
+	copy(l.dying[len(taken):], kept)
+	l.dying = l.dying[len(taken):]
+	return taken
 }
 
 // DropBelow drops the messages that retention has removed, leased or not.
