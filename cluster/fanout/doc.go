@@ -40,6 +40,7 @@
 //	F12 A copy's hash names the original of its record: the parent's incarnation, partition and
 //	    offset. A child therefore drops only what its parent drops, whatever its own settings, and
 //	    only if it has that original. If a repeat arrives first, it takes the original's place.
+//	    A repeat that may have another key is copied only if its original was not.
 //
 // Start with sink.go, the contract with a child, and worker.go, which moves one cursor. feed.go
 // runs a partition's workers, and links.go attaches and detaches children.

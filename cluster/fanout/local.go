@@ -55,7 +55,7 @@ func (s *localSink) origin(offset base.Offset, committedMs int64) record.Origin 
 }
 
 // partitionOf deterministically maps a record to a child partition. Records that are duplicates in
-// the parent meet in one partition, where the child recognizes them too.
+// the parent meet in one partition, where the child recognizes them too, unless their keys differ.
 func (s *localSink) partitionOf(l metastore.Layout, offset base.Offset, r *segment.Record) int32 {
 	hash, idempotent := r.Fields.Hash()
 	switch own := s.name.Parent.Partition; {
@@ -125,6 +125,9 @@ func (s *localSink) split(b Batch) []*bucket {
 		p, offset := homes[i], b.First+int64(i)
 		if offset < s.storedBelow[p] || r.Fields.Redriven() {
 			continue
+		}
+		if r.Fields.IsHashOnly() && b.RepeatsSent(s.name.Parent.Partition, offset) {
+			continue // its key may differ from its original's, so the two might never meet
 		}
 		if buckets[p] == nil {
 			buckets[p] = &bucket{partition: p, records: make([]segment.Record, 0, sizes[p])}

@@ -42,6 +42,14 @@ type Batch struct {
 	TombstonesBelow base.Offset
 }
 
+// RepeatsSent reports whether the record at offset is a duplicate whose original was given to the
+// sink. partition is the parent's.
+func (b *Batch) RepeatsSent(partition int32, offset base.Offset) bool {
+	original, duplicate := b.Duplicates[offset]
+	passedAsTombstone := original.Tombstone && original.Offset < b.TombstonesBelow
+	return duplicate && !passedAsTombstone && original.Offset >= b.Link.Start(partition).Offset
+}
+
 // RetryError lets a sink choose the backoff before the next attempt. A metastore change ends the
 // backoff early.
 type RetryError struct {

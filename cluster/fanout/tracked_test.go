@@ -236,3 +236,29 @@ func TestOriginalArrivesAfterItsRepeat(t *testing.T) {
 		require.Empty(t, f.drain("child"))
 	})
 }
+
+// F12: in a FIFO queue a repeat can have another key than its original, and so another partition in
+// the child. It is delivered there only in place of an original from before the link.
+func TestRepeatWithAnotherKey(t *testing.T) {
+	runBoth(t, func(f *rig) {
+		f.alter("parent", track)
+		send := func(key, dedupID string) {
+			m := engine.Message{Key: []byte(key), ID: key + dedupID, Partition: engine.Pin(0)}
+			m.DedupID = dedupID
+			f.send(m)
+			f.Sleep(time.Second)
+		}
+		send("a", "1")
+		f.createChild(4, 0)
+		send("b", "1")
+		send("a", "2")
+		send("b", "2")
+		require.Len(t, f.drain("parent"), 2)
+		var ids []string
+		for _, d := range f.drain("child") {
+			ids = append(ids, d.ID)
+		}
+		require.ElementsMatch(t, []string{"b1", "a2"}, ids)
+		f.awaitLevel()
+	})
+}
