@@ -100,7 +100,8 @@ topic with --parent has as many partitions as its parent by default.`,
 			create := func() (client.Topic, error) {
 				return c.CreateTopic(cmd.Context(), spec)
 			}
-			made, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, replicas, create)
+			target := deadLetterSpec(t.retry.deadLetter, replicas, spec.Retry)
+			made, err := a.withDeadLetterTopic(cmd.Context(), c, target, create)
 			if err != nil {
 				return err
 			}
@@ -177,11 +178,12 @@ everything that the old one accepts. The visibility timeout can be changed only 
 			edit := func() (client.Topic, error) {
 				return c.PatchTopic(cmd.Context(), names[0], patch)
 			}
-			var now client.Topic // a new dead-letter topic needs as many replicas
+			var now client.Topic
 			if t.retry.deadLetter != "" {
 				now, _ = c.Topic(cmd.Context(), names[0]) // the edit reports any problem
 			}
-			changed, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, now.Replicas, edit)
+			target := deadLetterSpec(t.retry.deadLetter, now.Replicas, now.Retry)
+			changed, err := a.withDeadLetterTopic(cmd.Context(), c, target, edit)
 			if err != nil {
 				return err
 			}

@@ -92,20 +92,25 @@ func (r *retryFlags) addTo(p *client.TopicPatch, f *pflag.FlagSet) error {
 	return err
 }
 
-// withDeadLetterTopic makes a change that names target as a dead-letter topic, and creates target
-// with that many replicas if it is missing. It tries the change first, because the server reports a
-// missing target only once the settings are valid. If the change is still rejected, it deletes
-// target again.
+// deadLetterSpec returns the settings of a new dead-letter topic, given those of its source. Its
+// messages need as many copies, and a redrive keeps their order only if the topic does.
+func deadLetterSpec(name string, replicas int, source client.Retry) client.TopicSpec {
+	retry := client.Retry{Tracked: true, Ordered: source.Ordered}
+	return client.TopicSpec{Name: name, Replicas: replicas, Retry: retry}
+}
+
+// withDeadLetterTopic makes a change that names a dead-letter topic, and creates that from spec if
+// it is missing. It tries the change first, because the server reports a missing target only once
+// the settings are valid. If the change is still rejected, it deletes the target again.
 func (a *app) withDeadLetterTopic(
-	ctx context.Context, c *client.Client, target string, replicas int,
-	change func() (client.Topic, error),
+	ctx context.Context, c *client.Client, spec client.TopicSpec, change func() (client.Topic, error),
 ) (client.Topic, error) {
 	t, err := change()
 	if !hasCode(err, broker.CodeTargetNotFound) {
 		return t, err
 	}
 
-	spec := client.TopicSpec{Name: target, Replicas: replicas, Retry: client.Retry{Tracked: true}}
+	target := spec.Name
 	_, createErr := c.CreateTopic(ctx, spec)
 	t, err = change() // even after an error, because someone else may have created target
 	if createErr != nil {

@@ -56,6 +56,15 @@ func TestTopicRetryFlags(t *testing.T) {
 	require.Contains(t, info("plain"), "visibility 1m max in flight 1024 per partition tracked yes")
 }
 
+func TestNewDeadLetterTopicIsOrderedLikeItsSource(t *testing.T) {
+	s := served(t)
+	topic := func(args string) result { return narad("", append([]string{s, "topic"}, strings.Fields(args)...)...) }
+	require.Zero(t, topic("add t --ordered --max-deliveries 1 --dead-letter first").status)
+	require.Zero(t, topic("edit t --dead-letter second").status)
+	require.Contains(t, topic("info first").stdout, "ordered")
+	require.Contains(t, topic("info second").stdout, "ordered")
+}
+
 // The CLI recognizes errors by their codes, whatever their texts say.
 func TestErrorsAreRecognizedByCode(t *testing.T) {
 	responding := func(status int, code, text string) (stderr string, requests int) {
