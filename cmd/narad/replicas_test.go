@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -16,6 +17,8 @@ import (
 
 	"narad/client"
 	replication "narad/cluster/group"
+	"narad/internal/health"
+	"narad/internal/metastore"
 	"narad/internal/testcluster"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
@@ -37,7 +40,45 @@ func newReplicated(t *testing.T, nodes int) *processes {
 	})
 	c.command(c.Nodes[0], "cluster status", exitOK, "Replication groups: n")
 	c.command(c.Nodes[0], "topic ls", exitOK, "REPLICAS")
+	c.awaitBalance()
 	return c
+}
+
+// awaitBalance waits until no replica is moving or about to. Five nodes start with uneven shares, so
+// one replica moves as soon as its group is founded.
+func (c *processes) awaitBalance() {
+	c.t.Helper()
+	c.until(func() error {
+		var list health.Cluster
+		body, err := c.Nodes[0].Get(membersPath + "?detail=true")
+		if err := errors.Join(err, json.Unmarshal([]byte(body), &list)); err != nil {
+			return err
+		}
+		shares, total := make([]int, len(c.Nodes)), 0
+		for i, m := range list.Members {
+			for _, g := range m.Report.Groups {
+				if g.ID != 0 {
+					shares[i]++
+					total++
+				}
+			}
+		}
+		even := slices.Max(shares)-slices.Min(shares) <= 1
+		return unless(even && total == metastore.Groups*metastore.ReplicationFactor, shares)
+	})
+	c.healthy(c.Nodes[0])
+}
+
+// holders returns the nodes that have a copy of a partition of orders.
+func (c *processes) holders(partition int) []*testcluster.Node {
+	var copies *client.Replication
+	c.until(func() error {
+		copies = c.describe(c.Nodes[0], "orders").PartitionStats[partition].Replication
+		return unless(copies != nil, "the partition has no leader")
+	})
+	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n *testcluster.Node) bool {
+		return !slices.Contains(copies.Nodes, n.ID)
+	})
 }
 
 func (c *processes) destroy(n *testcluster.Node) {
@@ -267,10 +308,11 @@ func TestReplicaWithoutItsLogOutlastsARecovery(t *testing.T) {
 func TestReplicaWithoutItsLogOutlastsAnOnlineRecovery(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	c := newReplicated(t, 5)
-	last := c.Nodes[0] // partition 0 is on the first three nodes
-	c.loseLog(last, c.Nodes[1], 0)
-	c.destroy(c.Nodes[2])
-	c.start(c.Nodes[1:3]...)
+	holders := c.holders(0)
+	last, lost := holders[0], holders[1:]
+	c.loseLog(last, lost[0], 0)
+	c.destroy(lost[1])
+	c.start(lost...)
 	c.recover(last)
 	c.awaitFile(last, "p00000.aside-*/*.log")
 	c.command(last, "cluster status", exitOK, last.ID+" has quarantined data")
