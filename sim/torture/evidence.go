@@ -282,6 +282,17 @@ func (e *evidence) twoLeaders(leases []*lease) bool {
 	return e.excuse("leased by two leaders", cause)
 }
 
+// deposesDuring returns a fault that can have left a copy with two leaders during both of its
+// deliveries, or "".
+func (e *evidence) deposesDuring(a, b *delivery) string {
+	if e == nil {
+		return ""
+	}
+	return e.find(Deposes, a.call, a.ret, func(f *Fault) bool {
+		return f.hits(a.copy) && f.From <= b.ret && b.call <= f.To
+	})
+}
+
 // acked reports whether an ack of the lease succeeded.
 func (l *lease) acked() bool {
 	return slices.ContainsFunc(l.settles, func(s *settleOp) bool {

@@ -46,7 +46,7 @@ func (c *checker) retries(leases []*lease) {
 			c.violation("RTY-09: %v has delivery count %d, above the limit of %d",
 				d.copy, d.count, maxDeliveries)
 		}
-		if d.count > 1 && !c.mayHaveFailed(leases, d.count-1, d.ret) &&
+		if d.count > 1 && !c.mayHaveFailed(leases, d.count-1, d.ret) && !c.countedApart(leases, d) &&
 			!c.evidence.diverged(leases, "count too high") {
 			c.violation("RTY-08: %v has delivery count %d at %v, but cannot have failed so often:%s",
 				d.copy, d.count, d.ret, describeLeases(leases))
@@ -57,6 +57,23 @@ func (c *checker) retries(leases []*lease) {
 			}
 		}
 	}
+}
+
+// countedApart reports whether d's count is possible without the leases that another leader can have
+// granted at the same time. A deposed leader goes on counting expiries that its successor never
+// learns of, so the successor's lower count says nothing about d.
+func (c *checker) countedApart(leases []*lease, d *delivery) bool {
+	var cause string
+	own := slices.DeleteFunc(slices.Clone(leases), func(l *lease) bool {
+		if l.delivery == d {
+			return false
+		}
+		split := c.evidence.deposesDuring(l.delivery, d)
+		cause = cmp.Or(cause, split)
+		return split != ""
+	})
+	return cause != "" && c.mayHaveFailed(own, d.count-1, d.ret) &&
+		c.evidence.excuse("counted by two leaders", cause)
 }
 
 // describeLeases lists deliveries with their settles. A run on real processes cannot be replayed,

@@ -190,3 +190,48 @@ func TestRepeatedLetterNeedsAFailover(t *testing.T) {
 		})
 	}
 }
+
+// REP-07: a lease that no client saw expires at a deposed leader, just after its successor has
+// delivered the message with the old count.
+func TestCountsOfTwoLeaders(t *testing.T) {
+	const failover = EndsLeases | UndoesAcks
+	for name, c := range map[string]struct {
+		effects   Effect
+		partition int
+		unseen    time.Duration // the time that an unseen lease had to expire
+		over      bool          // the fault ends between the two deliveries
+		legal     bool
+	}{
+		"two leaders":           {effects: failover | Deposes, unseen: time.Second, legal: true},
+		"one leader at a time":  {effects: failover, unseen: time.Second},
+		"two leaders elsewhere": {effects: failover | Deposes, unseen: time.Second, partition: 1},
+		"two leaders earlier":   {effects: failover | Deposes, unseen: time.Second, over: true},
+		"no time for an expiry": {effects: failover | Deposes},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newBuilder()
+			s.h.sentAt = []time.Duration{0}
+			s.failed(1)
+			s.wait(c.unseen)
+			fault := Fault{
+				Cause: "fault", Effects: c.effects, From: s.tick(),
+				Partitions: []Partition{{"t", c.partition}},
+			}
+			s.counted(0, "x", 2)
+			fault.To = s.tick()
+			s.counted(0, "y", 3)
+			if !c.over {
+				fault.To = s.tick()
+			}
+			s.h.evidence = &evidence{Evidence: Evidence{Faults: []Fault{fault}}, realTime: true}
+			checker := s.h.newChecker()
+			checker.retries(checker.order)
+			if v := checker.findings.violations; c.legal {
+				require.Empty(t, v)
+			} else {
+				require.Len(t, v, 1)
+				require.Contains(t, v[0], "cannot have failed")
+			}
+		})
+	}
+}
