@@ -136,7 +136,7 @@ func messages(n int) []engine.Message {
 }
 
 func openEngine(b *testing.B, dir string, o engine.Options) *engine.Internals {
-	e, err := engine.OpenInternals(dir, o)
+	e, err := engine.Private.Open(dir, o)
 	require.NoError(b, err)
 	b.Cleanup(func() { assert.NoError(b, e.Close()) })
 	return e

@@ -163,7 +163,7 @@ func (o Options) try(q Question, interval time.Duration) (t Trial, err error) {
 
 	files := tap.New(vfs.OS{})
 	acks := newExposure()
-	e, err := engine.OpenInternals(dir, engine.Options{
+	e, err := engine.Private.Open(dir, engine.Options{
 		Env: env.OS().WithFS(files), CommitInterval: interval, Listener: acks.see,
 	})
 	if err != nil {

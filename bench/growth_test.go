@@ -272,7 +272,7 @@ func eachBacklog(b *testing.B, run func(b *testing.B, dir string)) {
 	for _, n := range []int{scaled(1000), scaled(1_000_000)} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			dir := b.TempDir()
-			e, err := engine.OpenInternals(dir, engine.Options{})
+			e, err := engine.Private.Open(dir, engine.Options{})
 			require.NoError(b, err)
 			createTopic(b, e, "t", 12)
 			for batch := range slices.Chunk(messages(n), 1000) {
@@ -300,7 +300,7 @@ func BenchmarkStartup(b *testing.B) {
 	eachBacklog(b, func(b *testing.B, dir string) {
 		start := func() float64 {
 			begin := time.Now()
-			e, err := engine.OpenInternals(dir, engine.Options{})
+			e, err := engine.Private.Open(dir, engine.Options{})
 			require.NoError(b, err)
 			_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
 			took := time.Since(begin)

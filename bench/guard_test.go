@@ -52,7 +52,7 @@ func inWorld(t *testing.T, partitions int, test func(w *sim.World, call func(fun
 		var err error
 		opened := w.Env().NewEvent()
 		p := m.Boot(func(world *env.Env) {
-			e, err = engine.OpenInternals("data", engine.Options{Env: world, Listener: l.listen})
+			e, err = engine.Private.Open("data", engine.Options{Env: world, Listener: l.listen})
 			opened.Set()
 		})
 		require.True(t, opened.WaitUntil(w.Now().Add(time.Minute)))

@@ -214,7 +214,7 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 
 	var slow delays
 	promised := func() time.Duration { return d + tickOf(d) + 2*slow.longest() + time.Millisecond }
-	e, err := engine.OpenInternals(data, engine.Options{
+	e, err := engine.Private.Open(data, engine.Options{
 		Env: world, CommitInterval: d,
 		Listener: func(v engine.Event) { slow.add(persistTime(v)) },
 	})

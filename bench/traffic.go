@@ -26,7 +26,7 @@ type messageID struct {
 // Traffic runs an engine under load in dir until the process is killed. For each ack it writes a
 // line with the partition, the offset and the time in Unix nanoseconds.
 func Traffic(dir string, interval time.Duration, w io.Writer) error {
-	e, err := engine.OpenInternals(dir, engine.Options{CommitInterval: interval})
+	e, err := engine.Private.Open(dir, engine.Options{CommitInterval: interval})
 	if err != nil {
 		return err
 	}
@@ -44,7 +44,7 @@ func Traffic(dir string, interval time.Duration, w io.Writer) error {
 
 // delivered reopens dir after a crash and returns every message that the engine delivers.
 func delivered(dir string, o engine.Options) (map[messageID]bool, error) {
-	e, err := engine.OpenInternals(dir, o)
+	e, err := engine.Private.Open(dir, o)
 	if err != nil {
 		return nil, err
 	}

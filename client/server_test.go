@@ -27,7 +27,7 @@ import (
 // serve returns a client of a real server, and the server's engine. Single produces wait until a
 // batch has arrived, so concurrent calls are sure to be merged.
 func serve(t *testing.T) (*client.Client, *engine.Internals) {
-	e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
+	e, err := engine.Private.Open(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	t.Cleanup(func() { e.Close() })
 	api := server.New(broker.New(cluster.NewSingleNode(e), broker.Options{}), server.Options{})

@@ -27,7 +27,7 @@ type Engine struct {
 // Open returns [ErrInvalid] for out-of-range options, [vfs.ErrLocked] if another engine has the
 // directory open, and a [*CorruptError] if files were lost or rolled back since the last shutdown.
 func Open(dir string, o Options) (*Engine, error) {
-	c, err := OpenInternals(dir, o)
+	c, err := Private.Open(dir, o)
 	if err != nil {
 		return nil, err
 	}

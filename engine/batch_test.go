@@ -54,7 +54,7 @@ func offsets(ds []*Delivery) (list []int64) {
 
 // A batch encoded into a reused buffer equals its messages encoded individually.
 func TestEncodedBatch(t *testing.T) {
-	e, err := OpenInternals(t.TempDir(), Options{})
+	e, err := Private.Open(t.TempDir(), Options{})
 	require.NoError(t, err)
 	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 7})
 	require.NoError(t, err)

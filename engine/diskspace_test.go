@@ -549,6 +549,6 @@ func TestFailedWALIsNoFullDisk(t *testing.T) {
 
 func TestReleaseReserveOfANewDirectory(t *testing.T) {
 	dir := t.TempDir() + "/new"
-	ReleaseReserve(dir, 0)
+	Private.ReleaseReserve(dir, 0)
 	require.NoDirExists(t, dir)
 }

@@ -334,7 +334,7 @@ func TestAwaitDispatchedWaitsForProposals(t *testing.T) {
 
 // Messages larger than DispatchBytes are all still delivered (WAL-04).
 func TestMessagesLargerThanDispatchBytes(t *testing.T) {
-	e, err := OpenInternals(t.TempDir(), Options{DispatchBytes: 1, CacheBytes: 1})
+	e, err := Private.Open(t.TempDir(), Options{DispatchBytes: 1, CacheBytes: 1})
 	require.NoError(t, err)
 	defer e.Close()
 	_, err = e.CreateTopic(TopicSpec{Name: "orders"})

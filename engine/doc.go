@@ -15,8 +15,8 @@
 //
 // An [Engine] is safe for concurrent use, and the zero value of every option selects a default.
 //
-// Applications begin with [Open]. [Internals], [OpenInternals] and [ReleaseReserve] are exported
-// only for Narad's own packages, and may change at any time.
+// Applications begin with [Open]. [Internals] and [Private] are exported only for Narad's own
+// packages, and may change at any time.
 //
 // # Terms
 //

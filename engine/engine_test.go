@@ -348,7 +348,7 @@ func TestTopics(t *testing.T) {
 
 func openReal(t *testing.T, dir string) *core {
 	t.Helper()
-	e, err := OpenInternals(dir, Options{})
+	e, err := Private.Open(dir, Options{})
 	require.NoError(t, err)
 	return e
 }
@@ -356,7 +356,7 @@ func openReal(t *testing.T, dir string) *core {
 func TestOpenTwice(t *testing.T) {
 	dir := t.TempDir()
 	e := openReal(t, dir)
-	_, err := OpenInternals(dir, Options{})
+	_, err := Private.Open(dir, Options{})
 	require.ErrorIs(t, err, vfs.ErrLocked)
 	require.NoError(t, e.Close())
 	require.ErrorIs(t, e.Close(), ErrClosed)
@@ -371,7 +371,7 @@ func TestOptions(t *testing.T) {
 		{FrameBytes: 129 << 20}, {RetentionInterval: time.Hour},
 		{DispatchBytes: -1}, {LedgerEntries: -1}, {DedupEntries: -1}, {CacheBytes: -1},
 	} {
-		_, err := OpenInternals(t.TempDir(), bad)
+		_, err := Private.Open(t.TempDir(), bad)
 		require.ErrorIs(t, err, ErrInvalid, "%+v", bad)
 	}
 	require.NoError(t, Options{CommitInterval: 10 * time.Millisecond}.Validate(), "CFG-01")
@@ -407,7 +407,7 @@ func corruptMiddle(t *testing.T, spec TopicSpec) (dir string) {
 func TestCorruptRecordIsSkipped(t *testing.T) {
 	dir := corruptMiddle(t, TopicSpec{Name: "t", Partitions: 1})
 	var skipped []int64
-	e, err := OpenInternals(dir, Options{Listener: func(v Event) {
+	e, err := Private.Open(dir, Options{Listener: func(v Event) {
 		if s, ok := v.(event.CorruptSkipped); ok {
 			skipped = append(skipped, s.Offset)
 		}
@@ -466,7 +466,7 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(dir, statefile.CleanMarkName)))
 
 	var clamped []event.FrontierClamped
-	e, err = OpenInternals(dir, Options{Listener: func(v Event) {
+	e, err = Private.Open(dir, Options{Listener: func(v Event) {
 		if c, ok := v.(event.FrontierClamped); ok {
 			clamped = append(clamped, c)
 		}
@@ -525,7 +525,7 @@ func TestCleanMark(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(dir, "ingress", "produce", "checkpoint")))
 	var damaged *CorruptError
 	for range 2 { // twice, to show that nothing was forgotten
-		_, err = OpenInternals(dir, Options{})
+		_, err = Private.Open(dir, Options{})
 		require.ErrorAs(t, err, &damaged)
 	}
 	require.NoError(t, os.WriteFile(wal, whole, 0o600))

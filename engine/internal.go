@@ -49,11 +49,17 @@ const (
 // not: it is not covered by the compatibility promise, and can stop a partition from serving.
 type Internals = core
 
-// ReleaseReserve is for Narad's own daemon; applications do not need it, because [Open] does the
-// same. It frees a data directory's reserve file if the disk is full, so that a replicated
-// metastore can open there ahead of the engine. The engine later reclaims what is left.
-// minFreeBytes is [Options.MinFreeBytes].
-func ReleaseReserve(dir string, minFreeBytes int64) {
+// Private holds the functions that only Narad's own packages call. Like [Internals], it may change
+// at any time.
+var Private privateFuncs
+
+// privateFuncs is unexported, which keeps its methods out of the package's documentation.
+type privateFuncs struct{}
+
+// ReleaseReserve frees a data directory's reserve file if the disk is full, as [Open] does, so that
+// a replicated metastore can open there ahead of the engine. The engine later reclaims what is
+// left. minFreeBytes is [Options.MinFreeBytes].
+func (privateFuncs) ReleaseReserve(dir string, minFreeBytes int64) {
 	root, err := vfs.OS{}.OpenRoot(dir, false)
 	if err != nil {
 		return // a new data directory has no reserve, and Open reports any other problem

@@ -54,7 +54,7 @@ func (l *lab) boot(o Options) error {
 	l.proc = l.m.Boot(func(e *env.Env) {
 		o.Env = e.WithLimitDivisor(l.limitDivisor)
 		o.Listener = func(v Event) { l.events = append(l.events, v) }
-		l.engine, err = OpenInternals("data", o)
+		l.engine, err = Private.Open("data", o)
 		opened.Set()
 	})
 	if !opened.WaitUntil(l.w.Now().Add(time.Minute)) {

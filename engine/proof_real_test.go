@@ -255,7 +255,7 @@ func runOnRealFiles(t *testing.T, m *mirrorFS, l *oracle, next *int) {
 		l.now = e.Now
 		l.mu.Unlock()
 		var err error
-		s.engine, err = OpenInternals("data", o)
+		s.engine, err = Private.Open("data", o)
 		return err
 	}
 	for range 2 {

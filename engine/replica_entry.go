@@ -155,8 +155,8 @@ func (x entry) appendRecords(dst []segment.Record) ([]segment.Record, error) {
 }
 
 // EntryRecords returns the records that an entry of a group's log appends to a partition, and the
-// offset of the first. Other entries have none. It is for Narad's own packages.
-func EntryRecords(b []byte) (dispatch.Address, int64, []segment.Record, error) {
+// offset of the first. Other entries have none.
+func (privateFuncs) EntryRecords(b []byte) (dispatch.Address, int64, []segment.Record, error) {
 	x, err := parseEntry(b)
 	if err != nil || x.kind != entryRecords {
 		return x.at, 0, nil, err

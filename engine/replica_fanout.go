@@ -96,12 +96,12 @@ func (r *replica) encodeCursors(file topicdir.Cursors) (b []byte, err error) {
 	return x.encode(0), err
 }
 
-// LastCursors returns the fan-out cursors of a partition that is about to be handed over, if it has
-// any in that term. It waits for batches on their way to remote children, but not beyond until.
-type LastCursors func(a dispatch.Address, term uint64, until env.Instant) (topicdir.Cursors, bool)
+// handoverFunc returns the fan-out cursors of a partition that is about to be handed over, if it
+// has any in that term. It waits for batches on their way to remote children, but not beyond until.
+type handoverFunc func(a dispatch.Address, term uint64, until env.Instant) (topicdir.Cursors, bool)
 
 // WatchHandovers sets the function that a leader asks before it hands a partition over.
-func (e *core) WatchHandovers(fn LastCursors) { e.replicas.lastCursors.Store(&fn) }
+func (e *core) WatchHandovers(fn handoverFunc) { e.replicas.lastCursors.Store(&fn) }
 
 // proposeLastCursors proposes the newest cursors before a handover. The next leader would otherwise
 // start from the last saved ones, and send a remote child some records again.

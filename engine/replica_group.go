@@ -16,7 +16,7 @@ import (
 // replicas is the engine's side of all replication groups.
 type replicas struct {
 	groups      atomic.Pointer[routing.Groups] // nil until AttachGroups
-	lastCursors atomic.Pointer[LastCursors]    // nil until WatchHandovers
+	lastCursors atomic.Pointer[handoverFunc]   // nil until WatchHandovers
 	// The wall and the monotonic clock when the engine started; see core.steppedMs.
 	started   env.Wall
 	startedAt env.Instant

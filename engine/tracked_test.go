@@ -868,7 +868,7 @@ func (l *lab) partitionFiles() (names []string) {
 // closedWithRuns returns a data directory whose topic t has delayed messages in runs.
 func closedWithRuns(t *testing.T) (dir, partition string) {
 	dir = t.TempDir()
-	e, err := OpenInternals(dir, tiny)
+	e, err := Private.Open(dir, tiny)
 	require.NoError(t, err)
 	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 	require.NoError(t, err)
@@ -934,7 +934,7 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	o := tiny
 	o.IdleAfter = time.Second
-	e, err := OpenInternals(t.TempDir(), o)
+	e, err := Private.Open(t.TempDir(), o)
 	require.NoError(t, err)
 	specs := []TopicSpec{{Name: "dead", Partitions: 1, Tracked: true}, {Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}}
 	for _, spec := range specs {

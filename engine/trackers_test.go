@@ -249,7 +249,7 @@ func TestLedgerWorksOnANegativeClock(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		var limited atomic.Bool
-		e, err := OpenInternals(dir, Options{Listener: func(v Event) {
+		e, err := Private.Open(dir, Options{Listener: func(v Event) {
 			if _, ok := v.(event.DedupLimited); ok {
 				limited.Store(true)
 			}

@@ -222,7 +222,7 @@ func TestChangeIsOvertaken(t *testing.T) {
 			}
 			return store.Propose(plan)
 		})
-		e, err := engine.OpenInternals(t.TempDir(), o)
+		e, err := engine.Private.Open(t.TempDir(), o)
 		require.NoError(t, err)
 		n := newNode(t, settings{})
 		n.engine = e

@@ -57,7 +57,7 @@ func newNode(t testing.TB, o settings) *node {
 func openNode(t testing.TB, o settings) *node {
 	t.Helper()
 	n := &node{t: t, disk: &failingFS{}}
-	e, err := engine.OpenInternals(t.TempDir(), engine.Options{Env: env.OS().WithFS(n.disk), Listener: n.listen})
+	e, err := engine.Private.Open(t.TempDir(), engine.Options{Env: env.OS().WithFS(n.disk), Listener: n.listen})
 	require.NoError(t, err)
 	t.Cleanup(func() { e.Close() })
 	n.engine = e

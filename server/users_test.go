@@ -113,7 +113,7 @@ func TestGrantsChangedJustBeforeDeletion(t *testing.T) {
 	})
 	var o engine.Options
 	o.Metastore = store
-	eng, err := engine.OpenInternals(t.TempDir(), o)
+	eng, err := engine.Private.Open(t.TempDir(), o)
 	require.NoError(t, err)
 	defer eng.Close()
 	const grants = `"grants":[{"action":"produce","patterns":["*"]}]`
@@ -138,7 +138,7 @@ func TestChangesWithoutALeader(t *testing.T) {
 	})
 	var o engine.Options
 	o.Metastore = store
-	eng, err := engine.OpenInternals(t.TempDir(), o)
+	eng, err := engine.Private.Open(t.TempDir(), o)
 	require.NoError(t, err)
 	defer eng.Close()
 	s := newServer(cluster.NewSingleNode(eng), settings{})

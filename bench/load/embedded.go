@@ -27,7 +27,7 @@ type embedded struct {
 func openEmbedded(dir string, prepared bool) (*embedded, error) {
 	files := tap.New(vfs.OS{})
 	o := engine.Options{Env: env.OS().WithFS(files), WALPreallocate: prepared}
-	e, err := engine.OpenInternals(dir, o)
+	e, err := engine.Private.Open(dir, o)
 	return &embedded{engine: e, files: files}, err
 }
 

@@ -115,7 +115,7 @@ func (f *Fanout) FinalCursors(at metastore.PartitionEpoch) (cursors topicdir.Cur
 	return d.fileLocked(), len(d.workers) > 0
 }
 
-// lastCursors implements [engine.LastCursors]. Unlike a move, a handover that fails does not end
+// lastCursors is the hook for WatchHandovers. Unlike a move, a handover that fails does not end
 // the epoch, so remote children only pause.
 func (f *Fanout) lastCursors(
 	at dispatch.Address, term uint64, until env.Instant,

@@ -15,7 +15,7 @@ import (
 
 func TestInspectCommand(t *testing.T) {
 	dir := t.TempDir()
-	e, err := engine.OpenInternals(dir, engine.Options{})
+	e, err := engine.Private.Open(dir, engine.Options{})
 	require.NoError(t, err)
 	_, err = e.CreateTopic(engine.TopicSpec{Name: "orders"})
 	require.NoError(t, err)
@@ -80,7 +80,7 @@ func TestInspectUsage(t *testing.T) {
 func TestInspectServerDirectory(t *testing.T) {
 	dir := t.TempDir()
 	// An embedded engine writes the older metastore format.
-	old, err := engine.OpenInternals(filepath.Join(dir, "data"), engine.Options{})
+	old, err := engine.Private.Open(filepath.Join(dir, "data"), engine.Options{})
 	require.NoError(t, err)
 	_, err = old.CreateTopic(engine.TopicSpec{Name: "older"})
 	require.NoError(t, err)

@@ -21,7 +21,7 @@ type rig struct {
 }
 
 func newRig(t testing.TB, o Options) *rig {
-	e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
+	e, err := engine.Private.Open(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	r := &rig{New(cluster.NewSingleNode(e), o), t, e}
 	t.Cleanup(func() {

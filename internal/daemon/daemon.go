@@ -342,7 +342,7 @@ func (n *daemon) openObserver() (err error) {
 // node down.
 func (n *daemon) openMetastore(ctx context.Context, fail context.CancelCauseFunc) error {
 	// The metastore opens before the engine, and needs some space even if the disk is full.
-	engine.ReleaseReserve(n.config.Storage.DataDir, n.config.Storage.MinFree)
+	engine.Private.ReleaseReserve(n.config.Storage.DataDir, n.config.Storage.MinFree)
 
 	c := n.raftConfig()
 	c.Cancel = ctx.Done()

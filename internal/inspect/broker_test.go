@@ -37,7 +37,7 @@ func makeStore(t *testing.T) (crashed, stopped string) {
 }
 
 func runBroker(t *testing.T, stopped, crashed string) {
-	e, err := engine.OpenInternals(stopped, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096, CommitInterval: 50 * time.Millisecond})
+	e, err := engine.Private.Open(stopped, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096, CommitInterval: 50 * time.Millisecond})
 	require.NoError(t, err)
 	for _, name := range []string{"orders", "mail"} {
 		_, err := e.CreateTopic(engine.TopicSpec{Name: name, Partitions: 2})
@@ -195,7 +195,7 @@ func TestSwappedPartitions(t *testing.T) {
 		}
 	}
 	require.Equal(t, []string{"the directory belongs to partition 1 of topic orders", "the directory belongs to partition 0 of topic orders"}, output)
-	e, err := engine.OpenInternals(dir, engine.Options{})
+	e, err := engine.Private.Open(dir, engine.Options{})
 	require.NoError(t, err)
 	for i := range 2 {
 		_, err = e.Consume(&private.ConsumeRequest{Topic: "orders", Partition: engine.Pin(int32(i))})
@@ -271,7 +271,7 @@ func requireVerdict(t *testing.T, from, name string, change func(b []byte) []byt
 	for _, f := range r.Findings {
 		found = found || strings.Contains(f.Effect, "refuses to start")
 	}
-	e, err := engine.OpenInternals(dir, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096})
+	e, err := engine.Private.Open(dir, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096})
 	require.Equal(t, err != nil, found, "%s of %d bytes: broker returned %v, report is %+v", name, len(b), err, r.Findings)
 	if err == nil {
 		require.NoError(t, e.Close())

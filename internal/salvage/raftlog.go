@@ -58,7 +58,7 @@ func (r *Reader) readRaftLog(log Item) error {
 func (r *Reader) scanRaftLog(log Item) (all []*logged, err error) {
 	byKey := map[base.Key]*logged{}
 	add := func(entry []byte) {
-		address, first, records, damage := engine.EntryRecords(entry)
+		address, first, records, damage := engine.Private.EntryRecords(entry)
 		if damage != nil {
 			r.Counts.Corrupt++
 		}

@@ -93,7 +93,7 @@ func (c *checker) close(e *engine.Internals, err error) error {
 
 // checkRecovery opens the directory that the crash left, drains it and checks the result.
 func (c *checker) checkRecovery(dir string) error {
-	e, err := engine.OpenInternals(dir, engine.Options{Listener: c.onEvent})
+	e, err := engine.Private.Open(dir, engine.Options{Listener: c.onEvent})
 	if err != nil {
 		return violate("INV-11", "opening the engine failed: %v", err)
 	}
@@ -117,7 +117,7 @@ func (c *checker) checkRecovery(dir string) error {
 // checkRestart reopens the directory after a graceful stop. Nothing may be left to deliver
 // (REC-07), and the delivered messages must be replayable.
 func (c *checker) checkRestart(dir string) error {
-	e, err := engine.OpenInternals(dir, engine.Options{Listener: c.onEvent})
+	e, err := engine.Private.Open(dir, engine.Options{Listener: c.onEvent})
 	if err != nil {
 		return violate("INV-10", "opening the engine after a graceful stop failed: %v", err)
 	}

@@ -85,7 +85,7 @@ func Begin(
 	})
 	s.done.Go(s.watchSleep)
 	var err error
-	s.engine, err = engine.OpenInternals(dir, o)
+	s.engine, err = engine.Private.Open(dir, o)
 	if err != nil {
 		s.over()
 		return nil, violate("INV-11", "opening the engine failed: %v", err)

@@ -20,12 +20,12 @@ func (r *run) embed(m *machine) *metastore.State {
 	const topic = "embedded"
 	v := r.volumeOf(m)
 	o := engine.Options{Env: env.Simulated(&goroutines{skew: &m.skew}, mounted{disk.FS(v.disk)})}
-	e := must(engine.OpenInternals("data", o))
+	e := must(engine.Private.Open("data", o))
 	must(e.CreateTopic(engine.TopicSpec{Name: topic}))
 	check(e.Close())
 
 	// The next changes are only in the journal.
-	e = must(engine.OpenInternals("data", o))
+	e = must(engine.Private.Open("data", o))
 	store, now := e.Metastore(), time.Now().UnixMilli()
 	for _, name := range []string{"kept", "gone"} {
 		check(store.CreateUser(metastore.User{Name: name, PasswordHash: []byte("x"), CreatedAtMs: now, UpdatedAtMs: now}))

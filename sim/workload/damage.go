@@ -94,7 +94,7 @@ func (s *specimen) serve(use func(*engine.Internals)) (err error) {
 	s.lost, s.refused = map[string]int{}, map[string]bool{}
 	s.m.Boot(func(e *env.Env) {
 		var eng *engine.Internals
-		eng, err = engine.OpenInternals("data", engine.Options{
+		eng, err = engine.Private.Open("data", engine.Options{
 			Env: e, SegmentBytes: 1 << 12, WALSegmentBytes: 1 << 14, LedgerEntries: 8,
 			Coarse: true, Listener: s.listen,
 		})

@@ -32,7 +32,7 @@ func (n *node) openEngine(e *env.Env) (*engine.Internals, error) {
 		for n.store.Confirm() != nil { // outside a cluster, the engine needs a current store
 		}
 	}
-	eng, err := engine.OpenInternals("data", n.options(e))
+	eng, err := engine.Private.Open("data", n.options(e))
 	if err != nil {
 		n.closeStore()
 	}

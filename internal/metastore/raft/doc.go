@@ -6,7 +6,7 @@
 //	meta, err := Open(dataDir, Config{NodeID: "n1", Logger: logger})
 //	…
 //	options.Metastore = meta
-//	queue, err := engine.OpenInternals(dataDir, options)
+//	queue, err := engine.Private.Open(dataDir, options)
 //	…
 //	queue.Close()
 //	meta.Close()

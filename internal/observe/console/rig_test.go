@@ -49,7 +49,7 @@ func newRig(t *testing.T, c Config) *rig {
 func (r *rig) open(opts engine.Options) {
 	opts.Listener = func(v engine.Event) { r.m.Listen(v) }
 	opts.Coarse, opts.Counters = true, r.m.Counters()
-	e, err := engine.OpenInternals(r.dir, opts)
+	e, err := engine.Private.Open(r.dir, opts)
 	require.NoError(r.t, err)
 	r.e = e
 	r.m.Watch(e)
