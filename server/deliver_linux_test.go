@@ -77,6 +77,22 @@ func TestClosedConnectionGetsNoLease(t *testing.T) {
 	}
 }
 
+// ORD-11: the client of a produce that waited in a paused node's socket may have gone on since.
+func TestAbandonedOrderedProduceIsDropped(t *testing.T) {
+	for _, noDirect := range []bool{false, true} {
+		s := newServed(t, settings{NoDirect: noDirect})
+		s.topic(`"name":"jobs","ordered":true`)
+		for _, route := range []string{"produce?key=a", "produce/batch"} {
+			const body = `{"messages":[{"key":"a","payload":"abandoned"}]}`
+			request := fmt.Sprintf("POST /v1/topics/jobs/%s HTTP/1.1\r\nHost: localhost\r\n"+
+				"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", route, len(body), body)
+			s.abandon(request, func(c *net.TCPConn) { c.Close() })
+		}
+		s.produceTo("jobs", "?key=a", `"awaited"`)
+		require.Contains(t, s.get("/v1/topics/jobs/consume?wait=10s").body, "awaited")
+	}
+}
+
 // RTY-08: a proxy may pass a close on as a half-close.
 func TestHalfClosedConsumeIsNoFailure(t *testing.T) {
 	onBothPaths(t, true, "x", func(t *testing.T, s *served, consume string) {

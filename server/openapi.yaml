@@ -49,6 +49,7 @@ paths:
         - {$ref: "#/components/parameters/partition"}
         - {name: id, in: query, schema: {type: string}, description: Makes the produce idempotent. Tracked topics only.}
         - {$ref: "#/components/parameters/dedup"}
+        - {$ref: "#/components/parameters/ordered_partitions"}
         - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: The pause before the first delivery. Tracked topics only.}
       requestBody:
         required: true
@@ -70,6 +71,7 @@ paths:
       summary: Store up to 1000 messages with one fsync
       parameters:
         - {$ref: "#/components/parameters/dedup"}
+        - {$ref: "#/components/parameters/ordered_partitions"}
         - {name: Content-Encoding, in: header, schema: {type: string}, description: zstd or gzip.}
       requestBody:
         required: true
@@ -738,6 +740,7 @@ components:
     remote: {name: name, in: path, required: true, schema: {type: string}}
     partition: {name: partition, in: query, schema: {type: integer, minimum: 0}, description: Uses only this partition.}
     dedup: {name: dedup, in: query, schema: {type: boolean, default: true}, description: "If false, an id only names the message."}
+    ordered_partitions: {name: ordered_partitions, in: query, schema: {type: integer, minimum: 0}, description: "The number of partitions if the topic is ordered, and otherwise 0. Any other value gets 412."}
     visibility: {name: visibility, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "The length of the lease, 1ms to 12h. Tracked topics only."}
     force: {name: force, in: query, schema: {type: boolean}, description: "Proceeds even if a remote child, or for a purge any child, lacks messages."}
     detail: {name: detail, in: query, schema: {type: boolean}, description: Also asks the other members.}
@@ -779,6 +782,7 @@ components:
         unconfirmed_nodes: {type: array, items: {type: string}, description: The owners that did not confirm a pause or resume.}
         limit: {type: string, description: The limit that refused the request.}
         line: {type: integer, description: The line at fault in a file of declared topics.}
+        ordered_partitions: {type: integer, description: The right value for the parameter of that name.}
         next_offset: {type: integer, format: int64, description: Where a replay goes on after acked and deleted messages.}
         reasons: {type: array, items: {$ref: "#/components/schemas/Reason"}, description: Why a change to the cluster was refused.}
         class: {type: string, description: How a check of a remote failed.}
@@ -910,7 +914,7 @@ components:
         - {value: conflict, description: Any other conflict with the current state.}
         - {value: lease_gone, description: The receipt handle matches no live lease.}
         - {value: offset_gone, description: The offset was deleted or cannot be read.}
-        - {value: precondition_failed, description: Remotes cannot be used in the cluster's current state.}
+        - {value: precondition_failed, description: "Remotes cannot be used in the cluster's current state, or a produce has the wrong `ordered_partitions`."}
         - {value: wrong_node, description: The partition has moved to another node.}
         - {value: too_many_requests, description: "The user has too many requests in flight, failed logins or remote checks."}
         - {value: overloaded, description: A limit of the node was reached.}

@@ -22,6 +22,9 @@ func TestOrderedTopic(t *testing.T) {
 		c.Sleep(time.Second)
 		require.Contains(t, sendTo(t, leader, "POST /t/produce", `1`, 400), "needs a key")
 		sendTo(t, leader, "POST /t/produce?key=a&partition=0", `1`, 400)
+		sendTo(t, leader, "POST /t/produce?key=a&ordered_partitions=-1", `1`, 400)
+		require.Contains(t, sendTo(t, leader, "POST /t/produce?key=a&ordered_partitions=0", `1`, 412),
+			`"ordered_partitions":3`)
 		sendTo(t, leader, "PATCH /t", `{"ordered":false}`, 409)
 		require.Contains(t, sendTo(t, leader, "PATCH /t", `{"retention_ms":7200000,"partitions":4}`, 409),
 			"its keys would move")

@@ -124,15 +124,24 @@ func (q params) single(name string) (value string, given bool, err error) {
 
 // partition returns the requested partition, or engine.AnyPartition. The engine checks its range.
 func (q params) partition() (int32, error) {
-	text, given, err := q.single("partition")
-	if err != nil || !given {
+	n, given, err := q.nonNegative("partition")
+	if !given {
 		return engine.AnyPartition, err
+	}
+	return n, nil
+}
+
+// nonNegative parses an optional integer. After an error, given is false.
+func (q params) nonNegative(name string) (_ int32, given bool, err error) {
+	text, given, err := q.single(name)
+	if err != nil || !given {
+		return 0, false, err
 	}
 	n, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {
-		return 0, badf("partition must be a non-negative integer")
+		return 0, false, badf("%s must be a non-negative integer", name)
 	}
-	return int32(n), nil
+	return int32(n), true, nil
 }
 
 // flag parses a boolean parameter. Absent or empty means false.

@@ -13,6 +13,9 @@ import (
 type Client interface {
 	// Context returns a context that is cancelled when the client disconnects.
 	Context() context.Context
+	// HungUp reports whether the client has closed its side of the connection by now, which Context
+	// may learn only later. It may make a system call.
+	HungUp() bool
 	// Address returns the client's address in the form of [AddressOf].
 	Address() string
 	// Detach reports that the call is about to wait or to compute for long. A front that serves
@@ -127,6 +130,7 @@ type taskClient string
 
 func (taskClient) Context() context.Context { return context.Background() }
 func (t taskClient) Address() string        { return string(t) }
+func (taskClient) HungUp() bool             { return false }
 func (taskClient) Detach()                  {}
 func (taskClient) Parking()                 {}
 func (taskClient) Delayed(time.Duration)    {}

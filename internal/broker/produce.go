@@ -19,6 +19,9 @@ const smallBody = 64 << 10
 type produceState struct {
 	counted bool // the call is admitted, and included in Broker.producing
 
+	assumes bool  // AssumeOrdered has been called
+	assumed int32 // its argument
+
 	given  engine.Message    // a single message, as the client sent it
 	single [1]engine.Message // backing array for prepared
 	// prepared holds the messages with their IDs and the incarnation that they were validated
@@ -93,6 +96,9 @@ func (c *Call) prepare() error {
 	if err != nil {
 		return err
 	}
+	if err := c.checkAssumed(&t); err != nil {
+		return err
+	}
 	c.leaveRoundFor(&t)
 
 	if len(m.Payload) > 0 { // the engine rejects empty payloads
@@ -110,6 +116,35 @@ func (c *Call) prepare() error {
 	m.Incarnation = t.ID
 	c.produce.single[0] = m
 	c.produce.prepared = c.produce.single[:]
+	return c.checkAwaited(&t)
+}
+
+// AssumeOrdered makes the call's produce fail unless its topic is ordered and has that many
+// partitions or, for 0, is not ordered. The error tells the client what to assume instead.
+func (c *Call) AssumeOrdered(partitions int32) {
+	c.produce.assumes, c.produce.assumed = true, partitions
+}
+
+func (c *Call) checkAssumed(t *metastore.Topic) error {
+	var actual int32
+	if t.Ordered {
+		actual = t.Partitions
+	}
+	if !c.produce.assumes || c.produce.assumed == actual {
+		return nil
+	}
+	err := Errorf(CodePreconditionFailed, "ordered_partitions must be %d for topic %s", actual, t.Name)
+	err.Fields = map[string]any{"ordered_partitions": actual}
+	return err
+}
+
+// checkAwaited refuses a produce to an ordered topic whose client has given up. A node that resumes
+// after a pause finds such requests in its sockets. Their clients may have repeated them elsewhere
+// and gone on, so they would land behind their successors.
+func (c *Call) checkAwaited(t *metastore.Topic) error {
+	if t.Ordered && c.client.HungUp() {
+		return ErrClientLeft
+	}
 	return nil
 }
 
@@ -273,6 +308,9 @@ func (c *Call) prepareBatch() error {
 	if err != nil {
 		return err
 	}
+	if err := c.checkAssumed(&t); err != nil {
+		return err
+	}
 	c.leaveRoundFor(&t)
 
 	for i := range messages {
@@ -297,7 +335,7 @@ func (c *Call) prepareBatch() error {
 		}
 	}
 	c.cpu.Release()
-	return nil
+	return c.checkAwaited(&t)
 }
 
 // AtMessage prefixes the text of err with the index of a message in its batch. The prefix must not

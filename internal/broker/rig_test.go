@@ -57,5 +57,6 @@ type QuietClient struct{ Ctx context.Context }
 func (c QuietClient) Context() context.Context { return c.Ctx }
 func (QuietClient) Address() string            { return "10.0.0.1" }
 func (QuietClient) Detach()                    {}
+func (QuietClient) HungUp() bool               { return false }
 func (QuietClient) Parking()                   {}
 func (QuietClient) Delayed(time.Duration)      {}

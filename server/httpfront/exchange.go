@@ -69,6 +69,9 @@ func (x *Exchange) Context() context.Context { return x.r.Context() }
 // Disconnected reports whether the client has disconnected.
 func (x *Exchange) Disconnected() bool { return x.r.Context().Err() != nil }
 
+// HungUp implements [broker.Client].
+func (x *Exchange) HungUp() bool { return x.Disconnected() || x.peer().HungUp }
+
 // Delayed implements [broker.Client]. It extends the body's read deadline.
 func (x *Exchange) Delayed(d time.Duration) {
 	if a, ok := x.w.(*plainhttp.Response); ok {
