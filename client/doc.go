@@ -38,7 +38,8 @@
 // Retries have the following consequences:
 //
 //   - A retried produce may store its message twice: delivery is at least once, not exactly once.
-//     In a tracked topic, an [Outgoing.ID] prevents that.
+//     In a tracked topic, an [Outgoing.ID] prevents that. In an ordered topic, each call gives
+//     one to the messages that have none.
 //     If Produce fails, the message may still have been stored unless [Error.NotDone] is true.
 //   - If an ack attempt has an unknown outcome and the retry finds no lease (410), Ack returns nil,
 //     because the first attempt most likely succeeded. An attempt that got a 503 definitely had no
@@ -65,6 +66,7 @@
 // Each call keeps its own result, context and retries: only its first attempt is shared. If the
 // server refuses a batch, for example because one message is invalid, each call starts again alone.
 // A call whose context ends while it waits is never sent. Messages of more than about 16 KiB always
-// travel alone. Leases, and messages with a Partition, share a request only with those of the same
-// partition. Messages that need a tracked topic share none with those that do not.
+// travel alone. Leases, messages with a Partition and those for an ordered topic share a request
+// only with those of the same partition. Messages that need a tracked topic share none with those
+// that do not.
 package client

@@ -21,27 +21,43 @@ type item interface {
 type batchKey struct {
 	leases       bool // the items are receipt handles rather than messages
 	topic, query string
-	// partition is that of a lease, or the one that a message is pinned to. A partition that has
+	// partition is that of a lease, or the only one that can take a message. A partition that has
 	// failed, or whose owner is silent, would otherwise fail or hold up the whole batch.
 	partition string
 	// needsTracked keeps plain messages apart. A node asks the leader before it refuses the others
 	// in a plain topic, and a produce that is valid must not wait for that.
 	needsTracked bool
+	layout       layout
 }
 
 // produceItem is the item of a produce.
-type produceItem Outgoing
+type produceItem struct {
+	Outgoing
+	layout layout
+}
 
 func (m *produceItem) key() batchKey {
-	key := batchKey{topic: m.Topic, query: Outgoing(*m).batchQuery()}
-	key.needsTracked = Outgoing(*m).needsTracked()
-	if m.Partition != nil {
+	key := batchKey{topic: m.Topic, query: m.batchQuery(), layout: m.layout}
+	key.needsTracked = m.needsTracked()
+	switch {
+	case m.Partition != nil:
 		key.partition = strconv.Itoa(*m.Partition)
+	case m.layout != 0:
+		key.partition = strconv.Itoa(m.layout.partitionOf(m.Key))
 	}
 	return key
 }
 
-func (m *produceItem) appendTo(dst []byte) []byte { return appendFrame(dst, (*Outgoing)(m)) }
+func (m *produceItem) appendTo(dst []byte) []byte { return appendFrame(dst, &m.Outgoing) }
+
+// call returns the request that produces m alone. No ordered topic takes a message without a key.
+func (m *produceItem) call() call {
+	op := m.Outgoing.call()
+	if m.hasKey() {
+		op.query = m.layout.addTo(op.query)
+	}
+	return op
+}
 
 // leaseItem is the item of an operation on a lease.
 type leaseItem struct {
@@ -84,7 +100,7 @@ func (c *Client) sendBatch(
 	if key.leases {
 		return c.sendHandles(ctx, n, key, items, count, mayLeave)
 	}
-	a, err := c.attempt(ctx, n, batchCall(key.topic, key.query, items), mayLeave)
+	a, err := c.attempt(ctx, n, batchCall(key.topic, key.layout.addTo(key.query), items), mayLeave)
 	if err != nil {
 		return nil, err
 	}

@@ -27,6 +27,7 @@ type node struct {
 
 	// suspected is set when a request is overdue, and cleared when a probe ends in time.
 	suspected atomic.Bool
+	silent    atomic.Bool // the latest probe has timed out
 	mu        sync.Mutex
 	probe     *probe // the probe in progress, or nil
 }
@@ -77,7 +78,7 @@ func (c *Client) pick(failed *node) *node {
 		switch {
 		case n.suspected.Load():
 			c.startProbe(n)
-			if suspect == nil || suspect == failed {
+			if suspect == nil || n.isBetterSuspect(suspect, failed) {
 				suspect = n
 			}
 		case n == failed:
@@ -94,6 +95,15 @@ func (c *Client) pick(failed *node) *node {
 		return failed
 	}
 	return cmp.Or(soonest, suspect, failed)
+}
+
+// isBetterSuspect reports whether n is more likely to respond than other. While one node is silent,
+// those that forward requests to it keep coming under suspicion too.
+func (n *node) isBetterSuspect(other, failed *node) bool {
+	if silent := n.silent.Load(); silent != other.silent.Load() {
+		return !silent
+	}
+	return other == failed
 }
 
 // pickExcept is like pick, but never returns an excluded node. At least one node must remain.

@@ -3,8 +3,12 @@ package client_test
 import (
 	"context"
 	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -44,4 +48,49 @@ func TestWorkKeepsTheOrder(t *testing.T) {
 		}
 		return nil
 	}))
+}
+
+// ORD-16: a client's first produce is covered too, and so is one to a topic that has been replaced.
+func TestOrderedRetryIsIdempotent(t *testing.T) {
+	api, _ := newAPI(t)
+	var loseNext atomic.Bool // the response to the next produce that is stored
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		response := httptest.NewRecorder()
+		api.ServeHTTP(response, r)
+		if response.Code == http.StatusAccepted && loseNext.Swap(false) {
+			w.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		maps.Copy(w.Header(), response.Header())
+		w.WriteHeader(response.Code)
+		_, _ = response.Body.WriteTo(w)
+	}))
+	defer web.Close()
+	c, err := client.New(web.URL, client.Options{Backoff: time.Millisecond})
+	require.NoError(t, err)
+
+	ctx := t.Context()
+	message := func(payload string) client.Outgoing {
+		return client.Outgoing{Topic: "t", Key: []byte("k"), Payload: []byte(payload)}
+	}
+	for _, ordered := range []bool{true, false, true} {
+		_, err := c.CreateTopic(ctx, client.TopicSpec{Name: "t", Retry: client.Retry{Ordered: ordered}})
+		require.NoError(t, err)
+		loseNext.Store(ordered)
+		require.NoError(t, c.Produce(ctx, message("1")))
+		batch := []client.Outgoing{message("2"), message("3")}
+		for range 2 { // each call has IDs of its own
+			loseNext.Store(ordered)
+			require.NoError(t, c.ProduceBatch(ctx, "t", batch))
+		}
+		require.NoError(t, c.Produce(ctx, message("4")))
+
+		for _, want := range "123234" {
+			m, err := c.Consume(ctx, "t", client.ConsumeOptions{Wait: 10 * time.Second})
+			require.NoError(t, err)
+			require.Equal(t, string(want), string(m.Payload))
+			require.NoError(t, c.Ack(ctx, "t", m.Handle))
+		}
+		require.NoError(t, c.DeleteTopic(ctx, "t"))
+	}
 }

@@ -24,14 +24,18 @@ import (
 	"narad/server"
 )
 
-// serve returns a client of a real server, and the server's engine. Single produces wait until a
-// batch has arrived, so concurrent calls are sure to be merged.
-func serve(t *testing.T) (*client.Client, *engine.Internals) {
+// newAPI returns the handler of a real server, and its engine.
+func newAPI(t *testing.T) (http.Handler, *engine.Internals) {
 	e, err := engine.Private.Open(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	t.Cleanup(func() { e.Close() })
-	api := server.New(broker.New(cluster.NewSingleNode(e), broker.Options{}), server.Options{})
+	return server.New(broker.New(cluster.NewSingleNode(e), broker.Options{}), server.Options{}), e
+}
 
+// serve returns a client of a real server, and the server's engine. Single produces wait until a
+// batch has arrived, so concurrent calls are sure to be merged.
+func serve(t *testing.T) (*client.Client, *engine.Internals) {
+	api, e := newAPI(t)
 	var sawBatch atomic.Bool
 	merged := make(chan struct{})
 	web := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -338,5 +339,36 @@ func TestThrottledMergedProduces(t *testing.T) {
 			require.NoError(t, (<-r).err)
 		}
 		require.EqualValues(t, 50, stored.Load())
+	})
+}
+
+// ORD-15
+func TestHungPartitionDelaysNoOtherKey(t *testing.T) {
+	respond := func(q request) reply {
+		switch {
+		case strings.Contains(q.query, "ordered_partitions=0"):
+			return reply{status: 412, body: `{"ordered_partitions":3}`}
+		case strings.Contains(q.body, "for a"):
+			return reply{status: 502, after: 5 * time.Second}
+		case isBatch(q):
+			ids := strings.Repeat(`,"x"`, strings.Count(q.body, "for "))[1:]
+			return reply{status: 202, body: `{"accepted":1,"ids":[` + ids + `]}`, after: time.Millisecond}
+		}
+		return reply{status: 202, header: map[string][]string{"X-Narad-Id": {"x"}}, after: time.Millisecond}
+	}
+	virtual(t, "http://a:1", Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
+		var calls sync.WaitGroup
+		for i := range 30 {
+			key := []string{"g", "a", "c"}[i%3] // of partitions 0, 1 and 2
+			require.Equal(t, i%3, layout(3).partitionOf([]byte(key)))
+			calls.Go(func() {
+				err := c.Produce(t.Context(), Outgoing{Topic: "t", Key: []byte(key), Payload: []byte("for " + key)})
+				if took := time.Since(epoch); key != "a" && (err != nil || took > time.Second) {
+					t.Errorf("key %s took %v: %v", key, took, err)
+				}
+			})
+		}
+		calls.Wait()
+		require.Positive(t, tr.count("/batch"))
 	})
 }

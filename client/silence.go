@@ -110,6 +110,7 @@ func (c *Client) runProbe(n *node, p *probe) {
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.silent.Store(p.silent)
 	n.suspected.Store(p.silent)
 	n.probe = nil
 	close(p.done)

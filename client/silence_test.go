@@ -107,3 +107,17 @@ func TestFailingNodesArePreferredToASilentOne(t *testing.T) {
 		require.Equal(t, 1, countCalls(tr, "b:1"))
 	})
 }
+
+// The nodes that forward requests to a silent one are suspected too, until their probes return.
+func TestSuspectsArePreferredToASilentNode(t *testing.T) {
+	respond := frozenUntil(time.Hour, func(request) reply { return reply{status: 200, after: time.Second} })
+	virtual(t, threeNodes, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		<-c.suspect(c.nodes[1]).done
+		c.suspect(c.nodes[0])
+		c.suspect(c.nodes[2])
+		for range c.nodes {
+			require.NotSame(t, c.nodes[1], c.pick(nil))
+			require.Same(t, c.nodes[2], c.pick(c.nodes[0]))
+		}
+	})
+}
