@@ -371,7 +371,9 @@ func (p *partition) count() (c Counts, err error) {
 		c.NotVisible = int64(p.queue.table.Leases()) + hidden + s.Dying
 		c.Delayed = s.Delayed - hidden
 	})
-	delayed := min(heldDelayed+p.countDelayed(log, mark, hw), c.Visible)
+	delayed, repeats := p.countUnread(log, mark, hw)
+	c.Visible = max(c.Visible-repeats, 0)
+	delayed = min(heldDelayed+delayed, c.Visible)
 	c.Visible -= delayed
 	c.Delayed += delayed
 	return c, nil
@@ -383,9 +385,10 @@ const (
 	maxCountedBytes   = 4 << 20
 )
 
-// countDelayed returns how many of the records in [from, end) are not due. It starts with the
-// newest, which are the likeliest, and stops at a limit or an error.
-func (p *partition) countDelayed(log *segment.Log, from, end int64) (n int64) {
+// countUnread returns how many of the records in [from, end) are not due, and how many are repeats
+// that a FIFO queue will drop. It starts with the newest, which are the likeliest to be delayed,
+// and stops at a limit or an error.
+func (p *partition) countUnread(log *segment.Log, from, end int64) (delayed, repeats int64) {
 	p.queue.mu.Lock()
 	shift := p.shift
 	p.queue.mu.Unlock()
@@ -397,11 +400,15 @@ func (p *partition) countDelayed(log *segment.Log, from, end int64) (n int64) {
 			break
 		}
 		bytes += rec.Size()
-		if ms := rec.Fields.DelayMs(); ms > 0 && shift.Local(rec.CommittedMs)+ms > wallMs {
-			n++
+		distance, _ := rec.Fields.Verdict()
+		switch ms := rec.Fields.DelayMs(); {
+		case distance > 0 && p.topic.info.Ordered:
+			repeats++
+		case ms > 0 && shift.Local(rec.CommittedMs)+ms > wallMs:
+			delayed++
 		}
 	}
-	return n
+	return delayed, repeats
 }
 
 // resumeLeases prepares a closed partition for a repeat of a call that returned errLedgerClosed,

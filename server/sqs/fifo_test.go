@@ -282,6 +282,17 @@ func TestFIFODeduplicationByContentWithinGroups(t *testing.T) {
 	})
 }
 
+// SQS-42
+func TestFIFORepeatIsNotCounted(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		r.createFIFO(fifo, nil)
+		r.sendEach("a1 b1")
+		time.Sleep(time.Second)
+		r.sendEach("a1 b1 b2") // the intake has not reached these
+		require.Equal(t, "3", r.visible(fifo))
+	})
+}
+
 // Concurrent sends share commits, and each must still learn its own place. (SQS-42)
 func TestFIFOConcurrentSends(t *testing.T) {
 	r := newRig(t, broker.Options{})
