@@ -44,8 +44,8 @@ func newReplicated(t *testing.T, nodes int) *processes {
 	return c
 }
 
-// awaitBalance waits until no replica is moving or about to. Five nodes start with uneven shares, so
-// one replica moves as soon as its group is founded.
+// awaitBalance waits until no replica is moving or about to. Five nodes start with uneven shares,
+// so one replica moves as soon as its group is founded.
 func (c *processes) awaitBalance() {
 	c.t.Helper()
 	c.until(func() error {

@@ -59,9 +59,9 @@ func (c *checker) retries(leases []*lease) {
 	}
 }
 
-// countedApart reports whether d's count is possible without the leases that another leader can have
-// granted at the same time. A deposed leader goes on counting expiries that its successor never
-// learns of, so the successor's lower count says nothing about d.
+// countedApart reports whether d's count is possible without the leases that another leader can
+// have granted at the same time. A deposed leader goes on counting expiries that its successor
+// never learns of, so the successor's lower count says nothing about d.
 func (c *checker) countedApart(leases []*lease, d *delivery) bool {
 	var cause string
 	own := slices.DeleteFunc(slices.Clone(leases), func(l *lease) bool {
