@@ -85,3 +85,18 @@ func TestOptionalPeerCertificateMustBeValid(t *testing.T) {
 		require.Contains(t, n.Process().Log(), "would refuse the certificate")
 	}
 }
+
+func TestCheckConfigWarnsOfABadPeerCertificate(t *testing.T) {
+	ca := testcluster.NewAuthority()
+	for _, issuer := range []*testcluster.Authority{ca, testcluster.NewAuthority()} {
+		n := newProcesses(t, 3).Nodes[0]
+		n.Env = peerCertEnv(t, ca, issuer)
+		n.Args = []string{"serve", "--check-config"}
+		require.NoError(t, n.Start())
+		status, err := n.Process().Wait()
+		require.NoError(t, err)
+		require.Zero(t, status)
+		warned := strings.Contains(n.Process().Log(), "would refuse the certificate")
+		require.Equal(t, issuer != ca, warned)
+	}
+}

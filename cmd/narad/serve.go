@@ -139,7 +139,7 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 		if _, err := daemon.ClientCerts(c.HTTP); err != nil {
 			return err
 		}
-		if _, err := daemon.PeerCerts(c); err != nil {
+		if err := checkPeerCerts(c); err != nil {
 			return err
 		}
 		if _, err := daemon.DeclaredTopics(c); err != nil {
@@ -148,6 +148,21 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 		return r.app.printWarnings(c)
 	}
 	return r.app.serve(c, shown)
+}
+
+// checkPeerCerts loads the certificate for the cluster port, and adds a warning to c if peers would
+// refuse it. That is not an error, because the node starts with it and reloads a better one.
+func checkPeerCerts(c *config.Loaded) error {
+	peer, err := daemon.PeerCerts(c)
+	if peer == nil {
+		return err
+	}
+	if err := peer.Current().VerifyOwn(); err != nil {
+		c.Warnings = append(c.Warnings, fmt.Sprintf(
+			"nodes that trust %s would refuse the certificate %s: %v",
+			c.Security.TLSCAFile, c.Security.TLSCertFile, err))
+	}
+	return nil
 }
 
 // addSources adds the environment, the flags and the config file to from.
