@@ -244,6 +244,12 @@ func (a *app) topicRemoveCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			// The deletion reports an unreachable server, and may work even if the listing fails.
+			sources, _ := deadLetterSources(cmd.Context(), c, names[0])
+			if len(sources) > 0 {
+				a.note("%s takes the dead letters of %s; without it, failing messages are retried forever",
+					names[0], strings.Join(sources, ", "))
+			}
 			question := fmt.Sprintf("Delete topic %s and all its messages?", names[0])
 			if err := a.confirmOr(force, question, "topic "+names[0]+" was not deleted"); err != nil {
 				return err

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -138,11 +137,23 @@ func (a *app) withDeadLetterTopic(
 // usesTarget reports whether a topic may be sending its dead letters to target. A rejected edit can
 // leave it so if it loses a race for the schema, which is changed last.
 func usesTarget(ctx context.Context, c *client.Client, target string) bool {
+	sources, err := deadLetterSources(ctx, c, target)
+	return err != nil || len(sources) > 0
+}
+
+// deadLetterSources returns the topics that the user can see and whose dead letters go to target.
+func deadLetterSources(ctx context.Context, c *client.Client, target string) ([]string, error) {
 	topics, err := c.Topics(ctx)
 	if err != nil {
-		return true
+		return nil, err
 	}
-	return slices.ContainsFunc(topics, func(t client.Topic) bool { return t.DeadLetterTopic == target })
+	var sources []string
+	for _, t := range topics {
+		if t.DeadLetterTopic == target {
+			sources = append(sources, t.Name)
+		}
+	}
+	return sources, nil
 }
 
 // addRetryRows adds a tracked topic's settings to the output of `topic info`.

@@ -65,6 +65,13 @@ func TestNewDeadLetterTopicIsOrderedLikeItsSource(t *testing.T) {
 	require.Contains(t, topic("info second").stdout, "ordered")
 }
 
+func TestRemovingADeadLetterTopicWarnsFirst(t *testing.T) {
+	s := served(t)
+	require.Zero(t, narad("", s, "topic", "add", "jobs", "--max-deliveries=1", "--dead-letter=dead").status)
+	require.Contains(t, narad("n\n", s, "topic", "rm", "dead").stderr, "dead takes the dead letters of jobs;")
+	require.Empty(t, narad("", s, "topic", "rm", "--force", "jobs").stderr)
+}
+
 // The CLI recognizes errors by their codes, whatever their texts say.
 func TestErrorsAreRecognizedByCode(t *testing.T) {
 	responding := func(status int, code, text string) (stderr string, requests int) {
