@@ -15,6 +15,10 @@ if (ca && !servers.every((server) => server.startsWith("https://"))) {
   console.error("NARAD_CACERT needs https:// URLs in NARAD_ADDR");
   process.exit(1);
 }
+if (process.argv.length < 3) {
+  console.error("usage: worker.mjs TOPIC");
+  process.exit(1);
+}
 const frames = "application/vnd.narad.frames"; // unlike JSON, it carries a payload byte for byte
 const headers = { "X-Narad-Client": "worker.mjs", Accept: `${frames}, application/json` };
 if (NARAD_USER) {

@@ -133,6 +133,8 @@ def drain():
 
 
 def main():
+    if len(sys.argv) < 2:
+        sys.exit("usage: worker.py TOPIC")
     for number in signal.SIGTERM, signal.SIGINT:
         signal.signal(number, lambda *_: stopping.set())
     threading.Thread(target=drain, daemon=True).start()
