@@ -22,9 +22,13 @@ import (
 type Keys struct {
 	// Crashes has the clock, and knows what a crash may have undone.
 	Crashes *Receipts
+	// Retention is the age from which a message may be lost, or 0 if none expires.
+	Retention time.Duration
+	// Current is the incarnation that has not been purged. It must be set before Verdict.
+	Current engine.Incarnation
 
 	messages map[string]*keyedMessage
-	calls    map[string][]keyCall // by key
+	calls    map[string][]keyCall // by queue
 	leases   int
 	checked  Counts
 }
@@ -32,12 +36,32 @@ type Keys struct {
 // keyedMessage is what the clients know about one message.
 type keyedMessage struct {
 	key, payload string
+	incarnation  engine.Incarnation
+	expires      env.Instant   // at the earliest
 	after        *keyedMessage // the previous one of its key in its batch, or nil
-	produce      promise       // not answered until it is accepted
+	produce      promise       // answered is env.Forever unless it is accepted
 	refused      bool          // its producer was told that it had no effect, and gave up
 	offset       int64         // -1 until it is delivered
 	acked, dead  bool
 	place        int // set by history
+}
+
+// queue names the messages that m takes turns with. A purge starts every key afresh.
+func (m *keyedMessage) queue() string { return m.key + " in " + string(m.incarnation) }
+
+func (m *keyedMessage) accepted() bool { return m.produce.answered != env.Forever }
+
+// mayBeGone reports whether m may have left its queue without an ack by the given time.
+func (m *keyedMessage) mayBeGone(at env.Instant) bool { return m.dead || m.expires <= at }
+
+// precedes reports whether m was accepted before another message of its queue (ORD-11).
+func (m *keyedMessage) precedes(other *keyedMessage) bool {
+	for earlier := other.after; earlier != nil; earlier = earlier.after {
+		if earlier == m {
+			return true
+		}
+	}
+	return m.produce.answered < other.produce.asked
 }
 
 // keyCall is a delivery, or a call that ends a lease.
@@ -52,19 +76,24 @@ type keyCall struct {
 type KeyLease struct {
 	Messages []*engine.Delivery
 	number   int
+	queue    string
 }
 
-// Producing notes the first attempt to produce a batch.
+// Producing notes the first attempt to produce a batch, whose messages must name their incarnation.
 func (c *Keys) Producing(batch []engine.Message) {
 	if c.messages == nil {
 		c.messages, c.calls = map[string]*keyedMessage{}, map[string][]keyCall{}
+	}
+	now, expires := c.Crashes.Now(), env.Forever
+	if c.Retention > 0 {
+		expires = now.Add(c.Retention - c.Retention/1000) // allows for clock drift
 	}
 	last := map[string]*keyedMessage{}
 	for _, m := range batch {
 		key, payload := string(m.Key), string(m.Payload)
 		last[key] = &keyedMessage{
 			key: key, payload: payload, after: last[key], offset: -1,
-			produce: promise{asked: c.Crashes.Now()},
+			incarnation: m.Incarnation, expires: expires, produce: promise{now, env.Forever},
 		}
 		c.messages[payload] = last[key]
 	}
@@ -99,24 +128,26 @@ func (c *Keys) Received(
 		}
 		m.offset = d.Offset
 
-		i := slices.IndexFunc(leases, func(l *KeyLease) bool { return string(l.Messages[0].Key) == m.key })
+		// A lease lasts a little less if the clock drifts, and ends with its message.
+		until := int64(min(asked.Add(visibility-visibility/1000), m.expires))
+		queue := m.queue()
+		i := slices.IndexFunc(leases, func(l *KeyLease) bool { return l.queue == queue })
 		if i >= 0 {
 			leases[i].Messages = append(leases[i].Messages, d)
-			call := &c.calls[m.key][len(c.calls[m.key])-1]
+			call := &c.calls[queue][len(c.calls[queue])-1]
 			call.more = append(call.more, m)
 			continue
 		}
 		c.leases++
-		leases = append(leases, &KeyLease{Messages: []*engine.Delivery{d}, number: c.leases})
-		until := asked.Add(visibility - visibility/1000) // allows for clock drift
-		c.record(m, asked, model.KeyInput{Op: model.KeyDeliver, Lease: c.leases, Until: int64(until)})
+		leases = append(leases, &KeyLease{Messages: []*engine.Delivery{d}, number: c.leases, queue: queue})
+		c.record(m, asked, model.KeyInput{Op: model.KeyDeliver, Lease: c.leases, Until: until})
 	}
 	return leases, nil
 }
 
 func (c *Keys) record(m *keyedMessage, asked env.Instant, in model.KeyInput) {
 	call := keyCall{KeyInput: in, promise: promise{asked, c.Crashes.Now()}, message: m}
-	c.calls[m.key] = append(c.calls[m.key], call)
+	c.calls[m.queue()] = append(c.calls[m.queue()], call)
 }
 
 // Acked notes the result of an ack of l.Messages[i] that began at asked.
@@ -164,13 +195,16 @@ func (c *Keys) Verdict(budget time.Duration) (v Verdict) {
 	byKey := map[string][]*keyedMessage{}
 	for _, payload := range slices.Sorted(maps.Keys(c.messages)) {
 		m := c.messages[payload]
+		mayBeLost := m.incarnation != c.Current || m.expires <= c.Crashes.Now()
 		switch {
 		case m.refused && (m.offset >= 0 || m.dead):
 			v.Illegal = model.Violate("ORD-16", "%q was delivered, although its produce was refused", payload)
-		case !m.refused && !m.acked && !m.dead:
+		case m.accepted() && !m.acked && !m.dead && !mayBeLost:
 			v.Illegal = model.Violate("INV-02", "%q was accepted, but neither acked nor dead-lettered", payload)
 		case m.offset >= 0:
-			byKey[m.key] = append(byKey[m.key], m)
+			byKey[m.queue()] = append(byKey[m.queue()], m)
+		case !m.dead:
+			v.Illegal = c.checkNotSkipped(m)
 		}
 		if v.Illegal != nil {
 			return v
@@ -194,6 +228,19 @@ func (c *Keys) Verdict(budget time.Duration) (v Verdict) {
 		}
 	}
 	return v
+}
+
+// checkNotSkipped checks a message that no client has received, and so is in no history. Its key
+// must not have gone on before it expired.
+func (c *Keys) checkNotSkipped(m *keyedMessage) error {
+	for _, call := range c.calls[m.queue()] {
+		passed := m.precedes(call.message) || slices.ContainsFunc(call.more, m.precedes)
+		if passed && call.answered < m.expires {
+			return model.Violate("ORD-12", "key %q has skipped %q at %v",
+				m.key, m.payload, time.Duration(call.answered))
+		}
+	}
+	return nil
 }
 
 // history returns the operations on the delivered messages of one key.
@@ -228,7 +275,7 @@ func (c *Keys) history(
 			in.UndoneAt = int64(c.Crashes.undoneAt(call.promise))
 			in.RewindsTo = c.rewindsTo(calls, call.promise)
 			in.DeadFrom = in.Place
-			for in.DeadFrom > 0 && messages[in.DeadFrom-1].dead {
+			for in.DeadFrom > 0 && messages[in.DeadFrom-1].mayBeGone(call.answered) {
 				in.DeadFrom--
 			}
 		}

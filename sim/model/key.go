@@ -37,8 +37,8 @@ type KeyInput struct {
 	Ret      int64 // when the response arrived
 	Until    int64 // the earliest time at which its leases can expire
 	UndoneAt int64 // the time of the first crash that may have undone it, or a later one if none
-	// DeadFrom is the lowest place from which all messages before Place became dead letters. No
-	// client is told when that happens.
+	// DeadFrom is the lowest place from which all messages before Place became dead letters or may
+	// have expired. No client is told when that happens.
 	DeadFrom int
 	// RewindsTo is the lowest place whose settling a crash may have undone by now.
 	RewindsTo int

@@ -58,6 +58,9 @@ func (b *brokers) start(s *server) {
 			LedgerEntries: b.plan.Tracked.Entries, SegmentBytes: b.plan.Segment,
 			IdleAfter: b.plan.IdleAfter, WALSegmentBytes: b.plan.WALSegment,
 		}
+		if b.plan.expiresEarly() {
+			o.Engine.RetentionInterval = time.Second
+		}
 		if c := b.plan.Cluster; c != nil {
 			o.AckWindow = c.AckWindow
 		}

@@ -16,8 +16,8 @@ import (
 )
 
 // These profiles have concurrent producers and workers on an ordered topic, through any node, under
-// the nemesis of durable.go. Jobs fail, are abandoned and die, and an operator pauses and edits the
-// topic. check.Keys judges what the clients are told.
+// the nemesis of durable.go. Jobs fail, are abandoned, die and expire, an operator pauses, edits and
+// purges the topic, and an ordered child copies it. check.Keys judges what the clients are told.
 const (
 	OrderedProfile         Profile = "ordered"
 	OrderedClusterProfile  Profile = "ordered-cluster"
@@ -31,6 +31,8 @@ const (
 	ordering  feature = "ordered keys"
 	followers feature = "several messages of a key per response"
 )
+
+const orderedChild = "kid"
 
 // orderedPoints are where a task can race with a key's turn.
 var orderedPoints = []string{
@@ -58,7 +60,12 @@ func orderedPlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 		Tracked:   trackedPlan{Entries: pick(w, 8, 64, 1<<16)},
 	}
 	p.Policy.Linger, p.Policy.LingerFor = pick(w, orderedPoints...), 60*time.Millisecond
-	p.Pauses = p.note(pausing, w.Chance(1, 3))
+	if p.note(retention, w.Chance(1, 4)) {
+		p.Retention = pick(w, 2*time.Second, 6*time.Second)
+	}
+	p.Pauses = p.note(pausing, w.Chance(1, 3) && !p.expiresEarly())
+	p.note(purges, w.Chance(1, 3))
+	p.note(children, w.Chance(1, 3))
 	p.note(followers, w.Chance(1, 2))
 	if p.note(tightLimits, w.Chance(1, 3)) {
 		p.LimitDivisor = 1 << 10
@@ -86,10 +93,15 @@ func orderedPlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 	return p
 }
 
+// expiresEarly reports whether the retention is shorter than a user can set it, so that messages
+// expire amid the traffic and the faults. The engine refuses to pause or edit such a topic.
+func (p *plan) expiresEarly() bool { return p.Retention > 0 && p.Retention < time.Hour }
+
 // orderedRun is the state of a run with an ordered topic.
 type orderedRun struct {
 	*durableRun
-	keys     *check.Keys
+	topics   []string               // the first of the plan, and its child if it has one
+	keys     map[string]*check.Keys // by topic
 	keyCount int
 }
 
@@ -101,14 +113,29 @@ func (r *run) driveOrdered() error {
 	if r.plan.Policy.Starve {
 		d.check.Window = stepTimeout
 	}
-	o := &orderedRun{durableRun: d, keys: &check.Keys{Crashes: d.check}, keyCount: pick(r.w, 2, 5, 12)}
-	r.counted = append(r.counted, o.keys.Checks)
+	o := &orderedRun{durableRun: d, keys: map[string]*check.Keys{}, keyCount: pick(r.w, 2, 5, 12)}
+	o.topics = []string{o.name()}
+	if o.uses(children) {
+		o.topics = append(o.topics, orderedChild)
+	}
+	for _, topic := range o.topics {
+		o.keys[topic] = &check.Keys{Crashes: d.check, Retention: r.plan.Retention}
+		r.counted = append(r.counted, o.keys[topic].Checks)
+	}
 	r.w.Go("script", o.script)
 	if err := r.w.Run(r.watch.limit(time.Hour)); err != nil {
 		return err
 	}
-	r.verdict = o.keys.Verdict(10 * historyBudget) // a key has thousands of operations
-	return r.verdict.Illegal
+	for _, topic := range o.topics {
+		o.keys[topic].Current = o.topic
+		v := o.keys[topic].Verdict(10 * historyBudget) // a key has thousands of operations
+		r.verdict.Checked += v.Checked
+		r.verdict.Unknown += v.Unknown
+		if v.Illegal != nil {
+			return fmt.Errorf("%w\n  in topic %s", v.Illegal, topic)
+		}
+	}
+	return nil
 }
 
 func (o *orderedRun) name() string { return o.plan.Topics[0].Name }
@@ -120,6 +147,12 @@ func (o *orderedRun) script() {
 		o.start(s)
 	}
 	o.createTopics()
+	if o.uses(children) {
+		o.attachChild()
+	}
+	if o.plan.expiresEarly() {
+		o.shortenRetention()
+	}
 
 	o.clients.Go("nemesis", o.nemesis)
 	for range o.plan.Producers {
@@ -132,7 +165,7 @@ func (o *orderedRun) script() {
 	for range o.plan.Consumers {
 		o.clients.Go("worker", func() {
 			for o.rest(100 * time.Millisecond) {
-				o.work()
+				o.work(pick(o.w, o.topics...))
 			}
 		})
 	}
@@ -145,11 +178,22 @@ func (o *orderedRun) script() {
 	o.stopping = true
 	o.clients.Wait()
 
-	o.drain()
+	if o.plan.expiresEarly() {
+		o.endRetention()
+	}
+	o.e.Sleep(stepTimeout) // for calls that were given up on
+	o.drain(o.name())
 	if !o.unordered && o.begins("a stuck key") {
 		o.passStuckKey()
 	}
+	if o.hasDeadLetters() || o.uses(children) {
+		o.e.Sleep(10 * time.Second) // for messages that are on their way
+	}
+	if o.uses(children) {
+		o.drain(orderedChild)
+	}
 	o.drainDeadLetters()
+	o.learnIncarnation()
 	o.w.Stop()
 }
 
@@ -158,26 +202,79 @@ func (o *orderedRun) createTopics() {
 		if i == 0 && o.hasDeadLetters() {
 			spec.MaxDeliveries, spec.DeadLetterTopic = pick(o.w, 6, 3), o.plan.Topics[1].Name
 		}
-		if o.unordered {
-			spec.Ordered, spec.DurableLeases = false, true
-		}
-		o.insist("create a topic", func(n *broker.Node) error {
-			_, err := n.CreateTopic(spec)
-			o.usage.note("CreateTopic", &spec, err)
-			if errors.Is(err, engine.ErrTopicExists) {
-				return nil
-			}
-			return err
-		})
+		o.createTopic(spec)
 	}
 	o.e.Sleep(5 * time.Second) // until the partitions are served
 
 	patch := engine.TopicPatch{Ordered: new(!o.unordered)}
 	o.insist("repeat a topic's setting", func(n *broker.Node) error {
-		_, err := n.AlterTopic(o.name(), patch)
+		t, err := n.AlterTopic(o.name(), patch)
+		o.topic = t.ID
 		o.usage.note("AlterTopic", &patch, err)
 		return err
 	})
+}
+
+func (o *orderedRun) createTopic(spec engine.TopicSpec) {
+	if o.unordered {
+		spec.Ordered, spec.DurableLeases = false, true
+	}
+	o.insist("create a topic", func(n *broker.Node) error {
+		_, err := n.CreateTopic(spec)
+		o.usage.note("CreateTopic", &spec, err)
+		if errors.Is(err, engine.ErrTopicExists) {
+			return nil
+		}
+		return err
+	})
+}
+
+// attachChild adds an ordered child. It gets each key's messages in their order, and so must keep
+// the promises of its parent.
+func (o *orderedRun) attachChild() {
+	spec := o.plan.Topics[0]
+	spec.Name, spec.Partitions = orderedChild, 1+o.w.Choose(3)
+	o.createTopic(spec)
+	o.insist("attach a child", func(n *broker.Node) error {
+		if _, found := n.State().Link(o.name(), orderedChild); found {
+			return nil
+		}
+		parent, _ := n.State().Topic(o.name())
+		child, _ := n.State().Topic(orderedChild)
+		return n.Fanout.Attach(parent, child, 0)
+	})
+}
+
+// shortenRetention writes the plan's retention to the metastore, past the engine's validation.
+func (o *orderedRun) shortenRetention() {
+	o.insist("shorten the retention", func(n *broker.Node) error {
+		return errOf(n.Metastore().Update(o.name(), o.topic, func(t *metastore.Topic) error {
+			t.RetentionMs = o.plan.Retention.Milliseconds()
+			return nil
+		}))
+	})
+	if o.quorum == nil {
+		o.restart(o.servers[0]) // a single node does not watch its metastore
+	}
+}
+
+// endRetention keeps the messages that are produced from now on.
+func (o *orderedRun) endRetention() {
+	o.insist("end the retention", func(n *broker.Node) error {
+		return errOf(n.AlterTopic(o.name(), engine.TopicPatch{Retention: new(time.Duration)}))
+	})
+	for _, topic := range o.topics {
+		o.keys[topic].Retention = 0
+	}
+}
+
+// learnIncarnation asks any node for the topic's incarnation. Its view may be stale during a purge.
+func (o *orderedRun) learnIncarnation() {
+	if n := pick(o.w, o.servers...).node; n != nil {
+		if t, found := n.State().Topic(o.name()); found {
+			o.topic = t.ID
+		}
+	}
 }
 
 func (o *orderedRun) newMessage(key string) engine.Message {
@@ -194,9 +291,20 @@ func (o *orderedRun) drawBatch() (batch []engine.Message) {
 	return batch
 }
 
-// produce repeats a batch until it is accepted. It may give up on one that has had no effect.
+// produce repeats a batch until it is accepted. It may give up on one that has had no effect. It
+// must give up once a purge or the retention may have removed the original that a repeat needs.
 func (o *orderedRun) produce(batch []engine.Message) {
-	o.keys.Producing(batch)
+	o.learnIncarnation()
+	for i := range batch {
+		batch[i].Incarnation = o.topic
+	}
+	note := func(step func(*check.Keys, []engine.Message)) {
+		for _, topic := range o.topics {
+			step(o.keys[topic], batch)
+		}
+	}
+	note((*check.Keys).Producing)
+	expires := o.keys[o.name()].Retention > 0
 	mayBeStored := false
 	for end := o.e.Now().Add(drainLimit); ; o.e.Sleep(o.pause(time.Second)) {
 		o.mayBreakSession()
@@ -205,13 +313,16 @@ func (o *orderedRun) produce(batch []engine.Message) {
 			o.w.Logf("client: produced %s and %d more: %v", batch[0].ID, len(batch)-1, err)
 		}
 		mayBeStored = mayBeStored || errors.Is(err, engine.ErrOutcomeUnknown)
+		purged := o.uses(purges) && errors.Is(err, engine.ErrTopicChanged)
 		switch {
 		case err == nil:
-			o.keys.Accepted(batch)
+			note((*check.Keys).Accepted)
 			o.accepted += len(batch)
 			return
-		case !mayBeStored && !o.stopping && o.w.Chance(1, 2):
-			o.keys.Refused(batch)
+		case mayBeStored && (purged || expires):
+			return
+		case !mayBeStored && (purged || !o.stopping && o.w.Chance(1, 2)):
+			note((*check.Keys).Refused)
 			return
 		case o.e.Now() > end:
 			o.fail("AVL-01", "could not produce to an ordered topic: %v", err)
@@ -235,9 +346,11 @@ func (o *orderedRun) mayBreakSession() {
 }
 
 // receive consumes a batch at any node.
-func (o *orderedRun) receive(count int, visibility, wait time.Duration) []*check.KeyLease {
-	request := &private.ConsumeRequest{Topic: o.name(), Visibility: visibility, Wait: wait}
-	request.Followers = slices.Contains(o.plan.Mix, string(followers)) && o.w.Chance(1, 2)
+func (o *orderedRun) receive(
+	topic string, count int, visibility, wait time.Duration,
+) []*check.KeyLease {
+	request := &private.ConsumeRequest{Topic: topic, Visibility: visibility, Wait: wait}
+	request.Followers = o.uses(followers) && o.w.Chance(1, 2)
 	asked := o.e.Now()
 	var ds []*engine.Delivery
 	if o.call(func(n *broker.Node) (err error) {
@@ -246,13 +359,13 @@ func (o *orderedRun) receive(count int, visibility, wait time.Duration) []*check
 	}) != nil {
 		return nil
 	}
-	leases, err := o.keys.Received(ds, asked, visibility)
+	leases, err := o.keys[topic].Received(ds, asked, visibility)
 	o.verify(err)
 	for _, l := range leases {
 		first := l.Messages[0]
 		if o.w.Logging() {
-			o.w.Logf("client: received %s of key %s and %d more as %v, for %v",
-				first.ID, first.Key, len(l.Messages)-1, first.Handle, visibility)
+			o.w.Logf("client: received %s of key %s and %d more from %s as %v, for %v",
+				first.ID, first.Key, len(l.Messages)-1, topic, first.Handle, visibility)
 		}
 		if len(l.Messages) > 1 && !request.Followers && !o.unordered {
 			o.fail("ORD-13", "a batch has %d messages of key %q", len(l.Messages), first.Key)
@@ -262,9 +375,9 @@ func (o *orderedRun) receive(count int, visibility, wait time.Duration) []*check
 }
 
 // work receives a batch, and runs its jobs. Some take long enough to meet a restart or a move.
-func (o *orderedRun) work() {
+func (o *orderedRun) work(topic string) {
 	visibility := pick(o.w, 20*time.Second, 20*time.Second, 3*time.Second, 300*time.Millisecond)
-	for _, l := range o.receive(pick(o.w, 1, 10), visibility, pick(o.w, 0, 2*time.Second)) {
+	for _, l := range o.receive(topic, pick(o.w, 1, 10), visibility, pick(o.w, 0, 2*time.Second)) {
 		o.e.Sleep(o.pause(pick(o.w, 5*time.Millisecond, 5*time.Millisecond, 50*time.Millisecond)))
 		if o.w.Chance(1, 12) {
 			o.rest(6 * time.Second)
@@ -289,7 +402,7 @@ func (o *orderedRun) ack(l *check.KeyLease, i int) error {
 	if o.w.Logging() {
 		o.w.Logf("client: acked %v: %v", d.Handle, err)
 	}
-	o.keys.Acked(l, i, asked, err)
+	o.keys[d.Topic].Acked(l, i, asked, err)
 	if err == nil {
 		o.acked++
 	}
@@ -299,7 +412,7 @@ func (o *orderedRun) ack(l *check.KeyLease, i int) error {
 // giveBack fails the message at the given index, and releases those behind it.
 func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 	ops := []private.AckOp{private.OpNack, private.OpNackAfter, private.OpRelease, private.OpReleaseAfter}
-	if o.hasDeadLetters() {
+	if o.hasDeadLetters() && l.Messages[0].Topic == o.name() {
 		ops = append(ops, private.OpReject)
 	}
 	a := private.Action{Op: pick(o.w, ops...)}
@@ -308,7 +421,7 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 	}
 	for i, d := range l.Messages[failed:] {
 		if failed+i == len(l.Messages)-1 {
-			o.keys.GivingBack(l)
+			o.keys[d.Topic].GivingBack(l)
 		}
 		err := o.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, a) })
 		if o.w.Logging() {
@@ -318,8 +431,12 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 	}
 }
 
-// operate pauses or edits the topic. No promise depends on that.
+// operate purges, pauses or edits the topic. The checker needs no outcome.
 func (o *orderedRun) operate() {
+	if o.uses(purges) && o.w.Chance(1, 3) {
+		_ = o.call(func(n *broker.Node) error { return errOf(n.PurgeTopic(o.name())) })
+		return
+	}
 	if o.plan.Pauses && o.w.Chance(1, 2) {
 		_ = o.call(func(n *broker.Node) error { return errOf(n.SetDeliveryPaused(o.name(), true)) })
 		o.rest(3 * time.Second)
@@ -335,8 +452,8 @@ func (o *orderedRun) operate() {
 }
 
 // ackAll receives what there is and acks it.
-func (o *orderedRun) ackAll() {
-	for _, l := range o.receive(10, 5*time.Second, time.Second) {
+func (o *orderedRun) ackAll(topic string) {
+	for _, l := range o.receive(topic, 10, 5*time.Second, time.Second) {
 		for i := range l.Messages {
 			if o.ack(l, i) != nil {
 				break
@@ -364,9 +481,9 @@ func (o *orderedRun) openIn(topic string) (open int64) {
 }
 
 // consumeUntil repeats consume until a topic has the given number of open messages.
-func (o *orderedRun) consumeUntil(topic string, open int64, consume func()) (ok bool) {
+func (o *orderedRun) consumeUntil(topic string, open int64, consume func(topic string)) (ok bool) {
 	for end := o.e.Now().Add(drainLimit); o.e.Now() < end; o.e.Sleep(10 * time.Millisecond) {
-		consume()
+		consume(topic)
 		if o.openIn(topic) == open {
 			return true
 		}
@@ -374,10 +491,9 @@ func (o *orderedRun) consumeUntil(topic string, open int64, consume func()) (ok 
 	return false
 }
 
-func (o *orderedRun) drain() {
-	o.e.Sleep(stepTimeout) // for calls that were given up on
-	if !o.consumeUntil(o.name(), 0, o.ackAll) {
-		o.fail("INV-02", "%d messages of an ordered topic are not delivered", o.openIn(o.name()))
+func (o *orderedRun) drain(topic string) {
+	if !o.consumeUntil(topic, 0, o.ackAll) {
+		o.fail("INV-02", "%d messages of the ordered topic %s are not delivered", o.openIn(topic), topic)
 	}
 }
 
@@ -390,9 +506,9 @@ func (o *orderedRun) passStuckKey() {
 	}
 	o.produce(backlog)
 	var stuck []*check.KeyLease
-	o.consumeUntil(o.name(), int64(len(backlog)), func() {
+	o.consumeUntil(o.name(), int64(len(backlog)), func(topic string) {
 		for end := o.e.Now().Add(drainLimit); len(stuck) == 0 && o.e.Now() < end; {
-			stuck = o.receive(1, time.Hour, time.Second)
+			stuck = o.receive(topic, 1, time.Hour, time.Second)
 			o.e.Sleep(10 * time.Millisecond)
 		}
 	})
@@ -420,13 +536,12 @@ func (o *orderedRun) drainDeadLetters() {
 		return
 	}
 	name := o.plan.Topics[1].Name
-	o.e.Sleep(10 * time.Second) // for those in a WAL
-	drained := o.consumeUntil(name, 0, func() {
+	drained := o.consumeUntil(name, 0, func(string) {
 		_ = o.call(func(n *broker.Node) error {
 			request := &private.ConsumeRequest{Topic: name, Wait: time.Second}
 			ds, err := n.ConsumeBatch(request, engine.MaxConsumeBatch, nil)
 			for _, d := range ds {
-				o.verify(o.keys.DeadLettered(d))
+				o.verify(o.keys[o.name()].DeadLettered(d))
 			}
 			n.AckDeliveries(ds, private.OpAck) // a failure shows in the count
 			return err

@@ -139,8 +139,6 @@ func (f *clusterRun) newReplicasRun() *replicasRun {
 	return r
 }
 
-func (r *replicasRun) uses(f feature) bool { return slices.Contains(r.plan.Mix, string(f)) }
-
 func (r *replicasRun) incarnation(topic string) engine.Incarnation {
 	t, _ := r.quorum.State().Topic(topic)
 	return t.ID

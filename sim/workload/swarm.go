@@ -168,3 +168,6 @@ func largeBatches(w *sim.World, p *plan) {
 	p.Topics = []engine.TopicSpec{p.Topics[0]}
 	p.Topics[0].Partitions = 1 + w.Choose(2)
 }
+
+// uses reports whether the plan has drawn a feature.
+func (r *run) uses(f feature) bool { return slices.Contains(r.plan.Mix, string(f)) }
