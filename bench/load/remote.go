@@ -62,6 +62,9 @@ func (t *remote) start(
 	var all []session
 	for _, p := range ps {
 		p.template = produceTemplate(t.server.Host, topic, t.produceQuery, p.batch, s.Size)
+		if s.keys > 0 {
+			p.template = keyedTemplate(t.server.Host, topic, s.keys, s.Size)
+		}
 		all = append(all, p)
 	}
 	for _, c := range cs {

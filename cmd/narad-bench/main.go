@@ -5,6 +5,7 @@
 //	narad-bench load      throughput and latency, over HTTP or embedded
 //	narad-bench cluster   three nodes compared with one; consumers that wait at another node
 //	narad-bench retries   tracked topics compared with plain ones; many delayed messages
+//	narad-bench ordered   ordered topics compared with tracked ones
 //	narad-bench reclaim   the disk use and throughput of a topic that deletes acked messages
 //	narad-bench sqs       the SQS front compared with the native API; many idle queues
 //	narad-bench isolation a bystander's latency under each kind of attack
@@ -99,7 +100,7 @@ func (a *app) root() *cobra.Command {
 	f.StringVar(&a.profile, "cpuprofile", "",
 		"write a CPU profile of this process to this file, for go tool pprof")
 	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.clusterCommand(),
-		a.retriesCommand(), a.isolationCommand(), a.attackCommand(), a.allCommand(),
+		a.retriesCommand(), a.orderedCommand(), a.isolationCommand(), a.attackCommand(), a.allCommand(),
 		a.compareCommand(), a.reclaimCommand(), a.sqsCommand())
 	return root
 }
