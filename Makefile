@@ -32,7 +32,7 @@ ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Fli
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy|.*/systemtest)$$
 
 .PHONY: help build short test long soak lint race race-long sim determinism crash wipe-test mutants mutate \
-	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test isolation dist
+	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test order-test isolation dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
@@ -114,6 +114,9 @@ wipe-test: build ## delete WIPES disks under replicated topics, in real clusters
 	for nodes in 3 5; do \
 		$(SIM) torture -binary bin/narad -plan wipe -nodes $$nodes -kills $(WIPES) -rate 300; \
 	done
+
+order-test: ## check the order of 200 keys on three real nodes that are restarted, killed and wiped
+	NARAD_TEST_SIZE=soak go test -v -count 1 -timeout 40m ./cmd/narad -run '^TestOrder(Through|Past)'
 
 mutants: build ## check that every planted bug is caught; PART=k/n runs a share
 	$(SIM) mutants -seeds 2000 -part $(PART)
