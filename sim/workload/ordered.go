@@ -16,8 +16,8 @@ import (
 )
 
 // These profiles have concurrent producers and workers on an ordered topic, through any node, under
-// the nemesis of durable.go. Jobs fail, are abandoned, die and expire, an operator pauses, edits and
-// purges the topic, and an ordered child copies it. check.Keys judges what the clients are told.
+// the nemesis of durable.go. Jobs fail, are abandoned, die and expire, an operator pauses, edits
+// and purges the topic, and an ordered child copies it. check.Keys judges what clients are told.
 const (
 	OrderedProfile         Profile = "ordered"
 	OrderedClusterProfile  Profile = "ordered-cluster"
