@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/engine"
 	"narad/internal/testcluster"
 	"narad/internal/testsize"
 )
@@ -24,9 +25,10 @@ import (
 // These tests are "make order-test".
 
 const (
-	orderedTopic = "accounts"
-	orderedKeys  = 200
-	jobsPerKey   = 500
+	orderedTopic      = "accounts"
+	orderedPartitions = 6
+	orderedKeys       = 200
+	jobsPerKey        = 500
 	// undoWindow is the ack window of a kill, with slack for a busy machine.
 	undoWindow = 3 * time.Second
 )
@@ -37,7 +39,7 @@ func TestOrderThroughFaults(t *testing.T) {
 	testsize.Require(t, testsize.Soak)
 	for _, replicas := range []int{1, 3} {
 		t.Run(fmt.Sprint("replicas=", replicas), func(t *testing.T) {
-			c := newOrdered(t, 6, replicas)
+			c := newOrdered(t, replicas)
 			a := startAccounts(c)
 			stop := func(n *testcluster.Node) { require.NoError(t, n.Stop()) }
 			kill := func(n *testcluster.Node) {
@@ -79,11 +81,11 @@ func TestOrderThroughFaults(t *testing.T) {
 }
 
 // newOrdered starts three nodes with an ordered topic. Its leases outlast a restart.
-func newOrdered(t *testing.T, partitions, replicas int) *processes {
+func newOrdered(t *testing.T, replicas int) *processes {
 	c := newProcesses(t, 3)
 	c.start(c.Nodes...)
 	c.healthy(c.Nodes[0])
-	spec := client.TopicSpec{Name: orderedTopic, Partitions: partitions, VisibilityMs: 20_000}
+	spec := client.TopicSpec{Name: orderedTopic, Partitions: orderedPartitions, VisibilityMs: 20_000}
 	spec.Ordered, spec.Replicas = true, replicas
 	c.until(func() error {
 		_, err := c.at(c.Nodes[0]).CreateTopic(t.Context(), spec)
@@ -288,7 +290,7 @@ func TestOrderPastAStuckKey(t *testing.T) {
 	for _, replicas := range []int{1, 3} {
 		for _, behind := range []int{0, 120_000} {
 			t.Run(fmt.Sprintf("replicas=%d,behind=%d", replicas, behind), func(t *testing.T) {
-				c := newOrdered(t, 1, replicas)
+				c := newOrdered(t, replicas)
 				c.stickKey(behind)
 				var calm, resumed []time.Duration
 				api := c.at(c.ownerOfFirst())
@@ -317,10 +319,19 @@ func TestOrderPastAStuckKey(t *testing.T) {
 	}
 }
 
+// keyInFirst returns a key of the first partition that begins with prefix.
+func keyInFirst(prefix string) []byte {
+	for i := 0; ; i++ {
+		if key := fmt.Append(nil, prefix, i); engine.PartitionOfKey(key, orderedPartitions) == 0 {
+			return key
+		}
+	}
+}
+
 // stickKey leases the first message of a key, and puts others behind it.
 func (c *processes) stickKey(behind int) {
 	api, ctx := c.atAll(), c.t.Context()
-	m := client.Outgoing{Topic: orderedTopic, Key: []byte("stuck"), Payload: make([]byte, 256)}
+	m := client.Outgoing{Topic: orderedTopic, Key: keyInFirst("stuck"), Payload: make([]byte, 256)}
 	require.NoError(c.t, api.Produce(ctx, m))
 	c.until(func() error {
 		_, err := api.Consume(ctx, orderedTopic, client.ConsumeOptions{Visibility: time.Hour})
@@ -335,7 +346,7 @@ func (c *processes) stickKey(behind int) {
 
 // passOtherKey produces and acks a message with a new key, and returns the time since began.
 func (c *processes) passOtherKey(api *client.Client, began time.Time) time.Duration {
-	ctx, key := c.t.Context(), fmt.Append(nil, began.UnixNano())
+	ctx, key := c.t.Context(), keyInFirst(fmt.Sprint(began.UnixNano()))
 	c.until(func() error {
 		return api.Produce(ctx, client.Outgoing{Topic: orderedTopic, Key: key, ID: "1", Payload: key})
 	})
@@ -345,7 +356,7 @@ func (c *processes) passOtherKey(api *client.Client, began time.Time) time.Durat
 			if err != nil {
 				return err
 			}
-			require.NotEqual(c.t, "stuck", string(m.Key))
+			require.NotEqual(c.t, keyInFirst("stuck"), m.Key)
 			passed = slices.Equal(m.Key, key)
 			return api.Ack(ctx, m.Topic, m.Handle)
 		})
