@@ -630,3 +630,46 @@ func TestRetryAfterDoesNotCostALease(t *testing.T) {
 		}
 	}
 }
+
+// A crash undoes an ack and keeps its durable lease, which must not be left to expire.
+func TestUndoneAckIsRepeated(t *testing.T) {
+	for name, tc := range map[string]struct {
+		durable     bool
+		age, outage time.Duration // of the ack at the crash, and of the crash
+		repeated    bool
+	}{
+		"a failover":      {true, 100 * time.Millisecond, 2 * time.Second, true},
+		"a slow restart":  {true, time.Second, 20 * time.Second, true},
+		"an old ack":      {true, 10 * time.Second, 2 * time.Second, false},
+		"no fault":        {true, time.Second, 0, false},
+		"ordinary leases": {false, time.Second, 2 * time.Second, false},
+	} {
+		q := newFakeQueue()
+		q.durable = tc.durable
+		e := q.add("t", "job", 0)
+		var down atomic.Bool
+		respond := func(r request) reply {
+			if down.Load() {
+				return reply{err: io.ErrUnexpectedEOF}
+			}
+			return q.respond(r)
+		}
+		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
+			defer startWork(t, c, "t", WorkOptions{}, taking(time.Millisecond))()
+			time.Sleep(tc.age)
+			require.Equal(t, 1, q.count(isAcked), name)
+			q.mu.Lock()
+			e.acked, e.handle = false, "h1"
+			q.mu.Unlock()
+			down.Store(tc.outage > 0)
+			time.Sleep(tc.outage)
+			down.Store(false)
+
+			time.Sleep(time.Second)
+			require.Equal(t, tc.repeated, q.count(isAcked) == 1, name)
+			sent := tr.count("/ack")
+			time.Sleep(5 * time.Second)
+			require.Equal(t, sent, tr.count("/ack"), name)
+		})
+	}
+}
