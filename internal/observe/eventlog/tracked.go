@@ -46,7 +46,7 @@ func lossLine(v event.LedgerLost) (level slog.Level, text string, attrs []any) {
 
 // dedupLimits says what each limit on remembering IDs means for producers.
 var dedupLimits = map[event.DedupLimit]string{
-	event.LimitRecords:    "dedup_records covers less than dedup_window_ms: late retries may be delivered twice; raise it or add partitions",
+	event.LimitRecords:    "dedup_records covers less than dedup_window_ms: late retries may be delivered twice; raise it, or shorten the window",
 	event.LimitMemory:     "too little memory for dedup_records: late retries may be delivered twice; add memory or lower the setting",
 	event.LimitRebuild:    "dedup reads only the last 256 MiB of a reopened partition: retries of older messages may be delivered twice",
 	event.LimitRetention:  "retention ends dedup before dedup_window_ms does: late retries may be delivered twice",
