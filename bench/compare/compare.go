@@ -57,13 +57,18 @@ const (
 	tracked = "tracked"
 	large   = "large"
 	topics  = "topics"
+	// These are for comparing with each other. The other systems have no keys.
+	keyed   = "keyed"
+	ordered = "ordered"
 )
 
-// Workloads returns the names of the workloads.
+// Workloads returns the names of the default workloads.
 func Workloads() []string { return []string{produce, flow, paced, tracked, large, topics} }
 
 // fixedClients has the number of producers in the workloads that run at one level of concurrency.
-var fixedClients = map[string]int{paced: pacedClients, tracked: 64, large: 64, topics: 256}
+var fixedClients = map[string]int{
+	paced: pacedClients, tracked: 64, large: 64, topics: 256, keyed: 64, ordered: 64,
+}
 
 const (
 	pacedRate    = 100 // messages per second
@@ -71,6 +76,7 @@ const (
 	maxClients   = 1000
 	largeBytes   = 64 << 10
 	manyTopics   = 100
+	manyKeys     = 1000
 )
 
 // MinDuration is the shortest run. In a shorter one, a few slow syncs leave nothing to measure.
@@ -88,7 +94,8 @@ func (o Options) Validate() error {
 	case o.Nodes != 1 && o.Nodes != 3:
 		return fmt.Errorf("--nodes is %d, but must be 1 or 3", o.Nodes)
 	}
-	return errors.Join(subset("--systems", o.Systems, Systems()), subset("--workloads", o.Workloads, Workloads()))
+	return errors.Join(subset("--systems", o.Systems, Systems()),
+		subset("--workloads", o.Workloads, append(Workloads(), keyed, ordered)))
 }
 
 func subset(flag string, given, known []string) error {
@@ -144,8 +151,8 @@ func (r row) String() string {
 	switch r.workload {
 	case paced:
 		return fmt.Sprintf("%s %d/s", paced, pacedRate)
-	case tracked:
-		return fmt.Sprintf("%s %d, tracked", flow, r.clients)
+	case tracked, keyed, ordered:
+		return fmt.Sprintf("%s %d, %s", flow, r.clients, r.workload)
 	case large:
 		return fmt.Sprintf("%s %d, %d KiB", flow, r.clients, largeBytes>>10)
 	case topics:
@@ -311,7 +318,10 @@ func (o Options) rounds(ctx context.Context, dir string, systems []system) (samp
 // measure executes one run on new servers.
 func (o Options) measure(ctx context.Context, dir string, s system, r row) (res load.Result, err error) {
 	group := &servers{ctx: ctx, dir: filepath.Join(dir, "run"), nodes: o.Nodes, copies: 1}
-	group.queues, group.tracked = newQueues(1), r.workload == tracked
+	group.queues = newQueues(1)
+	group.ordered = r.workload == ordered
+	group.keyed = r.workload == keyed || group.ordered
+	group.tracked = r.workload == tracked || group.keyed
 	if r.workload == topics {
 		group.queues = newQueues(manyTopics)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -71,7 +72,8 @@ func startNarad(g *servers, path string) (connect, error) {
 		}
 		context.AfterFunc(ctx, c.Close)
 		for _, name := range g.queues {
-			topic := client.TopicSpec{Name: name, Replicas: g.copies, Retry: client.Retry{Tracked: g.tracked}}
+			topic := client.TopicSpec{Name: name, Replicas: g.copies}
+			topic.Tracked, topic.Ordered = g.tracked, g.ordered
 			if _, err := c.CreateTopic(ctx, topic); err != nil {
 				return nil, err
 			}
@@ -92,7 +94,10 @@ func startNarad(g *servers, path string) (connect, error) {
 				return nil, err
 			}
 		}
-		q := naradQueue{client: c, topics: g.queues, payloads: make(chan []byte), failed: make(firstError, 1)}
+		q := naradQueue{
+			client: c, topics: g.queues, keyed: g.keyed,
+			payloads: make(chan []byte), failed: make(firstError, 1),
+		}
 		if s.Mode == load.Full {
 			working, stop := context.WithCancel(ctx)
 			var worker sync.WaitGroup
@@ -108,6 +113,7 @@ func startNarad(g *servers, path string) (connect, error) {
 type naradQueue struct {
 	client   *client.Client
 	topics   queues
+	keyed    bool
 	payloads chan []byte
 	failed   firstError // of Work
 }
@@ -127,7 +133,11 @@ func (q naradQueue) work(ctx context.Context, topic string) {
 }
 
 func (q naradQueue) Produce(ctx context.Context, payload []byte) error {
-	return q.client.Produce(ctx, client.Outgoing{Topic: q.topics.any(), Payload: payload})
+	m := client.Outgoing{Topic: q.topics.any(), Payload: payload}
+	if q.keyed {
+		m.Key = fmt.Append(nil, rand.N(manyKeys))
+	}
+	return q.client.Produce(ctx, m)
 }
 
 func (q naradQueue) Consume(ctx context.Context) ([]byte, func() error, error) {

@@ -42,6 +42,8 @@ type servers struct {
 	copies  int // of each message
 	queues  queues
 	tracked bool                // Narad's topics count failures, as all other systems' queues do
+	keyed   bool                // Narad's messages have keys
+	ordered bool                // Narad's topics are ordered
 	user    *syscall.Credential // nil: the current user
 	pids    []int
 	stops   []func() error

@@ -35,6 +35,8 @@ Workloads, with 1 KiB messages unless noted:
   tracked  a flow of 64 in which Narad's topic is tracked
   large    a flow of 64 with 64 KiB messages
   topics   a flow of 256 over 100 topics
+  keyed    as tracked, and Narad's messages have 1,000 keys; runs only if named
+  ordered  as keyed, and Narad's topic is ordered; runs only if named
 
 The command looks for redis-server, nats-server, rabbitmq-server and postgres in PATH and where
 Debian installs them. It does not touch servers that are already running.`,
