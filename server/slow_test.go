@@ -7,7 +7,6 @@ import (
 	"net"
 	"runtime"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -117,23 +116,17 @@ func TestManyConnections(t *testing.T) {
 	s.topic(`"name":"orders"`)
 	before := heapInUse()
 	conns := make([]net.Conn, maxConns)
-	var wait sync.WaitGroup
-	for i := range conns {
-		conns[i] = s.dial()
-	}
 	s.http.CloseIdleConnections() // the connection that created the topic
-	for _, c := range conns {
-		wait.Go(func() {
-			_, err := io.WriteString(c, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
-			if err == nil {
-				_, err = io.ReadFull(c, make([]byte, 64))
-			}
-			if err != nil {
-				t.Error(err)
-			}
-		})
+	for i := range conns {
+		// Each sends its request at once, or a slow machine would reach the header timeout.
+		conns[i] = s.dial()
+		_, err := io.WriteString(conns[i], "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
+		require.NoError(t, err)
 	}
-	wait.Wait()
+	for _, c := range conns {
+		_, err := io.ReadFull(c, make([]byte, 64))
+		require.NoError(t, err)
+	}
 	held := heapInUse() - before
 	require.Less(t, held, int64(maxConns*32<<10), "%d KiB a connection", held/maxConns>>10)
 	extra := s.dial()
