@@ -90,12 +90,17 @@ type durableRun struct {
 func (r *run) driveDurable() error {
 	skew := func(int) time.Duration { return pick(r.w, 0, time.Hour, -time.Hour) }
 	d := &durableRun{brokers: r.newBrokers(skew), unseen: map[string]bool{}}
-	d.check = &check.Receipts{Now: r.w.Now, Window: 2 * r.plan.Interval}
-	if r.plan.Policy.Starve {
-		d.check.Window = stepTimeout
-	}
+	d.check = d.newChecker()
 	r.w.Go("script", d.script)
 	return r.w.Run(r.watch.limit(time.Hour))
+}
+
+func (d *durableRun) newChecker() *check.Receipts {
+	c := &check.Receipts{Now: d.w.Now, Window: 2 * d.plan.Interval, Replicated: d.replicated()}
+	if d.plan.Policy.Starve {
+		c.Window = stepTimeout
+	}
+	return c
 }
 
 func (d *durableRun) script() {
@@ -259,7 +264,21 @@ func (d *durableRun) nemesis() {
 		} else {
 			pick(d.w, strikes...)(s)
 		}
+		d.probeEnded()
 	}
+}
+
+// probeEnded tries to extend the leases that ended shortly before a crash.
+func (d *durableRun) probeEnded() {
+	end := d.e.Now().Add(3 * time.Second) // for a restarted node to serve its partitions
+	d.verify(d.check.ProbeEnded(func(got *engine.Delivery) error {
+		for ; ; d.e.Sleep(100 * time.Millisecond) {
+			err := d.call(func(n *broker.Node) error { return n.Extend(got.Topic, got.Handle) })
+			if err == nil || errors.Is(err, engine.ErrLeaseGone) || d.e.Now() > end {
+				return err
+			}
+		}
+	}))
 }
 
 // strikeReplicas is the nemesis of a replicated queue. Any failure may depose a leader, which
@@ -286,6 +305,7 @@ func (d *durableRun) strikeReplicas() {
 		strikes = append(strikes, d.crash)
 		d.awaitGroups()
 		end()
+		d.probeEnded()
 	}
 }
 
@@ -358,9 +378,11 @@ func (d *durableRun) step() {
 	case 4, 5:
 		err := d.apply(got.Topic, private.ReceiptAction{Receipt: r, Delete: true})
 		d.verify(d.check.Deleted(r, asked, err))
+		d.check.Ended(got, asked, err)
 	case 6:
 		err := d.call(func(n *broker.Node) error { return n.Ack(got.Topic, got.Handle) })
 		d.verify(d.check.Acked(r, asked, err))
+		d.check.Ended(got, asked, err)
 		if err == nil {
 			d.acked++
 		}
@@ -376,6 +398,9 @@ func (d *durableRun) step() {
 		visibility := pick(d.w, 0, d.drawHide(), d.drawHide())
 		err := d.apply(got.Topic, private.ReceiptAction{Receipt: r, Visibility: visibility})
 		d.verify(d.check.Changed(r, asked, visibility, err))
+		if visibility == 0 {
+			d.check.Ended(got, asked, err)
+		}
 	}
 }
 

@@ -109,10 +109,7 @@ func (r *run) driveOrdered() error {
 	// A retry at another node is recognized only if the clocks differ by less than the window.
 	skew := func(int) time.Duration { return pick(r.w, 0, 2*time.Minute, -2*time.Minute) }
 	d := &durableRun{brokers: r.newBrokers(skew)}
-	d.check = &check.Receipts{Now: r.w.Now, Window: 2 * r.plan.Interval}
-	if r.plan.Policy.Starve {
-		d.check.Window = stepTimeout
-	}
+	d.check = d.newChecker()
 	o := &orderedRun{durableRun: d, keys: map[string]*check.Keys{}, keyCount: pick(r.w, 2, 5, 12)}
 	o.topics = []string{o.name()}
 	if o.uses(children) {
@@ -403,6 +400,7 @@ func (o *orderedRun) ack(l *check.KeyLease, i int) error {
 		o.w.Logf("client: acked %v: %v", d.Handle, err)
 	}
 	o.keys[d.Topic].Acked(l, i, asked, err)
+	o.check.Ended(d, asked, err)
 	if err == nil {
 		o.acked++
 	}
@@ -423,7 +421,9 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 		if failed+i == len(l.Messages)-1 {
 			o.keys[d.Topic].GivingBack(l)
 		}
+		asked := o.e.Now()
 		err := o.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, a) })
+		o.check.Ended(d, asked, err)
 		if o.w.Logging() {
 			o.w.Logf("client: %+v for %v: %v", a, d.Handle, err)
 		}
