@@ -139,6 +139,8 @@ func TestAckBudget(t *testing.T) {
 
 type leavingClient struct{ leave func() }
 
+func (c *leavingClient) Detach() {}
+
 func (c *leavingClient) OnLeave(fn func()) func() bool {
 	c.leave = fn
 	return func() bool { return true }

@@ -21,6 +21,7 @@ var statuses = []struct {
 	{engine.ErrNotTracked, wire.NotTracked},
 	{engine.ErrNoDeadLetterTopic, wire.NoTarget},
 	{private.ErrElsewhere, wire.Elsewhere},
+	{private.ErrOwnerSilent, wire.InDoubt},
 	{engine.ErrUnavailable, wire.Unavailable},
 	{engine.ErrClosed, wire.Unavailable},
 }

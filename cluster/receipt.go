@@ -32,8 +32,12 @@ func (n *Node) ApplyReceipts(topic string, actions []private.ReceiptAction) []er
 			}
 		})
 	}
-	for _, i := range byOwner[n.ID()] {
-		results[i] = n.applyReceipt(topic, actions[i])
+	local := make([]private.Result, len(byOwner[n.ID()]))
+	for k, i := range byOwner[n.ID()] {
+		local[k] = n.applyReceipt(topic, actions[i])
+	}
+	for k, i := range byOwner[n.ID()] {
+		results[i] = local[k].Wait()
 	}
 	calling.Wait()
 	for i, err := range results {
@@ -108,19 +112,19 @@ func (n *Node) forwardReceipts(
 }
 
 // applyReceipt applies an action that has passed CheckReceipt at some node to the local engine.
-func (n *Node) applyReceipt(topic string, a private.ReceiptAction) error {
-	err := n.Engine.ApplyReceipt(topic, a)
-	switch {
+func (n *Node) applyReceipt(topic string, a private.ReceiptAction) private.Result {
+	result := n.Engine.BeginReceipt(topic, a)
+	switch err := result.Err; {
 	case err == nil || n.SingleNode():
-		return err
 	case n.mayLag(err), errors.Is(err, engine.ErrTopicChanged):
-		return errLagging // one of the two replicas is behind
+		result.Err = errLagging // one of the two replicas is behind
 	case isStaleReceipt(err) && n.mayHaveSuccessor(topic, a.Receipt.Partition):
-		return errLagging // it may be open at an owner this node does not know of yet
+		// It may be open at an owner that this node does not know of yet.
+		result = private.Result{Err: errLagging}
 	case errors.Is(err, private.ErrElsewhere), errors.Is(err, engine.ErrNotPlaced):
-		return fmt.Errorf("%w: %v", engine.ErrUnavailable, err)
+		result.Err = fmt.Errorf("%w: %v", engine.ErrUnavailable, err)
 	}
-	return err
+	return result
 }
 
 func isStaleReceipt(err error) bool {
@@ -132,24 +136,17 @@ func (n *Node) serveReceipts(r *rpc.Request) (wire.Message, error) {
 	if err := r.Decode(&request); err != nil {
 		return nil, err
 	}
-	results := make([]wire.Error, len(request.Items))
+	results := make([]private.Result, len(request.Items))
 	for i, item := range request.Items {
-		err := n.applyReceipt(request.Topic, private.ReceiptAction{
+		results[i] = n.applyReceipt(request.Topic, private.ReceiptAction{
 			Receipt: private.Receipt{
 				Incarnation: item.Incarnation, Partition: item.Partition, Offset: item.Offset,
 				Sum: item.Sum, Nonce: item.Nonce,
 			},
 			Delete: item.Delete, Visibility: item.Visibility, LiveOnly: request.LiveOnly,
 		})
-		results[i].Status = wire.OK
-		if err != nil {
-			results[i] = wire.Error{Status: statusOf(err), Text: err.Error()}
-		}
-		if errors.Is(err, private.ErrReceiptExpired) {
-			results[i].Status = wire.Conflict
-		}
 	}
-	return &wire.AckResults{Results: results}, nil
+	return replyWith(r, results)
 }
 
 // Undispatched reports whether this node may hold messages for a topic with durable leases that a

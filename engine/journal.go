@@ -14,6 +14,14 @@ import (
 // interval. Appends, syncs and checkpoints are separate jobs in separate pools, so that an append
 // waits for no sync, and for no checkpoint but its own partition's.
 
+// batchFunc takes a ledger's changes, for a tick or for a save (lease_save.go).
+type batchFunc func(l *ledger.Ledger, now env.Instant, wallMs int64) ledger.Batch
+
+var (
+	fullBatch  batchFunc = (*ledger.Ledger).Batch
+	earlyBatch batchFunc = (*ledger.Ledger).EarlyBatch
+)
+
 // append writes the ledger's changes to the page cache, and requests a checkpoint or a sync if one
 // is due.
 func (t *tracker) append() {
@@ -27,7 +35,7 @@ func (t *tracker) append() {
 	if t.p.tracker() != t {
 		return // detached
 	}
-	_ = t.appendLocked() // reported by noteWrite
+	_ = t.appendLocked(fullBatch) // reported by noteWrite
 	now := t.p.topic.engine.env.Now()
 	if t.checkpointDue() {
 		t.checkpointJob.request()
@@ -46,7 +54,7 @@ func (t *tracker) unlockWriting() {
 
 // appendLocked appends the ledger's changes to the journal. It does nothing if they need a
 // checkpoint instead. It requires t.writing.
-func (t *tracker) appendLocked() error {
+func (t *tracker) appendLocked(take batchFunc) error {
 	p, e := t.p, t.p.topic.engine
 	p.queue.mu.Lock()
 	needsCheckpoint := t.rewrite || !t.journal.CanAppend() || t.ledger.NeedsCheckpoint()
@@ -54,7 +62,7 @@ func (t *tracker) appendLocked() error {
 		p.queue.mu.Unlock()
 		return nil
 	}
-	batch := t.ledger.Batch(e.env.Now(), e.env.Wall().UnixMilli())
+	batch := take(t.ledger, e.env.Now(), e.env.Wall().UnixMilli())
 	t.noteRead(batch.Runs)
 	p.queue.mu.Unlock()
 	e.env.Point("engine: ledger read, not written")
@@ -181,15 +189,14 @@ func (t *tracker) checkpointLocked() error {
 	return nil
 }
 
-// flush makes the whole state of a detached tracker durable. It requires t.syncing.
-func (t *tracker) flush() error {
+// flush makes the ledger's changes durable now. It requires t.syncing.
+func (t *tracker) flush(take batchFunc) error {
 	t.writing.Lock()
-	write := t.appendLocked
-	if t.checkpointDue() {
-		write = t.checkpointLocked
+	err := t.appendLocked(take)
+	if err == nil && t.checkpointDue() { // the append may have had to leave the changes
+		err = t.checkpointLocked()
 	}
-	err := write()
-	t.writing.Unlock()
+	t.unlockWriting()
 	if err != nil {
 		return err
 	}

@@ -85,21 +85,26 @@ func (e *core) partitionOf(topic string, a private.ReceiptAction) (*partition, e
 // ApplyReceipt implements [Engine.Delete] and [Engine.ChangeVisibility]. It returns ErrMessageGone
 // for both.
 func (e *core) ApplyReceipt(topic string, a private.ReceiptAction) error {
+	return e.BeginReceipt(topic, a).Wait()
+}
+
+// BeginReceipt is ApplyReceipt without the wait for a save. It may still read the disk.
+func (e *core) BeginReceipt(topic string, a private.ReceiptAction) private.Result {
 	if !e.gate.enter() {
-		return ErrClosed
+		return private.Result{Err: ErrClosed}
 	}
 	defer e.gate.leave()
 	for attempt := 1; ; attempt++ {
 		p, err := e.partitionOf(topic, a)
 		if err != nil {
-			return err
+			return private.Result{Err: err}
 		}
-		err = p.applyReceipt(a)
-		if !transient(err) && !errors.Is(err, errRetired) {
-			return err
+		result := p.applyReceipt(a)
+		if !transient(result.Err) && !errors.Is(result.Err, errRetired) {
+			return result
 		}
 		if attempt == takeAttempts {
-			return errOutOfReach
+			return private.Result{Err: errOutOfReach}
 		}
 	}
 }
@@ -123,11 +128,19 @@ func (p *partition) openTracker() (*segment.Log, *tracker, error) {
 // progress, so a repeated call gets further.
 const maxFetches = 64
 
-func (p *partition) applyReceipt(a private.ReceiptAction) error {
+func (p *partition) applyReceipt(a private.ReceiptAction) private.Result {
 	log, t, err := p.openTracker()
 	if err != nil {
-		return err
+		return private.Result{Err: err}
 	}
+	err = t.applyReceipt(log, a)
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	return t.result(err)
+}
+
+func (t *tracker) applyReceipt(log *segment.Log, a private.ReceiptAction) error {
+	p := t.p
 	if err := t.tryReceipt(a, false); err != errUnchecked {
 		return err
 	}
@@ -159,7 +172,7 @@ func (p *partition) applyReceipt(a private.ReceiptAction) error {
 // the receipt's sum has been checked, it must be of a live lease.
 func (t *tracker) tryReceipt(a private.ReceiptAction, checked bool) (err error) {
 	p, r, l := t.p, a.Receipt, t.ledger
-	effect, phaseErr := p.onLeases(func(table *inflight.Table, now env.Instant) (bool, inflight.Effect) {
+	effect, res := p.onLeases(func(table *inflight.Table, now env.Instant) (bool, inflight.Effect) {
 		lease, leased := table.Lookup(r.Offset)
 		switch {
 		case p.queue.tracker != t:
@@ -186,7 +199,7 @@ func (t *tracker) tryReceipt(a private.ReceiptAction, checked bool) (err error) 
 		return true, 0
 	})
 	p.act(effect)
-	switch {
+	switch phaseErr := res.Err; {
 	case phaseErr == errLedgerClosed || phaseErr == ErrLeaseGone:
 		return segment.ErrClosed
 	case phaseErr != nil:

@@ -414,7 +414,7 @@ func TestReceiptMeetsAReopenedLedger(t *testing.T) {
 		l.call(retried)
 		l.delete("t")
 		l.call(retried)
-		l.call(func(*core) { require.ErrorIs(t, old.p.ack(d.Handle), ErrLeaseGone) })
+		l.call(func(*core) { require.ErrorIs(t, old.p.ack(d.Handle).Err, ErrLeaseGone) })
 	})
 }
 

@@ -351,8 +351,12 @@ func (r *replica) applyCursors(s *appliedState, x entry) error {
 
 // applyChunk stores part of a run that a later checkpoint will name.
 func (r *replica) applyChunk(s *appliedState, x entry) error {
-	t := r.tenure.Load()
-	isOwnRun := t != nil && t.names(x.id) // the leader read the chunk from this very file
+	isOwnRun := false // the leader read the chunk from this very file
+	if t := r.tenure.Load(); t != nil {
+		t.mu.Lock()
+		isOwnRun = t.names(x.id)
+		t.mu.Unlock()
+	}
 	if !isOwnRun {
 		if err := r.writeChunk(x); err != nil {
 			return err

@@ -252,6 +252,14 @@ func (t peerTerm) Await(index uint64) error {
 	return nil
 }
 
+// AwaitCommit need not wait, because Propose commits at once unless the node has been deposed.
+func (t peerTerm) AwaitCommit() error {
+	if t.n.leads != t.n.c.term {
+		return ErrOutcomeUnknown
+	}
+	return nil
+}
+
 func (t peerTerm) Hurry() { t.n.hurries++ }
 
 func (t peerTerm) QuorumFull() bool { return t.n.c.quorumFull }

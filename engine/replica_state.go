@@ -245,8 +245,12 @@ func (r *replica) needsRun(id uint64) bool {
 	if hasRun(s.journal.Runs(), id) || slices.Contains(s.arriving, id) || r.fetched[id] > 0 {
 		return true
 	}
-	if t := r.tenure.Load(); t != nil && t.names(id) {
-		return true
+	if t := r.tenure.Load(); t != nil {
+		t.mu.Lock() // to the end, or the run could pass from the ledger to a checkpoint unseen
+		defer t.mu.Unlock()
+		if t.names(id) {
+			return true
+		}
 	}
 	q := r.p.queue
 	q.mu.Lock()

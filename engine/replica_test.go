@@ -282,7 +282,7 @@ func TestHandoverShipsWhatFollowsAWaitingCheckpoint(t *testing.T) {
 		old.call(func(e *core) {
 			require.NoError(t, e.Ack("t", d.Handle))
 			old.m.ClearFaults()
-			old.partition().replica.ship(led, 0)
+			old.partition().replica.ship(led, 0, fullBatch)
 			require.NotNil(t, led.waiting, "it has exceeded its number of chunks")
 			old.always(routing.Replica.Seal)
 		})
@@ -475,7 +475,7 @@ func TestFormerReplicaTouchesNothing(t *testing.T) {
 		n.produce("t", "a")
 		n.mustConsume("t")
 		n.call(func(*core) {
-			_, changed := retired.takeChanges(led)
+			_, changed := retired.takeChanges(led, fullBatch)
 			require.False(t, changed, "it ships its successor's acks")
 			released := n.partition().replica
 			released.release()

@@ -31,7 +31,7 @@ type trackers struct {
 	lateReportAt  env.Instant  // the earliest time for the next LedgersLate; owned by the ticker
 	stalls        stallDetector
 
-	opens, refills, spills, forwards, appends, syncs, checkpoints *pool
+	opens, refills, spills, forwards, appends, syncs, checkpoints, commits *pool
 
 	mu      sync.Mutex // guards the fields below; ordered after queueState.mu
 	open    []*tracker // replaced, never modified
@@ -68,6 +68,7 @@ func (s *trackers) init(e *core) {
 	most := openfiles.Divide(e.opts.OpenFiles).LedgerJobs
 	s.syncs = newPool(e.env, "ledger syncer", most)
 	s.checkpoints = newPool(e.env, "ledger checkpointer", most)
+	s.commits = newPool(e.env, "ledger proposer", most)
 	s.refills = newPool(e.env, "ledger refiller", most/4)
 	s.spills = newPool(e.env, "ledger spiller", most/4)
 	s.appends = newPool(e.env, "ledger writer", most/4)
@@ -76,7 +77,9 @@ func (s *trackers) init(e *core) {
 }
 
 func (s *trackers) pools() []*pool {
-	return []*pool{s.opens, s.refills, s.spills, s.forwards, s.appends, s.syncs, s.checkpoints}
+	return []*pool{
+		s.opens, s.refills, s.spills, s.forwards, s.commits, s.appends, s.syncs, s.checkpoints,
+	}
 }
 
 // update runs change under s.mu, and starts the loops if they have work for the first time.
@@ -119,6 +122,11 @@ func (s *trackers) add(t *tracker) {
 	t.appendJob = s.appends.newJob(t.append)
 	t.syncJob = s.syncs.newJob(t.sync)
 	t.checkpointJob = s.checkpoints.newJob(t.checkpoint)
+	saves := s.syncs
+	if t.p.replica != nil { // it waits for other nodes, which must not hold up this one's journals
+		saves = s.commits
+	}
+	t.saveJob = saves.newJob(t.saveLeases)
 	s.update(func() {
 		s.open = append(slices.Clip(s.open), t)
 		s.enlist(t)

@@ -292,6 +292,26 @@ func (l *Leadership) Await(index uint64) (err error) {
 	return err
 }
 
+// AwaitCommit blocks until the entries that Propose has appended so far are committed. It returns
+// [ErrUnknown] if the node stops leading first. Unlike Await, it outlasts the start of a handover.
+func (l *Leadership) AwaitCommit() (err error) {
+	r, n := l.r, l.r.g.n
+	c := &call{open: 1, done: n.env.NewEvent()}
+	n.mu.Lock()
+	p := &proposal{g: r.g, call: c, result: &err, index: r.last}
+	switch {
+	case r.lead == nil || r.term != l.Term:
+		p.finish(ErrUnknown)
+	case p.index <= r.committed:
+		p.finish(nil)
+	default:
+		r.lead.pending = append(r.lead.pending, p)
+	}
+	n.mu.Unlock()
+	c.done.Wait()
+	return err
+}
+
 // release wakes the waiters that have their answer.
 func (l *Leadership) release() {
 	l.waiters = slices.DeleteFunc(l.waiters, func(w waiter) bool {

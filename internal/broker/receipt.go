@@ -119,8 +119,6 @@ func (c *Call) CountMessages(topic string) (Counts, error) {
 // the response is sent, so that the client's next receive finds them. A lease that it fails to end
 // runs out.
 func (c *Call) endLeases(ds []*engine.Delivery) {
-	if c.b.clustered {
-		c.client.Detach()
-	}
+	c.client.Detach()
 	c.b.queue.AckDeliveries(ds, private.OpNackAfter)
 }

@@ -55,8 +55,12 @@ func (c *Call) SettleBatch(topic string, leases []Lease, action private.Action) 
 	if c.b.clustered {
 		c.client.Detach()
 	}
-	if _, err := c.b.queue.Topic(topic); err != nil {
+	t, err := c.b.queue.Topic(topic)
+	if err != nil {
 		return err
+	}
+	if t.DurableLeases {
+		c.client.Detach() // it may wait for a save
 	}
 	if err := c.b.queue.CheckAction(topic, action); err != nil {
 		return ackError(err)
@@ -103,13 +107,16 @@ func (b *Broker) owns(topic string, partition int32) bool {
 	return b.state().Placement(topic).Serves(b.queue.ID(), partition)
 }
 
-// ackSender is a call as the sender of an ack that may wait for another node.
+// ackSender is a call as the sender of an ack that may wait for another node or the disk.
 type ackSender Call
 
 // OnLeave implements cluster.Client.
 func (c *ackSender) OnLeave(fn func()) (stop func() bool) {
 	return context.AfterFunc(c.client.Context(), fn)
 }
+
+// Detach implements cluster.Client.
+func (c *ackSender) Detach() { c.client.Detach() }
 
 // Older clients match these texts to tell a node from a proxy, so they must not change.
 var (

@@ -17,8 +17,9 @@
 //
 //	L1  Each offset below the mark is settled or has exactly one entry, in memory or in a run. No
 //	    offset at or above the mark has an entry. The mark never exceeds the high watermark.
-//	L2  Each prefix of the journal is a state that the ledger once had. Recovery takes as settled
-//	    whatever the journal or consumer.ahead calls settled, so the two files need no write order.
+//	L2  Each prefix of the journal is a state that the ledger once had, perhaps without its newest
+//	    leases. Recovery takes as settled whatever the journal or consumer.ahead calls settled, so
+//	    the two files need no write order.
 //	L3  A run's contents and name are durable before the journal names it. It is removed only after
 //	    a checkpoint that does not name it is durable.
 //	L4  Nothing is appended to a journal after a failed write or sync, or by a later process. The

@@ -30,6 +30,10 @@ func (l *Ledger) Hold(lease inflight.Lease, wallMs int64) (firstMs int64) {
 		e.FirstMs = wallMs
 		l.open[lease.Offset] = e
 	}
+	if l.unstored == nil {
+		l.unstored = map[int64]struct{}{}
+	}
+	l.unstored[lease.Offset] = struct{}{}
 	l.setLease(lease.Offset, Lease{Nonce: lease.Nonce, VisibilityMs: e.visibility.Milliseconds()})
 	l.Renew(lease.Offset, lease.Expiry)
 	return e.FirstMs
@@ -41,6 +45,7 @@ func (l *Ledger) Renew(offset int64, expiry env.Instant) {
 		roundedUp := (expiry.Sub(l.opened) + time.Millisecond - 1).Milliseconds()
 		lease.UntilMs = l.openedMs + roundedUp
 		l.setLease(offset, lease)
+		l.noteLeaseChange(offset)
 	}
 }
 
@@ -54,10 +59,34 @@ func (l *Ledger) setLease(offset int64, lease Lease) {
 
 // endLease forgets an offset's durable lease, if it has one.
 func (l *Ledger) endLease(offset int64) {
-	if _, durable := l.leases[offset]; durable {
-		delete(l.leases, offset)
+	if l.dropLease(offset) {
 		l.touch(offset)
 	}
+}
+
+// dropLease is endLease for a caller that touches the entry. It reports whether there was a lease.
+func (l *Ledger) dropLease(offset int64) bool {
+	_, durable := l.leases[offset]
+	if durable {
+		l.noteLeaseChange(offset)
+		delete(l.leases, offset)
+		delete(l.unstored, offset)
+	}
+	return durable
+}
+
+func (l *Ledger) noteLeaseChange(offset int64) {
+	if _, unstored := l.unstored[offset]; !unstored {
+		l.leaseChanged = true
+	}
+}
+
+// TakeLeaseChanged reports whether a lease that may be in the journal has ended or has a new expiry
+// since the last call. A crash would bring it back as it was, until the next batch is durable.
+func (l *Ledger) TakeLeaseChanged() bool {
+	changed := l.leaseChanged
+	l.leaseChanged = false
+	return changed
 }
 
 // resume adds a stored entry with its lease, or returns false if that has ended. A lease that ran

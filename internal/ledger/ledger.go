@@ -118,6 +118,9 @@ type Ledger struct {
 	// errors has the text of an open message's last failure, if it had one and there was room (L8).
 	errors map[int64]string
 	leases map[int64]Lease // the durable ones; nil until there is one
+	// unstored has the offsets of those that no batch or checkpoint has included yet.
+	unstored     map[int64]struct{}
+	leaseChanged bool // see TakeLeaseChanged
 
 	order *order // nil until there is an entry with a key
 
@@ -425,7 +428,7 @@ func (l *Ledger) Settle(offset int64) {
 	}
 	delete(l.open, offset)
 	delete(l.errors, offset)
-	delete(l.leases, offset)
+	l.dropLease(offset)
 	l.touch(offset)
 	if e.Key != 0 {
 		l.leave(e)
@@ -619,6 +622,7 @@ func (l *Ledger) DropBelow(oldest int64) {
 	l.lost += int64(before - len(l.open))
 	maps.DeleteFunc(l.errors, func(offset int64, _ string) bool { return offset < oldest })
 	maps.DeleteFunc(l.leases, func(offset int64, _ Lease) bool { return offset < oldest })
+	maps.DeleteFunc(l.unstored, func(offset int64, _ struct{}) bool { return offset < oldest })
 	l.ready.dropBelow(oldest)
 	l.delayed.dropBelow(oldest)
 	l.dying = slices.DeleteFunc(l.dying, func(offset int64) bool { return offset < oldest })

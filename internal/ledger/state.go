@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"narad/env"
@@ -110,7 +111,7 @@ func (l *Ledger) NeedsCheckpoint() bool { return l.stale }
 
 // Changed reports whether the state has changed since the last Batch or Checkpoint.
 func (l *Ledger) Changed() bool {
-	return l.stale || l.mark != l.journaled || len(l.touched) > 0 ||
+	return l.stale || l.mark != l.journaled || len(l.touched) > 0 || len(l.unstored) > 0 ||
 		slices.ContainsFunc(l.runs, func(r *openRun) bool { return r.moved })
 }
 
@@ -136,11 +137,25 @@ func (l *Ledger) Snapshot(now env.Instant, wallMs int64) State {
 // Checkpoint is like Snapshot, and makes the result the base of the next Batch.
 func (l *Ledger) Checkpoint(now env.Instant, wallMs int64) State {
 	l.resetChanges()
+	clear(l.unstored)
 	return l.Snapshot(now, wallMs)
 }
 
 // Batch returns the changes since the last Batch or Checkpoint. NeedsCheckpoint must be false.
 func (l *Ledger) Batch(now env.Instant, wallMs int64) Batch {
+	for offset := range l.unstored { // order-free: touched is sorted before its use
+		if offset < l.journaled { // an early batch may have had the entry without its lease
+			l.touched = append(l.touched, offset)
+		}
+	}
+	clear(l.unstored)
+	return l.EarlyBatch(now, wallMs)
+}
+
+// EarlyBatch is like Batch, but leaves new leases to the next Batch. It is for saving a change that
+// [Ledger.TakeLeaseChanged] has reported. If it stored more leases, their ends would need early
+// batches in turn, and a busy partition would sync without a pause.
+func (l *Ledger) EarlyBatch(now env.Instant, wallMs int64) Batch {
 	invariant.Check(!l.stale, "ledger: a batch holds every change since the last one (L2)")
 	b := Batch{State: State{Mark: l.mark, ClockMs: l.clockAt(now), WallMs: wallMs}}
 
@@ -163,6 +178,10 @@ func (l *Ledger) Batch(now env.Instant, wallMs int64) Batch {
 		}
 	}
 	b.Entries = l.order.appendBacklog(b.Entries, l.journaled)
+	maps.DeleteFunc(b.Leases, func(offset int64, _ Lease) bool {
+		_, unstored := l.unstored[offset]
+		return unstored
+	})
 
 	for _, r := range l.runs {
 		if r.moved {

@@ -37,3 +37,33 @@ const (
 	// messages back this way, so it is no failure if the lease began before the topic was tracked.
 	OpPlainNack
 )
+
+// Result is the result of an [Action] or a [ReceiptAction] that has been applied in memory.
+type Result struct {
+	Err error
+	// Await is set if a client must not be told Err before a change to a durable lease is saved. It
+	// blocks for at most 1.5 s from the action, and fails with [ErrOwnerSilent].
+	Await func() error
+}
+
+// Pending reports whether Wait may block.
+func (r Result) Pending() bool { return r.Await != nil }
+
+// Wait returns what the client is told.
+func (r Result) Wait() error {
+	if r.Pending() {
+		if err := r.Await(); err != nil {
+			return err
+		}
+	}
+	return r.Err
+}
+
+// WaitAll calls Wait for each result. Actions that were all applied first share their saves.
+func WaitAll(results []Result) []error {
+	errs := make([]error, len(results))
+	for i, r := range results {
+		errs[i] = r.Wait()
+	}
+	return errs
+}

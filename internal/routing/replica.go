@@ -62,6 +62,8 @@ type Term interface {
 	Propose(entry []byte) (index uint64, err error)
 	// Await waits until the local replica has applied an index, or the term ends.
 	Await(index uint64) error
+	// AwaitCommit waits until the entries proposed so far are committed, or the term ends.
+	AwaitCommit() error
 	// Hurry has the committed entries applied without delay. It must not block.
 	Hurry()
 	// QuorumFull reports whether a commit needs a replica whose disk is nearly full. It must not

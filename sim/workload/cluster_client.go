@@ -271,3 +271,5 @@ func (l disconnectingClient) OnLeave(fn func()) (stop func() bool) {
 	})
 	return func() bool { stopped.Set(); return true }
 }
+
+func (disconnectingClient) Detach() {}

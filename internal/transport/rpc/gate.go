@@ -106,7 +106,7 @@ func (g *gate) work(r *Request) {
 		if r.Cancelled() || r.from.e.env.Now() >= r.Deadline {
 			r.reply(nil, errExpired)
 		} else {
-			r.reply(r.handler.run(r))
+			r.serve()
 		}
 	}
 }

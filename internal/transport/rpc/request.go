@@ -29,6 +29,7 @@ type Request struct {
 	body    []byte
 	out     []byte // the body of the reply
 	undo    func()
+	rest    func() (wire.Message, error) // see Defer
 
 	// Guarded by from.mu.
 	cancelled bool
@@ -64,6 +65,38 @@ func (r *Request) OnCancel(fn func()) {
 // and only if the caller definitely does not get the reply: the reply cannot be sent, or a cancel
 // arrives before it or within [UndoWindow] after it. fn blocks the session.
 func (r *Request) Undo(fn func()) { r.undo = fn }
+
+// Defer has the reply come from rest, which runs in a task of its own and takes no slot. It is for
+// a handler that has done its work and must wait before it may say so. The handler must return the
+// results of Defer, and rest must not use r.
+func (r *Request) Defer(rest func() (wire.Message, error)) (wire.Message, error) {
+	r.rest = rest
+	return nil, nil
+}
+
+// serve runs the handler, and replies or arranges for the reply.
+func (r *Request) serve() {
+	m, err := r.handler.run(r)
+	if r.rest == nil {
+		r.reply(m, err)
+		return
+	}
+	own := r
+	if r == &r.from.inline {
+		own = r.detach()
+	}
+	own.from.e.tasks.Go("rpc reply", func() { own.reply(own.rest()) })
+}
+
+// detach returns a running copy of the reader's request.
+func (r *Request) detach() *Request {
+	in, own := r.from, *r
+	own.body, own.out = keep(r.body), nil // the reader reuses both buffers
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.running[own.number] = &own
+	return &own
+}
 
 // reply sends the handler's result. If the caller certainly does not get it, reply runs the undo
 // function.

@@ -22,6 +22,7 @@ const (
 	NotTracked  Status = 428 // the request needs a tracked topic
 	Undone      Status = 499 // the node reverted the effect because the caller had gone
 	Failed      Status = 500
+	InDoubt     Status = 502 // the request has taken effect, but a failover may undo that
 	Unavailable Status = 503
 )
 
