@@ -152,7 +152,7 @@ func (w *work) ackLocked(j *job) {
 func (w *work) flushLocked(q *ackQueue) {
 	q.timer.Stop()
 	if len(q.jobs) > 0 {
-		go w.apply(action{verb: VerbAck}, q.jobs, (*job).acked)
+		go w.apply(action{verb: VerbAck}, q.jobs, (*job).end)
 		q.jobs = nil
 	}
 }

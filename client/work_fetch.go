@@ -133,7 +133,7 @@ func send[T any](p phase, to chan<- T, v T) bool {
 	}
 }
 
-// describe returns the terms that the topic allows, and sets w.mayPrefetch and w.durable.
+// describe returns the terms that the topic's settings allow, and sets w.mayPrefetch.
 //
 // A crash fails the jobs that have not started too. Where failures lead to a dead letter, that
 // costs each of them a delivery, so it takes an explicit Prefetch. Even then it needs isolation,
@@ -145,9 +145,6 @@ func (w *work) describe() (leaseTerms, error) {
 	}
 	isolates := t.MaxDeliveries > 1 && w.opts.isolates()
 	w.mayPrefetch.Store(t.MaxDeliveries == 0 || (isolates && w.opts.Prefetch > 0))
-	if t.DurableLeases && w.durable.CompareAndSwap(false, true) {
-		w.pending.Go(w.repeatAcks)
-	}
 	return w.termsFor(time.Duration(t.VisibilityMs)*time.Millisecond, t.Tracked), nil
 }
 

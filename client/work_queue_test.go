@@ -19,7 +19,6 @@ import (
 type fakeQueue struct {
 	mu        sync.Mutex
 	plain     bool
-	durable   bool
 	timeout   time.Duration // the topics' visibility timeout
 	entries   []*entry      // in the order of delivery
 	described int           // the max_deliveries that a describe shows
@@ -102,9 +101,8 @@ func (q *fakeQueue) respond(r request) reply {
 	if route == "ack" {
 		return settleEach(r, func(handle string) reply { return q.settle(handle, query) })
 	}
-	const format = `{"visibility_timeout_ms":%d,"tracked":%t,"max_deliveries":%d,"durable_leases":%t}`
-	body := fmt.Sprintf(format, q.timeout.Milliseconds(), !q.plain, q.described, q.durable)
-	return reply{status: 200, body: body}
+	const format = `{"visibility_timeout_ms":%d,"tracked":%t,"max_deliveries":%d}`
+	return reply{status: 200, body: fmt.Sprintf(format, q.timeout.Milliseconds(), !q.plain, q.described)}
 }
 
 // settleEach responds to a request about one lease or several.
