@@ -151,3 +151,31 @@ func TestOutdatedNodeCallsNoMessageGone(t *testing.T) {
 		require.ErrorIs(t, errs[2], engine.ErrUnavailable, "the partition may have a successor")
 	})
 }
+
+// SQS-16: the successor of a leader that is cut off resumes its leases, so the client must be made
+// to repeat its ack there.
+func TestCutOffLeaderConfirmsNoAckOfAStoredLease(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		spec := engine.TopicSpec{Name: "t", Partitions: 1, Visibility: time.Hour, DurableLeases: true}
+		spec.Replicas = 3
+		c.Leader().Create(spec)
+		c.Sleep(10 * time.Second)
+		old := c.Owner("t", 0)
+		old.Produce("t", 0, "x")
+		d, err := old.Consume("t", 0, time.Second)
+		require.NoError(t, err)
+		c.Sleep(time.Second)
+
+		for _, other := range c.Others(old) {
+			c.World.Net().Partition(old.ID, other.ID)
+			c.World.Net().Partition(other.ID, old.ID)
+		}
+		wait := old.Go(func(n *node.Node) {
+			require.ErrorIs(t, n.Ack(d.Topic, d.Handle), private.ErrOwnerSilent)
+		})
+		c.Sleep(10 * time.Millisecond)
+		require.NotErrorIs(t, old.Ack(d), engine.ErrLeaseGone)
+		wait()
+		c.Await("the repeated ack", 10*time.Second, func() bool { return c.Others(old)[0].Ack(d) == nil })
+	})
+}

@@ -58,7 +58,7 @@ func TestSingleNodeAnswersForItself(t *testing.T) {
 	require.Equal(t, []error{nil}, n.ApplyReceipts("d", []private.ReceiptAction{del}))
 	_, err = n.PurgeTopic("d") // between the check of a receipt and its use
 	require.NoError(t, err)
-	require.ErrorIs(t, cluster.ApplyReceipt(n, "d", del), engine.ErrTopicChanged)
+	require.ErrorIs(t, cluster.ApplyReceipt(n, "d", del).Err, engine.ErrTopicChanged)
 	_, err = n.SetDeliveryPaused("d", true)
 	require.NoError(t, err)
 

@@ -78,6 +78,7 @@ var rules = map[string]string{
 	"SQS-12": "A stale or forged receipt settles no other message.",
 	"SQS-13": "The time of a message's first receive does not change.",
 	"SQS-14": "The counts of a queue at rest are exact.",
+	"SQS-16": "No crash brings back a durable lease whose holder was told that it has ended.",
 
 	"API-02":  "An empty consume request waits for its full wait time, and not much longer.",
 	"AVL-16":  "Messages produced after a volume was restored to an older state are delivered.",

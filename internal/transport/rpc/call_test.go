@@ -204,6 +204,29 @@ func TestDrainFinishesRunningRequestsAndRejectsNewOnes(t *testing.T) {
 	})
 }
 
+func TestDeferredRepliesHoldNeitherTheReaderNorASlot(t *testing.T) {
+	for _, class := range []Class{Inline, Messaging} {
+		inWorlds(t, func(r *rig) {
+			r.b.Handle(opTest, class, func(q *Request) (wire.Message, error) {
+				return q.Defer(func() (wire.Message, error) {
+					r.b.env.Sleep(time.Second)
+					return &wire.Raw{7}, nil
+				})
+			})
+			var calls []*Pending
+			for range 3 * minSlots {
+				calls = append(calls, r.start(opTest, 1500*time.Millisecond))
+			}
+			require.NoError(t, r.echo())
+			for _, p := range calls {
+				var reply wire.Raw
+				require.NoError(t, p.Wait(&reply))
+				require.Equal(t, wire.Raw{7}, reply)
+			}
+		})
+	}
+}
+
 func TestOnlySoleCallsOnQuietSessionsAreWrittenDirectly(t *testing.T) {
 	inWorld(t, 2, func(r *rig) {
 		require.NoError(r, errors.Join(r.echo(), r.echo())) // the first may share the hello's write
