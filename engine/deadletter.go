@@ -93,6 +93,26 @@ func (t *tracker) forward() (more bool, err error) {
 	return err == nil, err
 }
 
+// heldByDying returns the trackers of an ordered topic in which a key waits for a dying message to
+// be forwarded. It leaves out those that cannot forward now, which are not worth waiting for.
+func (t *topic) heldByDying() (held []*tracker) {
+	if !t.info.Ordered {
+		return nil
+	}
+	for _, p := range t.partitions() {
+		tr := p.tracker()
+		if tr == nil || tr.isResting() || tr.forwardRetry.failing.Load() {
+			continue
+		}
+		tr.onLedger(func(l *ledger.Ledger) {
+			if !p.halted() && len(l.Dying(1)) > 0 {
+				held = append(held, tr)
+			}
+		})
+	}
+	return held
+}
+
 // readDying returns the dead letters for a prefix of entries, and their offsets. texts has their
 // error texts by offset. It settles the entries whose records are gone.
 func (t *tracker) readDying(

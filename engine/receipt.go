@@ -318,24 +318,36 @@ func (t *tracker) recall(runs []ledger.Run, offset int64) error {
 	return ErrMessageGone
 }
 
-// flushWait bounds how long a receive or a count waits for the dispatcher.
+// flushWait bounds how long a receive or a count waits for messages that are on their way.
 const flushWait = 100 * time.Millisecond
 
 // Undispatched reports whether this node may have accepted messages for a tracked topic that
-// have not reached their partitions. It does not block.
+// have not reached their partitions, or has dying ones that hold up their keys. It does not block.
 func (e *core) Undispatched(topic string) bool {
 	t, err := e.topic(topic)
-	return err == nil && !e.dispatcher.Passed(t.acceptedEnd.Load())
+	if err != nil {
+		return false
+	}
+	return !e.dispatcher.Passed(t.acceptedEnd.Load()) || len(t.heldByDying()) > 0
 }
 
 // FlushDispatch waits briefly for the messages that Undispatched reports.
 func (e *core) FlushDispatch(topic string) {
 	t, err := e.topic(topic)
-	if err != nil || e.dispatcher.Passed(t.acceptedEnd.Load()) {
+	if err != nil {
 		return
 	}
-	t.want()
-	e.dispatcher.FlushTo(t.acceptedEnd.Load(), e.env.Now().Add(flushWait))
+	deadline := e.env.Now().Add(flushWait)
+	if !e.dispatcher.Passed(t.acceptedEnd.Load()) {
+		t.want()
+		e.dispatcher.FlushTo(t.acceptedEnd.Load(), deadline)
+	}
+	for _, held := range t.heldByDying() {
+		held.forwardJob.request()
+	}
+	for len(t.heldByDying()) > 0 && e.env.Now() < deadline {
+		e.env.Sleep(drainPoll)
+	}
 }
 
 // noteAccepted raises t.acceptedEnd to a WAL sequence number.

@@ -41,7 +41,8 @@ type ReceiveRequest struct {
 	// topic, and Visibility must be 0.
 	ZeroVisibility bool
 	// Flush makes a receive that finds nothing, and does not wait, look again once the messages
-	// that this node has just accepted are dispatched. It applies to tracked topics.
+	// that this node has just accepted are dispatched, and the dead letters that hold up its keys
+	// are forwarded. It applies to tracked topics.
 	Flush bool
 }
 

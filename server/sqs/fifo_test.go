@@ -405,6 +405,25 @@ func TestFIFODeadLettersAndMoveTask(t *testing.T) {
 	})
 }
 
+// A loop that receives until the queue is empty must not stop at a dead letter.
+func TestFIFOShortPollWaitsForDeadLetters(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		r.createFIFO("dead.fifo", nil)
+		r.createFIFO(fifo, object{"RedrivePolicy": policy("dead.fifo")})
+		r.sendEach("a1 a2")
+		failed := r.expect(fifo, "a1 a2")
+		r.sendEach("a3")
+		for _, m := range failed {
+			r.do("ChangeMessageVisibility",
+				object{"QueueUrl": fifo, "ReceiptHandle": m.ReceiptHandle, "VisibilityTimeout": 0})
+		}
+		began := time.Now()
+		r.expect(fifo, "a3")
+		require.Less(t, time.Since(began), 50*time.Millisecond, "it waited for the ledger's timer")
+		r.expect("dead.fifo", "a1 a2")
+	})
+}
+
 // SQS-40
 func TestFIFOInTheQueryProtocol(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *rig) {
