@@ -61,6 +61,11 @@ func redactURL(text string, u *url.URL) string {
 	return fmt.Sprintf("%q", text)
 }
 
+// skipTurnEvery keeps the round-robin out of step with the application's loop. With two nodes, a
+// worker would otherwise always consume at one and ack at the other, and never see the partitions
+// that the first is cut off from. It is prime, so that no likely loop has this period.
+const skipTurnEvery = 31
+
 // pick chooses the node for the next attempt. It goes round-robin, skipping the node that just
 // failed, suspected nodes and those with an open breaker. If none is left it falls back to the
 // failed node, or to the most promising other one, so a request is always sent somewhere.
@@ -69,7 +74,8 @@ func (c *Client) pick(failed *node) *node {
 		return c.nodes[0]
 	}
 
-	first := int(c.turn.Add(1))
+	turn := c.turn.Add(1)
+	first := int((turn + turn/skipTurnEvery) % uint32(len(c.nodes)))
 	now := time.Now().UnixNano()
 	var soonest *node // the node whose breaker closes first
 	var suspect *node

@@ -57,6 +57,58 @@ func TestAckRetry(t *testing.T) {
 	})
 }
 
+func TestAckInTrackedTopicOutlastsARestart(t *testing.T) {
+	downFor := func(outage time.Duration, deliveryCount int) func(request) reply {
+		return func(q request) reply {
+			switch {
+			case q.method == http.MethodGet:
+				const body = `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":%d}]}`
+				return reply{status: 200, body: fmt.Sprintf(body, deliveryCount)}
+			case q.at < outage:
+				return reply{status: 502}
+			}
+			return reply{status: 410} // an earlier attempt has got through
+		}
+	}
+	for _, ack := range []func(*Client) error{
+		func(c *Client) error { return c.Ack(context.Background(), "t", "h") },
+		func(c *Client) error { return c.Settle(context.Background(), "t", VerbAck, []string{"h"})[0] },
+	} {
+		for name, c := range map[string]struct {
+			options Options
+			server  func(request) reply
+			want    error
+			within  time.Duration // for three acks
+		}{
+			"restart":        {Options{}, downFor(8*time.Second, 1), nil, 12 * time.Second},
+			"dead node":      {Options{}, downFor(time.Hour, 1), ErrServer, 15 * time.Second},
+			"plain topic":    {Options{}, downFor(time.Hour, 0), ErrServer, 3 * time.Second},
+			"fixed attempts": {Options{Attempts: 4}, downFor(time.Hour, 1), ErrServer, 3 * time.Second},
+		} {
+			virtual(t, oneNode, c.options, c.server, func(t *testing.T, k *Client, _ *transport) {
+				_, err := k.ConsumeBatch(t.Context(), "t", ConsumeOptions{})
+				require.NoError(t, err)
+				began := time.Now()
+				require.ErrorIs(t, ack(k), c.want, name)
+				_, _ = ack(k), ack(k)
+				require.Less(t, time.Since(began), c.within, name)
+			})
+		}
+	}
+}
+
+func TestWorkerLoopConsumesAtEveryNode(t *testing.T) {
+	virtual(t, "http://a:1,http://b:1", Options{}, statuses(204), func(t *testing.T, c *Client, tr *transport) {
+		asked := map[string]bool{}
+		for range 50 {
+			_, _ = c.Consume(t.Context(), "t", ConsumeOptions{})
+			asked[tr.requests[len(tr.requests)-1].node] = true
+			require.NoError(t, c.Ack(t.Context(), "t", "0:0:1"))
+		}
+		require.Len(t, asked, 2)
+	})
+}
+
 // Backoff is randomized, with an upper bound that doubles on each retry.
 func TestBackoff(t *testing.T) {
 	longest := map[int]time.Duration{}

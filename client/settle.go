@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -118,7 +119,46 @@ func (c *Client) ReleaseAfter(ctx context.Context, topic, handle string, d time.
 
 // settle applies an action to one lease.
 func (c *Client) settle(ctx context.Context, topic, handle string, v action) error {
-	return c.doSettle(ctx, settleCall(topic, handle, v), newLeaseItem(topic, handle, v))
+	op := settleCall(topic, handle, v)
+	op.extra = c.settleRetryOf(topic)
+	return c.doSettle(ctx, op, newLeaseItem(topic, handle, v))
+}
+
+// settleRetryTime covers a restart or a failover.
+const settleRetryTime = 10 * time.Second
+
+// settleRetry allows the calls on a tracked topic's leases further attempts. If an ack is given up
+// there, the finished job counts as a failure, and in an ordered topic holds up its key until then.
+type settleRetry struct {
+	gaveUp atomic.Pointer[time.Time] // when a call last ran out of time
+}
+
+// allows reports whether a call that first failed at the given time may try again. Once one has run
+// out of time, none may for as long again, or a worker would wait that long for each message of its
+// batch. r may be nil.
+func (r *settleRetry) allows(failedAt time.Time) bool {
+	if r == nil {
+		return false
+	}
+	if time.Since(failedAt) >= settleRetryTime {
+		r.gaveUp.Store(new(time.Now()))
+	}
+	gaveUp := r.gaveUp.Load()
+	return gaveUp == nil || time.Since(*gaveUp) >= settleRetryTime
+}
+
+func (c *Client) settleRetryOf(topic string) *settleRetry {
+	v, _ := c.settleRetries.Load(topic)
+	r, _ := v.(*settleRetry)
+	return r
+}
+
+// noteDeliveries learns from a consume whether its topic is tracked.
+func (c *Client) noteDeliveries(ms []Message) {
+	tracked := len(ms) > 0 && ms[0].DeliveryCount > 0
+	if tracked && !c.fixedAttempts && c.settleRetryOf(ms[0].Topic) == nil {
+		c.settleRetries.Store(strings.Clone(ms[0].Topic), new(settleRetry))
+	}
 }
 
 // doSettle runs op, which may share its first attempt as it unless that is nil.

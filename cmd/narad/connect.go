@@ -195,6 +195,7 @@ func (a *app) clientOf(l login) (*client.Client, error) {
 		Password:     l.Password,
 		CAFile:       l.CACert,
 		QueryTimeout: queryTimeout,
+		Attempts:     4, // also for acks: the commands repeat those themselves, and stop at Ctrl-C
 	}
 	c, err := client.New(l.Server, o)
 	if err != nil {
