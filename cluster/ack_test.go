@@ -105,6 +105,18 @@ func TestAckWindow(t *testing.T) {
 	})
 }
 
+func TestDurableLeasesHaveTheirOwnAckWindow(t *testing.T) {
+	withAcks(t, 1, func(s *ackScenario) {
+		s.front.Create(engine.TopicSpec{Name: "d", Partitions: 3, DurableLeases: true})
+		plain := s.leases(1, 1)
+		s.front.Go(func(n *node.Node) {
+			n.AckBatch("d", []inflight.Handle{{Partition: 0}, {Partition: 1}, {Partition: 2}}, private.OpAck)
+		})
+		s.Sleep(time.Millisecond)
+		require.Less(t, s.ackAll(plain), ackTrip*11/10)
+	})
+}
+
 // FWD-10, FWD-11, FWD-13, FWD-14, FWD-24, Q-41
 func TestAckBatchKeepsOrderAndResults(t *testing.T) {
 	withAcks(t, 1, func(s *ackScenario) {

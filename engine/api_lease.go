@@ -15,7 +15,7 @@ import (
 // The ack is in memory when Ack returns (INF-38), in the page cache within about T, and on disk
 // within about D + T (see [Options.CommitInterval]). A crash within those windows causes a
 // redelivery. With [TopicSpec.DurableLeases], the calls on a lease may wait for a sync, for at most
-// 1.5 s, so that a crash does not bring the lease back (SQS-16).
+// 250 ms, so that a crash does not bring the lease back (SQS-16).
 //
 // Ack returns [ErrLeaseGone] if the lease has expired or was released, or if the message is already
 // acked. It can also return [ErrTopicNotFound] and [ErrClosed]. After an error nothing has changed.

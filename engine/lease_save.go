@@ -18,9 +18,13 @@ import (
 // The change itself takes effect in memory as any other does, so no delivery waits. A lease that
 // begins and ends between two ticks is never stored, and needs no save.
 
-// saveTimeout bounds the wait for a save. It leaves a forwarded ack time to return within its
-// budget of 2 s.
-const saveTimeout = 1500 * time.Millisecond
+const (
+	// leaseSyncTimeout bounds the wait for a save with one copy. A healthy disk needs far less.
+	leaseSyncTimeout = 250 * time.Millisecond
+	// leaseCommitTimeout bounds it with replicas. It leaves a forwarded ack time to return within
+	// its budget of 2 s.
+	leaseCommitTimeout = 1500 * time.Millisecond
+)
 
 var errNotCommitted = fmt.Errorf("%w: its replicas have not confirmed the change",
 	private.ErrOwnerSilent)
@@ -54,14 +58,14 @@ func (t *tracker) result(err error) private.Result {
 	case s == nil:
 		return private.Result{Err: err}
 	case t.p.replica == nil:
-		// Workers go on while the disk is full, failing or stalled: no other node can take over,
+		// Workers go on while the disk is full, failing or slow: no other node can take over,
 		// so only a crash on top of that undoes their calls. They share one timeout.
 		return private.Result{Err: err, Await: func() error {
-			s.done.WaitUntil(s.requested.Add(saveTimeout))
+			s.done.WaitUntil(s.requested.Add(leaseSyncTimeout))
 			return nil
 		}}
 	}
-	deadline := e.env.Now().Add(saveTimeout)
+	deadline := e.env.Now().Add(leaseCommitTimeout)
 	return private.Result{Err: err, Await: func() error {
 		if s.done.WaitUntil(deadline) && s.committed {
 			return nil
@@ -108,7 +112,8 @@ func (t *tracker) commitEarly() bool {
 	r, e := t.p.replica, t.p.topic.engine
 	led := r.tenure.Load()
 	// The changes may be behind a checkpoint whose runs take several rounds to propose.
-	for deadline := e.env.Now().Add(saveTimeout); e.env.Now() < deadline; e.env.Sleep(drainPoll) {
+	deadline := e.env.Now().Add(leaseCommitTimeout)
+	for ; e.env.Now() < deadline; e.env.Sleep(drainPoll) {
 		proposed := led != nil && r.ship(led, chunksPerTick, earlyBatch)
 		if t.p.tracker() != t {
 			return false

@@ -95,10 +95,10 @@ func TestAcksGoOnWithoutTheJournal(t *testing.T) {
 		ds := l.storedLeases(20)
 		stalled := l.first().tracker().syncing
 		l.call(func(*core) { stalled.Lock() })
-		require.Less(t, ackAll(l, ds[:10]), 3*saveTimeout)
+		require.Less(t, ackAll(l, ds[:10]), 3*leaseSyncTimeout)
 		l.call(func(*core) { stalled.Unlock() })
 
 		l.m.SetFaults(sim.FaultPlan{NoSpace: 1e6, Only: named(ledger.JournalName)})
-		require.Less(t, ackAll(l, ds[10:]), saveTimeout)
+		require.Less(t, ackAll(l, ds[10:]), leaseSyncTimeout)
 	})
 }
