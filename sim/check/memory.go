@@ -26,7 +26,7 @@ var lastingMaps = []string{
 	"ledger.Ledger.errors", "ledger.Ledger.leases", "ledger.Ledger.open", "ledger.State.Errors",
 	"ledger.State.Leases", "engine.replica.fetched",
 	// By peer, group or source.
-	"cluster.Status.Silence", "cluster.ackQueues.byOwner", "cluster.controller.members",
+	"cluster.Status.Silence", "cluster.ackQueues.byRoute", "cluster.controller.members",
 	"cluster.moveTracker.reports", "engine.replicas.byNumber", "engine.tenure.copying",
 	"group.replica.contacts", "rpc.Endpoint.inbound", "rpc.Endpoint.links",
 	"rpc.Endpoint.refusals", "rpc.Endpoint.timeouts", "cluster.moveTracker.routes",
