@@ -20,3 +20,22 @@ func TestLatchExcusesOnlyNames(t *testing.T) {
 	require.NoError(t, watched(t, leaves(sim.OpCreate)))
 	notices(t, "INV-38", leaves(sim.OpWrite))
 }
+
+func TestLatchExcusesOneCoarseRun(t *testing.T) {
+	leaves := func(runs ...[]engine.Event) error {
+		return watched(t, func(_ *sim.World, used *Node, _ func(...engine.Event)) {
+			n := New(used.Config)
+			for _, events := range runs {
+				listen := n.ListenCoarse()
+				for _, v := range events {
+					listen(v)
+				}
+			}
+			n.Unsynced(sim.Unsynced{Op: sim.OpCreate, Path: "data/file", Before: "data/other"})
+		})
+	}
+	latch := []engine.Event{event.DirSyncFailed{}}
+	require.NoError(t, leaves(latch))
+	require.ErrorContains(t, leaves(nil), "INV-38")
+	require.ErrorContains(t, leaves(latch, nil), "INV-38")
+}

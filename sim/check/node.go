@@ -194,6 +194,7 @@ func (n *Node) Listen() func(engine.Event) {
 // still apply, and must know whether the WAL has failed: it then leaves its refused write to the
 // next start (WAL-11).
 func (n *Node) ListenCoarse() func(engine.Event) {
+	n.run++
 	run := n.run
 	n.tail.latched = false
 	return func(v engine.Event) {
