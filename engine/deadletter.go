@@ -93,6 +93,14 @@ func (t *tracker) forward() (more bool, err error) {
 	return err == nil, err
 }
 
+// forwardIfBlocking forwards the dying messages of an ordered topic ahead of the timer, because
+// their keys wait for them. It requires p.queue.mu.
+func (p *partition) forwardIfBlocking() {
+	if t := p.queue.tracker; t != nil && p.topic.info.Ordered && len(t.ledger.Dying(1)) > 0 {
+		t.forwardJob.request()
+	}
+}
+
 // heldByDying returns the trackers of an ordered topic in which a key waits for a dying message to
 // be forwarded. It leaves out those that cannot forward now, which are not worth waiting for.
 func (t *topic) heldByDying() (held []*tracker) {

@@ -267,3 +267,26 @@ func TestKeyGoesOnAfterACorruptRecord(t *testing.T) {
 		require.Equal(t, 1, count[event.CorruptSkipped](l))
 	})
 }
+
+// A run of bad jobs must not hold up its key for a tick each.
+func TestDeadLettersOfAKeyDoNotWaitForTheTimer(t *testing.T) {
+	for _, op := range []private.AckOp{private.OpNack, private.OpReject} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.m.SetLatency(sim.Latency{})
+			l.topic(TopicSpec{Name: "dead", Partitions: 1})
+			spec := orderedSpec
+			spec.MaxDeliveries, spec.DeadLetterTopic = 1, "dead"
+			l.topic(spec)
+			jobs := []string{"a1", "a2", "a3", "a4"}
+			l.send(keyed(jobs...)...)
+
+			start := l.w.Now()
+			for _, job := range jobs {
+				d := l.requireBatch(&private.ConsumeRequest{Wait: time.Second}, job)[0]
+				l.apply(d, private.Action{Op: op})
+			}
+			require.Less(t, l.since(start), timerInterval)
+		})
+	}
+}
