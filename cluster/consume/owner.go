@@ -41,8 +41,24 @@ func (o owner) consumeWithin(maxWait time.Duration) rpc.Handler {
 			return nil, err
 		}
 		m.Wait = min(m.Wait, maxWait)
-		return toWire(o.lease(r, &m))
+		// Only the owner knows that a key waits for a dead letter to move, so it does for a FIFO
+		// receive what the broker does for its local partitions.
+		mayMiss := m.Followers && m.Wait == 0 && m.Claim == 0 && o.engine.Undispatched(m.Topic)
+		ds, err := o.lease(r, &m)
+		if mayMiss && errors.Is(err, engine.ErrEmpty) {
+			return o.leaseAfterFlush(r, m)
+		}
+		return toWire(ds, err)
 	}
+}
+
+// leaseAfterFlush tries again once the messages on their way have arrived. It gives up the
+// request's slot, so that a slow dead-letter topic delays no other topic.
+func (o owner) leaseAfterFlush(r *rpc.Request, m wire.Consume) (wire.Message, error) {
+	return r.Defer(func() (wire.Message, error) {
+		o.engine.FlushDispatch(m.Topic)
+		return toWire(o.lease(r, &m))
+	})
 }
 
 // lease leases messages for a peer. They are released if the reply does not reach the caller

@@ -432,3 +432,22 @@ func TestVisibilityOutlastsADeletionAtTheGateway(t *testing.T) {
 		s.Equal(time.Minute, got.Visibility)
 	})
 }
+
+// A loop that polls a FIFO queue until it is empty must not stop at a dead letter.
+func TestProbeWaitsForDeadLetters(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, Ordered: true}, func(s *stage) {
+		s.deadLetterAfter(1)
+		s.World.Net().Configure(delay(time.Millisecond))
+		const jobs = 5
+		s.b1.Do(func(n *node.Node) {
+			for range jobs {
+				s.NoError(n.Produce(engine.Message{Topic: "t", Key: []byte("k"), Payload: []byte("m")}))
+			}
+		})
+		for offset := range int64(jobs) {
+			d := s.start(s.a1, &private.ConsumeRequest{Followers: true}, 1).gets(1)[0]
+			s.Equal(offset, d.Offset)
+			s.NoError(s.apply(s.a1, d, private.Action{Op: private.OpNackAfter}))
+		}
+	})
+}

@@ -67,8 +67,8 @@ func (r *Request) OnCancel(fn func()) {
 func (r *Request) Undo(fn func()) { r.undo = fn }
 
 // Defer has the reply come from rest, which runs in a task of its own and takes no slot. It is for
-// a handler that has done its work and must wait before it may say so. The handler must return the
-// results of Defer, and rest must not use r.
+// a handler that must wait before it may reply. The handler must return the results of Defer. If it
+// is [Inline], rest must not use r.
 func (r *Request) Defer(rest func() (wire.Message, error)) (wire.Message, error) {
 	r.rest = rest
 	return nil, nil
