@@ -2,7 +2,6 @@ package check
 
 import (
 	"errors"
-	"slices"
 
 	"narad/engine"
 	"narad/env"
@@ -18,14 +17,16 @@ type endedLease struct {
 	promise
 }
 
+// JournalFails notes that the only copy of a ledger may be unwritable until end is called. Workers
+// go on meanwhile, because losing their calls takes a crash as well.
+func (c *Receipts) JournalFails() (end func()) {
+	c.journalFailedUntil = env.Forever
+	return func() { c.journalFailedUntil = c.Now() }
+}
+
 // Ended notes the result of a call that began at asked, and ends d's lease if it succeeds.
 func (c *Receipts) Ended(d *engine.Delivery, asked env.Instant, err error) {
-	// Workers go on while a single copy cannot be written. Losing their calls takes two faults.
-	diskFailed := func(u undoing) bool { return u.from < u.to && asked <= u.to }
-	if !c.Replicated && slices.ContainsFunc(c.crashes, diskFailed) {
-		return
-	}
-	if err == nil {
+	if err == nil && asked > c.journalFailedUntil {
 		c.ended = append(c.ended, endedLease{d, promise{asked, c.Now()}})
 	}
 }

@@ -14,13 +14,14 @@ import (
 // and is told, and when processes crash. Times are true times. A crash may undo what was answered
 // within Window before it, and a graceful stop or a move undoes nothing.
 type Receipts struct {
-	Now        func() env.Instant
-	Window     time.Duration
-	Replicated bool // the topic has three copies
+	Now    func() env.Instant
+	Window time.Duration
 
 	copies  map[copyID]*received
 	crashes []undoing
 	ended   []endedLease
+	// journalFailedUntil is when the last fault of JournalFails ended, or 0.
+	journalFailedUntil env.Instant
 }
 
 // undoing is the instant of a crash, or the time for which a disk has failed before one.

@@ -96,7 +96,7 @@ func (r *run) driveDurable() error {
 }
 
 func (d *durableRun) newChecker() *check.Receipts {
-	c := &check.Receipts{Now: d.w.Now, Window: 2 * d.plan.Interval, Replicated: d.replicated()}
+	c := &check.Receipts{Now: d.w.Now, Window: 2 * d.plan.Interval}
 	if d.plan.Policy.Starve {
 		c.Window = stepTimeout
 	}
@@ -348,11 +348,19 @@ func (d *durableRun) failDisk(s *server) {
 	}
 	faults := kind.plan(pick(d.w, 30_000, 300_000, 1_000_000))
 	faults.Only = kind.only
-	end := d.check.DiskFails()
+	defer d.check.DiskFails()()
+	if !d.replicated() && reachesLedger(faults) {
+		defer d.check.JournalFails()()
+	}
 	s.m.SetFaults(faults)
 	d.e.Sleep(d.w.Duration(0, 5*time.Second))
 	d.crash(s)
-	end()
+}
+
+// reachesLedger reports whether faults can keep a ledger from being written. After any failed
+// directory sync, no checkpoint can be created.
+func reachesLedger(faults sim.FaultPlan) bool {
+	return faults.SyncDirEIO > 0 || faults.Only("data/topics/t/p00000/ledger")
 }
 
 func (d *durableRun) drawHide() time.Duration {
