@@ -95,8 +95,8 @@ func (t *tracker) forward() (more bool, err error) {
 
 // forwardIfBlocking forwards the dying messages of an ordered topic ahead of the timer, because
 // their keys wait for them. It requires p.queue.mu.
-func (p *partition) forwardIfBlocking() {
-	if t := p.queue.tracker; t != nil && p.topic.info.Ordered && len(t.ledger.Dying(1)) > 0 {
+func (t *tracker) forwardIfBlocking() {
+	if t.p.topic.info.Ordered && !t.forwardRetry.failing.Load() && len(t.ledger.Dying(1)) > 0 {
 		t.forwardJob.request()
 	}
 }

@@ -42,12 +42,13 @@ type leaseSaves struct {
 	failed        bool       // the last one was not committed, so the next call needs another
 }
 
-// result returns err as the result of a call on a lease, and requests the save that it must wait
-// for, if any. t may be nil. It requires p.queue.mu.
+// result ends every call on a lease. It requests the work that the call has made urgent, and
+// returns err with the save to wait for, if any. t may be nil. It requires p.queue.mu.
 func (t *tracker) result(err error) private.Result {
 	if t == nil {
 		return private.Result{Err: err}
 	}
+	t.forwardIfBlocking()
 	e := t.p.topic.engine
 	if unsaved := t.ledger.TakeLeaseChanged() || t.saves.failed; unsaved && t.saves.next == nil {
 		t.saves.next = &leaseSave{requested: e.env.Now(), done: e.env.NewEvent()}

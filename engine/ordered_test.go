@@ -270,7 +270,12 @@ func TestKeyGoesOnAfterACorruptRecord(t *testing.T) {
 
 // A run of bad jobs must not hold up its key for a tick each.
 func TestDeadLettersOfAKeyDoNotWaitForTheTimer(t *testing.T) {
-	for _, op := range []private.AckOp{private.OpNack, private.OpReject} {
+	for _, fail := range []func(*lab, *Delivery){
+		func(l *lab, d *Delivery) { l.apply(d, private.Action{Op: private.OpNack}) },
+		func(l *lab, d *Delivery) { l.apply(d, private.Action{Op: private.OpNackAfter}) },
+		func(l *lab, d *Delivery) { l.apply(d, private.Action{Op: private.OpReject}) },
+		func(l *lab, d *Delivery) { require.NoError(t, l.changeVisibility(d, 0)) },
+	} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
 			l.m.SetLatency(sim.Latency{})
@@ -283,8 +288,7 @@ func TestDeadLettersOfAKeyDoNotWaitForTheTimer(t *testing.T) {
 
 			start := l.w.Now()
 			for _, job := range jobs {
-				d := l.requireBatch(&private.ConsumeRequest{Wait: time.Second}, job)[0]
-				l.apply(d, private.Action{Op: op})
+				fail(l, l.requireBatch(&private.ConsumeRequest{Wait: time.Second}, job)[0])
 			}
 			require.Less(t, l.since(start), timerInterval)
 		})

@@ -445,9 +445,9 @@ func TestProbeWaitsForDeadLetters(t *testing.T) {
 			}
 		})
 		for offset := range int64(jobs) {
-			d := s.start(s.a1, &private.ConsumeRequest{Followers: true}, 1).gets(1)[0]
-			s.Equal(offset, d.Offset)
-			s.NoError(s.apply(s.a1, d, private.Action{Op: private.OpNackAfter}))
+			r := &private.ConsumeRequest{Followers: true, Visibility: time.Second}
+			s.Equal(offset, s.start(s.a1, r, 1).gets(1)[0].Offset)
+			s.Sleep(r.Visibility)
 		}
 	})
 }
