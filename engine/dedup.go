@@ -346,6 +346,7 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 	for _, s := range slices.Backward(seen) {
 		t.originals.Add(s)
 	}
+	t.originals.Truncate(end) // these are committed
 	return nil
 }
 

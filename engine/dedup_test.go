@@ -415,6 +415,41 @@ func TestFailedCommitLeavesNoOriginal(t *testing.T) {
 	})
 }
 
+// RTY-12: records whose write failed take no original's place in a full table.
+func TestFailedCommitDisplacesNoOriginal(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			small := Options{DedupEntries: 64}
+			require.NoError(t, l.boot(small))
+			l.topic(oneTracked)
+			commit := func(records ...segment.Record) (err error) {
+				l.call(func(*core) {
+					log, openErr := l.first().open()
+					require.NoError(t, openErr)
+					_, err = log.Commit(records)
+				})
+				return err
+			}
+			require.NoError(t, commit(acceptedAt("first", 1000, 600_000)))
+			if restart {
+				l.close()
+				require.NoError(t, l.boot(small))
+			}
+			require.NoError(t, commit(segment.Record{Payload: []byte("plain")}))
+
+			others := make([]segment.Record, small.DedupEntries)
+			for i := range others {
+				others[i] = acceptedAt("other", 1000, 600_000)
+				others[i].Key = fmt.Append(nil, i)
+			}
+			l.m.AimFault(sim.FailEIO, sim.OpWrite, named("00000000000000000000.log"))
+			require.Error(t, commit(others...))
+			require.NoError(t, commit(acceptedAt("repeat", 1100, 600_000)))
+			require.Equal(t, "first plain", l.delivered())
+		})
+	}
+}
+
 // acceptedAt returns the record of a message with the ID x.
 func acceptedAt(payload string, sentMs, windowMs int64) segment.Record {
 	a := record.Attributes{

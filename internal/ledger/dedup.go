@@ -29,6 +29,11 @@ type Dedup struct {
 	ring        []sighting // indexed by sequence number, modulo its length
 	heads       []int64    // for each chain, the sequence number of its newest sighting
 	first, next int64
+
+	// The records from committed on may yet be truncated. displaced holds the earlier ones that
+	// they have pushed out of a full ring, oldest first, so that Truncate can bring those back.
+	committed int64
+	displaced []Sighting
 }
 
 // Sighting is an idempotent record. Hash covers its whole identity.
@@ -64,26 +69,37 @@ func (d *Dedup) Forget(below int64) (sentMs int64, forgot bool) {
 		d.first++
 	}
 	if d.first == d.next {
-		*d = Dedup{Seed: d.Seed, limit: d.limit} // free the memory
+		*d = Dedup{Seed: d.Seed, limit: d.limit, committed: d.committed} // free the memory
 	}
 	return sentMs, forgot
 }
 
-// Truncate drops the records at and above an offset, whose commit has failed.
+// Truncate drops the records at and above an offset, whose commit has failed, and restores those
+// that they displaced. It must be called before each commit, with the end of the log.
 func (d *Dedup) Truncate(end int64) {
+	next := d.next
 	for d.first < d.next && d.at(d.next-1).Offset >= end {
 		last := d.at(d.next - 1)
 		*d.head(last.Hash) = last.previous
 		d.next--
 	}
+	if d.next < next && len(d.displaced) > 0 {
+		d.resize(len(d.ring))
+	}
+	d.committed, d.displaced = end, nil
 }
 
 // Add remembers s. Offsets must not decrease.
 func (d *Dedup) Add(s Sighting) {
-	if d.AtLimit() {
-		d.first++ // forget the oldest
-	} else if d.next-d.first == int64(len(d.ring)) {
+	for d.next-d.first == int64(len(d.ring)) && !d.AtLimit() {
 		d.resize(max(2*len(d.ring), 4))
+	}
+	if d.AtLimit() {
+		oldest := d.at(d.first).Sighting
+		if oldest.Offset < d.committed && s.Offset >= d.committed {
+			d.displaced = append(d.displaced, oldest)
+		}
+		d.first++
 	}
 
 	head := d.head(s.Hash)
@@ -129,8 +145,8 @@ func DedupLimit(sizes []int, budget int) int {
 	return limit
 }
 
-// resize moves the sightings to a table of size n. If they do not fit the limit, Add forgets the
-// oldest.
+// resize moves the sightings, including the displaced ones, to a table of size n. If they do not
+// fit the limit, Add forgets the oldest.
 func (d *Dedup) resize(n int) {
 	old := *d
 	*d = Dedup{
@@ -140,6 +156,11 @@ func (d *Dedup) resize(n int) {
 		heads: make([]int64, n),
 		first: 1,
 		next:  1,
+
+		committed: d.committed,
+	}
+	for _, s := range old.displaced {
+		d.Add(s)
 	}
 	for seq := old.first; seq < old.next; seq++ {
 		d.Add(old.at(seq).Sighting)

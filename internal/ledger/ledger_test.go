@@ -442,6 +442,31 @@ func TestIntakeReportsDelays(t *testing.T) {
 	require.Equal(t, []int64{1}, delayed)
 }
 
+// RTY-12: a table remembers the same with and without failed commits, even if it shrinks after one.
+func TestDedupUndoesAFailedCommit(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var got, want Dedup
+		var end int64
+		for limit := 16; limit >= 4; limit >>= rapid.IntRange(0, 1).Draw(t, "shrink") {
+			got.Limit(limit)
+			want.Limit(limit)
+			require.LessOrEqual(t, len(got.displaced), limit)
+			got.Truncate(end)
+			require.Equal(t,
+				slices.Collect(want.Originals(Sighting{}, 0)), slices.Collect(got.Originals(Sighting{}, 0)))
+
+			base, fails := end, rapid.Bool().Draw(t, "fails")
+			for i := range rapid.Int64Range(1, 20).Draw(t, "records") {
+				got.Add(Sighting{Offset: base + i})
+				if !fails {
+					want.Add(Sighting{Offset: base + i})
+					end++
+				}
+			}
+		}
+	})
+}
+
 func TestDedupLimit(t *testing.T) {
 	require.Equal(t, 1024, DedupLimit(nil, 2000))
 	require.Equal(t, 512, DedupLimit([]int{4, 4096, 4096}, 2000))
