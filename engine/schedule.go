@@ -78,6 +78,8 @@ func (p *partition) keepScheduled(log *segment.Log, cutoff int64) segment.Keep {
 	if !p.tracked() {
 		return nil
 	}
+	// No segment is removed until all have been asked about, so each search resumes after the last.
+	var searched int64
 	return func(end int64) (bool, error) {
 		// If all of the segment is settled, the ledger's state does not matter.
 		if v := p.view(); v.ConsumerKnown && v.Committed+1 >= end {
@@ -86,7 +88,10 @@ func (p *partition) keepScheduled(log *segment.Log, cutoff int64) segment.Keep {
 		}
 		mark, kept, err := p.ledgerAwaits(end, cutoff)
 		if err == nil && !kept {
-			kept, err = p.logAwaits(log, max(mark, log.Oldest()), end, cutoff)
+			kept, err = p.logAwaits(log, max(mark, searched, log.Oldest()), end, cutoff)
+		}
+		if err == nil && !kept {
+			searched = end
 		}
 		if kept && !p.heldReported {
 			p.topic.engine.emit(event.RetentionHeld{Key: p.key, Below: end})

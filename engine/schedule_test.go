@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -111,6 +112,31 @@ func TestRetentionWaitsForDelays(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A backlog that expires at once is searched once, not again for each of its segments.
+func TestSearchOfTheLogIsLinear(t *testing.T) {
+	const segments = 60
+	inHours(t, func(l *lab) {
+		o := tiny
+		o.SegmentBytes, o.CacheBytes = 4096, 1
+		require.NoError(t, l.boot(o))
+		l.trackedHourly()
+		for range segments {
+			l.send(Message{Payload: make([]byte, 4096)})
+			l.sleep(100 * time.Millisecond)
+		}
+		reads := 0
+		l.m.AimFault(sim.FailEIO, sim.OpRead, func(path string) bool {
+			if strings.HasSuffix(path, ".log") {
+				reads++
+			}
+			return false
+		})
+		l.sleep(70 * time.Minute)
+		require.EqualValues(t, segments, l.stats().Oldest)
+		require.Less(t, reads, 10*segments)
+	})
 }
 
 // RTY-03: a record that cannot be read now may be delayed, but a corrupt one is lost anyway.
