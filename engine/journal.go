@@ -172,7 +172,7 @@ func (t *tracker) checkpointLocked() error {
 	err := t.inDir(func(dir vfs.Dir) error { return t.replaceJournal(dir, s) })
 	t.noteWrite(err)
 	if err != nil {
-		t.journalRetry.postpone(t, overflowBackoff(len(s.Entries)))
+		t.journalRetry.postpone(t, t.journalBackoff()+overflowBackoff(len(s.Entries)))
 		return err
 	}
 	t.syncAt = env.Forever
@@ -187,6 +187,17 @@ func (t *tracker) checkpointLocked() error {
 		e.emit(event.LedgerWritten{Key: p.key, Incarnation: p.topic.info.ID, Checkpoint: true})
 	}
 	return nil
+}
+
+// journalBackoff returns the pause after a failed checkpoint. Each attempt copies and encodes the
+// whole ledger, but a pause prolongs the ack window, so it is a tenth of the time that the journal
+// has been failing. It requires t.writing.
+func (t *tracker) journalBackoff() time.Duration {
+	if !t.journalRetry.failing.Load() {
+		return 0
+	}
+	failingFor := t.p.topic.engine.env.Now().Sub(t.journalRetry.since)
+	return min(failingFor/10, ledgerBackoff)
 }
 
 // flush makes the ledger's changes durable now. It requires t.syncing.

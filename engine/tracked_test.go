@@ -683,6 +683,38 @@ func TestDyingMessageWaits(t *testing.T) {
 	}
 }
 
+// RTY-08: a journal is retried at the next tick after a short fault, and less often in a long one.
+func TestFailingJournalBacksOff(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		const tick = 10 * time.Millisecond
+		require.NoError(t, l.boot(Options{TickInterval: tick}))
+		l.topic(oneTracked)
+		isJournal := func(path string) bool { return strings.Contains(path, ledger.JournalName) }
+		failFor := func(d time.Duration) {
+			l.produce("t", "a")
+			delivery := l.mustConsume("t")
+			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: isJournal})
+			require.NoError(t, l.ack(delivery))
+			l.sleep(d)
+		}
+		requireWrittenWithin := func(d time.Duration) {
+			written := count[event.LedgerWritten](l)
+			l.m.ClearFaults()
+			l.sleep(d)
+			require.Greater(t, count[event.LedgerWritten](l), written)
+		}
+
+		failFor(time.Minute)
+		attempts := count[event.LedgerRead](l)
+		l.sleep(10 * ledgerBackoff)
+		require.InDelta(t, 10, count[event.LedgerRead](l)-attempts, 1)
+		requireWrittenWithin(ledgerBackoff + 5*tick)
+
+		failFor(5 * tick)
+		requireWrittenWithin(5 * tick)
+	})
+}
+
 // RTY-02: consumes, acks and nacks go on while the ledger cannot be written. Close reports it.
 func TestLedgerWritesFail(t *testing.T) {
 	inWorld(t, func(l *lab) {

@@ -50,7 +50,7 @@ type wantedLedger struct {
 const (
 	// timerInterval bounds how late a waiting consumer gets a message that has become due.
 	timerInterval = 100 * time.Millisecond
-	// ledgerBackoff is the pause after a failed spill or forward.
+	// ledgerBackoff is the pause after a failed spill or forward, and the limit of journalBackoff.
 	ledgerBackoff = time.Second
 	// A journal is late if a write takes lateTicks ticks, or a sync lateIntervals intervals. That
 	// is reported once per lateReportInterval.
@@ -421,7 +421,7 @@ func (s *trackers) requestWrites() env.Instant {
 	var late event.LedgersLate
 	for _, t := range awake {
 		unwritten, unsynced, dirty := t.lag(now)
-		if dirty && t.p.replica == nil { // a replica's changes are proposed instead
+		if dirty && t.journalRetry.due(t) && t.p.replica == nil { // a replica's changes are proposed instead
 			t.appendJob.request()
 		}
 		isLate := unwritten >= lateTicks*tick || unsynced >= lateIntervals*e.opts.CommitInterval
@@ -438,26 +438,31 @@ func (s *trackers) requestWrites() env.Instant {
 	return now.Add(tick)
 }
 
-// retryState paces the retries of one kind of background work. Only failing may be used
+// retryState paces the retries of one kind of background work. Only failing and due may be used
 // concurrently.
 type retryState struct {
 	failing atomic.Bool
-	at      env.Instant // 0 until the first failure; the clock may read less
+	since   env.Instant  // when failing was last set
+	at      atomic.Int64 // an env.Instant, or 0 if there is no pause; the clock may read less
 }
 
 // due reports whether the work may be attempted now.
 func (r *retryState) due(t *tracker) bool {
-	return r.at == 0 || t.p.topic.engine.env.Now() >= r.at
+	at := env.Instant(r.at.Load())
+	return at == 0 || t.p.topic.engine.env.Now() >= at
 }
 
 // postpone sets the time of the next attempt.
 func (r *retryState) postpone(t *tracker, d time.Duration) {
-	r.at = t.p.topic.engine.env.Now().Add(d)
+	r.at.Store(int64(t.p.topic.engine.env.Now().Add(d)))
 }
 
 // note records the outcome of an attempt, and reports the first of a run of failures.
 func (r *retryState) note(t *tracker, op event.LedgerOp, err error) {
 	e := t.p.topic.engine
+	if err == nil {
+		r.at.Store(0) // a flush does not wait for the pause
+	}
 	if vfs.IsNoSpace(err) {
 		e.space.requestRoom()
 	}
@@ -467,6 +472,7 @@ func (r *retryState) note(t *tracker, op event.LedgerOp, err error) {
 	failed := isRefusal(err) && t.p.phase().HasFiles() && !topicChanged
 	wasFailing := r.failing.Swap(failed)
 	if failed && !wasFailing {
+		r.since = e.env.Now()
 		e.emit(event.LedgerFailed{Key: t.p.key, Op: op, Err: err})
 	}
 }
