@@ -421,7 +421,8 @@ func (s *trackers) requestWrites() env.Instant {
 	var late event.LedgersLate
 	for _, t := range awake {
 		unwritten, unsynced, dirty := t.lag(now)
-		if dirty && t.journalRetry.due(t) && t.p.replica == nil { // a replica's changes are proposed instead
+		// A replica's changes are proposed instead.
+		if dirty && t.journalRetry.due(t) && t.p.replica == nil {
 			t.appendJob.request()
 		}
 		isLate := unwritten >= lateTicks*tick || unsynced >= lateIntervals*e.opts.CommitInterval
