@@ -174,16 +174,21 @@ func (p *Process) SaveLog() error {
 	return os.WriteFile(name, []byte(p.Log()), 0o600)
 }
 
-// Listener returns the address of the named additional listener, or "" if there is none.
-func (p *Process) Listener(name string) string {
-	for line := range strings.Lines(p.Log()) {
-		var entry struct{ Msg, Listener, Addr string }
-		err := json.Unmarshal([]byte(line), &entry)
-		if err == nil && entry.Msg == "listening" && entry.Listener == name {
-			return entry.Addr
+// Listener waits for the address of the named additional listener: a server can answer requests
+// before its log has been read. It returns "" if the process exits or Timeout passes first.
+func (p *Process) Listener(name string) (addr string) {
+	_ = p.Await(func() error {
+		for line := range strings.Lines(p.Log()) {
+			var entry struct{ Msg, Listener, Addr string }
+			err := json.Unmarshal([]byte(line), &entry)
+			if err == nil && entry.Msg == "listening" && entry.Listener == name {
+				addr = entry.Addr
+				return nil
+			}
 		}
-	}
-	return ""
+		return errors.New("not listening")
+	})
+	return addr
 }
 
 // Ended reports whether the process has exited.

@@ -126,8 +126,6 @@ func (s *service) start(nodes ...int) {
 	}
 	for _, i := range nodes {
 		require.NoError(s.t, s.nodes[i].AwaitReady())
-		_, err := s.nodes[i].Process().Serving() // the log has named the listeners by then
-		require.NoError(s.t, err)
 		addr := s.nodes[i].Process().Listener("sqs")
 		require.NotEmpty(s.t, addr)
 		s.addrs[i].Store(&addr)
