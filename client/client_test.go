@@ -32,6 +32,9 @@ func newFake(t *testing.T, o Options, script ...func(http.ResponseWriter, *http.
 		f.script[min(n, len(f.script))-1](w, r)
 	}))
 	t.Cleanup(web.Close)
+	if o.Attempts == 0 {
+		o.Attempts = 4 // these tests run in real time
+	}
 	if o.Backoff == 0 {
 		o.Backoff = time.Millisecond
 	}

@@ -33,9 +33,11 @@
 // Options.Attempts attempts in total. It uses exponential backoff with full jitter, and waits at
 // least as long as the server's Retry-After. With several nodes, each retry goes to a different
 // one, and a node that fails five times in a row is avoided for two seconds if another is usable.
-// A call about a lease tries the other nodes before it waits for a Retry-After. Unless
-// Options.Attempts is set, it goes on for 10 s if this client has consumed from its topic and that
-// is tracked, because the lease's expiry would count as a failure.
+// A call about a lease tries the other nodes before it waits for a Retry-After.
+//
+// Unless Options.Attempts is set, a call goes on for 10 s while it gets no response, a 421 or a 502
+// to 504, so that it outlasts a restart. A call about a lease does so only if this client has
+// consumed from its topic and that is tracked, because a plain topic's leases end with the restart.
 //
 // Retries have the following consequences:
 //

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
@@ -142,6 +143,19 @@ func mayBeSettled(e *Error) bool {
 	case 0:
 		return !e.Unsent
 	case 499, http.StatusBadGateway, http.StatusGatewayTimeout:
+		return true
+	}
+	return false
+}
+
+// mayBeRestart reports whether a node's restart can have caused e.
+func (e *Error) mayBeRestart() bool {
+	switch e.Status {
+	case 0:
+		_, untrusted := errors.AsType[*tls.CertificateVerificationError](e.Cause)
+		return !untrusted
+	case http.StatusMisdirectedRequest, http.StatusBadGateway, http.StatusServiceUnavailable,
+		http.StatusGatewayTimeout:
 		return true
 	}
 	return false

@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -24,6 +25,7 @@ type node struct {
 	url        url.URL      // scheme, host and the path prefix of all routes
 	failures   atomic.Int32 // consecutive failures
 	avoidUntil atomic.Int64 // breaker is open until this Unix time in ns; 0 if closed
+	down       atomic.Bool  // the latest attempt or probe got no response
 
 	// suspected is set when a request is overdue, and cleared when a probe ends in time.
 	suspected atomic.Bool
@@ -77,7 +79,7 @@ func (c *Client) pick(failed *node) *node {
 	turn := c.turn.Add(1)
 	first := int((turn + turn/skipTurnEvery) % uint32(len(c.nodes)))
 	now := time.Now().UnixNano()
-	var soonest *node // the node whose breaker closes first
+	var failing *node // the best of those with an open breaker
 	var suspect *node
 	for i := range c.nodes {
 		n := c.nodes[(first+i)%len(c.nodes)]
@@ -90,17 +92,30 @@ func (c *Client) pick(failed *node) *node {
 		case n == failed:
 		case n.usable(now):
 			return n
-		case soonest == nil || n.avoidUntil.Load() < soonest.avoidUntil.Load():
-			soonest = n
+		case failing == nil || n.isBetterFailing(failing):
+			failing = n
 		}
 	}
 
-	// A node that fails at least does so quickly, so a suspect is the last resort.
 	failedResponds := failed != nil && !failed.suspected.Load()
-	if failedResponds && (soonest == nil || failed.usable(now)) {
-		return failed
+	if failedResponds && (failing == nil || failed.isBetterFailing(failing)) {
+		failing = failed
 	}
-	return cmp.Or(soonest, suspect, failed)
+	// A node that responds with errors at least does so quickly, so it is better than a suspect.
+	// But a suspect may be merely slow, which is better than down.
+	if failing != nil && failing.down.Load() && suspect != nil {
+		c.startProbe(failing) // nothing else may notice its return
+		return suspect
+	}
+	return cmp.Or(failing, suspect, failed)
+}
+
+// isBetterFailing reports whether n is more likely to succeed than other, though both have failed.
+func (n *node) isBetterFailing(other *node) bool {
+	if down := n.down.Load(); down != other.down.Load() {
+		return !down
+	}
+	return n.avoidUntil.Load() < other.avoidUntil.Load()
 }
 
 // isBetterSuspect reports whether n is more likely to respond than other. While one node is silent,
@@ -140,6 +155,7 @@ func (n *node) record(err error) {
 	if isAbandoned(err) {
 		return
 	}
+	n.down.Store(errors.Is(err, ErrNoResponse))
 	if !isNodeFailure(err) {
 		n.failures.Store(0)
 		n.avoidUntil.Store(0)

@@ -97,6 +97,26 @@ func TestAckInTrackedTopicOutlastsARestart(t *testing.T) {
 	}
 }
 
+// A balancer may keep routing to a stopped node, and a partition may be between two leaders.
+func TestCallsOutlastARestart(t *testing.T) {
+	for _, failure := range []reply{{err: io.EOF}, {status: 421}, {status: 502, foreign: true}, {status: 503}} {
+		respond := func(q request) reply {
+			if q.at < 9*time.Second || q.at >= time.Minute {
+				return failure
+			}
+			return reply{status: 202}
+		}
+		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+			m := Outgoing{Topic: "t", Payload: []byte("x")}
+			require.NoError(t, c.Produce(t.Context(), m))
+			time.Sleep(time.Minute)
+			began := time.Now()
+			require.Error(t, c.Produce(t.Context(), m))
+			require.Less(t, time.Since(began), 11*time.Second)
+		})
+	}
+}
+
 func TestWorkerLoopConsumesAtEveryNode(t *testing.T) {
 	virtual(t, "http://a:1,http://b:1", Options{}, statuses(204), func(t *testing.T, c *Client, tr *transport) {
 		asked := map[string]bool{}

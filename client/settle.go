@@ -124,9 +124,6 @@ func (c *Client) settle(ctx context.Context, topic, handle string, v action) err
 	return c.doSettle(ctx, op, newLeaseItem(topic, handle, v))
 }
 
-// settleRetryTime covers a restart or a failover.
-const settleRetryTime = 10 * time.Second
-
 // settleRetry allows the calls on a tracked topic's leases further attempts. If an ack is given up
 // there, the finished job counts as a failure, and in an ordered topic holds up its key until then.
 type settleRetry struct {
@@ -140,11 +137,11 @@ func (r *settleRetry) allows(failedAt time.Time) bool {
 	if r == nil {
 		return false
 	}
-	if time.Since(failedAt) >= settleRetryTime {
+	if time.Since(failedAt) >= retryTime {
 		r.gaveUp.Store(new(time.Now()))
 	}
 	gaveUp := r.gaveUp.Load()
-	return gaveUp == nil || time.Since(*gaveUp) >= settleRetryTime
+	return gaveUp == nil || time.Since(*gaveUp) >= retryTime
 }
 
 func (c *Client) settleRetryOf(topic string) *settleRetry {

@@ -156,7 +156,7 @@ func TestCallsRetryAloneAfterAFailedBatch(t *testing.T) {
 		}
 		return reply{status: 202}
 	}
-	virtual(t, threeNodes, Options{}, behindFillers(tick, respond), func(t *testing.T, c *Client, tr *transport) {
+	virtual(t, threeNodes, Options{Attempts: 4}, behindFillers(tick, respond), func(t *testing.T, c *Client, tr *transport) {
 		fillLane(t, c)
 		doomed, healthy := launchProduce(t.Context(), c, "doomed"), launchProduce(t.Context(), c, "healthy")
 		require.NoError(t, (<-healthy).err)

@@ -58,10 +58,16 @@ func (c *Client) attempt(ctx context.Context, n *node, op call, mayLeave bool) (
 	return a, err
 }
 
-// provesSilent probes n until ctx ends, or until n is silent while another node is above suspicion.
-// If all are suspected, the fault is more likely in the client's own link.
+// provesSilent probes n until ctx ends, or until n is silent while another node is neither
+// suspected nor down. If there is none, the fault is more likely in the client's own link.
 func (c *Client) provesSilent(ctx context.Context, n *node) bool {
-	isAlternative := func(other *node) bool { return other != n && !other.suspected.Load() }
+	isAlternative := func(other *node) bool {
+		if other.down.Load() {
+			c.startProbe(other) // it may be back by the next round
+			return false
+		}
+		return other != n && !other.suspected.Load()
+	}
 	for {
 		p := c.suspect(n)
 		select {
@@ -78,7 +84,7 @@ func (c *Client) provesSilent(ctx context.Context, n *node) bool {
 	}
 }
 
-// probe is one health check of a suspected node.
+// probe is one health check of a node that is suspected or down.
 type probe struct {
 	done   chan struct{}
 	silent bool // valid once done is closed
@@ -110,6 +116,7 @@ func (c *Client) runProbe(n *node, p *probe) {
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.down.Store(errors.Is(err, ErrNoResponse))
 	n.silent.Store(p.silent)
 	n.suspected.Store(p.silent)
 	n.probe = nil

@@ -2,9 +2,13 @@ package client
 
 import (
 	"context"
+	"io"
+	"net"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -120,4 +124,26 @@ func TestSuspectsArePreferredToASilentNode(t *testing.T) {
 			require.Same(t, c.nodes[2], c.pick(c.nodes[0]))
 		}
 	})
+}
+
+func TestSlowNodesArePreferredToAStoppedOne(t *testing.T) {
+	for _, latency := range []time.Duration{1500 * time.Millisecond, 5 * time.Second} {
+		respond := func(q request) reply {
+			if q.node == "b:1" {
+				return reply{err: &net.OpError{Op: "dial", Err: io.EOF}}
+			}
+			return reply{status: 202, after: latency}
+		}
+		virtual(t, threeNodes, Options{Attempts: 4}, respond, func(t *testing.T, c *Client, tr *transport) {
+			var calls sync.WaitGroup
+			for range 100 {
+				calls.Go(func() {
+					assert.NoError(t, c.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("x")}))
+				})
+				time.Sleep(100 * time.Millisecond)
+			}
+			calls.Wait()
+			require.Equal(t, 100, countCalls(tr, "a:1")+countCalls(tr, "c:1"), "none is stored twice")
+		})
+	}
 }

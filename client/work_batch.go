@@ -26,28 +26,37 @@ type batch struct {
 	timer *time.Timer // for the next renewal
 }
 
-// newBatch starts to look after the leases of messages. If they may have another length than the
-// given one, set resize.
-func (w *work) newBatch(n *node, messages []Message, length time.Duration, resize bool) *batch {
+// newBatch starts to look after the leases of the messages that f got. If they may have another
+// length than that of f.terms, set resize.
+func (w *work) newBatch(f *fetch, messages []Message, resize bool) *batch {
 	b := &batch{
-		work: w, node: n, received: time.Now(), length: length, renewal: action{verb: VerbExtend},
+		work: w, node: f.detour.asked, received: time.Now(),
+		length: f.terms.length, renewal: action{verb: VerbExtend},
 		ticket: w.client.isolator.enter(), jobs: make([]job, len(messages)),
 	}
+	deadline := b.deadlineFrom(f.detour.askedAt)
+	first := b.renewEvery() - b.received.Sub(f.detour.askedAt)
+	if resize {
+		b.renewal.d = &b.length
+		deadline, first = b.received, 0
+	}
 	for i := range messages {
-		b.jobs[i].init(b, &messages[i])
+		b.jobs[i].init(b, &messages[i], deadline)
 	}
 	b.open.Store(int32(len(messages)))
 	w.pending.Add(1)
 
-	first := b.renewEvery()
-	if resize {
-		b.renewal.d = &b.length
-		first = 0
-	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.timer = time.AfterFunc(first, b.renew)
 	return b
+}
+
+// deadlineFrom returns when a handler must stop, given when the request was sent that began or
+// renewed its lease. The margin lets the handler return, and allows for clocks that drift apart.
+func (b *batch) deadlineFrom(sent time.Time) time.Time {
+	margin := min(b.length/10, time.Second) + b.length/1000
+	return sent.Add(b.length - margin)
 }
 
 // renewEvery is the time between renewals.
@@ -108,8 +117,10 @@ func (w *work) apply(a action, jobs []*job, done func(*job, error)) {
 	}
 	ctx, cancel := b.requestContext()
 	defer cancel()
+	sent := time.Now()
 	for i, err := range c.applyOnce(ctx, n, w.topic, a, handles, true) {
 		if j := jobs[i]; err == nil {
+			j.applied(a, sent)
 			done(j, nil)
 		} else {
 			go func() { done(j, j.persist(a, &outcome{node: n, err: err})) }()

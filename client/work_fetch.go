@@ -12,9 +12,10 @@ const (
 	// maxClientFetches is how many fetches a client may have in flight before a call to Work gets
 	// no second one. It is just below the server's default limit on a user's consumes.
 	maxClientFetches = 1000
-	// describeEvery is how often Work checks, while it prefetches, that the topic still allows
-	// that.
-	describeEvery = 10 * time.Second
+	// describeEvery is how often Work checks, while it has a backlog of short jobs, that a tracked
+	// topic still allows a prefetch. It trusts the answer for describeLasts.
+	describeEvery = time.Second
+	describeLasts = 3 * describeEvery
 	// maxVisibility is the longest lease that a consume can ask for.
 	maxVisibility = 12 * time.Hour
 	// avoidWaits is for how many long polls' time Work avoids a node that alone has no messages.
@@ -25,13 +26,12 @@ const (
 
 // fetcher is the state from which Work decides when to fetch, and how much.
 type fetcher struct {
-	terms      leaseTerms // zero until the topic has been described
-	describeAt time.Time
-	backlog    bool // the last fetch got all that it asked for
-	inFlight   int
-	claimed    int              // sum of the claims of the fetches in flight
-	failures   int              // consecutive failed fetches
-	backoff    <-chan time.Time // if not nil, no fetch starts until it fires
+	terms    leaseTerms // zero until the topic has been described
+	backlog  bool       // the last fetch got all that it asked for
+	inFlight int
+	claimed  int              // sum of the claims of the fetches in flight
+	failures int              // consecutive failed fetches
+	backoff  <-chan time.Time // if not nil, no fetch starts until it fires
 
 	supplied   bool  // the last successful fetch got messages
 	dry        *node // see noteSupply
@@ -71,11 +71,10 @@ type fetch struct {
 // startFetches asks for as many messages as there is room for. Workers that become idle during a
 // fetch wait for the next one, unless they could fill a whole batch of their own.
 func (w *work) startFetches() {
-	room, ahead := w.room()
-	if ahead > 0 && time.Now().After(w.describeAt) {
-		w.describeAt = time.Now().Add(describeEvery)
-		w.pending.Go(func() { _, _ = w.describe() }) // the fetches report any lasting failure
+	if w.backlog && w.tryBeginRecheck() {
+		w.pending.Go(w.recheck)
 	}
+	room := w.room()
 	for w.backoff == nil && w.inFlight < maxFetches {
 		size := min(room-w.claimed, maxFetch)
 		first := w.claimed == 0 && size > 0
@@ -133,19 +132,53 @@ func send[T any](p phase, to chan<- T, v T) bool {
 	}
 }
 
-// describe returns the terms that the topic's settings allow, and sets w.mayPrefetch.
+// describe returns the terms that the topic's settings allow, and sets w.permit.
 //
-// A crash fails the jobs that have not started too. Where failures lead to a dead letter, that
-// costs each of them a delivery, so it takes an explicit Prefetch. Even then it needs isolation,
-// which keeps that failure from being the last (see job.confirm) and needs two deliveries.
+// A crash fails the jobs that have not started too. Where failures lead to a backoff or a dead
+// letter, a prefetch therefore takes an explicit Prefetch. With dead letters it also needs
+// isolation, which keeps that failure from being the last (see job.confirm) and needs two
+// deliveries.
 func (w *work) describe() (leaseTerms, error) {
 	t, err := w.client.Topic(w.leasing.ctx, w.topic)
 	if err != nil {
 		return leaseTerms{}, err
 	}
 	isolates := t.MaxDeliveries > 1 && w.opts.isolates()
-	w.mayPrefetch.Store(t.MaxDeliveries == 0 || (isolates && w.opts.Prefetch > 0))
+	harmless := t.MaxDeliveries == 0 && len(t.BackoffMs) == 0
+	accepted := w.opts.Prefetch > 0 && (t.MaxDeliveries == 0 || isolates)
+	granted := w.opts.Prefetch >= 0 && (harmless || accepted)
+	w.setPermit(permit{granted: granted, expires: t.Tracked, at: time.Now()})
 	return w.termsFor(time.Duration(t.VisibilityMs)*time.Millisecond, t.Tracked), nil
+}
+
+// permit says whether Work may prefetch. That of a plain topic does not expire, because the
+// deliveries show when the topic becomes tracked.
+type permit struct {
+	granted, expires bool
+	at               time.Time // when the topic was described
+}
+
+func (p permit) isOlderThan(d time.Duration) bool { return p.expires && time.Since(p.at) >= d }
+
+func (w *work) setPermit(p permit) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.permit = p
+}
+
+// tryBeginRecheck reports whether the permit is worth renewing. If so, the caller must call recheck.
+func (w *work) tryBeginRecheck() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	due := w.permit.granted && w.permit.isOlderThan(describeEvery) && w.pace.recent(time.Now()) > 0
+	return due && !w.rechecking.Swap(true)
+}
+
+func (w *work) recheck() {
+	defer w.rechecking.Store(false)
+	if _, err := w.describe(); err != nil { // the fetches report any lasting failure
+		sleep(w.leasing.ctx, describeEvery)
+	}
 }
 
 // consume fills in f.batch, and f.terms if they are unknown or out of date.
@@ -187,8 +220,9 @@ func (w *work) consume(f *fetch) error {
 	becameTracked := !f.terms.tracked && got[0].DeliveryCount > 0
 	if becameTracked {
 		f.terms = w.termsFor(f.terms.length, true)
+		w.setPermit(permit{granted: true, expires: true}) // and has expired
 	}
-	f.batch = w.newBatch(f.detour.asked, got, f.terms.length, becameTracked)
+	f.batch = w.newBatch(f, got, becameTracked)
 	return nil
 }
 
@@ -224,9 +258,6 @@ func (w *work) receive(f *fetch) {
 	w.inFlight--
 	if w.inFlight > 0 {
 		w.client.fetchSlots.Add(-1)
-	}
-	if w.terms == (leaseTerms{}) {
-		w.describeAt = time.Now().Add(describeEvery) // f has just done that
 	}
 	w.terms = f.terms
 	w.backlog = f.batch != nil && len(f.batch.jobs) >= f.size

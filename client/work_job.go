@@ -24,14 +24,17 @@ type job struct {
 	// batch.mu guards the rest.
 	cancel   context.CancelCauseFunc // of the handler's context; nil until it starts
 	expiry   time.Time               // the lease cannot last longer, as far as the client knows
-	lost     error                   // wraps ErrLeaseLost once a renewal has failed
+	deadline time.Time               // the lease cannot expire until after this; see batch.deadlineFrom
+	watchdog *time.Timer             // ends the handler's context at deadline; nil until it starts
+	lost     error                   // wraps ErrLeaseLost once a renewal has failed or is too late
 	refused  bool                    // the server has refused that renewal
 	renewing bool
 	taken    bool
 }
 
-func (j *job) init(b *batch, m *Message) {
-	j.batch, j.message, j.expiry = b, m, b.received.Add(b.length)
+func (j *job) init(b *batch, m *Message, deadline time.Time) {
+	j.batch, j.message = b, m
+	j.deadline, j.expiry = deadline, b.received.Add(b.length)
 	j.handle, j.partition, j.offset = m.Handle, m.Partition, m.Offset
 	j.tracked, j.isolated = m.DeliveryCount > 0, m.Isolated
 }
@@ -46,16 +49,53 @@ func (j *job) renewed(err error) {
 	j.batch.mu.Lock()
 	defer j.batch.mu.Unlock()
 	j.renewing = false
-	switch {
-	case j.taken:
-	case err == nil:
-		j.expiry = time.Now().Add(j.batch.length)
-	default:
-		j.lost, j.refused = errors.Join(ErrLeaseLost, err), !isTransient(err)
-		if j.cancel != nil {
-			j.cancel(j.lost)
-		}
+	if err != nil && !j.taken {
+		j.refused = !isTransient(err)
+		j.loseLocked(errors.Join(ErrLeaseLost, err))
 	}
+}
+
+func (j *job) loseLocked(cause error) {
+	j.lost = cause
+	if j.cancel != nil {
+		j.cancel(cause)
+	}
+}
+
+// applied notes that the server has applied a, which was not sent before the given time.
+func (j *job) applied(a action, sent time.Time) {
+	if a.ends() {
+		return
+	}
+	j.batch.mu.Lock()
+	defer j.batch.mu.Unlock()
+	j.expiry = time.Now().Add(j.batch.length)
+	if deadline := j.batch.deadlineFrom(sent); deadline.After(j.deadline) {
+		j.deadline = deadline
+	}
+}
+
+var errNotRenewed = fmt.Errorf("%w: it could not be renewed in time", ErrLeaseLost)
+
+// watch ends the handler's context once the deadline has passed, whatever requests are in flight.
+func (j *job) watch() {
+	j.batch.mu.Lock()
+	defer j.batch.mu.Unlock()
+	switch left := time.Until(j.deadline); {
+	case j.taken || j.lost != nil:
+	case left <= 0:
+		j.loseLocked(errNotRenewed)
+	default:
+		j.watchdog = time.AfterFunc(left, j.watch)
+	}
+}
+
+// needsRenewal reports whether too little of the lease is certain to remain for a handler to start.
+// That happens if the lease is short, because it may have begun at any time during a long poll.
+func (j *job) needsRenewal() bool {
+	j.batch.mu.Lock()
+	defer j.batch.mu.Unlock()
+	return j.lost == nil && time.Until(j.deadline) < j.batch.renewEvery()
 }
 
 // confirm tells the server that a last delivery is about to start. Until then its lease is
@@ -100,9 +140,13 @@ func (j *job) run() {
 		}
 	}()
 
-	if j.runsAlone() {
+	switch {
+	case j.runsAlone():
 		j.confirm()
+	case j.needsRenewal():
+		j.renewed(j.persist(j.batch.renewal, nil))
 	}
+	j.watch()
 	if ctx.Err() != nil { // the lease was lost before the start
 		result, complaint = action{verb: VerbRelease}, nil
 		return
@@ -163,6 +207,9 @@ func (j *job) take() bool {
 	defer j.batch.mu.Unlock()
 	first := !j.taken
 	j.taken = true
+	if j.watchdog != nil {
+		j.watchdog.Stop()
+	}
 	return first
 }
 
@@ -218,7 +265,7 @@ func (j *job) persist(a action, first *outcome) error {
 	c, settling := w.client, w.settling.ctx
 	op := settleCall(w.topic, j.handle, a)
 	op.trail = &j.trail
-	op.maxPause = j.batch.length / 10
+	op.maxPause = j.batch.length / 20
 	mayBeDone := false // as in Client.do
 	for tries := 1; ; tries++ {
 		op.first = nil
@@ -230,8 +277,12 @@ func (j *job) persist(a action, first *outcome) error {
 			it = newLeaseItem(w.topic, j.handle, a)
 		}
 		ctx, cancel := j.batch.requestContext()
+		sent := time.Now()
 		err := c.doSettle(ctx, op, it)
 		cancel()
+		if err == nil {
+			j.applied(a, sent)
+		}
 		if mayBeDone && errors.Is(err, ErrLeaseLost) {
 			return nil
 		}

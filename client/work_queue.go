@@ -44,20 +44,20 @@ func (p *pace) recent(now time.Time) int {
 	return max(p.previous, p.current)
 }
 
-// prefetchLimit returns the most jobs that may wait for a worker.
+// prefetchLimit returns the most jobs that may wait for a worker. It requires w.mu.
 func (w *work) prefetchLimit() int {
-	if !w.mayPrefetch.Load() {
+	if !w.permit.granted || w.permit.isOlderThan(describeLasts) {
 		return 0
 	}
-	return max(cmp.Or(w.opts.Prefetch, defaultPrefetch), 0)
+	return cmp.Or(w.opts.Prefetch, defaultPrefetch)
 }
 
-// room returns how many more messages Work should lease, and how many of those are ahead of need.
-func (w *work) room() (room, ahead int) {
+// room returns how many more messages Work should lease.
+func (w *work) room() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	ahead = min(w.pace.recent(time.Now()), w.prefetchLimit())
-	return w.opts.Workers + ahead - len(w.running) - len(w.queue), ahead
+	ahead := min(w.pace.recent(time.Now()), w.prefetchLimit())
+	return w.opts.Workers + ahead - len(w.running) - len(w.queue)
 }
 
 // accept queues the jobs that were just fetched, or else passes them on.
@@ -65,9 +65,10 @@ func (w *work) accept(b *batch) {
 	paused, _ := w.client.isolator.state()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	limit := w.opts.Workers + w.prefetchLimit()
 	for i := range b.jobs {
 		// There may be no room if the fetch was overdue, and another has filled it.
-		full := len(w.running)+len(w.queue) >= w.opts.Workers+w.prefetchLimit()
+		full := len(w.running)+len(w.queue) >= limit
 		switch j := &b.jobs[i]; {
 		case !full && j.runsAlone():
 			w.isolate(j)

@@ -22,6 +22,7 @@ type fakeQueue struct {
 	timeout   time.Duration // the topics' visibility timeout
 	entries   []*entry      // in the order of delivery
 	described int           // the max_deliveries that a describe shows
+	backoff   string        // the elements of its backoff_ms
 	leases    int           // granted so far
 	consumes  []url.Values
 }
@@ -101,8 +102,8 @@ func (q *fakeQueue) respond(r request) reply {
 	if route == "ack" {
 		return settleEach(r, func(handle string) reply { return q.settle(handle, query) })
 	}
-	const format = `{"visibility_timeout_ms":%d,"tracked":%t,"max_deliveries":%d}`
-	return reply{status: 200, body: fmt.Sprintf(format, q.timeout.Milliseconds(), !q.plain, q.described)}
+	const format = `{"visibility_timeout_ms":%d,"tracked":%t,"max_deliveries":%d,"backoff_ms":[%s]}`
+	return reply{status: 200, body: fmt.Sprintf(format, q.timeout.Milliseconds(), !q.plain, q.described, q.backoff)}
 }
 
 // settleEach responds to a request about one lease or several.

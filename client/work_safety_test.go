@@ -378,6 +378,7 @@ func TestPrefetchFollowsThePace(t *testing.T) {
 		o             WorkOptions
 		job           time.Duration
 		maxDeliveries int
+		backoff       string
 		least, most   int // leased at once
 	}{
 		"short jobs":   {job: time.Millisecond, least: 100, most: 8 + 160 + 48},
@@ -385,11 +386,12 @@ func TestPrefetchFollowsThePace(t *testing.T) {
 		"a limit":      {o: WorkOptions{Prefetch: 5}, job: 6 * time.Millisecond, maxDeliveries: 2, least: 13, most: 21},
 		"none":         {o: WorkOptions{Prefetch: -1}, job: 6 * time.Millisecond, least: 8, most: 16},
 		"dead letters": {job: 6 * time.Millisecond, maxDeliveries: 5, least: 8, most: 16},
+		"backoff":      {job: 6 * time.Millisecond, backoff: "1000", least: 8, most: 16},
 		"one delivery": {o: WorkOptions{Prefetch: 50}, job: 6 * time.Millisecond, maxDeliveries: 1, least: 8, most: 16},
 		"no isolation": {o: WorkOptions{Prefetch: 50, Isolation: -1}, job: 6 * time.Millisecond, maxDeliveries: 3, least: 8, most: 16},
 	} {
 		q := newFakeQueue()
-		q.described = c.maxDeliveries
+		q.described, q.backoff = c.maxDeliveries, c.backoff
 		q.addMany("t", 600)
 		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, client *Client, _ *transport) {
 			stop := startWork(t, client, "t", c.o, taking(c.job))
@@ -434,22 +436,100 @@ func TestPrefetchGoesBackWhenHandlersSlowDown(t *testing.T) {
 	})
 }
 
-// A topic may come to allow only one delivery while Work runs.
+// A failure may come to cost something while Work runs, even while it cannot describe the topic.
 func TestPrefetchEndsWhenTheTopicChanges(t *testing.T) {
+	for name, test := range map[string]struct {
+		wasPlain, describeFails bool
+		maxDeliveries           int
+		backoff                 string
+		after                   time.Duration
+	}{
+		"dead letters":    {maxDeliveries: 1, after: 3 * time.Second},
+		"backoff":         {backoff: "1000", after: 3 * time.Second},
+		"failed describe": {backoff: "1000", describeFails: true, after: 3 * time.Second},
+		"plain before":    {backoff: "1000", wasPlain: true},
+	} {
+		q := newFakeQueue()
+		q.plain = test.wasPlain
+		respond := func(r request) reply {
+			if test.describeFails && r.at > 0 && r.path == "/v1/topics/t" {
+				return reply{status: 503}
+			}
+			return q.respond(r)
+		}
+		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+			stop := startWork(t, c, "t", WorkOptions{Workers: 1}, taking(time.Millisecond))
+			time.Sleep(time.Second)
+			q.mu.Lock()
+			q.plain, q.described, q.backoff = false, test.maxDeliveries, test.backoff
+			q.mu.Unlock()
+			time.Sleep(test.after)
+			q.addMany("t", 100)
+			time.Sleep(time.Second)
+			stop()
+			require.Equal(t, 100, q.count(isAcked), name)
+			for _, query := range q.consumes {
+				require.Equal(t, "1", query.Get("max"), name)
+			}
+		})
+	}
+}
+
+func TestPrefetchResumesAfterAQuietTime(t *testing.T) {
 	q := newFakeQueue()
-	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, tr *transport) {
 		stop := startWork(t, c, "t", WorkOptions{Workers: 1}, taking(time.Millisecond))
-		time.Sleep(time.Second)
-		q.mu.Lock()
-		q.described = 1
-		q.mu.Unlock()
-		time.Sleep(describeEvery)
+		time.Sleep(time.Minute)
 		q.addMany("t", 100)
 		time.Sleep(time.Second)
 		stop()
-		for _, query := range q.consumes[len(q.consumes)-50:] {
-			require.Equal(t, "1", query.Get("max"))
+		require.True(t, slices.ContainsFunc(q.consumes, func(v url.Values) bool { return v.Get("max") != "1" }))
+	})
+}
+
+// However late the responses are, and whenever they cease, a handler runs only under its lease.
+func TestHandlerEndsBeforeItsLease(t *testing.T) {
+	for _, latency := range []time.Duration{0, 4 * time.Second, 25 * time.Second, 30500 * time.Millisecond} {
+		for _, cut := range []time.Duration{time.Second, 15 * time.Second, 45 * time.Second} {
+			q := newFakeQueue()
+			q.addMany("t", 1)
+			respond := func(r request) reply {
+				if r.at >= cut {
+					return reply{status: 503, after: time.Hour}
+				}
+				a := q.respond(r)
+				if r.path != "/v1/topics/t" {
+					a.after = latency
+				}
+				return a
+			}
+			virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+				stop := startWork(t, c, "t", WorkOptions{Workers: 1}, func(ctx context.Context, m *Message) error {
+					<-ctx.Done()
+					assert.ErrorIs(t, context.Cause(ctx), ErrLeaseLost)
+					held := q.count(func(e *entry) bool { return e.handle == m.Handle })
+					assert.Equal(t, 1, held, "latency %v, cut off at %v", latency, cut)
+					return ctx.Err()
+				})
+				time.Sleep(3 * time.Minute)
+				stop()
+			})
 		}
+	}
+}
+
+// The client cannot tell when in a long poll a lease began, but that must not cost it the lease.
+func TestLeaseShorterThanItsPoll(t *testing.T) {
+	q := newFakeQueue()
+	q.timeout = time.Second
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{Wait: 10 * time.Second}, taking(5*time.Second))
+		time.Sleep(9 * time.Second)
+		q.addMany("t", 3)
+		time.Sleep(6 * time.Second)
+		stop()
+		require.Equal(t, 3, q.count(isAcked))
+		require.Equal(t, 3, q.leases)
 	})
 }
 

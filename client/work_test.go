@@ -224,7 +224,7 @@ func TestWorkSurvivesOutage(t *testing.T) {
 			return nil
 		}))
 		require.Greater(t, reports, 3)
-		require.Less(t, len(tr.requests), 400, "the pauses grow")
+		require.Less(t, len(tr.requests), maxFetches*200, "each fetch pauses")
 		require.Equal(t, 1, b.acked["0:0:1"])
 	})
 	for _, code := range []int{401, 403, 404} {
