@@ -32,6 +32,38 @@ func TestRollingRestartNeedsRedispatch(t *testing.T) {
 	require.NotEmpty(t, rollingRestart(t, (*cluster).haproxy, "option redispatch 1", ""))
 }
 
+func TestHAProxyEndsAbandonedPolls(t *testing.T) {
+	needs(t, "haproxy")
+	abandonPolls(t, (*cluster).haproxy)
+}
+
+// abandonPolls checks that a long poll ends when its client leaves the proxy. It would otherwise
+// lease a message that no worker receives.
+func abandonPolls(t *testing.T, proxy func(*cluster, ...string) [2]*client.Client) {
+	const polls, wait = 6, 10 * time.Second
+	c := boot(t, composeNodes(t))
+	admin := c.nodes[0].admin()
+	_, err := admin.CreateTopic(t.Context(), client.TopicSpec{Name: "orders"})
+	require.NoError(t, err)
+	awaitPolls := func(n int) {
+		require.Eventually(t, func() bool {
+			topic, err := admin.Topic(t.Context(), "orders")
+			return err == nil && topic.Consumers == n
+		}, testcluster.Timeout, 10*time.Millisecond)
+	}
+	for i, worker := range proxy(c) {
+		ctx, leave := context.WithCancel(t.Context())
+		began := time.Now()
+		for range polls {
+			go worker.Consume(ctx, "orders", client.ConsumeOptions{Wait: wait})
+		}
+		awaitPolls(polls)
+		leave()
+		awaitPolls(0)
+		assert.Less(t, time.Since(began), wait, "the polls of client %d ran to their end", i)
+	}
+}
+
 // rollingRestart restarts each node under load, and returns the errors of the produces that failed.
 // The clients do not retry. edits are pairs of strings to replace in the proxy's configuration.
 func rollingRestart(t *testing.T, proxy func(*cluster, ...string) [2]*client.Client, edits ...string) (failures []error) {

@@ -20,6 +20,11 @@ func TestNginxRollingRestart(t *testing.T) {
 	require.Empty(t, rollingRestart(t, (*cluster).nginx))
 }
 
+func TestNginxEndsAbandonedPolls(t *testing.T) {
+	needs(t, "nginx")
+	abandonPolls(t, (*cluster).nginx)
+}
+
 // nginx.conf passes on what nginx's defaults drop or refuse.
 func TestNginxPassesMessagesOn(t *testing.T) {
 	needs(t, "nginx")
