@@ -10,7 +10,7 @@ const (
 	maxFetch   = 100 // messages; the server's limit for one consume
 	maxFetches = 4   // in flight for one call to Work
 	// maxClientFetches is how many fetches a client may have in flight before a call to Work gets
-	// no second one. It is just below the server's default limit on a user's consumes.
+	// no second one. That leaves most of a user's limit on consumes to its other clients.
 	maxClientFetches = 1000
 	// describeEvery is how often Work checks, while it has a backlog of short jobs, that a tracked
 	// topic still allows a prefetch. It trusts the answer for describeLasts.

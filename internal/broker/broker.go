@@ -12,6 +12,7 @@ import (
 	"narad/cluster/remote"
 	"narad/internal/auth"
 	"narad/internal/metastore"
+	"narad/internal/openfiles"
 	"narad/internal/schema"
 )
 
@@ -32,7 +33,7 @@ type Options struct {
 	Topics TopicDefaults
 
 	// MaxConsumesPerIdentity and MaxProducesPerIdentity limit in-flight requests per user, or per
-	// client address if security is off. They default to 1024 and unlimited. Negative means
+	// client address if security is off. They default to 8192 and unlimited. Negative means
 	// unlimited.
 	MaxConsumesPerIdentity, MaxProducesPerIdentity int
 	// MaxBatchBodyBytes limits the memory for batch bodies, not counting the first MiB of each. It
@@ -43,7 +44,7 @@ type Options struct {
 	// three times this amount. The default is unlimited.
 	MemoryBytes int64
 	// MaxConnections limits the open connections of all fronts together; see [Broker.Limit]. It
-	// defaults to 4096, and is lowered to a quarter of OpenFiles.
+	// defaults to 16,384, and is lowered to the connections' share of OpenFiles.
 	MaxConnections int
 	// OpenFiles returns the process's limit on open files, or 0 for none, which is the default.
 	OpenFiles func() int
@@ -54,11 +55,14 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-const defaultMaxConnections = 4096
+const (
+	defaultMaxConnections = 16384
+	fewConnections        = 4096
+)
 
 func (o Options) withDefaults() Options {
 	o.Topics = o.Topics.withDefaults()
-	o.MaxConsumesPerIdentity = cmp.Or(o.MaxConsumesPerIdentity, 1024)
+	o.MaxConsumesPerIdentity = cmp.Or(o.MaxConsumesPerIdentity, 8192)
 	o.MaxBatchBodyBytes = cmp.Or(o.MaxBatchBodyBytes, 256<<20)
 	o.MaxConnections = cmp.Or(o.MaxConnections, defaultMaxConnections)
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
@@ -72,9 +76,10 @@ func (o Options) withDefaults() Options {
 		o.OpenFiles = func() int { return 0 }
 	}
 
-	if files := o.OpenFiles(); files > 0 && o.MaxConnections > files/4 {
-		o.MaxConnections = max(files/4, 1)
-		if o.MaxConnections < defaultMaxConnections {
+	files := o.OpenFiles()
+	if share := openfiles.Divide(files).Connections; o.MaxConnections > share {
+		o.MaxConnections = share
+		if o.MaxConnections < fewConnections {
 			o.Logger.Warn("the limit on open files (ulimit -n) allows few connections",
 				"open_files", files, "max_connections", o.MaxConnections)
 		}

@@ -51,9 +51,10 @@ var settings = []setting{
 		func(c *Config) *int { return &c.HTTP.MaxHeaderBytes }, 64<<10, 4096, 16<<20, "").
 		means("Maximum size of the request line and headers, in bytes."),
 	number("http.max_connections", "NARAD_HTTP_MAX_CONNECTIONS",
-		func(c *Config) *int { return &c.HTTP.MaxConnections }, 4096, 1, 1<<20, "no limit").
+		func(c *Config) *int { return &c.HTTP.MaxConnections }, 16384, 1, 1<<20, "no limit").
 		means("Maximum number of open connections. Others wait in the listen backlog while those of " +
-			"the tenant that has the most are closed. At most a quarter of `ulimit -n`."),
+			"the tenant that has the most are closed. A node with little memory or a low " +
+			"`ulimit -n` [allows fewer](limits.md#connections)."),
 	list("http.trusted_proxies", "NARAD_HTTP_TRUSTED_PROXIES",
 		func(c *Config) *[]string { return &c.HTTP.TrustedProxies },
 		"", "IP addresses or CIDR blocks", func(s string) bool { return network(s).IsValid() }).
@@ -69,7 +70,7 @@ var settings = []setting{
 			"`net/http` (Linux only). Set it to `false` to rule the loop out when debugging an " +
 			"HTTP incompatibility."),
 	number("http.max_consume_in_flight_per_identity", "NARAD_HTTP_MAX_CONSUME_IN_FLIGHT_PER_IDENTITY",
-		func(c *Config) *int { return &c.HTTP.MaxConsumes }, 1024, 1, 1<<20, "no limit").
+		func(c *Config) *int { return &c.HTTP.MaxConsumes }, 8192, 1, 1<<20, "no limit").
 		means("Maximum concurrent consumes per user, or per address if security is " +
 			"off. Excess requests get 429."),
 	number("http.max_produce_in_flight_per_identity", "NARAD_HTTP_MAX_PRODUCE_IN_FLIGHT_PER_IDENTITY",

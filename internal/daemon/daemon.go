@@ -502,13 +502,14 @@ func orNever(d time.Duration) time.Duration {
 // brokerOptions returns the limits and the observers that all fronts share.
 func (n *daemon) brokerOptions() broker.Options {
 	h := n.config.HTTP
+	connections := min(h.MaxConnections, cmp.Or(n.memory.connections, h.MaxConnections))
 	return broker.Options{
 		Topics:                 topicDefaults(n.config),
 		MaxConsumesPerIdentity: orNegative(h.MaxConsumes),
 		MaxProducesPerIdentity: orNegative(h.MaxProduces),
 		MaxBatchBodyBytes:      orNegative(h.MaxBatchBytes),
 		MemoryBytes:            n.memory.bodies,
-		MaxConnections:         orUnlimited(h.MaxConnections),
+		MaxConnections:         orUnlimited(connections),
 		OpenFiles:              vfs.OS{}.OpenFileLimit,
 		Observer:               n.observer.Metrics,
 		Logger:                 n.logger,

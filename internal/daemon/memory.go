@@ -12,23 +12,25 @@ import (
 // memoryShares holds the byte limits of the buffers that grow with traffic. Zero selects the
 // component's default.
 type memoryShares struct {
-	bodies   int64 // request and response bodies
-	dispatch int   // messages in transit from the WAL to partition logs
-	cache    int64 // block cache for partition logs
-	ledger   int   // ledger entries, not bytes
-	dedup    int   // message IDs, not bytes
-	ballast  int64 // see tuneRuntime
+	bodies      int64 // request and response bodies
+	dispatch    int   // messages in transit from the WAL to partition logs
+	cache       int64 // block cache for partition logs
+	ledger      int   // ledger entries, not bytes
+	dedup       int   // message IDs, not bytes
+	connections int   // connections, not bytes
+	ballast     int64 // see tuneRuntime
 }
 
 // Each buffer gets 1/n of the available memory. The fractions are small because bodies and messages
 // exist in about three copies, and the garbage collector needs headroom.
 const (
-	bodiesFraction   = 12
-	dispatchFraction = 24
-	cacheFraction    = 16
-	ledgerFraction   = 24
-	dedupFraction    = 8
-	ballastFraction  = 24
+	bodiesFraction      = 12
+	dispatchFraction    = 24
+	cacheFraction       = 16
+	ledgerFraction      = 24
+	dedupFraction       = 8
+	ballastFraction     = 24
+	connectionsFraction = 2
 )
 
 // Upper limits for some shares, and the sizes that turn bytes into entries.
@@ -39,17 +41,21 @@ const (
 
 	ledgerEntryBytes = 100
 	dedupEntryBytes  = 56
+	connectionBytes  = 40 << 10 // with a waiting long poll
+
+	minConnections = 4096
 )
 
 // sharesOf divides the available bytes. A limit is at least 1, because 0 would select the default.
 func sharesOf(memory int64) memoryShares {
 	return memoryShares{
-		bodies:   max(memory/bodiesFraction, 1),
-		dispatch: int(max(min(memory/dispatchFraction, maxDispatch), 1)),
-		cache:    max(memory/cacheFraction, 1),
-		ledger:   int(max(min(memory/ledgerFraction/ledgerEntryBytes, maxLedgerEntries), 1)),
-		dedup:    int(max(memory/dedupFraction/dedupEntryBytes, 1)),
-		ballast:  min(memory/ballastFraction, maxBallast),
+		bodies:      max(memory/bodiesFraction, 1),
+		dispatch:    int(max(min(memory/dispatchFraction, maxDispatch), 1)),
+		cache:       max(memory/cacheFraction, 1),
+		ledger:      int(max(min(memory/ledgerFraction/ledgerEntryBytes, maxLedgerEntries), 1)),
+		dedup:       int(max(memory/dedupFraction/dedupEntryBytes, 1)),
+		ballast:     min(memory/ballastFraction, maxBallast),
+		connections: int(max(memory/connectionsFraction/connectionBytes, minConnections)),
 	}
 }
 

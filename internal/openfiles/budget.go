@@ -20,6 +20,8 @@ type Budget struct {
 	Bounds    int // bounds files of partition logs
 	Dirs      int // partition directories
 	SpillLogs int // spill logs
+	// Connections is for clients: a quarter, and what Consumers leaves of its own quarter.
+	Connections int
 	// LedgerJobs is how many journals may be synced at once. All background work on ledgers holds
 	// at most six times as many descriptors, each only briefly.
 	LedgerJobs int
@@ -31,11 +33,12 @@ func Divide(limit int) Budget {
 		limit = math.MaxInt32
 	}
 	return Budget{
-		Consumers:  max(1, min(maxConsumers, limit/4)),
-		Bounds:     limit / 16,
-		Dirs:       limit / 16,
-		SpillLogs:  max(1, limit/16),
-		LedgerJobs: min(max(limit/64, 16), 128),
+		Consumers:   max(1, min(maxConsumers, limit/4)),
+		Bounds:      limit / 16,
+		Dirs:        limit / 16,
+		SpillLogs:   max(1, limit/16),
+		Connections: max(1, limit/4, limit/2-maxConsumers),
+		LedgerJobs:  min(max(limit/64, 16), 128),
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -116,5 +118,23 @@ func TestLongPollOnASocket(t *testing.T) {
 		body, err := io.ReadAll(responseOn(t, c).Body)
 		require.NoError(t, err)
 		require.Contains(t, string(body), `"Body":"x"`)
+	})
+}
+
+func TestIdlePollsAreNotRefused(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		r.create("q", nil)
+		poll := object{"QueueUrl": "q", "MaxNumberOfMessages": 10, "WaitTimeSeconds": 20}
+		var polls sync.WaitGroup
+		var refused atomic.Int32
+		for range 5000 {
+			polls.Go(func() {
+				if r.serve(r.key.jsonRequest("ReceiveMessage", poll)).Code != 200 {
+					refused.Add(1)
+				}
+			})
+		}
+		polls.Wait()
+		require.Zero(t, refused.Load())
 	})
 }

@@ -39,6 +39,7 @@ func receiveMessage(x *exchange) error {
 		Wait:           seconds(q.waitSeconds.or(sqsqueue.ReceiveWait.Of(&t))),
 		Visibility:     seconds(q.visibility.value),
 		ZeroVisibility: t.VisibilityMs == sqsqueue.ZeroVisibility.Milliseconds(),
+		Flexible:       true,
 		NoIsolation:    true,
 		Followers:      t.Ordered,
 		Flush:          true,
