@@ -141,6 +141,14 @@ func (x *exchange) queueExists() bool {
 	return t.DurableLeases
 }
 
+// noSuchQueueText returns SQS's wording, which depends on the protocol.
+func (x *exchange) noSuchQueueText() string {
+	if x.out == &x.xml {
+		return "The specified queue does not exist for this wsdl version."
+	}
+	return "The specified queue does not exist."
+}
+
 // explain classifies err for the client, and logs it if the client is not told its cause.
 func (x *exchange) explain(err error) *apiError {
 	if e, ours := errors.AsType[*apiError](err); ours {
@@ -162,7 +170,7 @@ func (x *exchange) explain(err error) *apiError {
 		e.text = "Source queue must be configured as a Dead Letter Queue."
 	case errors.Is(err, broker.ErrTaskRunning):
 		e.text = "There is already a task running. " +
-			"Only one active task is allowed for each source queue arn at a given time."
+			"Only one active task is allowed for a source queue arn at a given time."
 	case errors.Is(err, broker.ErrNoSuchTask):
 		e.text = "Task does not exist."
 	case errors.Is(err, metastore.ErrTooFewNodes): // not the client's fault, and the nodes may return
@@ -172,9 +180,9 @@ func (x *exchange) explain(err error) *apiError {
 		e.text = errQueueChanged.Text
 	case errors.Is(err, engine.ErrNotDurable):
 		e.fault = noSuchQueue
-		e.text = "The specified queue does not exist. " + notAQueue
+		e.text = x.noSuchQueueText() + " " + notAQueue
 	case e.fault == noSuchQueue:
-		e.text = "The specified queue does not exist."
+		e.text = x.noSuchQueueText()
 	case e.fault == nil, errors.Is(err, httpfront.ErrBodyUnread): // perhaps a timeout
 		e.fault = unavailable
 	}

@@ -159,7 +159,7 @@ func TestFIFORefusals(t *testing.T) {
 			{send, inGroup("g", long, "x"), badValue, "MessageDeduplicationId can only include"},
 			{send, with(inGroup("g", "", "x"), "MessageDeduplicationId", ""), badValue, "1 to 128"},
 			{send, with(inGroup("g", "1", "x"), "DelaySeconds", 2), badValue, "not valid for this queue type"},
-			{"SendMessageBatch", batch(object{"MessageBody": "x"}), "MissingParameter", "MessageGroupId"},
+			{"SendMessageBatch", batch(object{"MessageBody": "x"}), badValue, "MessageGroupId"},
 			{"SendMessageBatch", batch(inGroup("g", "", "x")), badValue, "should either have"},
 			{"ReceiveMessage", object{"QueueUrl": fifo, "ReceiveRequestAttemptId": long}, badValue, "1 to 128"},
 			{"StartMessageMoveTask", object{"SourceArn": arn("dead.fifo"), "DestinationArn": arn("standard")},

@@ -136,6 +136,7 @@ func (*queryNode) skip() error               { return nil }
 type xmlWriter struct {
 	buf    []byte
 	action *action
+	result int // where the content of the result begins in buf
 }
 
 const (
@@ -160,10 +161,15 @@ func (w *xmlWriter) begin(buf []byte, a *action) {
 	if !a.noResult {
 		w.write("<", a.name, "Result>")
 	}
+	w.result = len(w.buf)
 }
 
 func (w *xmlWriter) end(requestID string) []byte {
-	if !w.action.noResult {
+	switch {
+	case w.action.noResult:
+	case len(w.buf) == w.result:
+		w.buf = append(w.buf[:w.result-len(">")], "/>"...)
+	default:
 		w.write("</", w.action.name, "Result>")
 	}
 	w.write("<ResponseMetadata><RequestId>", requestID, "</RequestId></ResponseMetadata>")
@@ -173,6 +179,10 @@ func (w *xmlWriter) end(requestID string) []byte {
 
 func (w *xmlWriter) failure(buf []byte, e *apiError, requestID string) []byte {
 	w.buf = buf
+	if e.fault == unknownOperation {
+		w.write("<", e.code, "/>")
+		return w.buf
+	}
 	w.write(xmlHeader, "<ErrorResponse", xmlNamespace, "><Error>")
 	w.text("Type", e.party())
 	w.text("Code", e.code)

@@ -30,10 +30,13 @@ func TestQueryProtocol(t *testing.T) {
 			receipt = found[1]
 			body = strings.ReplaceAll(body, receipt, "RECEIPT")
 		}
-		if result != "none" {
-			result = "<" + action + "Result>" + result + "</" + action + "Result>"
-		} else {
+		switch result {
+		case "none":
 			result = ""
+		case "":
+			result = "<" + action + "Result/>"
+		default:
+			result = "<" + action + "Result>" + result + "</" + action + "Result>"
 		}
 		require.Equal(t, `<?xml version="1.0"?><`+action+`Response xmlns="http://queue.amazonaws.com/doc/2012-11-05/">`+
 			result+"<ResponseMetadata><RequestId>ID</RequestId></ResponseMetadata></"+action+"Response>", body)
@@ -75,8 +78,9 @@ func TestQueryProtocol(t *testing.T) {
 	require.Equal(t, 400, w.Code)
 	require.Equal(t, `<?xml version="1.0"?><ErrorResponse xmlns="http://queue.amazonaws.com/doc/2012-11-05/"><Error>`+
 		"<Type>Sender</Type><Code>AWS.SimpleQueueService.NonExistentQueue</Code>"+
-		"<Message>The specified queue does not exist.</Message><Detail/></Error><RequestId>ID</RequestId></ErrorResponse>",
+		"<Message>The specified queue does not exist for this wsdl version.</Message><Detail/></Error><RequestId>ID</RequestId></ErrorResponse>",
 		anyID.ReplaceAllString(w.Body.String(), "ID"))
+	require.Equal(t, "<UnknownOperationException/>", r.form("/", "").Body.String())
 	for form, code := range map[string]string{
 		"":                               "UnknownOperationException",
 		"Action=%zz":                     "MalformedQueryString",

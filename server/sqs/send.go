@@ -41,7 +41,7 @@ func sendMessageBatch(x *exchange) error {
 	total := 0
 	for i := range entries {
 		if err := entries[i].checkRequired(&t); err != nil {
-			return err
+			return invalidParameter.errorf("%v", err) // in a batch, SQS does not say MissingParameter
 		}
 		total += entries[i].size()
 	}
