@@ -166,7 +166,7 @@ func (w *work) setPermit(p permit) {
 	w.permit = p
 }
 
-// tryBeginRecheck reports whether the permit is worth renewing. If so, the caller must call recheck.
+// tryBeginRecheck reports whether the permit is worth renewing. If so, recheck must follow.
 func (w *work) tryBeginRecheck() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -41,8 +41,15 @@ type Status struct {
 
 	Forked          []string          `json:",omitempty"` // see Options.Forked
 	Kept            []QuarantinedCopy `json:",omitempty"` // see Options.Kept
+	Limits          []ReachedLimit    `json:",omitempty"` // see Options.Limits
 	StalledChildren []StalledChild    `json:",omitempty"`
 	Groups          []GroupStatus     `json:",omitempty"`
+}
+
+// ReachedLimit is a limit that has recently refused requests, or holds back a topic's messages.
+type ReachedLimit struct {
+	Name  string `json:"limit"`
+	Topic string `json:"topic,omitempty"`
 }
 
 // StalledChild is a remote child that ships nothing from some of a node's partitions.
@@ -78,6 +85,9 @@ func (n *Node) Status() Status {
 	}
 	if n.opts.Kept != nil && !n.Stalled() {
 		status.Kept = n.opts.Kept()
+	}
+	if n.opts.Limits != nil {
+		status.Limits = n.opts.Limits()
 	}
 	if n.opts.Forked != nil {
 		status.Forked = n.opts.Forked()

@@ -49,6 +49,7 @@ type nodeStatusBody struct {
 	BrokenLinks     []cluster.BrokenLink      `json:"broken_links,omitempty"`
 	Forked          []string                  `json:"forked_from,omitempty"`
 	StalledChildren []cluster.StalledChild    `json:"stalled_children,omitempty"`
+	Limits          []cluster.ReachedLimit    `json:"limits_reached,omitempty"`
 	ProduceInFlight int64                     `json:"produce_in_flight"`
 	DispatchBacklog uint64                    `json:"dispatch_backlog"`
 	Quarantine      quarantineBody            `json:"quarantine"`
@@ -130,6 +131,7 @@ func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 		BrokenLinks:     v.BrokenLinks,
 		Forked:          v.Status.Forked,
 		StalledChildren: v.Status.StalledChildren,
+		Limits:          v.Status.Limits,
 		ProduceInFlight: v.Status.Producing,
 		DispatchBacklog: v.Status.Backlog,
 		Moves:           listOf(work.Moves),

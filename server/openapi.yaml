@@ -1307,6 +1307,7 @@ components:
         broken_links: {type: array, items: {$ref: "#/components/schemas/BrokenLink"}}
         forked_from: {type: array, items: {type: string}, description: "Nodes whose metadata has another history."}
         stalled_children: {type: array, items: {$ref: "#/components/schemas/StalledChild"}}
+        limits_reached: {type: array, items: {$ref: "#/components/schemas/ReachedLimit"}}
         produce_in_flight: {type: integer, format: int64}
         dispatch_backlog: {type: integer, format: int64}
         quarantine: {$ref: "#/components/schemas/Quarantine"}
@@ -1315,6 +1316,12 @@ components:
           items: {$ref: "#/components/schemas/QuarantinedCopy"}
           description: "The first 100 files and directories of any kind that the node keeps for its operator, as `narad salvage` lists them. Up to 30 s old."
         moves: {type: array, items: {$ref: "#/components/schemas/MoveProgress"}}
+    ReachedLimit:
+      type: object
+      required: [limit]
+      properties:
+        limit: {type: string}
+        topic: {type: string, description: "The topic whose messages it holds back. Without one, it has refused or delayed requests in the last minute."}
     StalledChild:
       type: object
       required: [parent, child, remote, state, stuck]

@@ -37,7 +37,7 @@ func (b *Broker) Limit(ln net.Listener) net.Listener {
 // works during a flood of clients, and cannot take the node's file descriptors.
 func (b *Broker) LimitAuxiliary(ln net.Listener) net.Listener {
 	pool := admit.NewPool(admit.Limit{
-		Name: limitConnections, Capacity: maxAuxiliaryConnections, Refused: b.limits.refused,
+		Name: limitAuxiliary, Capacity: maxAuxiliaryConnections, Refused: b.limits.refused,
 	})
 	return b.newListener(ln, pool, newSockets(pool))
 }

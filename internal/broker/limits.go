@@ -9,9 +9,11 @@ import (
 	"narad/internal/metastore"
 )
 
-// Names of the limits, as they appear in responses, in metrics and in docs/operations/security.md.
+// Names of the limits, as they appear in responses, in metrics and in docs/reference/limits.md.
+// internal/health has a remedy for each.
 const (
 	limitConnections = "connections"
+	limitAuxiliary   = "auxiliary_connections"
 	limitHandshakes  = "tls_handshakes"
 	limitConsumes    = "consumes"
 	limitProduces    = "produces"

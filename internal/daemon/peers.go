@@ -140,6 +140,7 @@ func (n *daemon) nodeOptions() node.Options {
 	o.Kept = kept.list
 	o.Check = n.watchdog.filesErr
 	o.Degraded = n.degraded
+	o.Limits = n.observer.Limits
 	o.Listener = n.observer.ListenCluster
 	o.Release = n.version
 

@@ -42,6 +42,7 @@ type Member struct {
 		BrokenLinks []cluster.BrokenLink      `json:"broken_links"`
 		Forked      []string                  `json:"forked_from"`
 		Stalled     []cluster.StalledChild    `json:"stalled_children"`
+		Limits      []cluster.ReachedLimit    `json:"limits_reached"`
 		Kept        []cluster.QuarantinedCopy `json:"kept"`
 		Quarantine  struct {
 			Copies int `json:"copies"`
@@ -71,6 +72,7 @@ func MemberOf(v cluster.MemberView) Member {
 		r.Groups = s.Groups
 		r.Forked = s.Forked
 		r.Stalled = s.StalledChildren
+		r.Limits = s.Limits
 		r.Kept = s.Kept
 		r.Quarantine.Copies = len(s.Work.Quarantined)
 	}
@@ -277,6 +279,9 @@ func (c Cluster) Notices() (all Problems) {
 		if m.mayKeepMessages() {
 			own.Add(false, `%s has quarantined data, which may hold messages: run `+
 				`"narad salvage DIR" there. "narad cluster members --detail" lists them.`, m.ID)
+		}
+		for _, l := range m.Report.Limits {
+			own = append(own, limitProblem(m.ID, l))
 		}
 		all.AddNode(m.ID, own)
 	}

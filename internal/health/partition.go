@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"narad/cluster"
+	"narad/internal/metastore"
 )
 
 // WhyUnavailable gives the reason for each owner_liveness of an unavailable partition.
@@ -32,16 +33,26 @@ type Limits struct {
 	InFlight, AckedAhead int
 }
 
+// LimitsOf returns the limits of t.
+func LimitsOf(t *metastore.Topic) Limits {
+	return Limits{Tracked: t.Tracked, InFlight: int(t.MaxInFlight), AckedAhead: int(t.MaxAckedAhead)}
+}
+
 // Blocked completes "partition 1 is …" with the limit that stops its deliveries, or returns "".
 func (b Backlog) Blocked(l Limits) string {
 	switch {
 	case b.AheadCapped(l):
 		return fmt.Sprintf("at its acked-ahead limit (%d), waiting for the ack of message %d",
 			l.AckedAhead, b.First)
-	case b.Waiting > 0 && l.InFlight > 0 && b.Leased >= l.InFlight:
+	case b.InFlightCapped(l):
 		return fmt.Sprintf("at its in-flight limit (%d)", b.Leased)
 	}
 	return ""
+}
+
+// InFlightCapped reports whether the limit on leases keeps a partition's messages waiting.
+func (b Backlog) InFlightCapped(l Limits) bool {
+	return b.Waiting > 0 && l.InFlight > 0 && b.Leased >= l.InFlight
 }
 
 // AheadCapped reports whether the acked-ahead limit keeps a partition's messages waiting.

@@ -171,7 +171,7 @@ func (l *Ledger) Mark() int64 { return l.mark }
 // consumers need it. ok is false if the ledger has no room for it (L6).
 func (l *Ledger) RefillTo(offset int64) (r Refill, ok bool) {
 	r = Refill{From: l.mark, Limit: int(min(int64(l.step()), offset+1-l.mark))}
-	return r, l.waiting()+l.held()+r.Limit <= l.maxWaiting() && len(l.dying) < dyingLimit
+	return r, l.waiting()+l.held()+r.Limit <= l.maxWaiting() && len(l.dying) < DyingLimit
 }
 
 // RunsOver returns the runs that may hold an offset.

@@ -350,7 +350,7 @@ func TestSkippedOffsetsAreNotTakenInAgain(t *testing.T) {
 
 // L6: while nothing is forwarded, a backlog of failing messages does not fill the memory.
 func TestIntakePausesForDyingMessages(t *testing.T) {
-	const backlog = 2 * dyingLimit
+	const backlog = 2 * DyingLimit
 	l := New(Options{Policy: Policy{MaxDeliveries: 1}, Capacity: MaxCapacity}, State{}, inflight.State{Committed: -1})
 	for r, ok := l.NextRefill(backlog, true); ok; r, ok = l.NextRefill(backlog, true) {
 		l.Intake(r, make([]Arrival, r.Limit))
@@ -358,8 +358,8 @@ func TestIntakePausesForDyingMessages(t *testing.T) {
 			l.Fail(offset, inflight.Retry{})
 		}
 	}
-	require.Equal(t, dyingLimit, l.InMemory())
-	require.EqualValues(t, backlog-dyingLimit, l.Stats(backlog).Waiting)
+	require.Equal(t, DyingLimit, l.InMemory())
+	require.EqualValues(t, backlog-DyingLimit, l.Stats(backlog).Waiting)
 
 	_, hasRoom := l.RefillTo(backlog - 1)
 	require.False(t, hasRoom)

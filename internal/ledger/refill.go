@@ -30,9 +30,9 @@ const lookaheadPart = 8
 // they are delivered.
 func (l *Ledger) step() int { return min(l.lookahead(), 256) }
 
-// dyingLimit is the number of dying entries at which refills pause. They cannot be spilled, so
+// DyingLimit is the number of dying entries at which refills pause. They cannot be spilled, so
 // while forwarding fails they would otherwise grow with the backlog.
-const dyingLimit = 1 << 16
+const DyingLimit = 1 << 16
 
 // maxWaiting returns the number of waiting and held entries at which the intake stops (L6).
 func (l *Ledger) maxWaiting() int {
@@ -57,7 +57,7 @@ func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
 		// A due entry from a run leaves again with the next Take, so one at a time is allowed.
 		r.Limit = min(r.Limit, 1)
 	}
-	if r.Limit == 0 || len(l.dying) >= dyingLimit { // L6
+	if r.Limit == 0 || len(l.dying) >= DyingLimit { // L6
 		return r, false
 	}
 

@@ -33,6 +33,7 @@ type Observer struct {
 	Console *console.Console
 
 	log    *eventlog.Log
+	limits *limits
 	debug  bool            // per-message events are logged
 	tracer *tracing.Tracer // nil if tracing is off
 }
@@ -46,6 +47,8 @@ func New(c Config) (*Observer, error) {
 		return nil, err
 	}
 
+	limits := newLimits(c.Logger)
+	c.OnRefusal, c.OnPoll = limits.noteRefusal, limits.noteTopics
 	m := metrics.New(c.Config)
 	log := eventlog.New(c.Logger, m.LogSuppressed, m.LogDropped)
 	page := console.New(m, console.Config{
@@ -53,9 +56,12 @@ func New(c Config) (*Observer, error) {
 		Node:           c.Node,
 		Started:        c.Started,
 		CommitInterval: c.CommitInterval,
+		Limits:         limits.reached,
 		HasLeader:      func() bool { return c.Raft == nil || c.Raft().HasLeader },
 	})
-	return &Observer{Metrics: m, Console: page, log: log, debug: log.Debug(), tracer: tracer}, nil
+	return &Observer{
+		Metrics: m, Console: page, log: log, limits: limits, debug: log.Debug(), tracer: tracer,
+	}, nil
 }
 
 // Listen is the value for engine.Options.Listener. It never blocks.
@@ -86,6 +92,9 @@ func (o *Observer) ListenCluster(v cluster.Event) {
 	o.Metrics.ListenCluster(v)
 	o.log.ListenCluster(v)
 }
+
+// Limits is the value for cluster.Options.Limits.
+func (o *Observer) Limits() []cluster.ReachedLimit { return o.limits.reached() }
 
 // ListenChildren is the value for fanout.Settings.Event.
 func (o *Observer) ListenChildren(v fanout.Event) {

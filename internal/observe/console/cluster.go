@@ -163,6 +163,7 @@ type clusterView struct {
 	peers      *Cluster               // nil on a single node
 	soleOwner  string                 // set on a single node
 	stalled    []cluster.StalledChild // set on a single node, which has no member status
+	limits     []cluster.ReachedLimit // likewise
 	members    []member
 	moves      []moveStatus
 	views      []private.TopicView
@@ -233,6 +234,9 @@ func (c *Console) viewOfSingleNode() *clusterView {
 		soleOwner:  c.config.Node,
 		members:    []member{{MemberView: self}},
 		assignment: func(string, int32) metastore.Assignment { return metastore.Assignment{} },
+	}
+	if c.config.Limits != nil {
+		view.limits = c.config.Limits()
 	}
 	if remotes := c.remotes.Load(); remotes != nil {
 		view.stalled = remotes.Stalled()
@@ -305,7 +309,7 @@ func (c *clusterView) problems() health.Problems {
 		if c.peers != nil {
 			h.Blocked = c.peers.Blocked(m.MemberView)
 		} else {
-			h.Report.Stalled = c.stalled
+			h.Report.Stalled, h.Report.Limits = c.stalled, c.limits
 		}
 		members.Members = append(members.Members, h)
 		reported.AddNode(m.ID, c.reportedBy(m))

@@ -34,6 +34,8 @@ type Config struct {
 	CommitInterval time.Duration
 	// HasLeader reports, without blocking, whether the metastore has a leader. If nil, it has one.
 	HasLeader func() bool
+	// Limits, if set, is cluster.Options.Limits. A single node has no member status to carry them.
+	Limits func() []cluster.ReachedLimit
 }
 
 // Console is the console of one node. All methods may be called concurrently.

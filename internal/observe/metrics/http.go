@@ -170,6 +170,9 @@ func (m *Metrics) ProduceRefused(topic, reason string) {
 // Refused implements broker.Observer.
 func (m *Metrics) Refused(limit string) {
 	m.node.refusals.WithLabelValues(limit).Inc()
+	if m.config.OnRefusal != nil {
+		m.config.OnRefusal(limit)
+	}
 	if limit == "batch_bodies" {
 		m.node.bodyBudget.Inc()
 	}

@@ -13,6 +13,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/certs"
+	"narad/internal/private"
 )
 
 // Config configures the metrics. Zero values select defaults.
@@ -42,6 +43,10 @@ type Config struct {
 	// LogDropped returns the number of lines that the log's output has dropped, for
 	// log_lines_dropped_total. It may be nil.
 	LogDropped func() uint64
+	// OnRefusal is told of each call to [Metrics.Refused], and OnPoll of each poll of the topics,
+	// which it must not modify. Either may be nil, and neither may block.
+	OnRefusal func(limit string)
+	OnPoll    func([]private.TopicView)
 	// ClientCerts and ClusterCerts are the certificates of the two listeners. Either may be nil.
 	ClientCerts, ClusterCerts *certs.Reloader
 	// Started is the process start time, for boot_duration_seconds. Default: when New is called.

@@ -91,6 +91,9 @@ func (m *Metrics) reconcile(e *engine.Internals) {
 	}
 
 	m.vitals.views.Store(&views)
+	if m.config.OnPoll != nil {
+		m.config.OnPoll(views)
+	}
 	spills := e.SpillLogs()
 	m.vitals.spills.Store(&spills)
 }
