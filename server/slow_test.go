@@ -112,7 +112,7 @@ func TestManyConnections(t *testing.T) {
 	if limit.Cur < 2*maxConns+200 {
 		t.Skipf("it takes %d open files, %d are allowed", 2*maxConns+200, limit.Cur)
 	}
-	s := newServed(t, settings{})
+	s := newServed(t, settings{MaxConnections: maxConns})
 	s.topic(`"name":"orders"`)
 	before := heapInUse()
 	conns := make([]net.Conn, maxConns)

@@ -12,8 +12,9 @@ import (
 
 // COM-33
 func TestDivide(t *testing.T) {
-	require.Equal(t, Budget{256, 64, 64, 64, 16}, Divide(1024))
-	require.Equal(t, Budget{1, 0, 0, 1, 16}, Divide(2))
+	require.Equal(t, Budget{256, 64, 64, 64, 256, 16}, Divide(1024))
+	require.Equal(t, Budget{1, 0, 0, 1, 1, 16}, Divide(2))
+	require.Equal(t, 5904, Divide(20000).Connections)
 	require.Equal(t, 4096, Divide(1<<20).Consumers)
 	require.Equal(t, 4096, Divide(0).Consumers)
 }
