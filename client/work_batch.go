@@ -36,6 +36,9 @@ func (w *work) newBatch(f *fetch, messages []Message, resize bool) *batch {
 	}
 	deadline := b.deadlineFrom(f.detour.askedAt)
 	first := b.renewEvery() - b.received.Sub(f.detour.askedAt)
+	if messages[0].DeliveryCount > 0 {
+		first = min(first, firstRenewal)
+	}
 	if resize {
 		b.renewal.d = &b.length
 		deadline, first = b.received, 0
@@ -58,6 +61,10 @@ func (b *batch) deadlineFrom(sent time.Time) time.Time {
 	margin := min(b.length/10, time.Second) + b.length/1000
 	return sent.Add(b.length - margin)
 }
+
+// firstRenewal is when a lease of a tracked topic is first renewed at the latest. If the node that
+// delivered it dies before it can tell the owner, the lease would otherwise end after 10 s.
+const firstRenewal = 3 * time.Second
 
 // renewEvery is the time between renewals.
 func (b *batch) renewEvery() time.Duration { return b.length / 3 }

@@ -9,6 +9,8 @@ import (
 func newConsumers(n *Node) *consume.Service {
 	return consume.New(consume.Options{
 		Env: n.env, Engine: n.Engine, Store: n.store, Calls: n.calls, Self: n.ID(), Addr: n.addrOf,
+		GiveBack: func(ds []*engine.Delivery) { n.report(ds, private.OpGiveBack) },
+		Keep:     func(ds []*engine.Delivery) []error { return n.AckDeliveries(ds, private.OpKeep) },
 		Listener: func(v consume.Event) { n.Emit(v) },
 	})
 }

@@ -191,11 +191,11 @@ func TestLateConfirmationRestartsTheLease(t *testing.T) {
 
 		l.call(func(e *core) { // a prompt one restarts nothing
 			var err error
-			d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Tentative: true})
+			d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Visibility: 10 * time.Second, Tentative: true})
 			require.NoError(t, err)
 		})
-		l.sleep(5 * time.Second)
+		l.sleep(3 * time.Second)
 		l.apply(d, private.Action{Op: private.OpConfirm})
-		l.consumeAfter(l.w.Now(), 24900*time.Millisecond)
+		l.consumeAfter(l.w.Now(), 6900*time.Millisecond)
 	})
 }

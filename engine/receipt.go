@@ -23,7 +23,7 @@ import (
 
 var (
 	errOtherIncarnation = fmt.Errorf("%w: %w", ErrMessageGone, ErrTopicChanged)
-	// errLedgerClosed reports a handle that may be of a durable lease which is not resumed yet.
+	// errLedgerClosed reports a handle that may be of a stored lease which is not resumed yet.
 	errLedgerClosed = fmt.Errorf("%w: the partition's leases are being loaded", ErrUnavailable)
 	errOutOfReach   = fmt.Errorf("%w: the message is not in memory yet", ErrUnavailable)
 	// errUnchecked reports that a receipt cannot be applied before its record has been read.

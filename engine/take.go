@@ -358,21 +358,25 @@ func (p *partition) settleTombstone(lease inflight.Lease) {
 
 // release releases a lease. It does nothing if the lease is gone.
 func (p *partition) release(lease inflight.Lease, cause event.Cause) {
-	e := p.topic.engine
-	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
-		released, effect := table.Release(lease.Offset, lease.Nonce)
-		if released && e.listening() {
-			e.emit(event.LeaseEnded{
-				Key:    p.key,
-				Offset: lease.Offset,
-				Nonce:  lease.Nonce,
-				Cause:  cause,
-				At:     e.env.Now(),
-			})
-		}
-		return effect
+	effect, _ := p.onTable(func(*inflight.Table) inflight.Effect {
+		return p.releaseLocked(lease, cause)
 	})
 	p.act(effect)
+}
+
+// releaseLocked is release for a caller that holds p.queue.mu, and acts on the effect.
+func (p *partition) releaseLocked(lease inflight.Lease, cause event.Cause) inflight.Effect {
+	released, effect := p.queue.table.Release(lease.Offset, lease.Nonce)
+	if e := p.topic.engine; released && e.listening() {
+		e.emit(event.LeaseEnded{
+			Key:    p.key,
+			Offset: lease.Offset,
+			Nonce:  lease.Nonce,
+			Cause:  cause,
+			At:     e.env.Now(),
+		})
+	}
+	return effect
 }
 
 // delivery builds the consumer's view of a leased record.

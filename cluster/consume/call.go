@@ -1,6 +1,9 @@
 package consume
 
 import (
+	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"narad/engine"
@@ -16,6 +19,7 @@ type call struct {
 	*request
 	owner string
 	body  wire.Consume
+	began env.Instant
 	until env.Instant // one budget covers the call and its downgraded retries (TOK-38)
 
 	older     bool // the call is a [wire.ConsumeOlder] with minWaited
@@ -58,7 +62,8 @@ func (r *request) newCall(owner string, body wire.Consume, budget time.Duration)
 	if body.Claim != 0 && r.calls.Refuses(owner, featureClaim) {
 		body.Claim = 0
 	}
-	return &call{request: r, owner: owner, body: body, until: r.env.Now().Add(budget)}
+	now := r.env.Now()
+	return &call{request: r, owner: owner, body: body, began: now, until: now.Add(budget)}
 }
 
 // send starts the RPC with what is left of the budget. A call that waits has its own operation, so
@@ -147,11 +152,29 @@ func (c *call) result() ([]*engine.Delivery, error) {
 		limits.note(c.owner, int32(len(c.reply.Items)), c.pending.TransferTime())
 	}
 	ds := fromWire(c.topic, c.owner, c.reply.Items)
+	if c.offerHasLapsed(ds) {
+		c.giveBack(c.reply.Items)
+		return nil, errLateReply
+	}
 	n := c.fitting(ds, 1)
-	for _, nack := range c.giveBack(c.reply.Items[n:]) {
+	for _, nack := range c.release(c.reply.Items[n:]) {
 		_ = nack.Wait(nil) // if this fails, the lease expires
 	}
 	return ds[:n], nil
+}
+
+var errLateReply = fmt.Errorf("%w: the owner's reply has come too late", engine.ErrUnavailable)
+
+// offerHasLapsed reports whether the owner may have given one of ds to somebody else, as it does if
+// this node is frozen for long. The consumer would take it for a lease of full length. A call that
+// has taken long cannot tell how old its reply is, so it asks.
+func (c *call) offerHasLapsed(ds []*engine.Delivery) bool {
+	if ds[0].DeliveryCount == 0 || c.env.Now().Sub(c.began) < private.DeliveryTimeout/2 {
+		return false
+	}
+	return slices.ContainsFunc(c.opts.Keep(ds), func(err error) bool {
+		return err != nil && !errors.Is(err, engine.ErrInvalid) // see private.OpKeep
+	})
 }
 
 // abandon cancels a call whose result has not been consumed.
@@ -171,7 +194,19 @@ func (c *call) late(r rpc.Reply) {
 }
 
 // giveBack starts to release each message. It never blocks.
-func (c *call) giveBack(items []wire.Delivery) (nacks []*rpc.Pending) {
+func (c *call) giveBack(items []wire.Delivery) {
+	if len(items) == 0 || items[0].Count == 0 {
+		c.release(items)
+		return
+	}
+	c.opts.GiveBack(fromWire(c.topic, c.owner, items))
+	for range items {
+		c.emit(GivenBack, c.topic, c.owner)
+	}
+}
+
+// release starts one attempt to release each message at the node that leased it.
+func (c *call) release(items []wire.Delivery) (nacks []*rpc.Pending) {
 	for _, d := range items {
 		h := inflight.Handle{Partition: d.Partition, Offset: d.Offset, Nonce: d.Nonce}
 		ack := NewAck(c.topic, h, private.Action{Op: c.engine.GiveBackOp(c.topic, d.Count)})

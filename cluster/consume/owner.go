@@ -84,11 +84,34 @@ func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error
 	}
 	r.OnCancel(local.Cancel)
 	ds, err := take(o.engine, local, count, nil)
-	if err == nil {
-		leases, deliveries := handles(ds), ds[0].DeliveryCount
-		r.Undo(func() { o.engine.AckBatch(m.Topic, leases, o.engine.GiveBackOp(m.Topic, deliveries)) })
+	if err != nil {
+		return nil, err
 	}
-	return ds, err
+	undo := o.undoOf(ds)
+	if ds[0].DeliveryCount > 0 && o.offersStopped.Load() {
+		undo()
+		return nil, engine.ErrClosed
+	}
+	r.Undo(undo)
+	return ds, nil
+}
+
+// undoOf returns a function that gives ds back. It does not keep their payloads in memory.
+func (o owner) undoOf(ds []*engine.Delivery) func() {
+	topic, leases, count := ds[0].Topic, handles(ds), ds[0].DeliveryCount
+	return func() {
+		if count == 0 {
+			o.engine.AckBatch(topic, leases, o.engine.GiveBackOp(topic, count))
+			return
+		}
+		unsent := make([]*engine.Delivery, len(leases))
+		for i, h := range leases {
+			unsent[i] = &engine.Delivery{
+				Topic: topic, Partition: h.Partition, Handle: h, DeliveryCount: count,
+			}
+		}
+		o.opts.GiveBack(unsent)
+	}
 }
 
 // hold looks up a peer's hold and its queue. The hold is nil if it does not exist.

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"sync/atomic"
 	"time"
 
 	"narad/engine"
@@ -47,6 +48,11 @@ type Options struct {
 	Self     string                   // the ID of this node
 	Addr     func(node string) string // "" for a node without a known address
 	Listener func(Event)              // must not block, and must not call the service
+
+	// GiveBack and Keep act on tracked leases at whichever node has their partition by now.
+	// GiveBack must not block.
+	GiveBack func([]*engine.Delivery)
+	Keep     func([]*engine.Delivery) []error
 }
 
 // Service serves a node's own consumers and the consumes that its peers forward.
@@ -58,6 +64,8 @@ type Service struct {
 	tasks  *env.Group // one per hold, and per registration or survey in flight
 	routes routes
 	keeper *keeper
+
+	offersStopped atomic.Bool
 }
 
 // New starts a service and adds its handlers to the endpoint.
@@ -71,6 +79,10 @@ func New(o Options) *Service {
 	owner{s}.handle()
 	return s
 }
+
+// StopOffers makes the node refuse its peers' consumes of tracked topics, because it will not be
+// there to take their confirmations.
+func (s *Service) StopOffers() { s.offersStopped.Store(true) }
 
 // Close waits for the service's tasks. Close the endpoint first. Parked consumers remain until the
 // engine closes.

@@ -237,6 +237,61 @@ func TestReplyThatOutlastsItsLease(t *testing.T) {
 	})
 }
 
+// offerAt leases a message of partition 0 for an hour, as a server does.
+func (s *stage) offerAt(m *member) []*engine.Delivery {
+	s.store(0, 1)
+	return s.start(m, &private.ConsumeRequest{Visibility: time.Hour, Tentative: true}, 1).gets(1)
+}
+
+// RTY-16
+func TestLeaseOfADeadGatewayEnds(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
+		s.offerAt(s.a1)
+		s.a1.Kill()
+		s.Equal(1, s.ask(s.b1, private.DeliveryTimeout+time.Second, 1).gets(1)[0].DeliveryCount)
+	})
+}
+
+// RTY-16: the consumer would take it for a lease of an hour.
+func TestLapsedOfferIsNotPassedOn(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
+		var err error
+		consumed := s.a1.Go(func(n *node.Node) {
+			_, err = n.Consume(&private.ConsumeRequest{
+				Topic: "t", Wait: long, Partition: engine.Pin(0), Visibility: time.Hour,
+			})
+		})
+		s.Sleep(time.Second)
+		s.a1.Machine.Pause(private.DeliveryTimeout + 2*time.Second)
+		s.store(0, 1)
+		consumed()
+		s.ErrorIs(err, engine.ErrUnavailable)
+	})
+}
+
+// RTY-16, RTY-17
+func TestConfirmationReachesAnOwnerThatRestarts(t *testing.T) {
+	for name, c := range map[string]struct{ confirmAfter, downFor time.Duration }{
+		"the stop waits for it": {500 * time.Millisecond, 2 * private.DeliveryTimeout},
+		"it is repeated":        {2 * time.Second, 3 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
+				ds := s.offerAt(s.a1)
+				defer s.a1.Go(func(n *node.Node) {
+					n.Env().Sleep(c.confirmAfter)
+					n.Confirm(ds)
+				})()
+				s.b1.Stop()
+				s.Sleep(c.downFor)
+				s.b1.Start()
+				s.Sleep(2 * private.DeliveryTimeout)
+				s.NoError(s.a1.Ack(ds[0]))
+			})
+		})
+	}
+}
+
 // RTY-08: a probe names no partition, so the gateway may get a message of one that it does not know
 // to be there, as just after a move or a failover. The expiry of that lease counts too.
 func TestConfirmationGoesToTheNodeThatLeased(t *testing.T) {
@@ -312,11 +367,11 @@ func TestRedriveAcksAtTheNodeThatLeased(t *testing.T) {
 	})
 }
 
-// RTY-08, INV-18: a durable lease may move before its response has been sent.
-func TestDurableLeaseIsFollowedToItsNewOwner(t *testing.T) {
+// RTY-08, INV-18: a lease may move before its response has been sent.
+func TestLeaseIsFollowedToItsNewOwner(t *testing.T) {
 	for _, at := range []string{"the old owner", "the new owner", "a gateway"} {
 		t.Run(at, func(t *testing.T) {
-			runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true, DurableLeases: true}, func(s *stage) {
+			runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
 				m := map[string]*member{"the old owner": s.b1, "the new owner": s.a2, "a gateway": s.a1}[at]
 				s.store(0, 2)
 				ds := s.start(m, &private.ConsumeRequest{Visibility: 20 * time.Second, Tentative: true}, 2).gets(2)

@@ -165,9 +165,11 @@ type (
 		Key   base.Key
 		Lease inflight.Lease
 		At    env.Instant
-		// Restarted is set if the engine extended the lease by itself, because the response that
-		// carried it was slow to be sent.
+		// Restarted is set if no consumer asked for it: the lease was offered for less than its
+		// length, or the response that carried it was slow to be sent.
 		Restarted bool
+		// Withheld is the part of its length that an offered lease gets only when it is restarted.
+		Withheld time.Duration
 	}
 	// HandleRefused reports an ack, extend or nack whose handle has no live lease.
 	HandleRefused struct {

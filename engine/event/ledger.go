@@ -3,6 +3,7 @@ package event
 import (
 	"time"
 
+	"narad/env"
 	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/ledger"
@@ -180,6 +181,16 @@ type LeaseConfirmed struct {
 }
 
 func (LeaseConfirmed) IsEvent() {}
+
+// LeaseResumed reports a live lease that a newly opened ledger has taken over from an earlier
+// process or owner. It is a detailed event.
+type LeaseResumed struct {
+	Key   base.Key
+	Lease inflight.Lease
+	At    env.Instant
+}
+
+func (LeaseResumed) IsEvent() {}
 
 // ReplicaSaved reports that a replica's files have the consumer state that it has applied, so that
 // its group may drop the entries. Its slices must not be retained.

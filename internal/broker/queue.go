@@ -54,6 +54,7 @@ type Messages interface {
 	Undispatched(topic string) bool
 	FlushDispatch(topic string)
 	Confirm(ds []*engine.Delivery)
+	Keep(ds []*engine.Delivery)
 	AckDeliveries(ds []*engine.Delivery, op private.AckOp) []error
 	GiveBack(d *engine.Delivery) error
 	Redrive(r engine.RedriveRequest) (engine.RedriveResult, error)

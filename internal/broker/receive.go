@@ -74,6 +74,9 @@ const (
 	// InDoubt means that neither is known. The leases stand, but expire without counting as a
 	// failure (RTY-08).
 	InDoubt
+	// HungUp means that it was sent after the client had closed its half of the connection. That
+	// is how a proxy passes on a disconnect, so tracked leases end with their offers (RTY-16).
+	HungUp
 )
 
 // receiveState is the part of a [Call] that only receives use.
@@ -427,12 +430,20 @@ func (c *Call) send(ds ...*engine.Delivery) error {
 		c.receive.encoder.Send(false)
 		return nil
 	}
+	if tracked && c.receive.encoder.Size() >= LargeWork {
+		// A client on a slow link may need longer for the response than its offers last.
+		sending := slices.Clone(ds)
+		queue := c.b.queue
+		defer time.AfterFunc(private.DeliveryTimeout/4, func() { queue.Keep(sending) }).Stop()
+	}
 	switch result := c.receive.encoder.Send(tracked); {
 	case result == Lost:
 		c.b.giveBack(ds...)
 	case result == Sent && tracked:
 		// Without the copy, ds would escape and be allocated for plain topics too.
 		c.confirm(slices.Clone(ds))
+	case result == InDoubt && tracked:
+		c.b.queue.Keep(slices.Clone(ds))
 	}
 	return nil
 }
@@ -445,10 +456,17 @@ func (c *Call) confirm(ds []*engine.Delivery) {
 		state := c.b.state()
 		t, _ := state.Topic(ds[0].Topic)
 		isolates := t.MaxDeliveries != 2 || state.Knows(metastore.LevelExpired) == nil
-		ds = slices.DeleteFunc(ds, func(d *engine.Delivery) bool {
-			isolatedNext := isolates && ledger.MayIsolate(d.DeliveryCount, int(t.MaxDeliveries))
-			return d.Isolated || isolatedNext
-		})
+		var last []*engine.Delivery
+		others := ds[:0]
+		for _, d := range ds {
+			if d.Isolated || isolates && ledger.MayIsolate(d.DeliveryCount, int(t.MaxDeliveries)) {
+				last = append(last, d)
+			} else {
+				others = append(others, d)
+			}
+		}
+		c.b.queue.Keep(last)
+		ds = others
 	}
 	c.b.queue.Confirm(ds)
 }

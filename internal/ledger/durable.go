@@ -13,6 +13,9 @@ import (
 // In a topic with durable leases, the caller tells the ledger about each lease that it hands out.
 // The journal then stores it next to its entry, and [New] resumes it. A consumer may also settle or
 // hide a message whose lease has lapsed, so an entry can be taken from wherever it waits.
+//
+// In any other topic, leases are stored only while the partition changes hands: from
+// [Ledger.SaveLeases] until [Ledger.ForgetSaved].
 
 // Lease is the stored form of a lease.
 type Lease struct {
@@ -42,12 +45,50 @@ func (l *Ledger) Hold(lease inflight.Lease, wallMs int64) (firstMs int64) {
 // Renew records the new expiry of an offset's lease, if that is durable.
 func (l *Ledger) Renew(offset int64, expiry env.Instant) {
 	if lease, durable := l.leases[offset]; durable {
-		roundedUp := (expiry.Sub(l.opened) + time.Millisecond - 1).Milliseconds()
-		lease.UntilMs = l.openedMs + roundedUp
+		lease.UntilMs = l.untilMs(expiry)
 		l.setLease(offset, lease)
 		l.noteLeaseChange(offset)
 	}
 }
+
+// untilMs converts an expiry to the ledger's clock, rounding up.
+func (l *Ledger) untilMs(expiry env.Instant) int64 {
+	return l.openedMs + (expiry.Sub(l.opened) + time.Millisecond - 1).Milliseconds()
+}
+
+// SaveLeases is for a partition that stops accepting acks. It adds the leases of remote consumers
+// to the ledger's state, for whoever opens it next. Consumers are not to blame for what expires
+// meanwhile, so it also undoes Confirm.
+func (l *Ledger) SaveLeases(table *inflight.Table) {
+	for offset, e := range l.open { // order-free: each entry is updated on its own
+		if !e.offered {
+			continue
+		}
+		e.confirmed = false
+		l.open[offset] = e
+		if _, stored := l.leases[offset]; e.remote && !stored {
+			lease, _ := table.Lookup(offset)
+			l.setLease(offset, Lease{
+				Nonce: lease.Nonce, UntilMs: l.untilMs(lease.Expiry),
+				VisibilityMs: e.visibility.Milliseconds(),
+			})
+		}
+	}
+}
+
+// ForgetSaved takes the leases that are not durable out of the ledger's state again, so that their
+// acks need no save. They stay live.
+func (l *Ledger) ForgetSaved() {
+	for offset := range l.leases { // order-free: touched is sorted before its use
+		if l.isSaved(offset) {
+			delete(l.leases, offset)
+			l.touch(offset)
+		}
+	}
+}
+
+// isSaved reports whether an offset's stored lease comes from SaveLeases, and not from Hold.
+func (l *Ledger) isSaved(offset int64) bool { return l.open[offset].FirstMs == 0 }
 
 func (l *Ledger) setLease(offset int64, lease Lease) {
 	if l.leases == nil {
@@ -76,7 +117,7 @@ func (l *Ledger) dropLease(offset int64) bool {
 }
 
 func (l *Ledger) noteLeaseChange(offset int64) {
-	if _, unstored := l.unstored[offset]; !unstored {
+	if _, unstored := l.unstored[offset]; !unstored && !l.isSaved(offset) {
 		l.leaseChanged = true
 	}
 }
@@ -105,12 +146,13 @@ func (l *Ledger) resume(e Entry, lease Lease) bool {
 		Entry:      e,
 		visibility: time.Duration(lease.VisibilityMs) * time.Millisecond,
 		offered:    true,
+		remote:     true,
 		confirmed:  lease.Confirmed,
 	}
 	return true
 }
 
-// Leases returns the durable leases in offset order. Those of a new ledger count as taken, so the
+// Leases returns the stored leases in offset order. Those of a new ledger count as taken, so the
 // caller must pass them to [inflight.Table.Resume].
 func (l *Ledger) Leases() (leases []inflight.Lease) {
 	if len(l.leases) == 0 {

@@ -87,7 +87,7 @@ func TestIsolation(t *testing.T) {
 			l := New(o, State{Mark: 1, Entries: []Entry{{}}}, noAcks)
 			for _, end := range c.ends {
 				l.Take()
-				l.Offer(0)
+				l.Offer(0, true)
 				if end != 'u' {
 					l.Confirm(0)
 				}

@@ -141,6 +141,7 @@ type openEntry struct {
 	Entry
 	visibility time.Duration // the length of the current lease
 	offered    bool          // the current lease is on its way to a consumer, or has reached it
+	remote     bool          // its consumer is in another process; see SaveLeases
 	confirmed  bool          // the current lease has reached its consumer
 	adopted    bool          // the current lease is older than the ledger
 	held       bool          // it waits for another entry of its key
@@ -372,10 +373,10 @@ func (l *Ledger) SetVisibility(offset int64, visibility time.Duration) {
 	l.open[offset] = e
 }
 
-// Offer records that a lease is on its way to a consumer.
-func (l *Ledger) Offer(offset int64) {
+// Offer records that a lease is on its way to a consumer, and whether that is in another process.
+func (l *Ledger) Offer(offset int64, remote bool) {
 	if e := l.open[offset]; !e.adopted {
-		e.offered = true
+		e.offered, e.remote = true, remote
 		l.open[offset] = e
 	}
 }
@@ -407,14 +408,15 @@ func (l *Ledger) Visibility(offset int64) time.Duration {
 	return 0
 }
 
-// Unconfirm undoes Offer and Confirm for all leases. It is for a partition that has stopped
-// accepting acks, whose consumers are not to blame for what expires.
-func (l *Ledger) Unconfirm() {
-	for offset, e := range l.open { // order-free: each entry is updated on its own
-		if e.offered {
-			l.open[offset] = openEntry{Entry: e.Entry}
+// HasUnconfirmed reports whether a lease of more than the given length is offered and not
+// confirmed. It takes time linear in the entries.
+func (l *Ledger) HasUnconfirmed(length time.Duration) bool {
+	for _, e := range l.open { // order-free: any will do
+		if e.offered && !e.confirmed && e.visibility > length {
+			return true
 		}
 	}
+	return false
 }
 
 // Settle removes a leased offset's entry.
@@ -426,9 +428,9 @@ func (l *Ledger) Settle(offset int64) {
 	if l.order != nil {
 		e = l.open[offset].Entry
 	}
+	l.dropLease(offset)
 	delete(l.open, offset)
 	delete(l.errors, offset)
-	l.dropLease(offset)
 	l.touch(offset)
 	if e.Key != 0 {
 		l.leave(e)

@@ -336,7 +336,7 @@ func (m *machine) consume() {
 	m.open[lease.Offset], m.leases = msg, append(m.leases, lease)
 	if m.draw("reaches its consumer", 0, 4) > 0 {
 		m.ledger.SetVisibility(lease.Offset, time.Second)
-		m.ledger.Offer(lease.Offset)
+		m.ledger.Offer(lease.Offset, true)
 		m.ledger.Confirm(lease.Offset)
 	}
 }

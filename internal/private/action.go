@@ -36,7 +36,14 @@ const (
 	// OpPlainNack is the nack of a node that takes the topic to be plain. Such a node also gives
 	// messages back this way, so it is no failure if the lease began before the topic was tracked.
 	OpPlainNack
+	// OpKeep gives a tentative lease its full length, as OpConfirm does, but its expiry remains no
+	// failure. An older owner rejects it, and has granted the full length anyway.
+	OpKeep
 )
+
+// DeliveryTimeout is how long a tentative lease lasts at most, unless it is confirmed, kept or
+// extended (RTY-16). It outlasts a failover, so that a confirmation can reach the next leader.
+const DeliveryTimeout = 10 * time.Second
 
 // Result is the result of an [Action] or a [ReceiptAction] that has been applied in memory.
 type Result struct {

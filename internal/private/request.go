@@ -35,7 +35,8 @@ type ConsumeRequest struct {
 	// topic. Default: the topic's visibility timeout.
 	Visibility time.Duration
 	// Tentative is for a caller that passes the messages on to their consumer. In a tracked topic,
-	// the expiry of their leases then counts as a failure only after [OpConfirm].
+	// their leases then end after [DeliveryTimeout], and as no failure, unless [OpConfirm] comes
+	// first. They outlast a graceful stop or a move, because their consumer does.
 	Tentative bool
 	// NoIsolation lets a batch take last deliveries like any others, and marks none as isolated.
 	NoIsolation bool

@@ -40,7 +40,7 @@ func (x *Exchange) Deliver(size int, tracked bool, write func() error) broker.Se
 		if x.awaitSendQueue(func(p plainhttp.Peer) int { return p.Unacked }) == broker.Lost {
 			return broker.Lost
 		}
-		return broker.InDoubt
+		return broker.HungUp
 	case tracked && size > sentAtOnce:
 		// A reset with bytes that are merely unacknowledged may come from a client that read them.
 		return x.awaitSendQueue(func(p plainhttp.Peer) int { return p.Unsent })

@@ -130,6 +130,10 @@ func (c *Nodes) newSuccessor(old *partition, a metastore.Assignment, end int64) 
 	successor.since = a.Since
 	successor.records = slices.Clone(old.records[:end])
 	successor.model = old.model.Successor(end, old.flipped)
+	if old.flipped {
+		c.Messages.oweLeases(old)
+		successor.owed = old.owed
+	}
 	successor.forwards = maps.Clone(old.forwards)
 	maps.DeleteFunc(successor.forwards, func(offset int64, _ forwarded) bool { return offset >= end })
 	successor.excuseForwards(Move)

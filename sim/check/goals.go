@@ -149,6 +149,8 @@ var goals = []Goal{
 	{"RTY-13 recovered", "a ledger with runs was reopened", OneNode},
 	{"RTY-13 moved", "a ledger with runs arrived at a new owner", Cluster},
 	{"RTY-14 switched", "a topic became tracked under live leases", OneNode},
+	{"RTY-16 offer expired", "a long lease that no consumer had received ended early", OneNode},
+	{"RTY-17 resumed", "a lease outlasted a graceful stop or a move", OneNode},
 	{"INV-33 sent again", "a child was sent a record that it already had", Cluster},
 	{"INV-33 attached again", "a child with records was reattached", Cluster},
 	{"INV-33 delayed", "a record went to a delay child", Cluster},

@@ -297,8 +297,9 @@ func (n *Node) Stopped() {
 	n.serving = false
 	for _, p := range n.order {
 		p.journal.inherited = false
+		n.Messages.oweLeases(p)
 		p.model.Stop()
-		p.crashCopies(n.now()) // a stop forgets leases too (REC-08)
+		p.crashCopies(n.now()) // a stop forgets leases too, unless they are resumed (REC-08)
 	}
 	n.endGone()
 	n.endRetention(n.run-1, true)

@@ -108,10 +108,14 @@ type terms struct {
 	received    env.Instant   // when its consumer got it, or 0
 	confirmed   bool          // its owner knows that
 	via         *Node         // the node that the consumer asked
-	interrupted bool          // its partition was sealed, so that it could not be acked
+	interrupted bool          // its partition was sealed or stopped, so that it could not be acked
 	began       env.Instant   // on its owner's clock
 	standard    time.Duration // the topic's visibility timeout
 	length      time.Duration
+	restarted   bool       // its owner has given it its length anew
+	embedded    bool       // its consumer is in its owner's process
+	at          *partition // the latest to have it
+	offset      int64
 	// viaClosing: when the consumer got the message, via had stopped accepting requests.
 	viaClosing bool
 	extension  time.Duration // the length that an extension has set, if any

@@ -31,6 +31,8 @@ type tracking struct {
 	stuckAt     int64
 	stuckOffset int64
 	spillFails  bool
+	// owed has the leases that the next ledger must take over, by offset; see leases.go.
+	owed map[int64]base.Nonce
 }
 
 // forwarded is a dead letter that has reached the WAL.
@@ -71,7 +73,9 @@ func (n *Node) seeTracked(v engine.Event) {
 	case event.Delivered:
 		n.deliveredTracked(n.Messages.terms[v.Nonce])
 	case event.LeaseConfirmed:
-		n.Messages.terms[v.Nonce].confirmed = true
+		n.leaseConfirmed(n.parts[v.Key], n.Messages.terms[v.Nonce])
+	case event.LeaseResumed:
+		n.leaseResumed(n.parts[v.Key], v)
 	case event.Acked:
 		if p := n.parts[v.Key]; p.model.Tracked() {
 			p.model.Settled(v.Offset, now.True)
@@ -120,6 +124,7 @@ func (n *Node) ledgerOpened(p *partition, v event.LedgerOpened) {
 		}
 	}
 
+	n.checkOwed(p, v.State)
 	p.model.Track(model.Policy{})
 	n.applySettings(p)
 	p.movedAt = n.now()
@@ -185,7 +190,7 @@ func (n *Node) phaseChanged(p *partition, to event.Phase) {
 	}
 	p.excuseForwards(Move)
 	for _, o := range p.model.Leased() {
-		n.termsOf(p, o).interrupted = true
+		n.termsOf(p, o).interrupt()
 	}
 }
 
@@ -205,6 +210,8 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 		undone:   Cause(m.Undone),
 		limit:    p.model.Policy().MaxDeliveries,
 		began:    v.At,
+		offset:   o,
+		at:       p,
 		standard: length,
 		length:   length,
 	}
@@ -252,14 +259,16 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 		if err := t.checkRestart(v); err != nil {
 			return err
 		}
-		if op := p.reserveOpOf(v.Lease); op != nil {
-			_, op.ExpiryHigh = leaseEnd(n.now(), n.now(), t.length)
-		}
+		t.restarted = true
+		p.prolong(v.Lease, n.now(), t.length)
 		return extendFor(t.length)
 	}
 
 	if !t.delivered { // the consume gives its lease the length that it asked for
-		t.length = length
+		t.length = length + v.Withheld
+		if v.Withheld != 0 && (v.Withheld < 0 || length < private.DeliveryTimeout) {
+			return model.Violate("RTY-16", "offset %d is offered for only %v", v.Lease.Offset, length)
+		}
 		t.began = v.At
 		if op := p.reserveOpOf(v.Lease); op != nil {
 			op.ExpiryLow, op.ExpiryHigh = leaseEnd(n.now(), n.now(), length)
@@ -269,8 +278,7 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 
 	t.extension = length
 	// The ledger does not know the length of such a lease, so it may use the topic's.
-	lengthUnknown := !t.tracked || t.interrupted
-	if t.action.For == 0 && lengthUnknown && length == p.model.Visibility {
+	if t.action.For == 0 && !t.tracked && length == p.model.Visibility {
 		return extendFor(length)
 	}
 	return extendFor(cmp.Or(t.action.For, t.length))
@@ -289,10 +297,12 @@ func (p *partition) reserveOpOf(l inflight.Lease) *model.CopyOperation {
 
 // checkRestart checks that an owner restarts a lease only on first learning that its response was
 // sent, and only if the lease has lost a third of its length, and at least a second. Any other
-// restart withholds the message beyond its visibility timeout (INV-05).
+// restart withholds the message beyond its visibility timeout (INV-05). A lease that is longer than
+// its offer may be restarted until it is confirmed.
 func (t *terms) checkRestart(v event.LeaseExtended) error {
 	lost := v.At.Sub(t.began)
 	switch {
+	case t.length > private.DeliveryTimeout && !t.confirmed:
 	case t.received == 0:
 		return model.Violate("INV-05", "the lease of offset %d was restarted before its response was sent", v.Lease.Offset)
 	case t.confirmed:
@@ -311,6 +321,7 @@ func (n *Node) deliveredTracked(t *terms) {
 	if n.cluster == nil && !n.Messages.passingOn[n.World.Current().ID()] {
 		t.received = env.Instant(n.now())
 		t.via = n
+		t.embedded = true
 	}
 }
 
@@ -345,15 +356,17 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 	for _, o := range p.model.Leased() {
 		lease, _ := p.model.Lease(o)
 		t := n.termsOf(p, o)
-		if !t.tracked || at < lease.Expiry || t.interrupted {
+		if !t.tracked || at < lease.Expiry {
 			continue
 		}
+		n.checkOffer(p, t, env.Instant(lease.Expiry))
 		if !stalled {
 			p.model.Expired(o, t.received != 0, t.confirmed, now.True)
 		}
 		switch {
 		case t.received == 0:
 			n.Goal("a lease expired before its delivery")
+		case t.interrupted && !t.confirmed:
 		case stalled:
 			n.checkStalled(p, o)
 		case t.confirmed:

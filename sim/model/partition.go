@@ -145,6 +145,19 @@ func (p *Partition) ReserveUnseen(offset int64, l Lease, now int64, maxInFlight,
 	return why, nil
 }
 
+// Resume records a lease that a new lease table has taken over (RTY-17).
+func (p *Partition) Resume(offset int64, l Lease) error {
+	if p.IsSettled(offset) || p.IsSettledForGood(offset) {
+		return Violate("RTY-17", "the lease of offset %d was resumed after it was settled", offset)
+	}
+	p.nonces[l.Nonce] = true
+	p.leases[offset] = l
+	e := p.at(offset)
+	e.last = Live
+	e.leased = true
+	return nil
+}
+
 // capped checks the caps, and that the engine leased the lowest offset that is neither leased nor
 // settled (INV-16).
 func (p *Partition) capped(offset int64, maxInFlight, maxAhead int) error {
@@ -388,7 +401,7 @@ func (p *Partition) Jump(from, oldest int64) ([]Dropped, error) {
 }
 
 // Successor returns the model of the partition at its next owner, which has the records below hw.
-// Leases do not move. If whole is set, the successor must have every ack that the old owner has.
+// It has no leases until it resumes them. If whole is set, it must have every ack of the old owner.
 func (p *Partition) Successor(hw int64, whole bool) *Partition {
 	next := NewPartition(p.Visibility)
 	next.HW = hw

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	broker "narad/cluster/node"
@@ -12,6 +13,7 @@ import (
 	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/model"
 )
 
 // After the drain, some runs that delete acked messages pass a batch of jobs through a new topic,
@@ -58,7 +60,7 @@ func (n *node) pinSpace() {
 			crashedAt, _ := n.m.LastChange()
 			s.boot()
 			if crashedAt < ackWindowEnds { // the jobs whose acks it has undone are open again
-				for s.takeJobs() > 0 {
+				for len(s.takeJobs()) > 0 {
 				}
 			}
 		}
@@ -66,7 +68,7 @@ func (n *node) pinSpace() {
 	s.awaitCompacted()
 	n.m.PowerLoss()
 	s.boot()
-	s.finishJobs()
+	s.finishJobs(nil)
 	for o := (&operator{node: n}); !o.delete(s.spec.Name); {
 		r.e.Sleep(50 * time.Millisecond)
 	}
@@ -90,7 +92,7 @@ func (f *clusterRun) pinSpace(s *stage) {
 		sender.m.PowerLoss()
 	}
 	s.node = owner()
-	s.ackMostJobs()
+	kept := s.ackMostJobs()
 	s.awaitCompacted()
 	release()
 	f.awaitReady()
@@ -100,7 +102,7 @@ func (f *clusterRun) pinSpace(s *stage) {
 	}
 	s.node.m.PowerLoss()
 	f.awaitReady()
-	s.finishJobs()
+	s.finishJobs(kept)
 	for !f.delete(f.anyNode(), s.spec.Name) {
 		f.e.Sleep(time.Second)
 	}
@@ -120,23 +122,25 @@ func (s *stage) sendJobs() (ids []int) {
 	return ids
 }
 
-func (s *stage) ackMostJobs() {
-	taken := 0
+// ackMostJobs leases all jobs, and returns those that it has not acked.
+func (s *stage) ackMostJobs() []held {
+	var taken []held
 	s.eventually("INV-02", "all jobs are delivered", func() bool {
-		taken += s.takeJobs()
-		return taken >= pinnedJobs
+		taken = append(taken, s.takeJobs()...)
+		return len(taken) >= pinnedJobs
 	})
+	return slices.DeleteFunc(taken, func(h held) bool { return h.handle.Offset%pinnedEvery != 0 })
 }
 
 // takeJobs leases the available jobs, and acks all but the few that are kept.
-func (s *stage) takeJobs() int {
+func (s *stage) takeJobs() []held {
 	got := s.takeMany(0, pinnedJobs)
 	for _, h := range got {
 		if h.handle.Offset%pinnedEvery != 0 {
 			s.ack(h)
 		}
 	}
-	return len(got)
+	return got
 }
 
 func (s *stage) awaitCompacted() {
@@ -152,10 +156,14 @@ func (s *stage) awaitCompacted() {
 	}
 }
 
-// finishJobs acks the jobs that were kept. The checkers judge any other delivery.
-func (s *stage) finishJobs() {
+// finishJobs acks the jobs that were kept. The checkers judge any other delivery. A move may have
+// saved their leases in a tracked topic, so it nacks those.
+func (s *stage) finishJobs(leases []held) {
 	kept := map[int64]bool{}
 	s.eventually("RCL-06", "the open jobs are delivered again", func() bool {
+		if s.spec.Tracked && len(leases) > 0 {
+			s.client().settleBatch(leases, model.OpNack, private.OpNack)
+		}
 		for _, h := range s.takeMany(0, pinnedJobs) {
 			if h.handle.Offset%pinnedEvery == 0 {
 				kept[h.handle.Offset] = true

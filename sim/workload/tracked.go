@@ -239,6 +239,9 @@ func (n *node) repeatRecent() {
 // drawVisibility returns the length of a lease that a consumer asks for.
 func (c *consumer) drawVisibility() time.Duration {
 	r := c.node.run
+	if r.w.Chance(1, 16) {
+		return 40 * time.Second // longer than its offer
+	}
 	if r.cluster != nil { // a lease must outlast the response
 		return pick(r.w, 300*time.Millisecond, 2*c.spec.Visibility)
 	}

@@ -1,0 +1,96 @@
+package cluster
+
+import (
+	"errors"
+	"time"
+
+	"narad/engine"
+	"narad/internal/private"
+)
+
+// The node that sends a response tells the owner what became of its leases. No client repeats such
+// a report, and in a tracked topic a lease outlasts a handover. So the node repeats it until an
+// owner responds, or the offer has expired (RTY-16).
+
+const (
+	// Backoff between the attempts at a report.
+	minReportBackoff = 25 * time.Millisecond
+	maxReportBackoff = 500 * time.Millisecond
+	// reportDrain is how long a graceful stop waits for the reports from and to this node.
+	reportDrain = time.Second
+)
+
+// Confirm reports that the messages of one tentative consume have reached their consumer. Their
+// leases get their full length, and an expiry counts as a failure (RTY-08). It waits for no other
+// node.
+func (n *Node) Confirm(ds []*engine.Delivery) { n.report(ds, private.OpConfirm) }
+
+// Keep is like [Node.Confirm], but an expiry remains no failure.
+func (n *Node) Keep(ds []*engine.Delivery) { n.report(ds, private.OpKeep) }
+
+// GiveBack releases a message that never reached its consumer, which is no failure (RTY-08).
+func (n *Node) GiveBack(d *engine.Delivery) error {
+	ds := []*engine.Delivery{d}
+	err := n.AckDeliveries(ds, n.Engine.GiveBackOp(d.Topic, d.DeliveryCount))[0]
+	if d.DeliveryCount > 0 && ownerMissed(err) {
+		n.report(ds, private.OpGiveBack)
+		return nil
+	}
+	return err
+}
+
+// report applies op to the tracked leases among ds, which are of one topic. In a cluster it does
+// not block. It may go on reading the deliveries' handles after it returns.
+func (n *Node) report(ds []*engine.Delivery, op private.AckOp) {
+	var rest []*engine.Delivery
+	for _, d := range ds {
+		if d.DeliveryCount == 0 {
+			continue
+		}
+		if d.Peer != "" || ownerMissed(n.Engine.Apply(d.Topic, d.Handle, private.Action{Op: op})) {
+			rest = append(rest, d)
+		}
+	}
+	if len(rest) == 0 || n.SingleNode() {
+		return
+	}
+	n.reporting.Add(1)
+	n.env.Go("report", func() {
+		defer n.reporting.Add(-1)
+		n.repeatReport(rest, op)
+	})
+}
+
+// repeatReport applies op to each of ds until its owner responds.
+func (n *Node) repeatReport(ds []*engine.Delivery, op private.AckOp) {
+	deadline := n.env.Now().Add(private.DeliveryTimeout)
+	for backoff := minReportBackoff; ; backoff = min(2*backoff, maxReportBackoff) {
+		var missed []*engine.Delivery
+		for i, err := range n.AckDeliveries(ds, op) {
+			if ownerMissed(err) {
+				missed = append(missed, ds[i])
+			}
+		}
+		next := n.env.Now().Add(backoff)
+		if ds = missed; len(ds) == 0 || next > deadline || n.reportsEnded.WaitUntil(next) {
+			return
+		}
+	}
+}
+
+// ownerMissed reports whether a call on a lease may have failed to reach the partition's owner.
+func ownerMissed(err error) bool {
+	return errors.Is(err, engine.ErrUnavailable) || errors.Is(err, private.ErrElsewhere) ||
+		errors.Is(err, private.ErrOwnerSilent) || errors.Is(err, private.ErrOwnerDead)
+}
+
+// drainReports ends the reports at a graceful stop. If one were cut off, the lease of a running job
+// would expire with its offer.
+func (n *Node) drainReports() {
+	n.consumers.StopOffers()
+	until := n.env.Now().Add(reportDrain)
+	for (n.reporting.Load() > 0 || n.Engine.HasOffers()) && n.env.Now() < until {
+		n.env.Sleep(minReportBackoff)
+	}
+	n.reportsEnded.Set()
+}

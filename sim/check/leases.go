@@ -1,0 +1,119 @@
+package check
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/inflight"
+	"narad/internal/base"
+	"narad/internal/ledger"
+	"narad/internal/private"
+	"narad/sim/model"
+)
+
+// This file checks how long the leases of a tracked topic last: one that nobody received ends soon
+// (RTY-16), and one that a consumer holds outlasts a graceful stop or a move (RTY-17).
+
+// maxOffer bounds the offer of the largest message.
+const maxOffer = private.DeliveryTimeout + 20*time.Second
+
+// checkOffer checks a lease that has expired. A node that holds one for itself, as for a redrive,
+// has it restarted.
+func (n *Node) checkOffer(p *partition, t *terms, expiry env.Instant) {
+	if !t.delivered || t.received != 0 || t.restarted || t.interrupted || t.length <= maxOffer {
+		return
+	}
+	n.Goal("RTY-16 offer expired")
+	if lasted := expiry.Sub(t.began); lasted > maxOffer {
+		n.failPart(p, model.Violate("RTY-16",
+			"offset %d was leased for %v, although no consumer received it", t.offset, lasted))
+	}
+}
+
+// leaseConfirmed checks that a lease which has reached its consumer has its full length.
+func (n *Node) leaseConfirmed(p *partition, t *terms) {
+	t.confirmed = true
+	lease, _ := p.model.Lease(t.offset)
+	lasts := env.Instant(lease.Expiry).Sub(t.began)
+	if t.tracked && t.extension == 0 && !t.interrupted && lasts < t.length {
+		n.failPart(p, model.Violate("RTY-16",
+			"the lease of offset %d is confirmed for %v instead of %v", t.offset, lasts, t.length))
+	}
+}
+
+// prolong notes in a message's history that its lease may last for length from the true time now.
+func (p *partition) prolong(l inflight.Lease, now int64, length time.Duration) {
+	_, end := leaseEnd(now, now, length)
+	ops := p.copyOf(l.Offset).ops
+	for i := range ops {
+		if ops[i].Nonce == int64(l.Nonce) {
+			ops[i].ExpiryHigh = max(ops[i].ExpiryHigh, end)
+		}
+	}
+}
+
+// interrupt notes that a lease cannot be acked for a while, so that its expiry is no failure.
+func (t *terms) interrupt() { t.interrupted, t.confirmed = true, false }
+
+// oweLeases notes the leases that p's next ledger must take over. m may be nil.
+func (m *Messages) oweLeases(p *partition) {
+	if m == nil || !m.tracking || !p.model.Tracked() {
+		return
+	}
+	p.owed = map[int64]base.Nonce{}
+	for _, o := range p.model.Leased() {
+		lease, _ := p.model.Lease(o)
+		nonce := base.Nonce(lease.Nonce)
+		if t := m.terms[nonce]; t.tracked && t.received != 0 && !t.embedded {
+			p.owed[o] = nonce
+		}
+	}
+}
+
+// checkOwed checks that a ledger starts with the leases that it is owed.
+func (n *Node) checkOwed(p *partition, s ledger.State) {
+	for _, o := range slices.Sorted(maps.Keys(p.owed)) {
+		if s.Leases[o].Nonce != p.owed[o] {
+			n.failPart(p, model.Violate("RTY-17",
+				"the lease of offset %d has not outlasted a graceful stop or a move", o))
+		}
+	}
+	p.owed = nil
+}
+
+// leaseResumed continues a lease at a new ledger. [Receipts] checks that a stored lease keeps its
+// end.
+func (n *Node) leaseResumed(p *partition, v event.LeaseResumed) {
+	l, nonce, now := v.Lease, int64(v.Lease.Nonce), n.now()
+	t := n.Messages.terms[l.Nonce]
+	if t == nil || t.offset != l.Offset || t.embedded {
+		n.failPart(p, model.Violate("RTY-17",
+			"offset %d has resumed a lease that no remote consumer had", l.Offset))
+		return
+	}
+	n.Goal("RTY-17 resumed")
+	t.interrupt()
+	t.began = l.Expiry.Add(-t.length)
+	n.failPart(p, p.model.Resume(l.Offset, model.Lease{Nonce: nonce, Expiry: int64(l.Expiry)}))
+
+	c := p.copyOf(l.Offset)
+	if t.at != p { // a call without a response may yet arrive at the new owner
+		for _, op := range t.at.copyOf(l.Offset).ops {
+			if op.Nonce == nonce && op.Output == model.Unknown {
+				c.ops = append(c.ops, op)
+			}
+		}
+	}
+	t.at = p
+	c.served = true
+	in := model.CopyInput{Op: model.OpReserve, Nonce: nonce, Call: now, Ret: now}
+	in.ExpiryLow, in.ExpiryHigh = leaseEnd(now, now, l.Expiry.Sub(v.At))
+	c.add(0, in, model.OK)
+	if n.cluster != nil {
+		g := n.cluster.leases[l.Nonce]
+		g.node, g.run, g.p = n, n.run, p
+	}
+}
