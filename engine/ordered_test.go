@@ -90,7 +90,7 @@ func TestKeysTakeTurns(t *testing.T) {
 }
 
 // ORD-12, ORD-13
-func TestFollowersKeepTheirKeyLocked(t *testing.T) {
+func TestFollowersDoNotHoldBackTheFirstMessage(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(orderedSpec)
@@ -102,16 +102,21 @@ func TestFollowersKeepTheirKeyLocked(t *testing.T) {
 		l.send(keyed("a5")...)
 
 		require.NoError(t, l.deleteMessage(ds[1]))
-		require.NoError(t, l.changeVisibility(ds[0], 0))
 		require.NoError(t, l.changeVisibility(ds[2], 0))
 		l.requireBatch(followers())
+		require.NoError(t, l.deleteMessage(ds[2])) // although it is held
+
+		require.NoError(t, l.changeVisibility(ds[0], 0))
+		again := l.requireBatch(followers(), "a1")
+		require.NoError(t, l.changeVisibility(again[0], 0))
 		l.close()
 		l.mustBoot()
+		again = l.requireBatch(followers(), "a1")
+		require.NoError(t, l.deleteMessage(again[0]))
 		l.requireBatch(followers()) // a4 is still leased
 
 		require.NoError(t, l.changeVisibility(ds[3], 0))
-		require.NoError(t, l.deleteMessage(ds[2])) // although it is held
-		l.requireBatch(followers(), "a1", "a4", "a5")
+		l.requireBatch(followers(), "a4", "a5")
 	})
 }
 

@@ -65,23 +65,21 @@ func (l *Ledger) verify() {
 func (l *Ledger) verifyKeys() {
 	held := 0
 	for _, k := range l.order.keys { // order-free: assertions
-		active := 0
 		for _, offset := range k.offsets {
 			if l.isHeld(offset) {
 				held++
 				continue
 			}
 			l.verifyOpen(offset)
-			active++
 		}
-		invariant.Check(active > 0 && active == k.active, "ledger: a key has an active entry (L9)")
+		invariant.Check(!l.isHeld(k.offsets[0]), "ledger: the lowest offset of a key is active (L9)")
 	}
 	invariant.Check(held == l.order.held, "ledger: the held entries are counted")
 
 	verifyTurn := func(offset int64) {
 		if k := l.order.keys[l.open[offset].Key]; k != nil {
-			invariant.Check(k.offsets[0] == offset && k.active == 1,
-				"ledger: only the lowest offset of a key without leases is queued (L9)")
+			invariant.Check(k.offsets[0] == offset,
+				"ledger: only the lowest offset of a key is queued (L9)")
 		}
 	}
 	for _, s := range slices.Concat(l.ready, l.delayed) {

@@ -7,8 +7,8 @@ import (
 )
 
 // In an ordered topic each entry has a key, and the entries of one key take turns (L9). An entry is
-// active while it is queued, dying or leased, and held otherwise. Whenever the last active entry of
-// a key is settled or loses its lease, the key's lowest open offset becomes active.
+// active while it is queued, dying or leased, and held otherwise. A key's lowest open offset is
+// always active. Later ones are only while they are leased; see TakeAfter.
 //
 // The files store a held entry like any other, with its key. They need not say that it is held,
 // because that follows from the offsets and the leases.
@@ -48,7 +48,6 @@ type order struct {
 // keyQueue holds the open messages of one key.
 type keyQueue struct {
 	offsets []int64 // ascending, and never empty
-	active  int     // more than one only if all of those are leased; see TakeAfter
 }
 
 // backlogEntry is an entry whose other fields are zero.
@@ -162,12 +161,10 @@ func (l *Ledger) admit(e Entry) {
 		l.enqueue(e)
 		return
 	}
-	k := l.join(e)
-	if k.active > 0 {
+	if k := l.join(e); len(k.offsets) > 1 {
 		l.holdNew(e)
 		return
 	}
-	k.active++
 	l.enqueue(e)
 }
 
@@ -183,8 +180,7 @@ func (l *Ledger) holdNew(e Entry) {
 	}
 }
 
-// restoreOrdered adds stored entries that have keys. A key stays with the leases that it had, even
-// if they are not on its lowest offset.
+// restoreOrdered adds stored entries that have keys.
 func (l *Ledger) restoreOrdered(entries []Entry, leases map[int64]Lease) {
 	slices.SortFunc(entries, byOffset)
 	var keys []*keyQueue
@@ -194,9 +190,7 @@ func (l *Ledger) restoreOrdered(entries []Entry, leases map[int64]Lease) {
 			keys = append(keys, k)
 		}
 		lease, leased := leases[e.Offset]
-		if leased && l.resume(e, lease) {
-			k.active++
-		} else {
+		if !leased || !l.resume(e, lease) {
 			l.holdNew(e)
 		}
 	}
@@ -215,14 +209,13 @@ func (l *Ledger) activate(offset int64) Entry {
 	}
 	l.open[offset] = openEntry{Entry: e}
 	o.held--
-	o.keys[e.Key].active++
 	return e
 }
 
-// promote queues the lowest offset of a key that has no active entry. It is the only way by which
-// a held entry becomes deliverable (O2, O3).
+// promote queues the lowest offset of a key if that is held. It is the only way by which a held
+// entry becomes deliverable (O2, O3).
 func (l *Ledger) promote(k *keyQueue) {
-	if k.active > 0 {
+	if !l.isHeld(k.offsets[0]) {
 		return
 	}
 	l.enqueue(l.activate(k.offsets[0]))
@@ -234,15 +227,12 @@ func (l *Ledger) yield(e Entry) {
 	l.endLease(e.Offset)
 	l.open[e.Offset] = openEntry{Entry: e, held: true}
 	l.order.held++
-	k := l.order.keys[e.Key]
-	k.active--
-	l.promote(k)
+	l.promote(l.order.keys[e.Key])
 }
 
 // leave removes an active entry that has been settled from its key's queue.
 func (l *Ledger) leave(e Entry) {
 	k := l.order.keys[e.Key]
-	k.active--
 	if len(k.offsets) == 1 {
 		delete(l.order.keys, e.Key)
 		return
@@ -266,8 +256,6 @@ func (l *Ledger) dropKeysBelow(oldest int64) (rest []*keyQueue) {
 		for _, offset := range k.offsets[:n] {
 			if l.isHeld(offset) {
 				o.held--
-			} else {
-				k.active--
 			}
 		}
 		k.offsets = k.offsets[n:]
@@ -305,7 +293,8 @@ func (l *Ledger) TakePromoted() bool {
 
 // TakeAfter is like Take, for the next open message of a leased offset's key. It returns false
 // unless that is held and could be delivered now. The caller must hand both to one consumer, in
-// order. The key then has no other delivery until all of its leases have ended.
+// order. As in SQS, the later lease does not hold back the earlier message if that fails. The two
+// would otherwise return together each time, and use up their deliveries together.
 func (l *Ledger) TakeAfter(leased int64) (offset int64, ok bool) {
 	key := l.open[leased].Key
 	if key == 0 {

@@ -161,7 +161,7 @@ func (c *Keys) Acked(l *KeyLease, i int, asked env.Instant, err error) {
 	c.record(m, asked, in)
 }
 
-// GivingBack notes that the client is about to end the only lease of l that it still has.
+// GivingBack notes that the client is about to end the first lease of l that it still has.
 func (c *Keys) GivingBack(l *KeyLease) {
 	m := c.messages[string(l.Messages[0].Payload)]
 	c.record(m, c.Crashes.Now(), model.KeyInput{Op: model.KeyGiveBack, Lease: l.number})

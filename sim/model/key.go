@@ -15,7 +15,7 @@ const (
 	KeyDeliver               // a response with one or more of the key's messages
 	KeyAck                   // an ack that has succeeded
 	KeyMayAck                // an ack that may or may not have taken effect
-	KeyGiveBack              // a nack or release of the last lease of a response
+	KeyGiveBack              // a nack or release of the first open message of a response
 )
 
 // KeyInput is an operation of [Key]. A message is named by its place among those of its key, from

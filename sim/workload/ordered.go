@@ -417,10 +417,8 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 	if a.Op == private.OpNackAfter || a.Op == private.OpReleaseAfter {
 		a.For = 500 * time.Millisecond
 	}
-	for i, d := range l.Messages[failed:] {
-		if failed+i == len(l.Messages)-1 {
-			o.keys[d.Topic].GivingBack(l)
-		}
+	o.keys[l.Messages[0].Topic].GivingBack(l)
+	for _, d := range l.Messages[failed:] {
 		asked := o.e.Now()
 		err := o.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, a) })
 		o.check.Ended(d, asked, err)
