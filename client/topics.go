@@ -51,7 +51,7 @@ type Retry struct {
 	// of it, and is or will be delivered. The values at the message's produce apply.
 	DedupWindowMs int64 `json:"dedup_window_ms,omitempty"` // default 10 minutes, at most a day
 	DedupRecords  int   `json:"dedup_records,omitempty"`   // default 100,000, at most 1,000,000
-	// DurableLeases makes leases last through a restart or a move of their partition. It cannot be
+	// DurableLeases makes leases outlast a crash, and not only a graceful restart. It cannot be
 	// turned off.
 	DurableLeases bool `json:"durable_leases,omitempty"`
 	// Ordered delivers the messages of each key one at a time, in the order in which they were

@@ -124,7 +124,9 @@ func TestWorkReleases(t *testing.T) {
 			if !strings.HasSuffix(r.path, "/ack") {
 				return reply{status: 200, body: `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":1}]}`}
 			}
-			acks = append(acks, strings.TrimPrefix(r.query, "receipt_handle=h&"))
+			if !strings.HasSuffix(r.query, "extend=true") {
+				acks = append(acks, strings.TrimPrefix(r.query, "receipt_handle=h&"))
+			}
 			if strings.Contains(r.query, "release") {
 				return reply{status: test.status}
 			}

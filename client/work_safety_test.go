@@ -234,7 +234,7 @@ func TestWorkIsRejectedWhileItRuns(t *testing.T) {
 		}
 		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
 			require.ErrorIs(t, c.Work(t.Context(), "t", WorkOptions{}, taking(time.Hour)), want)
-			require.Less(t, time.Since(epoch), 11*time.Second)
+			require.Less(t, time.Since(epoch), firstRenewal+11*time.Second)
 		})
 	}
 }
@@ -565,7 +565,7 @@ func TestWorkSettlesInBatches(t *testing.T) {
 		time.Sleep(time.Minute)
 		stop()
 		require.Equal(t, 8, q.count(isAcked))
-		require.Equal(t, 2+1, tr.count("/ack"))
+		require.Equal(t, 3+1, tr.count("/ack"), "renewals after 3, 13 and 23 s")
 		delivered := tr.requests[1].node
 		for _, r := range tr.requests {
 			if strings.HasSuffix(r.path, "/ack") {

@@ -958,7 +958,7 @@ components:
         dead_letter_topic: {type: string, description: "PATCH removes it with `\"\"`, and 0 for `max_deliveries`."}
         dedup_window_ms: {type: integer, format: int64, description: "How long after a delivered message its `id` suppresses duplicates: 1 to 86,400,000, or 0 for the default of 600,000. A change applies to messages accepted after it."}
         dedup_records: {type: integer, description: "How many earlier records of a partition are checked for duplicates: 1 to 1,000,000, or 0 for the default of 100,000. A change applies likewise."}
-        durable_leases: {type: boolean, description: "Stores leases as durably as acks, so that they and their handles outlast a restart or a move. It limits `max_in_flight_per_partition` to 131,072, and cannot be turned off."}
+        durable_leases: {type: boolean, description: "Stores leases as durably as acks, so that they and their handles outlast a crash too. It limits `max_in_flight_per_partition` to 131,072, and cannot be turned off."}
         ordered: {type: boolean, description: "Delivers the messages of each key one at a time, in the order of their acceptance. A produce then needs a `key`, can have no `partition` or `delay`, and gets 503 while its partition is unavailable. It implies `durable_leases`. Changing it, or the `partitions` of an ordered topic, is 409."}
     NewTopic:
       allOf:

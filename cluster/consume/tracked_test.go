@@ -252,17 +252,17 @@ func TestLeaseOfADeadGatewayEnds(t *testing.T) {
 	})
 }
 
-// RTY-16: the consumer would take it for a lease of an hour.
+// RTY-16: the consumer would take it for a live lease.
 func TestLapsedOfferIsNotPassedOn(t *testing.T) {
 	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
 		var err error
 		consumed := s.a1.Go(func(n *node.Node) {
 			_, err = n.Consume(&private.ConsumeRequest{
-				Topic: "t", Wait: long, Partition: engine.Pin(0), Visibility: time.Hour,
+				Topic: "t", Wait: long, Partition: engine.Pin(0), Visibility: time.Second,
 			})
 		})
-		s.Sleep(time.Second)
-		s.a1.Machine.Pause(private.DeliveryTimeout + 2*time.Second)
+		s.Sleep(private.DeliveryTimeout / 2)
+		s.a1.Machine.Pause(2 * time.Second)
 		s.store(0, 1)
 		consumed()
 		s.ErrorIs(err, engine.ErrUnavailable)

@@ -37,7 +37,7 @@ func (r *retryFlags) add(f *pflag.FlagSet) {
 	f.IntVar(&r.dedupRecords, "dedup-records", 0,
 		"recent messages per partition that are checked for duplicates; 0 for the default, 100000")
 	f.BoolVar(&r.durableLeases, "durable-leases", false,
-		"keep leases through restarts and moves, for good; SQS queues need it")
+		"keep leases through crashes too, for good; SQS queues need it")
 }
 
 // settings returns the retry settings that the user gave.
