@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"narad/engine/event"
+	"narad/env"
 	"narad/internal/ledger"
 	"narad/internal/record"
 	"narad/segment"
@@ -15,8 +16,12 @@ import (
 // its own WAL, and settles it only after that sync (RTY-03). A crash in between leaves two dead
 // letters with one ID (RTY-09).
 
-// maxForwardBytes ends a batch of dead letters early if they are large.
-const maxForwardBytes = 4 << 20
+const (
+	// maxForwardBytes ends a batch of dead letters early if they are large.
+	maxForwardBytes = 4 << 20
+	// maxLetterBytes bounds the batches that wait for other nodes without a place in the pool.
+	maxLetterBytes = 16 << 20
+)
 
 var errUnconfirmedMember = fmt.Errorf("%w: this node's membership lease has expired, "+
 	"so it may not know of a change to the dead-letter topic", ErrUnavailable)
@@ -70,8 +75,7 @@ func (t *tracker) forward() (more bool, err error) {
 			Target: target.Name, TargetIncarnation: target.ID,
 		})
 	}
-	call := produceCall{nowMs: e.env.Wall().UnixMilli(), apart: true} // not provisional; see above
-	err = e.produceBatch(call, target.Name, letters)
+	err = t.produceLetters(target.Name, letters)
 	if err != nil && target.Ordered {
 		// The letters for a partition that is down would otherwise come to fill every batch.
 		tried := slices.Sorted(slices.Values(offsets))
@@ -93,32 +97,101 @@ func (t *tracker) forward() (more bool, err error) {
 	return err == nil, err
 }
 
-// forwardIfBlocking forwards the dying messages of an ordered topic ahead of the timer, because
-// their keys wait for them. It requires p.queue.mu.
-func (t *tracker) forwardIfBlocking() {
-	if t.p.topic.info.Ordered && !t.forwardRetry.failing.Load() && len(t.ledger.Dying(1)) > 0 {
+// produceLetters stores dead letters in target. A direct produce waits for other nodes, so it gives
+// up its place in the pool: one frozen node would otherwise delay the letters of every topic.
+func (t *tracker) produceLetters(target string, letters []Message) error {
+	e := t.p.topic.engine
+	to, err := e.topic(target)
+	if err != nil {
+		return err
+	}
+	if to.isDirect() {
+		var bytes int64
+		for _, m := range letters {
+			bytes += int64(len(m.Key) + len(m.Fields) + len(m.Payload))
+		}
+		defer e.trackers.letterBytes.Add(-bytes)
+		if e.trackers.letterBytes.Add(bytes) <= maxLetterBytes {
+			e.trackers.forwards.resize(1)
+			defer e.trackers.forwards.resize(-1)
+		}
+	}
+	call := produceCall{nowMs: e.env.Wall().UnixMilli(), apart: true} // forward has checked the lease
+	err = e.produceBatch(call, target, letters)
+	if err == nil && !to.isDirect() {
+		sent := &sentLetters{to: to, end: to.acceptedEnd.Load(), at: e.env.Now()}
+		t.p.topic.letters.Store(sent)
+		to.letters.Store(sent)
+	}
+	return err
+}
+
+// forwardEarly forwards dying messages ahead of the timer if the topic may have SQS clients, which
+// look for a dead letter at once. It requires p.queue.mu.
+func (t *tracker) forwardEarly() {
+	if t.p.topic.durable() && !t.forwardRetry.failing.Load() && len(t.ledger.Dying(1)) > 0 {
 		t.forwardJob.request()
 	}
 }
 
-// heldByDying returns the trackers of an ordered topic in which a key waits for a dying message to
-// be forwarded. It leaves out those that cannot forward now, which are not worth waiting for.
-func (t *topic) heldByDying() (held []*tracker) {
-	if !t.info.Ordered {
+// sentLetters is a batch of dead letters in the WAL.
+type sentLetters struct {
+	to  *topic
+	end uint64 // the sequence number after them
+	at  env.Instant
+}
+
+// Forwarding reports whether this node has dead letters on their way from or to a topic, so that
+// they are visible in neither. It leaves out those that are stuck, and does not block.
+func (e *core) Forwarding(topic string) bool {
+	t, err := e.topic(topic)
+	return err == nil && (len(t.forwarders()) > 0 || t.undispatchedLetters() != nil)
+}
+
+// flushLetters waits for the dead letters that Forwarding reports.
+func (t *topic) flushLetters(deadline env.Instant) {
+	e := t.engine
+	for _, tr := range t.forwarders() {
+		tr.forwardJob.request()
+	}
+	for len(t.forwarders()) > 0 && e.env.Now() < deadline {
+		e.env.Sleep(drainPoll)
+	}
+	if sent := t.undispatchedLetters(); sent != nil {
+		sent.to.want()
+		e.dispatcher.FlushTo(sent.end, deadline)
+	}
+}
+
+// undispatchedLetters returns t.letters if they are recent and still in the WAL, or else nil.
+func (t *topic) undispatchedLetters() *sentLetters {
+	e, sent := t.engine, t.letters.Load()
+	if sent == nil || e.env.Now().Sub(sent.at) > flushWait || e.dispatcher.Passed(sent.end) {
 		return nil
 	}
-	for _, p := range t.partitions() {
-		tr := p.tracker()
-		if tr == nil || tr.isResting() || tr.forwardRetry.failing.Load() {
+	return sent
+}
+
+// forwarders returns the trackers that have dying messages of t or for t. It leaves out those whose
+// forwarding fails or hangs, which are not worth waiting for.
+func (t *topic) forwarders() (found []*tracker) {
+	for _, tr := range t.engine.trackers.inRounds() {
+		target := tr.p.topic.settings.Load().DeadLetterTopic
+		if target == "" || (tr.p.topic != t && target != t.info.Name) {
+			continue
+		}
+		began := tr.forwardBegan.Load()
+		hangs := began != nil && t.engine.env.Now().Sub(*began) > flushWait
+		if hangs || tr.isResting() || tr.forwardRetry.failing.Load() {
 			continue
 		}
 		tr.onLedger(func(l *ledger.Ledger) {
-			if !p.halted() && len(l.Dying(1)) > 0 {
-				held = append(held, tr)
+			if !tr.p.halted() && len(l.Dying(1)) > 0 {
+				found = append(found, tr)
 			}
 		})
 	}
-	return held
+	return found
 }
 
 // readDying returns the dead letters for a prefix of entries, and their offsets. texts has their

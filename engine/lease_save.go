@@ -48,7 +48,7 @@ func (t *tracker) result(err error) private.Result {
 	if t == nil {
 		return private.Result{Err: err}
 	}
-	t.forwardIfBlocking()
+	t.forwardEarly()
 	e := t.p.topic.engine
 	if unsaved := t.ledger.TakeLeaseChanged() || t.saves.failed; unsaved && t.saves.next == nil {
 		t.saves.next = &leaseSave{requested: e.env.Now(), done: e.env.NewEvent()}

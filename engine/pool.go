@@ -11,10 +11,10 @@ import (
 // once.
 type pool struct {
 	name  string
-	limit int
 	tasks *env.Group
 
 	mu      sync.Mutex // guards the fields below, and the state of the pool's jobs
+	limit   int
 	queue   []*job
 	workers int  // tasks that have been started and have not ended
 	busy    int  // workers that are running a job
@@ -67,6 +67,14 @@ func (p *pool) stop() {
 	p.tasks.Wait()
 }
 
+// resize changes the limit by delta. Running jobs are not affected.
+func (p *pool) resize(delta int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.limit += delta
+	p.addWorkers()
+}
+
 // addWorkers starts a task for each queued job that has none coming. It requires p.mu.
 func (p *pool) addWorkers() {
 	for p.open && p.workers < min(p.busy+len(p.queue), p.limit) {
@@ -91,7 +99,7 @@ func (p *pool) next(finished *job) *job {
 		}
 	}
 
-	if !p.open || len(p.queue) == 0 {
+	if !p.open || len(p.queue) == 0 || p.workers > p.limit {
 		p.workers--
 		return nil
 	}

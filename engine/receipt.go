@@ -322,13 +322,13 @@ func (t *tracker) recall(runs []ledger.Run, offset int64) error {
 const flushWait = 100 * time.Millisecond
 
 // Undispatched reports whether this node may have accepted messages for a tracked topic that
-// have not reached their partitions, or has dying ones that hold up their keys. It does not block.
+// have not reached their partitions, or is [core.Forwarding] some. It does not block.
 func (e *core) Undispatched(topic string) bool {
 	t, err := e.topic(topic)
 	if err != nil {
 		return false
 	}
-	return !e.dispatcher.Passed(t.acceptedEnd.Load()) || len(t.heldByDying()) > 0
+	return !e.dispatcher.Passed(t.acceptedEnd.Load()) || e.Forwarding(topic)
 }
 
 // FlushDispatch waits briefly for the messages that Undispatched reports.
@@ -342,12 +342,7 @@ func (e *core) FlushDispatch(topic string) {
 		t.want()
 		e.dispatcher.FlushTo(t.acceptedEnd.Load(), deadline)
 	}
-	for _, held := range t.heldByDying() {
-		held.forwardJob.request()
-	}
-	for len(t.heldByDying()) > 0 && e.env.Now() < deadline {
-		e.env.Sleep(drainPoll)
-	}
+	t.flushLetters(deadline)
 }
 
 // noteAccepted raises t.acceptedEnd to a WAL sequence number.

@@ -29,6 +29,7 @@ type trackers struct {
 	dedupLimit    atomic.Int64 // for each deduplication table; set by the timer
 	dedupResized  atomic.Bool  // dedupLimit may be out of date
 	lateReportAt  env.Instant  // the earliest time for the next LedgersLate; owned by the ticker
+	letterBytes   atomic.Int64 // of the dead letters in direct produces
 	stalls        stallDetector
 
 	opens, refills, spills, forwards, appends, syncs, checkpoints, commits *pool
@@ -399,6 +400,8 @@ func (t *tracker) forwardInBackground() {
 	if !t.forwardRetry.due(t) {
 		return
 	}
+	t.forwardBegan.Store(new(t.p.topic.engine.env.Now()))
+	defer t.forwardBegan.Store(nil)
 	more, err := t.forward()
 	t.forwardRetry.note(t, event.OpForward, err)
 	if t.forwardRetry.failing.Load() {

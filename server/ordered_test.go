@@ -111,3 +111,51 @@ func TestDeadLettersPassAnUnavailablePartition(t *testing.T) {
 		sendTo(t, at, "GET /dead/consume", "", 204)
 	})
 }
+
+// ORD-12: neither keys nor the dead letters of other topics wait for a frozen node.
+func TestFrozenDeadLetterNodeDelaysNothing(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 3}, func(c *simcluster.Cluster) {
+		const sources = 12 // more than there are forwarders
+		at := c.Leader()
+		at.Create(engine.TopicSpec{Name: "dead", Ordered: true})
+		for i := range sources + 1 {
+			at.Create(engine.TopicSpec{
+				Name: fmt.Sprint("t", i), Ordered: true, Partitions: 4,
+				MaxDeliveries: 1, DeadLetterTopic: "dead",
+			})
+		}
+		c.Sleep(time.Second)
+		keys := 0
+		fail := func(topic string, to *simcluster.Member) {
+			ownerIn := func(topic string, partitions int32) *simcluster.Member {
+				return c.Owner(topic, engine.PartitionOfKey(fmt.Append(nil, keys), partitions))
+			}
+			for keys++; ownerIn(topic, 4) != at || ownerIn("dead", 3) != to; {
+				keys++
+			}
+			for job := range 3 {
+				sendTo(t, at, fmt.Sprint("POST /", topic, "/produce?key=", keys), fmt.Sprint(job), 202)
+				d, err := at.Consume(topic, engine.PartitionOfKey(fmt.Append(nil, keys), 4), 0)
+				require.NoError(t, err)
+				sendTo(t, at, fmt.Sprint("POST /", topic, "/ack?extend=0&receipt_handle=", d.Handle), "", 204)
+			}
+		}
+		frozen := c.Others(at)[0]
+		frozen.Machine.Pause(10 * time.Second)
+		for i := range sources {
+			fail(fmt.Sprint("t", i), frozen)
+		}
+		fail(fmt.Sprint("t", sources), at)
+		d, err := at.Consume("dead", engine.PartitionOfKey(fmt.Append(nil, keys), 3), time.Second)
+
+		next := map[string]int{}
+		for range 3 * (sources + 1) {
+			require.NoError(t, err)
+			require.Equal(t, fmt.Sprint(next[string(d.Key)]), string(d.Payload))
+			next[string(d.Key)]++
+			require.NoError(t, at.Ack(d))
+			d, err = at.Consume("dead", engine.AnyPartition, 20*time.Second)
+		}
+		require.ErrorIs(t, err, engine.ErrEmpty)
+	})
+}

@@ -41,9 +41,10 @@ func (o owner) consumeWithin(maxWait time.Duration) rpc.Handler {
 			return nil, err
 		}
 		m.Wait = min(m.Wait, maxWait)
-		// Only the owner knows that a key waits for a dead letter to move, so it does for a FIFO
-		// receive what the broker does for its local partitions.
-		mayMiss := m.Followers && m.Wait == 0 && m.Claim == 0 && o.engine.Undispatched(m.Topic)
+		// Only the owner knows that a dead letter is on its way, so it does for an SQS receive
+		// what the broker does for its local partitions.
+		isSQS := m.NoIsolation || m.Followers
+		mayMiss := isSQS && m.Wait == 0 && m.Claim == 0 && o.engine.Forwarding(m.Topic)
 		ds, err := o.lease(r, &m)
 		if mayMiss && errors.Is(err, engine.ErrEmpty) {
 			return o.leaseAfterFlush(r, m)

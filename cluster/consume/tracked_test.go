@@ -506,3 +506,30 @@ func TestProbeWaitsForDeadLetters(t *testing.T) {
 		}
 	})
 }
+
+// A dead letter is in its queue by the time that a short poll has found the source empty.
+func TestEmptyProbeLeavesNoDeadLetterOnItsWay(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, DurableLeases: true}, func(s *stage) {
+		s.deadLetterAfter(1)
+		s.World.Net().Configure(delay(time.Millisecond))
+		poll := func(topic string, wait time.Duration) (err error) {
+			s.a1.Do(func(n *node.Node) {
+				r := &private.ConsumeRequest{Topic: topic, Wait: wait}
+				if topic == "t" {
+					r.NoIsolation, r.Visibility = true, time.Second
+				}
+				_, err = n.ConsumeBatch(r, 1, nil)
+			})
+			return err
+		}
+		for range 5 {
+			s.b1.Do(func(n *node.Node) {
+				s.NoError(n.Produce(engine.Message{Topic: "t", Payload: []byte("m")}))
+			})
+			s.NoError(poll("t", time.Second))
+			s.Sleep(time.Second)
+			s.ErrorIs(poll("t", 0), engine.ErrEmpty)
+			s.NoError(poll("dead", 0))
+		}
+	})
+}

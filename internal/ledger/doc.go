@@ -32,8 +32,9 @@
 //	    the journal is damaged. A bad batch after them is a torn tail.
 //	L8  An error text has at most 256 bytes. One is added only for a dying entry, or while there are
 //	    fewer than an eighth of [Options.Capacity]. Runs hold none.
-//	L9  Of the entries with one [Key], the lowest is ready, delayed, leased or dying. All others
-//	    are held, or were leased along with an earlier one. None is in a run.
+//	L9  Of the entries with one [Key], the lowest may be dying, in order. The next is ready, delayed
+//	    or leased, unless it awaits its revival. All others are held, or were leased along with an
+//	    earlier one. None is in a run.
 //
 // # Clock
 //

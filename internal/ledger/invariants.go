@@ -72,21 +72,24 @@ func (l *Ledger) verifyKeys() {
 			}
 			l.verifyOpen(offset)
 		}
-		invariant.Check(!l.isHeld(k.offsets[0]), "ledger: the lowest offset of a key is active (L9)")
+		invariant.Check(!l.isHeld(k.offsets[0]) || l.awaitsRevival(k),
+			"ledger: the lowest offset of a key is active (L9)")
 	}
 	invariant.Check(held == l.order.held, "ledger: the held entries are counted")
 
-	verifyTurn := func(offset int64) {
-		if k := l.order.keys[l.open[offset].Key]; k != nil {
-			invariant.Check(k.offsets[0] == offset,
+	for _, s := range slices.Concat(l.ready, l.delayed) {
+		if k := l.order.keys[l.open[s.offset].Key]; k != nil {
+			invariant.Check(k.offsets[0] == s.offset,
 				"ledger: only the lowest offset of a key is queued (L9)")
 		}
 	}
-	for _, s := range slices.Concat(l.ready, l.delayed) {
-		verifyTurn(s.offset)
-	}
+	next := map[Key]int64{}
 	for _, offset := range l.dying {
-		verifyTurn(offset)
+		key := l.open[offset].Key
+		k := l.order.keys[key]
+		invariant.Check(k == nil || offset < k.offsets[0], "ledger: a dying entry holds no key (L9)")
+		invariant.Check(key == 0 || offset >= next[key], "ledger: a key's entries die in order (L9)")
+		next[key] = offset + 1
 	}
 }
 

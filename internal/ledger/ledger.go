@@ -237,13 +237,33 @@ func (l *Ledger) SetPolicy(p Policy) {
 
 	// Queue every entry that is not leased again, so that add applies the new limit to it.
 	waiting := slices.Concat(l.ready, l.delayed)
-	dying := l.dying
-	l.ready, l.delayed, l.dying = nil, nil, nil
-	for _, offset := range dying {
-		l.add(l.open[offset].Entry)
+	l.ready, l.delayed = nil, nil
+	if p.MaxDeliveries == 0 {
+		l.revive()
 	}
 	for _, w := range waiting {
 		l.add(l.open[w.offset].Entry)
+	}
+}
+
+// revive queues the dying entries again. Those with a key return to its front.
+func (l *Ledger) revive() {
+	dying := l.dying
+	l.dying = nil
+	var keys []*keyQueue
+	for _, offset := range dying {
+		e := l.open[offset].Entry
+		if e.Key == 0 {
+			l.enqueue(e)
+			continue
+		}
+		if k := l.join(e); k.offsets[0] == offset {
+			keys = append(keys, k)
+		}
+		l.holdNew(e)
+	}
+	for _, k := range keys {
+		l.promote(k)
 	}
 }
 
@@ -580,18 +600,27 @@ func (l *Ledger) Dying(limit int) (entries []Entry) {
 // sorted, and come from Dying.
 func (l *Ledger) Forwarded(offsets []int64) (settled []Entry) {
 	settled = l.takeDying(offsets)
-	for _, e := range settled { // last, because the next entry of a key may join l.dying
+	for _, e := range settled {
 		l.Settle(e.Offset)
 	}
 	return settled
 }
 
-// Postpone moves those of the offsets that are still dying behind the other dying entries. That
-// reorders no key, which has at most one of them (L9). offsets are as for Forwarded.
+// Postpone moves those of the offsets that are still dying behind the other dying entries. The
+// later entries of their keys go with them, and so stay in order. offsets are as for Forwarded.
 func (l *Ledger) Postpone(offsets []int64) {
-	for _, e := range l.takeDying(offsets) {
-		l.dying = append(l.dying, e.Offset)
-	}
+	var postponed []int64
+	keys := map[Key]bool{}
+	l.dying = slices.DeleteFunc(l.dying, func(offset int64) bool {
+		key := l.open[offset].Key
+		if _, found := slices.BinarySearch(offsets, offset); !found && !keys[key] {
+			return false
+		}
+		keys[key] = key != 0
+		postponed = append(postponed, offset)
+		return true
+	})
+	l.dying = append(l.dying, postponed...)
 }
 
 // takeDying removes the offsets from l.dying, and returns the entries of those that were in it.
@@ -693,6 +722,7 @@ type Stats struct {
 	Delayed int64 // waiting for a delay or a pause to end
 	Dying   int64
 	Runs    int
+	AtLimit Limit
 	// OverdueMs is how long the first waiting message has been due, or 0 if there is none.
 	OverdueMs int64
 }
@@ -705,6 +735,7 @@ func (l *Ledger) Stats(hw int64) Stats {
 		Delayed: int64(len(l.delayed)),
 		Dying:   int64(len(l.dying)),
 		Runs:    len(l.runs),
+		AtLimit: l.AtLimit(hw),
 	}
 	// Inherited acks at or above the mark are settled, although the intake has not reached them.
 	passed, _ := slices.BinarySearch(l.inherited, l.mark)

@@ -7,8 +7,11 @@ import (
 )
 
 // In an ordered topic each entry has a key, and the entries of one key take turns (L9). An entry is
-// active while it is queued, dying or leased, and held otherwise. A key's lowest open offset is
-// always active. Later ones are only while they are leased; see TakeAfter.
+// active while it is queued or leased, and held otherwise. The lowest offset in a key's queue is
+// active. Later ones are only while they are leased; see TakeAfter.
+//
+// A dying entry leaves its key's queue when its turn comes, so the key never waits for the
+// dead-letter topic, and its entries reach Ledger.dying in their order.
 //
 // The files store a held entry like any other, with its key. They need not say that it is held,
 // because that follows from the offsets and the leases.
@@ -45,7 +48,7 @@ type order struct {
 	promoted bool // see TakePromoted
 }
 
-// keyQueue holds the open messages of one key.
+// keyQueue holds the open messages of one key, except for those in Ledger.dying.
 type keyQueue struct {
 	offsets []int64 // ascending, and never empty
 }
@@ -141,7 +144,7 @@ func (l *Ledger) held() int {
 	return l.order.held
 }
 
-// join appends a new entry to its key's queue. Its offset must be the highest so far.
+// join adds an entry to its key's queue.
 func (l *Ledger) join(e Entry) *keyQueue {
 	if l.order == nil {
 		l.order = &order{keys: map[Key]*keyQueue{}}
@@ -151,7 +154,8 @@ func (l *Ledger) join(e Entry) *keyQueue {
 		k = new(keyQueue)
 		l.order.keys[e.Key] = k
 	}
-	k.offsets = append(k.offsets, e.Offset)
+	i, _ := slices.BinarySearch(k.offsets, e.Offset) // the end, unless the entry is revived
+	k.offsets = slices.Insert(k.offsets, i, e.Offset)
 	return k
 }
 
@@ -212,14 +216,34 @@ func (l *Ledger) activate(offset int64) Entry {
 	return e
 }
 
-// promote queues the lowest offset of a key if that is held. It is the only way by which a held
-// entry becomes deliverable (O2, O3).
+// promote passes the dying entries at the front of a key, and queues its lowest offset if that is
+// held. It is the only way by which a held entry becomes deliverable (O2, O3).
 func (l *Ledger) promote(k *keyQueue) {
-	if !l.isHeld(k.offsets[0]) {
+	for l.isHeld(k.offsets[0]) && l.mustDie(l.open[k.offsets[0]].Entry) {
+		e := l.activate(k.offsets[0])
+		l.enqueue(e)
+		if !l.unlink(e) {
+			return
+		}
+	}
+	if !l.isHeld(k.offsets[0]) || l.awaitsRevival(k) {
 		return
 	}
 	l.enqueue(l.activate(k.offsets[0]))
 	l.order.promoted = true
+}
+
+// awaitsRevival reports whether a key's first entry was dying when the dead-letter topic was
+// removed, and a later one is still leased. Reviving it now would give the key a second worker.
+func (l *Ledger) awaitsRevival(k *keyQueue) bool {
+	isActive := func(offset int64) bool { return !l.isHeld(offset) }
+	return l.open[k.offsets[0]].Dying != 0 && slices.ContainsFunc(k.offsets, isActive)
+}
+
+// mustDie reports whether enqueue would add an entry to l.dying.
+func (l *Ledger) mustDie(e Entry) bool {
+	limit := l.policy.MaxDeliveries
+	return limit > 0 && (e.Dying != 0 || e.Failures >= limit)
 }
 
 // yield makes an active entry that is not queued wait for its turn, which may come at once.
@@ -230,18 +254,29 @@ func (l *Ledger) yield(e Entry) {
 	l.promote(l.order.keys[e.Key])
 }
 
-// leave removes an active entry that has been settled from its key's queue.
+// leave lets a key go on after one of its entries has been settled.
 func (l *Ledger) leave(e Entry) {
+	k := l.order.keys[e.Key]
+	if k == nil || e.Offset < k.offsets[0] {
+		return // it left when it died
+	}
+	if l.unlink(e) {
+		l.promote(k)
+	}
+}
+
+// unlink removes an active entry from its key's queue, and reports whether the key has others.
+func (l *Ledger) unlink(e Entry) bool {
 	k := l.order.keys[e.Key]
 	if len(k.offsets) == 1 {
 		delete(l.order.keys, e.Key)
-		return
+		return false
 	}
 	// It is at or near the front, so move the offsets before it and not those behind it.
 	i, _ := slices.BinarySearch(k.offsets, e.Offset)
 	copy(k.offsets[1:], k.offsets[:i])
 	k.offsets = k.offsets[1:]
-	l.promote(k)
+	return true
 }
 
 // dropKeysBelow removes the offsets below oldest from their keys and from the backlog, and returns

@@ -19,8 +19,8 @@ func reopened(t require.TestingT, o Options, journal []byte) *Ledger {
 	return New(o, s, inflight.State{Committed: -1})
 }
 
-// ORD-12, ORD-13: whatever happens, exactly the first open messages of the keys without a lease are
-// queued (L9), and the journal's batches lead to the same state.
+// ORD-12, ORD-13: whatever happens, exactly the first open messages of the keys are leased or
+// queued, not counting dying ones (L9), and the journal's batches lead to the same state.
 func TestKeysAgainstDefinition(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		o := Options{Policy: Policy{MaxDeliveries: 3}}
@@ -72,6 +72,7 @@ func TestKeysAgainstDefinition(t *testing.T) {
 					delete(open, e.Offset)
 				}
 			},
+			"postpone": func(t *rapid.T) { l.Postpone([]int64{draw(t, l.dying)}) },
 			"delete": func(t *rapid.T) {
 				offset := draw(t, slices.Sorted(maps.Keys(open)))
 				require.Equal(t, !leased[offset], l.Seize(offset))
@@ -100,22 +101,25 @@ func TestKeysAgainstDefinition(t *testing.T) {
 				l = reopened(t, o, journal)
 			},
 			"": func(t *rapid.T) {
-				passed := map[Key]bool{}
+				passed, busy := map[Key]bool{}, map[Key]bool{}
 				for offset := range leased {
-					passed[open[offset]] = true
+					busy[open[offset]] = true
 				}
 				var want []int64
 				frontier := l.Mark() - 1
 				for _, offset := range slices.Sorted(maps.Keys(open)) {
 					key := open[offset]
-					if !leased[offset] && (key == 0 || !passed[key]) {
-						want = append(want, offset)
+					if !slices.Contains(l.dying, offset) {
+						awaitsRevival := l.IsDying(offset) && busy[key]
+						if !leased[offset] && (key == 0 || !passed[key] && !awaitsRevival) {
+							want = append(want, offset)
+						}
+						passed[key] = true
 					}
-					passed[key] = true
 					frontier = min(frontier, offset-1)
 					require.True(t, l.MayBeOpen(offset))
 				}
-				queued := slices.Clone(l.dying)
+				var queued []int64
 				for _, s := range slices.Concat(l.ready, l.delayed) {
 					queued = append(queued, s.offset)
 				}
@@ -127,6 +131,16 @@ func TestKeysAgainstDefinition(t *testing.T) {
 			},
 		})
 	})
+}
+
+// ORD-15: paused messages fill the lookahead, although none waits behind another.
+func TestPausedKeysReachTheLookahead(t *testing.T) {
+	l := New(Options{}, State{}, inflight.State{Committed: -1})
+	for key := range Key(MaxOrdered) {
+		l.Intake(Refill{From: l.Mark()}, []Arrival{{Key: key + 1, DelayMs: 1000}})
+	}
+	require.Empty(t, l.AtLimit(MaxOrdered))
+	require.Equal(t, LimitLookahead, l.AtLimit(MaxOrdered+1))
 }
 
 // The files store the hash.

@@ -45,6 +45,27 @@ func (l *Ledger) maxWaiting() int {
 // IsFull reports whether the intake has stopped for lack of room.
 func (l *Ledger) IsFull() bool { return l.waiting()+l.held() >= l.maxWaiting() }
 
+// Limit names a bound on memory that keeps the intake from reaching later messages (L6).
+type Limit string
+
+// Values of Limit. They are part of the HTTP API.
+const (
+	LimitLookahead Limit = "lookahead" // MaxOrdered
+	LimitDying     Limit = "dying"     // DyingLimit
+)
+
+// AtLimit returns the limit that holds back the records up to hw, or "".
+func (l *Ledger) AtLimit(hw int64) Limit {
+	switch {
+	case l.mark >= hw:
+	case len(l.dying) >= DyingLimit:
+		return LimitDying
+	case l.order != nil && l.IsFull():
+		return LimitLookahead
+	}
+	return ""
+}
+
 // NextRefill returns the refill that should precede the next Take, if any. If eager is set, it also
 // asks for one whenever the ready queue is short. hw is the log's high watermark.
 func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {

@@ -26,6 +26,10 @@ type Keys struct {
 	Retention time.Duration
 	// Current is the incarnation that has not been purged. It must be set before Verdict.
 	Current engine.Incarnation
+	// MaxDeliveries is the lowest limit that the topic may have had, or 0 if it has none.
+	MaxDeliveries int
+	// OrderedLetters is set if the dead-letter topic is ordered.
+	OrderedLetters bool
 
 	messages map[string]*keyedMessage
 	calls    map[string][]keyCall // by queue
@@ -43,7 +47,10 @@ type keyedMessage struct {
 	refused      bool          // its producer was told that it had no effect, and gave up
 	offset       int64         // -1 until it is delivered
 	acked, dead  bool
-	place        int // set by history
+	rejected     bool
+	deliveries   int   // the highest count that a client has seen
+	letter       int64 // the offset of its first dead letter, if it is dead
+	place        int   // set by history
 }
 
 // queue names the messages that m takes turns with. A purge starts every key afresh.
@@ -51,8 +58,19 @@ func (m *keyedMessage) queue() string { return m.key + " in " + string(m.incarna
 
 func (m *keyedMessage) accepted() bool { return m.produce.answered != env.Forever }
 
-// mayBeGone reports whether m may have left its queue without an ack by the given time.
-func (m *keyedMessage) mayBeGone(at env.Instant) bool { return m.dead || m.expires <= at }
+// mayBeGone reports whether m may have left its queue without an ack before a delivery. A key goes
+// on as soon as a message dies (ORD-12). That leaves no letter if a crash undoes the death, or if a
+// purge or the retention comes first.
+func (c *Keys) mayBeGone(m *keyedMessage, delivery promise) bool {
+	mayHaveDied := m.rejected || (c.MaxDeliveries > 0 && m.deliveries >= c.MaxDeliveries)
+	mayLackLetter := c.mayBeLost(m) || c.Crashes.undoneAt(delivery) != env.Forever
+	return m.dead || m.expires <= delivery.answered || (mayHaveDied && mayLackLetter)
+}
+
+// mayBeLost reports whether a purge or the retention may have removed m by now.
+func (c *Keys) mayBeLost(m *keyedMessage) bool {
+	return m.incarnation != c.Current || m.expires <= c.Crashes.Now()
+}
 
 // precedes reports whether m was accepted before another message of its queue (ORD-11).
 func (m *keyedMessage) precedes(other *keyedMessage) bool {
@@ -126,7 +144,7 @@ func (c *Keys) Received(
 			return nil, model.Violate("ORD-16", "%q is at offsets %d and %d, although it has one ID",
 				m.payload, m.offset, d.Offset)
 		}
-		m.offset = d.Offset
+		m.offset, m.deliveries = d.Offset, max(m.deliveries, d.DeliveryCount)
 
 		// A lease lasts a little less if the clock drifts, and ends with its message.
 		until := int64(min(asked.Add(visibility-visibility/1000), m.expires))
@@ -167,13 +185,18 @@ func (c *Keys) GivingBack(l *KeyLease) {
 	c.record(m, c.Crashes.Now(), model.KeyInput{Op: model.KeyGiveBack, Lease: l.number})
 }
 
+// Rejecting notes that the client is about to reject a message.
+func (c *Keys) Rejecting(d *engine.Delivery) { c.messages[string(d.Payload)].rejected = true }
+
 // DeadLettered notes a message that was received from the dead-letter topic.
 func (c *Keys) DeadLettered(d *engine.Delivery) error {
 	m := c.messages[string(d.Payload)]
 	if m == nil || m.key != string(d.Key) {
 		return model.Violate("INV-01", "dead letter %q of key %q was never produced", d.Payload, d.Key)
 	}
-	m.dead = true
+	if !m.dead || d.Offset < m.letter {
+		m.dead, m.letter = true, d.Offset
+	}
 	return nil
 }
 
@@ -195,11 +218,10 @@ func (c *Keys) Verdict(budget time.Duration) (v Verdict) {
 	byKey := map[string][]*keyedMessage{}
 	for _, payload := range slices.Sorted(maps.Keys(c.messages)) {
 		m := c.messages[payload]
-		mayBeLost := m.incarnation != c.Current || m.expires <= c.Crashes.Now()
 		switch {
 		case m.refused && (m.offset >= 0 || m.dead):
 			v.Illegal = model.Violate("ORD-16", "%q was delivered, although its produce was refused", payload)
-		case m.accepted() && !m.acked && !m.dead && !mayBeLost:
+		case m.accepted() && !m.acked && !m.dead && !c.mayBeLost(m):
 			v.Illegal = model.Violate("INV-02", "%q was accepted, but neither acked nor dead-lettered", payload)
 		case m.offset >= 0:
 			byKey[m.queue()] = append(byKey[m.queue()], m)
@@ -243,6 +265,22 @@ func (c *Keys) checkNotSkipped(m *keyedMessage) error {
 	return nil
 }
 
+// checkLetters checks that the dead letters of a key are in the order of its sorted messages. One
+// whose ack a crash has undone may die after its successors.
+func (c *Keys) checkLetters(messages []*keyedMessage) error {
+	var last *keyedMessage
+	for _, m := range messages {
+		if !c.OrderedLetters || !m.dead || m.acked {
+			continue
+		}
+		if last != nil && m.letter < last.letter {
+			return model.Violate("ORD-12", "dead letter %q has overtaken %q", m.payload, last.payload)
+		}
+		last = m
+	}
+	return nil
+}
+
 // history returns the operations on the delivered messages of one key.
 func (c *Keys) history(
 	messages []*keyedMessage, calls []keyCall,
@@ -250,6 +288,9 @@ func (c *Keys) history(
 	slices.SortFunc(messages, func(a, b *keyedMessage) int { return cmp.Compare(a.offset, b.offset) })
 	for i, m := range messages {
 		m.place = i
+	}
+	if err := c.checkLetters(messages); err != nil {
+		return nil, err
 	}
 	add := func(in model.KeyInput, p promise) {
 		ops = append(ops, porcupine.Operation{Input: in, Call: int64(p.asked), Return: int64(p.answered)})
@@ -275,7 +316,7 @@ func (c *Keys) history(
 			in.UndoneAt = int64(c.Crashes.undoneAt(call.promise))
 			in.RewindsTo = c.rewindsTo(calls, call.promise)
 			in.DeadFrom = in.Place
-			for in.DeadFrom > 0 && messages[in.DeadFrom-1].mayBeGone(call.answered) {
+			for in.DeadFrom > 0 && c.mayBeGone(messages[in.DeadFrom-1], call.promise) {
 				in.DeadFrom--
 			}
 		}

@@ -183,6 +183,9 @@ func (o *orderedRun) script() {
 	if !o.unordered && o.begins("a stuck key") {
 		o.passStuckKey()
 	}
+	if o.keys[o.name()].OrderedLetters && o.quorum != nil && !o.replicated() {
+		o.passDeadLetters()
+	}
 	if o.hasDeadLetters() || o.uses(children) {
 		o.e.Sleep(10 * time.Second) // for messages that are on their way
 	}
@@ -198,6 +201,9 @@ func (o *orderedRun) createTopics() {
 	for i, spec := range slices.Backward(o.plan.Topics) {
 		if i == 0 && o.hasDeadLetters() {
 			spec.MaxDeliveries, spec.DeadLetterTopic = pick(o.w, 6, 3), o.plan.Topics[1].Name
+			keys := o.keys[spec.Name]
+			keys.MaxDeliveries = spec.MaxDeliveries
+			keys.OrderedLetters = o.plan.Topics[1].Ordered && !o.unordered
 		}
 		o.createTopic(spec)
 	}
@@ -419,6 +425,9 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 	}
 	o.keys[l.Messages[0].Topic].GivingBack(l)
 	for _, d := range l.Messages[failed:] {
+		if a.Op == private.OpReject {
+			o.keys[d.Topic].Rejecting(d)
+		}
 		asked := o.e.Now()
 		err := o.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, a) })
 		o.check.Ended(d, asked, err)
@@ -445,6 +454,8 @@ func (o *orderedRun) operate() {
 		engine.TopicPatch{Backoff: new(drawBackoff(o.w, time.Second))})
 	if o.hasDeadLetters() && o.w.Chance(1, 2) {
 		patch = engine.TopicPatch{MaxDeliveries: new(pick(o.w, 6, 2))}
+		keys := o.keys[o.name()]
+		keys.MaxDeliveries = min(keys.MaxDeliveries, *patch.MaxDeliveries)
 	}
 	_ = o.call(func(n *broker.Node) error { return errOf(n.AlterTopic(o.name(), patch)) })
 }
@@ -527,6 +538,40 @@ func (o *orderedRun) passStuckKey() {
 	if !o.consumeUntil(o.name(), 0, o.ackAll) {
 		o.fail("INV-02", "the messages behind a stuck one are not delivered")
 	}
+}
+
+// passDeadLetters rejects the messages of a key while the owner of their dead letters is down. The
+// key must go on (ORD-12).
+func (o *orderedRun) passDeadLetters() {
+	const key = "doomed"
+	placeIn := func(spec engine.TopicSpec) metastore.Assignment {
+		partition := engine.PartitionOfKey([]byte(key), int32(spec.Partitions))
+		return o.servers[0].node.State().Placement(spec.Name).Of(partition)
+	}
+	from, to := placeIn(o.plan.Topics[0]), placeIn(o.plan.Topics[1])
+	if from.Target != "" || from.Owner == to.Owner || !o.begins("a dead-letter topic that is down") {
+		return
+	}
+	down := o.servers[slices.IndexFunc(o.servers, func(s *server) bool { return s.m.Name() == to.Owner })]
+	batch := []engine.Message{o.newMessage(key), o.newMessage(key), o.newMessage(key)}
+	o.produce(batch)
+	o.kill(down, func() {
+		down.m.CrashProcess()
+		for end := o.e.Now().Add(drainLimit); o.e.Now() < end; o.e.Sleep(10 * time.Millisecond) {
+			for _, l := range o.receive(o.name(), 1, time.Second, time.Second) {
+				d := l.Messages[0]
+				o.keys[d.Topic].Rejecting(d)
+				o.keys[d.Topic].GivingBack(l)
+				reject := private.Action{Op: private.OpReject}
+				_ = o.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, reject) })
+				if d.ID == batch[len(batch)-1].ID {
+					return
+				}
+			}
+		}
+		o.fail("ORD-12", "a key waits for the node of its dead-letter topic")
+	})
+	o.drain(o.name())
 }
 
 func (o *orderedRun) drainDeadLetters() {
