@@ -9,6 +9,8 @@ import (
 type ApplyOptions struct {
 	// DryRun makes the same checks and returns the same results, but changes nothing.
 	DryRun bool
+	// Force shortens a retention even if that deletes unacked messages.
+	Force bool
 }
 
 // Applied says what [Client.Apply] has done to one declared topic.
@@ -28,14 +30,16 @@ type AppliedSetting struct {
 }
 
 // Apply creates and changes topics and SQS queues so that they match a YAML file of declarations;
-// see docs/guides/declare.md. It never deletes anything, and is safe to repeat or to call from
-// several processes at once. A file that the server rejects changes nothing, and [Error.Text] then
-// begins with "line N: ". After any other error, some of the topics may have been applied.
+// see docs/guides/declare.md. It deletes no topic and, without Force, no unacked message. It is
+// safe to repeat or to call from several processes at once. A file that the server rejects changes
+// nothing, and [Error.Text] then begins with "line N: ". After any other error, some of the topics
+// may have been applied.
 func (c *Client) Apply(ctx context.Context, file []byte, o ApplyOptions) ([]Applied, error) {
 	request := struct {
 		File   string `json:"file"`
 		DryRun bool   `json:"dry_run"`
-	}{string(file), o.DryRun}
+		Force  bool   `json:"force,omitempty"`
+	}{string(file), o.DryRun, o.Force}
 	var response struct {
 		Topics []Applied `json:"topics"`
 	}

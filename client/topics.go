@@ -65,6 +65,9 @@ type Retry struct {
 type TopicPatch struct {
 	// RetentionMs is how long messages are kept; 0 means forever.
 	RetentionMs *int64 `json:"retention_ms,omitempty"`
+	// KeepUnacked makes the patch fail with [ErrExists] if a shorter retention would delete
+	// messages that are unacked or that a child lacks, or if the server cannot count them.
+	KeepUnacked bool `json:"-"`
 	// MaxInFlight limits leases per partition; 0 means the server's default.
 	MaxInFlight *int `json:"max_in_flight_per_partition,omitempty"`
 	// MaxAckedAhead limits how many messages per partition may be acked beyond the first unacked
@@ -220,6 +223,9 @@ func (c *Client) CreateTopic(ctx context.Context, spec TopicSpec) (t Topic, err 
 // A patch with retry settings makes all its changes but the schema in one step.
 func (c *Client) PatchTopic(ctx context.Context, name string, patch TopicPatch) (t Topic, err error) {
 	op := call{method: http.MethodPatch, path: topicPath(name, ""), want: http.StatusOK}
+	if patch.KeepUnacked {
+		op.query = "keep_unacked=true"
+	}
 	err = c.change(ctx, op, patch, &t)
 	return t, err
 }

@@ -109,14 +109,7 @@ func (n *Node) AlterTopic(
 
 // RehearseCreate validates a new topic, and records it only in a scratch store.
 func (n *Node) RehearseCreate(scratch metastore.Store, spec engine.TopicSpec) (metastore.Topic, error) {
-	return n.Engine.RehearseCreate(scratch, spec)
-}
-
-// RehearseAlter validates a patch, and applies it only to a scratch store.
-func (n *Node) RehearseAlter(
-	scratch metastore.Store, name string, patch engine.TopicPatch,
-) (metastore.Topic, error) {
-	return n.Engine.RehearseAlter(scratch, name, patch)
+	return engine.Private.RehearseCreate(n.env, !n.SingleNode(), scratch, spec)
 }
 
 // DeleteTopic is [engine.Engine.DeleteTopic] for the cluster. Once it returns nil, no live member

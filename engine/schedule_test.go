@@ -427,3 +427,35 @@ func TestRemovingTheDeadLetterTopicChecksTheBackoff(t *testing.T) {
 		})
 	})
 }
+
+// RET-11: messages that are acked, young or still delayed do not count.
+func TestCountExpired(t *testing.T) {
+	for _, tracked := range []bool{false, true} {
+		inHours(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: tracked})
+			l.produce("t", "unacked", "acked", "waiting")
+			want := private.Expired{End: 3, Unacked: 2}
+			if tracked {
+				l.send(Message{Topic: "t", Payload: []byte("delayed"), Delay: 24 * time.Hour})
+				want.End++
+			}
+			l.mustConsume("t")
+			require.NoError(t, l.ack(l.mustConsume("t")))
+			l.sleep(70 * time.Minute)
+			l.produce("t", "young")
+			l.sleep(time.Second)
+			for range 2 {
+				l.call(func(e *core) {
+					got, err := e.CountExpired("t", 0, time.Hour.Milliseconds())
+					require.NoError(t, err)
+					require.Equal(t, want, got)
+					got, err = e.CountExpired("t", 0, 2*time.Hour.Milliseconds())
+					require.NoError(t, err)
+					require.Zero(t, got)
+				})
+				stops["graceful"](l)
+			}
+		})
+	}
+}

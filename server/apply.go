@@ -10,6 +10,7 @@ import (
 type applyRequest struct {
 	File   string `json:"file"` // the YAML text
 	DryRun bool   `json:"dry_run"`
+	Force  bool   `json:"force"`
 }
 
 // apply makes the topics match a file of declarations.
@@ -31,6 +32,9 @@ func (s *Server) apply(x *exchange) error {
 		return err
 	}
 
+	if req.Force {
+		file = file.Forced()
+	}
 	run := file.Apply
 	if req.DryRun {
 		run = file.Plan

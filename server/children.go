@@ -99,6 +99,10 @@ func (s *Server) detachChild(x *exchange) error {
 	if _, err := x.flagParam("force"); err != nil { // its value matters only for a remote child
 		return err
 	}
+	keepUnacked, err := x.flagParam("keep_unacked")
+	if err != nil {
+		return err
+	}
 	parent, err := x.call.Managed(x.topic)
 	if err != nil {
 		return err
@@ -117,6 +121,11 @@ func (s *Server) detachChild(x *exchange) error {
 
 	if s.children == nil {
 		return metastore.ErrNotAttached
+	}
+	if keepUnacked {
+		if err := x.call.RequireCaughtUp(parent, child); err != nil {
+			return err
+		}
 	}
 	if err := s.children.Detach(parent, child, x.call.Guard); err != nil {
 		return err

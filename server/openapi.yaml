@@ -208,6 +208,8 @@ paths:
       operationId: changeTopic
       tags: [topics]
       summary: Change a topic's settings or schema
+      parameters:
+        - {name: keep_unacked, in: query, schema: {type: boolean, default: false}, description: "If true, a shorter retention gets 409 if it would delete messages that are unacked or that a child lacks, or if they cannot be counted."}
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/TopicChange"}}}
@@ -332,7 +334,9 @@ paths:
       summary: Detach a child
       description: >-
         404 if there is no such link.
-      parameters: [{$ref: "#/components/parameters/force"}]
+      parameters:
+        - {$ref: "#/components/parameters/force"}
+        - {name: keep_unacked, in: query, schema: {type: boolean, default: false}, description: "If true, a local child that cannot catch up first gets 409."}
       responses:
         "204": {description: The child is detached.}
         default: {$ref: "#/components/responses/Error"}
@@ -1005,6 +1009,7 @@ components:
       properties:
         file: {type: string, description: "The YAML text, of at most 256 KiB."}
         dry_run: {type: boolean, default: false}
+        force: {type: boolean, default: false, description: Shorten a retention even if that deletes unacked messages.}
     Applied:
       type: object
       required: [topics]

@@ -42,6 +42,9 @@ func (s *Server) patchTopic(x *exchange) error {
 		return err
 	}
 	change := broker.TopicChange{Steps: steps, Schema: req.Schema, SchemaBase: req.SchemaBase}
+	if change.KeepUnacked, err = x.flagParam("keep_unacked"); err != nil {
+		return err
+	}
 	t, err := x.call.AlterTopic(x.topic, change)
 	if err != nil {
 		return err

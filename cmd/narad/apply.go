@@ -20,8 +20,9 @@ func (a *app) applyCommand() *cobra.Command {
 		Use:   "apply -f FILE",
 		Short: "Create and change topics to match a file",
 		Long: `Create the topics and SQS queues that a YAML file declares, and change the settings in which they
-differ from it. Nothing is deleted, and a setting that the file does not name keeps its value. If
-the file is rejected, nothing changes.
+differ from it. No topic is deleted, and a setting that the file does not name keeps its value. If
+the file is rejected, nothing changes. A shorter retention needs --force if it would delete unacked
+messages; the error counts them.
 
   topics:
     orders:
@@ -55,6 +56,7 @@ A topic's settings are the flags of "narad topic add". docs/guides/declare.md ha
 	}
 	cmd.Flags().StringVarP(&name, "file", "f", "", "YAML file of declarations, or - for standard input")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show what would change, and change nothing")
+	cmd.Flags().BoolVar(&o.Force, "force", false, forceRetentionUsage)
 	jsonFlag(cmd, &asJSON)
 	return cmd
 }

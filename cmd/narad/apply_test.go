@@ -7,8 +7,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/client"
+	"narad/internal/record"
 )
 
 func writeDeclared(t *testing.T, text string) string {
@@ -98,4 +102,103 @@ func TestNodesApplyAtOnce(t *testing.T) {
 		c.command(n, "apply -f "+path, exitOK, fmt.Sprintf("0 created, 0 changed, %d unchanged", count+3))
 	}
 	c.healthy(c.Nodes[0])
+}
+
+// RET-11
+func TestShorterRetentionNeedsForce(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	file := func(retention string) string {
+		return writeDeclared(t, fmt.Sprintf("topics: {jobs: {retention: %s}, empty: {retention: %[1]s}, "+
+			"copy: {parent: jobs}}\nqueues: {mail: {retention: %[1]s}}", retention))
+	}
+	p := startSmallLedger(t, v.home)
+	require.Equal(t, exitOK, p.narad("apply", "-f", file("7d")).status)
+	require.Equal(t, exitOK, p.narad("topic", "pause", "jobs", "copy").status)
+	p.stop()
+	old := record.AppendRecord(nil, nil, time.Now().Add(-day).UnixMilli(), []byte("old"))
+	for _, log := range []string{jobsLog, strings.Replace(jobsLog, "jobs", "mail", 1)} {
+		v.write(log, record.AppendFrame(record.AppendFrame(nil, 0, old), 1, old))
+	}
+	v.remove("clean")
+	p = startSmallLedger(t, v.home)
+
+	const loss = "would delete 2 unacked messages and 2 messages that a child still lacks"
+	require.Contains(t, p.narad("topic", "edit", "jobs", "--retention=12h").stderr, loss+"; use --force")
+	require.Regexp(t, "jobs: .*"+loss+".* mail: .* 2 unacked.* --force", p.narad("apply", "-f", file("12h")).stderr)
+	require.NotContains(t, p.narad("topic", "ls").stdout, "12h")
+	require.Equal(t, exitOK, p.narad("apply", "-f", file("2d")).status)
+	require.Equal(t, exitOK, p.narad("topic", "edit", "jobs", "--retention=12h", "--force").status)
+	require.Equal(t, exitOK, p.narad("apply", "-f", file("12h"), "--force").status)
+}
+
+// RET-11
+func TestRetentionIsCountedAtEveryOwner(t *testing.T) {
+	c := newProcesses(t, 3)
+	c.start(c.Nodes...)
+	n := c.Nodes[0]
+	c.healthy(n)
+	c.create(n, "jobs", 3)
+	c.command(n, "topic edit jobs --retention 2d", exitOK, "changed")
+	require.NoError(t, c.Nodes[2].Stop())
+	c.until(func() error {
+		r := narad("", "topic", "edit", "jobs", "--retention=1d", "--server", n.URL())
+		require.NotEqual(t, exitOK, r.status)
+		return unless(strings.Contains(r.stderr, "1 partitions that cannot be asked"), r)
+	})
+}
+
+// RET-11
+func TestStartKeepsTheRetentionOfABacklog(t *testing.T) {
+	dir := t.TempDir()
+	p := startSmallLedger(t, dir)
+	require.Equal(t, exitOK, p.narad("apply", "-f", writeDeclared(t, "topics: {jobs: , empty: }")).status)
+	p.storeJobs(client.Outgoing{Payload: []byte("young")})
+	p.stop()
+
+	file := writeDeclared(t, "topics: {jobs: {retention: 12h, partitions: 4}, empty: {retention: 12h}}")
+	p = startWith(t, dir, []string{"NARAD_SECURITY_ENABLED=false"}, "--topic-file", file).serving()
+	require.Regexp(t, `empty +3 +12h .*\njobs +4 +7d `, p.narad("topic", "ls").stdout)
+	p.stop()
+	require.Contains(t, p.log(), "could delete 1 unacked")
+}
+
+func TestDetachOfALaggingChildNeedsForce(t *testing.T) {
+	p := startSmallLedger(t, t.TempDir())
+	file := writeDeclared(t, "topics: {jobs: , late: {parent: jobs, delay: 1h}}")
+	require.Equal(t, exitOK, p.narad("apply", "-f", file).status)
+	p.storeJobs(client.Outgoing{Payload: []byte("owed")})
+	require.Contains(t, p.narad("topic", "detach", "jobs", "late").stderr, "lacks 1 of the messages")
+	require.Equal(t, exitOK, p.narad("topic", "detach", "jobs", "late", "--force").status)
+}
+
+// The check fails only where a start would, because systemd runs it before each.
+func TestCheckConfigRehearsesTheTopicFile(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	p := startSmallLedger(t, v.home)
+	require.Equal(t, exitOK, p.narad("topic", "add", "old", "--partitions=6").status)
+	p.stop()
+	check := func(dir, topics string, status int, want string) {
+		t.Helper()
+		file := writeDeclared(t, "topics: {"+topics+"}")
+		r := narad("", "serve", "--check-config", "--data-dir", dir, "--topic-file", file)
+		require.Equal(t, status, r.status, "%s: %s", topics, r.stderr)
+		require.Contains(t, r.stderr, want)
+	}
+	used, fresh := v.path(""), t.TempDir()
+	for _, topics := range []string{
+		"a: {max-deliveries: 1, dead-letter: typo}", "a: {parent: typo}", "a: {replicas: 3}",
+		"a: {schema: {type: 5}}", "a: {backoff: [8d]}", "a: , A: ",
+	} {
+		check(used, topics, exitFailed, "line 1: topic ")
+		check(fresh, topics, exitFailed, "line 1: topic ")
+	}
+	check(used, "a: {parent: old}, b: {parent: old}, old: {retention: 1h}", exitOK, "")
+	check(used, "old: {partitions: 4}", exitOK, "cannot shrink")
+
+	t.Setenv("NARAD_NODE_ID", "a")
+	t.Setenv("NARAD_CLUSTER_ADDR", "127.0.0.1:1")
+	t.Setenv("NARAD_CLUSTER_PEERS", "a@127.0.0.1:1,b@127.0.0.1:2,c@127.0.0.1:3")
+	t.Setenv("NARAD_CLUSTER_SECRET", "a-secret-for-this-test-0123456789abcdef")
+	check(fresh, "a: {parent: old}", exitOK, "parent old does not exist") // the cluster may have it
+	check(fresh, "a: {replicas: 3}, b: {schema: {type: 5}}", exitFailed, "topic b")
 }

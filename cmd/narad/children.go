@@ -74,7 +74,11 @@ func (a *app) detachCommand() *cobra.Command {
 		Args:  args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			path := childrenPath(names[0], names[1], "")
-			return a.send(cmd.Context(), http.MethodDelete, path, forced(force), nil)
+			query := forced(force)
+			if !force {
+				query = url.Values{"keep_unacked": {"true"}}
+			}
+			return a.send(cmd.Context(), http.MethodDelete, path, query, nil)
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "detach even if the child has not caught up")

@@ -142,7 +142,7 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 		if err := checkPeerCerts(c); err != nil {
 			return err
 		}
-		if _, err := daemon.DeclaredTopics(c); err != nil {
+		if err := daemon.CheckDeclared(c); err != nil {
 			return err
 		}
 		return r.app.printWarnings(c)

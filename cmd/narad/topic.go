@@ -156,6 +156,7 @@ func (a *app) topicSpec(name string, t *topicFlags) (spec client.TopicSpec, err 
 func (a *app) topicEditCommand() *cobra.Command {
 	var t topicFlags
 	var base int
+	var force bool
 	cmd := &cobra.Command{
 		Use:   "edit TOPIC",
 		Short: "Change a topic's settings",
@@ -164,7 +165,8 @@ order. If it rejects one change, the earlier ones remain in effect. With a retry
 everything but the schema in one step.
 
 Settings without a flag are unchanged. The partition count can only grow. A new schema must accept
-everything that the old one accepts. The visibility timeout can be changed only on a tracked topic.`,
+everything that the old one accepts. The visibility timeout can be changed only on a tracked topic.
+A shorter retention needs --force if it would delete unacked messages; the error counts them.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			patch, err := a.topicPatch(&t, base)
@@ -175,6 +177,7 @@ everything that the old one accepts. The visibility timeout can be changed only 
 			if err != nil {
 				return err
 			}
+			patch.KeepUnacked = patch.RetentionMs != nil && !force
 			edit := func() (client.Topic, error) {
 				return c.PatchTopic(cmd.Context(), names[0], patch)
 			}
@@ -197,8 +200,11 @@ everything that the old one accepts. The visibility timeout can be changed only 
 	t.add(cmd.Flags())
 	cmd.Flags().IntVar(&base, "schema-base-version", 0,
 		"change the schema only if this is its latest version")
+	cmd.Flags().BoolVar(&force, "force", false, forceRetentionUsage)
 	return cmd
 }
+
+const forceRetentionUsage = "shorten a retention even if that deletes unacked messages"
 
 // topicPatch validates the flags of "topic edit" and converts those that the user has set.
 func (a *app) topicPatch(t *topicFlags, baseVersion int) (patch client.TopicPatch, err error) {

@@ -66,9 +66,9 @@ type Topics interface {
 	CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (metastore.Topic, error)
 	AlterTopic(name string, patch engine.TopicPatch, guards ...metastore.Guard) (metastore.Topic, error)
 	RehearseCreate(scratch metastore.Store, spec engine.TopicSpec) (metastore.Topic, error)
-	RehearseAlter(scratch metastore.Store, name string, patch engine.TopicPatch) (metastore.Topic, error)
 	SetDeliveryPaused(name string, paused bool, guards ...metastore.Guard) (metastore.Topic, error)
 	DeleteTopic(name string, guards ...metastore.Guard) error
 	PurgeTopic(name string, guards ...metastore.Guard) (metastore.Topic, error)
 	TopicStats(topic string, partition int32) (cluster.TopicStats, error)
+	RetentionStats(topic string, retentionMs int64) (cluster.TopicStats, error)
 }

@@ -1,9 +1,11 @@
 package broker
 
 import (
+	"fmt"
 	"slices"
 
 	"narad/engine"
+	"narad/env"
 	"narad/internal/metastore"
 )
 
@@ -23,13 +25,42 @@ func (c *Call) Rehearse(changes func(*Call) error) error {
 		schemas: schemas{store: q.store, checker: c.b.schemas.checker},
 	}
 	if c.b.children != nil {
-		b.children = rehearsalLinks{q, c.b.children}
+		b.children = rehearsalLinks{q}
 	}
 
 	r := &Call{b: b, client: c.client, conn: c.conn, principal: c.principal, change: c.change}
 	r.change.guards = slices.Clone(c.change.guards)
 	r.setTenant(c.tenant())
 	return changes(r)
+}
+
+// RehearseOffline is like [Call.Rehearse] for a node that has the given metadata, and need not be
+// running. The call has every right.
+func RehearseOffline(s *metastore.State, clustered bool, o Options, changes func(*Call) error) error {
+	q := rehearsalQueue{Queue: offlineQueue{env: env.OS(), clustered: clustered}, store: metastore.Scratch(s)}
+	b := New(q, o)
+	defer b.Stop()
+	b.children = rehearsalLinks{q}
+	return b.RunAs("", "rehearsal", changes)
+}
+
+// offlineQueue has only the methods that a rehearsalQueue passes on.
+type offlineQueue struct {
+	Queue
+	env       *env.Env
+	clustered bool
+}
+
+func (q offlineQueue) SingleNode() bool { return !q.clustered }
+func (offlineQueue) Stalled() bool      { return false }
+func (offlineQueue) CatchUp() error     { return nil }
+func (offlineQueue) Ready() error       { return nil }
+
+func (q offlineQueue) RehearseCreate(scratch metastore.Store, spec engine.TopicSpec) (metastore.Topic, error) {
+	if q.clustered && len(scratch.State().Members()) == 0 {
+		spec.Replicas = 1 // a cluster that has yet to form has nowhere to put the others
+	}
+	return engine.Private.RehearseCreate(q.env, q.clustered, scratch, spec)
 }
 
 // Step runs one of several changes. The checks that it makes are not repeated for later steps.
@@ -68,12 +99,11 @@ func (q rehearsalQueue) CreateTopic(
 func (q rehearsalQueue) AlterTopic(
 	name string, patch engine.TopicPatch, guards ...metastore.Guard,
 ) (metastore.Topic, error) {
-	return q.RehearseAlter(metastore.Guarded(q.store, guards...), name, patch)
+	return engine.Private.RehearseAlter(metastore.Guarded(q.store, guards...), name, patch)
 }
 
 // linker makes fan-out links. It is implemented by [*fanout.Fanout], which documents the methods.
 type linker interface {
-	NewTie(parent metastore.Topic, child string, delayMs int64) metastore.ParentLink
 	Attach(parent, child metastore.Topic, delayMs int64, guards ...metastore.Guard) error
 	Create(
 		parent metastore.Topic, spec engine.TopicSpec, delayMs int64, guards ...metastore.Guard,
@@ -81,21 +111,24 @@ type linker interface {
 }
 
 // rehearsalLinks makes links in a scratch store, where they need no attach points.
-type rehearsalLinks struct {
-	queue rehearsalQueue
-	linker
+type rehearsalLinks struct{ queue rehearsalQueue }
+
+func (l rehearsalLinks) newTie(parent metastore.Topic, child string, delayMs int64) metastore.ParentLink {
+	epoch := fmt.Sprintf("%016x", l.queue.store.Version())
+	link := metastore.Link{Child: child, Epoch: epoch, DelayMs: delayMs}
+	return metastore.ParentLink{Parent: parent.Name, ParentID: parent.ID, Link: link}
 }
 
 func (l rehearsalLinks) Create(
 	parent metastore.Topic, spec engine.TopicSpec, delayMs int64, guards ...metastore.Guard,
 ) (metastore.Topic, error) {
-	spec.Tie = new(l.NewTie(parent, spec.Name, delayMs))
+	spec.Tie = new(l.newTie(parent, spec.Name, delayMs))
 	return l.queue.CreateTopic(spec, guards...)
 }
 
 func (l rehearsalLinks) Attach(
 	parent, child metastore.Topic, delayMs int64, guards ...metastore.Guard,
 ) error {
-	attach := metastore.Attach(l.NewTie(parent, child.Name, delayMs), child.ID)
+	attach := metastore.Attach(l.newTie(parent, child.Name, delayMs), child.ID)
 	return metastore.Guarded(l.queue.store, guards...).Propose(attach)
 }

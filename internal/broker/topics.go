@@ -182,6 +182,8 @@ type TopicChange struct {
 	// the version that the client expects to be current.
 	Schema     json.RawMessage
 	SchemaBase *int64
+	// KeepUnacked rejects the change if a step has a [Loss].
+	KeepUnacked bool
 }
 
 // AlterTopic changes a topic and returns its new settings. The rights, the partition quota and the
@@ -197,6 +199,11 @@ func (c *Call) AlterTopic(name string, change TopicChange) (metastore.Topic, err
 			return t, err
 		}
 		if err := t.CheckOrder(step.Ordered, step.Partitions); err != nil {
+			return t, err
+		}
+	}
+	if change.KeepUnacked {
+		if err := c.requireNoLoss(name, change.Steps); err != nil {
 			return t, err
 		}
 	}
@@ -361,6 +368,17 @@ func (c *Call) requireCopied(name string) error {
 		strings.Join(problems, ", "))
 	e.Fields = map[string]any{"lag_messages": lag, "lag_complete": complete}
 	return e
+}
+
+// RequireCaughtUp returns an error unless a local child has all of its parent's messages.
+func (c *Call) RequireCaughtUp(parent metastore.Topic, name string) error {
+	for _, child := range c.b.opts.Children.Behind(parent) {
+		if child.Child == name {
+			return Errorf(CodeConflict, "nothing was detached: child %s %s; then retry, or use force to "+
+				"abandon them", name, describeLag(&child))
+		}
+	}
+	return nil
 }
 
 // describeLag says what a child lacks, and how it can catch up.

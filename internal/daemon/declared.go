@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"time"
 
 	"narad/internal/auth"
@@ -12,6 +13,8 @@ import (
 	"narad/internal/config"
 	"narad/internal/declare"
 	"narad/internal/metastore"
+	"narad/internal/metastore/raft"
+	"narad/internal/topicdir"
 )
 
 // A node applies topic.file at each start. A new cluster can do that only once it has a leader, and
@@ -21,8 +24,8 @@ import (
 // declareRetry is the pause between attempts to apply the file.
 const declareRetry = 500 * time.Millisecond
 
-// DeclaredTopics reads and validates topic.file, or returns nil if there is none.
-func DeclaredTopics(c *config.Loaded) (*declare.File, error) {
+// readDeclared reads and validates topic.file, or returns nil if there is none.
+func readDeclared(c *config.Loaded) (*declare.File, error) {
 	if c.Topic.File == "" {
 		return nil, nil
 	}
@@ -37,8 +40,48 @@ func DeclaredTopics(c *config.Loaded) (*declare.File, error) {
 	return f, nil
 }
 
+// CheckDeclared returns the error with which a start would reject topic.file, judging by the
+// metadata in the data directory, whose node may be running. What would not stop the node goes to
+// c.Warnings, because a service manager may start it only if the check succeeds.
+func CheckDeclared(c *config.Loaded) error {
+	f, err := readDeclared(c)
+	if f == nil {
+		return err
+	}
+	state, known := storedMetadata(c)
+	var warnings []error
+	o := broker.Options{Topics: topicDefaults(c)}
+	err = broker.RehearseOffline(state, !c.Cluster.SingleNode(), o, func(call *broker.Call) error {
+		f, warnings = f.WithoutConflicts(call)
+		_, err := f.Forced().Plan(context.Background(), call) // a start skips a costly retention
+		return err
+	})
+	if err != nil {
+		code := broker.Classify(err).Code
+		mayExist := !known && (code == broker.CodeTargetNotFound || code == broker.CodeTopicNotFound)
+		if isFileAtFault(err) && !mayExist {
+			return fmt.Errorf("%s, %w", c.Topic.File, err)
+		}
+		warnings = append(warnings, err)
+	}
+	for _, w := range warnings {
+		c.Warnings = append(c.Warnings, fmt.Sprintf("%s, %v", c.Topic.File, w))
+	}
+	return nil
+}
+
+// storedMetadata returns the metadata that the node would start with. If that is unknown, as for a
+// node that has yet to join its cluster, the state is empty.
+func storedMetadata(c *config.Loaded) (_ *metastore.State, known bool) {
+	if state, err := raft.Peek(c.Storage.DataDir); err == nil {
+		return state, c.Cluster.SingleNode() || len(state.Members()) > 0
+	}
+	_, err := os.Stat(filepath.Join(c.Storage.DataDir, topicdir.Name))
+	return &metastore.State{}, c.Cluster.SingleNode() && errors.Is(err, os.ErrNotExist)
+}
+
 func (n *daemon) loadDeclared() (err error) {
-	n.declared, err = DeclaredTopics(n.config)
+	n.declared, err = readDeclared(n.config)
 	n.declaring.Store(n.declared != nil)
 	return err
 }
@@ -82,13 +125,16 @@ func (n *daemon) tryDeclaring(ctx context.Context) (obstacle, err error) {
 		root, _ = auth.Root(n.meta) // openAuth has waited for it
 	}
 	var results []declare.Result
-	var conflicts []error
+	var conflicts, losses []error
 	err = n.broker.RunAs(root, "declared topics", func(c *broker.Call) (err error) {
 		// Someone may have changed a topic in a way that the file cannot undo, for example by
 		// adding partitions. That must not turn a restart into an outage, or hold up the other
 		// topics.
 		var rest *declare.File
 		rest, conflicts = n.declared.WithoutConflicts(c)
+		if rest, losses, obstacle = rest.WithoutLosses(c); obstacle != nil {
+			return obstacle
+		}
 		results, err = rest.Apply(ctx, c)
 		return err
 	})
@@ -103,7 +149,7 @@ func (n *daemon) tryDeclaring(ctx context.Context) (obstacle, err error) {
 	switch {
 	case err == nil:
 		n.logger.Info("the declared topics are in place", "file", file, "topics", len(results))
-	case !isFileAtFault(err):
+	case obstacle != nil, !isFileAtFault(err):
 		return err, nil
 	default:
 		return nil, fmt.Errorf("%s, %w", file, err)
@@ -111,6 +157,10 @@ func (n *daemon) tryDeclaring(ctx context.Context) (obstacle, err error) {
 	for _, conflict := range conflicts {
 		n.logger.Error("a declared topic conflicts with the existing one, which stays as it is",
 			"file", file, "error", conflict)
+	}
+	for _, loss := range losses {
+		n.logger.Warn(`a declared topic keeps its longer retention; edit the file, or run "narad apply"`,
+			"file", file, "reason", loss)
 	}
 	n.declaring.Store(false)
 	return nil, nil

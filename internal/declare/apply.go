@@ -41,6 +41,9 @@ func (f *File) Plan(ctx context.Context, c *broker.Call) (results []Result, err 
 		results, err = f.reconcileAll(ctx, rehearsal)
 		return err
 	})
+	if err == nil && !f.forced {
+		err = f.requireNoLoss(c)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +63,7 @@ func (f *File) Apply(ctx context.Context, c *broker.Call) ([]Result, error) {
 // WithoutConflicts returns f without the existing topics that cannot be made to match it, and an
 // error for each of those.
 func (f *File) WithoutConflicts(c *broker.Call) (rest *File, conflicts []error) {
-	rest = new(File)
+	rest = &File{forced: f.forced}
 	err := c.Rehearse(func(rehearsal *broker.Call) error {
 		for _, d := range f.topics {
 			_, exists := lookUp(rehearsal, d.name)

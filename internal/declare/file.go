@@ -35,6 +35,7 @@ type Defaults struct {
 type File struct {
 	// topics has each declaration after those that it names.
 	topics []*declaration
+	forced bool // see [File.Forced]
 }
 
 // declaration is one topic or queue of a file.

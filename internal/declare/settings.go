@@ -26,6 +26,7 @@ const (
 	keyOrdered    = "ordered"
 	keyParent     = "parent"
 	keyDelay      = "delay"
+	keyRetention  = "retention"
 	keySchema     = "schema"
 )
 
@@ -116,7 +117,7 @@ var sharedRows = map[string]row{
 }
 
 var topicRows = withShared(map[string]row{
-	"retention": changeable(retention,
+	keyRetention: changeable(retention,
 		func(t *existing) int64 { return t.RetentionMs },
 		func(r *request, ms int64) { r.RetentionMs = &ms }),
 	"visibility": changeable(positiveMillis,
@@ -150,7 +151,7 @@ var topicRows = withShared(map[string]row{
 
 var queueRows = withShared(map[string]row{
 	"visibility":       attribute(sqsqueue.VisibilityTimeout, seconds),
-	"retention":        attribute(sqsqueue.RetentionPeriod, seconds),
+	keyRetention:       attribute(sqsqueue.RetentionPeriod, seconds),
 	keyDelay:           attribute(sqsqueue.DelaySeconds, seconds),
 	"receive-wait":     attribute(sqsqueue.ReceiveWait, seconds),
 	"max-message-size": attribute(sqsqueue.MaximumMessageSize, positive),

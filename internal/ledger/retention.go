@@ -38,10 +38,7 @@ func (l *Ledger) IsOverdue(offset int64) bool {
 // Awaits reports whether s has a scheduled entry below the offset end that falls due at cutoffMs or
 // later, on the wall clock. It reads the runs that may have one. Errors are as for [ReadRun].
 func (s State) Awaits(dir vfs.Dir, end, cutoffMs int64) (bool, error) {
-	expired := func(dueMs int64) bool {
-		dueWallMs := s.WallMs + (dueMs - s.ClockMs)
-		return dueWallMs < cutoffMs
-	}
+	expired := func(dueMs int64) bool { return s.wallMsAt(dueMs) < cutoffMs }
 
 	// Skip the runs that cannot hold such an entry. s is a copy, but shares its slices.
 	s.Runs = slices.DeleteFunc(slices.Clone(s.Runs), func(r Run) bool {
@@ -57,3 +54,21 @@ func (s State) Awaits(dir vfs.Dir, end, cutoffMs int64) (bool, error) {
 	}
 	return false, nil
 }
+
+// CountExpired counts the entries in [from, end) that [State.Awaits] would not wait for.
+func (s State) CountExpired(dir vfs.Dir, from, end, cutoffMs int64) (n int64, _ error) {
+	s.Runs = slices.DeleteFunc(slices.Clone(s.Runs), func(r Run) bool { return r.Low >= end })
+	for e, err := range s.All(dir) {
+		if err != nil {
+			return 0, err
+		}
+		awaited := e.isScheduled() && s.wallMsAt(e.DueMs) >= cutoffMs
+		if from <= e.Offset && e.Offset < end && !awaited {
+			n++
+		}
+	}
+	return n, nil
+}
+
+// wallMsAt converts a time on the ledger's clock.
+func (s State) wallMsAt(clockMs int64) int64 { return s.WallMs + (clockMs - s.ClockMs) }

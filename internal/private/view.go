@@ -90,6 +90,12 @@ func (v *PartitionView) Missed() int64 {
 	return max(v.Oldest-v.Committed-1, 0)
 }
 
+// Expired describes the records of a partition that are older than some retention.
+type Expired struct {
+	End     int64 // the offset after them
+	Unacked int64 // how many are unsettled, and not kept for a delay or a pause
+}
+
 // Ingress is a snapshot of the WAL's state.
 type Ingress struct {
 	// Failed is the error that fails every produce until the engine is reopened, or nil if the WAL

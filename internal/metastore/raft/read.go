@@ -37,8 +37,17 @@ func Read(dataDir string) (topics []metastore.Topic, sequence uint64, rebuilt []
 
 // Peek returns the state in a data directory's replica file. Unlike [Read], it works while the node
 // is running, and the state has only committed changes. It may lack the latest ones, and Peek may
-// fail if the node stores a change meanwhile.
-func Peek(dataDir string) (*metastore.State, error) {
+// fail if the node keeps storing changes meanwhile.
+func Peek(dataDir string) (state *metastore.State, err error) {
+	for range 3 {
+		if state, err = peekOnce(dataDir); err == nil {
+			break
+		}
+	}
+	return state, err
+}
+
+func peekOnce(dataDir string) (*metastore.State, error) {
 	path := filepath.Join(dataDir, raftDir, fsmFile)
 	b, err := os.ReadFile(path) // a copy, so that no page changes once it has been verified
 	if err != nil {

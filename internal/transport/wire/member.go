@@ -73,12 +73,18 @@ func (m *State) Fields(c *Codec) {
 type StatsRequest struct {
 	Topic      string
 	Partitions []int32
+	// RetentionMs, if positive, also asks what that retention would remove. Older nodes refuse it.
+	RetentionMs int64
 }
 
 // Fields implements [Message].
 func (m *StatsRequest) Fields(c *Codec) {
 	String(c, &m.Topic)
 	List(c, &m.Partitions, 1<<20, Int[int32])
+	if c.More(m.RetentionMs != 0) {
+		Int(c, &m.RetentionMs)
+		c.Check(m.RetentionMs != 0)
+	}
 }
 
 // Report carries operator statistics as JSON, so that new releases can add fields. Value must be a
