@@ -142,6 +142,8 @@ type PartitionStats struct {
 	// PausedExpiring reports that the topic is paused, and that an unacked message has used three
 	// quarters of its retention.
 	PausedExpiring bool `json:"paused_expiring,omitempty"`
+	// FanoutOnly is set if the topic has children, and the owner has no sign of consumers.
+	FanoutOnly bool `json:"fanout_only,omitempty"`
 	// Spilled is the number of accepted messages spilled while the partition is unavailable.
 	Spilled int64 `json:"parked_messages,omitempty"`
 	// PinnedBytes estimates the size of the acked messages that a topic with DeleteAcked still

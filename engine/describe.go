@@ -127,6 +127,10 @@ func (e *core) Describe(name string) (private.TopicView, error) {
 	for i, p := range parts {
 		v.Partitions[i] = p.view()
 	}
+	fanoutOnly := t.fanoutOnly() // after the views, any of which may show a consumer
+	for i := range v.Partitions {
+		v.Partitions[i].FanoutOnly = fanoutOnly
+	}
 	for _, spill := range e.SpillLogs() {
 		ofTopic := spill.Topic == name && spill.Incarnation == t.info.ID
 		if !ofTopic || int(spill.Partition) >= len(parts) {
@@ -175,6 +179,9 @@ func (p *partition) view() private.PartitionView {
 	}
 	s.fill(&v)
 	p.fillPin(&v)
+	if p.topic.showsConsumer(&v) {
+		p.topic.noteConsumer()
+	}
 	if v.Waiting > 0 { // messages keep waiting while the partition is closed
 		v.OverdueMs = s.open.OverdueMs + p.topic.engine.env.Now().Sub(s.openAt).Milliseconds()
 	}

@@ -459,3 +459,38 @@ func TestCountExpired(t *testing.T) {
 		})
 	}
 }
+
+// Retention is no sign of consumers, but a consume is, and so is an ack from before a restart.
+func TestFanoutOnly(t *testing.T) {
+	for _, tracked := range []bool{false, true} {
+		inHours(t, func(l *lab) {
+			fanoutOnly := func() (is bool) {
+				l.call(func(e *core) {
+					require.NoError(t, e.LoadStats("t", 0))
+					v, _ := e.Describe("t")
+					is = v.Partitions[0].FanoutOnly
+				})
+				return is
+			}
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Retention: time.Hour, Tracked: tracked})
+			require.False(t, fanoutOnly())
+			l.topic(TopicSpec{Name: "child", Partitions: 1})
+			l.attach("t", "child", 0)
+			l.produce("t", "expires")
+			l.sleep(70 * time.Minute)
+			require.EqualValues(t, 1, l.oldest())
+			require.True(t, fanoutOnly())
+			if tracked {
+				require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 1, FanoutOnly: true})
+			}
+
+			l.requireEmpty("t", 0)
+			require.False(t, fanoutOnly())
+			l.produce("t", "acked", "stuck")
+			require.NoError(t, l.ack(l.mustConsume("t")))
+			stops["graceful"](l)
+			require.False(t, fanoutOnly())
+		})
+	}
+}

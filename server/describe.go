@@ -55,6 +55,7 @@ type partitionBody struct {
 	Status          string `json:"status"`
 	OwnerLiveness   string `json:"owner_liveness,omitempty"`
 	PausedExpiring  bool   `json:"paused_expiring,omitempty"`
+	FanoutOnly      bool   `json:"fanout_only,omitempty"`
 	// Spilled counts accepted messages spilled while the partition is unavailable.
 	Spilled int64 `json:"parked_messages,omitempty"`
 	// PinnedBytes estimates the acked messages that a topic with delete_acked still stores.
@@ -166,6 +167,7 @@ func (s *Server) partitionBodyOf(p *cluster.PartitionStats) partitionBody {
 		Status:          statusOK,
 		Spilled:         p.SpilledMessages,
 		PausedExpiring:  p.PausedExpiring,
+		FanoutOnly:      p.FanoutOnly,
 		PinnedBytes:     p.PinnedBytes,
 		PinnedBy:        string(p.Pin.By),
 		PinnedNode:      p.Pin.Node,

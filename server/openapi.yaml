@@ -1058,6 +1058,7 @@ components:
         status: {type: string, description: ok or owner_unavailable. In the second case the numbers are meaningless.}
         owner_node: {type: string}
         owner_liveness: {type: string}
+        fanout_only: {type: boolean, description: "The topic has children, and the owner has no sign of consumers."}
         paused_expiring: {type: boolean, description: The topic is paused and an unacked message has used three quarters of its retention.}
         segments: {type: integer}
         size_bytes: {type: integer, format: int64}

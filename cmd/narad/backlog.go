@@ -97,7 +97,8 @@ func noteOn(t client.Topic) string {
 		Age:       millis(b.OldestMs),
 		Consumers: t.Consumers,
 	}
-	if all.Idle() {
+	needsConsumers := func(p client.PartitionStats) bool { return p.Backlog != nil && !p.FanoutOnly }
+	if all.Idle() && slices.ContainsFunc(t.PartitionStats, needsConsumers) {
 		notes = append(notes, health.NoConsumers)
 	}
 	var missing []string

@@ -121,3 +121,8 @@ func TestStateWords(t *testing.T) {
 	require.Contains(t, r.last(), "detail=true")
 	require.Regexp(t, `(?s)alive  .*silent, no heartbeat for 12s .*dead, no heartbeat for 5m, draining `, out)
 }
+
+func TestParentWithoutConsumersHasNoNote(t *testing.T) {
+	p := client.PartitionStats{FanoutOnly: true, Backlog: &client.Backlog{Waiting: 5, OldestAgeMs: 60_000}}
+	require.Empty(t, noteOn(client.Topic{PartitionStats: []client.PartitionStats{p}}))
+}

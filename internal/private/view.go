@@ -55,6 +55,8 @@ type PartitionView struct {
 	// PausedExpiring reports that the topic is paused and retention will soon remove unsettled
 	// messages of this partition.
 	PausedExpiring bool `json:",omitzero"`
+	// FanoutOnly reports that the topic has children, and no sign of consumers on this node.
+	FanoutOnly bool `json:",omitzero"`
 	// Written reports that the lease table is open and fully written to its files, though not
 	// necessarily synced.
 	Written bool
@@ -84,7 +86,7 @@ func (v *PartitionView) Lag() int64 {
 // Missed returns the number of unconsumed messages removed by retention that the frontier has not
 // yet passed, or 0 if unknown. A tracked topic reports them with event.OpenExpired instead.
 func (v *PartitionView) Missed() int64 {
-	if !v.LogKnown || !v.ConsumerKnown || v.Tracked {
+	if !v.LogKnown || !v.ConsumerKnown || v.Tracked || v.FanoutOnly {
 		return 0
 	}
 	return max(v.Oldest-v.Committed-1, 0)

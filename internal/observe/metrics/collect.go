@@ -78,7 +78,8 @@ var (
 		"High watermark minus frontier, including messages acked ahead. If tracked: waiting and leased messages.",
 		byPartition...)
 	descAge = describe("oldest_unconsumed_message_age_seconds",
-		"Age of the first unsettled message; 0 if there is none. If tracked: how long the first waiting message has been due.",
+		"Age of the first unsettled message; 0 if there is none, and for a parent with no sign of consumers. "+
+			"If tracked: how long the first waiting message has been due.",
 		byPartition...)
 	descDropped = describe("consumer_dropped_messages",
 		"Unconsumed messages removed by retention: the gap between the frontier and the start of the log.",
@@ -279,6 +280,9 @@ func spilledMessages(p *private.PartitionView) int64 {
 // ageOf returns the age of the lowest unsettled message of a partition. In a tracked one that may
 // be a delayed message, so it returns how long the first waiting message has been due.
 func ageOf(p *private.PartitionView, h head, nowMs int64) (seconds float64, ok bool) {
+	if p.FanoutOnly { // nobody is waiting for its messages
+		return 0, true
+	}
 	if p.Tracked {
 		return float64(p.OverdueMs) / 1000, true
 	}
