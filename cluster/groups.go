@@ -218,9 +218,10 @@ type GroupStatus struct {
 
 	// These are set only while it has no leader.
 
-	Members  []string `json:"members,omitempty"`  // those that hold it
-	Stranded bool     `json:"stranded,omitempty"` // a recovery has yet to choose its survivor
-	Stuck    bool     `json:"stuck,omitempty"`    // see [group.Status.Stuck]
+	Members    []string `json:"members,omitempty"`    // those that hold it
+	Stranded   bool     `json:"stranded,omitempty"`   // a recovery has yet to choose its survivor
+	Stuck      bool     `json:"stuck,omitempty"`      // see [group.Status.Stuck]
+	Electorate []uint64 `json:"electorate,omitempty"` // see [group.Status.Electorate]
 
 	// These describe this node's replica, if it has one.
 
@@ -229,6 +230,8 @@ type GroupStatus struct {
 	Error   string `json:"error,omitempty"`   // why it is unfit
 	// Behind means that the group counts on the replica, which is not current.
 	Behind bool `json:"behind,omitempty"`
+	// SlowDisk is [group.Status.SlowDisk].
+	SlowDisk bool `json:"slow_disk,omitempty"`
 	// End is set while the group is stranded, once the replica has been verified.
 	End *group.LogEnd `json:"log_end,omitempty"`
 	// DamagedTopic is set if the replica is the survivor of a recovery, and cannot fill its peers
@@ -295,7 +298,7 @@ func damagedTopic(s *metastore.State, err error) string {
 
 // describeGroup compares what the member self knows about a group with what the metastore wants.
 func describeGroup(self string, wanted *metastore.Group, s group.Status) GroupStatus {
-	status := GroupStatus{Group: wanted.Number, ID: s.ID, Applied: s.Applied}
+	status := GroupStatus{Group: wanted.Number, ID: s.ID, Applied: s.Applied, SlowDisk: s.SlowDisk}
 	status.Behind = s.Behind && len(wanted.Founders) > 0
 	if wanted.Stranded {
 		status.End = s.End
@@ -306,7 +309,7 @@ func describeGroup(self string, wanted *metastore.Group, s group.Status) GroupSt
 	if s.Leader.Live {
 		status.Leader, status.Term = s.Leader.Member, s.Leader.Term
 	} else {
-		status.Stranded, status.Stuck = wanted.Stranded, s.Stuck
+		status.Stranded, status.Stuck, status.Electorate = wanted.Stranded, s.Stuck, s.Electorate
 		for _, seat := range wanted.Holders() {
 			status.Members = append(status.Members, seat.Member)
 		}

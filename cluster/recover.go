@@ -19,8 +19,8 @@ type Recovery struct {
 	Waiting  []int // they may yet get a leader, or are being recovered already
 }
 
-// RecoverGroups strands the replication groups that cannot elect a leader although all their
-// members are up. The messages that each group's surviving copy lacks are lost. The node must have
+// RecoverGroups strands the replication groups that have too few intact copies to elect a
+// leader. The messages that each group's surviving copy lacks are lost. The node must have
 // peers.
 //
 // If a member of a group without a leader does not respond, nothing changes and the error is a
@@ -47,7 +47,7 @@ func (n *Node) RecoverGroups(guards ...metastore.Guard) (result Recovery, err er
 		case slices.ContainsFunc(replicas, hasLeader):
 		case len(silent) > 0:
 			absent = append(absent, silent...)
-		case g.Stranded || slices.ContainsFunc(replicas, mayResume):
+		case g.Stranded || slices.ContainsFunc(replicas, mayResume) || HasIntactMajority(replicas):
 			result.Waiting = append(result.Waiting, g.Number)
 		default:
 			stuck = append(stuck, g)
@@ -64,6 +64,25 @@ func (n *Node) RecoverGroups(guards ...metastore.Guard) (result Recovery, err er
 		result.Stranded = append(result.Stranded, g.Number)
 	}
 	return result, n.Spread(nil)
+}
+
+// HasIntactMajority reports whether the replicas of a group without a leader could elect one, given
+// working disks and links. A recovery would then gain nothing. Any of them may have the latest
+// configuration, so each must have a majority of its own.
+func HasIntactMajority(replicas []GroupStatus) bool {
+	intact := slices.DeleteFunc(slices.Clone(replicas), func(r GroupStatus) bool { return len(r.Electorate) == 0 })
+	for _, candidate := range intact {
+		votes := 0
+		for _, voter := range intact {
+			if slices.Contains(candidate.Electorate, voter.ID) {
+				votes++
+			}
+		}
+		if votes <= len(candidate.Electorate)/2 {
+			return false
+		}
+	}
+	return len(intact) > 0
 }
 
 // reportsOn returns what the members that hold a group say about it, in the order of

@@ -1373,6 +1373,8 @@ components:
         members: {type: array, items: {type: string}, description: "Only without a leader: the nodes that hold the group."}
         stranded: {type: boolean, description: A recovery has yet to choose the copy from which the group continues.}
         stuck: {type: boolean, description: "The group has had no leader for 10 s, and this node is not about to give it one."}
+        electorate: {type: array, items: {type: integer, format: int64}, description: "The IDs of the voters, while the group has no leader and this node's replica is an intact voter."}
+        slow_disk: {type: boolean, description: A write to this node's Raft log has taken over half a second in the last 10 s.}
         damaged_topic: {type: string, description: "The node has the group's last copy, and cannot pass it on because this topic is damaged."}
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}
         missing: {type: array, items: {type: string}, description: "Only from the leader: the nodes whose replicas are not current voters."}

@@ -215,8 +215,13 @@ type Status struct {
 	// since the start, not for 5 s, or not since it began to need a fill.
 	Behind bool
 	// Stuck is set if the group has had no leader for 10 s, and this node is not about to give it
-	// one. If all its members say so, it needs an operator.
+	// one. That says nothing about the cause.
 	Stuck bool
+	// Electorate has the IDs of the voters, if the local replica is one of them, and is neither
+	// damaged nor waiting for a fill.
+	Electorate []uint64
+	// SlowDisk is set if a write to the WAL has taken over half a second in the last 10 s.
+	SlowDisk bool
 
 	// The other fields are set only on the Raft leader.
 	Replicas []ReplicaStatus
@@ -261,8 +266,9 @@ const (
 	Reconfigured EventKind = "membership changed"
 	Filled       EventKind = "replica filled"
 	Failing      EventKind = "replica failing" // once for each run of failures
-	// Stuck and LastCopyFailing report the start of [Status.Stuck]. The latter is for a survivor
-	// that cannot fill its peers.
+	// These report the start of [Status.Stuck]. LastCopyFailing is for a survivor that cannot
+	// fill its peers.
 	Stuck           EventKind = "group has no leader"
+	StuckOnSlowDisk EventKind = "group has no leader, and the disk is slow"
 	LastCopyFailing EventKind = "last copy is unusable"
 )

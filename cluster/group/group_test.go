@@ -1342,6 +1342,7 @@ func TestStalledDiskIsNotStuck(t *testing.T) {
 		r.e.Sleep(stuckAfter + 3*electionTimeout)
 		s := m.node.Status(0)
 		r.check(errors.Is(s.Err, errWriteStalled) && !s.Stuck, "the status is %+v", s)
+		r.check(s.SlowDisk && len(s.Electorate) == 3, "a slow copy is not intact: %+v", s)
 		m.SetLatency(sim.Latency{})
 	})
 }

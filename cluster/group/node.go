@@ -41,10 +41,11 @@ type Node struct {
 	changed bool // Options.Changed is due
 	audit   invariant.Audit
 
-	writes   []write     // for the write task
-	writing  env.Instant // since when it has been appending, or env.Forever
-	writeErr error       // of its last attempt
-	fastDisk bool        // that attempt succeeded within fastWrite
+	writes    []write     // for the write task
+	slowUntil env.Instant // see slowDisk
+	writing   env.Instant // since when it has been appending, or env.Forever
+	writeErr  error       // of its last attempt
+	fastDisk  bool        // that attempt succeeded within fastWrite
 
 	parked    []*proposal // in no log, waiting for a leader
 	forwarded []*proposal // waiting for a leader's answer
@@ -202,6 +203,7 @@ func (n *Node) Status(group int) Status {
 	s.ID, s.Applied, s.Err = g.log.state.ID, g.log.applied.Index, g.unfit()
 	s.End, s.Behind, s.Stuck = g.end, g.behind(), g.stuck
 	s.Lineage = g.log.state.Lineage
+	s.Electorate, s.SlowDisk = g.electorate(), n.slowDisk()
 	if r := g.replica; r != nil {
 		s.Term, s.Commit, s.Voters = r.term, r.committed, len(r.config.Voters)
 		if r.lead != nil {

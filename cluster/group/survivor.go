@@ -24,11 +24,35 @@ func (g *group) noteProgress() {
 		return
 	}
 	g.stuck = true
-	if g.isLastCopy() {
+	switch {
+	case g.isLastCopy():
 		g.emit(LastCopyFailing, g.unfit())
-	} else {
+	case g.n.slowDisk():
+		g.emit(StuckOnSlowDisk, g.unfit())
+	default:
 		g.emit(Stuck, g.unfit())
 	}
+}
+
+// writeIsSlow reports whether the WAL's write in progress has taken long enough to spoil an
+// election, in which the candidate and then a voter each store a vote.
+func (n *Node) writeIsSlow() bool {
+	return n.writeErr == nil && n.env.Now() > n.writing.Add(electionTimeout/2)
+}
+
+// slowDisk reports whether the WAL has had a slow write lately.
+func (n *Node) slowDisk() bool { return n.writeIsSlow() || n.env.Now() < n.slowUntil }
+
+// electorate returns [Status.Electorate].
+func (g *group) electorate() (voters []uint64) {
+	r := g.replica
+	if r == nil || r.damage != nil || g.log.state.NeedsFill || !hasID(r.config.Voters, r.id) {
+		return nil
+	}
+	for _, v := range r.config.Voters {
+		voters = append(voters, v.ID)
+	}
+	return voters
 }
 
 // mayResume reports whether the group has a leader, or this node is working towards one. Either may

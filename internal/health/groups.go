@@ -23,6 +23,9 @@ const (
 	resuming = "Replicated partitions have no leader yet. Unless another fault is listed, wait: " +
 		"their nodes are electing one, or checking and filling copies"
 
+	hindered = "Replicated partitions have no leader, although enough of their copies are intact. " +
+		"Wipe no node. Check the nodes' disks, load and network; service resumes by itself"
+
 	stuck = "Replicated partitions cannot elect a leader, because too few of their copies are " +
 		`intact. Wipe no node. Run "narad cluster recover" to continue from the best copy`
 
@@ -133,12 +136,14 @@ func (c Cluster) outage(group int) string {
 	}
 
 	var down []string
+	var replicas []cluster.GroupStatus
 	allStuck, advice := len(members) > 0, stuck
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(members))) {
 		g, responds := reports[id]
 		if !responds {
 			down = append(down, id)
 		}
+		replicas = append(replicas, g)
 		allStuck = allStuck && g.Stuck
 		if g.DamagedTopic != "" {
 			advice = fmt.Sprintf(lastCopyDamaged, g.DamagedTopic, id)
@@ -151,8 +156,21 @@ func (c Cluster) outage(group int) string {
 		return fmt.Sprintf(membersDown, strings.Join(down, " and "))
 	case stranded || !allStuck:
 		return resuming
+	case cluster.HasIntactMajority(replicas):
+		return hindered
 	}
 	return advice
+}
+
+// slowDisks names the members whose disks are slow, or returns "".
+func (c Cluster) slowDisks() string {
+	var slow []string
+	for _, m := range c.Members {
+		if slices.ContainsFunc(m.Report.Groups, func(g cluster.GroupStatus) bool { return g.SlowDisk }) {
+			slow = append(slow, m.ID)
+		}
+	}
+	return strings.Join(slow, " and ")
 }
 
 // Numbers returns a list of groups as text.

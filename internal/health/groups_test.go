@@ -57,4 +57,17 @@ func TestNextStepForAGroupWithoutALeader(t *testing.T) {
 	require.Equal(t, fmt.Sprintf(strandedMembersDown, "c"), advice(stranded, stranded))
 	require.Equal(t, resuming, advice(stranded, stranded, stranded))
 	require.Equal(t, fmt.Sprintf(lastCopyDamaged, "t", "b"), advice(waits, damaged, waits))
+
+	intact := func(id uint64, voters ...uint64) status { return status{Stuck: true, ID: id, Electorate: voters} }
+	require.Equal(t, hindered, advice(intact(1, 1, 2, 3), intact(2, 1, 2, 3), waits))
+	require.Equal(t, stuck, advice(intact(1, 1, 2, 3), waits, waits))
+	require.Equal(t, stuck, advice(intact(1, 1, 2, 3, 4), intact(4, 1, 2, 3, 4), waits))
+}
+
+func TestSlowDisksAreCalledSlow(t *testing.T) {
+	m := Member{ID: "a", Status: "alive", Voter: true}
+	m.Report.Groups = []cluster.GroupStatus{{Group: 1, SlowDisk: true}}
+	text := fmt.Sprint(Cluster{Members: []Member{m}}.Problems())
+	require.Contains(t, text, "The disk is slow on a")
+	require.NotContains(t, text, "recover")
 }

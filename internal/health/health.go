@@ -160,9 +160,15 @@ func (c Cluster) hasLeader() bool {
 
 // Problems returns a sentence for each reason why the cluster is not healthy.
 func (c Cluster) Problems() (all Problems) {
-	if len(c.Members) == 0 {
+	slow := c.slowDisks()
+	allRespond := !slices.ContainsFunc(c.Members, func(m Member) bool { return m.StatusError != "" })
+	switch {
+	case len(c.Members) == 0:
 		all.Add(true, "This node has not joined a cluster yet; its /readyz gives the reason.")
-	} else if !c.hasLeader() {
+	case c.hasLeader():
+	case slow != "" && allRespond:
+		all.Add(true, "There is no leader, so topics and users cannot be changed.")
+	default:
 		all.Add(true, "There is no leader, so topics and users cannot be changed. %s.", RegainLeader)
 	}
 	for _, m := range c.Members {
@@ -174,6 +180,10 @@ func (c Cluster) Problems() (all Problems) {
 		}
 	}
 	all = append(all, c.groupProblems()...)
+	if slow != "" && len(all) > 0 { // a slow write that harms nothing is no problem
+		all.Add(false, "The disk is slow on %s: syncs take over half a second, which can make "+
+			"elections fail. Check the storage.", slow)
+	}
 	if len(c.Members) == 2 {
 		all.Add(false, "A two-member cluster loses quorum if either fails: add a node.")
 	}

@@ -73,6 +73,9 @@ func (l *Log) groupEvent(v group.Event) {
 		level = slog.LevelError
 		text += `; start its nodes, empty if their disks are lost; if all are up, ` +
 			`"narad cluster status" says whether to run "narad cluster recover"`
+	case group.StuckOnSlowDisk:
+		level = slog.LevelError
+		text += "; check the storage"
 	case group.LastCopyFailing:
 		level = slog.LevelError
 		text += `; if it is damaged, "narad cluster status" says how to save its messages and go on`
