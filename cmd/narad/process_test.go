@@ -19,7 +19,20 @@ const waitTimeout = testcluster.Timeout
 // pollEvery is the polling interval for expected events.
 const pollEvery = 5 * time.Millisecond
 
-func TestMain(m *testing.M) { testcluster.Main(m) }
+func TestMain(m *testing.M) { testcluster.Main(ownConfigDir{m}) }
+
+// ownConfigDir keeps the tests out of the user's configuration directory.
+type ownConfigDir struct{ *testing.M }
+
+func (m ownConfigDir) Run() int {
+	dir, err := os.MkdirTemp("", "narad-config")
+	if err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(dir)
+	os.Setenv("NARAD_CONFIG_DIR", dir)
+	return m.M.Run()
+}
 
 // buildBinary returns the path of the narad binary, building it on first use. It skips the test
 // under -short.

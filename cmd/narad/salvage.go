@@ -12,32 +12,24 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
-	"narad/client"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/metastore/raft"
-	"narad/internal/record"
 	"narad/internal/salvage"
 )
 
 const salvageLong = `List the data that a node has quarantined, and get its unacked messages back. DIR is a data
 directory, or any directory in one, such as a topic, a partition or a quarantined copy. DIR is never
-changed, and its node may be running. Corrupt records are skipped and counted.
+changed, and its node may be running. Corrupt records are skipped and counted. So are the messages
+that a later copy of their partition in DIR has had.
 
 --to produces the messages with their keys, IDs, headers, attributes and the rest of their delays.
-The topic may have some of them already, and each run produces them all again. --json writes them
+It checks them all first, and leaves out those that an earlier run has produced. --json writes them
 in full, one per line. See docs/operations/recovery.md.`
-
-// A batch ends at either limit, well within those of the server.
-const (
-	salvageBatchMessages = 250 // each may have 16 KiB of headers, and escapes can double that
-	salvageBatchBytes    = 1 << 20
-)
 
 // salvager is one run of salvage.
 type salvager struct {
@@ -122,10 +114,8 @@ func (s *salvager) metadataOf(log string) *metastore.State {
 }
 
 func (s *salvager) metadataAround(dir string) *metastore.State {
-	for range 3 { // a running node may be writing the file
-		if s.metadata[dir] == nil {
-			s.metadata[dir], _ = raft.Peek(dir)
-		}
+	if s.metadata[dir] == nil {
+		s.metadata[dir], _ = raft.Peek(dir)
 	}
 	if s.metadata[dir] != nil {
 		return s.metadata[dir]
@@ -192,13 +182,18 @@ func (s *salvager) read(visit func(salvage.Message) error) (sum salvage.Counts, 
 		s.sources[i].counts = r.Counts
 		sum.Unacked += r.Counts.Unacked
 		sum.Settled += r.Counts.Settled
+		sum.Present += r.Counts.Present
 		sum.Corrupt += r.Counts.Corrupt
 	}
 	return sum, nil
 }
 
 func skippedText(c salvage.Counts) string {
-	return fmt.Sprintf("skipped %d settled and %d corrupt or missing", c.Settled, c.Corrupt)
+	text := fmt.Sprintf("skipped %d settled and %d corrupt or missing", c.Settled, c.Corrupt)
+	if c.Present > 0 {
+		text += fmt.Sprintf(", and %d that the topic has had already", c.Present)
+	}
+	return text
 }
 
 func (s *salvager) list() error {
@@ -218,8 +213,14 @@ func (s *salvager) list() error {
 		}
 		t.row(source.Path, source.Kind, cmp.Or(source.Topic, "-"), sizeText(source.Bytes), unacked, corrupt)
 	}
-	if err := t.flush(); err != nil || sum.Unacked == 0 {
+	if err := t.flush(); err != nil {
 		return err
+	}
+	if sum.Present > 0 {
+		s.note("left out %d messages that their partitions have had already", sum.Present)
+	}
+	if sum.Unacked == 0 {
+		return nil
 	}
 	var commands, notes strings.Builder
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
@@ -325,98 +326,4 @@ func (s *salvager) writeJSON() error {
 	}
 	s.note("wrote %d messages; %s", sum.Unacked, skippedText(sum))
 	return nil
-}
-
-// restOfDelay returns how much longer a message has to wait.
-func restOfDelay(m salvage.Message) time.Duration {
-	return millis(max(m.DueMs-time.Now().UnixMilli(), 0))
-}
-
-// checkTarget reads all messages before any is produced, because a run that fails halfway leaves
-// duplicates.
-func (s *salvager) checkTarget(target client.Topic) error {
-	topics := map[string]bool{}
-	reduced := 0
-	_, err := s.read(func(m salvage.Message) error {
-		topics[m.Topic] = true
-		if m.DeadLetter != nil {
-			reduced++
-		}
-		delay := restOfDelay(m)
-		if !target.Tracked && (m.ID != "" || delay > 0) {
-			return fmt.Errorf(`the messages come from a tracked topic: run "narad topic edit %s --tracked"`, s.to)
-		}
-		if target.RetentionMs > 0 && delay > millis(target.RetentionMs)/2 {
-			return fmt.Errorf("a message is due in %v: raise the retention of %s to twice that", delay, s.to)
-		}
-		return nil
-	})
-	if len(topics) > 1 {
-		return fmt.Errorf("the messages come from the topics %q: choose one with --topic",
-			slices.Sorted(maps.Keys(topics)))
-	}
-	if err == nil && reduced > 0 {
-		s.note("%d messages are produced without their dead-letter details; --json has those", reduced)
-	}
-	return err
-}
-
-func outgoingOf(m salvage.Message) client.Outgoing {
-	// Different messages can have the same ID, so deduplication could drop one.
-	out := client.Outgoing{
-		Key: m.Key, Payload: m.Payload,
-		ID: m.ID, NoDedup: m.ID != "", Headers: m.Headers, Delay: restOfDelay(m),
-	}
-	for _, a := range m.Typed {
-		typed := client.Attribute{Name: a.Name, Type: a.Type, Value: []byte(a.Value)}
-		out.Attributes = append(out.Attributes, typed)
-	}
-	return out
-}
-
-func (s *salvager) produce(ctx context.Context) error {
-	c, err := s.client()
-	if err != nil {
-		return err
-	}
-	target, err := c.Topic(ctx, s.to)
-	if errors.Is(err, client.ErrNotFound) {
-		return fmt.Errorf(`there is no topic %s: choose another with --to, or run "narad topic add %[1]s"`, s.to)
-	}
-	if err != nil {
-		return err
-	}
-	if target.FanoutDelayMs > 0 {
-		return fmt.Errorf("nothing was produced, because %s; run: %s",
-			delayChildText(s.to, target.Parent), s.commandFor(s.reader.Topic, target.Parent))
-	}
-	if err := s.checkTarget(target); err != nil {
-		return fmt.Errorf("nothing was produced, because %w", err)
-	}
-
-	var batch []client.Outgoing
-	var bytes, produced int
-	flush := func() error {
-		if err := c.ProduceBatch(ctx, s.to, batch); err != nil {
-			return fmt.Errorf("stopped after %d messages, which another run repeats: %w", produced, err)
-		}
-		produced += len(batch)
-		batch, bytes = nil, 0
-		return nil
-	}
-	sum, err := s.read(func(m salvage.Message) error {
-		batch = append(batch, outgoingOf(m))
-		bytes += len(m.Key) + len(m.Payload) + record.AttributeBytes(m.Typed)
-		if len(batch) < salvageBatchMessages && bytes < salvageBatchBytes {
-			return nil
-		}
-		return flush()
-	})
-	if err == nil {
-		err = flush()
-	}
-	if err != nil {
-		return err
-	}
-	return s.print("produced %d messages to %s; %s\n", produced, s.to, skippedText(sum))
 }

@@ -3,11 +3,14 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -242,4 +245,77 @@ func TestSalvageOfADelayChild(t *testing.T) {
 	require.Contains(t, p.narad("salvage", v.path(""), "--topic=soon", "--to=soon").stderr, command)
 	require.Equal(t, exitOK, p.narad(strings.Fields(command)...).status)
 	require.Equal(t, "kept", string(p.next("soon").Payload))
+}
+
+// Of a former copy, only what the partition and later copies lack is offered.
+func TestSalvageSkipsWhatThePartitionHas(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	v.write("lock", nil)
+	reused := record.AppendFrame(nil, 1, record.AppendRecord(nil, nil, 2, []byte("after a recovery")))
+	v.write(jobsLog, slices.Concat(logFrame(0, "shared"), reused))
+	const aside = "topics/jobs/p00000.aside-0"
+	for _, dir := range []string{aside, aside + "+"} {
+		v.write(dir+"/"+filepath.Base(jobsLog), slices.Concat(logFrame(0, "shared"), logFrame(1, "lost")))
+	}
+	got, _ := salvagedPayloads(t, v.path(""))
+	require.Equal(t, []string{"lost"}, got)
+	got, _ = salvagedPayloads(t, v.path(aside))
+	require.Equal(t, []string{"shared", "lost"}, got)
+}
+
+func TestSalvageOfAFormerVolumeAsksTheTopic(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	p := startSmallLedger(t, v.home)
+	require.Equal(t, exitOK, p.narad("topic", "add", "jobs").status)
+	p.storeJobs(client.Outgoing{Payload: []byte("shared")})
+	p.stop()
+	former := v.clone(t)
+	p = startSmallLedger(t, v.home)
+	require.Regexp(t, "produced 0 .* 1 that the topic has had",
+		p.narad("salvage", former.path(""), "--all", "--to=jobs").stdout)
+}
+
+func TestSalvageChecksEveryMessageFirst(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	p := startSmallLedger(t, v.home)
+	require.Equal(t, exitOK, p.narad("apply", "-f", writeDeclared(t, `topics:
+  jobs: {tracked: true}
+  ordered: {ordered: true}
+  typed: {tracked: true, schema: {type: object}}
+  parent: {tracked: true}
+  brief: {parent: parent, retention: 1h}`)).status)
+	p.storeJobs(client.Outgoing{Key: []byte("k"), Payload: []byte("1"), Delay: time.Hour})
+	to := func(topic string) result { return p.narad("salvage", v.path("topics/jobs"), "--to", topic) }
+	require.Regexp(t, "nothing was produced.* schema", to("typed").stderr)
+	require.Regexp(t, "nothing was produced.* retention of brief", to("parent").stderr)
+	require.Contains(t, to("ordered").stdout, "produced 1 ")
+
+	require.NoError(t, p.client().Produce(t.Context(), client.Outgoing{Topic: "jobs", Payload: []byte("2")}))
+	awaitStored(t, p.client(), "jobs", 2)
+	require.Regexp(t, "nothing was produced.* no key", to("ordered").stderr)
+}
+
+func TestSalvageContinuesAnEarlierRun(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	var log []byte
+	for offset := range int64(salvageBatchMessages + 7) {
+		log = append(log, logFrame(offset, "job")...)
+	}
+	v.write(jobsLog, log)
+	handler := newHandler(t)
+	var batches atomic.Int32
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/batch") && batches.Add(1) == 2 {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		handler.ServeHTTP(w, r)
+	}))
+	defer web.Close()
+	require.Equal(t, exitOK, narad("", "--server", web.URL, "topic", "add", "saved").status)
+	run := func() result { return narad("", "--server", web.URL, "salvage", v.path(""), "--to=saved") }
+	first := run()
+	require.Contains(t, first.stderr, "stopped after 250", first.stdout)
+	require.Contains(t, run().stdout, "produced 7 ")
+	require.Contains(t, run().stdout, "produced 0 ")
 }

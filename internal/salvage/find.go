@@ -153,7 +153,19 @@ func (f *finder) keptInTopic(dir string) {
 func Logs(root vfs.Dir, rootPath string) ([]Item, error) {
 	f := &finder{root: root}
 	f.findLogs(rootPath, ".")
+	slices.SortStableFunc(f.items, func(a, b Item) int { return a.recency() - b.recency() })
 	return f.items, f.err
+}
+
+// recency orders logs so that the older messages of a key come first.
+func (item Item) recency() int {
+	switch _, isCopy := topicdir.ParseCopy(path.Base(item.Path)); {
+	case isCopy:
+		return 0
+	case item.Kind == KindPartition:
+		return 1
+	}
+	return 2 // its messages had yet to reach their partitions
 }
 
 // Logs is like the function [Logs] for a result of [Kept]. A quarantined topic's logs include the

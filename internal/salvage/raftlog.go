@@ -22,14 +22,12 @@ type recordID struct{ offset, committedMs int64 }
 // logged is what a Raft log has for one partition.
 type logged struct {
 	at      base.Key
-	from    int64      // the lowest offset
 	order   []recordID // as in the log, which writes some entries twice
 	records map[recordID]segment.Record
 }
 
 func (l *logged) add(offset int64, rec segment.Record) {
 	id := recordID{offset, rec.CommittedMs}
-	l.from = min(l.from, offset)
 	l.order = append(l.order, id)
 	l.records[id] = rec
 }
@@ -40,10 +38,11 @@ func (r *Reader) readRaftLog(log Item) error {
 	defer r.Progress(log.Bytes)
 	partitions, err := r.scanRaftLog(log)
 	for _, l := range partitions {
-		r.dropApplied(path.Dir(log.Path), l)
+		topicDir := path.Join(path.Dir(log.Path), topicdir.Path(l.at.Topic))
+		applied := r.heldElsewhere(topicDir, l.at, "", l.order)
 		for _, id := range l.order {
-			rec, unapplied := l.records[id]
-			if !unapplied {
+			rec, first := l.records[id]
+			if !first || applied[id] {
 				continue
 			}
 			delete(l.records, id)
@@ -67,7 +66,7 @@ func (r *Reader) scanRaftLog(log Item) (all []*logged, err error) {
 		}
 		at := base.Key{Topic: address.Topic, Partition: address.Partition}
 		if byKey[at] == nil {
-			byKey[at] = &logged{at: at, from: first, records: map[recordID]segment.Record{}}
+			byKey[at] = &logged{at: at, records: map[recordID]segment.Record{}}
 			all = append(all, byKey[at])
 		}
 		for i, rec := range records {
@@ -91,31 +90,4 @@ func (r *Reader) scanEntries(log Item, visit func([]byte)) error {
 		r.Counts.Corrupt += int64(lost)
 		return err
 	})
-}
-
-// dropApplied removes the records that the partition has in dataDir, or that a quarantined copy of
-// it has. It ignores errors, which only cause repeats.
-func (r *Reader) dropApplied(dataDir string, l *logged) {
-	served := path.Join(dataDir, topicdir.PartitionPath(l.at))
-	f := &finder{root: r.Root}
-	copies := []string{served}
-	for _, e := range f.list(path.Dir(served)) {
-		c, _ := topicdir.ParseCopy(e.Name)
-		if c.Kind == topicdir.Quarantined && c.Partition == l.at.Partition {
-			copies = append(copies, path.Join(path.Dir(served), e.Name))
-		}
-	}
-	for _, at := range copies {
-		_ = within(r.Root, at, func(dir vfs.Dir) error {
-			return segment.Scan(dir, segment.StoredBounds{}, segment.Visitor{
-				From: l.from,
-				Record: func(offset int64, rec segment.Record) error {
-					delete(l.records, recordID{offset, rec.CommittedMs})
-					return nil
-				},
-				Lost:    func(_, _ int64) {},
-				Segment: func(int64, error) {},
-			})
-		})
-	}
 }

@@ -35,6 +35,7 @@ type Message struct {
 type Counts struct {
 	Unacked int64
 	Settled int64 // acked or dropped as duplicates, and owed to no child
+	Present int64 // unacked here, but a later copy has had them
 	Corrupt int64 // unreadable or missing, and not known to be settled
 }
 
@@ -156,6 +157,7 @@ func (r *Reader) readPartition(dir vfs.Dir, log Item) error {
 	acks := readAcks(dir, bounds.Identity)
 	acks.fanned = r.lowestCursor(dir, log, bounds.Identity)
 	seen := originals{}
+	superseded := r.superseded(log, min(acks.Committed+1, acks.fanned))
 	return segment.Scan(dir, bounds, segment.Visitor{
 		Record: func(offset int64, rec segment.Record) error {
 			original, duplicate := seen.note(offset, rec.Fields)
@@ -164,6 +166,10 @@ func (r *Reader) readPartition(dir vfs.Dir, log Item) error {
 			}
 			if duplicate || acks.isSettled(offset) || rec.IsTombstone() {
 				r.Counts.Settled++
+				return nil
+			}
+			if superseded[recordID{offset, rec.CommittedMs}] {
+				r.Counts.Present++
 				return nil
 			}
 			m := newMessage(log.Path, base.Key{Topic: log.Topic, Partition: log.Partition}, offset, rec)
