@@ -306,7 +306,7 @@ func TestSalvageContinuesAnEarlierRun(t *testing.T) {
 	var batches atomic.Int32
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/batch") && batches.Add(1) == 2 {
-			w.WriteHeader(http.StatusForbidden)
+			http.Error(w, `{"error": "revoked"}`, http.StatusForbidden)
 			return
 		}
 		handler.ServeHTTP(w, r)

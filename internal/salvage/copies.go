@@ -52,7 +52,7 @@ func (r *Reader) heldElsewhere(topicDir string, at base.Key, after string, ids [
 		}
 	})
 	// The partition has removed its oldest records, so they cannot be compared. They were the same
-	// if later ones are, or if the group was never recovered, so that no offset was used twice. With
+	// if later ones are, or if the group was never recovered, so no offset was used twice. With
 	// a single copy, a repair may have given them up instead.
 	if g := r.groupOf(at, bounds.Identity); g != nil && (shared || (g.Lineage == 1 && !differs)) {
 		for _, id := range ids {
