@@ -23,9 +23,10 @@ import (
 //     properties.
 //   - additionalProperties, items, prefixItems: may become wider.
 //   - anyOf: every old branch must be covered by a new one.
+//   - oneOf: likewise, and no other branch may come to match its values.
 //   - allOf, $ref: every part must follow from the old subschema.
-//   - oneOf, not, if, contains, propertyNames, dependencies, patternProperties: may be dropped, but
-//     not changed.
+//   - not, if, contains, propertyNames, dependencies, patternProperties: may be dropped, but not
+//     changed.
 //   - unevaluated… and $dynamicRef: the subschema and everything that it applies must stay the
 //     same.
 //
@@ -79,7 +80,10 @@ type comparison struct {
 	weights      map[*jsonschema.Schema]int64 // see weight
 	// required caches each subschema's "required" names.
 	required map[*jsonschema.Schema]map[string]bool
-	strict   bool // disables the deliberate exception, for tests
+	strict   bool // disables the deliberate exception
+	// reverse compares in the other direction, and has reversed set; see isNoWider.
+	reverse  *comparison
+	reversed bool
 	// why is the first reason for rejection. A method that tries several proofs restores it if one
 	// of them succeeds.
 	why string
@@ -247,12 +251,13 @@ func (c *comparison) implied(
 		c.impliedSame(by, n) &&
 		c.impliedRequired(olds, n) &&
 		c.impliedAnyOf(older, olds, n) &&
+		c.impliedOneOf(olds, n) &&
 		c.impliedItems(by, n) &&
 		c.impliedProperties(olds, n)
 }
 
 // impliedAnyOf reports whether the new anyOf covers the old subschema. It can prove this in two
-// cases: every branch of an old anyOf is covered by a new branch, or one new branch covers the
+// cases: every branch of an old union is covered by a new branch, or one new branch covers the
 // whole old subschema.
 func (c *comparison) impliedAnyOf(
 	older *jsonschema.Schema, olds []*jsonschema.Schema, n *jsonschema.Schema,
@@ -269,14 +274,15 @@ func (c *comparison) impliedAnyOf(
 			return c.covers(old, branch)
 		})
 	}
-	coversBranches := func(o *jsonschema.Schema) bool {
-		for i, branch := range o.AnyOf {
+	coversAll := func(union []*jsonschema.Schema) bool {
+		for i, branch := range union {
 			if !within(i, branch) {
 				return false
 			}
 		}
-		return len(o.AnyOf) > 0
+		return len(union) > 0
 	}
+	coversBranches := func(o *jsonschema.Schema) bool { return coversAll(o.AnyOf) || coversAll(o.OneOf) }
 
 	// Why a single branch fails explains nothing, whether or not another succeeds.
 	why := c.why

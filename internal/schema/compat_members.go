@@ -246,6 +246,9 @@ func (c *comparison) matches(s *jsonschema.Schema, name string) bool {
 func (c *comparison) keepsProperties(
 	newer *jsonschema.Schema, olds, news []*jsonschema.Schema,
 ) bool {
+	if c.reversed {
+		return true
+	}
 	for _, o := range olds {
 		for _, e := range edges(o) {
 			kept := func(n *jsonschema.Schema) bool { return n.Properties[e.name] != nil }

@@ -192,7 +192,7 @@ func (c *comparison) text(of *compiled, s *jsonschema.Schema, keyword string) (s
 // fixedKeywords may be dropped but not changed. In each group, the first keyword makes the
 // assertion and the others modify it.
 var fixedKeywords = [][]string{
-	{"oneOf"}, {"not"}, {"if", "then", "else"}, {"contains", "minContains", "maxContains"},
+	{"not"}, {"if", "then", "else"}, {"contains", "minContains", "maxContains"},
 	{"propertyNames"}, {"dependencies"}, {"dependentSchemas"}, {"dependentRequired"},
 }
 
@@ -209,7 +209,7 @@ func (c *comparison) impliedSame(by byOld, n *jsonschema.Schema) bool {
 	return true
 }
 
-// asserts reports whether the first keyword of a group in fixedKeywords has an effect in s.
+// asserts reports whether oneOf, or the first of a group in fixedKeywords, has an effect in s.
 func asserts(s *jsonschema.Schema, keyword string) bool {
 	switch keyword {
 	case "oneOf":
