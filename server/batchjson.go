@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 	"narad/engine"
 	"narad/internal/broker"
 	"narad/internal/frames"
+	"narad/server/httpfront"
 )
 
 // A batch produce body has the form
@@ -74,7 +76,7 @@ var errFrameFields = badRequest(
 func (p *batchParser) frame(fields, payload []byte) (engine.Message, error) {
 	var raw rawMessage
 	if len(fields) > 0 {
-		p.b, p.i = fields, 0
+		p.b, p.i, p.vetted = fields, 0, false
 		err := p.fields(&raw)
 		if err == nil {
 			err = p.end()
@@ -98,6 +100,7 @@ type batchParser struct {
 	b        []byte
 	i        int // offset of the next unread byte
 	messages []engine.Message
+	vetted   bool // no error in b has a long path; see value
 
 	rest    bytes.Buffer // b[i:]; the decoder reads a bytes.Buffer in place
 	decoder jsontext.Decoder
@@ -157,7 +160,7 @@ func (p *batchParser) object(field func(name []byte) error) error {
 		if err != nil || name[0] != '"' || !p.take(":") {
 			return errBatchSyntax
 		}
-		return field(unquote(name))
+		return field(unquoteUpTo(name, engine.MaxHeaderBytes)) // headers have the longest names
 	})
 }
 
@@ -194,7 +197,22 @@ func (p *batchParser) list(start, end string, item func() error) error {
 
 // value reads one value of any type and returns its raw bytes.
 func (p *batchParser) value() ([]byte, error) {
-	p.rest = *bytes.NewBuffer(p.b[p.i:])
+	// Only a large object or array can have a long path, so most bodies need no pass to find one.
+	p.space()
+	if end := p.i + httpfront.MaxJSONPath; !p.vetted && end < len(p.b) && (p.at('{') || p.at('[')) {
+		if v, err := p.valueBefore(end); err == nil {
+			return v, nil
+		}
+		if httpfront.HasLongJSONPath(p.b) && !json.Valid(p.b) {
+			return nil, errBatchSyntax
+		}
+		p.vetted = true
+	}
+	return p.valueBefore(len(p.b))
+}
+
+func (p *batchParser) valueBefore(end int) ([]byte, error) {
+	p.rest = *bytes.NewBuffer(p.b[p.i:end])
 	p.decoder.Reset(&p.rest, lenientJSON...)
 	v, err := p.decoder.ReadValue()
 	if err != nil {
@@ -317,7 +335,7 @@ func (m *rawMessage) decodeAttributes(out *engine.Message) (err error) {
 		out.ID = id
 	}
 	if m.delayMs != nil {
-		ms, err := strconv.ParseInt(string(m.delayMs), 10, 64)
+		ms, err := parseJSONInt(m.delayMs, 64)
 		if err != nil || ms < 0 || ms > engine.MaxDelay.Milliseconds() {
 			return badf("delay_ms must be an integer between 0 and %d", engine.MaxDelay.Milliseconds())
 		}
@@ -430,7 +448,13 @@ func decodeHeaders(raw []byte) (headers map[string]string, err error) {
 // exactString decodes a JSON string. Unlike unquote it rejects invalid UTF-8, because replacing it
 // could turn two IDs into one.
 func exactString(quoted []byte) (string, bool) {
-	text, err := jsontext.AppendUnquote(nil, quoted)
+	if quoted[0] != '"' || !utf8.Valid(quoted) {
+		return "", false
+	}
+	if bytes.IndexByte(quoted, '\\') < 0 {
+		return string(quoted[1 : len(quoted)-1]), true
+	}
+	text, err := jsontext.AppendUnquote(make([]byte, 0, len(quoted)), quoted)
 	return string(text), err == nil
 }
 
@@ -454,7 +478,7 @@ func isBase64(what string, encoding []byte) (bool, error) {
 		return false, nil
 	}
 	if encoding[0] == '"' {
-		switch string(unquote(encoding)) {
+		switch string(unquoteUpTo(encoding, len("base64"))) {
 		case "":
 			return false, nil
 		case "base64":
@@ -473,10 +497,13 @@ func decodeText(what string, quoted, encoding []byte) ([]byte, error) {
 	if quoted[0] != '"' {
 		return nil, badf("%s must be a string", what)
 	}
-	text := unquote(quoted)
-	if !encoded {
-		return text, nil
+	if !encoded { // only a key
+		return unquoteUpTo(quoted, engine.MaxKey), nil
 	}
+	if !utf8.Valid(quoted) {
+		return nil, badf("%s is not valid base64", what)
+	}
+	text := unquote(quoted)
 	// Decoding in place is safe because the output never overtakes the input.
 	n, err := base64.StdEncoding.Decode(text, text)
 	if err != nil {
@@ -489,9 +516,15 @@ func decodePartition(raw []byte) (int32, error) {
 	if raw == nil {
 		return engine.AnyPartition, nil
 	}
-	n, err := strconv.ParseInt(string(raw), 10, 32)
+	n, err := parseJSONInt(raw, 32)
 	if err != nil || n < 0 {
 		return 0, badf("partition must be a non-negative integer")
 	}
 	return int32(n), nil
+}
+
+// parseJSONInt parses a raw value as an integer, without copying a long one into the error.
+func parseJSONInt(raw []byte, bits int) (int64, error) {
+	const tooLong = 21 // digits; JSON has no leading zeros
+	return strconv.ParseInt(string(raw[:min(len(raw), tooLong)]), 10, bits)
 }

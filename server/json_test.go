@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -40,6 +41,29 @@ func TestParseBatchDepth(t *testing.T) {
 		payload := strings.Repeat("[", depth) + strings.Repeat("]", depth)
 		_, err := parseBatch([]byte(`{"messages":[{"payload":`+payload+`}]}`), nil)
 		require.Equal(t, ok, err == nil, "depth %d: %v", depth, err)
+	}
+}
+
+// A compressed body is charged for its decompressed size, so parsing must not multiply that.
+func TestLongStringsTakeLittleMemory(t *testing.T) {
+	const size = 1 << 20
+	for _, fields := range []string{
+		`§:1`, `"key":§`, `"key_encoding":§`, `"payload":§,"payload_encoding":"base64"`, `"id":§`,
+		`"headers":{§:""}`, `"headers":{"a":§}`, `"attributes":[{§:""}]`, `"attributes":[{"name":§}]`,
+		`"partition":§`, `"delay_ms":§`, `"payload":{§:1}`, `"payload":{§:?}`, `"payload":{§:[`,
+		`"payload":{§?`, `"payload":[{"\"\\":{},§:?`,
+	} {
+		for _, filler := range []string{"\xff", "A"} {
+			long := `"` + strings.Repeat(filler, size) + `"`
+			body := []byte(`{"messages":[{"payload":1,` + strings.Replace(fields, "§", long, 1) + `}]}`)
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			_, _ = parseBatch(body, nil)
+			runtime.ReadMemStats(&after)
+			if used := after.TotalAlloc - before.TotalAlloc; used > 2*size {
+				t.Errorf("%s with %q took %d times its size", fields, filler, used/size)
+			}
+		}
 	}
 }
 

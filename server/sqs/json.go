@@ -6,8 +6,11 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
 	"github.com/go-json-experiment/json/jsontext"
+
+	"narad/server/httpfront"
 )
 
 // jsonReader reads a request of the JSON protocol. It stands for the decoder's next value. A null
@@ -30,6 +33,9 @@ var lenientJSON = []jsontext.Options{
 func decodeJSON(body []byte, q *request) error {
 	if len(body) == 0 {
 		return nil
+	}
+	if httpfront.HasLongJSONPath(body) {
+		return malformedJSON.errorf("A name in the body is too long.")
 	}
 	r := jsonReaders.Get().(*jsonReader)
 	defer jsonReaders.Put(r)
@@ -145,7 +151,8 @@ func (r *jsonReader) text() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if bytes.IndexByte(quoted, '\\') < 0 {
+	// Decoding would triple the size of invalid UTF-8, which is refused anyway.
+	if bytes.IndexByte(quoted, '\\') < 0 || !utf8.Valid(quoted) {
 		return quoted[1 : len(quoted)-1], nil
 	}
 	text, err := jsontext.AppendUnquote(make([]byte, 0, len(quoted)), quoted)
