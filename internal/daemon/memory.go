@@ -7,6 +7,8 @@ import (
 	"runtime/debug"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
+
+	"narad/internal/metastore"
 )
 
 // memoryShares holds the byte limits of the buffers that grow with traffic. Zero selects the
@@ -18,6 +20,7 @@ type memoryShares struct {
 	ledger      int   // ledger entries, not bytes
 	dedup       int   // message IDs, not bytes
 	connections int   // connections, not bytes
+	tail        int   // the synced log of one replication group
 	ballast     int64 // see tuneRuntime
 }
 
@@ -29,6 +32,7 @@ const (
 	cacheFraction       = 16
 	ledgerFraction      = 24
 	dedupFraction       = 8
+	tailsFraction       = 16
 	ballastFraction     = 24
 	connectionsFraction = 2
 )
@@ -36,6 +40,7 @@ const (
 // Upper limits for some shares, and the sizes that turn bytes into entries.
 const (
 	maxDispatch      = 64 << 20
+	maxTail          = 8 << 20
 	maxBallast       = 64 << 20
 	maxLedgerEntries = 1 << 20
 
@@ -54,6 +59,7 @@ func sharesOf(memory int64) memoryShares {
 		cache:       max(memory/cacheFraction, 1),
 		ledger:      int(max(min(memory/ledgerFraction/ledgerEntryBytes, maxLedgerEntries), 1)),
 		dedup:       int(max(memory/dedupFraction/dedupEntryBytes, 1)),
+		tail:        int(max(min(memory/tailsFraction/metastore.Groups, maxTail), 1)),
 		ballast:     min(memory/ballastFraction, maxBallast),
 		connections: int(max(memory/connectionsFraction/connectionBytes, minConnections)),
 	}

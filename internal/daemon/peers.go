@@ -126,6 +126,7 @@ func (n *daemon) rejectMemberWithoutPeers() error {
 func (n *daemon) nodeOptions() node.Options {
 	var o node.Options
 	o.Engine = n.engineOptions()
+	o.Replicas.TailBytes = n.memory.tail
 	o.Move.Rate = int64(n.config.Cluster.MoveRate)
 	o.Fanout = fanout.Settings{
 		BatchRecords: n.config.Fanout.MaxBatchRecords,
