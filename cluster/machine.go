@@ -147,6 +147,9 @@ func (t term) AheadMs() int64 {
 	return ahead
 }
 
+// Progress implements [routing.Groups].
+func (g *groups) Progress(number int) (applied, committed uint64) { return g.raft.Progress(number - 1) }
+
 // Propose implements [routing.Groups].
 func (g *groups) Propose(batch []routing.Proposal) {
 	proposals := make([]*group.Proposal, len(batch))

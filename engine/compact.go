@@ -16,7 +16,7 @@ import (
 
 // The reclaimer compacts the segments that it cannot remove, because of an open message or because
 // a sender or a repeat may still need them. A settled record then becomes a tombstone, which keeps
-// all that resends and deduplication read. So only these must hold (RCL-06):
+// all that resends and deduplication read (compact_ids.go). So only these must hold (RCL-06):
 //
 //   - no crash can bring the message back (compact_settled.go),
 //   - the saved cursor of every child has passed it, and
@@ -43,8 +43,11 @@ const (
 // compactState is what the reclaimer remembers about the compaction of a partition.
 type compactState struct {
 	seen   compactInputs
-	done   bool        // nothing is left to do until the inputs change
+	done   bool        // nothing is left to do until the inputs change, or until idsAt
 	nextAt env.Instant // no pass begins earlier
+
+	ids   idRelease
+	idsAt env.Instant // when its next step is due
 
 	history    [compactAfter]logPosition // of the last passes, oldest first
 	end        int64                     // the high watermark in the last pass
@@ -57,6 +60,7 @@ type compactInputs struct {
 	progress uint32 // see partition.progress
 	children int
 	segments int
+	windowMs int64
 }
 
 // logPosition says how far a log and its consumers have got.
@@ -89,16 +93,34 @@ func (p *partition) segmentBytes() int64 {
 	return min(cmp.Or(e.opts.SegmentBytes, limit), limit)
 }
 
+// compactRound asks other nodes on behalf of a round's partitions, so that only one of those waits
+// for a timeout.
+type compactRound struct {
+	engine   *core
+	noQuorum bool
+	senders  *survey // nil until it is needed
+	pin      private.DiskPin
+}
+
+func (r *compactRound) confirm() bool {
+	r.noQuorum = r.noQuorum || !r.engine.confirmSettings()
+	return !r.noQuorum
+}
+
+func (r *compactRound) survey() (survey, private.DiskPin) {
+	if r.senders == nil {
+		r.senders = new(survey)
+		*r.senders, r.pin = r.engine.survey()
+	}
+	return *r.senders, r.pin
+}
+
 // compactAll gives each partition that has files here one pass, if it needs one.
 func (e *core) compactAll() {
 	if e.meta.State().Knows(metastore.LevelTombstones) != nil {
 		return
 	}
-	quorum := true
-	confirm := func() bool { // without a quorum, only one partition waits for the timeout
-		quorum = quorum && e.confirmSettings()
-		return quorum
-	}
+	round := &compactRound{engine: e}
 	for _, t := range e.allTopics() {
 		if !t.settings.Load().DeleteAcked {
 			continue
@@ -108,7 +130,7 @@ func (e *core) compactAll() {
 				continue
 			}
 			if c := p.dueCompaction(); c != nil {
-				pin, err := p.compact(c, confirm)
+				pin, err := p.compact(c, round)
 				p.noteCompaction(c, pin, err)
 			}
 		}
@@ -123,7 +145,9 @@ func (p *partition) dueCompaction() *compactState {
 		return nil
 	}
 	v := p.view()
-	inputs := compactInputs{p.progress.Load(), len(e.meta.State().Children(p.key.Topic)), v.Segments}
+	state := e.meta.State()
+	windowMs, _ := dedupReach(state, p.key.Topic)
+	inputs := compactInputs{p.progress.Load(), len(state.Children(p.key.Topic)), v.Segments, windowMs}
 
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
@@ -134,7 +158,7 @@ func (p *partition) dueCompaction() *compactState {
 		return nil
 	}
 	c := &p.reclaimInfo().compaction
-	if e.env.Now() < c.nextAt || (c.done && c.seen == inputs) {
+	if now := e.env.Now(); now < c.nextAt || (c.done && c.seen == inputs && now < c.idsAt) {
 		return nil
 	}
 	c.seen, c.done = inputs, false
@@ -150,7 +174,7 @@ func mayHaveGarbage(v *private.PartitionView) bool {
 }
 
 // compact is one pass. It returns what keeps it from freeing payloads, besides consumers.
-func (p *partition) compact(c *compactState, confirm func() bool) (pin private.DiskPin, err error) {
+func (p *partition) compact(c *compactState, round *compactRound) (pin private.DiskPin, err error) {
 	e := p.topic.engine
 	if p.isMoving(e.meta.State()) {
 		return private.DiskPin{By: private.PinMove}, nil
@@ -176,8 +200,10 @@ func (p *partition) compact(c *compactState, confirm func() bool) (pin private.D
 	if copied < then.reach {
 		pin.By = private.PinChild
 	}
+	c.idsAt = c.ids.advance(p, s, round)
+	hasOldIDs := func(u segment.Usage) bool { return u.KeptIDs && u.End <= c.ids.below }
 	ripe := slices.DeleteFunc(segments, func(u segment.Usage) bool {
-		return !then.passed(u) || u.End > copied || u.CompactAt < 0
+		return !then.passed(u) || u.End > copied || (u.CompactAt < 0 && !hasOldIDs(u))
 	})
 	open, err := p.readOpen(s, ripe)
 	if err != nil {
@@ -185,8 +211,10 @@ func (p *partition) compact(c *compactState, confirm func() bool) (pin private.D
 	}
 	c.nextAt = e.env.Now().Add(time.Duration(open.entries) * pausePerOpen)
 
-	due := slices.DeleteFunc(ripe, func(u segment.Usage) bool { return open.count(u) > u.CompactAt })
-	if len(due) > 0 && !confirm() {
+	due := slices.DeleteFunc(ripe, func(u segment.Usage) bool {
+		return open.count(u) > u.CompactAt && !hasOldIDs(u)
+	})
+	if len(due) > 0 && !round.confirm() {
 		return private.DiskPin{By: private.PinQuorum}, nil
 	}
 	until := max(c.nextAt, e.env.Now().Add(compactTurn))
@@ -195,7 +223,7 @@ func (p *partition) compact(c *compactState, confirm func() bool) (pin private.D
 		if e.env.Now() > until || e.gate.isClosed() {
 			break
 		}
-		err = cmp.Or(err, p.compactSegment(s, open, u)) // one that fails holds up no other
+		err = cmp.Or(err, p.compactSegment(s, open, u, &c.ids)) // one that fails holds up no other
 	}
 	c.done = len(due) == 0 && then == now && !sealWaits && err == nil
 	return pin, err
@@ -238,12 +266,13 @@ func (p *partition) isMoving(s *metastore.State) bool {
 	return p.replica == nil && p.movePin(s).By != ""
 }
 
-func (p *partition) compactSegment(s settledState, open openSet, u segment.Usage) error {
+func (p *partition) compactSegment(s settledState, open openSet, u segment.Usage, ids *idRelease) error {
 	e := p.topic.engine
 	var reserved int64
 	saved, err := s.log.Compact(u.Base, segment.Compaction{
 		Needed:   open.has,
 		Digests:  e.meta.State().Parent(p.key.Topic) != "", // a parent's origins can collide
+		DropIDs:  u.End <= ids.below,
 		MinBytes: e.compactUnit() / 8,
 		Reserve: func(bytes int64) error {
 			err := e.space.borrow(bytes)
@@ -255,7 +284,8 @@ func (p *partition) compactSegment(s settledState, open openSet, u segment.Usage
 		Allowed: func() bool {
 			state := e.meta.State() // a link or a move may have begun meanwhile
 			t, _ := state.Topic(p.key.Topic)
-			wanted := t.ID == p.topic.info.ID && t.DeleteAcked
+			windowMs, _ := dedupReach(state, p.key.Topic)
+			wanted := t.ID == p.topic.info.ID && t.DeleteAcked && windowMs <= ids.windowMs
 			return wanted && !p.isMoving(state) && u.End <= s.copied(p, state)
 		},
 	})

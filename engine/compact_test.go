@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"crypto/sha512"
 	"fmt"
 	"strings"
 	"testing"
@@ -163,5 +164,58 @@ func TestOfferWaitsForACompaction(t *testing.T) {
 			require.NoError(t, err)
 			require.Less(t, m.Files[0].Size, int64(compactBytes))
 		})
+	})
+}
+
+// ackJobsWithIDs acks n jobs with keys and IDs behind one that stays open, and returns them.
+func (l *lab) ackJobsWithIDs(n int) (jobs []Message) {
+	l.send(Message{Payload: []byte("open"), Delay: time.Hour})
+	for i := range n {
+		key := sha512.Sum512(fmt.Append(nil, i))
+		jobs = append(jobs, Message{ID: fmt.Sprint(i), Key: key[:], Payload: []byte(largeJob[:100])})
+	}
+	l.send(jobs...)
+	l.delivered()
+	l.awaitCompacted(int64(n))
+	return jobs
+}
+
+// RCL-05, RCL-06
+func TestTombstonesDropIDsAfterTheWindow(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, DedupWindow: time.Minute})
+			jobs := l.ackJobsWithIDs(500)
+			if restart {
+				stops["graceful"](l)
+			}
+			l.send(jobs[0])
+			require.Empty(t, l.delivered())
+			l.sleep(90 * time.Second)
+			require.Less(t, l.first().view().Bytes, int64(5*len(jobs)))
+
+			l.alter("t", TopicPatch{DedupWindow: new(time.Hour)})
+			l.send(jobs[1], jobs[1])
+			require.Equal(t, string(jobs[1].Payload), l.delivered(), "the first becomes the original")
+		})
+	}
+}
+
+// RCL-05: a follower keeps the IDs until it has applied the repeats within their window.
+func TestLaggingReplicaKeepsIDs(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", DeleteAcked: true, DedupWindow: time.Minute})
+		leader, lagging := c.leader, c.nodes[1]
+		jobs := leader.ackJobsWithIDs(500)
+		isSmall := func(n *peer) bool { return n.first().log.Extent().Bytes < int64(5*len(jobs)) }
+		lagging.cut = true
+		leader.lab.send(jobs[0])
+		leader.sleep(90 * time.Second)
+		require.True(t, isSmall(leader) && isSmall(c.nodes[2]))
+		require.False(t, isSmall(lagging))
+		lagging.cut = false
+		leader.sleep(10 * time.Second)
+		require.True(t, isSmall(lagging))
 	})
 }

@@ -216,6 +216,9 @@ func (t *dedupTable) suppresses(
 		}
 		original = r
 	}
+	if !isIdempotent(original) { // compaction dropped its ID before the window was raised
+		return false, nil
+	}
 	// A later message may have overtaken the repeat. A message that was distinct when it was
 	// accepted stays distinct.
 	if original.Fields.SentMs()-sentMs > t.p.dedupLimits(&original).WindowMs {

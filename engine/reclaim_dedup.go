@@ -150,13 +150,18 @@ func (r *reclaimState) noteLimits(s *metastore.State, topic string) {
 // advanceFlush takes the flush, if there is one, at most one stage further.
 func (r *reclaimState) advanceFlush(topic string, s survey, limit int64) {
 	r.noteLimits(s.state, topic)
-	f := r.flush
-	if f == nil {
-		return
+	if f := r.flush; f != nil && f.advance(topic, s, r.windowMs, r.log, limit) {
+		r.flushed, r.records, r.flush = f.below, f.records, nil
+		r.inherited = false
 	}
+}
+
+// advance takes f at most one stage further, and reports whether it has ended. The records below
+// limit will not be compared with their originals again.
+func (f *flush) advance(topic string, s survey, windowMs int64, log *segment.Log, limit int64) bool {
 	switch f.stage {
 	case flushWindow:
-		if s.began.Sub(f.began) > millis(r.windowMs) {
+		if s.began.Sub(f.began) > millis(windowMs) {
 			f.stage = flushWALs
 		}
 	case flushWALs:
@@ -167,14 +172,12 @@ func (r *reclaimState) advanceFlush(topic string, s survey, limit int64) {
 		}
 	case flushParent:
 		if feeds, complete := s.feeds(topic); f.passed(feeds) && complete {
-			f.stage, f.end = flushLog, r.log.HighWatermark()
+			f.stage, f.end = flushLog, log.HighWatermark()
 		}
 	case flushLog:
-		if limit >= f.end {
-			r.flushed, r.records, r.flush = f.below, f.records, nil
-			r.inherited = false
-		}
+		return limit >= f.end
 	}
+	return false
 }
 
 // passed reports whether all senders have reached their goals.

@@ -203,6 +203,10 @@ func (n *peer) on(other *peer, do func()) {
 	}
 }
 
+func (n *peer) Progress(int) (applied, committed uint64) {
+	return uint64(n.applied), uint64(len(n.c.log))
+}
+
 func (n *peer) Propose(batch []routing.Proposal) {
 	for i := range batch {
 		p := &batch[i]

@@ -22,6 +22,8 @@ type Compaction struct {
 	Needed func(offset int64) bool
 	// Digests makes each new tombstone keep a checksum of its record, in up to 8 bytes.
 	Digests bool
+	// DropIDs makes all tombstones, old and new, drop the keys and IDs that deduplication reads.
+	DropIDs bool
 	// MinBytes is the smallest saving that is worth a new file.
 	MinBytes int64
 	// Reserve, if set, is called with the size of the new file before it is written. An error ends
@@ -38,11 +40,14 @@ type Usage struct {
 	// CompactAt is the number of needed records at or below which [Log.Compact] is worth calling:
 	// half of the bytes that it last found needed may then be free. It is -1 if none are left.
 	CompactAt int64
+	// KeptIDs reports that a call with [Compaction.DropIDs] may save more than the last one did.
+	KeptIDs bool
 }
 
 // census is what Compact last found out about a segment's file.
 type census struct {
 	compactAt      int64 // see Usage
+	keptIDs        bool  // likewise
 	tombstones     int64
 	tombstoneBytes int64 // an estimate
 }
@@ -55,7 +60,7 @@ func (l *Log) Usage() []Usage {
 	for i, s := range l.segs {
 		all[i] = Usage{Base: s.base, End: s.end, Bytes: s.size, CompactAt: s.end - s.base - 1}
 		if s.warmState != nil && s.census != nil {
-			all[i].CompactAt = s.census.compactAt
+			all[i].CompactAt, all[i].KeptIDs = s.census.compactAt, s.census.keptIDs
 		}
 	}
 	return all

@@ -39,6 +39,7 @@ type rewriter struct {
 	needed                       []int32 // the sizes of the needed records
 	oldTombstones, newTombstones int64
 	tombstoneBytes, allBytes     int64 // before compression
+	keptIDs                      bool
 }
 
 // rewriteSegment writes the compacted form of s to out. It returns a *CorruptError for the first
@@ -148,6 +149,12 @@ func (w *rewriter) reduce(offset int64, r record.Record) record.Record {
 		r = r.Tombstone(w.fields[:0], w.Digests)
 		w.fields = r.Fields
 	}
+	if _, hasID := r.Fields.Hash(); hasID && r.Fields.IsTombstone() {
+		if w.DropIDs {
+			return r.WithoutID()
+		}
+		w.keptIDs = true
+	}
 	return r
 }
 
@@ -198,7 +205,7 @@ func (w *rewriter) flush() error {
 
 // census describes a file that has the given number of tombstones. size is what w has written.
 func (w *rewriter) census(tombstones, size int64) *census {
-	t := &census{tombstones: tombstones}
+	t := &census{tombstones: tombstones, keptIDs: w.keptIDs}
 	if tombstones > 0 {
 		t.tombstoneBytes = max(int64(float64(size)*float64(w.tombstoneBytes)/float64(w.allBytes)), 1)
 	}

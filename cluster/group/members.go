@@ -82,6 +82,21 @@ func (r *replica) noteCurrent() {
 	}
 }
 
+// Progress returns the indexes that this node's replica of a group has applied and knows to be
+// committed. Both are 0 unless it was current within the last election timeout.
+func (n *Node) Progress(number int) (applied, committed uint64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.groups == nil {
+		return 0, 0
+	}
+	g := n.groups[number]
+	if g.replica == nil || g.currentAt == 0 || n.env.Now() > g.currentAt.Add(electionTimeout) {
+		return 0, 0
+	}
+	return g.log.applied.Index, g.replica.committed
+}
+
 // behind returns [Status.Behind].
 func (g *group) behind() bool {
 	if g.placement == nil {

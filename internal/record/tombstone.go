@@ -14,8 +14,8 @@ import (
 //	u32 BE  CRC-32C of the stable fields, if the record had any fields
 //
 // The tombstone of an idempotent message also keeps the key and the fields that deduplication
-// reads. In each frame that compaction writes, the first record has an empty fieldCompacted, after
-// the origins and before its own fields.
+// reads, until no repeat can need them. In each frame that compaction writes, the first record has
+// an empty fieldCompacted, after the origins and before its own fields.
 
 // Tombstone returns what compaction keeps of r. Its fields are appended to dst. With digest set,
 // [Fields.IsTombstoneOf] can recognize r.
@@ -38,6 +38,12 @@ func (r Record) Tombstone(dst Fields, digest bool) Record {
 		t.Fields = AppendField(t.Fields, fieldID, id) // the producer of a repeat is told it
 	}
 	return t
+}
+
+// WithoutID returns the tombstone r without what it has kept for deduplication. It aliases r.
+func (r Record) WithoutID() Record {
+	_, _, rest, _ := r.Fields.cut()
+	return Record{CommittedMs: r.CommittedMs, Fields: r.Fields[:len(r.Fields)-len(rest)]}
 }
 
 func (r Record) digest() []byte {

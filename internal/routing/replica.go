@@ -53,6 +53,9 @@ type Groups interface {
 	// Skews returns by how many milliseconds this node's wall clock is ahead of that of each other
 	// member that it has heard from. The caller owns the map. It must not block.
 	Skews() map[string]int64
+	// Progress returns the indexes that the local replica has applied and knows to be committed, or
+	// zeros unless it has just been level with its leader. It must not block.
+	Progress(group int) (applied, committed uint64)
 }
 
 // Term is one node's leadership of a group, from [Replica.Lead] to [Replica.StepDown].

@@ -98,12 +98,23 @@ func (n *Node) compacting(p *partition, v segment.Compacting) error {
 			return model.Violate("RCL-06", "offset %d was compacted, but is not durably settled", offset)
 		}
 	}
+	n.noteDroppedIDs(p, v)
 	p.ages.compacted = append(p.ages.compacted, dropped...)
 	n.Goal("RCL-06 compacted")
 	if c := n.cluster; c != nil && c.state.Parent(p.key.Topic) != "" {
 		n.Goal("RCL-06 compacted a child")
 	}
 	return nil
+}
+
+// noteDroppedIDs treats an original whose tombstone has lost its ID as removed (RCL-05).
+func (n *Node) noteDroppedIDs(p *partition, v segment.Compacting) {
+	for i, r := range recordsIn(fileContents(n.Machine.Disk(), p.directory()+"/"+v.File)) {
+		offset := int(v.Base) + i
+		if _, kept := r.Fields.Hash(); !kept && offset < len(p.records) {
+			n.noteRemovedOriginal(p, p.records[offset])
+		}
+	}
 }
 
 // MayBeCompacted reports whether a tombstone may have replaced a record.

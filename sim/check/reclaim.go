@@ -32,14 +32,26 @@ func (n *Node) reclaimed(p *partition, v segment.Removed) error {
 			"offsets below %d were removed, but the durable consumer state is %+v", v.Oldest, durable)
 	}
 
-	limits := dedupSettings{t.Name, n.dedupWindow(p).Milliseconds(), int64(t.DedupRecords)}
 	for _, k := range p.records[min(v.Oldest-v.Records, int64(len(p.records))):] {
 		if k != nil && k.Offset < v.Oldest && k.hashed {
-			k.reclaimedUnder = &limits
+			n.noteRemovedOriginal(p, k)
 			n.Goal("RCL-05 removed")
 		}
 	}
 	return nil
+}
+
+// noteRemovedOriginal notes the narrowest limits under which k, which may be nil, has lost its ID.
+func (n *Node) noteRemovedOriginal(p *partition, k *Copy) {
+	if k == nil || !k.hashed {
+		return
+	}
+	t := n.topicOf(p)
+	limits := dedupSettings{t.Name, n.dedupWindow(p).Milliseconds(), int64(t.DedupRecords)}
+	if was := k.reclaimedUnder; was != nil {
+		limits.windowMs = min(limits.windowMs, was.windowMs)
+	}
+	k.reclaimedUnder = &limits
 }
 
 // deleteAckedSet follows an edit. A removal may be under way when the setting is turned off, but
