@@ -197,6 +197,8 @@ type Backlog struct {
 	// dead-letter topic. Only tracked topics have them, and Waiting includes neither.
 	Delayed int64 `json:"delayed_messages,omitempty"`
 	Dying   int64 `json:"dying_messages,omitempty"`
+	// AtLimit is "lookahead" or "dying_messages" while that limit keeps later messages waiting.
+	AtLimit string `json:"at_limit,omitempty"`
 }
 
 // Schemas is a topic's schema history.

@@ -174,6 +174,7 @@ func (p *partition) view() private.PartitionView {
 		v.Leases = p.queue.table.Leases()
 		v.Written = p.queue.table.Version() == p.queue.stored
 		if t := p.queue.tracker; t != nil {
+			v.AtLimit = string(t.ledger.AtLimit(p.highWatermark()))
 			v.LedgerFailing = t.journalRetry.failing.Load() || t.spillRetry.failing.Load()
 		}
 	}

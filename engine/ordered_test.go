@@ -174,6 +174,7 @@ func TestStuckKeyDelaysNoOther(t *testing.T) {
 		l.send(keyed("d")...)
 		l.requireEmpty("t", 5*time.Second)
 		require.True(t, blockers()[0].BlocksOthers)
+		require.Equal(t, "lookahead", l.first().view().AtLimit)
 		require.InDelta(t, ledger.MaxOrdered, blockers()[0].Behind, 256)
 		require.NoError(t, l.ack(stuck))
 		l.requireTurns("a")

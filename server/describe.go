@@ -77,8 +77,9 @@ type backlogBody struct {
 	FirstUnconsumed int64 `json:"first_unconsumed_offset"`
 	// OldestAgeMs is the age of the first unconsumed message, or 0 if there is none or it is
 	// unknown. See [cluster.PartitionStats] for tracked topics.
-	OldestAgeMs  int64 `json:"oldest_unconsumed_age_ms,omitempty"`
-	*retriesBody       // nil unless the topic is tracked
+	OldestAgeMs  int64  `json:"oldest_unconsumed_age_ms,omitempty"`
+	AtLimit      string `json:"at_limit,omitempty"` // a ledger.Limit
+	*retriesBody        // nil unless the topic is tracked
 }
 
 // retriesBody counts the messages of a tracked topic that are neither waiting nor leased.
@@ -132,6 +133,7 @@ func (s *Server) getTopic(x *exchange) error {
 		stat := s.partitionBodyOf(p)
 		if view.Topic.Tracked && stat.backlogBody != nil {
 			stat.retriesBody = &retriesBody{Delayed: p.Delayed, Dying: p.Dying}
+			stat.AtLimit = p.AtLimit
 			body.Delayed += p.Delayed
 			body.Dying += p.Dying
 		}

@@ -1073,6 +1073,7 @@ components:
         oldest_unconsumed_age_ms: {type: integer, format: int64, description: "The age of the message at that offset; absent without one."}
         delayed_messages: {type: integer, format: int64, description: "Waiting for a delay or a backoff to end. Tracked topics only."}
         dying_messages: {type: integer, format: int64, description: "On their way to the dead-letter topic. Tracked topics only."}
+        at_limit: {type: string, enum: [lookahead, dying_messages], description: "The limit that keeps later messages waiting: 131,072 of an ordered topic, or 65,536 dying ones."}
         parked_messages: {type: integer, format: int64, description: Spilled because the partition rejects commits.}
         pinned_bytes: {type: integer, format: int64, description: "With delete_acked, about how much of size_bytes is acked messages."}
         pinned_by: {type: string, enum: [pending, unacked, child, move, dedup, ingress, parent, node, quorum, error], description: Why those are still stored.}

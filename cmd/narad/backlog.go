@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/cluster"
 	"narad/internal/health"
 )
 
@@ -128,6 +129,11 @@ func remedyFor(t client.Topic) string {
 	if slices.ContainsFunc(t.PartitionStats, capped) {
 		return health.AheadRemedy(t.Name)
 	}
+	for _, p := range t.PartitionStats {
+		if limit := healthOf(p).AtLimit; limit != "" {
+			return health.Remedy(cluster.ReachedLimit{Name: limit, Topic: t.Name})
+		}
+	}
 	return ""
 }
 
@@ -141,6 +147,7 @@ func healthOf(p client.PartitionStats) health.Backlog {
 		Leased:     p.Leased,
 		AckedAhead: p.AckedAhead,
 		First:      p.FirstUnconsumed,
+		AtLimit:    p.AtLimit,
 	}
 }
 

@@ -12,6 +12,7 @@ const (
 	LimitInFlight   = "max_in_flight_per_partition"
 	LimitAckedAhead = "max_acked_ahead_per_partition"
 	LimitDying      = "dying_messages"
+	LimitLookahead  = "lookahead"
 )
 
 // remedies has the limits that refuse requests, by the names in docs/reference/limits.md.
@@ -45,6 +46,10 @@ func Remedy(l cluster.ReachedLimit) string {
 		return `ack sooner, or raise it with "narad topic edit ` + l.Topic + ` --max-in-flight N"`
 	case LimitAckedAhead:
 		return AheadRemedy(l.Topic)
+	case LimitLookahead:
+		return `131,072 messages of a partition are paused or wait for their key; fix the jobs that ` +
+			`fail or hang, or move failed ones aside with "narad topic edit ` + l.Topic +
+			` --max-deliveries N --dead-letter TOPIC"`
 	case LimitDying:
 		return "make its dead-letter topic available"
 	}

@@ -23,6 +23,7 @@ type Backlog struct {
 	Leased     int
 	AckedAhead int           // partitions only
 	First      int64         // partitions only: the first unacked offset
+	AtLimit    string        // partitions only: a key of limitNotes, or empty
 	Age        time.Duration // of the oldest unacked message
 	Consumers  int           // topics only: consumers in a long poll
 }
@@ -41,6 +42,8 @@ func LimitsOf(t *metastore.Topic) Limits {
 // Blocked completes "partition 1 is …" with the limit that stops its deliveries, or returns "".
 func (b Backlog) Blocked(l Limits) string {
 	switch {
+	case b.AtLimit != "":
+		return limitNotes[b.AtLimit]
 	case b.AheadCapped(l):
 		return fmt.Sprintf("at its acked-ahead limit (%d), waiting for the ack of message %d",
 			l.AckedAhead, b.First)
@@ -65,6 +68,12 @@ func (b Backlog) AheadCapped(l Limits) bool {
 func AheadRemedy(topic string) string {
 	return `if some jobs take long, run "narad topic edit ` + topic + ` --tracked", which removes ` +
 		"the limit, or raise --max-acked-ahead"
+}
+
+// limitNotes completes "partition 1 is …" for each value of at_limit.
+var limitNotes = map[string]string{
+	LimitLookahead: "at its lookahead limit (131,072), so other keys wait too",
+	LimitDying:     "at its limit of dying messages (65,536), so later ones wait",
 }
 
 // idleFor allows for consumers that poll only occasionally.

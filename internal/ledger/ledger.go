@@ -722,7 +722,6 @@ type Stats struct {
 	Delayed int64 // waiting for a delay or a pause to end
 	Dying   int64
 	Runs    int
-	AtLimit Limit
 	// OverdueMs is how long the first waiting message has been due, or 0 if there is none.
 	OverdueMs int64
 }
@@ -735,7 +734,6 @@ func (l *Ledger) Stats(hw int64) Stats {
 		Delayed: int64(len(l.delayed)),
 		Dying:   int64(len(l.dying)),
 		Runs:    len(l.runs),
-		AtLimit: l.AtLimit(hw),
 	}
 	// Inherited acks at or above the mark are settled, although the intake has not reached them.
 	passed, _ := slices.BinarySearch(l.inherited, l.mark)

@@ -50,8 +50,8 @@ type Limit string
 
 // Values of Limit. They are part of the HTTP API.
 const (
-	LimitLookahead Limit = "lookahead" // MaxOrdered
-	LimitDying     Limit = "dying"     // DyingLimit
+	LimitLookahead Limit = "lookahead"      // MaxOrdered
+	LimitDying     Limit = "dying_messages" // DyingLimit
 )
 
 // AtLimit returns the limit that holds back the records up to hw, or "".

@@ -93,7 +93,7 @@ func limitOf(t *private.TopicView, p *private.PartitionView) string {
 	case p.Dying >= ledger.DyingLimit:
 		return health.LimitDying
 	}
-	return ""
+	return p.AtLimit
 }
 
 func isRecent(at time.Time) bool { return time.Since(at) < limitWindow }

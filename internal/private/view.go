@@ -47,9 +47,10 @@ type PartitionView struct {
 	Leases        int
 	// Tracked reports whether the partition has a ledger, so that the next four fields are valid.
 	// They are as in engine.PartitionStats.
-	Tracked                 bool  `json:",omitzero"`
-	Waiting, Delayed, Dying int64 `json:",omitzero"`
-	OverdueMs               int64 `json:",omitzero"` // how long the first waiting message has been due
+	Tracked                 bool   `json:",omitzero"`
+	Waiting, Delayed, Dying int64  `json:",omitzero"`
+	OverdueMs               int64  `json:",omitzero"` // how long the first waiting message has been due
+	AtLimit                 string `json:",omitzero"` // a ledger.Limit
 	// LedgerFailing reports that the last attempt to write the ledger's journal or a run failed.
 	LedgerFailing bool `json:",omitzero"`
 	// PausedExpiring reports that the topic is paused and retention will soon remove unsettled
