@@ -45,6 +45,9 @@ func (o owner) consumeWithin(maxWait time.Duration) rpc.Handler {
 		// what the broker does for its local partitions.
 		isSQS := m.NoIsolation || m.Followers
 		mayMiss := isSQS && m.Wait == 0 && m.Claim == 0 && o.engine.Forwarding(m.Topic)
+		if mayMiss && m.Followers {
+			return o.leaseAfterFlush(r, m)
+		}
 		ds, err := o.lease(r, &m)
 		if mayMiss && errors.Is(err, engine.ErrEmpty) {
 			return o.leaseAfterFlush(r, m)
@@ -53,7 +56,7 @@ func (o owner) consumeWithin(maxWait time.Duration) rpc.Handler {
 	}
 }
 
-// leaseAfterFlush tries again once the messages on their way have arrived. It gives up the
+// leaseAfterFlush leases once the messages on their way have arrived. It gives up the
 // request's slot, so that a slow dead-letter topic delays no other topic.
 func (o owner) leaseAfterFlush(r *rpc.Request, m wire.Consume) (wire.Message, error) {
 	return r.Defer(func() (wire.Message, error) {

@@ -139,6 +139,12 @@ func (c *Call) Receive(r ReceiveRequest, enc Encoder) error {
 		defer c.unpark()
 	}
 	mayMiss := r.Flush && r.Wait == 0 && c.b.queue.Undispatched(r.Topic)
+	if mayMiss && r.Followers {
+		// A group goes on before its dead letter has arrived, which a short poll should not reveal.
+		c.client.Detach()
+		c.b.queue.FlushDispatch(r.Topic)
+		mayMiss = false
+	}
 	err := c.leaseAndSend(req, r.Max)
 	if mayMiss && errors.Is(err, engine.ErrEmpty) {
 		c.client.Detach()
