@@ -392,6 +392,7 @@ func (h processLog) Enabled(ctx context.Context, l slog.Level) bool {
 }
 
 func (h processLog) Handle(ctx context.Context, line slog.Record) error {
+	h.r.checkLogLine(h.p, line)
 	if strings.HasPrefix(line.Message, "partition cannot be served") {
 		attrs := map[string]string{}
 		line.Attrs(func(a slog.Attr) bool { attrs[a.Key] = a.Value.String(); return true })

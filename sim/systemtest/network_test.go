@@ -31,7 +31,7 @@ type network struct {
 	off       map[string]bool   // IP addresses without power, which do not even refuse a dial
 }
 
-// host is one process's network stack. Clients have no machine, and are never cut off.
+// host is one process's network stack. One without a machine is never cut off.
 type host struct {
 	machine, ip string
 	dead        bool

@@ -122,6 +122,9 @@ var silences = []string{"crash", "power-loss", "isolate"}
 const faultPeriod = 25 * time.Second
 
 func newPlan(seed uint64) plan {
+	if *routine || seed%4 == 0 {
+		return newAppPlan(seed, *routine)
+	}
 	rng := rand.New(rand.NewPCG(seed, 28))
 	p := plan{
 		Seed: seed, Nodes: []int{1, 3, 3, 3, 3, 3, 3, 3, 4, 5}[rng.IntN(10)],

@@ -44,6 +44,7 @@ type run struct {
 	remote    *remoteCluster // nil without the feature
 	traffic   *torture.Traffic
 	workers   *torture.Workers                 // nil without the feature
+	app       *application                     // nil without the feature
 	accessKey atomic.Pointer[client.AccessKey] // of the root user; nil without the feature "sqs"
 	processes sync.WaitGroup
 	addresses atomic.Int64
@@ -119,7 +120,11 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 			return a
 		},
 	}))
-	if r.setUp() {
+	switch {
+	case !r.setUp():
+	case p.has("application"):
+		r.runApplication()
+	default:
 		r.injectFaults()
 		if r.await("the cluster to settle", healTimeout, r.settled) && r.awaitThreeCopies() {
 			r.drain()

@@ -34,10 +34,8 @@ func (r *run) perform(s step) {
 	if s.Aim == atLeader { // while it is replicating the clients' changes
 		time.Sleep(beat - r.now()%beat + rand.N(20*time.Millisecond+4*r.plan.Latency))
 	}
-	k := freezing
-	if i := slices.IndexFunc(kinds, func(k kind) bool { return k.name == s.Kind }); i >= 0 {
-		k = kinds[i]
-	}
+	all := slices.Concat(kinds, appKinds, []kind{freezing})
+	k := all[slices.IndexFunc(all, func(k kind) bool { return k.name == s.Kind })]
 	if k.scope == operator {
 		defer r.operating.hold()()
 		defer r.awaitThreeCopies()

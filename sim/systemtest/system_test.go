@@ -31,6 +31,7 @@ var (
 	budget    = flag.Duration("budget", 0, "start no run after this much real time")
 	keepGoing = flag.Bool("keep-going", false, "continue after a failed run")
 	with      = flag.String("with", "", "skip seeds that lack one of these features or faults: a,b")
+	routine   = flag.Bool("routine", false, "run the application through routine operations, without faults")
 	worker    = flag.String("worker", "", "internal: run one seed in this process and write to this directory")
 )
 
@@ -108,6 +109,7 @@ func spawn(t *testing.T, p plan) (output string, cpu time.Duration, ok bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), runTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSystem$", "-worker", out, "-first", fmt.Sprint(p.Seed))
+	cmd.Args = append(cmd.Args, fmt.Sprint("-routine=", *routine))
 	if dir := flag.Lookup("test.gocoverdir").Value.String(); dir != "" {
 		cmd.Args = append(cmd.Args, "-test.gocoverdir="+dir) // this process merges the counters
 	}
@@ -124,10 +126,13 @@ func spawn(t *testing.T, p plan) (output string, cpu time.Duration, ok bool) {
 	check(os.WriteFile(filepath.Join(out, "plan.txt"), []byte(p.String()), 0o600))
 	check(os.WriteFile(filepath.Join(out, "output.txt"), text, 0o600))
 	lines := strings.SplitAfter(excuseLine.ReplaceAllString(output, ""), "\n")
+	rerun := fmt.Sprintf("make system-test FIRST=%d RUNS=1 REPEAT=20", p.Seed)
+	if *routine {
+		rerun += " ROUTINE=1"
+	}
 	t.Errorf("seed %d failed: %v\n%s\nThe plan, the logs and the history are in %s.\n"+
-		"This tier does not replay exactly: the seed fixes the plan, but not the schedule. To rerun the plan:\n"+
-		"\tmake system-test FIRST=%[1]d RUNS=1 REPEAT=20",
-		p.Seed, err, strings.Join(lines[:min(len(lines), 8)], ""), out)
+		"This tier does not replay exactly: the seed fixes the plan, but not the schedule. To rerun the plan:\n\t%s",
+		p.Seed, err, strings.Join(lines[:min(len(lines), 8)], ""), out, rerun)
 	return output, cpu, false
 }
 
