@@ -782,6 +782,46 @@ func TestLeaderResumesAfterAnOverdueHandover(t *testing.T) {
 	})
 }
 
+func TestLeaderResumesAtOnceIfItsSuccessorStops(t *testing.T) {
+	scenario(t, func(r *rig) {
+		r.prefer("a", "a")
+		next, _ := r.followers()
+		await := r.leader(0).holdUp("Seal", tick)
+		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
+		await()
+		began := r.w.Now()
+		next.stop()
+		r.commit(1)
+		took := r.w.Now().Sub(began)
+		r.check(took < electionTimeout, "the pause lasted %v", took)
+	})
+}
+
+func TestResignAfterAFailedHandover(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		m.inspect(func(v *replica) { v.lead.retryAt = v.g.n.env.Now().Add(handoverBackoff) })
+		r.check(m.stop(), "the leader stops without a handover")
+	})
+}
+
+func TestResignWhileTakingOver(t *testing.T) {
+	scenario(t, func(r *rig) {
+		r.prefer("a", "a")
+		next, _ := r.followers()
+		term := next.node.Status(0).Term
+		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
+		for next.node.Status(0).Term == term {
+			r.e.Sleep(tick / 1000)
+		}
+		began := r.w.Now()
+		next.stop()
+		r.commit(1)
+		took := r.w.Now().Sub(began)
+		r.check(took < electionTimeout*3/4, "the pause lasted %v", took)
+	})
+}
+
 func TestLeaderResumesIfItsSuccessorDies(t *testing.T) {
 	scenario(t, func(r *rig) {
 		next, _ := r.followers()

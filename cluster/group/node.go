@@ -218,17 +218,24 @@ func (n *Node) Status(group int) Status {
 // whether all had another leader by until. It does not wait for a group in which no other voter is
 // current.
 func (n *Node) Resign(until env.Instant) bool {
-	for {
+	for first := true; ; first = false {
 		waiting, stuck := false, false
 		n.mu.Lock()
 		n.resigns = true
 		for _, g := range n.groups {
 			r := g.replica
-			if r != nil && r.lead != nil {
+			if r == nil {
+				continue
+			}
+			if first {
+				r.beginResigning()
+			}
+			if r.lead != nil {
 				r.manageHandover()
 			}
 			switch {
-			case r == nil:
+			case r.isTakingOver():
+				waiting = true
 			case r.lead == nil:
 				waiting = waiting || r.stillNeeded()
 			case r.lead.handover == nil:
