@@ -32,8 +32,10 @@ const (
 	// restFactor bounds what a distant or overloaded owner costs the consumers here. After a take
 	// that was slower than ProbeTimeout, it is not preferred for this many times as long.
 	restFactor = 4
-	// surveyBackoff is how long an owner is left out after a failed call.
-	surveyBackoff = 2 * time.Second
+	// surveyBackoff is how long an owner is left out after a call has timed out or is unknown to
+	// it. Other failures cost little, and come from a restart or handover that may soon be over.
+	surveyBackoff      = 2 * time.Second
+	shortSurveyBackoff = 200 * time.Millisecond
 )
 
 // backlogs is what a node knows of a topic's waiting messages. It outlives changes of the route.
@@ -60,7 +62,11 @@ func (b *backlogs) note(owner string, report wire.Backlog, err error, now env.In
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err != nil {
-		b.byOwner[owner] = backlog{surveyAt: now.Add(surveyBackoff)}
+		backoff := shortSurveyBackoff
+		if errors.Is(err, rpc.ErrTimeout) || wire.StatusOf(err) == wire.Refused {
+			backoff = surveyBackoff
+		}
+		b.byOwner[owner] = backlog{surveyAt: now.Add(backoff)}
 		return
 	}
 	known := b.byOwner[owner]

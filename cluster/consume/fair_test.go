@@ -200,6 +200,24 @@ func TestSilentOwnerIsLeftOut(t *testing.T) {
 	})
 }
 
+// An owner that has restarted is served again although this node's consumers never run dry.
+func TestRestartedOwnerIsSoonServedAgain(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 2, Tracked: true}, func(s *stage) {
+		s.store(1, 1)
+		s.store(0, 100)
+		s.b2.Stop()
+		s.ask(s.b1, 0, 1).gets(1)
+		s.Sleep(5 * hop)
+		s.b2.Start()
+		took := s.Took(func() {
+			for s.ask(s.b1, 0, 1).gets(1)[0].Partition == 0 {
+				s.Sleep(3 * hop)
+			}
+		})
+		s.Less(took, time.Second)
+	})
+}
+
 // A distant owner with older messages is served, but takes only a fifth of a consumer's time.
 func TestDistantOwnerDoesNotHoldUpTheOthers(t *testing.T) {
 	runOn(t, engine.TopicSpec{Partitions: 2, Tracked: true}, func(s *stage) {
