@@ -33,6 +33,7 @@ type Member struct {
 	Stuck       []cluster.StuckMove `json:"stuck_moves"`
 	StatusError string              `json:"status_error"`
 	Report      struct {
+		Node        string                    `json:"node"`
 		Version     string                    `json:"version"`
 		NotReady    string                    `json:"not_ready"`
 		Faulty      bool                      `json:"faulty"`
@@ -64,6 +65,7 @@ func MemberOf(v cluster.MemberView) Member {
 	}
 	if s := v.Status; s != nil {
 		r := &m.Report
+		r.Node = v.ID
 		r.NotReady = s.NotReady
 		r.Faulty = s.Faulty
 		r.Degraded = s.Degraded
@@ -158,6 +160,9 @@ func (c Cluster) hasLeader() bool {
 	return slices.ContainsFunc(c.Members, func(m Member) bool { return m.Leader })
 }
 
+// isReady reports whether the member was asked for details, and has said that it is ready.
+func (m Member) isReady() bool { return m.Report.Node != "" && m.Report.NotReady == "" }
+
 // Problems returns a sentence for each reason why the cluster is not healthy.
 func (c Cluster) Problems() (all Problems) {
 	slow := c.slowDisks()
@@ -166,6 +171,8 @@ func (c Cluster) Problems() (all Problems) {
 	case len(c.Members) == 0:
 		all.Add(true, "This node has not joined a cluster yet; its /readyz gives the reason.")
 	case c.hasLeader():
+	case slices.ContainsFunc(c.Members, Member.isReady): // a ready member has a leader
+		all.Add(true, "This node does not know the leader, as after a start or during an election.")
 	case slow != "" && allRespond:
 		all.Add(true, "There is no leader, so topics and users cannot be changed.")
 	default:

@@ -21,9 +21,8 @@ func TestProblems(t *testing.T) {
 		problems, notices Problems
 	}{
 		"healthy": {func(_, _ *cluster.MemberView) {}, "alive", nil, nil},
-		"no leader": {func(a, _ *cluster.MemberView) { a.Leader = false }, "alive",
-			Problems{{Severe: true, Text: "There is no leader, so topics and users cannot be changed. " +
-				RegainLeader + "."}}, nil},
+		"a leader that only the others know": {func(a, _ *cluster.MemberView) { a.Leader = false }, "alive",
+			Problems{{Severe: true, Text: "This node does not know the leader, as after a start or during an election."}}, nil},
 		"broken link": {func(a, _ *cluster.MemberView) { a.BrokenLinks = toC }, "alive",
 			Problems{{Severe: true, Node: "a", Text: "a cannot reach c: timeout."}}, nil},
 		"a node that is down is reported once": {
@@ -76,4 +75,12 @@ func TestProblems(t *testing.T) {
 		require.Equal(t, c.problems, got.Problems(), name)
 		require.Equal(t, c.notices, got.Notices(), name)
 	}
+}
+
+func TestNoMemberHasALeader(t *testing.T) {
+	c := Cluster{Members: []Member{
+		MemberOf(cluster.MemberView{Member: metastore.Member{ID: "a"}, Status: &cluster.Status{NotReady: "no leader"}}),
+		{ID: "b", StatusError: "refused"}, {ID: "c", StatusError: "refused"},
+	}}
+	require.Contains(t, c.Problems()[0].Text, RegainLeader)
 }
