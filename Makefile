@@ -85,9 +85,10 @@ sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of ot
 	$(SIM) -profile replicas -first $(DAY)00000 -seeds $$(( $(SEEDS) / 30 ))
 	$(SIM) -profile restore-cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
 
-system-test: ## run whole nodes in virtual time: RUNS seeds from FIRST, for at most BUDGET
+system-test: ## run whole nodes in virtual time: RUNS seeds from FIRST, for at most BUDGET; ROUTINE=1 has no faults
 	go test -v -count 1 -timeout 0 ./sim/systemtest -run '^TestSystem$$' \
-		-runs $(RUNS) -first $(FIRST) -repeat $(REPEAT) -budget $(BUDGET) -keep-going
+		-runs $(RUNS) -first $(FIRST) -repeat $(REPEAT) -budget $(BUDGET) -keep-going \
+		-with '$(WITH)' $(if $(ROUTINE),-routine)
 
 browser-test: ## test the console in Chromium, against three real nodes
 	NARAD_TEST_SIZE=soak go test -v -count 1 ./internal/observe/console -run 'ClusterInABrowser'

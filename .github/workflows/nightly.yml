@@ -26,6 +26,7 @@ jobs:
           - crash
           - bench-smoke
           - system-test RUNS=500 FIRST=${{ github.run_number }}000
+          - system-test ROUTINE=1 RUNS=300 FIRST=${{ github.run_number }}000
           - mutants PART=0/2
           - mutants PART=1/2
           - fuzz TARGETS=all FUZZTIME=5m

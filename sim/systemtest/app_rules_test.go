@@ -165,13 +165,6 @@ func (a *application) checkUnstarted(w *workload, jobs []*job) {
 // checkWaits checks when the jobs started: in the order of their keys, and promptly where they have
 // three copies and healthy workers.
 func (a *application) checkWaits(w *workload, jobs []*job) {
-	var starts [appPartitions][]time.Duration
-	for _, j := range jobs {
-		starts[j.partition] = append(starts[j.partition], j.started())
-	}
-	for _, times := range starts {
-		slices.Sort(times)
-	}
 	previous := map[string]*job{} // by key
 	for _, j := range jobs {
 		ready, started := j.accepted, j.started()
@@ -190,10 +183,7 @@ func (a *application) checkWaits(w *workload, jobs []*job) {
 			a.reach(allHandlersBusy)
 		}
 
-		unserved := ready // since when no job of the partition has started
-		if i, _ := slices.BinarySearch(starts[j.partition], started); i > 0 {
-			unserved = max(ready, starts[j.partition][i-1])
-		}
+		unserved := max(ready, j.lastProgress(jobs))
 		switch {
 		case started-ready > unreceivedTime:
 			a.broken(received, "%v was ready at %v, and did not start within %v", j, ready, unreceivedTime)
@@ -201,6 +191,18 @@ func (a *application) checkWaits(w *workload, jobs []*job) {
 			a.broken(invisible, "%s/%d was unserved for %v from %v", w.topic, j.partition, started-unserved, unserved)
 		}
 	}
+}
+
+// lastProgress returns the last start in j's partition before its own. Where jobs queue for a
+// handler, older jobs of other partitions count too, because it was not j's turn until then.
+func (j *job) lastProgress(jobs []*job) (last time.Duration) {
+	for _, other := range jobs {
+		hadPriority := j.workload == busyJobs && other.sent < j.sent
+		if other.started() < j.started() && (other.partition == j.partition || hadPriority) {
+			last = max(last, other.started())
+		}
+	}
+	return last
 }
 
 // started returns when the job first started, or forever.

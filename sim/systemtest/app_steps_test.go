@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"narad/client"
 )
 
 // appKinds are the steps that only the application's runs have.
@@ -138,12 +140,30 @@ func (r *run) killWorker(step) {
 // what the other nodes have leased for those polls.
 func (r *run) hangAndCrash(s step) {
 	m := r.victim(s)
-	h := m.process.Load().host
+	p := m.process.Load()
+	for i := range appPartitions {
+		r.app.tasks.Go(func() { r.app.pollThrough(p, i) })
+	}
+	time.Sleep(100 * time.Millisecond)
+	h := p.host
 	defer r.end(r.begin("freeze", m, lostCommits))
 	r.net.change(func() { h.frozen.Store(true) })
 	time.Sleep(time.Second + s.For/4)
 	r.bounce(m, r.sigkill, func() { r.net.thaw(h) })
 	r.awaitMember(m)
+}
+
+// pollThrough makes a long poll for one partition, which a node forwards to the owner as it is. It
+// leaves any job that it gets to the workers.
+func (a *application) pollThrough(p *process, partition int) {
+	ctx, topic := context.Background(), keyedJobs.topic
+	m, err := p.client.Consume(ctx, topic, client.ConsumeOptions{Partition: &partition, Wait: 10 * time.Second})
+	if err != nil {
+		return
+	}
+	if err := a.producer.client.Release(ctx, topic, m.Handle); err != nil {
+		a.noteError(keyedJobs, a.producer, err)
+	}
 }
 
 // slowSurvivors stops a node, and then delays the others' responses to the producer a few times.

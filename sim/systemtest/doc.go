@@ -7,4 +7,5 @@
 //
 // To read the package, start with the plan (plan_test.go) and the phases of a run (run_test.go).
 // steps_test.go injects the faults, and monitor_test.go holds the checks that run meanwhile.
+// The app files hold the runs that judge the cluster by what an application sees.
 package systemtest

@@ -121,6 +121,7 @@ var silences = []string{"crash", "power-loss", "isolate"}
 // faultPeriod is when steps may begin.
 const faultPeriod = 25 * time.Second
 
+// newPlan returns the plan of a seed. Every fourth is for the application.
 func newPlan(seed uint64) plan {
 	if *routine || seed%4 == 0 {
 		return newAppPlan(seed, *routine)

@@ -50,9 +50,9 @@ func TestSystem(t *testing.T) {
 		return
 	}
 	if *runs == 0 {
-		// A run does not replay, so it stays out of the gate. Mutants run at the long size.
+		// A run does not replay, so "go test" leaves it out. Mutants run at the long size.
 		testsize.Require(t, testsize.Long)
-		*runs = 100
+		*runs = 130
 		if testsize.AtLeast(testsize.Soak) {
 			*runs = 500
 		}
