@@ -160,20 +160,32 @@ func (c Cluster) hasLeader() bool {
 	return slices.ContainsFunc(c.Members, func(m Member) bool { return m.Leader })
 }
 
+// majorityResponds reports whether enough voters are up to elect a leader.
+func (c Cluster) majorityResponds() bool {
+	margin := 0
+	for _, m := range c.Members {
+		if m.Voter && m.StatusError == "" {
+			margin++
+		} else if m.Voter {
+			margin--
+		}
+	}
+	return margin > 0
+}
+
 // isReady reports whether the member was asked for details, and has said that it is ready.
 func (m Member) isReady() bool { return m.Report.Node != "" && m.Report.NotReady == "" }
 
 // Problems returns a sentence for each reason why the cluster is not healthy.
 func (c Cluster) Problems() (all Problems) {
 	slow := c.slowDisks()
-	allRespond := !slices.ContainsFunc(c.Members, func(m Member) bool { return m.StatusError != "" })
 	switch {
 	case len(c.Members) == 0:
 		all.Add(true, "This node has not joined a cluster yet; its /readyz gives the reason.")
 	case c.hasLeader():
 	case slices.ContainsFunc(c.Members, Member.isReady): // a ready member has a leader
 		all.Add(true, "This node does not know the leader, as after a start or during an election.")
-	case slow != "" && allRespond:
+	case c.majorityResponds(): // a member that has lost its metadata gives its own advice
 		all.Add(true, "There is no leader, so topics and users cannot be changed.")
 	default:
 		all.Add(true, "There is no leader, so topics and users cannot be changed. %s.", RegainLeader)

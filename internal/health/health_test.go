@@ -77,10 +77,9 @@ func TestProblems(t *testing.T) {
 	}
 }
 
-func TestNoMemberHasALeader(t *testing.T) {
-	c := Cluster{Members: []Member{
-		MemberOf(cluster.MemberView{Member: metastore.Member{ID: "a"}, Status: &cluster.Status{NotReady: "no leader"}}),
-		{ID: "b", StatusError: "refused"}, {ID: "c", StatusError: "refused"},
-	}}
-	require.Contains(t, c.Problems()[0].Text, RegainLeader)
+func TestRecoveryIsAdvisedOnlyWithoutAMajority(t *testing.T) {
+	up := MemberOf(cluster.MemberView{Voter: true, Status: &cluster.Status{NotReady: "no leader"}})
+	down := Member{Voter: true, StatusError: "refused"}
+	require.Contains(t, Cluster{Members: []Member{up, down, down}}.Problems()[0].Text, RegainLeader)
+	require.NotContains(t, Cluster{Members: []Member{up, up, down}}.Problems()[0].Text, RegainLeader)
 }
