@@ -55,7 +55,11 @@ func (n *Node) pollCopies() {
 	isCurrent := func(s peerStatus) bool {
 		return s.NotReady == "" && !s.Stopping && !slices.ContainsFunc(s.Groups, isBehind)
 	}
-	canCatchUp := func(g GroupStatus) bool { return g.Behind && led[g.Group].Leader != "" }
+	canCatchUp := func(g GroupStatus) bool {
+		// Raft does not tell a replica of its removal, and its seat stays until the move is over.
+		view := led[g.Group]
+		return g.Behind && view.Leader != "" && !slices.Contains(view.Removed, n.ID())
+	}
 	switch {
 	case len(peers) == 0:
 	case slices.ContainsFunc(peers, isCurrent) && slices.ContainsFunc(own, canCatchUp):

@@ -245,6 +245,7 @@ type GroupStatus struct {
 	Complete bool     `json:"complete,omitempty"`
 	Missing  []string `json:"missing,omitempty"` // wanted members that are not current voters
 	Needed   []string `json:"needed,omitempty"`  // members without any of which it loses its majority
+	Removed  []string `json:"removed,omitempty"` // leaving members that are out of its config
 	Lag      uint64   `json:"lag,omitempty"`     // entries that the slowest replica lacks
 }
 
@@ -325,6 +326,11 @@ func describeGroup(self string, wanted *metastore.Group, s group.Status) GroupSt
 		isCurrent := func(r group.ReplicaStatus) bool { return r.ID == seat.ID && r.Voter && r.Current }
 		if !slices.ContainsFunc(s.Replicas, isCurrent) {
 			status.Missing = append(status.Missing, seat.Member)
+		}
+	}
+	for _, seat := range wanted.Leaving {
+		if !slices.ContainsFunc(s.Replicas, func(r group.ReplicaStatus) bool { return r.ID == seat.ID }) {
+			status.Removed = append(status.Removed, seat.Member)
 		}
 	}
 	for _, r := range s.Replicas {

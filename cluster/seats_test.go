@@ -161,3 +161,12 @@ func TestWhatAGroupIsMissing(t *testing.T) {
 	wanted.Converging = true
 	require.False(t, describe(s).Complete, "the metastore does not know yet")
 }
+
+func TestLeaderNamesRemovedReplicas(t *testing.T) {
+	wanted := &metastore.Group{Leaving: []metastore.Seat{{Member: "c", ID: 3}, {Member: "d", ID: 4}}}
+	s := group.Status{
+		Leader:   group.Leader{Member: "a", Live: true},
+		Replicas: []group.ReplicaStatus{{Replica: group.Replica{ID: 3}}},
+	}
+	require.Equal(t, []string{"d"}, describeGroup("a", wanted, s).Removed)
+}

@@ -1380,6 +1380,7 @@ components:
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}
         missing: {type: array, items: {type: string}, description: "Only from the leader: the nodes whose replicas are not current voters."}
         needed: {type: array, items: {type: string}, description: "Only from the leader: the nodes without any one of which the group would lose its majority."}
+        removed: {type: array, items: {type: string}, description: "Only from the leader: the nodes that are leaving the group, and whose replicas it has already removed."}
         lag: {type: integer, format: int64, description: "Only from the leader: the entries that the slowest replica lacks."}
     QuarantinedCopy:
       type: object
