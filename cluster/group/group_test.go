@@ -1371,6 +1371,17 @@ func TestWhenAGroupIsStuck(t *testing.T) {
 	})
 }
 
+func TestThawedNodeIsNotStuck(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		r.commit(1)
+		r.w.Net().Isolate(m.Name()) // so that its timer comes before the leader's heartbeat
+		m.Pause(2 * stuckAfter)
+		r.e.Sleep(2*stuckAfter + electionTimeout)
+		r.check(r.events[Stuck] == 0, "it blames the group for its own freeze")
+	})
+}
+
 // A recovery would have to write to the same disk.
 func TestStalledDiskIsNotStuck(t *testing.T) {
 	scenario(t, func(r *rig) {
