@@ -2,6 +2,8 @@ package broker
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/bcrypt"
@@ -64,4 +66,22 @@ func TestQuotaCountsDefaultPartitions(t *testing.T) {
 	_, err := c.CreateTopic(NewTopic{Spec: engine.TopicSpec{Name: "t"}})
 	require.Error(t, err)
 	require.Equal(t, CodeQuotaExceeded, c.Explain(err, "t").Code)
+}
+
+// RET-11
+func TestLossIncludesWhatIsAboutToExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, Options{})
+		_, err := r.engine.CreateTopic(engine.TopicSpec{Name: "t", Retention: 24 * time.Hour})
+		require.NoError(t, err)
+		require.NoError(t, r.engine.ProduceBatch("t", []engine.Message{{Payload: []byte("job")}}))
+		for _, want := range []Loss{{}, {Unacked: 1}} {
+			time.Sleep(20 * time.Minute)
+			r.do(func(c *Call) error {
+				loss, err := c.LossFrom("t", engine.TopicPatch{Retention: new(time.Hour)})
+				require.Equal(t, want, loss)
+				return err
+			})
+		}
+	})
 }

@@ -35,14 +35,18 @@ func (l Loss) String() string {
 	return strings.Join(parts, " and ")
 }
 
-// LossFrom counts the messages that are already too old for the retention in a patch, if that is
-// shorter than the topic's. The user must be allowed to make the change.
+// lossMarginMs is how soon a message must expire to count as lost. A backlog that goes minutes
+// after the change is as much of a surprise as one that goes at once.
+const lossMarginMs = 30 * 60 * 1000
+
+// LossFrom counts the messages that are too old for the retention in a patch, or nearly so, if that
+// is shorter than the topic's. The user must be allowed to make the change.
 func (c *Call) LossFrom(name string, patch engine.TopicPatch) (Loss, error) {
 	retentionMs, shorter, err := c.shortensRetention(name, patch)
 	if !shorter {
 		return Loss{}, err
 	}
-	stats, err := c.b.queue.RetentionStats(name, retentionMs)
+	stats, err := c.b.queue.RetentionStats(name, max(retentionMs-lossMarginMs, 1))
 	if err != nil {
 		return Loss{}, err
 	}
