@@ -7,6 +7,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/ledger"
 	"narad/internal/private"
 )
 
@@ -106,9 +107,9 @@ func (p *partition) confirmLocked(h inflight.Handle) {
 // HasOffers reports whether a lease here may still need its confirmation to get its full length.
 func (e *core) HasOffers() (found bool) {
 	for _, t := range e.trackers.inRounds() {
-		t.p.queue.mu.Lock()
-		found = found || t.ledger.HasUnconfirmed(private.DeliveryTimeout)
-		t.p.queue.mu.Unlock()
+		t.onLedger(func(l *ledger.Ledger) {
+			found = found || l.HasShortOffer(t.p.queue.table, e.env.Now(), private.DeliveryTimeout)
+		})
 	}
 	return found
 }

@@ -428,11 +428,14 @@ func (l *Ledger) Visibility(offset int64) time.Duration {
 	return 0
 }
 
-// HasUnconfirmed reports whether a lease of more than the given length is offered and not
-// confirmed. It takes time linear in the entries.
-func (l *Ledger) HasUnconfirmed(length time.Duration) bool {
-	for _, e := range l.open { // order-free: any will do
-		if e.offered && !e.confirmed && e.visibility > length {
+// HasShortOffer reports whether an unconfirmed lease ends within limit, although it is longer than
+// that. It takes time linear in the entries.
+func (l *Ledger) HasShortOffer(table *inflight.Table, now env.Instant, limit time.Duration) bool {
+	for offset, e := range l.open { // order-free: any will do
+		if !e.offered || e.confirmed || e.visibility <= limit {
+			continue
+		}
+		if lease, _ := table.Lookup(offset); lease.Expiry <= now.Add(limit) {
 			return true
 		}
 	}

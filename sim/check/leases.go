@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
@@ -17,19 +18,27 @@ import (
 // This file checks how long the leases of a tracked topic last: one that nobody received ends soon
 // (RTY-16), and one that a consumer holds outlasts a graceful stop or a move (RTY-17).
 
-// maxOffer bounds the offer of the largest message.
-const maxOffer = private.DeliveryTimeout + 20*time.Second
-
-// checkOffer checks a lease that has expired. A node that holds one for itself, as for a redrive,
-// has it restarted.
+// checkOffer checks a lease that has expired. checkRestart has judged one that was restarted.
 func (n *Node) checkOffer(p *partition, t *terms, expiry env.Instant) {
-	if !t.delivered || t.received != 0 || t.restarted || t.interrupted || t.length <= maxOffer {
+	k := p.recordAt(t.offset)
+	if k == nil || !t.delivered || t.received != 0 || t.restarted || t.resumed {
+		return
+	}
+	limit := private.DeliveryTimeout + time.Duration(1+len(k.Record.Payload)>>16)*time.Second
+	if t.length <= limit {
 		return
 	}
 	n.Goal("RTY-16 offer expired")
-	if lasted := expiry.Sub(t.began); lasted > maxOffer {
+	if lasted := expiry.Sub(t.began); lasted > limit {
 		n.failPart(p, model.Violate("RTY-16",
 			"offset %d was leased for %v, although no consumer received it", t.offset, lasted))
+	}
+}
+
+// Keeping records that a node is about to keep leases for itself, as a redrive does.
+func (n *Node) Keeping(ds []*engine.Delivery) {
+	for _, d := range ds {
+		n.Messages.terms[d.Handle.Nonce].kept = true
 	}
 }
 
@@ -96,6 +105,7 @@ func (n *Node) leaseResumed(p *partition, v event.LeaseResumed) {
 	}
 	n.Goal("RTY-17 resumed")
 	t.interrupt()
+	t.resumed = true
 	t.began = l.Expiry.Add(-t.length)
 	n.failPart(p, p.model.Resume(l.Offset, model.Lease{Nonce: nonce, Expiry: int64(l.Expiry)}))
 

@@ -113,6 +113,8 @@ type terms struct {
 	standard    time.Duration // the topic's visibility timeout
 	length      time.Duration
 	restarted   bool       // its owner has given it its length anew
+	kept        bool       // a node has a reason to ask for that, although no consumer has it
+	resumed     bool       // by another ledger, on another clock
 	embedded    bool       // its consumer is in its owner's process
 	at          *partition // the latest to have it
 	offset      int64

@@ -256,6 +256,10 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 	}
 
 	if v.Restarted { // its response was slow, and no consumer has asked for this
+		if n.cluster != nil { // a gateway asks whether a late reply still holds
+			g := n.cluster.leases[v.Lease.Nonce]
+			t.kept = t.kept || !g.returned
+		}
 		if err := t.checkRestart(v); err != nil {
 			return err
 		}
@@ -298,11 +302,11 @@ func (p *partition) reserveOpOf(l inflight.Lease) *model.CopyOperation {
 // checkRestart checks that an owner restarts a lease only on first learning that its response was
 // sent, and only if the lease has lost a third of its length, and at least a second. Any other
 // restart withholds the message beyond its visibility timeout (INV-05). A lease that is longer than
-// its offer may be restarted until it is confirmed.
+// its offer needs no such loss, and may also be kept by a node.
 func (t *terms) checkRestart(v event.LeaseExtended) error {
 	lost := v.At.Sub(t.began)
 	switch {
-	case t.length > private.DeliveryTimeout && !t.confirmed:
+	case t.length > private.DeliveryTimeout && !t.confirmed && (t.received != 0 || t.kept):
 	case t.received == 0:
 		return model.Violate("INV-05", "the lease of offset %d was restarted before its response was sent", v.Lease.Offset)
 	case t.confirmed:

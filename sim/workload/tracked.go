@@ -572,6 +572,9 @@ func (d *redriver) ProduceBatch(topic string, messages []engine.Message) error {
 }
 
 func (d *redriver) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []error {
+	if op == private.OpKeep {
+		d.node.check.Keeping(ds)
+	}
 	if op != private.OpAck {
 		return d.node.front(d.eng).AckDeliveries(ds, op)
 	}
