@@ -119,7 +119,7 @@ func (t *tracker) produceLetters(target string, letters []Message) error {
 	call := produceCall{nowMs: e.env.Wall().UnixMilli(), apart: true} // forward has checked the lease
 	err = e.produceBatch(call, target, letters)
 	if err == nil && !to.isDirect() {
-		sent := &sentLetters{to: to, end: to.acceptedEnd.Load(), at: e.env.Now()}
+		sent := &sentLetters{to: target, end: to.acceptedEnd.Load(), at: e.env.Now()}
 		t.p.topic.letters.Store(sent)
 		to.letters.Store(sent)
 	}
@@ -136,7 +136,7 @@ func (t *tracker) forwardEarly() {
 
 // sentLetters is a batch of dead letters in the WAL.
 type sentLetters struct {
-	to  *topic
+	to  string // by name, so that a deleted topic does not stay in memory
 	end uint64 // the sequence number after them
 	at  env.Instant
 }
@@ -158,7 +158,9 @@ func (t *topic) flushLetters(deadline env.Instant) {
 		e.env.Sleep(drainPoll)
 	}
 	if sent := t.undispatchedLetters(); sent != nil {
-		sent.to.want()
+		if to, err := e.topic(sent.to); err == nil {
+			to.want()
+		}
 		e.dispatcher.FlushTo(sent.end, deadline)
 	}
 }
