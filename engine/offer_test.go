@@ -71,3 +71,18 @@ func TestRemoteLeaseOutlastsGracefulStops(t *testing.T) {
 		require.Equal(t, 1, l.consumeAfter(start, time.Minute-100*time.Millisecond).DeliveryCount)
 	})
 }
+
+// INF-42: a cluster node would tell the client to retry until it has opened the partition.
+func TestStaleHandleOpensNoPartition(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		d := l.offer()
+		require.NoError(t, l.ack(d))
+		l.close()
+		l.mustBoot()
+		l.sleep(time.Second)
+		require.ErrorIs(t, l.ack(d), ErrLeaseGone)
+		require.Nil(t, l.first().tracker())
+	})
+}

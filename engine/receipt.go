@@ -431,6 +431,12 @@ func (p *partition) countUnread(log *segment.Log, from, end int64) (delayed, rep
 	return delayed, repeats
 }
 
+// mayHaveStoredLeases reports whether a partition without a lease table may yet honour a handle.
+// One that was closed as idle has no lease. It requires p.queue.mu.
+func (p *partition) mayHaveStoredLeases() bool {
+	return p.tracked() && (!p.phase().HasFiles() || p.leasesRead.Load() != p.arrivals.Load())
+}
+
 // resumeLeases prepares a closed partition for a repeat of a call that returned errLedgerClosed,
 // and returns an error if the caller must repeat it later. In a cluster the call may come from a
 // handler that must not wait for the disk.

@@ -260,7 +260,9 @@ func (s *trackers) want(p *partition) {
 
 // wantIfBusy is like want, but leaves the ledger closed unless [partition.ledgerIsBusy].
 func (s *trackers) wantIfBusy(p *partition) {
-	if p.hasClosedLedger() {
+	if !p.tracked() {
+		p.leasesRead.Store(p.arrivals.Load()) // in case it becomes tracked while it is closed
+	} else if p.hasClosedLedger() {
 		s.opens.newJob(wantedLedger{p: p, ifBusy: true}.open).request()
 	}
 }
@@ -356,7 +358,9 @@ func (t *tracker) refillInBackground() {
 func (w wantedLedger) open() {
 	p := w.p
 	p.wanted.Store(false)
+	arrival := p.arrivals.Load()
 	if w.ifBusy && !p.ledgerIsBusy() && p.leaveClosed() {
+		p.leasesRead.Store(arrival)
 		return
 	}
 	if err := p.openFilled(false); err != nil {
