@@ -364,8 +364,8 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 			continue
 		}
 		n.checkOffer(p, t, env.Instant(lease.Expiry))
-		if !stalled {
-			p.model.Expired(o, t.received != 0, t.confirmed, now.True)
+		if !stalled { // the next owner need not learn of an expiry after the seal
+			p.model.Expired(o, t.received != 0 && !p.sealed, t.confirmed, now.True)
 		}
 		switch {
 		case t.received == 0:
