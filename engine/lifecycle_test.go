@@ -1091,7 +1091,7 @@ func TestAbandonedStateOfDeletedTopic(t *testing.T) {
 // A call that was waiting to open a partition when its topic was purged gets a documented error.
 func TestPurgeOvertakesAnOpen(t *testing.T) {
 	for want, call := range map[error]func(*core, *Delivery) error{
-		ErrUnavailable: func(e *core, d *Delivery) error { return e.Ack("t", d.Handle) },
+		ErrLeaseGone: func(e *core, d *Delivery) error { return e.Ack("t", d.Handle) },
 		ErrMessageGone: func(e *core, d *Delivery) error {
 			return e.ApplyReceipt("t", private.ReceiptAction{Receipt: d.Durable.Receipt})
 		},
@@ -1110,6 +1110,7 @@ func TestPurgeOvertakesAnOpen(t *testing.T) {
 			l.close()
 			l.mustBoot()
 			l.sleep(time.Second)
+			l.first().leasesRead = 0 // as if the start had yet to look for leases
 			l.start(func(e *core) { l.holdFence(3 * time.Second) })
 			l.sleep(time.Second)
 			l.w.Go("purge", func() { l.purge("t") })

@@ -434,7 +434,22 @@ func (p *partition) countUnread(log *segment.Log, from, end int64) (delayed, rep
 // mayHaveStoredLeases reports whether a partition without a lease table may yet honour a handle.
 // One that was closed as idle has no lease. It requires p.queue.mu.
 func (p *partition) mayHaveStoredLeases() bool {
-	return p.tracked() && (!p.phase().HasFiles() || p.leasesRead.Load() != p.arrivals.Load())
+	return p.tracked() && (!p.phase().HasFiles() || p.leasesRead != p.arrivals)
+}
+
+func (p *partition) arrival() uint8 {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	return p.arrivals
+}
+
+// noteNoLeases records that the files of the given arrival have no stored lease.
+func (p *partition) noteNoLeases(arrival uint8) {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if arrival == p.arrivals {
+		p.leasesRead = arrival
+	}
 }
 
 // resumeLeases prepares a closed partition for a repeat of a call that returned errLedgerClosed,
@@ -447,8 +462,11 @@ func (p *partition) resumeLeases() error {
 		return errLedgerClosed
 	}
 	_, _, err := p.openTracker()
-	if transient(err) || errors.Is(err, errRetired) {
-		return errLedgerClosed
+	switch {
+	case errors.Is(err, errRetired), errors.Is(err, ErrNotPlaced): // its files are gone, or to come
+		return ErrLeaseGone
+	case transient(err): // it has been closed again, which the repeat finds out
+		return nil
 	}
 	return err
 }

@@ -261,7 +261,7 @@ func (s *trackers) want(p *partition) {
 // wantIfBusy is like want, but leaves the ledger closed unless [partition.ledgerIsBusy].
 func (s *trackers) wantIfBusy(p *partition) {
 	if !p.tracked() {
-		p.leasesRead.Store(p.arrivals.Load()) // in case it becomes tracked while it is closed
+		p.noteNoLeases(p.arrival()) // in case it becomes tracked while it is closed
 	} else if p.hasClosedLedger() {
 		s.opens.newJob(wantedLedger{p: p, ifBusy: true}.open).request()
 	}
@@ -358,9 +358,9 @@ func (t *tracker) refillInBackground() {
 func (w wantedLedger) open() {
 	p := w.p
 	p.wanted.Store(false)
-	arrival := p.arrivals.Load()
+	arrival := p.arrival()
 	if w.ifBusy && !p.ledgerIsBusy() && p.leaveClosed() {
-		p.leasesRead.Store(arrival)
+		p.noteNoLeases(arrival)
 		return
 	}
 	if err := p.openFilled(false); err != nil {
