@@ -56,16 +56,19 @@ func (c *Call) LossFrom(name string, patch engine.TopicPatch) (Loss, error) {
 // EventualLossFrom is like [Call.LossFrom], but counts the messages of any age. They are lost if
 // their consumers stay away.
 func (c *Call) EventualLossFrom(name string, patch engine.TopicPatch) (Loss, error) {
-	if _, shorter, err := c.shortensRetention(name, patch); !shorter {
+	retentionMs, shorter, err := c.shortensRetention(name, patch)
+	if !shorter {
 		return Loss{}, err
 	}
 	c.b.queue.FlushDispatch(name)
-	stats, err := c.b.queue.TopicStats(name, engine.AnyPartition)
+	stats, err := c.b.queue.RetentionStats(name, retentionMs)
 	if err != nil {
 		return Loss{}, err
 	}
 	for i := range stats.Partitions {
-		if p := &stats.Partitions[i]; p.Missing == "" && p.ConsumerKnown {
+		p := &stats.Partitions[i]
+		p.Expired = nil
+		if p.Missing == "" && p.ConsumerKnown {
 			unacked := max(p.Unsettled(), 0) + p.Delayed + p.Dying + p.SpilledMessages
 			p.Expired = &private.Expired{End: p.HighWatermark, Unacked: unacked}
 		}
