@@ -34,7 +34,7 @@ func (s *salvager) openTarget(ctx context.Context) (*salvageTarget, error) {
 	if err != nil {
 		return nil, err
 	}
-	topic, err := c.Topic(ctx, s.to)
+	topic, err := describeFully(ctx, c, s.to)
 	if errors.Is(err, client.ErrNotFound) {
 		return nil, fmt.Errorf(`there is no topic %s: choose another with --to, or run "narad topic add %[1]s"`, s.to)
 	}
@@ -48,6 +48,17 @@ func (s *salvager) openTarget(ctx context.Context) (*salvageTarget, error) {
 		}
 	}
 	return t, nil
+}
+
+// describeFully returns a topic, after waiting briefly for the statistics of all its partitions. A
+// node leaves out those of one that it is opening, whose messages would then be produced again.
+func describeFully(ctx context.Context, c *client.Client, name string) (client.Topic, error) {
+	for deadline := time.Now().Add(3 * time.Second); ; time.Sleep(50 * time.Millisecond) {
+		t, err := c.Topic(ctx, name)
+		if err != nil || reportOf(t).Unavailable == 0 || time.Now().After(deadline) {
+			return t, err
+		}
+	}
 }
 
 // restOfDelay returns how much longer a message has to wait.
