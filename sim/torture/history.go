@@ -64,6 +64,7 @@ type (
 		at       time.Duration // just before the signal was sent
 		over     time.Duration // when the process had exited
 		graceful bool
+		asked    bool // to stop, whether or not that succeeded
 		// stopped is the total time for which SIGSTOP paused the process, and so delayed its ticks.
 		stopped    time.Duration
 		diskFailed bool // during the last part of that time
@@ -334,11 +335,20 @@ func (c *checker) leasing(leases []*lease) {
 	}
 }
 
+// isSaved reports whether a lease may have outlasted its process, because its topic is tracked and
+// the process did not die before it was asked to stop (RTY-17).
+func (c *checker) isSaved(l *lease) bool {
+	d := l.delivery
+	return d.count > 0 && d.process < len(c.deaths) && c.deaths[d.process].asked
+}
+
 // settles checks the responses to the requests for one handle.
 func (c *checker) settles(l *lease) {
 	for _, s := range l.settles {
 		switch {
 		case s.process == l.delivery.process:
+		case c.isSaved(l):
+			continue // porcupine checks it
 		case s.outcome == ok:
 			c.violation("%v: handle %s of process %d was accepted by process %d",
 				s.copy, s.handle, l.delivery.process, s.process)

@@ -60,7 +60,7 @@ func (r *run) end(stopped time.Duration) error {
 		if err != nil {
 			return err
 		}
-		d.graceful = code == 0
+		d.asked, d.graceful = true, code == 0
 		r.stopped++
 	} else {
 		if err := p.Kill(); err != nil {

@@ -127,12 +127,16 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 	last := -1
 	for _, process := range sortedProcesses(processes) {
 		if last >= 0 {
-			d := h.deaths[last]
+			d, out := h.deaths[last], model.OK
+			saved := func(l *lease) bool { return l.delivery.process <= last && c.isSaved(l) }
+			if slices.ContainsFunc(leases, saved) {
+				out = model.Unknown
+			}
 			add(model.CopyInput{
 				Op:   model.OpCrash,
 				Call: int64(d.at),
 				Ret:  int64(max(d.over, d.at)),
-			}, model.OK)
+			}, out)
 		}
 		last = process
 	}

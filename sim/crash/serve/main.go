@@ -131,6 +131,7 @@ func topics(ctx context.Context, c *client.Client, prefix string) (acked []strin
 			return nil, err
 		}
 	}
+	var unacked *client.Message
 	for i := range 6 {
 		m, err := c.Consume(ctx, kept, client.ConsumeOptions{Wait: 10 * time.Second})
 		if err != nil {
@@ -143,6 +144,7 @@ func topics(ctx context.Context, c *client.Client, prefix string) (acked []strin
 			}
 		}
 		if i%3 == 0 {
+			unacked = m
 			continue // leave a gap, so that later acks are ahead of the frontier
 		}
 		ack(acking, string(m.Payload))
@@ -170,7 +172,8 @@ func topics(ctx context.Context, c *client.Client, prefix string) (acked []strin
 		return nil, err
 	}
 	ack(deleted, "topic/"+gone)
-	return acked, nil
+	// In the tracked topic, the lease would outlast the stop and hide its message from the check.
+	return acked, c.Nack(ctx, kept, unacked.Handle)
 }
 
 // sleepAwake sleeps for d in short steps. Time in which the machine is stalled, and the server with
