@@ -47,7 +47,9 @@ func (n *Node) leaseConfirmed(p *partition, t *terms) {
 	t.confirmed = true
 	lease, _ := p.model.Lease(t.offset)
 	lasts := env.Instant(lease.Expiry).Sub(t.began)
-	if t.tracked && t.extension == 0 && !t.interrupted && lasts < t.length {
+	// An extension with a length confirms the lease before it is reported.
+	extended := t.extension != 0 || t.action.Op == private.OpExtend && t.action.For != 0
+	if t.tracked && !extended && !t.interrupted && lasts < t.length {
 		n.failPart(p, model.Violate("RTY-16",
 			"the lease of offset %d is confirmed for %v instead of %v", t.offset, lasts, t.length))
 	}
