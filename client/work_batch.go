@@ -17,6 +17,7 @@ type batch struct {
 	node     *node // that delivered them
 	received time.Time
 	length   time.Duration // of their leases
+	minLeft  time.Duration // see job.needsRenewal
 	renewal  action
 	ticket   *ticket
 	jobs     []job
@@ -34,10 +35,20 @@ func (w *work) newBatch(f *fetch, messages []Message, resize bool) *batch {
 		length: f.terms.length, renewal: action{verb: VerbExtend},
 		ticket: w.client.isolator.enter(), jobs: make([]job, len(messages)),
 	}
-	deadline := b.deadlineFrom(f.detour.askedAt)
+	b.minLeft = b.renewEvery()
+	deadline := leaseDeadline(f.detour.askedAt, b.length)
 	first := b.renewEvery() - b.received.Sub(f.detour.askedAt)
 	if messages[0].DeliveryCount > 0 {
 		first = min(first, firstRenewal)
+	}
+	// Until its first renewal, a lease may be only an offer. If that ended under a running handler,
+	// two workers would have one key. So a job is renewed before it starts, unless the handlers are
+	// so quick that this would double their requests.
+	if f.terms.ordered && b.length > offerLength {
+		deadline, b.minLeft = leaseDeadline(f.detour.askedAt, offerLength), max(b.minLeft, offerLength)
+		if w.hasQuickHandlers() {
+			first, b.minLeft = min(first, maxQueued), firstRenewal
+		}
 	}
 	if resize {
 		b.renewal.d = &b.length
@@ -55,16 +66,20 @@ func (w *work) newBatch(f *fetch, messages []Message, resize bool) *batch {
 	return b
 }
 
-// deadlineFrom returns when a handler must stop, given when the request was sent that began or
+// leaseDeadline returns when a handler must stop, given when the request was sent that began or
 // renewed its lease. The margin lets the handler return, and allows for clocks that drift apart.
-func (b *batch) deadlineFrom(sent time.Time) time.Time {
-	margin := min(b.length/10, time.Second) + b.length/1000
-	return sent.Add(b.length - margin)
+func leaseDeadline(sent time.Time, length time.Duration) time.Time {
+	margin := min(length/10, time.Second) + length/1000
+	return sent.Add(length - margin)
 }
 
-// firstRenewal is when a lease of a tracked topic is first renewed at the latest. If the node that
-// delivered it dies before it can tell the owner, the lease would otherwise end after 10 s.
-const firstRenewal = 3 * time.Second
+const (
+	// offerLength is how long a lease of a tracked topic lasts if the node that delivered it dies
+	// before it can tell the owner (RTY-16).
+	offerLength = 10 * time.Second
+	// firstRenewal is when such a lease is first renewed at the latest.
+	firstRenewal = 3 * time.Second
+)
 
 // renewEvery is the time between renewals.
 func (b *batch) renewEvery() time.Duration { return b.length / 3 }

@@ -43,6 +43,7 @@ type fetcher struct {
 type leaseTerms struct {
 	length  time.Duration
 	tracked bool // the length is Work's choice, and every consume asks for it
+	ordered bool // two handlers must never run one key
 }
 
 // termsFor returns the terms for a topic with the given visibility timeout.
@@ -51,7 +52,7 @@ func (w *work) termsFor(timeout time.Duration, tracked bool) leaseTerms {
 	if tracked {
 		length = min(cmp.Or(w.opts.Visibility, timeout), maxVisibility)
 	}
-	return leaseTerms{max(length, time.Millisecond), tracked}
+	return leaseTerms{length: max(length, time.Millisecond), tracked: tracked}
 }
 
 // fetch is one batch consume.
@@ -148,7 +149,9 @@ func (w *work) describe() (leaseTerms, error) {
 	accepted := w.opts.Prefetch > 0 && (t.MaxDeliveries == 0 || isolates)
 	granted := w.opts.Prefetch >= 0 && (harmless || accepted)
 	w.setPermit(permit{granted: granted, expires: t.Tracked, at: time.Now()})
-	return w.termsFor(time.Duration(t.VisibilityMs)*time.Millisecond, t.Tracked), nil
+	terms := w.termsFor(time.Duration(t.VisibilityMs)*time.Millisecond, t.Tracked)
+	terms.ordered = t.Ordered
+	return terms, nil
 }
 
 // permit says whether Work may prefetch. That of a plain topic does not expire, because the

@@ -24,7 +24,7 @@ type job struct {
 	// batch.mu guards the rest.
 	cancel   context.CancelCauseFunc // of the handler's context; nil until it starts
 	expiry   time.Time               // the lease cannot last longer, as far as the client knows
-	deadline time.Time               // the lease cannot expire until after this; see batch.deadlineFrom
+	deadline time.Time               // the lease cannot expire until after this; see leaseDeadline
 	watchdog *time.Timer             // ends the handler's context at deadline; nil until it starts
 	lost     error                   // wraps ErrLeaseLost once a renewal has failed or is too late
 	refused  bool                    // the server has refused that renewal
@@ -70,7 +70,7 @@ func (j *job) applied(a action, sent time.Time) {
 	j.batch.mu.Lock()
 	defer j.batch.mu.Unlock()
 	j.expiry = time.Now().Add(j.batch.length)
-	if deadline := j.batch.deadlineFrom(sent); deadline.After(j.deadline) {
+	if deadline := leaseDeadline(sent, j.batch.length); deadline.After(j.deadline) {
 		j.deadline = deadline
 	}
 }
@@ -95,7 +95,7 @@ func (j *job) watch() {
 func (j *job) needsRenewal() bool {
 	j.batch.mu.Lock()
 	defer j.batch.mu.Unlock()
-	return j.lost == nil && time.Until(j.deadline) < j.batch.renewEvery()
+	return j.lost == nil && time.Until(j.deadline) < j.batch.minLeft
 }
 
 // confirm tells the server that a last delivery is about to start. Until then its lease is

@@ -19,20 +19,22 @@ const (
 type pace struct {
 	since             time.Time // the start of the current window
 	previous, current int
+	lastWasQuick      bool // whenever that handler returned
 }
 
 // advance moves on to the window that contains now.
 func (p *pace) advance(now time.Time) {
 	switch age := now.Sub(p.since); {
 	case age >= 2*paceWindow:
-		*p = pace{since: now}
+		p.since, p.previous, p.current = now, 0, 0
 	case age >= paceWindow:
-		*p = pace{since: p.since.Add(paceWindow), previous: p.current}
+		p.since, p.previous, p.current = p.since.Add(paceWindow), p.current, 0
 	}
 }
 
 func (p *pace) note(began, now time.Time) {
-	if now.Sub(began) < paceWindow {
+	p.lastWasQuick = now.Sub(began) < paceWindow
+	if p.lastWasQuick {
 		p.advance(now)
 		p.current++
 	}
@@ -42,6 +44,12 @@ func (p *pace) note(began, now time.Time) {
 func (p *pace) recent(now time.Time) int {
 	p.advance(now)
 	return max(p.previous, p.current)
+}
+
+func (w *work) hasQuickHandlers() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.pace.lastWasQuick
 }
 
 // prefetchLimit returns the most jobs that may wait for a worker. It requires w.mu.

@@ -518,6 +518,37 @@ func TestHandlerEndsBeforeItsLease(t *testing.T) {
 	}
 }
 
+// The worker's only node dies after it has sent a job, and before it has told the owner.
+func TestOrderedHandlerEndsBeforeItsOffer(t *testing.T) {
+	for _, quickJobs := range []int{0, 1} {
+		q := newFakeQueue()
+		q.addMany("t", quickJobs)
+		slow := q.add("t", "slow", 0)
+		respond := func(r request) reply {
+			if q.count(func(e *entry) bool { return e == slow && isLeased(e) }) > 0 || r.at > offerLength {
+				return reply{status: 503, after: time.Hour}
+			}
+			a := q.respond(r)
+			a.body = strings.Replace(a.body, `"tracked"`, `"ordered":true,"tracked"`, 1)
+			return a
+		}
+		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+			began, started := time.Now(), false
+			stop := startWork(t, c, "t", WorkOptions{Workers: 1}, func(ctx context.Context, m *Message) error {
+				if m.Offset == int64(slow.offset) {
+					started = true
+					<-ctx.Done()
+					assert.Less(t, time.Since(began), offerLength)
+				}
+				return ctx.Err()
+			})
+			time.Sleep(3 * time.Minute)
+			stop()
+			require.Equal(t, quickJobs > 0, started, "only a job that follows a quick one starts unrenewed")
+		})
+	}
+}
+
 // The client cannot tell when in a long poll a lease began, but that must not cost it the lease.
 func TestLeaseShorterThanItsPoll(t *testing.T) {
 	q := newFakeQueue()
