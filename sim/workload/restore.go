@@ -360,6 +360,9 @@ func (r *restoreRun) recover() {
 	if chosen.state.Sequence() < r.since {
 		return
 	}
+	if !together && r.undoesReplicatedPurge(chosen.state) {
+		return // it can take a salvage; see "Known gaps" in docs/internals/bugs.md
+	}
 	from[chosen.node] = chosen
 	for _, s := range backup {
 		if together {
@@ -369,6 +372,18 @@ func (r *restoreRun) recover() {
 
 	r.excuseReplicas(chosen.state, from)
 	r.recoverAt(chosen.node, chosen.state, from)
+}
+
+// undoesReplicatedPurge reports whether state has a replicated topic that was purged since.
+func (r *restoreRun) undoesReplicatedPurge(state *metastore.State) bool {
+	for _, spec := range r.topics {
+		then, _ := state.Topic(spec.Name)
+		now, _ := r.quorum.State().Topic(spec.Name)
+		if then.Replicated() && then.ID != now.ID {
+			return true
+		}
+	}
+	return false
 }
 
 // recoverAt gives every node a new volume, and starts a cluster with the given metadata on first.

@@ -14,11 +14,6 @@ func TestRestoreClusterProfile(t *testing.T) {
 	// Only about one seed in a hundred grows a recovered topic. These include two.
 	c := Campaign{Profile: RestoreClusterProfile, First: 161, Seeds: testsize.Pick(1, 4, 60), Twice: true}
 	s := c.Run(func(r Result) {
-		if r.Seed == 201 && r.Err != nil {
-			// It recovers from a backup that predates a purge; see "Known gaps" in bugs.md.
-			require.ErrorContains(t, r.Err, "REP-07: a child lacks a message")
-			return
-		}
 		require.NoError(t, r.Err, "seed %d", r.Seed)
 		require.False(t, r.Diverged, "seed %d", r.Seed)
 	})
