@@ -31,50 +31,27 @@ CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/ra
 ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy|.*/systemtest)$$
 
-.PHONY: help build short test long soak lint race race-long sim determinism crash wipe-test mutants mutate \
+.PHONY: help build test medium long soak lint race race-long sim determinism crash wipe-test mutants mutate \
 	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test order-test isolation dist
 
-help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
+help:
+	@awk -F ':.*## ' '/^##@/ {printf "\n%s\n", substr($$0, 5)} \
+		/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
+
+##@ Every day
 
 build: ## build the three binaries into bin/
 	go build -o bin/ ./cmd/...
 
-short: ## run the quick tests; PKG=./wal selects a package, here and below
-	go test -short $(PKG)
-
-test: ## run the tests
+test: ## run the short tests; PKG=./wal selects a package, here and below
 	go test $(PKG)
 
-long: ## run the tests with their full enumerations, except those of system-test
-	NARAD_TEST_SIZE=long go test -p 3 -timeout 30m $(filter-out %/systemtest,$(SIZED))
-
-soak: ## run the deepest enumerations and the real-process suites (hours)
-	NARAD_TEST_SIZE=soak go test -timeout 0 $(SIZED)
-
-lint: ## run gofmt, vet and staticcheck
+lint: ## run gofmt, vet, staticcheck and our own rules for sources and pages
 	unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "$$unformatted"; exit 1; }
 	go vet $(PKG)
 	go tool staticcheck $(PKG)
+	NARAD_TEST_SIZE=medium go test ./internal/tidy
 	go mod verify
-
-# Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
-# Only the packages that use real goroutines and sockets run more than their short tests. The
-# whole-node tier has not been run under the detector yet. In Go 1.26 the timers of a synctest bubble
-# share one detector context, which can crash it on several threads, so the gate uses one.
-race: ## run the tests under the race detector; QUICK=1 runs only the short, concurrent ones
-ifdef QUICK
-	go test -race -short -vet=off -p 4 -cpu 1 -parallel 4 $$(go list ./... | grep -E '$(CONCURRENT)')
-else
-	go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
-	go test -race -short $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
-	go test -race -short ./engine ./wal ./segment -skip '$(ENUMERATIONS)'
-endif
-
-race-long: ## the same, one test size larger
-	NARAD_TEST_SIZE=long go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
-	go test -race -timeout 30m $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
-	go test -race -timeout 30m ./engine ./wal ./segment -skip '$(ENUMERATIONS)'
 
 sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of other profiles
 	$(SIM) -first $(DAY)00000 -seeds $(SEEDS)
@@ -85,16 +62,44 @@ sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of ot
 	$(SIM) -profile replicas -first $(DAY)00000 -seeds $$(( $(SEEDS) / 30 ))
 	$(SIM) -profile restore-cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
 
+##@ Larger tests
+
+medium: ## run the tests with larger enumerations and real processes
+	NARAD_TEST_SIZE=medium go test -count 1 -timeout 30m $(PKG)
+
+long: ## run the tests with their full enumerations, except those of system-test
+	NARAD_TEST_SIZE=long go test -count 1 -p 3 -timeout 30m $(filter-out %/systemtest,$(SIZED))
+
+soak: ## run the deepest enumerations and the real-process suites (hours)
+	NARAD_TEST_SIZE=soak go test -count 1 -timeout 0 $(SIZED)
+
+# Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
+# Only the packages that use real goroutines and sockets run more than their short tests. The
+# whole-node tier has not been run under the detector yet. In Go 1.26 the timers of a synctest bubble
+# share one detector context, which can crash it on several threads, so the gate uses one.
+race: ## run the tests under the race detector; QUICK=1 runs only the short, concurrent ones
+ifdef QUICK
+	go test -race -short -vet=off -p 4 -cpu 1 -parallel 4 $$(go list ./... | grep -E '$(CONCURRENT)')
+else
+	NARAD_TEST_SIZE=medium go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
+	go test -race -short $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
+	go test -race -short ./engine ./wal ./segment -skip '$(ENUMERATIONS)'
+endif
+
+race-long: ## the same, one test size larger
+	NARAD_TEST_SIZE=long go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
+	NARAD_TEST_SIZE=medium go test -race -timeout 30m $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
+	NARAD_TEST_SIZE=medium go test -race -timeout 30m ./engine ./wal ./segment -skip '$(ENUMERATIONS)'
+
+fuzz: ## fuzz a rotating share of the targets; TARGETS=all FUZZTIME=60s runs them all
+	.ci/fuzz $(FUZZTIME) $(TARGETS)
+
+##@ Simulation
+
 system-test: ## run whole nodes in virtual time: RUNS seeds from FIRST, for at most BUDGET; ROUTINE=1 has no faults
 	go test -v -count 1 -timeout 0 ./sim/systemtest -run '^TestSystem$$' \
 		-runs $(RUNS) -first $(FIRST) -repeat $(REPEAT) -budget $(BUDGET) -keep-going \
 		-with '$(WITH)' $(if $(ROUTINE),-routine)
-
-browser-test: ## test the console in Chromium, against three real nodes
-	NARAD_TEST_SIZE=soak go test -v -count 1 ./internal/observe/console -run 'ClusterInABrowser'
-
-sim-coverage: ## report what the simulator and the whole-node tier execute, with SEEDS and RUNS
-	.ci/coverage $(SEEDS) $(RUNS)
 
 determinism: build ## compare trace hashes across runs, core counts and, unless QUICK=1, the race detector
 	$(SIM) -twice -seeds 50
@@ -105,6 +110,20 @@ ifndef QUICK
 	go build -race -o $(SIM)-race ./cmd/narad-sim
 	$(SIM)-race -hashes -seeds 30 | cmp bin/hashes -
 endif
+
+sim-coverage: ## report what the simulator and the whole-node tier execute, with SEEDS and RUNS
+	.ci/coverage $(SEEDS) $(RUNS)
+
+mutants: build ## check that every planted bug is caught; PART=k/n runs a share
+	$(SIM) mutants -seeds 2000 -part $(PART)
+
+mutate: build ## score SAMPLE automatic mutants, or with DIFF=main those of a change; see bin/mutate
+	$(SIM) mutate $(if $(DIFF),--diff $(DIFF),--sample $(SAMPLE) --sample-seed $(DAY))
+
+refresh-mutants: ## adapt the mutant patches after a refactoring
+	go run ./cmd/narad-sim mutants -refresh
+
+##@ Real processes
 
 crash: build ## restart a real server after power losses for CRASHTIME; needs FUSE
 	go build -o bin/crash-serve ./sim/crash/serve
@@ -119,23 +138,20 @@ wipe-test: build ## delete WIPES disks under replicated topics, in real clusters
 order-test: ## check the order of 200 keys on three real nodes that are restarted, killed and wiped
 	NARAD_TEST_SIZE=soak go test -v -count 1 -timeout 40m ./cmd/narad -run '^TestOrder(Through|Past)'
 
-mutants: build ## check that every planted bug is caught; PART=k/n runs a share
-	$(SIM) mutants -seeds 2000 -part $(PART)
+# The tests mostly wait, so several run at once. Debian installs haproxy in /usr/sbin.
+deploy-test: ## run deploy/ with helm, docker-compose, haproxy, nginx and prometheus; QUICK=1 skips the slow parts
+	PATH="$$PATH:/usr/sbin:$(CURDIR)/bin/tools/bin" \
+		go test -v -count 1 -timeout 30m -parallel 6 ./deploy/test -deploy $(if $(QUICK),-short)
 
-mutate: build ## score SAMPLE automatic mutants, or with DIFF=main those of a change; see bin/mutate
-	$(SIM) mutate $(if $(DIFF),--diff $(DIFF),--sample $(SAMPLE) --sample-seed $(DAY))
+sqs-test: ## run real SQS clients, which it installs with micromamba, npm and apt; QUICK=1 runs boto3 and Celery
+	.ci/sqs-tools $(if $(QUICK),quick)
+	go test -v -count 1 -timeout 40m -parallel 3 ./server/sqs/clienttest \
+		-tools $(CURDIR)/bin/sqs-tools -tasks $(TASKS) $(if $(QUICK),-short)
 
-docs: ## build the site into bin/_site/html and check its links; needs mdBook, which .ci/mdbook installs
-	PATH="$$PATH:$(CURDIR)/bin/mdbook/bin" go run ./docs/site -source '$(SOURCE_URL)'
+browser-test: ## test the console in Chromium, against three real nodes
+	NARAD_TEST_SIZE=soak go test -v -count 1 ./internal/observe/console -run 'ClusterInABrowser'
 
-reference: ## regenerate the pages in docs/reference from their sources
-	go test -run '^TestReferencePage' ./cmd/narad ./server ./internal/config ./internal/observe/metrics -update
-
-refresh-mutants: ## adapt the mutant patches after a refactoring
-	go run ./cmd/narad-sim mutants -refresh
-
-fuzz: ## fuzz a rotating share of the targets; TARGETS=all FUZZTIME=60s runs them all
-	.ci/fuzz $(FUZZTIME) $(TARGETS)
+##@ Benchmarks
 
 bench: ## write the benchmark report to figures/; needs an idle machine
 	go run ./cmd/narad-bench all --out figures
@@ -151,15 +167,13 @@ endif
 isolation: build ## measure a bystander's p99 under each kind of attack; needs an idle machine
 	bin/narad-bench isolation
 
-# The tests mostly wait, so several run at once. Debian installs haproxy in /usr/sbin.
-deploy-test: ## run deploy/ with helm, docker-compose, haproxy, nginx and prometheus; QUICK=1 skips the slow parts
-	PATH="$$PATH:/usr/sbin:$(CURDIR)/bin/tools/bin" \
-		go test -v -count 1 -timeout 30m -parallel 6 ./deploy/test -deploy $(if $(QUICK),-short)
+##@ Documentation and releases
 
-sqs-test: ## run real SQS clients, which it installs with micromamba, npm and apt; QUICK=1 runs boto3 and Celery
-	.ci/sqs-tools $(if $(QUICK),quick)
-	go test -v -count 1 -timeout 40m -parallel 3 ./server/sqs/clienttest \
-		-tools $(CURDIR)/bin/sqs-tools -tasks $(TASKS) $(if $(QUICK),-short)
+docs: ## build the site into bin/_site/html and check its links; needs mdBook, which .ci/mdbook installs
+	PATH="$$PATH:$(CURDIR)/bin/mdbook/bin" go run ./docs/site -source '$(SOURCE_URL)'
+
+reference: ## regenerate the pages in docs/reference from their sources
+	go test -run '^TestReferencePage' ./cmd/narad ./server ./internal/config ./internal/observe/metrics -update
 
 dist: ## cross-compile release archives and their checksums into dist/; VERSION=0.1.0 names them
 	rm -rf dist

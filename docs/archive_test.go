@@ -21,7 +21,9 @@ var distDir = flag.String("dist", "", `test the archives of "make dist" in this 
 
 // Someone who has only a release archive can follow the getting-started page that is in it.
 func TestArchive(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	if *distDir == "" {
+		testsize.Require(t, testsize.Medium) // it builds an archive
+	}
 	needs(t, "bash", "curl", "git", "tar")
 	run := func(name string, args ...string) string {
 		out, err := exec.Command(name, args...).CombinedOutput()

@@ -29,8 +29,8 @@ import (
 // guarantees they gave, and a checker that compares a recovery with the oracle.
 
 // sampled reports whether case i of an enumeration runs at the current test size: one in short cases
-// with -short, one in normal by default, and all of them from Long on.
-func sampled(i, short, normal int) bool { return i%testsize.Pick(short, normal, 1) == 0 }
+// at Short, one in medium at Medium, and all of them from Long on.
+func sampled(i, short, medium int) bool { return i%testsize.Pick(short, medium, 1) == 0 }
 
 // proofOptions make segments roll after a few messages.
 func proofOptions() Options { return Options{SegmentBytes: 4096, WALSegmentBytes: 4096} }

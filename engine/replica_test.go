@@ -947,9 +947,7 @@ func TestOldRecordsLeaveAFilledLedgerAlone(t *testing.T) {
 
 // A ledger can outgrow any message: in the log, in a replay of its chunks, and in a fill.
 func TestLongJournalIsReplicated(t *testing.T) {
-	if testing.Short() {
-		t.Skip("leases 300,000 messages")
-	}
+	testsize.Require(t, testsize.Medium) // it leases 300,000 messages
 	inTrio(t, Options{}, func(c *trio) {
 		const messages = 300_000
 		c.topic(TopicSpec{Name: "t", Tracked: true, MaxInFlight: MaxCap, Visibility: time.Hour})

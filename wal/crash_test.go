@@ -22,8 +22,8 @@ import (
 // and after every change to it, and open every image that a crash at that moment could leave.
 
 // sample reports whether case i of an enumeration runs at this test size: one in every short cases
-// under -short, one in every normal by default, and all of them at the larger sizes.
-func sample(i, short, normal int) bool { return i%testsize.Pick(short, normal, 1) == 0 }
+// at Short, one in every medium at Medium, and all of them at the larger sizes.
+func sample(i, short, medium int) bool { return i%testsize.Pick(short, medium, 1) == 0 }
 
 // tally counts the images examined by this package's tests.
 var tally disk.Tally

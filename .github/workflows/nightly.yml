@@ -20,7 +20,7 @@ jobs:
       matrix:
         target:
           - sim
-          - test
+          - medium
           - long
           - determinism
           - crash
@@ -33,6 +33,9 @@ jobs:
           - race-long
           - soak
           - deploy-test
+          - sqs-test
+          - wipe-test
+          - order-test
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
@@ -42,6 +45,8 @@ jobs:
         run: sudo apt-get update && sudo apt-get install -y --no-install-recommends haproxy prometheus
       - if: matrix.target == 'crash'
         run: sudo apt-get update && sudo apt-get install -y --no-install-recommends fuse3
+      - if: matrix.target == 'sqs-test'
+        uses: mamba-org/setup-micromamba@v2
       - run: make ${{ matrix.target }}
 
   # Every shard must run the same binary, because a seed's run depends on the code.

@@ -1,16 +1,22 @@
 // Package testsize scales enumerations and randomized tests to the time available, and fixes
-// their [Seed].
+// their [Seed]. NARAD_TEST_SIZE selects the size:
 //
-//	Short    go test -short          seconds per package
-//	Default  go test                 a few minutes in all
-//	Long     NARAD_TEST_SIZE=long    make long; CI runs some packages, the nightly all
-//	Soak     NARAD_TEST_SIZE=soak    make soak; hours, on a quiet machine
+//	short     go test        seconds per package
+//	medium    make medium    adds real processes; what CI runs for most packages
+//	long      make long      full enumerations and real clusters; CI runs some packages
+//	soak      make soak      hours, on a quiet machine
+//
+// Exceptions for single packages may follow the size, as in "medium narad/wal=long". Without the
+// variable, tests are short, and benchmarks and fuzzing are medium. The -short flag overrides it.
 package testsize
 
 import (
+	"flag"
 	"fmt"
 	"os"
+	"runtime/debug"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -20,33 +26,87 @@ type Size int
 // The sizes, in ascending order.
 const (
 	Short Size = iota
-	Default
+	Medium
 	Long
 	Soak
 )
 
-var names = []string{"short", "default", "long", "soak"}
+// Default is the former name of Medium.
+const Default = Medium
 
-// current panics on an unknown size, so that a typo cannot silently shrink a CI run.
-func current() Size {
-	name := os.Getenv("NARAD_TEST_SIZE")
-	i := slices.Index(names, name)
-	switch {
-	case testing.Short():
-		return Short
-	case name == "":
-		return Default
-	case i >= 0:
-		return Size(i)
+const variable = "NARAD_TEST_SIZE"
+
+var names = []string{"short", "medium", "long", "soak"}
+
+// selected is the size that the environment selects for this test binary.
+var selected Size
+
+// init panics on an unknown size, so that a typo cannot silently shrink a CI run.
+func init() {
+	setting := os.Getenv(variable)
+	if setting == "" && (hasFlag("bench") || hasFlag("fuzz")) {
+		setting = names[Medium]
 	}
-	panic(fmt.Sprintf("NARAD_TEST_SIZE is %q; want one of %q", name, names))
+	var err error
+	if selected, err = parse(setting, testedPackage()); err != nil {
+		panic(err)
+	}
+	if selected == Short { // rapid scales its checks by this flag
+		testing.Init()
+		if err := flag.Set("test.short", "true"); err != nil {
+			panic(err)
+		}
+	}
+}
+
+// hasFlag reports whether a test flag with this prefix is given. It works before flags are parsed.
+func hasFlag(prefix string) bool {
+	return slices.ContainsFunc(os.Args, func(arg string) bool {
+		return strings.HasPrefix(arg, "-test."+prefix)
+	})
+}
+
+// testedPackage returns the import path of the package that this binary tests.
+func testedPackage() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return ""
+	}
+	return strings.TrimSuffix(info.Path, ".test")
+}
+
+// parse returns the size that a setting gives to a package. The last word that applies wins.
+func parse(setting, pkg string) (Size, error) {
+	size := Short
+	for word := range strings.FieldsSeq(setting) {
+		target, name, isException := strings.Cut(word, "=")
+		if !isException {
+			target, name = pkg, word
+		}
+		i := slices.Index(names, name)
+		if i < 0 {
+			return 0, fmt.Errorf("%s names the size %q; want one of %q", variable, name, names)
+		}
+		if target == pkg {
+			size = Size(i)
+		}
+	}
+	return size, nil
+}
+
+func current() Size {
+	_ = os.Getenv(variable) // the test cache does not notice what init has read
+	if testing.Short() {
+		return Short
+	}
+	return selected
 }
 
 // AtLeast reports whether this run has size s or a larger one. Like [testing.Short], it must not be
 // called before flags are parsed.
 func AtLeast(s Size) bool { return current() >= s }
 
-// Pick returns the value for this run's size. The arguments correspond to Short, Default, Long and
+// Pick returns the value for this run's size. The arguments correspond to Short, Medium, Long and
 // Soak, and the last one given also covers the larger sizes.
 func Pick[T any](short T, larger ...T) T {
 	values := append([]T{short}, larger...)
@@ -57,6 +117,6 @@ func Pick[T any](short T, larger ...T) T {
 func Require(t testing.TB, s Size) {
 	t.Helper()
 	if !AtLeast(s) {
-		t.Skipf("runs with NARAD_TEST_SIZE=%s", names[s])
+		t.Skipf("runs with %s=%s", variable, names[s])
 	}
 }

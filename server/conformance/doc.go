@@ -2,7 +2,7 @@
 // requests and expected responses, and [Run] checks them against any server given its URL. This
 // package is not a stable API.
 //
-//	go test ./server/conformance      # an in-process server and the real binary
+//	make long PKG=./server/conformance   # an in-process server and the real binary
 //	NARAD_CONFORMANCE_URL=http://127.0.0.1:7942 go test ./server/conformance -run URL
 //
 // The second command tests a running server. If it requires authentication, set

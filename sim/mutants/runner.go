@@ -337,6 +337,7 @@ func (r *Runner) try(ctx context.Context, key trialKey, dropped int, cpu time.Du
 	cmd := exec.CommandContext(limited, p.path, args...)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "TMPDIR="+work,
+		"NARAD_TEST_SIZE="+cmp.Or(os.Getenv("NARAD_TEST_SIZE"), "medium"),
 		"GOMAXPROCS=1", "GOGC=400", "GOMEMLIMIT=2GiB", "GODEBUG=asyncpreemptoff=1",
 		"RAPID_NOFAILFILE=1", "RAPID_SHRINKTIME=0s", "RAPID_SEED=1",
 		fmt.Sprintf("NARAD_PROBE=%d %.0f %q", dropped, math.Ceil(cpu.Seconds()), marksFile))
