@@ -117,9 +117,6 @@ func (r *compactRound) survey() (survey, private.DiskPin) {
 
 // compactAll gives each partition that has files here one pass, if it needs one.
 func (e *core) compactAll() {
-	if e.meta.State().Knows(metastore.LevelTombstones) != nil {
-		return
-	}
 	round := &compactRound{engine: e}
 	for _, t := range e.allTopics() {
 		if !t.settings.Load().DeleteAcked {

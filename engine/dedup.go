@@ -48,8 +48,7 @@ func dedupOf(settings *metastore.Topic, partition int32) record.Dedup {
 	}
 }
 
-// dedupLimits returns the limits for an idempotent record. If an older build accepted it, the
-// current settings are the best guess.
+// dedupLimits returns the limits stored with r, or the current settings if r is not idempotent.
 func (p *partition) dedupLimits(r *segment.Record) record.Dedup {
 	if d, ok := r.Fields.Dedup(); ok {
 		return d
@@ -57,24 +56,15 @@ func (p *partition) dedupLimits(r *segment.Record) record.Dedup {
 	return dedupOf(p.topic.settings.Load(), AnyPartition)
 }
 
-// appendSightings appends an idempotent record under its identity: user, ID, key and partition
-// parameter. An older build did not store that parameter, so its records have both identities that
-// are possible in this partition.
-func (p *partition) appendSightings(
-	dst []ledger.Sighting, offset int64, r *segment.Record,
-) []ledger.Sighting {
+// sightingOf returns an idempotent record under its identity: user, ID, key and partition parameter.
+func sightingOf(offset int64, r *segment.Record) ledger.Sighting {
 	hash, _ := r.Fields.Hash()
-	with := func(parameter int64) ledger.Sighting {
-		return ledger.Sighting{
-			Hash:   hash.Within(dedupKey(r), parameter),
-			Offset: offset,
-			SentMs: r.Fields.SentMs(),
-		}
+	d, _ := r.Fields.Dedup()
+	return ledger.Sighting{
+		Hash:   hash.Within(dedupKey(r), d.Partition),
+		Offset: offset,
+		SentMs: r.Fields.SentMs(),
 	}
-	if d, ok := r.Fields.Dedup(); ok {
-		return append(dst, with(d.Partition))
-	}
-	return append(dst, with(int64(AnyPartition)), with(int64(p.index)))
 }
 
 // dedupKey returns the key that a repeat of r must have too, if any.
@@ -174,26 +164,22 @@ func (t *dedupTable) admit(base int64, records []segment.Record, i int) (distanc
 	r := &records[i]
 	offset := base + int64(i)
 	limits := t.p.dedupLimits(r)
-	sightings := t.p.appendSightings(make([]ledger.Sighting, 0, 2), offset, r)
-	for _, s := range sightings {
-		// The latest candidate may not qualify although an earlier one does.
-		for at := range t.originals.Originals(s, limits.WindowMs) {
-			if offset-at > limits.Records {
-				t.p.reportDedupLimit(event.LimitRecords, limits.Records)
-				break
-			}
-			suppresses, err := t.suppresses(base, records, at, s.SentMs)
-			if err != nil {
-				return 0, err
-			}
-			if suppresses {
-				return offset - at, nil
-			}
+	s := sightingOf(offset, r)
+	// The latest candidate may not qualify although an earlier one does.
+	for at := range t.originals.Originals(s, limits.WindowMs) {
+		if offset-at > limits.Records {
+			t.p.reportDedupLimit(event.LimitRecords, limits.Records)
+			break
+		}
+		suppresses, err := t.suppresses(base, records, at, s.SentMs)
+		if err != nil {
+			return 0, err
+		}
+		if suppresses {
+			return offset - at, nil
 		}
 	}
-	for _, s := range sightings {
-		t.originals.Add(s)
-	}
+	t.originals.Add(s)
 	return 0, nil
 }
 
@@ -323,7 +309,7 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 			return err
 		}
 		if distance, hasVerdict := r.Fields.Verdict(); hasVerdict && distance == 0 {
-			seen = p.appendSightings(seen, offset-1, &r)
+			seen = append(seen, sightingOf(offset-1, &r))
 			t.setSize(len(seen)) // after a restart, many tables grow at once
 		}
 		bytes += r.Size()
@@ -466,7 +452,7 @@ func originalOf(
 	if err != nil {
 		return self, "", err
 	}
-	// An older build copies a verdict into another log, where it means nothing.
+	// A wrong verdict would lose a message, so check that it names an original of the same one.
 	hash, _ := r.Fields.Hash()
 	originalHash, _ := original.Fields.Hash()
 	originalDistance, _ := original.Fields.Verdict()

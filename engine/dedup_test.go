@@ -261,20 +261,7 @@ func TestExpiringOriginalSuppressesNothing(t *testing.T) {
 	})
 }
 
-// RTY-11: an old record without a verdict may have been dropped, so it suppresses no repeat.
-func TestRecordWithoutAVerdict(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		a := segment.Attributes{ID: "a", SentMs: l.m.Wall().UnixMilli(), Hash: record.HashID("", "a")}
-		l.commitByHand(segment.Record{Payload: []byte("1"), Fields: a.Append(nil)})
-		l.send(withID("a", 2))
-		require.Equal(t, "1 2", l.delivered())
-	})
-}
-
-// RTY-12: an older build copies verdicts into another log. They drop nothing there, unless they
-// happen to name an original of the same message.
+// RTY-12: a verdict drops nothing unless it names an original of the same message.
 func TestCopiedVerdictsDropNothing(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

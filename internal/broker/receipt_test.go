@@ -131,12 +131,9 @@ type confirming struct {
 func (q *confirming) Metastore() metastore.Store    { return q.store }
 func (q *confirming) Confirm(ds []*engine.Delivery) { q.confirmed += len(ds) }
 
-// RTY-09: a last delivery is left unconfirmed only if its owner will repeat it in isolation.
-func TestLastDeliveryIsConfirmedForAnOlderOwner(t *testing.T) {
-	for _, tc := range []struct{ level, limit, want int }{
-		{metastore.OldestLevel, 3, 0},
-		{metastore.LevelExpired - 1, 2, 1}, {metastore.LevelExpired, 2, 0},
-	} {
+// RTY-09: a last delivery is left unconfirmed, so that its owner repeats it in isolation.
+func TestLastDeliveryIsLeftUnconfirmed(t *testing.T) {
+	for _, tc := range []struct{ count, limit, want int }{{1, 3, 1}, {3, 3, 0}, {2, 2, 0}} {
 		r := newRig(t, Options{})
 		q := &confirming{Queue: r.queue, store: metastoretest.NewStore()}
 		r.queue = q
@@ -146,14 +143,10 @@ func TestLastDeliveryIsConfirmedForAnOlderOwner(t *testing.T) {
 		}.WithDefaults()
 		require.NoError(t, q.store.Create(metastoretest.Topic("dead", 1)))
 		require.NoError(t, q.store.Create(topic))
-		member := metastore.Member{ID: "n1", Volume: "v1", Level: tc.level}
-		require.NoError(t, q.store.Propose(func(*metastore.State) (metastore.Change, error) {
-			return metastore.PutMember(member), nil
-		}))
 
 		r.do(func(c *Call) error {
 			c.receive.tentative = true
-			c.confirm([]*engine.Delivery{{Topic: "q", DeliveryCount: tc.limit}})
+			c.confirm([]*engine.Delivery{{Topic: "q", DeliveryCount: tc.count}})
 			return nil
 		})
 		require.Equal(t, tc.want, q.confirmed, "%+v", tc)

@@ -10,7 +10,6 @@ import (
 	"narad/internal/admit"
 	"narad/internal/auth"
 	"narad/internal/ledger"
-	"narad/internal/metastore"
 	"narad/internal/private"
 )
 
@@ -459,13 +458,11 @@ func (c *Call) send(ds ...*engine.Delivery) error {
 // them has crashed. It is repeated in isolation instead (RTY-09). confirm modifies ds.
 func (c *Call) confirm(ds []*engine.Delivery) {
 	if c.receive.tentative {
-		state := c.b.state()
-		t, _ := state.Topic(ds[0].Topic)
-		isolates := t.MaxDeliveries != 2 || state.Knows(metastore.LevelExpired) == nil
+		t, _ := c.b.state().Topic(ds[0].Topic)
 		var last []*engine.Delivery
 		others := ds[:0]
 		for _, d := range ds {
-			if d.Isolated || isolates && ledger.MayIsolate(d.DeliveryCount, int(t.MaxDeliveries)) {
+			if d.Isolated || ledger.MayIsolate(d.DeliveryCount, int(t.MaxDeliveries)) {
 				last = append(last, d)
 			} else {
 				others = append(others, d)

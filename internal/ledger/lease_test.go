@@ -79,11 +79,8 @@ func TestIsolation(t *testing.T) {
 		{2, "eu", true}, {2, "n", false}, {1, "u", false},
 		{3, "nnu", true}, {3, "nun", false}, {3, "nsn", false}, {3, "nns", false},
 	} {
-		for _, mode := range []string{"running", "restarting", "older release"} {
-			o := Options{
-				Policy:      Policy{MaxDeliveries: c.maxDeliveries},
-				OmitExpired: func() bool { return mode == "older release" },
-			}
+		for _, mode := range []string{"running", "restarting"} {
+			o := Options{Policy: Policy{MaxDeliveries: c.maxDeliveries}}
 			l := New(o, State{Mark: 1, Entries: []Entry{{}}}, noAcks)
 			for _, end := range c.ends {
 				l.Take()
@@ -107,7 +104,7 @@ func TestIsolation(t *testing.T) {
 			}
 			l.Take()
 			_, isolated := l.Delivery(0)
-			require.Equal(t, c.isolated && mode != "older release", isolated, "%+v, %s", c, mode)
+			require.Equal(t, c.isolated, isolated, "%+v, %s", c, mode)
 		}
 	}
 }

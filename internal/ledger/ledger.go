@@ -79,9 +79,6 @@ type Options struct {
 	Seed     [32]byte // for jitter and run IDs; use a fresh one for each ledger
 	// Observe, if set, is called for each [Change]. It must not call the ledger.
 	Observe func(Change)
-	// OmitExpired, if set, reports whether the files must be written without [Entry.Expired],
-	// because a release that does not know it may have to read them.
-	OmitExpired func() bool
 }
 
 // Ledger holds the open messages of one partition. It is not safe for concurrent use, and no method
@@ -92,8 +89,6 @@ type Ledger struct {
 	overflow int // see Share
 	observe  func(Change)
 	random   *env.Stream
-
-	omitExpired func() bool // may be nil
 
 	// The ledger's clock; see the package comment.
 	opened   env.Instant // when New was called
@@ -174,7 +169,6 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 	if l.observe == nil {
 		l.observe = func(Change) {}
 	}
-	l.omitExpired = o.OmitExpired
 	l.nowMs = l.openedMs
 	l.journaled = l.mark
 	l.SetPolicy(o.Policy)

@@ -56,7 +56,7 @@ func (l *Ledger) BeginSpill() *Spill {
 
 	l.spill = &Spill{ID: l.random.Uint64(), Entries: make([]Entry, 0, len(slots)-keep)}
 	for _, s := range slots[keep:] {
-		l.spill.Entries = append(l.spill.Entries, l.stored(l.open[s.offset].Entry))
+		l.spill.Entries = append(l.spill.Entries, l.open[s.offset].Entry)
 	}
 	if len(l.runs) >= l.maxRuns() {
 		l.mergeSmallestRuns()

@@ -24,17 +24,9 @@ type State struct {
 
 // addEntry appends an entry of l with its error text and its durable lease, if it has them.
 func (s *State) addEntry(l *Ledger, e Entry) {
-	s.Entries = append(s.Entries, l.stored(e))
+	s.Entries = append(s.Entries, e)
 	s.setError(e.Offset, l.errors[e.Offset])
 	s.setLease(e.Offset, l.leases[e.Offset])
-}
-
-// stored returns e as it goes into the journal or a run.
-func (l *Ledger) stored(e Entry) Entry {
-	if e.Expired && l.omitExpired != nil && l.omitExpired() {
-		e.Expired = false
-	}
-	return e
 }
 
 func (s *State) setLease(offset int64, lease Lease) {

@@ -41,7 +41,7 @@ type Change struct {
 	ParentLink *ParentLink     `json:"tie,omitempty"`
 	UpTo       uint64          `json:"up_to,omitempty"` // a state sequence number
 	// AvoidTargets keeps a child's new partitions off the targets of its parent's moves. It is part
-	// of the change because members at [OldestLevel] avoid them only if it is set.
+	// of the change so that old entries replay the same on every node.
 	AvoidTargets bool `json:"avoid_targets,omitempty"`
 	// Tombstone makes a deletion or replacement leave a topic tombstone. It is part of the change
 	// so that old entries replay the same on every node.

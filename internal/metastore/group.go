@@ -350,9 +350,6 @@ func (s *State) stepGroup(c *Change) error {
 	case c.Op == opRefound && seat.ID != 0:
 		g.refound(seat)
 	case c.Op == opStrand:
-		if err := s.Knows(LevelTopicTombstones); err != nil {
-			return err
-		}
 		g.strand(1)
 	case c.Op == opConverged:
 		g.Leaving, g.Converging = nil, false

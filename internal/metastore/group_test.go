@@ -211,17 +211,10 @@ func TestStrandedGroups(t *testing.T) {
 	require.Equal(t, Seat{"a", "a2", 0, after.Revision}, after.Seats[0])
 }
 
-// An older member would stop at the change.
-func TestStrandNeedsEveryMemberToKnowIt(t *testing.T) {
+func TestStrand(t *testing.T) {
 	g := newGrouped(t, "a", "b", "c")
 	g.found()
 	before := g.Group(1)
-	g.must(PutMember(Member{ID: "a", Volume: before.Seats[0].Volume, Level: OldestLevel}))
-	strand := g.Group(1).Strand()
-	next := *g.State
-	require.ErrorIs(t, next.stepGroup(&strand), ErrOlderMember)
-
-	g.must(PutMember(Member{ID: "a", Volume: before.Seats[0].Volume, Level: Level}))
 	g.must(g.Group(1).Strand())
 	require.True(t, g.Group(1).Stranded)
 	require.Empty(t, g.Group(1).Founders)

@@ -9,21 +9,11 @@ import (
 // Feature levels. A binary understands every change up to its level. An unknown change stops a
 // replica, so a cluster makes no change above the level of its oldest member.
 const (
-	// OldestLevel is the level of commit dc230341. Earlier builds are not supported.
-	OldestLevel = 13
-	// LevelExpired has no change of its own. A ledger's files, which moves and replicas copy, say
-	// which messages have had an expired lease. An older owner isolates nothing in a topic that
-	// allows two deliveries.
-	LevelExpired = 14
-	// LevelTombstones has no change of its own. Logs, which moves and fills copy, may be compacted.
-	// An older owner could take a tombstone for an empty message.
-	LevelTombstones = 15
-	// LevelTopicTombstones adds Change.Tombstone, which is about topics rather than records. It
-	// also adds [Group.Strand].
-	LevelTopicTombstones = 16
 	// LevelOrdered has ordered topics. An older owner would take them for ordinary ones.
 	LevelOrdered = 17
 
+	// OldestLevel is the lowest level that this binary can be upgraded from.
+	OldestLevel = LevelOrdered
 	// Level is this binary's feature level.
 	Level = LevelOrdered
 )
@@ -103,8 +93,7 @@ func (s *State) CheckSupported(c Change) error {
 func (s *State) CheckUpgradable(member string) error {
 	if m, _ := s.Member(member); !m.Removed && m.level() < OldestLevel {
 		return fmt.Errorf("the data directory has feature level %d, but the oldest supported level "+
-			"is %d: upgrade every node to the build of commit %s first",
-			m.Level, OldestLevel, upgradingCommit)
+			"is %d: see \"Upgrading\" in CHANGELOG.md", m.Level, OldestLevel)
 	}
 	return nil
 }

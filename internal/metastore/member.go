@@ -78,8 +78,6 @@ func (s *State) putMember(c *Change) error {
 		return ErrMemberRemoved
 	case m.Removed && s.Involves(m.ID):
 		return ErrMemberOwns
-	case !m.Removed && m.Level < LevelTopicTombstones && len(s.tombstones) > 0:
-		return fmt.Errorf("%w: %s cannot store topic tombstones; upgrade it", ErrOlderMember, m.ID)
 	case !m.Removed && m.level() < LevelOrdered && slices.ContainsFunc(s.entries, isOrdered):
 		return fmt.Errorf("%w: %s cannot serve ordered topics; upgrade it", ErrOlderMember, m.ID)
 	}

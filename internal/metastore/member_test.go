@@ -85,7 +85,7 @@ func TestNoChangeAboveMemberLevel(t *testing.T) {
 	h := &history{&State{}, t}
 	h.put(Member{ID: "a", Volume: "1", Level: Level})
 	h.put(Member{ID: "b", Volume: "1", Level: Level})
-	h.put(Member{ID: "c", Volume: "1", Level: OldestLevel, Dead: true})
+	h.put(Member{ID: "c", Volume: "1", Level: Level - 1, Dead: true})
 	require.NoError(t, h.topic(opCreate, "t", 1))
 	move := SetTarget(PartitionEpoch{Topic: "t", Incarnation: "0123456789abcdef", Epoch: 1}, "b")
 	move.Level = Level

@@ -199,15 +199,14 @@ func (r proposer) Replace(id base.Incarnation, t Topic) error {
 		if now := s.entry(t.Name); now != nil && now.ID != id {
 			return Change{}, ErrOtherIncarnation
 		}
-		return s.ending(Change{Op: opReplace, Topic: &t}), nil
+		return Change{Op: opReplace, Topic: &t, Tombstone: true}, nil
 	}))
 }
 
 // Delete implements [Store].
 func (r proposer) Delete(name string, id base.Incarnation) error {
-	c := Change{Op: opDelete, Topic: &Topic{Name: name, ID: id}}
-	plan := func(s *State) (Change, error) { return s.ending(c), nil }
-	return annotate("delete topic", name, r.propose(plan))
+	c := Change{Op: opDelete, Topic: &Topic{Name: name, ID: id}, Tombstone: true}
+	return annotate("delete topic", name, r.propose(c.always))
 }
 
 // AppendSchema implements [Store].

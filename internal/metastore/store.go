@@ -156,12 +156,8 @@ type OldFormatError struct {
 
 func (e *OldFormatError) Error() string {
 	return fmt.Sprintf("metastore: %s has format %d, but the oldest supported format is %d: "+
-		"open the data directory once with the build of commit 6ac57af7, and then with that of %s",
-		e.File, e.Format, e.Oldest, upgradingCommit)
+		"see \"Upgrading\" in CHANGELOG.md", e.File, e.Format, e.Oldest)
 }
-
-// upgradingCommit is the oldest build whose data directories and nodes are supported.
-const upgradingCommit = "dc230341"
 
 // CorruptError reports corruption that a crash cannot explain.
 type CorruptError struct {

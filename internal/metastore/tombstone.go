@@ -39,13 +39,6 @@ func (s *State) findTombstone(id base.Incarnation) (int, bool) {
 	})
 }
 
-// ending completes a change that deletes or purges a topic. It leaves no tombstone while a member
-// could not store one: the change still frees the name, and the nodes quarantine the messages.
-func (s *State) ending(c Change) Change {
-	c.Tombstone = s.Knows(LevelTopicTombstones) == nil
-	return c
-}
-
 // addTombstone records that an incarnation ends with the change of that sequence. If there are too
 // many tombstones, it drops the oldest.
 func (s *State) addTombstone(id base.Incarnation, sequence uint64) {

@@ -64,18 +64,3 @@ func TestOldestTopicTombstoneIsDropped(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, slices.Equal(after.tombstones, loaded.tombstones))
 }
-
-// M10
-func TestTopicTombstonesNeedEveryMember(t *testing.T) {
-	store := Scratch(&State{})
-	put := func(id string, level int) error {
-		return store.Propose(PutMember(Member{ID: id, Volume: "1", Level: level}).always)
-	}
-	for n, level := range []int{LevelTopicTombstones - 1, LevelTopicTombstones} {
-		require.NoError(t, put("a", level))
-		require.NoError(t, store.Create(incarnation(n)))
-		require.NoError(t, store.Delete("t", incarnation(n).ID))
-		require.Equal(t, n, store.State().TopicTombstones())
-	}
-	require.ErrorIs(t, put("b", LevelTopicTombstones-1), ErrOlderMember)
-}

@@ -54,7 +54,7 @@ type Attributes struct {
 	Typed      []Attribute // sorted by name
 	DelayMs    int64
 	Hash       Hash        // zero unless the produce was idempotent
-	Dedup      Dedup       // zero without a Hash, and if an older build accepted the message
+	Dedup      Dedup       // zero without a Hash
 	DeadLetter *DeadLetter // nil unless the message is a dead letter
 	Redriven   bool        // it has returned from a dead-letter topic, and children must skip it
 }

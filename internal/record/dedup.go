@@ -7,8 +7,7 @@ import (
 )
 
 // An idempotent message has three fields for deduplication. The node that accepts it adds the hash
-// and the dedup field. The partition's owner adds the verdict when it commits the record. Older
-// builds wrote only the hash, and skip the other two.
+// and the dedup field. The partition's owner adds the verdict when it commits the record.
 
 // Hash is a digest of what makes two produces the same.
 type Hash [16]byte
@@ -90,7 +89,7 @@ func (f Fields) Dedup() (d Dedup, ok bool) {
 }
 
 // Verdict returns how many offsets before this record its original is, or 0 if it is not a
-// duplicate. ok is false if the record has no hash, or if an older build committed it.
+// duplicate. ok is false if the record has no hash, or is not committed yet.
 func (f Fields) Verdict() (distance int64, ok bool) {
 	value, _ := f.Get(fieldVerdict)
 	n, size := binary.Uvarint(value)

@@ -99,7 +99,7 @@ func TestUnsupportedLevel(t *testing.T) {
 		c.agree("t")
 		c.stop(2)
 		_, err := Open(c.dir(2), c.config(2))
-		require.ErrorContains(t, err, "upgrade every node to the build of commit dc230341")
+		require.ErrorContains(t, err, "the oldest supported level")
 	})
 }
 

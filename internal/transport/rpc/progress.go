@@ -127,17 +127,13 @@ func (l *link) expire(p *Pending) {
 func (l *link) ponged(h wire.Header) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch h.Code {
-	case wire.PongAnswer:
-		if h.Call != 0 && h.Call == l.latency.ping {
-			l.measuredLocked()
-		}
-		l.grantLocked(l.sent[h.Call], h.Budget)
-	case wire.PongPlain: // an older release, which cannot say which ping it has seen
-		for _, number := range l.sentNumbersLocked() {
-			l.grantLocked(l.sent[number], 0)
-		}
+	if h.Code != wire.PongAnswer {
+		return
 	}
+	if h.Call != 0 && h.Call == l.latency.ping {
+		l.measuredLocked()
+	}
+	l.grantLocked(l.sent[h.Call], h.Budget)
 }
 
 // grantLocked gives a call, which may be nil, more time if it has asked for that.

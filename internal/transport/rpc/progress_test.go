@@ -1,13 +1,11 @@
 package rpc
 
 import (
-	"io"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"narad/env"
 	"narad/internal/transport/wire"
 	"narad/sim"
 )
@@ -93,36 +91,6 @@ func TestTransferThatStopsTimesOut(t *testing.T) {
 		r.w.Net().Partition("b", "a")
 		require.True(t, p.Await(r.Now().Add(transferGap)))
 		r.requireFailure(p.Wait(nil), ErrUnknown, ErrTimeout)
-	})
-}
-
-// An older release responds to every ping with a bare pong.
-func TestPlainPongEndsTheExtension(t *testing.T) {
-	inWorld(t, 1, func(r *rig) {
-		old := r.w.Machine("old", sim.MachineConfig{})
-		old.Boot(func(*env.Env) {
-			s, err := old.Net().Accept()
-			require.NoError(t, err)
-			var header [wire.HeaderSize]byte
-			for {
-				if _, err := io.ReadFull(s, header[:]); err != nil {
-					return
-				}
-				h, size, _ := wire.ParseHeader(&header)
-				io.CopyN(io.Discard, s, int64(size))
-				switch h.Kind {
-				case wire.FrameRequest: // a transfer for some other call
-					s.Write(wire.AppendFrame(nil, wire.Header{Kind: wire.FrameReply}, make([]byte, chunk)))
-				case wire.FramePing:
-					s.Write(wire.AppendFrame(nil, wire.Header{Kind: wire.FramePong}, nil))
-				}
-			}
-		})
-		r.Sleep(time.Millisecond)
-		began := r.Now()
-		err := r.a.Call(Call{Peer: "old", Op: opTest, Budget: shortBudget}, nil)
-		r.requireFailure(err, ErrUnknown, ErrTimeout)
-		r.requireTook(began, shortBudget)
 	})
 }
 

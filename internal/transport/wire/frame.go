@@ -33,7 +33,6 @@ const (
 
 // Codes of a [FramePong].
 const (
-	PongPlain    = 0 // sent only by older releases, for any purpose
 	PongAnswer   = 1 // has the ping's call number, and the budget that is left
 	PongProgress = 2 // the node is receiving a transfer
 )
