@@ -93,6 +93,7 @@ func (s *ackScenario) batchSizes() (sizes []int) {
 }
 
 // FWD-01, FWD-03, FWD-04, FWD-05, FWD-06, FWD-07, FWD-23; the ack constants in CFG-09
+// It catches BUG-89, BUG-90.
 func TestAckWindow(t *testing.T) {
 	withAcks(t, 0, func(s *ackScenario) {
 		require.Less(t, s.ackAll(s.leases(1, 128)), ackTrip*11/10)
@@ -134,7 +135,7 @@ func TestAckBatchKeepsOrderAndResults(t *testing.T) {
 	})
 }
 
-// FWD-08, FWD-22, Q-39
+// FWD-08, FWD-22, Q-39, BUG-91, BUG-95
 func TestAckBudget(t *testing.T) {
 	withAcks(t, 1, func(s *ackScenario) {
 		h := s.leases(1, 3)
@@ -158,7 +159,7 @@ func (c *leavingClient) OnLeave(fn func()) func() bool {
 	return func() bool { return true }
 }
 
-// FWD-09, FWD-12, Q-100
+// FWD-09, FWD-12, Q-100, BUG-94
 func TestAckFromDisconnectedClient(t *testing.T) {
 	withAcks(t, 1, func(s *ackScenario) {
 		h, client := s.leases(1, 2), &leavingClient{}
@@ -206,7 +207,7 @@ func TestClientBatchIsSplitByOwner(t *testing.T) {
 	})
 }
 
-// FWD-02, FWD-19, FWD-20, AVL-08, API-07
+// FWD-02, FWD-19, FWD-20, AVL-08, API-07, BUG-97
 func TestAckToUnavailableOwner(t *testing.T) {
 	withAcks(t, 1, func(s *ackScenario) {
 		away, healthy := s.leases(1, 2), s.leases(2, 3)

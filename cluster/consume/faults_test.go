@@ -102,7 +102,7 @@ func TestKeeperRepairsALostToken(t *testing.T) {
 	})
 }
 
-// CON-24, CON-36
+// CON-24, CON-36, BUG-75
 func TestGatewayRetriesProbe(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		free := s.addMessages(0, 3)
@@ -175,7 +175,7 @@ func (s *stage) awaitDead(m *member) {
 	s.Sleep(time.Second)
 }
 
-// CON-04, CON-05, CON-06, CON-18, Q-34, Q-35
+// CON-04, CON-05, CON-06, CON-18, Q-34, Q-35, BUG-77
 func TestTopicWithoutALiveOwner(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(0, 1)
@@ -254,6 +254,7 @@ func (s *stage) age() *[]wire.Consume {
 }
 
 // CON-35, CON-43, CON-44, CON-45, TOK-14, TOK-15, Q-31, Q-32. Rule RetryPlain.
+// It catches BUG-72, BUG-73.
 func TestOlderOwner(t *testing.T) {
 	run(t, 2, func(s *stage) {
 		free, freeLocal := s.addMessages(0, 4), s.addMessages(1, 2)

@@ -11,11 +11,10 @@
 //	expect: INV-12 INV-09 INV-11
 //	profile: big (optional: the profile that exposes the bug soonest)
 //
-// A patch is kept only if it plants a BUG-nn of docs/requirements.md, or if a randomized tier
-// catches it. When that tier is not the simulator, or the bug cannot appear in simulation, the
-// header names the tests that must fail instead:
+// README.md says which patches are kept. If another randomized tier than the simulator catches the
+// bug, the header names the tests that must fail instead:
 //
-//	test: ./committer TestFlipWaitsForTheFlush
+//	test: ./sim/systemtest TestSystem
 //
 // A bug that no check catches yet has "expect: undetected". It is kept up to date but not run.
 //
