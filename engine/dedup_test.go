@@ -14,6 +14,7 @@ import (
 	"narad/engine/event"
 	"narad/internal/ledger"
 	"narad/internal/record"
+	"narad/internal/testsize"
 	"narad/segment"
 	"narad/sim"
 )
@@ -227,6 +228,7 @@ func TestLimitOfARebuild(t *testing.T) {
 
 // RTY-12: commits wait for a rebuild, so it reads only so many bytes.
 func TestRebuildReadsABoundedLog(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it writes more than maxDedupBytes
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{Codec: CodecZstd}))
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})

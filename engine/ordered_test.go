@@ -12,6 +12,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/ledger"
 	"narad/internal/private"
+	"narad/internal/testsize"
 	"narad/sim"
 )
 
@@ -137,6 +138,7 @@ func TestFollowerDoesNotOutliveItsPredecessor(t *testing.T) {
 
 // ORD-15
 func TestStuckKeyDelaysNoOther(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it sends 120,000 messages
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(orderedSpec)

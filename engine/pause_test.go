@@ -9,6 +9,7 @@ import (
 	"narad/engine/event"
 	"narad/internal/metastore"
 	"narad/internal/private"
+	"narad/internal/testsize"
 	"narad/sim"
 )
 
@@ -97,6 +98,7 @@ func TestPauseOutlastsOtherChanges(t *testing.T) {
 // PAU-05: the warning counts from the oldest unacked message, even if nothing has used the
 // partition since it went idle or the engine restarted.
 func TestPauseWarnsBeforeRetention(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it simulates many hours
 	for _, tracked := range []bool{false, true} {
 		for _, restart := range []bool{false, true} {
 			inHours(t, func(l *lab) {

@@ -852,6 +852,7 @@ func TestTrimRemovesOnlyWhatTheSourceHas(t *testing.T) {
 
 // The source reclaims, spills and takes messages between any two requests of the fill.
 func TestFillWhileTheSourceChanges(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it copies megabytes
 	inTrio(t, Options{SegmentBytes: 64 << 10, LedgerEntries: 1}, func(c *trio) {
 		c.topic(TopicSpec{Name: "big", DeleteAcked: true})
 		c.topic(TopicSpec{Name: "t", Tracked: true})
@@ -1881,6 +1882,7 @@ func TestFailoverCutsNoDelayShort(t *testing.T) {
 // REP-06: the new leader's clock is ahead of the old one's, and further ahead of the third, or it is
 // behind. It has restarted or been filled since the last reading, and the old leader is gone.
 func TestFailoverMakesNoDelayLate(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it simulates a quarter of an hour of three nodes
 	for i, leaders := range [][2]int{{1, 2}, {2, 0}, {1, 2}} {
 		inTrio(t, Options{}, func(c *trio) {
 			c.topic(TopicSpec{Name: "t", Tracked: true})
@@ -1908,6 +1910,7 @@ func TestFailoverMakesNoDelayLate(t *testing.T) {
 // REP-06: behind a backlog only the commit time tells when a delay began. It is never cut short,
 // and late by no more than the clocks have differed.
 func TestDelayBehindABacklogSurvivesAFailover(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it simulates half an hour of three nodes
 	const delay, backlog = 10 * time.Minute, 5000
 	for _, leaders := range [][2]int{{0, 2}, {1, 2}, {2, 0}} {
 		inTrio(t, Options{}, func(c *trio) {

@@ -13,6 +13,7 @@ import (
 	"narad/internal/private"
 	"narad/internal/record"
 	"narad/internal/statefile"
+	"narad/internal/testsize"
 	"narad/segment"
 	"narad/sim"
 )
@@ -77,6 +78,7 @@ func TestReleaseBeyondRetentionIsRefused(t *testing.T) {
 
 // RTY-03: a shorter retention waits for delayed messages wherever they are, and then goes on.
 func TestRetentionWaitsForDelays(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it simulates many hours
 	const delay = 3 * time.Hour
 	for name, c := range map[string]struct {
 		backlog, delayed int

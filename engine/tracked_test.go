@@ -154,6 +154,7 @@ func (l *lab) readAtStart(o Options, use func()) int64 {
 // RTY-13: a start reads neither the delayed messages nor their entries, so each further one adds
 // far less than the 32 bytes of its entry. Small segments bound the tails that recovery scans.
 func TestStartDoesNotReadDelayedMessages(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it sends a large backlog
 	o := Options{LedgerEntries: 256, SegmentBytes: 4 << 10, WALSegmentBytes: 4 << 10}
 	for name, restart := range map[string]func(*lab){"stop": (*lab).close, "power loss": func(l *lab) { l.m.PowerLoss() }} {
 		read := func(messages int) (bytes int64) {
