@@ -15,9 +15,8 @@
 //
 // # Invariants
 //
-// The names in brackets are rules of the model in sim/internal/modelcheck/move. The model's tests
-// print the shortest trace that fails without each rule, and this package's tests replay those
-// traces.
+// The names in brackets are the protocol's rules. A test that cites one replays a trace that fails
+// without it.
 //
 //	M1  The final read happens while the source accepts neither commits nor acks. [FreezeFirst,
 //	    StopAcks]

@@ -90,8 +90,6 @@ env, sim/disk < sim # the kernel knows no engine, so it cannot favour one
 sim < sim/shrink # the kernel's tools know no engine
 internal/metastore, sim < sim/quorum # the Raft model knows no engine
 cluster/node, sim/quorum < sim/simcluster # a test cluster includes no checker
-NONE < sim/internal/modelcheck # a model shares no code with its protocol
-sim/internal/modelcheck < sim/internal/modelcheck/voter, sim/internal/modelcheck/move # a model shares no code with its protocol
 NONE < sim/model # the reference queue shares no code with the real one
 cluster/node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
 sim/quorum, sim/check, sim/shrink < sim/workload # production never imports workloads

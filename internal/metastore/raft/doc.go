@@ -36,8 +36,6 @@
 //
 // # Voters
 //
-// Package sim/internal/modelcheck/voter shows what goes wrong without each of the first five rules.
-//
 //	V1  Each volume is a distinct Raft server. The leader removes a node's old server and adds
 //	    the new one as a non-voter. Promotion requires a member record and a caught-up replica.
 //	V2  Each stream names its intended server, so an empty volume never votes on behalf of an
