@@ -11,9 +11,8 @@
 // than the server. This client supports only what it needs: HTTP/1.1, persistent connections,
 // templated requests, and fixed-length or chunked responses.
 //
-// On Linux one thread drives all connections with epoll, at about two system calls per request and
-// no goroutine switch (loop_linux.go). Elsewhere each connection has a goroutine (loop_other.go).
-// Both run the same sessions (session.go), which also measure latency.
+// Each connection has a goroutine (loop.go) that runs a session (session.go), which also measures
+// latency.
 //
 // To read the package, start with [Spec] and [Result], then follow a run in run.go.
 //

@@ -176,7 +176,7 @@ func TestOpenLoop(t *testing.T) {
 	require.Equal(t, first+int64(time.Millisecond), s.next())
 	require.Equal(t, first+int64(2*time.Millisecond), s.next())
 	require.Nil(t, newSchedule(0, 1))
-	p := &producer{history: new(history), phase: new(phase), schedule: s, batch: 1, template: produceTemplate("h", "t", "", 1, 0)}
+	p := &producer{history: new(history), phase: new(phase), schedule: s, batch: 1, template: produceTemplate("h", "t", 1, 0)}
 	p.phase.produce.Store(true)
 	p.phase.measuring.Store(true)
 	s.start -= int64(time.Second) // the producer is a second late

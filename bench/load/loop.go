@@ -19,21 +19,12 @@ type loop struct {
 }
 
 // startLoop starts the sessions. A session ends when its next method returns never.
-func startLoop(hosts []string, secure *tls.Config, all []session) (*loop, error) {
-	conns, err := dialAll(hosts, secure, len(all))
+func startLoop(host string, secure *tls.Config, all []session) (*loop, error) {
+	conns, err := dialAll(host, secure, len(all))
 	if err != nil {
 		return nil, err
 	}
 	l := &loop{errs: make(chan error, 1)}
-	if secure != nil { // driveAll uses the sockets directly
-		driveEach(l, conns, all)
-		return l, nil
-	}
-	return l, driveAll(l, conns, all)
-}
-
-// driveEach runs each session in a goroutine.
-func driveEach(l *loop, conns []net.Conn, all []session) {
 	var live atomic.Int64 // sessions that have not ended
 	live.Store(int64(len(all)))
 	for i, s := range all {
@@ -50,6 +41,7 @@ func driveEach(l *loop, conns []net.Conn, all []session) {
 		}
 		closeAll(conns)
 	})
+	return l, nil
 }
 
 // wait waits for all sessions to end and returns the first error.
@@ -71,13 +63,12 @@ func (l *loop) fail(err error) {
 	}
 }
 
-// dialAll opens n connections, round-robin over hosts. Loopback connections use different source
-// addresses, because the server applies its per-client limits by address. They use TLS unless
-// secure is nil.
-func dialAll(hosts []string, secure *tls.Config, n int) ([]net.Conn, error) {
+// dialAll opens n connections. Loopback connections use different source addresses, because the
+// server applies its per-client limits by address. They use TLS unless secure is nil.
+func dialAll(host string, secure *tls.Config, n int) ([]net.Conn, error) {
 	conns := make([]net.Conn, 0, n)
 	for i := range n {
-		c, err := dialFrom(hosts[i%len(hosts)], i)
+		c, err := dialFrom(host, i)
 		if err == nil && secure != nil {
 			c, err = handshake(c, secure)
 		}
@@ -128,8 +119,11 @@ func drive(s session, c net.Conn) error {
 		switch {
 		case out == nil && again == never:
 			return nil
+		case out == nil && again == soon:
+			time.Sleep(100 * time.Microsecond)
+			continue
 		case out == nil:
-			time.Sleep(max(time.Duration(again-now()), 100*time.Microsecond))
+			sleepUntil(again) // a late request would count against the server
 			continue
 		}
 		if _, err := c.Write(out); err != nil {

@@ -3,7 +3,6 @@ package load
 import (
 	"errors"
 	"net/http"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -14,9 +13,7 @@ import (
 // remote is the target for a server.
 type remote struct {
 	server          *Server
-	hosts           []string // assigned round-robin to producers, then consumers
-	produceQuery    string   // appended to each produce URL
-	asked           bool     // supportsBatches is known
+	asked           bool // supportsBatches is known
 	supportsBatches bool
 }
 
@@ -61,10 +58,7 @@ func (t *remote) start(
 ) (wait func() error, abandon func(), err error) {
 	var all []session
 	for _, p := range ps {
-		p.template = produceTemplate(t.server.Host, topic, t.produceQuery, p.batch, s.Size)
-		if s.keys > 0 {
-			p.template = keyedTemplate(t.server.Host, topic, s.keys, s.Size)
-		}
+		p.template = produceTemplate(t.server.Host, topic, p.batch, s.Size)
 		all = append(all, p)
 	}
 	for _, c := range cs {
@@ -72,7 +66,7 @@ func (t *remote) start(
 		c.ask = consumeRequest(t.server.Host, topic, pollWait, batch)
 		all = append(all, c)
 	}
-	l, err := startLoop(t.hosts, t.server.tls, all)
+	l, err := startLoop(t.server.Host, t.server.tls, all)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -80,18 +74,14 @@ func (t *remote) start(
 }
 
 // park opens n connections that long-poll idle topics.
-func (t *remote) park(n int) (func(), error) { return t.parkAt(slices.Repeat(t.hosts, n)) }
-
-// parkAt parks one consumer for each entry of hosts.
-func (t *remote) parkAt(hosts []string) (func(), error) {
-	n := len(hosts)
+func (t *remote) park(n int) (func(), error) {
 	for i := range min(n, idleTopics) {
 		err := t.createTopic(idleTopic(i), 3, false)
 		if err != nil && !isTaken(err) {
 			return nil, err
 		}
 	}
-	conns, err := dialAll(hosts, t.server.tls, n)
+	conns, err := dialAll(t.server.Host, t.server.tls, n)
 	if err != nil {
 		return nil, err
 	}

@@ -70,7 +70,7 @@ func (r *runner) sleep(d time.Duration) bool {
 
 // RunServer runs a load against a server.
 func RunServer(s Spec, server *Server) (Result, error) {
-	return run(s, &remote{server: server, hosts: []string{server.Host}})
+	return run(s, &remote{server: server})
 }
 
 // RunEmbedded runs a load against an in-process engine with its data in dir.
@@ -101,7 +101,7 @@ func Background(
 	}, err
 }
 
-// run runs a load against a target, on a new topic unless the spec names one.
+// run runs a load against a target, on a new topic.
 func run(s Spec, t target) (Result, error) {
 	if err := s.Validate(); err != nil {
 		return Result{}, err
@@ -111,13 +111,11 @@ func run(s Spec, t target) (Result, error) {
 		return Result{}, errors.New("load: this server does not support batches")
 	}
 
-	r := &runner{s: s, t: t, topic: s.topic}
-	if r.topic == "" {
-		r.topic = fmt.Sprintf("load-%d-%d", time.Now().UnixNano(), topicNumber.Add(1))
-		if err := t.createTopic(r.topic, s.Partitions, s.Tracked); err != nil {
-			return Result{}, err
-		}
+	topic := fmt.Sprintf("load-%d-%d", time.Now().UnixNano(), topicNumber.Add(1))
+	if err := t.createTopic(topic, s.Partitions, s.Tracked); err != nil {
+		return Result{}, err
 	}
+	r := &runner{s: s, t: t, topic: topic}
 	unpark, err := t.park(s.Elsewhere)
 	if err != nil {
 		return Result{}, err

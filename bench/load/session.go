@@ -159,7 +159,6 @@ type consumer struct {
 	topic   string
 	ask     []byte                                 // consume request for a server
 	asked   atomic.Pointer[private.ConsumeRequest] // current request to an embedded engine
-	seen    func([]received)                       // if set, called with each delivery from a server
 
 	samples samples
 	leased  []received // messages not yet acked
@@ -210,9 +209,6 @@ func (c *consumer) reply(a response) error {
 		c.out = ackRequest(c.out[:0], c.host, c.topic, c.leased)
 	}
 	c.record(now())
-	if c.seen != nil {
-		c.seen(c.leased)
-	}
 	return nil
 }
 

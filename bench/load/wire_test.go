@@ -15,7 +15,7 @@ import (
 // Templated requests parse with net/http and carry the right message IDs.
 func TestProduceTemplate(t *testing.T) {
 	for _, n := range []int{1, 3} {
-		tpl := produceTemplate("h:1", "t", "", n, 100)
+		tpl := produceTemplate("h:1", "t", n, 100)
 		require.Len(t, tpl.ids, n)
 		tpl.numbered(1)
 		r, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(tpl.numbered(0x1a4))))

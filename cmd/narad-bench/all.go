@@ -23,7 +23,6 @@ var parts = []struct {
 	args []string
 }{
 	{"load", []string{"load", "--matrix"}},
-	{"retries", []string{"retries"}},
 	{"cadence", []string{"cadence", "--study"}},
 }
 
@@ -33,7 +32,7 @@ func (a *app) allCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "all --out DIR", Short: "Run the benchmarks of the full report",
 		Args: cobra.NoArgs,
-		Long: `Run "load --matrix", "retries" and "cadence --study", and write the results to DIR: one
+		Long: `Run "load --matrix" and "cadence --study", and write the results to DIR: one
 JSON file per benchmark, plots in report.html and tables in report.md. This takes several minutes
 and needs an idle machine.
 
@@ -132,7 +131,7 @@ func (a *app) part(ctx context.Context, name string, args []string, file, dir, n
 	if a.quick {
 		args = append(args, "--quick")
 	}
-	if narad != "" && (name == "load" || name == "retries") {
+	if narad != "" && name == "load" {
 		args = append(args, "--narad", narad)
 	}
 

@@ -3,13 +3,8 @@
 //	narad-bench compare   Narad beside Redis, NATS, RabbitMQ and PostgreSQL
 //	narad-bench cadence   the commit interval for your load: its fsyncs and acks at risk
 //	narad-bench load      throughput and latency, over HTTP or embedded
-//	narad-bench cluster   three nodes compared with one; consumers that wait at another node
-//	narad-bench retries   tracked topics compared with plain ones; many delayed messages
-//	narad-bench ordered   ordered topics compared with tracked ones
-//	narad-bench reclaim   the disk use and throughput of a topic that deletes acked messages
-//	narad-bench sqs       the SQS front compared with the native API; many idle queues
 //	narad-bench isolation a bystander's latency under each kind of attack
-//	narad-bench all       load, retries and cadence, into one directory
+//	narad-bench all       load and cadence, into one directory
 //
 // Each command prints tables. It can also write JSON and an HTML page with plots.
 package main
@@ -99,9 +94,8 @@ func (a *app) root() *cobra.Command {
 	f.StringVar(&a.html, "html", "", "write a page with plots to this file")
 	f.StringVar(&a.profile, "cpuprofile", "",
 		"write a CPU profile of this process to this file, for go tool pprof")
-	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.clusterCommand(),
-		a.retriesCommand(), a.orderedCommand(), a.isolationCommand(), a.attackCommand(), a.allCommand(),
-		a.compareCommand(), a.reclaimCommand(), a.sqsCommand())
+	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.isolationCommand(),
+		a.attackCommand(), a.allCommand(), a.compareCommand())
 	return root
 }
 

@@ -49,22 +49,6 @@ func TestOutputs(t *testing.T) {
 	require.Contains(t, string(page), "embedded: full")
 }
 
-func TestRetries(t *testing.T) {
-	testsize.Require(t, testsize.Long)
-	text, err := execute(t, "retries", "--quick", "--dir", t.TempDir())
-	require.NoError(t, err)
-	require.Contains(t, text, "Tracked topics compared with plain ones")
-	require.Contains(t, text, "A restart with delayed messages compared with none")
-}
-
-func TestSQS(t *testing.T) {
-	testsize.Require(t, testsize.Long)
-	text, err := execute(t, "sqs", "--quick", "--dir", t.TempDir())
-	require.NoError(t, err)
-	require.Contains(t, text, "The SQS front compared with the native API")
-	require.Contains(t, text, "Idle queues compared with none")
-}
-
 func TestVersionFlag(t *testing.T) {
 	text, err := execute(t, "--version")
 	require.NoError(t, err)
@@ -73,7 +57,7 @@ func TestVersionFlag(t *testing.T) {
 
 func TestRefusals(t *testing.T) {
 	for _, args := range [][]string{
-		{"load", "--mode", "sideways"}, {"load", "--clients", "-1"}, {"load", "--url", "ftp://x"}, {"load", "extra"}, {"retries", "--rounds", "0"}, {"reclaim", "--bytes", "0"}, {"all"}, {"nothing"},
+		{"load", "--mode", "sideways"}, {"load", "--clients", "-1"}, {"load", "--url", "ftp://x"}, {"load", "extra"}, {"all"}, {"nothing"},
 		{"load", "--dir", filepath.Join(t.TempDir(), "missing")},
 	} {
 		_, err := execute(t, args...)
