@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"io"
 	"net"
 	"net/url"
 	"slices"
@@ -14,15 +15,16 @@ import (
 	"time"
 )
 
-// readBufferBytes is the size of a connection's read buffer, and so limits a response's headers.
+// readBufferBytes is the size of a connection's read buffer.
 const readBufferBytes = 16 << 10
 
 // conn is a connection to a node. It carries one request at a time.
 type conn struct {
 	tcp       net.Conn
-	socket    syscall.RawConn // of tcp
-	stream    net.Conn        // tcp, or TLS over it
-	reader    *bufio.Reader   // of stream
+	socket    syscall.RawConn  // of tcp
+	stream    net.Conn         // tcp, or TLS over it
+	limited   io.LimitedReader // stream, with a limit while headers are read
+	reader    *bufio.Reader    // of limited
 	dialled   time.Time
 	idleSince time.Time
 }
@@ -91,7 +93,8 @@ func (p *pool) dial(ctx context.Context) (*conn, error) {
 		c.close()
 		return nil, err
 	}
-	c.reader = bufio.NewReaderSize(c.stream, readBufferBytes)
+	c.limited.R = c.stream
+	c.reader = bufio.NewReaderSize(&c.limited, readBufferBytes)
 	return c, nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -170,4 +171,19 @@ func TestPayloadIsNotReadAfterProduce(t *testing.T) {
 	copy(payload, "later")
 	sent, _ := io.ReadAll(late.body)
 	require.Equal(t, "first", string(sent))
+}
+
+func TestResponseHeaders(t *testing.T) {
+	read := func(text string) (response, error) {
+		c := &conn{limited: io.LimitedReader{R: strings.NewReader(text)}}
+		c.reader = bufio.NewReader(&c.limited)
+		a, _, err := c.read(&call{})
+		return a, err
+	}
+	long := strings.Repeat("x", maxHeaderBytes)
+	a, err := read("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\n\r\n" + long)
+	require.NoError(t, err)
+	require.Equal(t, long, string(a.body))
+	_, err = read("HTTP/1.1 200 OK\r\nX: " + long + "\r\n\r\n")
+	require.Error(t, err)
 }

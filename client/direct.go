@@ -1,23 +1,18 @@
 package client
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"crypto/x509"
-	"errors"
+	"io"
+	"math"
 	"net/http"
 	"strings"
 	"time"
-
-	"github.com/valyala/fasthttp"
 )
 
-// fastTransport is the default transport. It encodes and parses HTTP with fasthttp, and does all of
-// a request's I/O on the calling goroutine.
-//
-// It keeps its own connections, because fasthttp's client cannot cancel a request, does not say
-// whether a failed one was sent, and finds out that a connection is closed only by using it.
+// fastTransport is the default transport. It keeps its own connections and does all of a request's
+// I/O on the calling goroutine, whereas [http.Transport] hands each request to two others.
 type fastTransport struct {
 	pools   map[poolKey]*pool // not modified after construction
 	headers *headers
@@ -108,7 +103,7 @@ func (t *fastTransport) exchange(
 	}
 	// A server that refuses a large body responds and hangs up without reading it, so there may be
 	// a response even after a failed write.
-	a, keepAlive, err = read(c.reader, op)
+	a, keepAlive, err = c.read(op)
 	if writeErr != nil && err != nil {
 		return response{}, false, writeErr
 	}
@@ -117,66 +112,51 @@ func (t *fastTransport) exchange(
 
 // write sends a request, and returns the number of bytes that may have left.
 func (t *fastTransport) write(c *conn, n *node, op *call) (int, error) {
-	r := fasthttp.AcquireRequest()
-	defer fasthttp.ReleaseRequest(r)
-	h := &r.Header
 	u := op.url(n)
-	h.SetMethod(op.method)
-	h.SetRequestURI(u.RequestURI())
-	h.SetHost(u.Host)
-	h.SetNoDefaultContentType(true)
-	for name, values := range t.headers[op.kind] {
-		h.Set(name, values[0])
-	}
-	if len(op.body) > 0 || op.method != http.MethodGet {
-		h.SetContentLength(len(op.body))
+	r := http.Request{Method: op.method, URL: &u, Header: t.headers[op.kind]}
+	if len(op.body) > 0 {
+		r.ContentLength = int64(len(op.body))
+		r.Body = io.NopCloser(bytes.NewReader(op.body))
 	}
 
-	// The server is fastest with a request that arrives in one piece, so a small body is copied.
-	first := min(len(op.body), maxCopyBytes)
+	// The server is fastest with a request that arrives in one piece.
 	buf := newBuffer()
 	defer buf.free()
-	buf.bytes = append(h.AppendBytes(buf.bytes), op.body[:first]...)
-	written, err := c.stream.Write(buf.bytes)
-	if err != nil || first == len(op.body) {
-		return written, err
+	w := bytes.NewBuffer(buf.bytes)
+	if err := r.Write(w); err != nil {
+		return 0, err
 	}
-	more, err := c.stream.Write(op.body[first:])
-	return written + more, err
+	buf.bytes = w.Bytes()
+	return c.stream.Write(buf.bytes)
 }
 
-// maxCopyBytes is how much of a body is sent in the same write as the headers.
-const maxCopyBytes = 128 << 10
+// maxHeaderBytes limits a response's headers, which [http.ReadResponse] does not.
+const maxHeaderBytes = 16 << 10
 
 // read reads the response to op. keepAlive says whether another response can follow.
-func read(from *bufio.Reader, op *call) (a response, keepAlive bool, err error) {
-	if _, err := from.Peek(1); err != nil {
+func (c *conn) read(op *call) (a response, keepAlive bool, err error) {
+	c.limited.N = maxHeaderBytes
+	if _, err := c.reader.Peek(1); err != nil {
 		return response{}, false, err
 	}
 	if op.responding != nil {
 		op.responding()
 	}
 
-	r := fasthttp.AcquireResponse()
-	defer fasthttp.ReleaseResponse(r)
-	r.SkipBody = op.method == http.MethodHead
-	err = r.ReadLimitBody(from, maxResponseBytes)
-	if errors.Is(err, fasthttp.ErrBodyTooLarge) {
-		err = errTooLong
+	r, err := http.ReadResponse(c.reader, nil)
+	for err == nil && r.StatusCode < http.StatusOK { // a proxy may send interim responses
+		r, err = http.ReadResponse(c.reader, nil)
 	}
 	if err != nil {
 		return response{}, false, err
 	}
 
-	header := func(name string) string { return string(r.Header.Peek(name)) }
-	a = newResponse(r.StatusCode(), takeBody(r), header)
-	return a, !r.ConnectionClose() && from.Buffered() == 0, nil
-}
-
-// takeBody returns a body that outlives r. It takes over r's buffer if the body fills much of that.
-func takeBody(r *fasthttp.Response) []byte {
-	if body := r.Body(); len(body) < readBufferBytes || 2*len(body) < cap(body) {
-		return bytes.Clone(body)
+	c.limited.N = math.MaxInt64
+	var body []byte
+	if op.method != http.MethodHead { // its Content-Length is that of a GET
+		if body, err = readResponse(r); err != nil {
+			return response{}, false, err
+		}
 	}
-	return r.SwapBody(nil)
+	return newResponse(r.StatusCode, body, r.Header.Get), !r.Close && c.reader.Buffered() == 0, nil
 }
