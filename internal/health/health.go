@@ -135,9 +135,14 @@ type Problem struct {
 // Problems is a list of problems.
 type Problems []Problem
 
-// Add appends a problem, formatting its text as [fmt.Sprintf] does.
-func (p *Problems) Add(severe bool, format string, args ...any) {
-	*p = append(*p, Problem{Severe: severe, Text: fmt.Sprintf(format, args...)})
+// Severef appends a severe problem, formatting its text as [fmt.Sprintf] does.
+func (p *Problems) Severef(format string, args ...any) {
+	*p = append(*p, Problem{Severe: true, Text: fmt.Sprintf(format, args...)})
+}
+
+// Warnf appends a problem that is not severe.
+func (p *Problems) Warnf(format string, args ...any) {
+	*p = append(*p, Problem{Text: fmt.Sprintf(format, args...)})
 }
 
 // AddNode appends the problems of one node.
@@ -181,14 +186,14 @@ func (c Cluster) Problems() (all Problems) {
 	slow := c.slowDisks()
 	switch {
 	case len(c.Members) == 0:
-		all.Add(true, "This node has not joined a cluster yet; its /readyz gives the reason.")
+		all.Severef("This node has not joined a cluster yet; its /readyz gives the reason.")
 	case c.hasLeader():
 	case slices.ContainsFunc(c.Members, Member.isReady): // a ready member has a leader
-		all.Add(true, "This node does not know the leader, as after a start or during an election.")
+		all.Severef("This node does not know the leader, as after a start or during an election.")
 	case c.majorityResponds(): // a member that has lost its metadata gives its own advice
-		all.Add(true, "There is no leader, so topics and users cannot be changed.")
+		all.Severef("There is no leader, so topics and users cannot be changed.")
 	default:
-		all.Add(true, "There is no leader, so topics and users cannot be changed. %s.", RegainLeader)
+		all.Severef("There is no leader, so topics and users cannot be changed. %s.", RegainLeader)
 	}
 	for _, m := range c.Members {
 		all.AddNode(m.ID, c.problemsOf(m))
@@ -200,14 +205,14 @@ func (c Cluster) Problems() (all Problems) {
 	}
 	all = append(all, c.groupProblems()...)
 	if slow != "" && len(all) > 0 { // a slow write that harms nothing is no problem
-		all.Add(false, "The disk is slow on %s: syncs take over half a second, which can make "+
+		all.Warnf("The disk is slow on %s: syncs take over half a second, which can make "+
 			"elections fail. Check the storage.", slow)
 	}
 	if len(c.Members) == 2 {
-		all.Add(false, "A two-member cluster loses quorum if either fails: add a node.")
+		all.Warnf("A two-member cluster loses quorum if either fails: add a node.")
 	}
 	for _, m := range c.Joining {
-		all.Add(false, "%s is still joining.", m.ID)
+		all.Warnf("%s is still joining.", m.ID)
 	}
 	return all
 }
@@ -243,7 +248,7 @@ var degradedWords = strings.NewReplacer("_", " ", "parked", "spilled")
 // problemsOf returns the problems of one member.
 func (c Cluster) problemsOf(m Member) (all Problems) {
 	if peers := strings.Join(m.Report.Forked, ", "); peers != "" {
-		all.Add(true,
+		all.Severef(
 			`The metadata of %s has forked from that of %s, because older copies of raft/ were `+
 				`started. Stop all nodes, run "narad cluster recover --data-dir DIR" on one whose `+
 				`metadata is to stay, and "narad cluster restored --data-dir DIR" on the others; `+
@@ -262,36 +267,36 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 		if c.hasLeader() { // otherwise an empty node cannot join
 			advice = " " + replaceDisk
 		}
-		all.Add(true, "%s is not responding; its %s are unavailable until it returns (%s).%s",
+		all.Severef("%s is not responding; its %s are unavailable until it returns (%s).%s",
 			m.ID, messages, m.StatusError, advice)
 	case m.Status != "alive":
-		all.Add(true, "%s is responding, but its heartbeats are not reaching the leader.", m.ID)
+		all.Severef("%s is responding, but its heartbeats are not reaching the leader.", m.ID)
 	case m.Draining && !m.Report.Faulty: // expected to be unready and lose its vote
 	case m.Report.NotReady != "":
-		all.Add(true, "%s is not ready: %s.", m.ID, m.Report.NotReady)
+		all.Severef("%s is not ready: %s.", m.ID, m.Report.NotReady)
 	case !m.Voter:
-		all.Add(false, "%s is not a voter yet.", m.ID)
+		all.Warnf("%s is not a voter yet.", m.ID)
 	}
 
 	for _, code := range m.Report.Degraded {
-		all.Add(false, "%s is degraded: %s.", m.ID, degradedWords.Replace(code))
+		all.Warnf("%s is degraded: %s.", m.ID, degradedWords.Replace(code))
 	}
 	isFull := slices.Contains(m.Report.Degraded, "disk_full")
 	if dirs := m.quarantinedPartitions(); isFull && dirs != "" {
-		all.Add(false, `Quarantined copies take up space on %s: %s. If they remain, run `+
+		all.Warnf(`Quarantined copies take up space on %s: %s. If they remain, run `+
 			`"narad salvage DIR" there, and then remove them.`, m.ID, dirs)
 	}
 	if n := m.Report.Refused; n > 0 {
-		all.Add(true, "%s cannot serve %d of its partitions; see its log.", m.ID, n)
+		all.Severef("%s cannot serve %d of its partitions; see its log.", m.ID, n)
 	}
 	for _, move := range m.Stuck {
-		all.Add(false, "A move is stuck: %v.", move)
+		all.Warnf("A move is stuck: %v.", move)
 	}
 	for _, link := range m.Report.BrokenLinks {
 		// A peer that is down has been reported already.
 		down := func(peer Member) bool { return peer.ID == link.Peer && peer.StatusError != "" }
 		if !slices.ContainsFunc(c.Members, down) {
-			all.Add(true, "%s cannot reach %s: %s.", m.ID, link.Peer, link.Error)
+			all.Severef("%s cannot reach %s: %s.", m.ID, link.Peer, link.Error)
 		}
 	}
 	return all
@@ -303,10 +308,10 @@ func (c Cluster) Notices() (all Problems) {
 	for _, m := range c.Members {
 		var own Problems
 		for _, r := range m.Blocked {
-			own.Add(false, "Decommissioning %s is blocked: %s.", m.ID, r.Message)
+			own.Warnf("Decommissioning %s is blocked: %s.", m.ID, r.Message)
 		}
 		if m.mayKeepMessages() {
-			own.Add(false, `%s has quarantined data, which may hold messages: run `+
+			own.Warnf(`%s has quarantined data, which may hold messages: run `+
 				`"narad salvage DIR" there. "narad cluster members --detail" lists them.`, m.ID)
 		}
 		for _, l := range m.Report.Limits {

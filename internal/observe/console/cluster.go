@@ -328,13 +328,13 @@ func (c *clusterView) reportedBy(m *member) (all health.Problems) {
 	case m.down():
 		// health.Cluster reports that.
 	case !m.current:
-		all.Add(false, "%s sends no figures, so totals leave it out; it may run an older release (%v).",
+		all.Warnf("%s sends no figures, so totals leave it out; it may run an older release (%v).",
 			m.ID, m.err)
 	case c.peers == nil:
 		return m.report.Problems
 	default:
 		for _, p := range m.report.Problems {
-			all.Add(p.Severe, "%s: %s", m.ID, p.Text)
+			all = append(all, health.Problem{Severe: p.Severe, Text: m.ID + ": " + p.Text})
 		}
 	}
 	return all

@@ -85,7 +85,7 @@ func (c *Console) nodeReport() *nodeReport {
 			Spilled:   map[int32]int64{},
 		}
 		if v.Refused != "" {
-			r.Problems.Add(true, "A topic cannot be served. %s", v.Refused)
+			r.Problems.Severef("A topic cannot be served. %s", v.Refused)
 		}
 		for i := range v.Partitions {
 			p := &v.Partitions[i]
@@ -104,7 +104,7 @@ func (c *Console) nodeReport() *nodeReport {
 				failingLedgers++
 			}
 			if p.Refused != "" && v.Refused == "" {
-				r.Problems.Add(true, "Partition %d of topic %s cannot be served. %s",
+				r.Problems.Severef("Partition %d of topic %s cannot be served. %s",
 					p.Partition, name, p.Refused)
 			}
 		}
@@ -114,10 +114,10 @@ func (c *Console) nodeReport() *nodeReport {
 
 	r.Problems = append(r.Problems, r.Vitals.problems(state.DiskFull)...)
 	if state.DiskStalled {
-		r.Problems.Add(true, "The disk is stalled: every produce gets 503 until it recovers.")
+		r.Problems.Severef("The disk is stalled: every produce gets 503 until it recovers.")
 	}
 	if failingLedgers > 0 {
-		r.Problems.Add(true, "Ledgers that cannot be written: %d. A crash would undo their recent acks. "+
+		r.Problems.Severef("Ledgers that cannot be written: %d. A crash would undo their recent acks. "+
 			"The log gives the reason.", failingLedgers)
 	}
 	r.Problems = append(r.Problems, spillProblems(state.Spills)...)
@@ -194,21 +194,21 @@ const (
 // for lack of space.
 func (n *vitalStatus) problems(full bool) (all health.Problems) {
 	if n.WALFailed != "" {
-		all.Add(true, "The disk has failed: every produce gets 500 until this process is restarted. %s",
+		all.Severef("The disk has failed: every produce gets 500 until this process is restarted. %s",
 			n.WALFailed)
 	}
 	lowOnSpace := n.Available < spaceProblem || n.Available < n.Total/20
 	if full {
-		all.Add(true, "The disk is nearly full: every produce gets 503 until space is freed.")
+		all.Severef("The disk is nearly full: every produce gets 503 until space is freed.")
 	} else if n.Total > 0 && lowOnSpace {
 		severe := n.Available < spaceProblem/4
-		all.Add(severe, "The disk is nearly full.")
+		all = append(all, health.Problem{Severe: severe, Text: "The disk is nearly full."})
 	}
 	if n.Backlog > backlogProblem {
-		all.Add(false, "Messages are backing up in the WAL: partitions are not keeping up.")
+		all.Warnf("Messages are backing up in the WAL: partitions are not keeping up.")
 	}
 	if n.DiskS > 3*n.IntervalS+1 {
-		all.Add(false, "Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.",
+		all.Warnf("Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.",
 			n.DiskS)
 	}
 	return all
@@ -221,7 +221,7 @@ const maxSpillsShown = 5
 func spillProblems(spills []dispatch.SpillLog) (all health.Problems) {
 	for i, p := range spills {
 		if i == maxSpillsShown {
-			all.Add(true, "%d more partitions are unavailable.", len(spills)-i)
+			all.Severef("%d more partitions are unavailable.", len(spills)-i)
 			break
 		}
 		text := fmt.Sprintf("Partition %d of %s is unavailable. %d spilled to %s",
@@ -236,7 +236,7 @@ func spillProblems(spills []dispatch.SpillLog) (all health.Problems) {
 		if p.Err != nil {
 			text += ": " + p.Err.Error()
 		}
-		all.Add(true, "%s.", text)
+		all.Severef("%s.", text)
 	}
 	return all
 }

@@ -276,18 +276,18 @@ func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 // explain notes what is wrong with the topic.
 func (t *topicStatus) explain() {
 	if t.Missed > 0 {
-		t.Notes.Add(true, "%d lost to retention", t.Missed)
+		t.Notes.Severef("%d lost to retention", t.Missed)
 	}
 	if len(t.missing) > 0 {
-		t.Notes.Add(false, "%s", health.MissingCopies(t.missing))
+		t.Notes.Warnf("%s", health.MissingCopies(t.missing))
 	}
 	if t.Paused { // which explains any backlog
 		expiring := t.Expiring > 0
-		t.Notes.Add(expiring, "%s", health.PausedNote(expiring))
+		t.Notes = append(t.Notes, health.Problem{Severe: expiring, Text: health.PausedNote(expiring)})
 		return
 	}
 	for _, why := range health.PartitionNotes(t.blocked) {
-		t.Notes.Add(false, "%s", why)
+		t.Notes.Warnf("%s", why)
 	}
 
 	backlog := health.Backlog{
@@ -300,9 +300,9 @@ func (t *topicStatus) explain() {
 	switch {
 	case t.Waiting == 0:
 	case len(t.Sources) > 0:
-		t.Notes.Add(false, "%s", english.Plural(int(t.Waiting), "dead letter", ""))
+		t.Notes.Warnf("%s", english.Plural(int(t.Waiting), "dead letter", ""))
 	case backlog.Idle() && !acked:
-		t.Notes.Add(false, health.NoConsumers)
+		t.Notes.Warnf(health.NoConsumers)
 	}
 }
 
@@ -341,7 +341,7 @@ func topicProblems(topics []topicStatus) (all health.Problems) {
 	}
 
 	if more := noted - maxTopicsNamed; more > 0 {
-		all.Add(false, "The table marks %s.", english.Plural(more, "more topic", ""))
+		all.Warnf("The table marks %s.", english.Plural(more, "more topic", ""))
 	}
 	if sum.Unavailable > 0 {
 		text := fmt.Sprintf("%d of %d partitions unavailable; totals may be incomplete.",
