@@ -10,7 +10,6 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
-	"narad/internal/transport/wire"
 )
 
 // ErrNoAttachPoint means that a node could not report where the parent ends. Nothing was changed.
@@ -185,7 +184,7 @@ func (f *Fanout) catchUp(
 	lag := dueLag(links, now, goals)
 	lowestLag := lag
 	for lag > 0 && f.env.Now() < min(stallsAt, deadline) {
-		_, _ = f.askAll(wire.OpHurry, parent, noLingerFor) // an older node lingers as usual
+		_, _ = f.askAll(hurryQuery, parent, noLingerFor) // a node that misses it lingers as usual
 		f.env.Sleep(catchUpPoll)
 		now = f.partitionStatus(parent)
 		lag = dueLag(links, now, goals)

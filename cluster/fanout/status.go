@@ -1,24 +1,13 @@
 package fanout
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"narad/env"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
-)
-
-// Timeouts for queries to all nodes. A stuck partition holds back the WAL for 3 s.
-const (
-	flushBudget   = 10 * time.Second
-	appliedBudget = 5 * time.Second
-	statusBudget  = 2 * time.Second
 )
 
 // Partition describes a parent partition and its running cursors.
@@ -108,7 +97,7 @@ func (f *Fanout) partitionStatus(parent metastore.Topic) []*Partition {
 	if now, _ := f.store.Get(parent.Name); now.ID == parent.ID {
 		parent = now // it may have grown
 	}
-	found, _ := f.askAll(wire.OpCursors, parent, statusBudget)
+	found, _ := f.askAll(cursorsQuery, parent, statusBudget)
 	return inOrder(parent, found)
 }
 
@@ -127,102 +116,19 @@ func inOrder(parent metastore.Topic, found []Partition) []*Partition {
 	return all
 }
 
-// Flush waits until each live node has committed the messages that it had accepted for a parent.
-func (f *Fanout) Flush(parent metastore.Topic, budget time.Duration) error {
-	_, err := f.askAll(wire.OpFlush, parent, budget)
-	return err
-}
-
-// waitForNodes waits until all nodes have applied the current links. The change is already
-// committed, so an unresponsive node is not an error.
-func (f *Fanout) waitForNodes() {
-	_, _ = f.askAll(wire.OpBarrier, metastore.Topic{}, appliedBudget)
-}
-
-// askAll queries every live node. It returns all responses and the first error.
-func (f *Fanout) askAll(op wire.Op, parent metastore.Topic, budget time.Duration) ([]Partition, error) {
+// serveCursors describes this node's partitions of a parent.
+func (f *Fanout) serveCursors(q *wire.AboutParent, _ env.Instant) ([]Partition, error) {
+	// A sealed partition may have a new owner, which has committed what a flush waited for.
+	if slices.ContainsFunc(f.partitionsHere(f.store.State(), q.Parent), f.mayHaveMoved) {
+		if err := f.store.Confirm(); err != nil {
+			return nil, err
+		}
+	}
 	state := f.store.State()
-	q := &wire.AboutParent{Parent: parent.Name, ID: parent.ID, Version: state.Sequence()}
-	var peers []string
-	var calls []*rpc.Pending
-	for _, m := range state.Members() {
-		isLivePeer := m.ID != f.opts.Node && !m.Dead && !m.Removed
-		if f.opts.Calls != nil && isLivePeer {
-			call := f.opts.Calls.Start(rpc.Call{Peer: m.ID, Op: op, Body: q, Budget: budget})
-			peers = append(peers, m.ID)
-			calls = append(calls, call)
-		}
+	if t, _ := state.Topic(q.Parent); t.ID != q.ID {
+		return nil, nil
 	}
-
-	found, failure := f.respond(op, q, f.env.Now().Add(budget))
-	for i, call := range calls {
-		var reply wire.ParentPartitions
-		if err := call.Wait(&reply); err != nil {
-			failure = cmp.Or(failure, fmt.Errorf("node %s: %w", peers[i], err))
-			continue
-		}
-		found = append(found, reply.Partitions...)
-	}
-	return found, failure
-}
-
-func (f *Fanout) serveQueries(calls *rpc.Endpoint) {
-	for _, op := range []wire.Op{wire.OpBarrier, wire.OpFlush, wire.OpCursors, wire.OpHurry} {
-		calls.Handle(op, rpc.Unbounded, func(r *rpc.Request) (wire.Message, error) {
-			var q wire.AboutParent
-			if err := r.Decode(&q); err != nil {
-				return nil, err
-			}
-			found, err := f.respond(op, &q, r.Deadline)
-			return &wire.ParentPartitions{Partitions: found}, err
-		})
-	}
-}
-
-var (
-	errBehind       = errors.New("the node has not applied the latest metadata")
-	errUndispatched = errors.New("accepted messages have not reached their partitions yet")
-)
-
-// awaitApplied waits until the engine has applied a metastore version.
-func (f *Fanout) awaitApplied(version uint64, until env.Instant) bool {
-	return f.opts.Calls == nil || f.engine.AwaitApplied(version, until)
-}
-
-// respond handles one node's part of askAll.
-func (f *Fanout) respond(op wire.Op, q *wire.AboutParent, until env.Instant) ([]Partition, error) {
-	if !f.awaitApplied(q.Version, until) {
-		return nil, errBehind
-	}
-	switch op {
-	case wire.OpBarrier:
-		f.inbox.waitForCommits(until)
-	case wire.OpFlush:
-		// A spilled message has left the ingress WAL, but is not in its partition yet.
-		ofParent := func(p dispatch.SpillLog) bool { return p.Incarnation == q.ID }
-		if !f.engine.AwaitDispatched(until) || slices.ContainsFunc(f.engine.SpillLogs(), ofParent) {
-			return nil, errUndispatched
-		}
-	case wire.OpHurry:
-		for _, at := range f.partitionsHere(f.store.State(), q.Parent) {
-			if d := f.feedOf(keyOf(at)); d != nil {
-				d.noLingerUntil.Store(int64(f.env.Now().Add(noLingerFor)))
-				d.loop.Wake()
-			}
-		}
-	case wire.OpCursors:
-		// A sealed partition may have a new owner, which has committed what a flush waited for.
-		if slices.ContainsFunc(f.partitionsHere(f.store.State(), q.Parent), f.mayHaveMoved) {
-			if err := f.store.Confirm(); err != nil {
-				return nil, err
-			}
-		}
-		state := f.store.State()
-		if t, _ := state.Topic(q.Parent); t.ID == q.ID {
-			return f.partitionsOf(state, q.Parent), nil
-		}
-	}
-	return nil, nil
+	return f.partitionsOf(state, q.Parent), nil
 }
 
 // mayHaveMoved reports whether a partition may be sealed for a move. A replicated one never moves.
