@@ -10,6 +10,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/statefile"
 )
 
 // rerouteIdle is how long a reroute is remembered after its last use.
@@ -191,7 +192,7 @@ func (d *Dispatcher) inDoubt(home, to Destination, s *commitBatch) ([]Destinatio
 
 // rerouteDir holds an empty marker file per reroute, named
 // <topic>.<incarnation>.p<partition>.to<sibling>. It is created on first use.
-const rerouteDir = "ingress/detours"
+const rerouteDir = statefile.RerouteDir
 
 func (t *reroute) fileName() string {
 	return fmt.Sprintf("%s.to%05d", t.from.dirName(), t.to.Partition)

@@ -11,13 +11,14 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/base"
+	"narad/internal/statefile"
 	"narad/wal"
 )
 
 // spillDir holds one directory per spill log, named <topic>.<incarnation>.p<partition>. It is
 // created on first use.
 const (
-	spillDir       = "ingress/parked"
+	spillDir       = statefile.SpillDir
 	unreadableName = "unreadable" // the spill log for records that cannot be decoded
 	dedupSuffix    = ".dedup"     // follows the address in the name of a dedup log
 )

@@ -16,12 +16,6 @@ import (
 	"narad/wal"
 )
 
-const (
-	ingressDir = "ingress"
-	walDir     = ingressDir + "/produce"
-	spillDir   = ingressDir + "/parked"
-)
-
 // files makes durable changes to a data directory. Paths are relative to it.
 type files struct{ root vfs.Dir }
 
@@ -100,11 +94,11 @@ func (f files) acceptLog(dir string, id base.Incarnation, partition int32) error
 // acceptExtent lets the WAL or spill log in dir start anywhere, and end before record next.
 func (f files) acceptExtent(dir string, next uint64) error {
 	return f.editMark(func(m *statefile.CleanMark) {
-		if dir == walDir {
+		if dir == statefile.WALDir {
 			m.WALStart, m.WALNext = 0, min(m.WALNext, next)
 		}
 		m.SpillLogs = slices.DeleteFunc(m.SpillLogs, func(s statefile.SpillEnd) bool {
-			return path.Join(spillDir, s.Log) == dir
+			return path.Join(statefile.SpillDir, s.Log) == dir
 		})
 	})
 }
@@ -112,7 +106,7 @@ func (f files) acceptExtent(dir string, next uint64) error {
 func (f files) forgetMissingSpillLogs() error {
 	return f.editMark(func(m *statefile.CleanMark) {
 		m.SpillLogs = slices.DeleteFunc(m.SpillLogs, func(s statefile.SpillEnd) bool {
-			_, err := f.root.Stat(path.Join(spillDir, s.Log))
+			_, err := f.root.Stat(path.Join(statefile.SpillDir, s.Log))
 			return errors.Is(err, fs.ErrNotExist)
 		})
 	})
@@ -120,18 +114,18 @@ func (f files) forgetMissingSpillLogs() error {
 
 // createWAL starts an empty WAL in place of one that is gone.
 func (f files) createWAL() error {
-	for _, dir := range []string{ingressDir, walDir} {
+	for _, dir := range []string{statefile.IngressDir, statefile.WALDir} {
 		if err := f.root.Mkdir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
 	}
-	if err := errors.Join(f.in(ingressDir, vfs.Dir.Sync), f.root.Sync()); err != nil {
+	if err := errors.Join(f.in(statefile.IngressDir, vfs.Dir.Sync), f.root.Sync()); err != nil {
 		return err
 	}
-	if err := f.createSegment(walDir, 1); err != nil {
+	if err := f.createSegment(statefile.WALDir, 1); err != nil {
 		return err
 	}
-	return f.acceptExtent(walDir, 1)
+	return f.acceptExtent(statefile.WALDir, 1)
 }
 
 // createSegment creates an empty segment, which package wal takes as consent to skip its records.

@@ -95,7 +95,7 @@ func (p planner) walStep(f inspect.Finding) Step {
 	n, dir := p.node(f.File), path.Dir(f.File)
 	switch f.Code {
 	case "missing-directory", "wal-missing":
-		step.Path, step.Apply = walDir, p.createWAL
+		step.Path, step.Apply = statefile.WALDir, p.createWAL
 	case "parked-missing":
 		step.Apply = p.forgetMissingSpillLogs
 	case "wal-start-missing", "wal-shorter-than-it-was":

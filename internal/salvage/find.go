@@ -19,6 +19,7 @@ import (
 	"narad/internal/base"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
+	"narad/internal/statefile"
 	"narad/internal/topicdir"
 	"narad/wal"
 )
@@ -63,12 +64,6 @@ type Item struct {
 	spilled bool             // its records have the format of a spill log
 }
 
-const (
-	ingressDir = "ingress"
-	walDir     = ingressDir + "/produce"
-	spillDir   = ingressDir + "/parked"
-)
-
 var (
 	keptName      = regexp.MustCompile(`^(.+?)(?:\.next-[0-9a-f]{16})?\.kept-([0-9a-f]{16})$`)
 	staleName     = regexp.MustCompile(`\.stale-[0-9a-f]{16}$`)
@@ -79,9 +74,9 @@ var (
 
 // IsDataDir reports whether dir is a node's data directory, possibly an incomplete one.
 func IsDataDir(dir vfs.Dir) bool {
-	return slices.ContainsFunc([]string{walDir, "raft/raft.db", "lock"}, func(name string) bool {
+	return slices.ContainsFunc([]string{statefile.WALDir, "raft/raft.db", "lock"}, func(name string) bool {
 		info, err := dir.Stat(name)
-		return err == nil && info.Dir == (name == walDir) // a topic may be named "lock"
+		return err == nil && info.Dir == (name == statefile.WALDir) // a topic may be named "lock"
 	})
 }
 
@@ -104,13 +99,13 @@ func Kept(root vfs.Dir) ([]Item, error) {
 			f.keptInTopic(at)
 		}
 	}
-	for _, e := range f.list(spillDir) {
+	for _, e := range f.list(statefile.SpillDir) {
 		m := spillName.FindStringSubmatch(e.Name)
 		if m != nil && e.Dir && !f.hasDirectory(m[1], m[2]) {
-			f.add(KindSpill, path.Join(spillDir, e.Name), m[1], partitionNumber(m[3]))
+			f.add(KindSpill, path.Join(statefile.SpillDir, e.Name), m[1], partitionNumber(m[3]))
 		}
 	}
-	f.addBySuffix(KindWALBytes, ingressDir, ".lost")
+	f.addBySuffix(KindWALBytes, statefile.IngressDir, ".lost")
 	f.addBySuffix(KindDamaged, "raft", ".damaged")
 	for _, e := range f.list(".") {
 		if group.IsKeptEntries(e.Name) {
@@ -179,7 +174,7 @@ func (item Item) Logs(root vfs.Dir, rootPath string) ([]Item, error) {
 	}
 	f := &finder{root: root}
 	if item.Kind == KindTopic {
-		f.findLogs(rootPath, walDir)
+		f.findLogs(rootPath, statefile.WALDir)
 		for i := range f.items {
 			f.items[i].only = base.Incarnation(keptName.FindStringSubmatch(item.Path)[2])
 		}
@@ -192,7 +187,7 @@ func (item Item) Logs(root vfs.Dir, rootPath string) ([]Item, error) {
 // lostBytes returns the item for a file of bytes that a WAL or a spill log has quarantined. Those
 // of a spill log move to its parent when it is removed.
 func lostBytes(rootPath, at string, size int64) Item {
-	inWAL := path.Base(path.Dir(path.Join(rootPath, at))) == path.Base(walDir)
+	inWAL := path.Base(path.Dir(path.Join(rootPath, at))) == path.Base(statefile.WALDir)
 	return Item{Kind: KindWALBytes, Path: at, Partition: -1, Bytes: size, spilled: !inWAL}
 }
 
@@ -221,7 +216,7 @@ func (f *finder) findLogs(rootPath, at string) {
 			item.spilled = true
 		case isWAL && isRaftLog:
 			item.Kind = KindRaftLog
-		case isWAL && path.Base(full) == path.Base(walDir):
+		case isWAL && path.Base(full) == path.Base(statefile.WALDir):
 			item.Kind = KindWAL
 		default:
 			continue
