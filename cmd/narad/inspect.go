@@ -97,7 +97,7 @@ func inspectOutcome(r *inspect.Report) error {
 func cannotInspect(path string, err error) error {
 	switch {
 	case errors.Is(err, inspect.ErrInUse):
-		err = fmt.Errorf("%s: %w; stop the server, or omit --verify", path, err)
+		err = fmt.Errorf("%s: %w; stop it, or omit --verify", path, err)
 	case errors.Is(err, fs.ErrNotExist):
 		err = fmt.Errorf("%s does not exist", path)
 	case errors.Is(err, fs.ErrPermission):

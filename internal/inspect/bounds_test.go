@@ -14,7 +14,7 @@ import (
 	"narad/segment"
 )
 
-// LOG-09, RET-04: when the broker rejects a log because of its bounds, the report shows damage and
+// LOG-09, RET-04: when the server rejects a log because of its bounds, the report shows damage and
 // names the file to remove. Unusable bounds only produce a note.
 func TestBounds(t *testing.T) {
 	log := func(base int) string { return fmt.Sprintf("%020d.log", base) }
@@ -81,7 +81,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// LOG-11: a sealed segment that does not match its index is damage, as it is to the broker.
+// LOG-11: a sealed segment that does not match its index is damage, as it is to the server.
 func TestSwappedSegment(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "p00000")
 	require.NoError(t, os.Mkdir(path, 0o700))

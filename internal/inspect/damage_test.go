@@ -67,7 +67,7 @@ func TestEveryByte(t *testing.T) {
 	}
 }
 
-// A partition that the broker rejects is damage, and so is bit rot in a final frame.
+// A partition that the server rejects is damage, and so is bit rot in a final frame.
 func TestRefusedPartitions(t *testing.T) {
 	m := fixture(t)
 	find := func(m *memory, code string) *Finding {

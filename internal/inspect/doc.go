@@ -1,4 +1,4 @@
-// Package inspect reads a data directory without a broker, describes its files and locates
+// Package inspect reads a data directory without a server, describes its files and locates
 // corruption to the byte. The `narad inspect` command prints its report.
 //
 // # Invariants
@@ -9,7 +9,7 @@
 //	    frame (16 MiB) and the bytes after the WAL's last good frame (32 MiB), or by one ledger
 //	    journal. The search for frames after damage has a budget, so crafted contents cannot make
 //	    it run forever.
-//	N3  Verdicts match the broker's: a finding describes what the broker would truncate, reject or
+//	N3  Verdicts match the server's: a finding describes what the server would truncate, reject or
 //	    skip on its next start. The codecs come from record, wal, committer, ledger and
 //	    metastore.
 //	N4  The report is sorted by name, so identical files give identical reports.
@@ -19,7 +19,7 @@
 // With Options.Verify, or for a single file, every checksum, body and record is read. Otherwise
 // only frame headers are read, and a file is reread in full if its headers are inconsistent.
 //
-// Verify holds the data directory's lock, and returns [ErrInUse] if a broker has it. It also
+// Verify holds the data directory's lock, and returns [ErrInUse] if a server has it. It also
 // cross-checks the files: segments must be contiguous, the checkpoint must lie within the WAL,
 // frontiers must lie within their partition logs, directories must match the metastore's
 // incarnations, and there must be no unknown files.
@@ -39,5 +39,5 @@
 // report.go defines the result, which is also the output of `narad inspect --json`. Run, in
 // inspect.go, classifies the path. From there, each kind of directory or file has one method of
 // inspector, starting with dataDirectory in topics.go. The scanners in walscan.go and log.go are
-// the parts that must follow the broker's recovery most closely (N3).
+// the parts that must follow the server's recovery most closely (N3).
 package inspect

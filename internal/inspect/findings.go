@@ -70,7 +70,7 @@ func (x *inspector) unread(n *Node, err error) {
 		n.Summary = "gone"
 		x.note(n, -1, "vanished",
 			"it disappeared after its directory was listed",
-			"None: a running broker removed it.")
+			"None: a running server removed it.")
 		return
 	}
 
@@ -78,7 +78,7 @@ func (x *inspector) unread(n *Node, err error) {
 	if r, ok := errors.AsType[*readError](err); ok {
 		at = r.offset
 	}
-	effect := "The rest of the file is in an unknown state. The broker cannot read it either, " +
+	effect := "The rest of the file is in an unknown state. The server cannot read it either, " +
 		"and will keep retrying or refuse to start."
 	advice := "Check the kernel log for disk errors, and copy the file before trying anything else."
 	if errors.Is(err, fs.ErrPermission) {
@@ -127,7 +127,7 @@ func (x *inspector) orphan(d vfs.Dir, n *Node) {
 	}
 }
 
-// leftover reports a file that the broker no longer needs.
+// leftover reports a file that the server no longer needs.
 func (x *inspector) leftover(n *Node) {
 	if strings.HasSuffix(n.Name, ledger.QuarantineSuffix) {
 		n.Summary = "quarantined by narad repair; not read"

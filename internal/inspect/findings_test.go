@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/record"
+	"narad/internal/statefile"
 )
 
 var update = flag.Bool("update", false, "write the golden files")
@@ -40,7 +41,7 @@ func point(seq uint64) []byte { return binary.BigEndian.AppendUint64(nil, seq) }
 // walFrame is the size of each frame in the fixture's WAL.
 const walFrame = 79
 
-// Each kind of finding has the right code, location and prediction of whether a broker would start.
+// Each kind of finding has the right code, location and prediction of whether a server would start.
 func TestFindings(t *testing.T) {
 	clean := fixture(t)
 	crash := clean.without("clean")
@@ -141,11 +142,22 @@ func TestFindings(t *testing.T) {
 	}
 }
 
-// Removing the checkpoint does not help a broker whose WAL has no segments.
+// Removing the checkpoint does not help a server whose WAL has no segments.
 func TestAdviceForAWALWithoutSegments(t *testing.T) {
 	r := fixture(t).without("clean").without(wal1).without(wal2).with(pointFile, point(7)).verify()
 	require.Len(t, r.Findings, 1)
 	require.Contains(t, r.Findings[0].Advice, "narad repair")
+}
+
+// The clean mark says where the ingress WAL began, which says nothing about the Raft log.
+func TestTrimmedRaftLogIsNotDamage(t *testing.T) {
+	dir := t.TempDir()
+	writeFixture(t, dir)
+	require.NoError(t, os.Mkdir(filepath.Join(dir, groupsName), 0o700))
+	mark, err := statefile.EncodeCleanMark(statefile.CleanMark{WALStart: 7, WALNext: 9})
+	require.NoError(t, err)
+	m := load(t, dir).with("clean", mark).with("groups/00000000000000000100.wal", walBytes(100, 2))
+	require.Empty(t, m.with("groups/checkpoint", point(100)).verify().Findings)
 }
 
 // The effects of a crash are not reported as damage.
@@ -176,7 +188,7 @@ func TestForeignDirectoryInTopics(t *testing.T) {
 	require.Equal(t, "unknown", r.Findings[0].Code)
 }
 
-func TestRunningBrokerIsLeftAlone(t *testing.T) {
+func TestRunningServerIsLeftAlone(t *testing.T) {
 	m := fixture(t)
 	m.held = true
 	for _, at := range []string{"/", "/topics/orders", "/topics/orders/p00000", "/ingress/produce", "/" + log1} {

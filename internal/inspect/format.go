@@ -21,12 +21,12 @@ const (
 		"unconfirmed messages, or restore from a volume snapshot."
 	adviceRepair = "Restore the files from a volume snapshot if you have one. " +
 		"To continue without them, stop the node and run " + repairCommand + "."
-	adviceLost = "The broker can still run. To get the messages back, " +
+	adviceLost = "The server can still run. To get the messages back, " +
 		"stop it and restore the file from a volume snapshot."
-	adviceNone       = "No action needed: the broker rewrites the file."
-	effectCheckpoint = "The broker ignores it and dispatches the whole WAL again. " +
+	adviceNone       = "No action needed: the server rewrites the file."
+	effectCheckpoint = "The server ignores it and dispatches the whole WAL again. " +
 		"No message is lost, and partitions discard the duplicates."
-	adviceState = "The broker can still run; expect some redeliveries."
+	adviceState = "The server can still run; expect some redeliveries."
 )
 
 // maxPreview is how many bytes of a key or payload a report shows.
@@ -199,7 +199,7 @@ func preparedText(n int64) string {
 	return ", " + bytesText(n) + " preallocated"
 }
 
-// rotText returns the caveat for a final frame that has its full length: the broker treats it as
+// rotText returns the caveat for a final frame that has its full length: the server treats it as
 // torn, but it may have been complete.
 func rotText(cause error) string {
 	if errors.Is(cause, record.ErrChecksum) {

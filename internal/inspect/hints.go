@@ -9,7 +9,7 @@ import (
 	"narad/segment"
 )
 
-// indexFile inspects a sealed segment's index. Indexes are hints that the broker validates and
+// indexFile inspects a sealed segment's index. Indexes are hints that the server validates and
 // rebuilds.
 func (x *inspector) indexFile(d vfs.Dir, n *Node) *segment.Index {
 	b := x.readAll(d, n)
@@ -21,7 +21,7 @@ func (x *inspector) indexFile(d vfs.Dir, n *Node) *segment.Index {
 		n.Summary = "invalid index; ignored"
 		x.note(n, 0, "index-ignored",
 			err.Error(),
-			"None: the broker rebuilds the index from its segment.")
+			"None: the server rebuilds the index from its segment.")
 		return nil
 	}
 	n.Summary = fmt.Sprintf("index of offsets %d to %d, %s",
@@ -48,8 +48,8 @@ func (x *inspector) boundsFile(d vfs.Dir, n *Node, o owner) *segment.StoredBound
 		n.Summary = "bounds of another partition"
 		x.damage(n, 0, 0, "partition-foreign",
 			"the directory belongs to "+x.partitionOf(last),
-			"The broker refuses every call to this partition; others are unaffected.",
-			"Stop the broker and put the correct directory in its place. "+
+			"The server refuses every call to this partition; others are unaffected.",
+			"Stop the server and put the correct directory in its place. "+
 				"If this is the correct one, run "+repairCommand+".")
 		return nil
 	}
@@ -57,7 +57,7 @@ func (x *inspector) boundsFile(d vfs.Dir, n *Node, o owner) *segment.StoredBound
 		if err != nil && len(b) > 0 {
 			x.note(n, int64(i*segment.BoundsCellAt), "bounds-ignored",
 				fmt.Sprintf("cell %d is ignored: %v", i, err),
-				"None: the broker rewrites it.")
+				"None: the server rewrites it.")
 		}
 	}
 	if !s.Found {
@@ -107,9 +107,9 @@ func (x *inspector) partitionOf(identity uint64) string {
 	return "another partition"
 }
 
-// checkBounds checks a partition log against its bounds, as the broker does at startup.
+// checkBounds checks a partition log against its bounds, as the server does at startup.
 func (x *inspector) checkBounds(n *Node, s *segment.StoredBounds, p *Partition) {
-	const effect = "The broker refuses every call to this partition."
+	const effect = "The server refuses every call to this partition."
 	switch {
 	case s == nil:
 	case p.Oldest > s.Oldest:
@@ -135,7 +135,7 @@ func (x *inspector) checkBounds(n *Node, s *segment.StoredBounds, p *Partition) 
 	}
 }
 
-// checkIndexes reports sealed segments that do not match their indexes, as the broker does when it
+// checkIndexes reports sealed segments that do not match their indexes, as the server does when it
 // reads them.
 func (x *inspector) checkIndexes(n *Node, indexes []*segment.Index) {
 	for _, index := range indexes {
@@ -148,7 +148,7 @@ func (x *inspector) checkIndexes(n *Node, indexes []*segment.Index) {
 				fmt.Sprintf("the segment has %d bytes of frames and last checksum %08x, "+
 					"but %s was built for %d bytes and %08x",
 					c.Log.End, c.Log.lastCRC, name, index.Bytes, index.LastCRC),
-				"The broker refuses to read this segment.",
+				"The server refuses to read this segment.",
 				adviceRepair)
 		}
 	}
@@ -173,6 +173,6 @@ func (x *inspector) checkSuccessor(n *Node, index *segment.Index, newest int64) 
 	}
 	x.damage(n, 0, 0, "log-missing",
 		fmt.Sprintf("the segment starting at offset %d is missing", index.End),
-		"The broker refuses every call to this partition.",
+		"The server refuses every call to this partition.",
 		adviceRepair)
 }

@@ -13,8 +13,8 @@ import (
 	"narad/wal"
 )
 
-// ErrInUse reports that a broker is running on the data directory.
-var ErrInUse = errors.New("the data directory is in use by a running broker")
+// ErrInUse reports that a server is running on the data directory.
+var ErrInUse = errors.New("the data directory is in use by a running server")
 
 // Options configures [Run]. The zero value reads only frame headers.
 type Options struct {
@@ -28,7 +28,7 @@ type Options struct {
 	Records bool
 	Limit   int
 	// Metastore reads the topics and change sequence of the Raft metastore in dataDir. rebuilt
-	// lists damage that the broker repairs on its next start. It may return vfs.ErrLocked or a
+	// lists damage that the server repairs on its next start. It may return vfs.ErrLocked or a
 	// *metastore.CorruptError. If nil, a Raft metastore is not read.
 	Metastore func(dataDir string) (topics []metastore.Topic, sequence uint64, rebuilt []error, err error)
 	// Progress is called periodically with the bytes read so far and the total. It must not block.
@@ -84,7 +84,6 @@ type inspector struct {
 
 	perFile map[string]int // findings so far
 	records int            // records reported so far
-	spill   bool           // the current log is a spill log, not the WAL
 
 	// What is known about the enclosing data directory, whatever the path is.
 	root        string              // its path, once dataDir has found it
@@ -112,9 +111,6 @@ func (x *inspector) enter() (unlock func(), err error) {
 	if _, err := root.Stat(cleanName); err == nil {
 		x.clean = true
 		x.readMark(root)
-	}
-	if x.inGroups(".") {
-		x.mark.WALNext = 0 // it is the end of another log
 	}
 	if !x.o.Verify || x.o.ForRepair {
 		x.report.Locked = x.o.ForRepair
@@ -160,7 +156,7 @@ func (x *inspector) dataDir() vfs.Dir {
 
 // isDataDir reports whether d has topics, a WAL and either kind of metastore.
 func isDataDir(d vfs.Dir) bool {
-	for _, name := range []string{topicsName, ingressName} {
+	for _, name := range []string{topicsName, statefile.IngressDir} {
 		if info, err := d.Stat(name); err != nil || !info.Dir {
 			return false
 		}
@@ -252,8 +248,8 @@ func kindOfDir(name string, entries []vfs.Info) Kind {
 	}
 
 	// A damaged data directory may lack one of its parts.
-	topicsAndMore := has[topicsName] && (has[ingressName] || has[metastoreName] || has[raftName])
-	allButTopics := has[ingressName] && has[metastoreName]
+	topicsAndMore := has[topicsName] && (has[statefile.IngressDir] || has[metastoreName] || has[raftName])
+	allButTopics := has[statefile.IngressDir] && has[metastoreName]
 	_, isPartition := parsePartitionName(name)
 	switch {
 	case topicsAndMore || allButTopics:

@@ -14,16 +14,16 @@ import (
 
 // Effects and advice for damage to a ledger.
 const (
-	effectLedger = "The partition delivers nothing once the broker needs these bytes. " +
+	effectLedger = "The partition delivers nothing once the server needs these bytes. " +
 		"No message is lost."
-	effectRebuilt = "The broker rebuilds it from the log. Messages that were acked above the " +
+	effectRebuilt = "The server rebuilds it from the log. Messages that were acked above the " +
 		"frontier are delivered again, and failure counts and pauses start over. " +
 		"No message is lost."
 	adviceLedger = "Stop the node and run " + repairCommand + ". " +
 		`Messages that were acked above the frontier are then delivered again.`
 )
 
-// stopped reports whether no broker can be changing the files.
+// stopped reports whether no server can be changing the files.
 func (x *inspector) stopped() bool { return x.report.Locked || x.clean }
 
 // ledgerFile inspects a ledger's journal. It returns nil if the journal is unusable.
@@ -69,7 +69,7 @@ func (x *inspector) ledgerFile(d vfs.Dir, n *Node, o owner) *ledger.State {
 
 // ledgerTail reports the bytes from position at, which follow the journal's last intact batch.
 func (x *inspector) ledgerTail(n *Node, at int64, batches int) {
-	const effect = "The broker ignores the rest of the file. Messages that were acked or failed " +
+	const effect = "The server ignores the rest of the file. Messages that were acked or failed " +
 		"after the last intact batch may be delivered again, or early. No message is lost."
 	what := fmt.Sprintf("the batch after %s is incomplete or does not match its checksum",
 		plural(int64(batches), "intact batch", "intact batches"))
@@ -93,7 +93,7 @@ func (x *inspector) endFile(d vfs.Dir, n *Node) ledger.End {
 		n.Summary = "unusable"
 		x.note(n, 0, "ledger-end-ignored",
 			"it is incomplete or does not match its checksum",
-			"None: the broker rewrites it.")
+			"None: the server rewrites it.")
 	}
 	return end
 }
@@ -134,7 +134,7 @@ func (x *inspector) runFile(d vfs.Dir, n *Node, s *ledger.State) {
 		n.Summary = "ledger run that the journal does not name; not read"
 		x.note(n, -1, "ledger-run-unused",
 			"a run that is obsolete or was never finished",
-			"None: the broker removes it.")
+			"None: the server removes it.")
 		return
 	}
 
@@ -156,14 +156,14 @@ func (x *inspector) runFile(d vfs.Dir, n *Node, s *ledger.State) {
 		x.listEntry(n, s, e)
 	}
 
-	// Also verify the entries before the cursor, which the broker has already loaded.
+	// Also verify the entries before the cursor, which the server has already loaded.
 	loaded := run
 	loaded.Count, loaded.Cursor = run.Cursor, 0
 	for _, err := range (ledger.State{Runs: []ledger.Run{loaded}}).All(d) {
 		if bad, ok := errors.AsType[*ledger.DamageError](err); ok {
 			x.damage(n, bad.At, 0, string(n.Kind),
 				bad.Why,
-				"None: the broker has loaded this part already, and never reads it again.",
+				"None: the server has loaded this part already, and never reads it again.",
 				"")
 		} else if err != nil {
 			x.unread(n, err)
@@ -171,7 +171,7 @@ func (x *inspector) runFile(d vfs.Dir, n *Node, s *ledger.State) {
 	}
 }
 
-// runError reports a failure to read a run, which a running broker may have removed.
+// runError reports a failure to read a run, which a running server may have removed.
 func (x *inspector) runError(d vfs.Dir, n *Node, err error) {
 	if _, gone := d.Stat(n.Name); gone != nil {
 		x.unread(n, gone)
@@ -191,21 +191,21 @@ func (x *inspector) singleRun(d vfs.Dir, n *Node) {
 
 // checkLedger checks the journal s, from the file n, against the rest of its partition.
 func (x *inspector) checkLedger(partition, n *Node, s *ledger.State) {
-	// A running broker changes the files while they are read, so they may only seem to disagree.
+	// A running server changes the files while they are read, so they may only seem to disagree.
 	report := func(code, what, effect, advice string) {
 		if x.stopped() {
 			x.damage(n, -1, 0, code, what, effect, advice)
 		} else {
 			x.warn(n, -1, code,
 				what,
-				"None if a broker is running. Otherwise, --verify gives the effect.")
+				"None if a server is running. Otherwise, --verify gives the effect.")
 		}
 	}
 	if hw := partition.Partition.HighWatermark; s.Mark > hw {
 		report("ledger-above-log",
 			fmt.Sprintf("it covers the offsets below %d, but the log's end offset is %d",
 				s.Mark, hw),
-			"The end of the log is missing. The broker cuts the ledger, "+
+			"The end of the log is missing. The server cuts the ledger, "+
 				"so that new messages that reuse the offsets are delivered.", adviceLost)
 	}
 	for _, r := range s.Runs {

@@ -13,7 +13,7 @@ import (
 
 const (
 	// maxDecoded is the largest frame whose records are decoded. Larger frames are only
-	// checksummed, in chunks. The broker writes frames of about 1 MiB, or of a single message.
+	// checksummed, in chunks. The server writes frames of about 1 MiB, or of a single message.
 	maxDecoded = 16 << 20
 	// maxFrameRecords bounds the offsets that can be lost per frame header's worth of damaged
 	// bytes.
@@ -255,7 +255,7 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 		return false, err
 	}
 
-	// If nothing intact follows in the newest segment, the broker decides between a torn write
+	// If nothing intact follows in the newest segment, the server decides between a torn write
 	// and frames that were complete and have rotted.
 	left := l.s.size - l.at
 	lost := int64(0)
@@ -280,7 +280,7 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 		l.seg.Torn = left
 		l.x.damage(l.n, l.at, left, "log-tail-after-clean-stop",
 			fmt.Sprintf("the frame at offset %d is incomplete: %s", l.next, reason(cause)),
-			fmt.Sprintf("The broker treats it as a torn write, truncates %s and reuses offsets "+
+			fmt.Sprintf("The server treats it as a torn write, truncates %s and reuses offsets "+
 				"from %d for new messages. But the last shutdown was clean, "+
 				"so unless the server log shows that this partition had already failed, "+
 				"the frame was fully written and its messages are lost.",
@@ -291,7 +291,7 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 		what := fmt.Sprintf("torn write: the frame at offset %d is incomplete (%s)",
 			l.next, reason(cause))
 		l.x.note(l.n, l.at, "log-torn-tail", what+rotText(cause),
-			"The broker truncates "+bytesText(left)+" on its next start. If it last stopped by "+
+			"The server truncates "+bytesText(left)+" on its next start. If it last stopped by "+
 				"crashing, no message is lost: the data is still in the WAL and is "+
 				"committed again.")
 	}
@@ -311,7 +311,7 @@ func (l *logScan) checkMisplaced(cause error) (found bool, err error) {
 	l.x.damage(l.n, l.at, h.Size(), "log-misplaced",
 		fmt.Sprintf("an intact frame of offset %d where %d was expected: %s",
 			h.Base, l.next, reason(cause)),
-		"The broker refuses every call to this partition. The file belongs to another segment or "+
+		"The server refuses every call to this partition. The file belongs to another segment or "+
 			"partition, or part of it is missing or duplicated.",
 		adviceLost)
 	return true, nil
@@ -320,7 +320,7 @@ func (l *logScan) checkMisplaced(cause error) (found bool, err error) {
 // gap reports bytes without an intact frame, and the offsets [from, to) that are lost with them.
 func (l *logScan) gap(at, length, from, to int64, cause error) {
 	what := fmt.Sprintf("no intact frame for offset %d: %s", from, reason(cause))
-	effect := "No message is lost: the damage lies between two frames, and the broker skips it."
+	effect := "No message is lost: the damage lies between two frames, and the server skips it."
 	if to > from {
 		l.lose(from, to)
 		effect = fmt.Sprintf("%s lost: %s. Consumers skip %s; all others are intact.",
@@ -350,7 +350,7 @@ func (l *logScan) missing() {
 	l.next = l.limit
 }
 
-// search finds the next intact frame after damage, as the broker's recovery does. If the header is
+// search finds the next intact frame after damage, as the server's recovery does. If the header is
 // damaged, every occurrence of the magic is a candidate. If the header is valid and uncompressed,
 // and its frame is followed by an intact frame or the end of the file, search trusts its length.
 // This keeps payload bytes in a torn final frame from being mistaken for a frame. at is -1 if no

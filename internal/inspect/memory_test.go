@@ -23,7 +23,7 @@ import (
 type memory struct {
 	t     testing.TB
 	files map[string]content // keyed by path relative to "/"; directories end in "/"
-	held  bool               // a broker holds the lock
+	held  bool               // a server holds the lock
 }
 
 type content interface {

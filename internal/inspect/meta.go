@@ -120,7 +120,7 @@ func (x *inspector) replayDamage(dir *Node, files []*Node, err error) {
 }
 
 const (
-	effectMeta = "The broker refuses to start rather than lose topics."
+	effectMeta = "The server refuses to start rather than lose topics."
 	adviceMeta = "Copy the data directory, then restore metastore/ from a volume snapshot. " +
 		"The directories under topics/ show which topics existed."
 )
@@ -177,12 +177,12 @@ func (x *inspector) journalFile(n *Node, b []byte) {
 	if cut := int64(len(b)) - j.End; cut > 0 && x.clean {
 		x.damage(n, j.End, cut, "journal-tail-after-clean-stop",
 			"the last change is incomplete despite a clean shutdown",
-			"The broker truncates it, losing the last topic creation, update or deletion.",
+			"The server truncates it, losing the last topic creation, update or deletion.",
 			adviceMeta)
 	} else if cut > 0 {
 		x.note(n, j.End, "journal-torn-tail",
 			"torn write: the last change is incomplete",
-			"The broker truncates "+bytesText(cut)+" on its next start. If it crashed during "+
+			"The server truncates "+bytesText(cut)+" on its next start. If it crashed during "+
 				"this write, the change was never acknowledged.")
 	}
 }

@@ -110,7 +110,7 @@ func (x *inspector) checkLogEnd(n *Node, o owner) {
 		x.damage(n, -1, 0, "log-shorter-than-it-was",
 			fmt.Sprintf("the log's end offset was %d at the last clean shutdown but is now %d",
 				was, is),
-			"The broker refuses every call to this partition.", adviceRepair)
+			"The server refuses every call to this partition.", adviceRepair)
 	}
 }
 
@@ -130,7 +130,7 @@ func (x *inspector) partitionLog(
 	p.HighWatermark = max(p.HighWatermark, n.Log.Next)
 }
 
-// checkConsumerState recovers the consumer state as the broker would, and checks it against the
+// checkConsumerState recovers the consumer state as the server would, and checks it against the
 // log. tracked is nil unless the partition has a usable ledger.
 func (x *inspector) checkConsumerState(
 	d vfs.Dir, n, ahead, offset *Node, o owner, tracked *ledger.State,
@@ -166,7 +166,7 @@ func (x *inspector) checkConsumerState(
 			x.damage(offset, 0, offset.Size, "offset",
 				fmt.Sprintf("its frontier %d is above consumer.ahead's %d after a clean shutdown",
 					r.OffsetFrontier, r.AheadFrontier),
-				"The broker repairs it from consumer.ahead. No message is lost.", adviceState)
+				"The server repairs it from consumer.ahead. No message is lost.", adviceState)
 			return
 		case c.AheadFrontier == nil || *c.AheadFrontier < *c.OffsetFrontier:
 			c.Wins = offsetName
@@ -232,7 +232,7 @@ func settledOf(files []*Node, s committer.State) (settled int64) {
 // settledAboveLog reports consumer state that extends past the end of the log.
 func (x *inspector) settledAboveLog(ahead, offset *Node, p *Partition, r committer.Report) {
 	effect := fmt.Sprintf("The end of the log is missing: its end offset is %d. "+
-		"The broker treats the remaining messages up to %d as settled; "+
+		"The server treats the remaining messages up to %d as settled; "+
 		"new messages that reuse the missing offsets are delivered.",
 		p.HighWatermark, p.HighWatermark-1)
 	if ahead != nil && r.Slots.Newest >= 0 {
@@ -251,7 +251,7 @@ func (x *inspector) settledAboveLog(ahead, offset *Node, p *Partition, r committ
 	if offset != nil && r.OffsetFrontier >= p.HighWatermark {
 		if r.Slots.Newest >= 0 {
 			effect = "The file is damaged, or the end of the log is missing. " +
-				"The broker uses consumer.ahead."
+				"The server uses consumer.ahead."
 		}
 		x.damage(offset, 0, 8, "settled-above-log",
 			fmt.Sprintf("offsets up to %d are settled, but the log's end offset is %d",

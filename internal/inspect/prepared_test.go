@@ -47,7 +47,7 @@ func TestPreparedSegments(t *testing.T) {
 	require.Contains(t, codes(r), "wal-chain")
 }
 
-// The report predicts how the broker handles a preallocated segment, whichever byte is corrupt and
+// The report predicts how the server handles a preallocated segment, whichever byte is corrupt and
 // wherever a write was torn.
 func TestVerdictOnPreparedSegments(t *testing.T) {
 	m := fixture(t).without("clean")

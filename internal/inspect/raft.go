@@ -7,6 +7,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/statefile"
 )
 
 // Names in a data directory with a Raft metastore. This package does not parse Raft's files;
@@ -54,14 +55,14 @@ func (x *inspector) raftDirectory(d vfs.Dir, n *Node) {
 		for _, damage := range x.replica.rebuilt {
 			x.damage(n, -1, 0, "metastore-rebuilt",
 				damage.Error(),
-				"None: the broker rebuilds the file from the others on its next start.",
+				"None: the server rebuilds the file from the others on its next start.",
 				"")
 		}
 		x.olderMetastore(n, x.replica.sequence)
 	case errors.Is(err, errors.ErrUnsupported):
 		n.Summary += "; not read"
 	case errors.Is(err, vfs.ErrLocked):
-		n.Summary += "; not read: a broker has it open"
+		n.Summary += "; not read: a server has it open"
 	case errors.As(err, &corrupt):
 		n.Summary += ", damaged"
 		x.damage(n, -1, 0, "metastore",
@@ -86,7 +87,7 @@ func (x *inspector) olderMetastore(n *Node, sequence uint64) {
 	x.damage(n, -1, 0, "metastore-older",
 		fmt.Sprintf("the metastore had %d changes at the last clean shutdown but now has %d",
 			x.mark.Metastore, sequence),
-		"The broker refuses to start.", advice)
+		"The server refuses to start.", advice)
 }
 
 // raftFile describes the other top-level files of a Raft node. It returns false for an unknown
@@ -133,7 +134,7 @@ func (x *inspector) raftFile(d vfs.Dir, n *Node) bool {
 // required returns the directories that a data directory must have.
 func required(entries []vfs.Info) []string {
 	if slices.ContainsFunc(entries, func(e vfs.Info) bool { return e.Dir && e.Name == raftName }) {
-		return []string{topicsName, ingressName}
+		return []string{topicsName, statefile.IngressDir}
 	}
-	return []string{topicsName, ingressName, metastoreName}
+	return []string{topicsName, statefile.IngressDir, metastoreName}
 }

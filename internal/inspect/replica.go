@@ -68,10 +68,7 @@ func (x *inspector) allowForCopies(f *Finding) {
 // groupsDirectory inspects the Raft log of the replication groups. It has the WAL's frames, whose
 // payloads are not decoded.
 func (x *inspector) groupsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
-	walNext := x.mark.WALNext
-	x.mark.WALNext = 0 // the clean mark has the end of the ingress WAL only
-	x.ingressDirectory(d, n, entries)
-	x.mark.WALNext = walNext
+	x.walDirectory(d, n, entries, walFacts{})
 
 	in := n.Ingress
 	n.Kind, n.Ingress = KindGroupsDir, nil

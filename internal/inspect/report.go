@@ -174,7 +174,7 @@ type WALSegment struct {
 	// Prepared is the number of preallocated, unused bytes at the end.
 	Prepared int64 `json:"prepared,omitempty"`
 	Sealed   bool  `json:"sealed"`
-	// Done is set if every record is below the checkpoint, so the broker no longer reads the file.
+	// Done is set if every record is below the checkpoint, so the server no longer reads the file.
 	Done bool `json:"done"`
 }
 
@@ -235,7 +235,7 @@ type Partition struct {
 	Consumer      *Consumers `json:"consumer,omitempty"`
 }
 
-// Consumers is the consumer state that the broker would recover for a partition.
+// Consumers is the consumer state that the server would recover for a partition.
 type Consumers struct {
 	Frontier       int64  `json:"frontier"` // every offset up to here is settled; -1: none
 	Ahead          int    `json:"ahead"`    // settled offsets above the frontier
@@ -272,7 +272,7 @@ type LedgerEntry struct {
 // AheadFile is a consumer.ahead.
 type AheadFile struct {
 	Slots  [2]Slot `json:"slots"`
-	Newest int     `json:"newest"` // the slot that the broker uses, -1: none
+	Newest int     `json:"newest"` // the slot that the server uses, -1: none
 }
 
 // Slot is one slot of a consumer.ahead. Fields that could not be read are zero.

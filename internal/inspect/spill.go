@@ -12,7 +12,7 @@ import (
 // A spill log has the WAL's format, with an extra header before each message. See
 // [record.ParseSpilled].
 
-const effectSpillRefused = "The broker starts, but the partition accepts no messages."
+const effectSpillRefused = "The server starts, but the partition accepts no messages."
 
 // spillDirectory inspects the spill logs. Each holds the messages of one unavailable partition.
 func (x *inspector) spillDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
@@ -35,28 +35,23 @@ func (x *inspector) spillDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 
 // spillLog inspects one spill log in the same way as the WAL.
 func (x *inspector) spillLog(d vfs.Dir, n *Node, entries []vfs.Info) {
-	// The WAL's methods compare a log with the WAL's recorded extent, so substitute this log's.
-	mark := x.mark
-	x.mark.WALStart, x.mark.WALNext = 0, 0
+	facts := walFacts{spill: true}
 	for _, p := range x.mark.SpillLogs {
 		if p.Log == n.Name {
-			x.mark.WALStart, x.mark.WALNext = p.Start, p.Next
+			facts.cleanStart, facts.cleanNext = p.Start, p.Next
 		}
 	}
-	x.spill = true
-	x.ingressDirectory(d, n, entries)
-	x.spill = false
-	x.mark = mark
+	x.walDirectory(d, n, entries, facts)
 
 	if n.Ingress.Waiting == 0 {
-		n.Summary = "spill log: empty; the broker removes it"
+		n.Summary = "spill log: empty; the server removes it"
 		return
 	}
 	waiting := int64(n.Ingress.Waiting)
 	n.Summary = "spill log: " + plural(waiting, "message", "messages")
 	x.warn(n, -1, "parked", plural(waiting, "accepted message is", "accepted messages are")+
 		" waiting here because the partition was unavailable",
-		"Nothing is lost. The broker delivers them in order once the partition recovers; "+
+		"Nothing is lost. The server delivers them in order once the partition recovers; "+
 			"see its findings or the server log for how to repair it.")
 }
 
@@ -72,9 +67,9 @@ func (x *inspector) checkSpillLogs(ingress vfs.Dir, n *Node) {
 	}
 }
 
-// parse decodes the message in a frame of the current log.
-func (x *inspector) parse(payload []byte) (record.Produce, error) {
-	if x.spill {
+// parse decodes the message in a frame of the log.
+func (f walFacts) parse(payload []byte) (record.Produce, error) {
+	if f.spill {
 		_, p, err := record.ParseSpilled(payload)
 		return p, err
 	}

@@ -348,7 +348,7 @@ func (t *textWriter) verdict(r *Report) {
 	}
 	if !r.Locked && len(r.Findings) > 0 {
 		t.wrap("", "",
-			"No lock was held: if a broker is running, healthy files may appear to have torn "+
+			"No lock was held: if a server is running, healthy files may appear to have torn "+
 				"tails. Stop it and inspect again.")
 	}
 }

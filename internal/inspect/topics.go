@@ -24,7 +24,7 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		switch {
 		case e.Dir && e.Name == topicsName:
 			x.descend(d, c, x.topicsDirectory)
-		case e.Dir && e.Name == ingressName:
+		case e.Dir && e.Name == statefile.IngressDir:
 			x.descend(d, c, x.ingressParent)
 		case e.Dir && e.Name == metastoreName:
 			x.descend(d, c, x.metastoreDirectory)
@@ -60,13 +60,13 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	for _, name := range required(entries) {
 		switch {
 		case has(entries, name):
-		case name == ingressName:
+		case name == statefile.IngressDir:
 			x.damage(n, -1, 0, "missing-directory", "the directory ingress is missing",
 				effectNoWAL, adviceRepair)
 		default:
 			x.damage(n, -1, 0, "missing-directory",
 				fmt.Sprintf("the directory %s is missing", name),
-				"Its contents are gone. The broker creates an empty one, "+
+				"Its contents are gone. The server creates an empty one, "+
 					"but refuses to start if the metastore still has topics.",
 				adviceKeep)
 		}
@@ -184,7 +184,7 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Summary = plural(int64(served), "topic", "topics")
 	for _, name := range x.topicNames() {
 		if !has(entries, name) && len(x.expected(x.topics[name])) > 0 {
-			effect := "The broker refuses the topic, whose messages are all gone; " +
+			effect := "The server refuses the topic, whose messages are all gone; " +
 				"other topics are unaffected."
 			advice := adviceRepair
 			if x.replicated(name) {
@@ -230,7 +230,7 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	if n.ID == "" && !has(entries, incarnationName) && !vacated {
 		x.damage(n, -1, 0, "incarnation-missing",
 			"the file incarnation is missing",
-			"The broker refuses the topic, because it cannot tell which incarnation the messages "+
+			"The server refuses the topic, because it cannot tell which incarnation the messages "+
 				"belong to; other topics are unaffected.",
 			adviceIncarnation(want))
 	}
@@ -330,7 +330,7 @@ func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want base.Incarnation) {
 				fmt.Sprintf(
 					"%q (%s) is not an incarnation: expected exactly 16 lower-case hex digits",
 					preview(b[:got]), bytesText(s.size)),
-				"The broker refuses the topic; other topics are unaffected.",
+				"The server refuses the topic; other topics are unaffected.",
 				adviceIncarnation(want))
 			return
 		}
@@ -340,7 +340,7 @@ func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want base.Incarnation) {
 			x.damage(n, 0, incarnationBytes, "incarnation-mismatch",
 				fmt.Sprintf("the directory belongs to incarnation %s, but the metastore has %s",
 					id, want),
-				"The broker refuses the topic rather than serve another incarnation's messages; "+
+				"The server refuses the topic rather than serve another incarnation's messages; "+
 					"other topics are unaffected.",
 				"Either the metastore or the directory was restored or copied from elsewhere. "+
 					"Restore both from the same snapshot, or delete the topic. "+

@@ -10,17 +10,33 @@ import (
 	"narad/wal"
 )
 
+// walFacts is what is known about a log in the WAL's format from outside its directory.
+type walFacts struct {
+	spill bool // it is a spill log
+	// Its first undelivered record and its next one at the last clean shutdown, or 0 if unknown.
+	cleanStart, cleanNext uint64
+}
+
+// factsOf returns the facts about the log that n belongs to, unless that is a spill log.
+func (x *inspector) factsOf(n *Node) walFacts {
+	if x.inGroups(n.file) {
+		return walFacts{} // the clean mark does not describe the Raft log
+	}
+	return walFacts{cleanStart: x.mark.WALStart, cleanNext: x.mark.WALNext}
+}
+
 // walChain is the context in which a WAL segment is inspected.
 type walChain struct {
+	walFacts
 	segments []vfs.Info // oldest first
-	point    *uint64    // the checkpoint, or nil if the broker would not trust it
-	needed   int        // index of the oldest segment that the broker reads
+	point    *uint64    // the checkpoint, or nil if the server would not trust it
+	needed   int        // index of the oldest segment that the server reads
 	ingest   ingest
 }
 
 // readChain finds the segments among a directory's entries, and reads the checkpoint.
-func (x *inspector) readChain(d vfs.Dir, entries []vfs.Info) *walChain {
-	chain := &walChain{point: x.readCheckpoint(d)}
+func (x *inspector) readChain(d vfs.Dir, entries []vfs.Info, facts walFacts) *walChain {
+	chain := &walChain{walFacts: facts, point: readCheckpoint(d, facts.cleanNext)}
 	for _, e := range entries {
 		first, ok := wal.ParseSegmentName(e.Name)
 		if !ok || e.Dir {
@@ -34,12 +50,17 @@ func (x *inspector) readChain(d vfs.Dir, entries []vfs.Info) *walChain {
 	return chain
 }
 
-// ingressDirectory inspects a WAL directory.
+// ingressDirectory inspects the ingress WAL.
 func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
+	x.walDirectory(d, n, entries, x.factsOf(n))
+}
+
+// walDirectory inspects a log in the WAL's format.
+func (x *inspector) walDirectory(d vfs.Dir, n *Node, entries []vfs.Info, facts walFacts) {
 	n.Kind = KindIngressDir
 	in := &Ingress{}
 	n.Ingress = in
-	chain := x.readChain(d, entries)
+	chain := x.readChain(d, entries, facts)
 	point := chain.point
 	unreadBefore := x.report.Totals.Unread
 
@@ -65,7 +86,7 @@ func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			c.Kind, c.Summary = KindUnknown, "invalid segment name"
 			x.damage(c, -1, 0, "wal-name",
 				"the name ends in .wal but is not 20 digits",
-				"The broker refuses to start.",
+				"The server refuses to start.",
 				"Find out where the file came from, and move it elsewhere.")
 		default:
 			x.orphan(d, c)
@@ -75,25 +96,25 @@ func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	if len(chain.segments) == 0 {
 		in.First, in.Next = 1, 1
 	}
-	if end := x.mark.WALNext; in.Next < end && x.report.Totals.Unread == unreadBefore {
-		x.shortened(n, end, in.Next, point != nil && *point == end)
+	if in.Next < facts.cleanNext && x.report.Totals.Unread == unreadBefore {
+		x.shortened(n, chain, in.Next)
 	}
-	if start := x.mark.WALStart; start > 0 && in.First > start {
+	if start := facts.cleanStart; start > 0 && in.First > start {
 		x.damage(n, -1, 0, "wal-start-missing",
 			fmt.Sprintf("records %d to %d were waiting at the last clean shutdown but are missing",
 				start, in.First-1),
-			"The broker refuses this log until its first segments are restored.",
+			"The server refuses this log until its first segments are restored.",
 			adviceRepair)
 	}
 	x.ingressSummary(n, point)
 	if checkpoint != nil {
-		x.checkpoint(d, checkpoint, point, chain.segments, in)
+		x.checkpoint(d, checkpoint, chain, in)
 	}
 }
 
 // effectNoWAL describes a WAL without segments.
 const effectNoWAL = "Messages that were accepted but not dispatched are gone. " +
-	"The broker refuses to start, unless it can tell that there were none."
+	"The server refuses to start, unless it can tell that there were none."
 
 // checkWALExists reports an inspected WAL that has no segments, if neither the clean mark nor the
 // checkpoint has shown that already. Topics are created only once the WAL is durable.
@@ -108,24 +129,24 @@ func (x *inspector) checkWALExists(n *Node) {
 	}
 }
 
-// shortened reports a WAL that ends earlier than it did at the last clean shutdown. done means that
-// the checkpoint was at its end, so everything had been dispatched.
-func (x *inspector) shortened(n *Node, end, next uint64, done bool) {
+// shortened reports a WAL that ends earlier than it did at the last clean shutdown.
+func (x *inspector) shortened(n *Node, chain *walChain, next uint64) {
+	end := chain.cleanNext
 	what := fmt.Sprintf("the WAL's next record was %d at the last clean shutdown but is now %d",
 		end, next)
-	if x.spill {
+	if chain.spill {
 		x.damage(n, -1, 0, "wal-shorter-than-it-was", what, effectSpillRefused, adviceRepair)
 		return
 	}
-	if done {
+	if chain.point != nil && *chain.point == end { // everything had been dispatched
 		x.damage(n, -1, 0, "wal-shorter-than-it-was", what,
 			"None for the messages: all are already in their partitions. "+
-				"The broker continues with the next record.",
+				"The server continues with the next record.",
 			"")
 		return
 	}
 	x.damage(n, -1, 0, "wal-shorter-than-it-was", what,
-		"The broker refuses to start.", adviceRepair)
+		"The server refuses to start.", adviceRepair)
 }
 
 // ingressSummary describes the WAL in one line.
@@ -155,7 +176,8 @@ func (x *inspector) walSegment(d vfs.Dir, n *Node, chain *walChain, at int) {
 	sealed := at < len(chain.segments)-1
 	x.open(d, n, func(s *source) {
 		w := &walScan{
-			x: x, n: n, s: s, seg: n.WAL, sealed: sealed, deep: x.deep, ingest: &chain.ingest,
+			walFacts: chain.walFacts,
+			x:        x, n: n, s: s, seg: n.WAL, sealed: sealed, deep: x.deep, ingest: &chain.ingest,
 		}
 		if chain.point != nil {
 			w.point = *chain.point
@@ -192,7 +214,7 @@ func (x *inspector) checkChain(n *Node, w *walScan) {
 		return
 	}
 	x.damage(n, w.s.size, 0, "wal-chain", what,
-		fmt.Sprintf("The broker refuses to start: records %d to %d are missing, "+
+		fmt.Sprintf("The server refuses to start: records %d to %d are missing, "+
 			"possibly in a misplaced file.",
 			n.WAL.Next, w.end-1),
 		adviceRepair)
@@ -202,18 +224,18 @@ func (x *inspector) checkChain(n *Node, w *walScan) {
 // the checkpoint.
 func refusal(done bool) string {
 	if done {
-		return "The broker no longer reads the older one."
+		return "The server no longer reads the older one."
 	}
-	return "The broker refuses to start."
+	return "The server refuses to start."
 }
 
 // singleWAL inspects one segment. Its siblings show whether it is sealed.
 func (x *inspector) singleWAL(d vfs.Dir, n *Node, f vfs.File, siblings []vfs.Info) {
 	first, named := wal.ParseSegmentName(n.Name)
 	if named {
-		chain := x.readChain(d, siblings)
+		chain := x.readChain(d, siblings, x.factsOf(n))
 		at := slices.IndexFunc(chain.segments, func(e vfs.Info) bool { return e.Name == n.Name })
-		x.walSegment(d, n, chain, max(at, 0)) // a running broker may have just removed the file
+		x.walSegment(d, n, chain, max(at, 0)) // a running server may have just removed the file
 		return
 	}
 
@@ -227,7 +249,7 @@ func (x *inspector) singleWAL(d vfs.Dir, n *Node, f vfs.File, siblings []vfs.Inf
 			"the file does not have a segment name, so its first record is unknown",
 			fmt.Sprintf("Using record %d from the first frame.", first))
 		n.WAL = &WALSegment{First: first, Next: first}
-		w := &walScan{x: x, n: n, s: s, seg: n.WAL, deep: true}
+		w := &walScan{walFacts: x.factsOf(n), x: x, n: n, s: s, seg: n.WAL, deep: true}
 		w.run()
 		if n.Summary == "" {
 			n.Summary = walSummary(n.WAL)
@@ -264,15 +286,15 @@ const maxNamesBytes = 64 << 20
 // maxCheckpointBytes is an upper bound on a checkpoint's size.
 const maxCheckpointBytes = 64
 
-// readCheckpoint returns the directory's checkpoint, or nil if there is none that the broker would
+// readCheckpoint returns the directory's checkpoint, or nil if there is none that the server would
 // trust.
-func (x *inspector) readCheckpoint(d vfs.Dir) *uint64 {
+func readCheckpoint(d vfs.Dir, cleanNext uint64) *uint64 {
 	b, err := vfs.ReadFile(d, checkpointName, maxCheckpointBytes)
 	if err != nil {
 		return nil
 	}
 	seq, err := wal.ParseCheckpoint(b)
-	pastCleanEnd := x.mark.WALNext > 0 && seq > x.mark.WALNext
+	pastCleanEnd := cleanNext > 0 && seq > cleanNext
 	if err != nil || seq == 0 || pastCleanEnd {
 		return nil
 	}
@@ -281,14 +303,12 @@ func (x *inspector) readCheckpoint(d vfs.Dir) *uint64 {
 
 // checkpointFile inspects a checkpoint without its log.
 func (x *inspector) checkpointFile(d vfs.Dir, n *Node) {
-	x.checkpoint(d, n, x.readCheckpoint(d), nil, nil)
+	x.checkpoint(d, n, x.readChain(d, nil, x.factsOf(n)), nil)
 }
 
-// checkpoint inspects the checkpoint and, if in is not nil, checks it against the log. point is nil
-// if the broker ignores the checkpoint.
-func (x *inspector) checkpoint(
-	d vfs.Dir, n *Node, point *uint64, segments []vfs.Info, in *Ingress,
-) {
+// checkpoint inspects the checkpoint and, if in is not nil, checks it against the log.
+func (x *inspector) checkpoint(d vfs.Dir, n *Node, chain *walChain, in *Ingress) {
+	point := chain.point
 	stored, cause, ok := x.checkpointBytes(d, n)
 	n.Checkpoint = point
 	switch {
@@ -302,7 +322,7 @@ func (x *inspector) checkpoint(
 		x.damage(n, 0, 8, "checkpoint-damaged",
 			fmt.Sprintf("it claims that everything below record %d is dispatched, "+
 				"but the log's next record was %d at the last clean shutdown",
-				stored, x.mark.WALNext),
+				stored, chain.cleanNext),
 			effectCheckpoint, adviceNone)
 	case point == nil:
 		n.Summary = "not written yet: the whole log is dispatched again"
@@ -313,22 +333,22 @@ func (x *inspector) checkpoint(
 		return
 	}
 
-	logIsGone := len(segments) == 0 && *point > 1
+	logIsGone := len(chain.segments) == 0 && *point > 1
 	switch {
-	case *point == x.mark.WALNext: // gaps are reported for the directory
+	case *point == chain.cleanNext: // gaps are reported for the directory
 	case *point > in.Next || logIsGone:
 		x.damage(n, 0, 8, "checkpoint-ahead",
 			fmt.Sprintf("it claims that everything below record %d is dispatched, "+
 				"but the log's next record is %d",
 				*point, in.Next),
-			"The broker refuses to start because the end of the WAL is missing. "+
+			"The server refuses to start because the end of the WAL is missing. "+
 				"Messages below the checkpoint are already in their partitions; "+
 				"there is no way to tell whether later ones were accepted.",
 			adviceRepair)
 	case *point < in.First && in.First > 1:
 		x.note(n, 0, "checkpoint-behind",
 			fmt.Sprintf("it is %d, but the oldest record in the log is %d", *point, in.First),
-			"The broker starts from the oldest record. This is expected after a power loss that "+
+			"The server starts from the oldest record. This is expected after a power loss that "+
 				"followed segment removal.")
 	}
 }

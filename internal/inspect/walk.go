@@ -25,7 +25,6 @@ import (
 // Names in a data directory.
 const (
 	topicsName      = "topics"
-	ingressName     = "ingress"
 	produceName     = "produce"
 	reroutesName    = "detours"
 	parkedName      = "parked"
@@ -161,7 +160,7 @@ func (x *inspector) addToTotals(n *Node) {
 
 // lockFile describes the data directory's lock.
 func (x *inspector) lockFile(n *Node) {
-	n.Summary = "locked while a broker runs; never removed"
+	n.Summary = "locked while a server runs; never removed"
 	if n.Size > 0 {
 		x.warn(n, 0, "mark-not-empty",
 			fmt.Sprintf("the file has %d bytes; Narad leaves it empty", n.Size),
@@ -188,7 +187,7 @@ func (x *inspector) cleanMarkFile(d vfs.Dir, n *Node) {
 		m.WALNext, plural(int64(len(m.Partitions)), "partition log", "partition logs"))
 }
 
-// clockFile inspects the broker's record of its wall clock.
+// clockFile inspects the server's record of its wall clock.
 func (x *inspector) clockFile(d vfs.Dir, n *Node) {
 	b := x.readAll(d, n)
 	if b == nil {
@@ -256,7 +255,7 @@ func (x *inspector) readAll(d vfs.Dir, n *Node) (b []byte) {
 				bytesText(s.size), bytesText(maxMetaBytes))
 			x.add(n, Finding{
 				Severity: SeverityUnread, Offset: -1, Code: "too-large", What: what,
-				Effect: "It was not read. A broker may be able to read it.",
+				Effect: "It was not read. A server may be able to read it.",
 			})
 			return
 		}

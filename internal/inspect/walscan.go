@@ -24,6 +24,7 @@ const (
 // walScan reads one WAL segment. Its methods keep two kinds of failure apart: cause says why bytes
 // are not a valid frame, and err is an I/O error, which ends the scan.
 type walScan struct {
+	walFacts
 	x      *inspector
 	n      *Node
 	s      *source
@@ -44,8 +45,8 @@ type walScan struct {
 	prepared bool  // preallocated: zeros and a trailer follow the frames
 	used     int64 // start of the trailing zeros, or the file size if there are none
 
-	classified bool // the broker's verdict on the first damage is known
-	// refused is why the broker would not truncate the tail, or nil if it would.
+	classified bool // the server's verdict on the first damage is known
+	// refused is why the server would not truncate the tail, or nil if it would.
 	refused error
 	whole   bool // the tail to be truncated contains a complete frame
 }
@@ -167,9 +168,9 @@ func (w *walScan) frame() (ok bool, cause, err error) {
 
 // record decodes the message in an intact frame.
 func (w *walScan) record(payload []byte) {
-	p, err := w.x.parse(payload)
+	p, err := w.parse(payload)
 	if err != nil {
-		effect := "The broker keeps the message in ingress/parked/unreadable and delivers all others."
+		effect := "The server keeps the message in ingress/parked/unreadable and delivers all others."
 		if w.done(w.seq) {
 			effect = "None: the record is below the checkpoint, so its message is already in " +
 				"its partition."
@@ -180,7 +181,7 @@ func (w *walScan) record(payload []byte) {
 			effect, adviceKeep)
 		return
 	}
-	if w.ingest != nil && !w.done(w.seq) && w.x.topicsKnown && !w.x.spill {
+	if w.ingest != nil && !w.done(w.seq) && w.x.topicsKnown && !w.spill {
 		w.checkDestination(p)
 	}
 	if w.x.takeRecordSlot(len(w.n.WALRecords)) {
@@ -218,7 +219,7 @@ func (w *walScan) checkDestination(p record.Produce) {
 	w.ingest.orphanReported = true
 	w.x.damage(w.n, w.at, 0, "wal-orphan",
 		what+"; it was accepted but is not yet in a partition",
-		"The broker delivers all other messages and keeps this one in ingress/parked until the "+
+		"The server delivers all other messages and keeps this one in ingress/parked until the "+
 			"partition exists. Messages for a deleted topic are discarded.",
 		adviceKeep)
 }
@@ -291,22 +292,22 @@ func (w *walScan) tornTail(cause error, left int64) {
 		what := fmt.Sprintf("record %d is incomplete (%s), although the checkpoint says that "+
 			"everything below record %d was dispatched",
 			w.seq, reason(cause), w.point)
-		// The broker trusts a checkpoint that the clean mark confirms or the tail can account for.
-		trusted := w.x.mark.WALNext > 0 || w.point-w.seq <= w.maxRecordsIn(left)
+		// The server trusts a checkpoint that the clean mark confirms or the tail can account for.
+		trusted := w.cleanNext > 0 || w.point-w.seq <= w.maxRecordsIn(left)
 		if !trusted {
 			w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what,
-				"The broker refuses to start because the checkpoint is past the last record. "+
+				"The server refuses to start because the checkpoint is past the last record. "+
 					"Messages below the checkpoint are already in their partitions.",
 				adviceRepair)
 			return
 		}
 		w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what,
 			"None for the messages: those below the checkpoint are already in their partitions. "+
-				"The broker skips the damage.",
+				"The server skips the damage.",
 			"")
-		w.seq = max(w.point, w.x.mark.WALNext)
+		w.seq = max(w.point, w.cleanNext)
 
-	case w.x.spill && w.seq < w.x.mark.WALNext:
+	case w.spill && w.seq < w.cleanNext:
 		w.x.damage(w.n, w.at, left, "wal-tail-after-clean-stop",
 			fmt.Sprintf("record %d is incomplete: %s", w.seq, reason(cause)),
 			effectSpillRefused, adviceRepair)
@@ -315,10 +316,10 @@ func (w *walScan) tornTail(cause error, left int64) {
 		w.x.damage(w.n, w.at, left, "wal-tail-after-clean-stop",
 			fmt.Sprintf("record %d is incomplete: %s", w.seq, reason(cause)),
 			"The last shutdown was clean, so the record was fully written. "+
-				"The broker skips it and saves the bytes to a file. Messages from record "+
+				"The server skips it and saves the bytes to a file. Messages from record "+
 				seqText(w.seq)+" onward are lost unless they were already dispatched.",
 			adviceKeep)
-		w.seq = max(w.seq, w.x.mark.WALNext)
+		w.seq = max(w.seq, w.cleanNext)
 
 	default:
 		what := fmt.Sprintf("torn write: record %d is incomplete (%s)", w.seq, reason(cause))
@@ -330,7 +331,7 @@ func (w *walScan) tornTail(cause error, left int64) {
 		}
 		w.x.note(w.n, w.at, "wal-torn-tail",
 			what,
-			"The broker truncates "+bytesText(left)+
+			"The server truncates "+bytesText(left)+
 				" on its next start. If it crashed during this write, none of it was acknowledged.")
 	}
 }
@@ -354,7 +355,7 @@ func (w *walScan) damagedTail(cause error, left int64, first bool) {
 	w.x.damage(w.n, w.at, left, "wal-tail", what, w.lost(0), w.advice())
 }
 
-// maxRecordsIn returns the maximum number of records that the broker assumes the remaining bytes
+// maxRecordsIn returns the maximum number of records that the server assumes the remaining bytes
 // could hold.
 func (w *walScan) maxRecordsIn(left int64) uint64 {
 	// The damaged frame has its full length: count it and the frames after it.
@@ -388,9 +389,9 @@ func (w *walScan) advice() string {
 	return adviceKeep
 }
 
-// refuses reports whether the current damage prevents the broker from starting.
+// refuses reports whether the current damage prevents the server from starting.
 func (w *walScan) refuses() bool {
-	return !w.sealed && w.seq >= max(w.point, w.x.mark.WALNext) && wal.Refuses(w.refused)
+	return !w.sealed && w.seq >= max(w.point, w.cleanNext) && wal.Refuses(w.refused)
 }
 
 // lost describes the messages lost to damage that extends up to record next, or to the end of the
@@ -398,11 +399,11 @@ func (w *walScan) refuses() bool {
 func (w *walScan) lost(next uint64) string {
 	if w.seg.Done {
 		return "None for the messages: every record in this file is below the checkpoint and " +
-			"already in its partition. The broker no longer reads the file."
+			"already in its partition. The server no longer reads the file."
 	}
-	text := "The broker skips the damaged region, saving its bytes to a file if they are needed. "
+	text := "The server skips the damaged region, saving its bytes to a file if they are needed. "
 	if w.refuses() {
-		text = "The broker refuses to start rather than lose accepted messages. "
+		text = "The server refuses to start rather than lose accepted messages. "
 	}
 	switch {
 	case next > w.seq && next <= w.point:
@@ -419,7 +420,7 @@ func (w *walScan) lost(next uint64) string {
 	return text + fmt.Sprintf("Accepted messages from record %d onward may be lost.", w.seq)
 }
 
-// classifyTail determines how the broker would treat the first damage in the newest segment.
+// classifyTail determines how the server would treat the first damage in the newest segment.
 func (w *walScan) classifyTail() error {
 	if w.sealed || w.classified {
 		w.classified = true

@@ -23,20 +23,20 @@ import (
 	"narad/segment"
 )
 
-// makeStore runs a broker that produces, delivers and acks. It returns a copy of the directory
-// taken while the broker was running, and the directory after a clean shutdown.
+// makeStore runs a server that produces, delivers and acks. It returns a copy of the directory
+// taken while the server was running, and the directory after a clean shutdown.
 func makeStore(t *testing.T) (crashed, stopped string) {
 	stopped, crashed = t.TempDir(), filepath.Join(t.TempDir(), "crashed")
-	// In virtual time the broker's background work cannot change files during the copy.
+	// In virtual time the server's background work cannot change files during the copy.
 	now := time.Now()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(now)) // or the messages would have expired when a test reopens them
-		runBroker(t, stopped, crashed)
+		runServer(t, stopped, crashed)
 	})
 	return crashed, stopped
 }
 
-func runBroker(t *testing.T, stopped, crashed string) {
+func runServer(t *testing.T, stopped, crashed string) {
 	e, err := engine.Private.Open(stopped, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096, CommitInterval: 50 * time.Millisecond})
 	require.NoError(t, err)
 	for _, name := range []string{"orders", "mail"} {
@@ -90,8 +90,8 @@ func verifyDir(t *testing.T, dir string) *Report {
 	return r
 }
 
-// A broker's directory is clean, and its consumer state is recognised as its own.
-func TestBrokerDirectoryIsClean(t *testing.T) {
+// A server's directory is clean, and its consumer state is recognised as its own.
+func TestServerDirectoryIsClean(t *testing.T) {
 	crashed, stopped := makeStore(t)
 	for _, dir := range []string{crashed, stopped} {
 		r := verifyDir(t, dir)
@@ -135,7 +135,7 @@ func hashTree(t *testing.T, dir string) string {
 	return fmt.Sprintf("%x", h.Sum(nil))
 }
 
-// Inspection changes nothing, even where a broker would truncate, remove or create a file.
+// Inspection changes nothing, even where a server would truncate, remove or create a file.
 func TestInspectIsReadOnly(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	crashed, stopped := makeStore(t)
@@ -180,7 +180,7 @@ func damageStore(t *testing.T, dir string) {
 	}
 }
 
-// When two partition directories are swapped, the report names both and their owners, as the broker
+// When two partition directories are swapped, the report names both and their owners, as the server
 // does.
 func TestSwappedPartitions(t *testing.T) {
 	_, dir := makeStore(t)
@@ -204,8 +204,8 @@ func TestSwappedPartitions(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// The broker refuses to start exactly when the report predicts it.
-func TestVerdictMatchesBroker(t *testing.T) {
+// The server refuses to start exactly when the report predicts it.
+func TestVerdictMatchesServer(t *testing.T) {
 	crashed, stopped := makeStore(t)
 	made := t.TempDir() // has several segments per log
 	writeFixture(t, made)
@@ -228,7 +228,7 @@ func TestVerdictMatchesBroker(t *testing.T) {
 	}
 }
 
-// damageable lists the files that a broker reads at startup, and some that it does not.
+// damageable lists the files that a server reads at startup, and some that it does not.
 func damageable(t *testing.T, dir string) (names []string) {
 	require.NoError(t, filepath.WalkDir(dir, func(p string, e fs.DirEntry, err error) error {
 		rel, _ := filepath.Rel(dir, p)
@@ -272,7 +272,7 @@ func requireVerdict(t *testing.T, from, name string, change func(b []byte) []byt
 		found = found || strings.Contains(f.Effect, "refuses to start")
 	}
 	e, err := engine.Private.Open(dir, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096})
-	require.Equal(t, err != nil, found, "%s of %d bytes: broker returned %v, report is %+v", name, len(b), err, r.Findings)
+	require.Equal(t, err != nil, found, "%s of %d bytes: server returned %v, report is %+v", name, len(b), err, r.Findings)
 	if err == nil {
 		require.NoError(t, e.Close())
 	}
@@ -281,7 +281,7 @@ func requireVerdict(t *testing.T, from, name string, change func(b []byte) []byt
 
 // A partition log fails to deliver exactly the offsets that the report calls lost, and ends where
 // the report says.
-func TestLostOffsetsMatchBroker(t *testing.T) {
+func TestLostOffsetsMatchServer(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	m := fixture(t)
 	m.files["topics/orders/p00000/"] = plain{}
