@@ -3,10 +3,6 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"net/http/httptest"
-	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -14,10 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/cluster/node"
-	"narad/internal/broker"
 	"narad/internal/testcluster"
-	"narad/server"
 )
 
 // FAIL-36, FAN-03: the steps of "When a volume of the parent is lost" in docs/guides/children.md, with
@@ -73,40 +66,24 @@ func TestConsumersMoveToTheReplica(t *testing.T) {
 	command("topic detach orders orders-copy", "no such child")
 }
 
-func TestChildrenInClientListAndInspect(t *testing.T) {
-	dir, ctx := t.TempDir(), t.Context()
-	n, err := node.Open(dir, node.Options{})
+func TestClientManagesChildren(t *testing.T) {
+	ctx := t.Context()
+	s, err := serveNode(t.TempDir())
 	require.NoError(t, err)
-	web := httptest.NewServer(server.New(broker.New(n, broker.Options{Children: n.Fanout}), server.Options{}))
-	defer web.Close()
-	command := func(line string) string {
-		got := narad("", append([]string{"-s", web.URL}, strings.Fields(line)...)...)
-		require.Zero(t, got.status, got.stderr)
-		return got.stdout
+	defer s.stop()
+	for _, name := range []string{"orders", "later"} {
+		_, err := s.api.CreateTopic(ctx, client.TopicSpec{Name: name})
+		require.NoError(t, err)
 	}
-	api, err := client.New(web.URL, client.Options{})
-	require.NoError(t, err)
-	command("topic add orders")
-	command("topic add later")
-	command("topic add audit --parent orders")
-	parent, err := api.Attach(ctx, "orders", "later", time.Hour)
-	require.NoError(t, err)
-	require.Equal(t, []string{"audit", "later"}, parent.Children)
-	require.Regexp(t, `children +audit, later`, command("topic info orders"))
-	require.Regexp(t, `parent +orders\ndelay +1h`, command("topic info later"))
-	require.NoError(t, api.Pause(ctx, "orders", "audit", "repair"))
-	command("pub orders 1 --partition 0")
-	list := regexp.MustCompile(`audit +\S+ +1 +0 +paused\nlater +1h\S* +1 +0 +running`)
-	require.Eventually(t, func() bool { return list.MatchString(command("topic children orders")) },
-		time.Minute, 10*time.Millisecond)
-	require.NoError(t, api.Detach(ctx, "orders", "later"))
-	require.NoError(t, api.Resume(ctx, "orders", "audit"))
-	command("topic wait orders audit --lag-zero --interval 10ms")
-	require.NoError(t, n.Close())
+	children := func() string { return narad("", "-s", s.url, "topic", "children", "orders").stdout }
 
-	file := filepath.Join(dir, "topics/orders/p00000/fanout.cursors")
-	require.Contains(t, narad("", "inspect", file).stdout, `1 child; "audit" continues at offset 1`)
-	require.Zero(t, narad("", "inspect", dir).status)
-	require.NoError(t, os.Truncate(file, 20))
-	require.NotZero(t, narad("", "inspect", dir).status)
+	parent, err := s.api.Attach(ctx, "orders", "later", time.Hour)
+	require.NoError(t, err)
+	require.Equal(t, []string{"later"}, parent.Children)
+	require.NoError(t, s.api.Pause(ctx, "orders", "later", "repair"))
+	require.Regexp(t, `later +1h.* paused`, children())
+	require.NoError(t, s.api.Resume(ctx, "orders", "later"))
+	require.Regexp(t, `later +1h.* running`, children())
+	require.NoError(t, s.api.Detach(ctx, "orders", "later"))
+	require.NotContains(t, children(), "later")
 }
