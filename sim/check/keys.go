@@ -47,10 +47,17 @@ type keyedMessage struct {
 	refused      bool          // its producer was told that it had no effect, and gave up
 	offset       int64         // -1 until it is delivered
 	acked, dead  bool
-	rejected     bool
-	deliveries   int   // the highest count that a client has seen
+	leases       []*messageLease
 	letter       int64 // the offset of its first dead letter, if it is dead
 	place        int   // set by history
+}
+
+// messageLease is one delivery of one message.
+type messageLease struct {
+	promise
+	count    int         // the delivery count
+	until    env.Instant // it cannot have ended earlier, except by a crash
+	rejected bool
 }
 
 // queue names the messages that m takes turns with. A purge starts every key afresh.
@@ -62,7 +69,10 @@ func (m *keyedMessage) accepted() bool { return m.produce.answered != env.Foreve
 // on as soon as a message dies (ORD-12). That leaves no letter if a crash undoes the death, or if a
 // purge or the retention comes first.
 func (c *Keys) mayBeGone(m *keyedMessage, delivery promise) bool {
-	mayHaveDied := m.rejected || (c.MaxDeliveries > 0 && m.deliveries >= c.MaxDeliveries)
+	mayHaveDied := slices.ContainsFunc(m.leases, func(l *messageLease) bool {
+		isLast := l.rejected || (c.MaxDeliveries > 0 && l.count >= c.MaxDeliveries)
+		return isLast && l.asked <= delivery.answered
+	})
 	mayLackLetter := c.mayBeLost(m) || c.Crashes.undoneAt(delivery) != env.Forever
 	return m.dead || m.expires <= delivery.answered || (mayHaveDied && mayLackLetter)
 }
@@ -93,6 +103,7 @@ type keyCall struct {
 // KeyLease is the messages of one key in one response.
 type KeyLease struct {
 	Messages []*engine.Delivery
+	leases   []*messageLease // of Messages
 	number   int
 	queue    string
 }
@@ -144,21 +155,26 @@ func (c *Keys) Received(
 			return nil, model.Violate("ORD-16", "%q is at offsets %d and %d, although it has one ID",
 				m.payload, m.offset, d.Offset)
 		}
-		m.offset, m.deliveries = d.Offset, max(m.deliveries, d.DeliveryCount)
+		m.offset = d.Offset
 
 		// A lease lasts a little less if the clock drifts, and ends with its message.
-		until := int64(min(asked.Add(visibility-visibility/1000), m.expires))
+		until := min(asked.Add(visibility-visibility/1000), m.expires)
+		own := &messageLease{promise: promise{asked, c.Crashes.Now()}, count: d.DeliveryCount, until: until}
+		m.leases = append(m.leases, own)
 		queue := m.queue()
 		i := slices.IndexFunc(leases, func(l *KeyLease) bool { return l.queue == queue })
 		if i >= 0 {
 			leases[i].Messages = append(leases[i].Messages, d)
+			leases[i].leases = append(leases[i].leases, own)
 			call := &c.calls[queue][len(c.calls[queue])-1]
 			call.more = append(call.more, m)
 			continue
 		}
 		c.leases++
-		leases = append(leases, &KeyLease{Messages: []*engine.Delivery{d}, number: c.leases, queue: queue})
-		c.record(m, asked, model.KeyInput{Op: model.KeyDeliver, Lease: c.leases, Until: until})
+		leases = append(leases, &KeyLease{
+			Messages: []*engine.Delivery{d}, leases: []*messageLease{own}, number: c.leases, queue: queue,
+		})
+		c.record(m, asked, model.KeyInput{Op: model.KeyDeliver, Lease: c.leases, Until: int64(until)})
 	}
 	return leases, nil
 }
@@ -176,17 +192,23 @@ func (c *Keys) Acked(l *KeyLease, i int, asked env.Instant, err error) {
 		in.Op = model.KeyMayAck
 	}
 	m.acked = true
+	l.leases[i].until = min(l.leases[i].until, asked)
 	c.record(m, asked, in)
 }
 
-// GivingBack notes that the client is about to end the first lease of l that it still has.
-func (c *Keys) GivingBack(l *KeyLease) {
-	m := c.messages[string(l.Messages[0].Payload)]
-	c.record(m, c.Crashes.Now(), model.KeyInput{Op: model.KeyGiveBack, Lease: l.number})
+// GivingBack notes that the client is about to end the lease of l.Messages[i] without an ack. It
+// must have tried to end those before it.
+func (c *Keys) GivingBack(l *KeyLease, i int) {
+	m, now := c.messages[string(l.Messages[i].Payload)], c.Crashes.Now()
+	l.leases[i].until = min(l.leases[i].until, now)
+	c.record(m, now, model.KeyInput{Op: model.KeyGiveBack, Lease: l.number})
 }
 
-// Rejecting notes that the client is about to reject a message.
-func (c *Keys) Rejecting(d *engine.Delivery) { c.messages[string(d.Payload)].rejected = true }
+// Rejecting is like GivingBack, for a rejection.
+func (c *Keys) Rejecting(l *KeyLease, i int) {
+	l.leases[i].rejected = true
+	c.GivingBack(l, i)
+}
 
 // DeadLettered notes a message that was received from the dead-letter topic.
 func (c *Keys) DeadLettered(d *engine.Delivery) error {
@@ -248,8 +270,28 @@ func (c *Keys) Verdict(budget time.Duration) (v Verdict) {
 			v.Illegal = explainKey(key, ops, budget)
 			return v
 		}
+		for _, m := range byKey[key] {
+			if v.Illegal = c.checkLeasedOnce(m); v.Illegal != nil {
+				return v
+			}
+		}
 	}
 	return v
+}
+
+// checkLeasedOnce checks that no two workers had m at once. The model frees a key as soon as the
+// first message of a response is given back, but the later ones are still leased then.
+func (c *Keys) checkLeasedOnce(m *keyedMessage) error {
+	for i, l := range m.leases {
+		until := min(l.until, c.Crashes.undoneAt(l.promise))
+		for _, next := range m.leases[i+1:] {
+			if next.asked > l.answered && next.answered < until {
+				return model.Violate("ORD-13", "%q was delivered at %v, while it was leased",
+					m.payload, time.Duration(next.answered))
+			}
+		}
+	}
+	return nil
 }
 
 // checkNotSkipped checks a message that no client has received, and so is in no history. Its key

@@ -47,3 +47,51 @@ func TestKeyPassesAnUnseenMessage(t *testing.T) {
 		})
 	}
 }
+
+// twoOfAKey returns a checker with two messages of one key, and a function that receives those at
+// the given offsets. The topic ends up purged, so they need not be settled.
+func twoOfAKey(t *testing.T) (*Keys, func(offsets ...int64) *KeyLease) {
+	var now env.Instant
+	c := &Keys{Crashes: &Receipts{Now: func() env.Instant { now++; return now }}, Current: "b"}
+	key := []byte("k")
+	batch := []engine.Message{
+		{Key: key, Payload: []byte("0"), Incarnation: "a"},
+		{Key: key, Payload: []byte("1"), Incarnation: "a"},
+	}
+	c.Producing(batch)
+	c.Accepted(batch)
+	return c, func(offsets ...int64) *KeyLease {
+		var ds []*engine.Delivery
+		for _, o := range offsets {
+			ds = append(ds, &engine.Delivery{Key: key, Payload: batch[o].Payload, Offset: o})
+		}
+		leases, err := c.Received(ds, c.Crashes.Now(), time.Minute)
+		require.NoError(t, err)
+		return leases[0]
+	}
+}
+
+// ORD-12
+func TestOnlyAnEarlierRejectionFreesAKey(t *testing.T) {
+	c, receive := twoOfAKey(t)
+	c.Rejecting(receive(0), 0)
+	receive(1)
+	require.NoError(t, c.Verdict(time.Minute).Illegal)
+
+	c, receive = twoOfAKey(t)
+	c.GivingBack(receive(0), 0)
+	c.GivingBack(receive(1), 0)
+	c.Rejecting(receive(0), 0)
+	require.ErrorContains(t, c.Verdict(time.Minute).Illegal, "ORD-12")
+}
+
+// ORD-13
+func TestOnlyWhatWasGivenBackIsDeliveredAgain(t *testing.T) {
+	c, receive := twoOfAKey(t)
+	c.GivingBack(receive(0, 1), 0)
+	c.GivingBack(receive(0), 0)
+	require.NoError(t, c.Verdict(time.Minute).Illegal)
+
+	receive(0, 1)
+	require.ErrorContains(t, c.Verdict(time.Minute).Illegal, "ORD-13")
+}

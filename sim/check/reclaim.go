@@ -41,7 +41,8 @@ func (n *Node) reclaimed(p *partition, v segment.Removed) error {
 	return nil
 }
 
-// noteRemovedOriginal notes the narrowest limits under which k, which may be nil, has lost its ID.
+// noteRemovedOriginal notes the limits under which k, which may be nil, has lost its ID. A window
+// that was raised after an earlier compaction cannot have brought the ID back.
 func (n *Node) noteRemovedOriginal(p *partition, k *Copy) {
 	if k == nil || !k.hashed {
 		return

@@ -57,7 +57,7 @@ func (s *builder) settle(handle string, v verb, o outcome) {
 }
 
 func (s *builder) restart(graceful bool) {
-	s.h.deaths = append(s.h.deaths, death{at: s.tick(), over: s.tick(), graceful: graceful})
+	s.h.deaths = append(s.h.deaths, death{at: s.tick(), over: s.tick(), graceful: graceful, asked: graceful})
 	s.process++
 }
 
@@ -235,6 +235,38 @@ func TestHistoryCheck(t *testing.T) {
 		}
 		require.Len(t, f.violations, 1, "%s: %s", name, strings.Join(f.violations, "\n"))
 		require.Contains(t, f.violations[0], c.want, name)
+	}
+}
+
+// RTY-17 lets a handle outlast its process, but only a graceful stop, only in a tracked topic, and
+// only while its lease lasts.
+func TestHandleAfterARestart(t *testing.T) {
+	for name, c := range map[string]struct {
+		plain, killed bool
+		meanwhile     func(*builder)
+		legal         bool
+	}{
+		"saved":        {legal: true},
+		"plain topic":  {plain: true},
+		"killed":       {killed: true},
+		"expired":      {meanwhile: func(s *builder) { s.wait(2 * time.Second) }},
+		"nacked":       {meanwhile: func(s *builder) { s.settle("a", nack, ok) }},
+		"leased again": {meanwhile: func(s *builder) { s.deliver(1, 0, "b") }},
+	} {
+		s := newBuilder()
+		s.deliver(1, 0, "a")
+		if !c.plain {
+			s.h.deliveries[0].count = 1
+		}
+		s.restart(!c.killed)
+		if c.meanwhile != nil {
+			c.meanwhile(s)
+		}
+		s.settle("a", ack, ok)
+		require.Equal(t, c.legal, len(s.h.linearize(s.clock).illegal) == 0, name)
+		if c.meanwhile == nil { // the rest is left to porcupine
+			require.Equal(t, c.legal, len(s.h.check().violations) == 0, name)
+		}
 	}
 }
 

@@ -423,10 +423,11 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 	if a.Op == private.OpNackAfter || a.Op == private.OpReleaseAfter {
 		a.For = 500 * time.Millisecond
 	}
-	o.keys[l.Messages[0].Topic].GivingBack(l)
-	for _, d := range l.Messages[failed:] {
+	for i, d := range l.Messages[failed:] {
 		if a.Op == private.OpReject {
-			o.keys[d.Topic].Rejecting(d)
+			o.keys[d.Topic].Rejecting(l, failed+i)
+		} else {
+			o.keys[d.Topic].GivingBack(l, failed+i)
 		}
 		asked := o.e.Now()
 		err := o.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, a) })
@@ -560,8 +561,7 @@ func (o *orderedRun) passDeadLetters() {
 		for end := o.e.Now().Add(drainLimit); o.e.Now() < end; o.e.Sleep(10 * time.Millisecond) {
 			for _, l := range o.receive(o.name(), 1, time.Second, time.Second) {
 				d := l.Messages[0]
-				o.keys[d.Topic].Rejecting(d)
-				o.keys[d.Topic].GivingBack(l)
+				o.keys[d.Topic].Rejecting(l, 0)
 				reject := private.Action{Op: private.OpReject}
 				_ = o.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, reject) })
 				if d.ID == batch[len(batch)-1].ID {
