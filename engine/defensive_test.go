@@ -15,7 +15,7 @@ import (
 	"narad/internal/routing"
 )
 
-// These tests cover calls that no simulated client or peer makes; see sim/mutants/reasons.txt.
+// These tests cover calls that no simulated client or peer makes.
 
 func TestUnlimitedWaitOutlastsARequest(t *testing.T) {
 	requests := 0

@@ -37,8 +37,8 @@ Write the results as HTML with annotated source, as JSON and as text.
 
 Results are saved, and reused until the code changes, so an interrupted command
 resumes. Survivors are findings, not failures: the exit status is 1 only if a
-seed fails without a mutant or a recorded reason is stale. Run this inside the
-module; it needs the go command. See sim/mutants/README.md.`,
+seed fails without a mutant. Run this inside the module; it needs the go command.
+See sim/mutants/README.md.`,
 		Example: `  narad-sim mutate --sample 200
   narad-sim mutate --only wal,engine/take.go --runs node=300,rot=50
   narad-sim mutate --diff main
@@ -196,9 +196,6 @@ func (f *mutateFlags) selectSites() (source *mutants.Source, sites []mutants.Sit
 	if source, err = mutants.Instrument(root); err != nil {
 		return nil, nil, err
 	}
-	if _, _, err := source.Reasons(); err != nil {
-		return nil, nil, err
-	}
 	sites = source.Sites
 	if len(f.only) > 0 {
 		if sites, err = mutants.Named(sites, f.only); err != nil {
@@ -322,7 +319,7 @@ func (f *mutateFlags) mutate(
 	if len(picked) > 0 {
 		v.what = fmt.Sprintf("%d of %s caught", caught, english.Plural(len(judged), "mutant", ""))
 	}
-	return errors.Join(judgeErr, f.report(runner, findings, v))
+	return errors.Join(judgeErr, f.report(runner, findings))
 }
 
 // unitTest adds the verdict of a package's tests to its findings, and to v the tests that fail
@@ -366,12 +363,9 @@ func (f *mutateFlags) unitTest(
 	})
 }
 
-// report writes the files, prints the figures, and adds stale reasons to v.
-func (f *mutateFlags) report(runner *mutants.Runner, findings []mutants.Finding, v *verdict) error {
-	rep, err := runner.Report(command(strings.Join(append([]string{"mutate"}, f.given...), " ")), findings)
-	if err != nil {
-		return err
-	}
+// report writes the files and prints the figures.
+func (f *mutateFlags) report(runner *mutants.Runner, findings []mutants.Finding) error {
+	rep := runner.Report(command(strings.Join(append([]string{"mutate"}, f.given...), " ")), findings)
 	stem := filepath.Join(f.out, "report")
 	if f.shard.Of > 0 {
 		stem += fmt.Sprintf("-%d-of-%d", f.shard.Index, f.shard.Of)
@@ -380,10 +374,6 @@ func (f *mutateFlags) report(runner *mutants.Runner, findings []mutants.Finding,
 		return err
 	}
 	fmt.Printf("\n%s\nreport: %s.html, .json and .txt\n", rep.Table(), stem)
-	if len(rep.Stale) > 0 {
-		fmt.Println(strings.Join(rep.Stale, "\n"))
-		v.fail("", english.Plural(len(rep.Stale), "stale reason", ""))
-	}
 	return nil
 }
 

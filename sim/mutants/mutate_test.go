@@ -137,7 +137,6 @@ func fixture(t *testing.T) (root string) {
 	put(t, root, "wal/wal.go", fixtureWAL)
 	put(t, root, "wal/invariants.go", "package wal\nfunc verify(a, b bool) bool { return a && b }\n")
 	put(t, root, "wal/wal_test.go", fixtureTests)
-	put(t, root, ReasonsFile, "")
 	return root
 }
 
@@ -162,19 +161,6 @@ func codeOf(sites []Site) (code []string) {
 
 func TestAutomaticMutants(t *testing.T) {
 	root := fixture(t)
-	put(t, root, ReasonsFile, `
-wal Log.Append: || seed > 100
-	defensive: TestLarge no seed is that large
-wal Log.Append: case seed == 2
-wal Log.Append: call l.sync()
-	equivalent: true of the first only
-wal Log.Append: if gone
-	equivalent: the site is gone
-wal Log.Append: || seed == 2
-	defensive: TestGone the test is gone
-wal Log.Append: if seed == 3 #2
-	open: it stays a finding
-`)
 	source := instrument(t, root)
 	out, nodeRuns := t.TempDir(), []Run{{Profile: "node"}}
 	campaign := func(r *Runner) (findings []Finding) {
@@ -225,22 +211,16 @@ wal Log.Append: if seed == 3 #2
 	})
 
 	t.Run("report", func(t *testing.T) {
-		rep, err := r.Report("command", findings)
-		require.NoError(t, err)
+		rep := r.Report("command", findings)
 		require.Equal(t, Figures{
 			Kind: Condition, Package: "wal", Sites: 7, NeverDecide: 3, Unreached: 1,
-			Mutants: 7, Caught: 3, Crashed: 2, Survived: 1, ExcusedNever: 1, ExcusedMutants: 1,
+			Mutants: 7, Caught: 3, Crashed: 2, Survived: 1,
 		}, rep.Figures[0])
-		require.Len(t, rep.Stale, 3)
-		require.Contains(t, rep.Stale[0], "reasons.txt:7: no site has this key")
-		require.Contains(t, rep.Stale[1], "wal has no TestGone")
-		require.Contains(t, rep.Stale[2], "not equivalent, but caught by INV-01")
 
 		require.NoError(t, rep.Write(filepath.Join(out, "report")))
 		page, err := os.ReadFile(filepath.Join(out, "report.html"))
 		require.NoError(t, err)
 		require.Regexp(t, `if seed == 2 \|\|</div><p id="\w+" class="survived open">`, string(page))
-		require.Contains(t, string(page), "open: it stays a finding")
 	})
 
 	t.Run("changed code", func(t *testing.T) {
@@ -254,12 +234,6 @@ wal Log.Append: if seed == 3 #2
 
 func TestUnitTestsJudgeWhatTheSimulatorMisses(t *testing.T) {
 	root := fixture(t)
-	put(t, root, ReasonsFile, `
-wal Log.Append: || seed > 100
-	defensive: TestLarge no seed is that large
-wal Log.Append: || seed == 2
-	defensive: TestWithoutACheck it only gets there
-`)
 	source := instrument(t, root)
 	tests, err := source.BuildTests(t.TempDir(), "wal", ".")
 	require.NoError(t, err)
@@ -287,12 +261,9 @@ wal Log.Append: || seed == 2
 		"if seed == 3 #2": "undecided; undecided in unit tests",
 	}, verdicts)
 
-	rep, err := (&Runner{source: source}).Report("command", findings)
-	require.NoError(t, err)
+	rep := (&Runner{source: source}).Report("command", findings)
 	require.Equal(t, 1, rep.Figures[0].UnitTested)
 	require.Equal(t, 3, rep.Figures[0].Unchecked)
-	require.Len(t, rep.Stale, 1)
-	require.Contains(t, rep.Stale[0], "TestWithoutACheck does not catch it")
 }
 
 func TestSelectSites(t *testing.T) {
@@ -357,25 +328,8 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-func TestMalformedReasons(t *testing.T) {
-	for text, want := range map[string]string{
-		"key":                       ":1: the key has no reason",
-		"key\nkey":                  ":2: the key is listed twice",
-		" equivalent: why":          ":1: want",
-		"key\n equivalent:":         ":2: want",
-		"key\n defensive: untested": ":2: want",
-	} {
-		_, err := parseReasons(text)
-		require.ErrorContains(t, err, want, text)
-	}
-}
-
-func TestRecordedReasonsAreCurrent(t *testing.T) {
+func TestInstrumentedPackagesExist(t *testing.T) {
 	source := instrument(t, "../..")
-	_, stale, err := source.Reasons()
-	require.NoError(t, err)
-	require.Empty(t, stale)
-
 	for _, pattern := range instrumented {
 		found := Filter(source.Sites, func(s Site) bool {
 			matches, _ := filepath.Match(pattern, s.Package)

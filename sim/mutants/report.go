@@ -43,22 +43,16 @@ type Finding struct {
 	// By is the ID of a requirement, "check" for an unnumbered one, "assertion", "panic" or "hang".
 	By        string `json:"by,omitempty"`
 	Error     string `json:"error,omitempty"`
-	Reason    string `json:"reason,omitempty"` // from ReasonsFile
-	Remark    string `json:"remark,omitempty"` // likewise, but it excuses nothing
 	Reproduce string `json:"reproduce"`
 
 	// Tested is the site's status in its package's tests, or "" if they were not run. Test is the
 	// one that caught its mutant.
-	Tested  Status `json:"tested,omitempty"`
-	Test    string `json:"test,omitempty"`
-	refuted bool   // the test that its reason names passes with the mutant
+	Tested Status `json:"tested,omitempty"`
+	Test   string `json:"test,omitempty"`
 }
 
 // Missed reports whether the simulator is known not to catch the site's mutant.
 func (f Finding) Missed() bool { return f.Status != Caught && f.Status != Untried }
-
-// Open reports whether the finding needs work: a wider workload, a stricter check or a reason.
-func (f Finding) Open() bool { return f.Missed() && f.Reason == "" }
 
 // Verdict describes the status in a few words.
 func (f Finding) Verdict() string {
@@ -83,21 +77,19 @@ func (f Finding) simulatorVerdict() string {
 	return string(f.Status)
 }
 
-// Figures are the counts for one kind of site in one package. Reasons affect only the last three.
+// Figures are the counts for one kind of site in one package.
 type Figures struct {
-	Kind           Kind   `json:"kind"`
-	Package        string `json:"package"` // "all" for the total
-	Sites          int    `json:"sites"`
-	NeverDecide    int    `json:"never_decide"`
-	Unreached      int    `json:"unreached"` // part of NeverDecide
-	Mutants        int    `json:"mutants"`   // selected, whether or not they decide
-	Caught         int    `json:"caught"`
-	Crashed        int    `json:"crashed"` // the part of Caught that panicked or hung
-	Survived       int    `json:"survived"`
-	UnitTested     int    `json:"unit_tested"` // missed by the simulator, and caught by a unit test
-	ExcusedNever   int    `json:"excused_never_decide"`
-	ExcusedMutants int    `json:"excused_mutants"`
-	Unchecked      int    `json:"unchecked"` // missed by the unit tests too, and without a reason
+	Kind        Kind   `json:"kind"`
+	Package     string `json:"package"` // "all" for the total
+	Sites       int    `json:"sites"`
+	NeverDecide int    `json:"never_decide"`
+	Unreached   int    `json:"unreached"` // part of NeverDecide
+	Mutants     int    `json:"mutants"`   // selected, whether or not they decide
+	Caught      int    `json:"caught"`
+	Crashed     int    `json:"crashed"` // the part of Caught that panicked or hung
+	Survived    int    `json:"survived"`
+	UnitTested  int    `json:"unit_tested"` // missed by the simulator, and caught by a unit test
+	Unchecked   int    `json:"unchecked"`   // missed by the unit tests too
 }
 
 func (n *Figures) add(f Finding) {
@@ -113,46 +105,23 @@ func (n *Figures) add(f Finding) {
 	count(&n.Caught, f.Status == Caught)
 	count(&n.Crashed, f.By == byPanic || f.By == byHang)
 	count(&n.Survived, f.Status == Survived)
-	count(&n.ExcusedNever, f.Reason != "" && f.Decides == 0)
-	count(&n.ExcusedMutants, f.Reason != "" && f.Selected && f.Status != Caught)
 	count(&n.UnitTested, f.Test != "")
-	count(&n.Unchecked, f.Tested != "" && f.Test == "" && f.Reason == "")
+	count(&n.Unchecked, f.Tested != "" && f.Test == "")
 }
 
 // Report is the result of automatic mutation.
 type Report struct {
-	Command string    `json:"command"` // repeats the campaign
-	Runs    int       `json:"runs"`    // the runs of the survey that passed
-	Figures []Figures `json:"figures"`
-	// Stale describes the reasons that no longer apply.
-	Stale    []string  `json:"stale_reasons"`
+	Command  string    `json:"command"` // repeats the campaign
+	Runs     int       `json:"runs"`    // the runs of the survey that passed
+	Figures  []Figures `json:"figures"`
 	Findings []Finding `json:"findings"`
 
 	source *Source
 }
 
-// Report attaches the recorded reasons to the findings, and counts them.
-func (r *Runner) Report(command string, findings []Finding) (*Report, error) {
-	reasons, stale, err := r.source.Reasons()
-	if err != nil {
-		return nil, err
-	}
-	rep := &Report{
-		Command: command, Runs: len(r.survey), Stale: stale, Findings: findings, source: r.source,
-	}
-	for i, f := range findings {
-		reason, ok := reasons[f.Key]
-		switch {
-		case reason.isOpen():
-			findings[i].Remark = reason.Text
-		case ok && reason.test == "" && f.Status == Caught:
-			rep.Stale = append(rep.Stale, reason.stale("not equivalent, but "+f.Verdict()))
-		case f.refuted:
-			rep.Stale = append(rep.Stale, reason.stale(reason.test+" does not catch it"))
-		default:
-			findings[i].Reason = reason.Text
-		}
-	}
+// Report counts the findings.
+func (r *Runner) Report(command string, findings []Finding) *Report {
+	rep := &Report{Command: command, Runs: len(r.survey), Findings: findings, source: r.source}
 	for _, kind := range Kinds {
 		total := Figures{Kind: kind, Package: "all"}
 		for _, group := range groupBy(findings, func(f Finding) string { return f.Package }) {
@@ -171,7 +140,7 @@ func (r *Runner) Report(command string, findings []Finding) (*Report, error) {
 			rep.Figures = append(rep.Figures, total)
 		}
 	}
-	return rep, nil
+	return rep
 }
 
 // groupBy groups findings by a key, in the order in which the keys first appear.
@@ -198,8 +167,8 @@ func (r *Report) rows() [][]string {
 		return fmt.Sprintf("%d (%.1f %%)", part, 100*float64(part)/float64(whole))
 	}
 	rows := [][]string{{
-		"kind", "package", "sites", "never decide", "unreached", "excused",
-		"mutants", "caught", "crashed", "survived", "excused",
+		"kind", "package", "sites", "never decide", "unreached",
+		"mutants", "caught", "crashed", "survived",
 	}}
 	tested := slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Tested != "" })
 	if tested {
@@ -211,9 +180,9 @@ func (r *Report) rows() [][]string {
 		}
 		row := []string{
 			string(n.Kind), n.Package, fmt.Sprint(n.Sites), share(n.NeverDecide, n.Sites),
-			fmt.Sprint(n.Unreached), fmt.Sprint(n.ExcusedNever),
+			fmt.Sprint(n.Unreached),
 			fmt.Sprint(n.Mutants), share(n.Caught, n.Mutants),
-			fmt.Sprint(n.Crashed), fmt.Sprint(n.Survived), fmt.Sprint(n.ExcusedMutants),
+			fmt.Sprint(n.Crashed), fmt.Sprint(n.Survived),
 		}
 		if tested {
 			row = append(row, fmt.Sprint(n.UnitTested), fmt.Sprint(n.Unchecked))
@@ -236,8 +205,8 @@ func (r *Report) Table() string {
 
 // String returns the finding as one line of tab-separated fields.
 func (f Finding) String() string {
-	fields := []string{f.Position(), f.ID, string(f.Kind), f.Verdict(), f.Key, f.Reason + f.Remark}
-	return strings.TrimSpace(strings.Join(fields, "\t"))
+	fields := []string{f.Position(), f.ID, string(f.Kind), f.Verdict(), f.Key}
+	return strings.Join(fields, "\t")
 }
 
 // Write writes the report to stem.html, stem.json and stem.txt, which has a line for each site.
@@ -288,7 +257,7 @@ func (r *Report) writeHTML(to *bytes.Buffer) error {
 		for _, f := range group {
 			line := &file.Lines[f.Line-1]
 			line.Findings = append(line.Findings, f)
-			if f.Open() {
+			if f.Missed() {
 				file.Open++
 				open = append(open, f)
 			}

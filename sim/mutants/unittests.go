@@ -13,7 +13,7 @@ import (
 )
 
 // A site that the simulator misses may still be checked by its package's tests. Those that nothing
-// checks are the first to work on, and a "defensive" reason is true only if its test fails.
+// checks are the first to work on.
 
 // UnitTests runs the instrumented tests of one package, each in a process of its own.
 //
@@ -21,18 +21,13 @@ import (
 type UnitTests struct {
 	Runs []Run // one for each test
 
-	runner  *Runner
-	reasons map[string]Reason
+	runner *Runner
 }
 
 // BuildTests is like [Source.Build] for the tests of a package whose names match a regular
 // expression. The caller must call Close.
 func (s *Source) BuildTests(dir, pkg, pattern string) (*UnitTests, error) {
-	reasons, _, err := s.Reasons()
-	if err != nil {
-		return nil, err
-	}
-	u := &UnitTests{runner: &Runner{source: s, pkg: pkg}, reasons: reasons}
+	u := &UnitTests{runner: &Runner{source: s, pkg: pkg}}
 	if files, _ := filepath.Glob(filepath.Join(s.Root, pkg, "*_test.go")); len(files) == 0 {
 		return u, nil
 	}
@@ -66,19 +61,11 @@ func (u *UnitTests) Survey(ctx context.Context, test Run) (failure string, err e
 }
 
 // Judge drops a finding's site in the tests in which it decides, as [Runner.Judge] does in seeds,
-// and sets the finding's Test and Tested. The test that its reason names comes first, and then the
-// cheapest.
+// and sets the finding's Test and Tested. The cheapest test comes first.
 func (u *UnitTests) Judge(ctx context.Context, f Finding, budget, timeout time.Duration) (Finding, error) {
-	named := Run{Test: u.reasons[f.Key].test}
-	cost := func(t trial) float64 {
-		if t.Run == named {
-			return -1
-		}
-		return t.CPU
-	}
 	runs := u.runner.deciding(f.Site)
 	slices.SortFunc(runs, func(a, b trial) int {
-		return cmp.Or(cmp.Compare(cost(a), cost(b)), cmp.Compare(a.Test, b.Test))
+		return cmp.Or(cmp.Compare(a.CPU, b.CPU), cmp.Compare(a.Test, b.Test))
 	})
 	byTests, err := u.runner.judge(ctx, f.Site, runs, budget, timeout)
 	if err != nil {
@@ -88,7 +75,5 @@ func (u *UnitTests) Judge(ctx context.Context, f Finding, budget, timeout time.D
 	if f.Tested == Caught {
 		f.Test = byTests.Run.Test
 	}
-	ran := slices.ContainsFunc(u.runner.survey, func(t trial) bool { return t.Run == named })
-	f.refuted = ran && f.Test != named.Test
 	return f, nil
 }
