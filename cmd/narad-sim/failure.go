@@ -23,7 +23,6 @@ type failureFlags struct {
 	out        string
 	budget     time.Duration
 	runs       int
-	regression string
 	until      time.Duration
 	explain    bool
 	neighbours int
@@ -37,8 +36,6 @@ func (f *failureFlags) register(set *pflag.FlagSet) {
 	set.StringVarP(&f.out, "output", "o", "", "with --shrink: write the plan to `file` (default: seed-N.json)")
 	set.DurationVar(&f.budget, "budget", 5*time.Minute, "with --shrink: time limit; 30s when --mutant searches")
 	set.IntVar(&f.runs, "runs", 20_000, "with --shrink: maximum number of runs")
-	set.StringVar(&f.regression, "regression", "",
-		"with --shrink or --plan: add the plan and a regression test to the package in `dir`")
 	set.DurationVar(&f.until, "until", 0,
 		"with --seed or --plan: stop at this virtual time and print every node's and task's state")
 	set.BoolVar(&f.explain, "explain", false, "with --seed or --plan: tell the story of the message that went wrong")
@@ -58,11 +55,11 @@ func (f *failureFlags) check(single bool) error {
 		}
 		single = true
 	}
-	writes := f.shrink || f.regression != "" || f.out != ""
+	writes := f.shrink || f.out != ""
 	analyses := writes || f.shows() || f.neighbours != 0
 	switch {
 	case analyses && !single:
-		return errors.New("--shrink, -o, --regression, --until, --explain, --neighbours and --report require --seed, --plan or --mutant")
+		return errors.New("--shrink, -o, --until, --explain, --neighbours and --report require --seed, --plan or --mutant")
 	case f.out != "" && !f.shrink:
 		return errors.New("-o requires --shrink")
 	case f.budget <= 0 || f.runs < 1 || f.until < 0 || f.neighbours < 0:
@@ -87,6 +84,9 @@ func (f *flags) loadCase() (workload.Case, error) {
 		return workload.Case{}, err
 	}
 	c, err := workload.ReadCase(bytes.NewReader(b))
+	if err == nil {
+		err = c.CheckPlan()
+	}
 	if err != nil {
 		return c, fmt.Errorf("%s: %w", f.failure.plan, err)
 	}
@@ -115,16 +115,11 @@ func single(f flags) int {
 		next = replayPlan(planPath(c, a))
 	case a.neighbours > 0:
 		err = neighbours(c, a.neighbours)
-	case !a.shows() && a.regression == "":
+	case !a.shows():
 		return replay(f, c)
 	}
 	if err != nil {
 		return cannotRun(err)
-	}
-	if a.regression != "" {
-		if err := writeRegression(c, a.regression); err != nil {
-			return cannotRun(err)
-		}
 	}
 
 	// Then run the resulting case once more, for the view and the verdict.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
@@ -14,7 +13,7 @@ import (
 
 func TestFailureFlags(t *testing.T) {
 	for _, bad := range [][]string{
-		{"-shrink"}, {"-report", "x"}, {"-explain"}, {"-until", "3s"}, {"-neighbours", "3"}, {"-o", "x"}, {"-regression", "x"},
+		{"-shrink"}, {"-report", "x"}, {"-explain"}, {"-until", "3s"}, {"-neighbours", "3"}, {"-o", "x"},
 		{"-seed", "1", "-plan", "x"}, {"-seed", "1", "-o", "x"}, {"-seed", "1", "-until", "-1s"}, {"-seed", "1", "-shrink", "-runs", "0"},
 	} {
 		_, err := parse(bad)
@@ -36,34 +35,21 @@ func TestPlanReplays(t *testing.T) {
 	require.Equal(t, r.Hash, workload.Run(c.Options()).Hash)
 }
 
-// A passing run cannot be shrunk or turned into a regression. The message explains this, and
-// the exit status is exitUsage.
+// A passing run cannot be shrunk. The message explains this, and the exit status is exitUsage.
 func TestPassingRunHasNothingToShrink(t *testing.T) {
 	for _, a := range []failureFlags{
-		{shrink: true, budget: time.Second, runs: 10}, {regression: t.TempDir()}, {neighbours: 3},
+		{shrink: true, budget: time.Second, runs: 10}, {neighbours: 3},
 	} {
 		require.Equal(t, 2, single(flags{seed: 7, campaign: workload.Campaign{Profile: workload.NodeProfile}, failure: a}))
 	}
 }
 
-// A regression consists of a plan and a test that compiles.
-func TestRegressionIsReady(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "fresh")
-	c := workload.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Run(workload.Options{Seed: 7, Profile: workload.NodeProfile, Record: true}))
-	c.Fingerprint, c.Error = "INV-07: offset N leased after it was settled", "INV-07: offset 3 leased after it was settled"
-	require.NoError(t, os.MkdirAll(dir, 0o755))
-	require.NoError(t, writeRegression(c, dir))
-	plans, err := filepath.Glob(filepath.Join(dir, "testdata", "regressions", "inv-07-offset-n-leased-*.json"))
-	require.NoError(t, err)
-	require.Len(t, plans, 1)
-	test := filepath.Join(dir, "regressions_test.go")
-	text, err := os.ReadFile(test)
-	require.NoError(t, err)
-	require.Contains(t, string(text), "package fresh_test")
-	out, err := exec.Command("gofmt", "-l", test).CombinedOutput()
-	require.NoError(t, err)
-	require.Empty(t, string(out), "it is formatted")
-	require.NoError(t, writeRegression(c, dir), "a second run finds the existing test")
+func TestStalePlanIsRefused(t *testing.T) {
+	o := workload.Options{Profile: workload.NodeProfile}
+	path := filepath.Join(t.TempDir(), "plan.json")
+	require.NoError(t, writeCase(workload.NewCase(o, workload.Result{Plan: "machines=9"}), path))
+	_, err := (&flags{failure: failureFlags{plan: path}}).loadCase()
+	require.ErrorContains(t, err, "no longer draws")
 }
 
 func TestReportIsWritten(t *testing.T) {

@@ -152,6 +152,9 @@ func replay(f flags, c workload.Case) int {
 	if r.Err != nil {
 		v.fail(f.replayLine()+" -explain", r.Err.Error())
 	} else {
+		if c.Error != "" {
+			fmt.Fprintln(out, "note: any change to the code can make a plan miss its bug; search seeds too")
+		}
 		fmt.Fprint(out, checkTable(r.Checks.All()))
 		v.failIfUndecided(r)
 	}

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"bytes"
+	"cmp"
 	"compress/flate"
 	"encoding/base64"
 	"encoding/binary"
@@ -29,7 +30,7 @@ type Case struct {
 	Commit      string  `json:"commit,omitempty"` // git commit on which it failed
 	Mutant      string  `json:"mutant,omitempty"` // the bug that was planted, if any
 	Hash        string  `json:"hash,omitempty"`   // trace hash of the failing run
-	Plan        string  `json:"plan,omitempty"`   // human-readable description
+	Plan        string  `json:"plan,omitempty"`   // the settings that it drew
 	Choices     Choices `json:"choices"`          // null: derive them from the seed
 }
 
@@ -62,6 +63,16 @@ func (c *Case) setResult(r Result) {
 // Options returns the options that replay the case.
 func (c *Case) Options() Options {
 	return Options{Seed: c.Seed, Profile: c.Profile, Choices: c.Choices, Limits: c.Limits}
+}
+
+// CheckPlan returns an error if the case now draws other settings than it was saved with. It cannot
+// judge the later choices, which even the fix of its bug may shift.
+func (c *Case) CheckPlan() error {
+	if drawn := newRun(c.Options()).plan.String(); c.Plan != "" && drawn != c.Plan {
+		return fmt.Errorf("workload: the plan no longer draws what was saved; replay it at %s\n"+
+			"saved: %s\ndrawn: %s", cmp.Or(c.Commit, "the commit that wrote it"), c.Plan, drawn)
+	}
+	return nil
 }
 
 // Write writes the case as JSON.

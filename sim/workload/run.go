@@ -178,7 +178,27 @@ const historyBudget = 2 * time.Second
 // of each other, so Run may be called concurrently, provided that the calls do not share a Watch or
 // Log.
 func Run(o Options) Result {
-	policy := o.Limits.policy(policyOf(o.Seed, o.Profile))
+	r := newRun(o)
+	drawn := r.plan.String() // a scenario may change the settings
+	r.watch.begin(r)
+	r.w.Logf("seed %d: %s", o.Seed, drawn)
+
+	res := r.result(o, r.excuse(r.drive()))
+	res.Plan = drawn
+	res.Used = r.used(o.policy())
+	res.PlanChoices = r.planned
+	res.Operations = r.requests
+	res.Calls, res.Parts = r.calls, r.reached
+	res.Clustered = r.plan.Cluster != nil
+	r.watch.done(res)
+	return res
+}
+
+func (o Options) policy() sim.Policy { return o.Limits.policy(policyOf(o.Seed, o.Profile)) }
+
+// newRun draws the plan of a run, and starts nothing.
+func newRun(o Options) *run {
+	policy := o.policy()
 	so := sim.Options{
 		Seed:     o.Seed,
 		Choices:  o.Choices,
@@ -224,19 +244,7 @@ func Run(o Options) Result {
 	}
 	w.Linger(r.plan.Policy.Linger, r.plan.Policy.LingerFor)
 	r.planned = w.Drawn()
-	r.watch.begin(r)
-	if w.Logging() {
-		w.Logf("seed %d: %v", o.Seed, r.plan)
-	}
-
-	res := r.result(o, r.excuse(r.drive()))
-	res.Used = r.used(policy)
-	res.PlanChoices = r.planned
-	res.Operations = r.requests
-	res.Calls, res.Parts = r.calls, r.reached
-	res.Clustered = r.plan.Cluster != nil
-	r.watch.done(res)
-	return res
+	return r
 }
 
 // drive runs the simulation and then the final checks.
@@ -414,7 +422,6 @@ func (r *run) result(o Options, err error) Result {
 		Excuses:       map[check.Excuse]int{},
 		Budgets:       r.spending.peak,
 		Err:           err,
-		Plan:          r.plan.String(),
 		Hash:          r.w.Hash(),
 		Choices:       r.w.Choices(),
 		Simulated:     r.w.Now().Sub(0),
