@@ -216,14 +216,19 @@ func moduleRoot() (string, error) {
 func runAll(
 	ctx context.Context, all []mutants.Mutant, root string, seeds int, first uint64,
 ) (outcomes []mutants.Outcome) {
+	unpatched := control{
+		first: first, run: workload.Run, tested: map[string]error{},
+		test: func(m mutants.Mutant) error { return m.CheckTests(root) },
+	}
 	for i, m := range all {
 		fmt.Fprintf(os.Stderr, "%d/%d %s … ", i+1, len(all), m.Name)
 		o, err := m.Hunt(root, seeds, first)
+		if err == nil && o.Caught && ctx.Err() == nil {
+			err = unpatched.passes(m, o)
+			o.Caught = err == nil
+		}
 		if ctx.Err() != nil {
 			break
-		}
-		if err == nil {
-			err = discardFalseCatch(m, &o, workload.Run)
 		}
 		if err != nil {
 			o.Error = err.Error()
@@ -243,18 +248,40 @@ func runAll(
 	return outcomes
 }
 
-// discardFalseCatch replays the seed that caught m without the patch. If it fails then too, it says
-// nothing about the mutant.
-func discardFalseCatch(
-	m mutants.Mutant, o *mutants.Outcome, run func(workload.Options) workload.Result,
-) error {
-	if !o.Caught || o.Seeds == 0 { // a test or a crash caught it
-		return nil
+// control repeats a catch without the patch. What fails then too says nothing about the mutant.
+type control struct {
+	first  uint64 // the first seed of each search
+	run    func(workload.Options) workload.Result
+	test   func(mutants.Mutant) error
+	tested map[string]error // many mutants name the same slow test
+}
+
+// passes returns an error unless what caught m passes without it.
+func (c *control) passes(m mutants.Mutant, o mutants.Outcome) error {
+	if len(m.Tests) > 0 {
+		key := fmt.Sprint(m.Package, m.Tests)
+		if _, done := c.tested[key]; !done {
+			c.tested[key] = c.test(m)
+		}
+		return c.tested[key]
 	}
+	if o.Seeds > 0 {
+		return c.seedPasses(m, o.Seed)
+	}
+
+	// A simulator that crashes names no seed, so repeat its search for twice as long.
+	start := time.Now()
+	for seed := c.first; ; seed++ {
+		if err := c.seedPasses(m, seed); err != nil || time.Since(start).Seconds() > 2*o.CPUSeconds {
+			return err
+		}
+	}
+}
+
+func (c *control) seedPasses(m mutants.Mutant, seed uint64) error {
 	profile := cmp.Or(workload.Profile(m.Profile), workload.NodeProfile)
-	if err := run(workload.Options{Seed: o.Seed, Profile: profile}).Err; err != nil {
-		o.Caught = false
-		return fmt.Errorf("seed %d of %s also fails without the patch: %w", o.Seed, profile, err)
+	if err := c.run(workload.Options{Seed: seed, Profile: profile}).Err; err != nil {
+		return fmt.Errorf("seed %d of %s also fails without the patch: %w", seed, profile, err)
 	}
 	return nil
 }

@@ -19,9 +19,19 @@ func TestSeedThatFailsAnywayIsNoCatch(t *testing.T) {
 	}
 
 	o := mutants.Outcome{Caught: true, Seed: 641, Seeds: 641}
-	require.NoError(t, discardFalseCatch(mutants.Mutant{Profile: "cluster"}, &o, run))
-	require.True(t, o.Caught)
+	c := control{run: run}
+	require.NoError(t, c.passes(mutants.Mutant{Profile: "cluster"}, o))
+	require.ErrorContains(t, c.passes(mutants.Mutant{}, o), "without the patch")
 
-	require.ErrorContains(t, discardFalseCatch(mutants.Mutant{}, &o, run), "without the patch")
-	require.False(t, o.Caught)
+	crash := mutants.Outcome{Caught: true, CPUSeconds: 3600}
+	require.ErrorContains(t, c.passes(mutants.Mutant{}, crash), "seed 641")
+}
+
+func TestTestThatFailsAnywayIsNoCatch(t *testing.T) {
+	runs, broken := 0, errors.New("broken")
+	c := control{tested: map[string]error{}, test: func(mutants.Mutant) error { runs++; return broken }}
+	for range 2 {
+		require.ErrorIs(t, c.passes(mutants.Mutant{Tests: []string{"TestX"}}, mutants.Outcome{}), broken)
+	}
+	require.Equal(t, 1, runs)
 }

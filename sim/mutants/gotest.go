@@ -17,6 +17,16 @@ func (m Mutant) Hunt(root string, seeds int, first uint64) (Outcome, error) {
 	return m.runTests(root)
 }
 
+// CheckTests returns an error unless the tests that the mutant names pass without its patch.
+func (m Mutant) CheckTests(root string) error {
+	m.files = nil
+	o, err := m.runTests(root)
+	if err == nil && o.Caught {
+		return fmt.Errorf("%s also fails without the patch: %s", o.By, o.Error)
+	}
+	return err
+}
+
 // parseTests reads "./package Test1 Test2".
 func parseTests(value string) (pkg string, tests []string, err error) {
 	words := strings.Fields(value)
@@ -45,7 +55,7 @@ func (m Mutant) runTests(root string) (Outcome, error) {
 		}
 
 		pattern := "^(" + strings.Join(m.Tests, "|") + ")$"
-		test := exec.Command(binary, "-test.timeout=5m", "-test.run", pattern)
+		test := exec.Command(binary, "-test.timeout=20m", "-test.failfast", "-test.run", pattern)
 		test.Dir = filepath.Join(root, m.Package)
 		test.Env = append(test.Environ(), "NARAD_TEST_SIZE=long",
 			// A test that builds the server must get the bug too.

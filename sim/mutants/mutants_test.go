@@ -115,3 +115,17 @@ func TestHeaderIsRequired(t *testing.T) {
 	_, err := Parse("bare", []byte("--- a/go.mod\n+++ b/go.mod\n@@ -1,1 +1,1 @@\n-module narad\n+module another\n"))
 	require.ErrorContains(t, err, "header needs")
 }
+
+func TestCheckTestsLeavesThePatchOut(t *testing.T) {
+	root := t.TempDir()
+	put(t, root, "go.mod", "module narad\n")
+	put(t, root, "a/a_test.go", `package a
+import "testing"
+func TestBroken(t *testing.T) { t.Fail() }
+`)
+	all, err := Load()
+	require.NoError(t, err)
+	m := all[0] // its patch does not apply to this module
+	m.Package, m.Tests = "./a", []string{"TestBroken"}
+	require.ErrorContains(t, m.CheckTests(root), "TestBroken also fails without the patch")
+}
