@@ -49,7 +49,7 @@ See sim/mutants/README.md.`,
 }
 
 // defaultRuns has the two main profiles, and those that they draw seldom or never.
-const defaultRuns = "node=300,cluster=300,replicas=100,restore-cluster=100,replicated=30," +
+const defaultRuns = "node=300,cluster=300,replicas=100,restore-cluster=100,metadata-faults=30," +
 	"reclaim=30,reclaim-cluster=30"
 
 // mutateFlags are the options of narad-sim mutate.

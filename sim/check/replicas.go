@@ -26,13 +26,14 @@ type Replicas struct {
 	DeadLetters string
 	// Redrives is set if a message may be produced again from the dead-letter topic.
 	Redrives bool
-	// Quiet is set while no response can be lost, and Calm while no leader can fail either.
-	Quiet, Calm bool
+	// The workload sets these while its faults allow the stricter checks.
+	NoLostResponses bool
+	NoFailover      bool
 
 	sent        []*sentCopy
 	records     map[place]stamped
 	order       []place        // the keys of records
-	final       map[place]bool // acked while Calm
+	final       map[place]bool // acked while NoFailover
 	lostAt      env.Instant    // when a volume was last lost
 	renewedAt   env.Instant    // see [Replicas.Renewed]
 	recoveredAt env.Instant    // see [Replicas.Recovered]
@@ -71,7 +72,7 @@ type sentCopy struct {
 	engine.Message
 	at, acceptedAt env.Instant // the latter is env.Forever without a 202
 	attempts       int         // those that may have stored it
-	quiet          bool        // it was sent while Quiet, so every delivery has been seen
+	allSeen        bool        // its deliveries, because it was sent under NoLostResponses
 	own            sightings   // in its topic; a dead letter counts only as settled
 	copies         []sightings // by child
 }
@@ -100,7 +101,7 @@ func (c *Replicas) Next() int { return len(c.sent) }
 // New registers the message with the number that Next returned. It must name its incarnation.
 func (c *Replicas) New(m engine.Message) {
 	c.sent = append(c.sent, &sentCopy{
-		Message: m, at: c.Now(), acceptedAt: env.Forever, quiet: c.Quiet,
+		Message: m, at: c.Now(), acceptedAt: env.Forever, allSeen: c.NoLostResponses,
 		copies: make([]sightings, len(c.Children)),
 	})
 }
@@ -187,7 +188,7 @@ func (c *Replicas) Delivered(id int, d *engine.Delivery) error {
 	if c.isSingle(d.Topic) {
 		return nil // its offsets start again with each volume
 	}
-	if m.quiet && !deadLetter && int(d.DeliveryCount) > seen.deliveries {
+	if m.allSeen && !deadLetter && int(d.DeliveryCount) > seen.deliveries {
 		return model.Violate("REP-07", "delivery %d of message %d at %v has a count of %d",
 			seen.deliveries, id, at, d.DeliveryCount)
 	}
@@ -235,7 +236,7 @@ func (c *Replicas) Shipped(child string, id int, payload []byte) error {
 	}
 	m := c.sent[id]
 	seen := &m.copies[c.child(child)]
-	if seen.settled && m.quiet && c.Calm && m.ID == "" {
+	if seen.settled && m.allSeen && c.NoFailover && m.ID == "" {
 		return model.Violate("REP-04", "the remote child got message %d again without any failure", id)
 	}
 	seen.settled = true
@@ -315,7 +316,7 @@ func (c *Replicas) Acked(id int, d *engine.Delivery, confirmed bool) {
 	} else {
 		c.sent[id].own.settled = true
 	}
-	if confirmed && c.Calm && c.final != nil {
+	if confirmed && c.NoFailover && c.final != nil {
 		c.final[c.placeOf(id, d)] = true
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
@@ -26,7 +26,7 @@ type brokers struct {
 // server is a machine, and its node while that is open.
 type server struct {
 	m    *sim.Machine
-	node *broker.Node
+	node *clusternode.Node
 }
 
 // newBrokers adds the plan's machines, and sets the wall clock of each forward by its skew.
@@ -50,7 +50,7 @@ func (r *run) newBrokers(skew func(machine int) time.Duration) *brokers {
 func (b *brokers) start(s *server) {
 	opened := b.e.NewEvent()
 	s.m.Boot(func(e *env.Env) {
-		var o broker.Options
+		var o clusternode.Options
 		o.Engine = engine.Options{
 			Env: e.WithLimitDivisor(b.plan.LimitDivisor),
 
@@ -67,7 +67,7 @@ func (b *brokers) start(s *server) {
 		if b.quorum != nil {
 			o.Store, o.Net, o.Expected = b.quorum.Open(s.m), s.m.Net(), len(b.servers)
 		}
-		n, err := broker.Open("data", o)
+		n, err := clusternode.Open("data", o)
 		if err != nil {
 			b.fail("INV-02", "%s failed to start: %v", s.m.Name(), err)
 		}
@@ -131,7 +131,7 @@ func (b *brokers) awaitGroups() {
 func (b *brokers) move(to *server) {
 	spec := b.plan.Topics[0]
 	partition := int32(b.w.Choose(spec.Partitions))
-	_ = b.call(func(n *broker.Node) error {
+	_ = b.call(func(n *clusternode.Node) error {
 		return n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
 			t, _ := s.Topic(spec.Name)
 			at := metastore.PartitionEpoch{
@@ -144,11 +144,11 @@ func (b *brokers) move(to *server) {
 }
 
 // call runs fn at any server.
-func (b *brokers) call(fn func(*broker.Node) error) error {
+func (b *brokers) call(fn func(*clusternode.Node) error) error {
 	return b.callAt(pick(b.w, b.servers...), fn)
 }
 
-func (b *brokers) callAt(s *server, fn func(*broker.Node) error) error {
+func (b *brokers) callAt(s *server, fn func(*clusternode.Node) error) error {
 	n := s.node
 	if n == nil {
 		return engine.ErrUnavailable
@@ -162,7 +162,7 @@ func (b *brokers) callAt(s *server, fn func(*broker.Node) error) error {
 }
 
 // insist repeats a call until it succeeds.
-func (b *brokers) insist(what string, fn func(*broker.Node) error) {
+func (b *brokers) insist(what string, fn func(*clusternode.Node) error) {
 	end := b.e.Now().Add(drainLimit)
 	for err := b.call(fn); err != nil; err = b.call(fn) {
 		if b.e.Now() > end {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"narad/cluster/fanout"
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
 	"narad/internal/private"
@@ -74,7 +74,7 @@ func (y *fanoutOperator) manage(child string) {
 
 // request sends a change to any node, and reports whether it succeeded.
 func (y *fanoutOperator) request(
-	what string, do func(b *broker.Node, parent metastore.Topic) error,
+	what string, do func(b *clusternode.Node, parent metastore.Topic) error,
 ) bool {
 	n, asked := y.anyNode(), y.e.Now()
 	var err error
@@ -101,7 +101,7 @@ func (y *fanoutOperator) attach(child string) {
 		DeleteAcked: y.plan.Reclaim,
 	}
 	done := y.children.Attaching(child)
-	if y.request("attach", func(b *broker.Node, parent metastore.Topic) error {
+	if y.request("attach", func(b *clusternode.Node, parent metastore.Topic) error {
 		if t, err := b.Topic(child); err == nil {
 			return b.Fanout.Attach(parent, t, delayMs)
 		}
@@ -114,7 +114,7 @@ func (y *fanoutOperator) attach(child string) {
 
 func (y *fanoutOperator) detach(child string) {
 	asked := y.e.Now()
-	detach := func(b *broker.Node, parent metastore.Topic) error {
+	detach := func(b *clusternode.Node, parent metastore.Topic) error {
 		return b.Fanout.Detach(parent, child)
 	}
 	if y.request("detach", detach) {
@@ -123,7 +123,7 @@ func (y *fanoutOperator) detach(child string) {
 }
 
 func (y *fanoutOperator) remove(child string) {
-	y.request("delete child", func(b *broker.Node, _ metastore.Topic) error {
+	y.request("delete child", func(b *clusternode.Node, _ metastore.Topic) error {
 		return b.DeleteTopic(child)
 	})
 }
@@ -135,14 +135,14 @@ func (y *fanoutOperator) isPaused(child string) bool {
 
 func (y *fanoutOperator) togglePause(child string) {
 	pause := metastore.Pause{Paused: !y.isPaused(child)}
-	y.request("pause child", func(b *broker.Node, parent metastore.Topic) error {
+	y.request("pause child", func(b *clusternode.Node, parent metastore.Topic) error {
 		return b.Fanout.SetPause(parent, child, pause)
 	})
 }
 
 func (y *fanoutOperator) grow(child string) {
 	t, _ := y.quorum.State().Topic(child)
-	y.request("grow child", func(b *broker.Node, _ metastore.Topic) error {
+	y.request("grow child", func(b *clusternode.Node, _ metastore.Topic) error {
 		_, err := b.AlterTopic(child, engine.TopicPatch{Partitions: new(int(t.Partitions) + 1)})
 		return err
 	})
@@ -209,7 +209,7 @@ func (y *fanoutOperator) report(at *node) string {
 func (y *fanoutOperator) awaitChildren(child string) {
 	link, _ := y.quorum.State().Link(y.parent, child)
 	asked := y.e.Now()
-	y.request("await children", func(b *broker.Node, parent metastore.Topic) error {
+	y.request("await children", func(b *clusternode.Node, parent metastore.Topic) error {
 		if err := b.CatchUp(); err != nil {
 			return err
 		}

@@ -84,7 +84,7 @@ func (f *clusterRun) nemesis() {
 
 // strike starts the named strike in a task of its own.
 func (f *clusterRun) strike(name string, n *node, d time.Duration) {
-	if !f.includes(faultPart, "strike: "+name) {
+	if !f.tryEnterPart(faultPart, "strike: "+name) {
 		return
 	}
 	f.w.Logf("nemesis: %s at %s for %v", name, n.name, d)

@@ -8,7 +8,7 @@ import (
 	"narad/cluster"
 	"narad/cluster/fanout"
 	"narad/cluster/move"
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
@@ -20,8 +20,8 @@ import (
 
 // membership is the part of a node that only a cluster needs.
 type membership struct {
-	member *broker.Node // of the newest process; valid while node.engine is set
-	held   int          // number of faults that are keeping the machine down
+	member *clusternode.Node // of the newest process; valid while node.engine is set
+	held   int               // number of faults that are keeping the machine down
 	// adopted holds, by topic, when the replica last assigned a partition to this node after the
 	// topic had no live owner.
 	adopted    map[string]env.Instant
@@ -172,7 +172,7 @@ func (n *node) open(e *env.Env) (*engine.Internals, error) {
 	settings := f.fanout
 	settings.Event = func(v fanout.Event) { listen(v) }
 
-	member, err := broker.Open("data", broker.Options{
+	member, err := clusternode.Open("data", clusternode.Options{
 		Options: o,
 		Fanout:  settings,
 		Move:    move.Settings{Rate: f.plan.Cluster.MoveRate},

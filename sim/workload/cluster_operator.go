@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
@@ -48,7 +48,7 @@ func (f *clusterRun) createTopics() {
 
 func (f *clusterRun) create(n *node, spec engine.TopicSpec) bool {
 	f.lookUpEarly(f.other(n), spec.Name)
-	return f.change(n, spec.Name, model.TopicCreate, func(b *broker.Node) (metastore.Topic, error) {
+	return f.change(n, spec.Name, model.TopicCreate, func(b *clusternode.Node) (metastore.Topic, error) {
 		return b.CreateTopic(spec)
 	})
 }
@@ -71,13 +71,13 @@ func (f *clusterRun) lookUpEarly(at *node, topic string) {
 }
 
 func (f *clusterRun) purge(n *node, name string) bool {
-	return f.change(n, name, model.TopicPurge, func(b *broker.Node) (metastore.Topic, error) {
+	return f.change(n, name, model.TopicPurge, func(b *clusternode.Node) (metastore.Topic, error) {
 		return b.PurgeTopic(name)
 	})
 }
 
 func (f *clusterRun) delete(n *node, name string) bool {
-	return f.change(n, name, model.TopicDelete, func(b *broker.Node) (metastore.Topic, error) {
+	return f.change(n, name, model.TopicDelete, func(b *clusternode.Node) (metastore.Topic, error) {
 		return metastore.Topic{}, b.DeleteTopic(name)
 	})
 }
@@ -110,7 +110,7 @@ func (f *clusterRun) alter(spec engine.TopicSpec) {
 // change sends a topic change to a node and reports whether the outcome is known. The changes to
 // one name, across all nodes, must be linearizable (AVL-01).
 func (f *clusterRun) change(
-	n *node, name string, op model.TopicOp, do func(*broker.Node) (metastore.Topic, error),
+	n *node, name string, op model.TopicOp, do func(*clusternode.Node) (metastore.Topic, error),
 ) bool {
 	var t metastore.Topic
 	var err error

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/internal/private"
 	"narad/sim"
@@ -36,7 +36,7 @@ func (r *run) pinnedTopic() engine.TopicSpec {
 // pinSpace is that step for a single node or a cluster with one copy.
 func (n *node) pinSpace() {
 	r := n.run
-	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.isReplicated()
+	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.hasMetadataFaults()
 	if !r.plan.Reclaim || unreliable || !r.w.Chance(1, 2) || !r.mayPlay() {
 		return
 	}
@@ -181,7 +181,7 @@ func (r *replicasRun) pinSpace() {
 	}
 	spec := r.pinnedTopic()
 	spec.Replicas = 3
-	r.insist("create a topic", func(b *broker.Node) error {
+	r.insist("create a topic", func(b *clusternode.Node) error {
 		if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
 			return err
 		}
@@ -193,14 +193,14 @@ func (r *replicasRun) pinSpace() {
 	away := r.named(pick(r.w, s.Group(s.Placement(spec.Name).Of(0).Group).Seats...).Member)
 	release := away.keepDown()
 	away.m.PowerLoss()
-	r.judge.Calm = false
+	r.judge.NoFailover = false
 	r.e.Sleep(5 * time.Second) // for the failover
 
 	jobs := make([]engine.Message, pinnedJobs)
 	for i := range jobs {
 		jobs[i] = engine.Message{Topic: spec.Name, Payload: incompressibleJob(i)}
 	}
-	_, err := r.try(r.runningNode(), "produce", func(b *broker.Node) error { return send(b, jobs) })
+	_, err := r.try(r.runningNode(), "produce", func(b *clusternode.Node) error { return send(b, jobs) })
 	if err != nil {
 		r.fail("REP-03", "a produce failed while only %s was down: %v", away.name, err)
 	}
@@ -241,7 +241,7 @@ func incompressibleJob(job int) (payload []byte) {
 // receiveJobs consumes count different jobs, which must be intact, and acks those that ack selects.
 func (r *replicasRun) receiveJobs(jobs []engine.Message, count int, ack func(*engine.Delivery) bool) {
 	seen := map[int64]bool{}
-	consume := func(b *broker.Node) error {
+	consume := func(b *clusternode.Node) error {
 		req := &private.ConsumeRequest{Topic: jobs[0].Topic, Wait: time.Second}
 		got, err := b.ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
 		for _, d := range got {

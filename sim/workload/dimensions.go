@@ -50,7 +50,7 @@ var unmixed = []option{
 	{WideProfile, 0, wide},
 	{ParkedProfile, 0, manyParked},
 	{SwarmProfile, 0, swarm},
-	{ReplicatedProfile, 0, replicated},
+	{MetadataFaultsProfile, 0, metadataFaults},
 	{ClusterProfile, 0, clustered},
 	{ReplicasProfile, 0, withReplicas},
 	{RestoreClusterProfile, 0, withRestores},
@@ -247,4 +247,6 @@ func (p *plan) note(f feature, on bool) bool {
 	return on
 }
 
-func (p *plan) isReplicated() bool { return slices.Contains(p.Mix, string(ReplicatedProfile)) }
+func (p *plan) hasMetadataFaults() bool {
+	return slices.Contains(p.Mix, string(MetadataFaultsProfile))
+}

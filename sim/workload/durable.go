@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"time"
 
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
 	"narad/internal/private"
@@ -139,7 +139,7 @@ func (d *durableRun) script() {
 func (d *durableRun) create(spec engine.TopicSpec) {
 	later := d.w.Chance(1, 2)
 	spec.DurableLeases, spec.Tracked = !later, later
-	d.insist("create a topic", func(n *broker.Node) error {
+	d.insist("create a topic", func(n *clusternode.Node) error {
 		_, err := n.CreateTopic(spec)
 		d.usage.note("CreateTopic", &spec, err)
 		if errors.Is(err, engine.ErrTopicExists) {
@@ -147,7 +147,7 @@ func (d *durableRun) create(spec engine.TopicSpec) {
 		}
 		return err
 	})
-	d.insist("turn on durable leases", func(n *broker.Node) error {
+	d.insist("turn on durable leases", func(n *clusternode.Node) error {
 		patch := engine.TopicPatch{DurableLeases: new(true)}
 		t, err := n.AlterTopic(spec.Name, patch)
 		d.usage.note("AlterTopic", &patch, err)
@@ -162,7 +162,7 @@ func (d *durableRun) operate() {
 	name := d.plan.Topics[0].Name
 	switch d.w.Choose(5) {
 	case 0, 1:
-		d.paused = d.call(func(n *broker.Node) error {
+		d.paused = d.call(func(n *clusternode.Node) error {
 			_, err := n.SetDeliveryPaused(name, true)
 			return err
 		}) == nil
@@ -174,7 +174,7 @@ func (d *durableRun) operate() {
 		patch := pick(d.w, engine.TopicPatch{DeleteAcked: new(d.w.Chance(1, 2))},
 			engine.TopicPatch{Visibility: new(d.drawHide())},
 			engine.TopicPatch{Backoff: new(drawBackoff(d.w, time.Second))})
-		_ = d.call(func(n *broker.Node) error { // no promise depends on these
+		_ = d.call(func(n *clusternode.Node) error { // no promise depends on these
 			_, err := n.AlterTopic(name, patch)
 			return err
 		})
@@ -185,7 +185,7 @@ func (d *durableRun) operate() {
 
 func (d *durableRun) resume() {
 	d.paused = false
-	d.insist("resume the queue", func(n *broker.Node) error {
+	d.insist("resume the queue", func(n *clusternode.Node) error {
 		_, err := n.SetDeliveryPaused(d.plan.Topics[0].Name, false)
 		return err
 	})
@@ -196,7 +196,7 @@ func (d *durableRun) purge() {
 	if d.hasBystanders() {
 		defer d.useUntilPurged()()
 	}
-	d.insist("purge the queue", func(n *broker.Node) error {
+	d.insist("purge the queue", func(n *clusternode.Node) error {
 		t, err := n.PurgeTopic(d.plan.Topics[0].Name)
 		d.topic = t.ID
 		return err
@@ -244,7 +244,7 @@ func (d *durableRun) useUntilPurged() (end func()) {
 }
 
 func (d *durableRun) count() error {
-	return d.call(func(n *broker.Node) error { return errOf(n.Count(d.plan.Topics[0].Name)) })
+	return d.call(func(n *clusternode.Node) error { return errOf(n.Count(d.plan.Topics[0].Name)) })
 }
 
 // nemesis strikes one server at a time. It begins with a process crash, so that every seed has one.
@@ -273,7 +273,7 @@ func (d *durableRun) probeEnded() {
 	end := d.e.Now().Add(3 * time.Second) // for a restarted node to serve its partitions
 	d.verify(d.check.ProbeEnded(func(got *engine.Delivery) error {
 		for ; ; d.e.Sleep(100 * time.Millisecond) {
-			err := d.call(func(n *broker.Node) error { return n.Extend(got.Topic, got.Handle) })
+			err := d.call(func(n *clusternode.Node) error { return n.Extend(got.Topic, got.Handle) })
 			if err == nil || errors.Is(err, engine.ErrLeaseGone) || d.e.Now() > end {
 				return err
 			}
@@ -388,7 +388,7 @@ func (d *durableRun) step() {
 		d.verify(d.check.Deleted(r, asked, err))
 		d.check.Ended(got, asked, err)
 	case 6:
-		err := d.call(func(n *broker.Node) error { return n.Ack(got.Topic, got.Handle) })
+		err := d.call(func(n *clusternode.Node) error { return n.Ack(got.Topic, got.Handle) })
 		d.verify(d.check.Acked(r, asked, err))
 		d.check.Ended(got, asked, err)
 		if err == nil {
@@ -416,12 +416,12 @@ func (d *durableRun) step() {
 func (d *durableRun) extend(got *engine.Delivery) {
 	a := private.Action{Op: private.OpExtend, For: pick(d.w, 0, 0, d.drawHide())}
 	asked := d.e.Now()
-	err := d.call(func(n *broker.Node) error { return n.Apply(got.Topic, got.Handle, a) })
+	err := d.call(func(n *clusternode.Node) error { return n.Apply(got.Topic, got.Handle, a) })
 	d.verify(d.check.Extended(got.Durable.Receipt, asked, a.For, err))
 }
 
 func (d *durableRun) apply(topic string, a private.ReceiptAction) error {
-	err := d.call(func(n *broker.Node) error {
+	err := d.call(func(n *clusternode.Node) error {
 		return n.ApplyReceipts(topic, []private.ReceiptAction{a})[0]
 	})
 	if a.Delete {
@@ -449,7 +449,7 @@ func (d *durableRun) send() {
 		}
 	}
 	for i, spec := range d.plan.Topics {
-		err := d.call(func(n *broker.Node) error {
+		err := d.call(func(n *clusternode.Node) error {
 			messages[0].ID = n.NewMessageID() // as the SQS front does, to return it
 			d.usage.note("NewMessageID", nil, nil)
 			return n.ProduceBatch(spec.Name, messages)
@@ -468,7 +468,7 @@ func (d *durableRun) receive(visibility, wait time.Duration) int {
 	request := &private.ConsumeRequest{Topic: d.plan.Topics[0].Name, Visibility: visibility, Wait: wait}
 	asked := d.e.Now()
 	var ds []*engine.Delivery
-	if d.call(func(n *broker.Node) (err error) {
+	if d.call(func(n *clusternode.Node) (err error) {
 		ds, err = n.ConsumeBatch(request, 10, nil)
 		return err
 	}) != nil {
@@ -513,7 +513,7 @@ func (d *durableRun) forge(r engine.Receipt) {
 		}
 		topic = other
 		if d.w.Chance(1, 2) {
-			_ = d.call(func(n *broker.Node) error {
+			_ = d.call(func(n *clusternode.Node) error {
 				t, err := n.Topic(other)
 				r.Incarnation = cmp.Or(t.ID, r.Incarnation)
 				return err
@@ -545,7 +545,7 @@ func (d *durableRun) finish() {
 	d.awaitCounts(engine.Counts{NotVisible: int64(len(held))})
 	for _, got := range held {
 		a := []private.ReceiptAction{{Receipt: got.Durable.Receipt, Delete: true}}
-		d.insist("delete a message", func(n *broker.Node) error {
+		d.insist("delete a message", func(n *clusternode.Node) error {
 			if err := n.ApplyReceipts(got.Topic, a)[0]; !errors.Is(err, engine.ErrMessageGone) {
 				return err
 			}
@@ -584,7 +584,7 @@ func (d *durableRun) misuseReceipts() {
 	}
 	for _, err := range []error{
 		d.apply("missing", private.ReceiptAction{Delete: true}),
-		d.call(func(n *broker.Node) error { return errOf(n.Count("missing")) }),
+		d.call(func(n *clusternode.Node) error { return errOf(n.Count("missing")) }),
 	} {
 		if !errors.Is(err, engine.ErrTopicNotFound) {
 			d.fail("INV-35", "a call for a missing topic returned %v", err)
@@ -608,11 +608,11 @@ func (d *durableRun) countBacklog() {
 			want.Visible++
 		}
 	}
-	d.insist("send a backlog", func(n *broker.Node) error { return n.ProduceBatch(name, messages) })
+	d.insist("send a backlog", func(n *clusternode.Node) error { return n.ProduceBatch(name, messages) })
 
 	asked := d.e.Now()
 	var got engine.Counts
-	d.insist("count a backlog", func(n *broker.Node) (err error) {
+	d.insist("count a backlog", func(n *clusternode.Node) (err error) {
 		got, err = n.Count(name)
 		return err
 	})
@@ -624,7 +624,7 @@ func (d *durableRun) countBacklog() {
 
 // awaitCounts waits for the counts, which leave out the owners that do not answer in time.
 func (d *durableRun) awaitCounts(want engine.Counts) {
-	d.insist(fmt.Sprintf("count %+v", want), func(n *broker.Node) error {
+	d.insist(fmt.Sprintf("count %+v", want), func(n *clusternode.Node) error {
 		got, err := n.Count(d.plan.Topics[0].Name)
 		d.usage.note("Count", nil, err)
 		if err == nil && got != want {

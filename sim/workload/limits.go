@@ -124,7 +124,7 @@ func (r *run) mayCall(n *node, name string) callOutcome {
 		r.stopping = true
 		return unsent
 	}
-	if !r.includes(clientPart, "clients of "+n.name) {
+	if !r.tryEnterPart(clientPart, "clients of "+n.name) {
 		r.operations++
 		return omitted
 	}
@@ -151,7 +151,7 @@ func (r *run) mayFail() bool {
 	if r.limits != nil && r.limits.FaultsBelow > 0 && r.faults+1 >= r.limits.FaultsBelow {
 		return false
 	}
-	if !r.includes(faultPart, "failing file calls") {
+	if !r.tryEnterPart(faultPart, "failing file calls") {
 		return false
 	}
 	r.faults++
@@ -181,7 +181,7 @@ func (r *run) mayStrike() bool {
 	if r.limits != nil && r.strikes >= r.limits.Strikes {
 		return false
 	}
-	if !r.includes(faultPart, "all strikes") {
+	if !r.tryEnterPart(faultPart, "all strikes") {
 		return false
 	}
 	r.strikes++

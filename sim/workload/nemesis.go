@@ -47,7 +47,7 @@ var localStrikes = []string{
 func (n *node) strike() {
 	w := n.run.w
 	kind := w.Choose(len(localStrikes))
-	if !n.run.includes(faultPart, "strike: "+localStrikes[kind]) {
+	if !n.run.tryEnterPart(faultPart, "strike: "+localStrikes[kind]) {
 		return
 	}
 	switch kind {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
 	"narad/internal/private"
@@ -180,7 +180,7 @@ func (o *orderedRun) script() {
 	}
 	o.e.Sleep(stepTimeout) // for calls that were given up on
 	o.drain(o.name())
-	if !o.unordered && o.begins("a stuck key") {
+	if !o.unordered && o.tryBeginScenario("a stuck key") {
 		o.passStuckKey()
 	}
 	if o.keys[o.name()].OrderedLetters && o.quorum != nil && !o.replicated() {
@@ -210,7 +210,7 @@ func (o *orderedRun) createTopics() {
 	o.e.Sleep(5 * time.Second) // until the partitions are served
 
 	patch := engine.TopicPatch{Ordered: new(!o.unordered)}
-	o.insist("repeat a topic's setting", func(n *broker.Node) error {
+	o.insist("repeat a topic's setting", func(n *clusternode.Node) error {
 		t, err := n.AlterTopic(o.name(), patch)
 		o.topic = t.ID
 		o.usage.note("AlterTopic", &patch, err)
@@ -222,7 +222,7 @@ func (o *orderedRun) createTopic(spec engine.TopicSpec) {
 	if o.unordered {
 		spec.Ordered, spec.DurableLeases = false, true
 	}
-	o.insist("create a topic", func(n *broker.Node) error {
+	o.insist("create a topic", func(n *clusternode.Node) error {
 		_, err := n.CreateTopic(spec)
 		o.usage.note("CreateTopic", &spec, err)
 		if errors.Is(err, engine.ErrTopicExists) {
@@ -238,7 +238,7 @@ func (o *orderedRun) attachChild() {
 	spec := o.plan.Topics[0]
 	spec.Name, spec.Partitions = orderedChild, 1+o.w.Choose(3)
 	o.createTopic(spec)
-	o.insist("attach a child", func(n *broker.Node) error {
+	o.insist("attach a child", func(n *clusternode.Node) error {
 		if _, found := n.State().Link(o.name(), orderedChild); found {
 			return nil
 		}
@@ -250,7 +250,7 @@ func (o *orderedRun) attachChild() {
 
 // shortenRetention writes the plan's retention to the metastore, past the engine's validation.
 func (o *orderedRun) shortenRetention() {
-	o.insist("shorten the retention", func(n *broker.Node) error {
+	o.insist("shorten the retention", func(n *clusternode.Node) error {
 		return errOf(n.Metastore().Update(o.name(), o.topic, func(t *metastore.Topic) error {
 			t.RetentionMs = o.plan.Retention.Milliseconds()
 			return nil
@@ -263,7 +263,7 @@ func (o *orderedRun) shortenRetention() {
 
 // endRetention keeps the messages that are produced from now on.
 func (o *orderedRun) endRetention() {
-	o.insist("end the retention", func(n *broker.Node) error {
+	o.insist("end the retention", func(n *clusternode.Node) error {
 		return errOf(n.AlterTopic(o.name(), engine.TopicPatch{Retention: new(time.Duration)}))
 	})
 	for _, topic := range o.topics {
@@ -311,7 +311,7 @@ func (o *orderedRun) produce(batch []engine.Message) {
 	mayBeStored := false
 	for end := o.e.Now().Add(drainLimit); ; o.e.Sleep(o.pause(time.Second)) {
 		o.mayBreakSession()
-		err := o.call(func(n *broker.Node) error { return n.ProduceBatch(o.name(), batch) })
+		err := o.call(func(n *clusternode.Node) error { return n.ProduceBatch(o.name(), batch) })
 		if o.w.Logging() {
 			o.w.Logf("client: produced %s and %d more: %v", batch[0].ID, len(batch)-1, err)
 		}
@@ -356,7 +356,7 @@ func (o *orderedRun) receive(
 	request.Followers = o.uses(followers) && o.w.Chance(1, 2)
 	asked := o.e.Now()
 	var ds []*engine.Delivery
-	if o.call(func(n *broker.Node) (err error) {
+	if o.call(func(n *clusternode.Node) (err error) {
 		ds, err = n.ConsumeBatch(request, count, nil)
 		return err
 	}) != nil {
@@ -401,7 +401,7 @@ func (o *orderedRun) work(topic string) {
 
 func (o *orderedRun) ack(l *check.KeyLease, i int) error {
 	d, asked := l.Messages[i], o.e.Now()
-	err := o.call(func(n *broker.Node) error { return n.Ack(d.Topic, d.Handle) })
+	err := o.call(func(n *clusternode.Node) error { return n.Ack(d.Topic, d.Handle) })
 	if o.w.Logging() {
 		o.w.Logf("client: acked %v: %v", d.Handle, err)
 	}
@@ -430,7 +430,7 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 			o.keys[d.Topic].GivingBack(l, failed+i)
 		}
 		asked := o.e.Now()
-		err := o.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, a) })
+		err := o.call(func(n *clusternode.Node) error { return n.Apply(d.Topic, d.Handle, a) })
 		o.check.Ended(d, asked, err)
 		if o.w.Logging() {
 			o.w.Logf("client: %+v for %v: %v", a, d.Handle, err)
@@ -442,11 +442,11 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 // operate purges, pauses or edits the topic. The checker needs no outcome.
 func (o *orderedRun) operate() {
 	if o.uses(purges) && o.w.Chance(1, 3) {
-		_ = o.call(func(n *broker.Node) error { return errOf(n.PurgeTopic(o.name())) })
+		_ = o.call(func(n *clusternode.Node) error { return errOf(n.PurgeTopic(o.name())) })
 		return
 	}
 	if o.plan.Pauses && o.w.Chance(1, 2) {
-		_ = o.call(func(n *broker.Node) error { return errOf(n.SetDeliveryPaused(o.name(), true)) })
+		_ = o.call(func(n *clusternode.Node) error { return errOf(n.SetDeliveryPaused(o.name(), true)) })
 		o.rest(3 * time.Second)
 		o.resume()
 		return
@@ -458,7 +458,7 @@ func (o *orderedRun) operate() {
 		keys := o.keys[o.name()]
 		keys.MaxDeliveries = min(keys.MaxDeliveries, *patch.MaxDeliveries)
 	}
-	_ = o.call(func(n *broker.Node) error { return errOf(n.AlterTopic(o.name(), patch)) })
+	_ = o.call(func(n *clusternode.Node) error { return errOf(n.AlterTopic(o.name(), patch)) })
 }
 
 // ackAll receives what there is and acks it.
@@ -474,7 +474,7 @@ func (o *orderedRun) ackAll(topic string) {
 
 // openIn returns the number of open messages in a topic, or -1 if a partition is not counted.
 func (o *orderedRun) openIn(topic string) (open int64) {
-	err := o.call(func(n *broker.Node) error {
+	err := o.call(func(n *clusternode.Node) error {
 		stats, err := n.TopicStats(topic, engine.AnyPartition)
 		for _, p := range stats.Partitions {
 			if p.Missing != "" || !p.ConsumerKnown {
@@ -550,7 +550,7 @@ func (o *orderedRun) passDeadLetters() {
 		return o.servers[0].node.State().Placement(spec.Name).Of(partition)
 	}
 	from, to := placeIn(o.plan.Topics[0]), placeIn(o.plan.Topics[1])
-	if from.Target != "" || from.Owner == to.Owner || !o.begins("a dead-letter topic that is down") {
+	if from.Target != "" || from.Owner == to.Owner || !o.tryBeginScenario("a dead-letter topic that is down") {
 		return
 	}
 	down := o.servers[slices.IndexFunc(o.servers, func(s *server) bool { return s.m.Name() == to.Owner })]
@@ -563,7 +563,7 @@ func (o *orderedRun) passDeadLetters() {
 				d := l.Messages[0]
 				o.keys[d.Topic].Rejecting(l, 0)
 				reject := private.Action{Op: private.OpReject}
-				_ = o.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, reject) })
+				_ = o.call(func(n *clusternode.Node) error { return n.Apply(d.Topic, d.Handle, reject) })
 				if d.ID == batch[len(batch)-1].ID {
 					return
 				}
@@ -580,7 +580,7 @@ func (o *orderedRun) drainDeadLetters() {
 	}
 	name := o.plan.Topics[1].Name
 	drained := o.consumeUntil(name, 0, func(string) {
-		_ = o.call(func(n *broker.Node) error {
+		_ = o.call(func(n *clusternode.Node) error {
 			request := &private.ConsumeRequest{Topic: name, Wait: time.Second}
 			ds, err := n.ConsumeBatch(request, engine.MaxConsumeBatch, nil)
 			for _, d := range ds {

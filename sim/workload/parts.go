@@ -6,10 +6,11 @@ import (
 	"narad/sim/shrink"
 )
 
-// The shrinker begins by dropping whole parts of a run. A part has a name, because any edit shifts
-// the later choices, and with them the numbers of all calls and strikes.
+// The shrinker first tries to drop whole parts of a run, such as a scenario or a kind of fault. It
+// cannot refer to them by number, because dropping one shifts all later choices. So each part has a
+// name: a run reports those that it entered, and skips those in Limits.Dropped.
 
-// The kinds of part, in the order in which they are dropped.
+// The kinds of part, in the order in which the shrinker drops them.
 const (
 	scenarioPart = iota
 	faultPart
@@ -17,39 +18,51 @@ const (
 	topicPart
 )
 
-// includes notes that the run has reached a part, and reports whether the limits allow it.
-func (r *run) includes(kind int, name string) bool {
+// tryEnterPart records that the run enters a part. It returns false if the part has been dropped.
+func (r *run) tryEnterPart(kind int, name string) bool {
 	if r.limits != nil && slices.Contains(r.limits.Dropped, name) {
 		return false
 	}
-	if p := (shrink.Part{Kind: kind, Name: name}); r.record && !slices.Contains(r.reached, p) {
-		r.reached = append(r.reached, p)
+	entered := shrink.Part{Kind: kind, Name: name}
+	if r.record && !slices.Contains(r.reached, entered) {
+		r.reached = append(r.reached, entered)
 	}
 	return true
 }
 
-// dropTopics removes the dropped topics from the plan.
-func (r *run) dropTopics() {
-	p := &r.plan
-	redriven := slices.Contains(p.Mix, string(redrives))
-	if len(p.Topics) > 1 && !redriven && !r.includes(topicPart, "all topics but the first") {
-		p.Topics = p.Topics[:1]
-	}
-	dropped := func(f feature) bool {
-		addsTopics := f == children || f == remoteChild || f == mixedTopics
-		return addsTopics && !r.includes(topicPart, string(f))
-	}
-	p.Mix = slices.DeleteFunc(p.Mix, func(name string) bool { return dropped(feature(name)) })
-	if p.Cluster != nil {
-		p.Cluster.Features = slices.DeleteFunc(p.Cluster.Features, dropped)
-	}
-}
-
-// begins reports whether the limits allow a scenario, which the caller must then play.
-func (r *run) begins(scenario string) bool {
-	if !r.mayPlay() || !r.includes(scenarioPart, "scenario: "+scenario) {
+// tryBeginScenario counts and logs a scenario, which the caller must then play. It returns false if
+// the limits rule the scenario out.
+func (r *run) tryBeginScenario(name string) bool {
+	if !r.mayPlay() || !r.tryEnterPart(scenarioPart, "scenario: "+name) {
 		return false
 	}
-	r.w.Logf("scenario: %s", scenario)
+	r.w.Logf("scenario: %s", name)
 	return true
+}
+
+// dropTopics removes from the plan the dropped topics, and the dropped features that add topics.
+func (r *run) dropTopics() {
+	p := &r.plan
+	// A redrive needs its dead-letter topic.
+	hasSpareTopics := len(p.Topics) > 1 && !r.uses(redrives)
+	if hasSpareTopics && !r.tryEnterPart(topicPart, "all topics but the first") {
+		p.Topics = p.Topics[:1]
+	}
+
+	for _, f := range []feature{mixedTopics, children, remoteChild} {
+		inCluster := p.Cluster != nil && slices.Contains(p.Cluster.Features, f)
+		if !r.uses(f) && !inCluster {
+			continue
+		}
+		if !r.tryEnterPart(topicPart, string(f)) {
+			p.removeFeature(f)
+		}
+	}
+}
+
+func (p *plan) removeFeature(f feature) {
+	p.Mix = slices.DeleteFunc(p.Mix, func(name string) bool { return name == string(f) })
+	if c := p.Cluster; c != nil {
+		c.Features = slices.DeleteFunc(c.Features, func(other feature) bool { return other == f })
+	}
 }

@@ -90,7 +90,7 @@ func Unreachable(point string) string {
 
 // beyond lists the points that only a multi-voter metastore reaches.
 var beyond = map[string]string{
-	"metastore: change planned, not proposed": "only with several voters, profile replicated",
+	"metastore: change planned, not proposed": "only with several voters, profile metadata-faults",
 }
 
 // elsewhere lists the points that Points leaves out.

@@ -10,7 +10,7 @@ import (
 
 	"narad/cluster"
 	"narad/cluster/fanout"
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/dispatch"
@@ -179,7 +179,7 @@ func (r *replicasRun) script() {
 	r.clients.Wait()
 
 	r.heal()
-	r.judge.Quiet, r.judge.Calm = r.plan.Cluster.Prompt, r.plan.Cluster.Prompt
+	r.judge.NoLostResponses, r.judge.NoFailover = r.plan.Cluster.Prompt, r.plan.Cluster.Prompt
 	r.drain()
 	removed := r.leadersOldest()
 	r.handOver()
@@ -240,7 +240,7 @@ func (r *replicasRun) heal() {
 	r.setPaused(false)
 	r.e.Sleep(10 * time.Second) // for connections that a fault has left half open
 	if r.needsOperator() {      // a purge is only for damage that outlasts the first attempt
-		r.insist("recover the group", func(b *broker.Node) error {
+		r.insist("recover the group", func(b *clusternode.Node) error {
 			_, err := b.RecoverGroups()
 			return err
 		})
@@ -251,7 +251,7 @@ func (r *replicasRun) heal() {
 }
 
 // try sends a request to a node. err is meaningful only if it responded.
-func (r *replicasRun) try(n *node, what string, do func(*broker.Node) error) (callOutcome, error) {
+func (r *replicasRun) try(n *node, what string, do func(*clusternode.Node) error) (callOutcome, error) {
 	var err error
 	if got := n.call(what, time.Minute, func(*engine.Internals) { err = do(n.member) }); got != responded {
 		return got, errors.New("no response")
@@ -260,7 +260,7 @@ func (r *replicasRun) try(n *node, what string, do func(*broker.Node) error) (ca
 }
 
 // insist repeats a request until it succeeds. No fault may be active.
-func (r *replicasRun) insist(what string, do func(*broker.Node) error) {
+func (r *replicasRun) insist(what string, do func(*clusternode.Node) error) {
 	r.await("AVL-01", "could not "+what, changeTimeout, func() string {
 		if _, err := r.try(r.anyNode(), "create topic", do); err != nil {
 			return err.Error()
@@ -282,7 +282,7 @@ func (r *replicasRun) operate() {
 		case f == purges:
 			r.purge()
 		case !r.uses(purges): // a purge would take redriven messages of any incarnation with it
-			_, _ = r.try(r.anyNode(), "redrive", func(b *broker.Node) error {
+			_, _ = r.try(r.anyNode(), "redrive", func(b *clusternode.Node) error {
 				_, err := b.Redrive(engine.RedriveRequest{Topic: r.plan.Topics[1].Name, Max: 10})
 				return err
 			})
@@ -291,7 +291,7 @@ func (r *replicasRun) operate() {
 }
 
 func (r *replicasRun) purge() {
-	_, _ = r.try(r.anyNode(), "purge", func(b *broker.Node) error {
+	_, _ = r.try(r.anyNode(), "purge", func(b *clusternode.Node) error {
 		_, err := b.PurgeTopic(r.plan.Topics[0].Name)
 		return err
 	})
@@ -388,7 +388,7 @@ func (r *replicasRun) submit(n *node, first int, batch ...engine.Message) error 
 	r.watch.producesFrom(r.run, first, len(batch))
 	accepted, end := r.watchDisks(first, batch)
 	defer end()
-	_, err := r.try(n, "produce", func(b *broker.Node) error {
+	_, err := r.try(n, "produce", func(b *clusternode.Node) error {
 		for i := range batch {
 			r.judge.Sending(first + i)
 		}
@@ -440,7 +440,7 @@ func (r *replicasRun) receiveAt(
 	asked := r.e.Now()
 	var got []*engine.Delivery
 	var ids []int
-	_, err := r.try(n, "consume", func(b *broker.Node) (err error) {
+	_, err := r.try(n, "consume", func(b *clusternode.Node) (err error) {
 		got, err = b.ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
 		for _, d := range got {
 			id, _ := check.MessageID(d.Payload) // the judge compares the whole payload
@@ -469,9 +469,9 @@ func (r *replicasRun) settle(got []*engine.Delivery, ids []int) {
 		switch {
 		case !r.stopping && percent(r.w, r.plan.Clients.Forget):
 		case !r.stopping && percent(r.w, 3*r.plan.Clients.Nack):
-			_, _ = r.try(r.anyNode(), "nack", func(b *broker.Node) error { return b.Nack(d.Topic, d.Handle) })
+			_, _ = r.try(r.anyNode(), "nack", func(b *clusternode.Node) error { return b.Nack(d.Topic, d.Handle) })
 		default:
-			outcome, err := r.try(r.runningNode(), "ack", func(b *broker.Node) error {
+			outcome, err := r.try(r.runningNode(), "ack", func(b *clusternode.Node) error {
 				err := b.Ack(d.Topic, d.Handle)
 				r.logSettled("ack", d.Topic, d.Handle, err)
 				return err
@@ -579,11 +579,11 @@ func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 	}
 	settings := f.fanout
 	settings.Event = func(v fanout.Event) { log(v) }
-	all := broker.Options{Options: o, Fanout: settings, Remote: f.far.settings(n, o.Engine.Env)}
+	all := clusternode.Options{Options: o, Fanout: settings, Remote: f.far.settings(n, o.Engine.Env)}
 	if f.restores != nil {
 		all.Move.Rate = f.plan.Cluster.MoveRate
 	}
-	member, err := broker.Open("data", all)
+	member, err := clusternode.Open("data", all)
 	if err != nil {
 		o.Store.Close()
 		return nil, err

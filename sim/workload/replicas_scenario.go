@@ -11,7 +11,7 @@ import (
 
 	"narad/cluster"
 	"narad/cluster/group"
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/internal/ledger"
 	"narad/segment"
@@ -24,7 +24,7 @@ import (
 // handOver restarts a node gracefully just after some acks, which must stay done (REP-04). The node
 // then gets its groups back under traffic.
 func (r *replicasRun) handOver() {
-	if !r.begins("a graceful restart") {
+	if !r.tryBeginScenario("a graceful restart") {
 		return
 	}
 	n := r.anyNode()
@@ -47,7 +47,7 @@ func (r *replicasRun) handOver() {
 // losePower takes the power of all nodes some time after acks that they could not write at first.
 // The groups' logs may have dropped those acks, which must stay done (REP-04).
 func (r *replicasRun) losePower() {
-	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 4) || !r.begins("all nodes lose power") {
+	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 4) || !r.tryBeginScenario("all nodes lose power") {
 		return
 	}
 	for range 5 {
@@ -55,7 +55,7 @@ func (r *replicasRun) losePower() {
 	}
 	r.drain()
 	r.e.Sleep(300 * time.Millisecond) // until the acks are committed, but seldom saved
-	r.judge.Quiet, r.judge.Calm = false, false
+	r.judge.NoLostResponses, r.judge.NoFailover = false, false
 
 	var ends []func()
 	for _, n := range r.present() {
@@ -107,8 +107,8 @@ func (r *replicasRun) firstGroup() int {
 func (r *replicasRun) loseLeader() {
 	r.awaitVoters()
 	r.e.Sleep(time.Second)
-	r.judge.Calm = false // the later steps rely on this
-	if !r.begins("a leader loses its volume") {
+	r.judge.NoFailover = false // the later steps rely on this
+	if !r.tryBeginScenario("a leader loses its volume") {
 		return
 	}
 	for i := range 5 {
@@ -138,14 +138,14 @@ func (r *replicasRun) loseLeader() {
 // failLeaderDisk makes a leader's writes fail, to its partitions or to all files. It stays in touch
 // with its peers, and must give way to one of them (REP-03).
 func (r *replicasRun) failLeaderDisk() {
-	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 3) || !r.begins("a leader's writes fail") {
+	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 3) || !r.tryBeginScenario("a leader's writes fail") {
 		return
 	}
 	n, _ := r.leader(r.firstGroup())
 	if n == nil {
 		return
 	}
-	r.judge.Quiet = false
+	r.judge.NoLostResponses = false
 	end := r.breakDisk(n)
 	n.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: pick(r.w, nil, isPartitionLog)})
 	accepted := false
@@ -168,10 +168,10 @@ func (r *replicasRun) failLeaderDisk() {
 // corruptLeader flips a bit in a leader's copy of a message that nobody has consumed. The node then
 // restarts, so that it has to read the file, and leads again. The message must arrive (REP-02).
 func (r *replicasRun) corruptLeader() {
-	if !r.uses(bitFlips) || !r.begins("a bit flips in a leader's copy") {
+	if !r.uses(bitFlips) || !r.tryBeginScenario("a bit flips in a leader's copy") {
 		return
 	}
-	r.judge.Quiet = false
+	r.judge.NoLostResponses = false
 	for range 3 {
 		_ = r.produceToFirst(r.anyNode()) // the judge has the outcome
 		r.e.Sleep(200 * time.Millisecond)
@@ -192,7 +192,7 @@ func (r *replicasRun) damageLeader() {
 	if r.uses(bitFlips) || r.uses(twoLosses) || !r.w.Chance(1, 2) {
 		return
 	}
-	r.judge.Quiet = false
+	r.judge.NoLostResponses = false
 	r.awaitVoters()
 	n, _ := r.leader(r.firstGroup())
 	r.revertFiles(n)
@@ -203,7 +203,7 @@ func (r *replicasRun) damageLeader() {
 
 // revertFiles puts an earlier copy of a node's partitions back, and leaves its Raft log as it is.
 func (r *replicasRun) revertFiles(n *node) {
-	if !r.begins("a node gets older files") {
+	if !r.tryBeginScenario("a node gets older files") {
 		return
 	}
 	topic := "data/topics/" + r.topics[0].Name
@@ -213,7 +213,7 @@ func (r *replicasRun) revertFiles(n *node) {
 	}
 	r.e.Sleep(pick(r.w, time.Second, 6*time.Second)) // the group's log may no longer have them
 	r.awaitVoters()
-	r.judge.Calm = false
+	r.judge.NoFailover = false
 	release := n.keepDown()
 	n.m.PowerLoss()
 	d := n.m.Disk()
@@ -231,10 +231,10 @@ func (r *replicasRun) revertFiles(n *node) {
 }
 
 func (r *replicasRun) damageOneFile(n *node) {
-	if !r.begins("a file is damaged") {
+	if !r.tryBeginScenario("a file is damaged") {
 		return
 	}
-	r.judge.Calm = r.plan.Cluster.Prompt // these acks must stay done (REP-04)
+	r.judge.NoFailover = r.plan.Cluster.Prompt // these acks must stay done (REP-04)
 	for i := range 8 {
 		r.produce(r.anyNode())
 		if i == 3 {
@@ -243,7 +243,7 @@ func (r *replicasRun) damageOneFile(n *node) {
 	}
 	r.e.Sleep(pick(r.w, time.Second, 5*time.Second)) // the group's log may no longer have them
 	r.awaitVoters()
-	r.judge.Calm = false
+	r.judge.NoFailover = false
 	release := n.keepDown()
 	if r.w.Chance(1, 2) {
 		n.stopGracefully()
@@ -284,7 +284,7 @@ func (r *replicasRun) outlastDelay() {
 	if !r.uses(delays) || !r.has(clockSkew) || !r.plan.Cluster.Prompt {
 		return
 	}
-	if !r.begins("a delay outlasts its leader") {
+	if !r.tryBeginScenario("a delay outlasts its leader") {
 		return
 	}
 	// A message whose ack was lost returns, and could keep the ledger from reaching the next one.
@@ -320,7 +320,7 @@ func (r *replicasRun) outlastDelay() {
 // loseMajority cuts a node off. It must accept no replicated message (REP-02), and meanwhile accept
 // ordinary ones at once (REP-01).
 func (r *replicasRun) loseMajority() {
-	if !r.uses(mixedTopics) || !r.plan.Cluster.Prompt || !r.begins("a node is cut off") {
+	if !r.uses(mixedTopics) || !r.plan.Cluster.Prompt || !r.tryBeginScenario("a node is cut off") {
 		return
 	}
 	r.awaitReady()
@@ -341,7 +341,7 @@ func (r *replicasRun) loseMajority() {
 	}
 	r.clients.Wait()
 	end()
-	r.judge.Quiet = false // the connections may be half open for a while
+	r.judge.NoLostResponses = false // the connections may be half open for a while
 	r.awaitComplete()
 	r.drain()
 }
@@ -350,10 +350,10 @@ func (r *replicasRun) loseMajority() {
 // founded again, after which nothing may be missing. If the last copy is corrupt, purging its topic
 // must bring the group back.
 func (r *replicasRun) loseTwoVolumes() {
-	if !r.uses(twoLosses) || len(r.present()) < 5 || !r.begins("two volumes are lost") {
+	if !r.uses(twoLosses) || len(r.present()) < 5 || !r.tryBeginScenario("two volumes are lost") {
 		return
 	}
-	r.judge.Quiet = false
+	r.judge.NoLostResponses = false
 	for range 5 {
 		r.produce(r.anyNode())
 	}
@@ -379,7 +379,7 @@ func (r *replicasRun) loseLastLog() {
 	if !r.plan.Cluster.Prompt || r.uses(bitFlips) || len(r.present()) < 5 {
 		return
 	}
-	if !r.begins("the last Raft log is lost") {
+	if !r.tryBeginScenario("the last Raft log is lost") {
 		return
 	}
 	r.awaitVoters()
@@ -413,7 +413,7 @@ func (r *replicasRun) recoverGroups() {
 	var recovered []int
 	mayBeDamaged := r.uses(bitFlips)
 	r.await("REP-02", "a group was not founded again", drainLimit, func() string {
-		_, err := r.try(r.anyNode(), "recover", func(b *broker.Node) error {
+		_, err := r.try(r.anyNode(), "recover", func(b *clusternode.Node) error {
 			if mayBeDamaged && slices.ContainsFunc(b.Groups(), isLastAndDamaged) {
 				r.check.Goal("a last replica was corrupt")
 				if _, err := b.PurgeTopic(r.topics[0].Name); err != nil {
@@ -472,7 +472,7 @@ func isLastAndDamaged(g cluster.GroupStatus) bool {
 
 // expire occasionally lets all records pass their retention, so that the last fill finds none.
 func (r *replicasRun) expire() {
-	if r.has(retention) && r.w.Chance(1, 12) && r.begins("all records expire") {
+	if r.has(retention) && r.w.Chance(1, 12) && r.tryBeginScenario("all records expire") {
 		r.expired = true
 		r.e.Sleep(70 * time.Minute)
 		r.check.Goal("replicated records expired")
@@ -484,7 +484,7 @@ func (r *replicasRun) replay() {
 	mayBeGone := r.expired || r.uses(deletingAcked)
 	for _, was := range r.judge.Seen() {
 		r.await("REP-05", "a record cannot be read", drainLimit, func() string {
-			_, err := r.try(r.anyNode(), "replay", func(b *broker.Node) error {
+			_, err := r.try(r.anyNode(), "replay", func(b *clusternode.Node) error {
 				d, err := b.Replay(was.Topic, was.Partition, was.Offset)
 				if err == nil {
 					r.logDelivered("replay", d)

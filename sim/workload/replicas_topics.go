@@ -7,7 +7,7 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/cluster/group"
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
@@ -83,7 +83,7 @@ func (r *replicasRun) createTopics() {
 }
 
 func (r *replicasRun) createTopic(spec engine.TopicSpec) {
-	r.insist("create a topic", func(b *broker.Node) error {
+	r.insist("create a topic", func(b *clusternode.Node) error {
 		if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
 			return err
 		}
@@ -95,7 +95,7 @@ func (r *replicasRun) createTopic(spec engine.TopicSpec) {
 func (r *replicasRun) attach(k *check.ReplicaChild) string {
 	k.Asked = min(k.Asked, r.e.Now())
 	n := r.anyNode()
-	_, err := r.try(n, "attach", func(b *broker.Node) error {
+	_, err := r.try(n, "attach", func(b *clusternode.Node) error {
 		if k.Remote {
 			r.far.attach(n, pick(r.w, 1, 3))
 			return nil
@@ -117,7 +117,7 @@ func (r *replicasRun) grow() {
 		return
 	}
 	t, _ := r.quorum.State().Topic(pick(r.w, r.topics...).Name)
-	_, _ = r.try(r.anyNode(), "grow", func(b *broker.Node) error {
+	_, _ = r.try(r.anyNode(), "grow", func(b *clusternode.Node) error {
 		_, err := b.AlterTopic(t.Name, engine.TopicPatch{Partitions: new(int(t.Partitions) + 1)})
 		return err
 	})

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"narad/cluster"
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
@@ -192,7 +192,7 @@ func (r *restoreRun) moveAny() {
 // recreate deletes the ordinary topic, or creates it if it is missing.
 func (r *restoreRun) recreate() {
 	spec := r.topics[len(r.plan.Topics)]
-	_, _ = r.try(r.anyNode(), "recreate", func(b *broker.Node) error { // the judge follows the metastore
+	_, _ = r.try(r.anyNode(), "recreate", func(b *clusternode.Node) error { // the judge follows the metastore
 		if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
 			return err
 		}
@@ -451,7 +451,7 @@ func (r *restoreRun) replace(from map[*node]*snapshot) {
 // regrow gives each topic the partitions that it had before a recovery, to get their messages.
 func (r *restoreRun) regrow() {
 	for _, spec := range r.topics {
-		r.insist("grow a topic", func(b *broker.Node) (err error) {
+		r.insist("grow a topic", func(b *clusternode.Node) (err error) {
 			if t, _ := r.quorum.State().Topic(spec.Name); t.Partitions < r.widest[t.ID] {
 				r.check.Goal("a recovered topic was grown again")
 				_, err = b.AlterTopic(t.Name, engine.TopicPatch{Partitions: new(int(r.widest[t.ID]))})
@@ -483,7 +483,7 @@ func (r *restoreRun) checkServed() {
 	r.drain()
 	r.await("AVL-16", "the cluster has not recovered", drainLimit, func() (why string) {
 		at := r.anyNode()
-		if _, err := r.try(at, "status", func(*broker.Node) error {
+		if _, err := r.try(at, "status", func(*clusternode.Node) error {
 			why = r.unhealthyMember(at)
 			return r.unserved(at)
 		}); err != nil {

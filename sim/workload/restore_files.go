@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
@@ -161,7 +161,7 @@ func (r *restoreRun) quarantined() claims {
 			continue
 		}
 		var dirs []string
-		_, _ = r.try(n, "status", func(b *broker.Node) error { // the caller polls
+		_, _ = r.try(n, "status", func(b *clusternode.Node) error { // the caller polls
 			for _, k := range b.Status().Work.Quarantined {
 				dirs = append(dirs, k.Dir)
 			}

@@ -61,7 +61,7 @@ var optionProfiles = []Profile{
 	CancelProfile, PinnedProfile, SparseProfile, CapsProfile, SlowDiskProfile, ReadErrorProfile,
 	LockstepProfile, BigProfile, ChurnProfile, DiskFaultProfile, FewFilesProfile, GapProfile,
 	RotProfile, StuckProfile, GarbageProfile, LyingProfile, WideProfile, RetentionProfile,
-	ParkedProfile, SwarmProfile, ReplicatedProfile, ClusterProfile,
+	ParkedProfile, SwarmProfile, MetadataFaultsProfile, ClusterProfile,
 }
 
 // Options configure a run. The zero value runs seed 0 of NodeProfile.

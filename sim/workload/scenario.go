@@ -57,7 +57,7 @@ func (n *node) playScenario() {
 	r := n.run
 	// Rolls from 1 select a scenario. 0, which a shrunk run prefers, and the rest select none.
 	roll := r.w.Choose(len(scenarios) * 100 / scenarioPercent)
-	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.isReplicated()
+	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.hasMetadataFaults()
 	if roll == 0 || roll > len(scenarios) || unreliable {
 		return
 	}

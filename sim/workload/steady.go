@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/env"
 	"narad/inflight"
@@ -156,14 +156,14 @@ func (s *steadyRun) setUp() {
 		s.start(at)
 	}
 	for _, spec := range s.plan.Topics {
-		s.insist("create a topic", func(n *broker.Node) error { return errOf(n.CreateTopic(spec)) })
+		s.insist("create a topic", func(n *clusternode.Node) error { return errOf(n.CreateTopic(spec)) })
 	}
 	if s.replicated() {
 		s.awaitGroups()
 	}
 	if len(s.plan.Topics) > 1 {
 		s.linkDelay = pick(s.w, 0, 3*time.Second, 3*time.Second)
-		s.insist("attach a child", func(n *broker.Node) error {
+		s.insist("attach a child", func(n *clusternode.Node) error {
 			parent, _ := n.State().Topic(s.plan.Topics[0].Name)
 			child, _ := n.State().Topic(steadyChild)
 			return n.Fanout.Attach(parent, child, s.linkDelay.Milliseconds())
@@ -263,22 +263,22 @@ func (s *steadyRun) awaitDeliveries() {
 
 // holdBack produces during a pause that outlasts all delays. The resume alone must wake the
 // consumers (PAU-03), and no delay may start again (RTY-05).
-func (s *steadyRun) holdBack(set func(n *broker.Node, paused bool) error) {
+func (s *steadyRun) holdBack(set func(n *clusternode.Node, paused bool) error) {
 	s.awaitDeliveries()
 	s.check.Suspend()
-	s.insist("pause", func(n *broker.Node) error { return set(n, true) })
+	s.insist("pause", func(n *clusternode.Node) error { return set(n, true) })
 	s.produce(12)
 	s.e.Sleep(s.linkDelay + steadyDelay + time.Second)
-	s.insist("resume", func(n *broker.Node) error { return set(n, false) })
+	s.insist("resume", func(n *clusternode.Node) error { return set(n, false) })
 	s.check.Resume()
 	s.awaitDeliveries()
 }
 
-func (s *steadyRun) pauseTopic(n *broker.Node, paused bool) error {
+func (s *steadyRun) pauseTopic(n *clusternode.Node, paused bool) error {
 	return errOf(n.SetDeliveryPaused(s.plan.Topics[0].Name, paused))
 }
 
-func (s *steadyRun) pauseLink(n *broker.Node, paused bool) error {
+func (s *steadyRun) pauseLink(n *clusternode.Node, paused bool) error {
 	parent, _ := n.State().Topic(s.plan.Topics[0].Name)
 	return n.Fanout.SetPause(parent, steadyChild, metastore.Pause{Paused: paused})
 }
@@ -306,7 +306,7 @@ func (s *steadyRun) produce(count int) {
 		s.sent++
 	}
 
-	err := s.callAt(at, func(n *broker.Node) error { return send(n, batch) })
+	err := s.callAt(at, func(n *clusternode.Node) error { return send(n, batch) })
 	s.logProduced(err, batch...)
 	if err != nil {
 		s.requireFault(asked, "produce", err)
@@ -350,7 +350,7 @@ func (s *steadyRun) consumeLoop(topic string, partition int32) {
 	for {
 		req := &private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: longPoll}
 		var got []*engine.Delivery
-		err := s.callAt(at, func(n *broker.Node) (err error) {
+		err := s.callAt(at, func(n *clusternode.Node) (err error) {
 			got, err = n.ConsumeBatch(req, pick(s.w, 40, 10), nil)
 			return err
 		})
@@ -403,7 +403,7 @@ func (s *steadyRun) work(d *engine.Delivery) (done bool) {
 	}
 	s.clients.Go("acker", func() {
 		asked := s.e.Now()
-		err := s.call(func(n *broker.Node) error { return n.Apply(d.Topic, d.Handle, nack) })
+		err := s.call(func(n *clusternode.Node) error { return n.Apply(d.Topic, d.Handle, nack) })
 		if err != nil {
 			s.requireFault(asked, "nack", err)
 		}
@@ -430,7 +430,7 @@ func (s *steadyRun) ack(via *server, ds []*engine.Delivery) {
 	}
 	var results []error
 	asked := s.e.Now()
-	_ = s.callAt(via, func(n *broker.Node) error { // without a response there are no results
+	_ = s.callAt(via, func(n *clusternode.Node) error { // without a response there are no results
 		results = n.AckBatch(ds[0].Topic, handles, private.OpAck)
 		return nil
 	})

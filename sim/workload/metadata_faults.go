@@ -11,19 +11,19 @@ import (
 	"narad/sim/quorum"
 )
 
-// ReplicatedProfile runs churn on a replicated metastore. Sometimes there is no leader, or the
-// leader is lost during a change. The change then commits immediately, later or never, and the
+// MetadataFaultsProfile runs churn on a replicated metastore. Sometimes there is no leader, or
+// the leader is lost during a change. The change then commits immediately, later or never, and the
 // node's replica lags.
-const ReplicatedProfile Profile = "replicated"
+const MetadataFaultsProfile Profile = "metadata-faults"
 
-func replicated(w *sim.World, p *plan) {
+func metadataFaults(w *sim.World, p *plan) {
 	churn(w, p)
 	p.Churn = pick(w, time.Second, 200*time.Millisecond)
 }
 
 // openEngine opens a single node's engine, on a replica of the quorum if the profile has one.
 func (n *node) openEngine(e *env.Env) (*engine.Internals, error) {
-	if n.run.plan.isReplicated() {
+	if n.run.plan.hasMetadataFaults() {
 		if n.quorum == nil {
 			n.quorum = quorum.New(n.run.w)
 			n.quorum.Inject = n.metastoreFault
