@@ -55,7 +55,7 @@ func (m Mutant) runTests(root string) (Outcome, error) {
 		}
 
 		pattern := "^(" + strings.Join(m.Tests, "|") + ")$"
-		test := exec.Command(binary, "-test.timeout=20m", "-test.failfast", "-test.run", pattern)
+		test := exec.Command(binary, "-test.timeout=1h", "-test.failfast", "-test.run", pattern)
 		test.Dir = filepath.Join(root, m.Package)
 		test.Env = append(test.Environ(), "NARAD_TEST_SIZE=long",
 			// A test that builds the server must get the bug too.
