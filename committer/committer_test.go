@@ -265,6 +265,18 @@ func TestFailedWriteout(t *testing.T) {
 	}
 }
 
+// If the simulator could crash a process between a failed sync and its report, the checkers would
+// not know why acks were lost.
+func TestNoCrashPointAfterAFailedSync(t *testing.T) {
+	r := newRig(t, 1, nil)
+	f, err := r.root.Create("window")
+	require.NoError(t, err)
+	r.hook = func(disk.Op) error { return errIO }
+	_, err = r.c.syncWindow(f)
+	require.ErrorIs(t, err, errIO)
+	require.Equal(t, "committer: window written, not synced", r.still.lastPoint)
+}
+
 // COM-21, COM-22, COM-61, MOV-06: a file copied by a move has only slot 0. The prime extends the
 // file, anchors on that slot, and continues from its sequence number.
 func TestPrimeMovedCopy(t *testing.T) {

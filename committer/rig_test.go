@@ -15,14 +15,17 @@ import (
 )
 
 // still is a single-task environment with a manual clock.
-type still struct{ now env.Instant }
+type still struct {
+	now       env.Instant
+	lastPoint string
+}
 
 func (s *still) Now() env.Instant                   { return s.now }
 func (s *still) Wall() env.Wall                     { return env.Wall(s.now) }
 func (s *still) Go(string, func())                  { panic("one task only") }
 func (s *still) Park(*env.Waiter, env.Instant) bool { panic("one task only") }
 func (s *still) Unpark(w *env.Waiter)               { w.Sim.Permit = true }
-func (s *still) Point(string)                       {}
+func (s *still) Point(name string)                  { s.lastPoint = name }
 func (s *still) Seed(string) [32]byte               { return [32]byte{} }
 
 // shard is the live lease table of a partition, as its owner would keep it.

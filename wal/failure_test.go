@@ -512,6 +512,32 @@ func TestFailedDirectorySyncLatches(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
+// INV-03: a failed directory sync can leave a name that is visible, but that no later sync makes
+// durable. The next Open must not rely on such a checkpoint.
+func TestCheckpointAfterAFailedDirectorySync(t *testing.T) {
+	const path = "wal/" + checkpointName
+	d := disk.New(disk.Adversarial)
+	r := newDiskRig(t, d)
+	var doubtful disk.Ino
+	r.hooks.before = func(o op) (int, error) {
+		_, file, err := d.Lookup(d.Root(), path)
+		if o.kind != "syncdir" || err != nil {
+			return 0, nil
+		}
+		doubtful = file
+		return 0, syscall.EIO
+	}
+	_, err := r.tryOpen(Options{})
+	require.ErrorIs(t, err, syscall.EIO)
+
+	r.hooks.before = nil
+	require.NoError(t, r.open(Options{}).Close())
+	_, file, err := d.Lookup(d.Root(), path)
+	require.NoError(t, err)
+	require.NotEqual(t, doubtful, file)
+	require.Empty(t, d.AtRisk(path, 0, -1))
+}
+
 // After a failed write or sync, the checkpoint is rewritten and synced again.
 func TestCheckpointFailures(t *testing.T) {
 	for _, kind := range []string{"write", "sync"} {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"encoding/xml"
 	"errors"
+	"fmt"
 	"io"
 	"regexp"
 	"strings"
@@ -20,10 +21,24 @@ import (
 	"narad/sim/workload"
 )
 
-// failing records a run and plants a failure in it, as if the check of the 40th ack had failed.
-func failing(t *testing.T, seed uint64) *Recording {
-	c := workload.NewCase(workload.Options{Seed: seed, Profile: workload.NodeProfile}, workload.Result{})
-	r := Record(c, c.Options())
+// plainSeed returns the first seed that draws no special feature or fault, and acks some messages.
+func plainSeed(t *testing.T) uint64 {
+	for seed := range uint64(1000) {
+		if !strings.Contains(workload.Run(workload.Options{Seed: seed, MaxSteps: 1}).Plan, " mix=[] ") {
+			continue
+		}
+		if workload.Run(workload.Options{Seed: seed}).Acked >= 40 {
+			return seed
+		}
+	}
+	t.Fatal("no seed is plain")
+	return 0
+}
+
+// failing records a run and plants a failure in it, as if the check of an early ack had failed.
+func failing(t *testing.T) *Recording {
+	o := workload.Options{Seed: plainSeed(t), Profile: workload.NodeProfile}
+	r := Record(workload.NewCase(o, workload.Result{}), o)
 	require.NoError(t, r.Result.Err)
 	n := 0
 	for _, e := range r.Events {
@@ -68,7 +83,7 @@ func TestRecordingChangesNothing(t *testing.T) {
 
 // The trace follows the offset named by the failed check, starting at its produce.
 func TestTrace(t *testing.T) {
-	r := failing(t, 6)
+	r := failing(t)
 	f := r.Focus()
 	require.Equal(t, "INV-06", f.Invariant)
 	require.Equal(t, "n1", f.Node)
@@ -110,7 +125,7 @@ var (
 // The page is well-formed and self-contained, and includes the evidence.
 func TestPage(t *testing.T) {
 	testsize.Require(t, testsize.Default)
-	r := failing(t, 6)
+	r := failing(t)
 	var page bytes.Buffer
 	require.NoError(t, r.HTML(&page))
 	require.Less(t, page.Len(), 5<<20)
@@ -118,7 +133,7 @@ func TestPage(t *testing.T) {
 	require.Contains(t, html, "INV-06")
 	require.Contains(t, html, `<span id="evidence">ack of offset`)
 	require.Contains(t, html, rules["INV-06"])
-	require.Contains(t, html, "go run ./cmd/narad-sim -seed 6")
+	require.Contains(t, html, fmt.Sprint("go run ./cmd/narad-sim -seed ", r.Result.Seed))
 	require.Contains(t, html, "<iframe", "the history of the copy")
 	wellFormed(t, scripts.ReplaceAllString(html, "<script></script>"))
 	require.Empty(t, outside.FindString(html), "nothing is loaded from elsewhere")

@@ -24,7 +24,7 @@ var dumped = regexp.MustCompile(`\{[A-Z]\w*:|\b(engine|wal|segment|committer)\.[
 
 // Every row of the trace has exactly one actor, and shows the state of all other lanes.
 func TestSequence(t *testing.T) {
-	r := failing(t, 6)
+	r := failing(t)
 	f, trace := r.Focus(), r.Trace()
 	q := r.sequence(f, trace)
 	require.True(t, q.State)

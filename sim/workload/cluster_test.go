@@ -18,12 +18,9 @@ func TestClusterProfile(t *testing.T) {
 	if !testsize.AtLeast(testsize.Long) {
 		return // too few seeds to reach every goal
 	}
-	for _, goal := range []string{
+	requireGoals(t, ClusterProfile, s, anyPlan,
 		"S-38", "S-39 rerouted", "S-46", "INV-34 dispatchers", "INV-34 reroute",
-		"a member was marked dead", "a volume was wiped", "a partition moved",
-	} {
-		require.Positive(t, s.Total.Goals[goal], goal)
-	}
+		"a member was marked dead", "a volume was wiped", "a partition moved")
 }
 
 // Shrinking relies on a run's choices and limits reproducing it, even with an event log.

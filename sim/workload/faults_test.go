@@ -13,23 +13,19 @@ import (
 // reach their goals.
 func TestDiskFaults(t *testing.T) {
 	seeds := testsize.Pick(1, 4, 60)
-	reached := map[string]int{}
-	for _, c := range []Campaign{{Profile: DiskFaultProfile, First: 1, Seeds: seeds}, {Profile: FewFilesProfile, First: 1, Seeds: seeds}} {
-		s := c.Run(func(r Result) { require.NoError(t, r.Err, "%s seed %d", c.Profile, r.Seed) })
-		for goal, n := range s.Total.Goals { // order-free: sums
-			reached[goal] += n
-		}
-	}
-	if !testsize.AtLeast(testsize.Long) {
-		return // too few seeds to reach every goal
+	goals := map[Profile][]string{
+		DiskFaultProfile: {"S-11 before prime", "S-11 primed", "S-12", "S-13", "S-18", "S-22", "S-42"},
+		FewFilesProfile:  {"S-15", "S-16"},
 	}
 	for _, kind := range faultKinds {
-		require.Positive(t, reached["faults: "+kind.name])
+		goals[DiskFaultProfile] = append(goals[DiskFaultProfile], "faults: "+kind.name)
 	}
-	for _, goal := range []string{
-		"S-11 before prime", "S-11 primed",
-		"S-12", "S-13", "S-15", "S-16", "S-18", "S-22", "S-42",
-	} {
-		require.Positive(t, reached[goal], goal)
+	for _, profile := range []Profile{DiskFaultProfile, FewFilesProfile} {
+		s := Campaign{Profile: profile, First: 1, Seeds: seeds}.Run(func(r Result) {
+			require.NoError(t, r.Err, "%s seed %d", profile, r.Seed)
+		})
+		if testsize.AtLeast(testsize.Long) {
+			requireGoals(t, profile, s, anyPlan, goals[profile]...)
+		}
 	}
 }

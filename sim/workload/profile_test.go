@@ -45,9 +45,7 @@ func TestProfiles(t *testing.T) {
 				return // too few seeds to reach every goal
 			}
 			require.Positive(t, s.Total.QuiescenceChecks, "no node was ever quiescent")
-			for _, goal := range reaches[profile] {
-				require.Positive(t, s.Total.Goals[goal], "%s was never reached", goal)
-			}
+			requireGoals(t, profile, s, anyPlan, reaches[profile]...)
 		})
 	}
 }
@@ -55,16 +53,10 @@ func TestProfiles(t *testing.T) {
 // S-11, S-23: the wide seeds of the default profile tear a window and fill a slot.
 func TestWideSeeds(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	reached := map[string]int{}
-	for _, seed := range []uint64{12, 37, 212} {
-		r := Run(Options{Seed: seed})
-		require.NoError(t, r.Err, "seed %d", seed)
-		for goal, n := range r.Goals { // order-free: sums
-			reached[goal] += n
-		}
-	}
-	require.Positive(t, reached["S-11 torn"])
-	require.Positive(t, reached["S-23"])
+	tears := func(r *run) bool { return r.plan.Wide == wideTorn }
+	requireGoals(t, NodeProfile, Summary{}, tears, "S-11 torn")
+	fills := func(r *run) bool { return r.plan.Wide == wideFull }
+	requireGoals(t, NodeProfile, Summary{}, fills, "S-23")
 }
 
 // The README's command leaves out no profile.

@@ -18,5 +18,5 @@ func TestReplicasProfile(t *testing.T) {
 		require.False(t, r.Diverged, "seed %d", r.Seed)
 		require.Positive(t, r.Accepted, "seed %d", r.Seed)
 	})
-	require.Positive(t, s.Total.Goals["a volume was wiped"])
+	requireGoals(t, c.Profile, s, anyPlan, "a volume was wiped")
 }

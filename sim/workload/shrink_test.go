@@ -76,11 +76,12 @@ func TestNonBindingLimits(t *testing.T) {
 }
 
 func TestLimitsCut(t *testing.T) {
-	r := Run(Options{Seed: 5, Profile: CapsProfile})
-	require.Positive(t, r.Used.Strikes)
+	r := firstRun(t, Options{Profile: CapsProfile}, func(r Result) bool {
+		return r.Used.Strikes > 0 && r.Used.Operations > 200
+	})
 	l := r.Used
 	l.Operations, l.Strikes, l.ScenariosBelow = 20, 0, 1
-	cut := Run(Options{Seed: 5, Profile: CapsProfile, Limits: &l})
+	cut := Run(Options{Seed: r.Seed, Profile: CapsProfile, Limits: &l})
 	require.NoError(t, cut.Err)
 	require.LessOrEqual(t, cut.Used.Operations, 20)
 	require.Zero(t, cut.Stats.ProcessCrashes+cut.Stats.PowerLosses)
@@ -140,10 +141,9 @@ func TestNeighboursOfPassingRun(t *testing.T) {
 
 // Skipped calls are not made, and skipping them loses no message.
 func TestLimitsLeaveOutCalls(t *testing.T) {
-	o := Options{Seed: 4, Profile: NodeProfile, Record: true}
-	r := Run(o)
-	require.NoError(t, r.Err)
-	require.Greater(t, len(r.Calls), 50)
+	o := Options{Profile: CapsProfile, Record: true}
+	r := firstRun(t, o, func(r Result) bool { return len(r.Calls) > 50 && r.Accepted > 50 })
+	o.Seed = r.Seed
 	l := r.Used
 	for _, c := range r.Calls {
 		if c.Name == "produce" {
