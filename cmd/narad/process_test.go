@@ -35,7 +35,7 @@ func (m ownConfigDir) Run() int {
 }
 
 // buildBinary returns the path of the narad binary, building it on first use. It skips the test
-// under -short.
+// at the short size.
 func buildBinary(t *testing.T) string {
 	t.Helper()
 	testsize.Require(t, testsize.Default)
@@ -70,7 +70,12 @@ func start(t *testing.T, dir string, more ...string) *process {
 // startWith is like start, but also sets environment variables.
 func startWith(t *testing.T, dir string, env []string, more ...string) *process {
 	t.Helper()
-	path := buildBinary(t)
+	return startBinary(t, buildBinary(t), dir, env, more...)
+}
+
+// startBinary is like startWith, but runs the binary at path.
+func startBinary(t *testing.T, path, dir string, env []string, more ...string) *process {
+	t.Helper()
 	p, err := testcluster.Start(path, dir, env, more...)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, p.Kill()) })

@@ -2,6 +2,8 @@ package main
 
 import (
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"testing"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/client"
 	"narad/internal/testsize"
 	"narad/sim/crash"
 )
@@ -32,4 +35,19 @@ func TestServerSurvivesPowerLoss(t *testing.T) {
 		t.Error(f.Summary)
 		f.Write(os.Stdout, i+1)
 	}
+}
+
+func TestVerifyReportsALostTopic(t *testing.T) {
+	empty := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = w.Write([]byte("null"))
+	}))
+	defer empty.Close()
+	c, err := client.New(empty.URL, client.Options{Attempts: 1})
+	require.NoError(t, err)
+
+	f := facts{created: {"topic/t"}}
+	require.EqualError(t, f.verify(t.Context(), c), "topic/t was created, but does not exist")
+	f[deleting] = []string{"topic/t"}
+	require.NoError(t, f.verify(t.Context(), c))
 }
