@@ -9,12 +9,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"narad/internal/testsize"
 )
 
 // This file lists the requirements that a test, a checker or a mutant cites. Run it with -v for the
 // table:
 //
-//	go test ./internal/tidy -run TestCited -v
+//	NARAD_TEST_SIZE=medium go test ./internal/tidy -run TestCited -v
 
 // requirement is one line of docs/requirements.md.
 type requirement struct {
@@ -134,6 +136,7 @@ func excused(text string) map[string]map[int]bool {
 // TestCited checks that every requirement is cited by a test, checker or mutant, unless it is
 // listed as unmet, in which case only mutants may cite it.
 func TestCited(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	const root = "../.."
 	text, err := os.ReadFile(filepath.Join(root, "docs", "requirements.md"))
 	if err != nil {

@@ -1,4 +1,5 @@
-// Package tidy enforces module-wide source rules. It contains only tests.
+// Package tidy enforces module-wide source rules. It contains only tests. The slow ones skip at the
+// short size, and "make lint" runs them.
 //
 // Each rule is a function from the module's parsed sources to a list of violations. A companion
 // test runs it on synthetic sources with known violations, so that a rule that stops matching also

@@ -13,8 +13,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"narad/internal/testsize"
 )
 
 // orderFree marks a map iteration whose order is unobservable. It must be followed by a reason.
@@ -200,10 +198,7 @@ func (c *checker) Import(p string) (*types.Package, error) {
 	return c.std.Import(p)
 }
 
-func TestMapOrder(t *testing.T) {
-	testsize.Require(t, testsize.Default)
-	hold(t, ordersMaps)
-}
+func TestMapOrder(t *testing.T) { lint(t, ordersMaps) }
 
 func TestMapOrderIsSeenBroken(t *testing.T) {
 	body := func(imports, body string) map[string]string {

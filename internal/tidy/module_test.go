@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
 const modulePath = "narad"
@@ -136,6 +138,13 @@ func hold(t *testing.T, r rule) {
 	for _, broken := range r(read(t)) {
 		t.Error(broken)
 	}
+}
+
+// lint is like hold, for a slow rule. "make lint" runs those.
+func lint(t *testing.T, r rule) {
+	t.Helper()
+	testsize.Require(t, testsize.Medium)
+	hold(t, r)
 }
 
 // planted is a test case with known violations. The rule must report exactly one for each string in

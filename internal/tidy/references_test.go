@@ -88,7 +88,7 @@ func leadsSomewhere(m *module) (broken []string) {
 	return broken
 }
 
-func TestReferences(t *testing.T) { hold(t, leadsSomewhere) }
+func TestReferences(t *testing.T) { lint(t, leadsSomewhere) }
 
 func TestReferencesAreSeenBroken(t *testing.T) {
 	rule(leadsSomewhere).check(t, []planted{

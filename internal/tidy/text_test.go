@@ -10,8 +10,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"narad/internal/testsize"
 )
 
 // isDocumented requires every package to have a doc comment directly above a package clause, where
@@ -110,14 +108,11 @@ func skipsSilently(call *ast.CallExpr) bool {
 }
 
 func TestPackageComments(t *testing.T) { hold(t, isDocumented) }
-func TestFinished(t *testing.T)        { hold(t, isFinished) }
-func TestNamesNoPlace(t *testing.T)    { hold(t, namesNoPlace) }
+func TestFinished(t *testing.T)        { lint(t, isFinished) }
+func TestNamesNoPlace(t *testing.T)    { lint(t, namesNoPlace) }
 func TestSkips(t *testing.T)           { hold(t, saysWhyItSkips) }
 
-func TestFormatted(t *testing.T) {
-	testsize.Require(t, testsize.Default)
-	hold(t, isFormatted)
-}
+func TestFormatted(t *testing.T) { lint(t, isFormatted) }
 
 func TestPackageCommentsAreSeenMissing(t *testing.T) {
 	rule(isDocumented).check(t, []planted{
