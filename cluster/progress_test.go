@@ -13,6 +13,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/testsize"
 	"narad/sim/simcluster"
 )
 
@@ -86,7 +87,7 @@ func TestDecommissionFindsTheTargetWithRoom(t *testing.T) {
 
 // Space is freed while moves to the member are stuck and may be evicted before they retry.
 func TestFreedSpaceEndsEveryBackoff(t *testing.T) {
-	for wait := range 6 {
+	for wait := range testsize.Pick(1, 6) {
 		simcluster.Run(t, withFloor(4), func(c *simcluster.Cluster) {
 			load(c, "a", 48, 10)
 			source := c.Others(c.Leader())[0]

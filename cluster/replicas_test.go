@@ -16,6 +16,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/env/vfs"
+	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
@@ -89,6 +90,7 @@ func drainAll(c *simcluster.Cluster) (payloads []string) {
 }
 
 func TestLeadershipReturnsToANodeThatStaysWell(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it waits out many backoffs
 	type fault func(c *simcluster.Cluster, m *simcluster.Member)
 	cut := func(c *simcluster.Cluster, m *simcluster.Member) {
 		c.World.Net().Isolate(m.ID)
@@ -238,6 +240,7 @@ func TestOlderFilesAreFilled(t *testing.T) {
 // REP-06: a delay ends on time under a new leader whose clock has stepped since it last noted the
 // old leader's.
 func TestClockStepChangesNoDelay(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // each case simulates minutes
 	const delay, step = 100 * time.Second, 2 * time.Hour
 	type members = []*simcluster.Member // the leader and then the followers
 	for name, strike := range map[string]func(c *simcluster.Cluster, all members) (next *simcluster.Member){
@@ -326,6 +329,7 @@ func TestClockStepChangesNoDelay(t *testing.T) {
 // On slow disks, the first messages of many partitions depose nobody, and hold up an older topic
 // for no longer than a failover would.
 func TestSlowDisksAreNotStalled(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it replicates hundreds of partitions
 	for _, test := range []struct {
 		sync   time.Duration
 		topics int // of 108 partitions
@@ -402,6 +406,7 @@ func lacksCopy(c *simcluster.Cluster, m *simcluster.Member) bool {
 }
 
 func TestNodeIsReadyOnlyWithItsCopies(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it copies a large backlog
 	for name, missBacklog := range map[string]func(c *simcluster.Cluster, m *simcluster.Member){
 		"wiped": func(c *simcluster.Cluster, m *simcluster.Member) {
 			outgrowTail(c)
@@ -449,6 +454,7 @@ func TestNodeIsReadyOnlyWithItsCopies(t *testing.T) {
 // Neither the first replicated topic, nor the rebuilding of a dead node's copies, nor a group that
 // has lost its majority takes a running node out of service.
 func TestCopiesLeaveOtherNodesReady(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it copies a large backlog
 	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
 		watched := c.Members
 		c.World.Go("probe", func() {
@@ -479,6 +485,7 @@ func TestCopiesLeaveOtherNodesReady(t *testing.T) {
 }
 
 func TestNodeLingersWhileItIsNeeded(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it copies a large backlog
 	const limit = time.Minute
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		linger := func(m *simcluster.Member) (wait func()) {

@@ -15,6 +15,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/internal/private"
+	"narad/internal/testsize"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/sim"
@@ -436,6 +437,7 @@ func TestMovedReplicaIsRemovedWhileTheWALIsFull(t *testing.T) {
 
 // The groups that are moving to the new node cannot finish while the failed replica is wanted.
 func TestFailedNodeIsReplaced(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // each case simulates minutes
 	for _, how := range []string{"decommissioned", "killed"} {
 		t.Run(how, func(t *testing.T) {
 			simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {

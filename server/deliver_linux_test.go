@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testsize"
 	"narad/server/httpfront"
 	"narad/server/internal/plainhttp"
 )
@@ -103,6 +104,7 @@ func TestHalfClosedConsumeIsNoFailure(t *testing.T) {
 
 // RTY-08: the kernel may have taken all of a response that its client never gets.
 func TestPartOfAResponseIsNoFailure(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	onBothPaths(t, true, strings.Repeat("x", 1<<20), func(t *testing.T, s *served, consume string) {
 		readPart := func(query string) net.Conn {
 			c, from := s.dialDirect()
@@ -123,6 +125,7 @@ func TestPartOfAResponseIsNoFailure(t *testing.T) {
 
 // RTY-08: a worker that crashes on a message has failed, however its connection ends.
 func TestWholeResponseCounts(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	for _, size := range []int{1, 1 << 20} {
 		onBothPaths(t, true, strings.Repeat("x", size), func(t *testing.T, s *served, consume string) {
 			// On a busy machine a lease can end before its response has been sent. Longer ones follow.

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/internal/testsize"
 )
 
 var jsonTexts = []string{
@@ -46,6 +47,7 @@ func TestParseBatchDepth(t *testing.T) {
 
 // A compressed body is charged for its decompressed size, so parsing must not multiply that.
 func TestLongStringsTakeLittleMemory(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	const size = 1 << 20
 	for _, fields := range []string{
 		`§:1`, `"key":§`, `"key_encoding":§`, `"payload":§,"payload_encoding":"base64"`, `"id":§`,

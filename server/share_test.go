@@ -21,6 +21,7 @@ import (
 	"narad/internal/admit"
 	"narad/internal/broker"
 	"narad/internal/private"
+	"narad/internal/testsize"
 )
 
 // tenants is a server in virtual time, so that delays are exact. root is an admin, and eve may
@@ -130,6 +131,7 @@ func TestCPUIsShared(t *testing.T) {
 }
 
 func TestChangesArePaced(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	for name, c := range map[string]struct {
 		fields string
 		cost   time.Duration

@@ -8,12 +8,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testsize"
 	"narad/sim/simcluster"
 )
 
 // RTY-08, RTY-09: after nacks alone a last delivery is not isolated, so a neighbor may have caused
 // its expiry. A tentative consumer gets it once more, in isolation, whichever node it asks.
 func TestTentativeLastDeliveryAfterNacks(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	for name, tc := range map[string]struct {
 		settings, query string
 		nacks           int

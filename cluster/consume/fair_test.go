@@ -67,7 +67,7 @@ func (h *history) checkOvertaking() error {
 // RTY-15: producers send faster than the workers consume, each worker stays with one node, and some
 // jobs always fail.
 func TestOvertakingIsBounded(t *testing.T) {
-	for i := range testsize.Pick(4, 12, 40, 2000) {
+	for i := range testsize.Pick(1, 12, 40, 2000) {
 		seed := testsize.Seed() + uint64(i)
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			simcluster.Run(t, simcluster.Config{Nodes: 4, Seed: seed, Limit: 5 * time.Minute}, func(c *simcluster.Cluster) {

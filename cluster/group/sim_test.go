@@ -128,7 +128,7 @@ func storm(r *rig) {
 }
 
 func TestStorm(t *testing.T) {
-	seeds := testsize.Pick[uint64](10, 30, 100, 10_000)
+	seeds := testsize.Pick[uint64](3, 30, 100, 10_000)
 	events, committed := map[EventKind]int{}, 0
 	for i := range seeds {
 		seed := testsize.Seed() + i

@@ -113,6 +113,16 @@ func Pick[T any](short T, larger ...T) T {
 	return values[min(int(current()), len(values)-1)]
 }
 
+// RequireUnlessRace is like [Require], but never skips under the race detector. CI runs the
+// detector at the short size, so it would otherwise miss a slow test of concurrent code.
+func RequireUnlessRace(t testing.TB, s Size) {
+	t.Helper()
+	info, ok := debug.ReadBuildInfo()
+	if !ok || !slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		Require(t, s)
+	}
+}
+
 // Require skips the test unless this run has size s or a larger one.
 func Require(t testing.TB, s Size) {
 	t.Helper()

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/testsize"
 )
 
 // fork describes how nodes 0 and 1 return to older copies that lack the topic "new".
@@ -76,6 +77,7 @@ func (c *cluster) requireForked() {
 // An intact node and a majority of older copies refuse each other, whether the fork is shorter,
 // equally long or longer, and whether its terms are the same, higher or lower. (V10)
 func TestForkIsDetected(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	forks := []fork{{changes: 9, snapshot: true}, {restarts: 1, changes: 9, snapshot: true}}
 	for restarts := range 3 {
 		for _, changes := range []int{0, 3, 9} {

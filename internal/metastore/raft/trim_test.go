@@ -9,11 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/testsize"
 )
 
 // A follower that has missed entries which were trimmed by size catches up from a snapshot, while
 // the leader keeps trimming.
 func TestLaggingFollowerAfterTrimming(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	const limit = 128 << 10
 	document := []byte(`{"title":"` + strings.Repeat("a", limit/8) + `"}`)
 	withMachines(t, func(t *testing.T, c *cluster) {

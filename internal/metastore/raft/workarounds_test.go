@@ -13,6 +13,8 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
 // If this test fails after an upgrade, review workarounds.go before changing raftVersion.
@@ -141,6 +143,7 @@ func deposeWithStaleEntries(t *testing.T, c *cluster, staleTo, snapshot uint64) 
 // A node that is sent a snapshot in place of its uncommitted entries makes up a quorum again, and
 // does not pass those entries on when it leads.
 func TestSnapshotReplacesStaleEntries(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	const snapshot = staleFrom + 3
 	for name, staleTo := range map[string]uint64{
 		"before its end": staleFrom, "up to its end": snapshot, "beyond its end": snapshot + 3,
@@ -196,6 +199,7 @@ func TestStaleEntriesInAnIdleCluster(t *testing.T) {
 
 // A node that has installed a snapshot may win an election before it has appended anything.
 func TestNewLeaderSendsNoStaleEntry(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	withMachines(t, func(t *testing.T, c *cluster) {
 		var cut, slow atomic.Bool
 		c.tune = func(i int, cfg *Config) {

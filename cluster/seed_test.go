@@ -1,3 +1,0 @@
-package cluster
-
-import _ "narad/internal/testsize" // fixes rapid's seed
