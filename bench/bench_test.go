@@ -132,7 +132,7 @@ func (lyingFile) Sync() error { return nil }
 // On a correct disk, a power loss undoes only acks within the guaranteed window. A disk that
 // ignores syncs loses older ones, which the benchmark must detect.
 func TestPowerCut(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	o := Options{Dir: t.TempDir(), Quick: true, Progress: t.Logf}
 	r, err := o.powerCut(50 * time.Millisecond)
 	require.NoError(t, err)

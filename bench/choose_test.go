@@ -42,7 +42,7 @@ func TestExposure(t *testing.T) {
 // A trial runs the engine at its own interval. The default of one second would sync the partition
 // at most twice. A slow disk may need several attempts.
 func TestTrialUsesItsInterval(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	q := Question{Partitions: 1, Rate: 200, Batch: 1, Size: 100, Duration: 400 * time.Millisecond}
 	for attempt := 1; ; attempt++ {
 		got, err := Options{Dir: t.TempDir()}.try(q, 10*time.Millisecond)

@@ -72,7 +72,7 @@ func (r *realCommitter) writeouts() {
 func forDirty(b *testing.B, measure func(b *testing.B, r *realCommitter)) {
 	for _, n := range dirtyCounts {
 		b.Run(fmt.Sprintf("dirty=%d", n), func(b *testing.B) {
-			if n > 1024 && !testsize.AtLeast(testsize.Default) {
+			if n > 1024 && !testsize.AtLeast(testsize.Medium) {
 				b.Skip("priming so many takes a while")
 			}
 			measure(b, newRealCommitter(b, n))
@@ -107,7 +107,7 @@ func BenchmarkWriteout(b *testing.B) {
 func BenchmarkClose(b *testing.B) {
 	for _, n := range dirtyCounts {
 		b.Run(fmt.Sprintf("dirty=%d", n), func(b *testing.B) {
-			if n > 1024 && !testsize.AtLeast(testsize.Default) {
+			if n > 1024 && !testsize.AtLeast(testsize.Medium) {
 				b.Skip("priming so many takes a while")
 			}
 			for b.Loop() {

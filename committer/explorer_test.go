@@ -598,7 +598,7 @@ func TestEverySequence(t *testing.T) {
 // Merging equivalent states is sound: expanding every sequence reaches no state that the merged
 // search misses.
 func TestMergedStatesAreEquivalent(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	d := testsize.Pick(3, 3, 3, 5)
 	merged, unmixed := newExplorer(t, twelve), newExplorer(t, twelve)
 	unmixed.unmixed = true

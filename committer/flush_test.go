@@ -388,7 +388,7 @@ func TestTwoDrives(t *testing.T) {
 			},
 		})
 	})
-	if testsize.AtLeast(testsize.Default) { // rapid runs fewer checks at the short size
+	if testsize.AtLeast(testsize.Medium) { // rapid runs fewer checks at the short size
 		require.Greater(t, flushed, 100)
 	}
 }

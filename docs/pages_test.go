@@ -48,7 +48,7 @@ import (
 const hangTimeout = 5 * time.Minute
 
 func TestPages(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	needs(t, "bash", "curl")
 	bin := t.TempDir()
 	install := exec.Command("go", "install", "narad/cmd/narad")

@@ -32,7 +32,7 @@ import (
 
 // DEL-17: whichever shipped client or front produces a payload, every other gets the same bytes.
 func TestPayloadsArriveUnchanged(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	s := startServer(t)
 	producers := map[string]func(topic string, payload []byte) (sent bool){
 		"Produce": s.produce, "ProduceBatch": s.produceBatch, "narad pub": s.pub,

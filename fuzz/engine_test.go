@@ -27,7 +27,7 @@ const (
 // new directory. At the end the process is killed once more. The states after that kill and after a
 // power loss are checked by package realfs.
 func FuzzEngine(f *testing.F) {
-	testsize.Require(f, testsize.Default) // the corpus syncs real files
+	testsize.Require(f, testsize.Medium) // the corpus syncs real files
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if err := runProgram(t, b, nil); err != nil {
 			t.Fatal(err)

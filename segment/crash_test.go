@@ -495,7 +495,7 @@ func everyImage(t *testing.T, p disk.Personality, program []string, u unsynced, 
 // image of the unsynced bounds. A crash is injected after every call in the last step of every
 // short program, and in each recovery.
 func TestNestedCrashesWithUnsyncedBounds(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	steps := []string{"1", "4", "big", "below 1", "retain", "reopen"}
 	length := testsize.Pick(1, 1, 2, 3)
 	for _, p := range []disk.Personality{disk.Adversarial, disk.Ordered} {

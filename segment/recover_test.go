@@ -323,7 +323,7 @@ func TestIntactForeignFrames(t *testing.T) { // LOG-07, LOG-09
 // at most a few times the file size. If it hits that limit, the newest segment is rejected, and a
 // sealed one gets a gap.
 func TestSearchIsBounded(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	// Back-to-back headers, each claiming a frame that extends to the end of the file.
 	plausible := func(size int) []byte {
 		b := make([]byte, 0, size)

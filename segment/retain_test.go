@@ -519,7 +519,7 @@ func TestRetainAgainstAModel(t *testing.T) {
 
 // Concurrent commits, reads, Close and Retain return only the documented errors.
 func TestRetainConcurrently(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	dir, _ := realDir(t)
 	for range 2 {
 		l := open(t, dir, Options{SegmentBytes: 2000})

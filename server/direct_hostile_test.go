@@ -57,7 +57,7 @@ const last = "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 // from net/http. One difference is known: if the handler needs a body that ends early, net/http
 // does not send Connection: close.
 func TestDirectPiecesAsNetHTTP(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	s := newServed(t, settings{MaxProducesPerIdentity: 2})
 	s.topic(`"name":"orders"`)
 	s.topic(`"name":"none"`)

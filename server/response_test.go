@@ -28,7 +28,7 @@ func reserve(payload []byte) (all []*engine.Delivery) {
 // CON-31: everything a batch scan reserves fits in the response if it is JSON or binary, at any
 // message size. Text is cut only if it needs heavy escaping.
 func TestFullReservesFit(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	object := func(size int) []byte { return fmt.Appendf(nil, `{"x":"%s"}`, bytes.Repeat([]byte("<"), size-8)) }
 	for name, c := range map[string]struct {
 		payload func(size int) []byte
@@ -66,7 +66,7 @@ func TestFullReservesFit(t *testing.T) {
 // API-11, CON-30, CON-32, INV-28: a batch consume response is one object of at most 8 MiB. Messages
 // that did not fit are immediately available to the next request, in offset order.
 func TestBatchResponseIsBounded(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	n := newNode(t, settings{})
 	n.topic(`"name":"orders","visibility_timeout_ms":60000`)
 	const count = 6

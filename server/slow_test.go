@@ -105,7 +105,7 @@ func TestClientStopsReading(t *testing.T) {
 
 // With 4,096 idle connections open, the next one waits until one closes.
 func TestManyConnections(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	const maxConns = 4096
 	var limit syscall.Rlimit
 	require.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))

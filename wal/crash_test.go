@@ -394,7 +394,7 @@ func TestCrashInEveryShortProgram(t *testing.T) {
 
 // A process that dies during a write may leave any prefix of it.
 func TestKilledMidWrite(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	t.Parallel()
 	for i, program := range append(randomPrograms(3, 12), preparing...) {
 		if !sample(i, 9, 5) {
@@ -427,7 +427,7 @@ func TestKilledMidWrite(t *testing.T) {
 
 // Crashes during Open, and again during the next Open.
 func TestCrashWhileOpening(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(3, 4))
 	count := 0

@@ -338,7 +338,7 @@ func TestLostSectors(t *testing.T) {
 
 // A zeroed sector further back than one write can reach is corruption, not a torn write.
 func TestHoleFarBackIsDamage(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	payloads := []string{"first", strings.Repeat("y", 2000), strings.Repeat("x", record.MaxWALRecord)}
 	b := segmentOf(1, payloads...)
 	clear(b[512:1024])
@@ -426,7 +426,7 @@ func forgeCRC(b []byte, at int, want uint32) {
 
 // Data crafted to look like many long frames must not make Open take forever.
 func TestSearchIsBounded(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	const size = 8 << 20
 	rest := make([]byte, size)
 	for at := 0; at+record.WALHeaderSize <= size/2; at += record.WALHeaderSize {

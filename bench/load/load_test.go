@@ -58,7 +58,7 @@ func clean(t *testing.T, r Result) {
 // Every mode accounts for every message: over HTTP and embedded, singly and in batches, in closed
 // and open loops.
 func TestModes(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	s := host(t, nil)
 	for _, mode := range []Mode{Produce, Drain, Full} {
 		for _, batch := range []int{1, 10} {

@@ -86,7 +86,7 @@ const (
 // INV-30, S-44: the source, target or leader fails at each step of a move under load, and returns
 // soon, late or never.
 func TestFailureAtEveryStep(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	faults := []fault{{"target", "disk", brief}}
 	for _, victim := range []string{"source", "target", "leader"} {
 		faults = append(faults, fault{victim, "kill", brief}, fault{victim, "power", brief}, fault{victim, "cut", 8 * brief},

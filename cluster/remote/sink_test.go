@@ -109,7 +109,7 @@ func TestOutage(t *testing.T) {
 // Retention deletes blocked records. Records that other lanes already sent are not counted as lost.
 // FAIL-34, FAN-13
 func TestRetentionOvertakes(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	run(t, simcluster.Config{Nodes: 1, Limit: 3 * day}, func(r *rig) {
 		r.attach(4)
 		r.first.Produce("orders", 0, `{"poison":1}`)

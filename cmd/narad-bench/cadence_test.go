@@ -14,7 +14,7 @@ import (
 // The estimate precedes the measurement, the answer precedes the table, and all of it fits a
 // terminal. docs/guides/cadence.md gives the config line to the server.
 func TestCadenceAnswersFirst(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	text, err := execute(t, "cadence", "--intervals", "50ms,20ms,50ms", "--partitions", "2", "--rate", "300",
 		"--duration", "100ms", "--dir", t.TempDir())
 	require.NoError(t, err)

@@ -31,7 +31,7 @@ func execute(t *testing.T, args ...string) (string, error) {
 
 // A run prints a table, writes JSON and HTML, and leaves no other files.
 func TestOutputs(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	dir, out := t.TempDir(), t.TempDir()
 	text, err := execute(t, "load", "--embedded", "--mode", "full", "--clients", "4", "--duration", "50ms", "--dir", dir,
 		"--json", filepath.Join(out, "r.json"), "--html", filepath.Join(out, "r.html"))
@@ -105,7 +105,7 @@ func TestFound(t *testing.T) {
 
 // An interrupted command returns immediately and leaves no files.
 func TestStopped(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	a := &app{stdout: io.Discard, stderr: io.Discard, dir: t.TempDir()}
 	ctx, stop := context.WithCancel(t.Context())
 	err := a.report(ctx, "x", func(dir string) ([]report.Section, error) {

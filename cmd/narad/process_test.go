@@ -38,7 +38,7 @@ func (m ownConfigDir) Run() int {
 // at the short size.
 func buildBinary(t *testing.T) string {
 	t.Helper()
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	path, err := testcluster.Binary()
 	require.NoError(t, err)
 	return path

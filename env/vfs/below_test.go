@@ -23,6 +23,6 @@ func freshBelow(t *testing.T) vfs.Dir {
 
 // Subdirectories pass the suite too.
 func TestBelowARoot(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	vfstest.Run(t, freshBelow)
 }

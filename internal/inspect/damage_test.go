@@ -264,7 +264,7 @@ func peakHeap(t *testing.T, m *memory, o Options) (*Report, uint64) {
 
 // Files above 64 MiB are streamed, even when damaged.
 func TestLargeFilesAreStreamed(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	payload := bytes.Repeat([]byte("x"), 64<<10)
 	produce := record.AppendProduce(nil, record.Produce{Topic: "orders", Incarnation: fixtureID, CreatedMs: baseMs, Payload: payload})
 	walFile := repeated{block: record.AppendWALFrame(nil, 5, produce), n: 1200, broken: -1,

@@ -137,7 +137,7 @@ func hashTree(t *testing.T, dir string) string {
 
 // Inspection changes nothing, even where a server would truncate, remove or create a file.
 func TestInspectIsReadOnly(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	crashed, stopped := makeStore(t)
 	for _, dir := range []string{crashed, stopped} {
 		damageStore(t, dir)
@@ -282,7 +282,7 @@ func requireVerdict(t *testing.T, from, name string, change func(b []byte) []byt
 // A partition log fails to deliver exactly the offsets that the report calls lost, and ends where
 // the report says.
 func TestLostOffsetsMatchServer(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	m := fixture(t)
 	m.files["topics/orders/p00000/"] = plain{}
 	m = m.without("clean").without(aheadPath).without(levelPath)

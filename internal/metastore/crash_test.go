@@ -275,7 +275,7 @@ func TestCrashInRecovery(t *testing.T) {
 // reopening must find every acknowledged change, and a later power loss must change nothing. A
 // failed sync loses its pages, either immediately or at the next power loss.
 func TestEveryFailure(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	for _, keepVisible := range []bool{true, false} {
 		for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
 			failures := 0

@@ -259,7 +259,7 @@ func TestJournalFlipAnywhere(t *testing.T) {
 // No corruption silently loses a confirmed change, whether the last change is confirmed or its cell
 // was torn. M1
 func TestConfirmedJournal(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	journal, ends := sampleJournal(t)
 	for _, x := range []struct {
 		last    uint64

@@ -118,7 +118,7 @@ func ordinary(size int) []workload {
 }
 
 func TestBudgetStopsAttacks(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	for _, w := range attacks(32 << 10) {
 		t.Run(w.name, func(t *testing.T) {
 			s, m := mustCompile(t, w.document), new(Request).meter(t.Context(), len(w.message))
@@ -293,7 +293,7 @@ func TestFailedAlternativesReleaseMemory(t *testing.T) {
 
 // Any number of checks can wait for a slot, so they must hold next to nothing.
 func TestWaitingChecksHoldLittleMemory(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	inUse := func() int64 {
 		var stats runtime.MemStats
 		runtime.GC()
@@ -341,7 +341,7 @@ func TestWaitingChecksHoldLittleMemory(t *testing.T) {
 
 // The size that the cache charges for a schema covers the memory that it retains.
 func TestSchemaSize(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	heap := func() int64 {
 		var stats runtime.MemStats
 		runtime.GC()

@@ -129,7 +129,7 @@ func TestCompatible(t *testing.T) {
 
 // Large documents can be compared if most of their parts stay in position.
 func TestCompatibleLargeDocuments(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	branches := func(n int) string {
 		var all []string
 		for i := range n {

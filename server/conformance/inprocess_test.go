@@ -57,13 +57,13 @@ func TestInProcess(t *testing.T) {
 
 // The children-rights case checks Q-85.
 func TestInProcessSecured(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	url := serveNode(t, broker.Options{}, true)
 	require.NotZero(t, runAll(t, Target{URL: url, User: auth.RootName, Password: adminPassword, Features: []string{"secured"}, Client: described(t)}))
 }
 
 func TestInProcessSmallCaps(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	url := serve(t, broker.Options{MaxConsumesPerIdentity: 2, MaxProducesPerIdentity: 2, MaxBatchBodyBytes: 1})
 	require.NoError(t, Run(t.Context(), Target{URL: url, Features: []string{"small-caps"}, Client: described(t)}, caseNamed(t, "caps")))
 }

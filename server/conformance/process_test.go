@@ -68,7 +68,7 @@ const (
 // During graceful shutdown, long polls get 204, health and readiness turn 503, and acks on open
 // connections still succeed. No more messages are delivered.
 func TestStop(t *testing.T) {
-	testsize.Require(t, testsize.Default) // builds the binary
+	testsize.Require(t, testsize.Medium) // builds the binary
 	t.Parallel()
 	p := openServer(t)
 	open, responses := p.ask(createOrders)
@@ -120,7 +120,7 @@ func TestStop(t *testing.T) {
 
 // Once the disk is full, produces get 500 until a restart, while consumes and acks still work.
 func TestProduceFailed(t *testing.T) {
-	testsize.Require(t, testsize.Default) // builds the binary
+	testsize.Require(t, testsize.Medium) // builds the binary
 	t.Parallel()
 	path, err := testcluster.Binary()
 	require.NoError(t, err)
@@ -147,7 +147,7 @@ func TestProduceFailed(t *testing.T) {
 // If a client disconnects while its consume is waiting, the next consumer gets the message
 // immediately, regardless of the visibility timeout.
 func TestClientLeaves(t *testing.T) {
-	testsize.Require(t, testsize.Default) // builds the binary
+	testsize.Require(t, testsize.Medium) // builds the binary
 	t.Parallel()
 	p := openServer(t)
 	body := `{"name":"orders","visibility_timeout_ms":3600000}`

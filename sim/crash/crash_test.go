@@ -395,7 +395,7 @@ func TestAnchor(t *testing.T) {
 }
 
 func TestSQLite(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	if _, err := exec.LookPath("sqlite3"); err != nil {
 		t.Skip("sqlite3 is not installed")
 	}

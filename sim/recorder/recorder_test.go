@@ -22,7 +22,7 @@ func open(t *testing.T, files vfs.FS) vfs.Dir {
 
 // A file system behaves the same with and without the recorder.
 func TestConformance(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	vfstest.Run(t, func(t *testing.T) vfs.Dir { return open(t, New(vfs.OS{}, disk.New(disk.Adversarial), nil)) })
 }
 

@@ -67,7 +67,7 @@ func (w *wrapped) Unwrap() error { return w.err }
 
 // Recording does not change a run.
 func TestRecordingChangesNothing(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	o := workload.Options{Seed: 5, Profile: workload.NodeProfile}
 	c := workload.NewCase(o, workload.Result{})
 	r := Record(c, c.Options())
@@ -124,7 +124,7 @@ var (
 
 // The page is well-formed and self-contained, and includes the evidence.
 func TestPage(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	r := failing(t)
 	var page bytes.Buffer
 	require.NoError(t, r.HTML(&page))
@@ -231,7 +231,7 @@ func TestThin(t *testing.T) {
 
 // A long run's drawing is downsampled, but short lanes keep all their items.
 func TestDownsampleDrawing(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	d := drawing{End: 1000}
 	d.Groups = []laneGroup{{Name: "disk"}}
 	for i := range 100 {

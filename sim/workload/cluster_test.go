@@ -25,7 +25,7 @@ func TestClusterProfile(t *testing.T) {
 
 // Shrinking relies on a run's choices and limits reproducing it, even with an event log.
 func TestClusterReplaysFromChoices(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	for seed := range testsize.Pick[uint64](1, 2, 6) {
 		first := Run(Options{Seed: seed, Profile: ClusterProfile, Record: true})
 		var log strings.Builder

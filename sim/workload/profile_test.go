@@ -36,7 +36,7 @@ func TestProfiles(t *testing.T) {
 			if slices.Contains(slow, profile) {
 				testsize.Require(t, testsize.Long)
 			} else if !slices.Contains(quick, profile) {
-				testsize.Require(t, testsize.Default)
+				testsize.Require(t, testsize.Medium)
 			}
 			s := Campaign{Profile: profile, First: 1, Seeds: testsize.Pick(1, 1, n)}.Run(func(r Result) {
 				require.NoError(t, r.Err, "seed %d", r.Seed)

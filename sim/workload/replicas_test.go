@@ -11,7 +11,7 @@ import (
 // REP-01, REP-02, REP-03, REP-04, REP-05, REP-06, REP-07: replicated topics keep their promises
 // while volumes are destroyed, and a run with the real Raft library repeats exactly.
 func TestReplicasProfile(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	c := Campaign{Profile: ReplicasProfile, First: 1, Seeds: testsize.Pick(1, 2, 12), Twice: true}
 	s := c.Run(func(r Result) {
 		require.NoError(t, r.Err, "seed %d", r.Seed)

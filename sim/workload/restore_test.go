@@ -10,7 +10,7 @@ import (
 
 // AVL-16: a restore loses only what its snapshot lacks, and a recovery deletes no message.
 func TestRestoreClusterProfile(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	c := Campaign{Profile: RestoreClusterProfile, First: 1, Seeds: testsize.Pick(1, 4, 60), Twice: true}
 	s := c.Run(func(r Result) {
 		require.NoError(t, r.Err, "seed %d", r.Seed)

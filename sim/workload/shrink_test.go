@@ -64,7 +64,7 @@ func TestShrinkPassingRun(t *testing.T) {
 
 // Applying the limits that a run reached does not change it. Shrinking starts from these limits.
 func TestNonBindingLimits(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	for seed := uint64(1); seed <= testsize.Pick[uint64](1, 2, 20); seed++ {
 		r := Run(Options{Seed: seed, Profile: NodeProfile})
 		l := boundsToLimits(limitsToBounds(r.Used))

@@ -33,7 +33,7 @@ func TestNodeProfile(t *testing.T) {
 
 // A run is a function of its seed, regardless of concurrent runs and GOMAXPROCS.
 func TestSameSeedSameRun(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	s := Campaign{First: 100, Seeds: testsize.Pick(1, 2, 10), Twice: true}.Run(func(Result) {})
 	require.Empty(t, s.Diverged)
 	first := Run(Options{Seed: 100})

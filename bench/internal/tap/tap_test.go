@@ -25,7 +25,7 @@ func open(t *testing.T, files vfs.FS) vfs.Dir {
 
 // The wrapper passes the conformance suite, with and without recording.
 func TestConformance(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	vfstest.Run(t, func(t *testing.T) vfs.Dir { return open(t, New(vfs.OS{})) })
 	vfstest.Run(t, func(t *testing.T) vfs.Dir { return open(t, Recording(vfs.OS{})) })
 	vfstest.RunFS(t, func(t *testing.T) (vfs.FS, string) { return New(vfs.OS{}), t.TempDir() })

@@ -33,7 +33,7 @@ func counted(s *Store) int {
 
 // Racing nodes take turns: no change fails, none is lost, and none waits long. AVL-12
 func TestChangesAtEveryNode(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(1, "a")
 		require.ErrorIs(t, c.try(2, "a"), metastore.ErrExists)
@@ -70,7 +70,7 @@ func TestTurnExpires(t *testing.T) {
 
 // AVL-14
 func TestRollingRestart(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	withThree(t, func(t *testing.T, c *cluster) {
 		for round := range 6 {
 			leader, began := c.leader(), time.Now()
@@ -85,7 +85,7 @@ func TestRollingRestart(t *testing.T) {
 
 // A change whose leader crashes at any step gets a response and is applied exactly once. Q-151
 func TestChangeOutlivesItsLeader(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(0, "a")
 		slow := 0
@@ -110,7 +110,7 @@ func TestChangeOutlivesItsLeader(t *testing.T) {
 // The only surviving node, even after a restart, is not ready and rejects changes but serves all
 // reads. The cluster recovers soon after the others return. AVL-05, AVL-07, AVL-15, API-10
 func TestWithoutQuorum(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(0, "a")
 		c.crash(1, 2)
@@ -145,7 +145,7 @@ func TestRemovedFollowerMakesNoChanges(t *testing.T) {
 }
 
 func TestReturnAfterALongAbsence(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.crash(2)
 		c.create(0, "a")
@@ -159,7 +159,7 @@ func TestReturnAfterALongAbsence(t *testing.T) {
 
 // A deposed leader confirms nothing, even if a non-voter still follows it.
 func TestConfirmNeedsVoters(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	withMachines(t, func(t *testing.T, c *cluster) {
 		c.tune = func(i int, cfg *Config) {
 			if i == 0 {

@@ -120,7 +120,7 @@ func TestOldestFormat(t *testing.T) {
 
 // A corrupt file is rebuilt from the others, and a copy of it is quarantined.
 func TestOneFileDamaged(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	for name, damage := range map[string]func(path string) error{
 		"overwritten": func(path string) error { return os.WriteFile(path, bytes.Repeat([]byte("x"), 9000), 0o600) },
 		"cut short":   func(path string) error { return os.Truncate(path, int64(2*os.Getpagesize())) },

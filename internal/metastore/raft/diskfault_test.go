@@ -176,7 +176,7 @@ func TestUnreadableEntry(t *testing.T) {
 // Failed instances leak neither goroutines nor descriptors, and Close returns while the disk is
 // failing.
 func TestRestartsLeakNothing(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	descriptors := func() int {
 		all, err := os.ReadDir("/proc/self/fd")
 		if err != nil {
@@ -288,7 +288,7 @@ func TestOlderFormatIsRefused(t *testing.T) {
 // After a crash the newer meta page may be corrupt while the older one lacks the last change. The
 // other file still has it.
 func TestDamageAfterACrash(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	dir := t.TempDir()
 	s := open(t, dir, Config{})
 	populate(t, s)

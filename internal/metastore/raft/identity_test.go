@@ -94,7 +94,7 @@ func TestVolumeReplacedDuringPartitionIsFenced(t *testing.T) {
 
 // V7
 func TestRunningCopyIsFenced(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	sameAddr := func(cfg *Config) { cfg.Addr = "host2" }
 	for test, prepare := range map[string]func(c *cluster){
 		"another address": func(c *cluster) { c.impersonate(func(*Config) {}) },
@@ -167,7 +167,7 @@ func TestCloneIsFencedWhenOriginalReturns(t *testing.T) {
 
 // The machine died without closing its connections, and its volume was attached elsewhere.
 func TestVolumeMovesAfterSilence(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	withThree(t, func(t *testing.T, c *cluster) {
 		time.Sleep(time.Second)
 		require.NoError(t, os.CopyFS(c.dir(3), os.DirFS(c.dir(2))))
@@ -180,7 +180,7 @@ func TestVolumeMovesAfterSilence(t *testing.T) {
 
 // V9
 func TestDuplicateNameNeverDisplacesRestartingNode(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	for reason, tune := range map[string]func(*Config){
 		"may only be restarting": func(*Config) {},
 		"not reachable":          func(cfg *Config) { cfg.Addr = "host2" },

@@ -21,7 +21,7 @@ import (
 )
 
 func TestStore(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	metastoretest.Run(t, func(t *testing.T) func() metastore.Store {
 		dir := t.TempDir()
 		return func() metastore.Store { return open(t, dir, Config{}) }

@@ -15,7 +15,7 @@ import (
 
 // Metadata survives the loss of each volume in turn. AVL-13
 func TestVolumeLost(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	withThree(t, func(t *testing.T, c *cluster) {
 		for i := range 3 {
 			c.create(i, name(i))
@@ -33,7 +33,7 @@ func TestVolumeLost(t *testing.T) {
 // One voter lags, one loses the confirmed topic with its volume, and the third is briefly down. No
 // leader may be elected until the third is back. (V1, V2, V3) AVL-13
 func TestWipedVoter(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	for _, restored := range []bool{false, true} {
 		withThree(t, func(t *testing.T, c *cluster) {
 			restore := c.backUp(2)
@@ -55,7 +55,7 @@ func TestWipedVoter(t *testing.T) {
 
 // Peers detect a leader or follower that was restored from an older copy without declaring it. (V3)
 func TestUndeclaredCopy(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	for i := range 2 {
 		withThree(t, func(t *testing.T, c *cluster) {
 			restore, before := c.backUp(i), c.store(i).Self()
@@ -103,7 +103,7 @@ func TestRecover(t *testing.T) {
 
 // Restored volumes do not bootstrap an empty cluster, which would know none of their topics.
 func TestAllVolumesRestored(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	withThree(t, func(t *testing.T, c *cluster) {
 		c.create(1, "a")
 		c.crash(1, 2)

@@ -92,7 +92,7 @@ func TestMessageTrace(t *testing.T) {
 
 // The tracer follows a bounded number of messages and evicts the oldest, whatever consumers do.
 func TestTracerIsBounded(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	tr := startTracer(sdktrace.NewTracerProvider())
 	require.NoError(t, tr.Close())
 	now := time.Now()

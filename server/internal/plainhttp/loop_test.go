@@ -527,7 +527,7 @@ func TestLoopsUnderLoad(t *testing.T) {
 }
 
 func TestSocketIsAConn(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	ln := newListener(listenTCP(t), Options{Loops: 1})
 	defer ln.Close()
 	nettest.TestConn(t, func() (ours, theirs net.Conn, stop func(), err error) {
