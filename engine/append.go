@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"narad/engine/event"
+	"narad/engine/internal/space"
 	"narad/internal/private"
 	"narad/internal/record"
 	"narad/segment"
@@ -17,7 +18,7 @@ import (
 // dead-lettered. The caller validates its messages, stages them in one or more groups, commits them
 // all with one WAL append, and then frees the walAppend.
 type walAppend struct {
-	engine *core
+	ingress *ingress
 	produceCall
 
 	groups     []stagedGroup
@@ -46,9 +47,9 @@ var walAppends = sync.Pool{New: func() any { return new(walAppend) }}
 // a thousand times the size of a message, and small produces would keep its buffer alive.
 const maxPooledBatch = 256 << 10
 
-func (e *core) newAppend(call produceCall) *walAppend {
+func (in *ingress) newAppend(call produceCall) *walAppend {
 	a := walAppends.Get().(*walAppend)
-	a.engine = e
+	a.ingress = in
 	a.produceCall = call
 	return a
 }
@@ -88,11 +89,11 @@ func (a *walAppend) stage(t *topic, messages []Message) error {
 	for i := range messages {
 		bytes += len(messages[i].Key) + len(messages[i].Payload)
 	}
-	space := spaceFor(len(messages), bytes)
-	if err := a.engine.acquireProduce(space); err != nil {
+	size := space.Estimate(len(messages), bytes)
+	if err := a.ingress.acquireProduce(size); err != nil {
 		return err
 	}
-	a.space += space
+	a.space += size
 	a.encodeRecords(t, messages)
 	return nil
 }
@@ -109,7 +110,7 @@ func (a *walAppend) encodeFields(t *topic, messages []Message) int {
 	return len(a.fieldBuf)
 }
 
-// encodeRecords chooses the partition of each message, and adds their WAL records as one group. It
+// EncodeRecords chooses the partition of each message, and adds their WAL records as one group. It
 // must follow encodeFields.
 func (a *walAppend) encodeRecords(t *topic, messages []Message) {
 	rec := record.Produce{
@@ -149,13 +150,13 @@ func (a *walAppend) commit(delayed bool) (durable int, err error) {
 	if len(a.records) == 0 {
 		return 0, nil
 	}
-	e := a.engine
-	defer e.space.release(a.space)
-	if err := e.latch.Err(); err != nil { // the messages might not reach their partitions
+	in := a.ingress
+	defer in.space.Release(a.space)
+	if err := in.latch.Err(); err != nil { // the messages might not reach their partitions
 		return 0, produceError(err)
 	}
 
-	first, err := e.appendDelayed(a.records, delayed, a.nowMs)
+	first, err := in.appendDelayed(a.records, delayed, a.nowMs)
 	if err == nil {
 		a.reportAccepted(first, len(a.records))
 		return len(a.records), nil
@@ -170,7 +171,7 @@ func (a *walAppend) commit(delayed bool) (durable int, err error) {
 // reportAccepted announces the groups that lie wholly within the durable records. first is the WAL
 // sequence number of the first record.
 func (a *walAppend) reportAccepted(first uint64, durable int) {
-	e := a.engine
+	in := a.ingress
 	begin := 0
 	for _, g := range a.groups {
 		if g.end > durable {
@@ -180,11 +181,11 @@ func (a *walAppend) reportAccepted(first uint64, durable int) {
 			g.topic.noteAccepted(first + uint64(g.end))
 		}
 		g.topic.accepted()
-		if e.detailed() {
+		if in.detailed() {
 			info := &g.topic.info
 			for i := begin; i < g.end; i++ {
 				key := Key{Topic: info.Name, Partition: a.partitions[i]}
-				e.emit(event.Accepted{Key: key, Incarnation: info.ID, Seq: first + uint64(i)})
+				in.emit(event.Accepted{Key: key, Incarnation: info.ID, Seq: first + uint64(i)})
 			}
 		}
 		begin = g.end
@@ -193,7 +194,7 @@ func (a *walAppend) reportAccepted(first uint64, durable int) {
 
 // produceError converts an error from the WAL to the one that producers get.
 func produceError(err error) error {
-	if isFull(err) {
+	if space.IsFull(err) {
 		// Unlike a produce that is refused beforehand, this write may have stored part of a batch,
 		// and a power loss may undo the rollback of the rest.
 		return private.OutcomeUnknown(fmt.Errorf("%w: %w", ErrDiskFull, err))

@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"narad/engine/internal/partition"
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/internal/record"
@@ -220,10 +221,10 @@ func (t *topic) appendFields(dst segment.Fields, m *Message, nowMs int64) segmen
 	switch {
 	case m.DedupID != "":
 		a.Hash = record.HashID("", m.DedupID)
-		a.Dedup = dedupOf(settings, record.HashOnly)
+		a.Dedup = partition.DedupOf(settings, record.HashOnly)
 	case m.ID != "" && !m.NoDedup:
 		a.Hash = record.HashID(m.User, m.ID)
-		a.Dedup = dedupOf(settings, m.Partition.Index())
+		a.Dedup = partition.DedupOf(settings, m.Partition.Index())
 	}
 	return a.Append(dst)
 }

@@ -13,44 +13,12 @@ import (
 	"narad/engine/event"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/record"
+	"narad/internal/routing"
+	"narad/internal/topicdir"
 )
-
-// batch consumes a batch and returns it.
-func (l *lab) batch(r *private.ConsumeRequest, count int) (got []*Delivery, err error) {
-	l.t.Helper()
-	r.Topic = "t"
-	l.call(func(e *core) { got, err = e.ConsumeBatch(r, count, nil) })
-	return got, err
-}
-
-// into produces n messages to a partition of topic t and waits until they are visible.
-func (l *lab) into(partition int32, payloads ...[]byte) {
-	l.t.Helper()
-	l.call(func(e *core) {
-		var ms []Message
-		for _, p := range payloads {
-			ms = append(ms, Message{Partition: Pin(partition), Payload: p})
-		}
-		require.NoError(l.t, e.ProduceBatch("t", ms))
-	})
-	l.sleep(200 * time.Millisecond)
-}
-
-func texts(n int) (payloads [][]byte) {
-	for i := range n {
-		payloads = append(payloads, fmt.Appendf(nil, "%d", i))
-	}
-	return payloads
-}
-
-func offsets(ds []*Delivery) (list []int64) {
-	for _, d := range ds {
-		list = append(list, d.Offset)
-	}
-	return list
-}
 
 // A batch encoded into a reused buffer equals its messages encoded individually.
 func TestEncodedBatch(t *testing.T) {
@@ -281,11 +249,9 @@ func TestRefusedPartitionBlocksNoOthers(t *testing.T) {
 			l.call(func(e *core) {
 				topic, err := e.topic("t")
 				require.NoError(t, err)
-				bad := topic.partitions()[1]
-				bad.queue.mu.Lock()
-				bad.enter(event.Awaited)
+				bad := topic.Partitions()[1]
+				bad.Vacate(event.Awaited)
 				topic.dirErr.Store(&broken)
-				bad.queue.mu.Unlock()
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
 				e.env.Sleep(200 * time.Millisecond)
 				topic.start.Store(uint32(partitions - 1)) // the next scan begins at 0
@@ -320,9 +286,8 @@ func TestRefusedPartitionBlocksNoOthers(t *testing.T) {
 				got, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t"}, 10, nil)
 				require.NoError(t, err)
 				require.Len(t, got, 1)
-				bad.queue.mu.Lock()
-				bad.enter(event.Serving)
-				bad.queue.mu.Unlock()
+				bad.Serve(metastore.Assignment{}, topicdir.Holding{})
+				bad.Refuse(broken) // Serve has cleared it, which a repair of the files would not
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(1), Payload: []byte("x")}))
 				d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 5 * time.Second})
 				require.NoError(t, err)
@@ -345,10 +310,8 @@ func TestScanOpensOnlyTheFirst(t *testing.T) {
 			topic.start.Store(1) // the next scan begins at 2
 			_, err = e.Consume(&private.ConsumeRequest{Topic: "t"})
 			require.NoError(t, err)
-			for i, p := range topic.partitions() {
-				log, _, err := p.opened()
-				require.NoError(t, err)
-				require.Equal(t, i == 2, log != nil, "partition %d", i)
+			for i, p := range topic.Partitions() {
+				require.Equal(t, i == 2, p.View().Open, "partition %d", i)
 			}
 		})
 	})
@@ -603,4 +566,17 @@ func TestAckBatchRejectsUnknownOp(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorIs(t, e.AckBatch("t", []inflight.Handle{d.Handle}, 99)[0], ErrInvalid)
 	require.NoError(t, e.Ack("t", d.Handle), "the lease must be untouched")
+}
+
+func TestPartlyStoredBatchHasAnUnknownOutcome(t *testing.T) {
+	refused, stored := routing.Proposal{Err: ErrUnavailable}, routing.Proposal{}
+	require.Equal(t, ErrUnavailable, outcomeOf([]routing.Proposal{refused, refused}))
+	unknown := []routing.Proposal{stored, {Err: ErrOutcomeUnknown}}
+	require.Equal(t, ErrOutcomeUnknown, outcomeOf(unknown))
+	for _, other := range []routing.Proposal{stored, {Err: ErrOutcomeUnknown}} {
+		err := outcomeOf([]routing.Proposal{refused, other})
+		require.ErrorIs(t, err, ErrOutcomeUnknown)
+		require.NotErrorIs(t, err, ErrUnavailable)
+		require.ErrorIs(t, outcomeOf([]routing.Proposal{other, refused}), ErrOutcomeUnknown)
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/engine/internal/partition"
 	"narad/env"
 	"narad/internal/private"
 	"narad/internal/waitqueue"
@@ -21,14 +22,14 @@ import (
 // PERF-14: notifying a topic without waiters does not allocate.
 func TestNotifyDoesNotAllocate(t *testing.T) {
 	topic := &topic{}
-	require.Zero(t, testing.AllocsPerRun(1000, topic.notify))
+	require.Zero(t, testing.AllocsPerRun(1000, topic.Notify))
 }
 
 func BenchmarkPERF14(b *testing.B) {
 	t := &topic{}
 	b.ReportAllocs()
 	for b.Loop() {
-		t.notify()
+		t.Notify()
 	}
 }
 
@@ -103,10 +104,10 @@ func BenchmarkPERF03(b *testing.B) {
 		require.NoError(b, err)
 		b.Run(fmt.Sprintf("%d-single", partitions), func(b *testing.B) {
 			for b.Loop() {
-				all := t.partitions()
+				all := t.Partitions()
 				start := t.start.Add(1)
 				for i := range uint32(partitions) {
-					if _, err := all[(start+i)%uint32(partitions)].take(nil, new(scanClock), event.HandoutScan); err == nil {
+					if _, err := all[(start+i)%uint32(partitions)].Take(nil, new(partition.ScanClock), event.HandoutScan); err == nil {
 						b.Fatal("a message")
 					}
 				}

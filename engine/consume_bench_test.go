@@ -18,7 +18,7 @@ func BenchmarkNotify(b *testing.B) {
 	t := &topic{}
 	b.ReportAllocs()
 	for range b.N {
-		t.notify()
+		t.Notify()
 	}
 }
 

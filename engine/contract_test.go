@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/engine/internal/partition"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/private"
@@ -527,7 +528,7 @@ func TestManyLogsAtOnce(t *testing.T) {
 		l.call(func(e *core) {
 			topic := e.topics["t"]
 			visits := 0
-			err := topic.pass(AnyPartition, func(_ *partition, log *segment.Log) (bool, error) {
+			err := topic.pass(AnyPartition, func(_ *partition.Partition, log *segment.Log) (bool, error) {
 				visits++
 				require.Equal(t, visits == 1, log == nil, "only the first is resolved by the visit")
 				if visits == 2 {

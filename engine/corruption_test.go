@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"bytes"
 	"testing"
 	"time"
 
@@ -111,28 +110,7 @@ func TestSpilledRecordCorrupted(t *testing.T) {
 	}
 }
 
-const firstSegment = "/00000000000000000001.wal"
-
 // rot corrupts payloads in the WAL or a spill log.
 func rot(t *testing.T, l *lab, dir string, payloads ...string) {
 	rotFile(t, l, dir+firstSegment, payloads...)
-}
-
-func rotFile(t *testing.T, l *lab, path string, payloads ...string) {
-	root := openData(l.m.Disk())
-	defer root.Close()
-	f, err := root.Open(path)
-	require.NoError(t, err)
-	defer f.Close()
-	size, err := f.Size()
-	require.NoError(t, err)
-	b := make([]byte, size)
-	_, err = f.ReadAt(b, 0)
-	require.NoError(t, err)
-	for _, p := range payloads {
-		at := bytes.Index(b, []byte(p))
-		require.Positive(t, at)
-		_, err = f.WriteAt([]byte{b[at] ^ 1}, int64(at))
-		require.NoError(t, err)
-	}
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"strings"
 
 	"narad/env/vfs"
 	"narad/internal/base"
@@ -53,17 +52,17 @@ func makeDataDir(root vfs.Dir, withMetastore bool) (fresh bool, err error) {
 // hadWAL reports whether the rest of this data directory proves that it has had a WAL. A node
 // creates topics, and a member announces its volume, only once its WAL is durable, so an
 // interrupted first start leaves neither behind.
-func (e *core) hadWAL() bool {
-	if e.opts.Cluster == nil {
-		return len(e.allTopics()) > 0
+func (c *catalog) hadWAL() bool {
+	if c.opts.Cluster == nil {
+		return len(c.allTopics()) > 0
 	}
 	// The metastore does not know the volume of a restored node or a former single node yet.
-	if e.dirs.HasLists() {
+	if c.dirs.HasLists() {
 		return true
 	}
 	// Forgetting a server records its volume too, even if it never started.
-	return slices.ContainsFunc(e.meta.State().Members(), func(m metastore.Member) bool {
-		return m.Volume == e.opts.Cluster.Volume() && !m.Removed
+	return slices.ContainsFunc(c.meta.State().Members(), func(m metastore.Member) bool {
+		return m.Volume == c.opts.Cluster.Volume() && !m.Removed
 	})
 }
 
@@ -97,30 +96,6 @@ func checkMetastoreVersion(m *statefile.CleanMark, version uint64) error {
 		m.Metastore, version)}
 }
 
-// checkLogEnd returns an error if the partition log at path is shorter than when it was closed.
-func checkLogEnd(dir vfs.Dir, path string, hw, end base.Offset) error {
-	if hw >= end {
-		return nil
-	}
-	file, size := newestSegment(dir)
-	return &topicdir.CorruptError{File: path + "/" + file, Offset: size, Cause: fmt.Errorf(
-		"the log ended before offset %d when it was closed but now ends before %d; restore it, "+
-			`or stop the node and run "narad repair" to continue without the missing records`,
-		end, hw)}
-}
-
-// newestSegment returns the name and size of a partition's last segment file, on a best-effort
-// basis.
-func newestSegment(dir vfs.Dir) (name string, size int64) {
-	entries, _ := dir.List()
-	for _, f := range entries {
-		if strings.HasSuffix(f.Name, ".log") {
-			name, size = f.Name, f.Size
-		}
-	}
-	return name, size
-}
-
 // Unclean reports whether the previous run ended without a successful [Engine.Close], in which case
 // acked messages may be redelivered. It is also true for a new data directory.
 func (e *core) Unclean() bool { return e.unclean }
@@ -141,23 +116,11 @@ func (e *core) expectLogEnds(m *statefile.CleanMark) error {
 		ends[statefile.LogEnd{ID: p.ID, Partition: p.Partition}] = p
 	}
 	for _, t := range e.allTopics() {
-		for _, p := range t.partitions() {
-			end := ends[statefile.LogEnd{ID: t.info.ID, Partition: p.index}]
-			p.hadJournal.Store(end.Ledger)
-			p.queue.mu.Lock()
-			p.end = end.HighWatermark
-			p.queue.mu.Unlock()
+		for _, p := range t.Partitions() {
+			p.ExpectEnd(ends[statefile.LogEnd{ID: t.info.ID, Partition: p.Index()}])
 		}
 	}
 	return nil
-}
-
-// checkEnd returns an error if a newly opened log is shorter than when it was closed.
-func (p *partition) checkEnd(dir vfs.Dir, hw int64) error {
-	p.queue.mu.Lock()
-	end := p.end
-	p.queue.mu.Unlock()
-	return checkLogEnd(dir, p.path(), hw, end)
 }
 
 // markClean durably records that everything is on disk, along with the end of each log. A failed
@@ -170,14 +133,9 @@ func (e *core) markClean() error {
 	m := statefile.CleanMark{WALNext: e.wal.Next(), Metastore: e.meta.Version(), SpillLogs: spillEnds}
 	m.WALStart, _ = e.wal.Checkpoint()
 	for _, t := range e.allTopics() {
-		for _, p := range t.partitions() {
-			p.queue.mu.Lock()
-			end := p.end
-			p.queue.mu.Unlock()
-			if end > 0 {
-				m.Partitions = append(m.Partitions, statefile.LogEnd{
-					ID: t.info.ID, Partition: p.index, HighWatermark: end, Ledger: p.hasJournal(),
-				})
+		for _, p := range t.Partitions() {
+			if end := p.LogEnd(); end.HighWatermark > 0 {
+				m.Partitions = append(m.Partitions, end)
 			}
 		}
 	}

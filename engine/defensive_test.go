@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/committer"
 	"narad/inflight"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
@@ -63,8 +62,6 @@ func TestUnusualAddresses(t *testing.T) {
 			require.ErrorIs(t, err, ErrTopicNotFound)
 			_, _, err = e.WaitQueue("none")
 			require.ErrorIs(t, err, ErrTopicNotFound)
-			e.writtenOut(committer.WrittenOut{Key: Key{Topic: "none"}})
-			e.windowWritten(committer.WindowWritten{Key: Key{Topic: "none"}})
 		})
 	})
 }
@@ -99,10 +96,8 @@ func TestClosedEngineAnswersNoReader(t *testing.T) {
 			} {
 				require.ErrorIs(t, err, ErrClosed, "call %d", i)
 			}
-			_, pin := e.survey()
-			require.Equal(t, private.PinPending, pin.By)
 			require.Empty(t, e.Quarantined())
-			require.EqualValues(t, gateClosed, e.gate.state.Load())
+			require.Zero(t, e.gate.Calls())
 		})
 	})
 }

@@ -75,10 +75,10 @@ func (s *delayStarts) waitedMs(startMs, nowMs int64) int64 {
 }
 
 // loadSlowAppends reads what earlier runs knew about slow appends. A power loss may have torn it.
-func (e *core) loadSlowAppends() error {
-	e.delays.saving = e.env.NewMutex()
+func (in *ingress) loadSlowAppends() error {
+	in.delays.saving = in.env.NewMutex()
 	name := ingressDirName + "/" + statefile.SlowAppendsName
-	err := statefile.SlowAppendsFile.Read(e.root, name, &e.delays.slow)
+	err := statefile.SlowAppendsFile.Read(in.root, name, &in.delays.slow)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, statefile.ErrDamaged) {
 		return nil
 	}
@@ -87,11 +87,11 @@ func (e *core) loadSlowAppends() error {
 
 // saveSlowAppends writes the slow appends to disk for later runs. It ignores errors, because the
 // message is stored and its producer must be told so.
-func (e *core) saveSlowAppends() {
-	s := &e.delays
+func (in *ingress) saveSlowAppends() {
+	s := &in.delays
 	s.saving.Lock()
 	defer s.saving.Unlock()
-	dir, err := e.root.OpenDir(ingressDirName)
+	dir, err := in.root.OpenDir(ingressDirName)
 	if err != nil {
 		return
 	}
@@ -102,20 +102,20 @@ func (e *core) saveSlowAppends() {
 	_ = slow.Write(dir)
 }
 
-// appendDelayed is like e.wal.Append. If delayed is set, some of the records have a delay that
+// appendDelayed is like in.wal.Append. If delayed is set, some of the records have a delay that
 // starts at startMs.
-func (e *core) appendDelayed(records [][]byte, delayed bool, startMs int64) (uint64, error) {
+func (in *ingress) appendDelayed(records [][]byte, delayed bool, startMs int64) (uint64, error) {
 	if !delayed {
-		return e.wal.Append(records...)
+		return in.wal.Append(records...)
 	}
-	e.delays.begin(startMs)
-	first, err := e.wal.Append(records...)
-	slow := e.delays.observe(startMs, e.env.Wall().UnixMilli())
+	in.delays.begin(startMs)
+	first, err := in.wal.Append(records...)
+	slow := in.delays.observe(startMs, in.env.Wall().UnixMilli())
 	if slow {
-		e.saveSlowAppends()
+		in.saveSlowAppends()
 	}
 	// The producer also waits for the save, so read the clock again.
-	e.delays.end(startMs, e.env.Wall().UnixMilli())
+	in.delays.end(startMs, in.env.Wall().UnixMilli())
 	return first, err
 }
 
@@ -124,7 +124,7 @@ func hasDelay(m Message) bool { return m.Delay > 0 || m.Fields.DelayMs() > 0 }
 
 // withRemainingDelays returns records from this node's WAL or spill logs as they must be committed
 // now. It does not modify records, which may be sent again later.
-func (e *core) withRemainingDelays(records []segment.Record) []segment.Record {
+func (in *ingress) withRemainingDelays(records []segment.Record) []segment.Record {
 	var changed []segment.Record
 	var nowMs int64
 	for i := range records {
@@ -135,9 +135,9 @@ func (e *core) withRemainingDelays(records []segment.Record) []segment.Record {
 		}
 		if changed == nil {
 			changed = slices.Clone(records)
-			nowMs = e.env.Wall().UnixMilli()
+			nowMs = in.env.Wall().UnixMilli()
 		}
-		changed[i].Fields = fields.WithDelay(fields.DelayMs() - e.delays.waitedMs(startMs, nowMs))
+		changed[i].Fields = fields.WithDelay(fields.DelayMs() - in.delays.waitedMs(startMs, nowMs))
 	}
 	if changed == nil {
 		return records

@@ -55,7 +55,7 @@ func TestDescribe(t *testing.T) {
 	require.ErrorIs(t, err, ErrClosed)
 	_, ok = e.CommittedAt("t", 1, 1)
 	require.False(t, ok)
-	require.EqualValues(t, gateClosed, e.gate.state.Load(), "a refused call is not counted")
+	require.Zero(t, e.gate.Calls(), "a refused call is not counted")
 
 	e, err = Private.Open(dir, Options{})
 	require.NoError(t, err)
@@ -109,7 +109,7 @@ func TestLoadStatsSurvivesEveryFault(t *testing.T) {
 				if err != nil {
 					require.NoError(t, e.LoadStats("t", 0))
 				}
-				v := l.first().view()
+				v := l.first().View()
 				got := []int64{v.HighWatermark, v.Committed, v.Waiting}
 				require.Equal(t, []int64{4, 1, 2}, got, "call %d", call)
 				require.Less(t, v.OverdueMs, time.Hour.Milliseconds(), "call %d", call)
@@ -175,7 +175,7 @@ func TestLoadStatsClosesOnlyWhatItOpened(t *testing.T) {
 		l.produce("t", "a")
 		l.sleep(time.Second)
 		l.call(func(e *core) { require.NoError(t, e.LoadStats("t", 0)) })
-		require.True(t, l.first().view().Open)
+		require.True(t, l.first().View().Open)
 	})
 }
 
@@ -187,10 +187,10 @@ func TestDescribeShowsAFailingLedger(t *testing.T) {
 			l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, WriteEIO: 1e6, Only: file})
 			l.send(delayed(50, time.Hour)...)
 			l.sleep(3 * time.Second)
-			require.True(t, l.first().view().LedgerFailing)
+			require.True(t, l.first().View().LedgerFailing)
 			l.m.ClearFaults()
 			l.sleep(time.Minute)
-			require.False(t, l.first().view().LedgerFailing)
+			require.False(t, l.first().View().LedgerFailing)
 		})
 	}
 }
@@ -234,6 +234,6 @@ func TestLoadStatsKnowsTheAgeOfAnUnseenMessage(t *testing.T) {
 		stops["graceful"](l)
 		l.alter("t", TopicPatch{Tracked: new(true)})
 		l.call(func(e *core) { require.NoError(t, e.LoadStats("t", 0)) })
-		require.InDelta(t, time.Minute.Milliseconds(), l.first().view().OverdueMs, 1000)
+		require.InDelta(t, time.Minute.Milliseconds(), l.first().View().OverdueMs, 1000)
 	})
 }

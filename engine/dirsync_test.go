@@ -6,7 +6,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/committer"
 	"narad/engine/event"
 	"narad/env/vfs"
 	"narad/sim"
@@ -53,49 +52,6 @@ func TestFailedDirSyncNeedsARestart(t *testing.T) {
 	}
 }
 
-// the directory sync after a clamp fails, although the files show the clamp. The next process
-// finds nothing to clamp but still makes it durable, so a record committed then is not already
-// settled after a power loss.
-func TestClampAfterFailedDirSync(t *testing.T) {
-	for run := range 16 {
-		// Which directory sync fails: the first is the log's, followed by those for consumer.ahead
-		// and consumer.offset.
-		nth := 2 + run%2
-		inWorldWith(t, sim.MachineConfig{Personality: disk.Adversarial}, func(l *lab) {
-			l.mustBoot()
-			l.topic(one(0))
-			l.produce("t", "a", "b")
-			l.sleep(time.Second) // wait until both are in the log, which a clamp treats as settled
-			var identity uint64
-			l.call(func(e *core) { identity = e.topics["t"].partitions()[0].identity() })
-			l.mustConsume("t")
-			l.close()
-			write := committer.Reseed
-			if nth == 2 {
-				write = committer.Seed // consumer.offset lags, so it causes no second clamp
-			}
-			require.NoError(t, write(l.partitionDir(), identity, committer.State{Committed: 2}))
-			l.mustBoot()
-			l.m.ArmFault(sim.FailEIO, sim.OpSyncDir, "data/topics/t/p00000", nth)
-			_, err := l.consume("t", time.Second)
-			require.Error(t, err)
-			require.Zero(t, l.m.Armed())
-			l.m.CrashProcess()
-			l.mustBoot()
-			l.produce("t", "new")
-			require.Equal(t, "new", string(l.mustConsume("t").Payload))
-			l.sleep(time.Second) // until its commit is checkpointed
-			require.Zero(t, count[event.OffsetFileRepaired](l))
-			for range run {
-				l.w.Choose(2) // a different power loss each time
-			}
-			l.m.PowerLoss()
-			l.mustBoot()
-			require.Equal(t, "new", string(l.mustConsume("t").Payload))
-		})
-	}
-}
-
 // An alteration fails because syncing the new partitions' directories fails. The next one finds
 // them and makes them durable.
 func TestAlterAfterFailedDirSync(t *testing.T) {
@@ -129,18 +85,4 @@ func TestAlterAfterFailedDirSync(t *testing.T) {
 			}
 		})
 	}
-}
-
-// The committer and the log change a partition's directory under one lock; see queueState.naming.
-func TestCommitterWaitsForTheLogsNames(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a")
-		d := l.mustConsume("t")
-		l.call(func(*core) { l.first().logOptions().Naming.Lock() })
-		require.NoError(t, l.ack(d))
-		l.sleep(2 * time.Second)
-		require.NotContains(t, l.partitionFiles(), "consumer.ahead")
-	})
 }

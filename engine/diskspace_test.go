@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/engine/internal/space"
 	"narad/env/vfs"
 	"narad/internal/dispatch"
 	"narad/internal/private"
@@ -18,35 +19,8 @@ import (
 	"narad/internal/testsize"
 	"narad/segment"
 	"narad/sim"
-	"narad/sim/disk"
 	"narad/wal"
 )
-
-const mib = 1 << 20
-
-// fill takes all free space on the machine's disk, as another process might, and returns a function
-// that frees it.
-func (l *lab) fill() (empty func()) {
-	root, err := disk.FS(l.m.Disk()).OpenRoot("other", true)
-	require.NoError(l.t, err)
-	defer root.Close()
-	f, err := root.Create("file")
-	require.NoError(l.t, err)
-	defer f.Close()
-	for size, at := int64(mib), int64(0); size > 0; {
-		if _, err := f.WriteAt(make([]byte, size), at); err != nil {
-			size /= 2
-			continue
-		}
-		at += size
-	}
-	return func() {
-		root, err := disk.FS(l.m.Disk()).OpenRoot("other", false)
-		require.NoError(l.t, err)
-		defer root.Close()
-		require.NoError(l.t, root.Remove("file"))
-	}
-}
 
 // walFailures returns how many times the WAL has failed.
 func (l *lab) walFailures() (n int) {
@@ -354,52 +328,37 @@ func TestBatchStoredInPart(t *testing.T) {
 
 // Acks and metadata changes each get only their share of the reserve.
 func TestReserveKeepsSteps(t *testing.T) {
+	const reserve, reserveSteps, keptFromAcks, keptFromChanges = mib / 16, 16, 12, 6
 	inWorld(t, func(l *lab) {
 		l.m.Disk().SetCapacity(mib)
 		require.NoError(t, l.boot(Options{MinFreeBytes: mib / 8}))
-		l.sleep(2 * spaceInterval)
+		l.sleep(2 * space.Interval)
 		empty := l.fill()
 		stepsLeft := func(release func()) int64 {
 			for range reserveSteps {
 				l.call(func(*core) { release() })
-				l.sleep(spaceInterval)
+				l.sleep(space.Interval)
 				empty()
 				empty = l.fill()
 			}
-			info, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+reserveFile)
+			info, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+space.ReserveFile)
 			require.NoError(t, err)
-			return info.Size * reserveSteps / headroom(mib/8)
+			return info.Size * reserveSteps / reserve
 		}
-		require.EqualValues(t, keptFromAcks, stepsLeft(l.engine.space.requestRoom))
-		require.EqualValues(t, keptFromChanges, stepsLeft(l.engine.space.makeRoom))
+		require.EqualValues(t, keptFromAcks, stepsLeft(l.engine.space.RequestRoom))
+		require.EqualValues(t, keptFromChanges, stepsLeft(l.engine.space.MakeRoom))
 	})
 }
 
 func TestFailedReserveIsRemoved(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.m.Disk().SetCapacity(4 * mib)
-		l.m.SetFaults(sim.FaultPlan{NoSpace: 1e6, Op: sim.OpResize, Only: named(reserveFile)})
+		l.m.SetFaults(sim.FaultPlan{NoSpace: 1e6, Op: sim.OpResize, Only: named(space.ReserveFile)})
 		l.mustBoot()
-		l.sleep(spaceInterval / 2)
-		_, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+reserveFile)
+		l.sleep(space.Interval / 2)
+		_, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+space.ReserveFile)
 		require.ErrorIs(t, err, fs.ErrNotExist)
 	})
-}
-
-// noInodes is a directory on a disk with free bytes but no free inodes.
-type noInodes struct{ vfs.Dir }
-
-func (noInodes) Space() (vfs.Space, error) {
-	return vfs.Space{Free: 1 << 30, Total: 1 << 30, Inodes: 1000}, nil
-}
-
-func TestInodesCountOnlyWithAFloor(t *testing.T) {
-	for minFree, full := range map[int64]bool{0: true, -1: false} {
-		w := spaceMonitor{root: noInodes{}, minFree: minFree, emit: func(Event) {}}
-		w.refresh()
-		require.Equal(t, full, w.full())
-		require.Equal(t, full, w.room() != 0)
-	}
 }
 
 // gaugedDir is a directory whose free space a test dictates. A negative one cannot be measured.
@@ -420,16 +379,16 @@ func TestSpaceMonitorOutlastsAFailedFirstMeasurement(t *testing.T) {
 		require.NoError(t, l.boot(Options{MinFreeBytes: -1}))
 		l.call(func(e *core) {
 			dir := &gaugedDir{e.root, -1}
-			w := newSpaceMonitor(e.env, dir, 64<<10, e.emit)
-			w.start(func() bool { return true })
-			defer w.stop()
-			e.env.Sleep(2 * spaceInterval)
-			_, err := dir.Stat(reserveFile)
+			w := space.NewMonitor(e.env, dir, 64<<10, e.emit)
+			w.Start(func() bool { return true })
+			defer w.Stop()
+			e.env.Sleep(2 * space.Interval)
+			_, err := dir.Stat(space.ReserveFile)
 			require.ErrorIs(t, err, fs.ErrNotExist, "its size is not known yet")
 			for _, free := range []int64{0, mib} {
 				dir.free = free
-				e.env.Sleep(2 * spaceInterval)
-				require.Equal(t, free == 0, w.full())
+				e.env.Sleep(2 * space.Interval)
+				require.Equal(t, free == 0, w.Full())
 			}
 		})
 	})
@@ -437,32 +396,33 @@ func TestSpaceMonitorOutlastsAFailedFirstMeasurement(t *testing.T) {
 
 func TestSpaceMonitorThresholds(t *testing.T) {
 	const floor, reserve, plenty = 64 << 10, 32 << 10, mib
+	const step, resumeAt = reserve / 16, floor + floor/8
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{MinFreeBytes: -1}))
 		l.call(func(e *core) {
 			dir, dispatched := &gaugedDir{e.root, 0}, false
-			w := newSpaceMonitor(e.env, dir, floor, e.emit)
-			w.start(func() bool { return dispatched })
-			defer w.stop()
+			w := space.NewMonitor(e.env, dir, floor, e.emit)
+			w.Start(func() bool { return dispatched })
+			defer w.Stop()
 			measure := func(free int64) {
 				dir.free = free
-				e.env.Sleep(2 * spaceInterval)
+				e.env.Sleep(2 * space.Interval)
 			}
 			admits := func(size int64, accepted bool) bool {
-				err := w.acquire(size, accepted)
+				err := w.Acquire(size, accepted)
 				if err == nil {
-					w.release(size)
+					w.Release(size)
 				}
 				return err == nil
 			}
 			requireReserve := func(want int64) {
 				t.Helper()
-				info, err := dir.Stat(reserveFile)
+				info, err := dir.Stat(space.ReserveFile)
 				require.NoError(t, err)
 				require.Equal(t, want, info.Size)
 			}
 
-			l.m.ArmFault(sim.FailEIO, sim.OpCreate, "data/"+reserveFile, 1)
+			l.m.ArmFault(sim.FailEIO, sim.OpCreate, "data/"+space.ReserveFile, 1)
 			measure(plenty)
 			requireReserve(reserve)
 			measure(-1)
@@ -471,40 +431,40 @@ func TestSpaceMonitorThresholds(t *testing.T) {
 			require.False(t, admits(1, false))
 			require.True(t, admits(floor-1-reserve, true), "an accepted message may pass the floor")
 			require.False(t, admits(floor-reserve, true), "but not take the headroom")
-			w.makeRoom()
-			w.releaseReserve()
+			w.MakeRoom()
+			w.ReleaseReserve()
 			requireReserve(reserve) // there is room without it
 			measure(floor)
 			require.False(t, admits(1, false))
 			require.Equal(t, 2, count[event.DiskFull](l), "once at the start, and once now")
 
 			measure(0)
-			w.releaseReserve()
+			w.ReleaseReserve()
 			requireReserve(0)
 			dir.free = reserve / 2
-			w.reclaim()
-			requireReserve(reserve/2 - reserve/reserveSteps)
-			measure(resumeAt(floor))
-			w.reclaim() // it would take the disk below the floor again
-			requireReserve(reserve/2 - reserve/reserveSteps)
+			w.Reclaim()
+			requireReserve(reserve/2 - step)
+			measure(resumeAt)
+			w.Reclaim() // it would take the disk below the floor again
+			requireReserve(reserve/2 - step)
 			measure(plenty)
 			requireReserve(reserve)
-			l.m.AimFault(sim.FailEIO, sim.OpCreate, named(reserveFile))
-			l.m.AimFault(sim.FailEIO, sim.OpResize, named(reserveFile))
+			l.m.AimFault(sim.FailEIO, sim.OpCreate, named(space.ReserveFile))
+			l.m.AimFault(sim.FailEIO, sim.OpResize, named(space.ReserveFile))
 			measure(plenty)
 			require.Equal(t, 2, l.m.Armed(), "a whole reserve is left alone")
 			l.m.ClearFaults()
 
 			// Space is set aside for accepted messages until the WAL has no backlog and no append.
-			w.reserveForDispatch(-plenty) // for the messages of an earlier run
-			w.reserveForDispatch(plenty)
+			w.ReserveForDispatch(-plenty) // for the messages of an earlier run
+			w.ReserveForDispatch(plenty)
 			measure(plenty)
 			require.False(t, admits(1, false))
-			require.NoError(t, w.acquire(1, true))
+			require.NoError(t, w.Acquire(1, true))
 			dispatched = true
 			measure(plenty)
 			require.False(t, admits(1, false))
-			w.release(1)
+			w.Release(1)
 			measure(plenty)
 			require.True(t, admits(1, false))
 		})
@@ -518,7 +478,7 @@ func TestFullDiskStoresNoCommit(t *testing.T) {
 		require.NoError(t, l.boot(Options{SegmentBytes: 8192, WALSegmentBytes: 8192}))
 		l.topic(one(0))
 		l.into(0, []byte("x"))
-		p, records := l.first(), []segment.Record{{Payload: []byte("y")}}
+		p, records := l.engine.topics["t"].destinations()[0], []segment.Record{{Payload: []byte("y")}}
 		l.call(func(e *core) {
 			_, err := e.CommitHere(routing.Commit{At: p.Address(), Epoch: 7, Records: records})
 			require.ErrorIs(t, err, private.ErrElsewhere)
@@ -527,7 +487,7 @@ func TestFullDiskStoresNoCommit(t *testing.T) {
 		l.call(func(e *core) {
 			require.ErrorIs(t, e.CheckHeadroom(), ErrDiskFull)
 			require.ErrorIs(t, e.Produce(Message{Topic: "t", Payload: []byte("y")}), ErrDiskFull)
-			require.Zero(t, e.space.owed.Load(), "neither message needs space any more")
+			require.Zero(t, e.space.Owed(), "neither message needs space any more")
 			_, err := e.CommitHere(routing.Commit{At: p.Address(), Records: records})
 			require.ErrorIs(t, err, ErrDiskFull)
 			_, err = p.Commit(records)

@@ -3,12 +3,13 @@ package engine
 import (
 	"bytes"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/internal/partition"
+	"narad/engine/internal/space"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/private"
@@ -17,13 +18,6 @@ import (
 	"narad/segment"
 	"narad/sim"
 )
-
-// only restricts a fault plan to the files of one partition of topic t.
-func only(partition string) func(path string) bool {
-	return func(path string) bool {
-		return strings.Contains(path, "/t/"+partition+"/") && strings.HasSuffix(path, ".log")
-	}
-}
 
 // dispatchedTo returns the sequence numbers that were committed to a partition, in order.
 func (l *lab) dispatchedTo(partition int32) (seqs []uint64) {
@@ -43,14 +37,6 @@ func (l *lab) sendTo(partition int32, n int) {
 		}
 	})
 }
-
-// Constants of package dispatch that these tests depend on.
-const (
-	spillAfter    = dispatch.SpillAfter
-	lookAhead     = 16 // windows read past the checkpoint
-	walRetry      = time.Second
-	emptyRetryMax = 10 * time.Second // between attempts to drain a spill log
-)
 
 // ascending requires that nothing was reordered or sent twice.
 func ascending(t *testing.T, seqs []uint64) {
@@ -283,15 +269,15 @@ func TestRouterOfAClusterDiscardsNothing(t *testing.T) {
 		c.topic(TopicSpec{Name: "t"})
 		c.leader.call(func(e *core) {
 			at := c.leader.first().Address()
-			successor, ended := authority{e}.Ended(at)
+			successor, ended := authority{&e.catalog}.Ended(at)
 			require.False(t, ended)
 			require.Zero(t, successor)
 
 			require.NoError(t, e.DeleteTopic("t"))
-			_, err := (&router{engine: e}).Route(at)
+			_, err := (&router{catalog: &e.catalog}).Route(at)
 			require.ErrorIs(t, err, dispatch.ErrLater)
 			require.NotErrorIs(t, err, dispatch.ErrDiscard)
-			successor, ended = authority{e}.Ended(at)
+			successor, ended = authority{&e.catalog}.Ended(at)
 			require.True(t, ended)
 			require.Zero(t, successor)
 		})
@@ -306,10 +292,10 @@ func TestRouterWaitsForTheLeaderAfterARestart(t *testing.T) {
 		c.metaErr = metastore.ErrNoLeader
 		n.up()
 		n.call(func(e *core) {
-			_, err := (&router{engine: e}).Route(dispatch.Address{Topic: "new"})
+			_, err := (&router{catalog: &e.catalog}).Route(dispatch.Address{Topic: "new"})
 			require.ErrorIs(t, err, dispatch.ErrLater)
 			c.metaErr = nil // but its directories have not been scanned yet
-			require.ErrorIs(t, authority{e}.Confirm(), metastore.ErrNoLeader)
+			require.ErrorIs(t, authority{&e.catalog}.Confirm(), metastore.ErrNoLeader)
 		})
 	})
 }
@@ -430,10 +416,10 @@ func TestWhatARemoteOwnerReports(t *testing.T) {
 				return routing.Receipt{Awaited: c.waiters}, c.err
 			}
 			s.call(func(e *core) {
-				p := s.first()
-				e.space.owed.Store(diskSize(records))
+				p := e.topics["t"].destinations()[0]
+				e.space.ReserveForDispatch(space.OfRecords(records) - e.space.Owed())
 				_, _ = p.send(routing.Commit{Records: records, Find: c.find})
-				require.Equal(t, c.stored, e.space.owed.Load() == 0, c)
+				require.Equal(t, c.stored, e.space.Owed() == 0, c)
 				require.Equal(t, !c.quiet, p.Awaited(e.Now()), c)
 				require.Equal(t, !c.quiet, p.topic.mayBeAwaitedElsewhere(e.Now()), c)
 				require.True(t, p.Awaited(e.Now().Add(wantedFor)), c)
@@ -449,8 +435,8 @@ func TestBatchingBesideARemotePartition(t *testing.T) {
 		s.decide(metastore.CancelMove(s.at))
 		s.topic(TopicSpec{Name: "u", Partitions: 3})
 		s.sleep(time.Second)
-		remote := slices.IndexFunc(s.engine.topics["u"].partitions(), func(p *partition) bool {
-			return !p.here()
+		remote := slices.IndexFunc(s.engine.topics["u"].Partitions(), func(p *partition.Partition) bool {
+			return !p.Here()
 		})
 		sent := 0
 		s.onSend = func(routing.Commit) (routing.Receipt, error) {

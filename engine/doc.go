@@ -110,18 +110,22 @@ package engine
 //
 // Each change commits with one metastore record. A single node creates the directories before the
 // record (lifecycle.go). In a cluster the record comes first; each engine then follows its replica
-// and creates directories for its own partitions (follower.go), and tracks the others as Elsewhere
-// (phase.go). Package topicdir has the crash-safety argument for both orders.
+// and creates directories for its own partitions (reconciler.go), and tracks the others as
+// Elsewhere (partition/phase.go). Package topicdir has the crash-safety argument for both orders.
 //
 // A request that resolved the old incarnation finds its partition closed, and looks the name up
-// again. Because lease tables are keyed by topic name and partition (queuestate.go), it may
-// first reserve an offset in the successor's table. The read from its own closed log then fails,
-// and it releases the reservation (LOG-19).
+// again. Because lease tables are keyed by topic name and partition
+// (partition/queuestate.go), it may first reserve an offset in the successor's table. The read from
+// its own closed log then fails, and it releases the reservation (LOG-19).
 //
 // A partition that has been unused for Options.IdleAfter is closed as soon as its files match its
-// in-memory state (idle.go).
+// in-memory state (partition/idle.go).
+//
+// The engine has the API, the topics (catalog.go), the WAL (ingress.go) and the waiting consumers,
+// and chooses partitions. What happens within one is in internal/partition, which sees the engine
+// only through host.go.
 //
 // Reading order: api.go is the facade that applications call, and engine.go has the state behind it
-// and its lock order. Then follow a message through produce.go, append.go, dispatch.go, consume.go,
-// take.go and ack.go. Tracked topics begin in tracked.go, the cluster's part in follower.go,
-// replicated topics in replica.go, and ordered topics in ordered.go.
+// and its lock order. Then follow a message through produce.go, append.go, dispatch.go,
+// destination.go, consume.go and ack.go. The cluster's part begins in reconciler.go, and ordered
+// topics in ordered.go.

@@ -15,6 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/engine/internal/partition"
+	"narad/engine/internal/task"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
@@ -25,6 +27,9 @@ import (
 	"narad/sim"
 	"narad/wal"
 )
+
+func envOf(e *core) *env.Env        { return e.env }
+func hostOf(e *core) partition.Host { return host{e} }
 
 // WAL-04, INF-09, API-03: a message is produced, delivered with a handle, acked and never
 // redelivered.
@@ -228,11 +233,6 @@ func TestPartitionLogFails(t *testing.T) {
 	})
 }
 
-// named limits faults to files with the given suffix.
-func named(suffix string) func(string) bool {
-	return func(path string) bool { return strings.HasSuffix(path, suffix) }
-}
-
 // API-15, INF-25, INF-42, Q-56: handles that match no lease, or belong to another topic.
 func TestInvalidHandles(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -345,13 +345,6 @@ func TestTopics(t *testing.T) {
 }
 
 // The remaining tests use the real file system.
-
-func openReal(t *testing.T, dir string) *core {
-	t.Helper()
-	e, err := Private.Open(dir, Options{})
-	require.NoError(t, err)
-	return e
-}
 
 func TestOpenTwice(t *testing.T) {
 	dir := t.TempDir()
@@ -475,7 +468,7 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 	for i := range 5 {
 		require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: fmt.Append(nil, "new ", i)}))
 	}
-	log, err := e.topics["t"].partitions()[0].openLog()
+	log, err := e.topics["t"].Partitions()[0].OpenLog()
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return log.HighWatermark() == 5 }, time.Minute, time.Millisecond)
 	for i := range 5 {
@@ -535,31 +528,31 @@ func TestCleanMark(t *testing.T) {
 // After close and wait, no call is inside the gate and none can enter.
 func TestGate(t *testing.T) {
 	for range 50 {
-		var g callGate
-		g.init(env.OS())
+		var g task.Gate
+		g.Init(env.OS())
 		var inside atomic.Int64
 		var group sync.WaitGroup
 		for range 4 {
 			group.Go(func() {
-				for g.enter() {
+				for g.Enter() {
 					inside.Add(1)
 					runtime.Gosched()
 					inside.Add(-1)
-					g.leave()
+					g.Leave()
 				}
 			})
 		}
 		var closed atomic.Int64
 		for range 2 {
 			group.Go(func() {
-				if g.close() {
+				if g.Close() {
 					closed.Add(1)
 				}
-				g.wait()
+				g.Wait()
 				if n := inside.Load(); n != 0 {
 					t.Errorf("%d calls are inside", n)
 				}
-				if g.enter() || !g.isClosed() {
+				if g.Enter() || !g.IsClosed() {
 					t.Error("it is open")
 				}
 			})

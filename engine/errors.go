@@ -12,17 +12,17 @@ import (
 // Errors returned by the engine, usually wrapped; test for them with [errors.Is].
 var (
 	// ErrInvalid reports an invalid argument.
-	ErrInvalid = errors.New("invalid argument")
+	ErrInvalid = private.ErrInvalid
 	// ErrTooLarge reports a message above [MaxPayload], [MaxKey], [MaxHeaderBytes] or
 	// [MaxMessageBytes].
 	ErrTooLarge = errors.New("message too large")
 	// ErrTopicNotFound reports a topic that does not exist.
-	ErrTopicNotFound = errors.New("topic not found")
+	ErrTopicNotFound = private.ErrTopicNotFound
 	// ErrTopicExists reports that a topic name is taken. Names are compared case-insensitively.
 	ErrTopicExists = errors.New("topic exists")
 	// ErrTopicChanged reports that [Message.Incarnation] is not the topic's current incarnation.
 	// Nothing was stored; validate the message again and retry.
-	ErrTopicChanged = errors.New("the topic was replaced concurrently")
+	ErrTopicChanged = private.ErrTopicChanged
 	// ErrNotTracked reports a request that needs a tracked topic; see [TopicSpec.Tracked].
 	ErrNotTracked = errors.New("the topic is not tracked")
 	// ErrPaused reports a redrive out of a paused topic; see [TopicPatch.DeliveryPaused].
@@ -36,18 +36,18 @@ var (
 	// ErrOrderConflict reports a change that [TopicSpec.Ordered] rules out.
 	ErrOrderConflict = metastore.ErrOrderConflict
 	// ErrEmpty reports that no message was available within the wait.
-	ErrEmpty = errors.New("nothing to consume")
+	ErrEmpty = private.ErrEmpty
 	// ErrOffsetGone reports an offset that retention has deleted or that is no longer readable.
-	ErrOffsetGone = errors.New("the offset is gone")
+	ErrOffsetGone = private.ErrOffsetGone
 	// ErrLeaseGone reports a receipt handle whose lease has expired, or was acked or released.
-	ErrLeaseGone = errors.New("the lease is gone")
+	ErrLeaseGone = private.ErrLeaseGone
 	// ErrNotDurable reports a request that needs [TopicSpec.DurableLeases]. It matches
 	// ErrNotTracked.
 	ErrNotDurable error = notDurableError{}
 	// ErrBadReceipt reports a text that is not that of a [Receipt].
 	ErrBadReceipt = private.ErrBadReceipt
 	// ErrMessageGone reports a [Receipt] that names no open message of the topic.
-	ErrMessageGone = errors.New("the message is gone")
+	ErrMessageGone = private.ErrMessageGone
 	// ErrOutcomeUnknown matches every error after which a produce or a topic change may or may not
 	// have taken effect, such as a produce whose context ended during the fsync.
 	ErrOutcomeUnknown = private.ErrOutcomeUnknown
@@ -60,7 +60,7 @@ var (
 	// ErrDiskFull reports a lack of disk space. Writes resume automatically once space is freed.
 	// Normally the call was refused beforehand (see [Options.MinFreeBytes]) and stored nothing. If
 	// the disk filled up during the write, the error also matches ErrOutcomeUnknown.
-	ErrDiskFull = errors.New("the disk is nearly full")
+	ErrDiskFull = private.ErrDiskFull
 	// ErrDiskStalled reports that nothing was stored because the disk is not responding; see
 	// [Options.Stalled]. It wraps ErrUnavailable.
 	ErrDiskStalled = fmt.Errorf("%w: the disk is stalled", ErrUnavailable)

@@ -2,118 +2,166 @@ package engine
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
+	"slices"
 
+	"narad/engine/event"
+	"narad/engine/internal/space"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/base"
 	"narad/internal/dispatch"
 	"narad/internal/private"
 	"narad/internal/record"
+	"narad/internal/statefile"
+	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/wal"
 )
 
+// ingress holds the messages that this node has accepted and that have not reached their
+// partitions. They enter the WAL in append.go, and leave it in dispatch.go.
+type ingress struct {
+	*resources
+	catalog    *catalog
+	wal        *wal.Log
+	dispatcher *dispatch.Dispatcher
+	delays     delayStarts
+}
+
 // Ingress returns the state of the WAL. It does not block on I/O.
-func (e *core) Ingress() private.Ingress {
-	stored, _ := e.wal.Checkpoint() // read before Next, so that the difference is never negative
+func (in *ingress) Ingress() private.Ingress {
+	stored, _ := in.wal.Checkpoint() // read before Next, so that the difference is never negative
 	return private.Ingress{
-		Failed: cmp.Or(e.latch.Err(), e.wal.Err()),
-		Full:   e.space.full(), Next: e.wal.Next(), Checkpoint: stored,
+		Failed: cmp.Or(in.latch.Err(), in.wal.Err()),
+		Full:   in.space.Full(), Next: in.wal.Next(), Checkpoint: stored,
 	}
 }
 
 // Backlog counts the accepted messages that may not have reached a partition yet, including spilled
 // ones. It is 0 only if there are none. Messages spilled for an unknown topic do not count, because
 // no node can take them. Backlog does not block on I/O.
-func (e *core) Backlog() int64 { return e.dispatcher.Backlog(e.isHeld) }
+func (in *ingress) Backlog() int64 { return in.dispatcher.Backlog(in.isHeld) }
 
 // AwaitDispatched waits until every message accepted before the call has been committed, spilled or
 // discarded. It returns false if the deadline passes or the engine closes first.
 func (e *core) AwaitDispatched(until env.Instant) bool {
-	return e.dispatcher.Flush(until) && e.awaitProposed(until)
+	return e.dispatcher.Flush(until) && e.shared.AwaitProposed(until)
 }
 
 // isProvisional reports whether this node's membership lease has expired, so that a topic may have
 // ended without its knowledge. A produce must check this before looking up the topic, because the
 // node may catch up in between.
-func (e *core) isProvisional() bool {
-	return e.opts.Cluster != nil && !e.opts.Cluster.MembershipValid()
+func (r *resources) isProvisional() bool {
+	return r.opts.Cluster != nil && !r.opts.Cluster.MembershipValid()
 }
 
 // mayResend reports whether this node's WAL could resend records below a ceiling, even after a
 // power loss. A ceiling beyond the end of the WAL predates a restore: those records are gone, and
 // the checkpoint might never reach it.
-func (e *core) mayResend(c record.Ceiling) bool {
-	_, durable := e.wal.Checkpoint()
-	if e.wal.Origin(durable).Source() != c.Source {
+func (in *ingress) mayResend(c record.Ceiling) bool {
+	_, durable := in.wal.Checkpoint()
+	if in.wal.Origin(durable).Source() != c.Source {
 		return false // the ceiling is for another WAL
 	}
-	return durable < c.Next && c.Next <= e.wal.Next()
-}
-
-// isFull reports whether err is an out-of-space or quota error that does not require a restart.
-func isFull(err error) bool {
-	var failed *wal.FailedError
-	return vfs.IsNoSpace(err) && !errors.As(err, &failed)
+	return durable < c.Next && c.Next <= in.wal.Next()
 }
 
 // Stalled reports whether the disk is stalled; see Options.Stalled.
-func (e *core) Stalled() bool { return e.opts.Stalled != nil && e.opts.Stalled() }
+func (r *resources) Stalled() bool { return r.opts.Stalled != nil && r.opts.Stalled() }
 
 // acquire admits a write of new messages, or returns ErrDiskStalled or ErrDiskFull. On success the
-// caller must call e.space.release.
-func (e *core) acquire(size int64) error {
-	if e.Stalled() {
+// caller must call r.space.release.
+func (r *resources) acquire(size int64) error {
+	if r.Stalled() {
 		return ErrDiskStalled
 	}
-	return e.space.acquire(size, false)
-}
-
-// diskSize estimates the disk space that records need.
-func diskSize(records []segment.Record) int64 {
-	bytes := 0
-	for i := range records {
-		bytes += records[i].Size()
-	}
-	return spaceFor(len(records), bytes)
+	return r.space.Acquire(size, false)
 }
 
 // writeAccepted runs write, which copies records from this node's WAL, if there is space for them.
-func (e *core) writeAccepted(records []segment.Record, write func() error) error {
-	size := diskSize(records)
-	if err := e.space.acquire(size, true); err != nil {
+func (in *ingress) writeAccepted(records []segment.Record, write func() error) error {
+	size := space.OfRecords(records)
+	if err := in.space.Acquire(size, true); err != nil {
 		return fmt.Errorf("%w: %w", dispatch.ErrNotStored, err)
 	}
-	defer e.space.release(size)
+	defer in.space.Release(size)
 	err := write()
 	if err == nil {
-		e.space.reserveForDispatch(-size)
+		in.space.ReserveForDispatch(-size)
 	}
 	return err
 }
 
 // acquireProduce is like acquire, for a WAL append. It also reserves the space that the messages
 // will need in their partitions, so that an accepted message can always be delivered.
-func (e *core) acquireProduce(size int64) error {
-	e.space.reserveForDispatch(size)
-	err := e.acquire(size)
+func (in *ingress) acquireProduce(size int64) error {
+	in.space.ReserveForDispatch(size)
+	err := in.acquire(size)
 	if err != nil {
-		e.space.reserveForDispatch(-size)
+		in.space.ReserveForDispatch(-size)
 	}
 	return err
 }
 
 // CheckHeadroom returns ErrDiskFull if only the space for acks and deletions is left.
-func (e *core) CheckHeadroom() error { return e.space.checkHeadroom() }
+func (e *core) CheckHeadroom() error { return e.space.CheckHeadroom() }
 
 // MakeRoom releases part of the reserve file if the disk is full, for the benefit of a metastore in
 // the same data directory.
-func (e *core) MakeRoom() { e.space.makeRoom() }
+func (e *core) MakeRoom() { e.space.MakeRoom() }
 
 // MoveSpare returns how many bytes a moving partition must leave free on a disk of the given size.
-func (e *core) MoveSpare(total int64) int64 { return e.space.spare(total) }
+func (e *core) MoveSpare(total int64) int64 { return e.space.Spare(total) }
 
 // MoveRoom returns how many bytes of incoming partitions fit in the data directory: negative if
 // there is no room, and 0 if unknown. It does not block.
-func (e *core) MoveRoom() int64 { return e.space.room() }
+func (e *core) MoveRoom() int64 { return e.space.Room() }
+
+// walBatchBytes limits the bytes that wait for the WAL's next write.
+const walBatchBytes = 4 << 20
+
+// openWAL opens the WAL and creates the dispatcher that it reports to.
+func (in *ingress) openWAL(mark *statefile.CleanMark) error {
+	dir, err := in.root.OpenDir(walDirName)
+	if err != nil {
+		return err
+	}
+	in.dispatcher = in.newDispatcher()
+	o := wal.Options{
+		SegmentBytes: in.opts.WALSegmentBytes,
+		BatchBytes:   in.env.Limit(walBatchBytes),
+		Preallocate:  in.opts.WALPreallocate,
+		OnDurable:    in.dispatcher.Durable,
+		KeepFree:     max(in.opts.MinFreeBytes, 0),
+		Location:     vfs.Location{Root: in.root, Path: walDirName},
+	}
+	if mark != nil {
+		o.Start = mark.WALStart
+		o.End = mark.WALNext
+	} else { // with a mark, expectLogEnds can tell how much is missing
+		o.MustExist = in.catalog.hadWAL()
+	}
+	if in.opts.Listener != nil {
+		o.Event = func(v wal.Event) { in.opts.Listener(event.WAL{Event: v}) }
+	}
+	in.wal, err = wal.Open(in.env, dir, o)
+	if err != nil {
+		return fmt.Errorf("%s: %w", walDirName, err)
+	}
+	return nil
+}
+
+// addressed returns a predicate for the incarnations that have messages in the WAL or a spill log.
+// It checks the WAL first, because messages move from there to the spill logs.
+func (in *ingress) addressed() topicdir.Addressed {
+	logged := topicdir.AddressedIn(in.wal)
+	return func(id base.Incarnation) bool {
+		if logged(id) {
+			return true
+		}
+		return slices.ContainsFunc(in.SpillLogs(), func(p dispatch.SpillLog) bool {
+			return p.Incarnation == id
+		})
+	}
+}

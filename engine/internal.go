@@ -2,6 +2,7 @@ package engine
 
 import (
 	"narad/engine/event"
+	"narad/engine/internal/space"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/base"
@@ -65,7 +66,7 @@ func (privateFuncs) ReleaseReserve(dir string, minFreeBytes int64) {
 		return // a new data directory has no reserve, and Open reports any other problem
 	}
 	defer root.Close()
-	newSpaceMonitor(env.OS(), root, minFreeBytes, func(Event) {}).releaseReserve()
+	space.NewMonitor(env.OS(), root, minFreeBytes, func(Event) {}).ReleaseReserve()
 }
 
 // The public structs embed the types below. Their fields are promoted, so Narad's own packages can

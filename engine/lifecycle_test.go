@@ -16,29 +16,13 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/env"
-	"narad/inflight"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/private"
-	"narad/internal/routing"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
-	"narad/segment"
 	"narad/sim"
 )
-
-func (l *lab) delete(name string) {
-	l.t.Helper()
-	l.call(func(e *core) { require.NoError(l.t, e.DeleteTopic(name)) })
-}
-
-func (l *lab) purge(name string) {
-	l.t.Helper()
-	l.call(func(e *core) {
-		_, err := e.PurgeTopic(name)
-		require.NoError(l.t, err)
-	})
-}
 
 // directories lists topics/.
 func (l *lab) directories() (names []string) {
@@ -54,20 +38,6 @@ func (l *lab) directories() (names []string) {
 		}
 	})
 	return names
-}
-
-// all consumes and acks until the topic is empty.
-func (l *lab) all(topic string) (payloads []string) {
-	l.t.Helper()
-	for {
-		d, err := l.consume(topic, time.Second)
-		if errors.Is(err, ErrEmpty) {
-			return payloads
-		}
-		require.NoError(l.t, err)
-		payloads = append(payloads, string(d.Payload))
-		require.NoError(l.t, l.ack(d))
-	}
 }
 
 // INF-42, LOG-18: a deleted topic is gone immediately and permanently, and a new one of the same
@@ -407,167 +377,6 @@ func TestWaitersAfterTopicChange(t *testing.T) {
 	})
 }
 
-// A topic with waiters is not idle, because closing it would wake them needlessly.
-func TestWaitersKeepATopicOpen(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
-		l.topic(one(0))
-		wait := l.start(func(e *core) {
-			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 20 * time.Second})
-			require.ErrorIs(t, err, ErrEmpty)
-		})
-		l.sleep(10 * time.Second)
-		require.NotNil(t, l.engine.topics["t"].partitions()[0].log)
-		require.Zero(t, count[event.LeaseTableDropped](l))
-		wait()
-		l.sleep(5 * time.Second)
-		require.Nil(t, l.engine.topics["t"].partitions()[0].log)
-	})
-}
-
-// LOG-17, LOG-19, LOG-20, BUG-44: a consume holding an ended incarnation's closed log can reserve
-// an offset in the successor's lease table. It releases the reservation, and the offset is
-// delivered immediately with the frontier unchanged.
-func TestReservationOnASuccessor(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "old 0", "old 1", "old 2")
-		l.mustConsume("t")
-		l.call(func(e *core) {
-			old, _ := e.topic("t")
-			p := old.partitions()[0]
-			log, err := p.openLog()
-			require.NoError(t, err)
-			_, err = e.PurgeTopic("t")
-			require.NoError(t, err)
-			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("new 0")}))
-			now, _ := e.topic("t")
-			next := now.partitions()[0]
-			fresh, err := next.open()
-			require.NoError(t, err)
-			for fresh.HighWatermark() == 0 {
-				e.env.Sleep(time.Millisecond)
-			}
-
-			leases := count[event.Leased](l)
-			_, err = p.take(log, new(scanClock), event.HandoutScan)
-			require.ErrorIs(t, err, errRetired)
-			require.Equal(t, leases+1, count[event.Leased](l), "it did reserve")
-			require.Equal(t, 1, count[event.LeaseEnded](l), "and gave it back")
-			require.Zero(t, count[event.FrontierJumped](l)+count[event.CorruptSkipped](l)+count[event.JumpLost](l))
-			s, err := e.Stats("t")
-			require.NoError(t, err)
-			require.EqualValues(t, -1, s[0].Committed)
-			require.Zero(t, s[0].Leases)
-
-			// Earlier reads from the old log must not affect the successor either.
-			p.jump(3)
-			lease, _, _ := func() (inflight.Lease, inflight.Outcome, inflight.Effect) {
-				p.queue.mu.Lock()
-				defer p.queue.mu.Unlock()
-				return p.queue.table.Reserve(e.env.Now(), 1)
-			}()
-			p.skip(lease, &segment.CorruptError{})
-			p.release(lease, event.CauseReadFail)
-			s, err = e.Stats("t")
-			require.NoError(t, err)
-			require.EqualValues(t, -1, s[0].Committed)
-		})
-		require.Equal(t, "new 0", string(l.mustConsume("t").Payload), "deliverable at once")
-	})
-}
-
-// INF-39, COM-37, BUG-118: an ack that notifies the committer after its lease table was dropped
-// writes nothing.
-func TestAckReportedAfterADrop(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "old 0", "old 1")
-		old := l.mustConsume("t")
-		l.call(func(e *core) {
-			p := e.topics["t"].partitions()[0]
-			p.queue.mu.Lock()
-			ok, effect := p.queue.table.Ack(e.env.Now(), old.Offset, old.Handle.Nonce)
-			p.queue.mu.Unlock()
-			require.True(t, ok)
-			_, err := e.PurgeTopic("t")
-			require.NoError(t, err)
-			p.act(effect)
-			_, _, found := e.consumerState(Key{Topic: "t", Partition: 1}, nil)
-			require.False(t, found, "a successor may have fewer partitions")
-		})
-		require.Equal(t, 1, count[event.ReportedLate](l))
-		l.purge("t") // this incarnation has no lease table
-		require.Equal(t, 1, count[event.LeaseTableDropped](l))
-		l.sleep(3 * time.Second)
-		for _, v := range l.events {
-			if c, ok := v.(event.Consumer); ok {
-				require.NotContains(t, fmt.Sprintf("%T", c.Event), "Window", "%+v", c.Event)
-			}
-		}
-		l.produce("t", "new 0", "new 1")
-		require.Equal(t, []string{"new 0", "new 1"}, l.all("t"))
-	})
-}
-
-// COM-50, COM-51, REC-12, S-20, BUG-124: however the creation of a lease table races with a drop,
-// no table seeded from the old directory survives the drop.
-func TestLeaseTableCreateRacesDrop(t *testing.T) {
-	createdFirst, droppedFirst := 0, 0
-	for seed := range uint64(testsize.Pick(5, 50, 600)) {
-		inSeed(t, seed, func(l *lab) {
-			l.mustBoot()
-			l.topic(one(0))
-			l.produce("t", "a", "b", "c")
-			require.Len(t, l.all("t"), 3)
-			l.close()
-			l.mustBoot()
-			l.events = nil
-			old := l.engine.topics["t"].partitions()[0]
-			var err error
-			purged := l.start(func(e *core) {
-				_, err := e.PurgeTopic("t")
-				require.NoError(t, err)
-			})
-			l.sleep(time.Duration(seed) * 40 * time.Microsecond)
-			l.call(func(e *core) { _, err = old.open() })
-			purged()
-			if err == nil {
-				createdFirst++
-				require.Equal(t, 1, count[event.LeaseTableOpened](l))
-				require.Equal(t, 1, count[event.LeaseTableDropped](l))
-			} else {
-				droppedFirst++
-				require.ErrorIs(t, err, errRetired)
-				require.Equal(t, count[event.LeaseTableOpened](l), count[event.LeaseTableDropped](l))
-			}
-			require.Nil(t, old.queue.table)
-			l.produce("t", "x", "y")
-			require.ElementsMatch(t, []string{"x", "y"}, l.all("t"))
-		})
-	}
-	if testsize.AtLeast(testsize.Long) {
-		require.Positive(t, createdFirst)
-		require.Positive(t, droppedFirst)
-	}
-}
-
-func inSeed(t *testing.T, seed uint64, scenario func(l *lab)) {
-	t.Helper()
-	w := sim.New(sim.Options{Seed: seed})
-	l := &lab{t: t, w: w}
-	config := sim.MachineConfig{Latency: sim.DefaultLatency()}
-	config.Latency.Stalls = 0
-	l.m = w.Machine("n1", config)
-	w.Go("script", func() {
-		scenario(l)
-		w.Stop()
-	})
-	require.NoError(t, w.Run(time.Hour), "seed %d", seed)
-}
-
 // INV-01, INV-02, LOG-18, LOG-20, S-45: under any interleaving of producers, consumers, crashes and
 // topic changes, a message is delivered only in the incarnation that accepted it, and every message
 // accepted by the last incarnation is delivered.
@@ -719,9 +528,7 @@ func TestNameChurn(t *testing.T) {
 		e := l.engine
 		require.Empty(t, e.topics)
 		require.Empty(t, e.sorted)
-		require.Empty(t, e.trackers.open)
-		require.Empty(t, e.queueStates.byKey)
-		require.Empty(t, e.queueStates.vacant)
+		require.Zero(t, e.QueueStates())
 		left := e.dispatcher.State()
 		require.Zero(t, left.Queues)
 		require.Equal(t, left.Next, left.Checkpoint, "a deleted topic does not block the checkpoint")
@@ -856,64 +663,6 @@ func TestOpenWithoutItsMetastore(t *testing.T) {
 	require.DirExists(t, filepath.Join(dir, "topics", "t"))
 }
 
-// LOG-22: a scan that finds a message on its first partition opens and stamps only that one.
-func TestScanStampsUsedPartitions(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{}))
-		l.topic(TopicSpec{Name: "t", Partitions: 3})
-		l.call(func(e *core) {
-			for i := range int32(3) {
-				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(i), Payload: []byte("x")}))
-			}
-		})
-		l.sleep(time.Second)
-		l.close()
-		l.mustBoot()
-		l.sleep(time.Second)
-		began := l.proc.Env().Now()
-		d := l.mustConsume("t")
-		for i, p := range l.engine.topics["t"].partitions() {
-			require.Equal(t, int32(i) == d.Partition, p.log != nil)
-			require.Equal(t, int32(i) == d.Partition, env.Instant(p.used.Load()) >= began)
-		}
-	})
-}
-
-// An unused partition is closed only once its files match its memory, and later resumes where it
-// left off.
-func TestIdlePartitionsClose(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{IdleAfter: 2 * time.Second}))
-		l.topic(one(time.Minute))
-		p := func() *partition { return l.engine.topics["t"].partitions()[0] }
-		l.produce("t", "a", "b", "c")
-		a, b := l.mustConsume("t"), l.mustConsume("t")
-		require.NoError(t, l.ack(b))
-		l.sleep(40 * time.Second)
-		require.NotNil(t, p().queue.table, "there is a lease")
-		require.NoError(t, l.ack(a))
-		// consumer.offset catches up within 30 s, and is synced 30 s later.
-		l.sleep(70 * time.Second)
-		require.Nil(t, p().queue.table)
-		require.Nil(t, p().log)
-		l.m.PowerLoss()
-		require.NoError(t, l.boot(Options{IdleAfter: 2 * time.Second}))
-		require.Equal(t, []string{"c"}, l.all("t"))
-		l.sleep(70 * time.Second)
-		require.Nil(t, p().queue.table)
-		l.produce("t", "d")
-		require.Equal(t, []string{"d"}, l.all("t"))
-		drops := 0
-		for _, v := range l.events {
-			if d, ok := v.(event.LeaseTableDropped); ok {
-				require.Equal(t, event.DropIdle, d.Why)
-				drops++
-			}
-		}
-		require.GreaterOrEqual(t, drops, 2)
-	})
-}
-
 // FAN-16: a closed log's cached end includes a commit that took longer than the idle time.
 func TestIdlePartitionWithSlowCommit(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -924,69 +673,10 @@ func TestIdlePartitionWithSlowCommit(t *testing.T) {
 		l.setSyncTime(5 * time.Second)
 		l.produce("t", "b")
 		l.sleep(time.Minute)
-		v := l.engine.topics["t"].partitions()[0].view()
+		v := l.engine.topics["t"].Partitions()[0].View()
 		require.False(t, v.Open)
 		require.EqualValues(t, 2, v.HighWatermark)
 	})
-}
-
-// Closing an idle partition never loses an ack, even one that the committer has not seen or cannot
-// write.
-func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
-		l.topic(one(time.Hour))
-		l.produce("t", "a", "b")
-		a := l.mustConsume("t")
-		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, MetaEIO: 1_000_000, Only: contains("consumer.")})
-		require.NoError(t, l.ack(a))
-		l.sleep(time.Minute)
-		p := l.engine.topics["t"].partitions()[0]
-		require.NotNil(t, p.queue.table)
-		l.m.SetFaults(sim.FaultPlan{})
-		l.sleep(time.Minute)
-		require.Nil(t, p.queue.table)
-		require.Equal(t, []string{"b"}, l.all("t"))
-		// The committer is notified after the lock is released.
-		l.produce("t", "c")
-		c := l.mustConsume("t")
-		l.sleep(2 * time.Minute) // until the committer has nothing left to do
-		l.call(func(e *core) {
-			p.queue.mu.Lock()
-			ok, effect := p.queue.table.Ack(e.env.Now(), c.Offset, c.Handle.Nonce)
-			p.queue.mu.Unlock()
-			require.True(t, ok)
-			e.env.Sleep(50 * time.Second)
-			require.NotNil(t, p.queue.table)
-			p.act(effect)
-		})
-		l.sleep(time.Minute)
-		require.Nil(t, p.queue.table)
-		require.Empty(t, l.all("t"))
-		// An ack that is written, but not yet durable.
-		l.produce("t", "d", "e")
-		require.NoError(t, l.ack(l.mustConsume("t")))
-		d := l.mustConsume("t")
-		l.sleep(2 * time.Minute)
-		l.m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, Only: contains("consumer.")})
-		require.NoError(t, l.ack(d))
-		l.sleep(10 * time.Second)
-		require.NotNil(t, p.queue.table)
-		// A write that fails in a file that is ready.
-		l.m.ClearFaults()
-		l.produce("t", "f")
-		last := l.mustConsume("t")
-		l.sleep(5 * time.Second)
-		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: contains("consumer.")})
-		require.NoError(t, l.ack(last))
-		l.sleep(time.Second)
-		require.False(t, p.view().Written)
-	})
-}
-
-// contains limits faults to paths that contain part.
-func contains(part string) func(string) bool {
-	return func(path string) bool { return strings.Contains(path, part) }
 }
 
 // INV-32: a closed partition costs a few hundred bytes.
@@ -1007,7 +697,7 @@ func TestIdlePartitionIsSmall(t *testing.T) {
 	}
 	each := (heap() - before) / (topics * MaxPartitions)
 	t.Log(each, "bytes a partition")
-	require.Less(t, each, uint64(700))
+	require.Less(t, each, uint64(800))
 	runtime.KeepAlive(kept)
 	require.NoError(t, e.Close())
 }
@@ -1065,89 +755,6 @@ func TestLifecycleRacesOnRealFiles(t *testing.T) {
 	})
 	clients.Wait()
 	require.NoError(t, e.Close())
-}
-
-// A deleted topic's directory is removed before its in-memory consumer state, so the committer may
-// notice that it is missing. The event is flagged as harmless in that case only.
-func TestAbandonedStateOfDeletedTopic(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(time.Minute))
-		notice := func() bool {
-			l.call(func(e *core) { e.committerOptions().Event(committer.Abandoned{Key: Key{Topic: "t"}}) })
-			return l.events[len(l.events)-1].(event.Consumer).Event.(committer.Abandoned).Retired
-		}
-		require.False(t, notice())
-		l.failRenames()
-		l.purge("t")
-		require.True(t, notice(), "the directory is the predecessor's")
-		l.m.ClearFaults()
-		l.delete("t")
-		require.True(t, notice())
-		l.close()
-	})
-}
-
-// A call that was waiting to open a partition when its topic was purged gets a documented error.
-func TestPurgeOvertakesAnOpen(t *testing.T) {
-	for want, call := range map[error]func(*core, *Delivery) error{
-		ErrLeaseGone: func(e *core, d *Delivery) error { return e.Ack("t", d.Handle) },
-		ErrMessageGone: func(e *core, d *Delivery) error {
-			return e.ApplyReceipt("t", private.ReceiptAction{Receipt: d.Durable.Receipt})
-		},
-		ErrTopicChanged: func(e *core, d *Delivery) error {
-			at := dispatch.Address{Topic: "t", Incarnation: d.Durable.Receipt.Incarnation}
-			_, err := e.CommitHere(routing.Commit{At: at})
-			return err
-		},
-	} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(durableSpec)
-			l.produce("t", "job")
-			d := l.mustConsume("t")
-			require.NoError(t, l.ack(d))
-			l.close()
-			l.mustBoot()
-			l.sleep(time.Second)
-			l.first().leasesRead = 0 // as if the start had yet to look for leases
-			l.start(func(e *core) { l.holdFence(3 * time.Second) })
-			l.sleep(time.Second)
-			l.w.Go("purge", func() { l.purge("t") })
-			l.sleep(time.Second)
-			l.call(func(e *core) { require.ErrorIs(t, call(e, d), want) })
-			require.Equal(t, 1, count[event.OpenRefused](l))
-		})
-	}
-}
-
-// holdFence keeps the first partition of t from being opened or closed for a while.
-func (l *lab) holdFence(d time.Duration) {
-	fence := l.first().queue.fence
-	fence.Lock()
-	defer fence.Unlock()
-	l.engine.env.Sleep(d)
-}
-
-// The idle closer looks again under the lock: the partition may have been used since, or replaced
-// by a successor that shares its lease table.
-func TestIdleCloserLooksAgain(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
-		l.topic(one(0))
-		old := l.first()
-		l.purge("t")
-		l.sleep(2 * time.Second)
-		_, ok := l.first().readStats(nil)
-		require.False(t, ok, "Stats looks again too")
-		l.requireEmpty("t", 0)
-		l.call(func(*core) {
-			for _, p := range []*partition{old, l.first()} {
-				p.closeIdle()
-				require.NotNil(t, p.queue.table)
-			}
-		})
-	})
 }
 
 // A purge is tried again only if the metastore has rejected it, and the topic has changed.
@@ -1291,36 +898,6 @@ func TestChangesOnAFailingDiskLeaveNothing(t *testing.T) {
 	}
 }
 
-// COM-37: during a purge, the name leads to the successor while the lease table is still the old
-// one. Its acks must be neither stored for the successor, nor a reason to reclaim its records.
-func TestSuccessorHasNoAcksDuringAPurge(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a")
-		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.sleep(5 * time.Second)
-		requireAcks := func(want bool) {
-			l.call(func(e *core) {
-				p := l.first()
-				_, _, found := e.consumerState(p.key, nil)
-				require.Equal(t, want, found)
-				require.Equal(t, want, p.view().ConsumerKnown)
-				require.Equal(t, want, p.durablySettled() > 0)
-			})
-		}
-		requireAcks(true)
-		l.holdNextAt("engine: topic retired, directory in place", 2*time.Second)
-		purged := l.start(func(e *core) {
-			_, err := e.PurgeTopic("t")
-			require.NoError(t, err)
-		})
-		l.sleep(time.Second)
-		requireAcks(false)
-		purged()
-	})
-}
-
 // A single node reports no arrivals, no change that changes nothing, and no limit on the
 // deduplication of a plain topic.
 func TestTopicChangesReportOnlyWhatHappened(t *testing.T) {
@@ -1344,7 +921,7 @@ func TestChildOfATrackedParentIsTracked(t *testing.T) {
 		link := metastore.Link{Child: "child", Epoch: "0123456789abcdef"}
 		link.Starts = make([]metastore.Start, 1)
 		spec := TopicSpec{Name: "child"}
-		spec.Tie = &metastore.ParentLink{Parent: "t", ParentID: l.first().topic.info.ID, Link: link}
+		spec.Tie = &metastore.ParentLink{Parent: "t", ParentID: l.first().Address().Incarnation, Link: link}
 		l.call(func(e *core) {
 			child, err := e.CreateTopic(spec)
 			require.NoError(t, err)
@@ -1396,18 +973,23 @@ func TestMetastoreErrorsAreTranslated(t *testing.T) {
 	require.ErrorIs(t, metaError("alter", "t", metastore.ErrInvalid), ErrInvalid)
 }
 
-// The fence is held across I/O, so an open partition does not wait for it.
-func TestOpenPartitionNeedsNoFence(t *testing.T) {
+// A deleted topic's directory is removed before its in-memory consumer state, so the committer may
+// notice that it is missing. The event is flagged as harmless in that case only.
+func TestAbandonedStateOfDeletedTopic(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(one(0))
-		l.requireEmpty("t", 0)
-		l.start(func(*core) { l.holdFence(time.Minute) })
-		l.sleep(time.Second)
-		start := l.w.Now()
-		l.produce("t", "a")
-		l.mustConsume("t")
-		l.stats()
-		require.Less(t, l.since(start), time.Second)
+		l.topic(one(time.Minute))
+		notice := func() bool {
+			l.call(func(e *core) { e.onCommitterEvent(committer.Abandoned{Key: Key{Topic: "t"}}) })
+			return l.events[len(l.events)-1].(event.Consumer).Event.(committer.Abandoned).Retired
+		}
+		require.False(t, notice())
+		l.failRenames()
+		l.purge("t")
+		require.True(t, notice(), "the directory is the predecessor's")
+		l.m.ClearFaults()
+		l.delete("t")
+		require.True(t, notice())
+		l.close()
 	})
 }

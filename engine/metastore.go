@@ -57,6 +57,8 @@ func (e *core) openMetastore(mark *statefile.CleanMark) error {
 			return err == nil
 		},
 	})
+	e.shared.AttachMetastore(e.meta, e.dirs)
+
 	// A previous process may have died before syncing its directory entries.
 	if err := e.dirs.Sync(); err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
+	"narad/engine/internal/partition"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/dispatch"
@@ -22,52 +23,14 @@ import (
 	"narad/sim"
 )
 
-// moveSource is the owner of t's only partition, which has three messages and a target.
-type moveSource struct {
-	*peer
-	at metastore.PartitionEpoch
-}
-
-func inMove(t *testing.T, tracked bool, scenario func(s *moveSource)) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.leader.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: tracked})
-		c.sleep(200 * time.Millisecond)
-		info, _ := c.meta.Topic("t")
-		a := c.meta.Placement("t").Of(0)
-		i := slices.IndexFunc(c.nodes, func(n *peer) bool { return n.name == a.Owner })
-		at := metastore.PartitionEpoch{Topic: "t", Incarnation: info.ID, Epoch: a.Epoch}
-		s := &moveSource{c.nodes[i], at}
-		for range 3 {
-			s.call(func(*core) { require.NoError(t, s.commit(at.Epoch)) })
-		}
-		s.decide(metastore.SetTarget(at, c.nodes[(i+1)%3].name))
-		scenario(s)
-	})
-}
-
-// decide applies a change to the cluster's metastore, and lets the nodes follow it.
-func (s *moveSource) decide(change metastore.Change) {
-	var err error
-	s.c.meta, err = s.c.meta.Apply(change)
-	require.NoError(s.t, err)
-	s.sleep(200 * time.Millisecond)
-}
-
-func (s *moveSource) commit(epoch uint64) error {
-	_, err := s.engine.CommitHere(routing.Commit{
-		At: routing.AddressOf(s.at), Epoch: epoch, Records: []segment.Record{{Payload: []byte("m")}},
-	})
-	return err
-}
-
 func (s *moveSource) requireHalted() {
 	s.requireNoLease("t")
 	s.call(func(e *core) {
 		require.True(s.t, e.Halted(s.at))
 		require.ErrorIs(s.t, s.commit(0), private.ErrFrozen)
-		_, err := s.first().Commit([]segment.Record{{Payload: []byte("m")}})
+		_, err := e.topics["t"].destinations()[0].Commit([]segment.Record{{Payload: []byte("m")}})
 		require.ErrorIs(s.t, err, dispatch.ErrLater, "the dispatcher must not reroute")
-		require.Zero(s.t, s.first().topic.Available())
+		require.Zero(s.t, e.topics["t"].Available())
 	})
 }
 
@@ -81,7 +44,7 @@ func TestOfferedPartitionStops(t *testing.T) {
 			e.env.Sleep(time.Second)
 			require.NoError(t, e.Offer(s.at, env.Forever))
 		})
-		s.topic(TopicSpec{Name: "other", Partitions: 1}) // any change makes the follower look again
+		s.topic(TopicSpec{Name: "other", Partitions: 1}) // any change makes the reconciler look again
 		s.requireHalted()
 		s.m.PowerLoss()
 		s.up()
@@ -176,84 +139,13 @@ func TestDepartedPartitionSavesItsAcks(t *testing.T) {
 			require.ErrorIs(t, s.commit(0), private.ErrElsewhere)
 			require.ErrorIs(t, e.Seal(s.at, 0), private.ErrElsewhere)
 		})
-		state, _, err := committer.Recover(s.partitionDir(), s.partition().identity(), 3)
+		state, _, err := committer.Recover(s.partitionDir(), identityOf(s.partition()), 3)
 		require.NoError(t, err)
 		require.EqualValues(t, 0, state.Committed)
 		s.m.ClearFaults()
 		s.sleep(2 * topicdir.Retry)
 		require.NoError(t, inTopic())
 	})
-}
-
-// Delays run and dead letters are forwarded without a consumer, also on a node that has restarted.
-func TestArrivalOpensTheLedger(t *testing.T) {
-	inMove(t, true, func(s *moveSource) {
-		s.sleep(time.Second)
-		s.call(func(*core) { require.NoError(t, s.commit(s.at.Epoch)) })
-		s.sleep(time.Second) // a batch after the checkpoint shows that the ledger was in use
-		s.m.CrashProcess()
-		s.up()
-		s.sleep(time.Second)
-		require.NotNil(t, s.partition().tracker())
-	})
-}
-
-// RCL-03: nothing is reclaimed under a planned move, even one that begins during the survey, or
-// without every member's answer.
-func TestReclaimWaitsForMovesAndMembers(t *testing.T) {
-	inMove(t, false, func(s *moveSource) {
-		s.alter("t", TopicPatch{DeleteAcked: new(true)})
-		for range 3 {
-			require.NoError(t, s.ack(s.mustConsume("t")))
-		}
-		require.Equal(t, 1, s.requireKept(0, private.PinMove).Segments, "nor is a segment sealed")
-
-		target := s.c.meta.Placement("t").Of(0).Target
-		s.silent = target
-		s.decide(metastore.CancelMove(s.at))
-		s.requireKept(0, private.PinNode)
-
-		s.at.Epoch = s.c.meta.Placement("t").Of(0).Epoch
-		s.onSurvey = func() {
-			s.silent, s.onSurvey = "", nil
-			var err error
-			s.c.meta, err = s.c.meta.Apply(metastore.SetTarget(s.at, target))
-			require.NoError(t, err)
-			s.store.Publish(s.c.meta)
-		}
-		s.requireKept(0, private.PinMove)
-		s.decide(metastore.CancelMove(s.at))
-		s.requireKept(3, "")
-	})
-}
-
-// RCL-07: a silent node is not named while the messages would stay even if it answered.
-func TestSilentNodeIsBlamedLast(t *testing.T) {
-	for want, hold := range map[private.PinCause]func(s *moveSource){
-		private.PinChild: func(s *moveSource) {
-			s.topic(TopicSpec{Name: "child", Partitions: 1})
-			s.attach("t", "child", 0)
-		},
-		private.PinPending: func(s *moveSource) {
-			s.m.SetFaults(sim.FaultPlan{SyncEIO: 1e6, Only: named("consumer.ahead")})
-		},
-	} {
-		inMove(t, false, func(s *moveSource) {
-			s.decide(metastore.CancelMove(s.at))
-			s.alter("t", TopicPatch{DeleteAcked: new(true)})
-			s.silent = "another"
-			for range 3 {
-				require.NoError(t, s.ack(s.mustConsume("t")))
-			}
-			s.sleep(sealAfter - sweepInterval)
-			require.Equal(t, private.PinPending, s.first().view().Pin.By, "the segment is active")
-
-			hold(s)
-			s.call(func(*core) { require.NoError(t, s.commit(0)) })
-			require.NoError(t, s.ack(s.mustConsume("t")))
-			require.Equal(t, 2, s.requireKept(0, want).Segments)
-		})
-	}
 }
 
 // MOV-04: a restarted source keeps even a run that its journal no longer names, because the
@@ -309,7 +201,7 @@ func TestLedgerIsCutAheadOfTheMetastore(t *testing.T) {
 					}
 				})
 			}
-			require.False(t, s.first().topic.settings.Load().Tracked)
+			require.False(t, s.engine.IsTracked("t"))
 			s.staleMeta = false
 			s.sleep(time.Second)
 			for offset := range 3 {
@@ -326,7 +218,7 @@ func TestLapsedMemberRedrivesNothing(t *testing.T) {
 		s.lapsed = true
 		s.call(func(e *core) {
 			result, err := e.Redrive(RedriveRequest{Topic: "t", To: "other"})
-			require.ErrorIs(t, err, errUnconfirmedMember)
+			require.ErrorIs(t, err, partition.ErrUnconfirmedMember)
 			require.Zero(t, result.Moved)
 		})
 	})
@@ -371,33 +263,6 @@ func TestSealCostsNoDelivery(t *testing.T) {
 	}
 }
 
-// Each step of a move is reported once. A partition that has left has no cursors here.
-func TestEventsOfAMove(t *testing.T) {
-	inMove(t, false, func(s *moveSource) {
-		p, link := s.partition(), metastore.Link{Epoch: "0123456789abcdef"}
-		target := s.c.meta.Placement("t").Of(0).Target
-		s.mustConsume("t")
-		s.call(func(e *core) {
-			file := topicdir.Cursors{Cursors: []topicdir.Cursor{{Epoch: link.Epoch}}}
-			require.NoError(t, e.SaveCursors(p.Address(), 0, file, []uint32{1}))
-			require.NoError(t, e.Seal(s.at, 10*drainPoll))
-		})
-		s.decide(metastore.CancelMove(s.at))
-		s.at.Epoch = s.c.meta.Placement("t").Of(0).Epoch
-		s.decide(metastore.SetTarget(s.at, target))
-		s.decide(metastore.Flip(s.at))
-
-		var phases []event.Phase
-		for _, v := range eventsOf[event.PhaseChanged](s.lab) {
-			phases = append(phases, v.To)
-		}
-		require.Equal(t, []event.Phase{event.Frozen, event.Sealed, event.Serving}, phases)
-		require.Equal(t, 1, count[event.PartitionArrived](s.lab))
-		_, reported := p.savedCursor(link)
-		require.False(t, reported)
-	})
-}
-
 // A purge overtakes a move that waits for the directory, which is then the successor's.
 func TestNoCopyArrivesInASuccessor(t *testing.T) {
 	inMove(t, false, func(s *moveSource) {
@@ -406,7 +271,7 @@ func TestNoCopyArrivesInASuccessor(t *testing.T) {
 			MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: contains(topicdir.ListDir),
 		})
 		s.holdChanges(3 * time.Second)
-		s.call(func(e *core) { e.follower.loop.Wake() })
+		s.call(func(e *core) { e.reconciler.loop.Wake() })
 		s.sleep(time.Second)
 		copied := s.start(func(e *core) {
 			err := e.InTopic(s.at, func(vfs.Dir) error { return nil })

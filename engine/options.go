@@ -168,3 +168,6 @@ func (o Options) Validate() error {
 	}
 	return nil
 }
+
+// coldRounds is the default ColdRetentionInterval, in retention rounds.
+const coldRounds = 5

@@ -8,6 +8,7 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
+	"narad/engine/internal/partition"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/private"
@@ -71,7 +72,7 @@ func TestTickInterval(t *testing.T) {
 
 // CFG-08, CFG-10: the documented intervals that are not configurable.
 func TestFixedTimes(t *testing.T) {
-	require.Equal(t, time.Second, sweepInterval)
+	require.Equal(t, time.Second, partition.SweepInterval)
 }
 
 func TestCompressionLevelIsChecked(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"narad/engine/event"
+	"narad/engine/internal/entry"
 	"narad/internal/dispatch"
 	"narad/internal/private"
 	"narad/internal/routing"
@@ -54,7 +55,7 @@ func (t *topic) storeInOrder(messages []Message, records []segment.Record) error
 // storeApart is like storeInOrder, but a partition that refuses its share does not keep the others
 // from storing theirs. It is for a caller that will not repeat the stored messages; see storedOf.
 func (t *topic) storeApart(messages []Message, records []segment.Record) error {
-	indexesOf := make([][]int, len(t.partitions()))
+	indexesOf := make([][]int, len(t.Partitions()))
 	for _, m := range t.route(messages, records) {
 		indexesOf[m.partition] = append(indexesOf[m.partition], m.index)
 	}
@@ -89,7 +90,7 @@ func itemsAt[T any](all []T, indexes []int) []T {
 
 // partLength returns how many of the records one entry or commit would hold.
 func (t *topic) partLength(records []segment.Record) (n int) {
-	for bytes := 0; n < len(records) && bytes < t.engine.env.Limit(entryBytes); n++ {
+	for bytes := 0; n < len(records) && bytes < t.engine.env.Limit(entry.TargetBytes); n++ {
 		bytes += records[n].Size()
 	}
 	return n
@@ -97,7 +98,7 @@ func (t *topic) partLength(records []segment.Record) (n int) {
 
 // share is the part of a batch that goes to one partition.
 type share struct {
-	p       *partition
+	to      *destination
 	records []segment.Record
 	err     error
 }
@@ -107,8 +108,8 @@ func (t *topic) commitAtOwners(messages []Message, records []segment.Record) err
 	var shares []*share
 	shareOf := make([]*share, len(messages))
 	for _, m := range t.route(messages, records) {
-		if len(shares) == 0 || shares[len(shares)-1].p.index != m.partition {
-			shares = append(shares, &share{p: t.partitions()[m.partition]})
+		if len(shares) == 0 || shares[len(shares)-1].to.p.Index() != m.partition {
+			shares = append(shares, &share{to: t.destinations()[m.partition]})
 		}
 		s := shares[len(shares)-1]
 		s.records = append(s.records, records[m.index])
@@ -118,7 +119,7 @@ func (t *topic) commitAtOwners(messages []Message, records []segment.Record) err
 	// The partitions that are likely to refuse go first, so that the batch then has no effect.
 	var doubtful, others []*share
 	for _, s := range shares {
-		if s.p.looksAvailable() {
+		if s.to.looksAvailable() {
 			others = append(others, s)
 		} else {
 			doubtful = append(doubtful, s)
@@ -147,12 +148,12 @@ func (t *topic) commitAtOwners(messages []Message, records []segment.Record) err
 // commitShares commits to the partitions concurrently, and returns the first error.
 func (t *topic) commitShares(shares []*share) error {
 	if len(shares) == 1 {
-		shares[0].err = shares[0].p.commitAtOwner(shares[0].records)
+		shares[0].err = shares[0].to.commitAtOwner(shares[0].records)
 		return shares[0].err
 	}
 	commits := t.engine.env.NewGroup()
 	for _, s := range shares {
-		commits.Go("direct commit", func() { s.err = s.p.commitAtOwner(s.records) })
+		commits.Go("direct commit", func() { s.err = s.to.commitAtOwner(s.records) })
 	}
 	commits.Wait()
 	for _, s := range shares {
@@ -164,11 +165,11 @@ func (t *topic) commitShares(shares []*share) error {
 }
 
 // looksAvailable reports whether this node knows of no reason for a commit to fail.
-func (p *partition) looksAvailable() bool {
-	if p.here() {
-		return p.phase() == event.Serving && p.refusedNow() == nil
+func (d *destination) looksAvailable() bool {
+	if d.p.Here() {
+		return d.p.Phase() == event.Serving && d.p.RefusedNow() == nil
 	}
-	return p.Reach() == dispatch.Remote
+	return d.Reach() == dispatch.Remote
 }
 
 const (
@@ -180,12 +181,12 @@ const (
 
 // commitAtOwner stores records in the partition, wherever that is. Unless the error matches
 // ErrOutcomeUnknown, none of them is stored.
-func (p *partition) commitAtOwner(records []segment.Record) error {
-	e := p.topic.engine
+func (d *destination) commitAtOwner(records []segment.Record) error {
+	e := d.topic.engine
 	until := e.env.Now().Add(directWait)
 	for {
-		mayPass, err := p.tryCommit(routing.Commit{At: p.Address(), Records: records})
-		if !mayPass || e.env.Now() >= until || e.gate.isClosed() {
+		mayPass, err := d.tryCommit(routing.Commit{At: d.Address(), Records: records})
+		if !mayPass || e.env.Now() >= until || e.gate.IsClosed() {
 			return err
 		}
 		e.env.Sleep(directPoll)
@@ -193,16 +194,16 @@ func (p *partition) commitAtOwner(records []segment.Record) error {
 }
 
 // tryCommit makes one attempt. mayPass is set if it was refused for a reason that may soon be gone.
-func (p *partition) tryCommit(c routing.Commit) (mayPass bool, err error) {
-	e := p.topic.engine
-	local := p.here()
+func (d *destination) tryCommit(c routing.Commit) (mayPass bool, err error) {
+	e := d.topic.engine
+	local := d.p.Here()
 	switch {
-	case p.topic.replaced.Load():
+	case d.topic.replaced.Load():
 		err = ErrTopicChanged
 	case local:
-		_, err = p.admitAndCommit(c)
-	case p.Reach() == dispatch.Dead:
-		return false, p.unavailable()
+		_, err = d.admitAndCommit(c)
+	case d.Reach() == dispatch.Dead:
+		return false, d.unavailable()
 	default:
 		_, err = e.opts.Cluster.Send(c)
 	}
@@ -213,69 +214,22 @@ func (p *partition) tryCommit(c routing.Commit) (mayPass bool, err error) {
 	case err == nil:
 		return false, nil
 	case errors.Is(err, ErrTopicChanged):
-		now, _ := e.topic(p.key.Topic)
-		return now == p.topic, err // the caller's retry would find this incarnation again
+		now, _ := e.topic(d.topic.info.Name)
+		return now == d.topic, err // the caller's retry would find this incarnation again
 	case moving:
-		return true, p.unavailable()
+		return true, d.unavailable()
 	case errors.Is(err, dispatch.ErrNotStored):
 		// An owner that responds may have just passed the partition on.
-		return !local && p.Reach() != dispatch.Unreachable, p.unavailable()
+		return !local && d.Reach() != dispatch.Unreachable, d.unavailable()
 	case !local:
 		return false, private.OutcomeUnknown(fmt.Errorf("%w: %v", private.ErrOwnerSilent, err))
 	}
 	return false, err
 }
 
-// unavailable returns the error for a produce that p has refused. It leaves out the cause, which
+// unavailable returns the error for a produce that d has refused. It leaves out the cause, which
 // may name files, and which the owner has reported.
-func (p *partition) unavailable() error {
+func (d *destination) unavailable() error {
 	return fmt.Errorf("%w: partition %d of topic %s takes no messages now, and an ordered topic "+
-		"stores them nowhere else", ErrUnavailable, p.index, p.key.Topic)
-}
-
-// isDirect reports whether c comes from commitAtOwner. A dispatcher's records, and a parent's, have
-// origins.
-func (p *partition) isDirect(c routing.Commit) bool {
-	return p.topic.info.Ordered && p.replica == nil && len(c.Records) > 0 &&
-		c.Records[0].Origin.IsZero()
-}
-
-// commitDirect is commit for the records of a direct produce. They are never sent again, so they
-// need no search for their origins, and concurrent producers can share a sync. An error from the
-// partition's files matches either dispatch.ErrNotStored or ErrOutcomeUnknown.
-func (p *partition) commitDirect(c routing.Commit) (r segment.Receipt, err error) {
-	notStored := func(err error) error { return fmt.Errorf("%w: %w", dispatch.ErrNotStored, err) }
-	if err := p.beginCommit(c.Epoch); isRefusal(err) {
-		return r, notStored(err)
-	} else if err != nil {
-		return r, err
-	}
-	defer p.endCommit()
-	log, err := p.openLog()
-	if isRefusal(err) {
-		p.topic.engine.emit(event.OpenFailed{Key: p.key, Err: err})
-		return r, notStored(err)
-	}
-	if err != nil {
-		return r, err
-	}
-	p.openForDedup(c.Records)
-	if c.Abandoned != nil && c.Abandoned() {
-		return r, segment.ErrAbandoned
-	}
-
-	r.Base, err = log.Commit(c.Records)
-	p.topic.engine.trackers.want(p)
-	if err != nil && log.Err() != nil {
-		p.dropLog(log)
-	}
-	switch {
-	case err == nil:
-		return r, nil
-	case errors.Is(err, segment.ErrClosed):
-		return r, notStored(err)
-	case isFull(err):
-		return r, private.OutcomeUnknown(fmt.Errorf("%w: %w", ErrDiskFull, err))
-	}
-	return r, private.OutcomeUnknown(&refusedError{err}) // the records may reappear after a crash
+		"stores them nowhere else", ErrUnavailable, d.p.Index(), d.topic.info.Name)
 }

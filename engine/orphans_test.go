@@ -297,7 +297,7 @@ func TestDeleteAfterAnIncompletePurge(t *testing.T) {
 			l.topic(one(0))
 			l.produce("t", "old")
 			require.NotNil(t, l.mustConsume("t"))
-			stale := "t.stale-" + string(l.first().topic.info.ID)
+			stale := "t.stale-" + string(l.first().Address().Incarnation)
 			if first < 8 {
 				l.m.ArmFault(sim.FailEIO, sim.OpOpen, "data/topics", first+1)
 			} else {
@@ -305,7 +305,7 @@ func TestDeleteAfterAnIncompletePurge(t *testing.T) {
 			}
 			l.call(func(e *core) { e.PurgeTopic("t") }) // it may fail
 			if first == 8 {
-				l.sleep(10 * time.Millisecond) // the follower fails to complete it too
+				l.sleep(10 * time.Millisecond) // the reconciler fails to complete it too
 			}
 			l.m.ClearFaults()
 			l.call(func(e *core) { require.NoError(t, e.DeleteTopic("t")) })
@@ -527,14 +527,6 @@ func TestQuarantinedMountPointKeepsItsName(t *testing.T) {
 		})
 		l.topic(one(0))
 	})
-}
-
-// failRenames makes every rename in topics/ fail.
-func (l *lab) failRenames() {
-	inTopics := func(path string) bool {
-		return strings.Count(path, "/") == 2 && strings.HasPrefix(path, "data/topics/")
-	}
-	l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRename, Only: inTopics})
 }
 
 // After an incomplete purge, a topic has two directories. Neither is kept once it is deleted,

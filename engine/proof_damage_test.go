@@ -63,14 +63,6 @@ func specimens(t *testing.T) (list []*fixture) {
 	return list
 }
 
-func openData(d *disk.Disk) vfs.Dir {
-	root, err := disk.FS(d).OpenRoot("data", false)
-	if err != nil {
-		panic(err)
-	}
-	return root
-}
-
 // syncAll makes everything durable.
 func syncAll(dir vfs.Dir) {
 	entries, err := dir.List()

@@ -479,8 +479,11 @@ func (t *trial) finish(p promise) {
 		f.drain(t.engine, Key{Topic: "t", Partition: n})
 		k := Key{Topic: "t", Partition: n}
 		f.hw[k], f.ends[k] = stats[n].HighWatermark, stats[n].HighWatermark
-		tp, _ := t.engine.topic("t")
-		f.seeded[k] = tp.partitions()[n].queue.table.Snapshot(nil)
+		m, _, err := mustTopic(t.engine, "t").Partitions()[n].Manifest(0, t.engine.retention.Clock())
+		if err != nil {
+			t.failf("the acks of %v: %w", k, err)
+		}
+		f.seeded[k] = inflight.State{Committed: m.Committed, Ahead: m.Ahead}
 	}
 	if err := f.check(p); err != nil {
 		t.failf("final run: %w", err)
@@ -504,14 +507,8 @@ func (t *trial) finish(p promise) {
 
 // acked returns the handles of everything that finish has leased.
 func (t *trial) acked(f *found) (list []inflight.Handle) {
-	tp, _ := t.engine.topic("t")
 	for _, at := range sortedPlaces(f.delivered) {
-		p := tp.partitions()[at.Key.Partition]
-		if lease, ok := p.queue.table.Lookup(at.Offset); ok {
-			list = append(list, inflight.Handle{Partition: at.Key.Partition, Offset: at.Offset, Nonce: lease.Nonce})
-		} else {
-			t.failf("%v was delivered and is not leased", at)
-		}
+		list = append(list, f.handles[at])
 	}
 	return list
 }

@@ -13,7 +13,6 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
-	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
@@ -252,19 +251,20 @@ type found struct {
 	seeded      map[Key]inflight.State
 	reports     map[Key]bool // consumer state with a slot or file that counted as damaged
 	delivered   map[place]string
-	skipped     map[place]error // CorruptSkipped
-	refused     map[Key]error   // partitions that cannot be consumed
-	altered     error           // a message whose contents changed
-	loud        []Event         // unexpected events
-	quarantined []Event         // directories that belong to no topic
-	cut         []Event         // file tails that were treated as incomplete writes
-	parked      bool            // there was a spill log
-	named       []wal.Damaged   // WAL records reported as corrupt
+	handles     map[place]inflight.Handle // of the last deliveries
+	skipped     map[place]error           // CorruptSkipped
+	refused     map[Key]error             // partitions that cannot be consumed
+	altered     error                     // a message whose contents changed
+	loud        []Event                   // unexpected events
+	quarantined []Event                   // directories that belong to no topic
+	cut         []Event                   // file tails that were treated as incomplete writes
+	parked      bool                      // there was a spill log
+	named       []wal.Damaged             // WAL records reported as corrupt
 }
 
 func newFound() *found {
 	return &found{hw: map[Key]int64{}, ends: map[Key]int64{}, seeded: map[Key]inflight.State{}, reports: map[Key]bool{}, delivered: map[place]string{},
-		skipped: map[place]error{}, refused: map[Key]error{}}
+		handles: map[place]inflight.Handle{}, skipped: map[place]error{}, refused: map[Key]error{}}
 }
 
 func (f *found) observe(v Event) {
@@ -349,6 +349,7 @@ func (f *found) drain(e *core, k Key) {
 				f.altered = err
 			}
 			f.delivered[place{k, d.Offset}] = id
+			f.handles[place{k, d.Offset}] = d.Handle
 		}
 	}
 }
@@ -628,33 +629,4 @@ func TestProofScenario(t *testing.T) {
 		}
 	}
 	t.Logf("%d messages, %v", next, files)
-}
-
-// walk visits all files on a disk in path order.
-func walk(d *disk.Disk, emit func(path string, size int64)) {
-	root, err := disk.FS(d).OpenRoot("data", false)
-	if err != nil {
-		panic(err)
-	}
-	defer root.Close()
-	walkDir(root, "data", emit)
-}
-
-func walkDir(dir vfs.Dir, at string, emit func(path string, size int64)) {
-	entries, err := dir.List()
-	if err != nil {
-		panic(err)
-	}
-	for _, e := range entries {
-		if !e.Dir {
-			emit(at+"/"+e.Name, e.Size)
-			continue
-		}
-		sub, err := dir.OpenDir(e.Name)
-		if err != nil {
-			panic(err)
-		}
-		walkDir(sub, at+"/"+e.Name, emit)
-		sub.Close()
-	}
 }

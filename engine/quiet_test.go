@@ -13,12 +13,10 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/env"
-	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/private"
 	"narad/segment"
 	"narad/sim"
-	"narad/sim/disk"
 )
 
 // Tests of quiet partitions, retention gaps and consumer state recovery, in virtual time.
@@ -149,26 +147,6 @@ func TestQuietWindowsLoseNothing(t *testing.T) {
 		require.EqualValues(t, n-1, l.committed())
 		require.Positive(t, l.withheld(inflight.AllReserved))
 	})
-}
-
-// partitionDir is the only partition's directory, opened behind the node's back.
-func (l *lab) partitionDir() vfs.Dir {
-	dir, err := disk.FS(l.m.Disk()).OpenRoot("data/topics/t/p00000", false)
-	require.NoError(l.t, err)
-	return dir
-}
-
-// logs lists the segments of the only partition, oldest first.
-func (l *lab) logs(dir vfs.Dir) (names []string) {
-	infos, err := dir.List()
-	require.NoError(l.t, err)
-	for _, info := range infos {
-		if strings.HasSuffix(info.Name, ".log") {
-			names = append(names, info.Name)
-		}
-	}
-	sort.Strings(names)
-	return names
 }
 
 // withGap creates a topic from which retention has removed all but the newest segments before any
@@ -433,7 +411,7 @@ func TestConsumerStateComesFromItsOwnFiles(t *testing.T) {
 			require.NoError(t, l.ack(l.mustConsume("t")))
 		}
 		var identity uint64
-		l.call(func(e *core) { identity = e.topics["t"].partitions()[0].identity() })
+		l.call(func(e *core) { identity = identityOf(e.topics["t"].Partitions()[0]) })
 		l.close()
 		require.NoError(t, committer.Reseed(l.partitionDir(), identity, committer.State{Committed: 2, Ahead: []int64{4}}))
 		l.mustBoot()
@@ -444,7 +422,7 @@ func TestConsumerStateComesFromItsOwnFiles(t *testing.T) {
 	})
 }
 
-// COM-50, Q-59 (BUG-125): a slow disk while one partition's lease table is created under the fence
+// COM-50, Q-59 (BUG-125): a slow disk while one partition's lease table is created under openMu
 // does not block other partitions.
 func TestSlowConsumerStateBlocksNoOthers(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -520,33 +498,4 @@ func TestSingleCadence(t *testing.T) {
 		})
 	}
 	require.Positive(t, lost)
-}
-
-// Large messages are read largeReaders at a time, however many consumers there are.
-func TestLargeReadsTakeTurns(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		const rounds = 3
-		l.mustBoot()
-		l.topic(one(time.Hour))
-		for range 1 + rounds*largeReaders {
-			l.into(0, make([]byte, largeMessage))
-		}
-		l.close()
-		l.mustBoot() // with an empty cache
-		l.mustConsume("t")
-		l.m.SetLatency(sim.Latency{Waits: 1_000_000, Read: sim.Range{Min: time.Second, Max: time.Second}})
-		start := l.w.Now()
-		var consumers []func()
-		for range rounds * largeReaders {
-			consumers = append(consumers, l.start(func(e *core) {
-				d, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
-				require.NoError(t, err)
-				require.Len(t, d.Payload, largeMessage)
-			}))
-		}
-		for _, wait := range consumers {
-			wait()
-		}
-		require.Equal(t, rounds*time.Second, l.since(start).Round(time.Second))
-	})
 }

@@ -13,12 +13,6 @@ import (
 	"narad/segment"
 )
 
-func (l *lab) redrive(r RedriveRequest) (result RedriveResult, err error) {
-	r.Topic = "dead"
-	l.call(func(e *core) { result, err = e.Redrive(r) })
-	return result, err
-}
-
 // kill produces messages to t and rejects them.
 func (l *lab) kill(messages ...Message) (last *Delivery) {
 	l.t.Helper()

@@ -16,26 +16,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/topicdir"
-	"narad/sim"
-	"narad/sim/disk"
 )
-
-// onDisk modifies the topic directories of a machine whose engine is stopped.
-func (l *lab) onDisk(do func(topics vfs.Dir)) {
-	topics, err := disk.FS(l.m.Disk()).OpenRoot("data/topics", false)
-	require.NoError(l.t, err)
-	do(topics)
-	require.NoError(l.t, topics.Sync())
-	require.NoError(l.t, topics.Close())
-}
-
-// setID overwrites an incarnation file.
-func setID(t *testing.T, topics vfs.Dir, topic string, id base.Incarnation) {
-	dir, err := topics.OpenDir(topic)
-	require.NoError(t, err)
-	require.NoError(t, vfs.ReplaceFile(dir, metastore.IncarnationFile, []byte(id)))
-	require.NoError(t, dir.Close())
-}
 
 // A topic whose directory cannot be verified is refused with an error that names the file and the
 // remedy, and other topics are unaffected. Its accepted messages wait, and are delivered after a
@@ -242,58 +223,6 @@ func TestRefusalFollowsItsCause(t *testing.T) {
 	})
 }
 
-// TOK-06: other nodes are told of exactly the messages that a consume could get.
-func TestAvailableFollowsRefusalsAndPauses(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 2})
-		l.into(0, texts(1)...)
-		l.into(1, texts(2)...)
-		l.close()
-		l.mustBoot()
-		expect := func(available, refused, reports int) {
-			t.Helper()
-			l.call(func(e *core) {
-				require.Equal(t, available, e.topics["t"].Available())
-				require.Equal(t, refused, e.RefusedPartitions())
-			})
-			require.Equal(t, reports, count[event.PartitionRefused](l))
-		}
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: contains("p00000")})
-		expect(2, 1, 1)
-		l.m.ClearFaults()
-		expect(2, 1, 1) // it is too early to look again
-		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t/p00000", "t/away")) })
-		l.sleep(refusalBackoff)
-		expect(2, 1, 2)
-		l.call(func(e *core) {
-			require.Error(t, e.InDirectory(l.first().Address(), func(vfs.Dir) error { return nil }))
-		})
-		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t/away", "t/p00000")) })
-		l.sleep(refusalBackoff)
-		l.call(func(e *core) { require.Equal(t, 3, e.topics["t"].Available()) })
-		l.alter("t", TopicPatch{Tracked: new(true)})
-		l.call(func(e *core) {
-			for e.topics["t"].Available() != 3 { // it does not wait for another task's refill
-				require.True(t, slices.ContainsFunc(e.topics["t"].partitions(), awaitRefill))
-			}
-		})
-		l.alter("t", TopicPatch{DeliveryPaused: new(true)})
-		l.call(func(e *core) { require.Zero(t, e.topics["t"].Available()) })
-		require.Equal(t, 1, count[event.TopicPaused](l))
-	})
-}
-
-// awaitRefill waits for a refill of p's ledger that is in progress, and reports whether one was.
-func awaitRefill(p *partition) (busy bool) {
-	refilling := p.tracker().refilling
-	if busy = !refilling.TryLock(); busy {
-		refilling.Lock()
-	}
-	refilling.Unlock()
-	return busy
-}
-
 func TestRepairWakesConsumers(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -312,30 +241,6 @@ func TestRepairWakesConsumers(t *testing.T) {
 	})
 }
 
-// A log that cannot be opened is reported by a commit and by a count of the available messages,
-// although the ledger is open. Only a use that succeeds ends the refusal.
-func TestLogCannotBeReopened(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(oneTracked)
-		p := l.first()
-		l.call(func(e *core) {
-			_, err := p.openLog()
-			require.NoError(t, err)
-			require.Zero(t, p.available(), "it has no lease table")
-			require.Zero(t, p.topic.Available())
-			p.dropLog(p.log)
-			l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: contains("p00000")})
-			require.Zero(t, p.available())
-			require.Zero(t, p.topic.Available())
-			require.ErrorIs(t, p.noteOutcome(ErrClosed), ErrClosed)
-			require.Equal(t, 1, e.RefusedPartitions())
-		})
-		l.into(0, []byte("a"))
-		require.Positive(t, count[event.OpenFailed](l))
-	})
-}
-
 // What one node cannot read says nothing about a partition that another node has taken over.
 func TestRefusalsStayWithTheirNode(t *testing.T) {
 	inMove(t, true, func(s *moveSource) {
@@ -343,8 +248,8 @@ func TestRefusalsStayWithTheirNode(t *testing.T) {
 		s.decide(metastore.Flip(s.at))
 		s.call(func(e *core) {
 			p := s.first()
-			_ = p.noteOutcome(syscall.EIO) // a read that began before the move
-			p.topic.refuse(syscall.EIO)
+			_ = p.NoteOutcome(syscall.EIO) // a read that began before the move
+			e.topics["t"].refuse(syscall.EIO)
 			require.Zero(t, e.RefusedPartitions())
 			_, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 			require.ErrorIs(t, err, ErrEmpty)
@@ -359,8 +264,8 @@ func TestRefusalsStayWithTheirNode(t *testing.T) {
 func TestAwaitedPartitionIsEmpty(t *testing.T) {
 	inMove(t, false, func(s *moveSource) {
 		s.call(func(e *core) {
-			e.changing.Lock() // keeps the follower from serving it again
-			s.first().vacate(event.Awaited)
+			e.changing.Lock() // keeps the reconciler from serving it again
+			s.first().Vacate(event.Awaited)
 		})
 		s.requireNoLease("t")
 	})

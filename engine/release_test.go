@@ -1,21 +1,14 @@
 package engine
 
 import (
-	"errors"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"narad/engine/event"
-	"narad/inflight"
 	"narad/internal/dispatch"
-	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/record"
-	"narad/internal/topicdir"
-	"narad/segment"
 	"narad/sim"
 )
 
@@ -111,48 +104,12 @@ func TestClosedBeforeItWaits(t *testing.T) {
 		l.call(func(e *core) {
 			start := e.env.Now()
 			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 20 * time.Second, Waiting: func() {
-				require.True(t, e.gate.close())
+				require.True(t, e.gate.Close())
 				e.wakeAllWaiters()
 			}})
 			require.ErrorIs(t, err, ErrClosed)
 			require.Less(t, e.env.Now().Sub(start), time.Second)
 		})
-	})
-}
-
-// LOG-19: if a consume on a purged incarnation releases a lease in the successor's table, the
-// successor's consumers are woken.
-func TestSuccessorIsWoken(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "old")
-		l.mustConsume("t")
-		var old *partition
-		var lease inflight.Lease
-		l.call(func(e *core) {
-			topic, err := e.topic("t")
-			require.NoError(t, err)
-			old = topic.partitions()[0]
-			_, err = e.PurgeTopic("t")
-			require.NoError(t, err)
-			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("new")}))
-			s, err := e.Stats("t")
-			for ; s[0].HighWatermark == 0; s, err = e.Stats("t") {
-				require.NoError(t, err)
-				e.env.Sleep(time.Millisecond)
-			}
-			old.queue.mu.Lock()
-			lease, _, _ = old.queue.table.Reserve(e.env.Now(), 1)
-			old.queue.mu.Unlock()
-		})
-		_, result := l.waiting(AnyPartition, 20*time.Second)
-		start := l.w.Now()
-		l.call(func(*core) { old.release(lease, event.CauseReadFail) })
-		d, err := result()
-		require.NoError(t, err)
-		require.Equal(t, "new", string(d.Payload))
-		require.Less(t, l.w.Now().Sub(start), time.Second)
 	})
 }
 
@@ -172,113 +129,5 @@ func TestServedWhileGivingUp(t *testing.T) {
 			got, _ := topic.giveUp(w, ErrEmpty)
 			require.Same(t, d, got)
 		})
-	})
-}
-
-// closeLog makes every read of t's first partition find its log closed, for the next second.
-func (l *lab) closeLog() {
-	l.start(func(e *core) {
-		log, err := l.first().open()
-		require.NoError(l.t, err)
-		require.NoError(l.t, log.Close())
-		e.env.Sleep(time.Second)
-		l.first().dropLog(log)
-	})
-	l.sleep(100 * time.Millisecond)
-}
-
-// LOG-13: a log may be closed under any number of attempts to read it. A call that may wait then
-// waits, and the others give up.
-func TestLogKeepsClosing(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.m.Hold = func(point string) time.Duration {
-			if point == "engine: waiter popped, not served" {
-				return 10 * time.Millisecond // lets time pass while the pump retries
-			}
-			return 0
-		}
-		l.mustBoot()
-		l.topic(durableSpec)
-		l.produce("t", "job")
-		d := l.mustConsume("t")
-		require.NoError(t, l.changeVisibility(d, 0))
-		l.closeLog()
-		require.ErrorIs(t, l.deleteMessage(d), errOutOfReach)
-		l.call(func(e *core) {
-			_, err := e.Replay("t", 0, 0)
-			require.Error(t, err)
-		})
-		require.Equal(t, "job", string(l.mustConsume("t").Payload))
-	})
-}
-
-// The same goes for the reads that refill a ledger.
-func TestLogClosesUnderARefill(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(tiny))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.sleep(time.Second)
-		l.call(func(e *core) {
-			p := l.first()
-			log, err := p.open()
-			require.NoError(t, err)
-			tracker := p.tracker()
-			tracker.refilling.Lock() // keeps the record from the ledger until the log is closed
-			_, err = log.Commit([]segment.Record{{Payload: []byte("a")}})
-			require.NoError(t, errors.Join(err, log.Close()))
-			tracker.refilling.Unlock()
-			_, err = tracker.refillAhead(false)
-			require.NoError(t, err)
-			_, err = e.Consume(&private.ConsumeRequest{Topic: "t"})
-			require.ErrorIs(t, err, ErrEmpty)
-			p.dropLog(log)
-		})
-		l.mustConsume("t")
-	})
-}
-
-// MOV-04: a manifest describes an open log, even if that was closed while the lease table was read.
-func TestManifestReopensTheLog(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a")
-		l.sleep(time.Second)
-		l.m.Hold = func(point string) time.Duration {
-			if point != "engine: consumer state read, lease table not stored" {
-				return 0
-			}
-			l.start(func(*core) { l.first().dropLog(l.first().log) })
-			return time.Second
-		}
-		l.call(func(e *core) {
-			p := l.first()
-			at := metastore.PartitionEpoch{Topic: "t", Incarnation: p.topic.info.ID, Epoch: p.epoch}
-			m, _, err := e.Manifest(at)
-			require.NoError(t, err)
-			require.EqualValues(t, 1, m.End)
-		})
-	})
-}
-
-// LOG-25: a log is reopened under its lease table, whose files are the committer's, and needs no
-// cursors unless it has children. A late report of the former log's failure leaves it open.
-func TestReopenedLogIsLeftAlone(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a", "b")
-		l.mustConsume("t")
-		failed := l.first().log
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool {
-			return strings.Contains(path, "/consumer.") || strings.Contains(path, topicdir.CursorsName)
-		}})
-		l.call(func(e *core) {
-			l.first().dropLog(failed)
-			_, err := e.Replay("t", 0, 0)
-			require.NoError(t, err)
-			l.first().dropLog(failed)
-		})
-		require.True(t, l.first().view().Open)
 	})
 }

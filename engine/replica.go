@@ -1,207 +1,32 @@
 package engine
 
 import (
-	"errors"
-	"fmt"
-	"io/fs"
-	"slices"
-	"strings"
-	"sync/atomic"
-
-	"narad/committer"
-	"narad/engine/event"
-	"narad/env/vfs"
-	"narad/inflight"
-	"narad/internal/ledger"
+	"narad/engine/internal/entry"
+	"narad/engine/internal/partition"
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/routing"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 
-// A replicated partition has ordinary files on three nodes. Many partitions share one Raft group
-// (replica_group.go), and their files change only by applying the entries of its log.
-//
-// To the rest of the engine the partition is Elsewhere, unless this node leads the group. It is
-// then Serving and is consumed like any other, except that changes to its lease table and ledger
-// are proposed to the log instead of written (replica_lead.go).
-//
-//	produce ─► entry ─► the leader assigns offsets ─► committed ─► Apply ─► partition log
-//	lease table, ledger ─► Tick ─► entries ─► committed ─► Apply ─► memory ─► Sync ─► files
-//
-// Records begin in replica_produce.go, or in replica_fanout.go if they come from a parent. Apply is
-// in replica_apply.go, and Sync in replica_state.go. The invariants are:
-//
-//	R1  An offset has one record and commit time on all replicas, which the leader assigns. Apply
-//	    skips what a log has and stops at a hole. Only a duplicate's verdict is a replica's own.
-//	R2  The files hold only committed state, so a deposed leader has nothing to repair. The
-//	    exceptions are harmless: a run that no journal names, and the removal or compaction of old
-//	    records.
-//	R3  Consumer state is applied after the records that it covers, and a checkpoint after its runs.
-//	R4  Replay converges: applying the log again from an earlier index leads to the same state.
-//	R5  A replica never skips a corrupt record and never clamps its state. It reports the damage,
-//	    and neither leads nor serves as a source until a fill has replaced it (replica_fill.go).
-//	R6  A new leader gives each timestamp that it inherits the latest value that clock skew allows,
-//	    so that nothing becomes due or expires early (replica_clock.go).
-//	R7  A copy is set aside by one rename, and is never compared with another. Only its group knows
-//	    when it may be removed (replica_aside.go).
-//	R8  A replica is damaged if its files are behind what it had synced, or if a record that it
-//	    skips differs from the entry's (replica_witness.go).
+// AttachGroups gives the engine the logs for its replicated topics.
+func (e *core) AttachGroups(g routing.Groups) { e.shared.AttachGroups(g) }
 
-// replica is what a replicated partition adds to an ordinary one. Every node has one, whether or
-// not it stores the partition. It is in one of these states:
-//
-//	absent     !held           it has no directory here; left by hold, entered by release
-//	following  held            it applies entries
-//	leading    tenure != nil   it also serves consumers; entered by lead, left by follow
-//	damaged    damage != nil   open fails, so it applies and serves nothing until a fill
-//	filling    partial         a fill has started it over; only openPartial succeeds
-//
-// "The fence" in comments is queueState.fence, which is held across I/O.
-type replica struct {
-	p     *partition
-	group atomic.Pointer[replicaGroup] // nil until the assignment is known
+// Replica returns the engine's copy of a group's partitions.
+func (e *core) Replica(group int) routing.Replica { return e.shared.Replica(group) }
 
-	// These change under the fence, and may be read without it.
-	held   atomic.Bool
-	tenure atomic.Pointer[tenure]
+// WatchHandovers sets the function that a leader asks before it hands a partition over.
+func (e *core) WatchHandovers(fn partition.HandoverFunc) { e.shared.WatchHandovers(fn) }
 
-	// damage wraps routing.ErrReplicaDamaged. Any reader may set it, even without the fence. A
-	// leader keeps its tenure until the group has stepped down.
-	damage atomic.Pointer[error]
-	probed atomic.Bool // Probe or a fill has found all its files
-	// removeAt is the [env.Instant] at which a failed removal is tried again, or 0.
-	removeAt atomic.Int64
-
-	// The fence guards the fields below.
-	state   *appliedState // nil while the partition is closed
-	partial bool
-	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
-	// cursors are the fan-out cursors that this node last saved, as the leader of cursorsTerm. They
-	// are still current if a failed handover gives it another tenure in that term.
-	cursors     []savedCursor
-	cursorsTerm uint64
-}
-
-// newReplica returns nil for a partition of an ordinary topic.
-func newReplica(p *partition) *replica {
-	if !p.topic.info.Replicated() {
-		return nil
+// EntryRecords returns the records that an entry of a group's log appends to a partition, and the
+// offset of the first. Other entries have none.
+func (privateFuncs) EntryRecords(b []byte) (dispatch.Address, int64, []segment.Record, error) {
+	x, err := entry.Parse(b)
+	if err != nil || x.Kind != entry.Records {
+		return x.At, 0, nil, err
 	}
-	e := p.topic.engine
-	r := &replica{p: p}
-	at := metastore.PartitionEpoch{
-		Topic: p.key.Topic, Incarnation: p.topic.info.ID, Partition: p.index,
-	}
-	if a, _ := e.meta.State().Assignment(at); a.Replicated() {
-		r.group.Store(e.group(a.Group))
-	}
-	return r
-}
-
-// leads reports whether this node serves the partition as its leader.
-func (r *replica) leads() bool { return r.tenure.Load() != nil }
-
-// hold starts using the partition's directory. It requires e.changing.
-func (r *replica) hold(a metastore.Assignment) {
-	if r.held.Load() {
-		return
-	}
-	g := r.p.topic.engine.group(a.Group)
-	r.group.Store(g)
-	r.p.queue.fence.Lock()
-	defer r.p.queue.fence.Unlock()
-	g.add(r)
-	// The partition may arrive while this node leads the group. If it cannot be served yet, the
-	// next tick tries again.
-	_ = r.check(r.lead())
-}
-
-// release closes a partition whose directory does not belong here. It requires e.changing.
-func (r *replica) release() {
-	if !r.held.Load() {
-		return
-	}
-	r.p.queue.fence.Lock()
-	defer r.p.queue.fence.Unlock()
-	r.held.Store(false)
-	r.forget()
-}
-
-// forget closes the partition, and drops all that is known about its files. It requires the fence.
-func (r *replica) forget() {
-	r.follow()
-	_ = r.p.shut(event.Elsewhere) // all records are durable
-	r.p.forgetLog()
-	r.p.hadJournal.Store(false)
-	r.state = nil
-	r.partial = false
-	r.fetched = nil
-	r.damage.Store(nil)
-}
-
-// fenced runs do under the fence, and passes its error through check. It fails without calling do
-// if the partition has no directory here, or if the incarnation has ended. That error is errRetired
-// and is never wrapped, so callers compare it with ==.
-func (r *replica) fenced(do func() error) error {
-	p := r.p
-	p.queue.fence.Lock()
-	defer p.queue.fence.Unlock()
-	switch phase := p.phase(); {
-	case phase == event.Retired || phase == event.Closed:
-		return p.absent()
-	case !r.held.Load():
-		return r.notHeld()
-	}
-	return r.check(do())
-}
-
-func (r *replica) notHeld() error {
-	return fmt.Errorf("%w: %s has no directory here", routing.ErrNotReady, r.p.key)
-}
-
-// check marks the partition as damaged if err shows a loss of data, and then returns the damage.
-// It returns any other err as it is.
-func (r *replica) check(err error) error {
-	if err == nil || errors.Is(err, routing.ErrReplicaDamaged) {
-		return err
-	}
-	if isDataLoss(err) {
-		return r.damaged(err)
-	}
-	return err
-}
-
-// isDataLoss reports whether err means that stored data is corrupt or missing, unlike an I/O error,
-// which may pass.
-func isDataLoss(err error) bool {
-	_, inLog := errors.AsType[*segment.DamageError](err)
-	_, inLedger := errors.AsType[*ledger.DamageError](err)
-	_, inFiles := errors.AsType[*CorruptError](err)
-	missing := errors.Is(err, segment.ErrHole) || errors.Is(err, fs.ErrNotExist)
-	return inLog || inLedger || inFiles || missing
-}
-
-// damageError describes damage to the partition.
-func (r *replica) damageError(cause error) error {
-	return &routing.DamageError{Key: r.p.key, Incarnation: r.p.topic.info.ID, Cause: cause.Error()}
-}
-
-// damaged marks the partition as damaged, and asks for a fill (R5).
-func (r *replica) damaged(cause error) error {
-	err := r.damageError(cause)
-	if r.p.phase() == event.Retired || !r.held.Load() {
-		return err // its files are being removed
-	}
-	r.damage.Store(&err)
-	r.askForFill(err)
-	return err
-}
-
-func (r *replica) askForFill(cause error) {
-	if groups := r.p.topic.engine.replicas.groups.Load(); groups != nil {
-		(*groups).RequestFill(r.group.Load().number, cause)
-	}
+	records, err := x.AppendRecords(nil)
+	return x.At, x.Offset, records, err
 }
 
 // reportRefusal tells the groups that this node's copies of a refused topic are unusable. It would
@@ -209,227 +34,13 @@ func (r *replica) askForFill(cause error) {
 func (t *topic) reportRefusal(placement metastore.Placement) {
 	e := t.engine
 	cause := t.whyRefused()
-	groups := e.replicas.groups.Load()
+	groups := e.shared.Groups()
 	if cause == nil || groups == nil {
 		return
 	}
 	for _, a := range placement.All() {
 		if a.Replicated() && a.HeldBy(e.opts.Cluster.Volume()) {
-			(*groups).RequestFill(a.Group, cause)
+			groups.RequestFill(a.Group, cause)
 		}
 	}
-}
-
-// open returns the log and the applied state, in any phase. It requires the fence.
-func (r *replica) open() (*segment.Log, *appliedState, error) {
-	if r.partial {
-		return nil, nil, r.damageError(errPartial)
-	}
-	return r.openPartial()
-}
-
-// openPartial is like open, but lets a fill go on with what it has begun.
-func (r *replica) openPartial() (*segment.Log, *appliedState, error) {
-	if err := r.damage.Load(); err != nil {
-		return nil, nil, *err
-	}
-	log, err := r.openLog()
-	if err != nil {
-		return nil, nil, err
-	}
-	if r.state == nil {
-		err := r.inDir(func(dir vfs.Dir) error { return r.load(dir, log.HighWatermark()) })
-		if err != nil {
-			return nil, nil, err
-		}
-	}
-	if err := r.checkExtent(log); err != nil {
-		return nil, nil, err
-	}
-	return log, r.state, nil
-}
-
-// openLog returns the log, and counts as a use of the partition. It requires the fence.
-func (r *replica) openLog() (*segment.Log, error) {
-	p := r.p
-	p.stamp(p.topic.engine.env.Now())
-	p.queue.mu.Lock()
-	log := p.log
-	p.queue.mu.Unlock()
-	if log == nil {
-		return p.loadLog()
-	}
-	return log, nil
-}
-
-// load sets r.state from the files, given the log's high watermark. It requires the fence.
-func (r *replica) load(dir vfs.Dir, hw int64) error {
-	p := r.p
-	if _, err := dir.Stat(fillMark); err == nil {
-		return r.damaged(errPartial)
-	} else if !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	acks, report, err := committer.Recover(dir, p.identity(), hw)
-	if err != nil {
-		return err
-	}
-	s := &appliedState{acks: inflight.State{Committed: acks.Committed, Ahead: acks.Ahead}}
-	s.journal.Identity = p.identity()
-	if err := s.journal.Load(dir); err != nil {
-		return err
-	}
-	if err := r.loadClocks(dir, s); err != nil {
-		return err
-	}
-	s.arriving, err = unnamedRuns(dir, s.journal.Runs())
-	if err != nil {
-		return err
-	}
-	hadRecords, marked, err := r.readUsed()
-	if err != nil {
-		return err
-	}
-	s.marked = marked
-	s.used = slices.Contains(marked, committer.AheadFile) // if not, the next entry renews the mark
-	s.hasCursors = slices.Contains(marked, topicdir.CursorsName)
-
-	if hadRecords && hw == 0 {
-		// As a leader it would assign offsets that the other replicas already have, and they would
-		// skip its records (R1).
-		return r.damaged(errors.New("its log is missing"))
-	}
-	if err := r.checkLoaded(s, report, hw); err != nil {
-		return err
-	}
-	if s.journal.Bytes() != nil {
-		p.seenTracked.Store(true)
-		s.unsaved = true // the file may have a torn tail, which a save removes
-	}
-	if err := r.loadCursors(dir, s, hw); err != nil {
-		return err
-	}
-	p.ownsJournal.Store(true) // so that nothing else rewrites it
-	r.state = s
-	return nil
-}
-
-// checkLoaded reports damage if the acks or the journal are lost, or cover records that the log
-// lacks. An ordinary partition would clamp its acks and go on, but a replica has a better source.
-func (r *replica) checkLoaded(s *appliedState, acks committer.Report, hw int64) error {
-	if acks.Clamped || s.journal.Mark() > hw {
-		return r.damaged(fmt.Errorf("its consumer state passes the end of its log at offset %d", hw))
-	}
-	// A save replaces the file of acks atomically, so one without a valid slot is corrupt, not
-	// torn.
-	hadAcks := slices.Contains(s.marked, committer.AheadFile) || acks.Slots.Exists
-	if hadAcks && acks.Slots.Newest < 0 {
-		return r.damaged(errLostFile(committer.AheadFile))
-	}
-	hadJournal := slices.Contains(s.marked, ledger.JournalName) || r.p.hadJournal.Load()
-	if hadJournal && s.journal.Bytes() == nil {
-		return r.damaged(errLostFile(ledger.JournalName))
-	}
-	return nil
-}
-
-// loadCursors notes whether the partition has cursors, and checks them against the end of the log.
-func (r *replica) loadCursors(dir vfs.Dir, s *appliedState, hw int64) error {
-	file, err := r.readCursors(dir, s)
-	if err != nil || file == nil {
-		return err
-	}
-	// A cursor past the end must be caught now. New records would make it look valid before its
-	// feed could notice, and the child would never get them.
-	pastEnd := func(c topicdir.Cursor) bool { return c.Next > hw }
-	if slices.ContainsFunc(file.Cursors, pastEnd) {
-		return r.damaged(errLostFile(topicdir.CursorsName))
-	}
-	s.noteCursors()
-	return nil
-}
-
-// readCursors returns the children's cursors, or nil if the partition has never had any.
-func (r *replica) readCursors(dir vfs.Dir, s *appliedState) (*topicdir.Cursors, error) {
-	cursors, err := topicdir.ReadCursors(dir)
-	missing := errors.Is(err, fs.ErrNotExist)
-	switch {
-	case missing && !s.hasCursors:
-		return nil, nil
-	case missing || errors.Is(err, topicdir.ErrDamaged):
-		return nil, r.damaged(errLostFile(topicdir.CursorsName))
-	case err != nil:
-		return nil, err
-	}
-	return &cursors, nil
-}
-
-func errLostFile(name string) error { return fmt.Errorf("its %s is missing or corrupt", name) }
-
-// unnamedRuns lists the runs in a directory that the journal does not name. Each is either garbage
-// or was still arriving, and only the next checkpoint tells which. Empty files are left out: a fill
-// copies a run by its chunks, and so would not create them.
-func unnamedRuns(dir vfs.Dir, named []ledger.Run) (ids []uint64, err error) {
-	files, err := dir.List()
-	for _, f := range files {
-		if id, ok := ledger.ParseRunName(f.Name); ok && f.Size > 0 && !hasRun(named, id) {
-			ids = append(ids, id)
-		}
-	}
-	return ids, err
-}
-
-// readUsed reports whether the partition is marked as having had records, and which files the mark
-// lists. Earlier builds listed none, or only the file of acks.
-func (r *replica) readUsed() (hadRecords bool, files []string, _ error) {
-	const maxSize = 1 << 20
-	mark, err := vfs.ReadFile(r.p.topic.engine.root, r.p.path()+topicdir.UsedSuffix, maxSize)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil, nil
-	}
-	return err == nil, strings.Fields(string(mark)), err
-}
-
-// markUsed durably sets the used mark to list files. A record, the log's bounds and those files
-// must be durable first, or a crash would look like their loss. It requires the fence.
-func (r *replica) markUsed(files []string) error {
-	return r.inTopicDir(func(topic vfs.Dir) error {
-		list := strings.Join(files, "\n") + "\n"
-		return vfs.ReplaceFile(topic, topicdir.UsedName(r.p.index), []byte(list))
-	})
-}
-
-// unmarkUsed durably removes the used mark of a partition that starts over. It requires the fence.
-func (r *replica) unmarkUsed() error {
-	return r.inTopicDir(func(topic vfs.Dir) error {
-		return removeMark(topic, topicdir.UsedName(r.p.index))
-	})
-}
-
-// removeMark durably removes a file. It syncs even if there is none, because an attempt that failed
-// may have removed this file or others (vfs D6).
-func removeMark(dir vfs.Dir, name string) error {
-	if err := dir.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return dir.Sync()
-}
-
-// inDir runs do on the partition's directory, under its naming lock. It requires the fence.
-func (r *replica) inDir(do func(vfs.Dir) error) error {
-	p := r.p
-	dir, err := p.topic.engine.root.OpenDir(p.path())
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	p.queue.naming.Lock()
-	defer p.queue.naming.Unlock()
-	return do(dir)
-}
-
-// entry returns an entry for the partition, stamped with the current metastore version.
-func (r *replica) entry(kind entryKind, offset int64) entry {
-	version := r.p.topic.engine.meta.Version()
-	return entry{kind: kind, offset: offset, version: version, at: r.p.Address()}
 }

@@ -49,12 +49,6 @@ func (l *lab) backUpMetastore() (restore func()) {
 	}
 }
 
-// hide makes every attempt to open path, or anything below it, fail.
-func (l *lab) hide(path string) {
-	below := func(p string) bool { return strings.HasPrefix(p, "data/"+path) }
-	l.m.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: below})
-}
-
 // rollbackCase is a scenario in which the engine starts once with a metastore that lacks topic t's
 // incarnation, none of whose messages has reached its partition.
 type rollbackCase struct {
@@ -216,7 +210,7 @@ func TestOlderClusterMetastoreDiscardsNothing(t *testing.T) {
 			}
 			c.leader.topic(one(0))
 			c.sleep(time.Second)
-			fits := func(n *peer) bool { return n.partition().here() == owner }
+			fits := func(n *peer) bool { return n.partition().Here() == owner }
 			n := c.nodes[slices.IndexFunc(c.nodes, fits)]
 			if owner {
 				n.hide("topics/t/p00000")

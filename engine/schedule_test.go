@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
-	"narad/env/vfs"
 	"narad/internal/ledger"
 	"narad/internal/private"
 	"narad/internal/record"
@@ -17,13 +16,6 @@ import (
 	"narad/segment"
 	"narad/sim"
 )
-
-// trackedHourly creates the tracked topic t with a retention of one hour.
-func (l *lab) trackedHourly(backoff ...time.Duration) {
-	spec := hourly(0)
-	spec.Tracked, spec.Backoff = true, backoff
-	l.topic(spec)
-}
 
 func (l *lab) setRetention(d time.Duration) (err error) {
 	l.call(func(e *core) { _, err = e.AlterTopic("t", TopicPatch{Retention: new(d)}) })
@@ -141,42 +133,6 @@ func TestSearchOfTheLogIsLinear(t *testing.T) {
 	})
 }
 
-// RTY-03: a record that cannot be read now may be delayed, but a corrupt one is lost anyway.
-func TestSearchOfTheLogForDelays(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		o := Options{SegmentBytes: 4096}
-		require.NoError(t, l.boot(o))
-		l.trackedHourly()
-		for _, m := range []Message{{Payload: []byte("rotten")}, {}, {Delay: time.Minute}} {
-			m.Payload = append(m.Payload, make([]byte, 4096)...)
-			l.send(m)
-			l.sleep(time.Second)
-		}
-		l.close()
-		rotFile(t, l, "topics/t/p00000/"+segment.File{}.Name(), "rotten")
-		require.NoError(t, l.boot(o))
-		l.call(func(*core) {
-			p := l.partition()
-			log, err := p.openLog()
-			require.NoError(t, err)
-			l.failReads(".log")
-			_, err = p.logAwaits(log, 1, 2, 0)
-			require.Error(t, err)
-			l.m.ClearFaults()
-			for _, end := range []int64{3, 2} {
-				found, err := p.logAwaits(log, 0, end, 0)
-				require.NoError(t, err)
-				require.Equal(t, end == 3, found)
-			}
-			for from, cutoff := range map[int64]int64{0: allExpired, 3: 0} {
-				found, err := p.logAwaits(log, from, 3, cutoff)
-				require.NoError(t, err)
-				require.False(t, found, "it fell due before the cutoff, or is the ledger's concern")
-			}
-		})
-	})
-}
-
 // RTY-03: a plain topic has no delays, so a record that cannot be read does not hold up retention.
 func TestPlainTopicIsNotSearchedForDelays(t *testing.T) {
 	inHours(t, func(l *lab) {
@@ -189,36 +145,8 @@ func TestPlainTopicIsNotSearchedForDelays(t *testing.T) {
 		l.sleep(10 * time.Minute) // retention has read the segment's age
 		l.failReads("00.log")
 		l.sleep(2 * time.Hour)
-		require.EqualValues(t, 2, l.first().view().Oldest)
+		require.EqualValues(t, 2, l.first().View().Oldest)
 	})
-}
-
-// RTY-03: whichever call fails, retention waits for a pause, in an open ledger or a closed one.
-func TestRetentionWaitsDespiteAFailedCall(t *testing.T) {
-	for _, closed := range []bool{false, true} {
-		eachPartitionCall(t, sim.FailRetryable, func(l *lab, arm func()) {
-			l.mustBoot()
-			l.trackedHourly()
-			l.produce("t", "a")
-			d := l.mustConsume("t")
-			l.sleep(time.Second)
-			l.apply(d, private.Action{Op: private.OpNackAfter, For: 10 * time.Minute})
-			if closed {
-				l.close()
-				l.bootWithClosedLedger(Options{})
-			}
-			arm()
-			l.call(func(e *core) {
-				for range 2 {
-					l.first().retain(e.env.Wall().UnixMilli()+time.Minute.Milliseconds(), true)
-				}
-			})
-			require.Empty(t, l.reported(isRemoval))
-			if noneFailed := l.m.Armed() > 0; noneFailed {
-				require.Equal(t, 1, count[event.RetentionHeld](l))
-			}
-		})
-	}
 }
 
 // RTY-05, RTY-11: whichever read fails, no message comes early, and no duplicate comes at all.
@@ -271,27 +199,6 @@ func TestNoteOfSlowAppends(t *testing.T) {
 		l.close()
 		l.tamper(note, replaceBy([]byte("torn")))
 		l.mustBoot()
-	})
-}
-
-// Retention reports a missing run, unless a merge has removed it during the search.
-func TestSearchOfTheLedgerMissesARun(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(tiny))
-		l.trackedHourly()
-		l.send(append(delayed(1, 30*time.Minute), delayed(40, time.Minute)...)...)
-		l.sleep(5 * time.Second)
-		for _, name := range l.partitionFiles() {
-			if _, isRun := ledger.ParseRunName(name); isRun {
-				l.editPartition(func(dir vfs.Dir) error { return dir.Remove(name) })
-			}
-		}
-		l.call(func(*core) {
-			p := l.partition()
-			_, _, err := p.ledgerAwaits(1, 0)
-			require.ErrorContains(t, err, "narad repair")
-			require.True(t, p.hasDropped([]ledger.Run{{ID: 1 << 40}}))
-		})
 	})
 }
 

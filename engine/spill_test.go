@@ -16,7 +16,6 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/dispatch"
-	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
@@ -37,36 +36,11 @@ func (l *lab) sendNumbered(topic string, partition int32, from, to int) {
 	})
 }
 
-// drained returns all messages of a partition, by offset, and acks them.
-func (l *lab) drained(topic string, partition int32) (got []string) {
-	l.t.Helper()
-	l.call(func(e *core) {
-		for {
-			d, err := e.Consume(&private.ConsumeRequest{Topic: topic, Partition: Pin(partition)})
-			if err != nil {
-				require.ErrorIs(l.t, err, ErrEmpty)
-				return
-			}
-			got = append(got, string(d.Payload))
-			require.NoError(l.t, e.Ack(topic, d.Handle))
-		}
-	})
-	return got
-}
-
 func numbered(from, to int) (want []string) {
 	for i := from; i < to; i++ {
 		want = append(want, fmt.Sprintf("%04d", i))
 	}
 	return want
-}
-
-// stops lists the ways to end a run.
-var stops = map[string]func(l *lab){
-	"none":     func(*lab) {},
-	"graceful": func(l *lab) { l.close(); l.mustBoot() },
-	"killed":   func(l *lab) { l.m.CrashProcess(); l.mustBoot() },
-	"power":    func(l *lab) { l.m.PowerLoss(); l.mustBoot() },
 }
 
 // WAL-19, ORD-02: a partition that stays unavailable blocks no others. Its messages move to a spill

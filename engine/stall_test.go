@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/engine/internal/task"
 	"narad/env"
 	"narad/internal/dispatch"
 	"narad/internal/routing"
@@ -31,14 +32,14 @@ func TestExpiryDuringAStallIsNoFailure(t *testing.T) {
 // Acks that arrived during a stall need time to be read. Instants are negative under synctest.
 func TestStallHasAnAftermath(t *testing.T) {
 	for _, now := range []env.Instant{1e12, -1e12} {
-		var d stallDetector
-		require.False(t, d.isRecent(now))
-		d.beat(now)
-		require.False(t, d.isRecent(now))
-		now = now.Add(minStall)
-		d.beat(now)
-		require.True(t, d.isRecent(now.Add(stallAftermath-1)))
-		require.False(t, d.isRecent(now.Add(stallAftermath)))
+		var d task.StallDetector
+		require.False(t, d.IsRecent(now))
+		d.Beat(now)
+		require.False(t, d.IsRecent(now))
+		now = now.Add(task.MinStall)
+		d.Beat(now)
+		require.True(t, d.IsRecent(now.Add(task.StallAftermath-1)))
+		require.False(t, d.IsRecent(now.Add(task.StallAftermath)))
 	}
 }
 

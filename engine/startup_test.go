@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -9,34 +8,8 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/statefile"
-	"narad/internal/topicdir"
-	"narad/segment"
-	"narad/sim"
 	"narad/sim/quorum"
 )
-
-// withEachCallFailing runs try repeatedly on copies of a stopped engine's disk, and fails one more
-// of the file calls below prefix in each run. failed returns that call's path, once it was made,
-// and ends the fault.
-func (l *lab) withEachCallFailing(prefix string, try func(failed func() string)) {
-	image := l.m.Disk().Clone()
-	for n, struck := 1, "?"; struck != ""; n++ {
-		l.m.ReplaceDisk(image.Clone())
-		left := n
-		struck = ""
-		l.m.AimFault(sim.FailRetryable, sim.OpAny, func(path string) bool {
-			if strings.HasPrefix(path, prefix) {
-				if left--; left == 0 {
-					struck = path
-				}
-			}
-			return left == 0
-		})
-		try(func() string { l.m.ClearFaults(); return struck })
-		l.m.CrashProcess()
-	}
-}
 
 // requireStrictOpen requires Open to report any failed file call, except on the dispensable paths.
 func (l *lab) requireStrictOpen(o Options, dispensable string) {
@@ -135,21 +108,6 @@ func TestMemberDoesNotOpenAlone(t *testing.T) {
 	})
 }
 
-// The error for a log that has become shorter names its last segment.
-func TestShortLogIsNamed(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.produce("t", "a")
-		l.mustConsume("t")
-		l.close()
-		var damage *CorruptError
-		require.ErrorAs(t, checkLogEnd(l.partitionDir(), "p", 0, 1), &damage)
-		require.Equal(t, "p/"+segment.File{}.Name(), damage.File)
-		require.Positive(t, damage.Offset)
-	})
-}
-
 // Close closes the engine's own metastore, but not the caller's.
 func TestCloseOwnsOnlyItsOwnMetastore(t *testing.T) {
 	ann := metastore.User{Name: "ann", PasswordHash: []byte("x")}
@@ -169,13 +127,6 @@ func TestCloseOwnsOnlyItsOwnMetastore(t *testing.T) {
 	}
 }
 
-// stop shuts the engine down gracefully.
-func (n *peer) stop() {
-	n.cut = true
-	n.call(func(e *core) { require.NoError(n.t, e.Close()) })
-	n.m.CrashProcess()
-}
-
 // A member's metastore may lag behind the clean mark, since it catches up.
 func TestMemberStartsBehindItsCleanMark(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
@@ -185,29 +136,5 @@ func TestMemberStartsBehindItsCleanMark(t *testing.T) {
 		n.store.Publish(older)
 		c.metaErr = metastore.ErrNoLeader
 		require.NoError(t, n.boot(n.clusterOptions()))
-	})
-}
-
-// A run that cannot read a topic's list does not forget where the topic's logs must end.
-func TestUnreadableListKeepsTheLogEnds(t *testing.T) {
-	check := func(n *peer) {
-		for _, n.c.metaErr = range []error{nil, metastore.ErrNoLeader, nil} {
-			n.stop()
-			b, _ := n.m.Disk().DurableFile("data/" + statefile.CleanMarkName)
-			mark, err := statefile.DecodeCleanMark(b)
-			require.NoError(t, err)
-			require.Len(t, mark.Partitions, 1)
-			n.hide(topicdir.ListDir + "/")
-			n.up()
-			n.sleep(time.Second)
-		}
-	}
-	inMove(t, false, func(s *moveSource) { check(s.peer) })
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(one(0))
-		c.leader.produce("t", "a")
-		c.agree("t")
-		c.compact()
-		check(c.nodes[1])
 	})
 }

@@ -18,20 +18,7 @@ import (
 	"narad/internal/statefile"
 	"narad/internal/topicdir"
 	"narad/segment"
-	"narad/sim/disk"
 )
-
-// tamper changes a file or directory of the data directory behind the engine's back.
-func (l *lab) tamper(name string, change func(parent vfs.Dir, base string) error) {
-	dir, err := disk.FS(l.m.Disk()).OpenRoot(path.Dir("data/"+name), false)
-	require.NoError(l.t, err)
-	defer dir.Close()
-	require.NoError(l.t, change(dir, path.Base(name)))
-}
-
-func replaceBy(content []byte) func(vfs.Dir, string) error {
-	return func(d vfs.Dir, name string) error { return vfs.ReplaceFile(d, name, content) }
-}
 
 func replaceByCopy(d vfs.Dir, name string) error {
 	content, err := vfs.ReadFile(d, name, 1<<24)
@@ -40,8 +27,6 @@ func replaceByCopy(d vfs.Dir, name string) error {
 	}
 	return vfs.ReplaceFile(d, name, content)
 }
-
-func moveAway(d vfs.Dir, name string) error { return d.Rename(name, "moved away") }
 
 // eachUnlink runs a test for each way in which an open file can lose its name.
 func eachUnlink(t *testing.T, test func(l *lab, unlink func(file string))) {
@@ -232,7 +217,7 @@ func TestCursorBeyondTheLog(t *testing.T) {
 			cursor := topicdir.InitialCursor(l.attach("t", "child", 0), 0)
 			cursor.Next = 5
 			l.editPartition(topicdir.Cursors{
-				Incarnation: l.first().topic.info.ID,
+				Incarnation: l.first().Address().Incarnation,
 				Partition:   int32(partition),
 				Cursors:     []topicdir.Cursor{cursor},
 			}.Write)
@@ -258,7 +243,7 @@ func TestClampSurvivesEveryFailedCall(t *testing.T) {
 		l.produce("t", "a", "b")
 		require.Len(t, l.all("t"), 2)
 		l.close()
-		id := l.first().topic.info.ID
+		id := l.first().Address().Incarnation
 		l.editPartition(topicdir.Cursors{Incarnation: id, Cursors: []topicdir.Cursor{cursor}}.Write)
 		l.tamper("topics/t/p00000/00000000000000000000.log", vfs.Dir.Remove)
 		l.tamper("topics/t/p00000/"+segment.BoundsFile, vfs.Dir.Remove)
@@ -268,7 +253,7 @@ func TestClampSurvivesEveryFailedCall(t *testing.T) {
 
 		l.withEachCallFailing("data/topics/t/p00000", func(failed func() string) {
 			l.mustBoot()
-			l.call(func(*core) { _, _ = l.first().openLog() })
+			l.call(func(*core) { _, _ = l.first().OpenLog() })
 			path := failed()
 			l.call(func(e *core) { require.NoError(t, e.ProduceBatch("t", delayed(3, 0))) })
 			l.sleep(2 * time.Second)
@@ -282,7 +267,7 @@ func TestClampSurvivesEveryFailedCall(t *testing.T) {
 		l.m.ReplaceDisk(image)
 		l.withEachCallFailing("data/topics/t/p00000/consumer.", func(failed func() string) {
 			l.mustBoot()
-			l.call(func(*core) { _, _ = l.first().openLog() })
+			l.call(func(*core) { _, _ = l.first().OpenLog() })
 			failed()
 			l.requireEmpty("t", 0)
 			stops["graceful"](l) // the second attempt has left no doubt
@@ -299,7 +284,7 @@ func TestAttachPointBeyondTheLog(t *testing.T) {
 			l.topic(TopicSpec{Name: "child", Partitions: 1})
 			l.produce("t", "a", "b")
 			l.sleep(time.Second)
-			id := l.first().topic.info.ID
+			id := l.first().Address().Incarnation
 			l.call(func(e *core) {
 				child, _ := e.meta.Get("child")
 				link := metastore.Link{Child: "child", Epoch: "0123456789abcdef"}
@@ -335,7 +320,7 @@ func TestAttachPointOfAnotherLineageIsNotClamped(t *testing.T) {
 			child, _ := e.meta.Get("child")
 			link := metastore.Link{Child: "child", Epoch: "0123456789abcdef"}
 			link.Starts = []metastore.Start{{Offset: 5, Lineage: 7}}
-			tie := metastore.ParentLink{Parent: "t", ParentID: l.first().topic.info.ID, Link: link}
+			tie := metastore.ParentLink{Parent: "t", ParentID: l.first().Address().Incarnation, Link: link}
 			require.NoError(t, e.meta.Propose(metastore.Attach(tie, child.ID)))
 		})
 		stops["graceful"](l)

@@ -442,3 +442,18 @@ func valueOr[T any](p *T, fallback T) T {
 	}
 	return *p
 }
+
+// checkBackoff rejects a pause that outlasts the retention, unless it leads to a dead letter.
+func checkBackoff(t *metastore.Topic) error {
+	if t.RetentionMs == 0 || t.MaxDeliveries > 0 {
+		return nil
+	}
+	for _, ms := range t.Backoff.PausesMs() {
+		if ms >= t.RetentionMs {
+			return fmt.Errorf("%w: backoff_ms has a pause of %d, which outlasts retention_ms of %d; "+
+				"shorten the backoff, raise the retention or set a dead-letter topic",
+				ErrInvalid, ms, t.RetentionMs)
+		}
+	}
+	return nil
+}

@@ -8,25 +8,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/engine/internal/partition"
 	"narad/internal/dispatch"
 	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/internal/waitqueue"
 	"narad/sim"
 )
-
-// waiting starts a consume that parks, and returns a function that waits for its result.
-func (l *lab) waiting(partition int32, wait time.Duration) (req *private.ConsumeRequest, result func() (*Delivery, error)) {
-	req = &private.ConsumeRequest{Topic: "t", Partition: Pin(partition), Wait: wait}
-	var d *Delivery
-	var err error
-	done := l.start(func(e *core) { d, err = e.Consume(req) })
-	l.sleep(100 * time.Millisecond) // it has scanned and parked
-	return req, func() (*Delivery, error) {
-		done()
-		return d, err
-	}
-}
 
 // PUMP-05, PUMP-06: a parked consumer is woken by a commit.
 func TestWokenByCommit(t *testing.T) {
@@ -255,7 +243,7 @@ func TestWaitEndsWhileOutOfTheQueue(t *testing.T) {
 				}
 				start := l.w.Now()
 				if c.alone {
-					l.call(func(*core) { l.first().topic.notify() })
+					l.call(func(*core) { l.engine.topics["t"].Notify() })
 					l.sleep(time.Millisecond)
 				} else {
 					l.requireEmpty("t", time.Millisecond) // starts a pass, and empties the queue
@@ -279,7 +267,7 @@ func TestNotifyAllocatesNothing(t *testing.T) {
 	require.NoError(t, err)
 	topic, err := e.topic("t")
 	require.NoError(t, err)
-	require.Zero(t, testing.AllocsPerRun(1000, topic.notify))
+	require.Zero(t, testing.AllocsPerRun(1000, topic.Notify))
 }
 
 // CON-15, LOG-17: a parked consumer survives its partition's log being closed and reopened.
@@ -317,7 +305,7 @@ func TestExpiredLeaseIsNotDelivered(t *testing.T) {
 			require.True(t, topic.respond(w, d, nil))
 			e.env.Sleep(2 * time.Second)
 			_, err = topic.served(w)
-			require.ErrorIs(t, err, errLeaseExpired)
+			require.ErrorIs(t, err, partition.ErrLeaseExpired)
 		})
 	})
 }

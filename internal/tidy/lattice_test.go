@@ -41,7 +41,11 @@ wal, segment, internal/ledger, committer, internal/metastore, internal/waitqueue
 engine/event, internal/age, internal/statefile < internal/topicdir # directories follow the metastore, not requests
 internal/dispatch, internal/metastore < internal/routing # the engine and the cluster meet through its interfaces
 engine/event, internal/age, internal/dispatch < internal/private # the engine shares these types with the cluster, not with applications
-internal/routing, internal/private, internal/topicdir, internal/openfiles < engine # it runs inside the simulator: no socket, no simulator, no HTTP
+env < engine/internal/task # it runs any work
+internal/private < engine/internal/space # it counts bytes, whoever writes them
+inflight, internal/dispatch < engine/internal/entry # formats are fuzzed without an engine
+engine/internal/task, engine/internal/space, engine/internal/entry, internal/routing, internal/topicdir, internal/openfiles < engine/internal/partition # it sees its node only through Host
+engine/internal/partition < engine # it runs inside the simulator: no socket, no simulator, no HTTP
 
 segment < internal/transport/wire # peer messages are fuzzed without an environment
 env, internal/transport/wire < internal/transport/rpc # it uses no socket, so the simulator runs it

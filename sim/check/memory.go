@@ -18,28 +18,28 @@ import (
 var lastingMaps = []string{
 	// By topic or partition.
 	"committer.schedule.files", "consume.keeper.byTopic", "dispatch.Dispatcher.queues",
-	"engine.core.topics", "engine.queueStates.byKey", "fanout.Fanout.feeds",
+	"engine.catalog.topics", "partition.queueStates.byKey", "fanout.Fanout.feeds",
 	"move.leftovers.topics", "topicdir.Tree.lists", "topicdir.list.Partitions",
 	"committer.schedule.suspect", "topicdir.Tree.quarantinedNames", "topicdir.Tree.unidentified",
-	"engine.witness.extents",
+	"entry.Witness.Extents",
 	// By message or run file. A message can arrive late, or return because its ack was lost.
 	"ledger.Ledger.errors", "ledger.Ledger.leases", "ledger.Ledger.open", "ledger.State.Errors",
-	"ledger.State.Leases", "engine.replica.fetched",
+	"ledger.State.Leases", "partition.replica.fetched",
 	// By peer, group or source.
 	"cluster.Status.Silence", "cluster.ackQueues.byRoute", "cluster.controller.members",
-	"cluster.moveTracker.reports", "engine.replicas.byNumber", "engine.tenure.copying",
+	"cluster.moveTracker.reports", "partition.replicas.byNumber", "partition.tenure.copying",
 	"group.replica.contacts", "rpc.Endpoint.inbound", "rpc.Endpoint.links",
 	"rpc.Endpoint.refusals", "rpc.Endpoint.timeouts", "cluster.moveTracker.routes",
-	"consume.batchLimits.byOwner", "consume.backlogs.byOwner", "engine.flush.goals",
-	"engine.ownClock.AheadMs", "group.group.standings",
+	"consume.batchLimits.byOwner", "consume.backlogs.byOwner", "partition.flush.goals",
+	"partition.ownClock.AheadMs", "group.group.standings",
 	// By kind of warning.
-	"engine.dedupReports.quietUntil",
+	"partition.dedupReports.quietUntil",
 }
 
 // unsearched fields may keep what is stale.
 var unsearched = []string{
 	// Bounded, and tidied when they are next used.
-	"committer.evictionHeap.entries", "consume.routes.byTopic", "engine.replicaGroup.members",
+	"committer.evictionHeap.entries", "consume.routes.byTopic", "partition.replicaGroup.members",
 	"rpc.undos.old", "rpc.undos.young",
 	// The last one used.
 	"dispatch.logReader.like", "engine.router.last",

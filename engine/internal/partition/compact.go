@@ -1,0 +1,322 @@
+package partition
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/internal/routing"
+	"narad/segment"
+)
+
+// The reclaimer compacts the segments that it cannot remove, because of an open message or because
+// a sender or a repeat may still need them. A settled record then becomes a tombstone, which keeps
+// all that resends and deduplication read (compact_ids.go). So only these must hold (RCL-06):
+//
+//   - no crash can bring the message back (compact_settled.go),
+//   - the saved cursor of every child has passed it, and
+//   - no move is copying the files.
+//
+// Each replica compacts its own files, from the state that it has applied. Consumer state can still
+// be older than the log, as after the repair of a ledger. Every reader therefore takes a tombstone
+// as proof that its message is settled and copied (RCL-08).
+
+const (
+	// compactAfter is how many rounds a segment must outlast once it is sealed and consumers have
+	// passed it. Most are removed by then, which is cheaper.
+	compactAfter = 2
+	// compactBytes is the size below which a log is left alone. Segments are never merged, so a log
+	// of n segments is sealed early only at n times this size. Their number then grows with the
+	// square root of the traffic.
+	compactBytes = 32 << 10
+	// compactTurn is the time after which a partition begins no further segment in a round.
+	compactTurn = time.Second
+	// pausePerOpen spaces out the passes over a large ledger, each of which reads all of it.
+	pausePerOpen = 10 * time.Microsecond
+)
+
+// compactState is what the reclaimer remembers about the compaction of a partition.
+type compactState struct {
+	seen   compactInputs
+	done   bool        // nothing is left to do until the inputs change, or until idsAt
+	nextAt env.Instant // no pass begins earlier
+
+	ids   idRelease
+	idsAt env.Instant // when its next step is due
+
+	history    [compactAfter]logPosition // of the last passes, oldest first
+	end        int64                     // the high watermark in the last pass
+	quietSince env.Instant               // when that last changed
+	sealedAt   env.Instant               // when the active segment last changed
+}
+
+// compactInputs changes whenever there may be more to compact.
+type compactInputs struct {
+	progress uint32 // see Partition.progress
+	children int
+	segments int
+	windowMs int64
+}
+
+// logPosition says how far a log and its consumers have got.
+type logPosition struct {
+	active int64 // the base of the active segment
+	reach  int64 // see settledState.reach
+}
+
+// passed reports whether a segment was sealed, and consumers had got through nearly all of it. A
+// backlog is thus not rewritten just before it is consumed.
+func (at logPosition) passed(u segment.Usage) bool {
+	return u.End <= at.active && at.reach >= u.End-(u.End-u.Base)/8
+}
+
+// compactUnit is compactBytes, scaled down for small segments.
+func (sh *Shared) compactUnit() int64 {
+	return min(compactBytes, cmp.Or(sh.opts.SegmentBytes/4, compactBytes))
+}
+
+// segmentBytes returns the size of a log's segments. If they may be compacted, a new file must fit
+// in the space that messages never use, or a disk that a backlog has filled would stay full.
+func (p *Partition) segmentBytes() int64 {
+	const smallest = 1 << 20
+	sh := p.shared
+	headroom, hasFloor := sh.space.Headroom()
+	if !hasFloor || !p.topic.Settings().DeleteAcked {
+		return sh.opts.SegmentBytes
+	}
+	limit := max(headroom, smallest)
+	return min(cmp.Or(sh.opts.SegmentBytes, limit), limit)
+}
+
+// compactRound asks other nodes on behalf of a round's partitions, so that only one of those waits
+// for a timeout.
+type compactRound struct {
+	shared   *Shared
+	noQuorum bool
+	senders  *survey // nil until it is needed
+	pin      private.DiskPin
+}
+
+func (r *compactRound) confirm() bool {
+	r.noQuorum = r.noQuorum || !r.shared.confirmSettings()
+	return !r.noQuorum
+}
+
+func (r *compactRound) survey() (survey, private.DiskPin) {
+	if r.senders == nil {
+		r.senders = new(survey)
+		*r.senders, r.pin = r.shared.survey()
+	}
+	return *r.senders, r.pin
+}
+
+// compactAll gives each partition that has files here one pass, if it needs one.
+func (rc *Reclaimer) compactAll() {
+	sh := rc.shared
+	round := &compactRound{shared: sh}
+	for t := range sh.host.Topics() {
+		if !t.Settings().DeleteAcked {
+			continue
+		}
+		for _, p := range t.Partitions() {
+			if p.emptied.Load() || sh.gate.IsClosed() {
+				continue
+			}
+			if c := rc.dueCompaction(p); c != nil {
+				pin, err := rc.compact(p, c, round)
+				rc.noteCompaction(p, c, pin, err)
+			}
+		}
+	}
+}
+
+// dueCompaction returns the partition's state if it needs a pass, or else nil. It does no I/O.
+func (rc *Reclaimer) dueCompaction(p *Partition) *compactState {
+	sh, r := rc.shared, p.replica
+	follows := r != nil && r.held.Load() && !p.Here() // its size is unknown until it has been opened
+	if !follows && !p.Phase().HasFiles() {
+		return nil
+	}
+	v := p.View()
+	state := sh.meta.State()
+	windowMs, _ := dedupReach(state, p.key.Topic)
+	inputs := compactInputs{p.progress.Load(), len(state.Children(p.key.Topic)), v.Segments, windowMs}
+
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if v.Bytes < sh.compactUnit() || (!follows && !mayHaveGarbage(&v)) {
+		if p.reclaimed != nil {
+			p.reclaimed.compactPin = private.DiskPin{}
+		}
+		return nil
+	}
+	c := &p.reclaimInfo().compaction
+	if now := sh.env.Now(); now < c.nextAt || (c.done && c.seen == inputs && now < c.idsAt) {
+		return nil
+	}
+	c.seen, c.done = inputs, false
+	return c
+}
+
+// mayHaveGarbage reports whether an owner's partition is worth a pass. A closed one is not opened
+// for a backlog that consumers have merely begun.
+func mayHaveGarbage(v *private.PartitionView) bool {
+	ackedInOrder := openIn(v) >= v.HighWatermark-(v.Committed+1)
+	onlyBegun := ackedInOrder && v.Committed+1 < v.OldestEnd
+	return v.PinnedBytes > 0 && (v.Open || !onlyBegun)
+}
+
+// compact is one pass. It returns what keeps it from freeing payloads, besides consumers.
+func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound) (pin private.DiskPin, err error) {
+	sh := rc.shared
+	if p.isMoving(sh.meta.State()) {
+		return private.DiskPin{By: private.PinMove}, nil
+	}
+	s, err := p.durability.readSettled()
+	if err != nil {
+		return pin, err
+	}
+	defer func() {
+		if s.log.Err() != nil {
+			p.dropLog(s.log)
+		}
+	}()
+	copied := s.copied(p, sh.meta.State())
+	sealWaits, sealErr := c.sealIfDue(sh, s.log, min(s.reach(), copied)) // it may lack the space
+	segments := s.log.Usage()
+	if len(segments) == 0 {
+		return pin, sealErr
+	}
+	now := logPosition{active: segments[len(segments)-1].Base, reach: s.reach()}
+	then := c.advance(sh, now)
+
+	if copied < then.reach {
+		pin.By = private.PinChild
+	}
+	c.idsAt = c.ids.advance(p, s, round)
+	hasOldIDs := func(u segment.Usage) bool { return u.KeptIDs && u.End <= c.ids.below }
+	ripe := slices.DeleteFunc(segments, func(u segment.Usage) bool {
+		return !then.passed(u) || u.End > copied || (u.CompactAt < 0 && !hasOldIDs(u))
+	})
+	open, err := rc.readOpen(p, s, ripe)
+	if err != nil {
+		return pin, err
+	}
+	c.nextAt = sh.env.Now().Add(time.Duration(open.entries) * pausePerOpen)
+
+	due := slices.DeleteFunc(ripe, func(u segment.Usage) bool {
+		return open.count(u) > u.CompactAt && !hasOldIDs(u)
+	})
+	if len(due) > 0 && !round.confirm() {
+		return private.DiskPin{By: private.PinQuorum}, nil
+	}
+	until := max(c.nextAt, sh.env.Now().Add(compactTurn))
+	err = sealErr
+	for _, u := range slices.Backward(due) { // after a restart, the older ones are mostly compacted
+		if sh.env.Now() > until || sh.gate.IsClosed() {
+			break
+		}
+		err = cmp.Or(err, rc.compactSegment(p, s, open, u, &c.ids)) // one that fails holds up no other
+	}
+	c.done = len(due) == 0 && then == now && !sealWaits && err == nil
+	return pin, err
+}
+
+// advance records the position in this pass, and returns the one compactAfter passes ago.
+func (c *compactState) advance(sh *Shared, now logPosition) (then logPosition) {
+	then = c.history[0]
+	if c.history[compactAfter-1].active != now.active {
+		c.sealedAt = sh.env.Now()
+	}
+	copy(c.history[:], c.history[1:])
+	c.history[compactAfter-1] = now
+	return then
+}
+
+// sealIfDue seals the active segment so that it can be compacted, if it has offsets below reach. It
+// reports whether that is only a matter of time.
+func (c *compactState) sealIfDue(sh *Shared, log *segment.Log, reach int64) (waits bool, err error) {
+	segments, now := log.Usage(), sh.env.Now()
+	if len(segments) == 0 {
+		return false, nil
+	}
+	active := segments[len(segments)-1]
+	if c.end != active.End {
+		c.end, c.quietSince = active.End, now
+	}
+	if reach <= active.Base || active.Bytes < int64(len(segments))*sh.compactUnit() {
+		return false, nil
+	}
+	quiet, old := now.Sub(c.quietSince) >= sealAfter, now.Sub(c.sealedAt) >= sealEvery
+	if !quiet && !old && active.Bytes < sealBytes {
+		return true, nil
+	}
+	return false, log.Seal()
+}
+
+// isMoving reports whether a target may be copying the files. A fill copies records instead.
+func (p *Partition) isMoving(s *metastore.State) bool {
+	return p.replica == nil && p.movePin(s).By != ""
+}
+
+func (rc *Reclaimer) compactSegment(p *Partition, s settledState, open openSet, u segment.Usage, ids *idRelease) error {
+	sh := rc.shared
+	var reserved int64
+	saved, err := s.log.Compact(u.Base, segment.Compaction{
+		Needed:   open.has,
+		Digests:  sh.meta.State().Parent(p.key.Topic) != "", // a parent's origins can collide
+		DropIDs:  u.End <= ids.below,
+		MinBytes: sh.compactUnit() / 8,
+		Reserve: func(bytes int64) error {
+			err := sh.space.Borrow(bytes)
+			if err == nil {
+				reserved = bytes
+			}
+			return err
+		},
+		Allowed: func() bool {
+			state := sh.meta.State() // a link or a move may have begun meanwhile
+			t, _ := state.Topic(p.key.Topic)
+			windowMs, _ := dedupReach(state, p.key.Topic)
+			wanted := t.ID == p.info.ID && t.DeleteAcked && windowMs <= ids.windowMs
+			return wanted && !p.isMoving(state) && u.End <= s.copied(p, state)
+		},
+	})
+	sh.space.Release(reserved)
+	if saved > 0 {
+		sh.emit(event.Compacted{Key: p.key, Base: u.Base, End: u.End, Bytes: saved})
+	}
+	return err
+}
+
+// awaitCompaction waits for a compaction that was allowed before the partition was offered. A
+// target would otherwise copy parts of two different files under one name.
+func (p *Partition) awaitCompaction() {
+	p.queue.mu.Lock()
+	mayCompact := p.reclaimed != nil && p.reclaimed.compaction.seen != compactInputs{}
+	p.queue.mu.Unlock()
+	if mayCompact {
+		p.queue.naming.Lock()
+		defer p.queue.naming.Unlock()
+	}
+}
+
+// noteCompaction publishes the outcome of a pass.
+func (rc *Reclaimer) noteCompaction(p *Partition, c *compactState, pin private.DiskPin, err error) {
+	sh := rc.shared
+	awaitsFill := errors.Is(err, routing.ErrReplicaDamaged) || errors.Is(err, routing.ErrNotReady)
+	hasFiles := p.Phase().HasFiles() || (p.replica != nil && p.Phase() == event.Elsewhere)
+	if IsRefusal(err) && err != errLedgerChanged && !awaitsFill && hasFiles {
+		pin = private.DiskPin{By: private.PinError}
+		c.nextAt = sh.env.Now().Add(reclaimBackoff)
+		sh.emit(event.ReclaimFailed{Key: p.key, Err: err})
+	}
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	p.reclaimed.compactPin = pin
+}

@@ -1,0 +1,462 @@
+package partition
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"io/fs"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/internal/ledger"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/internal/record"
+	"narad/internal/waitqueue"
+	"narad/segment"
+)
+
+// A message is a duplicate only of one that is or will be delivered (RTY-11, RTY-12). That is
+// decided once, when its record is committed, with the settings that it was accepted under. The
+// verdict is stored in the record, so no restart, move, repair or later setting can change it, and
+// the intake and the children all read the same one. Both check that the original can still be
+// read. Every doubt is resolved by delivering.
+
+const (
+	// maxDedupBytes bounds how far back the log is read to rebuild the deduplication table.
+	maxDedupBytes = 256 << 20
+	// dedupReportInterval is how often a partition reports one limit on remembering IDs.
+	dedupReportInterval = 10 * time.Minute
+	// dedupReadTimeout is how long commits may fail because earlier records cannot be read.
+	dedupReadTimeout = 5 * time.Second
+	// dedupRereads is how often a record is read again after that timeout before it counts as
+	// damaged. It tells a bad sector from errors that strike a different record each time.
+	dedupRereads = 8
+)
+
+// DedupOf returns what to store with an idempotent message that is accepted now.
+func DedupOf(settings *metastore.Topic, partition int32) record.Dedup {
+	return record.Dedup{
+		WindowMs:  cmp.Or(settings.DedupWindowMs, metastore.DefaultDedupWindowMs),
+		Records:   int64(cmp.Or(settings.DedupRecords, metastore.DefaultDedupRecords)),
+		Partition: int64(partition),
+	}
+}
+
+// dedupLimits returns the limits stored with r, or the current settings if r is not idempotent.
+func (p *Partition) dedupLimits(r *segment.Record) record.Dedup {
+	if d, ok := r.Fields.Dedup(); ok {
+		return d
+	}
+	return DedupOf(p.topic.Settings(), waitqueue.Any)
+}
+
+// sightingOf returns an idempotent record under its identity: user, ID, key and partition
+// parameter.
+func sightingOf(offset int64, r *segment.Record) ledger.Sighting {
+	hash, _ := r.Fields.Hash()
+	d, _ := r.Fields.Dedup()
+	return ledger.Sighting{
+		Hash:   hash.Within(dedupKey(r), d.Partition),
+		Offset: offset,
+		SentMs: r.Fields.SentMs(),
+	}
+}
+
+// dedupKey returns the key that a repeat of r must have too, if any.
+func dedupKey(r *segment.Record) []byte {
+	if r.Fields.IsHashOnly() {
+		return nil
+	}
+	return r.Key
+}
+
+// isIdempotent reports whether r takes part in deduplication.
+func isIdempotent(r segment.Record) bool {
+	_, ok := r.Fields.Hash()
+	return ok
+}
+
+// dedupTable holds the recent originals of one open log.
+type dedupTable struct {
+	p    *Partition
+	log  *segment.Log
+	size atomic.Int64 // originals.Size()
+
+	mu        *env.Mutex // guards the fields below; held across reads of the log
+	originals ledger.Dedup
+	horizon   int64 // how many offsets back originals reaches; 0 until it is built
+	neededAt  int64 // the last offset whose record needed that horizon
+
+	readFailed bool // an I/O error occurred during the current commit
+}
+
+// markDuplicates implements [segment.Options.Prepare]: it gives each idempotent record its verdict.
+func (p *Partition) markDuplicates(log *segment.Log, records []segment.Record) error {
+	t := p.dedup.Load()
+	if t == nil || t.log != log {
+		if !slices.ContainsFunc(records, isIdempotent) {
+			return nil
+		}
+		t = &dedupTable{p: p, log: log, mu: p.shared.env.NewMutex()}
+		p.dedup.Store(t)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	defer t.limit()
+
+	base := log.HighWatermark()
+	t.originals.Truncate(base) // forget the records of a commit that failed
+	t.readFailed = false
+	if err := t.cover(base, records); err != nil {
+		return err
+	}
+	for i := range records {
+		if r := &records[i]; isIdempotent(*r) {
+			distance, err := t.admit(base, records, i)
+			if err != nil {
+				return err
+			}
+			r.Fields = r.Fields.WithVerdict(distance)
+		}
+	}
+	if !t.readFailed && slices.ContainsFunc(records, isIdempotent) {
+		p.dedupGivesUpAt.Store(0)
+	}
+	return nil
+}
+
+// read returns an earlier record, or the limit that makes it unavailable. An I/O error may pass, so
+// it fails the commit. If it persists it counts as damage: a bad sector among messages that were
+// acked long ago must not keep out new ones.
+func (t *dedupTable) read(offset int64) (segment.Record, event.DedupLimit, error) {
+	r, err := t.log.View(offset)
+	if !isIOError(err) {
+		return r, limitOfRead(err), err
+	}
+	t.readFailed = true
+	now := t.p.shared.env.Now()
+	t.p.dedupGivesUpAt.CompareAndSwap(0, int64(now.Add(dedupReadTimeout)))
+	if int64(now) < t.p.dedupGivesUpAt.Load() {
+		return r, "", err
+	}
+	for range dedupRereads {
+		r, err = t.log.View(offset)
+		if !isIOError(err) {
+			return r, limitOfRead(err), err
+		}
+	}
+	return r, event.LimitDamage, err
+}
+
+// isIOError reports whether a read failed in a way that may or may not last.
+func isIOError(err error) bool {
+	return err != nil && limitOfRead(err) == "" && !IsTransient(err)
+}
+
+// admit returns how many offsets before records[i] its original is. If it has none, it becomes one.
+// The records are about to be written from base on.
+func (t *dedupTable) admit(base int64, records []segment.Record, i int) (distance int64, err error) {
+	r := &records[i]
+	offset := base + int64(i)
+	limits := t.p.dedupLimits(r)
+	s := sightingOf(offset, r)
+	// The latest candidate may not qualify although an earlier one does.
+	for at := range t.originals.Originals(s, limits.WindowMs) {
+		if offset-at > limits.Records {
+			t.p.reportDedupLimit(event.LimitRecords, limits.Records)
+			break
+		}
+		suppresses, err := t.suppresses(base, records, at, s.SentMs)
+		if err != nil {
+			return 0, err
+		}
+		if suppresses {
+			return offset - at, nil
+		}
+	}
+	t.originals.Add(s)
+	return 0, nil
+}
+
+// suppresses reports whether the original at offset stands for a repeat that was sent at sentMs.
+func (t *dedupTable) suppresses(
+	base int64, records []segment.Record, offset, sentMs int64,
+) (bool, error) {
+	var original segment.Record
+	inThisCommit := offset >= base
+	if inThisCommit {
+		original = records[offset-base]
+	} else {
+		r, limit, err := t.read(offset)
+		if limit != "" {
+			t.p.reportDedupLimit(limit, 0)
+			return false, nil
+		}
+		if err != nil {
+			return false, err
+		}
+		original = r
+	}
+	if !isIdempotent(original) { // compaction dropped its ID before the window was raised
+		return false, nil
+	}
+	// A later message may have overtaken the repeat. A message that was distinct when it was
+	// accepted stays distinct.
+	if original.Fields.SentMs()-sentMs > t.p.dedupLimits(&original).WindowMs {
+		return false, nil
+	}
+	return inThisCommit || t.willBeDelivered(offset, &original), nil
+}
+
+// willBeDelivered reports whether an original has been delivered, or can be expected to be. An
+// original that is still open after half its retention does not count, because it might expire long
+// before the repeat would have.
+func (t *dedupTable) willBeDelivered(offset int64, original *segment.Record) bool {
+	p := t.p
+	p.queue.mu.Lock()
+	ageMs := p.shared.env.Wall().UnixMilli() - p.shift.Local(original.CommittedMs)
+	open := p.queue.tracker == nil || p.queue.tracker.ledger.MayBeOpen(offset)
+	p.queue.mu.Unlock()
+	retentionMs := p.topic.Settings().RetentionMs
+	if expiring := retentionMs > 0 && ageMs > retentionMs/2; expiring && open {
+		p.reportDedupLimit(event.LimitRetention, 0)
+		return false
+	}
+	return true
+}
+
+// openForDedup opens the ledger before a commit that may ask it whether an original is open.
+func (p *Partition) openForDedup(records []segment.Record) {
+	if slices.ContainsFunc(records, isIdempotent) && p.tracker() == nil {
+		_, _ = p.Open() // a damaged ledger blocks no commit
+	}
+}
+
+// limitOfRead returns why a record is gone for good, or "" if err does not say that it is.
+func limitOfRead(err error) event.DedupLimit {
+	if _, expired := errors.AsType[*segment.FloorError](err); expired {
+		return event.LimitRetention
+	}
+	if isCorrupt(err) || needsOperator(err) {
+		return event.LimitDamage
+	}
+	return ""
+}
+
+// needsOperator reports whether a read failed in a way that no retry can cure. New messages must
+// not wait for that, since the unreadable ones may have been acked long ago.
+func needsOperator(err error) bool {
+	_, swapped := errors.AsType[*segment.DamageError](err)
+	return swapped || errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)
+}
+
+// cover extends the table as far back as the given records need, and forgets older originals. The
+// records are about to be written from base on. Records with different limits can be interleaved,
+// so the horizon shrinks only once no record within it has needed all of it.
+func (t *dedupTable) cover(base int64, records []segment.Record) error {
+	var needed int64                // the largest record limit
+	sinceMs := int64(math.MaxInt64) // the earliest time at which an original could have been sent
+	for i := range records {
+		r := &records[i]
+		limits := t.p.dedupLimits(r)
+		if sentMs := r.Fields.SentMs(); sentMs != 0 {
+			sinceMs = min(sinceMs, sentMs-limits.WindowMs)
+		}
+		if isIdempotent(*r) {
+			needed = max(needed, limits.Records)
+		}
+	}
+
+	if needed > t.horizon {
+		if err := t.rebuild(base, needed, sinceMs); err != nil {
+			return err
+		}
+	}
+	unneeded := needed > 0 && base-t.neededAt > t.horizon
+	if needed >= t.horizon || unneeded {
+		t.horizon = needed
+		t.neededAt = base
+	}
+	sentMs, forgot := t.originals.Forget(base - t.horizon)
+	if forgot && sentMs >= sinceMs {
+		t.p.reportDedupLimit(event.LimitRecords, t.horizon)
+	}
+	return nil
+}
+
+// rebuild fills the table from the horizon records below end. It reports a limit that keeps it from
+// reading back to sinceMs.
+func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
+	p, sh := t.p, t.p.shared
+	var seen []ledger.Sighting // newest first
+	var limit event.DedupLimit
+	offset := end // the records from here to end have been read
+	bytes := 0
+	reachedMs := sh.env.Wall().UnixMilli() // when the oldest of them was sent
+	for ; offset > 0 && limit == ""; offset-- {
+		r, gone, err := t.read(offset - 1)
+		if isCorrupt(err) {
+			p.reportDedupLimit(event.LimitDamage, 0)
+		} else if gone != "" {
+			limit = gone
+			break
+		} else if err != nil {
+			return err
+		}
+		if distance, hasVerdict := r.Fields.Verdict(); hasVerdict && distance == 0 {
+			seen = append(seen, sightingOf(offset-1, &r))
+			t.setSize(len(seen)) // after a restart, many tables grow at once
+		}
+		bytes += r.Size()
+		reachedMs = cmp.Or(r.Fields.SentMs(), r.CommittedMs, reachedMs)
+		switch {
+		case offset == 1: // nothing is left
+		case end-offset+1 >= horizon:
+			limit = event.LimitRecords
+		case bytes >= maxDedupBytes:
+			limit = event.LimitRebuild
+		case int64(len(seen)) >= sh.trackers.dedupLimit.Load():
+			limit = event.LimitMemory
+		}
+	}
+	harmless := limit == event.LimitRetention && p.onlyReclaimedSince(sinceMs)
+	if limit != "" && !harmless && reachedMs >= sinceMs && offset < end {
+		p.reportDedupLimit(limit, end-offset)
+	}
+
+	seed := sh.env.Seed("dedup")
+	t.originals = ledger.Dedup{Seed: binary.LittleEndian.Uint64(seed[:])}
+	t.limit()
+	for _, s := range slices.Backward(seen) {
+		t.originals.Add(s)
+	}
+	t.originals.Truncate(end) // these are committed
+	return nil
+}
+
+// limit keeps the table within its share of [Options.DedupEntries]. It requires t.mu.
+func (t *dedupTable) limit() {
+	limit := t.p.shared.trackers.dedupLimit.Load()
+	t.originals.Limit(int(limit))
+	t.setSize(t.originals.Size())
+	if t.originals.AtLimit() && limit < t.horizon {
+		t.p.reportDedupLimit(event.LimitMemory, limit)
+	}
+}
+
+// setSize publishes the table's size for shareDedup.
+func (t *dedupTable) setSize(n int) {
+	if t.size.Swap(int64(n)) != int64(n) {
+		t.p.shared.trackers.dedupResized.Store(true)
+		t.p.queue.rouse() // the timer may be asleep
+	}
+}
+
+// shareDedup divides [Options.DedupEntries] among the deduplication tables, and shrinks those that
+// are too large. One that is in use shrinks at the end of its commit.
+func (s *trackers) shareDedup() {
+	var tables []*dedupTable
+	var sizes []int
+	add := func(p *Partition) {
+		if table := p.dedup.Load(); table != nil {
+			tables = append(tables, table)
+			sizes = append(sizes, int(table.size.Load()))
+		}
+	}
+	for _, t := range s.all() {
+		add(t.p)
+	}
+	for t := range s.shared.host.Topics() {
+		for _, p := range t.Partitions() {
+			if p.replica != nil && !p.Here() { // a follower has a table but no ledger
+				add(p)
+			}
+		}
+	}
+	limit := int64(ledger.DedupLimit(sizes, s.shared.opts.DedupEntries))
+	s.dedupLimit.Store(limit)
+	for _, t := range tables {
+		switch {
+		case t.size.Load() <= limit:
+		case t.mu.TryLock():
+			t.limit()
+			t.mu.Unlock()
+		default:
+			s.dedupResized.Store(true) // look again in the next round
+		}
+	}
+}
+
+// dedupReports rate-limits a partition's [event.DedupLimited].
+type dedupReports struct {
+	mu         sync.Mutex
+	quietUntil map[event.DedupLimit]env.Instant
+}
+
+// reportDedupLimit reports that a limit may have let a duplicate through, at most once per
+// dedupReportInterval for each limit.
+func (p *Partition) reportDedupLimit(limit event.DedupLimit, records int64) {
+	sh, r := p.shared, &p.dedupReports
+	now := sh.env.Now()
+	r.mu.Lock()
+	until, reported := r.quietUntil[limit]
+	due := !reported || now >= until
+	if due {
+		if r.quietUntil == nil {
+			r.quietUntil = map[event.DedupLimit]env.Instant{}
+		}
+		r.quietUntil[limit] = now.Add(dedupReportInterval)
+	}
+	r.mu.Unlock()
+	if due {
+		sh.emit(event.DedupLimited{Key: p.key, Limit: limit, Records: records})
+	}
+}
+
+// isDuplicate reports whether the intake must drop r, the record at offset, and for which original.
+func (p *Partition) isDuplicate(
+	log *segment.Log, offset int64, r *segment.Record,
+) (original int64, drop bool, err error) {
+	o, limit, err := OriginalOf(log, offset, r)
+	if limit != "" {
+		p.reportDedupLimit(limit, 0)
+	}
+	return o.Offset, o.Offset != offset, err
+}
+
+// OriginalOf returns the original of r, the record at offset, which may be r itself. It also
+// returns the limit, if any, that has voided r's verdict.
+func OriginalOf(
+	log *segment.Log, offset int64, r *segment.Record,
+) (private.Original, event.DedupLimit, error) {
+	self := private.Original{Offset: offset, SentMs: r.Fields.SentMs()}
+	distance, _ := r.Fields.Verdict()
+	if distance == 0 || distance > offset {
+		return self, "", nil
+	}
+	original, err := log.View(offset - distance)
+	if limit := limitOfRead(err); limit != "" {
+		return self, limit, nil
+	}
+	if err != nil {
+		return self, "", err
+	}
+	// A wrong verdict would lose a message, so check that it names an original of the same one.
+	hash, _ := r.Fields.Hash()
+	originalHash, _ := original.Fields.Hash()
+	originalDistance, _ := original.Fields.Verdict()
+	sameMessage := originalHash == hash && bytes.Equal(dedupKey(&original), dedupKey(r))
+	if !sameMessage || originalDistance != 0 {
+		return self, "", nil
+	}
+	return private.Original{
+		Offset: offset - distance, SentMs: original.Fields.SentMs(), Tombstone: original.IsTombstone(),
+	}, "", nil
+}

@@ -1,0 +1,107 @@
+package partition
+
+import "narad/engine/internal/task"
+
+// durability is how a partition's consumer state, which changes in memory, becomes durable.
+//
+//	             acks                                   the ledger of a tracked topic
+//	one copy     package committer: consumer.ahead      journal.go
+//	replicated   the group's log (replica.ship), and from there the files (replica_state.go)
+//
+// Both happen on a timer. Only a change to a stored lease is saved at once (lease_save.go).
+type durability interface {
+	// tableChanged schedules a write of the lease table. p.queue.mu must not be held.
+	tableChanged()
+	// ledgerChanged schedules a write of the ledger.
+	ledgerChanged(*tracker)
+
+	// saveEarly makes the ledger's changes durable now, in a job of savePool. It returns false if
+	// the calls that made them must fail.
+	saveEarly(*tracker) bool
+	savePool() *task.Pool
+	// awaitSave returns the function by which a call that ends now waits for a save.
+	awaitSave(*leaseSave) func() error
+
+	// isSaved reports whether the files match the open lease table. It requires p.queue.openMu and
+	// p.queue.mu.
+	isSaved() bool
+	// readSettled opens the partition, and returns the state that no crash can take back.
+	readSettled() (settledState, error)
+}
+
+// ownFiles is the durability of a partition with one copy.
+type ownFiles struct{ p *Partition }
+
+func (d ownFiles) tableChanged() {
+	d.p.emitLate()
+	d.p.shared.committer.Dirty(d.p.key)
+}
+
+func (ownFiles) ledgerChanged(t *tracker) { t.appendJob.Request() }
+
+// saveEarly lets workers go on while the disk is full or failing: no other node can take over, so
+// only a crash on top of that undoes their calls.
+func (ownFiles) saveEarly(t *tracker) bool {
+	t.syncEarly()
+	return true
+}
+
+func (d ownFiles) savePool() *task.Pool { return d.p.shared.trackers.syncs }
+
+// awaitSave likewise lets them go on while it is slow. They share one timeout.
+func (ownFiles) awaitSave(s *leaseSave) func() error {
+	return func() error {
+		s.done.WaitUntil(s.requested.Add(leaseSyncTimeout))
+		return nil
+	}
+}
+
+func (d ownFiles) isSaved() bool {
+	p := d.p
+	return p.queue.table.Version() == p.queue.stored && p.shared.committer.Exact(p.key)
+}
+
+func (d ownFiles) readSettled() (s settledState, err error) {
+	p := d.p
+	p.stamp(p.shared.env.Now())
+	if s.log, err = p.Open(); err != nil {
+		return s, err
+	}
+	s.acks = p.syncedAcks()
+	if t := p.tracker(); t != nil {
+		s.end = t.syncedEnd()
+	}
+	return s, nil
+}
+
+// groupLog is the durability of a replicated partition. It schedules nothing, because each tick of
+// the group proposes whatever has changed.
+type groupLog struct{ r *replica }
+
+func (groupLog) tableChanged()          {}
+func (groupLog) ledgerChanged(*tracker) {}
+
+func (groupLog) saveEarly(t *tracker) bool { return t.commitEarly() }
+
+// savePool is separate, because a wait for other nodes must not hold up this one's journals.
+func (d groupLog) savePool() *task.Pool { return d.r.p.shared.trackers.commits }
+
+func (d groupLog) awaitSave(s *leaseSave) func() error {
+	deadline := d.r.p.shared.env.Now().Add(leaseCommitTimeout)
+	return func() error {
+		if s.done.WaitUntil(deadline) && !s.failed {
+			return nil
+		}
+		return errNotCommitted
+	}
+}
+
+func (d groupLog) isSaved() bool { return d.r.isSaved() }
+
+func (d groupLog) readSettled() (s settledState, err error) {
+	err = d.r.locked(func() (err error) {
+		s, err = d.r.settled()
+		return err
+	})
+	return s, err
+}

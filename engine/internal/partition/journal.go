@@ -1,0 +1,368 @@
+package partition
+
+import (
+	"slices"
+	"time"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/ledger"
+)
+
+// The journal follows the committer's schedule: the page cache at every tick, and the disk once per
+// interval. Appends, syncs and checkpoints are separate jobs in separate pools, so that an append
+// waits for no sync, and for no checkpoint but its own partition's.
+
+// batchFunc takes a ledger's changes, for a tick or for a save (lease_save.go).
+type batchFunc func(l *ledger.Ledger, now env.Instant, wallMs int64) ledger.Batch
+
+var (
+	fullBatch  batchFunc = (*ledger.Ledger).Batch
+	earlyBatch batchFunc = (*ledger.Ledger).EarlyBatch
+)
+
+// append writes the ledger's changes to the page cache, and requests a checkpoint or a sync if one
+// is due.
+func (t *tracker) append() {
+	// Set the flag before trying the lock, so that its holder is sure to see it in unlockWriting.
+	t.appendMissed.Store(true)
+	if !t.writing.TryLock() {
+		return
+	}
+	defer t.writing.Unlock()
+	t.appendMissed.Store(false)
+	if t.p.tracker() != t {
+		return // detached
+	}
+	_ = t.appendLocked(fullBatch) // reported by noteWrite
+	now := t.p.shared.env.Now()
+	if t.checkpointDue() {
+		t.checkpointJob.Request()
+	} else if now >= t.syncAt {
+		t.syncJob.Request()
+	}
+}
+
+// unlockWriting releases t.writing, and makes up for an append that found it locked.
+func (t *tracker) unlockWriting() {
+	t.writing.Unlock()
+	if t.appendMissed.Load() {
+		t.appendJob.Request()
+	}
+}
+
+// appendLocked appends the ledger's changes to the journal. It does nothing if they need a
+// checkpoint instead. It requires t.writing.
+func (t *tracker) appendLocked(take batchFunc) error {
+	p, sh := t.p, t.p.shared
+	p.queue.mu.Lock()
+	needsCheckpoint := t.rewrite || !t.journal.CanAppend() || t.ledger.NeedsCheckpoint()
+	if needsCheckpoint || !t.ledger.Changed() {
+		p.queue.mu.Unlock()
+		return nil
+	}
+	batch := take(t.ledger, sh.env.Now(), sh.env.Wall().UnixMilli())
+	t.noteRead(batch.Runs)
+	p.queue.mu.Unlock()
+	sh.env.Point("engine: ledger read, not written")
+	err := t.inDir(func(dir vfs.Dir) error { return t.journal.Append(dir, batch) })
+	t.noteWrite(err)
+	if err != nil {
+		return err
+	}
+
+	if t.syncAt == env.Forever {
+		t.syncAt = t.nextSync()
+	}
+	p.queue.mu.Lock()
+	t.unwrittenAt = env.Forever
+	p.queue.mu.Unlock()
+	if sh.detailed() {
+		sh.emit(event.LedgerWritten{Key: p.key, Incarnation: p.info.ID})
+	}
+	return nil
+}
+
+// sync makes the appended batches durable if it is their turn. Appends continue meanwhile.
+func (t *tracker) sync() {
+	t.syncing.Lock()
+	defer t.syncing.Unlock()
+	if t.p.tracker() == t {
+		_ = t.syncLocked(t.p.shared.env.Now()) // reported by noteWrite
+	}
+}
+
+// syncLocked syncs if that is due by the given time. It requires t.syncing.
+func (t *tracker) syncLocked(by env.Instant) error {
+	p, sh := t.p, t.p.shared
+	t.writing.Lock()
+	if t.rewrite || t.syncAt == env.Forever || t.syncAt > by {
+		t.unlockWriting()
+		return nil
+	}
+	end := t.journal.End()
+	t.syncAt = env.Forever
+	if sh.detailed() {
+		sh.emit(event.LedgerSyncing{Key: p.key, Incarnation: p.info.ID})
+	}
+	t.unlockWriting()
+
+	err := t.inDir(end.Sync)
+	t.writing.Lock()
+	defer t.unlockWriting()
+	if err != nil {
+		t.noteWrite(err)
+		return err
+	}
+	p.queue.mu.Lock()
+	t.unsynced = t.rewrite || t.syncAt != env.Forever // an append may have run during the sync
+	t.synced = end
+	t.unsyncedAt = env.Forever
+	p.queue.mu.Unlock()
+	p.progress.Add(1)
+	if sh.detailed() {
+		sh.emit(event.LedgerSynced{Key: p.key, Incarnation: p.info.ID, Bytes: end.Size})
+	}
+	return nil
+}
+
+// checkpointDue reports whether the journal must be replaced instead of appended to. It requires
+// t.writing.
+func (t *tracker) checkpointDue() bool {
+	t.p.queue.mu.Lock()
+	defer t.p.queue.mu.Unlock()
+	cannotAppend := t.ledger.NeedsCheckpoint() || !t.journal.CanAppend()
+	changesBlocked := t.ledger.Changed() && cannotAppend
+	return t.rewrite || t.journal.IsLong() || changesBlocked || t.cleanupDue()
+}
+
+// cleanupBackoff is the pause between checkpoints whose only purpose is to remove runs.
+const cleanupBackoff = 5 * time.Second
+
+// cleanupDue reports whether a checkpoint should remove the runs that the last one left. It
+// requires p.queue.mu.
+func (t *tracker) cleanupDue() bool {
+	return t.p.shared.env.Now() >= t.cleanupAt && !t.p.mayBeCopied()
+}
+
+// mayBeCopied reports whether a move's target may be reading the files. It requires p.queue.mu.
+func (p *Partition) mayBeCopied() bool { return p.permit != env.Forever || p.halted() }
+
+// checkpoint replaces the journal if that is due.
+func (t *tracker) checkpoint() {
+	t.syncing.Lock()
+	defer t.syncing.Unlock()
+	t.writing.Lock()
+	defer t.unlockWriting()
+	if t.p.tracker() == t && t.checkpointDue() && t.journalRetry.due(t) {
+		_ = t.checkpointLocked() // reported by noteWrite
+	}
+}
+
+// checkpointLocked durably replaces the journal with the ledger's whole state. It requires
+// t.syncing and t.writing.
+func (t *tracker) checkpointLocked() error {
+	p, sh := t.p, t.p.shared
+	p.queue.mu.Lock()
+	s := t.ledger.Checkpoint(sh.env.Now(), sh.env.Wall().UnixMilli())
+	t.noteRead(s.Runs)
+	p.queue.mu.Unlock()
+	sh.env.Point("engine: ledger read, not written")
+	err := t.inDir(func(dir vfs.Dir) error { return t.replaceJournal(dir, s) })
+	t.noteWrite(err)
+	if err != nil {
+		t.journalRetry.postpone(t, t.journalBackoff()+overflowBackoff(len(s.Entries)))
+		return err
+	}
+	t.syncAt = env.Forever
+	p.queue.mu.Lock()
+	t.unsynced = false
+	t.synced = t.journal.End()
+	t.unwrittenAt = env.Forever
+	t.unsyncedAt = env.Forever
+	p.queue.mu.Unlock()
+	p.progress.Add(1)
+	if sh.detailed() {
+		sh.emit(event.LedgerWritten{Key: p.key, Incarnation: p.info.ID, Checkpoint: true})
+	}
+	return nil
+}
+
+// journalBackoff returns the pause after a failed checkpoint. Each attempt copies and encodes the
+// whole ledger, but a pause prolongs the ack window, so it is a tenth of the time that the journal
+// has been failing. It requires t.writing.
+func (t *tracker) journalBackoff() time.Duration {
+	if !t.journalRetry.failing.Load() {
+		return 0
+	}
+	failingFor := t.p.shared.env.Now().Sub(t.journalRetry.since)
+	return min(failingFor/10, ledgerBackoff)
+}
+
+// flush makes the ledger's changes durable now. It requires t.syncing.
+func (t *tracker) flush(take batchFunc) error {
+	t.writing.Lock()
+	err := t.appendLocked(take)
+	if err == nil && t.checkpointDue() { // the append may have had to leave the changes
+		err = t.checkpointLocked()
+	}
+	t.unlockWriting()
+	if err != nil {
+		return err
+	}
+	return t.syncLocked(env.Forever)
+}
+
+// noteWrite records the outcome of a write or sync. It requires t.writing.
+func (t *tracker) noteWrite(err error) {
+	t.rewrite = err != nil // ledger L4
+	t.journalRetry.note(t, event.OpJournal, err)
+}
+
+// noteRead records that changes have been taken from the ledger. It requires p.queue.mu.
+func (t *tracker) noteRead(runs []ledger.Run) {
+	t.unsynced = true
+	t.p.queue.rouse()
+	if p := t.p; p.shared.detailed() {
+		p.shared.emit(event.LedgerRead{
+			Key:         p.key,
+			Incarnation: p.info.ID,
+			Entries:     t.ledger.InMemory(),
+			Runs:        runs,
+		})
+	}
+}
+
+// lag returns for how long ticks have found changes that are not written, and writes that are not
+// synced, and whether there are any.
+func (t *tracker) lag(now env.Instant) (unwritten, unsynced time.Duration, dirty bool) {
+	t.p.queue.mu.Lock()
+	defer t.p.queue.mu.Unlock()
+	changed := t.ledger.Changed()
+	if changed {
+		t.unwrittenAt = min(t.unwrittenAt, now)
+	}
+	if t.unsynced {
+		t.unsyncedAt = min(t.unsyncedAt, now)
+	}
+	unwritten = now.Sub(min(t.unwrittenAt, now))
+	unsynced = now.Sub(min(t.unsyncedAt, now))
+	return unwritten, unsynced, changed || t.unsynced
+}
+
+// nextSync returns the partition's next turn to sync, early enough for the tick that notices it to
+// be within one interval. Turns are spread over the interval by the partition's identity.
+func (t *tracker) nextSync() env.Instant {
+	sh := t.p.shared
+	now := sh.env.Now()
+	period := uint64(max(sh.opts.CommitInterval-sh.opts.TickInterval, 1))
+	stagger := t.journal.Identity % period
+	sinceLastTurn := (uint64(now) + stagger) % period
+	return now + env.Instant(period-sinceLastTurn)
+}
+
+// replaceJournal writes a checkpoint, and then removes the runs that nothing needs any more (ledger
+// L3).
+func (t *tracker) replaceJournal(dir vfs.Dir, s ledger.State) error {
+	p := t.p
+	p.queue.naming.Lock()
+	defer p.queue.naming.Unlock()
+	if err := t.journal.Checkpoint(dir, s); err != nil {
+		return err
+	}
+	p.shared.env.Point("engine: ledger checkpointed, runs not removed")
+	spared := false
+	err := ledger.RemoveRuns(dir, func(id uint64) bool {
+		p.queue.mu.Lock()
+		defer p.queue.mu.Unlock()
+		inCheckpoint := slices.ContainsFunc(s.Runs, func(r ledger.Run) bool { return r.ID == id })
+		if t.ledger.Uses(id) || inCheckpoint {
+			return true
+		}
+		spared = spared || p.mayBeCopied()
+		return spared
+	})
+
+	// A ledger that has drained would write no further checkpoint of its own accord.
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	t.cleanupAt = env.Forever
+	if spared || err != nil {
+		t.cleanupAt = p.shared.env.Now().Add(cleanupBackoff)
+	}
+	return nil
+}
+
+// spill moves entries from memory to a new run if there are too many (RTY-13).
+func (t *tracker) spill() {
+	if !t.spillRetry.due(t) {
+		return
+	}
+	p, sh := t.p, t.p.shared
+	isRetry := t.spillRetry.failing.Load() && t.needsSpill()
+	if isRetry && sh.space.CheckHeadroom() != nil {
+		t.spillRetry.postpone(t, ledgerBackoff) // the disk is still full, so do not sort the entries
+		return
+	}
+
+	t.spilling.Lock()
+	defer t.spilling.Unlock()
+	var s *ledger.Spill
+	t.onLedger(func(l *ledger.Ledger) { s = l.BeginSpill() })
+	if s == nil {
+		t.spillRetry.note(t, event.OpSpill, nil)
+		return
+	}
+
+	err := t.finishSpill(s)
+	t.spillRetry.note(t, event.OpSpill, p.explainDamage(err))
+	if err != nil {
+		// Errors that are not reported need the pause too, because the refill that follows a spill
+		// requests the next one.
+		t.spillRetry.postpone(t, ledgerBackoff+overflowBackoff(len(s.Entries)))
+		return
+	}
+	sh.emit(event.LedgerSpilled{Key: p.key, Entries: len(s.Entries), Merged: len(s.Merge)})
+}
+
+// finishSpill writes the run of a spill that has begun, and ends the spill. It requires t.spilling.
+func (t *tracker) finishSpill(s *ledger.Spill) error {
+	p := t.p
+	run, err := t.writeRun(s)
+	p.shared.env.Point("engine: run written, not in the ledger")
+	p.queue.mu.Lock() // not onLedger: a tracker that was detached meanwhile may still be flushed
+	t.ledger.EndSpill(run)
+	p.queue.mu.Unlock()
+	p.wake()
+	t.refillJob.Request()
+	return err
+}
+
+func (t *tracker) needsSpill() (needed bool) {
+	t.onLedger(func(l *ledger.Ledger) { needed = l.NeedsSpill() })
+	return needed
+}
+
+// overflowBackoff returns the additional pause after a failure to write that many entries. Each
+// attempt copies them under the queue's lock, which consumers of a ledger that has outgrown its
+// capacity would otherwise rarely get.
+func overflowBackoff(entries int) time.Duration {
+	return time.Duration(max(entries-4*ledger.MaxCapacity, 0)) * 10 * time.Microsecond
+}
+
+// writeRun writes a spill's entries to a new run file. It may use the space below the floor, as
+// accepted messages do.
+func (t *tracker) writeRun(s *ledger.Spill) (ledger.Run, error) {
+	p, space := t.p, t.p.shared.space
+	if err := space.Acquire(s.Bytes(), true); err != nil {
+		return ledger.Run{}, err
+	}
+	defer space.Release(s.Bytes())
+	dir, err := t.openDir()
+	if err != nil {
+		return ledger.Run{}, err
+	}
+	defer dir.Close()
+	return ledger.WriteRun(dir, p.queue.naming, s)
+}

@@ -1,0 +1,108 @@
+package partition
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"narad/env"
+	"narad/internal/private"
+)
+
+// A durable lease reaches the journal at the next tick. If a crash then undid its ack, the lease
+// would return without a holder, keep its message and its key until it expires, and count as a
+// failure. So a change to a stored lease is saved at once, and calls on the partition's leases
+// wait for that before they respond (SQS-16). Refusals wait too, because a client that repeats an
+// ack takes "gone" for success.
+//
+// The change itself takes effect in memory as any other does, so no delivery waits. A lease that
+// begins and ends between two ticks is never stored, and needs no save.
+
+const (
+	// leaseSyncTimeout bounds the wait for a save with one copy. A healthy disk needs far less.
+	leaseSyncTimeout = 250 * time.Millisecond
+	// leaseCommitTimeout bounds it with replicas. It leaves a forwarded ack time to return within
+	// its budget of 2 s.
+	leaseCommitTimeout = 1500 * time.Millisecond
+)
+
+var errNotCommitted = fmt.Errorf("%w: its replicas have not confirmed the change",
+	private.ErrOwnerSilent)
+
+// leaseSave is one sync or Raft commit, shared by the changes that were made before it began.
+type leaseSave struct {
+	requested env.Instant
+	done      *env.Event
+	failed    bool // valid once done is set
+}
+
+// leaseSaves is the state of a tracker's saves. p.queue.mu guards it.
+type leaseSaves struct {
+	running, next *leaseSave // nil if there is none
+	failed        bool       // the last one was not committed, so the next call needs another
+}
+
+// result ends every call on a lease. It requests the work that the call has made urgent, and
+// returns err with the save to wait for, if any. t may be nil. It requires p.queue.mu.
+func (t *tracker) result(err error) private.Result {
+	if t == nil {
+		return private.Result{Err: err}
+	}
+	t.forwardEarly()
+	sh := t.p.shared
+	if unsaved := t.ledger.TakeLeaseChanged() || t.saves.failed; unsaved && t.saves.next == nil {
+		t.saves.next = &leaseSave{requested: sh.env.Now(), done: sh.env.NewEvent()}
+		t.saveJob.Request()
+	}
+	s := cmp.Or(t.saves.next, t.saves.running)
+	if s == nil {
+		return private.Result{Err: err}
+	}
+	return private.Result{Err: err, Await: t.p.durability.awaitSave(s)}
+}
+
+// saveLeases runs the next save.
+func (t *tracker) saveLeases() {
+	q := t.p.queue
+	q.mu.Lock()
+	s := t.saves.next
+	t.saves = leaseSaves{running: s}
+	q.mu.Unlock()
+
+	s.failed = !t.p.durability.saveEarly(t)
+
+	q.mu.Lock()
+	t.saves.running = nil
+	t.saves.failed = s.failed
+	q.mu.Unlock()
+	s.done.Set()
+}
+
+// syncEarly makes the ledger's changes durable ahead of their turn. It leaves a failing journal to
+// the ticker, which paces its retries.
+func (t *tracker) syncEarly() {
+	t.syncing.Lock()
+	defer t.syncing.Unlock()
+	if t.p.tracker() == t && !t.journalRetry.failing.Load() {
+		_ = t.flush(earlyBatch) // reported by noteWrite
+	}
+}
+
+// commitEarly proposes the ledger's changes ahead of the next tick, and reports whether they were
+// committed.
+func (t *tracker) commitEarly() bool {
+	r, sh := t.p.replica, t.p.shared
+	led := r.tenure.Load()
+	// The changes may be behind a checkpoint whose runs take several rounds to propose.
+	deadline := sh.env.Now().Add(leaseCommitTimeout)
+	for ; sh.env.Now() < deadline; sh.env.Sleep(drainPoll) {
+		proposed := led != nil && r.ship(led, chunksPerTick, earlyBatch)
+		if t.p.tracker() != t {
+			return false
+		}
+		if proposed {
+			return led.term.AwaitCommit() == nil
+		}
+	}
+	return false
+}

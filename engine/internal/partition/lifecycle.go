@@ -1,0 +1,145 @@
+package partition
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"narad/committer"
+	"narad/engine/event"
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/statefile"
+	"narad/internal/topicdir"
+)
+
+// Resume restarts the background work that the previous run has left. It is for a partition that
+// starts out Serving; Serve does the same for one that arrives.
+func (p *Partition) Resume() {
+	p.resync()
+	p.shared.trackers.wantIfBusy(p)
+}
+
+// resync makes the committer sync a consumer.ahead left by an unclean shutdown. Its last writes may
+// only be in the page cache, so a later power loss could otherwise roll back further than the
+// documented windows allow (Q-08).
+func (p *Partition) resync() {
+	sh := p.shared
+	if !sh.unclean {
+		return
+	}
+	// If Stat fails the file may still exist, and the committer retries until it knows. A corrupt
+	// partition must not prevent startup.
+	if _, err := sh.root.Stat(p.path() + "/" + committer.AheadFile); !errors.Is(err, fs.ErrNotExist) {
+		sh.committer.Resync(p.key)
+	}
+}
+
+// checkLogEnd returns an error if the partition log at path is shorter than when it was closed.
+func checkLogEnd(dir vfs.Dir, path string, hw, end base.Offset) error {
+	if hw >= end {
+		return nil
+	}
+	file, size := newestSegment(dir)
+	return &topicdir.CorruptError{File: path + "/" + file, Offset: size, Cause: fmt.Errorf(
+		"the log ended before offset %d when it was closed but now ends before %d; restore it, "+
+			`or stop the node and run "narad repair" to continue without the missing records`,
+		end, hw)}
+}
+
+// newestSegment returns the name and size of a partition's last segment file, on a best-effort
+// basis.
+func newestSegment(dir vfs.Dir) (name string, size int64) {
+	entries, _ := dir.List()
+	for _, f := range entries {
+		if strings.HasSuffix(f.Name, ".log") {
+			name, size = f.Name, f.Size
+		}
+	}
+	return name, size
+}
+
+// checkEnd returns an error if a newly opened log is shorter than when it was closed.
+func (p *Partition) checkEnd(dir vfs.Dir, hw int64) error {
+	p.queue.mu.Lock()
+	end := p.end
+	p.queue.mu.Unlock()
+	return checkLogEnd(dir, p.path(), hw, end)
+}
+
+// ExpectEnd records what the clean mark says. A log that falls short of it is refused.
+func (p *Partition) ExpectEnd(end statefile.LogEnd) {
+	p.hadJournal.Store(end.Ledger)
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	p.end = end.HighWatermark
+}
+
+// LogEnd describes a closed partition for the clean mark.
+func (p *Partition) LogEnd() statefile.LogEnd {
+	p.queue.mu.Lock()
+	end := p.end
+	p.queue.mu.Unlock()
+	return statefile.LogEnd{
+		ID: p.info.ID, Partition: p.index, HighWatermark: end, Ledger: end > 0 && p.hasJournal(),
+	}
+}
+
+// ApplySettings passes the topic's new settings to an open lease table and its ledger. A table that
+// is being created reads them itself.
+func (p *Partition) ApplySettings() {
+	limits := p.leases()
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if p.queue.table == nil || p.queue.holder != p {
+		return
+	}
+	p.queue.table.SetLimits(limits)
+	p.queue.trackIfDue()
+	if p.queue.tracker != nil {
+		p.queue.tracker.ledger.SetPolicy(p.policy())
+	}
+	p.shared.emit(event.LimitsSet{
+		Key:           p.key,
+		MaxInFlight:   limits.MaxInFlight,
+		MaxAckedAhead: limits.MaxAckedAhead,
+	})
+}
+
+// Retirement ends the partitions of an incarnation. Its caller renames their directory between
+// CloseLogs and DropConsumerState.
+type Retirement struct{ parts []*Partition }
+
+// BeginRetirement keeps the partitions, and their successors, from being opened until End (COM-50,
+// COM-51). parts must be in partition order.
+func BeginRetirement(parts []*Partition) Retirement {
+	for _, p := range parts {
+		p.queue.openMu.Lock()
+	}
+	return Retirement{parts}
+}
+
+// CloseLogs closes the logs for good. Later calls on the partitions fail with [ErrRetired].
+func (r Retirement) CloseLogs() (err error) {
+	for _, p := range r.parts {
+		err = errors.Join(err, p.shut(event.Retired))
+	}
+	return err
+}
+
+// DropConsumerState drops the lease tables, and makes the committer forget them (COM-38).
+func (r Retirement) DropConsumerState() {
+	for _, p := range r.parts {
+		p.drop(event.DropRetired)
+		p.shared.queueStates.leave(p)
+	}
+}
+
+// End lets the successors open.
+func (r Retirement) End() {
+	for _, p := range slices.Backward(r.parts) {
+		p.queue.openMu.Unlock()
+	}
+}

@@ -1,0 +1,164 @@
+package partition
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/inflight"
+	"narad/internal/ledger"
+	"narad/internal/private"
+)
+
+// In a tracked topic, a server's lease begins in two steps. The offer is short, because the message
+// may never arrive: its node can die, or its client can leave. The confirmation follows once the
+// response is sent. It gives the lease its full length, and makes its expiry a failure (RTY-08,
+// RTY-16). Only the expiry tells the two apart, so an offer stays short through a failover.
+
+// slowLink is the rate, in bytes per second, at which a large message still arrives within its
+// offer.
+const slowLink = 64 << 10
+
+// Offer is a leased message that is about to be returned to its consumer.
+type Offer struct {
+	Handle  inflight.Handle
+	Key     []byte
+	Size    int // of the message, in bytes
+	Durable bool
+
+	// OfferAll sets the fields below.
+	Live          bool      // if not, the lease has ended and the message must not be returned
+	FirstReceived time.Time // only if Durable
+}
+
+func (o *Offer) lease() inflight.Lease {
+	return inflight.Lease{Offset: o.Handle.Offset, Nonce: o.Handle.Nonce}
+}
+
+// OfferAll offers to r's consumer the messages whose leases are still live, and marks those.
+func (p *Partition) OfferAll(offers []Offer, r *private.ConsumeRequest) {
+	var effect inflight.Effect
+	inTurn := r.Followers && p.info.Ordered // there may be several messages of a key
+	var lost []ledger.Key
+	p.queue.mu.Lock()
+	now := p.shared.env.Now()
+	for i := range offers {
+		switch o := &offers[i]; {
+		case !p.isLeased(o.lease(), now):
+			if inTurn {
+				lost = append(lost, ledger.KeyOf(o.Key))
+			}
+		case overtakes(o, lost):
+			effect |= p.releaseLocked(o.lease(), event.CauseCut)
+		case p.queue.tracker != nil && p.Phase() == event.Sealed:
+			// The next owner may already have the ledger, and would not know of this lease.
+			effect |= p.releaseLocked(o.lease(), event.CauseCut)
+		default:
+			o.Live = true
+			effect |= p.offer(o, r, now)
+		}
+	}
+	p.queue.mu.Unlock()
+	p.act(effect)
+}
+
+// overtakes reports whether o has the key of one of the messages before it that a batch has lost.
+func overtakes(o *Offer, lost []ledger.Key) bool {
+	return len(lost) > 0 && len(o.Key) > 0 && slices.Contains(lost, ledger.KeyOf(o.Key))
+}
+
+// offer starts the lease that r has asked for, and confirms it unless r is tentative. It requires
+// p.queue.mu, and a lease that is live at now.
+func (p *Partition) offer(o *Offer, r *private.ConsumeRequest, now env.Instant) (effect inflight.Effect) {
+	t, sh := p.queue.tracker, p.shared
+	if t == nil {
+		return 0
+	}
+	t.ledger.Offer(o.Handle.Offset, r.Tentative)
+	full := cmp.Or(r.Visibility, t.ledger.Visibility(o.Handle.Offset))
+	length := full
+	if r.Tentative && !t.ledger.Adopted(o.Handle.Offset) { // an adopted lease is never confirmed
+		length = min(full, private.DeliveryTimeout+time.Duration(o.Size/slowLink)*time.Second)
+	}
+	if r.Visibility > 0 || length < full {
+		effect = p.sweepLocked(now)
+		lease := o.lease()
+		lease.Expiry, _, _ = p.queue.table.ExtendFor(now, lease.Offset, lease.Nonce, length)
+		t.ledger.SetVisibility(lease.Offset, full)
+		if sh.detailed() {
+			sh.emit(event.LeaseExtended{Key: p.key, Lease: lease, At: now, Withheld: full - length})
+		}
+	}
+	if o.Durable {
+		lease, _ := p.queue.table.Lookup(o.Handle.Offset)
+		firstMs := t.ledger.Hold(lease, sh.env.Wall().UnixMilli())
+		o.FirstReceived = time.UnixMilli(firstMs)
+	}
+	if !r.Tentative {
+		p.confirmLocked(o.Handle)
+	}
+	return effect
+}
+
+// minLateTransit is the shortest transit time for which a confirmation restarts a lease that was
+// offered at its full length.
+const minLateTransit = time.Second
+
+// confirm applies OpConfirm or OpKeep. A lease that is gone is not reported as a refused handle,
+// because the consumer's ack may well come first.
+func (p *Partition) confirm(h inflight.Handle, op private.AckOp) error {
+	effect, result := p.onLeases(func(table *inflight.Table, now env.Instant) (live bool, effect inflight.Effect) {
+		live = p.isLeased(inflight.Lease{Offset: h.Offset, Nonce: h.Nonce}, now)
+		if !live || p.queue.tracker == nil {
+			return live, 0
+		}
+		l := p.queue.tracker.ledger
+		lease, _ := table.Lookup(h.Offset)
+		length := l.Visibility(h.Offset)
+		missing := length - lease.Expiry.Sub(now)
+		short := length > private.DeliveryTimeout && missing > 0
+		// The consumer counts from the arrival. If the lease has spent much of its length on the
+		// way, the consumer would be blamed for an expiry that it cannot foresee.
+		late := op == private.OpConfirm && missing >= max(length/3, minLateTransit)
+		if (short || late) && !l.Confirmed(h.Offset) {
+			effect = p.restart(lease, length, now)
+		}
+		if op == private.OpConfirm {
+			p.confirmLocked(h)
+		}
+		return true, effect
+	})
+	p.act(effect)
+	return result.Err
+}
+
+// restart makes a live lease last for length from now. It requires p.queue.mu and a ledger.
+func (p *Partition) restart(lease inflight.Lease, length time.Duration, now env.Instant) (effect inflight.Effect) {
+	lease.Expiry, _, effect = p.queue.table.ExtendFor(now, lease.Offset, lease.Nonce, length)
+	p.queue.tracker.ledger.Renew(lease.Offset, lease.Expiry)
+	if sh := p.shared; sh.detailed() {
+		sh.emit(event.LeaseExtended{Key: p.key, Lease: lease, At: now, Restarted: true})
+	}
+	return effect
+}
+
+// confirmLocked records that a delivery has reached its consumer. It requires p.queue.mu, a ledger
+// and a live lease.
+func (p *Partition) confirmLocked(h inflight.Handle) {
+	p.queue.tracker.ledger.Confirm(h.Offset)
+	if sh := p.shared; sh.detailed() {
+		sh.emit(event.LeaseConfirmed{Key: p.key, Offset: h.Offset, Nonce: h.Nonce})
+	}
+}
+
+// HasOffers reports whether a lease here may still need its confirmation to get its full length.
+func (sh *Shared) HasOffers() (found bool) {
+	for _, t := range sh.trackers.inRounds() {
+		t.onLedger(func(l *ledger.Ledger) {
+			found = found || l.HasShortOffer(t.p.queue.table, sh.env.Now(), private.DeliveryTimeout)
+		})
+	}
+	return found
+}

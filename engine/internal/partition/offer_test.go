@@ -1,0 +1,89 @@
+package partition_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	. "narad/engine"
+	"narad/internal/private"
+)
+
+// offer produces a message, and leases it for a minute as a server does.
+func (l *lab) offer() *Delivery {
+	l.produce("t", "job")
+	l.sleep(time.Second)
+	return l.requireBatch(&private.ConsumeRequest{Visibility: time.Minute, Tentative: true}, "job")[0]
+}
+
+// RTY-16
+func TestOfferIsShortUntilItIsReported(t *testing.T) {
+	for name, c := range map[string]struct {
+		ops       []private.AckOp
+		lasts     time.Duration
+		nextCount int
+	}{
+		"never":     {nil, private.DeliveryTimeout, 1},
+		"confirmed": {[]private.AckOp{private.OpConfirm}, time.Minute, 2},
+		"kept":      {[]private.AckOp{private.OpKeep}, time.Minute, 1},
+		"extended":  {[]private.AckOp{private.OpExtend}, time.Minute, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(l *lab) {
+				l.mustBoot()
+				l.topic(durableSpec)
+				d := l.offer()
+				start := l.w.Now()
+				l.close()
+				l.mustBoot()
+				for _, op := range c.ops {
+					l.apply(d, private.Action{Op: op})
+				}
+				again := l.consumeAfter(start, c.lasts-100*time.Millisecond)
+				require.Equal(t, c.nextCount, again.DeliveryCount)
+			})
+		})
+	}
+}
+
+// RTY-17, RTY-02
+func TestRemoteLeaseOutlastsGracefulStops(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		acked, forgotten := l.offer(), l.offer()
+		start := l.w.Now()
+		l.apply(acked, private.Action{Op: private.OpConfirm})
+		l.apply(forgotten, private.Action{Op: private.OpConfirm})
+		l.produce("t", "embedded")
+		for range 2 { // a consumer within the process ends with it
+			require.Equal(t, "embedded", string(l.mustConsume("t").Payload))
+			l.close()
+			l.sleep(10 * time.Second)
+			l.mustBoot()
+		}
+		l.call(func(e *core) {
+			result := e.BeginApply("t", acked.Handle, private.Action{Op: private.OpAck})
+			require.NoError(t, result.Err)
+			require.False(t, result.Pending())
+		})
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		require.Equal(t, 1, l.consumeAfter(start, time.Minute-100*time.Millisecond).DeliveryCount)
+	})
+}
+
+// INF-42: a cluster node would tell the client to retry until it has opened the partition.
+func TestStaleHandleOpensNoPartition(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		d := l.offer()
+		require.NoError(t, l.ack(d))
+		l.close()
+		l.mustBoot()
+		l.sleep(time.Second)
+		require.ErrorIs(t, l.ack(d), ErrLeaseGone)
+		require.Nil(t, l.first().Tracker())
+	})
+}

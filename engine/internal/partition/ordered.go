@@ -1,0 +1,109 @@
+package partition
+
+import (
+	"strings"
+
+	"narad/engine/event"
+	"narad/inflight"
+	"narad/internal/ledger"
+	"narad/internal/private"
+	"narad/segment"
+)
+
+// orderKey returns the key under which a record takes turns, or 0 if the topic is not ordered.
+func (p *Partition) orderKey(rec *segment.Record) ledger.Key {
+	if !p.info.Ordered {
+		return 0
+	}
+	return ledger.KeyOf(rec.Key)
+}
+
+// promoted returns Freed if the ledger has moved on to the next message of a key. It requires q.mu.
+func (q *queueState) promoted() inflight.Effect {
+	if q.tracker != nil && q.tracker.ledger.TakePromoted() {
+		return inflight.Freed
+	}
+	return 0
+}
+
+// skipUnordered passes a corrupt record at the mark of an ordered partition, like Partition.skip.
+// An entry for it would have no key, and so could overtake if a later read succeeded.
+func (t *tracker) skipUnordered(offset int64, cause error) {
+	p := t.p
+	t.onLedger(func(l *ledger.Ledger) {
+		if l.Mark() != offset || !p.Phase().HasFiles() {
+			return
+		}
+		lost := !l.Inherited(offset)
+		l.Intake(ledger.Refill{From: offset}, []ledger.Arrival{{Unread: true, Settled: true}})
+		if lost {
+			p.shared.emit(event.CorruptSkipped{
+				Key: p.key, Offset: offset, Committed: l.Frontier(), Err: cause,
+			})
+		}
+	})
+}
+
+// TakeAfter leases the next message of a leased message's key, if it can. A record that cannot
+// be read is dealt with when it is the first of its key.
+func (p *Partition) TakeAfter(log *segment.Log, previous inflight.Lease) (_ Message, ok bool) {
+	sh := p.shared
+	var lease inflight.Lease
+	outcome := inflight.Empty
+	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
+		now := sh.env.Now()
+		expired := p.sweepLocked(now)
+		if p.halted() || p.queue.deliveryPaused() || !p.isLeased(previous, now) {
+			return expired
+		}
+		l := p.queue.tracker.ledger
+		lease, outcome = table.ReserveWith(now, func() (int64, bool) {
+			return l.TakeAfter(previous.Offset)
+		})
+		if outcome == inflight.Reserved {
+			l.SetVisibility(lease.Offset, lease.Expiry.Sub(now))
+			p.emitReserve(lease, outcome, now, log.HighWatermark(), log.Oldest(), event.HandoutScan)
+		}
+		return expired
+	})
+	p.act(effect)
+	if outcome != inflight.Reserved {
+		return Message{}, false
+	}
+
+	rec, err := p.read(log, lease, event.HandoutScan)
+	if err != nil || rec.IsTombstone() || !p.StillLeased(lease) {
+		p.Release(lease, event.CauseReadFail)
+		return Message{}, false
+	}
+	return p.message(lease, rec), true
+}
+
+// Limits of the result of Blockers.
+const (
+	maxBlockers   = 3
+	maxBlockerKey = 128 // bytes
+)
+
+// Blockers returns the keys with the most messages waiting behind their first. It opens nothing.
+func (p *Partition) Blockers() (blockers []private.Blocker) {
+	var top []ledger.Blocker
+	var full bool
+	p.queue.mu.Lock()
+	log := p.log
+	if tr := p.queue.tracker; tr != nil && log != nil && p.queue.holder == p {
+		top = tr.ledger.Blockers(maxBlockers)
+		full = tr.ledger.IsFull() && tr.ledger.Mark() < log.HighWatermark()
+	}
+	p.queue.mu.Unlock()
+
+	for _, b := range top {
+		rec, _ := log.View(b.Offset) // the offset is of use even without the key
+		key := string(rec.Key[:min(len(rec.Key), maxBlockerKey)])
+		blockers = append(blockers, private.Blocker{
+			Key: strings.ToValidUTF8(key, "\uFFFD"), Offset: b.Offset,
+			Behind: b.Behind, Failures: b.Failures, BlocksOthers: full,
+		})
+	}
+	return blockers
+}

@@ -1,0 +1,79 @@
+package partition
+
+import (
+	"narad/engine/event"
+	"narad/internal/age"
+)
+
+// deliveryPaused reports whether the lease table must grant nothing. It requires q.mu and an open
+// table. A pause stores its settings and then takes every q.mu in ApplySettings, so no reservation
+// that missed it is still running when it returns. The holder's settings decide, because a consume
+// that began before a purge can reach the successor's table (LOG-19).
+func (q *queueState) deliveryPaused() bool { return q.holder.topic.Settings().DeliveryPaused }
+
+// warnIfExpiring reports a paused partition whose oldest unsettled message is in the last quarter
+// of its retention (PAU-05). Retention does not wait for a paused topic, because a forgotten pause
+// would then fill the disk for every topic. Only the retention task calls it.
+func (p *Partition) warnIfExpiring(ages *age.Clock, retentionMs int64) {
+	expiring := false
+	if p.topic.Settings().DeliveryPaused && p.Here() {
+		var known bool
+		expiring, known = p.hasUnsettledBefore(ages.Cutoff(retentionMs - retentionMs/4))
+		if !known {
+			return // the next round tries again
+		}
+	}
+	warned := p.expiring.Swap(expiring)
+	if expiring && !warned {
+		p.shared.emit(event.PausedExpiring{Key: p.key, RetentionMs: retentionMs})
+	}
+}
+
+// hasUnsettledBefore reports whether messages await delivery and the oldest unsettled one was
+// committed before cutoff. A delay extends a message's retention, so it can only make a warning
+// early.
+func (p *Partition) hasUnsettledBefore(cutoff int64) (found, known bool) {
+	err := p.LoadStats()
+	v := p.View()
+	if err != nil || !v.LogKnown || !v.ConsumerKnown {
+		return false, false
+	}
+	cutoff = v.Shift.Cutoff(cutoff)
+	head := max(v.Committed+1, v.Oldest)
+	if v.Lag() == 0 || head >= v.HighWatermark || v.FirstMs >= cutoff {
+		return false, true
+	}
+	ms, known := p.loadHead(head)
+	return ms < cutoff, known
+}
+
+// loadHead returns the commit time of head, the lowest unsettled offset, or 0 if its record is
+// unreadable. It caches the time, so that an idle partition is opened only once.
+func (p *Partition) loadHead(head int64) (ms int64, ok bool) {
+	if ms, ok := p.headAt(head); ok {
+		return ms, true
+	}
+	if !p.queue.openMu.TryLock() {
+		return 0, false // another task is using the partition
+	}
+	defer p.queue.openMu.Unlock()
+
+	log, _, err := p.opened()
+	if log == nil && err == nil {
+		since := p.shared.env.Now()
+		if log, err = p.openLogLocked(); err == nil {
+			defer p.closeUnused(log, since)
+		}
+	}
+	if err != nil {
+		return 0, false
+	}
+	if rec, err := log.View(head); err == nil {
+		ms = rec.CommittedMs
+	}
+
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	p.cached.head, p.cached.headMs = head, ms
+	return ms, true
+}

@@ -1,0 +1,131 @@
+package partition
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"narad/engine/event"
+	"narad/env/vfs"
+	"narad/internal/ledger"
+	"narad/internal/topicdir"
+	"narad/segment"
+)
+
+// A ledger that is opened from incomplete files loses no message, but it undoes acks and failures.
+// Each such case emits an [event.LedgerLost] before the next checkpoint replaces the evidence.
+// Damage that would undo them is left for an operator, and the partition is refused until then.
+
+// recoverLedger reads the journal for a new lease table whose frontier is committed, and reports
+// what it lacks. It requires p.queue.openMu.
+func (p *Partition) recoverLedger(
+	dir vfs.Dir, log *segment.Log, committed int64,
+) (storedLedger, error) {
+	stored, err := p.readLedger(dir)
+
+	// The ledger matters for the offsets in [open, mark): those that it had reached and that may
+	// not be settled.
+	open := max(committed+1, log.Oldest())
+	mark := log.HighWatermark()
+	if stored.End.Size > 0 {
+		mark = min(mark, stored.End.Mark)
+	}
+
+	lost := event.LedgerLost{
+		Key:  p.key,
+		File: p.path() + "/" + ledger.JournalName,
+		From: open,
+		To:   log.HighWatermark(),
+	}
+	damage, damaged := errors.AsType[*topicdir.CorruptError](err)
+	switch {
+	case damaged && mark <= open: // nothing in the damaged ledger is still needed
+		p.queue.naming.Lock()
+		defer p.queue.naming.Unlock()
+		if err := ledger.Quarantine(dir); err != nil {
+			return storedLedger{}, err
+		}
+		lost.Cause = event.LossSettled
+		lost.Detail = fmt.Sprintf("damaged at byte %d", damage.Offset)
+		stored = storedLedger{}
+	case err != nil:
+		return storedLedger{}, err
+	case p.lacksJournal(stored):
+		lost.Cause = event.LossMissing
+		lost.Detail = "it was removed, or quarantined by narad repair"
+	case stored.Found && stored.Mark < mark && stored.End.Size > 0:
+		lost.Cause = event.LossOutdated
+		lost.Detail = fmt.Sprintf("it ends at offset %d, but had reached %d", stored.Mark, mark)
+	default:
+		p.reportTorn(stored)
+		stored.incomplete = stored.Torn > 0
+	}
+	if lost.Cause != "" {
+		p.shared.emit(lost)
+		stored.incomplete = true
+	}
+	p.reportMissingRuns(dir, stored.Runs, open)
+	return stored, nil
+}
+
+// lacksJournal reports whether a journal is missing that is known to have existed.
+func (p *Partition) lacksJournal(stored storedLedger) bool {
+	inCleanMark := p.hadJournal.Load() && !p.ownsJournal.Load()
+	expected := stored.End.Size > 0 || inCleanMark
+	return expected && !stored.Found && p.tracked()
+}
+
+// hasJournal reports whether the partition's directory has a journal, on a best-effort basis.
+func (p *Partition) hasJournal() bool {
+	if !p.tracked() {
+		return false
+	}
+	_, err := p.shared.root.Stat(p.path() + "/" + ledger.JournalName)
+	return err == nil
+}
+
+// reportTorn reports the unusable end of a journal that is about to be replaced, if it has one.
+func (p *Partition) reportTorn(stored storedLedger) {
+	if stored.Torn == 0 {
+		return
+	}
+	sh := p.shared
+	lost := event.LedgerLost{
+		Key:     p.key,
+		File:    p.path() + "/" + ledger.JournalName,
+		Cause:   event.LossTorn,
+		AfterMs: stored.WallMs,
+		Detail: fmt.Sprintf("%d bytes after %d intact batches were dropped",
+			stored.Torn, stored.Batches),
+	}
+	if !sh.unclean {
+		lost.Cause = event.LossDamagedTail // only a crash can tear a write
+	}
+	sh.emit(lost)
+}
+
+// reportMissingRuns warns of runs that the partition will need, which may be days from now.
+func (p *Partition) reportMissingRuns(dir vfs.Dir, runs []ledger.Run, open int64) {
+	if len(runs) == 0 {
+		return
+	}
+	files, err := dir.List()
+	if err != nil {
+		return // the load reports it
+	}
+	byName := func(f vfs.Info, name string) int { return strings.Compare(f.Name, name) }
+	for _, r := range runs {
+		_, found := slices.BinarySearchFunc(files, r.Name(), byName)
+		if !found && r.High > open {
+			p.shared.emit(event.LedgerLost{
+				Key:    p.key,
+				File:   p.path() + "/" + r.Name(),
+				Cause:  event.LossRun,
+				From:   max(r.Low, open),
+				To:     r.High,
+				Detail: fmt.Sprintf("it listed %d open messages", r.Count-r.Cursor),
+			})
+		}
+	}
+}

@@ -1,0 +1,198 @@
+package partition
+
+import (
+	"cmp"
+	"time"
+
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/internal/waitqueue"
+	"narad/segment"
+)
+
+// A repeat is dropped only if its original can be read: when the repeat is committed, when the
+// intake examines it, and when it is copied to a child. A segment with idempotent records therefore
+// stays until no repeat of them is left anywhere (RCL-05). That is so once DedupRecords later
+// records are settled and copied too, or once their window has ended and a flush has followed it.
+
+// flush waits out the window of the records below an offset, then follows the messages that were
+// accepted by then on their way: out of every WAL, out of the parent if there is one, and through
+// this partition. Each stage starts in a later survey than the one that ended the stage before,
+// because reports are not simultaneous.
+//
+// The window is measured on the monotonic clock, and so starts again after a restart. Commit times
+// would not do: a wall clock that was once ahead leaves them in the future.
+type flush struct {
+	below int64
+	began env.Instant
+	stage flushStage
+	goals map[uint32]uint64 // by source: its end when the stage first saw it
+	end   int64             // the high watermark when flushLog began
+
+	records int64 // the highest DedupRecords since it began
+}
+
+type flushStage int
+
+const (
+	flushWindow flushStage = iota
+	flushWALs
+	flushParent
+	flushLog
+)
+
+// idempotentRecord describes the last idempotent record of a segment.
+type idempotentRecord struct {
+	segmentEnd int64
+	found      bool
+	offset     int64
+	records    int64 // the DedupRecords that it was accepted under
+}
+
+// dedupReach returns the widest limits that a repeat accepted now could bring to a topic.
+func dedupReach(s *metastore.State, name string) (windowMs, records int64) {
+	t, _ := s.Topic(name)
+	own := DedupOf(&t, waitqueue.Any)
+	parent, isChild := s.Topic(s.Parent(name))
+	if !isChild {
+		return own.WindowMs, own.Records
+	}
+	// The records of all the parent's partitions may come between two copies.
+	copied := DedupOf(&parent, waitqueue.Any)
+	copies := max(copied.Records*int64(parent.Partitions), metastore.DefaultDedupRecords)
+	return max(own.WindowMs, copied.WindowMs), max(own.Records, min(copies, metastore.MaxDedupRecords))
+}
+
+// onlyReclaimedSince reports whether a removed record that was sent after sinceMs can only have
+// been removed by the reclaimer, which leaves the originals that repeats need.
+func (p *Partition) onlyReclaimedSince(sinceMs int64) bool {
+	t := p.topic.Settings()
+	ageMs := p.shared.env.Wall().UnixMilli() - sinceMs
+	return t.DeleteAcked && (t.RetentionMs == 0 || ageMs < t.RetentionMs)
+}
+
+// dedupNeeds reports whether a repeat may still need a record of the segment. Everything below
+// limit is durably settled and copied. It starts the flush that will release the segment.
+func (r *reclaimState) dedupNeeds(p *Partition, s survey, span segment.Span, limit int64) (bool, error) {
+	last, err := r.lastIdempotent(p, span)
+	if err != nil || !last.found || last.offset < r.flushed {
+		return false, err
+	}
+	_, records := dedupReach(s.state, p.key.Topic)
+	if limit-last.offset > max(records, r.records, last.records) {
+		return false, nil
+	}
+
+	switch {
+	case r.flush != nil:
+	case r.inherited:
+		r.flush = &flush{below: r.flushed, records: records, stage: flushWALs}
+	default:
+		r.flush = &flush{below: r.log.HighWatermark(), records: records}
+		r.flush.began = p.shared.env.Now() // after those records were accepted
+	}
+	return true, nil
+}
+
+// lastIdempotent searches a segment backwards, and remembers the result for the next round.
+func (r *reclaimState) lastIdempotent(p *Partition, span segment.Span) (idempotentRecord, error) {
+	if r.last.segmentEnd == span.End {
+		return r.last, nil
+	}
+	p.queue.mu.Lock()
+	noneSinceOpen := p.log == r.log && p.dedup.Load() == nil
+	p.queue.mu.Unlock()
+	end := span.End
+	if noneSinceOpen {
+		end = min(end, r.openedAt)
+	}
+
+	last := idempotentRecord{segmentEnd: span.End}
+	for offset := end - 1; offset >= span.Base && p.tracked(); offset-- {
+		if p.shared.gate.IsClosed() {
+			return last, segment.ErrClosed
+		}
+		rec, err := r.log.View(offset)
+		if limitOfRead(err) != "" {
+			continue // an unreadable original suppresses nothing
+		}
+		if err != nil {
+			return last, err
+		}
+		if isIdempotent(rec) {
+			last.found, last.offset = true, offset
+			last.records = p.dedupLimits(&rec).Records
+			break
+		}
+	}
+	r.last = last
+	return last, nil
+}
+
+// noteLimits takes in the current limits. A repeat keeps those that it was accepted under, so a
+// lowered limit applies only once a flush has followed such repeats.
+func (r *reclaimState) noteLimits(s *metastore.State, topic string) {
+	windowMs, records := dedupReach(s, topic)
+	if windowMs > r.windowMs { // a longer window covers all the originals that are still here
+		r.flush, r.flushed = nil, 0
+	}
+	r.windowMs = windowMs
+	if r.records == 0 {
+		// The limit may have been higher before this restart or move. Repeats that were accepted
+		// then are already on their way, so the flush that follows them need not wait for a window.
+		r.records = metastore.MaxDedupRecords
+		r.inherited = true
+	}
+	r.records = max(r.records, records)
+	if f := r.flush; f != nil {
+		f.records = max(f.records, records)
+	}
+}
+
+// advanceFlush takes the flush, if there is one, at most one stage further.
+func (r *reclaimState) advanceFlush(topic string, s survey, limit int64) {
+	r.noteLimits(s.state, topic)
+	if f := r.flush; f != nil && f.advance(topic, s, r.windowMs, r.log, limit) {
+		r.flushed, r.records, r.flush = f.below, f.records, nil
+		r.inherited = false
+	}
+}
+
+// advance takes f at most one stage further, and reports whether it has ended. The records below
+// limit will not be compared with their originals again.
+func (f *flush) advance(topic string, s survey, windowMs int64, log *segment.Log, limit int64) bool {
+	switch f.stage {
+	case flushWindow:
+		if s.began.Sub(f.began) > time.Duration(windowMs)*time.Millisecond {
+			f.stage = flushWALs
+		}
+	case flushWALs:
+		// A spilled repeat may be waiting for the topic itself or for its parent.
+		parent := cmp.Or(s.state.Parent(topic), topic)
+		if f.passed(append(s.wals(topic), s.wals(parent)...)) {
+			f.stage, f.goals = flushParent, nil
+		}
+	case flushParent:
+		if feeds, complete := s.feeds(topic); f.passed(feeds) && complete {
+			f.stage, f.end = flushLog, log.HighWatermark()
+		}
+	case flushLog:
+		return limit >= f.end
+	}
+	return false
+}
+
+// passed reports whether all senders have reached their goals.
+func (f *flush) passed(senders []sender) bool {
+	if f.goals == nil {
+		f.goals = map[uint32]uint64{}
+	}
+	all := true
+	for _, s := range senders {
+		if _, seen := f.goals[s.Source]; !seen {
+			f.goals[s.Source] = s.End
+		}
+		all = all && s.Passed(f.goals[s.Source])
+	}
+	return all
+}

@@ -1,0 +1,211 @@
+package partition
+
+import (
+	"errors"
+
+	"narad/engine/event"
+	"narad/internal/ledger"
+	"narad/segment"
+)
+
+// A ledger makes an entry for a record only after reading it, because its fields may delay it or
+// mark it as a duplicate. A consume that needs entries refills the ledger itself, so a message is
+// available as soon as it is committed, and the record is then in the cache for its delivery. A
+// background task refills ahead of consumers and gets through long runs of delayed records.
+
+const (
+	// maxRefills bounds the refills of one consume, or of one partition's turn in the background.
+	maxRefills = 16
+	// maxRefillBytes ends a refill early if its records are large.
+	maxRefillBytes = 1 << 20
+)
+
+var (
+	// errRefill reports that the ledger must be refilled before it can choose an offset.
+	errRefill = errors.New("the ledger needs a refill")
+	// errWouldBlock reports a refill that was left to another task, which wakes the pump
+	// afterwards.
+	errWouldBlock = errors.New("the ledger is being refilled")
+)
+
+// refillMode says who is refilling.
+type refillMode struct {
+	eager bool // see [ledger.Ledger.NextRefill]
+	// quick is for the pump, which serves all topics. It does not wait for another refill.
+	quick bool
+}
+
+// refillFor refills the ledger for a consume, and returns how many more refills that consume may
+// do. With none left it takes what there is.
+func (p *Partition) refillFor(via event.Handout, left int) (int, error) {
+	t := p.tracker()
+	if t == nil {
+		return left - 1, nil
+	}
+	_, err := t.refill(refillMode{quick: via == event.HandoutPump})
+	left--
+	if err == errWouldBlock {
+		left = 0
+	}
+	if left == 0 {
+		t.refillJob.Request() // the background task finishes what this consume cannot
+	}
+	if err == errWouldBlock || IsTransient(err) { // the next attempt reopens the log
+		return left, nil
+	}
+	return left, err
+}
+
+// refillAhead refills until the ledger has enough due entries, and reports whether it gave up
+// before that.
+func (t *tracker) refillAhead(quick bool) (more bool, err error) {
+	for range maxRefills {
+		more, err = t.refill(refillMode{eager: true, quick: quick})
+		if !more || err != nil {
+			break
+		}
+	}
+	if err == errWouldBlock || IsTransient(err) {
+		return false, nil // the timer comes back to it
+	}
+	return more, err
+}
+
+// refill does one refill, and reports whether the ledger needed it.
+func (t *tracker) refill(mode refillMode) (needed bool, err error) {
+	if !mode.quick {
+		t.refilling.Lock()
+	} else if !t.refilling.TryLock() {
+		return false, errWouldBlock
+	}
+
+	var log *segment.Log
+	var r ledger.Refill
+	t.onLedger(func(l *ledger.Ledger) {
+		log = t.p.log
+		if log != nil && !t.p.halted() {
+			r, needed = l.NextRefill(log.HighWatermark(), mode.eager)
+		}
+	})
+	switch {
+	case needed && r.FromLog():
+		err = t.intake(log, r)
+	case needed:
+		err = t.load(log, r)
+	}
+	t.refilling.Unlock()
+
+	refilled := needed && err == nil
+	if refilled || !mode.quick {
+		t.p.wake() // the pump may have found the lock taken
+	}
+	return needed, err
+}
+
+// intake reads the records at the mark and hands them to the ledger.
+func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
+	p := t.p
+	p.queue.mu.Lock()
+	shift := p.shift
+	p.queue.mu.Unlock()
+	wallMs := p.shared.env.Wall().UnixMilli()
+	began := p.shared.env.Now()
+	arrivals := make([]ledger.Arrival, 0, r.Limit)
+	bytes, maxBytes := 0, p.shared.env.Limit(maxRefillBytes)
+	for len(arrivals) < r.Limit && bytes < maxBytes {
+		offset := r.From + int64(len(arrivals))
+		var rec segment.Record
+		var a ledger.Arrival
+		rec, err = log.View(offset)
+		if p.info.Ordered && isCorrupt(err) {
+			break // see skipUnordered
+		}
+		if t.mayPassUnread(offset, err) {
+			arrivals = append(arrivals, ledger.Arrival{Unread: true})
+			err = nil
+			continue
+		}
+		if err != nil {
+			break
+		}
+		a.Original, a.Duplicate, err = p.isDuplicate(log, offset, &rec)
+		if err != nil {
+			break
+		}
+		a.AgeMs = wallMs - shift.Local(rec.CommittedMs)
+		a.DelayMs = rec.Fields.DelayMs()
+		a.Key = p.orderKey(&rec)
+		a.Settled = rec.IsTombstone()
+		arrivals = append(arrivals, a)
+		bytes += rec.Size()
+	}
+
+	// The ledger subtracts the ages from its current time, so a slow read would add to every delay.
+	readMs := p.shared.env.Now().Sub(began).Milliseconds()
+	for i := range arrivals {
+		arrivals[i].AgeMs += readMs
+	}
+	t.onLedger(func(l *ledger.Ledger) { l.Intake(r, arrivals) })
+	if below, ok := errors.AsType[*segment.FloorError](err); ok {
+		p.jump(below.Oldest)
+		return nil
+	}
+	if len(arrivals) > 0 {
+		return nil // the next refill meets the error again
+	}
+	if p.info.Ordered && isCorrupt(err) {
+		t.skipUnordered(r.From, err)
+		return nil
+	}
+	return err
+}
+
+// mayPassUnread reports whether the intake may pass a record whose read failed with err. A corrupt
+// record is reported and skipped by the consume that reaches it, and an acked one is never read
+// again.
+func (t *tracker) mayPassUnread(offset int64, err error) bool {
+	if isCorrupt(err) {
+		return true
+	}
+	return IsRefusal(err) && t.isAcked(offset)
+}
+
+// isAcked reports whether a record that the intake has not passed is known to be settled.
+func (t *tracker) isAcked(offset int64) bool {
+	t.p.queue.mu.Lock()
+	defer t.p.queue.mu.Unlock()
+	return t.ledger.Inherited(offset)
+}
+
+// isCorrupt reports whether err reports a permanently unreadable record.
+func isCorrupt(err error) bool {
+	_, corrupt := errors.AsType[*segment.CorruptError](err)
+	return corrupt
+}
+
+// load reads due entries from a run and hands them to the ledger.
+func (t *tracker) load(log *segment.Log, r ledger.Refill) error {
+	var entries []ledger.Entry
+	dir, err := t.openDir()
+	if err == nil {
+		entries, err = ledger.ReadRun(dir, r.Run, r.Limit)
+		dir.Close()
+	}
+	if oldest := log.Oldest(); err != nil && r.Run.High <= oldest {
+		t.p.jump(oldest) // drops the run
+	}
+
+	// The ledger or the partition may have moved on during the read. Its result, or its error, then
+	// no longer matters.
+	current := false
+	t.onLedger(func(l *ledger.Ledger) {
+		current = !l.Obsolete(r) && t.p.Phase().HasFiles()
+		if current && err == nil {
+			l.Load(r, entries)
+		}
+	})
+	if !current {
+		return nil
+	}
+	return t.p.explainDamage(err)
+}

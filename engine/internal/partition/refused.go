@@ -1,0 +1,82 @@
+package partition
+
+import (
+	"errors"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/internal/private"
+	"narad/internal/topicdir"
+	"narad/segment"
+)
+
+// refusalBackoff is how long unpinned consumes skip a refused partition before rechecking its
+// files.
+const refusalBackoff = SweepInterval / 2
+
+// refusal records why a partition was last refused.
+type refusal struct {
+	err   error       // wraps ErrRefused
+	until env.Instant // earliest time to recheck the files
+}
+
+// refusedError wraps both ErrRefused and a cause.
+type refusedError struct{ cause error }
+
+func (e *refusedError) Error() string   { return private.ErrRefused.Error() + ": " + e.cause.Error() }
+func (e *refusedError) Unwrap() []error { return []error{private.ErrRefused, e.cause} }
+
+// IsRefusal reports whether err comes from the partition's files, rather than from the request, the
+// topic or a transient condition.
+func IsRefusal(err error) bool {
+	others := []error{
+		topicdir.ErrClosed, ErrRetired, ErrLeaseExpired, private.ErrEmpty, private.ErrNotPlaced, private.ErrElsewhere, private.ErrFrozen,
+		private.ErrOffsetGone, segment.ErrClosed,
+	}
+	for _, other := range others {
+		if errors.Is(err, other) {
+			return false
+		}
+	}
+	return err != nil
+}
+
+// NoteOutcome records the outcome of a use of the partition, and returns the error for the caller.
+func (p *Partition) NoteOutcome(err error) error {
+	last := p.refusal.Load()
+	if !IsRefusal(err) {
+		if last != nil && err == nil && p.refusal.CompareAndSwap(last, nil) {
+			p.shared.emit(event.PartitionServed{Key: p.key})
+			p.topic.Notify() // consumers may be waiting for its messages
+			// The refusal may have kept a busy ledger from opening, and a replay does not open it.
+			p.shared.trackers.wantIfBusy(p)
+		}
+		return err
+	}
+	if p.replica != nil {
+		err = p.replica.check(err)
+	}
+	if !errors.Is(err, private.ErrRefused) {
+		err = &refusedError{err}
+	}
+	sh := p.shared
+	p.refusal.Store(&refusal{err: err, until: sh.env.Now().Add(refusalBackoff)})
+	if last == nil || last.err.Error() != err.Error() {
+		sh.emit(event.PartitionRefused{Key: p.key, Err: err})
+	}
+	return err
+}
+
+// RefusedNow returns the cause of a refusal that is too recent to recheck, or nil.
+func (p *Partition) RefusedNow() error {
+	if r := p.refusal.Load(); r != nil && p.shared.env.Now() < r.until {
+		return r.err
+	}
+	return nil
+}
+
+// IsRefused reports whether the last use was refused, however long ago.
+func (p *Partition) IsRefused() bool { return p.refusal.Load() != nil }
+
+// Refuse marks the partition as refused along with its topic, until its next use succeeds.
+func (p *Partition) Refuse(err error) { p.refusal.Store(&refusal{err: err}) }

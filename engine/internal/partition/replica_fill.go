@@ -1,0 +1,268 @@
+package partition
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"narad/engine/internal/entry"
+	"narad/env/vfs"
+	"narad/internal/routing"
+	"narad/internal/topicdir"
+)
+
+// A replica that is behind its group's log, or damaged, is filled from another, one partition at a
+// time. It first notes the source's consumer state, then copies the runs and the records which that
+// covers, and installs the state last (R3). The source holds nothing back meanwhile:
+//
+//   - If retention overtakes the copy, the log starts again at the source's oldest offset.
+//   - If a run is merged away, the fill fails, and the next one keeps what has been copied.
+//   - If the topic is purged or deleted, the partition is left out. Its successor's entries are all
+//     later than the start of the fill.
+//
+// Partitions thus end up at different points of the log, and its entries bring them together (R4).
+
+const (
+	// fillMark is in a partition's directory from before anything is removed until the fill ends.
+	// The group's log may be intact meanwhile, and the replica must not lead with a short copy.
+	fillMark = "filling"
+	// fillMetastoreTimeout is how long a fill waits for the source's metastore version.
+	fillMetastoreTimeout = time.Second
+)
+
+var errPartial = errors.New("a fill has not finished")
+
+// fillSource sends a request to the replica that a fill copies. It returns at least one entry,
+// or ErrRetired if the source has only named its metastore version: the request was for that, or
+// for an incarnation that has ended.
+type fillSource func(request entry.Entry) ([]entry.Entry, error)
+
+// Fill implements [routing.Replica].
+func (g *replicaGroup) Fill(fetch func(request []byte) ([]byte, error)) error {
+	sh := g.shared
+	if !sh.gate.Enter() {
+		return topicdir.ErrClosed
+	}
+	defer sh.gate.Leave()
+	source := func(request entry.Entry) ([]entry.Entry, error) {
+		if sh.gate.IsClosed() {
+			return nil, topicdir.ErrClosed
+		}
+		b, err := fetch(request.Encode(0))
+		if err != nil {
+			return nil, err
+		}
+		reply, err := entry.ParseAll(b)
+		if err != nil || reply[0].Kind != entry.ReplyVersion {
+			return reply, err
+		}
+		if !sh.host.AwaitApplied(reply[0].Version, sh.env.Now().Add(fillMetastoreTimeout)) {
+			return nil, fmt.Errorf("%w: the metastore is behind the source's", routing.ErrNotReady)
+		}
+		return nil, ErrRetired
+	}
+
+	// The partitions that the source has entries for are those of its metastore version.
+	if _, err := source(entry.Entry{Kind: entry.AskVersion}); err != ErrRetired {
+		return errors.Join(err, routing.ErrNotReady)
+	}
+	for _, r := range g.all() {
+		if err := r.fill(source); err != nil && err != ErrRetired {
+			return err
+		}
+	}
+	return nil
+}
+
+// all returns the group's partitions, whether or not they have a directory here.
+func (g *replicaGroup) all() (all []*replica) {
+	for t := range g.shared.host.Topics() {
+		for _, p := range t.Partitions() {
+			if p.replica != nil && p.replica.group.Load() == g {
+				all = append(all, p.replica)
+			}
+		}
+	}
+	return all
+}
+
+// fill brings one partition up to the source's.
+func (r *replica) fill(source fillSource) error {
+	state, err := r.fetchState(source)
+	if err != nil {
+		return err
+	}
+	next, err := r.beginFill()
+	if err != nil {
+		return err
+	}
+
+	// The runs come first, because the source may soon merge them away.
+	if err := r.fillRuns(source, state.runs); err != nil {
+		return err
+	}
+	for next < state.end {
+		if next, err = r.fillRecords(source, next); err != nil {
+			return err
+		}
+	}
+	// If retention has overtaken the copy, it has started over in a new directory without them.
+	if err := r.fillRuns(source, state.runs); err != nil {
+		return err
+	}
+
+	r.p.shared.env.Point("engine: records filled, consumer state not")
+	return r.locked(func() error { return r.endFill(state) })
+}
+
+// sourceState is a partition of the source at the start of a fill.
+type sourceState struct {
+	end      int64         // the high watermark
+	consumer []entry.Entry // the entries that install its consumer state
+	runs     []entry.Entry // the ID and size of each run that this state needs
+	clocks   leaderClocks
+}
+
+func (r *replica) fetchState(source fillSource) (sourceState, error) {
+	reply, err := source(r.entry(entry.AskState, 0))
+	if err != nil {
+		return sourceState{}, err
+	}
+	if reply[0].Kind != entry.ReplyEnd {
+		return sourceState{}, entry.ErrMalformed
+	}
+	// The source describes the clocks of its leaders by what they would read now.
+	sh := r.p.shared
+	nowMs := sh.env.Wall().UnixMilli()
+	state := sourceState{
+		end:    reply[0].Offset,
+		clocks: leaderClocks{SlowestMs: max(nowMs-reply[0].StampMs, 0), Own: sh.ownClock()},
+	}
+	for _, x := range reply[1:] {
+		if x.Kind == entry.ReplyRunSize {
+			state.runs = append(state.runs, x)
+			continue
+		}
+		if x.Kind == entry.Checkpoint {
+			state.clocks.Journal.AheadMs = nowMs - x.StampMs
+		}
+		state.consumer = append(state.consumer, x)
+	}
+	return state, nil
+}
+
+// beginFill returns the offset of the first record to copy. It replaces a damaged copy, so the
+// source must have shown that it has one.
+func (r *replica) beginFill() (next int64, _ error) {
+	err := r.locked(func() error {
+		log, _, err := r.openPartial()
+		if errors.Is(r.check(err), routing.ErrReplicaDamaged) {
+			return r.replaceDamaged()
+		}
+		if err == nil {
+			next = log.HighWatermark()
+		}
+		return err
+	})
+	return next, err
+}
+
+// endFill installs the consumer state, and durably marks the copy as complete. It requires
+// openMu.
+func (r *replica) endFill(state sourceState) error {
+	if err := r.apply(state.consumer, routing.UnknownClock); err != nil {
+		return err
+	}
+	if _, _, err := r.openPartial(); err != nil { // a reader may have found damage meanwhile
+		return err
+	}
+	if err := r.verifyRuns(); err != nil { // not wrapped, since the damage may be the source's
+		r.fetched = nil
+		return fmt.Errorf("%w: %s: a copied run: %s", routing.ErrNotReady, r.p.key, err.Error())
+	}
+	r.probed.Store(true) // older entries may follow, whose runs the source no longer had
+
+	s := r.state
+	s.arriving, r.fetched = nil, nil
+	for _, run := range state.runs {
+		if isJournal := s.journal.Prefix(run.ID) != nil; !isJournal {
+			s.arriving = append(s.arriving, run.ID)
+		}
+	}
+	s.clocks, s.clocksChanged = state.clocks, true
+	if err := r.save(); err != nil {
+		return err
+	}
+	if err := r.inDir(removeFillMark); err != nil {
+		return err
+	}
+	r.partial = false
+	return nil
+}
+
+func removeFillMark(dir vfs.Dir) error { return removeMark(dir, fillMark) }
+
+// fillRecords copies some records from next on, and returns the new end of the log.
+func (r *replica) fillRecords(source fillSource, next int64) (int64, error) {
+	reply, err := source(r.entry(entry.AskRecords, next))
+	if err != nil {
+		return 0, err
+	}
+	x := reply[0]
+	end := x.Offset + int64(x.ID)
+	if x.Kind != entry.Records || end <= next {
+		return 0, fmt.Errorf("%w: the source has no records from offset %d", routing.ErrNotReady, next)
+	}
+	return end, r.locked(func() error {
+		if x.Offset > next { // the records in between have expired, and so have all earlier ones
+			if err := r.replaceExpired(x.Offset); err != nil {
+				return err
+			}
+		}
+		return r.apply(reply[:1], routing.UnknownClock)
+	})
+}
+
+// fillRuns copies what is missing of the given runs.
+func (r *replica) fillRuns(source fillSource, runs []entry.Entry) error {
+	for _, run := range runs {
+		var at int64 // an arriving run may have grown since an earlier fill
+		err := r.locked(func() error {
+			at = r.fetched[run.ID]
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		for size := run.Offset; at < size; at += r.chunkSize() {
+			if err := r.fillChunk(source, run, at); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *replica) fillChunk(source fillSource, run entry.Entry, at int64) error {
+	request := r.entry(entry.AskRun, at)
+	request.ID = run.ID
+	reply, err := source(request)
+	if err != nil {
+		return err
+	}
+	x := reply[0]
+	size := min(r.chunkSize(), run.Offset-at)
+	if x.Kind != entry.Run || x.ID != run.ID || x.Offset != at || int64(len(x.Body)) < size {
+		return entry.ErrMalformed
+	}
+	return r.locked(func() error {
+		if err := r.writeChunk(x); err != nil {
+			return err
+		}
+		if r.fetched == nil {
+			r.fetched = map[uint64]int64{}
+		}
+		r.fetched[run.ID] = at + size
+		return nil
+	})
+}

@@ -1,0 +1,86 @@
+package partition
+
+import (
+	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/topicdir"
+)
+
+// Probe implements [routing.Replica]. Only an entry would otherwise make a follower open a
+// partition, so an idle one that lost its files while the node was down would count as a copy.
+func (g *replicaGroup) Probe() error {
+	sh := g.shared
+	if !sh.gate.Enter() {
+		return topicdir.ErrClosed
+	}
+	defer sh.gate.Leave()
+	if !sh.host.CaughtUp() { // it may hold directories of topics that no longer exist
+		return nil
+	}
+	g.saveClockStep()
+	held := g.held()
+	for _, r := range held {
+		if at := env.Instant(r.removeAt.Load()); at != 0 && sh.env.Now() >= at {
+			_ = r.locked(r.retryRemoval) // it reports damage, and nothing else needs to be
+		}
+	}
+	for range held { // in turn, so that one that keeps failing does not hide the others
+		r := held[g.probes.Add(1)%uint64(len(held))]
+		if r.probed.Load() {
+			continue
+		}
+		err := r.locked(r.probe)
+		r.probed.Store(err == nil)
+		if err != ErrRetired {
+			return err
+		}
+	}
+	return nil
+}
+
+// retryRemoval goes on with a removal that has failed. It requires openMu.
+func (r *replica) retryRemoval() error {
+	if r.state == nil || r.state.removeBelow == 0 { // a fill has started over
+		r.removeAt.Store(0)
+		return nil
+	}
+	log, s, err := r.open()
+	if err != nil {
+		r.removeAt.Store(int64(r.p.shared.env.Now().Add(reclaimBackoff)))
+		return err
+	}
+	return r.removeOld(log, s)
+}
+
+// probe looks for missing files, which takes opening a closed partition. It closes that again. It
+// requires openMu.
+func (r *replica) probe() error {
+	if r.state != nil {
+		return r.findRuns()
+	}
+	if _, _, err := r.open(); err != nil {
+		_ = r.p.shut(r.p.Phase()) // the log may have been opened
+		return err
+	}
+	if err := r.save(); err != nil { // as before any close; Sync tries again
+		return err
+	}
+	err := r.findRuns()
+	r.closeSaved()
+	return err
+}
+
+// findRuns fails if a run of the applied ledger is missing. It requires openMu.
+func (r *replica) findRuns() error {
+	if len(r.state.journal.Runs()) == 0 {
+		return nil
+	}
+	return r.inDir(func(dir vfs.Dir) error {
+		for _, run := range r.state.journal.Runs() {
+			if _, err := dir.Stat(run.Name()); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

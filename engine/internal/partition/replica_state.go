@@ -1,0 +1,263 @@
+package partition
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"narad/committer"
+	"narad/engine/event"
+	"narad/env"
+	"narad/env/vfs"
+	"narad/inflight"
+	"narad/internal/ledger"
+	"narad/internal/topicdir"
+)
+
+// appliedState is a replica's consumer state as of the last entry applied. The partition's openMu
+// guards it.
+//
+// Apply syncs records at once, but changes this state only in memory, because the group's log can
+// replay it. Sync saves it, and only then may that log drop the entries:
+//
+//	closed (nil) ──load──► saved ──Apply──► unsaved ──save──► saved ──idle──► closed
+type appliedState struct {
+	acks    inflight.State
+	journal ledger.Mirror
+	clocks  leaderClocks
+	// acksIndex is an index of the group's log by which the group had these acks. It is 0 if they
+	// come from a fill or from the file, since a replay of older entries may then undo them (R4).
+	acksIndex uint64
+	// arriving lists the runs with chunks since the last checkpoint, which the next one will name.
+	arriving []uint64
+	// removeBelow is the offset of a removal that has not succeeded yet, or 0.
+	removeBelow int64
+	// borrowed is the leader's state as of the last trim; see borrowState.
+	borrowed      settledState
+	borrowedUntil env.Instant
+
+	// The used mark is a file next to the partition's directory that lists the files which must be
+	// in it; see [topicdir.UsedName]. It tells a partition that has lost them from a new one.
+	used       bool     // the log has had records, so the partition needs the mark
+	marked     []string // the files that the mark lists now
+	hasCursors bool     // there is a file of cursors; they are not kept in memory
+
+	// unsaved is set by every change, and cleared by a save that completes. The other flags select
+	// the optional steps of that save. Each is cleared once its step is done, so a save that fails
+	// is resumed by the next.
+	unsaved       bool
+	endChanged    bool // sync the log's bounds
+	acksChanged   bool // write the acks
+	clocksChanged bool // write the clocks
+	removeRuns    bool // remove the runs that are no longer needed
+}
+
+// noteRecords has the next save record the end of the log in its bounds.
+func (s *appliedState) noteRecords() {
+	s.endChanged = true
+	s.unsaved = true
+}
+
+// noteFirstRecord has the next save write the bounds and the acks, and then the used mark.
+func (s *appliedState) noteFirstRecord() {
+	s.used = true
+	s.acksChanged = true
+	s.noteRecords()
+}
+
+// setAcks replaces the acks. A caller that knows their index sets acksIndex afterwards.
+func (s *appliedState) setAcks(acks inflight.State) {
+	s.acks = acks
+	s.acksIndex = 0
+	s.acksChanged = true
+	s.unsaved = true
+}
+
+// noteClocks has the next save write the clocks.
+func (s *appliedState) noteClocks() {
+	s.clocksChanged = true
+	s.unsaved = true
+}
+
+// noteCheckpoint follows a new checkpoint in the journal. Any run that it does not name is garbage,
+// including those that were arriving.
+func (s *appliedState) noteCheckpoint() {
+	s.arriving = nil
+	s.removeRuns = true
+	s.unsaved = true
+}
+
+// noteCursors has the next save add the file of cursors to the used mark, if it is new.
+func (s *appliedState) noteCursors() {
+	if !s.hasCursors {
+		s.hasCursors = true
+		s.unsaved = true
+	}
+}
+
+// progressFiles lists the files of consumer state that a used partition has once it is saved.
+func (s *appliedState) progressFiles() []string {
+	names := []string{committer.AheadFile}
+	if s.journal.Bytes() != nil {
+		names = append(names, ledger.JournalName)
+	}
+	if s.hasCursors {
+		names = append(names, topicdir.CursorsName)
+	}
+	return names
+}
+
+// Sync implements [routing.Replica].
+func (g *replicaGroup) Sync() error {
+	for next := g.BeginSync(); ; {
+		if done, err := next(); done {
+			return err
+		}
+	}
+}
+
+// syncPart is how long one part of a sync keeps starting on further partitions.
+const syncPart = 100 * time.Millisecond
+
+// BeginSync implements [routing.Replica]. It goes on after a partition has failed, and reports all
+// failures at the end.
+func (g *replicaGroup) BeginSync() func() (done bool, err error) {
+	sh := g.shared
+	left := g.held()
+	index := g.applied.Load()
+	var failed error
+	return func() (bool, error) {
+		if !sh.gate.Enter() {
+			return true, topicdir.ErrClosed
+		}
+		defer sh.gate.Leave()
+		// The ledgers' timer normally does this, but it does not run on a node that leads nothing.
+		if resized := sh.trackers.dedupResized.Swap(false); resized {
+			sh.trackers.shareDedup()
+		}
+
+		errs := g.spread(diskTasks, len(left), sh.env.Now().Add(syncPart), func(i int) error {
+			return left[i].locked(func() error { return left[i].sync(index) })
+		})
+		failed = errors.Join(failed, errors.Join(errs...))
+		left = left[len(errs):]
+		if len(left) > 0 {
+			return false, nil
+		}
+		g.pruneWitness()
+		return true, failed
+	}
+}
+
+// sync saves the partition for a sync that began at an index of the group's log, and closes it if
+// it is an idle follower. It requires openMu.
+func (r *replica) sync(index uint64) error {
+	if err := r.save(); err != nil {
+		return err
+	}
+	if r.state == nil || r.partial {
+		return nil
+	}
+	r.noteExtent(index)
+	if r.isIdleFollower() {
+		r.closeSaved()
+	}
+	return nil
+}
+
+// isIdleFollower reports whether the partition is led elsewhere, has been unused for a while, and
+// has no removal to retry. A leader's idle partitions are closed like ordinary ones (idle.go).
+func (r *replica) isIdleFollower() bool {
+	sh := r.p.shared
+	unused := env.Instant(r.p.used.Load()) < sh.env.Now().Add(-sh.opts.IdleAfter)
+	return unused && r.removeAt.Load() == 0 && !r.leads()
+}
+
+// closeSaved closes a partition whose state has been saved. It requires openMu.
+func (r *replica) closeSaved() {
+	r.state = nil
+	_ = r.p.shut(r.p.Phase()) // all records are durable
+}
+
+// save makes the applied state durable, and removes the runs that it no longer names. It requires
+// openMu.
+func (r *replica) save() error {
+	s := r.state
+	if s == nil || !s.unsaved {
+		return nil
+	}
+	// Once the group's log has dropped the records, only the bounds can show that the partition's
+	// log has lost its end (R5).
+	if s.endChanged {
+		log, _, err := r.openPartial()
+		if err != nil {
+			return err
+		}
+		if err := log.SyncBounds(); err != nil {
+			return err
+		}
+		s.endChanged = false
+	}
+	return r.inDir(func(dir vfs.Dir) error { return r.saveFiles(dir, s) })
+}
+
+// saveFiles writes the consumer state. The used mark follows the files that it lists, and runs are
+// removed only once the journal that drops them is durable.
+func (r *replica) saveFiles(dir vfs.Dir, s *appliedState) error {
+	p, sh := r.p, r.p.shared
+	if s.acksChanged {
+		acks := committer.State{Committed: s.acks.Committed, Ahead: s.acks.Ahead}
+		if err := committer.Seed(dir, p.identity(), acks); err != nil {
+			return err
+		}
+		s.acksChanged = false
+	}
+	if s.clocksChanged {
+		if err := clockFile.Write(dir, topicdir.LeaderClockName, s.clocks); err != nil {
+			return err
+		}
+		s.clocksChanged = false
+	}
+	if err := s.journal.Save(dir); err != nil {
+		return err
+	}
+	if files := s.progressFiles(); s.used && !slices.Equal(files, s.marked) {
+		if err := r.markUsed(files); err != nil {
+			return err
+		}
+		s.marked = files
+	}
+	if s.removeRuns {
+		sh.env.Point("engine: replicated ledger saved, runs not removed")
+		_ = ledger.RemoveRuns(dir, r.needsRun) // a failure leaves garbage for the next time
+		s.removeRuns = false
+	}
+	s.unsaved = false
+	sh.emit(event.ReplicaSaved{
+		Key: p.key, Incarnation: p.info.ID, Acks: s.acks, Journal: s.journal.Bytes(),
+	})
+	return nil
+}
+
+// needsRun reports whether a run is named by the applied journal, or may be by a later one.
+func (r *replica) needsRun(id uint64) bool {
+	s := r.state
+	if hasRun(s.journal.Runs(), id) || slices.Contains(s.arriving, id) || r.fetched[id] > 0 {
+		return true
+	}
+	if t := r.tenure.Load(); t != nil {
+		t.mu.Lock() // to the end, or the run could pass from the ledger to a checkpoint unseen
+		defer t.mu.Unlock()
+		if t.names(id) {
+			return true
+		}
+	}
+	q := r.p.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.tracker != nil && q.tracker.ledger.Uses(id)
+}
+
+func hasRun(runs []ledger.Run, id uint64) bool {
+	return slices.ContainsFunc(runs, func(r ledger.Run) bool { return r.ID == id })
+}

@@ -1,0 +1,114 @@
+package partition
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+
+	"narad/engine/event"
+	"narad/engine/internal/entry"
+	"narad/segment"
+)
+
+// A replica checks its files against the [entry.Witness] in its group's log (R8).
+
+// Witness implements [routing.Replica].
+func (g *replicaGroup) Witness() []byte {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.witness.Encode()
+}
+
+// Expect implements [routing.Replica].
+func (g *replicaGroup) Expect(b []byte) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.witness = entry.ParseWitness(b)
+}
+
+// pruneWitness drops the partitions that have ended. After a restart, the engine may not know of
+// some others yet.
+func (g *replicaGroup) pruneWitness() {
+	held, applied := len(g.held()), g.shared.host.AppliedVersion()
+	g.mu.Lock()
+	due := len(g.witness.Extents) > held && applied >= g.witness.Version
+	g.mu.Unlock()
+	if !due {
+		return
+	}
+	exists := map[uint64]bool{}
+	for _, r := range g.all() {
+		exists[r.p.identity()] = true
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	maps.DeleteFunc(g.witness.Extents, func(identity uint64, _ entry.Extent) bool { return !exists[identity] })
+}
+
+// noteExtent adds the saved state to the witness for an index. Acks from beyond it are left out,
+// since a replay from there passes through earlier ones. It requires openMu.
+func (r *replica) noteExtent(index uint64) {
+	r.p.queue.mu.Lock()
+	end := r.p.highWatermark()
+	r.p.queue.mu.Unlock()
+	if end == 0 {
+		return
+	}
+	var frontier int64
+	if s := r.state; s.acksIndex != 0 && s.acksIndex <= index {
+		frontier = s.acks.Committed + 1
+	}
+	g, identity, version := r.group.Load(), r.p.identity(), r.p.shared.meta.Version()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	was := g.witness.Extents[identity]
+	g.witness.Extents[identity] = entry.Extent{End: max(was.End, end), Frontier: max(was.Frontier, frontier)}
+	g.witness.Version = max(g.witness.Version, version)
+}
+
+// dropExtent is for a partition that starts over.
+func (r *replica) dropExtent() {
+	g := r.group.Load()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.witness.Extents, r.p.identity())
+}
+
+// checkExtent asks for a fill if the open files fall short of the witness. The partition is not
+// marked as damaged, since a founder's witness is withdrawn. It requires openMu.
+func (r *replica) checkExtent(log *segment.Log) error {
+	g := r.group.Load()
+	g.mu.Lock()
+	had := g.witness.Extents[r.p.identity()]
+	g.mu.Unlock()
+	end, frontier := log.HighWatermark(), r.state.acks.Committed+1
+	if end >= had.End && frontier >= had.Frontier {
+		return nil
+	}
+	err := r.damageError(fmt.Errorf("its files are older than its Raft log: they end at offset %d "+
+		"and are acked below %d, but had reached %d and %d", end, frontier, had.End, had.Frontier))
+	r.askForFill(err)
+	return err
+}
+
+// checkSkipped compares the records that belong at the offsets from base on with those that the log
+// has there already, and would therefore skip (R1).
+func (r *replica) checkSkipped(log *segment.Log, base int64, records []segment.Record) error {
+	for i := 0; i < len(records) && base+int64(i) < log.HighWatermark(); i++ {
+		offset, want := base+int64(i), &records[i]
+		got, err := log.View(offset)
+		if limitOfRead(err) == event.LimitRetention {
+			continue // it has been removed
+		}
+		if err != nil {
+			return err
+		}
+		// The fields include a duplicate's verdict, which is each replica's own.
+		sameContent := bytes.Equal(got.Key, want.Key) && bytes.Equal(got.Payload, want.Payload)
+		compacted := got.IsTombstone() || want.IsTombstone()
+		if got.CommittedMs != want.CommittedMs || (!sameContent && !compacted) {
+			return r.damaged(fmt.Errorf("its record at offset %d differs from the leader's", offset))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,153 @@
+package partition_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	. "narad/engine"
+	"narad/engine/internal/partition"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/internal/routing"
+	"narad/internal/topicdir"
+	"narad/segment"
+	"narad/sim"
+)
+
+// A report about something else must not pass for that of a partition which may still resend.
+func TestSurveyCountsOnlyTheParentsFeeds(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "parent", Partitions: 1})
+		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		state := l.engine.Metastore().State()
+		parent, _ := state.Topic("parent")
+		child, _ := state.Topic("t")
+		link := metastore.Link{Child: "t", Epoch: "0123456789abcdef"}
+		tie := metastore.ParentLink{Parent: "parent", ParentID: parent.ID, Link: link}
+		attach, err := metastore.Attach(tie, child.ID)(state)
+		require.NoError(t, err)
+		state, err = state.Apply(attach)
+		require.NoError(t, err)
+
+		for i, f := range []routing.Feed{
+			{Link: link.Epoch, Parent: parent.ID},
+			{Link: link.Epoch, Parent: child.ID},
+			{Link: link.Epoch, Parent: parent.ID, Partition: -1},
+			{Link: link.Epoch, Parent: parent.ID, Partition: 1},
+			{Link: "an earlier link", Parent: parent.ID},
+		} {
+			s := partition.NewSurvey(state, []routing.Senders{{Feeds: []routing.Feed{f}}})
+			_, complete := s.Feeds("t")
+			require.Equal(t, i == 0, complete, "%+v", f)
+		}
+	})
+}
+
+// RCL-04: a record stays while a WAL, a spill log or a parent may send it again.
+func TestEverySenderPinsItsRecords(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.topic(TopicSpec{Name: "child", Partitions: 1})
+		l.into(0, texts(3)...)
+		link := l.attach("t", "child", 0)
+		l.close()
+		l.mustBoot()
+		l.call(func(e *core) {
+			const feed = 7
+			pin := func(topic string, source uint32, next uint64) private.DiskPin {
+				s, pin := sharedOf(e).Survey()
+				require.Zero(t, pin)
+				return s.Resender(topic, []segment.Ceiling{{Source: source, Next: next}})
+			}
+			at := l.first().Address()
+			file := topicdir.Cursors{
+				Incarnation: at.Incarnation,
+				Cursors:     []topicdir.Cursor{{Child: "child", Epoch: link.Epoch, Next: 2}},
+			}
+			status, err := e.PartitionStatus(at)
+			require.NoError(t, err)
+			require.EqualValues(t, 3, status.HighWatermark)
+
+			l.m.SetFaults(sim.FaultPlan{SyncEIO: 1e6, Only: contains(topicdir.CursorsName)})
+			require.Error(t, e.SaveCursors(at, 0, file, []uint32{feed}))
+			l.m.ClearFaults()
+			require.Equal(t, private.PinParent, pin("child", feed, 1).By, "no cursor is durable")
+			require.NoError(t, e.SaveCursors(at, 0, file, []uint32{feed}))
+			require.Zero(t, pin("child", feed, 2))
+			require.Equal(t, private.PinParent, pin("child", feed, 3).By)
+			require.Zero(t, pin("child", feed+1, 3), "they are another sender's")
+
+			own, err := e.Senders()
+			require.NoError(t, err)
+			source, next := own.WAL.Source, own.WAL.End+1
+			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: only("p00000")})
+			require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
+			require.False(t, e.AwaitDispatched(e.Now().Add(time.Millisecond)))
+			require.True(t, hostOf(e).MayResend(segment.Ceiling{Source: source, Next: next}))
+			require.False(t, hostOf(e).MayResend(segment.Ceiling{Source: source + 1, Next: next}))
+			envOf(e).Sleep(spillAfter + 5*time.Second)
+			require.Zero(t, pin("child", source, next), "the WAL has passed it")
+			require.Equal(t, private.PinIngress, pin("t", source, next).By, "it is spilled")
+		})
+	})
+}
+
+// RCL-03: nothing is removed on the word of a stale replica, or of only some nodes.
+func TestSurveyNeedsTheWholeCluster(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[1]
+		pin := func() (pin private.DiskPin) {
+			n.call(func(e *core) { _, pin = sharedOf(e).Survey() })
+			return pin
+		}
+		require.Zero(t, pin())
+		n.silent = "n2"
+		require.Equal(t, private.DiskPin{By: private.PinNode, Node: "n2"}, pin())
+		n.lapsed = true
+		require.Equal(t, private.PinQuorum, pin().By)
+		n.lapsed, c.metaErr = false, metastore.ErrNoLeader
+		require.Equal(t, private.PinQuorum, pin().By)
+	})
+}
+
+// RCL-04: only the leader reports a cursor, since its successor may have moved it back.
+func TestDeposedLeaderReportsNoCursor(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		n, link := c.leader, metastore.Link{Epoch: "0123456789abcdef"}
+		for _, deposed := range []bool{false, true} {
+			n.call(func(e *core) {
+				p := n.first()
+				if deposed {
+					c.onApplied = func() {
+						c.onApplied, c.leader = nil, c.nodes[1]
+						c.term++
+						envOf(e).Sleep(time.Second)
+					}
+				}
+				file := topicdir.Cursors{
+					Incarnation: p.Address().Incarnation,
+					Cursors:     []topicdir.Cursor{{Child: "child", Epoch: link.Epoch}},
+				}
+				require.NoError(t, e.SaveCursors(p.Address(), uint64(c.term), file, []uint32{1}))
+				_, reported := p.SavedCursor(link)
+				require.Equal(t, !deposed, reported)
+			})
+		}
+	})
+}
+
+func TestSurveyOfAClosedEngineReleasesNothing(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.call(func(e *core) {
+			require.NoError(t, e.Close())
+			_, pin := sharedOf(e).Survey()
+			require.Equal(t, private.PinPending, pin.By)
+		})
+	})
+}

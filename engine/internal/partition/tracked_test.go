@@ -1,0 +1,933 @@
+package partition_test
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	. "narad/engine"
+	"narad/engine/event"
+	"narad/engine/internal/partition"
+	"narad/env"
+	"narad/internal/ledger"
+	"narad/internal/private"
+	"narad/internal/statefile"
+	"narad/internal/testsize"
+	"narad/segment"
+	"narad/sim"
+)
+
+// RTY-04, RTY-06, RTY-08, RTY-09: a message that keeps failing backs off, and then moves to the
+// dead-letter topic with its attributes. Nacks and expiries count alike.
+func TestPoisonMessage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(4, time.Second, 5*time.Second)
+		headers := map[string]string{"trace": "abc"}
+		l.send(Message{ID: "order-17", Key: []byte("k"), Payload: []byte("p"), Headers: headers})
+		first := l.mustConsume("t")
+		d := first
+		for i, pause := range []time.Duration{time.Second, 5 * time.Second, 5 * time.Second} {
+			require.Equal(t, i+1, d.DeliveryCount)
+			l.apply(d, private.Action{Op: private.OpNack})
+			d = l.consumeAfter(l.w.Now(), pause)
+		}
+		require.False(t, d.Isolated, "it was only nacked")
+		letter, err := l.consume("dead", 31*time.Second)
+		require.NoError(t, err)
+		require.Equal(t, &Delivery{
+			Topic: "dead", Key: []byte("k"), Payload: []byte("p"), ID: "order-17", Headers: headers,
+			SentAt: first.SentAt, DeliveryCount: 1, Timestamp: letter.Timestamp, Handle: letter.Handle,
+			DeadLetter: &DeadLetter{Topic: "t", Reason: ReasonMaxDeliveries, Failures: 4},
+		}, letter)
+		l.requireEmpty("t", time.Minute)
+		require.Equal(t, PartitionStats{HighWatermark: 1}, l.stats())
+	})
+}
+
+// RTY-05, RTY-07, RTY-13, RTY-14: delayed messages hold back no others, whatever the cap on acks
+// ahead, and keep their delay through spills, merges and every kind of restart.
+func TestDelaysSurviveRestarts(t *testing.T) {
+	for name, restart := range map[string]func(*lab){
+		"stop": (*lab).close, "crash": func(l *lab) { l.m.CrashProcess() }, "power loss": func(l *lab) { l.m.PowerLoss() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(l *lab) {
+				require.NoError(t, l.boot(tiny))
+				l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, MaxAckedAhead: 1})
+				start := l.w.Now()
+				l.send(delayed(100, time.Minute)...)
+				l.send(delayed(5, 0)...)
+				for range 5 {
+					require.NoError(t, l.ack(l.mustConsume("t")))
+				}
+				l.sleep(2 * time.Second)
+				require.Equal(t, PartitionStats{HighWatermark: 105, Committed: -1, Delayed: 100}, l.stats())
+				require.Contains(t, l.events, Event(event.LedgerSpilled{Key: Key{Topic: "t"}, Entries: 12, Merged: 2}))
+				restart(l)
+				l.sleep(10 * time.Second)
+				require.NoError(t, l.boot(tiny))
+				require.NoError(t, l.ack(l.consumeAfter(start, time.Minute)))
+				for range 99 {
+					require.NoError(t, l.ack(l.mustConsume("t")))
+				}
+				l.requireEmpty("t", time.Second)
+				require.Equal(t, PartitionStats{HighWatermark: 105, Committed: 104}, l.stats())
+				l.close()
+				require.NotContains(t, fmt.Sprint(l.partitionFiles()), ".run")
+			})
+		})
+	}
+}
+
+// readAtStart returns how many bytes a new process reads to start and to run use.
+func (l *lab) readAtStart(o Options, use func()) int64 {
+	l.t.Helper()
+	before := l.w.Stats().BytesRead
+	require.NoError(l.t, l.boot(o))
+	use()
+	l.sleep(time.Second)
+	return l.w.Stats().BytesRead - before
+}
+
+// RTY-13: a start reads neither the delayed messages nor their entries, so each further one adds
+// far less than the 32 bytes of its entry. Small segments bound the tails that recovery scans.
+func TestStartDoesNotReadDelayedMessages(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it sends a large backlog
+	o := Options{LedgerEntries: 256, SegmentBytes: 4 << 10, WALSegmentBytes: 4 << 10}
+	for name, restart := range map[string]func(*lab){"stop": (*lab).close, "power loss": func(l *lab) { l.m.PowerLoss() }} {
+		read := func(messages int) (bytes int64) {
+			inWorld(t, func(l *lab) {
+				require.NoError(t, l.boot(o))
+				l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+				for range messages / 1000 {
+					l.send(delayed(1000, time.Hour)...)
+					l.sleep(time.Second)
+				}
+				l.sleep(time.Minute)
+				restart(l)
+				bytes = l.readAtStart(o, func() {
+					l.produce("t", "due")
+					require.NoError(t, l.ack(l.mustConsume("t")))
+				})
+				require.EqualValues(t, messages, l.stats().Delayed)
+			})
+			return bytes
+		}
+		const few, many = 2000, 20_000
+		require.Less(t, read(many)-read(few), int64(many-few)*4, name)
+	}
+}
+
+// A ledger that failed to open at the start must not leave its delayed messages counted for ever.
+func TestLoadStatsOpensABusyLedger(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(delayed(3, time.Minute)...)
+		l.sleep(time.Second)
+		l.close()
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return filepath.Base(path) == ledger.JournalName }})
+		l.mustBoot()
+		l.sleep(time.Second)
+		l.m.ClearFaults()
+		for _, want := range [][2]int64{{3, 0}, {0, 3}} {
+			l.call(func(e *core) {
+				require.NoError(t, e.LoadStats("t", 0))
+				v, err := e.Describe("t")
+				require.NoError(t, err)
+				require.Equal(t, want, [2]int64{v.Partitions[0].Delayed, v.Partitions[0].Waiting})
+			})
+			l.sleep(time.Minute)
+		}
+	})
+}
+
+// Nor must it leave its durable leases counted as waiting messages.
+func TestLoadStatsResumesLeases(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(durableSpec)
+		l.produce("t", "job")
+		l.mustConsume("t")
+		l.close()
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named("/" + ledger.JournalName)})
+		l.mustBoot()
+		l.sleep(time.Second)
+		l.m.ClearFaults()
+		l.call(func(*core) { require.NoError(t, l.first().LoadStats()) })
+		l.sleep(time.Second)
+		require.Equal(t, 1, l.first().View().Leases)
+	})
+}
+
+// RTY-08: either node may be the first to learn that a topic is tracked.
+func TestGiveBackOp(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		require.Equal(t, private.OpPlainNack, l.engine.GiveBackOp("t", 0))
+		require.Equal(t, private.OpGiveBack, l.engine.GiveBackOp("t", 1))
+		l.alter("t", TopicPatch{Tracked: new(true)})
+		require.Equal(t, private.OpGiveBack, l.engine.GiveBackOp("t", 0))
+	})
+}
+
+// RTY-08: a lease that ends without its consumer's fault is no failure.
+func TestWhatIsNoFailure(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(1)
+		l.produce("t", "a")
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpGiveBack})
+		l.call(func(e *core) { // its lease expires before the call can return it
+			slow := true
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Holding: func(int) {
+				if slow {
+					envOf(e).Sleep(time.Minute)
+				}
+				slow = false
+			}})
+			require.NoError(t, err)
+			require.Equal(t, 1, d.DeliveryCount)
+		})
+		l.close()
+		l.mustBoot()
+		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
+		l.requireEmpty("dead", time.Second)
+	})
+}
+
+func TestVisibilityPerConsume(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.produce("t", "a")
+		var d *Delivery
+		l.call(func(e *core) {
+			batch, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Wait: time.Second, Visibility: 2 * time.Minute}, 5, nil)
+			require.NoError(t, err)
+			d = batch[0]
+		})
+		l.sleep(time.Minute)
+		l.apply(d, private.Action{Op: private.OpExtend}) // as long as this lease was
+		d = l.consumeAfter(l.w.Now(), 2*time.Minute)
+		l.apply(d, private.Action{Op: private.OpExtend, For: 3 * time.Second})
+		d = l.consumeAfter(l.w.Now(), 3*time.Second)
+		l.apply(d, private.Action{Op: private.OpNackAfter, For: time.Minute})
+		require.Equal(t, 4, l.consumeAfter(l.w.Now(), time.Minute).DeliveryCount)
+	})
+}
+
+// RTY-09: a last delivery shares its batch with no other if an earlier lease has expired, also
+// before a restart.
+func TestLastDeliveryIsIsolated(t *testing.T) {
+	nack := func(l *lab, batch []*Delivery) {
+		for _, d := range batch {
+			l.apply(d, private.Action{Op: private.OpNack})
+		}
+	}
+	expire := func(l *lab, _ []*Delivery) { l.sleep(31 * time.Second) }
+	nackAndRestart := func(l *lab, batch []*Delivery) {
+		nack(l, batch)
+		l.close()
+		l.mustBoot()
+	}
+	for name, tc := range map[string]struct {
+		failures []func(*lab, []*Delivery)
+		isolated bool
+	}{
+		"only nacks":         {[]func(*lab, []*Delivery){nack, nack}, false},
+		"expiry first":       {[]func(*lab, []*Delivery){expire, nack}, true},
+		"expiry last":        {[]func(*lab, []*Delivery){nack, expire}, true},
+		"nacks and restarts": {[]func(*lab, []*Delivery){nackAndRestart, nackAndRestart}, false},
+		"expiry and restart": {[]func(*lab, []*Delivery){expire, nackAndRestart}, true},
+	} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.retrying(3)
+			l.send(delayed(3, 0)...)
+			consume := func() (batch []*Delivery) {
+				l.sleep(time.Second)
+				l.call(func(e *core) {
+					var err error
+					batch, err = e.ConsumeBatch(&private.ConsumeRequest{Topic: "t"}, 10, nil)
+					require.NoError(t, err, name)
+				})
+				return batch
+			}
+			for _, fail := range tc.failures {
+				batch := consume()
+				require.Len(t, batch, 3, name)
+				fail(l, batch)
+			}
+			last := consume()
+			require.Equal(t, 3, last[0].DeliveryCount, name)
+			require.Equal(t, tc.isolated, last[0].Isolated, name)
+			require.Equal(t, tc.isolated, len(last) == 1, name)
+		})
+	}
+}
+
+// A batch is in the order of due times, and ends before and after an isolated message.
+func TestTrackedBatchAroundAnIsolatedMessage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(3)
+		requireBatch := func(want ...int64) []*Delivery {
+			t.Helper()
+			got, err := l.batch(&private.ConsumeRequest{}, 10)
+			require.NoError(t, err)
+			require.Equal(t, want, offsets(got))
+			return got
+		}
+		l.into(0, []byte("poison"))
+		poison := requireBatch(0)[0]
+		l.into(0, []byte("b"))
+		l.apply(poison, private.Action{Op: private.OpNackAfter, For: time.Millisecond})
+		l.sleep(time.Second)
+		require.NoError(t, l.ack(requireBatch(1, 0)[0]))
+
+		l.into(0, []byte("before the expiry"))
+		l.sleep(32 * time.Second)
+		l.into(0, []byte("after it"))
+		requireBatch(2)
+		require.True(t, requireBatch(0)[0].Isolated)
+		requireBatch(3)
+	})
+}
+
+func TestDelayMustFitAChildsRetention(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Tracked: true})
+		l.topic(TopicSpec{Name: "child", Tracked: true, Retention: time.Hour})
+		l.attach("t", "child", 0)
+		l.call(func(e *core) {
+			err := e.ProduceBatch("t", delayed(1, time.Hour))
+			require.ErrorContains(t, err, "half the retention of topic child")
+		})
+	})
+}
+
+// RTY-11, RTY-12: a produce with the same ID and user is dropped within the window, also after a
+// restart, and whichever partition round-robin is at.
+func TestIdempotentProduce(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 5, DedupWindow: time.Minute})
+		requireDelivered := func(m Message, want bool) {
+			t.Helper()
+			m.Payload = []byte("p")
+			if l.send(m); want {
+				require.NoError(t, l.ack(l.mustConsume("t")))
+			}
+			l.requireEmpty("t", 2*time.Second)
+		}
+		requireDelivered(Message{ID: "a"}, true)
+		requireDelivered(Message{ID: "a"}, false)
+		requireDelivered(Message{ID: "a", User: "eve"}, true)
+		requireDelivered(Message{ID: "a", NoDedup: true}, true)
+		l.m.PowerLoss()
+		l.mustBoot()
+		requireDelivered(Message{ID: "a"}, false)
+		l.sleep(time.Minute)
+		requireDelivered(Message{ID: "a"}, true)
+	})
+}
+
+// RTY-13: a restart reads no more IDs than the budget can hold.
+func TestDedupRebuildKeepsToBudget(t *testing.T) {
+	read := func(budget int) (bytes int64) {
+		inWorld(t, func(l *lab) {
+			o := Options{DedupEntries: budget, SegmentBytes: 4 << 10, WALSegmentBytes: 4 << 10}
+			require.NoError(t, l.boot(o))
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			messages := delayed(100, time.Hour)
+			for batch := range 40 {
+				for i := range messages {
+					messages[i].ID = fmt.Sprint(batch, "-", i)
+				}
+				l.send(messages...)
+				l.sleep(time.Second)
+			}
+			l.close()
+			bytes = l.readAtStart(o, func() { l.send(messages[99]) })
+			require.EqualValues(t, 4000, l.stats().Delayed)
+		})
+		return bytes
+	}
+	require.Less(t, read(64), read(1<<20)/2)
+}
+
+// RTY-13: IDs share a budget. The partition with the most forgets its oldest, and says so.
+func TestDedupBudget(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{DedupEntries: 1024}))
+		l.topic(TopicSpec{Name: "t", Partitions: 2, Tracked: true})
+		send := func(partition int32, from, to int) {
+			messages := delayed(to, time.Hour)[from:]
+			for i := range messages {
+				messages[i].ID, messages[i].Partition = string(messages[i].Payload), Pin(partition)
+			}
+			l.send(messages...)
+			l.sleep(time.Second)
+		}
+		l.stats() // the tables grow after their ledgers have opened
+		l.sleep(time.Second)
+		send(0, 0, 1000)
+		require.Zero(t, count[event.DedupLimited](l))
+		send(1, 0, 100)
+		require.Contains(t, l.events, Event(event.DedupLimited{Key: Key{Topic: "t"}, Limit: event.LimitMemory, Records: 512}))
+		send(1, 0, 100)
+		send(0, 900, 1000)
+		send(0, 0, 10)
+		l.call(func(e *core) {
+			s, err := e.Stats("t")
+			require.NoError(t, err)
+			require.Equal(t, []int64{1010, 100}, []int64{s[0].Delayed, s[1].Delayed})
+		})
+	})
+}
+
+// A topic becomes tracked under live leases and acks ahead, and loses neither.
+func TestSwitchToTracked(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "leased", "acked", "nacked", "new")
+		leased, acked, nacked := l.mustConsume("t"), l.mustConsume("t"), l.mustConsume("t")
+		require.NoError(t, l.ack(acked))
+		l.apply(nacked, private.Action{Op: private.OpNack})
+		l.call(func(e *core) {
+			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
+			require.NoError(t, err)
+		})
+		l.apply(leased, private.Action{Op: private.OpNackAfter, For: time.Minute})
+		start, id := l.w.Now(), l.mustConsume("t").ID
+		l.close()
+		l.mustBoot()
+		d := l.mustConsume("t")
+		require.Equal(t, []any{"nacked", id, 1}, []any{string(d.Payload), d.ID, d.DeliveryCount})
+		require.NoError(t, l.ack(d))
+		d = l.mustConsume("t")
+		require.Equal(t, "new", string(d.Payload))
+		require.NotEqual(t, id, d.ID)
+		require.NoError(t, l.ack(d))
+		require.NoError(t, l.ack(l.consumeAfter(start, time.Minute)))
+		require.EqualValues(t, 3, l.stats().Committed)
+	})
+}
+
+// RTY-08: a node that takes the topic to be plain gives a message back with a nack.
+func TestPlainNackOfAnAdoptedLease(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		nack := private.Action{Op: private.OpPlainNack}
+		l.apply(l.mustConsume("t"), nack)
+		d := l.mustConsume("t")
+		l.alter("t", TopicPatch{Tracked: new(true)})
+		for want := 1; want <= 2; want++ {
+			l.apply(d, nack)
+			d = l.mustConsume("t")
+			require.Equal(t, want, d.DeliveryCount)
+		}
+		require.Equal(t, 3, count[event.LeaseEnded](l))
+	})
+}
+
+// RTY-08: a lease from before the switch may never have reached a consumer that could ack it.
+func TestAdoptedLeaseIsNoFailure(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Visibility: time.Second})
+		l.produce("t", "leased")
+		l.mustConsume("t")
+		l.call(func(e *core) {
+			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
+			require.NoError(t, err)
+		})
+		l.sleep(2 * time.Second)
+		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
+	})
+}
+
+// RTY-08: nor does it count if the switch comes before the consume returns.
+func TestSwitchDuringAConsume(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(time.Second))
+		l.produce("t", "leased")
+		l.sleep(time.Second)
+		l.call(func(e *core) {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Holding: func(int) {
+				_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
+				require.NoError(t, err)
+			}})
+			require.NoError(t, err)
+		})
+		l.sleep(2 * time.Second)
+		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
+	})
+}
+
+// RTY-01: a plain topic refuses everything that needs tracking, and has no ledger and no task for
+// one.
+func TestPlainTopicStaysPlain(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		d := l.mustConsume("t")
+		require.Equal(t, &Delivery{Topic: "t", Key: d.Key, Payload: d.Payload, Timestamp: d.Timestamp, Handle: d.Handle}, d)
+		l.call(func(e *core) {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Visibility: time.Second})
+			errs := []error{
+				err,
+				e.Apply("t", d.Handle, private.Action{Op: private.OpExtend, For: time.Second}),
+				e.Apply("t", d.Handle, private.Action{Op: private.OpNackAfter, For: 0}),
+				e.Apply("t", d.Handle, private.Action{Op: private.OpReject}),
+			}
+			for _, m := range []Message{{ID: "a"}, {Delay: 1}, {Headers: map[string]string{"a": ""}}} {
+				m.Topic, m.Payload = "t", []byte("p")
+				errs = append(errs, e.Produce(m))
+			}
+			for i, err := range errs {
+				require.ErrorIs(t, err, ErrNotTracked, i)
+			}
+			require.NoError(t, e.Apply("t", d.Handle, private.Action{Op: private.OpConfirm}))
+			require.NoError(t, e.Ack("t", d.Handle))
+			log, err := mustTopic(e, "t").Partitions()[0].OpenLog()
+			require.NoError(t, err)
+			rec, err := log.Read(0)
+			require.NoError(t, err)
+			require.Nil(t, rec.Fields)
+			require.False(t, sharedOf(e).Trackers().Started())
+		})
+		l.close()
+		require.NotContains(t, l.partitionFiles(), ledger.JournalName)
+	})
+}
+
+// RTY-03: retention ends open messages and counts them, and a pause that would outlast it
+// dead-letters at once.
+func TestRetentionOfOpenMessages(t *testing.T) {
+	inHours(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(TopicSpec{Name: "dead", Partitions: 1, Tracked: true})
+		spec := hourly(0)
+		spec.MaxDeliveries, spec.DeadLetterTopic = 5, "dead"
+		l.topic(spec)
+		l.send(delayed(30, 0)...)
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, For: time.Hour})
+		require.Equal(t, ReasonRetention, l.mustConsume("dead").DeadLetter.Reason)
+		for range 20 {
+			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, For: 50 * time.Minute})
+		}
+		l.sleep(120 * time.Minute)
+		l.requireEmpty("t", time.Second)
+		lost := int64(0)
+		for _, v := range l.events {
+			if v, ok := v.(event.OpenExpired); ok {
+				lost += v.Count
+			}
+		}
+		require.EqualValues(t, 28, lost)
+		require.Equal(t, PartitionStats{Oldest: 30, HighWatermark: 30, Committed: 29}, l.stats())
+	})
+}
+
+// RTY-03, RTY-09: a dying message waits for its dead letter to be durable, even through a restart
+// without traffic, and comes back if the dead-letter topic is deleted.
+func TestDyingMessageWaits(t *testing.T) {
+	for _, deleted := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			stalled := false
+			require.NoError(t, l.boot(Options{Stalled: func() bool { return stalled }}))
+			l.retrying(5)
+			l.produce("t", "a")
+			d := l.mustConsume("t")
+			stalled = true
+			l.apply(d, private.Action{Op: private.OpReject})
+			l.requireEmpty("t", 5*time.Second)
+			require.EqualValues(t, 1, l.stats().Dying)
+			require.Equal(t, 1, count[event.LedgerFailed](l))
+			if deleted {
+				l.call(func(e *core) { require.NoError(t, e.DeleteTopic("dead")) })
+				require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
+				return
+			}
+			l.close()
+			l.mustBoot()
+			require.Equal(t, &DeadLetter{Topic: "t", Reason: ReasonRejected, Failures: 1}, l.mustConsume("dead").DeadLetter)
+		})
+	}
+}
+
+// RTY-08: a journal is retried at the next tick after a short fault, and less often in a long one.
+func TestFailingJournalBacksOff(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		const tick = 10 * time.Millisecond
+		require.NoError(t, l.boot(Options{TickInterval: tick}))
+		l.topic(oneTracked)
+		isJournal := func(path string) bool { return strings.Contains(path, ledger.JournalName) }
+		failFor := func(d time.Duration) {
+			l.produce("t", "a")
+			delivery := l.mustConsume("t")
+			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: isJournal})
+			require.NoError(t, l.ack(delivery))
+			l.sleep(d)
+		}
+		requireWrittenWithin := func(d time.Duration) {
+			written := count[event.LedgerWritten](l)
+			l.m.ClearFaults()
+			l.sleep(d)
+			require.Greater(t, count[event.LedgerWritten](l), written)
+		}
+
+		failFor(time.Minute)
+		attempts := count[event.LedgerRead](l)
+		l.sleep(10 * partition.LedgerBackoff)
+		require.InDelta(t, 10, count[event.LedgerRead](l)-attempts, 1)
+		requireWrittenWithin(partition.LedgerBackoff + 5*tick)
+
+		failFor(5 * tick)
+		requireWrittenWithin(5 * tick)
+	})
+}
+
+// RTY-02: consumes, acks and nacks go on while the ledger cannot be written. Close reports it.
+func TestLedgerWritesFail(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		faults := sim.FaultPlan{SyncEIO: 1e6, Only: func(path string) bool { return strings.Contains(path, ledger.JournalName) }}
+		l.m.SetFaults(faults)
+		l.send(delayed(1, 0)...)
+		l.send(delayed(40, time.Minute)...)
+		l.send(Message{Payload: []byte("last")})
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.requireEmpty("t", 5*time.Second) // the intake has stopped
+		require.Equal(t, 2, count[event.LedgerFailed](l))
+		l.m.ClearFaults()
+		d := l.mustConsume("t")
+		require.Equal(t, "last", string(d.Payload))
+		l.m.SetFaults(faults)
+		require.NoError(t, l.ack(d))
+		l.call(func(e *core) { require.ErrorContains(t, e.Close(), "ledger of t") })
+	})
+}
+
+// RTY-03, RTY-05, RTY-08, RTY-09: after a crash at any operation, every accepted message is acked or
+// dead-lettered, none comes early, and no count is too high.
+func TestTrackedCrashAtEveryOperation(t *testing.T) {
+	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
+		n := 1
+		for ; crashTracked(t, kind, n); n += testsize.Pick(17, 3, 1) {
+		}
+		require.Greater(t, n, 200, "the scenario has more operations than that")
+	}
+}
+
+// crashTracked reports whether the scenario reached its n-th operation.
+func crashTracked(t *testing.T, kind sim.CrashKind, n int) (crashed bool) {
+	inWorld(t, func(l *lab) {
+		const delay = time.Second
+		require.NoError(t, l.boot(tiny))
+		l.retrying(2, 300*time.Millisecond)
+		start, nacks, ended := l.w.Now(), map[string]int{}, map[string]bool{}
+		l.send(delayed(30, delay)...)
+		work := func() {
+			for e := l.engine; ; {
+				d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
+				if errors.Is(err, ErrEmpty) {
+					return
+				}
+				require.NoError(t, err)
+				require.GreaterOrEqual(t, l.since(start), delay)
+				require.LessOrEqual(t, d.DeliveryCount, min(nacks[d.ID]+1, 2))
+				if envOf(e).Sleep(20 * time.Millisecond); strings.HasPrefix(string(d.Payload), "1") {
+					nacks[d.ID]++
+					require.NoError(t, e.Nack("t", d.Handle))
+				} else {
+					ended[d.ID] = true
+					require.NoError(t, e.Ack("t", d.Handle))
+				}
+			}
+		}
+		l.m.ArmCrash(kind, n)
+		l.proc.Call("work", env.Forever, work)
+		if crashed = !l.proc.Alive(); crashed {
+			require.NoError(t, l.boot(tiny))
+			l.call(func(*core) { work() })
+		}
+		l.m.Disarm()
+		for d, err := l.consume("dead", 0); err == nil; d, err = l.consume("dead", 0) {
+			require.GreaterOrEqual(t, nacks[d.ID], 2)
+			ended[d.ID] = true
+		}
+		require.Len(t, ended, 30, "%v at operation %d", kind, n)
+		require.Equal(t, PartitionStats{HighWatermark: 30, Committed: 29}, l.stats())
+	})
+	return crashed
+}
+
+// a graceful stop syncs the journal of a killed process, even one that it has not opened.
+func TestStopSyncsInheritedJournal(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(delayed(1, 0)...)
+		l.sleep(time.Second)
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
+		l.sleep(200 * time.Millisecond)
+		l.m.CrashProcess()
+		const journal = "data/topics/t/p00000/" + ledger.JournalName
+		require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
+		require.NoError(t, l.boot(Options{}))
+		l.sleep(time.Second)
+		l.m.ClearFaults()
+		l.close()
+		require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+	})
+}
+
+func TestStopSyncsJournal(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(delayed(1, 0)...)
+		l.sleep(time.Second)
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
+		l.sleep(200 * time.Millisecond)
+		const journal = "data/topics/t/p00000/" + ledger.JournalName
+		require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
+		l.close()
+		require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+	})
+}
+
+// any use that ends a refusal makes up for the ledger that the start could not open.
+func TestLedgerOpensWhenItsRefusalEnds(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(delayed(1, 0)...)
+		l.sleep(time.Second)
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
+		l.sleep(200 * time.Millisecond)
+		l.m.CrashProcess()
+		const journal = "data/topics/t/p00000/" + ledger.JournalName
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
+		require.NoError(t, l.boot(Options{}))
+		l.sleep(time.Second)
+		l.m.ClearFaults()
+		require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
+		l.call(func(e *core) {
+			_, err := e.Replay("t", 0, 0)
+			require.NoError(t, err)
+		})
+		l.sleep(2 * time.Second)
+		require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+	})
+}
+
+// RTY-08: the name of a checkpoint may be at risk too, even if the next process has no use for the
+// partition.
+func TestInheritedCheckpointBecomesDurable(t *testing.T) {
+	for _, next := range []string{"stays", "stops", "fails once"} {
+		inWorld(t, func(l *lab) {
+			const journal = "data/topics/t/p00000/" + ledger.JournalName
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			l.produce("t", "a")
+			l.mustConsume("t")
+			l.m.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6})
+			l.sleep(time.Second)
+			l.m.CrashProcess()
+			l.m.ClearFaults()
+			require.Contains(t, l.partitionFiles(), ledger.JournalName)
+			require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
+			stray := ledger.Run{ID: 42}.Name() // as if the crash had come before its removal
+			f, err := l.partitionDir().Create(stray)
+			require.NoError(t, err)
+			require.NoError(t, f.Close())
+			if next == "fails once" {
+				l.m.ArmFault(sim.FailEIO, sim.OpSync, journal+".tmp", 1)
+			}
+			if l.mustBoot(); next == "stops" {
+				l.close()
+			} else {
+				l.sleep(time.Second)
+			}
+			require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+			require.NotContains(t, l.partitionFiles(), stray)
+		})
+	}
+}
+
+// closedWithRuns returns a data directory whose topic t has delayed messages in runs.
+func closedWithRuns(t *testing.T) (dir, partition string) {
+	dir = t.TempDir()
+	e, err := Private.Open(dir, tiny)
+	require.NoError(t, err)
+	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+	require.NoError(t, err)
+	require.NoError(t, e.ProduceBatch("t", delayed(20, time.Hour)))
+	require.Eventually(t, func() bool {
+		s, err := e.Stats("t")
+		return err == nil && s[0].Delayed == 20
+	}, time.Minute, time.Millisecond)
+	require.NoError(t, e.Close())
+	return dir, filepath.Join(dir, "topics", "t", "p00000")
+}
+
+// RTY-03: after the loss of a log, its ledger's entries do not apply to the new records.
+func TestLedgerBeyondTheLog(t *testing.T) {
+	dir, partition := closedWithRuns(t)
+	require.NoError(t, os.Remove(filepath.Join(partition, fmt.Sprintf("%020d.log", 0))))
+	require.NoError(t, os.Remove(filepath.Join(partition, segment.BoundsFile)))
+	require.NoError(t, os.Remove(filepath.Join(dir, statefile.CleanMarkName)))
+	e := openReal(t, dir)
+	require.NoError(t, e.ProduceBatch("t", delayed(25, 0)))
+	for offset := range 25 {
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute, Visibility: time.Hour})
+		require.NoError(t, err)
+		require.EqualValues(t, offset, d.Offset)
+	}
+	require.NoError(t, e.Close())
+}
+
+// A damaged journal stops consumers but not producers, and removing it loses nothing.
+func TestDamagedLedger(t *testing.T) {
+	dir, partition := closedWithRuns(t)
+	require.NoError(t, os.Truncate(filepath.Join(partition, ledger.JournalName), 20))
+	e := openReal(t, dir)
+	require.NoError(t, e.ProduceBatch("t", delayed(1, 0)))
+	require.True(t, e.AwaitDispatched(env.Forever))
+	_, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
+	require.ErrorIs(t, err, ErrRefused)
+	require.ErrorContains(t, err, "topics/t/p00000/ledger is damaged at byte 16")
+	require.NoError(t, os.Remove(filepath.Join(partition, ledger.JournalName)))
+	d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute})
+	require.NoError(t, err)
+	require.EqualValues(t, 20, d.Offset)
+	require.NoError(t, e.Close())
+}
+
+// Retention reports the open messages that it removes from a closed partition without consumers.
+func TestRetentionOfClosedLedger(t *testing.T) {
+	inHours(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		spec := hourly(0)
+		spec.Tracked = true
+		l.topic(spec)
+		l.send(delayed(30, 0)...)
+		l.sleep(80 * time.Minute)
+		require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 30})
+		require.Zero(t, count[event.RetentionHeld](l))
+	})
+}
+
+// The background tasks of tracked partitions on the real file system and scheduler, for the race
+// detector. Close comes while the clients are still running.
+func TestTrackedRacesOnRealFiles(t *testing.T) {
+	testsize.Require(t, testsize.Default)
+	o := tiny
+	o.IdleAfter = time.Second
+	e, err := Private.Open(t.TempDir(), o)
+	require.NoError(t, err)
+	specs := []TopicSpec{{Name: "dead", Partitions: 1, Tracked: true}, {Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}}
+	for _, spec := range specs {
+		_, err := e.CreateTopic(spec)
+		require.NoError(t, err)
+	}
+	expected := []error{
+		ErrTopicNotFound, ErrTopicChanged, ErrEmpty, ErrLeaseGone, ErrNotTracked, ErrNoDeadLetterTopic,
+		ErrRetryConflict, ErrUnavailable,
+	}
+	var clients sync.WaitGroup
+	client := func(pause time.Duration, step func(i int) error) {
+		clients.Go(func() {
+			for i := 0; ; i++ {
+				err := step(i)
+				if errors.Is(err, ErrClosed) {
+					return
+				} else if err != nil && !slices.ContainsFunc(expected, func(kind error) bool { return errors.Is(err, kind) }) {
+					t.Error(err)
+					return
+				}
+				time.Sleep(pause)
+			}
+		})
+	}
+	client(time.Millisecond, func(i int) error { return e.Produce(Message{Topic: "t", Payload: fmt.Append(nil, i)}) })
+	client(5*time.Millisecond, func(i int) error {
+		messages := delayed(20, time.Duration(i%8)*30*time.Millisecond)
+		messages[0].ID = fmt.Sprint(i / 2)
+		return e.ProduceBatch("t", messages)
+	})
+	actions := []private.Action{{Op: private.OpAck}, {Op: private.OpNack}, {Op: private.OpNackAfter, For: 20 * time.Millisecond}, {Op: private.OpReject}, {Op: private.OpExtend}}
+	for pin := range int32(3) {
+		client(time.Millisecond, func(i int) error {
+			ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Partition: Pin(pin - 1), Wait: 20 * time.Millisecond}, 5, nil)
+			for j, d := range ds {
+				err = cmp.Or(err, e.Apply("t", d.Handle, actions[(i+j)%len(actions)]))
+			}
+			return err
+		})
+	}
+	client(10*time.Millisecond, func(int) error { _, err := e.Stats("t"); return err })
+	client(10*time.Millisecond, func(int) error { _, err := e.Describe("t"); return err })
+	client(30*time.Millisecond, func(int) error { _, err := e.Redrive(RedriveRequest{Topic: "dead", Max: 20}); return err })
+	client(40*time.Millisecond, func(i int) error {
+		_, err := e.AlterTopic("t", TopicPatch{MaxDeliveries: new(1 + i%4), DeadLetterTopic: new("dead"), DedupRecords: new(10 + i%3)})
+		return err
+	})
+	client(250*time.Millisecond, func(i int) (err error) {
+		spec := specs[i%2]
+		if i/2%2 == 0 {
+			_, err = e.PurgeTopic(spec.Name)
+		} else if err = e.DeleteTopic(spec.Name); err == nil {
+			_, err = e.CreateTopic(spec)
+		}
+		return err
+	})
+	time.Sleep(1500 * time.Millisecond)
+	require.NoError(t, e.Close())
+	clients.Wait()
+}
+
+// A journal that a crash has left cannot be synced if it is lost, which must not fail every stop.
+func TestStopIgnoresALostInheritedJournal(t *testing.T) {
+	for _, harm := range []func(l *lab){
+		func(l *lab) { l.tamper("topics/t/p00000", moveAway) },
+		func(l *lab) { l.editPartition(editJournal(func(b []byte) []byte { b[0] ^= 1; return b })) },
+	} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			l.send(delayed(1, time.Hour)...)
+			l.sleep(3 * time.Second)
+			l.m.CrashProcess()
+			harm(l)
+			l.mustBoot()
+			l.sleep(time.Second)
+			l.close()
+		})
+	}
+}

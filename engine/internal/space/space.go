@@ -1,0 +1,348 @@
+// Package space keeps the disk from filling up, using two thresholds. Below the floor the
+// engine rejects new data: produces, commits from peers and fan-out copies. Messages that are
+// already accepted may still move to their partitions until only the headroom is left. The headroom
+// is for consumer state and for the metadata changes that free space. Writes resume automatically
+// once space is freed.
+//
+// Other processes can use up the headroom, so the engine also keeps a reserve file of the same size
+// and releases it in small steps. Startup and shutdown get all of it, and return what they do not
+// use.
+package space
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"sync/atomic"
+	"time"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/private"
+	"narad/segment"
+	"narad/wal"
+)
+
+const (
+	ReserveFile     = "reserve"
+	maxReserve      = 32 << 20
+	maxDefaultFloor = 256 << 20
+	floorPart       = 20 // the default floor is 1/floorPart of the disk
+	Interval        = time.Second
+	// A move leaves a tenth of the disk free, capped at maxSpare: twice the default floor.
+	maxSpare = 2 * maxDefaultFloor
+	// refreshesPerHeadroom is how often free space is measured while producers write one headroom's
+	// worth of bytes.
+	refreshesPerHeadroom = 8
+	recordOverhead       = 128  // estimated bytes on disk per record, beyond its key and payload
+	minInodes            = 1024 // or 1/floorPart of all inodes, if that is less
+
+	// The reserve is released in reserveSteps steps. Writes of consumer state leave keptFromAcks
+	// steps for deletions, and metadata changes leave keptFromChanges steps for a graceful
+	// shutdown.
+	reserveSteps    = 16
+	keptFromAcks    = 12
+	keptFromChanges = 6
+)
+
+// Monitor tracks a disk's free space. It is safe for concurrent use.
+type Monitor struct {
+	env     *env.Env
+	root    vfs.Dir
+	minFree int64
+	emit    func(event.Event)
+	loop    *env.Loop
+	io      *env.Mutex // serializes changes to the reserve file
+
+	low    atomic.Bool  // produces are being rejected
+	free   atomic.Int64 // free bytes at the last refresh
+	floor  atomic.Int64 // 0 if there is no floor, or the free space cannot be determined
+	total  atomic.Int64 // size of the disk
+	taken  atomic.Int64 // bytes written since the last refresh
+	wanted atomic.Bool  // see RequestRoom
+	owed   atomic.Int64 // bytes accepted but not yet dispatched
+	held   atomic.Int64 // bytes between acquire and release
+}
+
+// NewMonitor returns a monitor for the disk that holds root. minFree is the floor in bytes: 0
+// for the default, negative for none.
+func NewMonitor(
+	e *env.Env, root vfs.Dir, minFree int64, emit func(event.Event),
+) *Monitor {
+	return &Monitor{
+		env:     e,
+		root:    root,
+		minFree: minFree,
+		emit:    emit,
+		loop:    e.NewLoop(),
+		io:      e.NewMutex(),
+	}
+}
+
+// floorOf returns how many bytes must stay free.
+func floorOf(minFree, total int64) int64 {
+	switch {
+	case minFree < 0:
+		return 0
+	case minFree > 0:
+		return minFree
+	}
+	return min(maxDefaultFloor, total/floorPart)
+}
+
+// Start takes the first measurement, and starts the background task unless there can be no floor.
+// A measurement that merely fails is retried. dispatched reports whether the WAL has no backlog.
+func (w *Monitor) Start(dispatched func() bool) {
+	w.Reclaim()
+	if _, err := vfs.SpaceOf(w.root); w.minFree < 0 || errors.Is(err, errors.ErrUnsupported) {
+		return
+	}
+	w.loop.Start("space", func() env.Instant {
+		w.refresh()
+		if w.wanted.Swap(false) {
+			w.releaseStep(keptFromAcks)
+		}
+		if dispatched() && w.held.Load() == 0 {
+			w.owed.Store(0) // discarded messages are never paid back
+		}
+		w.reserve()
+		return w.env.Now().Add(Interval)
+	})
+}
+
+func (w *Monitor) Stop() { w.loop.Stop() }
+
+// Spare returns how many bytes a moving partition must leave free on a disk of the given size.
+func (w *Monitor) Spare(total int64) int64 {
+	floor := w.floor.Load()
+	return max(min(total/10, maxSpare), resumeAt(floor))
+}
+
+// Room returns the free bytes above spare at the last refresh, which may be negative. It returns 0
+// if free space is not monitored.
+func (w *Monitor) Room() int64 {
+	if w.floor.Load() == 0 {
+		return 0
+	}
+	return w.free.Load() - w.Spare(w.total.Load())
+}
+
+// Full reports whether produces are being rejected.
+func (w *Monitor) Full() bool { return w.low.Load() }
+
+// refresh measures the free space. It does nothing if the file system does not report it.
+func (w *Monitor) refresh() {
+	now, err := vfs.SpaceOf(w.root)
+	if err != nil {
+		return
+	}
+	floor := floorOf(w.minFree, now.Total)
+	w.taken.Store(0)
+	w.free.Store(now.Free)
+	w.total.Store(now.Total)
+	w.floor.Store(floor)
+
+	noInodes := floor > 0 && now.FreeInodes < min(minInodes, now.Inodes/floorPart)
+	switch {
+	case now.Free < floor, noInodes:
+		if !w.low.Swap(true) {
+			w.emit(event.DiskFull{Free: now.Free, Floor: floor, NoInodes: noInodes})
+		}
+	case now.Free >= resumeAt(floor):
+		if w.low.Swap(false) {
+			w.emit(event.DiskHasRoom{Free: now.Free, Floor: floor})
+		}
+	}
+}
+
+// resumeAt returns the free space at which produces are accepted again. It is above the floor, so
+// that the state does not flip with every segment.
+func resumeAt(floor int64) int64 { return floor + floor/8 }
+
+// headroom returns the number of bytes that messages may never use.
+func headroom(floor int64) int64 { return min(maxReserve, floor/2) }
+
+// Estimate estimates the disk space for records whose keys and payloads total the given bytes.
+func Estimate(records, bytes int) int64 { return int64(bytes + records*recordOverhead) }
+
+// Acquire claims space for a write of size bytes, or returns an error wrapping
+// [private.ErrDiskFull]. Set accepted for messages that are already on this disk, which may use the
+// space below the floor. On success the caller must call release when the write completes.
+func (w *Monitor) Acquire(size int64, accepted bool) error {
+	// Claim the space before checking it, so that concurrent writes count each other.
+	held := w.held.Add(size)
+	floor := w.floor.Load()
+	if floor == 0 {
+		return nil
+	}
+	if w.taken.Load()+size >= headroom(floor)/refreshesPerHeadroom {
+		w.refresh()
+	}
+
+	free := w.free.Load()
+	left := free - held - headroom(floor)
+	if accepted && left >= 0 {
+		return nil
+	}
+	// New data must also leave room to dispatch what has been accepted, and a margin for estimation
+	// error.
+	margin := headroom(floor) / 4
+	if !w.low.Load() && left-w.owed.Load() >= margin {
+		return nil
+	}
+
+	w.held.Add(-size)
+	return fmt.Errorf("%w: %d MiB free, minimum %d MiB; writes resume automatically once space "+
+		"is freed", private.ErrDiskFull, free>>20, floor>>20)
+}
+
+// Borrow is like acquire for a file that is about to replace a larger one. That may be the only way
+// to free space, so it may use most of the headroom too.
+func (w *Monitor) Borrow(size int64) error {
+	if w.floor.Load() != 0 {
+		w.refresh()
+		if free := w.free.Load(); size > free-free/8 {
+			return fmt.Errorf("%w: %d bytes free, and a compaction needs %d", private.ErrDiskFull, free, size)
+		}
+	}
+	w.held.Add(size)
+	return nil
+}
+
+// Release ends a write admitted by acquire or borrow.
+func (w *Monitor) Release(size int64) {
+	w.taken.Add(size)
+	w.held.Add(-size)
+}
+
+// ReserveForDispatch adds size, which may be negative, to the space reserved for dispatching.
+func (w *Monitor) ReserveForDispatch(size int64) {
+	owed := w.owed.Add(size)
+	if owed < 0 { // nothing was reserved for messages from a previous run or a spill log
+		w.owed.CompareAndSwap(owed, 0)
+	}
+}
+
+// CheckHeadroom returns an error that wraps [private.ErrDiskFull] if no more than the headroom is
+// free.
+func (w *Monitor) CheckHeadroom() error {
+	w.refresh()
+	return w.Acquire(0, true)
+}
+
+// reserve creates or refills the reserve file if there is plenty of room for it.
+func (w *Monitor) reserve() {
+	floor := w.floor.Load()
+	size := headroom(floor)
+	if floor == 0 || w.free.Load() < 2*floor+size {
+		return
+	}
+	w.io.Lock()
+	defer w.io.Unlock()
+	open := w.root.Create
+	if info, err := w.root.Stat(ReserveFile); err == nil && info.Size < size {
+		open = w.root.Open
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	file, err := open(ReserveFile)
+	if err != nil {
+		return // the next round retries
+	}
+	err = file.Preallocate(size)
+	file.Close()
+	if err != nil {
+		w.root.Remove(ReserveFile)
+	}
+}
+
+// MakeRoom releases one step of the reserve if the disk is about to run out, so that a metadata
+// change can succeed. It holds back the rest because whatever filled the disk may take that too.
+func (w *Monitor) MakeRoom() { w.releaseStep(keptFromChanges) }
+
+// RequestRoom schedules the release of one step for consumer state. It does not block.
+func (w *Monitor) RequestRoom() { w.wanted.Store(true) }
+
+// releaseStep shrinks the reserve by one step if less than a step is free, but not below keptSteps.
+func (w *Monitor) releaseStep(keptSteps int64) {
+	w.resizeReserve(func(size, free, step int64) int64 {
+		if free >= step || size-step < keptSteps*step {
+			return size
+		}
+		return size - step
+	})
+}
+
+// ReleaseReserve releases the whole reserve if the disk is full, for startup or shutdown.
+func (w *Monitor) ReleaseReserve() {
+	w.resizeReserve(func(size, free, step int64) int64 {
+		if free >= reserveSteps*step {
+			return size
+		}
+		return 0
+	})
+}
+
+// Reclaim takes back the space left unused after ReleaseReserve, leaving one step free.
+func (w *Monitor) Reclaim() {
+	w.resizeReserve(func(size, free, step int64) int64 {
+		return max(size, min(reserveSteps*step, size+free-step))
+	})
+}
+
+// resizeReserve sets the size of an existing reserve file while the disk is below the floor. choose
+// returns the new size, given the current size, the free space and the size of a step.
+func (w *Monitor) resizeReserve(choose func(size, free, step int64) int64) {
+	w.refresh()
+	if !w.low.Load() {
+		return
+	}
+	w.io.Lock()
+	defer w.io.Unlock()
+	file, err := w.root.Open(ReserveFile)
+	if err != nil {
+		return
+	}
+	defer file.Close()
+	size, err := file.Size()
+	if err != nil {
+		return
+	}
+
+	step := headroom(w.floor.Load()) / reserveSteps
+	want := choose(size, w.free.Load(), step)
+	switch {
+	case want > size:
+		_ = file.Preallocate(want) // the task refills it once there is room
+	case want < size:
+		if err := file.Truncate(want); err == nil {
+			w.emit(event.ReserveRemoved{Bytes: size - want})
+		}
+	}
+}
+
+// IsFull reports whether err is an out-of-space or quota error that does not require a restart.
+func IsFull(err error) bool {
+	var failed *wal.FailedError
+	return vfs.IsNoSpace(err) && !errors.As(err, &failed)
+}
+
+// OfRecords estimates the disk space that records need.
+func OfRecords(records []segment.Record) int64 {
+	bytes := 0
+	for i := range records {
+		bytes += records[i].Size()
+	}
+	return Estimate(len(records), bytes)
+}
+
+// Headroom returns the number of bytes that messages may never use. ok is false if there is no
+// floor.
+func (w *Monitor) Headroom() (bytes int64, ok bool) {
+	floor := w.floor.Load()
+	return headroom(floor), floor != 0
+}
+
+// Owed returns the space that is reserved for dispatching.
+func (w *Monitor) Owed() int64 { return w.owed.Load() }

@@ -1,0 +1,402 @@
+package engine
+
+import (
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
+)
+
+// confirmRetry is the delay between attempts to catch up with the leader after startup.
+const confirmRetry = 100 * time.Millisecond
+
+// reconciler is the task that keeps topics and directories in sync with the metastore. In a cluster
+// it wakes on every new state. In single-node mode it only completes changes that failed halfway.
+type reconciler struct {
+	catalog   *catalog
+	loop      *env.Loop
+	confirmer *env.Loop // a separate task, so that the reconciler never waits for a leader
+	unwatch   func()
+
+	confirmed atomic.Bool // the replica has caught up since startup
+	cleared   atomic.Bool // orphaned directories have been examined since it caught up
+	progress  atomic.Pointer[progress]
+}
+
+// progress is a metastore version that the reconciler has applied.
+type progress struct {
+	version uint64
+	passed  *env.Event // set when a newer version has been applied
+}
+
+func (r *reconciler) init(c *catalog) {
+	r.catalog = c
+	r.loop = c.env.NewLoop()
+	r.confirmer = c.env.NewLoop()
+	r.unwatch = func() {}
+	r.progress.Store(&progress{passed: c.env.NewEvent()})
+	r.cleared.Store(c.opts.Cluster == nil)
+}
+
+// begin serves the partitions in the ownership lists. It runs before the first request.
+func (r *reconciler) begin() {
+	if c := r.catalog; c.opts.Cluster != nil {
+		state := c.meta.State()
+		for _, t := range c.allTopics() {
+			t.arrange(state, false) // the first round reports any error
+		}
+	}
+}
+
+func (r *reconciler) start() {
+	c := r.catalog
+	if c.opts.Cluster == nil {
+		c.dirs.Start()
+		r.loop.Start("follower", c.repair)
+		return
+	}
+	r.unwatch = c.meta.Watch(func() {
+		r.loop.Wake()
+		r.confirmer.Wake()
+	})
+	r.loop.Start("follower", r.round)
+	r.confirmer.Start("first confirmation", r.confirm)
+}
+
+func (r *reconciler) stop() {
+	r.unwatch()
+	r.confirmer.Stop()
+	r.loop.Stop()
+	r.progress.Load().passed.Set() // releases the callers of AwaitApplied
+}
+
+// confirm is one round of the confirmer, which retries until the replica has caught up once. No
+// directory is created or removed before that (topicdir T5).
+func (r *reconciler) confirm() env.Instant {
+	c := r.catalog
+	if r.confirmed.Load() {
+		return env.Forever
+	}
+	if leaderless(c.meta) || c.meta.Confirm() != nil {
+		return c.env.Now().Add(confirmRetry)
+	}
+	r.confirmed.Store(true)
+	r.loop.Wake()
+	return env.Forever
+}
+
+// leaderless reports whether Confirm would block on an election, which would delay shutdown.
+func leaderless(s metastore.Store) bool {
+	if replica, ok := s.(metastore.Replicated); ok {
+		leader, _ := replica.Leader()
+		me, _ := s.State().Member(replica.Self().Node)
+		return leader == "" && !me.Removed // a removed node asks a member
+	}
+	return false
+}
+
+// round applies the latest state of a cluster.
+func (r *reconciler) round() env.Instant {
+	c := r.catalog
+	c.changing.Lock()
+	defer c.changing.Unlock()
+	confirmed := r.confirmed.Load() // loaded first, so that state is at least as new
+	state := c.meta.State()
+	// Assignments say nothing about this volume until its member record exists.
+	isMe := func(m metastore.Member) bool { return m.Volume == c.opts.Cluster.Volume() }
+	current := confirmed && slices.ContainsFunc(state.Members(), isMe)
+	err := c.followAll(state, current)
+
+	previous := r.progress.Swap(&progress{version: state.Sequence(), passed: c.env.NewEvent()})
+	previous.passed.Set()
+
+	switch {
+	case err != nil:
+		c.emit(event.FollowFailed{Err: err})
+		return c.env.Now().Add(topicdir.Retry)
+	case c.RefusedTopics() > 0:
+		return c.env.Now().Add(recheckInterval)
+	}
+	return env.Forever
+}
+
+// AppliedVersion returns the metastore version that the engine has applied. Incarnations that had
+// ended by that version no longer accept messages here.
+func (c *catalog) AppliedVersion() uint64 {
+	if c.opts.Cluster == nil {
+		return c.meta.Version()
+	}
+	return c.reconciler.progress.Load().version
+}
+
+// AwaitApplied waits until AppliedVersion reaches version, and reports whether it did before the
+// deadline.
+func (c *catalog) AwaitApplied(version uint64, until env.Instant) bool {
+	for {
+		p := c.reconciler.progress.Load()
+		if c.AppliedVersion() >= version {
+			return true
+		}
+		if c.gate.IsClosed() || !p.passed.WaitUntil(until) {
+			return false
+		}
+	}
+}
+
+// awaitReconciler is AwaitApplied without a deadline. It gives up if the disk stalls.
+func (c *catalog) awaitReconciler(version uint64) {
+	for !c.AwaitApplied(version, c.env.Now().Add(time.Second)) {
+		if c.gate.IsClosed() || c.Stalled() {
+			return
+		}
+	}
+}
+
+// The functions below reconcile topics and their directories with a metastore state. See package
+// topicdir for the crash-safety argument. All but the first two require e.changing.
+
+// changeInCluster commits a topic change to a cluster's metastore and waits until this engine has
+// applied it. change receives the latest topic record, and is retried if another node updates the
+// record concurrently.
+func (c *catalog) changeInCluster(
+	op, name string, change func(now metastore.Topic) (metastore.Topic, error),
+) (metastore.Topic, error) {
+	c.space.MakeRoom()
+	if err := c.meta.Confirm(); err != nil {
+		return metastore.Topic{}, metaError(op, name, err)
+	}
+	if !c.reconciler.confirmed.Swap(true) {
+		c.reconciler.loop.Wake()
+	}
+	for {
+		before, _ := c.meta.Get(name)
+		asked := before
+		asked.Name = name // before is zero if the topic does not exist
+		after, err := change(asked)
+		if err == nil {
+			c.awaitReconciler(c.meta.Version())
+			return after, nil
+		}
+
+		// A refusal is final unless the record has changed since it was read.
+		refused := errors.Is(err, metastore.ErrNotFound) || errors.Is(err, metastore.ErrInvalid)
+		if now, _ := c.meta.Get(name); !refused || now == before {
+			return metastore.Topic{}, metaError(op, name, err)
+		}
+	}
+}
+
+// repair is one round of the reconciler in single-node mode. It completes interrupted changes.
+func (c *catalog) repair() env.Instant {
+	c.changing.Lock()
+	defer c.changing.Unlock()
+	next := env.Forever
+	if len(c.pending) > 0 {
+		if err := c.resolvePending(); err != nil {
+			c.emit(event.ChangePending{Err: err})
+			next = c.env.Now().Add(topicdir.Retry)
+		}
+	}
+	for _, t := range c.allTopics() {
+		if err := c.readmit(t); err != nil {
+			next = min(next, c.env.Now().Add(recheckInterval))
+			continue
+		}
+		if t.placed.Load() {
+			continue
+		}
+		if err := c.place(t); err != nil {
+			c.emit(event.TidyFailed{Name: t.info.Name, Err: err})
+			next = min(next, c.env.Now().Add(topicdir.Retry))
+		}
+	}
+	return next
+}
+
+// follow reconciles one in-memory topic with state.
+func (c *catalog) follow(state *metastore.State, name string) error {
+	now, inState := state.Topic(name)
+	t, err := c.topic(name)
+	inMemory := err == nil
+
+	var failed error
+	switch {
+	case !inMemory && !inState:
+	case !inMemory:
+		c.adoptTopic(now, event.TopicCreated{Topic: now})
+	case !inState:
+		c.emit(event.TopicDeleted{Name: name, Incarnation: t.info.ID})
+		failed = c.retire(t, nil)
+	case now.ID != t.info.ID:
+		successor := newTopic(c.engine, now, false)
+		c.emit(event.TopicPurged{Old: t.info.ID, Topic: now})
+		failed = c.retire(t, successor)
+	case now != *t.settings.Load():
+		if err := c.createNewPartitions(t, now); err != nil {
+			return metaError("alter", name, err)
+		}
+		c.alter(t, now)
+	}
+	if failed != nil { // the incarnation is gone regardless
+		c.emit(event.RetireFailed{Name: name, Incarnation: t.info.ID, Err: failed})
+	}
+	return nil
+}
+
+// followRetry applies the retry settings in state to all topics other than except, because a change
+// to one topic can alter the settings of others. A topic is updated after its children and its
+// dead-letter topic, so that they are tracked by the time it sends them tracked messages.
+func (c *catalog) followRetry(state *metastore.State, except string) {
+	var visit func(t *topic)
+	visit = func(t *topic) {
+		now, _ := state.Topic(t.info.Name)
+		if now.Name == except || now.ID != t.info.ID || now.Retry == t.settings.Load().Retry {
+			return
+		}
+		for _, name := range state.Downstream(now.Name) {
+			if next, err := c.topic(name); err == nil {
+				visit(next)
+			}
+		}
+		c.alter(t, now)
+	}
+	for _, t := range c.allTopics() {
+		visit(t)
+	}
+}
+
+// adoptTopic starts serving a topic from the metastore, or refuses it (refused.go).
+func (c *catalog) adoptTopic(info metastore.Topic, found Event) {
+	var err error
+	if c.opts.Cluster == nil {
+		err = c.dirs.Locate(info)
+	}
+	t := newTopic(c.engine, info, c.opts.Cluster == nil && err == nil)
+	c.emit(found)
+	c.swapTopic(nil, t)
+	switch {
+	case err == nil:
+		return
+	case errors.Is(err, topicdir.ErrUnplaced): // as if the purge had failed in this process
+		c.emit(event.RetireFailed{Name: info.Name, Err: err})
+	default:
+		t.refuse(err)
+	}
+	c.reconciler.loop.Wake()
+}
+
+// followAll reconciles all of a cluster's topics with state. It creates and removes directories
+// only if state is current, meaning newer than anything on disk.
+func (c *catalog) followAll(state *metastore.State, current bool) (err error) {
+	c.space.MakeRoom()
+	c.followRetry(state, "")
+	for _, t := range c.allTopics() {
+		err = errors.Join(err, c.follow(state, t.info.Name))
+	}
+	for _, name := range state.TopicNames() {
+		err = errors.Join(err, c.follow(state, name))
+	}
+	if current {
+		err = errors.Join(err, c.forget(state))
+	}
+	for _, t := range c.allTopics() {
+		err = errors.Join(err, t.arrange(state, current))
+	}
+	return err
+}
+
+// forget cleans up the directories of incarnations missing from a current state.
+func (c *catalog) forget(state *metastore.State) error {
+	if err := c.dirs.Forget(state, c.engine.addressed()); err != nil {
+		return err
+	}
+	if c.reconciler.cleared.Load() {
+		return nil
+	}
+
+	// This is the first current state since startup, so the orphans can now be examined.
+	if err := c.dirs.Clear(topicdir.NoneAddressed); err != nil {
+		return err
+	}
+	c.dirs.Start()
+	c.reconciler.cleared.Store(true)
+	c.engine.reportHeldSpillLogs()
+	return nil
+}
+
+// arrange closes the partitions that must not be served, updates the directories, and serves the
+// partitions that are ready.
+func (t *topic) arrange(state *metastore.State, current bool) error {
+	e := t.engine
+	placement := state.Placement(t.info.Name)
+	now, _ := state.Topic(t.info.Name)
+	if now.ID != t.info.ID || placement.Len() < len(t.Partitions()) {
+		return nil
+	}
+
+	err := t.find(current)
+	// Otherwise a partition may only seem not to be held, as while its list cannot be read.
+	mayArrange := current && t.placed.Load()
+	for _, p := range t.Partitions() {
+		held := e.dirs.Holds(t.info.ID, p.Index(), placement.Of(p.Index()))
+		if !held || !t.placed.Load() {
+			p.Vacate(e.vacantPhase(placement.Of(p.Index())))
+		}
+		if !held && mayArrange {
+			p.ForgetLog()
+		}
+	}
+	if mayArrange && !e.dirs.Arranged(t.info.ID, placement) {
+		e.env.Point("engine: partitions closed, directories not arranged")
+		err = e.dirs.Arrange(t.info, placement)
+	}
+	for _, p := range t.Partitions() {
+		if t.placed.Load() && e.dirs.Holds(t.info.ID, p.Index(), placement.Of(p.Index())) {
+			h, _ := e.dirs.Holding(t.info.ID, p.Index())
+			p.Serve(placement.Of(p.Index()), h)
+		}
+	}
+
+	t.reportRefusal(placement)
+
+	t.dirErr.Store(nil)
+	if err != nil {
+		t.dirErr.Store(new(err))
+	}
+	return err
+}
+
+// find locates a topic's directory in a cluster. If the state is current, it may create one.
+func (t *topic) find(current bool) (err error) {
+	found := true
+	dirs := t.engine.dirs
+	switch {
+	case t.placed.Load():
+		return nil
+	case current:
+		err = dirs.Provide(t.info)
+	default:
+		found, err = dirs.Found(t.info)
+	}
+	if _, damaged := errors.AsType[*CorruptError](err); damaged {
+		t.refuse(err)
+		return nil
+	}
+	if found && err == nil {
+		t.inPlace()
+	}
+	return err
+}
+
+// vacantPhase returns the phase of a partition that has no directory here.
+func (c *catalog) vacantPhase(a metastore.Assignment) event.Phase {
+	if c.opts.Cluster == nil || a.HeldBy(c.opts.Cluster.Volume()) && !a.Replicated() {
+		return event.Awaited
+	}
+	return event.Elsewhere
+}
