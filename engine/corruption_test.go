@@ -9,6 +9,7 @@ import (
 	"narad/engine/event"
 	"narad/env/vfs"
 	"narad/internal/dispatch"
+	"narad/internal/statefile"
 	"narad/sim"
 	"narad/wal"
 )
@@ -23,7 +24,7 @@ func TestWALRecordCorruptedWhileServing(t *testing.T) {
 			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
 			l.sendNumbered("t", 0, 0, 100)
 			l.sleep(time.Second)
-			rot(t, l, walDirName, "0005", "0050", "0099")
+			rot(t, l, statefile.WALDir, "0005", "0050", "0099")
 			l.m.ClearFaults()
 			l.sendNumbered("t", 1, 0, 10)
 			l.sleep(emptyRetryMax)
@@ -61,7 +62,7 @@ func TestWALTruncatedWhileServing(t *testing.T) {
 			l.sleep(time.Second)
 			root := openData(l.m.Disk())
 			defer root.Close()
-			f, err := root.Open(walDirName + firstSegment)
+			f, err := root.Open(statefile.WALDir + firstSegment)
 			require.NoError(t, err)
 			defer f.Close()
 			size, err := f.Size()

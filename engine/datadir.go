@@ -15,8 +15,6 @@ import (
 
 // Names in the data directory.
 const (
-	ingressDirName   = "ingress"
-	walDirName       = "ingress/produce"
 	metastoreDirName = "metastore"
 	lockFileName     = "lock"
 )
@@ -24,7 +22,7 @@ const (
 // makeDataDir durably creates any missing top-level directories. It reports whether the data
 // directory is new, which it infers from a missing WAL directory.
 func makeDataDir(root vfs.Dir, withMetastore bool) (fresh bool, err error) {
-	names := []string{topicdir.Name, ingressDirName, walDirName}
+	names := []string{topicdir.Name, statefile.IngressDir, statefile.WALDir}
 	if withMetastore {
 		names = append(names, metastoreDirName)
 	}
@@ -33,12 +31,12 @@ func makeDataDir(root vfs.Dir, withMetastore bool) (fresh bool, err error) {
 		if err != nil && !errors.Is(err, fs.ErrExist) {
 			return false, err
 		}
-		if err == nil && name == walDirName {
+		if err == nil && name == statefile.WALDir {
 			fresh = true
 		}
 	}
 
-	ingress, err := root.OpenDir(ingressDirName)
+	ingress, err := root.OpenDir(statefile.IngressDir)
 	if err != nil {
 		return false, err
 	}
@@ -73,7 +71,7 @@ func checkWALEnd(m *statefile.CleanMark, next base.Seq) error {
 	if next >= m.WALNext {
 		return nil
 	}
-	return &topicdir.CorruptError{File: walDirName, Cause: fmt.Errorf(
+	return &topicdir.CorruptError{File: statefile.WALDir, Cause: fmt.Errorf(
 		"the WAL ended before record %d at shutdown but now ends before %d; "+
 			`restore it, or run "narad repair" to continue without the missing records`,
 		m.WALNext, next)}

@@ -77,7 +77,7 @@ func (s *delayStarts) waitedMs(startMs, nowMs int64) int64 {
 // loadSlowAppends reads what earlier runs knew about slow appends. A power loss may have torn it.
 func (in *ingress) loadSlowAppends() error {
 	in.delays.saving = in.env.NewMutex()
-	name := ingressDirName + "/" + statefile.SlowAppendsName
+	name := statefile.IngressDir + "/" + statefile.SlowAppendsName
 	err := statefile.SlowAppendsFile.Read(in.root, name, &in.delays.slow)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, statefile.ErrDamaged) {
 		return nil
@@ -91,7 +91,7 @@ func (in *ingress) saveSlowAppends() {
 	s := &in.delays
 	s.saving.Lock()
 	defer s.saving.Unlock()
-	dir, err := in.root.OpenDir(ingressDirName)
+	dir, err := in.root.OpenDir(statefile.IngressDir)
 	if err != nil {
 		return
 	}

@@ -37,7 +37,7 @@ func (l *lab) walFailures() (n int) {
 // When producers fill the disk, they get ErrDiskFull before the WAL fails. Everything else keeps
 // working, and produces resume once a topic is deleted.
 func TestProducersStopAboveTheFloor(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	inWorld(t, func(l *lab) {
 		l.m.Disk().SetCapacity(64 * mib)
 		require.NoError(t, l.boot(Options{MinFreeBytes: 8 * mib, SegmentBytes: mib, WALSegmentBytes: mib}))

@@ -123,7 +123,7 @@ const walBatchBytes = 4 << 20
 
 // openWAL opens the WAL and creates the dispatcher that it reports to.
 func (in *ingress) openWAL(mark *statefile.CleanMark) error {
-	dir, err := in.root.OpenDir(walDirName)
+	dir, err := in.root.OpenDir(statefile.WALDir)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (in *ingress) openWAL(mark *statefile.CleanMark) error {
 		Preallocate:  in.opts.WALPreallocate,
 		OnDurable:    in.dispatcher.Durable,
 		KeepFree:     max(in.opts.MinFreeBytes, 0),
-		Location:     vfs.Location{Root: in.root, Path: walDirName},
+		Location:     vfs.Location{Root: in.root, Path: statefile.WALDir},
 	}
 	if mark != nil {
 		o.Start = mark.WALStart
@@ -147,7 +147,7 @@ func (in *ingress) openWAL(mark *statefile.CleanMark) error {
 	}
 	in.wal, err = wal.Open(in.env, dir, o)
 	if err != nil {
-		return fmt.Errorf("%s: %w", walDirName, err)
+		return fmt.Errorf("%s: %w", statefile.WALDir, err)
 	}
 	return nil
 }

@@ -704,7 +704,7 @@ func TestIdlePartitionIsSmall(t *testing.T) {
 
 // The same races on the real file system and scheduler, for the race detector.
 func TestLifecycleRacesOnRealFiles(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	e := openReal(t, t.TempDir())
 	spec := TopicSpec{Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}
 	_, err := e.CreateTopic(spec)

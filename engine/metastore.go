@@ -49,7 +49,7 @@ func (e *core) openMetastore(mark *statefile.CleanMark) error {
 		Emit:      e.emit,
 		Undecided: e.undecided,
 		HasWAL: func() (bool, error) {
-			empty, err := vfs.IsEmptyDir(e.root, walDirName)
+			empty, err := vfs.IsEmptyDir(e.root, statefile.WALDir)
 			return !empty, err
 		},
 		Taken: func(name string) bool {

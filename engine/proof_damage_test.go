@@ -539,7 +539,7 @@ func (s *fixture) whole(path string, each func(damage)) {
 
 // TestProofWholeFiles is the subset of TestProofDamage that affects whole files.
 func TestProofWholeFiles(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	for _, s := range specimens(t) {
 		for _, path := range s.paths {
 			s.whole(path, func(x damage) {

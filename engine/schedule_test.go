@@ -177,7 +177,7 @@ func TestIntakeSurvivesAFailedCall(t *testing.T) {
 // or read fails neither a produce nor a start.
 func TestNoteOfSlowAppends(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		const note = ingressDirName + "/" + statefile.SlowAppendsName
+		const note = statefile.IngressDir + "/" + statefile.SlowAppendsName
 		isNoted := func() bool {
 			_, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+note)
 			return err == nil
@@ -187,7 +187,7 @@ func TestNoteOfSlowAppends(t *testing.T) {
 		l.send(delayed(1, time.Minute)...)
 		l.setSyncTime(time.Second)
 		l.send(delayed(1, 0)...)
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(ingressDirName)})
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(statefile.IngressDir)})
 		l.send(delayed(1, time.Minute)...)
 		l.m.ClearFaults()
 		require.False(t, isNoted())

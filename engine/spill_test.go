@@ -16,6 +16,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/dispatch"
+	"narad/internal/statefile"
 	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
@@ -307,7 +308,7 @@ func TestWALLacksItsStart(t *testing.T) {
 		l.sendNumbered("t", 0, 0, 200)
 		l.close()
 		l.m.ClearFaults()
-		restore := l.hideFirstSegment(walDirName)
+		restore := l.hideFirstSegment(statefile.WALDir)
 		require.ErrorContains(t, l.boot(Options{}), "restore")
 		restore()
 		l.mustBoot()
@@ -318,8 +319,8 @@ func TestWALLacksItsStart(t *testing.T) {
 
 // INV-37: and, after a crash, a WAL that is gone altogether.
 func TestWALIsMissingAfterACrash(t *testing.T) {
-	const segment = walDirName + firstSegment
-	for _, name := range []string{ingressDirName, walDirName, segment} {
+	const segment = statefile.WALDir + firstSegment
+	for _, name := range []string{statefile.IngressDir, statefile.WALDir, segment} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(l *lab) {
 				l.mustBoot()
@@ -362,14 +363,14 @@ func TestWALHasOnlyItsCheckpointAfterACrash(t *testing.T) {
 		l.sendNumbered("t", 0, 0, 10)
 		l.sleep(5 * time.Second)
 		l.m.CrashProcess()
-		l.tamper(walDirName+firstSegment, moveAway)
+		l.tamper(statefile.WALDir+firstSegment, moveAway)
 		const next = "00000000000000000011.wal"
 		err := l.boot(Options{})
 		require.ErrorContains(t, err, next)
 		require.ErrorContains(t, err, "narad repair")
 		require.NotContains(t, err.Error(), "delete the checkpoint")
 
-		l.tamper(walDirName+"/"+next, replaceBy(nil))
+		l.tamper(statefile.WALDir+"/"+next, replaceBy(nil))
 		l.mustBoot()
 		l.sendNumbered("t", 0, 10, 11)
 		l.sleep(5 * time.Second)

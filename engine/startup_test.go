@@ -8,6 +8,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/statefile"
 	"narad/sim/quorum"
 )
 
@@ -79,7 +80,7 @@ func TestUnknownVolumeWithoutItsWAL(t *testing.T) {
 		n := c.nodes[1]
 		n.m.CrashProcess()
 		n.name = "restored"
-		n.tamper(ingressDirName, moveAway)
+		n.tamper(statefile.IngressDir, moveAway)
 		require.ErrorContains(t, n.boot(n.clusterOptions()), "narad repair")
 		n.m.CrashProcess()
 		n.m.Wipe()

@@ -121,7 +121,7 @@ func TestCancel(t *testing.T) {
 // INF-37, PUMP-11: a record handed to a cancelled request is released immediately, whichever
 // happens first.
 func TestCancelMeetsHandOver(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
@@ -341,7 +341,7 @@ func TestPutBackSeesTheMissedWakeUp(t *testing.T) {
 
 // PUMP-12, PERF-01, CON-03: ten thousand parked consumers cost nothing while nothing happens.
 func TestParkedConsumersCostNothing(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	steps := func(parked int) (idle int64) {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()

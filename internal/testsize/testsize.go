@@ -31,9 +31,6 @@ const (
 	Soak
 )
 
-// Default is the former name of Medium.
-const Default = Medium
-
 const variable = "NARAD_TEST_SIZE"
 
 var names = []string{"short", "medium", "long", "soak"}

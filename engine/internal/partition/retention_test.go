@@ -94,7 +94,7 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 // RET-03, RET-04, RET-05: under steady traffic, nothing is removed within an hour and nothing
 // remains after two.
 func TestRetentionUnderTraffic(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	inHours(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{SegmentBytes: 4096}))
 		l.topic(hourly(time.Minute))
@@ -118,7 +118,7 @@ func TestRetentionUnderTraffic(t *testing.T) {
 
 // RET-10: without a retention, nothing is removed.
 func TestRetentionZeroKeepsEverything(t *testing.T) {
-	testsize.Require(t, testsize.Default) // simulates many hours
+	testsize.Require(t, testsize.Medium) // simulates many hours
 	inHours(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
@@ -132,7 +132,7 @@ func TestRetentionZeroKeepsEverything(t *testing.T) {
 // Closed partitions are checked without being opened, opened only when something has expired, and
 // closed again. This also works after a restart and for partitions that are never used.
 func TestRetentionOfClosedPartitions(t *testing.T) {
-	testsize.Require(t, testsize.Default) // simulates many hours
+	testsize.Require(t, testsize.Medium) // simulates many hours
 	isClosing := func(v Event) bool {
 		log, ok := v.(event.Log)
 		_, closed := log.Event.(segment.Closed)
@@ -239,7 +239,7 @@ func TestRetentionYieldsToOtherTasks(t *testing.T) {
 
 // RET-03, Q-53: clock jumps never cause early removal.
 func TestRetentionWithClockJumps(t *testing.T) {
-	testsize.Require(t, testsize.Default) // simulates many hours
+	testsize.Require(t, testsize.Medium) // simulates many hours
 	for _, jump := range []time.Duration{time.Hour, 10 * time.Hour, -time.Hour} {
 		for _, cold := range []bool{false, true} {
 			inHours(t, func(l *lab) {
@@ -267,7 +267,7 @@ func TestRetentionWithClockJumps(t *testing.T) {
 
 // A changed retention takes effect in the next round.
 func TestRetentionAltered(t *testing.T) {
-	testsize.Require(t, testsize.Default) // simulates many hours
+	testsize.Require(t, testsize.Medium) // simulates many hours
 	inHours(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
@@ -360,7 +360,7 @@ func TestCodecOption(t *testing.T) {
 // RET-03: regardless of wall clock jumps, downtime or how the node stops, a message is removed when
 // it has been stored for its retention and not before (RET-05).
 func TestRetentionClocksAndRestarts(t *testing.T) {
-	testsize.Require(t, testsize.Default) // simulates many hours
+	testsize.Require(t, testsize.Medium) // simulates many hours
 	years := 56 * 365 * 24 * time.Hour
 	stops := map[string]func(l *lab){
 		"graceful": func(l *lab) { l.close() },

@@ -846,7 +846,7 @@ func TestRetentionOfClosedLedger(t *testing.T) {
 // The background tasks of tracked partitions on the real file system and scheduler, for the race
 // detector. Close comes while the clients are still running.
 func TestTrackedRacesOnRealFiles(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	testsize.Require(t, testsize.Medium)
 	o := tiny
 	o.IdleAfter = time.Second
 	e, err := Private.Open(t.TempDir(), o)
