@@ -24,12 +24,12 @@ PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 SIM := bin/narad-sim
 # The packages whose tests depend on the test size.
 SIZED = $(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKG) | \
-	awk '/ .*internal\/testsize/ {print $$1}')
+	awk '/ .*testutil\/testsize/ {print $$1}')
 # The packages that have benchmarks. Linking the other tests would take longer than running these.
 BENCHED = $(sort $(dir $(shell grep -rl --include='*_test.go' '^func Benchmark' $(PKG:%/...=%))))
-CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/raft)$$
+CONCURRENT := ^narad/(cmd/narad|bench/load|client|server(/conformance|/sqs.*|/internal/(plainhttp|httpfront))?|cluster/metaraft)$$
 ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip
-SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|internal/tidy|.*/systemtest)$$
+SEQUENTIAL := ^narad/(engine|engine/internal/partition|wal|segment|cluster/move|sim/workload|internal/testutil/tidy|.*/systemtest)$$
 
 .PHONY: help build test medium long soak lint race race-long sim determinism crash wipe-test mutants mutate \
 	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test order-test isolation dist
@@ -50,7 +50,7 @@ lint: ## run gofmt, vet, staticcheck and our own rules for sources and pages
 	unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "$$unformatted"; exit 1; }
 	go vet $(PKG)
 	go tool staticcheck $(PKG)
-	NARAD_TEST_SIZE=medium go test ./internal/tidy
+	NARAD_TEST_SIZE=medium go test ./internal/testutil/tidy
 	go mod verify
 
 sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of other profiles
@@ -83,13 +83,13 @@ ifdef QUICK
 else
 	NARAD_TEST_SIZE=medium go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
 	go test -race -short $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
-	go test -race -short ./engine ./wal ./segment -skip '$(ENUMERATIONS)'
+	go test -race -short ./engine ./engine/internal/partition ./wal ./segment -skip '$(ENUMERATIONS)'
 endif
 
 race-long: ## the same, one test size larger
 	NARAD_TEST_SIZE=long go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
 	NARAD_TEST_SIZE=medium go test -race -timeout 30m $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
-	NARAD_TEST_SIZE=medium go test -race -timeout 30m ./engine ./wal ./segment -skip '$(ENUMERATIONS)'
+	NARAD_TEST_SIZE=medium go test -race -timeout 30m ./engine ./engine/internal/partition ./wal ./segment -skip '$(ENUMERATIONS)'
 
 fuzz: ## fuzz a rotating share of the targets; TARGETS=all FUZZTIME=60s runs them all
 	.ci/fuzz $(FUZZTIME) $(TARGETS)
@@ -149,7 +149,7 @@ sqs-test: ## run real SQS clients, which it installs with micromamba, npm and ap
 		-tools $(CURDIR)/bin/sqs-tools -tasks $(TASKS) $(if $(QUICK),-short)
 
 browser-test: ## test the console in Chromium, against three real nodes
-	NARAD_TEST_SIZE=soak go test -v -count 1 ./internal/observe/console -run 'ClusterInABrowser'
+	NARAD_TEST_SIZE=soak go test -v -count 1 ./server/observe/console -run 'ClusterInABrowser'
 
 ##@ Benchmarks
 
@@ -173,7 +173,7 @@ docs: ## build the site into bin/_site/html and check its links; needs mdBook, w
 	PATH="$$PATH:$(CURDIR)/bin/mdbook/bin" go run ./docs/site -source '$(SOURCE_URL)'
 
 reference: ## regenerate the pages in docs/reference from their sources
-	go test -run '^TestReferencePage' ./cmd/narad ./server ./internal/config ./internal/observe/metrics -update
+	go test -run '^TestReferencePage' ./cmd/narad ./server ./server/config ./server/observe/metrics -update
 
 dist: ## cross-compile release archives and their checksums into dist/; VERSION=0.1.0 names them
 	rm -rf dist

@@ -8,7 +8,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // The meter measures each write from the oldest ack that it covers. Acks after the snapshot belong

@@ -12,7 +12,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // An ack is at risk in a process crash until it is written, and in a power loss until it is synced.

@@ -19,10 +19,10 @@ import (
 	"narad/cluster/node"
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/openfiles"
-	"narad/internal/private"
 	"narad/sim/disk"
 )
 

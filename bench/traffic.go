@@ -9,7 +9,7 @@ import (
 
 	"narad/bench/load"
 	"narad/engine"
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 const trafficTopic = "acks"

@@ -19,9 +19,9 @@ import (
 	"narad/client"
 	"narad/cluster"
 	"narad/engine"
-	"narad/internal/broker"
-	"narad/internal/private"
+	"narad/engine/private"
 	"narad/server"
+	"narad/server/broker"
 )
 
 // newAPI returns the handler of a real server, and its engine.

@@ -15,12 +15,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster/consume"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/tcp"
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/tcp"
-	"narad/internal/transport/wire"
 )
 
 // BenchmarkForwardedAck forwards acks for live leases over TLS, with both ends in this process. A

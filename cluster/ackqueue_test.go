@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/transport/wire"
 	"narad/env"
-	"narad/internal/transport/wire"
 )
 
 // FWD-08: nobody waits for a confirmation, so nobody withdraws it when its time is up.

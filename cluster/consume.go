@@ -3,7 +3,7 @@ package cluster
 import (
 	"narad/cluster/consume"
 	"narad/engine"
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 func newConsumers(n *Node) *consume.Service {

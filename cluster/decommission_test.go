@@ -11,11 +11,11 @@ import (
 
 	"narad/cluster"
 	"narad/cluster/node"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/sim/simcluster"
 )
 

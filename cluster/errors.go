@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 
+	"narad/cluster/transport/wire"
 	"narad/engine"
-	"narad/internal/private"
-	"narad/internal/transport/wire"
+	"narad/engine/private"
 )
 
 // statuses maps engine errors to wire statuses. The first match wins.

@@ -2,7 +2,7 @@ package cluster
 
 import (
 	"narad/cluster/group"
-	"narad/internal/routing"
+	"narad/engine/routing"
 )
 
 // CommitSenderOf returns what a node's engine uses to reach the other owners.

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // EndWait bounds the wait for all members after a delete or purge. It allows time to elect a new

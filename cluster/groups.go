@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"narad/cluster/group"
+	"narad/engine/routing"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/routing"
 	"narad/wal"
 )
 

@@ -4,11 +4,11 @@ import (
 	"errors"
 	"slices"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // Readiness is decided here and nowhere else: /readyz and "narad cluster status" report the same.

@@ -9,11 +9,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster/node"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"

@@ -4,10 +4,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // Membership timing (AVL-09). The gap between membershipLease and DeadAfter allows for clock drift.

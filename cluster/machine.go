@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	"narad/cluster/group"
+	"narad/cluster/transport/wire"
 	"narad/engine"
-	"narad/internal/private"
-	"narad/internal/routing"
-	"narad/internal/transport/wire"
+	"narad/engine/private"
+	"narad/engine/routing"
 )
 
 // This file adapts package group and the engine to each other. Neither imports the other.

@@ -6,10 +6,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster/group"
+	"narad/cluster/transport/wire"
 	"narad/engine"
-	"narad/internal/private"
-	"narad/internal/routing"
-	"narad/internal/transport/wire"
+	"narad/engine/private"
+	"narad/engine/routing"
 )
 
 type refusingReplica struct {

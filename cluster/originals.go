@@ -6,11 +6,11 @@ import (
 	"maps"
 	"slices"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
-	"narad/internal/dispatch"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
+	"narad/engine/dispatch"
+	"narad/engine/private"
 )
 
 // Originals returns the message that stands for each of a batch: itself, or the one that it

@@ -13,7 +13,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/simcluster"
 )
 

@@ -6,10 +6,10 @@ import (
 	"maps"
 	"slices"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
+	"narad/engine/private"
 )
 
 // ApplyReceipts deletes or hides the messages that receipts name, at the owners of their

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // removalCheckEvery is how often a node without a leader asks whether it was removed.

@@ -16,7 +16,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/env/vfs"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"

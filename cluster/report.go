@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 // The node that sends a response tells the owner what became of its leases. No client repeats such

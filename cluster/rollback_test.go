@@ -9,9 +9,9 @@ import (
 
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
-	"narad/internal/dispatch"
-	"narad/internal/topicdir"
+	"narad/engine/topicdir"
 	"narad/sim"
 	"narad/sim/simcluster"
 )

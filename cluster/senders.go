@@ -3,9 +3,9 @@ package cluster
 import (
 	"cmp"
 
-	"narad/internal/routing"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
+	"narad/engine/routing"
 )
 
 // Senders implements [routing.Cluster]. Dead members count, because they resend when they return.

@@ -9,11 +9,11 @@ import (
 	"narad/cluster"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
-	"narad/internal/private"
 	"narad/sim/simcluster"
 )
 

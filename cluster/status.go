@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // reportWait is how long an operator's query waits for other nodes.

@@ -10,14 +10,14 @@ import (
 
 	"narad/cluster"
 	"narad/cluster/node"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/inflight"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
-	"narad/internal/private"
-	"narad/internal/testsize"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/simcluster"
 )

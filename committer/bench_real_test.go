@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // dirtyCounts are the dirty partition counts cited by PERF-06, PERF-08 and COM-33, plus larger

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env/vfs"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
 )
 

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"narad/env/vfs"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
 )
 

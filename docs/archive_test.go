@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 var distDir = flag.String("dist", "", `test the archives of "make dist" in this directory`)

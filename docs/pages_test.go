@@ -41,7 +41,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // hangTimeout bounds a page or a worker. It only serves to detect hangs.

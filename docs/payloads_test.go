@@ -26,8 +26,8 @@ import (
 	"pgregory.net/rapid"
 
 	"narad/client"
-	"narad/internal/testcluster"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 )
 
 // DEL-17: whichever shipped client or front produces a payload, every other gets the same bytes.

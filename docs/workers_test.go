@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/frames"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // TestPages runs the workers against a real server. The tests in this file play the server, to give

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"narad/engine/private"
 	"narad/env"
-	"narad/internal/private"
 )
 
 // Engine is a durable work queue stored in one data directory. Create one with [Open]. All methods

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 // Ack settles a delivered message, so that it is not delivered again (INF-12…INF-15). Like the

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 // Receipt names a message that was received from a topic with [TopicSpec.DurableLeases]. Unlike a

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"narad/engine/private"
 	"narad/internal/metastore"
-	"narad/internal/private"
 )
 
 // CreateTopic creates a topic and returns its settings, with defaults filled in. The topic is

@@ -8,7 +8,7 @@ import (
 
 	"narad/engine/event"
 	"narad/engine/internal/space"
-	"narad/internal/private"
+	"narad/engine/private"
 	"narad/internal/record"
 	"narad/segment"
 	"narad/wal"

@@ -9,8 +9,8 @@ import (
 
 	"narad/engine/event"
 	"narad/engine/internal/task"
+	"narad/engine/topicdir"
 	"narad/internal/record"
-	"narad/internal/topicdir"
 	"narad/sim"
 )
 

@@ -10,14 +10,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
+	"narad/engine/private"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/inflight"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/internal/record"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 )
 
 // A batch encoded into a reused buffer equals its messages encoded individually.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 // BenchmarkProduceBesideAcks measures one caller's produce rate while 64 partitions are acked in

@@ -6,10 +6,10 @@ import (
 	"sort"
 	"sync"
 
+	"narad/engine/dispatch"
+	"narad/engine/topicdir"
 	"narad/env"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 )
 
 // catalog holds the topics that are in service, and keeps them and their directories in step with

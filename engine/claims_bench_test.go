@@ -10,9 +10,9 @@ import (
 
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/private"
+	"narad/engine/waitqueue"
 	"narad/env"
-	"narad/internal/private"
-	"narad/internal/waitqueue"
 	"narad/sim/disk"
 )
 

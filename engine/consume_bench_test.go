@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/private"
-	"narad/internal/waitqueue"
+	"narad/engine/private"
+	"narad/engine/waitqueue"
 )
 
 // BenchmarkNotify measures notifying a topic without waiters (PERF-14).

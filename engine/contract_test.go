@@ -12,9 +12,9 @@ import (
 
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/private"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/private"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"

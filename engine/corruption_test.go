@@ -6,9 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/env/vfs"
-	"narad/internal/dispatch"
 	"narad/internal/statefile"
 	"narad/sim"
 	"narad/wal"

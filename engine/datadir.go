@@ -6,11 +6,11 @@ import (
 	"io/fs"
 	"slices"
 
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/statefile"
-	"narad/internal/topicdir"
 )
 
 // Names in the data directory.

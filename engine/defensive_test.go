@@ -7,11 +7,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
+	"narad/engine/private"
+	"narad/engine/routing"
 	"narad/inflight"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/routing"
 )
 
 // These tests cover calls that no simulated client or peer makes.

@@ -1,8 +1,8 @@
 package engine
 
 import (
+	"narad/engine/private"
 	"narad/env"
-	"narad/internal/private"
 )
 
 // PartitionStats is the current state of a partition, as returned by [Engine.Stats].

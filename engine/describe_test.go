@@ -6,10 +6,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
-	"narad/internal/dispatch"
-	"narad/internal/ledger"
-	"narad/internal/private"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/sim"
 )
 

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"narad/engine/dispatch"
 	"narad/engine/internal/partition"
 	"narad/engine/internal/space"
+	"narad/engine/private"
+	"narad/engine/routing"
 	"narad/env"
-	"narad/internal/dispatch"
-	"narad/internal/private"
-	"narad/internal/routing"
 	"narad/segment"
 )
 

@@ -10,13 +10,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/space"
+	"narad/engine/private"
+	"narad/engine/routing"
 	"narad/env/vfs"
-	"narad/internal/dispatch"
-	"narad/internal/private"
-	"narad/internal/routing"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim"
 	"narad/wal"

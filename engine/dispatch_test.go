@@ -8,13 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/internal/partition"
 	"narad/engine/internal/space"
-	"narad/internal/dispatch"
+	"narad/engine/private"
+	"narad/engine/routing"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/internal/record"
-	"narad/internal/routing"
 	"narad/segment"
 	"narad/sim"
 )

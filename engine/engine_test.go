@@ -14,14 +14,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/internal/task"
+	"narad/engine/private"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/dispatch"
-	"narad/internal/private"
 	"narad/internal/statefile"
 	"narad/segment"
 	"narad/sim"

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/topicdir"
 )
 
 // Errors returned by the engine, usually wrapped; test for them with [errors.Is].

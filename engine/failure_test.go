@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
-	"narad/internal/private"
+	"narad/engine/private"
 	"narad/sim"
 )
 

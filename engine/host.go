@@ -3,11 +3,11 @@ package engine
 import (
 	"iter"
 
+	"narad/engine/dispatch"
 	"narad/engine/internal/partition"
+	"narad/engine/routing"
 	"narad/env"
-	"narad/internal/dispatch"
 	"narad/internal/record"
-	"narad/internal/routing"
 )
 
 // newShared returns what e's partitions have in common.

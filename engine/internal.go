@@ -3,12 +3,12 @@ package engine
 import (
 	"narad/engine/event"
 	"narad/engine/internal/space"
+	"narad/engine/routing"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/record"
-	"narad/internal/routing"
 	"narad/segment"
 )
 

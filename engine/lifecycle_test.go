@@ -14,13 +14,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/engine/dispatch"
 	"narad/engine/event"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/testsize"
-	"narad/internal/topicdir"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 )
 

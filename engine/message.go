@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"narad/engine/private"
+	"narad/engine/waitqueue"
 	"narad/internal/base"
-	"narad/internal/private"
-	"narad/internal/waitqueue"
 )
 
 // Limits on messages, topics and requests.

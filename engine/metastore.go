@@ -5,10 +5,10 @@ import (
 	"fmt"
 
 	"narad/engine/event"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/statefile"
-	"narad/internal/topicdir"
 )
 
 // Metastore returns the engine's metadata store. Use it to read and change schemas and users, but

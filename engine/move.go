@@ -7,11 +7,11 @@ import (
 
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 )
 
 // The engine's side of a partition move; package cluster/move implements the protocol. Each call

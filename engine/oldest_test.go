@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 // receiveAll consumes n messages of "t" in batches of count, and returns their payloads.

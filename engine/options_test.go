@@ -9,9 +9,9 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/private"
 	"narad/internal/record"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"narad/engine/event"
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 // An ordered topic is a tracked topic with durable leases, and two rules. Its produces take the

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/entry"
-	"narad/internal/dispatch"
-	"narad/internal/private"
-	"narad/internal/routing"
+	"narad/engine/private"
+	"narad/engine/routing"
 	"narad/segment"
 )
 

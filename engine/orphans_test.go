@@ -14,12 +14,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/testsize"
-	"narad/internal/topicdir"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 )
 

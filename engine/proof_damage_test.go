@@ -17,7 +17,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/record"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim/disk"
 	"narad/wal"

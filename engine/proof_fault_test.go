@@ -12,13 +12,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
+	"narad/engine/private"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/dispatch"
-	"narad/internal/private"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/wal"
 )

@@ -12,9 +12,9 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/private"
 	"narad/segment"
 	"narad/sim"
 )

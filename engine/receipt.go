@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"narad/engine/internal/partition"
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 var errOtherIncarnation = fmt.Errorf("%w: %w", ErrMessageGone, ErrTopicChanged)

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"narad/engine/event"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 )
 
 // confirmRetry is the delay between attempts to catch up with the leader after startup.

@@ -11,11 +11,11 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/topicdir"
 	"narad/sim"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/private"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/internal/record"
 	"narad/segment"
 )

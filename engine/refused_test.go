@@ -11,11 +11,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/topicdir"
 )
 
 // A topic whose directory cannot be verified is refused with an error that names the file and the

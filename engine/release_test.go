@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/dispatch"
-	"narad/internal/private"
+	"narad/engine/dispatch"
+	"narad/engine/private"
 	"narad/internal/record"
 	"narad/sim"
 )

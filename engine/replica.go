@@ -1,11 +1,11 @@
 package engine
 
 import (
+	"narad/engine/dispatch"
 	"narad/engine/internal/entry"
 	"narad/engine/internal/partition"
-	"narad/internal/dispatch"
+	"narad/engine/routing"
 	"narad/internal/metastore"
-	"narad/internal/routing"
 	"narad/segment"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/dispatch"
-	"narad/internal/testsize"
+	"narad/engine/dispatch"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 )

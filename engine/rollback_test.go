@@ -9,16 +9,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
-	"narad/internal/private"
 	"narad/internal/record"
 	"narad/internal/statefile"
-	"narad/internal/testsize"
-	"narad/internal/topicdir"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 )

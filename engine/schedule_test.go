@@ -8,11 +8,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
-	"narad/internal/ledger"
-	"narad/internal/private"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/internal/record"
 	"narad/internal/statefile"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim"
 )

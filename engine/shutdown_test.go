@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
-	"narad/internal/dispatch"
 	"narad/internal/statefile"
 	"narad/sim"
 )

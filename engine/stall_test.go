@@ -6,11 +6,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/task"
+	"narad/engine/routing"
 	"narad/env"
-	"narad/internal/dispatch"
-	"narad/internal/routing"
 )
 
 // RTY-08: a lease that expires while its owner is frozen is no failure, but the next one is.

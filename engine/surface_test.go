@@ -12,7 +12,7 @@ import (
 )
 
 // Applications see every exported function and type. What only Narad's own packages need belongs
-// on Internals or Private, or in internal/private.
+// on Internals or Private, or in engine/private.
 func TestExportedFunctionsAndTypes(t *testing.T) {
 	const want = `Open ParseReceipt PartitionOfKey Pin
 		Attribute BatchError Codec CompressionLevel ConsumeRequest CorruptError Counters Counts

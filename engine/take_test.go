@@ -8,7 +8,7 @@ import (
 
 	"narad/engine/event"
 	"narad/engine/internal/partition"
-	"narad/internal/private"
+	"narad/engine/private"
 	"narad/segment"
 )
 

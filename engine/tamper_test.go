@@ -10,13 +10,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/internal/statefile"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

@@ -1,12 +1,12 @@
 package engine
 
 import (
+	"narad/engine/dispatch"
 	"narad/engine/internal/partition"
+	"narad/engine/private"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
-	"narad/internal/dispatch"
-	"narad/internal/private"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

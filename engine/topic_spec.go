@@ -8,8 +8,8 @@ import (
 	"math"
 	"time"
 
+	"narad/engine/private"
 	"narad/internal/metastore"
-	"narad/internal/private"
 )
 
 // Topic holds the current settings of a topic. See [TopicSpec] for their meaning.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 // BenchmarkTracked compares the cost per message of a batched flow in a plain and a tracked topic.

@@ -7,12 +7,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
-	"narad/internal/dispatch"
-	"narad/internal/private"
-	"narad/internal/testsize"
-	"narad/internal/waitqueue"
+	"narad/engine/private"
+	"narad/engine/waitqueue"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 )
 

@@ -2,7 +2,7 @@ package env
 
 import "io"
 
-// Net connects a node to its peers. Package sim provides a simulated Net and internal/transport/tcp
+// Net connects a node to its peers. Package sim provides a simulated Net and cluster/transport/tcp
 // the real one. It is safe for concurrent use.
 type Net interface {
 	// Dial opens a session to the node listening at addr. It fails if that node has a different

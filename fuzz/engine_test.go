@@ -11,9 +11,9 @@ import (
 
 	"narad/engine"
 	"narad/env/vfs"
-	"narad/internal/testsize"
+	"narad/fuzz/internal/realfs"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
-	"narad/sim/realfs"
 )
 
 // Limits on a program. Each crash opens one more engine, and each image check opens two.

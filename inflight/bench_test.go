@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // traffic keeps inFlight leases outstanding and settles them as a consumer group would: mostly in

@@ -9,7 +9,7 @@ import (
 
 	"narad/env"
 	"narad/internal/base"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // TestEverySequence checks every bounded sequence of operations on three offsets against the model.

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // TestRandomHistories drives a table and the model in model_test.go through long histories of all

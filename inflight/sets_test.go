@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/base"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // TestBitsAgainstMap exercises the ring: windows of up to 300 words (several summary words), moving

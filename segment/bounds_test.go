@@ -16,7 +16,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/record"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 )

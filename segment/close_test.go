@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 
 	"github.com/stretchr/testify/require"
 )

@@ -15,7 +15,7 @@ import (
 
 	"narad/env"
 	"narad/internal/record"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
 )
 

@@ -18,7 +18,7 @@ import (
 	"narad/env/vfs"
 	"narad/env/vfs/vfstest"
 	"narad/internal/record"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
 )
 

@@ -15,7 +15,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/record"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // timed is a log with a manual wall clock, in milliseconds.

@@ -3,7 +3,7 @@ package server
 import (
 	"net/http"
 
-	"narad/internal/declare"
+	"narad/server/declare"
 )
 
 // applyRequest is the body of POST /v1/apply.

@@ -13,10 +13,10 @@ import (
 	clusternode "narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/engine"
-	"narad/internal/auth"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/internal/secretbox"
+	"narad/server/broker/auth"
 	"narad/sim/simcluster"
 )
 

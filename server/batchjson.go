@@ -14,9 +14,9 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"narad/engine"
-	"narad/internal/broker"
 	"narad/internal/frames"
-	"narad/server/httpfront"
+	"narad/server/broker"
+	"narad/server/internal/httpfront"
 )
 
 // A batch produce body has the form

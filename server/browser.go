@@ -5,8 +5,8 @@ import (
 	"net/url"
 	"strings"
 
-	"narad/internal/broker"
-	"narad/server/httpfront"
+	"narad/server/broker"
+	"narad/server/internal/httpfront"
 )
 
 var (

@@ -8,9 +8,9 @@ import (
 	"unicode"
 
 	"narad/cluster/remote"
-	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/server/httpfront"
+	"narad/server/broker"
+	"narad/server/internal/httpfront"
 )
 
 var (

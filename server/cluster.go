@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"narad/cluster"
-	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/server/broker"
 )
 
 // Cluster backs the routes under /v1/cluster. It is implemented by a [*cluster.Node] with peers,

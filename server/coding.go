@@ -10,7 +10,7 @@ import (
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 
-	"narad/server/httpfront"
+	"narad/server/internal/httpfront"
 )
 
 // coding is the Content-Encoding of a batch.

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testsize"
-	"narad/server/httpfront"
+	"narad/internal/testutil/testsize"
+	"narad/server/internal/httpfront"
 	"narad/server/internal/plainhttp"
 )
 

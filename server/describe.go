@@ -6,9 +6,9 @@ import (
 	"net/http"
 
 	"narad/cluster"
+	"narad/engine/private"
 	"narad/internal/base"
 	"narad/internal/metastore"
-	"narad/internal/private"
 )
 
 // topicBody is the wire form of a topic.

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"strconv"
 
-	"narad/internal/broker"
+	"narad/server/broker"
 )
 
 // Every error response has these headers, so that clients need not match texts.

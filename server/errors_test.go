@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/internal/broker"
+	"narad/server/broker"
 )
 
 // The response mentions the open file limit but no file name. A produce stays a 500, because part

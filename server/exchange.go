@@ -6,9 +6,9 @@ import (
 	"sync"
 
 	"narad/engine"
-	"narad/internal/broker"
 	"narad/internal/frames"
-	"narad/server/httpfront"
+	"narad/server/broker"
+	"narad/server/internal/httpfront"
 	"narad/server/internal/plainhttp"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"narad/internal/broker"
+	"narad/server/broker"
 )
 
 func (s *Server) nodeRoutes() []route {

@@ -16,9 +16,9 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/internal/auth"
-	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/server/broker"
+	"narad/server/broker/auth"
 )
 
 // Authentication comes first, then the content guard, then route and method matching. Health checks

@@ -8,7 +8,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"narad/server/httpfront"
+	"narad/server/internal/httpfront"
 )
 
 // Payloads are stored verbatim, so the server validates JSON without decoding it.

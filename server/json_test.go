@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 var jsonTexts = []string{

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/auth"
 	"narad/internal/metastore"
+	"narad/server/broker/auth"
 )
 
 // SQS-30

@@ -8,8 +8,8 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
 	"narad/internal/base"
-	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/server/broker"
 )
 
 // linksBody is the part of a topic's wire form that describes its fan-out links.

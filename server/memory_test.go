@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/admit"
+	"narad/server/internal/admit"
 )
 
 // hold takes n bytes of memory as the tenant that the tests' clients are.

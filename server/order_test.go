@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/broker"
+	"narad/server/broker"
 )
 
 // A malformed request gets 400, even if its topic does not exist or the server lacks the feature.

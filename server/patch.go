@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"narad/engine"
-	"narad/internal/broker"
+	"narad/server/broker"
 )
 
 // patchRequest is the body of PATCH /v1/topics/{topic}. Absent and null fields are nil.

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"narad/engine"
-	"narad/internal/auth"
+	"narad/server/broker/auth"
 )
 
 // redrive moves dead letters back to their sources, or to the topic named by "to".

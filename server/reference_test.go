@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v4"
 
-	"narad/internal/broker"
-	"narad/internal/docgen"
+	"narad/internal/testutil/docgen"
+	"narad/server/broker"
 )
 
 var update = flag.Bool("update", false, "regenerate http.md and errors.md in docs/reference")

@@ -9,10 +9,10 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
 	"narad/engine"
-	"narad/internal/auth"
 	"narad/internal/base"
-	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/server/broker"
+	"narad/server/broker/auth"
 )
 
 // The API presents a remote child as a "stub": a topic without partitions, unknown to the engine.

@@ -7,8 +7,8 @@ import (
 	"reflect"
 
 	"narad/cluster/remote"
-	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/server/broker"
 )
 
 // maxRemoteBody limits the body of a request about a remote, in bytes.

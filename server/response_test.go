@@ -11,7 +11,7 @@ import (
 
 	"narad/engine"
 	"narad/inflight"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // reserve returns messages as a batch scan would reserve them: up to 100, stopping after the one

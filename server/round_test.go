@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/internal/broker"
+	"narad/server/broker"
 )
 
 // hookedRounds is a queue that calls before ahead of each ProduceEach.

@@ -14,7 +14,7 @@ import (
 	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
-	"narad/internal/schema"
+	"narad/server/broker/schema"
 )
 
 // withSchema creates a topic with a schema.

@@ -12,11 +12,11 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
 	"narad/engine"
-	"narad/internal/admit"
-	"narad/internal/broker"
 	"narad/internal/certs"
 	"narad/internal/metastore"
-	"narad/server/httpfront"
+	"narad/server/broker"
+	"narad/server/internal/admit"
+	"narad/server/internal/httpfront"
 )
 
 // Options configures a server. Zero fields take their defaults.

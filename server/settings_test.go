@@ -12,10 +12,10 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
-	"narad/internal/auth"
-	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/internal/schema"
+	"narad/server/broker"
+	"narad/server/broker/auth"
+	"narad/server/broker/schema"
 )
 
 // settings holds the options of a server and of its broker that tests use.

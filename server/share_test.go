@@ -18,10 +18,10 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/internal/admit"
-	"narad/internal/broker"
-	"narad/internal/private"
-	"narad/internal/testsize"
+	"narad/engine/private"
+	"narad/internal/testutil/testsize"
+	"narad/server/broker"
+	"narad/server/internal/admit"
 )
 
 // tenants is a server in virtual time, so that delays are exact. root is an admin, and eve may

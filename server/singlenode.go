@@ -2,8 +2,8 @@ package server
 
 import (
 	"narad/cluster"
-	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/server/broker"
 )
 
 // singleNode presents a node without peers as a one-member [Cluster] that it leads.

@@ -12,9 +12,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/broker"
-	"narad/internal/broker/brokertest"
 	"narad/internal/metastore"
+	"narad/server/broker"
+	"narad/server/broker/brokertest"
 )
 
 func TestBrokerSuite(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/internal/auth"
-	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/server/broker"
+	"narad/server/broker/auth"
 )
 
 // minPartitions is the minimum partition count that the HTTP API accepts. The engine allows fewer.

@@ -10,10 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/internal/broker"
-	"narad/internal/private"
+	"narad/engine/private"
 	"narad/internal/record"
 	"narad/segment"
+	"narad/server/broker"
 )
 
 // RTY-04: the event loop caches header blocks, and must not give one request another's headers.

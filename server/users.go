@@ -5,10 +5,10 @@ import (
 	"net/http"
 	"time"
 
-	"narad/internal/auth"
-	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/server/httpfront"
+	"narad/server/broker"
+	"narad/server/broker/auth"
+	"narad/server/internal/httpfront"
 )
 
 // userRoutes returns the user management routes. All require an admin, except those for one's own

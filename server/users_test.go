@@ -14,9 +14,9 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/internal/auth"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
+	"narad/server/broker/auth"
 )
 
 // syncBuffer is a log buffer that is safe for concurrent writes.

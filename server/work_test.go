@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/admit"
+	"narad/server/internal/admit"
 	"narad/sim/simcluster"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
 )
 

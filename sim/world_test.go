@@ -14,7 +14,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
 )
 

@@ -13,7 +13,7 @@ import (
 	"narad/env/vfs"
 	"narad/env/vfs/vfstest"
 	"narad/internal/record"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // requireLost repeatedly opens a corrupt log and appends a record. It requires every payload from

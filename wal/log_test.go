@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/record"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 )

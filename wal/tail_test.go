@@ -14,7 +14,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/record"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // segmentOf encodes records numbered from first.

@@ -15,7 +15,7 @@ import (
 
 	"narad/bench/load"
 	"narad/bench/report"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 func options(t *testing.T) Options {

@@ -14,7 +14,7 @@ import (
 
 	"narad/bench/load"
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // findNarad returns one system per binary. Several binaries are named after their files.

@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"narad/bench/load"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 func findNATS(string) (system, error) {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"narad/bench/load"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // queues holds the names of a run's topics, streams or queues.

@@ -14,7 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"narad/bench/load"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // rabbitPrefetch is the top of the range that RabbitMQ's guide recommends for throughput.

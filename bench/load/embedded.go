@@ -11,10 +11,10 @@ import (
 
 	"narad/bench/internal/tap"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/private"
 )
 
 // embedded is an in-process engine whose file operations are counted.

@@ -17,9 +17,9 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/env"
-	"narad/internal/broker"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/server"
+	"narad/server/broker"
 	"narad/sim/disk"
 )
 

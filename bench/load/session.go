@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 // session is a client on one connection, written as a state machine that a loop drives.

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // call is one consume forwarded to another owner. It must end with result or abandon.

@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/inflight"
-	"narad/internal/private"
 	"narad/internal/record"
-	"narad/internal/transport/wire"
 	"narad/segment"
 )
 

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/env"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // A consume looks at its own node first, so a node that always has a message would never serve

@@ -12,11 +12,11 @@ import (
 
 	"narad/cluster/consume"
 	"narad/cluster/node"
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
-	"narad/internal/private"
-	"narad/internal/testsize"
-	"narad/internal/transport/wire"
+	"narad/internal/testutil/testsize"
 	"narad/sim/simcluster"
 )
 

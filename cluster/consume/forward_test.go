@@ -7,10 +7,10 @@ import (
 
 	"narad/cluster/consume"
 	"narad/cluster/node"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
+	"narad/engine/private"
 )
 
 // CON-01, CON-02, CON-20, CON-21, CON-23, CON-33, CON-34, CON-36, CON-40

@@ -5,11 +5,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/inflight"
 	"narad/internal/base"
-	"narad/internal/private"
-	"narad/internal/transport/wire"
 )
 
 // CON-18

@@ -8,8 +8,8 @@ import (
 
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/inflight"
-	"narad/internal/private"
 	"narad/sim"
 )
 

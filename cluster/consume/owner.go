@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
-	"narad/internal/waitqueue"
+	"narad/engine/private"
+	"narad/engine/waitqueue"
 )
 
 var errLagging = fmt.Errorf("%w: the owner has not caught up with the metastore", engine.ErrUnavailable)

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // pinned consumes from one partition. The request waits at the owner, without a token.

@@ -3,11 +3,11 @@ package consume
 import (
 	"errors"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // probe asks the remote owners in turn until one has messages (CON-21), moving on to the next after

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/env"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // frame batches the registrations for one owner into one call (TOK-31).

@@ -4,10 +4,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/cluster/transport/rpc"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
 )
 
 // Protocol timing (CFG-09, Q-90).

@@ -8,13 +8,13 @@ import (
 
 	"narad/cluster/consume"
 	"narad/cluster/node"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/engine/private"
+	"narad/engine/waitqueue"
 	"narad/env"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
-	"narad/internal/waitqueue"
 	"narad/sim"
 	"narad/sim/simcluster"
 )

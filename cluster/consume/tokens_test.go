@@ -6,11 +6,11 @@ import (
 
 	"narad/cluster/consume"
 	"narad/cluster/node"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
-	"narad/internal/waitqueue"
+	"narad/engine/private"
+	"narad/engine/waitqueue"
 	"narad/sim/simcluster"
 )
 

@@ -8,12 +8,12 @@ import (
 
 	"narad/cluster/consume"
 	"narad/cluster/node"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/inflight"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 func (s *stage) alter(m *member, patch engine.TopicPatch) {

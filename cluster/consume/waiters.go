@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"narad/engine/private"
 	"narad/env"
 	"narad/internal/invariant"
-	"narad/internal/private"
 )
 
 // topicWaiters holds the consumers parked on one topic and this node's view of their tokens.

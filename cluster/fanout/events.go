@@ -2,8 +2,8 @@ package fanout
 
 import (
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 )
 
 // Event is one of the types in this file.

@@ -1,7 +1,7 @@
 package fanout
 
 import (
-	"narad/internal/dispatch"
+	"narad/engine/dispatch"
 	"narad/internal/metastore"
 	"narad/segment"
 )

@@ -8,13 +8,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/cluster/transport/rpc"
 	"narad/engine"
+	"narad/engine/dispatch"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
-	"narad/internal/transport/rpc"
 )
 
 // Settings are the operator-configurable options.

@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/engine/dispatch"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/topicdir"
 )
 
 // saveEvery bounds how far the cursor file lags, and so how much work a crash repeats.

@@ -7,13 +7,13 @@ import (
 	"slices"
 	"sync"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
+	"narad/engine/dispatch"
+	"narad/engine/routing"
 	"narad/env"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/record"
-	"narad/internal/routing"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/segment"
 )
 

@@ -8,13 +8,13 @@ import (
 	"sync"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/internal/base"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/internal/record"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/segment"
 )
 

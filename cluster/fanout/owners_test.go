@@ -11,11 +11,11 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/engine/dispatch"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/topicdir"
 	"narad/sim/simcluster"
 )
 

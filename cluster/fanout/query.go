@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
+	"narad/engine/dispatch"
 	"narad/env"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // Timeouts of the queries.

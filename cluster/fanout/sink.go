@@ -3,10 +3,10 @@ package fanout
 import (
 	"time"
 
+	"narad/engine/dispatch"
+	"narad/engine/private"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/segment"
 )
 

@@ -4,10 +4,10 @@ import (
 	"slices"
 	"time"
 
+	"narad/cluster/transport/wire"
+	"narad/engine/dispatch"
 	"narad/env"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/transport/wire"
 )
 
 // Partition describes a parent partition and its running cursors.

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/wal"
 )
 

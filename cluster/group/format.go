@@ -6,8 +6,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"narad/cluster/transport/wire"
 	"narad/env"
-	"narad/internal/transport/wire"
 )
 
 // Everything is encoded with wire.Codec, except that the library requires a configuration change to

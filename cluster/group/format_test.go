@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"narad/internal/transport/wire"
+	"narad/cluster/transport/wire"
 )
 
 var update = flag.Bool("update", false, "write the golden files")

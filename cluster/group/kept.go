@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"path"
 
+	"narad/cluster/transport/wire"
 	"narad/env/vfs"
 	frames "narad/internal/record"
-	"narad/internal/transport/wire"
 	"narad/wal"
 )
 

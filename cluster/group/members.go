@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
-	"narad/internal/transport/wire"
+	"narad/cluster/transport/wire"
 )
 
 // replicas returns a leader's view of the configuration, voters first.

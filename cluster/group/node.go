@@ -7,10 +7,10 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/env"
 	"narad/internal/invariant"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 const defaultTailBytes = 8 << 20

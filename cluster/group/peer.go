@@ -6,9 +6,9 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/env"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // frameBytes is the size beyond which a frame takes no further item.

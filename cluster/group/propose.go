@@ -9,8 +9,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"narad/cluster/transport/wire"
 	"narad/env"
-	"narad/internal/transport/wire"
 )
 
 const (

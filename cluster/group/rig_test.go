@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/env"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/sim"
 	"narad/wal"
 )

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"narad/cluster/transport/wire"
 	"narad/env/vfs"
-	"narad/internal/transport/wire"
 	"narad/sim"
 )
 

@@ -10,7 +10,7 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/node"
 	"narad/engine"
-	"narad/internal/topicdir"
+	"narad/engine/topicdir"
 	"narad/sim"
 	"narad/sim/simcluster"
 )

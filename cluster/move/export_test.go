@@ -2,8 +2,8 @@ package move
 
 import (
 	"narad/cluster"
+	"narad/engine/topicdir"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 )
 
 // The planner reacts to a state at once, so tests ask about states that are never committed.

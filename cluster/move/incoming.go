@@ -8,12 +8,12 @@ import (
 	"io/fs"
 	"slices"
 
+	"narad/cluster/transport/wire"
 	"narad/committer"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
-	"narad/internal/transport/wire"
 	"narad/segment"
 )
 

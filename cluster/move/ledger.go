@@ -5,9 +5,9 @@ import (
 	"errors"
 	"slices"
 
-	"narad/internal/ledger"
-	"narad/internal/topicdir"
-	"narad/internal/transport/wire"
+	"narad/cluster/transport/wire"
+	"narad/engine/ledger"
+	"narad/engine/topicdir"
 	"narad/segment"
 )
 

@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"narad/cluster"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/statefile"
-	"narad/internal/topicdir"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/segment"
 )
 

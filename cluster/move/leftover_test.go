@@ -9,11 +9,11 @@ import (
 
 	"narad/cluster/move"
 	"narad/cluster/node"
+	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
-	"narad/internal/transport/wire"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"narad/cluster"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // Protocol timing (M6). PromoteAfter must exceed Permit, or two nodes could serve at once.

@@ -9,11 +9,11 @@ import (
 	"strings"
 
 	"narad/cluster"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 // An interrupted copy cannot simply be continued: its tail may be unsynced, and between two epochs

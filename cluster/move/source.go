@@ -8,14 +8,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
+	"narad/engine/ledger"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/ledger"
 	"narad/internal/metastore"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/segment"
 )
 

@@ -15,8 +15,8 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/engine/private"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/simcluster"
 )

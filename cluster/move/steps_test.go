@@ -12,9 +12,9 @@ import (
 	"narad/cluster/move"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 )
 

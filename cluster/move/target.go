@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"narad/cluster"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
+	"narad/engine/age"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/age"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 )
 
 const (

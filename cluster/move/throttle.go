@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"narad/cluster"
+	"narad/cluster/transport/wire"
 	"narad/env"
-	"narad/internal/transport/wire"
 )
 
 // throttle is a rate limit shared by all copies from and to a node.

@@ -12,9 +12,9 @@ import (
 	"narad/cluster/move"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/simcluster"
 )

@@ -12,10 +12,10 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/node"
 	"narad/cluster/remote"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/sim"
 	"narad/sim/simcluster"
 )

@@ -8,10 +8,10 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/cluster/node"
+	"narad/engine/dispatch"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 	"narad/sim/simcluster"
 )
 

@@ -6,10 +6,10 @@ import (
 	"sync"
 
 	"narad/cluster/fanout"
+	"narad/cluster/transport/rpc"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
 )
 
 // Settings are the operator-configurable options.

@@ -12,7 +12,7 @@ import (
 	"narad/cluster/remote"
 	"narad/engine"
 	"narad/internal/metastore"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/simcluster"
 )
 

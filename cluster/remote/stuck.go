@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"narad/cluster/transport/wire"
 	"narad/env"
-	"narad/internal/transport/wire"
 )
 
 // stuckAfter is how long a failure that can end by itself must last before a link counts as stuck.

@@ -20,7 +20,7 @@ import (
 
 	"narad/bench/load"
 	"narad/bench/report"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 const (

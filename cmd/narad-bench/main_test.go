@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/bench/report"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/internal/version"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 	"narad/sim/check"
 	"narad/sim/torture"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // Creating and deleting topics under load is routine. It logs no errors and moves no counter that

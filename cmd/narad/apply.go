@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/client"
-	"narad/internal/declare"
+	"narad/server/declare"
 )
 
 func (a *app) applyCommand() *cobra.Command {

@@ -8,7 +8,7 @@ import (
 
 	"narad/client"
 	"narad/cluster"
-	"narad/internal/health"
+	"narad/cluster/health"
 )
 
 // backlog counts the unsettled messages of one or more partitions.

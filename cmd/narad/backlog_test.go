@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // The report tracks messages as they are queued, leased and settled, and shows waiting consumers.

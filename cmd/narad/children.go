@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/client"
-	"narad/internal/terms"
+	"narad/server/declare/terms"
 )
 
 // childCommands returns the commands that manage fan-out to child topics.

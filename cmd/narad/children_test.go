@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // FAIL-36, FAN-03: the steps of "When a volume of the parent is lost" in docs/guides/children.md, with

@@ -19,9 +19,9 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/internal/broker"
 	"narad/internal/version"
 	"narad/server"
+	"narad/server/broker"
 )
 
 // result is the outcome of a command that ran in this process.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/internal/config"
-	"narad/internal/health"
+	"narad/cluster/health"
+	"narad/server/config"
 )
 
 const membersPath = "/v1/cluster/members"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/internal/health"
+	"narad/cluster/health"
 )
 
 func (a *app) clusterStatusCommand() *cobra.Command {

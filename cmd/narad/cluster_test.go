@@ -16,10 +16,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/auth"
-	"narad/internal/health"
-	"narad/internal/testcluster"
-	"narad/internal/testsize"
+	"narad/cluster/health"
+	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
+	"narad/server/broker/auth"
 )
 
 func statusIn(err error) int {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // recorder is a server with scripted responses that records all requests.

@@ -17,7 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/client"
-	"narad/internal/broker"
+	"narad/server/broker"
 )
 
 // Environment variables for the server and the credentials.

@@ -13,7 +13,7 @@ import (
 
 	"narad/client"
 	"narad/cluster"
-	"narad/internal/health"
+	"narad/cluster/health"
 )
 
 // decommissionPoll is how often --wait asks for the progress.

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/env/vfs"
-	"narad/internal/config"
+	"narad/server/config"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 func listening(port int) bool {

@@ -14,11 +14,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 
 	"narad/client"
-	"narad/internal/faultdisk"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
+	"narad/sim/faultdisk"
 	"narad/sim/torture"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"narad/internal/terms"
+	"narad/server/declare/terms"
 )
 
 const day = 24 * time.Hour

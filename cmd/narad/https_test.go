@@ -22,7 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // httpsNode is a server process with security on. Its certificate is behind a symbolic link, as in

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"narad/cluster/metaraft"
 	worldenv "narad/env"
-	"narad/internal/inspect"
-	"narad/internal/metastore/raft"
+	"narad/server/offline/inspect"
 )
 
 const inspectLong = `Describe a Narad file or directory and locate corruption to the byte. The command is read-only and
@@ -78,7 +78,7 @@ func (a *app) examine(path string, o inspect.Options) (*inspect.Report, error) {
 	progress.bytes = true
 	defer progress.clear()
 	o.Progress = func(done, total int64, _ string) { progress.set(done, total) }
-	o.Metastore = raft.Read
+	o.Metastore = metaraft.Read
 	return inspect.Run(worldenv.OS(), path, o)
 }
 

@@ -20,7 +20,7 @@
 // graceful shutdown. The inspect and topic wait commands also use 2 for other outcomes; see their
 // help.
 //
-// The server itself is in internal/daemon, and serve.go starts it. Most other commands are thin
+// The server itself is in server/daemon, and serve.go starts it. Most other commands are thin
 // wrappers around package client: connect.go chooses their server and credentials, and topic.go is
 // a typical example.
 //
@@ -38,8 +38,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/internal/observe/eventlog"
 	"narad/internal/version"
+	"narad/server/observe/eventlog"
 )
 
 // Exit statuses.

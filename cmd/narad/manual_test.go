@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"narad/internal/docgen"
+	"narad/internal/testutil/docgen"
 )
 
 var update = flag.Bool("update", false, "update the reference in docs/reference/cli.md")

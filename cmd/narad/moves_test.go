@@ -10,9 +10,9 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/internal/broker"
 	"narad/internal/metastore"
 	"narad/server"
+	"narad/server/broker"
 )
 
 // moving is a cluster frozen while node a hands off two partitions.

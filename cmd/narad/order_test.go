@@ -18,8 +18,8 @@ import (
 
 	"narad/client"
 	"narad/engine"
-	"narad/internal/testcluster"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 )
 
 // These tests are "make order-test".

@@ -9,10 +9,10 @@ import (
 	"narad/client"
 	"narad/cluster"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/inflight"
-	"narad/internal/broker"
-	"narad/internal/private"
 	"narad/server"
+	"narad/server/broker"
 )
 
 // failingAcks is a queue whose acks fail with err.

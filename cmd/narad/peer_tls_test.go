@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testcluster"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 )
 
 const optionalCerts = "NARAD_CLUSTER_TLS_OPTIONAL=true"

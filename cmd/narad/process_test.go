@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testcluster"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 )
 
 // waitTimeout bounds every wait for an expected event. It only guards against hangs.

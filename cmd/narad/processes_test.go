@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/health"
-	"narad/internal/testcluster"
+	"narad/cluster/health"
+	"narad/internal/testutil/testcluster"
 )
 
 // processes is a cluster of real servers owned by one test. A loaded machine may cause an election

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 func TestPurgeCommand(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/client"
-	"narad/internal/health"
+	"narad/cluster/health"
+	"narad/cluster/metaraft"
 	"narad/internal/metastore"
-	"narad/internal/metastore/raft"
 )
 
 func (a *app) recoverCommand() *cobra.Command {
@@ -55,7 +55,7 @@ voter, and topic and user changes that it has not seen are lost.`,
 
 // recoverVolume makes the stopped node in dir the only voter.
 func (a *app) recoverVolume(dir string, dryRun, force bool) error {
-	s, err := raft.Describe(dir)
+	s, err := metaraft.Describe(dir)
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (a *app) recoverVolume(dir string, dryRun, force bool) error {
 	if err := a.confirmOr(force, question, "nothing was changed"); err != nil {
 		return err
 	}
-	if _, err := raft.Recover(dir); err != nil {
+	if _, err := metaraft.Recover(dir); err != nil {
 		return err
 	}
 	return a.print("Start this node now. Start each other node with an empty data directory,\n" +

@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 const copierPassword = "the password of the copier"

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/env/vfs"
-	"narad/internal/inspect"
-	"narad/internal/repair"
-	"narad/internal/salvage"
+	"narad/server/offline/inspect"
+	"narad/server/offline/repair"
+	"narad/server/offline/salvage"
 )
 
 const repairLong = `Let a node continue without files that are missing or corrupt. The command reads the whole data

@@ -14,13 +14,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/engine/ledger"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/base"
-	"narad/internal/ledger"
 	"narad/internal/record"
 	"narad/internal/statefile"
-	"narad/internal/testsize"
-	"narad/internal/topicdir"
+	"narad/internal/testutil/testsize"
 )
 
 // The messages of the topic in TestRepairLedger.

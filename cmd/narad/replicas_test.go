@@ -17,11 +17,11 @@ import (
 
 	"narad/client"
 	replication "narad/cluster/group"
-	"narad/internal/health"
+	"narad/cluster/health"
+	"narad/engine/topicdir"
 	"narad/internal/metastore"
-	"narad/internal/testcluster"
-	"narad/internal/testsize"
-	"narad/internal/topicdir"
+	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 	"narad/segment"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/client"
-	"narad/internal/broker"
-	"narad/internal/terms"
+	"narad/server/broker"
+	"narad/server/declare/terms"
 )
 
 // inFlags returns the text of err, in which a server's response names the flags of cmd instead of

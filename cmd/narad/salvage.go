@@ -16,10 +16,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"narad/cluster/metaraft"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/metastore/raft"
-	"narad/internal/salvage"
+	"narad/server/offline/salvage"
 )
 
 const salvageLong = `List the data that a node has quarantined, and get its unacked messages back. DIR is a data
@@ -115,7 +115,7 @@ func (s *salvager) metadataOf(log string) *metastore.State {
 
 func (s *salvager) metadataAround(dir string) *metastore.State {
 	if s.metadata[dir] == nil {
-		s.metadata[dir], _ = raft.Peek(dir)
+		s.metadata[dir], _ = metaraft.Peek(dir)
 	}
 	if s.metadata[dir] != nil {
 		return s.metadata[dir]

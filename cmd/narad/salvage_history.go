@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"narad/internal/salvage"
+	"narad/server/offline/salvage"
 )
 
 // salvageHistory lists the messages that salvage has produced to one incarnation of a topic, so

@@ -11,8 +11,8 @@ import (
 
 	"narad/client"
 	"narad/internal/record"
-	"narad/internal/salvage"
-	"narad/internal/schema"
+	"narad/server/broker/schema"
+	"narad/server/offline/salvage"
 )
 
 // A batch ends at either limit, well within those of the server.

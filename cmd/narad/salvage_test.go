@@ -18,7 +18,7 @@ import (
 
 	"narad/client"
 	"narad/internal/record"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // salvagedPayloads returns what "salvage --json" writes, and its summary.

@@ -17,8 +17,8 @@ import (
 
 	"narad/client"
 	"narad/cluster/node"
-	"narad/internal/broker"
 	"narad/server"
+	"narad/server/broker"
 )
 
 // TestScripts runs the tests that are commands and their output. Everything runs in this process,

@@ -16,11 +16,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"narad/internal/config"
-	"narad/internal/daemon"
-	"narad/internal/observe/eventlog"
-	"narad/internal/terms"
 	"narad/internal/version"
+	"narad/server/config"
+	"narad/server/daemon"
+	"narad/server/declare/terms"
+	"narad/server/observe/eventlog"
 )
 
 // maxConfigFile is the maximum size of a config file in bytes.

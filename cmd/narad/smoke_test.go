@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // The real binary keeps a message through a kill, and stops cleanly. No other short test builds it.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"narad/internal/config"
-	"narad/internal/observe/eventlog"
+	"narad/server/config"
+	"narad/server/observe/eventlog"
 )
 
 // readyPoll is how often the supervisor checks whether the starting nodes are ready.

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/client"
-	"narad/internal/config"
+	"narad/server/config"
 )
 
 func (a *app) topicCommand() *cobra.Command {

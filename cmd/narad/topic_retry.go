@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/client"
-	"narad/internal/broker"
-	"narad/internal/terms"
+	"narad/server/broker"
+	"narad/server/declare/terms"
 )
 
 // retryFlags are the flags for a topic's retry settings.

@@ -13,8 +13,8 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/internal/broker"
 	"narad/server"
+	"narad/server/broker"
 )
 
 func TestTopicRetryFlags(t *testing.T) {

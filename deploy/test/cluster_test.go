@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 var enabled = flag.Bool("deploy", false, "run the deployment tests")

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // A rolling restart behind haproxy.cfg fails no produce and loses no message. (AVL-02)

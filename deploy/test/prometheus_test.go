@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // A real Prometheus scrapes the cluster with prometheus.yml, every dashboard query returns data,

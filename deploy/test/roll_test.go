@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // A rolling update of the chart keeps a replicated topic available and loses nothing, although a

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/sigv4"
+	"narad/server/broker/auth/sigv4"
 )
 
 func TestChartSQS(t *testing.T) {

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"narad/committer"
+	"narad/engine/waitqueue"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/metastore"
-	"narad/internal/waitqueue"
 	"narad/segment"
 	"narad/wal"
 )

@@ -3,10 +3,10 @@ package event
 import (
 	"time"
 
+	"narad/engine/ledger"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/base"
-	"narad/internal/ledger"
 )
 
 // Events of tracked topics.

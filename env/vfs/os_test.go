@@ -7,7 +7,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/env/vfs/vfstest"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 func fresh(t *testing.T) vfs.Dir {

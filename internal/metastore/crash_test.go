@@ -11,7 +11,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
 
 	"github.com/stretchr/testify/require"

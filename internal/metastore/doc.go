@@ -4,7 +4,7 @@
 // [Store] has three implementations:
 //
 //   - [Local] serves a single node from two files in a directory.
-//   - Package internal/metastore/raft replicates with hashicorp/raft.
+//   - Package cluster/metaraft replicates with hashicorp/raft.
 //   - Package sim/quorum simulates a whole cluster's store, including membership.
 //
 // All of them share the immutable [State], the [Change] that leads from one state to the next, and

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"narad/env/vfs"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
 
 	"github.com/stretchr/testify/require"

@@ -1,3 +1,3 @@
 package minheap
 
-import _ "narad/internal/testsize" // fixes rapid's seed
+import _ "narad/internal/testutil/testsize" // fixes rapid's seed

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 var updateFrames = flag.Bool("update-frames", false, "rewrite the golden files of frames and envelopes")

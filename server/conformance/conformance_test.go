@@ -15,8 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testcluster"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 )
 
 func loadCases(t *testing.T) []Case {

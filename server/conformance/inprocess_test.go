@@ -14,11 +14,11 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"narad/cluster/node"
-	"narad/internal/auth"
-	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/server"
+	"narad/server/broker"
+	"narad/server/broker/auth"
 )
 
 // serve runs a server in this process, with security off.

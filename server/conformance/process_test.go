@@ -14,8 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testcluster"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 )
 
 // openServer starts the binary with security off.

@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"narad/cluster"
-	"narad/internal/auth"
 	"narad/internal/metastore"
-	"narad/internal/sqsqueue"
+	"narad/server/broker/auth"
+	"narad/server/internal/sqsqueue"
 )
 
 // action is an operation of the API.

@@ -10,7 +10,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
-	"narad/internal/sqsqueue"
+	"narad/server/internal/sqsqueue"
 )
 
 // Package sqsqueue has the numeric queue attributes. The others are properties of the topic.

@@ -6,9 +6,9 @@ import (
 	"net/http"
 
 	"narad/engine"
-	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/server/httpfront"
+	"narad/server/broker"
+	"narad/server/internal/httpfront"
 )
 
 // fault is a kind of error that SQS clients know.

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/internal/broker"
-	"narad/internal/sigv4"
+	"narad/server/broker"
+	"narad/server/broker/auth/sigv4"
 )
 
 const (

@@ -12,10 +12,10 @@ import (
 	"strings"
 
 	"narad/engine"
-	"narad/internal/auth"
-	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/internal/sqsqueue"
+	"narad/server/broker"
+	"narad/server/broker/auth"
+	"narad/server/internal/sqsqueue"
 )
 
 // Any ordered topic is a FIFO queue, and its keys are the message groups. The errors in this file

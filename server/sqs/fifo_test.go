@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/server/broker"
 )
 
 const fifo = "q.fifo"

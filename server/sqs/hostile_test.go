@@ -15,8 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/broker"
-	"narad/server/httpfront"
+	"narad/server/broker"
+	"narad/server/internal/httpfront"
 )
 
 // withListener runs a test on the event loop and on net/http. The queue "q" exists.

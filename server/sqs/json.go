@@ -10,7 +10,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"narad/server/httpfront"
+	"narad/server/internal/httpfront"
 )
 
 // jsonReader reads a request of the JSON protocol. It stands for the decoder's next value. A null

@@ -13,7 +13,7 @@ import (
 	"unicode/utf8"
 
 	"narad/engine"
-	"narad/internal/broker"
+	"narad/server/broker"
 )
 
 // Limits of a message.

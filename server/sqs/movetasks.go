@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"narad/engine"
-	"narad/internal/auth"
-	"narad/internal/broker"
+	"narad/server/broker"
+	"narad/server/broker/auth"
 )
 
 // A message move task is a redrive task of the broker.

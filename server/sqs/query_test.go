@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/broker"
+	"narad/server/broker"
 )
 
 var (

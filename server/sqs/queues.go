@@ -11,10 +11,10 @@ import (
 	"unicode/utf8"
 
 	"narad/engine"
-	"narad/internal/auth"
-	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/internal/sqsqueue"
+	"narad/server/broker"
+	"narad/server/broker/auth"
+	"narad/server/internal/sqsqueue"
 )
 
 // createQueue succeeds for an existing queue too, unless an attribute of the request differs.

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/internal/broker"
-	"narad/internal/private"
+	"narad/engine/private"
+	"narad/server/broker"
 )
 
 // SQS-05

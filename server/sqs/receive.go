@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"narad/engine"
-	"narad/internal/auth"
-	"narad/internal/broker"
-	"narad/internal/sqsqueue"
+	"narad/server/broker"
+	"narad/server/broker/auth"
+	"narad/server/internal/sqsqueue"
 )
 
 func receiveMessage(x *exchange) error {

@@ -18,10 +18,10 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"narad/cluster/node"
-	"narad/internal/auth"
-	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/internal/sigv4"
+	"narad/server/broker"
+	"narad/server/broker/auth"
+	"narad/server/broker/auth/sigv4"
 )
 
 // testTimeout bounds waits for events in real time.

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/broker"
+	"narad/server/broker"
 )
 
 // withSDK runs a test with the real SDK and a queue, on the event loop and on net/http.

@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/internal/auth"
-	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/internal/sqsqueue"
+	"narad/server/broker"
+	"narad/server/broker/auth"
 	"narad/server/internal/plainhttp"
+	"narad/server/internal/sqsqueue"
 )
 
 func sendMessage(x *exchange) error {

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/internal/admit"
-	"narad/internal/broker"
 	"narad/internal/record"
-	"narad/internal/sigv4"
-	"narad/server/httpfront"
+	"narad/server/broker"
+	"narad/server/broker/auth/sigv4"
+	"narad/server/internal/admit"
+	"narad/server/internal/httpfront"
 	"narad/server/internal/plainhttp"
 )
 

@@ -4,8 +4,8 @@ import (
 	"errors"
 
 	"narad/engine"
-	"narad/internal/auth"
-	"narad/internal/broker"
+	"narad/server/broker"
+	"narad/server/broker/auth"
 )
 
 // receiptAction is what a request does with the messages that its receipts name.

@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/internal/broker"
-	"narad/internal/broker/brokertest"
 	"narad/internal/metastore"
+	"narad/server/broker"
+	"narad/server/broker/brokertest"
 )
 
 // SQS-03, SQS-04

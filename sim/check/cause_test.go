@@ -7,9 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/inflight"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim"

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/internal/record"
 	"narad/segment"
 	"narad/sim/model"

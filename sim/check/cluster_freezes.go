@@ -4,11 +4,11 @@ import (
 	"slices"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/sim/model"
 )
 

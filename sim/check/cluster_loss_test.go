@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/wal"

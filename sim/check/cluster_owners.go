@@ -9,10 +9,10 @@ import (
 	"narad/cluster/move"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/topicdir"
 	"narad/env"
-	"narad/internal/ledger"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim/model"
 )

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"narad/internal/dispatch"
+	"narad/engine/dispatch"
 	"narad/segment"
 	"narad/sim/model"
 )

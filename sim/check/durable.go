@@ -13,10 +13,10 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/env/vfs"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/segment"

@@ -10,8 +10,8 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/engine/private"
 	"narad/internal/base"
-	"narad/internal/private"
 	"narad/sim/model"
 )
 

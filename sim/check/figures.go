@@ -2,7 +2,7 @@ package check
 
 import (
 	"narad/engine"
-	"narad/internal/private"
+	"narad/engine/private"
 	"narad/sim/model"
 )
 

@@ -7,11 +7,11 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/base"
-	"narad/internal/ledger"
-	"narad/internal/private"
 	"narad/sim/model"
 )
 

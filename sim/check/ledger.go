@@ -9,7 +9,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
-	"narad/internal/ledger"
+	"narad/engine/ledger"
 	"narad/sim/model"
 )
 

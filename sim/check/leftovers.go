@@ -8,7 +8,7 @@ import (
 	"strings"
 	"syscall"
 
-	"narad/internal/ledger"
+	"narad/engine/ledger"
 	"narad/sim/model"
 	"narad/wal"
 )

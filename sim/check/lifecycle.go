@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/env"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/sim/model"
 )

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"syscall"
 
+	"narad/engine/dispatch"
+	"narad/engine/ledger"
 	"narad/env/vfs"
-	"narad/internal/dispatch"
-	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/sim/model"

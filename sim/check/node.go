@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/env"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/model"

@@ -9,11 +9,11 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim"

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
+	"narad/engine/dispatch"
 	"narad/env"
-	"narad/internal/dispatch"
 	"narad/internal/record"
 	"narad/sim/model"
 )

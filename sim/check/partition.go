@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/inflight"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim/model"

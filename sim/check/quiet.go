@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/env"
-	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim/model"
 )

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"narad/engine"
-	"narad/internal/dispatch"
+	"narad/engine/dispatch"
 	"narad/internal/record"
 	"narad/sim/model"
 )

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
-	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim/model"
 )

@@ -7,10 +7,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim"

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/internal/base"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/internal/record"
 	"narad/sim/model"
 )

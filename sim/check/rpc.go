@@ -2,9 +2,9 @@ package check
 
 import (
 	"narad/cluster"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/sim/model"
 )
 

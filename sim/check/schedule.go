@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"narad/internal/dispatch"
+	"narad/engine/dispatch"
 	"narad/internal/record"
 )
 

@@ -6,8 +6,8 @@ import (
 	"path"
 
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/env"
-	"narad/internal/dispatch"
 	"narad/sim/model"
 )
 

@@ -7,8 +7,8 @@ import (
 	"narad/cluster/consume"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/engine/waitqueue"
 	"narad/env"
-	"narad/internal/waitqueue"
 	"narad/sim/model"
 )
 

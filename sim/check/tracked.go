@@ -7,12 +7,12 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/base"
-	"narad/internal/ledger"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/internal/record"
 	"narad/sim/model"
 )

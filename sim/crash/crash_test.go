@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // programs are workloads that the shell cannot express. The test binary runs them as "$SELF NAME".

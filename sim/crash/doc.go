@@ -1,7 +1,7 @@
 // Package crash tests how any program recovers from a power loss. It is the implementation of
 // "narad-sim crash"; docs/guides/crash.md is the user's guide.
 //
-//	record    The workload runs on a FUSE passthrough (internal/faultdisk). Its changes, syncs and
+//	record    The workload runs on a FUSE passthrough (sim/faultdisk). Its changes, syncs and
 //	          "ack" lines form one ordered trace (record.go).
 //	replay    Any prefix of the trace can be applied to a sim/disk, which then knows what is
 //	          unsynced (trace.go).

@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
-	"narad/internal/faultdisk"
 	"narad/sim/disk"
+	"narad/sim/faultdisk"
 )
 
 // Limits on a recording, which is kept in memory.

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"narad/internal/faultdisk"
+	"narad/sim/faultdisk"
 )
 
 // record runs the setup and the workload in a new mount below scratch. If a fault is injected, the

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // pcg is a seeded Chooser that counts its calls.

@@ -12,7 +12,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/env/vfs/vfstest"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 var personalities = []Personality{Adversarial, Ordered}

@@ -18,8 +18,10 @@ import (
 // instrumented lists the packages that get automatic mutants, as patterns for [path.Match].
 // Dependencies come first: sites are numbered in this order, so an edit recompiles what follows.
 var instrumented = []string{
-	"internal/statefile", "wal", "segment", "committer", "inflight", "internal/ledger",
-	"internal/waitqueue", "internal/dispatch", "internal/topicdir", "engine", "cluster", "cluster/*",
+	"internal/statefile", "wal", "segment", "committer", "inflight", "engine/ledger",
+	"engine/waitqueue", "engine/dispatch", "engine/topicdir", "engine/internal/*", "engine",
+	"cluster", "cluster/consume", "cluster/fanout", "cluster/group", "cluster/move", "cluster/node",
+	"cluster/remote",
 }
 
 // Kind classifies sites. Figures are never summed across kinds.

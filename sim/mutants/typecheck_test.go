@@ -17,7 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // listedPackage is the part of the output of "go list" that type checking needs.

@@ -8,7 +8,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/env/vfs/vfstest"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
 )
 

@@ -7,9 +7,9 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/workload"

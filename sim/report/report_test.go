@@ -16,7 +16,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/model"
 	"narad/sim/workload"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"narad/cluster/group"
+	"narad/engine/dispatch"
 	"narad/env"
-	"narad/internal/dispatch"
 	"narad/sim"
 	"narad/sim/workload"
 )

@@ -18,9 +18,9 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/quorum"
 )

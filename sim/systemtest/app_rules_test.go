@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"narad/internal/health"
+	"narad/cluster/health"
 )
 
 // rule is a promise to the application. docs/internals/system-test.md describes each.

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"narad/cluster/transport/tcp"
 	"narad/internal/certs"
-	"narad/internal/transport/tcp"
 )
 
 // An intruder connects to the peer ports. It must be turned away. It is not recorded as a fault,

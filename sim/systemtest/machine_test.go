@@ -19,9 +19,9 @@ import (
 	"narad/client"
 	"narad/cluster/node"
 	"narad/env"
-	"narad/internal/config"
-	"narad/internal/daemon"
 	"narad/internal/metastore"
+	"narad/server/config"
+	"narad/server/daemon"
 	"narad/sim/disk"
 	"narad/sim/torture"
 )

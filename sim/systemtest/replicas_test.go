@@ -13,7 +13,7 @@ import (
 
 	"narad/client"
 	"narad/cluster"
-	"narad/internal/health"
+	"narad/cluster/health"
 	"narad/sim/torture"
 )
 

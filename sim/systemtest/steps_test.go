@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/internal/age"
-	"narad/internal/metastore/raft"
+	"narad/cluster/metaraft"
+	"narad/engine/age"
 	"narad/internal/record"
 	"narad/sim/torture"
 )
@@ -352,7 +352,7 @@ func (r *run) restore(s step) {
 	backup.disk.PowerLoss(chance{})
 	time.Sleep(s.For / 2)
 	r.replaceVolume(m, s, func(volume) volume {
-		check(raft.Restored(backup.dir))
+		check(metaraft.Restored(backup.dir))
 		return backup
 	})
 }
@@ -372,11 +372,11 @@ func (r *run) rotMetadata(s step) {
 		}
 		data[at] ^= 1 << rand.IntN(8)
 		check(os.WriteFile(path, data, 0o600))
-		_, _, _, err := raft.Read(v.dir)
+		_, _, _, err := metaraft.Read(v.dir)
 		r.note("%s: byte %d of %s changes: %v", m.name, at, path, err)
 		if err != nil {
 			defer r.end(r.begin("restored", m, replaced))
-			check(raft.Restored(v.dir))
+			check(metaraft.Restored(v.dir))
 		}
 	})
 	r.awaitMember(m)
@@ -429,7 +429,7 @@ func (r *run) expectFenced(m *machine, v volume, what string) {
 		return errors.New("it is running")
 	})
 	p.stop()
-	if <-p.exited; !errors.Is(p.err, raft.ErrFenced) && !mentions(p.err, raft.ErrFenced.Error()) {
+	if <-p.exited; !errors.Is(p.err, metaraft.ErrFenced) && !mentions(p.err, metaraft.ErrFenced.Error()) {
 		r.violation("%s of %s was not fenced: %v", what, m.name, p.err)
 	}
 }
@@ -474,7 +474,7 @@ func (r *run) loseMajority(all []*machine, s step) (faults []*fault) {
 	}
 	r.era.Add(1)
 	time.Sleep(time.Second)
-	summary, err := raft.Recover(r.volumeOf(first).dir)
+	summary, err := metaraft.Recover(r.volumeOf(first).dir)
 	r.note("%s is recovered at version %d: %v", first.name, summary.Version, err)
 	if err != nil {
 		r.violation("cannot recover %s: %v", first.name, err)
@@ -496,7 +496,7 @@ func (r *run) loseMajority(all []*machine, s step) (faults []*fault) {
 			continue
 		}
 		if kept = append(kept, filesOf(v.disk)...); m != first {
-			check(raft.Restored(v.dir))
+			check(metaraft.Restored(v.dir))
 		}
 	}
 	r.noteSurvivors(kept)

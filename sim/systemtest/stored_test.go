@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/cluster/metaraft"
 	"narad/env"
-	"narad/internal/inspect"
 	"narad/internal/metastore"
-	"narad/internal/metastore/raft"
+	"narad/server/offline/inspect"
 	"narad/sim/disk"
 )
 
@@ -326,7 +326,7 @@ func (r *run) inspectFiles(m *machine) {
 	e := env.Simulated(&goroutines{skew: &m.skew}, mounted{disk.FS(v.disk)})
 	report := must(inspect.Run(e, "data", inspect.Options{
 		Verify: true, Records: true,
-		Metastore: func(string) ([]metastore.Topic, uint64, []error, error) { return raft.Read(v.dir) },
+		Metastore: func(string) ([]metastore.Topic, uint64, []error, error) { return metaraft.Read(v.dir) },
 	}))
 	for _, f := range report.Findings {
 		if f.Severity == inspect.SeverityDamage && !r.excuse("damage found", r.rottedIn(f.File)) {

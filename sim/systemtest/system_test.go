@@ -21,7 +21,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 var (

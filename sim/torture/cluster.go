@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // clusterRun is a run on several nodes. Each client request goes to a random running node.

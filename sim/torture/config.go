@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // Config sets the load and the faults. Zero fields take their defaults, which match the acceptance

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/internal/faultdisk"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
+	"narad/sim/faultdisk"
 )
 
 // mountDisk mounts a fault-injecting disk as the server's data directory, if FaultyDisk is set.

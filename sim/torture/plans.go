@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // Plan names the faults to inject into a cluster.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/internal/faultdisk"
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
+	"narad/sim/faultdisk"
 )
 
 // server is one server process as its clients see it.

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 const (

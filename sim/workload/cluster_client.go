@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/private"
 	"narad/internal/record"
 	"narad/sim/check"
 	"narad/sim/model"

@@ -9,11 +9,11 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/move"
 	clusternode "narad/cluster/node"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/sim"
 	"narad/sim/check"
 )

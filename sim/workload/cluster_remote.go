@@ -10,8 +10,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"narad/cluster/remote"
+	"narad/engine/dispatch"
 	"narad/env"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/sim/check"

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"narad/cluster/fanout"
+	"narad/engine/dispatch"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 	"narad/sim/check"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/private"
 	"narad/inflight"
-	"narad/internal/private"
 	"narad/sim/check"
 	"narad/sim/model"
 )

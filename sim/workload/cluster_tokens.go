@@ -4,10 +4,10 @@ import (
 	"time"
 
 	"narad/cluster/consume"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/env"
-	"narad/internal/transport/rpc"
-	"narad/internal/transport/wire"
 	"narad/sim/check"
 )
 

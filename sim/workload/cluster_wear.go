@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"narad/engine/topicdir"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 	"narad/sim"
 	"narad/sim/check"
 )

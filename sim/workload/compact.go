@@ -10,7 +10,7 @@ import (
 
 	clusternode "narad/cluster/node"
 	"narad/engine"
-	"narad/internal/private"
+	"narad/engine/private"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/check"
 )

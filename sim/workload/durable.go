@@ -11,8 +11,8 @@ import (
 
 	clusternode "narad/cluster/node"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/check"
 )

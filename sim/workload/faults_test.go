@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // COM-16, COM-25, COM-47, COM-48, COM-62, LOG-25, WAL-11, S-11, S-12, S-13, S-15, S-16, S-18, S-22,

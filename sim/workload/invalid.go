@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/private"
 	"narad/inflight"
 	"narad/internal/metastore"
-	"narad/internal/private"
 )
 
 // In some runs a careless client sends requests that break one documented limit each. The engine

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"narad/internal/topicdir"
+	"narad/engine/topicdir"
 	"narad/sim"
 )
 

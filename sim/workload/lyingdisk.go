@@ -7,7 +7,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
-	"narad/internal/ledger"
+	"narad/engine/ledger"
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/segment"

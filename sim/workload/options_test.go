@@ -13,7 +13,7 @@ import (
 // The workload sets every engine option that the broker sets.
 func TestWorkloadSetsBrokerOptions(t *testing.T) {
 	drawn := engineOptions(t, ".")
-	broker := engineOptions(t, "../../internal/daemon")
+	broker := engineOptions(t, "../../server/daemon")
 	require.Contains(t, broker, "Coarse", "the broker's options were not found")
 	// No effect in simulation, because the disk does not report free space.
 	delete(broker, "MinFreeBytes")

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // The list of points matches the source. Otherwise nobody would notice that a new point is never

@@ -12,9 +12,9 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
-	"narad/internal/ledger"
+	"narad/engine/ledger"
+	"narad/engine/topicdir"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 	"narad/sim/disk"
 )
 

@@ -13,7 +13,7 @@ import (
 	"narad/cluster/group"
 	clusternode "narad/cluster/node"
 	"narad/engine"
-	"narad/internal/ledger"
+	"narad/engine/ledger"
 	"narad/segment"
 	"narad/sim"
 )

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // REP-01, REP-02, REP-03, REP-04, REP-05, REP-06, REP-07: replicated topics keep their promises

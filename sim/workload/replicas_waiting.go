@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
-	"narad/internal/private"
 )
 
 // failOverWhileWaiting stops a leader while a consumer waits at another node. That consumer must
@@ -24,8 +24,8 @@ func (r *replicasRun) failOverWhileWaiting() {
 	r.judge.NoLostResponses, r.judge.NoFailover = false, false
 
 	// The harder case is a message that the old leader has leased, because no commit announces its
-	// return. But if that lease expired first it could make a dead letter, so a topic that has those
-	// gets its message after the failover.
+	// return. But if that lease expired first it could make a dead letter, so a topic that has
+	// those gets its message after the failover.
 	leaseFirst := !r.uses(deadLetters)
 	if leaseFirst {
 		r.produceAvoiding(leader)

@@ -11,10 +11,10 @@ import (
 	"narad/cluster"
 	clusternode "narad/cluster/node"
 	"narad/engine"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/internal/record"
-	"narad/internal/topicdir"
 	"narad/sim"
 	"narad/sim/check"
 )

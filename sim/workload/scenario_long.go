@@ -8,8 +8,8 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env/vfs"
-	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/model"
 )

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/base"
-	"narad/internal/private"
 	"narad/sim/model"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/model"
 	"narad/sim/shrink"

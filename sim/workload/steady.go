@@ -9,10 +9,10 @@ import (
 
 	clusternode "narad/cluster/node"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/check"
 )

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/ledger"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"

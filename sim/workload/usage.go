@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"narad/engine"
+	"narad/engine/private"
 	"narad/inflight"
 	"narad/internal/metastore"
-	"narad/internal/private"
 )
 
 // No checker can find a bug in a request that no client makes. Runs therefore record which methods

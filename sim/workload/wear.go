@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"narad/engine/ledger"
 	"narad/env/vfs"
-	"narad/internal/ledger"
 	"narad/internal/record"
 	"narad/internal/statefile"
 	"narad/segment"

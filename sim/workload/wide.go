@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/internal/private"
+	"narad/engine/private"
 	"narad/sim"
 	"narad/sim/model"
 )

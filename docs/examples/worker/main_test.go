@@ -13,8 +13,8 @@ import (
 	"narad/client"
 	"narad/cluster"
 	"narad/engine"
-	"narad/internal/broker"
 	"narad/server"
+	"narad/server/broker"
 )
 
 func TestGuideShowsTheWorker(t *testing.T) {

@@ -20,9 +20,9 @@ import (
 	"errors"
 	"math"
 
+	"narad/engine/dispatch"
 	"narad/inflight"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/segment"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/inflight"
-	"narad/internal/dispatch"
 	"narad/segment"
 )
 

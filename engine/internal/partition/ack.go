@@ -4,9 +4,9 @@ import (
 	"time"
 
 	"narad/engine/event"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/private"
 	"narad/internal/record"
 )
 

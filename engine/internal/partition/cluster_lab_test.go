@@ -14,10 +14,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/internal/entry"
-	"narad/internal/dispatch"
+	"narad/engine/routing"
 	"narad/internal/metastore"
-	"narad/internal/routing"
 	"narad/segment"
 	"narad/sim"
 )

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/entry"
 	"narad/engine/internal/space"
-	"narad/internal/dispatch"
-	"narad/internal/private"
-	"narad/internal/routing"
+	"narad/engine/private"
+	"narad/engine/routing"
 	"narad/segment"
 )
 

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"narad/engine/event"
+	"narad/engine/private"
+	"narad/engine/routing"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/routing"
 	"narad/segment"
 )
 

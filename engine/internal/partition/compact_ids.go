@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"narad/engine/private"
 	"narad/env"
-	"narad/internal/private"
 	"narad/segment"
 )
 

@@ -6,11 +6,11 @@ import (
 	"math/bits"
 	"slices"
 
+	"narad/engine/ledger"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/ledger"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

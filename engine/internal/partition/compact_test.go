@@ -13,9 +13,9 @@ import (
 	. "narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
-	"narad/internal/ledger"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/segment"
 	"narad/sim"
 )

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env"
-	"narad/internal/ledger"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/internal/record"
 	"narad/segment"
 )

@@ -11,8 +11,8 @@ import (
 	. "narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
-	"narad/internal/private"
-	"narad/internal/topicdir"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/segment"
 	"narad/sim"
 )

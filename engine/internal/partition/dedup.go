@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/private"
+	"narad/engine/waitqueue"
 	"narad/env"
-	"narad/internal/ledger"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/internal/record"
-	"narad/internal/waitqueue"
 	"narad/segment"
 )
 

@@ -5,8 +5,8 @@ import (
 	"math"
 	"time"
 
-	"narad/internal/ledger"
-	"narad/internal/private"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/internal/record"
 )
 

@@ -14,10 +14,10 @@ import (
 	. "narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
-	"narad/internal/ledger"
+	"narad/engine/ledger"
+	"narad/engine/routing"
 	"narad/internal/record"
-	"narad/internal/routing"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim"
 )

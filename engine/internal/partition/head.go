@@ -4,9 +4,9 @@ import (
 	"time"
 
 	"narad/engine/event"
+	"narad/engine/ledger"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/ledger"
 	"narad/segment"
 )
 

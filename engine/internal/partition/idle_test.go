@@ -10,7 +10,7 @@ import (
 	"narad/committer"
 	. "narad/engine"
 	"narad/engine/event"
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 // INF-36, INV-07: skipped offsets are tracked only in memory, so a partition with one above its

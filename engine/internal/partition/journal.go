@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"narad/engine/event"
+	"narad/engine/ledger"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/ledger"
 )
 
 // The journal follows the committer's schedule: the page cache at every tick, and the disk once per

@@ -16,16 +16,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/ledger"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/base"
-	"narad/internal/dispatch"
-	"narad/internal/ledger"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/topicdir"
 	"narad/sim"
 	"narad/sim/disk"
 )

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"narad/engine/private"
 	"narad/env"
-	"narad/internal/private"
 )
 
 // A durable lease reaches the journal at the next tick. If a crash then undid its ack, the lease

@@ -8,8 +8,8 @@ import (
 
 	. "narad/engine"
 	"narad/engine/internal/partition"
-	"narad/internal/ledger"
-	"narad/internal/private"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/sim"
 )
 

@@ -9,10 +9,10 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/statefile"
-	"narad/internal/topicdir"
 )
 
 // Resume restarts the background work that the previous run has left. It is for a partition that

@@ -3,12 +3,12 @@ package partition
 import (
 	"time"
 
+	"narad/engine/age"
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env"
-	"narad/internal/age"
-	"narad/internal/ledger"
-	"narad/internal/private"
-	"narad/internal/topicdir"
 )
 
 // drainPoll is how often StopServing checks a frozen partition for leases and commits in progress.

@@ -9,9 +9,9 @@ import (
 	. "narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/topicdir"
 	"narad/sim"
 )
 

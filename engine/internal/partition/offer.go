@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/ledger"
-	"narad/internal/private"
 )
 
 // In a tracked topic, a server's lease begins in two steps. The offer is short, because the message

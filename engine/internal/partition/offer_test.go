@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	. "narad/engine"
-	"narad/internal/private"
+	"narad/engine/private"
 )
 
 // offer produces a message, and leases it for a minute as a server does.

@@ -4,9 +4,9 @@ import (
 	"strings"
 
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/inflight"
-	"narad/internal/ledger"
-	"narad/internal/private"
 	"narad/segment"
 )
 

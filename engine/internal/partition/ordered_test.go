@@ -11,10 +11,10 @@ import (
 	. "narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env/vfs"
-	"narad/internal/ledger"
-	"narad/internal/private"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 )
 

@@ -9,15 +9,15 @@ import (
 	"time"
 
 	"narad/committer"
+	"narad/engine/age"
+	"narad/engine/dispatch"
 	"narad/engine/event"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/age"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

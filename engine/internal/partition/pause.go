@@ -1,8 +1,8 @@
 package partition
 
 import (
+	"narad/engine/age"
 	"narad/engine/event"
-	"narad/internal/age"
 )
 
 // deliveryPaused reports whether the lease table must grant nothing. It requires q.mu and an open

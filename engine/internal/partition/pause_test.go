@@ -7,11 +7,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	. "narad/engine"
+	"narad/engine/age"
 	"narad/engine/event"
-	"narad/internal/age"
+	"narad/engine/private"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 )
 

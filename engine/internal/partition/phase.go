@@ -3,11 +3,11 @@ package partition
 import (
 	"narad/committer"
 	"narad/engine/event"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/topicdir"
 )
 
 // Phase returns the partition's phase. It changes under queueState.mu, but can be read without it.

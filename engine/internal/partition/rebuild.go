@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
-	"narad/internal/ledger"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

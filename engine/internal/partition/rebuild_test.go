@@ -11,8 +11,8 @@ import (
 	. "narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/ledger"
 	"narad/env/vfs"
-	"narad/internal/ledger"
 	"narad/sim"
 )
 

@@ -8,11 +8,11 @@ import (
 	"hash/crc32"
 
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/ledger"
-	"narad/internal/private"
 	"narad/segment"
 )
 

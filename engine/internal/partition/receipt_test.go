@@ -10,9 +10,9 @@ import (
 	. "narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env/vfs"
-	"narad/internal/ledger"
-	"narad/internal/private"
 	"narad/segment"
 	"narad/sim"
 )

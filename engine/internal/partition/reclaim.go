@@ -6,9 +6,9 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
+	"narad/engine/private"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/private"
 	"narad/segment"
 )
 

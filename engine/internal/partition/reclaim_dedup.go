@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"time"
 
+	"narad/engine/waitqueue"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/waitqueue"
 	"narad/segment"
 )
 

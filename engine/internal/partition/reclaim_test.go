@@ -9,13 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	. "narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/private"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env"
-	"narad/internal/dispatch"
-	"narad/internal/private"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim"
 )

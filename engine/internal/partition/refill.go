@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"narad/engine/event"
-	"narad/internal/ledger"
+	"narad/engine/ledger"
 	"narad/segment"
 )
 

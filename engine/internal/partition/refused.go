@@ -4,9 +4,9 @@ import (
 	"errors"
 
 	"narad/engine/event"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env"
-	"narad/internal/private"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

@@ -9,8 +9,8 @@ import (
 	. "narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/waitqueue"
 	"narad/env/vfs"
-	"narad/internal/waitqueue"
 	"narad/sim"
 )
 

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"narad/engine/event"
+	"narad/engine/private"
 	"narad/inflight"
-	"narad/internal/private"
 	"narad/segment"
 )
 

@@ -11,12 +11,12 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/engine/internal/entry"
+	"narad/engine/ledger"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/ledger"
 	"narad/internal/metastore"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

@@ -10,11 +10,11 @@ import (
 	"narad/engine/event"
 	"narad/engine/internal/entry"
 	"narad/engine/internal/space"
+	"narad/engine/ledger"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/ledger"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

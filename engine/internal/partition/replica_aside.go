@@ -9,10 +9,10 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
-	"narad/internal/ledger"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

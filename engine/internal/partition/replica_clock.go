@@ -5,13 +5,13 @@ import (
 	"io/fs"
 	"time"
 
+	"narad/engine/age"
 	"narad/engine/internal/entry"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/age"
-	"narad/internal/routing"
 	"narad/internal/statefile"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/routing"
+	"narad/engine/routing"
 )
 
 // R6: within a term, only the age of a reading lowers the bound, and only a measurement raises it.

@@ -4,13 +4,13 @@ import (
 	"encoding/json"
 	"slices"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/entry"
+	"narad/engine/private"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env"
-	"narad/internal/dispatch"
-	"narad/internal/private"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

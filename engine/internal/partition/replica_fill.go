@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"narad/engine/internal/entry"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 )
 
 // A replica that is behind its group's log, or damaged, is filled from another, one partition at a

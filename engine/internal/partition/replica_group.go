@@ -7,12 +7,12 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/entry"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env"
-	"narad/internal/dispatch"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 )
 
 // replicas is the engine's side of all replication groups.

@@ -10,9 +10,9 @@ import (
 	"narad/committer"
 	. "narad/engine"
 	"narad/engine/internal/entry"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env/vfs"
-	"narad/internal/ledger"
-	"narad/internal/private"
 	"narad/segment"
 )
 

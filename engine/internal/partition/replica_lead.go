@@ -10,12 +10,12 @@ import (
 
 	"narad/engine/event"
 	"narad/engine/internal/entry"
+	"narad/engine/ledger"
+	"narad/engine/private"
+	"narad/engine/routing"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/ledger"
-	"narad/internal/private"
-	"narad/internal/routing"
 )
 
 const (

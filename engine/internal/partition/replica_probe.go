@@ -1,9 +1,9 @@
 package partition
 
 import (
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/topicdir"
 )
 
 // Probe implements [routing.Replica]. Only an entry would otherwise make a follower open a

@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"narad/engine/internal/entry"
+	"narad/engine/ledger"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
-	"narad/internal/ledger"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

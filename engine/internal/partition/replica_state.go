@@ -7,11 +7,11 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/ledger"
-	"narad/internal/topicdir"
 )
 
 // appliedState is a replica's consumer state as of the last entry applied. The partition's openMu

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"narad/engine/internal/entry"
-	"narad/internal/ledger"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
+	"narad/engine/ledger"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 )
 
 // Trim implements [routing.Replica]. Removing old records early is harmless (R2), even beyond the

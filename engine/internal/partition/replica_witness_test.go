@@ -8,7 +8,7 @@ import (
 
 	. "narad/engine"
 	"narad/engine/internal/entry"
-	"narad/internal/routing"
+	"narad/engine/routing"
 )
 
 // R8: the entry gives a stored offset to another message, as a leader with a short copy would.

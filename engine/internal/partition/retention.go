@@ -5,9 +5,9 @@ import (
 	"math"
 	"sync/atomic"
 
+	"narad/engine/age"
 	"narad/engine/event"
 	"narad/env"
-	"narad/internal/age"
 	"narad/segment"
 )
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"sort"
 
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/inflight"
-	"narad/internal/ledger"
-	"narad/internal/private"
 	"narad/segment"
 )
 

@@ -11,13 +11,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	. "narad/engine"
+	"narad/engine/age"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/private"
 	"narad/env"
-	"narad/internal/age"
-	"narad/internal/private"
 	"narad/internal/record"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim"
 )

@@ -8,9 +8,9 @@ import (
 
 	. "narad/engine"
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env/vfs"
-	"narad/internal/ledger"
-	"narad/internal/private"
 	"narad/segment"
 	"narad/sim"
 )

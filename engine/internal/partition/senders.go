@@ -3,12 +3,12 @@ package partition
 import (
 	"slices"
 
+	"narad/engine/private"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

@@ -8,10 +8,10 @@ import (
 
 	. "narad/engine"
 	"narad/engine/internal/partition"
+	"narad/engine/private"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/internal/metastore"
-	"narad/internal/private"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim"
 )

@@ -6,18 +6,18 @@ import (
 	"time"
 
 	"narad/committer"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/space"
 	"narad/engine/internal/task"
+	"narad/engine/routing"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/openfiles"
 	"narad/internal/record"
-	"narad/internal/routing"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

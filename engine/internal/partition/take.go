@@ -5,10 +5,10 @@ import (
 	"sync/atomic"
 
 	"narad/engine/event"
+	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/private"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

@@ -9,8 +9,8 @@ import (
 	. "narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
+	"narad/engine/private"
 	"narad/inflight"
-	"narad/internal/private"
 	"narad/sim"
 )
 

@@ -10,11 +10,11 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/engine/internal/task"
+	"narad/engine/ledger"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/ledger"
-	"narad/internal/topicdir"
 	"narad/segment"
 )
 

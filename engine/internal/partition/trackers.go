@@ -9,11 +9,11 @@ import (
 
 	"narad/engine/event"
 	"narad/engine/internal/task"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/ledger"
 	"narad/internal/openfiles"
-	"narad/internal/private"
 )
 
 // trackers runs the background work of all open ledgers. It starts with the first tracked

@@ -17,10 +17,10 @@ import (
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/internal/space"
+	"narad/engine/ledger"
+	"narad/engine/private"
+	"narad/engine/waitqueue"
 	"narad/env"
-	"narad/internal/ledger"
-	"narad/internal/private"
-	"narad/internal/waitqueue"
 	"narad/segment"
 	"narad/sim"
 )

@@ -3,10 +3,10 @@ package partition
 import (
 	"narad/committer"
 	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/ledger"
-	"narad/internal/private"
 	"narad/segment"
 )
 

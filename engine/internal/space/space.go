@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"narad/engine/event"
+	"narad/engine/private"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/private"
 	"narad/segment"
 	"narad/wal"
 )

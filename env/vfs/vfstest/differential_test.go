@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env/vfs"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 // Each broken disk misbehaves in one way. The driver must catch them all, and find no difference

@@ -22,7 +22,7 @@ import (
 	"golang.org/x/net/nettest"
 	"google.golang.org/grpc/test/bufconn"
 
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 )
 
 const (

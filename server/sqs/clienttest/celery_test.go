@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 // celery is the application in testdata/jobs.py, with running workers.

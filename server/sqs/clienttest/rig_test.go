@@ -16,7 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/testcluster"
+	"narad/internal/testutil/testcluster"
 )
 
 var (

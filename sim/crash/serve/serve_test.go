@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testsize"
+	"narad/internal/testutil/testsize"
 	"narad/sim/crash"
 )
 

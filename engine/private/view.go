@@ -1,0 +1,146 @@
+package private
+
+import (
+	"narad/engine/age"
+	"narad/engine/dispatch"
+	"narad/internal/metastore"
+)
+
+// TopicView is the in-memory state of a topic, as returned by engine.Internals.Describe. Nodes
+// send it to each other as JSON.
+type TopicView struct {
+	Topic  metastore.Topic
+	Parked int // number of waiting consume requests
+	// Placed is false after a purge until the new directory has been renamed into place.
+	Placed     bool
+	Refused    string // why the whole topic cannot be served, or empty
+	Partitions []PartitionView
+}
+
+// PartitionView is the in-memory state of a partition.
+type PartitionView struct {
+	Partition int32
+	Elsewhere bool   // another node owns it; only Spilled is known here
+	Open      bool   // the log is open
+	Refused   string // why the partition cannot be served; empty if its last use succeeded
+
+	Term  uint64    `json:"-"` // in which this node leads it, if it is replicated
+	Shift age.Shift // corrects the commit times of records moved here from another node
+	// Sealed reports that its next owner or leader may have taken over already.
+	Sealed bool `json:"-"`
+
+	// LogKnown reports whether the following six fields are valid. They are once the log has been
+	// opened in this run.
+	LogKnown      bool
+	Oldest        int64 // lowest retained offset
+	OldestEnd     int64 `json:"-"` // the offset after the oldest segment
+	HighWatermark int64 // the next offset
+	Segments      int
+	Bytes         int64
+	FirstMs       int64 // commit time of the oldest record in Unix milliseconds, or 0 if unknown
+
+	// ConsumerKnown reports whether the consumer state has been read in this run, so that Committed
+	// and AckedAhead are valid.
+	ConsumerKnown bool
+	Committed     int64 // the frontier, or -1 if nothing is settled
+	AckedAhead    int
+	Leases        int
+	// Tracked reports whether the partition has a ledger, so that the next four fields are valid.
+	// They are as in engine.PartitionStats.
+	Tracked                 bool   `json:",omitzero"`
+	Waiting, Delayed, Dying int64  `json:",omitzero"`
+	OverdueMs               int64  `json:",omitzero"` // how long the first waiting message has been due
+	AtLimit                 string `json:",omitzero"` // a ledger.Limit
+	// LedgerFailing reports that the last attempt to write the ledger's journal or a run failed.
+	LedgerFailing bool `json:",omitzero"`
+	// PausedExpiring reports that the topic is paused and retention will soon remove unsettled
+	// messages of this partition.
+	PausedExpiring bool `json:",omitzero"`
+	// FanoutOnly reports that the topic has children, and no sign of consumers on this node.
+	FanoutOnly bool `json:",omitzero"`
+	// Written reports that the lease table is open and fully written to its files, though not
+	// necessarily synced.
+	Written bool
+
+	// PinnedBytes estimates the size of the acked messages that are still on disk, in a topic that
+	// deletes them. Unless it is 0, Pin says why.
+	PinnedBytes int64   `json:",omitzero"`
+	Pin         DiskPin `json:",omitzero"`
+
+	// Spilled describes the spill log that holds messages while the partition is unavailable, or is
+	// nil.
+	Spilled *dispatch.SpillLog `json:"Parked"`
+}
+
+// Lag returns the number of messages above the frontier, settled or not, or 0 if unknown. In a
+// tracked topic it counts those that are waiting or leased.
+func (v *PartitionView) Lag() int64 {
+	if !v.LogKnown || !v.ConsumerKnown {
+		return 0
+	}
+	if v.Tracked {
+		return v.Waiting + int64(v.Leases)
+	}
+	return max(v.HighWatermark-v.Committed-1, 0)
+}
+
+// Missed returns the number of unconsumed messages removed by retention that the frontier has not
+// yet passed, or 0 if unknown. A tracked topic reports them with event.OpenExpired instead.
+func (v *PartitionView) Missed() int64 {
+	if !v.LogKnown || !v.ConsumerKnown || v.Tracked || v.FanoutOnly {
+		return 0
+	}
+	return max(v.Oldest-v.Committed-1, 0)
+}
+
+// Expired describes the records of a partition that are older than some retention.
+type Expired struct {
+	End     int64 // the offset after them
+	Unacked int64 // how many are unsettled, and not kept for a delay or a pause
+}
+
+// Ingress is a snapshot of the WAL's state.
+type Ingress struct {
+	// Failed is the error that fails every produce until the engine is reopened, or nil if the WAL
+	// is healthy and no directory sync has failed (WAL-11).
+	Failed error
+	// Full reports that produces fail with ErrDiskFull until space is freed.
+	Full bool
+	// Next is the sequence number after the last durable record, and Checkpoint is the lowest one
+	// that may still need dispatching. Next - Checkpoint is the dispatch backlog, which includes
+	// committed records that follow an uncommitted one.
+	Next, Checkpoint uint64
+}
+
+// Original identifies the record that stands for a message and its duplicates.
+type Original struct {
+	Offset    int64
+	SentMs    int64 // tells it from an earlier record at that offset, if the log has lost its tail
+	Tombstone bool  // it has been compacted
+}
+
+// Blocker is a key of an ordered topic whose first message has others waiting behind it.
+type Blocker struct {
+	Key      string `json:"key,omitempty"` // for display: cut short, and valid UTF-8
+	Offset   int64  `json:"offset"`        // of the first message
+	Failures int    `json:"failures"`      // of the first message
+	// Behind counts the later messages of the key, as far as the partition has looked ahead.
+	Behind int `json:"messages_behind"`
+	// BlocksOthers reports that the partition can look no further, so that other keys may wait too.
+	BlocksOthers bool `json:"blocks_other_keys,omitempty"`
+}
+
+// WithoutKeys returns a copy of blockers for a user who may not read the messages.
+func WithoutKeys(blockers []Blocker) (hidden []Blocker) {
+	for _, b := range blockers {
+		b.Key = ""
+		hidden = append(hidden, b)
+	}
+	return hidden
+}
+
+// Placed is a message that has its place in a partition.
+type Placed struct {
+	ID     string
+	Offset int64
+}

@@ -1,3 +1,0 @@
-package age
-
-import _ "narad/internal/testsize" // fixes rapid's seed

@@ -1,3 +1,0 @@
-package waitqueue
-
-import _ "narad/internal/testsize" // fixes rapid's seed

@@ -1,0 +1,128 @@
+package broker
+
+import (
+	"fmt"
+	"strings"
+
+	"narad/cluster"
+	"narad/engine"
+	"narad/engine/private"
+)
+
+// Retention is the only setting that deletes unacked messages. The functions here let a caller find
+// out what a shorter one would cost before it makes the change (RET-11).
+
+// Loss counts the messages that a topic still needs, and would lose. The zero value means none.
+type Loss struct {
+	Unacked  int64
+	Uncopied int64 // those that some child lacks, acked or not
+	Unknown  int   // partitions that could not be counted
+}
+
+// String returns the object of "would delete".
+func (l Loss) String() string {
+	var parts []string
+	if l.Unacked > 0 {
+		parts = append(parts, fmt.Sprintf("%d unacked messages", l.Unacked))
+	}
+	if l.Uncopied > 0 {
+		parts = append(parts, fmt.Sprintf("%d messages that a child still lacks", l.Uncopied))
+	}
+	if l.Unknown > 0 {
+		parts = append(parts,
+			fmt.Sprintf("an unknown number of messages in %d partitions that cannot be asked", l.Unknown))
+	}
+	return strings.Join(parts, " and ")
+}
+
+// lossMarginMs is how soon a message must expire to count as lost. A backlog that goes minutes
+// after the change is as much of a surprise as one that goes at once.
+const lossMarginMs = 30 * 60 * 1000
+
+// LossFrom counts the messages that are too old for the retention in a patch, or nearly so, if that
+// is shorter than the topic's. The user must be allowed to make the change.
+func (c *Call) LossFrom(name string, patch engine.TopicPatch) (Loss, error) {
+	retentionMs, shorter, err := c.shortensRetention(name, patch)
+	if !shorter {
+		return Loss{}, err
+	}
+	stats, err := c.b.queue.RetentionStats(name, max(retentionMs-lossMarginMs, 1))
+	if err != nil {
+		return Loss{}, err
+	}
+	return c.b.lossIn(stats), nil
+}
+
+// EventualLossFrom is like [Call.LossFrom], but counts the messages of any age. They are lost if
+// their consumers stay away.
+func (c *Call) EventualLossFrom(name string, patch engine.TopicPatch) (Loss, error) {
+	retentionMs, shorter, err := c.shortensRetention(name, patch)
+	if !shorter {
+		return Loss{}, err
+	}
+	c.b.queue.FlushDispatch(name)
+	stats, err := c.b.queue.RetentionStats(name, retentionMs)
+	if err != nil {
+		return Loss{}, err
+	}
+	for i := range stats.Partitions {
+		p := &stats.Partitions[i]
+		p.Expired = nil
+		if p.Missing == "" && p.ConsumerKnown {
+			unacked := max(p.Unsettled(), 0) + p.Delayed + p.Dying + p.SpilledMessages
+			p.Expired = &private.Expired{End: p.HighWatermark, Unacked: unacked}
+		}
+	}
+	return c.b.lossIn(stats), nil
+}
+
+// shortensRetention returns the retention in a patch, and whether the topic has a longer one.
+func (c *Call) shortensRetention(name string, patch engine.TopicPatch) (ms int64, shorter bool, _ error) {
+	spec := engine.TopicSpec{}.With(patch)
+	if ms = max(spec.RetentionMs, spec.Retention.Milliseconds()); ms == 0 {
+		return 0, false, nil
+	}
+	t, err := c.Managed(name)
+	return ms, err == nil && (t.RetentionMs == 0 || ms < t.RetentionMs), err
+}
+
+// lossIn adds up the expired messages of a topic's partitions.
+func (b *Broker) lossIn(stats cluster.TopicStats) (loss Loss) {
+	cursors := map[int32]int64{} // the lowest of each partition
+	isParent := b.opts.Children != nil && len(b.state().Children(stats.Topic.Name)) > 0
+	if isParent {
+		for _, child := range b.opts.Children.Children(stats.Topic) {
+			for _, at := range child.Partitions {
+				if next, found := cursors[at.Of.Partition]; !found || at.Next < next {
+					cursors[at.Of.Partition] = at.Next
+				}
+			}
+		}
+	}
+	for _, p := range stats.Partitions {
+		if p.Expired == nil {
+			loss.Unknown++
+			continue
+		}
+		loss.Unacked += p.Expired.Unacked
+		if isParent { // a child whose cursor is unknown may lack everything
+			loss.Uncopied += max(p.Expired.End-max(cursors[p.Partition], p.Oldest), 0)
+		}
+	}
+	return loss
+}
+
+// requireNoLoss rejects steps that would delete messages which the topic still needs.
+func (c *Call) requireNoLoss(name string, steps []engine.TopicPatch) error {
+	for _, step := range steps {
+		loss, err := c.LossFrom(name, step)
+		if err != nil {
+			return err
+		}
+		if loss != (Loss{}) {
+			return Errorf(CodeConflict, "nothing was changed: the shorter retention would delete %v; "+
+				"use force to accept that", loss)
+		}
+	}
+	return nil
+}

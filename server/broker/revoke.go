@@ -1,0 +1,76 @@
+package broker
+
+import (
+	"sync"
+
+	"narad/engine/private"
+)
+
+// checkRevoked repeats [Call.Authorize] and checks the credential, if the metadata has changed
+// since the call was authenticated. Any goroutine may call it while the call is parked.
+func (c *Call) checkRevoked() error {
+	if !c.b.Secured() {
+		return nil
+	}
+	now := c.b.state()
+	if now == c.principal.asOf {
+		return nil
+	}
+	if !c.principal.validIn(now) {
+		return ErrCredentials
+	}
+	return c.checkIn(now, c.action, c.topic)
+}
+
+// polls ends waiting receives whose user has lost the right to them. Each node watches its own
+// replica, and cancelling a receive also cancels what was forwarded for it.
+type polls struct {
+	mu      sync.Mutex
+	parked  map[*Call]struct{}
+	pending bool // a recheck is about to run
+}
+
+// add watches a call until remove is called.
+func (p *polls) add(c *Call) {
+	p.mu.Lock()
+	p.parked[c] = struct{}{}
+	p.mu.Unlock()
+	// No recheck covers a revocation from before the call was added.
+	if c.checkRevoked() != nil {
+		c.receive.poll.Cancel()
+	}
+}
+
+func (p *polls) remove(c *Call) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.parked, c)
+}
+
+// stateChanged is called for each new metastore state, and must not block.
+func (p *polls) stateChanged() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.parked) > 0 && !p.pending {
+		p.pending = true
+		go p.recheck()
+	}
+}
+
+func (p *polls) recheck() {
+	// A call may be reused once it has been removed, so it is read only under the lock. Its request
+	// is never reused.
+	var revoked []*private.ConsumeRequest
+	p.mu.Lock()
+	p.pending = false
+	for c := range p.parked {
+		if c.checkRevoked() != nil {
+			revoked = append(revoked, c.receive.poll)
+		}
+	}
+	p.mu.Unlock()
+
+	for _, req := range revoked {
+		req.Cancel()
+	}
+}

@@ -1,0 +1,396 @@
+package broker
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"narad/cluster"
+	"narad/cluster/fanout"
+	"narad/engine"
+	"narad/internal/metastore"
+	"narad/server/broker/auth"
+)
+
+var (
+	errNoFanout    = Errorf(CodeNotSupported, "fan-out is not supported by this server")
+	errUserDeleted = Errorf(CodePermissionDenied, "the authenticated user has been deleted")
+)
+
+// NewTopic describes a topic to create.
+type NewTopic struct {
+	// Spec holds the settings. The broker sets its Owner, and validates its Schema.
+	Spec engine.TopicSpec
+	// Parent, if not empty, makes the topic a child with a fan-out delay of DelayMs. With
+	// InheritPartitions it has as many partitions as the parent.
+	Parent            string
+	DelayMs           int64
+	InheritPartitions bool
+}
+
+// CreateTopic creates a topic that the call's user owns.
+func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
+	if err := c.admitChange(); err != nil {
+		return t, err
+	}
+	spec := &n.Spec
+	// The engine would choose a count only after the quota has been checked.
+	spec.Partitions = cmp.Or(spec.Partitions, c.b.opts.Topics.Partitions)
+	if err := c.Require(auth.Create, spec.Name, ""); err != nil {
+		return t, err
+	}
+	if err := c.requireDeadLetterRights(spec.Name, spec.DeadLetterTopic); err != nil {
+		return t, err
+	}
+	if spec.Schema != nil {
+		spec.Schema, err = c.b.schemas.first(c.client.Context(), c.tenant().Name, spec.Name, spec.Schema)
+		if err != nil {
+			return t, err
+		}
+	}
+	spec.Owner = c.User()
+
+	if n.Parent == "" {
+		t, err = c.createStandalone(*spec)
+	} else {
+		t, err = c.createChild(n)
+	}
+	if errors.Is(err, metastore.ErrUserNotFound) {
+		return t, errUserDeleted
+	}
+	return t, err
+}
+
+func (c *Call) createStandalone(spec engine.TopicSpec) (metastore.Topic, error) {
+	c.requireSchemaQuota(func(*metastore.State) int64 { return int64(len(spec.Schema)) })
+	if err := c.requireQuotaForTopic(spec, 0); err != nil {
+		return metastore.Topic{}, err
+	}
+	return c.b.queue.CreateTopic(spec, c.Guard)
+}
+
+func (c *Call) createChild(n NewTopic) (t metastore.Topic, err error) {
+	spec := n.Spec
+	parent, err := c.Managed(n.Parent)
+	if err != nil {
+		return t, err
+	}
+	if err := c.requireLinkRights(parent.Name, spec.Name); err != nil {
+		return t, err
+	}
+	if c.b.children == nil {
+		return t, errNoFanout
+	}
+	if n.InheritPartitions {
+		spec.Partitions = int(parent.Partitions)
+	}
+
+	c.requireSchemaQuota(func(s *metastore.State) int64 {
+		return max(s.SchemaBytes(parent.Name), int64(len(spec.Schema)))
+	})
+	if err := c.requireQuotaForTopic(spec, parent.Partitions); err != nil {
+		return t, err
+	}
+	return c.b.children.Create(parent, spec, n.DelayMs, c.Guard)
+}
+
+// requireQuotaForTopic checks the quota for a new topic and the cursors that feed it.
+func (c *Call) requireQuotaForTopic(spec engine.TopicSpec, cursors int32) error {
+	return c.requireQuota(func(s *metastore.State) footprint {
+		if _, exists := s.Topic(spec.Name); exists {
+			return footprint{} // the client should learn that the topic exists
+		}
+		return footprint{partitions: int64(spec.Partitions), cursors: int64(cursors)}
+	})
+}
+
+// AttachChild links two existing topics, and returns the parent.
+func (c *Call) AttachChild(parentName, childName string, delayMs int64) (metastore.Topic, error) {
+	parent, err := c.Managed(parentName)
+	if err != nil {
+		return parent, err
+	}
+	child, err := c.Managed(childName)
+	if err != nil {
+		return parent, err
+	}
+	if err := c.requireLinkRights(parent.Name, child.Name); err != nil {
+		return parent, err
+	}
+	if c.b.children == nil {
+		return parent, errNoFanout
+	}
+
+	c.requireSchemaQuota(func(s *metastore.State) int64 { // the child adopts the parent's versions
+		return s.SchemaBytes(parent.Name) - s.SchemaBytes(child.Name)
+	})
+	err = c.requireQuota(func(s *metastore.State) footprint {
+		if s.Parent(child.Name) != "" {
+			return footprint{}
+		}
+		return footprint{cursors: int64(parent.Partitions)}
+	})
+	if err != nil {
+		return parent, err
+	}
+	return parent, c.b.children.Attach(parent, child, delayMs, c.Guard)
+}
+
+// requireLinkRights rejects a link that would let the user read the parent without a consume grant
+// on it.
+func (c *Call) requireLinkRights(parent, child string) error {
+	return c.requireState(func(s *metastore.State) error {
+		if c.mayIn(s, auth.Consume, child) && !c.mayIn(s, auth.Consume, parent) {
+			return Errorf(CodePermissionDenied, "user %q may consume %q but lacks the consume grant on %q",
+				c.User(), child, parent)
+		}
+		return nil
+	})
+}
+
+// requireDeadLetterRights requires the grants for a dead-letter link, unless target is empty. The
+// link reads the source and writes to the target. Both grants are checked before the target's
+// settings, so that the response does not reveal whether it exists.
+func (c *Call) requireDeadLetterRights(source, target string) error {
+	if target == "" {
+		return nil
+	}
+	return c.requireState(func(s *metastore.State) error {
+		if err := c.checkIn(s, auth.Consume, source); err != nil {
+			return err
+		}
+		if err := c.checkIn(s, auth.Produce, target); err != nil {
+			return err
+		}
+		t, found := s.Topic(target)
+		if found && !t.Tracked && !c.mayIn(s, auth.Manage, target) {
+			return Errorf(CodePermissionDenied, "the dead-letter topic %q is not tracked, and user %q may "+
+				"not change it; ask its owner or an admin to set tracked on topic %[1]s", target, c.User())
+		}
+		return nil
+	})
+}
+
+// TopicChange describes a change to an existing topic.
+type TopicChange struct {
+	// Steps are applied in order, and each is atomic.
+	Steps []engine.TopicPatch
+	// Schema, if not nil, becomes the latest version after the steps. SchemaBase, if not nil, is
+	// the version that the client expects to be current.
+	Schema     json.RawMessage
+	SchemaBase *int64
+	// KeepUnacked rejects the change if a step has a [Loss].
+	KeepUnacked bool
+}
+
+// AlterTopic changes a topic and returns its new settings. The rights, the partition quota and the
+// rules of ordered topics are checked first. If a step fails after that, the earlier steps remain
+// applied.
+func (c *Call) AlterTopic(name string, change TopicChange) (metastore.Topic, error) {
+	t, err := c.Managed(name)
+	if err != nil {
+		return t, err
+	}
+	for _, step := range change.Steps {
+		if err := c.checkStep(name, step); err != nil {
+			return t, err
+		}
+		if err := t.CheckOrder(step.Ordered, step.Partitions); err != nil {
+			return t, err
+		}
+	}
+	if change.KeepUnacked {
+		if err := c.requireNoLoss(name, change.Steps); err != nil {
+			return t, err
+		}
+	}
+	// Tracking cannot be undone, so it must not begin if the schema is going to be rejected.
+	if change.Schema != nil && slices.ContainsFunc(change.Steps, setsRetry) {
+		if err := c.precheckSchema(&t, change); err != nil {
+			return t, err
+		}
+	}
+
+	for _, step := range change.Steps {
+		t, err = c.b.queue.AlterTopic(name, step, c.Guard)
+		if err != nil {
+			return t, err
+		}
+		c.partlyDone = true
+	}
+	if change.Schema == nil {
+		return t, nil
+	}
+	c.requireSchemaQuota(func(s *metastore.State) int64 { // each child gets a copy
+		return int64(len(change.Schema) * (1 + len(s.Children(name))))
+	})
+	return t, c.appendSchema(&t, change, c.Guard)
+}
+
+// checkStep checks the rights and the quota that a patch needs besides ownership.
+func (c *Call) checkStep(name string, step engine.TopicPatch) error {
+	if step.DeadLetterTopic != nil {
+		if err := c.requireDeadLetterRights(name, *step.DeadLetterTopic); err != nil {
+			return err
+		}
+	}
+	if step.Partitions == nil {
+		return nil
+	}
+	return c.requireQuota(func(s *metastore.State) footprint {
+		now, _ := s.Topic(name)
+		added := int64(*step.Partitions) - int64(now.Partitions)
+		return footprint{partitions: added, cursors: added * int64(len(s.Children(name)))}
+	})
+}
+
+// setsRetry reports whether a patch has any of the settings that can make a topic tracked.
+func setsRetry(p engine.TopicPatch) bool {
+	return p.Tracked != nil || p.Backoff != nil || p.MaxDeliveries != nil ||
+		p.DeadLetterTopic != nil || p.DedupWindow != nil || p.DedupRecords != nil ||
+		p.DurableLeases != nil
+}
+
+// precheckSchema returns the error that appending the schema would return now.
+func (c *Call) precheckSchema(t *metastore.Topic, change TopicChange) error {
+	// A guard runs only after the schema has passed its checks. This one then stops the append.
+	acceptable := errors.New("acceptable")
+	err := c.appendSchema(t, change, func(*metastore.State) error { return acceptable })
+	if errors.Is(err, acceptable) {
+		return nil
+	}
+	return err
+}
+
+func (c *Call) appendSchema(t *metastore.Topic, change TopicChange, guard metastore.Guard) error {
+	return c.b.schemas.append(c.client.Context(), c.tenant().Name, t, change.SchemaBase, change.Schema, guard)
+}
+
+// SetDeliveryPaused pauses or resumes a topic, and returns its settings. If some of its owners do
+// not confirm that, the change stands and the error names them in the field unconfirmed_nodes.
+func (c *Call) SetDeliveryPaused(name string, paused bool) (metastore.Topic, error) {
+	t, err := c.Managed(name)
+	if err != nil {
+		return t, err
+	}
+	t, err = c.b.queue.SetDeliveryPaused(name, paused, c.Guard)
+	unconfirmed, partly := errors.AsType[*cluster.UnconfirmedError](err)
+	if err != nil && !partly {
+		return t, err
+	}
+
+	text := "topic resumed on request"
+	if paused {
+		text = "topic paused on request"
+	}
+	if !partly {
+		c.b.opts.Logger.Info(text, "topic", name, "user", c.User())
+		return t, nil
+	}
+	c.b.opts.Logger.Warn(text, "topic", name, "user", c.User(), "unconfirmed_nodes", unconfirmed.Nodes)
+	e := Errorf(CodeChangeUncertain, "%v", unconfirmed)
+	e.Fields = map[string]any{"unconfirmed_nodes": unconfirmed.Nodes}
+	return t, e
+}
+
+// DeleteTopic deletes a topic and its messages. Unless force is set, its remote children must have
+// received all of them.
+func (c *Call) DeleteTopic(name string, force bool) error {
+	if _, err := c.Managed(name); err != nil {
+		return err
+	}
+	if !force {
+		if err := c.requireShipped(name); err != nil {
+			return err
+		}
+	}
+	return c.b.queue.DeleteTopic(name, c.Guard)
+}
+
+// PurgeTopic discards a topic's messages, and returns its new incarnation. Unless force is set, all
+// its children must have received them.
+func (c *Call) PurgeTopic(name string, force bool) (metastore.Topic, error) {
+	t, err := c.topicToChange(auth.Purge, name)
+	if err != nil {
+		return t, err
+	}
+	if !force {
+		if err := c.requireShipped(name); err != nil {
+			return t, err
+		}
+		if err := c.requireCopied(name); err != nil {
+			return t, err
+		}
+	}
+	t, err = c.b.queue.PurgeTopic(name, c.Guard)
+	if err != nil {
+		return t, err
+	}
+	c.b.opts.Logger.Info("topic purged on request", "topic", t.Name, "id", t.ID, "user", c.User())
+	return t, nil
+}
+
+// requireShipped returns an error unless a topic's remote children have all of its messages.
+func (c *Call) requireShipped(name string) error {
+	if c.b.opts.Remotes == nil {
+		return nil
+	}
+	return RemoteError(c.b.opts.Remotes.Shipped(name, ""))
+}
+
+// requireCopied returns an error unless a topic's local children have all of its messages. A purge
+// keeps the links, so nothing would show afterwards that a child has a gap.
+func (c *Call) requireCopied(name string) error {
+	parent, err := c.b.queue.Topic(name)
+	if err != nil || c.b.opts.Children == nil {
+		return err
+	}
+
+	var problems []string
+	var lag int64
+	complete := true
+	for _, child := range c.b.opts.Children.Behind(parent) {
+		lag += child.Lag
+		complete = complete && child.Complete
+		subject := "a child"
+		if c.MaySee(child.Child) {
+			subject = "child " + child.Child
+		}
+		problems = append(problems, subject+" "+describeLag(&child))
+	}
+	if problems == nil {
+		return nil
+	}
+	e := Errorf(CodeConflict, "nothing was purged: %s; then retry, or use force to abandon them",
+		strings.Join(problems, ", "))
+	e.Fields = map[string]any{"lag_messages": lag, "lag_complete": complete}
+	return e
+}
+
+// RequireCaughtUp returns an error unless a local child has all of its parent's messages.
+func (c *Call) RequireCaughtUp(parent metastore.Topic, name string) error {
+	for _, child := range c.b.opts.Children.Behind(parent) {
+		if child.Child == name {
+			return Errorf(CodeConflict, "nothing was detached: child %s %s; then retry, or use force to "+
+				"abandon them", name, describeLag(&child))
+		}
+	}
+	return nil
+}
+
+// describeLag says what a child lacks, and how it can catch up.
+func describeLag(c *fanout.Child) string {
+	remedy := "wait for it to catch up"
+	switch {
+	case !c.Complete:
+		return "may lack messages (a partition or node is unavailable; wait for it)"
+	case c.Pause.Paused:
+		remedy = "it is paused; resume it"
+	case c.DelayMs > 0:
+		remedy = "it is a delay child; wait until they are due"
+	}
+	return fmt.Sprintf("lacks %d of the messages (%s)", c.Lag, remedy)
+}

@@ -1,0 +1,211 @@
+package daemon
+
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+	"time"
+
+	"narad/cluster/fanout"
+	"narad/cluster/metaraft"
+	"narad/cluster/node"
+	"narad/cluster/remote"
+	"narad/cluster/remote/https"
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/tcp"
+	"narad/cluster/transport/wire"
+	"narad/env"
+	"narad/internal/certs"
+	"narad/server/config"
+	"narad/server/observe/console"
+	"narad/server/observe/metrics"
+)
+
+// PeerCerts loads the certificate for the cluster port, or returns nil if there is none.
+func PeerCerts(c *config.Loaded) (*certs.Reloader, error) {
+	s := c.Security
+	if s.TLSCertFile == "" || c.Cluster.SingleNode() {
+		return nil, nil
+	}
+	r, err := certs.Load(certs.Files{Cert: s.TLSCertFile, Key: s.TLSKeyFile, CA: s.TLSCAFile})
+	if err != nil || !s.TLSOptional {
+		return r, err
+	}
+	// Peers without certificates would accept a bad one. A rolling restart would then go on until
+	// the last of them is gone, and no two nodes can connect.
+	if err := r.Current().VerifyOwn(); err != nil {
+		return nil, fmt.Errorf("nodes that trust %s would refuse the certificate %s: %w",
+			s.TLSCAFile, s.TLSCertFile, err)
+	}
+	return r, nil
+}
+
+// openPort starts serving the cluster port. A single node has none.
+func (n *daemon) openPort() (err error) {
+	if n.config.Cluster.SingleNode() {
+		return nil
+	}
+	n.certificates, err = PeerCerts(n.config)
+	if err != nil {
+		return err
+	}
+	if n.certificates != nil {
+		n.watch(n.certificates)
+	}
+
+	n.port, err = tcp.Open(n.listeners.peers, tcp.Config{
+		Node:           n.config.Cluster.NodeID,
+		Certificates:   n.certificates,
+		Logger:         n.logger,
+		Dial:           n.host.Dial,
+		Lookup:         n.host.Lookup,
+		Secret:         string(n.config.Secrets.ClusterSecret),
+		PreviousSecret: string(n.config.Secrets.ClusterSecretPrevious),
+
+		CertificatesOptional: n.config.Security.TLSOptional,
+	})
+	if err != nil {
+		return err
+	}
+	n.onClose("the cluster port was not closed", n.port.Close)
+	n.logger.Info("listening", "listener", "cluster", "addr", n.listeners.peers.Addr().String(),
+		"advertised", n.config.Cluster.Advertised(), "mutual_tls", n.certificates != nil)
+	return nil
+}
+
+// raftConfig returns the metastore's configuration.
+func (n *daemon) raftConfig() metaraft.Config {
+	c := n.config.Cluster
+	r := metaraft.Config{
+		NodeID:            c.NodeID,
+		Logger:            n.logger,
+		TrailingLogs:      uint64(c.TrailingLogs),
+		SnapshotThreshold: uint64(c.SnapshotThreshold),
+		SnapshotInterval:  c.SnapshotInterval,
+		Stalled:           n.watchdog.stalled.Load,
+
+		// The metastore opens first, so it may call these two before there is an engine.
+		MakeRoom: func() {
+			if n.recovered.Load() {
+				n.node.Engine.MakeRoom()
+			}
+		},
+		CheckSpace: func() error {
+			if !n.recovered.Load() {
+				return nil
+			}
+			return n.node.Engine.CheckHeadroom()
+		},
+	}
+	if c.SingleNode() {
+		return r
+	}
+
+	r.Addr = c.Advertised()
+	r.Listener = n.port.Streams()
+	r.Dial = n.port.DialStream
+	r.InitialMembers = c.InitialMembers
+	for _, p := range c.PeerList() {
+		r.Peers = append(r.Peers, metaraft.Peer(p))
+	}
+	return r
+}
+
+// rejectMemberWithoutPeers stops a cluster member's data directory from being opened without peers.
+// A single node assumes that it owns every partition, so it would store messages where the cluster
+// never looks.
+func (n *daemon) rejectMemberWithoutPeers() error {
+	if n.config.Cluster.SingleNode() && len(n.meta.State().Members()) > 0 {
+		return fmt.Errorf("the data directory %s belongs to a cluster: set cluster.peers",
+			n.displayDir)
+	}
+	return nil
+}
+
+// nodeOptions returns the broker's options.
+func (n *daemon) nodeOptions() node.Options {
+	var o node.Options
+	o.Engine = n.engineOptions()
+	o.Replicas.TailBytes = n.memory.tail
+	o.Move.Rate = int64(n.config.Cluster.MoveRate)
+	o.Fanout = fanout.Settings{
+		BatchRecords: n.config.Fanout.MaxBatchRecords,
+		BatchBytes:   n.config.Fanout.MaxBatchBytes,
+		Linger:       time.Duration(orNegative(n.config.Fanout.LingerMs)) * time.Millisecond,
+		Event:        n.observer.ListenChildren,
+	}
+	o.Remote = n.remoteSettings()
+	o.Store = n.meta
+	o.Forked = n.meta.Forked
+	kept := &keptData{env: cmp.Or(n.host.Env, env.OS()), dataDir: n.config.Storage.DataDir}
+	o.Kept = kept.list
+	o.Check = n.watchdog.filesErr
+	o.Degraded = n.degraded
+	o.Limits = n.observer.Limits
+	o.Listener = n.observer.ListenCluster
+	o.Release = n.version
+
+	if c := n.config.Cluster; !c.SingleNode() {
+		o.Net = n.port.Net()
+		o.APIAddr = c.ForClients(n.listeners.main.Addr().String())
+		o.Expected = cmp.Or(len(c.InitialMembers), len(c.Peers))
+		o.Slots = 4 * runtime.GOMAXPROCS(0)
+	}
+	return o
+}
+
+// observePeers connects the cluster metrics and the console to the observer.
+func (n *daemon) observePeers() {
+	if n.node.SingleNode() {
+		return
+	}
+	c := metrics.Cluster{Member: n.node, Refused: n.port.Refused}
+	if n.certificates != nil {
+		c.Certificate = n.certificates.Current
+	}
+	n.observer.Metrics.SetCluster(c)
+	n.observer.Console.SetCluster(console.Cluster{Member: n.node, Calls: n.node.Calls()})
+	n.node.Calls().Observe(n.observer.Metrics.Called)
+	n.node.Calls().Handle(wire.OpConsole, rpc.Unbounded, n.observer.Console.ServeReport)
+}
+
+// remoteSettings returns the settings for copying to other clusters. Without security there is no
+// connector, so nothing can be sent.
+func (n *daemon) remoteSettings() remote.Settings {
+	r, secrets := n.config.Remotes, n.config.Secrets
+	s := remote.Settings{
+		Secret:         string(secrets.ClusterSecret),
+		PreviousSecret: string(secrets.ClusterSecretPrevious),
+		HopEncrypted:   r.APIHopEncrypted || n.clientCerts != nil,
+		HeldBytes:      r.MaxHeldBytes,
+		Event:          n.observer.ListenRemotes,
+	}
+	if n.config.Security.Enabled {
+		s.Connector = https.Policy{
+			Hosts: r.AllowedHosts, Ports: r.AllowedPorts, Addresses: r.Networks(), Dial: n.host.Dial,
+		}
+	}
+	return s
+}
+
+// degraded returns the faults that are visible only at the process level.
+func (n *daemon) degraded() (reasons []string) {
+	if n.observer.Metrics.WritesFailing() {
+		reasons = append(reasons, "writes_failing")
+	}
+	if n.clientCerts != nil && time.Now().After(n.clientCerts.Current().NotAfter) {
+		reasons = append(reasons, "http_tls_certificate_expired")
+	}
+	if n.certificates == nil {
+		return reasons
+	}
+	// Established connections survive certificate expiry, but new ones fail.
+	current := n.certificates.Current()
+	if time.Now().After(current.NotAfter) {
+		reasons = append(reasons, "raft_tls_certificate_expired")
+	}
+	if time.Now().After(current.IssuerNotAfter) {
+		reasons = append(reasons, "raft_tls_ca_expired")
+	}
+	return reasons
+}

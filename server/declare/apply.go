@@ -1,0 +1,243 @@
+package declare
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"narad/engine"
+	"narad/internal/metastore"
+	"narad/server/broker"
+	"narad/server/broker/auth"
+)
+
+// Values of [Result.Action].
+const (
+	Create = "create"
+	Change = "change"
+	None   = "none"
+)
+
+// Result says what was done, or would be done, to one declared topic. It is also the API's form.
+type Result struct {
+	Name   string `json:"name"`
+	Kind   string `json:"kind"` // "topic" or "queue"
+	Action string `json:"action"`
+	// Settings has those that the file gives a new topic, or those that differ in an existing one.
+	Settings []Difference `json:"settings,omitempty"`
+}
+
+// Difference is a setting's old and new value, as text. A new topic has no old value.
+type Difference struct {
+	Name string `json:"name"`
+	From string `json:"from,omitempty"`
+	To   string `json:"to"`
+}
+
+// Plan returns what Apply would do now, or the error with which it would reject the file.
+func (f *File) Plan(ctx context.Context, c *broker.Call) (results []Result, err error) {
+	err = c.Rehearse(func(rehearsal *broker.Call) error {
+		results, err = f.reconcileAll(ctx, rehearsal)
+		return err
+	})
+	if err == nil && !f.forced {
+		err = f.requireNoLoss(c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return results, nil
+}
+
+// Apply creates the topics that are missing and changes those that differ. It returns a result for
+// each, in the order of the changes. After an error, those are the topics that it has finished. If
+// the file is at fault, the error is as for [Parse], with any code.
+func (f *File) Apply(ctx context.Context, c *broker.Call) ([]Result, error) {
+	if _, err := f.Plan(ctx, c); err != nil { // A2
+		return nil, err
+	}
+	return f.reconcileAll(ctx, c)
+}
+
+// WithoutConflicts returns f without the existing topics that cannot be made to match it, and an
+// error for each of those.
+func (f *File) WithoutConflicts(c *broker.Call) (rest *File, conflicts []error) {
+	rest = &File{forced: f.forced}
+	err := c.Rehearse(func(rehearsal *broker.Call) error {
+		for _, d := range f.topics {
+			_, exists := lookUp(rehearsal, d.name)
+			_, err := d.reconcile(rehearsal)
+			if exists && err != nil && broker.Classify(d.explain(rehearsal, err)).Code.IsClientFault() {
+				conflicts = append(conflicts, d.explain(rehearsal, err))
+			} else {
+				rest.topics = append(rest.topics, d)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return f, nil // Apply meets the same error
+	}
+	return rest, conflicts
+}
+
+// attempts bounds how often a topic is tried. Each attempt but the last loses a race against a
+// caller that makes one of the same changes: creating the topic, attaching it, or adding a schema.
+const attempts = 4
+
+func (f *File) reconcileAll(ctx context.Context, c *broker.Call) ([]Result, error) {
+	results := []Result{}
+	for _, d := range f.topics {
+		if err := ctx.Err(); err != nil {
+			return results, broker.ErrClientLeft
+		}
+		r, err := d.reconcile(c)
+		for try := 1; try < attempts && mayBeRace(err); try++ { // A4
+			r, err = d.reconcile(c)
+		}
+		if err != nil {
+			return results, d.explain(c, err)
+		}
+		results = append(results, r)
+	}
+	return results, nil
+}
+
+// races are the errors that another caller's change can cause.
+var races = []error{
+	engine.ErrTopicExists, metastore.ErrExists, metastore.ErrTopicChanged,
+	metastore.ErrLinkConflict, metastore.ErrSchemaConflict,
+}
+
+func mayBeRace(err error) bool {
+	return slices.ContainsFunc(races, func(race error) bool { return errors.Is(err, race) })
+}
+
+// reconcile makes one topic match its declaration.
+func (d *declaration) reconcile(c *broker.Call) (Result, error) {
+	result := Result{Name: d.name, Kind: d.kind}
+	t, found := lookUp(c, d.name)
+	if !found {
+		result.Action = Create
+		for _, s := range d.settings {
+			if !s.implied {
+				result.Settings = append(result.Settings, Difference{Name: s.key, To: s.value})
+			}
+		}
+		return result, c.Step(func() error { return d.create(c) })
+	}
+
+	if err := c.Require(auth.Read, d.name, t.Owner); err != nil {
+		return result, err
+	}
+	result.Action = None
+	differing := slices.DeleteFunc(slices.Clone(d.settings), func(s setting) bool { return s.in(t) == s.value })
+	if len(differing) == 0 { // A3
+		return result, nil
+	}
+	if err := c.Step(func() error { return d.change(c, t, differing) }); err != nil {
+		return result, err
+	}
+
+	// Report what has changed. A schema that differs only in its annotations is no new version.
+	after, _ := lookUp(c, d.name)
+	for _, s := range differing {
+		if before := s.in(t); before != s.in(after) {
+			result.Action = Change
+			result.Settings = append(result.Settings, Difference{s.key, before, s.value})
+		}
+	}
+	return result, nil
+}
+
+// lookUp returns a topic without the names that the call's user may not see.
+func lookUp(c *broker.Call, name string) (*existing, bool) {
+	s := c.Store().State()
+	topic, found := s.Topic(name)
+	t := &existing{Topic: topic, parent: s.Parent(name)}
+	t.Retry = c.HideTarget(t.Retry)
+	if link, attached := s.Link(t.parent, name); attached {
+		t.delayMs = link.DelayMs
+		if !c.MaySee(t.parent) {
+			t.parent = "(hidden)"
+		}
+	}
+	latest, _ := s.LatestSchema(name)
+	t.schema = latest.Document
+	return t, found
+}
+
+func (d *declaration) create(c *broker.Call) error {
+	r := requestFor(d.settings)
+	_, err := c.CreateTopic(broker.NewTopic{
+		Spec:              d.spec(r),
+		Parent:            r.parent,
+		DelayMs:           r.delayMs,
+		InheritPartitions: r.Partitions == nil,
+	})
+	return err
+}
+
+// change gives t the settings in which it differs.
+func (d *declaration) change(c *broker.Call, t *existing, differing []setting) error {
+	for _, s := range differing {
+		// A link is changed by detaching the child, which drops the messages on their way to it.
+		ofLink := s.key == keyParent || (s.key == keyDelay && d.kind == "topic")
+		if s.fixed || (ofLink && t.parent != "") {
+			return &fixedError{s, s.in(t)}
+		}
+	}
+
+	r := requestFor(differing)
+	change := broker.TopicChange{Schema: r.schema}
+	if r.TopicPatch != (engine.TopicPatch{}) {
+		change.Steps = []engine.TopicPatch{r.TopicPatch}
+	}
+	if _, err := c.AlterTopic(d.name, change); err != nil || r.parent == "" {
+		return err
+	}
+	_, err := c.AttachChild(r.parent, d.name, r.delayMs)
+	return err
+}
+
+// fixedError reports a setting that differs, but cannot be changed.
+type fixedError struct {
+	setting
+	now string
+}
+
+func (e *fixedError) Error() string {
+	return fmt.Sprintf("%s is %s, and cannot be changed to %s", e.key, e.now, e.value)
+}
+
+// explain says which topic an error is about and, if the file is at fault, which line.
+func (d *declaration) explain(c *broker.Call, err error) error {
+	cause := c.Explain(err, d.name)
+	fixed, isFixed := errors.AsType[*fixedError](err)
+	var e *broker.Error
+	switch {
+	case isFixed:
+		e = d.errorAt(fixed.line, "%v", fixed)
+		cause.Code = broker.CodeConflict
+	case !cause.Code.IsClientFault():
+		return fmt.Errorf("%s %s: %w", d.kind, d.name, err)
+	case cause.Code == broker.CodeTargetNotFound:
+		e = d.missingLink(keyDeadLetter)
+	case cause.Code == broker.CodeTopicNotFound && d.find(keyParent).line > 0:
+		e = d.missingLink(keyParent)
+	case cause.Code == broker.CodeSchemaRejected:
+		e = d.errorAt(d.find(keySchema).line, "%s", cause.Text)
+	case errors.Is(err, metastore.ErrReplication) && d.find(keyReplicas).line > 0:
+		e = d.errorAt(d.find(keyReplicas).line, "%s", cause.Text)
+	default:
+		e = d.blame(cause.Text)
+	}
+	e.Code, e.Cause = cause.Code, err
+	return e
+}
+
+func (d *declaration) missingLink(key string) *broker.Error {
+	link := d.find(key)
+	return d.errorAt(link.line, "%s %s does not exist; declare it too", key, link.value)
+}

@@ -1,0 +1,266 @@
+package declare
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+
+	"narad/engine"
+	"narad/internal/metastore"
+	"narad/server/broker"
+	"narad/server/declare/terms"
+	"narad/server/internal/sqsqueue"
+)
+
+// Limits of a file.
+const (
+	MaxFileBytes = 256 << 10
+	maxTopics    = 1000
+)
+
+// minPartitions is the minimum of the HTTP API. The engine allows fewer.
+const minPartitions = 3
+
+// Defaults holds the settings that a new topic or queue has unless the file names them.
+type Defaults struct {
+	Topics        broker.TopicDefaults // with all fields set
+	QueueReplicas int
+}
+
+// File is a valid file of declarations. It is immutable.
+type File struct {
+	// topics has each declaration after those that it names.
+	topics []*declaration
+	forced bool // see [File.Forced]
+}
+
+// declaration is one topic or queue of a file.
+type declaration struct {
+	kind     string // "topic" or "queue"
+	name     string
+	line     int
+	base     engine.TopicSpec // what a new topic has without any settings
+	settings []setting        // in the file's order
+}
+
+// errorAt returns the error for a line of a file.
+func errorAt(line int, format string, args ...any) *broker.Error {
+	e := broker.Errorf(broker.CodeInvalidArgument, "line %d: %s", line, fmt.Sprintf(format, args...))
+	e.Fields = map[string]any{"line": line}
+	return e
+}
+
+// Parse reads a file. Any error is a [*broker.Error] whose text begins with "line N: ".
+func Parse(text []byte, d Defaults) (*File, error) {
+	if len(text) > MaxFileBytes {
+		line := 1 + strings.Count(string(text[:MaxFileBytes]), "\n")
+		return nil, errorAt(line, "the file is larger than %d KiB; split it", MaxFileBytes>>10)
+	}
+	root, err := readYAML(text)
+	if err != nil {
+		return nil, err
+	}
+	sections, err := pairsOf(root, `a mapping with the keys "topics" and "queues"`)
+	if err != nil {
+		return nil, err
+	}
+
+	var all []*declaration
+	for _, section := range sections {
+		if strings.HasPrefix(section.key, "x-") { // a place for anchors, as in Compose files
+			continue
+		}
+		if section.key != "topics" && section.key != "queues" {
+			return nil, errorAt(section.line, `unknown key %.200q; expected "topics" or "queues"`, section.key)
+		}
+		entries, err := pairsOf(section.value, `a mapping of names to settings, such as "orders: {}"`)
+		if err != nil {
+			return nil, err
+		}
+		for _, entry := range entries {
+			if len(all) == maxTopics {
+				return nil, errorAt(entry.line, "a file may declare at most %d topics; split it", maxTopics)
+			}
+			t, err := parseDeclaration(strings.TrimSuffix(section.key, "s"), entry, d)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, t)
+		}
+	}
+	ordered, err := sortByLinks(all)
+	return &File{topics: ordered}, err
+}
+
+// parseDeclaration reads a topic or a queue.
+func parseDeclaration(kind string, entry pair, defaults Defaults) (*declaration, error) {
+	d := &declaration{kind: kind, name: entry.key, line: entry.line}
+	if err := metastore.ValidateName(d.name); err != nil {
+		return nil, errorAt(d.line, "%v", err)
+	}
+	rows := topicRows
+	d.base = defaults.Topics.Spec(d.name)
+	if kind == "queue" {
+		fifo := sqsqueue.IsFIFOName(d.name)
+		if !fifo && !sqsqueue.IsName(d.name) {
+			return nil, d.errorAt(d.line,
+				"a name must be 1 to 80 letters, digits, hyphens or underscores, and may end in .fifo")
+		}
+		rows = queueRows
+		d.base = sqsqueue.Spec(d.name)
+		d.base.Replicas = defaults.QueueReplicas
+		d.settings = []setting{implied(keyDurable, d.line)}
+		if fifo {
+			rows = fifoRows
+			d.settings = append(d.settings, implied(keyOrdered, d.line))
+		}
+	}
+
+	pairs, err := pairsOf(entry.value, fmt.Sprintf("the settings of %s %s as a mapping", kind, d.name))
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range pairs {
+		read, known := rows[p.key]
+		if !known {
+			return nil, d.errorAt(p.line, "unknown setting %.200q; a %s has %s",
+				p.key, kind, strings.Join(slices.Sorted(maps.Keys(rows)), ", "))
+		}
+		s, err := read(p.value)
+		if err != nil {
+			return nil, d.errorAt(p.line, "%s %v", p.key, err)
+		}
+		s.key, s.line = p.key, p.line
+		d.settings = append(d.settings, s)
+	}
+	return d, d.validate(defaults.Topics.MaxPartitions)
+}
+
+// implied returns a setting that a queue must have turned on, although the file does not name it.
+func implied(key string, line int) setting {
+	s, _ := topicRows[key](&yaml.Node{Kind: yaml.ScalarNode, Value: "true"})
+	s.key, s.line, s.implied = key, line, true
+	return s
+}
+
+// validate checks that a new topic could have the settings.
+func (d *declaration) validate(maxPartitions int) error {
+	r := requestFor(d.settings)
+	switch n := r.Partitions; {
+	case n != nil && (*n < minPartitions || *n > maxPartitions):
+		return d.errorAt(d.find(keyPartitions).line, "partitions must be %d to %d", minPartitions, maxPartitions)
+	case r.delayMs > metastore.MaxDelayMs:
+		return d.errorAt(d.find(keyDelay).line, "delay must be at most %s", millisText(metastore.MaxDelayMs))
+	case r.delayMs > 0 && r.parent == "":
+		return d.errorAt(d.find(keyDelay).line, "delay needs a parent")
+	}
+	if err := d.spec(r).Validate(); err != nil {
+		return d.blame(err.Error())
+	}
+	return nil
+}
+
+// requestFor returns what settings ask for.
+func requestFor(settings []setting) (r request) {
+	for _, s := range settings {
+		s.addTo(&r)
+	}
+	return r
+}
+
+// spec returns the settings of a new topic.
+func (d *declaration) spec(r request) engine.TopicSpec {
+	spec := d.base.With(r.TopicPatch)
+	spec.Replicas = cmp.Or(r.replicas, spec.Replicas)
+	spec.Schema = r.schema
+	return spec
+}
+
+// find returns the setting with a key, or the zero value.
+func (d *declaration) find(key string) setting {
+	for _, s := range d.settings {
+		if s.key == key {
+			return s
+		}
+	}
+	return setting{}
+}
+
+func (d *declaration) errorAt(line int, format string, args ...any) *broker.Error {
+	return errorAt(line, "%s %s: %s", d.kind, d.name, fmt.Sprintf(format, args...))
+}
+
+// blame returns the error for a text from a lower layer, in the file's words. It has the line of
+// the first setting that the text mentions, or else that of the declaration.
+func (d *declaration) blame(text string) *broker.Error {
+	text = strings.TrimPrefix(text, engine.ErrInvalid.Error()+": ")
+	text = terms.Reword(text, []string{d.name}, func(name string) string {
+		if topicRows[name] == nil {
+			return ""
+		}
+		return name
+	})
+	line, first := d.line, len(text)
+	for _, s := range d.settings {
+		if at := strings.Index(text, s.key); at >= 0 && at < first {
+			line, first = s.line, at
+		}
+	}
+	return d.errorAt(line, "%s", text)
+}
+
+// sortByLinks puts each declaration after its parent and its dead-letter topic, which must exist
+// first. Otherwise it keeps their order.
+func sortByLinks(all []*declaration) (sorted []*declaration, err error) {
+	byName := map[string]*declaration{}
+	for _, d := range all {
+		if other := byName[d.name]; other != nil {
+			return nil, d.errorAt(d.line, "line %d declares a %s of that name", other.line, other.kind)
+		}
+		byName[d.name] = d
+	}
+
+	finished := map[*declaration]bool{} // false while its links are being followed
+	var visit func(d *declaration) error
+	visit = func(d *declaration) error {
+		if finished[d] {
+			return nil
+		}
+		finished[d] = false
+		for _, link := range []setting{d.find(keyParent), d.find(keyDeadLetter)} {
+			target := byName[link.value]
+			if target == nil {
+				continue // it may exist already, which Apply checks
+			}
+			if done, seen := finished[target]; seen && !done {
+				return d.errorAt(link.line, "%s %s leads back to it", link.key, target.name)
+			}
+			if err := visit(target); err != nil {
+				return err
+			}
+		}
+		finished[d] = true
+		sorted = append(sorted, d)
+		return nil
+	}
+	for _, d := range all {
+		if err := visit(d); err != nil {
+			return nil, err
+		}
+	}
+	return sorted, nil
+}
+
+// AllExist reports whether s has every declared topic.
+func (f *File) AllExist(s *metastore.State) bool {
+	for _, d := range f.topics {
+		if _, found := s.Topic(d.name); !found {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,148 @@
+package declare
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v4"
+
+	"narad/internal/metastore"
+	"narad/server/declare/terms"
+)
+
+// The kinds of value. Their errors continue a sentence that begins with the key.
+var (
+	positive       = kind[int]{parsePositive, strconv.Itoa}
+	boolean        = kind[bool]{parseBool, strconv.FormatBool}
+	forGood        = kind[bool]{parseTrue, strconv.FormatBool}
+	topicName      = kind[string]{parseName, orNone}
+	millis         = kind[int64]{parseMillis, millisText}
+	positiveMillis = kind[int64]{parsePositiveMillis, millisText}
+	retention      = kind[int64]{parseRetention, retentionText}
+	pauses         = kind[[]int64]{parsePauses, pausesText}
+	seconds        = kind[int]{parseSeconds, func(n int) string { return millisText(1000 * int64(n)) }}
+	document       = kind[[]byte]{parseDocument, documentText}
+)
+
+func orNone(text string) string { return cmp.Or(text, "none") }
+
+func parsePositive(n *yaml.Node) (int, error) {
+	v, err := strconv.ParseInt(n.Value, 10, 32)
+	if err != nil || v < 1 {
+		return 0, errors.New("must be a positive whole number")
+	}
+	return int(v), nil
+}
+
+func parseBool(n *yaml.Node) (on bool, err error) {
+	if isNull(n) || n.Decode(&on) != nil {
+		return false, errors.New("must be true or false")
+	}
+	return on, nil
+}
+
+// parseTrue is for a setting that other topics and settings can turn on, and nothing can turn off.
+func parseTrue(n *yaml.Node) (bool, error) {
+	on, err := parseBool(n)
+	if err == nil && !on {
+		return false, errors.New("cannot be turned off: leave it out")
+	}
+	return on, err
+}
+
+func parseName(n *yaml.Node) (string, error) {
+	if isNull(n) || metastore.ValidateName(n.Value) != nil {
+		return "", errors.New("must be the name of a topic or a queue")
+	}
+	return n.Value, nil
+}
+
+func parseMillis(n *yaml.Node) (int64, error) {
+	d, err := terms.ParseDuration(n.Value)
+	if err != nil || d < 0 || d%time.Millisecond != 0 {
+		return 0, errors.New("must be a duration with units, such as 500ms, 30s, 5m, 12h or 7d")
+	}
+	return d.Milliseconds(), nil
+}
+
+func parsePositiveMillis(n *yaml.Node) (int64, error) {
+	ms, err := parseMillis(n)
+	if err == nil && ms == 0 {
+		return 0, errors.New("must be at least 1ms")
+	}
+	return ms, err
+}
+
+func parseSeconds(n *yaml.Node) (int, error) {
+	ms, err := parseMillis(n)
+	if err == nil && ms%1000 != 0 {
+		return 0, errors.New("must be whole seconds")
+	}
+	return int(ms / 1000), err
+}
+
+const forever = "forever"
+
+func parseRetention(n *yaml.Node) (int64, error) {
+	if n.Value == forever {
+		return 0, nil
+	}
+	return parseMillis(n)
+}
+
+func retentionText(ms int64) string {
+	if ms == 0 {
+		return forever
+	}
+	return millisText(ms)
+}
+
+func parsePauses(n *yaml.Node) (list []int64, err error) {
+	errPauses := errors.New("must be a list of durations with units, such as [1s, 10s, 1m]")
+	if n.Kind != yaml.SequenceNode {
+		return nil, errPauses
+	}
+	for _, item := range n.Content {
+		ms, err := parseMillis(resolve(item))
+		if err != nil {
+			return nil, errPauses
+		}
+		list = append(list, ms)
+	}
+	return list, nil
+}
+
+func pausesText(list []int64) string { return orNone(strings.Join(each(list, millisText), ",")) }
+
+// parseDocument reads a JSON Schema that is written in YAML, or as JSON in a string.
+func parseDocument(n *yaml.Node) ([]byte, error) {
+	if n.ShortTag() == "!!str" && json.Valid([]byte(n.Value)) {
+		return []byte(n.Value), nil
+	}
+	var v map[string]any
+	if n.Decode(&v) == nil && v != nil {
+		if doc, err := json.Marshal(v); err == nil {
+			return doc, nil
+		}
+	}
+	return nil, errors.New("must be a JSON Schema: a mapping whose keys are text, or a string of JSON")
+}
+
+// documentText returns a digest of a schema, which its spacing and order of keys do not affect.
+func documentText(doc []byte) string {
+	d := json.NewDecoder(bytes.NewReader(doc))
+	d.UseNumber()
+	var v any
+	if d.Decode(&v) != nil {
+		return orNone("")
+	}
+	canonical, _ := json.Marshal(v) // it has just been decoded
+	return fmt.Sprintf("sha256:%.6x", sha256.Sum256(canonical))
+}

@@ -1,0 +1,439 @@
+package metrics
+
+import (
+	"strconv"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"narad/engine"
+	"narad/engine/event"
+	"narad/engine/private"
+	"narad/inflight"
+)
+
+// describe returns the descriptor of a series. name omits the namespace.
+func describe(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc(namespace+"_"+name, help, labels, nil)
+}
+
+// Topic and partition series, built from the current counters on each scrape.
+var (
+	byPartition = []string{"topic", "partition"}
+
+	descProduced = describe("messages_produced_total",
+		"Messages committed to the partition.", byPartition...)
+	descProducedBytes = describe("bytes_produced_total",
+		"Key and payload bytes committed to the partition.", byPartition...)
+	descConsumed = describe("messages_consumed_total",
+		"Messages delivered with a lease, including redeliveries but not replays.", byPartition...)
+	descConsumedBytes = describe("bytes_consumed_total",
+		"Key and payload bytes delivered.", byPartition...)
+	descAcked   = describe("messages_acked_total", "Messages acked.", byPartition...)
+	descCorrupt = describe("consumer_corrupt_skipped_total",
+		"Messages lost because they were permanently unreadable.", byPartition...)
+	descJumps = describe("consumer_retention_jumps_total",
+		"Times the frontier skipped ahead because retention had removed the next messages.",
+		byPartition...)
+	descJumped = describe("consumer_retention_skipped_messages_total",
+		"Unconsumed messages removed by retention, counted when consumers skip the gap.",
+		byPartition...)
+	descExpired = describe("storage_retention_messages_deleted_total",
+		"Messages removed by retention, settled or not.", "topic", "partition", "reason")
+	descExpiredBytes = describe("storage_retention_bytes_deleted_total",
+		"Bytes of segments removed by retention.", "topic", "partition", "reason")
+	descReclaimed = describe("storage_acked_messages_deleted_total",
+		"Messages removed because they were acked, in a topic with delete_acked.", byPartition...)
+	descReclaimedBytes = describe("storage_acked_bytes_deleted_total",
+		"Bytes of segments removed because their messages were acked.", byPartition...)
+	descPinned = describe("partition_pinned_bytes",
+		"Estimated size of the acked messages that a topic with delete_acked still stores, by cause.",
+		"topic", "partition", "cause")
+	descFlushBytes = describe("storage_flush_bytes_total",
+		"Bytes of frames written to the partition log.", byPartition...)
+	descFsync = describe("storage_fsync_duration_seconds",
+		"Duration of a partition log sync.", byPartition...)
+	descFlush = describe("storage_flush_duration_seconds",
+		"Duration of a partition log commit: write, sync and read back.", byPartition...)
+
+	descExtended = describe("ack_extended_total", "Extended leases.", "topic")
+	descNack     = describe("nack_total",
+		"Messages nacked by consumers or left out of a batch response.", "topic")
+	descEnded = describe("leases_ended_total",
+		"Leases that ended without an ack, by cause. Each causes a redelivery.", "topic", "cause")
+	descWithheld = describe("reserve_withheld_total",
+		"Times a partition had unsettled messages but could not deliver any, by reason.",
+		"topic", "outcome")
+	descRejected = describe("produce_rejections_total",
+		"Messages rejected by a topic rule, by reason.", "topic", "reason")
+	descWait = describe("consume_wait_seconds",
+		"Duration of a consume, by outcome.", "topic", "outcome")
+	descEmpty  = describe("consume_empty_total", "Consumes that returned no message.", "topic")
+	descAckBad = describe("ack_rejected_total",
+		"Acks, extends and nacks whose handle matched no live lease.", "topic", "reason")
+	descUnstored = describe("dispatch_failed_total",
+		"Partition commits that were not confirmed. They are retried.", "topic")
+
+	descLag = describe("consumer_lag_messages",
+		"High watermark minus frontier, including messages acked ahead. If tracked: waiting and leased messages.",
+		byPartition...)
+	descAge = describe("oldest_unconsumed_message_age_seconds",
+		"Age of the first unsettled message; 0 if there is none, and for a parent with no sign of consumers. "+
+			"If tracked: how long the first waiting message has been due.",
+		byPartition...)
+	descDropped = describe("consumer_dropped_messages",
+		"Unconsumed messages removed by retention: the gap between the frontier and the start of the log.",
+		byPartition...)
+	descInflight = describe("inflight_size", "Leased messages.", byPartition...)
+	descAhead    = describe("acked_ahead_size",
+		"Messages acked ahead of the first unacked one.", byPartition...)
+	descSpilled = describe("parked_messages",
+		"Accepted messages waiting in a spill log because the partition is unavailable.",
+		byPartition...)
+	descHW       = describe("high_watermark", "Offset after the last visible message.", byPartition...)
+	descFrontier = describe("consumer_frontier",
+		"Offset up to which all messages are settled; -1 for none.", byPartition...)
+	descSize = describe("partition_size_bytes",
+		"Total size of the partition's segments.", byPartition...)
+	descSegments = describe("segments", "Number of segments in the partition.", byPartition...)
+
+	descTopicBytes = describe("topic_bytes",
+		"Total size of the topic's segments on this node.", "topic")
+	descParked         = describe("parked_consumers", "Consumes waiting for a message.", "topic")
+	descPaused         = describe("topic_paused", "1 while the topic is paused on this node.", "topic")
+	descPausedExpiring = describe("topic_paused_expiring_partitions",
+		"Partitions of a paused topic with an unsettled message that has used three quarters of its retention.",
+		"topic")
+)
+
+// topicCollector exports the topic and partition series.
+type topicCollector struct{ m *Metrics }
+
+// Describe implements prometheus.Collector.
+func (c *topicCollector) Describe(to chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{
+		// Counters of partitions.
+		descProduced, descProducedBytes, descConsumed, descConsumedBytes, descAcked, descCorrupt,
+		descJumps, descJumped, descExpired, descExpiredBytes, descFlushBytes, descFsync, descFlush,
+		descReclaimed, descReclaimedBytes,
+		// Counters of topics.
+		descExtended, descNack, descEnded, descWithheld, descRejected, descWait, descEmpty,
+		descAckBad, descUnstored,
+		// Gauges.
+		descLag, descAge, descDropped, descInflight, descAhead, descSpilled, descHW, descFrontier,
+		descSize, descSegments, descTopicBytes, descParked, descPaused, descPausedExpiring,
+		descPinned,
+		// Tracked topics.
+		descDelayed, descDying, descLedgerFailing, descFailures, descDuplicates, descDeadLetters,
+		descLedgerErrors,
+	} {
+		to <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c *topicCollector) Collect(to chan<- prometheus.Metric) {
+	for _, t := range c.m.topics.all() {
+		t.collect(to)
+	}
+
+	heads := c.m.vitals.headsNow()
+	nowMs := time.Now().UnixMilli()
+	for _, view := range c.m.vitals.current() {
+		// The topic may have been deleted since it was described.
+		if c.m.topics.topic(view.Topic.Name) != nil {
+			collectView(to, &view, heads, nowMs)
+		}
+	}
+}
+
+// count exports one sample of a counter.
+func count(to chan<- prometheus.Metric, d *prometheus.Desc, value uint64, labels ...string) {
+	to <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(value), labels...)
+}
+
+// gauge exports one sample of a gauge.
+func gauge(to chan<- prometheus.Metric, d *prometheus.Desc, value float64, labels ...string) {
+	to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+}
+
+// histogram exports a histogram, unless it is empty.
+func histogram(to chan<- prometheus.Metric, d *prometheus.Desc, h *hist, labels ...string) {
+	if n, sum, buckets := h.read(); n > 0 {
+		to <- prometheus.MustNewConstHistogram(d, n, sum, buckets, labels...)
+	}
+}
+
+// collect exports the counters of a topic and of its local partitions.
+func (t *topicSeries) collect(to chan<- prometheus.Metric) {
+	for i, p := range *t.parts.Load() {
+		if !p.elsewhere.Load() {
+			p.collect(to, t.name, strconv.Itoa(i))
+		}
+	}
+
+	count(to, descExtended, t.extended.Load(), t.name)
+	nacked := t.ended[event.CauseNack].Load() + t.ended[event.CauseCut].Load()
+	count(to, descNack, nacked, t.name)
+	for i, cause := range endingNames {
+		count(to, descEnded, t.ended[i].Load(), t.name, cause)
+	}
+	for i := range t.withheld {
+		outcome := inflight.InFlightCap + inflight.Outcome(i)
+		count(to, descWithheld, t.withheld[i].Load(), t.name, outcome.String())
+	}
+	for i, reason := range produceRefusals {
+		// Only the first reason is exported while it is still zero.
+		if n := t.refused[i].Load(); n > 0 || i == 0 {
+			count(to, descRejected, n, t.name, reason)
+		}
+	}
+	for i, h := range t.waits {
+		histogram(to, descWait, h, t.name, waitOutcomeLabel(i))
+	}
+	count(to, descEmpty, t.empty.Load(), t.name)
+	count(to, descAckBad, t.handles.Load(), t.name, "lease_gone")
+	count(to, descUnstored, t.failedCommits.Load(), t.name)
+	t.tracked.collect(to, t.name)
+}
+
+func (p *partSeries) collect(to chan<- prometheus.Metric, topic, partition string) {
+	count(to, descProduced, p.produced.Load(), topic, partition)
+	count(to, descProducedBytes, p.producedBytes.Load(), topic, partition)
+	count(to, descConsumed, p.consumed.Load(), topic, partition)
+	count(to, descConsumedBytes, p.consumedBytes.Load(), topic, partition)
+	count(to, descAcked, p.acked.Load(), topic, partition)
+	count(to, descCorrupt, p.corrupt.Load(), topic, partition)
+	count(to, descJumps, p.jumps.Load(), topic, partition)
+	count(to, descJumped, p.jumped.Load(), topic, partition)
+	count(to, descExpired, p.expired.Load(), topic, partition, "age")
+	count(to, descExpiredBytes, p.expiredBytes.Load(), topic, partition, "age")
+	if n := p.reclaimed.Load(); n > 0 { // ordinary topics do without these series
+		count(to, descReclaimed, n, topic, partition)
+		count(to, descReclaimedBytes, p.reclaimedBytes.Load(), topic, partition)
+	}
+	count(to, descFlushBytes, p.flushedBytes.Load(), topic, partition)
+	histogram(to, descFsync, p.fsync, topic, partition)
+	histogram(to, descFlush, p.flush, topic, partition)
+}
+
+// collectView exports a topic's gauges. Unknown values have no series.
+func collectView(
+	to chan<- prometheus.Metric, v *private.TopicView, heads map[engine.Key]head, nowMs int64,
+) {
+	name := v.Topic.Name
+	var bytes int64
+	expiring := 0
+	for i := range v.Partitions {
+		p := &v.Partitions[i]
+		partition := strconv.Itoa(int(p.Partition))
+		gauge(to, descSpilled, float64(spilledMessages(p)), name, partition)
+		if p.Elsewhere {
+			continue
+		}
+
+		if p.PausedExpiring {
+			expiring++
+		}
+		gauge(to, descInflight, float64(p.Leases), name, partition)
+		if p.LogKnown {
+			bytes += p.Bytes
+			gauge(to, descHW, float64(p.HighWatermark), name, partition)
+			gauge(to, descSize, float64(p.Bytes), name, partition)
+			gauge(to, descSegments, float64(p.Segments), name, partition)
+		}
+		if p.PinnedBytes > 0 {
+			gauge(to, descPinned, float64(p.PinnedBytes), name, partition, string(p.Pin.By))
+		}
+		if p.ConsumerKnown {
+			gauge(to, descFrontier, float64(p.Committed), name, partition)
+			gauge(to, descAhead, float64(p.AckedAhead), name, partition)
+		}
+
+		// The remaining gauges compare the log with the consumer state.
+		if !p.LogKnown || !p.ConsumerKnown {
+			continue
+		}
+		gauge(to, descLag, float64(p.Lag()), name, partition)
+		if v.Topic.Tracked {
+			collectLedger(to, p, name, partition)
+		}
+		gauge(to, descDropped, float64(p.Missed()), name, partition)
+		key := engine.Key{Topic: name, Partition: p.Partition}
+		if seconds, ok := ageOf(p, heads[key], nowMs); ok {
+			gauge(to, descAge, seconds, name, partition)
+		}
+	}
+	gauge(to, descTopicBytes, float64(bytes), name)
+	gauge(to, descParked, float64(v.Parked), name)
+	gauge(to, descPaused, boolValue(v.Topic.DeliveryPaused), name)
+	gauge(to, descPausedExpiring, float64(expiring), name)
+}
+
+func spilledMessages(p *private.PartitionView) int64 {
+	if p.Spilled == nil {
+		return 0
+	}
+	return p.Spilled.Messages
+}
+
+// ageOf returns the age of the lowest unsettled message of a partition. In a tracked one that may
+// be a delayed message, so it returns how long the first waiting message has been due.
+func ageOf(p *private.PartitionView, h head, nowMs int64) (seconds float64, ok bool) {
+	if p.FanoutOnly { // nobody is waiting for its messages
+		return 0, true
+	}
+	if p.Tracked {
+		return float64(p.OverdueMs) / 1000, true
+	}
+	if p.Lag() == 0 {
+		return 0, true
+	}
+	if h.ms == 0 {
+		return 0, false
+	}
+	return float64(max(nowMs-h.ms, 0)) / 1000, true
+}
+
+// Node series, read at scrape time or supplied by a poller loop.
+var (
+	descWALFailed = describe("ingress_wal_failed",
+		"1 if the WAL or a directory sync has failed: every produce gets 500 until a restart.")
+	descBacklog = describe("ingress_dispatch_backlog_records",
+		"Accepted messages awaiting dispatch: the WAL's next record minus its checkpoint.")
+	descSpillLogs = describe("parked_logs",
+		"Spill logs, which hold accepted messages for unavailable or unknown partitions. Normally 0.")
+	descRefused = describe("partitions_refused",
+		"Partitions that cannot be served because of a problem with their files. The log gives the reason.")
+	descProduce = describe("produce_refused_disk_full",
+		"1 while produces get 503 because the disk is nearly full.")
+	descStalled = describe("disk_stalled",
+		"1 while a disk operation has been running for longer than storage.stall_timeout_ms.")
+	descOpenLogs = describe("open_partition_logs", "Partitions whose log is open.")
+	descCapacity = describe("data_dir_capacity_bytes",
+		"Size of the file system that holds the data directory.")
+	descAvailable = describe("data_dir_available_bytes",
+		"Bytes available to this process on that file system.")
+	descDataDir    = describe("data_dir_size_bytes", "Size of all files in the data directory.")
+	descOrphans    = describe("orphan_topic_dirs", "Directories of deleted topics awaiting removal.")
+	descTopics     = describe("topics_total", "Number of topics.")
+	descPartitions = describe("partitions_total", "Number of partitions.")
+	descWaiting    = describe("committer_oldest_unpersisted_ack_seconds",
+		"Age of the oldest ack that is not yet in the page cache, or not yet on disk. A power loss undoes acks of this age.",
+		"stage")
+	descAuthQueued    = describe("auth_verify_queued", "Logins awaiting verification.")
+	descClientCertEnd = describe("http_tls_cert_not_after_seconds",
+		"Expiry of the HTTPS certificate in use, and of its issuer if the file has it, as Unix time.", "kind")
+	descReloadFailing = describe("tls_cert_reload_failing",
+		"1 while a listener's certificate files are unusable, so that it keeps the previous certificate.",
+		"listener")
+)
+
+// vitalsCollector exports the values that the poller loops have read.
+type vitalsCollector struct{ m *Metrics }
+
+// Describe implements prometheus.Collector.
+func (c *vitalsCollector) Describe(to chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{
+		descWALFailed, descRefused, descProduce, descStalled, descBacklog, descSpillLogs,
+		descOpenLogs, descAvailable, descCapacity, descDataDir, descOrphans, descTopics,
+		descPartitions, descWaiting, descAuthQueued, descClientCertEnd, descReloadFailing,
+	} {
+		to <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c *vitalsCollector) Collect(to chan<- prometheus.Metric) {
+	v := &c.m.vitals
+	gauge(to, descWALFailed, boolValue(v.walFailed.Load()))
+	gauge(to, descProduce, boolValue(v.diskFull.Load()))
+	gauge(to, descStalled, boolValue(c.m.diskStalled()))
+	c.collectCertificates(to)
+	gauge(to, descBacklog, float64(v.backlog.Load()))
+	gauge(to, descSpillLogs, float64(len(v.spillLogs())))
+
+	cache, disk := c.m.unpersisted()
+	gauge(to, descWaiting, cache.Seconds(), "cache")
+	gauge(to, descWaiting, disk.Seconds(), "disk")
+	if queued := c.m.config.AuthQueued; queued != nil {
+		gauge(to, descAuthQueued, float64(queued()))
+	}
+
+	v.collectPartitions(to)
+	v.collectDisk(to)
+}
+
+// collectPartitions exports the numbers of topics and partitions.
+func (v *vitals) collectPartitions(to chan<- prometheus.Metric) {
+	var open, partitions, refused int
+	views := v.current()
+	for _, t := range views {
+		partitions += len(t.Partitions)
+		for i := range t.Partitions {
+			if t.Partitions[i].Open {
+				open++
+			}
+			if t.Partitions[i].Refused != "" {
+				refused++
+			}
+		}
+	}
+	gauge(to, descOpenLogs, float64(open))
+	gauge(to, descRefused, float64(refused))
+	gauge(to, descTopics, float64(len(views)))
+	gauge(to, descPartitions, float64(partitions))
+}
+
+// collectDisk exports the sizes of the file system and the data directory, once they are known.
+func (v *vitals) collectDisk(to chan<- prometheus.Metric) {
+	v.space.Lock()
+	if v.space.known {
+		gauge(to, descAvailable, float64(v.space.available))
+		gauge(to, descCapacity, float64(v.space.total))
+	}
+	v.space.Unlock()
+
+	v.tree.Lock()
+	defer v.tree.Unlock()
+	if v.tree.known {
+		gauge(to, descDataDir, float64(v.tree.bytes))
+		gauge(to, descOrphans, float64(v.tree.orphans))
+	}
+}
+
+func (m *Metrics) diskStalled() bool { return m.config.Stalled != nil && m.config.Stalled() }
+
+// unpersisted returns how long the node's oldest ack has been waiting to reach the page cache and
+// the disk.
+func (m *Metrics) unpersisted() (cache, disk time.Duration) {
+	e := m.engine.Load()
+	if e == nil {
+		return 0, 0
+	}
+	now := e.Now()
+	for _, t := range m.topics.all() {
+		for _, p := range *t.parts.Load() {
+			forCache, forDisk := p.late.waiting(now)
+			cache = max(cache, forCache)
+			disk = max(disk, forDisk)
+		}
+	}
+	return cache, disk
+}
+
+func (c *vitalsCollector) collectCertificates(to chan<- prometheus.Metric) {
+	if r := c.m.config.ClusterCerts; r != nil {
+		gauge(to, descReloadFailing, boolValue(r.Failing()), "cluster")
+	}
+	r := c.m.config.ClientCerts
+	if r == nil {
+		return
+	}
+	gauge(to, descReloadFailing, boolValue(r.Failing()), "http")
+	current := r.Current()
+	gauge(to, descClientCertEnd, float64(current.NotAfter.Unix()), "leaf")
+	if !current.IssuerNotAfter.IsZero() {
+		gauge(to, descClientCertEnd, float64(current.IssuerNotAfter.Unix()), "ca")
+	}
+}

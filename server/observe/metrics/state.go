@@ -1,0 +1,140 @@
+package metrics
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"narad/engine"
+	"narad/engine/dispatch"
+	"narad/engine/private"
+)
+
+// State is what the polling loops last read about the node. Its slices must not be modified.
+type State struct {
+	Topics []private.TopicView // sorted by name
+	Spills []dispatch.SpillLog
+
+	WALFailure  string        // why the WAL has failed, or empty
+	Backlog     uint64        // accepted messages awaiting dispatch
+	UnsyncedFor time.Duration // age of the oldest ack that is not on disk
+
+	DiskFull    bool // produces are refused
+	DiskStalled bool
+	// These sizes are in bytes, and 0 until they are known.
+	DiskAvailable, DiskTotal uint64
+	DataBytes                int64
+
+	heads map[engine.Key]head
+	nowMs int64
+}
+
+// State returns the latest polled values without doing any I/O.
+func (m *Metrics) State() *State {
+	v := &m.vitals
+	s := &State{
+		Topics:      v.current(),
+		Spills:      v.spillLogs(),
+		Backlog:     v.backlog.Load(),
+		DiskFull:    v.diskFull.Load(),
+		DiskStalled: m.diskStalled(),
+		heads:       v.headsNow(),
+		nowMs:       time.Now().UnixMilli(),
+	}
+	_, s.UnsyncedFor = m.unpersisted()
+	if cause := v.walCause.Load(); cause != nil && v.walFailed.Load() {
+		s.WALFailure = *cause
+	}
+
+	v.space.Lock()
+	s.DiskAvailable = v.space.available
+	s.DiskTotal = v.space.total
+	v.space.Unlock()
+
+	v.tree.Lock()
+	s.DataBytes = v.tree.bytes
+	v.tree.Unlock()
+	return s
+}
+
+// AgeSeconds returns the age of a partition's first unsettled message, or 0 if it is unknown.
+func (s *State) AgeSeconds(topic string, p *private.PartitionView) float64 {
+	seconds, _ := ageOf(p, s.heads[engine.Key{Topic: topic, Partition: p.Partition}], s.nowMs)
+	return seconds
+}
+
+// Topics returns State().Topics without the cost of the other fields.
+func (m *Metrics) Topics() []private.TopicView { return m.vitals.current() }
+
+// RefreshTopics describes the topics now rather than at the next poll. It does nothing before
+// Watch.
+func (m *Metrics) RefreshTopics() {
+	if e := m.engine.Load(); e != nil {
+		m.reconcile(e)
+	}
+}
+
+// Blockers returns the keys with the longest queues in a local partition of an ordered topic. It
+// may read their records.
+func (m *Metrics) Blockers(topic string, partition int32) []private.Blocker {
+	if e := m.engine.Load(); e != nil {
+		return e.Blockers(topic, partition)
+	}
+	return nil
+}
+
+// Traffic holds running totals, from which the console computes rates.
+type Traffic struct {
+	Accepted uint64        // messages synced to the WAL
+	Syncs    uint64        // of the WAL
+	SyncTime time.Duration // spent in those syncs
+	Backlog  uint64        // accepted messages awaiting dispatch; not a total
+	Topics   []TopicTraffic
+}
+
+// TopicTraffic holds a topic's message counts on this node.
+type TopicTraffic struct {
+	Name                      string
+	Series                    SeriesID
+	Produced, Consumed, Acked uint64
+}
+
+// SeriesID identifies one topic's counters. They continue across a purge, but a topic that reuses
+// a deleted topic's name gets a new ID and starts from zero. No topic has the ID 0.
+type SeriesID uint64
+
+// walTotals counts successful WAL syncs.
+type walTotals struct{ accepted, syncs, syncNanos atomic.Uint64 }
+
+// Traffic returns the current totals. It also refreshes the WAL's state, which never blocks.
+func (m *Metrics) Traffic() Traffic {
+	if e := m.engine.Load(); e != nil {
+		m.vitals.readIngress(e)
+	}
+	all := Traffic{
+		Accepted: m.wal.accepted.Load(),
+		Syncs:    m.wal.syncs.Load(),
+		SyncTime: time.Duration(m.wal.syncNanos.Load()),
+		Backlog:  m.vitals.backlog.Load(),
+	}
+	series := m.topics.all()
+	all.Topics = slices.Grow(all.Topics, len(series))
+	for _, s := range series {
+		t := TopicTraffic{Name: s.name, Series: s.id}
+		for _, p := range *s.parts.Load() {
+			t.Produced += p.produced.Load()
+			t.Consumed += p.consumed.Load()
+			t.Acked += p.acked.Load()
+		}
+		all.Topics = append(all.Topics, t)
+	}
+	return all
+}
+
+// SeriesOf returns the ID of a topic's counters, or 0 if there is no such topic.
+func (m *Metrics) SeriesOf(topic string) SeriesID {
+	if s := m.topics.topic(topic); s != nil {
+		return s.id
+	}
+	return 0
+}

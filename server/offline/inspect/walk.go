@@ -1,0 +1,356 @@
+package inspect
+
+import (
+	"fmt"
+	"io"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"narad/committer"
+	"narad/engine/age"
+	"narad/engine/ledger"
+	"narad/engine/topicdir"
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/statefile"
+	"narad/segment"
+	"narad/wal"
+)
+
+// Names in a data directory.
+const (
+	topicsName      = "topics"
+	produceName     = "produce"
+	reroutesName    = "detours"
+	parkedName      = "parked"
+	metastoreName   = "metastore"
+	lockName        = "lock"
+	cleanName       = "clean"
+	checkpointName  = "checkpoint"
+	incarnationName = "incarnation"
+	aheadName       = committer.AheadFile
+	offsetName      = committer.OffsetFile
+	logSuffix       = ".log"
+	logDigits       = 20
+	tmpSuffix       = ".tmp"
+	staleMark       = ".stale-"
+	keptMark        = ".kept-"
+)
+
+// parseLogName returns the first offset of the partition segment with this name.
+func parseLogName(name string) (base int64, ok bool) {
+	digits, ok := strings.CutSuffix(name, logSuffix)
+	if !ok || len(digits) != logDigits {
+		return 0, false
+	}
+	return parseDigits(digits)
+}
+
+// parseIndexName returns the first offset of the segment whose index has this name.
+func parseIndexName(name string) (base int64, ok bool) {
+	digits, ok := strings.CutSuffix(name, ".idx")
+	if !ok {
+		return 0, false
+	}
+	return parseLogName(digits + logSuffix)
+}
+
+// parsePartitionName returns the number of the partition whose directory has this name.
+func parsePartitionName(name string) (index int32, ok bool) {
+	digits, ok := strings.CutPrefix(name, "p")
+	if !ok || len(digits) != 5 {
+		return 0, false
+	}
+	n, ok := parseDigits(digits)
+	return int32(n), ok
+}
+
+func parseDigits(s string) (int64, bool) {
+	for i := range len(s) {
+		if s[i] < '0' || s[i] > '9' {
+			return 0, false
+		}
+	}
+	n, err := strconv.ParseInt(s, 10, 64)
+	return n, err == nil
+}
+
+// kindOfFile derives the kind of a file from its name.
+func kindOfFile(name string) Kind {
+	_, isWAL := wal.ParseSegmentName(name)
+	_, isLog := parseLogName(name)
+	_, isIndex := parseIndexName(name)
+	_, isRun := ledger.ParseRunName(name)
+	switch {
+	case isRun:
+		return KindLedgerRun
+	case strings.HasPrefix(name, ledger.JournalName) && strings.HasSuffix(name, ledger.QuarantineSuffix):
+		return KindLeftover
+	case isWAL:
+		return KindWAL
+	case isLog:
+		return KindLog
+	case isIndex:
+		return KindIndex
+	case strings.HasSuffix(name, tmpSuffix) || name == "next-segment.prep":
+		return KindLeftover
+	case fromOtherRelease(name):
+		return KindOther
+	}
+	switch name {
+	case checkpointName:
+		return KindCheckpoint
+	case wal.NamesFile:
+		return KindNames
+	case segment.BoundsFile:
+		return KindBounds
+	case ledger.JournalName:
+		return KindLedger
+	case ledger.EndName:
+		return KindLedgerEnd
+	case aheadName:
+		return KindAhead
+	case offsetName:
+		return KindOffset
+	case topicdir.CursorsName:
+		return KindCursors
+	case incarnationName:
+		return KindIncarnation
+	case metastore.SnapshotFile:
+		return KindSnapshot
+	case metastore.JournalFile:
+		return KindJournal
+	case cleanName:
+		return KindClean
+	case age.MarkName:
+		return KindClock
+	case lockName:
+		return KindLock
+	}
+	return KindUnknown
+}
+
+// fromOtherRelease reports whether a file name is one that only other Narad releases use.
+func fromOtherRelease(name string) bool {
+	isFanoutOffset := strings.HasPrefix(name, "fanout-") && strings.HasSuffix(name, ".offset")
+	return isFanoutOffset || strings.HasPrefix(name, "removal-") ||
+		slices.Contains([]string{"hwm", "move.marker", "metastore.version", "raft.start"}, name)
+}
+
+// child adds a node for a directory entry.
+func (x *inspector) child(parent *Node, e vfs.Info) *Node {
+	n := &Node{Name: e.Name, Size: e.Size, dir: e.Dir, file: path.Join(parent.file, e.Name)}
+	if !e.Dir {
+		n.Kind = kindOfFile(e.Name)
+		x.addToTotals(n)
+	}
+	parent.Children = append(parent.Children, n)
+	return n
+}
+
+func (x *inspector) addToTotals(n *Node) {
+	x.report.Totals.Files++
+	x.report.Totals.Bytes += n.Size
+}
+
+// lockFile describes the data directory's lock.
+func (x *inspector) lockFile(n *Node) {
+	n.Summary = "locked while a server runs; never removed"
+	if n.Size > 0 {
+		x.warn(n, 0, "mark-not-empty",
+			fmt.Sprintf("the file has %d bytes; Narad leaves it empty", n.Size),
+			"None: its contents are ignored.")
+	}
+}
+
+// cleanMarkFile inspects the clean-shutdown marker, which records where each log ended.
+func (x *inspector) cleanMarkFile(d vfs.Dir, n *Node) {
+	b := x.readAll(d, n)
+	if b == nil {
+		return
+	}
+	m, err := statefile.DecodeCleanMark(b)
+	if err != nil {
+		n.Summary = "damaged clean-shutdown marker"
+		x.damage(n, 0, n.Size, "clean-mark", err.Error(),
+			"The last shutdown is treated as unclean: every consumer.ahead is synced again, "+
+				"and a truncated log would go undetected.",
+			adviceKeep)
+		return
+	}
+	n.Summary = fmt.Sprintf("clean shutdown; next WAL record %d, ends of %s recorded",
+		m.WALNext, plural(int64(len(m.Partitions)), "partition log", "partition logs"))
+}
+
+// clockFile inspects the server's record of its wall clock.
+func (x *inspector) clockFile(d vfs.Dir, n *Node) {
+	b := x.readAll(d, n)
+	if b == nil {
+		return
+	}
+	m, err := age.DecodeMark(b)
+	if err != nil {
+		n.Summary = "damaged wall clock state"
+		x.damage(n, 0, n.Size, "clock", err.Error(),
+			"Retention treats all existing messages as new, and so removes them later than usual.",
+			adviceNone)
+		return
+	}
+	n.Summary = fmt.Sprintf("wall clock last read at %s; %s recorded",
+		time.UnixMilli(m.WallMs).UTC().Format(time.RFC3339),
+		plural(int64(len(m.Jumps)), "jump", "jumps"))
+}
+
+// descend opens the subdirectory n of d, and passes it to look.
+func (x *inspector) descend(d vfs.Dir, n *Node, look func(vfs.Dir, *Node, []vfs.Info)) {
+	sub, err := d.OpenDir(n.Name)
+	if err != nil {
+		x.unread(n, err)
+		return
+	}
+	defer sub.Close()
+	entries, err := sub.List()
+	if err != nil {
+		x.unread(n, err)
+		return
+	}
+	look(sub, n, entries)
+}
+
+// open opens a file and passes it to look.
+func (x *inspector) open(d vfs.Dir, n *Node, look func(s *source)) {
+	f, err := d.Open(n.Name)
+	if err != nil {
+		x.unread(n, err)
+		return
+	}
+	defer f.Close()
+	x.scanFile(f, n, look)
+}
+
+// scanFile passes an open file to look, and reports the progress of reading it.
+func (x *inspector) scanFile(f vfs.File, n *Node, look func(s *source)) {
+	size, err := f.Size()
+	if err != nil {
+		x.unread(n, err)
+		return
+	}
+	x.report.Totals.Bytes += size - n.Size // the file may have grown since it was listed
+	n.Size = size
+	x.meter.begin(n.file, size)
+	defer x.meter.end()
+	look(&source{file: f, size: size, meter: &x.meter})
+}
+
+// readAll reads a whole file. On failure it reports the reason and returns nil.
+func (x *inspector) readAll(d vfs.Dir, n *Node) (b []byte) {
+	x.open(d, n, func(s *source) {
+		if s.size > maxMetaBytes {
+			what := fmt.Sprintf("the file is %s, which exceeds this tool's limit of %s",
+				bytesText(s.size), bytesText(maxMetaBytes))
+			x.add(n, Finding{
+				Severity: SeverityUnread, Offset: -1, Code: "too-large", What: what,
+				Effect: "It was not read. A server may be able to read it.",
+			})
+			return
+		}
+		b = make([]byte, s.size)
+		got, err := s.file.ReadAt(b, 0)
+		if err != nil && (err != io.EOF || got < len(b)) {
+			x.unread(n, &readError{int64(got), err})
+			b = nil
+		}
+	})
+	return b
+}
+
+// measure totals the bytes to read, for progress reporting.
+func (x *inspector) measure(d vfs.Dir, entries []vfs.Info) {
+	if x.o.Progress == nil {
+		return
+	}
+	for _, e := range entries {
+		if e.Dir {
+			x.meter.total += x.sizeBelow(d, e.Name)
+		} else {
+			x.meter.total += e.Size
+		}
+	}
+}
+
+// sizeBelow returns the total size of the files under a subdirectory of d, ignoring errors.
+func (x *inspector) sizeBelow(d vfs.Dir, name string) int64 { return sizeBelow(d, name, 0) }
+
+// maxDepth bounds the depth to which unknown directories are measured.
+const maxDepth = 16
+
+func sizeBelow(d vfs.Dir, name string, depth int) (size int64) {
+	if depth == maxDepth {
+		return 0
+	}
+	sub, err := d.OpenDir(name)
+	if err != nil {
+		return 0
+	}
+	defer sub.Close()
+	entries, err := sub.List()
+	if err != nil {
+		return 0
+	}
+	for _, e := range entries {
+		if e.Dir {
+			size += sizeBelow(sub, e.Name, depth+1)
+		} else {
+			size += e.Size
+		}
+	}
+	return size
+}
+
+// takeRecordSlot reports whether the report can list another record from a file of which it already
+// lists have. If so, it counts the record.
+func (x *inspector) takeRecordSlot(have int) bool {
+	if !x.o.Records || have >= x.o.Limit || x.records >= maxRecords {
+		return false
+	}
+	x.records++
+	return true
+}
+
+// owner is the partition that consumer state belongs to.
+type owner struct {
+	known       bool // false if the incarnation could not be read
+	incarnation base.Incarnation
+	partition   int32
+}
+
+// ownerAbove determines the partition of the path from the directories above it.
+func (x *inspector) ownerAbove() owner {
+	for _, at := range []string{x.path, filepath.Dir(x.path)} {
+		index, ok := parsePartitionName(filepath.Base(at))
+		if !ok {
+			continue
+		}
+		topic, err := x.fs.OpenRoot(filepath.Dir(at), false)
+		if err != nil {
+			return owner{}
+		}
+		defer topic.Close()
+		id, err := vfs.ReadFile(topic, incarnationName, 64)
+		if err != nil || !validID(string(id)) {
+			return owner{}
+		}
+		return owner{known: true, incarnation: base.Incarnation(id), partition: index}
+	}
+	return owner{}
+}
+
+// validID reports whether s is an incarnation: 16 lower-case hexadecimal digits.
+func validID(s string) bool {
+	return len(s) == incarnationBytes && strings.Trim(s, "0123456789abcdef") == ""
+}
