@@ -63,7 +63,7 @@ type peer struct {
 	onSurvey        func()        // runs while a survey asks the other members
 	jobs            []func()
 
-	onSend func(routing.Commit) (routing.Receipt, error) // stands in for the other owners
+	onSend func(routing.Commit) (routing.CommitResult, error) // stands in for the other owners
 }
 
 const (
@@ -156,11 +156,11 @@ func (n *peer) Reach(dispatch.Address) dispatch.Reach {
 
 func (n *peer) Owner(dispatch.Address) string { return "" }
 
-func (n *peer) Send(c routing.Commit) (routing.Receipt, error) {
+func (n *peer) Send(c routing.Commit) (routing.CommitResult, error) {
 	if n.onSend != nil {
 		return n.onSend(c)
 	}
-	return routing.Receipt{}, dispatch.ErrNotStored
+	return routing.CommitResult{}, dispatch.ErrNotStored
 }
 
 func (n *peer) RequestFill(int, error) {

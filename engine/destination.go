@@ -57,36 +57,36 @@ func (d *destination) Owner() string {
 }
 
 // Commit stores the records that the partition does not have yet.
-func (d *destination) Commit(records []segment.Record) (segment.Receipt, error) {
+func (d *destination) Commit(records []segment.Record) (segment.CommitResult, error) {
 	return d.send(routing.Commit{Records: records})
 }
 
 // Find returns the records that the partition already has.
 func (d *destination) Find(records []segment.Record) ([]segment.Stored, error) {
-	receipt, err := d.send(routing.Commit{Records: records, Find: true})
-	return receipt.Had, err
+	result, err := d.send(routing.Commit{Records: records, Find: true})
+	return result.Had, err
 }
 
 // admitAndCommit is CommitHere for a caller that has found the partition.
-func (d *destination) admitAndCommit(c routing.Commit) (routing.Receipt, error) {
+func (d *destination) admitAndCommit(c routing.Commit) (routing.CommitResult, error) {
 	e := d.topic.engine
 	if !c.Find || e.Stalled() { // an empty commit is a probe, and must fail as a real one would
 		size := space.OfRecords(c.Records)
 		if err := e.acquire(size); err != nil {
-			return routing.Receipt{}, err
+			return routing.CommitResult{}, err
 		}
 		defer e.space.Release(size)
 	}
 	awaited := d.topic.Awaited(e.env.Now()) // read first, because the commit ends the wait
-	receipt, err := d.p.Commit(c)
+	result, err := d.p.Commit(c)
 	if errors.Is(err, partition.ErrRetired) {
 		err = ErrTopicChanged
 	}
-	return routing.Receipt{Receipt: receipt, Awaited: awaited}, err
+	return routing.CommitResult{CommitResult: result, Awaited: awaited}, err
 }
 
 // commitAccepted is like commit, for records from this node's WAL.
-func (d *destination) commitAccepted(c routing.Commit) (r segment.Receipt, err error) {
+func (d *destination) commitAccepted(c routing.Commit) (r segment.CommitResult, err error) {
 	if c.Find {
 		return d.p.Commit(c)
 	}
@@ -99,29 +99,29 @@ func (d *destination) commitAccepted(c routing.Commit) (r segment.Receipt, err e
 }
 
 // send delivers a commit from this node's dispatcher to the partition, local or remote.
-func (d *destination) send(c routing.Commit) (segment.Receipt, error) {
+func (d *destination) send(c routing.Commit) (segment.CommitResult, error) {
 	if d.p.Here() {
-		receipt, err := d.commitAccepted(c)
+		result, err := d.commitAccepted(c)
 		if errors.Is(err, private.ErrFrozen) {
 			err = fmt.Errorf("%w: %w", dispatch.ErrLater, err)
 		}
-		return receipt, err
+		return result, err
 	}
 	e := d.topic.engine
 	reserved := space.OfRecords(c.Records)
 	c.At = d.Address()
 	c.Records = e.withRemainingDelays(c.Records)
-	receipt, err := e.opts.Cluster.Send(c)
+	result, err := e.opts.Cluster.Send(c)
 	if err == nil && !c.Find {
 		e.space.ReserveForDispatch(-reserved)
 	}
 
 	// Remember the owner's report of whether it has waiting consumers; see Awaited.
 	until := e.env.Now()
-	if err == nil && !receipt.Awaited {
+	if err == nil && !result.Awaited {
 		until = until.Add(wantedFor)
 	}
 	d.quietUntil.Store(int64(until))
 	d.topic.quietUntil.Store(int64(until))
-	return receipt.Receipt, err
+	return result.CommitResult, err
 }

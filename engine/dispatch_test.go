@@ -412,8 +412,8 @@ func TestWhatARemoteOwnerReports(t *testing.T) {
 			{find: true, quiet: true},
 			{err: dispatch.ErrNotStored},
 		} {
-			s.onSend = func(routing.Commit) (routing.Receipt, error) {
-				return routing.Receipt{Awaited: c.waiters}, c.err
+			s.onSend = func(routing.Commit) (routing.CommitResult, error) {
+				return routing.CommitResult{Awaited: c.waiters}, c.err
 			}
 			s.call(func(e *core) {
 				p := e.topics["t"].destinations()[0]
@@ -439,9 +439,9 @@ func TestBatchingBesideARemotePartition(t *testing.T) {
 			return !p.Here()
 		})
 		sent := 0
-		s.onSend = func(routing.Commit) (routing.Receipt, error) {
+		s.onSend = func(routing.Commit) (routing.CommitResult, error) {
 			sent++
-			return routing.Receipt{}, dispatch.ErrNotStored
+			return routing.CommitResult{}, dispatch.ErrNotStored
 		}
 		s.sendTo(0, 3) // sequential, so the last two are batched
 		s.call(func(e *core) {

@@ -37,9 +37,9 @@ func (e *core) Halted(at metastore.PartitionEpoch) (halted bool) {
 	return halted
 }
 
-// Seal freezes an offered partition, waits for commits in progress and up to grace for outstanding
-// leases, and then stops acks too. Only a higher epoch undoes this; it never times out.
-func (e *core) Seal(at metastore.PartitionEpoch, grace time.Duration) error {
+// StopServing freezes an offered partition, waits for commits in progress and up to grace for
+// outstanding leases, and then stops acks too. Only a higher epoch undoes this; it never times out.
+func (e *core) StopServing(at metastore.PartitionEpoch, grace time.Duration) error {
 	until := e.env.Now().Add(grace)
 	return e.at(routing.AddressOf(at), func(p *partition.Partition) error {
 		return p.StopServing(at.Epoch, until)

@@ -53,7 +53,7 @@ func TestOfferedPartitionStops(t *testing.T) {
 		s.decide(metastore.CancelMove(s.at))
 		s.call(func(e *core) {
 			require.ErrorIs(t, e.Offer(s.at, 0), private.ErrElsewhere)
-			require.ErrorIs(t, e.Seal(s.at, 0), private.ErrElsewhere)
+			require.ErrorIs(t, e.StopServing(s.at, 0), private.ErrElsewhere)
 			require.ErrorIs(t, s.commit(s.at.Epoch), private.ErrElsewhere)
 			require.NoError(t, s.commit(0))
 			_, _, err := e.Manifest(s.at)
@@ -72,7 +72,7 @@ func TestSealDrainsAPartition(t *testing.T) {
 	for _, acked := range []bool{true, false} {
 		inMove(t, acked, func(s *moveSource) {
 			d, start := s.mustConsume("t"), s.w.Now()
-			sealed := s.start(func(e *core) { require.NoError(t, e.Seal(s.at, grace)) })
+			sealed := s.start(func(e *core) { require.NoError(t, e.StopServing(s.at, grace)) })
 			s.sleep(grace / 4)
 			if s.requireHalted(); acked {
 				require.NoError(t, s.ack(d))
@@ -95,7 +95,7 @@ func TestSealDrainsAPartition(t *testing.T) {
 		s.sleep(time.Millisecond)
 		s.call(func(e *core) {
 			start := e.env.Now()
-			require.NoError(t, e.Seal(s.at, 0))
+			require.NoError(t, e.StopServing(s.at, 0))
 			require.GreaterOrEqual(t, e.env.Now().Sub(start), 50*time.Millisecond)
 			s.m.AimFault(sim.FailEIO, sim.OpOpen, named("p00000"))
 			_, _, err := e.Manifest(s.at)
@@ -137,7 +137,7 @@ func TestDepartedPartitionSavesItsAcks(t *testing.T) {
 		require.ErrorIs(t, inTopic(), ErrNotPlaced)
 		s.call(func(e *core) {
 			require.ErrorIs(t, s.commit(0), private.ErrElsewhere)
-			require.ErrorIs(t, e.Seal(s.at, 0), private.ErrElsewhere)
+			require.ErrorIs(t, e.StopServing(s.at, 0), private.ErrElsewhere)
 		})
 		state, _, err := committer.Recover(s.partitionDir(), identityOf(s.partition()), 3)
 		require.NoError(t, err)
@@ -254,7 +254,7 @@ func TestSealCostsNoDelivery(t *testing.T) {
 				Visibility: new(time.Second), MaxDeliveries: new(1), DeadLetterTopic: new("dead"),
 			})
 			if s.mustConsume("t"); sealed {
-				s.call(func(e *core) { require.NoError(t, e.Seal(s.at, 0)) })
+				s.call(func(e *core) { require.NoError(t, e.StopServing(s.at, 0)) })
 			}
 			s.decide(metastore.CancelMove(s.at))
 			s.sleep(3 * time.Second)

@@ -309,7 +309,7 @@ func TestDeleteAfterAnIncompletePurge(t *testing.T) {
 			}
 			l.m.ClearFaults()
 			l.call(func(e *core) { require.NoError(t, e.DeleteTopic("t")) })
-			require.Contains(t, l.events, event.DirQuarantined{Name: "t", Stale: stale})
+			require.Contains(t, l.events, event.DirMarkedStale{Name: "t", Stale: stale})
 			l.m.CrashProcess()
 			l.mustBoot()
 			l.sleep(time.Second)

@@ -295,7 +295,7 @@ func (f *found) observe(v Event) {
 		}
 	case event.FrontierClamped, event.FrontierJumped, dispatch.RecordHeld, dispatch.DispatchStalled, dispatch.DispatchFailed:
 		f.loud = append(f.loud, v)
-	case event.DirQuarantined:
+	case event.DirMarkedStale:
 		f.quarantined = append(f.quarantined, v)
 	case dispatch.SpillBegan:
 		f.parked = true

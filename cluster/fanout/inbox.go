@@ -56,8 +56,8 @@ func (in *inbox) store(m *wire.Copy) (wire.Copied, error) {
 	if err != nil {
 		return wire.Copied{}, err
 	}
-	receipt, err := in.fanout.engine.CommitHere(routing.Commit{At: at, Records: m.Records})
-	duplicates := receipt.Had
+	result, err := in.fanout.engine.CommitHere(routing.Commit{At: at, Records: m.Records})
+	duplicates := result.Had
 	if err == nil && len(duplicates) > 0 {
 		err = in.storeCollisions(at, m.Records, duplicates)
 	}

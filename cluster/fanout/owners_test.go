@@ -167,7 +167,7 @@ func TestFeedOutlastsAFailedHandover(t *testing.T) {
 		f.at = owner
 		f.must(f.detach)
 		owner.Do(func(n *node.Node) { // early, since the group steps down right after it seals
-			n.Engine.Replica(n.State().Placement("parent").Of(0).Group).Seal()
+			n.Engine.Replica(n.State().Placement("parent").Of(0).Group).PrepareHandover()
 			require.False(t, fanout.MayHaveMoved(n.Fanout, f.firstAddress()))
 		})
 		f.attachFar()

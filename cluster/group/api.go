@@ -96,8 +96,9 @@ type StateMachine interface {
 	Lead(l *Leadership) error
 	// Tick is called every 100 ms between Lead and StepDown.
 	Tick()
-	// Seal precedes StepDown in a graceful handover. It stops serving and proposes the final state.
-	Seal()
+	// PrepareHandover precedes StepDown in a graceful handover. It stops serving and proposes the
+	// final state.
+	PrepareHandover()
 	// StepDown stops serving. Lead may follow, even in the same term.
 	StepDown()
 

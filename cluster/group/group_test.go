@@ -754,7 +754,7 @@ func TestHandoverUndoesNothing(t *testing.T) {
 			func(old *member) { r.move(0, slices.Index(names, old.Name())) },
 		} {
 			old := r.leader(0)
-			old.toys[0].atNext("Seal", func() { old.sleep(2 * tick) })
+			old.toys[0].atNext("PrepareHandover", func() { old.sleep(2 * tick) })
 			cause(old)
 			r.awaitSuccessor(old, 5*time.Second)
 			r.awaitConverged()
@@ -786,7 +786,7 @@ func TestLeaderResumesAtOnceIfItsSuccessorStops(t *testing.T) {
 	scenario(t, func(r *rig) {
 		r.prefer("a", "a")
 		next, _ := r.followers()
-		await := r.leader(0).holdUp("Seal", tick)
+		await := r.leader(0).holdUp("PrepareHandover", tick)
 		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
 		await()
 		began := r.w.Now()
@@ -825,7 +825,7 @@ func TestResignWhileTakingOver(t *testing.T) {
 func TestLeaderResumesIfItsSuccessorDies(t *testing.T) {
 	scenario(t, func(r *rig) {
 		next, _ := r.followers()
-		r.leader(0).toys[0].atNext("Seal", func() { next.PowerLoss() })
+		r.leader(0).toys[0].atNext("PrepareHandover", func() { next.PowerLoss() })
 		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
 		r.await("the handover", electionTimeout, func() bool { return !next.up() })
 		began := r.w.Now()
@@ -1287,7 +1287,7 @@ func TestStuckFullFollowerIsTrimmed(t *testing.T) {
 func TestOnlyAFollowerWithALeaderIsTrimmed(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m := r.leader(0)
-		m.toys[0].atNext("Seal", func() {
+		m.toys[0].atNext("PrepareHandover", func() {
 			r.w.Net().Isolate(m.Name())
 			m.full = true
 		})

@@ -145,12 +145,12 @@ func TestHandoverDuringLead(t *testing.T) {
 		r.e.Sleep(2 * tick)
 		r.check(!next.node.Leader(0).Live, "a leader is announced before it serves")
 		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
-		m.holdUp("Seal", 5*tick)()
+		m.holdUp("PrepareHandover", 5*tick)()
 		r.await("the next leader", 5*electionTimeout, func() bool { return r.leader(0) == next })
 	})
 }
 
-// The placement changes during a handover whose successor dies. Seal ends early, or so late that
+// The placement changes during a handover whose successor dies. PrepareHandover ends early, or so late that
 // Raft's transfer outlasts the handover, or after the handover has been called off. Raft takes no
 // proposal during its transfer.
 func TestPlacementChangesDuringAHandover(t *testing.T) {
@@ -159,7 +159,7 @@ func TestPlacementChangesDuringAHandover(t *testing.T) {
 			m := r.leader(0)
 			next, _ := r.followers()
 			r.produce()
-			await := m.holdUp("Seal", seal)
+			await := m.holdUp("PrepareHandover", seal)
 			r.change(0, func(p *Placement) { p.Preferred = next.Name() })
 			await()
 			next.PowerLoss()
@@ -181,7 +181,7 @@ func TestEndedLeadershipStaysInDoubt(t *testing.T) {
 		m := r.leader(0)
 		l := m.toys[0].l
 		next, other := r.followers()
-		await := m.holdUp("Seal", 2*handoverTimeout)
+		await := m.holdUp("PrepareHandover", 2*handoverTimeout)
 		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
 		await()
 		m.Pause(doubtAfter + 4*tick)
@@ -236,7 +236,7 @@ func TestHowAnUnfitLeaderLeaves(t *testing.T) {
 				clear(m.toys[0].calls)
 				test.fault(r, m)
 				r.awaitSuccessor(m, test.noticed+3*electionTimeout)
-				handovers, seals := r.events[HandingOver]-before, m.toys[0].calls["Seal"]
+				handovers, seals := r.events[HandingOver]-before, m.toys[0].calls["PrepareHandover"]
 				r.check(handovers == test.handovers && seals == test.seals,
 					"%d handovers and %d seals", handovers, seals)
 				m.SetLatency(sim.Latency{})

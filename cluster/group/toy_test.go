@@ -343,9 +343,9 @@ func (t *toy) Tick() {
 	}
 }
 
-func (t *toy) Seal() {
+func (t *toy) PrepareHandover() {
 	t.sealed = true
-	t.enter("Seal")
+	t.enter("PrepareHandover")
 	t.injectFault(rare)
 	t.Tick()
 }

@@ -41,7 +41,7 @@
 //	V2  Each stream names its intended server, so an empty volume never votes on behalf of an
 //	    earlier one.
 //	V3  An older copy of a volume is also a new server. Only the operator can know that for sure
-//	    ([Restored]). As a safety net, a server stops if a peer has seen it further ahead.
+//	    ([MarkRestored]). As a safety net, a server stops if a peer has seen it further ahead.
 //	V4  Only the first initial member bootstraps a cluster, once the others report being empty.
 //	    An unreachable node is assumed to have data. All initial members vote from the start.
 //	V5  A new volume is ready once every live member knows that it is a voter.

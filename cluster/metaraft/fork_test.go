@@ -126,14 +126,14 @@ func TestForkRemedies(t *testing.T) {
 	remedies := map[string]func(*cluster){
 		"other0": func(c *cluster) {
 			c.stop(2)
-			require.NoError(c.t, Restored(c.dir(2)))
+			require.NoError(c.t, MarkRestored(c.dir(2)))
 		},
 		"new": func(c *cluster) {
 			c.crash(0, 1, 2)
 			_, err := Recover(c.dir(2))
 			require.NoError(c.t, err)
-			require.NoError(c.t, Restored(c.dir(0)))
-			require.NoError(c.t, Restored(c.dir(1)))
+			require.NoError(c.t, MarkRestored(c.dir(0)))
+			require.NoError(c.t, MarkRestored(c.dir(1)))
 		},
 	}
 	for survivor, remedy := range remedies {

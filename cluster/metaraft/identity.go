@@ -32,7 +32,8 @@ const (
 )
 
 // ErrFenced means that the data directory must not serve again: another volume has replaced it, or
-// it is a copy of a running one. The verdict is durable, and only [Restored] or [Recover] lifts it.
+// it is a copy of a running one. The verdict is durable, and only [MarkRestored] or [Recover] lifts
+// it.
 var ErrFenced = errors.New("this data directory is fenced")
 
 func fencedError(reason string) error {

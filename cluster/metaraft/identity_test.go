@@ -62,7 +62,7 @@ func TestReplacedVolumeStaysFencedUntilRestored(t *testing.T) {
 		c.crash(1)
 		c.requireFenced(2, "was replaced")
 
-		require.NoError(t, Restored(c.dir(2)))
+		require.NoError(t, MarkRestored(c.dir(2)))
 		c.start(0, 1, 2)
 		c.agree("a")
 	})

@@ -95,10 +95,10 @@ func summarize(dir string) (Summary, error) {
 	return s, nil
 }
 
-// Restored declares that a data directory is an older copy, or that its metadata is corrupt (V3).
-// On its next start the node joins as a new server and fetches the metadata from the leader.
-// Messages are untouched. Restored fails with [vfs.ErrLocked] if the node is running.
-func Restored(dataDir string) error {
+// MarkRestored declares that a data directory is an older copy, or that its metadata is corrupt
+// (V3). On its next start the node joins as a new server and fetches the metadata from the leader.
+// Messages are untouched. MarkRestored fails with [vfs.ErrLocked] if the node is running.
+func MarkRestored(dataDir string) error {
 	dir := filepath.Join(dataDir, raftDir)
 	if !exists(dir) && !exists(filepath.Join(dataDir, topicsDir)) {
 		return fmt.Errorf("%s is not a node's data directory", dataDir)
@@ -111,7 +111,7 @@ func Restored(dataDir string) error {
 
 // Recover makes a data directory the only server of a new cluster, keeping all its metadata (V6).
 // Use it when a majority of volumes is permanently lost. The other nodes join with an empty
-// directory, or after [Restored]. Recover fails with [vfs.ErrLocked] if the node is running.
+// directory, or after [MarkRestored]. Recover fails with [vfs.ErrLocked] if the node is running.
 func Recover(dataDir string) (kept Summary, err error) {
 	err = renew(dataDir, Config{}.withDefaults(), func() (initialState, error) {
 		if kept, err = Describe(dataDir); err != nil {
@@ -268,7 +268,7 @@ func adopt(dataDir string, c Config) (volume, error) {
 		err = fmt.Errorf("the data directory belongs to the node %q, and this is %q", v.Node, c.NodeID)
 	case v.Outdated:
 		c.Logger.Warn("metastore: the data directory is an older copy; it joins as a new server")
-		err = Restored(dataDir)
+		err = MarkRestored(dataDir)
 	}
 	if err != nil {
 		return v, err

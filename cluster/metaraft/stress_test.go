@@ -72,7 +72,7 @@ func (w *nemesis) strike() {
 
 func (w *nemesis) restore(i int) {
 	w.backups[i]()
-	require.NoError(w.t, Restored(w.dir(i)))
+	require.NoError(w.t, MarkRestored(w.dir(i)))
 }
 
 // lose replaces a volume, often while one node lags and the third is down. As in a rolling

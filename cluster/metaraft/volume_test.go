@@ -42,7 +42,7 @@ func TestWipedVoter(t *testing.T) {
 			c.crash(0)
 			if c.wipe(2); restored {
 				restore()
-				require.NoError(t, Restored(c.dir(2)))
+				require.NoError(t, MarkRestored(c.dir(2)))
 			}
 			c.start(1, 2)
 			time.Sleep(aWhile)
@@ -80,7 +80,7 @@ func TestRecover(t *testing.T) {
 		c.create(1, "a")
 		_, err := Recover(c.dir(1))
 		require.ErrorIs(t, err, vfs.ErrLocked)
-		require.ErrorIs(t, Restored(c.dir(1)), vfs.ErrLocked)
+		require.ErrorIs(t, MarkRestored(c.dir(1)), vfs.ErrLocked)
 		c.crash(1)
 		c.create(2, "unknown-to-n1")
 		c.wipe(0)
@@ -94,7 +94,7 @@ func TestRecover(t *testing.T) {
 		c.start(0, 1)
 		c.create(1, "after")
 		c.requireFenced(2, "narad cluster restored")
-		require.NoError(t, Restored(c.dir(2)))
+		require.NoError(t, MarkRestored(c.dir(2)))
 		c.start(2)
 		c.agree()
 		require.Equal(t, []string{"a", "after"}, c.store(2).State().TopicNames())
@@ -109,7 +109,7 @@ func TestAllVolumesRestored(t *testing.T) {
 		c.crash(1, 2)
 		c.wipe(0)
 		for _, i := range []int{1, 1, 2} {
-			require.NoError(t, Restored(c.dir(i)))
+			require.NoError(t, MarkRestored(c.dir(i)))
 		}
 		c.start(0, 1, 2)
 		time.Sleep(aWhile)
@@ -132,7 +132,7 @@ func TestInterruptedRenewal(t *testing.T) {
 		for steps := range undo {
 			before := c.store(2).Self()
 			c.crash(2)
-			require.NoError(t, Restored(c.dir(2)))
+			require.NoError(t, MarkRestored(c.dir(2)))
 			for _, u := range undo[:steps+1] {
 				require.NoError(t, os.Rename(filepath.Join(c.dir(2), u[0]), filepath.Join(c.dir(2), u[1])))
 			}

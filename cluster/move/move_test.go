@@ -157,7 +157,7 @@ func TestCancelledMoveKeepsLeases(t *testing.T) {
 		s.whenSealed(s.isolate(s.target))
 		require.NoError(t, s.propose(metastore.CancelMove(first)))
 		s.Sleep(100 * time.Millisecond)
-		late := s.source.Try(func(n *node.Node) error { return n.Engine.Seal(first, 0) })
+		late := s.source.Try(func(n *node.Node) error { return n.Engine.StopServing(first, 0) })
 		require.ErrorIs(t, late, private.ErrElsewhere) // RequestNamesEpoch
 		require.NoError(t, s.ack(s.source, open))
 	})

@@ -113,7 +113,7 @@ func (m *Mover) serveSeal(r *rpc.Request) (wire.Message, error) {
 	}
 	s.sealed.Store(true)
 	m.env.Point("move: seal admitted, partition not sealed")
-	if err := m.node.Engine.Seal(s.at, Grace); err != nil {
+	if err := m.node.Engine.StopServing(s.at, Grace); err != nil {
 		return nil, err
 	}
 	return s.manifest()

@@ -56,7 +56,7 @@ func (a *app) restoredCommand() *cobra.Command {
 next start the node rejoins as a new server and fetches the metadata from its peers. Its messages
 are kept, and replicated ones are brought up to date. See docs/operations/recovery.md.`,
 	}, func(dir string) error {
-		if err := metaraft.Restored(dir); err != nil {
+		if err := metaraft.MarkRestored(dir); err != nil {
 			return err
 		}
 		if _, err := os.Stat(filepath.Join(dir, groups.DirName)); err == nil {

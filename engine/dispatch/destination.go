@@ -76,7 +76,7 @@ type Destination interface {
 	// success they have been fsynced, read back and made visible (LOG-05). On error they may or may
 	// not have been stored. The dispatcher reuses their memory afterwards. An empty commit probes
 	// whether the destination is accepting records.
-	Commit(records []segment.Record) (segment.Receipt, error)
+	Commit(records []segment.Record) (segment.CommitResult, error)
 	// Find returns the records that the destination already has, in input order.
 	Find(records []segment.Record) ([]segment.Stored, error)
 	// Reach returns where the destination is now.

@@ -68,7 +68,7 @@ func (d *target) Find(records []segment.Record) (had []segment.Stored, err error
 	return had, d.failing
 }
 
-func (d *target) Commit(records []segment.Record) (segment.Receipt, error) {
+func (d *target) Commit(records []segment.Record) (segment.CommitResult, error) {
 	d.offered += len(records)
 	if len(records) > 0 {
 		d.batches = append(d.batches, len(records))
@@ -79,15 +79,15 @@ func (d *target) Commit(records []segment.Record) (segment.Receipt, error) {
 	d.rig.inside--
 	had, err := d.Find(records)
 	if err != nil {
-		return segment.Receipt{}, err
+		return segment.CommitResult{}, err
 	}
-	receipt := segment.Receipt{Had: had, Base: int64(len(d.got))}
+	receipt := segment.CommitResult{Had: had, Base: int64(len(d.got))}
 	for _, r := range segment.Without(records, had) {
 		r.Payload = slices.Clone(r.Payload)
 		d.got = append(d.got, r)
 	}
 	if d.mute {
-		return segment.Receipt{}, errors.New("no response")
+		return segment.CommitResult{}, errors.New("no response")
 	}
 	if d.responded != nil {
 		d.responded()

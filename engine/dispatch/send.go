@@ -27,7 +27,7 @@ type commitBatch struct {
 // placement lists the records of a batch that one partition holds.
 type placement struct {
 	at Address
-	segment.Receipt
+	segment.CommitResult
 	stored []segment.Record // those newly stored, starting at offset Base
 }
 
@@ -105,8 +105,8 @@ func (d *Dispatcher) findAt(dest Destination, s *commitBatch) error {
 	had, err := d.traced(dest).Find(s.records)
 	d.noteReturn(s)
 	if err == nil {
-		receipt := segment.Receipt{Had: had}
-		s.placed = append(s.placed, placement{at: dest.Address(), Receipt: receipt})
+		result := segment.CommitResult{Had: had}
+		s.placed = append(s.placed, placement{at: dest.Address(), CommitResult: result})
 		s.records = segment.Without(s.records, had)
 		return nil
 	}
@@ -160,11 +160,11 @@ type tracedDestination struct {
 	d *Dispatcher
 }
 
-func (t tracedDestination) Commit(records []segment.Record) (segment.Receipt, error) {
+func (t tracedDestination) Commit(records []segment.Record) (segment.CommitResult, error) {
 	t.d.emit(CallBegan{At: t.Address(), Origins: originsOf(records)})
-	receipt, err := t.Destination.Commit(records)
+	result, err := t.Destination.Commit(records)
 	t.d.emit(CallEnded{err})
-	return receipt, err
+	return result, err
 }
 
 func (t tracedDestination) Find(records []segment.Record) ([]segment.Stored, error) {

@@ -23,10 +23,10 @@ func (u unplaced) Reach() Reach             { return Here }
 func (u unplaced) Owner() string            { return "" }
 func (u unplaced) Gathering(int)            {}
 
-func (u unplaced) Commit(records []segment.Record) (segment.Receipt, error) {
+func (u unplaced) Commit(records []segment.Record) (segment.CommitResult, error) {
 	dest, err := u.d.tryPlace(u)
 	if err != nil {
-		return segment.Receipt{}, err
+		return segment.CommitResult{}, err
 	}
 	return dest.Commit(records)
 }

@@ -36,9 +36,9 @@ type (
 		Incarnation base.Incarnation
 		Err         error
 	}
-	// DirQuarantined reports that the directory Name in topics/ was renamed to Stale, pending
+	// DirMarkedStale reports that the directory Name in topics/ was renamed to Stale, pending
 	// removal.
-	DirQuarantined struct{ Name, Stale string }
+	DirMarkedStale struct{ Name, Stale string }
 	// DirectoryKept reports that an orphaned directory in topics/ was quarantined, or that a spill
 	// log is held, because the metastore has neither its topic nor a topic tombstone. It is
 	// reported at every startup. If the topic reappears in the metastore, the next startup uses the
@@ -106,7 +106,7 @@ func (TopicPaused) IsEvent()       {}
 func (TopicDeleted) IsEvent()      {}
 func (TopicPurged) IsEvent()       {}
 func (RetireFailed) IsEvent()      {}
-func (DirQuarantined) IsEvent()    {}
+func (DirMarkedStale) IsEvent()    {}
 func (DirectoryKept) IsEvent()     {}
 func (PartitionKept) IsEvent()     {}
 func (StaleRemoved) IsEvent()      {}

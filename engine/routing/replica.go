@@ -138,8 +138,9 @@ type Replica interface {
 	Lead(Term) error
 	// Tick proposes the consumer state that has changed. A leader calls it every 100 ms.
 	Tick()
-	// Seal stops leases and acks, and proposes the final consumer state, before a handover.
-	Seal()
+	// PrepareHandover stops leases and acks, and proposes the final consumer state, before a
+	// handover.
+	PrepareHandover()
 	// StepDown stops serving, and drops all leases.
 	StepDown()
 	// Sequence must be called for every entry that the leader appends, in log order. It assigns

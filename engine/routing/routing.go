@@ -21,9 +21,9 @@ type Commit struct {
 	Abandoned func() bool
 }
 
-// Receipt is the response to a [Commit].
-type Receipt struct {
-	segment.Receipt
+// CommitResult is the response to a [Commit].
+type CommitResult struct {
+	segment.CommitResult
 	Awaited bool // consumers were waiting on the topic at the owner
 }
 
@@ -34,7 +34,7 @@ type Owners interface {
 	// Owner returns the node that a partition is assigned to, or "". It must not block.
 	Owner(dispatch.Address) string
 	// Send passes a commit to the owner. Its errors are those of a [dispatch.Destination].
-	Send(Commit) (Receipt, error)
+	Send(Commit) (CommitResult, error)
 }
 
 // Cluster is an engine's view of its cluster.

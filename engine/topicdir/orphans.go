@@ -145,7 +145,7 @@ func (t *Tree) MarkStale(name string, id base.Incarnation) error {
 		return err
 	}
 	if err == nil {
-		t.opts.Emit(event.DirQuarantined{Name: name, Stale: stale})
+		t.opts.Emit(event.DirMarkedStale{Name: name, Stale: stale})
 	}
 	t.RemoveLater(stale) // even if the sync failed, because a retry will not find the old name
 	return err

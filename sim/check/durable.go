@@ -156,7 +156,7 @@ func (n *Node) seeDurable(v engine.Event) {
 		n.removedDurably("directory removed", topicsPath+"/"+v.Stale)
 	case dispatch.Rerouted:
 		n.checkRerouteMarked(v)
-	case event.DirQuarantined:
+	case event.DirMarkedStale:
 		n.survives("INV-25", "directory renamed away", topicsPath+"/"+v.Stale, 0, 0)
 	}
 }

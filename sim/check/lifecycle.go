@@ -155,7 +155,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		n.purged(topicKey{v.Topic.Name, v.Old}, v.Topic)
 		n.topicGone(topicKey{v.Topic.Name, v.Old})
 		n.topic(v.Topic, n.now())
-	case event.DirQuarantined:
+	case event.DirMarkedStale:
 		n.nameVacated(v.Name)
 	case event.DirectoryKept:
 		n.checkKept(v)

@@ -37,7 +37,7 @@ func leasedBy(incarnation base.Incarnation, nonce, offset int64) engine.Event {
 // purged returns the events for purging a topic that has an open lease table.
 func purged() []engine.Event {
 	return []engine.Event{
-		event.TopicPurged{Old: "", Topic: again()}, event.DirQuarantined{Name: "t"},
+		event.TopicPurged{Old: "", Topic: again()}, event.DirMarkedStale{Name: "t"},
 		event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}),
 	}
 }
@@ -138,7 +138,7 @@ func TestIdleWhileTopicIsDeleted(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		see(stored(5), open(-1), event.TopicDeleted{Name: "t"})
 		see(event.LeaseTableDropped{Key: key, Why: event.DropIdle}, consumer(committer.Forgotten{Key: ckey}))
-		see(event.DirQuarantined{Name: "t"}, consumer(committer.Forgotten{Key: ckey}))
+		see(event.DirMarkedStale{Name: "t"}, consumer(committer.Forgotten{Key: ckey}))
 		require.True(t, n.parts[key].dropped)
 	}))
 }
@@ -151,7 +151,7 @@ func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 		see(stored(5), open(-1), event.TopicPurged{Topic: again()})
 		see(event.LeaseTableDropped{Key: key, Why: event.DropIdle}, consumer(committer.Forgotten{Key: ckey}))
 		require.False(t, n.parts[key].dropped)
-		see(open(-1), event.DirQuarantined{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
+		see(open(-1), event.DirMarkedStale{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
 		see(seeded(second))
 	}))
 }

@@ -224,7 +224,7 @@ func TestFailureForDeletedTopic(t *testing.T) {
 			require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 				see(found, event.Opened{})
 				see(events...)
-				see(event.DirQuarantined{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
+				see(event.DirMarkedStale{Name: "t"}, event.LeaseTableDropped{Key: key, Why: event.DropRetired}, consumer(committer.Forgotten{Key: ckey}))
 				w.Env().Sleep(200 * time.Millisecond)
 				n.Quiet(w.Now())
 			}))

@@ -70,7 +70,7 @@ func (e Event) words() string {
 			v.Topic.Name, v.Topic.ID, v.Old)
 	case event.TopicAltered:
 		return fmt.Sprintf("the settings of topic %s are durably changed", v.Topic.Name)
-	case event.DirQuarantined:
+	case event.DirMarkedStale:
 		return fmt.Sprintf("the directory of topic %s is renamed to %s", v.Name, v.Stale)
 	case event.DirectoryKept:
 		return fmt.Sprintf("the directory of %s is unknown to the metastore and is quarantined as %s",

@@ -352,7 +352,7 @@ func (r *run) restore(s step) {
 	backup.disk.PowerLoss(chance{})
 	time.Sleep(s.For / 2)
 	r.replaceVolume(m, s, func(volume) volume {
-		check(metaraft.Restored(backup.dir))
+		check(metaraft.MarkRestored(backup.dir))
 		return backup
 	})
 }
@@ -376,7 +376,7 @@ func (r *run) rotMetadata(s step) {
 		r.note("%s: byte %d of %s changes: %v", m.name, at, path, err)
 		if err != nil {
 			defer r.end(r.begin("restored", m, replaced))
-			check(metaraft.Restored(v.dir))
+			check(metaraft.MarkRestored(v.dir))
 		}
 	})
 	r.awaitMember(m)
@@ -496,7 +496,7 @@ func (r *run) loseMajority(all []*machine, s step) (faults []*fault) {
 			continue
 		}
 		if kept = append(kept, filesOf(v.disk)...); m != first {
-			check(metaraft.Restored(v.dir))
+			check(metaraft.MarkRestored(v.dir))
 		}
 	}
 	r.noteSurvivors(kept)

@@ -50,11 +50,11 @@ func (r *run) burst(rng *rand.Rand) {
 		if m.Key == nil {
 			m.Partition = &crowded
 		}
-		var patience time.Duration
+		var timeout time.Duration
 		if rng.IntN(8) == 0 && r.Plan != Calm { // there, every outcome must be known
-			patience = 1 + below(rng, 10*time.Millisecond)
+			timeout = 1 + below(rng, 10*time.Millisecond)
 		}
-		calls = append(calls, func() { r.sendInBurst(l, m, number, patience) })
+		calls = append(calls, func() { r.sendInBurst(l, m, number, timeout) })
 	}
 	for _, m := range []client.Outgoing{
 		{Topic: topic},
@@ -79,12 +79,12 @@ func (r *run) burst(rng *rand.Rand) {
 	callers.Wait()
 }
 
-// sendInBurst produces a valid message. With a positive patience it gives up after that time.
-func (r *run) sendInBurst(l *server, m client.Outgoing, number int, patience time.Duration) {
+// sendInBurst produces a valid message. With a positive timeout it gives up after that time.
+func (r *run) sendInBurst(l *server, m client.Outgoing, number int, timeout time.Duration) {
 	ctx := context.Background()
-	if patience > 0 {
+	if timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, patience)
+		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
 	call := r.clock()

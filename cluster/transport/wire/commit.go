@@ -64,7 +64,7 @@ func recordFields(c *Codec, records []segment.Record) {
 
 // Committed holds the offsets of a [Commit]'s records.
 type Committed struct {
-	segment.Receipt
+	segment.CommitResult
 	Awaited bool // consumers or tokens were waiting for the topic
 }
 

@@ -16,7 +16,7 @@ import (
 // Commit writes records to the log. No freeze or move can happen
 // between the epoch check and the end of the commit. A log that has failed permanently is dropped,
 // so that the next attempt recovers it from disk.
-func (p *Partition) Commit(c routing.Commit) (r segment.Receipt, err error) {
+func (p *Partition) Commit(c routing.Commit) (r segment.CommitResult, err error) {
 	if p.isDirect(c) {
 		return p.commitDirect(c)
 	}
@@ -58,7 +58,7 @@ func (p *Partition) isDirect(c routing.Commit) bool {
 // commitDirect is commit for the records of a direct produce. They are never sent again, so they
 // need no search for their origins, and concurrent producers can share a sync. An error from the
 // partition's files matches either dispatch.ErrNotStored or ErrOutcomeUnknown.
-func (p *Partition) commitDirect(c routing.Commit) (r segment.Receipt, err error) {
+func (p *Partition) commitDirect(c routing.Commit) (r segment.CommitResult, err error) {
 	notStored := func(err error) error { return fmt.Errorf("%w: %w", dispatch.ErrNotStored, err) }
 	if err := p.beginCommit(c.Epoch); IsRefusal(err) {
 		return r, notStored(err)

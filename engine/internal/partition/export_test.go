@@ -289,7 +289,7 @@ func (r *replica) Apply(entries []entry.Entry, from routing.Clock) error {
 	return r.apply(entries, from)
 }
 
-func (r *replica) CommitOnce(c routing.Commit) (receipt segment.Receipt, err error) {
+func (r *replica) CommitOnce(c routing.Commit) (receipt segment.CommitResult, err error) {
 	return r.commitOnce(c)
 }
 

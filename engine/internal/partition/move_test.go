@@ -95,7 +95,7 @@ func TestEventsOfAMove(t *testing.T) {
 		s.call(func(e *core) {
 			file := topicdir.Cursors{Cursors: []topicdir.Cursor{{Epoch: link.Epoch}}}
 			require.NoError(t, e.SaveCursors(p.Address(), 0, file, []uint32{1}))
-			require.NoError(t, e.Seal(s.at, 10*partition.DrainPoll))
+			require.NoError(t, e.StopServing(s.at, 10*partition.DrainPoll))
 		})
 		s.decide(metastore.CancelMove(s.at))
 		s.at.Epoch = s.c.meta.Placement("t").Of(0).Epoch

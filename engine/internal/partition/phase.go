@@ -15,7 +15,7 @@ import (
 //	                  ┌────────────── another volume owns it ───────────────────┐
 //	                  │                │               │              │         ▼
 //	         ┌──► Awaited ────────► Serving ──────► Frozen ──────► Sealed   Elsewhere
-//	         │         its directory   ▲     Seal      │   drained    │         │
+//	         │         its directory   ▲  StopServing  │   drained    │         │
 //	         │         is ready        └─── a higher epoch thaws it ──┘         │
 //	         └──────────────────── this volume owns it ─────────────────────────┘
 //

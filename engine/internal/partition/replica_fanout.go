@@ -23,11 +23,11 @@ import (
 // miss a record that is proposed but not yet applied. So the calls for one source take turns, and
 // each waits until its entry is applied. A wait that fails leaves the entry's fate unknown, but the
 // term has then ended, and the next leader applies all committed entries before it serves.
-func (r *replica) commitOnce(c routing.Commit) (receipt segment.Receipt, err error) {
+func (r *replica) commitOnce(c routing.Commit) (result segment.CommitResult, err error) {
 	p := r.p
 	t := r.tenure.Load()
 	if t == nil {
-		return receipt, private.ErrElsewhere
+		return result, private.ErrElsewhere
 	}
 	if len(c.Records) > 0 {
 		mu := r.sourceMutex(t, c.Records[0].Origin.Source())
@@ -36,25 +36,25 @@ func (r *replica) commitOnce(c routing.Commit) (receipt segment.Receipt, err err
 	}
 	log, err := p.OpenLog()
 	if err != nil {
-		return receipt, err
+		return result, err
 	}
-	receipt.Had, err = log.Find(c.Records)
+	result.Had, err = log.Find(c.Records)
 	if err != nil || c.Find {
-		return receipt, err
+		return result, err
 	}
 
-	records := slices.Clone(segment.Without(c.Records, receipt.Had))
+	records := slices.Clone(segment.Without(c.Records, result.Had))
 	if len(records) == 0 {
-		return receipt, nil
+		return result, nil
 	}
 	for i := range records {
 		records[i].CommittedMs = 0 // the leader assigns it
 	}
 	err = r.proposeAndApply(t, r.entry(entry.Records, 0).EncodeRecords(records))
 	if err == nil && p.Phase() == event.Retired {
-		return receipt, ErrRetired // Apply skips the entries of an incarnation that has ended
+		return result, ErrRetired // Apply skips the entries of an incarnation that has ended
 	}
-	return receipt, err
+	return result, err
 }
 
 // sourceMutex returns the mutex that orders the calls of commitOnce for a source.

@@ -25,8 +25,8 @@ const (
 	// maxBatchChanges keeps a ledger's batch within one entry, at under 400 bytes a change. A
 	// checkpoint takes the place of a larger one.
 	maxBatchChanges = 32 << 10
-	// sealTimeout is how long a handover waits for batches on their way to remote children.
-	sealTimeout = 500 * time.Millisecond
+	// handoverTimeout is how long a handover waits for batches on their way to remote children.
+	handoverTimeout = 500 * time.Millisecond
 )
 
 var errQuorumFull = fmt.Errorf("%w on a node that must store a copy", private.ErrDiskFull)
@@ -317,10 +317,10 @@ func (g *replicaGroup) Tick() {
 	}
 }
 
-// Seal implements [routing.Replica].
-func (g *replicaGroup) Seal() {
+// PrepareHandover implements [routing.Replica].
+func (g *replicaGroup) PrepareHandover() {
 	g.setTerm(nil)
-	until := g.shared.env.Now().Add(sealTimeout)
+	until := g.shared.env.Now().Add(handoverTimeout)
 	for _, r := range g.held() {
 		r.proposeLastCursors(until)
 	}

@@ -263,7 +263,7 @@ func TestHandoverUndoesNoAck(t *testing.T) {
 		a, b := old.mustConsume("t"), old.mustConsume("t")
 		old.call(func(e *core) {
 			require.NoError(t, e.Ack("t", b.Handle))
-			old.always(routing.Replica.Seal)
+			old.always(routing.Replica.PrepareHandover)
 			require.ErrorIs(t, e.Ack("t", a.Handle), private.ErrFrozen)
 		})
 		c.elect(1)
@@ -287,7 +287,7 @@ func TestHandoverShipsWhatFollowsAWaitingCheckpoint(t *testing.T) {
 			old.m.ClearFaults()
 			old.partition().Replica().Ship(led, 0, partition.FullBatch)
 			require.NotNil(t, led.Waiting(), "it has exceeded its number of chunks")
-			old.always(routing.Replica.Seal)
+			old.always(routing.Replica.PrepareHandover)
 		})
 		c.elect(1)
 		require.Empty(t, c.drain("t"))
@@ -301,7 +301,7 @@ func TestFollowerHasNothingToHandOverOrCount(t *testing.T) {
 			e.WatchHandovers(func(dispatch.Address, uint64, env.Instant) (topicdir.Cursors, bool) {
 				return topicdir.Cursors{}, true
 			})
-			e.Replica(1).Seal()
+			e.Replica(1).PrepareHandover()
 			require.Empty(t, c.log)
 			p := c.nodes[1].partition()
 			require.True(t, p.Halted() && !p.InDoubt())
@@ -416,7 +416,7 @@ func TestHandoverShipsTheLastCursors(t *testing.T) {
 			e.WatchHandovers(func(dispatch.Address, uint64, env.Instant) (topicdir.Cursors, bool) {
 				return last, true
 			})
-			e.Replica(1).Seal()
+			e.Replica(1).PrepareHandover()
 		})
 		found, err := topicdir.ReadCursors(c.elect(1).partitionDir())
 		require.NoError(t, err)

@@ -71,7 +71,7 @@ func (c *celery) await(n int) {
 		if done > last {
 			last, progress = done, time.Now()
 		}
-		require.Less(c.t, time.Since(progress), patience/2, "only %d of %d tasks have run", done, n)
+		require.Less(c.t, time.Since(progress), hangTimeout/2, "only %d of %d tasks have run", done, n)
 		time.Sleep(50 * time.Millisecond)
 	}
 }

@@ -26,8 +26,8 @@ var (
 
 func TestMain(m *testing.M) { testcluster.Main(m) }
 
-// patience bounds the wait for a client. Only a hang exceeds it.
-const patience = 10 * time.Minute
+// hangTimeout bounds the wait for a client. Only a hang exceeds it.
+const hangTimeout = 10 * time.Minute
 
 // needs skips the test unless it was asked for.
 func needs(t *testing.T) {
@@ -180,7 +180,7 @@ func (s *service) relay(client net.Conn, turn int) {
 // try runs a program to its end, and returns its output. It sees none of the user's own AWS
 // settings.
 func (s *service) try(command ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), hangTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Dir = s.dir
