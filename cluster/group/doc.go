@@ -2,6 +2,8 @@
 // opaque: a [StateMachine] gives them their meaning, and a [Placement] says which members should
 // hold a group.
 //
+// This package is not a stable API.
+//
 // # Tasks
 //
 // One mutex guards all Raft state. The task that brings an input (a proposal, a frame, a tick or a

@@ -1,6 +1,8 @@
 // Package health describes the state of nodes and partitions for operators. The command line and
 // the console both use it, so that they have the same words for the same state. "States" in
 // docs/reference/cli.md lists those words.
+//
+// This package is not a stable API.
 package health
 
 import (

@@ -1,6 +1,8 @@
 // Package metaraft implements [narad/internal/metastore.Replicated] on hashicorp/raft, for one node
 // or a cluster. It starts goroutines and uses the real clock, so the simulator never runs it.
 //
+// This package is not a stable API.
+//
 // A server only needs [Open] and the data directory:
 //
 //	meta, err := Open(dataDir, Config{NodeID: "n1", Logger: logger})

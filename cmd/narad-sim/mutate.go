@@ -40,7 +40,7 @@ resumes. Survivors are findings, not failures: the exit status is 1 only if a
 seed fails without a mutant. Run this inside the module; it needs the go command.
 See sim/mutants/README.md.`,
 		Example: `  narad-sim mutate --sample 200
-  narad-sim mutate --only wal,engine/take.go --runs node=300,rot=50
+  narad-sim mutate --only wal,engine/internal/partition/take.go --runs node=300,rot=50
   narad-sim mutate --diff main
   narad-sim mutate --only wal --survey-only --tests .  # what does nothing check?
   narad-sim mutate --only ID -- --seed 42 --explain   # simulate with one mutant`,

@@ -1,6 +1,8 @@
 // Package age computes a lower bound on the age of stored messages despite wall clock jumps, so
 // that retention never removes a message early. [Clock] tracks the jumps, [Mark] persists them
 // across restarts, and [Shift] corrects for partitions moved from another node.
+//
+// This package is not a stable API.
 package age
 
 import (

@@ -1,5 +1,7 @@
 // Package dispatch moves accepted messages from the ingress WAL to their partitions.
 //
+// This package is not a stable API.
+//
 // The dispatcher reads the WAL in order, keeps a queue per destination, and commits each queue in
 // batches. A destination that is failing, hung or full does not hold up the others. The dispatcher
 // also advances the WAL's checkpoint, which lets the WAL remove old segments.

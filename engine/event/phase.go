@@ -5,7 +5,8 @@ import (
 	"narad/internal/metastore"
 )
 
-// Phase is the state of a partition on this node. engine/phase.go has the transition diagram.
+// Phase is the state of a partition on this node. engine/internal/partition/phase.go has the
+// transition diagram.
 type Phase uint32
 
 // Values of Phase. The engine relies on Serving < Frozen < Sealed.

@@ -3,6 +3,8 @@
 // delay. A plain partition remembers the acks above its frontier; a ledger remembers the messages
 // that are not settled yet, so one that stays open for a year holds back no other.
 //
+// This package is not a stable API.
+//
 //	log ─ intake ─► delayed ─ due ─► ready ─ Take ─► leased ─ ack ─► settled
 //	     (the mark)  │ ▲  ▲                            │ │
 //	           spill │ │  └───────── failure ──────────┘ └─ last failure ─► dying ─► settled

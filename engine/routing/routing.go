@@ -1,5 +1,7 @@
 // Package routing defines how an engine sends commits to partitions on other nodes. The engine
 // calls these interfaces and package cluster implements them.
+//
+// This package is not a stable API.
 package routing
 
 import (

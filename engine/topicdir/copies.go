@@ -106,6 +106,8 @@ func RemoveQuarantined(topic vfs.Dir, partition int32) error {
 
 // removeSpare ignores errors, because a file that cannot be deleted must not hold up a fill.
 // Package move removes the spare copies that it finds.
+//
+// This package is not a stable API.
 func (c Copy) removeSpare(topic vfs.Dir) { _ = vfs.RemoveAll(topic, c.Name()) }
 
 // CreateMarked durably creates a partition's directory with one empty file, named mark. The

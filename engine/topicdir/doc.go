@@ -2,6 +2,8 @@
 // renames and removes directories, and never looks inside a log. It also defines the small files
 // that travel with a partition: the fan-out cursors and a copy's manifest.
 //
+// This package is not a stable API.
+//
 //	topics/NAME                  a topic; served only for the incarnation in its incarnation file
 //	topics/NAME/p00003           a partition
 //	topics/NAME/p00003.KIND-7    a copy of that partition from epoch 7 (copies.go)

@@ -2,6 +2,8 @@
 // nothing about messages or the network. An [Entry] is either a local request or a token that
 // represents another node's consumers. A single [Pump] serves all queues.
 //
+// This package is not a stable API.
+//
 // An entry goes through these states:
 //
 //	        Join           Pop            Serve

@@ -3,6 +3,8 @@
 // server, parses requests, calls the broker and encodes the results. The broker holds no queue
 // state and does not run in the simulator.
 //
+// This package is not a stable API.
+//
 // A node has one [Broker], which all its fronts share, and each request has one [Call]:
 //
 //	call.Begin(b, client, conn)

@@ -1,5 +1,7 @@
 // Package config loads and validates a node's configuration.
 //
+// This package is not a stable API.
+//
 // Values come from defaults, the JSON file, the environment and the command line, in increasing
 // order of precedence. An empty environment variable counts as unset.
 //

@@ -2,6 +2,8 @@
 // observability. "narad serve" adds only flags, logging and signal handling, so a test that calls
 // [Run] starts exactly what ships.
 //
+// This package is not a stable API.
+//
 // Components open in a fixed order and close in reverse. Start with [daemon.openAll], which gives
 // that order and its reasons.
 package daemon

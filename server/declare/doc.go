@@ -1,5 +1,7 @@
 // Package declare reads a file of declared topics and SQS queues, and makes a server match it.
 //
+// This package is not a stable API.
+//
 //	topics:
 //	  orders: {retention: 3d, max-deliveries: 5, dead-letter: orders-dead}
 //	  orders-dead:

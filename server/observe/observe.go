@@ -1,6 +1,8 @@
 // Package observe connects a node's events to everything that reports on them: its metrics, its
 // event log, its console and its optional traces, each of which has a package below this one.
 //
+// This package is not a stable API.
+//
 // Nothing depends on the observer: a node behaves the same without it.
 package observe
 

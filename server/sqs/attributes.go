@@ -14,6 +14,8 @@ import (
 )
 
 // Package sqsqueue has the numeric queue attributes. The others are properties of the topic.
+//
+// This package is not a stable API.
 
 const (
 	policyName        = "Policy"

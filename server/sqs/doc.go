@@ -1,6 +1,8 @@
 // Package sqs serves Amazon SQS's API, so that its clients work unchanged. It is a front on package
 // broker, which authorizes, limits, routes and counts every request.
 //
+// This package is not a stable API.
+//
 // A queue is a topic with durable leases. CreateQueue also makes it delete acked messages. Queue
 // attributes that have no topic setting are kept in the topic's properties. A FIFO queue is an
 // ordered topic; see fifo.go.

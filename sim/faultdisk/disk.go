@@ -4,6 +4,8 @@
 // tested against a failing disk. It needs /dev/fuse and permission to mount; [Mount] reports if
 // either is missing.
 //
+// This package is not a stable API.
+//
 // It does not simulate power loss, but [MountObserved] reports every change, from which package
 // sim/crash derives the states that a power loss could leave.
 package faultdisk

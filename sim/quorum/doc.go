@@ -1,6 +1,8 @@
 // Package quorum is the simulator's model of the replicated metastore. The real one runs on
 // hashicorp/raft, whose goroutines and clocks the simulator cannot control.
 //
+// This package is not a stable API.
+//
 // A run has one [Quorum], the committed log. Each process opens a [Store], which implements
 // [metastore.Replicated]. The model sends no messages: it consults the simulated partitions,
 // crashes and pauses directly, and generates random delays.

@@ -1,5 +1,7 @@
 // Package systemtest runs whole nodes in virtual time. It contains only tests.
 //
+// This package is not a stable API.
+//
 // Each run starts the shipped daemon several times in a testing/synctest bubble, on a simulated
 // network and simulated disks, and drives it through the client while a seeded plan injects faults.
 // The seed fixes the plan but not the goroutine schedule, so a run does not replay exactly. See

@@ -3,6 +3,8 @@
 // clients observed. Optionally the disk fails for a while or fills up. This package is not a stable
 // API.
 //
+// This package is not a stable API.
+//
 // A cluster follows a [Plan] that kills, stops, freezes, partitions, wipes or replaces its nodes.
 // [Workers] run jobs through client.Work meanwhile, and have checks of their own (jobs.go).
 //

@@ -1,6 +1,8 @@
 // Package rpc makes calls between nodes over the sessions of an [env.Net]. The same code runs in
 // production and in the simulator.
 //
+// This package is not a stable API.
+//
 // A node dials each peer for its own calls, so two nodes have one session in each direction. Bulk
 // calls use a separate session, so that a copy never delays an ack. Each session has three tasks: a
 // reader, a writer that sends all queued frames at once, and a watcher that detects a silent peer.

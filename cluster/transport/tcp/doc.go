@@ -1,6 +1,8 @@
 // Package tcp connects a cluster's nodes through a single port on each. It provides [env.Net]
 // sessions for RPC and plain streams for Raft. The simulator replaces only this package.
 //
+// This package is not a stable API.
+//
 // Every connection uses TLS 1.3 and begins with this handshake:
 //
 //	dialler ──► proof of the secret, proof of the previous secret, purpose, own name, wanted name

@@ -1,6 +1,8 @@
 // Package wire defines the format that nodes exchange: frames, operations, statuses and messages.
 // It does no I/O and reads no clocks.
 //
+// This package is not a stable API.
+//
 // A message lists its fields once, in [Message.Fields]. The same list both encodes and decodes it,
 // so the two cannot diverge.
 //

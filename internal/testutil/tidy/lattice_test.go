@@ -21,22 +21,22 @@ NONE < internal/fifo, internal/minheap, internal/base, internal/invariant # gene
 env/vfs, internal/base < internal/statefile # formats of small files
 env/vfs < internal/openfiles # descriptors are counted regardless of content
 internal/base < internal/record # formats are fuzzed and read without an environment
-env/vfs, internal/fifo, internal/minheap < env # the seam between the queue and the OS or simulator
+env/vfs < env # the seam between the queue and the OS or simulator
 env/vfs < env/vfs/vfstest # a conformance suite depends on no implementation
 env < env/envtest # a conformance suite depends on no implementation
 
 env, internal/record, internal/invariant < wal, segment # each log owns its files; siblings meet in dispatch and engine only
-env, internal/record, internal/invariant < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
+env, internal/record, internal/invariant, internal/minheap < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
 inflight < engine/ledger # it decides what is due, and never reads a message
 env, internal/base < internal/metastore # metadata is independent of message storage
-env, internal/invariant < engine/waitqueue, engine/age # waiters and message ages depend only on tasks and clocks
+env, internal/invariant, internal/fifo < engine/waitqueue, engine/age # waiters and message ages depend only on tasks and clocks
 NONE < server/internal/admit # it counts units, whatever the resource
 server/internal/admit < server/broker/schema # documents and messages are plain bytes
 NONE < internal/secretbox, server/broker/auth/sigv4 # cryptography knows no users or remotes
 internal/metastore, server/internal/admit, internal/secretbox, server/broker/auth/sigv4 < server/broker/auth # users and grants are independent of HTTP
 internal/metastore < internal/metastore/metastoretest # a conformance suite depends on no implementation
 internal/metastore < cluster/metaraft # uses real goroutines, sockets and clocks, so only binaries link it
-wal, segment, internal/statefile < engine/dispatch # it is unaware of topics, so a destination can be remote
+wal, segment, internal/statefile, internal/fifo < engine/dispatch # it is unaware of topics, so a destination can be remote
 wal, segment, engine/ledger, committer, internal/metastore, engine/waitqueue < engine/event # the engine's parts report without importing it
 engine/event, engine/age, internal/statefile < engine/topicdir # directories follow the metastore, not requests
 engine/dispatch, internal/metastore < engine/routing # the engine and the cluster meet through its interfaces

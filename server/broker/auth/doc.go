@@ -1,5 +1,7 @@
 // Package auth authenticates requests and authorizes users' actions.
 //
+// This package is not a stable API.
+//
 // # Rules
 //
 //	A1  The first check of a password runs bcrypt. Later ones take microseconds: see Credentials.

@@ -1,5 +1,7 @@
 // Package brokertest checks that a front enforces the broker's grants, revocations and limits. The
 // same suite runs against the broker itself and against each front, so that they cannot differ.
+//
+// This package is not a stable API.
 package brokertest
 
 import (

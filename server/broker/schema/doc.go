@@ -1,6 +1,8 @@
 // Package schema validates messages against JSON Schema. It also validates the schema documents
 // themselves, and checks that a new version accepts everything the old one did.
 //
+// This package is not a stable API.
+//
 // # Invariants
 //
 //	S1  Validation stops once it exceeds a budget of CPU and memory, or its context is cancelled.

@@ -1,5 +1,7 @@
 // Package terms has the words that people use for settings, on the command line and in a file of
 // declared topics: "retention" of "7d" where the API has "retention_ms" of 604800000.
+//
+// This package is not a stable API.
 package terms
 
 import (

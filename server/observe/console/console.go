@@ -1,6 +1,8 @@
 // Package console serves the web console at /status: its static files, and the JSON that they
 // display.
 //
+// This package is not a stable API.
+//
 // Each node can report on its own partitions and vitals, which it reads from package metrics. While
 // a console is open, the node that serves it asks its peers for their reports, at most once a
 // second however many users there are. That is one call per peer, where describing each topic would

@@ -1,5 +1,7 @@
 // Package eventlog turns a node's typed events into log lines for its operator.
 //
+// This package is not a stable API.
+//
 // Logging never delays the node. The engine emits events while holding locks, so [Log] queues them
 // for a goroutine of its own, and [Output] buffers the text for a reader that may be slow or gone.
 // When either falls behind, it drops lines and later logs how many.

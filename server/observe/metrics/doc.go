@@ -1,6 +1,8 @@
 // Package metrics exports a node's Prometheus series. It counts typed events from the engine and
 // request reports from the server, and polls for the state that no event reports.
 //
+// This package is not a stable API.
+//
 // # From event to series
 //
 // The engine emits events while holding locks, so Listen must be fast: it looks up the topic and

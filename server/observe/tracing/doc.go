@@ -11,4 +11,6 @@
 // recorded.
 //
 // Tracing is off unless the standard OTEL_* environment variables turn it on.
+//
+// This package is not a stable API.
 package tracing

@@ -1,6 +1,8 @@
 // Package inspect reads a data directory without a server, describes its files and locates
 // corruption to the byte. The `narad inspect` command prints its report.
 //
+// This package is not a stable API.
+//
 // # Invariants
 //
 //	N1  Inspection changes nothing. Every file and directory is opened through [vfs.ReadOnly].

@@ -1,5 +1,7 @@
 // Package repair makes a stopped node accept a loss that it would otherwise refuse to run with.
 //
+// This package is not a stable API.
+//
 // Package inspect finds the damage. Each repair changes only the files that prove the loss, such as
 // a log's bounds or one entry of the clean mark, and deletes no message. An interrupted repair
 // leaves some of that proof in place, so the next plan includes the rest.

@@ -1,6 +1,8 @@
 // Package salvage finds the data that a node has kept for its operator, and reads the unacked
 // messages in it. It works without a metastore, and modifies nothing.
 //
+// This package is not a stable API.
+//
 // When in doubt it repeats a message: a record counts as acked only if a file with a valid checksum
 // says so.
 package salvage

@@ -3,6 +3,8 @@
 // Package probe is the run-time half of automatic mutation. Only instrumented copies of the source
 // import it; see package mutants.
 //
+// This package is not a stable API.
+//
 // It takes its orders from the environment and reports through a mapped file, so that any program
 // or test can be instrumented without a change to its main function.
 package probe

@@ -1,6 +1,8 @@
 // Package sigv4 verifies requests that are signed with AWS Signature Version 4 in the Authorization
 // header. Presigned URLs and unsigned or streamed payloads are not supported.
 //
+// This package is not a stable API.
+//
 // A signature proves that the sender knows a secret, and covers the method, path, query, body and
 // some headers. It hides nothing, and whoever sees a request can replay it for [MaxSkew].
 package sigv4
