@@ -14,7 +14,6 @@ import (
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
 	"narad/engine/private"
-	"narad/engine/routing"
 	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"

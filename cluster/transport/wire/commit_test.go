@@ -23,7 +23,7 @@ var (
 		Topic: "orders", Incarnation: "5e1f", Epoch: 1, Find: true,
 		Records: []segment.Record{{Origin: record.Origin{Log: 7, Seq: 90}}},
 	})
-	_ = sample("committed", &Committed{Awaited: true, Receipt: segment.CommitResult{
+	_ = sample("committed", &Committed{Awaited: true, CommitResult: segment.CommitResult{
 		Base: 12, Had: []segment.Stored{{Origin: record.Origin{Log: 7, Seq: 90}, Offset: 4}},
 	}})
 )
