@@ -28,8 +28,8 @@ import (
 
 // The tests of package partition use a generated copy of this file and of cluster_lab_test.go. They
 // cannot share a package instead, because it would import the engine, whose own tests could then
-// not import it. So both files may use only exported names, core, envOf and hostOf. After a change,
-// run "go generate ./engine/...".
+// not import it. So both files may use only the names that its helpers_test.go defines. After a
+// change, run "go generate ./engine/...".
 
 // lab is a simulated machine on which a test opens engines, in virtual time.
 type lab struct {

@@ -2,8 +2,6 @@
 
 package partition_test
 
-import . "narad/engine"
-
 import (
 	"cmp"
 	"errors"

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
@@ -30,8 +30,8 @@ func (l *lab) awaitCompacted(tombstones int64) {
 }
 
 // ackBehindALease leaves the message "open" leased, and acks m behind it.
-func (l *lab) ackBehindALease(m Message) {
-	l.send(Message{Payload: []byte("open")}, m)
+func (l *lab) ackBehindALease(m engine.Message) {
+	l.send(engine.Message{Payload: []byte("open")}, m)
 	l.mustConsume("t")
 	require.NoError(l.t, l.ack(l.mustConsume("t")))
 }
@@ -41,16 +41,16 @@ func TestTombstoneStandsForItsAck(t *testing.T) {
 	for file, tracked := range map[string]bool{committer.AheadFile: false, ledger.JournalName: true} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, Visibility: time.Hour, DeleteAcked: true, Tracked: tracked})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: time.Hour, DeleteAcked: true, Tracked: tracked})
 			l.m.SetFaults(sim.FaultPlan{SyncEIO: 1e6, Only: contains(file)})
-			l.ackBehindALease(Message{Payload: []byte(largeJob)})
+			l.ackBehindALease(engine.Message{Payload: []byte(largeJob)})
 			l.awaitCompacted(0)
 			l.m.ClearFaults()
 			l.awaitCompacted(1)
 			require.Less(t, l.requireKept(0, private.PinUnacked).Bytes, int64(300))
 			l.call(func(e *core) {
 				_, err := e.Replay("t", 0, 1)
-				require.ErrorIs(t, err, ErrOffsetGone)
+				require.ErrorIs(t, err, engine.ErrOffsetGone)
 				deleted, _ := private.ParseDeleted(err.Error())
 				require.EqualValues(t, 2, deleted.Next)
 			})
@@ -69,12 +69,12 @@ func TestTombstoneStandsForItsAck(t *testing.T) {
 // RCL-05, RCL-06: the open messages are in runs, and far outnumber the one that takes the space.
 func TestCompactionKeepsRunsAndIDs(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{LedgerEntries: ledger.MinCapacity}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, DedupWindow: time.Hour})
+		require.NoError(t, l.boot(engine.Options{LedgerEntries: ledger.MinCapacity}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, DedupWindow: time.Hour})
 		var want []string
 		for i := range 70 {
 			want = append(want, fmt.Sprint(i))
-			l.send(Message{Payload: []byte(want[i]), Delay: time.Minute})
+			l.send(engine.Message{Payload: []byte(want[i]), Delay: time.Minute})
 		}
 		job := withID("a", largeJob)
 		job.Key = []byte("key")
@@ -93,9 +93,9 @@ func TestCompactionKeepsRunsAndIDs(t *testing.T) {
 // RCL-03, RCL-09: a move holds payloads, and a silent node does not.
 func TestCompactionWaitsForAMove(t *testing.T) {
 	inMove(t, false, func(s *moveSource) {
-		s.alter("t", TopicPatch{DeleteAcked: new(true)})
+		s.alter("t", engine.TopicPatch{DeleteAcked: new(true)})
 		s.silent = "another"
-		s.lab.send(Message{Payload: []byte(largeJob)})
+		s.lab.send(engine.Message{Payload: []byte(largeJob)})
 		s.delivered()
 		s.awaitCompacted(0)
 		s.decide(metastore.CancelMove(s.at))
@@ -106,10 +106,10 @@ func TestCompactionWaitsForAMove(t *testing.T) {
 
 // RCL-06, RCL-09: each replica compacts, a fill copies tombstones, and a silent node pins nothing.
 func TestReplicasCompact(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Visibility: time.Hour, DeleteAcked: true})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Visibility: time.Hour, DeleteAcked: true})
 		leader := c.elect(0)
-		leader.ackBehindALease(Message{Payload: []byte(largeJob)})
+		leader.ackBehindALease(engine.Message{Payload: []byte(largeJob)})
 		for _, n := range c.nodes {
 			n.awaitCompacted(1)
 		}
@@ -126,10 +126,10 @@ func TestReplicasCompact(t *testing.T) {
 
 // RCL-06: a follower that cannot apply the acks compacts by those of its leader.
 func TestTrimCompacts(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", DeleteAcked: true, Tracked: true})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", DeleteAcked: true, Tracked: true})
 		leader, stuck := c.leader, c.nodes[1]
-		leader.lab.send(Message{Payload: []byte("open"), Delay: time.Hour}, Message{Payload: []byte(largeJob)})
+		leader.lab.send(engine.Message{Payload: []byte("open"), Delay: time.Hour}, engine.Message{Payload: []byte(largeJob)})
 		c.agree("t")
 		stuck.cut = true
 		leader.delivered()
@@ -150,10 +150,10 @@ func TestOfferWaitsForACompaction(t *testing.T) {
 	inMove(t, false, func(s *moveSource) {
 		s.decide(metastore.CancelMove(s.at))
 		s.at.Epoch = s.c.meta.Placement("t").Of(0).Epoch
-		s.alter("t", TopicPatch{DeleteAcked: new(true)})
+		s.alter("t", engine.TopicPatch{DeleteAcked: new(true)})
 		s.silent = "another"
 		s.w.Linger("segment: compacted file renamed, old one still in use", time.Minute)
-		s.lab.send(Message{Payload: []byte(largeJob)})
+		s.lab.send(engine.Message{Payload: []byte(largeJob)})
 		s.delivered()
 		s.c.await("the file is replaced", func() bool {
 			info, err := s.partitionDir().Stat(segment.File{}.Name())
@@ -170,11 +170,11 @@ func TestOfferWaitsForACompaction(t *testing.T) {
 }
 
 // ackJobsWithIDs acks n jobs with keys and IDs behind one that stays open, and returns them.
-func (l *lab) ackJobsWithIDs(n int) (jobs []Message) {
-	l.send(Message{Payload: []byte("open"), Delay: time.Hour})
+func (l *lab) ackJobsWithIDs(n int) (jobs []engine.Message) {
+	l.send(engine.Message{Payload: []byte("open"), Delay: time.Hour})
 	for i := range n {
 		key := sha512.Sum512(fmt.Append(nil, i))
-		jobs = append(jobs, Message{ID: fmt.Sprint(i), Key: key[:], Payload: []byte(largeJob[:100])})
+		jobs = append(jobs, engine.Message{ID: fmt.Sprint(i), Key: key[:], Payload: []byte(largeJob[:100])})
 	}
 	l.send(jobs...)
 	l.delivered()
@@ -187,7 +187,7 @@ func TestTombstonesDropIDsAfterTheWindow(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, DedupWindow: time.Minute})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, DedupWindow: time.Minute})
 			jobs := l.ackJobsWithIDs(500)
 			if restart {
 				stops["graceful"](l)
@@ -197,7 +197,7 @@ func TestTombstonesDropIDsAfterTheWindow(t *testing.T) {
 			l.sleep(90 * time.Second)
 			require.Less(t, l.first().View().Bytes, int64(5*len(jobs)))
 
-			l.alter("t", TopicPatch{DedupWindow: new(time.Hour)})
+			l.alter("t", engine.TopicPatch{DedupWindow: new(time.Hour)})
 			l.send(jobs[1], jobs[1])
 			require.Equal(t, string(jobs[1].Payload), l.delivered(), "the first becomes the original")
 		})
@@ -206,8 +206,8 @@ func TestTombstonesDropIDsAfterTheWindow(t *testing.T) {
 
 // RCL-05: a follower keeps the IDs until it has applied the repeats within their window.
 func TestLaggingReplicaKeepsIDs(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", DeleteAcked: true, DedupWindow: time.Minute})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", DeleteAcked: true, DedupWindow: time.Minute})
 		leader, lagging := c.leader, c.nodes[1]
 		jobs := leader.ackJobsWithIDs(500)
 		isSmall := func(n *peer) bool { return n.first().Log().Extent().Bytes < int64(5*len(jobs)) }

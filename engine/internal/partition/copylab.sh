@@ -4,7 +4,7 @@ set -eu
 for name in lab_test.go cluster_lab_test.go; do
 	{
 		printf '// Code generated from ../../%s. DO NOT EDIT.\n\n' "$name"
-		printf 'package partition_test\n\nimport . "narad/engine"\n'
+		printf 'package partition_test\n'
 		tail -n +2 "../../$name"
 	} >"$name"
 done

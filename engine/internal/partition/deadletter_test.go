@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/private"
@@ -18,12 +18,12 @@ import (
 )
 
 // dying rejects a message of topic t, which cannot be forwarded until resume is called.
-func (l *lab) dying(payload string) (d *Delivery, resume func()) {
+func (l *lab) dying(payload string) (d *engine.Delivery, resume func()) {
 	stalled := false
-	o := Options{SegmentBytes: 4 << 10, Stalled: func() bool { return stalled }}
+	o := engine.Options{SegmentBytes: 4 << 10, Stalled: func() bool { return stalled }}
 	require.NoError(l.t, l.boot(o))
 	l.retrying(5)
-	l.alter("t", TopicPatch{DurableLeases: new(true)})
+	l.alter("t", engine.TopicPatch{DurableLeases: new(true)})
 	l.produce("t", payload, strings.Repeat("x", 5<<10), "in the next segment")
 	d = l.mustConsume("t")
 	l.sleep(time.Second)
@@ -101,7 +101,7 @@ func TestRevivedDuringForwarding(t *testing.T) {
 			p.DropLog(p.Log())
 			envOf(e).Sleep(10 * time.Second)
 			resume()
-			for _, patch := range []TopicPatch{
+			for _, patch := range []engine.TopicPatch{
 				{MaxDeliveries: new(0), DeadLetterTopic: new("")},
 				{MaxDeliveries: new(5), DeadLetterTopic: new("dead")},
 			} {
@@ -139,7 +139,7 @@ func TestDeadLetterMeetsAMove(t *testing.T) {
 func TestReceiptOfADyingMessage(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		d, resume := l.dying("a")
-		require.ErrorIs(t, l.changeVisibility(d, 0), ErrMessageGone)
+		require.ErrorIs(t, l.changeVisibility(d, 0), engine.ErrMessageGone)
 		require.NoError(t, l.deleteMessage(d))
 		resume()
 		l.requireEmpty("dead", 5*time.Second)
@@ -151,7 +151,7 @@ func TestReceiptOfADyingMessage(t *testing.T) {
 func TestDyingMessageIsUnreadable(t *testing.T) {
 	for _, logClosed := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
-			o := Options{CacheBytes: 1, SegmentBytes: 4 << 10, IdleAfter: time.Second}
+			o := engine.Options{CacheBytes: 1, SegmentBytes: 4 << 10, IdleAfter: time.Second}
 			require.NoError(t, l.boot(o))
 			l.retrying(5)
 			l.produce("t", strings.Repeat("a", 5<<10))
@@ -170,7 +170,7 @@ func TestDyingMessageIsUnreadable(t *testing.T) {
 			}
 			l.apply(d, private.Action{Op: private.OpReject})
 			l.requireEmpty("dead", time.Minute)
-			failures := l.reported(func(v Event) bool { _, ok := v.(event.LedgerFailed); return ok })
+			failures := l.reported(func(v engine.Event) bool { _, ok := v.(event.LedgerFailed); return ok })
 			require.Len(t, failures, 1)
 			require.ErrorIs(t, failures[0].(event.LedgerFailed).Err, syscall.EIO)
 			require.Less(t, reads, 1000)
@@ -201,8 +201,8 @@ func TestDeadLetterMeetsAPurge(t *testing.T) {
 // RTY-09: a node whose membership has lapsed may not know that the dead-letter topic is gone.
 func TestLapsedMemberForwardsNothing(t *testing.T) {
 	inMove(t, true, func(s *moveSource) {
-		s.topic(TopicSpec{Name: "dead", Tracked: true})
-		s.alter("t", TopicPatch{MaxDeliveries: new(1), DeadLetterTopic: new("dead")})
+		s.topic(engine.TopicSpec{Name: "dead", Tracked: true})
+		s.alter("t", engine.TopicPatch{MaxDeliveries: new(1), DeadLetterTopic: new("dead")})
 		s.lapsed = true
 		s.apply(s.mustConsume("t"), private.Action{Op: private.OpReject})
 		s.sleep(2 * partition.LedgerBackoff)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
@@ -23,8 +23,8 @@ import (
 )
 
 // withID returns a message with an ID.
-func withID(id string, payload any) Message {
-	return Message{ID: id, Payload: fmt.Append(nil, payload)}
+func withID(id string, payload any) engine.Message {
+	return engine.Message{ID: id, Payload: fmt.Append(nil, payload)}
 }
 
 // delivered consumes and acks all of topic t, and returns the payloads other than the backlog's.
@@ -34,7 +34,7 @@ func (l *lab) delivered() string {
 	for {
 		d, err := l.consume("t", 2*time.Second)
 		if err != nil {
-			require.ErrorIs(l.t, err, ErrEmpty)
+			require.ErrorIs(l.t, err, engine.ErrEmpty)
 			return strings.Join(payloads, " ")
 		}
 		require.NoError(l.t, l.ack(d))
@@ -47,13 +47,13 @@ func (l *lab) delivered() string {
 // backlog keeps the intake of a tiny ledger from reaching the next messages.
 func (l *lab) backlog() {
 	for range 10 {
-		l.send(Message{Payload: []byte("backlog")})
+		l.send(engine.Message{Payload: []byte("backlog")})
 	}
 }
 
 func (l *lab) setDedup(window time.Duration, records int) {
 	l.call(func(e *core) {
-		_, err := e.AlterTopic("t", TopicPatch{DedupWindow: &window, DedupRecords: &records})
+		_, err := e.AlterTopic("t", engine.TopicPatch{DedupWindow: &window, DedupRecords: &records})
 		require.NoError(l.t, err)
 	})
 }
@@ -73,7 +73,7 @@ func TestDuplicateDoesNotRenewTheWindow(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: 25 * time.Second, DedupRecords: 4})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DedupWindow: 25 * time.Second, DedupRecords: 4})
 			for i := range 10 {
 				l.send(withID("refresh", i))
 				if l.sleep(10 * time.Second); restart {
@@ -90,8 +90,8 @@ func TestDuplicateDoesNotRenewTheWindow(t *testing.T) {
 func TestIdentityOfAMessage(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		messages := []Message{{}, {User: "eve"}, {Key: []byte("a")}, {Key: []byte("b")}, {Partition: Pin(0)}, {Key: []byte("a"), Partition: Pin(0)}}
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		messages := []engine.Message{{}, {User: "eve"}, {Key: []byte("a")}, {Key: []byte("b")}, {Partition: engine.Pin(0)}, {Key: []byte("a"), Partition: engine.Pin(0)}}
 		for i := range messages {
 			messages[i].ID, messages[i].Payload = "1", fmt.Append(nil, i)
 		}
@@ -105,7 +105,7 @@ func TestSettingsAtAcceptanceDecide(t *testing.T) {
 	for _, stage := range []string{"commit", "intake", "repair"} {
 		inWorld(t, func(l *lab) {
 			require.NoError(t, l.boot(tiny))
-			l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: 100 * time.Millisecond})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DedupWindow: 100 * time.Millisecond})
 			l.backlog()
 			if stage == "commit" {
 				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
@@ -137,9 +137,9 @@ func TestSettingsAtAcceptanceDecide(t *testing.T) {
 // after the damage. a and b share a frame.
 func TestCorruptOriginalSuppressesNothing(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		o := Options{LedgerEntries: ledger.MinCapacity, SegmentBytes: 4 << 10}
+		o := engine.Options{LedgerEntries: ledger.MinCapacity, SegmentBytes: 4 << 10}
 		require.NoError(t, l.boot(o))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.backlog()
 		l.sleep(time.Second)
 		l.send(withID("a", "rotten"), withID("b", strings.Repeat("b", 4<<10)))
@@ -159,9 +159,9 @@ func TestCorruptOriginalSuppressesNothing(t *testing.T) {
 // RTY-12, RCL-02: a corrupt record hides no earlier original, and does not keep its segment.
 func TestOriginalBeforeACorruptRecord(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		o := Options{SegmentBytes: 4 << 10}
+		o := engine.Options{SegmentBytes: 4 << 10}
 		require.NoError(t, l.boot(o))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: 30 * time.Second})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DedupWindow: 30 * time.Second})
 		for _, id := range []string{"a", "b", "c"} {
 			l.send(withID(id, strings.Repeat("rotten", 1<<10)))
 			require.NoError(t, l.ack(l.mustConsume("t")))
@@ -171,7 +171,7 @@ func TestOriginalBeforeACorruptRecord(t *testing.T) {
 		require.NoError(t, l.boot(o))
 		l.send(withID("a", "a2"))
 		require.Empty(t, l.delivered())
-		l.alter("t", TopicPatch{DeleteAcked: new(true)})
+		l.alter("t", engine.TopicPatch{DeleteAcked: new(true)})
 		l.sleep(time.Minute)
 		l.requireKept(4, "")
 	})
@@ -180,9 +180,9 @@ func TestOriginalBeforeACorruptRecord(t *testing.T) {
 // RTY-12: the intake waits for an original that it cannot read for now.
 func TestIntakeWaitsForAnUnreadableOriginal(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		o := Options{LedgerEntries: ledger.MinCapacity, SegmentBytes: 4 << 10}
+		o := engine.Options{LedgerEntries: ledger.MinCapacity, SegmentBytes: 4 << 10}
 		require.NoError(t, l.boot(o))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		for _, id := range []string{"a", "b"} {
 			l.send(withID(id, strings.Repeat("x", 5<<10)))
 			require.NoError(t, l.ack(l.mustConsume("t")))
@@ -216,7 +216,7 @@ func TestLimitOfARebuild(t *testing.T) {
 	}{{2, 0, nil}, {3, 2 * time.Minute, nil}, {3, 0, []event.DedupLimit{event.LimitRecords}}} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, Tracked: true})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, Tracked: true})
 			l.setDedup(time.Minute, 2)
 			l.send(delayed(c.stored, 0)...)
 			l.sleep(c.age + time.Second)
@@ -233,11 +233,11 @@ func TestLimitOfARebuild(t *testing.T) {
 func TestRebuildReadsABoundedLog(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it writes more than maxDedupBytes
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{Codec: CodecZstd}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		require.NoError(t, l.boot(engine.Options{Codec: engine.CodecZstd}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.call(func(e *core) {
-			large := segment.Record{Payload: make([]byte, MaxPayload)}
-			for range partition.MaxDedupBytes/MaxPayload + 1 {
+			large := segment.Record{Payload: make([]byte, engine.MaxPayload)}
+			for range partition.MaxDedupBytes/engine.MaxPayload + 1 {
 				_, err := l.first().Commit(routing.Commit{Records: []segment.Record{large}})
 				require.NoError(t, err)
 			}
@@ -252,7 +252,7 @@ func TestRebuildReadsABoundedLog(t *testing.T) {
 func TestExpiringOriginalSuppressesNothing(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Retention: time.Hour, DedupWindow: 24 * time.Hour})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Retention: time.Hour, DedupWindow: 24 * time.Hour})
 		l.send(withID("acked", 1))
 		require.Equal(t, "1", l.delivered())
 		l.send(withID("open", 2))
@@ -270,7 +270,7 @@ func TestExpiringOriginalSuppressesNothing(t *testing.T) {
 func TestCopiedVerdictsDropNothing(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		copied := func(id, key, payload string, distance int64) segment.Record {
 			a := segment.Attributes{ID: id, SentMs: l.m.Wall().UnixMilli(), Hash: record.HashID("", id)}
 			r := segment.Record{Key: []byte(key), Payload: []byte(payload), Fields: a.Append(nil)}
@@ -294,7 +294,7 @@ func TestCopiedVerdictsDropNothing(t *testing.T) {
 func TestDedupLimitsAreReported(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: time.Minute, DedupRecords: 2})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DedupWindow: time.Minute, DedupRecords: 2})
 		send := func(pause time.Duration) {
 			for i := range 6 {
 				l.send(withID(fmt.Sprint(i), i))
@@ -309,7 +309,7 @@ func TestDedupLimitsAreReported(t *testing.T) {
 		l.sleep(partition.DedupReportInterval)
 		send(time.Second)
 		l.call(func(e *core) {
-			_, err := e.AlterTopic("t", TopicPatch{Partitions: new(2)})
+			_, err := e.AlterTopic("t", engine.TopicPatch{Partitions: new(2)})
 			require.NoError(t, err)
 		})
 		require.Equal(t, []event.DedupLimit{event.LimitRecords, event.LimitPartitions}, l.dedupLimits())
@@ -319,9 +319,9 @@ func TestDedupLimitsAreReported(t *testing.T) {
 // A bad sector among acked messages delays a new ID by seconds, not until retention removes it.
 func TestBadSectorBlocksNoNewID(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		o := Options{SegmentBytes: 4 << 10}
+		o := engine.Options{SegmentBytes: 4 << 10}
 		require.NoError(t, l.boot(o))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		for _, id := range []string{"a", "b", "c"} {
 			l.send(withID(id, strings.Repeat("x", 5<<10)))
 			require.NoError(t, l.ack(l.mustConsume("t")))
@@ -330,7 +330,7 @@ func TestBadSectorBlocksNoNewID(t *testing.T) {
 		require.NoError(t, l.boot(o))
 		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: named("00000000000000000001.log")})
 		l.call(func(e *core) {
-			require.NoError(t, e.Produce(Message{Topic: "t", ID: "d", Payload: []byte("new")}))
+			require.NoError(t, e.Produce(engine.Message{Topic: "t", ID: "d", Payload: []byte("new")}))
 		})
 		l.sleep(30 * time.Second)
 		require.Equal(t, "new", l.delivered())
@@ -341,9 +341,9 @@ func TestBadSectorBlocksNoNewID(t *testing.T) {
 // RTY-12: read errors that come and go let no repeat through, however long they last.
 func TestIntermittentReadErrorsAreNoDamage(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		o := Options{SegmentBytes: 4 << 10}
+		o := engine.Options{SegmentBytes: 4 << 10}
 		require.NoError(t, l.boot(o))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		for id := range 60 {
 			l.send(withID(fmt.Sprint(id), strings.Repeat("x", 5<<10)))
 			require.NoError(t, l.ack(l.mustConsume("t")))
@@ -352,7 +352,7 @@ func TestIntermittentReadErrorsAreNoDamage(t *testing.T) {
 		require.NoError(t, l.boot(o))
 		l.m.SetFaults(sim.FaultPlan{ReadEIO: 150_000, Only: named(".log")})
 		l.call(func(e *core) {
-			require.NoError(t, e.Produce(Message{Topic: "t", ID: "0", Payload: []byte("repeat")}))
+			require.NoError(t, e.Produce(engine.Message{Topic: "t", ID: "0", Payload: []byte("repeat")}))
 		})
 		l.sleep(time.Minute)
 		l.m.SetFaults(sim.FaultPlan{})
@@ -366,7 +366,7 @@ func TestIntermittentReadErrorsAreNoDamage(t *testing.T) {
 func TestOvertakenMessageStaysDistinct(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.call(func(e *core) {
 			topic, err := hostOf(e).Topic("t")
 			require.NoError(t, err)
@@ -385,8 +385,8 @@ func TestOvertakenMessageStaysDistinct(t *testing.T) {
 func TestFailedCommitLeavesNoOriginal(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(Message{Payload: []byte("backlog")})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(engine.Message{Payload: []byte("backlog")})
 		l.sleep(time.Second)
 		l.m.AimFault(sim.FailEIO, sim.OpWrite, named("00000000000000000000.log"))
 		l.call(func(e *core) {
@@ -411,7 +411,7 @@ func TestFailedCommitLeavesNoOriginal(t *testing.T) {
 func TestFailedCommitDisplacesNoOriginal(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
-			small := Options{DedupEntries: 64}
+			small := engine.Options{DedupEntries: 64}
 			require.NoError(t, l.boot(small))
 			l.topic(oneTracked)
 			commit := func(records ...segment.Record) (err error) {
@@ -446,7 +446,7 @@ func TestFailedCommitDisplacesNoOriginal(t *testing.T) {
 func acceptedAt(payload string, sentMs, windowMs int64) segment.Record {
 	a := record.Attributes{
 		ID: "x", SentMs: sentMs, Hash: record.HashID("", "x"),
-		Dedup: record.Dedup{WindowMs: windowMs, Records: 100, Partition: int64(AnyPartition)},
+		Dedup: record.Dedup{WindowMs: windowMs, Records: 100, Partition: int64(engine.AnyPartition)},
 	}
 	return segment.Record{Payload: []byte(payload), Fields: a.Append(nil)}
 }
@@ -456,10 +456,10 @@ func TestDeletingAckedMessagesIsNoDedupLimit(t *testing.T) {
 	for _, retention := range []time.Duration{0, time.Hour} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
-			l.topic(TopicSpec{
+			l.topic(engine.TopicSpec{
 				Name: "t", Partitions: 1, Tracked: true, DeleteAcked: true, Retention: retention,
 			})
-			l.send(Message{Payload: []byte("gone")})
+			l.send(engine.Message{Payload: []byte("gone")})
 			require.Equal(t, "gone", l.delivered())
 			l.sleep(20 * time.Second)
 			require.Equal(t, 1, count[event.Reclaimed](l))
@@ -509,8 +509,8 @@ func TestKindsOfReadErrors(t *testing.T) {
 // counts as damaged, and later repeats do not wait again.
 func TestUnreadableOriginal(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Retention: time.Hour})
+		require.NoError(t, l.boot(engine.Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, Retention: time.Hour})
 		l.send(withID("a", strings.Repeat("x", 5<<10)))
 		open := l.mustConsume("t")
 		for _, id := range []string{"b", "c", "d", "e"} {
@@ -543,7 +543,7 @@ func TestRemovedOriginalSuppressesNothing(t *testing.T) {
 	want := map[bool][]event.DedupLimit{false: {event.LimitRetention}, true: nil}
 	for restart, limits := range want {
 		inHours(t, func(l *lab) {
-			require.NoError(t, l.boot(Options{IdleAfter: 24 * time.Hour}))
+			require.NoError(t, l.boot(engine.Options{IdleAfter: 24 * time.Hour}))
 			spec := hourly(0)
 			spec.DedupWindow = 24 * time.Hour
 			l.topic(spec)
@@ -563,8 +563,8 @@ func TestRemovedOriginalSuppressesNothing(t *testing.T) {
 // RTY-13: a full table is no limit if it holds all that the topic asks for.
 func TestFullDedupTableThatSuffices(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{DedupEntries: 64}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, DedupRecords: 64})
+		require.NoError(t, l.boot(engine.Options{DedupEntries: 64}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, DedupRecords: 64})
 		for i := range 100 {
 			l.send(withID(fmt.Sprint(i), i))
 		}
@@ -623,8 +623,8 @@ func TestRebuildEndsAtRetention(t *testing.T) {
 func TestDedupHorizonShrinksLate(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DedupRecords: 10})
-		horizonAfter := func(messages ...Message) int64 {
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DedupRecords: 10})
+		horizonAfter := func(messages ...engine.Message) int64 {
 			l.send(messages...)
 			l.sleep(time.Second)
 			return l.first().Dedup().Load().Horizon()
@@ -641,7 +641,7 @@ func TestDedupHorizonShrinksLate(t *testing.T) {
 // Commits without IDs, as from other nodes, do not prolong the wait for a bad sector.
 func TestPlainCommitsProveNoOriginalReadable(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
+		require.NoError(t, l.boot(engine.Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
 		l.topic(oneTracked)
 		for _, id := range []string{"a", "b", "c"} {
 			l.send(withID(id, strings.Repeat("x", 5<<10)))

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/internal/partition"
 	"narad/env"
 )
@@ -16,9 +16,29 @@ import (
 
 //go:generate sh copylab.sh
 
-type core = Internals
+// The copied lab uses these names of the engine without their package.
+type (
+	core           = engine.Internals
+	Delivery       = engine.Delivery
+	Event          = engine.Event
+	Message        = engine.Message
+	Options        = engine.Options
+	PartitionStats = engine.PartitionStats
+	RedriveRequest = engine.RedriveRequest
+	RedriveResult  = engine.RedriveResult
+	TopicPatch     = engine.TopicPatch
+	TopicSpec      = engine.TopicSpec
+)
 
-func sharedOf(e *core) *partition.Shared { return Private.Shared(e) }
+var (
+	ErrEmpty          = engine.ErrEmpty
+	ErrOutcomeUnknown = engine.ErrOutcomeUnknown
+	ErrUnavailable    = engine.ErrUnavailable
+	Pin               = engine.Pin
+	Private           = engine.Private
+)
+
+func sharedOf(e *core) *partition.Shared { return engine.Private.Shared(e) }
 func envOf(e *core) *env.Env             { return sharedOf(e).Env() }
 func hostOf(e *core) partition.Host      { return sharedOf(e).Host() }
 

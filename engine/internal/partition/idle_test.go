@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/private"
 )
@@ -17,7 +17,7 @@ import (
 // frontier is not idle. Closing it would skip and count the record again.
 func TestIdlePartitionWithSkips(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		idle := Options{IdleAfter: 2 * time.Second}
+		idle := engine.Options{IdleAfter: 2 * time.Second}
 		require.NoError(t, l.boot(idle))
 		l.topic(one(time.Minute))
 		for _, payload := range []string{"first", "second", "third"} {
@@ -58,7 +58,7 @@ func TestIdlePartitionWithSkips(t *testing.T) {
 func TestIdlePartitionHoldsNoFile(t *testing.T) {
 	for _, failed := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
-			require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+			require.NoError(t, l.boot(engine.Options{IdleAfter: time.Second}))
 			l.topic(one(0))
 			l.produce("t", "a")
 			require.NoError(t, l.ack(l.mustConsume("t")))
@@ -77,7 +77,7 @@ func TestIdlePartitionHoldsNoFile(t *testing.T) {
 // Acks that do not fit the record of consumer.ahead are only in memory, so closing would undo them.
 func TestIdlePartitionWithTooManyAcksAhead(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+		require.NoError(t, l.boot(engine.Options{IdleAfter: time.Second}))
 		l.topic(one(0))
 		l.produce("t", "a", "b")
 		a, b := l.mustConsume("t"), l.mustConsume("t")
@@ -100,8 +100,8 @@ func TestWritesOfAnUnknownPartitionAreIgnored(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.call(func(e *core) {
-			sharedOf(e).WrittenOut(committer.WrittenOut{Key: Key{Topic: "none"}})
-			sharedOf(e).WindowWritten(committer.WindowWritten{Key: Key{Topic: "none"}})
+			sharedOf(e).WrittenOut(committer.WrittenOut{Key: engine.Key{Topic: "none"}})
+			sharedOf(e).WindowWritten(committer.WindowWritten{Key: engine.Key{Topic: "none"}})
 			require.Zero(t, e.QueueStates())
 		})
 	})

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
@@ -33,7 +33,7 @@ func (l *lab) tryToStop() (stopped bool) {
 }
 
 // bootWithClosedLedger starts an engine that fails to open the ledger of t, and then could.
-func (l *lab) bootWithClosedLedger(o Options) {
+func (l *lab) bootWithClosedLedger(o engine.Options) {
 	l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(firstJournal)})
 	require.NoError(l.t, l.boot(o))
 	l.sleep(time.Second)
@@ -50,7 +50,7 @@ func TestPausesSurviveAFailedCall(t *testing.T) {
 				l.send(delayed(pauses, 0)...)
 				l.m.CrashProcess() // a stop has more to do after a crash
 				l.mustBoot()
-				var leased []*Delivery
+				var leased []*engine.Delivery
 				for range pauses {
 					leased = append(leased, l.mustConsume("t"))
 				}
@@ -81,19 +81,19 @@ func TestPausesSurviveAFailedCall(t *testing.T) {
 // or idle long before its turn.
 func TestLastChangeIsSynced(t *testing.T) {
 	for name, c := range map[string]struct {
-		o    Options
+		o    engine.Options
 		sync time.Duration
 		op   private.AckOp
 	}{
 		"during a sync": {sync: 200 * time.Millisecond, op: private.OpNack},
-		"drained":       {o: Options{CommitInterval: time.Minute}, op: private.OpAck},
-		"idle": {op: private.OpNack, o: Options{
+		"drained":       {o: engine.Options{CommitInterval: time.Minute}, op: private.OpAck},
+		"idle": {op: private.OpNack, o: engine.Options{
 			CommitInterval: time.Minute, IdleAfter: time.Second,
 		}},
 	} {
 		inWorld(t, func(l *lab) {
 			require.NoError(t, l.boot(c.o))
-			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
 			l.send(delayed(2, 0)...)
 			a, b := l.mustConsume("t"), l.mustConsume("t")
 			l.sleep(2 * time.Minute)
@@ -129,7 +129,7 @@ func TestLastChangeIsSynced(t *testing.T) {
 func TestStallMakesNoChangedLedgerIdle(t *testing.T) {
 	for seed := range uint64(8) {
 		inSeed(t, seed, func(l *lab) {
-			require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+			require.NoError(t, l.boot(engine.Options{IdleAfter: time.Second}))
 			l.topic(oneTracked)
 			l.produce("t", "a")
 			d := l.mustConsume("t")
@@ -173,13 +173,13 @@ func TestInheritedJournalSurvivesAFailedCall(t *testing.T) {
 // only the tracker may write the journal.
 func TestInheritedJournalIsLeftToANewTracker(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
+		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute}))
 		l.topic(oneTracked)
 		l.produce("t", "a", "b")
 		l.apply(l.mustConsume("t"), pauseForHour)
 		l.sleep(time.Second)
 		l.m.CrashProcess()
-		l.bootWithClosedLedger(Options{})
+		l.bootWithClosedLedger(engine.Options{})
 
 		l.m.ArmFault(sim.FailEIO, sim.OpAny, firstJournal+".tmp", 1)
 		l.call(func(e *core) {
@@ -203,7 +203,7 @@ func TestStopHidesNoLostJournal(t *testing.T) {
 		l.editPartition(func(dir vfs.Dir) error {
 			return dir.Remove(ledger.JournalName)
 		})
-		l.bootWithClosedLedger(Options{})
+		l.bootWithClosedLedger(engine.Options{})
 		l.close()
 		l.mustBoot()
 		l.sleep(time.Second)
@@ -242,7 +242,7 @@ func TestFailedClampOutlastsItsProcess(t *testing.T) {
 	for _, killed := range []bool{false, true} {
 		eachPartitionCall(t, sim.FailRetryable, func(l *lab, arm func()) {
 			l.ackInBatches(0) // the ledger is idle, so that no background task repeats the attempt
-			l.topic(TopicSpec{Name: "child", Partitions: 1, Tracked: true})
+			l.topic(engine.TopicSpec{Name: "child", Partitions: 1, Tracked: true})
 			link := l.attach("t", "child", 0)
 			p := l.first()
 			l.close()
@@ -300,7 +300,7 @@ func TestClampHidesNoDamage(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
-		l.topic(TopicSpec{Name: "child", Partitions: 1})
+		l.topic(engine.TopicSpec{Name: "child", Partitions: 1})
 		l.attach("t", "child", 0)
 		l.produce("t", "a")
 		l.mustConsume("t")
@@ -341,7 +341,7 @@ func TestStartOpensOnlyBusyLedgers(t *testing.T) {
 		"torn":    edited(func(b []byte) []byte { return append(b, 1) }),
 		"damaged": edited(func(b []byte) []byte { return b[:20] }),
 		"leased": func(l *lab) {
-			l.alter("t", TopicPatch{DurableLeases: new(true)})
+			l.alter("t", engine.TopicPatch{DurableLeases: new(true)})
 			l.mustConsume("t")
 			l.close()
 		},
@@ -457,8 +457,8 @@ func TestWhichJournalsAreLate(t *testing.T) {
 // checkpoint is.
 func TestAppendFailsDuringASync(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{CommitInterval: time.Minute, IdleAfter: time.Second}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
+		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute, IdleAfter: time.Second}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
 		l.send(delayed(2, 0)...)
 		a, b := l.mustConsume("t"), l.mustConsume("t")
 		l.sleep(2 * time.Minute)
@@ -512,7 +512,7 @@ func TestChangeDuringACheckpoint(t *testing.T) {
 		}
 		l.apply(d, pauseForHour)
 		l.sleep(endsAt.Sub(l.w.Now()) + 50*time.Millisecond)
-		require.Contains(t, l.events, Event(event.LedgerWritten{
+		require.Contains(t, l.events, engine.Event(event.LedgerWritten{
 			Key: l.first().Key(), Incarnation: l.first().Address().Incarnation, Checkpoint: true,
 		}))
 		stops["killed"](l)
@@ -549,7 +549,7 @@ func TestUnchangedJournalIsLeftAlone(t *testing.T) {
 		require.Equal(t, 1, l.m.Armed())
 
 		l.m.CrashProcess()
-		l.bootWithClosedLedger(Options{})
+		l.bootWithClosedLedger(engine.Options{})
 		old := l.first()
 		l.purge("t")
 		l.sleep(time.Second)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
 	"narad/engine/private"
@@ -14,7 +14,7 @@ import (
 )
 
 // storedLeases boots an engine, and returns n leases that are on its disk.
-func (l *lab) storedLeases(n int) (ds []*Delivery) {
+func (l *lab) storedLeases(n int) (ds []*engine.Delivery) {
 	l.mustBoot()
 	l.topic(durableSpec)
 	l.send(delayed(n, 0)...)
@@ -25,37 +25,37 @@ func (l *lab) storedLeases(n int) (ds []*Delivery) {
 	return ds
 }
 
-func (l *lab) beginAck(d *Delivery) (r private.Result) {
+func (l *lab) beginAck(d *engine.Delivery) (r private.Result) {
 	l.call(func(e *core) { r = e.BeginApply(d.Topic, d.Handle, private.Action{}) })
 	return r
 }
 
 // SQS-16
 func TestChangeToStoredLeaseOutlastsPowerLoss(t *testing.T) {
-	apply := func(a private.Action) func(*lab, *Delivery) {
-		return func(l *lab, d *Delivery) { l.apply(d, a) }
+	apply := func(a private.Action) func(*lab, *engine.Delivery) {
+		return func(l *lab, d *engine.Delivery) { l.apply(d, a) }
 	}
 	for _, c := range []struct {
 		name   string
-		change func(*lab, *Delivery)
-		want   Counts // 5 s later
+		change func(*lab, *engine.Delivery)
+		want   engine.Counts // 5 s later
 	}{
-		{"ack", apply(private.Action{}), Counts{}},
-		{"nack", apply(private.Action{Op: private.OpNack}), Counts{Visible: 1}},
-		{"release", apply(private.Action{Op: private.OpRelease}), Counts{Visible: 1}},
-		{"shorten", apply(private.Action{Op: private.OpExtend, For: time.Second}), Counts{Visible: 1}},
-		{"delete", func(l *lab, d *Delivery) { require.NoError(l.t, l.deleteMessage(d)) }, Counts{}},
-		{"show", func(l *lab, d *Delivery) {
+		{"ack", apply(private.Action{}), engine.Counts{}},
+		{"nack", apply(private.Action{Op: private.OpNack}), engine.Counts{Visible: 1}},
+		{"release", apply(private.Action{Op: private.OpRelease}), engine.Counts{Visible: 1}},
+		{"shorten", apply(private.Action{Op: private.OpExtend, For: time.Second}), engine.Counts{Visible: 1}},
+		{"delete", func(l *lab, d *engine.Delivery) { require.NoError(l.t, l.deleteMessage(d)) }, engine.Counts{}},
+		{"show", func(l *lab, d *engine.Delivery) {
 			require.NoError(l.t, l.changeVisibility(d, 0))
-		}, Counts{Visible: 1}},
-		{"repeated ack", func(l *lab, d *Delivery) {
+		}, engine.Counts{Visible: 1}},
+		{"repeated ack", func(l *lab, d *engine.Delivery) {
 			l.beginAck(d)
-			require.ErrorIs(l.t, l.ack(d), ErrLeaseGone)
-		}, Counts{}},
-		{"repeated delete", func(l *lab, d *Delivery) {
+			require.ErrorIs(l.t, l.ack(d), engine.ErrLeaseGone)
+		}, engine.Counts{}},
+		{"repeated delete", func(l *lab, d *engine.Delivery) {
 			l.beginAck(d)
-			require.ErrorIs(l.t, l.deleteMessage(d), ErrMessageGone)
-		}, Counts{}},
+			require.ErrorIs(l.t, l.deleteMessage(d), engine.ErrMessageGone)
+		}, engine.Counts{}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inWorld(t, func(l *lab) {
@@ -86,7 +86,7 @@ func TestSaveStoresNoNewLease(t *testing.T) {
 }
 
 func TestAcksGoOnWithoutTheJournal(t *testing.T) {
-	ackAll := func(l *lab, ds []*Delivery) time.Duration {
+	ackAll := func(l *lab, ds []*engine.Delivery) time.Duration {
 		began := l.w.Now()
 		for _, d := range ds {
 			require.NoError(t, l.ack(d))

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
@@ -26,11 +26,11 @@ import (
 // A topic with waiters is not idle, because closing it would wake them needlessly.
 func TestWaitersKeepATopicOpen(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+		require.NoError(t, l.boot(engine.Options{IdleAfter: time.Second}))
 		l.topic(one(0))
 		wait := l.start(func(e *core) {
-			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 20 * time.Second})
-			require.ErrorIs(t, err, ErrEmpty)
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0), Wait: 20 * time.Second})
+			require.ErrorIs(t, err, engine.ErrEmpty)
 		})
 		l.sleep(10 * time.Second)
 		require.NotNil(t, mustTopic(l.engine, "t").Partitions()[0].Log())
@@ -57,7 +57,7 @@ func TestReservationOnASuccessor(t *testing.T) {
 			require.NoError(t, err)
 			_, err = e.PurgeTopic("t")
 			require.NoError(t, err)
-			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("new 0")}))
+			require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("new 0")}))
 			now, _ := hostOf(e).Topic("t")
 			next := now.Partitions()[0]
 			fresh, err := next.Open()
@@ -111,7 +111,7 @@ func TestAckReportedAfterADrop(t *testing.T) {
 			_, err := e.PurgeTopic("t")
 			require.NoError(t, err)
 			p.Act(effect)
-			_, _, found := sharedOf(e).ConsumerState(Key{Topic: "t", Partition: 1}, nil)
+			_, _, found := sharedOf(e).ConsumerState(engine.Key{Topic: "t", Partition: 1}, nil)
 			require.False(t, found, "a successor may have fewer partitions")
 		})
 		require.Equal(t, 1, count[event.ReportedLate](l))
@@ -173,11 +173,11 @@ func TestLeaseTableCreateRacesDrop(t *testing.T) {
 // LOG-22: a scan that finds a message on its first partition opens and stamps only that one.
 func TestScanStampsUsedPartitions(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{}))
-		l.topic(TopicSpec{Name: "t", Partitions: 3})
+		require.NoError(t, l.boot(engine.Options{}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 3})
 		l.call(func(e *core) {
 			for i := range int32(3) {
-				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(i), Payload: []byte("x")}))
+				require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(i), Payload: []byte("x")}))
 			}
 		})
 		l.sleep(time.Second)
@@ -197,7 +197,7 @@ func TestScanStampsUsedPartitions(t *testing.T) {
 // left off.
 func TestIdlePartitionsClose(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{IdleAfter: 2 * time.Second}))
+		require.NoError(t, l.boot(engine.Options{IdleAfter: 2 * time.Second}))
 		l.topic(one(time.Minute))
 		p := func() *partition.Partition { return mustTopic(l.engine, "t").Partitions()[0] }
 		l.produce("t", "a", "b", "c")
@@ -211,7 +211,7 @@ func TestIdlePartitionsClose(t *testing.T) {
 		require.Nil(t, p().Queue().Table())
 		require.Nil(t, p().Log())
 		l.m.PowerLoss()
-		require.NoError(t, l.boot(Options{IdleAfter: 2 * time.Second}))
+		require.NoError(t, l.boot(engine.Options{IdleAfter: 2 * time.Second}))
 		require.Equal(t, []string{"c"}, l.all("t"))
 		l.sleep(70 * time.Second)
 		require.Nil(t, p().Queue().Table())
@@ -232,7 +232,7 @@ func TestIdlePartitionsClose(t *testing.T) {
 // write.
 func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+		require.NoError(t, l.boot(engine.Options{IdleAfter: time.Second}))
 		l.topic(one(time.Hour))
 		l.produce("t", "a", "b")
 		a := l.mustConsume("t")
@@ -284,12 +284,12 @@ func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 
 // A call that was waiting to open a partition when its topic was purged gets a documented error.
 func TestPurgeOvertakesAnOpen(t *testing.T) {
-	for want, call := range map[error]func(*core, *Delivery) error{
-		ErrLeaseGone: func(e *core, d *Delivery) error { return e.Ack("t", d.Handle) },
-		ErrMessageGone: func(e *core, d *Delivery) error {
+	for want, call := range map[error]func(*core, *engine.Delivery) error{
+		engine.ErrLeaseGone: func(e *core, d *engine.Delivery) error { return e.Ack("t", d.Handle) },
+		engine.ErrMessageGone: func(e *core, d *engine.Delivery) error {
 			return e.ApplyReceipt("t", private.ReceiptAction{Receipt: d.Durable.Receipt})
 		},
-		ErrTopicChanged: func(e *core, d *Delivery) error {
+		engine.ErrTopicChanged: func(e *core, d *engine.Delivery) error {
 			at := dispatch.Address{Topic: "t", Incarnation: d.Durable.Receipt.Incarnation}
 			_, err := e.CommitHere(routing.Commit{At: at})
 			return err
@@ -327,7 +327,7 @@ func (l *lab) holdFence(d time.Duration) {
 // by a successor that shares its lease table.
 func TestIdleCloserLooksAgain(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+		require.NoError(t, l.boot(engine.Options{IdleAfter: time.Second}))
 		l.topic(one(0))
 		old := l.first()
 		l.purge("t")
@@ -394,7 +394,7 @@ func TestOpenPartitionNeedsNoFence(t *testing.T) {
 func TestClosedLogStaysKnownAcrossAChange(t *testing.T) {
 	inMove(t, false, func(s *moveSource) {
 		s.call(func(*core) { s.first().DropLog(s.first().Log()) })
-		s.alter("t", TopicPatch{Partitions: new(2)})
+		s.alter("t", engine.TopicPatch{Partitions: new(2)})
 		v := s.first().View()
 		require.False(t, v.Open)
 		require.EqualValues(t, 3, v.HighWatermark)
@@ -405,11 +405,11 @@ func TestClosedLogStaysKnownAcrossAChange(t *testing.T) {
 func TestShortLogIsNamed(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.produce("t", "a")
 		l.mustConsume("t")
 		l.close()
-		var damage *CorruptError
+		var damage *engine.CorruptError
 		require.ErrorAs(t, partition.CheckLogEnd(l.partitionDir(), "p", 0, 1), &damage)
 		require.Equal(t, "p/"+segment.File{}.Name(), damage.File)
 		require.Positive(t, damage.Offset)
@@ -431,7 +431,7 @@ func TestUnreadableListKeepsTheLogEnds(t *testing.T) {
 		}
 	}
 	inMove(t, false, func(s *moveSource) { check(s.peer) })
-	inTrio(t, Options{}, func(c *trio) {
+	inTrio(t, engine.Options{}, func(c *trio) {
 		c.topic(one(0))
 		c.leader.produce("t", "a")
 		c.agree("t")

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/private"
@@ -32,7 +32,7 @@ func TestArrivalOpensTheLedger(t *testing.T) {
 // without every member's answer.
 func TestReclaimWaitsForMovesAndMembers(t *testing.T) {
 	inMove(t, false, func(s *moveSource) {
-		s.alter("t", TopicPatch{DeleteAcked: new(true)})
+		s.alter("t", engine.TopicPatch{DeleteAcked: new(true)})
 		for range 3 {
 			require.NoError(t, s.ack(s.mustConsume("t")))
 		}
@@ -61,7 +61,7 @@ func TestReclaimWaitsForMovesAndMembers(t *testing.T) {
 func TestSilentNodeIsBlamedLast(t *testing.T) {
 	for want, hold := range map[private.PinCause]func(s *moveSource){
 		private.PinChild: func(s *moveSource) {
-			s.topic(TopicSpec{Name: "child", Partitions: 1})
+			s.topic(engine.TopicSpec{Name: "child", Partitions: 1})
 			s.attach("t", "child", 0)
 		},
 		private.PinPending: func(s *moveSource) {
@@ -70,7 +70,7 @@ func TestSilentNodeIsBlamedLast(t *testing.T) {
 	} {
 		inMove(t, false, func(s *moveSource) {
 			s.decide(metastore.CancelMove(s.at))
-			s.alter("t", TopicPatch{DeleteAcked: new(true)})
+			s.alter("t", engine.TopicPatch{DeleteAcked: new(true)})
 			s.silent = "another"
 			for range 3 {
 				require.NoError(t, s.ack(s.mustConsume("t")))

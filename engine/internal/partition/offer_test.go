@@ -6,12 +6,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/private"
 )
 
 // offer produces a message, and leases it for a minute as a server does.
-func (l *lab) offer() *Delivery {
+func (l *lab) offer() *engine.Delivery {
 	l.produce("t", "job")
 	l.sleep(time.Second)
 	return l.requireBatch(&private.ConsumeRequest{Visibility: time.Minute, Tentative: true}, "job")[0]
@@ -51,7 +51,7 @@ func TestOfferIsShortUntilItIsReported(t *testing.T) {
 func TestRemoteLeaseOutlastsGracefulStops(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		acked, forgotten := l.offer(), l.offer()
 		start := l.w.Now()
 		l.apply(acked, private.Action{Op: private.OpConfirm})
@@ -77,13 +77,13 @@ func TestRemoteLeaseOutlastsGracefulStops(t *testing.T) {
 func TestStaleHandleOpensNoPartition(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		d := l.offer()
 		require.NoError(t, l.ack(d))
 		l.close()
 		l.mustBoot()
 		l.sleep(time.Second)
-		require.ErrorIs(t, l.ack(d), ErrLeaseGone)
+		require.ErrorIs(t, l.ack(d), engine.ErrLeaseGone)
 		require.Nil(t, l.first().Tracker())
 	})
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
@@ -22,7 +22,7 @@ import (
 func TestKeysTakeTurns(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "dead", Partitions: 1, Ordered: true})
+		l.topic(engine.TopicSpec{Name: "dead", Partitions: 1, Ordered: true})
 		spec := orderedSpec
 		spec.MaxDeliveries, spec.DeadLetterTopic = 5, "dead"
 		l.topic(spec)
@@ -45,7 +45,7 @@ func TestKeysTakeTurns(t *testing.T) {
 			func() { l.apply(d, private.Action{Op: private.OpReject}) },
 			func() { require.NoError(t, l.deleteMessage(d)) },
 		} {
-			_, result := l.waiting(AnyPartition, 10*time.Second)
+			_, result := l.waiting(engine.AnyPartition, 10*time.Second)
 			start = l.w.Now()
 			settle()
 			next, err := result()
@@ -57,7 +57,7 @@ func TestKeysTakeTurns(t *testing.T) {
 
 		// A redrive goes to the end of the key's queue.
 		l.send(keyed("a5")...)
-		_, err := l.redrive(RedriveRequest{Topic: "dead"})
+		_, err := l.redrive(engine.RedriveRequest{Topic: "dead"})
 		require.NoError(t, err)
 		require.NoError(t, l.ack(d))
 		require.NoError(t, l.ack(l.requireTurns("a5")[0]))
@@ -117,7 +117,7 @@ func TestStuckKeyDelaysNoOther(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(orderedSpec)
-		backlog := make([]Message, MaxProduceBatch)
+		backlog := make([]engine.Message, engine.MaxProduceBatch)
 		for i := range backlog {
 			backlog[i] = keyed("a")[0]
 		}
@@ -169,8 +169,8 @@ func TestUnreadablePartitionRefusesOrderedProduces(t *testing.T) {
 		l.mustBoot()
 		l.call(func(e *core) {
 			err := e.ProduceBatch("t", keyed("a2"))
-			require.ErrorIs(t, err, ErrUnavailable)
-			require.NotErrorIs(t, err, ErrOutcomeUnknown)
+			require.ErrorIs(t, err, engine.ErrUnavailable)
+			require.NotErrorIs(t, err, engine.ErrOutcomeUnknown)
 		})
 		l.m.SetFaults(sim.FaultPlan{})
 		l.sleep(5 * time.Second)
@@ -207,16 +207,16 @@ func TestKeyGoesOnAfterACorruptRecord(t *testing.T) {
 
 // A run of bad jobs must not hold up its key for a tick each.
 func TestDeadLettersOfAKeyDoNotWaitForTheTimer(t *testing.T) {
-	for _, fail := range []func(*lab, *Delivery){
-		func(l *lab, d *Delivery) { l.apply(d, private.Action{Op: private.OpNack}) },
-		func(l *lab, d *Delivery) { l.apply(d, private.Action{Op: private.OpNackAfter}) },
-		func(l *lab, d *Delivery) { l.apply(d, private.Action{Op: private.OpReject}) },
-		func(l *lab, d *Delivery) { require.NoError(t, l.changeVisibility(d, 0)) },
+	for _, fail := range []func(*lab, *engine.Delivery){
+		func(l *lab, d *engine.Delivery) { l.apply(d, private.Action{Op: private.OpNack}) },
+		func(l *lab, d *engine.Delivery) { l.apply(d, private.Action{Op: private.OpNackAfter}) },
+		func(l *lab, d *engine.Delivery) { l.apply(d, private.Action{Op: private.OpReject}) },
+		func(l *lab, d *engine.Delivery) { require.NoError(t, l.changeVisibility(d, 0)) },
 	} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
 			l.m.SetLatency(sim.Latency{})
-			l.topic(TopicSpec{Name: "dead", Partitions: 1})
+			l.topic(engine.TopicSpec{Name: "dead", Partitions: 1})
 			spec := orderedSpec
 			spec.MaxDeliveries, spec.DeadLetterTopic = 1, "dead"
 			l.topic(spec)

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/private"
@@ -94,7 +94,7 @@ func TestSuccessorIsWoken(t *testing.T) {
 			old = topic.Partitions()[0]
 			_, err = e.PurgeTopic("t")
 			require.NoError(t, err)
-			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("new")}))
+			require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("new")}))
 			s, err := e.Stats("t")
 			for ; s[0].HighWatermark == 0; s, err = e.Stats("t") {
 				require.NoError(t, err)
@@ -104,7 +104,7 @@ func TestSuccessorIsWoken(t *testing.T) {
 			lease, _, _ = old.Queue().Table().Reserve(envOf(e).Now(), 1)
 			old.Queue().Mu().Unlock()
 		})
-		_, result := l.waiting(AnyPartition, 20*time.Second)
+		_, result := l.waiting(engine.AnyPartition, 20*time.Second)
 		start := l.w.Now()
 		l.call(func(*core) { old.Release(lease, event.CauseReadFail) })
 		d, err := result()
@@ -155,7 +155,7 @@ func TestLogKeepsClosing(t *testing.T) {
 func TestLogClosesUnderARefill(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.sleep(time.Second)
 		l.call(func(e *core) {
 			p := l.first()
@@ -169,7 +169,7 @@ func TestLogClosesUnderARefill(t *testing.T) {
 			_, err = tracker.RefillAhead(false)
 			require.NoError(t, err)
 			_, err = e.Consume(&private.ConsumeRequest{Topic: "t"})
-			require.ErrorIs(t, err, ErrEmpty)
+			require.ErrorIs(t, err, engine.ErrEmpty)
 			p.DropLog(log)
 		})
 		l.mustConsume("t")

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/age"
 	"narad/engine/event"
 	"narad/engine/private"
@@ -20,12 +20,12 @@ func TestPauseStopsOnlyNewLeases(t *testing.T) {
 	for _, tracked := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, Visibility: 2 * time.Second, Tracked: tracked})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: 2 * time.Second, Tracked: tracked})
 			l.produce("t", "acked", "nacked", "expired")
 			acked, nacked := l.mustConsume("t"), l.mustConsume("t")
 			l.mustConsume("t")
 
-			l.alter("t", TopicPatch{DeliveryPaused: new(true)})
+			l.alter("t", engine.TopicPatch{DeliveryPaused: new(true)})
 			l.produce("t", "new")
 			l.call(func(e *core) {
 				require.NoError(t, e.Extend("t", acked.Handle))
@@ -34,7 +34,7 @@ func TestPauseStopsOnlyNewLeases(t *testing.T) {
 			})
 			l.requireNoLease("t")
 
-			var d *Delivery
+			var d *engine.Delivery
 			var err error
 			wait := l.start(func(e *core) {
 				d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
@@ -45,7 +45,7 @@ func TestPauseStopsOnlyNewLeases(t *testing.T) {
 			require.Nil(t, d)
 			require.Equal(t, passes, count[event.PumpPass](l), "the pump is not idle")
 
-			l.alter("t", TopicPatch{DeliveryPaused: new(false)})
+			l.alter("t", engine.TopicPatch{DeliveryPaused: new(false)})
 			resumed := l.w.Now()
 			wait()
 			require.NoError(t, err)
@@ -61,10 +61,10 @@ func TestPauseStopsOnlyNewLeases(t *testing.T) {
 func TestPauseOutlastsOtherChanges(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1})
-		l.alter("t", TopicPatch{DeliveryPaused: new(true)})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1})
+		l.alter("t", engine.TopicPatch{DeliveryPaused: new(true)})
 		for _, change := range []func(){
-			func() { l.alter("t", TopicPatch{MaxInFlight: new(5), Tracked: new(true)}) },
+			func() { l.alter("t", engine.TopicPatch{MaxInFlight: new(5), Tracked: new(true)}) },
 			func() { l.call(func(e *core) { _, err := e.PurgeTopic("t"); require.NoError(t, err) }) },
 			func() { l.m.PowerLoss(); l.mustBoot() },
 		} {
@@ -73,10 +73,10 @@ func TestPauseOutlastsOtherChanges(t *testing.T) {
 			l.requireNoLease("t")
 		}
 		l.call(func(e *core) {
-			_, err := e.Redrive(RedriveRequest{Topic: "t"})
-			require.ErrorIs(t, err, ErrPaused)
+			_, err := e.Redrive(engine.RedriveRequest{Topic: "t"})
+			require.ErrorIs(t, err, engine.ErrPaused)
 		})
-		l.alter("t", TopicPatch{DeliveryPaused: new(false)})
+		l.alter("t", engine.TopicPatch{DeliveryPaused: new(false)})
 		l.mustConsume("t")
 	})
 }
@@ -99,18 +99,18 @@ func TestPauseWarnsBeforeRetention(t *testing.T) {
 				}
 				send := func() {
 					l.call(func(e *core) {
-						require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("a")}))
+						require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("a")}))
 					})
 					l.sleep(time.Second)
 				}
 				l.mustBoot()
-				l.topic(TopicSpec{Name: "t", Partitions: 2, Retention: time.Hour, Tracked: tracked})
+				l.topic(engine.TopicSpec{Name: "t", Partitions: 2, Retention: time.Hour, Tracked: tracked})
 				send()
 				d := l.mustConsume("t")
 				l.call(func(e *core) { require.NoError(t, e.Ack("t", d.Handle)) })
 				l.sleep(10 * time.Minute)
 				send()
-				l.alter("t", TopicPatch{DeliveryPaused: new(true)})
+				l.alter("t", engine.TopicPatch{DeliveryPaused: new(true)})
 				if restart {
 					l.m.CrashProcess()
 					l.mustBoot()
@@ -123,17 +123,17 @@ func TestPauseWarnsBeforeRetention(t *testing.T) {
 				l.sleep(5 * time.Minute)
 				require.Equal(t, 1, count[event.PausedExpiring](l))
 
-				l.alter("t", TopicPatch{Retention: new(2 * time.Hour)})
+				l.alter("t", engine.TopicPatch{Retention: new(2 * time.Hour)})
 				l.sleep(2 * time.Minute)
 				require.False(t, expiring())
 				l.sleep(40 * time.Minute)
 				require.True(t, expiring())
-				l.alter("t", TopicPatch{Retention: new(time.Duration(0))})
+				l.alter("t", engine.TopicPatch{Retention: new(time.Duration(0))})
 				require.False(t, expiring())
-				l.alter("t", TopicPatch{Retention: new(2 * time.Hour)})
+				l.alter("t", engine.TopicPatch{Retention: new(2 * time.Hour)})
 				l.sleep(2 * time.Minute)
 				require.True(t, expiring())
-				l.alter("t", TopicPatch{DeliveryPaused: new(false)})
+				l.alter("t", engine.TopicPatch{DeliveryPaused: new(false)})
 				require.False(t, expiring())
 				l.mustConsume("t")
 			})
@@ -151,7 +151,7 @@ func TestPauseWarningOfABusyPartition(t *testing.T) {
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		l.sleep(10 * time.Minute)
 		l.produce("t", "open")
-		l.alter("t", TopicPatch{DeliveryPaused: new(true)})
+		l.alter("t", engine.TopicPatch{DeliveryPaused: new(true)})
 		l.sleep(time.Minute)
 		l.call(func(*core) { l.holdFence(40 * time.Minute) })
 		require.Zero(t, count[event.PausedExpiring](l))
@@ -207,9 +207,9 @@ func TestWhichPartitionsWarnOfExpiry(t *testing.T) {
 		"not due": {paused: true, delay: 20 * time.Minute},
 	} {
 		inWorld(t, func(l *lab) {
-			require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+			require.NoError(t, l.boot(engine.Options{IdleAfter: time.Second}))
 			l.topic(hourly(0))
-			l.alter("t", TopicPatch{DeliveryPaused: &c.paused, Tracked: new(c.delay > 0)})
+			l.alter("t", engine.TopicPatch{DeliveryPaused: &c.paused, Tracked: new(c.delay > 0)})
 			l.send(delayed(1, c.delay)...)
 			l.sleep(time.Second)
 			l.stats()
@@ -233,7 +233,7 @@ func TestWhichPartitionsWarnOfExpiry(t *testing.T) {
 // PAU-05: the warning is the owner's.
 func TestPauseWarningEndsWithAMove(t *testing.T) {
 	inMove(t, false, func(s *moveSource) {
-		s.alter("t", TopicPatch{DeliveryPaused: new(true), Retention: new(time.Hour)})
+		s.alter("t", engine.TopicPatch{DeliveryPaused: new(true), Retention: new(time.Hour)})
 		warns := func() bool {
 			s.call(func(e *core) { s.first().WarnIfExpiring(ageClock(e), 100) })
 			return s.first().View().PausedExpiring

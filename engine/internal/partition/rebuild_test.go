@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
@@ -34,7 +34,7 @@ var (
 // ackInBatches gives t a journal with several batches, and a pinned frontier if delay is positive.
 func (l *lab) ackInBatches(delay time.Duration) {
 	l.mustBoot()
-	l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+	l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 	l.send(delayed(1, delay)...)
 	l.send(delayed(3, 0)...)
 	for d, err := l.consume("t", time.Second); err == nil; d, err = l.consume("t", 2*time.Second) {
@@ -66,7 +66,7 @@ func TestSyncedBatchIsDamaged(t *testing.T) {
 					_, err := l.consume("t", 0)
 					require.ErrorContains(t, err, "narad repair")
 					l.sleep(time.Second)
-					l.call(func(e *core) { require.ErrorIs(t, e.LoadStats("t", 0), ErrRefused) })
+					l.call(func(e *core) { require.ErrorIs(t, e.LoadStats("t", 0), engine.ErrRefused) })
 					stop(l)
 				}
 			})
@@ -139,7 +139,7 @@ func TestWhenTheCleanMarkExpectsAJournal(t *testing.T) {
 	for _, tracked := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: tracked})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: tracked})
 			p := l.first()
 			p.HadJournal().Store(true)
 			p.OwnsJournal().Store(false)
@@ -179,7 +179,7 @@ func TestOutdatedJournalIsReported(t *testing.T) {
 func TestMissingRunIsReported(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.send(delayed(10, time.Hour)...)
 		l.sleep(time.Second)
 		l.close()
@@ -209,7 +209,7 @@ func TestFailedRunRemovalIsRetried(t *testing.T) {
 		o := tiny
 		o.IdleAfter = time.Second // a closed ledger would not try again
 		require.NoError(t, l.boot(o))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.send(delayed(10, 5*time.Second)...)
 		l.sleep(time.Second)
 		l.m.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, NoEffect: true, Only: isRun})
@@ -229,7 +229,7 @@ func TestFailedRunRemovalIsRetried(t *testing.T) {
 // The intake passes records that consumer.ahead lists as acked, even if it cannot read them.
 func TestIntakePassesUnreadableAckedRecords(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		o := Options{SegmentBytes: 4 << 10}
+		o := engine.Options{SegmentBytes: 4 << 10}
 		require.NoError(t, l.boot(o))
 		l.topic(one(time.Hour))
 		for i := range 3 {
@@ -242,7 +242,7 @@ func TestIntakePassesUnreadableAckedRecords(t *testing.T) {
 		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return strings.HasSuffix(path, "01.log") }})
 		require.NoError(t, l.boot(o))
 		l.call(func(e *core) {
-			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
+			_, err := e.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
 			require.NoError(t, err)
 		})
 		require.EqualValues(t, 0, l.mustConsume("t").Offset)
@@ -253,18 +253,18 @@ func TestIntakePassesUnreadableAckedRecords(t *testing.T) {
 // The rebuild of the ID table gives up on a segment of acked messages that cannot be opened.
 func TestUnreadableSegmentBlocksNoNewID(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		o := Options{SegmentBytes: 4 << 10}
+		o := engine.Options{SegmentBytes: 4 << 10}
 		require.NoError(t, l.boot(o))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		for _, id := range []string{"a", "b", "c"} {
-			l.send(Message{ID: id, Payload: []byte(strings.Repeat("x", 5<<10))})
+			l.send(engine.Message{ID: id, Payload: []byte(strings.Repeat("x", 5<<10))})
 			require.NoError(t, l.ack(l.mustConsume("t")))
 		}
 		l.close()
 		require.NoError(t, l.boot(o))
 		l.requireEmpty("t", time.Second) // opens the log
 		l.editPartition(func(dir vfs.Dir) error { return dir.Remove("00000000000000000001.log") })
-		l.send(Message{ID: "d", Payload: []byte("new")})
+		l.send(engine.Message{ID: "d", Payload: []byte("new")})
 		require.Equal(t, "d", l.mustConsume("t").ID)
 	})
 }
@@ -277,7 +277,7 @@ func TestSettledLedgerWaitsForItsQuarantine(t *testing.T) {
 		l.editPartition(rotLastBatch)
 		l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: contains(ledger.JournalName)})
 		l.mustBoot()
-		require.ErrorIs(t, l.stats().Refused, ErrRefused)
+		require.ErrorIs(t, l.stats().Refused, engine.ErrRefused)
 		l.m.ClearFaults()
 		require.NoError(t, l.stats().Refused)
 		require.Contains(t, l.partitionFiles(), ledger.JournalName+ledger.QuarantineSuffix)

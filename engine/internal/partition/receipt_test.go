@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
@@ -17,13 +17,13 @@ import (
 	"narad/sim"
 )
 
-func (l *lab) changeVisibility(d *Delivery, visibility time.Duration) (err error) {
+func (l *lab) changeVisibility(d *engine.Delivery, visibility time.Duration) (err error) {
 	a := private.ReceiptAction{Receipt: d.Durable.Receipt, Visibility: visibility}
 	l.call(func(e *core) { err = e.ApplyReceipt(d.Topic, a) })
 	return err
 }
 
-func (l *lab) counts() (c Counts) {
+func (l *lab) counts() (c engine.Counts) {
 	l.t.Helper()
 	l.call(func(e *core) {
 		var err error
@@ -46,8 +46,8 @@ func TestLeaseOutlastsRestart(t *testing.T) {
 		stale := forgotten.Handle
 		stale.Nonce++
 		l.call(func(e *core) {
-			require.ErrorIs(t, e.Extend("t", stale), ErrLeaseGone)
-			require.ErrorIs(t, e.Nack("t", stale), ErrLeaseGone)
+			require.ErrorIs(t, e.Extend("t", stale), engine.ErrLeaseGone)
+			require.ErrorIs(t, e.Nack("t", stale), engine.ErrLeaseGone)
 		})
 		require.Equal(t, 2, count[event.HandleRefused](l))
 		l.close()
@@ -73,12 +73,12 @@ func TestReceiptsReachSpilledMessages(t *testing.T) {
 		require.NoError(t, l.boot(tiny))
 		l.topic(durableSpec)
 		l.send(delayed(40, 0)...)
-		var ds []*Delivery
+		var ds []*engine.Delivery
 		for range 40 {
 			ds = append(ds, l.mustConsume("t"))
 		}
 		l.sleep(time.Minute)
-		require.Equal(t, Counts{Visible: 40}, l.counts())
+		require.Equal(t, engine.Counts{Visible: 40}, l.counts())
 		require.Less(t, sharedOf(l.engine).Trackers().All()[0].Ledger().InMemory(), 10)
 
 		kept := ds[30]
@@ -93,12 +93,12 @@ func TestReceiptsReachSpilledMessages(t *testing.T) {
 				continue
 			}
 			require.NoError(t, l.deleteMessage(d))
-			require.ErrorIs(t, l.deleteMessage(d), ErrMessageGone)
-			require.ErrorIs(t, l.changeVisibility(d, 0), ErrMessageGone)
+			require.ErrorIs(t, l.deleteMessage(d), engine.ErrMessageGone)
+			require.ErrorIs(t, l.changeVisibility(d, 0), engine.ErrMessageGone)
 		}
 		l.close()
 		require.NoError(t, l.boot(tiny))
-		require.Equal(t, Counts{NotVisible: 1}, l.counts())
+		require.Equal(t, engine.Counts{NotVisible: 1}, l.counts())
 		l.requireEmpty("t", 4*time.Minute)
 		require.NoError(t, l.changeVisibility(kept, 0))
 		again := l.mustConsume("t")
@@ -114,7 +114,7 @@ func TestReceiptBeyondTheMark(t *testing.T) {
 		require.NoError(t, l.boot(tiny))
 		l.topic(durableSpec)
 		l.send(delayed(40, 0)...)
-		var last *Delivery
+		var last *engine.Delivery
 		for range 40 {
 			last = l.mustConsume("t")
 		}
@@ -122,7 +122,7 @@ func TestReceiptBeyondTheMark(t *testing.T) {
 		l.editPartition(ledger.Quarantine)
 		require.NoError(t, l.boot(tiny))
 		require.NoError(t, l.deleteMessage(last))
-		require.Equal(t, Counts{Visible: 39}, l.counts())
+		require.Equal(t, engine.Counts{Visible: 39}, l.counts())
 	})
 }
 
@@ -152,18 +152,18 @@ func TestVisibilityOutlastsUnsentLease(t *testing.T) {
 func TestVisibilityOfAMessageThatDiesUnsent(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		stalled := false
-		require.NoError(t, l.boot(Options{Stalled: func() bool { return stalled }}))
+		require.NoError(t, l.boot(engine.Options{Stalled: func() bool { return stalled }}))
 		l.retrying(5)
-		l.alter("t", TopicPatch{DurableLeases: new(true)})
+		l.alter("t", engine.TopicPatch{DurableLeases: new(true)})
 		l.produce("t", "job")
 		old := l.mustConsume("t")
 		require.NoError(t, l.changeVisibility(old, 0))
 		_, err := l.batch(&private.ConsumeRequest{Tentative: true, Wait: time.Minute}, 1)
 		require.NoError(t, err)
 		stalled = true // so that it is not forwarded
-		l.alter("t", TopicPatch{MaxDeliveries: new(1)})
+		l.alter("t", engine.TopicPatch{MaxDeliveries: new(1)})
 		require.NoError(t, l.changeVisibility(old, 10*time.Minute))
-		l.alter("t", TopicPatch{MaxDeliveries: new(0), DeadLetterTopic: new("")})
+		l.alter("t", engine.TopicPatch{MaxDeliveries: new(0), DeadLetterTopic: new("")})
 		stalled = false
 		l.mustConsume("t")
 	})
@@ -190,19 +190,19 @@ func TestForgedReceiptChangesNothing(t *testing.T) {
 		l.topic(durableSpec)
 		l.produce("t", "job")
 		d := l.mustConsume("t")
-		for i, forge := range []func(*Receipt){
-			func(r *Receipt) { r.Incarnation = "0123456789abcdef" },
-			func(r *Receipt) { r.Partition = -1 },
-			func(r *Receipt) { r.Partition = 1 },
-			func(r *Receipt) { r.Offset = -1 },
-			func(r *Receipt) { r.Offset = 1 },
+		for i, forge := range []func(*engine.Receipt){
+			func(r *engine.Receipt) { r.Incarnation = "0123456789abcdef" },
+			func(r *engine.Receipt) { r.Partition = -1 },
+			func(r *engine.Receipt) { r.Partition = 1 },
+			func(r *engine.Receipt) { r.Offset = -1 },
+			func(r *engine.Receipt) { r.Offset = 1 },
 		} {
-			forged := &Delivery{Topic: "t", Durable: &DurableLease{Receipt: d.Durable.Receipt}}
+			forged := &engine.Delivery{Topic: "t", Durable: &engine.DurableLease{Receipt: d.Durable.Receipt}}
 			forge(&forged.Durable.Receipt)
-			require.ErrorIs(t, l.deleteMessage(forged), ErrMessageGone, i)
+			require.ErrorIs(t, l.deleteMessage(forged), engine.ErrMessageGone, i)
 		}
-		require.ErrorIs(t, l.changeVisibility(d, -1), ErrInvalid)
-		require.ErrorIs(t, l.changeVisibility(d, MaxVisibility+1), ErrInvalid)
+		require.ErrorIs(t, l.changeVisibility(d, -1), engine.ErrInvalid)
+		require.ErrorIs(t, l.changeVisibility(d, engine.MaxVisibility+1), engine.ErrInvalid)
 		require.NoError(t, l.ack(d))
 	})
 }
@@ -217,9 +217,9 @@ func TestReceiptFromBeforeAPurge(t *testing.T) {
 		l.purge("t")
 		l.produce("t", "job")
 		current := l.mustConsume("t")
-		require.ErrorIs(t, l.deleteMessage(old), ErrMessageGone)
+		require.ErrorIs(t, l.deleteMessage(old), engine.ErrMessageGone)
 		old.Durable.Receipt.Incarnation = current.Durable.Receipt.Incarnation
-		require.ErrorIs(t, l.deleteMessage(old), ErrMessageGone)
+		require.ErrorIs(t, l.deleteMessage(old), engine.ErrMessageGone)
 		require.NoError(t, l.ack(current))
 	})
 }
@@ -228,12 +228,12 @@ func TestReceiptFromBeforeAPurge(t *testing.T) {
 func TestLastReceivesComeTogether(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "dead", Partitions: 1, DurableLeases: true})
+		l.topic(engine.TopicSpec{Name: "dead", Partitions: 1, DurableLeases: true})
 		spec := durableSpec
 		spec.MaxDeliveries, spec.DeadLetterTopic = 3, "dead"
 		l.topic(spec)
 		l.send(delayed(10, 0)...)
-		require.Equal(t, Counts{Visible: 10}, l.counts())
+		require.Equal(t, engine.Counts{Visible: 10}, l.counts())
 		for round := range 3 {
 			ds, err := l.batch(&private.ConsumeRequest{Topic: "t", NoIsolation: true}, 10)
 			require.NoError(t, err)
@@ -260,7 +260,7 @@ func TestCountSeesDelaysBehindABacklog(t *testing.T) {
 		l.send(delayed(3, time.Second)...)
 		l.send(delayed(6, time.Minute)...)
 		l.sleep(2 * time.Second)
-		require.Equal(t, Counts{Visible: 50, Delayed: 7}, l.counts())
+		require.Equal(t, engine.Counts{Visible: 50, Delayed: 7}, l.counts())
 		require.False(t, l.engine.Undispatched("t"))
 		l.m.JumpWall(-time.Hour)
 		require.GreaterOrEqual(t, l.counts().Visible, int64(47), "these never had a delay")
@@ -268,19 +268,19 @@ func TestCountSeesDelaysBehindABacklog(t *testing.T) {
 
 		// Beyond maxCountedBytes, only the total is exact.
 		for range partition.MaxCountedBytes / mib {
-			l.send(Message{Payload: make([]byte, mib), Delay: time.Minute})
+			l.send(engine.Message{Payload: make([]byte, mib), Delay: time.Minute})
 		}
-		require.Equal(t, Counts{Visible: 56, Delayed: 5}, l.counts())
+		require.Equal(t, engine.Counts{Visible: 56, Delayed: 5}, l.counts())
 	})
 }
 
 // SQS-10: the partition is sealed after a lease has been reserved, and before it is handed out. The
 // next owner need not know of a plain one.
 func TestSealEndsUnsentDurableLease(t *testing.T) {
-	for durable, want := range map[bool]error{true: ErrEmpty, false: nil} {
+	for durable, want := range map[bool]error{true: engine.ErrEmpty, false: nil} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, DurableLeases: durable})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DurableLeases: durable})
 			l.produce("t", "job")
 			l.sleep(time.Second)
 			p := l.first()
@@ -343,7 +343,7 @@ func TestCountReportsARefusal(t *testing.T) {
 			l.mustBoot()
 			l.call(func(e *core) {
 				_, err := e.CountHere("t")
-				require.ErrorIs(t, err, ErrRefused, name)
+				require.ErrorIs(t, err, engine.ErrRefused, name)
 			})
 		})
 	}
@@ -352,7 +352,7 @@ func TestCountReportsARefusal(t *testing.T) {
 // SQS-11: a deletion that only a closed ledger would know of must not be reported as done.
 func TestReceiptMeetsAReopenedLedger(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{IdleAfter: 10 * time.Second}))
+		require.NoError(t, l.boot(engine.Options{IdleAfter: 10 * time.Second}))
 		l.topic(durableSpec)
 		l.produce("t", "job")
 		d := l.mustConsume("t")
@@ -370,7 +370,7 @@ func TestReceiptMeetsAReopenedLedger(t *testing.T) {
 		l.call(retried)
 		l.delete("t")
 		l.call(retried)
-		l.call(func(*core) { require.ErrorIs(t, old.P().Ack(d.Handle).Err, ErrLeaseGone) })
+		l.call(func(*core) { require.ErrorIs(t, old.P().Ack(d.Handle).Err, engine.ErrLeaseGone) })
 	})
 }
 
@@ -381,7 +381,7 @@ func TestReceiptsOfASpilledMessageMeetRivals(t *testing.T) {
 		require.NoError(t, l.boot(tiny))
 		l.topic(durableSpec)
 		l.send(delayed(40, 0)...)
-		var ds []*Delivery
+		var ds []*engine.Delivery
 		for range 40 {
 			ds = append(ds, l.mustConsume("t"))
 		}
@@ -409,7 +409,7 @@ func TestReceiptsOfASpilledMessageMeetRivals(t *testing.T) {
 // SQS-11: a receipt that has outlived its record is of a message that is gone.
 func TestReceiptOfARottenRecord(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10}))
+		require.NoError(t, l.boot(engine.Options{SegmentBytes: 4 << 10}))
 		l.topic(durableSpec)
 		l.produce("t", "rotten", string(make([]byte, 5<<10)), "in the next segment")
 		d := l.mustConsume("t")
@@ -417,7 +417,7 @@ func TestReceiptOfARottenRecord(t *testing.T) {
 		l.close()
 		rotFile(t, l, "topics/t/p00000/00000000000000000000.log", "rotten")
 		l.mustBoot()
-		require.ErrorIs(t, l.deleteMessage(d), ErrMessageGone)
+		require.ErrorIs(t, l.deleteMessage(d), engine.ErrMessageGone)
 	})
 }
 
@@ -429,11 +429,11 @@ func TestReceiptAndCountWithAnUnreadableLog(t *testing.T) {
 		o.SegmentBytes, o.CacheBytes = 4<<10, 1
 		require.NoError(t, l.boot(o))
 		l.topic(durableSpec)
-		l.send(Message{Payload: make([]byte, 5<<10)})
+		l.send(engine.Message{Payload: make([]byte, 5<<10)})
 		d := l.mustConsume("t")
 		require.NoError(t, l.deleteMessage(d))
 		for range 40 {
-			l.send(Message{Payload: make([]byte, 5<<10)})
+			l.send(engine.Message{Payload: make([]byte, 5<<10)})
 		}
 		l.sleep(time.Second)
 
@@ -442,8 +442,8 @@ func TestReceiptAndCountWithAnUnreadableLog(t *testing.T) {
 			failed++
 			return true
 		}})
-		require.ErrorIs(t, l.deleteMessage(d), ErrMessageGone)
-		require.Equal(t, Counts{Visible: 40}, l.counts())
+		require.ErrorIs(t, l.deleteMessage(d), engine.ErrMessageGone)
+		require.Equal(t, engine.Counts{Visible: 40}, l.counts())
 		require.Equal(t, 1, failed)
 	})
 }
@@ -475,7 +475,7 @@ func TestUnreadableRunMayHaveGone(t *testing.T) {
 // SQS-10: in a cluster an ack must not wait for the disk, so a closed ledger makes it try again.
 func TestClusterResumesLeasesInTheBackground(t *testing.T) {
 	inMove(t, true, func(s *moveSource) {
-		s.alter("t", TopicPatch{DurableLeases: new(true)})
+		s.alter("t", engine.TopicPatch{DurableLeases: new(true)})
 		d := s.mustConsume("t")
 		s.sleep(time.Second)
 		s.m.CrashProcess()
@@ -483,7 +483,7 @@ func TestClusterResumesLeasesInTheBackground(t *testing.T) {
 		s.up()
 		s.sleep(time.Second)
 		s.m.ClearFaults()
-		require.ErrorIs(t, s.ack(d), ErrUnavailable)
+		require.ErrorIs(t, s.ack(d), engine.ErrUnavailable)
 		s.sleep(time.Second)
 		require.NoError(t, s.ack(d))
 	})

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
@@ -24,7 +24,7 @@ import (
 func TestFailedReclaimIsCompleted(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
 		l.produce("t", "a")
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		first := l.logs(l.partitionDir())[0]
@@ -46,7 +46,7 @@ func TestFailedReclaimIsCompleted(t *testing.T) {
 func TestFailedReclaimWaitsForAMove(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
 		l.produce("t", "a")
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		first := l.logs(l.partitionDir())[0]
@@ -66,11 +66,11 @@ func TestFailedReclaimWaitsForAMove(t *testing.T) {
 // neither opens a closed partition nor keeps one from going idle.
 func TestLargeSegmentIsSealedEarly(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		o := Options{IdleAfter: 10 * time.Second}
+		o := engine.Options{IdleAfter: 10 * time.Second}
 		require.NoError(t, l.boot(o))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
 		for range partition.SealBytes / mib {
-			l.send(Message{Payload: make([]byte, mib)})
+			l.send(engine.Message{Payload: make([]byte, mib)})
 		}
 		expect := func(after time.Duration, segments int, open bool) {
 			t.Helper()
@@ -93,7 +93,7 @@ func TestLargeSegmentIsSealedEarly(t *testing.T) {
 func TestTrickleRollsSeldom(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
 		trickle := func(d time.Duration) {
 			for start := l.w.Now(); l.since(start) < d; l.sleep(partition.SealAfter / 2) {
 				l.produce("t", "a")
@@ -102,7 +102,7 @@ func TestTrickleRollsSeldom(t *testing.T) {
 		}
 		trickle(partition.SealEvery * 3 / 2)
 		require.Equal(t, 1, count[event.Reclaimed](l))
-		l.topic(TopicSpec{Name: "child", Partitions: 1})
+		l.topic(engine.TopicSpec{Name: "child", Partitions: 1})
 		l.attach("t", "child", 0)
 		trickle(3 * partition.SealEvery)
 		require.Equal(t, 2, l.first().View().Segments)
@@ -112,9 +112,9 @@ func TestTrickleRollsSeldom(t *testing.T) {
 // RCL-02: a segment that cannot be read may hold an original that a repeat needs.
 func TestUnreadableSegmentIsNotReclaimed(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, DeleteAcked: true})
-		var ds []*Delivery
+		require.NoError(t, l.boot(engine.Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, DeleteAcked: true})
+		var ds []*engine.Delivery
 		for _, id := range []string{"a", "b", "c"} {
 			l.send(withID(id, strings.Repeat("x", 5<<10)))
 			ds = append(ds, l.mustConsume("t"))
@@ -153,7 +153,7 @@ func TestTopicChangesDuringAReclaim(t *testing.T) {
 		}
 		l.call(finishRound)
 		l.purge("t")
-		l.alter("t", TopicPatch{DeleteAcked: new(true)})
+		l.alter("t", engine.TopicPatch{DeleteAcked: new(true)})
 		l.call(finishRound)
 		l.call(func(*core) { rc.NoteReclaim(p, private.DiskPin{}, syscall.EIO) })
 		require.Zero(t, count[event.ReclaimFailed](l), "its files are gone anyway")
@@ -165,7 +165,7 @@ func TestTopicChangesDuringAReclaim(t *testing.T) {
 func TestFlushWaitsForEverySender(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "parent", Partitions: 1})
+		l.topic(engine.TopicSpec{Name: "parent", Partitions: 1})
 		l.topic(one(0))
 		link := l.attach("parent", "t", 0)
 		parent, _ := l.engine.Metastore().Get("parent")
@@ -209,7 +209,7 @@ func (l *lab) requireKept(oldest int64, by private.PinCause) private.PartitionVi
 
 // RCL-01, RCL-03, RCL-04, RCL-06, RCL-07: each of three messages has a segment of its own.
 func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
-	ack := func(l *lab, ds ...*Delivery) {
+	ack := func(l *lab, ds ...*engine.Delivery) {
 		for _, d := range ds {
 			require.NoError(t, l.ack(d))
 		}
@@ -217,8 +217,8 @@ func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
 	failSyncs := func(l *lab, path string) {
 		l.m.SetFaults(sim.FaultPlan{SyncEIO: 1e6, Only: contains(path)})
 	}
-	for name, scenario := range map[string]func(l *lab, produce func() []*Delivery){
-		"consumer": func(l *lab, produce func() []*Delivery) {
+	for name, scenario := range map[string]func(l *lab, produce func() []*engine.Delivery){
+		"consumer": func(l *lab, produce func() []*engine.Delivery) {
 			ds := produce()
 			l.requireKept(0, "")
 			ack(l, ds[0], ds[2])
@@ -226,8 +226,8 @@ func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
 			require.Less(t, v.PinnedBytes, int64(100), "a tombstone")
 			ack(l, ds[1])
 		},
-		"delay": func(l *lab, produce func() []*Delivery) {
-			l.alter("t", TopicPatch{Tracked: new(true)})
+		"delay": func(l *lab, produce func() []*engine.Delivery) {
+			l.alter("t", engine.TopicPatch{Tracked: new(true)})
 			ds := produce()
 			l.apply(ds[0], private.Action{Op: private.OpNackAfter, For: 20 * time.Second})
 			ack(l, ds[1:]...)
@@ -236,7 +236,7 @@ func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
 			l.sleep(10 * time.Second)
 			ack(l, l.mustConsume("t"))
 		},
-		"unsynced acks": func(l *lab, produce func() []*Delivery) {
+		"unsynced acks": func(l *lab, produce func() []*engine.Delivery) {
 			ds := produce()
 			ack(l, ds[0])
 			l.requireKept(1, "")
@@ -244,13 +244,13 @@ func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
 			ack(l, ds[1:]...)
 			l.requireKept(1, private.PinPending)
 		},
-		"WAL": func(l *lab, produce func() []*Delivery) {
+		"WAL": func(l *lab, produce func() []*engine.Delivery) {
 			failSyncs(l, "checkpoint")
 			ack(l, produce()...)
 			l.requireKept(0, private.PinIngress)
 		},
-		"child": func(l *lab, produce func() []*Delivery) {
-			l.topic(TopicSpec{Name: "child", Partitions: 1})
+		"child": func(l *lab, produce func() []*engine.Delivery) {
+			l.topic(engine.TopicSpec{Name: "child", Partitions: 1})
 			link := l.attach("t", "child", 0)
 			ack(l, produce()...)
 			for _, next := range []int64{0, 1, 3} {
@@ -265,7 +265,7 @@ func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
 				}
 			}
 		},
-		"move": func(l *lab, produce func() []*Delivery) {
+		"move": func(l *lab, produce func() []*engine.Delivery) {
 			ds := produce()
 			enter := func(phase event.Phase) {
 				p := l.first()
@@ -279,24 +279,24 @@ func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
 			l.requireKept(0, private.PinMove)
 			enter(before)
 		},
-		"setting": func(l *lab, produce func() []*Delivery) {
-			l.topic(TopicSpec{Name: "other", Partitions: 1, DeleteAcked: true})
-			l.alter("t", TopicPatch{DeleteAcked: new(false)})
+		"setting": func(l *lab, produce func() []*engine.Delivery) {
+			l.topic(engine.TopicSpec{Name: "other", Partitions: 1, DeleteAcked: true})
+			l.alter("t", engine.TopicPatch{DeleteAcked: new(false)})
 			ack(l, produce()...)
 			l.requireKept(0, "")
-			l.alter("t", TopicPatch{DeleteAcked: new(true)})
+			l.alter("t", engine.TopicPatch{DeleteAcked: new(true)})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(l *lab) {
 				l.t = t
-				require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10}))
+				require.NoError(t, l.boot(engine.Options{SegmentBytes: 4 << 10}))
 				spec := one(time.Hour)
 				spec.DeleteAcked = true
 				l.topic(spec)
-				scenario(l, func() (ds []*Delivery) {
+				scenario(l, func() (ds []*engine.Delivery) {
 					for range 3 {
-						l.send(Message{Payload: make([]byte, 5<<10)})
+						l.send(engine.Message{Payload: make([]byte, 5<<10)})
 						ds = append(ds, l.mustConsume("t"))
 					}
 					return ds
@@ -314,7 +314,7 @@ func TestReclaimOutlastsEveryFailedCall(t *testing.T) {
 	for n, struck := 0, true; struck; n++ {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
 			l.produce("t", "a")
 			require.Equal(t, "a", l.delivered())
 			l.close()
@@ -347,12 +347,12 @@ func TestReclaimOutlastsEveryFailedCall(t *testing.T) {
 func TestOriginalStaysWithinItsLimits(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, DedupWindow: time.Minute})
-		send := func(m Message, want string) {
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, DedupWindow: time.Minute})
+		send := func(m engine.Message, want string) {
 			l.send(m)
 			require.Equal(t, want, l.delivered())
 		}
-		plain := Message{Payload: []byte("plain")}
+		plain := engine.Message{Payload: []byte("plain")}
 		send(plain, "plain")
 		l.requireKept(1, "")
 
@@ -375,8 +375,8 @@ func TestOriginalStaysWithinItsLimits(t *testing.T) {
 	})
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, DedupRecords: 2})
-		for _, m := range []Message{withID("a", "a1"), {Payload: []byte("plain")}} {
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, DedupRecords: 2})
+		for _, m := range []engine.Message{withID("a", "a1"), {Payload: []byte("plain")}} {
 			l.send(m)
 			l.delivered()
 			l.requireKept(0, private.PinDedup)
@@ -413,8 +413,8 @@ func TestFirstRoundOfTheReclaimer(t *testing.T) {
 	for _, busy := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
-			l.topic(TopicSpec{Name: "kept", Partitions: 1})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
+			l.topic(engine.TopicSpec{Name: "kept", Partitions: 1})
 			l.produce("kept", "a")
 			l.into(0, []byte("a"))
 			require.Zero(t, l.first().View().PinnedBytes)

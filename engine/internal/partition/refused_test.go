@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/waitqueue"
@@ -18,7 +18,7 @@ import (
 func TestAvailableFollowsRefusalsAndPauses(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 2})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 2})
 		l.into(0, texts(1)...)
 		l.into(1, texts(2)...)
 		l.close()
@@ -44,13 +44,13 @@ func TestAvailableFollowsRefusalsAndPauses(t *testing.T) {
 		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t/away", "t/p00000")) })
 		l.sleep(partition.RefusalBackoff)
 		l.call(func(e *core) { require.Equal(t, 3, mustTopic(e, "t").(waitqueue.Source).Available()) })
-		l.alter("t", TopicPatch{Tracked: new(true)})
+		l.alter("t", engine.TopicPatch{Tracked: new(true)})
 		l.call(func(e *core) {
 			for mustTopic(e, "t").(waitqueue.Source).Available() != 3 { // it does not wait for another task's refill
 				require.True(t, slices.ContainsFunc(mustTopic(e, "t").Partitions(), awaitRefill))
 			}
 		})
-		l.alter("t", TopicPatch{DeliveryPaused: new(true)})
+		l.alter("t", engine.TopicPatch{DeliveryPaused: new(true)})
 		l.call(func(e *core) { require.Zero(t, mustTopic(e, "t").(waitqueue.Source).Available()) })
 		require.Equal(t, 1, count[event.TopicPaused](l))
 	})
@@ -82,7 +82,7 @@ func TestLogCannotBeReopened(t *testing.T) {
 			l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: contains("p00000")})
 			require.Zero(t, p.Available())
 			require.Zero(t, p.Topic().(waitqueue.Source).Available())
-			require.ErrorIs(t, p.NoteOutcome(ErrClosed), ErrClosed)
+			require.ErrorIs(t, p.NoteOutcome(engine.ErrClosed), engine.ErrClosed)
 			require.Equal(t, 1, e.RefusedPartitions())
 		})
 		l.into(0, []byte("a"))

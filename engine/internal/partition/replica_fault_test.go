@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/internal/entry"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
@@ -45,7 +45,7 @@ type replicaOutcome struct {
 // and no damage, or do without the call. Repeated if it has failed, it must durably leave what it
 // does without a fault, and keep the same former copies (R7).
 func sweepReplica(t *testing.T, prepare func(n *laggard), do func(n *laggard) error) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
 		n := newLaggard(c)
 		if prepare != nil {
 			n.call(func(*core) { prepare(n) })
@@ -313,7 +313,7 @@ func TestReplicaFaultsInVerify(t *testing.T) {
 
 // A source may fail at any request. The fill then fails too, and the next one completes the copy.
 func TestFillReportsEachFailedRequest(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
 		n := newLaggard(c)
 		n.call(func(*core) {
 			for nth, calls := 1, 1; calls >= nth-1; nth++ {
@@ -323,15 +323,15 @@ func TestFillReportsEachFailedRequest(t *testing.T) {
 				err := n.group().Fill(func(request []byte) ([]byte, error) {
 					reply, err := n.fetch(request)
 					if calls++; calls == nth {
-						failed = ErrUnavailable
+						failed = engine.ErrUnavailable
 					}
 					return reply, cmp.Or(failed, err)
 				})
 				require.ErrorIs(t, err, failed)
 				require.LessOrEqual(t, calls, nth, "it goes on")
 			}
-			lost := func([]byte) ([]byte, error) { return nil, ErrUnavailable }
-			require.ErrorIs(t, n.group().Trim(lost), ErrUnavailable)
+			lost := func([]byte) ([]byte, error) { return nil, engine.ErrUnavailable }
+			require.ErrorIs(t, n.group().Trim(lost), engine.ErrUnavailable)
 			empty := func([]byte) ([]byte, error) { return nil, nil }
 			require.ErrorIs(t, n.group().Trim(empty), entry.ErrMalformed)
 		})
@@ -340,7 +340,7 @@ func TestFillReportsEachFailedRequest(t *testing.T) {
 
 // A reader finds damage during a fill's last step. The records copied so far have their true age.
 func TestFillMeetsDamageAtItsEnd(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
 		n := newLaggard(c)
 		r, last := n.partition().Replica(), false
 		n.m.Hold = func(point string) time.Duration {

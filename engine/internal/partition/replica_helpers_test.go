@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/internal/entry"
 	"narad/engine/ledger"
 	"narad/engine/private"
@@ -26,7 +26,7 @@ func (c *trio) compact() {
 func (c *trio) drain(topic string) (payloads []string) {
 	for {
 		d, err := c.leader.consume(topic, 500*time.Millisecond)
-		if errors.Is(err, ErrEmpty) {
+		if errors.Is(err, engine.ErrEmpty) {
 			return payloads
 		}
 		require.NoError(c.t, err)
@@ -125,7 +125,7 @@ func (n *peer) wipe() {
 	n.up()
 }
 
-func (n *peer) send(messages ...Message) {
+func (n *peer) send(messages ...engine.Message) {
 	n.t.Helper()
 	n.call(func(e *core) { require.NoError(n.t, e.ProduceBatch("t", messages)) })
 }

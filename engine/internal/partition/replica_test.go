@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/entry"
@@ -43,16 +43,16 @@ func numberedPayloads(from, to int) (payloads []string) {
 }
 
 // delayedMessages returns messages that are all due after d.
-func delayedMessages(n int, d time.Duration) (messages []Message) {
+func delayedMessages(n int, d time.Duration) (messages []engine.Message) {
 	for _, p := range numberedPayloads(0, n) {
-		messages = append(messages, Message{Payload: []byte(p), Delay: d})
+		messages = append(messages, engine.Message{Payload: []byte(p), Delay: d})
 	}
 	return messages
 }
 
 func TestReplicasAgreeAcrossLeadersAndPowerLosses(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		for round := range 6 {
 			leader := c.elect(2 - round%3) // mostly to a node whose clock is behind
 			other := c.nodes[round%2]
@@ -79,21 +79,21 @@ func TestReplicasAgreeAcrossLeadersAndPowerLosses(t *testing.T) {
 
 // One node catches up from the log and one from a fill, with several partitions in each group.
 func TestEveryPartitionOfAGroupIsReplicated(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
+	inTrio(t, engine.Options{}, func(c *trio) {
 		const partitions = 2 * metastore.Groups
-		spec := TopicSpec{Name: "t", Partitions: partitions, Tracked: true}
+		spec := engine.TopicSpec{Name: "t", Partitions: partitions, Tracked: true}
 		spec.Replicas = 3
 		c.leader.topic(spec)
-		c.leader.topic(TopicSpec{Name: "plain"})
+		c.leader.topic(engine.TopicSpec{Name: "plain"})
 		c.sleep(time.Second)
 		c.nodes[1].cut, c.nodes[2].cut = true, true
-		var batch []Message
+		var batch []engine.Message
 		for i, p := range numberedPayloads(0, partitions) {
-			batch = append(batch, Message{Partition: Pin(int32(i)), Payload: []byte(p)})
+			batch = append(batch, engine.Message{Partition: engine.Pin(int32(i)), Payload: []byte(p)})
 		}
 		c.leader.send(batch...)
 		for range 2 { // each goes to the partition that knows its ID
-			c.leader.send(Message{ID: "once", Payload: []byte("once")})
+			c.leader.send(engine.Message{ID: "once", Payload: []byte("once")})
 		}
 		c.nodes[1].onFetch = func() { t.Error("it has skipped entries") }
 		c.nodes[1].cut = false
@@ -116,16 +116,16 @@ func TestEveryPartitionOfAGroupIsReplicated(t *testing.T) {
 
 // The trio refuses a longer entry.
 func TestLargeBatchTakesSeveralEntries(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
-		c.leader.send(slices.Repeat([]Message{{Payload: make([]byte, entry.TargetBytes/8)}}, 11)...)
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
+		c.leader.send(slices.Repeat([]engine.Message{{Payload: make([]byte, entry.TargetBytes/8)}}, 11)...)
 		require.Len(t, c.drain("t"), 11)
 	})
 }
 
 // A node that may have missed a change must not act on what it takes a group's partitions to be.
 func TestReplicaBehindItsMetastoreIsNotReady(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
+	inTrio(t, engine.Options{}, func(c *trio) {
 		n := c.nodes[1]
 		notReady := func(e *core) {
 			r := e.Replica(1)
@@ -134,7 +134,7 @@ func TestReplicaBehindItsMetastoreIsNotReady(t *testing.T) {
 			}
 		}
 		n.cut = true
-		c.topic(TopicSpec{Name: "t"})
+		c.topic(engine.TopicSpec{Name: "t"})
 		require.ErrorIs(t, n.fillWith(func(entry.Entry, []byte) {}), routing.ErrNotReady)
 
 		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, Only: contains("topics/t")})
@@ -159,8 +159,8 @@ func TestReplicaBehindItsMetastoreIsNotReady(t *testing.T) {
 }
 
 func TestRecordsAreSequencedOnlyByTheirLeader(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		x := c.leader.partition().Replica().Entry(entry.Records, 0)
 		sequence := func(n *peer) (err error) {
 			b := x.EncodeRecords(make([]segment.Record, 1))
@@ -169,7 +169,7 @@ func TestRecordsAreSequencedOnlyByTheirLeader(t *testing.T) {
 		}
 		require.ErrorIs(t, sequence(c.nodes[1]), routing.ErrNotReady)
 		c.leader.purge("t")
-		require.ErrorIs(t, sequence(c.leader), ErrTopicChanged)
+		require.ErrorIs(t, sequence(c.leader), engine.ErrTopicChanged)
 		x.Version = math.MaxUint64
 		require.ErrorIs(t, sequence(c.leader), routing.ErrNotReady)
 
@@ -186,10 +186,10 @@ func TestRecordsAreSequencedOnlyByTheirLeader(t *testing.T) {
 
 func TestGroupIsAwaitedByConsumers(t *testing.T) {
 	for _, durable := range []bool{false, true} {
-		inTrio(t, Options{}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t", DurableLeases: durable})
+		inTrio(t, engine.Options{}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "t", DurableLeases: durable})
 			c.leader.call(func(e *core) { require.Equal(t, durable, e.Replica(1).Awaited()) })
-			c.leader.waiting(AnyPartition, 20*time.Second)
+			c.leader.waiting(engine.AnyPartition, 20*time.Second)
 			c.sleep(time.Second)
 			c.leader.call(func(e *core) { require.True(t, e.Replica(1).Awaited()) })
 			passes := count[event.PumpPass](c.leader.lab)
@@ -202,8 +202,8 @@ func TestGroupIsAwaitedByConsumers(t *testing.T) {
 }
 
 func TestFlushWaitsForProposedRecords(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		flush := func(n *peer) (ok bool) {
 			n.call(func(e *core) { ok = e.AwaitDispatched(envOf(e).Now().Add(time.Second)) })
 			return ok
@@ -220,8 +220,8 @@ func TestFlushWaitsForProposedRecords(t *testing.T) {
 }
 
 func TestDeposedLeaderLeavesNoTrace(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true, Backoff: []time.Duration{time.Hour}})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true, Backoff: []time.Duration{time.Hour}})
 		old := c.leader
 		old.produce("t", "a", "b", "c")
 		c.agree("t")
@@ -237,18 +237,18 @@ func TestDeposedLeaderLeavesNoTrace(t *testing.T) {
 		require.ErrorIs(t, old.ack(held), private.ErrElsewhere)
 
 		c.elect(0)
-		require.ErrorIs(t, old.ack(held), ErrLeaseGone)
+		require.ErrorIs(t, old.ack(held), engine.ErrLeaseGone)
 		require.Equal(t, []string{"a", "b", "c"}, c.drain("t"))
 	})
 }
 
 func TestFullQuorumRefusesRecordsButNotAcks(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "accepted")
 		c.quorumFull = true
 		c.leader.call(func(e *core) {
-			require.ErrorIs(t, e.ProduceBatch("t", []Message{{Payload: []byte("refused")}}), ErrDiskFull)
+			require.ErrorIs(t, e.ProduceBatch("t", []engine.Message{{Payload: []byte("refused")}}), engine.ErrDiskFull)
 		})
 		require.Equal(t, []string{"accepted"}, c.drain("t"))
 		require.Zero(t, c.agree("t").acks.Committed)
@@ -256,8 +256,8 @@ func TestFullQuorumRefusesRecordsButNotAcks(t *testing.T) {
 }
 
 func TestHandoverUndoesNoAck(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		old := c.leader
 		old.produce("t", "a", "b", "c")
 		a, b := old.mustConsume("t"), old.mustConsume("t")
@@ -273,11 +273,11 @@ func TestHandoverUndoesNoAck(t *testing.T) {
 
 // The ledger changes while its checkpoint waits for a run.
 func TestHandoverShipsWhatFollowsAWaitingCheckpoint(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		old := c.leader
 		old.failReads(".run")
-		old.send(append(delayedMessages(10, time.Hour), Message{Payload: []byte("acked")})...)
+		old.send(append(delayedMessages(10, time.Hour), engine.Message{Payload: []byte("acked")})...)
 		d, led := old.mustConsume("t"), old.partition().Replica().Tenure().Load()
 		c.await("a checkpoint waits", func() bool { return led.Waiting() != nil })
 		require.True(t, led.Names(led.Waiting().Unsent()[0].ID))
@@ -295,8 +295,8 @@ func TestHandoverShipsWhatFollowsAWaitingCheckpoint(t *testing.T) {
 }
 
 func TestFollowerHasNothingToHandOverOrCount(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.nodes[1].call(func(e *core) {
 			e.WatchHandovers(func(dispatch.Address, uint64, env.Instant) (topicdir.Cursors, bool) {
 				return topicdir.Cursors{}, true
@@ -325,13 +325,13 @@ func TestAckSurvivesALateProposal(t *testing.T) {
 	for name, obstruct := range map[string]func(c *trio){
 		"no tick": func(c *trio) { c.leader.jobs = append(c.leader.jobs, func() { pause(c) }) },
 		"slow":    func(c *trio) { c.onPropose = func() error { pause(c); return nil } },
-		"refused": func(c *trio) { c.onPropose = func() error { return ErrUnavailable } },
+		"refused": func(c *trio) { c.onPropose = func() error { return engine.ErrUnavailable } },
 		"pending": func(c *trio) { c.leader.cut = true },
 		"unsaved": func(c *trio) { c.leader.unsynced = true },
 	} {
 		for _, tracked := range []bool{false, true} {
-			inTrio(t, Options{IdleAfter: time.Second}, func(c *trio) {
-				c.topic(TopicSpec{Name: "t", Tracked: tracked})
+			inTrio(t, engine.Options{IdleAfter: time.Second}, func(c *trio) {
+				c.topic(engine.TopicSpec{Name: "t", Tracked: tracked})
 				n := c.leader
 				if tracked { // so that only the ledger has the ack
 					n.send(delayedMessages(1, time.Hour)...)
@@ -356,8 +356,8 @@ func TestAckSurvivesALateProposal(t *testing.T) {
 
 // A partition may begin its tenure on arrival, while Lead is still at work on the others.
 func TestLeadKeepsATenureThatHasBegun(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		n := c.leader
 		n.cut = true
 		n.produce("t", "a")
@@ -370,11 +370,11 @@ func TestLeadKeepsATenureThatHasBegun(t *testing.T) {
 
 // A partition arrives after Lead has checked the others, and cannot be opened.
 func TestFailedLeadServesNothing(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		n := c.nodes[1]
 		n.cut = true
-		late := TopicSpec{Name: "late", Partitions: metastore.Groups}
+		late := engine.TopicSpec{Name: "late", Partitions: metastore.Groups}
 		late.Replicas = 3
 		c.leader.topic(late)
 		n.m.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: func(path string) bool {
@@ -394,8 +394,8 @@ func TestFailedLeadServesNothing(t *testing.T) {
 
 // The leader's ledger reads the runs that it has proposed, so their chunks must not rewrite them.
 func TestLeaderLeavesItsOwnRunsAlone(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		n := c.leader
 		n.send(delayedMessages(10, time.Hour)...)
 		x := n.partition().Replica().Entry(entry.Run, 0)
@@ -408,8 +408,8 @@ func TestLeaderLeavesItsOwnRunsAlone(t *testing.T) {
 }
 
 func TestHandoverShipsTheLastCursors(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		id := c.leader.partition().Address().Incarnation
 		last := topicdir.Cursors{Incarnation: id, Cursors: []topicdir.Cursor{{Child: "c"}}}
 		c.leader.call(func(e *core) {
@@ -426,8 +426,8 @@ func TestHandoverShipsTheLastCursors(t *testing.T) {
 
 // A node that has lost its seat must not go on using a directory that is about to be removed.
 func TestUnseatedReplicaIsReleased(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "a")
 		c.agree("t")
 		s := &moveSource{peer: c.nodes[2]}
@@ -440,7 +440,7 @@ func TestUnseatedReplicaIsReleased(t *testing.T) {
 			_, err := e.Replica(1).Serve(s.partition().Replica().Entry(entry.AskState, 0).Encode(0))
 			require.ErrorIs(t, err, routing.ErrNotReady)
 			at := metastore.PartitionEpoch{Topic: "t", Incarnation: s.partition().Address().Incarnation}
-			require.ErrorIs(t, e.InTopic(at, func(vfs.Dir) error { return nil }), ErrNotPlaced)
+			require.ErrorIs(t, e.InTopic(at, func(vfs.Dir) error { return nil }), engine.ErrNotPlaced)
 			require.NoError(t, errors.Join(e.Replica(1).Sync(), e.Replica(1).SetAside()))
 		})
 		require.Zero(t, s.repairs)
@@ -448,8 +448,8 @@ func TestUnseatedReplicaIsReleased(t *testing.T) {
 }
 
 func TestFullReplicaStoresNoRecords(t *testing.T) {
-	inTrio(t, Options{SegmentBytes: 8192, WALSegmentBytes: 8192}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{SegmentBytes: 8192, WALSegmentBytes: 8192}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		n := c.nodes[1]
 		n.cut = true
 		n.m.CrashProcess()
@@ -459,8 +459,8 @@ func TestFullReplicaStoresNoRecords(t *testing.T) {
 		n.fill()
 		c.sleep(5 * time.Second)
 		n.call(func(e *core) {
-			require.ErrorIs(t, n.catchUp(), ErrDiskFull)
-			require.ErrorIs(t, e.Replica(1).Sequence(c.log[0].Entry), ErrDiskFull)
+			require.ErrorIs(t, n.catchUp(), engine.ErrDiskFull)
+			require.ErrorIs(t, e.Replica(1).Sequence(c.log[0].Entry), engine.ErrDiskFull)
 			acks := n.partition().Replica().Entry(entry.Acks, 0).WithAcks(inflight.State{Committed: -1})
 			require.NoError(t, e.Replica(1).Apply([][]byte{acks.Encode(0)}, 0, routing.UnknownClock))
 		})
@@ -469,8 +469,8 @@ func TestFullReplicaStoresNoRecords(t *testing.T) {
 
 // A task may still have a replica that a purge has retired, or whose directory has left the node.
 func TestFormerReplicaTouchesNothing(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		n := c.leader
 		retired := n.partition().Replica()
 		led := retired.Tenure().Load()
@@ -491,9 +491,9 @@ func TestFormerReplicaTouchesNothing(t *testing.T) {
 }
 
 func TestEntryOfAnotherGroupIsRefused(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
-		c.leader.topic(TopicSpec{Name: "plain"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
+		c.leader.topic(engine.TopicSpec{Name: "plain"})
 		c.leader.call(func(e *core) {
 			x := c.leader.partition().Replica().Entry(entry.Oldest, 0)
 			plain, _ := e.Metastore().Get("plain")
@@ -533,10 +533,10 @@ func TestOnlyAFounderSkipsEntriesOfLostMetadata(t *testing.T) {
 		"founded":         {entry: hole, founder: true, converged: true, want: routing.ErrReplicaDamaged},
 		"founder, topic":  {entry: unknown, founder: true},
 		"not the founder": {entry: unknown, founder: true, other: true, want: routing.ErrNotReady},
-		"no quorum":       {entry: unknown, founder: true, metaErr: ErrClosed, want: routing.ErrNotReady},
+		"no quorum":       {entry: unknown, founder: true, metaErr: engine.ErrClosed, want: routing.ErrNotReady},
 	} {
-		inTrio(t, Options{}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t"})
+		inTrio(t, engine.Options{}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "t"})
 			if test.used {
 				c.leader.produce("t", "a")
 			}
@@ -568,9 +568,9 @@ func TestOnlyAFounderSkipsEntriesOfLostMetadata(t *testing.T) {
 }
 
 func TestReplicaWaitsForItsMetastoreAndSkipsPurgedEntries(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
+	inTrio(t, engine.Options{}, func(c *trio) {
 		c.nodes[1].staleMeta, c.nodes[2].cut = true, true
-		c.topic(TopicSpec{Name: "t"})
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "purged")
 		c.leader.call(func(e *core) {
 			_, err := e.PurgeTopic("t")
@@ -586,8 +586,8 @@ func TestReplicaWaitsForItsMetastoreAndSkipsPurgedEntries(t *testing.T) {
 }
 
 func TestIdleReplicasKeepTheirState(t *testing.T) {
-	inTrio(t, Options{IdleAfter: time.Second}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{IdleAfter: time.Second}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		for round := range 3 {
 			c.leader.produce("t", numberedPayloads(round, round+1)...)
 			require.Equal(t, numberedPayloads(round, round+1), c.drain("t"))
@@ -605,7 +605,7 @@ func TestIdleReplicasKeepTheirState(t *testing.T) {
 }
 
 func TestFollowersRemoveWhatTheLeaderHas(t *testing.T) {
-	specs := map[string]TopicSpec{
+	specs := map[string]engine.TopicSpec{
 		"retention":    {Name: "t", Retention: time.Hour},
 		"delete acked": {Name: "t", DeleteAcked: true},
 	}
@@ -614,7 +614,7 @@ func TestFollowersRemoveWhatTheLeaderHas(t *testing.T) {
 			if !spec.DeleteAcked {
 				testsize.Require(t, testsize.Long) // it simulates an hour
 			}
-			inTrio(t, Options{}, func(c *trio) {
+			inTrio(t, engine.Options{}, func(c *trio) {
 				c.topic(spec)
 				c.leader.produce("t", "a", "b")
 				if spec.DeleteAcked {
@@ -636,7 +636,7 @@ func TestFollowersRemoveWhatTheLeaderHas(t *testing.T) {
 
 // RET-05: only a leader runs the reclaimer, so the next term must complete its failed removal.
 func TestFormerLeaderCompletesItsRemoval(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
+	inTrio(t, engine.Options{}, func(c *trio) {
 		n := c.leader
 		hasOldSegment := func() (found bool) {
 			walk(n.m.Disk(), func(name string, _ int64) {
@@ -644,7 +644,7 @@ func TestFormerLeaderCompletesItsRemoval(t *testing.T) {
 			})
 			return found
 		}
-		c.topic(TopicSpec{Name: "t", DeleteAcked: true})
+		c.topic(engine.TopicSpec{Name: "t", DeleteAcked: true})
 		n.produce("t", "a", "b")
 		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: named(".log")})
 		c.drain("t")
@@ -659,12 +659,12 @@ func TestFormerLeaderCompletesItsRemoval(t *testing.T) {
 
 // RET-05: on two followers, such a file would otherwise stop all the topics of the group.
 func TestUndeletableSegmentHoldsUpNoEntry(t *testing.T) {
-	inTrio(t, Options{IdleAfter: partition.ReclaimBackoff / 2}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", DeleteAcked: true})
+	inTrio(t, engine.Options{IdleAfter: partition.ReclaimBackoff / 2}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", DeleteAcked: true})
 		c.leader.produce("t", "a")
 		c.agree("t")
 		n, calls := c.nodes[1], 0
-		old := topicdir.PartitionPath(Key{Topic: "t"}) + "/" + segment.File{}.Name()
+		old := topicdir.PartitionPath(engine.Key{Topic: "t"}) + "/" + segment.File{}.Name()
 		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: func(path string) bool {
 			if strings.HasSuffix(path, old) {
 				calls++
@@ -697,8 +697,8 @@ func TestUndeletableSegmentHoldsUpNoEntry(t *testing.T) {
 
 // A refound reuses the offsets beyond the founder's end, which Trim may have been told to remove.
 func TestFailedTrimRemovesNoLaterRecord(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "old")
 		c.agree("t")
 		n := c.nodes[1]
@@ -725,8 +725,8 @@ func (n *peer) trimBelow(oldest int64) (err error) {
 
 // withIdleFollower runs a scenario on a follower that has one record, and hears nothing more.
 func withIdleFollower(t *testing.T, scenario func(n *peer, r *partition.Replica)) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "old")
 		c.agree("t")
 		n := c.nodes[1]
@@ -820,7 +820,7 @@ func TestPlainRecordRestartsNoDelay(t *testing.T) {
 }
 
 func TestTrimRemovesOnlyWhatTheSourceHas(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
+	inTrio(t, engine.Options{}, func(c *trio) {
 		n := c.nodes[2]
 		trim := func() {
 			n.call(func(*core) {
@@ -832,7 +832,7 @@ func TestTrimRemovesOnlyWhatTheSourceHas(t *testing.T) {
 				}))
 			})
 		}
-		c.topic(TopicSpec{Name: "t", DeleteAcked: true})
+		c.topic(engine.TopicSpec{Name: "t", DeleteAcked: true})
 		c.leader.produce("t", "a", "b")
 		c.agree("t")
 		n.cut = true
@@ -856,10 +856,10 @@ func TestTrimRemovesOnlyWhatTheSourceHas(t *testing.T) {
 // The source reclaims, spills and takes messages between any two requests of the fill.
 func TestFillWhileTheSourceChanges(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it copies megabytes
-	inTrio(t, Options{SegmentBytes: 64 << 10, LedgerEntries: 1}, func(c *trio) {
-		c.topic(TopicSpec{Name: "big", DeleteAcked: true})
-		c.topic(TopicSpec{Name: "t", Tracked: true})
-		c.topic(TopicSpec{Name: "purged"})
+	inTrio(t, engine.Options{SegmentBytes: 64 << 10, LedgerEntries: 1}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "big", DeleteAcked: true})
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
+		c.topic(engine.TopicSpec{Name: "purged"})
 		source, n := c.leader, c.nodes[2]
 		source.produce("purged", "old")
 		for range 8 {
@@ -917,8 +917,8 @@ func TestFillWhileTheSourceChanges(t *testing.T) {
 
 // A founder whose fill was cut short still has entries from before the state that it has copied.
 func TestOldRecordsLeaveAFilledLedgerAlone(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		from := 0
 		for i := range 6 {
 			if i == 2 {
@@ -952,9 +952,9 @@ func TestOldRecordsLeaveAFilledLedgerAlone(t *testing.T) {
 // A ledger can outgrow any message: in the log, in a replay of its chunks, and in a fill.
 func TestLongJournalIsReplicated(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it leases 300,000 messages
-	inTrio(t, Options{}, func(c *trio) {
+	inTrio(t, engine.Options{}, func(c *trio) {
 		const messages = 300_000
-		c.topic(TopicSpec{Name: "t", Tracked: true, MaxInFlight: MaxCap, Visibility: time.Hour})
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true, MaxInFlight: engine.MaxCap, Visibility: time.Hour})
 		batch := delayedMessages(1000, 0)
 		for range messages / len(batch) {
 			c.leader.send(batch...)
@@ -992,8 +992,8 @@ func TestLongJournalIsReplicated(t *testing.T) {
 
 // A receiver never gets a run's earlier chunks from the log, so its source must not forget them.
 func TestFillHasRunsThatArrivedBeforeARestart(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		replicaOf := func(e *core) *partition.Replica {
 			topic, err := hostOf(e).Topic("t")
 			require.NoError(t, err)
@@ -1032,8 +1032,8 @@ func TestFillHasRunsThatArrivedBeforeARestart(t *testing.T) {
 
 // A source that took the missing file for damage would need a fill itself.
 func TestFillOmitsARunWhoseFirstChunkFailed(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		c.agree("t")
 		source := c.nodes[1]
 		source.cut = true
@@ -1057,14 +1057,14 @@ func TestFillOmitsARunWhoseFirstChunkFailed(t *testing.T) {
 // A removal that failed may have taken effect (vfs D6). The retry then has nothing left to remove,
 // but must still sync.
 func TestRepeatedSetAsideIsDurable(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "discarded")
 		c.agree("t")
 		n := c.nodes[1]
 		n.cut = true
 		n.call(func(e *core) {
-			path := topicdir.PartitionPath(Key{Topic: "t"})
+			path := topicdir.PartitionPath(engine.Key{Topic: "t"})
 			dir, err := e.Root().OpenDir(path)
 			require.NoError(t, err)
 			defer dir.Close()
@@ -1092,8 +1092,8 @@ func TestRepeatedSetAsideIsDurable(t *testing.T) {
 
 // R5: the group's log may drop what Sync has covered, so the replica must notice if it loses that.
 func TestSyncRecordsTheEndOfAReplica(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "a")
 		c.agree("t")
 		n := c.nodes[1]
@@ -1112,8 +1112,8 @@ func TestSyncRecordsTheEndOfAReplica(t *testing.T) {
 
 // R7
 func TestSetAsideKeepsEveryRecord(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "precious")
 		c.agree("t")
 		n := c.nodes[1]
@@ -1138,7 +1138,7 @@ func TestSetAsideKeepsEveryRecord(t *testing.T) {
 // quarantined returns the first segments of a node's quarantined copies of the topic t.
 func (n *peer) quarantined() (all []string) {
 	n.call(func(e *core) {
-		for path := topicdir.PartitionPath(Key{Topic: "t"}) + ".aside-0"; ; path += "+" {
+		for path := topicdir.PartitionPath(engine.Key{Topic: "t"}) + ".aside-0"; ; path += "+" {
 			b, err := vfs.ReadFile(e.Root(), path+"/"+segment.File{}.Name(), 1<<20)
 			if errors.Is(err, fs.ErrNotExist) {
 				return
@@ -1153,7 +1153,7 @@ func (n *peer) quarantined() (all []string) {
 // corrupt flips a byte in the first record of a node's copy, and restarts the node.
 func (n *peer) corrupt(topic string) {
 	n.call(func(e *core) {
-		f, err := e.Root().Open(topicdir.PartitionPath(Key{Topic: topic}) + "/" + segment.File{}.Name())
+		f, err := e.Root().Open(topicdir.PartitionPath(engine.Key{Topic: topic}) + "/" + segment.File{}.Name())
 		require.NoError(n.t, err)
 		_, err = f.WriteAt([]byte{0xff}, 40)
 		require.NoError(n.t, err)
@@ -1164,8 +1164,8 @@ func (n *peer) corrupt(topic string) {
 }
 
 func TestVerifyFindsCorruptionInASealedSegment(t *testing.T) {
-	inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{SegmentBytes: 4096}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		for _, p := range []string{strings.Repeat("a", 4096), "b", "c"} {
 			c.leader.produce("t", p)
 			c.agree("t")
@@ -1188,10 +1188,10 @@ func (n *peer) verify() (err error) {
 
 // withRuns gives all replicas 1,000 delayed messages, and returns the path of a run that has some.
 func (c *trio) withRuns(delay time.Duration) string {
-	c.topic(TopicSpec{Name: "t", Tracked: true})
+	c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 	c.leader.send(delayedMessages(1000, delay)...)
 	c.sleep(5 * time.Second)
-	return topicdir.PartitionPath(Key{Topic: "t"}) + "/" + c.agree("t").ledger.Runs[0].Name()
+	return topicdir.PartitionPath(engine.Key{Topic: "t"}) + "/" + c.agree("t").ledger.Runs[0].Name()
 }
 
 // runHarms spoil the last entry but one of a run, or more.
@@ -1214,7 +1214,7 @@ func (n *peer) harm(path string, harm func(vfs.File, int64) error) {
 func TestDamagedRunIsNotCopied(t *testing.T) {
 	for name, harm := range runHarms {
 		t.Run(name, func(t *testing.T) {
-			inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+			inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
 				run := c.withRuns(time.Minute)
 				source := c.nodes[1]
 				source.cut = true
@@ -1235,7 +1235,7 @@ func TestDamagedRunIsNotCopied(t *testing.T) {
 }
 
 func TestReadErrorIsNeitherDamageNorData(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
 		c.withRuns(time.Hour)
 		n := c.nodes[1]
 		run := n.files("t").ledger.Runs[0]
@@ -1257,7 +1257,7 @@ func TestReadErrorIsNeitherDamageNorData(t *testing.T) {
 
 // R5: half a copy is no source and no founder. The next fill goes on with it, however much later.
 func TestUnfinishedFillIsKeptButNotUsed(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1, IdleAfter: time.Second}, func(c *trio) {
+	inTrio(t, engine.Options{LedgerEntries: 1, IdleAfter: time.Second}, func(c *trio) {
 		c.withRuns(time.Hour)
 		n := c.nodes[1]
 		n.cut = true
@@ -1281,8 +1281,8 @@ func TestUnfinishedFillIsKeptButNotUsed(t *testing.T) {
 
 // The next fill does not ask for those chunks again.
 func TestCheckpointRemovesNoRunThatAFillHasCopied(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		n, run := c.nodes[1], ledger.Run{ID: 42}
 		n.call(func(*core) {
 			chunk := entry.Entry{Kind: entry.Run, ID: run.ID, Body: []byte("four")}
@@ -1296,8 +1296,8 @@ func TestCheckpointRemovesNoRunThatAFillHasCopied(t *testing.T) {
 }
 
 func TestFillLeavesOutADeletedTopic(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		n, source := c.nodes[1], c.leader
 		require.NoError(t, n.fillWith(func(request entry.Entry, _ []byte) {
 			if request.Kind == entry.AskState {
@@ -1310,7 +1310,7 @@ func TestFillLeavesOutADeletedTopic(t *testing.T) {
 
 // A source of an older release does not check what it sends.
 func TestFillChecksTheRunsThatItHasCopied(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
 		run, n := c.withRuns(time.Hour), c.nodes[1]
 		n.cut = true
 		n.call(func(e *core) { require.NoError(t, e.Replica(1).SetAside()) })
@@ -1334,8 +1334,8 @@ func TestCorruptRecordIsMendedNotSkipped(t *testing.T) {
 	for _, point := range points {
 		t.Run(point, func(t *testing.T) {
 			// Recovery reads only the newest segment, so a read is the first to find the damage.
-			inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
-				c.topic(TopicSpec{Name: "t"})
+			inTrio(t, engine.Options{SegmentBytes: 4096}, func(c *trio) {
+				c.topic(engine.TopicSpec{Name: "t"})
 				payloads := []string{strings.Repeat("a", 4096), "b", "c"}
 				for _, p := range payloads {
 					c.leader.produce("t", p)
@@ -1370,8 +1370,8 @@ func TestCorruptRecordIsMendedNotSkipped(t *testing.T) {
 
 // A follower's records are never read, so it would count as a copy for as long as it follows.
 func TestCorruptionThatRecoveryFindsIsMended(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		for _, p := range numberedPayloads(0, 3) {
 			c.leader.produce("t", p)
 			c.agree("t")
@@ -1387,15 +1387,15 @@ func TestCorruptionThatRecoveryFindsIsMended(t *testing.T) {
 
 // Recovery must not take a corrupt last frame for a torn one, once the group's log has dropped it.
 func TestCorruptLastRecordIsMended(t *testing.T) {
-	inTrio(t, Options{OpenFiles: 15}, func(c *trio) { // too few to write bounds with each commit
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{OpenFiles: 15}, func(c *trio) { // too few to write bounds with each commit
+		c.topic(engine.TopicSpec{Name: "t"})
 		for _, p := range []string{"first", "last"} {
 			c.leader.produce("t", p)
 			c.agree("t")
 		}
 		n := c.nodes[1]
 		n.call(func(e *core) {
-			path := topicdir.PartitionPath(Key{Topic: "t"}) + "/" + segment.File{}.Name()
+			path := topicdir.PartitionPath(engine.Key{Topic: "t"}) + "/" + segment.File{}.Name()
 			data, err := vfs.ReadFile(e.Root(), path, 1<<20)
 			require.NoError(t, err)
 			f, err := e.Root().Open(path)
@@ -1414,13 +1414,13 @@ func TestCorruptLastRecordIsMended(t *testing.T) {
 }
 
 func TestReplicaWithoutItsDirectoryIsFilled(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "a")
 		c.agree("t")
 		n := c.nodes[1]
 		n.call(func(e *core) {
-			require.NoError(t, vfs.RemoveAll(e.Root(), topicdir.PartitionPath(Key{Topic: "t"})))
+			require.NoError(t, vfs.RemoveAll(e.Root(), topicdir.PartitionPath(engine.Key{Topic: "t"})))
 		})
 		n.m.CrashProcess()
 		n.m.AimCrash(sim.ProcessCrash, sim.OpCreate, contains("."+partition.FillMark+"/"))
@@ -1439,8 +1439,8 @@ func TestReplicaWithoutItsDirectoryIsFilled(t *testing.T) {
 
 // No entry makes a follower open an idle partition, so its lost log would count as a copy.
 func TestProbeFindsTheLostLogOfAnIdleFollower(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		c.leader.produce("t", "a")
 		c.agree("t")
 		c.compact()
@@ -1448,7 +1448,7 @@ func TestProbeFindsTheLostLogOfAnIdleFollower(t *testing.T) {
 		for _, n := range c.nodes[1:] {
 			n.m.CrashProcess()
 			if n == emptied {
-				dir := topicdir.PartitionPath(Key{Topic: "t"})
+				dir := topicdir.PartitionPath(engine.Key{Topic: "t"})
 				n.tamper(dir+"/00000000000000000000.log", vfs.Dir.Remove)
 			}
 			n.up()
@@ -1480,7 +1480,7 @@ func TestProbeFindsTheLostLogOfAnIdleFollower(t *testing.T) {
 
 func TestProbeFindsALostRun(t *testing.T) {
 	for _, busy := range []bool{false, true} {
-		inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
 			run := c.withRuns(time.Hour)
 			c.compact()
 			n := c.nodes[1]
@@ -1509,7 +1509,7 @@ func TestProbeLeavesAPartitionOpen(t *testing.T) {
 }
 
 func TestReplicaWithoutARunDoesNotLead(t *testing.T) {
-	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
 		files := []string{path.Base(c.withRuns(time.Hour))}
 		c.nodes[1].remove(files)
 		c.nodes[1].requireFilled(files)
@@ -1518,14 +1518,14 @@ func TestReplicaWithoutARunDoesNotLead(t *testing.T) {
 
 // An empty directory looks like a new partition. Its node would lead, and assign offset 0 again.
 func TestEmptiedReplicaDoesNotLead(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "a")
 		c.agree("t")
 		c.compact()
 		n := c.nodes[1]
 		n.call(func(e *core) {
-			path := topicdir.PartitionPath(Key{Topic: "t"})
+			path := topicdir.PartitionPath(engine.Key{Topic: "t"})
 			require.NoError(t, vfs.RemoveAll(e.Root(), path))
 			require.NoError(t, e.Root().Mkdir(path))
 		})
@@ -1554,15 +1554,15 @@ func TestReplicaWithoutItsAcksDoesNotLead(t *testing.T) {
 		"clocks":  func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, topicdir.LeaderClockName, nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inTrio(t, Options{}, func(c *trio) {
-				c.topic(TopicSpec{Name: "t"})
+			inTrio(t, engine.Options{}, func(c *trio) {
+				c.topic(engine.TopicSpec{Name: "t"})
 				c.leader.produce("t", "acked", "left")
 				require.NoError(t, c.leader.ack(c.leader.mustConsume("t")))
 				c.agree("t")
 				c.compact()
 				n := c.nodes[1]
 				n.call(func(e *core) {
-					dir, err := e.Root().OpenDir(topicdir.PartitionPath(Key{Topic: "t"}))
+					dir, err := e.Root().OpenDir(topicdir.PartitionPath(engine.Key{Topic: "t"}))
 					require.NoError(t, err)
 					require.NoError(t, errors.Join(harm(dir), dir.Close()))
 				})
@@ -1593,7 +1593,7 @@ var progressLosses = map[string][]string{
 
 // withProgress gives all replicas a ledger, in which one message is acked, and later cursors.
 func (c *trio) withProgress() {
-	c.topic(TopicSpec{Name: "t", Tracked: true})
+	c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 	c.leader.produce("t", "left", "acked")
 	c.leader.mustConsume("t")
 	require.NoError(c.t, c.leader.ack(c.leader.mustConsume("t")))
@@ -1611,7 +1611,7 @@ func (c *trio) withProgress() {
 func (n *peer) remove(files []string) {
 	n.call(func(e *core) {
 		for _, name := range files {
-			require.NoError(n.t, e.Root().Remove(topicdir.PartitionPath(Key{Topic: "t"})+"/"+name))
+			require.NoError(n.t, e.Root().Remove(topicdir.PartitionPath(engine.Key{Topic: "t"})+"/"+name))
 		}
 	})
 }
@@ -1631,7 +1631,7 @@ func (n *peer) requireFilled(files []string) {
 func TestReplicaWithoutItsLedgerOrCursorsDoesNotLead(t *testing.T) {
 	for name, files := range progressLosses {
 		t.Run(name, func(t *testing.T) {
-			inTrio(t, Options{}, func(c *trio) {
+			inTrio(t, engine.Options{}, func(c *trio) {
 				c.withProgress()
 				n := c.nodes[1]
 				n.remove(files)
@@ -1648,8 +1648,8 @@ func TestReplicaWithoutItsLedgerOrCursorsDoesNotLead(t *testing.T) {
 // R5: each of these files alone shows that an older log has been restored.
 func TestReplicaWithAnOlderLogIsDamaged(t *testing.T) {
 	for _, witness := range []string{"acks", "ledger", "clean mark"} {
-		inTrio(t, Options{}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t", Tracked: witness == "ledger"})
+		inTrio(t, engine.Options{}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "t", Tracked: witness == "ledger"})
 			n, older := c.nodes[1], map[string][]byte{}
 			c.leader.produce("t", "a")
 			c.agree("t")
@@ -1687,7 +1687,7 @@ func TestEmptyUsedMarkHidesNoOtherEvidence(t *testing.T) {
 			return errors.Join(dir.Remove(ledger.JournalName), dir.Remove(ledger.EndName))
 		},
 	} {
-		inTrio(t, Options{}, func(c *trio) {
+		inTrio(t, engine.Options{}, func(c *trio) {
 			c.withProgress()
 			n := c.nodes[1]
 			n.cut = true
@@ -1705,14 +1705,14 @@ func TestEmptyUsedMarkHidesNoOtherEvidence(t *testing.T) {
 func TestRunningReplicaMissesItsCursors(t *testing.T) {
 	files := progressLosses["cursors"]
 	t.Run("follower", func(t *testing.T) {
-		inTrio(t, Options{}, func(c *trio) {
+		inTrio(t, engine.Options{}, func(c *trio) {
 			c.withProgress()
 			c.nodes[1].remove(files)
 			c.nodes[1].requireFilled(files)
 		})
 	})
 	t.Run("source", func(t *testing.T) {
-		inTrio(t, Options{}, func(c *trio) {
+		inTrio(t, engine.Options{}, func(c *trio) {
 			c.withProgress()
 			c.leader.remove(files)
 			c.leader.call(func(e *core) {
@@ -1726,7 +1726,7 @@ func TestRunningReplicaMissesItsCursors(t *testing.T) {
 // withoutBounds gives all replicas three segments of one message each. It then stops a follower,
 // and removes its bounds, its indexes, and the segment that starts at an offset.
 func (c *trio) withoutBounds(offset int64) *peer {
-	c.topic(TopicSpec{Name: "t"})
+	c.topic(engine.TopicSpec{Name: "t"})
 	for _, p := range []string{"a", "b", "c"} {
 		c.leader.produce("t", strings.Repeat(p, 4096))
 		c.agree("t")
@@ -1735,7 +1735,7 @@ func (c *trio) withoutBounds(offset int64) *peer {
 	n := c.nodes[1]
 	n.cut = true
 	n.call(func(e *core) {
-		dir, err := e.Root().OpenDir(topicdir.PartitionPath(Key{Topic: "t"}))
+		dir, err := e.Root().OpenDir(topicdir.PartitionPath(engine.Key{Topic: "t"}))
 		require.NoError(c.t, err)
 		files, err := dir.List()
 		require.NoError(c.t, err)
@@ -1757,7 +1757,7 @@ func (c *trio) withoutBounds(offset int64) *peer {
 func TestReplicaWithoutItsBoundsDoesNotLead(t *testing.T) {
 	for name, offset := range map[string]int64{"oldest": 0, "newest": 2, "none": -1} {
 		t.Run(name, func(t *testing.T) {
-			inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
+			inTrio(t, engine.Options{SegmentBytes: 4096}, func(c *trio) {
 				n := c.withoutBounds(offset)
 				for range 2 { // looking must not hide the loss
 					require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged)
@@ -1775,12 +1775,12 @@ func TestReplicaWithoutItsBoundsDoesNotLead(t *testing.T) {
 
 // Earlier builds left the mark empty, and wrote no consumer state before the first ack.
 func TestEmptyUsedMarkPromisesNoAcks(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "a")
 		c.agree("t")
 		c.compact()
-		n, path := c.nodes[1], topicdir.PartitionPath(Key{Topic: "t"})
+		n, path := c.nodes[1], topicdir.PartitionPath(engine.Key{Topic: "t"})
 		n.call(func(e *core) {
 			require.NoError(t, e.Root().Remove(path+"/"+committer.AheadFile))
 			require.NoError(t, e.Root().Remove(path+topicdir.UsedSuffix))
@@ -1804,8 +1804,8 @@ func TestEmptyUsedMarkPromisesNoAcks(t *testing.T) {
 }
 
 func TestRefusedTopicIsReportedToItsGroups(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.agree("t")
 		n := c.nodes[1]
 		n.call(func(e *core) { require.NoError(t, e.Root().Remove(topicdir.Path("t")+"/incarnation")) })
@@ -1827,8 +1827,8 @@ func TestRefusedTopicIsReportedToItsGroups(t *testing.T) {
 // The copies of groups that have left a node are removed through InTopic. A partition that the node
 // still follows is not one that has yet to be renamed.
 func TestFollowerCanCleanItsTopicDirectory(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "a")
 		c.agree("t")
 		c.nodes[1].call(func(e *core) {
@@ -1840,8 +1840,8 @@ func TestFollowerCanCleanItsTopicDirectory(t *testing.T) {
 }
 
 func TestDiscardedReplicaStartsOver(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		c.leader.produce("t", "a", "b")
 		require.NoError(t, c.leader.ack(c.leader.mustConsume("t")))
 		c.agree("t")
@@ -1864,8 +1864,8 @@ func TestDiscardedReplicaStartsOver(t *testing.T) {
 func TestFailoverCutsNoDelayShort(t *testing.T) {
 	// The new leader finds the messages in the ledger, or only in the log.
 	for _, after := range []time.Duration{5 * time.Second, 0} {
-		inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t", Tracked: true})
+		inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 			const delay = 90 * time.Second
 			c.leader.send(delayedMessages(1000, delay)...)
 			due := c.w.Now().Add(delay)
@@ -1874,7 +1874,7 @@ func TestFailoverCutsNoDelayShort(t *testing.T) {
 			n := c.elect(2) // its clock is two minutes ahead
 
 			_, err := n.consume("t", due.Sub(c.w.Now()))
-			require.ErrorIs(t, err, ErrEmpty)
+			require.ErrorIs(t, err, engine.ErrEmpty)
 			n.mustConsume("t")
 			require.Len(t, c.drain("t"), 999)
 		})
@@ -1886,8 +1886,8 @@ func TestFailoverCutsNoDelayShort(t *testing.T) {
 func TestFailoverMakesNoDelayLate(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it simulates a quarter of an hour of three nodes
 	for i, leaders := range [][2]int{{1, 2}, {2, 0}, {1, 2}} {
-		inTrio(t, Options{}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t", Tracked: true})
+		inTrio(t, engine.Options{}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 			c.elect(leaders[0]).send(delayedMessages(1, 5*time.Minute)...)
 			due := c.w.Now().Add(5 * time.Minute)
 			c.sleep(3 * time.Minute)
@@ -1902,7 +1902,7 @@ func TestFailoverMakesNoDelayLate(t *testing.T) {
 			n := c.elect(leaders[1])
 
 			_, err := n.consume("t", due.Sub(c.w.Now()))
-			require.ErrorIs(t, err, ErrEmpty, leaders)
+			require.ErrorIs(t, err, engine.ErrEmpty, leaders)
 			_, err = n.consume("t", time.Second)
 			require.NoError(t, err, leaders)
 		})
@@ -1915,8 +1915,8 @@ func TestDelayBehindABacklogSurvivesAFailover(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it simulates half an hour of three nodes
 	const delay, backlog = 10 * time.Minute, 5000
 	for _, leaders := range [][2]int{{0, 2}, {1, 2}, {2, 0}} {
-		inTrio(t, Options{}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t", Tracked: true})
+		inTrio(t, engine.Options{}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 			c.elect(leaders[0])
 			for range backlog / 1000 {
 				c.leader.send(delayedMessages(1000, 0)...)
@@ -1930,7 +1930,7 @@ func TestDelayBehindABacklogSurvivesAFailover(t *testing.T) {
 			require.Len(t, c.drain("t"), backlog)
 
 			_, err := n.consume("t", due.Sub(c.w.Now()))
-			require.ErrorIs(t, err, ErrEmpty, leaders)
+			require.ErrorIs(t, err, engine.ErrEmpty, leaders)
 			_, err = n.consume("t", 2*time.Minute+partition.CommitMarginMs*time.Millisecond+time.Second)
 			require.NoError(t, err, leaders)
 		})
@@ -1939,8 +1939,8 @@ func TestDelayBehindABacklogSurvivesAFailover(t *testing.T) {
 
 // The old leader's clock was ahead, so the delay can only run from when a ledger first sees it.
 func TestInheritedDelayRunsWithoutAConsumer(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		c.elect(2).cut = true // its ledger never gets the record
 		c.leader.send(delayedMessages(1, 30*time.Second)...)
 		c.leader.m.PowerLoss()
@@ -1955,8 +1955,8 @@ func TestInheritedDelayRunsWithoutAConsumer(t *testing.T) {
 // Time passes for a partition that is closed while idle, whichever clock its journal was written by.
 func TestDelayEndsOnAnIdleLeader(t *testing.T) {
 	for _, leaders := range [][2]int{{2, 2}, {0, 2}, {2, 0}} {
-		inTrio(t, Options{IdleAfter: time.Second}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t", Tracked: true})
+		inTrio(t, engine.Options{IdleAfter: time.Second}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 			c.elect(leaders[0]).send(delayedMessages(1, 30*time.Second)...)
 			c.sleep(2 * time.Second)
 			n := c.leader
@@ -1965,7 +1965,7 @@ func TestDelayEndsOnAnIdleLeader(t *testing.T) {
 			}
 			c.sleep(20 * time.Second)
 			_, err := n.consume("t", 0)
-			require.ErrorIs(t, err, ErrEmpty, leaders)
+			require.ErrorIs(t, err, engine.ErrEmpty, leaders)
 			c.sleep(15 * time.Second)
 			_, err = n.consume("t", time.Second)
 			require.NoError(t, err, leaders)
@@ -1976,14 +1976,14 @@ func TestDelayEndsOnAnIdleLeader(t *testing.T) {
 // A delay child counts from a record's commit time, whose clock may no longer exist (REP-06).
 func TestCommitTimeOfAReplacedClockIsNotEarly(t *testing.T) {
 	for _, refilled := range []bool{false, true} {
-		inTrio(t, Options{}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t"})
+		inTrio(t, engine.Options{}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "t"})
 			n := c.nodes[2]
 			sentMs := n.m.Wall().UnixMilli()
-			c.leader.send(Message{Topic: "t", Payload: []byte("by the slowest clock")})
+			c.leader.send(engine.Message{Topic: "t", Payload: []byte("by the slowest clock")})
 			c.agree("t")
 			c.nodes[0].m.JumpWall(2 * time.Minute)
-			c.elect(1).send(Message{Topic: "t", Payload: []byte("by a better one")})
+			c.elect(1).send(engine.Message{Topic: "t", Payload: []byte("by a better one")})
 			first := c.agree("t").records[0]
 			if refilled {
 				c.compact()
@@ -2004,12 +2004,12 @@ func TestCommitTimeOfAReplacedClockIsNotEarly(t *testing.T) {
 // today's members do not bound it.
 func TestCommitTimeOfAClockNeverHeardIsNotEarly(t *testing.T) {
 	for _, clock := range []routing.Clock{routing.UnknownClock, {Term: 9}} {
-		inTrio(t, Options{}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t"})
+		inTrio(t, engine.Options{}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "t"})
 			n := c.nodes[2]
 			n.m.PowerLoss()
 			sentMs := n.m.Wall().UnixMilli()
-			c.leader.send(Message{Topic: "t", Payload: []byte("by the slowest clock")})
+			c.leader.send(engine.Message{Topic: "t", Payload: []byte("by the slowest clock")})
 			c.sleep(2 * time.Second)
 			c.nodes[0].m.JumpWall(2 * time.Minute)
 			n.clock = clock
@@ -2026,14 +2026,14 @@ func TestCommitTimeOfAClockNeverHeardIsNotEarly(t *testing.T) {
 }
 
 func TestDelayCountsFromTheCommit(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		c.leader.cut = true // it applies nothing, as if the entry were not committed
 		c.leader.send(delayedMessages(1, 10*time.Second)...)
 		c.sleep(4 * time.Second)
 		c.leader.cut = false
 		_, err := c.leader.consume("t", 10*time.Second)
-		require.ErrorIs(t, err, ErrEmpty)
+		require.ErrorIs(t, err, engine.ErrEmpty)
 		c.leader.mustConsume("t")
 		_, stored := c.agree("t").records[0].Fields.DelayStartMs()
 		require.False(t, stored, "the producer's clock is not the leader's")
@@ -2041,12 +2041,12 @@ func TestDelayCountsFromTheCommit(t *testing.T) {
 }
 
 func TestRetriesSurviveFailovers(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "dead", Tracked: true})
-		c.topic(TopicSpec{Name: "t", MaxDeliveries: 3, DeadLetterTopic: "dead"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "dead", Tracked: true})
+		c.topic(engine.TopicSpec{Name: "t", MaxDeliveries: 3, DeadLetterTopic: "dead"})
 		for i := range 3 {
 			n := c.elect(i)
-			n.send(Message{ID: "once", Payload: []byte("a")})
+			n.send(engine.Message{ID: "once", Payload: []byte("a")})
 			d := n.mustConsume("t")
 			require.Equal(t, i+1, d.DeliveryCount)
 			n.call(func(e *core) { require.NoError(t, e.Nack("t", d.Handle)) })
@@ -2056,7 +2056,7 @@ func TestRetriesSurviveFailovers(t *testing.T) {
 		require.Empty(t, c.drain("t"))
 
 		c.elect(0).call(func(e *core) {
-			_, err := e.Redrive(RedriveRequest{Topic: "dead"})
+			_, err := e.Redrive(engine.RedriveRequest{Topic: "dead"})
 			require.NoError(t, err)
 		})
 		c.sleep(time.Second)
@@ -2070,9 +2070,9 @@ func TestRetriesSurviveFailovers(t *testing.T) {
 // RTY-09: a new leader isolates the messages whose lease has expired, and no others.
 func TestExpirySurvivesAFailover(t *testing.T) {
 	for _, expires := range []bool{false, true} {
-		inTrio(t, Options{}, func(c *trio) {
-			c.topic(TopicSpec{Name: "dead", Tracked: true})
-			c.topic(TopicSpec{Name: "t", MaxDeliveries: 3, DeadLetterTopic: "dead"})
+		inTrio(t, engine.Options{}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "dead", Tracked: true})
+			c.topic(engine.TopicSpec{Name: "t", MaxDeliveries: 3, DeadLetterTopic: "dead"})
 			c.leader.produce("t", "a")
 			for i := range 2 {
 				n := c.elect(i)
@@ -2091,8 +2091,8 @@ func TestExpirySurvivesAFailover(t *testing.T) {
 }
 
 func TestDurableLeaseSurvivesAFailover(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", DurableLeases: true})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", DurableLeases: true})
 		c.leader.produce("t", "a")
 		d := c.leader.mustConsume("t")
 		c.sleep(time.Second)
@@ -2104,8 +2104,8 @@ func TestDurableLeaseSurvivesAFailover(t *testing.T) {
 }
 
 func TestCopiesAndCursorsAreReplicated(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		info, _ := c.meta.Topic("t")
 		at := dispatch.Address{Topic: "t", Incarnation: info.ID}
 		var copies []segment.Record
@@ -2124,7 +2124,7 @@ func TestCopiesAndCursorsAreReplicated(t *testing.T) {
 		cursors := topicdir.Cursors{Incarnation: info.ID, Cursors: []topicdir.Cursor{{Child: "c", Next: 2}}}
 		c.leader.call(func(e *core) {
 			require.ErrorIs(t, e.SaveCursors(at, uint64(c.term-1), cursors, []uint32{1}), private.ErrElsewhere)
-			c.onPropose = func() error { return ErrUnavailable }
+			c.onPropose = func() error { return engine.ErrUnavailable }
 			require.ErrorIs(t, e.SaveCursors(at, uint64(c.term), cursors, []uint32{1}), private.ErrElsewhere)
 			c.onPropose = nil
 			c.onApplied = func() { c.onApplied = nil; require.True(t, e.Replica(1).Awaited()) }
@@ -2149,8 +2149,8 @@ func TestCopiesAndCursorsAreReplicated(t *testing.T) {
 }
 
 func TestCopyIsStoredOnlyIfKnownToBeNew(t *testing.T) {
-	inTrio(t, Options{CacheBytes: 1}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{CacheBytes: 1}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		commit := func(seq uint64, find bool) (err error) {
 			records := []segment.Record{{Origin: segment.Origin{Log: 1 << 63, Seq: seq}}}
 			at := c.leader.partition().Address()
@@ -2166,7 +2166,7 @@ func TestCopyIsStoredOnlyIfKnownToBeNew(t *testing.T) {
 		require.ErrorIs(t, commit(0, false), syscall.EIO)
 		c.leader.m.ClearFaults()
 
-		for _, refusal := range []error{ErrDiskFull, ErrTopicChanged} { // no other node would do better
+		for _, refusal := range []error{engine.ErrDiskFull, engine.ErrTopicChanged} { // no other node would do better
 			c.onPropose = func() error { return refusal }
 			require.Equal(t, refusal, commit(3, false))
 			require.NoError(t, commit(0, false), "a repetition needs no entry")
@@ -2177,21 +2177,21 @@ func TestCopyIsStoredOnlyIfKnownToBeNew(t *testing.T) {
 
 // RTY-09: while one group fails, the retries of a forward or a redrive copy nothing to the others.
 func TestPartlyStoredBatchIsPassedOnOnce(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
+	inTrio(t, engine.Options{}, func(c *trio) {
 		n := c.leader
 		for _, name := range []string{"dead", "to"} {
-			spec := TopicSpec{Name: name, Partitions: 2, Tracked: true}
+			spec := engine.TopicSpec{Name: name, Partitions: 2, Tracked: true}
 			spec.Replicas = 3
 			n.topic(spec)
 		}
-		c.topic(TopicSpec{Name: "t", MaxDeliveries: 1, DeadLetterTopic: "dead", Visibility: time.Second})
+		c.topic(engine.TopicSpec{Name: "t", MaxDeliveries: 1, DeadLetterTopic: "dead", Visibility: time.Second})
 		fail := func(topic string) {
 			t, _ := hostOf(n.engine).Topic(topic)
 			c.failing = t.Partitions()[0].Replica().Group().Load().Number()
 		}
 		want := numberedPayloads(0, 8)
 		for _, payload := range want {
-			n.send(Message{Key: []byte(payload), Payload: []byte(payload)})
+			n.send(engine.Message{Key: []byte(payload), Payload: []byte(payload)})
 		}
 		c.sleep(time.Second)
 		_, err := n.batch(&private.ConsumeRequest{Topic: "t"}, len(want))
@@ -2203,12 +2203,12 @@ func TestPartlyStoredBatchIsPassedOnOnce(t *testing.T) {
 		c.sleep(time.Minute)
 
 		redrive := func() (err error) {
-			n.call(func(e *core) { _, err = e.Redrive(RedriveRequest{Topic: "dead", To: "to"}) })
+			n.call(func(e *core) { _, err = e.Redrive(engine.RedriveRequest{Topic: "dead", To: "to"}) })
 			c.sleep(time.Second)
 			return err
 		}
 		fail("to")
-		require.ErrorIs(t, redrive(), ErrOutcomeUnknown)
+		require.ErrorIs(t, redrive(), engine.ErrOutcomeUnknown)
 		c.failing = 0
 		require.NoError(t, redrive())
 		require.ElementsMatch(t, want, c.drain("to"))
@@ -2221,8 +2221,8 @@ func FuzzServeFill(f *testing.F) {
 		f.Add(byte(kind), int64(kind)-int64(entry.AskRecords), uint64(1), uint64(0))
 	}
 	f.Fuzz(func(t *testing.T, kind byte, offset int64, id, version uint64) {
-		inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t", Tracked: true})
+		inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 			c.leader.send(delayedMessages(200, time.Hour)...)
 			c.sleep(500 * time.Millisecond)
 			c.leader.call(func(e *core) {
@@ -2243,17 +2243,17 @@ func FuzzServeFill(f *testing.F) {
 // A leader that was frozen has requests waiting, and its timers are due. It must act on none of
 // them, because a successor may have gone on meanwhile.
 func TestLeaderInDoubtServesNothing(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "dead", Tracked: true})
-		c.topic(TopicSpec{Name: "t", Tracked: true, MaxDeliveries: 1, DeadLetterTopic: "dead"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "dead", Tracked: true})
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true, MaxDeliveries: 1, DeadLetterTopic: "dead"})
 		old := c.leader
-		old.send(Message{Payload: []byte("leased")}, Message{Payload: []byte("waiting")})
+		old.send(engine.Message{Payload: []byte("leased")}, engine.Message{Payload: []byte("waiting")})
 		d, err := old.consume("t", time.Second)
 		require.NoError(t, err)
 
 		old.inDoubt = true
 		_, err = old.consume("t", time.Second)
-		require.ErrorIs(t, err, ErrEmpty)
+		require.ErrorIs(t, err, engine.ErrEmpty)
 		require.ErrorIs(t, old.ack(d), private.ErrElsewhere)
 		c.sleep(time.Minute) // the lease expires
 		require.Empty(t, c.agree("dead").records)
@@ -2261,10 +2261,10 @@ func TestLeaderInDoubtServesNothing(t *testing.T) {
 }
 
 func TestEndOfDoubtWakesConsumers(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		n := c.leader
-		n.send(Message{Payload: []byte("waiting")})
+		n.send(engine.Message{Payload: []byte("waiting")})
 		c.sleep(time.Second)
 
 		n.inDoubt = true
@@ -2280,11 +2280,11 @@ func TestEndOfDoubtWakesConsumers(t *testing.T) {
 }
 
 func TestChangeOfLeaderWakesConsumersAndChildren(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		n, began := c.leader, c.w.Now()
 		_, pinned := n.waiting(0, 20*time.Second)
-		_, unpinned := n.waiting(AnyPartition, 20*time.Second)
+		_, unpinned := n.waiting(engine.AnyPartition, 20*time.Second)
 		c.elect(1)
 		_, err := pinned()
 		require.ErrorIs(t, err, private.ErrElsewhere)
@@ -2292,7 +2292,7 @@ func TestChangeOfLeaderWakesConsumersAndChildren(t *testing.T) {
 		c.leader.produce("t", "a")
 		c.agree("t")
 		told := false
-		n.engine.WatchLogs(func(Key) { told = true })
+		n.engine.WatchLogs(func(engine.Key) { told = true })
 		c.elect(0)
 		require.True(t, told, "the children of a new leader have a record to copy")
 		_, err = unpinned()
@@ -2303,8 +2303,8 @@ func TestChangeOfLeaderWakesConsumersAndChildren(t *testing.T) {
 
 // A node closes its groups before its engine, but a late call must not open any file again.
 func TestClosedEngineRefusesItsGroups(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		n := c.nodes[2]
 		n.cut = true
 		n.call(func(e *core) {
@@ -2312,22 +2312,22 @@ func TestClosedEngineRefusesItsGroups(t *testing.T) {
 			require.NoError(t, e.Close())
 			r.Tick()
 			require.True(t, sharedOf(e).Gate().IsClosed())
-			require.ErrorIs(t, e.Replica(2).Sync(), ErrClosed, "it has no partitions")
-			require.ErrorIs(t, held.Locked(held.Save), ErrClosed)
-			require.ErrorIs(t, r.Apply(nil, 0, routing.UnknownClock), ErrClosed)
-			require.ErrorIs(t, r.Sync(), ErrClosed)
-			require.ErrorIs(t, r.Trim(nil), ErrClosed)
-			require.Equal(t, ErrClosed, r.Fill(nil))
+			require.ErrorIs(t, e.Replica(2).Sync(), engine.ErrClosed, "it has no partitions")
+			require.ErrorIs(t, held.Locked(held.Save), engine.ErrClosed)
+			require.ErrorIs(t, r.Apply(nil, 0, routing.UnknownClock), engine.ErrClosed)
+			require.ErrorIs(t, r.Sync(), engine.ErrClosed)
+			require.ErrorIs(t, r.Trim(nil), engine.ErrClosed)
+			require.Equal(t, engine.ErrClosed, r.Fill(nil))
 			_, err := r.Serve(nil)
-			require.ErrorIs(t, err, ErrClosed)
+			require.ErrorIs(t, err, engine.ErrClosed)
 		})
 	})
 }
 
 // Either may take minutes, and Close waits for it.
 func TestCloseEndsAFillAndAVerify(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "a")
 		c.agree("t")
 		n := c.nodes[2]
@@ -2336,7 +2336,7 @@ func TestCloseEndsAFillAndAVerify(t *testing.T) {
 		n.call(func(*core) { fence.Lock() })
 		verified := n.start(func(e *core) {
 			err := e.Replica(1).Verify()
-			require.ErrorIs(t, err, ErrClosed)
+			require.ErrorIs(t, err, engine.ErrClosed)
 		})
 		require.ErrorIs(t, n.fillWith(func(request entry.Entry, _ []byte) {
 			require.Equal(t, entry.AskVersion, request.Kind)
@@ -2345,14 +2345,14 @@ func TestCloseEndsAFillAndAVerify(t *testing.T) {
 			envOf(e).Go("close", func() { _ = e.Close() })
 			envOf(e).Sleep(time.Second)
 			fence.Unlock()
-		}), ErrClosed)
+		}), engine.ErrClosed)
 		verified()
 	})
 }
 
 func TestFillRejectsWrongReplies(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		n := c.nodes[2]
 		n.cut = true
 		n.call(func(e *core) {
@@ -2398,7 +2398,7 @@ func TestFillRejectsWrongReplies(t *testing.T) {
 // state, and the partition must not be closed as idle.
 func TestWaitingCheckpointIsNotSaved(t *testing.T) {
 	inTrio(t, tiny, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		n := c.leader
 		n.send(delayed(1, time.Hour)...)
 		c.sleep(time.Second)
@@ -2428,8 +2428,8 @@ func TestWaitingCheckpointIsNotSaved(t *testing.T) {
 
 // Nothing that a node does for a partition that it only follows waits for that partition's disk.
 func TestBusyFollowerDelaysNobody(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "a")
 		c.sleep(3 * time.Second)
 		n := c.nodes[1]
@@ -2441,7 +2441,7 @@ func TestBusyFollowerDelaysNobody(t *testing.T) {
 		n.start(func(*core) { n.holdFence(time.Minute) })
 		c.sleep(time.Second)
 		start := c.w.Now()
-		n.topic(TopicSpec{Name: "other"})
+		n.topic(engine.TopicSpec{Name: "other"})
 		n.call(func(e *core) {
 			_, err := e.LogAt(n.partition().Address())
 			require.ErrorIs(t, err, private.ErrElsewhere)
@@ -2454,8 +2454,8 @@ func TestBusyFollowerDelaysNobody(t *testing.T) {
 
 // A purge overtakes a fill's read and an Apply. Neither is an error for the group.
 func TestPurgeOvertakesAGroup(t *testing.T) {
-	inTrio(t, Options{CacheBytes: 1, SegmentBytes: 4096}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{CacheBytes: 1, SegmentBytes: 4096}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", strings.Repeat("a", 4096)) // a sealed segment is read from the disk
 		c.agree("t")
 		c.leader.produce("t", "b")
@@ -2486,8 +2486,8 @@ func TestPurgeOvertakesAGroup(t *testing.T) {
 
 // A follower has no ledger, but shares out the memory for IDs too, and again once a log has closed.
 func TestFollowerKeepsToTheDedupBudget(t *testing.T) {
-	inTrio(t, Options{DedupEntries: 1024, IdleAfter: 5 * time.Second}, func(c *trio) {
-		spec := TopicSpec{Name: "t", Partitions: 2, Tracked: true}
+	inTrio(t, engine.Options{DedupEntries: 1024, IdleAfter: 5 * time.Second}, func(c *trio) {
+		spec := engine.TopicSpec{Name: "t", Partitions: 2, Tracked: true}
 		spec.Replicas = 3
 		c.leader.topic(spec)
 		for p := range int32(2) {
@@ -2510,7 +2510,7 @@ func TestFollowerKeepsToTheDedupBudget(t *testing.T) {
 
 // Only the group's entries change a replica's journal, even at a shutdown that follows a crash.
 func TestStopLeavesAFollowersJournalAlone(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
+	inTrio(t, engine.Options{}, func(c *trio) {
 		c.withProgress()
 		n := c.nodes[1]
 		n.m.CrashProcess()
@@ -2525,7 +2525,7 @@ func TestStopLeavesAFollowersJournalAlone(t *testing.T) {
 // Its ledger would otherwise report a loss, although the group's log has the rest.
 func TestTornJournalOfAReplicaIsNoLoss(t *testing.T) {
 	for _, late := range []bool{false, true} {
-		inTrio(t, Options{}, func(c *trio) {
+		inTrio(t, engine.Options{}, func(c *trio) {
 			c.withProgress()
 			n := c.nodes[1]
 			n.m.CrashProcess()
@@ -2548,9 +2548,9 @@ type unusedTerm struct{ peerTerm }
 func (t unusedTerm) AheadMs() int64 { t.n.t.Error("a partition is served"); return 0 }
 
 func TestLeadChecksAllPartitionsFirst(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
-		second := TopicSpec{Name: "u", Partitions: metastore.Groups}
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
+		second := engine.TopicSpec{Name: "u", Partitions: metastore.Groups}
 		second.Replicas = 3
 		n := c.nodes[1]
 		n.topic(second)
@@ -2563,7 +2563,7 @@ func TestLeadChecksAllPartitionsFirst(t *testing.T) {
 
 // Saved cursors outlast a failed handover, but not their term: another leader may have moved them.
 func TestSavedCursorsLastForTheirTerm(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
+	inTrio(t, engine.Options{}, func(c *trio) {
 		c.withProgress()
 		n := c.leader
 		saved := func() bool { _, ok := n.partition().SavedCursor(metastore.Link{}); return ok }
@@ -2583,8 +2583,8 @@ func TestSavedCursorsLastForTheirTerm(t *testing.T) {
 
 // A message that may go anywhere stays with a partition that is led here.
 func TestKeylessMessagePrefersALedPartition(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		spec := TopicSpec{Name: "t", Partitions: 2}
+	inTrio(t, engine.Options{}, func(c *trio) {
+		spec := engine.TopicSpec{Name: "t", Partitions: 2}
 		spec.Replicas = 3
 		c.leader.topic(spec)
 		c.failing = c.meta.Placement("t").Of(0).Group
@@ -2595,22 +2595,22 @@ func TestKeylessMessagePrefersALedPartition(t *testing.T) {
 
 // The reconciler may adopt a topic from a state that is no longer the latest.
 func TestTopicEndsBeforeItsGroupIsKnown(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		ended := c.leader.partition().Topic()
 		c.leader.delete("t")
 		c.leader.call(func(e *core) {
 			p := sharedOf(e).NewPartition(ended, ended.Settings(), 0, event.Elsewhere)
 			_, err := p.Proposal(make([]segment.Record, 1))
-			require.ErrorIs(t, err, ErrTopicChanged)
+			require.ErrorIs(t, err, engine.ErrTopicChanged)
 		})
 	})
 }
 
 // A leader that reopens an idle ledger takes the time in it for its own, and not an inherited one.
 func TestReopenedLedgerOfALeaderKeepsItsClock(t *testing.T) {
-	inTrio(t, Options{IdleAfter: time.Second}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
+	inTrio(t, engine.Options{IdleAfter: time.Second}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
 		c.sleep(20 * time.Second)
 		n := c.leader
 		n.produce("t", "a")
@@ -2623,8 +2623,8 @@ func TestReopenedLedgerOfALeaderKeepsItsClock(t *testing.T) {
 
 // A leader's acks and failures reach its files only through the group's log, like a follower's.
 func TestLeaderWritesNoStateOfItsOwn(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true, DeleteAcked: true})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true, DeleteAcked: true})
 		n := c.leader
 		n.send(delayed(1, 0)...)
 		d := n.mustConsume("t")
@@ -2636,7 +2636,7 @@ func TestLeaderWritesNoStateOfItsOwn(t *testing.T) {
 		n.apply(n.mustConsume("t"), pauseForHour)
 		n.cut = true
 		n.call(func(e *core) { _ = e.Close() })
-		require.Empty(t, n.reported(func(v Event) bool {
+		require.Empty(t, n.reported(func(v engine.Event) bool {
 			consumer, _ := v.(event.Consumer)
 			_, written := consumer.Event.(committer.WindowWritten)
 			return written
@@ -2647,9 +2647,9 @@ func TestLeaderWritesNoStateOfItsOwn(t *testing.T) {
 
 // A leader's table of IDs counts once towards DedupEntries, like a follower's.
 func TestLeaderAndFollowerRememberAsMany(t *testing.T) {
-	inTrio(t, Options{DedupEntries: 1024}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
-		var messages []Message
+	inTrio(t, engine.Options{DedupEntries: 1024}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
+		var messages []engine.Message
 		for i := range 1000 {
 			messages = append(messages, withID(fmt.Sprint(i), i))
 		}
@@ -2661,8 +2661,8 @@ func TestLeaderAndFollowerRememberAsMany(t *testing.T) {
 
 // R5: damage that a consume meets is repaired from another copy.
 func TestConsumeAsksForARepair(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.call(func(*core) { _ = c.leader.first().NoteOutcome(segment.ErrHole) })
 		require.Equal(t, 1, c.leader.repairs)
 	})

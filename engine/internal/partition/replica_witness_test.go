@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/internal/entry"
 	"narad/engine/routing"
 )
@@ -17,8 +17,8 @@ func TestFollowerChecksWhatItSkips(t *testing.T) {
 		"payload": func(b []byte) { b[len(b)-1]++ },
 		"time":    func(b []byte) { entry.Place(b, 0, 1) },
 	} {
-		inTrio(t, Options{}, func(c *trio) {
-			c.topic(TopicSpec{Name: "t"})
+		inTrio(t, engine.Options{}, func(c *trio) {
+			c.topic(engine.TopicSpec{Name: "t"})
 			c.leader.produce("t", "a")
 			c.agree("t")
 			n, stored := c.nodes[1], c.log[0]
@@ -37,8 +37,8 @@ func TestFollowerChecksWhatItSkips(t *testing.T) {
 }
 
 func TestWitnessForgetsOnlyEndedPartitions(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "a")
 		c.agree("t")
 		g := c.leader.partition().Replica().Group().Load()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/age"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
@@ -22,7 +22,7 @@ import (
 	"narad/sim"
 )
 
-func isOpening(v Event) bool {
+func isOpening(v engine.Event) bool {
 	log, ok := v.(event.Log)
 	_, opened := log.Event.(segment.Recovered)
 	return ok && opened
@@ -47,8 +47,8 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			})
 			// Wait until the last record is an hour old and a round has passed.
 			l.sleep(62*time.Minute - l.since(start) + time.Hour/2)
-			require.Equal(t, []Event{event.RetentionRemoved{
-				Key: Key{Topic: "t", Partition: 0}, Incarnation: l.reported(isRemoval)[0].(event.RetentionRemoved).Incarnation, Segments: 1, Records: 3,
+			require.Equal(t, []engine.Event{event.RetentionRemoved{
+				Key: engine.Key{Topic: "t", Partition: 0}, Incarnation: l.reported(isRemoval)[0].(event.RetentionRemoved).Incarnation, Segments: 1, Records: 3,
 				Bytes: l.reported(isRemoval)[0].(event.RetentionRemoved).Bytes, Oldest: 3,
 			}}, l.reported(isRemoval))
 			l.produce("t", "d", "e")
@@ -56,7 +56,7 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			l.call(func(e *core) {
 				for offset := range int64(3) {
 					_, err := e.Replay("t", 0, offset)
-					require.ErrorIs(t, err, ErrOffsetGone)
+					require.ErrorIs(t, err, engine.ErrOffsetGone)
 				}
 				_, err := e.Replay("t", 0, 3)
 				require.NoError(t, err)
@@ -65,8 +65,8 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			next := l.mustConsume("t")
 			require.Equal(t, "d", string(next.Payload))
 			require.Equal(t, int64(3), next.Offset)
-			require.Equal(t, []Event{event.FrontierJumped{Key: Key{Topic: "t", Partition: 0}, From: -1, Oldest: 3}}, l.reported(isJump))
-			require.ErrorIs(t, l.ack(d), ErrLeaseGone)
+			require.Equal(t, []engine.Event{event.FrontierJumped{Key: engine.Key{Topic: "t", Partition: 0}, From: -1, Oldest: 3}}, l.reported(isJump))
+			require.ErrorIs(t, l.ack(d), engine.ErrLeaseGone)
 
 			l.sleep(3 * time.Second) // the committer writes the jump like an ack
 			if stop == sim.PowerFailure {
@@ -83,7 +83,7 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			require.NoError(t, l.ack(l.mustConsume("t")))
 			l.sleep(2 * time.Hour)
 			_, err := l.consume("t", 0)
-			require.ErrorIs(t, err, ErrEmpty)
+			require.ErrorIs(t, err, engine.ErrEmpty)
 			require.Equal(t, int64(5), l.oldest(), "acked messages go as well")
 			l.produce("t", "f")
 			require.Equal(t, int64(5), l.mustConsume("t").Offset, "offsets never restart")
@@ -96,7 +96,7 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 func TestRetentionUnderTraffic(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
 	inHours(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{SegmentBytes: 4096}))
+		require.NoError(t, l.boot(engine.Options{SegmentBytes: 4096}))
 		l.topic(hourly(time.Minute))
 		var written []env.Instant
 		for range 200 {
@@ -133,14 +133,14 @@ func TestRetentionZeroKeepsEverything(t *testing.T) {
 // closed again. This also works after a restart and for partitions that are never used.
 func TestRetentionOfClosedPartitions(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // simulates many hours
-	isClosing := func(v Event) bool {
+	isClosing := func(v engine.Event) bool {
 		log, ok := v.(event.Log)
 		_, closed := log.Event.(segment.Closed)
 		return ok && closed
 	}
 	for _, restart := range []bool{false, true} {
 		inHours(t, func(l *lab) {
-			o := Options{IdleAfter: 10 * time.Second}
+			o := engine.Options{IdleAfter: 10 * time.Second}
 			require.NoError(t, l.boot(o))
 			spec := hourly(time.Second)
 			spec.Partitions = 3
@@ -243,7 +243,7 @@ func TestRetentionWithClockJumps(t *testing.T) {
 	for _, jump := range []time.Duration{time.Hour, 10 * time.Hour, -time.Hour} {
 		for _, cold := range []bool{false, true} {
 			inHours(t, func(l *lab) {
-				o := Options{}
+				o := engine.Options{}
 				if cold {
 					o.IdleAfter = 10 * time.Second
 				}
@@ -278,7 +278,7 @@ func TestRetentionAltered(t *testing.T) {
 			var err error
 			l.call(func(e *core) {
 				ms := hours * 3_600_000
-				_, err = e.AlterTopic("t", TopicPatch{Retention: new(time.Duration(ms) * time.Millisecond)})
+				_, err = e.AlterTopic("t", engine.TopicPatch{Retention: new(time.Duration(ms) * time.Millisecond)})
 			})
 			return err
 		}
@@ -294,7 +294,7 @@ func TestRetentionAltered(t *testing.T) {
 // INF-34: a consumer racing with retention gets either the record or the next remaining one.
 func TestRetentionUnderConsumers(t *testing.T) {
 	inHours(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{SegmentBytes: 4096}))
+		require.NoError(t, l.boot(engine.Options{SegmentBytes: 4096}))
 		l.topic(hourly(time.Hour))
 		for range 30 {
 			l.produce("t", string(make([]byte, 1000)))
@@ -308,7 +308,7 @@ func TestRetentionUnderConsumers(t *testing.T) {
 				waits = append(waits, l.start(func(e *core) {
 					d, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 					if err != nil {
-						require.ErrorIs(t, err, ErrEmpty)
+						require.ErrorIs(t, err, engine.ErrEmpty)
 						return
 					}
 					require.False(t, got[d.Offset], "leased twice")
@@ -329,7 +329,7 @@ func TestCodecOption(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		text := fmt.Sprintf("%2000d", 1)
 		for i, codec := range []record.Codec{record.CodecNone, record.CodecZstd, record.CodecNone} {
-			require.NoError(t, l.boot(Options{Codec: codec}))
+			require.NoError(t, l.boot(engine.Options{Codec: codec}))
 			if i == 0 {
 				l.topic(one(time.Minute))
 			}
@@ -352,9 +352,9 @@ func TestCodecOption(t *testing.T) {
 			require.Equal(t, text, string(l.mustConsume("t").Payload))
 		}
 	})
-	require.ErrorIs(t, Options{Codec: 2}.Validate(), ErrInvalid)
-	require.ErrorIs(t, Options{RetentionInterval: time.Millisecond}.Validate(), ErrInvalid)
-	require.ErrorIs(t, Options{ColdRetentionInterval: time.Second}.Validate(), ErrInvalid)
+	require.ErrorIs(t, engine.Options{Codec: 2}.Validate(), engine.ErrInvalid)
+	require.ErrorIs(t, engine.Options{RetentionInterval: time.Millisecond}.Validate(), engine.ErrInvalid)
+	require.ErrorIs(t, engine.Options{ColdRetentionInterval: time.Second}.Validate(), engine.ErrInvalid)
 }
 
 // RET-03: regardless of wall clock jumps, downtime or how the node stops, a message is removed when
@@ -385,7 +385,7 @@ func TestRetentionClocksAndRestarts(t *testing.T) {
 			stop, c := stops[how], clocks[name]
 			t.Run(how+" "+name, func(t *testing.T) {
 				inHours(t, func(l *lab) {
-					require.NoError(t, l.boot(Options{}))
+					require.NoError(t, l.boot(engine.Options{}))
 					l.topic(hourly(time.Second))
 					l.produce("t", "a")
 					start := l.w.Now()
@@ -394,7 +394,7 @@ func TestRetentionClocksAndRestarts(t *testing.T) {
 					l.sleep(5*time.Minute + 10*time.Second)
 					stop(l)
 					l.m.JumpWall(c.down)
-					require.NoError(t, l.boot(Options{}))
+					require.NoError(t, l.boot(engine.Options{}))
 					d, err := l.consume("t", time.Second)
 					require.NoError(t, err)
 					require.NotNil(t, d)
@@ -414,7 +414,7 @@ func TestRetentionClocksAndRestarts(t *testing.T) {
 // A corrupt clock file makes no message look old, and is rewritten.
 func TestDamagedClockFile(t *testing.T) {
 	inHours(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{}))
+		require.NoError(t, l.boot(engine.Options{}))
 		l.topic(hourly(time.Second))
 		l.produce("t", "a")
 		l.sleep(10 * time.Minute)
@@ -425,7 +425,7 @@ func TestDamagedClockFile(t *testing.T) {
 		err = l.m.Disk().WriteAt(ino, []byte("x"), 20)
 		require.NoError(t, err)
 		l.m.JumpWall(10 * time.Hour)
-		require.NoError(t, l.boot(Options{}))
+		require.NoError(t, l.boot(engine.Options{}))
 		require.Equal(t, 1, count[event.ClockMarkIgnored](l))
 		require.NotNil(t, l.mustConsume("t"))
 		l.sleep(45 * time.Minute)
@@ -467,11 +467,11 @@ func TestColdRoundReportsWhatItRemoved(t *testing.T) {
 		l.sleep(time.Second)
 		stops["graceful"](l)
 		l.sleep(70 * time.Minute)
-		require.Len(t, l.reported(func(v Event) bool {
+		require.Len(t, l.reported(func(v engine.Event) bool {
 			run, ok := v.(event.RetentionRun)
 			return ok && run.Cold && run.Opened == 1
 		}), 1)
-		require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 1})
+		require.Contains(t, l.events, event.OpenExpired{Key: engine.Key{Topic: "t"}, Count: 1})
 	})
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/ledger"
 	"narad/engine/private"
@@ -18,10 +18,10 @@ import (
 // RTY-03: a record that cannot be read now may be delayed, but a corrupt one is lost anyway.
 func TestSearchOfTheLogForDelays(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		o := Options{SegmentBytes: 4096}
+		o := engine.Options{SegmentBytes: 4096}
 		require.NoError(t, l.boot(o))
 		l.trackedHourly()
-		for _, m := range []Message{{Payload: []byte("rotten")}, {}, {Delay: time.Minute}} {
+		for _, m := range []engine.Message{{Payload: []byte("rotten")}, {}, {Delay: time.Minute}} {
 			m.Payload = append(m.Payload, make([]byte, 4096)...)
 			l.send(m)
 			l.sleep(time.Second)
@@ -63,7 +63,7 @@ func TestRetentionWaitsDespiteAFailedCall(t *testing.T) {
 			l.apply(d, private.Action{Op: private.OpNackAfter, For: 10 * time.Minute})
 			if closed {
 				l.close()
-				l.bootWithClosedLedger(Options{})
+				l.bootWithClosedLedger(engine.Options{})
 			}
 			arm()
 			l.call(func(e *core) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/internal/partition"
 	"narad/engine/private"
 	"narad/engine/routing"
@@ -20,8 +20,8 @@ import (
 func TestSurveyCountsOnlyTheParentsFeeds(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "parent", Partitions: 1})
-		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		l.topic(engine.TopicSpec{Name: "parent", Partitions: 1})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1})
 		state := l.engine.Metastore().State()
 		parent, _ := state.Topic("parent")
 		child, _ := state.Topic("t")
@@ -51,7 +51,7 @@ func TestEverySenderPinsItsRecords(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		l.topic(TopicSpec{Name: "child", Partitions: 1})
+		l.topic(engine.TopicSpec{Name: "child", Partitions: 1})
 		l.into(0, texts(3)...)
 		link := l.attach("t", "child", 0)
 		l.close()
@@ -85,7 +85,7 @@ func TestEverySenderPinsItsRecords(t *testing.T) {
 			require.NoError(t, err)
 			source, next := own.WAL.Source, own.WAL.End+1
 			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: only("p00000")})
-			require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
+			require.NoError(t, e.Produce(engine.Message{Topic: "t", Payload: []byte("x")}))
 			require.False(t, e.AwaitDispatched(e.Now().Add(time.Millisecond)))
 			require.True(t, hostOf(e).MayResend(segment.Ceiling{Source: source, Next: next}))
 			require.False(t, hostOf(e).MayResend(segment.Ceiling{Source: source + 1, Next: next}))
@@ -98,7 +98,7 @@ func TestEverySenderPinsItsRecords(t *testing.T) {
 
 // RCL-03: nothing is removed on the word of a stale replica, or of only some nodes.
 func TestSurveyNeedsTheWholeCluster(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
+	inTrio(t, engine.Options{}, func(c *trio) {
 		n := c.nodes[1]
 		pin := func() (pin private.DiskPin) {
 			n.call(func(e *core) { _, pin = sharedOf(e).Survey() })
@@ -116,8 +116,8 @@ func TestSurveyNeedsTheWholeCluster(t *testing.T) {
 
 // RCL-04: only the leader reports a cursor, since its successor may have moved it back.
 func TestDeposedLeaderReportsNoCursor(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
 		n, link := c.leader, metastore.Link{Epoch: "0123456789abcdef"}
 		for _, deposed := range []bool{false, true} {
 			n.call(func(e *core) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/private"
@@ -45,7 +45,7 @@ func TestLargeReadsTakeTurns(t *testing.T) {
 
 // A lease that expires while its read waits for a turn is taken again, but not for ever.
 func TestTakeRetriesAnExpiredLease(t *testing.T) {
-	for expiries, want := range map[int]error{1: nil, partition.MaxAttempts: ErrEmpty} {
+	for expiries, want := range map[int]error{1: nil, partition.MaxAttempts: engine.ErrEmpty} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
 			l.topic(one(time.Second))
@@ -94,7 +94,7 @@ func TestOnlyScansForLargeMessagesTakeTurns(t *testing.T) {
 		for range 3 {
 			l.mustConsume("t")
 		}
-		_, result := l.waiting(AnyPartition, time.Second)
+		_, result := l.waiting(engine.AnyPartition, time.Second)
 		l.produce("t", "c")
 		_, err := result()
 		require.NoError(t, err)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
@@ -33,7 +33,7 @@ func TestPoisonMessage(t *testing.T) {
 		l.mustBoot()
 		l.retrying(4, time.Second, 5*time.Second)
 		headers := map[string]string{"trace": "abc"}
-		l.send(Message{ID: "order-17", Key: []byte("k"), Payload: []byte("p"), Headers: headers})
+		l.send(engine.Message{ID: "order-17", Key: []byte("k"), Payload: []byte("p"), Headers: headers})
 		first := l.mustConsume("t")
 		d := first
 		for i, pause := range []time.Duration{time.Second, 5 * time.Second, 5 * time.Second} {
@@ -44,13 +44,13 @@ func TestPoisonMessage(t *testing.T) {
 		require.False(t, d.Isolated, "it was only nacked")
 		letter, err := l.consume("dead", 31*time.Second)
 		require.NoError(t, err)
-		require.Equal(t, &Delivery{
+		require.Equal(t, &engine.Delivery{
 			Topic: "dead", Key: []byte("k"), Payload: []byte("p"), ID: "order-17", Headers: headers,
 			SentAt: first.SentAt, DeliveryCount: 1, Timestamp: letter.Timestamp, Handle: letter.Handle,
-			DeadLetter: &DeadLetter{Topic: "t", Reason: ReasonMaxDeliveries, Failures: 4},
+			DeadLetter: &engine.DeadLetter{Topic: "t", Reason: engine.ReasonMaxDeliveries, Failures: 4},
 		}, letter)
 		l.requireEmpty("t", time.Minute)
-		require.Equal(t, PartitionStats{HighWatermark: 1}, l.stats())
+		require.Equal(t, engine.PartitionStats{HighWatermark: 1}, l.stats())
 	})
 }
 
@@ -63,7 +63,7 @@ func TestDelaysSurviveRestarts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(l *lab) {
 				require.NoError(t, l.boot(tiny))
-				l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, MaxAckedAhead: 1})
+				l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, MaxAckedAhead: 1})
 				start := l.w.Now()
 				l.send(delayed(100, time.Minute)...)
 				l.send(delayed(5, 0)...)
@@ -71,8 +71,8 @@ func TestDelaysSurviveRestarts(t *testing.T) {
 					require.NoError(t, l.ack(l.mustConsume("t")))
 				}
 				l.sleep(2 * time.Second)
-				require.Equal(t, PartitionStats{HighWatermark: 105, Committed: -1, Delayed: 100}, l.stats())
-				require.Contains(t, l.events, Event(event.LedgerSpilled{Key: Key{Topic: "t"}, Entries: 12, Merged: 2}))
+				require.Equal(t, engine.PartitionStats{HighWatermark: 105, Committed: -1, Delayed: 100}, l.stats())
+				require.Contains(t, l.events, engine.Event(event.LedgerSpilled{Key: engine.Key{Topic: "t"}, Entries: 12, Merged: 2}))
 				restart(l)
 				l.sleep(10 * time.Second)
 				require.NoError(t, l.boot(tiny))
@@ -81,7 +81,7 @@ func TestDelaysSurviveRestarts(t *testing.T) {
 					require.NoError(t, l.ack(l.mustConsume("t")))
 				}
 				l.requireEmpty("t", time.Second)
-				require.Equal(t, PartitionStats{HighWatermark: 105, Committed: 104}, l.stats())
+				require.Equal(t, engine.PartitionStats{HighWatermark: 105, Committed: 104}, l.stats())
 				l.close()
 				require.NotContains(t, fmt.Sprint(l.partitionFiles()), ".run")
 			})
@@ -90,7 +90,7 @@ func TestDelaysSurviveRestarts(t *testing.T) {
 }
 
 // readAtStart returns how many bytes a new process reads to start and to run use.
-func (l *lab) readAtStart(o Options, use func()) int64 {
+func (l *lab) readAtStart(o engine.Options, use func()) int64 {
 	l.t.Helper()
 	before := l.w.Stats().BytesRead
 	require.NoError(l.t, l.boot(o))
@@ -103,12 +103,12 @@ func (l *lab) readAtStart(o Options, use func()) int64 {
 // far less than the 32 bytes of its entry. Small segments bound the tails that recovery scans.
 func TestStartDoesNotReadDelayedMessages(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it sends a large backlog
-	o := Options{LedgerEntries: 256, SegmentBytes: 4 << 10, WALSegmentBytes: 4 << 10}
+	o := engine.Options{LedgerEntries: 256, SegmentBytes: 4 << 10, WALSegmentBytes: 4 << 10}
 	for name, restart := range map[string]func(*lab){"stop": (*lab).close, "power loss": func(l *lab) { l.m.PowerLoss() }} {
 		read := func(messages int) (bytes int64) {
 			inWorld(t, func(l *lab) {
 				require.NoError(t, l.boot(o))
-				l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+				l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 				for range messages / 1000 {
 					l.send(delayed(1000, time.Hour)...)
 					l.sleep(time.Second)
@@ -132,7 +132,7 @@ func TestStartDoesNotReadDelayedMessages(t *testing.T) {
 func TestLoadStatsOpensABusyLedger(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.send(delayed(3, time.Minute)...)
 		l.sleep(time.Second)
 		l.close()
@@ -177,7 +177,7 @@ func TestGiveBackOp(t *testing.T) {
 		l.topic(one(0))
 		require.Equal(t, private.OpPlainNack, l.engine.GiveBackOp("t", 0))
 		require.Equal(t, private.OpGiveBack, l.engine.GiveBackOp("t", 1))
-		l.alter("t", TopicPatch{Tracked: new(true)})
+		l.alter("t", engine.TopicPatch{Tracked: new(true)})
 		require.Equal(t, private.OpGiveBack, l.engine.GiveBackOp("t", 0))
 	})
 }
@@ -210,9 +210,9 @@ func TestWhatIsNoFailure(t *testing.T) {
 func TestVisibilityPerConsume(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.produce("t", "a")
-		var d *Delivery
+		var d *engine.Delivery
 		l.call(func(e *core) {
 			batch, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Wait: time.Second, Visibility: 2 * time.Minute}, 5, nil)
 			require.NoError(t, err)
@@ -231,32 +231,32 @@ func TestVisibilityPerConsume(t *testing.T) {
 // RTY-09: a last delivery shares its batch with no other if an earlier lease has expired, also
 // before a restart.
 func TestLastDeliveryIsIsolated(t *testing.T) {
-	nack := func(l *lab, batch []*Delivery) {
+	nack := func(l *lab, batch []*engine.Delivery) {
 		for _, d := range batch {
 			l.apply(d, private.Action{Op: private.OpNack})
 		}
 	}
-	expire := func(l *lab, _ []*Delivery) { l.sleep(31 * time.Second) }
-	nackAndRestart := func(l *lab, batch []*Delivery) {
+	expire := func(l *lab, _ []*engine.Delivery) { l.sleep(31 * time.Second) }
+	nackAndRestart := func(l *lab, batch []*engine.Delivery) {
 		nack(l, batch)
 		l.close()
 		l.mustBoot()
 	}
 	for name, tc := range map[string]struct {
-		failures []func(*lab, []*Delivery)
+		failures []func(*lab, []*engine.Delivery)
 		isolated bool
 	}{
-		"only nacks":         {[]func(*lab, []*Delivery){nack, nack}, false},
-		"expiry first":       {[]func(*lab, []*Delivery){expire, nack}, true},
-		"expiry last":        {[]func(*lab, []*Delivery){nack, expire}, true},
-		"nacks and restarts": {[]func(*lab, []*Delivery){nackAndRestart, nackAndRestart}, false},
-		"expiry and restart": {[]func(*lab, []*Delivery){expire, nackAndRestart}, true},
+		"only nacks":         {[]func(*lab, []*engine.Delivery){nack, nack}, false},
+		"expiry first":       {[]func(*lab, []*engine.Delivery){expire, nack}, true},
+		"expiry last":        {[]func(*lab, []*engine.Delivery){nack, expire}, true},
+		"nacks and restarts": {[]func(*lab, []*engine.Delivery){nackAndRestart, nackAndRestart}, false},
+		"expiry and restart": {[]func(*lab, []*engine.Delivery){expire, nackAndRestart}, true},
 	} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
 			l.retrying(3)
 			l.send(delayed(3, 0)...)
-			consume := func() (batch []*Delivery) {
+			consume := func() (batch []*engine.Delivery) {
 				l.sleep(time.Second)
 				l.call(func(e *core) {
 					var err error
@@ -283,7 +283,7 @@ func TestTrackedBatchAroundAnIsolatedMessage(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.retrying(3)
-		requireBatch := func(want ...int64) []*Delivery {
+		requireBatch := func(want ...int64) []*engine.Delivery {
 			t.Helper()
 			got, err := l.batch(&private.ConsumeRequest{}, 10)
 			require.NoError(t, err)
@@ -309,8 +309,8 @@ func TestTrackedBatchAroundAnIsolatedMessage(t *testing.T) {
 func TestDelayMustFitAChildsRetention(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Tracked: true})
-		l.topic(TopicSpec{Name: "child", Tracked: true, Retention: time.Hour})
+		l.topic(engine.TopicSpec{Name: "t", Tracked: true})
+		l.topic(engine.TopicSpec{Name: "child", Tracked: true, Retention: time.Hour})
 		l.attach("t", "child", 0)
 		l.call(func(e *core) {
 			err := e.ProduceBatch("t", delayed(1, time.Hour))
@@ -324,8 +324,8 @@ func TestDelayMustFitAChildsRetention(t *testing.T) {
 func TestIdempotentProduce(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 5, DedupWindow: time.Minute})
-		requireDelivered := func(m Message, want bool) {
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 5, DedupWindow: time.Minute})
+		requireDelivered := func(m engine.Message, want bool) {
 			t.Helper()
 			m.Payload = []byte("p")
 			if l.send(m); want {
@@ -333,15 +333,15 @@ func TestIdempotentProduce(t *testing.T) {
 			}
 			l.requireEmpty("t", 2*time.Second)
 		}
-		requireDelivered(Message{ID: "a"}, true)
-		requireDelivered(Message{ID: "a"}, false)
-		requireDelivered(Message{ID: "a", User: "eve"}, true)
-		requireDelivered(Message{ID: "a", NoDedup: true}, true)
+		requireDelivered(engine.Message{ID: "a"}, true)
+		requireDelivered(engine.Message{ID: "a"}, false)
+		requireDelivered(engine.Message{ID: "a", User: "eve"}, true)
+		requireDelivered(engine.Message{ID: "a", NoDedup: true}, true)
 		l.m.PowerLoss()
 		l.mustBoot()
-		requireDelivered(Message{ID: "a"}, false)
+		requireDelivered(engine.Message{ID: "a"}, false)
 		l.sleep(time.Minute)
-		requireDelivered(Message{ID: "a"}, true)
+		requireDelivered(engine.Message{ID: "a"}, true)
 	})
 }
 
@@ -349,9 +349,9 @@ func TestIdempotentProduce(t *testing.T) {
 func TestDedupRebuildKeepsToBudget(t *testing.T) {
 	read := func(budget int) (bytes int64) {
 		inWorld(t, func(l *lab) {
-			o := Options{DedupEntries: budget, SegmentBytes: 4 << 10, WALSegmentBytes: 4 << 10}
+			o := engine.Options{DedupEntries: budget, SegmentBytes: 4 << 10, WALSegmentBytes: 4 << 10}
 			require.NoError(t, l.boot(o))
-			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 			messages := delayed(100, time.Hour)
 			for batch := range 40 {
 				for i := range messages {
@@ -372,12 +372,12 @@ func TestDedupRebuildKeepsToBudget(t *testing.T) {
 // RTY-13: IDs share a budget. The partition with the most forgets its oldest, and says so.
 func TestDedupBudget(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{DedupEntries: 1024}))
-		l.topic(TopicSpec{Name: "t", Partitions: 2, Tracked: true})
+		require.NoError(t, l.boot(engine.Options{DedupEntries: 1024}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 2, Tracked: true})
 		send := func(partition int32, from, to int) {
 			messages := delayed(to, time.Hour)[from:]
 			for i := range messages {
-				messages[i].ID, messages[i].Partition = string(messages[i].Payload), Pin(partition)
+				messages[i].ID, messages[i].Partition = string(messages[i].Payload), engine.Pin(partition)
 			}
 			l.send(messages...)
 			l.sleep(time.Second)
@@ -387,7 +387,7 @@ func TestDedupBudget(t *testing.T) {
 		send(0, 0, 1000)
 		require.Zero(t, count[event.DedupLimited](l))
 		send(1, 0, 100)
-		require.Contains(t, l.events, Event(event.DedupLimited{Key: Key{Topic: "t"}, Limit: event.LimitMemory, Records: 512}))
+		require.Contains(t, l.events, engine.Event(event.DedupLimited{Key: engine.Key{Topic: "t"}, Limit: event.LimitMemory, Records: 512}))
 		send(1, 0, 100)
 		send(0, 900, 1000)
 		send(0, 0, 10)
@@ -409,7 +409,7 @@ func TestSwitchToTracked(t *testing.T) {
 		require.NoError(t, l.ack(acked))
 		l.apply(nacked, private.Action{Op: private.OpNack})
 		l.call(func(e *core) {
-			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
+			_, err := e.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
 			require.NoError(t, err)
 		})
 		l.apply(leased, private.Action{Op: private.OpNackAfter, For: time.Minute})
@@ -437,7 +437,7 @@ func TestPlainNackOfAnAdoptedLease(t *testing.T) {
 		nack := private.Action{Op: private.OpPlainNack}
 		l.apply(l.mustConsume("t"), nack)
 		d := l.mustConsume("t")
-		l.alter("t", TopicPatch{Tracked: new(true)})
+		l.alter("t", engine.TopicPatch{Tracked: new(true)})
 		for want := 1; want <= 2; want++ {
 			l.apply(d, nack)
 			d = l.mustConsume("t")
@@ -451,11 +451,11 @@ func TestPlainNackOfAnAdoptedLease(t *testing.T) {
 func TestAdoptedLeaseIsNoFailure(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Visibility: time.Second})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: time.Second})
 		l.produce("t", "leased")
 		l.mustConsume("t")
 		l.call(func(e *core) {
-			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
+			_, err := e.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
 			require.NoError(t, err)
 		})
 		l.sleep(2 * time.Second)
@@ -472,7 +472,7 @@ func TestSwitchDuringAConsume(t *testing.T) {
 		l.sleep(time.Second)
 		l.call(func(e *core) {
 			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Holding: func(int) {
-				_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
+				_, err := e.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
 				require.NoError(t, err)
 			}})
 			require.NoError(t, err)
@@ -490,7 +490,7 @@ func TestPlainTopicStaysPlain(t *testing.T) {
 		l.topic(one(0))
 		l.produce("t", "a")
 		d := l.mustConsume("t")
-		require.Equal(t, &Delivery{Topic: "t", Key: d.Key, Payload: d.Payload, Timestamp: d.Timestamp, Handle: d.Handle}, d)
+		require.Equal(t, &engine.Delivery{Topic: "t", Key: d.Key, Payload: d.Payload, Timestamp: d.Timestamp, Handle: d.Handle}, d)
 		l.call(func(e *core) {
 			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Visibility: time.Second})
 			errs := []error{
@@ -499,12 +499,12 @@ func TestPlainTopicStaysPlain(t *testing.T) {
 				e.Apply("t", d.Handle, private.Action{Op: private.OpNackAfter, For: 0}),
 				e.Apply("t", d.Handle, private.Action{Op: private.OpReject}),
 			}
-			for _, m := range []Message{{ID: "a"}, {Delay: 1}, {Headers: map[string]string{"a": ""}}} {
+			for _, m := range []engine.Message{{ID: "a"}, {Delay: 1}, {Headers: map[string]string{"a": ""}}} {
 				m.Topic, m.Payload = "t", []byte("p")
 				errs = append(errs, e.Produce(m))
 			}
 			for i, err := range errs {
-				require.ErrorIs(t, err, ErrNotTracked, i)
+				require.ErrorIs(t, err, engine.ErrNotTracked, i)
 			}
 			require.NoError(t, e.Apply("t", d.Handle, private.Action{Op: private.OpConfirm}))
 			require.NoError(t, e.Ack("t", d.Handle))
@@ -525,14 +525,14 @@ func TestPlainTopicStaysPlain(t *testing.T) {
 func TestRetentionOfOpenMessages(t *testing.T) {
 	inHours(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
-		l.topic(TopicSpec{Name: "dead", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "dead", Partitions: 1, Tracked: true})
 		spec := hourly(0)
 		spec.MaxDeliveries, spec.DeadLetterTopic = 5, "dead"
 		l.topic(spec)
 		l.send(delayed(30, 0)...)
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, For: time.Hour})
-		require.Equal(t, ReasonRetention, l.mustConsume("dead").DeadLetter.Reason)
+		require.Equal(t, engine.ReasonRetention, l.mustConsume("dead").DeadLetter.Reason)
 		for range 20 {
 			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, For: 50 * time.Minute})
 		}
@@ -545,7 +545,7 @@ func TestRetentionOfOpenMessages(t *testing.T) {
 			}
 		}
 		require.EqualValues(t, 28, lost)
-		require.Equal(t, PartitionStats{Oldest: 30, HighWatermark: 30, Committed: 29}, l.stats())
+		require.Equal(t, engine.PartitionStats{Oldest: 30, HighWatermark: 30, Committed: 29}, l.stats())
 	})
 }
 
@@ -555,7 +555,7 @@ func TestDyingMessageWaits(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
 			stalled := false
-			require.NoError(t, l.boot(Options{Stalled: func() bool { return stalled }}))
+			require.NoError(t, l.boot(engine.Options{Stalled: func() bool { return stalled }}))
 			l.retrying(5)
 			l.produce("t", "a")
 			d := l.mustConsume("t")
@@ -571,7 +571,7 @@ func TestDyingMessageWaits(t *testing.T) {
 			}
 			l.close()
 			l.mustBoot()
-			require.Equal(t, &DeadLetter{Topic: "t", Reason: ReasonRejected, Failures: 1}, l.mustConsume("dead").DeadLetter)
+			require.Equal(t, &engine.DeadLetter{Topic: "t", Reason: engine.ReasonRejected, Failures: 1}, l.mustConsume("dead").DeadLetter)
 		})
 	}
 }
@@ -580,7 +580,7 @@ func TestDyingMessageWaits(t *testing.T) {
 func TestFailingJournalBacksOff(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		const tick = 10 * time.Millisecond
-		require.NoError(t, l.boot(Options{TickInterval: tick}))
+		require.NoError(t, l.boot(engine.Options{TickInterval: tick}))
 		l.topic(oneTracked)
 		isJournal := func(path string) bool { return strings.Contains(path, ledger.JournalName) }
 		failFor := func(d time.Duration) {
@@ -612,12 +612,12 @@ func TestFailingJournalBacksOff(t *testing.T) {
 func TestLedgerWritesFail(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		faults := sim.FaultPlan{SyncEIO: 1e6, Only: func(path string) bool { return strings.Contains(path, ledger.JournalName) }}
 		l.m.SetFaults(faults)
 		l.send(delayed(1, 0)...)
 		l.send(delayed(40, time.Minute)...)
-		l.send(Message{Payload: []byte("last")})
+		l.send(engine.Message{Payload: []byte("last")})
 		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		l.requireEmpty("t", 5*time.Second) // the intake has stopped
@@ -653,7 +653,7 @@ func crashTracked(t *testing.T, kind sim.CrashKind, n int) (crashed bool) {
 		work := func() {
 			for e := l.engine; ; {
 				d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
-				if errors.Is(err, ErrEmpty) {
+				if errors.Is(err, engine.ErrEmpty) {
 					return
 				}
 				require.NoError(t, err)
@@ -680,7 +680,7 @@ func crashTracked(t *testing.T, kind sim.CrashKind, n int) (crashed bool) {
 			ended[d.ID] = true
 		}
 		require.Len(t, ended, 30, "%v at operation %d", kind, n)
-		require.Equal(t, PartitionStats{HighWatermark: 30, Committed: 29}, l.stats())
+		require.Equal(t, engine.PartitionStats{HighWatermark: 30, Committed: 29}, l.stats())
 	})
 	return crashed
 }
@@ -688,8 +688,8 @@ func crashTracked(t *testing.T, kind sim.CrashKind, n int) (crashed bool) {
 // a graceful stop syncs the journal of a killed process, even one that it has not opened.
 func TestStopSyncsInheritedJournal(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.send(delayed(1, 0)...)
 		l.sleep(time.Second)
 		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
@@ -698,7 +698,7 @@ func TestStopSyncsInheritedJournal(t *testing.T) {
 		const journal = "data/topics/t/p00000/" + ledger.JournalName
 		require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
 		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
-		require.NoError(t, l.boot(Options{}))
+		require.NoError(t, l.boot(engine.Options{}))
 		l.sleep(time.Second)
 		l.m.ClearFaults()
 		l.close()
@@ -708,8 +708,8 @@ func TestStopSyncsInheritedJournal(t *testing.T) {
 
 func TestStopSyncsJournal(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.send(delayed(1, 0)...)
 		l.sleep(time.Second)
 		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
@@ -724,8 +724,8 @@ func TestStopSyncsJournal(t *testing.T) {
 // any use that ends a refusal makes up for the ledger that the start could not open.
 func TestLedgerOpensWhenItsRefusalEnds(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.send(delayed(1, 0)...)
 		l.sleep(time.Second)
 		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
@@ -733,7 +733,7 @@ func TestLedgerOpensWhenItsRefusalEnds(t *testing.T) {
 		l.m.CrashProcess()
 		const journal = "data/topics/t/p00000/" + ledger.JournalName
 		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
-		require.NoError(t, l.boot(Options{}))
+		require.NoError(t, l.boot(engine.Options{}))
 		l.sleep(time.Second)
 		l.m.ClearFaults()
 		require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
@@ -753,7 +753,7 @@ func TestInheritedCheckpointBecomesDurable(t *testing.T) {
 		inWorld(t, func(l *lab) {
 			const journal = "data/topics/t/p00000/" + ledger.JournalName
 			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 			l.produce("t", "a")
 			l.mustConsume("t")
 			l.m.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6})
@@ -783,9 +783,9 @@ func TestInheritedCheckpointBecomesDurable(t *testing.T) {
 // closedWithRuns returns a data directory whose topic t has delayed messages in runs.
 func closedWithRuns(t *testing.T) (dir, partition string) {
 	dir = t.TempDir()
-	e, err := Private.Open(dir, tiny)
+	e, err := engine.Private.Open(dir, tiny)
 	require.NoError(t, err)
-	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+	_, err = e.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 	require.NoError(t, err)
 	require.NoError(t, e.ProduceBatch("t", delayed(20, time.Hour)))
 	require.Eventually(t, func() bool {
@@ -820,7 +820,7 @@ func TestDamagedLedger(t *testing.T) {
 	require.NoError(t, e.ProduceBatch("t", delayed(1, 0)))
 	require.True(t, e.AwaitDispatched(env.Forever))
 	_, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
-	require.ErrorIs(t, err, ErrRefused)
+	require.ErrorIs(t, err, engine.ErrRefused)
 	require.ErrorContains(t, err, "topics/t/p00000/ledger is damaged at byte 16")
 	require.NoError(t, os.Remove(filepath.Join(partition, ledger.JournalName)))
 	d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute})
@@ -838,7 +838,7 @@ func TestRetentionOfClosedLedger(t *testing.T) {
 		l.topic(spec)
 		l.send(delayed(30, 0)...)
 		l.sleep(80 * time.Minute)
-		require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 30})
+		require.Contains(t, l.events, event.OpenExpired{Key: engine.Key{Topic: "t"}, Count: 30})
 		require.Zero(t, count[event.RetentionHeld](l))
 	})
 }
@@ -849,23 +849,23 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
 	o := tiny
 	o.IdleAfter = time.Second
-	e, err := Private.Open(t.TempDir(), o)
+	e, err := engine.Private.Open(t.TempDir(), o)
 	require.NoError(t, err)
-	specs := []TopicSpec{{Name: "dead", Partitions: 1, Tracked: true}, {Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}}
+	specs := []engine.TopicSpec{{Name: "dead", Partitions: 1, Tracked: true}, {Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}}
 	for _, spec := range specs {
 		_, err := e.CreateTopic(spec)
 		require.NoError(t, err)
 	}
 	expected := []error{
-		ErrTopicNotFound, ErrTopicChanged, ErrEmpty, ErrLeaseGone, ErrNotTracked, ErrNoDeadLetterTopic,
-		ErrRetryConflict, ErrUnavailable,
+		engine.ErrTopicNotFound, engine.ErrTopicChanged, engine.ErrEmpty, engine.ErrLeaseGone, engine.ErrNotTracked, engine.ErrNoDeadLetterTopic,
+		engine.ErrRetryConflict, engine.ErrUnavailable,
 	}
 	var clients sync.WaitGroup
 	client := func(pause time.Duration, step func(i int) error) {
 		clients.Go(func() {
 			for i := 0; ; i++ {
 				err := step(i)
-				if errors.Is(err, ErrClosed) {
+				if errors.Is(err, engine.ErrClosed) {
 					return
 				} else if err != nil && !slices.ContainsFunc(expected, func(kind error) bool { return errors.Is(err, kind) }) {
 					t.Error(err)
@@ -875,7 +875,7 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 			}
 		})
 	}
-	client(time.Millisecond, func(i int) error { return e.Produce(Message{Topic: "t", Payload: fmt.Append(nil, i)}) })
+	client(time.Millisecond, func(i int) error { return e.Produce(engine.Message{Topic: "t", Payload: fmt.Append(nil, i)}) })
 	client(5*time.Millisecond, func(i int) error {
 		messages := delayed(20, time.Duration(i%8)*30*time.Millisecond)
 		messages[0].ID = fmt.Sprint(i / 2)
@@ -884,7 +884,7 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 	actions := []private.Action{{Op: private.OpAck}, {Op: private.OpNack}, {Op: private.OpNackAfter, For: 20 * time.Millisecond}, {Op: private.OpReject}, {Op: private.OpExtend}}
 	for pin := range int32(3) {
 		client(time.Millisecond, func(i int) error {
-			ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Partition: Pin(pin - 1), Wait: 20 * time.Millisecond}, 5, nil)
+			ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(pin - 1), Wait: 20 * time.Millisecond}, 5, nil)
 			for j, d := range ds {
 				err = cmp.Or(err, e.Apply("t", d.Handle, actions[(i+j)%len(actions)]))
 			}
@@ -893,9 +893,9 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 	}
 	client(10*time.Millisecond, func(int) error { _, err := e.Stats("t"); return err })
 	client(10*time.Millisecond, func(int) error { _, err := e.Describe("t"); return err })
-	client(30*time.Millisecond, func(int) error { _, err := e.Redrive(RedriveRequest{Topic: "dead", Max: 20}); return err })
+	client(30*time.Millisecond, func(int) error { _, err := e.Redrive(engine.RedriveRequest{Topic: "dead", Max: 20}); return err })
 	client(40*time.Millisecond, func(i int) error {
-		_, err := e.AlterTopic("t", TopicPatch{MaxDeliveries: new(1 + i%4), DeadLetterTopic: new("dead"), DedupRecords: new(10 + i%3)})
+		_, err := e.AlterTopic("t", engine.TopicPatch{MaxDeliveries: new(1 + i%4), DeadLetterTopic: new("dead"), DedupRecords: new(10 + i%3)})
 		return err
 	})
 	client(250*time.Millisecond, func(i int) (err error) {
@@ -920,7 +920,7 @@ func TestStopIgnoresALostInheritedJournal(t *testing.T) {
 	} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 			l.send(delayed(1, time.Hour)...)
 			l.sleep(3 * time.Second)
 			l.m.CrashProcess()

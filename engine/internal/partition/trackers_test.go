@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	. "narad/engine"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/internal/space"
@@ -25,9 +25,9 @@ import (
 	"narad/sim"
 )
 
-func pinned(messages []Message, partition int32) []Message {
+func pinned(messages []engine.Message, partition int32) []engine.Message {
 	for i := range messages {
-		messages[i].Partition = Pin(partition)
+		messages[i].Partition = engine.Pin(partition)
 	}
 	return messages
 }
@@ -38,7 +38,7 @@ func TestSlowSyncsDoNotDelayWrites(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		const partitions, rounds = 20, 12
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: partitions, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: partitions, Tracked: true})
 		for p := range int32(partitions) {
 			l.send(pinned(delayed(rounds, 0), p)...)
 		}
@@ -63,8 +63,8 @@ func TestSlowSyncsDoNotDelayWrites(t *testing.T) {
 func TestStuckLedgerStallsNoOther(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
-		l.topic(TopicSpec{Name: "dead", Partitions: 1, Tracked: true})
-		l.topic(TopicSpec{Name: "t", Partitions: 2, MaxDeliveries: 1, DeadLetterTopic: "dead"})
+		l.topic(engine.TopicSpec{Name: "dead", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 2, MaxDeliveries: 1, DeadLetterTopic: "dead"})
 		l.send(pinned(delayed(3, 0), 0)...)
 		first := l.mustConsume("t")
 		l.sleep(time.Second)
@@ -79,10 +79,10 @@ func TestStuckLedgerStallsNoOther(t *testing.T) {
 			stuck.SpillJob().Request()
 		})
 		l.apply(first, private.Action{Op: private.OpNack})
-		l.send(pinned(append(delayed(50, time.Hour), Message{Payload: []byte("last")}), 1)...)
+		l.send(pinned(append(delayed(50, time.Hour), engine.Message{Payload: []byte("last")}), 1)...)
 		l.sleep(2 * time.Second)
 		l.call(func(e *core) {
-			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(1)})
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(1)})
 			require.NoError(t, err)
 			require.NoError(t, e.Nack("t", d.Handle))
 		})
@@ -94,8 +94,8 @@ func TestStuckLedgerStallsNoOther(t *testing.T) {
 func TestBusyLedgerAmongIdleOnes(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		const partitions = 100
-		require.NoError(t, l.boot(Options{LedgerEntries: partitions * 2 * ledger.MinCapacity}))
-		l.topic(TopicSpec{Name: "t", Partitions: partitions, Tracked: true})
+		require.NoError(t, l.boot(engine.Options{LedgerEntries: partitions * 2 * ledger.MinCapacity}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: partitions, Tracked: true})
 		for p := range int32(partitions) {
 			l.send(pinned(delayed(1, time.Hour), p)...)
 		}
@@ -113,15 +113,15 @@ func TestFullDiskHidesNoDueMessage(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		const due, later = ledger.MaxCapacity / 4, 3 * ledger.MaxCapacity
 		l.m.Disk().SetCapacity(64 * mib)
-		require.NoError(t, l.boot(Options{Coarse: true}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		require.NoError(t, l.boot(engine.Options{Coarse: true}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		for range 4 {
 			l.send(delayed(due/4, 0)...) // keeps the intake from the others
 		}
 		for range later / 512 {
 			l.send(delayed(512, time.Hour)...)
 		}
-		l.send(Message{Payload: []byte("last")})
+		l.send(engine.Message{Payload: []byte("last")})
 		l.sleep(2 * time.Second)
 		free := l.fill()
 		for i := range due {
@@ -142,12 +142,12 @@ func TestFullDiskHidesNoDueMessage(t *testing.T) {
 func TestDrainedPartitionRests(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{
+		l.topic(engine.TopicSpec{
 			Name: "t", Partitions: 1, Tracked: true, DeleteAcked: true, Visibility: 2 * time.Second,
 		})
 		for range 2 {
 			start := l.w.Now()
-			l.send(Message{Topic: "t", Payload: []byte("a"), Delay: time.Second})
+			l.send(engine.Message{Topic: "t", Payload: []byte("a"), Delay: time.Second})
 			l.sleep(500 * time.Millisecond)
 			s := sharedOf(l.engine).Trackers()
 			p := s.All()[0].P()
@@ -172,7 +172,7 @@ func TestDrainedPartitionRests(t *testing.T) {
 func TestUnreportedSpillFailureBacksOff(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		attempts := 0
 		isRun := func(path string) bool { return strings.Contains(path, "/"+ledger.JournalName+"-") }
 		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: isRun})
@@ -198,11 +198,11 @@ func TestUnreportedSpillFailureBacksOff(t *testing.T) {
 func TestChangeOfATopicIsNoLedgerFailure(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.stats()
 		old := l.partition().Tracker()
 		l.call(func(*core) {
-			for _, err := range []error{ErrTopicChanged, ErrTopicNotFound} {
+			for _, err := range []error{engine.ErrTopicChanged, engine.ErrTopicNotFound} {
 				old.ForwardRetry().Note(old, event.OpForward, err)
 			}
 		})
@@ -223,7 +223,7 @@ func TestLateJobsOfADroppedLedger(t *testing.T) {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
 			l.setSyncTime(time.Microsecond) // the purge comes before the next tick
-			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
 			l.requireEmpty("t", time.Second)
 			l.send(delayed(2, 0)...)
 			l.apply(l.mustConsume("t"), pauseForHour)
@@ -249,7 +249,7 @@ func TestLedgerWorksOnANegativeClock(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		var limited atomic.Bool
-		e, err := Private.Open(dir, Options{Listener: func(v Event) {
+		e, err := engine.Private.Open(dir, engine.Options{Listener: func(v engine.Event) {
 			if _, ok := v.(event.DedupLimited); ok {
 				limited.Store(true)
 			}
@@ -257,14 +257,14 @@ func TestLedgerWorksOnANegativeClock(t *testing.T) {
 		require.NoError(t, err)
 		defer e.Close()
 		require.Negative(t, e.Now())
-		for _, spec := range []TopicSpec{
+		for _, spec := range []engine.TopicSpec{
 			{Name: "dead", Partitions: 1, Tracked: true},
 			{Name: "t", Partitions: 1, MaxDeliveries: 1, DeadLetterTopic: "dead"},
 		} {
 			_, err := e.CreateTopic(spec)
 			require.NoError(t, err)
 		}
-		require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("a")}))
+		require.NoError(t, e.Produce(engine.Message{Topic: "t", Payload: []byte("a")}))
 		for _, topic := range []string{"t", "dead"} {
 			d, err := e.Consume(&private.ConsumeRequest{Topic: topic, Wait: 5 * time.Second})
 			require.NoError(t, err, topic)
@@ -290,7 +290,7 @@ func TestRestFollowsTheLastFailure(t *testing.T) {
 			l.topic(one(0))
 			l.requireEmpty("t", 5*time.Second)
 			plain := l.stepsIn(10 * time.Second)
-			l.alter("t", TopicPatch{Tracked: new(true)})
+			l.alter("t", engine.TopicPatch{Tracked: new(true)})
 			tr := l.first().Tracker()
 			retry := tr.SpillRetry()
 			if op == event.OpForward {
@@ -365,7 +365,7 @@ func TestRefillsTakeTurns(t *testing.T) {
 		_, err := l.consume("t", 0)
 		require.NoError(t, err)
 
-		_, result := l.waiting(AnyPartition, 10*time.Second)
+		_, result := l.waiting(engine.AnyPartition, 10*time.Second)
 		require.False(t, refillWakes(partition.QuickRefill))
 		require.True(t, refillWakes(partition.RefillMode{}))
 		commitDuringARefill()
@@ -374,7 +374,7 @@ func TestRefillsTakeTurns(t *testing.T) {
 		_, err = result()
 		require.NoError(t, err)
 
-		l.waiting(AnyPartition, 10*time.Second)
+		l.waiting(engine.AnyPartition, 10*time.Second)
 		commitDuringARefill()
 		l.call(func(*core) { tr.Refilling().Unlock(); require.NoError(t, p.Log().Close()) })
 		require.False(t, refillWakes(partition.QuickRefill))
@@ -416,8 +416,8 @@ func TestRefillThatMustNotRead(t *testing.T) {
 // without a consumer, and does not retry at each tick. Records that have expired are no fault.
 func TestIntakeMeetsAnUnreadableSegment(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
-		l.topic(TopicSpec{Name: "t", Partitions: 2})
+		require.NoError(t, l.boot(engine.Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 2})
 		for range 4 {
 			l.into(0, make([]byte, 5<<10))
 		}
@@ -429,9 +429,9 @@ func TestIntakeMeetsAnUnreadableSegment(t *testing.T) {
 			reads++
 			return true
 		}})
-		l.alter("t", TopicPatch{Tracked: new(true)})
+		l.alter("t", engine.TopicPatch{Tracked: new(true)})
 		l.call(func(e *core) {
-			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)})
 			require.NoError(t, err)
 		})
 		l.sleep(time.Second)
@@ -449,7 +449,7 @@ func TestIntakeMeetsAnUnreadableSegment(t *testing.T) {
 				return s.End <= 2, nil
 			})
 			require.NoError(t, err)
-			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)})
 			require.NoError(t, err)
 			require.EqualValues(t, 2, d.Offset)
 		})
@@ -461,7 +461,7 @@ func TestIntakeMeetsAnUnreadableSegment(t *testing.T) {
 func TestDelayRunsQuietly(t *testing.T) {
 	for _, coarse := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
-			require.NoError(t, l.boot(Options{IdleAfter: time.Second, Coarse: coarse}))
+			require.NoError(t, l.boot(engine.Options{IdleAfter: time.Second, Coarse: coarse}))
 			l.topic(oneTracked)
 			l.send(delayed(1, 20*time.Second)...)
 			l.sleep(time.Second)
@@ -482,14 +482,14 @@ func TestLedgerOnAFullDisk(t *testing.T) {
 		o.MinFreeBytes = mib / 4
 		l.m.Disk().SetCapacity(mib)
 		require.NoError(t, l.boot(o))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
 		l.send(delayed(10, 0)...)
 		l.sleep(3 * time.Second)
 		l.close()
 		require.NoError(t, l.boot(o)) // the next write of the journal needs a new file
 		l.fill()
 		l.sleep(2 * space.Interval)
-		var leased []*Delivery
+		var leased []*engine.Delivery
 		for range 10 {
 			leased = append(leased, l.mustConsume("t"))
 		}
@@ -497,9 +497,9 @@ func TestLedgerOnAFullDisk(t *testing.T) {
 			l.apply(d, private.Action{Op: private.OpNack})
 		}
 		l.sleep(5 * time.Second)
-		require.Len(t, l.reported(func(v Event) bool {
+		require.Len(t, l.reported(func(v engine.Event) bool {
 			failed, ok := v.(event.LedgerFailed)
-			return ok && failed.Op == event.OpSpill && errors.Is(failed.Err, ErrDiskFull)
+			return ok && failed.Op == event.OpSpill && errors.Is(failed.Err, engine.ErrDiskFull)
 		}), 1)
 		require.True(t, l.first().View().LedgerFailing)
 		for range 10 {
@@ -514,7 +514,7 @@ func TestLedgerOnAFullDisk(t *testing.T) {
 func TestDeletedTopicLeavesNoTracker(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.produce("t", "a")
 		l.mustConsume("t")
 		require.Len(t, sharedOf(l.engine).Trackers().All(), 1)

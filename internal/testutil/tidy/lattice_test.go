@@ -265,7 +265,9 @@ func TestOutside(t *testing.T) { hold(t, staysInside) }
 func TestBrokerKnowsNoHTTP(t *testing.T) {
 	hold(t, func(m *module) (broken []string) {
 		for _, f := range m.production() {
-			if strings.HasPrefix(f.pkg(), "server/broker") && slices.Contains(imports(f), "net/http") {
+			// Signatures are defined over HTTP requests, whichever front verifies them.
+			inBroker := strings.HasPrefix(f.pkg(), "server/broker") && !strings.HasSuffix(f.pkg(), "/sigv4")
+			if inBroker && slices.Contains(imports(f), "net/http") {
 				broken = append(broken, f.path+" imports net/http: that belongs in a front")
 			}
 		}
