@@ -110,7 +110,7 @@ func (a *walAppend) encodeFields(t *topic, messages []Message) int {
 	return len(a.fieldBuf)
 }
 
-// EncodeRecords chooses the partition of each message, and adds their WAL records as one group. It
+// encodeRecords chooses the partition of each message, and adds their WAL records as one group. It
 // must follow encodeFields.
 func (a *walAppend) encodeRecords(t *topic, messages []Message) {
 	rec := record.Produce{

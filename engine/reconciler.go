@@ -158,7 +158,7 @@ func (c *catalog) awaitReconciler(version uint64) {
 }
 
 // The functions below reconcile topics and their directories with a metastore state. See package
-// topicdir for the crash-safety argument. All but the first two require e.changing.
+// topicdir for the crash-safety argument. All but the first two require catalog.changing.
 
 // changeInCluster commits a topic change to a cluster's metastore and waits until this engine has
 // applied it. change receives the latest topic record, and is retried if another node updates the

@@ -95,7 +95,7 @@ func (g *replicaGroup) held() []*replica {
 	return g.members
 }
 
-// each runs do under openMu of each partition that has a directory here, and keeps the engine
+// each runs do under the openMu of each partition with a directory here, and keeps the engine
 // open meanwhile.
 func (g *replicaGroup) each(do func(*replica) error) error { return g.eachOn(1, do) }
 
