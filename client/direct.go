@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/x509"
-	"io"
+	"fmt"
 	"math"
 	"net/http"
 	"strings"
@@ -110,24 +110,33 @@ func (t *fastTransport) exchange(
 	return a, keepAlive && writeErr == nil, err
 }
 
+// maxCopyBytes is how much of a body is sent in the same write as the headers. The server is
+// fastest with a request that arrives in one piece, but a large body is not worth a copy, which
+// [http.Request.Write] would make.
+const maxCopyBytes = 128 << 10
+
 // write sends a request, and returns the number of bytes that may have left.
 func (t *fastTransport) write(c *conn, n *node, op *call) (int, error) {
-	u := op.url(n)
-	r := http.Request{Method: op.method, URL: &u, Header: t.headers[op.kind]}
-	if len(op.body) > 0 {
-		r.ContentLength = int64(len(op.body))
-		r.Body = io.NopCloser(bytes.NewReader(op.body))
-	}
-
-	// The server is fastest with a request that arrives in one piece.
 	buf := newBuffer()
 	defer buf.free()
-	w := bytes.NewBuffer(buf.bytes)
-	if err := r.Write(w); err != nil {
+	w, u := bytes.NewBuffer(buf.bytes), op.url(n)
+	fmt.Fprintf(w, "%s %s HTTP/1.1\r\nHost: %s\r\n", op.method, u.RequestURI(), u.Host)
+	if op.method != http.MethodGet && op.method != http.MethodHead || len(op.body) > 0 {
+		fmt.Fprintf(w, "Content-Length: %d\r\n", len(op.body))
+	}
+	if err := t.headers[op.kind].Write(w); err != nil {
 		return 0, err
 	}
+	w.WriteString("\r\n")
+	copied, _ := w.Write(op.body[:min(len(op.body), maxCopyBytes)])
 	buf.bytes = w.Bytes()
-	return c.stream.Write(buf.bytes)
+
+	written, err := c.stream.Write(buf.bytes)
+	if err != nil || copied == len(op.body) {
+		return written, err
+	}
+	rest, err := c.stream.Write(op.body[copied:])
+	return written + rest, err
 }
 
 // maxHeaderBytes limits a response's headers, which [http.ReadResponse] does not.
@@ -146,6 +155,9 @@ func (c *conn) read(op *call) (a response, keepAlive bool, err error) {
 	r, err := http.ReadResponse(c.reader, nil)
 	for err == nil && r.StatusCode < http.StatusOK { // a proxy may send interim responses
 		r, err = http.ReadResponse(c.reader, nil)
+	}
+	if err != nil && c.limited.N == 0 {
+		err = fmt.Errorf("the response has more than %d bytes of headers", maxHeaderBytes)
 	}
 	if err != nil {
 		return response{}, false, err
