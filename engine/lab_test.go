@@ -319,8 +319,7 @@ func openReal(t *testing.T, dir string) *core {
 const firstJournal = "data/topics/t/p00000/" + ledger.JournalName
 
 var (
-	oneTracked   = TopicSpec{Name: "t", Partitions: 1, Tracked: true}
-	pauseForHour = private.Action{Op: private.OpNackAfter, For: time.Hour}
+	oneTracked = TopicSpec{Name: "t", Partitions: 1, Tracked: true}
 )
 
 // eachPartitionCall runs scenario once for each file call that t's first partition makes after
@@ -573,7 +572,6 @@ func (l *lab) reported(keep func(Event) bool) (all []Event) {
 }
 
 func isRemoval(v Event) bool { _, ok := v.(event.RetentionRemoved); return ok }
-func isJump(v Event) bool    { _, ok := v.(event.FrontierJumped); return ok }
 
 func (l *lab) oldest() (oldest int64) {
 	l.t.Helper()

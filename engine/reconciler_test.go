@@ -303,3 +303,21 @@ func (raftStore) Servers() []metastore.Server { return nil }
 func (raftStore) RemoveServer(string) error   { return nil }
 func (raftStore) TransferLeadership() error   { return nil }
 func (raftStore) Ready() error                { return nil }
+
+// The reconciler may adopt a topic from a state that is no longer the latest.
+func TestTopicEndsBeforeItsGroupIsKnown(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[1]
+		n.cut = true
+		c.topic(TopicSpec{Name: "t"})
+		older := c.meta
+		c.leader.delete("t")
+		n.call(func(e *core) {
+			e.changing.Lock()
+			defer e.changing.Unlock()
+			n.store.Publish(c.meta)
+			require.NoError(t, e.follow(older, "t"))
+			require.Error(t, e.Produce(Message{Topic: "t", Payload: []byte("a")}))
+		})
+	})
+}

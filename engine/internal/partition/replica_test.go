@@ -2593,20 +2593,6 @@ func TestKeylessMessagePrefersALedPartition(t *testing.T) {
 	})
 }
 
-// The reconciler may adopt a topic from a state that is no longer the latest.
-func TestTopicEndsBeforeItsGroupIsKnown(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		ended := c.leader.partition().Topic()
-		c.leader.delete("t")
-		c.leader.call(func(e *core) {
-			p := sharedOf(e).NewPartition(ended, ended.Settings(), 0, event.Elsewhere)
-			_, err := p.Proposal(make([]segment.Record, 1))
-			require.ErrorIs(t, err, engine.ErrTopicChanged)
-		})
-	})
-}
-
 // A leader that reopens an idle ledger takes the time in it for its own, and not an inherited one.
 func TestReopenedLedgerOfALeaderKeepsItsClock(t *testing.T) {
 	inTrio(t, engine.Options{IdleAfter: time.Second}, func(c *trio) {

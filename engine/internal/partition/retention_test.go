@@ -506,3 +506,5 @@ func TestFailedLogIsClosedBeforeTheNextUse(t *testing.T) {
 		})
 	}
 }
+
+func isJump(v engine.Event) bool { _, ok := v.(event.FrontierJumped); return ok }

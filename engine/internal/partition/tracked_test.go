@@ -26,6 +26,8 @@ import (
 	"narad/sim"
 )
 
+var pauseForHour = private.Action{Op: private.OpNackAfter, For: time.Hour}
+
 // RTY-04, RTY-06, RTY-08, RTY-09: a message that keeps failing backs off, and then moves to the
 // dead-letter topic with its attributes. Nacks and expiries count alike.
 func TestPoisonMessage(t *testing.T) {
