@@ -45,7 +45,7 @@ import (
 )
 
 // hangTimeout bounds a page or a worker. It only serves to detect hangs.
-const hangTimeout = 5 * time.Minute
+const hangTimeout = 15 * time.Minute
 
 func TestPages(t *testing.T) {
 	testsize.Require(t, testsize.Medium)

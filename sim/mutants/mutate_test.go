@@ -288,12 +288,12 @@ func TestSelectSites(t *testing.T) {
 		"commit", "-m", "fixture")
 	require.NoError(t, err)
 	put(t, root, "wal/wal.go", "// Lines move.\n"+strings.Replace(fixtureWAL, "> 100", "> 200", 1))
-	put(t, root, "cluster/new/new.go", "package new\nfunc f(a bool) { if a {} }\n")
+	put(t, root, "engine/internal/new/new.go", "package new\nfunc f(a bool) { if a {} }\n")
 	after := instrument(t, root).Sites
 	require.Equal(t, before[0].ID, after[0].ID)
 	changed, err := Changed(after, root, "HEAD")
 	require.NoError(t, err)
-	require.Equal(t, []string{"|| seed > 200", "cluster/new f: if a"}, codeOf(changed))
+	require.Equal(t, []string{"|| seed > 200", "engine/internal/new f: if a"}, codeOf(changed))
 	_, err = Changed(after, root, "no-such-revision")
 	require.ErrorContains(t, err, "no-such-revision")
 }
