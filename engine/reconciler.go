@@ -57,14 +57,14 @@ func (r *reconciler) start() {
 	c := r.catalog
 	if c.opts.Cluster == nil {
 		c.dirs.Start()
-		r.loop.Start("follower", c.repair)
+		r.loop.Start("reconciler", c.repair)
 		return
 	}
 	r.unwatch = c.meta.Watch(func() {
 		r.loop.Wake()
 		r.confirmer.Wake()
 	})
-	r.loop.Start("follower", r.round)
+	r.loop.Start("reconciler", r.round)
 	r.confirmer.Start("first confirmation", r.confirm)
 }
 

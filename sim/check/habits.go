@@ -100,7 +100,7 @@ func endsLike(file string, patterns []string) bool {
 
 // Unprobed returns the tasks whose rounds may act without a missed wake-up. The first three are
 // woken periodically. The follower ends every round by waking those who wait for it.
-func Unprobed() []string { return []string{"idle closer", "reclaimer", "group apply", "follower"} }
+func Unprobed() []string { return []string{"idle closer", "reclaimer", "group apply", "reconciler"} }
 
 // MissedWake handles an idle task that found work when the simulator woke it for no reason
 // (INV-39).
