@@ -67,6 +67,8 @@ func TestWorkInATrackedTopic(t *testing.T) {
 		var acks []string
 		respond := func(r request) reply {
 			switch {
+			case r.query == "extend=true": // before the job starts
+				return reply{status: 200, body: `{"results":[{"status":204}]}`}
 			case strings.HasSuffix(r.path, "/ack"):
 				acks = append(acks, strings.TrimPrefix(r.query, "receipt_handle=h&"))
 				if strings.Contains(r.query, "dead") {
@@ -180,7 +182,9 @@ func TestWorkShortensARefusedPause(t *testing.T) {
 			if pause > limit {
 				return reply{status: 400}
 			}
-			accepted = append(accepted, pause)
+			if query.Get("extend") == "0" {
+				accepted = append(accepted, pause)
+			}
 			return reply{status: 204}
 		}
 		virtual(t, "http://a", Options{}, inTrackedTopic(respond), func(t *testing.T, c *Client, _ *transport) {

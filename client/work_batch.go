@@ -38,16 +38,13 @@ func (w *work) newBatch(f *fetch, messages []Message, resize bool) *batch {
 	b.minLeft = b.renewEvery()
 	deadline := leaseDeadline(f.detour.askedAt, b.length)
 	first := b.renewEvery() - b.received.Sub(f.detour.askedAt)
-	if messages[0].DeliveryCount > 0 {
-		first = min(first, firstRenewal)
-	}
 	// Until its first renewal, a lease may be only an offer. If that ended under a running handler,
-	// two workers would have one key. So a job is renewed before it starts, unless the handlers are
+	// two workers would have one job. So a job is renewed before it starts, unless the handlers are
 	// so quick that this would double their requests.
-	if f.terms.ordered && b.length > offerLength {
+	if tracked := messages[0].DeliveryCount > 0; tracked && b.length > offerLength {
 		deadline, b.minLeft = leaseDeadline(f.detour.askedAt, offerLength), max(b.minLeft, offerLength)
 		if w.hasQuickHandlers() {
-			first, b.minLeft = min(first, maxQueued), firstRenewal
+			first, b.minLeft = min(first, maxQueued), offerLength/3
 		}
 	}
 	if resize {
@@ -73,13 +70,9 @@ func leaseDeadline(sent time.Time, length time.Duration) time.Time {
 	return sent.Add(length - margin)
 }
 
-const (
-	// offerLength is how long a lease of a tracked topic lasts if the node that delivered it dies
-	// before it can tell the owner (RTY-16).
-	offerLength = 10 * time.Second
-	// firstRenewal is when such a lease is first renewed at the latest.
-	firstRenewal = 3 * time.Second
-)
+// offerLength is how long a lease of a tracked topic lasts if the node that delivered it dies
+// before it can tell the owner (RTY-16).
+const offerLength = 10 * time.Second
 
 // renewEvery is the time between renewals.
 func (b *batch) renewEvery() time.Duration { return b.length / 3 }
@@ -98,8 +91,8 @@ func (b *batch) renew() {
 	var due []*job
 	b.mu.Lock()
 	for i := range b.jobs {
-		if j := &b.jobs[i]; !j.taken && !j.renewing && j.lost == nil {
-			j.renewing = true
+		if j := &b.jobs[i]; !j.taken && j.renewing == nil && j.lost == nil {
+			j.renewing = make(chan struct{})
 			due = append(due, j)
 		}
 	}

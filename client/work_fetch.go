@@ -43,7 +43,6 @@ type fetcher struct {
 type leaseTerms struct {
 	length  time.Duration
 	tracked bool // the length is Work's choice, and every consume asks for it
-	ordered bool // two handlers must never run one key
 }
 
 // termsFor returns the terms for a topic with the given visibility timeout.
@@ -149,9 +148,7 @@ func (w *work) describe() (leaseTerms, error) {
 	accepted := w.opts.Prefetch > 0 && (t.MaxDeliveries == 0 || isolates)
 	granted := w.opts.Prefetch >= 0 && (harmless || accepted)
 	w.setPermit(permit{granted: granted, expires: t.Tracked, at: time.Now()})
-	terms := w.termsFor(time.Duration(t.VisibilityMs)*time.Millisecond, t.Tracked)
-	terms.ordered = t.Ordered
-	return terms, nil
+	return w.termsFor(time.Duration(t.VisibilityMs)*time.Millisecond, t.Tracked), nil
 }
 
 // permit says whether Work may prefetch. That of a plain topic does not expire, because the

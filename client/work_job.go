@@ -28,7 +28,7 @@ type job struct {
 	watchdog *time.Timer             // ends the handler's context at deadline; nil until it starts
 	lost     error                   // wraps ErrLeaseLost once a renewal has failed or is too late
 	refused  bool                    // the server has refused that renewal
-	renewing bool
+	renewing chan struct{}           // closed when the renewal in progress ends; nil without one
 	taken    bool
 }
 
@@ -48,7 +48,10 @@ func (j *job) failedAtItsNode() bool { return j.trail.unanswered() == j.batch.no
 func (j *job) renewed(err error) {
 	j.batch.mu.Lock()
 	defer j.batch.mu.Unlock()
-	j.renewing = false
+	if j.renewing != nil {
+		close(j.renewing)
+		j.renewing = nil
+	}
 	if err != nil && !j.taken {
 		j.refused = !isTransient(err)
 		j.loseLocked(errors.Join(ErrLeaseLost, err))
@@ -91,11 +94,29 @@ func (j *job) watch() {
 }
 
 // needsRenewal reports whether too little of the lease is certain to remain for a handler to start.
-// That happens if the lease is short, because it may have begun at any time during a long poll.
+// That happens if the lease may be only an offer, or is short: it may have begun at any time
+// during a long poll.
 func (j *job) needsRenewal() bool {
 	j.batch.mu.Lock()
 	defer j.batch.mu.Unlock()
 	return j.lost == nil && time.Until(j.deadline) < j.batch.minLeft
+}
+
+// awaitRenewal renews the lease, unless that is under way, and waits for the result. The jobs of a
+// batch start together, so the first renews them all.
+func (j *job) awaitRenewal() {
+	if j.pendingRenewal() == nil {
+		j.batch.renew()
+	}
+	if done := j.pendingRenewal(); done != nil {
+		<-done
+	}
+}
+
+func (j *job) pendingRenewal() <-chan struct{} {
+	j.batch.mu.Lock()
+	defer j.batch.mu.Unlock()
+	return j.renewing
 }
 
 // confirm tells the server that a last delivery is about to start. Until then its lease is
@@ -144,7 +165,7 @@ func (j *job) run() {
 	case j.runsAlone():
 		j.confirm()
 	case j.needsRenewal():
-		j.renewed(j.persist(j.batch.renewal, nil))
+		j.awaitRenewal()
 	}
 	j.watch()
 	if ctx.Err() != nil { // the lease was lost before the start

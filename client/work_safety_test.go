@@ -234,7 +234,7 @@ func TestWorkIsRejectedWhileItRuns(t *testing.T) {
 		}
 		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
 			require.ErrorIs(t, c.Work(t.Context(), "t", WorkOptions{}, taking(time.Hour)), want)
-			require.Less(t, time.Since(epoch), firstRenewal+11*time.Second)
+			require.Less(t, time.Since(epoch), 21*time.Second)
 		})
 	}
 }
@@ -359,7 +359,8 @@ func TestStuckAcksDoNotHoldWorkers(t *testing.T) {
 	q := newFakeQueue()
 	q.addMany("t", 20)
 	respond := func(r request) reply {
-		if slices.Contains(handlesOf(r), "h1") || slices.Contains(handlesOf(r), "h2") {
+		started := r.at >= paceWindow
+		if started && (slices.Contains(handlesOf(r), "h1") || slices.Contains(handlesOf(r), "h2")) {
 			return reply{status: 502, after: 2 * time.Second}
 		}
 		return q.respond(r)
@@ -519,7 +520,7 @@ func TestHandlerEndsBeforeItsLease(t *testing.T) {
 }
 
 // The worker's only node dies after it has sent a job, and before it has told the owner.
-func TestOrderedHandlerEndsBeforeItsOffer(t *testing.T) {
+func TestHandlerEndsBeforeItsOffer(t *testing.T) {
 	for _, quickJobs := range []int{0, 1} {
 		q := newFakeQueue()
 		q.addMany("t", quickJobs)
@@ -528,9 +529,7 @@ func TestOrderedHandlerEndsBeforeItsOffer(t *testing.T) {
 			if q.count(func(e *entry) bool { return e == slow && isLeased(e) }) > 0 || r.at > offerLength {
 				return reply{status: 503, after: time.Hour}
 			}
-			a := q.respond(r)
-			a.body = strings.Replace(a.body, `"tracked"`, `"ordered":true,"tracked"`, 1)
-			return a
+			return q.respond(r)
 		}
 		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
 			began, started := time.Now(), false
@@ -596,7 +595,7 @@ func TestWorkSettlesInBatches(t *testing.T) {
 		time.Sleep(time.Minute)
 		stop()
 		require.Equal(t, 8, q.count(isAcked))
-		require.Equal(t, 3+1, tr.count("/ack"), "renewals after 3, 13 and 23 s")
+		require.Equal(t, 3+1, tr.count("/ack"), "renewals after 0, 10 and 20 s")
 		delivered := tr.requests[1].node
 		for _, r := range tr.requests {
 			if strings.HasSuffix(r.path, "/ack") {
