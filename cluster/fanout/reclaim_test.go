@@ -217,6 +217,21 @@ func TestLateRepeatFindsItsOriginal(t *testing.T) {
 	})
 }
 
+// RCL-02: a plain parent sends no repeats, so only the child's own window holds its IDs.
+func TestPlainParentAddsNoWindow(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.createChild(1, 0)
+		f.must(f.detach)
+		f.alter("child", engine.TopicPatch{DeleteAcked: new(true), DedupWindow: new(5 * time.Second)})
+		f.must(func(n *node.Node) error {
+			return n.Produce(engine.Message{Topic: "child", ID: "once", Payload: []byte("0")})
+		})
+		f.must(f.attach)
+		require.Len(t, f.drain("child"), 1)
+		f.awaitFreed("child")
+	})
+}
+
 // RCL-02, RCL-05: a busy partition frees what lies beyond DedupRecords, within the window.
 func TestRecordLimitReleasesOriginals(t *testing.T) {
 	report(t, singleNode, func(f *rig) {

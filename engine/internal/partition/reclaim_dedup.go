@@ -54,7 +54,7 @@ func dedupReach(s *metastore.State, name string) (windowMs, records int64) {
 	t, _ := s.Topic(name)
 	own := DedupOf(&t, waitqueue.Any)
 	parent, isChild := s.Topic(s.Parent(name))
-	if !isChild {
+	if !isChild || !parent.Tracked { // a plain parent takes no IDs
 		return own.WindowMs, own.Records
 	}
 	// The records of all the parent's partitions may come between two copies.
