@@ -94,13 +94,19 @@ func (r *restoreRun) traces(d *disk.Disk, dir string) claims {
 		}
 		b, err := vfs.ReadFile(root, file, math.MaxInt32)
 		r.report(err)
-		payloads := payloadStart.FindAll(b, -1)
+		var ids []int
+		for _, payload := range payloadStart.FindAll(b, -1) {
+			id, _ := check.MessageID(payload) // the pattern admits no other
+			ids = append(ids, id)
+		}
+		if isPartitionLog(file) { // compaction compresses, whatever the codec
+			ids = append(ids, r.messagesIn(root, file)...)
+		}
 		for _, t := range r.topics {
 			if !strings.Contains(file, t.Name) && !bytes.Contains(b, []byte(t.Name)) {
 				continue
 			}
-			for _, payload := range payloads {
-				id, _ := check.MessageID(payload) // the pattern admits no other
+			for _, id := range ids {
 				found[check.Claim{Topic: t.Name, Message: id}] = true
 			}
 		}
@@ -118,22 +124,29 @@ func (r *restoreRun) stored(d *disk.Disk, counts func(topic string, partition in
 		if !isPartitionLog(file) || err != nil || !counts(topic, int32(partition)) {
 			return
 		}
-		f, err := root.Open(file)
-		if err != nil {
-			r.report(err)
-			return
-		}
-		defer f.Close()
-		frames, err := framesIn(f, file)
-		r.report(err)
 		topic, _, _ = strings.Cut(topic, ".kept-")
-		for _, frame := range frames {
-			for _, id := range frame.ids {
-				found[check.Claim{Topic: topic, Message: id}] = true
-			}
+		for _, id := range r.messagesIn(root, file) {
+			found[check.Claim{Topic: topic, Message: id}] = true
 		}
 	})
 	return found
+}
+
+// messagesIn returns the messages in the intact frames of a partition's log file.
+func (r *restoreRun) messagesIn(root vfs.Dir, file string) (ids []int) {
+	f, err := root.Open(file)
+	if err != nil {
+		r.report(err)
+		return nil
+	}
+	defer f.Close()
+	frames, err := framesIn(f, file)
+	r.report(err)
+	for _, frame := range frames {
+		ids = append(ids, frame.ids...)
+	}
+	isTombstone := func(id int) bool { return id < 0 }
+	return slices.DeleteFunc(ids, isTombstone)
 }
 
 // eachFile calls do for the files below dir, on a clone of d.
