@@ -11,6 +11,7 @@ import (
 	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/inflight"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"
@@ -205,7 +206,13 @@ func (r *replicasRun) pinSpace() {
 		r.fail("REP-03", "a produce failed while only %s was down: %v", away.name, err)
 	}
 	isKept := func(d *engine.Delivery) bool { return d.Offset%pinnedEvery == 0 }
-	r.receiveJobs(jobs, pinnedJobs, func(d *engine.Delivery) bool { return !isKept(d) })
+	var kept []inflight.Handle
+	r.receiveJobs(jobs, pinnedJobs, func(d *engine.Delivery) bool {
+		if isKept(d) {
+			kept = append(kept, d.Handle)
+		}
+		return !isKept(d)
+	})
 	r.awaitCompacted(spec.Name)
 	release()
 	r.awaitComplete()
@@ -218,6 +225,14 @@ func (r *replicasRun) pinSpace() {
 	r.awaitReady()
 	r.e.Sleep(10 * time.Second) // until the preferred leaders are back
 	r.awaitComplete()
+	for _, h := range kept { // a handover may have saved its lease (RTY-17)
+		r.insist("nack a job", func(b *clusternode.Node) error {
+			if err := b.Nack(spec.Name, h); !errors.Is(err, engine.ErrLeaseGone) {
+				return err
+			}
+			return nil
+		})
+	}
 	r.receiveJobs(jobs, pinnedJobs/pinnedEvery, func(d *engine.Delivery) bool {
 		if !isKept(d) {
 			r.fail("RCL-08", "offset %d was delivered again after its compaction", d.Offset)
