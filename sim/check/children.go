@@ -216,7 +216,10 @@ func (c *Children) see(n *Node, e any) {
 			}
 		}
 	case fanout.Dropped: // FAN-06
-		if p := n.cycle.all[homeAt(v.Parent)]; p == nil || v.Below > p.ages.highest {
+		// Once DeleteAcked is off, a new cursor cannot tell what it removed from what has expired.
+		// RCL-03 has checked that no child was owed those records.
+		p := n.cycle.all[homeAt(v.Parent)]
+		if p == nil || v.Below > max(p.ages.highest, min(p.ages.reclaimed, p.ages.keptFrom)) {
 			c.fail("%s skipped offsets %d to %d of %v, which still exist",
 				v.Child, v.From, v.Below-1, v.Parent)
 		}

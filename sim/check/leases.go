@@ -84,8 +84,12 @@ func (m *Messages) oweLeases(p *partition) {
 	}
 }
 
-// checkOwed checks that a ledger starts with the leases that it is owed.
+// checkOwed checks that a ledger starts with the leases that it is owed. A former owner that
+// restarts on stale metadata opens its sealed copy, whose leases are its successor's.
 func (n *Node) checkOwed(p *partition, s ledger.State) {
+	if p.left {
+		return
+	}
 	for _, o := range slices.Sorted(maps.Keys(p.owed)) {
 		if s.Leases[o].Nonce != p.owed[o] {
 			n.failPart(p, model.Violate("RTY-17",

@@ -171,7 +171,7 @@ func (f *clusterRun) unhealthyMember(at *node) string {
 		leads := v.ID == f.quorum.Leader()
 		inService := v.Receives() && !v.Filling && v.Voter && !v.Unreachable && len(v.BrokenLinks) == 0
 		rightRole := v.Leader == leads && (s.Silence != nil) == leads && !s.VerdictRefused
-		if f.restores != nil && len(s.Work.Quarantined) > 0 { // they wait for their topic's return
+		if f.restores != nil && f.named(v.ID).parksOnlyOrphans() {
 			isParked := func(code string) bool { return code == "messages_parked" }
 			s.Degraded = slices.DeleteFunc(s.Degraded, isParked)
 			s.Awaits = nil
@@ -185,6 +185,21 @@ func (f *clusterRun) unhealthyMember(at *node) string {
 		}
 	}
 	return ""
+}
+
+// parksOnlyOrphans reports whether the node has spill logs, and all are of incarnations that a
+// recovery has lost. Their messages wait for the topic's return.
+func (n *node) parksOnlyOrphans() bool {
+	if n.engine == nil {
+		return false
+	}
+	logs := n.engine.SpillLogs()
+	for _, log := range logs {
+		if t, _ := n.run.cluster.quorum.State().Topic(log.Topic); t.ID == log.Incarnation {
+			return false
+		}
+	}
+	return len(logs) > 0
 }
 
 // wrongStats describes a partition whose statistics differ from the model, or returns "". Call it
