@@ -23,6 +23,8 @@ func (g *group) checkPositions() {
 	}
 	invariant.Check(l.applied.Index <= r.committed && r.committed <= l.last(),
 		"group: only committed entries are applied, and only durable ones count as committed")
+	invariant.Check(g.machine.Durable(max(l.synced.Index, l.state.Base.Index)),
+		"group: the log lets go only of entries that the state machine has synced (G4)")
 	invariant.Check(r.backlog == sizeOf(l.between(l.applied.Index, r.committed)...),
 		"group: the backlog is the size of the committed entries that are not applied")
 	if r.lead != nil {

@@ -367,6 +367,8 @@ func (t *toy) Witness() []byte {
 
 func (t *toy) Expect(witness []byte) { t.expected = witness }
 
+func (t *toy) Durable(uint64) bool { return true }
+
 func (t *toy) Steps() uint64 { return 0 }
 
 func (t *toy) Awaited() bool { return t.group == 0 }

@@ -109,6 +109,9 @@ type Replica interface {
 	// not block. Each call of next does a part, and other calls may come in between. Once it is
 	// done, everything that was applied before BeginSync is durable.
 	BeginSync() (next func() (done bool, err error))
+	// Durable reports whether every Apply that ended at or before an index has been synced. It does
+	// not block.
+	Durable(index uint64) bool
 	// Witness encodes how far each partition had got at the last Sync. It does not block.
 	Witness() []byte
 	// Expect replaces that knowledge with an earlier Witness, or with nothing. A partition whose

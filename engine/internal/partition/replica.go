@@ -71,6 +71,8 @@ type replica struct {
 	probed atomic.Bool // Probe or a fill has found all its files
 	// removeAt is the [env.Instant] at which a failed removal is tried again, or 0.
 	removeAt atomic.Int64
+	// unsavedFrom is the last index of the first Apply that still needs a save, or 0.
+	unsavedFrom atomic.Uint64
 
 	// openMu guards the fields below.
 	state   *appliedState // nil while the partition is closed
@@ -131,6 +133,7 @@ func (r *replica) forget() {
 	r.p.ForgetLog()
 	r.p.hadJournal.Store(false)
 	r.state = nil
+	r.unsavedFrom.Store(0)
 	r.partial = false
 	r.fetched = nil
 	r.damage.Store(nil)

@@ -100,7 +100,15 @@ func (r *replica) applyCommitted(entries []entry.Entry, last uint64, from routin
 	if slices.ContainsFunc(entries, func(x entry.Entry) bool { return x.Kind == entry.Acks }) {
 		s.acksIndex = last
 	}
+	if slices.ContainsFunc(entries, needsSave) {
+		r.unsavedFrom.CompareAndSwap(0, last)
+	}
 	return nil
+}
+
+// needsSave reports whether applying an entry leaves some of its effect only in memory.
+func needsSave(x entry.Entry) bool {
+	return x.Kind != entry.Oldest && x.Kind != entry.Run && x.Kind != entry.Cursors
 }
 
 // isFromLostMetadata reports whether an entry names a metastore version that a recovery has lost.

@@ -136,7 +136,8 @@ func (g *replicaGroup) BeginSync() func() (done bool, err error) {
 			sh.trackers.shareDedup()
 		}
 
-		errs := g.spread(diskTasks, len(left), sh.env.Now().Add(syncPart), func(i int) error {
+		until := sh.env.Now().Add(time.Duration(sh.env.Limit(int(syncPart))))
+		errs := g.spread(sh.env.Limit(diskTasks), len(left), until, func(i int) error {
 			return left[i].locked(func() error { return left[i].sync(index) })
 		})
 		failed = errors.Join(failed, errors.Join(errs...))
@@ -147,6 +148,16 @@ func (g *replicaGroup) BeginSync() func() (done bool, err error) {
 		g.pruneWitness()
 		return true, failed
 	}
+}
+
+// Durable implements [routing.Replica].
+func (g *replicaGroup) Durable(index uint64) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return !slices.ContainsFunc(g.members, func(r *replica) bool {
+		from := r.unsavedFrom.Load()
+		return from != 0 && from <= index && r.held.Load() && r.p.Phase() != event.Retired
+	})
 }
 
 // sync saves the partition for a sync that began at an index of the group's log, and closes it if
@@ -233,6 +244,7 @@ func (r *replica) saveFiles(dir vfs.Dir, s *appliedState) error {
 		s.removeRuns = false
 	}
 	s.unsaved = false
+	r.unsavedFrom.Store(0)
 	sh.emit(event.ReplicaSaved{
 		Key: p.key, Incarnation: p.info.ID, Acks: s.acks, Journal: s.journal.Bytes(),
 	})
