@@ -64,6 +64,13 @@ func (m *Machine) PowerLoss() disk.Report {
 	return report
 }
 
+// Tear is like PowerLoss, but leaves a gap in what each file has not synced; see [disk.Loss].
+func (m *Machine) Tear() {
+	m.config.Loss.Torn = true
+	defer func() { m.config.Loss.Torn = false }()
+	m.PowerLoss()
+}
+
 // ArmCrash schedules a crash for the machine's n-th file call or named point from now, counting
 // from 1. The count continues across reboots, so the crash may hit recovery. Several crashes can be
 // armed at once, each with its own count.

@@ -367,6 +367,9 @@ func (f *file) sync(to interface{ Sync() error }) error {
 	if err != nil {
 		return err
 	}
+	if m := f.p.machine; m.OnSync != nil && a.t != nil && a.t.proc == f.p {
+		m.OnSync(f.path, m.disk.UnsyncedSectors(f.ino()))
+	}
 	f.p.syncs(f.ino())
 	if a.fault != SyncLost && a.fault != SyncVisible {
 		return a.sync(to)

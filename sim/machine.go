@@ -65,6 +65,8 @@ type Machine struct {
 	// OnCall, if set, is called by each task that is about to make a file call. It must not park,
 	// but may crash the machine, which leaves the call without any effect.
 	OnCall func(op Op, path string)
+	// OnSync is like OnCall for the sync of a file that has this many unsynced sectors.
+	OnSync func(path string, sectors int)
 	// OnUnsynced, if set, is called for each change that a task has not synced when it ends, goes
 	// idle or renames something. It must not park.
 	OnUnsynced func(Unsynced)

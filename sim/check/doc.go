@@ -83,6 +83,9 @@
 //
 // Topics that delete acked messages (RCL-01 to RCL-09) are checked in reclaim.go and compact.go.
 //
+// Where the models do not apply, deliveries.go checks contents, delays, leases and acks from the
+// client's side.
+//
 // Replicated topics are checked from the client's side in replicas.go and pause.go, and on the
 // disks, at each 202 and vote, in majority.go.
 //

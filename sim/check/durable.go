@@ -161,6 +161,27 @@ func (n *Node) seeDurable(v engine.Event) {
 	}
 }
 
+// seeCoarse is the part of seeDurable that needs no model.
+func (n *Node) seeCoarse(v engine.Event) {
+	switch v := v.(type) {
+	case event.WAL:
+		n.durableWAL(v.Event)
+	case event.Opened:
+		n.seeDurable(v)
+	case event.Log:
+		commit, ok := v.Event.(segment.Committed)
+		if !ok {
+			return
+		}
+		topic, id := topicsPath+"/"+v.Key.Topic, make([]byte, len(v.Incarnation))
+		n.peek(topic+"/incarnation", 0, id)
+		file, _ := n.newest(fmt.Sprintf("%s/p%05d", topic, v.Key.Partition), logSuffix, uint64(commit.Base))
+		if file != "" && base.Incarnation(id) == v.Incarnation {
+			n.survives("INV-04", "commit visible", file, -commit.Bytes, wholeFile)
+		}
+	}
+}
+
 // survives checks that a power loss could lose neither bytes [from, to) of a file nor a directory
 // entry on its path.
 func (n *Node) survives(invariant, what, path string, from, to int64) {

@@ -36,7 +36,7 @@ type removal struct {
 func (n *Node) checkNamed(file string) {
 	n.checkRecognized(file)
 	setAside := strings.HasSuffix(file, ledger.QuarantineSuffix) || path.Ext(file) == ".prep"
-	if n.cluster != nil || setAside {
+	if cached := strings.Contains(file, ".incoming-"); cached || setAside { // see move M10
 		return
 	}
 	n.checked[durableCheck]++

@@ -190,9 +190,8 @@ func (n *Node) Listen() func(engine.Event) {
 	}
 }
 
-// ListenCoarse replaces Listen for a run that only clients check. The checks of a graceful stop
-// still apply, and must know whether the WAL has failed: it then leaves its refused write to the
-// next start (WAL-11).
+// ListenCoarse replaces Listen for a run that the models cannot follow. It keeps the checks that
+// need only the disk.
 func (n *Node) ListenCoarse() func(engine.Event) {
 	n.run++
 	run := n.run
@@ -204,9 +203,8 @@ func (n *Node) ListenCoarse() func(engine.Event) {
 		if _, failed := v.(event.DirSyncFailed); failed {
 			n.namesLatchedIn = max(n.namesLatchedIn, run)
 		}
-		inWAL, _ := v.(event.WAL)
-		if _, failed := inWAL.Event.(wal.Failed); failed && run == n.run {
-			n.tail.latched = true
+		if run == n.run {
+			n.seeCoarse(v)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package check
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"time"
 
@@ -16,6 +17,7 @@ type Progress struct {
 	Now func() env.Instant
 
 	owed    []*Owed
+	sentAt  map[int]env.Instant
 	ackedAt map[int]env.Instant // the latest ack of each message, in any topic
 	resumed env.Instant         // env.Forever while deliveries are suspended
 	checked Counts
@@ -31,7 +33,13 @@ type Owed struct {
 }
 
 // Expect adds a delivery. The caller may set its Due later.
-func (c *Progress) Expect(o *Owed) { c.owed = append(c.owed, o) }
+func (c *Progress) Expect(o *Owed) {
+	c.owed = append(c.owed, o)
+	if c.sentAt == nil {
+		c.sentAt = map[int]env.Instant{}
+	}
+	c.sentAt[o.Message] = cmp.Or(c.sentAt[o.Message], c.Now())
+}
 
 // Suspend begins a pause or a fault. Whatever falls due during it counts as due at the Resume.
 func (c *Progress) Suspend() { c.resumed = env.Forever }
@@ -45,8 +53,10 @@ func (c *Progress) Undisturbed(since env.Instant) bool { return c.resumed <= sin
 // Delivered checks a delivery, and returns the share of its allowance that it has used.
 func (c *Progress) Delivered(topic string, id int) (share float64, err error) {
 	i := slices.IndexFunc(c.owed, func(o *Owed) bool { return o.Topic == topic && o.Message == id })
-	if i < 0 {
-		return 0, nil // a repeat, which other checkers judge
+	if i < 0 && c.Undisturbed(c.sentAt[id]) {
+		return 0, model.Violate("INV-15", "message %d came to %s again without a cause", id, topic)
+	} else if i < 0 {
+		return 0, nil
 	}
 	o := c.owed[i]
 	c.owed = slices.Delete(c.owed, i, i+1)

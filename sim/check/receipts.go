@@ -18,6 +18,7 @@ type Receipts struct {
 	Window time.Duration
 
 	copies  map[copyID]*received
+	stored  map[string]copyID // by payload
 	crashes []undoing
 	ended   []endedLease
 	// journalFailedUntil is when the last fault of JournalFails ended, or 0.
@@ -64,7 +65,7 @@ func (c *Receipts) DiskFails() (end func()) {
 }
 
 // Purged forgets all messages.
-func (c *Receipts) Purged() { clear(c.copies) }
+func (c *Receipts) Purged() { c.copies, c.stored = nil, nil }
 
 // holds reports whether p was made, and no crash can have undone it.
 func (c *Receipts) holds(p promise) bool { return p != promise{} && c.undoneAt(p) == env.Forever }
@@ -101,8 +102,12 @@ func (c *Receipts) Received(d *engine.Delivery, asked env.Instant, visibility ti
 	}
 	r := d.Durable.Receipt
 	if c.copies == nil {
-		c.copies = map[copyID]*received{}
+		c.copies, c.stored = map[copyID]*received{}, map[string]copyID{}
 	}
+	if at, seen := c.stored[string(d.Payload)]; seen && at.partition == r.Partition && at.offset != r.Offset {
+		return model.Violate("INV-15", "%s is a second copy of offset %d", nameOf(r), at.offset)
+	}
+	c.stored[string(d.Payload)] = copyID{r.Partition, r.Offset}
 	if c.of(r) == nil {
 		c.copies[copyID{r.Partition, r.Offset}] = &received{}
 	}

@@ -84,10 +84,12 @@ const (
 	mostly          // each operation survives with a probability of 7/8
 	anything        // each operation survives with a probability of 1/2
 	numStrategies
+
+	oneGap // only for Loss.Torn
 )
 
 // choose generates an outcome in d.loss. It does not consult c if nothing is pending.
-func (d *Disk) choose(c Chooser) *choice {
+func (d *Disk) choose(c Chooser, torn bool) *choice {
 	ch := &d.loss
 	ch.ops = resized(ch.ops, len(d.pending))
 	ch.files = ch.files[:0]
@@ -99,7 +101,10 @@ func (d *Disk) choose(c Chooser) *choice {
 		return ch
 	}
 
-	s := sampler{d: d, c: c, strategy: c.Choose(numStrategies)}
+	s := sampler{d: d, c: c, strategy: oneGap}
+	if !torn {
+		s.strategy = c.Choose(numStrategies)
+	}
 	if s.strategy == byTime {
 		// The cut lies anywhere from just before the first pending operation to the last one.
 		s.cut = first - 1 + uint64(c.Choose(int(d.stamp-first)+2))
@@ -166,7 +171,7 @@ func (s *sampler) keep(stamp uint64) bool {
 	switch s.strategy {
 	case loseAll:
 		return false
-	case keepAll:
+	case keepAll, oneGap:
 		return true
 	case byTime:
 		return stamp <= s.cut
@@ -203,7 +208,7 @@ func (s *sampler) journal(ops []bool) {
 	count := 0
 	switch s.strategy {
 	case loseAll:
-	case keepAll:
+	case keepAll, oneGap:
 		count = len(ops)
 	case byTime:
 		for count < len(ops) && s.d.pending[count].stamp <= s.cut {
@@ -225,6 +230,11 @@ func (s *sampler) file(f *fileChoice, last uint64) {
 	f.versions = resized(f.versions, len(n.dirty))
 	low, high := s.d.sizeWindow(n, last)
 	f.sizes = s.within(low, high, func(i int) uint64 { return n.sizes[i-1].stamp })
+	var gapFrom, gapTo int
+	if count := len(n.dirty); s.strategy == oneGap && count > 0 {
+		gapFrom = s.c.Choose(count)
+		gapTo = gapFrom + 1 + s.c.Choose(2)*s.c.Choose(count-gapFrom)
+	}
 	size := n.sizeAt(f.sizes)
 	for i := range n.dirty {
 		e := &n.dirty[i]
@@ -232,6 +242,9 @@ func (s *sampler) file(f *fileChoice, last uint64) {
 		if e.number*sectorSize >= size {
 			f.versions[i] = low // contents beyond the end cannot be observed
 			continue
+		}
+		if gapFrom <= i && i < gapTo {
+			high = low
 		}
 		f.versions[i] = s.within(low, high, e.stampOf)
 	}
@@ -246,7 +259,7 @@ func (s *sampler) within(low, high int, stamp func(int) uint64) int {
 	switch s.strategy {
 	case loseAll:
 		return low
-	case keepAll:
+	case keepAll, oneGap:
 		return high
 	case byTime:
 		for high > low && stamp(high) > s.cut {

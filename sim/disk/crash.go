@@ -64,6 +64,8 @@ type Loss struct {
 	// Fresh restricts garbage to sectors that had no durable contents. It models file systems that
 	// allocate space before writing it, and so expose whatever the medium held before.
 	Fresh bool
+	// Torn keeps everything but one run of sectors of each file, as far as the personality allows.
+	Torn bool
 }
 
 // PowerLossWith is like PowerLoss but takes the kind of loss.
@@ -74,7 +76,7 @@ func (d *Disk) PowerLossWith(c Chooser, how Loss) Report {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.endProcess()
-	ch := d.choose(c)
+	ch := d.choose(c, how.Torn)
 	report := d.report(ch)
 	garbage := drawGarbage(c, how, ch)
 
@@ -314,7 +316,7 @@ func (n *inode) show(o *owner, s int64, data *sector) {
 func (d *Disk) Background(c Chooser) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	ch := d.choose(c)
+	ch := d.choose(c, false)
 	for i := range ch.files {
 		d.advance(&ch.files[i])
 	}

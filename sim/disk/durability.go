@@ -125,3 +125,10 @@ func (d *Disk) MayReturn(path string) bool {
 	}
 	return d.lastOn(at.dir.ino, at.name) != 0
 }
+
+// UnsyncedSectors returns how many sectors of an open file a power loss could change.
+func (d *Disk) UnsyncedSectors(file Ino) int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.node(file).dirty)
+}

@@ -273,7 +273,7 @@ func (e *enumeration) sample(budget uint64) {
 
 // drawn yields the image that c chooses. It returns false when the enumeration must stop.
 func (e *enumeration) drawn(c Chooser) bool {
-	ch := e.d.choose(c)
+	ch := e.d.choose(c, false)
 	img := e.d.image(ch, new(owner))
 	h := img.hash()
 	if _, ok := e.seen[h]; ok {

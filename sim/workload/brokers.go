@@ -1,19 +1,22 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	clusternode "narad/cluster/node"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/quorum"
 )
 
-// brokers are the nodes of a run that only its clients judge: one with durable leases, an ordered
-// topic or a steady load.
+// brokers are the nodes of a run with durable leases, an ordered topic or a steady load. A workload
+// that uses play, produceAt and consumeAt gets every check that needs no model; see outside.go.
 type brokers struct {
 	*run
 	servers []*server
@@ -27,6 +30,7 @@ type brokers struct {
 type server struct {
 	m    *sim.Machine
 	node *clusternode.Node
+	host *node // for the checks
 }
 
 // newBrokers adds the plan's machines, and sets the wall clock of each forward by its skew.
@@ -38,7 +42,9 @@ func (r *run) newBrokers(skew func(machine int) time.Duration) *brokers {
 		m := r.w.Machine(fmt.Sprint("n", i+1), sim.MachineConfig{Latency: calm(), RatePPM: r.rate()})
 		m.JumpWall(skew(i))
 		machines = append(machines, m)
-		b.servers = append(b.servers, &server{m: m})
+		host := r.newNode(m)
+		m.OnCall = host.beforeFileCall
+		b.servers = append(b.servers, &server{m: m, host: host})
 	}
 	if len(machines) > 1 {
 		b.quorum = quorum.New(r.w, machines...)
@@ -48,8 +54,10 @@ func (r *run) newBrokers(skew func(machine int) time.Duration) *brokers {
 
 // start opens a server's node in a new process.
 func (b *brokers) start(s *server) {
-	opened := b.e.NewEvent()
-	s.m.Boot(func(e *env.Env) {
+	opened, h := b.e.NewEvent(), s.host
+	h.boots++
+	h.stopping, h.faulted = false, false
+	h.proc = s.m.Boot(func(e *env.Env) {
 		var o clusternode.Options
 		o.Engine = engine.Options{
 			Env: e.WithLimitDivisor(b.plan.LimitDivisor),
@@ -57,7 +65,9 @@ func (b *brokers) start(s *server) {
 			CommitInterval: b.plan.Interval, TickInterval: b.plan.Tick,
 			LedgerEntries: b.plan.Tracked.Entries, SegmentBytes: b.plan.Segment,
 			IdleAfter: b.plan.IdleAfter, WALSegmentBytes: b.plan.WALSegment,
+			Listener: b.watch.listen(h, h.check.ListenCoarse()), Coarse: true,
 		}
+		h.observe(&o)
 		if b.plan.expiresEarly() {
 			o.Engine.RetentionInterval = time.Second
 		}
@@ -70,8 +80,10 @@ func (b *brokers) start(s *server) {
 		n, err := clusternode.Open("data", o)
 		if err != nil {
 			b.fail("INV-02", "%s failed to start: %v", s.m.Name(), err)
+			return
 		}
-		s.node = n
+		s.node, h.member, h.engine = n, n, n.Engine
+		s.m.Mark(phaseServing)
 		opened.Set()
 	})
 	opened.Wait()
@@ -80,7 +92,7 @@ func (b *brokers) start(s *server) {
 // restart stops a server gracefully, and starts it again after a while.
 func (b *brokers) restart(s *server) {
 	n, proc := s.node, s.m.Process()
-	s.node = nil
+	s.node, s.host.engine, s.host.stopping = nil, nil, true
 	proc.Call("stop", env.Forever, func() {
 		if err := n.Close(); err != nil {
 			b.fail("INV-10", "%s failed to stop: %v", s.m.Name(), err)
@@ -88,6 +100,7 @@ func (b *brokers) restart(s *server) {
 		if b.quorum != nil {
 			n.Store().Close()
 		}
+		s.host.check.Stopped()
 	})
 	proc.Wait()
 	b.stops++
@@ -154,6 +167,8 @@ func (b *brokers) callAt(s *server, fn func(*clusternode.Node) error) error {
 		return engine.ErrUnavailable
 	}
 	b.requests++
+	b.spending.calls++
+	b.checkRates()
 	var err error
 	if s.m.Process().Call("request", env.Forever, func() { err = fn(n) }) != sim.Done {
 		return engine.ErrOutcomeUnknown
@@ -172,10 +187,64 @@ func (b *brokers) insist(what string, fn func(*clusternode.Node) error) {
 	}
 }
 
-func (b *brokers) verify(err error) {
+// produceAt makes one attempt to produce a batch, whose messages must name their topic.
+func (b *brokers) produceAt(s *server, batch []engine.Message) error {
+	accepted, end := b.producing(batch, b.replicated())
+	defer end()
+	b.spending.calls += len(batch)
+	return b.callAt(s, func(n *clusternode.Node) error {
+		err := send(n, batch)
+		b.logProduced(err, batch...)
+		if err == nil {
+			accepted()
+		}
+		return err
+	})
+}
+
+// consumeAt leases up to count messages, and checks them.
+func (b *brokers) consumeAt(s *server, req *private.ConsumeRequest, count int) ([]*engine.Delivery, error) {
+	asked, visibility := b.e.Now(), cmp.Or(req.Visibility, b.plan.Topics[0].Visibility)
+	var ds []*engine.Delivery
+	err := b.callAt(s, func(n *clusternode.Node) (err error) {
+		ds, err = n.ConsumeBatch(req, count, nil)
+		b.logDelivered("consume", ds...)
+		return err
+	})
 	if err != nil {
-		b.w.Fail(err)
+		return nil, err
 	}
+	if len(ds) > count {
+		b.fail("INV-28", "a consume of %d messages got %d", count, len(ds))
+	}
+	for _, d := range ds {
+		b.verify(b.deliveries.Received(d, asked, visibility))
+	}
+	return ds, nil
+}
+
+// draft returns the next message for the first topic.
+func (b *brokers) draft(size int) engine.Message {
+	spec := b.plan.Topics[0]
+	m := engine.Message{Topic: spec.Name}
+	m.Payload = fmt.Appendf(nil, "m%09d %s", b.sent, strings.Repeat("x", size))
+	if spec.Tracked || spec.DurableLeases || spec.Ordered {
+		decorate(&m, b.sent)
+	}
+	b.sent++
+	return m
+}
+
+// play runs a script, which must leave the topics drained, and checks what the nodes then keep.
+// The epilogues may leave anything.
+func (b *brokers) play(script func(), epilogues ...func()) error {
+	b.w.Go("script", func() {
+		script()
+		b.checkRetainedState()
+		callAll(epilogues)
+		b.w.Stop()
+	})
+	return b.w.Run(b.watch.limit(2 * time.Hour))
 }
 
 func (b *brokers) replicated() bool { return b.plan.Topics[0].Replicas > 1 }

@@ -55,6 +55,7 @@ func drawStrikes(w *sim.World) (names []string) {
 
 // nemesis strikes until the traffic ends. It prefers the leader.
 func (f *clusterRun) nemesis() {
+	f.clients.Go("nemesis", f.tearWrites)
 	for range f.plan.Crashes {
 		f.e.Sleep(f.pause(3 * f.plan.Traffic / time.Duration(2*f.plan.Crashes+2)))
 		if f.stopping || !f.mayStrike() {

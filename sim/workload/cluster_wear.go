@@ -8,7 +8,6 @@ import (
 	"narad/engine/topicdir"
 	"narad/internal/metastore"
 	"narad/sim"
-	"narad/sim/check"
 )
 
 // In some cluster runs, files that the cluster can do without are damaged. As on a single node, no
@@ -22,12 +21,11 @@ func withWear(f *clusterRun) (p part) {
 
 // beforeFileCall is the OnCall of n's machine.
 func (f *clusterRun) beforeFileCall(n *node, op sim.Op, file string) {
+	n.beforeFileCall(op, file)
 	file = strings.TrimPrefix(file, "/")
 	switch {
 	case op == sim.OpRename && path.Base(file) == topicdir.ManifestName:
 		n.check.ReplacesManifest(file)
-	case (op == sim.OpRemove || op == sim.OpRename) && strings.HasPrefix(file, check.RaftLogDir):
-		f.replicas.disks.Inspect(n.m.Disk())
 	case op == sim.OpOpen && f.wears && f.isSuperfluous(file) && f.w.Chance(1, 2):
 		files := slices.DeleteFunc(filesUnder(n.m.Disk(), file), func(f diskFile) bool { return f.dir })
 		if len(files) > 0 && n.spoil(pick(f.w, files...)) {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"narad/internal/metastore"
 	"narad/sim"
 )
 
@@ -175,6 +176,9 @@ func setUp(seed uint64, p *plan) {
 func tightenCluster(seed uint64, p *plan) {
 	if h := seed * 0x8ebc6af09c88c6e3; p.note(tightLimits, h>>48%3 == 0) {
 		p.LimitDivisor = [...]int{1 << 8, 1 << 12}[h>>40%2]
+		if p.hasReplicas() { // a group works in parts only if it has several partitions
+			p.Topics[0].Partitions = max(p.Topics[0].Partitions, metastore.Groups+1)
+		}
 	}
 }
 

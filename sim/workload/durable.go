@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	clusternode "narad/cluster/node"
@@ -91,8 +90,10 @@ func (r *run) driveDurable() error {
 	skew := func(int) time.Duration { return pick(r.w, 0, time.Hour, -time.Hour) }
 	d := &durableRun{brokers: r.newBrokers(skew), unseen: map[string]bool{}}
 	d.check = d.newChecker()
-	r.w.Go("script", d.script)
-	return r.w.Run(r.watch.limit(time.Hour))
+	if d.quorum != nil {
+		return d.play(d.script)
+	}
+	return d.play(d.script, d.misuseReceipts, d.countBacklog)
 }
 
 func (d *durableRun) newChecker() *check.Receipts {
@@ -132,7 +133,6 @@ func (d *durableRun) script() {
 	d.stopping = true
 	d.clients.Wait()
 	d.finish()
-	d.w.Stop()
 }
 
 // create creates a topic with durable leases, or turns them on afterwards.
@@ -253,7 +253,7 @@ func (d *durableRun) nemesis() {
 		d.strikeReplicas()
 		return
 	}
-	strikes := []func(*server){d.restart, d.restart, d.crash, d.freeze, d.failDisk}
+	strikes := []func(*server){d.restart, d.restart, d.crash, d.tear, d.freeze, d.failDisk}
 	if d.quorum != nil {
 		strikes = append(strikes, d.move, d.move, d.move, d.move, d.isolate)
 	}
@@ -288,10 +288,11 @@ func (d *durableRun) strikeReplicas() {
 	wipe := func(s *server) {
 		d.kill(s, func() {
 			s.m.PowerLoss()
+			d.disks.Inspect(s.m.Disk())
 			s.m.Wipe()
 		})
 	}
-	strikes := []func(*server){d.crash, d.freeze, d.failDisk, d.isolate, wipe}
+	strikes := []func(*server){d.crash, d.tear, d.freeze, d.failDisk, d.isolate, wipe}
 	for d.awaitGroups(); d.rest(20*time.Second) && d.mayStrike(); d.awaitGroups() {
 		s := pick(d.w, d.servers...)
 		if d.w.Chance(1, 3) {
@@ -311,6 +312,16 @@ func (d *durableRun) strikeReplicas() {
 
 func (d *durableRun) crash(s *server) {
 	d.kill(s, pick(d.w, s.m.CrashProcess, func() { s.m.PowerLoss() }))
+}
+
+// tear takes a server's power in the middle of a write, if it makes a suitable one soon.
+func (d *durableRun) tear(s *server) {
+	disarm := s.host.aimTear()
+	s.m.Process().WaitUntil(d.e.Now().Add(8 * time.Second))
+	disarm()
+	if !s.m.Process().Alive() {
+		d.kill(s, func() {})
+	}
 }
 
 // kill ends a server's process, and starts it again.
@@ -352,6 +363,7 @@ func (d *durableRun) failDisk(s *server) {
 	if !d.replicated() && reachesLedger(faults) {
 		defer d.check.JournalFails()()
 	}
+	s.host.faulted = true
 	s.m.SetFaults(faults)
 	d.e.Sleep(d.w.Duration(0, 5*time.Second))
 	d.crash(s)
@@ -439,21 +451,22 @@ func (d *durableRun) apply(topic string, a private.ReceiptAction) error {
 func (d *durableRun) send() {
 	messages := make([]engine.Message, d.batchOf(1+d.w.Choose(12)))
 	for i := range messages {
-		d.sent++
-		messages[i] = engine.Message{
-			Partition: engine.Pin(int32(d.w.Choose(d.plan.Topics[0].Partitions))),
-			Payload:   []byte(strconv.Itoa(d.sent)),
-		}
+		messages[i] = d.draft(0)
+		messages[i].Partition = engine.Pin(int32(d.w.Choose(d.plan.Topics[0].Partitions)))
 		if percent(d.w, d.plan.Tracked.Delayed) {
 			messages[i].Delay = d.drawHide()
 		}
 	}
+	_ = d.call(func(n *clusternode.Node) error { // any ID will do
+		messages[0].ID = n.NewMessageID() // as the SQS front does, to return it
+		d.usage.note("NewMessageID", nil, nil)
+		return nil
+	})
 	for i, spec := range d.plan.Topics {
-		err := d.call(func(n *clusternode.Node) error {
-			messages[0].ID = n.NewMessageID() // as the SQS front does, to return it
-			d.usage.note("NewMessageID", nil, nil)
-			return n.ProduceBatch(spec.Name, messages)
-		})
+		for k := range messages {
+			messages[k].Topic = spec.Name
+		}
+		err := d.produceAt(pick(d.w, d.servers...), messages)
 		for _, m := range messages {
 			if i == 0 && err == nil {
 				d.unseen[string(m.Payload)] = true
@@ -467,11 +480,8 @@ func (d *durableRun) send() {
 func (d *durableRun) receive(visibility, wait time.Duration) int {
 	request := &private.ConsumeRequest{Topic: d.plan.Topics[0].Name, Visibility: visibility, Wait: wait}
 	asked := d.e.Now()
-	var ds []*engine.Delivery
-	if d.call(func(n *clusternode.Node) (err error) {
-		ds, err = n.ConsumeBatch(request, 10, nil)
-		return err
-	}) != nil {
+	ds, err := d.consumeAt(pick(d.w, d.servers...), request, 10)
+	if err != nil {
 		return 0
 	}
 	// An owner that has not heard of a purge may still serve the old incarnation.
@@ -553,9 +563,8 @@ func (d *durableRun) finish() {
 		})
 	}
 	d.awaitCounts(engine.Counts{})
-	if d.quorum == nil {
-		d.misuseReceipts()
-		d.countBacklog()
+	for _, spec := range d.plan.Topics[1:] {
+		d.insist("purge a topic", func(n *clusternode.Node) error { return errOf(n.PurgeTopic(spec.Name)) })
 	}
 }
 

@@ -68,8 +68,7 @@ type node struct {
 }
 
 func (r *run) addNode(name string) {
-	n := &node{run: r, name: name, blackBox: r.plan.hasReplicas() || r.plan.hasRestores()}
-	n.m = r.w.Machine(name, sim.MachineConfig{
+	m := r.w.Machine(name, sim.MachineConfig{
 		Personality: r.plan.Personality,
 		Platform:    r.plan.Platform,
 		RatePPM:     r.rate(),
@@ -82,6 +81,12 @@ func (r *run) addNode(name string) {
 		Loss:        r.plan.loss(),
 		MountPoint:  r.plan.mountPoint(),
 	})
+	r.newNode(m).blackBox = r.plan.hasReplicas() || r.plan.hasRestores()
+}
+
+// newNode puts a machine under the checks that every workload has.
+func (r *run) newNode(m *sim.Machine) *node {
+	n := &node{run: r, name: m.Name(), m: m}
 	n.newChecker()
 	n.m.OnCrash = n.crashed
 	if len(r.plan.Holds) > 0 {
@@ -89,6 +94,7 @@ func (r *run) addNode(name string) {
 	}
 	n.m.Mark(phaseDown)
 	r.nodes = append(r.nodes, n)
+	return n
 }
 
 // newChecker gives the node a fresh checker, for an empty disk.
@@ -164,6 +170,7 @@ func (r *run) rate() int {
 func (n *node) crashed(kind sim.CrashKind, report disk.Report) {
 	n.engine = nil
 	n.run.crashes++
+	n.leads(0)
 	n.killed = kind == sim.ProcessCrash
 	n.garbage = n.garbage || report.Garbage > 0
 	n.check.Crashed(kind, report)

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	clusternode "narad/cluster/node"
@@ -110,7 +109,7 @@ func (r *run) driveOrdered() error {
 	skew := func(int) time.Duration { return pick(r.w, 0, 2*time.Minute, -2*time.Minute) }
 	d := &durableRun{brokers: r.newBrokers(skew)}
 	d.check = d.newChecker()
-	o := &orderedRun{durableRun: d, keys: map[string]*check.Keys{}, keyCount: pick(r.w, 2, 5, 12)}
+	o := &orderedRun{durableRun: d, keys: map[string]*check.Keys{}, keyCount: pick(r.w, 2, 5, 12, 60)}
 	o.topics = []string{o.name()}
 	if o.uses(children) {
 		o.topics = append(o.topics, orderedChild)
@@ -119,8 +118,7 @@ func (r *run) driveOrdered() error {
 		o.keys[topic] = &check.Keys{Crashes: d.check, Retention: r.plan.Retention}
 		r.counted = append(r.counted, o.keys[topic].Checks)
 	}
-	r.w.Go("script", o.script)
-	if err := r.w.Run(r.watch.limit(time.Hour)); err != nil {
+	if err := o.play(o.script); err != nil {
 		return err
 	}
 	for _, topic := range o.topics {
@@ -194,7 +192,6 @@ func (o *orderedRun) script() {
 	}
 	o.drainDeadLetters()
 	o.learnIncarnation()
-	o.w.Stop()
 }
 
 func (o *orderedRun) createTopics() {
@@ -281,10 +278,10 @@ func (o *orderedRun) learnIncarnation() {
 }
 
 func (o *orderedRun) newMessage(key string) engine.Message {
-	o.sent++
 	id := fmt.Sprint("m", o.sent)
-	payload := id + strings.Repeat(".", o.plan.Size)
-	return engine.Message{Key: []byte(key), ID: id, Payload: []byte(payload)}
+	m := o.draft(o.plan.Size)
+	m.Key, m.ID = []byte(key), id
+	return m
 }
 
 func (o *orderedRun) drawBatch() (batch []engine.Message) {
@@ -311,10 +308,7 @@ func (o *orderedRun) produce(batch []engine.Message) {
 	mayBeStored := false
 	for end := o.e.Now().Add(drainLimit); ; o.e.Sleep(o.pause(time.Second)) {
 		o.mayBreakSession()
-		err := o.call(func(n *clusternode.Node) error { return n.ProduceBatch(o.name(), batch) })
-		if o.w.Logging() {
-			o.w.Logf("client: produced %s and %d more: %v", batch[0].ID, len(batch)-1, err)
-		}
+		err := o.produceAt(pick(o.w, o.servers...), batch)
 		mayBeStored = mayBeStored || errors.Is(err, engine.ErrOutcomeUnknown)
 		purged := o.uses(purges) && errors.Is(err, engine.ErrTopicChanged)
 		switch {
@@ -355,11 +349,8 @@ func (o *orderedRun) receive(
 	request := &private.ConsumeRequest{Topic: topic, Visibility: visibility, Wait: wait}
 	request.Followers = o.uses(followers) && o.w.Chance(1, 2)
 	asked := o.e.Now()
-	var ds []*engine.Delivery
-	if o.call(func(n *clusternode.Node) (err error) {
-		ds, err = n.ConsumeBatch(request, count, nil)
-		return err
-	}) != nil {
+	ds, err := o.consumeAt(pick(o.w, o.servers...), request, count)
+	if err != nil {
 		return nil
 	}
 	leases, err := o.keys[topic].Received(ds, asked, visibility)
@@ -580,14 +571,14 @@ func (o *orderedRun) drainDeadLetters() {
 	}
 	name := o.plan.Topics[1].Name
 	drained := o.consumeUntil(name, 0, func(string) {
-		_ = o.call(func(n *clusternode.Node) error {
-			request := &private.ConsumeRequest{Topic: name, Wait: time.Second}
-			ds, err := n.ConsumeBatch(request, engine.MaxConsumeBatch, nil)
-			for _, d := range ds {
-				o.verify(o.keys[o.name()].DeadLettered(d))
-			}
-			n.AckDeliveries(ds, private.OpAck) // a failure shows in the count
-			return err
+		at, request := pick(o.w, o.servers...), &private.ConsumeRequest{Topic: name, Wait: time.Second}
+		ds, _ := o.consumeAt(at, request, engine.MaxConsumeBatch) // a failure shows in the count
+		for _, d := range ds {
+			o.verify(o.keys[o.name()].DeadLettered(d))
+		}
+		_ = o.callAt(at, func(n *clusternode.Node) error {
+			n.AckDeliveries(ds, private.OpAck)
+			return nil
 		})
 	})
 	if !drained {

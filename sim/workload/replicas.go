@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -9,14 +10,11 @@ import (
 	"time"
 
 	"narad/cluster"
-	"narad/cluster/fanout"
 	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/dispatch"
-	"narad/engine/event"
 	"narad/engine/private"
 	"narad/internal/metastore"
-	"narad/segment"
 	"narad/sim"
 	"narad/sim/check"
 )
@@ -87,7 +85,6 @@ func (p *plan) hasReplicas() bool { return p.Cluster != nil && p.Cluster.TailByt
 type replicasRun struct {
 	*clusterRun
 	judge   *check.Replicas
-	disks   check.Majority
 	topics  []engine.TopicSpec // those of the plan, then the ordinary one, then the children
 	expired bool               // the retention has passed
 	corrupt *corruption        // the one that was made during the strikes, if any
@@ -125,7 +122,8 @@ func (f *clusterRun) newReplicasRun() *replicasRun {
 	r := &replicasRun{clusterRun: f}
 	f.replicas = r
 	r.judge = &check.Replicas{Now: f.w.Now, Current: r.incarnation, Redrives: r.uses(redrives)}
-	f.counted = append(f.counted, r.judge.Checks, r.disks.Checks)
+	f.counted = append(f.counted, r.judge.Checks)
+	r.deliveries.Undisturbed = r.sameLeaders
 	r.drawTopics()
 	f.parts = []part{members(f), withRemoteChild(f)}
 	f.quorum.OnCommit = func(before, after *metastore.State) {
@@ -184,7 +182,7 @@ func (r *replicasRun) script() {
 	removed := r.leadersOldest()
 	r.handOver()
 	r.checkRemoved(removed)
-	r.awaitRest()
+	r.checkRetainedState()
 	r.expire()
 	r.losePower()
 	r.pinSpace()
@@ -353,6 +351,9 @@ func (r *replicasRun) produce(n *node) {
 		if r.uses(delays) && r.w.Chance(1, 2) {
 			m.Delay = drawPause(r.w, 20*time.Second)
 		}
+		if spec.Tracked {
+			decorate(m, first+i)
+		}
 		r.judge.New(*m)
 	}
 	for again := true; again; n = r.anyNode() {
@@ -386,7 +387,7 @@ func (r *replicasRun) draft(topic string) engine.Message {
 // submit makes one attempt to produce registered messages, whose numbers begin with first.
 func (r *replicasRun) submit(n *node, first int, batch ...engine.Message) error {
 	r.watch.producesFrom(r.run, first, len(batch))
-	accepted, end := r.watchDisks(first, batch)
+	accepted, end := r.producing(batch, !slices.Contains(r.judge.Single, batch[0].Topic))
 	defer end()
 	_, err := r.try(n, "produce", func(b *clusternode.Node) error {
 		for i := range batch {
@@ -446,6 +447,7 @@ func (r *replicasRun) receiveAt(
 			id, _ := check.MessageID(d.Payload) // the judge compares the whole payload
 			r.logDelivered("consume", d)
 			r.report(r.judge.Delivered(id, d))
+			r.report(r.deliveries.Received(d, asked, r.leaseOf(req)))
 			ids = append(ids, id)
 		}
 		r.report(r.judge.Consumed(n.name, req.Topic, asked, got))
@@ -455,6 +457,17 @@ func (r *replicasRun) receiveAt(
 		return nil, nil
 	}
 	return got, ids
+}
+
+// leaseOf returns how long a request's leases last while the leaders stay. A partition with one copy
+// may move at any time.
+func (r *replicasRun) leaseOf(req *private.ConsumeRequest) time.Duration {
+	for _, spec := range r.topics {
+		if spec.Name == req.Topic && spec.Replicas > 1 {
+			return cmp.Or(req.Visibility, spec.Visibility)
+		}
+	}
+	return 0
 }
 
 // consume takes some messages and settles them through any node. It reports whether there were any.
@@ -469,6 +482,7 @@ func (r *replicasRun) settle(got []*engine.Delivery, ids []int) {
 		switch {
 		case !r.stopping && percent(r.w, r.plan.Clients.Forget):
 		case !r.stopping && percent(r.w, 3*r.plan.Clients.Nack):
+			r.deliveries.Nacking(d, 0)
 			_, _ = r.try(r.anyNode(), "nack", func(b *clusternode.Node) error { return b.Nack(d.Topic, d.Handle) })
 		default:
 			outcome, err := r.try(r.runningNode(), "ack", func(b *clusternode.Node) error {
@@ -476,6 +490,9 @@ func (r *replicasRun) settle(got []*engine.Delivery, ids []int) {
 				r.logSettled("ack", d.Topic, d.Handle, err)
 				return err
 			})
+			if err == nil && !slices.Contains(r.judge.Single, d.Topic) {
+				r.deliveries.Acked(d)
+			}
 			if !outcome.neverSent() && !errors.Is(err, engine.ErrLeaseGone) {
 				r.judge.Acked(ids[i], d, err == nil)
 			}
@@ -545,41 +562,19 @@ func (r *replicasRun) strikeLeader(d time.Duration) {
 	}
 }
 
-// openReplica opens a member whose events are only logged, except for saves, votes and reroutes.
+// openReplica opens a member that is checked from the outside.
 func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 	f := n.run.cluster
 	o.Replicas = cluster.ReplicaSettings{MaxProbation: shortProbation, TailBytes: n.run.plan.Cluster.TailBytes}
-	log := func(v any) {
-		f.watch.above(n, v)
-		if f.w.Logging() {
-			f.w.Logf("%T %+v", v, v)
-		}
-	}
-	logEngine := o.Engine.Listener
+	next := o.Engine.Listener
 	o.Engine.Listener = func(v engine.Event) {
-		switch v := v.(type) {
-		case event.ReplicaSaved:
-			f.watch.event(f.run, n.m, n.boots, v)
-			f.replicas.checkSaved(n, v)
-			return // a journal is too long for the log
-		case event.Log:
-			if c, ok := v.Event.(segment.Compacting); ok {
-				_, err := check.Rewritten(n.m.Disk(), directoryOf(v.Key), c)
-				f.replicas.report(err)
-				f.check.Goal("RCL-06 compacted")
-			}
-		case dispatch.Rerouted:
+		if v, ok := v.(dispatch.Rerouted); ok {
 			f.replicas.judge.Rerouted(v.To.Topic, v.To.Incarnation)
 		}
-		logEngine(v)
+		next(v)
 	}
-	o.Listener = func(v cluster.Event) {
-		log(v)
-		f.replicas.checkVote(n, v)
-	}
-	settings := f.fanout
-	settings.Event = func(v fanout.Event) { log(v) }
-	all := clusternode.Options{Options: o, Fanout: settings, Remote: f.far.settings(n, o.Engine.Env)}
+	all := clusternode.Options{Options: o, Fanout: f.fanout, Remote: f.far.settings(n, o.Engine.Env)}
+	n.observe(&all)
 	if f.restores != nil {
 		all.Move.Rate = f.plan.Cluster.MoveRate
 	}

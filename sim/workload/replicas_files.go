@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"strings"
 
-	"narad/cluster"
-	"narad/cluster/group"
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
@@ -20,40 +18,6 @@ import (
 
 // This file checks what followers have on their disks, which no client sees until one of them
 // leads. It takes no simulated time.
-
-// watchDisks follows a produce to the disks, until end is called. The node's process must call
-// accepted at the instant of a 202. A restore may take back any log, so those runs are left out.
-func (r *replicasRun) watchDisks(first int, batch []engine.Message) (accepted, end func()) {
-	if r.restores == nil && !slices.Contains(r.judge.Single, batch[0].Topic) {
-		for i, m := range batch {
-			r.disks.Sending(first+i, m.Payload)
-		}
-	}
-	waiting := true
-	accepted = func() {
-		if !waiting { // the client has given up, and may be sending the messages again
-			return
-		}
-		for _, n := range r.nodes {
-			r.disks.Inspect(n.m.Disk())
-		}
-		for i := range batch {
-			r.report(r.disks.Accepted(first + i))
-		}
-	}
-	return accepted, func() {
-		waiting = false
-		for i := range batch {
-			r.disks.Ended(first + i)
-		}
-	}
-}
-
-func (r *replicasRun) checkVote(n *node, v cluster.Event) {
-	if v, ok := v.(group.Event); ok && v.Kind == group.Voted {
-		r.report(r.disks.Voted(n.m, v))
-	}
-}
 
 // eachReplica calls do for each seat of each replicated partition, with the files in that copy.
 func (r *replicasRun) eachReplica(do func(key engine.Key, group int, n *node, files []string)) {
@@ -126,7 +90,7 @@ func (r *replicasRun) checkFillsEnded() {
 // checkSaved fails if a replica's files differ from the state that it claims to have saved. That
 // would undo acks once it has restarted and leads (REP-04), but the next ack usually mends it
 // first. A missing file is damage that the replica finds by itself.
-func (r *replicasRun) checkSaved(n *node, v event.ReplicaSaved) {
+func (r *run) checkSaved(n *node, v event.ReplicaSaved) {
 	d, path := n.m.Disk(), directoryOf(v.Key)
 	dir, err := disk.FS(d).OpenRoot(path, false)
 	if err != nil {
@@ -141,6 +105,9 @@ func (r *replicasRun) checkSaved(n *node, v event.ReplicaSaved) {
 	if acks.Committed != v.Acks.Committed || !slices.Equal(acks.Ahead, v.Acks.Ahead) {
 		r.fail("REP-04", "%s has saved the acks %v of %v, but its file has %v",
 			n.name, v.Acks, v.Key, acks)
+	}
+	if lost := d.AtRisk(path+"/"+committer.AheadFile, 0, -1); lost != "" && !n.faulted {
+		r.fail("REP-04", "%s has saved the acks of %v, but not durably: %s", n.name, v.Key, lost)
 	}
 	journal, found := d.DurableFile(path + "/" + ledger.JournalName)
 	if found && !bytes.HasPrefix(journal, v.Journal) {

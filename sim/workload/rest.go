@@ -48,6 +48,8 @@ func (r *run) chargeIdling() {
 // stored after the drain, and a ledger does not rest while it has open messages.
 func (r *run) drainLateMessages() bool {
 	switch f := r.cluster; {
+	case r.brokers != nil:
+		return false // only their clients know what is left
 	case r.plan.hasReplicas():
 		return false // the allowance for heartbeats is far larger than what a ledger takes
 	case f != nil && f.pending() != "":
@@ -82,7 +84,7 @@ func rpcsAtRest(r *run) float64 { return float64(max(len(r.nodes), 5)) }
 
 func stepsAtRest(r *run) float64 {
 	ticks := float64(time.Second / r.plan.Tick) // of the committer
-	if r.plan.hasReplicas() {
+	if r.plan.Topics[0].Replicas > 1 {
 		return ticks + 600 // the groups have heartbeats
 	}
 	return ticks + 80

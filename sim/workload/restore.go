@@ -145,6 +145,7 @@ func (r *restoreRun) script() {
 	}
 	r.drain()
 	r.checkServed()
+	r.awaitCleanup()
 	for _, n := range r.present() { // a quarantine must not depend on what a process remembers
 		n.m.PowerLoss()
 	}

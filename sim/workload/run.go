@@ -143,6 +143,9 @@ type run struct {
 	idempotent  []sentMessage // the latest ones, oldest first
 	nextID      int           // number of clients so far
 
+	outside
+	tearPlaces map[tearPlace]int // how often each was passed
+
 	counted []func() check.Counts // of the checkers that belong to no node
 
 	limits     *Limits
@@ -231,6 +234,8 @@ func newRun(o Options) *run {
 		watch:    o.Watch,
 	}
 	r.unordered = o.unordered
+	r.deliveries.Now, r.leading = w.Now, map[*node]int{}
+	r.counted = append(r.counted, r.deliveries.Checks, r.disks.Checks)
 
 	if o.Profile == LongProfile {
 		r.plan = calmPlan(10 * time.Minute)
@@ -304,6 +309,7 @@ func (r *run) checkCopies() error {
 
 // startTasks starts each node's supervisor, its clients, and the faults and checks of the plan.
 func (r *run) startTasks() {
+	r.clients.Go("nemesis", r.tearWrites)
 	for _, n := range r.nodes {
 		r.w.Go(n.name+" supervisor", n.supervise)
 		r.clients.Go(n.name+" nemesis", n.nemesis)

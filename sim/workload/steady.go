@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	clusternode "narad/cluster/node"
@@ -122,8 +121,8 @@ func (r *run) driveSteady() error {
 		failed:  map[int]bool{},
 	}
 	r.counted = append(r.counted, s.check.Checks)
-	r.w.Go("script", s.script)
-	return r.w.Run(r.watch.limit(2 * time.Hour))
+	r.deliveries.Undisturbed = s.check.Undisturbed
+	return s.play(s.script)
 }
 
 func (s *steadyRun) script() {
@@ -146,7 +145,8 @@ func (s *steadyRun) script() {
 	if len(s.plan.Topics) > 1 && !s.plan.isSkewed() {
 		s.holdBack(s.pauseLink)
 	}
-	s.w.Stop()
+	s.stopping = true
+	s.clients.Wait()
 }
 
 // setUp starts the nodes, creates the topics and starts their consumers.
@@ -292,22 +292,20 @@ func (s *steadyRun) produce(count int) {
 	var owed []*check.Owed
 	for i := range batch {
 		m := &batch[i]
-		m.Topic, m.Partition = spec.Name, engine.Pin(int32(s.turn/len(s.servers)%spec.Partitions))
-		m.Payload = fmt.Appendf(nil, "m%09d %s", s.sent, strings.Repeat("x", steadySize))
+		*m = s.draft(steadySize)
+		m.Partition = engine.Pin(int32(s.turn / len(s.servers) % spec.Partitions))
 		if percent(s.w, s.plan.Tracked.Delayed) {
 			m.Delay = pick(s.w, steadyDelay, steadyDelay/2, steadyDelay/20)
 		}
 		if percent(s.w, s.plan.Tracked.Named) {
-			m.ID = fmt.Sprint("id", s.sent)
+			m.ID = fmt.Sprint("id", first+i)
 		}
 		for _, topic := range s.plan.Topics {
-			owed = append(owed, s.expect(topic.Name, s.sent, m.Delay))
+			owed = append(owed, s.expect(topic.Name, first+i, m.Delay))
 		}
-		s.sent++
 	}
 
-	err := s.callAt(at, func(n *clusternode.Node) error { return send(n, batch) })
-	s.logProduced(err, batch...)
+	err := s.produceAt(at, batch)
 	if err != nil {
 		s.requireFault(asked, "produce", err)
 		return
@@ -347,13 +345,9 @@ func (s *steadyRun) requireFault(asked env.Instant, what string, err error) {
 // consumeLoop always has a long poll open at one node. Other tasks handle the messages.
 func (s *steadyRun) consumeLoop(topic string, partition int32) {
 	at := pick(s.w, s.servers...)
-	for {
+	for !s.stopping {
 		req := &private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: longPoll}
-		var got []*engine.Delivery
-		err := s.callAt(at, func(n *clusternode.Node) (err error) {
-			got, err = n.ConsumeBatch(req, pick(s.w, 40, 10), nil)
-			return err
-		})
+		got, err := s.consumeAt(at, req, pick(s.w, 40, 10))
 		if err != nil && !errors.Is(err, engine.ErrEmpty) {
 			s.requireFault(s.e.Now(), "consume", err)
 		}
@@ -380,7 +374,6 @@ func (s *steadyRun) consumeLoop(topic string, partition int32) {
 func (s *steadyRun) work(d *engine.Delivery) (done bool) {
 	id, err := check.MessageID(d.Payload)
 	s.verify(err)
-	s.logDelivered("consume", d)
 	share, err := s.check.Delivered(d.Topic, id)
 	s.verify(err)
 	s.spend("lateness under steady load", share, 1)
@@ -401,6 +394,7 @@ func (s *steadyRun) work(d *engine.Delivery) (done bool) {
 		nack = private.Action{Op: private.OpNackAfter, For: steadyDelay / 2}
 		o.Due, o.Within, o.Rule = o.Due.Add(nack.For), o.Within+dueWithin, "RTY-06"
 	}
+	s.deliveries.Nacking(d, nack.For)
 	s.clients.Go("acker", func() {
 		asked := s.e.Now()
 		err := s.call(func(n *clusternode.Node) error { return n.Apply(d.Topic, d.Handle, nack) })

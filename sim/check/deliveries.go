@@ -1,0 +1,129 @@
+package check
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/env"
+	"narad/sim/model"
+)
+
+// Deliveries checks what every kind of topic promises about a delivery, from what clients ask and
+// are told. It stands in for the models of a [Node] that gets only coarse events. Payloads must be
+// unique. Times are true times.
+type Deliveries struct {
+	Now func() env.Instant
+	// Undisturbed reports whether nothing has happened since a time that may end a lease or undo an
+	// ack. It is nil if a checker that knows more judges those.
+	Undisturbed func(since env.Instant) bool
+
+	sent    map[string]sentMessage // by payload
+	last    map[deliveredCopy]*lastDelivery
+	checked Counts
+}
+
+type sentMessage struct {
+	engine.Message
+	at env.Instant // of the first attempt
+}
+
+type deliveredCopy struct {
+	topic, payload string
+	partition      int32
+	offset         int64
+}
+
+func copyIn(d *engine.Delivery) deliveredCopy {
+	return deliveredCopy{d.Topic, string(d.Payload), d.Partition, d.Offset}
+}
+
+type lastDelivery struct {
+	*engine.Delivery
+	promise
+	hiddenUntil env.Instant
+	ackedAt     env.Instant // env.Forever until an ack has succeeded
+}
+
+// Producing notes an attempt to produce a batch. Attributes must be sorted by name.
+func (c *Deliveries) Producing(batch []engine.Message) {
+	if c.sent == nil {
+		c.sent, c.last = map[string]sentMessage{}, map[deliveredCopy]*lastDelivery{}
+	}
+	for _, m := range batch {
+		if _, repeated := c.sent[string(m.Payload)]; !repeated {
+			c.sent[string(m.Payload)] = sentMessage{m, c.Now()}
+		}
+	}
+}
+
+// Received checks a delivery of a consume that began at asked, for the given visibility.
+func (c *Deliveries) Received(d *engine.Delivery, asked env.Instant, visibility time.Duration) error {
+	if err := c.checkAsSent(d); err != nil || c.Undisturbed == nil {
+		return err
+	}
+	at := copyIn(d)
+	was := c.last[at]
+	c.last[at] = &lastDelivery{
+		Delivery: d, promise: promise{asked, c.Now()}, ackedAt: env.Forever,
+		hiddenUntil: asked.Add(visibility - maxDrift(visibility)),
+	}
+	switch {
+	case was == nil || !c.Undisturbed(min(asked, was.asked)):
+	case was.ackedAt < asked:
+		return model.Violate("INV-07", "%.10s came to %s again after its ack", d.Payload, d.Topic)
+	case c.Now() < min(was.hiddenUntil, c.last[at].hiddenUntil): // responses may overtake each other
+		return model.Violate("INV-05", "%.10s came to %s again %v before the end of its lease or pause",
+			d.Payload, d.Topic, was.hiddenUntil.Sub(c.Now()))
+	case d.Handle == was.Handle:
+		return model.Violate("INV-05", "two leases of %.10s have the handle %v", d.Payload, d.Handle)
+	case was.answered < asked && d.DeliveryCount < was.DeliveryCount:
+		return model.Violate("RTY-08", "the delivery count of %.10s in %s fell from %d to %d",
+			d.Payload, d.Topic, was.DeliveryCount, d.DeliveryCount)
+	}
+	return nil
+}
+
+func (c *Deliveries) checkAsSent(d *engine.Delivery) error {
+	c.checked[provenanceCheck]++
+	m, found := c.sent[string(d.Payload)]
+	if m.Delay > 0 {
+		c.checked[delayCheck]++
+	}
+	switch age := c.Now().Sub(m.at); {
+	case !found || !bytes.Equal(d.Key, m.Key):
+		return model.Violate("INV-01", "nobody produced %.40q with the key %q", d.Payload, d.Key)
+	case m.ID != "" && d.ID != m.ID:
+		return model.Violate("RTY-04", "%.10s came to %s with the ID %q instead of %q",
+			d.Payload, d.Topic, d.ID, m.ID)
+	case !maps.Equal(d.Headers, m.Headers):
+		return model.Violate("RTY-04", "%.10s came to %s with the headers %v instead of %v",
+			d.Payload, d.Topic, d.Headers, m.Headers)
+	case !slices.Equal(d.Attributes, m.Attributes):
+		return model.Violate("SQS-20", "%.10s came to %s with the attributes %q instead of %q",
+			d.Payload, d.Topic, d.Attributes, m.Attributes)
+	case age < m.Delay-delaySlack-maxDrift(m.Delay):
+		return model.Violate("RTY-05", "%.10s came to %s after %v of its %v",
+			d.Payload, d.Topic, age, m.Delay)
+	}
+	return nil
+}
+
+// Nacking notes that the client is about to give a message back, with a pause.
+func (c *Deliveries) Nacking(d *engine.Delivery, pause time.Duration) {
+	if l := c.last[copyIn(d)]; l != nil && l.Handle == d.Handle {
+		l.hiddenUntil = min(l.hiddenUntil, c.Now().Add(pause-maxDrift(pause)))
+	}
+}
+
+// Acked notes a successful ack.
+func (c *Deliveries) Acked(d *engine.Delivery) {
+	if l := c.last[copyIn(d)]; l != nil && l.Handle == d.Handle {
+		l.ackedAt = c.Now()
+	}
+}
+
+// Checks returns how often the checks have run.
+func (c *Deliveries) Checks() Counts { return c.checked }

@@ -1,0 +1,140 @@
+package workload
+
+import (
+	"fmt"
+	"strings"
+
+	"narad/cluster"
+	"narad/cluster/fanout"
+	"narad/cluster/group"
+	clusternode "narad/cluster/node"
+	"narad/engine"
+	"narad/engine/event"
+	"narad/env"
+	"narad/segment"
+	"narad/sim"
+	"narad/sim/check"
+)
+
+// The models of check.Node assume one copy of each partition, ordinary leases, and disks that never
+// go back in time. This file has the checks of all workloads that break one of those assumptions.
+// Such a workload adds a checker only for the promises of its own feature.
+
+// outside is the state of those checks.
+type outside struct {
+	deliveries check.Deliveries
+	disks      check.Majority
+
+	leading      map[*node]int // how many groups each node believes that it leads
+	leadingSince env.Instant   // when that last changed
+}
+
+// observe adds the listeners for a member whose checker gets only coarse events.
+func (n *node) observe(o *clusternode.Options) {
+	r, next := n.run, o.Engine.Listener
+	o.Engine.Listener = func(v engine.Event) {
+		switch v := v.(type) {
+		case event.ReplicaSaved:
+			r.watch.event(r, n.m, n.boots, v)
+			r.checkSaved(n, v)
+			return // a journal is too long for the log
+		case event.Log:
+			if c, ok := v.Event.(segment.Compacting); ok {
+				r.verify(errOf(check.Rewritten(n.m.Disk(), directoryOf(v.Key), c)))
+				n.check.Goal("RCL-06 compacted")
+			}
+		}
+		next(v)
+	}
+	above := func(v any) {
+		r.watch.above(n, v)
+		if r.w.Logging() {
+			r.w.Logf("%T %+v", v, v)
+		}
+		if v, ok := v.(group.Event); ok {
+			n.seeGroup(v)
+		}
+	}
+	o.Listener = func(v cluster.Event) { above(v) }
+	o.Fanout.Event = func(v fanout.Event) { above(v) }
+}
+
+func (n *node) seeGroup(v group.Event) {
+	switch r := n.run; v.Kind {
+	case group.Voted:
+		r.verify(r.disks.Voted(n.m, v))
+	case group.Leading:
+		n.leads(r.leading[n] + 1)
+	case group.SteppedDown:
+		n.leads(r.leading[n] - 1)
+	case group.Discarded:
+		// The other replicas make up for the log, so no client would notice.
+		if v.Group < 0 && !r.draining && !r.plan.hasRestores() {
+			r.fail("REP-02", "%s has given up a Raft log that nothing has damaged: %v", n.name, v.Err)
+		}
+	}
+}
+
+func (n *node) leads(groups int) { n.run.leading[n], n.run.leadingSince = groups, n.run.w.Now() }
+
+// sameLeaders reports whether no node has crashed, or begun or ceased to lead, since a time, and no
+// deposed leader has yet to find out.
+func (r *run) sameLeaders(since env.Instant) bool {
+	leaders := 0
+	for _, n := range r.nodes {
+		leaders += r.leading[n]
+	}
+	return leaders == group.Count && r.leadingSince < since
+}
+
+// decorate gives some messages of a tracked topic headers and attributes, by their numbers.
+func decorate(m *engine.Message, number int) {
+	if number%3 == 0 {
+		m.Headers = map[string]string{"number": fmt.Sprint(number), "text": "é"}
+	}
+	if number%4 == 0 {
+		m.Attributes = []engine.Attribute{{Name: "Number", Type: "Number", Value: fmt.Sprint(number)}}
+	}
+}
+
+// producing announces one attempt to produce a batch, and follows it to the disks until end is
+// called. The node's process must call accepted at the instant of a 202.
+func (r *run) producing(batch []engine.Message, replicated bool) (accepted, end func()) {
+	r.deliveries.Producing(batch)
+	var ids []int
+	for _, m := range batch {
+		if replicated && !r.plan.hasRestores() { // a restore may take back any log
+			id, err := check.MessageID(m.Payload)
+			r.verify(err)
+			ids = append(ids, id)
+			r.disks.Sending(id, m.Payload)
+		}
+	}
+	accepted = func() {
+		for _, n := range r.nodes {
+			r.disks.Inspect(n.m.Disk())
+		}
+		for _, id := range ids {
+			r.verify(r.disks.Accepted(id))
+		}
+	}
+	return accepted, func() {
+		for _, id := range ids {
+			r.disks.Ended(id)
+		}
+		ids = nil // the client may have given up, and be sending the messages again
+	}
+}
+
+// beforeFileCall notes what a Raft log has before it loses a file.
+func (n *node) beforeFileCall(op sim.Op, file string) {
+	if (op == sim.OpRemove || op == sim.OpRename) && strings.Contains(file, check.RaftLogDir) {
+		n.run.disks.Inspect(n.m.Disk())
+	}
+}
+
+func (r *run) verify(err error) {
+	if err != nil {
+		r.w.Fail(err)
+	}
+}

@@ -1,0 +1,49 @@
+package workload
+
+import "math/bits"
+
+// A disk is idle nearly all the time, and most writes fit in a sector. So a power loss that is timed
+// by the clock, or by a count of calls, almost never gives recovery a torn write to judge.
+
+// tearPlace is a kind of write: its kind of file, and the magnitude of its size.
+type tearPlace struct {
+	file string
+	size int
+}
+
+// aimTear has the node lose power during the sync of a write that spans sectors, if there is one
+// before disarm is called. The odds of a place fall as it is passed, so that rare files and large
+// writes get their share.
+func (n *node) aimTear() (disarm func()) {
+	r := n.run
+	if r.tearPlaces == nil {
+		r.tearPlaces = map[tearPlace]int{}
+	}
+	disarm = func() { n.m.OnSync = nil }
+	n.m.OnSync = func(path string, sectors int) {
+		if sectors < 2 || n.engine == nil { // a start is often interrupted anyway
+			return
+		}
+		place := tearPlace{FileKind(path), bits.Len(uint(sectors - 1))}
+		r.tearPlaces[place]++
+		if r.w.Chance(place.size, place.size+8*r.tearPlaces[place]) {
+			disarm()
+			n.check.Goal("a write was torn")
+			n.m.Tear()
+		}
+	}
+	return disarm
+}
+
+// tearWrites tears a few writes, in a third of the runs with crashes.
+func (r *run) tearWrites() {
+	// Each crash starts an outage anew, so frequent ones would leave no time for a reroute.
+	if r.plan.Crashes == 0 || r.plan.Stuck > 0 || !r.w.Chance(1, 3) {
+		return
+	}
+	for !r.stopping && r.tryEnterPart(faultPart, "strike: torn write") && r.mayStrike() {
+		disarm := pick(r.w, r.nodes...).aimTear()
+		r.rest(r.plan.Traffic / 3)
+		disarm()
+	}
+}
