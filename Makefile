@@ -173,7 +173,7 @@ docs: ## build the site into bin/_site/html and check its links; needs mdBook, w
 	PATH="$$PATH:$(CURDIR)/bin/mdbook/bin" go run ./docs/site -source '$(SOURCE_URL)'
 
 reference: ## regenerate the pages in docs/reference from their sources
-	go test -run '^TestReferencePage' ./cmd/narad ./server ./server/config ./server/observe/metrics -update
+	go test -run '^TestReferencePage' ./cmd/narad ./server ./server/config ./server/observe/metrics ./sim/scenario -update
 
 dist: ## cross-compile release archives and their checksums into dist/; VERSION=0.1.0 names them
 	rm -rf dist

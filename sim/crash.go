@@ -1,8 +1,12 @@
 package sim
 
 import (
+	"slices"
+
 	"narad/env"
 	"narad/sim/disk"
+	"narad/sim/internal/spell"
+	"narad/sim/point"
 )
 
 // CrashKind distinguishes a process crash from a power loss.
@@ -80,8 +84,10 @@ func (m *Machine) ArmCrash(kind CrashKind, n int) {
 	}
 }
 
-// ArmCrashAt is like ArmCrash but counts only visits to the named point.
+// ArmCrashAt is like ArmCrash but counts only visits to the named point. It panics unless package
+// point or [Options.Points] lists that name.
 func (m *Machine) ArmCrashAt(kind CrashKind, point string, n int) {
+	m.w.checkPoint(point)
 	if !m.w.fenced() {
 		m.armed = append(m.armed, armedCrash{kind: kind, after: n, point: point})
 	}
@@ -92,6 +98,32 @@ func (m *Machine) AimCrash(kind CrashKind, op Op, only func(path string) bool) {
 	if !m.w.fenced() {
 		m.armed = append(m.armed, armedCrash{kind: kind, after: 1, op: op, only: only})
 	}
+}
+
+var naradPoints = point.Names()
+
+// checkPoint panics if no code has a point, because a fault that is aimed at it would never fire.
+func (w *World) checkPoint(name string) {
+	if err := spell.Check("point", name, slices.Concat(w.options.Points, naradPoints)); err != nil {
+		panic("sim: " + err.Error())
+	}
+}
+
+// TearNext makes the machine's next power loss keep only some sectors of a write, if an unsynced
+// one has several. The gap that [Machine.Tear] leaves may also take a whole write.
+func (m *Machine) TearNext() { m.tears = true }
+
+// tearing returns choices with which a power loss tears a write. It tries them on copies of the
+// disk, and gives up in the end.
+func (m *Machine) tearing() disk.Chooser {
+	o := Options{Seed: uint64(m.w.draw(1 << 32))}
+	for range 100 {
+		if m.disk.Clone().PowerLossWith(New(o), m.config.Loss).TornWrites > 0 {
+			break
+		}
+		o.Seed++
+	}
+	return New(o)
 }
 
 // Disarm removes all armed crashes.
@@ -187,7 +219,11 @@ func (m *Machine) losePower() disk.Report {
 	if tr := w.options.Trace; tr != nil && tr.Power != nil {
 		before = m.disk.Clone()
 	}
-	report := m.disk.PowerLossWith(w, m.config.Loss)
+	var chooser disk.Chooser = w
+	if m.tears {
+		chooser, m.tears = m.tearing(), false
+	}
+	report := m.disk.PowerLossWith(chooser, m.config.Loss)
 	if before != nil {
 		w.options.Trace.Power(Power{env.Instant(w.now), m.name, before, m.disk.Clone()})
 	}

@@ -54,6 +54,9 @@ func (op *pendingOp) cut(m *Machine) {
 	}
 	choice := m.w.draw(1 << 32)
 	n := wholePages(op.off, prefix(choice, len(op.data)), len(op.data))
+	if m.tears {
+		n = len(op.data) // the power loss tears it instead
+	}
 	if n > 0 {
 		m.w.stats.PartialWrites++
 		op.file.(vfs.File).WriteAt(op.data[:n], op.off)

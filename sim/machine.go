@@ -93,6 +93,7 @@ type Machine struct {
 	stalled     []*task               // tasks that could run if the machine were not paused
 	pause       timer                 // fires at pausedUntil
 	armed       []armedCrash
+	tears       bool // see TearNext
 	faults      faults
 	failedAt    env.Instant // see LastFailure
 	lastChange  fileChange  // see LastChange

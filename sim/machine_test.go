@@ -596,3 +596,12 @@ func TestPowerLossReports(t *testing.T) {
 	}
 	require.Positive(t, lost)
 }
+
+func TestMisspeltPoint(t *testing.T) {
+	const typo = "wal: batch writen, not synced"
+	const want = `sim: unknown point "` + typo + `"; did you mean "wal: batch written, not synced"?`
+	w := New(Options{})
+	require.PanicsWithValue(t, want, func() { w.Machine("m", MachineConfig{}).ArmCrashAt(ProcessCrash, typo, 1) })
+	require.PanicsWithValue(t, want, func() { w.Linger(typo, 0) })
+	require.PanicsWithValue(t, want, func() { New(Options{Policy: Policy{Linger: typo}}) })
+}

@@ -154,6 +154,9 @@ func (w *World) holdAt(t *task, at *place, d time.Duration) {
 // Linger changes [Policy.Linger] and [Policy.LingerFor] from now on. An empty point disables
 // lingering, and a zero duration keeps the current maximum.
 func (w *World) Linger(point string, limit time.Duration) {
+	if point != "" {
+		w.checkPoint(point)
+	}
 	w.sched.Linger = point
 	if limit > 0 {
 		w.sched.LingerFor = limit

@@ -23,6 +23,8 @@ type Options struct {
 	MaxSteps int64     // end the run with ErrSteps after this many steps; 0: no limit
 	MaxBurst int64     // likewise for the steps within one simulated millisecond
 	Policy   Policy    // task scheduling
+	// Points names the points of code other than Narad's, so that faults can be aimed at them.
+	Points []string
 	// MayFail, if not nil, is asked before a random or armed disk fault is injected, and may veto
 	// it by returning false. Stalls cannot be vetoed.
 	MayFail func() bool
@@ -89,6 +91,7 @@ func New(o Options) *World {
 	}
 	w.root = uint64(w.draw(1<<32))<<32 | uint64(w.draw(1<<32))
 	w.setPolicy(o.Policy)
+	w.Linger(o.Policy.Linger, 0) // checks the name
 	w.network.init(w)
 	w.outer = &Process{w: w, name: "world"}
 	w.outer.env = env.Simulated((*backend)(w.outer), noDisk{})

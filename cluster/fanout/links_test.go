@@ -403,29 +403,6 @@ func TestDelayIsKeptAfterARestore(t *testing.T) {
 	})
 }
 
-// A new leader waits at most the delay for a record that the old one stamped in the future.
-func TestDelayIsKeptAfterAnElection(t *testing.T) {
-	simcluster.Run(t, three, func(c *simcluster.Cluster) {
-		f := &rig{Cluster: c, at: c.Members[0]}
-		spec := engine.TopicSpec{Name: "parent", Partitions: 1}
-		spec.Replicas = 3
-		f.parent = f.at.Create(spec)
-		f.Sleep(5 * time.Second)
-		f.createChild(1, 10*time.Second)
-		leader := f.Owner("parent", 0)
-		f.at = f.Others(leader)[0]
-		leader.Machine.JumpWall(time.Hour)
-		f.produce(0, 1)
-		f.Sleep(time.Second)
-		leader.Machine.JumpWall(-time.Hour)
-		f.Sleep(3 * time.Second)
-		leader.Stop()
-		f.restart(leader)
-		_, err := f.at.Consume("child", anyPartition, 20*time.Second)
-		require.NoError(t, err)
-	})
-}
-
 // F1: a node that owns no partition may still have accepted messages, until it is marked dead.
 func TestAttachNeedsEachLiveNode(t *testing.T) {
 	report(t, simcluster.Config{Nodes: 5}, func(f *rig) {

@@ -56,7 +56,8 @@ could not run, and 130 if interrupted before any violation.
 Flags may be written with one dash or two: -seed 42 is --seed 42.
 
 Profiles:` + profileHelp(),
-		Example: `  narad-sim --mutant ` + exampleMutant + ` --report failure.html
+		Example: `  narad-sim run scenario.txt               # ask your own question
+  narad-sim --mutant ` + exampleMutant + ` --report failure.html
   narad-sim --profile cluster --seeds 10000 --resume FILE
   narad-sim --seeds 99999 --shard 3/16     # one machine's part; see "merge"
   narad-sim --twice                        # check determinism
@@ -69,6 +70,7 @@ Profiles:` + profileHelp(),
 	})
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 "))
 	root.SetVersionTemplate("narad-sim {{.Version}}\n")
+	root.AddCommand(bind(&runFlags{}, runCommand()), pointsCommand())
 	root.AddCommand(bind(&mergeFlags{}, &cobra.Command{
 		Use:   "merge DIR|FILE...",
 		Short: "Combine the results of a sharded campaign",

@@ -4,6 +4,8 @@
 //	narad-sim             run the node profile and a sample of the others, on all cores
 //	narad-sim --seed 42   replay one seed with its event log
 //	narad-sim --mutant M  plant a known bug, then find, shrink and explain it
+//	narad-sim run FILE    play a scenario file, and tabulate its outcomes
+//	narad-sim points      list the points at which a scenario can aim a fault
 //	narad-sim merge DIR   combine the results of a campaign that ran with --shard
 //	narad-sim crash       crash-test any program
 //	narad-sim mutants     inject known bugs and report which check catches each

@@ -41,15 +41,19 @@ func show(c workload.Case, a failureFlags, patch string) (workload.Result, error
 	if a.report == "" {
 		return r.Result, nil
 	}
+	return r.Result, writeReport(r, a.report)
+}
+
+func writeReport(r *report.Recording, file string) error {
 	var page bytes.Buffer
 	if err := r.HTML(&page); err != nil {
-		return r.Result, err
+		return err
 	}
-	if err := os.WriteFile(a.report, page.Bytes(), 0o644); err != nil {
-		return r.Result, err
+	if err := os.WriteFile(file, page.Bytes(), 0o644); err != nil {
+		return err
 	}
-	fmt.Printf("wrote %s, %s; open it in a browser\n", a.report, humanize.IBytes(uint64(page.Len())))
-	return r.Result, nil
+	fmt.Printf("wrote %s, %s; open it in a browser\n", file, humanize.IBytes(uint64(page.Len())))
+	return nil
 }
 
 // divergence runs a seed twice in lockstep and describes the first difference.

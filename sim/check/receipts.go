@@ -16,6 +16,8 @@ import (
 type Receipts struct {
 	Now    func() env.Instant
 	Window time.Duration
+	// Repeats is set if the client may produce a payload twice, and has another checker count copies.
+	Repeats bool
 
 	copies  map[copyID]*received
 	stored  map[string]copyID // by payload
@@ -104,7 +106,8 @@ func (c *Receipts) Received(d *engine.Delivery, asked env.Instant, visibility ti
 	if c.copies == nil {
 		c.copies, c.stored = map[copyID]*received{}, map[string]copyID{}
 	}
-	if at, seen := c.stored[string(d.Payload)]; seen && at.partition == r.Partition && at.offset != r.Offset {
+	at, seen := c.stored[string(d.Payload)]
+	if seen && !c.Repeats && at.partition == r.Partition && at.offset != r.Offset {
 		return model.Violate("INV-15", "%s is a second copy of offset %d", nameOf(r), at.offset)
 	}
 	c.stored[string(d.Payload)] = copyID{r.Partition, r.Offset}
@@ -153,6 +156,13 @@ func (c *Receipts) Acked(r engine.Receipt, asked env.Instant, err error) error {
 		return c.Deleted(r, asked, err)
 	}
 	return c.leaseGone(r)
+}
+
+// GivingBack notes that the client is about to nack the delivery that has the receipt r.
+func (c *Receipts) GivingBack(r engine.Receipt) {
+	if m := c.of(r); r == m.latest {
+		c.hide(m, c.Now(), 0)
+	}
 }
 
 // Extended checks the result of an extension with the handle of the delivery that has the receipt

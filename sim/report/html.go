@@ -42,6 +42,8 @@ type page struct {
 	Rest          string // the other lines of the detail
 	Expected      string
 	Missing       string
+	Transcript    string
+	Unmet         string
 	Summary       string
 	Decisive      string
 	Needed        *Needed
@@ -107,6 +109,7 @@ func (r *Recording) HTML(w io.Writer) error {
 		Summary:  r.summary(),
 		Style:    template.CSS(webstyle.CSS),
 	}
+	p.Transcript, p.Unmet = r.Transcript, r.Unmet
 	p.Title = "no violation"
 	if p.Failed {
 		p.Story = r.Story()
@@ -121,7 +124,9 @@ func (r *Recording) HTML(w io.Writer) error {
 	}
 	p.Reproduce, p.PlanName = r.reproduce()
 	p.Mutant, p.Patch = r.Case.Mutant, r.Patch
-	if p.Mutant != "" {
+	if r.Command != "" {
+		p.Reproduce = r.Command
+	} else if p.Mutant != "" {
 		p.Reproduce += " -mutant " + p.Mutant
 	}
 	if p.PlanName != "" {

@@ -28,6 +28,11 @@ type Recording struct {
 	Needed    *Needed // what the failure requires; nil if not explored
 	End       env.Instant
 
+	// These are set for a run of a scenario file.
+	Command    string // replays it
+	Transcript string
+	Unmet      string // why it fails, even without a violation; "": it passes
+
 	names map[int64]string // names of tasks
 	view  workload.View
 	lost  []string // files changed by the power loss that is being reported

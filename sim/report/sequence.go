@@ -86,7 +86,11 @@ func (r *Recording) sequence(f Focus, trace []Entry) sequence {
 	q := sequence{Lanes: s.lanes}
 	s.changes = r.stateOf(f)
 	q.State = len(s.changes) > 0
-	for i, e := range shorten(trace) {
+	// The middle of a scenario is where its fault is.
+	if r.Transcript == "" || len(trace) > 10*maxTraceRows {
+		trace = shorten(trace)
+	}
+	for i, e := range trace {
 		row := s.row(e)
 		if i > 0 {
 			row.Gap = gap(e.At - s.before)

@@ -48,7 +48,11 @@ func (r *Recording) Trace() []Entry {
 // entries returns everything that may have to do with the failure, in order.
 func (r *Recording) entries(f Focus) (list []Entry) {
 	list = r.taskEntries(f)
-	for _, c := range f.fileCalls(r.Disk) {
+	calls := f.fileCalls(r.Disk)
+	if r.Transcript != "" && f.Invariant == "" {
+		calls = r.scenarioCalls()
+	}
+	for _, c := range calls {
 		list = append(list, Entry{
 			At:    c.End,
 			Who:   c.Who,
@@ -66,6 +70,16 @@ func (r *Recording) entries(f Focus) (list []Entry) {
 		return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.order, b.order))
 	})
 	return list
+}
+
+// scenarioCalls returns the file calls that decide a scenario's outcome: the writes, syncs and
+// renames from its first step on.
+func (r *Recording) scenarioCalls() []DiskCall {
+	first := slices.IndexFunc(r.Lines, func(l Line) bool { return strings.HasPrefix(l.Text, "scenario: ") })
+	return slices.DeleteFunc(slices.Clone(r.Disk), func(c DiskCall) bool {
+		decides := c.Op == sim.OpWrite || c.Op == sim.OpSync || c.Op == sim.OpRename
+		return !decides || first < 0 || c.Order < r.Lines[first].Order
+	})
 }
 
 // taskEntries returns the events, and the calls that caused them.

@@ -67,8 +67,8 @@ var partBuilders = []func(*clusterRun) part{
 // clusterTime limits a cluster run's simulated time.
 const clusterTime = 4 * time.Hour
 
-// driveCluster runs the cluster simulation and then the final checks.
-func (r *run) driveCluster() error {
+// formCluster gives the nodes a shared metastore and checker.
+func (r *run) formCluster() *clusterRun {
 	f := &clusterRun{
 		run: r, check: check.NewNodes(r.w, r.messages),
 		cuts: map[[2]string]int{},
@@ -89,7 +89,12 @@ func (r *run) driveCluster() error {
 	for _, n := range r.nodes {
 		f.registerNode(n)
 	}
+	return f
+}
 
+// driveCluster runs the cluster simulation and then the final checks.
+func (r *run) driveCluster() error {
+	f := r.formCluster()
 	for _, name := range f.plan.Cluster.Features {
 		f.check.Goal(FeatureGoal + string(name))
 	}
@@ -177,14 +182,18 @@ func (f *clusterRun) watchNodes() {
 		f.e.Sleep(f.plan.Traffic/100 + 37*time.Millisecond)
 		f.check.DeadMarks()
 		f.check.UnwantedMoves()
-		for _, n := range f.nodes {
-			if n.engine == nil || n.check.Closed() {
-				continue
-			}
-			n.check.Redelivery(n.proc.Env().Now())
-			if n.proc.Quiet() {
-				n.check.Quiet(n.proc.Env().Now())
-			}
+		f.checkNodes()
+	}
+}
+
+func (r *run) checkNodes() {
+	for _, n := range r.nodes {
+		if n.engine == nil || n.check.Closed() {
+			continue
+		}
+		n.check.Redelivery(n.proc.Env().Now())
+		if n.proc.Quiet() {
+			n.check.Quiet(n.proc.Env().Now())
 		}
 	}
 }

@@ -322,14 +322,16 @@ func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 
 // beginMove gives a partition a target, as the planner does.
 func (f *clusterRun) beginMove(topic string, partition int32, to *node) {
-	f.administer("move", func(at *node) error {
-		return at.member.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
-			t, _ := s.Topic(topic)
-			place := metastore.PartitionEpoch{Topic: topic, Incarnation: t.ID, Partition: partition}
-			a, _ := s.Assignment(place)
-			place.Epoch = a.Epoch
-			return metastore.SetTarget(place, to.name), nil
-		})
+	f.administer("move", func(at *node) error { return at.proposeMove(topic, partition, to) })
+}
+
+func (n *node) proposeMove(topic string, partition int32, to *node) error {
+	return n.member.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
+		t, _ := s.Topic(topic)
+		place := metastore.PartitionEpoch{Topic: topic, Incarnation: t.ID, Partition: partition}
+		a, _ := s.Assignment(place)
+		place.Epoch = a.Epoch
+		return metastore.SetTarget(place, to.name), nil
 	})
 }
 

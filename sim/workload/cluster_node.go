@@ -148,6 +148,9 @@ func (f *clusterRun) named(name string) *node {
 // open opens a single-node engine, or all the components of a cluster member.
 func (n *node) open(e *env.Env) (*engine.Internals, error) {
 	f := n.run.cluster
+	if f == nil && n.run.plan.Scripted && n.blackBox {
+		return n.openAlone(e)
+	}
 	if f == nil {
 		return n.openEngine(e)
 	}
@@ -201,7 +204,9 @@ func (n *node) close(eng *engine.Internals) error {
 		return eng.Close()
 	}
 	err := n.member.Close()
-	n.member.Store().Close()
+	if n.run.cluster != nil {
+		n.member.Store().Close()
+	}
 	return err
 }
 

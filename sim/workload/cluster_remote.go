@@ -30,6 +30,9 @@ type remoteCluster struct {
 	heldBytes int64 // of each node
 	// latency bounds the time of a request during the traffic. A long one meets stops and moves.
 	latency time.Duration
+	// Only a scenario file sets these.
+	unreachable bool
+	arrived     func(message int)
 
 	password  string
 	lockedOut bool         // no request has had the password since it changed
@@ -249,6 +252,9 @@ func (c *remoteCluster) serve(conn remoteConn, q remote.Request, responseLost bo
 	}
 	for _, m := range batch.Messages {
 		c.store(conn.from, m, responseLost)
+		if id, err := check.MessageID(m.Payload); err == nil && c.arrived != nil {
+			c.arrived(id)
+		}
 	}
 	return remote.Response{
 		Status: 202,
@@ -348,6 +354,10 @@ func (c remoteConn) Prepare(q remote.Request) (do func() (remote.Response, error
 		if cancelled.WaitUntil(c.env.Now().Add(w.Duration(time.Millisecond, latency))) {
 			c.far.serve(c, q, false) // it arrives, but its sender has chosen not to wait
 			return remote.Response{}, &remote.Failure{Class: remote.Unavailable, TimedOut: true}
+		}
+		if c.far.unreachable {
+			c.far.troubledAt[c.from] = w.Now()
+			return remote.Response{}, &remote.Failure{Class: remote.Unavailable}
 		}
 		if c.far.stopping || !c.far.attached() || !percent(w, c.far.failures) {
 			r := c.far.serve(c, q, false)

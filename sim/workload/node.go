@@ -141,7 +141,7 @@ func (n *node) unsynced(u sim.Unsynced) {
 // wallShift returns how far a power loss may shift a wall clock. The shifts add up, and a run with
 // restores has too many of them for the slack of a delay.
 func (p *plan) wallShift() time.Duration {
-	if p.hasRestores() {
+	if p.hasRestores() || p.Scripted {
 		return 0
 	}
 	return time.Second

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testutil/testsize"
+	"narad/sim/point"
 )
 
 // The list of points matches the source. Otherwise nobody would notice that a new point is never
@@ -39,6 +41,7 @@ func TestPointsAreListed(t *testing.T) {
 		}
 		return nil
 	}))
+	require.Equal(t, slices.Sorted(maps.Keys(found)), point.Names(), "update sim/point/points.txt")
 	for _, p := range Points() {
 		require.True(t, found[p], "no code has the point %q: remove it from points.go", p)
 	}

@@ -11,6 +11,7 @@ import (
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"
+	script "narad/sim/scenario"
 	"narad/sim/shrink"
 )
 
@@ -77,6 +78,7 @@ type Options struct {
 	Log      io.Writer // receives a human-readable event log; may be nil
 	Record   bool      // keep the choices and client calls in the result
 
+	play      *script.Run         // see Playing
 	hang      func(report string) // see sim.Options.Hang
 	unordered bool                // gives the ordered profiles an ordinary topic, to test their checker
 }
@@ -186,7 +188,12 @@ func Run(o Options) Result {
 	r.watch.begin(r)
 	r.w.Logf("seed %d: %s", o.Seed, drawn)
 
-	res := r.result(o, r.excuse(r.drive()))
+	var res Result
+	if o.play != nil {
+		res = r.result(o, r.play(o.play))
+	} else {
+		res = r.result(o, r.excuse(r.drive()))
+	}
 	res.Plan = drawn
 	res.Used = r.used(o.policy())
 	res.PlanChoices = r.planned
@@ -197,7 +204,12 @@ func Run(o Options) Result {
 	return res
 }
 
-func (o Options) policy() sim.Policy { return o.Limits.policy(policyOf(o.Seed, o.Profile)) }
+func (o Options) policy() sim.Policy {
+	if o.play != nil {
+		return scenarioPolicy(o.Seed)
+	}
+	return o.Limits.policy(policyOf(o.Seed, o.Profile))
+}
 
 // newRun draws the plan of a run, and starts nothing.
 func newRun(o Options) *run {
@@ -237,7 +249,9 @@ func newRun(o Options) *run {
 	r.deliveries.Now, r.leading = w.Now, map[*node]int{}
 	r.counted = append(r.counted, r.deliveries.Checks, r.disks.Checks)
 
-	if o.Profile == LongProfile {
+	if o.play != nil {
+		r.plan = scenarioPlan(o.play.Scenario)
+	} else if o.Profile == LongProfile {
 		r.plan = calmPlan(10 * time.Minute)
 	} else {
 		r.plan = planFor(w, o.Seed, policy, cmp.Or(o.Profile, NodeProfile))
@@ -275,6 +289,11 @@ func (r *run) drive() error {
 	if err := r.w.Run(r.watch.limit(limit)); err != nil || r.over {
 		return err
 	}
+	return r.finalChecks()
+}
+
+// finalChecks runs once single nodes are drained.
+func (r *run) finalChecks() error {
 	if err := r.checkCopies(); err != nil {
 		return err
 	}

@@ -355,6 +355,12 @@ func (c *consumer) retry(h held) bool {
 
 // apply sends an extension, or any kind of nack or release, for one message.
 func (c *consumer) apply(h held, a private.Action) {
+	op := c.intend(&h, a)
+	c.settle(h, op, func(q queue, topic string, h inflight.Handle) error { return q.Apply(topic, h, a) })
+}
+
+// intend tells the checkers of such a call, and returns what it is to a history.
+func (c *consumer) intend(h *held, a private.Action) model.CopyOp {
 	op := model.OpNack
 	if a.Op == private.OpExtend {
 		op = model.OpExtend
@@ -362,9 +368,7 @@ func (c *consumer) apply(h held, a private.Action) {
 	h.needsSetting = a.For > 0 || a.Op == private.OpNackAfter || a.Op == private.OpReleaseAfter ||
 		a.Op == private.OpReject
 	c.node.run.messages.Intends(h.handle.Nonce, a)
-	c.settleAll([]held{h}, op, func(q queue, topic string, handles []inflight.Handle) []error {
-		return []error{q.Apply(topic, handles[0], a)}
-	})
+	return op
 }
 
 // startTracked starts the tasks that only a run with tracked topics has. In a cluster they roam.

@@ -90,10 +90,13 @@ client, server/offline/repair, server/daemon, internal/version < cmd/narad # the
 
 env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them
-env, sim/disk < sim # the kernel knows no engine, so it cannot favour one
+NONE < sim/point, sim/internal/spell # they hold only names
+env, sim/disk, sim/point, sim/internal/spell < sim # the kernel knows no engine, so it cannot favour one
 sim < sim/shrink # the kernel's tools know no engine
 internal/metastore, sim < sim/quorum # the Raft model knows no engine
 cluster/node, sim/quorum < sim/simcluster # a test cluster includes no checker
+engine, sim < sim/scenario # the language runs nothing
+sim/scenario < sim/workload # which plays it
 NONE < sim/model # the reference queue shares no code with the real one
 cluster/node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
 sim/quorum, sim/check, sim/shrink < sim/workload # production never imports workloads

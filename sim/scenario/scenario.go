@@ -1,0 +1,144 @@
+// Package scenario is the language of "narad-sim run". It parses a scenario file, compares runs
+// with its expect lines, and tabulates their outcomes. Package workload plays the steps.
+// docs/guides/scenarios.md introduces the language. This package is not a stable API.
+//
+// Script libraries such as rsc.io/script parse each line as they run it, in a real directory. A
+// scenario has to be known in full before its first step, because its topics and faults select the
+// checkers, and it then runs hundreds of times.
+package scenario
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/sim"
+)
+
+// Scenario is a parsed file. Runs only read it, so they can share it.
+type Scenario struct {
+	File    string
+	Nodes   int
+	Seeds   int // how many to run by default
+	Storage Storage
+	Steps   []*Step
+	Topics  []*Step // the step that first creates each topic
+	Sweep   *Step   // the fault that is aimed at each operation in turn, or nil
+
+	produced map[string]*Step // the first produce of each message
+	messages []string         // in that order
+}
+
+// Storage holds the settings of every node. See [engine.Options].
+type Storage struct {
+	CommitInterval, TickInterval, IdleAfter time.Duration
+	SegmentBytes, WALSegmentBytes           int64
+	LedgerEntries                           int
+	Zstd, Preallocate                       bool
+}
+
+// Step is one line that does something. Its word determines which fields are set.
+type Step struct {
+	Line       int
+	Text       string // as written, without its comment
+	Word       string
+	Background bool
+
+	Topic    string
+	Messages []string
+	Nodes    []Node
+	Via      []Node // at most one
+	Count    int
+	Duration time.Duration
+
+	Spec   engine.TopicSpec
+	Parent string
+	Remote bool // the step is about another cluster
+
+	Attributes
+	Wait, Timeout, Visibility time.Duration
+	Delivery                  int // which delivery of a message to settle, from 1; 0: the latest
+
+	Aim          *Aim // nil for a fault that strikes at once
+	Torn, OneWay bool
+	Fault        sim.Fault
+	Calls        Calls // those that a failing disk fails
+
+	expects []*expectation
+}
+
+// Attributes are what a produce says about its messages.
+type Attributes struct {
+	Key       string
+	Partition int32 // or engine.AnyPartition
+	Delay     time.Duration
+	WithID    bool
+	Size      int
+}
+
+// Node selects nodes at the moment when its step runs.
+type Node struct {
+	Role  Role
+	Index int        // of a Named node, from 0
+	Of    engine.Key // for Owner and Other
+}
+
+// Role is a way to select nodes.
+type Role int
+
+// The roles.
+const (
+	Named  Role = iota
+	All         // every node
+	Leader      // of the metadata
+	Owner       // of a partition, or the leader of its replicas
+	Other       // the first running node that is not the Owner
+)
+
+// Has reports whether some step has one of the words.
+func (s *Scenario) Has(words ...string) bool {
+	return slices.ContainsFunc(s.Steps, func(st *Step) bool { return slices.Contains(words, st.Word) })
+}
+
+// Topic returns the step that first creates a topic, or nil.
+func (s *Scenario) Topic(name string) *Step {
+	for _, t := range s.Topics {
+		if t.Topic == name {
+			return t
+		}
+	}
+	return nil
+}
+
+// Horizon returns the longest time for which a lease and a delay or pause can hide a message.
+func (s *Scenario) Horizon() time.Duration {
+	var lease, delay, childDelay time.Duration
+	for _, st := range s.Steps {
+		lease = max(lease, st.Spec.Visibility, st.Visibility)
+		if st.Parent != "" {
+			childDelay = max(childDelay, st.Delay)
+		} else {
+			delay = max(delay, st.Delay)
+		}
+		for _, pause := range st.Spec.Backoff {
+			delay = max(delay, pause)
+		}
+	}
+	return lease + delay + childDelay
+}
+
+// Error is a mistake in a scenario file.
+type Error struct {
+	File string
+	Line int
+	Text string
+	Err  error
+}
+
+func (e *Error) Error() string {
+	return fmt.Sprintf("%s:%d: %v\n    %s", e.File, e.Line, e.Err, e.Text)
+}
+
+// Mistake returns the error for a step that turns out to be invalid when it runs.
+func (s *Scenario) Mistake(st *Step, err error) error { return &Error{s.File, st.Line, st.Text, err} }

@@ -1,0 +1,180 @@
+package scenario_test
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/testutil/testsize"
+	"narad/sim/scenario"
+	"narad/sim/workload"
+)
+
+var update = flag.Bool("update", false, "rewrite the reference page")
+
+// explore runs a scenario whose lines may also be separated by "; ".
+func explore(text string, seeds int) (*scenario.Table, error) {
+	s, err := scenario.Parse("f", strings.ReplaceAll(text, "; ", "\n"))
+	if err != nil {
+		return nil, err
+	}
+	return s.Explore(1, seeds, func(r *scenario.Run) bool {
+		workload.Run(workload.Playing(r))
+		return true
+	})
+}
+
+func findings(t *testing.T, text string, seeds int) (all string) {
+	t.Helper()
+	table, err := explore(text, seeds)
+	require.NoError(t, err)
+	for _, f := range table.Findings() {
+		all += f.Kind + ": " + f.Detail + "\n"
+	}
+	return all
+}
+
+func read(t *testing.T, name string) string {
+	text, err := os.ReadFile(name)
+	require.NoError(t, err)
+	return string(text)
+}
+
+// contradict returns an expect line that cannot hold if the given one does.
+func contradict(line string) string {
+	opposites := map[string]string{
+		"delivered": "not-delivered", "only": "not-delivered", "order": "not-delivered",
+		"not-delivered": "delivered", "within": "after", "after": "within",
+	}
+	words := strings.Fields(line)
+	if words[1] = opposites[words[1]]; words[1] == "" {
+		return "expect not-held"
+	}
+	return strings.Join(words, " ")
+}
+
+// Every shipped scenario passes, and fails at each expect line that is contradicted.
+func TestExamples(t *testing.T) {
+	files, err := filepath.Glob("../../docs/examples/scenarios/*.txt")
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+	pages := read(t, "../../docs/reference/delivery.md") + read(t, "../../docs/guides/scenarios.md")
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			require.True(t, strings.Contains(pages, "scenarios/"+filepath.Base(file)), "no page links to it")
+			text, seeds := read(t, file), testsize.Pick(2, 2, 10, 500)
+			if strings.Contains(text, "expect sometimes") {
+				seeds += 15
+			}
+			require.Empty(t, findings(t, text, seeds))
+
+			lines, changed := strings.Split(text, "\n"), 0
+			for i, line := range lines {
+				if strings.HasPrefix(line, "expect ") {
+					lines[i] = contradict(line)
+					changed++
+				}
+			}
+			require.Positive(t, changed)
+			found := findings(t, strings.Join(lines, "\n"), 1)
+			require.Equal(t, changed, strings.Count(found, " does not hold: "), found)
+		})
+	}
+}
+
+// These cover the words and flags that no example has.
+func TestWords(t *testing.T) {
+	for _, text := range []string{
+		"topic t; fill-disk; produce t a --size 100000; expect unavailable; heal; sleep 10s; produce t b; expect ok",
+		"topic t; produce t a; purge t; produce t b; drain t; expect only b; delete t; produce t c; expect refused",
+		"topic t; stop; produce t a; expect down; restart; ack a; expect not-held",
+		"topic t; pause 3s; produce t a; expect after 3s",
+		"topic t --tracked; produce t a --delay 1m; sleep 2s; stop; skew +1h; restart; consume t; expect only a",
+		"topic t --tracked; produce t a; consume t; release a; consume t; expect only a#1; " +
+			"nack a --delay 3s; consume t; expect only a#2; expect after 2.9s",
+		"topic d; topic t --max-deliveries 5 --dead-letter d; produce t a; consume t; reject a; sleep 1s; " +
+			"redrive d; drain t; expect only a",
+		"storage --zstd --segment-bytes 4096; topic t --delete-acked; produce t m1..m9 --size 3000; " +
+			"power-loss at remove of *.log; drain t; restart; drain t; expect nothing",
+		"topic t --durable-leases; produce t a; consume t; sleep 2s; power-loss; restart; ack a; expect ok",
+		"nodes 3; topic t; topic c --parent t --delay 2s; produce t a; drain c; expect only a; expect after 1.9s",
+	} {
+		require.Empty(t, findings(t, text, 1), text)
+	}
+}
+
+func TestFailures(t *testing.T) {
+	for text, want := range map[string]string{
+		`crash at "wal: torn tail cut, not synced"; produce t a`: "line 2 never fired",
+		"crash at sync of *.wall; produce t a":                   "1 × sync of ingress/produce/*.wal",
+		"crash at each rename of nothing; produce t a":           "line 2 never fired",
+		"fail-disk --file nothing; produce t a":                  "line 2 never fired",
+		"sleep 5s; power-loss --torn":                            "line 3 never fired",
+		"crash; crash":                                           "n1 was not running",
+		"produce t a; drain t; expect sometimes nothing":         "line 4 never holds",
+		"produce t a b; drain t; expect only a":                  "but got: a b",
+		"produce t a b; drain t; expect order b a":               "but got: a b",
+		"produce t a; drain t; expect delivered a a":             "but got: a",
+		"crash; drain t; expect nothing":                         "but got: down",
+	} {
+		require.Contains(t, findings(t, "topic t; "+text, 1), want, text)
+	}
+}
+
+func TestMistakes(t *testing.T) {
+	for line, want := range map[string]string{
+		"powerloss": `did you mean "power-loss"?`,
+		"kill":      `did you mean "crash"?`,
+		`crash at "wal: batch writen not synced"`: `did you mean "wal: batch written, not synced"?`,
+		"crash at 2nd fsync of *.wal":             `did you mean "sync"?`,
+		"crash n2":                                `"nodes 3"`,
+		"consume order":                           `did you mean "orders"?`,
+		"consume orders --wiat 1s":                `did you mean "--wait"?`,
+		"consume orders --partition 1":            "no partition 1",
+		"ack frist":                               `did you mean "first"?`,
+		"sleep 5":                                 "not a duration",
+		"sleep":                                   "sleep DURATION",
+		"nodes 3":                                 "before the first step",
+		"expect deliverd first":                   `did you mean "delivered"?`,
+		"expect only first":                       "must follow a consume",
+		"produce orders first --key k":            "flags of line 2",
+		"produce orders second --delay 1s":        "tracked",
+	} {
+		_, err := explore("topic orders; produce orders first; "+line, 1)
+		require.ErrorContains(t, err, "f:3: ", line)
+		require.ErrorContains(t, err, want)
+	}
+}
+
+// A sweep shows where the outcome flips, and each of its runs can be replayed.
+func TestSweep(t *testing.T) {
+	table, err := explore("topic t; crash before each operation of *.wal; produce t a; restart; drain t", 2)
+	require.NoError(t, err)
+	var out strings.Builder
+	table.Write(&out, func(r *scenario.Run) string { return fmt.Sprint(r.Seed, r.Nth) })
+	require.Regexp(t, `A +2  line 5, drain t: nothing\n +\$ 1 1\nB +2  line 5, drain t: a\n`, out.String())
+	require.Regexp(t, `\n  1st write of \S+ +A:2 .*\n> 1st sync of \S+ +B:2 `, out.String())
+
+	for _, r := range table.Runs {
+		again := &scenario.Run{Scenario: r.Scenario, Seed: r.Seed, Nth: r.Nth}
+		o := workload.Playing(again)
+		o.Log = &out
+		require.Positive(t, workload.Run(o).Operations)
+		require.Equal(t, r.Transcript(), again.Transcript())
+	}
+}
+
+func TestReferencePage(t *testing.T) {
+	const file, heading = "../../docs/reference/scenarios.md", "\n## Words\n"
+	prose, _, _ := strings.Cut(read(t, file), heading)
+	want := prose + heading + "\n`narad-sim run --help` prints this too.\n\n```text\n" + scenario.Reference() + "```\n"
+	if *update {
+		require.NoError(t, os.WriteFile(file, []byte(want), 0o644))
+	}
+	require.Equal(t, want, read(t, file), "run make reference")
+}

@@ -1,0 +1,232 @@
+package scenario
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"narad/engine"
+	"narad/sim"
+	"narad/sim/internal/spell"
+)
+
+// word describes the lines that begin with it. This table drives both the parser and [Reference].
+type word struct {
+	name  string
+	args  string // see parser.argument; brackets make one optional, and dots repeat it
+	kind  kind
+	about string
+	flags func(*parser, *pflag.FlagSet, *Step)
+}
+
+type kind int
+
+const (
+	setting kind = iota // applies to the whole file
+	request             // goes to one node
+	fault               // can be aimed
+	control
+)
+
+var words = []word{
+	{"nodes", "COUNT", setting, "Run a cluster, whose nodes are n1, n2 and so on. The default is one node.", nil},
+	{"seeds", "COUNT", setting, "Run this many seeds, unless the command line has --seeds.", nil},
+	{"storage", "", setting, "Change the storage settings of every node.", storageFlags},
+
+	{"topic", "NAME", request, "Create a topic.", topicFlags},
+	{"produce", "TOPIC MESSAGE...", request,
+		"Send messages, in one batch for each 100. Naming a message again is a retry.", produceFlags},
+	{"consume", "TOPIC [COUNT]", request,
+		"Lease messages until there are COUNT (default 1), or the wait is over.", consumeFlags},
+	{"ack", "MESSAGE...", request, "Ack messages, one after another.", settleFlags},
+	{"nack", "MESSAGE...", request, "Give messages back as failed.", nackFlags},
+	{"release", "MESSAGE...", request, "Give messages back without a failure.", nackFlags},
+	{"reject", "MESSAGE...", request, "Send messages to the dead-letter topic.", settleFlags},
+	{"extend", "MESSAGE...", request, "Renew the leases of messages.", extendFlags},
+	{"drain", "TOPIC", request, "Consume and ack until nothing more comes.", drainFlags},
+	{"redrive", "TOPIC", request, "Send a topic's dead letters back to where they failed.", nil},
+	{"grow", "TOPIC COUNT", request, "Raise a topic's number of partitions to COUNT.", nil},
+	{"purge", "TOPIC", request, "Remove all messages of a topic.", nil},
+	{"delete", "TOPIC", request, "Delete a topic.", nil},
+	{"move", "TOPIC NODE", request, "Begin to move a partition to a node.", moveFlags},
+
+	{"crash", "[NODE...]", fault, "Kill the process. What it has written stays in the page cache.", nil},
+	{"power-loss", "[NODE...]", fault,
+		"Kill the process. Each seed keeps another part of what was not synced.", powerFlags},
+	{"stop", "[NODE...]", fault, "Stop the process gracefully.", nil},
+	{"lose-disk", "[NODE...]", fault, "Cut the power, and replace the disk with an empty one.", nil},
+	{"fail-disk", "[NODE...]", fault,
+		"Fail file operations until heal. If aimed at an operation, fail only that one.", failFlags},
+	{"fill-disk", "[NODE...]", fault, "Leave no free space until heal.", nil},
+	{"slow-disk", "[NODE...] DURATION", fault,
+		"Make each sync take this long until heal. If aimed at an operation, delay only that one.", nil},
+	{"cut", "[NODE...]", fault,
+		"Cut the first node off from the others named, or else from all, until heal.", cutFlags},
+	{"pause", "[NODE...] DURATION", fault, "Freeze the process for this long. The scenario goes on.", nil},
+	{"skew", "[NODE...] OFFSET", fault, "Step the wall clock, such as by +1h or -5m.", nil},
+
+	{"restart", "[NODE...]", control,
+		"Start the nodes that are down. If none is, or a running one is named, stop it gracefully first.", nil},
+	{"heal", "", control, "End all cuts and disk faults. Nodes that are down stay down.", nil},
+	{"sleep", "DURATION", control, "Let virtual time pass.", nil},
+	{"wait", "", control, "Wait for the steps that end in &, and up to a minute for aimed faults to fire.", nil},
+}
+
+// synonyms are what people try first.
+var synonyms = map[string]string{
+	"kill": "crash", "start": "restart", "reboot": "restart", "partition": "cut", "isolate": "cut",
+	"wipe": "lose-disk", "send": "produce", "pub": "produce", "publish": "produce", "sub": "consume",
+	"receive": "consume", "freeze": "pause", "clock": "skew", "set": "storage", "assert": "expect",
+	"cluster": "nodes", "disk-full": "fill-disk", "full-disk": "fill-disk", "create": "topic",
+}
+
+func lookUp(name string) (word, error) {
+	names := []string{"expect"}
+	for _, w := range words {
+		if w.name == name {
+			return w, nil
+		}
+		names = append(names, w.name)
+	}
+	if meant, found := synonyms[name]; found {
+		return word{}, fmt.Errorf("unknown word %q; did you mean %q?", name, meant)
+	}
+	return word{}, fmt.Errorf(`%w ("narad-sim run --help" lists them)`, spell.Check("word", name, names))
+}
+
+func (w word) usage() string { return strings.TrimSpace(w.name + " " + w.args) }
+
+func (w word) flagSet(p *parser, st *Step) *pflag.FlagSet {
+	f := pflag.NewFlagSet(w.name, pflag.ContinueOnError)
+	f.SortFlags = false
+	if w.flags != nil {
+		w.flags(p, f, st)
+	}
+	return f
+}
+
+func storageFlags(p *parser, f *pflag.FlagSet, _ *Step) {
+	s := &p.Storage
+	f.DurationVar(&s.CommitInterval, "commit-interval", s.CommitInterval, "how often acks are synced")
+	f.DurationVar(&s.TickInterval, "tick-interval", s.TickInterval, "how often acks go to the page cache")
+	f.DurationVar(&s.IdleAfter, "idle-after", s.IdleAfter, "when an unused partition is closed")
+	f.Int64Var(&s.SegmentBytes, "segment-bytes", s.SegmentBytes, "size of a partition's files")
+	f.Int64Var(&s.WALSegmentBytes, "wal-segment-bytes", s.WALSegmentBytes, "size of the WAL's files")
+	f.BoolVar(&s.Preallocate, "wal-prealloc", s.Preallocate, "preallocate the WAL's files")
+	f.IntVar(&s.LedgerEntries, "ledger-entries", s.LedgerEntries, "delayed messages kept in memory")
+	f.BoolVar(&s.Zstd, "zstd", s.Zstd, "compress the partitions' logs")
+}
+
+func topicFlags(p *parser, f *pflag.FlagSet, st *Step) {
+	s := &st.Spec
+	f.IntVar(&s.Partitions, "partitions", 1, "number of partitions")
+	f.IntVar(&s.Replicas, "replicas", 1, "copies of each message, 1 or 3")
+	f.DurationVar(&s.Visibility, "visibility", 30*time.Second, "length of a lease")
+	f.DurationVar(&s.Retention, "retention", 0, "how long messages are kept, at least 1h (default forever)")
+	f.IntVar(&s.MaxInFlight, "max-in-flight", 1024, "leases per partition")
+	f.IntVar(&s.MaxAckedAhead, "max-acked-ahead", 1024, "acks above an unacked message")
+	f.BoolVar(&s.DeleteAcked, "delete-acked", false, "free the space of acked messages")
+	f.BoolVar(&s.Tracked, "tracked", false, "allow IDs and delays, and count deliveries")
+	f.DurationSliceVar(&s.Backoff, "backoff", nil, "`pauses` after failures, such as 1s,1m")
+	f.IntVar(&s.MaxDeliveries, "max-deliveries", 0, "failures that make a dead letter")
+	f.Func("dead-letter", "the `topic` for dead letters", p.topicInto(&s.DeadLetterTopic))
+	f.DurationVar(&s.DedupWindow, "dedup-window", 0, "how long an ID is remembered (default 10m)")
+	f.IntVar(&s.DedupRecords, "dedup-records", 0, "and for how many records (default 100000)")
+	f.BoolVar(&s.DurableLeases, "durable-leases", false, "keep leases through a crash")
+	f.BoolVar(&s.Ordered, "ordered", false, "deliver each key in order")
+	f.Func("parent", "copy the messages of this `topic`", p.topicInto(&st.Parent))
+	f.DurationVar(&st.Delay, "delay", 0, "with --parent: copy them this much later")
+	f.BoolVar(&st.Remote, "remote", false, "with --parent: the topic is in another cluster")
+}
+
+func produceFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	f.StringVar(&st.Key, "key", "", "the messages' key")
+	f.Int32Var(&st.Partition, "partition", engine.AnyPartition, "their partition, from 0; -1 is any")
+	f.DurationVar(&st.Delay, "delay", 0, "deliver them this much later")
+	f.BoolVar(&st.WithID, "with-id", false, "use each name as an ID, so that a retry is recognized")
+	f.IntVar(&st.Size, "size", 0, "pad each to this many bytes")
+	f.DurationVar(&st.Timeout, "timeout", time.Minute, "when the client gives up")
+}
+
+func consumeFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	f.DurationVar(&st.Wait, "wait", 5*time.Second, "how long to wait in all")
+	f.Int32Var(&st.Partition, "partition", engine.AnyPartition, "ask only this partition; -1 is any")
+	f.DurationVar(&st.Visibility, "visibility", 0, "length of the leases, in a tracked topic")
+}
+
+func drainFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	f.DurationVar(&st.Wait, "wait", 0, "the silence that ends it (default: outlast all leases and delays)")
+}
+
+func settleFlags(p *parser, f *pflag.FlagSet, st *Step) {
+	f.IntVar(&st.Delivery, "delivery", 0, "use the handle of the nth delivery (default: the latest)")
+	f.Func("topic", "count only deliveries from this `topic`", p.topicInto(&st.Topic))
+}
+
+func nackFlags(p *parser, f *pflag.FlagSet, st *Step) {
+	f.DurationVar(&st.Delay, "delay", 0, "pause before the next delivery, in a tracked topic")
+	settleFlags(p, f, st)
+}
+
+func extendFlags(p *parser, f *pflag.FlagSet, st *Step) {
+	f.DurationVar(&st.Visibility, "visibility", 0, "the new length, in a tracked topic")
+	settleFlags(p, f, st)
+}
+
+func moveFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	f.Int32Var(&st.Partition, "partition", 0, "the partition (default 0)")
+}
+
+func powerFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	f.BoolVar(&st.Torn, "torn", false, "always keep only some of the 512-byte sectors of a write")
+}
+
+var diskErrors = map[string]sim.Fault{
+	"eio": sim.FailEIO, "enospc": sim.FailNoSpace, "short-write": sim.ShortWrite,
+	"sync-lost": sim.SyncLost, "fsyncgate": sim.SyncVisible,
+}
+
+func failFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	st.Fault = sim.FailEIO
+	f.Func("op", "fail only this `operation`, such as sync or read", st.Calls.setOp)
+	f.Func("file", "fail only on this `file`", st.Calls.setFile)
+	f.Func("error", "the `kind`: eio (default), enospc, short-write, sync-lost or fsyncgate",
+		func(name string) error {
+			st.Fault = diskErrors[name]
+			return spell.Check("error", name, slices.Sorted(maps.Keys(diskErrors)))
+		})
+}
+
+func cutFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	f.BoolVar(&st.OneWay, "one-way", false, "drop only what the first node sends")
+	f.BoolVar(&st.Remote, "remote", false, "cut off the cluster of the remote child instead")
+}
+
+var headings = [...]string{
+	setting: "Settings",
+	request: "Requests. Each takes --via NODE, and otherwise goes to any healthy node.",
+	fault:   `Faults. Each may end in an aim: at|before [2nd|each] "POINT" | OPERATION [of FILE]`,
+	control: "Recovery and time",
+}
+
+// Reference describes every word and its flags, as plain text.
+func Reference() string {
+	var b strings.Builder
+	for i, w := range words {
+		if i == 0 || w.kind != words[i-1].kind {
+			fmt.Fprintf(&b, "%s\n\n", headings[w.kind])
+		}
+		flags := w.flagSet(newParser(""), &Step{}).FlagUsages()
+		fmt.Fprintf(&b, "  %s\n    %s\n%s\n", w.usage(), w.about, strings.ReplaceAll(flags, " (default [])", ""))
+	}
+	b.WriteString(`Expectations, about the last request or restart. "expect sometimes ..." needs only one run.` + "\n\n")
+	for _, c := range claims {
+		fmt.Fprintf(&b, "  expect %-26s%s\n", c.name+" "+c.args, c.about)
+	}
+	fmt.Fprintf(&b, "  expect %-26s%s\n", "STATUS [or STATUS]...", strings.Join(statuses, ", "))
+	return b.String()
+}

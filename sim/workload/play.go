@@ -1,0 +1,424 @@
+package workload
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/env"
+	"narad/internal/record"
+	"narad/sim"
+	"narad/sim/check"
+	script "narad/sim/scenario"
+)
+
+// The files play*.go run a scenario file on the nodes, clients and checkers of the random profiles.
+
+// Playing returns the options that play a scenario, and record what happens in r.
+func Playing(r *script.Run) Options { return Options{Seed: r.Seed, play: r} }
+
+// scenarioPlan returns a plan in which nothing goes wrong by itself. Its periods start no tasks
+// here. They only tell the clients which errors to allow.
+func scenarioPlan(s *script.Scenario) plan {
+	p := plan{
+		Machines: s.Nodes, Latency: calm(), SharedReads: true, Scripted: true,
+		Interval: s.Storage.CommitInterval, Tick: s.Storage.TickInterval, IdleAfter: s.Storage.IdleAfter,
+		Segment: s.Storage.SegmentBytes, WALSegment: s.Storage.WALSegmentBytes,
+		Preallocate: s.Storage.Preallocate,
+	}
+	if s.Storage.Zstd {
+		p.Codec = record.CodecZstd
+	}
+	if s.Nodes > 1 {
+		p.Cluster = &clusterPlan{Net: healthyNet, Lag: 10 * time.Millisecond}
+	}
+	if s.Has("fail-disk", "fill-disk") {
+		p.FaultGap = time.Second
+	}
+	if s.Has("purge", "delete", "grow", "lose-disk") {
+		p.Churn = time.Second
+	}
+	for _, t := range s.Topics {
+		if t.Remote {
+			p.Cluster.Features = []feature{remoteChild}
+			continue
+		}
+		p.Topics = append(p.Topics, t.Spec)
+		p.Retention = max(p.Retention, t.Spec.Retention)
+		p.Reclaim = p.Reclaim || t.Spec.DeleteAcked
+		if t.Spec.Tracked {
+			p.Tracked.Entries = s.Storage.LedgerEntries
+		}
+	}
+	return p
+}
+
+// player is the state of a run that plays a scenario.
+type player struct {
+	*run
+	out       *script.Run
+	endedAt   time.Duration // when the last step was over
+	startedAt env.Instant   // when a node last booted
+
+	// referee judges the run if the nodes' checkers cannot, and is nil otherwise.
+	referee  *referee
+	children map[string]*check.Children // by parent
+
+	numbers map[string]int   // of the messages, by name
+	sent    []engine.Message // by number
+	leases  map[string][]*lease
+	shipped []script.Delivery // to the remote child, since it was last drained
+
+	aims     []*aim
+	failures []*diskFailure
+	tearing  map[*node]*script.Result // the power loss that is about to tear a write
+	isolated map[*node]bool
+	striking *env.Group // the parts of faults that take time
+	losing   int        // disks that are about to be replaced
+	lost     bool       // some disk has been
+	// These end the faults, and the excuses that outlast them.
+	onHeal, atEnd []func()
+}
+
+// play runs a scenario and then the final checks.
+func (r *run) play(out *script.Run) error {
+	*out = script.Run{Scenario: out.Scenario, Seed: out.Seed, Nth: out.Nth}
+	out.Results = map[*script.Step]*script.Result{}
+	p := &player{
+		run: r, out: out, striking: r.e.NewGroup(),
+		children: map[string]*check.Children{}, numbers: map[string]int{}, leases: map[string][]*lease{},
+		tearing: map[*node]*script.Result{}, isolated: map[*node]bool{},
+	}
+	r.clients = r.e.NewGroup()
+	r.draining = true // which keeps the nodes and clients from adding faults of their own
+	p.setUp()
+	r.w.Go("client", p.script)
+	if out.Err = r.w.Run(0); out.Err == nil && !r.over {
+		out.Err = p.finalChecks()
+	}
+	if out.Err == nil && r.verdict.Unknown > 0 {
+		out.Err = errors.New("a history check timed out")
+	}
+	return out.Err
+}
+
+func (p *player) setUp() {
+	for i := range p.plan.Machines {
+		p.addNode(fmt.Sprint("n", i+1))
+	}
+	if p.plan.Cluster != nil {
+		p.formCluster().staying = true
+	}
+	if needsReferee(p.out.Scenario) {
+		p.referee = p.newReferee()
+	}
+	for _, n := range p.nodes {
+		n.blackBox = p.referee != nil
+		p.hook(n)
+	}
+	for _, t := range p.out.Topics {
+		p.followChildren(t.Topic)
+	}
+}
+
+// followChildren sets up the checks of a topic's children.
+func (p *player) followChildren(parent string) {
+	f := p.cluster
+	follow := func(part part) {
+		if p.referee == nil {
+			f.parts = append(f.parts, part)
+			f.check.Observe(part.Observer)
+		}
+	}
+	var local []string
+	for _, t := range p.out.Topics {
+		switch {
+		case t.Parent != parent:
+		case t.Remote:
+			follow(withRemoteChild(f))
+			far := f.far
+			far.parent, far.failures, far.proxied, far.latency = parent, 0, false, remoteLatency
+			far.arrived = func(id int) { p.shipped = append(p.shipped, script.Delivery{Name: p.out.Names[id]}) }
+		default:
+			local = append(local, t.Topic)
+		}
+	}
+	if local != nil && p.referee == nil {
+		c := check.NewChildren(f.check, parent, local)
+		p.children[parent] = c
+		follow(part{Observer: c.Observer(), pending: c.Pending})
+	}
+}
+
+func (p *player) script() {
+	p.start(p.nodes)
+	// Each seed meets the periodic work of the nodes in another phase.
+	p.e.Sleep(p.w.Duration(0, max(p.plan.Interval, time.Second)))
+	if p.referee == nil {
+		p.w.Go("watch", p.watchNodes)
+	}
+	for _, st := range p.out.Steps {
+		p.advanceAims(st)
+		p.w.Logf("scenario: line %d: %s", st.Line, st.Text)
+		res := &script.Result{At: p.w.Now().Sub(0)}
+		p.out.Results[st] = res
+		if st.Background {
+			p.clients.Go("client", func() { p.do(st, res) })
+		} else {
+			p.do(st, res)
+		}
+	}
+	p.clients.Wait()
+	p.endSweep()
+	p.awaitAims(p.aims)
+	p.disarm(func(*aim) bool { return true })
+	if p.over = p.out.Unchecked != ""; !p.over {
+		p.finish()
+	}
+	p.w.Stop()
+}
+
+// do plays one step.
+func (p *player) do(st *script.Step, res *script.Result) {
+	switch st.Word {
+	case "topic":
+		p.create(st, res)
+	case "produce":
+		p.produce(st, res)
+	case "consume":
+		p.consume(st, res)
+	case "drain":
+		p.drainTopic(st, res)
+	case "ack", "nack", "release", "reject", "extend":
+		p.settleNamed(st, res)
+	case "purge", "delete", "grow", "move", "redrive":
+		p.administer(st, res)
+	case "restart":
+		p.restart(st, res)
+	case "heal":
+		p.endFaults()
+	case "sleep":
+		p.e.Sleep(st.Duration)
+	case "wait":
+		p.clients.Wait()
+		p.awaitAims(p.aims)
+	default:
+		p.inject(st, res)
+	}
+	if len(res.Delivered) == 0 {
+		res.Took = p.since(res)
+	}
+}
+
+func (p *player) since(res *script.Result) time.Duration { return p.w.Now().Sub(0) - res.At }
+
+// within polls until done returns true, and reports whether it did so in time.
+func (p *player) within(limit time.Duration, done func() bool) bool {
+	for start := p.e.Now(); !done(); {
+		waited := p.e.Now().Sub(start)
+		if waited >= limit {
+			return false
+		}
+		p.e.Sleep(min(time.Millisecond+waited/16, 20*time.Millisecond+waited/256))
+	}
+	return true
+}
+
+// watchNodes runs the periodic checks, less often as a long sleep goes on.
+func (p *player) watchNodes() {
+	for {
+		p.e.Sleep(37*time.Millisecond + p.e.Now().Sub(0)/100)
+		p.checkNodes()
+	}
+}
+
+func (n *node) isDown() bool { return n.proc == nil || !n.proc.Alive() }
+
+func (n *node) isReady() bool { return n.inService() && (n.member == nil || n.member.Ready() == nil) }
+
+func (p *player) nodesThat(are func(*node) bool) []*node {
+	return slices.DeleteFunc(slices.Clone(p.nodes), func(n *node) bool { return !are(n) })
+}
+
+// selected returns the nodes that a step names.
+func (p *player) selected(list []script.Node) (nodes []*node) {
+	for _, s := range list {
+		var n *node
+		switch {
+		case s.Role == script.All || p.cluster == nil:
+			return p.nodes
+		case s.Role == script.Named:
+			n = p.nodes[s.Index]
+		case s.Role == script.Leader:
+			n = p.elected(func() *node { return p.cluster.named(p.cluster.quorum.Leader()) })
+		default:
+			n = p.elected(func() *node { return p.owner(s.Of) })
+		}
+		if s.Role == script.Other {
+			others := p.nodesThat(func(o *node) bool { return o != n })
+			n = others[max(0, slices.IndexFunc(others, (*node).inService))]
+		}
+		if !slices.Contains(nodes, n) {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
+}
+
+// elected waits for a role to be filled. If it stays vacant, a running node stands in.
+func (p *player) elected(holder func() *node) *node {
+	p.within(10*time.Second, func() bool { return holder() != nil })
+	return cmp.Or(holder(), p.nodes[max(0, slices.IndexFunc(p.nodes, (*node).inService))])
+}
+
+// owner returns the node that serves a partition, or nil.
+func (p *player) owner(key engine.Key) *node {
+	a := p.cluster.quorum.State().Placement(key.Topic).Of(key.Partition)
+	if a.Replicated() {
+		n, _ := p.cluster.replicas.leader(a.Group)
+		return n
+	}
+	return p.cluster.named(a.Owner)
+}
+
+// via returns the node for a request: the one that the step names, or one that a load balancer
+// would choose.
+func (p *player) via(st *script.Step) *node {
+	if st.Via != nil {
+		return p.selected(st.Via)[0]
+	}
+	healthy := func(n *node) bool { return n.isReady() && !n.m.Paused() && !p.isolated[n] }
+	for _, good := range []func(*node) bool{healthy, (*node).inService} {
+		if nodes := p.nodesThat(good); len(nodes) > 0 {
+			return pick(p.w, nodes...)
+		}
+	}
+	return p.nodes[0]
+}
+
+// restart first gives the faults that were aimed at earlier steps time to take a node down.
+func (p *player) restart(st *script.Step, res *script.Result) {
+	if !slices.ContainsFunc(p.nodes, (*node).isDown) {
+		p.awaitAims(slices.DeleteFunc(slices.Clone(p.aims), func(a *aim) bool { return a.steps < 2 }))
+	}
+	p.striking.Wait()
+	res.At = p.w.Now().Sub(0)
+	nodes := p.selected(st.Nodes)
+	if len(nodes) == 0 {
+		nodes = p.nodesThat((*node).isDown)
+	}
+	if len(nodes) == 0 {
+		nodes = p.nodes
+	}
+	for _, n := range nodes {
+		p.stop(n)
+	}
+	p.striking.Wait()
+	res.Status, res.Detail = p.start(nodes), "on "+namesOf(nodes)
+}
+
+// stop stops a node gracefully, or like a supervisor kills it if that takes too long.
+func (p *player) stop(n *node) {
+	p.within(time.Minute, func() bool { return n.isDown() || n.inService() })
+	if !n.isDown() && !n.stopGracefully() && !n.isDown() && !p.out.Has("slow-disk", "pause") {
+		p.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
+	}
+	n.m.CrashProcess()
+}
+
+// start boots nodes, and waits until they serve or have died again.
+func (p *player) start(nodes []*node) script.Status {
+	for _, n := range nodes {
+		n.boot()
+	}
+	p.startedAt = p.w.Now()
+	status := script.OK
+	for _, n := range nodes {
+		p.within(time.Hour, func() bool { return n.isDown() || n.engine != nil })
+		p.awaitIfHealthy(func() bool { return n.isDown() || n.isReady() })
+		if n.engine == nil {
+			status = script.Failed
+		}
+	}
+	return status
+}
+
+// awaitIfHealthy waits for something that a cluster does by itself. If a fault may prevent that,
+// it waits only briefly.
+func (p *player) awaitIfHealthy(done func() bool) {
+	brief := p.e.Now().Add(5 * time.Second)
+	p.within(time.Minute, func() bool {
+		troubled := len(p.onHeal) > 0 || slices.ContainsFunc(p.nodes, (*node).isDown)
+		return done() || troubled && p.e.Now() > brief
+	})
+}
+
+// finish ends all faults and drains every topic, so that the checkers can tell what was lost.
+func (p *player) finish() {
+	p.w.Logf("scenario: over; healing and draining for the final checks")
+	p.endedAt = p.w.Now().Sub(0)
+	p.endFaults()
+	for _, n := range p.nodes {
+		for n.m.Paused() {
+			p.e.Sleep(time.Second)
+		}
+		if n.needsRestart() || n.blackBox && n.faulted {
+			n.m.CrashProcess()
+		}
+	}
+	p.start(p.nodesThat((*node).isDown))
+	callAll(p.atEnd)
+	if p.cluster != nil {
+		p.cluster.awaitReady()
+	}
+
+	limit := p.drainLimit(len(p.sent)) + p.out.Horizon()
+	for _, st := range p.out.Steps {
+		if st.Word == "skew" { // a delay waits for a clock that was set back
+			limit += st.Duration.Abs()
+		}
+	}
+	for start := p.e.Now(); ; p.e.Sleep(20*time.Millisecond + p.e.Now().Sub(start)/4) {
+		for _, spec := range p.plan.Topics {
+			st := &script.Step{Topic: spec.Name}
+			st.Partition = engine.AnyPartition
+			for p.e.Now().Sub(start) < 2*limit && p.sweep(st, &script.Result{}, 0) {
+			}
+		}
+		switch why := p.pending(); {
+		case why == "":
+			return
+		case p.e.Now().Sub(start) > 2*limit:
+			p.fail("INV-02", "not everything was delivered and acked %v after the scenario: %s", 2*limit, why)
+		}
+	}
+}
+
+// pending describes something that is still to be delivered and acked, or returns "".
+func (p *player) pending() string {
+	switch {
+	case p.referee != nil:
+		return p.referee.pending()
+	case p.cluster != nil:
+		return p.cluster.pending()
+	}
+	return p.undrained()
+}
+
+func (p *player) finalChecks() error {
+	switch {
+	case p.referee != nil:
+		return p.referee.finalChecks()
+	case p.cluster != nil:
+		return p.cluster.finalChecks()
+	}
+	return p.run.finalChecks()
+}
+
+// scenarioPolicy starves no task, so that the times in a scenario mean what they say.
+func scenarioPolicy(seed uint64) sim.Policy {
+	return sim.Policy{Kind: policyOf(seed, NodeProfile).Kind}
+}

@@ -1,0 +1,368 @@
+package workload
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"narad/env"
+	"narad/sim"
+	"narad/sim/check"
+	"narad/sim/disk"
+	script "narad/sim/scenario"
+)
+
+// aim is a scenario's fault. If its step has an Aim, it waits for a point or a file call.
+type aim struct {
+	*script.Step
+	res   *script.Result
+	nodes []*node // none: whichever gets there
+
+	left  int            // matches until it fires
+	seen  map[string]int // the points or calls of its kind so far
+	steps int            // those that have begun since, without other aimed faults
+	// These describe where it has fired. op is sim.OpAny except at a file call.
+	by *node
+	op sim.Op
+}
+
+// diskFailure fails some calls of a node until the next heal.
+type diskFailure struct {
+	*aim
+	node *node
+}
+
+func namesOf(nodes []*node) string {
+	var names []string
+	for _, n := range nodes {
+		names = append(names, n.name)
+	}
+	return strings.Join(names, ", ")
+}
+
+// inject strikes at once, or arms a fault.
+func (p *player) inject(st *script.Step, res *script.Result) {
+	a := &aim{Step: st, res: res, nodes: p.selected(st.Nodes), seen: map[string]int{}}
+	if st.Aim != nil {
+		if a.left = st.Aim.Nth; st == p.out.Sweep {
+			a.left = p.out.Nth
+		}
+		p.aims = append(p.aims, a)
+		return
+	}
+	if len(a.nodes) == 0 {
+		a.nodes = p.nodes
+	}
+	res.Detail = "on " + namesOf(a.nodes)
+	p.strike(a)
+	p.striking.Wait()
+}
+
+// hook shows a node's points, file calls and crashes to the faults.
+func (p *player) hook(n *node) {
+	n.m.Hold = func(point string) time.Duration {
+		for _, a := range slices.Clone(p.aims) {
+			if a.watches(n) && a.Aim.MatchesPoint(point) {
+				p.count(a, n, sim.OpAny, fmt.Sprintf("%q", point))
+			}
+		}
+		return 0
+	}
+	n.m.OnCall = func(op sim.Op, path string) {
+		if p.cluster != nil {
+			p.cluster.beforeFileCall(n, op, path)
+		}
+		p.beforeCall(n, op, path)
+	}
+	n.m.OnCrash = func(kind sim.CrashKind, lost disk.Report) {
+		n.crashed(kind, lost)
+		p.referee.mayUndo()()
+		if res := p.tearing[n]; res != nil && lost.TornWrites > 0 {
+			res.Missed = ""
+		}
+		delete(p.tearing, n)
+	}
+}
+
+func (a *aim) watches(n *node) bool {
+	return a.by == nil && (len(a.nodes) == 0 || slices.Contains(a.nodes, n))
+}
+
+func (a *aim) canFail(op sim.Op) bool { return a.Fault == sim.NoFault || a.Fault.Strikes(op) }
+
+func (p *player) beforeCall(n *node, op sim.Op, path string) {
+	for _, a := range slices.Clone(p.aims) {
+		switch anyFile := (script.Calls{Op: a.Aim.Calls.Op}); {
+		case a.Aim.Point != "" || !a.watches(n) || !a.canFail(op):
+		case a.Aim.Calls.Matches(op, path):
+			p.count(a, n, op, script.DescribeCall(op, path))
+		case anyFile.Matches(op, path):
+			a.seen[script.DescribeCall(op, path)]++
+		}
+	}
+	for _, f := range p.failures {
+		if f.node == n && f.Calls.Matches(op, path) && f.canFail(op) && n.m.Armed() == 0 {
+			f.res.Missed = ""
+			n.m.AimFault(f.Fault, op, anyPath)
+		}
+	}
+}
+
+// count notes that n is at a place that a is aimed at, and strikes if it is the right one.
+func (p *player) count(a *aim, n *node, op sim.Op, place string) {
+	a.seen[place]++
+	if a.left--; a.left > 0 {
+		return
+	}
+	p.aims = slices.DeleteFunc(p.aims, func(other *aim) bool { return other == a })
+	if a.by, a.op = n, op; len(a.nodes) == 0 {
+		a.nodes = []*node{n}
+	}
+	place = humanize.Ordinal(a.seen[place]) + " " + place
+	if a.Step == p.out.Sweep {
+		p.out.Struck = place
+	}
+	a.res.Detail = fmt.Sprintf("fired at %.3f on %s: %s", p.w.Now().Sub(0).Seconds(), n.name, place)
+	p.w.Logf("nemesis: line %d %s", a.Line, a.res.Detail)
+	p.strike(a)
+}
+
+// advanceAims runs before each step. A sweep covers one step, and the waiting that follows it.
+func (p *player) advanceAims(next *script.Step) {
+	for _, a := range slices.Clone(p.aims) {
+		if next.Aim == nil {
+			a.steps++
+		}
+		if a.Step == p.out.Sweep && a.steps > 1 && next.Word != "sleep" && next.Word != "wait" {
+			p.endSweep()
+		}
+	}
+}
+
+// endSweep ends a run whose sweep has passed the last operation.
+func (p *player) endSweep() {
+	if p.out.Sweep != nil && p.out.Struck == "" {
+		p.disarm(func(a *aim) bool { return a.Step == p.out.Sweep })
+		p.over = true
+		p.w.Stop()
+		p.e.NewWaiter().ParkUntil(env.Forever)
+	}
+}
+
+// awaitAims waits for faults to fire. A sweep would never run out of operations that way.
+func (p *player) awaitAims(aims []*aim) {
+	aims = slices.Clone(aims)
+	p.within(time.Minute, func() bool {
+		return !slices.ContainsFunc(aims, func(a *aim) bool { return a.by == nil && a.Aim.Nth > 0 })
+	})
+	p.striking.Wait()
+}
+
+// disarm gives up on some faults, and says what they have seen instead.
+func (p *player) disarm(which func(*aim) bool) {
+	const maxListed = 12
+	for _, a := range p.aims {
+		if !which(a) {
+			continue
+		}
+		a.res.Missed = "no node got there; the line must come before the step that it is to hit"
+		if len(a.seen) > 0 {
+			a.res.Missed = "after this line there were only:"
+		}
+		for _, place := range slices.Sorted(maps.Keys(a.seen))[:min(len(a.seen), maxListed)] {
+			a.res.Missed += fmt.Sprintf("\n%6d × %s", a.seen[place], place)
+		}
+		if a.Step == p.out.Sweep {
+			a.res.Missed += "\n\"each\" covers the next step; add a sleep after it to cover its background work"
+		}
+	}
+	p.aims = slices.DeleteFunc(p.aims, which)
+}
+
+// strike applies a fault. It may run in a task of a.by, and then does not return if that dies.
+func (p *player) strike(a *aim) {
+	if a.Word == "cut" {
+		p.cut(a)
+		return
+	}
+	hitsOneCall := a.op != sim.OpAny && (a.Word == "fail-disk" || a.Word == "slow-disk")
+	switch {
+	case a.Torn && a.Step != p.out.Sweep:
+		a.res.Missed = "no unsynced write spanned two sectors of 512 bytes; aim at a sync, and write more"
+	case a.Word == "fail-disk" && !hitsOneCall:
+		a.res.Missed = "no such file operation was made before the disk healed"
+	case (a.Word == "crash" || a.Word == "stop" || a.Word == "pause") && p.out.Sweep == nil:
+		if !slices.ContainsFunc(a.nodes, func(n *node) bool { return !n.isDown() }) {
+			a.res.Missed = namesOf(a.nodes) + " was not running"
+		}
+	}
+	for _, n := range a.nodes {
+		if n != a.by && !hitsOneCall {
+			p.strikeNode(a, n)
+		}
+	}
+	if a.by != nil {
+		p.strikeNode(a, a.by)
+	}
+}
+
+func (p *player) strikeNode(a *aim, n *node) {
+	switch a.Word {
+	case "crash":
+		a.kill(n, sim.ProcessCrash)
+	case "power-loss":
+		if a.Torn {
+			p.tearing[n] = a.res
+			n.m.TearNext()
+		}
+		a.kill(n, sim.PowerFailure)
+	case "stop":
+		p.striking.Go("operator", func() { p.stop(n) })
+	case "lose-disk":
+		p.noteLoss()
+		p.striking.Go("operator", func() { p.replaceDisk(n) })
+		a.kill(n, sim.PowerFailure)
+	case "fail-disk":
+		p.breakDisk(n, check.DiskFault)
+		if a.op != sim.OpAny {
+			n.m.AimFault(a.Fault, a.op, anyPath)
+		} else {
+			p.failures = append(p.failures, &diskFailure{a, n})
+		}
+	case "fill-disk":
+		p.breakDisk(n, check.DiskFull)
+		volume := n.m.Disk()
+		volume.SetCapacity(max(volume.Used(), 1))
+		p.onHeal = append(p.onHeal, func() { volume.SetCapacity(0) })
+	case "slow-disk":
+		p.slowDisk(a, n)
+	case "pause":
+		p.after(a.Duration, p.referee.mayUndo())
+		n.check.Paused(p.w.Now().Add(a.Duration))
+		n.m.Pause(a.Duration)
+	case "skew":
+		n.check.WallJumped(a.Duration)
+		n.m.JumpWall(a.Duration)
+	}
+}
+
+// kill ends n's process now, or during the call that it is beginning. Only a write that is not yet
+// synced can tear.
+func (a *aim) kill(n *node, kind sim.CrashKind) {
+	switch {
+	case n == a.by && a.op != sim.OpAny && !a.Aim.Before && !(a.Torn && a.op == sim.OpSync):
+		n.m.ArmCrash(kind, 1)
+	case kind == sim.ProcessCrash:
+		n.m.CrashProcess()
+	default:
+		n.m.PowerLoss()
+	}
+}
+
+func (p *player) after(d time.Duration, do func()) {
+	p.w.Go("nemesis", func() {
+		p.e.Sleep(d)
+		do()
+	})
+}
+
+// noteLoss decides whether the loss of a disk now is more than Narad recovers from by itself.
+func (p *player) noteLoss() {
+	switch f := p.cluster; {
+	case f == nil:
+		p.out.Unchecked = "the only disk was lost"
+	case p.losing > 0 || !f.allVote() || f.replicas != nil && p.lost && f.replicas.incomplete() != "":
+		p.out.Unchecked = "a second disk was lost before the first was replaced"
+	}
+	p.losing++
+	p.lost = true
+}
+
+func (p *player) replaceDisk(n *node) {
+	if p.cluster != nil {
+		p.cluster.wipe(n)
+	} else {
+		n.m.PowerLoss()
+		n.m.Wipe()
+		n.newChecker()
+	}
+	p.losing--
+	p.referee.diskLost()
+	p.hook(n)
+}
+
+// breakDisk tells the checkers of a disk fault. A failed WAL stays failed after a heal (WAL-11),
+// so its peers have an excuse until the scenario ends.
+func (p *player) breakDisk(n *node, cause check.Cause) {
+	n.faulted, n.failing = true, true
+	p.onHeal = append(p.onHeal, func() { n.failing = false })
+	p.atEnd = append(p.atEnd, p.referee.mayUndo())
+	if f := p.cluster; f != nil {
+		f.diskFailed = true
+		p.atEnd = append(p.atEnd, f.check.Fault(cause, n.name))
+	}
+}
+
+// slowDisk delays one call, or every sync until the next heal.
+func (p *player) slowDisk(a *aim, n *node) {
+	slow, delay := calm(), sim.Range{Min: a.Duration, Max: a.Duration}
+	lasting := a.op == sim.OpAny
+	if lasting {
+		slow.Sync = delay
+	} else {
+		slow.Stall = delay
+		n.m.AimFault(sim.Stall, a.op, anyPath)
+	}
+	n.m.SetLatency(slow)
+	p.onHeal = append(p.onHeal, func() {
+		lasting = false
+		n.m.SetLatency(calm())
+	})
+
+	ends := []func(){p.referee.mayUndo()}
+	if f := p.cluster; f != nil {
+		f.diskFailed = true
+		ends = append(ends, f.check.Fault(check.DiskHung, n.name), func() { n.hungSince = env.Forever })
+		if a.Duration > stallTimeout {
+			n.hungSince = p.w.Now()
+		}
+	}
+	p.w.Go("nemesis", func() {
+		for again := true; again; p.e.Sleep(time.Second) {
+			// Tasks that need the disk are as good as paused.
+			n.check.Paused(p.w.Now().Add(a.Duration + 2*time.Second))
+			again = lasting
+		}
+		p.after(a.Duration, func() { callAll(ends) })
+	})
+}
+
+func (p *player) cut(a *aim) {
+	f := p.cluster
+	if a.Remote {
+		f.far.unreachable = true
+		p.onHeal = append(p.onHeal, func() { f.far.unreachable = false })
+		return
+	}
+	from, to := a.nodes[:1], a.nodes[1:]
+	if len(a.Nodes) > 0 && a.Nodes[0].Role == script.All {
+		from, to = p.nodes, p.nodes
+	} else if len(to) == 0 {
+		to = p.nodes
+		p.isolated[from[0]] = true
+	}
+	p.onHeal = append(p.onHeal, f.cut(from, to), p.referee.mayUndo())
+	if !a.OneWay {
+		p.onHeal = append(p.onHeal, f.cut(to, from))
+	}
+}
+
+func (p *player) endFaults() {
+	callAll(p.onHeal)
+	p.onHeal, p.failures = nil, nil
+	clear(p.isolated)
+}

@@ -1,0 +1,421 @@
+package workload
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/cluster/fanout"
+	clusternode "narad/cluster/node"
+	"narad/engine"
+	"narad/engine/private"
+	"narad/inflight"
+	"narad/internal/metastore"
+	"narad/sim/check"
+	"narad/sim/model"
+	script "narad/sim/scenario"
+)
+
+// The ways in which a scenario's request ends without a response.
+var (
+	errDown       = errors.New("the node is down")
+	errNoResponse = errors.New("no response")
+	errNotHeld    = errors.New("no consume has got the message")
+)
+
+// statuses classifies errors. The first match wins, and any other error is script.Failed.
+var statuses = []struct {
+	status script.Status
+	errs   []error
+}{
+	{script.OK, []error{nil, engine.ErrEmpty}},
+	{script.Down, []error{errDown}},
+	{script.NotHeld, []error{errNotHeld}},
+	{script.Gone, []error{engine.ErrLeaseGone}},
+	{script.Refused, []error{engine.ErrTopicNotFound, engine.ErrTopicExists, engine.ErrTopicChanged}},
+	{script.Unavailable, []error{engine.ErrDiskFull}},
+	{script.Failed, []error{engine.ErrProduceFailed}},
+	{script.Unknown, []error{
+		errNoResponse, engine.ErrOutcomeUnknown, private.ErrOwnerSilent, metastore.ErrUncertain,
+	}},
+	{script.Unavailable, []error{
+		engine.ErrUnavailable, engine.ErrClosed, engine.ErrNotPlaced, metastore.ErrNoLeader,
+		metastore.ErrClosed, metastore.ErrNoReceiver, metastore.ErrSourceDead, fanout.ErrNoAttachPoint,
+	}},
+}
+
+// invalidStep lists the errors that show a mistake in the scenario.
+var invalidStep = []error{
+	engine.ErrInvalid, engine.ErrNotTracked, engine.ErrNoDeadLetterTopic, engine.ErrTooLarge,
+	metastore.ErrInvalid, metastore.ErrLinkConflict, metastore.ErrRetryConflict,
+	metastore.ErrOrderConflict, metastore.ErrReplication,
+}
+
+func isAny(err error, targets []error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}
+
+func statusOf(err error) script.Status {
+	for _, s := range statuses {
+		if isAny(err, s.errs) {
+			return s.status
+		}
+	}
+	return script.Failed
+}
+
+// note records the end of one of a step's calls, unless an earlier one has failed.
+func note(res *script.Result, n *node, err error) {
+	if res.Status == "" || res.Status == script.OK {
+		res.Status, res.Detail = statusOf(err), "via "+n.name
+		if res.Status != script.OK {
+			res.Detail += fmt.Sprintf(": %.120v", err)
+		}
+	}
+}
+
+// vet ends the run if err shows that a step is invalid. It must see err before any checker does.
+func (p *player) vet(st *script.Step, err error) error {
+	if isAny(err, invalidStep) {
+		p.w.Fail(p.out.Mistake(st, err))
+	}
+	return err
+}
+
+// request makes one call.
+func (p *player) request(
+	st *script.Step, n *node, name string, timeout time.Duration, do func(*engine.Internals) error,
+) error {
+	var err error
+	switch n.call(name, timeout, func(eng *engine.Internals) { err = p.vet(st, do(eng)) }) {
+	case responded:
+		return err
+	case unknown:
+		return errNoResponse
+	}
+	return errDown
+}
+
+// topics is the part of an engine or a member that changes topics.
+type topics interface {
+	CreateTopic(engine.TopicSpec, ...metastore.Guard) (metastore.Topic, error)
+	PurgeTopic(string, ...metastore.Guard) (metastore.Topic, error)
+	DeleteTopic(string, ...metastore.Guard) error
+}
+
+// change creates, purges or deletes a step's topic, and adds that to the history of its name.
+func (p *player) change(st *script.Step, n *node, op model.TopicOp) error {
+	if n.engine == nil {
+		return errDown
+	}
+	err := errNoResponse
+	do := func(at topics) (t metastore.Topic, _ error) {
+		switch op {
+		case model.TopicCreate:
+			t, err = at.CreateTopic(st.Spec)
+		case model.TopicPurge:
+			t, err = at.PurgeTopic(st.Topic)
+		default:
+			err = at.DeleteTopic(st.Topic)
+		}
+		return t, p.vet(st, err)
+	}
+	switch {
+	case p.referee != nil:
+		if op != model.TopicCreate {
+			p.referee.ending(st.Topic)
+		}
+		n.call(topicCalls[op], changeTimeout, func(*engine.Internals) { _, _ = do(n.member) })
+	case p.cluster != nil:
+		p.cluster.change(n, st.Topic, op, func(b *clusternode.Node) (metastore.Topic, error) { return do(b) })
+	default:
+		n.topicOp(0, st.Topic, op, func(eng *engine.Internals) (string, error) {
+			t, err := do(eng)
+			return string(t.ID), err
+		})
+	}
+	return err
+}
+
+// create creates a topic, and waits until a healthy cluster serves it with all its copies.
+func (p *player) create(st *script.Step, res *script.Result) {
+	n, f := p.via(st), p.cluster
+	if !st.Remote {
+		if note(res, n, p.change(st, n, model.TopicCreate)); res.Status != script.OK {
+			return
+		}
+	}
+	if f != nil {
+		p.e.Sleep(200 * time.Millisecond)
+		p.awaitIfHealthy(func() bool { return f.replicas == nil || f.replicas.incomplete() == "" })
+	}
+	if st.Parent != "" {
+		note(res, n, p.attach(st, n))
+	}
+}
+
+func (p *player) attach(st *script.Step, n *node) error {
+	attached := func() {}
+	if p.referee != nil {
+		attached = p.referee.attaching(st)
+	} else if !st.Remote {
+		attached = p.children[st.Parent].Attaching(st.Topic)
+	}
+	err := p.request(st, n, "attach", changeTimeout, func(*engine.Internals) error {
+		if st.Remote {
+			if p.cluster.far.attach(n, 1); !p.cluster.far.attached() {
+				return engine.ErrUnavailable
+			}
+			return nil
+		}
+		parent, noParent := n.member.Topic(st.Parent)
+		child, noChild := n.member.Topic(st.Topic)
+		if err := cmp.Or(noParent, noChild); err != nil {
+			return err
+		}
+		return n.member.Fanout.Attach(parent, child, st.Delay.Milliseconds())
+	})
+	if err == nil {
+		attached()
+	}
+	return err
+}
+
+// administer makes an operator's request about an existing topic.
+func (p *player) administer(st *script.Step, res *script.Result) {
+	n := p.via(st)
+	var err error
+	switch st.Word {
+	case "purge":
+		err = p.change(st, n, model.TopicPurge)
+	case "delete":
+		err = p.change(st, n, model.TopicDelete)
+	case "grow":
+		patch := engine.TopicPatch{Partitions: &st.Count}
+		n.check.Altering(st.Topic, patch)
+		err = p.request(st, n, "alter topic", changeTimeout, func(eng *engine.Internals) error {
+			return errOf(n.alterTopic(eng, st.Topic, patch))
+		})
+		n.check.AlterEnded(st.Topic, err == nil)
+	case "move":
+		to := p.selected(st.Nodes)[0]
+		if to == p.owner(engine.Key{Topic: st.Topic, Partition: st.Partition}) {
+			p.w.Fail(p.out.Mistake(st, fmt.Errorf(`%s has that partition already; move it to "other"`, to.name)))
+		}
+		err = p.request(st, n, "move", changeTimeout, func(*engine.Internals) error {
+			return n.proposeMove(st.Topic, st.Partition, to)
+		})
+	case "redrive":
+		err = p.request(st, n, "redrive", time.Minute, func(eng *engine.Internals) error {
+			request := engine.RedriveRequest{Topic: st.Topic, Max: 1000}
+			if p.referee != nil {
+				return errOf(n.member.Redrive(request))
+			}
+			return errOf(eng.RedriveThrough(&redriver{consumer: p.consumer(n, st.Topic), eng: eng}, request))
+		})
+	}
+	note(res, n, err)
+}
+
+// number returns the number of a named message, which it registers on first use.
+func (p *player) number(st *script.Step, n *node, name string) int {
+	if id, found := p.numbers[name]; found {
+		return id
+	}
+	id, payload := p.messages.New(n.site(), st.Topic, st.Size)
+	m := engine.Message{Topic: st.Topic, Payload: payload, Partition: engine.Pin(st.Partition), Delay: st.Delay}
+	if st.Key != "" {
+		m.Key = []byte(st.Key)
+	}
+	if st.WithID {
+		m.ID = name
+	}
+	a := n.address(m)
+	a.MaxPartitions = p.out.Partitions(st.Topic)
+	p.messages.Addressed(id, a)
+	n.check.Sends(id, m)
+	p.numbers[name], p.sent, p.out.Names = id, append(p.sent, m), append(p.out.Names, name)
+	return id
+}
+
+func (p *player) produce(st *script.Step, res *script.Result) {
+	for names := range slices.Chunk(st.Messages, 100) {
+		n := p.via(st)
+		ids, batch := make([]int, len(names)), make([]engine.Message, len(names))
+		for i, name := range names {
+			ids[i] = p.number(st, n, name)
+			batch[i] = p.sent[ids[i]]
+			p.messages.Attempted(ids[i])
+		}
+		p.watch.produces(p.run, ids)
+		submit := func(eng *engine.Internals) error {
+			err := n.accept(eng, ids, batch)
+			if err == nil {
+				n.check.AcceptedAs(st.Topic, ids)
+			}
+			return err
+		}
+		if p.referee != nil {
+			submit = p.referee.producer(n, ids)
+		}
+		err := p.request(st, n, "produce", st.Timeout, submit)
+		note(res, n, err)
+		for _, id := range ids {
+			switch statusOf(err) {
+			case script.OK:
+				p.messages.Accepted(id)
+			case script.Down, script.Refused:
+				p.messages.Unsent(id)
+			case script.Failed:
+				if p.plan.FaultGap == 0 {
+					p.fail("AVL-02", "%s: produce failed on a healthy disk: %v", n.name, err)
+				}
+			}
+		}
+	}
+}
+
+// lease is one delivery of a message.
+type lease struct {
+	held
+	key *check.KeyLease // nil unless its order is checked
+}
+
+func (p *player) consumer(n *node, topic string) *consumer {
+	return n.newConsumer(slices.IndexFunc(p.plan.Topics, func(s engine.TopicSpec) bool { return s.Name == topic }))
+}
+
+// receive makes one consume.
+func (p *player) receive(st *script.Step, res *script.Result, count int, wait time.Duration) []*lease {
+	n := p.via(st)
+	c := p.consumer(n, st.Topic)
+	c.partition = st.Partition
+	q := c.newCall(min(max(wait, 0), engine.MaxWait))
+	q.req.Visibility = st.Visibility
+	if count > 1 {
+		q.count = min(count, engine.MaxConsumeBatch)
+	}
+	var got []*lease
+	err := p.request(st, n, "consume", q.req.Wait+time.Minute, func(eng *engine.Internals) error {
+		if p.referee == nil {
+			q.ask(eng)
+		} else if q.put(n.front(eng)); q.err == nil {
+			got = p.referee.received(q)
+		}
+		return q.err
+	})
+	note(res, n, err)
+	switch {
+	case err == errDown || err == errNoResponse || errors.Is(err, engine.ErrTopicNotFound):
+		return nil
+	case p.referee != nil:
+	case p.out.Topic(st.Topic).Parent == "":
+		for _, h := range c.accept(q) {
+			got = append(got, &lease{held: h})
+		}
+	default: // check.Children has compared the records with the parent's
+		n.check.Received(q.deliveries, st.Visibility)
+		for _, d := range q.deliveries {
+			id, _ := check.MessageID(d.Payload)
+			got = append(got, &lease{held: held{message: id, handle: d.Handle, delivery: d, passedOn: true}})
+		}
+	}
+	for _, l := range got {
+		name := p.out.Names[l.message]
+		p.leases[name] = append(p.leases[name], l)
+		res.Delivered = append(res.Delivered, script.Delivery{Name: name, Count: l.delivery.DeliveryCount})
+		res.Took = p.since(res)
+	}
+	return got
+}
+
+func (p *player) consume(st *script.Step, res *script.Result) {
+	for {
+		got := p.receive(st, res, st.Count-len(res.Delivered), st.Wait-p.since(res))
+		if len(res.Delivered) >= st.Count || res.Status != script.OK || got == nil && p.since(res) >= st.Wait {
+			return
+		}
+	}
+}
+
+// sweep consumes one batch, and reports whether it has acked any of it.
+func (p *player) sweep(st *script.Step, res *script.Result, wait time.Duration) (acked bool) {
+	for _, l := range p.receive(st, res, engine.MaxConsumeBatch, wait) {
+		for range 3 { // a node may find out only now that a connection is broken
+			err := p.settle(st, p.via(st), l, private.Action{Op: private.OpAck})
+			if acked = acked || err == nil; !isAway(err) {
+				break
+			}
+		}
+	}
+	return acked
+}
+
+// drainTopic works through errors, like a worker. Its status is that of its last consume.
+func (p *player) drainTopic(st *script.Step, res *script.Result) {
+	silence := cmp.Or(st.Wait, p.out.Horizon()+5*time.Second)
+	remote := p.out.Topic(st.Topic).Remote
+	// The nodes' checkers know when nothing more can come, unless a produce may be on its way.
+	foreseeable := st.Wait == 0 && p.referee == nil && !st.Background && !p.out.Has("slow-disk", "pause")
+	for last := p.e.Now(); p.e.Now().Sub(last) < silence && res.Status != script.Down; {
+		quiet := p.e.Now().Sub(last)
+		res.Status = script.OK
+		switch {
+		case remote && len(p.shipped) > 0:
+			res.Delivered, p.shipped = append(res.Delivered, p.shipped...), nil
+			last, res.Took = p.e.Now(), p.since(res)
+		case !remote && p.sweep(st, res, min(time.Second+quiet, silence-quiet)):
+			last = p.e.Now()
+		case remote || res.Status != script.OK:
+			p.e.Sleep(100*time.Millisecond + quiet/8)
+		case foreseeable && p.pending() == "":
+			return
+		}
+	}
+}
+
+var settleOps = map[string]private.AckOp{
+	"ack": private.OpAck, "nack": private.OpNack, "release": private.OpRelease,
+	"reject": private.OpReject, "extend": private.OpExtend,
+}
+
+func (p *player) settleNamed(st *script.Step, res *script.Result) {
+	a := private.Action{Op: settleOps[st.Word], For: st.Delay + st.Visibility}
+	if st.Delay > 0 && a.Op == private.OpNack {
+		a.Op = private.OpNackAfter
+	} else if st.Delay > 0 {
+		a.Op = private.OpReleaseAfter
+	}
+	for _, name := range st.Messages {
+		leases := slices.DeleteFunc(slices.Clone(p.leases[name]), func(l *lease) bool {
+			return st.Topic != "" && l.delivery.Topic != st.Topic
+		})
+		n, err := p.via(st), errNotHeld
+		if nth := cmp.Or(st.Delivery, len(leases)); nth > 0 && nth <= len(leases) {
+			err = p.settle(st, n, leases[nth-1], a)
+		}
+		note(res, n, err)
+	}
+}
+
+// settle makes one call with the handle of a lease.
+func (p *player) settle(st *script.Step, n *node, l *lease, a private.Action) error {
+	if n.engine == nil {
+		return errDown
+	}
+	if p.referee != nil {
+		return p.referee.settle(st, n, l, a)
+	}
+	h, op, err := l.held, model.OpAck, errNoResponse
+	c := p.consumer(n, h.delivery.Topic)
+	if a.Op != private.OpAck {
+		op = c.intend(&h, a)
+	}
+	c.settle(h, op, func(q queue, topic string, h inflight.Handle) error {
+		err = p.vet(st, q.Apply(topic, h, a))
+		return err
+	})
+	return err
+}
