@@ -26,6 +26,8 @@ type Nodes struct {
 	// [Nodes.Fault]. Only then can the checks enforce time bounds and require a cause for each
 	// error.
 	Prompt bool
+	// ClientAcks is the largest ack batch of a client, if that may exceed maxAckBatch.
+	ClientAcks int
 	// StableLeader returns the metastore leader if it has had a quorum ever since the given time,
 	// and otherwise "".
 	StableLeader func(since env.Instant) string

@@ -109,14 +109,14 @@ func (n *Node) leaseOf(topic string, h inflight.Handle) (p *partition, alive boo
 	return nil, false
 }
 
-// maxAckBatch is the largest ack batch that simulated clients can cause (FWD-05).
+// maxAckBatch bounds a batch of queued acks (FWD-05). One client's batch is forwarded whole.
 const maxAckBatch = 64
 
 // seeForwarding handles the events of forwarded acks (INV-27).
 func (n *Node) seeForwarding(v any) {
 	switch v := v.(type) {
 	case cluster.AckBatchSent:
-		if size := len(v.Results); size < 2 || size > maxAckBatch {
+		if size := len(v.Results); size < 2 || size > max(maxAckBatch, n.cluster.ClientAcks) {
 			n.fail(model.Violate("INV-27", "a batch of %d acks was sent to %s", size, v.Owner))
 		}
 		if slices.Contains(v.Results, nil) && errors.Is(errors.Join(v.Results...), engine.ErrLeaseGone) {

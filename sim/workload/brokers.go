@@ -91,6 +91,12 @@ func (b *brokers) start(s *server) {
 
 // restart stops a server gracefully, and starts it again after a while.
 func (b *brokers) restart(s *server) {
+	b.stop(s)
+	b.e.Sleep(b.w.Duration(0, 2*time.Second))
+	b.start(s)
+}
+
+func (b *brokers) stop(s *server) {
 	n, proc := s.node, s.m.Process()
 	s.node, s.host.engine, s.host.stopping = nil, nil, true
 	proc.Call("stop", env.Forever, func() {
@@ -104,8 +110,6 @@ func (b *brokers) restart(s *server) {
 	})
 	proc.Wait()
 	b.stops++
-	b.e.Sleep(b.w.Duration(0, 2*time.Second))
-	b.start(s)
 }
 
 // reboot ends a server's process with kill, and starts it again.
@@ -242,9 +246,10 @@ func (b *brokers) play(script func(), epilogues ...func()) error {
 		script()
 		b.checkRetainedState()
 		callAll(epilogues)
+		b.outlastDelays()
 		b.w.Stop()
 	})
-	return b.w.Run(b.watch.limit(2 * time.Hour))
+	return b.w.Run(b.watch.limit(2*time.Hour + b.delayTime()))
 }
 
 func (b *brokers) replicated() bool { return b.plan.Topics[0].Replicas > 1 }

@@ -75,6 +75,9 @@ func (r *run) formCluster() *clusterRun {
 	}
 	r.cluster = f
 	f.check.Prompt = r.plan.Cluster.Prompt
+	if r.uses(fullBatches) {
+		f.check.ClientAcks = ackBatch.limit
+	}
 
 	var founders []*sim.Machine
 	for _, n := range r.nodes {
@@ -141,7 +144,7 @@ func (f *clusterRun) script() {
 	if !f.awaitReclaimed() {
 		return
 	}
-	if f.playScenario() {
+	if !f.isStretched() && f.playScenario() {
 		f.drainAll()
 	}
 	f.nodes[0].pinSpace()

@@ -33,7 +33,7 @@ func withChildren(f *clusterRun) part {
 	y := &fanoutOperator{
 		clusterRun: f,
 		parent:     f.plan.Topics[0].Name,
-		names:      []string{"kid1", "kid2"}[:1+f.w.Choose(2)],
+		names:      f.drawChildren(),
 	}
 	y.children = check.NewChildren(f.check, y.parent, y.names)
 	f.hasChildren = true
@@ -55,12 +55,17 @@ func (y *fanoutOperator) forEach(task func(child string)) func() {
 	}
 }
 
-// manage changes one child until the traffic ends, keeping it attached most of the time.
+// manage changes one child until the traffic ends, keeping it attached most of the time. Of many
+// children only the first few change, or their strikes would leave no node running.
 func (y *fanoutOperator) manage(child string) {
+	i := slices.Index(y.names, child)
+	if i >= fewChildren { // each change wakes all that wait for theirs
+		y.during(y.plan.Traffic / 2 * time.Duration(i) / time.Duration(len(y.names)))
+	}
 	for !y.stopping {
 		if y.quorum.State().Parent(child) == "" {
 			y.attach(child)
-		} else {
+		} else if i < fewChildren {
 			pick(y.w, y.detach, y.togglePause, y.grow, y.crashInCopy, y.crashInCopy, y.remove,
 				y.moveParent, y.moveParent, y.awaitChildren)(child)
 		}
@@ -93,7 +98,7 @@ func (y *fanoutOperator) request(
 }
 
 func (y *fanoutOperator) attach(child string) {
-	delayMs := pick[int64](y.w, 0, 0, 0, 1, 300, 4000, 10_000)
+	delayMs := y.delay(pick[time.Duration](y.w, 0, 0, 0, 1, 300, 4000, 10_000) * time.Millisecond).Milliseconds()
 	spec := engine.TopicSpec{
 		Name:        child,
 		Partitions:  pick(y.w, y.plan.Topics[0].Partitions, 1+y.w.Choose(4)),
@@ -169,13 +174,14 @@ func (y *fanoutOperator) crashInCopy(string) {
 func (y *fanoutOperator) drainChild(child string) {
 	c := y.anyNode().newConsumer(0)
 	c.spec = engine.TopicSpec{Name: child}
-	for ; !y.drained; y.e.Sleep(200 * time.Millisecond) {
+	pause := 200 * time.Millisecond * time.Duration(1+len(y.names)/fewChildren)
+	for ; !y.drained; y.e.Sleep(pause) {
 		if y.isPaused(child) {
 			y.togglePause(child)
 		}
 		c.node = y.anyNode()
 		q := c.newCall(0)
-		q.count = 30
+		q.count = y.size(consumeBatch, 30)
 		if c.node.call("consume", time.Minute, q.ask) != responded || q.err != nil {
 			continue
 		}

@@ -67,7 +67,7 @@ func (n *node) next() *node {
 func (c *consumer) sweep(wait time.Duration) bool {
 	c.node = c.node.next()
 	q := c.newCall(wait)
-	q.count = 30
+	q.count = c.node.run.size(consumeBatch, 30)
 	if c.node.call("consume", wait+time.Minute, q.ask) != responded {
 		return false
 	}

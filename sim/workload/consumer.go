@@ -50,9 +50,7 @@ func (n *node) consumeLoop() {
 	}
 	for !r.stopping {
 		got := c.receive(r.pause(r.plan.Wait))
-		for _, h := range got {
-			c.handle(h)
-		}
+		c.handleAll(got)
 		if len(got) > 0 {
 			continue
 		}
@@ -73,8 +71,8 @@ func (c *consumer) receive(wait time.Duration) []held {
 		wait = 0
 	}
 	q := c.newCall(wait)
-	if percent(r.w, r.plan.Clients.Batch) {
-		q.count = r.batchOf(1 + r.w.Choose(20))
+	if percent(r.w, r.plan.Clients.Batch) || r.uses(fullBatches) && r.w.Chance(1, 2) {
+		q.count = r.batchOf(r.size(consumeBatch, 1+r.w.Choose(20)))
 		if r.w.Choose(3) == 0 {
 			q.limit(r.w.Choose(10))
 		}

@@ -449,7 +449,7 @@ func (d *durableRun) apply(topic string, a private.ReceiptAction) error {
 
 // send produces the same messages to each topic.
 func (d *durableRun) send() {
-	messages := make([]engine.Message, d.batchOf(1+d.w.Choose(12)))
+	messages := make([]engine.Message, d.batchOf(d.size(produceBatch, 1+d.w.Choose(12))))
 	for i := range messages {
 		messages[i] = d.draft(0)
 		messages[i].Partition = engine.Pin(int32(d.w.Choose(d.plan.Topics[0].Partitions)))
@@ -480,7 +480,7 @@ func (d *durableRun) send() {
 func (d *durableRun) receive(visibility, wait time.Duration) int {
 	request := &private.ConsumeRequest{Topic: d.plan.Topics[0].Name, Visibility: visibility, Wait: wait}
 	asked := d.e.Now()
-	ds, err := d.consumeAt(pick(d.w, d.servers...), request, 10)
+	ds, err := d.consumeAt(pick(d.w, d.servers...), request, d.size(consumeBatch, 10))
 	if err != nil {
 		return 0
 	}
@@ -553,14 +553,16 @@ func (d *durableRun) finish() {
 		d.restart(s)
 	}
 	d.awaitCounts(engine.Counts{NotVisible: int64(len(held))})
-	for _, got := range held {
-		a := []private.ReceiptAction{{Receipt: got.Durable.Receipt, Delete: true}}
-		d.insist("delete a message", func(n *clusternode.Node) error {
-			if err := n.ApplyReceipts(got.Topic, a)[0]; !errors.Is(err, engine.ErrMessageGone) {
-				return err
-			}
-			return nil
+	for len(held) > 0 {
+		batch := make([]private.ReceiptAction, d.sizeUpTo(ackBatch, 1, len(held)))
+		for i := range batch {
+			batch[i] = private.ReceiptAction{Receipt: held[i].Durable.Receipt, Delete: true}
+		}
+		d.insist("delete messages", func(n *clusternode.Node) error {
+			isGone := func(err error) bool { return errors.Is(err, engine.ErrMessageGone) }
+			return errors.Join(slices.DeleteFunc(n.ApplyReceipts(held[0].Topic, batch), isGone)...)
 		})
+		held = held[len(batch):]
 	}
 	d.awaitCounts(engine.Counts{})
 	for _, spec := range d.plan.Topics[1:] {

@@ -248,7 +248,7 @@ func (o *operator) grow(spec engine.TopicSpec) {
 	n := o.node
 	n.growing = spec.Name
 	alone := n.recreating == 0
-	more := spec.Partitions + n.run.w.Choose(maxAddedPartitions+1)
+	more := min(spec.Partitions+n.run.w.Choose(maxAddedPartitions+1), engine.MaxPartitions)
 	if o.alter(spec.Name, engine.TopicPatch{Partitions: &more}) && alone {
 		o.fill(spec, int32(more-1))
 	}

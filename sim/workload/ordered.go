@@ -1,14 +1,17 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
@@ -278,15 +281,21 @@ func (o *orderedRun) learnIncarnation() {
 }
 
 func (o *orderedRun) newMessage(key string) engine.Message {
-	id := fmt.Sprint("m", o.sent)
+	id := o.pad(idBytes, fmt.Sprint("m", o.sent))
 	m := o.draft(o.plan.Size)
 	m.Key, m.ID = []byte(key), id
 	return m
 }
 
 func (o *orderedRun) drawBatch() (batch []engine.Message) {
-	for range o.batchOf(pick(o.w, 1, 1, 3, 8)) {
-		batch = append(batch, o.newMessage(fmt.Sprint("k", o.w.Choose(o.keyCount))))
+	count := o.batchOf(o.size(produceBatch, pick(o.w, 1, 1, 3, 8)))
+	keys := max(o.keyCount, count/5) // a key's messages take turns, which is slow
+	prefix := "k"
+	if count < 10 {
+		prefix = strings.TrimSuffix(o.pad(keyBytes, "k00"), "00") // with room for the number
+	}
+	for range count {
+		batch = append(batch, o.newMessage(fmt.Sprint(prefix, o.w.Choose(keys))))
 	}
 	return batch
 }
@@ -371,7 +380,8 @@ func (o *orderedRun) receive(
 // work receives a batch, and runs its jobs. Some take long enough to meet a restart or a move.
 func (o *orderedRun) work(topic string) {
 	visibility := pick(o.w, 20*time.Second, 20*time.Second, 3*time.Second, 300*time.Millisecond)
-	for _, l := range o.receive(topic, pick(o.w, 1, 10), visibility, pick(o.w, 0, 2*time.Second)) {
+	count := o.size(consumeBatch, pick(o.w, 1, 10))
+	for _, l := range o.receive(topic, count, visibility, pick(o.w, 0, 2*time.Second)) {
 		o.e.Sleep(o.pause(pick(o.w, 5*time.Millisecond, 5*time.Millisecond, 50*time.Millisecond)))
 		if o.w.Chance(1, 12) {
 			o.rest(6 * time.Second)
@@ -393,6 +403,34 @@ func (o *orderedRun) work(topic string) {
 func (o *orderedRun) ack(l *check.KeyLease, i int) error {
 	d, asked := l.Messages[i], o.e.Now()
 	err := o.call(func(n *clusternode.Node) error { return n.Ack(d.Topic, d.Handle) })
+	return o.noteAck(l, i, asked, err)
+}
+
+// ackTogether acks the first message of each lease with one call, and then the others in turn.
+// Porcupine would try every order of the acks that one call has for one key.
+func (o *orderedRun) ackTogether(leases []*check.KeyLease) {
+	var ds []*engine.Delivery
+	for _, l := range leases {
+		ds = append(ds, l.Messages[0])
+	}
+	asked, errs := o.e.Now(), make([]error, len(ds))
+	err := o.call(func(n *clusternode.Node) error {
+		errs = n.AckDeliveries(ds, private.OpAck)
+		return nil
+	})
+	for i, l := range leases {
+		errs[i] = o.noteAck(l, 0, asked, cmp.Or(err, errs[i]))
+	}
+	for i, l := range leases {
+		for next := 1; next < len(l.Messages) && errs[i] == nil; next++ {
+			errs[i] = o.ack(l, next)
+		}
+	}
+}
+
+// noteAck tells the checkers the result of an ack, and returns it.
+func (o *orderedRun) noteAck(l *check.KeyLease, i int, asked env.Instant, err error) error {
+	d := l.Messages[i]
 	if o.w.Logging() {
 		o.w.Logf("client: acked %v: %v", d.Handle, err)
 	}
@@ -454,7 +492,12 @@ func (o *orderedRun) operate() {
 
 // ackAll receives what there is and acks it.
 func (o *orderedRun) ackAll(topic string) {
-	for _, l := range o.receive(topic, 10, 5*time.Second, time.Second) {
+	leases := o.receive(topic, o.size(consumeBatch, 10), 5*time.Second, time.Second)
+	if n := o.sizeUpTo(ackBatch, 1, len(leases)); n > 1 {
+		o.ackTogether(leases[:n])
+		leases = leases[n:]
+	}
+	for _, l := range leases {
 		for i := range l.Messages {
 			if o.ack(l, i) != nil {
 				break

@@ -22,8 +22,9 @@ func (n *node) produceLoop() {
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
 		count := 1
 		if percent(r.w, r.plan.Clients.Batch) {
-			count = r.batchOf(2 + r.w.Choose(15))
+			count = 2 + r.w.Choose(15)
 		}
+		count = r.batchOf(r.size(produceBatch, count))
 		ids, messages := make([]int, count), make([]engine.Message, count)
 		for i := range count {
 			ids[i], messages[i] = n.newMessage(spec)
@@ -42,7 +43,7 @@ func (n *node) newMessage(spec engine.TopicSpec) (id int, m engine.Message) {
 	m = engine.Message{Topic: spec.Name, Payload: payload}
 	switch r.w.Choose(3) {
 	case 0:
-		m.Key = fmt.Appendf(nil, "key%d", r.w.Choose(10))
+		m.Key = []byte(r.pad(keyBytes, fmt.Sprint("key", r.w.Choose(10))))
 	case 1:
 		m.Partition = engine.Pin(int32(r.w.Choose(spec.Partitions)))
 	}

@@ -53,7 +53,11 @@ func withReplicas(w *sim.World, p *plan) {
 
 	spec := p.Topics[0]
 	spec.Replicas = 3
-	spec.DeleteAcked = on(deletingAcked)
+	oneIn := 4
+	if slices.Contains(c.Features, children) { // each of which has a say in what may go
+		oneIn = 2
+	}
+	spec.DeleteAcked = p.note(deletingAcked, w.Chance(1, oneIn))
 	p.Pauses = on(pausing)
 	on(purges)
 	on(bitFlips)
@@ -68,14 +72,21 @@ func withReplicas(w *sim.World, p *plan) {
 		p.Tracked.Entries = pick(w, 8, 64)
 	}
 	if spec.Tracked || slices.Contains(c.Features, children) {
-		// A delay rightly follows a wall clock that is set while its leader changes.
-		c.Strikes = slices.DeleteFunc(c.Strikes, func(s string) bool { return s == "clock" })
+		p.keepClocks()
 	}
 	if slices.Contains(p.Mix, string(deadLetters)) {
 		spec.Name = "dead"
 		p.Topics = append(p.Topics, spec)
 		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 1+w.Choose(3), spec.Name
 		p.note(redrives, w.Chance(1, 2))
+	}
+}
+
+// keepClocks is for a plan with delays. With replicas, a delay rightly follows a wall clock that is
+// set while its leader changes.
+func (p *plan) keepClocks() {
+	if c := p.Cluster; p.hasReplicas() {
+		c.Strikes = slices.DeleteFunc(c.Strikes, func(s string) bool { return s == "clock" })
 	}
 }
 
@@ -179,6 +190,12 @@ func (r *replicasRun) script() {
 	r.heal()
 	r.judge.NoLostResponses, r.judge.NoFailover = r.plan.Cluster.Prompt, r.plan.Cluster.Prompt
 	r.drain()
+	r.driftApart()
+	if r.isStretched() { // its sizes have taken the time of the other steps
+		r.loseLeader()
+		r.w.Stop()
+		return
+	}
 	removed := r.leadersOldest()
 	r.handOver()
 	r.checkRemoved(removed)
@@ -330,10 +347,11 @@ func (r *replicasRun) flipBit(n *node, partition int32, last int) *corruption {
 // produce sends a message or a batch, and repeats it if it is idempotent.
 func (r *replicasRun) produce(n *node) {
 	spec, first := r.plan.Topics[0], r.judge.Next()
-	batch := make([]engine.Message, 1)
+	count := 1
 	if percent(r.w, r.plan.Clients.Batch) {
-		batch = make([]engine.Message, 2+r.w.Choose(20))
+		count = 2 + r.w.Choose(20)
 	}
+	batch := make([]engine.Message, r.batchOf(r.size(produceBatch, count)))
 	// The window of an ID is measured between the wall clocks of the nodes that accept it.
 	named := r.uses(idempotence) && !r.has(clockSkew) && r.w.Chance(2, 3)
 	for i := range batch {
@@ -341,15 +359,15 @@ func (r *replicasRun) produce(n *node) {
 		*m = r.draft(spec.Name)
 		switch r.w.Choose(3) {
 		case 1:
-			m.Key = fmt.Append(nil, r.w.Choose(5))
+			m.Key = []byte(r.pad(keyBytes, fmt.Sprint(r.w.Choose(5))))
 		case 2:
 			m.Partition = engine.Pin(int32(r.w.Choose(spec.Partitions)))
 		}
 		if named {
-			m.ID = fmt.Sprint("id", first+i)
+			m.ID = r.pad(idBytes, fmt.Sprint("id", first+i))
 		}
 		if r.uses(delays) && r.w.Chance(1, 2) {
-			m.Delay = drawPause(r.w, 20*time.Second)
+			m.Delay = r.delay(drawPause(r.w, 20*time.Second))
 		}
 		if spec.Tracked {
 			decorate(m, first+i)
@@ -431,7 +449,8 @@ func (r *replicasRun) runningNode() *node {
 // receive leases some messages through any node, and returns them with their numbers.
 func (r *replicasRun) receive(spec engine.TopicSpec) ([]*engine.Delivery, []int) {
 	req := &private.ConsumeRequest{Topic: spec.Name, Wait: pick(r.w, 0, time.Second)}
-	count := pick(r.w, 1, 5, 30)
+	req.Wait /= time.Duration(1 + len(r.judge.Children)/fewChildren) // a drain asks each in turn
+	count := r.size(consumeBatch, pick(r.w, 1, 5, 30))
 	return r.receiveAt(r.runningNode(), req, count)
 }
 
@@ -478,6 +497,10 @@ func (r *replicasRun) consume(spec engine.TopicSpec) bool {
 }
 
 func (r *replicasRun) settle(got []*engine.Delivery, ids []int) {
+	if n := r.sizeUpTo(ackBatch, 1, len(got)); n > 1 {
+		r.ack(got[:n], ids[:n])
+		got, ids = got[n:], ids[n:]
+	}
 	for i, d := range got {
 		switch {
 		case !r.stopping && percent(r.w, r.plan.Clients.Forget):
@@ -485,17 +508,32 @@ func (r *replicasRun) settle(got []*engine.Delivery, ids []int) {
 			r.deliveries.Nacking(d, 0)
 			_, _ = r.try(r.anyNode(), "nack", func(b *clusternode.Node) error { return b.Nack(d.Topic, d.Handle) })
 		default:
-			outcome, err := r.try(r.runningNode(), "ack", func(b *clusternode.Node) error {
-				err := b.Ack(d.Topic, d.Handle)
-				r.logSettled("ack", d.Topic, d.Handle, err)
-				return err
-			})
-			if err == nil && !slices.Contains(r.judge.Single, d.Topic) {
-				r.deliveries.Acked(d)
-			}
-			if !outcome.neverSent() && !errors.Is(err, engine.ErrLeaseGone) {
-				r.judge.Acked(ids[i], d, err == nil)
-			}
+			r.ack(got[i:i+1], ids[i:i+1])
+		}
+	}
+}
+
+// ack acks one message by itself, and several as a batch.
+func (r *replicasRun) ack(ds []*engine.Delivery, ids []int) {
+	errs := make([]error, len(ds))
+	outcome, failure := r.try(r.runningNode(), "ack", func(b *clusternode.Node) error {
+		if len(ds) == 1 {
+			errs[0] = b.Ack(ds[0].Topic, ds[0].Handle)
+		} else {
+			errs = b.AckDeliveries(ds, private.OpAck)
+		}
+		for i, d := range ds {
+			r.logSettled("ack", d.Topic, d.Handle, errs[i])
+		}
+		return nil
+	})
+	for i, d := range ds {
+		err := cmp.Or(failure, errs[i])
+		if err == nil && !slices.Contains(r.judge.Single, d.Topic) {
+			r.deliveries.Acked(d)
+		}
+		if !outcome.neverSent() && !errors.Is(err, engine.ErrLeaseGone) {
+			r.judge.Acked(ids[i], d, err == nil)
 		}
 	}
 }

@@ -48,17 +48,17 @@ func (r *replicasRun) drawTopics() {
 		return
 	}
 	r.fanout = fanout.Settings{BatchRecords: pick(r.w, 0, 1, 5), Linger: pick(r.w, 0, -1, time.Second)}
-	for _, name := range []string{"kid1", "kid2"}[:1+r.w.Choose(2)] {
+	for _, name := range r.drawChildren() {
 		k := check.ReplicaChild{Parent: parent.Name, Name: name}
 		if !r.has(retention) { // whose hour leaves no room for a delay
-			k.Delay = pick(r.w, 0, 0, 300*time.Millisecond, 10*time.Second)
+			k.Delay = r.delay(pick(r.w, 0, 0, 300*time.Millisecond, 10*time.Second))
 		}
 		add(name, pick(r.w, 3, 3, 1))
 		link(k)
 	}
 	if r.uses(mixedTopics) {
-		add("kid3", metastore.ReplicationFactor)
-		link(check.ReplicaChild{Parent: ordinaryTopic, Name: "kid3"})
+		add("ordinary-kid", metastore.ReplicationFactor)
+		link(check.ReplicaChild{Parent: ordinaryTopic, Name: "ordinary-kid"})
 	}
 }
 
@@ -109,6 +109,46 @@ func (r *replicasRun) attach(k *check.ReplicaChild) string {
 	}
 	k.Attached = r.e.Now()
 	return ""
+}
+
+// driftApart has some children fall behind the others, and then the reverse. During the traffic
+// they are seldom far enough apart for the parent to free the space between them.
+func (r *replicasRun) driftApart() {
+	parent := r.topics[0]
+	links := r.quorum.State().Children(parent.Name)
+	affordable := len(links) <= 2*fewChildren
+	if len(links) < 2 || !affordable || !parent.DeleteAcked || !r.tryBeginScenario("children drift apart") {
+		return
+	}
+	cut := 1 + r.w.Choose(len(links)-1)
+	r.leaveBehind(links[:cut])
+	r.leaveBehind(links[cut:])
+	r.drain()
+}
+
+// leaveBehind pauses some links, while the parent's consumers and the other children get ahead by
+// some segments and some rounds of the reclaimer. The paused ones must miss nothing (REP-07).
+func (r *replicasRun) leaveBehind(slow []metastore.Link) {
+	parent := r.topics[0]
+	setPaused := func(paused bool) {
+		for _, link := range slow {
+			r.insist("pause or resume a link", func(b *clusternode.Node) error {
+				t, _ := b.State().Topic(parent.Name)
+				return b.Fanout.SetPause(t, link.Child, metastore.Pause{Paused: paused})
+			})
+		}
+	}
+	setPaused(true)
+	for i := range 6 {
+		m := r.draft(parent.Name)
+		m.Partition, m.Payload = engine.Pin(0), append(m.Payload, incompressibleJob(i)...)
+		_ = r.produceOne(r.anyNode(), m) // the judge has the outcome
+	}
+	for end := r.e.Now().Add(25 * time.Second); r.e.Now() < end; r.e.Sleep(2 * time.Second) {
+		for r.consume(parent) {
+		}
+	}
+	setPaused(false)
 }
 
 // grow adds a partition to a topic. That would send the repeat of an ID to another partition.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -81,6 +82,7 @@ type Options struct {
 	play      *script.Run         // see Playing
 	hang      func(report string) // see sim.Options.Hang
 	unordered bool                // gives the ordered profiles an ordinary topic, to test their checker
+	largest   feature             // stretches these sizes, always to their limits
 }
 
 // Result is the outcome of a run, with its statistics.
@@ -142,6 +144,7 @@ type run struct {
 	sharing     []identity // of the messages that have the shared ID
 	annotations annotations
 	usage       usage
+	sizes       sizes
 	idempotent  []sentMessage // the latest ones, oldest first
 	nextID      int           // number of clients so far
 
@@ -256,6 +259,7 @@ func newRun(o Options) *run {
 	} else {
 		r.plan = planFor(w, o.Seed, policy, cmp.Or(o.Profile, NodeProfile))
 	}
+	r.stretch(o)
 	r.dropTopics()
 	r.plan = o.Limits.cut(r.plan)
 	if r.plan.Tracked.Entries > 0 {
@@ -471,6 +475,7 @@ func (r *run) result(o Options, err error) Result {
 		res.Checks.Add(counts())
 	}
 	r.usage.addTo(res.Goals)
+	maps.Copy(res.Goals, r.sizes.reached)
 	for _, n := range r.checkers {
 		res.Checks.Add(n.Checks())
 		res.Leases += n.Leases

@@ -13,6 +13,17 @@ import (
 	"narad/sim/model"
 )
 
+// handleAll processes the messages of a response, and may settle many of them with one call.
+func (c *consumer) handleAll(got []held) {
+	if n := c.node.run.sizeUpTo(ackBatch, 1, len(got)); n > 1 {
+		c.settleTogether(got[len(got)-n:])
+		got = got[:len(got)-n]
+	}
+	for _, h := range got {
+		c.handle(h)
+	}
+}
+
 // handle processes a message according to a behaviour drawn from the client mix.
 func (c *consumer) handle(h held) {
 	r := c.node.run
@@ -77,20 +88,26 @@ func (c *consumer) ackHeld() {
 	hs := c.held
 	c.held = nil
 	if len(hs) > 1 && percent(r.w, r.plan.Clients.Batch) {
-		switch r.w.Choose(8) {
-		case 7:
-			c.settleBatch(hs, model.OpNack, private.OpNack)
-			return
-		case 6:
-			c.settleBatch(hs, model.OpExtend, private.OpExtend)
-			r.e.Sleep(r.duration(0, c.spec.Visibility))
-		}
-		c.settleBatch(hs, model.OpAck, private.OpAck)
+		c.settleTogether(hs)
 		return
 	}
 	for _, h := range hs {
 		c.ack(h)
 	}
+}
+
+// settleTogether usually acks a batch, and sometimes nacks it or extends it first.
+func (c *consumer) settleTogether(hs []held) {
+	r := c.node.run
+	switch r.w.Choose(8) {
+	case 7:
+		c.settleBatch(hs, model.OpNack, private.OpNack)
+		return
+	case 6:
+		c.settleBatch(hs, model.OpExtend, private.OpExtend)
+		r.e.Sleep(r.duration(0, c.spec.Visibility))
+	}
+	c.settleBatch(hs, model.OpAck, private.OpAck)
 }
 
 func (c *consumer) ack(h held) { c.settle(h, model.OpAck, queue.Ack) }

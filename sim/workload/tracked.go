@@ -166,7 +166,7 @@ func (n *node) addAttributes(id int, m *engine.Message) {
 	w, t := n.run.w, n.run.plan.Tracked
 	if percent(w, t.Named) {
 		// Neighbours share an ID, which only their users tell apart.
-		m.ID = fmt.Sprint("id", id/2)
+		m.ID = n.run.pad(idBytes, fmt.Sprint("id", id/2))
 		m.User = fmt.Sprint("user", id%2)
 		m.NoDedup = w.Chance(1, 8)
 		// Others share ID and user, and differ in key or partition parameter.
@@ -181,10 +181,11 @@ func (n *node) addAttributes(id int, m *engine.Message) {
 			"message":                    fmt.Sprint(id),
 			pick(w, "a", "trace-id_0.9"): pick(w, "", "é\t"),
 		}
+		n.run.padHeaders(m.Headers)
 		m.Attributes = n.run.drawTyped(id)
 	}
 	if percent(w, t.Delayed) {
-		m.Delay = drawPause(w, t.Horizon)
+		m.Delay = n.run.delay(drawPause(w, t.Horizon))
 	}
 	n.check.Sends(id, *m)
 }
@@ -316,7 +317,7 @@ func (c *consumer) retry(h held) bool {
 	if !poison && !r.w.Chance(1, 8) {
 		return false
 	}
-	pause := drawPause(r.w, r.plan.Tracked.Horizon)
+	pause := r.delay(drawPause(r.w, r.plan.Tracked.Horizon))
 	text := pick(r.w, "", fmt.Sprint("error ", h.handle.Nonce), fmt.Sprint("é ", h.handle.Nonce))
 	// Few runs have both a retention and a dead-letter topic, so those try this often.
 	if r.plan.Retention > 0 && r.w.Chance(1, 3) {
@@ -497,7 +498,7 @@ func (n *node) sendDelayed(count int) {
 	topic := r.plan.Topics[0].Name
 	var ids []int
 	var messages []engine.Message
-	for range r.batchOf(count) {
+	for range r.batchOf(r.size(produceBatch, count)) {
 		id, payload := r.messages.New(n.site(), topic, 0)
 		m := engine.Message{
 			Topic:     topic,
@@ -534,7 +535,8 @@ func (n *node) redriveLoop() {
 // drawRedrive returns a request to redrive one of the plan's topics.
 func (r *run) drawRedrive(topic int) engine.RedriveRequest {
 	spec := r.plan.Topics[topic]
-	request := engine.RedriveRequest{Topic: spec.Name, Max: r.batchOf(1 + r.w.Choose(30))}
+	request := engine.RedriveRequest{Topic: spec.Name}
+	request.Max = r.batchOf(r.size(redriveBatch, 1+r.w.Choose(30)))
 	if r.w.Chance(1, 3) {
 		request.Partition = engine.Pin(int32(r.w.Choose(spec.Partitions)))
 	}
