@@ -80,8 +80,8 @@ func (k *Copy) outgrew(earlier []*Copy) bool {
 	})
 }
 
-// seeReclaimed checks that a parent removes nothing that a child lacks (RCL-03).
-func (c *Children) seeReclaimed(v event.Log) {
+// ReclaimedBy returns those of the records that v removes or compacts as acked.
+func ReclaimedBy(v event.Log, records []*Copy) (gone []*Copy) {
 	var below int64
 	switch v := v.Event.(type) {
 	case segment.Removed:
@@ -92,14 +92,23 @@ func (c *Children) seeReclaimed(v event.Log) {
 		below = v.End
 	}
 	if below == 0 {
-		return
+		return nil
 	}
+	for _, k := range records {
+		// After a wipe or a promotion, another record has its offset.
+		inThisLog := k.home() == incKey{v.Key, v.Incarnation} && !k.Node.destroyed && !k.Behind
+		if inThisLog && k.Offset < below {
+			gone = append(gone, k)
+		}
+	}
+	return gone
+}
+
+// seeReclaimed checks that a parent removes nothing that a local child lacks (RCL-03).
+func (c *Children) seeReclaimed(v event.Log) {
 	for _, l := range c.links {
-		for _, k := range l.owed {
-			// After a wipe or a promotion, another record has its offset.
-			inThisLog := k.home() == incKey{v.Key, v.Incarnation} && !k.Node.destroyed && !k.Behind
-			gone := inThisLog && k.Offset < below
-			if gone && !l.ended && !c.has(l, k) {
+		for _, k := range ReclaimedBy(v, l.owed) {
+			if !l.ended && !c.has(l, k) {
 				c.nodes.World.Fail(model.Violate("RCL-03", "%v was removed, but %s does not have it", k, l.Child))
 			}
 		}

@@ -188,14 +188,14 @@ func (f *clusterRun) unhealthyMember(at *node) string {
 }
 
 // parksOnlyOrphans reports whether the node has spill logs, and all are of incarnations that a
-// recovery has lost. Their messages wait for the topic's return.
+// recovery has lost. Their messages wait for the topic's return. Those of a deleted one must go.
 func (n *node) parksOnlyOrphans() bool {
 	if n.engine == nil {
 		return false
 	}
-	logs := n.engine.SpillLogs()
+	logs, s := n.engine.SpillLogs(), n.run.cluster.quorum.State()
 	for _, log := range logs {
-		if t, _ := n.run.cluster.quorum.State().Topic(log.Topic); t.ID == log.Incarnation {
+		if t, _ := s.Topic(log.Topic); t.ID == log.Incarnation || s.HasTopicTombstone(log.Incarnation) {
 			return false
 		}
 	}

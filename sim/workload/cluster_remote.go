@@ -171,15 +171,18 @@ func (c *remoteCluster) pending() string {
 	if !c.attached() {
 		return ""
 	}
-	parent, _ := c.quorum.State().Topic(c.parent)
-	c.owed = slices.DeleteFunc(c.owed, func(k *check.Copy) bool {
-		gone := k.Incarnation != parent.ID || !c.check.Exists(k)
-		return c.received[k.Message] != nil || gone || c.wasSkipped(k)
-	})
+	c.owed = slices.DeleteFunc(c.owed, c.canSpare)
 	if len(c.owed) > 0 {
 		return fmt.Sprintf("the remote child is missing %v (INV-33)", c.owed[0])
 	}
 	return c.broken()
+}
+
+// canSpare reports whether the remote cluster has a record, or has lost its claim to it.
+func (c *remoteCluster) canSpare(k *check.Copy) bool {
+	parent, _ := c.quorum.State().Topic(c.parent)
+	gone := k.Incarnation != parent.ID || !c.check.Exists(k)
+	return c.received[k.Message] != nil || gone || c.wasSkipped(k)
 }
 
 // decoder starts no goroutines, and DecodeAll is safe for concurrent use.

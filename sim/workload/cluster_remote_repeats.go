@@ -8,6 +8,7 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/engine/dispatch"
+	"narad/engine/event"
 	"narad/engine/topicdir"
 	"narad/env"
 	"narad/internal/base"
@@ -89,6 +90,12 @@ func (c *remoteCluster) seeWorker(n *check.Node, e any) {
 		return
 	}
 	switch v := e.(type) {
+	case event.Log: // pending would miss the loss if the child were detached later
+		for _, k := range check.ReclaimedBy(v, c.owed) {
+			if c.attached() && !c.canSpare(k) {
+				c.fail("RCL-03", "%v was removed, but the remote child does not have it", k)
+			}
+		}
 	case fanout.Sending:
 		if v.Child == remoteName {
 			c.sending(n, v)
