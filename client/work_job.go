@@ -126,6 +126,34 @@ func (j *job) confirm() {
 	j.renewed(j.persist(action{verb: VerbExtend, d: &j.batch.length}, nil))
 }
 
+// prepare confirms or renews the lease if the handler needs that. It returns false if Work stops
+// first, or if it takes as long as an offer: a lease may last for hours, and its owner's silence
+// must not keep the worker from the other partitions.
+func (j *job) prepare() bool {
+	var request func(*job)
+	switch {
+	case j.runsAlone():
+		request = (*job).confirm
+	case j.needsRenewal():
+		request = (*job).awaitRenewal
+	default:
+		return true
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		request(j)
+	}()
+	select {
+	case <-done:
+		return true
+	case <-j.batch.work.leasing.ctx.Done():
+	case <-time.After(offerLength):
+		j.report(errNotRenewed)
+	}
+	return false
+}
+
 // newContext returns the handler's context. It has ended already if the lease is lost.
 func (j *job) newContext() (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(j.batch.work.handling.ctx)
@@ -143,7 +171,8 @@ var errGoexit = errors.New("the handler called runtime.Goexit")
 
 // run calls the handler, and has the message settled in the background.
 func (j *job) run() {
-	w, began := j.batch.work, time.Now()
+	w := j.batch.work
+	var began time.Time // stays zero, which is not quick, unless the handler starts
 	ctx, cancel := j.newContext()
 	// These stand unless the handler returns or panics.
 	result, complaint := action{verb: VerbNack, text: errGoexit.Error()}, errGoexit
@@ -161,17 +190,16 @@ func (j *job) run() {
 		}
 	}()
 
-	switch {
-	case j.runsAlone():
-		j.confirm()
-	case j.needsRenewal():
-		j.awaitRenewal()
+	if !j.prepare() {
+		j.release()
+		return
 	}
 	j.watch()
 	if ctx.Err() != nil { // the lease was lost before the start
 		result, complaint = action{verb: VerbRelease}, nil
 		return
 	}
+	began = time.Now()
 	result, complaint = w.classify(ctx, w.handle(ctx, j.message))
 }
 

@@ -373,6 +373,63 @@ func TestStuckAcksDoNotHoldWorkers(t *testing.T) {
 	})
 }
 
+// An owner dies between a delivery and the renewal that precedes its start.
+func TestStuckRenewalsDoNotHoldWorkers(t *testing.T) {
+	for _, failure := range []reply{{status: 502}, {status: 503, after: time.Hour}} {
+		q := newFakeQueue()
+		q.timeout = time.Hour
+		q.addMany("t", 20)
+		respond := func(r request) reply {
+			if slices.Contains(handlesOf(r), "h1") || slices.Contains(handlesOf(r), "h2") {
+				return failure
+			}
+			return q.respond(r)
+		}
+		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+			stop := startWork(t, c, "t", WorkOptions{Workers: 2}, taking(2*paceWindow))
+			time.Sleep(offerLength + 2*time.Second)
+			assert.Equal(t, 18, q.count(isAcked))
+			stop()
+		})
+	}
+}
+
+// withSlowRenewals responds as q does, but takes d over each renewal.
+func withSlowRenewals(q *fakeQueue, d time.Duration) func(request) reply {
+	return func(r request) reply {
+		a := q.respond(r)
+		if strings.Contains(r.query, "extend=true") {
+			a.after = d
+		}
+		return a
+	}
+}
+
+func TestStopDuringTheFirstRenewalStartsNothing(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 3)
+	respond := withSlowRenewals(q, 2*time.Second)
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{}, taking(time.Millisecond))
+		time.Sleep(time.Second)
+		stop()
+		require.Equal(t, 3, q.count(func(e *entry) bool { return e.releases == 1 }))
+	})
+}
+
+// On a slow link, handlers would otherwise never count as quick, and every job would be renewed.
+func TestPaceOmitsTheFirstRenewal(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 100)
+	respond := withSlowRenewals(q, 2*paceWindow)
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{Workers: 1}, taking(time.Millisecond))
+		time.Sleep(time.Second)
+		stop()
+		require.Equal(t, 100, q.count(isAcked))
+	})
+}
+
 // Work leases ahead only for jobs that are short, and only where a crash cannot be their end.
 func TestPrefetchFollowsThePace(t *testing.T) {
 	for name, c := range map[string]struct {
