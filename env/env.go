@@ -2,6 +2,7 @@ package env
 
 import (
 	crand "crypto/rand"
+	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
@@ -79,6 +80,15 @@ func (e *Env) Wall() Wall {
 	return e.sim.Wall()
 }
 
+// Time is [time.Now], for timestamps and the deadlines of sockets. In simulation it reads the wall
+// clock, so use [Env.Now] to measure a duration.
+func (e *Env) Time() time.Time {
+	if e.sim == nil {
+		return time.Now()
+	}
+	return time.Unix(0, int64(e.sim.Wall())).UTC()
+}
+
 // FS returns the environment's file system.
 func (e *Env) FS() vfs.FS { return e.fs }
 
@@ -116,6 +126,14 @@ func (e *Env) Seed(name string) (seed [32]byte) {
 
 // Stream returns a new random stream; see [Env.Seed].
 func (e *Env) Stream(name string) *Stream { return NewStream(e.Seed(name)) }
+
+// Uint64 returns random bits that need not be secret, to tasks that share no [Stream].
+func (e *Env) Uint64() uint64 {
+	if e.sim == nil {
+		return rand.Uint64()
+	}
+	return e.Stream("bits").Uint64()
+}
 
 // Real reports whether this is the real environment. Only peripheral code should ask, for example
 // to choose a log format.

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"net/http"
 	"strings"
-	"time"
 	"unicode"
 
 	"narad/cluster/remote"
@@ -164,7 +163,7 @@ func (s *Server) pauseChild(x *exchange) error {
 		return badf("reason must be at most %d bytes of printable text", metastore.MaxPauseReason)
 	}
 	return s.setPause(x, parent, metastore.Pause{
-		Paused: true, Reason: req.Reason, By: x.call.User(), AtMs: time.Now().UnixMilli(),
+		Paused: true, Reason: req.Reason, By: x.call.User(), AtMs: x.s.broker.Env().Time().UnixMilli(),
 	})
 }
 

@@ -3,7 +3,7 @@
 //
 // The server holds no queue state: anything that must be durable, or consistent between requests,
 // lives in the engine. Grants, revocation, limits and the meaning of errors are the broker's, so
-// that other protocols can share them. The server does not run in the simulator.
+// that other protocols can share them. The handlers also run in the simulator.
 //
 // # Invariants
 //

@@ -2,7 +2,6 @@ package server
 
 import (
 	"net/http"
-	"time"
 )
 
 // accessKeyBody is the wire form of an access key. Only a new key has its secret.
@@ -15,7 +14,7 @@ type accessKeyBody struct {
 }
 
 func (s *Server) createAccessKey(x *exchange) error {
-	user, now := x.r.PathValue("user"), time.Now()
+	user, now := x.r.PathValue("user"), x.s.broker.Env().Time()
 	id, secret, err := x.call.CreateAccessKey(user, now)
 	if err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"narad/cluster"
 )
@@ -162,7 +161,7 @@ func (s *Server) topicRoutes() []route {
 // declared dead.
 func (s *Server) withLongDeadline(h handler) handler {
 	return func(x *exchange) error {
-		until := time.Now().Add(cluster.EndWait + s.front.WriteTimeout)
+		until := x.s.broker.Env().Time().Add(cluster.EndWait + s.front.WriteTimeout)
 		_ = http.NewResponseController(x).SetWriteDeadline(until) // not all writers support deadlines
 		return h(x)
 	}

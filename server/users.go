@@ -3,7 +3,6 @@ package server
 import (
 	"errors"
 	"net/http"
-	"time"
 
 	"narad/internal/metastore"
 	"narad/server/broker"
@@ -107,7 +106,7 @@ func (s *Server) createUser(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	now := time.Now().UnixMilli()
+	now := x.s.broker.Env().Time().UnixMilli()
 	u := metastore.User{
 		Name:         req.Username,
 		PasswordHash: hash,
@@ -211,7 +210,7 @@ func (s *Server) putGrants(x *exchange) error {
 	// Respond with this copy instead of reading the user again. The user may have been deleted by
 	// then, and a 404 would say that this change had no effect.
 	u.Grants = *req.Grants
-	u.UpdatedAtMs = time.Now().UnixMilli()
+	u.UpdatedAtMs = x.s.broker.Env().Time().UnixMilli()
 	if err := x.call.Store().SetGrants(u.Name, u.Grants, u.UpdatedAtMs); err != nil {
 		return err
 	}
@@ -254,7 +253,7 @@ func (s *Server) putPassword(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if err := x.call.Store().SetPassword(u.Name, hash, time.Now().UnixMilli()); err != nil {
+	if err := x.call.Store().SetPassword(u.Name, hash, x.s.broker.Env().Time().UnixMilli()); err != nil {
 		return err
 	}
 	x.logUserChange("user password changed", u.Name)

@@ -10,6 +10,7 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
+	"narad/env"
 	"narad/internal/metastore"
 	"narad/internal/openfiles"
 	"narad/server/broker/auth"
@@ -49,6 +50,8 @@ type Options struct {
 	// OpenFiles returns the process's limit on open files, or 0 for none, which is the default.
 	OpenFiles func() int
 
+	// Env provides clocks, tasks and random numbers, to the fronts too. Default [env.OS].
+	Env *env.Env
 	// Observer receives events for metrics. It may be nil.
 	Observer Observer
 	// Logger receives internal errors and the audit log. By default they are discarded.
@@ -61,6 +64,7 @@ const (
 )
 
 func (o Options) withDefaults() Options {
+	o.Env = cmp.Or(o.Env, env.OS())
 	o.Topics = o.Topics.withDefaults()
 	o.MaxConsumesPerIdentity = cmp.Or(o.MaxConsumesPerIdentity, 8192)
 	o.MaxBatchBodyBytes = cmp.Or(o.MaxBatchBodyBytes, 256<<20)
@@ -93,10 +97,10 @@ type Broker struct {
 	children  linker // Options.Children, or nil
 	opts      Options
 	clustered bool
-	started   time.Time
+	started   env.Instant
 
 	limits  Limits
-	sockets chan struct{} // see listener.sockets
+	sockets chan struct{} // unsimulated: see listener.sockets
 	schemas schemas
 	polls   polls
 
@@ -115,8 +119,9 @@ type Broker struct {
 
 // New returns a broker for q. The caller closes q after all fronts have stopped.
 func New(q Queue, o Options) *Broker {
-	b := &Broker{queue: q, opts: o.withDefaults(), clustered: !q.SingleNode(), started: time.Now()}
-	b.stopping, b.stop = context.WithCancel(context.Background())
+	b := &Broker{queue: q, opts: o.withDefaults(), clustered: !q.SingleNode()}
+	b.started = b.Env().Now()
+	b.stopping, b.stop = b.Env().NewContext()
 	b.limits = newLimits(&b.opts, b.clustered)
 	b.sockets = newSockets(b.limits.Connections)
 	if o.Children != nil {
@@ -125,10 +130,11 @@ func New(q Queue, o Options) *Broker {
 
 	store := q.Metastore()
 	b.schemas = schemas{store: store, checker: b.opts.Checker}
-	context.AfterFunc(b.stopping, store.Watch(b.schemas.releaseUnused))
+	b.Env().OnDone(b.stopping, store.Watch(b.schemas.releaseUnused))
 	if b.Secured() {
+		b.polls.env = b.Env()
 		b.polls.parked = map[*Call]struct{}{}
-		context.AfterFunc(b.stopping, store.Watch(b.polls.stateChanged))
+		b.Env().OnDone(b.stopping, store.Watch(b.polls.stateChanged))
 	}
 	b.passwords = sync.OnceValues(func() (*auth.Authenticator, error) {
 		if b.Secured() {
@@ -147,7 +153,7 @@ func (b *Broker) Stop() { b.stop() }
 func (b *Broker) Stopping() bool { return b.stopping.Err() != nil }
 
 // Done returns a channel that Stop closes.
-func (b *Broker) Done() <-chan struct{} { return b.stopping.Done() }
+func (b *Broker) Done() <-chan struct{} { return b.stopping.Done() } // unsimulated: for listeners
 
 // Secured reports whether requests need credentials.
 func (b *Broker) Secured() bool { return b.opts.Users != nil }
@@ -173,6 +179,9 @@ func (b *Broker) Children() *fanout.Fanout { return b.opts.Children }
 // Remotes returns [Options.Remotes].
 func (b *Broker) Remotes() *remote.Remotes { return b.opts.Remotes }
 
+// Env returns [Options.Env], or its default.
+func (b *Broker) Env() *env.Env { return b.opts.Env }
+
 // Logger returns [Options.Logger], or its default.
 func (b *Broker) Logger() *slog.Logger { return b.opts.Logger }
 
@@ -182,11 +191,13 @@ func (b *Broker) state() *metastore.State { return b.queue.Metastore().State() }
 // stamp is a point in time that can be read and written atomically. The zero value is unset.
 type stamp struct{ uptime atomic.Int64 }
 
+func (b *Broker) uptime() time.Duration { return b.Env().Now().Sub(b.started) }
+
 // mark sets s to the current time.
-func (b *Broker) mark(s *stamp) { s.uptime.Store(int64(max(time.Since(b.started), 1))) }
+func (b *Broker) mark(s *stamp) { s.uptime.Store(int64(max(b.uptime(), 1))) }
 
 // since returns the time that has passed since s was marked.
 func (b *Broker) since(s *stamp) (d time.Duration, marked bool) {
 	at := time.Duration(s.uptime.Load())
-	return time.Since(b.started) - at, at != 0
+	return b.uptime() - at, at != 0
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"narad/env"
 	"narad/server/broker/auth"
 	"narad/server/broker/schema"
 	"narad/server/internal/admit"
@@ -34,8 +35,8 @@ type Client interface {
 type Call struct {
 	b      *Broker
 	client Client
-	conn   *Conn     // nil unless the request came through [Broker.Limit]
-	began  time.Time // zero without an observer
+	conn   *Conn       // nil unless the request came through [Broker.Limit]
+	began  env.Instant // zero without an observer
 
 	principal Principal
 	password  string // as verified by Login; see bindCredential
@@ -73,7 +74,7 @@ func (c *Call) Begin(b *Broker, client Client, conn *Conn) {
 	c.read = admit.Claim{Pool: b.limits.Reads, Holder: holder}
 
 	if b.opts.Observer != nil {
-		c.began = time.Now()
+		c.began = b.Env().Now()
 		b.opts.Observer.Started()
 	}
 }
@@ -88,7 +89,7 @@ func (c *Call) BeginProbe(b *Broker, client Client) {
 // End reports the request to the observer, releases everything that the call holds, and zeroes it.
 func (c *Call) End(r Request) {
 	if observer := c.b.opts.Observer; observer != nil {
-		r.Took = time.Since(c.began)
+		r.Took = c.b.Env().Now().Sub(c.began)
 		observer.Finished(r)
 	}
 	if c.produce.counted {

@@ -56,21 +56,16 @@ func (c *Call) await(claim *admit.Claim, n int64) error {
 	c.client.Detach()
 	c.delayedBy = claim.Pool
 
-	// The client's context would make an event loop start watching the connection.
-	ctx := context.Background()
-	if c.conn != nil {
-		ctx = c.conn.open
-	}
 	// The client is not to blame for this wait, so its stall clock is paused.
 	stalled := c.stalled.uptime.Swap(0)
-	began := time.Now()
-	if err := claim.Wait(ctx, n, c.b.limits.Timeout); err != nil {
+	began := c.b.Env().Now()
+	if err := claim.Wait(c.connContext(), n, c.b.limits.Timeout); err != nil {
 		if evicted := c.Eviction(); evicted != nil {
 			return evicted
 		}
 		return err
 	}
-	waited := time.Since(began)
+	waited := c.b.Env().Now().Sub(began)
 	if stalled != 0 {
 		c.stalled.uptime.Store(stalled + int64(waited))
 	}
@@ -232,13 +227,14 @@ func (c *Call) holdBack(delay time.Duration) {
 		return
 	}
 	c.client.Detach()
-	var evicted <-chan struct{}
-	if c.conn != nil {
-		evicted = c.conn.open.Done()
+	c.b.Env().SleepUnless(delay, c.connContext(), c.b.stopping)
+}
+
+// connContext returns a context that ends with the call's connection. The client's context would
+// make an event loop start watching the connection.
+func (c *Call) connContext() context.Context {
+	if c.conn == nil {
+		return context.Background()
 	}
-	select {
-	case <-time.After(delay):
-	case <-evicted:
-	case <-c.b.Done():
-	}
+	return c.conn.open
 }

@@ -1,5 +1,10 @@
 package broker
 
+import (
+	"maps"
+	"slices"
+)
+
 // Code identifies a kind of error. Clients rely on codes, so a code is never renamed or given
 // another meaning. Each front maps them to its own statuses.
 type Code string
@@ -84,13 +89,8 @@ var classes = map[Code]class{
 // IsClientFault reports whether the request is at fault, rather than the node.
 func (c Code) IsClientFault() bool { return classes[c] == rejected }
 
-// Codes returns all codes, in no particular order.
-func Codes() (all []Code) {
-	for code := range classes {
-		all = append(all, code)
-	}
-	return all
-}
+// Codes returns all codes.
+func Codes() []Code { return slices.Sorted(maps.Keys(classes)) }
 
 // Outcome says whether a failed request may have taken effect.
 type Outcome uint8

@@ -1,7 +1,7 @@
 // Package broker holds the rules that apply to a client's request whatever its protocol: who may do
 // what, how a node's resources are shared, and what an error means. A front, such as package
 // server, parses requests, calls the broker and encodes the results. The broker holds no queue
-// state and does not run in the simulator.
+// state. It runs in the simulator, without connections, users and schemas.
 //
 // This package is not a stable API.
 //

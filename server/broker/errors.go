@@ -316,7 +316,7 @@ func (b *Broker) ShouldLog(e *Error) bool {
 
 // produceLogDue returns true at most once in each produceLogInterval.
 func (b *Broker) produceLogDue() bool {
-	now := time.Now().UnixNano()
+	now := int64(b.Env().Wall())
 	last := b.produceLogged.Load()
 	if last != 0 && now-last < int64(produceLogInterval) {
 		return false

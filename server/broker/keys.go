@@ -70,7 +70,7 @@ func (c *Call) findKey(sig *sigv4.Signature) (*auth.Key, *metastore.State, error
 	if sig.Service != signedService {
 		return nil, nil, signatureError("the signature must be for the service " + signedService)
 	}
-	if err := sig.CheckTime(time.Now()); err != nil {
+	if err := sig.CheckTime(c.b.Env().Time()); err != nil {
 		return nil, nil, signatureError(err.Error())
 	}
 	keys, store := c.b.opts.Keys, c.b.queue.Metastore()

@@ -109,9 +109,9 @@ func newLimits(o *Options, clustered bool) Limits {
 	l := Limits{
 		Timeout:    admitTimeout,
 		Cursors:    maxCursors,
-		Failures:   &admit.Pacer{Burst: 8 * time.Second, MaxDelay: time.Second},
-		ChangeRate: &admit.Pacer{Burst: time.Second, MaxDelay: maxChanges * time.Second},
-		Activity:   new(admit.Activity),
+		Failures:   &admit.Pacer{Env: o.Env, Burst: 8 * time.Second, MaxDelay: time.Second},
+		ChangeRate: &admit.Pacer{Env: o.Env, Burst: time.Second, MaxDelay: maxChanges * time.Second},
+		Activity:   admit.NewActivity(o.Env),
 		refused:    func(string) {},
 	}
 	if o.Observer != nil {
@@ -121,7 +121,7 @@ func newLimits(o *Options, clustered bool) Limits {
 		if limit.Capacity <= 0 && limit.PerTenant <= 0 {
 			return nil
 		}
-		limit.Refused = l.refused
+		limit.Env, limit.Refused = o.Env, l.refused
 		return admit.NewPool(limit)
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/private"
+	"narad/env"
 	"narad/inflight"
 )
 
@@ -18,7 +19,7 @@ import (
 func TestEvictedConnectionDoesNotLinger(t *testing.T) {
 	for _, evictedFirst := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			l := &listener{b: &Broker{started: time.Now()}, sockets: make(chan struct{}, 1)}
+			l := &listener{b: &Broker{opts: Options{Env: env.OS()}, started: env.OS().Now()}, sockets: make(chan struct{}, 1)}
 			l.sockets <- struct{}{}
 			raw, _ := net.Pipe()
 			c := &Conn{Conn: raw, listener: l, end: func() {}}

@@ -347,7 +347,7 @@ func attributeBytes(messages []engine.Message) (size int64) {
 	const perHeader = 64
 	for i := range messages {
 		size += int64(len(messages[i].ID))
-		for name, value := range messages[i].Headers {
+		for name, value := range messages[i].Headers { // order-free: a sum
 			size += int64(perHeader + len(name) + len(value))
 		}
 		for _, a := range messages[i].Attributes {

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"time"
@@ -9,6 +8,7 @@ import (
 	"narad/engine"
 	"narad/engine/ledger"
 	"narad/engine/private"
+	"narad/env"
 	"narad/server/broker/auth"
 	"narad/server/internal/admit"
 )
@@ -126,9 +126,9 @@ func (c *Call) Receive(r ReceiveRequest, enc Encoder) error {
 	c.receive.tentative = r.Tentative
 	c.receive.unleased = r.ZeroVisibility
 	observer := c.b.opts.Observer
-	var began time.Time
+	var began env.Instant
 	if observer != nil {
-		began = time.Now()
+		began = c.b.Env().Now()
 	}
 
 	req := c.newConsumeRequest(&r)
@@ -154,7 +154,7 @@ func (c *Call) Receive(r ReceiveRequest, enc Encoder) error {
 		err = c.retryWithRoom(&r)
 	}
 	if observer != nil {
-		observer.Waited(r.Topic, waitOutcome(err, r.Wait), time.Since(began))
+		observer.Waited(r.Topic, waitOutcome(err, r.Wait), c.b.Env().Now().Sub(began))
 	}
 	if err == nil {
 		return nil
@@ -282,8 +282,8 @@ func (c *Call) park(req *private.ConsumeRequest) {
 	}
 	r.poll = req
 	c.client.Parking()
-	r.stopLeft = context.AfterFunc(c.client.Context(), req.Cancel)
-	r.stopOnStop = context.AfterFunc(c.b.stopping, req.Cancel)
+	r.stopLeft = c.b.Env().OnDone(c.client.Context(), req.Cancel)
+	r.stopOnStop = c.b.Env().OnDone(c.b.stopping, req.Cancel)
 	r.extras.Release()
 	c.forward.Release()
 	c.memory.Release()
@@ -439,7 +439,7 @@ func (c *Call) send(ds ...*engine.Delivery) error {
 		// A client on a slow link may need longer for the response than its offers last.
 		sending := slices.Clone(ds)
 		queue := c.b.queue
-		defer time.AfterFunc(private.DeliveryTimeout/4, func() { queue.Keep(sending) }).Stop()
+		defer c.b.Env().AfterFunc(private.DeliveryTimeout/4, func() { queue.Keep(sending) })()
 	}
 	switch result := c.receive.encoder.Send(tracked); {
 	case result == Lost:

@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"narad/engine"
+	"narad/env"
 	"narad/internal/metastore"
 	"narad/server/broker/auth"
 )
@@ -117,7 +118,7 @@ func (c *Call) StartRedriveTask(topic, to string, perSecond int) (task RedriveTa
 
 	task = RedriveTask{
 		ID: c.b.queue.NewMessageID(), User: c.User(), To: to, PerSecond: perSecond,
-		StartedAtMs: time.Now().UnixMilli(), Status: TaskRunning, Total: total,
+		StartedAtMs: c.b.Env().Wall().UnixMilli(), Status: TaskRunning, Total: total,
 	}
 	return task, editTasks(c.Store(), topic, func(tasks []RedriveTask) ([]RedriveTask, error) {
 		if _, running := runningTask(tasks); running {
@@ -191,36 +192,26 @@ func (c *Call) RedriveTasks(topic string) ([]RedriveTask, error) {
 // RunRedriveTasks runs the tasks that fall to this node, and returns once the broker has stopped
 // and their rounds have ended. Every node must call it, once. It is idle between metadata changes.
 func (b *Broker) RunRedriveTasks() {
-	changed := make(chan struct{}, 1)
-	wake := func() {
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
-	}
-	defer b.queue.Metastore().Watch(wake)()
-	var runners sync.WaitGroup
+	changed := b.Env().NewWaiter()
+	defer b.queue.Metastore().Watch(changed.Unpark)()
+	defer b.Env().OnDone(b.stopping, changed.Unpark)()
+	runners := b.Env().NewGroup()
 	defer runners.Wait()
 
-	var busy sync.Map // the topics that have a runner
-	for {
+	ended := map[string]*env.Event{} // of the topics that have a runner
+	for ; !b.Stopping(); changed.Park() {
+		maps.DeleteFunc(ended, func(_ string, end *env.Event) bool { return end.IsSet() })
 		for t := range b.state().AllTopics() {
-			if _, ours := b.taskToRun(t); !ours {
+			if _, ours := b.taskToRun(t); !ours || ended[t.Name] != nil {
 				continue
 			}
-			if _, taken := busy.LoadOrStore(t.Name, true); taken {
-				continue
-			}
-			runners.Go(func() {
+			end := b.Env().NewEvent()
+			ended[t.Name] = end
+			runners.Go("redrive task", func() {
 				b.runTasks(t.Name)
-				busy.Delete(t.Name)
-				wake() // a task may have started since runTasks last looked
+				end.Set()
+				changed.Unpark() // a task may have started since runTasks last looked
 			})
-		}
-		select {
-		case <-changed:
-		case <-b.Done():
-			return
 		}
 	}
 }
@@ -243,7 +234,7 @@ func (b *Broker) runTasks(topic string) {
 			unsaved = RedriveTask{ID: task.ID}
 		}
 
-		nextSecond := time.After(time.Second)
+		nextSecond := b.Env().Now().Add(time.Second)
 		task.Moved += unsaved.Moved
 		moved := b.runRound(topic, task)
 		unsaved.Moved += moved
@@ -254,10 +245,7 @@ func (b *Broker) runTasks(topic string) {
 
 		waits := task.Status == TaskRunning && (task.PerSecond > 0 || moved == 0)
 		if err != nil || waits {
-			select {
-			case <-nextSecond:
-			case <-b.Done():
-			}
+			b.Env().SleepUnless(nextSecond.Sub(b.Env().Now()), b.stopping)
 		}
 	}
 }

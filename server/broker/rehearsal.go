@@ -21,7 +21,7 @@ func (c *Call) Rehearse(changes func(*Call) error) error {
 	}
 	q := rehearsalQueue{Queue: c.b.queue, store: metastore.Scratch(c.b.state())}
 	b := &Broker{
-		queue: q, opts: c.b.opts, limits: c.b.limits, stopping: c.b.stopping,
+		queue: q, opts: c.b.opts, limits: c.b.limits, stopping: c.b.stopping, started: c.b.started,
 		schemas: schemas{store: q.store, checker: c.b.schemas.checker},
 	}
 	if c.b.children != nil {

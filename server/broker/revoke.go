@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"narad/engine/private"
+	"narad/env"
 )
 
 // checkRevoked repeats [Call.Authorize] and checks the credential, if the metadata has changed
@@ -25,6 +26,7 @@ func (c *Call) checkRevoked() error {
 // polls ends waiting receives whose user has lost the right to them. Each node watches its own
 // replica, and cancelling a receive also cancels what was forwarded for it.
 type polls struct {
+	env     *env.Env
 	mu      sync.Mutex
 	parked  map[*Call]struct{}
 	pending bool // a recheck is about to run
@@ -53,7 +55,7 @@ func (p *polls) stateChanged() {
 	defer p.mu.Unlock()
 	if len(p.parked) > 0 && !p.pending {
 		p.pending = true
-		go p.recheck()
+		p.env.Go("recheck polls", p.recheck)
 	}
 }
 
@@ -63,7 +65,7 @@ func (p *polls) recheck() {
 	var revoked []*private.ConsumeRequest
 	p.mu.Lock()
 	p.pending = false
-	for c := range p.parked {
+	for c := range p.parked { // order-free: empty without security, which is not simulated
 		if c.checkRevoked() != nil {
 			revoked = append(revoked, c.receive.poll)
 		}

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -112,7 +111,7 @@ type ackSender Call
 
 // OnLeave implements cluster.Client.
 func (c *ackSender) OnLeave(fn func()) (stop func() bool) {
-	return context.AfterFunc(c.client.Context(), fn)
+	return c.b.Env().OnDone(c.client.Context(), fn)
 }
 
 // Detach implements cluster.Client.

@@ -152,7 +152,7 @@ const targetPlaceholder = `:*"`
 func patchFor(attributes map[string]string) engine.TopicPatch {
 	edit := &engine.MapEdit{Set: map[string]string{}}
 	patch := engine.TopicPatch{Properties: edit}
-	for name, value := range attributes {
+	for name, value := range attributes { // order-free: each on its own
 		if a, numeric := numericAttribute(name); numeric {
 			n, _ := a.Parse(value)
 			a.Set(&patch, n)

@@ -93,6 +93,7 @@ func (n *queryNode) members(fn func(name []byte, v reader) error) error {
 
 // list returns the items of a list in order. A single item may lack its index.
 func (n *queryNode) list() (items []*queryNode) {
+	// order-free: sorted below
 	indexes := slices.DeleteFunc(slices.Collect(maps.Keys(n.children)), func(name string) bool {
 		return name == "" || strings.Trim(name, "0123456789") != ""
 	})

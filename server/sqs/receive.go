@@ -157,7 +157,7 @@ func selectAttributes(d *engine.Delivery, patterns []string) (selected []engine.
 	for _, a := range d.Attributes {
 		consider(a)
 	}
-	for name, value := range d.Headers {
+	for name, value := range d.Headers { // order-free: the caller sorts them
 		consider(engine.Attribute{Name: name, Type: "String", Value: value})
 	}
 	return selected

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"strconv"
@@ -108,7 +107,9 @@ var exchanges = sync.Pool{New: func() any { return new(exchange) }}
 
 // ServeHTTP implements [http.Handler].
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	defer httpfront.CrashOnPanic()
+	if s.broker.Env().Real() { // a simulated crash is a panic too
+		defer httpfront.CrashOnPanic()
+	}
 	x := exchanges.Get().(*exchange)
 	x.s, x.w, x.r = s, w, r
 	x.q.entries = x.entryRoom[:0]
@@ -251,7 +252,8 @@ func (x *exchange) fail(err error) {
 
 // newRequestID gives the response a random ID, and returns it.
 func (x *exchange) newRequestID() string {
-	id := record.UUID(rand.Uint64(), rand.Uint64())
+	e := x.s.broker.Env()
+	id := record.UUID(e.Uint64(), e.Uint64())
 	x.w.Header()["X-Amzn-Requestid"] = []string{id}
 	return id
 }
@@ -276,7 +278,7 @@ func (x *exchange) send(status int, body []byte) error {
 
 // allowWait extends the response's deadline, for an action that may wait for d.
 func (x *exchange) allowWait(d time.Duration) {
-	until := time.Now().Add(d + x.s.opts.Listener.WriteTimeout)
+	until := x.s.broker.Env().Time().Add(d + x.s.opts.Listener.WriteTimeout)
 	_ = http.NewResponseController(x.w).SetWriteDeadline(until) // not all writers support deadlines
 }
 

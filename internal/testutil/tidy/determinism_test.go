@@ -49,7 +49,30 @@ var simulated = []string{
 	"engine/waitqueue",
 	"segment",
 	"wal",
+
+	"internal/frames",
+	"server",
+	"server/broker",
+	"server/internal/admit",
+	"server/internal/httpfront",
+	"server/internal/sqsqueue",
+	"server/sqs",
 }
+
+// notSimulated lists the files and imports of those packages that no simulated request needs:
+// sockets, users, schemas and topic files.
+var notSimulated = []string{
+	"server/broker/conns.go", "server/internal/httpfront/serve.go", "server/internal/httpfront/tls.go",
+	"server/internal/plainhttp", "internal/certs",
+	"server/broker/auth", "server/broker/auth/sigv4", "server/broker/schema", "server/declare",
+}
+
+// requestImports are allowed under server, whose handlers need their types. bannedNames has what
+// they must not use.
+var requestImports = []string{"context", "log/slog", "net", "net/http", "net/netip", "net/url"}
+
+// unsimulated exempts a line under server, and the next. It must be followed by a reason.
+const unsimulated = "unsimulated:"
 
 // What to use instead of a forbidden package or name.
 const (
@@ -61,6 +84,7 @@ const (
 	useEvents  = "emit an event and let the listener log it"
 	useNetwork = "reach peers through env.Net; sockets are the server's"
 	letItCrash = "a simulated crash unwinds tasks by a panic, which must reach the root of the task"
+	useContext = "use env.Env.NewContext and OnDone"
 	useSorted  = "iterate over sorted keys"
 )
 
@@ -77,23 +101,35 @@ var bannedNames = map[string]map[string]string{
 		"Now": useClock, "Since": useClock, "Until": useClock, "Sleep": useClock, "After": useClock, "AfterFunc": useClock,
 		"Tick": useClock, "NewTimer": useClock, "NewTicker": useClock, "Local": useClock, "LoadLocation": useClock,
 	},
-	"sync": {"Cond": useWaiter, "NewCond": useWaiter, "WaitGroup": useGo, "Map": useSorted},
-	"fmt":  {"Print": useEvents, "Printf": useEvents, "Println": useEvents},
+	"context": {
+		"AfterFunc": useContext, "WithCancel": useContext, "WithCancelCause": useContext,
+		"WithTimeout": useClock, "WithTimeoutCause": useClock, "WithDeadline": useClock, "WithDeadlineCause": useClock,
+	},
+	"net":      {"Dial": useNetwork, "Dialer": useNetwork, "Listen": useNetwork, "LookupHost": useNetwork},
+	"net/http": {"Client": useNetwork, "DefaultClient": useNetwork, "Get": useNetwork, "Post": useNetwork},
+	"sync":     {"Cond": useWaiter, "NewCond": useWaiter, "WaitGroup": useGo, "Map": useSorted},
+	"fmt":      {"Print": useEvents, "Printf": useEvents, "Println": useEvents},
 }
 
 func isDeterministic(m *module) (broken []string) {
 	for _, f := range m.production() {
 		// engine/api*.go is the API for applications. It takes contexts, but simulated code calls
 		// the implementation directly, or passes a context that never ends.
-		if !slices.Contains(simulated, f.pkg()) || strings.HasPrefix(f.path, "engine/api") {
+		if !slices.Contains(simulated, f.pkg()) || strings.HasPrefix(f.path, "engine/api") ||
+			slices.Contains(notSimulated, f.path) {
 			continue
 		}
+		inServer, marked := strings.HasPrefix(f.path, "server/"), markedLines(m, f, unsimulated)
 		say := func(n ast.Node, what, instead string) {
+			if line := m.fset.Position(n.Pos()).Line; inServer && (marked[line] || marked[line-1]) {
+				return
+			}
 			broken = append(broken, fmt.Sprintf("%s: %s in package %s, which runs in the simulator: %s", m.at(n), what, f.pkg(), instead))
 		}
 		for _, spec := range f.ast.Imports {
 			if p, err := strconv.Unquote(spec.Path.Value); err == nil {
-				if instead := bannedImport(p); instead != "" {
+				allowed := inServer && slices.Contains(requestImports, p)
+				if instead := bannedImport(p); instead != "" && !allowed {
 					say(spec, "import of "+p, instead)
 				}
 			}
@@ -218,7 +254,10 @@ func TestDeterminismIsSeenBroken(t *testing.T) {
 			[]string{"sync.WaitGroup", "sync.Cond", "sync.Map"}},
 		{"locks on memory", body(`"sync"`, "var a sync.Mutex; var b sync.RWMutex; _, _ = a, b"), nil},
 		{"a test", inFile("wal/a_test.go", "package wal\nimport \"time\"\nfunc f() { go f(); time.Now() }\n"), nil},
-		{"a non-simulated package", inFile("server/a.go", "package server\nfunc f() { go f() }\n"), nil},
+		{"a non-simulated package", inFile("client/a.go", "package client\nfunc f() { go f() }\n"), nil},
+		{"a handler", inFile("server/a.go", "package server\nimport \"context\"\nvar f = context.AfterFunc\n"), []string{"context.AfterFunc"}},
+		{"an exempt line", inFile("server/a.go", "package server\nvar c chan int // unsimulated: why\n"), nil},
+		{"no exemption in the engine", body("", "go f() // unsimulated: why"), []string{"go statement"}},
 	})
 }
 
@@ -234,7 +273,7 @@ func TestSimulatedListIsComplete(t *testing.T) {
 	for _, f := range read(t).production() {
 		for _, p := range imports(f) {
 			dep, ours := strings.CutPrefix(p, modulePath+"/")
-			world := dep == "env" || dep == "env/vfs"
+			world := dep == "env" || dep == "env/vfs" || slices.Contains(notSimulated, dep)
 			if ours && !world && slices.Contains(simulated, f.pkg()) && !slices.Contains(simulated, dep) {
 				t.Errorf("%s imports %s: add that package to the list simulated", f.path, dep)
 			}

@@ -30,7 +30,7 @@ env, internal/record, internal/invariant, internal/minheap < inflight, committer
 inflight < engine/ledger # it decides what is due, and never reads a message
 env, internal/base < internal/metastore # metadata is independent of message storage
 env, internal/invariant, internal/fifo < engine/waitqueue, engine/age # waiters and message ages depend only on tasks and clocks
-NONE < server/internal/admit # it counts units, whatever the resource
+env < server/internal/admit # it counts units, whatever the resource
 server/internal/admit < server/broker/schema # documents and messages are plain bytes
 NONE < internal/secretbox, server/broker/auth/sigv4 # cryptography knows no users or remotes
 internal/metastore, server/internal/admit, internal/secretbox, server/broker/auth/sigv4 < server/broker/auth # users and grants are independent of HTTP
@@ -99,7 +99,8 @@ engine, sim < sim/scenario # the language runs nothing
 sim/scenario < sim/workload # which plays it
 NONE < sim/model # the reference queue shares no code with the real one
 cluster/node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
-sim/quorum, sim/check, sim/shrink < sim/workload # production never imports workloads
+server, server/sqs, sim, sim/model < sim/fronts # it translates calls, whichever workload makes them
+sim/quorum, sim/check, sim/shrink, sim/fronts < sim/workload # production never imports workloads
 engine, sim/model, sim/recorder < fuzz/internal/realfs # it runs engines on real files, without workloads
 NONE < sim/faultdisk, internal/testutil/testcluster # they work with any process
 client, sim/model, sim/faultdisk, internal/testutil/testcluster, internal/webstyle < sim/torture # it treats the server as a black box
@@ -109,7 +110,7 @@ client < docs/examples/worker # an example uses only the supported API
 sim/workload, sim/crash, internal/webstyle < sim/report # no run depends on its report
 internal/webstyle < sim/mutants # mutants are edits of the source text, built as overlays
 NONE < sim/mutants/probe # any instrumented package may import it
-sim/report, sim/mutants, sim/torture, internal/version < cmd/narad-sim # the simulator binary contains no server
+sim/report, sim/mutants, sim/torture, internal/version < cmd/narad-sim # the simulator binary contains no daemon
 
 env/vfs, internal/webstyle < bench/report # it renders results regardless of their subject
 sim/recorder < bench/internal/tap # it counts file operations, whoever issues them
@@ -146,6 +147,7 @@ server/offline/repair # it works from those reports
 server/observe/metrics, server/observe/console, server/observe/tracing # serve pages, measure the disk, send traces
 bench, bench/report, bench/load, bench/compare # measure real disks, processes and sockets
 sim # prints stacks when a run is stuck
+sim/fronts # calls HTTP handlers; nothing is opened
 sim/mutants # builds and runs mutated binaries
 sim/mutants/probe # reports to the process that started it
 sim/disk # Export writes an image to a real directory

@@ -31,7 +31,7 @@ func ordersMaps(m *module) (broken []string) {
 }
 
 func (c *checker) walks(f *file, info *types.Info) (broken []string) {
-	marked, names := markedLines(c.m, f), localNames(f)
+	marked, names := markedLines(c.m, f, orderFree), localNames(f)
 	say := func(n ast.Node, what string) {
 		if line := c.m.fset.Position(n.Pos()).Line; !marked[line] && !marked[line-1] {
 			broken = append(broken, fmt.Sprintf("%s: %s: the order differs from run to run; sort the keys "+
@@ -115,12 +115,12 @@ func called(n *ast.CallExpr, imported map[string]string) string {
 	return ""
 }
 
-// markedLines returns the lines that carry an orderFree marker with a reason.
-func markedLines(m *module, f *file) map[int]bool {
+// markedLines returns the lines that carry a marker with a reason.
+func markedLines(m *module, f *file, marker string) map[int]bool {
 	lines := map[int]bool{}
 	for _, group := range f.ast.Comments {
 		for _, comment := range group.List {
-			if _, reason, ok := strings.Cut(comment.Text, orderFree); ok && strings.TrimSpace(reason) != "" {
+			if _, reason, ok := strings.Cut(comment.Text, marker); ok && strings.TrimSpace(reason) != "" {
 				lines[m.fset.Position(comment.Pos()).Line] = true
 			}
 		}
@@ -232,7 +232,7 @@ func TestMapOrderIsSeenBroken(t *testing.T) {
 		{"marked on the line above", body("", "// order-free: counts\nfor range m {}"), nil},
 		{"marked without a reason", body("", "for range m { // order-free:\n}"), []string{"range over a map"}},
 		{"marked two lines above", body("", "// order-free: counts\n\nfor range m {}"), []string{"range over a map"}},
-		{"a non-simulated package", inFile("server/a.go", "package server\nfunc f(m map[int]int) { for range m {} }\n"), nil},
+		{"a non-simulated package", inFile("client/a.go", "package client\nfunc f(m map[int]int) { for range m {} }\n"), nil},
 		{"a file of another system", inFile("wal/a_plan9.go", "package wal\nfunc f(m map[int]int) { for range m {} }\n"), nil},
 	})
 }

@@ -19,13 +19,16 @@
 package admit
 
 import (
+	"cmp"
 	"context"
 	"math"
-	"runtime"
+	"runtime" // unsimulated: one tenant never waits for a CPU
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"narad/env"
 )
 
 // Limit describes one finite resource. Its units are the caller's.
@@ -40,6 +43,8 @@ type Limit struct {
 	PerTenant int64
 	// Refused, if set, is called with Name for each refusal and eviction. It must not block.
 	Refused func(limit string)
+	// Env is where claims wait. Default [env.OS].
+	Env *env.Env
 }
 
 // CPUs returns how many goroutines can run in parallel, for sizing limits on CPU-bound work.
@@ -120,7 +125,10 @@ type share struct {
 }
 
 // NewPool returns an empty pool.
-func NewPool(l Limit) *Pool { return &Pool{Limit: l, shares: map[Tenant]*share{}} }
+func NewPool(l Limit) *Pool {
+	l.Env = cmp.Or(l.Env, env.OS())
+	return &Pool{Limit: l, shares: map[Tenant]*share{}}
+}
 
 // Held returns the units that all tenants hold together.
 func (p *Pool) Held() int64 {
@@ -165,10 +173,10 @@ type Claim struct {
 	asked bool
 
 	held         int64
-	wanted       int64         // what the claim is waiting to hold in total; 0 unless it is waiting
-	share        *share        // set while held is not 0
-	older, newer *Claim        // its neighbours in the share's list
-	wake         chan struct{} // signalled when the claim is served, or becomes its tenant's first
+	wanted       int64       // what the claim is waiting to hold in total; 0 unless it is waiting
+	share        *share      // set while held is not 0
+	older, newer *Claim      // its neighbours in the share's list
+	wake         *env.Waiter // unparked when the claim is served, or becomes its tenant's first
 }
 
 // Try raises the claim to n units, or to as many as one tenant can ever hold, and reports whether
@@ -211,23 +219,18 @@ func (c *Claim) Wait(ctx context.Context, n int64, timeout time.Duration) error 
 	first := s.isFirst(c)
 	p.mu.Unlock()
 
-	var expired <-chan time.Time
+	defer p.Env.OnDone(ctx, c.wake.Unpark)()
+	deadline := env.Forever
 	if timeout > 0 {
-		timer := time.NewTimer(timeout)
-		defer timer.Stop()
-		expired = timer.C
+		deadline = p.Env.Now().Add(timeout)
 	}
 	for {
-		var evictAgain <-chan time.Time
+		until := deadline
 		if first { // one timer per tenant, however many of its claims wait
-			evictAgain = time.After(evictInterval)
+			until = min(until, p.Env.Now().Add(evictInterval))
 		}
-		select {
-		case <-c.wake:
-		case <-evictAgain:
-		case <-expired:
-			return c.giveUp(ctx, s)
-		case <-ctx.Done():
+		c.wake.ParkUntil(until)
+		if ctx.Err() != nil || p.Env.Now() >= deadline {
 			return c.giveUp(ctx, s)
 		}
 
@@ -442,7 +445,7 @@ func (p *Pool) serve() {
 		c := s.waiting[0]
 		p.set(c, s, c.wanted)
 		p.dequeue(c, s)
-		c.signal()
+		c.wake.Unpark()
 	}
 	if contended := len(p.queued) > 0; contended != p.contended.Load() {
 		p.contended.Store(contended)
@@ -452,7 +455,7 @@ func (p *Pool) serve() {
 // enqueue makes c wait until it can hold n units, and returns its share.
 func (p *Pool) enqueue(c *Claim, n int64) *share {
 	c.wanted = p.clamp(n)
-	c.wake = make(chan struct{}, 1)
+	c.wake = p.Env.NewWaiter()
 	s := p.shareOf(c.Tenant)
 	s.waiting = append(s.waiting, c)
 	if len(s.waiting) == 1 {
@@ -473,15 +476,7 @@ func (p *Pool) dequeue(c *Claim, s *share) {
 	p.queued = slices.DeleteFunc(p.queued, func(o *share) bool { return o == s })
 	if len(s.waiting) > 0 {
 		p.queued = append(p.queued, s)
-		s.waiting[0].signal() // it takes over the eviction timer
-	}
-}
-
-// signal wakes c's Wait. It never blocks.
-func (c *Claim) signal() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
+		s.waiting[0].wake.Unpark() // it takes over the eviction timer
 	}
 }
 
@@ -543,7 +538,7 @@ func (p *Pool) outweighs(a, b *share, more int64) bool {
 
 // largest returns the share that holds the most, or nil.
 func (p *Pool) largest() (largest *share) {
-	for _, s := range p.shares {
+	for _, s := range p.shares { // order-free: a simulated node has one tenant
 		if s.held > 0 && (largest == nil || p.outweighs(s, largest, 0)) {
 			largest = s
 		}

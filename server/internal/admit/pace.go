@@ -4,6 +4,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"narad/env"
 )
 
 // minSweep is the number of tenants below which a Pacer does not look for idle ones.
@@ -11,14 +13,15 @@ const minSweep = 1024
 
 // Pacer limits the rate at which each tenant does something. It is safe for concurrent use.
 type Pacer struct {
+	Env *env.Env
 	// Burst is the cost that a tenant may incur at once without a delay.
 	Burst time.Duration
 	// MaxDelay caps a delay. Cost beyond it is forgiven.
 	MaxDelay time.Duration
 
 	mu    sync.Mutex
-	paid  map[Tenant]time.Time // when each tenant's debt will have run out
-	sweep int                  // number of entries at which to evict idle ones
+	paid  map[Tenant]env.Instant // when each tenant's debt will have run out
+	sweep int                    // number of entries at which to evict idle ones
 }
 
 // Delay charges a tenant for a request, and returns how long to hold it back. cost is the tolerated
@@ -26,17 +29,20 @@ type Pacer struct {
 func (p *Pacer) Delay(t Tenant, cost time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now := time.Now()
+	now := p.Env.Now()
 	if p.paid == nil {
-		p.paid = map[Tenant]time.Time{}
+		p.paid = map[Tenant]env.Instant{}
 	}
 	// Sweeping only when the map has doubled keeps the cost per request constant.
 	if len(p.paid) >= p.sweep {
-		maps.DeleteFunc(p.paid, func(_ Tenant, paid time.Time) bool { return paid.Before(now) })
+		maps.DeleteFunc(p.paid, func(_ Tenant, paid env.Instant) bool { return paid < now })
 		p.sweep = max(minSweep, 2*len(p.paid))
 	}
 
-	owed := max(p.paid[t].Sub(now), 0)
+	var owed time.Duration
+	if paid, known := p.paid[t]; known {
+		owed = max(paid.Sub(now), 0)
+	}
 	debt := min(owed+cost, p.Burst+p.MaxDelay)
 	p.paid[t] = now.Add(debt)
 	return max(debt-p.Burst, 0)
@@ -45,18 +51,24 @@ func (p *Pacer) Delay(t Tenant, cost time.Duration) time.Duration {
 // activeFor is how long a tenant counts as active after a request.
 const activeFor = 2 * time.Second
 
-// Activity tells whether a tenant has the node to itself. The zero value is ready to use, and it is
-// safe for concurrent use.
+// Activity tells whether a tenant has the node to itself. It is safe for concurrent use.
 type Activity struct {
+	env    *env.Env
 	mu     sync.Mutex
 	latest Tenant
 	// When latest was last seen, and when any other tenant was.
-	latestAt, otherAt time.Time
+	latestAt, otherAt env.Instant
+}
+
+// NewActivity returns an Activity that has seen no tenant.
+func NewActivity(e *env.Env) *Activity {
+	past := e.Now().Add(-activeFor)
+	return &Activity{env: e, latestAt: past, otherAt: past}
 }
 
 // Note records a request by t.
 func (a *Activity) Note(t Tenant) {
-	now := time.Now()
+	now := a.env.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if t != a.latest {
@@ -71,7 +83,7 @@ func (a *Activity) Alone(t Tenant) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if t == a.latest {
-		return time.Since(a.otherAt) >= activeFor
+		return a.env.Now().Sub(a.otherAt) >= activeFor
 	}
-	return time.Since(a.latestAt) >= activeFor
+	return a.env.Now().Sub(a.latestAt) >= activeFor
 }

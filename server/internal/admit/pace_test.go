@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/env"
 )
 
 func TestPacer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const burst, maxDelay = 8 * time.Second, time.Second
-		p := Pacer{Burst: burst, MaxDelay: maxDelay}
+		p := Pacer{Env: env.OS(), Burst: burst, MaxDelay: maxDelay}
 		const cost = burst / 32
 		eve := Tenant{Name: "eve"}
 		for range 32 {
@@ -34,7 +36,7 @@ func TestPacer(t *testing.T) {
 
 func TestActivity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var a Activity
+		a := NewActivity(env.OS())
 		ann, eve := Tenant{Name: "ann"}, Tenant{Name: "eve"}
 		require.True(t, a.Alone(eve))
 		a.Note(ann)

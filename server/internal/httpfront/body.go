@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"runtime"
+	"runtime" // unsimulated: see joining
 
 	"narad/server/broker"
 	"narad/server/internal/admit"
@@ -207,14 +207,14 @@ func (g *bodyBuffer) grow() error {
 }
 
 // joining limits how many bodies are being joined, and so held twice in memory, at once.
-var joining = make(chan struct{}, runtime.GOMAXPROCS(0))
+var joining = make(chan struct{}, runtime.GOMAXPROCS(0)) // unsimulated: see join
 
 // join copies all buffers into one.
 func (g *bodyBuffer) join() {
 	if len(g.full) == 0 {
 		return
 	}
-	joining <- struct{}{}
+	joining <- struct{}{} // unsimulated: no task parks while it has a place
 	defer func() { <-joining }()
 	whole := g.x.Buffer(g.size())
 	for _, part := range append(g.full, g.buf) {

@@ -73,10 +73,11 @@ func (x *Exchange) peer() plainhttp.Peer {
 // awaitSendQueue waits until left reports 0 bytes, or the connection is reset. It polls, because no
 // event reports an empty send queue. The interval grows with the time already waited.
 func (x *Exchange) awaitSendQueue(left func(plainhttp.Peer) int) broker.SendResult {
-	began := time.Now()
+	e := x.broker.Env()
+	began := e.Now()
 	for {
 		peer := x.peer()
-		waited := time.Since(began)
+		waited := e.Now().Sub(began)
 		switch {
 		case left(peer) == 0:
 			return broker.Sent
@@ -86,6 +87,6 @@ func (x *Exchange) awaitSendQueue(left func(plainhttp.Peer) int) broker.SendResu
 			return broker.InDoubt // the kernel goes on sending
 		}
 		x.Detach()
-		time.Sleep(min(max(waited/8, minProbe), maxProbe))
+		e.Sleep(min(max(waited/8, minProbe), maxProbe))
 	}
 }

@@ -2,9 +2,7 @@ package httpfront
 
 import (
 	"context"
-	"fmt"
 	"net/http"
-	"runtime/debug"
 	"time"
 
 	"narad/server/broker"
@@ -82,22 +80,7 @@ func (x *Exchange) Delayed(d time.Duration) {
 	if bodyRead := x.r.ContentLength == 0 || x.in > 0; bodyRead {
 		return
 	}
-	until := time.Now().Add(x.opts.ReadTimeout)
+	until := x.broker.Env().Time().Add(x.opts.ReadTimeout)
 	// Not all writers support deadlines.
 	_ = http.NewResponseController(x.w).SetReadDeadline(until)
-}
-
-// CrashOnPanic exits the process if the handler panics, by re-panicking on a new goroutine.
-// Otherwise net/http would recover and keep serving with locks held forever.
-func CrashOnPanic() {
-	v := recover()
-	if v == nil {
-		return
-	}
-	if v == http.ErrAbortHandler { // net/http's way to drop one connection, not a bug
-		panic(v)
-	}
-	stack := debug.Stack()
-	go func() { panic(fmt.Sprintf("%v\n\n%s", v, stack)) }()
-	select {} // until the process exits
 }

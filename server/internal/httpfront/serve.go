@@ -7,10 +7,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
+	"runtime/debug"
 	"time"
 
 	"narad/internal/certs"
@@ -112,4 +114,19 @@ func shutDown(front *plainhttp.Server, grace time.Duration, logger *slog.Logger)
 		return front.Close()
 	}
 	return err
+}
+
+// CrashOnPanic exits the process if the handler panics, by re-panicking on a new goroutine.
+// Otherwise net/http would recover and keep serving with locks held forever.
+func CrashOnPanic() {
+	v := recover()
+	if v == nil {
+		return
+	}
+	if v == http.ErrAbortHandler { // net/http's way to drop one connection, not a bug
+		panic(v)
+	}
+	stack := debug.Stack()
+	go func() { panic(fmt.Sprintf("%v\n\n%s", v, stack)) }()
+	select {} // until the process exits
 }
