@@ -2,6 +2,7 @@ package report
 
 // rules states each invariant in one sentence. docs/requirements.md has the full text.
 var rules = map[string]string{
+	"API-17": "A request reaches the node as the client sent it, and the response says what the node did.",
 	"API-04": "An ack, extend or nack either succeeds or reports that the lease is gone; it never fails with another error.",
 	"AVL-01": "A topic can be created while the node is serving.",
 	"AVL-02": "A message is accepted while the node is serving and its disk is healthy.",

@@ -197,7 +197,7 @@ func (b *brokers) produceAt(s *server, batch []engine.Message) error {
 	defer end()
 	b.spending.calls += len(batch)
 	return b.callAt(s, func(n *clusternode.Node) error {
-		err := send(n, batch)
+		err := send(b.queueOf(n), batch)
 		b.logProduced(err, batch...)
 		if err == nil {
 			accepted()
@@ -211,7 +211,7 @@ func (b *brokers) consumeAt(s *server, req *private.ConsumeRequest, count int) (
 	asked, visibility := b.e.Now(), cmp.Or(req.Visibility, b.plan.Topics[0].Visibility)
 	var ds []*engine.Delivery
 	err := b.callAt(s, func(n *clusternode.Node) (err error) {
-		ds, err = n.ConsumeBatch(req, count, nil)
+		ds, err = b.queueOf(n).ConsumeBatch(req, count, nil)
 		b.logDelivered("consume", ds...)
 		return err
 	})

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"narad/cluster"
 	"narad/engine"
 	"narad/engine/private"
 	"narad/env"
@@ -36,10 +37,14 @@ type queue interface {
 
 // front returns the queue that clients of eng use. Call it from the node's process.
 func (n *node) front(eng *engine.Internals) queue {
-	if n.member == nil {
-		return notedQueue{eng, &n.run.usage, n.run}
+	r := n.run
+	switch {
+	case n.member != nil:
+		return notedQueue{r.queueOf(n.member), &r.usage, r}
+	case r.fronts != nil:
+		return notedQueue{r.frontsOf(n.proc.Env(), cluster.NewSingleNode(eng)), &r.usage, r}
 	}
-	return notedQueue{n.member, &n.run.usage, n.run}
+	return notedQueue{eng, &r.usage, r}
 }
 
 // site names the scope in which the node's topics exist.

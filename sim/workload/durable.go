@@ -273,7 +273,7 @@ func (d *durableRun) probeEnded() {
 	end := d.e.Now().Add(3 * time.Second) // for a restarted node to serve its partitions
 	d.verify(d.check.ProbeEnded(func(got *engine.Delivery) error {
 		for ; ; d.e.Sleep(100 * time.Millisecond) {
-			err := d.call(func(n *clusternode.Node) error { return n.Extend(got.Topic, got.Handle) })
+			err := d.call(func(n *clusternode.Node) error { return d.queueOf(n).Extend(got.Topic, got.Handle) })
 			if err == nil || errors.Is(err, engine.ErrLeaseGone) || d.e.Now() > end {
 				return err
 			}
@@ -400,7 +400,7 @@ func (d *durableRun) step() {
 		d.verify(d.check.Deleted(r, asked, err))
 		d.check.Ended(got, asked, err)
 	case 6:
-		err := d.call(func(n *clusternode.Node) error { return n.Ack(got.Topic, got.Handle) })
+		err := d.call(func(n *clusternode.Node) error { return d.queueOf(n).Ack(got.Topic, got.Handle) })
 		d.verify(d.check.Acked(r, asked, err))
 		d.check.Ended(got, asked, err)
 		if err == nil {
@@ -428,13 +428,13 @@ func (d *durableRun) step() {
 func (d *durableRun) extend(got *engine.Delivery) {
 	a := private.Action{Op: private.OpExtend, For: pick(d.w, 0, 0, d.drawHide())}
 	asked := d.e.Now()
-	err := d.call(func(n *clusternode.Node) error { return n.Apply(got.Topic, got.Handle, a) })
+	err := d.call(func(n *clusternode.Node) error { return d.queueOf(n).Apply(got.Topic, got.Handle, a) })
 	d.verify(d.check.Extended(got.Durable.Receipt, asked, a.For, err))
 }
 
 func (d *durableRun) apply(topic string, a private.ReceiptAction) error {
 	err := d.call(func(n *clusternode.Node) error {
-		return n.ApplyReceipts(topic, []private.ReceiptAction{a})[0]
+		return d.queueOf(n).ApplyReceipts(topic, []private.ReceiptAction{a})[0]
 	})
 	if a.Delete {
 		d.usage.note("Delete", nil, err)
@@ -560,7 +560,7 @@ func (d *durableRun) finish() {
 		}
 		d.insist("delete messages", func(n *clusternode.Node) error {
 			isGone := func(err error) bool { return errors.Is(err, engine.ErrMessageGone) }
-			return errors.Join(slices.DeleteFunc(n.ApplyReceipts(held[0].Topic, batch), isGone)...)
+			return errors.Join(slices.DeleteFunc(d.queueOf(n).ApplyReceipts(held[0].Topic, batch), isGone)...)
 		})
 		held = held[len(batch):]
 	}
@@ -619,7 +619,7 @@ func (d *durableRun) countBacklog() {
 			want.Visible++
 		}
 	}
-	d.insist("send a backlog", func(n *clusternode.Node) error { return n.ProduceBatch(name, messages) })
+	d.insist("send a backlog", func(n *clusternode.Node) error { return d.queueOf(n).ProduceBatch(name, messages) })
 
 	asked := d.e.Now()
 	var got engine.Counts

@@ -402,7 +402,7 @@ func (o *orderedRun) work(topic string) {
 
 func (o *orderedRun) ack(l *check.KeyLease, i int) error {
 	d, asked := l.Messages[i], o.e.Now()
-	err := o.call(func(n *clusternode.Node) error { return n.Ack(d.Topic, d.Handle) })
+	err := o.call(func(n *clusternode.Node) error { return o.queueOf(n).Ack(d.Topic, d.Handle) })
 	return o.noteAck(l, i, asked, err)
 }
 
@@ -459,7 +459,7 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 			o.keys[d.Topic].GivingBack(l, failed+i)
 		}
 		asked := o.e.Now()
-		err := o.call(func(n *clusternode.Node) error { return n.Apply(d.Topic, d.Handle, a) })
+		err := o.call(func(n *clusternode.Node) error { return o.queueOf(n).Apply(d.Topic, d.Handle, a) })
 		o.check.Ended(d, asked, err)
 		if o.w.Logging() {
 			o.w.Logf("client: %+v for %v: %v", a, d.Handle, err)
@@ -597,7 +597,7 @@ func (o *orderedRun) passDeadLetters() {
 				d := l.Messages[0]
 				o.keys[d.Topic].Rejecting(l, 0)
 				reject := private.Action{Op: private.OpReject}
-				_ = o.call(func(n *clusternode.Node) error { return n.Apply(d.Topic, d.Handle, reject) })
+				_ = o.call(func(n *clusternode.Node) error { return o.queueOf(n).Apply(d.Topic, d.Handle, reject) })
 				if d.ID == batch[len(batch)-1].ID {
 					return
 				}

@@ -411,7 +411,7 @@ func (r *replicasRun) submit(n *node, first int, batch ...engine.Message) error 
 		for i := range batch {
 			r.judge.Sending(first + i)
 		}
-		err := send(b, batch)
+		err := send(r.queueOf(b), batch)
 		r.logProduced(err, batch...)
 		for i := range batch {
 			r.report(r.judge.Responded(first+i, err))
@@ -506,7 +506,9 @@ func (r *replicasRun) settle(got []*engine.Delivery, ids []int) {
 		case !r.stopping && percent(r.w, r.plan.Clients.Forget):
 		case !r.stopping && percent(r.w, 3*r.plan.Clients.Nack):
 			r.deliveries.Nacking(d, 0)
-			_, _ = r.try(r.anyNode(), "nack", func(b *clusternode.Node) error { return b.Nack(d.Topic, d.Handle) })
+			_, _ = r.try(r.anyNode(), "nack", func(b *clusternode.Node) error {
+				return r.queueOf(b).Nack(d.Topic, d.Handle)
+			})
 		default:
 			r.ack(got[i:i+1], ids[i:i+1])
 		}
@@ -518,7 +520,7 @@ func (r *replicasRun) ack(ds []*engine.Delivery, ids []int) {
 	errs := make([]error, len(ds))
 	outcome, failure := r.try(r.runningNode(), "ack", func(b *clusternode.Node) error {
 		if len(ds) == 1 {
-			errs[0] = b.Ack(ds[0].Topic, ds[0].Handle)
+			errs[0] = r.queueOf(b).Ack(ds[0].Topic, ds[0].Handle)
 		} else {
 			errs = b.AckDeliveries(ds, private.OpAck)
 		}

@@ -8,9 +8,11 @@ import (
 	"slices"
 	"time"
 
+	"narad/engine"
 	"narad/env"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/fronts"
 	"narad/sim/model"
 	script "narad/sim/scenario"
 	"narad/sim/shrink"
@@ -153,6 +155,9 @@ type run struct {
 
 	counted []func() check.Counts // of the checkers that belong to no node
 
+	fronts *fronts.Clients // nil unless the run makes requests
+	served map[*engine.Internals]*fronts.Queue
+
 	limits     *Limits
 	watch      *Watch
 	operations int // client calls of the traffic
@@ -258,6 +263,7 @@ func newRun(o Options) *run {
 		r.plan = calmPlan(10 * time.Minute)
 	} else {
 		r.plan = planFor(w, o.Seed, policy, cmp.Or(o.Profile, NodeProfile))
+		r.drawFronts(o.Seed)
 	}
 	r.stretch(o)
 	r.dropTopics()
@@ -476,6 +482,9 @@ func (r *run) result(o Options, err error) Result {
 	}
 	r.usage.addTo(res.Goals)
 	maps.Copy(res.Goals, r.sizes.reached)
+	if r.fronts != nil {
+		r.fronts.AddTo(res.Goals)
+	}
 	for _, n := range r.checkers {
 		res.Checks.Add(n.Checks())
 		res.Leases += n.Leases

@@ -397,7 +397,7 @@ func (s *steadyRun) work(d *engine.Delivery) (done bool) {
 	s.deliveries.Nacking(d, nack.For)
 	s.clients.Go("acker", func() {
 		asked := s.e.Now()
-		err := s.call(func(n *clusternode.Node) error { return n.Apply(d.Topic, d.Handle, nack) })
+		err := s.call(func(n *clusternode.Node) error { return s.queueOf(n).Apply(d.Topic, d.Handle, nack) })
 		if err != nil {
 			s.requireFault(asked, "nack", err)
 		}
@@ -425,7 +425,7 @@ func (s *steadyRun) ack(via *server, ds []*engine.Delivery) {
 	var results []error
 	asked := s.e.Now()
 	_ = s.callAt(via, func(n *clusternode.Node) error { // without a response there are no results
-		results = n.AckBatch(ds[0].Topic, handles, private.OpAck)
+		results = s.queueOf(n).AckBatch(ds[0].Topic, handles, private.OpAck)
 		return nil
 	})
 	for i, err := range results {

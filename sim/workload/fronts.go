@@ -1,0 +1,49 @@
+package workload
+
+import (
+	"narad/cluster"
+	clusternode "narad/cluster/node"
+	"narad/engine"
+	"narad/engine/private"
+	"narad/env"
+	"narad/sim/fronts"
+)
+
+// requests sends most of a run's calls through the broker and the handlers; see package fronts.
+const requests feature = "HTTP and SQS requests"
+
+// drawFronts gives that feature to one seed in seven, and to three if SQS can serve the topics.
+func (r *run) drawFronts(seed uint64) {
+	share := uint64(1)
+	if r.uses(durableLeases) || r.uses(ordering) {
+		share = 3
+	}
+	if !r.plan.note(requests, 6-seed%7 < share) {
+		return
+	}
+	r.fronts, r.served = fronts.NewClients(r.w), map[*engine.Internals]*fronts.Queue{}
+	if t := &r.plan.Topics[0]; t.DurableLeases || t.Ordered {
+		t.Properties = r.fronts.DrawProperties(t.Ordered)
+	}
+}
+
+// nodeQueue is a [queue] that also takes receipts.
+type nodeQueue interface {
+	queue
+	ApplyReceipts(topic string, actions []private.ReceiptAction) []error
+}
+
+// queueOf returns the queue that clients of n use. Call it from the node's process.
+func (r *run) queueOf(n *clusternode.Node) nodeQueue {
+	if r.fronts == nil {
+		return n
+	}
+	return r.frontsOf(n.Env(), n.Node)
+}
+
+func (r *run) frontsOf(e *env.Env, n *cluster.Node) *fronts.Queue {
+	if r.served[n.Engine] == nil {
+		r.served[n.Engine] = r.fronts.Serve(e, n)
+	}
+	return r.served[n.Engine]
+}
