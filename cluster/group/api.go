@@ -68,8 +68,8 @@ type StateMachine interface {
 	// with the log's base, because the state's own files cannot show that they are older than the
 	// entries which the log has dropped. It runs under the node's mutex.
 	Witness() []byte
-	// Durable reports false if the state is known to lack the sync of an entry up to an index. It is
-	// only for assertions, and runs under the node's mutex.
+	// Durable reports false if the state is known to lack the sync of an entry up to an index. It
+	// is only for assertions, and runs under the node's mutex.
 	Durable(index uint64) bool
 	// Expect passes the stored witness, or nil, before any other call. From then on a state that
 	// falls short of it is damaged. A survivor gets nil again, since it has no source for a fill.

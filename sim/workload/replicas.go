@@ -478,8 +478,8 @@ func (r *replicasRun) receiveAt(
 	return got, ids
 }
 
-// leaseOf returns how long a request's leases last while the leaders stay. A partition with one copy
-// may move at any time.
+// leaseOf returns how long a request's leases last while the leaders stay. A partition with one
+// copy may move at any time.
 func (r *replicasRun) leaseOf(req *private.ConsumeRequest) time.Duration {
 	for _, spec := range r.topics {
 		if spec.Name == req.Topic && spec.Replicas > 1 {

@@ -2,8 +2,8 @@ package workload
 
 import "math/bits"
 
-// A disk is idle nearly all the time, and most writes fit in a sector. So a power loss that is timed
-// by the clock, or by a count of calls, almost never gives recovery a torn write to judge.
+// A disk is idle nearly all the time, and most writes fit in a sector. So a power loss that is
+// timed by the clock, or by a count of calls, almost never gives recovery a torn write to judge.
 
 // tearPlace is a kind of write: its kind of file, and the magnitude of its size.
 type tearPlace struct {
