@@ -43,7 +43,7 @@ var rules = map[string]string{
 	"INV-29": "Retention deletes only old messages, and the frontier jumps over them once.",
 	"INV-35": "An invalid request gets the documented error and changes nothing.",
 	"INV-36": "Damage to redundant bytes costs nothing, and foreign files are left alone.",
-	"INV-37": "Damage at rest is contained and never silent, and a refusal destroys nothing.",
+	"INV-37": "Damage is contained, and reported exactly if there is any. A refusal destroys nothing.",
 	"INV-38": "A task syncs what it has changed before it renames anything or finishes its work.",
 	"INV-39": "A background task that sleeps without a deadline has no work.",
 	"CON-28": "A consume gets as many messages as it asks for, if they are available.",

@@ -65,7 +65,7 @@ func (b *brokers) start(s *server) {
 			CommitInterval: b.plan.Interval, TickInterval: b.plan.Tick,
 			LedgerEntries: b.plan.Tracked.Entries, SegmentBytes: b.plan.Segment,
 			IdleAfter: b.plan.IdleAfter, WALSegmentBytes: b.plan.WALSegment,
-			Listener: b.watch.listen(h, h.check.ListenCoarse()), Coarse: true,
+			Listener: h.listen(h.check.ListenCoarse()), Coarse: true,
 		}
 		h.observe(&o)
 		if b.plan.expiresEarly() {

@@ -283,11 +283,11 @@ func (n *node) options(e *env.Env) engine.Options {
 		o.Metastore = n.store
 	}
 	if n.blackBox {
-		o.Listener = n.run.watch.listen(n, n.check.ListenCoarse())
+		o.Listener = n.listen(n.check.ListenCoarse())
 		o.Coarse = true
 		o.Counters = &tally{}
 	} else {
-		o.Listener = n.run.watch.listen(n, n.check.Listen())
+		o.Listener = n.listen(n.check.Listen())
 	}
 	return o
 }

@@ -69,7 +69,7 @@ func (n *node) seeGroup(v group.Event) {
 		n.leads(r.leading[n] - 1)
 	case group.Discarded:
 		// The other replicas make up for the log, so no client would notice.
-		if v.Group < 0 && !r.draining && !r.plan.hasRestores() {
+		if v.Group < 0 && !r.mayBeDamaged() {
 			r.fail("REP-02", "%s has given up a Raft log that nothing has damaged: %v", n.name, v.Err)
 		}
 	}

@@ -138,6 +138,7 @@ type run struct {
 	stopping    bool // the traffic has ended
 	draining    bool // the faults have ended
 	drained     bool // no message is left
+	worn        bool // a file has been damaged at rest
 	over        bool // the run ended early, see endEarly
 	clients     *env.Group
 	stops       int

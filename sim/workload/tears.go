@@ -1,6 +1,12 @@
 package workload
 
-import "math/bits"
+import (
+	"math/bits"
+	"slices"
+
+	"narad/engine"
+	"narad/sim/check"
+)
 
 // A disk is idle nearly all the time, and most writes fit in a sector. So a power loss that is
 // timed by the clock, or by a count of calls, almost never gives recovery a torn write to judge.
@@ -46,4 +52,24 @@ func (r *run) tearWrites() {
 		r.rest(r.plan.Traffic / 3)
 		disarm()
 	}
+}
+
+// listen returns the listener of the node's next process, which passes its events on to a checker.
+// Recovery must not take what a crash has left for damage: the operator would be told of a loss,
+// and the checkers would excuse it.
+func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
+	r := n.run
+	return r.watch.listen(n, func(v engine.Event) {
+		checker(v)
+		if check.IsAlarm(v) && !r.mayBeDamaged() {
+			r.fail("INV-37", "%s reports damage, but there is none: %T %+v", n.name, v, v)
+		}
+	})
+}
+
+// mayBeDamaged reports whether anything but a node may have changed a file. The scenarios that
+// follow the traffic do so freely.
+func (r *run) mayBeDamaged() bool {
+	return r.draining || r.worn || r.plan.hasRestores() ||
+		slices.ContainsFunc(r.nodes, func(n *node) bool { return n.garbage || n.m.Disk().Lied() })
 }

@@ -146,6 +146,7 @@ func (n *node) damaged(f diskFile, err error) bool {
 	if n.run.w.Logging() {
 		n.run.w.Logf("%s: %s is damaged at rest", n.name, f.path)
 	}
+	n.run.worn = true
 	return n.m.Disk().Sync(f.ino) == nil
 }
 

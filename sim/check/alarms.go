@@ -1,0 +1,29 @@
+package check
+
+import (
+	"narad/engine"
+	"narad/engine/dispatch"
+	"narad/engine/event"
+	"narad/segment"
+	"narad/wal"
+)
+
+// IsAlarm reports whether an event tells the operator that synced data is corrupt or missing.
+func IsAlarm(v engine.Event) bool {
+	switch v := v.(type) {
+	case event.WAL:
+		switch v.Event.(type) {
+		case wal.Damaged, wal.NamesLost, wal.CheckpointIgnored:
+			return true
+		}
+	case event.Log:
+		recovered, _ := v.Event.(segment.Recovered)
+		_, corrupt := v.Event.(segment.CorruptRead)
+		return corrupt || recovered.Gap > 0
+	case event.LedgerLost:
+		return v.Cause != event.LossTorn // which is within the ack window
+	case dispatch.SpillDamaged, event.CleanMarkIgnored, event.ClockMarkIgnored:
+		return true
+	}
+	return false
+}
