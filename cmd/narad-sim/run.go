@@ -82,7 +82,7 @@ type runFlags struct {
 
 func (f *runFlags) register(set *pflag.FlagSet) {
 	set.IntVar(&f.seeds, "seeds", 0,
-		`number of seeds (default 200, or 50 for a cluster; a tenth of that with "each")`)
+		`number of seeds (default 200; fewer with a cluster, hours of virtual time or "each")`)
 	set.Uint64Var(&f.first, "first", 1, "first seed")
 	set.Uint64Var(&f.seed, "seed", 0, "replay a single seed, step by step")
 	set.IntVar(&f.nth, "nth", 1, `with --seed: the operation at which a fault with "each" strikes`)

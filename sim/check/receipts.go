@@ -16,7 +16,7 @@ import (
 type Receipts struct {
 	Now    func() env.Instant
 	Window time.Duration
-	// Repeats is set if the client may produce a payload twice, and has another checker count copies.
+	// Repeats is set if the client may produce a payload twice.
 	Repeats bool
 
 	copies  map[copyID]*received

@@ -59,15 +59,29 @@ func Parse(file, text string) (*Scenario, error) {
 	if len(p.Steps) == 0 {
 		return nil, fmt.Errorf("%s has no steps", file)
 	}
-	seeds := 200
-	if p.Nodes > 1 {
-		seeds = 50
+	p.Seeds = cmp.Or(p.Seeds, p.defaultSeeds())
+	return p.Scenario, nil
+}
+
+// defaultSeeds returns as many seeds as run in seconds. Even idle virtual time has a cost.
+func (s *Scenario) defaultSeeds() int {
+	seeds, budget := 200, 50*time.Hour
+	if slices.ContainsFunc(s.Topics, func(t *Step) bool { return t.Spec.Replicas > 1 }) {
+		seeds, budget = 20, time.Hour
+	} else if s.Nodes > 1 {
+		seeds, budget = 50, 5*time.Hour
 	}
-	if p.Sweep != nil {
+	length := time.Second + s.Horizon()
+	for _, st := range s.Steps {
+		if st.Word == "sleep" {
+			length += st.Duration
+		}
+	}
+	seeds = min(seeds, int(budget/length))
+	if s.Sweep != nil {
 		seeds /= 10
 	}
-	p.Seeds = cmp.Or(p.Seeds, seeds)
-	return p.Scenario, nil
+	return max(seeds, 2)
 }
 
 var (

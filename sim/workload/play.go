@@ -361,6 +361,12 @@ func (p *player) finish() {
 	p.w.Logf("scenario: over; healing and draining for the final checks")
 	p.endedAt = p.w.Now().Sub(0)
 	p.endFaults()
+	for _, st := range p.out.Steps {
+		if st.Word == "slow-disk" { // a call in progress may yet fail
+			p.e.Sleep(st.Duration)
+		}
+	}
+	p.e.Sleep(10 * time.Millisecond)
 	for _, n := range p.nodes {
 		for n.m.Paused() {
 			p.e.Sleep(time.Second)

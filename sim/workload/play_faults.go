@@ -62,8 +62,12 @@ func (p *player) inject(st *script.Step, res *script.Result) {
 	p.striking.Wait()
 }
 
+// scenarioDisk is the size of a disk that is not full.
+const scenarioDisk = 1 << 40
+
 // hook shows a node's points, file calls and crashes to the faults.
 func (p *player) hook(n *node) {
+	n.m.Disk().SetCapacity(scenarioDisk)
 	n.m.Hold = func(point string) time.Duration {
 		for _, a := range slices.Clone(p.aims) {
 			if a.watches(n) && a.Aim.MatchesPoint(point) {
@@ -237,7 +241,7 @@ func (p *player) strikeNode(a *aim, n *node) {
 		p.breakDisk(n, check.DiskFull)
 		volume := n.m.Disk()
 		volume.SetCapacity(max(volume.Used(), 1))
-		p.onHeal = append(p.onHeal, func() { volume.SetCapacity(0) })
+		p.onHeal = append(p.onHeal, func() { volume.SetCapacity(scenarioDisk) })
 	case "slow-disk":
 		p.slowDisk(a, n)
 	case "pause":
@@ -283,6 +287,7 @@ func (p *player) noteLoss() {
 }
 
 func (p *player) replaceDisk(n *node) {
+	p.e.Sleep(5 * time.Millisecond) // for its clients to report to the old checker
 	if p.cluster != nil {
 		p.cluster.wipe(n)
 	} else {

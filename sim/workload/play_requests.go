@@ -269,7 +269,7 @@ func (p *player) produce(st *script.Step, res *script.Result) {
 			case script.Down, script.Refused:
 				p.messages.Unsent(id)
 			case script.Failed:
-				if p.plan.FaultGap == 0 {
+				if p.plan.FaultGap == 0 && p.out.Topic(st.Topic).Spec.Replicas == 1 { // or a leader was lost
 					p.fail("AVL-02", "%s: produce failed on a healthy disk: %v", n.name, err)
 				}
 			}

@@ -96,11 +96,10 @@ sim < sim/shrink # the kernel's tools know no engine
 internal/metastore, sim < sim/quorum # the Raft model knows no engine
 cluster/node, sim/quorum < sim/simcluster # a test cluster includes no checker
 engine, sim < sim/scenario # the language runs nothing
-sim/scenario < sim/workload # which plays it
 NONE < sim/model # the reference queue shares no code with the real one
 cluster/node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
 server, server/sqs, sim, sim/model < sim/fronts # it translates calls, whichever workload makes them
-sim/quorum, sim/check, sim/shrink, sim/fronts < sim/workload # production never imports workloads
+sim/quorum, sim/scenario, sim/check, sim/shrink, sim/fronts < sim/workload # production never imports workloads
 engine, sim/model, sim/recorder < fuzz/internal/realfs # it runs engines on real files, without workloads
 NONE < sim/faultdisk, internal/testutil/testcluster # they work with any process
 client, sim/model, sim/faultdisk, internal/testutil/testcluster, internal/webstyle < sim/torture # it treats the server as a black box
