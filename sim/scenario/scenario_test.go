@@ -93,6 +93,7 @@ func TestWords(t *testing.T) {
 		"topic t; fill-disk; produce t a --size 100000; expect unavailable; heal; sleep 10s; produce t b; expect ok",
 		"topic t; produce t a; purge t; produce t b; drain t; expect only b; delete t; produce t c; expect refused",
 		"topic t; stop; produce t a; expect down; restart; ack a; expect not-held",
+		"topic t --tracked; produce t a; consume t; restart; consume t; expect nothing",
 		"topic t; pause 3s; produce t a; expect after 3s",
 		"topic t --tracked; produce t a --delay 1m; sleep 2s; stop; skew +1h; restart; consume t; expect only a",
 		"topic t --tracked; produce t a; consume t; release a; consume t; expect only a#1; " +

@@ -301,8 +301,12 @@ func (p *player) receive(st *script.Step, res *script.Result, count int, wait ti
 	err := p.request(st, n, "consume", q.req.Wait+time.Minute, func(eng *engine.Internals) error {
 		if p.referee == nil {
 			q.ask(eng)
-		} else if q.put(n.front(eng)); q.err == nil {
+			return q.err
+		}
+		q.req.Tentative = true // as the server's are
+		if q.put(n.front(eng)); q.err == nil {
 			got = p.referee.received(q)
+			n.member.Confirm(q.deliveries)
 		}
 		return q.err
 	})

@@ -257,7 +257,7 @@ func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	if r.plan.Tracked.Entries == 0 {
 		return nothing
 	}
-	mayBeEmbedded := r.cluster == nil && !q.internal && !q.abandoned
+	mayBeEmbedded := r.cluster == nil && !q.internal && !q.abandoned && !r.plan.Scripted
 	if mayBeEmbedded && r.w.Chance(1, 2) {
 		return nothing
 	}
