@@ -248,6 +248,18 @@ func (c *catalog) follow(state *metastore.State, name string) error {
 	return nil
 }
 
+// FollowLinks applies the settings that topics have got from a change to their links. Only a single
+// node needs this, because it does not watch its metastore.
+func (c *catalog) FollowLinks() {
+	if c.opts.Cluster != nil || !c.gate.Enter() {
+		return
+	}
+	defer c.gate.Leave()
+	c.changing.Lock()
+	defer c.changing.Unlock()
+	c.followRetry(c.meta.State(), "")
+}
+
 // followRetry applies the retry settings in state to all topics other than except, because a change
 // to one topic can alter the settings of others. A topic is updated after its children and its
 // dead-letter topic, so that they are tracked by the time it sends them tracked messages.

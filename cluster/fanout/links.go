@@ -242,6 +242,7 @@ func (f *Fanout) confirmedLink(parent metastore.Topic, child string) (metastore.
 func (f *Fanout) Change(plan metastore.Plan, guards ...metastore.Guard) error {
 	err := metastore.Guarded(f.store, guards...).Propose(plan)
 	if err == nil {
+		f.engine.FollowLinks()
 		f.waitForNodes()
 	}
 	return err

@@ -109,6 +109,11 @@ func TestWords(t *testing.T) {
 	}
 }
 
+func TestAttachedChildIsTracked(t *testing.T) {
+	const text = "topic t --tracked; topic c --parent t; produce t a; consume c; nack a --delay 1s; expect ok"
+	require.Empty(t, findings(t, text, 1))
+}
+
 func TestFailures(t *testing.T) {
 	for text, want := range map[string]string{
 		`crash at "wal: torn tail cut, not synced"; produce t a`: "line 2 never fired",
