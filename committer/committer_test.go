@@ -1716,3 +1716,11 @@ func TestForgetDuringResync(t *testing.T) {
 	r.flush()
 	r.durable(k, 0)
 }
+
+// A step ends with a deferred call that takes the mutex, so a panic must not leave it locked.
+func TestPanicInAnEvictionReleasesTheMutex(t *testing.T) {
+	r := newRig(t, 1, func(*Options) {})
+	require.Panics(t, func() { r.c.keepOpen(nil, nil) })
+	require.True(t, r.c.mu.TryLock())
+	r.c.mu.Unlock()
+}

@@ -9,6 +9,9 @@
 // stored, whereas a restart recovers from the disk. An assertion that is always on must therefore
 // not depend on bytes from a client, a peer or a disk: bad input gets an error.
 //
+// The panic runs deferred calls. If one of them takes a mutex that is held at the assertion, unlock
+// that mutex with defer, or the process hangs instead of crashing.
+//
 // A package keeps its longer assertions in invariants.go. They change no state and do not allocate.
 package invariant
 
