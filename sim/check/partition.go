@@ -213,12 +213,27 @@ func (p *partition) leasableBelow(v event.Leased) int64 {
 	return v.HW
 }
 
+// checkNotBackdated checks that a lease counts from the instant at which it is taken (INF-31). The
+// model knows only the time that the engine reports.
+func (n *Node) checkNotBackdated(v event.Leased) error {
+	proc := n.Machine.Process()
+	if proc == nil {
+		return nil
+	}
+	if early := proc.Env().Now().Sub(v.At); early > 0 {
+		return model.Violate("INV-05", "the lease of offset %d counts from %v before it was taken",
+			v.Lease.Offset, early)
+	}
+	return nil
+}
+
 // leased checks a new lease against the model, and notes what made its message available.
 func (n *Node) leased(p *partition, v event.Leased) {
 	n.Leases++
 	p.passed = 0
 	n.touched(p, v.At)
 	n.failPart(p, n.checkNotPaused(p, v))
+	n.failPart(p, n.checkNotBackdated(v))
 
 	lease := model.Lease{Nonce: int64(v.Lease.Nonce), Expiry: int64(v.Lease.Expiry)}
 	inFlight, ahead := int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead)
