@@ -138,7 +138,7 @@ func (r *replicasRun) loseLeader() {
 // failLeaderDisk makes a leader's writes fail, to its partitions or to all files. It stays in touch
 // with its peers, and must give way to one of them (REP-03).
 func (r *replicasRun) failLeaderDisk() {
-	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 3) || !r.tryBeginScenario("a leader's writes fail") {
+	if !r.plan.Cluster.Prompt || !r.tryBeginScenario("a leader's writes fail") {
 		return
 	}
 	n, _ := r.leader(r.firstGroup())

@@ -39,6 +39,7 @@ var scenarios = []scenario{
 	{"consumer state meets the end of its log", 1, time.Minute, stateMeetsEnd},
 	{"many leases are extended and lapse", 1, 2 * time.Second, extendedLeases},
 	{"one call fails while the node stops", 3, time.Minute, stopWithAFault},
+	{"the node stops beside parked consumers", 1, time.Minute, stopWhileParked},
 	{"the disk fails for a while", 2, 10 * time.Second, failsForAWhile},
 }
 

@@ -135,6 +135,20 @@ func extendedLeases(s *stage) {
 	}
 }
 
+// stopWhileParked checks that a stop waits for no parked consumer, although one has left from the
+// middle of their queue (PUMP-20).
+func stopWhileParked(s *stage) {
+	parked := s.run.e.NewGroup()
+	for _, wait := range []time.Duration{time.Hour, 1500 * time.Millisecond, time.Hour} {
+		c := s.client()
+		c.partition = engine.AnyPartition
+		parked.Go("parked consume", func() { s.node.call("consume", time.Hour, c.newCall(wait).ask) })
+		s.run.e.Sleep(time.Second)
+	}
+	s.restart(nil)
+	parked.Wait()
+}
+
 // stopWithAFault fails one consumer state operation during shutdown. The retry succeeds, so the
 // stop is still graceful and every ack survives (COM-31).
 func stopWithAFault(s *stage) {

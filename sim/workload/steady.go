@@ -56,7 +56,7 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 		Machines: 1, Policy: policy, Crashes: 1,
 		Traffic: 8 * time.Second, Think: 200 * time.Millisecond,
 		Interval: time.Second, Tick: 100 * time.Millisecond,
-		Segment: 1 << 12, WALSegment: 1 << 13,
+		Segment: 1 << 12, WALSegment: 1 << 13, Size: steadySize,
 	}
 	spec := engine.TopicSpec{
 		Name: "queue", Partitions: 1 + w.Choose(3), Visibility: 2 * time.Second,
@@ -83,6 +83,7 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 		switch w.Choose(5) {
 		case 1: // a trickle never fills its segment, and is too small to be compacted in time
 			p.Segment, p.Think, p.Tracked.Delayed = 64<<20, 4*p.Think, 0
+			p.Size = steadySize / 10
 		case 2:
 			if p.note(idempotence, spec.Tracked) {
 				p.Think, p.Tracked.Named = 2*p.Think, 30
@@ -292,7 +293,7 @@ func (s *steadyRun) produce(count int) {
 	var owed []*check.Owed
 	for i := range batch {
 		m := &batch[i]
-		*m = s.draft(steadySize)
+		*m = s.draft(s.plan.Size)
 		m.Partition = engine.Pin(int32(s.turn / len(s.servers) % spec.Partitions))
 		if percent(s.w, s.plan.Tracked.Delayed) {
 			m.Delay = pick(s.w, steadyDelay, steadyDelay/2, steadyDelay/20)
