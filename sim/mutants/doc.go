@@ -12,7 +12,7 @@
 //	profile: big (optional: the profile that exposes the bug soonest)
 //
 // README.md says which patches are kept. If another randomized tier than the simulator catches the
-// bug, the header names the tests that must fail instead:
+// bug, or seeds reach it too rarely, the header names the tests that must fail instead:
 //
 //	test: ./sim/systemtest TestSystem
 //

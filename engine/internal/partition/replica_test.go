@@ -1090,6 +1090,27 @@ func TestRepeatedSetAsideIsDurable(t *testing.T) {
 	})
 }
 
+// REP-04: the group's log may drop the acks that Sync has covered, even if an earlier Sync failed.
+func TestFailedSaveOfAcksIsRepeated(t *testing.T) {
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t"})
+		c.leader.produce("t", "acked", "left")
+		c.agree("t")
+		n := c.nodes[1]
+		n.cut = true
+		before := len(c.log)
+		require.NoError(t, c.leader.ack(c.leader.mustConsume("t")))
+		c.await("the ack is in the log", func() bool { return len(c.log) > before })
+		n.m.AimFault(sim.FailEIO, sim.OpWrite, contains(committer.AheadFile))
+		n.call(func(e *core) {
+			require.ErrorIs(t, errors.Join(n.catchUp(), e.Replica(1).Sync()), syscall.EIO)
+			require.NoError(t, e.Replica(1).Sync())
+		})
+		n.cut = false
+		c.agree("t")
+	})
+}
+
 // R5: the group's log may drop what Sync has covered, so the replica must notice if it loses that.
 func TestSyncRecordsTheEndOfAReplica(t *testing.T) {
 	inTrio(t, engine.Options{}, func(c *trio) {
