@@ -364,11 +364,17 @@ func (q *Queue) settleNative(
 		return apply()
 	}
 	c := q.newCall("native ack", topic)
+	sent, stale := handles, -1
+	var errs []error // of sent
 	c.settle = func(got []inflight.Handle, action private.Action) []error {
-		c.same("the list of handles", got, handles)
+		c.same("the list of handles", got, sent)
 		c.same("the action", action, want)
 		results = apply()
-		return results
+		errs = slices.Clone(results)
+		if stale >= 0 {
+			errs = slices.Insert(errs, stale, engine.ErrLeaseGone)
+		}
+		return errs
 	}
 	if len(handles) == 1 && !q.w.Chance(1, 8) {
 		query.Set("receipt_handle", handles[0].String())
@@ -378,8 +384,11 @@ func (q *Queue) settleNative(
 	}
 
 	c.name += " batch"
+	if len(sent) < nativeAcks && q.coin() { // a workload's handles mostly have the same result
+		sent, stale = pad(q, sent, inflight.Handle{Nonce: 1})
+	}
 	var texts []string
-	for _, h := range handles {
+	for _, h := range sent {
 		texts = append(texts, h.String())
 	}
 	malformed := -1
@@ -398,7 +407,6 @@ func (q *Queue) settleNative(
 	}
 	c.parsed(json.Unmarshal(c.Bytes(), &got))
 	c.same("the number of results", len(got.Results), len(texts))
-	errs := slices.Clone(results)
 	if malformed >= 0 {
 		errs = slices.Insert(errs, malformed, engine.ErrInvalid)
 	}
