@@ -51,12 +51,14 @@ func (r *run) checkRates() {
 	if elapsed < time.Second {
 		return
 	}
+	// A start, a fill and each retry on a failing disk take some steps for every partition.
+	width := float64(1 + (r.sizes.spent[partitionCount]+2*r.sizes.spent[childCount])/manyPartitions)
 	for i, b := range rateBudgets {
 		used := float64(b.used(r))
-		forTime := b.perSecond * elapsed.Seconds() * float64(len(r.nodes))
+		forTime := b.perSecond * elapsed.Seconds() * float64(len(r.nodes)) * width
 		allowed := forTime + b.perUnit*float64(units-s.units)
 		s.debt[i] += used - s.used[i]
-		r.spend(b.name, s.debt[i], allowed+b.burst)
+		r.spend(b.name, s.debt[i], allowed+b.burst*width)
 		s.debt[i] = max(s.debt[i]-allowed, 0)
 		s.used[i] = used
 	}
