@@ -400,7 +400,16 @@ func (o *orderedRun) work(topic string) {
 	}
 }
 
+// pace separates the calls for a lease of many messages. They may take no time, and porcupine tries
+// every order of simultaneous calls.
+func (o *orderedRun) pace(l *check.KeyLease) {
+	if o.uses(fullBatches) && len(l.Messages) > 1 {
+		o.e.Sleep(time.Microsecond)
+	}
+}
+
 func (o *orderedRun) ack(l *check.KeyLease, i int) error {
+	o.pace(l)
 	d, asked := l.Messages[i], o.e.Now()
 	err := o.call(func(n *clusternode.Node) error { return o.queueOf(n).Ack(d.Topic, d.Handle) })
 	return o.noteAck(l, i, asked, err)
@@ -453,6 +462,7 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 		a.For = 500 * time.Millisecond
 	}
 	for i, d := range l.Messages[failed:] {
+		o.pace(l)
 		if a.Op == private.OpReject {
 			o.keys[d.Topic].Rejecting(l, failed+i)
 		} else {
