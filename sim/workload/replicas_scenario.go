@@ -267,6 +267,7 @@ func (r *replicasRun) damageOneFile(n *node) {
 		r.removeAll(d, path.Dir(f.path)+"/"+segment.BoundsFile) // as an operator does to accept a loss
 		how += ", and its bounds were removed"
 	}
+	d.SyncAll()
 	r.w.Logf("nemesis: on %s, %s %s", n.name, f.path, how)
 	r.check.Goal("a replica's file was damaged")
 	release()
