@@ -13,13 +13,16 @@ import (
 const requests feature = "HTTP and SQS requests"
 
 // drawFronts gives that feature to one seed in seven, and to three if SQS can serve the topics.
-func (r *run) drawFronts(seed uint64) {
+func (r *run) drawFronts(o Options) {
 	share := uint64(1)
 	if r.uses(durableLeases) || r.uses(ordering) {
 		share = 3
 	}
-	if !r.plan.note(requests, 6-seed%7 < share) {
+	if !r.plan.note(requests, 6-o.Seed%7 < share) {
 		return
+	}
+	if r.mayStretch(o.Profile) {
+		r.plan.Traffic -= r.plan.Traffic / 4 // pays for the encoding
 	}
 	r.fronts, r.served = fronts.NewClients(r.w), map[*engine.Internals]*fronts.Queue{}
 	if t := &r.plan.Topics[0]; t.DurableLeases || t.Ordered {

@@ -264,7 +264,7 @@ func newRun(o Options) *run {
 		r.plan = calmPlan(10 * time.Minute)
 	} else {
 		r.plan = planFor(w, o.Seed, policy, cmp.Or(o.Profile, NodeProfile))
-		r.drawFronts(o.Seed)
+		r.drawFronts(o)
 	}
 	r.stretch(o)
 	r.dropTopics()
