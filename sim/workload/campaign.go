@@ -174,7 +174,6 @@ func (c Campaign) Runs() int { return c.Seeds + len(c.sample()) }
 var sampleSeeds = map[Profile]uint64{
 	ClusterProfile: 40, ReplicasProfile: 4, SteadyProfile: 4,
 	OrderedProfile: 16, OrderedClusterProfile: 6,
-	FewFilesProfile: 8, // the seeds of NodeProfile seldom reach S-15
 }
 
 // sample returns the runs of other profiles that Sample adds.

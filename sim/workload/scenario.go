@@ -40,6 +40,7 @@ var scenarios = []scenario{
 	{"many leases are extended and lapse", 1, 2 * time.Second, extendedLeases},
 	{"one call fails while the node stops", 3, time.Minute, stopWithAFault},
 	{"the node stops beside parked consumers", 1, time.Minute, stopWhileParked},
+	{"an evicted descriptor cannot be reopened", 2, time.Minute, failedReopen},
 	{"the disk fails for a while", 2, 10 * time.Second, failsForAWhile},
 }
 

@@ -149,6 +149,28 @@ func stopWhileParked(s *stage) {
 	parked.Wait()
 }
 
+// failedReopen has two partitions take one descriptor from each other, until an open fails (S-15).
+// The ack that needed it must be saved all the same.
+func failedReopen(s *stage) {
+	const turns = 5
+	p := &s.run.plan
+	p.Files = 1
+	s.restart(nil)
+	for turn := range turns {
+		s.put(turn % 2)
+		h := s.must("INV-02", turn%2)
+		if turn == turns-1 {
+			s.node.faulted = true
+			s.node.m.ArmFault(sim.FailEIO, sim.OpOpen, s.dir(turn%2)+"/consumer.ahead", 1)
+		}
+		s.ack(h)
+		s.run.e.Sleep(2 * (p.Interval + p.Tick))
+	}
+	s.node.m.ClearFaults()
+	s.restart(nil)
+	s.drained()
+}
+
 // stopWithAFault fails one consumer state operation during shutdown. The retry succeeds, so the
 // stop is still graceful and every ack survives (COM-31).
 func stopWithAFault(s *stage) {

@@ -602,6 +602,19 @@ var trackedScenarios = []scenario{
 	{"the retention is lowered under delayed messages", 1, time.Minute, loweredRetention},
 	{"a delayed message waits for its partition", 1, time.Minute, delayDuringOutage},
 	{"a message grows old", 1, time.Minute, oldMessage},
+	{"a response is lost", 1, time.Hour, lostResponse},
+}
+
+// lostResponse checks that a lease which reached no consumer ends within seconds (RTY-16). A node
+// does not always notice the loss, so it takes a few tries.
+func lostResponse(s *stage) {
+	for range 4 {
+		s.put(0)
+		q := s.client().newCall(stepTimeout)
+		q.abandoned = true
+		s.node.call("consume", time.Minute, q.ask)
+		s.ack(s.must("RTY-16", 0))
+	}
 }
 
 // recurringID produces one message again and again behind a backlog, while the limits of
