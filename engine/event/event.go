@@ -43,8 +43,8 @@ type (
 	// CleanMarkIgnored reports that the clean shutdown mark is corrupt. The engine treats the
 	// shutdown as unclean.
 	CleanMarkIgnored struct{ Err error }
-	// ClockMarkIgnored reports that the clock file is corrupt. Retention counts the age of existing
-	// messages from now.
+	// ClockMarkIgnored reports that the clock file is corrupt or could not be read. Retention
+	// counts the age of existing messages from now.
 	ClockMarkIgnored struct{ Err error }
 	// Accepted reports that Produce is about to return nil for a message.
 	Accepted struct {

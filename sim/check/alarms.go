@@ -1,6 +1,9 @@
 package check
 
 import (
+	"errors"
+	"syscall"
+
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
@@ -22,7 +25,9 @@ func IsAlarm(v engine.Event) bool {
 		return corrupt || recovered.Gap > 0
 	case event.LedgerLost:
 		return v.Cause != event.LossTorn // which is within the ack window
-	case dispatch.SpillDamaged, event.CleanMarkIgnored, event.ClockMarkIgnored:
+	case event.ClockMarkIgnored:
+		return !errors.Is(v.Err, syscall.EIO) // a failed read says nothing about the contents
+	case dispatch.SpillDamaged, event.CleanMarkIgnored:
 		return true
 	}
 	return false

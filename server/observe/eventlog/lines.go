@@ -85,7 +85,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelWarn, "clean-shutdown marker is corrupt; recovering as after a crash",
 			[]any{"error", v.Err}
 	case event.ClockMarkIgnored:
-		return slog.LevelWarn, "clock file is corrupt; retention will measure the age of existing messages from now",
+		return slog.LevelWarn, "clock file is unreadable; retention will measure the age of existing messages from now",
 			[]any{"error", v.Err}
 	case event.LeaseTableOpened:
 		return consumerDamage(v)
