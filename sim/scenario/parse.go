@@ -42,7 +42,7 @@ func newParser(file string) *parser {
 // Parse parses the text of a scenario. file names it in messages.
 func Parse(file, text string) (*Scenario, error) {
 	p := newParser(file)
-	for i, line := range strings.Split(text, "\n") {
+	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
 		st := &Step{Line: i + 1, Count: 1}
 		st.Partition = engine.AnyPartition
 		if err := p.line(st, line); err != nil {
@@ -51,7 +51,7 @@ func Parse(file, text string) (*Scenario, error) {
 	}
 	for _, st := range p.Steps {
 		for _, e := range st.expects {
-			if err := p.checkNames(e.Step, e.Messages); err != nil {
+			if err := p.checkExpected(st, e); err != nil {
 				return nil, p.Mistake(e.Step, err)
 			}
 		}
@@ -254,7 +254,7 @@ func (p *parser) topicInto(field *string) func(string) error {
 	}
 }
 
-var nameRange = regexp.MustCompile(`^(\D*)(\d{1,9})\.\.(\D*)(\d{1,9})(?:/([1-9]\d{0,8}))?$`)
+var nameRange = regexp.MustCompile(`^(\D*)(\d{1,9})\.\.(\D*)(\d{1,9})(?:/([1-9]\d{0,8}))?(#\d+)?$`)
 
 // message adds the messages that arg names: a, m1..m9, or m1..m9/2 for every second one.
 func (p *parser) message(st *Step, arg string) error {
@@ -267,7 +267,7 @@ func (p *parser) message(st *Step, arg string) error {
 			return fmt.Errorf("the range %s must have 1 to %d messages", arg, maxRange)
 		}
 		for names = nil; from <= to; from += stride {
-			names = append(names, m[1]+strconv.Itoa(from))
+			names = append(names, m[1]+strconv.Itoa(from)+m[6])
 		}
 	}
 	st.Messages = append(st.Messages, names...)
@@ -279,9 +279,6 @@ func (p *parser) message(st *Step, arg string) error {
 
 func (p *parser) checkNames(st *Step, names []string) error {
 	for _, name := range names {
-		if st.Word == "expect" {
-			name, _, _ = strings.Cut(name, "#")
-		}
 		switch {
 		case !validName.MatchString(name) || strings.Contains(name, ".."):
 			return fmt.Errorf("%q is neither a message's name nor a range such as m1..m9", name)

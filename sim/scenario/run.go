@@ -67,9 +67,11 @@ func (r *Run) outcome(st *Step) string {
 		return "nothing"
 	}
 	list := slices.Clone(got.Delivered)
-	if spec := r.Topic(st.Topic).Spec; spec.Partitions > 1 { // which promise no order between them
+	// Partitions promise no order between them, so it is shown only to those who ask.
+	asked := slices.ContainsFunc(st.expects, func(e *expectation) bool { return e.claim == "order" })
+	if r.Partitions(st.Topic) > 1 && !asked {
 		slices.SortStableFunc(list, func(a, b Delivery) int {
-			if spec.Ordered {
+			if r.Topic(st.Topic).Spec.Ordered {
 				return cmp.Compare(r.produced[a.Name].Key, r.produced[b.Name].Key)
 			}
 			return cmp.Or(cmp.Compare(len(a.Name), len(b.Name)), cmp.Compare(a.Name, b.Name))
@@ -184,6 +186,9 @@ func (r *Run) Transcript() string {
 		fmt.Fprintf(w, "%4d\t%8.3f\t%s\t%s\n", st.Line, got.At.Seconds(), st.Text, text+got.Detail)
 	}
 	w.Flush()
+	if r.Unchecked != "" {
+		fmt.Fprintf(&b, "Not checked for lost messages: %s\n", r.Unchecked)
+	}
 	if len(r.Names) > 0 {
 		all := make([]Delivery, len(r.Names))
 		for i, name := range r.Names {

@@ -94,6 +94,9 @@ func TestWords(t *testing.T) {
 		"topic t; produce t a; purge t; produce t b; drain t; expect only b; delete t; produce t c; expect refused",
 		"topic t; stop; produce t a; expect down; restart; ack a; expect not-held",
 		"topic t --tracked; produce t a; consume t; restart; consume t; expect nothing",
+		"\ufefftopic t --tracked; produce t m1..m4; consume t 4; nack m1..m4; drain t; expect only m1..m4#2",
+		"topic t --ordered; purge t; produce t a --key k; consume t; crash; restart; consume t; expect only a",
+		"topic t; topic c --parent t; delete t; topic t; produce t a; drain c; expect nothing",
 		"topic t; pause 3s; produce t a; expect after 3s",
 		"topic t --tracked; produce t a --delay 1m; sleep 2s; stop; skew +1h; restart; consume t; expect only a",
 		"topic t --tracked; produce t a; consume t; release a; consume t; expect only a#1; " +
@@ -121,6 +124,8 @@ func TestFailures(t *testing.T) {
 		"crash at each rename of nothing; produce t a":           "line 2 never fired",
 		"fail-disk --file nothing; produce t a":                  "line 2 never fired",
 		"sleep 5s; power-loss --torn":                            "line 3 never fired",
+		"produce t a; crash; consume t; expect not-delivered a":  "but got: down",
+		"crash; produce t a; expect within 1s":                   "but got: down",
 		"crash; crash":                                           "n1 was not running",
 		"produce t a; drain t; expect sometimes nothing":         "line 4 never holds",
 		"produce t a b; drain t; expect only a":                  "but got: a b",
@@ -130,6 +135,36 @@ func TestFailures(t *testing.T) {
 	} {
 		require.Contains(t, findings(t, "topic t; "+text, 1), want, text)
 	}
+}
+
+func TestClockDriftsForAMonth(t *testing.T) {
+	require.Empty(t, findings(t, "topic t; produce t a; sleep 1s; stop; sleep 720h; restart; drain t", 8))
+}
+
+func TestTwoCallsWithOneHandle(t *testing.T) {
+	require.Empty(t, findings(t, "topic t --tracked; produce t a; consume t; nack a &; release a; drain t", 8))
+}
+
+func TestCutNeedsTwoNodes(t *testing.T) {
+	require.Contains(t, findings(t, "nodes 3; topic t; cut owner owner", 1), "both ends are n")
+}
+
+func TestWrongOrderIsShown(t *testing.T) {
+	const text = "topic t --partitions 2; produce t b a --partition 0; drain t; expect order a b"
+	require.Contains(t, findings(t, text, 1), "but got: b a")
+}
+
+func TestImpossibleCounts(t *testing.T) {
+	for name, want := range map[string]string{"a#2": "--tracked", "a#two": "not a positive number"} {
+		_, err := explore("topic t; produce t a; drain t; expect not-delivered "+name, 1)
+		require.ErrorContains(t, err, want)
+	}
+}
+
+func TestReplaySaysWhatIsUnchecked(t *testing.T) {
+	table, err := explore("topic t; produce t a; lose-disk", 1)
+	require.NoError(t, err)
+	require.Contains(t, table.Runs[0].Transcript(), "the only disk was lost")
 }
 
 func TestMistakes(t *testing.T) {

@@ -136,7 +136,7 @@ func topicFlags(p *parser, f *pflag.FlagSet, st *Step) {
 	f.Func("dead-letter", "the `topic` for dead letters", p.topicInto(&s.DeadLetterTopic))
 	f.DurationVar(&s.DedupWindow, "dedup-window", 0, "how long an ID is remembered (default 10m)")
 	f.IntVar(&s.DedupRecords, "dedup-records", 0, "and for how many records (default 100000)")
-	f.BoolVar(&s.DurableLeases, "durable-leases", false, "keep leases through a crash")
+	f.BoolVar(&s.DurableLeases, "durable-leases", false, "store leases, in the same way as acks")
 	f.BoolVar(&s.Ordered, "ordered", false, "deliver each key in order")
 	f.Func("parent", "copy the messages of this `topic`", p.topicInto(&st.Parent))
 	f.DurationVar(&st.Delay, "delay", 0, "with --parent: copy them this much later")

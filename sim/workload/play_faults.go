@@ -356,6 +356,9 @@ func (p *player) cut(a *aim) {
 	from, to := a.nodes[:1], a.nodes[1:]
 	if len(a.Nodes) > 0 && a.Nodes[0].Role == script.All {
 		from, to = p.nodes, p.nodes
+	} else if len(to) == 0 && len(a.Nodes) > 1 {
+		a.res.Missed = "both ends are " + namesOf(from)
+		return
 	} else if len(to) == 0 {
 		to = p.nodes
 		p.isolated[from[0]] = true

@@ -23,6 +23,8 @@ type referee struct {
 	// A topic is missing from these maps if it makes no such promise, or a step has voided it.
 	receipts map[string]*check.Receipts
 	keys     map[string]*check.Keys
+	// crashes has all receipts, even void ones, because the keys ask them what a fault may undo.
+	crashes []*check.Receipts
 
 	faults      int         // in progress
 	disturbedAt env.Instant // when the last one had worn off
@@ -63,7 +65,7 @@ func (p *player) newReferee() *referee {
 			continue
 		}
 		r := &check.Receipts{Now: p.w.Now, Window: p.plan.Interval + time.Second, Repeats: true}
-		o.receipts[t.Topic] = r
+		o.receipts[t.Topic], o.crashes = r, append(o.crashes, r)
 		getsLetters := func(s engine.TopicSpec) bool { return s.DeadLetterTopic == t.Topic }
 		if t.Spec.Ordered && t.Parent == "" && !again && !slices.ContainsFunc(p.plan.Topics, getsLetters) {
 			keys := &check.Keys{Crashes: r, Retention: t.Spec.Retention, MaxDeliveries: t.Spec.MaxDeliveries}
@@ -128,7 +130,7 @@ func (o *referee) mayUndo() (end func()) {
 	if o != nil {
 		o.faults++
 		ends = append(ends, func() { o.faults, o.disturbedAt = o.faults-1, o.w.Now().Add(2*time.Second) })
-		for _, r := range o.receipts { // order-free: each on its own
+		for _, r := range o.crashes {
 			ends = append(ends, r.DiskFails())
 		}
 	}
@@ -272,6 +274,15 @@ func (o *referee) settle(st *script.Step, n *node, l *lease, a private.Action) e
 		}
 	}
 	return err
+}
+
+// creating notes that a topic is about to be created. It inherits no children from a deleted one.
+func (o *referee) creating(topic string) {
+	for _, k := range o.judge.Children {
+		if k.Parent == topic && o.incarnation(topic) == "" {
+			k.Attached = env.Forever
+		}
+	}
 }
 
 // ending notes that a topic is about to be purged or deleted.

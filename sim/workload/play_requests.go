@@ -124,7 +124,9 @@ func (p *player) change(st *script.Step, n *node, op model.TopicOp) error {
 	}
 	switch {
 	case p.referee != nil:
-		if op != model.TopicCreate {
+		if op == model.TopicCreate {
+			p.referee.creating(st.Topic)
+		} else {
 			p.referee.ending(st.Topic)
 		}
 		n.call(topicCalls[op], changeTimeout, func(*engine.Internals) { _, _ = do(n.member) })
@@ -280,7 +282,8 @@ func (p *player) produce(st *script.Step, res *script.Result) {
 // lease is one delivery of a message.
 type lease struct {
 	held
-	key *check.KeyLease // nil unless its order is checked
+	key  *check.KeyLease // nil unless its order is checked
+	busy bool            // with a call other than an ack
 }
 
 func (p *player) consumer(n *node, topic string) *consumer {
@@ -415,6 +418,10 @@ func (p *player) settle(st *script.Step, n *node, l *lease, a private.Action) er
 	h, op, err := l.held, model.OpAck, errNoResponse
 	c := p.consumer(n, h.delivery.Topic)
 	if a.Op != private.OpAck {
+		// The checkers know one intention for each lease, so these calls take turns.
+		p.within(time.Hour, func() bool { return !l.busy })
+		l.busy = true
+		defer func() { l.busy = false }()
 		op = c.intend(&h, a)
 	}
 	c.settle(h, op, func(q queue, topic string, h inflight.Handle) error {
