@@ -53,6 +53,9 @@ func (r *run) checkRates() {
 	}
 	// A start, a fill and each retry on a failing disk take some steps for every partition.
 	width := float64(1 + (r.sizes.spent[partitionCount]+2*r.sizes.spent[childCount])/manyPartitions)
+	if width > 3 && r.plan.Topics[0].Replicas <= 1 {
+		width = 3 // one copy needs no fills
+	}
 	for i, b := range rateBudgets {
 		used := float64(b.used(r))
 		forTime := b.perSecond * elapsed.Seconds() * float64(len(r.nodes)) * width

@@ -193,6 +193,7 @@ func (r *replicasRun) script() {
 	r.driftApart()
 	if r.isStretched() { // its sizes have taken the time of the other steps
 		r.loseLeader()
+		r.checkRetainedState()
 		r.w.Stop()
 		return
 	}
