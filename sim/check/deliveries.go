@@ -17,8 +17,10 @@ import (
 type Deliveries struct {
 	Now func() env.Instant
 	// Undisturbed reports whether nothing has happened since a time that may end a lease or undo an
-	// ack. It is nil if a checker that knows more judges those.
+	// ack.
 	Undisturbed func(since env.Instant) bool
+	// SteadyClocks is set if no wall clock is ever set or shifted.
+	SteadyClocks bool
 
 	sent    map[string]sentMessage // by payload
 	last    map[deliveredCopy]*lastDelivery
@@ -32,12 +34,17 @@ type sentMessage struct {
 
 type deliveredCopy struct {
 	topic, payload string
+	incarnation    engine.Incarnation // known only with durable leases
 	partition      int32
 	offset         int64
 }
 
 func copyIn(d *engine.Delivery) deliveredCopy {
-	return deliveredCopy{d.Topic, string(d.Payload), d.Partition, d.Offset}
+	at := deliveredCopy{d.Topic, string(d.Payload), "", d.Partition, d.Offset}
+	if d.Durable != nil {
+		at.incarnation = d.Durable.Receipt.Incarnation
+	}
+	return at
 }
 
 type lastDelivery struct {
@@ -61,7 +68,7 @@ func (c *Deliveries) Producing(batch []engine.Message) {
 
 // Received checks a delivery of a consume that began at asked, for the given visibility.
 func (c *Deliveries) Received(d *engine.Delivery, asked env.Instant, visibility time.Duration) error {
-	if err := c.checkAsSent(d); err != nil || c.Undisturbed == nil {
+	if err := c.checkAsSent(d); err != nil {
 		return err
 	}
 	at := copyIn(d)
@@ -92,6 +99,10 @@ func (c *Deliveries) checkAsSent(d *engine.Delivery) error {
 	if m.Delay > 0 {
 		c.checked[delayCheck]++
 	}
+	slack := delaySlack
+	if c.SteadyClocks && c.Undisturbed(m.at) {
+		slack = 50 * time.Millisecond // for rounding, and for drift between nodes
+	}
 	switch age := c.Now().Sub(m.at); {
 	case !found || !bytes.Equal(d.Key, m.Key):
 		return model.Violate("INV-01", "nobody produced %.40q with the key %q", d.Payload, d.Key)
@@ -104,7 +115,7 @@ func (c *Deliveries) checkAsSent(d *engine.Delivery) error {
 	case !slices.Equal(d.Attributes, m.Attributes):
 		return model.Violate("SQS-20", "%.10s came to %s with the attributes %q instead of %q",
 			d.Payload, d.Topic, d.Attributes, m.Attributes)
-	case age < m.Delay-delaySlack-maxDrift(m.Delay):
+	case age < m.Delay-slack-maxDrift(m.Delay):
 		return model.Violate("RTY-05", "%.10s came to %s after %v of its %v",
 			d.Payload, d.Topic, age, m.Delay)
 	}

@@ -72,6 +72,9 @@ func (c *Receipts) Purged() { c.copies, c.stored = nil, nil }
 // holds reports whether p was made, and no crash can have undone it.
 func (c *Receipts) holds(p promise) bool { return p != promise{} && c.undoneAt(p) == env.Forever }
 
+// Undisturbed reports whether no crash can have undone anything that was asked since a time.
+func (c *Receipts) Undisturbed(since env.Instant) bool { return c.holds(promise{since, c.Now()}) }
+
 // undoneAt returns the time of the first crash that may have undone p, or env.Forever.
 func (c *Receipts) undoneAt(p promise) env.Instant {
 	for _, at := range c.crashes {
@@ -158,10 +161,11 @@ func (c *Receipts) Acked(r engine.Receipt, asked env.Instant, err error) error {
 	return c.leaseGone(r)
 }
 
-// GivingBack notes that the client is about to nack the delivery that has the receipt r.
-func (c *Receipts) GivingBack(r engine.Receipt) {
+// GivingBack notes that the client is about to nack the delivery that has the receipt r. Whether or
+// not that takes effect, the message stays hidden until the lease or the pause is over.
+func (c *Receipts) GivingBack(r engine.Receipt, pause time.Duration) {
 	if m := c.of(r); r == m.latest {
-		c.hide(m, c.Now(), 0)
+		m.leased, m.hiddenUntil = false, min(m.hiddenUntil, c.Now().Add(pause-pause/1000))
 	}
 }
 

@@ -36,7 +36,7 @@ type server struct {
 // newBrokers adds the plan's machines, and sets the wall clock of each forward by its skew.
 func (r *run) newBrokers(skew func(machine int) time.Duration) *brokers {
 	b := &brokers{run: r}
-	r.brokers = b
+	r.brokers, r.deliveries.SteadyClocks = b, true
 	var machines []*sim.Machine
 	for i := range r.plan.Machines {
 		m := r.w.Machine(fmt.Sprint("n", i+1), sim.MachineConfig{Latency: calm(), RatePPM: r.rate()})
@@ -209,6 +209,10 @@ func (b *brokers) produceAt(s *server, batch []engine.Message) error {
 // consumeAt leases up to count messages, and checks them.
 func (b *brokers) consumeAt(s *server, req *private.ConsumeRequest, count int) ([]*engine.Delivery, error) {
 	asked, visibility := b.e.Now(), cmp.Or(req.Visibility, b.plan.Topics[0].Visibility)
+	// Any receipt may shorten a lease, and a restart may end that of a dead letter.
+	if b.uses(durableLeases) || b.uses(ordering) && req.Visibility == 0 {
+		visibility = 0
+	}
 	var ds []*engine.Delivery
 	err := b.callAt(s, func(n *clusternode.Node) (err error) {
 		ds, err = b.queueOf(n).ConsumeBatch(req, count, nil)

@@ -101,6 +101,7 @@ func (d *durableRun) newChecker() *check.Receipts {
 	if d.plan.Policy.Starve {
 		c.Window = stepTimeout
 	}
+	d.deliveries.Undisturbed = c.Undisturbed
 	return c
 }
 

@@ -468,6 +468,7 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 		} else {
 			o.keys[d.Topic].GivingBack(l, failed+i)
 		}
+		o.deliveries.Nacking(d, a.For)
 		asked := o.e.Now()
 		err := o.call(func(n *clusternode.Node) error { return o.queueOf(n).Apply(d.Topic, d.Handle, a) })
 		o.check.Ended(d, asked, err)
@@ -606,6 +607,7 @@ func (o *orderedRun) passDeadLetters() {
 			for _, l := range o.receive(o.name(), 1, time.Second, time.Second) {
 				d := l.Messages[0]
 				o.keys[d.Topic].Rejecting(l, 0)
+				o.deliveries.Nacking(d, 0)
 				reject := private.Action{Op: private.OpReject}
 				_ = o.call(func(n *clusternode.Node) error { return o.queueOf(n).Apply(d.Topic, d.Handle, reject) })
 				if d.ID == batch[len(batch)-1].ID {

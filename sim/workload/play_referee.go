@@ -40,10 +40,7 @@ func needsReferee(s *script.Scenario) bool {
 
 func (p *player) newReferee() *referee {
 	o := &referee{player: p, receipts: map[string]*check.Receipts{}, keys: map[string]*check.Keys{}}
-	// An ID that has left its window is stored again, just as a redriven message is.
-	again := p.out.Has("redrive", "skew", "grow") || slices.ContainsFunc(p.plan.Topics, func(s engine.TopicSpec) bool {
-		return s.DedupWindow > 0 || s.DedupRecords > 0
-	})
+	again := p.out.Has("redrive")
 	o.judge = &check.Replicas{Now: p.w.Now, Current: o.incarnation, Redrives: again}
 	p.counted = append(p.counted, o.judge.Checks)
 	p.deliveries.Undisturbed = o.undisturbed
@@ -64,7 +61,7 @@ func (p *player) newReferee() *referee {
 		if !t.Spec.DurableLeases || p.out.Has("skew") {
 			continue
 		}
-		r := &check.Receipts{Now: p.w.Now, Window: p.plan.Interval + time.Second, Repeats: true}
+		r := &check.Receipts{Now: p.w.Now, Window: p.plan.Interval + time.Second}
 		o.receipts[t.Topic], o.crashes = r, append(o.crashes, r)
 		getsLetters := func(s engine.TopicSpec) bool { return s.DeadLetterTopic == t.Topic }
 		if t.Spec.Ordered && t.Parent == "" && !again && !slices.ContainsFunc(p.plan.Topics, getsLetters) {
@@ -121,7 +118,8 @@ func (o *referee) incarnation(topic string) engine.Incarnation {
 func (o *referee) undisturbed(since env.Instant) bool {
 	mayMove := o.cluster != nil && len(o.judge.Single) > 0
 	calm := o.faults == 0 && o.disturbedAt < since && o.leadingSince < since
-	return calm && !mayMove && !o.judge.Redrives && o.startedAt < since
+	sameOffset := o.judge.Redrives && o.out.Has("purge", "delete") // for a message that is sent again
+	return calm && !mayMove && !sameOffset && !o.out.Has("skew") && o.startedAt < since
 }
 
 // mayUndo notes a fault that may undo recent acks and leases until end is called. o may be nil.
@@ -159,6 +157,14 @@ func (o *referee) attaching(st *script.Step) (attached func()) {
 // dedupWindow is a little less than the default of a topic.
 const dedupWindow = 9 * time.Minute
 
+// recognizes reports whether a topic is sure to know a retry of m by its ID.
+func (o *referee) recognizes(m *engine.Message) bool {
+	spec := o.out.Topic(m.Topic).Spec
+	inWindow := spec.DedupWindow == 0 && spec.DedupRecords == 0 && o.w.Now().Sub(0) <= dedupWindow
+	samePlace := m.Incarnation == o.incarnation(m.Topic) && !o.out.Has("grow")
+	return m.ID != "" && inWindow && samePlace && !o.out.Has("skew")
+}
+
 // producer registers messages, and returns the call that produces them in n's process.
 func (o *referee) producer(n *node, ids []int) func(*engine.Internals) error {
 	topic := o.sent[ids[0]].Topic
@@ -171,7 +177,7 @@ func (o *referee) producer(n *node, ids []int) func(*engine.Internals) error {
 			judged.Delay = o.owedDelay(m.Delay)
 			o.judge.New(judged)
 			fresh = append(fresh, judged)
-		} else if m.ID == "" || m.Incarnation != o.incarnation(topic) || o.w.Now().Sub(0) > dedupWindow {
+		} else if !o.recognizes(m) {
 			o.judge.Redrives = true // this retry may be stored beside its original
 			delete(o.keys, topic)
 		}
@@ -215,6 +221,7 @@ func (o *referee) received(q *consumeCall) (got []*lease) {
 		l := &lease{held: held{message: id, handle: d.Handle, delivery: d}}
 		got = append(got, l)
 		if r := o.receipts[topic]; r != nil {
+			r.Repeats = o.judge.Redrives || topic != o.sent[id].Topic // a dead letter, or see Repeated
 			o.verify(r.Received(d, q.asked, visibility))
 		}
 		if keys := o.keys[topic]; keys != nil {
@@ -248,7 +255,7 @@ func (o *referee) settle(st *script.Step, n *node, l *lease, a private.Action) e
 	}
 	r := o.receipts[d.Topic]
 	if r != nil && a.Op != private.OpAck && a.Op != private.OpExtend {
-		r.GivingBack(d.Durable.Receipt)
+		r.GivingBack(d.Durable.Receipt, a.For)
 	}
 	err := o.request(st, n, "settle", time.Minute, func(eng *engine.Internals) error {
 		err := n.front(eng).Apply(d.Topic, d.Handle, a)
