@@ -68,6 +68,7 @@ type Queue struct {
 	broker      *broker.Broker
 	native, sqs http.Handler
 	calls       map[sim.Task]*call
+	produces    int // that the tap has seen
 }
 
 // Serve puts a broker and both fronts before a node, which runs in e.

@@ -46,6 +46,11 @@ func (t tap) CheckAction(topic string, a private.Action) error {
 func (t tap) Produce(m engine.Message) error { return t.ProduceBatch(m.Topic, []engine.Message{m}) }
 
 func (t tap) ProduceBatch(topic string, messages []engine.Message) error {
+	// No time passes here between the broker's checks and the produce, so no purge comes between
+	// them. Pretend that one has, now and then: the broker must start over.
+	if t.q.produces++; t.q.produces%8 == 0 {
+		return t.note(engine.ErrTopicChanged)
+	}
 	return t.note(t.reach(topic).produce(messages))
 }
 

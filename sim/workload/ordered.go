@@ -570,6 +570,7 @@ func (o *orderedRun) passStuckKey() {
 	if len(stuck) == 0 {
 		o.fail("INV-02", "the first message of a key is not delivered")
 	}
+	o.deleteAsFormerHolder(stuck[0].Messages[0])
 
 	for range 3 {
 		o.produce(o.drawBatch())
@@ -583,6 +584,19 @@ func (o *orderedRun) passStuckKey() {
 	}
 	if !o.consumeUntil(o.name(), 0, o.ackAll) {
 		o.fail("INV-02", "the messages behind a stuck one are not delivered")
+	}
+}
+
+// deleteAsFormerHolder tries the receipt of another receive on a leased message. If that deleted
+// it, its key would go on while its worker is still busy.
+func (o *orderedRun) deleteAsFormerHolder(d *engine.Delivery) {
+	a := private.ReceiptAction{Receipt: d.Durable.Receipt, Delete: true, LiveOnly: true}
+	a.Receipt.Nonce ^= 1
+	err := o.call(func(n *clusternode.Node) error {
+		return o.queueOf(n).ApplyReceipts(d.Topic, []private.ReceiptAction{a})[0]
+	})
+	if err == nil {
+		o.fail("ORD-13", "%s was deleted with an old receipt, while it was leased", d.ID)
 	}
 }
 
