@@ -244,10 +244,11 @@ func unusedPorts() int {
 // paste runs a block, and returns an error unless it does what the page says.
 func (s *shell) paste(b block) error {
 	const end, failed = "end of block\n", "a command failed with status"
-	if err := os.WriteFile(filepath.Join(s.dir, "block"), []byte(s.ports.Replace(b.commands)), 0o644); err != nil {
+	file := filepath.Join(s.dir, "block") // a page may leave the directory
+	if err := os.WriteFile(file, []byte(s.ports.Replace(b.commands)), 0o644); err != nil {
 		return err
 	}
-	fmt.Fprintf(s.in, "trap 'echo %s $?' ERR; source ./block </dev/null; echo %s", failed, end)
+	fmt.Fprintf(s.in, "trap 'echo %s $?' ERR; source %q </dev/null; echo %s", failed, file, end)
 	var got string
 	for !strings.HasSuffix(got, end) {
 		line, err := s.out.ReadString('\n')
