@@ -37,6 +37,20 @@ func (n *node) crashServing() {
 	n.m.CrashProcess()
 }
 
+// crashIfSpared gives a run its process crash after the traffic, if it has had none. The node may
+// have had to outlive a partition's outage, or have been down when the nemesis came.
+func (n *node) crashIfSpared() {
+	r := n.run
+	due := r.plan.Stuck > 0 || r.plan.Crashes > 0
+	if !due || r.w.Stats().ProcessCrashes > 0 || !r.mayStrike() {
+		return
+	}
+	for !n.proc.Alive() {
+		r.e.Sleep(10 * time.Millisecond)
+	}
+	n.m.CrashProcess()
+}
+
 // localStrikes names the cases of strike.
 var localStrikes = []string{
 	"crash", "crash", "power loss", "power loss", "crash", "power loss",

@@ -419,10 +419,7 @@ func (r *run) script() {
 	r.e.Sleep(r.plan.Traffic)
 	r.stopping = true
 	r.clients.Wait()
-	// These processes had to outlive a partition's outage, but every seed has a crash.
-	if r.plan.Stuck > 0 && r.plan.Crashes == 0 && r.mayStrike() {
-		r.nodes[0].crashServing()
-	}
+	r.nodes[0].crashIfSpared()
 
 	r.heal()
 	if r.plan.Churn > 0 {
