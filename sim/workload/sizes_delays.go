@@ -66,12 +66,24 @@ func (b *brokers) outlastDelays() {
 	b.stopUntil(began.Add(delay - margin))
 	expect("RTY-05", parent)
 	expect("FAN-08", child)
+	if b.replicated() { // a replica that applies an entry again assumes the slowest clock
+		margin += b.clockSpread()
+	}
 	b.stopUntil(began.Add(delay + margin))
 	expect("RTY-05", parent, "delayed", "nacked")
 	// A replica that applies a record again takes the outage for a difference between clocks.
 	if !b.replicated() {
 		expect("FAN-08", child, "nacked") // the other waits for both delays
 	}
+}
+
+// clockSpread returns the difference between the fastest wall clock and the slowest.
+func (b *brokers) clockSpread() time.Duration {
+	var readings []env.Wall
+	for _, n := range b.nodes {
+		readings = append(readings, n.m.Wall())
+	}
+	return time.Duration(slices.Max(readings) - slices.Min(readings))
 }
 
 // collect leases what a topic delivers, and gives it time for the expected number of messages.
