@@ -3,6 +3,7 @@ package workload
 import (
 	"errors"
 	"slices"
+	"syscall"
 	"time"
 
 	"narad/engine"
@@ -197,8 +198,8 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		if isUnavailable(err) {
 			return // a history that needs this operation is illegal (INV-27)
 		}
-	case err != nil && n.faulted && ioError(err): // the partition could not be opened
-		out = model.Unknown
+	case n.faulted && ioError(err), r.plan.ReadErrors > 0 && errors.Is(err, syscall.EIO):
+		out = model.Unknown // the partition could not be opened
 	case err != nil:
 		r.fail("API-04", "%s: settle returned %v", n.name, err)
 		return
