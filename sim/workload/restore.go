@@ -87,6 +87,7 @@ type restoreRun struct {
 	backups [][]*snapshot                // each has one volume, or all at one instant
 	since   uint64                       // the first metastore version with all topics and links
 	widest  map[engine.Incarnation]int32 // the most partitions that each has had
+	ended   []engine.Incarnation         // deleted or purged, in any history
 	// forgotMove is set from a rewind over a change of assignment until the next recovery.
 	forgotMove bool
 	strandedMs int64 // the clock reading that the last recovery gave to the groups
@@ -115,8 +116,20 @@ func (r *restoreRun) committed(before, after *metastore.State) {
 		is, _ := after.Topic(name)
 		if is.ID != was.ID {
 			r.judge.Ended(was.ID)
+			r.ended = append(r.ended, was.ID)
 		}
 		r.widest[is.ID] = max(r.widest[is.ID], is.Partitions)
+	}
+}
+
+// wentBack tells the judge that the metadata was replaced. A deletion that it has holds, even if an
+// earlier recovery had undone it ("Beyond the promises" in docs/reference/delivery.md).
+func (r *restoreRun) wentBack() {
+	r.judge.Recovered()
+	for _, id := range r.ended {
+		if r.quorum.State().HasTopicTombstone(id) {
+			r.judge.Ended(id)
+		}
 	}
 }
 
@@ -277,7 +290,7 @@ func (r *restoreRun) rewind() {
 	if !r.quorum.Rewind(r.since) {
 		return
 	}
-	r.judge.Recovered()
+	r.wentBack()
 	r.check.Goal("all replicas were rolled back")
 	for _, name := range r.quorum.State().TopicNames() {
 		for p, a := range r.quorum.State().Placement(name).All() {
@@ -395,7 +408,7 @@ func (r *restoreRun) recoverAt(first *node, state *metastore.State, from map[*no
 	// "Known gaps" in docs/internals/bugs.md has the other case.
 	r.strandedMs = max(nowMs, r.strandedMs+time.Second.Milliseconds())
 	r.quorum.Recover(first.m, state.Recovered(nowMs).StrandGroups(r.strandedMs))
-	r.judge.Recovered()
+	r.wentBack()
 	r.forgotMove = false
 	r.check.Goal("a cluster was recovered")
 	for _, n := range r.present() {
