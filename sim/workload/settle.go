@@ -198,8 +198,10 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		if isUnavailable(err) {
 			return // a history that needs this operation is illegal (INV-27)
 		}
-	case n.faulted && ioError(err), r.plan.ReadErrors > 0 && errors.Is(err, syscall.EIO):
-		out = model.Unknown // the partition could not be opened
+	case n.faulted && ioError(err): // the partition could not be opened
+		out = model.Unknown
+	case r.plan.ReadErrors > 0 && errors.Is(err, engine.ErrRefused) && errors.Is(err, syscall.EIO):
+		return // likewise, and nothing has changed
 	case err != nil:
 		r.fail("API-04", "%s: settle returned %v", n.name, err)
 		return

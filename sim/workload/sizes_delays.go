@@ -66,7 +66,7 @@ func (b *brokers) outlastDelays() {
 	b.stopUntil(began.Add(delay - margin))
 	expect("RTY-05", parent)
 	expect("FAN-08", child)
-	if b.replicated() { // a replica that applies an entry again assumes the slowest clock
+	if b.replicated() { // an entry that is applied after a restart counts by the slowest clock
 		margin += b.clockSpread()
 	}
 	b.stopUntil(began.Add(delay + margin))
