@@ -30,6 +30,8 @@ type Options struct {
 	Systems   []string      // from [Systems]; ratios refer to the first with as many copies
 	Workloads []string      // from [Workloads]
 	Clients   []int         // numbers of producers
+	Rates     []int         // of a fleet, in messages per second; 0 is as fast as possible
+	Queues    int           // of a fleet
 	Duration  time.Duration // measured time of a run
 	Rounds    int
 	Nodes     int      // 1 or 3
@@ -53,6 +55,7 @@ const (
 	produce = "produce"
 	flow    = "flow"
 	paced   = "paced"
+	fleet   = "fleet"
 	// These are flows with one difference each.
 	tracked = "tracked"
 	large   = "large"
@@ -63,7 +66,7 @@ const (
 )
 
 // Workloads returns the names of the default workloads.
-func Workloads() []string { return []string{produce, flow, paced, tracked, large, topics} }
+func Workloads() []string { return []string{produce, flow, paced, tracked, large, topics, fleet} }
 
 // fixedClients has the number of producers in the workloads that run at one level of concurrency.
 var fixedClients = map[string]int{
@@ -87,6 +90,10 @@ func (o Options) Validate() error {
 	switch {
 	case len(o.Clients) == 0 || slices.Min(o.Clients) < 1 || slices.Max(o.Clients) > maxClients:
 		return fmt.Errorf("--clients is %v, but must list numbers from 1 to %d", o.Clients, maxClients)
+	case len(o.Rates) == 0 || slices.Min(o.Rates) < 0:
+		return fmt.Errorf("--rates is %v, but must list numbers from 0 up", o.Rates)
+	case o.Queues < 1 || o.Queues > maxClients:
+		return fmt.Errorf("--queues is %d, but must be from 1 to %d", o.Queues, maxClients)
 	case o.Duration < MinDuration:
 		return fmt.Errorf("--duration is %v, but must be at least %v", o.Duration, MinDuration)
 	case o.Rounds < 1:
@@ -117,6 +124,7 @@ type system struct {
 	replication   string // what differs with three copies
 	produce, ack  string // what a confirmed produce and an ack guarantee
 	clusters      bool   // it can keep one copy on several nodes
+	fleets        bool   // its adapter has TLS and separate clients
 	replicated    bool
 	// overhead is roughly how long it takes to start and stop, for the estimate.
 	overhead time.Duration
@@ -145,12 +153,18 @@ func (f firstError) set(err error) {
 type row struct {
 	workload string
 	clients  int // producers; all but produce have as many consumers
+	rate     int // of a fleet
 }
 
 func (r row) String() string {
 	switch r.workload {
 	case paced:
 		return fmt.Sprintf("%s %d/s", paced, pacedRate)
+	case fleet:
+		if r.rate == 0 {
+			return fleet + ", full rate"
+		}
+		return fmt.Sprintf("%s %d/s", fleet, r.rate)
 	case tracked, keyed, ordered:
 		return fmt.Sprintf("%s %d, %s", flow, r.clients, r.workload)
 	case large:
@@ -163,26 +177,41 @@ func (r row) String() string {
 
 func (o Options) rows() (rows []row) {
 	for _, w := range o.Workloads {
+		if w == fleet {
+			for _, rate := range o.Rates {
+				rows = append(rows, row{w, fleetProducers, rate})
+			}
+			continue
+		}
 		if n, fixed := fixedClients[w]; fixed {
-			rows = append(rows, row{w, n})
+			rows = append(rows, row{workload: w, clients: n})
 			continue
 		}
 		for _, n := range slices.Compact(slices.Sorted(slices.Values(o.Clients))) {
-			rows = append(rows, row{w, n})
+			rows = append(rows, row{workload: w, clients: n})
 		}
 	}
 	return rows
 }
 
-func (o Options) warmUp() time.Duration { return min(time.Second, o.Duration/4) }
+// warmUp outlasts the preallocation of Narad's WAL, unless the run itself is brief. A fleet also
+// has to connect, and to create each queue's files.
+func (o Options) warmUp(workload string) time.Duration {
+	if workload == fleet {
+		return min(8*time.Second, 2*o.Duration)
+	}
+	return min(2*time.Second, o.Duration)
+}
 
 func (o Options) spec(r row) load.Spec {
-	s := load.Spec{Mode: load.Full, Clients: 2 * r.clients, Duration: o.Duration, WarmUp: o.warmUp()}
+	s := load.Spec{Mode: load.Full, Clients: 2 * r.clients, Duration: o.Duration, WarmUp: o.warmUp(r.workload)}
 	switch r.workload {
 	case produce:
 		s.Mode, s.Clients = load.Produce, r.clients
 	case paced:
 		s.Rate = pacedRate
+	case fleet:
+		s.Rate = float64(r.rate)
 	case large:
 		s.Size = largeBytes
 	}
@@ -271,6 +300,8 @@ func (o Options) find(dir string) (found []system, skipped []string, err error) 
 	return found, skipped, nil
 }
 
+func (s system) runs(r row) bool { return r.workload != fleet || s.fleets }
+
 // withReplicas returns the variant of a system that keeps three copies.
 func (s system) withReplicas() system {
 	s.name += " ×3"
@@ -282,20 +313,27 @@ func (s system) withReplicas() system {
 
 func (o Options) rounds(ctx context.Context, dir string, systems []system) (samples []Sample, failed []error) {
 	rows := o.rows()
-	var turn time.Duration // of all systems
+	var estimate time.Duration
 	var names []string
+	var total, done int
 	for _, s := range systems {
-		turn += o.warmUp() + o.Duration + s.overhead*time.Duration(o.Nodes)
 		names = append(names, s.name+" "+s.version)
+		for _, r := range rows {
+			if s.runs(r) {
+				total += o.Rounds
+				estimate += o.warmUp(r.workload) + o.Duration + s.overhead*time.Duration(o.Nodes)
+			}
+		}
 	}
-	turns := o.Rounds * len(rows)
-	total, done := turns*len(systems), 0
 	o.Progress("%s: %s, about %v", strings.Join(names, ", "), english.Plural(total, "run", ""),
-		(time.Duration(turns) * turn).Round(time.Second))
+		(time.Duration(o.Rounds) * estimate).Round(time.Second))
 	for round := range o.Rounds {
 		for _, r := range rows {
 			for i := range systems {
 				s := systems[(i+round)%len(systems)] // each round starts with another system
+				if !s.runs(r) {
+					continue
+				}
 				res, err := o.measure(ctx, dir, s, r)
 				if ctx.Err() != nil {
 					return samples, failed
@@ -332,6 +370,9 @@ func (o Options) measure(ctx context.Context, dir string, s system, r row) (res 
 		return res, err
 	}
 	defer func() { err = errors.Join(err, group.stop(), os.RemoveAll(group.dir)) }()
+	if r.workload == fleet {
+		group.fleet, group.queues = true, newQueues(o.Queues)
+	}
 	connect, err := s.start(group)
 	if err != nil {
 		return res, err
@@ -339,7 +380,7 @@ func (o Options) measure(ctx context.Context, dir string, s system, r row) (res 
 	syscall.Sync() // finish writing the new files and removing those of the previous run
 	spec := o.spec(r)
 	open := func(ctx context.Context) (load.Queue, error) { return connect(ctx, spec) }
-	res, err = load.RunQueue(ctx, spec, open, group.cpu)
+	res, err = load.RunQueue(ctx, spec, open, group.cpu, dir)
 	if err == nil && res.Account.Duplicates > 0 {
 		err = fmt.Errorf("%d messages were delivered again", res.Account.Duplicates)
 	}

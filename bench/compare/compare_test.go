@@ -21,7 +21,7 @@ import (
 func options(t *testing.T) Options {
 	return Options{
 		Systems: Systems(), Workloads: Workloads(), Clients: []int{16}, Duration: time.Second,
-		Rounds: 3, Nodes: 1, Progress: t.Logf,
+		Rates: []int{500}, Queues: 100, Rounds: 3, Nodes: 1, Progress: t.Logf,
 	}
 }
 
@@ -46,6 +46,8 @@ func TestValidate(t *testing.T) {
 		"--workloads": func(o *Options) { o.Workloads = []string{flow, flow} },
 		"--clients":   func(o *Options) { o.Clients = []int{1, 0} },
 		"--duration":  func(o *Options) { o.Duration = time.Millisecond },
+		"--rates":     func(o *Options) { o.Rates = []int{-1} },
+		"--queues":    func(o *Options) { o.Queues = 0 },
 		"--rounds":    func(o *Options) { o.Rounds = 0 },
 		"--nodes":     func(o *Options) { o.Nodes = 2 },
 	} {
@@ -90,13 +92,13 @@ func TestSectionPairsRounds(t *testing.T) {
 		res := load.Result{Spec: o.spec(r), Acked: rate, Through: report.Latency{P50: p50}}
 		samples = append(samples, Sample{system, r.String(), round, res})
 	}
-	add("A", row{flow, 16}, 2, 200, time.Second)
-	add("A", row{flow, 16}, 3, 900, time.Second)
+	add("A", row{flow, 16, 0}, 2, 200, time.Second)
+	add("A", row{flow, 16, 0}, 3, 900, time.Second)
 	for round, rate := range []float64{100, 400, 300} {
-		add("B", row{flow, 16}, round+1, rate, time.Second)
+		add("B", row{flow, 16, 0}, round+1, rate, time.Second)
 	}
-	add("A", row{paced, pacedClients}, 1, 100, 4*time.Millisecond)
-	add("B", row{paced, pacedClients}, 1, 100, time.Millisecond)
+	add("A", row{paced, pacedClients, 0}, 1, 100, 4*time.Millisecond)
+	add("B", row{paced, pacedClients, 0}, 1, 100, time.Millisecond)
 	var got []string
 	for _, cells := range o.section([]system{{name: "A"}, {name: "B"}}, samples).Table.Rows {
 		got = append(got, strings.Join(cells[:4], "|"))
@@ -109,7 +111,7 @@ func TestSectionPairsRounds(t *testing.T) {
 
 // Three copies are compared with three copies, and one with one.
 func TestSectionComparesLikeWithLike(t *testing.T) {
-	o, r := options(t), row{flow, 16}
+	o, r := options(t), row{flow, 16, 0}
 	a, b := system{name: "A"}, system{name: "B"}
 	systems := []system{a, b, a.withReplicas(), b.withReplicas()}
 	var samples []Sample
@@ -139,7 +141,7 @@ func TestMeasureCleansUpAfterInterrupt(t *testing.T) {
 		})
 	}}
 	dir := t.TempDir()
-	_, err := options(t).measure(ctx, dir, s, row{produce, 1})
+	_, err := options(t).measure(ctx, dir, s, row{produce, 1, 0})
 	require.ErrorIs(t, err, context.Canceled)
 	require.True(t, p.Ended()) // only once the child has closed the log too
 	require.NoDirExists(t, filepath.Join(dir, "run"))

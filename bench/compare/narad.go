@@ -40,7 +40,8 @@ func findNarad(dir string, binaries []string) (builds []system, err error) {
 		}
 		version, _, _ := strings.Cut(strings.TrimPrefix(string(out), "narad "), " go1")
 		builds = append(builds, system{
-			name: name, version: strings.TrimSpace(version), clusters: true, overhead: 700 * time.Millisecond,
+			name: name, version: strings.TrimSpace(version), clusters: true, fleets: true,
+			overhead: 700 * time.Millisecond,
 			settings: "narad serve and a topic with default settings, without authentication; package " +
 				"client without retries, Produce, and one call of Work per topic with default options.",
 			replication: "The topic has three replicas. A node stores a message in a partition that it " +
@@ -55,59 +56,131 @@ func findNarad(dir string, binaries []string) (builds []system, err error) {
 }
 
 func startNarad(g *servers, path string) (connect, error) {
-	cluster, err := testcluster.Launch(testcluster.Config{Binary: path, Dir: g.dir, Nodes: g.nodes})
+	cluster, err := testcluster.New(testcluster.Config{Binary: path, Dir: g.dir, Nodes: g.nodes})
 	if err != nil {
 		return nil, err
 	}
 	g.stops = append(g.stops, func() error { cluster.Close(); return nil })
-	var urls []string
-	for _, n := range cluster.Nodes {
-		g.pids, urls = append(g.pids, n.Process().Pid()), append(urls, n.URL())
+	var hosts []string
+	for _, node := range cluster.Nodes {
+		host, _, _ := strings.Cut(node.API, ":")
+		hosts = append(hosts, host)
 	}
-	return func(ctx context.Context, s load.Spec) (load.Queue, error) {
-		// A retry would hide an error.
-		c, err := client.New(strings.Join(urls, ","), client.Options{Attempts: 1})
+	if err := g.secure(hosts...); err != nil {
+		return nil, err
+	}
+	if g.tls.client != nil {
+		cluster.UseHTTPS(g.dir, g.tls.client)
+	}
+	if err := testcluster.StartAll(cluster.Nodes...); err != nil {
+		return nil, err
+	}
+	n := naradServers{servers: g, cluster: cluster}
+	for _, node := range cluster.Nodes {
+		g.pids, n.urls = append(g.pids, node.Process().Pid()), append(n.urls, node.URL())
+	}
+	return n.connect, nil
+}
+
+// spareTopic has no consumer. It is also a fleet's dead-letter topic.
+const spareTopic = "spare"
+
+type naradServers struct {
+	*servers
+	cluster *testcluster.Cluster
+	urls    []string
+}
+
+func (n naradServers) connect(ctx context.Context, s load.Spec) (load.Queue, error) {
+	if err := n.createTopics(ctx); err != nil {
+		return nil, err
+	}
+	if err := n.awaitTopics(); err != nil {
+		return nil, err
+	}
+	if err := n.startPreallocation(ctx); err != nil {
+		return nil, err
+	}
+	working, stop := context.WithCancel(ctx)
+	var workers sync.WaitGroup
+	n.stops = append(n.stops, func() error { stop(); workers.Wait(); return nil })
+	return n.clients(ctx, s, func(from queues) (load.Queue, error) {
+		c, err := n.newClient(ctx)
 		if err != nil {
 			return nil, err
 		}
-		context.AfterFunc(ctx, c.Close)
-		for _, name := range g.queues {
-			topic := client.TopicSpec{Name: name, Replicas: g.copies}
-			topic.Tracked, topic.Ordered = g.tracked, g.ordered
-			if _, err := c.CreateTopic(ctx, topic); err != nil {
-				return nil, err
-			}
-		}
-		for _, n := range cluster.Nodes {
-			err := g.await(n.Process(), func() error {
-				_, err := n.Get("/v1/topics/" + g.queues[len(g.queues)-1])
-				return err
-			})
-			if err != nil {
-				return nil, err
-			}
-		}
-		if g.copies > 1 {
-			// Until then, a group may have only two replicas at work.
-			status := func() error { return exec.Command(path, "cluster", "status", "--server", urls[0]).Run() }
-			if err := g.await(cluster.Nodes[0].Process(), status); err != nil {
-				return nil, err
-			}
-		}
 		q := naradQueue{
-			client: c, topics: g.queues, keyed: g.keyed,
+			client: c, topics: n.queues, keyed: n.keyed,
 			payloads: make(chan []byte), failed: make(firstError, 1),
 		}
-		if s.Mode == load.Full {
-			working, stop := context.WithCancel(ctx)
-			var worker sync.WaitGroup
-			for _, topic := range g.queues {
-				worker.Go(func() { q.work(working, topic) })
-			}
-			g.stops = append(g.stops, func() error { stop(); worker.Wait(); return nil })
+		for _, topic := range from {
+			workers.Go(func() { q.work(working, topic) })
 		}
 		return q, nil
-	}, nil
+	})
+}
+
+func (n naradServers) newClient(ctx context.Context) (*client.Client, error) {
+	// A retry would hide an error.
+	c, err := client.New(strings.Join(n.urls, ","), client.Options{Attempts: 1, CAFile: n.tls.ca})
+	if err == nil {
+		context.AfterFunc(ctx, c.Close)
+	}
+	return c, err
+}
+
+func (n naradServers) createTopics(ctx context.Context) error {
+	c, err := n.newClient(ctx)
+	if err != nil {
+		return err
+	}
+	topic := client.TopicSpec{Name: spareTopic, Replicas: n.copies}
+	topic.Tracked = n.tracked || n.fleet
+	if _, err := c.CreateTopic(ctx, topic); err != nil {
+		return err
+	}
+	topic.Ordered = n.ordered
+	if n.fleet {
+		topic.MaxDeliveries, topic.DeadLetterTopic = 5, spareTopic
+	}
+	for _, topic.Name = range n.queues {
+		if _, err := c.CreateTopic(ctx, topic); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// startPreallocation sends as much as makes each WAL zero its next file. At a low rate, that would
+// otherwise begin after the warm-up.
+func (n naradServers) startPreallocation(ctx context.Context) error {
+	c, err := n.newClient(ctx)
+	for i := 0; i < 2*n.nodes && err == nil; i++ {
+		err = c.Produce(ctx, client.Outgoing{Topic: spareTopic, Payload: make([]byte, 600<<10)})
+	}
+	return err
+}
+
+// awaitTopics waits until all nodes know the topics, and all their replicas are at work.
+func (n naradServers) awaitTopics() error {
+	for _, node := range n.cluster.Nodes {
+		err := n.await(node.Process(), func() error {
+			_, err := node.Get("/v1/topics/" + n.queues[len(n.queues)-1])
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if n.copies == 1 {
+		return nil
+	}
+	first := n.cluster.Nodes[0]
+	return n.await(first.Process(), func() error {
+		status := exec.Command(first.Binary, "cluster", "status", "--server", first.URL())
+		status.Env = append(status.Environ(), "NARAD_CACERT="+n.tls.ca)
+		return status.Run()
+	})
 }
 
 type naradQueue struct {

@@ -23,7 +23,7 @@ func findNATS(string) (system, error) {
 		err = fmt.Errorf("sync_interval needs NATS 2.10 or later, but %s is %s", path, version)
 	}
 	return system{
-		name: "NATS", version: version, clusters: true, overhead: 400 * time.Millisecond,
+		name: "NATS", version: version, clusters: true, fleets: true, overhead: 400 * time.Millisecond,
 		settings: "a JetStream file stream and a durable pull consumer; sync_interval " +
 			"always (the default is 2 minutes); " + library("nats.go", "github.com/nats-io/nats.go") +
 			", a shared connection per node, Publish, Consume with its default prefetch, Ack.",
@@ -36,6 +36,9 @@ func findNATS(string) (system, error) {
 }
 
 func startNATS(g *servers, path string) (connect, error) {
+	if err := g.secure(); err != nil {
+		return nil, err
+	}
 	ports, err := freePorts(2 * g.nodes)
 	if err != nil {
 		return nil, err
@@ -50,6 +53,9 @@ func startNATS(g *servers, path string) (connect, error) {
 		name := fmt.Sprintf("n%d", i+1)
 		config := fmt.Sprintf("server_name: %s\nlisten: %q\njetstream { store_dir: %q, sync_interval: always }\n",
 			name, loopback(port), filepath.Join(g.dir, name))
+		if g.tls.client != nil {
+			config += fmt.Sprintf("tls { cert_file: %q, key_file: %q }\n", g.tls.cert, g.tls.key)
+		}
 		if g.nodes > 1 {
 			config += fmt.Sprintf("cluster { name: bench, listen: %q, routes: [\"%s\"] }\n",
 				loopback(peerPorts[i]), strings.Join(routes, `", "`))
@@ -65,40 +71,59 @@ func startNATS(g *servers, path string) (connect, error) {
 		}
 	}
 	return func(ctx context.Context, s load.Spec) (load.Queue, error) {
-		q := &natsQueue{
-			streams: g.queues, producers: map[string][]jetstream.JetStream{}, messages: make(chan jetstream.Msg),
+		admin, err := dialNATS(ctx, g, ports)
+		if err != nil {
+			return nil, err
 		}
-		for _, port := range ports {
-			conn, err := nats.Connect(loopback(port), nats.NoReconnect())
-			if err != nil {
-				return nil, err
-			}
-			context.AfterFunc(ctx, conn.Close)
-			js, err := jetstream.New(conn)
-			if err != nil {
-				return nil, err
-			}
-			q.nodes = append(q.nodes, js)
-		}
-
+		producers, consumers := map[string][]int{}, map[string][]int{}
 		for _, name := range g.queues {
 			// A cluster refuses or ignores requests until it has elected a leader.
-			var consumers []jetstream.JetStream
 			err := g.await(p, func() (err error) {
-				q.producers[name], consumers, err = q.create(ctx, name, g.copies, s.Mode)
+				producers[name], consumers[name], err = admin.create(ctx, name, g.copies, s.Mode)
 				return err
 			})
 			if err != nil {
 				return nil, err
 			}
-			for _, js := range consumers {
-				if err := g.await(p, func() error { return q.subscribe(ctx, js, name) }); err != nil {
-					return nil, err
+		}
+		return g.clients(ctx, s, func(from queues) (load.Queue, error) {
+			q, err := dialNATS(ctx, g, ports)
+			if err != nil {
+				return nil, err
+			}
+			q.producers = producers
+			for _, name := range from {
+				for _, node := range consumers[name] {
+					if err := g.await(p, func() error { return q.subscribe(ctx, q.nodes[node], name) }); err != nil {
+						return nil, err
+					}
 				}
 			}
-		}
-		return q, nil
+			return q, nil
+		})
 	}, nil
+}
+
+// dialNATS connects to each node, until ctx is done.
+func dialNATS(ctx context.Context, g *servers, ports []string) (*natsQueue, error) {
+	q := &natsQueue{streams: g.queues, messages: make(chan jetstream.Msg)}
+	options := []nats.Option{nats.NoReconnect()}
+	if g.tls.client != nil {
+		options = append(options, nats.Secure(g.tls.client))
+	}
+	for _, port := range ports {
+		conn, err := nats.Connect(loopback(port), options...)
+		if err != nil {
+			return nil, err
+		}
+		context.AfterFunc(ctx, conn.Close)
+		js, err := jetstream.New(conn)
+		if err != nil {
+			return nil, err
+		}
+		q.nodes = append(q.nodes, js)
+	}
+	return q, nil
 }
 
 const natsConsumer = "workers"
@@ -106,8 +131,8 @@ const natsConsumer = "workers"
 type natsQueue struct {
 	nodes     []jetstream.JetStream
 	streams   queues
-	producers map[string][]jetstream.JetStream // the nodes at which to produce, by stream
-	turn      atomic.Uint32                    // round-robin counter
+	producers map[string][]int // the nodes at which to produce, by stream
+	turn      atomic.Uint32    // round-robin counter
 	messages  chan jetstream.Msg
 }
 
@@ -115,7 +140,7 @@ type natsQueue struct {
 // produce and to consume.
 func (q *natsQueue) create(
 	ctx context.Context, name string, copies int, mode load.Mode,
-) (producers, consumers []jetstream.JetStream, err error) {
+) (producers, consumers []int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	// As in Narad and Redis, an ack does not delete the message. Work-queue retention would add a
@@ -142,16 +167,17 @@ func (q *natsQueue) create(
 
 // nodesFor returns the nodes through which to use a stream or a consumer. A Narad node passes a
 // message to a leader in the same process, so NATS is spared that hop too.
-func (q *natsQueue) nodesFor(c *jetstream.ClusterInfo, copies int) ([]jetstream.JetStream, error) {
-	if copies == 1 {
-		return q.nodes, nil
-	}
-	for _, js := range q.nodes {
-		if c != nil && js.Conn().ConnectedServerName() == c.Leader && len(c.Replicas) == copies-1 {
-			return []jetstream.JetStream{js}, nil
+func (q *natsQueue) nodesFor(c *jetstream.ClusterInfo, copies int) (nodes []int, err error) {
+	for i, js := range q.nodes {
+		leads := c != nil && js.Conn().ConnectedServerName() == c.Leader && len(c.Replicas) == copies-1
+		if copies == 1 || leads {
+			nodes = append(nodes, i)
 		}
 	}
-	return nil, fmt.Errorf("the replicas are not ready: %+v", c)
+	if nodes == nil {
+		err = fmt.Errorf("the replicas are not ready: %+v", c)
+	}
+	return nodes, err
 }
 
 // subscribe passes the messages that js receives to q.messages, until ctx is done.
@@ -177,7 +203,7 @@ func (q *natsQueue) subscribe(ctx context.Context, js jetstream.JetStream, strea
 func (q *natsQueue) Produce(ctx context.Context, payload []byte) error {
 	stream := q.streams.any()
 	nodes := q.producers[stream]
-	_, err := nodes[q.turn.Add(1)%uint32(len(nodes))].Publish(ctx, stream, payload)
+	_, err := q.nodes[nodes[q.turn.Add(1)%uint32(len(nodes))]].Publish(ctx, stream, payload)
 	return err
 }
 

@@ -38,7 +38,7 @@ type pipelinedQueue struct {
 	acks map[string][]string // IDs by stream; nil while none are gathering
 }
 
-func newPipelinedQueue(ctx context.Context, plain redisQueue, s load.Spec) load.Queue {
+func newPipelinedQueue(ctx context.Context, plain redisQueue) load.Queue {
 	q := &pipelinedQueue{plain: plain, messages: make(chan redisMessage, redisPrefetch)}
 	q.failed = make(firstError, 1)
 	q.adds.send = func(payloads [][]byte) error {
@@ -49,10 +49,14 @@ func newPipelinedQueue(ctx context.Context, plain redisQueue, s load.Spec) load.
 		_, err := p.Exec(ctx)
 		return err
 	}
-	if s.Mode == load.Full {
-		for range redisFetchers {
-			go func() { q.failed.set(q.fetch(ctx)) }()
-		}
+	// A worker of one queue among many never has a backlog. A second fetcher would only be one more
+	// blocked client for Redis to wake.
+	fetchers := redisFetchers
+	if consumed := len(plain.fromAll) / 2; consumed < len(plain.streams) {
+		fetchers = consumed
+	}
+	for range fetchers {
+		go func() { q.failed.set(q.fetch(ctx)) }()
 	}
 	return q
 }

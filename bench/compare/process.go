@@ -41,9 +41,11 @@ type servers struct {
 	nodes   int
 	copies  int // of each message
 	queues  queues
-	tracked bool                // Narad's topics count failures, as all other systems' queues do
-	keyed   bool                // Narad's messages have keys
-	ordered bool                // Narad's topics are ordered
+	tracked bool // Narad's topics count failures, as all other systems' queues do
+	keyed   bool // Narad's messages have keys
+	ordered bool // Narad's topics are ordered
+	fleet   bool
+	tls     certificates
 	user    *syscall.Credential // nil: the current user
 	pids    []int
 	stops   []func() error

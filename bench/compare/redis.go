@@ -16,13 +16,13 @@ import (
 const redisGroup = "workers"
 
 func findRedis(string) (system, error) {
-	plain := func(_ context.Context, q redisQueue, _ load.Spec) load.Queue { return q }
+	plain := func(_ context.Context, q redisQueue) load.Queue { return q }
 	usage := "one XADD, XREADGROUP and XACK per message, a connection per client."
 	return redisSystem("Redis", usage, plain)
 }
 
 // redisAdapter turns the plain queue into one that lasts until ctx is done.
-type redisAdapter func(ctx context.Context, q redisQueue, s load.Spec) load.Queue
+type redisAdapter func(ctx context.Context, q redisQueue) load.Queue
 
 func redisSystem(name, usage string, adapt redisAdapter) (system, error) {
 	path, version, err := findProgram("redis-server")
@@ -30,7 +30,7 @@ func redisSystem(name, usage string, adapt redisAdapter) (system, error) {
 		err = fmt.Errorf("streams need Redis 5.0 or later, but %s is %s", path, version)
 	}
 	return system{
-		name: name, version: version, overhead: 300 * time.Millisecond,
+		name: name, version: version, fleets: true, overhead: 300 * time.Millisecond,
 		settings: "a stream with a consumer group; appendfsync always, no snapshots or AOF rewrites; " +
 			library("go-redis", "github.com/redis/go-redis/v9") + ", " + usage,
 		produce: "synced before the response.",
@@ -40,37 +40,54 @@ func redisSystem(name, usage string, adapt redisAdapter) (system, error) {
 }
 
 func startRedis(g *servers, path string, adapt redisAdapter) (connect, error) {
+	if err := g.secure(); err != nil {
+		return nil, err
+	}
 	ports, err := freePorts(1)
 	if err != nil {
 		return nil, err
 	}
 	// Rewrites would copy the growing stream again and again, which no other system does in a run.
-	p, err := g.run(syscall.SIGKILL, nil, path, "--bind", "127.0.0.1", "--port", ports[0],
-		"--appendonly", "yes", "--appendfsync", "always", "--save", "", "--auto-aof-rewrite-percentage", "0")
+	command := []string{
+		path, "--bind", "127.0.0.1", "--port", ports[0],
+		"--appendonly", "yes", "--appendfsync", "always", "--save", "", "--auto-aof-rewrite-percentage", "0",
+	}
+	if g.tls.client != nil {
+		command = append(command, "--port", "0", "--tls-port", ports[0], "--tls-auth-clients", "no",
+			"--tls-cert-file", g.tls.cert, "--tls-key-file", g.tls.key)
+	}
+	p, err := g.run(syscall.SIGKILL, nil, command...)
 	if err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context, s load.Spec) (load.Queue, error) {
-		// A blocked XREADGROUP occupies its connection. A retry would hide an error.
-		c := redis.NewClient(&redis.Options{
-			Addr: loopback(ports[0]), PoolSize: s.Clients + redisFetchers,
-			MaxRetries: -1, ReadTimeout: 30 * time.Second,
-		})
-		context.AfterFunc(ctx, func() { c.Close() })
+		newClient := func() *redis.Client {
+			// A blocked XREADGROUP occupies its connection. A retry would hide an error.
+			c := redis.NewClient(&redis.Options{
+				Addr: loopback(ports[0]), PoolSize: s.Clients + redisFetchers, TLSConfig: g.tls.client,
+				MaxRetries: -1, ReadTimeout: 30 * time.Second,
+			})
+			context.AfterFunc(ctx, func() { c.Close() })
+			return c
+		}
+		c := newClient()
 		for _, name := range g.queues {
 			if err := c.XGroupCreateMkStream(ctx, name, redisGroup, "0").Err(); err != nil {
 				return nil, err
 			}
 		}
-		fromAll := slices.Concat([]string(g.queues), slices.Repeat([]string{">"}, len(g.queues)))
-		return adapt(ctx, redisQueue{c, g.queues, fromAll, make(chan redisMessage, s.Clients*len(g.queues))}, s), nil
+		return g.clients(ctx, s, func(from queues) (load.Queue, error) {
+			fromAll := slices.Concat([]string(from), slices.Repeat([]string{">"}, len(from)))
+			spare := make(chan redisMessage, s.Clients*len(from))
+			return adapt(ctx, redisQueue{newClient(), g.queues, fromAll, spare}), nil
+		})
 	}, g.awaitPort(p, ports[0])
 }
 
 type redisQueue struct {
 	client  *redis.Client
 	streams queues
-	fromAll []string // the arguments with which XREADGROUP reads all streams
+	fromAll []string // the arguments with which XREADGROUP reads all of this client's streams
 	// spare holds messages that no consumer has taken yet. One read returns some of each stream.
 	spare chan redisMessage
 }

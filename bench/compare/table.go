@@ -74,7 +74,10 @@ func (o Options) section(systems []system, samples []Sample) report.Section {
 	if o.Nodes > 1 {
 		s.Title = "Three nodes, one copy of each message (1 KiB unless noted) or three (×3), synced before the confirmation"
 	}
-	s.Table.Columns = []string{"run", "messages/s", "ratio", "p50", "p99", "CPU µs", "cores", "client µs"}
+	s.Table.Columns = []string{
+		"run", "messages/s", "ratio", "p50", "p99", "CPU µs", "cores", "client µs",
+		"writes", "flushes", "kB",
+	}
 	plots := map[string]*report.Plot{
 		produce: {Title: "Produce", X: "producers"},
 		flow:    {Title: "Produce, consume and ack", X: "producers, and as many consumers"},
@@ -83,7 +86,7 @@ func (o Options) section(systems []system, samples []Sample) report.Section {
 		if !slices.ContainsFunc(samples, func(x Sample) bool { return x.Row == r.String() }) {
 			continue
 		}
-		s.Table.Add(r, "", "", "", "", "", "", "")
+		s.Table.Add(r, "", "", "", "", "", "", "", "", "", "")
 		for i, sys := range systems {
 			c := cellOf(samples, sys, r)
 			if len(c) == 0 {
@@ -99,7 +102,10 @@ func (o Options) section(systems []system, samples []Sample) report.Section {
 				time.Duration(c.median(func(x Sample) float64 { return float64(latency(x.Result).P99) })),
 				c.median(func(x Sample) float64 { return x.CPU }),
 				fmt.Sprintf("%.2f", c.median(func(x Sample) float64 { return x.CoresUsed })),
-				c.median(func(x Sample) float64 { return x.ClientCPU }))
+				c.median(func(x Sample) float64 { return x.ClientCPU }),
+				ratio(c.median(func(x Sample) float64 { return x.Device.Writes })),
+				ratio(c.median(func(x Sample) float64 { return x.Device.Flushes })),
+				c.median(func(x Sample) float64 { return x.Device.Bytes / 1000 }))
 			if p := plots[r.workload]; p != nil {
 				p.Add(sys.name, float64(r.clients), c.median(Sample.Messages))
 			}
@@ -119,15 +125,18 @@ func (o Options) section(systems []system, samples []Sample) report.Section {
 		fmt.Sprintf("Median (range) over the rounds. Rounds: %d; each run lasts %v after a warm-up of %v. "+
 			"“produce N” has N producers that each wait for their confirmation. “flow N” adds N consumers "+
 			"that ack each message. “paced” is a flow with %d of each at a fixed rate. With many topics, each "+
-			"message goes to a random one; PostgreSQL keeps them all in its one table.",
-			o.Rounds, o.Duration, o.warmUp(), pacedClients),
+			"message goes to a random one; PostgreSQL keeps them all in its one table. A “fleet” has "+
+			"%d queues with a worker each and %d producers, all with their own client, over TLS, and "+
+			"warms up for %v.",
+			o.Rounds, o.Duration, o.warmUp(flow), pacedClients, o.Queues, fleetProducers, o.warmUp(fleet)),
 		fmt.Sprintf("A ratio above 1 means that %s was faster within a round: by throughput, or by p50 "+
 			"when paced. p50 and p99 are the time until the confirmation in produce, and otherwise until "+
 			"the delivery, which in a flow includes a backlog of up to 1,024 messages or 8 per producer.",
 			first),
 		"CPU µs (per message) and cores are those of the servers; client µs is that of the client " +
-			"library and the load generator, on the same machine. In every flow and paced run in the " +
-			"table, each confirmed message was delivered exactly once.",
+			"library and the load generator, on the same machine. Writes, flushes and kB are per " +
+			"message, as the whole disk counts them, and writes include the requests for a flush. In " +
+			"every run with consumers, each confirmed message was delivered exactly once.",
 	}
 	for _, sys := range systems {
 		s.Notes = append(s.Notes, fmt.Sprintf("%s %s: %s Produce: %s Ack: %s",

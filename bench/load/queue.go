@@ -21,12 +21,13 @@ type Queue interface {
 
 // RunQueue runs a Produce or Full load against the queue that open returns, with one goroutine per
 // client. The context given to open is done when the run ends. cpu returns the CPU time of the
-// servers.
+// servers, and dir is on their disk.
 //
 // Unlike the other runs, Produce mode does not read the messages back, because that takes some
 // systems many times as long as the run itself.
 func RunQueue(
-	ctx context.Context, s Spec, open func(context.Context) (Queue, error), cpu func() time.Duration,
+	ctx context.Context, s Spec, open func(context.Context) (Queue, error),
+	cpu func() time.Duration, dir string,
 ) (Result, error) {
 	if err := s.Validate(); err != nil {
 		return Result{}, err
@@ -42,7 +43,7 @@ func RunQueue(
 	if t.queue, err = open(t.ctx); err != nil {
 		return Result{}, err
 	}
-	r := &runner{s: s.withDefaults(), t: t, aborted: t.ctx.Done()}
+	r := &runner{s: s.withDefaults(), t: t, dir: dir, aborted: t.ctx.Done()}
 	var res Result
 	if s.Mode == Full {
 		res, err = r.full()
@@ -118,8 +119,9 @@ func (t *library) produce(p *producer, payload []byte) error {
 			if again == never {
 				return nil
 			}
-			time.Sleep(max(time.Duration(again-now()), 100*time.Microsecond))
-			if again != soon {
+			// At a low rate, the run may end long before this producer's turn.
+			time.Sleep(min(max(time.Duration(again-now()), 100*time.Microsecond), time.Second))
+			if again != soon && again <= now() {
 				// Go's timers fire up to a millisecond late, which is not the server's doing.
 				p.due = now()
 			}

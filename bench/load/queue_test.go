@@ -47,7 +47,7 @@ func (q *memoryQueue) Consume(ctx context.Context) ([]byte, func() error, error)
 func (q *memoryQueue) run(ctx context.Context, d time.Duration) (Result, error) {
 	q.messages = make(chan []byte, 1024+2)
 	open := func(context.Context) (Queue, error) { return q, nil }
-	return RunQueue(ctx, Spec{Mode: Full, Clients: 32, Duration: d}, open, func() time.Duration { return 0 })
+	return RunQueue(ctx, Spec{Mode: Full, Clients: 32, Duration: d}, open, func() time.Duration { return 0 }, "")
 }
 
 func TestRunQueueChecksMessages(t *testing.T) {

@@ -46,6 +46,7 @@ type runner struct {
 	s       Spec
 	t       target
 	topic   string
+	dir     string // on the servers' disk, or ""
 	history history
 	phase   phase
 	// The clients whose samples make up the result. Those that only fill or empty the topic are
@@ -156,6 +157,7 @@ type reading struct {
 	at       int64
 	cpu, own time.Duration
 	counts   tap.Counts
+	device   Device
 	accepted int64
 	settled  int64
 }
@@ -164,7 +166,7 @@ func (r *runner) read() reading {
 	// Reading the CPU time can be slow, so it must not come between the clock and the counters.
 	return reading{
 		at: now(), accepted: r.history.accepted.Load(), settled: r.history.settled.Load(),
-		own: OwnCPU(), cpu: r.t.cpu(), counts: r.t.counts(),
+		own: OwnCPU(), cpu: r.t.cpu(), counts: r.t.counts(), device: deviceOf(r.dir),
 	}
 }
 
@@ -349,6 +351,7 @@ func (r *runner) result(begin, end reading) Result {
 		res.CPU = float64(rest.cpu-begin.cpu) / micro / all
 		res.ClientCPU = float64(rest.own-begin.own) / micro / all
 		res.Syncs = float64(res.SyncCount.Total().Syncs) / all
+		res.Device = rest.device.per(begin.device, all)
 	}
 	return res
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"os"
 	"os/exec"
 	"time"
 
@@ -78,9 +77,5 @@ func (a *app) trafficCommand() *cobra.Command {
 
 // trafficProcess returns a command that runs trafficCommand in a copy of this binary.
 func trafficProcess(dir string, interval time.Duration) *exec.Cmd {
-	self, err := os.Executable()
-	if err != nil {
-		self = os.Args[0]
-	}
-	return exec.Command(self, "traffic", "--data-dir", dir, "--interval", interval.String())
+	return exec.Command(executable(), "traffic", "--data-dir", dir, "--interval", interval.String())
 }

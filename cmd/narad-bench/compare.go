@@ -35,6 +35,8 @@ Workloads, with 1 KiB messages unless noted:
   tracked  a flow of 64 in which Narad's topic is tracked
   large    a flow of 64 with 64 KiB messages
   topics   a flow of 256 over 100 topics
+  fleet    64 producers and a worker for each of --queues, all with their own client, over TLS,
+           at each of --rates; Narad's topics have dead letters; only Narad, Redis and NATS
   keyed    as tracked, and Narad's messages have 1,000 keys; runs only if named
   ordered  as keyed, and Narad's topic is ordered; runs only if named
 
@@ -43,10 +45,11 @@ Debian installs them. It does not touch servers that are already running.`,
 		Example: `  narad-bench compare
   narad-bench compare --systems narad,redis --workloads produce --clients 16,64 --duration 3s
   narad-bench compare --systems narad --narad ./new --narad ./old
+  sudo narad-bench compare --volume --workloads fleet
   narad-bench compare --nodes 3 --systems narad-replicated,nats-replicated`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if a.quick {
-				o.Rounds, o.Duration = 1, compare.MinDuration
+				o.Rounds, o.Duration, o.Queues = 1, compare.MinDuration, min(o.Queues, 4)
 			}
 			if err := o.Validate(); err != nil {
 				return err
@@ -74,6 +77,8 @@ Debian installs them. It does not touch servers that are already running.`,
 	f.StringSliceVar(&o.Systems, "systems", compare.Systems(), "systems to run; a ratio refers to the first that keeps as many copies")
 	f.StringSliceVar(&o.Workloads, "workloads", compare.Workloads(), "workloads to run")
 	f.IntSliceVar(&o.Clients, "clients", []int{1, 16, 64, 256}, "numbers of producers, in produce and flow")
+	f.IntSliceVar(&o.Rates, "rates", []int{500, 1000, 0}, "messages per second, in fleet; 0 is as fast as possible")
+	f.IntVar(&o.Queues, "queues", 100, "number of queues, in fleet")
 	f.DurationVar(&o.Duration, "duration", 4*time.Second, "measured time of each run")
 	f.IntVar(&o.Rounds, "rounds", 3, "number of runs behind each median")
 	f.IntVar(&o.Nodes, "nodes", 1, "number of servers, 1 or 3")

@@ -27,6 +27,7 @@ import (
 
 	"narad/bench"
 	"narad/bench/report"
+	"narad/bench/volume"
 	"narad/internal/version"
 )
 
@@ -70,6 +71,8 @@ func (a *app) failed(err error) string {
 type app struct {
 	stdout, stderr io.Writer
 	dir            string
+	modelled       bool // a volume takes the place of the disk
+	model          volume.Model
 	quick          bool
 	json, html     string
 	markdown, svg  string // set by the commands that write these formats
@@ -94,8 +97,9 @@ func (a *app) root() *cobra.Command {
 	f.StringVar(&a.html, "html", "", "write a page with plots to this file")
 	f.StringVar(&a.profile, "cpuprofile", "",
 		"write a CPU profile of this process to this file, for go tool pprof")
-	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.isolationCommand(),
-		a.attackCommand(), a.allCommand(), a.compareCommand())
+	root.AddCommand(a.offerVolume(a.cadenceCommand()), a.trafficCommand(), a.loadCommand(),
+		a.isolationCommand(), a.attackCommand(), a.allCommand(), a.offerVolume(a.compareCommand()),
+		a.volumeCommand())
 	return root
 }
 
@@ -127,7 +131,19 @@ func (a *app) report(
 	if dir, err = os.MkdirTemp(dir, "narad-bench-"); err != nil {
 		return fmt.Errorf("--dir: %w", err)
 	}
-	defer removeAll(dir)
+	unmount := func() {}
+	cleanUp := func() {
+		unmount()
+		removeAll(dir)
+	}
+	defer cleanUp()
+	if a.modelled {
+		undo, err := a.mountVolume(dir)
+		if err != nil {
+			return err
+		}
+		unmount = undo
+	}
 
 	r := &report.Report{Name: name, Command: commandLine(), Started: time.Now()}
 	if r.Program, err = report.Program(); err != nil {
@@ -135,6 +151,9 @@ func (a *app) report(
 	}
 	if r.Machine, err = report.Describe(dir); err != nil {
 		return err
+	}
+	if a.modelled {
+		r.Machine.FileSystem = "ext4 on " + a.model.String()
 	}
 
 	stop, err := startProfile(a.profile)
@@ -145,7 +164,7 @@ func (a *app) report(
 	a.began = time.Now()
 	r.Sections, err = untilDone(ctx, func() ([]report.Section, error) { return run(dir) })
 	err = errors.Join(err, stop())
-	removeAll(dir) // now, because writing to a closed pipe would end the process
+	cleanUp() // now, because writing to a closed pipe would end the process
 	r.Seconds = time.Since(r.Started).Seconds()
 
 	hasRows := func(s report.Section) bool { return len(s.Table.Rows) > 0 }
@@ -211,7 +230,7 @@ func untilDone(
 }
 
 // removeAll removes a directory. It retries, because an interrupted benchmark may still be creating
-// files there.
+// files there, and a volume takes a moment to unmount.
 func removeAll(dir string) {
 	for range 100 {
 		if os.RemoveAll(dir) == nil {

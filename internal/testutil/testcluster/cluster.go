@@ -1,6 +1,7 @@
 package testcluster
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -25,6 +26,7 @@ type Config struct {
 type Cluster struct {
 	Nodes  []*Node // n1, n2, …
 	config Config
+	tls    *tls.Config // for requests; nil without HTTPS
 }
 
 // Node is one member, across restarts. The caller may change Binary and Env between runs.
@@ -93,6 +95,12 @@ func (c *Cluster) Close() {
 	c.config.Network.Close()
 }
 
+// UseHTTPS makes the nodes serve HTTPS with the files that [Authority.Write] has put in dir. It
+// must precede their start.
+func (c *Cluster) UseHTTPS(dir string, client *tls.Config) {
+	c.config.Env, c.tls = slices.Concat(c.config.Env, HTTPSEnv(dir)), client
+}
+
 // StartAll starts nodes and waits until all of them are ready. It starts all before it waits for
 // any, because a node is not ready without a quorum.
 func StartAll(nodes ...*Node) error {
@@ -110,7 +118,12 @@ func StartAll(nodes ...*Node) error {
 }
 
 // URL returns the node's client URL.
-func (n *Node) URL() string { return "http://" + n.API }
+func (n *Node) URL() string {
+	if n.cluster.tls != nil {
+		return "https://" + n.API
+	}
+	return "http://" + n.API
+}
 
 // Process returns the node's latest process, or nil before the first start.
 func (n *Node) Process() *Process { return n.process.Load() }
@@ -152,12 +165,11 @@ func (n *Node) environ() []string {
 	return slices.Concat(own, c.config.Env, n.Env)
 }
 
-// httpClient keeps no connections, since nodes are killed and restarted between requests.
-var httpClient = &http.Client{Timeout: Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
-
 // Get returns the response body for path. Any status but 200 is an error.
 func (n *Node) Get(path string) (string, error) {
-	resp, err := httpClient.Get(n.URL() + path)
+	// Keep no connections, since nodes are killed and restarted between requests.
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: n.cluster.tls}
+	resp, err := (&http.Client{Timeout: Timeout, Transport: transport}).Get(n.URL() + path)
 	if err != nil {
 		return "", err
 	}

@@ -1,0 +1,8 @@
+//go:build !linux
+
+package volume
+
+import "errors"
+
+// Serve is supported only on Linux.
+func Serve(string, Model, func()) error { return errors.New("a modelled volume needs Linux") }
