@@ -127,10 +127,11 @@ func TestDepartedPartitionSavesItsAcks(t *testing.T) {
 		s.c.metaErr = nil
 		s.sleep(time.Second)
 		require.NoError(t, inTopic())
+		d := s.mustConsume("t")
 		s.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: func(path string) bool {
 			return !strings.Contains(path, "/consumer.")
 		}})
-		require.NoError(t, s.ack(s.mustConsume("t")))
+		require.NoError(t, s.ack(d))
 		s.decide(metastore.Flip(s.at))
 		require.Equal(t, 1, count[event.PartitionLeft](s.lab))
 		require.ErrorIs(t, inTopic(), ErrNotPlaced)

@@ -51,10 +51,11 @@ func (e *core) closeIdle() env.Instant {
 	since := e.env.Now().Add(-e.opts.IdleAfter)
 	for _, t := range e.allTopics() {
 		for _, p := range t.Partitions() {
-			if t.waiting.Present() {
-				continue // closing would wake the waiting requests, which would reopen it
+			if e.closer.Stopped() {
+				return env.Forever
 			}
-			if !e.closer.Stopped() {
+			p.TrimIfQuiet()
+			if !t.waiting.Present() { // closing would wake the requests, which would reopen it
 				p.CloseIfUnused(since)
 			}
 		}

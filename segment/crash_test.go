@@ -247,7 +247,7 @@ func (s *driver) retain(below int) error {
 	return err
 }
 
-var crashOptions = Options{SegmentBytes: 600, FrameBytes: 500}
+var crashOptions = padded(Options{SegmentBytes: 600, FrameBytes: 500})
 
 // tally counts the images examined by this package's tests.
 var tally disk.Tally

@@ -13,7 +13,7 @@
 // # Invariants
 //
 //	G1  A record falls below the high watermark only after its frame has been written, synced,
-//	    read back and verified, in that order. There is no relaxed mode.
+//	    read back and verified, in that order. Only a replica relaxes this and G2 (G14).
 //	G2  The high watermark never decreases, even across a restart or power loss. The offsets below
 //	    it are dense, in commit order, and never reassigned.
 //	G3  Each frame is synced before the next is written, so a power loss can tear only the last
@@ -38,6 +38,10 @@
 //	    records that may still be resent (Options.MayResend); RemoveWhile leaves that to its caller.
 //	G12 Only Compact changes a sealed segment, by replacing its file atomically. Every offset keeps
 //	    its origin and commit time, and every needed record all of its bytes (compact.go).
+//	G13 Only the newest file may have zeros after its last frame. They are durably gone before the
+//	    next file is created, and recovery takes them for the end of the file (padding.go).
+//	G14 A log with a Buffer may show records that are not yet written. A crash loses only those,
+//	    and neither a failed write nor reopening the log loses any (buffer.go).
 //
 // # On-disk format
 //

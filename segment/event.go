@@ -11,13 +11,14 @@ type (
 	Recovered struct {
 		Next    int64 // the high watermark
 		Oldest  int64 // oldest retained offset
-		TailCut int64 // bytes truncated from a torn tail
+		TailCut int64 // bytes truncated from a torn tail, up to its last nonzero one
 		Gap     int64 // number of unreadable offsets in the newest segment
 	}
 	// Committed reports that offsets [Base, Next) are durable, verified and visible.
 	Committed struct {
 		Base, Next int64
 		Records    int
+		At         int64         // position in the active segment
 		Bytes      int64         // encoded size
 		DataBytes  int64         // size of the keys and payloads
 		StampMs    int64         // commit time, in Unix milliseconds

@@ -92,7 +92,11 @@ func FindStored(all []Stored, o Origin) (offset int64, ok bool) {
 // returns [ErrClosed] or an I/O error.
 func (l *Log) Stored(from Origin) (all []Stored, err error) {
 	l.mu.Lock()
-	next := l.hw.Load()
+	if l.closed { // the buffer may be a successor's
+		l.mu.Unlock()
+		return nil, ErrClosed
+	}
+	all, next := l.buffer.stored(from), l.storedEnd()
 	ceiling := record.CeilingOf(l.sources, from.Source())
 	l.mu.Unlock()
 

@@ -136,8 +136,8 @@ func third(kind disk.OpKind) func(disk.OpKind) bool {
 func (l *Log) memory() uint64 {
 	var h sum
 	k := &l.bounds
-	h.add(int(l.hw.Load()), int(l.oldest.Load()), int(l.floor), len(l.obsolete))
-	h.bools(l.poison != nil, k.exists, k.named, k.blank, k.dirty, k.now.HasCRC)
+	h.add(int(l.hw.Load()), int(l.oldest.Load()), int(l.floor), len(l.obsolete), int(l.padded))
+	h.bools(l.isInUse(), l.poison != nil, k.exists, k.named, k.blank, k.dirty, k.now.HasCRC)
 	if k.share != nil {
 		h.bools(k.file != nil, k.env.Now().Sub(k.stored) >= storeEvery)
 	}

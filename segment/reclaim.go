@@ -63,7 +63,7 @@ func (l *Log) countUnneeded(unneeded func(Span) (bool, error)) (n int, newest in
 func (l *Log) OldestEnd() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.segs) == 0 {
+	if len(l.segs) <= 1 {
 		return l.hw.Load()
 	}
 	return l.segs[0].end

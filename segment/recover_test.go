@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -108,8 +109,9 @@ func TestTruncatedAtEveryByte(t *testing.T) { // LOG-09, LOG-12
 		var ev events
 		o := sampleOptions
 		o.Event = ev.add
+		torn := bytes.TrimRight(fileBytes(t, dir, slices.Max(logFiles(t, dir)))[end:], "\x00")
 		l := open(t, dir, o)
-		require.Equal(t, []Event{Recovered{Next: next, TailCut: int64(n) - end}}, ev.take(), "%d bytes", n)
+		require.Equal(t, []Event{Recovered{Next: next, TailCut: int64(len(torn))}}, ev.take(), "%d bytes", n)
 		requireAll(t, l, s.records[:next])
 		require.Len(t, fileBytes(t, dir, active), int(end))
 		commit(t, l, next, rec(999, 20))
@@ -633,7 +635,7 @@ func TestOnlyTheLastFrameIsRotten(t *testing.T) {
 	size := int64(len(b) / 2)
 	b[size-1] ^= 1
 	for end, want := range map[int64]int64{size: 1, size + 5: 0} {
-		lost, err := Rotten(bytes.NewReader(b), 0, 0, end)
+		lost, _, err := Rotten(bytes.NewReader(b), 0, 0, end)
 		require.NoError(t, err)
 		require.Equal(t, want, lost)
 	}

@@ -27,10 +27,13 @@ func (l *Log) CommitAt(base int64, recs []Record) error {
 	return err
 }
 
-// SyncBounds makes the bounds file durable. From then on [Open] reports a log that has lost any of
-// its present records, where it might have taken a corrupt last frame for a torn one. A closed log
-// returns [ErrClosed].
+// SyncBounds makes all records durable, and then the bounds file. From then on [Open] reports a log
+// that has lost any of them, where it might have taken a corrupt last frame for a torn one. Errors
+// are as for [Log.Flush].
 func (l *Log) SyncBounds() error {
+	if err := l.Flush(); err != nil {
+		return err
+	}
 	l.naming.Lock() // it may create the file, and sync the directory
 	defer l.naming.Unlock()
 	return l.bounds.sync()

@@ -169,7 +169,7 @@ func (s *scanner) endInDamage(d damage, earlier []damage) (end, next int64, lost
 		return d.at, d.from, lost, nil
 	}
 
-	rotten, err := Rotten(s.file, d.at, d.from, s.size)
+	rotten, end, err := Rotten(s.file, d.at, d.from, s.size)
 	if err != nil {
 		return 0, 0, nil, err
 	}
@@ -178,37 +178,40 @@ func (s *scanner) endInDamage(d damage, earlier []damage) (end, next int64, lost
 	}
 	// The frame's offsets may have been visible, so they must not be reassigned (G2).
 	d.to = d.from + rotten
-	return s.size, d.to, append(lost, d), nil
+	return end, d.to, append(lost, d), nil
 }
 
 // Rotten distinguishes bit rot from a torn write in the last frame of the newest segment. It
-// returns the number of offsets lost to bit rot, or 0 if the frame is torn. The frame is expected
-// at byte at of a file of the given size, starting with offset from.
+// returns the number of offsets lost to bit rot and the frame's end, or 0 if the frame is torn. The
+// frame is expected at byte at of a file of the given size, starting with offset from.
 //
 // A torn frame either extends past the end of the file or has an unwritten sector. Such a sector
-// reads as zeros, because the file was growing or had been durably truncated (rules D1 and D5 in
+// reads as zeros, because the file was growing, padded or durably truncated (rules D1 and D5 in
 // package vfs).
 //
 // A frame that is complete, has consistent lengths and fails its checksum was once intact and has
 // since changed. If the lengths themselves are corrupt, the number of records is unknown and the
 // frame counts as torn.
-func Rotten(file io.ReaderAt, at, from, size int64) (offsets int64, err error) {
+func Rotten(file io.ReaderAt, at, from, size int64) (offsets, end int64, err error) {
 	s := scanner{file: file, size: size, limit: noLimit}
 	f, cause, err := s.header(at)
-	if err != nil || cause != nil || f.Base != from || f.endAt() != size {
-		return 0, err
+	if err != nil || cause != nil || f.Base != from {
+		return 0, 0, err
+	}
+	if last, err := s.isLast(f.endAt()); !last || err != nil {
+		return 0, 0, err
 	}
 	b := make([]byte, f.Size())
 	if n, err := file.ReadAt(b, at); n < len(b) {
-		return 0, noEOF(err)
+		return 0, 0, noEOF(err)
 	}
 	if hasZeroSector(b, at) {
-		return 0, nil
+		return 0, 0, nil
 	}
 	if _, _, err := record.ParseDamagedFrame(b); err != nil {
-		return 0, nil
+		return 0, 0, nil
 	}
-	return f.Next() - from, nil
+	return f.Next() - from, f.endAt(), nil
 }
 
 // hasZeroSector reports whether b, which starts at byte at of its file, is all zeros within any one
@@ -341,9 +344,12 @@ func (s *scanner) search(at, from int64) (scanned, bool, error) {
 	h, cause := record.ParseFrameHeader(b)
 	if cause == nil && h.Codec == record.CodecNone && h.Base == from {
 		end := at + h.Size()
-		torn := end > s.size && s.isNewest()
-		if end == s.size || torn {
-			return scanned{}, false, nil
+		last := end == s.size
+		if s.isNewest() { // it may be cut short, or followed by padding
+			last, err = s.isLast(end)
+		}
+		if last || err != nil {
+			return scanned{}, false, err
 		}
 		if f, found, err := s.candidate(end, at, from); err != nil || found {
 			return f, found, err

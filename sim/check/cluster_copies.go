@@ -88,23 +88,23 @@ func (n *Node) readLog(v event.Log) {
 	p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 	switch v := v.Event.(type) {
 	case segment.Committed:
-		n.readCopies(p, v.Next, v.Bytes)
+		n.readCopies(p, v.Next, v.At, v.Bytes)
 	case segment.Recovered:
-		n.readCopies(p, v.Next, wholeFile)
+		n.readCopies(p, v.Next, 0, wholeFile)
 	}
 }
 
-// readCopies reads the records below next that the checker has not seen yet. last is how many bytes
-// at the end of the log hold them, or wholeFile.
-func (n *Node) readCopies(p *partition, next, last int64) {
+// readCopies reads the records below next that the checker has not seen yet. They are in length
+// bytes from a position in their file, or in the wholeFile.
+func (n *Node) readCopies(p *partition, next, at, length int64) {
 	for int64(len(p.records)) < next && !p.gone {
 		have := len(p.records)
 		path, size := n.newest(p.directory(), logSuffix, uint64(have))
-		b := make([]byte, size)
-		if last != wholeFile && last < size {
-			b = b[:last]
+		if length != wholeFile {
+			size = length
 		}
-		read := n.peek(path, size-int64(len(b)), b)
+		b := make([]byte, size)
+		read := n.peek(path, at, b)
 		n.readFrames(p, b[:read], next)
 		if len(p.records) > have {
 			continue

@@ -177,7 +177,7 @@ func (n *Node) seeCoarse(v engine.Event) {
 		n.peek(topic+"/incarnation", 0, id)
 		file, _ := n.newest(fmt.Sprintf("%s/p%05d", topic, v.Key.Partition), logSuffix, uint64(commit.Base))
 		if file != "" && base.Incarnation(id) == v.Incarnation {
-			n.survives("INV-04", "commit visible", file, -commit.Bytes, wholeFile)
+			n.survives("INV-04", "commit visible", file, commit.At, wholeFile)
 		}
 	}
 }
@@ -347,6 +347,7 @@ func (n *Node) durableLog(p *partition, v segment.Event) {
 		}
 		n.checkLogTidy(p, v.Oldest)
 	case segment.Rolled:
+		n.checkSealed(p, tail)
 		tail.end = 0
 		p.logFile = fmt.Sprintf("%s/%020d%s", p.directory(), v.Base, logSuffix)
 		n.survives("INV-04", "segment created", p.logFile, 0, 0)
@@ -361,7 +362,7 @@ func (n *Node) durableLog(p *partition, v segment.Event) {
 				v.Base, v.Next-1))
 		}
 		if p.logFile != "" {
-			n.survives("INV-04", "commit visible", p.logFile, -v.Bytes, wholeFile)
+			n.survives("INV-04", "commit visible", p.logFile, v.At, wholeFile)
 		}
 		if n.isMountPoint(p.key.Topic) { // without this file, the next start may empty the directory
 			n.survives("INV-25", "commit visible", n.MountPoint+"/incarnation", 0, wholeFile)
@@ -377,6 +378,17 @@ func (n *Node) durableLog(p *partition, v segment.Event) {
 	n.tail.logs[p] = tail
 }
 
+// checkSealed checks that the file which a roll has sealed durably ends with its last frame.
+func (n *Node) checkSealed(p *partition, tail logTail) {
+	if p.logFile == "" {
+		return
+	}
+	if n.peek(p.logFile, tail.end, make([]byte, 1)) > 0 {
+		n.failPart(p, model.Violate("INV-04", "%s was sealed with bytes after its last frame", p.logFile))
+	}
+	n.staysCut("INV-04", "segment sealed", p.logFile)
+}
+
 // afterFailedCommit checks that a log either rejects further commits or has rolled back to its
 // previous end (LOG-06, LOG-25).
 func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
@@ -386,6 +398,7 @@ func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
 	case failedAt(err, "sync"):
 		n.failPart(p, model.Violate("INV-04",
 			"the log still accepts commits after a failed sync (LOG-25): %v", err))
+	case failedAt(err, "truncate"): // of the padding, before anything was written
 	case p.logFile != "":
 		if info, _, err := d.Lookup(d.Root(), p.logFile); err == nil && info.Size != tail.end {
 			n.failPart(p, model.Violate("INV-04",

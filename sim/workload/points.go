@@ -57,6 +57,7 @@ var points = []string{
 	"segment: closed, files still open",
 	"segment: commit failed, cut, not synced",
 	"segment: commit failed, not cut",
+	"segment: padding cut, not synced",
 	"segment: created, name not synced",
 	"segment: oldest offset raised, files still there",
 	"segment: read back, not visible",

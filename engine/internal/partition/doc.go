@@ -71,6 +71,7 @@
 //   - to open: [NewShared], [Shared.AttachMetastore], [Partition.ExpectEnd],
 //     [Shared.StartCommitter], [Partition.Resume], [Shared.StartLedgers], [StartRetention],
 //     [NewReclaimer]
-//   - on a timer: [Partition.Sweep], [Shared.SweepQueueStates], [Partition.CloseIfUnused]
+//   - on a timer: [Partition.Sweep], [Shared.SweepQueueStates], [Partition.TrimIfQuiet],
+//     [Partition.CloseIfUnused]
 //   - to close: [Shared.HasOffers], [Shared.StopLedgers], [Partition.Close], [Partition.LogEnd]
 package partition

@@ -77,3 +77,17 @@ func (p *Partition) isIdle() bool {
 	}
 	return p.durability.isSaved()
 }
+
+// mayPad implements [segment.Options.Pad]. Padding must not bring a disk to its floor.
+func (sh *Shared) mayPad() bool { return sh.space.Room() >= 0 }
+
+// TrimIfQuiet removes the padding of a log that has not been written lately. A waiting consumer can
+// keep such a log open for good.
+func (p *Partition) TrimIfQuiet() {
+	p.queue.mu.Lock()
+	log := p.log
+	p.queue.mu.Unlock()
+	if log != nil && log.Trim() != nil && log.Err() != nil {
+		p.dropLog(log) // after any other error, the next round tries again
+	}
+}

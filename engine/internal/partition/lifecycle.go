@@ -82,6 +82,9 @@ func (p *Partition) LogEnd() statefile.LogEnd {
 	p.queue.mu.Lock()
 	end := p.end
 	p.queue.mu.Unlock()
+	if p.replica != nil {
+		end -= int64(p.replica.buffer.Len()) // it could not write them, and will replay them
+	}
 	return statefile.LogEnd{
 		ID: p.info.ID, Partition: p.index, HighWatermark: end, Ledger: end > 0 && p.hasJournal(),
 	}

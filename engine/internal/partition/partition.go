@@ -233,10 +233,11 @@ func (p *Partition) logOptions() segment.Options {
 		OnAdvance:    p.advanced,
 		MayResend:    sh.host.MayResend,
 		Prepare:      p.markDuplicates,
+		Pad:          sh.mayPad,
 		Location:     vfs.Location{Root: sh.root, Path: p.path()},
 	}
 	if r := p.replica; r != nil {
-		o.Replica, o.OnCorrupt = true, r.damaged
+		o.Replica, o.OnCorrupt, o.Buffer = true, r.damaged, &r.buffer
 	}
 	if sh.listening() {
 		o.Event = func(v segment.Event) {

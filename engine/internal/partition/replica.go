@@ -27,7 +27,7 @@ import (
 // then Serving and is consumed like any other, except that changes to its lease table and ledger
 // are proposed to the log instead of written (replica_lead.go).
 //
-//	produce ─► entry ─► the leader assigns offsets ─► committed ─► Apply ─► partition log
+//	produce ─► the leader assigns offsets ─► committed ─► Apply ─► log's buffer ─► Sync ─► files
 //	lease table, ledger ─► Tick ─► entries ─► committed ─► Apply ─► memory ─► Sync ─► files
 //
 // Records begin in [Partition.Proposal], or in replica_fanout.go if they come from a parent. Apply
@@ -38,7 +38,8 @@ import (
 //	R2  The files hold only committed state, so a deposed leader has nothing to repair. The
 //	    exceptions are harmless: a run that no journal names, and the removal or compaction of old
 //	    records.
-//	R3  Consumer state is applied after the records that it covers, and a checkpoint after its runs.
+//	R3  Consumer state is applied and saved after the records that it covers, and a checkpoint after
+//	    its runs.
 //	R4  Replay converges: applying the log again from an earlier index leads to the same state.
 //	R5  A replica never skips a corrupt record and never clamps its state. It reports the damage,
 //	    and neither leads nor serves as a source until a fill has replaced it (replica_fill.go).
@@ -75,7 +76,8 @@ type replica struct {
 	unsavedFrom atomic.Uint64
 
 	// openMu guards the fields below.
-	state   *appliedState // nil while the partition is closed
+	state   *appliedState  // nil while the partition is closed
+	buffer  segment.Buffer // the log's, while that is open
 	partial bool
 	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
 	// cursors are the fan-out cursors that this node last saved, as the leader of cursorsTerm. They
@@ -129,7 +131,8 @@ func (r *replica) release() {
 // forget closes the partition, and drops all that is known about its files. It requires openMu.
 func (r *replica) forget() {
 	r.follow()
-	_ = r.p.shut(event.Elsewhere) // all records are durable
+	_ = r.p.shut(event.Elsewhere) // the group's log has whatever that cannot write
+	r.buffer = segment.Buffer{}
 	r.p.ForgetLog()
 	r.p.hadJournal.Store(false)
 	r.state = nil

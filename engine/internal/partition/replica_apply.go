@@ -190,8 +190,7 @@ func (r *replica) applyRecords(
 	return r.commit(log, base, pending)
 }
 
-// commit durably stores records at the offsets from base on. It skips those that the log already
-// has (R1).
+// commit adds records at the offsets from base on. It skips those that the log already has (R1).
 func (r *replica) commit(log *segment.Log, base int64, records []segment.Record) error {
 	if len(records) == 0 {
 		return nil
@@ -252,7 +251,7 @@ func (r *replica) applyState(log *segment.Log, s *appliedState, x entry.Entry) e
 	case entry.Run:
 		return r.applyChunk(s, x)
 	case entry.Cursors:
-		return r.applyCursors(s, x)
+		return r.applyCursors(log, s, x)
 	}
 	return entry.ErrMalformed
 }
@@ -347,10 +346,14 @@ func (r *replica) checkJournalEnd(log *segment.Log, s *appliedState) error {
 }
 
 // applyCursors replaces the file of fan-out cursors. Unlike other state, it is written at once.
-func (r *replica) applyCursors(s *appliedState, x entry.Entry) error {
+func (r *replica) applyCursors(log *segment.Log, s *appliedState, x entry.Entry) error {
 	var file topicdir.Cursors
 	if err := json.Unmarshal(x.Body, &file); err != nil {
 		return entry.ErrMalformed
+	}
+	if err := log.Flush(); err != nil { // R3
+		r.dropIfFailed(log)
+		return err
 	}
 	if err := r.inDir(file.Write); err != nil {
 		return err

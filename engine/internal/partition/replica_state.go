@@ -17,8 +17,8 @@ import (
 // appliedState is a replica's consumer state as of the last entry applied. The partition's openMu
 // guards it.
 //
-// Apply syncs records at once, but changes this state only in memory, because the group's log can
-// replay it. Sync saves it, and only then may that log drop the entries:
+// Apply changes this state only in memory, and buffers small commits, because the group's log can
+// replay both. Sync saves them, and only then may that log drop the entries:
 //
 //	closed (nil) ──load──► saved ──Apply──► unsaved ──save──► saved ──idle──► closed
 type appliedState struct {
@@ -46,7 +46,7 @@ type appliedState struct {
 	// the optional steps of that save. Each is cleared once its step is done, so a save that fails
 	// is resumed by the next.
 	unsaved       bool
-	endChanged    bool // sync the log's bounds
+	endChanged    bool // flush the log, and sync its bounds
 	acksChanged   bool // write the acks
 	clocksChanged bool // write the clocks
 	removeRuns    bool // remove the runs that are no longer needed
@@ -205,6 +205,7 @@ func (r *replica) save() error {
 			return err
 		}
 		if err := log.SyncBounds(); err != nil {
+			r.dropIfFailed(log)
 			return err
 		}
 		s.endChanged = false

@@ -781,7 +781,7 @@ func TestRemovalReportsABrokenLog(t *testing.T) {
 				log, err := r.OpenLog()
 				require.NoError(t, err)
 				_, err = log.Commit([]segment.Record{{Payload: []byte("poison")}})
-				return err
+				return errors.Join(err, log.Flush())
 			}))
 		})
 		require.ErrorIs(t, n.trimBelow(1), syscall.EIO)
@@ -1125,6 +1125,7 @@ func TestSyncRecordsTheEndOfAReplica(t *testing.T) {
 		name := segment.File{}.Name()
 		b, err := vfs.ReadFile(n.partitionDir(), name, mib)
 		require.NoError(t, err)
+		b = bytes.TrimRight(b, "\x00") // the padding
 		n.tamper("topics/t/p00000/"+name, replaceBy(b[:len(b)-1]))
 		n.up()
 		require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged)

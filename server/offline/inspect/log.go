@@ -250,6 +250,9 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 			return false, err
 		}
 	}
+	if padding, err := l.isPadding(l.at); padding || err != nil {
+		return false, err
+	}
 	to, base, err := l.search()
 	if err != nil {
 		return false, err
@@ -258,17 +261,17 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 	// If nothing intact follows in the newest segment, the server decides between a torn write
 	// and frames that were complete and have rotted.
 	left := l.s.size - l.at
-	lost := int64(0)
+	var lost, end int64
 	if to < 0 && !l.seg.Sealed {
-		if lost, err = segment.Rotten(l.s.file, l.at, l.next, l.s.size); err != nil {
+		if lost, end, err = segment.Rotten(l.s.file, l.at, l.next, l.s.size); err != nil {
 			return false, err
 		}
 	}
 
 	switch {
 	case lost > 0:
-		l.gap(l.at, left, l.next, l.next+lost, cause)
-		l.at, l.next = l.s.size, l.next+lost
+		l.gap(l.at, end-l.at, l.next, l.next+lost, cause)
+		l.at, l.next = end, l.next+lost
 	case to >= 0:
 		l.gap(l.at, to-l.at, l.next, base, cause)
 		l.at, l.next = to, base
@@ -296,6 +299,16 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 				"committed again.")
 	}
 	return false, nil
+}
+
+// isPadding reports whether this is the newest segment, and has only zeros from a position on. If
+// they have replaced committed frames, the bounds show it.
+func (l *logScan) isPadding(at int64) (bool, error) {
+	if l.seg.Sealed {
+		return false, nil
+	}
+	end, err := segment.DataEnd(l.s.file, at, l.s.size)
+	return end == at, err
 }
 
 // checkMisplaced reports the frame at the current position if it is intact, and so only has the
@@ -363,9 +376,8 @@ func (l *logScan) search() (at, base int64, err error) {
 	h, cause := record.ParseFrameHeader(b)
 	if cause == nil && h.Codec == record.CodecNone && h.Base == l.next {
 		end := l.at + h.Size()
-		torn := end > l.s.size && !l.seg.Sealed
-		if end == l.s.size || torn {
-			return -1, 0, nil
+		if last, err := l.isPadding(end); last || end == l.s.size || err != nil {
+			return -1, 0, err
 		}
 		if base, ok, err := l.candidate(end); ok || err != nil {
 			return end, base, err
