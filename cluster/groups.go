@@ -20,6 +20,8 @@ const (
 	convergedPoll = 200 * time.Millisecond
 	// resignBudget is how long Close may spend handing over the groups that this node leads.
 	resignBudget = 3 * time.Second
+	// flushBudget is how long it may then spend bringing the replicas' files up to date.
+	flushBudget = 2 * time.Second
 )
 
 // ReplicaSettings configure replicated topics.
@@ -102,6 +104,7 @@ func (g *groups) close() error {
 	g.unwatch()
 	g.placer.Stop()
 	g.reporter.Stop()
+	g.raft.Flush(g.node.env.Now().Add(flushBudget)) // the next start replays the rest
 	return g.raft.Close()
 }
 

@@ -42,7 +42,7 @@
 //	    in the first lineage, where Raft guarantees that the source had all of it, or sooner if the
 //	    fill needs its space and two other voters are current. The survivor that began a later
 //	    lineage may have lacked some, so the state is then left for an operator, along with the
-//	    entries that it had not applied. So is the state of a restored volume.
+//	    entries that it had not synced. So is the state of a restored volume.
 //	G12 A member that has failed is handed the leadership only once it has stayed well, or if the
 //	    leader must go and no other can take it.
 //

@@ -19,7 +19,7 @@ func IsKeptEntries(name string) bool {
 	return ok
 }
 
-// keepEntries durably saves the entries that the state machine has not applied, before a recovery
+// keepEntries durably saves the entries that the state machine has not synced, before a recovery
 // resets their log (G11). A follower learns of a commit only later, so these may be the last copy
 // of proposals that have succeeded. Applying them would not do: the state may be damaged.
 func (g *group) keepEntries() error {
@@ -28,7 +28,7 @@ func (g *group) keepEntries() error {
 		return nil
 	}
 	var b []byte
-	for _, e := range l.between(l.applied.Index, l.last()) {
+	for _, e := range l.between(l.synced.Index, l.last()) {
 		if !isChange(e) && len(e.Data) > 0 {
 			b = frames.AppendWALFrame(b, e.GetIndex(), e.Data)
 		}
@@ -37,7 +37,7 @@ func (g *group) keepEntries() error {
 		return nil
 	}
 	// With the index in its name, a retry that has fewer entries left replaces nothing.
-	name := fmt.Sprintf("group-%d-%016x-%d.lost", g.number+1, l.state.ID, l.applied.Index+1)
+	name := fmt.Sprintf("group-%d-%016x-%d.lost", g.number+1, l.state.ID, l.synced.Index+1)
 	return g.call(func() error { return vfs.ReplaceFile(g.n.o.Dir, name, b) })
 }
 

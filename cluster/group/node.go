@@ -85,6 +85,8 @@ type group struct {
 	overdue    env.Instant // when the call of the state machine is, or env.Forever
 	steps      uint64      // of the state machine, at the last tick
 	syncAt     env.Instant // when the next Sync is due
+
+	unsyncedBytes int // of the entries applied since the last Sync
 }
 
 // New returns a node that does nothing before [Node.Start]. It registers handlers with o.Calls,
@@ -249,6 +251,30 @@ func (n *Node) Resign(until env.Instant) bool {
 			return !waiting && !stuck
 		}
 		n.env.Sleep(tick / 10)
+	}
+}
+
+// Flush has the state machines apply and sync what is committed, and waits for that until the given
+// time at most. A stopped node's files are then complete, and it has noted its leaders' clocks.
+func (n *Node) Flush(until env.Instant) {
+	var goals [Count]uint64
+	for waiting := true; waiting && n.env.Now() < until; {
+		waiting = false
+		n.mu.Lock()
+		for i, g := range n.groups {
+			r := g.replica
+			if r == nil || r.needsFill() || g.err != nil {
+				continue
+			}
+			if goals[i] = cmp.Or(goals[i], r.committed); g.log.synced.Index < goals[i] {
+				waiting, g.syncAt = true, n.env.Now()
+				g.task.Wake()
+			}
+		}
+		n.mu.Unlock()
+		if waiting {
+			n.env.Sleep(tick / 10)
+		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"narad/env"
 	"narad/sim"
 )
 
@@ -258,5 +259,37 @@ func TestReplicaUnseatedWhileStrandedIsQuarantined(t *testing.T) {
 		r.e.Sleep(electionTimeout)
 		r.check(len(want) > 0 && bytes.Contains(m.quarantined[0], want), "the copy is gone")
 		r.refound(r.members[0])
+	})
+}
+
+// A successor may ignore the order to campaign, as one does that has not heard of its promotion.
+func TestHandoverRepeatsItsOrder(t *testing.T) {
+	scenario(t, func(r *rig) {
+		leader := r.leader(0)
+		a, b := r.followers()
+		setUntil := func(d time.Duration) {
+			for _, m := range []*member{a, b} {
+				m.inspect(func(v *replica) { v.reluctantUntil = v.g.n.env.Now().Add(d) })
+			}
+		}
+		// Just after a heartbeat, so that the leader does not learn of it.
+		var next time.Duration
+		leader.inspect(func(v *replica) { next = v.g.n.tickAt.Sub(v.g.n.env.Now()) })
+		r.e.Sleep(next + tick/4)
+		setUntil(tick / 2)
+		began := r.w.Now()
+		r.check(leader.stop() && r.w.Now().Sub(began) < electionTimeout, "the handover has stalled")
+	})
+}
+
+func TestFlushSyncsWhatIsCommitted(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		for range 2 { // the second is too soon for a sync of its own accord
+			r.commit(1)
+			goal := m.node.Status(0).Commit
+			m.Process().Call("flush", env.Forever, func() { m.node.Flush(m.node.env.Now().Add(time.Second)) })
+			m.inspect(func(v *replica) { r.check(v.g.log.synced.Index >= goal, "index %d is not synced", goal) })
+		}
 	})
 }
