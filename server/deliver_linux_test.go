@@ -17,13 +17,13 @@ import (
 	"narad/server/internal/plainhttp"
 )
 
-// onBothPaths runs a test on the event loop and on net/http, with single and batch consumes.
+// onEachPath runs a test over each transport, with single and batch consumes.
 // consume is the target of a request for the one message of the topic jobs.
-func onBothPaths(t *testing.T, tracked bool, payload string, test func(t *testing.T, s *served, consume string)) {
-	for _, noDirect := range []bool{false, true} {
+func onEachPath(t *testing.T, tracked bool, payload string, test func(t *testing.T, s *served, consume string)) {
+	for name, o := range transports(t) {
 		for _, query := range []string{"partition=0", "max=5", "wait=10s"} {
-			t.Run(fmt.Sprint("tracked=", tracked, ",noDirect=", noDirect, ",", query), func(t *testing.T) {
-				s := newServed(t, settings{NoDirect: noDirect})
+			t.Run(fmt.Sprint("tracked=", tracked, ",", name, ",", query), func(t *testing.T) {
+				s := newServed(t, o)
 				s.topic(fmt.Sprintf(`"name":"jobs","visibility_timeout_ms":3600000,"tracked":%t`, tracked))
 				s.produceTo("jobs", "?partition=0", payload)
 				stored := func() bool { return s.get("/v1/topics/jobs/consume?partition=0&offset=0").status == 200 }
@@ -50,7 +50,7 @@ func (s *served) abandon(request string, leave func(*net.TCPConn)) {
 	_, err := io.WriteString(c, request)
 	require.NoError(s.t, err)
 	<-arrived
-	leave(c.(*net.TCPConn))
+	leave(tcpOf(c))
 	<-handled
 	require.Eventually(s.t, func() bool { return s.ended.Load() == s.inside.Load() }, testTimeout, time.Millisecond)
 }
@@ -67,7 +67,7 @@ func (s *served) requireDelivery(count int) {
 // RTY-08: the lease of a closed connection is given back at once.
 func TestClosedConnectionGetsNoLease(t *testing.T) {
 	for _, tracked := range []bool{false, true} {
-		onBothPaths(t, tracked, "x", func(t *testing.T, s *served, consume string) {
+		onEachPath(t, tracked, "x", func(t *testing.T, s *served, consume string) {
 			s.abandon(get(consume), func(c *net.TCPConn) { c.Close() })
 			s.abandon(get(consume), func(c *net.TCPConn) {
 				require.NoError(t, c.SetLinger(0))
@@ -80,8 +80,8 @@ func TestClosedConnectionGetsNoLease(t *testing.T) {
 
 // ORD-11: the client of a produce that waited in a paused node's socket may have gone on since.
 func TestAbandonedOrderedProduceIsDropped(t *testing.T) {
-	for _, noDirect := range []bool{false, true} {
-		s := newServed(t, settings{NoDirect: noDirect})
+	for _, o := range transports(t) {
+		s := newServed(t, o)
 		s.topic(`"name":"jobs","ordered":true`)
 		for _, route := range []string{"produce?key=a", "produce/batch"} {
 			const body = `{"messages":[{"key":"a","payload":"abandoned"}]}`
@@ -96,7 +96,7 @@ func TestAbandonedOrderedProduceIsDropped(t *testing.T) {
 
 // RTY-08: a proxy may pass a close on as a half-close.
 func TestHalfClosedConsumeIsNoFailure(t *testing.T) {
-	onBothPaths(t, true, "x", func(t *testing.T, s *served, consume string) {
+	onEachPath(t, true, "x", func(t *testing.T, s *served, consume string) {
 		s.abandon(get(consume+"&visibility=100ms"), func(c *net.TCPConn) { require.NoError(t, c.CloseWrite()) })
 		s.requireDelivery(1)
 	})
@@ -105,7 +105,7 @@ func TestHalfClosedConsumeIsNoFailure(t *testing.T) {
 // RTY-08: the kernel may have taken all of a response that its client never gets.
 func TestPartOfAResponseIsNoFailure(t *testing.T) {
 	testsize.RequireUnlessRace(t, testsize.Medium)
-	onBothPaths(t, true, strings.Repeat("x", 1<<20), func(t *testing.T, s *served, consume string) {
+	onEachPath(t, true, strings.Repeat("x", 1<<20), func(t *testing.T, s *served, consume string) {
 		readPart := func(query string) net.Conn {
 			c, from := s.dialDirect()
 			_, err := io.WriteString(c, get(consume+query))
@@ -127,7 +127,7 @@ func TestPartOfAResponseIsNoFailure(t *testing.T) {
 func TestWholeResponseCounts(t *testing.T) {
 	testsize.RequireUnlessRace(t, testsize.Medium)
 	for _, size := range []int{1, 1 << 20} {
-		onBothPaths(t, true, strings.Repeat("x", size), func(t *testing.T, s *served, consume string) {
+		onEachPath(t, true, strings.Repeat("x", size), func(t *testing.T, s *served, consume string) {
 			// On a busy machine a lease can end before its response has been sent. Longer ones follow.
 			visibility := 25 * time.Millisecond
 			require.Eventually(t, func() bool {
@@ -137,7 +137,7 @@ func TestWholeResponseCounts(t *testing.T) {
 				if resp.StatusCode == http.StatusOK {
 					visibility *= 2
 				}
-				assert.NoError(t, c.(*net.TCPConn).SetLinger(0))
+				assert.NoError(t, tcpOf(c).SetLinger(0))
 				return strings.Contains(body, `"delivery_count":2`)
 			}, testTimeout, time.Millisecond)
 		})

@@ -21,10 +21,8 @@ import (
 )
 
 // transcript sends pieces to a server, half-closes, and returns all responses in comparable form.
-func transcript(t *testing.T, addr string, pieces ...string) (responses []string) {
+func transcript(t *testing.T, c net.Conn, pieces ...string) (responses []string) {
 	t.Helper()
-	c, err := net.Dial("tcp", addr)
-	require.NoError(t, err)
 	defer c.Close()
 	require.NoError(t, c.SetDeadline(time.Now().Add(testTimeout)))
 	for i, p := range pieces {
@@ -35,7 +33,7 @@ func transcript(t *testing.T, addr string, pieces ...string) (responses []string
 			break // already closed
 		}
 	}
-	_ = c.(*net.TCPConn).CloseWrite()
+	_ = tcpOf(c).CloseWrite()
 	for from := bufio.NewReader(c); ; {
 		resp, err := http.ReadResponse(from, nil)
 		if err != nil {
@@ -50,6 +48,18 @@ func transcript(t *testing.T, addr string, pieces ...string) (responses []string
 	}
 }
 
+func (s *served) open(t *testing.T) net.Conn {
+	c, err := s.connect("tcp", s.addr)
+	require.NoError(t, err)
+	return c
+}
+
+func dialOther(t *testing.T, other *httptest.Server) net.Conn {
+	c, err := net.Dial("tcp", other.Listener.Addr().String())
+	require.NoError(t, err)
+	return c
+}
+
 // last is a final request that makes both servers close the connection in the same way.
 const last = "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
@@ -58,7 +68,10 @@ const last = "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 // does not send Connection: close.
 func TestDirectPiecesAsNetHTTP(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
-	s := newServed(t, settings{MaxProducesPerIdentity: 2})
+	withAndWithoutTLS(t, settings{MaxProducesPerIdentity: 2}, testPieces)
+}
+
+func testPieces(t *testing.T, s *served) {
 	s.topic(`"name":"orders"`)
 	s.topic(`"name":"none"`)
 	other := httptest.NewServer(s.server)
@@ -102,8 +115,8 @@ func TestDirectPiecesAsNetHTTP(t *testing.T) {
 		"a wait for 100":                 {"POST /v1/topics/orders/produce" + plainTail + "Expect: 100-continue\r\nContent-Length: 1\r\n\r\n", "x", last},
 		"address with an escaped dot":    {get("/v1/topics/%2e%2e/consume") + last},
 	} {
-		want := transcript(t, other.Listener.Addr().String(), pieces...)
-		require.Equal(t, want, transcript(t, s.addr, pieces...), "%s", name)
+		want := transcript(t, dialOther(t, other), pieces...)
+		require.Equal(t, want, transcript(t, s.open(t), pieces...), "%s", name)
 		if name != "HTTP/2" {
 			require.NotEmpty(t, want, name)
 		}
@@ -113,8 +126,9 @@ func TestDirectPiecesAsNetHTTP(t *testing.T) {
 
 // Inserting or deleting a byte anywhere in a request has the same effect on both servers, for that
 // request and the next.
-func TestDirectMutatedAsNetHTTP(t *testing.T) {
-	s := newServed(t, settings{})
+func TestDirectMutatedAsNetHTTP(t *testing.T) { withAndWithoutTLS(t, settings{}, testMutated) }
+
+func testMutated(t *testing.T, s *served) {
 	s.topic(`"name":"none"`)
 	other := httptest.NewServer(s.server)
 	defer other.Close()
@@ -129,8 +143,8 @@ func TestDirectMutatedAsNetHTTP(t *testing.T) {
 			}
 			// The first head is cached. A mutated head must not match it.
 			for _, script := range []string{mutated + behind, base + mutated + behind} {
-				want := transcript(t, other.Listener.Addr().String(), script)
-				require.Equal(t, want, transcript(t, s.addr, script), "%q", script)
+				want := transcript(t, dialOther(t, other), script)
+				require.Equal(t, want, transcript(t, s.open(t), script), "%q", script)
 			}
 		}
 	}
@@ -219,7 +233,7 @@ func FuzzTransports(f *testing.F) {
 		if longBody.MatchString(script) {
 			t.Skip("the body may end early")
 		}
-		require.Equal(t, transcript(t, other.Listener.Addr().String(), script), transcript(t, s.addr, script))
+		require.Equal(t, transcript(t, dialOther(t, other), script), transcript(t, s.open(t), script))
 	})
 }
 

@@ -16,12 +16,13 @@ import (
 	"narad/internal/metastore"
 )
 
-func overBothTransports(t *testing.T, test func(t *testing.T, o settings)) {
-	for name, off := range map[string]bool{"plainhttp": false, "nethttp": true} {
+func overEachTransport(t *testing.T, test func(t *testing.T, o settings)) {
+	for name, o := range transports(t) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const long = 2 * testTimeout
-			test(t, settings{NoDirect: off, HeaderTimeout: long, ReadTimeout: long, WriteTimeout: long, MaxConsumeWait: long})
+			o.HeaderTimeout, o.ReadTimeout, o.WriteTimeout, o.MaxConsumeWait = long, long, long, long
+			test(t, o)
 		})
 	}
 }
@@ -59,7 +60,7 @@ func TestConnectionsAreShared(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			overBothTransports(t, func(t *testing.T, o settings) {
+			overEachTransport(t, func(t *testing.T, o settings) {
 				o.MaxConnections = 8
 				s := newTenants(t, o)
 				s.http.Timeout = testTimeout / 2
@@ -75,7 +76,7 @@ func TestConnectionsAreShared(t *testing.T) {
 
 // A stalled upload loses its memory to a tenant that holds less, and is told why.
 func TestStalledBodyIsEvicted(t *testing.T) {
-	overBothTransports(t, func(t *testing.T, o settings) {
+	overEachTransport(t, func(t *testing.T, o settings) {
 		o.MemoryBytes = 2 << 20
 		s := newTenants(t, o)
 		s.server.broker.Limits().Timeout = testTimeout
@@ -96,7 +97,7 @@ func TestStalledBodyIsEvicted(t *testing.T) {
 }
 
 func TestUnreadResponseIsEvicted(t *testing.T) {
-	overBothTransports(t, func(t *testing.T, o settings) {
+	overEachTransport(t, func(t *testing.T, o settings) {
 		o.MemoryBytes = 6 << 20
 		s := newTenants(t, o)
 		s.server.broker.Limits().Timeout = testTimeout / 2
@@ -107,7 +108,7 @@ func TestUnreadResponseIsEvicted(t *testing.T) {
 		s.awaitStored("e", 4)
 		s.awaitHeld(0)
 		c := s.dial()
-		require.NoError(t, c.(*net.TCPConn).SetReadBuffer(4096))
+		require.NoError(t, tcpOf(c).SetReadBuffer(4096))
 		io.WriteString(c, "GET /v1/topics/e/consume?max=4"+asEve+"\r\n")
 		require.Eventually(t, func() bool { return s.server.broker.Limits().Memory.Held() > 5<<20 }, testTimeout, time.Millisecond)
 		require.Equal(t, 202, s.asRoot("POST", "/v1/topics/orders/produce", large).status)
@@ -115,7 +116,7 @@ func TestUnreadResponseIsEvicted(t *testing.T) {
 }
 
 func TestStalledBatchIsEvicted(t *testing.T) {
-	overBothTransports(t, func(t *testing.T, o settings) {
+	overEachTransport(t, func(t *testing.T, o settings) {
 		o.MaxBatchBodyBytes = 3 << 20
 		s := newTenants(t, o)
 		s.server.broker.Limits().Timeout = testTimeout / 2
@@ -143,7 +144,7 @@ func grant(action string, patterns ...string) []metastore.Grant {
 }
 
 func TestRevocationEndsLongPolls(t *testing.T) {
-	overBothTransports(t, func(t *testing.T, o settings) {
+	overEachTransport(t, func(t *testing.T, o settings) {
 		may := grant("consume", "t")
 		s := newSecured(t, o, map[string][]metastore.Grant{"a": may, "b": may, "c": may})
 		require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"t"}`).status)
@@ -268,7 +269,7 @@ func TestOtherTenantsNamesAreHidden(t *testing.T) {
 }
 
 func TestBrowsers(t *testing.T) {
-	overBothTransports(t, func(t *testing.T, o settings) {
+	overEachTransport(t, func(t *testing.T, o settings) {
 		o.AllowedHosts = []string{"*.Corp.example"}
 		s := newServed(t, o)
 		s.topic(`"name":"t"`)

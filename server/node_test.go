@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -22,6 +24,8 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/certs"
+	"narad/internal/testutil/testcluster"
 	"narad/server/internal/plainhttp"
 )
 
@@ -183,7 +187,49 @@ func newServed(t testing.TB, o settings) *served {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
+	if o.TLS != nil {
+		return serveOn(t, o, ln, dialTLS)
+	}
 	return serveOn(t, o, ln, net.Dial)
+}
+
+var authority = sync.OnceValue(testcluster.NewAuthority)
+
+// withTLS makes newServed serve HTTPS. Its connections hide that from the test.
+func withTLS(t testing.TB, o settings) settings {
+	dir := t.TempDir()
+	require.NoError(t, authority().Write(dir, authority().Issue(time.Now().Add(time.Hour))))
+	files, err := certs.LoadValid(certs.Files{Cert: dir + "/tls.crt", Key: dir + "/tls.key"})
+	require.NoError(t, err)
+	o.TLS = files
+	return o
+}
+
+func dialTLS(network, addr string) (net.Conn, error) {
+	c, err := net.Dial(network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return tls.Client(c, authority().ClientConfig()), nil
+}
+
+// tcpOf returns the connection under any TLS.
+func tcpOf(c net.Conn) *net.TCPConn {
+	if secure, ok := c.(*tls.Conn); ok {
+		c = secure.NetConn()
+	}
+	return c.(*net.TCPConn)
+}
+
+// withAndWithoutTLS runs a test twice.
+func withAndWithoutTLS(t *testing.T, o settings, test func(t *testing.T, s *served)) {
+	t.Run("http", func(t *testing.T) { test(t, newServed(t, o)) })
+	t.Run("https", func(t *testing.T) { test(t, newServed(t, withTLS(t, o))) })
+}
+
+// transports returns the settings for each way in which a request can be served.
+func transports(t *testing.T) map[string]settings {
+	return map[string]settings{"plainhttp": {}, "nethttp": {NoDirect: true}, "tls": withTLS(t, settings{})}
 }
 
 // inVirtualTime runs a test of timeouts, which a busy machine would trigger by itself on the real

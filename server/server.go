@@ -26,7 +26,7 @@ type Options struct {
 	MaxConsumeWait time.Duration
 	// NodeID and NodeAddr appear in the member list. NodeID defaults to "narad".
 	NodeID, NodeAddr string
-	// TLS, if set, makes [Server.Serve] serve HTTPS only, and without the event loop.
+	// TLS, if set, makes [Server.Serve] serve HTTPS only.
 	TLS *certs.Reloader
 	// MaxHeaderBytes limits the request line and headers. Default 64 KiB.
 	MaxHeaderBytes int

@@ -12,6 +12,7 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
+	"narad/internal/certs"
 	"narad/internal/metastore"
 	"narad/server/broker"
 	"narad/server/broker/auth"
@@ -38,6 +39,7 @@ type settings struct {
 	HeaderTimeout, ReadTimeout, WriteTimeout, IdleTimeout time.Duration
 	AllowedHosts, MetricsUsers                            []string
 	NoDirect                                              bool
+	TLS                                                   *certs.Reloader // see withTLS
 	Cluster                                               Cluster
 	Metrics                                               http.Handler
 	StatusPage                                            StatusPage
@@ -53,7 +55,7 @@ func newServer(q broker.Queue, o settings) *Server {
 	return New(b, Options{
 		MaxConsumeWait: o.MaxConsumeWait, Grace: o.Grace, HeaderTimeout: o.HeaderTimeout,
 		ReadTimeout: o.ReadTimeout, WriteTimeout: o.WriteTimeout, IdleTimeout: o.IdleTimeout,
-		AllowedHosts: o.AllowedHosts, MetricsUsers: o.MetricsUsers, NoDirect: o.NoDirect,
+		AllowedHosts: o.AllowedHosts, MetricsUsers: o.MetricsUsers, NoDirect: o.NoDirect, TLS: o.TLS,
 		Cluster: o.Cluster, Metrics: o.Metrics, StatusPage: o.StatusPage,
 	})
 }

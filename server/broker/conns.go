@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/netip"
@@ -246,6 +247,11 @@ func (c *Conn) SetReadDeadline(at time.Time) error {
 		err = c.Conn.SetReadDeadline(longAgo)
 	}
 	return err
+}
+
+// SetDeadline goes through SetReadDeadline, for the same reason.
+func (c *Conn) SetDeadline(at time.Time) error {
+	return errors.Join(c.SetReadDeadline(at), c.SetWriteDeadline(at))
 }
 
 // Write gives the client of an evicted connection only a short time to read.

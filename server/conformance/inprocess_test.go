@@ -9,12 +9,15 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/bcrypt"
 
 	"narad/cluster/node"
+	"narad/internal/certs"
 	"narad/internal/metastore"
+	"narad/internal/testutil/testcluster"
 	"narad/internal/testutil/testsize"
 	"narad/server"
 	"narad/server/broker"
@@ -22,9 +25,11 @@ import (
 )
 
 // serve runs a server in this process, with security off.
-func serve(t *testing.T, o broker.Options) string { return serveNode(t, o, false) }
+func serve(t *testing.T, o broker.Options) string {
+	return "http://" + serveNode(t, o, server.Options{}, false)
+}
 
-func serveNode(t *testing.T, o broker.Options, secured bool) string {
+func serveNode(t *testing.T, o broker.Options, front server.Options, secured bool) string {
 	t.Helper()
 	e, err := node.Open(t.TempDir(), node.Options{})
 	require.NoError(t, err)
@@ -41,14 +46,14 @@ func serveNode(t *testing.T, o broker.Options, secured bool) string {
 		o.Users = a
 	}
 	o.Children = e.Fanout
-	s := server.New(broker.New(e, o), server.Options{})
+	s := server.New(broker.New(e, o), front)
 	go func() { done <- s.Serve(ctx, ln) }()
 	t.Cleanup(func() {
 		cancel()
 		require.NoError(t, <-done)
 		require.NoError(t, e.Close())
 	})
-	return "http://" + ln.Addr().String()
+	return ln.Addr().String()
 }
 
 func TestInProcess(t *testing.T) {
@@ -58,8 +63,20 @@ func TestInProcess(t *testing.T) {
 // The children-rights case checks Q-85.
 func TestInProcessSecured(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
-	url := serveNode(t, broker.Options{}, true)
+	url := "http://" + serveNode(t, broker.Options{}, server.Options{}, true)
 	require.NotZero(t, runAll(t, Target{URL: url, User: auth.RootName, Password: adminPassword, Features: []string{"secured"}, Client: described(t)}))
+}
+
+func TestInProcessOverTLS(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
+	ca, dir := testcluster.NewAuthority(), t.TempDir()
+	require.NoError(t, ca.Write(dir, ca.Issue(time.Now().Add(time.Hour))))
+	files, err := certs.LoadValid(certs.Files{Cert: dir + "/tls.crt", Key: dir + "/tls.key"})
+	require.NoError(t, err)
+	client := described(t)
+	client.Transport.(*validator).TLSClientConfig = ca.ClientConfig()
+	url := "https://" + serveNode(t, broker.Options{}, server.Options{TLS: files}, false)
+	require.NotZero(t, runAll(t, Target{URL: url, Features: []string{"open"}, Client: client}))
 }
 
 func TestInProcessSmallCaps(t *testing.T) {

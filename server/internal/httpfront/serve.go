@@ -22,8 +22,7 @@ import (
 
 // Options configures a listener. Zero fields take their defaults.
 type Options struct {
-	// TLS, if set, makes the listener serve HTTPS only. A handshake may take HeaderTimeout. Loops
-	// is then ignored, because a loop cannot tell what crypto/tls has buffered.
+	// TLS, if set, makes the listener serve HTTPS only. A handshake may take HeaderTimeout.
 	TLS *certs.Reloader
 	// TrustedProxies are the peers whose X-Forwarded-For header gives the client's address.
 	TrustedProxies []netip.Prefix
@@ -89,7 +88,6 @@ func newFront(b *broker.Broker, ln net.Listener, h http.Handler, o Options) *pla
 	}
 	wrap := b.Limit
 	if o.TLS != nil {
-		o.Loops = 0
 		wrap = func(ln net.Listener) net.Listener {
 			return ListenTLS(b.Limit(ln), o.TLS, o.HeaderTimeout, b.Logger())
 		}

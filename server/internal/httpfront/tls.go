@@ -12,6 +12,7 @@ import (
 	"narad/internal/certs"
 	"narad/server/broker"
 	"narad/server/internal/admit"
+	"narad/server/internal/plainhttp"
 )
 
 // ListenTLS returns a listener whose connections speak TLS 1.2 or later, with the certificate that
@@ -59,10 +60,18 @@ type rawConn struct {
 	slot *admit.Claim // only the handshake sets it
 }
 
+// NetConn lets a loop find its socket.
+func (c *rawConn) NetConn() net.Conn { return c.Conn }
+
 func (c *rawConn) takeSlot() (err error) {
 	// There is no broker yet while a node starts.
-	if limited, ok := c.Conn.(*broker.Conn); ok && c.slot == nil {
-		c.slot, err = limited.TakeHandshake()
+	limited, ok := c.Conn.(*broker.Conn)
+	if !ok || c.slot != nil {
+		return nil
+	}
+	// When many clients connect at once, those that have given up must not delay the rest.
+	if c.slot, err = limited.TakeHandshake(); err == nil && plainhttp.PeerOf(limited.Conn).HungUp {
+		return io.EOF
 	}
 	return err
 }
@@ -91,14 +100,14 @@ func (c *rawConn) closeWrite() error {
 	return nil
 }
 
-// tlsConn is a connection as net/http sees it.
+// tlsConn is a connection as net/http and the loops see it.
 type tlsConn struct {
 	*tls.Conn
 	raw      *rawConn
 	listener *tlsListener
 }
 
-// ConnectionState runs the handshake. net/http calls it once, on the connection's goroutine, before
+// ConnectionState runs the handshake. Both call it once, on the connection's goroutine, before
 // the first Read. That Read returns the handshake's error, if any.
 func (c *tlsConn) ConnectionState() tls.ConnectionState {
 	// Setting a deadline fails only on a closed connection.

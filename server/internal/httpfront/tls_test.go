@@ -2,6 +2,7 @@ package httpfront
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"io"
@@ -54,8 +55,8 @@ func serveTLS(t *testing.T, limits broker.Options, headerTimeout time.Duration) 
 	s.stop = stop
 	go func() {
 		defer close(s.stopped)
-		// Loops must be ignored.
 		o := Options{TLS: files, Loops: 1, HeaderTimeout: headerTimeout, ReadTimeout: time.Hour, Grace: time.Hour}
+		o.IsPlain = func(_, path string) bool { return path != "/other" }
 		if err := Serve(ctx, s.broker, ln, s, o); err != nil {
 			t.Error(err)
 		}
@@ -183,17 +184,62 @@ func TestHandshakesWaitForASlot(t *testing.T) {
 
 // TLS-05
 func TestDisconnectUnderTLS(t *testing.T) {
-	for _, withAlert := range []bool{true, false} {
+	for _, leave := range []func(*tls.Conn) error{
+		(*tls.Conn).Close,
+		(*tls.Conn).CloseWrite, // only the alert, as from a client that waits for the server's
+		func(c *tls.Conn) error { return c.NetConn().Close() },
+	} {
 		s := serveTLS(t, broker.Options{}, time.Hour)
 		c := s.get("/poll")
 		s.await(s.polling)
-		if withAlert {
-			c.Close()
-		} else {
-			c.NetConn().Close()
-		}
+		require.NoError(t, leave(c))
 		s.await(s.left)
 	}
+}
+
+// heldConn keeps what is written to it once it has a buffer.
+type heldConn struct {
+	net.Conn
+	held *bytes.Buffer
+}
+
+func (c *heldConn) Write(p []byte) (int, error) {
+	if c.held != nil {
+		return c.held.Write(p)
+	}
+	return c.Conn.Write(p)
+}
+
+// Pipelined records arrive in two parts, split at every byte. Each request is served as soon as it
+// is complete, even if no further event announces it.
+func TestRecordsSplitAnywhere(t *testing.T) {
+	s := serveTLS(t, broker.Options{}, time.Hour)
+	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
+		s.config.MaxVersion = version
+		raw := &heldConn{Conn: s.dial()}
+		c := tls.Client(raw, s.config)
+		require.NoError(t, c.Handshake())
+		raw.held = new(bytes.Buffer)
+		from := bufio.NewReader(c)
+		const requests = 3
+		for split, total := 0, 1; split < total; split++ {
+			for range requests {
+				io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+			}
+			total = raw.held.Len()
+			served := 0
+			for _, part := range []int{split, total} {
+				_, err := raw.Conn.Write(raw.held.Next(part))
+				require.NoError(t, err)
+				for ; served < part*requests/total; served++ {
+					resp, err := http.ReadResponse(from, nil)
+					require.NoError(t, err)
+					require.Equal(t, http.StatusOK, resp.StatusCode)
+				}
+			}
+		}
+	}
+	require.Equal(t, http.StatusOK, s.status(s.get("/other")), "net/http knows of the TLS")
 }
 
 // TLS-05

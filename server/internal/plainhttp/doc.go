@@ -39,4 +39,5 @@
 // # Reading order
 //
 // conn.go has the life of a request, loop.go the rounds, and socket.go the net.Conn between them.
+// secure.go adds TLS.
 package plainhttp

@@ -52,7 +52,7 @@ func (l *listener) Close() error {
 // socketOf returns the socket under c, or nil.
 func socketOf(c net.Conn) *socket {
 	if wrapper, ok := c.(interface{ NetConn() net.Conn }); ok {
-		c = wrapper.NetConn()
+		return socketOf(wrapper.NetConn())
 	}
 	s, _ := c.(*socket)
 	return s

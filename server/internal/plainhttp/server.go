@@ -22,7 +22,7 @@ type Options struct {
 	// be called concurrently.
 	Commit func([]Deferred)
 	// Wrap, if set, returns the listener to accept from. If it wraps the connections too, they must
-	// have a method NetConn that returns the original, like a tls.Conn.
+	// have a method NetConn that returns the original, like a tls.Conn. For TLS, see handshaker.
 	Wrap   func(net.Listener) net.Listener
 	Logger *slog.Logger
 }
@@ -62,8 +62,11 @@ func New(web *http.Server, ln net.Listener, o Options) *Server {
 	// ConnContext must see the connections that ln returned, not the handover's wrappers.
 	if given := web.ConnContext; given != nil {
 		web.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
-			if r, ok := c.(*replayed); ok {
+			switch r := c.(type) {
+			case *replayed:
 				c = r.Conn
+			case replayedSecure:
+				c = r.secure.Conn
 			}
 			return given(ctx, c)
 		}
@@ -136,7 +139,12 @@ func (s *Server) begin(from net.Conn) {
 	if s.stopping.Load() { // stop may have missed this connection
 		c.closeIdle()
 	}
-	if !under.park(c) {
+	if h, ok := from.(handshaker); ok {
+		go c.handshakeAndServe(h)
+		return
+	}
+	c.expectFirstRequest()
+	if !c.park() {
 		go c.serve(nil)
 	}
 }

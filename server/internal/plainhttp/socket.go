@@ -20,13 +20,14 @@ type socket struct {
 
 	reading, writing sync.Mutex // held throughout Read and Write
 
-	mu      sync.Mutex // guards the fields below
-	in, out direction
-	parked  *conn  // served when in is no longer blocked
-	onEOF   func() // see watch
-	hungUp  bool   // the peer may have closed its side
-	closed  bool
-	calls   int // system calls in progress, during which fd must not be closed and reused
+	mu       sync.Mutex // guards the fields below
+	in, out  direction
+	parked   *conn  // served when in is no longer blocked
+	watcher  func() // see watch
+	anyInput bool   // see watchInput
+	hungUp   bool   // the peer may have closed its side
+	closed   bool
+	calls    int // system calls in progress, during which fd must not be closed and reused
 }
 
 // direction is the state of a socket's reads or of its writes.
@@ -37,6 +38,7 @@ type direction struct {
 	// unsure means that ready was set by a call that may have exhausted the socket, rather than by
 	// an event.
 	unsure bool
+	noWait bool // see setNoWait
 
 	deadline time.Time
 	waiting  bool // a goroutine is blocked on wake
@@ -59,7 +61,7 @@ func (s *socket) notify(e event) (c *conn, woke bool) {
 	}
 	s.out.ready = s.out.ready || e.writable
 	s.hungUp = s.hungUp || e.hungUp
-	s.checkEOFLocked()
+	s.checkWatchLocked()
 	s.wakeLocked(&s.out)
 	woke = s.in.waiting && e.readable
 	return s.wakeLocked(&s.in), woke
@@ -70,7 +72,9 @@ func (s *socket) errLocked(d *direction) error {
 	switch {
 	case s.closed:
 		return net.ErrClosed
-	case !d.deadline.IsZero() && time.Until(d.deadline) <= 0:
+	case d.noWait && !d.ready:
+		return os.ErrDeadlineExceeded
+	case !d.noWait && !d.deadline.IsZero() && time.Until(d.deadline) <= 0:
 		return os.ErrDeadlineExceeded
 	}
 	return nil
@@ -151,20 +155,35 @@ func (s *socket) park(c *conn) bool {
 func (s *socket) watch(fn func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.onEOF = fn
-	s.checkEOFLocked()
+	s.watcher, s.anyInput = fn, false
+	s.checkWatchLocked()
 }
 
-// checkEOFLocked calls the function given to watch, at most once, if its condition holds.
-func (s *socket) checkEOFLocked() {
-	if s.onEOF == nil {
+// watchInput is like watch, but also calls fn if there may be something to read.
+func (s *socket) watchInput(fn func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.watcher, s.anyInput = fn, true
+	s.checkWatchLocked()
+}
+
+// checkWatchLocked calls the function given to watch, at most once, if its condition holds.
+func (s *socket) checkWatchLocked() {
+	if s.watcher == nil {
 		return
 	}
 	// Peeking is a system call, so it waits until an event has reported a hang-up.
-	if s.closed || (s.hungUp && s.atEOFLocked()) {
-		s.onEOF()
-		s.onEOF = nil
+	if s.closed || (s.anyInput && s.in.ready) || (s.hungUp && s.atEOFLocked()) {
+		s.watcher()
+		s.watcher = nil
 	}
+}
+
+// setNoWait makes Read time out exactly if it would have to wait, whatever its deadline.
+func (s *socket) setNoWait(on bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.in.noWait = on
 }
 
 // atEOFLocked reports whether the next read would return EOF or an error.
@@ -280,7 +299,7 @@ func (s *socket) Close() error {
 		return s.opError("close", net.ErrClosed)
 	}
 	s.closed = true
-	s.checkEOFLocked()
+	s.checkWatchLocked()
 	for _, d := range []*direction{&s.in, &s.out} {
 		s.recheckLocked(d)
 		if d.timer != nil {
