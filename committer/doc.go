@@ -19,7 +19,7 @@
 //     and then survives a power loss. This is called a writeout. Writeouts are staggered: each runs
 //     on the tick that the partition's hash selects, or once its oldest write has waited D.
 //   - At most every 30 s, starting 30 s after the prime, the frontier is copied to consumer.offset
-//     for operators and older releases.
+//     for operators and older releases. That yields to the writeouts.
 //
 // consumer.offset is not synced while its partition is busy. It is synced after 30 s without a
 // change, and by Close.

@@ -8,7 +8,7 @@ import (
 	"narad/env/vfs"
 )
 
-// offsetFileStep brings a quiet partition's consumer.offset up to date.
+// offsetFileStep brings a partition's consumer.offset up to date.
 func (c *Committer) offsetFileStep(p *consumerFile) {
 	c.withFile(p, func(p *consumerFile) {
 		if p.offsetFileBehind() {

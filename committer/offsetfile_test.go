@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env"
 	"narad/sim/disk"
 )
 
@@ -220,4 +221,36 @@ func TestOffsetFileWaitsForAWriteout(t *testing.T) {
 	r.ack(k, 1)
 	r.ticks(40 * seconds)
 	require.Empty(t, all[OffsetFileWritten](r))
+}
+
+// INV-09: on a network volume, creating the files of hundreds of busy partitions takes several
+// intervals. Their acks must not wait for that.
+func TestOffsetFilesYieldToWriteouts(t *testing.T) {
+	const partitions = 300
+	r := newRig(t, partitions, func(o *Options) { o.MaxOpen = partitions })
+	var next int64
+	round := func() {
+		for i := range partitions {
+			r.ack(part0(i), next)
+		}
+		next++
+		start := r.still.now
+		r.c.tick()
+		r.still.now = r.c.schedule.next(start, r.still.now)
+	}
+	round()
+	earlier := len(all[WrittenOut](r))
+	r.still.now = r.still.now.Add(OffsetFileEvery)
+	r.delay = map[disk.OpKind]time.Duration{disk.OpSync: time.Millisecond, disk.OpSyncDir: 6 * time.Millisecond}
+	for range 150 {
+		round()
+	}
+	require.Len(t, all[OffsetFileWritten](r), partitions)
+	synced := map[Key]env.Instant{}
+	for _, w := range all[WrittenOut](r)[earlier:] {
+		if last, ok := synced[w.Key]; ok {
+			require.LessOrEqual(t, w.End.Sub(last), 1100*time.Millisecond)
+		}
+		synced[w.Key] = w.End
+	}
 }
