@@ -24,6 +24,12 @@ const (
 	// twice the destination's commit latency, up to maxLinger.
 	lingerRecords = 64
 
+	// Keeping up: fewer than keptUpSlots commits are running, and fewer than keptUpQueued records
+	// are queued in total. A lone record for an awaited destination then starts at once. Its
+	// partition is one of many quiet ones, so no other record would join it.
+	keptUpSlots  = commitSlots / 2
+	keptUpQueued = 32
+
 	// Busy: at least busyQueued records are queued in total, and the last busyCommits commits began
 	// within busyWindow. The oldest record of each awaited destination then lingers for busyLinger.
 	// A single client that produces, consumes and acks one message at a time starts just as many
@@ -83,6 +89,8 @@ func (p *pacing) dueAt(g gathered, queued int, now env.Instant) env.Instant {
 	case !g.awaited:
 		return p.quietDueAt(g, now)
 	case g.records >= lingerRecords:
+		return always
+	case g.records == 1 && p.running < keptUpSlots && queued < keptUpQueued:
 		return always
 	case p.isBusy(queued, now):
 		return g.oldest.Add(busyLinger)

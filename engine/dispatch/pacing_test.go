@@ -15,7 +15,7 @@ func TestPacing(t *testing.T) {
 	// Arrival time of the oldest record. It is also the current time, unless a case overrides it.
 	const came = env.Instant(time.Second)
 	ms := func(n int) env.Instant { return came.Add(time.Duration(n) * time.Millisecond) }
-	awaited := gathered{awaited: true, records: 1, oldest: came, latency: 10 * time.Millisecond}
+	awaited := gathered{awaited: true, records: 2, oldest: came, latency: 10 * time.Millisecond}
 	quiet := gathered{records: 1, oldest: came, latency: 10 * time.Millisecond}
 	with := func(g gathered, records int) gathered { g.records = records; return g }
 	slow, unknown, large, full := awaited, awaited, quiet, quiet
@@ -40,6 +40,9 @@ func TestPacing(t *testing.T) {
 		"awaited, nearly enough":           {pacing{running: 1}, with(awaited, 63), 0, came, ms(20)},
 		"awaited, enough":                  {pacing{running: 1}, with(awaited, 64), 0, came, always},
 		"busy":                             {busy, awaited, 8, came, ms(15)},
+		"alone, the disk keeps up":         {pacing{running: 7}, with(awaited, 1), 31, came, always},
+		"alone, many commits run":          {pacing{running: 8}, with(awaited, 1), 1, came, ms(20)},
+		"alone, many records wait":         {busy, with(awaited, 1), 32, came, ms(15)},
 		"busy, enough":                     {busy, with(awaited, 64), 8, came, always},
 		"a client sends one after another": {busy, awaited, 7, came, always},
 		"busy a while ago":                 {busy, awaited, 8, ms(10), always},
