@@ -9,7 +9,7 @@
 // the token on a notification, which wakes one consumer to claim the message.
 //
 // In a tracked topic, or if the consume asks to be fair, an owner that has waited longer is served
-// before all that (fair.go).
+// before all that (fair.go). Fair consumes of an idle topic leave out the probes (idle.go).
 //
 // Replays, and consumes pinned to a partition, are simply forwarded to the owner.
 //

@@ -36,8 +36,11 @@ func (k *keeper) renew(l *topicWaiters, t *token, now env.Instant, out *frames) 
 		step = Refreshed
 	}
 	ttl := max(l.until.Sub(now), 0) + ShareWindow
+	if l.idle {
+		ttl = max(ttl, idleTTL)
+	}
 	t.registered = true
-	t.sent = now
+	t.sent, t.refreshAt = now, now.Add(Refresh)
 	t.until = now.Add(ttl)
 	if k.calls.Refuses(t.owner, featureTokens) {
 		t.unsupported = true

@@ -19,6 +19,7 @@ type topicWaiters struct {
 	route   *route
 	tokens  []*token // one per owner in route
 	marked  bool     // scheduled for the keeper's next round
+	idle    bool     // see idle.go
 	audit   invariant.Audit
 
 	probed env.Instant   // when a waiter last probed the owners
@@ -29,6 +30,7 @@ type topicWaiters struct {
 type waiter struct {
 	local    *private.ConsumeRequest
 	deadline env.Instant
+	idle     bool // it relies on the tokens of an idle topic
 
 	// keeper.mu guards the rest.
 	parent *topicWaiters
@@ -58,6 +60,7 @@ type token struct {
 	owner      string
 	registered bool // as far as this node knows
 	sent       env.Instant
+	refreshAt  env.Instant
 	until      env.Instant // when its TTL expires
 
 	notBefore   env.Instant   // earliest retry after a failure
@@ -68,7 +71,7 @@ type token struct {
 // due returns when the token must next be registered.
 func (t *token) due() env.Instant {
 	if t.registered {
-		return t.sent.Add(Refresh)
+		return t.refreshAt
 	}
 	return t.notBefore
 }

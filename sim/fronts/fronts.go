@@ -23,6 +23,7 @@ import (
 	"net/url"
 	"reflect"
 	"slices"
+	"time"
 
 	"narad/cluster"
 	"narad/engine"
@@ -81,6 +82,15 @@ func (c *Clients) Serve(e *env.Env, n *cluster.Node) *Queue {
 	q.native = server.New(q.broker, server.Options{MaxConsumeWait: engine.MaxWait})
 	q.sqs = sqs.New(q.broker, sqs.Options{})
 	return q
+}
+
+// Drain gives the requests in progress a second to finish. A server, too, closes its node only
+// after them, so that it can confirm the leases that it has sent.
+func (q *Queue) Drain() {
+	e := q.broker.Env()
+	for until := e.Now().Add(time.Second); len(q.calls) > 0 && e.Now() < until; {
+		e.Sleep(10 * time.Millisecond)
+	}
 }
 
 // call is one request. It is also the [http.ResponseWriter].

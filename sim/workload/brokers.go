@@ -100,6 +100,9 @@ func (b *brokers) stop(s *server) {
 	n, proc := s.node, s.m.Process()
 	s.node, s.host.engine, s.host.stopping = nil, nil, true
 	proc.Call("stop", env.Forever, func() {
+		if q := b.served[n.Engine]; q != nil {
+			q.Drain()
+		}
 		if err := n.Close(); err != nil {
 			b.fail("INV-10", "%s failed to stop: %v", s.m.Name(), err)
 		}

@@ -346,8 +346,12 @@ func (s *steadyRun) requireFault(asked env.Instant, what string, err error) {
 // consumeLoop always has a long poll open at one node. Other tasks handle the messages.
 func (s *steadyRun) consumeLoop(topic string, partition int32) {
 	at := pick(s.w, s.servers...)
+	likeWork := s.quorum != nil && partition == engine.AnyPartition && s.w.Chance(1, 2)
 	for !s.stopping {
 		req := &private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: longPoll}
+		if likeWork {
+			at, req.Wait, req.Fair = pick(s.w, s.servers...), time.Second, true
+		}
 		got, err := s.consumeAt(at, req, pick(s.w, 40, 10))
 		if err != nil && !errors.Is(err, engine.ErrEmpty) {
 			s.requireFault(s.e.Now(), "consume", err)
