@@ -239,6 +239,7 @@ func TestOffsetFilesYieldToWriteouts(t *testing.T) {
 		r.still.now = r.c.schedule.next(start, r.still.now)
 	}
 	round()
+	r.ticks(10)
 	earlier := len(all[WrittenOut](r))
 	r.still.now = r.still.now.Add(OffsetFileEvery)
 	r.delay = map[disk.OpKind]time.Duration{disk.OpSync: time.Millisecond, disk.OpSyncDir: 6 * time.Millisecond}
