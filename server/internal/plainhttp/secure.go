@@ -57,6 +57,7 @@ func (c *conn) handshakeAndServe(h handshaker) {
 // watchSecureLocked cancels the request if the client has ended the stream, and otherwise looks
 // again when more arrives. Like net/http, it gives up at a pipelined request.
 func (c *conn) watchSecureLocked() {
+	c.SetWriteDeadline(c.began.Add(c.server.web.WriteTimeout)) // TLS answers a key update at once
 	switch waits, ended := c.secure.peek(); {
 	case ended:
 		c.cancel()

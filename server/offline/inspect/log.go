@@ -32,11 +32,12 @@ type logScan struct {
 	deep  bool   // verify and decode each frame, not just its header
 	stamp *int64 // latest commit time seen, across all segments
 
-	at     int64 // position of the next frame
-	lastAt int64 // position of the last accepted frame
-	next   int64 // offset that the next frame must start with
-	budget int64 // what is left of searchBudget
-	gaveUp bool  // the exhausted budget has been reported
+	dataEnd int64 // where the padding began when the scan did
+	at      int64 // position of the next frame
+	lastAt  int64 // position of the last accepted frame
+	next    int64 // offset that the next frame must start with
+	budget  int64 // what is left of searchBudget
+	gaveUp  bool  // the exhausted budget has been reported
 }
 
 // run reads the file and reports its findings.
@@ -44,6 +45,7 @@ func (l *logScan) run() {
 	l.seg.Sealed = l.limit != math.MaxInt64
 	l.next = l.seg.Base
 	l.budget = searchBudget + l.s.size
+	l.findPadding()
 	if err := l.scan(); err != nil {
 		l.x.unread(l.n, err)
 	}
@@ -250,8 +252,8 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 			return false, err
 		}
 	}
-	if padding, err := l.isPadding(l.at); padding || err != nil {
-		return false, err
+	if l.at >= l.dataEnd {
+		return false, nil
 	}
 	to, base, err := l.search()
 	if err != nil {
@@ -301,14 +303,16 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 	return false, nil
 }
 
-// isPadding reports whether this is the newest segment, and has only zeros from a position on. If
-// they have replaced committed frames, the bounds show it.
-func (l *logScan) isPadding(at int64) (bool, error) {
+// findPadding notes where only zeros follow in the newest segment. It looks once, before the scan,
+// because a running server overwrites them. If they replace committed frames, the bounds show it.
+func (l *logScan) findPadding() {
+	l.dataEnd = l.s.size
 	if l.seg.Sealed {
-		return false, nil
+		return
 	}
-	end, err := segment.DataEnd(l.s.file, at, l.s.size)
-	return end == at, err
+	if end, err := segment.DataEnd(l.s.file, 0, l.s.size); err == nil { // or the scan reports it
+		l.dataEnd, l.s.window = end, l.s.window[:0]
+	}
 }
 
 // checkMisplaced reports the frame at the current position if it is intact, and so only has the
@@ -376,8 +380,8 @@ func (l *logScan) search() (at, base int64, err error) {
 	h, cause := record.ParseFrameHeader(b)
 	if cause == nil && h.Codec == record.CodecNone && h.Base == l.next {
 		end := l.at + h.Size()
-		if last, err := l.isPadding(end); last || end == l.s.size || err != nil {
-			return -1, 0, err
+		if end == l.s.size || (end >= l.dataEnd && !l.seg.Sealed) {
+			return -1, 0, nil
 		}
 		if base, ok, err := l.candidate(end); ok || err != nil {
 			return end, base, err

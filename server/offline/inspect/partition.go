@@ -36,7 +36,7 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 		tracked                *ledger.State // nil without a usable journal
 		bounds                 *segment.StoredBounds
 		indexes                []*segment.Index
-		at                     int // index in bases of the next segment
+		logs                   []*Node
 	)
 	hadJournal := x.endOf(o).Ledger
 	stamp := int64(math.MinInt64)
@@ -49,8 +49,7 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 		case e.Dir:
 			x.orphan(d, c)
 		case c.Kind == KindLog:
-			x.partitionLog(d, c, bases, at, &stamp, p)
-			at++
+			logs = append(logs, c)
 		case c.Kind == KindIndex:
 			index := x.indexFile(d, c)
 			x.checkSuccessor(c, index, newest)
@@ -83,6 +82,10 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 		default:
 			x.orphan(d, c)
 		}
+	}
+	// The log comes last, or on a running server the other files would seem to be ahead of it.
+	for i, c := range logs {
+		x.partitionLog(d, c, bases, i, &stamp, p)
 	}
 
 	// With an unreadable file, the log's extent is unknown and the cross-checks would mislead.
