@@ -1,6 +1,7 @@
 package check
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -398,7 +399,7 @@ func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
 	case failedAt(err, "sync"):
 		n.failPart(p, model.Violate("INV-04",
 			"the log still accepts commits after a failed sync (LOG-25): %v", err))
-	case failedAt(err, "truncate"): // of the padding, before anything was written
+	case failedAt(err, "truncate") && n.onlyZerosFrom(p.logFile, tail.end): // it could not unpad
 	case p.logFile != "":
 		if info, _, err := d.Lookup(d.Root(), p.logFile); err == nil && info.Size != tail.end {
 			n.failPart(p, model.Violate("INV-04",
@@ -407,6 +408,12 @@ func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
 		}
 		n.staysCut("INV-04", "commit rolled back", p.logFile)
 	}
+}
+
+// onlyZerosFrom reports whether a file has nothing but padding from a position on.
+func (n *Node) onlyZerosFrom(path string, at int64) bool {
+	b := make([]byte, 1<<20)
+	return len(bytes.TrimRight(b[:n.peek(path, at, b)], "\x00")) == 0
 }
 
 // checkReopened checks that the engine reopens a poisoned log before using it again (LOG-25). flag

@@ -45,6 +45,7 @@ const longestHide = 40 * time.Second
 // the first.
 func durablePlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
 	spec := engine.TopicSpec{Name: "queue", Partitions: 1 + w.Choose(2), DurableLeases: true}
+	spec.MaxInFlight = engine.MaxDurableLeases // finish leases all messages at once
 	spec.DeleteAcked = w.Chance(1, 3) || profile.reclaims()
 	if profile == ReplicasProfile {
 		spec.Replicas = metastore.ReplicationFactor
