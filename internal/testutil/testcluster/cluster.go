@@ -26,7 +26,6 @@ type Config struct {
 type Cluster struct {
 	Nodes  []*Node // n1, n2, …
 	config Config
-	tls    *tls.Config // for requests; nil without HTTPS
 }
 
 // Node is one member, across restarts. The caller may change Binary and Env between runs.
@@ -39,6 +38,7 @@ type Node struct {
 	Endpoint
 
 	cluster *Cluster
+	tls     *tls.Config // for requests; nil without HTTPS
 	process atomic.Pointer[Process]
 }
 
@@ -98,7 +98,9 @@ func (c *Cluster) Close() {
 // UseHTTPS makes the nodes serve HTTPS with the files that [Authority.Write] has put in dir. It
 // must precede their start.
 func (c *Cluster) UseHTTPS(dir string, client *tls.Config) {
-	c.config.Env, c.tls = slices.Concat(c.config.Env, HTTPSEnv(dir)), client
+	for _, n := range c.Nodes {
+		n.Env, n.tls = append(n.Env, HTTPSEnv(dir)...), client
+	}
 }
 
 // StartAll starts nodes and waits until all of them are ready. It starts all before it waits for
@@ -119,7 +121,7 @@ func StartAll(nodes ...*Node) error {
 
 // URL returns the node's client URL.
 func (n *Node) URL() string {
-	if n.cluster.tls != nil {
+	if n.tls != nil {
 		return "https://" + n.API
 	}
 	return "http://" + n.API
@@ -168,7 +170,7 @@ func (n *Node) environ() []string {
 // Get returns the response body for path. Any status but 200 is an error.
 func (n *Node) Get(path string) (string, error) {
 	// Keep no connections, since nodes are killed and restarted between requests.
-	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: n.cluster.tls}
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: n.tls}
 	resp, err := (&http.Client{Timeout: Timeout, Transport: transport}).Get(n.URL() + path)
 	if err != nil {
 		return "", err
