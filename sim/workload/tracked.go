@@ -794,11 +794,8 @@ func failedForward(s *stage) {
 	dead := &stage{r, n, engine.TopicSpec{Name: "scene-dead", Partitions: 1, Tracked: true}}
 	n.createTopic(dead.spec)
 	patch := engine.TopicPatch{MaxDeliveries: new(2), DeadLetterTopic: &dead.spec.Name}
-	kill := private.Action{Op: private.OpReject}
-	if r.w.Chance(1, 2) { // few runs have both a retention and a dead-letter topic otherwise
-		patch.Retention = new(time.Hour)
-		kill = private.Action{Op: private.OpNackAfter, For: time.Hour + time.Minute}
-	}
+	patch.Retention = new(time.Hour) // few runs have both that and a dead-letter topic otherwise
+	kill := private.Action{Op: private.OpNackAfter, For: time.Hour + time.Minute}
 	n.retune(s.spec, patch)
 	s.put(0)
 	h := s.must("INV-02", 0)
