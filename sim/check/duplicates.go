@@ -117,7 +117,10 @@ func (n *Node) earlier(p *partition, k *Copy) (twins []*Copy) {
 // dropped checks that a duplicate has an original (RTY-10, RTY-11).
 func (n *Node) dropped(p *partition, offset int64) {
 	p.model.Discard(offset)
-	if p.gone {
+	if p.gone { // a consume in progress may yet lease a repeat, which this one does not suppress
+		if offset < int64(len(p.records)) && p.records[offset] != nil {
+			p.records[offset].dropped = true
+		}
 		return
 	}
 	n.checked[duplicateCheck]++

@@ -374,7 +374,7 @@ func (r *restoreRun) recover() {
 	if chosen.state.Sequence() < r.since {
 		return
 	}
-	if !together && r.undoesReplicatedPurge(chosen.state) {
+	if all := together && len(backup) == len(r.nodes); !all && r.undoesReplicatedPurge(chosen.state) {
 		return // it can take a salvage; see "Known gaps" in docs/internals/bugs.md
 	}
 	from[chosen.node] = chosen
