@@ -105,7 +105,7 @@ func (j *job) needsRenewal() bool {
 // awaitRenewal renews the lease, unless that is under way, and waits for the result. The jobs of a
 // batch start together, so the first renews them all.
 func (j *job) awaitRenewal() {
-	if j.pendingRenewal() == nil {
+	if j.pendingRenewal() == nil && j.needsRenewal() { // it may just have been renewed
 		j.batch.renew()
 	}
 	if done := j.pendingRenewal(); done != nil {
