@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -35,6 +36,30 @@ func TestRollingRestartNeedsRedispatch(t *testing.T) {
 func TestHAProxyEndsAbandonedPolls(t *testing.T) {
 	needs(t, "haproxy")
 	abandonPolls(t, (*cluster).haproxy)
+}
+
+func TestHAProxyLeavesAFrozenNode(t *testing.T) {
+	needs(t, "haproxy")
+	freezeNode(t, (*cluster).haproxy)
+}
+
+// freezeNode checks that the proxy takes a produce from a frozen node before its client gives up.
+func freezeNode(t *testing.T, proxy func(*cluster, ...string) [2]*client.Client) {
+	c := boot(t, composeNodes(t))
+	require.NoError(t, c.nodes[0].sh("narad topic add orders"))
+	clients := proxy(c)
+	require.NoError(t, c.nodes[2].Signal(syscall.SIGSTOP))
+	defer c.nodes[2].Signal(syscall.SIGCONT)
+
+	var producers sync.WaitGroup
+	for i := range 12 { // batches share no request, so each node gets some
+		producers.Go(func() {
+			batch := map[string]any{"messages": []any{map[string]any{"payload": i}}}
+			err := clients[i%2].Call(t.Context(), "POST", "/v1/topics/orders/produce/batch", nil, batch, nil)
+			assert.NoError(t, err)
+		})
+	}
+	producers.Wait()
 }
 
 // abandonPolls checks that a long poll ends when its client leaves the proxy. It would otherwise

@@ -25,6 +25,11 @@ func TestNginxEndsAbandonedPolls(t *testing.T) {
 	abandonPolls(t, (*cluster).nginx)
 }
 
+func TestNginxLeavesAFrozenNode(t *testing.T) {
+	needs(t, "nginx")
+	freezeNode(t, (*cluster).nginx)
+}
+
 // nginx.conf passes on what nginx's defaults drop or refuse.
 func TestNginxPassesMessagesOn(t *testing.T) {
 	needs(t, "nginx")
