@@ -25,6 +25,7 @@ type conn struct {
 	stream    net.Conn         // tcp, or TLS over it
 	limited   io.LimitedReader // stream, with a limit while headers are read
 	reader    *bufio.Reader    // of limited
+	handshake chan error       // gets its result; nil once that is known, and without TLS
 	dialled   time.Time
 	idleSince time.Time
 }
@@ -59,12 +60,23 @@ func newPool(u *url.URL, maxIdle int, roots *x509.CertPool) *pool {
 // a request that fails on one looks as if it may have taken effect.
 func (p *pool) get(ctx context.Context) (*conn, error) {
 	for c := p.takeNewest(); c != nil; c = p.takeNewest() {
-		if isQuiet(c.socket) {
+		switch err := p.awaitHandshake(ctx, c); {
+		case err == nil && isQuiet(c.socket):
 			return c, nil
+		case err == nil:
+			c.close()
+		case ctx.Err() != nil:
+			return nil, err
 		}
-		c.close()
 	}
-	return p.dial(ctx)
+	c, err := p.dial(ctx)
+	if err == nil {
+		err = p.awaitHandshake(ctx, c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
 }
 
 func (p *pool) takeNewest() *conn {
@@ -86,26 +98,50 @@ func (p *pool) dial(ctx context.Context) (*conn, error) {
 	}
 	c := &conn{tcp: tcp, stream: tcp, dialled: time.Now()}
 	c.socket, err = tcp.(*net.TCPConn).SyscallConn()
-	if err == nil && p.tls != nil {
-		c.stream, err = handshake(ctx, tcp, p.tls)
-	}
 	if err != nil {
 		c.close()
 		return nil, err
+	}
+	if p.tls != nil {
+		c.startHandshake(p.tls)
 	}
 	c.limited.R = c.stream
 	c.reader = bufio.NewReaderSize(&c.limited, readBufferBytes)
 	return c, nil
 }
 
-func handshake(ctx context.Context, tcp net.Conn, config *tls.Config) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
-	defer cancel()
-	secure := tls.Client(tcp, config)
-	return secure, secure.HandshakeContext(ctx)
+func (c *conn) startHandshake(config *tls.Config) {
+	secure, result := tls.Client(c.tcp, config), make(chan error, 1)
+	c.stream, c.handshake = secure, result
+	go func() {
+		ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
+		defer cancel()
+		result <- secure.HandshakeContext(ctx)
+	}()
 }
 
-// put takes back a connection whose response has been read completely.
+// awaitHandshake returns once c can carry a request. After an error the caller no longer owns c.
+//
+// If ctx ends first, the handshake is left to the next request. When a fleet connects at once, each
+// retry would otherwise join the end of the server's queue, and lengthen it.
+func (p *pool) awaitHandshake(ctx context.Context, c *conn) error {
+	if c.handshake == nil {
+		return nil
+	}
+	select {
+	case err := <-c.handshake:
+		c.handshake = nil
+		if err != nil {
+			c.close()
+		}
+		return err
+	case <-ctx.Done():
+		p.put(c)
+		return ctx.Err()
+	}
+}
+
+// put takes back a connection that is unused, or whose response has been read completely.
 func (p *pool) put(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
