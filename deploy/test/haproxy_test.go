@@ -2,6 +2,7 @@ package test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -43,7 +44,8 @@ func TestHAProxyLeavesAFrozenNode(t *testing.T) {
 	freezeNode(t, (*cluster).haproxy)
 }
 
-// freezeNode checks that the proxy takes a produce from a frozen node before its client gives up.
+// freezeNode checks that the proxy ends a produce to a frozen node before its client gives up, and
+// does not repeat it.
 func freezeNode(t *testing.T, proxy func(*cluster, ...string) [2]*client.Client) {
 	c := boot(t, composeNodes(t))
 	require.NoError(t, c.nodes[0].sh("narad topic add orders"))
@@ -52,14 +54,19 @@ func freezeNode(t *testing.T, proxy func(*cluster, ...string) [2]*client.Client)
 	defer c.nodes[2].Signal(syscall.SIGCONT)
 
 	var producers sync.WaitGroup
-	for i := range 12 { // batches share no request, so each node gets some
+	var ended atomic.Int32
+	for i := range 12 { // these share no request, so each node gets some
 		producers.Go(func() {
-			batch := map[string]any{"messages": []any{map[string]any{"payload": i}}}
-			err := clients[i%2].Call(t.Context(), "POST", "/v1/topics/orders/produce/batch", nil, batch, nil)
-			assert.NoError(t, err)
+			err := clients[i%2].Call(t.Context(), "POST", "/v1/topics/orders/produce", nil, i, nil)
+			if e, ok := errors.AsType[*client.Error](err); ok {
+				assert.Equal(t, http.StatusGatewayTimeout, e.Status, e)
+				assert.False(t, e.NotDone())
+				ended.Add(1)
+			}
 		})
 	}
 	producers.Wait()
+	require.NotZero(t, ended.Load())
 }
 
 // abandonPolls checks that a long poll ends when its client leaves the proxy. It would otherwise
