@@ -6,9 +6,11 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"io"
 	"net"
 	"net/url"
+	"os"
 	"slices"
 	"sync"
 	"syscall"
@@ -60,8 +62,9 @@ func newPool(u *url.URL, maxIdle int, roots *x509.CertPool) *pool {
 // a request that fails on one looks as if it may have taken effect.
 func (p *pool) get(ctx context.Context) (*conn, error) {
 	for c := p.takeNewest(); c != nil; c = p.takeNewest() {
+		unused := c.handshake != nil
 		switch err := p.awaitHandshake(ctx, c); {
-		case err == nil && isQuiet(c.socket):
+		case err == nil && (isQuiet(c.socket) || unused && c.hasOnlyTickets()):
 			return c, nil
 		case err == nil:
 			c.close()
@@ -79,16 +82,26 @@ func (p *pool) get(ctx context.Context) (*conn, error) {
 	return c, nil
 }
 
+// hasOnlyTickets reads the session tickets that proxies send after a handshake, and reports whether
+// nothing follows them.
+func (c *conn) hasOnlyTickets() bool {
+	_ = c.tcp.SetReadDeadline(time.Now().Add(time.Millisecond)) // if it is closed, Read fails
+	_, err := c.stream.Read(make([]byte, 1))
+	timedOut := errors.Is(err, os.ErrDeadlineExceeded)
+	return timedOut && c.tcp.SetReadDeadline(time.Time{}) == nil && isQuiet(c.socket)
+}
+
+// takeNewest prefers a connection that is not still waiting for its handshake.
 func (p *pool) takeNewest() *conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	last := len(p.idle) - 1
-	if last < 0 {
-		return nil
+	for i, c := range slices.Backward(p.idle) {
+		if c.handshake == nil || len(c.handshake) > 0 || i == 0 {
+			p.idle = slices.Delete(p.idle, i, i+1)
+			return c
+		}
 	}
-	c := p.idle[last]
-	p.idle = slices.Delete(p.idle, last, last+1)
-	return c
+	return nil
 }
 
 func (p *pool) dial(ctx context.Context) (*conn, error) {
