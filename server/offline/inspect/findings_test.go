@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -198,6 +199,34 @@ func TestRunningServerIsLeftAlone(t *testing.T) {
 		require.NoError(t, err)
 		require.False(t, r.Locked)
 		require.Equal(t, Clean, r.Outcome)
+	}
+}
+
+// overwritten is a file whose content changes after a number of reads.
+type overwritten struct {
+	plain
+	reads int
+	next  []byte
+}
+
+func (f *overwritten) ReadAt(b []byte, off int64) (int, error) {
+	if f.reads--; f.reads < 0 {
+		f.b = f.next
+	}
+	return f.plain.ReadAt(b, off)
+}
+
+func TestPaddingThatARunningServerFills(t *testing.T) {
+	m := fixture(t).without("clean")
+	m.held = true
+	before, after := make([]byte, 128<<10), make([]byte, 128<<10)
+	copy(before, m.bytes(log2))
+	copy(after, slices.Concat(m.bytes(log2), logBytes(record.CodecNone, 16, 1, 1)))
+	for reads := range 10 {
+		r, err := m.withContent(log2, &overwritten{plain{before, -1}, reads, after}).run("/", Options{})
+		require.NoError(t, err)
+		require.Equal(t, Clean, r.Outcome, "after %d reads: %+v", reads, r.Findings)
+		require.NotContains(t, strings.Join(codes(r), " "), "torn")
 	}
 }
 
