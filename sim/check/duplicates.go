@@ -119,7 +119,7 @@ func (n *Node) dropped(p *partition, offset int64) {
 	p.model.Discard(offset)
 	if p.gone { // a consume in progress may yet lease a repeat, which this one does not suppress
 		if offset < int64(len(p.records)) && p.records[offset] != nil {
-			p.records[offset].dropped = true
+			p.records[offset].dropped, p.records[offset].spare = true, true
 		}
 		return
 	}
