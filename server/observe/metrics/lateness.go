@@ -32,28 +32,27 @@ func (l *lateness) acked(at env.Instant) {
 // written records a write to the page cache, and returns the age of the oldest ack that it added.
 func (l *lateness) written(v committer.WindowWritten) (late time.Duration, ok bool) {
 	l.snapshot.Store(int64(v.SnapshotAt))
-	return takeOldest(&l.first, &l.last, v.SnapshotAt, v.End)
+	// Only the oldest and the newest ack are known, so the next oldest has to be estimated.
+	var next int64
+	if l.last.Load() > int64(v.SnapshotAt) {
+		next = int64(v.SnapshotAt) + 1
+	}
+	return takeOldest(&l.first, next, v.SnapshotAt, v.End)
 }
 
 // writtenOut records a sync, and returns the age of the oldest ack that it covered.
 func (l *lateness) writtenOut(v committer.WrittenOut) (late time.Duration, ok bool) {
-	return takeOldest(&l.unsynced, &l.last, env.Instant(l.snapshot.Load()), v.End)
+	return takeOldest(&l.unsynced, l.first.Load(), env.Instant(l.snapshot.Load()), v.End)
 }
 
 // takeOldest records that the acks until upTo are stored, and returns the age of the oldest of
-// them. It returns false if there were none.
-func takeOldest(oldest, newest *atomic.Int64, upTo, now env.Instant) (late time.Duration, ok bool) {
+// them. It returns false if there were none. next is the oldest of the others.
+func takeOldest(oldest *atomic.Int64, next int64, upTo, now env.Instant) (late time.Duration, ok bool) {
 	at := oldest.Load()
 	if at == 0 || at > int64(upTo) {
 		return 0, false
 	}
-
-	// Only the oldest and the newest ack are known, so the next oldest has to be estimated.
-	var rest int64
-	if newest.Load() > int64(upTo) {
-		rest = int64(upTo) + 1 // a lower bound on the time of the next ack
-	}
-	oldest.CompareAndSwap(at, rest)
+	oldest.CompareAndSwap(at, next)
 	return now.Sub(env.Instant(at)), true
 }
 

@@ -149,6 +149,12 @@ func TestLateness(t *testing.T) {
 	is(49)(out(80))
 	require.Equal(t, [2]time.Duration{}, waiting(90))
 	is(0)(out(95))
+
+	l.acked(100)
+	is(11)(window(110, 111))
+	l.acked(190)
+	is(100)(out(200))
+	require.Equal(t, [2]time.Duration{20, 20}, waiting(210), "190 does not date from the snapshot")
 }
 
 // A hung source affects only its own values. It is counted as an error and not polled again.
