@@ -809,7 +809,7 @@ func TestEvictionAtRandom(t *testing.T) {
 			p := r.c.schedule.files[e.Key]
 			require.True(t, p.idle(), "evicted although not durable")
 			for _, q := range r.c.schedule.files {
-				if q.handle != nil && q.idle() && q.key != r.c.current.key {
+				if q.handle != nil && q.idle() && r.c.stepOnLocked(q.key) == nil {
 					require.Greater(t, q.lastWrite, p.lastWrite, "another partition has waited longer")
 				}
 			}

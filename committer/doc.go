@@ -36,7 +36,8 @@
 //	any state, directory gone or replaced ──► abandoned: nothing is written until Forget
 //	any state, Forget                     ──► unknown
 //
-// Priming makes the file that is already on disk durable, so that later writes can rely on it.
+// Priming makes the file that is already on disk durable, so that later writes can rely on it. If a
+// tick's primes are slow, the task runs several together and waits for them.
 //
 // # Invariants
 //
@@ -124,7 +125,7 @@
 //
 // A prime opens the partition's directory, opens consumer.ahead within it, and confirms that the
 // path still resolves to that directory. It remembers both identities but keeps only the file open,
-// so the committer holds one descriptor per partition, up to [Options.MaxOpen], plus two for the
+// so the committer holds one descriptor per partition, up to [Options.MaxOpen], plus two for each
 // operation in progress. Writing consumer.offset reopens the directory.
 //
 // Each writeout checks that the paths still resolve to the primed directory and file. A window

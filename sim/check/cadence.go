@@ -17,10 +17,11 @@ import (
 
 // cadence tracks the committer during one run.
 type cadence struct {
-	run     int
-	ticks   int         // completed ticks
-	lastEnd env.Instant // end of the last prime or writeout
-	outs    map[base.Key]*pendingWriteout
+	run          int
+	ticks        int         // completed ticks
+	lastEnd      env.Instant // end of the last prime or writeout
+	lastWriteout env.Instant // the same, but without primes, which may run together
+	outs         map[base.Key]*pendingWriteout
 
 	ended      env.Instant // end of the last tick
 	tick, late warning
@@ -73,7 +74,8 @@ func (n *Node) seeCadence(v committer.Event) {
 	}
 	switch v := v.(type) {
 	case committer.Primed:
-		n.checkNoOverlap(v.Key, v.Start, v.End)
+		n.checkNoOverlap(v.Key, v.Start, c.lastWriteout)
+		c.lastEnd = max(c.lastEnd, v.End)
 		if errors.Is(v.Err, fs.ErrNotExist) && strings.Contains(v.Err.Error(), "open directory") {
 			n.fail(model.Violate("COM-45",
 				"the committer is retrying %v although its directory is gone: %v", v.Key, v.Err))
@@ -91,7 +93,9 @@ func (n *Node) seeCadence(v committer.Event) {
 			o.oldest = v.SnapshotAt
 		}
 	case committer.WrittenOut:
-		n.checkNoOverlap(v.Key, v.Start, v.End)
+		n.checkNoOverlap(v.Key, v.Start, c.lastEnd)
+		c.lastEnd = max(c.lastEnd, v.End)
+		c.lastWriteout = c.lastEnd
 		n.checkTurn(v)
 		o := c.out(v.Key)
 		o.retry = v.Err != nil
@@ -156,15 +160,14 @@ func (c *cadence) out(k base.Key) *pendingWriteout {
 	return o
 }
 
-// checkNoOverlap checks that consumer state syncs never overlap (COM-09). It checks nothing on a
-// platform where they share one flush.
-func (n *Node) checkNoOverlap(k base.Key, start, end env.Instant) {
-	if start < n.cadence.lastEnd && !n.SharedFlush {
+// checkNoOverlap checks that a writeout overlaps no other sync of consumer state (COM-09). It
+// checks nothing on a platform where they share one flush.
+func (n *Node) checkNoOverlap(k base.Key, start, previousEnd env.Instant) {
+	if start < previousEnd && !n.SharedFlush {
 		n.fail(model.Violate("COM-09",
 			"overlapping syncs: the sync for %v began at %v, but the previous one ended at %v",
-			k, time.Duration(start), time.Duration(n.cadence.lastEnd)))
+			k, time.Duration(start), time.Duration(previousEnd)))
 	}
-	n.cadence.lastEnd = max(n.cadence.lastEnd, end)
 }
 
 // ticksPerInterval returns the number of ticks in a commit interval.
