@@ -70,6 +70,8 @@ type Options struct {
 	// including the committer, must hold it from the change until the directory sync returns.
 	// Otherwise one task could replace a state file while another is rewriting it.
 	// Leave it nil if nothing else modifies these directories.
+	//
+	// Calls may be concurrent. Partitions that share a lock are primed one at a time.
 	Naming func(Key) *env.Mutex
 	// MaxOpen is the number of consumer.ahead files kept open. The default is [DefaultMaxOpen].
 	MaxOpen int

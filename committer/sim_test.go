@@ -579,7 +579,7 @@ func TestManyPrimes(t *testing.T) {
 		var c *Committer
 		acked := e.Now()
 		c, err = Start(e, Options{
-			Interval: time.Second, Root: root, MaxOpen: partitions, Path: path,
+			Interval: time.Second, Root: root, MaxOpen: 1024, Path: path,
 			Naming: func(Key) *env.Mutex { return e.NewMutex() },
 			State: func(k Key, _ []int64) (State, uint64, bool) {
 				if k.Partition%10 == 0 {
