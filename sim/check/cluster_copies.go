@@ -279,6 +279,9 @@ func (c *Nodes) overtakes(k *Copy, e *message) {
 // confirmed checks that an owner really has a record that a dispatcher considers stored (INV-03).
 func (n *Node) confirmed(at incKey, offset int64, seq uint64) {
 	n.log.sent[seq] = true
+	if n.isGone(topicKey{at.Topic, at.incarnation}) {
+		return // its copies are no longer recorded
+	}
 	copies := n.cluster.homes[at].ever[offset]
 	for _, k := range copies {
 		if k.Origin.Seq == seq && (n.source == 0 || n.source == k.Origin.Source()) {
@@ -289,9 +292,7 @@ func (n *Node) confirmed(at incKey, offset int64, seq uint64) {
 			return
 		}
 	}
-	if !n.isGone(topicKey{at.Topic, at.incarnation}) {
-		n.fail(model.Violate("INV-03",
-			"record %d was confirmed as offset %d of %s/%d, but no owner stored it there",
-			seq, offset, at.Topic, at.Partition))
-	}
+	n.fail(model.Violate("INV-03",
+		"record %d was confirmed as offset %d of %s/%d, but no owner stored it there",
+		seq, offset, at.Topic, at.Partition))
 }
