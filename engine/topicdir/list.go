@@ -77,8 +77,10 @@ func (t *Tree) listSingleNode() error {
 		return err
 	}
 	const temp = ListDir + ".tmp"
-	removeErr := vfs.RemoveAll(t.root, temp) // left by an interrupted attempt
-	if err := errors.Join(removeErr, t.root.Mkdir(temp)); err != nil {
+	if err := vfs.RemoveAll(t.root, temp); err != nil { // left by an interrupted attempt
+		return err
+	}
+	if err := t.root.Mkdir(temp); err != nil {
 		return err
 	}
 	for _, id := range slices.Sorted(maps.Keys(lists)) {
