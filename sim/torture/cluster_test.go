@@ -89,6 +89,28 @@ func TestStopEndsLeases(t *testing.T) {
 	}
 }
 
+// RTY-17: a lease from 10 s to 12 s may end a little late, but only if it has changed hands.
+func TestCarriedLeaseEnds(t *testing.T) {
+	const s = time.Second
+	passes := func(deliveryCount int, movedAt, ackedAt time.Duration) bool {
+		r, first := twoOwners(0), copyID{"t", 0, 0}
+		d := deliveryAt(first, "0:0:1", 10*s)
+		d.count = deliveryCount
+		move := Fault{Effects: EndsLeases, Partitions: r.partitions, From: movedAt, To: movedAt}
+		r.history = history{
+			visibility: 2 * s, deliveries: []delivery{d},
+			settled:  []settleOp{{first, "0:0:1", ack, 0, ackedAt, ackedAt, ok}},
+			evidence: &evidence{Evidence: Evidence{Faults: []Fault{move}}, run: r.run},
+		}
+		return len(r.history.linearize(time.Minute).illegal) == 0
+	}
+	require.True(t, passes(1, 11*s, 12*s+s/2))
+	require.False(t, passes(1, 11*s, 13*s+s/2), "too late")
+	require.False(t, passes(0, 11*s, 12*s+s/2), "a plain topic")
+	require.False(t, passes(1, 9*s, 12*s+s/2), "an earlier move")
+	require.False(t, passes(1, 12*s+s/4, 12*s+s/2), "it had expired")
+}
+
 // No fault excuses a second copy in a replicated topic, and a graceful one no undone ack.
 func TestReplicatedFaultsExplainLess(t *testing.T) {
 	const s = time.Second

@@ -95,7 +95,7 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 		d := l.delivery
 		processes[d.process] = true
 		in := h.input(model.OpReserve, d.handle, d.call, d.ret)
-		add(in, model.OK)
+		add(c.carried(l, in), model.OK)
 		for i, s := range l.settles {
 			if i > 0 && s.repeatsUnknown(l.settles[i-1]) {
 				continue
@@ -110,7 +110,7 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 				}
 				in.ExpiryHigh = in.Ret + int64(h.visibility)
 			}
-			add(in, [...]model.CopyOutput{
+			add(c.carried(l, in), [...]model.CopyOutput{
 				unknown: model.Unknown,
 				ok:      model.OK,
 				refused: model.Gone,
@@ -151,6 +151,20 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 		return cmp.Compare(a.Call, b.Call)
 	})
 	return ops
+}
+
+// carryMargin is how much later a lease may end at a new leader or owner, which converts its end
+// between two clocks and must not make it early.
+const carryMargin = time.Second
+
+// carried allows for the moves and handovers that a lease of a tracked topic outlasts (RTY-17).
+func (c *checker) carried(l *lease, in model.CopyInput) model.CopyInput {
+	during := func(f Fault) bool { return int64(f.To) >= in.Call }
+	if l.delivery.count > 0 && slices.ContainsFunc(
+		c.history.evidence.leaseEnds([]*lease{l}, time.Duration(in.ExpiryHigh)), during) {
+		in.ExpiryHigh += int64(carryMargin)
+	}
+	return in
 }
 
 // repeatsUnknown reports whether s is a retry of previous, and neither got a response. The first
