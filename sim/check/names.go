@@ -130,7 +130,11 @@ func (n *Node) checkWALClosed() {
 		return
 	}
 	file, size := n.newest(ingressPath, walSuffix, math.MaxUint64)
-	n.survives("INV-10", "engine stopped", file, 0, wholeFile)
+	if size == 0 && n.tail.file != "" && file != n.tail.file { // left by a roll that failed
+		n.survives("INV-10", "engine stopped", n.tail.file, 0, wholeFile)
+	} else {
+		n.survives("INV-10", "engine stopped", file, 0, wholeFile)
+	}
 	end, at := make([]byte, record.WALTrailerSize), max(size-record.WALTrailerSize, 0)
 	n.peek(file, at, end)
 	untrimmed := bytes.Equal(end, record.AppendWALTrailer(nil, at))

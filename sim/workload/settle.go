@@ -200,7 +200,8 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		}
 	case n.faulted && ioError(err): // the partition could not be opened
 		out = model.Unknown
-	case r.plan.ReadErrors > 0 && errors.Is(err, engine.ErrRefused) && errors.Is(err, syscall.EIO):
+	case (r.plan.ReadErrors > 0 || r.plan.LookupErrors) &&
+		errors.Is(err, engine.ErrRefused) && errors.Is(err, syscall.EIO):
 		return // likewise, and nothing has changed
 	case err != nil:
 		r.fail("API-04", "%s: settle returned %v", n.name, err)
