@@ -63,6 +63,8 @@ type walTail struct {
 	latched bool              // a WAL write or sync failed in this run (WAL-11)
 	logs    map[*partition]logTail
 	named   newName
+	// failedRoll names the last segment that could not be created. An empty file may be left.
+	failedRoll string
 }
 
 // newName is a WAL segment whose creator has yet to sync the directory.
@@ -256,6 +258,7 @@ func (n *Node) durableWAL(v wal.Event) {
 	case wal.Failed:
 		n.tail.latched = true
 	case wal.RollFailed:
+		n.tail.failedRoll = v.File
 		n.tail.latched = n.tail.latched || failedAt(v.Err, "syncdir")
 		n.tail.named = newName{} // its creator knows that it must not use a file that was left
 	case wal.BatchSynced:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"path"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -130,11 +131,11 @@ func (n *Node) checkWALClosed() {
 		return
 	}
 	file, size := n.newest(ingressPath, walSuffix, math.MaxUint64)
-	if size == 0 && n.tail.file != "" && file != n.tail.file { // left by a roll that failed
-		n.survives("INV-10", "engine stopped", n.tail.file, 0, wholeFile)
-	} else {
-		n.survives("INV-10", "engine stopped", file, 0, wholeFile)
+	if size == 0 && file != n.tail.file && path.Base(file) == n.tail.failedRoll {
+		orphan, _ := strconv.ParseUint(strings.TrimSuffix(path.Base(file), walSuffix), 10, 64)
+		file, size = n.newest(ingressPath, walSuffix, orphan-1)
 	}
+	n.survives("INV-10", "engine stopped", file, 0, wholeFile)
 	end, at := make([]byte, record.WALTrailerSize), max(size-record.WALTrailerSize, 0)
 	n.peek(file, at, end)
 	untrimmed := bytes.Equal(end, record.AppendWALTrailer(nil, at))

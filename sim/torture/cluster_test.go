@@ -104,11 +104,11 @@ func TestCarriedLeaseEnds(t *testing.T) {
 		}
 		return len(r.history.linearize(time.Minute).illegal) == 0
 	}
-	require.True(t, passes(1, 11*s, 12*s+s/2))
-	require.False(t, passes(1, 11*s, 13*s+s/2), "too late")
-	require.False(t, passes(0, 11*s, 12*s+s/2), "a plain topic")
-	require.False(t, passes(1, 9*s, 12*s+s/2), "an earlier move")
-	require.False(t, passes(1, 12*s+s/4, 12*s+s/2), "it had expired")
+	require.True(t, passes(1, 11*s, 12*s+s/4))
+	require.False(t, passes(1, 11*s, 13*s), "too late")
+	require.False(t, passes(0, 11*s, 12*s+s/4), "a plain topic")
+	require.False(t, passes(1, 9*s, 12*s+s/4), "an earlier move")
+	require.False(t, passes(1, 12*s+s/8, 12*s+s/4), "it had expired")
 }
 
 // No fault excuses a second copy in a replicated topic, and a graceful one no undone ack.

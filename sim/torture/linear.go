@@ -155,7 +155,7 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 
 // carryMargin is how much later a lease may end at a new leader or owner, which converts its end
 // between two clocks and must not make it early.
-const carryMargin = time.Second
+const carryMargin = 500 * time.Millisecond
 
 // carried allows for the moves and handovers that a lease of a tracked topic outlasts (RTY-17).
 func (c *checker) carried(l *lease, in model.CopyInput) model.CopyInput {
