@@ -26,6 +26,10 @@ var (
 	ErrLeaseLost = errors.New("lease lost")
 	// ErrOffsetGone reports that a record cannot be replayed because it was deleted or is corrupt.
 	ErrOffsetGone = errors.New("offset gone")
+	// ErrMessageGone reports that a named message has finished, or was deleted or purged.
+	ErrMessageGone = errors.New("message gone")
+	// ErrLeased reports that a named message is leased; see [ActionOptions.Force].
+	ErrLeased = errors.New("message leased")
 	// ErrTooLarge reports a message or request body that exceeds its limit.
 	ErrTooLarge = errors.New("too large")
 	// ErrTooMany reports too many concurrent requests or too many failed logins.
@@ -87,6 +91,12 @@ func (e *Error) kind() error {
 	temporary := e.Status >= http.StatusInternalServerError || e.Status == http.StatusTooManyRequests
 	if e.foreign && !temporary {
 		return ErrUnavailable
+	}
+	switch e.Code {
+	case "message_gone":
+		return ErrMessageGone
+	case "message_leased":
+		return ErrLeased
 	}
 	switch e.Status {
 	case 0:

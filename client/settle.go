@@ -75,14 +75,15 @@ func (c *Client) Reject(ctx context.Context, topic, handle string) error {
 	return c.settle(ctx, topic, handle, action{verb: VerbReject})
 }
 
-// Fail is like [Client.Nack], and says why. If this failure is the message's last, the first 256
-// bytes of cause's text become its [DeadLetter.Error]. Fail is like [Client.Reject] if cause wraps
-// [ErrReject], and like [Client.NackAfter] if it wraps the result of [RetryAfter].
+// Fail is like [Client.Nack], and says why. The text of cause becomes the message's
+// [OpenMessage.LastError] or [DeadLetter.Error]; above 256 bytes, it loses its middle. Fail is like
+// [Client.Reject] if cause wraps [ErrReject], and like [Client.NackAfter] if it wraps the result of
+// [RetryAfter].
 func (c *Client) Fail(ctx context.Context, topic, handle string, cause error) error {
 	return c.settle(ctx, topic, handle, failure(cause))
 }
 
-// maxError is the size in bytes to which the server truncates an error text.
+// maxError is the size in bytes to which the server shortens an error text.
 const maxError = 256
 
 // failure returns the action for a message that has failed because of cause, which may be nil.
@@ -90,7 +91,9 @@ func failure(cause error) action {
 	a := action{verb: VerbNack}
 	if cause != nil {
 		a.text = strings.ToValidUTF8(cause.Error(), "\uFFFD")
-		a.text = strings.ToValidUTF8(a.text[:min(len(a.text), maxError)], "") // drops a split character
+	}
+	if n := len(a.text); n > 2*maxError { // the server keeps less than this of each end
+		a.text = strings.ToValidUTF8(a.text[:maxError]+a.text[n-maxError:], "") // drops split characters
 	}
 
 	pause, paused := errors.AsType[pauseError](cause)

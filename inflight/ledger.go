@@ -47,7 +47,7 @@ type Retry struct {
 
 // Track hands the choice of offsets to l for good. l must have been created from the table's
 // current Snapshot. Leases stay valid. From now on MaxAckedAhead has no effect, Reserve ignores the
-// high watermark, and the acked-ahead set only shrinks.
+// high watermark, and only Remove adds to the acked-ahead set.
 //
 // Offsets at or above hw are forgotten, leased or not. They were reserved against the high
 // watermark of another log (LOG-19), and must not hide the records that will get them.

@@ -133,7 +133,7 @@ paths:
         - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "With a nack or a release, the pause before the next delivery. Tracked topics only."}
         - {name: keep_place, in: query, schema: {type: boolean}, description: "With a release, the message stays ahead of those that came after it."}
         - {name: dead, in: query, schema: {type: boolean}, description: "With a nack, dead-letters the message. Tracked topics only."}
-        - {name: error, in: query, allowEmptyValue: true, schema: {type: string}, description: "With a nack, what went wrong, for the dead letter. Truncated to 256 bytes. A plain topic ignores it."}
+        - {name: error, in: query, allowEmptyValue: true, schema: {type: string}, description: "With a nack, what went wrong, for the list and the dead letter. Above 256 bytes it loses its middle. A plain topic ignores it."}
         - {$ref: "#/components/parameters/client"}
       requestBody:
         content: {application/json: {schema: {$ref: "#/components/schemas/Handles"}}}
@@ -162,6 +162,100 @@ paths:
         "200":
           description: How many messages were moved and refused.
           content: {application/json: {schema: {$ref: "#/components/schemas/Redriven"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/messages:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    get:
+      operationId: listMessages
+      tags: [messages]
+      summary: List the open messages without leasing them
+      description: It needs the consume grant. A page ends after about 100 ms of searching, so go on until `next_page_token` is empty, even after an empty page. To act on a filter, send the names that it lists.
+      parameters:
+        - {name: state, in: query, schema: {type: string}, description: "One state, or several with commas."}
+        - {name: key, in: query, schema: {type: string}}
+        - {name: id, in: query, schema: {type: string}}
+        - {name: source, in: query, schema: {type: string}, description: The topic that a dead letter failed in.}
+        - {name: error, in: query, schema: {type: string}, description: "A part of the last error, or of a dead letter's."}
+        - {$ref: "#/components/parameters/partition"}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+        - {name: page_token, in: query, allowEmptyValue: true, schema: {type: string}}
+      responses:
+        "200":
+          description: Messages by partition and then by offset, each with at most 128 bytes of its payload.
+          content: {application/json: {schema: {$ref: "#/components/schemas/MessagePage"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/messages/{name}:
+    parameters:
+      - {$ref: "#/components/parameters/topic"}
+      - {name: name, in: path, required: true, schema: {type: string}, description: From the list.}
+    get:
+      operationId: showMessage
+      tags: [messages]
+      summary: Read one open message without leasing it
+      responses:
+        "200":
+          description: The message with its whole payload.
+          content: {application/json: {schema: {$ref: "#/components/schemas/OpenMessage"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/messages/delete:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: deleteMessages
+      tags: [messages]
+      summary: Delete named messages
+      description: It needs the purge grant or ownership. After a result of 204 or 410, no crash or failover brings the message back.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/NamedMessages"}}}
+      responses:
+        "200":
+          description: One result for each name, in order.
+          content: {application/json: {schema: {$ref: "#/components/schemas/AckResults"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/messages/run:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: runMessages
+      tags: [messages]
+      summary: Deliver named messages now
+      description: It ends their delays or pauses, and puts them first in their partitions. It needs a tracked topic, and the purge grant or ownership.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/NamedMessages"}}}
+      responses:
+        "200":
+          description: One result for each name, in order.
+          content: {application/json: {schema: {$ref: "#/components/schemas/AckResults"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/messages/dead-letter:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: deadLetterMessages
+      tags: [messages]
+      summary: Send named messages to the dead-letter topic
+      description: It needs the purge grant or ownership. A blocked message goes when its turn comes.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/NamedMessages"}}}
+      responses:
+        "200":
+          description: One result for each name, in order.
+          content: {application/json: {schema: {$ref: "#/components/schemas/AckResults"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/messages/redrive:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: redriveMessages
+      tags: [messages]
+      summary: Move named dead letters back
+      description: It needs the consume grant, and the produce grant on each destination.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/NamedMessages"}}}
+      responses:
+        "200":
+          description: One result for each name, in order.
+          content: {application/json: {schema: {$ref: "#/components/schemas/AckResults"}}}
         default: {$ref: "#/components/responses/Error"}
 
   /v1/topics:
@@ -845,6 +939,51 @@ components:
         reason: {type: string, enum: [max_deliveries, rejected, retention]}
         failures: {type: integer}
         error: {type: string, description: "The error text of the last failure, if it had one."}
+    OpenMessage:
+      type: object
+      required: [name, topic, partition, offset, state, age_ms, due_in_ms, failures, payload_bytes, timestamp]
+      properties:
+        name: {type: string, description: "Identifies the message in its topic. No other ever gets it, not even after a purge."}
+        topic: {type: string}
+        partition: {type: integer}
+        offset: {type: integer, format: int64}
+        state: {type: string, enum: [ready, delayed, retrying, leased, blocked, dying], description: "`blocked` is behind another message of its key, and `dying` on its way to the dead-letter topic."}
+        age_ms: {type: integer, format: int64, description: Since it was committed to its partition.}
+        due_in_ms: {type: integer, format: int64, description: "What is left of its delay, pause or lease."}
+        failures: {type: integer}
+        last_error: {type: string}
+        payload_bytes: {type: integer, description: The size of the whole payload.}
+        payload_text: {type: string, description: "The payload, if it is UTF-8."}
+        payload_base64: {type: string, description: Any other payload.}
+        key: {type: string, description: "As in a consumed message, like the remaining fields."}
+        key_encoding: {$ref: "#/components/schemas/Encoding"}
+        timestamp: {type: integer, format: int64}
+        id: {type: string}
+        sent_at_ms: {type: integer, format: int64}
+        headers: {type: object, additionalProperties: {type: string}}
+        attributes: {type: array, items: {$ref: "#/components/schemas/Attribute"}}
+        dead_letter: {$ref: "#/components/schemas/DeadLetter"}
+    MessagePage:
+      type: object
+      required: [messages, unavailable_partitions, progress, next_page_token]
+      properties:
+        messages: {type: array, items: {$ref: "#/components/schemas/OpenMessage"}}
+        unavailable_partitions: {type: array, items: {$ref: "#/components/schemas/SkippedPartition"}, description: Later pages do not return to them.}
+        progress: {type: number, description: "About how much of the topic is covered so far, from 0 to 1."}
+        next_page_token: {type: string, description: Empty on the last page.}
+    SkippedPartition:
+      type: object
+      required: [partition, error]
+      properties:
+        partition: {type: integer}
+        error: {type: string, description: Why it could not be asked.}
+    NamedMessages:
+      type: object
+      required: [names]
+      properties:
+        names: {type: array, minItems: 1, maxItems: 1000, items: {type: string}}
+        force: {type: boolean, description: "Ends the leases of leased messages, without stopping their workers. It needs the purge grant or ownership."}
+        to: {type: string, description: "For a redrive, the tracked topic that gets all of them."}
     Messages:
       type: object
       required: [messages]
@@ -918,6 +1057,8 @@ components:
         - {value: conflict, description: Any other conflict with the current state.}
         - {value: lease_gone, description: The receipt handle matches no live lease.}
         - {value: offset_gone, description: The offset was deleted or cannot be read.}
+        - {value: message_gone, description: "The named message has finished, or was deleted or purged."}
+        - {value: message_leased, description: "The named message is leased, and `force` is not set."}
         - {value: precondition_failed, description: "Remotes cannot be used in the cluster's current state, or a produce has the wrong `ordered_partitions`."}
         - {value: wrong_node, description: The partition has moved to another node.}
         - {value: too_many_requests, description: "The user has too many requests in flight, failed logins or remote checks."}
@@ -928,8 +1069,9 @@ components:
         - {value: no_leader, description: Metadata cannot be changed without a leader.}
         - {value: owner_down, description: The partition's owner is marked dead.}
         - {value: ack_not_applied, description: The ack did not reach the partition's owner.}
+        - {value: not_reached, description: The named message was not reached in time. Each repeat gets further.}
         - {value: not_supported, description: This server was built without the feature.}
-        - {value: change_uncertain, description: "A metadata change was proposed, but not confirmed."}
+        - {value: change_uncertain, description: "A change to metadata or to a named message was made, but not confirmed as durable."}
         - {value: out_of_resources, description: The node ran out of open files or disk space.}
         - {value: owner_silent, description: The partition's owner did not respond.}
         - {value: remote_unreachable, description: A remote cluster could not be reached.}

@@ -35,7 +35,8 @@ func (s *Server) newMux() *http.ServeMux {
 
 // changesMetadata reports whether a route is neither a read nor part of the data plane.
 func changesMetadata(pattern string) bool {
-	dataPlane := slices.Contains(hotPatterns[:], pattern) || pattern == patternRedrive
+	dataPlane := slices.Contains(hotPatterns[:], pattern) || pattern == patternRedrive ||
+		strings.Contains(pattern, messagesPath)
 	return !dataPlane && !strings.HasPrefix(pattern, "GET ")
 }
 
@@ -50,7 +51,7 @@ func changing(h handler) handler {
 // table returns all routes.
 func (s *Server) table() []route {
 	return slices.Concat(
-		s.nodeRoutes(), s.messageRoutes(), s.topicRoutes(), s.schemaRoutes(),
+		s.nodeRoutes(), s.messageRoutes(), s.openMessageRoutes(), s.topicRoutes(), s.schemaRoutes(),
 		s.userRoutes(), s.childRoutes(), s.clusterRoutes(), s.remoteRoutes(),
 	)
 }

@@ -23,6 +23,7 @@ var profiles = []struct {
 	{workload.OrderedProfile, "one node with an ordered topic, whose keys must take turns"},
 	{workload.OrderedClusterProfile, "the same on three nodes, with partition moves"},
 	{workload.OrderedReplicasProfile, "the same with three copies and lost disks"},
+	{workload.NamedProfile, "operators list, delete, run and redrive single messages, with one copy or three"},
 	{workload.SteadyProfile, "steady load, under which messages arrive and space is freed in time"},
 	{workload.CancelProfile, "consumers that disconnect early"},
 	{workload.PinnedProfile, "consumers of one partition next to those of the whole topic"},

@@ -21,6 +21,7 @@ var (
 	flagsWithTopic = map[string][]string{
 		"topic add": {"parent", "dead-letter"}, "topic edit": {"dead-letter"},
 		"redrive": {"to"}, "salvage": {"to"}, "remote test": {"source"},
+		"message ls": {"source"}, "message redrive": {"source", "to"},
 	}
 )
 

@@ -122,12 +122,20 @@ var examples = map[string][]string{
 	"sub": {
 		"narad sub orders",
 		"narad sub orders --count 1 --raw",
-		"narad sub jobs-dead --peek    # consumes nothing",
+		"narad sub orders --peek    # consumes nothing",
 	},
 	"replay":  {"narad replay orders --partition 0 --from 100 --to 200"},
 	"redrive": {"narad redrive jobs-dead", "narad redrive jobs-dead --to jobs-v2 --max 10"},
 	"bench":   {"narad bench --count 100000 --batch 100 --consume"},
 	"apply":   {"narad apply -f topics.yaml --dry-run", "narad apply -f topics.yaml"},
+
+	"message":             {"narad message ls jobs --state retrying", "narad message rm jobs --id reminder-17"},
+	"message ls":          {"narad message ls jobs --state retrying", "narad message ls jobs-dead --error timeout"},
+	"message show":        {"narad message show jobs 2-1500-9f3a1c07d2e4b5a6"},
+	"message run":         {"narad message run jobs 2-1500-9f3a1c07d2e4b5a6", "narad message run jobs --state retrying"},
+	"message rm":          {"narad message rm jobs 2-1500-9f3a1c07d2e4b5a6", "narad message rm jobs --id reminder-17"},
+	"message dead-letter": {"narad message dead-letter jobs --key customer-42"},
+	"message redrive":     {"narad message redrive jobs-dead --source jobs --error timeout"},
 
 	"user":         {"narad -u admin user add billing --grant produce:invoices", "narad -u admin user ls"},
 	"user key":     {"narad -u admin user key add billing", "narad -u admin user key ls billing"},

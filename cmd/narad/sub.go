@@ -59,7 +59,8 @@ In a terminal, control characters appear as escapes such as \x1b. Pipes and file
 unchanged, as does a terminal with --raw.
 
 With --peek the command reads messages without consuming them. It starts at --from and continues
-with new messages as they arrive.
+with new messages as they arrive. It replays the log, so it also shows messages that have been
+acked; "narad message ls" lists only the others.
 
 Once it has reached the server, the command waits out restarts and outages. It also waits for a
 server that is starting or busy, but exits if nothing responds to its first request.`,
@@ -88,6 +89,9 @@ server that is starting or busy, but exits if nothing responds to its first requ
 			ctx, stop := untilInterrupt(cmd.Context())
 			defer stop()
 			if peek {
+				if isTerminal(a.stderr) {
+					a.note(`--peek also shows acked messages; "narad message ls" lists the open ones`)
+				}
 				return s.peek(ctx, start)
 			}
 			return s.run(ctx)

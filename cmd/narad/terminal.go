@@ -132,11 +132,16 @@ func (a *app) confirmOr(force bool, question, declined string) error {
 	if force {
 		return nil
 	}
+	return a.confirm(question, declined, "--force")
+}
+
+// confirm is confirmOr for a prompt that the given flag skips.
+func (a *app) confirm(question, declined, flag string) error {
 	fmt.Fprint(a.stderr, printable(question)+" [y/N] ")
 	resp, err := a.readLine()
 	if err != nil {
 		fmt.Fprintln(a.stderr)
-		return fmt.Errorf("%s: no confirmation received; use --force to skip the prompt", declined)
+		return fmt.Errorf("%s: no confirmation received; use %s to skip the prompt", declined, flag)
 	}
 	answer := strings.ToLower(strings.TrimSpace(resp))
 	if answer != "y" && answer != "yes" {
@@ -170,6 +175,13 @@ func (p *progress) set(done, total int64) {
 			progressbar.OptionSetWidth(20), progressbar.OptionClearOnFinish())
 	}
 	p.bar.Set64(done)
+}
+
+// hide removes the bar until the next set, to make room for other output.
+func (p *progress) hide() {
+	if p.bar != nil {
+		p.bar.Clear()
+	}
 }
 
 // clear removes the bar, if it was drawn.

@@ -29,7 +29,7 @@
 //	L5  If the log ends below the mark, the ledger is cut durably before an offset is reused.
 //	L6  At most twice [Options.Capacity] entries wait in memory, besides leased and dying ones,
 //	    or [Share.Overflow] while spills fail, or [MaxOrdered] and a refill if they have keys. No
-//	    entry is added while 65,536 are dying.
+//	    entry is added while 65,536 are dying. Recalled entries come on top until the next spill.
 //	L7  The end file covers only bytes of the journal that were durable. If they are not intact,
 //	    the journal is damaged. A bad batch after them is a torn tail.
 //	L8  An error text has at most 256 bytes. One is added only for a dying entry, or while there are
@@ -57,5 +57,5 @@
 //
 // ledger.go has the entries and their transitions. refill.go and spill.go move entries into and out
 // of memory. durable.go has the leases that are stored, and order.go the rule for ordered topics.
-// state.go collects the changes that journal.go writes.
+// state.go collects the changes that journal.go writes. named.go has what an operator can do.
 package ledger

@@ -171,7 +171,7 @@ func (l *Ledger) Leases() (leases []inflight.Lease) {
 func (l *Ledger) Seize(offset int64) bool {
 	e, inMemory := l.open[offset]
 	switch {
-	case l.isHeld(offset):
+	case l.IsHeld(offset):
 		l.activate(offset)
 		return true
 	case !inMemory:
@@ -216,20 +216,20 @@ func (l *Ledger) RefillTo(offset int64) (r Refill, ok bool) {
 	return r, l.waiting()+l.held()+r.Limit <= l.maxWaiting() && len(l.dying) < DyingLimit
 }
 
-// RunsOver returns the runs that may hold an offset.
-func (l *Ledger) RunsOver(offset int64) (runs []Run) {
+// RunsOver returns the runs that may hold an offset in [from, end).
+func (l *Ledger) RunsOver(from, end int64) (runs []Run) {
 	for _, r := range l.runs {
-		if r.Low <= offset && offset < r.High {
+		if r.Low < end && from < r.High {
 			runs = append(runs, r.Run)
 		}
 	}
 	return runs
 }
 
-// BeginRecall is like BeginSpill, for a spill that rewrites a run without one entry, which
-// [Ledger.EndSpill] then puts into memory. It returns nil if the ledger no longer has the run. No
-// other spill may be pending.
-func (l *Ledger) BeginRecall(runID uint64, offset int64) *Spill {
+// BeginRecall is like BeginSpill, for a spill that rewrites a run without some sorted offsets,
+// whose entries [Ledger.EndSpill] then puts into memory. It returns nil if the ledger no longer has
+// the run. No other spill may be pending.
+func (l *Ledger) BeginRecall(runID uint64, offsets ...int64) *Spill {
 	invariant.Check(l.spill == nil, "ledger: one spill is pending at a time")
 	i := slices.IndexFunc(l.runs, func(r *openRun) bool { return r.ID == runID })
 	if i < 0 {
@@ -239,15 +239,8 @@ func (l *Ledger) BeginRecall(runID uint64, offset int64) *Spill {
 	l.spill = &Spill{
 		ID:     l.random.Uint64(),
 		Merge:  []Run{l.runs[i].Run},
-		recall: &recall{offset: offset},
+		recall: offsets,
 	}
 	l.indexRuns()
 	return l.spill
-}
-
-// recall is the entry that a spill leaves out. Only the writer of the run uses it until EndSpill.
-type recall struct {
-	offset int64
-	entry  Entry
-	found  bool
 }

@@ -66,13 +66,13 @@ func (l *Ledger) verifyKeys() {
 	held := 0
 	for _, k := range l.order.keys { // order-free: assertions
 		for _, offset := range k.offsets {
-			if l.isHeld(offset) {
+			if l.IsHeld(offset) {
 				held++
 				continue
 			}
 			l.verifyOpen(offset)
 		}
-		invariant.Check(!l.isHeld(k.offsets[0]) || l.awaitsRevival(k),
+		invariant.Check(!l.IsHeld(k.offsets[0]) || l.awaitsRevival(k),
 			"ledger: the lowest offset of a key is active (L9)")
 	}
 	invariant.Check(held == l.order.held, "ledger: the held entries are counted")

@@ -152,7 +152,7 @@ func TestWhereAnOffsetMayBe(t *testing.T) {
 		if l.MayBeOpen(offset) {
 			open = append(open, offset)
 		}
-		if len(l.RunsOver(offset)) > 0 {
+		if len(l.RunsOver(offset, offset+1)) > 0 {
 			spanned = append(spanned, offset)
 		}
 	}

@@ -210,7 +210,7 @@ func (l *Ledger) Inherited(offset int64) bool { return l.isSettled(offset) }
 
 // MayBeOpen reports whether an offset is open. It errs towards true for those that a run spans.
 func (l *Ledger) MayBeOpen(offset int64) bool {
-	if _, inMemory := l.open[offset]; inMemory || l.isHeld(offset) {
+	if _, inMemory := l.open[offset]; inMemory || l.IsHeld(offset) {
 		return true
 	}
 	if l.isSettled(offset) {

@@ -219,14 +219,14 @@ func (l *Ledger) activate(offset int64) Entry {
 // promote passes the dying entries at the front of a key, and queues its lowest offset if that is
 // held. It is the only way by which a held entry becomes deliverable (O2, O3).
 func (l *Ledger) promote(k *keyQueue) {
-	for l.isHeld(k.offsets[0]) && l.mustDie(l.open[k.offsets[0]].Entry) {
+	for l.IsHeld(k.offsets[0]) && l.mustDie(l.open[k.offsets[0]].Entry) {
 		e := l.activate(k.offsets[0])
 		l.enqueue(e)
 		if !l.unlink(e) {
 			return
 		}
 	}
-	if !l.isHeld(k.offsets[0]) || l.awaitsRevival(k) {
+	if !l.IsHeld(k.offsets[0]) || l.awaitsRevival(k) {
 		return
 	}
 	l.enqueue(l.activate(k.offsets[0]))
@@ -236,7 +236,7 @@ func (l *Ledger) promote(k *keyQueue) {
 // awaitsRevival reports whether a key's first entry was dying when the dead-letter topic was
 // removed, and a later one is still leased. Reviving it now would give the key a second worker.
 func (l *Ledger) awaitsRevival(k *keyQueue) bool {
-	isActive := func(offset int64) bool { return !l.isHeld(offset) }
+	isActive := func(offset int64) bool { return !l.IsHeld(offset) }
 	return l.open[k.offsets[0]].Dying != 0 && slices.ContainsFunc(k.offsets, isActive)
 }
 
@@ -289,7 +289,7 @@ func (l *Ledger) dropKeysBelow(oldest int64) (rest []*keyQueue) {
 	for key, k := range o.keys { // order-free: each key is updated on its own, and rest is sorted
 		n, _ := slices.BinarySearch(k.offsets, oldest)
 		for _, offset := range k.offsets[:n] {
-			if l.isHeld(offset) {
+			if l.IsHeld(offset) {
 				o.held--
 			}
 		}
@@ -311,8 +311,8 @@ func (l *Ledger) dropKeysBelow(oldest int64) (rest []*keyQueue) {
 	return rest
 }
 
-// isHeld reports whether an offset waits for another of its key.
-func (l *Ledger) isHeld(offset int64) bool {
+// IsHeld reports whether an offset waits for another of its key.
+func (l *Ledger) IsHeld(offset int64) bool {
 	return l.open[offset].held || l.order.inBacklog(offset) != nil
 }
 
@@ -337,7 +337,7 @@ func (l *Ledger) TakeAfter(leased int64) (offset int64, ok bool) {
 	}
 	offsets := l.order.keys[key].offsets
 	i, _ := slices.BinarySearch(offsets, leased)
-	if i+1 == len(offsets) || !l.isHeld(offsets[i+1]) {
+	if i+1 == len(offsets) || !l.IsHeld(offsets[i+1]) {
 		return 0, false
 	}
 

@@ -240,15 +240,22 @@ func (r Run) VerifyChunk(at int64, b []byte) error {
 	return err
 }
 
-// Holds reports whether an offset is among the entries that are left in r. Errors are as for
+// All is [State.All] for the entries that are left in r.
+func (r Run) All(dir vfs.Dir) iter.Seq2[Entry, error] { return State{Runs: []Run{r}}.All(dir) }
+
+// Find returns those of some sorted offsets that are left in r, ascending. Errors are as for
 // [ReadRun].
-func (r Run) Holds(dir vfs.Dir, offset int64) (bool, error) {
-	for e, err := range (State{Runs: []Run{r}}).All(dir) {
-		if err != nil || e.Offset == offset {
-			return err == nil, err
+func (r Run) Find(dir vfs.Dir, offsets []int64) (found []int64, _ error) {
+	for e, err := range r.All(dir) {
+		if err != nil {
+			return nil, err
+		}
+		if _, wanted := slices.BinarySearch(offsets, e.Offset); wanted {
+			found = append(found, e.Offset)
 		}
 	}
-	return false, nil
+	slices.Sort(found)
+	return found, nil
 }
 
 // WriteRun durably writes the run that s describes (L3). It holds naming only while it changes the
@@ -308,8 +315,9 @@ func (s *Spill) merge(dir vfs.Dir, put func(Entry)) error {
 		if first == nil {
 			return nil
 		}
-		if e := first.entries[0]; s.recall != nil && e.Offset == s.recall.offset {
-			s.recall.entry, s.recall.found = e, true
+		e := first.entries[0]
+		if _, found := slices.BinarySearch(s.recall, e.Offset); found {
+			s.recalled = append(s.recalled, e)
 		} else {
 			put(e)
 		}

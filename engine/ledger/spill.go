@@ -15,7 +15,8 @@ type Spill struct {
 	Entries []Entry // sorted by due time; empty only for [Ledger.BeginRecall]
 	Merge   []Run   // runs whose remaining entries go into the new one as well
 
-	recall *recall
+	recall   []int64 // the offsets that are left out, ascending
+	recalled []Entry // their entries; only the writer of the run uses them until EndSpill
 }
 
 // waiting returns the number of entries in memory that are queued, or in the pending spill.
@@ -110,8 +111,10 @@ func (l *Ledger) EndSpill(written Run) {
 	if !failed {
 		l.runs = append(l.runs, &openRun{Run: written})
 		l.needCheckpoint()
-		if r := spill.recall; r != nil && r.found && !l.isSettled(r.offset) {
-			l.add(r.entry)
+		for _, e := range spill.recalled {
+			if !l.isSettled(e.Offset) {
+				l.add(e)
+			}
 		}
 	}
 	l.indexRuns()

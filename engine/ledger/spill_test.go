@@ -94,14 +94,14 @@ func TestUnreadableRun(t *testing.T) {
 	_, run, dir := withRun(t, func(disk.Op) error { return failure })
 	longer := run
 	longer.Count++
-	_, err := longer.Holds(dir, 1)
+	_, err := longer.Find(dir, []int64{1})
 	require.ErrorAs(t, err, new(*DamageError))
 	require.ErrorContains(t, err, "too short")
 	_, err = ReadRun(dir, Run{ID: 2, Count: 1}, 1)
 	require.ErrorAs(t, err, new(*DamageError), "it is missing")
 
 	failure = syscall.EIO
-	_, err = run.Holds(dir, 1)
+	_, err = run.Find(dir, []int64{1})
 	require.ErrorIs(t, err, failure)
 }
 

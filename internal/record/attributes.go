@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 )
 
 // The field types of a message in a tracked topic. Their values are:
@@ -103,19 +102,21 @@ type DeadLetter struct {
 const MaxError = 256
 
 // ErrorText returns a copy of s that is safe to store and show. Control characters become spaces,
-// invalid UTF-8 becomes U+FFFD, and the characters that do not fit in MaxError bytes are dropped.
+// and invalid UTF-8 becomes U+FFFD. A text of more than MaxError bytes loses its middle, because a
+// wrapped error has its cause at the end.
 func ErrorText(s string) string {
-	var text []byte
-	for _, r := range s {
+	s = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
-			r = ' '
+			return ' '
 		}
-		if len(text)+utf8.RuneLen(r) > MaxError {
-			break
-		}
-		text = utf8.AppendRune(text, r)
+		return r
+	}, s)
+	if len(s) <= MaxError {
+		return strings.Clone(s)
 	}
-	return string(text)
+	const ellipsis = "…"
+	const half = (MaxError - len(ellipsis)) / 2
+	return strings.ToValidUTF8(s[:half]+ellipsis+s[len(s)-half:], "") // drops split characters
 }
 
 // Reason is why a message was dead-lettered. The zero value means that it was not.

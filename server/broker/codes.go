@@ -29,6 +29,8 @@ const (
 	CodeConflict           Code = "conflict" // any other conflict with the current state
 	CodeLeaseGone          Code = "lease_gone"
 	CodeOffsetGone         Code = "offset_gone"
+	CodeMessageGone        Code = "message_gone"
+	CodeMessageLeased      Code = "message_leased"
 	CodePreconditionFailed Code = "precondition_failed"
 	CodeWrongNode          Code = "wrong_node"
 	CodeTooManyRequests    Code = "too_many_requests"
@@ -44,6 +46,7 @@ const (
 	CodeOwnerDown     Code = "owner_down"
 	CodeAckNotApplied Code = "ack_not_applied"
 	CodeNotSupported  Code = "not_supported"
+	CodeNotReached    Code = "not_reached"
 )
 
 // Something failed while the request was being served, so it may have taken effect.
@@ -75,11 +78,12 @@ var classes = map[Code]class{
 	CodeTopicChanged: rejected, CodeNotTracked: rejected, CodeNoDeadLetterTopic: rejected,
 	CodeTargetNotFound: rejected, CodeQuotaExceeded: rejected, CodeConflict: rejected,
 	CodeLeaseGone: rejected, CodeOffsetGone: rejected,
+	CodeMessageGone: rejected, CodeMessageLeased: rejected,
 	CodePreconditionFailed: rejected, CodeWrongNode: rejected, CodeTooManyRequests: rejected,
 
 	CodeOverloaded: declined, CodeUnavailable: declined, CodeShuttingDown: declined,
 	CodeDiskFull: declined, CodeNoLeader: declined, CodeOwnerDown: declined,
-	CodeAckNotApplied: declined, CodeNotSupported: declined,
+	CodeAckNotApplied: declined, CodeNotSupported: declined, CodeNotReached: declined,
 
 	CodeChangeUncertain: failed, CodeOutOfResources: failed, CodeOwnerSilent: failed,
 	CodeRemoteUnreachable: failed, CodeProduceFailed: failed, CodePartitionRefused: failed,

@@ -58,6 +58,10 @@ type Messages interface {
 	AckDeliveries(ds []*engine.Delivery, op private.AckOp) []error
 	GiveBack(d *engine.Delivery) error
 	Redrive(r engine.RedriveRequest) (engine.RedriveResult, error)
+	ListMessages(r cluster.ListRequest) (cluster.MessagePage, error)
+	ShowMessage(topic string, name private.MessageName) (*private.OpenMessage, error)
+	ActOnMessages(topic string, a private.NamedAction) ([]error, error)
+	RedriveMessages(r engine.RedriveRequest, a private.NamedAction) ([]error, error)
 	NewMessageID() string
 }
 

@@ -11,27 +11,37 @@ import (
 // Redrive moves dead letters back to their sources, or to r.To. It refuses each message that the
 // user could not produce to its destination. It may return an error after it has moved some.
 func (c *Call) Redrive(r engine.RedriveRequest) (result engine.RedriveResult, err error) {
-	if err := c.Authorize(auth.Consume, r.Topic); err != nil {
+	if err := c.admitRedrive(&r); err != nil {
 		return result, err
+	}
+	result, err = c.b.queue.Redrive(r)
+	c.partlyDone = result.Moved > 0
+	return result, err
+}
+
+// admitRedrive authorizes a redrive, waits for its memory, and has r check each message.
+func (c *Call) admitRedrive(r *engine.RedriveRequest) error {
+	if err := c.Authorize(auth.Consume, r.Topic); err != nil {
+		return err
 	}
 	if r.To != "" {
 		if err := c.Require(auth.Produce, r.To, ""); err != nil {
-			return result, err
+			return err
 		}
 		c.named = append(c.named, r.To)
 		if err := c.b.rejectDelayChild(r.To); err != nil {
-			return result, err
+			return err
 		}
 	}
 	if c.b.Stopping() {
-		return result, errStopping
+		return errStopping
 	}
 	if err := c.enter(c.b.limits.Consumes, engine.MaxConsumeBatch); err != nil {
-		return result, err
+		return err
 	}
 	const oneBatch = engine.MaxConsumeBytes + engine.MaxPayload
 	if err := c.ReserveMemory(oneBatch); err != nil {
-		return result, err
+		return err
 	}
 	c.countProducing()
 
@@ -44,9 +54,7 @@ func (c *Call) Redrive(r engine.RedriveRequest) (result engine.RedriveResult, er
 		}
 		return alsoAllows(to, d)
 	}
-	result, err = c.b.queue.Redrive(r)
-	c.partlyDone = result.Moved > 0
-	return result, err
+	return nil
 }
 
 // mayRedrive decides on one message of a redrive. An error ends the redrive.

@@ -35,6 +35,7 @@ const (
 	promptCheck
 	freedCheck
 	keyCheck
+	namedCheck
 	kinds
 )
 
@@ -87,6 +88,7 @@ var checks = [kinds]Count{
 	promptCheck:   {Rules: "INV-22, RTY-05", What: "deliveries under steady load: on time"},
 	freedCheck:    {Rules: "RCL-02, INV-29", What: "files under steady load: old messages are gone"},
 	keyCheck:      {Rules: "ORD-11 to 14", What: "keys of ordered topics: linearizable as FIFO queues"},
+	namedCheck:    {Rules: "MSG-02, 03", What: "actions on named messages: exact and durable"},
 }
 
 // Counts holds how often each of the main checks ran. Checkers count where they check, so a check

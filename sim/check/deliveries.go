@@ -29,7 +29,8 @@ type Deliveries struct {
 
 type sentMessage struct {
 	engine.Message
-	at env.Instant // of the first attempt
+	at          env.Instant // of the first attempt
+	rescheduled bool
 }
 
 type deliveredCopy struct {
@@ -61,7 +62,7 @@ func (c *Deliveries) Producing(batch []engine.Message) {
 	}
 	for _, m := range batch {
 		if _, repeated := c.sent[string(m.Payload)]; !repeated {
-			c.sent[string(m.Payload)] = sentMessage{m, c.Now()}
+			c.sent[string(m.Payload)] = sentMessage{Message: m, at: c.Now()}
 		}
 	}
 }
@@ -81,7 +82,8 @@ func (c *Deliveries) Received(d *engine.Delivery, asked env.Instant, visibility 
 	case was == nil || !c.Undisturbed(min(asked, was.asked)):
 	case was.ackedAt < asked:
 		return model.Violate("INV-07", "%.10s came to %s again after its ack", d.Payload, d.Topic)
-	case c.Now() < min(was.hiddenUntil, c.last[at].hiddenUntil): // responses may overtake each other
+	case !c.sent[at.payload].rescheduled &&
+		c.Now() < min(was.hiddenUntil, c.last[at].hiddenUntil): // responses may overtake each other
 		return model.Violate("INV-05", "%.10s came to %s again %v before the end of its lease or pause",
 			d.Payload, d.Topic, was.hiddenUntil.Sub(c.Now()))
 	case d.Handle == was.Handle:
@@ -115,7 +117,7 @@ func (c *Deliveries) checkAsSent(d *engine.Delivery) error {
 	case !slices.Equal(d.Attributes, m.Attributes):
 		return model.Violate("SQS-20", "%.10s came to %s with the attributes %q instead of %q",
 			d.Payload, d.Topic, d.Attributes, m.Attributes)
-	case age < m.Delay-slack-maxDrift(m.Delay):
+	case !m.rescheduled && age < m.Delay-slack-maxDrift(m.Delay):
 		return model.Violate("RTY-05", "%.10s came to %s after %v of its %v",
 			d.Payload, d.Topic, age, m.Delay)
 	}
@@ -127,6 +129,13 @@ func (c *Deliveries) Nacking(d *engine.Delivery, pause time.Duration) {
 	if l := c.last[copyIn(d)]; l != nil && l.Handle == d.Handle {
 		l.hiddenUntil = min(l.hiddenUntil, c.Now().Add(pause-maxDrift(pause)))
 	}
+}
+
+// Rescheduling notes that an operator is about to end a message's delay, pause or lease.
+func (c *Deliveries) Rescheduling(payload []byte) {
+	m := c.sent[string(payload)]
+	m.rescheduled = true
+	c.sent[string(payload)] = m
 }
 
 // Acked notes a successful ack.

@@ -47,7 +47,7 @@ type report struct {
 }
 
 // requirementID matches the ID of the violated requirement in a checker's error.
-var requirementID = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LOG|PAU|PUMP|RCL|REC|REP|RTY|SQS|WAL|Q)-\d+\b`)
+var requirementID = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LOG|MSG|PAU|PUMP|RCL|REC|REP|RTY|SQS|WAL|Q)-\d+\b`)
 
 // stackHeader matches the first line of a goroutine's stack trace.
 var stackHeader = regexp.MustCompile(`(?m)^goroutine \d+ `)

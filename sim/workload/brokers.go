@@ -2,6 +2,7 @@ package workload
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -194,6 +195,17 @@ func (b *brokers) insist(what string, fn func(*clusternode.Node) error) {
 	}
 }
 
+func (b *brokers) createTopic(spec engine.TopicSpec) {
+	b.insist("create a topic", func(n *clusternode.Node) error {
+		_, err := n.CreateTopic(spec)
+		b.usage.note("CreateTopic", &spec, err)
+		if errors.Is(err, engine.ErrTopicExists) {
+			return nil
+		}
+		return err
+	})
+}
+
 // produceAt makes one attempt to produce a batch, whose messages must name their topic.
 func (b *brokers) produceAt(s *server, batch []engine.Message) error {
 	accepted, end := b.producing(batch, b.replicated())
@@ -229,9 +241,18 @@ func (b *brokers) consumeAt(s *server, req *private.ConsumeRequest, count int) (
 		b.fail("INV-28", "a consume of %d messages got %d", count, len(ds))
 	}
 	for _, d := range ds {
-		b.verify(b.deliveries.Received(d, asked, visibility))
+		b.verify(b.deliveries.Received(d, asked, b.promisedLease(visibility)))
 	}
 	return ds, nil
+}
+
+// promisedLease returns for how long a lease of the given length lasts unless a node crashes. A run
+// with named actions has restarts and moves, which only a durable lease is sure to outlast.
+func (b *brokers) promisedLease(length time.Duration) time.Duration {
+	if spec := b.plan.Topics[0]; b.uses(namedActions) && !spec.DurableLeases && !spec.Ordered {
+		return 0
+	}
+	return length
 }
 
 // draft returns the next message for the first topic.

@@ -84,6 +84,9 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 	if slices.Contains(orderedProfiles, profile) {
 		return orderedPlan(w, policy, profile)
 	}
+	if base := profile.namedBase(seed, policy); base != "" {
+		return namedPlan(w, policy, base)
+	}
 	if profile.hasDurableLeases(seed, policy) {
 		return durablePlan(w, seed, policy, profile)
 	}

@@ -79,6 +79,8 @@ func durablePlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) 
 type durableRun struct {
 	*brokers
 	check *check.Receipts
+	// beforeCrash, if set, makes a call whose effect a crash is to follow at once.
+	beforeCrash func()
 
 	topic  engine.Incarnation // of the queue
 	paused bool               // every owner has confirmed a pause
@@ -141,14 +143,7 @@ func (d *durableRun) script() {
 func (d *durableRun) create(spec engine.TopicSpec) {
 	later := d.w.Chance(1, 2)
 	spec.DurableLeases, spec.Tracked = !later, later
-	d.insist("create a topic", func(n *clusternode.Node) error {
-		_, err := n.CreateTopic(spec)
-		d.usage.note("CreateTopic", &spec, err)
-		if errors.Is(err, engine.ErrTopicExists) {
-			return nil
-		}
-		return err
-	})
+	d.createTopic(spec)
 	d.insist("turn on durable leases", func(n *clusternode.Node) error {
 		patch := engine.TopicPatch{DurableLeases: new(true)}
 		t, err := n.AlterTopic(spec.Name, patch)
@@ -313,6 +308,9 @@ func (d *durableRun) strikeReplicas() {
 }
 
 func (d *durableRun) crash(s *server) {
+	if d.beforeCrash != nil {
+		d.beforeCrash()
+	}
 	d.kill(s, pick(d.w, s.m.CrashProcess, func() { s.m.PowerLoss() }))
 }
 

@@ -222,14 +222,7 @@ func (o *orderedRun) createTopic(spec engine.TopicSpec) {
 	if o.unordered {
 		spec.Ordered, spec.DurableLeases = false, true
 	}
-	o.insist("create a topic", func(n *clusternode.Node) error {
-		_, err := n.CreateTopic(spec)
-		o.usage.note("CreateTopic", &spec, err)
-		if errors.Is(err, engine.ErrTopicExists) {
-			return nil
-		}
-		return err
-	})
+	o.brokers.createTopic(spec)
 }
 
 // attachChild adds an ordered child. It gets each key's messages in their order, and so must keep

@@ -56,7 +56,7 @@ func Profiles() []Profile {
 	list := []Profile{NodeProfile, LongProfile}
 	list = append(append(list, optionProfiles...),
 		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile, ReplicasProfile,
-		RestoreClusterProfile, SteadyProfile)
+		RestoreClusterProfile, NamedProfile, SteadyProfile)
 	return append(list, orderedProfiles...)
 }
 
@@ -285,6 +285,9 @@ func (r *run) drive() error {
 	}
 	if slices.Contains(r.plan.Mix, string(ordering)) {
 		return r.driveOrdered()
+	}
+	if r.uses(namedActions) {
+		return r.driveNamed()
 	}
 	if slices.Contains(r.plan.Mix, string(SteadyProfile)) {
 		return r.driveSteady()

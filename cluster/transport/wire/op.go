@@ -34,3 +34,10 @@ func (o Op) String() string {
 	}
 	return fmt.Sprintf("op_%d", uint8(o))
 }
+
+// Operations on the open messages of one partition. Their messages are made of the engine's types,
+// so package cluster defines them.
+var (
+	OpListOpen   = newOp(80, "list_open")
+	OpActOnNamed = newOp(81, "act_on_named")
+)

@@ -16,14 +16,19 @@ const (
 	NotRun      Status = 408 // no handler has seen the request
 	Conflict    Status = 409
 	Gone        Status = 410
+	WrongState  Status = 412 // a named message is in no state for the action
+	NotOpen     Status = 416 // a named message is settled
 	Elsewhere   Status = 421 // another node is responsible; look it up again
 	Invalid     Status = 422 // the request is well-formed but invalid
+	Leased      Status = 423 // a named message is leased
 	NoTarget    Status = 424 // the topic has no dead-letter topic
+	NotReached  Status = 425 // a repeated request gets closer to a named message
 	NotTracked  Status = 428 // the request needs a tracked topic
 	Undone      Status = 499 // the node reverted the effect because the caller had gone
 	Failed      Status = 500
 	InDoubt     Status = 502 // the request has taken effect, but a failover may undo that
 	Unavailable Status = 503
+	NotSaved    Status = 507 // an action on a named message is not durable
 )
 
 // Error is a reply with a status other than [OK].

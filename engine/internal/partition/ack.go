@@ -8,6 +8,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/record"
+	"narad/segment"
 )
 
 // Apply applies a valid action to a lease. The change is in memory when it returns; durability.go
@@ -195,6 +196,22 @@ func (p *Partition) onLeases(
 		return expired | effect, p.queue.tracker.result(private.ErrLeaseGone)
 	}
 	return expired | effect, p.queue.tracker.result(nil)
+}
+
+// onServed is like onLeases, for a caller that has opened the partition and has no handle. It acts
+// on the effect itself, and returns segment.ErrClosed if the partition has been closed since.
+func (p *Partition) onServed(change func(*inflight.Table, env.Instant) inflight.Effect) error {
+	effect, res := p.onLeases(func(table *inflight.Table, now env.Instant) (bool, inflight.Effect) {
+		if p.queue.holder != p {
+			return false, 0
+		}
+		return true, change(table, now)
+	})
+	p.act(effect)
+	if res.Err == errLedgerClosed || res.Err == private.ErrLeaseGone {
+		return segment.ErrClosed
+	}
+	return res.Err
 }
 
 // act notifies the committer and wakes the pump, as required by the effect of a lease table update.

@@ -46,6 +46,8 @@
 //
 // The holder of a lease: [Partition.Apply], [Partition.ApplyReceipt], [StrandablePause].
 //
+// An operator: [Partition.List], [Partition.Act].
+//
 // Fan-out and replays, which take no leases:
 //   - to read: [Shared.WatchLogs], [Partition.OpenLog], [Partition.Replay], [OriginalOf]
 //   - to keep their place: [Partition.InDirectory], [Partition.SaveCursors], [AppendFeeds],

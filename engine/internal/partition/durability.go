@@ -1,6 +1,12 @@
 package partition
 
-import "narad/engine/internal/task"
+import (
+	"slices"
+	"time"
+
+	"narad/engine/internal/task"
+	"narad/inflight"
+)
 
 // durability is how a partition's consumer state, which changes in memory, becomes durable.
 //
@@ -8,7 +14,8 @@ import "narad/engine/internal/task"
 //	one copy     package committer: consumer.ahead      journal.go
 //	replicated   the group's log (replica.ship), and from there the files (replica_state.go)
 //
-// Both happen on a timer. Only a change to a stored lease is saved at once (lease_save.go).
+// Both happen on a timer. Only a change to a stored lease (lease_save.go) and an action on a named
+// message (named.go) are saved at once.
 type durability interface {
 	// tableChanged schedules a write of the lease table. p.queue.mu must not be held.
 	tableChanged()
@@ -21,6 +28,10 @@ type durability interface {
 	savePool() *task.Pool
 	// awaitSave returns the function by which a call that ends now waits for a save.
 	awaitSave(*leaseSave) func() error
+
+	// saveNow reports whether it has made the changes to a ledger, which may be nil, and some acks
+	// of its lease table durable.
+	saveNow(table *inflight.Table, t *tracker, acks []int64) bool
 
 	// isSaved reports whether the files match the open lease table. It requires p.queue.openMu and
 	// p.queue.mu.
@@ -56,6 +67,38 @@ func (ownFiles) awaitSave(s *leaseSave) func() error {
 	}
 }
 
+// ackSyncTimeout bounds the wait for the committer, which needs two or three ticks.
+const ackSyncTimeout = 4 * time.Second
+
+func (d ownFiles) saveNow(table *inflight.Table, t *tracker, acks []int64) bool {
+	p, sh := d.p, d.p.shared
+	if t != nil && !t.syncEarly() {
+		return false
+	}
+	deadline := sh.env.Now().Add(ackSyncTimeout)
+	for len(acks) > 0 && !settlesAll(p.syncedAcks(), acks) {
+		if !p.hasTable(table) || sh.env.Now() > deadline {
+			return false
+		}
+		sh.committer.Hurry(p.key)
+		sh.env.Sleep(10 * time.Millisecond)
+	}
+	return true
+}
+
+func settlesAll(s inflight.State, offsets []int64) bool {
+	return !slices.ContainsFunc(offsets, func(offset int64) bool {
+		_, acked := slices.BinarySearch(s.Ahead, offset)
+		return offset > s.Committed && !acked
+	})
+}
+
+func (p *Partition) hasTable(table *inflight.Table) bool {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	return p.queue.table == table
+}
+
 func (d ownFiles) isSaved() bool {
 	p := d.p
 	return p.queue.table.Version() == p.queue.stored && p.shared.committer.Exact(p.key)
@@ -81,7 +124,13 @@ type groupLog struct{ r *replica }
 func (groupLog) tableChanged()          {}
 func (groupLog) ledgerChanged(*tracker) {}
 
-func (groupLog) saveEarly(t *tracker) bool { return t.commitEarly() }
+func (d groupLog) saveEarly(t *tracker) bool {
+	return d.r.commitEarly(func() bool { return t.p.tracker() == t })
+}
+
+func (d groupLog) saveNow(table *inflight.Table, _ *tracker, _ []int64) bool {
+	return d.r.commitEarly(func() bool { return d.r.p.hasTable(table) })
+}
 
 // savePool is separate, because a wait for other nodes must not hold up this one's journals.
 func (d groupLog) savePool() *task.Pool { return d.r.p.shared.trackers.commits }

@@ -385,7 +385,11 @@ func (t *tracker) OnLedger(fn func(*ledger.Ledger)) (attached bool) {
 }
 
 func (t *tracker) Recall(runs []ledger.Run, offset int64) error {
-	return t.recall(runs, offset)
+	missing, err := t.recall(runs, []int64{offset}, env.Forever)
+	if len(missing) > 0 {
+		return private.ErrMessageGone
+	}
+	return err
 }
 
 func (t *tracker) Refill(mode refillMode) (needed bool, err error) {

@@ -78,26 +78,29 @@ func (t *tracker) saveLeases() {
 	s.done.Set()
 }
 
-// syncEarly makes the ledger's changes durable ahead of their turn. It leaves a failing journal to
-// the ticker, which paces its retries.
-func (t *tracker) syncEarly() {
+// syncEarly makes the ledger's changes durable ahead of their turn, and reports whether it has. It
+// leaves a failing journal to the ticker, which paces its retries.
+func (t *tracker) syncEarly() bool {
 	t.syncing.Lock()
 	defer t.syncing.Unlock()
-	if t.p.tracker() == t && !t.journalRetry.failing.Load() {
-		_ = t.flush(earlyBatch) // reported by noteWrite
+	if t.p.tracker() != t || t.journalRetry.failing.Load() || t.flush(earlyBatch) != nil {
+		return false // noteWrite has reported any error
 	}
+	t.writing.Lock()
+	defer t.unlockWriting()
+	return !t.rewrite // a tick's append may have failed, and so have called off the sync
 }
 
-// commitEarly proposes the ledger's changes ahead of the next tick, and reports whether they were
-// committed.
-func (t *tracker) commitEarly() bool {
-	r, sh := t.p.replica, t.p.shared
+// commitEarly proposes the changes to the consumer state ahead of the next tick, and reports
+// whether they were committed. isOpen reports whether that state is still the partition's.
+func (r *replica) commitEarly(isOpen func() bool) bool {
+	sh := r.p.shared
 	led := r.tenure.Load()
 	// The changes may be behind a checkpoint whose runs take several rounds to propose.
 	deadline := sh.env.Now().Add(leaseCommitTimeout)
 	for ; sh.env.Now() < deadline; sh.env.Sleep(drainPoll) {
 		proposed := led != nil && r.ship(led, chunksPerTick, earlyBatch)
-		if t.p.tracker() != t {
+		if !isOpen() {
 			return false
 		}
 		if proposed {

@@ -41,7 +41,7 @@ type queueState struct {
 	taken   uint64     // table version last snapshotted by the committer
 	stored  uint64     // table version known to be in the files
 	durable int64      // the offset after the last frontier that was synced from this table, or 0
-	acks    *ackStages // nil until compaction asks for them
+	acks    *ackStages // nil until syncedAcks asks for them
 
 	dropped *segment.Log // a failed log that may still be closing; see awaitDropped
 

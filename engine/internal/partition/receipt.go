@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -11,7 +12,6 @@ import (
 	"narad/engine/ledger"
 	"narad/engine/private"
 	"narad/env"
-	"narad/env/vfs"
 	"narad/inflight"
 	"narad/segment"
 )
@@ -42,12 +42,21 @@ func (p *Partition) sumOf(offset int64, rec *segment.Record) uint64 {
 	return be.Uint64(sum[:])
 }
 
-// openTracker opens the partition with its ledger.
-func (p *Partition) openTracker() (*segment.Log, *tracker, error) {
+// use opens the partition, and keeps it from being closed as idle for a while.
+func (p *Partition) use() (*segment.Log, error) {
 	p.stamp(p.shared.env.Now())
 	log, err := p.Open()
 	if err != nil {
-		return nil, nil, p.NoteOutcome(err)
+		return nil, p.NoteOutcome(err)
+	}
+	return log, nil
+}
+
+// openTracker opens the partition with its ledger.
+func (p *Partition) openTracker() (*segment.Log, *tracker, error) {
+	log, err := p.use()
+	if err != nil {
+		return nil, nil, err
 	}
 	p.Sweep() // tracks a lease table that was already open
 	t := p.tracker()
@@ -79,13 +88,10 @@ func (t *tracker) applyReceipt(log *segment.Log, a private.ReceiptAction) error 
 		return err
 	}
 
-	rec, err := log.View(a.Receipt.Offset)
-	switch err := replayError(err); {
-	case errors.Is(err, private.ErrEmpty), errors.Is(err, private.ErrOffsetGone):
-		return private.ErrMessageGone
+	switch rec, found, err := viewDeliverable(log, a.Receipt.Offset); {
 	case err != nil:
 		return err
-	case rec.IsTombstone(), p.sumOf(a.Receipt.Offset, &rec) != a.Receipt.Sum:
+	case !found || p.sumOf(a.Receipt.Offset, &rec) != a.Receipt.Sum:
 		return private.ErrMessageGone
 	case a.LiveOnly:
 		return private.ErrReceiptExpired
@@ -106,7 +112,7 @@ func (t *tracker) applyReceipt(log *segment.Log, a private.ReceiptAction) error 
 // the receipt's sum has been checked, it must be of a live lease.
 func (t *tracker) tryReceipt(a private.ReceiptAction, checked bool) (err error) {
 	p, r, l := t.p, a.Receipt, t.ledger
-	effect, res := p.onLeases(func(table *inflight.Table, now env.Instant) (bool, inflight.Effect) {
+	served := p.onServed(func(table *inflight.Table, now env.Instant) inflight.Effect {
 		lease, leased := table.Lookup(r.Offset)
 		switch {
 		case p.queue.tracker != t:
@@ -114,7 +120,7 @@ func (t *tracker) tryReceipt(a private.ReceiptAction, checked bool) (err error) 
 		case !l.MayBeOpen(r.Offset):
 			err = private.ErrMessageGone
 		case leased && (checked || lease.Nonce == r.Nonce):
-			return true, t.applyToLease(a, lease, now)
+			return t.applyToLease(a, lease, now)
 		case !checked:
 			err = errUnchecked
 		case l.IsDying(r.Offset) && !a.Delete:
@@ -125,21 +131,14 @@ func (t *tracker) tryReceipt(a private.ReceiptAction, checked bool) (err error) 
 			l.Settle(r.Offset)
 			effect := p.sweepLocked(now) // the frontier follows
 			p.reportDeleted(r, now)
-			return true, effect
+			return effect
 		default:
 			l.Hide(r.Offset, a.Visibility)
-			return true, inflight.Freed
+			return inflight.Freed
 		}
-		return true, 0
+		return 0
 	})
-	p.act(effect)
-	switch phaseErr := res.Err; {
-	case phaseErr == errLedgerClosed || phaseErr == private.ErrLeaseGone:
-		return segment.ErrClosed
-	case phaseErr != nil:
-		return phaseErr
-	}
-	return err
+	return cmp.Or(served, err)
 }
 
 // applyToLease applies a to the live lease of its message. It requires p.queue.mu.
@@ -181,75 +180,17 @@ func (p *Partition) reportDeleted(r private.Receipt, now env.Instant) {
 }
 
 // fetchAndApply takes one step towards bringing a checked receipt's entry into memory, and then
-// tries to apply a. No spill runs meanwhile, so entries only move into memory.
+// tries to apply a.
 func (t *tracker) fetchAndApply(log *segment.Log, a private.ReceiptAction) error {
 	t.spilling.Lock()
 	defer t.spilling.Unlock()
-	offset := a.Receipt.Offset
-
-	// Look at the runs first, so that an entry that is being loaded is found in one of the places.
-	var runs []ledger.Run
-	var refill ledger.Refill
-	var unread, hasRoom, halted bool
-	t.onLedger(func(l *ledger.Ledger) {
-		runs = l.RunsOver(offset)
-		unread = offset >= l.Mark()
-		refill, hasRoom = l.RefillTo(offset)
-		halted = t.p.halted()
-	})
-	if err := t.tryReceipt(a, true); err != ErrOutOfReach {
-		return err
-	}
-
-	var err error
-	switch {
-	case halted:
-		return private.ErrFrozen
-	case !unread:
-		err = t.recall(runs, offset)
-	case hasRoom:
-		err = t.intake(log, refill) // the ledger ignores it if another refill gets there first
-		t.p.wake()
-	default:
-		var s *ledger.Spill
-		if t.onLedger(func(l *ledger.Ledger) { s = l.BeginSpill() }); s != nil {
-			err = t.p.explainDamage(t.finishSpill(s))
-		}
-	}
-	if err != nil {
+	switch settled, err := t.fetch(log, []int64{a.Receipt.Offset}, env.Forever); {
+	case len(settled) > 0:
+		return private.ErrMessageGone
+	case err != nil && err != errNoRoom:
 		return err
 	}
 	return t.tryReceipt(a, true)
-}
-
-// recall moves an offset's entry from the run that has it into memory, by writing that run anew. It
-// returns ErrMessageGone if none has it. It requires t.spilling.
-func (t *tracker) recall(runs []ledger.Run, offset int64) error {
-	p := t.p
-	for _, r := range runs {
-		var holds bool
-		err := t.inDir(func(dir vfs.Dir) (err error) {
-			holds, err = r.Holds(dir, offset)
-			return err
-		})
-		if err != nil && p.hasDropped([]ledger.Run{r}) {
-			return nil // all of it has been loaded, so look again
-		}
-		if err != nil {
-			return p.explainDamage(err)
-		}
-		if !holds {
-			continue
-		}
-
-		var s *ledger.Spill
-		t.onLedger(func(l *ledger.Ledger) { s = l.BeginRecall(r.ID, offset) })
-		if s == nil {
-			return nil
-		}
-		return p.explainDamage(t.finishSpill(s))
-	}
-	return private.ErrMessageGone
 }
 
 // Count opens the partition and counts its open messages.

@@ -391,7 +391,7 @@ func TestReceiptsOfASpilledMessageMeetRivals(t *testing.T) {
 			require.NoError(t, e.ApplyReceipt("t", a))
 		}
 		tr := l.first().Tracker()
-		replaced := tr.Ledger().RunsOver(ds[30].Offset)
+		replaced := tr.Ledger().RunsOver(ds[30].Offset, ds[30].Offset+1)
 		rival := l.start(hide)
 		l.call(hide)
 		rival()
@@ -456,7 +456,7 @@ func TestUnreadableRunMayHaveGone(t *testing.T) {
 		l.send(delayed(10, time.Hour)...)
 		l.sleep(time.Second)
 		p, tr := l.first(), l.first().Tracker()
-		log, r := p.Log(), ledger.Refill{Run: tr.Ledger().RunsOver(9)[0], Limit: 1}
+		log, r := p.Log(), ledger.Refill{Run: tr.Ledger().RunsOver(9, 10)[0], Limit: 1}
 		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(".run")})
 		l.call(func(*core) {
 			require.ErrorIs(t, tr.Load(log, r), syscall.EIO)

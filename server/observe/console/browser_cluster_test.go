@@ -57,6 +57,7 @@ func TestClusterInABrowser(t *testing.T) {
 	c.sendAndPurge()
 	c.withOneGrant()
 	c.killedNode()
+	c.oneJob()
 }
 
 func (c consoleTest) logIn(user string, at *testcluster.Node) {
@@ -88,24 +89,21 @@ func (c consoleTest) deadLetters() {
 	c.open("", "Cluster")
 	c.tile("Dead letters", "4")
 	c.click(`#problems a[aria-label="Open jobs-dead"]`)
-	c.shows("#peeked", "4 messages")
+	c.shows("#open-foot", "4 messages")
 	evaluate[bool](c.page, `document.querySelectorAll("details").forEach((d) => d.open = true), true`)
 	for _, text := range []string{
 		"Key" + markup, "Header trace" + markup, "(text)" + markup + `\u202e\u001b\udb40\udc41`, exact, `"id": 12345678901234567890,`,
 		"00 ff 3c 62 3e", "only the beginning", "Failed injobs", "rejected",
 	} {
-		require.Contains(c.t, c.text("#peeked"), text)
+		c.shows("#open-rows", text)
 	}
-	require.Zero(c.t, c.count("#peeked :is(img, script, b)"))
+	require.Zero(c.t, c.count("#open-rows :is(img, script, b)"))
 	require.Equal(c.t, "jobs-dead · Narad", evaluate[string](c.page, "document.title"))
-	c.screenshot("dead-letters", true)
-	c.do(chromedp.EmulateViewport(390, 844, chromedp.EmulateMobile))
-	c.screenshot("dead-letters-phone", false)
-	c.do(chromedp.EmulateViewport(1280, 900))
+	c.bothWidths("dead-letters")
 
 	c.click("#redrive")
 	c.click("dialog [type=submit]")
-	c.shows("#toast", "Moved 4, refused 0.") // so peeking has leased nothing
+	c.shows("#toast", "Moved 4, refused 0.") // so the list has leased nothing
 	c.tile("Waiting", "0")
 }
 
@@ -174,6 +172,8 @@ func (c consoleTest) killedNode() {
 	c.click("#peek-go")
 	c.shows("#peeked", "20 messages")
 	require.Contains(c.t, c.text("#peeked"), "is unavailable.")
+	c.click(`#open-tabs [data-state="leased"]`)
+	c.shows("#open-foot", "could not be asked")
 	c.screenshot("killed-topic", true)
 
 	require.NoError(c.t, testcluster.StartAll(c.nodes[2]))

@@ -9,7 +9,7 @@
 // take one per topic and give no history.
 //
 // For each request the node adds up the topics that the user may read; other topics count nowhere.
-// The package changes nothing. To peek, send, redrive, pause and purge, the page calls the public
+// The package changes nothing. To see or change messages and topics, the page calls the public
 // API, which checks the grants.
 package console
 

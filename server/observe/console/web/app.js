@@ -1,7 +1,8 @@
 // The console. It polls status/data and renders one of three views, which the URL's fragment
 // selects: the cluster, a topic or a node.
-import { at, chart, draw, last, make, number, plural, point, rate, render, request, size, span, tag } from "./ui.js";
+import { at, chart, draw, last, make, number, plural, point, rate, render, request, size, span, tag, toast } from "./ui.js";
 import { forgetPeek, partitionOptions, pause, peek, purge, redrive, send } from "./messages.js";
+import { list, showOpen } from "./open.js";
 
 const everyMs = 2000;
 const staleAfterMs = 7000; // allows for the wait on an unresponsive member
@@ -260,11 +261,11 @@ function show() {
   render(at("details"), v.details);
   at("topics").hidden = !v.topics;
   render(at("rows"), v.topics && topicTable(s));
+  showOpen(s.topic);
   at("messages").hidden = !s.topic;
   if (s.topic) {
-    at("h-messages").textContent = s.topic.dead_letter_sources ? "Dead letters" : "Messages";
     at("peek-go").disabled = !s.topic.may.peek;
-    at("peek").querySelector("p").textContent = s.topic.may.peek ? "Peeking leases nothing." : "Peeking needs the consume grant.";
+    at("peek").querySelector("p").textContent = s.topic.may.peek ? "It also has messages that were acked." : "Peeking needs the consume grant.";
     render(at("peek-partition"), partitionOptions(s.topic, "All partitions"));
   }
 }
@@ -309,7 +310,6 @@ function arrive() {
   forgetPeek();
   at("peek").reset();
   at("peek-offset").hidden = true;
-  if (shown.topic?.dead_letter_sources && shown.topic.may.peek) peek(shown.topic);
 }
 
 function navigate() {
@@ -322,8 +322,8 @@ function navigate() {
 async function act(event) {
   const topic = shown?.topic, result = await actions[event.target.id]?.run(topic);
   if (!result) return;
-  at("toast").textContent = result;
-  setTimeout(() => at("toast").textContent === result && at("toast").replaceChildren(), 10000);
+  toast(result);
+  list();
   if (at("peeked").hasChildNodes() && shown.topic?.name === topic.name) peek(topic);
   update();
 }

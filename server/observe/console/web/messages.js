@@ -4,12 +4,12 @@ import { at, make, number, plural, request, requestBytes, size, span, tag } from
 const peekCount = 20;
 const maxShown = 64 * 1024; // characters of a payload
 
-const path = (topic, action = "") => "v1/topics/" + encodeURIComponent(topic.name) + action;
+export const path = (topic, action = "") => "v1/topics/" + encodeURIComponent(topic.name) + action;
 const partitionsOf = async (topic) => JSON.parse(await request(path(topic))).partition_stats;
 
 // visible escapes control characters and the invisible ones that could reorder or hide text. As in
 // JSON, one beyond U+FFFF takes two escapes.
-const visible = (text) => text.replace(/(?![\n\t])[\p{Cc}\p{Cf}\u2028\u2029]/gu,
+export const visible = (text) => text.replace(/(?![\n\t])[\p{Cc}\p{Cf}\u2028\u2029]/gu,
   (c) => c.replace(/./gs, (unit) => "\\u" + unit.charCodeAt(0).toString(16).padStart(4, "0")));
 
 const tokens = (json) => json.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g);
@@ -63,26 +63,33 @@ function payloadOf({ payload }) {
   return ["JSON", text, indent(text)];
 }
 
-function message(m) {
-  const [kind, line, text] = payloadOf(m);
+// messageFields shows a message in full.
+export function messageFields(m) {
+  const [kind, , text] = payloadOf(m);
   const dead = m.dead_letter;
   const fields = [
-    ["Stored", new Date(m.timestamp * 1000).toISOString().replace(".000", "")],
+    ["Name", m.name], ["Stored", new Date(m.timestamp * 1000).toISOString().replace(".000", "")],
     [m.key_encoding ? "Key (base64)" : "Key", m.key], ["ID", m.id],
     ["Failed in", dead?.topic], ["Reason", dead && `${dead.reason}, after ${plural(dead.failures, "failure")}`],
-    ["Last error", dead?.error],
+    ["Last error", dead?.error ?? m.last_error],
     ...Object.entries(m.headers ?? {}).map(([name, value]) => ["Header " + name, value]),
+    ...(m.attributes ?? []).map((a) => ["Attribute " + a.name, a.value]),
   ].filter(([, value]) => value !== undefined);
+  return make("dl", {}, fields.map(([name, value]) => [make("dt", {}, visible(name)), make("dd", {}, visible(value))]),
+    make("dt", {}, `Payload (${kind})`),
+    make("dd", {}, text.length > maxShown && make("p", { class: "dim" }, "This is only the beginning; narad replay prints all of it."),
+      make("pre", { class: kind, tabindex: "0" }, visible(text.slice(0, maxShown)))));
+}
+
+function message(m) {
+  const [, line] = payloadOf(m), dead = m.dead_letter;
   return make("details", { class: "message" },
     make("summary", {},
       make("span", { class: "place" }, `partition ${m.partition} · offset ${m.offset}`),
       make("code", {}, visible(line.slice(0, 300))),
       dead && tag(dead.reason.replaceAll("_", " "), "warn"), m.acked && tag("acked"),
       make("span", { class: "dim" }, span(Math.max(Date.now() / 1000 - m.timestamp, 1)) + " ago")),
-    make("dl", {}, fields.map(([name, value]) => [make("dt", {}, visible(name)), make("dd", {}, visible(value))]),
-      make("dt", {}, `Payload (${kind})`),
-      make("dd", {}, text.length > maxShown && make("p", { class: "dim" }, "This is only the beginning; narad replay prints all of it."),
-        make("pre", { class: kind, tabindex: "0" }, visible(text.slice(0, maxShown))))));
+    messageFields(m));
 }
 
 // positions picks up to peekCount messages, taking from each partition in turn.
@@ -100,7 +107,7 @@ function positions(partitions, from, offset) {
 }
 
 let peeks = 0; // the response to an earlier peek is dropped
-const note = (text, kind = "dim") => make("p", { class: "foot " + kind }, text);
+export const note = (text, kind = "dim") => make("p", { class: "foot " + kind }, text);
 
 export function forgetPeek() {
   peeks++;
@@ -135,7 +142,7 @@ export async function peek(topic) {
 
 // dialog asks for confirmation, and resolves to the result of act, or to nothing if the user
 // cancels. An error stays in the dialog, with what the user has typed.
-function dialog({ title, text, fields = [], verb, danger, ready = () => true, act }) {
+export function dialog({ title, text, fields = [], verb, danger, ready = () => true, act }) {
   const error = make("p", { class: "bad", role: "alert" });
   const cancel = make("button", { type: "button" }, "Cancel");
   const go = make("button", { class: danger ? "danger" : "primary", type: "submit" }, verb);

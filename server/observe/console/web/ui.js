@@ -37,6 +37,12 @@ export function render(parent, ...children) {
 
 export const tag = (text, kind = "") => make("span", { class: "tag " + kind }, text);
 
+// toast reports the result of an action for a while.
+export function toast(text) {
+  at("toast").textContent = text;
+  setTimeout(() => at("toast").textContent === text && at("toast").replaceChildren(), 10000);
+}
+
 const whole = new Intl.NumberFormat("en");
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
 export const number = (n = 0) => whole.format(Math.round(n));

@@ -1,0 +1,212 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// State says what an open message is waiting for.
+type State string
+
+// Values of State. A plain topic has only StateReady and StateLeased.
+const (
+	StateReady    State = "ready"    // due, and has never failed
+	StateDelayed  State = "delayed"  // not due, and has never failed
+	StateRetrying State = "retrying" // has failed, whether or not its pause is over
+	StateLeased   State = "leased"
+	StateBlocked  State = "blocked" // behind another message of its key
+	StateDying    State = "dying"   // on its way to the dead-letter topic
+)
+
+// OpenMessage is a message that has not been acked, deleted or dead-lettered.
+type OpenMessage struct {
+	// Name identifies it within its topic, for [Client.OpenMessage] and the actions such as
+	// [Client.DeleteMessages]. No other message ever gets the name, not even after a purge.
+	Name string
+	// Message has no Handle or DeliveryCount. In a list, its Payload is cut to at most 128 bytes.
+	Message      Message
+	PayloadBytes int // the size of the whole payload
+
+	State    State
+	Age      time.Duration // since it was written to its partition
+	DueIn    time.Duration // what is left of its delay, pause or lease
+	Failures int           // nacks and expired leases in this topic
+	// LastError is the text of its last failure. An expired lease has none, and a partition keeps
+	// at most 1,024 of them.
+	LastError string
+}
+
+// wireOpenMessage is an open message in the HTTP API's format.
+type wireOpenMessage struct {
+	wireMessage
+	Name          string `json:"name"`
+	State         State  `json:"state"`
+	AgeMs         int64  `json:"age_ms"`
+	DueInMs       int64  `json:"due_in_ms"`
+	Failures      int    `json:"failures"`
+	LastError     string `json:"last_error"`
+	PayloadBytes  int    `json:"payload_bytes"`
+	PayloadText   string `json:"payload_text"`
+	PayloadBase64 []byte `json:"payload_base64"`
+}
+
+func (m *OpenMessage) fromWire(w *wireOpenMessage) error {
+	*m = OpenMessage{
+		Name: w.Name, PayloadBytes: w.PayloadBytes, State: w.State, Failures: w.Failures, LastError: w.LastError,
+		Age: time.Duration(w.AgeMs) * time.Millisecond, DueIn: time.Duration(w.DueInMs) * time.Millisecond,
+	}
+	if w.Name == "" {
+		return errForeign
+	}
+	err := m.Message.fromWire(&w.wireMessage)
+	m.Message.Payload = append(w.PayloadBase64, w.PayloadText...)
+	return err
+}
+
+func (m *OpenMessage) decode(a response) error {
+	var w wireOpenMessage
+	if err := unmarshalMessages(a.body, &w); err != nil {
+		return err
+	}
+	return m.fromWire(&w)
+}
+
+// MessageFilter selects the open messages that match all of its nonzero fields. Key, ID, Source and
+// Error make the server read every message that the other fields select.
+type MessageFilter struct {
+	States    []State // any of them
+	Partition *int
+	Key       []byte
+	ID        string
+	Source    string // the topic that a dead letter failed in
+	Error     string // a part of [OpenMessage.LastError] or of [DeadLetter.Error]
+}
+
+func (f MessageFilter) params() (q params) {
+	states := make([]string, len(f.States))
+	for i, s := range f.States {
+		states[i] = string(s)
+	}
+	if len(states) > 0 {
+		q.add("state", strings.Join(states, ","))
+	}
+	for _, p := range [...][2]string{{"key", string(f.Key)}, {"id", f.ID}, {"source", f.Source}, {"error", f.Error}} {
+		if p[1] != "" {
+			q.add(p[0], p[1])
+		}
+	}
+	q.addInt("partition", f.Partition)
+	return q
+}
+
+// MaxPage is the most messages that a [MessagePage] can have.
+const MaxPage = 1000
+
+// PageOptions selects a page of a list.
+type PageOptions struct {
+	Limit int    // 1 to [MaxPage]; default 100
+	Token string // [MessagePage.Next] of the previous page, or "" for the first
+}
+
+// MessagePage has open messages, by partition and then by offset. The server works on it for about
+// 100 ms, so it may be short or empty and yet have a successor.
+type MessagePage struct {
+	Messages    []OpenMessage
+	Unavailable []UnavailablePartition // later pages do not return to them
+	Progress    float64                // about how much of the topic is covered so far, from 0 to 1
+	Next        string                 // "" on the last page
+}
+
+// UnavailablePartition is a partition whose messages are missing from a list. As an error, it
+// matches [ErrUnavailable].
+type UnavailablePartition struct {
+	Partition int    `json:"partition"`
+	Reason    string `json:"error"`
+}
+
+func (p UnavailablePartition) Error() string {
+	return fmt.Sprintf("partition %d could not be asked: %s", p.Partition, p.Reason)
+}
+
+// Unwrap returns [ErrUnavailable].
+func (UnavailablePartition) Unwrap() error { return ErrUnavailable }
+
+func (p *MessagePage) decode(a response) error {
+	var w struct {
+		Messages    []wireOpenMessage      `json:"messages"`
+		Unavailable []UnavailablePartition `json:"unavailable_partitions"`
+		Progress    float64                `json:"progress"`
+		Next        string                 `json:"next_page_token"`
+	}
+	if unmarshalMessages(a.body, &w) != nil || w.Messages == nil {
+		return errForeign
+	}
+	*p = MessagePage{make([]OpenMessage, len(w.Messages)), w.Unavailable, w.Progress, w.Next}
+	for i := range w.Messages {
+		if err := p.Messages[i].fromWire(&w.Messages[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ListMessages returns one page of a topic's open messages, without leasing them. It needs the
+// consume grant. Together, the pages have each message that stays open and matches exactly once.
+func (c *Client) ListMessages(
+	ctx context.Context, topic string, f MessageFilter, o PageOptions,
+) (page MessagePage, err error) {
+	q := f.params()
+	q.add("page_token", o.Token)
+	if o.Limit != 0 {
+		q.add("limit", strconv.Itoa(o.Limit))
+	}
+	_, err = c.do(ctx, call{
+		method: http.MethodGet, path: topicPath(topic, "/messages"), query: q.String(),
+		want: http.StatusOK, into: &page,
+	})
+	return page, err
+}
+
+// OpenMessages yields the messages of all pages of [Client.ListMessages]. An error comes last. If
+// the list is incomplete, it wraps an [UnavailablePartition] for each that is missing.
+func (c *Client) OpenMessages(ctx context.Context, topic string, f MessageFilter) iter.Seq2[OpenMessage, error] {
+	return func(yield func(OpenMessage, error) bool) {
+		var failed error
+		for o, more := (PageOptions{Limit: MaxPage}), true; more; {
+			page, err := c.ListMessages(ctx, topic, f, o)
+			if err != nil {
+				failed = err
+				break
+			}
+			for _, m := range page.Messages {
+				if !yield(m, nil) {
+					return
+				}
+			}
+			for _, p := range page.Unavailable {
+				failed = errors.Join(failed, p)
+			}
+			o.Token, more = page.Next, page.Next != ""
+		}
+		if failed != nil {
+			yield(OpenMessage{}, failed)
+		}
+	}
+}
+
+// OpenMessage returns the named message with its whole payload, or [ErrMessageGone]. It needs the
+// consume grant.
+func (c *Client) OpenMessage(ctx context.Context, topic, name string) (m OpenMessage, err error) {
+	_, err = c.do(ctx, call{
+		method: http.MethodGet, path: topicPath(topic, "/messages/"+url.PathEscape(name)),
+		want: http.StatusOK, into: &m,
+	})
+	return m, err
+}

@@ -1,0 +1,148 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"time"
+
+	"narad/engine"
+	"narad/engine/dispatch"
+	"narad/engine/private"
+)
+
+// pageTime is when a page of open messages is returned although it is not full. It lets the client
+// of a long search show progress, and cancel it by not asking again.
+const pageTime = 100 * time.Millisecond
+
+// ListRequest asks for a page of a topic's open messages.
+type ListRequest struct {
+	Topic     string
+	Partition engine.PartitionSelector
+	Filter    private.MessageFilter
+	Limit     int    // 1 to private.MaxNamed
+	Token     string // [MessagePage.Next] of the previous page, or ""
+}
+
+// MessagePage has open messages, by partition and then by offset. It may be empty and yet have a
+// successor.
+type MessagePage struct {
+	Messages []private.OpenMessage
+	Skipped  []SkippedPartition
+	Next     string  // "" on the last page
+	Progress float64 // about how much of the topic this and the earlier pages cover, from 0 to 1
+}
+
+// SkippedPartition is a partition that could not be asked. Later pages do not return to it.
+type SkippedPartition struct {
+	Partition int32
+	Err       error
+}
+
+// listCursor is the content of a page token.
+type listCursor struct {
+	incarnation engine.Incarnation
+	partition   int32
+	// The partition's range when it was first asked, and the position in it. The fixed end keeps
+	// fast producers from prolonging a list forever. All are 0 until then.
+	first, next, end int64
+}
+
+func (c listCursor) String() string {
+	return fmt.Sprintf("%d.%d.%d.%d.%s", c.partition, c.first, c.next, c.end, c.incarnation)
+}
+
+func parseCursor(token string) (c listCursor, err error) {
+	_, err = fmt.Sscanf(token, "%d.%d.%d.%d.%s", &c.partition, &c.first, &c.next, &c.end, &c.incarnation)
+	if err != nil || c.partition < 0 || c.first < 0 || c.next < c.first || c.end < c.next {
+		return c, fmt.Errorf("%w: %.64q is not a page token", engine.ErrInvalid, token)
+	}
+	return c, nil
+}
+
+// ListMessages returns a page of open messages from all nodes, without leasing them.
+func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
+	c, first, end, err := n.beginPage(r)
+	if err != nil {
+		return page, err
+	}
+	failed := failedOwners{}
+	var spent time.Duration
+	size := 0
+	for c.partition < end && len(page.Messages) < r.Limit && size < private.PageBytes && spent < pageTime {
+		began := n.env.Now()
+		at := dispatch.Address{Topic: r.Topic, Incarnation: c.incarnation, Partition: c.partition}
+		part, err := n.listAt(at, failed, private.ListQuery{
+			From: c.next, End: cmp.Or(c.end, math.MaxInt64),
+			Filter: r.Filter, Limit: r.Limit - len(page.Messages),
+		})
+		if err != nil {
+			page.Skipped = append(page.Skipped, SkippedPartition{c.partition, err})
+		} else {
+			spent += n.env.Now().Sub(began)
+		}
+		page.Messages = append(page.Messages, part.Messages...)
+		for i := range part.Messages {
+			size += part.Messages[i].Bytes()
+		}
+		c.advance(part)
+	}
+	page.Progress = 1
+	if c.partition < end {
+		within := float64(c.next-c.first) / float64(max(c.end-c.first, 1))
+		page.Next, page.Progress = c.String(), (float64(c.partition-first)+within)/float64(end-first)
+	}
+	return page, nil
+}
+
+// advance moves c past a partition's result. The zero result ends the partition.
+func (c *listCursor) advance(part private.ListResult) {
+	if c.end == 0 {
+		c.first = part.From
+	}
+	if c.next, c.end = part.Next, part.End; c.next >= c.end {
+		*c = listCursor{incarnation: c.incarnation, partition: c.partition + 1}
+	}
+}
+
+// beginPage returns where a page begins, and the range of partitions that its list covers.
+func (n *Node) beginPage(r ListRequest) (c listCursor, first, end int32, err error) {
+	t, err := n.Topic(r.Topic)
+	if err != nil {
+		return c, 0, 0, err
+	}
+	first, end = 0, t.Partitions
+	if r.Partition.Pinned() {
+		first, end = r.Partition.Index(), r.Partition.Index()+1
+	}
+	if first < 0 || first >= t.Partitions {
+		return c, 0, 0, fmt.Errorf("%w: partition %d, topic %s has 0 to %d",
+			engine.ErrInvalid, first, t.Name, t.Partitions-1)
+	}
+	if r.Token == "" {
+		n.FlushDispatch(r.Topic)
+		return listCursor{incarnation: t.ID, partition: first}, first, end, nil
+	}
+	c, err = parseCursor(r.Token)
+	if err == nil && (c.incarnation != t.ID || c.partition < first || c.partition >= end) {
+		err = fmt.Errorf("%w: the page token is of another list, or from before a purge", engine.ErrInvalid)
+	}
+	return c, first, end, err
+}
+
+// ShowMessage returns an open message with its whole payload, or [private.ErrNotOpen].
+func (n *Node) ShowMessage(topic string, name private.MessageName) (*private.OpenMessage, error) {
+	at, err := n.addressOf(topic, name.Partition)
+	if err != nil {
+		return nil, err
+	}
+	q := private.ListQuery{From: name.Offset, End: max(name.Offset+1, 0), Limit: 1, Whole: true}
+	part, err := n.listAt(at, failedOwners{}, q)
+	if err != nil {
+		return nil, err
+	}
+	if len(part.Messages) == 0 || part.Messages[0].Name != name {
+		return nil, private.ErrNotOpen
+	}
+	return &part.Messages[0], nil
+}

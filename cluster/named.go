@@ -1,0 +1,147 @@
+package cluster
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+
+	"narad/engine"
+	"narad/engine/private"
+	"narad/inflight"
+)
+
+// ActOnMessages deletes, runs or dead-letters messages at the owners of their partitions, and
+// returns one result for each name. A result of nil or [private.ErrNotOpen] is durable. After an
+// error for the whole call, nothing has changed.
+func (n *Node) ActOnMessages(topic string, a private.NamedAction) ([]error, error) {
+	if err := n.withCatchUp(func() error { return n.Engine.CheckVerb(topic, a.Verb) }); err != nil {
+		return nil, err
+	}
+	errs := make([]error, len(a.Names))
+	byPartition := map[int32][]int{}
+	for i, name := range a.Names {
+		byPartition[name.Partition] = append(byPartition[name.Partition], i)
+	}
+	calling := n.env.NewGroup()
+	for _, partition := range slices.Sorted(maps.Keys(byPartition)) {
+		calling.Go("named action", func() {
+			indexes := byPartition[partition]
+			for k, r := range n.actAt(topic, only(a, indexes)) {
+				errs[indexes[k]] = r.Err
+			}
+		})
+	}
+	calling.Wait()
+	return errs, nil
+}
+
+// only returns a with the names at the given indexes.
+func only(a private.NamedAction, indexes []int) private.NamedAction {
+	names := make([]private.MessageName, len(indexes))
+	for k, i := range indexes {
+		names[k] = a.Names[i]
+	}
+	a.Names = names
+	return a
+}
+
+var (
+	errNoDestination = &textError{"the message was left as it is: it is no dead letter, or its " +
+		"destination is gone, is not tracked, or does not accept it from you", private.ErrWrongState}
+	errInBothTopics = &textError{"the message was redriven, but may also remain in this topic",
+		private.ErrWrongState}
+)
+
+// RedriveMessages is [Node.Redrive] for the messages that a names, with results as for
+// [Node.ActOnMessages]. It ignores r.Partition and r.Max.
+func (n *Node) RedriveMessages(r engine.RedriveRequest, a private.NamedAction) ([]error, error) {
+	if err := n.CatchUp(); err != nil {
+		return nil, err
+	}
+	q := &namedQueue{Node: n, topic: r.Topic, action: a, leased: map[inflight.Handle]int{}}
+	q.errs = slices.Repeat([]error{private.ErrNotReached}, len(a.Names))
+	r.Max = private.MaxNamed
+	_, err := n.Engine.RedriveThrough(q, r)
+	if err != nil && len(q.leased) == 0 {
+		return nil, err
+	}
+	for i := range q.errs {
+		if q.errs[i] == private.ErrNotReached && err != nil {
+			q.errs[i] = err
+		}
+	}
+	return q.errs, nil
+}
+
+// namedQueue is the data path of a redrive that sees only some messages of its topic.
+type namedQueue struct {
+	*Node
+	topic  string
+	action private.NamedAction
+
+	errs   []error                 // by name; ErrNotReached until it has a result
+	leased map[inflight.Handle]int // the index of the name
+}
+
+// ConsumeBatch leases some of the messages that are left, all from one partition.
+func (q *namedQueue) ConsumeBatch(
+	*private.ConsumeRequest, int, func(*engine.Delivery) bool,
+) (ds []*engine.Delivery, _ error) {
+	first := slices.Index(q.errs, private.ErrNotReached)
+	if first < 0 {
+		return nil, engine.ErrEmpty
+	}
+	var indexes []int
+	for i, name := range q.action.Names {
+		if q.errs[i] == private.ErrNotReached && name.Partition == q.action.Names[first].Partition {
+			indexes = append(indexes, i)
+		}
+	}
+	results := q.actAt(q.topic, only(q.action, indexes))
+	progress := slices.ContainsFunc(results, func(r private.NamedResult) bool { return r.Err == nil })
+	for k, r := range results {
+		// The messages that go now may be what another waits for, or what fills the lease table.
+		mayPass := errors.Is(r.Err, private.ErrWrongState) || errors.Is(r.Err, engine.ErrUnavailable)
+		switch {
+		case r.Err == nil:
+			d := engine.Private.DeliveryOf(q.topic, &r.Message)
+			d.Handle = inflight.Handle{Partition: d.Partition, Offset: d.Offset, Nonce: r.Nonce}
+			q.leased[d.Handle] = indexes[k]
+			q.errs[indexes[k]] = errNoDestination // unless it is acked or given back
+			ds = append(ds, d)
+		case !errors.Is(r.Err, private.ErrNotReached) && !(progress && mayPass):
+			q.errs[indexes[k]] = r.Err
+		}
+	}
+	slices.SortFunc(ds, func(a, b *engine.Delivery) int { return cmp.Compare(a.Offset, b.Offset) })
+	return ds, nil
+}
+
+// AckDeliveries deletes the messages that have been moved, and returns the others to their places.
+func (q *namedQueue) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []error {
+	if len(ds) == 0 || op == private.OpKeep {
+		return nil
+	}
+	var indexes []int
+	var handles []inflight.Handle
+	for _, d := range ds {
+		i := q.leased[d.Handle]
+		indexes, handles = append(indexes, i), append(handles, d.Handle)
+		if op == private.OpGiveBack && q.errs[i] == errNoDestination {
+			q.errs[i] = private.ErrNotReached // it gets the error that has ended the redrive
+		}
+	}
+	if op != private.OpAck {
+		return q.AckBatch(q.topic, handles, private.OpGiveBack)
+	}
+	deletion := only(q.action, indexes)
+	deletion.Verb, deletion.Force = private.VerbDelete, true
+	for k, r := range q.actAt(q.topic, deletion) {
+		q.errs[indexes[k]] = nil
+		if r.Err != nil && !errors.Is(r.Err, private.ErrNotOpen) {
+			q.errs[indexes[k]] = private.OutcomeUnknown(errInBothTopics)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,220 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
+	"narad/engine"
+	"narad/engine/dispatch"
+	"narad/engine/private"
+)
+
+// This file takes a list query or a named action to the owner of one partition.
+
+// The budgets leave time for a partition to be opened, and for an action to be saved.
+const (
+	listBudget = 3 * time.Second
+	actBudget  = 8 * time.Second
+)
+
+var errOlderOwner = fmt.Errorf("%w: the partition's owner runs an older version", engine.ErrUnavailable)
+
+// addressOf returns the partition of a message's name, or ErrNotOpen if the topic has none such.
+func (n *Node) addressOf(topic string, partition int32) (dispatch.Address, error) {
+	t, err := n.Topic(topic)
+	if err == nil && partition >= t.Partitions {
+		if err = n.CatchUp(); err == nil {
+			t, err = n.Topic(topic)
+		}
+	}
+	if err == nil && partition >= t.Partitions {
+		err = private.ErrNotOpen
+	}
+	return dispatch.Address{Topic: topic, Incarnation: t.ID, Partition: partition}, err
+}
+
+// failedOwners has the nodes that did not respond, so that one request waits only once for each.
+type failedOwners map[string]error
+
+// askOwner makes a call at a partition's owner. If that is this node, it runs local instead.
+func (n *Node) askOwner(
+	at dispatch.Address, failed failedOwners, call rpc.Call, reply wire.Message, local func() error,
+) (err error) {
+	if n.SingleNode() {
+		return local()
+	}
+	switch call.Peer, err = n.leaseOwner(at.Topic, at.Partition); {
+	case err != nil:
+		return err
+	case call.Peer == n.ID():
+		return local()
+	case failed[call.Peer] != nil:
+		return failed[call.Peer]
+	}
+	err = n.calls.Call(call, reply)
+	switch wire.StatusOf(err) {
+	case wire.Refused:
+		return errOlderOwner
+	case wire.NotRun:
+		return fmt.Errorf("%w: %v", engine.ErrUnavailable, err)
+	case 0:
+		failed[call.Peer] = fromOwner(err)
+	}
+	return fromOwner(err)
+}
+
+// asOwner converts an error of the local engine that only means that some node's view is stale.
+func (n *Node) asOwner(at dispatch.Address, err error) error {
+	switch {
+	case n.mayLag(err), errors.Is(err, engine.ErrTopicChanged):
+		return errLagging
+	case errors.Is(err, private.ErrNotOpen) && n.mayHaveSuccessor(at.Topic, at.Partition):
+		return errLagging // see applyReceipt
+	case errors.Is(err, private.ErrElsewhere), errors.Is(err, engine.ErrNotPlaced):
+		return fmt.Errorf("%w: %v", engine.ErrUnavailable, err)
+	}
+	return err
+}
+
+func (n *Node) listAt(at dispatch.Address, failed failedOwners, q private.ListQuery) (private.ListResult, error) {
+	request, reply := &listCall{at, q}, new(listReply)
+	call := rpc.Call{Op: wire.OpListOpen, Body: request, Budget: listBudget}
+	if err := n.askOwner(at, failed, call, reply, func() error { return n.listHere(request, reply) }); err != nil {
+		return private.ListResult{}, err
+	}
+	return reply.ListResult, nil
+}
+
+func (n *Node) listHere(q *listCall, reply *listReply) (err error) {
+	reply.ListResult, err = n.Engine.ListOpen(q.at, q.ListQuery)
+	return n.asOwner(q.at, err)
+}
+
+func (n *Node) serveList(r *rpc.Request) (wire.Message, error) {
+	request, reply := new(listCall), new(listReply)
+	if err := r.Decode(request); err != nil {
+		return nil, err
+	}
+	return reply, toPeer(n.listHere(request, reply))
+}
+
+// actAt applies an action whose names are all in one partition, and returns a result for each.
+func (n *Node) actAt(topic string, a private.NamedAction) []private.NamedResult {
+	at, err := n.addressOf(topic, a.Names[0].Partition)
+	request, reply := &actCall{at, a}, new(actReply)
+	if err == nil {
+		call := rpc.Call{Op: wire.OpActOnNamed, Body: request, Budget: actBudget}
+		err = n.askOwner(at, failedOwners{}, call, reply, func() error { return n.actHere(request, reply) })
+	}
+	if err == nil && len(reply.results) != len(a.Names) {
+		err = fromOwner(errors.New("the reply has the wrong number of results"))
+	}
+	if err != nil {
+		return slices.Repeat([]private.NamedResult{{Err: err}}, len(a.Names))
+	}
+	return reply.results
+}
+
+func (n *Node) actHere(q *actCall, reply *actReply) (err error) {
+	reply.results, err = n.Engine.ActOnNamed(q.at, q.NamedAction)
+	for i, r := range reply.results {
+		reply.results[i].Err = n.asOwner(q.at, r.Err)
+	}
+	return n.asOwner(q.at, err)
+}
+
+func (n *Node) serveAct(r *rpc.Request) (wire.Message, error) {
+	request, reply := new(actCall), new(actReply)
+	if err := r.Decode(request); err != nil {
+		return nil, err
+	}
+	return reply, toPeer(n.actHere(request, reply))
+}
+
+// The messages of the two calls. Each implements [wire.Message].
+type (
+	listCall struct {
+		at dispatch.Address
+		private.ListQuery
+	}
+	listReply struct{ private.ListResult }
+	actCall   struct {
+		at dispatch.Address
+		private.NamedAction
+	}
+	actReply struct{ results []private.NamedResult }
+)
+
+func (m *listCall) Fields(c *wire.Codec) {
+	addressFields(c, &m.at)
+	wire.Int(c, &m.From)
+	wire.Int(c, &m.End)
+	wire.List(c, &m.Filter.States, len(private.MessageStates), wire.String)
+	wire.Bytes(c, &m.Filter.Key)
+	wire.String(c, &m.Filter.ID)
+	wire.String(c, &m.Filter.Source)
+	wire.String(c, &m.Filter.Error)
+	wire.Int(c, &m.Limit)
+	wire.Bool(c, &m.Whole)
+}
+
+func (m *listReply) Fields(c *wire.Codec) {
+	wire.List(c, &m.Messages, private.MaxNamed, openMessageFields)
+	wire.Int(c, &m.From)
+	wire.Int(c, &m.Next)
+	wire.Int(c, &m.End)
+}
+
+func (m *actCall) Fields(c *wire.Codec) {
+	addressFields(c, &m.at)
+	wire.String(c, &m.Verb)
+	wire.List(c, &m.Names, private.MaxNamed, nameFields)
+	wire.Bool(c, &m.Force)
+}
+
+func (m *actReply) Fields(c *wire.Codec) {
+	wire.List(c, &m.results, private.MaxNamed, func(c *wire.Codec, r *private.NamedResult) {
+		e := wire.Error{Status: wire.OK}
+		if r.Err != nil {
+			e = wire.Error{Status: statusOf(r.Err), Text: r.Err.Error()}
+		}
+		wire.Int(c, &e.Status)
+		wire.String(c, &e.Text)
+		if c.Decoding() {
+			r.Err = fromOwner(&e)
+		}
+		if wire.Int(c, &r.Nonce); r.Nonce != 0 {
+			openMessageFields(c, &r.Message)
+		}
+	})
+}
+
+func addressFields(c *wire.Codec, at *dispatch.Address) {
+	wire.String(c, &at.Topic)
+	wire.String(c, &at.Incarnation)
+	wire.Int(c, &at.Partition)
+}
+
+func nameFields(c *wire.Codec, n *private.MessageName) {
+	wire.Int(c, &n.Partition)
+	wire.Int(c, &n.Offset)
+	wire.Int(c, &n.Sum)
+}
+
+func openMessageFields(c *wire.Codec, m *private.OpenMessage) {
+	nameFields(c, &m.Name)
+	wire.String(c, &m.State)
+	wire.Int(c, &m.Age)
+	wire.Int(c, &m.DueIn)
+	wire.Int(c, &m.Failures)
+	wire.String(c, &m.LastError)
+	wire.Int(c, &m.CommittedMs)
+	wire.Int(c, &m.Size)
+	wire.Bytes(c, &m.Key)
+	wire.Bytes(c, &m.Payload)
+	wire.Bytes(c, &m.Fields)
+}

@@ -1,0 +1,272 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"narad/client"
+)
+
+func (a *app) messageCommand() *cobra.Command {
+	commands := []*cobra.Command{a.messageListCommand(), a.messageShowCommand()}
+	for _, action := range messageActions {
+		commands = append(commands, a.messageActionCommand(action))
+	}
+	return group("message", "See, retry and remove single messages", commands...)
+}
+
+// filterFlags are the flags that select open messages.
+type filterFlags struct {
+	client.MessageFilter
+	states    []string
+	key       string
+	partition int
+}
+
+func (f *filterFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringSliceVar(&f.states, "state", nil,
+		"only these states: ready, delayed, retrying, leased, blocked, dying")
+	flags.StringVar(&f.key, "key", "", "only messages with this key")
+	flags.StringVar(&f.ID, "id", "", "only messages with this ID")
+	flags.StringVar(&f.Source, "source", "", "only dead letters that failed in this topic")
+	flags.StringVar(&f.Error, "error", "", "only messages whose last error contains this text")
+	flags.IntVar(&f.partition, "partition", 0, "only this partition (default: all)")
+}
+
+// parse completes the filter, and reports whether any flag is set. It rejects an empty value, which
+// an unset shell variable leaves, because that would select more messages than were meant.
+func (f *filterFlags) parse(cmd *cobra.Command) (given bool, _ error) {
+	for _, name := range []string{"state", "key", "id", "source", "error", "partition"} {
+		flag := cmd.Flags().Lookup(name)
+		if flag.Changed && (flag.Value.String() == "" || name == "state" && len(f.states) == 0) {
+			return false, usagef("--%s must not be empty", name)
+		}
+		given = given || flag.Changed
+	}
+	for _, s := range f.states {
+		f.States = append(f.States, client.State(s))
+	}
+	if cmd.Flags().Changed("partition") {
+		f.Partition = &f.partition
+	}
+	f.Key = []byte(f.key)
+	return given, nil
+}
+
+// search is one pass over a topic's open messages.
+type search struct {
+	topic  string
+	filter client.MessageFilter
+	limit  int
+
+	found   int
+	more    bool  // it has stopped at the limit
+	missing error // names the partitions that could not be asked
+}
+
+// search passes each page that has messages to visit, and shows progress in between.
+func (a *app) search(ctx context.Context, c *client.Client, s *search, visit func([]client.OpenMessage) error) error {
+	ctx, stop := untilInterrupt(ctx)
+	defer stop()
+	progress := newProgress(a.stderr)
+	defer progress.clear()
+	for o := (client.PageOptions{}); ; {
+		o.Limit = min(s.limit-s.found, client.MaxPage)
+		page, err := c.ListMessages(ctx, s.topic, s.filter, o)
+		if ctx.Err() != nil {
+			return errInterrupted
+		}
+		if err == nil && len(page.Messages) > 0 {
+			progress.hide()
+			err = visit(page.Messages)
+		}
+		for _, p := range page.Unavailable {
+			s.missing = errors.Join(s.missing, p)
+		}
+		s.found += len(page.Messages)
+		if o.Token, s.more = page.Next, page.Next != ""; err != nil || !s.more || s.found >= s.limit {
+			return err
+		}
+		progress.set(int64(100*page.Progress), 100)
+	}
+}
+
+func (a *app) messageListCommand() *cobra.Command {
+	var f filterFlags
+	var limit int
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "ls TOPIC",
+		Short: "List the messages that have not finished, without leasing them",
+		Long: `List the messages that have not been acked, by partition and then from the oldest. A message is
+blocked while it waits behind another of its key, and dying on its way to the dead-letter topic. DUE
+is what is left of its delay, pause or lease. The other message commands take the NAME.
+
+--key, --id, --source and --error read every open message, which takes a while in a large backlog.
+The command exits with status 1 if a partition could not be asked.`,
+		Args: args(1, 1, "the name of one topic"),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			if _, err := f.parse(cmd); err != nil {
+				return err
+			}
+			if limit < 0 {
+				return usagef("--limit must not be negative")
+			}
+			c, err := a.client()
+			if err != nil {
+				return err
+			}
+			s := &search{topic: names[0], filter: f.MessageFilter, limit: cmp.Or(limit, math.MaxInt)}
+			return a.listMessages(cmd.Context(), c, s, asJSON)
+		},
+	}
+	f.add(cmd)
+	cmd.Flags().IntVar(&limit, "limit", 50, "stop after this many messages; 0 lists all")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print one line of JSON for each message")
+	return cmd
+}
+
+func (a *app) listMessages(ctx context.Context, c *client.Client, s *search, asJSON bool) error {
+	t, rows := a.table(), 0
+	err := a.search(ctx, c, s, func(page []client.OpenMessage) error {
+		for _, m := range page {
+			if asJSON {
+				if err := json.NewEncoder(a.stdout).Encode(messageJSON(m)); err != nil {
+					return err
+				}
+				continue
+			}
+			if rows == 0 {
+				t.row("NAME", "STATE", "AGE", "DUE", "FAILURES", "KEY", "PAYLOAD", "LAST ERROR")
+			}
+			failures, lastError := failureOf(m)
+			t.row(m.Name, m.State, ageText(m.Age), dueText(m), failures,
+				cell(string(m.Message.Key), 24), cell(string(m.Message.Payload), 32), cell(lastError, 256))
+			if rows = (rows + 1) % client.MaxPage; rows == 0 { // a table stays in memory until then
+				if err := t.flush(); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+	switch err = errors.Join(err, t.flush()); {
+	case err != nil:
+	case s.more:
+		a.note("stopped after %d; --limit 0 lists all", s.found)
+	case s.found == 0 && s.missing == nil:
+		a.note("no open message matches")
+	}
+	return errors.Join(err, s.missing)
+}
+
+// failureOf returns a message's failures and last error, or those that made it a dead letter.
+func failureOf(m client.OpenMessage) (int, string) {
+	if l := m.Message.DeadLetter; l != nil {
+		return l.Failures, l.Error
+	}
+	return m.Failures, m.LastError
+}
+
+func dueText(m client.OpenMessage) string {
+	if m.DueIn == 0 {
+		return "-"
+	}
+	return ageText(m.DueIn)
+}
+
+// cell returns the first width characters of untrusted text, in a form that cannot break a table.
+func cell(text string, width int) string {
+	runes := []rune(strings.NewReplacer("\n", `\n`, "\t", `\t`).Replace(printable(text)))
+	if len(runes) > width {
+		runes = append(runes[:width-1], '…')
+	}
+	return cmp.Or(string(runes), "-")
+}
+
+// messageJSON returns the fields of m under their names in the HTTP API.
+func messageJSON(m client.OpenMessage) map[string]any {
+	d := m.Message
+	fields := map[string]any{
+		"name": m.Name, "state": m.State, "partition": d.Partition, "offset": d.Offset, "id": d.ID,
+		"age_ms": m.Age.Milliseconds(), "due_in_ms": m.DueIn.Milliseconds(), "key": string(d.Key),
+		"failures": m.Failures, "last_error": m.LastError, "headers": d.Headers,
+		"dead_letter": d.DeadLetter, "payload_bytes": m.PayloadBytes,
+	}
+	if !utf8.Valid(d.Key) {
+		fields["key"], fields["key_encoding"] = d.Key, "base64"
+	}
+	if utf8.Valid(d.Payload) {
+		fields["payload_text"] = string(d.Payload)
+	} else {
+		fields["payload_base64"] = d.Payload
+	}
+	return fields
+}
+
+func (a *app) messageShowCommand() *cobra.Command {
+	var raw bool
+	cmd := &cobra.Command{
+		Use:   "show TOPIC NAME",
+		Short: "Show one message in full, without leasing it",
+		Args:  args(2, 2, "a topic and the name of a message"),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			c, err := a.client()
+			if err != nil {
+				return err
+			}
+			m, err := c.OpenMessage(cmd.Context(), names[0], names[1])
+			if err != nil {
+				return err
+			}
+			if raw {
+				return a.print("%s", m.Message.Payload)
+			}
+			return errors.Join(a.printFields(m), a.print("\n%s\n", printable(string(m.Message.Payload))))
+		},
+	}
+	cmd.Flags().BoolVar(&raw, "raw", false, "print only the payload")
+	return cmd
+}
+
+func (a *app) printFields(m client.OpenMessage) error {
+	t, d := a.table(), m.Message
+	text := func(label, value string) {
+		if value != "" {
+			t.row(cell(label, math.MaxInt), cell(value, math.MaxInt))
+		}
+	}
+	t.row("name", m.Name)
+	t.row("state", m.State)
+	t.row("stored", d.Time.UTC().Format(time.RFC3339)+", "+ageText(m.Age)+" ago")
+	if m.DueIn > 0 {
+		t.row("due", time.Now().Add(m.DueIn).UTC().Format(time.RFC3339)+", in "+dueText(m))
+	}
+	text("id", d.ID)
+	text("key", string(d.Key))
+	if l := d.DeadLetter; l != nil {
+		text("failed in", l.Topic)
+		text("reason", l.Reason)
+	}
+	failures, lastError := failureOf(m)
+	t.row("failures", failures)
+	text("last error", lastError)
+	for _, name := range slices.Sorted(maps.Keys(d.Headers)) {
+		text("header "+name, cmp.Or(d.Headers[name], "-"))
+	}
+	for _, attribute := range d.Attributes {
+		text("attribute "+attribute.Name, string(attribute.Value))
+	}
+	return t.flush()
+}

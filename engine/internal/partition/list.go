@@ -1,0 +1,304 @@
+package partition
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"narad/engine/age"
+	"narad/engine/ledger"
+	"narad/engine/private"
+	"narad/env"
+	"narad/env/vfs"
+	"narad/inflight"
+	"narad/segment"
+)
+
+// A list goes by offset, which is the only thing about a message that never changes. So its pages
+// have each message that stays open exactly once, whatever the consumers do (MSG-01).
+//
+// There is no index for that. Below the mark, each page picks the lowest offsets from the ledger's
+// memory and runs. From the mark on, it reads the log as the intake would, but makes no entries.
+
+// Limits on the work for one page.
+const (
+	maxSearched   = 1 << 14 // records that are read
+	maxRunEntries = 1 << 19 // entries after which no run is begun that a later page can read
+	maxListTime   = 50 * time.Millisecond
+)
+
+// candidate is an open message whose record has not been read.
+type candidate struct {
+	offset   int64
+	state    private.MessageState // "" at or above the mark
+	dueIn    time.Duration
+	failures int32
+}
+
+// lister makes one page.
+type lister struct {
+	p   *Partition
+	log *segment.Log
+	q   private.ListQuery
+
+	// The state of the partition at one instant.
+	tracker       *tracker // nil in a plain topic
+	mark          int64
+	ackedAhead    []int64
+	runs          []ledger.Run
+	nowMs, wallMs int64
+	shift         age.Shift
+
+	candidates []candidate
+	keep       int   // how many of them the page can use
+	horizon    int64 // the page covers no offset from here on
+
+	keys map[ledger.Key]bool // of the records that were read from the mark on
+}
+
+// List returns a page of open messages. It changes nothing, and may read the disk.
+func (p *Partition) List(q private.ListQuery) (private.ListResult, error) {
+	log, err := p.use()
+	if err != nil {
+		return private.ListResult{}, err
+	}
+	s := lister{p: p, log: log, q: q, keep: q.Limit, keys: map[ledger.Key]bool{}}
+	if q.Filter.IsSearch() {
+		s.keep = p.shared.env.Limit(maxSearched)
+	}
+	if err := p.onServed(s.readMemory); err != nil {
+		return private.ListResult{}, err
+	}
+	if err := s.readRuns(); err != nil {
+		return private.ListResult{}, err
+	}
+	s.trim()
+	return s.readLog()
+}
+
+// readMemory takes the snapshot. It requires p.queue.mu.
+func (s *lister) readMemory(table *inflight.Table, now env.Instant) inflight.Effect {
+	p, q := s.p, &s.q
+	settled := table.Snapshot(nil)
+	q.End = min(q.End, s.log.HighWatermark())
+	q.From = min(max(q.From, settled.Committed+1, s.log.Oldest()), q.End)
+	s.horizon, s.ackedAhead = q.End, settled.Ahead
+	s.wallMs, s.shift = p.shared.env.Wall().UnixMilli(), p.shift
+	offer := func(c candidate) {
+		if lease, leased := table.Lookup(c.offset); leased {
+			c.state, c.dueIn = private.StateLeased, lease.Expiry.Sub(now)
+		}
+		s.offer(c)
+	}
+
+	if s.tracker = p.queue.tracker; s.tracker == nil {
+		s.mark = table.Next()
+		for offset := q.From; offset < min(s.mark, s.horizon); offset++ {
+			offer(candidate{offset: offset, state: private.StateReady})
+		}
+		return 0
+	}
+	l := s.tracker.ledger
+	s.mark, s.nowMs = l.Mark(), l.NowMs()
+	for e, held := range l.Entries(q.From) {
+		if e.Offset < s.horizon {
+			offer(s.candidateOf(e, held))
+		}
+	}
+	if q.Filter.Allows(private.StateReady, private.StateDelayed, private.StateRetrying) {
+		s.runs = l.RunsOver(q.From, q.End)
+	}
+	return 0
+}
+
+func (s *lister) candidateOf(e ledger.Entry, held bool) candidate {
+	c := candidate{offset: e.Offset, failures: e.Failures, dueIn: positiveMs(e.DueMs - s.nowMs)}
+	switch {
+	case e.Dying != 0:
+		c.state = private.StateDying
+	case held:
+		c.state = private.StateBlocked
+	case e.Failures > 0:
+		c.state = private.StateRetrying
+	case c.dueIn > 0:
+		c.state = private.StateDelayed
+	default:
+		c.state = private.StateReady
+	}
+	return c
+}
+
+func positiveMs(ms int64) time.Duration { return time.Duration(max(ms, 0)) * time.Millisecond }
+
+func (s *lister) isAckedAhead(offset int64) bool {
+	_, acked := slices.BinarySearch(s.ackedAhead, offset)
+	return acked
+}
+
+// offer adds a candidate below the horizon, if it can match.
+func (s *lister) offer(c candidate) {
+	if !s.q.Filter.Allows(c.state) || s.isAckedAhead(c.offset) {
+		return
+	}
+	if s.candidates = append(s.candidates, c); len(s.candidates) > 2*s.keep {
+		s.trim()
+	}
+}
+
+// trim sorts the candidates, and leaves all but the lowest to later pages.
+func (s *lister) trim() {
+	slices.SortFunc(s.candidates, func(a, b candidate) int { return cmp.Compare(a.offset, b.offset) })
+	if len(s.candidates) > s.keep {
+		s.horizon = min(s.horizon, s.candidates[s.keep].offset)
+	}
+	s.candidates = slices.DeleteFunc(s.candidates, func(c candidate) bool { return c.offset >= s.horizon })
+}
+
+// readRuns offers the entries of the runs. It returns segment.ErrClosed if one has been removed
+// since the snapshot.
+func (s *lister) readRuns() error {
+	if len(s.runs) == 0 {
+		return nil
+	}
+	slices.SortStableFunc(s.runs, func(a, b ledger.Run) int { return cmp.Compare(a.Low, b.Low) })
+	left := int64(s.p.shared.env.Limit(maxRunEntries))
+	err := s.tracker.inDir(func(dir vfs.Dir) error {
+		for _, r := range s.runs {
+			if left <= 0 && r.Low > s.q.From {
+				s.horizon = min(s.horizon, r.Low)
+			}
+			if s.trim(); r.Low >= s.horizon {
+				break
+			}
+			left -= r.Count - r.Cursor
+			for e, err := range r.All(dir) {
+				if err != nil {
+					return err
+				}
+				if s.q.From <= e.Offset && e.Offset < s.horizon {
+					s.offer(s.candidateOf(e, false))
+				}
+			}
+		}
+		return nil
+	})
+	if err != nil && (s.p.tracker() != s.tracker || s.p.hasDropped(s.runs)) {
+		return segment.ErrClosed
+	}
+	return s.p.explainDamage(err)
+}
+
+// all yields the candidates, and then the offsets from the mark to the horizon.
+func (s *lister) all(yield func(candidate) bool) {
+	for _, c := range s.candidates {
+		if !yield(c) {
+			return
+		}
+	}
+	f := &s.q.Filter
+	mayMatch := f.Allows(private.StateReady) || (s.tracker != nil && f.Allows(private.StateDelayed)) ||
+		(s.p.info.Ordered && f.Allows(private.StateBlocked))
+	for offset := max(s.mark, s.q.From); mayMatch && offset < s.horizon; offset++ {
+		if !s.isAckedAhead(offset) && !yield(candidate{offset: offset}) {
+			return
+		}
+	}
+}
+
+// readLog reads the records, until the page is full or has taken long enough.
+func (s *lister) readLog() (private.ListResult, error) {
+	e := s.p.shared.env
+	page := private.ListResult{From: s.q.From, Next: s.horizon, End: s.q.End}
+	size, read, deadline := 0, 0, e.Now().Add(maxListTime)
+	for c := range s.all {
+		isFull := len(page.Messages) == s.q.Limit || size >= private.PageBytes
+		if isFull || read == e.Limit(maxSearched) || (read > 0 && e.Now() > deadline) {
+			page.Next = c.offset
+			break
+		}
+		read++
+		m, matches, err := s.describe(c)
+		if err != nil {
+			return private.ListResult{}, err
+		}
+		if matches {
+			page.Messages = append(page.Messages, m)
+			size += m.Bytes()
+		}
+	}
+	return page, nil
+}
+
+// describe reads a candidate's record, and applies the filter.
+func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err error) {
+	rec, found, err := viewDeliverable(s.log, c.offset)
+	if !found {
+		return m, false, err
+	}
+	committedMs := s.shift.Local(rec.CommittedMs)
+	if c.state == "" {
+		original, _, err := OriginalOf(s.log, c.offset, &rec)
+		if err != nil || original.Offset != c.offset {
+			return m, false, err
+		}
+		c = s.predict(c.offset, &rec, committedMs)
+	}
+	m = openMessageOf(&rec)
+	m.State, m.Age, m.DueIn, m.Failures = c.state, positiveMs(s.wallMs-committedMs), c.dueIn, c.failures
+	if c.failures > 0 {
+		s.p.queue.mu.Lock()
+		m.LastError = s.tracker.ledger.LastError(c.offset)
+		s.p.queue.mu.Unlock()
+	}
+	if !s.q.Filter.Matches(&m) {
+		return m, false, nil
+	}
+	m.Name = private.MessageName{Partition: s.p.index, Offset: c.offset, Sum: s.p.sumOf(c.offset, &rec)}
+	if !s.q.Whole {
+		m.Payload = m.Payload[:min(len(m.Payload), private.PreviewBytes)]
+	}
+	return detached(m), true, nil
+}
+
+// predict returns what the intake would make of a record. It misses that a message is blocked if
+// the first of its key is also above the mark, and on an earlier page.
+func (s *lister) predict(offset int64, rec *segment.Record, committedMs int64) candidate {
+	e, held := ledger.Entry{Offset: offset}, false
+	if delayMs := rec.Fields.DelayMs(); delayMs > 0 {
+		e.DueMs = s.nowMs + committedMs + delayMs - s.wallMs
+	}
+	if key := s.p.orderKey(rec); key != 0 {
+		s.p.queue.mu.Lock()
+		held = s.keys[key] || s.tracker.ledger.HasKey(key)
+		s.p.queue.mu.Unlock()
+		s.keys[key] = true
+	}
+	return s.candidateOf(e, held)
+}
+
+// viewDeliverable returns the record at an offset, unless no consumer could get one from there.
+func viewDeliverable(log *segment.Log, offset int64) (rec segment.Record, found bool, err error) {
+	rec, err = log.View(offset)
+	if err == nil {
+		return rec, !rec.IsTombstone(), nil
+	}
+	if err := replayError(err); errors.Is(err, private.ErrEmpty) || errors.Is(err, private.ErrOffsetGone) {
+		return rec, false, nil
+	}
+	return rec, false, err
+}
+
+func openMessageOf(rec *segment.Record) private.OpenMessage {
+	return private.OpenMessage{
+		CommittedMs: rec.CommittedMs, Size: len(rec.Payload),
+		Key: rec.Key, Payload: rec.Payload, Fields: rec.Fields,
+	}
+}
+
+// detached returns a copy of m that does not keep a block of the log in memory.
+func detached(m private.OpenMessage) private.OpenMessage {
+	m.Key, m.Payload, m.Fields = bytes.Clone(m.Key), bytes.Clone(m.Payload), bytes.Clone(m.Fields)
+	return m
+}

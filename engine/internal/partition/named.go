@@ -1,0 +1,278 @@
+package partition
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/engine/private"
+	"narad/env"
+	"narad/inflight"
+	"narad/segment"
+)
+
+// An action on named messages has three steps. It compares each name with its record (MSG-02). It
+// changes the entries, once fetch.go has brought them into memory. Then it saves the consumer
+// state, and unlike an ack it fails if that does (MSG-03).
+
+// maxActTime is when an action leaves its remaining messages to the next call.
+const maxActTime = time.Second
+
+// rejectedText is the error of a dead letter that has no other.
+const rejectedText = "dead-lettered on request"
+
+var (
+	errBlocked = fmt.Errorf("%w: it waits for an earlier message of its key", private.ErrWrongState)
+	errDying   = fmt.Errorf("%w: it is on its way to the dead-letter topic", private.ErrWrongState)
+	errTooDeep = fmt.Errorf("%w: too many open messages are ahead of it; deal with those first",
+		private.ErrWrongState)
+	errPlainFull = fmt.Errorf("%w: a plain topic has no room to remember this deletion; "+
+		"set tracked on the topic", private.ErrWrongState)
+	errNoLease  = fmt.Errorf("%w: the partition is at its limit of leases", private.ErrUnavailable)
+	errUnlinked = fmt.Errorf("%w: the topic's settings are changing", private.ErrUnavailable)
+)
+
+// namedAction is the state of one call to Act.
+type namedAction struct {
+	private.NamedAction
+	p        *Partition
+	log      *segment.Log
+	table    *inflight.Table
+	tracker  *tracker // nil in a plain topic
+	deadline env.Instant
+
+	results []private.NamedResult
+	pending []int   // the indexes of the names that have no result yet, by offset
+	acks    []int64 // settled offsets that only the lease table knows of
+}
+
+// Act applies an action that is valid in the topic to messages of this partition, and returns one
+// result for each name. After an error it has changed nothing. It waits for the disk.
+func (p *Partition) Act(request private.NamedAction) ([]private.NamedResult, error) {
+	log, err := p.use()
+	if err != nil {
+		return nil, err
+	}
+	a := namedAction{NamedAction: request, p: p, log: log, deadline: p.shared.env.Now().Add(maxActTime)}
+	var first int64
+	err = p.onServed(func(table *inflight.Table, _ env.Instant) inflight.Effect {
+		a.table, a.tracker, first = table, p.queue.tracker, table.Committed()+1
+		return 0
+	})
+	if err != nil {
+		return nil, err
+	}
+	if oldest := log.Oldest(); oldest > first {
+		p.jump(oldest)
+	}
+	if err := a.checkNames(); err != nil {
+		return nil, err
+	}
+
+	for err = a.applyPending(); err == nil && len(a.pending) > 0; {
+		if err = a.fetchPending(); err == nil && p.shared.env.Now() > a.deadline {
+			err = private.ErrNotReached
+		}
+	}
+	for _, i := range a.pending {
+		a.results[i].Err = err
+	}
+	a.save()
+	return a.results, nil
+}
+
+// checkNames reads the records, and makes the names pending that match theirs.
+func (a *namedAction) checkNames() error {
+	a.results = make([]private.NamedResult, len(a.Names))
+	order := make([]int, len(a.Names))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortStableFunc(order, func(i, j int) int { return cmp.Compare(a.Names[i].Offset, a.Names[j].Offset) })
+	kept := 0
+	for k, i := range order {
+		name, r := a.Names[i], &a.results[i]
+		if kept >= private.PageBytes || (k > 0 && a.p.shared.env.Now() > a.deadline) {
+			r.Err = private.ErrNotReached
+			continue
+		}
+		rec, found, err := viewDeliverable(a.log, name.Offset)
+		if err != nil {
+			return err
+		}
+		if !found || a.p.sumOf(name.Offset, &rec) != name.Sum {
+			r.Err = private.ErrNotOpen
+			continue
+		}
+		if a.Verb == private.VerbRedrive {
+			r.Message = detached(openMessageOf(&rec))
+			r.Message.Name = name
+			kept += r.Message.Bytes()
+		}
+		a.pending = append(a.pending, i)
+	}
+	return nil
+}
+
+// applyPending acts on the pending messages that are within reach. It holds the lock throughout, so
+// that removing the first message of a key does not hand the second to a consumer.
+func (a *namedAction) applyPending() (err error) {
+	p := a.p
+	served := p.onServed(func(table *inflight.Table, now env.Instant) (effect inflight.Effect) {
+		if table != a.table || p.queue.tracker != a.tracker {
+			err = segment.ErrClosed
+			return 0
+		}
+		version, before := table.Version(), len(a.pending)
+		a.pending = slices.DeleteFunc(a.pending, func(i int) bool {
+			r := &a.results[i]
+			r.Nonce, r.Err = a.apply(a.Names[i].Offset, now)
+			return r.Err != ErrOutOfReach
+		})
+		if len(a.pending) < before {
+			effect |= inflight.Freed
+		}
+		if table.Version() != version {
+			effect |= inflight.Advanced
+		}
+		return effect | p.sweepLocked(now) // the frontier follows
+	})
+	return cmp.Or(served, err)
+}
+
+// fetchPending brings some of the pending messages into memory, and acts on them.
+func (a *namedAction) fetchPending() error {
+	offsets := make([]int64, len(a.pending))
+	for k, i := range a.pending {
+		offsets[k] = a.Names[i].Offset
+	}
+	a.tracker.spilling.Lock()
+	defer a.tracker.spilling.Unlock()
+	settled, err := a.tracker.fetch(a.log, offsets, a.deadline)
+	if err == errNoRoom {
+		err = errTooDeep
+	}
+	a.pending = slices.DeleteFunc(a.pending, func(i int) bool {
+		_, found := slices.BinarySearch(settled, a.Names[i].Offset)
+		if found {
+			a.results[i].Err = private.ErrNotOpen
+		}
+		return found
+	})
+	return cmp.Or(a.applyPending(), err)
+}
+
+// apply acts on one message, or returns ErrOutOfReach. It requires p.queue.mu.
+func (a *namedAction) apply(offset int64, now env.Instant) (inflight.Nonce, error) {
+	var l *ledger.Ledger
+	if a.tracker != nil {
+		l = a.tracker.ledger
+	}
+	lease, leased := a.table.Lookup(offset)
+	switch {
+	case a.table.IsSettled(offset):
+		if l == nil || offset >= l.Mark() {
+			a.acks = append(a.acks, offset)
+		}
+		return 0, private.ErrNotOpen
+	case l != nil && !l.MayBeOpen(offset):
+		return 0, private.ErrNotOpen
+	case leased && !a.Force:
+		return 0, private.ErrLeased
+	}
+	if err := a.refusal(l, offset); err != nil {
+		return 0, err
+	}
+	if leased {
+		a.p.releaseLocked(lease, event.CauseRelease)
+	}
+
+	// A message that is deep in the log needs no entry to be deleted.
+	if l == nil || (a.Verb == private.VerbDelete && l.IsFar(offset) && a.table.CanRemove(offset)) {
+		if l != nil {
+			l.Inherit(offset)
+		}
+		a.table.Remove(offset)
+		a.acks = append(a.acks, offset)
+		a.p.reportDeleted(private.Receipt{Partition: a.p.index, Offset: offset}, now)
+		return 0, nil
+	}
+	return a.applyToEntry(l, offset, now)
+}
+
+// refusal returns why the action cannot apply to an open message, or nil. l may be nil.
+func (a *namedAction) refusal(l *ledger.Ledger, offset int64) error {
+	switch {
+	case l == nil && a.Verb != private.VerbDelete:
+		return errUnlinked
+	case l == nil && !a.table.CanRemove(offset):
+		return errPlainFull
+	case l == nil:
+	case a.Verb == private.VerbDeadLetter && !l.HasDeadLetters():
+		return errUnlinked
+	case a.Verb == private.VerbRun || a.Verb == private.VerbRedrive:
+		if l.IsBehind(offset) { // MSG-04
+			return errBlocked
+		}
+	}
+	return nil
+}
+
+// applyToEntry acts on an open message that is not leased.
+func (a *namedAction) applyToEntry(l *ledger.Ledger, offset int64, now env.Instant) (inflight.Nonce, error) {
+	switch dying := l.IsDying(offset); {
+	case dying && a.Verb == private.VerbDeadLetter:
+	case dying && !l.IsHeld(offset): // its letter may have been written already
+		return 0, errDying
+	case a.Verb == private.VerbRedrive:
+		return a.lease(l, offset, now)
+	case !l.Seize(offset):
+		return 0, ErrOutOfReach
+	case a.Verb == private.VerbRun:
+		l.Expedite(offset, a.log.HighWatermark())
+	case a.Verb == private.VerbDeadLetter:
+		l.Reject(offset, rejectedText)
+		a.tracker.forwardJob.Request()
+	default:
+		l.Settle(offset)
+		a.p.reportDeleted(private.Receipt{Partition: a.p.index, Offset: offset}, now)
+	}
+	return 0, nil
+}
+
+// lease keeps a message from everyone else during a redrive. Its expiry is no failure.
+func (a *namedAction) lease(l *ledger.Ledger, offset int64, now env.Instant) (inflight.Nonce, error) {
+	if a.p.halted() {
+		return 0, private.ErrFrozen // MOV-02
+	}
+	lease, outcome := a.table.ReserveWith(now, func() (int64, bool) { return offset, l.Seize(offset) })
+	switch outcome {
+	case inflight.InFlightCap:
+		return 0, errNoLease
+	case inflight.Empty:
+		return 0, ErrOutOfReach
+	}
+	a.table.ExtendFor(now, offset, lease.Nonce, private.RedriveLease)
+	return lease.Nonce, nil
+}
+
+// save makes the results durable, or withdraws them. That includes ErrNotOpen, which is all that
+// the repeat of an unconfirmed deletion gets.
+func (a *namedAction) save() {
+	promises := func(r private.NamedResult) bool { return r.Err == nil || errors.Is(r.Err, private.ErrNotOpen) }
+	if a.Verb == private.VerbRedrive || !slices.ContainsFunc(a.results, promises) {
+		return
+	}
+	if a.p.durability.saveNow(a.table, a.tracker, a.acks) {
+		return
+	}
+	for i, r := range a.results {
+		if promises(r) {
+			a.results[i].Err = private.ErrNotSaved
+		}
+	}
+}

@@ -1,0 +1,215 @@
+// The list of a topic's open messages, and the actions on them.
+import { at, make, number, plural, render, request, span, tag, toast } from "./ui.js";
+import { dialog, messageFields, note, path, visible } from "./messages.js";
+
+const pageSize = 20;
+const maxPage = 1000; // of a list or an action
+const maxGrouped = 10000; // dead letters that are read to group them
+const maxGroups = 8;
+
+// The tabs, and whether a topic can have such messages.
+const tabs = [
+  ["", "All", () => true], ["ready", "Ready", () => true], ["delayed", "Delayed", (t) => t.tracked],
+  ["retrying", "Retrying", (t) => t.tracked], ["leased", "Leased", () => true],
+  ["blocked", "Behind a key", (t) => t.ordered], ["dying", "Dying", (t) => t.max_deliveries],
+];
+
+// The actions, by route: the right that each needs, and the messages that it is offered for.
+const actions = {
+  redrive: {
+    label: "Redrive", done: "Redrove", right: "redrive", suits: (t) => t.dead_letter_sources,
+    text: "A dead letter goes back to the topic that it failed in, and its delivery count begins anew.",
+  },
+  run: {
+    label: "Run now", verb: "Run", done: "Made due:", right: "purge",
+    suits: (t, state) => t.tracked && !t.dead_letter_sources && state !== "blocked" && state !== "dying",
+    text: "This ends a message's delay or pause, and puts it first in its partition.",
+  },
+  "dead-letter": {
+    label: "Dead-letter", done: "Dead-lettered", right: "purge", suits: (t, state) => t.max_deliveries && state !== "dying",
+    text: "A message goes to the dead-letter topic with its last error, and can be redriven from there.",
+  },
+  delete: {
+    label: "Delete", done: "Deleted", right: "purge", danger: true, suits: () => true,
+    text: "A deleted message is never delivered again. This cannot be undone.",
+  },
+};
+
+let topic = null;
+let filter = {}; // the API's parameters, and the error of the chosen group
+let searching = new AbortController(); // ends when another list replaces this one
+
+const errorOf = (m) => (m.dead_letter ? m.dead_letter.error ?? "" : m.last_error ?? "");
+const withPayload = (m) => ({
+  ...m, payload: m.payload_base64 ? Uint8Array.from(atob(m.payload_base64), (c) => c.charCodeAt(0)) : new TextEncoder().encode(m.payload_text),
+});
+
+function button(label, onclick, attributes = {}) {
+  return Object.assign(make("button", { type: "button", ...attributes }, label), { onclick });
+}
+
+// A search reads the pages of one list as they are needed.
+class Search {
+  found = [];
+  missing = []; // a sentence for each partition that could not be asked
+  token = "";
+  ended = false;
+
+  constructor({ group, ...query }) {
+    Object.assign(this, { route: path(topic, "/messages"), group, query: { error: group ?? "", ...query } });
+  }
+
+  // until reads on until there are that many messages, or signal ends it.
+  async until(count, signal, progress = () => {}) {
+    while (!this.ended && this.found.length < count && !signal.aborted) {
+      const limit = this.group === undefined ? Math.min(count - this.found.length, maxPage) : maxPage;
+      const page = JSON.parse(await request(this.route, { ...this.query, limit, page_token: this.token }));
+      this.found.push(...page.messages.filter((m) => this.group === undefined || errorOf(m) === this.group));
+      this.missing.push(...page.unavailable_partitions.map((p) => `Partition ${p.partition} could not be asked: ${p.error}.`));
+      this.token = page.next_page_token;
+      this.ended = !this.token;
+      if (!signal.aborted) progress(page.progress);
+    }
+  }
+}
+
+// withProgress is search.until, with a progress bar and a button that stops it. It returns false if
+// the search was stopped, replaced or has failed.
+async function withProgress(search, count) {
+  const stop = new AbortController(), replaced = searching.signal, bar = make("progress", { "aria-label": "Progress" });
+  at("open-foot").replaceChildren(make("div", { class: "foot named" }, "Searching", bar, button("Stop", () => stop.abort())));
+  try {
+    await search.until(count, AbortSignal.any([stop.signal, replaced]), (done) => (bar.value = done));
+  } catch (err) {
+    search.missing.push(`Cannot list the messages: ${err.message}.`);
+    return false;
+  }
+  return !stop.signal.aborted && !replaced.aborted;
+}
+
+const actionButtons = (state, onclick, suffix = "") => make("div", { class: "acts" },
+  Object.entries(actions).filter(([, a]) => a.suits(topic, state)).map(([id, a]) =>
+    button(suffix ? (a.verb ?? a.label) + suffix : a.label, () => onclick(id),
+      { "data-act": id, disabled: !topic.may[a.right] && "", title: !topic.may[a.right] && "You lack the grant for this" })));
+
+function row(m) {
+  const failures = m.dead_letter?.failures ?? m.failures, body = make("div");
+  const details = make("details", { class: "message" },
+    make("summary", {},
+      tag(m.state, { retrying: "warn", dying: "bad" }[m.state]),
+      make("code", {}, visible(m.payload_text ?? "binary data")),
+      make("span", { class: "dim" }, [failures && plural(failures, "failure"),
+        m.due_in_ms && (m.state === "leased" ? "expires in " : "due in ") + span(m.due_in_ms / 1000),
+        span(Math.max(m.age_ms / 1000, 1)) + " old"].filter((x) => x).join(" · ")),
+      errorOf(m) && make("span", { class: "error" }, visible(errorOf(m)))),
+    body);
+  const route = path(topic, "/messages/" + m.name);
+  details.ontoggle = async () => details.open && body.replaceChildren(await request(route).then(
+    (text) => messageFields(withPayload(JSON.parse(text))), (err) => note(err.message, "bad")));
+  return make("div", { class: "job" }, details, actionButtons(m.state, (id) => act(id, [m])));
+}
+
+// showMore extends the list by a page.
+async function showMore(search) {
+  const replaced = searching.signal, before = at("open-rows").childElementCount;
+  await withProgress(search, before + pageSize);
+  if (replaced.aborted) return;
+  at("open-rows").append(...search.found.slice(before, before + pageSize).map(row));
+  const shown = at("open-rows").childElementCount, more = !search.ended || search.found.length > shown;
+  const filtered = Object.values(filter).some((v) => v) || filter.group === "";
+  at("open-foot").replaceChildren(...search.missing.map((text) => note(text, "bad")),
+    make("div", { class: "foot named" },
+      make("span", { class: "dim" }, `${plural(shown, "message")}${more ? " so far" : ""}, as of ${new Date().toLocaleTimeString()}.`),
+      more && button("Show more", () => showMore(search), { id: "open-more" }),
+      filtered && shown && actionButtons(filter.state, actOnAll, " all…")));
+}
+
+async function showGroups() {
+  const search = new Search({ ...filter, group: undefined }), replaced = searching.signal;
+  await search.until(maxGrouped, replaced).catch(() => {}); // the list reports the error
+  if (replaced.aborted) return;
+  const groups = [...Map.groupBy(search.found, errorOf)].sort(([, a], [, b]) => b.length - a.length);
+  const limits = [groups.length > maxGroups && `The ${maxGroups} commonest of ${number(groups.length)} errors.`,
+    !search.ended && `Counted among the first ${number(search.found.length)}.`].filter((x) => x).join(" ");
+  at("open-groups").replaceChildren(...groups.slice(0, maxGroups).map(([error, letters]) =>
+    button([make("b", {}, number(letters.length)), make("span", {}, visible(error) || "without an error text")],
+      () => list({ group: filter.group === error ? undefined : error }), { "aria-pressed": String(filter.group === error) })),
+  ...(limits ? [make("p", { class: "dim" }, limits)] : []));
+}
+
+// list changes the filter, and lists from the start.
+export function list(change = {}) {
+  searching.abort();
+  searching = new AbortController();
+  filter = { ...filter, ...change };
+  at("open-rows").replaceChildren();
+  if (!topic?.may.peek) return at("open-foot").replaceChildren(note("Listing messages needs the consume grant."));
+  showTabs();
+  showMore(new Search(filter));
+  if (topic.dead_letter_sources) showGroups();
+}
+
+function showTabs() {
+  render(at("open-tabs"), topic.may.peek && tabs.filter(([, , has]) => has(topic)).map(([state, label]) =>
+    make("button", { type: "button", "data-state": state, "aria-pressed": String(state === (filter.state ?? "")) }, label)));
+}
+
+// showOpen follows the topic on display, which may be none. Only another topic reloads the list, so
+// that no row moves under the pointer.
+export function showOpen(t) {
+  const changed = t?.name !== topic?.name;
+  topic = t;
+  at("open").hidden = !t;
+  if (t) at("h-open").textContent = t.dead_letter_sources ? "Dead letters" : "Open messages";
+  if (!changed) return t && showTabs();
+  filter = {};
+  at("open-search").reset();
+  at("open-groups").replaceChildren();
+  list();
+}
+
+// actOnAll counts what matches the filter, and then offers to act on exactly those messages.
+async function actOnAll(id) {
+  const search = new Search(filter), replaced = searching.signal, foot = [...at("open-foot").children];
+  const counted = await withProgress(search, Infinity);
+  if (replaced.aborted) return;
+  at("open-foot").replaceChildren(...foot);
+  if (counted) await act(id, search.found, search.missing);
+  else toast(search.missing.join(" "));
+}
+
+async function act(id, messages, missing = []) {
+  const a = actions[id], route = path(topic, "/messages/" + id), force = make("input", { type: "checkbox" });
+  let left = messages.map((m) => m.name), done = 0;
+  const result = await dialog({
+    title: `${a.verb ?? a.label} ${messages.length === 1 ? "message " + left[0] : plural(left.length, "message")}`,
+    text: [a.text, ...missing].join(" "), verb: a.label, danger: a.danger,
+    fields: topic.may.purge ? [["Even if it is leased. Its worker is not stopped.", force]] : [],
+    async act(cancelled, progress) {
+      const failed = new Map();
+      try {
+        while (left.length && !cancelled.aborted) {
+          const names = left.slice(0, maxPage), body = JSON.stringify({ names, force: force.checked });
+          const { results } = JSON.parse(await request(route, {}, { method: "POST", body }));
+          left = [...names.filter((_, i) => results[i].code === "not_reached"), ...left.slice(maxPage)];
+          results.forEach((r, i) => (r.error ? r.code === "not_reached" || failed.set(names[i], r.error) : done++));
+          progress(`${number(done)} done…`);
+        }
+      } finally {
+        left = [...failed.keys(), ...left]; // for another try
+        list();
+      }
+      const summary = `${a.done} ${plural(done, "message")}.`;
+      if (failed.size) throw new Error(`${done ? summary : ""} ${number(failed.size)} failed: ${[...new Set(failed.values())].join("; ")}.`);
+      return summary;
+    },
+  });
+  if (result) toast(result);
+}
+
+at("open-tabs").onclick = ({ target: { dataset: { state } } }) => state !== undefined && list({ state });
+at("open-search").onsubmit = (event) => {
+  event.preventDefault();
+  filter = { state: filter.state ?? "" };
+  list({ [at("open-by").value]: at("open-text").value });
+};

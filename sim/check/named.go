@@ -1,0 +1,212 @@
+package check
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/engine/private"
+	"narad/env"
+	"narad/sim/model"
+)
+
+// Named checks lists of open messages and actions on them, from what concurrent clients ask and are
+// told. No fault excuses anything, except that a crash may end a lease. Payloads must be unique and
+// fit a preview, and no message may expire or die unless a client asks for that.
+type Named struct {
+	Crashes *Receipts // has the clock
+	Ordered bool
+
+	copies   map[place]*openCopy
+	order    []*openCopy     // as they were first seen
+	accepted []string        // payloads
+	finished map[string]bool // the payloads that may have been acked or deleted
+	checked  Counts
+}
+
+// openCopy is a stored message. Its times are env.Forever until they are known.
+type openCopy struct {
+	place
+	key, payload string
+
+	seen   env.Instant // first listed or delivered
+	ran    env.Instant // first delivered or redriven
+	ending []*ending
+	// When a client was told that it is due, that it will not be delivered, and that it is settled.
+	due, stopped, gone env.Instant
+
+	lease     promise // the latest
+	heldUntil env.Instant
+	forced    bool
+}
+
+// ending is a call that may settle a message.
+type ending struct {
+	asked   env.Instant
+	refused bool
+}
+
+func (k *openCopy) String() string {
+	return fmt.Sprintf("%.10s at offset %d of %s/%d", k.payload, k.offset, k.topic, k.partition)
+}
+
+func (k *openCopy) mayHaveEnded(by env.Instant) bool {
+	return slices.ContainsFunc(k.ending, func(e *ending) bool { return e.asked <= by && !e.refused })
+}
+
+func (c *Named) now() env.Instant { return c.Crashes.Now() }
+
+// Checks returns how often the checks have run.
+func (c *Named) Checks() Counts { return c.checked }
+
+func (c *Named) copyOf(d *engine.Delivery) *openCopy {
+	at := place{topic: d.Topic, partition: d.Partition, offset: d.Offset}
+	if c.copies == nil {
+		c.copies, c.finished = map[place]*openCopy{}, map[string]bool{}
+	}
+	if c.copies[at] == nil {
+		c.copies[at] = &openCopy{
+			place: at, key: string(d.Key), payload: string(d.Payload), seen: c.now(),
+			ran: env.Forever, due: env.Forever, stopped: env.Forever, gone: env.Forever,
+		}
+		c.order = append(c.order, c.copies[at])
+	}
+	return c.copies[at]
+}
+
+// Accepted notes a successful produce.
+func (c *Named) Accepted(batch []engine.Message) {
+	for _, m := range batch {
+		c.accepted = append(c.accepted, string(m.Payload))
+	}
+}
+
+// Received checks a delivery of a consume that began at asked.
+func (c *Named) Received(d *engine.Delivery, asked env.Instant, visibility time.Duration) error {
+	k := c.copyOf(d)
+	if k.stopped < asked {
+		return model.Violate("MSG-03", "%v was delivered %v after its removal was confirmed", k, asked.Sub(k.stopped))
+	}
+	k.ran = min(k.ran, c.now())
+	k.lease, k.heldUntil = promise{asked, c.now()}, asked.Add(visibility-maxDrift(visibility))
+	return nil
+}
+
+// Settling notes that a worker is about to end its lease with op.
+func (c *Named) Settling(d *engine.Delivery, op private.AckOp) {
+	k := c.copyOf(d)
+	k.heldUntil = min(k.heldUntil, c.now())
+	if op == private.OpAck || op == private.OpReject {
+		k.ending = append(k.ending, &ending{asked: c.now()})
+	}
+	c.finished[k.payload] = c.finished[k.payload] || op == private.OpAck
+}
+
+// heldSince reports whether a worker has had k's lease from a time until now.
+func (c *Named) heldSince(k *openCopy, since env.Instant) bool {
+	return !k.forced && k.lease.answered < since && c.now() < k.heldUntil && c.Crashes.Undisturbed(k.lease.asked)
+}
+
+// FailureText returns the error with which workers must nack a message.
+func FailureText(payload []byte) string { return fmt.Sprintf("%.10s has failed", payload) }
+
+// Listed checks all pages of a list that began at asked. skipped has the partitions that it lacks.
+func (c *Named) Listed(
+	topic string, f private.MessageFilter, asked env.Instant, list []private.OpenMessage, skipped []int32,
+) error {
+	listed := map[*openCopy]bool{}
+	for _, m := range list {
+		k := c.copyOf(engine.Private.DeliveryOf(topic, &m))
+		foreignError := m.LastError != "" && m.LastError != FailureText(m.Payload) && m.State != private.StateDying
+		switch {
+		case k.gone < asked:
+			return model.Violate("MSG-03", "%v is listed after its deletion was confirmed", k)
+		case k.due < asked && m.State == private.StateDelayed:
+			return model.Violate("MSG-03", "%v is delayed again after it was made due", k)
+		case listed[k] || k.payload != string(m.Payload) || foreignError:
+			return model.Violate("MSG-01", "%v is listed twice, or with the contents of another", k)
+		case !f.Allows(m.State) || (f.Key != nil && !bytes.Equal(f.Key, m.Key)):
+			return model.Violate("MSG-01", "%v does not match the filter %+v", k, f)
+		case c.heldSince(k, asked) && m.State != private.StateLeased:
+			return model.Violate("MSG-01", "%v is listed as %s while it is leased", k, m.State)
+		}
+		listed[k] = true
+	}
+	for _, k := range c.order {
+		inState := f.States == nil || (f.Allows(private.StateLeased) && c.heldSince(k, asked))
+		matches := k.topic == topic && inState && (f.Key == nil || k.key == string(f.Key))
+		open := k.seen < asked && !k.mayHaveEnded(c.now())
+		if matches && open && !listed[k] && !slices.Contains(skipped, k.partition) {
+			return model.Violate("MSG-01", "%v is not listed, although nobody has settled it", k)
+		}
+	}
+	return nil
+}
+
+// Acting notes the start of an action on a listed message, and returns the check of its result.
+func (c *Named) Acting(d *engine.Delivery, a private.NamedAction) (result func(error) error) {
+	k, call := c.copyOf(d), &ending{asked: c.now(), refused: a.Verb == private.VerbRun}
+	k.ending = append(k.ending, call)
+	k.forced = k.forced || a.Force
+	return func(err error) error {
+		c.checked[namedCheck]++
+		mayBeDone := err == nil || errors.Is(err, engine.ErrOutcomeUnknown)
+		call.refused = call.refused || !mayBeDone
+		c.finished[k.payload] = c.finished[k.payload] || (mayBeDone && a.Verb == private.VerbDelete)
+		notOpen := errors.Is(err, private.ErrNotOpen)
+		switch {
+		case notOpen && !k.mayHaveEnded(c.now()):
+			return model.Violate("MSG-02", "%v is gone, although nobody has settled it", k)
+		case err == nil && k.gone < call.asked:
+			return model.Violate("MSG-03", "a %s has found %v after its deletion was confirmed", a.Verb, k)
+		case err == nil && c.heldSince(k, call.asked):
+			return model.Violate("MSG-02", "a %s without force has taken %v from its worker", a.Verb, k)
+		case err == nil || (notOpen && a.Verb == private.VerbDelete):
+			k.confirm(a.Verb, c.now())
+		}
+		return nil
+	}
+}
+
+func (k *openCopy) confirm(v private.Verb, now env.Instant) {
+	if v == private.VerbRun {
+		k.due = min(k.due, now)
+		return
+	}
+	k.stopped = min(k.stopped, now)
+	if v != private.VerbDeadLetter {
+		k.gone = min(k.gone, now)
+	}
+	if v == private.VerbRedrive {
+		k.ran = min(k.ran, now)
+	}
+}
+
+// Unfinished returns the payload of an accepted message that nobody has acked or deleted, or "".
+func (c *Named) Unfinished() string {
+	for _, payload := range c.accepted {
+		if !c.finished[payload] {
+			return payload
+		}
+	}
+	return ""
+}
+
+// Verdict checks the order of each key, once all messages have been seen.
+func (c *Named) Verdict() error {
+	if !c.Ordered {
+		return nil
+	}
+	for _, k := range c.order {
+		for _, earlier := range c.order {
+			precedes := earlier.offset < k.offset && earlier.key == k.key && earlier.topic == k.topic
+			if precedes && k.ran != env.Forever && !earlier.mayHaveEnded(k.ran) {
+				return model.Violate("MSG-04", "%v has overtaken %v", k, earlier)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,305 @@
+package workload
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/cluster"
+	clusternode "narad/cluster/node"
+	"narad/engine"
+	"narad/engine/private"
+	"narad/internal/metastore"
+	"narad/sim"
+	"narad/sim/check"
+)
+
+// NamedProfile has operators list, delete, run, dead-letter and redrive the messages of a plain,
+// tracked or ordered topic while workers consume it, under the nemesis of durable.go. Its seeds
+// take turns with one node, three nodes and three copies. check.Named judges what clients are told.
+const NamedProfile Profile = "named"
+
+// namedActions is the feature of such a run.
+const namedActions feature = "actions on named messages"
+
+// namedBase returns the profile whose nodes a seed with that feature has, or "" for any other seed.
+// One in 32 of those profiles' own seeds has it too.
+func (p Profile) namedBase(seed uint64, policy sim.Policy) Profile {
+	bases := []Profile{NodeProfile, ClusterProfile, ReplicasProfile}
+	switch {
+	case p == NamedProfile:
+		if p = bases[seed%3]; p == ReplicasProfile && policy.Starve { // see hasDurableLeases
+			return ClusterProfile
+		}
+		return p
+	case seed%32 != 27 || !slices.Contains(bases, p) || (p == ReplicasProfile && policy.Starve):
+		return ""
+	}
+	return p
+}
+
+// outlastsRun is a delay that only an operator can end.
+const outlastsRun = 24 * time.Hour
+
+// namedPlan returns the plan of such a run. A tracked topic has a second for its dead letters.
+func namedPlan(w *sim.World, policy sim.Policy, base Profile) plan {
+	p := plan{
+		Mix:          []string{string(namedActions)},
+		Machines:     3,
+		Policy:       policy,
+		Segment:      pick[int64](w, 64<<20, 1<<12),
+		Traffic:      pick(w, 20*time.Second, 45*time.Second),
+		Interval:     time.Second,
+		Tick:         100 * time.Millisecond,
+		Crashes:      1,
+		Consumers:    1 + w.Choose(2),
+		Think:        pick(w, 3*time.Second, 500*time.Millisecond),
+		IdleAfter:    pick(w, 0, 0, time.Second),
+		LimitDivisor: pick(w, 0, 1<<10),
+		Tracked:      trackedPlan{Entries: pick(w, 8, 8, 64)},
+	}
+	p.Policy.Linger, p.Policy.LingerFor = pick(w, "", pick(w, trackedPoints...)), 60*time.Millisecond
+	spec := engine.TopicSpec{Name: "jobs", Partitions: 1 + w.Choose(2), Visibility: 3 * time.Second}
+	spec.DeleteAcked = w.Chance(1, 3)
+	switch base {
+	case NodeProfile:
+		p.Machines = 1
+	case ReplicasProfile:
+		spec.Replicas = metastore.ReplicationFactor
+	}
+	switch kind := w.Choose(4); kind {
+	case 0, 1:
+		spec.Tracked, spec.DurableLeases, p.Tracked.Delayed = true, kind == 1, pick(w, 20, 80)
+	case 2:
+		spec.Tracked, spec.Ordered = true, true
+	}
+	p.Topics = []engine.TopicSpec{spec}
+	if spec.Name = "dead"; spec.Tracked {
+		p.Topics = append(p.Topics, spec)
+	}
+	return p
+}
+
+// namedRun is the state of such a run.
+type namedRun struct {
+	*durableRun
+	judge  *check.Named
+	listed map[string][]private.OpenMessage // by topic; any of them may have finished since
+}
+
+func (r *run) driveNamed() error {
+	d := &durableRun{brokers: r.newBrokers(func(int) time.Duration { return pick(r.w, 0, 2*time.Minute) })}
+	d.check = d.newChecker()
+	n := &namedRun{durableRun: d, listed: map[string][]private.OpenMessage{}}
+	n.judge = &check.Named{Crashes: d.check, Ordered: r.plan.Topics[0].Ordered}
+	r.counted = append(r.counted, n.judge.Checks)
+	d.beforeCrash = func() { n.act(r.plan.Topics[0].Name, private.VerbDelete) }
+	if err := n.play(n.script); err != nil {
+		return err
+	}
+	return n.judge.Verdict()
+}
+
+func (n *namedRun) script() {
+	for _, s := range n.servers {
+		n.start(s)
+	}
+	for i, spec := range slices.Backward(n.plan.Topics) {
+		if i == 0 && len(n.plan.Topics) > 1 {
+			spec.MaxDeliveries, spec.DeadLetterTopic = 1000, n.plan.Topics[1].Name
+		}
+		n.createTopic(spec)
+	}
+	n.e.Sleep(5 * time.Second) // until the partitions are served
+
+	every := func(name string, gap time.Duration, step func()) {
+		n.clients.Go(name, func() {
+			for n.rest(gap) {
+				step()
+			}
+		})
+	}
+	n.clients.Go("nemesis", n.nemesis)
+	every("producer", 3*time.Second, n.send)
+	for range n.plan.Consumers {
+		every("worker", n.plan.Think, func() { n.work(n.plan.Topics[0]) })
+		every("operator", time.Second, n.operate)
+	}
+	n.e.Sleep(n.plan.Traffic)
+	n.stopping = true
+	n.clients.Wait()
+	n.e.Sleep(stepTimeout) // for calls that were given up on
+	n.drain()
+}
+
+func (n *namedRun) drawKey() []byte { return fmt.Append(nil, "k", n.w.Choose(6)) }
+
+func (n *namedRun) send() {
+	batch := make([]engine.Message, n.batchOf(pick(n.w, 1, 5, 10, 40)))
+	for i := range batch {
+		batch[i] = n.draft(0)
+		batch[i].Key = n.drawKey()
+		if percent(n.w, n.plan.Tracked.Delayed) {
+			batch[i].Delay = pick(n.w, outlastsRun, n.drawHide())
+		}
+	}
+	if n.produceAt(pick(n.w, n.servers...), batch) == nil {
+		n.judge.Accepted(batch)
+		n.accepted += len(batch)
+	}
+}
+
+// work receives a batch and ends its leases. It reports whether there was a message.
+func (n *namedRun) work(spec engine.TopicSpec) bool {
+	asked := n.e.Now()
+	ds, _ := n.consumeAt(pick(n.w, n.servers...), &private.ConsumeRequest{Topic: spec.Name}, pick(n.w, 1, 8))
+	for _, d := range ds {
+		n.verify(n.judge.Received(d, asked, n.promisedLease(spec.Visibility)))
+	}
+	n.rest(pick(n.w, 5*time.Millisecond, time.Second))
+	for _, d := range ds {
+		var a private.Action
+		switch roll := n.w.Choose(6); {
+		case n.stopping || roll < 3:
+			n.acked++
+		case roll == 3 || !spec.Tracked:
+			a = private.Action{Op: private.OpNack, Error: check.FailureText(d.Payload)}
+		case roll == 4:
+			a = private.Action{Op: private.OpNackAfter, For: outlastsRun, Error: check.FailureText(d.Payload)}
+		default:
+			a.Op = private.OpReject
+		}
+		n.judge.Settling(d, a.Op)
+		n.deliveries.Nacking(d, a.For)
+		err := n.call(func(b *clusternode.Node) error { return n.queueOf(b).Apply(d.Topic, d.Handle, a) })
+		n.w.Logf("client: %+v for %v of %s: %v", a, d.Handle, d.Topic, err)
+	}
+	return len(ds) > 0
+}
+
+func (n *namedRun) operate() {
+	topic := n.plan.Topics[0].Name
+	verb := pick(n.w, private.VerbDelete, private.VerbDelete, private.VerbRun, private.VerbDeadLetter)
+	if len(n.plan.Topics) > 1 && n.w.Chance(1, 4) {
+		topic, verb = n.plan.Topics[1].Name, pick(n.w, private.VerbRedrive, private.VerbRedrive, private.VerbDelete)
+	}
+	switch n.w.Choose(5) {
+	case 0:
+		n.list(topic, private.MessageFilter{})
+	case 1:
+		n.list(topic, private.MessageFilter{Key: n.drawKey()})
+	case 2:
+		n.list(topic, private.MessageFilter{States: []private.MessageState{pick(n.w, private.MessageStates...)}})
+	}
+	n.act(topic, verb)
+}
+
+// list reads all pages, each at any node. complete is false if a call or a partition has failed.
+func (n *namedRun) list(topic string, f private.MessageFilter) (all []private.OpenMessage, complete bool) {
+	r, asked := cluster.ListRequest{Topic: topic, Filter: f, Limit: pick(n.w, private.MaxNamed, 20, 7)}, n.e.Now()
+	var skipped []int32
+	for more := true; more; more = r.Token != "" {
+		var page cluster.MessagePage
+		err := n.call(func(b *clusternode.Node) (err error) {
+			page, err = b.ListMessages(r)
+			return err
+		})
+		if err != nil {
+			return nil, false
+		}
+		all, r.Token = append(all, page.Messages...), page.Next
+		for _, s := range page.Skipped {
+			skipped = append(skipped, s.Partition)
+		}
+	}
+	n.w.Logf("client: listed %d messages of %s for %+v, without partitions %v", len(all), topic, f, skipped)
+	n.verify(n.judge.Listed(topic, f, asked, all, skipped))
+	if len(all) > 0 {
+		n.listed[topic] = all
+	}
+	return all, len(skipped) == 0
+}
+
+// act applies a verb to some of the messages that were listed last, or to a name that no list had.
+func (n *namedRun) act(topic string, verb private.Verb) {
+	var chosen []private.OpenMessage
+	rest := slices.Clone(n.listed[topic])
+	for range min(pick(n.w, 1, 1, 3, 12), len(rest)) {
+		i := n.w.Choose(len(rest))
+		chosen = append(chosen, rest[i])
+		rest = slices.Delete(rest, i, i+1)
+	}
+	a := private.NamedAction{Verb: verb, Force: n.w.Chance(1, 4)}
+	if len(chosen) != 1 || !n.w.Chance(1, 8) {
+		n.actOn(topic, a, chosen)
+		return
+	}
+	a.Names = []private.MessageName{chosen[0].Name}
+	a.Names[0].Offset++
+	if n.request(topic, a)[0] == nil {
+		n.fail("MSG-02", "a %s has accepted the name %v, which no message has", verb, a.Names[0])
+	}
+}
+
+func (n *namedRun) actOn(topic string, a private.NamedAction, messages []private.OpenMessage) {
+	var checks []func(error) error
+	for _, m := range messages {
+		a.Names = append(a.Names, m.Name)
+		checks = append(checks, n.judge.Acting(engine.Private.DeliveryOf(topic, &m), a))
+		if a.Force || a.Verb != private.VerbDelete {
+			n.deliveries.Rescheduling(m.Payload)
+		}
+	}
+	for i, err := range n.request(topic, a) {
+		n.verify(checks[i](err))
+	}
+}
+
+// request sends an action to any node, and returns a result for each name.
+func (n *namedRun) request(topic string, a private.NamedAction) (results []error) {
+	if len(a.Names) == 0 {
+		return nil
+	}
+	err := n.call(func(b *clusternode.Node) (err error) {
+		if a.Verb == private.VerbRedrive {
+			results, err = b.RedriveMessages(engine.RedriveRequest{Topic: topic}, a)
+		} else {
+			results, err = b.ActOnMessages(topic, a)
+		}
+		return err
+	})
+	if err != nil {
+		results = slices.Repeat([]error{err}, len(a.Names))
+	}
+	n.w.Logf("client: %+v in %s: %v", a, topic, results)
+	return results
+}
+
+// drain runs every message that is not due, and acks all.
+func (n *namedRun) drain() {
+	isDue := func(m private.OpenMessage) bool { return m.DueIn == 0 }
+	end := n.e.Now().Add(drainLimit)
+	for quiet := 0; quiet < 3; n.e.Sleep(2 * time.Second) { // a letter may be between the topics
+		quiet++
+		var left error
+		if payload := n.judge.Unfinished(); payload != "" {
+			left = fmt.Errorf("%.10s is gone, although nobody has acked or deleted it", payload)
+		}
+		for _, spec := range n.plan.Topics {
+			open, complete := n.list(spec.Name, private.MessageFilter{})
+			if len(open) > 0 || !complete {
+				left = errors.New(spec.Name + " cannot be drained")
+			}
+			n.actOn(spec.Name, private.NamedAction{Verb: private.VerbRun}, slices.DeleteFunc(open, isDue))
+			for n.work(spec) {
+			}
+		}
+		if left != nil {
+			quiet = 0
+		}
+		if left != nil && n.e.Now() > end {
+			n.fail("MSG-02", "%v", left)
+		}
+	}
+}
