@@ -59,7 +59,7 @@ func inTrackedTopic(respond func(request) reply) func(request) reply {
 func TestWorkInATrackedTopic(t *testing.T) {
 	for want, handled := range map[string]error{
 		"extend=0&error=busy%3A+message+nacked+for+1m0s&delay=1m0s": fmt.Errorf("busy: %w", RetryAfter(time.Minute)),
-		"extend=0&error=" + strings.Repeat("x", 255):                errors.New(strings.Repeat("x", 255) + "é"),
+		"extend=0&error=" + strings.Repeat("x", 510) + "y":          errors.New(strings.Repeat("x", 255) + "é" + strings.Repeat("x", 999) + "y"),
 		"extend=0&error=a%EF%BF%BDb":                                errors.New("a\xffb"),
 		// The topic has no dead-letter topic.
 		"extend=0&dead=true&error=message+rejected extend=0&error=message+rejected": ErrReject,

@@ -88,7 +88,7 @@ func TestSlowRedriveIsNoFailure(t *testing.T) {
 		l.sleep(time.Second)
 		l.call(func(e *core) {
 			result, err := e.Redrive(RedriveRequest{Topic: "dead", Allow: func(Topic, *Delivery) (bool, error) {
-				e.env.Sleep(2 * redriveLease)
+				e.env.Sleep(2 * private.RedriveLease)
 				return false, nil
 			}})
 			require.NoError(t, err)
@@ -100,6 +100,7 @@ func TestSlowRedriveIsNoFailure(t *testing.T) {
 
 // RTY-09: a dead letter has the text of its last failure, and of no other.
 func TestErrorText(t *testing.T) {
+	kept := strings.Repeat("é", 62)
 	nack := func(text string) func(*lab) {
 		return func(l *lab) { l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack, Error: text}) }
 	}
@@ -110,7 +111,7 @@ func TestErrorText(t *testing.T) {
 		"nack":    {nack("second"), "second"},
 		"no text": {nack(""), ""},
 		"unsafe":  {nack("a\n\x1b[2J\xff\u009b"), "a  [2J\uFFFD "},
-		"long":    {nack("x" + strings.Repeat("é", MaxError)), "x" + strings.Repeat("é", MaxError/2-1)},
+		"long":    {nack("x" + strings.Repeat("é", MaxError) + "y"), "x" + kept + "…" + kept + "y"},
 		"expiry":  {func(l *lab) { l.mustConsume("t"); l.sleep(time.Minute) }, ""},
 		"reject":  {func(l *lab) { l.apply(l.mustConsume("t"), private.Action{Op: private.OpReject, Error: "bad"}) }, "bad"},
 		"restart, then a lower limit": {func(l *lab) {

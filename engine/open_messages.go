@@ -46,7 +46,7 @@ func (e *core) ActOnNamed(at dispatch.Address, a private.NamedAction) (results [
 		return nil, err
 	}
 	err = e.inPartition(at, func(p *partition.Partition) (err error) {
-		results, err = p.Act(a)
+		results, err = p.ActOn(a)
 		return err
 	})
 	for i, r := range results {

@@ -50,7 +50,7 @@ func TestRedrive(t *testing.T) {
 			require.Equal(t, was, d)
 			l.apply(d, private.Action{Op: private.OpAck})
 		}
-		l.requireEmpty("dead", 2*redriveLease)
+		l.requireEmpty("dead", 2*private.RedriveLease)
 	})
 }
 

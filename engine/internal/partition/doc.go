@@ -46,7 +46,7 @@
 //
 // The holder of a lease: [Partition.Apply], [Partition.ApplyReceipt], [StrandablePause].
 //
-// An operator: [Partition.List], [Partition.Act].
+// An operator: [Partition.List], [Partition.ActOn].
 //
 // Fan-out and replays, which take no leases:
 //   - to read: [Shared.WatchLogs], [Partition.OpenLog], [Partition.Replay], [OriginalOf]

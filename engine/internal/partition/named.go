@@ -36,7 +36,7 @@ var (
 	errUnlinked = fmt.Errorf("%w: the topic's settings are changing", private.ErrUnavailable)
 )
 
-// namedAction is the state of one call to Act.
+// namedAction is the state of one call to ActOn.
 type namedAction struct {
 	private.NamedAction
 	p        *Partition
@@ -50,9 +50,9 @@ type namedAction struct {
 	acks    []int64 // settled offsets that only the lease table knows of
 }
 
-// Act applies an action that is valid in the topic to messages of this partition, and returns one
+// ActOn applies an action that is valid in the topic to messages of this partition, and returns one
 // result for each name. After an error it has changed nothing. It waits for the disk.
-func (p *Partition) Act(request private.NamedAction) ([]private.NamedResult, error) {
+func (p *Partition) ActOn(request private.NamedAction) ([]private.NamedResult, error) {
 	log, err := p.use()
 	if err != nil {
 		return nil, err

@@ -15,6 +15,7 @@ import (
 func (c consoleTest) oneJob() {
 	c.fillMail()
 	c.logIn("admin", c.nodes[1])
+	c.shows("h1", "Cluster")
 	c.open("topic=mail", "mail")
 	c.shows("#open-foot", "20 messages so far")
 	c.click("#open-more")

@@ -1,0 +1,147 @@
+package partition_test
+
+import (
+	"math"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine"
+	"narad/engine/private"
+	"narad/sim"
+)
+
+// open returns all pages of the first partition's list.
+func (l *lab) open(states ...private.MessageState) (all []private.OpenMessage) {
+	l.sleep(time.Second) // for the dispatcher
+	q := private.ListQuery{End: math.MaxInt64, Limit: 7, Filter: private.MessageFilter{States: states}}
+	l.call(func(e *core) {
+		for q.From < q.End {
+			page, err := e.ListOpen(l.first().Address(), q)
+			require.NoError(l.t, err)
+			all, q.From, q.End = append(all, page.Messages...), page.Next, page.End
+		}
+	})
+	return all
+}
+
+// requireAct applies a to the messages, each of which must get the given result.
+func (l *lab) requireAct(a private.NamedAction, want error, messages ...private.OpenMessage) {
+	l.t.Helper()
+	for _, m := range messages {
+		a.Names = append(a.Names, m.Name)
+	}
+	var results []private.NamedResult
+	var err error
+	l.call(func(e *core) { results, err = e.ActOnNamed(l.first().Address(), a) })
+	require.NoError(l.t, err)
+	for i, r := range results {
+		require.ErrorIs(l.t, r.Err, want, "offset %d", a.Names[i].Offset)
+	}
+}
+
+var (
+	deletion = private.NamedAction{Verb: private.VerbDelete}
+	runNow   = private.NamedAction{Verb: private.VerbRun}
+)
+
+// MSG-01, MSG-02: the messages are in memory, in runs, just beyond the mark and far beyond it.
+func TestNamedMessagesAreReachedAnywhere(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(durableSpec)
+		l.send(delayed(40, time.Hour)...)
+		l.send(delayed(100, 0)...)
+		l.send(delayed(1, time.Hour)...)
+		all := l.open()
+		require.Len(t, all, 141)
+		require.Len(t, l.open(private.StateDelayed), 41)
+		require.NotEmpty(t, l.first().Tracker().Ledger().RunsOver(0, 40))
+
+		doomed := []private.OpenMessage{all[130], all[0], all[20], all[21], all[35], all[44]}
+		l.requireAct(deletion, nil, doomed...)
+		require.Less(t, l.first().Tracker().Ledger().Mark(), int64(100), "a deletion reads no backlog")
+		l.m.PowerLoss()
+		require.NoError(t, l.boot(tiny))
+		l.requireAct(deletion, private.ErrNotOpen, doomed...)
+		require.Len(t, l.open(), 141-len(doomed))
+
+		for _, offset := range []int64{30, 140, 90} {
+			l.requireAct(runNow, nil, all[offset])
+			require.Equal(t, offset, l.mustConsume("t").Offset, "it passes the backlog")
+		}
+	})
+}
+
+// MSG-02
+func TestNameDoesNotOutlastAPurge(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(time.Hour))
+		l.produce("t", "same")
+		old := l.open()
+		l.purge("t")
+		l.produce("t", "same")
+		require.Equal(t, old[0].Name.Offset, l.open()[0].Name.Offset)
+		l.requireAct(deletion, private.ErrNotOpen, old...)
+		require.Len(t, l.open(), 1)
+	})
+}
+
+func TestPlainTopicBoundsItsDeletions(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(time.Hour))
+		l.into(0, texts(600)...)
+		all, held := l.open(), l.mustConsume("t")
+		l.requireAct(deletion, nil, all[300:556]...)
+		l.requireAct(deletion, private.ErrWrongState, all[556])
+		l.requireAct(deletion, private.ErrLeased, all[0])
+		l.requireAct(private.NamedAction{Verb: private.VerbDelete, Force: true}, nil, all[:299]...)
+		require.ErrorIs(t, l.ack(held), engine.ErrLeaseGone)
+
+		l.m.PowerLoss()
+		l.mustBoot()
+		l.alter("t", engine.TopicPatch{Tracked: new(true)})
+		l.requireAct(deletion, nil, all[556:]...)
+		require.Equal(t, []string{string(all[299].Payload)}, l.all("t"))
+	})
+}
+
+// Neither a deletion nor its repeat is confirmed while the disk fails.
+func TestUnsavedDeletionIsNotConfirmed(t *testing.T) {
+	for _, spec := range []engine.TopicSpec{one(time.Hour), durableSpec} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(spec)
+			l.produce("t", "a", "b")
+			b := l.open()[1]
+			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: contains("p00000")})
+			l.requireAct(deletion, private.ErrNotSaved, b)
+			l.requireAct(deletion, private.ErrNotSaved, b)
+			l.m.ClearFaults()
+			l.sleep(5 * time.Second)
+			l.requireAct(deletion, private.ErrNotOpen, b)
+		})
+	}
+}
+
+// MSG-04
+func TestNamedActionsKeepAKeyInOrder(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(engine.TopicSpec{Name: "dead", Partitions: 1, Ordered: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Ordered: true, MaxDeliveries: 3, DeadLetterTopic: "dead"})
+		l.send(keyed("a1", "a2", "a3", "a4")...)
+		blocked := l.open(private.StateBlocked)
+		l.requireAct(runNow, private.ErrWrongState, blocked...)
+		l.requireAct(private.NamedAction{Verb: private.VerbDeadLetter}, nil, blocked[0])
+		l.requireAct(deletion, nil, blocked[1])
+		l.requireEmpty("dead", time.Second)
+
+		require.NoError(t, l.ack(l.requireTurns("a1")[0]))
+		l.requireTurns("a4")
+		require.Equal(t, "a2", string(l.mustConsume("dead").Payload))
+	})
+}
