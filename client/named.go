@@ -6,13 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 )
 
 // ActionOptions configures an action on named messages.
 type ActionOptions struct {
 	// Force ends a message's lease instead of returning [ErrLeased]. It does not stop the worker,
-	// which then gets [ErrLeaseLost]. It needs the purge grant.
+	// which then gets [ErrLeaseLost]. It also redrives a message that is not due. It needs the purge
+	// grant.
 	Force bool `json:"force,omitempty"`
 	// To is as in [RedriveOptions]. Only [Client.RedriveMessages] accepts it.
 	To string `json:"to,omitempty"`
@@ -26,7 +28,7 @@ type ActionOptions struct {
 // [Error.NotDone] is true, that an attempt whose response was lost may have deleted it. A leased
 // message gets [ErrLeased], and one that the action cannot apply to [ErrExists].
 func (c *Client) DeleteMessages(ctx context.Context, topic string, names []string, o ActionOptions) []error {
-	return c.actOn(ctx, topicPath(topic, "/messages/delete"), names, o)
+	return c.remove(ctx, topic, "/messages/delete", names, o)
 }
 
 // RunMessages is like [Client.DeleteMessages], but ends each message's delay or pause, and puts it
@@ -38,13 +40,30 @@ func (c *Client) RunMessages(ctx context.Context, topic string, names []string, 
 // DeadLetterMessages is like [Client.DeleteMessages], but sends the messages to the dead-letter
 // topic. One in [StateBlocked] goes there when its turn comes.
 func (c *Client) DeadLetterMessages(ctx context.Context, topic string, names []string, o ActionOptions) []error {
-	return c.actOn(ctx, topicPath(topic, "/messages/dead-letter"), names, o)
+	return c.remove(ctx, topic, "/messages/dead-letter", names, o)
 }
 
 // RedriveMessages is [Client.Redrive] for named dead letters, with results as for
 // [Client.DeleteMessages]. It refuses one in [StateBlocked], unless those before it are named too.
 func (c *Client) RedriveMessages(ctx context.Context, topic string, names []string, o ActionOptions) []error {
 	return c.actOn(ctx, topicPath(topic, "/messages/redrive"), names, o)
+}
+
+// remove is actOn for an action that lets a key go on. In an ordered topic, each batch would hand
+// the first message of the next one to a worker, so it works through a list from its end.
+func (c *Client) remove(ctx context.Context, topic, route string, names []string, o ActionOptions) (results []error) {
+	if len(names) > MaxPage {
+		t, err := c.Topic(ctx, topic)
+		if err != nil {
+			return slices.Repeat([]error{err}, len(names))
+		}
+		if t.Ordered {
+			names = slices.Clone(names)
+			slices.Reverse(names)
+			defer func() { slices.Reverse(results) }()
+		}
+	}
+	return c.actOn(ctx, topicPath(topic, route), names, o)
 }
 
 // actOn sends the names in batches. If a whole request fails, the rest get its error.

@@ -38,8 +38,8 @@ type OpenMessage struct {
 	Age      time.Duration // since it was written to its partition
 	DueIn    time.Duration // what is left of its delay, pause or lease
 	Failures int           // nacks and expired leases in this topic
-	// LastError is the text of its last failure. An expired lease has none, and a partition keeps
-	// at most 1,024 of them.
+	// LastError is the text of its last failure. An expired lease has none, and a partition with
+	// thousands of failed messages may not keep all.
 	LastError string
 }
 
@@ -122,6 +122,9 @@ type MessagePage struct {
 	Unavailable []UnavailablePartition // later pages do not return to them
 	Progress    float64                // about how much of the topic is covered so far, from 0 to 1
 	Next        string                 // "" on the last page
+	// UnknownErrors counts the messages that [MessageFilter.Error] has passed over, because they have
+	// failed but have no [OpenMessage.LastError].
+	UnknownErrors int
 }
 
 // UnavailablePartition is a partition whose messages are missing from a list. As an error, it
@@ -140,15 +143,16 @@ func (UnavailablePartition) Unwrap() error { return ErrUnavailable }
 
 func (p *MessagePage) decode(a response) error {
 	var w struct {
-		Messages    []wireOpenMessage      `json:"messages"`
-		Unavailable []UnavailablePartition `json:"unavailable_partitions"`
-		Progress    float64                `json:"progress"`
-		Next        string                 `json:"next_page_token"`
+		Messages      []wireOpenMessage      `json:"messages"`
+		Unavailable   []UnavailablePartition `json:"unavailable_partitions"`
+		Progress      float64                `json:"progress"`
+		Next          string                 `json:"next_page_token"`
+		UnknownErrors int                    `json:"unknown_errors"`
 	}
 	if unmarshalMessages(a.body, &w) != nil || w.Messages == nil {
 		return errForeign
 	}
-	*p = MessagePage{make([]OpenMessage, len(w.Messages)), w.Unavailable, w.Progress, w.Next}
+	*p = MessagePage{make([]OpenMessage, len(w.Messages)), w.Unavailable, w.Progress, w.Next, w.UnknownErrors}
 	for i := range w.Messages {
 		if err := p.Messages[i].fromWire(&w.Messages[i]); err != nil {
 			return err

@@ -2,10 +2,13 @@ package cluster
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"time"
 
+	"narad/cluster/transport/rpc"
+	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/private"
@@ -14,6 +17,15 @@ import (
 // pageTime is when a page of open messages is returned although it is not full. It lets the client
 // of a long search show progress, and cancel it by not asking again.
 const pageTime = 100 * time.Millisecond
+
+// A page waits this long in all for failovers and moves.
+const (
+	ownerWait = 3 * time.Second
+	ownerPoll = 100 * time.Millisecond
+)
+
+// dispatchBudget covers a peer's [Node.FlushDispatch].
+const dispatchBudget = 250 * time.Millisecond
 
 // ListRequest asks for a page of a topic's open messages.
 type ListRequest struct {
@@ -31,6 +43,8 @@ type MessagePage struct {
 	Skipped  []SkippedPartition
 	Next     string  // "" on the last page
 	Progress float64 // about how much of the topic this and the earlier pages cover, from 0 to 1
+	// UnknownErrors counts the failed messages that a search by error could not judge.
+	UnknownErrors int
 }
 
 // SkippedPartition is a partition that could not be asked. Later pages do not return to it.
@@ -67,7 +81,7 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		return page, err
 	}
 	failed := failedOwners{}
-	var spent time.Duration
+	var spent, waited time.Duration
 	size := 0
 	for c.partition < end && len(page.Messages) < r.Limit && size < private.PageBytes && spent < pageTime {
 		began := n.env.Now()
@@ -76,6 +90,11 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 			From: c.next, End: cmp.Or(c.end, math.MaxInt64),
 			Filter: r.Filter, Limit: r.Limit - len(page.Messages),
 		})
+		if waited < ownerWait && n.expectsNewOwner(at, err) {
+			n.env.Sleep(ownerPoll)
+			waited += ownerPoll
+			continue
+		}
 		if err != nil {
 			page.Skipped = append(page.Skipped, SkippedPartition{c.partition, err})
 		} else {
@@ -85,6 +104,7 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		for i := range part.Messages {
 			size += part.Messages[i].Bytes()
 		}
+		page.UnknownErrors += part.UnknownErrors
 		c.advance(part)
 	}
 	page.Progress = 1
@@ -93,6 +113,38 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		page.Next, page.Progress = c.String(), (float64(c.partition-first)+within)/float64(end-first)
 	}
 	return page, nil
+}
+
+// expectsNewOwner reports whether err is likely to end with a failover or a move.
+func (n *Node) expectsNewOwner(at dispatch.Address, err error) bool {
+	if errors.Is(err, private.ErrOwnerSilent) || errors.Is(err, private.ErrOwnerDead) {
+		t, _ := n.State().Topic(at.Topic)
+		return t.Replicas > 1
+	}
+	return errors.Is(err, engine.ErrUnavailable) && err != errOlderOwner
+}
+
+// flushEverywhere is [Node.FlushDispatch] at every live member, so that a list has the message that
+// its client has just produced through another node.
+func (n *Node) flushEverywhere(topic string) {
+	flushing := n.env.NewGroup()
+	for _, m := range n.State().Members() {
+		if m.ID != n.ID() && m.Alive() && !n.SingleNode() {
+			call := rpc.Call{Peer: m.ID, Op: wire.OpDispatch, Body: &wire.Count{Topic: topic}, Budget: dispatchBudget}
+			flushing.Go("flush", func() { _ = n.calls.Call(call, nil) }) // the list goes on without it
+		}
+	}
+	n.FlushDispatch(topic)
+	flushing.Wait()
+}
+
+func (n *Node) serveFlush(r *rpc.Request) (wire.Message, error) {
+	var q wire.Count
+	if err := r.Decode(&q); err != nil {
+		return nil, err
+	}
+	n.FlushDispatch(q.Topic)
+	return nil, nil
 }
 
 // advance moves c past a partition's result. The zero result ends the partition.
@@ -120,7 +172,7 @@ func (n *Node) beginPage(r ListRequest) (c listCursor, first, end int32, err err
 			engine.ErrInvalid, first, t.Name, t.Partitions-1)
 	}
 	if r.Token == "" {
-		n.FlushDispatch(r.Topic)
+		n.flushEverywhere(r.Topic)
 		return listCursor{incarnation: t.ID, partition: first}, first, end, nil
 	}
 	c, err = parseCursor(r.Token)

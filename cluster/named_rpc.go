@@ -167,6 +167,7 @@ func (m *listReply) Fields(c *wire.Codec) {
 	wire.Int(c, &m.From)
 	wire.Int(c, &m.Next)
 	wire.Int(c, &m.End)
+	wire.Int(c, &m.UnknownErrors)
 }
 
 func (m *actCall) Fields(c *wire.Codec) {

@@ -60,7 +60,8 @@ func (s *Server) listMessages(x *exchange) error {
 		}
 		out = fmt.Appendf(out, `{"partition":%d,"error":%s}`, skipped.Partition, encode(x.explain(skipped.Err).Text))
 	}
-	out = fmt.Appendf(out, `],"progress":%.3f,"next_page_token":%s}`, page.Progress, encode(page.Next))
+	out = fmt.Appendf(out, `],"unknown_errors":%d,"progress":%.3f,"next_page_token":%s}`,
+		page.UnknownErrors, page.Progress, encode(page.Next))
 	_ = x.json(http.StatusOK, out) // an error means the client is gone
 	return nil
 }

@@ -969,6 +969,7 @@ components:
       properties:
         messages: {type: array, items: {$ref: "#/components/schemas/OpenMessage"}}
         unavailable_partitions: {type: array, items: {$ref: "#/components/schemas/SkippedPartition"}, description: Later pages do not return to them.}
+        unknown_errors: {type: integer, description: "How many failed messages a search by `error` has passed over, because their error texts are not known."}
         progress: {type: number, description: "About how much of the topic is covered so far, from 0 to 1."}
         next_page_token: {type: string, description: Empty on the last page.}
     SkippedPartition:
@@ -982,7 +983,7 @@ components:
       required: [names]
       properties:
         names: {type: array, minItems: 1, maxItems: 1000, items: {type: string}}
-        force: {type: boolean, description: "Ends the leases of leased messages, without stopping their workers. It needs the purge grant or ownership."}
+        force: {type: boolean, description: "Ends the leases of leased messages, without stopping their workers, and redrives those that are not due. It needs the purge grant or ownership."}
         to: {type: string, description: "For a redrive, the tracked topic that gets all of them."}
     Messages:
       type: object

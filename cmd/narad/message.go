@@ -70,15 +70,22 @@ type search struct {
 	filter client.MessageFilter
 	limit  int
 
-	found   int
-	more    bool  // it has stopped at the limit
-	missing error // names the partitions that could not be asked
+	found         int
+	more          bool  // it has stopped at the limit
+	missing       error // names the partitions that could not be asked
+	unknownErrors int
 }
 
 // search passes each page that has messages to visit, and shows progress in between.
 func (a *app) search(ctx context.Context, c *client.Client, s *search, visit func([]client.OpenMessage) error) error {
 	ctx, stop := untilInterrupt(ctx)
 	defer stop()
+	defer func() {
+		if s.unknownErrors > 0 {
+			a.note(`%d failed messages have no known error, so --error leaves them out; "--state retrying" has them`,
+				s.unknownErrors)
+		}
+	}()
 	progress := newProgress(a.stderr)
 	defer progress.clear()
 	for o := (client.PageOptions{}); ; {
@@ -94,6 +101,7 @@ func (a *app) search(ctx context.Context, c *client.Client, s *search, visit fun
 		for _, p := range page.Unavailable {
 			s.missing = errors.Join(s.missing, p)
 		}
+		s.unknownErrors += page.UnknownErrors
 		s.found += len(page.Messages)
 		if o.Token, s.more = page.Next, page.Next != ""; err != nil || !s.more || s.found >= s.limit {
 			return err

@@ -16,6 +16,7 @@ import (
 type messageAction struct {
 	name, short, long string
 	ask, done         string // the verb in the question and in the result
+	unblocks          bool   // it lets the next message of a key run
 	apply             func(*client.Client, context.Context, string, []string, client.ActionOptions) []error
 }
 
@@ -28,13 +29,13 @@ an earlier one of its key. The topic must be tracked, and you must own it or hav
 	},
 	{
 		name: "rm", ask: "Delete", done: "deleted", apply: (*client.Client).DeleteMessages,
-		short: "Delete messages",
+		short: "Delete messages", unblocks: true,
 		long: `Delete messages. Once that is confirmed, no crash or failover brings them back. You must own the
 topic or have the purge grant.`,
 	},
 	{
 		name: "dead-letter", ask: "Dead-letter", done: "dead-lettered", apply: (*client.Client).DeadLetterMessages,
-		short: "Send messages to the dead-letter topic",
+		short: "Send messages to the dead-letter topic", unblocks: true,
 		long: `Send messages to the dead-letter topic, with their last errors. One that waits behind another of
 its key goes when its turn comes. You must own the topic or have the purge grant.`,
 	},
@@ -73,7 +74,7 @@ asks, and then acts on exactly those. It exits with status 1 if any was left out
 			}
 			s := &search{topic: topic, filter: f.MessageFilter, limit: math.MaxInt}
 			if len(names) == 0 {
-				if names, err = a.selectMessages(cmd.Context(), c, s, action.ask, yes); err != nil {
+				if names, err = a.selectMessages(cmd.Context(), c, s, action, yes); err != nil {
 					return err
 				}
 			}
@@ -94,14 +95,23 @@ asks, and then acts on exactly those. It exits with status 1 if any was left out
 
 // selectMessages returns the names that a search finds, once the user has confirmed their number.
 func (a *app) selectMessages(
-	ctx context.Context, c *client.Client, s *search, verb string, yes bool,
+	ctx context.Context, c *client.Client, s *search, action messageAction, yes bool,
 ) (names []string, _ error) {
+	var blocked []string
 	err := a.search(ctx, c, s, func(page []client.OpenMessage) error {
 		for _, m := range page {
-			names = append(names, m.Name)
+			if action.unblocks && m.State == client.StateBlocked {
+				blocked = append(blocked, m.Name)
+			} else {
+				names = append(names, m.Name)
+			}
 		}
 		return nil
 	})
+	if blocked != nil { // the first of each key goes last, or the others would run between two batches
+		slices.Reverse(names)
+		names = append(blocked, names...)
+	}
 	switch {
 	case err != nil:
 		return nil, err
@@ -112,7 +122,7 @@ func (a *app) selectMessages(
 	case s.missing != nil:
 		a.note("%v", s.missing)
 	}
-	question := fmt.Sprintf("%s %d of the messages in topic %s?", verb, len(names), s.topic)
+	question := fmt.Sprintf("%s %d of the messages in topic %s?", action.ask, len(names), s.topic)
 	return names, a.confirm(question, "no message was changed", "--yes")
 }
 

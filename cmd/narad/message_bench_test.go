@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/internal/testutil/testcluster"
 )
 
 // BenchmarkListMillion lists a million delayed messages of a real node, first alone and then beside
@@ -25,19 +24,12 @@ func BenchmarkListMillion(b *testing.B) {
 	if testing.Short() {
 		total = 30_000
 	}
-	binary, err := testcluster.Binary()
-	require.NoError(b, err)
 	dir := b.TempDir()
-	cluster, err := testcluster.Launch(testcluster.Config{Binary: binary, Dir: dir, Nodes: 1})
-	require.NoError(b, err)
-	defer cluster.Close()
-	c, err := client.New(cluster.Nodes[0].URL(), client.Options{})
-	require.NoError(b, err)
-	defer c.Close()
+	node, c := realNode(b, dir)
 	fillDelayed(b, c, total)
 	b.Logf("%d of %d messages are in runs", entriesInRuns(dir), total)
 
-	pid := cluster.Nodes[0].Process().Pid()
+	pid := node.Process().Pid()
 	for b.Loop() {
 		before, peak, began := residentMB(pid), 0.0, time.Now()
 		_, err := c.ListMessages(b.Context(), "jobs", client.MessageFilter{}, client.PageOptions{})
@@ -64,7 +56,7 @@ func BenchmarkListMillion(b *testing.B) {
 		b.ReportMetric(peak-before, "added-MB")
 
 		rateDuring, stop := startJobs(b, c)
-		idle := func() { time.Sleep(alone) }
+		idle := func() { time.Sleep(alone / 2) }
 		idle() // a warm-up
 		first, listing, last := rateDuring(idle), rateDuring(listAll), rateDuring(idle)
 		stop()

@@ -32,8 +32,9 @@
 //	    entry is added while 65,536 are dying. Recalled entries come on top until the next spill.
 //	L7  The end file covers only bytes of the journal that were durable. If they are not intact,
 //	    the journal is damaged. A bad batch after them is a torn tail.
-//	L8  An error text has at most 256 bytes. One is added only for a dying entry, or while there are
-//	    fewer than an eighth of [Options.Capacity]. Runs hold none.
+//	L8  An error text has at most 256 bytes. One is journaled only for a dying entry, or while there
+//	    are fewer than an eighth of [Options.Capacity]. As many again are kept in memory only, and
+//	    shared by about four times the capacity of entries. Runs hold none.
 //	L9  Of the entries with one [Key], the lowest may be dying, in order. The next is ready, delayed
 //	    or leased, unless it awaits its revival. All others are held, or were leased along with an
 //	    earlier one. None is in a run.

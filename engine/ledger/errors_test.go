@@ -49,3 +49,21 @@ func TestErrorTexts(t *testing.T) {
 	l.DropBelow(messages)
 	require.Empty(t, l.errors)
 }
+
+func TestErrorsOfAnOutageAreShared(t *testing.T) {
+	const messages, capacity = 100, 16
+	l := New(Options{Capacity: capacity}, State{}, inflight.State{Committed: -1})
+	l.Intake(Refill{}, make([]Arrival, messages))
+	kept := map[string]int{}
+	for i := range messages {
+		offset, _ := l.Take()
+		l.Fail(offset, inflight.Retry{Error: fmt.Sprint("error ", max(i, 97)), HasPause: true, Pause: 1e6})
+		kept[l.LastError(offset)]++
+	}
+	require.Equal(t, map[string]int{"error 97": capacity/8 + 4*capacity, "error 98": 1, "": 33}, kept)
+
+	l.DropBelow(98)
+	require.True(t, l.Seize(98))
+	l.Settle(98)
+	require.Zero(t, l.shared)
+}

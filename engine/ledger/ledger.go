@@ -109,9 +109,11 @@ type Ledger struct {
 	taken          int     // calls to Take since the last refill
 	traffic        int     // see Demand
 	lost           int64   // see TakeLost
+	expeditedMs    int64   // the due time that Expedite gave last
 
 	// errors has the text of an open message's last failure, if it had one and there was room (L8).
 	errors map[int64]string
+	shared sharedErrors    // further ones, which no file has
 	leases map[int64]Lease // the durable ones; nil until there is one
 	// unstored has the offsets of those that no batch or checkpoint has included yet.
 	unstored     map[int64]struct{}
@@ -447,7 +449,7 @@ func (l *Ledger) Settle(offset int64) {
 	}
 	l.dropLease(offset)
 	delete(l.open, offset)
-	delete(l.errors, offset)
+	l.dropError(offset)
 	l.touch(offset)
 	if e.Key != 0 {
 		l.leave(e)
@@ -542,20 +544,6 @@ func (l *Ledger) requeue(e Entry, pause time.Duration) {
 // millisecond keeps the pause from ending early.
 func (l *Ledger) dueAfter(pauseMs int64) int64 { return l.nowMs + pauseMs + 1 }
 
-// setError replaces the text of an entry's last failure. A dying entry always keeps its text, for
-// the dead letter. Any other entry needs it only if a change of the settings makes it die, so only
-// a few of them keep one (L8).
-func (l *Ledger) setError(e Entry, text string) {
-	delete(l.errors, e.Offset)
-	hasRoom := e.Dying != 0 || len(l.errors) < l.capacity/8
-	if text != "" && hasRoom {
-		l.errors[e.Offset] = text
-	}
-}
-
-// LastError returns the text of an open message's last failure, or "".
-func (l *Ledger) LastError(offset int64) string { return l.errors[offset] }
-
 // backoff returns the pause after the given number of failures, with up to a tenth of jitter.
 func (l *Ledger) backoff(failures int32) (ms int64) {
 	if n := len(l.policy.BackoffMs); n > 0 {
@@ -649,6 +637,7 @@ func (l *Ledger) DropBelow(oldest int64) {
 	maps.DeleteFunc(l.open, func(offset int64, _ openEntry) bool { return offset < oldest })
 	l.lost += int64(before - len(l.open))
 	maps.DeleteFunc(l.errors, func(offset int64, _ string) bool { return offset < oldest })
+	l.shared.dropBelow(oldest)
 	maps.DeleteFunc(l.leases, func(offset int64, _ Lease) bool { return offset < oldest })
 	maps.DeleteFunc(l.unstored, func(offset int64, _ struct{}) bool { return offset < oldest })
 	l.ready.dropBelow(oldest)

@@ -46,6 +46,9 @@ func (l *Ledger) IsBehind(offset int64) bool {
 	return l.IsHeld(offset) || (l.HasKey(key) && l.order.keys[key].offsets[0] < offset)
 }
 
+// IsDelayed reports whether an entry in memory waits for a delay or a pause.
+func (l *Ledger) IsDelayed(offset int64) bool { return l.open[offset].DueMs > l.nowMs }
+
 // HasDeadLetters reports whether the policy lets messages die.
 func (l *Ledger) HasDeadLetters() bool { return l.policy.MaxDeliveries > 0 }
 
@@ -62,7 +65,8 @@ func (l *Ledger) Inherit(offset int64) {
 	l.inherited = slices.Insert(l.inherited, i, offset)[passed:]
 }
 
-// Expedite makes a seized offset due ahead of all others. hw is the log's high watermark.
+// Expedite makes a seized offset due ahead of all that were not expedited. hw is the log's high
+// watermark.
 func (l *Ledger) Expedite(offset, hw int64) {
 	firstMs := l.nowMs
 	next, _ := l.Next()
@@ -75,8 +79,11 @@ func (l *Ledger) Expedite(offset, hw int64) {
 	if l.policy.RetentionMs > 0 { // it may count from the due time, so some of it must be left
 		firstMs = max(firstMs, l.nowMs-l.policy.RetentionMs/2)
 	}
+	if firstMs != l.expeditedMs { // otherwise they tie, and go by offset
+		l.expeditedMs = firstMs - 10 // more than arrival times are rounded by
+	}
 	e := l.open[offset].Entry
-	e.bringForward(firstMs - 1)
+	e.bringForward(l.expeditedMs)
 	l.touch(offset)
 	l.add(e)
 }
@@ -88,7 +95,7 @@ func (l *Ledger) Reject(offset int64, text string) {
 	e.Dying = record.Rejected
 	e.bringForward(l.nowMs)
 	l.changed(Died, e)
-	l.setError(e, cmp.Or(l.errors[offset], text))
+	l.setError(e, cmp.Or(l.LastError(offset), text))
 	l.add(e)
 }
 

@@ -148,24 +148,31 @@ func DecodeRun(r Run, b []byte) ([]Entry, error) {
 // ReadRun returns up to limit entries from r's cursor and one more, whose due time tells when to
 // read again. Errors are a [*DamageError] or I/O errors.
 func ReadRun(dir vfs.Dir, r Run, limit int) ([]Entry, error) {
+	b := make([]byte, min(int64(limit)+1, r.Count-r.Cursor)*runEntrySize)
+	if err := r.read(dir, b); err != nil {
+		return nil, err
+	}
+	return DecodeRun(r, b)
+}
+
+// read fills b from r's cursor.
+func (r Run) read(dir vfs.Dir, b []byte) error {
 	f, err := dir.Open(r.Name())
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, &DamageError{r.Name(), 0, "the file is missing"}
+		return &DamageError{r.Name(), 0, "the file is missing"}
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer f.Close()
 
-	count := min(int64(limit)+1, r.Count-r.Cursor)
-	b := make([]byte, count*runEntrySize)
 	if n, err := f.ReadAt(b, r.Cursor*runEntrySize); n < len(b) {
 		if errors.Is(err, io.EOF) {
 			err = &DamageError{r.Name(), r.Cursor*runEntrySize + int64(n), "the file is too short"}
 		}
-		return nil, err
+		return err
 	}
-	return DecodeRun(r, b)
+	return nil
 }
 
 // runReader reads the remaining entries of a run in order.
@@ -240,13 +247,37 @@ func (r Run) VerifyChunk(at int64, b []byte) error {
 	return err
 }
 
-// All is [State.All] for the entries that are left in r.
-func (r Run) All(dir vfs.Dir) iter.Seq2[Entry, error] { return State{Runs: []Run{r}}.All(dir) }
+// RunScanner picks a few entries out of long runs. The zero value is ready for use.
+type RunScanner struct{ buf []byte }
+
+// Scan calls visit for the entries that are left in r and have an offset in [from, end). It does
+// not verify the others, so damage can hide one. Errors are as for [ReadRun].
+func (s *RunScanner) Scan(dir vfs.Dir, r Run, from, end int64, visit func(Entry)) error {
+	end = min(end, r.High)
+	for r.Cursor < r.Count {
+		size := int(min(r.Count-r.Cursor, MaxCapacity)) * runEntrySize
+		s.buf = slices.Grow(s.buf[:0], size)[:size]
+		if err := r.read(dir, s.buf); err != nil {
+			return err
+		}
+		for b := s.buf; len(b) > 0; b, r.Cursor = b[runEntrySize:], r.Cursor+1 {
+			if offset := int48(b); offset < from || offset >= end { // both formats begin with these bits
+				continue
+			}
+			entries, err := DecodeRun(r, b[:runEntrySize])
+			if err != nil {
+				return err
+			}
+			visit(entries[0])
+		}
+	}
+	return nil
+}
 
 // Find returns those of some sorted offsets that are left in r, ascending. Errors are as for
 // [ReadRun].
 func (r Run) Find(dir vfs.Dir, offsets []int64) (found []int64, _ error) {
-	for e, err := range r.All(dir) {
+	for e, err := range (State{Runs: []Run{r}}).All(dir) {
 		if err != nil {
 			return nil, err
 		}

@@ -17,7 +17,7 @@ import (
 
 // Errors of a [NamedAction] for one message. None has had an effect.
 var (
-	ErrNotOpen = errors.New("the message is no longer open: it has finished, or was deleted or purged")
+	ErrNotOpen = errors.New("the message is not open in this topic: it has finished, or was deleted or purged")
 	ErrLeased  = errors.New("the message is leased, so a worker may be running it")
 	// ErrWrongState is wrapped with what stands in the way.
 	ErrWrongState = errors.New("the message was left as it is")
@@ -129,6 +129,14 @@ func (f *MessageFilter) Matches(m *OpenMessage) bool {
 		(strings.Contains(m.LastError, f.Error) || strings.Contains(letter.Error, f.Error))
 }
 
+// MightMatch reports whether m has failed with a text that is not known, and matches all of f but
+// its Error.
+func (f *MessageFilter) MightMatch(m *OpenMessage) bool {
+	rest := *f
+	rest.Error = ""
+	return f.Error != "" && m.Failures > 0 && m.LastError == "" && rest.Matches(m)
+}
+
 // Limits of one call.
 const (
 	MaxNamed = 1000 // messages in a page or in a [NamedAction]
@@ -149,6 +157,7 @@ type ListQuery struct {
 type ListResult struct {
 	Messages        []OpenMessage // by offset
 	From, Next, End int64
+	UnknownErrors   int // how many others [MessageFilter.MightMatch]
 }
 
 // Verb selects what a [NamedAction] does. The values are part of the HTTP API.
@@ -170,7 +179,7 @@ const RedriveLease = time.Minute
 type NamedAction struct {
 	Verb  Verb
 	Names []MessageName
-	Force bool // end a message's lease instead of returning ErrLeased
+	Force bool // end a message's lease instead of returning ErrLeased; redrive one that is not due
 }
 
 // NamedResult is the result of a [NamedAction] for one message.

@@ -2,11 +2,13 @@ package check
 
 import (
 	"bytes"
+	"errors"
 	"maps"
 	"slices"
 	"time"
 
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/sim/model"
 )
@@ -19,6 +21,9 @@ type Deliveries struct {
 	// Undisturbed reports whether nothing has happened since a time that may end a lease or undo an
 	// ack.
 	Undisturbed func(since env.Instant) bool
+	// Reopened, if set, reports whether a restart or a move may have ended leases since a time. It is
+	// for leases that are not durable, and excuses nothing else.
+	Reopened func(since env.Instant) bool
 	// SteadyClocks is set if no wall clock is ever set or shifted.
 	SteadyClocks bool
 
@@ -29,8 +34,8 @@ type Deliveries struct {
 
 type sentMessage struct {
 	engine.Message
-	at          env.Instant // of the first attempt
-	rescheduled bool
+	at      env.Instant // of the first attempt
+	actions []*reschedule
 }
 
 type deliveredCopy struct {
@@ -52,6 +57,7 @@ type lastDelivery struct {
 	*engine.Delivery
 	promise
 	hiddenUntil env.Instant
+	nacked      bool
 	ackedAt     env.Instant // env.Forever until an ack has succeeded
 }
 
@@ -82,7 +88,7 @@ func (c *Deliveries) Received(d *engine.Delivery, asked env.Instant, visibility 
 	case was == nil || !c.Undisturbed(min(asked, was.asked)):
 	case was.ackedAt < asked:
 		return model.Violate("INV-07", "%.10s came to %s again after its ack", d.Payload, d.Topic)
-	case !c.sent[at.payload].rescheduled &&
+	case !c.mayBeCutShort(was, min(asked, was.asked)) &&
 		c.Now() < min(was.hiddenUntil, c.last[at].hiddenUntil): // responses may overtake each other
 		return model.Violate("INV-05", "%.10s came to %s again %v before the end of its lease or pause",
 			d.Payload, d.Topic, was.hiddenUntil.Sub(c.Now()))
@@ -117,7 +123,8 @@ func (c *Deliveries) checkAsSent(d *engine.Delivery) error {
 	case !slices.Equal(d.Attributes, m.Attributes):
 		return model.Violate("SQS-20", "%.10s came to %s with the attributes %q instead of %q",
 			d.Payload, d.Topic, d.Attributes, m.Attributes)
-	case !m.rescheduled && age < m.Delay-slack-maxDrift(m.Delay):
+	case !slices.ContainsFunc(m.actions, func(r *reschedule) bool { return r.endsPause }) &&
+		age < m.Delay-slack-maxDrift(m.Delay):
 		return model.Violate("RTY-05", "%.10s came to %s after %v of its %v",
 			d.Payload, d.Topic, age, m.Delay)
 	}
@@ -127,15 +134,41 @@ func (c *Deliveries) checkAsSent(d *engine.Delivery) error {
 // Nacking notes that the client is about to give a message back, with a pause.
 func (c *Deliveries) Nacking(d *engine.Delivery, pause time.Duration) {
 	if l := c.last[copyIn(d)]; l != nil && l.Handle == d.Handle {
+		l.nacked = true
 		l.hiddenUntil = min(l.hiddenUntil, c.Now().Add(pause-maxDrift(pause)))
 	}
 }
 
-// Rescheduling notes that an operator is about to end a message's delay, pause or lease.
-func (c *Deliveries) Rescheduling(payload []byte) {
-	m := c.sent[string(payload)]
-	m.rescheduled = true
-	c.sent[string(payload)] = m
+// reschedule is an operator's action that may bring a message's next delivery forward.
+type reschedule struct {
+	topic                string
+	endsLease, endsPause bool
+	answered             env.Instant // env.Forever while it may yet take effect
+}
+
+// rescheduling notes the start of an action on d's message. answered takes its result.
+func (c *Deliveries) rescheduling(d *engine.Delivery, a private.NamedAction) (answered func(error)) {
+	m := c.sent[string(d.Payload)]
+	r := &reschedule{d.Topic, a.Force, a.Verb != private.VerbDelete, env.Forever}
+	m.actions = append(m.actions, r)
+	c.sent[string(d.Payload)] = m
+	return func(err error) {
+		if !errors.Is(err, engine.ErrOutcomeUnknown) {
+			r.answered, r.endsPause = c.Now(), r.endsPause && err == nil
+		}
+	}
+}
+
+// keptLeases reports whether no fault, restart or move can have ended a lease since a time.
+func (c *Deliveries) keptLeases(since env.Instant) bool {
+	return c.Undisturbed(since) && (c.Reopened == nil || !c.Reopened(since))
+}
+
+// mayBeCutShort reports whether something since a time may have ended a delivery's lease or pause.
+func (c *Deliveries) mayBeCutShort(l *lastDelivery, since env.Instant) bool {
+	return !c.keptLeases(since) || slices.ContainsFunc(c.sent[string(l.Payload)].actions, func(r *reschedule) bool {
+		return r.topic == l.Topic && since <= r.answered && (r.endsLease || r.endsPause && l.nacked)
+	})
 }
 
 // Acked notes a successful ack.

@@ -14,11 +14,11 @@ import (
 )
 
 // Named checks lists of open messages and actions on them, from what concurrent clients ask and are
-// told. No fault excuses anything, except that a crash may end a lease. Payloads must be unique and
+// told. No fault excuses anything, except that it may end a lease. Payloads must be unique and
 // fit a preview, and no message may expire or die unless a client asks for that.
 type Named struct {
-	Crashes *Receipts // has the clock
-	Ordered bool
+	Deliveries *Deliveries // has the clock, and learns of the actions
+	Ordered    bool
 
 	copies   map[place]*openCopy
 	order    []*openCopy     // as they were first seen
@@ -57,7 +57,7 @@ func (k *openCopy) mayHaveEnded(by env.Instant) bool {
 	return slices.ContainsFunc(k.ending, func(e *ending) bool { return e.asked <= by && !e.refused })
 }
 
-func (c *Named) now() env.Instant { return c.Crashes.Now() }
+func (c *Named) now() env.Instant { return c.Deliveries.Now() }
 
 // Checks returns how often the checks have run.
 func (c *Named) Checks() Counts { return c.checked }
@@ -107,7 +107,7 @@ func (c *Named) Settling(d *engine.Delivery, op private.AckOp) {
 
 // heldSince reports whether a worker has had k's lease from a time until now.
 func (c *Named) heldSince(k *openCopy, since env.Instant) bool {
-	return !k.forced && k.lease.answered < since && c.now() < k.heldUntil && c.Crashes.Undisturbed(k.lease.asked)
+	return !k.forced && k.lease.answered < since && c.now() < k.heldUntil && c.Deliveries.keptLeases(k.lease.asked)
 }
 
 // FailureText returns the error with which workers must nack a message.
@@ -151,7 +151,9 @@ func (c *Named) Acting(d *engine.Delivery, a private.NamedAction) (result func(e
 	k, call := c.copyOf(d), &ending{asked: c.now(), refused: a.Verb == private.VerbRun}
 	k.ending = append(k.ending, call)
 	k.forced = k.forced || a.Force
+	answered := c.Deliveries.rescheduling(d, a)
 	return func(err error) error {
+		answered(err)
 		c.checked[namedCheck]++
 		mayBeDone := err == nil || errors.Is(err, engine.ErrOutcomeUnknown)
 		call.refused = call.refused || !mayBeDone

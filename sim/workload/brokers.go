@@ -241,18 +241,9 @@ func (b *brokers) consumeAt(s *server, req *private.ConsumeRequest, count int) (
 		b.fail("INV-28", "a consume of %d messages got %d", count, len(ds))
 	}
 	for _, d := range ds {
-		b.verify(b.deliveries.Received(d, asked, b.promisedLease(visibility)))
+		b.verify(b.deliveries.Received(d, asked, visibility))
 	}
 	return ds, nil
-}
-
-// promisedLease returns for how long a lease of the given length lasts unless a node crashes. A run
-// with named actions has restarts and moves, which only a durable lease is sure to outlast.
-func (b *brokers) promisedLease(length time.Duration) time.Duration {
-	if spec := b.plan.Topics[0]; b.uses(namedActions) && !spec.DurableLeases && !spec.Ordered {
-		return 0
-	}
-	return length
 }
 
 // draft returns the next message for the first topic.

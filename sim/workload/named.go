@@ -10,6 +10,7 @@ import (
 	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
@@ -92,7 +93,10 @@ func (r *run) driveNamed() error {
 	d := &durableRun{brokers: r.newBrokers(func(int) time.Duration { return pick(r.w, 0, 2*time.Minute) })}
 	d.check = d.newChecker()
 	n := &namedRun{durableRun: d, listed: map[string][]private.OpenMessage{}}
-	n.judge = &check.Named{Crashes: d.check, Ordered: r.plan.Topics[0].Ordered}
+	n.judge = &check.Named{Deliveries: &r.deliveries, Ordered: r.plan.Topics[0].Ordered}
+	if spec := r.plan.Topics[0]; !spec.DurableLeases && !spec.Ordered {
+		r.deliveries.Reopened = func(since env.Instant) bool { return r.tableOpenedAt >= since }
+	}
 	r.counted = append(r.counted, n.judge.Checks)
 	d.beforeCrash = func() { n.act(r.plan.Topics[0].Name, private.VerbDelete) }
 	if err := n.play(n.script); err != nil {
@@ -155,7 +159,7 @@ func (n *namedRun) work(spec engine.TopicSpec) bool {
 	asked := n.e.Now()
 	ds, _ := n.consumeAt(pick(n.w, n.servers...), &private.ConsumeRequest{Topic: spec.Name}, pick(n.w, 1, 8))
 	for _, d := range ds {
-		n.verify(n.judge.Received(d, asked, n.promisedLease(spec.Visibility)))
+		n.verify(n.judge.Received(d, asked, spec.Visibility))
 	}
 	n.rest(pick(n.w, 5*time.Millisecond, time.Second))
 	for _, d := range ds {
@@ -247,9 +251,6 @@ func (n *namedRun) actOn(topic string, a private.NamedAction, messages []private
 	for _, m := range messages {
 		a.Names = append(a.Names, m.Name)
 		checks = append(checks, n.judge.Acting(engine.Private.DeliveryOf(topic, &m), a))
-		if a.Force || a.Verb != private.VerbDelete {
-			n.deliveries.Rescheduling(m.Payload)
-		}
 	}
 	for i, err := range n.request(topic, a) {
 		n.verify(checks[i](err))

@@ -27,6 +27,8 @@ type outside struct {
 
 	leading      map[*node]int // how many groups each node believes that it leads
 	leadingSince env.Instant   // when that last changed
+
+	tableOpenedAt env.Instant // when any node last opened a lease table
 }
 
 // observe adds the listeners for a member whose checker gets only coarse events.
@@ -38,6 +40,8 @@ func (n *node) observe(o *clusternode.Options) {
 			r.watch.event(r, n.m, n.boots, v)
 			r.checkSaved(n, v)
 			return // a journal is too long for the log
+		case event.LeaseTableOpened:
+			r.tableOpenedAt = r.w.Now()
 		case event.Log:
 			if c, ok := v.Event.(segment.Compacting); ok {
 				r.verify(errOf(check.Rewritten(n.m.Disk(), directoryOf(v.Key), c)))

@@ -41,3 +41,6 @@ var (
 	OpListOpen   = newOp(80, "list_open")
 	OpActOnNamed = newOp(81, "act_on_named")
 )
+
+// OpDispatch asks a node to commit what it has accepted for a topic without lingering.
+var OpDispatch = newOp(82, "dispatch") // Count → nothing

@@ -29,6 +29,10 @@ const (
 	maxListTime   = 50 * time.Millisecond
 )
 
+// listPause is how many times its own duration a page in the middle of a long list rests, if the
+// partition's consumers are at work. It leaves most of the CPU and the disk to them.
+const listPause = 4
+
 // candidate is an open message whose record has not been read.
 type candidate struct {
 	offset   int64
@@ -46,6 +50,7 @@ type lister struct {
 	// The state of the partition at one instant.
 	tracker       *tracker // nil in a plain topic
 	mark          int64
+	busy          bool // it has leases
 	ackedAhead    []int64
 	runs          []ledger.Run
 	nowMs, wallMs int64
@@ -55,7 +60,8 @@ type lister struct {
 	keep       int   // how many of them the page can use
 	horizon    int64 // the page covers no offset from here on
 
-	keys map[ledger.Key]bool // of the records that were read from the mark on
+	keys          map[ledger.Key]bool // of the records that were read from the mark on
+	unknownErrors int
 }
 
 // List returns a page of open messages. It changes nothing, and may read the disk.
@@ -64,6 +70,10 @@ func (p *Partition) List(q private.ListQuery) (private.ListResult, error) {
 	if err != nil {
 		return private.ListResult{}, err
 	}
+	if p.replica != nil && q.End > log.HighWatermark() { // accepted records may not be applied yet
+		p.replica.awaitProposed(p.shared.env.Now().Add(FlushWait), drainPoll)
+	}
+	began := p.shared.env.Now()
 	s := lister{p: p, log: log, q: q, keep: q.Limit, keys: map[ledger.Key]bool{}}
 	if q.Filter.IsSearch() {
 		s.keep = p.shared.env.Limit(maxSearched)
@@ -75,7 +85,11 @@ func (p *Partition) List(q private.ListQuery) (private.ListResult, error) {
 		return private.ListResult{}, err
 	}
 	s.trim()
-	return s.readLog()
+	page, err := s.readLog()
+	if s.busy && q.From > 0 && page.Next < page.End {
+		p.shared.env.Sleep(listPause * min(p.shared.env.Now().Sub(began), maxListTime))
+	}
+	return page, err
 }
 
 // readMemory takes the snapshot. It requires p.queue.mu.
@@ -84,7 +98,7 @@ func (s *lister) readMemory(table *inflight.Table, now env.Instant) inflight.Eff
 	settled := table.Snapshot(nil)
 	q.End = min(q.End, s.log.HighWatermark())
 	q.From = min(max(q.From, settled.Committed+1, s.log.Oldest()), q.End)
-	s.horizon, s.ackedAhead = q.End, settled.Ahead
+	s.horizon, s.ackedAhead, s.busy = q.End, settled.Ahead, table.Leases() > 0
 	s.wallMs, s.shift = p.shared.env.Wall().UnixMilli(), p.shift
 	offer := func(c candidate) {
 		if lease, leased := table.Lookup(c.offset); leased {
@@ -137,9 +151,9 @@ func (s *lister) isAckedAhead(offset int64) bool {
 	return acked
 }
 
-// offer adds a candidate below the horizon, if it can match.
+// offer adds a candidate, if the page can have it.
 func (s *lister) offer(c candidate) {
-	if !s.q.Filter.Allows(c.state) || s.isAckedAhead(c.offset) {
+	if c.offset >= s.horizon || !s.q.Filter.Allows(c.state) || s.isAckedAhead(c.offset) {
 		return
 	}
 	if s.candidates = append(s.candidates, c); len(s.candidates) > 2*s.keep {
@@ -164,22 +178,19 @@ func (s *lister) readRuns() error {
 	}
 	slices.SortStableFunc(s.runs, func(a, b ledger.Run) int { return cmp.Compare(a.Low, b.Low) })
 	left := int64(s.p.shared.env.Limit(maxRunEntries))
+	offer := func(e ledger.Entry) { s.offer(s.candidateOf(e, false)) }
+	var scanner ledger.RunScanner
 	err := s.tracker.inDir(func(dir vfs.Dir) error {
 		for _, r := range s.runs {
 			if left <= 0 && r.Low > s.q.From {
 				s.horizon = min(s.horizon, r.Low)
 			}
-			if s.trim(); r.Low >= s.horizon {
+			if r.Low >= s.horizon {
 				break
 			}
 			left -= r.Count - r.Cursor
-			for e, err := range r.All(dir) {
-				if err != nil {
-					return err
-				}
-				if s.q.From <= e.Offset && e.Offset < s.horizon {
-					s.offer(s.candidateOf(e, false))
-				}
+			if err := scanner.Scan(dir, r, s.q.From, s.horizon, offer); err != nil {
+				return err
 			}
 		}
 		return nil
@@ -228,6 +239,7 @@ func (s *lister) readLog() (private.ListResult, error) {
 			size += m.Bytes()
 		}
 	}
+	page.UnknownErrors = s.unknownErrors
 	return page, nil
 }
 
@@ -253,6 +265,9 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 		s.p.queue.mu.Unlock()
 	}
 	if !s.q.Filter.Matches(&m) {
+		if s.q.Filter.MightMatch(&m) {
+			s.unknownErrors++
+		}
 		return m, false, nil
 	}
 	m.Name = private.MessageName{Partition: s.p.index, Offset: c.offset, Sum: s.p.sumOf(c.offset, &rec)}

@@ -28,6 +28,7 @@ const rejectedText = "dead-lettered on request"
 var (
 	errBlocked = fmt.Errorf("%w: it waits for an earlier message of its key", private.ErrWrongState)
 	errDying   = fmt.Errorf("%w: it is on its way to the dead-letter topic", private.ErrWrongState)
+	errNotDue  = fmt.Errorf("%w: it is not due, so only force redrives it", private.ErrWrongState)
 	errTooDeep = fmt.Errorf("%w: too many open messages are ahead of it; deal with those first",
 		private.ErrWrongState)
 	errPlainFull = fmt.Errorf("%w: a plain topic has no room to remember this deletion; "+
@@ -228,6 +229,8 @@ func (a *namedAction) applyToEntry(l *ledger.Ledger, offset int64, now env.Insta
 	case dying && a.Verb == private.VerbDeadLetter:
 	case dying && !l.IsHeld(offset): // its letter may have been written already
 		return 0, errDying
+	case a.Verb == private.VerbRedrive && l.IsDelayed(offset) && !a.Force:
+		return 0, errNotDue // a redrive takes no more than a consumer could
 	case a.Verb == private.VerbRedrive:
 		return a.lease(l, offset, now)
 	case !l.Seize(offset):

@@ -67,6 +67,11 @@ func TestNamedMessagesAreReachedAnywhere(t *testing.T) {
 		l.requireAct(deletion, private.ErrNotOpen, doomed...)
 		require.Len(t, l.open(), 141-len(doomed))
 
+		l.requireAct(private.NamedAction{Verb: private.VerbRedrive}, private.ErrWrongState, all[10])
+		l.requireAct(runNow, nil, all[1:4]...)
+		for _, m := range all[1:4] {
+			require.Equal(t, m.Name.Offset, l.mustConsume("t").Offset, "they keep their order")
+		}
 		for _, offset := range []int64{30, 140, 90} {
 			l.requireAct(runNow, nil, all[offset])
 			require.Equal(t, offset, l.mustConsume("t").Offset, "it passes the backlog")

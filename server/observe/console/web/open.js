@@ -6,6 +6,7 @@ const pageSize = 20;
 const maxPage = 1000; // of a list or an action
 const maxGrouped = 10000; // dead letters that are read to group them
 const maxGroups = 8;
+const unknownErrors = "Some failed messages have no known error, and are left out. The Retrying tab has them.";
 
 // The tabs, and whether a topic can have such messages.
 const tabs = [
@@ -51,7 +52,7 @@ function button(label, onclick, attributes = {}) {
 // A search reads the pages of one list as they are needed.
 class Search {
   found = [];
-  missing = []; // a sentence for each partition that could not be asked
+  missing = []; // sentences about what it lacks
   token = "";
   ended = false;
 
@@ -66,6 +67,7 @@ class Search {
       const page = JSON.parse(await request(this.route, { ...this.query, limit, page_token: this.token }));
       this.found.push(...page.messages.filter((m) => this.group === undefined || errorOf(m) === this.group));
       this.missing.push(...page.unavailable_partitions.map((p) => `Partition ${p.partition} could not be asked: ${p.error}.`));
+      if (page.unknown_errors && !this.missing.includes(unknownErrors)) this.missing.push(unknownErrors);
       this.token = page.next_page_token;
       this.ended = !this.token;
       if (!signal.aborted) progress(page.progress);
@@ -180,6 +182,10 @@ async function actOnAll(id) {
 
 async function act(id, messages, missing = []) {
   const a = actions[id], route = path(topic, "/messages/" + id), force = make("input", { type: "checkbox" });
+  // The first of each key goes last, or the others would run between two requests.
+  if (topic.ordered && id !== "redrive") {
+    messages = [...messages.filter((m) => m.state === "blocked"), ...messages.filter((m) => m.state !== "blocked").reverse()];
+  }
   let left = messages.map((m) => m.name), done = 0;
   const result = await dialog({
     title: `${a.verb ?? a.label} ${messages.length === 1 ? "message " + left[0] : plural(left.length, "message")}`,

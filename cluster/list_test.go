@@ -1,0 +1,48 @@
+package cluster_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/node"
+	"narad/engine"
+	"narad/sim/simcluster"
+)
+
+func firstPage(t *testing.T, m *simcluster.Member) (page cluster.MessagePage) {
+	var err error
+	m.Do(func(n *node.Node) { page, err = n.ListMessages(cluster.ListRequest{Topic: "t", Limit: 100}) })
+	require.NoError(t, err)
+	return page
+}
+
+// A list has what another node has just accepted. It waits for a failover, and names a partition
+// that has no other copy. (MSG-01)
+func TestListThroughAnotherNode(t *testing.T) {
+	for _, copies := range []int{1, 3} {
+		simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+			spec := engine.TopicSpec{Name: "t", Tracked: true}
+			spec.Replicas = copies
+			c.Leader().Create(spec)
+			c.Sleep(10 * time.Second)
+			owner, front := c.Owner("t", 0), c.Owner("t", 1)
+			for i := range 10 {
+				owner.Do(func(n *node.Node) {
+					require.NoError(t, n.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("x")}))
+				})
+				require.Len(t, firstPage(t, front).Messages, i+1)
+			}
+
+			owner.Kill()
+			if page := firstPage(t, front); copies == 1 {
+				require.Len(t, page.Skipped, 1)
+			} else {
+				require.Empty(t, page.Skipped)
+				require.Len(t, page.Messages, 10)
+			}
+		})
+	}
+}
