@@ -69,6 +69,10 @@ func (l *Log) groupEvent(v group.Event) {
 	}
 	text := "replication: " + string(v.Kind)
 	switch v.Kind {
+	case group.HandingOver:
+		if v.Err == nil {
+			level = slog.LevelDebug // SteppedDown follows
+		}
 	case group.Stuck:
 		level = slog.LevelError
 		text += `; start its nodes, empty if their disks are lost; if all are up, ` +

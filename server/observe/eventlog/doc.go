@@ -8,5 +8,6 @@
 //
 // Per-message and per-tick events are logged at debug level. Events that need an operator, or
 // explain a loss or a redelivery, are warnings or errors. Repeated warnings and errors are
-// rate-limited, except for those that record lost messages. Payloads and keys are never logged.
+// rate-limited, except for those that record lost messages. What an absent peer causes is logged
+// once a minute for all of its partitions. Payloads and keys are never logged.
 package eventlog

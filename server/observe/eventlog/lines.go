@@ -203,7 +203,7 @@ func spillLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 				partitionAttrs(v.Key, "dir", v.Dir)
 		}
 		// The owner is restarting, handing the partition over, or reporting its own trouble.
-		if errors.Is(v.Err, dispatch.ErrNotStored) || errors.Is(v.Err, dispatch.ErrLater) {
+		if isUnanswered(v.Err) || errors.Is(v.Err, dispatch.ErrNotStored) || errors.Is(v.Err, dispatch.ErrLater) {
 			return slog.LevelWarn, "partition is unavailable; spilling its messages until it returns",
 				partitionAttrs(v.Key, "dir", v.Dir, "error", v.Err)
 		}

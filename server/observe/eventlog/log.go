@@ -2,6 +2,7 @@ package eventlog
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -9,9 +10,11 @@ import (
 	"time"
 
 	"narad/cluster/fanout"
+	"narad/cluster/transport/rpc"
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
+	"narad/engine/private"
 	"narad/wal"
 )
 
@@ -108,11 +111,37 @@ func (l *Log) write(v engine.Event, now time.Time) {
 		text = fmt.Sprintf("%T", v)
 		attrs = []any{"event", fmt.Sprintf("%+v", v)}
 	}
-	if level >= slog.LevelWarn && !neverSuppressed(v) {
-		l.repeats.write(now, line{level, text, attrs}, l.writeLine)
-		return
+	switch x := (line{level, text, attrs}); {
+	case level > slog.LevelDebug && followsPeerOutage(v):
+		l.repeats.writeOnce(now, x, l.writeLine)
+	case level >= slog.LevelWarn && !neverSuppressed(v):
+		l.repeats.write(now, x, l.writeLine)
+	default:
+		l.writeLine(x)
 	}
-	l.writeLine(line{level, text, attrs})
+}
+
+// followsPeerOutage reports whether the restart of a peer causes such an event for each of its
+// partitions.
+func followsPeerOutage(v engine.Event) bool {
+	switch v := v.(type) {
+	case dispatch.DispatchFailed:
+		return isUnanswered(v.Err)
+	case dispatch.RerouteBegan:
+		return isUnanswered(v.Err)
+	case dispatch.SpillBegan:
+		return isUnanswered(v.Err)
+	case fanout.Stalled:
+		return isUnanswered(v.Cause)
+	case dispatch.DestinationBehind, dispatch.DestinationCaughtUp, dispatch.RerouteEnded, dispatch.SpillEnded:
+		return true
+	}
+	return false
+}
+
+// isUnanswered reports whether err is about a peer as a whole, and not about one partition.
+func isUnanswered(err error) bool {
+	return errors.Is(err, rpc.ErrNotSent) || errors.Is(err, rpc.ErrUnknown) || errors.Is(err, private.ErrOwnerDead)
 }
 
 func (l *Log) writeLine(x line) {

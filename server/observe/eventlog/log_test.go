@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/transport/rpc"
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/dispatch"
@@ -211,3 +212,15 @@ func damagedSlot(cause error) (s committer.Slots) {
 
 //lint:ignore ST1012 it stands in many tables
 var planted = errors.New("planted")
+
+// A peer's restart takes a line and a count, and hides no failure of a partition itself.
+func TestAbsentPeerIsLoggedOnce(t *testing.T) {
+	var events []engine.Event
+	for p := range int32(100) {
+		events = append(events, dispatch.DispatchFailed{Key: engine.Key{Topic: "t", Partition: p}, Err: rpc.ErrNotSent})
+	}
+	out := lines(slog.LevelInfo, append(events, dispatch.DispatchFailed{Err: planted})...)
+	require.Equal(t, 3, strings.Count(out, "\n"), out)
+	require.Contains(t, out, "repeated=99")
+	require.Contains(t, out, "planted")
+}

@@ -60,9 +60,7 @@ func (r *repeats) write(now time.Time, x line, out func(line)) {
 	}
 
 	if one.written >= repeatEach || all.written >= repeatAll {
-		one.suppressed++
-		one.last = x
-		r.onSuppress(1)
+		r.suppress(one, x)
 		return
 	}
 	if one != all {
@@ -70,6 +68,23 @@ func (r *repeats) write(now time.Time, x line, out func(line)) {
 	}
 	one.written++
 	out(x)
+}
+
+// writeOnce is like write, but allows one line per window for all partitions together.
+func (r *repeats) writeOnce(now time.Time, x line, out func(line)) {
+	c := r.at(now, subject{x.text, "*"}, out)
+	if c.written > 0 {
+		r.suppress(c, x)
+		return
+	}
+	c.written++
+	out(x)
+}
+
+func (r *repeats) suppress(c *repeated, x line) {
+	c.suppressed++
+	c.last = x
+	r.onSuppress(1)
 }
 
 // at returns a subject's counts, starting a new window if the last one has ended.
