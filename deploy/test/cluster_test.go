@@ -1,6 +1,7 @@
 package test
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"net/http"
@@ -58,6 +59,7 @@ func needs(t *testing.T, programs ...string) {
 // container is a node as the chart or the Compose file describes it.
 type container struct {
 	host      string // the name under which its peers resolve it
+	image     string // the binary; default: a build of this source
 	args, env []string
 	files     map[string]string // mounted files, by path
 }
@@ -107,7 +109,7 @@ func boot(t *testing.T, containers []container) *cluster {
 		binary, err := testcluster.Binary()
 		require.NoError(t, err)
 		n.env = append(n.env, "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"))
-		n.args = append([]string{binary}, n.args...)
+		n.args = append([]string{cmp.Or(n.image, binary)}, n.args...)
 	}
 	c.start(c.nodes...)
 	return c

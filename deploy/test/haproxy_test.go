@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -156,14 +157,20 @@ func rollingRestart(t *testing.T, proxy func(*cluster, ...string) [2]*client.Cli
 
 // haproxy starts HAProxy in front of the nodes. It returns an HTTP/1.1 and an HTTP/2 client.
 func (c *cluster) haproxy(edits ...string) [2]*client.Client {
+	proxy, addr := c.launchHAProxy(edits...)
+	return clientsOf(c.t, proxy, addr)
+}
+
+func (c *cluster) launchHAProxy(edits ...string) (*testcluster.Process, string) {
 	t, dir, addr := c.t, c.t.TempDir(), c.endpoint().API
-	pair := issue()
+	host, _, _ := strings.Cut(addr, ":")
+	pair := issue(host)
 	write(t, dir+"/narad.pem", pair.Cert+pair.Key)
 	edits = append(edits, "bind :8443", "bind "+addr, "/etc/haproxy", dir, "log stdout", "log stderr")
 	write(t, dir+"/haproxy.cfg", c.dns.Replace(shipped(t, "haproxy.cfg", edits...)))
 	_, err := run(dir, nil, "haproxy", "-c", "-dW", "-f", "haproxy.cfg") // -dW: fail on a warning
 	require.NoError(t, err)
-	return clientsOf(t, launch(t, dir, nil, "haproxy", "-db", "-f", "haproxy.cfg"), addr)
+	return launch(t, dir, nil, "haproxy", "-db", "-f", "haproxy.cfg"), addr
 }
 
 // clientsOf waits for a proxy and returns two clients, of which the second prefers HTTP/2.
