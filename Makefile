@@ -18,6 +18,7 @@ REPEAT ?= 1
 BUDGET ?= 0
 WIPES ?= 50
 TASKS ?= 10000
+SOAKTIME ?= 90m
 VERSION ?= $(shell git describe --tags --always --dirty)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
@@ -32,7 +33,8 @@ ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Fli
 SEQUENTIAL := ^narad/(engine|engine/internal/partition|wal|segment|cluster/move|sim/workload|internal/testutil/tidy|.*/systemtest)$$
 
 .PHONY: help build test medium long soak lint race race-long sim determinism crash wipe-test mutants mutate \
-	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test order-test isolation dist
+	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test order-test isolation dist \
+	soak-test release-check
 
 help:
 	@awk -F ':.*## ' '/^##@/ {printf "\n%s\n", substr($$0, 5)} \
@@ -141,7 +143,7 @@ order-test: ## check the order of 200 keys on three real nodes that are restarte
 # The tests mostly wait, so several run at once. Debian installs haproxy in /usr/sbin.
 deploy-test: ## run deploy/ with helm, docker-compose, haproxy, nginx and prometheus; QUICK=1 skips the slow parts
 	PATH="$$PATH:/usr/sbin:$(CURDIR)/bin/tools/bin" \
-		go test -v -count 1 -timeout 30m -parallel 6 ./deploy/test -deploy $(if $(QUICK),-short)
+		go test -v -count 1 -timeout 30m -parallel 6 ./deploy/test -deploy -skip TestSoak $(if $(QUICK),-short)
 
 sqs-test: ## run real SQS clients, which it installs with micromamba, npm and apt; QUICK=1 runs boto3 and Celery
 	.ci/sqs-tools $(if $(QUICK),quick)
@@ -149,7 +151,11 @@ sqs-test: ## run real SQS clients, which it installs with micromamba, npm and ap
 		-tools $(CURDIR)/bin/sqs-tools -tasks $(TASKS) $(if $(QUICK),-short)
 
 browser-test: ## test the console in Chromium, against three real nodes
-	NARAD_TEST_SIZE=soak go test -v -count 1 ./server/observe/console -run 'ClusterInABrowser'
+	NARAD_TEST_SIZE=soak go test -v -count 1 ./server/observe/console -run 'InABrowser'
+
+soak-test: ## load three nodes behind HAProxy for SOAKTIME, and plot them in bin/soak; FROM=BINARY adds an upgrade
+	PATH="$$PATH:/usr/sbin" go test -v -count 1 -timeout 0 ./deploy/test -deploy -run '^TestSoak$$' \
+		-soak $(SOAKTIME) -soak-from '$(abspath $(FROM))' -soak-out $(CURDIR)/bin/soak
 
 ##@ Benchmarks
 
@@ -174,6 +180,9 @@ docs: ## build the site into bin/_site/html and check its links; needs mdBook, w
 
 reference: ## regenerate the pages in docs/reference from their sources
 	go test -run '^TestReferencePage' ./cmd/narad ./server ./server/config ./server/observe/metrics ./sim/scenario -update
+
+release-check: ## run all that the gate only samples or skips (hours); it resumes, and ONLY=REGEXP selects checks
+	.ci/release '$(ONLY)'
 
 dist: ## cross-compile release archives and their checksums into dist/; VERSION=0.1.0 names them
 	rm -rf dist

@@ -9,45 +9,41 @@ permissions:
   contents: read
 
 jobs:
-  campaign:
+  list:
     runs-on: ubuntu-latest
-    timeout-minutes: 350
+    outputs:
+      checks: ${{ steps.list.outputs.checks }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "checks=$(.ci/release --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  release-check:
+    needs: list
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
     env:
-      NARAD_TEST_SEED: ${{ github.run_id }}
-      GOFLAGS: -count=1 # the test cache does not know that the seed has changed
+      NARAD_CHROMIUM: google-chrome
     strategy:
       fail-fast: false
       matrix:
-        target:
-          - sim
-          - medium
-          - long
-          - determinism
-          - crash
-          - bench-smoke
-          - system-test RUNS=500 FIRST=${{ github.run_number }}000
-          - system-test ROUTINE=1 RUNS=300 FIRST=${{ github.run_number }}000
-          - mutants PART=0/2
-          - mutants PART=1/2
-          - fuzz TARGETS=all FUZZTIME=5m
-          - race-long
-          - soak
-          - deploy-test
-          - sqs-test
-          - wipe-test
-          - order-test
+        check: ${{ fromJSON(needs.list.outputs.checks) }}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
-      - if: matrix.target == 'deploy-test'
-        run: sudo apt-get update && sudo apt-get install -y --no-install-recommends haproxy prometheus
-      - if: matrix.target == 'crash'
-        run: sudo apt-get update && sudo apt-get install -y --no-install-recommends fuse3
-      - if: matrix.target == 'sqs-test'
-        uses: mamba-org/setup-micromamba@v2
-      - run: make ${{ matrix.target }}
+      - uses: mamba-org/setup-micromamba@v2
+      - run: |
+          sudo apt-get update
+          sudo apt-get install -y --no-install-recommends haproxy nginx prometheus fuse3 sqlite3
+          micromamba create -y -q -p "$PWD/bin/tools" -c conda-forge kubernetes-helm docker-compose
+      - run: make release-check ONLY=${{ matrix.check }}
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: log-${{ matrix.check }}
+          path: bin/release
 
   # Every shard must run the same binary, because a seed's run depends on the code.
   build:
