@@ -13,8 +13,8 @@ import (
 // ActionOptions configures an action on named messages.
 type ActionOptions struct {
 	// Force ends a message's lease instead of returning [ErrLeased]. It does not stop the worker,
-	// which then gets [ErrLeaseLost]. It also redrives a message that is not due. It needs the purge
-	// grant.
+	// which then gets [ErrLeaseLost]. It also redrives a message that is not due. It needs the
+	// purge grant.
 	Force bool `json:"force,omitempty"`
 	// To is as in [RedriveOptions]. Only [Client.RedriveMessages] accepts it.
 	To string `json:"to,omitempty"`

@@ -122,8 +122,8 @@ type MessagePage struct {
 	Unavailable []UnavailablePartition // later pages do not return to them
 	Progress    float64                // about how much of the topic is covered so far, from 0 to 1
 	Next        string                 // "" on the last page
-	// UnknownErrors counts the messages that [MessageFilter.Error] has passed over, because they have
-	// failed but have no [OpenMessage.LastError].
+	// UnknownErrors counts the messages that [MessageFilter.Error] has passed over, because they
+	// have failed but have no [OpenMessage.LastError].
 	UnknownErrors int
 }
 

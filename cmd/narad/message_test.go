@@ -48,6 +48,8 @@ func TestDeletingAKeyRunsNoneOfIt(t *testing.T) {
 
 		go c.Consume(ctx, topic, poll) // a lease would make the deletion fail
 		remove(topic)
+		logged := func() bool { return strings.Contains(node.Process().Log(), `"delete","topic":"`+topic+`","user"`) }
+		require.Eventually(t, logged, testcluster.Timeout, 10*time.Millisecond)
 	}
 }
 

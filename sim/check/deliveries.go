@@ -21,8 +21,8 @@ type Deliveries struct {
 	// Undisturbed reports whether nothing has happened since a time that may end a lease or undo an
 	// ack.
 	Undisturbed func(since env.Instant) bool
-	// Reopened, if set, reports whether a restart or a move may have ended leases since a time. It is
-	// for leases that are not durable, and excuses nothing else.
+	// Reopened, if set, reports whether a restart or a move may have ended leases since a time.
+	// It is for leases that are not durable, and excuses nothing else.
 	Reopened func(since env.Instant) bool
 	// SteadyClocks is set if no wall clock is ever set or shifted.
 	SteadyClocks bool
