@@ -119,7 +119,7 @@ type PageOptions struct {
 // 100 ms, so it may be short or empty and yet have a successor.
 type MessagePage struct {
 	Messages    []OpenMessage
-	Unavailable []UnavailablePartition // later pages do not return to them
+	Unavailable []UnavailablePartition // the list lacks some or all of their messages
 	Progress    float64                // about how much of the topic is covered so far, from 0 to 1
 	Next        string                 // "" on the last page
 	// UnknownErrors counts the messages that [MessageFilter.Error] has passed over, because they

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"narad/cluster/transport/rpc"
@@ -24,8 +25,10 @@ const (
 	ownerPoll = 100 * time.Millisecond
 )
 
-// dispatchBudget covers a peer's [Node.FlushDispatch].
-const dispatchBudget = 250 * time.Millisecond
+// dispatchWait outlasts a dispatcher's backoff from an owner that has just returned.
+const dispatchWait = 1200 * time.Millisecond
+
+var errSpilled = fmt.Errorf("%w: some of its messages are still in a spill log", engine.ErrUnavailable)
 
 // ListRequest asks for a page of a topic's open messages.
 type ListRequest struct {
@@ -47,7 +50,7 @@ type MessagePage struct {
 	UnknownErrors int
 }
 
-// SkippedPartition is a partition that could not be asked. Later pages do not return to it.
+// SkippedPartition is a partition of which a list lacks some messages, or all.
 type SkippedPartition struct {
 	Partition int32
 	Err       error
@@ -80,6 +83,10 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 	if err != nil {
 		return page, err
 	}
+	var spilled []int32
+	if r.Token == "" {
+		spilled = n.flushEverywhere(r.Topic)
+	}
 	failed := failedOwners{}
 	var spent, waited time.Duration
 	size := 0
@@ -107,6 +114,12 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		page.UnknownErrors += part.UnknownErrors
 		c.advance(part)
 	}
+	for _, p := range spilled {
+		named := slices.ContainsFunc(page.Skipped, func(s SkippedPartition) bool { return s.Partition == p })
+		if !named && first <= p && p < end {
+			page.Skipped = append(page.Skipped, SkippedPartition{p, errSpilled})
+		}
+	}
 	page.Progress = 1
 	if c.partition < end {
 		within := float64(c.next-c.first) / float64(max(c.end-c.first, 1))
@@ -124,18 +137,40 @@ func (n *Node) expectsNewOwner(at dispatch.Address, err error) bool {
 	return errors.Is(err, engine.ErrUnavailable) && err != errOlderOwner
 }
 
-// flushEverywhere is [Node.FlushDispatch] at every live member, so that a list has the message that
-// its client has just produced through another node.
-func (n *Node) flushEverywhere(topic string) {
+// flushEverywhere calls flushHere at every live member, so that a list has the message that its
+// client has just produced through another node, or says that it is incomplete.
+func (n *Node) flushEverywhere(topic string) []int32 {
+	var replies []*spilledPartitions
 	flushing := n.env.NewGroup()
 	for _, m := range n.State().Members() {
 		if m.ID != n.ID() && m.Alive() && !n.SingleNode() {
-			call := rpc.Call{Peer: m.ID, Op: wire.OpDispatch, Body: &wire.Count{Topic: topic}, Budget: dispatchBudget}
-			flushing.Go("flush", func() { _ = n.calls.Call(call, nil) }) // the list goes on without it
+			call := rpc.Call{Peer: m.ID, Op: wire.OpDispatch, Body: &wire.Count{Topic: topic}, Budget: reportWait}
+			reply := new(spilledPartitions)
+			replies = append(replies, reply)
+			flushing.Go("flush", func() { _ = n.calls.Call(call, reply) }) // the list goes on without it
 		}
 	}
-	n.FlushDispatch(topic)
+	spilled := n.flushHere(topic)
 	flushing.Wait()
+	for _, reply := range replies {
+		spilled = append(spilled, *reply...)
+	}
+	return spilled
+}
+
+// flushHere waits for what this node has accepted for a topic, and returns the partitions for which
+// it has a spill log.
+func (n *Node) flushHere(topic string) (spilled spilledPartitions) {
+	if n.FlushDispatch(topic); n.Undispatched(topic) {
+		n.Engine.AwaitDispatched(n.env.Now().Add(dispatchWait))
+	}
+	t, _ := n.State().Topic(topic)
+	for _, s := range n.Engine.SpillLogs() {
+		if s.Incarnation == t.ID && !slices.Contains(spilled, s.Partition) {
+			spilled = append(spilled, s.Partition)
+		}
+	}
+	return spilled
 }
 
 func (n *Node) serveFlush(r *rpc.Request) (wire.Message, error) {
@@ -143,8 +178,14 @@ func (n *Node) serveFlush(r *rpc.Request) (wire.Message, error) {
 	if err := r.Decode(&q); err != nil {
 		return nil, err
 	}
-	n.FlushDispatch(q.Topic)
-	return nil, nil
+	return new(n.flushHere(q.Topic)), nil
+}
+
+type spilledPartitions []int32
+
+// Fields implements [wire.Message].
+func (m *spilledPartitions) Fields(c *wire.Codec) {
+	wire.List(c, (*[]int32)(m), engine.MaxPartitions, wire.Int)
 }
 
 // advance moves c past a partition's result. The zero result ends the partition.
@@ -172,7 +213,6 @@ func (n *Node) beginPage(r ListRequest) (c listCursor, first, end int32, err err
 			engine.ErrInvalid, first, t.Name, t.Partitions-1)
 	}
 	if r.Token == "" {
-		n.flushEverywhere(r.Topic)
 		return listCursor{incarnation: t.ID, partition: first}, first, end, nil
 	}
 	c, err = parseCursor(r.Token)

@@ -46,3 +46,24 @@ func TestListThroughAnotherNode(t *testing.T) {
 		})
 	}
 }
+
+// Once an owner is back, a list has what was accepted in its absence, or names its partition.
+func TestListAfterAnOwnersRestart(t *testing.T) {
+	for _, absence := range []time.Duration{2 * time.Second, 12 * time.Second} {
+		simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+			c.Leader().Create(engine.TopicSpec{Name: "t", Tracked: true})
+			owner, ingress, front := c.Owner("t", 0), c.Owner("t", 1), c.Owner("t", 2)
+			owner.Stop()
+			ingress.Do(func(n *node.Node) {
+				require.NoError(t, n.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), ID: "a", Payload: []byte("x")}))
+			})
+			c.Sleep(absence)
+			owner.Start()
+			c.Await("the list is complete", time.Minute, func() bool {
+				page := firstPage(t, front)
+				require.NotZero(t, len(page.Messages)+len(page.Skipped), "after %v", absence)
+				return len(page.Skipped) == 0
+			})
+		})
+	}
+}

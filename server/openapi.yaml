@@ -968,7 +968,7 @@ components:
       required: [messages, unavailable_partitions, progress, next_page_token]
       properties:
         messages: {type: array, items: {$ref: "#/components/schemas/OpenMessage"}}
-        unavailable_partitions: {type: array, items: {$ref: "#/components/schemas/SkippedPartition"}, description: Later pages do not return to them.}
+        unavailable_partitions: {type: array, items: {$ref: "#/components/schemas/SkippedPartition"}, description: The list lacks some or all of their messages.}
         unknown_errors: {type: integer, description: "How many failed messages a search by `error` has passed over, because their error texts are not known."}
         progress: {type: number, description: "About how much of the topic is covered so far, from 0 to 1."}
         next_page_token: {type: string, description: Empty on the last page.}

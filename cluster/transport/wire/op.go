@@ -43,4 +43,4 @@ var (
 )
 
 // OpDispatch asks a node to commit what it has accepted for a topic without lingering.
-var OpDispatch = newOp(82, "dispatch") // Count → nothing
+var OpDispatch = newOp(82, "dispatch") // Count → the partitions that it has spilled for
