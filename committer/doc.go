@@ -18,6 +18,7 @@
 //   - Every durability interval D ([Options.Interval], 1 s), each changed partition is synced once
 //     and then survives a power loss. This is called a writeout. Writeouts are staggered: each runs
 //     on the tick that the partition's hash selects, or once its oldest write has waited D.
+//     [Committer.Hurry] brings one forward.
 //   - At most every 30 s, starting 30 s after the prime, the frontier is copied to consumer.offset
 //     for operators and older releases. That yields to the writeouts.
 //

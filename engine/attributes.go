@@ -29,7 +29,7 @@ const (
 	MaxDelay = 365 * 24 * time.Hour
 	// MaxVisibility is the longest lease that a consume or an extension can ask for.
 	MaxVisibility = 12 * time.Hour
-	// MaxError is the size in bytes to which [NackOptions.Error] is truncated.
+	// MaxError is the size in bytes to which [NackOptions.Error] is shortened in its middle.
 	MaxError = record.MaxError
 )
 
