@@ -116,8 +116,8 @@ endif
 sim-coverage: ## report what the simulator and the whole-node tier execute, with SEEDS and RUNS
 	.ci/coverage $(SEEDS) $(RUNS)
 
-mutants: build ## check that every planted bug is caught; PART=k/n runs a share
-	$(SIM) mutants -seeds 2000 -part $(PART)
+mutants: build ## check that every planted bug is caught; BY=sim, BY=test or PART=k/n runs a share
+	$(SIM) mutants -seeds 2000 -by '$(BY)' -part $(PART)
 
 mutate: build ## score SAMPLE automatic mutants, or with DIFF=main those of a change; see bin/mutate
 	$(SIM) mutate $(if $(DIFF),--diff $(DIFF),--sample $(SAMPLE) --sample-seed $(DAY))

@@ -40,15 +40,17 @@ func TestTable(t *testing.T) {
 }
 
 func TestMutantChoice(t *testing.T) {
-	all, err := selectMutants("", "", false)
+	all, err := new(mutantFlags).selectMutants()
 	require.NoError(t, err)
 	var parts int
-	for _, p := range []string{"0/3", "1/3", "2/3"} {
-		some, err := selectMutants("", p, false)
+	for _, f := range []mutantFlags{{by: "sim", part: "0/2"}, {by: "sim", part: "1/2"}, {by: "test"}} {
+		some, err := f.selectMutants()
 		require.NoError(t, err)
 		parts += len(some)
 	}
 	require.Equal(t, len(all), parts)
-	_, err = selectMutants("no such mutant", "", false)
-	require.Error(t, err)
+	for _, f := range []mutantFlags{{only: "no such mutant"}, {by: "luck"}, {part: "2/2"}} {
+		_, err = f.selectMutants()
+		require.Error(t, err)
+	}
 }

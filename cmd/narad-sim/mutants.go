@@ -29,7 +29,7 @@ const mutantSeeds = 1000
 type mutantFlags struct {
 	seeds                     int
 	first                     uint64
-	only, part                string
+	only, by, part            string
 	undetected, refresh, list bool
 	json, tables, markdown    bool
 
@@ -40,6 +40,7 @@ func (f *mutantFlags) register(set *pflag.FlagSet) {
 	set.IntVar(&f.seeds, "seeds", mutantSeeds, "maximum number of seeds per mutant")
 	set.Uint64Var(&f.first, "first", 1, "first seed")
 	set.StringVar(&f.only, "only", "", "select the mutants whose name contains `text`")
+	set.StringVar(&f.by, "by", "", "select the mutants that this `tier` catches: sim or test")
 	set.StringVar(&f.part, "part", "", "select shard `k/n`: every n-th mutant, starting at index k")
 	set.BoolVar(&f.undetected, "undetected", false,
 		"select the mutants that no check catches yet, instead of the others")
@@ -51,7 +52,7 @@ func (f *mutantFlags) register(set *pflag.FlagSet) {
 }
 
 func (f *mutantFlags) validate(*pflag.FlagSet) (err error) {
-	f.selected, err = selectMutants(f.only, f.part, f.undetected)
+	f.selected, err = f.selectMutants()
 	return err
 }
 
@@ -67,6 +68,15 @@ func (f *mutantFlags) run() int {
 	}
 	if f.refresh {
 		return refreshMutants(root, f.only)
+	}
+
+	dir, err := os.MkdirTemp("", "narad-mutants-")
+	if err != nil {
+		return usageError("narad-sim mutants", err)
+	}
+	defer os.RemoveAll(dir)
+	if all, err = mutants.Combine(root, dir, all); err != nil {
+		return usageError("narad-sim mutants", err)
 	}
 
 	start := time.Now()
@@ -93,14 +103,17 @@ func (f *mutantFlags) run() int {
 	return v.write(os.Stdout)
 }
 
-// listMutants prints each mutant, and whether the simulator or a test catches it.
+// tierOf says whether the simulator or a test catches a mutant.
+func tierOf(m mutants.Mutant) string {
+	if len(m.Tests) > 0 {
+		return "test"
+	}
+	return "sim"
+}
+
 func listMutants(all []mutants.Mutant) {
 	for _, m := range all {
-		by := "sim"
-		if len(m.Tests) > 0 {
-			by = "test"
-		}
-		fmt.Printf("%-44s %-4s  %s (%s)\n", m.Name, by, m.Title, m.Rule)
+		fmt.Printf("%-44s %-4s  %s (%s)\n", m.Name, tierOf(m), m.Title, m.Rule)
 	}
 	fmt.Fprintln(os.Stderr, `To watch the simulator find one that is marked "sim":`,
 		command("--mutant NAME"))
@@ -178,26 +191,31 @@ func mutantVerdict(outcomes []mutants.Outcome, all int) verdict {
 	return v
 }
 
-// selectMutants returns the mutants in the given shard whose name contains only.
-func selectMutants(only, part string, undetected bool) (picked []mutants.Mutant, err error) {
+// selectMutants returns the mutants that match all the flags.
+func (f *mutantFlags) selectMutants() (picked []mutants.Mutant, err error) {
+	if f.by != "" && f.by != "sim" && f.by != "test" {
+		return nil, fmt.Errorf("--by must be sim or test, not %q", f.by)
+	}
+	k, n := 0, 1
+	if f.part != "" {
+		if _, err := fmt.Sscanf(f.part, "%d/%d", &k, &n); err != nil || k < 0 || k >= n {
+			return nil, fmt.Errorf("--part must be k/n with 0 ≤ k < n, not %q", f.part)
+		}
+	}
 	all, err := mutants.Load()
 	if err != nil {
 		return nil, err
 	}
-	all = slices.DeleteFunc(all, func(m mutants.Mutant) bool { return m.Undetected != undetected })
-	k, n := 0, 1
-	if part != "" {
-		if _, err := fmt.Sscanf(part, "%d/%d", &k, &n); err != nil || k < 0 || k >= n {
-			return nil, fmt.Errorf("--part must be k/n with 0 ≤ k < n, not %q", part)
-		}
-	}
+	all = slices.DeleteFunc(all, func(m mutants.Mutant) bool {
+		return m.Undetected != f.undetected || f.by != "" && f.by != tierOf(m)
+	})
 	for i, m := range all {
-		if strings.Contains(m.Name, only) && i%n == k {
+		if strings.Contains(m.Name, f.only) && i%n == k {
 			picked = append(picked, m)
 		}
 	}
 	if len(picked) == 0 {
-		return nil, fmt.Errorf("no mutant's name contains %q", only)
+		return nil, fmt.Errorf("no mutant's name contains %q", f.only)
 	}
 	return picked, nil
 }

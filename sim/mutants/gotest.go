@@ -3,7 +3,6 @@ package mutants
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -19,7 +18,7 @@ func (m Mutant) Hunt(root string, seeds int, first uint64) (Outcome, error) {
 
 // CheckTests returns an error unless the tests that the mutant names pass without its patch.
 func (m Mutant) CheckTests(root string) error {
-	m.files = nil
+	m.files, m.sharedOverlay = nil, ""
 	o, err := m.runTests(root)
 	if err == nil && o.Caught {
 		return fmt.Errorf("%s also fails without the patch: %s", o.By, o.Error)
@@ -55,7 +54,7 @@ func (m Mutant) runTests(root string) (Outcome, error) {
 		}
 
 		pattern := "^(" + strings.Join(m.Tests, "|") + ")$"
-		test := exec.Command(binary, "-test.timeout=1h", "-test.failfast", "-test.run", pattern)
+		test := m.command(binary, "-test.timeout=1h", "-test.failfast", "-test.run", pattern)
 		test.Dir = filepath.Join(root, m.Package)
 		test.Env = append(test.Environ(), "NARAD_TEST_SIZE=long",
 			// A test that builds the server must get the bug too.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -35,8 +36,9 @@ type Mutant struct {
 	// Undetected marks a bug that no check catches yet. Runs skip it by default.
 	Undetected bool
 
-	text, header string // the patch file, and its part before the diff
-	files        []*gitdiff.File
+	text, header  string // the patch file, and its part before the diff
+	files         []*gitdiff.File
+	sharedOverlay string // set by Combine
 }
 
 // Load reads all mutants, sorted by name.
@@ -212,6 +214,9 @@ func (m Mutant) Compile(root string) error {
 
 // withOverlay calls use with an overlay file in a temporary directory.
 func (m Mutant) withOverlay(root string, use func(overlay string) error) error {
+	if m.sharedOverlay != "" {
+		return use(m.sharedOverlay)
+	}
 	dir, err := os.MkdirTemp("", "narad-mutant-")
 	if err != nil {
 		return err
@@ -222,6 +227,13 @@ func (m Mutant) withOverlay(root string, use func(overlay string) error) error {
 		return err
 	}
 	return use(overlay)
+}
+
+// command runs a binary that was built with the mutant's overlay.
+func (m Mutant) command(binary string, args ...string) *exec.Cmd {
+	cmd := exec.Command(binary, args...)
+	cmd.Env = append(os.Environ(), switchVariable+"="+m.Name)
+	return cmd
 }
 
 // rebuilt matches the packages that nearly every patch makes the compiler build again. Without

@@ -70,12 +70,12 @@ func (m Mutant) Run(root string, seeds int, first uint64, extra ...string) (Outc
 
 	o := Outcome{Name: m.Name, Title: m.Title, Files: m.Files()}
 	err := m.withOverlay(root, func(overlay string) error {
-		// The binary goes beside the overlay, so that it is removed with it.
+		// The binary goes beside the overlay, so that it is shared and removed with it.
 		binary := filepath.Join(filepath.Dir(overlay), "narad-sim")
 		if err := m.build(root, overlay, "-o", binary, "./cmd/narad-sim"); err != nil {
 			return err
 		}
-		return o.simulate(m, exec.Command(binary, args...))
+		return o.simulate(m, m.command(binary, args...))
 	})
 	return o, err
 }

@@ -122,6 +122,20 @@ type insertion struct {
 	text string
 }
 
+// insert returns a copy of text, which begins at start, with the insertions made. Those at the same
+// position keep their order.
+func insert(text []byte, start token.Pos, insertions []insertion) (out []byte) {
+	slices.SortStableFunc(insertions, func(a, b insertion) int { return int(a.at - b.at) })
+	copied := 0
+	for _, i := range insertions {
+		offset := int(i.at - start)
+		out = append(out, text[copied:offset]...)
+		out = append(out, i.text...)
+		copied = offset
+	}
+	return append(out, text[copied:]...)
+}
+
 // declare records the names in f that look like functions in a call, but are not values.
 func (in *instrumenter) declare(f *ast.File) {
 	ast.Inspect(f, func(n ast.Node) bool {
@@ -138,8 +152,7 @@ func (in *instrumenter) declare(f *ast.File) {
 }
 
 func (in *instrumenter) instrument(f *ast.File) {
-	file := in.positions.File(f.Pos())
-	in.file = file.Name()
+	in.file = in.positions.File(f.Pos()).Name()
 	in.insertions = []insertion{{f.Name.End(), `; import _probe "narad/sim/mutants/probe"`}}
 	for _, d := range f.Decls {
 		in.function = declName(d)
@@ -149,17 +162,8 @@ func (in *instrumenter) instrument(f *ast.File) {
 		return
 	}
 
-	// Outer expressions were visited first, and a stable sort keeps their probes outside.
-	slices.SortStableFunc(in.insertions, func(a, b insertion) int { return int(a.at - b.at) })
-	text := in.source.original[in.file]
-	var out []byte
-	copied := 0
-	for _, i := range in.insertions {
-		out = append(out, text[copied:file.Offset(i.at)]...)
-		out = append(out, i.text...)
-		copied = file.Offset(i.at)
-	}
-	in.source.probed[in.file] = append(out, text[copied:]...)
+	// Outer expressions were visited first, so their probes stay outside.
+	in.source.probed[in.file] = insert(in.source.original[in.file], f.FileStart, in.insertions)
 }
 
 // declName returns "Func" or "Type.Method", and "var" for other declarations.
