@@ -60,9 +60,13 @@ type Error struct {
 	replay    bool   // the operation was a replay: 410 means ErrOffsetGone
 	abandoned bool   // the caller's context was cancelled
 	uncertain bool   // an earlier attempt may have taken effect
+	refusal   *Error // the latest earlier attempt that got a response, if any
 }
 
 func (e *Error) Error() string {
+	if e.Status == 0 && e.refusal != nil {
+		return fmt.Sprintf("no response from the server: %v; before that, %v", e.Cause, e.refusal)
+	}
 	if e.Status == 0 {
 		return fmt.Sprintf("no response from the server: %v", e.Cause)
 	}

@@ -130,3 +130,23 @@ func TestBusyClientDialsAgain(t *testing.T) {
 		require.EqualValues(t, 2, b.dialled.Load())
 	})
 }
+
+// While a partition's owner is down, the last attempt may go to it, and only the others say why.
+func TestErrorKeepsAnEarlierResponse(t *testing.T) {
+	var responded atomic.Bool
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if responded.Swap(true) {
+			hangUp(w, r)
+			return
+		}
+		http.Error(w, "the owner is down", http.StatusServiceUnavailable)
+	}))
+	defer web.Close()
+	c, err := New(web.URL, Options{Attempts: 3, Backoff: time.Millisecond})
+	require.NoError(t, err)
+	defer c.Close()
+
+	err = c.Produce(t.Context(), Outgoing{Topic: "t", Key: []byte("k"), Payload: []byte("1")})
+	require.ErrorIs(t, err, ErrNoResponse)
+	require.ErrorContains(t, err, "the owner is down")
+}
