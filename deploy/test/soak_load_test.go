@@ -116,7 +116,7 @@ func (a *application) produce(ctx context.Context, c *client.Client, spec client
 		switch {
 		case err != nil:
 			a.refused++
-			a.t.Logf("a produce to %s has failed: %v", spec.Name, err)
+			a.t.Errorf("a produce to %s has failed: %v", spec.Name, err)
 		case child != "":
 			a.accepted = append(a.accepted, job{spec.Name, n}, job{child, n})
 		default:
@@ -134,6 +134,7 @@ func (a *application) run(spec client.TopicSpec, m *client.Message) error {
 	assert.NoError(a.t, err)
 	if m.DeadLetter != nil {
 		j.topic = m.DeadLetter.Topic
+		assert.Zero(a.t, j.number%100, "%v is a dead letter, but would have succeeded", j)
 	}
 	if spec.MaxDeliveries > 0 && (j.number%100 == 0 || (j.number%10 == 0 && m.DeliveryCount == 1)) {
 		return errors.New("the job has failed")
@@ -155,13 +156,19 @@ func (a *application) unfinished() (jobs []job) {
 	return jobs
 }
 
-func (a *application) String() string {
-	open, repeats := len(a.unfinished()), 0
+func (a *application) repeats() (repeats int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, n := range a.runs {
 		repeats += n - 1
 	}
+	return repeats
+}
+
+func (a *application) String() string {
+	open, repeats := len(a.unfinished()), a.repeats()
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	return fmt.Sprintf("%d jobs accepted, %d refused, %d open, %d repeated", len(a.accepted), a.refused, open, repeats)
 }
 
@@ -173,4 +180,6 @@ func (a *application) finish() {
 		assert.Empty(t, a.unfinished(), "accepted, but never done")
 	}, 3*time.Minute, time.Second)
 	a.t.Log(a)
+	// A restart repeats only the jobs that are running, and these take no time.
+	assert.Less(a.t, a.repeats(), 100, "jobs that ran again after they had succeeded")
 }

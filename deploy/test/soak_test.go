@@ -59,14 +59,13 @@ func TestSoak(t *testing.T) {
 	s.began = time.Now()
 	defer s.writeReport()
 
-	var upgraded, restarting, restarted time.Time
+	var restarting, restarted time.Time
 	for i := 1; i <= soakSamples; i++ {
 		time.Sleep(time.Until(s.began.Add(*soakTime * time.Duration(i) / soakSamples)))
 		s.sample()
 		switch i {
 		case soakSamples / 20:
 			s.roll()
-			upgraded = time.Now()
 		case soakSamples / 4:
 			restarting = time.Now()
 			s.roll()
@@ -79,7 +78,7 @@ func TestSoak(t *testing.T) {
 	}
 	load.finish()
 
-	assert.Empty(t, s.logged("ERROR", upgraded, time.Now()))
+	assert.Empty(t, s.logged("ERROR", s.began, time.Now()))
 	warnings := s.logged("WARN", restarting, restarted)
 	t.Logf("%d warnings in the three restarts, and %d after them", len(warnings), len(s.logged("WARN", restarted, time.Now())))
 	assert.LessOrEqual(t, len(warnings), len(s.nodes)*maxRestartWarnings)
@@ -142,7 +141,7 @@ func (s *soak) sample() {
 const (
 	useBulk     = "the busy topic"
 	useQuiet    = "quiet topics"
-	useDeleting = "delete-acked topics"
+	useDeleting = "delete-acked"
 	useLogs     = "WAL and Raft"
 )
 
@@ -158,29 +157,48 @@ func diskUseOf(path string) string {
 	return useLogs
 }
 
-// checkLevels compares the peaks of the last two sixths of the run. A quiet partition starts a new
+// checkLevels checks the series that have had time to level off. A quiet partition starts a new
 // file once per retention, so it grows for twice that long (RET-05).
 func (s *soak) checkLevels() {
-	peak := func(points [][2]float64) float64 {
-		return slices.MaxFunc(points, func(a, b [2]float64) int { return cmp.Compare(a[1], b[1]) })[1]
-	}
 	for _, series := range s.memory.Series {
 		assert.Less(s.t, peak(series.Points), float64(soakMemoryMiB), "MiB of %s", series.Name)
 	}
-	const sixth = soakSamples / 6
 	for _, plot := range s.plots() {
 		for _, series := range plot.Series {
-			before, last := peak(series.Points[4*sixth:5*sixth]), peak(series.Points[5*sixth:])
-			s.t.Logf("%s, %s: %.0f, then %.0f %s", plot.Title, series.Name, before, last, plot.Y)
-			grows := soakRetention
+			needed := soakRetention * 3 / 2
 			if series.Name == useQuiet {
-				grows *= 2
+				needed *= 2
 			}
-			if *soakTime*4/6 >= grows {
-				assert.Less(s.t, last, 1.1*before, "%s of %s is still growing", plot.Title, series.Name)
+			s.t.Logf("%s, %s: at most %.0f %s", plot.Title, series.Name, peak(series.Points), plot.Y)
+			if *soakTime < needed {
+				s.t.Logf("    not checked for growth, which takes a run of %v", needed)
+				continue
 			}
+			assert.False(s.t, grows(series.Points), "%s of %s is still growing", plot.Title, series.Name)
 		}
 	}
+}
+
+func peak(points [][2]float64) float64 {
+	return slices.MaxFunc(points, func(a, b [2]float64) int { return cmp.Compare(a[1], b[1]) })[1]
+}
+
+// grows compares the peaks of the last two sixths of a run. Level series have differed by 1 %, and
+// the smallest by a fraction of its unit.
+func grows(points [][2]float64) bool {
+	sixth := len(points) / 6
+	return peak(points[5*sixth:]) > 1.02*peak(points[4*sixth:5*sixth])+1
+}
+
+func TestGrowthIsToldFromASawtooth(t *testing.T) {
+	var level, leaking [][2]float64
+	for minute := range 90 {
+		x, mib := float64(minute), float64(120+minute%10*2)
+		level = append(level, [2]float64{x, mib})
+		leaking = append(leaking, [2]float64{x, mib + x/3})
+	}
+	require.False(t, grows(level))
+	require.True(t, grows(leaking), "20 MiB an hour")
 }
 
 // logged returns the messages of a level that the new binary has logged between two times.
