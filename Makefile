@@ -70,7 +70,7 @@ medium: ## run the tests with larger enumerations and real processes
 	NARAD_TEST_SIZE=medium go test -count 1 -timeout 30m $(PKG)
 
 long: ## run the tests with their full enumerations, except those of system-test
-	NARAD_TEST_SIZE=long go test -count 1 -p 3 -timeout 30m $(filter-out %/systemtest,$(SIZED))
+	NARAD_TEST_SIZE=long go test $(TESTFLAGS) -count 1 -p 3 -timeout 30m $(filter-out %/systemtest,$(SIZED))
 
 soak: ## run the deepest enumerations and the real-process suites (hours)
 	NARAD_TEST_SIZE=soak go test -count 1 -timeout 0 $(SIZED)
@@ -83,9 +83,9 @@ race: ## run the tests under the race detector; QUICK=1 runs only the short, con
 ifdef QUICK
 	go test -race -short -vet=off -p 4 -cpu 1 -parallel 4 $$(go list ./... | grep -E '$(CONCURRENT)')
 else
-	NARAD_TEST_SIZE=medium go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
-	go test -race -short $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
-	go test -race -short ./engine ./engine/internal/partition ./wal ./segment -skip '$(ENUMERATIONS)'
+	NARAD_TEST_SIZE=medium go test $(TESTFLAGS) -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
+	go test $(TESTFLAGS) -race -short $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
+	go test $(TESTFLAGS) -race -short ./engine ./engine/internal/partition ./wal ./segment -skip '$(ENUMERATIONS)'
 endif
 
 race-long: ## the same, one test size larger

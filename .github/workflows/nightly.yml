@@ -24,6 +24,7 @@ jobs:
     timeout-minutes: 120
     env:
       NARAD_CHROMIUM: google-chrome
+      FUZZTIME: 90s
     strategy:
       fail-fast: false
       matrix:
@@ -44,6 +45,17 @@ jobs:
         with:
           name: log-${{ matrix.check }}
           path: bin/release
+
+  # The deepest enumerations take longer than the whole release check may.
+  soak:
+    runs-on: ubuntu-latest
+    timeout-minutes: 350
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - run: NARAD_TEST_SEED=${{ github.run_id }} make soak
 
   # Every shard must run the same binary, because a seed's run depends on the code.
   build:

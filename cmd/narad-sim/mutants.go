@@ -254,7 +254,8 @@ func runAll(
 		outcomes = append(outcomes, o)
 		switch {
 		case o.Caught && o.Seeds == 0 && len(m.Tests) > 0:
-			fmt.Fprintf(os.Stderr, "caught by %s, %.1f CPU seconds\n", o.By, o.CPUSeconds)
+			// Not every test replays, so only the reason tells a catch from a chance failure.
+			fmt.Fprintf(os.Stderr, "caught by %s, %.1f CPU seconds: %.200s\n", o.By, o.CPUSeconds, o.Error)
 		case o.Caught:
 			fmt.Fprintf(os.Stderr, "caught by %s at seed %d, %.1f CPU seconds\n", o.By, o.Seed, o.CPUSeconds)
 		case err != nil:

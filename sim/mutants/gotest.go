@@ -53,12 +53,22 @@ func (m Mutant) runTests(root string) (Outcome, error) {
 			return fmt.Errorf("mutants: %s does not build: %w\n%s", m.Name, err, out)
 		}
 
+		// A test that builds the server must get the bug too. The server does not inherit the
+		// environment, so it needs the patch itself, not a switch.
+		dir, err := os.MkdirTemp(filepath.Dir(overlay), "own-")
+		if err != nil {
+			return err
+		}
+		own, err := m.Overlay(root, dir)
+		if err != nil {
+			return err
+		}
+
 		pattern := "^(" + strings.Join(m.Tests, "|") + ")$"
 		test := m.command(binary, "-test.timeout=1h", "-test.failfast", "-test.run", pattern)
 		test.Dir = filepath.Join(root, m.Package)
 		test.Env = append(test.Environ(), "NARAD_TEST_SIZE=long",
-			// A test that builds the server must get the bug too.
-			"GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay)
+			"GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+own)
 		out, err := test.CombinedOutput()
 		o.CPUSeconds = cpuSeconds(test)
 		return o.recordTests(m, string(out), err)
