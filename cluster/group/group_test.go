@@ -1037,6 +1037,10 @@ func TestFollowerThatNeedsASnapshotIsNotCurrent(t *testing.T) {
 		leader, id := r.leader(0), m.node.ID(0)
 		r.w.Net().Partition(leader.Name(), m.Name())
 		r.commit(1)
+		g := leader.node.groups[0]
+		r.await("the entry to be applied", time.Second, func() bool {
+			return g.log.applied.Index == g.replica.committed
+		})
 		leader.inspect(func(v *replica) {
 			v.g.syncAt = 0
 			require.NoError(t, v.g.sync())
