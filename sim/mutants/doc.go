@@ -21,8 +21,8 @@
 // [Mutant.Overlay] applies a patch to copies of the source files, which replace the originals
 // through "go build -overlay". Production code therefore never contains a switch for a bug. A hunk
 // may have moved but must still match exactly once; otherwise the patch is stale, which is an
-// error. After a refactoring, [Tree.Refresh] adapts stale patches. [Combine] lets many patches share
-// one build.
+// error. After a refactoring, [Tree.Refresh] adapts stale patches. [Combine] lets many patches
+// share one build.
 //
 // The package also makes mutants automatically. [Instrument] wraps every condition in a probe,
 // again in an overlay, so that one binary can drop any of them. A [Runner] surveys the seeds in

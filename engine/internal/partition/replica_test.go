@@ -2125,6 +2125,21 @@ func TestDurableLeaseSurvivesAFailover(t *testing.T) {
 	})
 }
 
+// SQS-16: the next leader would keep the lease of an ack that only the old one had.
+func TestAckOfAStoredLeaseWaitsForItsCommit(t *testing.T) {
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", DurableLeases: true})
+		c.leader.produce("t", "a")
+		d := c.leader.mustConsume("t")
+		c.sleep(time.Second)
+
+		old := c.leader
+		old.cut = true
+		c.elect(2)
+		require.ErrorIs(t, old.ack(d), private.ErrOwnerSilent)
+	})
+}
+
 func TestCopiesAndCursorsAreReplicated(t *testing.T) {
 	inTrio(t, engine.Options{}, func(c *trio) {
 		c.topic(engine.TopicSpec{Name: "t"})
