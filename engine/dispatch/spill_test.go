@@ -79,27 +79,44 @@ func TestMessageAtTheEndOfADrain(t *testing.T) {
 	}
 }
 
+// holdDrain spills "a", and returns when its drain has found the log empty. The drain then waits
+// for 10 s before it pauses the queue.
+func holdDrain(t *testing.T, r *rig) *target {
+	r.steadyDisk()
+	d := r.target(to(0))
+	d.failing = errBroken
+	for r.send(to(0), "a"); len(r.d.SpillLogs()) == 0; {
+		r.env.Sleep(10 * time.Millisecond)
+	}
+	foundEmpty := r.env.NewEvent()
+	r.machine.Hold = func(point string) time.Duration {
+		if foundEmpty.IsSet() || !strings.HasPrefix(point, "dispatch: spill log found empty") {
+			return 0
+		}
+		foundEmpty.Set()
+		return 10 * time.Second
+	}
+	d.failing = nil
+	require.True(t, foundEmpty.WaitUntil(r.env.Now().Add(time.Minute)))
+	return d
+}
+
+// INV-02: only a read after the queue is paused finds the log empty for good.
+func TestMessageIsSpilledJustBeforeThePause(t *testing.T) {
+	withRig(t, func(r *rig) {
+		d := holdDrain(t, r)
+		r.send(to(0), "b")
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"a", "b"}, d.payloads())
+		require.Empty(t, r.d.SpillLogs())
+	})
+}
+
 // INV-02: a failed append closes the log that a drain is reading, and its retry opens another. The
 // end of the first is then not the end of the messages.
 func TestSpillLogIsReopenedDuringADrain(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.steadyDisk()
-		d := r.target(to(0))
-		d.failing = errBroken
-		for r.send(to(0), "a"); len(r.d.SpillLogs()) == 0; {
-			r.env.Sleep(10 * time.Millisecond)
-		}
-		foundEmpty := r.env.NewEvent()
-		r.machine.Hold = func(point string) time.Duration {
-			if foundEmpty.IsSet() || !strings.HasPrefix(point, "dispatch: spill log found empty") {
-				return 0
-			}
-			foundEmpty.Set()
-			return 10 * time.Second
-		}
-		d.failing = nil
-		require.True(t, foundEmpty.WaitUntil(r.env.Now().Add(time.Minute)))
-
+		d := holdDrain(t, r)
 		failures := collect[DispatchFailed](r)
 		r.machine.AimFault(sim.FailEIO, sim.OpWrite, func(path string) bool {
 			return strings.Contains(path, spillDir)
