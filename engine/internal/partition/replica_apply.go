@@ -218,12 +218,37 @@ func (r *replica) commit(log *segment.Log, base int64, records []segment.Record)
 	if leads {
 		r.restartDelays(records)
 	}
-	if err := log.CommitAt(base, records); err != nil {
+	if err := r.commitByPeriod(log, base, records); err != nil {
 		r.dropIfFailed(log)
 		return err
 	}
 	if leads {
 		sh.trackers.want(p) // delays run, and are counted, without a consumer
+	}
+	return nil
+}
+
+// commitByPeriod is like [segment.Log.CommitAt], but starts a segment with each retention period.
+// A follower can only remove whole segments of its own. Since commit times are the same on all
+// replicas, these boundaries are too, and a period leaves every disk when it leaves the leader's
+// (RET-05).
+func (r *replica) commitByPeriod(log *segment.Log, base int64, records []segment.Record) error {
+	periods := r.p.retentionPeriods()
+	for len(records) > 0 {
+		period := periods.of(records[0].CommittedMs)
+		if period > periods.of(log.LastMs()) {
+			if err := log.Seal(); err != nil {
+				return err
+			}
+		}
+		n := 1
+		for n < len(records) && periods.of(records[n].CommittedMs) <= period {
+			n++
+		}
+		if err := log.CommitAt(base, records[:n]); err != nil {
+			return err
+		}
+		base, records = base+int64(n), records[n:]
 	}
 	return nil
 }

@@ -634,6 +634,47 @@ func TestFollowersRemoveWhatTheLeaderHas(t *testing.T) {
 	}
 }
 
+// RET-03, RET-05: a trickle never fills a segment, and never lets a log become empty.
+func TestEveryReplicaExpiresATrickle(t *testing.T) {
+	testsize.Require(t, testsize.Long) // it simulates hours
+	const perHour = 6
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Retention: time.Hour})
+		for sent := 1; sent <= 3*perHour; sent++ {
+			c.leader.produce("t", "m")
+			c.sleep(time.Hour / perHour)
+			for _, n := range c.nodes {
+				kept := len(n.files("t").records)
+				require.GreaterOrEqual(t, kept, min(sent, perHour-1), n.name)
+				require.LessOrEqual(t, kept, 2*perHour, n.name)
+			}
+		}
+	})
+}
+
+// RET-05: a fill, or a follower that catches up, commits the records of many periods at once.
+func TestReplicaStartsASegmentWithEachPeriod(t *testing.T) {
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Retention: time.Hour})
+		n := c.nodes[1]
+		var records []segment.Record
+		for _, hour := range []int64{1, 1, 2, 2, 3} {
+			records = append(records, segment.Record{CommittedMs: hour * time.Hour.Milliseconds()})
+		}
+		r := n.partition().Replica()
+		apply := func(b []byte) {
+			n.call(func(e *core) { require.NoError(t, e.Replica(1).Apply([][]byte{b}, 0, routing.UnknownClock)) })
+		}
+		for _, end := range []int{3, 5, 5} { // entries may be applied again
+			apply(r.Entry(entry.Records, 0).EncodeRecords(records[:end]))
+		}
+		for oldest, want := range []int64{0, 0, 2, 2, 4} {
+			apply(r.Entry(entry.Oldest, int64(oldest)).Encode(0))
+			require.Equal(t, want, n.files("t").oldest)
+		}
+	})
+}
+
 // RET-05: only a leader runs the reclaimer, so the next term must complete its failed removal.
 func TestFormerLeaderCompletesItsRemoval(t *testing.T) {
 	inTrio(t, engine.Options{}, func(c *trio) {

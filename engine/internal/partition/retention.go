@@ -18,6 +18,7 @@ import (
 // A message is stored for at least its topic's retention and at most about twice that: a segment is
 // sealed when its first record reaches that age, and removed when its last record does.
 // In a tracked topic a segment also waits for its delayed and paused messages; see schedule.go.
+// Followers remove what their leader has removed; see [replica.commitByPeriod].
 
 // Retention is the background task. Only its loop uses ages and rounds while it runs.
 type Retention struct {
@@ -99,6 +100,29 @@ func (sh *Shared) expiring(yield func(*Partition, int64) bool) {
 			}
 		}
 	}
+}
+
+// retentionPeriods divides commit times into periods as long as a topic's retention. The zero value
+// has a single period.
+type retentionPeriods struct {
+	lengthMs uint64
+	phaseMs  uint64 // differs between partitions, so that they do not all start a segment at once
+}
+
+func (p *Partition) retentionPeriods() retentionPeriods {
+	ms := p.topic.Settings().RetentionMs
+	if ms <= 0 {
+		return retentionPeriods{}
+	}
+	return retentionPeriods{lengthMs: uint64(ms), phaseMs: p.identity() % uint64(ms)}
+}
+
+// of returns the number of the period that a commit time is in.
+func (r retentionPeriods) of(committedMs int64) uint64 {
+	if r.lengthMs == 0 || committedMs <= 0 {
+		return 0
+	}
+	return (uint64(committedMs) + r.phaseMs) / r.lengthMs
 }
 
 // retain removes the segments whose records were all committed before cutoff. It examines a closed
