@@ -34,6 +34,10 @@ type pipelinedQueue struct {
 	messages chan redisMessage
 	failed   firstError // holds the first error of a fetch or an ack
 
+	// flushing allows one pipeline of acks at a time. Each would take a connection, and the TLS
+	// handshakes would slow Redis down, so that still more of them overlap.
+	flushing sync.Mutex
+
 	mu   sync.Mutex
 	acks map[string][]string // IDs by stream; nil while none are gathering
 }
@@ -104,6 +108,8 @@ func (q *pipelinedQueue) ack(ctx context.Context, m redisMessage) {
 }
 
 func (q *pipelinedQueue) flushAcks(ctx context.Context) error {
+	q.flushing.Lock()
+	defer q.flushing.Unlock()
 	q.mu.Lock()
 	acks := q.acks
 	q.acks = nil
