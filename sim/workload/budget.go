@@ -13,6 +13,10 @@ import (
 // livelock in which no time passes.
 const maxSteps, maxBurstSteps = 100_000_000, 500_000
 
+// fullBatchTime is how long the allowance for a full batch lasts. With small size limits, it takes
+// seconds to store and copy.
+const fullBatchTime = 10 * time.Second
+
 // budget is a token bucket. It fills with time and with the work that clients ask for.
 type budget struct {
 	name string
@@ -56,12 +60,16 @@ func (r *run) checkRates() {
 	if width > 3 && r.plan.Topics[0].Replicas <= 1 {
 		width = 3 // one copy needs no fills
 	}
+	batched := 0.0
+	if s.at < r.sizes.lastAt[produceBatch].Add(fullBatchTime) {
+		batched = float64(r.sizes.spent[produceBatch])
+	}
 	for i, b := range rateBudgets {
 		used := float64(b.used(r))
 		forTime := b.perSecond * elapsed.Seconds() * float64(len(r.nodes)) * width
 		allowed := forTime + b.perUnit*float64(units-s.units)
 		s.debt[i] += used - s.used[i]
-		r.spend(b.name, s.debt[i], allowed+b.burst*width)
+		r.spend(b.name, s.debt[i], allowed+b.burst*width+b.perUnit*batched)
 		s.debt[i] = max(s.debt[i]-allowed, 0)
 		s.used[i] = used
 	}

@@ -74,6 +74,7 @@ const limitGoal = "limit: "
 type sizes struct {
 	forced  bool // see Options.largest
 	spent   map[quantity]int
+	lastAt  map[quantity]env.Instant // when spent last grew
 	nextAt  map[quantity]env.Instant
 	reached map[string]int // by goal
 }
@@ -88,7 +89,10 @@ func (r *run) stretch(o Options) {
 	if len(features) == 0 || p.Scripted || !r.mayStretch(o.Profile) {
 		return
 	}
-	r.sizes = sizes{o.largest != "", map[quantity]int{}, map[quantity]env.Instant{}, map[string]int{}}
+	r.sizes = sizes{
+		forced: o.largest != "", spent: map[quantity]int{}, reached: map[string]int{},
+		lastAt: map[quantity]env.Instant{}, nextAt: map[quantity]env.Instant{},
+	}
 	for _, f := range features {
 		p.note(f, f != manyChildren || p.Cluster != nil)
 	}
@@ -150,6 +154,7 @@ func (r *run) sizeUpTo(q quantity, usual, most int) int {
 		n = from + r.w.Choose(min(from, most-from))
 	}
 	r.sizes.spent[q] += n
+	r.sizes.lastAt[q] = r.e.Now()
 	if n == q.limit {
 		r.sizes.reached[limitGoal+q.name]++
 	}

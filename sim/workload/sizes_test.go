@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -63,5 +64,23 @@ func TestWorkloadsReachTheLimits(t *testing.T) {
 				require.True(t, found, "no %s at its limit", q.name)
 			}
 		})
+	}
+}
+
+// A full batch may spend its allowance after the second in which it was sent, but not much later.
+func TestAllowanceOfAFullBatchExpires(t *testing.T) {
+	for after, passes := range map[time.Duration]bool{2 * time.Second: true, 2 * fullBatchTime: false} {
+		r := newRun(Options{Profile: OrderedProfile, Seed: 1, largest: fullBatches})
+		r.w.Go("script", func() {
+			r.e.Sleep(time.Minute)
+			require.Equal(t, produceBatch.limit, r.size(produceBatch, 1))
+			r.e.Sleep(after)
+			r.checkRates()
+			r.spending.debt[0] = 2 * rateBudgets[0].burst
+			r.e.Sleep(time.Second)
+			r.checkRates()
+		})
+		err := r.w.Run(time.Hour)
+		require.Equal(t, passes, err == nil, "after %v: %v", after, err)
 	}
 }
