@@ -51,4 +51,8 @@ func TestTortureFindsMutants(t *testing.T) {
 	for _, name := range []string{"bug-135-ahead-ignored", "bug-024-ack-by-offset"} {
 		require.Equal(t, 1, runTorture([]string{"-kills", "6", "-seed", "3", "-dir", t.TempDir(), "-mutant", name}), name)
 	}
+	require.Equal(t, 1, runTorture([]string{
+		"-nodes", "3", "-plan", "rolling", "-visibility", "10s", "-dir", t.TempDir(),
+		"-mutant", "lease-is-not-saved-at-a-stop",
+	}))
 }

@@ -34,11 +34,13 @@ func TestSuiteNothingBroken(t *testing.T) {
 	require.Equal(t, v.Produced.OK-v.Tracked.Repeats.Min, v.Deliveries)
 }
 
-// CHK-02, FAIL-30, FAIL-31: a rolling restart under load redelivers no acked message.
+// CHK-02, FAIL-30, FAIL-31: a rolling restart under load redelivers no acked message. It ends the
+// leases of the plain topic, and none of the tracked one (RTY-17).
 func TestSuiteRollingRestart(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	v := suite(t, torture.Config{Plan: torture.Rolling})
+	v := suite(t, torture.Config{Plan: torture.Rolling, Visibility: 5 * time.Second})
 	require.Equal(t, 3, v.Stops)
+	require.Positive(t, v.Resumed, "no lease was long enough for a restart")
 	require.Zero(t, v.Undone+v.Duplicates)
 }
 

@@ -70,6 +70,9 @@ func (r *run) runCluster() (*Report, error) {
 	if r.Replicated {
 		v.Shape += ", three copies"
 	}
+	if v.Resumed = r.history.resumed(); v.Resumed > 0 {
+		c.figure("resumed leases", "%d were acked after their owner had restarted", v.Resumed)
+	}
 	v.Figures = c.figures
 	return v, nil
 }
@@ -178,16 +181,18 @@ func (c *clusterRun) effectsOf(kind faultKind, node string, from, to time.Durati
 	if c.Replicated {
 		return []Fault{c.replicatedEffects(kind, from, to)}
 	}
-	onOwned := Fault{Cause: string(kind), Partitions: c.owned[node], From: from, To: to, certain: true}
+	onOwned := Fault{Cause: string(kind), Partitions: c.owned[node], From: from, To: to}
 	onAll := onOwned
 	onAll.Partitions = c.partitions
 
 	switch kind {
 	case stopped:
 		onOwned.Effects = EndsLeases
+		onOwned.certain, onOwned.saves = true, true
 		return []Fault{onOwned}
 	case killed:
 		onOwned.Effects = EndsLeases | UndoesAcks
+		onOwned.certain = true
 		onOwned.Since = from - c.Window
 		// The node was also committing the messages that it had accepted, to any partition.
 		onAll.Effects = HidesCommits | Unavailable

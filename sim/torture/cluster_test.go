@@ -2,9 +2,11 @@ package torture
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -67,25 +69,49 @@ func twoOwners(window time.Duration) *clusterRun {
 	}
 }
 
-// A lease cannot outlive its owner's process. It can outlive that of a node that may have handed
-// over its partitions.
-func TestStopEndsLeases(t *testing.T) {
+// INV-10, RTY-16, RTY-17: a lease of a minute begins at 10 s on node a. The faults decide whether
+// its ack may succeed, and whether it may get 410.
+func TestWhichFaultsEndALease(t *testing.T) {
 	const s = time.Second
-	for _, moved := range []bool{false, true} {
-		r, first := twoOwners(0), copyID{"t", 0, 0}
-		if moved {
-			r.owned = nil
+	const plain, tracked = 0, 1 // delivery counts
+	r, first := twoOwners(0), copyID{"t", 0, 0}
+	at := func(kind faultKind, node string, from time.Duration) []Fault {
+		return r.effectsOf(kind, node, from, from+s)
+	}
+	stop, kill := at(stopped, "a", 14*s), at(killed, "a", 16*s)
+	for name, c := range map[string]struct {
+		count           int
+		faults          []Fault
+		ackAt           time.Duration
+		mayLast, mayEnd bool
+	}{
+		"plain, a stop":            {plain, stop, 21 * s, false, true},
+		"plain, a kill":            {plain, kill, 21 * s, false, true},
+		"plain, a stop elsewhere":  {plain, at(stopped, "b", 10*s), 21 * s, true, false},
+		"plain, perhaps a move":    {plain, at(moving, "", 14*s), 21 * s, true, true},
+		"tracked, a stop":          {tracked, stop, 21 * s, true, false},
+		"tracked, a stop, expired": {tracked, stop, 71 * s, false, true},
+		"tracked, a kill":          {tracked, kill, 21 * s, false, true},
+		"tracked, a move":          {tracked, at(moving, "", 14*s), 21 * s, true, true},
+		"a stop and then a kill":   {tracked, slices.Concat(stop, kill), 21 * s, true, true},
+		"a kill and then a stop":   {tracked, slices.Concat(kill, at(stopped, "a", 18*s)), 21 * s, false, true},
+		"an old stop, and a kill":  {tracked, slices.Concat(at(stopped, "a", s), kill), 21 * s, false, true},
+		"unconfirmed, within 10 s": {tracked, at(stopped, "a", 10*s), 19 * s, true, false},
+		"unconfirmed, after 10 s":  {tracked, at(stopped, "a", 10*s), 21 * s, true, true},
+	} {
+		for result, legal := range map[outcome]bool{ok: c.mayLast, refused: c.mayEnd} {
+			h := history{
+				visibility: time.Minute, deliveries: []delivery{deliveryAt(first, "0:0:1", 10*s)},
+				settled:  []settleOp{{first, "0:0:1", ack, 0, c.ackAt, c.ackAt, result}},
+				evidence: &evidence{Evidence: Evidence{Faults: c.faults}, run: r.run},
+			}
+			h.deliveries[0].count = c.count
+			if result == refused {
+				h.deliveries = append(h.deliveries, deliveryAt(first, "0:0:2", 80*s))
+				h.settled = append(h.settled, settleOp{first, "0:0:2", ack, 0, 81 * s, 81 * s, ok})
+			}
+			assert.Equal(t, legal, len(h.linearize(90*s).illegal) == 0, "%s: %s", name, outcomeNames[result])
 		}
-		r.history = history{
-			visibility: time.Minute,
-			produced:   []produceOp{{0, ok}}, sentAt: []time.Duration{8 * s},
-			deliveries: []delivery{deliveryAt(first, "0:0:1", 10*s)},
-			settled:    []settleOp{{first, "0:0:1", ack, 0, 21 * s, 21 * s, ok}},
-			evidence:   &evidence{Evidence: Evidence{Faults: r.effectsOf(stopped, "a", 11*s, 12*s)}, run: r.run},
-		}
-		var v Report
-		v.check(&r.history, time.Minute)
-		require.Equal(t, moved, v.Passed(), v.Violations)
 	}
 }
 

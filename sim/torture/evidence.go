@@ -54,6 +54,8 @@ type Fault struct {
 
 	// certain: the leases did end, so that a lease that outlives the fault is a violation.
 	certain bool
+	// saves: the leases of tracked topics must outlast the fault (RTY-17).
+	saves bool
 	// repeated: the fault may have ended any number of a copy's leases, not just one.
 	repeated bool
 	// linger is how long after To commits may still fail or go unconfirmed.
@@ -243,6 +245,11 @@ func (e *evidence) losesResponses(from, to time.Duration) bool {
 		return false
 	}
 	return e.realTime || e.find(HidesCommits, from, to, anywhere) != ""
+}
+
+// losesConfirmation returns a fault that can have kept the owner from learning of d, or "".
+func (e *evidence) losesConfirmation(d *delivery) string {
+	return e.find(^SkewsClock, d.call, d.ret+time.Second, anywhere)
 }
 
 // diverged reports whether a position's log was replaced while or after it was leased.

@@ -246,12 +246,13 @@ func TestHandleAfterARestart(t *testing.T) {
 		meanwhile     func(*builder)
 		legal         bool
 	}{
-		"saved":        {legal: true},
-		"plain topic":  {plain: true},
-		"killed":       {killed: true},
-		"expired":      {meanwhile: func(s *builder) { s.wait(2 * time.Second) }},
-		"nacked":       {meanwhile: func(s *builder) { s.settle("a", nack, ok) }},
-		"leased again": {meanwhile: func(s *builder) { s.deliver(1, 0, "b") }},
+		"saved":         {legal: true},
+		"plain topic":   {plain: true},
+		"killed":        {killed: true},
+		"expired":       {meanwhile: func(s *builder) { s.wait(2 * time.Second) }},
+		"a little late": {meanwhile: func(s *builder) { s.wait(s.h.visibility) }, legal: true},
+		"nacked":        {meanwhile: func(s *builder) { s.settle("a", nack, ok) }},
+		"leased again":  {meanwhile: func(s *builder) { s.deliver(1, 0, "b") }},
 	} {
 		s := newBuilder()
 		s.deliver(1, 0, "a")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"narad/engine/private"
 	"narad/sim/model"
 )
 
@@ -95,6 +96,9 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 		d := l.delivery
 		processes[d.process] = true
 		in := h.input(model.OpReserve, d.handle, d.call, d.ret)
+		if c.mayBeUnconfirmed(d) {
+			in.ExpiryLow = min(in.ExpiryLow, int64(d.call+private.DeliveryTimeout))
+		}
 		add(c.carried(l, in), model.OK)
 		for i, s := range l.settles {
 			if i > 0 && s.repeatsUnknown(l.settles[i-1]) {
@@ -117,9 +121,14 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 			}[s.outcome])
 		}
 	}
+	onDisk := false // a saved lease stays there for a while, so it may outlast a later kill too
 	for _, f := range h.evidence.leaseEnds(leases, time.Duration(latest(ops))) {
+		if f.saves && leases[0].delivery.count > 0 {
+			onDisk = true
+			continue
+		}
 		out := model.Unknown
-		if f.certain {
+		if f.certain && !onDisk {
 			out = model.OK
 		}
 		add(model.CopyInput{Op: model.OpCrash, Call: int64(f.From), Ret: int64(f.To)}, out)
@@ -157,14 +166,39 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 // between two clocks and must not make it early.
 const carryMargin = 500 * time.Millisecond
 
-// carried allows for the moves and handovers that a lease of a tracked topic outlasts (RTY-17).
+// carried allows for the stops, moves and handovers that a tracked lease outlasts (RTY-17).
 func (c *checker) carried(l *lease, in model.CopyInput) model.CopyInput {
 	during := func(f Fault) bool { return int64(f.To) >= in.Call }
-	if l.delivery.count > 0 && slices.ContainsFunc(
-		c.history.evidence.leaseEnds([]*lease{l}, time.Duration(in.ExpiryHigh)), during) {
+	d, end := l.delivery, time.Duration(in.ExpiryHigh)
+	inCluster := d.count > 0 && slices.ContainsFunc(c.evidence.leaseEnds([]*lease{l}, end), during)
+	alone := c.isSaved(l) && slices.ContainsFunc(c.deaths, func(stop death) bool {
+		return int64(stop.over) >= in.Call && stop.at <= end
+	})
+	if inCluster || alone {
 		in.ExpiryHigh += int64(carryMargin)
 	}
 	return in
+}
+
+// mayBeUnconfirmed reports whether a fault can have kept the owner of a tracked lease from learning
+// that it was delivered, so that it never got its full length (RTY-16).
+func (c *checker) mayBeUnconfirmed(d *delivery) bool {
+	return d.count > 0 && c.evidence != nil && c.evidence.losesConfirmation(d) != ""
+}
+
+// resumed counts the leases that were granted before a fault that saves them, and acked after it.
+func (h *history) resumed() (n int) {
+	for _, l := range h.newChecker().leases {
+		for _, s := range l.settles {
+			between := func(f Fault) bool {
+				return f.saves && f.hits(s.copy) && l.delivery.ret < f.From && f.To < s.call
+			}
+			if s.verb == ack && s.outcome == ok && slices.ContainsFunc(h.evidence.Faults, between) {
+				n++
+			}
+		}
+	}
+	return n
 }
 
 // repeatsUnknown reports whether s is a retry of previous, and neither got a response. The first

@@ -1,10 +1,12 @@
 package torture
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -65,8 +67,15 @@ func (c *clusterRun) calm() error { return c.flow(2) }
 
 func (c *clusterRun) rolling() error {
 	for _, n := range c.running() {
-		if err := errors.Join(c.flow(0.5), c.bounce(stopped, time.Second, n)); err != nil {
+		if err := c.flow(0.5); err != nil {
 			return err
+		}
+		held := c.takeLeases()
+		if err := c.bounce(stopped, time.Second, n); err != nil {
+			return err
+		}
+		for _, d := range held {
+			c.finish(d)
 		}
 		if c.Replicated { // as an operator would, so that each group keeps its majority
 			if err := c.awaitHealth(); err != nil {
@@ -75,6 +84,21 @@ func (c *clusterRun) rolling() error {
 		}
 	}
 	return c.flow(0.5)
+}
+
+// takeLeases consumes a few messages for each partition, as jobs that run through a restart. The
+// ordinary consumers seldom hold a lease for that long.
+func (c *clusterRun) takeLeases() []delivery {
+	batches := make([][]delivery, 4*c.Topics*c.Partitions)
+	var consumers sync.WaitGroup
+	for i := range batches {
+		consumers.Go(func() {
+			worker := consumer{run: c.run}
+			batches[i] = worker.consumeUpTo(context.Background(), topicName(i%c.Topics), 1, time.Second)
+		})
+	}
+	consumers.Wait()
+	return slices.Concat(batches...)
 }
 
 func (c *clusterRun) churn() error {

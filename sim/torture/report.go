@@ -36,6 +36,7 @@ type Report struct {
 	Duplicates           int // messages delivered from more than one stored copy
 	Undone               int // deliveries after an ack or nack with 204, each explained by a kill
 	OldestUndone         time.Duration
+	Resumed              int // leases in a cluster that were acked after a graceful stop of their only copy
 	Linearizable         int // copies with a linearizable history
 	// Undecided counts the copies whose linearizability check timed out. They have not passed.
 	Undecided  int
