@@ -177,6 +177,21 @@ func (f *flags) replayLine() string {
 
 func replayPlan(path string) string { return command("-plan " + report.ShellQuote(path)) }
 
+// givenFlags returns the flags that the user has set, quoted for a shell.
+func givenFlags(set *pflag.FlagSet, except ...string) (args []string) {
+	set.Visit(func(flag *pflag.Flag) {
+		if slices.Contains(except, flag.Name) {
+			return
+		}
+		value := flag.Value.String()
+		if list, ok := flag.Value.(pflag.SliceValue); ok {
+			value = strings.Join(list.GetSlice(), ",")
+		}
+		args = append(args, "--"+flag.Name+"="+report.ShellQuote(value))
+	})
+	return args
+}
+
 // memoryPerWorker is each worker's share of the soft memory limit. Without a limit, 100,000 seeds
 // on two cores used 18 GB.
 const memoryPerWorker = 2 << 30

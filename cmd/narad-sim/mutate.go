@@ -22,7 +22,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"narad/sim/mutants"
-	"narad/sim/report"
 	"narad/sim/workload"
 )
 
@@ -92,13 +91,7 @@ func (f *mutateFlags) register(set *pflag.FlagSet) {
 
 func (f *mutateFlags) validate(set *pflag.FlagSet) (err error) {
 	f.simulator = set.Args()
-	set.Visit(func(flag *pflag.Flag) {
-		value := flag.Value.String()
-		if list, ok := flag.Value.(pflag.SliceValue); ok {
-			value = strings.Join(list.GetSlice(), ",")
-		}
-		f.given = append(f.given, "--"+flag.Name+"="+report.ShellQuote(value))
-	})
+	f.given = givenFlags(set)
 	for _, kind := range f.kinds {
 		if !slices.Contains(mutants.Kinds, mutants.Kind(kind)) {
 			return fmt.Errorf("unknown kind %q; choose from %v", kind, mutants.Kinds)

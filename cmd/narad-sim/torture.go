@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -23,6 +24,7 @@ type tortureFlags struct {
 	report string
 	mutant string
 	proxy  bool
+	again  []string // the flags that repeat this run
 }
 
 func (f *tortureFlags) register(set *pflag.FlagSet) {
@@ -66,6 +68,8 @@ func (f *tortureFlags) validate(set *pflag.FlagSet) error {
 	if !set.Changed("seed") {
 		c.Seed = uint64(time.Now().UnixNano())
 	}
+	// The directory keeps a failed run's data, so the next run needs another.
+	f.again = append(givenFlags(set, "seed", "dir"), fmt.Sprint("--seed=", c.Seed))
 	switch {
 	case min(c.Kills, c.Topics, c.Partitions, c.Producers, c.Consumers, c.Rate) < 1 || c.Window <= 0:
 		return errors.New("--kills, --topics, --partitions, --producers, --consumers, --rate and --window must be positive")
@@ -184,18 +188,9 @@ func (f *tortureFlags) prepare(work string) (err error) {
 // verdict prints the statistics and returns the verdict.
 func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
 	v := verdict{
-		what: "torture",
-		next: fmt.Sprintf("go run ./cmd/narad-sim torture -seed %d -kills %d", f.config.Seed, f.config.Kills),
-	}
-	if c := f.config; c.Nodes > 1 {
-		v.next += fmt.Sprintf(" -nodes %d -plan %s", c.Nodes, c.Plan)
-	}
-	if f.config.Replicated {
-		v.next += " -replicated"
-	}
-	if f.mutant != "" {
-		v.missed = true // unless there are failures, which take precedence
-		v.next += " -mutant " + f.mutant
+		what:   "torture",
+		next:   command("torture " + strings.Join(f.again, " ")),
+		missed: f.mutant != "", // unless there are failures, which take precedence
 	}
 	if err != nil {
 		v.failures = []string{err.Error()}

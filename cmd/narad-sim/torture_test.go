@@ -26,6 +26,14 @@ func TestTortureFlags(t *testing.T) {
 	}
 }
 
+func TestTortureIsRepeatedWithItsFlags(t *testing.T) {
+	var f tortureFlags
+	given := []string{"-visibility", "5s", "-binary", "my narad", "-seed", "9", "-dir", "used"}
+	require.NoError(t, parseInto(&f, given))
+	require.ElementsMatch(t, []string{"--visibility=5s", "--binary='my narad'", "--seed=9"}, f.again)
+	require.Contains(t, f.verdict(nil, os.ErrClosed).next, " --visibility=5s ")
+}
+
 // The verdict and the HTML report list the violations.
 func TestTortureVerdict(t *testing.T) {
 	f := tortureFlags{report: filepath.Join(t.TempDir(), "report.html")}
@@ -44,8 +52,8 @@ func TestTortureVerdict(t *testing.T) {
 	require.Error(t, f.writeReport(lost))
 }
 
-// Torture catches two server mutants: recovery that ignores acks ahead of a gap, and acks that
-// compare only the offset.
+// Torture catches three server mutants: recovery that ignores acks ahead of a gap, acks that
+// compare only the offset, and a graceful stop that ends tracked leases.
 func TestTortureFindsMutants(t *testing.T) {
 	testsize.Require(t, testsize.Soak) // it kills servers for a minute
 	for _, name := range []string{"bug-135-ahead-ignored", "bug-024-ack-by-offset"} {
