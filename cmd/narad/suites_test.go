@@ -38,7 +38,7 @@ func TestSuiteNothingBroken(t *testing.T) {
 // leases of the plain topic, and none of the tracked one (RTY-17).
 func TestSuiteRollingRestart(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	v := suite(t, torture.Config{Plan: torture.Rolling, Visibility: 5 * time.Second})
+	v := suite(t, torture.Config{Plan: torture.Rolling, Visibility: 10 * time.Second})
 	require.Equal(t, 3, v.Stops)
 	require.Positive(t, v.Resumed, "no lease was long enough for a restart")
 	require.Zero(t, v.Undone+v.Duplicates)

@@ -87,32 +87,52 @@ func TestWhichFaultsEndALease(t *testing.T) {
 	}{
 		"plain, a stop":            {plain, stop, 21 * s, false, true},
 		"plain, a kill":            {plain, kill, 21 * s, false, true},
-		"plain, a stop elsewhere":  {plain, at(stopped, "b", 10*s), 21 * s, true, false},
+		"plain, a kill elsewhere":  {plain, at(killed, "b", 10*s), 21 * s, true, false},
 		"plain, perhaps a move":    {plain, at(moving, "", 14*s), 21 * s, true, true},
 		"tracked, a stop":          {tracked, stop, 21 * s, true, false},
 		"tracked, a stop, expired": {tracked, stop, 71 * s, false, true},
 		"tracked, a kill":          {tracked, kill, 21 * s, false, true},
-		"tracked, a move":          {tracked, at(moving, "", 14*s), 21 * s, true, true},
 		"a stop and then a kill":   {tracked, slices.Concat(stop, kill), 21 * s, true, true},
 		"a kill and then a stop":   {tracked, slices.Concat(kill, at(stopped, "a", 18*s)), 21 * s, false, true},
 		"an old stop, and a kill":  {tracked, slices.Concat(at(stopped, "a", s), kill), 21 * s, false, true},
-		"unconfirmed, within 10 s": {tracked, at(stopped, "a", 10*s), 19 * s, true, false},
-		"unconfirmed, after 10 s":  {tracked, at(stopped, "a", 10*s), 21 * s, true, true},
+		"a stop at the delivery":   {tracked, at(stopped, "a", 10*s), 21 * s, true, false},
+		"confirmed late":           {tracked, at(stopped, "a", 10*s), 79 * s, true, true},
+		"confirmed late, expired":  {tracked, at(stopped, "a", 10*s), 81 * s, false, true},
+		"a gateway stops, expired": {tracked, at(stopped, "b", 10*s), 71 * s, false, true},
+		"unconfirmed, within 10 s": {tracked, at(killed, "b", 10*s), 19 * s, true, false},
+		"unconfirmed, after 10 s":  {tracked, at(killed, "b", 10*s), 21 * s, true, true},
 	} {
 		for result, legal := range map[outcome]bool{ok: c.mayLast, refused: c.mayEnd} {
 			h := history{
 				visibility: time.Minute, deliveries: []delivery{deliveryAt(first, "0:0:1", 10*s)},
 				settled:  []settleOp{{first, "0:0:1", ack, 0, c.ackAt, c.ackAt, result}},
-				evidence: &evidence{Evidence: Evidence{Faults: c.faults}, run: r.run},
+				evidence: &evidence{Evidence: Evidence{Faults: c.faults}, run: r.run, realTime: true},
 			}
 			h.deliveries[0].count = c.count
 			if result == refused {
-				h.deliveries = append(h.deliveries, deliveryAt(first, "0:0:2", 80*s))
-				h.settled = append(h.settled, settleOp{first, "0:0:2", ack, 0, 81 * s, 81 * s, ok})
+				h.deliveries = append(h.deliveries, deliveryAt(first, "0:0:2", 85*s))
+				h.settled = append(h.settled, settleOp{first, "0:0:2", ack, 0, 86 * s, 86 * s, ok})
 			}
 			assert.Equal(t, legal, len(h.linearize(90*s).illegal) == 0, "%s: %s", name, outcomeNames[result])
 		}
 	}
+}
+
+// A stop saves only the lease of its time, so a kill ends the next one as usual.
+func TestKillEndsTheLeaseAfterASavedOne(t *testing.T) {
+	const s = time.Second
+	r, first := twoOwners(0), copyID{"t", 0, 0}
+	e := &evidence{run: r.run}
+	e.Faults = r.effectsOf(stopped, "a", 11*s, 12*s)
+	h := history{
+		visibility: 5 * s, evidence: e,
+		deliveries: []delivery{deliveryAt(first, "0:0:1", 10*s), deliveryAt(first, "0:0:2", 20*s)},
+		settled:    []settleOp{{first, "0:0:2", ack, 0, 23 * s, 23 * s, ok}},
+	}
+	h.deliveries[0].count, h.deliveries[1].count = 1, 1
+	require.Empty(t, h.linearize(time.Minute).illegal)
+	e.Faults = append(e.Faults, r.effectsOf(killed, "a", 21*s, 22*s)...)
+	require.NotEmpty(t, h.linearize(time.Minute).illegal)
 }
 
 // RTY-17: a lease from 10 s to 12 s may end a little late, but only if it has changed hands.

@@ -247,11 +247,6 @@ func (e *evidence) losesResponses(from, to time.Duration) bool {
 	return e.realTime || e.find(HidesCommits, from, to, anywhere) != ""
 }
 
-// losesConfirmation returns a fault that can have kept the owner from learning of d, or "".
-func (e *evidence) losesConfirmation(d *delivery) string {
-	return e.find(^SkewsClock, d.call, d.ret+time.Second, anywhere)
-}
-
 // diverged reports whether a position's log was replaced while or after it was leased.
 func (e *evidence) diverged(leases []*lease, anomaly string) bool {
 	if e == nil {

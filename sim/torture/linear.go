@@ -11,7 +11,6 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"narad/engine/private"
 	"narad/sim/model"
 )
 
@@ -96,10 +95,7 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 		d := l.delivery
 		processes[d.process] = true
 		in := h.input(model.OpReserve, d.handle, d.call, d.ret)
-		if c.mayBeUnconfirmed(d) {
-			in.ExpiryLow = min(in.ExpiryLow, int64(d.call+private.DeliveryTimeout))
-		}
-		add(c.carried(l, in), model.OK)
+		add(c.carried(l, c.offered(d, in)), model.OK)
 		for i, s := range l.settles {
 			if i > 0 && s.repeatsUnknown(l.settles[i-1]) {
 				continue
@@ -114,19 +110,23 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 				}
 				in.ExpiryHigh = in.Ret + int64(h.visibility)
 			}
-			add(c.carried(l, in), [...]model.CopyOutput{
+			add(c.carried(l, c.offered(d, in)), [...]model.CopyOutput{
 				unknown: model.Unknown,
 				ok:      model.OK,
 				refused: model.Gone,
 			}[s.outcome])
 		}
 	}
-	onDisk := false // a saved lease stays there for a while, so it may outlast a later kill too
+	var stop *Fault // the last one that saved a lease
 	for _, f := range h.evidence.leaseEnds(leases, time.Duration(latest(ops))) {
 		if f.saves && leases[0].delivery.count > 0 {
-			onDisk = true
+			stop = &f
 			continue
 		}
+		// A saved lease stays on disk for a while, so it may outlast a later kill too.
+		onDisk := stop != nil && !slices.ContainsFunc(leases, func(l *lease) bool {
+			return stop.To < l.delivery.call && l.delivery.ret < f.From
+		})
 		out := model.Unknown
 		if f.certain && !onDisk {
 			out = model.OK
@@ -162,28 +162,47 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 	return ops
 }
 
-// carryMargin is how much later a lease may end at a new leader or owner, which converts its end
-// between two clocks and must not make it early.
-const carryMargin = 500 * time.Millisecond
+const (
+	// carryMargin is how much later a lease may end at a new leader or owner, which converts its
+	// end between two clocks and must not make it early.
+	carryMargin = 500 * time.Millisecond
+	// restartMargin is the same for a single node, which only rounds its clock readings.
+	restartMargin = 5 * time.Millisecond
+	// offerLength is how long an unconfirmed lease lasts at most (RTY-16).
+	offerLength = 10 * time.Second
+)
 
 // carried allows for the stops, moves and handovers that a tracked lease outlasts (RTY-17).
 func (c *checker) carried(l *lease, in model.CopyInput) model.CopyInput {
 	during := func(f Fault) bool { return int64(f.To) >= in.Call }
-	d, end := l.delivery, time.Duration(in.ExpiryHigh)
-	inCluster := d.count > 0 && slices.ContainsFunc(c.evidence.leaseEnds([]*lease{l}, end), during)
-	alone := c.isSaved(l) && slices.ContainsFunc(c.deaths, func(stop death) bool {
-		return int64(stop.over) >= in.Call && stop.at <= end
-	})
-	if inCluster || alone {
+	if l.delivery.count > 0 && slices.ContainsFunc(
+		c.history.evidence.leaseEnds([]*lease{l}, time.Duration(in.ExpiryHigh)), during) {
 		in.ExpiryHigh += int64(carryMargin)
+	}
+	if c.isSaved(l) {
+		in.ExpiryHigh += int64(restartMargin)
 	}
 	return in
 }
 
-// mayBeUnconfirmed reports whether a fault can have kept the owner of a tracked lease from learning
-// that it was delivered, so that it never got its full length (RTY-16).
-func (c *checker) mayBeUnconfirmed(d *delivery) bool {
-	return d.count > 0 && c.evidence != nil && c.evidence.losesConfirmation(d) != ""
+// offered allows for a fault that strikes a real cluster just as it delivers d. A tracked lease
+// gets its full length when its owner learns of the delivery (RTY-16). The owner's graceful stop
+// can delay that, and a fault between the nodes can also prevent it.
+func (c *checker) offered(d *delivery, in model.CopyInput) model.CopyInput {
+	e := c.evidence
+	if d.count == 0 || e == nil || !e.realTime {
+		return in
+	}
+	from, to := d.call, d.ret+time.Second
+	ownerStops := func(f *Fault) bool { return f.saves && f.hits(d.copy) }
+	mayBeLost := e.first(HidesCommits, from, to, anywhere) != nil
+	if mayBeLost || e.first(EndsLeases, from, to, ownerStops) != nil {
+		in.ExpiryHigh += int64(min(c.visibility, offerLength))
+	}
+	if mayBeLost && in.Op == model.OpReserve {
+		in.ExpiryLow = min(in.ExpiryLow, int64(d.call+offerLength))
+	}
+	return in
 }
 
 // resumed counts the leases that were granted before a fault that saves them, and acked after it.

@@ -144,8 +144,9 @@ func (c *checker) mayBeUncounted(l *lease) bool {
 		}
 	}
 	d := l.delivery
+	from, to := d.call, d.ret+time.Second
 	if c.evidence != nil {
-		cause := cmp.Or(c.evidence.losesConfirmation(d), c.freezeDuring(l))
+		cause := cmp.Or(c.evidence.find(^SkewsClock, from, to, anywhere), c.freezeDuring(l))
 		return c.evidence.excuse("expiry not counted", cause)
 	}
 	return d.process < len(c.deaths) && c.deaths[d.process].stopped > c.visibility/2
