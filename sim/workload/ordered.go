@@ -126,7 +126,7 @@ func (r *run) driveOrdered() error {
 	}
 	for _, topic := range o.topics {
 		o.keys[topic].Current = o.topic
-		v := o.keys[topic].Verdict(10 * historyBudget) // a key has thousands of operations
+		v := o.keys[topic].Verdict(3 * historyBudget) // a key has thousands of operations
 		r.verdict.Checked += v.Checked
 		r.verdict.Unknown += v.Unknown
 		if v.Illegal != nil {

@@ -316,7 +316,7 @@ func (o *referee) finalChecks() error {
 	for _, spec := range o.plan.Topics {
 		if keys := o.keys[spec.Name]; keys != nil {
 			keys.Current = o.incarnation(spec.Name)
-			v := keys.Verdict(10 * historyBudget)
+			v := keys.Verdict(3 * historyBudget)
 			o.verdict.Checked += v.Checked
 			if o.verdict.Unknown += v.Unknown; v.Illegal != nil {
 				return v.Illegal

@@ -185,8 +185,9 @@ const drainPerMessage = 20 * time.Millisecond
 // maxMessages is an upper bound on the messages in any run.
 const maxMessages = 50_000
 
-// historyBudget bounds the porcupine check of one stored copy or topic name.
-const historyBudget = 2 * time.Second
+// historyBudget bounds the porcupine check of one stored copy or topic name. It is real time, so it
+// must also cover the seconds for which a busy machine may not run the check.
+const historyBudget = 10 * time.Second
 
 // Run simulates one run to completion and reports any violation in Result.Err. Runs are independent
 // of each other, so Run may be called concurrently, provided that the calls do not share a Watch or
