@@ -8,7 +8,10 @@ import (
 	"log/slog"
 	"regexp"
 	"slices"
+	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"narad/cluster/health"
 )
@@ -129,6 +132,7 @@ func (a *application) checkAttempts(j *job) {
 		drained := last.interrupted == context.Canceled && last.to >= last.pod.stopped+defaultDrain
 		switch {
 		case last.to <= at.from && (harmed || drained && at.delivery == last.delivery):
+		case drained && a.releasedToVictim(j, last, at):
 		case a.crashExcuses("job repeated", last.from, at.from):
 		case last.offset != at.offset:
 			if !a.crashExcuses("job stored twice", j.sent, j.accepted) {
@@ -140,6 +144,33 @@ func (a *application) checkAttempts(j *job) {
 			a.broken(invisible, "%v ran from %v to %v, and again at %v", j, last.from, last.to, at.from)
 		}
 	}
+}
+
+// releasedToVictim reports whether a job that a stopping worker released has spent one lease with a
+// worker that failed just then. No node can tell that nobody reads the response to its last poll.
+func (a *application) releasedToVictim(j *job, released, next *attempt) bool {
+	const transit = 100 * time.Millisecond
+	wasPolling := func(p *pod) bool {
+		return p.harmed-transit <= released.to && released.to <= p.harmed+defaultWait+transit
+	}
+	expired := next.delivery == released.delivery+1 && next.from >= released.to+j.lease
+	return j.exposed && expired && next.offset == released.offset && slices.ContainsFunc(a.victims, wasPolling)
+}
+
+func TestReleasedJobIsChargedOnlyToAFailedWorker(t *testing.T) {
+	const s = time.Second
+	passes := func(w *workload, harmed time.Duration, next attempt) bool {
+		a := &application{victims: []*pod{{harmed: harmed}}}
+		return a.releasedToVictim(&job{workload: w}, &attempt{to: 13 * s, delivery: 1}, &next)
+	}
+	expired := attempt{from: 43 * s, delivery: 2}
+	require.True(t, passes(longJobs, 12*s, expired))
+	require.False(t, passes(longJobs, 11*s, expired), "its last poll had ended")
+	require.False(t, passes(longJobs, 14*s, expired), "it would have started the job")
+	require.False(t, passes(doomedJobs, 12*s, expired), "it does not consume that topic")
+	require.False(t, passes(longJobs, 12*s, attempt{from: 41 * s, delivery: 2}), "never released")
+	require.False(t, passes(longJobs, 12*s, attempt{from: 43 * s, delivery: 3}), "the release counted")
+	require.False(t, passes(longJobs, 12*s, attempt{from: 43 * s, delivery: 2, offset: 1}), "a copy")
 }
 
 // checkUnstarted checks that no job has failed before its first start. A worker that fails may take

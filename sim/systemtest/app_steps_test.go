@@ -92,7 +92,10 @@ func (r *run) cutOff(p *pod, nodes []*machine) (heal func()) {
 func (a *application) harm() *pod {
 	p := a.exposed
 	a.note("%s fails", p.host.machine)
-	a.record(func() { p.harmed = a.now() })
+	a.record(func() {
+		p.harmed = a.now()
+		a.victims = append(a.victims, p)
+	})
 	a.exposed = a.startWorkers(true)
 	return p
 }

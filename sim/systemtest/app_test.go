@@ -35,6 +35,7 @@ const (
 	// The defaults of a topic and of client.Work.
 	defaultLease    = 30 * time.Second
 	defaultHandlers = 8
+	defaultWait     = time.Second
 	defaultDrain    = 10 * time.Second
 
 	longJob     = 20 * time.Second // outlasts a restart
@@ -100,6 +101,7 @@ type application struct {
 	jobs    []*job
 	open    map[*workload]int // unfinished jobs
 	errs    []callError
+	victims []*pod          // those that were cut off or killed
 	reached map[string]bool // situations
 }
 
