@@ -151,16 +151,17 @@ func (a *application) checkAttempts(j *job) {
 func (a *application) releasedToVictim(j *job, released, next *attempt) bool {
 	const transit = 100 * time.Millisecond
 	wasPolling := func(p *pod) bool {
-		return p.harmed-transit <= released.to && released.to <= p.harmed+defaultWait+transit
+		return p.harmed-transit <= released.to && released.to <= p.harmed+p.lingers+transit
 	}
-	expired := next.delivery == released.delivery+1 && next.from >= released.to+j.lease
+	late := next.from - released.to - j.lease
+	expired := next.delivery == released.delivery+1 && 0 <= late && late <= unreceivedTime
 	return j.exposed && expired && next.offset == released.offset && slices.ContainsFunc(a.victims, wasPolling)
 }
 
 func TestReleasedJobIsChargedOnlyToAFailedWorker(t *testing.T) {
 	const s = time.Second
 	passes := func(w *workload, harmed time.Duration, next attempt) bool {
-		a := &application{victims: []*pod{{harmed: harmed}}}
+		a := &application{victims: []*pod{{harmed: harmed, lingers: defaultWait}}}
 		return a.releasedToVictim(&job{workload: w}, &attempt{to: 13 * s, delivery: 1}, &next)
 	}
 	expired := attempt{from: 43 * s, delivery: 2}
@@ -169,6 +170,7 @@ func TestReleasedJobIsChargedOnlyToAFailedWorker(t *testing.T) {
 	require.False(t, passes(longJobs, 14*s, expired), "it would have started the job")
 	require.False(t, passes(doomedJobs, 12*s, expired), "it does not consume that topic")
 	require.False(t, passes(longJobs, 12*s, attempt{from: 41 * s, delivery: 2}), "never released")
+	require.False(t, passes(longJobs, 12*s, attempt{from: 73 * s, delivery: 2}), "two leases")
 	require.False(t, passes(longJobs, 12*s, attempt{from: 43 * s, delivery: 3}), "the release counted")
 	require.False(t, passes(longJobs, 12*s, attempt{from: 43 * s, delivery: 2, offset: 1}), "a copy")
 }

@@ -116,6 +116,7 @@ func (r *run) cutWorker(step) {
 		return nil
 	})
 	p := a.harm()
+	a.record(func() { p.lingers = defaultWait })
 	defer r.cutOff(p, r.members())()
 	time.Sleep(defaultLease + 2*time.Second)
 	a.killPod(p)

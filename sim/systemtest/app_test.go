@@ -146,6 +146,7 @@ type pod struct {
 	killed chan struct{}
 	// When it was asked to stop, and when it was cut off or killed; forever until then.
 	stopped, harmed time.Duration
+	lingers         time.Duration // for how long after harmed the nodes may still hold its polls
 }
 
 // runApplication performs the plan's steps one at a time under the application, and judges it.

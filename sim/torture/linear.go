@@ -197,7 +197,8 @@ func (c *checker) offered(d *delivery, in model.CopyInput) model.CopyInput {
 	ownerStops := func(f *Fault) bool { return f.saves && f.hits(d.copy) }
 	mayBeLost := e.first(HidesCommits, from, to, anywhere) != nil
 	if mayBeLost || e.first(EndsLeases, from, to, ownerStops) != nil {
-		in.ExpiryHigh += int64(min(c.visibility, offerLength))
+		confirmedBy := min(in.ExpiryHigh, int64(d.ret+offerLength))
+		in.ExpiryHigh = max(in.ExpiryHigh, confirmedBy+int64(c.visibility))
 	}
 	if mayBeLost && in.Op == model.OpReserve {
 		in.ExpiryLow = min(in.ExpiryLow, int64(d.call+offerLength))
