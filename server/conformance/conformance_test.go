@@ -27,14 +27,22 @@ func loadCases(t *testing.T) []Case {
 	return all
 }
 
-// runAll runs, in parallel, every case that the target supports, and returns how many passed.
+func hasLargeBody(s Step) bool {
+	return s.Repeat != nil && len(s.Repeat.Text)*s.Repeat.Times >= 256<<10
+}
+
+// runAll runs every case that the target supports, and returns how many passed. Those with large
+// bodies run alone. They would otherwise queue for the admin's share of the CPUs, and get 503 on a
+// slow machine.
 func runAll(t *testing.T, target Target) (passed int) {
 	t.Helper()
 	var mu sync.Mutex
 	t.Run("cases", func(t *testing.T) {
 		for _, s := range loadCases(t) {
 			t.Run(s.Name, func(t *testing.T) {
-				t.Parallel()
+				if !slices.ContainsFunc(s.Steps, hasLargeBody) {
+					t.Parallel()
+				}
 				err := Run(t.Context(), target, s)
 				if errors.Is(err, ErrSkipped) {
 					t.Skip(err)
