@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Each row of docs/reference/delivery.md states a guarantee and cites its evidence: tests, and invariants
-// that every simulation checks.
+// Each row of docs/internals/evidence.md states a guarantee and cites its evidence: tests, and
+// invariants that every simulation checks.
 
 var (
 	invariants = regexp.MustCompile(`\bINV-\d+`)
@@ -64,7 +64,7 @@ func contains(t *testing.T, pattern, text string) bool {
 
 func TestDeliveryContract(t *testing.T) {
 	const root = "../../.."
-	text, err := os.ReadFile(filepath.Join(root, "docs", "reference", "delivery.md"))
+	text, err := os.ReadFile(filepath.Join(root, "docs", "internals", "evidence.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
