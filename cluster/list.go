@@ -28,7 +28,11 @@ const (
 // dispatchWait outlasts a dispatcher's backoff from an owner that has just returned.
 const dispatchWait = 1200 * time.Millisecond
 
-var errSpilled = fmt.Errorf("%w: some of its messages are still in a spill log", engine.ErrUnavailable)
+var (
+	errSpilled  = fmt.Errorf("%w: some messages are still in a spill log", engine.ErrUnavailable)
+	errUncopied = fmt.Errorf("%w: the topic has yet to copy messages from its parent, which a delay "+
+		"child does when they are due; they cannot be listed or changed until then", engine.ErrUnavailable)
+)
 
 // ListRequest asks for a page of a topic's open messages.
 type ListRequest struct {
@@ -37,6 +41,7 @@ type ListRequest struct {
 	Filter    private.MessageFilter
 	Limit     int    // 1 to private.MaxNamed
 	Token     string // [MessagePage.Next] of the previous page, or ""
+	Whole     bool   // do not cut the payloads to private.PreviewBytes
 }
 
 // MessagePage has open messages, by partition and then by offset. It may be empty and yet have a
@@ -55,6 +60,9 @@ type SkippedPartition struct {
 	Partition int32
 	Err       error
 }
+
+// Arriving reports whether the list lacks only messages that have not reached the partition.
+func (s SkippedPartition) Arriving() bool { return s.Err == errSpilled || s.Err == errUncopied }
 
 // listCursor is the content of a page token.
 type listCursor struct {
@@ -83,9 +91,9 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 	if err != nil {
 		return page, err
 	}
-	var spilled []int32
+	var arriving []SkippedPartition
 	if r.Token == "" {
-		spilled = n.flushEverywhere(r.Topic)
+		arriving = n.awaitArrivals(r.Topic, end)
 	}
 	failed := failedOwners{}
 	var spent, waited time.Duration
@@ -95,7 +103,7 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		at := dispatch.Address{Topic: r.Topic, Incarnation: c.incarnation, Partition: c.partition}
 		part, err := n.listAt(at, failed, private.ListQuery{
 			From: c.next, End: cmp.Or(c.end, math.MaxInt64),
-			Filter: r.Filter, Limit: r.Limit - len(page.Messages),
+			Filter: r.Filter, Limit: r.Limit - len(page.Messages), Whole: r.Whole,
 		})
 		if waited < ownerWait && n.expectsNewOwner(at, err) {
 			n.env.Sleep(ownerPoll)
@@ -114,10 +122,11 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		page.UnknownErrors += part.UnknownErrors
 		c.advance(part)
 	}
-	for _, p := range spilled {
+	for _, late := range arriving {
+		p := late.Partition
 		named := slices.ContainsFunc(page.Skipped, func(s SkippedPartition) bool { return s.Partition == p })
 		if !named && first <= p && p < end {
-			page.Skipped = append(page.Skipped, SkippedPartition{p, errSpilled})
+			page.Skipped = append(page.Skipped, late)
 		}
 	}
 	page.Progress = 1
@@ -135,6 +144,28 @@ func (n *Node) expectsNewOwner(at dispatch.Address, err error) bool {
 		return t.Replicas > 1
 	}
 	return errors.Is(err, engine.ErrUnavailable) && err != errOlderOwner
+}
+
+// AwaitCopiesWith sets the function that waits briefly for a child to copy what its parent has, and
+// reports whether it has. It must be called before Start.
+func (n *Node) AwaitCopiesWith(await func(child string) bool) { n.awaitCopies = await }
+
+// awaitArrivals waits briefly for the messages that are on their way to a topic, and returns the
+// partitions that may still lack some.
+func (n *Node) awaitArrivals(topic string, partitions int32) (late []SkippedPartition) {
+	for _, p := range n.flushEverywhere(topic) {
+		late = append(late, SkippedPartition{p, errSpilled})
+	}
+	parent := n.State().Parent(topic)
+	if parent == "" || n.awaitCopies == nil {
+		return late
+	}
+	if spilled := n.flushEverywhere(parent); !n.awaitCopies(topic) || len(spilled) > 0 {
+		for p := range partitions {
+			late = append(late, SkippedPartition{p, errUncopied})
+		}
+	}
+	return late
 }
 
 // flushEverywhere calls flushHere at every live member, so that a list has the message that its

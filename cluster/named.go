@@ -18,6 +18,11 @@ func (n *Node) ActOnMessages(topic string, a private.NamedAction) ([]error, erro
 	if err := n.withCatchUp(func() error { return n.Engine.CheckVerb(topic, a.Verb) }); err != nil {
 		return nil, err
 	}
+	t, _ := n.State().Topic(topic)
+	if a.Verb == private.VerbDelete && len(a.Names) > 0 && t.Tracked && !t.Ordered && !t.Replicated() {
+		// A duplicate that is still in a WAL would arrive once its ID is free, and run (MSG-06).
+		n.flushEverywhere(topic)
+	}
 	errs := make([]error, len(a.Names))
 	byPartition := map[int32][]int{}
 	for i, name := range a.Names {
@@ -134,6 +139,11 @@ func (q *namedQueue) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []er
 	}
 	if op != private.OpAck {
 		return q.AckBatch(q.topic, handles, private.OpGiveBack)
+	}
+	// A deletion would free the ID of a message that was produced to this topic, although its job
+	// lives on. After an ack, the deletion only makes that durable.
+	if slices.ContainsFunc(ds, func(d *engine.Delivery) bool { return d.DeadLetter == nil }) {
+		q.AckBatch(q.topic, handles, private.OpAck)
 	}
 	deletion := only(q.action, indexes)
 	deletion.Verb, deletion.Force = private.VerbDelete, true

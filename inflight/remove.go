@@ -26,7 +26,7 @@ func (t *Table) CanRemove(offset int64) bool {
 	case distance > maxRestoreSpan:
 		return false
 	case t.ledger != nil:
-		return t.acked.count < maxRemoved
+		return t.RemovalsLeft() > 0
 	case distance > nearSpan && hasLargeCaps:
 		return false
 	case distance == 1 || offset < t.next:
@@ -36,6 +36,9 @@ func (t *Table) CanRemove(offset int64) bool {
 	limit := min(maxRemoved, max(t.opts.MaxAckedAhead/4, 1))
 	return t.acked.countFrom(t.next, t.committed+maxRestoreSpan+1) < int64(limit)
 }
+
+// RemovalsLeft returns for how many more removed offsets a table with a ledger has room.
+func (t *Table) RemovalsLeft() int { return maxRemoved - int(t.acked.count) }
 
 // Remove settles an offset that is in the log, is not leased, and passes CanRemove. A ledger must
 // not have reached it, and the caller must tell the ledger to pass it.

@@ -184,9 +184,7 @@ func (f *Fanout) catchUp(
 	lag := dueLag(links, now, goals)
 	lowestLag := lag
 	for lag > 0 && f.env.Now() < min(stallsAt, deadline) {
-		_, _ = f.askAll(hurryQuery, parent, noLingerFor) // a node that misses it lingers as usual
-		f.env.Sleep(catchUpPoll)
-		now = f.partitionStatus(parent)
+		now = f.hurry(parent)
 		lag = dueLag(links, now, goals)
 		if lag < lowestLag {
 			lowestLag = lag

@@ -62,6 +62,38 @@ func (f *Fanout) Children(parent metastore.Topic) []Child {
 	return all
 }
 
+// copiesWait is how long AwaitCopies waits for records that are due.
+const copiesWait = time.Second
+
+// AwaitCopies waits briefly for a child to copy the records that its parent has now, and reports
+// whether it is known to have them all.
+func (f *Fanout) AwaitCopies(child string) bool {
+	state, deadline := f.store.State(), f.env.Now().Add(copiesWait)
+	parent, _ := state.Topic(state.Parent(child))
+	link, attached := state.Link(parent.Name, child)
+	if !attached {
+		return true
+	}
+	goals := f.partitionStatus(parent)
+	now := goals
+	for dueLag([]metastore.Link{link}, now, goals) > 0 && f.env.Now() < deadline {
+		now = f.hurry(parent)
+	}
+	for i, goal := range goals {
+		if goal == nil || i >= len(now) || now[i] == nil || progressOf(link, now[i]).Next < goal.End {
+			return false
+		}
+	}
+	return true
+}
+
+// hurry has a parent's feeds copy at once, and describes its partitions a moment later.
+func (f *Fanout) hurry(parent metastore.Topic) []*Partition {
+	_, _ = f.askAll(hurryQuery, parent, noLingerFor) // a node that misses it lingers as usual
+	f.env.Sleep(catchUpPoll)
+	return f.partitionStatus(parent)
+}
+
 // Here describes all links, counting only the partitions that this node owns.
 func (f *Fanout) Here() (all []Child) {
 	state := f.store.State()

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"iter"
 	"math/bits"
+	"sort"
 
 	"narad/internal/invariant"
 	"narad/internal/record"
@@ -112,6 +113,15 @@ func (d *Dedup) Add(s Sighting) {
 	d.next++
 	fits := d.limit == 0 || d.next-d.first <= int64(d.limit)
 	invariant.Check(fits, "ledger: a Dedup stays within its limit")
+}
+
+// Free makes the record at an offset the original of no later one. Truncate does not undo that.
+func (d *Dedup) Free(offset int64) {
+	i := sort.Search(int(d.next-d.first), func(i int) bool { return d.at(d.first+int64(i)).Offset >= offset })
+	if seq := d.first + int64(i); seq < d.next && d.at(seq).Offset == offset {
+		// The second half of the hash keeps the sighting in its chain. A flag would take 8 bytes.
+		clear(d.at(seq).Hash[:8])
+	}
 }
 
 // Size returns the number of records that d has memory for.

@@ -272,8 +272,12 @@ func (l *Ledger) unlink(e Entry) bool {
 		delete(l.order.keys, e.Key)
 		return false
 	}
-	// It is at or near the front, so move the offsets before it and not those behind it.
+	// Workers settle a key from its front and operators from its end, so move the shorter side.
 	i, _ := slices.BinarySearch(k.offsets, e.Offset)
+	if i > len(k.offsets)/2 {
+		k.offsets = slices.Delete(k.offsets, i, i+1)
+		return true
+	}
 	copy(k.offsets[1:], k.offsets[:i])
 	k.offsets = k.offsets[1:]
 	return true

@@ -172,6 +172,9 @@ const (
 	VerbRedrive Verb = "redrive"
 )
 
+// Removes reports whether v takes a message out of its key's turn, wherever it stands.
+func (v Verb) Removes() bool { return v == VerbDelete || v == VerbDeadLetter }
+
 // RedriveLease outlasts a redrive, so that it sees no message twice.
 const RedriveLease = time.Minute
 

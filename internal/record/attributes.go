@@ -40,6 +40,7 @@ const (
 	fieldAttribute
 	fieldTombstone // this and the next occur in any topic; see tombstone.go
 	fieldCompacted
+	fieldDeleted // see deletion.go
 )
 
 // headerText is the value type of a header. It is the only type so far.

@@ -19,18 +19,22 @@ import (
 type Named struct {
 	Deliveries *Deliveries // has the clock, and learns of the actions
 	Ordered    bool
+	Dispatched bool // a produce is accepted into a WAL, and reaches its partition later
 
 	copies   map[place]*openCopy
 	order    []*openCopy     // as they were first seen
 	accepted []string        // payloads
 	finished map[string]bool // the payloads that may have been acked or deleted
 	checked  Counts
+
+	originals []*Original
 }
 
 // openCopy is a stored message. Its times are env.Forever until they are known.
 type openCopy struct {
 	place
 	key, payload string
+	original     *Original // nil unless it was listed with an ID that suppresses repeats
 
 	seen   env.Instant // first listed or delivered
 	ran    env.Instant // first delivered or redriven
@@ -134,6 +138,11 @@ func (c *Named) Listed(
 			return model.Violate("MSG-01", "%v is listed as %s while it is leased", k, m.State)
 		}
 		listed[k] = true
+		// A FIFO queue goes by a deduplication ID, which its front may take from the payload.
+		if _, idempotent := m.Fields.Hash(); idempotent && !m.Fields.IsHashOnly() && k.original == nil {
+			k.original = &Original{ID: m.Fields.Attributes().ID, Key: m.Key, stored: k}
+			c.originals = append(c.originals, k.original)
+		}
 	}
 	for _, k := range c.order {
 		inState := f.States == nil || (f.Allows(private.StateLeased) && c.heldSince(k, asked))
@@ -151,6 +160,10 @@ func (c *Named) Acting(d *engine.Delivery, a private.NamedAction) (result func(e
 	k, call := c.copyOf(d), &ending{asked: c.now(), refused: a.Verb == private.VerbRun}
 	k.ending = append(k.ending, call)
 	k.forced = k.forced || a.Force
+	freesID := a.Verb == private.VerbDelete && k.original != nil
+	if freesID {
+		k.original.deletions = append(k.original.deletions, call)
+	}
 	answered := c.Deliveries.rescheduling(d, a)
 	return func(err error) error {
 		answered(err)
@@ -159,6 +172,9 @@ func (c *Named) Acting(d *engine.Delivery, a private.NamedAction) (result func(e
 		call.refused = call.refused || !mayBeDone
 		c.finished[k.payload] = c.finished[k.payload] || (mayBeDone && a.Verb == private.VerbDelete)
 		notOpen := errors.Is(err, private.ErrNotOpen)
+		if freesID {
+			c.noteDeletion(k.original, call, err == nil, notOpen)
+		}
 		switch {
 		case notOpen && !k.mayHaveEnded(c.now()):
 			return model.Violate("MSG-02", "%v is gone, although nobody has settled it", k)
@@ -190,17 +206,17 @@ func (k *openCopy) confirm(v private.Verb, now env.Instant) {
 // Unfinished returns the payload of an accepted message that nobody has acked or deleted, or "".
 func (c *Named) Unfinished() string {
 	for _, payload := range c.accepted {
-		if !c.finished[payload] {
+		if !c.finished[payload] && !c.isSuperseded(payload) {
 			return payload
 		}
 	}
 	return ""
 }
 
-// Verdict checks the order of each key, once all messages have been seen.
+// Verdict checks the repeats and the order of each key, once all messages have been seen.
 func (c *Named) Verdict() error {
-	if !c.Ordered {
-		return nil
+	if err := c.checkRepeats(); err != nil || !c.Ordered {
+		return err
 	}
 	for _, k := range c.order {
 		for _, earlier := range c.order {

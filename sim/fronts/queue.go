@@ -33,8 +33,10 @@ func (q *Queue) send(topic string, messages []engine.Message, store storeFunc) e
 	// A FIFO queue recognizes a repeat only if it comes through the same front.
 	fifo, repeated := q.fifo[first.ID]
 	viaSQS := fifo || (t.DurableLeases && !(t.Ordered && repeated) && fitsSQS(&t, messages) && q.coin())
-	if first.ID != "" && !repeated {
-		q.fifo[first.ID] = viaSQS && t.Ordered
+	for _, m := range messages {
+		if _, known := q.fifo[m.ID]; m.ID != "" && !known {
+			q.fifo[m.ID] = viaSQS && t.Ordered
+		}
 	}
 	schema, _ := q.Metastore().State().LatestSchema(topic) // the workloads' payloads ignore it
 	switch {

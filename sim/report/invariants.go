@@ -106,6 +106,7 @@ var rules = map[string]string{
 	"MSG-02":  "An action changes the named message and no other.",
 	"MSG-03":  "No crash or failover undoes a confirmed action on a named message.",
 	"MSG-04":  "No action lets a message overtake an earlier one of its key.",
+	"MSG-06":  "A deletion frees a message's ID, and nothing else does.",
 	"PUMP-13": "A deleted topic leaves nothing in memory.",
 	"Q-08":    "After a kill, the next process first syncs everything the killed process wrote.",
 	"REC-07":  "A start is clean only after a graceful stop, and only if the files have not changed since.",

@@ -60,7 +60,7 @@ func namedPlan(w *sim.World, policy sim.Policy, base Profile) plan {
 		LimitDivisor: pick(w, 0, 1<<10),
 		Tracked:      trackedPlan{Entries: pick(w, 8, 8, 64)},
 	}
-	p.Policy.Linger, p.Policy.LingerFor = pick(w, "", pick(w, trackedPoints...)), 60*time.Millisecond
+	p.Policy.Linger, p.Policy.LingerFor = pick(w, "", deletionPoint, pick(w, trackedPoints...)), 60*time.Millisecond
 	spec := engine.TopicSpec{Name: "jobs", Partitions: 1 + w.Choose(2), Visibility: 3 * time.Second}
 	spec.DeleteAcked = w.Chance(1, 3)
 	switch base {
@@ -94,11 +94,12 @@ func (r *run) driveNamed() error {
 	d.check = d.newChecker()
 	n := &namedRun{durableRun: d, listed: map[string][]private.OpenMessage{}}
 	n.judge = &check.Named{Deliveries: &r.deliveries, Ordered: r.plan.Topics[0].Ordered}
+	n.judge.Dispatched = !n.judge.Ordered && !n.replicated()
 	if spec := r.plan.Topics[0]; !spec.DurableLeases && !spec.Ordered {
 		r.deliveries.Reopened = func(since env.Instant) bool { return r.tableOpenedAt >= since }
 	}
 	r.counted = append(r.counted, n.judge.Checks)
-	d.beforeCrash = func() { n.act(r.plan.Topics[0].Name, private.VerbDelete) }
+	d.beforeCrash = n.deleteBeforeCrash
 	if err := n.play(n.script); err != nil {
 		return err
 	}
@@ -126,6 +127,8 @@ func (n *namedRun) script() {
 	}
 	n.clients.Go("nemesis", n.nemesis)
 	every("producer", 3*time.Second, n.send)
+	every("repeater", time.Second, n.repeat)
+	every("resender", pick(n.w, 200*time.Millisecond, 10*time.Second), n.resend)
 	for range n.plan.Consumers {
 		every("worker", n.plan.Think, func() { n.work(n.plan.Topics[0]) })
 		every("operator", time.Second, n.operate)
@@ -134,7 +137,18 @@ func (n *namedRun) script() {
 	n.stopping = true
 	n.clients.Wait()
 	n.e.Sleep(stepTimeout) // for calls that were given up on
+	n.resend()
 	n.drain()
+}
+
+// deleteBeforeCrash returns just after a deletion, or in the middle of one.
+func (n *namedRun) deleteBeforeCrash() {
+	answered := n.e.NewEvent()
+	n.clients.Go("deletion", func() {
+		n.act(n.plan.Topics[0].Name, private.VerbDelete)
+		answered.Set()
+	})
+	answered.WaitUntil(pick(n.w, env.Forever, env.Forever, n.e.Now().Add(n.w.Duration(0, 30*time.Millisecond))))
 }
 
 func (n *namedRun) drawKey() []byte { return fmt.Append(nil, "k", n.w.Choose(6)) }
@@ -144,10 +158,42 @@ func (n *namedRun) send() {
 	for i := range batch {
 		batch[i] = n.draft(0)
 		batch[i].Key = n.drawKey()
+		if n.plan.Topics[0].Tracked && n.w.Chance(1, 2) {
+			batch[i].ID = fmt.Sprint("id-", n.sent)
+		}
 		if percent(n.w, n.plan.Tracked.Delayed) {
 			batch[i].Delay = pick(n.w, outlastsRun, n.drawHide())
 		}
 	}
+	n.produce(batch)
+}
+
+// repeat sends a duplicate.
+func (n *namedRun) repeat() {
+	originals := n.judge.Repeatable()
+	if len(originals) == 0 {
+		return
+	}
+	o, m := pick(n.w, originals...), n.draft(0)
+	m.ID, m.Key = o.ID, o.Key
+	accepted := n.judge.Repeating(o, m.Payload)
+	if n.produceAt(pick(n.w, n.servers...), []engine.Message{m}) == nil {
+		accepted()
+	}
+}
+
+// resend sends new messages with the IDs of those that were deleted.
+func (n *namedRun) resend() {
+	for _, o := range n.judge.Freed() {
+		m := n.draft(0)
+		m.ID, m.Key = o.ID, o.Key
+		n.judge.Resending(o, m.Payload)
+		n.produce([]engine.Message{m})
+	}
+}
+
+// produce makes one attempt to send messages that must be delivered.
+func (n *namedRun) produce(batch []engine.Message) {
 	if n.produceAt(pick(n.w, n.servers...), batch) == nil {
 		n.judge.Accepted(batch)
 		n.accepted += len(batch)

@@ -4,7 +4,12 @@ import "slices"
 
 // Points lists the named points in production code (env.Env.Point), where the scheduler may preempt
 // a task or inject a crash. A test compares the list with the source.
-func Points() []string { return slices.Concat(points, trackedPoints, outagePoints, clusterPoints) }
+func Points() []string {
+	return slices.Concat(points, trackedPoints, outagePoints, clusterPoints, []string{deletionPoint})
+}
+
+// deletionPoint is only reached by runs with actions on named messages.
+const deletionPoint = "engine: deletion logged, not settled"
 
 // outagePoints are only reached while a partition of a tracked topic is unavailable. A task there
 // acts on an outage that may be over by the time it continues.

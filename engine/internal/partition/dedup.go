@@ -26,7 +26,8 @@ import (
 // decided once, when its record is committed, with the settings that it was accepted under. The
 // verdict is stored in the record, so no restart, move, repair or later setting can change it, and
 // the intake and the children all read the same one. Both check that the original can still be
-// read. Every doubt is resolved by delivering.
+// read. Every doubt is resolved by delivering. A deletion record frees its originals for the
+// records after it; see named_ids.go.
 
 const (
 	// maxDedupBytes bounds how far back the log is read to rebuild the deduplication table.
@@ -89,10 +90,11 @@ type dedupTable struct {
 	log  *segment.Log
 	size atomic.Int64 // originals.Size()
 
-	mu        *env.Mutex // guards the fields below; held across reads of the log
-	originals ledger.Dedup
-	horizon   int64 // how many offsets back originals reaches; 0 until it is built
-	neededAt  int64 // the last offset whose record needed that horizon
+	mu         *env.Mutex // guards the fields below; held across reads of the log
+	originals  ledger.Dedup
+	horizon    int64 // how many offsets back originals reaches; 0 until it is built
+	neededAt   int64 // the last offset whose record needed that horizon
+	freedBelow int64 // the offset after the last deletion record that originals reflects
 
 	readFailed bool // an I/O error occurred during the current commit
 }
@@ -113,12 +115,20 @@ func (p *Partition) markDuplicates(log *segment.Log, records []segment.Record) e
 
 	base := log.HighWatermark()
 	t.originals.Truncate(base) // forget the records of a commit that failed
+	if base < t.freedBelow {
+		t.horizon, t.freedBelow = 0, 0 // that commit has freed IDs, which only a rebuild undoes
+	}
 	t.readFailed = false
 	if err := t.cover(base, records); err != nil {
 		return err
 	}
 	for i := range records {
-		if r := &records[i]; isIdempotent(*r) {
+		r := &records[i]
+		for _, offset := range r.Fields.Deleted() {
+			t.originals.Free(offset)
+			t.freedBelow = base + int64(i) + 1
+		}
+		if isIdempotent(*r) {
 			distance, err := t.admit(base, records, i)
 			if err != nil {
 				return err
@@ -296,6 +306,7 @@ func (t *dedupTable) cover(base int64, records []segment.Record) error {
 func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 	p, sh := t.p, t.p.shared
 	var seen []ledger.Sighting // newest first
+	freed := map[int64]bool{}
 	var limit event.DedupLimit
 	offset := end // the records from here to end have been read
 	bytes := 0
@@ -310,7 +321,12 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 		} else if err != nil {
 			return err
 		}
-		if distance, hasVerdict := r.Fields.Verdict(); hasVerdict && distance == 0 {
+		for _, deleted := range r.Fields.Deleted() {
+			if deleted >= end-horizon {
+				freed[deleted] = true
+			}
+		}
+		if distance, hasVerdict := r.Fields.Verdict(); hasVerdict && distance == 0 && !freed[offset-1] {
 			seen = append(seen, sightingOf(offset-1, &r))
 			t.setSize(len(seen)) // after a restart, many tables grow at once
 		}

@@ -18,6 +18,9 @@ import (
 // An action on named messages has three steps. It compares each name with its record (MSG-02). It
 // changes the entries, once fetch.go has brought them into memory. Then it saves the consumer
 // state, and unlike an ack it fails if that does (MSG-03).
+//
+// In an ordered topic, a message is removed only after the later named ones of its key. Any of
+// those that stayed would otherwise run in its place (MSG-05).
 
 // maxActTime is when an action leaves its remaining messages to the next call.
 const maxActTime = time.Second
@@ -29,8 +32,10 @@ var (
 	errBlocked = fmt.Errorf("%w: it waits for an earlier message of its key", private.ErrWrongState)
 	errDying   = fmt.Errorf("%w: it is on its way to the dead-letter topic", private.ErrWrongState)
 	errNotDue  = fmt.Errorf("%w: it is not due, so only force redrives it", private.ErrWrongState)
-	errTooDeep = fmt.Errorf("%w: too many open messages are ahead of it; deal with those first",
-		private.ErrWrongState)
+	errTooDeep = fmt.Errorf("%w: too many open messages are ahead of it; pause the topic, "+
+		"and include those or deal with them first", private.ErrWrongState)
+	errFollowed = fmt.Errorf("%w: a later message of its key could not be removed, and would run in "+
+		"its place", private.ErrWrongState)
 	errPlainFull = fmt.Errorf("%w: a plain topic has no room to remember this deletion; "+
 		"set tracked on the topic", private.ErrWrongState)
 	errNoLease  = fmt.Errorf("%w: the partition is at its limit of leases", private.ErrUnavailable)
@@ -47,9 +52,27 @@ type namedAction struct {
 	deadline env.Instant
 
 	results []private.NamedResult
-	pending []int   // the indexes of the names that have no result yet, by offset
+	pending []int   // the indexes of the names that have no result yet, in the order to act
+	wanted  []int64 // the offsets of those that were out of reach
 	acks    []int64 // settled offsets that only the lease table knows of
+
+	// These are by the index of the name.
+	hasID []bool
+	keys  []ledger.Key // 0 unless removing the message could leave a gap
+
+	staying     map[ledger.Key]refusedMessage
+	farWithheld int
 }
+
+// refusedMessage keeps the earlier messages of its key from being removed.
+type refusedMessage struct {
+	offset int64
+	err    error // for those
+}
+
+// step changes one open message that is not leased, or returns ErrOutOfReach. It requires
+// p.queue.mu.
+type step func(offset int64, now env.Instant) (inflight.Nonce, error)
 
 // ActOn applies an action that is valid in the topic to messages of this partition, and returns one
 // result for each name. After an error it has changed nothing. It waits for the disk.
@@ -74,26 +97,43 @@ func (p *Partition) ActOn(request private.NamedAction) ([]private.NamedResult, e
 		return nil, err
 	}
 
-	for err = a.applyPending(); err == nil && len(a.pending) > 0; {
-		if err = a.fetchPending(); err == nil && p.shared.env.Now() > a.deadline {
+	if a.Verb == private.VerbDelete && a.tracker != nil && slices.Contains(a.hasID, true) {
+		end := log.HighWatermark()
+		a.deleteAndFreeIDs()
+		a.passDeletionRecords(end)
+	} else {
+		a.forPending(a.apply)
+	}
+	a.save()
+	return a.results, nil
+}
+
+// forPending gives each pending message a result: a refusal, or that of do.
+func (a *namedAction) forPending(do step) {
+	err := a.applyPending(do)
+	for err == nil && len(a.pending) > 0 {
+		if err = a.fetchPending(do); err == nil && a.p.shared.env.Now() > a.deadline {
 			err = private.ErrNotReached
 		}
 	}
 	for _, i := range a.pending {
 		a.results[i].Err = err
 	}
-	a.save()
-	return a.results, nil
 }
 
 // checkNames reads the records, and makes the names pending that match theirs.
 func (a *namedAction) checkNames() error {
 	a.results = make([]private.NamedResult, len(a.Names))
+	a.hasID, a.keys = make([]bool, len(a.Names)), make([]ledger.Key, len(a.Names))
+	a.staying = map[ledger.Key]refusedMessage{}
 	order := make([]int, len(a.Names))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(i, j int) int { return cmp.Compare(a.Names[i].Offset, a.Names[j].Offset) })
+	if a.p.info.Ordered && a.Verb.Removes() {
+		slices.Reverse(order)
+	}
 	kept := 0
 	for k, i := range order {
 		name, r := a.Names[i], &a.results[i]
@@ -114,14 +154,17 @@ func (a *namedAction) checkNames() error {
 			r.Message.Name = name
 			kept += r.Message.Bytes()
 		}
+		if a.Verb.Removes() {
+			a.keys[i] = a.p.orderKey(&rec)
+		}
+		a.hasID[i] = isIdempotent(rec)
 		a.pending = append(a.pending, i)
 	}
 	return nil
 }
 
-// applyPending acts on the pending messages that are within reach. It holds the lock throughout, so
-// that removing the first message of a key does not hand the second to a consumer.
-func (a *namedAction) applyPending() (err error) {
+// applyPending acts on the pending messages that are within reach.
+func (a *namedAction) applyPending(do step) (err error) {
 	p := a.p
 	served := p.onServed(func(table *inflight.Table, now env.Instant) (effect inflight.Effect) {
 		if table != a.table || p.queue.tracker != a.tracker {
@@ -129,11 +172,7 @@ func (a *namedAction) applyPending() (err error) {
 			return 0
 		}
 		version, before := table.Version(), len(a.pending)
-		a.pending = slices.DeleteFunc(a.pending, func(i int) bool {
-			r := &a.results[i]
-			r.Nonce, r.Err = a.apply(a.Names[i].Offset, now)
-			return r.Err != ErrOutOfReach
-		})
+		a.applyInOrder(do, now)
 		if len(a.pending) < before {
 			effect |= inflight.Freed
 		}
@@ -145,15 +184,38 @@ func (a *namedAction) applyPending() (err error) {
 	return cmp.Or(served, err)
 }
 
+// applyInOrder makes one pass over the pending messages. It requires p.queue.mu.
+func (a *namedAction) applyInOrder(do step, now env.Instant) {
+	a.wanted = nil
+	unreached := map[ledger.Key]bool{}
+	a.pending = slices.DeleteFunc(a.pending, func(i int) (done bool) {
+		r, offset, key := &a.results[i], a.Names[i].Offset, a.keys[i]
+		if key != 0 && unreached[key] {
+			return false
+		}
+		if r.Err = a.claim(offset, key); r.Err == nil {
+			r.Nonce, r.Err = do(offset, now)
+		}
+		switch r.Err {
+		case ErrOutOfReach:
+			a.wanted, unreached[key] = append(a.wanted, offset), true
+			return false
+		case errWithheld: // the earlier ones of its key are repeated with it
+			a.staying[key] = refusedMessage{offset, errWithheld}
+		case nil, private.ErrNotOpen, errDying, errFollowed:
+		default:
+			a.staying[key] = refusedMessage{offset, errFollowed}
+		}
+		return true
+	})
+	slices.Sort(a.wanted)
+}
+
 // fetchPending brings some of the pending messages into memory, and acts on them.
-func (a *namedAction) fetchPending() error {
-	offsets := make([]int64, len(a.pending))
-	for k, i := range a.pending {
-		offsets[k] = a.Names[i].Offset
-	}
+func (a *namedAction) fetchPending(do step) error {
 	a.tracker.spilling.Lock()
 	defer a.tracker.spilling.Unlock()
-	settled, err := a.tracker.fetch(a.log, offsets, a.deadline)
+	settled, err := a.tracker.fetch(a.log, a.wanted, a.deadline)
 	if err == errNoRoom {
 		err = errTooDeep
 	}
@@ -164,34 +226,49 @@ func (a *namedAction) fetchPending() error {
 		}
 		return found
 	})
-	return cmp.Or(a.applyPending(), err)
+	return cmp.Or(a.applyPending(do), err)
 }
 
-// apply acts on one message, or returns ErrOutOfReach. It requires p.queue.mu.
-func (a *namedAction) apply(offset int64, now env.Instant) (inflight.Nonce, error) {
-	var l *ledger.Ledger
-	if a.tracker != nil {
-		l = a.tracker.ledger
+// ledger returns nil in a plain topic.
+func (a *namedAction) ledger() *ledger.Ledger {
+	if a.tracker == nil {
+		return nil
 	}
+	return a.tracker.ledger
+}
+
+// claim returns why a message must be left alone, or else ends its lease. It requires p.queue.mu.
+func (a *namedAction) claim(offset int64, key ledger.Key) error {
+	l := a.ledger()
 	lease, leased := a.table.Lookup(offset)
+	withheld := a.p.queue.isWithheld(offset)
 	switch {
 	case a.table.IsSettled(offset):
 		if l == nil || offset >= l.Mark() {
 			a.acks = append(a.acks, offset)
 		}
-		return 0, private.ErrNotOpen
+		return private.ErrNotOpen
 	case l != nil && !l.MayBeOpen(offset):
-		return 0, private.ErrNotOpen
-	case leased && !a.Force:
-		return 0, private.ErrLeased
+		return private.ErrNotOpen
+	case withheld && a.tracker.withheld[offset] != a:
+		return errWithheld
+	case leased && !withheld && !a.Force:
+		return private.ErrLeased
+	case key != 0 && offset < a.staying[key].offset:
+		return a.staying[key].err
 	}
 	if err := a.refusal(l, offset); err != nil {
-		return 0, err
+		return err
 	}
 	if leased {
 		a.p.releaseLocked(lease, event.CauseRelease)
 	}
+	return nil
+}
 
+// apply is the step that does what the verb says.
+func (a *namedAction) apply(offset int64, now env.Instant) (inflight.Nonce, error) {
+	l := a.ledger()
 	// A message that is deep in the log needs no entry to be deleted.
 	if l == nil || (a.Verb == private.VerbDelete && l.IsFar(offset) && a.table.CanRemove(offset)) {
 		if l != nil {

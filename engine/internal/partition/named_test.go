@@ -26,18 +26,22 @@ func (l *lab) open(states ...private.MessageState) (all []private.OpenMessage) {
 	return all
 }
 
-// requireAct applies a to the messages, each of which must get the given result.
-func (l *lab) requireAct(a private.NamedAction, want error, messages ...private.OpenMessage) {
+func (l *lab) act(a private.NamedAction, messages ...private.OpenMessage) (results []private.NamedResult) {
 	l.t.Helper()
 	for _, m := range messages {
 		a.Names = append(a.Names, m.Name)
 	}
-	var results []private.NamedResult
 	var err error
 	l.call(func(e *core) { results, err = e.ActOnNamed(l.first().Address(), a) })
 	require.NoError(l.t, err)
-	for i, r := range results {
-		require.ErrorIs(l.t, r.Err, want, "offset %d", a.Names[i].Offset)
+	return results
+}
+
+// requireAct applies a to the messages, each of which must get the given result.
+func (l *lab) requireAct(a private.NamedAction, want error, messages ...private.OpenMessage) {
+	l.t.Helper()
+	for i, r := range l.act(a, messages...) {
+		require.ErrorIs(l.t, r.Err, want, "offset %d", messages[i].Name.Offset)
 	}
 }
 
@@ -148,5 +152,83 @@ func TestNamedActionsKeepAKeyInOrder(t *testing.T) {
 		require.NoError(t, l.ack(l.requireTurns("a1")[0]))
 		l.requireTurns("a4")
 		require.Equal(t, "a2", string(l.mustConsume("dead").Payload))
+	})
+}
+
+// MSG-05
+func TestMessageStaysWithALaterOneOfItsKey(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Ordered: true})
+		l.send(keyed("a1", "a2")...)
+		leased := l.requireBatch(&private.ConsumeRequest{Followers: true}, "a1", "a2")
+		l.apply(leased[0], private.Action{Op: private.OpRelease})
+		l.send(keyed("a3", "b1")...)
+
+		results := l.act(deletion, l.open()...)
+		for i, want := range []error{private.ErrWrongState, private.ErrLeased, nil, nil} {
+			require.ErrorIs(t, results[i].Err, want, "offset %d", i)
+		}
+	})
+}
+
+// MSG-06
+func TestOnlyADeletionFreesAnID(t *testing.T) {
+	fifo := engine.Message{Key: []byte("k")}
+	fifo.DedupID = "a"
+	for _, restart := range []bool{false, true} {
+		for _, m := range []engine.Message{{ID: "a"}, fifo} {
+			inWorld(t, func(l *lab) {
+				send := func(payload string) {
+					m.Payload = []byte(payload)
+					l.send(m)
+				}
+				l.mustBoot()
+				l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, Ordered: m.DedupID != ""})
+				send("cancelled")
+				send("its duplicate")
+				l.requireAct(deletion, nil, l.open()...)
+				if restart {
+					l.m.PowerLoss()
+					l.mustBoot()
+				}
+				send("again")
+				send("its duplicate")
+				again := l.open()
+				require.Equal(t, []string{"again"}, l.all("t"))
+
+				l.requireAct(deletion, private.ErrNotOpen, again...)
+				send("after the ack")
+				require.Empty(t, l.all("t"))
+			})
+		}
+	}
+}
+
+func TestDeletionRecordIsNoWaitingMessage(t *testing.T) {
+	for _, backlog := range []int{0, 10, 100} {
+		inWorld(t, func(l *lab) {
+			require.NoError(t, l.boot(tiny))
+			l.topic(durableSpec)
+			l.send(append([]engine.Message{{ID: "a", Payload: []byte("x")}}, delayed(backlog, 0)...)...)
+			l.requireAct(deletion, nil, l.open()[0])
+			view := l.first().View()
+			require.EqualValues(t, backlog, view.Lag())
+		})
+	}
+}
+
+func TestMessageIsDeliveredIfItsIDCannotBeFreed(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(durableSpec)
+		l.send(engine.Message{ID: "a", Payload: []byte("x")})
+		all := l.open()
+		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: contains(".log")})
+		l.requireAct(deletion, private.ErrNotSaved, all...)
+		l.m.ClearFaults()
+		l.send(engine.Message{ID: "a", Payload: []byte("duplicate")})
+		l.sleep(5 * time.Second)
+		require.Equal(t, []string{"x"}, l.all("t"))
 	})
 }

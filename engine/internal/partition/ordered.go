@@ -60,6 +60,9 @@ func (p *Partition) TakeAfter(log *segment.Log, previous inflight.Lease) (_ Mess
 		lease, outcome = table.ReserveWith(now, func() (int64, bool) {
 			return l.TakeAfter(previous.Offset)
 		})
+		if outcome == inflight.Reserved && p.queue.isWithheld(lease.Offset) {
+			outcome = inflight.Empty
+		}
 		if outcome == inflight.Reserved {
 			l.SetVisibility(lease.Offset, lease.Expiry.Sub(now))
 			p.emitReserve(lease, outcome, now, log.HighWatermark(), log.Oldest(), event.HandoutScan)

@@ -215,7 +215,7 @@ func (g *replicaGroup) Sequence(b []byte) error {
 		return private.ErrTopicChanged
 	case err != nil:
 		return err
-	case sh.space.Full():
+	case sh.space.Full() && !isDeletion(x):
 		return private.ErrDiskFull
 	}
 
@@ -226,13 +226,23 @@ func (g *replicaGroup) Sequence(b []byte) error {
 	if t == nil {
 		return routing.ErrNotReady
 	}
-	if t.term.QuorumFull() {
+	if t.term.QuorumFull() && !isDeletion(x) {
 		return errQuorumFull
 	}
 	t.stampMs = max(t.stampMs, sh.env.Wall().UnixMilli())
 	entry.Place(b, t.next, t.stampMs)
 	t.next += int64(x.ID)
 	return nil
+}
+
+// isDeletion reports whether x has only a deletion record. Like an ack, that may use the space
+// below the floor, because deleting messages is a way out of a full disk.
+func isDeletion(x entry.Entry) bool {
+	if x.ID != 1 {
+		return false
+	}
+	records, err := x.AppendRecords(nil)
+	return err == nil && records[0].Fields.Deleted() != nil
 }
 
 // Awaited implements [routing.Replica]. With durable leases, a receive that follows a send expects

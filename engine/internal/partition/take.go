@@ -209,6 +209,10 @@ func (p *Partition) reserve(
 			}
 		}
 		lease, outcome, effect = table.Reserve(now, hw)
+		for outcome == inflight.Reserved && p.queue.isWithheld(lease.Offset) {
+			expired |= effect
+			lease, outcome, effect = table.Reserve(now, hw)
+		}
 		if t := p.queue.tracker; t != nil && outcome == inflight.Reserved {
 			// The topic's visibility timeout may change before the message is offered.
 			t.ledger.SetVisibility(lease.Offset, lease.Expiry.Sub(now))

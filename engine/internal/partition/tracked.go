@@ -32,7 +32,7 @@ type tracker struct {
 	p     *Partition
 	dirID vfs.ID
 
-	ledger   *ledger.Ledger // guarded by p.queue.mu, like the six fields below
+	ledger   *ledger.Ledger // guarded by p.queue.mu, like the seven fields below
 	unsynced bool           // the journal is behind what has been taken from the ledger
 	// The first ticks that found something unwritten and unsynced, or env.Forever; see lag.
 	unwrittenAt, unsyncedAt env.Instant
@@ -41,6 +41,7 @@ type tracker struct {
 	cleanupAt env.Instant
 	synced    ledger.End // zero until the first checkpoint
 	saves     leaseSaves
+	withheld  map[int64]*namedAction // by offset; see named_ids.go
 
 	refilling  *env.Mutex // held during a refill
 	headOrigin atomic.Pointer[headOrigin]

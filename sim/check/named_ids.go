@@ -1,0 +1,94 @@
+package check
+
+import (
+	"slices"
+
+	"narad/env"
+	"narad/sim/model"
+)
+
+// A deletion frees a message's ID, and nothing else does (MSG-06). A run is shorter than the
+// deduplication window.
+
+// Original is a listed message that was produced with an ID.
+type Original struct {
+	ID  string
+	Key []byte
+
+	stored    *openCopy
+	deletions []*ending
+	freed     bool // a client knows that it was deleted
+	resent    string
+	repeats   []*repeat
+}
+
+// repeat is a produce with the ID of an original that nobody had tried to delete.
+type repeat struct {
+	payload string
+	promise // answered is env.Forever unless it was accepted
+	// overtaken is set if a deletion of the original may have reached the partition first.
+	overtaken bool
+}
+
+func isPossible(e *ending) bool { return !e.refused }
+
+// Repeatable returns the originals whose IDs must still suppress a produce, acked or not.
+func (c *Named) Repeatable() []*Original {
+	return slices.DeleteFunc(slices.Clone(c.originals), func(o *Original) bool {
+		return slices.ContainsFunc(o.deletions, isPossible)
+	})
+}
+
+// Repeating notes the start of a produce with the ID of a result of Repeatable.
+func (c *Named) Repeating(o *Original, payload []byte) (accepted func()) {
+	r := &repeat{payload: string(payload), promise: promise{c.now(), env.Forever}}
+	o.repeats = append(o.repeats, r)
+	return func() { r.answered = c.now() }
+}
+
+// Freed returns the originals whose IDs a deletion has freed, and that have not been sent again.
+func (c *Named) Freed() []*Original {
+	return slices.DeleteFunc(slices.Clone(c.originals), func(o *Original) bool {
+		return !o.freed || o.resent != ""
+	})
+}
+
+// Resending notes the start of a produce with the ID of a result of Freed.
+func (c *Named) Resending(o *Original, payload []byte) { o.resent = string(payload) }
+
+// noteDeletion takes the result of a deletion of o. gone is set if the client was told that o is.
+func (c *Named) noteDeletion(o *Original, call *ending, succeeded, gone bool) {
+	// The repeat of an unconfirmed deletion confirms it, if nothing else can have ended the message.
+	endedOtherwise := slices.ContainsFunc(o.stored.ending, func(e *ending) bool {
+		return isPossible(e) && !slices.Contains(o.deletions, e)
+	})
+	o.freed = o.freed || succeeded || (gone && !endedOtherwise)
+	for _, r := range o.repeats {
+		mayBeInWAL := c.Dispatched && !c.Deliveries.Undisturbed(r.asked)
+		r.overtaken = r.overtaken || (isPossible(call) && (call.asked <= r.answered || mayBeInWAL))
+	}
+}
+
+func (c *Named) wasSeen(payload string) bool {
+	return slices.ContainsFunc(c.order, func(k *openCopy) bool { return k.payload == payload })
+}
+
+// isSuperseded reports whether a resent message has met a late repeat as its new original.
+func (c *Named) isSuperseded(payload string) bool {
+	return slices.ContainsFunc(c.originals, func(o *Original) bool {
+		isLate := func(r *repeat) bool { return r.overtaken && c.wasSeen(r.payload) }
+		return o.resent == payload && slices.ContainsFunc(o.repeats, isLate)
+	})
+}
+
+// checkRepeats checks that the duplicates were dropped, and have stayed so.
+func (c *Named) checkRepeats() error {
+	for _, o := range c.originals {
+		for _, r := range o.repeats {
+			if !r.overtaken && c.wasSeen(r.payload) {
+				return model.Violate("MSG-06", "%.10s has appeared, although it repeats %v", r.payload, o.stored)
+			}
+		}
+	}
+	return nil
+}
