@@ -30,7 +30,8 @@ type OpenMessage struct {
 	// Name identifies it within its topic, for [Client.OpenMessage] and the actions such as
 	// [Client.DeleteMessages]. No other message ever gets the name, not even after a purge.
 	Name string
-	// Message has no Handle or DeliveryCount. In a list, its Payload is cut to at most 128 bytes.
+	// Message has no Handle or DeliveryCount. In a list, its Payload is cut to at most 128 bytes,
+	// unless [PageOptions.Whole] is set.
 	Message      Message
 	PayloadBytes int // the size of the whole payload
 
@@ -80,16 +81,35 @@ func (m *OpenMessage) decode(a response) error {
 
 // MessageFilter selects the open messages that match all of its nonzero fields. Key, ID, Source and
 // Error make the server read every message that the other fields select.
+//
+// The zero filter is an error that matches [ErrBadRequest], so that an ID which happens to be empty
+// does not select every message. Beside other fields, use [MessageFilter.WithID] and
+// [MessageFilter.WithKey] for the same protection.
 type MessageFilter struct {
+	All       bool    // every message; no other field may be set
 	States    []State // any of them
 	Partition *int
 	Key       []byte
 	ID        string
 	Source    string // the topic that a dead letter failed in
 	Error     string // a part of [OpenMessage.LastError] or of [DeadLetter.Error]
+
+	hasEmpty bool // WithID or WithKey got an empty value
 }
 
-func (f MessageFilter) params() (q params) {
+// WithID returns f with an ID. If that is empty, calls with the result fail.
+func (f MessageFilter) WithID(id string) MessageFilter {
+	f.ID, f.hasEmpty = id, f.hasEmpty || id == ""
+	return f
+}
+
+// WithKey returns f with a key. If that is empty, calls with the result fail.
+func (f MessageFilter) WithKey(key []byte) MessageFilter {
+	f.Key, f.hasEmpty = key, f.hasEmpty || len(key) == 0
+	return f
+}
+
+func (f MessageFilter) params() (q params, _ error) {
 	states := make([]string, len(f.States))
 	for i, s := range f.States {
 		states[i] = string(s)
@@ -103,7 +123,15 @@ func (f MessageFilter) params() (q params) {
 		}
 	}
 	q.addInt("partition", f.Partition)
-	return q
+	switch selects := q.String() != ""; {
+	case f.hasEmpty:
+		return q, fmt.Errorf("%w: the filter has an empty ID or key", ErrBadRequest)
+	case !selects && !f.All:
+		return q, fmt.Errorf("%w: the filter is empty; set All to select every message", ErrBadRequest)
+	case selects && f.All:
+		return q, fmt.Errorf("%w: a filter with All can have no other field", ErrBadRequest)
+	}
+	return q, nil
 }
 
 // MaxPage is the most messages that a [MessagePage] can have.
@@ -113,6 +141,7 @@ const MaxPage = 1000
 type PageOptions struct {
 	Limit int    // 1 to [MaxPage]; default 100
 	Token string // [MessagePage.Next] of the previous page, or "" for the first
+	Whole bool   // do not cut the payloads; a page then ends at about 1 MiB
 }
 
 // MessagePage has open messages, by partition and then by offset. The server works on it for about
@@ -132,14 +161,29 @@ type MessagePage struct {
 type UnavailablePartition struct {
 	Partition int    `json:"partition"`
 	Reason    string `json:"error"`
+	// Arriving is set if the list lacks only messages that are in a spill log or in the parent.
+	Arriving bool `json:"arriving"`
 }
 
 func (p UnavailablePartition) Error() string {
+	if p.Arriving {
+		return "the list is incomplete: " + p.Reason
+	}
 	return fmt.Sprintf("partition %d could not be asked: %s", p.Partition, p.Reason)
 }
 
 // Unwrap returns [ErrUnavailable].
 func (UnavailablePartition) Unwrap() error { return ErrUnavailable }
+
+// joinUnavailable leaves out repeated texts: a child that lags has one for all of its partitions.
+func joinUnavailable(partitions []UnavailablePartition) (err error) {
+	for i, p := range partitions {
+		if i == 0 || p.Error() != partitions[i-1].Error() {
+			err = errors.Join(err, p)
+		}
+	}
+	return err
+}
 
 func (p *MessagePage) decode(a response) error {
 	var w struct {
@@ -166,8 +210,14 @@ func (p *MessagePage) decode(a response) error {
 func (c *Client) ListMessages(
 	ctx context.Context, topic string, f MessageFilter, o PageOptions,
 ) (page MessagePage, err error) {
-	q := f.params()
+	q, err := f.params()
+	if err != nil {
+		return page, err
+	}
 	q.add("page_token", o.Token)
+	if o.Whole {
+		q.add("payload", "whole")
+	}
 	if o.Limit != 0 {
 		q.add("limit", strconv.Itoa(o.Limit))
 	}
@@ -179,7 +229,7 @@ func (c *Client) ListMessages(
 }
 
 // OpenMessages yields the messages of all pages of [Client.ListMessages]. An error comes last. If
-// the list is incomplete, it wraps an [UnavailablePartition] for each that is missing.
+// the list is incomplete, it wraps an [UnavailablePartition] for each cause.
 func (c *Client) OpenMessages(ctx context.Context, topic string, f MessageFilter) iter.Seq2[OpenMessage, error] {
 	return func(yield func(OpenMessage, error) bool) {
 		var failed error
@@ -194,9 +244,7 @@ func (c *Client) OpenMessages(ctx context.Context, topic string, f MessageFilter
 					return
 				}
 			}
-			for _, p := range page.Unavailable {
-				failed = errors.Join(failed, p)
-			}
+			failed = errors.Join(failed, joinUnavailable(page.Unavailable))
 			o.Token, more = page.Next, page.Next != ""
 		}
 		if failed != nil {

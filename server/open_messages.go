@@ -12,6 +12,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/server/broker"
 	"narad/server/broker/auth"
 )
 
@@ -58,7 +59,8 @@ func (s *Server) listMessages(x *exchange) error {
 		if i > 0 {
 			out = append(out, ',')
 		}
-		out = fmt.Appendf(out, `{"partition":%d,"error":%s}`, skipped.Partition, encode(x.explain(skipped.Err).Text))
+		out = fmt.Appendf(out, `{"partition":%d,"error":%s,"arriving":%t}`,
+			skipped.Partition, encode(x.explain(skipped.Err).Text), skipped.Arriving())
 	}
 	out = fmt.Appendf(out, `],"unknown_errors":%d,"progress":%.3f,"next_page_token":%s}`,
 		page.UnknownErrors, page.Progress, encode(page.Next))
@@ -74,7 +76,8 @@ func (x *exchange) listParams() (r cluster.ListRequest, err error) {
 		return r, err
 	}
 	q = slices.DeleteFunc(q, func(p param) bool { return p == param{name: "page_token"} })
-	if err := q.only("state", "key", "id", "source", "error", "partition", "limit", "page_token"); err != nil {
+	err = q.only("state", "key", "id", "source", "error", "partition", "limit", "page_token", "payload")
+	if err != nil {
 		return r, err
 	}
 	text := func(name string) string {
@@ -84,6 +87,9 @@ func (x *exchange) listParams() (r cluster.ListRequest, err error) {
 	r = cluster.ListRequest{Topic: x.topic, Token: text("page_token"), Filter: private.MessageFilter{
 		Key: []byte(text("key")), ID: text("id"), Source: text("source"), Error: text("error"),
 	}}
+	if r.Whole = q.has("payload"); r.Whole && text("payload") != "whole" {
+		return r, badf(`payload must be "whole"`)
+	}
 	if q.has("state") {
 		if r.Filter.States, err = parseStates(text("state")); err != nil {
 			return r, err
@@ -161,11 +167,18 @@ func (x *exchange) actOnMessages(v private.Verb) error {
 	if err := x.call.AuthorizeVerb(x.topic, v); err != nil {
 		return err
 	}
-	a, to, err := x.namedAction(v)
+	var request actionRequest
+	a, err := x.namedAction(v, &request)
 	if err != nil {
 		return err
 	}
-	results, err := x.call.ActOnMessages(x.topic, a, to)
+	var results []error
+	var next *broker.Batch
+	if request.Batch == nil {
+		results, err = x.call.ActOnMessages(x.topic, a, request.To)
+	} else {
+		results, next, err = x.call.ActOnBatch(x.topic, a, request.To, *request.Batch)
+	}
 	if err != nil {
 		return err
 	}
@@ -176,40 +189,47 @@ func (x *exchange) actOnMessages(v private.Verb) error {
 		}
 		out = x.appendResult(out, err)
 	}
-	_ = x.json(http.StatusOK, append(out, "]}"...)) // an error means the client is gone
+	out = append(out, ']')
+	if next != nil {
+		out = fmt.Appendf(out, `,"next_batch":%s`, encode(next))
+	}
+	_ = x.json(http.StatusOK, append(out, '}')) // an error means the client is gone
 	return nil
 }
 
-func (x *exchange) namedAction(v private.Verb) (a private.NamedAction, to string, err error) {
-	var request struct {
-		Names []string `json:"names"`
-		Force bool     `json:"force"`
-		To    string   `json:"to"`
-	}
+type actionRequest struct {
+	Names []string      `json:"names"`
+	Force bool          `json:"force"`
+	To    string        `json:"to"`
+	Batch *broker.Batch `json:"batch"`
+}
+
+// namedAction reads the body into request, and checks it.
+func (x *exchange) namedAction(v private.Verb, request *actionRequest) (a private.NamedAction, err error) {
 	body, err := x.body(maxNamesBody)
 	if err == nil {
-		err = decodeStrict(body, &request)
+		err = decodeStrict(body, request)
 	}
 	switch {
 	case err != nil:
-		return a, "", err
+		return a, err
 	case x.r.URL.RawQuery != "":
-		return a, "", badf("this request takes its parameters in the body")
-	case len(request.Names) == 0 || len(request.Names) > private.MaxNamed:
-		return a, "", badf("names must contain 1 to %d names", private.MaxNamed)
+		return a, badf("this request takes its parameters in the body")
+	case (len(request.Names) == 0 && request.Batch == nil) || len(request.Names) > private.MaxNamed:
+		return a, badf("names must contain 1 to %d names", private.MaxNamed)
 	case request.To != "" && v != private.VerbRedrive:
-		return a, "", badf("only a redrive takes a destination")
+		return a, badf("only a redrive takes a destination")
 	}
 	a = private.NamedAction{Verb: v, Force: request.Force}
 	for _, text := range request.Names {
 		name, err := private.ParseMessageName(text)
 		if err != nil {
-			return a, "", err
+			return a, err
 		}
 		if slices.Contains(a.Names, name) {
-			return a, "", badf("message %s is named twice", name)
+			return a, badf("message %s is named twice", name)
 		}
 		a.Names = append(a.Names, name)
 	}
-	return a, request.To, nil
+	return a, nil
 }

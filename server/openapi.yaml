@@ -169,7 +169,7 @@ paths:
       operationId: listMessages
       tags: [messages]
       summary: List the open messages without leasing them
-      description: It needs the consume grant. A page ends after about 100 ms of searching, so go on until `next_page_token` is empty, even after an empty page. To act on a filter, send the names that it lists.
+      description: It needs the consume grant. A page ends after about 100 ms of searching, so go on until `next_page_token` is empty, even after an empty page. To act on a filter, send the names that it lists, with a `batch`.
       parameters:
         - {name: state, in: query, schema: {type: string}, description: "One state, or several with commas."}
         - {name: key, in: query, schema: {type: string}}
@@ -179,9 +179,10 @@ paths:
         - {$ref: "#/components/parameters/partition"}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
         - {name: page_token, in: query, allowEmptyValue: true, schema: {type: string}}
+        - {name: payload, in: query, schema: {type: string, enum: [whole]}, description: "Without it, each payload is cut to 128 bytes."}
       responses:
         "200":
-          description: Messages by partition and then by offset, each with at most 128 bytes of its payload.
+          description: Messages by partition and then by offset.
           content: {application/json: {schema: {$ref: "#/components/schemas/MessagePage"}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/messages/{name}:
@@ -203,14 +204,14 @@ paths:
       operationId: deleteMessages
       tags: [messages]
       summary: Delete named messages
-      description: It needs the purge grant or ownership. After a result of 204 or 410, no crash or failover brings the message back.
+      description: It needs the purge grant or ownership. After a result of 204 or 410, no crash or failover brings the message back. A deletion frees the message's ID.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/NamedMessages"}}}
       responses:
         "200":
           description: One result for each name, in order.
-          content: {application/json: {schema: {$ref: "#/components/schemas/AckResults"}}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/ActionResults"}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/messages/run:
     parameters: [{$ref: "#/components/parameters/topic"}]
@@ -225,7 +226,7 @@ paths:
       responses:
         "200":
           description: One result for each name, in order.
-          content: {application/json: {schema: {$ref: "#/components/schemas/AckResults"}}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/ActionResults"}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/messages/dead-letter:
     parameters: [{$ref: "#/components/parameters/topic"}]
@@ -240,7 +241,7 @@ paths:
       responses:
         "200":
           description: One result for each name, in order.
-          content: {application/json: {schema: {$ref: "#/components/schemas/AckResults"}}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/ActionResults"}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/messages/redrive:
     parameters: [{$ref: "#/components/parameters/topic"}]
@@ -255,7 +256,7 @@ paths:
       responses:
         "200":
           description: One result for each name, in order.
-          content: {application/json: {schema: {$ref: "#/components/schemas/AckResults"}}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/ActionResults"}}}
         default: {$ref: "#/components/responses/Error"}
 
   /v1/topics:
@@ -978,13 +979,31 @@ components:
       properties:
         partition: {type: integer}
         error: {type: string, description: Why it could not be asked.}
+        arriving: {type: boolean, description: "The list lacks only messages that are still in a spill log or in the parent topic."}
     NamedMessages:
       type: object
       required: [names]
       properties:
-        names: {type: array, minItems: 1, maxItems: 1000, items: {type: string}}
+        names: {type: array, maxItems: 1000, items: {type: string}, description: It may be empty only with a `batch`.}
         force: {type: boolean, description: "Ends the leases of leased messages, without stopping their workers, and redrives those that are not due. It needs the purge grant or ownership."}
         to: {type: string, description: "For a redrive, the tracked topic that gets all of them."}
+        batch: {$ref: "#/components/schemas/ActionBatch"}
+    ActionBatch:
+      type: object
+      description: "Takes an action through a list of any length, so that no key runs with gaps. Begin with `total`, `stopped_partitions` and no names. While the response has a `next_batch`, send that back with the names that it asks for, except those that have had 204 or 410. To retry, send the same batch again."
+      required: [total]
+      properties:
+        total: {type: integer, description: "The number of names, which must be in the order of the list."}
+        from: {type: integer, description: "The index of the first name to send, from 0."}
+        to: {type: integer, description: The index after the last.}
+        backward: {type: boolean, description: Set by the server.}
+        stopped_partitions: {type: array, items: {type: integer}, description: "At first, the list's unavailable partitions that are not `arriving`."}
+    ActionResults:
+      type: object
+      required: [results]
+      properties:
+        results: {type: array, items: {$ref: "#/components/schemas/AckResult"}}
+        next_batch: {$ref: "#/components/schemas/ActionBatch"}
     Messages:
       type: object
       required: [messages]

@@ -61,6 +61,7 @@ func (f *filterFlags) parse(cmd *cobra.Command) (given bool, _ error) {
 		f.Partition = &f.partition
 	}
 	f.Key = []byte(f.key)
+	f.All = !given
 	return given, nil
 }
 
@@ -69,15 +70,19 @@ type search struct {
 	topic  string
 	filter client.MessageFilter
 	limit  int
+	whole  bool // with whole payloads
 
 	found         int
-	more          bool  // it has stopped at the limit
-	missing       error // names the partitions that could not be asked
+	more          bool // it has stopped at the limit
+	unavailable   []client.UnavailablePartition
 	unknownErrors int
 }
 
-// search passes each page that has messages to visit, and shows progress in between.
-func (a *app) search(ctx context.Context, c *client.Client, s *search, visit func([]client.OpenMessage) error) error {
+// missing names the partitions whose messages the search may lack.
+func (s *search) missing() error { return (&client.Selection{Unavailable: s.unavailable}).Incomplete() }
+
+// search passes each page to visit, and shows progress in between.
+func (a *app) search(ctx context.Context, c *client.Client, s *search, visit func(client.MessagePage) error) error {
 	ctx, stop := untilInterrupt(ctx)
 	defer stop()
 	defer func() {
@@ -94,13 +99,17 @@ func (a *app) search(ctx context.Context, c *client.Client, s *search, visit fun
 		if ctx.Err() != nil {
 			return errInterrupted
 		}
-		if err == nil && len(page.Messages) > 0 {
+		if s.whole && !o.Whole && slices.ContainsFunc(page.Messages, isCut) {
+			o.Whole = true // only now, because an older node rejects it
+			continue
+		}
+		if len(page.Messages) > 0 {
 			progress.hide()
-			err = visit(page.Messages)
 		}
-		for _, p := range page.Unavailable {
-			s.missing = errors.Join(s.missing, p)
+		if err == nil {
+			err = visit(page)
 		}
+		s.unavailable = append(s.unavailable, page.Unavailable...)
 		s.unknownErrors += page.UnknownErrors
 		s.found += len(page.Messages)
 		if o.Token, s.more = page.Next, page.Next != ""; err != nil || !s.more || s.found >= s.limit {
@@ -109,6 +118,8 @@ func (a *app) search(ctx context.Context, c *client.Client, s *search, visit fun
 		progress.set(int64(100*page.Progress), 100)
 	}
 }
+
+func isCut(m client.OpenMessage) bool { return len(m.Message.Payload) < m.PayloadBytes }
 
 func (a *app) messageListCommand() *cobra.Command {
 	var f filterFlags
@@ -122,7 +133,8 @@ blocked while it waits behind another of its key, and dying on its way to the de
 is what is left of its delay, pause or lease. The other message commands take the NAME.
 
 --key, --id, --source and --error read every open message, which takes a while in a large backlog.
-The command exits with status 1 if a partition could not be asked.`,
+The command exits with status 1 if a partition could not be asked, or a child has yet to copy
+messages from its parent.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if _, err := f.parse(cmd); err != nil {
@@ -135,20 +147,20 @@ The command exits with status 1 if a partition could not be asked.`,
 			if err != nil {
 				return err
 			}
-			s := &search{topic: names[0], filter: f.MessageFilter, limit: cmp.Or(limit, math.MaxInt)}
+			s := &search{topic: names[0], filter: f.MessageFilter, limit: cmp.Or(limit, math.MaxInt), whole: asJSON}
 			return a.listMessages(cmd.Context(), c, s, asJSON)
 		},
 	}
 	f.add(cmd)
 	cmd.Flags().IntVar(&limit, "limit", 50, "stop after this many messages; 0 lists all")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print one line of JSON for each message")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print one line of JSON for each message, with its whole payload")
 	return cmd
 }
 
 func (a *app) listMessages(ctx context.Context, c *client.Client, s *search, asJSON bool) error {
 	t, rows := a.table(), 0
-	err := a.search(ctx, c, s, func(page []client.OpenMessage) error {
-		for _, m := range page {
+	err := a.search(ctx, c, s, func(page client.MessagePage) error {
+		for _, m := range page.Messages {
 			if asJSON {
 				if err := json.NewEncoder(a.stdout).Encode(messageJSON(m)); err != nil {
 					return err
@@ -173,10 +185,10 @@ func (a *app) listMessages(ctx context.Context, c *client.Client, s *search, asJ
 	case err != nil:
 	case s.more:
 		a.note("stopped after %d; --limit 0 lists all", s.found)
-	case s.found == 0 && s.missing == nil:
+	case s.found == 0 && s.missing() == nil:
 		a.note("no open message matches")
 	}
-	return errors.Join(err, s.missing)
+	return errors.Join(err, s.missing())
 }
 
 // failureOf returns a message's failures and last error, or those that made it a dead letter.

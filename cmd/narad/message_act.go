@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -16,31 +15,30 @@ import (
 type messageAction struct {
 	name, short, long string
 	ask, done         string // the verb in the question and in the result
-	unblocks          bool   // it lets the next message of a key run
-	apply             func(*client.Client, context.Context, string, []string, client.ActionOptions) []error
+	action            client.Action
 }
 
 var messageActions = []messageAction{
 	{
-		name: "run", ask: "Run", done: "made due", apply: (*client.Client).RunMessages,
+		name: "run", action: client.ActionRun, ask: "Run", done: "made due",
 		short: "Deliver messages now",
 		long: `End the delay or pause of messages, and put them first in their partitions. A message cannot pass
 an earlier one of its key. The topic must be tracked, and you must own it or have the purge grant.`,
 	},
 	{
-		name: "rm", ask: "Delete", done: "deleted", apply: (*client.Client).DeleteMessages,
-		short: "Delete messages", unblocks: true,
-		long: `Delete messages. Once that is confirmed, no crash or failover brings them back. You must own the
-topic or have the purge grant.`,
+		name: "rm", action: client.ActionDelete, ask: "Delete", done: "deleted",
+		short: "Delete messages",
+		long: `Delete messages. Once that is confirmed, no crash or failover brings them back, and their IDs can
+be used again. You must own the topic or have the purge grant.`,
 	},
 	{
-		name: "dead-letter", ask: "Dead-letter", done: "dead-lettered", apply: (*client.Client).DeadLetterMessages,
-		short: "Send messages to the dead-letter topic", unblocks: true,
+		name: "dead-letter", action: client.ActionDeadLetter, ask: "Dead-letter", done: "dead-lettered",
+		short: "Send messages to the dead-letter topic",
 		long: `Send messages to the dead-letter topic, with their last errors. One that waits behind another of
 its key goes when its turn comes. You must own the topic or have the purge grant.`,
 	},
 	{
-		name: "redrive", ask: "Redrive", done: "moved", apply: (*client.Client).RedriveMessages,
+		name: "redrive", action: client.ActionRedrive, ask: "Redrive", done: "moved",
 		short: "Move some dead letters back to the topics that they failed in",
 		long:  `Move dead letters back to the topics that they failed in, as "narad redrive" does for all.`,
 	},
@@ -49,22 +47,22 @@ its key goes when its turn comes. You must own the topic or have the purge grant
 func (a *app) messageActionCommand(action messageAction) *cobra.Command {
 	var f filterFlags
 	var o client.ActionOptions
-	var yes bool
+	var yes, all bool
 	cmd := &cobra.Command{
 		Use:   action.name + " TOPIC [NAME...]",
 		Short: action.short,
 		Long: action.long + `
 
-Give names from "narad message ls", or its filters. With filters, the command counts the messages,
-asks, and then acts on exactly those. It exits with status 1 if any was left out.`,
+Give names from "narad message ls", its filters, or --all. Without names, the command counts the
+messages, asks, and then acts on exactly those. It exits with status 1 if any was left out.`,
 		Args: args(1, math.MaxInt, "a topic, and the names of messages or a filter"),
 		RunE: func(cmd *cobra.Command, words []string) error {
 			topic, names := words[0], words[1:]
 			switch filtered, err := f.parse(cmd); {
 			case err != nil:
 				return err
-			case filtered == (len(names) > 0):
-				return usagef("give either the names of messages or a filter, such as --id")
+			case (filtered && all) || (filtered || all) == (len(names) > 0):
+				return usagef("give either the names of messages, a filter such as --id, or --all")
 			case cmd.Flags().Changed("to") && o.To == "":
 				return usagef("--to must not be empty")
 			}
@@ -72,18 +70,18 @@ asks, and then acts on exactly those. It exits with status 1 if any was left out
 			if err != nil {
 				return err
 			}
-			s := &search{topic: topic, filter: f.MessageFilter, limit: math.MaxInt}
+			selected := client.Selection{Topic: topic, Names: names}
 			if len(names) == 0 {
-				if names, err = a.selectMessages(cmd.Context(), c, s, action, yes); err != nil {
+				s := &search{topic: topic, filter: f.MessageFilter, limit: math.MaxInt}
+				if selected, err = a.selectMessages(cmd.Context(), c, s, action, yes); err != nil {
 					return err
 				}
 			}
-			return errors.Join(a.actOnMessages(cmd.Context(), action, names,
-				func(ctx context.Context, batch []string) []error { return action.apply(c, ctx, topic, batch, o) },
-			), s.missing)
+			return errors.Join(a.actOnMessages(cmd.Context(), c, action, selected, o), selected.Incomplete())
 		},
 	}
 	f.add(cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "select every open message")
 	cmd.Flags().BoolVar(&o.Force, "force", false, "also act on leased messages, whose workers are not stopped")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "skip the confirmation prompt")
 	if action.name == "redrive" {
@@ -96,70 +94,60 @@ asks, and then acts on exactly those. It exits with status 1 if any was left out
 // selectMessages returns the names that a search finds, once the user has confirmed their number.
 func (a *app) selectMessages(
 	ctx context.Context, c *client.Client, s *search, action messageAction, yes bool,
-) (names []string, _ error) {
-	var blocked []string
-	err := a.search(ctx, c, s, func(page []client.OpenMessage) error {
-		for _, m := range page {
-			if action.unblocks && m.State == client.StateBlocked {
-				blocked = append(blocked, m.Name)
-			} else {
-				names = append(names, m.Name)
-			}
-		}
+) (client.Selection, error) {
+	selected := client.Selection{Topic: s.topic}
+	err := a.search(ctx, c, s, func(page client.MessagePage) error {
+		selected.Add(page)
 		return nil
 	})
-	if blocked != nil { // the first of each key goes last, or the others would run between two batches
-		slices.Reverse(names)
-		names = append(blocked, names...)
-	}
-	switch {
+	switch missing := selected.Incomplete(); {
 	case err != nil:
-		return nil, err
-	case len(names) == 0:
-		return nil, errors.Join(errors.New("no open message matches"), s.missing)
+		return selected, err
+	case len(selected.Names) == 0:
+		return selected, errors.Join(errors.New("no open message matches"), missing)
 	case yes:
-		return names, nil
-	case s.missing != nil:
-		a.note("%v", s.missing)
+		return selected, nil
+	case missing != nil:
+		a.note("%v", missing)
 	}
-	question := fmt.Sprintf("%s %d of the messages in topic %s?", action.ask, len(names), s.topic)
-	return names, a.confirm(question, "no message was changed", "--yes")
+	question := fmt.Sprintf("%s %d of the messages in topic %s?", action.ask, len(selected.Names), s.topic)
+	return selected, a.confirm(question, "no message was changed", "--yes")
 }
 
-// actOnMessages applies an action in batches, and reports each kind of failure once.
+// actOnMessages applies an action, and reports each kind of failure once.
 func (a *app) actOnMessages(
-	ctx context.Context, action messageAction, names []string, apply func(context.Context, []string) []error,
+	ctx context.Context, c *client.Client, action messageAction, s client.Selection, o client.ActionOptions,
 ) error {
 	ctx, stop := untilInterrupt(ctx)
 	defer stop()
 	progress := newProgress(a.stderr)
-	var failed []*failedMessages
 	var errs []error
-	tried, done := 0, 0
-	for batch := range slices.Chunk(names, client.MaxPage) {
+	o.Progress = func(tried int) error {
+		progress.set(int64(tried), int64(len(s.Names)))
 		if ctx.Err() != nil {
 			errs = append(errs, errInterrupted)
-			break
+			return errInterrupted
 		}
-		// An interrupt lets the batch finish, so that the counts are true.
-		for i, err := range apply(context.WithoutCancel(ctx), batch) {
-			if err == nil {
-				done++
-				continue
-			}
-			err = withActionAdvice(err)
-			if k := slices.IndexFunc(failed, func(f *failedMessages) bool { return f.text == err.Error() }); k >= 0 {
-				failed[k].others++
-			} else {
-				failed = append(failed, &failedMessages{first: batch[i], text: err.Error(), err: err})
-				errs = append(errs, failed[len(failed)-1])
-			}
-		}
-		tried += len(batch)
-		progress.set(int64(tried), int64(len(names)))
+		return nil
 	}
+	// An interrupt lets the batch finish, so that the counts are true.
+	results := c.Act(context.WithoutCancel(ctx), action.action, s, o)
 	progress.clear()
-	return errors.Join(append(errs, a.print("%s %d of %d\n", action.done, done, len(names)))...)
+
+	failed, done := map[string]*failedMessages{}, 0
+	for i, err := range results {
+		switch err = withActionAdvice(err); {
+		case err == nil:
+			done++
+		case err == errInterrupted:
+		case failed[err.Error()] != nil:
+			failed[err.Error()].others++
+		default:
+			f := &failedMessages{first: s.Names[i], text: err.Error(), err: err}
+			failed[f.text], errs = f, append(errs, f)
+		}
+	}
+	return errors.Join(append(errs, a.print("%s %d of %d\n", action.done, done, len(s.Names)))...)
 }
 
 func withActionAdvice(err error) error {

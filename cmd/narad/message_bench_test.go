@@ -32,12 +32,12 @@ func BenchmarkListMillion(b *testing.B) {
 	pid := node.Process().Pid()
 	for b.Loop() {
 		before, peak, began := residentMB(pid), 0.0, time.Now()
-		_, err := c.ListMessages(b.Context(), "jobs", client.MessageFilter{}, client.PageOptions{})
+		_, err := c.ListMessages(b.Context(), "jobs", client.MessageFilter{All: true}, client.PageOptions{})
 		require.NoError(b, err)
 		b.ReportMetric(time.Since(began).Seconds()*1000, "first-page-ms")
 		listAll := func() {
 			n := 0
-			for m, err := range c.OpenMessages(b.Context(), "jobs", client.MessageFilter{}) {
+			for m, err := range c.OpenMessages(b.Context(), "jobs", client.MessageFilter{All: true}) {
 				if err != nil {
 					b.Fatal(err)
 				}

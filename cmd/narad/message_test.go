@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"io"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/engine/ledger"
 	"narad/internal/testutil/testcluster"
 	"narad/internal/testutil/testsize"
 )
@@ -27,12 +27,9 @@ func TestDeletingAKeyRunsNoneOfIt(t *testing.T) {
 			require.Zero(t, status, stderr.String())
 		},
 		"client": func(topic string) {
-			var names []string
-			for m, err := range c.OpenMessages(ctx, topic, client.MessageFilter{}) {
-				require.NoError(t, err)
-				names = append(names, m.Name)
-			}
-			require.NoError(t, errors.Join(c.DeleteMessages(ctx, topic, names, client.ActionOptions{})...))
+			done, err := c.ActOnFilter(ctx, client.ActionDelete, topic, client.MessageFilter{All: true}, client.ActionOptions{})
+			require.NoError(t, err)
+			require.Equal(t, 4000, done)
 		},
 	} {
 		_, err := c.CreateTopic(ctx, client.TopicSpec{Name: topic, Retry: client.Retry{Ordered: true}})
@@ -51,6 +48,42 @@ func TestDeletingAKeyRunsNoneOfIt(t *testing.T) {
 		logged := func() bool { return strings.Contains(node.Process().Log(), `"delete","topic":"`+topic+`","user"`) }
 		require.Eventually(t, logged, testcluster.Timeout, 10*time.Millisecond)
 	}
+}
+
+// The start of a key stays while its end is missing from the list or out of reach. (MSG-05)
+func TestDeletingADeepKeyNeedsAPause(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
+	ctx := t.Context()
+	_, c := realNode(t, t.TempDir())
+	_, err := c.CreateTopic(ctx, client.TopicSpec{Name: "t", Retry: client.Retry{Ordered: true}})
+	require.NoError(t, err)
+	for range ledger.MaxOrdered/1000 + 4 {
+		batch := slices.Repeat([]client.Outgoing{{Key: []byte("k"), Payload: []byte("x")}}, 1000)
+		require.NoError(t, c.ProduceBatch(ctx, "t", batch))
+	}
+	all, o := client.MessageFilter{All: true}, client.ActionOptions{}
+	s, err := c.Select(ctx, "t", all)
+	require.NoError(t, err)
+	head, err := c.OpenMessage(ctx, "t", s.Names[0])
+	require.NoError(t, err)
+
+	partial := client.Selection{Topic: "t", Names: s.Names[:1]}
+	partial.Unavailable = []client.UnavailablePartition{{Partition: head.Message.Partition}}
+	require.ErrorIs(t, c.Act(ctx, client.ActionDelete, partial, o)[0], client.ErrExists)
+
+	results := c.Act(ctx, client.ActionDelete, s, o)
+	require.ErrorIs(t, results[0], client.ErrExists)
+	for i := 1; i < len(results); i++ {
+		require.False(t, results[i-1] == nil && results[i] != nil, "a gap before message %d", i)
+	}
+
+	_, err = c.PauseTopic(ctx, "t")
+	require.NoError(t, err)
+	_, err = c.ActOnFilter(ctx, client.ActionDelete, "t", all, o)
+	require.NoError(t, err)
+	s, err = c.Select(ctx, "t", all)
+	require.NoError(t, err)
+	require.Empty(t, s.Names)
 }
 
 // realNode starts a server process in dir.

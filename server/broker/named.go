@@ -12,9 +12,17 @@ import (
 // pageMemory covers a page of open messages with its encoding.
 const pageMemory = 4 * private.PageBytes
 
+// wholePageMemory does so for whole payloads. The last may double the page, and JSON takes up to
+// six bytes for one.
+const wholePageMemory = 16 * private.PageBytes
+
 // ListMessages returns a page of a topic's open messages. It needs the consume grant.
 func (c *Call) ListMessages(r cluster.ListRequest) (cluster.MessagePage, error) {
-	if err := c.admitList(r.Topic); err != nil {
+	memory := int64(pageMemory)
+	if r.Whole {
+		memory = wholePageMemory
+	}
+	if err := c.admitList(r.Topic, memory); err != nil {
 		return cluster.MessagePage{}, err
 	}
 	return c.b.queue.ListMessages(r)
@@ -22,21 +30,21 @@ func (c *Call) ListMessages(r cluster.ListRequest) (cluster.MessagePage, error) 
 
 // ShowMessage returns one open message in full. It needs the consume grant.
 func (c *Call) ShowMessage(topic string, name private.MessageName) (*private.OpenMessage, error) {
-	if err := c.admitList(topic); err != nil {
+	if err := c.admitList(topic, pageMemory); err != nil {
 		return nil, err
 	}
 	return c.b.queue.ShowMessage(topic, name)
 }
 
-func (c *Call) admitList(topic string) error {
+func (c *Call) admitList(topic string, memory int64) error {
 	if err := c.Authorize(auth.Consume, topic); err != nil {
 		return err
 	}
-	return c.admitNamed()
+	return c.admitNamed(memory)
 }
 
 // admitNamed counts a call on open messages as the largest consume, and waits for its memory.
-func (c *Call) admitNamed() error {
+func (c *Call) admitNamed(memory int64) error {
 	if c.b.Stopping() {
 		return errStopping
 	}
@@ -44,7 +52,7 @@ func (c *Call) admitNamed() error {
 	if err := c.enter(c.b.limits.Consumes, engine.MaxConsumeBatch); err != nil {
 		return err
 	}
-	return c.ReserveMemory(pageMemory)
+	return c.ReserveMemory(memory)
 }
 
 // AuthorizeVerb checks that the user may apply v to a topic's messages. A redrive needs the consume
@@ -75,7 +83,7 @@ func (c *Call) ActOnMessages(topic string, a private.NamedAction, to string) (re
 		if err = c.admitRedrive(&r); err == nil {
 			results, err = c.b.queue.RedriveMessages(r, a)
 		}
-	} else if err = c.admitNamed(); err == nil {
+	} else if err = c.admitNamed(pageMemory); err == nil {
 		results, err = c.b.queue.ActOnMessages(topic, a)
 	}
 	c.logAction(topic, a, to, results)

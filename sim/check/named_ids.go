@@ -58,7 +58,7 @@ func (c *Named) Resending(o *Original, payload []byte) { o.resent = string(paylo
 
 // noteDeletion takes the result of a deletion of o. gone is set if the client was told that o is.
 func (c *Named) noteDeletion(o *Original, call *ending, succeeded, gone bool) {
-	// The repeat of an unconfirmed deletion confirms it, if nothing else can have ended the message.
+	// The repeat of an unconfirmed deletion confirms it, if nothing else can have ended o.
 	endedOtherwise := slices.ContainsFunc(o.stored.ending, func(e *ending) bool {
 		return isPossible(e) && !slices.Contains(o.deletions, e)
 	})

@@ -39,6 +39,9 @@ func newAppPlan(seed uint64, routine bool) plan {
 			p.Features = append(p.Features, f)
 		}
 	}
+	if rand.New(rand.NewPCG(seed, 94)).IntN(2) == 0 {
+		p.Features = append(p.Features, "actions") // see filterActions
+	}
 	p.Faults = []string{routineSteps[rng.IntN(len(routineSteps))]}
 	if routine {
 		p.Features, p.Faults = append(p.Features, "routine"), append(p.Faults, "rolling-restart")

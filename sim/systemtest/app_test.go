@@ -163,6 +163,7 @@ func (r *run) runApplication() {
 		})
 	}
 	a.createQueues()
+	actOnFilter := a.newFilterActions()
 	if !r.awaitThreeCopies() {
 		return
 	}
@@ -174,6 +175,7 @@ func (r *run) runApplication() {
 	a.producer, a.sheltered, a.exposed = a.newPod(), a.startWorkers(false), a.startWorkers(true)
 	a.pollQuietQueues(ctx)
 	var callers sync.WaitGroup
+	callers.Go(actOnFilter)
 	callers.Go(a.useFIFOQueue)
 	callers.Go(a.watchAdvice)
 	for _, w := range workloads {

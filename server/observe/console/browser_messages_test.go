@@ -101,7 +101,7 @@ func (e jobError) Unwrap() error { return e.kind }
 
 // countOpen returns the number of a topic's open messages, or -1 while a partition is missing.
 func (c consoleTest) countOpen(topic string) (n int) {
-	for _, err := range c.api.OpenMessages(c.t.Context(), topic, client.MessageFilter{}) {
+	for _, err := range c.api.OpenMessages(c.t.Context(), topic, client.MessageFilter{All: true}) {
 		if errors.Is(err, client.ErrUnavailable) {
 			return -1
 		}

@@ -3,7 +3,7 @@ import { at, make, number, plural, render, request, span, tag, toast } from "./u
 import { dialog, messageFields, note, path, visible } from "./messages.js";
 
 const pageSize = 20;
-const maxPage = 1000; // of a list or an action
+const maxPage = 1000;
 const maxGrouped = 10000; // dead letters that are read to group them
 const maxGroups = 8;
 const unknownErrors = "Some failed messages have no known error, and are left out. The Retrying tab has them.";
@@ -53,6 +53,7 @@ function button(label, onclick, attributes = {}) {
 class Search {
   found = [];
   missing = []; // sentences about what it lacks
+  stopped = []; // the partitions that could not be asked
   token = "";
   ended = false;
 
@@ -66,7 +67,9 @@ class Search {
       const limit = this.group === undefined ? Math.min(count - this.found.length, maxPage) : maxPage;
       const page = JSON.parse(await request(this.route, { ...this.query, limit, page_token: this.token }));
       this.found.push(...page.messages.filter((m) => this.group === undefined || errorOf(m) === this.group));
-      this.missing.push(...page.unavailable_partitions.map((p) => `Partition ${p.partition} could not be asked: ${p.error}.`));
+      this.missing.push(...new Set(page.unavailable_partitions.map((p) =>
+        `${p.arriving ? "The list is incomplete" : `Partition ${p.partition} could not be asked`}: ${p.error}.`)));
+      this.stopped.push(...page.unavailable_partitions.filter((p) => !p.arriving).map((p) => p.partition));
       if (page.unknown_errors && !this.missing.includes(unknownErrors)) this.missing.push(unknownErrors);
       this.token = page.next_page_token;
       this.ended = !this.token;
@@ -176,33 +179,37 @@ async function actOnAll(id) {
   const counted = await withProgress(search, Infinity);
   if (replaced.aborted) return;
   at("open-foot").replaceChildren(...foot);
-  if (counted) await act(id, search.found, search.missing);
+  if (counted) await act(id, search.found, search);
   else toast(search.missing.join(" "));
 }
 
-async function act(id, messages, missing = []) {
+async function act(id, messages, { missing = [], stopped = [] } = {}) {
   const a = actions[id], route = path(topic, "/messages/" + id), force = make("input", { type: "checkbox" });
-  // The first of each key goes last, or the others would run between two requests.
-  if (topic.ordered && id !== "redrive") {
-    messages = [...messages.filter((m) => m.state === "blocked"), ...messages.filter((m) => m.state !== "blocked").reverse()];
-  }
   let left = messages.map((m) => m.name), done = 0;
   const result = await dialog({
     title: `${a.verb ?? a.label} ${messages.length === 1 ? "message " + left[0] : plural(left.length, "message")}`,
     text: [a.text, ...missing].join(" "), verb: a.label, danger: a.danger,
     fields: topic.may.purge ? [["Even if it is leased. Its worker is not stopped.", force]] : [],
     async act(cancelled, progress) {
-      const failed = new Map();
+      const failed = new Map(), finished = new Set();
       try {
-        while (left.length && !cancelled.aborted) {
-          const names = left.slice(0, maxPage), body = JSON.stringify({ names, force: force.checked });
-          const { results } = JSON.parse(await request(route, {}, { method: "POST", body }));
-          left = [...names.filter((_, i) => results[i].code === "not_reached"), ...left.slice(maxPage)];
-          results.forEach((r, i) => (r.error ? r.code === "not_reached" || failed.set(names[i], r.error) : done++));
+        // The server chooses each batch, so that no key runs with gaps. The first has no names.
+        let batch = { total: left.length, from: 0, to: 0, stopped_partitions: stopped };
+        while (batch && !cancelled.aborted) {
+          const names = left.slice(batch.from, batch.to).filter((name) => !finished.has(name));
+          const body = JSON.stringify({ names, batch, force: force.checked });
+          const { results, next_batch } = JSON.parse(await request(route, {}, { method: "POST", body }));
+          results.forEach((r, i) => {
+            failed.delete(names[i]);
+            if (!r.error) done++;
+            else if (r.code !== "not_reached") failed.set(names[i], r.error);
+            if (!r.error || r.code === "message_gone") finished.add(names[i]);
+          });
+          if (!results.some((r) => r.code === "not_reached")) batch = next_batch;
           progress(`${number(done)} done…`);
         }
       } finally {
-        left = [...failed.keys(), ...left]; // for another try
+        left = left.filter((name) => !finished.has(name)); // for another try
         list();
       }
       const summary = `${a.done} ${plural(done, "message")}.`;
