@@ -173,6 +173,7 @@ func (r *run) runApplication() {
 	r.loading.Store(true)
 	ctx, stopPolls := context.WithCancel(context.Background())
 	a.producer, a.sheltered, a.exposed = a.newPod(), a.startWorkers(false), a.startWorkers(true)
+	finishAlarms := a.watchAlarms()
 	a.pollQuietQueues(ctx)
 	var callers sync.WaitGroup
 	callers.Go(actOnFilter)
@@ -197,6 +198,7 @@ func (r *run) runApplication() {
 	a.stopPod(a.exposed)
 	stopPolls()
 	a.tasks.Wait()
+	finishAlarms()
 	a.judge()
 	r.save("jobs.txt", a.writeJobs)
 }

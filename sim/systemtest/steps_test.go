@@ -584,6 +584,9 @@ func (r *run) decommission(s step) {
 		}
 		return cmp.Or(err, fmt.Errorf("%+v", view))
 	}) {
+		if r.plan.has("routine") && s.Variant%2 == 1 { // the operator is in no hurry
+			time.Sleep(lingerTime)
+		}
 		r.retire(m)
 	}
 }
