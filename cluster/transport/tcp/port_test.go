@@ -233,3 +233,31 @@ func TestResolverOutlastsDialTimeout(t *testing.T) {
 		require.Equal(t, "[192.0.2.1] no such host", resolve())
 	})
 }
+
+func TestResolverOvertakesLostQuery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, lookups := newResolver(Config{}), make(chan chan string, 10)
+		r.lookup = func(context.Context, string) ([]string, error) {
+			answer := make(chan string)
+			lookups <- answer
+			return []string{<-answer}, nil
+		}
+		resolve := func() []string {
+			ctx, cancel := context.WithTimeout(t.Context(), lookupRetry/2)
+			defer cancel()
+			ips, _ := r.resolve(ctx, "peer")
+			return ips
+		}
+		for range 4 {
+			require.Empty(t, resolve())
+		}
+		require.Len(t, lookups, 2)
+		lost, repeated := <-lookups, <-lookups
+		repeated <- "192.0.2.2"
+		synctest.Wait()
+		lost <- "192.0.2.1"
+		synctest.Wait()
+		require.Equal(t, []string{"192.0.2.2"}, resolve(), "the older answer is ignored")
+		close(<-lookups)
+	})
+}

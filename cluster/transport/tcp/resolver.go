@@ -14,6 +14,9 @@ const (
 	lookupTimeout = time.Minute
 	// refreshWait is how long dials wait for a lookup before they use the previous result.
 	refreshWait = 250 * time.Millisecond
+	// lookupRetry is when a dial starts another lookup beside a slow one, whose query may have been
+	// lost. The slow one goes on, because all lookups may take as long.
+	lookupRetry = time.Second
 )
 
 // resolver looks up peer names in the background, so that a lookup slower than the dial timeout
@@ -30,10 +33,14 @@ type resolver struct {
 
 // hostEntry is what the resolver knows about one name.
 type hostEntry struct {
-	ips     []string      // from the last successful lookup
-	err     error         // of the last lookup
-	pending chan struct{} // closed when the running lookup ends; nil if there is none
-	began   time.Time     // of that lookup
+	ips []string // from the newest successful lookup
+	err error    // of the newest finished lookup
+	// Lookups are numbered from 1, because they may end in any order.
+	started, ipsFrom, errFrom int
+
+	pending chan struct{} // closed when a lookup brings a result; nil if none has begun since
+	began   time.Time     // when pending was made
+	retryAt time.Time     // when another lookup may begin, unless pending is nil
 }
 
 func newResolver(c Config) *resolver {
@@ -83,7 +90,12 @@ func (r *resolver) resolve(ctx context.Context, host string) ([]string, error) {
 	r.hosts[host] = e
 	if e.pending == nil {
 		e.pending, e.began = make(chan struct{}), time.Now()
-		go r.refresh(host, e)
+		e.retryAt = e.began
+	}
+	if !time.Now().Before(e.retryAt) {
+		e.started++
+		e.retryAt = time.Now().Add(lookupRetry)
+		go r.refresh(host, e, e.started)
 	}
 	var fallBack <-chan time.Time // nil, and so never ready, if there is no previous result
 	if e.ips != nil || e.err != nil {
@@ -104,17 +116,23 @@ func (r *resolver) resolve(ctx context.Context, host string) ([]string, error) {
 
 // refresh runs one lookup. A failure keeps the previous addresses, and is logged only if the
 // previous lookup did not fail too.
-func (r *resolver) refresh(host string, e *hostEntry) {
+func (r *resolver) refresh(host string, e *hostEntry, number int) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	ips, err := r.lookup(ctx, host)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err == nil {
-		e.ips = ips
-	} else if e.err == nil {
+	if err == nil && number > e.ipsFrom {
+		e.ips, e.ipsFrom = ips, number
+	}
+	if number < e.errFrom {
+		return // a newer lookup has overtaken it
+	}
+	if err != nil && e.err == nil {
 		r.logger.Warn("peer lookup failed", "host", host, "error", err)
 	}
-	close(e.pending)
-	e.err, e.pending = err, nil
+	if e.pending != nil {
+		close(e.pending)
+	}
+	e.err, e.errFrom, e.pending = err, number, nil
 }
