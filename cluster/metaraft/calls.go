@@ -68,10 +68,12 @@ func (r reply) err() error {
 	case outcomeRetry:
 		return errRetry
 	case outcomeRefused:
-		return fmt.Errorf("rejected by the leader: %s", r.Why)
+		return fmt.Errorf("%w: %s", errRejected, r.Why)
 	}
 	return errUnknownOutcome
 }
+
+var errRejected = errors.New("rejected by the leader")
 
 // leaderConn is a stream to the leader that a follower has checked out of a pool.
 type leaderConn struct {

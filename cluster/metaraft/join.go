@@ -108,7 +108,7 @@ func (j *joiner) search(session *leaderSession) error {
 		return err
 	}
 	if err != nil {
-		failures = slices.Insert(failures, 0, err.Error())
+		return fmt.Errorf("%w; %s", err, strings.Join(failures, "; "))
 	}
 	return errors.New(strings.Join(failures, "; "))
 }

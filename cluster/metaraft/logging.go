@@ -2,6 +2,7 @@ package metaraft
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -167,7 +168,7 @@ func (sl *stateLogger) logLeader() {
 	}
 	_, id := sl.instance.raft.LeaderWithID()
 	switch {
-	case id == "" && !sl.warned:
+	case id == "" && !sl.warned && !sl.instance.isExcluded():
 		sl.warned = true
 		sl.instance.config.Logger.Warn("metastore: no leader: " +
 			"topics and users cannot be changed until a majority is connected; " + adviceNoMajority)
@@ -177,4 +178,15 @@ func (sl *stateLogger) logLeader() {
 		sl.instance.config.Logger.Info("metastore: leader elected",
 			"member", nodeOf(id), "addr", sl.instance.locate(id))
 	}
+}
+
+// isExcluded reports whether this server has been removed, or a leader refuses it. It then hears
+// from no leader although the cluster is healthy, and the joiner logs the real reason.
+func (in *instance) isExcluded() bool {
+	if obstacle := in.obstacle.Load(); obstacle != nil && errors.Is(*obstacle, errRejected) {
+		return true
+	}
+	node, volume := splitID(in.id)
+	m, _ := in.store.State().Member(node)
+	return m.Removed && m.Volume == volume
 }
