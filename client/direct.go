@@ -30,8 +30,8 @@ func newFastTransport(
 ) *fastTransport {
 	t := &fastTransport{pools: map[poolKey]*pool{}, headers: h}
 	for _, n := range nodes {
-		t.pools[poolKey{n, true}] = newPool(&n.url, connections, roots)
-		t.pools[poolKey{n, false}] = newPool(&n.url, connections, roots)
+		t.pools[poolKey{n, true}] = newPool(n, connections, roots)
+		t.pools[poolKey{n, false}] = newPool(n, connections, roots)
 	}
 	return t
 }

@@ -121,6 +121,8 @@ func (t *stdTransport) send(ctx context.Context, n *node, op *call) (*http.Respo
 				r.Header.Set("Connection", "close") // the header has not been written yet
 			}
 		},
+		TLSHandshakeStart: n.handshakes.begin,
+		TLSHandshakeDone:  func(_ tls.ConnectionState, err error) { n.handshakes.end(err) },
 		// The hook runs again if a transport repeats the request.
 		GotFirstResponseByte: sync.OnceFunc(waitIfSecond),
 	}

@@ -27,6 +27,8 @@ type node struct {
 	avoidUntil atomic.Int64 // breaker is open until this Unix time in ns; 0 if closed
 	down       atomic.Bool  // the latest attempt or probe got no response
 
+	handshakes handshakes
+
 	// suspected is set when a request is overdue, and cleared when a probe ends in time.
 	suspected atomic.Bool
 	silent    atomic.Bool // the latest probe has timed out
@@ -156,6 +158,9 @@ func (n *node) record(err error) {
 		return
 	}
 	n.down.Store(errors.Is(err, ErrNoResponse))
+	if e, ok := err.(*Error); ok && e.Unsent && n.url.Scheme == "https" {
+		n.handshakes.noteFailure()
+	}
 	if !isNodeFailure(err) {
 		n.failures.Store(0)
 		n.avoidUntil.Store(0)

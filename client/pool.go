@@ -9,7 +9,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/url"
 	"os"
 	"slices"
 	"sync"
@@ -38,17 +37,18 @@ func (c *conn) close() { _ = c.tcp.Close() }
 
 // pool holds the idle connections to one node. It is safe for concurrent use.
 type pool struct {
-	address string
-	tls     *tls.Config // nil for plain HTTP
-	maxIdle int
+	address    string
+	tls        *tls.Config // nil for plain HTTP
+	maxIdle    int
+	handshakes *handshakes // the node's
 
 	mu     sync.Mutex
 	idle   []*conn     // in the order of idleSince
 	expiry *time.Timer // runs expire; nil only if idle is empty
 }
 
-func newPool(u *url.URL, maxIdle int, roots *x509.CertPool) *pool {
-	p := &pool{maxIdle: maxIdle}
+func newPool(n *node, maxIdle int, roots *x509.CertPool) *pool {
+	p, u := &pool{maxIdle: maxIdle, handshakes: &n.handshakes}, &n.url
 	port := "80"
 	if u.Scheme == "https" {
 		port = "443"
@@ -61,7 +61,7 @@ func newPool(u *url.URL, maxIdle int, roots *x509.CertPool) *pool {
 // get returns an idle connection, or a new one. It skips those that the server has closed, because
 // a request that fails on one looks as if it may have taken effect.
 func (p *pool) get(ctx context.Context) (*conn, error) {
-	for c := p.takeNewest(); c != nil; c = p.takeNewest() {
+	for c := p.takeOrWait(ctx); c != nil; c = p.takeOrWait(ctx) {
 		unused := c.handshake != nil
 		switch err := p.awaitHandshake(ctx, c); {
 		case err == nil && (isQuiet(c.socket) || unused && c.hasOnlyTickets()):
@@ -91,6 +91,15 @@ func (c *conn) hasOnlyTickets() bool {
 	return timedOut && c.tcp.SetReadDeadline(time.Time{}) == nil && isQuiet(c.socket)
 }
 
+// takeOrWait returns an idle connection, or nil once the caller may dial or ctx has ended.
+func (p *pool) takeOrWait(ctx context.Context) *conn {
+	c := p.takeNewest()
+	for c == nil && p.handshakes.areSlow() && sleep(ctx, handshakePoll) {
+		c = p.takeNewest()
+	}
+	return c
+}
+
 // takeNewest prefers a connection that is not still waiting for its handshake.
 func (p *pool) takeNewest() *conn {
 	p.mu.Lock()
@@ -116,20 +125,23 @@ func (p *pool) dial(ctx context.Context) (*conn, error) {
 		return nil, err
 	}
 	if p.tls != nil {
-		c.startHandshake(p.tls)
+		p.startHandshake(c)
 	}
 	c.limited.R = c.stream
 	c.reader = bufio.NewReaderSize(&c.limited, readBufferBytes)
 	return c, nil
 }
 
-func (c *conn) startHandshake(config *tls.Config) {
-	secure, result := tls.Client(c.tcp, config), make(chan error, 1)
+func (p *pool) startHandshake(c *conn) {
+	secure, result := tls.Client(c.tcp, p.tls), make(chan error, 1)
 	c.stream, c.handshake = secure, result
+	p.handshakes.begin()
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 		defer cancel()
-		result <- secure.HandshakeContext(ctx)
+		err := secure.HandshakeContext(ctx)
+		p.handshakes.end(err)
+		result <- err
 	}()
 }
 

@@ -27,7 +27,7 @@ func TestRetryTakesOverAnAbandonedHandshake(t *testing.T) {
 	t.Cleanup(server.Close)
 	roots := x509.NewCertPool()
 	roots.AddCert(server.Certificate())
-	p := newPool(&url.URL{Scheme: "https", Host: server.Listener.Addr().String()}, 1, roots)
+	p := newPool(&node{url: url.URL{Scheme: "https", Host: server.Listener.Addr().String()}}, 1, roots)
 
 	_, err := p.get(ctx)
 	require.ErrorIs(t, err, context.Canceled)

@@ -111,7 +111,10 @@ func (c *Client) startProbe(n *node) *probe {
 func (c *Client) runProbe(n *node, p *probe) {
 	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
-	_, err := c.once(ctx, n, call{method: http.MethodGet, path: "/healthz", want: http.StatusOK})
+	var err error
+	if !n.handshakes.awaitSlow(ctx) { // its success is as good a sign of life
+		_, err = c.once(ctx, n, call{method: http.MethodGet, path: "/healthz", want: http.StatusOK})
+	}
 	p.silent = isAbandoned(err) || errors.Is(err, context.DeadlineExceeded)
 
 	n.mu.Lock()

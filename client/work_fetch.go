@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"errors"
+	"sync/atomic"
 	"time"
 )
 
@@ -60,6 +61,7 @@ type fetch struct {
 	claim int // room that dispatch keeps for it: size, or 0 once it is overdue
 	began time.Time
 	wait  time.Duration
+	ended atomic.Bool
 
 	// The fetch's goroutine owns these until it sends the fetch to work.fetched.
 	terms  leaseTerms
@@ -111,8 +113,9 @@ func (w *work) startFetches() {
 func (w *work) runFetch(f *fetch) {
 	// A fetch that is stuck at one node must not keep Work from asking the others. Even a single
 	// address may have several nodes behind it.
-	timer := time.AfterFunc(w.opts.Wait+overdueAfter, func() { send(w.leasing, w.overdue, f) })
+	timer := time.AfterFunc(w.opts.Wait+overdueAfter, func() { w.reportOverdue(f) })
 	defer timer.Stop()
+	defer f.ended.Store(true)
 
 	f.err = w.consume(f)
 	if !send(w.leasing, w.fetched, f) && f.batch != nil {
@@ -120,6 +123,18 @@ func (w *work) runFetch(f *fetch) {
 			f.batch.jobs[i].release()
 		}
 	}
+}
+
+// reportOverdue lets another fetch start beside f. The time that f has spent on connecting does not
+// count, because the other would need a handshake too.
+func (w *work) reportOverdue(f *fetch) {
+	// After a failure to connect, the retry and its long poll may start a second later.
+	for w.client.isConnecting(time.Second + w.opts.Wait + overdueAfter) {
+		if !sleep(w.leasing.ctx, overdueAfter) || f.ended.Load() {
+			return
+		}
+	}
+	send(w.leasing, w.overdue, f)
 }
 
 // send sends v, and returns false if p ends first.
