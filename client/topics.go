@@ -123,9 +123,10 @@ type Topic struct {
 	Consumers      int              `json:"waiting_consumers,omitempty"`
 	PartitionStats []PartitionStats `json:"partition_stats,omitempty"`
 	Partial        bool             `json:"partial,omitempty"` // some partitions are unavailable
-	// Delayed and Dying are the sums of the fields of [Backlog] over PartitionStats.
-	Delayed int64 `json:"delayed_messages,omitempty"`
-	Dying   int64 `json:"dying_messages,omitempty"`
+	// Delayed, Retrying and Dying are the sums of the fields of [Backlog] over PartitionStats.
+	Delayed  int64 `json:"delayed_messages,omitempty"`
+	Retrying int64 `json:"retrying_messages,omitempty"`
+	Dying    int64 `json:"dying_messages,omitempty"`
 }
 
 // PartitionStats describes one partition.
@@ -197,6 +198,8 @@ type Backlog struct {
 	// dead-letter topic. Only tracked topics have them, and Waiting includes neither.
 	Delayed int64 `json:"delayed_messages,omitempty"`
 	Dying   int64 `json:"dying_messages,omitempty"`
+	// Retrying counts those of the Delayed messages that have failed before.
+	Retrying int64 `json:"retrying_messages,omitempty"`
 	// AtLimit is "lookahead" or "dying_messages" while that limit keeps later messages waiting.
 	AtLimit string `json:"at_limit,omitempty"`
 }

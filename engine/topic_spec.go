@@ -366,6 +366,7 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 	after.DeliveryPaused = valueOr(patch.DeliveryPaused, t.DeliveryPaused)
 	after.ModifiedAt = t.ModifiedAt
 	after.RedriveTasks = t.RedriveTasks
+	after.Unconsumed = t.Unconsumed
 	if patch.modifies(t, after) {
 		after.ModifiedAt = max(patch.nowSeconds, t.ModifiedAt, t.CreatedAt) // clocks may differ
 	}

@@ -84,8 +84,9 @@ type backlogBody struct {
 
 // retriesBody counts the messages of a tracked topic that are neither waiting nor leased.
 type retriesBody struct {
-	Delayed int64 `json:"delayed_messages"` // waiting for a delay or a backoff to end
-	Dying   int64 `json:"dying_messages"`   // waiting to be forwarded to the dead-letter topic
+	Delayed  int64 `json:"delayed_messages"`  // waiting for a delay or a backoff to end
+	Retrying int64 `json:"retrying_messages"` // those of Delayed that have failed before
+	Dying    int64 `json:"dying_messages"`    // waiting to be forwarded to the dead-letter topic
 }
 
 // topicBodyOf returns the wire form of t, without the names that the user may not see.
@@ -132,9 +133,10 @@ func (s *Server) getTopic(x *exchange) error {
 		p := &view.Partitions[i]
 		stat := s.partitionBodyOf(p)
 		if view.Topic.Tracked && stat.backlogBody != nil {
-			stat.retriesBody = &retriesBody{Delayed: p.Delayed, Dying: p.Dying}
+			stat.retriesBody = &retriesBody{Delayed: p.Delayed, Retrying: p.Retrying, Dying: p.Dying}
 			stat.AtLimit = p.AtLimit
 			body.Delayed += p.Delayed
+			body.Retrying += p.Retrying
 			body.Dying += p.Dying
 		}
 		stat.Blockers = p.Blockers

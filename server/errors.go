@@ -50,6 +50,7 @@ var statuses = map[broker.Code]int{
 	broker.CodeTooLarge:           http.StatusRequestEntityTooLarge,
 	codeMediaType:                 http.StatusUnsupportedMediaType,
 	broker.CodeWrongNode:          http.StatusMisdirectedRequest,
+	broker.CodeWrongScheme:        http.StatusMisdirectedRequest,
 	broker.CodeTooManyRequests:    http.StatusTooManyRequests,
 	broker.CodeProduceFailed:      http.StatusInternalServerError,
 	broker.CodePartitionRefused:   http.StatusInternalServerError,

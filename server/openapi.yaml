@@ -1081,6 +1081,7 @@ components:
         - {value: message_leased, description: "The named message is leased, and `force` is not set."}
         - {value: precondition_failed, description: "Remotes cannot be used in the cluster's current state, or a produce has the wrong `ordered_partitions`."}
         - {value: wrong_node, description: The partition has moved to another node.}
+        - {value: wrong_scheme, description: "The request used plain HTTP, but this node serves HTTPS."}
         - {value: too_many_requests, description: "The user has too many requests in flight, failed logins or remote checks."}
         - {value: overloaded, description: A limit of the node was reached.}
         - {value: unavailable, description: "The node cannot serve the request now, for example because it is catching up or leaving."}
@@ -1211,6 +1212,7 @@ components:
             partial: {type: boolean, description: Some partitions are unavailable.}
             waiting_consumers: {type: integer, description: "Consumes that are waiting for a message."}
             delayed_messages: {type: integer, format: int64}
+            retrying_messages: {type: integer, format: int64}
             dying_messages: {type: integer, format: int64}
     Partition:
       type: object
@@ -1234,6 +1236,7 @@ components:
         first_unconsumed_offset: {type: integer, format: int64, description: "The lowest offset that is not acked."}
         oldest_unconsumed_age_ms: {type: integer, format: int64, description: "The age of the message at that offset; absent without one."}
         delayed_messages: {type: integer, format: int64, description: "Waiting for a delay or a backoff to end. Tracked topics only."}
+        retrying_messages: {type: integer, format: int64, description: "Those of `delayed_messages` that have failed before. Tracked topics only."}
         dying_messages: {type: integer, format: int64, description: "On their way to the dead-letter topic. Tracked topics only."}
         at_limit: {type: string, enum: [lookahead, dying_messages], description: "The limit that keeps later messages waiting: 131,072 of an ordered topic, or 65,536 dying ones."}
         parked_messages: {type: integer, format: int64, description: Spilled because the partition rejects commits.}

@@ -15,8 +15,9 @@ import (
 type backlog struct {
 	Waiting  int64 `json:"waiting_messages"`
 	Leased   int64 `json:"leased_messages"`
-	OldestMs int64 `json:"oldest_unconsumed_age_ms"` // 0: all messages are settled
-	Delayed  int64 `json:"delayed_messages,omitempty"`
+	OldestMs int64 `json:"oldest_unconsumed_age_ms"`   // 0: all messages are settled
+	Delayed  int64 `json:"delayed_messages,omitempty"` // unlike in the API, without Retrying
+	Retrying int64 `json:"retrying_messages,omitempty"`
 	Dying    int64 `json:"dying_messages,omitempty"`
 }
 
@@ -24,6 +25,7 @@ func (b *backlog) add(more backlog) {
 	b.Waiting += more.Waiting
 	b.Leased += more.Leased
 	b.Delayed += more.Delayed
+	b.Retrying += more.Retrying
 	b.Dying += more.Dying
 	b.OldestMs = max(b.OldestMs, more.OldestMs)
 }
@@ -41,7 +43,10 @@ func backlogIn(p client.PartitionStats) backlog {
 	if p.Backlog == nil {
 		return backlog{}
 	}
-	return backlog{p.Waiting, int64(p.Leased), p.OldestAgeMs, p.Delayed, p.Dying}
+	return backlog{
+		Waiting: p.Waiting, Leased: int64(p.Leased), OldestMs: p.OldestAgeMs,
+		Delayed: p.Delayed - p.Retrying, Retrying: p.Retrying, Dying: p.Dying,
+	}
 }
 
 // backlogOf adds up the known backlogs of a topic's partitions.
@@ -55,25 +60,25 @@ func backlogOf(t client.Topic) (sum backlog) {
 // backlogTable is a table that has the columns of a backlog after its first one.
 type backlogTable struct {
 	table
-	retries bool // include DELAYED and DYING
+	retries bool // include RETRYING, DELAYED and DYING
 }
 
 func (a *app) backlogTable(retries bool, first string, rest ...string) backlogTable {
 	head := []string{first, "WAITING", "LEASED", "OLDEST"}
 	if retries {
-		head = slices.Insert(head, 3, "DELAYED", "DYING")
+		head = slices.Insert(head, 3, "RETRYING", "DELAYED", "DYING")
 	}
 	return backlogTable{a.table(append(head, rest...)...), retries}
 }
 
 // row adds a row. b is nil if the backlog is unknown.
 func (t backlogTable) row(first any, b *backlog, rest ...any) {
-	cells := []any{first, "-", "-", "-", "-", "-"}
+	cells := []any{first, "-", "-", "-", "-", "-", "-"}
 	if b != nil {
-		cells = []any{first, b.Waiting, b.Leased, b.Delayed, b.Dying, b.oldestText()}
+		cells = []any{first, b.Waiting, b.Leased, b.Retrying, b.Delayed, b.Dying, b.oldestText()}
 	}
 	if !t.retries {
-		cells = slices.Delete(cells, 3, 5) // DELAYED and DYING
+		cells = slices.Delete(cells, 3, 6) // RETRYING, DELAYED and DYING
 	}
 	t.table.row(append(cells, rest...)...)
 }

@@ -59,8 +59,20 @@ func TestTrackedBacklog(t *testing.T) {
 	require.Equal(t, client.Backlog{Delayed: 1}, *topic.PartitionStats[0].Backlog)
 	info := narad("", s, "topic", "info", "jobs").stdout
 	require.Regexp(t, `\ndelayed +1 message\ndying +0 messages\noldest +-\n`, info)
-	require.Regexp(t, `DELAYED +DYING +OLDEST.*\n0 +0 +0 +1 +0 +- `, info)
-	require.Regexp(t, `DELAYED +DYING +OLDEST.*\njobs +0 +0 +1 +0 +- `, narad("", s, "server", "report").stdout)
+	require.Regexp(t, `DELAYED +DYING +OLDEST.*\n0 +0 +0 +0 +1 +0 +- `, info)
+	require.Regexp(t, `DELAYED +DYING +OLDEST.*\njobs +0 +0 +0 +1 +0 +- `, narad("", s, "server", "report").stdout)
+}
+
+func TestReportCountsRetriesApart(t *testing.T) {
+	s := served(t)
+	require.Equal(t, 0, narad("", s, "topic", "add", "jobs", "--backoff=1h").status)
+	require.Equal(t, 0, narad("", s, "pub", "jobs", "x").status)
+	c, err := client.New(s[len("--server="):], client.Options{})
+	require.NoError(t, err)
+	m, err := c.Consume(t.Context(), "jobs", client.ConsumeOptions{Wait: 10 * time.Second})
+	require.NoError(t, err)
+	require.NoError(t, c.Nack(t.Context(), "jobs", m.Handle))
+	require.Regexp(t, `RETRYING +DELAYED.*\njobs +0 +0 +1 +0 +0 `, narad("", s, "server", "report").stdout)
 }
 
 // Every node reports the counts of partitions that other nodes own.

@@ -35,8 +35,9 @@ const reportLong = `Print a line for each topic:
 
   WAITING    messages that no consumer has leased yet
   LEASED     messages that are leased to a consumer and not acked yet
-  DELAYED    messages that are waiting for a delay or a backoff to end; shown if there are any
-  DYING      messages that are waiting for their dead-letter topic; shown with DELAYED
+  RETRYING   messages that have failed, and are waiting for their backoff to end
+  DELAYED    messages that are not due yet, and have never failed
+  DYING      messages that are waiting for their dead-letter topic; these three are hidden if all are 0
   OLDEST     age of the oldest unacked message; if tracked, how long the first has been due
   CONSUMERS  consume requests currently waiting for a message
   MESSAGES   all stored messages, including acked ones
@@ -143,7 +144,7 @@ func reportOf(t client.Topic) topicReport {
 }
 
 func (a *app) printReport(lines []topicReport) error {
-	retries := slices.ContainsFunc(lines, func(l topicReport) bool { return l.Delayed+l.Dying > 0 })
+	retries := slices.ContainsFunc(lines, func(l topicReport) bool { return l.Retrying+l.Delayed+l.Dying > 0 })
 	t := a.backlogTable(retries, "TOPIC", "CONSUMERS", "PARTS", "MESSAGES", "SIZE", "OWNERS",
 		"ROLE", "NOTE")
 	var total topicReport

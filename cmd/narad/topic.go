@@ -397,6 +397,7 @@ func addBacklogRows(w table, t client.Topic) {
 	w.row("waiting", english.Plural(int(b.Waiting), "message", ""))
 	w.row("leased", english.Plural(int(b.Leased), "message", ""))
 	if t.Tracked {
+		w.row("retrying", english.Plural(int(b.Retrying), "message", ""))
 		w.row("delayed", english.Plural(int(b.Delayed), "message", ""))
 		w.row("dying", english.Plural(int(b.Dying), "message", ""))
 	}

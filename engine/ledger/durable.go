@@ -180,7 +180,14 @@ func (l *Ledger) Seize(offset int64) bool {
 		l.dying = slices.DeleteFunc(l.dying, func(o int64) bool { return o == offset })
 		return true
 	}
-	return l.ready.remove(offset) || l.delayed.remove(offset)
+	if l.ready.remove(offset) {
+		return true
+	}
+	wasDelayed := l.delayed.remove(offset)
+	if wasDelayed {
+		l.retrying -= l.open[offset].failed()
+	}
+	return wasDelayed
 }
 
 // IsDying reports whether an offset waits for the dead-letter topic.

@@ -105,6 +105,7 @@ type Ledger struct {
 	// or else leased or held. The backlog of an ordered ledger is the exception; see order.
 	open           map[int64]openEntry
 	ready, delayed queue   // due by nowMs, and due later
+	retrying       int64   // the entries in delayed that have failed before
 	dying          []int64 // in the order they died or were postponed
 	taken          int     // calls to Take since the last refill
 	traffic        int     // see Demand
@@ -233,7 +234,7 @@ func (l *Ledger) SetPolicy(p Policy) {
 
 	// Queue every entry that is not leased again, so that add applies the new limit to it.
 	waiting := slices.Concat(l.ready, l.delayed)
-	l.ready, l.delayed = nil, nil
+	l.ready, l.delayed, l.retrying = nil, nil, 0
 	if p.MaxDeliveries == 0 {
 		l.revive()
 	}
@@ -293,6 +294,7 @@ func (l *Ledger) enqueue(e Entry) {
 		l.ready.push(slot{e.DueMs, e.Offset})
 	default:
 		l.delayed.push(slot{e.DueMs, e.Offset})
+		l.retrying += e.failed()
 	}
 }
 
@@ -311,7 +313,9 @@ func (l *Ledger) clockAt(now env.Instant) (ms int64) {
 func (l *Ledger) Advance(now env.Instant) (due bool) {
 	l.nowMs = l.clockAt(now)
 	for len(l.delayed) > 0 && l.delayed[0].dueMs <= l.nowMs {
-		l.ready.push(l.delayed.pop())
+		s := l.delayed.pop()
+		l.retrying -= l.open[s.offset].failed()
+		l.ready.push(s)
 		due = true
 	}
 	if l.audit.Due(l.auditSize()) {
@@ -642,6 +646,7 @@ func (l *Ledger) DropBelow(oldest int64) {
 	maps.DeleteFunc(l.unstored, func(offset int64, _ struct{}) bool { return offset < oldest })
 	l.ready.dropBelow(oldest)
 	l.delayed.dropBelow(oldest)
+	l.retrying = l.countRetrying()
 	l.dying = slices.DeleteFunc(l.dying, func(offset int64) bool { return offset < oldest })
 	for _, k := range keys {
 		l.promote(k)
@@ -704,10 +709,11 @@ func (l *Ledger) lowestOpen(limit int64) int64 {
 type Stats struct {
 	// Waiting counts the due messages, those that are held behind another of their key, and all
 	// records that the intake has not reached.
-	Waiting int64
-	Delayed int64 // waiting for a delay or a pause to end
-	Dying   int64
-	Runs    int
+	Waiting  int64
+	Delayed  int64 // waiting for a delay or a pause to end
+	Retrying int64 // those of Delayed that have failed before
+	Dying    int64
+	Runs     int
 	// OverdueMs is how long the first waiting message has been due, or 0 if there is none.
 	OverdueMs int64
 }
@@ -716,28 +722,34 @@ type Stats struct {
 // split between Waiting and Delayed as if its due times were evenly spread.
 func (l *Ledger) Stats(hw int64) Stats {
 	s := Stats{
-		Waiting: int64(len(l.ready)+l.held()) + max(hw-l.mark, 0),
-		Delayed: int64(len(l.delayed)),
-		Dying:   int64(len(l.dying)),
-		Runs:    len(l.runs),
+		Waiting:  int64(len(l.ready)+l.held()) + max(hw-l.mark, 0),
+		Delayed:  int64(len(l.delayed)),
+		Retrying: l.retrying,
+		Dying:    int64(len(l.dying)),
+		Runs:     len(l.runs),
 	}
 	// Inherited acks at or above the mark are settled, although the intake has not reached them.
 	passed, _ := slices.BinarySearch(l.inherited, l.mark)
 	s.Waiting = max(s.Waiting-int64(len(l.inherited)-passed), 0)
 	s.OverdueMs = max(l.Overdue().Milliseconds(), l.backlogOverdueMs())
 
-	count := func(n, firstMs, lastMs int64) {
+	count := func(n, failed, firstMs, lastMs int64) {
 		share := float64(l.nowMs-firstMs+1) / float64(lastMs-firstMs+1)
 		due := int64(math.Ceil(float64(n) * min(max(share, 0), 1)))
 		s.Waiting += due
 		s.Delayed += n - due
+		s.Retrying += failed * (n - due) / max(n, 1)
 	}
 	for _, r := range l.runs {
-		count(r.Count-r.Cursor, r.NextMs, r.LastMs)
+		count(r.Count-r.Cursor, r.failed, r.NextMs, r.LastMs)
 	}
 	if l.spill != nil && len(l.spill.Entries) > 0 {
 		entries := l.spill.Entries
-		count(int64(len(entries)), entries[0].DueMs, entries[len(entries)-1].DueMs)
+		var failed int64
+		for _, e := range entries {
+			failed += e.failed()
+		}
+		count(int64(len(entries)), failed, entries[0].DueMs, entries[len(entries)-1].DueMs)
 	}
 	return s
 }

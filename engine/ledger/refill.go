@@ -185,6 +185,9 @@ func (l *Ledger) Load(r Refill, entries []Entry) {
 			break
 		}
 		run.Cursor++
+		if run.counted && e.Offset < run.High {
+			run.failed -= e.failed()
+		}
 		switch {
 		case e.Offset >= run.High:
 			// The log was cut below it (L5).
@@ -216,8 +219,10 @@ func (l *Ledger) loadable(r Run) *openRun {
 // openRun is a run that the ledger still needs.
 type openRun struct {
 	Run
-	merging bool // the pending spill is reading it
-	moved   bool // the cursor has changed since the last batch
+	merging bool  // the pending spill is reading it
+	moved   bool  // the cursor has changed since the last batch
+	counted bool  // failed is known
+	failed  int64 // how many of the remaining entries have failed before
 }
 
 // indexRuns drops the exhausted runs and recomputes what is cached about the others.

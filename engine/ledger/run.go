@@ -351,6 +351,7 @@ func (s *Spill) merge(dir vfs.Dir, put func(Entry)) error {
 			s.recalled = append(s.recalled, e)
 		} else {
 			put(e)
+			s.failed += e.failed()
 		}
 		first.entries = first.entries[1:]
 	}

@@ -17,6 +17,7 @@ type Spill struct {
 
 	recall   []int64 // the offsets that are left out, ascending
 	recalled []Entry // their entries; only the writer of the run uses them until EndSpill
+	failed   int64   // how many of the run's entries have failed before; likewise
 }
 
 // waiting returns the number of entries in memory that are queued, or in the pending spill.
@@ -54,6 +55,7 @@ func (l *Ledger) BeginSpill() *Spill {
 	due := min(len(l.ready), keep)
 	l.ready = append(l.ready[:0], slots[:due]...)
 	l.delayed = append(l.delayed[:0], slots[due:keep]...)
+	l.retrying = l.countRetrying()
 
 	l.spill = &Spill{ID: l.random.Uint64(), Entries: make([]Entry, 0, len(slots)-keep)}
 	for _, s := range slots[keep:] {
@@ -109,7 +111,7 @@ func (l *Ledger) EndSpill(written Run) {
 		r.merging = false
 	}
 	if !failed {
-		l.runs = append(l.runs, &openRun{Run: written})
+		l.runs = append(l.runs, &openRun{Run: written, failed: spill.failed, counted: true})
 		l.needCheckpoint()
 		for _, e := range spill.recalled {
 			if !l.isSettled(e.Offset) {

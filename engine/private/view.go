@@ -1,6 +1,8 @@
 package private
 
 import (
+	"time"
+
 	"narad/engine/age"
 	"narad/engine/dispatch"
 	"narad/internal/metastore"
@@ -51,6 +53,13 @@ type PartitionView struct {
 	Waiting, Delayed, Dying int64  `json:",omitzero"`
 	OverdueMs               int64  `json:",omitzero"` // how long the first waiting message has been due
 	AtLimit                 string `json:",omitzero"` // a ledger.Limit
+	// Retrying counts those of Delayed that have failed before. While Uncounted is set it lacks
+	// some that are on disk, which engine.Internals.LoadStats counts.
+	Retrying  int64 `json:",omitzero"`
+	Uncounted bool  `json:"-"`
+	// UnwrittenFor and UnsyncedFor are the ages of the ledger's oldest changes that are not in the
+	// page cache and not on disk, to within a tick. They are 0 in a replicated partition.
+	UnwrittenFor, UnsyncedFor time.Duration `json:"-"`
 	// LedgerFailing reports that the last attempt to write the ledger's journal or a run failed.
 	LedgerFailing bool `json:",omitzero"`
 	// PausedExpiring reports that the topic is paused and retention will soon remove unsettled

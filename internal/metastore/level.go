@@ -11,11 +11,13 @@ import (
 const (
 	// LevelOrdered has ordered topics. An older owner would take them for ordinary ones.
 	LevelOrdered = 17
+	// LevelUnconsumed has [Topic.Unconsumed].
+	LevelUnconsumed = 18
 
 	// OldestLevel is the lowest level that this binary can be upgraded from.
 	OldestLevel = LevelOrdered
 	// Level is this binary's feature level.
-	Level = LevelOrdered
+	Level = LevelUnconsumed
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

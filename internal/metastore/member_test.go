@@ -109,3 +109,17 @@ func TestOrderedTopicNeedsEveryMember(t *testing.T) {
 	require.NoError(t, h.try(create))
 	require.ErrorIs(t, h.try(PutMember(old)), ErrOlderMember)
 }
+
+// The unknown field would stop an older member.
+func TestUnconsumedNeedsEveryMember(t *testing.T) {
+	h := &history{&State{}, t}
+	h.put(Member{ID: "a", Volume: "1", Level: LevelUnconsumed - 1})
+	topic := Topic{Name: "t", ID: "0123456789abcdef", Partitions: 1, VisibilityMs: 1, MaxInFlight: 1, MaxAckedAhead: 1}
+	require.NoError(t, h.try(Change{Op: opCreate, Topic: &topic}))
+	marked := topic
+	marked.Unconsumed = true
+	mark := Change{Op: opUpdate, Topic: &marked}
+	require.ErrorIs(t, h.try(mark), ErrOlderMember)
+	h.put(Member{ID: "a", Volume: "1", Level: LevelUnconsumed})
+	require.NoError(t, h.try(mark))
+}

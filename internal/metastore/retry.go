@@ -142,6 +142,11 @@ func (s *State) propagateRetry(name string, before *entry) error {
 			return err
 		}
 	}
+	if e != nil && e.Unconsumed && (before == nil || !before.Unconsumed) {
+		if err := s.Knows(LevelUnconsumed); err != nil {
+			return err
+		}
+	}
 	if e != nil {
 		if err := s.checkReplication(e); err != nil {
 			return err

@@ -25,6 +25,9 @@ type Topic struct {
 	DeleteAcked bool `json:"delete_acked,omitempty"`
 	// DeliveryPaused stops new leases. It is unrelated to [Pause], which stops a fan-out link.
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
+	// Unconsumed marks a parent whose settled messages were all removed by an operator, and so are
+	// no sign of consumers. It is not a setting, and affects only alarms.
+	Unconsumed bool `json:"unconsumed,omitempty"`
 	// Replicas is [ReplicationFactor] for a replicated topic, and otherwise 0. It never changes.
 	Replicas int32 `json:"replicas,omitempty"`
 	Retry

@@ -33,6 +33,7 @@ const (
 	CodeMessageLeased      Code = "message_leased"
 	CodePreconditionFailed Code = "precondition_failed"
 	CodeWrongNode          Code = "wrong_node"
+	CodeWrongScheme        Code = "wrong_scheme"
 	CodeTooManyRequests    Code = "too_many_requests"
 )
 
@@ -80,6 +81,7 @@ var classes = map[Code]class{
 	CodeLeaseGone: rejected, CodeOffsetGone: rejected,
 	CodeMessageGone: rejected, CodeMessageLeased: rejected,
 	CodePreconditionFailed: rejected, CodeWrongNode: rejected, CodeTooManyRequests: rejected,
+	CodeWrongScheme: rejected,
 
 	CodeOverloaded: declined, CodeUnavailable: declined, CodeShuttingDown: declined,
 	CodeDiskFull: declined, CodeNoLeader: declined, CodeOwnerDown: declined,

@@ -204,6 +204,9 @@ func (c *Call) admitReceive(topic string, count int, replay bool) error {
 	if c.b.Stopping() {
 		return errStopping
 	}
+	if !replay {
+		c.b.noteConsumer(topic)
+	}
 	if replay || count > 1 || c.b.clustered { // these may read the disk or ask other nodes
 		c.client.Detach()
 	}

@@ -30,7 +30,8 @@ type alarmTopic struct {
 	client.TopicSpec
 	retrying, delayed int  // jobs that stay so throughout the run
 	flows             bool // other jobs keep arriving, and succeed
-	feeds             bool // it has a child, and no consumers
+	feeds             bool // it has a child, and no workers
+	abandoned         bool // but one has come after the deletion, and stopped
 }
 
 // fails reports whether all of the topic's jobs have failed.
@@ -84,8 +85,9 @@ func (w *alarmWatch) drawTopics() {
 	w.topics = []alarmTopic{
 		{TopicSpec: spec("mixed", retry), retrying: rng.IntN(3), delayed: rng.IntN(3), flows: true},
 		{TopicSpec: spec("plain", client.Retry{}), flows: true},
-		{TopicSpec: spec("failing", retry), retrying: 1 + rng.IntN(20), delayed: rng.IntN(3)},
+		{TopicSpec: spec("failing", retry), retrying: 10 + rng.IntN(10), delayed: rng.IntN(3)},
 		{TopicSpec: spec("parent", client.Retry{Tracked: rng.IntN(2) == 0}), feeds: true},
+		{TopicSpec: spec("abandoned", client.Retry{Tracked: rng.IntN(2) == 0}), feeds: true, abandoned: true},
 	}
 }
 
@@ -115,6 +117,11 @@ func (w *alarmWatch) prepare(t alarmTopic) {
 		send(0)
 		m := must(c.Consume(ctx, t.Name, client.ConsumeOptions{Wait: 10 * time.Second}))
 		check(c.Nack(ctx, t.Name, m.Handle))
+	}
+	if t.abandoned {
+		send(0)
+		m := must(c.Consume(ctx, t.Name, client.ConsumeOptions{Wait: 10 * time.Second}))
+		check(c.Ack(ctx, t.Name, m.Handle))
 	}
 	for range t.delayed {
 		send(time.Hour)
@@ -210,11 +217,12 @@ func (w *alarmWatch) checkTopics() {
 	for _, t := range w.topics {
 		gauge := func(name string) int { return int(sum(metrics, name+`\{.*topic="`+t.Name+`"\}`)) }
 		// A run is too short for the threshold of the alert on this gauge.
-		if age := gauge("narad_oldest_unconsumed_message_age_seconds"); age > int(unservedTime.Seconds()) {
+		age := gauge("narad_oldest_unconsumed_message_age_seconds")
+		if behind := age > int(unservedTime.Seconds()); behind != t.abandoned {
 			w.report(t.Name, "consumers seem %d s behind", age)
 		}
 		shown := must(w.any().console(t.Name)).Topic
-		if marked := len(shown.Notes) > 0; marked != t.fails() {
+		if marked := len(shown.Notes) > 0; marked != t.fails() && !t.abandoned {
 			w.report(t.Name, "the console's notes are %v", shown.Notes)
 		}
 		want := [2]int{t.retrying, t.delayed}

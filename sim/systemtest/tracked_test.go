@@ -78,7 +78,7 @@ func (r *run) checkRetryCounters(metrics []byte, t torture.Tracking, duplicates,
 func (r *run) awaitNoDelays() {
 	r.await("the delayed messages to become due", healTimeout, func() error {
 		for _, p := range r.latest() {
-			if n := sum(p.get("/metrics"), `narad_delayed_messages\{.*\}`); n != 0 {
+			if n := sum(p.get("/metrics"), `narad_(?:delayed|retrying)_messages\{.*\}`); n != 0 {
 				return fmt.Errorf("%s still counts %d", p.name, n)
 			}
 		}

@@ -101,7 +101,7 @@ func (t *tracker) syncLocked(by env.Instant) error {
 		t.unlockWriting()
 		return nil
 	}
-	end := t.journal.End()
+	end, began := t.journal.End(), sh.env.Now()
 	t.syncAt = env.Forever
 	if sh.detailed() {
 		sh.emit(event.LedgerSyncing{Key: p.key, Incarnation: p.info.ID})
@@ -118,7 +118,7 @@ func (t *tracker) syncLocked(by env.Instant) error {
 	p.queue.mu.Lock()
 	t.unsynced = t.rewrite || t.syncAt != env.Forever // an append may have run during the sync
 	t.synced = end
-	t.unsyncedAt = env.Forever
+	t.noteSynced(began)
 	p.queue.mu.Unlock()
 	p.progress.Add(1)
 	if sh.detailed() {
@@ -165,7 +165,8 @@ func (t *tracker) checkpoint() {
 func (t *tracker) checkpointLocked() error {
 	p, sh := t.p, t.p.shared
 	p.queue.mu.Lock()
-	s := t.ledger.Checkpoint(sh.env.Now(), sh.env.Wall().UnixMilli())
+	began := sh.env.Now()
+	s := t.ledger.Checkpoint(began, sh.env.Wall().UnixMilli())
 	t.noteRead(s.Runs)
 	p.queue.mu.Unlock()
 	sh.env.Point("engine: ledger read, not written")
@@ -180,7 +181,7 @@ func (t *tracker) checkpointLocked() error {
 	t.unsynced = false
 	t.synced = t.journal.End()
 	t.unwrittenAt = env.Forever
-	t.unsyncedAt = env.Forever
+	t.noteSynced(began)
 	p.queue.mu.Unlock()
 	p.progress.Add(1)
 	if sh.detailed() {
@@ -246,9 +247,32 @@ func (t *tracker) lag(now env.Instant) (unwritten, unsynced time.Duration, dirty
 	if t.unsynced {
 		t.unsyncedAt = min(t.unsyncedAt, now)
 	}
+	if changed || t.unsynced {
+		t.exposedAt = min(t.exposedAt, now)
+	} else { // a new lease can end without leaving anything to write
+		t.unwrittenAt, t.exposedAt = env.Forever, env.Forever
+	}
 	unwritten = now.Sub(min(t.unwrittenAt, now))
 	unsynced = now.Sub(min(t.unsyncedAt, now))
 	return unwritten, unsynced, changed || t.unsynced
+}
+
+// noteSynced records that the changes before a time are on disk. It requires p.queue.mu.
+func (t *tracker) noteSynced(before env.Instant) {
+	t.unsyncedAt, t.exposedAt = env.Forever, env.Forever
+	if t.unsynced || t.ledger.Changed() {
+		t.exposedAt = before
+	}
+}
+
+// exposure returns the ages of the oldest changes that a crash and a power loss would undo. A
+// replica's changes do not depend on its own journal. It requires p.queue.mu.
+func (t *tracker) exposure() (unwritten, unsynced time.Duration) {
+	if t.p.replica != nil || (!t.unsynced && !t.ledger.Changed()) {
+		return 0, 0
+	}
+	now := t.p.shared.env.Now()
+	return now.Sub(min(t.unwrittenAt, now)), now.Sub(min(t.exposedAt, now))
 }
 
 // nextSync returns the partition's next turn to sync, early enough for the tick that notices it to

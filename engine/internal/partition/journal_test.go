@@ -453,6 +453,35 @@ func TestWhichJournalsAreLate(t *testing.T) {
 	}
 }
 
+// An ack behind an open message moves no frontier, so only the ledger knows when it is on disk.
+func TestAgeOfUnsyncedAck(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		age := func() (d time.Duration) {
+			l.call(func(e *core) {
+				v, err := e.Describe("t")
+				require.NoError(t, err)
+				d = v.Partitions[0].UnsyncedFor
+			})
+			return d
+		}
+		l.mustBoot()
+		l.topic(oneTracked)
+		l.produce("t", "retrying", "acked")
+		l.apply(l.mustConsume("t"), pauseForHour)
+		d := l.mustConsume("t")
+		l.sleep(5 * time.Second)
+		require.Zero(t, age())
+
+		l.m.SetLatency(sim.Latency{Sync: sim.Range{Min: 20 * time.Second, Max: 20 * time.Second}})
+		require.NoError(t, l.ack(d))
+		l.sleep(15 * time.Second)
+		require.InDelta(t, 15, age().Seconds(), 0.5)
+		l.m.SetLatency(sim.Latency{})
+		l.sleep(10 * time.Second)
+		require.Zero(t, age())
+	})
+}
+
 // RTY-08: a sync that succeeds makes up for no append that failed meanwhile, however late the
 // checkpoint is.
 func TestAppendFailsDuringASync(t *testing.T) {

@@ -64,9 +64,10 @@ type Topic interface {
 	Awaited(now env.Instant) bool
 	// SetLog publishes a partition's open log for scans, or nil once it is closed.
 	SetLog(index int32, log *segment.Log)
-	// FanoutOnly reports whether the topic has children, and NoteConsumer has not been called.
+	// FanoutOnly reports whether the topic has children, and no sign of consumers.
 	FanoutOnly() bool
-	NoteConsumer()
+	// NoteProgress records that a message is leased or settled.
+	NoteProgress()
 
 	// ProduceDeadLetters durably stores in target the letters for the messages at offsets. It
 	// returns the offsets whose letters are known to be stored, even with an error.

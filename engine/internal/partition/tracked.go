@@ -36,6 +36,8 @@ type tracker struct {
 	unsynced bool           // the journal is behind what has been taken from the ledger
 	// The first ticks that found something unwritten and unsynced, or env.Forever; see lag.
 	unwrittenAt, unsyncedAt env.Instant
+	// exposedAt is the time of the oldest change that is not on disk, or env.Forever.
+	exposedAt env.Instant
 	// cleanupAt is when to try again to remove the runs that a checkpoint had to leave, or
 	// env.Forever if it left none. syncedEnd also sets it, to get a checkpoint.
 	cleanupAt env.Instant
@@ -190,6 +192,7 @@ func (p *Partition) track(stored storedLedger) {
 		syncAt:      env.Forever,
 		unwrittenAt: env.Forever,
 		unsyncedAt:  env.Forever,
+		exposedAt:   env.Forever,
 		cleanupAt:   env.Forever,
 	}
 	mayBeUnsynced := stored.Found && p.inheritsJournal()

@@ -6,6 +6,7 @@ import (
 	"narad/engine/ledger"
 	"narad/engine/private"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/inflight"
 	"narad/segment"
 )
@@ -69,6 +70,7 @@ func (s *cachedState) fill(v *private.PartitionView) {
 	v.Tracked = s.tracked
 	v.Waiting = s.open.Waiting
 	v.Delayed = s.open.Delayed
+	v.Retrying = s.open.Retrying
 	v.Dying = s.open.Dying
 }
 
@@ -117,12 +119,14 @@ func (p *Partition) View() private.PartitionView {
 		if t := p.queue.tracker; t != nil {
 			v.AtLimit = string(t.ledger.AtLimit(p.highWatermark()))
 			v.LedgerFailing = t.journalRetry.failing.Load() || t.spillRetry.failing.Load()
+			v.Uncounted = len(t.ledger.UncountedRuns()) > 0
+			v.UnwrittenFor, v.UnsyncedFor = t.exposure()
 		}
 	}
 	s.fill(&v)
 	p.fillPin(&v)
-	if p.showsConsumer(&v) {
-		p.topic.NoteConsumer()
+	if p.showsProgress(&v) {
+		p.topic.NoteProgress()
 	}
 	if v.Waiting > 0 { // messages keep waiting while the partition is closed
 		v.OverdueMs = s.open.OverdueMs + p.shared.env.Now().Sub(s.openAt).Milliseconds()
@@ -133,6 +137,9 @@ func (p *Partition) View() private.PartitionView {
 // LoadStats reads from disk what View does not know, unless another task is using the partition.
 func (p *Partition) LoadStats() error {
 	if v := p.View(); v.LogKnown && v.ConsumerKnown {
+		if t := p.tracker(); t != nil && v.Uncounted {
+			t.countRuns()
+		}
 		return nil
 	}
 	if !p.queue.openMu.TryLock() {
@@ -156,6 +163,32 @@ func (p *Partition) LoadStats() error {
 	err = p.loadConsumerStats(log)
 	p.closeUnused(log, since)
 	return err
+}
+
+// countRuns counts the failed entries in some of the runs that the ledger was opened with.
+func (t *tracker) countRuns() {
+	q := t.p.queue
+	q.mu.Lock()
+	runs := t.ledger.UncountedRuns()
+	q.mu.Unlock()
+
+	// A run that cannot be read stays uncounted. The refill that needs it reports the error.
+	_ = t.inDir(func(dir vfs.Dir) error {
+		var read int64
+		for _, r := range runs {
+			failed, err := r.CountFailed(dir)
+			if err != nil {
+				continue
+			}
+			q.mu.Lock()
+			t.ledger.SetFailed(r, failed)
+			q.mu.Unlock()
+			if read += r.Count - r.Cursor; read >= maxRunEntries {
+				break
+			}
+		}
+		return nil
+	})
 }
 
 // loadConsumerStats reads the consumer state and the ledger into p.cached. It requires
@@ -280,8 +313,8 @@ func (p *Partition) CommittedAt(offset int64) (ms int64, ok bool) {
 	return rec.CommittedMs, err == nil
 }
 
-// showsConsumer reports whether a partition has a lease or an ack, possibly from an earlier run.
-func (p *Partition) showsConsumer(v *private.PartitionView) bool {
+// showsProgress reports whether a message is leased or settled, possibly since an earlier run.
+func (p *Partition) showsProgress(v *private.PartitionView) bool {
 	if !v.LogKnown || !v.ConsumerKnown {
 		return false
 	}

@@ -131,12 +131,15 @@ func (c *tlsConn) ConnectionState() tls.ConnectionState {
 
 // refusePlainHTTP responds without TLS. It then discards the rest of the request, until the
 // handshake's deadline at most, so that the client sees the response rather than a reset.
+//
+// While HTTPS is being turned on, other nodes still accept the request. Clients try one of them
+// after a 421, whereas a 400 would be final.
 func (c *tlsConn) refusePlainHTTP() {
 	const body = `{"error":"this port serves HTTPS: use an https:// URL"}` + "\n"
-	_, err := fmt.Fprintf(c.raw, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n"+
+	_, err := fmt.Fprintf(c.raw, "HTTP/1.1 421 Misdirected Request\r\nConnection: close\r\n"+
 		"Content-Type: application/json\r\nContent-Length: %d\r\n"+
 		"X-Narad-Error-Code: %s\r\nX-Narad-Outcome: %s\r\n\r\n%s",
-		len(body), broker.CodeInvalidArgument, broker.NoEffect, body)
+		len(body), broker.CodeWrongScheme, broker.NoEffect, body)
 	if err == nil && c.raw.closeWrite() == nil {
 		_, _ = io.Copy(io.Discard, c.raw) // an error means that the client is gone or too slow
 	}

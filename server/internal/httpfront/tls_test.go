@@ -141,7 +141,7 @@ func TestPlainRequestToTLS(t *testing.T) {
 		require.NoError(t, err)
 		body, err := io.ReadAll(resp.Body)
 		require.NoError(t, err)
-		require.Equal(t, http.StatusBadRequest, resp.StatusCode)
+		require.Equal(t, http.StatusMisdirectedRequest, resp.StatusCode)
 		require.Equal(t, "no_effect", resp.Header.Get("X-Narad-Outcome"))
 		require.JSONEq(t, `{"error":"this port serves HTTPS: use an https:// URL"}`, string(body))
 	}

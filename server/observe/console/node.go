@@ -138,14 +138,15 @@ func waitingIn(p *private.PartitionView) int64 {
 func describePartition(t *private.TopicView, p *private.PartitionView, ageS float64) partitionStatus {
 	s := partitionStatus{
 		figures: figures{
-			Waiting: waitingIn(p),
-			Leased:  p.Leases,
-			Delayed: p.Delayed,
-			Dying:   p.Dying,
-			Ahead:   p.AckedAhead,
-			Missed:  p.Missed(),
-			Bytes:   p.Bytes,
-			AgeS:    ageS,
+			Waiting:  waitingIn(p),
+			Leased:   p.Leases,
+			Delayed:  p.Delayed - p.Retrying,
+			Retrying: p.Retrying,
+			Dying:    p.Dying,
+			Ahead:    p.AckedAhead,
+			Missed:   p.Missed(),
+			Bytes:    p.Bytes,
+			AgeS:     ageS,
 		},
 		Oldest: p.Oldest,
 		First:  max(p.Committed+1, p.Oldest),
@@ -241,9 +242,9 @@ func spillProblems(spills []dispatch.SpillLog) (all health.Problems) {
 	return all
 }
 
-// maxReportSamples keeps a report well below the size limit of a peer message: beyond 2,000 topics,
+// maxReportSamples keeps a report well below the size limit of a peer message: beyond 1,500 topics,
 // their history is shorter.
-const maxReportSamples = 2000 * rateSamples
+const maxReportSamples = 1500 * rateSamples
 
 // addHistory adds the samples of the node and its topics.
 func (r *rates) addHistory(report *nodeReport) {
@@ -262,6 +263,7 @@ func (r *rates) addHistory(report *nodeReport) {
 			t.History = history{
 				In:      at.in.recent(keep),
 				Acked:   at.acked.recent(keep),
+				Failed:  at.failed.recent(keep),
 				Waiting: at.waiting.recent(keep),
 			}
 			report.Topics[name] = t

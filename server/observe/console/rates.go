@@ -70,8 +70,8 @@ func (m *meter) sample(value uint64, seconds float64) {
 
 // topicRates are the rates of one topic.
 type topicRates struct {
-	in, acked meter
-	waiting   ring
+	in, acked, failed meter
+	waiting           ring
 }
 
 // rates samples the counters for the console's charts.
@@ -151,12 +151,14 @@ func (r *rates) sampleTopics(topics []metrics.TopicTraffic, seconds float64) {
 		t := r.topics[totals.Series]
 		if t == nil {
 			t = &topicRates{}
-			t.in.last = totals.Produced
-			t.acked.last = totals.Acked
 			r.topics[totals.Series] = t
-		} else {
+		}
+		if r.last.IsZero() {
+			t.in.last, t.acked.last, t.failed.last = totals.Produced, totals.Acked, totals.Failed
+		} else { // the counters of a new topic have started from zero
 			t.in.sample(totals.Produced, seconds)
 			t.acked.sample(totals.Acked, seconds)
+			t.failed.sample(totals.Failed, seconds)
 			t.waiting.push(float64(waiting[totals.Name]))
 		}
 	}

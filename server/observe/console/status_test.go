@@ -76,7 +76,7 @@ func TestStatusData(t *testing.T) {
 	r.poll()
 	r.sample()
 	h := askData(t, r, "topic=topic-4", everything).Topic.History
-	require.Equal(t, history{In: series{3}, Waiting: series{9}}, h)
+	require.Equal(t, history{In: series{2.5, 3}, Acked: series{0.5, 0}, Waiting: series{3, 9}}, h)
 	require.Nil(t, askData(t, r, "topic=none", everything).Topic)
 
 	for _, bad := range []string{"sort=secret", "page=0", "page=x", "size=0", "size=201", "size=-1", "sort=--waiting"} {

@@ -22,6 +22,7 @@ type figures struct {
 	Waiting     int64   `json:"waiting"`
 	Leased      int     `json:"leased,omitzero"`
 	Delayed     int64   `json:"delayed,omitzero"`
+	Retrying    int64   `json:"retrying,omitzero"`
 	Dying       int64   `json:"dying,omitzero"`
 	Ahead       int     `json:"acked_ahead,omitzero"`
 	Missed      int64   `json:"missed,omitzero"` // removed by retention before they were consumed
@@ -39,6 +40,7 @@ func (f *figures) add(more figures) {
 	f.Waiting += more.Waiting
 	f.Leased += more.Leased
 	f.Delayed += more.Delayed
+	f.Retrying += more.Retrying
 	f.Dying += more.Dying
 	f.Ahead += more.Ahead
 	f.Missed += more.Missed
@@ -53,11 +55,14 @@ func (f *figures) add(more figures) {
 // are 0.
 type series []float32
 
-func (s series) latest() float32 {
-	if len(s) == 0 {
+func (s series) latest() float32 { return s.ago(0) }
+
+// ago returns the sample n steps before the latest.
+func (s series) ago(n int) float32 {
+	if n >= len(s) {
 		return 0
 	}
-	return s[len(s)-1]
+	return s[len(s)-1-n]
 }
 
 // add adds more to s, aligned at their last samples. s never shares memory with more, which may
@@ -76,12 +81,14 @@ func (s *series) add(more series) {
 type history struct {
 	In      series `json:"in,omitempty"` // stored per second
 	Acked   series `json:"acked,omitempty"`
+	Failed  series `json:"failed,omitempty"`
 	Waiting series `json:"waiting,omitempty"`
 }
 
 func (h *history) add(more history) {
 	h.In.add(more.In)
 	h.Acked.add(more.Acked)
+	h.Failed.add(more.Failed)
 	h.Waiting.add(more.Waiting)
 }
 
@@ -286,6 +293,9 @@ func (t *topicStatus) explain() {
 		t.Notes = append(t.Notes, health.Problem{Severe: expiring, Text: health.PausedNote(expiring)})
 		return
 	}
+	if t.isFailing() {
+		t.Notes.Warnf("jobs are failing")
+	}
 	for _, why := range health.PartitionNotes(t.blocked) {
 		t.Notes.Warnf("%s", why)
 	}
@@ -304,6 +314,23 @@ func (t *topicStatus) explain() {
 	case backlog.Idle() && !acked:
 		t.Notes.Warnf(health.NoConsumers)
 	}
+}
+
+// failingAfter is how many failures without an ack mark a topic. A few retries are routine.
+const failingAfter = 10
+
+// isFailing reports whether the topic's latest deliveries have all failed, or nearly all.
+func (t *topicStatus) isFailing() bool {
+	var failed float64 // since the last sample with an ack
+	for n := range rateSamples {
+		failRate, ackRate := t.History.Failed.ago(n), t.History.Acked.ago(n)
+		if ackRate > 0 {
+			return failed >= failingAfter || failRate >= failingAfter*ackRate
+		}
+		failed += float64(failRate) * rateStep.Seconds()
+	}
+	// A backoff can outlast the history.
+	return failed >= failingAfter || t.Retrying >= failingAfter
 }
 
 // severity is 0 for a topic without problems.

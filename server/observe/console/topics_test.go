@@ -42,6 +42,26 @@ func TestStatusNamesAHeldPartition(t *testing.T) {
 	require.Empty(t, status().Problems)
 }
 
+func TestFailingNote(t *testing.T) {
+	for name, c := range map[string]struct {
+		retrying      int64
+		acked, failed series
+		want          bool
+	}{
+		"one retry":           {retrying: 1, failed: series{0.5}},
+		"some failures":       {retrying: 90, acked: series{50, 50}, failed: series{20, 20}},
+		"recovered":           {retrying: 100, acked: series{0.5}, failed: series{50, 0}},
+		"an outage begins":    {acked: series{900, 0, 0}, failed: series{3, 3}, want: true},
+		"hardly any ack":      {acked: series{0.5}, failed: series{50}, want: true},
+		"no backoff":          {failed: series{50, 0}, want: true},
+		"a very long backoff": {retrying: 100, want: true},
+	} {
+		topic := topicStatus{figures: figures{Retrying: c.retrying}, History: history{Acked: c.acked, Failed: c.failed}}
+		topic.explain()
+		require.Equal(t, c.want, len(topic.Notes) > 0, name)
+	}
+}
+
 // A topic has no consumers if its messages are old and none is leased or being acked.
 func TestNoConsumersNote(t *testing.T) {
 	for _, c := range []struct {

@@ -124,8 +124,8 @@ func (c *topicCollector) Describe(to chan<- *prometheus.Desc) {
 		descSize, descSegments, descTopicBytes, descParked, descPaused, descPausedExpiring,
 		descPinned,
 		// Tracked topics.
-		descDelayed, descDying, descLedgerFailing, descFailures, descDuplicates, descDeadLetters,
-		descLedgerErrors,
+		descDelayed, descRetrying, descDying, descLedgerFailing, descFailures, descDuplicates,
+		descDeadLetters, descLedgerErrors,
 	} {
 		to <- d
 	}
@@ -319,7 +319,8 @@ var (
 	descTopics     = describe("topics_total", "Number of topics.")
 	descPartitions = describe("partitions_total", "Number of partitions.")
 	descWaiting    = describe("committer_oldest_unpersisted_ack_seconds",
-		"Age of the oldest ack that is not yet in the page cache, or not yet on disk. A power loss undoes acks of this age.",
+		"Age of the oldest ack that is not yet in the page cache, or not yet on disk. "+
+			"A power loss undoes acks of this age. Replicated topics do not count.",
 		"stage")
 	descAuthQueued    = describe("auth_verify_queued", "Logins awaiting verification.")
 	descClientCertEnd = describe("http_tls_cert_not_after_seconds",
@@ -417,6 +418,12 @@ func (m *Metrics) unpersisted() (cache, disk time.Duration) {
 			forCache, forDisk := p.late.waiting(now)
 			cache = max(cache, forCache)
 			disk = max(disk, forDisk)
+		}
+	}
+	for _, t := range m.vitals.current() { // a ledger keeps its own time
+		for i := range t.Partitions {
+			cache = max(cache, t.Partitions[i].UnwrittenFor)
+			disk = max(disk, t.Partitions[i].UnsyncedFor)
 		}
 	}
 	return cache, disk

@@ -12,6 +12,8 @@ import (
 // with the committer's next write, and the disk with its next sync. Each step reports the age of
 // the oldest ack that it covers. Times come from the engine's clock; 0 means none.
 type lateness struct {
+	off atomic.Bool // a ledger or a replica group stores the acks, so the committer would not report them
+
 	first    atomic.Int64 // oldest ack that is in memory only
 	last     atomic.Int64 // newest ack
 	unsynced atomic.Int64 // oldest ack that is not on disk
@@ -20,6 +22,9 @@ type lateness struct {
 
 // acked records an ack. Calls for one partition never overlap.
 func (l *lateness) acked(at env.Instant) {
+	if l.off.Load() {
+		return
+	}
 	l.last.Store(int64(at))
 	if l.first.Load() == 0 {
 		l.first.Store(int64(at))
@@ -27,6 +32,12 @@ func (l *lateness) acked(at env.Instant) {
 	if l.unsynced.Load() == 0 {
 		l.unsynced.Store(int64(at))
 	}
+}
+
+// reset forgets the acks so far, for which no write will be reported.
+func (l *lateness) reset() {
+	l.first.Store(0)
+	l.unsynced.Store(0)
 }
 
 // written records a write to the page cache, and returns the age of the oldest ack that it added.

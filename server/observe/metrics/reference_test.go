@@ -32,7 +32,7 @@ var sections = []struct{ title, prefixes, note string }{
 		"",
 	},
 	{
-		"Tracked topics", "dead_letters_ delayed_ duplicates_ dying_ ledger_ message_failures_",
+		"Tracked topics", "dead_letters_ delayed_ duplicates_ dying_ ledger_ message_failures_ retrying_",
 		"Plain topics have none of these series. When retention removes unacked messages of a " +
 			"tracked topic, `narad_consumer_retention_skipped_messages_total` counts them, with " +
 			"or without consumers.",

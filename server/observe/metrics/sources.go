@@ -141,7 +141,7 @@ func (v *vitals) loadClosed(ctx context.Context, e *engine.Internals) (firstErr 
 	until := time.Now().Add(loadBudget)
 	for _, t := range v.current() {
 		for _, p := range t.Partitions {
-			loaded := p.LogKnown && p.ConsumerKnown
+			loaded := p.LogKnown && p.ConsumerKnown && !p.Uncounted
 			if p.Elsewhere || loaded {
 				continue
 			}

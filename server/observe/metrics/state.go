@@ -97,6 +97,7 @@ type TopicTraffic struct {
 	Name                      string
 	Series                    SeriesID
 	Produced, Consumed, Acked uint64
+	Failed                    uint64 // nacks and expired leases
 }
 
 // SeriesID identifies one topic's counters. They continue across a purge, but a topic that reuses
@@ -120,7 +121,7 @@ func (m *Metrics) Traffic() Traffic {
 	series := m.topics.all()
 	all.Topics = slices.Grow(all.Topics, len(series))
 	for _, s := range series {
-		t := TopicTraffic{Name: s.name, Series: s.id}
+		t := TopicTraffic{Name: s.name, Series: s.id, Failed: s.failures()}
 		for _, p := range *s.parts.Load() {
 			t.Produced += p.produced.Load()
 			t.Consumed += p.consumed.Load()

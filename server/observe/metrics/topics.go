@@ -7,6 +7,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/private"
+	"narad/internal/base"
 	"narad/internal/metastore"
 )
 
@@ -22,6 +23,7 @@ type topicTable struct {
 type topicSeries struct {
 	name          string
 	id            SeriesID
+	incarnation   base.Incarnation              // guarded by the table's lock
 	parts         atomic.Pointer[[]*partSeries] // only grows
 	extended      atomic.Uint64
 	ended         [endings]atomic.Uint64
@@ -91,6 +93,15 @@ func newTopicSeries(name string, partitions int32) *topicSeries {
 	return t
 }
 
+// failures returns the number of failed deliveries. Only a ledger knows whether an expired lease
+// had reached a consumer.
+func (t *topicSeries) failures() uint64 {
+	if t.tracked.exported.Load() {
+		return t.tracked.failures.Load()
+	}
+	return t.ended[event.CauseNack].Load() + t.ended[endedExpired].Load()
+}
+
 // grow adds partitions. It copies the slice, which others read without a lock. The caller holds the
 // table's lock, or t is not published yet.
 func (t *topicSeries) grow(partitions int32) {
@@ -116,6 +127,16 @@ func (t *topicTable) add(topic *metastore.Topic) {
 		s.grow(topic.Partitions)
 	}
 	s.tracked.exported.Store(topic.Tracked)
+
+	purged := s.incarnation != topic.ID
+	s.incarnation = topic.ID
+	off := topic.Tracked || topic.Replicas > 0
+	for _, p := range *s.parts.Load() {
+		p.late.off.Store(off)
+		if off || purged {
+			p.late.reset()
+		}
+	}
 }
 
 func (t *topicTable) remove(name string) {
@@ -169,6 +190,9 @@ func (t *topicTable) place(view *private.TopicView) {
 		p := &view.Partitions[i]
 		if s := topic.part(p.Partition); s != nil {
 			s.elsewhere.Store(p.Elsewhere)
+			if p.Elsewhere { // its acks have moved with it
+				s.late.reset()
+			}
 		}
 	}
 }

@@ -15,7 +15,9 @@ import (
 // Series that only tracked topics have.
 var (
 	descDelayed = describe("delayed_messages",
-		"Messages waiting for a delay or a backoff to end.", byPartition...)
+		"Messages that are not due yet, and have never failed.", byPartition...)
+	descRetrying = describe("retrying_messages",
+		"Messages that have failed, and are waiting for their backoff to end.", byPartition...)
 	descDying = describe("dying_messages",
 		"Messages waiting to be forwarded to the dead-letter topic.", byPartition...)
 	descLedgerFailing = describe("ledger_failing",
@@ -89,7 +91,8 @@ func (t *trackedSeries) collect(to chan<- prometheus.Metric, topic string) {
 
 // collectLedger exports the gauges of a tracked topic's partition.
 func collectLedger(to chan<- prometheus.Metric, p *private.PartitionView, labels ...string) {
-	gauge(to, descDelayed, float64(p.Delayed), labels...)
+	gauge(to, descDelayed, float64(p.Delayed-p.Retrying), labels...)
+	gauge(to, descRetrying, float64(p.Retrying), labels...)
 	gauge(to, descDying, float64(p.Dying), labels...)
 	gauge(to, descLedgerFailing, boolValue(p.LedgerFailing), labels...)
 }

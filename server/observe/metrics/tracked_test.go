@@ -12,6 +12,8 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/ledger"
+	"narad/engine/private"
+	"narad/internal/metastore"
 )
 
 // trackedRig has a tracked topic "jobs" whose frontier is pinned by a delayed message at offset 0.
@@ -126,9 +128,59 @@ func TestLedgerFailing(t *testing.T) {
 	r.consume("jobs", 0)
 	r.await("narad_ledger_failing", "partition=0 topic=jobs", 1)
 	r.await("narad_ledger_errors_total", "op=journal topic=jobs", 1)
+	require.Positive(t, value(t, gather(t, r), unpersisted, "stage=disk"))
 	// RemoveAll takes several steps, between which a checkpoint can reuse the name.
 	require.NoError(t, os.Rename(obstacle, filepath.Join(t.TempDir(), "obstacle")))
 	r.await("narad_ledger_failing", "partition=0 topic=jobs", 0)
+}
+
+const unpersisted = "narad_committer_oldest_unpersisted_ack_seconds"
+
+// The committer never reports these acks, so nothing would stop their clock.
+func TestAcksOutsideTheCommitterDoNotAge(t *testing.T) {
+	for name, after := range map[string]private.TopicView{
+		"tracked":    {Topic: metastore.Topic{Retry: metastore.Retry{Tracked: true}}},
+		"replicated": {Topic: metastore.Topic{Replicas: 3}},
+		"purged":     {Topic: metastore.Topic{ID: "0123456789abcdef"}},
+		"moved":      {Partitions: []private.PartitionView{{Elsewhere: true}}},
+	} {
+		table := topicTable{byName: map[string]*topicSeries{}}
+		table.add(&metastore.Topic{Partitions: 1})
+		late := &table.part(engine.Key{}).late
+		late.acked(1)
+		_, disk := late.waiting(2)
+		require.Positive(t, disk, name)
+
+		table.add(&after.Topic)
+		table.place(&after)
+		cache, disk := late.waiting(2)
+		require.Zero(t, cache+disk, name)
+	}
+}
+
+// Most of these messages are in runs, of which a restarted node knows only the sizes.
+func TestRetryingMessagesOnDisk(t *testing.T) {
+	const failed, partition = 40, "partition=0 topic=jobs"
+	r := newRig(t, Config{})
+	restart := func() {
+		require.NoError(t, r.e.Close())
+		r.open(engine.Options{LedgerEntries: ledger.MinCapacity})
+	}
+	restart()
+	_, err := r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Backoff: []time.Duration{time.Hour}})
+	require.NoError(t, err)
+	require.NoError(t, r.e.Produce(engine.Message{Topic: "jobs", Payload: []byte("x"), Delay: 2 * time.Hour}))
+	r.produce("jobs", 0, failed)
+	for range failed {
+		require.NoError(t, r.e.Nack("jobs", r.consume("jobs", 0).Handle))
+	}
+	runs, _ := filepath.Glob(filepath.Join(r.dir, "topics/jobs/p00000/*.run"))
+	require.NotEmpty(t, runs)
+	r.await("narad_retrying_messages", partition, failed)
+
+	restart()
+	r.await("narad_retrying_messages", partition, failed)
+	r.await("narad_delayed_messages", partition, 1)
 }
 
 // Deleting a topic that is in use is routine, and must not raise an alert.

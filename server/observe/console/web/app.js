@@ -55,7 +55,7 @@ const bytes = { label: "Size", cell: figure((x) => size(x.bytes)), wide: true };
 
 const countTags = (x) => [
   x.spilled && tag(number(x.spilled) + " spilled", "bad"), x.dying && tag(number(x.dying) + " dying", "warn"),
-  x.delayed && tag(number(x.delayed) + " delayed"), x.unknown && tag("not loaded yet"),
+  x.retrying && tag(number(x.retrying) + " retrying"), x.delayed && tag(number(x.delayed) + " delayed"), x.unknown && tag("not loaded yet"),
 ];
 const unavailable = (x) => `${x.unavailable} of ${plural(x.partitions, "partition")} unavailable`;
 const named = (name, ...tags) => make("div", { class: "named" }, name, tags);
@@ -66,8 +66,9 @@ function tile(label, value, note, kind = "") {
 
 function backlogTiles(x) {
   const partial = x.unavailable || x.unknown;
+  const later = ["retrying", "delayed"].filter((kind) => x[kind]).map((kind) => `${number(x[kind])} ${kind}`).join(", ");
   return [
-    tile("Waiting", waiting.cell(x), partial ? "in available partitions" : x.delayed ? `and ${number(x.delayed)} delayed` : "not leased yet"),
+    tile("Waiting", waiting.cell(x), partial ? "in available partitions" : later ? "and " + later : "not leased yet"),
     tile("Leased", leased.cell(x), plural(x.consumers ?? 0, "consumer") + " waiting"),
     tile("Oldest", age(x), "unacked message"),
     tile("Partitions", x.unavailable ? `${number(x.partitions - x.unavailable)} of ${number(x.partitions)}` : number(x.partitions),
@@ -80,7 +81,7 @@ const charts = (...all) => make("div", { class: "charts" }, all);
 
 function flowCharts(s, { history: h, waiting }) {
   const backlog = [...(h.waiting ?? []).slice(0, -1), waiting]; // ends with the figure in the tile
-  return [chart("Throughput", "messages/s", s, [["in", h.in], ["acked", h.acked]]),
+  return [chart("Throughput", "messages/s", s, [["in", h.in], ["acked", h.acked], ["failed", h.failed]]),
     chart("Backlog", "messages", s, [["waiting", backlog]], number)];
 }
 
@@ -163,7 +164,8 @@ function nodeView(s) {
 }
 
 // extent draws a partition's unsettled messages, on a scale that all of the topic's partitions share.
-const states = [["waiting", (p) => p.waiting], ["leased", (p) => p.leased ?? 0], ["delayed or dying", (p) => (p.delayed ?? 0) + (p.dying ?? 0)]];
+const states = [["waiting", (p) => p.waiting], ["leased", (p) => p.leased ?? 0], ["delayed or dying", (p) => (p.delayed ?? 0) + (p.dying ?? 0)],
+  ["retrying", (p) => p.retrying ?? 0]];
 const unsettled = (p) => states.reduce((sum, [, count]) => sum + count(p), 0);
 
 function extent(p, most) {
