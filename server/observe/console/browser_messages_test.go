@@ -3,6 +3,7 @@ package console
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chromedp/chromedp"
@@ -56,6 +57,33 @@ func (c consoleTest) oneJob() {
 	require.Equal(c.t, 39, c.countOpen("mail-dead"))
 	c.open("topic=mail", "mail")
 	c.tile("Waiting", "10,010")
+	c.deleteBusyKey()
+}
+
+// deleteBusyKey deletes more than a page of one key, whose first job ends after they are counted.
+func (c consoleTest) deleteBusyKey() {
+	ctx := c.t.Context()
+	_, err := c.api.CreateTopic(ctx, client.TopicSpec{Name: "accounts", Retry: client.Retry{Ordered: true}})
+	require.NoError(c.t, err)
+	for range 3 {
+		batch := slices.Repeat([]client.Outgoing{{Key: []byte("k"), Payload: []byte("x")}}, 800)
+		require.NoError(c.t, c.api.ProduceBatch(ctx, "accounts", batch))
+	}
+	poll := client.ConsumeOptions{Wait: 10 * time.Second}
+	head, err := c.api.Consume(ctx, "accounts", poll)
+	require.NoError(c.t, err)
+
+	c.open("topic=accounts", "accounts")
+	c.click(`#open-tabs [data-state="blocked"]`)
+	c.click(`#open-foot [data-act="delete"]`)
+	c.shows("dialog", "Delete 2,399 messages")
+	require.NoError(c.t, c.api.Ack(ctx, "accounts", head.Handle))
+	second, err := c.api.Consume(ctx, "accounts", poll)
+	require.NoError(c.t, err)
+	require.NoError(c.t, c.api.Fail(ctx, "accounts", second.Handle, client.RetryAfter(time.Hour)))
+
+	go c.api.Consume(ctx, "accounts", poll) // a lease would make the deletion fail
+	c.confirm("Deleted 2,399 messages.")
 }
 
 func (c consoleTest) fillMail() {
