@@ -105,7 +105,7 @@ func (w *alarmWatch) prepare(t alarmTopic) {
 
 	send(0)
 	w.await("a job to delete", time.Minute, func() error {
-		for m, err := range c.OpenMessages(ctx, t.Name, client.MessageFilter{}) {
+		for m, err := range c.OpenMessages(ctx, t.Name, client.MessageFilter{All: true}) {
 			if err != nil {
 				return err
 			}
