@@ -20,6 +20,8 @@ type User struct {
 	Root        bool    `json:"root,omitempty"`
 	CreatedAtMs int64   `json:"created_at_ms"`
 	UpdatedAtMs int64   `json:"updated_at_ms"`
+	// HasOldPassword is true between [Client.RotatePassword] and [Client.DropOldPassword].
+	HasOldPassword bool `json:"has_old_password,omitempty"`
 }
 
 // CreateUser creates a user, or returns [ErrExists] if the name is taken. It requires an admin.
@@ -67,12 +69,29 @@ func (c *Client) SetGrants(ctx context.Context, name string, grants []Grant) (u 
 }
 
 // SetPassword changes a user's password. Users changing their own password must pass the current
-// one; admins may leave it empty for other users.
+// one; admins may leave it empty for other users. All earlier passwords stop working.
 func (c *Client) SetPassword(ctx context.Context, name, password, current string) error {
+	return c.putPassword(ctx, name, password, current, false)
+}
+
+// RotatePassword is like [Client.SetPassword], but running clients can go on using the current
+// password until [Client.DropOldPassword]. It fails with status 409 if the user already has two.
+func (c *Client) RotatePassword(ctx context.Context, name, password, current string) error {
+	return c.putPassword(ctx, name, password, current, true)
+}
+
+// DropOldPassword ends the password that [Client.RotatePassword] has kept. It succeeds if there is
+// none, and requires that user or an admin.
+func (c *Client) DropOldPassword(ctx context.Context, name string) error {
+	return c.delete(ctx, userPath(name, "/old-password"), 0)
+}
+
+func (c *Client) putPassword(ctx context.Context, name, password, current string, keepOld bool) error {
 	body := struct {
 		New     string `json:"new_password"`
 		Current string `json:"current_password,omitempty"`
-	}{password, current}
+		KeepOld bool   `json:"keep_old_password,omitempty"`
+	}{password, current, keepOld}
 	op := call{method: http.MethodPut, path: userPath(name, "/password"), want: http.StatusNoContent}
 	return c.change(ctx, op, body, nil)
 }

@@ -26,8 +26,7 @@ func (s *Server) apply(x *exchange) error {
 	if err := decodeStrict(body, &req); err != nil {
 		return err
 	}
-	defaults := declare.Defaults{Topics: s.broker.TopicDefaults(), QueueReplicas: s.opts.QueueReplicas}
-	file, err := declare.Parse([]byte(req.File), defaults)
+	file, err := x.parseFile([]byte(req.File))
 	if err != nil {
 		return err
 	}
@@ -46,4 +45,25 @@ func (s *Server) apply(x *exchange) error {
 	return x.value(http.StatusOK, struct {
 		Topics []declare.Result `json:"topics"`
 	}{results})
+}
+
+// parseFile parses a file of declarations within the node's limits.
+func (x *exchange) parseFile(text []byte) (*declare.File, error) {
+	x.call.ReleaseDecoding() // a call that has the CPU slot may be waiting for it
+	if err := x.call.TakeCPU(len(text)); err != nil {
+		return nil, err
+	}
+	defer x.call.ReleaseCPU()
+	if err := x.call.ReserveDecoding(declare.ParsingBytes(text)); err != nil {
+		return nil, err
+	}
+	defer x.call.ReleaseDecoding()
+
+	defaults := declare.Defaults{Topics: x.s.broker.TopicDefaults(), QueueReplicas: x.s.opts.QueueReplicas}
+	file, err := declare.Parse(text, defaults)
+	if err != nil {
+		return nil, err
+	}
+	// Aliases can make the file much larger than the body, and applying it may take long.
+	return file, x.call.ReserveMemory(file.Bytes())
 }

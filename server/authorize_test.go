@@ -121,6 +121,8 @@ func TestChangesAreGuarded(t *testing.T) {
 		check("POST /users", `{"username":"ann","password":"p"}`)
 		check("PUT /users/ann/grants", `{"grants":[]}`)
 		check("PUT /users/ann/password", `{"new_password":"q"}`)
+		check("PUT /users/ann/password", `{"new_password":"r","keep_old_password":true}`)
+		check("DELETE /users/ann/old-password", "")
 		check("POST /users/ann/keys", "")
 		ann, _ := c.Quorum.State().User("ann")
 		check("DELETE /users/ann/keys/"+ann.AccessKeys[0].ID, "")

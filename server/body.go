@@ -1,5 +1,7 @@
 package server
 
+import "narad/server/broker/schema"
+
 // Request body limits, in bytes.
 const (
 	maxBody      = 1 << 20
@@ -7,11 +9,16 @@ const (
 	maxAckBody   = 64 << 10
 )
 
-// body is ReadBody followed by [broker.Call.BodyArrived], which only metadata changes need.
+// body reads a JSON body, and reserves the memory to decode it. Produces and acks use ReadBody
+// instead: they change no metadata, and their parsers build no tree.
 func (x *exchange) body(limit int64) ([]byte, error) {
 	body, err := x.ReadBody(limit)
 	if err != nil {
 		return nil, err
 	}
-	return body, x.call.BodyArrived(len(body))
+	if err := x.call.BodyArrived(len(body)); err != nil {
+		return nil, err
+	}
+	quoting := 8 * int64(len(body)) // the error for an unknown field has all of its name
+	return body, x.call.ReserveDecoding(schema.DecodingBytes(body) + quoting)
 }

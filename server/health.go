@@ -62,9 +62,8 @@ type readyBody struct {
 }
 
 func (s *Server) metrics(x *exchange) error {
-	restricted := len(s.opts.MetricsUsers) > 0
 	listed := slices.Contains(s.opts.MetricsUsers, x.call.User())
-	if restricted && !listed && x.call.RequireAdmin() != nil {
+	if !s.opts.MetricsOpen && !listed && x.call.RequireAdmin() != nil {
 		return denied("/metrics is restricted to admins and the users in http.metrics_users")
 	}
 	if err := x.call.ReserveRead(broker.LargestRead); err != nil {

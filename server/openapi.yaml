@@ -554,6 +554,16 @@ paths:
       responses:
         "204": {description: The password is changed.}
         default: {$ref: "#/components/responses/Error"}
+  /v1/users/{user}/old-password:
+    parameters: [{$ref: "#/components/parameters/user"}]
+    delete:
+      operationId: dropOldPassword
+      tags: [users]
+      summary: End the password that `keep_old_password` has kept
+      description: Users may end their own, and only the root user may end the root user's.
+      responses:
+        "204": {description: Only the newest password is valid.}
+        default: {$ref: "#/components/responses/Error"}
   /v1/users/{user}/keys:
     parameters: [{$ref: "#/components/parameters/user"}]
     post:
@@ -815,6 +825,7 @@ paths:
       operationId: metrics
       tags: [node]
       summary: Get Prometheus metrics, unless they have their own listener
+      description: For admins and the users in `http.metrics_users`.
       responses:
         "200": {description: The metrics., content: {text/plain: {schema: {type: string}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -1170,7 +1181,7 @@ components:
       type: object
       required: [file]
       properties:
-        file: {type: string, description: "The YAML text, of at most 256 KiB."}
+        file: {type: string, description: "The YAML text, of at most 256 KiB and about 65,000 values, without `%TAG` directives."}
         dry_run: {type: boolean, default: false}
         force: {type: boolean, default: false, description: Shorten a retention even if that deletes unacked messages.}
     Applied:
@@ -1405,6 +1416,7 @@ components:
         username: {type: string}
         grants: {type: array, items: {$ref: "#/components/schemas/Grant"}}
         root: {type: boolean}
+        has_old_password: {type: boolean, description: The previous password is still valid.}
         created_at_ms: {type: integer, format: int64}
         updated_at_ms: {type: integer, format: int64}
     AccessKey:
@@ -1422,6 +1434,9 @@ components:
       properties:
         new_password: {type: string, format: password}
         current_password: {type: string, format: password, description: Required unless you are an administrator.}
+        keep_old_password:
+          type: boolean
+          description: Keep the current password valid until it is dropped. 409 if the user already has two.
 
     Members:
       type: object

@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster/remote"
-	"narad/internal/metastore"
 )
 
 // servedOpenAPI returns a server with metrics, and the description that it serves.
@@ -47,7 +46,7 @@ func TestOpenAPITypes(t *testing.T) {
 	_, doc := servedOpenAPI(t)
 	for name, value := range map[string]any{
 		"NewTopic": createRequest{}, "TopicChange": patchRequest{}, "TopicDescription": describedBody{},
-		"Attach": attachRequest{}, "Child": childBody{}, "User": metastore.User{}, "Health": readyBody{},
+		"Attach": attachRequest{}, "Child": childBody{}, "User": userBody{}, "Health": readyBody{},
 		"Member": memberBody{}, "JoiningMember": joiningBody{}, "Move": moveBody{},
 		"RemoteChange": remote.Edit{}, "Remotes": remoteList{}, "RemoteCheck": remote.Verdict{},
 		"Reencryption": remote.Reencryption{}, "AccessKey": accessKeyBody{},

@@ -20,6 +20,9 @@ type params []param
 // dangerous: losing "extend=0" turns a nack into an ack.
 var errQuery = badRequest("malformed query string")
 
+// maxParams limits the parameters of a query, since each takes far more memory than its text.
+const maxParams = 1000
+
 // query parses the query string like [url.ParseQuery], but without allocating a map.
 func (x *exchange) query() (params, error) {
 	raw := x.r.URL.RawQuery
@@ -35,6 +38,9 @@ func (x *exchange) query() (params, error) {
 		pair, raw, _ = strings.Cut(raw, "&")
 		if pair == "" {
 			continue
+		}
+		if len(q) == maxParams {
+			return nil, badf("the query string has more than %d parameters", maxParams)
 		}
 		name, value, _ := strings.Cut(pair, "=")
 		name, err := unescape(name)

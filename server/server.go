@@ -49,7 +49,7 @@ type Options struct {
 	// removes the route from this listener, for when [Server.OpsHandler] is served separately.
 	Metrics                  http.Handler
 	MetricsOpen, MetricsAway bool
-	// MetricsUsers, unless empty, restricts /metrics on this listener to these users and admins.
+	// MetricsUsers may read /metrics on this listener, which names all topics. So may admins.
 	MetricsUsers []string
 	// QueueReplicas is the number of copies of a declared SQS queue that names none. Default 1.
 	QueueReplicas int

@@ -114,7 +114,7 @@ func decodeStrict(body []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	if err := d.Decode(into); err != nil {
-		return badf("invalid request body: %s", decodeProblem(err))
+		return badf("invalid request body: %.500s", decodeProblem(err))
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return errTrailingData

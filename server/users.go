@@ -20,6 +20,7 @@ func (s *Server) userRoutes() []route {
 		{"DELETE /v1/users/{user}", s.deleteUser},
 		{"PUT /v1/users/{user}/grants", s.putGrants},
 		{"PUT /v1/users/{user}/password", s.putPassword},
+		{"DELETE /v1/users/{user}/old-password", s.dropOldPassword},
 		{"POST /v1/users/{user}/keys", s.createAccessKey},
 		{"GET /v1/users/{user}/keys", s.listAccessKeys},
 		{"DELETE /v1/users/{user}/keys/{id}", s.deleteAccessKey},
@@ -41,6 +42,14 @@ var (
 	errRootName         = rejection(broker.CodeConflict,
 		"the name "+auth.RootName+" is reserved for the root user")
 )
+
+// userBody is a user in a response.
+type userBody struct {
+	metastore.User
+	HasOldPassword bool `json:"has_old_password,omitempty"`
+}
+
+func userBodyOf(u metastore.User) userBody { return userBody{u, u.OldPasswordHash != nil} }
 
 func (s *Server) users() metastore.Store { return s.node.Metastore() }
 
@@ -147,7 +156,11 @@ func (s *Server) listUsers(x *exchange) error {
 	if err := x.call.ReserveRead(broker.LargestRead); err != nil {
 		return err
 	}
-	return x.value(http.StatusOK, listOf(s.users().Users()))
+	all := []userBody{}
+	for _, u := range s.users().Users() {
+		all = append(all, userBodyOf(u))
+	}
+	return x.value(http.StatusOK, all)
 }
 
 func (s *Server) getUser(x *exchange) error {
@@ -158,7 +171,7 @@ func (s *Server) getUser(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	return x.value(http.StatusOK, u)
+	return x.value(http.StatusOK, userBodyOf(u))
 }
 
 func (s *Server) deleteUser(x *exchange) error {
@@ -215,7 +228,7 @@ func (s *Server) putGrants(x *exchange) error {
 		return err
 	}
 	x.logUserChange("user grants changed", u.Name)
-	return x.value(http.StatusOK, u)
+	return x.value(http.StatusOK, userBodyOf(u))
 }
 
 // putPassword changes a password. Users may change their own, and must give the current one. Admins
@@ -229,6 +242,7 @@ func (s *Server) putPassword(x *exchange) error {
 	var req struct {
 		New     string  `json:"new_password"`
 		Current *string `json:"current_password"`
+		KeepOld bool    `json:"keep_old_password"`
 	}
 	if err := x.decodeUserBody(&req); err != nil {
 		return err
@@ -253,11 +267,45 @@ func (s *Server) putPassword(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if err := x.call.Store().SetPassword(u.Name, hash, x.s.broker.Env().Time().UnixMilli()); err != nil {
+	now := x.s.broker.Env().Time().UnixMilli()
+	what := "user password changed"
+	if req.KeepOld {
+		what = "user password changed, and the old one kept"
+		err = x.changeUser(metastore.RotatePassword(u.Name, hash, now))
+	} else {
+		err = x.call.Store().SetPassword(u.Name, hash, now)
+	}
+	if err != nil {
 		return err
 	}
-	x.logUserChange("user password changed", u.Name)
+	x.logUserChange(what, u.Name)
 	return x.noContent()
+}
+
+// dropOldPassword ends the password that putPassword has kept, if any. The same users may call it.
+func (s *Server) dropOldPassword(x *exchange) error {
+	if !x.isSelf() {
+		if err := x.call.RequireAdmin(); err != nil {
+			return err
+		}
+	}
+	u, err := x.pathUser()
+	if err != nil {
+		return err
+	}
+	if u.Root && !x.call.IsRoot() {
+		return errRootPassword
+	}
+	now := x.s.broker.Env().Time().UnixMilli()
+	if err := x.changeUser(metastore.DropOldPassword(u.Name, now)); err != nil {
+		return err
+	}
+	x.logUserChange("user's old password dropped", u.Name)
+	return x.noContent()
+}
+
+func (x *exchange) changeUser(c metastore.Change) error {
+	return x.call.Store().Propose(func(*metastore.State) (metastore.Change, error) { return c, nil })
 }
 
 // verifyPassword verifies the caller's current password. A mismatch counts as a failed login.

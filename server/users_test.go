@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"encoding/base64"
 	"log/slog"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/bcrypt"
@@ -178,4 +180,72 @@ func TestChangesWithoutALeader(t *testing.T) {
 	for _, c := range changes {
 		require.Less(t, do(c[0], c[1], c[2]).Code, 300, c)
 	}
+}
+
+func TestPasswordRotation(t *testing.T) {
+	n := newNode(t, settings{Grants: userGrants{"ann": append(grant("create", "*"), grant("consume", "*")...), "eve": nil}})
+	do := func(status int, login, method, path, body string) string {
+		t.Helper()
+		r := n.do(method, "/v1/"+path, []byte(body), login, asClient)
+		require.Equal(t, status, r.status, r.body)
+		return r.body
+	}
+	rotate := func(status int, password string) {
+		t.Helper()
+		do(status, as("root"), "PUT", "users/ann/password", `{"keep_old_password":true,"new_password":"`+password+`"}`)
+	}
+	// poll starts a consume, and returns once it has logged in.
+	poll := func(login string) <-chan int {
+		status, held := make(chan int, 1), n.server.broker.Limits().Consumes.Held
+		require.Eventually(t, func() bool { return held() == 0 }, time.Minute, time.Millisecond)
+		go func() { status <- n.do("GET", "/v1/topics/t/consume?wait=60s", nil, login).status }()
+		require.Eventually(t, func() bool { return held() > 0 }, time.Minute, time.Millisecond)
+		return status
+	}
+	forgetLogins := func() {
+		users := newAuthenticator(t, n.engine.Metastore())
+		n.restart(settings{Users: users, MaxConsumeWait: time.Minute, MaxConsumesPerIdentity: 10})
+	}
+	first, second := as("ann"), basic("ann", "second")
+	forgetLogins()
+	do(201, first, "POST", "topics", `{"name":"t"}`)
+
+	waiting := poll(first)
+	rotate(204, "second")
+	rotate(409, "third")
+	require.Contains(t, do(200, as("root"), "GET", "users/ann", ""), `"has_old_password":true`)
+	do(202, as("root"), "POST", "topics/t/produce", "1")
+	require.Equal(t, 200, <-waiting)
+
+	forgetLogins()
+	for _, owner := range []string{first, second, first} {
+		do(200, owner, "POST", "topics/t/purge", "")
+	}
+
+	waiting = poll(first)
+	do(403, as("eve"), "DELETE", "users/ann/old-password", "")
+	do(204, second, "DELETE", "users/ann/old-password", "")
+	require.Equal(t, 401, <-waiting)
+	do(401, first, "GET", "topics/t", "")
+	do(200, second, "GET", "topics/t", "")
+
+	rotate(204, "third")
+	do(204, as("root"), "PUT", "users/ann/password", `{"new_password":"fourth"}`)
+	do(401, second, "GET", "topics/t", "")
+	do(401, basic("ann", "third"), "GET", "topics/t", "")
+}
+
+func TestMetricsAreForAdminsByDefault(t *testing.T) {
+	empty := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
+	n := newNode(t, settings{Metrics: empty, Grants: userGrants{"eve": grant("consume", "mine")}})
+	require.Equal(t, 403, n.do("GET", "/metrics", nil, as("eve")).status)
+	require.Equal(t, 200, n.do("GET", "/metrics", nil, as("root")).status)
+}
+
+func TestDeletingATopicLogsItsUser(t *testing.T) {
+	log := &syncBuffer{}
+	n := newNode(t, settings{Grants: userGrants{"ann": grant("create", "*")}, Logger: slog.New(slog.NewTextHandler(log, nil))})
+	require.Equal(t, 201, n.do("POST", "/v1/topics", []byte(`{"name":"t"}`), as("ann"), asClient).status)
+	require.Equal(t, 204, n.do("DELETE", "/v1/topics/t", nil, as("ann")).status)
+	require.Regexp(t, `"topic deleted on request" topic=t id=\w+ user=ann`, log.String())
 }

@@ -25,6 +25,7 @@ var remedies = map[string]string{
 	"consumes":           "raise http.max_consume_in_flight_per_identity, or poll from fewer workers",
 	"produces":           "raise http.max_produce_in_flight_per_identity, or send batches",
 	"body_memory":        "add memory, or look for clients that are slow to send or to read",
+	"decoding_memory":    "add memory, or send fewer large topic files, schemas and validated messages at a time",
 	"batch_bodies":       "raise http.max_batch_body_bytes_in_flight, or send smaller batches",
 	"metadata_responses": "send fewer lists and descriptions at once, and read them promptly",
 	"metadata_changes":   "send fewer changes at once",

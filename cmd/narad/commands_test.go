@@ -211,6 +211,10 @@ func TestUserCommands(t *testing.T) {
 	require.Equal(t, `PUT /v1/users/root/password root:old {"new_password":"new","current_password":"old"}`, r.last())
 	require.Equal(t, 0, narad("old\nnew\n", append(root, "user", "passwd", "u", "--new-password-stdin")...).status)
 	require.Equal(t, `PUT /v1/users/u/password root:old {"new_password":"new"}`, r.last())
+	require.Equal(t, 0, narad("old\nnew\n", append(root, "user", "passwd", "u", "--keep-old", "--new-password-stdin")...).status)
+	require.Equal(t, `PUT /v1/users/u/password root:old {"new_password":"new","keep_old_password":true}`, r.last())
+	require.Equal(t, 0, narad("old\n", append(root, "user", "passwd", "u", "--drop-old")...).status)
+	require.Contains(t, r.last(), "DELETE /v1/users/u/old-password")
 	require.Equal(t, 2, narad("old\n", append(root, "user", "passwd", "u")...).status)
 	require.Equal(t, 1, narad("old\n", append(root, "user", "add", "u", "--user-password-stdin")...).status)
 }

@@ -164,3 +164,33 @@ func TestUserKeyCommands(t *testing.T) {
 	require.Equal(t, "[]\n", key("ls", "admin", "--json").stdout)
 	require.NotContains(t, p.log(), secret)
 }
+
+// The steps of "Rotate a password" in docs/operations/security.md, with a restart between them.
+func TestRotatingAPasswordKeepsTopicsAndIDs(t *testing.T) {
+	dir := t.TempDir()
+	p := startWith(t, dir, nil).serving()
+	text, err := os.ReadFile(filepath.Join(dir, "data", "admin-password"))
+	require.NoError(t, err)
+	admin := strings.TrimSpace(string(text)) + "\n"
+	run := func(status int, user, stdin, command string) string {
+		t.Helper()
+		r := p.cli(stdin, append([]string{"-u", user, "--password-stdin"}, strings.Fields(command)...)...)
+		require.Equal(t, status, r.status, r.stderr)
+		return r.stdout
+	}
+	run(0, "admin", admin+"old", "user add billing --grant=create:t --grant=produce:t --user-password-stdin")
+	run(0, "billing", "old", "topic add t --ordered")
+
+	run(0, "admin", admin+"new", "user passwd billing --keep-old --new-password-stdin")
+	p.signal(syscall.SIGTERM)
+	require.Equal(t, exitOK, p.exit(), p.log())
+	p = startWith(t, dir, nil).serving()
+	run(0, "billing", "old", "pub t first --key k --id 1")
+	run(0, "billing", "new", "pub t first --key k --id 1")
+
+	run(0, "admin", admin, "user passwd billing --drop-old")
+	run(1, "billing", "old", "topic ls")
+	run(0, "billing", "new", "pub t second --key k --id 2")
+	require.Contains(t, run(0, "admin", admin, "sub t --count=2"), "second")
+	run(0, "billing", "new", "topic rm t --force")
+}

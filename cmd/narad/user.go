@@ -206,7 +206,7 @@ func (a *app) userRemoveCommand() *cobra.Command {
 }
 
 func (a *app) userPasswordCommand() *cobra.Command {
-	var fromStdin bool
+	var fromStdin, keepOld, dropOld bool
 	cmd := &cobra.Command{
 		Use:   "passwd [USER]",
 		Short: "Change a password, by default your own",
@@ -229,6 +229,16 @@ func (a *app) userPasswordCommand() *cobra.Command {
 				return usagef("user passwd needs a user name")
 			}
 
+			if dropOld {
+				if keepOld || fromStdin {
+					return usagef("--drop-old sets no password, so use it alone")
+				}
+				if err := c.DropOldPassword(cmd.Context(), name); err != nil {
+					return err
+				}
+				return a.print("only the newest password of %s works now\n", name)
+			}
+
 			password, err := a.newPassword(cmd, "new-password", fromStdin)
 			if err != nil {
 				return err
@@ -237,13 +247,19 @@ func (a *app) userPasswordCommand() *cobra.Command {
 			if name == l.User {
 				current = l.Password
 			}
-			if err := c.SetPassword(cmd.Context(), name, password, current); err != nil {
+			set, note := c.SetPassword, ""
+			if keepOld {
+				set, note = c.RotatePassword, "; the old one works until --drop-old"
+			}
+			if err := set(cmd.Context(), name, password, current); err != nil {
 				return err
 			}
-			return a.print("changed the password of %s\n", name)
+			return a.print("changed the password of %s%s\n", name, note)
 		},
 	}
 	cmd.Flags().BoolVar(&fromStdin, "new-password-stdin", false,
 		"read the new password from standard input"+stdinOrder)
+	cmd.Flags().BoolVar(&keepOld, "keep-old", false, "keep the current password valid too, for running clients")
+	cmd.Flags().BoolVar(&dropOld, "drop-old", false, "end the password that --keep-old has kept")
 	return cmd
 }

@@ -19,6 +19,9 @@ const (
 	opSetPassword = "set-password" // only the user's name, hash and time are set
 	opSetGrants   = "set-grants"   // only the user's name, grants and time are set
 	opDeleteUser  = "delete-user"  // only the user's name is set
+
+	opRotatePassword  = "rotate-password"   // as for opSetPassword
+	opDropOldPassword = "drop-old-password" // only the user's name and time are set
 )
 
 // maxChangeBytes limits the encoded size of a change. It fits the largest schema.
@@ -124,7 +127,7 @@ func (c Change) aboutTopic() bool {
 
 func (c Change) aboutUser() bool {
 	switch c.Op {
-	case opCreateUser, opSetPassword, opSetGrants, opDeleteUser:
+	case opCreateUser, opSetPassword, opRotatePassword, opDropOldPassword, opSetGrants, opDeleteUser:
 		return true
 	}
 	return false
@@ -250,6 +253,13 @@ func (c *Change) checkUser(in contents) error {
 	switch c.Op {
 	case opSetPassword:
 		return checkHash(c.User.PasswordHash)
+	case opRotatePassword:
+		if now.OldPasswordHash != nil {
+			return ErrTwoPasswords
+		}
+		return checkHash(c.User.PasswordHash)
+	case opDropOldPassword:
+		return nil
 	case opSetGrants:
 		if now.Root {
 			return fmt.Errorf("%w grant: the root user's grants cannot change", ErrInvalid)
@@ -301,7 +311,13 @@ func (c *Change) userAfter(before *userRecord) *userRecord {
 	case opCreateUser:
 		*after = *c.User
 	case opSetPassword:
+		after.OldPasswordHash = nil
 		after.PasswordHash, after.UpdatedAtMs = c.User.PasswordHash, c.User.UpdatedAtMs
+	case opRotatePassword:
+		after.OldPasswordHash = after.PasswordHash
+		after.PasswordHash, after.UpdatedAtMs = c.User.PasswordHash, c.User.UpdatedAtMs
+	case opDropOldPassword:
+		after.OldPasswordHash, after.UpdatedAtMs = nil, c.User.UpdatedAtMs
 	case opSetGrants:
 		after.Grants, after.UpdatedAtMs = c.User.Grants, c.User.UpdatedAtMs
 	}

@@ -53,7 +53,7 @@ func TestOpenFull(t *testing.T) {
 	require.Equal(t, []Schema{{1, []byte("true")}}, l.Schemas("b"))
 	require.Len(t, l.Users(), 1)
 	u, _ := l.User("u")
-	require.Equal(t, User{"u", []byte("hash"), []Grant{{ActionProduce, []string{"a*"}}}, true, 1, 2, nil}, u)
+	require.Equal(t, User{"u", []byte("hash"), []Grant{{ActionProduce, []string{"a*"}}}, true, 1, 2, nil, nil}, u)
 	a, _ := l.Get("a")
 	require.Equal(t, "u", a.Owner)
 }

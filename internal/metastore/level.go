@@ -13,11 +13,13 @@ const (
 	LevelOrdered = 17
 	// LevelUnconsumed has [Topic.Unconsumed].
 	LevelUnconsumed = 18
+	// LevelCredentials has [User.OldPasswordHash], and signed receipts.
+	LevelCredentials = 19
 
 	// OldestLevel is the lowest level that this binary can be upgraded from.
 	OldestLevel = LevelOrdered
 	// Level is this binary's feature level.
-	Level = LevelUnconsumed
+	Level = LevelCredentials
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

@@ -131,6 +131,12 @@ func (s *State) PasswordHash(name string) []byte {
 	return nil
 }
 
+// HasPassword reports whether hash is that of one of a user's valid passwords.
+func (s *State) HasPassword(name string, hash []byte) bool {
+	u := s.user(name)
+	return u != nil && (*User)(u).HasPassword(hash)
+}
+
 // Users implements [Store].
 func (r *Replica) Users() []User {
 	s := r.State()
@@ -225,7 +231,7 @@ func (r proposer) AppendSchema(name string, id base.Incarnation, base int, docum
 // CreateUser implements [Store].
 func (r proposer) CreateUser(u User) error {
 	record := userRecord(u.clone())
-	record.AccessKeys = nil
+	record.AccessKeys, record.OldPasswordHash = nil, nil
 	c := Change{Op: opCreateUser, User: &record}
 	return annotate("create user", u.Name, r.propose(c.always))
 }

@@ -81,7 +81,7 @@ type Store interface {
 	Users() []User
 	// CreateUser adds a user. Errors: ErrUserExists, ErrInvalid.
 	CreateUser(u User) error
-	// SetPassword changes only a user's password hash. Errors: ErrUserNotFound, ErrInvalid.
+	// SetPassword replaces all of a user's passwords. Errors: ErrUserNotFound, ErrInvalid.
 	SetPassword(name string, hash []byte, atMs int64) error
 	// SetGrants changes only a user's grants. Errors: ErrUserNotFound, ErrInvalid.
 	SetGrants(name string, grants []Grant, atMs int64) error

@@ -2,6 +2,7 @@ package metastore
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,6 +42,14 @@ type User struct {
 	UpdatedAtMs int64 `json:"updated_at_ms"`
 	// AccessKeys is sorted by age. [Store.CreateUser] ignores it; see [CreateAccessKey].
 	AccessKeys []AccessKey `json:"-"`
+	// OldPasswordHash is that of a second valid password, or nil. [Store.CreateUser] ignores it;
+	// see [RotatePassword].
+	OldPasswordHash []byte `json:"-"`
+}
+
+// HasPassword reports whether hash is that of one of the user's valid passwords.
+func (u User) HasPassword(hash []byte) bool {
+	return len(hash) > 0 && (bytes.Equal(hash, u.PasswordHash) || bytes.Equal(hash, u.OldPasswordHash))
 }
 
 // String returns the name.
@@ -59,12 +68,14 @@ type userRecord struct {
 	CreatedAtMs  int64   `json:"created_at_ms,omitempty"`
 	UpdatedAtMs  int64   `json:"updated_at_ms,omitempty"`
 
-	AccessKeys []AccessKey `json:"access_keys,omitempty"`
+	AccessKeys      []AccessKey `json:"access_keys,omitempty"`
+	OldPasswordHash []byte      `json:"old_password_hash,omitempty"`
 }
 
 // clone returns a deep copy of u.
 func (u User) clone() User {
 	u.PasswordHash = bytes.Clone(u.PasswordHash)
+	u.OldPasswordHash = bytes.Clone(u.OldPasswordHash)
 	u.Grants = cloneGrants(u.Grants)
 	u.AccessKeys = slices.Clone(u.AccessKeys)
 	for i := range u.AccessKeys {
@@ -86,7 +97,7 @@ func cloneGrants(grants []Grant) []Grant {
 func ValidateUserName(name string) error {
 	switch {
 	case name == "" || name == "." || name == ".." || !allNameBytes(name):
-		return fmt.Errorf("%w user: name %q must consist of the characters A-Z a-z 0-9 . _ -", ErrInvalid, name)
+		return fmt.Errorf("%w user: name %.300q must consist of the characters A-Z a-z 0-9 . _ -", ErrInvalid, name)
 	case len(name) > MaxUserNameLength:
 		return fmt.Errorf("%w user: name is %d characters long, the limit is %d", ErrInvalid, len(name), MaxUserNameLength)
 	}
@@ -107,6 +118,24 @@ func (u *userRecord) check() error {
 	return ValidateGrants(u.Grants)
 }
 
+// ErrTwoPasswords means that a user still has an old password, which clients may be using.
+var ErrTwoPasswords = errors.New("the user already has two passwords; drop the old one first")
+
+// RotatePassword returns a change that gives a user a new password, and keeps the current one valid
+// until [DropOldPassword] or [Store.SetPassword]. Errors: ErrUserNotFound, ErrInvalid,
+// ErrTwoPasswords, ErrOlderMember.
+func RotatePassword(name string, hash []byte, atMs int64) Change {
+	user := &userRecord{Name: name, PasswordHash: bytes.Clone(hash), UpdatedAtMs: atMs}
+	return Change{Op: opRotatePassword, User: user, Level: LevelCredentials}
+}
+
+// DropOldPassword returns a change that leaves a user only the newest password. Errors:
+// ErrUserNotFound, ErrOlderMember.
+func DropOldPassword(name string, atMs int64) Change {
+	user := &userRecord{Name: name, UpdatedAtMs: atMs}
+	return Change{Op: opDropOldPassword, User: user, Level: LevelCredentials}
+}
+
 func checkHash(hash []byte) error {
 	if len(hash) == 0 || len(hash) > maxPasswordHash {
 		return fmt.Errorf("%w user: password hash is %d bytes, must be 1 to %d", ErrInvalid, len(hash), maxPasswordHash)
@@ -124,7 +153,7 @@ func ValidateGrants(grants []Grant) error {
 				return fmt.Errorf("%w grant: admin takes no patterns", ErrInvalid)
 			}
 		default:
-			return fmt.Errorf("%w grant: action %q is not produce, consume, create, purge or admin", ErrInvalid, g.Action)
+			return fmt.Errorf("%w grant: action %.300q is not produce, consume, create, purge or admin", ErrInvalid, g.Action)
 		}
 		for _, p := range g.Patterns {
 			if err := checkPattern(p); err != nil {
@@ -137,7 +166,7 @@ func ValidateGrants(grants []Grant) error {
 
 func checkPattern(p string) error {
 	if p == "" || len(p) > MaxPatternLength || !allNameBytes(strings.TrimSuffix(p, "*")) {
-		return fmt.Errorf("%w grant: pattern %q must be 1 to %d characters from A-Z a-z 0-9 . _ -, "+
+		return fmt.Errorf("%w grant: pattern %.300q must be 1 to %d characters from A-Z a-z 0-9 . _ -, "+
 			"optionally ending in *", ErrInvalid, p, MaxPatternLength)
 	}
 	return nil

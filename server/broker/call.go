@@ -96,6 +96,7 @@ func (c *Call) End(r Request) {
 		c.b.producing.Add(-1)
 	}
 	c.ReleaseMemory()
+	c.ReleaseDecoding()
 	c.inFlight.Release()
 	c.cpu.Release()
 	c.read.Release()

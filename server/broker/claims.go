@@ -11,6 +11,7 @@ import (
 type claims struct {
 	inFlight admit.Claim // in Produces, Consumes or Changes
 	memory   admit.Claim
+	decoding admit.Claim
 	batch    admit.Claim
 	read     admit.Claim
 	cpu      admit.Claim
@@ -85,6 +86,24 @@ func (c *Call) ReleaseMemory() {
 	c.batch.Release()
 	c.batchCharged = 0
 }
+
+// ReserveDecoding waits for the memory to decode a document, whose tree can be a hundred times as
+// large as its text. The reservation lasts until the next one, or until the call waits for its
+// client. One that exceeds the node's limit is granted when no other call has any.
+//
+// Calls that held a part of what they wait for could block each other. That is why this memory is
+// apart from that of bodies, and why a reservation is replaced instead of grown.
+func (c *Call) ReserveDecoding(bytes int64) error {
+	c.ReleaseDecoding()
+	if bytes <= freeDecoding {
+		return nil
+	}
+	c.decoding = admit.Claim{Pool: c.b.limits.Decoding, Tenant: c.tenant()}
+	return c.await(&c.decoding, bytes)
+}
+
+// ReleaseDecoding ends the reservation of ReserveDecoding early.
+func (c *Call) ReleaseDecoding() { c.decoding.Release() }
 
 // ChargeBatch takes enough of the budget for batches to cover a body of the given size; see
 // [BatchUnit]. A batch waits only if another tenant holds more, and is otherwise refused at once.
@@ -170,6 +189,7 @@ func (f *forwarder) Evict(string) bool {
 // AwaitClient records that the call is waiting for its client to send or to read. If that takes
 // long, the call can lose its memory and its connection to another tenant.
 func (c *Call) AwaitClient() {
+	c.ReleaseDecoding()
 	if c.stalled.uptime.Load() == 0 {
 		c.b.mark(&c.stalled)
 	}
@@ -226,6 +246,7 @@ func (c *Call) holdBack(delay time.Duration) {
 	if delay == 0 {
 		return
 	}
+	c.ReleaseDecoding()
 	c.client.Detach()
 	c.b.Env().SleepUnless(delay, c.connContext(), c.b.stopping)
 }

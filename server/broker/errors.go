@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"narad/cluster/fanout"
@@ -90,11 +91,25 @@ func Classify(err error) Error {
 		e.Text, e.Fields = deleted.Error(), map[string]any{"next_offset": deleted.Next}
 	}
 	e.Cause = err
+	e.Text = shorten(e.Text)
 
 	if classes[e.Code] != failed && !inDoubt(err) {
 		e.Outcome = NoEffect
 	}
 	return e
+}
+
+// maxErrorText limits the text of an error, in bytes. It may quote a value of the request, which
+// grows with each round of escaping, and no limit covers the response that would hold it.
+const maxErrorText = 16 << 10
+
+// shorten cuts a text to maxErrorText. It cuts between words, because hideNames would not recognize
+// a part of a name.
+func shorten(text string) string {
+	if len(text) <= maxErrorText {
+		return text
+	}
+	return text[:strings.LastIndexByte(text[:maxErrorText], ' ')+1] + "..."
 }
 
 // inDoubt reports whether err may have left an effect, whatever its code. An error can match
@@ -124,6 +139,7 @@ var (
 		{engine.ErrLeaseGone, CodeLeaseGone},
 		{engine.ErrMessageGone, CodeLeaseGone},
 		{ErrReceiptExpired, CodeLeaseGone},
+		{metastore.ErrTwoPasswords, CodeConflict},
 		{engine.ErrBadReceipt, CodeInvalidArgument},
 		{engine.ErrOffsetGone, CodeOffsetGone},
 		{private.ErrNotOpen, CodeMessageGone},

@@ -18,6 +18,7 @@ const (
 	limitConsumes    = "consumes"
 	limitProduces    = "produces"
 	limitMemory      = "body_memory"
+	limitDecoding    = "decoding_memory"
 	limitBatchBodies = "batch_bodies"
 	limitReads       = "metadata_responses"
 	limitDecoders    = "decompression"
@@ -48,6 +49,9 @@ const (
 	// stallGrace is how long a client may take over a body or a response before it can lose its
 	// memory to a tenant that holds less.
 	stallGrace = time.Second
+
+	// freeDecoding is the memory that a call may take for decoding without a reservation.
+	freeDecoding = 256 << 10
 
 	// maxReadBytes limits all metadata responses in transit.
 	maxReadBytes = 64 << 20
@@ -94,6 +98,7 @@ type Limits struct {
 	// Memory covers request bodies and messages, so that clients cannot push a node past its
 	// machine or container limit. While a request waits, its body stays in the socket buffers.
 	Memory, BatchBodies, Reads *admit.Pool
+	Decoding                   *admit.Pool // see [Call.ReserveDecoding]
 
 	Timeout     time.Duration // the longest wait for a share
 	Cursors     int64         // the quota of fan-out cursors, per node
@@ -132,6 +137,7 @@ func newLimits(o *Options, clustered bool) Limits {
 	l.Changes = pool(admit.Limit{Name: limitChanges, PerTenant: maxChanges})
 
 	l.Memory = pool(admit.Limit{Name: limitMemory, Capacity: o.MemoryBytes, Headroom: o.MemoryBytes / 4})
+	l.Decoding = pool(admit.Limit{Name: limitDecoding, Capacity: o.MemoryBytes, Headroom: o.MemoryBytes})
 	l.BatchBodies = pool(admit.Limit{Name: limitBatchBodies, Capacity: o.MaxBatchBodyBytes})
 	reads := int64(maxReadBytes)
 	if o.MemoryBytes > 0 {

@@ -17,8 +17,8 @@ type Credential interface {
 	Version(s *metastore.State, user string) []byte
 }
 
-// passwordCredential is a user's password. Hashes are salted, so the version also differs for a new
-// user with the same name and password.
+// passwordCredential is a user's newest password, for a task that acts without a login. Hashes are
+// salted, so the version also differs for a new user with the same name and password.
 type passwordCredential struct{}
 
 func (passwordCredential) Version(s *metastore.State, user string) []byte {
@@ -96,11 +96,11 @@ func (c *Call) verify(user, password string) (Principal, error) {
 	address := c.client.Address()
 
 	c.conn.setVerifying(true)
-	err = passwords.Verify(c.client.Context(), user, password, address)
+	login, err := passwords.Verify(c.client.Context(), user, password, address)
 	c.conn.setVerifying(false)
 	switch {
 	case err == nil:
-		return NewPrincipal(state, user, passwordCredential{}), nil
+		return NewPrincipal(state, user, login), nil
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return Principal{}, ErrClientLeft
 	}

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"narad/engine"
@@ -23,7 +24,8 @@ type ReceiptItem struct {
 // another existing topic gets engine.ErrBadReceipt, because its message will be delivered again.
 //
 // In an ordered topic, a receipt whose lease has ended gets [ErrReceiptExpired]. Another consumer
-// may have its message by then, and would lose the key while it is still at work.
+// may have its message by then, and would lose the key while it is still at work. So does
+// one that has not come from [Broker.SignReceipt], in any topic.
 func (c *Call) DeleteMessages(topic string, items []ReceiptItem) error {
 	return c.applyReceipts(topic, items, true)
 }
@@ -48,7 +50,8 @@ func (c *Call) applyReceipts(topic string, items []ReceiptItem, remove bool) err
 
 	actions := make([]private.ReceiptAction, 0, len(items))
 	for _, item := range items {
-		a := private.ReceiptAction{Receipt: item.Receipt, Delete: remove, LiveOnly: t.Ordered}
+		a := private.ReceiptAction{Receipt: item.Receipt, Delete: remove}
+		a.LiveOnly = t.Ordered || !c.b.hasIssued(item.Receipt)
 		if !remove {
 			a.Visibility = item.Visibility
 		}
@@ -76,6 +79,39 @@ func (c *Call) applyReceipts(topic string, items []ReceiptItem, remove bool) err
 	}
 	c.paceStale(stale, len(items))
 	return nil
+}
+
+// SignReceipt returns r as a front must give it to its client.
+//
+// Once a lease has ended, the engine knows its receipt only by the message's place and sum. A user
+// who lists or replays a message learns both, and could delete it without having received it.
+func (b *Broker) SignReceipt(r engine.Receipt) engine.Receipt {
+	if b.signsReceipts() {
+		r.Signatures = b.signaturesOf(r)
+	}
+	return r
+}
+
+// hasIssued reports whether r may have come from SignReceipt, on any node.
+func (b *Broker) hasIssued(r engine.Receipt) bool {
+	if !b.signsReceipts() {
+		return true
+	}
+	for _, signature := range b.signaturesOf(r) {
+		if signature != 0 && slices.Contains(r.Signatures[:], signature) {
+			return true
+		}
+	}
+	return false
+}
+
+func (b *Broker) signsReceipts() bool {
+	return b.Secured() && b.state().Knows(metastore.LevelCredentials) == nil
+}
+
+func (b *Broker) signaturesOf(r engine.Receipt) [2]uint64 {
+	r.Signatures = [2]uint64{}
+	return b.opts.Keys.SignReceipt(r.String())
 }
 
 // ErrReceiptExpired is a result of [Call.DeleteMessages] and [Call.ChangeVisibility].

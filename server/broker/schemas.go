@@ -102,8 +102,24 @@ func schemaError(err error) error {
 	return err
 }
 
+// reserveCompiling reserves the memory to check a new document, and to compare it with the topic's
+// latest, which is compiled too.
+func (c *Call) reserveCompiling(topic string, doc []byte) error {
+	latest, _ := c.b.state().LatestSchema(topic)
+	return c.ReserveDecoding(schema.CompilingBytes(doc) + schema.CompilingBytes(latest.Document))
+}
+
 // checkSchema validates a payload against its topic's schema, and counts a rejection.
 func (c *Call) checkSchema(topic string, payload []byte) error {
+	latest, _ := c.b.state().LatestSchema(topic)
+	if latest.Version == 0 {
+		return nil
+	}
+	if err := c.ReserveDecoding(schema.DecodingBytes(payload)); err != nil {
+		return err
+	}
+	defer c.ReleaseDecoding()
+
 	c.validation.User = c.tenant().Name
 	err := c.b.schemas.check(c.client.Context(), &c.validation, topic, payload)
 	switch {

@@ -46,7 +46,11 @@ func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 		return t, err
 	}
 	if spec.Schema != nil {
+		if err := c.reserveCompiling(spec.Name, spec.Schema); err != nil {
+			return t, err
+		}
 		spec.Schema, err = c.b.schemas.first(c.client.Context(), c.tenant().Name, spec.Name, spec.Schema)
+		c.ReleaseDecoding()
 		if err != nil {
 			return t, err
 		}
@@ -266,6 +270,10 @@ func (c *Call) precheckSchema(t *metastore.Topic, change TopicChange) error {
 }
 
 func (c *Call) appendSchema(t *metastore.Topic, change TopicChange, guard metastore.Guard) error {
+	if err := c.reserveCompiling(t.Name, change.Schema); err != nil {
+		return err
+	}
+	defer c.ReleaseDecoding()
 	return c.b.schemas.append(c.client.Context(), c.tenant().Name, t, change.SchemaBase, change.Schema, guard)
 }
 
@@ -299,7 +307,8 @@ func (c *Call) SetDeliveryPaused(name string, paused bool) (metastore.Topic, err
 // DeleteTopic deletes a topic and its messages. Unless force is set, its remote children must have
 // received all of them.
 func (c *Call) DeleteTopic(name string, force bool) error {
-	if _, err := c.Managed(name); err != nil {
+	t, err := c.Managed(name)
+	if err != nil {
 		return err
 	}
 	if !force {
@@ -307,7 +316,19 @@ func (c *Call) DeleteTopic(name string, force bool) error {
 			return err
 		}
 	}
-	return c.b.queue.DeleteTopic(name, c.Guard)
+	err = c.b.queue.DeleteTopic(name, c.Guard)
+	c.logDiscard("topic deleted on request", &t, err)
+	return err
+}
+
+// logDiscard records who has discarded a topic's messages, or may have.
+func (c *Call) logDiscard(what string, t *metastore.Topic, err error) {
+	fields := []any{"topic", t.Name, "id", t.ID, "user", c.User()}
+	if err == nil {
+		c.b.opts.Logger.Info(what, fields...)
+	} else if c.Explain(err, t.Name).Outcome == OutcomeUnknown {
+		c.b.opts.Logger.Info(what, append(fields, "unconfirmed", true)...)
+	}
 }
 
 // PurgeTopic discards a topic's messages, and returns its new incarnation. Unless force is set, all
@@ -325,12 +346,12 @@ func (c *Call) PurgeTopic(name string, force bool) (metastore.Topic, error) {
 			return t, err
 		}
 	}
-	t, err = c.b.queue.PurgeTopic(name, c.Guard)
-	if err != nil {
-		return t, err
+	purged, err := c.b.queue.PurgeTopic(name, c.Guard)
+	if err == nil {
+		t = purged
 	}
-	c.b.opts.Logger.Info("topic purged on request", "topic", t.Name, "id", t.ID, "user", c.User())
-	return t, nil
+	c.logDiscard("topic purged on request", &t, err)
+	return purged, err
 }
 
 // requireShipped returns an error unless a topic's remote children have all of its messages.

@@ -39,7 +39,7 @@ type HTTP struct {
 
 	TLSCertFile, TLSKeyFile string // both empty: plain HTTP
 
-	MetricsUsers   []string // who may read /metrics on Addr besides admins; empty: every user
+	MetricsUsers   []string // who may read /metrics on Addr besides admins
 	TrustedProxies []string // addresses and CIDR blocks
 	AllowedHosts   []string // public host names that clients may use if security is off
 }

@@ -90,8 +90,7 @@ var settings = []setting{
 		means("Serve `/metrics` on `http.addr` without credentials."),
 	list("http.metrics_users", "NARAD_HTTP_METRICS_USERS",
 		func(c *Config) *[]string { return &c.HTTP.MetricsUsers }, "", "user names", notEmpty).
-		means("Restricts `/metrics` on `http.addr`, which names all topics, to admins and these " +
-			"users. Empty allows every user."),
+		means("The users, besides admins, who may read `/metrics` on `http.addr`. It names all topics."),
 	text("http.pprof_addr", "NARAD_HTTP_PPROF_ADDR",
 		func(c *Config) *string { return &c.HTTP.PprofAddr },
 		"", allowedAddr+"; empty for none", isAddrOrEmpty).

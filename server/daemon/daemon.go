@@ -420,7 +420,7 @@ func (n *daemon) openServer() error {
 	rules.Children = n.node.Fanout
 	rules.Remotes = n.node.Remotes
 	rules.Checker = schema.NewChecker(schema.CheckerOptions{
-		Observer: n.observer.Metrics, Refused: n.observer.Metrics.Refused,
+		Observer: n.observer.Metrics, Refused: n.observer.Metrics.Refused, CacheBytes: n.memory.schemas,
 	})
 	n.broker = broker.New(n.node, rules)
 

@@ -17,6 +17,7 @@ type memoryShares struct {
 	bodies      int64 // request and response bodies
 	dispatch    int   // messages in transit from the WAL to partition logs
 	cache       int64 // block cache for partition logs
+	schemas     int64 // compiled schemas
 	ledger      int   // ledger entries, not bytes
 	dedup       int   // message IDs, not bytes
 	connections int   // connections, not bytes
@@ -30,6 +31,7 @@ const (
 	bodiesFraction      = 12
 	dispatchFraction    = 24
 	cacheFraction       = 16
+	schemasFraction     = 8
 	ledgerFraction      = 24
 	dedupFraction       = 8
 	tailsFraction       = 16
@@ -40,6 +42,7 @@ const (
 // Upper limits for some shares, and the sizes that turn bytes into entries.
 const (
 	maxDispatch      = 64 << 20
+	maxSchemas       = 128 << 20
 	maxTail          = 8 << 20
 	maxBallast       = 64 << 20
 	maxLedgerEntries = 1 << 20
@@ -57,6 +60,7 @@ func sharesOf(memory int64) memoryShares {
 		bodies:      max(memory/bodiesFraction, 1),
 		dispatch:    int(max(min(memory/dispatchFraction, maxDispatch), 1)),
 		cache:       max(memory/cacheFraction, 1),
+		schemas:     max(min(memory/schemasFraction, maxSchemas), 1),
 		ledger:      int(max(min(memory/ledgerFraction/ledgerEntryBytes, maxLedgerEntries), 1)),
 		dedup:       int(max(memory/dedupFraction/dedupEntryBytes, 1)),
 		tail:        int(max(min(memory/tailsFraction/metastore.Groups, maxTail), 1)),

@@ -35,7 +35,14 @@ type Defaults struct {
 type File struct {
 	// topics has each declaration after those that it names.
 	topics []*declaration
-	forced bool // see [File.Forced]
+	forced bool  // see [File.Forced]
+	bytes  int64 // with the aliases expanded
+}
+
+// Bytes estimates the memory that the file and its plan take.
+func (f *File) Bytes() int64 {
+	const perTopic = 4 << 10 // a plan creates it in a copy of the metadata
+	return f.bytes + perTopic*int64(len(f.topics))
 }
 
 // declaration is one topic or queue of a file.
@@ -60,7 +67,7 @@ func Parse(text []byte, d Defaults) (*File, error) {
 		line := 1 + strings.Count(string(text[:MaxFileBytes]), "\n")
 		return nil, errorAt(line, "the file is larger than %d KiB; split it", MaxFileBytes>>10)
 	}
-	root, err := readYAML(text)
+	root, expanded, err := readYAML(text)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +100,7 @@ func Parse(text []byte, d Defaults) (*File, error) {
 		}
 	}
 	ordered, err := sortByLinks(all)
-	return &File{topics: ordered}, err
+	return &File{topics: ordered, bytes: int64(expanded)}, err
 }
 
 // parseDeclaration reads a topic or a queue.

@@ -189,9 +189,18 @@ func attribute(a sqsqueue.Attribute, k kind[int]) row {
 // tags is the row of a queue's tags. Those that the file does not name are neither compared nor
 // removed (A1).
 func tags(n *yaml.Node) (setting, error) {
-	var want map[string]string
-	if n.Decode(&want) != nil {
-		return setting{}, errors.New("must be a mapping of names to text")
+	errTags := errors.New("must be a mapping of names to text")
+	pairs, err := pairsOf(n, "a mapping")
+	if err != nil {
+		return setting{}, errTags
+	}
+	want := map[string]string{}
+	for _, p := range pairs {
+		var value string
+		if !decodeScalar(p.value, &value) {
+			return setting{}, errTags
+		}
+		want[p.key] = value
 	}
 	format := func(get func(name string) (string, bool)) string {
 		var all []string

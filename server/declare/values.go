@@ -1,7 +1,6 @@
 package declare
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/json"
@@ -14,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"narad/internal/metastore"
+	"narad/server/broker/schema"
 	"narad/server/declare/terms"
 )
 
@@ -42,7 +42,7 @@ func parsePositive(n *yaml.Node) (int, error) {
 }
 
 func parseBool(n *yaml.Node) (on bool, err error) {
-	if isNull(n) || n.Decode(&on) != nil {
+	if isNull(n) || !decodeScalar(n, &on) {
 		return false, errors.New("must be true or false")
 	}
 	return on, nil
@@ -126,9 +126,8 @@ func parseDocument(n *yaml.Node) ([]byte, error) {
 	if n.ShortTag() == "!!str" && json.Valid([]byte(n.Value)) {
 		return []byte(n.Value), nil
 	}
-	var v map[string]any
-	if n.Decode(&v) == nil && v != nil {
-		if doc, err := json.Marshal(v); err == nil {
+	if n.Kind == yaml.MappingNode {
+		if doc, err := appendJSON(nil, n); err == nil {
 			return doc, nil
 		}
 	}
@@ -137,12 +136,9 @@ func parseDocument(n *yaml.Node) ([]byte, error) {
 
 // documentText returns a digest of a schema, which its spacing and order of keys do not affect.
 func documentText(doc []byte) string {
-	d := json.NewDecoder(bytes.NewReader(doc))
-	d.UseNumber()
-	var v any
-	if d.Decode(&v) != nil {
+	canonical := schema.Normalize(doc)
+	if canonical == nil {
 		return orNone("")
 	}
-	canonical, _ := json.Marshal(v) // it has just been decoded
 	return fmt.Sprintf("sha256:%.6x", sha256.Sum256(canonical))
 }

@@ -1,15 +1,16 @@
 package sqs
 
 import (
+	"bytes"
 	"encoding/json"
 	"maps"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/server/broker/schema"
 	"narad/server/internal/sqsqueue"
 )
 
@@ -52,7 +53,10 @@ func normalize(given map[string]string, fifo bool) (map[string]string, error) {
 
 func normalizeOne(name, value string) (string, error) {
 	invalid := func(rule string) (string, error) {
-		return "", invalidAttributeValue.errorf("Invalid value for the parameter %s. It must be %s.", name, rule)
+		return "", invalidAttributeValue.errorf("Invalid value for the parameter %.256s. It must be %s.", name, rule)
+	}
+	if len(value) > metastore.MaxPropertiesBytes { // it could not be stored, so do not decode it
+		return invalid("at most " + strconv.Itoa(metastore.MaxPropertiesBytes) + " bytes")
 	}
 	if a, numeric := numericAttribute(name); numeric {
 		n, ok := a.Parse(value)
@@ -245,10 +249,7 @@ func sameAttribute(name, a, b string) bool {
 		q, _ := parseRedrivePolicy(b)
 		return p == q
 	case policyName, allowPolicyName: // clients differ in their spacing and their order of keys
-		var p, q any
-		_ = json.Unmarshal([]byte(a), &p) // an empty value leaves nil
-		_ = json.Unmarshal([]byte(b), &q)
-		return reflect.DeepEqual(p, q)
+		return bytes.Equal(schema.Normalize([]byte(a)), schema.Normalize([]byte(b)))
 	}
 	return a == b
 }

@@ -27,25 +27,26 @@ func decodeQuery(q *request, forms ...string) (action string, err error) {
 	count := 0
 	for _, form := range forms {
 		for parameter := range strings.SplitSeq(form, "&") {
-			count++
+			nodes, err := root.add(parameter)
+			if err != nil {
+				return "", err
+			}
+			count += max(nodes, 1)
 			if count > maxValues {
 				return "", errTooManyValues
-			}
-			if err := root.add(parameter); err != nil {
-				return "", err
 			}
 		}
 	}
 	return root.child("Action").value, q.read(&root)
 }
 
-// add inserts one encoded name=value.
-func (n *queryNode) add(parameter string) error {
+// add inserts one encoded name=value, and returns the number of new nodes.
+func (n *queryNode) add(parameter string) (nodes int, _ error) {
 	name, value, _ := strings.Cut(parameter, "=")
 	name, nameErr := url.QueryUnescape(name)
 	value, valueErr := url.QueryUnescape(value)
 	if err := cmp.Or(nameErr, valueErr); err != nil {
-		return malformedQuery.errorf("The form has an %v.", err)
+		return 0, malformedQuery.errorf("The form has an %v.", err)
 	}
 	for _, part := range strings.SplitN(name, ".", maxDepth) {
 		if part == "member" || part == "entry" { // some clients do not flatten collections
@@ -56,11 +57,12 @@ func (n *queryNode) add(parameter string) error {
 		}
 		if n.children[part] == nil {
 			n.children[part] = new(queryNode)
+			nodes++
 		}
 		n = n.children[part]
 	}
 	n.value = value
-	return nil
+	return nodes, nil
 }
 
 // child returns the named child, or an empty node.

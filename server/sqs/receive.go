@@ -112,7 +112,7 @@ func (e encoder) Append(d *engine.Delivery) bool {
 
 	w.beginItem(messageList, "")
 	w.text("MessageId", messageID(d))
-	w.text("ReceiptHandle", d.Durable.Receipt.String())
+	w.text("ReceiptHandle", x.s.broker.SignReceipt(d.Durable.Receipt).String())
 	w.text("MD5OfBody", checksum(body))
 	w.bytes("Body", body)
 	x.writeSystemAttributes(d)

@@ -80,8 +80,8 @@ type reader interface {
 	skip() error
 }
 
-// maxValues limits the list items and map entries of a request, or the parameters of a form, so
-// that a small body cannot take much memory. The largest valid request has about 400.
+// maxValues limits the list items and map entries of a request, or the nodes of a form, so
+// that a small body cannot take much memory. The largest valid request has about 700.
 const maxValues = 2000
 
 var errTooManyValues = invalidParameter.errorf("The request has more than %d values.", maxValues)

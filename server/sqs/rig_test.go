@@ -66,6 +66,7 @@ func (r *rig) open() {
 	o.Users, err = auth.New(r.node.Metastore(), auth.Options{Cost: bcrypt.MinCost})
 	require.NoError(r.t, err)
 	o.Keys = auth.NewKeys(auth.KeyOptions{Secret: "a secret that is long enough for keys"})
+	o.Children, o.Remotes = r.node.Fanout, r.node.Remotes
 	r.broker = broker.New(r.node, o)
 	r.server = New(r.broker, Options{})
 	r.running.Go(r.broker.RunRedriveTasks)

@@ -31,7 +31,7 @@ var (
 	// errMessageGone is for a change of the visibility of a deleted message.
 	errMessageGone = invalidReceipt.errorf(
 		"Message does not exist or is not available for visibility timeout change")
-	// errExpired is for a receipt of a FIFO queue whose visibility timeout has ended.
+	// errExpired is for a receipt that works only while its lease lasts, as in a FIFO queue.
 	errExpired = invalidReceipt.errorf("The receipt handle has expired")
 )
 

@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"bytes"
 	"context"
 	"crypto/hmac"
 	"crypto/rand"
@@ -70,7 +69,7 @@ type Authenticator struct {
 	budget    *budget
 	took      atomic.Int64 // duration of the latest bcrypt run
 
-	mu      sync.Mutex          // guards both maps, and each account's login
+	mu      sync.Mutex          // guards both maps, and each account's logins
 	known   map[string]*account // user cache, by name
 	flights map[credential]*flight
 }
@@ -134,12 +133,12 @@ func CheckPassword(password string) error {
 // Queued returns the number of verifications waiting for a slot.
 func (a *Authenticator) Queued() int { return a.verifying.Waiting() + a.suspects.Waiting() }
 
-// account is a cached user as of some metastore version, with the credential that bcrypt last
+// account is a cached user as of some metastore version, with the credentials that bcrypt has
 // accepted.
 type account struct {
 	version uint64
 	user    metastore.User
-	login   *login // nil until user.PasswordHash has been matched
+	logins  []*Login // at most one for each of the user's passwords
 }
 
 // account looks up a user. The result is shared and must not be modified.
@@ -169,8 +168,10 @@ func (a *Authenticator) account(name string) (account, bool) {
 		if old.version > version { // another call has cached a newer one
 			return *old, true
 		}
-		if bytes.Equal(old.user.PasswordHash, user.PasswordHash) {
-			fresh.login = old.login // some other change, so bcrypt need not run again
+		for _, login := range old.logins {
+			if user.HasPassword(login.hash) { // so bcrypt need not run again
+				fresh.logins = append(fresh.logins, login)
+			}
 		}
 	}
 	a.known[name] = fresh

@@ -85,9 +85,9 @@ func newTest(t testing.TB) (*Authenticator, *users) {
 func TestVerify(t *testing.T) {
 	a, u := newTest(t)
 	u.put(t, "ann", "secret")
-	require.NoError(t, a.Verify(t.Context(), "ann", "secret", here))
+	require.NoError(t, a.check(t.Context(), "ann", "secret", here))
 	for _, c := range [][2]string{{"ann", "Secret"}, {"ann", ""}, {"", "secret"}, {"bob", "secret"}, {"../ann", "secret"}, {"Ann", "secret"}} {
-		require.ErrorIs(t, a.Verify(t.Context(), c[0], c[1], here), ErrCredentials)
+		require.ErrorIs(t, a.check(t.Context(), c[0], c[1], here), ErrCredentials)
 	}
 }
 
@@ -96,8 +96,8 @@ func TestLongPassword(t *testing.T) {
 	a, u := newTest(t)
 	longest := fmt.Sprintf("%072d", 7)
 	u.put(t, "ann", longest)
-	require.NoError(t, a.Verify(t.Context(), "ann", longest, here))
-	require.ErrorIs(t, a.Verify(t.Context(), "ann", longest+"x", here), ErrCredentials)
+	require.NoError(t, a.check(t.Context(), "ann", longest, here))
+	require.ErrorIs(t, a.check(t.Context(), "ann", longest+"x", here), ErrCredentials)
 	_, err := a.Hash(t.Context(), "ann", longest+"x")
 	require.ErrorIs(t, err, ErrPassword)
 	_, err = a.Hash(t.Context(), "ann", "")
@@ -111,27 +111,27 @@ func TestVerifiedCredentials(t *testing.T) {
 	a, u := newTest(t)
 	u.put(t, "ann", "old")
 	u.put(t, "bob", "old")
-	require.NoError(t, a.Verify(t.Context(), "ann", "old", here))
+	require.NoError(t, a.check(t.Context(), "ann", "old", here))
 	holdAll(t, a)() // sanity check: the helper takes every slot and releases it
 	release := holdAll(t, a)
 
 	// Verified credentials need no slot; other credentials do.
-	require.NoError(t, a.Verify(t.Context(), "ann", "old", here))
+	require.NoError(t, a.check(t.Context(), "ann", "old", here))
 	short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
-	require.ErrorIs(t, a.Verify(short, "bob", "old", here), context.DeadlineExceeded)
+	require.ErrorIs(t, a.check(short, "bob", "old", here), context.DeadlineExceeded)
 	release()
 
 	u.put(t, "ann", "new") // a password change invalidates the cached credentials
-	require.ErrorIs(t, a.Verify(t.Context(), "ann", "old", here), ErrCredentials)
-	require.NoError(t, a.Verify(t.Context(), "ann", "new", here))
+	require.ErrorIs(t, a.check(t.Context(), "ann", "old", here), ErrCredentials)
+	require.NoError(t, a.check(t.Context(), "ann", "new", here))
 	u.remove("ann")
-	require.ErrorIs(t, a.Verify(t.Context(), "ann", "new", here), ErrCredentials)
+	require.ErrorIs(t, a.check(t.Context(), "ann", "new", here), ErrCredentials)
 	require.NotContains(t, a.known, "ann") // deleted users leave the cache
 	u.put(t, "ann", "third")               // a different user with the same name
-	require.ErrorIs(t, a.Verify(t.Context(), "ann", "new", here), ErrCredentials)
+	require.ErrorIs(t, a.check(t.Context(), "ann", "new", here), ErrCredentials)
 	u.put(t, "ann", "new") // same password, different salt
-	require.NoError(t, a.Verify(t.Context(), "ann", "new", here))
+	require.NoError(t, a.check(t.Context(), "ann", "new", here))
 }
 
 // holdAll takes every verification slot.
@@ -150,12 +150,12 @@ func TestPasswordChangesMeanwhile(t *testing.T) {
 		u.put(t, "ann", "old")
 		release := holdAll(t, a)
 		result := make(chan error)
-		go func() { result <- a.Verify(t.Context(), "ann", "old", here) }()
+		go func() { result <- a.check(t.Context(), "ann", "old", here) }()
 		synctest.Wait()
 		u.put(t, "ann", "new")
 		release()
 		require.ErrorIs(t, <-result, ErrCredentials)
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "old", here), ErrCredentials)
+		require.ErrorIs(t, a.check(t.Context(), "ann", "old", here), ErrCredentials)
 	})
 }
 
@@ -165,31 +165,31 @@ func TestNameBudget(t *testing.T) {
 		u.put(t, "ann", "secret")
 		u.put(t, "bob", "secret")
 		for i := range nameBurst {
-			require.ErrorIs(t, a.Verify(t.Context(), "ann", fmt.Sprint(i), here), ErrCredentials)
+			require.ErrorIs(t, a.check(t.Context(), "ann", fmt.Sprint(i), here), ErrCredentials)
 		}
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x", here), ErrTooMany)
+		require.ErrorIs(t, a.check(t.Context(), "ann", "x", here), ErrTooMany)
 		// The right password gets the same error as a wrong one.
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "secret", here), ErrTooMany)
-		require.NoError(t, a.Verify(t.Context(), "bob", "secret", here))
+		require.ErrorIs(t, a.check(t.Context(), "ann", "secret", here), ErrTooMany)
+		require.NoError(t, a.check(t.Context(), "bob", "secret", here))
 		time.Sleep(nameEvery - 1)
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x", here), ErrTooMany)
+		require.ErrorIs(t, a.check(t.Context(), "ann", "x", here), ErrTooMany)
 		time.Sleep(time.Nanosecond)
-		require.NoError(t, a.Verify(t.Context(), "ann", "secret", here))
+		require.NoError(t, a.check(t.Context(), "ann", "secret", here))
 		// The successful attempt was refunded and the credentials are cached, so other clients'
 		// failures can no longer lock ann out.
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "x", here), ErrCredentials)
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "y", here), ErrTooMany)
-		require.NoError(t, a.Verify(t.Context(), "ann", "secret", here))
+		require.ErrorIs(t, a.check(t.Context(), "ann", "x", here), ErrCredentials)
+		require.ErrorIs(t, a.check(t.Context(), "ann", "y", here), ErrTooMany)
+		require.NoError(t, a.check(t.Context(), "ann", "secret", here))
 		time.Sleep(nameBurst * nameEvery)
 		for i := range nameBurst {
-			require.ErrorIs(t, a.Verify(t.Context(), "ann", fmt.Sprint(i), here), ErrCredentials)
+			require.ErrorIs(t, a.check(t.Context(), "ann", fmt.Sprint(i), here), ErrCredentials)
 		}
-		require.ErrorIs(t, a.Verify(t.Context(), "ann", "z", here), ErrTooMany)
+		require.ErrorIs(t, a.check(t.Context(), "ann", "z", here), ErrTooMany)
 		// Failures are also counted for nonexistent users.
 		for i := range nameBurst {
-			require.ErrorIs(t, a.Verify(t.Context(), "nobody", fmt.Sprint(i), here), ErrCredentials)
+			require.ErrorIs(t, a.check(t.Context(), "nobody", fmt.Sprint(i), here), ErrCredentials)
 		}
-		require.ErrorIs(t, a.Verify(t.Context(), "nobody", "x", here), ErrTooMany)
+		require.ErrorIs(t, a.check(t.Context(), "nobody", "x", here), ErrTooMany)
 	})
 }
 
@@ -200,7 +200,7 @@ func TestNameBudgetAtOnce(t *testing.T) {
 		u.put(t, "ann", "secret")
 		results := make(chan error, 100)
 		for i := range cap(results) {
-			go func() { results <- a.Verify(t.Context(), "ann", fmt.Sprint(i), here) }()
+			go func() { results <- a.check(t.Context(), "ann", fmt.Sprint(i), here) }()
 		}
 		looked := 0
 		for range cap(results) {
@@ -218,7 +218,7 @@ func TestNodeBudget(t *testing.T) {
 		a, u := newTest(t)
 		u.put(t, "clean", "secret")
 		fail := func(name string) error {
-			err := a.Verify(t.Context(), name, fmt.Sprint(time.Now(), name), here)
+			err := a.check(t.Context(), name, fmt.Sprint(time.Now(), name), here)
 			require.Error(t, err)
 			return err
 		}
@@ -230,13 +230,13 @@ func TestNodeBudget(t *testing.T) {
 		looked := 0
 		for round := range 3 {
 			for _, name := range names {
-				if a.Verify(t.Context(), name, fmt.Sprint(round), here) == ErrCredentials {
+				if a.check(t.Context(), name, fmt.Sprint(round), here) == ErrCredentials {
 					looked++
 				}
 			}
 		}
 		require.Equal(t, nodeBurst, looked)
-		require.NoError(t, a.Verify(t.Context(), "clean", "secret", here))
+		require.NoError(t, a.check(t.Context(), "clean", "secret", here))
 		require.ErrorIs(t, fail("another"), ErrCredentials)
 		time.Sleep(nodeEvery)
 		require.ErrorIs(t, fail(names[18]), ErrCredentials)
@@ -268,7 +268,7 @@ func TestOneFlightForAll(t *testing.T) {
 		release := holdAll(t, a)
 		leaving, leave := context.WithCancel(t.Context())
 		results := make(chan error, 100)
-		verify := func(ctx context.Context) { results <- a.Verify(ctx, "ann", "secret", here) }
+		verify := func(ctx context.Context) { results <- a.check(ctx, "ann", "secret", here) }
 		go verify(leaving)
 		synctest.Wait()
 		for range cap(results) - 1 {
@@ -296,14 +296,14 @@ func TestAbandonedFlight(t *testing.T) {
 		for i := range 3 * nameBurst {
 			ctx, cancel := context.WithCancel(t.Context())
 			time.AfterFunc(time.Millisecond, cancel)
-			require.ErrorIs(t, a.Verify(ctx, "ann", fmt.Sprint(i), here), context.Canceled)
+			require.ErrorIs(t, a.check(ctx, "ann", fmt.Sprint(i), here), context.Canceled)
 			synctest.Wait()
 			require.Zero(t, a.Queued())
 		}
 		require.Empty(t, a.flights)
 		require.True(t, a.budget.names["ann"].own.isFull(time.Now()))
 		release()
-		require.NoError(t, a.Verify(t.Context(), "ann", "secret", here))
+		require.NoError(t, a.check(t.Context(), "ann", "secret", here))
 	})
 }
 
@@ -313,14 +313,14 @@ func TestFloodDoesNotDelayOtherAddresses(t *testing.T) {
 		a, u := newTest(t)
 		for i := range 20 {
 			u.put(t, fmt.Sprint("u", i), "secret")
-			require.Error(t, a.Verify(t.Context(), fmt.Sprint("u", i), "x", here))
+			require.Error(t, a.check(t.Context(), fmt.Sprint("u", i), "x", here))
 		}
 		u.put(t, "ann", "secret")
 		release := holdAll(t, a)
 		for i := range 20 {
-			go a.Verify(t.Context(), fmt.Sprint("u", i), "y", here)
+			go a.check(t.Context(), fmt.Sprint("u", i), "y", here)
 		}
-		go a.Verify(t.Context(), "ann", "secret", "home")
+		go a.check(t.Context(), "ann", "secret", "home")
 		synctest.Wait()
 		require.Equal(t, 2, a.verifying.Waiting())
 		require.Equal(t, 21, a.Queued())
@@ -335,7 +335,7 @@ func TestUnknownNamesHoldNoSlot(t *testing.T) {
 		a.took.Store(int64(time.Second))
 		began, done := time.Now(), make(chan error)
 		for i := range 100 {
-			go func() { done <- a.Verify(t.Context(), fmt.Sprint("x", i), "y", here) }()
+			go func() { done <- a.check(t.Context(), fmt.Sprint("x", i), "y", here) }()
 		}
 		for range 100 {
 			require.ErrorIs(t, <-done, ErrCredentials)
@@ -351,14 +351,14 @@ func TestCleanAddressIsNotLockedOut(t *testing.T) {
 		u.put(t, "bob", "secret")
 		guesses := func(name string, addresses int) (checked int) {
 			for i := range 1000 {
-				if a.Verify(t.Context(), name, fmt.Sprint(i), fmt.Sprint(name, i%addresses)) == ErrCredentials {
+				if a.check(t.Context(), name, fmt.Sprint(i), fmt.Sprint(name, i%addresses)) == ErrCredentials {
 					checked++
 				}
 			}
 			return checked
 		}
 		require.Equal(t, nameBurst, guesses("ann", 1))
-		require.NoError(t, a.Verify(t.Context(), "ann", "secret", "home"))
+		require.NoError(t, a.check(t.Context(), "ann", "secret", "home"))
 		require.Equal(t, nameBurst+nameReserve.burst, guesses("bob", 1000), "addresses do not multiply guesses")
 	})
 }
@@ -368,31 +368,31 @@ func TestCacheIsNoOracle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, u := newTest(t)
 		u.put(t, "ann", "secret")
-		require.NoError(t, a.Verify(t.Context(), "ann", "secret", "home"))
+		require.NoError(t, a.check(t.Context(), "ann", "secret", "home"))
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
 		release := holdAll(t, a) // abandoned attempts are refunded
-		require.Error(t, a.Verify(gone, "ann", "x", "evil"))
-		require.Error(t, a.Verify(gone, "ann", "secret", "evil"))
+		require.Error(t, a.check(gone, "ann", "x", "evil"))
+		require.Error(t, a.check(gone, "ann", "secret", "evil"))
 		synctest.Wait()
 		release()
 
 		for i := range 100 {
 			rotating := fmt.Sprintf("2001:db8:0:%x::/64", i+1)
 			for _, from := range []string{"evil", "home", fmt.Sprint("bot", i), rotating} {
-				require.Error(t, a.Verify(t.Context(), "ann", fmt.Sprint(i), from))
+				require.Error(t, a.check(t.Context(), "ann", fmt.Sprint(i), from))
 			}
 		}
 		for _, from := range []string{"evil", "bot99", "2001:db8:0:ffff::/64", "2001:db8::/64"} {
-			require.ErrorIs(t, a.Verify(t.Context(), "ann", "secret", from), ErrTooMany, from)
+			require.ErrorIs(t, a.check(t.Context(), "ann", "secret", from), ErrTooMany, from)
 		}
 		for _, from := range []string{"home", "clean", "2001:db8:1::/64"} {
-			require.NoError(t, a.Verify(t.Context(), "ann", "secret", from), from)
+			require.NoError(t, a.check(t.Context(), "ann", "secret", from), from)
 		}
 		for i := range 2 * maxLoginAddresses {
-			require.NoError(t, a.Verify(t.Context(), "ann", "secret", fmt.Sprint(i)))
+			require.NoError(t, a.check(t.Context(), "ann", "secret", fmt.Sprint(i)))
 		}
-		require.Len(t, a.known["ann"].login.addresses, maxLoginAddresses)
+		require.Len(t, a.known["ann"].logins[0].addresses, maxLoginAddresses)
 	})
 }
 
@@ -401,9 +401,9 @@ func TestIPv6RotationLeavesReserve(t *testing.T) {
 		a, u := newTest(t)
 		u.put(t, "ann", "secret")
 		for i := range 1000 {
-			require.Error(t, a.Verify(t.Context(), "ann", fmt.Sprint(i), fmt.Sprintf("2001:db8:0:%x::/64", i)))
+			require.Error(t, a.check(t.Context(), "ann", fmt.Sprint(i), fmt.Sprintf("2001:db8:0:%x::/64", i)))
 		}
-		require.NoError(t, a.Verify(t.Context(), "ann", "secret", "home"))
+		require.NoError(t, a.check(t.Context(), "ann", "secret", "home"))
 	})
 }
 
@@ -414,9 +414,9 @@ func TestRetryGetsNextAttempt(t *testing.T) {
 		u.put(t, "ann", "secret")
 		for i := 0; ; i++ {
 			require.Less(t, i, 300, "still locked out after 30 s")
-			a.Verify(t.Context(), "ann", fmt.Sprint(i), here)
-			a.Verify(t.Context(), "ann", "stale", here)
-			if i%10 == 9 && a.Verify(t.Context(), "ann", "secret", here) == nil {
+			a.check(t.Context(), "ann", fmt.Sprint(i), here)
+			a.check(t.Context(), "ann", "stale", here)
+			if i%10 == 9 && a.check(t.Context(), "ann", "secret", here) == nil {
 				return
 			}
 			time.Sleep(100 * time.Millisecond)
@@ -494,8 +494,14 @@ func BenchmarkVerified(b *testing.B) {
 	u.put(b, "ann", "secret")
 	b.ReportAllocs()
 	for b.Loop() {
-		if err := a.Verify(b.Context(), "ann", "secret", here); err != nil {
+		if err := a.check(b.Context(), "ann", "secret", here); err != nil {
 			b.Fatal(err)
 		}
 	}
+}
+
+// check returns only the error of Verify.
+func (a *Authenticator) check(ctx context.Context, name, password, address string) error {
+	_, err := a.Verify(ctx, name, password, address)
+	return err
 }

@@ -6,6 +6,7 @@
 //
 //	A1  The first check of a password runs bcrypt. Later ones take microseconds: see Credentials.
 //	A2  A login takes about the same time whether or not the user exists or the password is right.
+//	    While a user has two passwords, it can take twice as long.
 //	    For an unknown user that time is spent asleep.
 //	A3  Guessing is slow. A name may fail 5 times in a row, then once every 12 s. All names with
 //	    recent failures share a second budget: 32 failures in a row, then 4 a second. An attempt

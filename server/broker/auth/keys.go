@@ -1,7 +1,10 @@
 package auth
 
 import (
+	"crypto/hmac"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -55,6 +58,7 @@ type Keys struct {
 	fileMu  sync.Mutex // held while KeySecretFile is read or created
 	indexMu sync.Mutex // held while index is rebuilt
 	index   atomic.Pointer[keyIndex]
+	signing atomic.Pointer[secretbox.Secret] // caches current, which may read a file
 }
 
 // NewKeys returns the access keys of a node. It does no I/O.
@@ -160,6 +164,28 @@ func (k *Keys) Reencrypt(store metastore.Store, key metastore.AccessKey) (change
 		return metastore.ReencryptAccessKey(key), nil
 	})
 	return err == nil, err
+}
+
+// SignReceipt returns the signatures of a receipt's text under the current and the previous secret.
+// Any two nodes share one of these throughout a rotation. A signature is 0 if there is no such
+// secret, or if it is so weak that a user could guess it from the signature.
+func (k *Keys) SignReceipt(text string) (signatures [2]uint64) {
+	current := k.signing.Load()
+	if current == nil {
+		secret, err := k.current()
+		current = &secret
+		if err == nil {
+			k.signing.Store(current)
+		}
+	}
+	for i, secret := range [...]string{string(*current), k.opts.PreviousSecret} {
+		if len(secret) >= secretbox.MinSecretBytes {
+			mac := hmac.New(sha256.New, []byte(secret))
+			mac.Write([]byte("narad receipt " + text))
+			signatures[i] = binary.BigEndian.Uint64(mac.Sum(nil))
+		}
+	}
+	return signatures
 }
 
 func randomSecret() string { return (rand.Text() + rand.Text())[:secretLength] }

@@ -44,7 +44,7 @@ func TestSeedRoot(t *testing.T) {
 	require.Equal(t, fs.FileMode(0o600), info.Mode())
 	password := strings.TrimSuffix(string(text), "\n")
 	require.Len(t, password, 32)
-	require.NoError(t, a.Verify(t.Context(), RootName, password, here))
+	require.NoError(t, a.check(t.Context(), RootName, password, here))
 	root, _ := u.User(RootName)
 	require.True(t, root.Root)
 	require.Equal(t, int64(5000), root.CreatedAtMs)
@@ -52,7 +52,7 @@ func TestSeedRoot(t *testing.T) {
 	done, err = seed("another") // no-op: the root user already exists
 	require.NoError(t, err)
 	require.Equal(t, RootExists, done)
-	require.NoError(t, a.Verify(t.Context(), RootName, password, here))
+	require.NoError(t, a.check(t.Context(), RootName, password, here))
 
 	// An earlier run wrote the file but stopped before creating the user.
 	u.remove(RootName)
@@ -62,7 +62,7 @@ func TestSeedRoot(t *testing.T) {
 	again, err := os.ReadFile(filepath.Join(path, PasswordFile))
 	require.NoError(t, err)
 	require.Equal(t, text, again)
-	require.NoError(t, a.Verify(t.Context(), RootName, password, here))
+	require.NoError(t, a.check(t.Context(), RootName, password, here))
 }
 
 func TestSeedRootWithAPassword(t *testing.T) {
@@ -71,7 +71,7 @@ func TestSeedRootWithAPassword(t *testing.T) {
 	done, err := a.SeedRoot(t.Context(), u, dir, "given", time.Now(), rand.Reader)
 	require.NoError(t, err)
 	require.Equal(t, RootFromGiven, done)
-	require.NoError(t, a.Verify(t.Context(), RootName, "given", here))
+	require.NoError(t, a.check(t.Context(), RootName, "given", here))
 	require.NoFileExists(t, filepath.Join(path, PasswordFile))
 
 	u.remove(RootName)
@@ -94,7 +94,7 @@ func TestSeedRootRefusesAnotherFile(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte("mine\r\n"), 0o600))
 	_, err = a.SeedRoot(t.Context(), u, dir, "", time.Now(), rand.Reader)
 	require.NoError(t, err)
-	require.NoError(t, a.Verify(t.Context(), RootName, "mine", here))
+	require.NoError(t, a.check(t.Context(), RootName, "mine", here))
 }
 
 // Seeding must not create a second root user, whatever the first is called.
@@ -164,7 +164,7 @@ func TestSeedRootWaitsForALeader(t *testing.T) {
 		done, err := a.SeedRoot(t.Context(), m, dir, "given", time.Now(), rand.Reader)
 		require.NoError(t, err)
 		require.Equal(t, RootFromGiven, done)
-		require.NoError(t, a.Verify(t.Context(), RootName, "given", here))
+		require.NoError(t, a.check(t.Context(), RootName, "given", here))
 
 		u.remove(RootName)
 		m.errs = slices.Repeat([]error{metastore.ErrNoLeader}, 1000)

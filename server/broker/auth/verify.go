@@ -14,67 +14,89 @@ import (
 	"narad/server/internal/admit"
 )
 
-// Verify returns nil if the user exists and has this password. Otherwise it returns ErrCredentials,
-// ErrTooMany or ctx's error. address identifies the client; for IPv6 it is a /64 in CIDR notation.
-func (a *Authenticator) Verify(ctx context.Context, name, password, address string) error {
+// Verify returns a login if the user exists and has this password. Otherwise it returns
+// ErrCredentials, ErrTooMany or ctx's error. address identifies the client; for IPv6 it is a /64 in
+// CIDR notation.
+func (a *Authenticator) Verify(ctx context.Context, name, password, address string) (*Login, error) {
 	if metastore.ValidateUserName(name) != nil {
-		return ErrCredentials // the naming rules are public, so failing fast reveals nothing
+		return nil, ErrCredentials // the naming rules are public, so failing fast reveals nothing
+	}
+
+	account, exists := a.account(name)
+	if len(account.logins) > 0 { // A1, within the limits of A9
+		login := a.findLogin(account.logins, name, password)
+		if login != nil && login.seen(address) {
+			return login, nil
+		}
+		if a.budget.compareCached(address, login != nil) {
+			login.add(address)
+			return login, nil
+		}
 	}
 
 	// An unknown user and an impossible password take the same path as a wrong password (A2).
-	account, exists := a.account(name)
-	stored := account.user.PasswordHash
+	stored := [][]byte{account.user.PasswordHash}
 	if !exists || CheckPassword(password) != nil {
-		stored, exists = a.dummy, false
+		stored[0], exists = a.dummy, false
+	} else if old := account.user.OldPasswordHash; old != nil {
+		stored = append(stored, old)
 	}
-	c := a.credential(name, stored, password)
-
-	if login := account.login; login != nil { // A1, within the limits of A9
-		matches := subtle.ConstantTimeCompare(c[:], login.credential[:]) == 1
-		if matches && login.seen(address) {
-			return nil
-		}
-		if a.budget.compareCached(address, matches) {
-			login.add(address)
-			return nil
-		}
-	}
-
-	f, err := a.join(c, name, password, address, stored, exists)
+	f, err := a.join(a.credential(name, stored[0], password), name, password, address, stored, exists)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	select {
 	case <-f.done:
 		if f.login != nil {
 			f.login.add(address)
 		}
-		return f.err
+		return f.login, f.err
 	case <-ctx.Done():
 		a.leave(f)
-		return ctx.Err()
+		return nil, ctx.Err()
 	}
 }
 
-// login is a credential that bcrypt has accepted, with the addresses that have presented it.
-type login struct {
+// findLogin returns the login that has this password, or nil.
+func (a *Authenticator) findLogin(logins []*Login, name, password string) *Login {
+	for _, login := range logins {
+		c := a.credential(name, login.hash, password)
+		if subtle.ConstantTimeCompare(c[:], login.credential[:]) == 1 {
+			return login
+		}
+	}
+	return nil
+}
+
+// Login is a credential that bcrypt has accepted, with the addresses that have presented it.
+type Login struct {
+	hash       []byte // the stored hash that it matched
 	credential credential
 
 	mu        sync.RWMutex
 	addresses map[string]bool
 }
 
+// Version returns the hash of the login's password, or nil unless the user has that password in s.
+// Hashes are salted, so that includes a new user with the same name and password.
+func (l *Login) Version(s *metastore.State, user string) []byte {
+	if !s.HasPassword(user, l.hash) {
+		return nil
+	}
+	return l.hash
+}
+
 // maxLoginAddresses limits the addresses remembered for one user.
 const maxLoginAddresses = 1024
 
-func (l *login) seen(address string) bool {
+func (l *Login) seen(address string) bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.addresses[address]
 }
 
 // add remembers an address, evicting an arbitrary one if there are too many.
-func (l *login) add(address string) {
+func (l *Login) add(address string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for other := range l.addresses {
@@ -96,14 +118,14 @@ type flight struct {
 	waiting    int                // requests waiting for the result; guarded by Authenticator.mu
 	cancel     context.CancelFunc // cancels the wait for a slot
 	done       chan struct{}      // closed after login and err are set
-	login      *login             // nil on failure
+	login      *Login             // nil on failure
 	err        error
 }
 
 // join returns the flight for these credentials. If there is none, join charges the budget and
 // starts one; joining an existing flight costs nothing.
 func (a *Authenticator) join(
-	c credential, name, password, address string, stored []byte, exists bool,
+	c credential, name, password, address string, stored [][]byte, exists bool,
 ) (*flight, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -141,49 +163,52 @@ func (a *Authenticator) leave(f *flight) {
 }
 
 // run runs bcrypt for a flight and publishes the result.
-func (a *Authenticator) run(ctx context.Context, f *flight, password string, stored []byte) {
+func (a *Authenticator) run(ctx context.Context, f *flight, password string, stored [][]byte) {
 	defer f.cancel()
-	matches, err := a.compare(ctx, f, password, stored)
+	matched, err := a.compare(ctx, f, password, stored)
 	if err != nil {
 		a.budget.refund(f.charge) // the password was not checked
 		a.finish(f, err)
 		return
 	}
 
-	// The user may have been changed or deleted meanwhile. The result counts only if the stored
-	// hash is still the same.
-	now, stillExists := a.account(f.name)
-	unchanged := stillExists && subtle.ConstantTimeCompare(now.user.PasswordHash, stored) == 1
-	if !matches || !unchanged {
+	if matched != nil {
+		f.login = a.cacheLogin(f.name, password, matched)
+	}
+	if f.login == nil {
 		a.budget.fail(f.charge)
 		a.finish(f, ErrCredentials)
 		return
 	}
 	a.budget.refund(f.charge)
-	f.login = a.cacheLogin(f, stored)
 	a.finish(f, nil)
 }
 
-// cacheLogin caches the credential of a successful flight (A1). It returns nil if the user's hash
-// is no longer stored.
-func (a *Authenticator) cacheLogin(f *flight, stored []byte) *login {
+// cacheLogin caches a password that has matched a hash (A1). The user may have been changed or
+// deleted while bcrypt ran, so it returns nil if the hash is no longer stored.
+func (a *Authenticator) cacheLogin(name, password string, hash []byte) *Login {
+	a.account(name) // brings a.known up to date
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	known := a.known[f.name]
-	if known == nil || !bytes.Equal(known.user.PasswordHash, stored) {
+	known := a.known[name]
+	if known == nil || !known.user.HasPassword(hash) {
 		return nil
 	}
-	if known.login == nil {
-		known.login = &login{credential: f.credential, addresses: map[string]bool{}}
+	for _, login := range known.logins {
+		if bytes.Equal(login.hash, hash) {
+			return login
+		}
 	}
-	return known.login
+	login := &Login{hash: hash, credential: a.credential(name, hash, password), addresses: map[string]bool{}}
+	known.logins = append(known.logins, login)
+	return login
 }
 
-// compare waits for a slot and reports whether the password matches. It fails only if ctx ends
-// before there is a slot.
+// compare waits for a slot and returns the stored hash that the password matches, or nil. It fails
+// only if ctx ends before there is a slot.
 func (a *Authenticator) compare(
-	ctx context.Context, f *flight, password string, stored []byte,
-) (bool, error) {
+	ctx context.Context, f *flight, password string, stored [][]byte,
+) ([]byte, error) {
 	// A suspect must pass a gate first, so that all suspects together use one slot (A4). For
 	// everybody else the gate has no pool, and is open.
 	tenant := admit.Tenant{Name: f.address, Anonymous: true}
@@ -195,10 +220,10 @@ func (a *Authenticator) compare(
 	defer gate.Release()
 	defer slot.Release()
 	if err := gate.Wait(ctx, 1, 0); err != nil {
-		return false, err
+		return nil, err
 	}
 	if err := slot.Wait(ctx, 1, 0); err != nil {
-		return false, err
+		return nil, err
 	}
 
 	if !f.exists {
@@ -211,13 +236,18 @@ func (a *Authenticator) compare(
 		case <-time.After(a.bcryptTime()):
 		case <-ctx.Done():
 		}
-		return false, nil
+		return nil, nil
 	}
 
-	began := time.Now()
-	err := bcrypt.CompareHashAndPassword(stored, []byte(password))
-	a.took.Store(int64(time.Since(began)))
-	return err == nil, nil
+	for _, hash := range stored {
+		began := time.Now()
+		err := bcrypt.CompareHashAndPassword(hash, []byte(password))
+		a.took.Store(int64(time.Since(began)))
+		if err == nil {
+			return hash, nil
+		}
+	}
+	return nil, nil
 }
 
 // bcryptTime returns the duration of the latest bcrypt run, varied by up to 2 % either way.

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"unicode/utf8"
+
+	"github.com/go-json-experiment/json/jsontext"
 )
 
 // Limits on JSON input.
@@ -35,6 +37,38 @@ func decode(text []byte, maxDepth int, name string) (any, *Error) {
 		return nil, reject(ReasonMalformed, "the %s has unexpected data after its JSON value", name)
 	}
 	return v, nil
+}
+
+// DecodingBytes estimates the memory that decoding a JSON text takes. It also counts the
+// punctuation in strings, which can only overestimate the number of values.
+func DecodingBytes(text []byte) int64 {
+	const copies = 8 // the decoder's buffer doubles, and invalid UTF-8 triples in a string
+	count := func(mark byte) int64 { return int64(bytes.Count(text, []byte{mark})) }
+	return copies*int64(len(text)) + objectBytes*count('{') + valueBytes*(count(',')+count('['))
+}
+
+// CompilingBytes estimates the memory that compiling a document takes.
+func CompilingBytes(document []byte) int64 {
+	const perByte = 1000 // three bytes can be a subschema
+	size := perByte * int64(min(len(document), MaxDocumentBytes))
+	// A short pattern can repeat a large class until the budget is used up. An escape could hide
+	// the keyword.
+	if bytes.Contains(document, []byte(`"pattern`)) || bytes.Contains(document, []byte(`\u00`)) {
+		size += documentMemory
+	}
+	return size
+}
+
+// Normalize returns a JSON text without spacing and with its keys sorted, or nil if it is invalid.
+// It builds no tree, so comparing two texts this way takes little memory.
+func Normalize(text []byte) []byte {
+	v := jsontext.Value(text).Clone()
+	err := v.Format(jsontext.ReorderRawObjects(true),
+		jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	if err != nil {
+		return nil
+	}
+	return v
 }
 
 // scan enforces the nesting and number limits before the decoder allocates anything. It leaves
