@@ -114,7 +114,7 @@ func TestStartupWithTLS(t *testing.T) {
 	defer newStartupServer(ln, files, 1<<16, func() error { return nil }).close()
 
 	web := http.Client{Transport: &http.Transport{TLSClientConfig: ca.ClientConfig()}}
-	for scheme, want := range map[string]int{"https": 200, "http": 400} {
+	for scheme, want := range map[string]int{"https": 200, "http": 421} {
 		resp, err := web.Get(scheme + "://" + ln.Addr().String() + "/healthz")
 		require.NoError(t, err)
 		resp.Body.Close()
