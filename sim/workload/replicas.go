@@ -212,6 +212,7 @@ func (r *replicasRun) script() {
 	r.failOverWhileWaiting()
 	r.loseMajority()
 	r.damageLeader()
+	r.damageRecentEntries()
 	r.loseTwoVolumes()
 	r.replay()
 	r.loseLastLog()
