@@ -122,7 +122,7 @@ func (s *frameSearch) frameEnd() func(at int) bool {
 	}
 	// The header is read by hand because it may be too corrupt to parse.
 	length := binary.BigEndian.Uint32(s.rest[4:])
-	want := binary.BigEndian.Uint32(s.rest[16:])
+	want := record.WALHeaderChecksum(s.rest)
 
 	var sum uint32
 	summed := record.WALHeaderSize // sum covers the payload up to here
@@ -159,6 +159,10 @@ func findHole(seg *segment, rest []byte, written int64, end uint64, last bool, d
 	search := &frameSearch{rest: rest, seq: seg.next, budget: searchBudget}
 	r, found := search.resume(limit)
 	header, err := record.ParseWALHeader(rest)
+	endsLog := last && err == nil && header.Size() == len(dataOf(rest, written))
+	if endsLog && !search.lengthDisproved(header) {
+		found = false // the corrupt frame is the last one, so any others are in its payload
+	}
 	switch {
 	case search.budget < 0:
 		return h, seg.corruptAtEnd(fmt.Errorf("%w: %w", errUndecided, damage))

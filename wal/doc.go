@@ -38,13 +38,14 @@
 //	00000000000000048213.wal   the next segment; frames never span segments
 //	checkpoint                 the lowest unprocessed sequence number (u64) and its CRC-32,
 //	                           big-endian; overwritten in place
-//	names                      the log's identifiers, by first record; each Open adds one
+//	names                      the log's identifiers, by first record, and its stamp
 //	next-segment.prep          the preallocated next segment; holds no records
 //
 // The frame layout is documented in internal/record. Each write appends after the last frame, is no
-// longer than the largest possible frame, and is synced before the next write starts. The
-// checkpoint fits in one sector, so it is written atomically. Its file is created by the first
-// Open, before any record can have been processed.
+// longer than the largest possible frame, and is synced before the next write starts. Its first
+// frame has a stamp, which shows recovery that the frames before it cannot be torn. The checkpoint
+// fits in one sector, so it is written atomically. Its file is created by the first Open, before
+// any record can have been processed.
 //
 // A segment has no header: the magic and sequence number of its first frame identify it. A growing
 // segment contains only frames. In a prepared segment the frames are followed by zeros, and then by

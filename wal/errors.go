@@ -21,6 +21,8 @@ var (
 var (
 	errLaterFrame  = errors.New("valid frames follow a corrupt one")
 	errDisproved   = fmt.Errorf("%w, starting where its checksum matches", errLaterFrame)
+	errLaterWrite  = errors.New("a later write follows a corrupt frame")
+	errComplete    = errors.New("a frame is complete, but corrupt")
 	errNumber      = errors.New("valid frame has an unexpected sequence number")
 	errUndecided   = errors.New("too many candidate frames follow a corrupt one")
 	errEmpty       = errors.New("file is empty")

@@ -7,9 +7,10 @@ import "errors"
 // where frame seq was expected. written is [Rest.Written].
 //
 // A nil error means that rest is a torn write, which Open would truncate. Otherwise the error says
-// why truncating is unsafe. whole reports whether rest contains a valid frame.
+// why truncating is unsafe. whole reports whether rest contains a valid frame. Unlike Open, it
+// does not know the log's stamp, so a crafted payload can make a torn write look like corruption.
 func ClassifyTail(rest []byte, offset int64, seq uint64, written int64) (whole bool, refuse error) {
-	return classifyTail(rest, offset, seq, written)
+	return classifyTail(rest, offset, seq, written, anyStamp)
 }
 
 // Refuses reports whether an error from [ClassifyTail] makes Open fail, unless the record is known

@@ -84,7 +84,7 @@ func TestAppendsIntoPreparedSegment(t *testing.T) {
 
 	_, err = l.Append([]byte("three"), []byte("four"))
 	require.NoError(t, err)
-	want := segmentOf(2, "two", "three", "four")
+	want := append(l.writeOf(2, "two"), l.writeOf(3, "three", "four")...)
 	require.Equal(t, string(want)+b[len(want):], r.contents()[segmentName(2)])
 	got, next := readAll(t, l, 2)
 	require.Equal(t, []string{"two", "three", "four"}, got)
@@ -344,7 +344,7 @@ func TestLargeRecordAfterPreparation(t *testing.T) {
 		large := strings.Repeat("large", 2000)
 		first, err := l.Append([]byte(large))
 		require.NoError(t, err)
-		require.Equal(t, string(segmentOf(first, large)), r.contents()[segmentName(first)])
+		require.Equal(t, string(l.writeOf(first, large)), r.contents()[segmentName(first)])
 		appendUntil(t, l, onPrepared(l))
 		got, _ := readAll(t, l, first)
 		require.Equal(t, large, got[0])

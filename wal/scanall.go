@@ -2,7 +2,6 @@ package wal
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -102,7 +101,7 @@ func measureFrame(b []byte) (end int, intact bool) {
 	if len(b) <= record.WALHeaderSize {
 		return len(b), false
 	}
-	checksum := binary.BigEndian.Uint32(b[16:]) // the header may be too corrupt to parse
+	checksum := record.WALHeaderChecksum(b)
 	h, badHeader := record.ParseWALHeader(b)
 	fits := badHeader == nil && h.Size() <= len(b)
 	if fits && record.WALChecksum(b[record.WALHeaderSize:h.Size()]) == checksum {

@@ -27,7 +27,8 @@ func TestScanLost(t *testing.T) {
 		b := slices.Concat(file, make([]byte, 50))
 		b[at] ^= 4
 		want, wantLost := []string{"carrier", "next"}, uint64(0)
-		if checksumAt := record.WALHeaderSize - 4; at >= checksumAt {
+		inStamp := at == 8 || at == 9 // the checksum covers it
+		if checksumAt := record.WALHeaderSize - 4; at >= checksumAt || inStamp {
 			want, wantLost = want[1:], 1
 		}
 		got, lost := scan(b)

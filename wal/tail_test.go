@@ -67,8 +67,8 @@ func TestTruncatedAtEveryByte(t *testing.T) {
 	}
 }
 
-// A corrupt byte in any frame but the last loses only that record. In the last frame it looks like
-// a torn write, and only that frame is truncated.
+// A corrupt byte loses only its record, which is reported. Only a last frame that seems to be longer
+// than the file looks like a torn write.
 func TestEveryByteFlipped(t *testing.T) {
 	payloads := samplePayloads()
 	whole := segmentOf(1, payloads...)
@@ -81,13 +81,12 @@ func TestEveryByteFlipped(t *testing.T) {
 			b := bytes.Clone(whole)
 			b[i] ^= flip
 			r := writeLog(t, map[string][]byte{segmentName(1): b})
-			if i >= lastFrame+8 && i < lastFrame+16 {
-				// A complete frame with the wrong sequence number cannot be a torn write.
-				requireLost(t, r, Options{}, payloads, 6)
+			if h, _ := record.ParseWALHeader(b[lastFrame:]); lastFrame+h.Size() > len(b) {
+				requireSame(t, r, payloads[:5])
 				continue
 			}
 			if i >= lastFrame {
-				requireSame(t, r, payloads[:5])
+				requireLost(t, r, Options{}, payloads, 6)
 				continue
 			}
 			requireLost(t, r, Options{End: 7}, payloads, recordAt(payloads, i))
@@ -362,11 +361,8 @@ func TestPayloadResemblingFrames(t *testing.T) {
 	b := bytes.Clone(whole)
 	b[len(b)-1] ^= 1
 	r := writeLog(t, map[string][]byte{segmentName(1): b})
-	l, err := r.tryOpen(Options{})
-	require.NoError(t, err)
-	require.EqualValues(t, 2, l.Next())
-	require.NoError(t, l.Close())
-	// With a real frame after it, it is treated as corruption.
+	requireLost(t, r, Options{}, []string{"one", evil}, 2)
+	// So does one with a real frame after it.
 	b = record.AppendWALFrame(b, 3, []byte("real"))
 	requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{}, []string{"one", evil, "real"}, 2)
 }
@@ -435,7 +431,7 @@ func TestSearchIsBounded(t *testing.T) {
 		binary.BigEndian.PutUint64(rest[at+8:], 2)
 	}
 	rest[0] = 'X' // the header of the damaged frame
-	_, err := classifyTail(rest, 0, 1, size)
+	_, err := classifyTail(rest, 0, 1, size, anyStamp)
 	require.ErrorIs(t, err, errUndecided)
 	require.True(t, Refuses(err))
 	require.False(t, Refuses(errLaterFrame))

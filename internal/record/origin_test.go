@@ -73,9 +73,13 @@ func FuzzParseOrigins(f *testing.F) {
 }
 
 func TestWALNames(t *testing.T) {
-	names := []WALName{{0, 5}, {17, 1<<63 | 3}}
+	testWALNames(t, "wal-names.hex", []WALName{{0, 5, 0}, {17, 1<<63 | 3, 0}})
+	testWALNames(t, "wal-names-stamped.hex", []WALName{{0, 5, 0}, {17, 1<<63 | 3, 0x0102}})
+}
+
+func testWALNames(t *testing.T, file string, names []WALName) {
 	b := AppendWALNames([]byte("before"), names)[len("before"):]
-	golden(t, "wal-names.hex", b)
+	golden(t, file, b)
 	got, err := ParseWALNames(b)
 	require.NoError(t, err)
 	require.Equal(t, names, got)
@@ -89,7 +93,7 @@ func TestWALNames(t *testing.T) {
 		_, err := ParseWALNames(b[:i])
 		require.Error(t, err)
 	}
-	for _, bad := range [][]WALName{{{0, 0}}, {{5, 1}, {5, 2}}, {}} {
+	for _, bad := range [][]WALName{{{0, 0, 0}}, {{5, 1, 0}, {5, 2, 0}}, {}} {
 		_, err := ParseWALNames(AppendWALNames(nil, bad))
 		require.Error(t, err)
 	}

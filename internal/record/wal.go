@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"slices"
 )
 
 // A WAL frame, big-endian:
@@ -11,8 +12,9 @@ import (
 //	offset  size  field
 //	     0     4  magic     0x4e57414c, "NWAL"
 //	     4     4  length    of the payload, 1 … MaxWALRecord
-//	     8     8  sequence  dense, so a reader knows which one must come next
-//	    16     4  checksum  CRC-32 (IEEE) of the payload only
+//	     8     2  stamp     0, except in the first frame of a write; see [StampWALFrame]
+//	    10     6  sequence  dense, so a reader knows which one must come next
+//	    16     4  checksum  CRC-32 (IEEE) of the payload, XOR the stamp
 //	    20     …  payload
 //
 // The header has no checksum of its own. The magic and sequence number are checked against their
@@ -22,6 +24,8 @@ const (
 	WALHeaderSize = 20
 	// MaxWALRecord is the size in bytes of the largest payload that a frame carries.
 	MaxWALRecord = 16 << 20
+	// walSequenceMask selects the bits of a sequence number that a frame stores.
+	walSequenceMask = 1<<48 - 1
 )
 
 // Errors returned by ParseWALFrame. They are preallocated because readers hit ErrShort at the end
@@ -39,7 +43,8 @@ var (
 type WALHeader struct {
 	Length   int // payload size in bytes
 	Sequence uint64
-	Checksum uint32
+	Checksum uint32 // of the payload
+	Stamp    uint16
 }
 
 // Size returns the size in bytes of the frame that the header describes.
@@ -58,9 +63,22 @@ func AppendSummedWALFrame(dst []byte, seq uint64, payload []byte, checksum uint3
 	}
 	dst = binary.BigEndian.AppendUint32(dst, WALMagic)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(payload)))
-	dst = binary.BigEndian.AppendUint64(dst, seq)
+	dst = binary.BigEndian.AppendUint64(dst, seq&walSequenceMask)
 	dst = binary.BigEndian.AppendUint32(dst, checksum)
 	return append(dst, payload...)
+}
+
+// StampWALFrame gives the unstamped frame at the start of b a stamp, which says that all earlier
+// frames were durable before this one was written. stamp must not be 0.
+func StampWALFrame(b []byte, stamp uint16) {
+	binary.BigEndian.PutUint16(b[8:], stamp)
+	binary.BigEndian.PutUint32(b[16:], binary.BigEndian.Uint32(b[16:])^uint32(stamp))
+}
+
+// WALHeaderChecksum returns [WALHeader.Checksum] of a header that may be too corrupt to parse. b
+// must have at least WALHeaderSize bytes.
+func WALHeaderChecksum(b []byte) uint32 {
+	return binary.BigEndian.Uint32(b[16:]) ^ uint32(binary.BigEndian.Uint16(b[8:]))
 }
 
 // WALChecksum returns the checksum of a payload in a WAL frame.
@@ -80,8 +98,9 @@ func ParseWALHeader(b []byte) (h WALHeader, err error) {
 	}
 	return WALHeader{
 		Length:   int(length),
-		Sequence: binary.BigEndian.Uint64(b[8:]),
-		Checksum: binary.BigEndian.Uint32(b[16:]),
+		Sequence: binary.BigEndian.Uint64(b[8:]) & walSequenceMask,
+		Checksum: WALHeaderChecksum(b),
+		Stamp:    binary.BigEndian.Uint16(b[8:]),
 	}, nil
 }
 
@@ -93,7 +112,7 @@ func ParseWALFrame(b []byte, wantSeq uint64) (payload []byte, n int, err error) 
 	if err != nil {
 		return nil, 0, err
 	}
-	if h.Sequence != wantSeq {
+	if h.Sequence != wantSeq&walSequenceMask {
 		return nil, 0, errWALSequence
 	}
 	if len(b) < h.Size() {
@@ -144,32 +163,45 @@ func ParseWALTrailer(b []byte, fileSize int64) (limit int64, err error) {
 
 // The WAL names file, big-endian:
 //
-//	 0  8  magic  "NWNAME01", the last two characters are the version
+//	 0  8  magic  "NWNAME02", the last two characters are the version
 //	 8  4  count  at least 1
-//	12     count × (u64 first record of that name, u64 name), by first record
+//	12     count × (u64 first record of that name, u64 name, u16 stamp), by first record
 //	 …  4  CRC-32C of everything before it
 //
-// Each name is the [Origin.Log] of the records from its first record up to the next name's.
+// Each name is the [Origin.Log] of the records from its first record up to the next name's. A file
+// without stamps has version 01, and lacks that field.
 const (
-	walNamesMagic = "NWNAME01"
-	walNamesHead  = len(walNamesMagic) + 4
-	walNameSize   = 16
+	walNamesMagic        = "NWNAME01"
+	walStampedNamesMagic = "NWNAME02"
+	walNamesHead         = len(walNamesMagic) + 4
+	walNameSize          = 16
 )
 
 // WALName is one of a WAL's names, and the first record that it applies to.
 type WALName struct {
 	First uint64
 	Name  uint64 // never 0
+	Stamp uint16 // see [StampWALFrame]; unlike the name, it is kept from clients
 }
+
+func (n WALName) hasStamp() bool { return n.Stamp != 0 }
 
 // AppendWALNames appends the encoded names file to dst. There must be at least one name.
 func AppendWALNames(dst []byte, names []WALName) []byte {
 	start := len(dst)
-	dst = append(dst, walNamesMagic...)
+	stamped := slices.ContainsFunc(names, WALName.hasStamp)
+	if stamped {
+		dst = append(dst, walStampedNamesMagic...)
+	} else {
+		dst = append(dst, walNamesMagic...)
+	}
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(names)))
 	for _, n := range names {
 		dst = binary.BigEndian.AppendUint64(dst, n.First)
 		dst = binary.BigEndian.AppendUint64(dst, n.Name)
+		if stamped {
+			dst = binary.BigEndian.AppendUint16(dst, n.Stamp)
+		}
 	}
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
 }
@@ -177,15 +209,18 @@ func AppendWALNames(dst []byte, names []WALName) []byte {
 // ParseWALNames decodes a names file. It returns ErrShort, ErrMagic, ErrLength, ErrChecksum or
 // ErrFormat.
 func ParseWALNames(b []byte) ([]WALName, error) {
+	stamped, nameSize := false, uint64(walNameSize)
 	switch {
 	case len(b) < walNamesHead+4:
 		return nil, fmt.Errorf("WAL names file of %d bytes: %w", len(b), ErrShort)
+	case string(b[:len(walNamesMagic)]) == walStampedNamesMagic:
+		stamped, nameSize = true, walNameSize+2
 	case string(b[:len(walNamesMagic)]) != walNamesMagic:
 		return nil, fmt.Errorf("WAL names file: %w", ErrMagic)
 	}
 
 	count := uint64(binary.BigEndian.Uint32(b[len(walNamesMagic):]))
-	if uint64(len(b)) != uint64(walNamesHead)+walNameSize*count+4 {
+	if uint64(len(b)) != uint64(walNamesHead)+nameSize*count+4 {
 		return nil, fmt.Errorf("WAL names file has %d names in %d bytes: %w", count, len(b), ErrLength)
 	}
 	body := b[:len(b)-4]
@@ -194,8 +229,11 @@ func ParseWALNames(b []byte) ([]WALName, error) {
 	}
 
 	names := make([]WALName, 0, count)
-	for body = body[walNamesHead:]; len(body) > 0; body = body[walNameSize:] {
+	for body = body[walNamesHead:]; len(body) > 0; body = body[nameSize:] {
 		n := WALName{First: binary.BigEndian.Uint64(body), Name: binary.BigEndian.Uint64(body[8:])}
+		if stamped {
+			n.Stamp = binary.BigEndian.Uint16(body[walNameSize:])
+		}
 		ascending := len(names) == 0 || names[len(names)-1].First < n.First
 		if n.Name == 0 || !ascending {
 			return nil, fmt.Errorf("WAL name %#x starting at record %d: %w", n.Name, n.First, ErrFormat)
@@ -204,6 +242,9 @@ func ParseWALNames(b []byte) ([]WALName, error) {
 	}
 	if len(names) == 0 {
 		return nil, fmt.Errorf("WAL names file has no names: %w", ErrLength)
+	}
+	if stamped && !slices.ContainsFunc(names, WALName.hasStamp) {
+		return nil, fmt.Errorf("WAL names file has no stamp: %w", ErrFormat)
 	}
 	return names, nil
 }

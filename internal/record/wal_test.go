@@ -10,8 +10,9 @@ import (
 )
 
 func TestWALFrameGolden(t *testing.T) {
-	b := AppendWALFrame(nil, 0x0102030405060708, []byte("hello, log"))
-	b = AppendWALFrame(b, 0x0102030405060709, []byte{0})
+	b := AppendWALFrame(nil, 0x030405060708, []byte("hello, log"))
+	StampWALFrame(b, 0x0102)
+	b = AppendWALFrame(b, 0x030405060709, []byte{0})
 	golden(t, "wal-frame.hex", b)
 }
 
@@ -90,7 +91,7 @@ func TestWALFrameFlips(t *testing.T) {
 					want = ErrChecksum
 				}
 				require.ErrorIs(t, err, want, "byte %d ^ %#x", i, flip)
-			case i < 16:
+			case 10 <= i && i < 16:
 				require.ErrorIs(t, err, ErrSequence, "byte %d ^ %#x", i, flip)
 			default:
 				require.ErrorIs(t, err, ErrChecksum, "byte %d ^ %#x", i, flip)
