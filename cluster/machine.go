@@ -185,4 +185,9 @@ func fromGroup(err error) error {
 }
 
 // RequestFill implements [routing.Groups].
-func (g *groups) RequestFill(number int, cause error) { g.raft.RequestFill(number-1, cause) }
+func (g *groups) RequestFill(number int, cause error) {
+	if damage, ok := errors.AsType[*routing.DamageError](cause); ok && damage.Diverged {
+		cause = &textError{cause.Error(), errors.Join(group.ErrDiverged, cause)}
+	}
+	g.raft.RequestFill(number-1, cause)
+}

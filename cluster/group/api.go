@@ -39,6 +39,9 @@ var (
 	ErrRetry = errors.New("the leader is not ready for the entry")
 	// ErrDamaged from Apply, Sync or Lead asks for a Fill.
 	ErrDamaged = errors.New("the replica is damaged")
+	// ErrDiverged, as the cause for [Node.RequestFill], says that the state contradicts the
+	// leader's. What the fill sets aside is then left for an operator (G13).
+	ErrDiverged = errors.New("the leader lacks what this replica has committed")
 )
 
 // Entry is a committed entry. Data may be retained, but not modified.
@@ -269,7 +272,8 @@ const (
 	SteppedDown  EventKind = "stepped down"
 	Reconfigured EventKind = "membership changed"
 	Filled       EventKind = "replica filled"
-	Failing      EventKind = "replica failing" // once for each run of failures
+	Failing      EventKind = "replica failing"                             // once for each run of failures
+	Diverged     EventKind = "committed entries are missing at the leader" // G13
 	// These report the start of [Status.Stuck]. LastCopyFailing is for a survivor that cannot
 	// fill its peers.
 	Stuck           EventKind = "group has no leader"

@@ -45,11 +45,14 @@
 //	    entries that it had not synced. So is the state of a restored volume.
 //	G12 A member that has failed is handed the leadership only once it has stayed well, or if the
 //	    leader must go and no other can take it.
+//	G13 A replica whose leader contradicts what it knows to be committed reports that, and leaves
+//	    its entries and its state for an operator before it follows.
 //
 // # Reading order
 //
 // api.go has the contracts. A proposal goes through propose.go, replica.go (Raft), store.go (the
 // WAL) and apply.go. timer.go and probation.go have elections and handovers, and fill.go catch-up.
 // placement.go has the life of a replica, members.go the changes of a configuration, and
-// survivor.go the recovery from a lost majority. format.go has all bytes on disk and wire.
+// survivor.go the recovery from a lost majority. progress.go and diverged.go notice lost entries.
+// format.go has the bytes of the WAL and the wire.
 package group

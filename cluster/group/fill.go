@@ -39,6 +39,9 @@ func (r *replica) noteDamage(err error) {
 		r.g.emit(Failing, err)
 		r.g.task.Wake()
 	}
+	if errors.Is(err, ErrDiverged) {
+		r.g.diverged = err
+	}
 	r.damage = err
 	r.generation++
 }
@@ -55,6 +58,9 @@ func (r *replica) needsFill() bool {
 func (r *replica) fill() error {
 	g := r.g
 	g.stepDown()
+	if err := g.reportDivergence(); err != nil {
+		return err
+	}
 	r.makeRoom()
 	if g.replica != r {
 		return nil
@@ -81,7 +87,7 @@ func (r *replica) fill() error {
 			err = g.machine.Sync()
 		}
 		if err == nil && r.asideIsRedundant() {
-			err = g.machine.RemoveAside()
+			err = r.removeAside()
 		}
 		g.n.env.Point("group: filled, not recorded")
 		return err
@@ -117,6 +123,15 @@ func (r *replica) asideIsRedundant() bool {
 	return r.lineage == firstLineage && !r.g.n.o.Restored
 }
 
+// removeAside removes what has been set aside, unless the operator has yet to deal with a
+// divergence (G13). It is called without the mutex.
+func (r *replica) removeAside() error {
+	if kept, err := r.g.hasKept(); kept || err != nil {
+		return err
+	}
+	return r.g.machine.RemoveAside()
+}
+
 // makeRoom removes what has been set aside ahead of a fill that is short of space, since a disk
 // that is more than half full cannot hold both copies. It requires two current copies elsewhere, so
 // that the loss of another disk still loses nothing.
@@ -124,7 +139,7 @@ func (r *replica) makeRoom() {
 	g := r.g
 	short := g.n.full || vfs.IsNoSpace(g.err)
 	if short && r.asideIsRedundant() && g.n.env.Now() < r.coveredUntil {
-		_ = g.call(g.machine.RemoveAside) // the fill reports what is wrong with the disk
+		_ = g.call(r.removeAside) // the fill reports what is wrong with the disk
 	}
 }
 

@@ -960,9 +960,12 @@ func TestLatchedLeaderHandsOver(t *testing.T) {
 		old.latched = true
 		r.awaitSuccessor(old, electionTimeout)
 		stays("the group returns to a latched replica")
+		leader := r.leader(0)
 		for _, m := range r.members {
-			m.latched = true
+			m.latched = m != leader
 		}
+		r.e.Sleep(3 * tick) // until the leader knows
+		leader.latched = true
 		stays("latched replicas give the group up")
 	})
 }
@@ -2098,6 +2101,8 @@ func TestSuccessfulAppendKeepsTheWAL(t *testing.T) {
 	log, err = n.openWAL()
 	require.NoError(t, err)
 	defer log.Close()
+	require.NoError(t, n.store.progress.open(dir, log.Next()))
+	defer n.store.progress.file.Close()
 	n.store.wal, n.store.records = log, [][]byte{{1}}
 	require.NoError(t, n.tryAppend())
 	require.Error(t, log.Err())

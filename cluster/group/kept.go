@@ -3,6 +3,8 @@ package group
 import (
 	"fmt"
 	"path"
+	"slices"
+	"strings"
 
 	"narad/cluster/transport/wire"
 	"narad/env/vfs"
@@ -12,8 +14,8 @@ import (
 
 // This file lets an operator get back the entries that no replica will apply.
 
-// IsKeptEntries reports whether a file in the data directory has entries from before a recovery.
-// [wal.ScanLost] reads their data.
+// IsKeptEntries reports whether a file in the data directory has entries from before a recovery or
+// a divergence. [wal.ScanLost] reads their data.
 func IsKeptEntries(name string) bool {
 	ok, _ := path.Match("group-*.lost", name)
 	return ok
@@ -27,17 +29,39 @@ func (g *group) keepEntries() error {
 	if recovered := p.Stranded || l.state.Lineage < p.Lineage; !recovered {
 		return nil
 	}
-	var b []byte
+	if b := g.unsyncedEntries(); len(b) > 0 {
+		return g.writeKept(b)
+	}
+	return nil
+}
+
+// unsyncedEntries encodes the entries that the state machine has not synced.
+func (g *group) unsyncedEntries() (b []byte) {
+	l := g.log
 	for _, e := range l.between(l.synced.Index, l.last()) {
 		if !isChange(e) && len(e.Data) > 0 {
 			b = frames.AppendWALFrame(b, e.GetIndex(), e.Data)
 		}
 	}
-	if len(b) == 0 {
-		return nil
-	}
+	return b
+}
+
+// keptPrefix begins the names of the group's files of kept entries.
+func (g *group) keptPrefix() string { return fmt.Sprintf("group-%d-", g.number+1) }
+
+// hasKept reports whether the group has such a file. It is called without the mutex.
+func (g *group) hasKept() (bool, error) {
+	files, err := g.n.o.Dir.List()
+	return slices.ContainsFunc(files, func(f vfs.Info) bool {
+		return IsKeptEntries(f.Name) && strings.HasPrefix(f.Name, g.keptPrefix())
+	}), err
+}
+
+// writeKept durably stores the result of unsyncedEntries.
+func (g *group) writeKept(b []byte) error {
+	l := g.log
 	// With the index in its name, a retry that has fewer entries left replaces nothing.
-	name := fmt.Sprintf("group-%d-%016x-%d.lost", g.number+1, l.state.ID, l.synced.Index+1)
+	name := fmt.Sprintf("%s%016x-%d.lost", g.keptPrefix(), l.state.ID, l.synced.Index+1)
 	return g.call(func() error { return vfs.ReplaceFile(g.n.o.Dir, name, b) })
 }
 

@@ -46,6 +46,8 @@ type Node struct {
 	writing   env.Instant // since when it has been appending, or env.Forever
 	writeErr  error       // of its last attempt
 	fastDisk  bool        // that attempt succeeded within fastWrite
+	// commitsUnsaved is set if a group's commit has changed since the last saveProgress.
+	commitsUnsaved bool
 
 	parked    []*proposal // in no log, waiting for a leader
 	forwarded []*proposal // waiting for a leader's answer
@@ -68,6 +70,8 @@ type group struct {
 	log       *raftLog    // only the write task replaces it
 	replica   *replica    // nil unless one is running
 	lost      error       // why the log's ID must not be used again
+	commit    commitPoint // the latest that is known, perhaps from before a restart
+	diverged  error       // why reportDivergence is due
 
 	progressAt env.Instant // when mayResume last held
 	stuck      bool        // that was at least stuckAfter ago
@@ -115,7 +119,7 @@ func (n *Node) Start() error {
 		groups[i] = &group{
 			n: n, number: i, machine: n.o.Machine(i), task: n.env.NewLoop(), log: logs[i],
 			standings: map[string]*standing{}, failing: env.Forever, overdue: env.Forever,
-			progressAt: n.env.Now(),
+			progressAt: n.env.Now(), commit: n.store.progress.saved.Commits[i],
 		}
 		groups[i].machine.Expect(logs[i].witness)
 	}
@@ -320,6 +324,10 @@ func (n *Node) Close() error {
 	}
 	n.writer.Stop()
 	n.notifier.Stop()
+	if file := n.store.progress.file; file != nil {
+		n.saveProgress()
+		file.Close()
+	}
 	if n.store.wal == nil {
 		return nil
 	}

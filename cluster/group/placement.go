@@ -84,6 +84,9 @@ func (g *group) followPlacement() error {
 func (g *group) discard(cause error) error {
 	g.stopReplica()
 	g.stepDown()
+	if err := g.reportDivergence(); err != nil {
+		return err
+	}
 	if err := g.keepEntries(); err != nil {
 		return err
 	}

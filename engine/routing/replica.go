@@ -26,6 +26,8 @@ type DamageError struct {
 	Key         base.Key
 	Incarnation base.Incarnation
 	Cause       string
+	// Diverged is set if the copy is readable, but has another record than the leader at an offset.
+	Diverged bool
 }
 
 func (e *DamageError) Error() string {

@@ -41,7 +41,7 @@ const (
 	// The kinds below occur only in a fill.
 	AskVersion   // for a ReplyVersion
 	AskState     // for a ReplyEnd, followed by the partition's state
-	AskRecords   // for the records from offset on, or from the oldest that is left
+	AskRecords   // for the records from offset on, or from the oldest; at most id, unless that is 0
 	AskRun       // for the bytes from offset on of the run id
 	ReplyVersion // the source's metastore version; to another request: the incarnation has ended
 	ReplyEnd     // offset is the high watermark

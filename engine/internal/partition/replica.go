@@ -186,7 +186,10 @@ func isDataLoss(err error) bool {
 
 // damageError describes damage to the partition.
 func (r *replica) damageError(cause error) error {
-	return &routing.DamageError{Key: r.p.key, Incarnation: r.p.info.ID, Cause: cause.Error()}
+	return &routing.DamageError{
+		Key: r.p.key, Incarnation: r.p.info.ID, Cause: cause.Error(),
+		Diverged: errors.Is(cause, errDiverged),
+	}
 }
 
 // damaged marks the partition as damaged, and asks for a fill (R5).

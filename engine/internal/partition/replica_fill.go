@@ -96,6 +96,11 @@ func (r *replica) fill(source fillSource) error {
 	if err != nil {
 		return err
 	}
+	if common := min(next, state.end); common > 0 {
+		if err := r.compareRecord(source, common-1); err != nil {
+			return err
+		}
+	}
 
 	// The runs come first, because the source may soon merge them away.
 	if err := r.fillRuns(source, state.runs); err != nil {
@@ -165,6 +170,31 @@ func (r *replica) beginFill() (next int64, _ error) {
 		return err
 	})
 	return next, err
+}
+
+// compareRecord checks that the source has the same record at an offset, unless either has removed
+// it. A fill would otherwise append to a copy that has diverged, and hide that for good (R8).
+func (r *replica) compareRecord(source fillSource, offset int64) error {
+	request := r.entry(entry.AskRecords, offset)
+	request.ID = 1
+	reply, err := source(request)
+	if err != nil {
+		return err
+	}
+	if reply[0].Kind != entry.Records {
+		return entry.ErrMalformed
+	}
+	records, err := reply[0].AppendRecords(nil)
+	if err != nil {
+		return err
+	}
+	return r.locked(func() error {
+		log, _, err := r.openPartial()
+		if err != nil {
+			return err
+		}
+		return r.checkSkipped(log, reply[0].Offset, records)
+	})
 }
 
 // endFill installs the consumer state, and durably marks the copy as complete. It requires

@@ -60,7 +60,7 @@ func (r *replica) serve(x entry.Entry) (reply []byte, err error) {
 	if err != nil || x.Kind != entry.AskRecords {
 		return reply, err
 	}
-	reply, err = r.serveRecords(log, x.Offset) // without openMu, which Apply needs
+	reply, err = r.serveRecords(log, x.Offset, x.ID) // without openMu, which Apply needs
 	if r.p.absent() == ErrRetired {
 		return nil, ErrRetired
 	}
@@ -136,15 +136,17 @@ func (r *replica) serveChunk(s *appliedState, x entry.Entry) ([]byte, error) {
 	}
 	chunk, err := r.readChunk(x.ID, x.Offset, info.Size)
 	for _, run := range s.journal.Runs() {
-		if err == nil && run.ID == x.ID { // the receiver could only refuse it, again and again (R5)
+		// Verify the chunk here. The receiver would reject a corrupt one and request it forever.
+		if err == nil && run.ID == x.ID {
 			err = run.VerifyChunk(x.Offset, chunk.Body)
 		}
 	}
 	return entry.AppendSized(nil, chunk.Encode(0)), err
 }
 
-// serveRecords returns about TargetBytes of records from an offset on, or from the oldest one.
-func (r *replica) serveRecords(log *segment.Log, from int64) ([]byte, error) {
+// serveRecords returns about TargetBytes of records from an offset on, or from the oldest one. It
+// stops at limit records, unless that is 0.
+func (r *replica) serveRecords(log *segment.Log, from int64, limit uint64) ([]byte, error) {
 	var records []segment.Record
 	for size := 0; size < r.limit(entry.TargetBytes); {
 		rec, err := log.View(from + int64(len(records)))
@@ -159,6 +161,9 @@ func (r *replica) serveRecords(log *segment.Log, from int64) ([]byte, error) {
 			return nil, err
 		}
 		records, size = append(records, rec), size+rec.Size()+entry.MinRecordBytes
+		if uint64(len(records)) == limit {
+			break
+		}
 	}
 	x := r.entry(entry.Records, from)
 	if len(records) > 0 {

@@ -1337,7 +1337,8 @@ func TestUnfinishedFillIsKeptButNotUsed(t *testing.T) {
 			n.call(func(e *core) { require.NoError(t, e.Replica(1).Sync()) })
 		}
 		require.NoError(t, n.fillWith(func(request entry.Entry, _ []byte) {
-			require.NotEqual(t, entry.AskRecords, request.Kind)
+			copies := request.Kind == entry.AskRecords && request.ID != 1 // one is only compared
+			require.False(t, copies)
 		}))
 	})
 }

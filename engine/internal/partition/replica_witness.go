@@ -2,6 +2,7 @@ package partition
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 
@@ -11,6 +12,8 @@ import (
 )
 
 // A replica checks its files against the [entry.Witness] in its group's log (R8).
+
+var errDiverged = errors.New("differs from the leader's")
 
 // Witness implements [routing.Replica].
 func (g *replicaGroup) Witness() []byte {
@@ -107,7 +110,7 @@ func (r *replica) checkSkipped(log *segment.Log, base int64, records []segment.R
 		sameContent := bytes.Equal(got.Key, want.Key) && bytes.Equal(got.Payload, want.Payload)
 		compacted := got.IsTombstone() || want.IsTombstone()
 		if got.CommittedMs != want.CommittedMs || (!sameContent && !compacted) {
-			return r.damaged(fmt.Errorf("its record at offset %d differs from the leader's", offset))
+			return r.damaged(fmt.Errorf("its record at offset %d %w", offset, errDiverged))
 		}
 	}
 	return nil

@@ -73,6 +73,9 @@ func (l *Log) groupEvent(v group.Event) {
 		if v.Err == nil {
 			level = slog.LevelDebug // SteppedDown follows
 		}
+	case group.Diverged:
+		level = slog.LevelError
+		text += `; this node's copy is quarantined, and "narad salvage" gets its messages back`
 	case group.Stuck:
 		level = slog.LevelError
 		text += `; start its nodes, empty if their disks are lost; if all are up, ` +

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"narad/cluster/group"
 	"narad/env/vfs"
 )
 
@@ -68,6 +69,9 @@ func (x *inspector) allowForCopies(f *Finding) {
 // groupsDirectory inspects the Raft log of the replication groups. It has the WAL's frames, whose
 // payloads are not decoded.
 func (x *inspector) groupsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
+	// Read this first, so that a running node's log is not behind it.
+	b, _ := vfs.ReadFile(d, group.ProgressName, maxProgressBytes) // progressFile reports an error
+	synced, unread := group.ParseProgress(b), x.report.Totals.Unread
 	x.walDirectory(d, n, entries, walFacts{})
 
 	in := n.Ingress
@@ -78,7 +82,30 @@ func (x *inspector) groupsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			c.Summary = fmt.Sprintf("replay starts at record %d", *c.Checkpoint)
 		} else if c.Kind == KindCheckpoint {
 			c.Summary = "replay starts at the oldest record"
+		} else if c.Kind == KindProgress {
+			x.progressFile(d, c)
 		}
+	}
+	if in.Next < synced && x.report.Totals.Unread == unread {
+		x.damage(n, -1, 0, "wal-shorter-than-it-was",
+			fmt.Sprintf("records %d to %d were synced, but are missing", in.Next, synced-1),
+			effectGroups, adviceReplica)
+	}
+}
+
+// maxProgressBytes is an upper bound on the size of the file that progressFile reads.
+const maxProgressBytes = 1 << 20
+
+// progressFile describes how far the Raft log had got. A power loss may leave the file invalid.
+func (x *inspector) progressFile(d vfs.Dir, n *Node) {
+	b, err := vfs.ReadFile(d, n.Name, maxProgressBytes)
+	if err != nil {
+		x.unread(n, err)
+		return
+	}
+	n.Summary = "no synced end is recorded"
+	if next := group.ParseProgress(b); next > 0 {
+		n.Summary = fmt.Sprintf("the records below %d were synced", next)
 	}
 }
 

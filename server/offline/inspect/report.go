@@ -107,6 +107,7 @@ const (
 	KindAhead        Kind = "consumer_ahead"
 	KindOffset       Kind = "consumer_offset"
 	KindLedger       Kind = "ledger"
+	KindProgress     Kind = "raft_progress"
 	KindLedgerEnd    Kind = "ledger_end"
 	KindLedgerRun    Kind = "ledger_run"
 	KindListDir      Kind = "partition_lists"

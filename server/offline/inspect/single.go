@@ -37,6 +37,8 @@ func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 		x.singleWAL(d, n, f, siblings)
 	case KindLog:
 		x.singleLog(n, f, siblings)
+	case KindProgress:
+		x.progressFile(d, n)
 	case KindNames:
 		x.names(d, n)
 	case KindCheckpoint:

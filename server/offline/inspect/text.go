@@ -93,6 +93,7 @@ var kindText = map[Kind]string{
 	KindOffset:      "consumer frontier, for operators and older releases",
 	KindLedger:      "ledger journal",
 	KindLedgerRun:   "ledger run",
+	KindProgress:    "Raft log's synced end",
 	KindLedgerEnd:   "ledger journal's synced end",
 	KindCursors:     "child cursors",
 	KindIncarnation: "topic incarnation",

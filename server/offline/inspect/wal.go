@@ -80,6 +80,7 @@ func (x *inspector) walDirectory(d vfs.Dir, n *Node, entries []vfs.Info, facts w
 			at++
 		case c.Kind == KindCheckpoint:
 			checkpoint = c
+		case c.Kind == KindProgress && x.inGroups(c.file): // groupsDirectory reads it
 		case c.Kind == KindNames:
 			x.names(d, c)
 		case strings.HasSuffix(e.Name, ".wal"):

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"narad/cluster/group"
 	"narad/committer"
 	"narad/engine/age"
 	"narad/engine/ledger"
@@ -107,6 +108,8 @@ func kindOfFile(name string) Kind {
 		return KindCheckpoint
 	case wal.NamesFile:
 		return KindNames
+	case group.ProgressName:
+		return KindProgress
 	case segment.BoundsFile:
 		return KindBounds
 	case ledger.JournalName:

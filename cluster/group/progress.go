@@ -1,0 +1,118 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+
+	"narad/cluster/transport/wire"
+	"narad/env/vfs"
+	frames "narad/internal/record"
+)
+
+// ProgressName is the file, in the WAL's directory, that says how far the log had got.
+//
+// The WAL cannot tell that its end is missing, nor a damaged last write from a torn one. This file
+// can, because it is written after each sync. It is never synced itself, so a power loss may leave
+// it stale or invalid. It then proves less or nothing, which is not an error.
+const ProgressName = "progress"
+
+// maxProgressBytes bounds the size of that file.
+const maxProgressBytes = 4 << 10
+
+// progress is the contents of that file, where it is the payload of a WAL frame.
+type progress struct {
+	Next    uint64 // the WAL's records below this one were durable
+	Commits [Count]commitPoint
+}
+
+// commitPoint says that a replica's log was committed up to an index.
+type commitPoint struct{ ID, Lineage, Index uint64 }
+
+func (m *progress) Fields(c *wire.Codec) {
+	wire.Int(c, &m.Next)
+	for i := range m.Commits {
+		p := &m.Commits[i]
+		wire.Int(c, &p.ID)
+		wire.Int(c, &p.Lineage)
+		counter(c, &p.Index)
+	}
+}
+
+// ParseProgress returns the sequence number that the WAL must have reached, given the contents of
+// the file [ProgressName]. It returns 0 if they are invalid.
+func ParseProgress(b []byte) (next uint64) { return parseProgress(b).Next }
+
+func parseProgress(b []byte) (p progress) {
+	payload, _, err := frames.ParseWALFrame(b, 0)
+	if err != nil || wire.Decode(payload, &p) != nil {
+		return progress{}
+	}
+	return p
+}
+
+// progressFile is the open file. Only the write task uses it.
+type progressFile struct {
+	file           vfs.File
+	saved          progress
+	payload, frame []byte // scratch space
+}
+
+// open reads or creates the file in the data directory root. next is where the recovered WAL ends.
+// If that is short of the file, open returns an error wrapping errLogLost.
+func (f *progressFile) open(root vfs.Dir, next uint64) error {
+	dir, err := root.OpenDir(DirName)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	file, err := dir.Open(ProgressName)
+	if errors.Is(err, fs.ErrNotExist) {
+		file, err = dir.Create(ProgressName)
+	}
+	if err != nil {
+		return err
+	}
+
+	b := make([]byte, maxProgressBytes)
+	size, err := file.ReadAt(b, 0)
+	if err != nil && !errors.Is(err, io.EOF) {
+		file.Close()
+		return err
+	}
+	p := parseProgress(b[:size])
+	if next < p.Next {
+		file.Close()
+		return fmt.Errorf("%w: records %d to %d are missing at its end", errLogLost, next, p.Next-1)
+	}
+	f.file, f.saved = file, p
+	return nil
+}
+
+// save overwrites the file if p is news.
+func (f *progressFile) save(p progress) {
+	if p == f.saved {
+		return
+	}
+	f.saved = p
+	f.payload = wire.Append(f.payload[:0], &f.saved)
+	f.frame = frames.AppendWALFrame(f.frame[:0], 0, f.payload)
+	_, _ = f.file.WriteAt(f.frame, 0) // a failure does no more harm than a power loss
+}
+
+// saveProgress is called by the write task, without the mutex.
+func (n *Node) saveProgress() {
+	s := &n.store
+	if s.wal == nil {
+		return
+	}
+	p := progress{Next: s.wal.Next()}
+	n.mu.Lock()
+	for i, g := range n.groups {
+		p.Commits[i] = g.commit
+	}
+	n.commitsUnsaved = false
+	n.mu.Unlock()
+	s.progress.save(p)
+}
