@@ -380,7 +380,7 @@ func TestSpaceMonitorOutlastsAFailedFirstMeasurement(t *testing.T) {
 		l.call(func(e *core) {
 			dir := &gaugedDir{e.root, -1}
 			w := space.NewMonitor(e.env, dir, 64<<10, e.emit)
-			w.Start(func() bool { return true })
+			w.Start(func() bool { return true }, nil, false)
 			defer w.Stop()
 			e.env.Sleep(2 * space.Interval)
 			_, err := dir.Stat(space.ReserveFile)
@@ -402,7 +402,7 @@ func TestSpaceMonitorThresholds(t *testing.T) {
 		l.call(func(e *core) {
 			dir, dispatched := &gaugedDir{e.root, 0}, false
 			w := space.NewMonitor(e.env, dir, floor, e.emit)
-			w.Start(func() bool { return dispatched })
+			w.Start(func() bool { return dispatched }, nil, false)
 			defer w.Stop()
 			measure := func(free int64) {
 				dir.free = free

@@ -62,3 +62,18 @@ func (e *core) closeIdle() env.Instant {
 	}
 	return env.Forever
 }
+
+// trimPadding gives the padding of all logs back to a disk that is short of space.
+func (e *core) trimPadding() {
+	for _, t := range e.allTopics() {
+		for _, p := range t.Partitions() {
+			if e.gate.IsClosed() {
+				return
+			}
+			p.TrimNow()
+			if e.unclean {
+				p.TrimClosed()
+			}
+		}
+	}
+}

@@ -26,10 +26,11 @@ var zeros [maxPadding]byte
 func (w *writer) pad() {
 	size := int64(len(w.buf))
 	end := w.at + size
-	if end <= w.padded || size > maxPaddedFrame || !w.inUse || !w.opt.Pad() {
+	if end <= w.padded || size > maxPaddedFrame || !w.inUse {
 		return
 	}
-	if n := min(size*int64(w.env.Limit(padFrames)), maxPadding, w.opt.SegmentBytes-end); n > 0 {
+	n := min(size*int64(w.env.Limit(padFrames)), maxPadding, w.opt.SegmentBytes-end)
+	if n > 0 && w.opt.Pad(n) {
 		w.padded = end + n
 		_, _ = w.file.WriteAt(zeros[:n], end) // the commit needs none of them, as on a full disk
 	}
@@ -45,6 +46,9 @@ func (l *Log) Trim() error {
 		return l.unpad()
 	})
 }
+
+// TrimNow is like [Log.Trim], but also removes the padding of a log that is in use.
+func (l *Log) TrimNow() error { return l.betweenCommits(l.unpad) }
 
 func (l *Log) isInUse() bool { return l.env.Now() < l.inUseUntil }
 

@@ -14,7 +14,7 @@ import (
 )
 
 func padded(o Options) Options {
-	o.Pad = func() bool { return true }
+	o.Pad = func(int64) bool { return true }
 	return o
 }
 

@@ -75,5 +75,6 @@
 //     [NewReclaimer]
 //   - on a timer: [Partition.Sweep], [Shared.SweepQueueStates], [Partition.TrimIfQuiet],
 //     [Partition.CloseIfUnused]
+//   - on a disk that is short of space: [Partition.TrimNow], [Partition.TrimClosed]
 //   - to close: [Shared.HasOffers], [Shared.StopLedgers], [Partition.Close], [Partition.LogEnd]
 package partition

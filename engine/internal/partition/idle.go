@@ -3,6 +3,7 @@ package partition
 import (
 	"narad/engine/event"
 	"narad/env"
+	"narad/segment"
 )
 
 // CloseIfUnused closes the partition if it has not been used since the given time, and closing it
@@ -78,16 +79,33 @@ func (p *Partition) isIdle() bool {
 	return p.durability.isSaved()
 }
 
-// mayPad implements [segment.Options.Pad]. Padding must not bring a disk to its floor.
-func (sh *Shared) mayPad() bool { return sh.space.Room() >= 0 }
-
 // TrimIfQuiet removes the padding of a log that has not been written lately. A waiting consumer can
 // keep such a log open for good.
-func (p *Partition) TrimIfQuiet() {
+func (p *Partition) TrimIfQuiet() { p.trimOpen((*segment.Log).Trim) }
+
+// TrimNow removes the padding of an open log, because the disk is short of space.
+func (p *Partition) TrimNow() { p.trimOpen((*segment.Log).TrimNow) }
+
+func (p *Partition) trimOpen(trim func(*segment.Log) error) {
 	p.queue.mu.Lock()
 	log := p.log
 	p.queue.mu.Unlock()
-	if log != nil && log.Trim() != nil && log.Err() != nil {
-		p.dropLog(log) // after any other error, the next round tries again
+	if log != nil && trim(log) != nil && log.Err() != nil {
+		p.dropLog(log) // after any other error, the idle closer's next round tries again
+	}
+}
+
+// TrimClosed removes the padding that a crash has left in a closed log, by recovering the log.
+func (p *Partition) TrimClosed() {
+	if !p.queue.openMu.TryLock() { // its holder may be waiting for the space
+		return
+	}
+	defer p.queue.openMu.Unlock()
+	if log, _, err := p.opened(); log != nil || err != nil {
+		return
+	}
+	since := p.shared.env.Now()
+	if log, err := p.openLogLocked(); err == nil { // the next use reports an error
+		p.closeUnused(log, since)
 	}
 }

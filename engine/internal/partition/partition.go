@@ -233,7 +233,7 @@ func (p *Partition) logOptions() segment.Options {
 		OnAdvance:    p.advanced,
 		MayResend:    sh.host.MayResend,
 		Prepare:      p.markDuplicates,
-		Pad:          sh.mayPad,
+		Pad:          sh.space.TryPad,
 		Location:     vfs.Location{Root: sh.root, Path: p.path()},
 	}
 	if r := p.replica; r != nil {

@@ -7,6 +7,8 @@
 // Other processes can use up the headroom, so the engine also keeps a reserve file of the same size
 // and releases it in small steps. Startup and shutdown get all of it, and return what they do not
 // use.
+//
+// The padding of logs may use only space that nothing else needs; see padding.go.
 package space
 
 import (
@@ -63,6 +65,9 @@ type Monitor struct {
 	wanted atomic.Bool  // see RequestRoom
 	owed   atomic.Int64 // bytes accepted but not yet dispatched
 	held   atomic.Int64 // bytes between acquire and release
+
+	padding   padding
+	checkedAt atomic.Int64 // the env.Instant at which Acquire last measured
 }
 
 // NewMonitor returns a monitor for the disk that holds root. minFree is the floor in bytes: 0
@@ -77,6 +82,7 @@ func NewMonitor(
 		emit:    emit,
 		loop:    e.NewLoop(),
 		io:      e.NewMutex(),
+		padding: padding{trimmer: e.NewLoop()},
 	}
 }
 
@@ -93,11 +99,13 @@ func floorOf(minFree, total int64) int64 {
 
 // Start takes the first measurement, and starts the background task unless there can be no floor.
 // A measurement that merely fails is retried. dispatched reports whether the WAL has no backlog.
-func (w *Monitor) Start(dispatched func() bool) {
+// trim must remove the padding of all logs, of which a run that has crashed may have left some.
+func (w *Monitor) Start(dispatched func() bool, trim func(), crashed bool) {
 	w.Reclaim()
 	if _, err := vfs.SpaceOf(w.root); w.minFree < 0 || errors.Is(err, errors.ErrUnsupported) {
 		return
 	}
+	w.startTrimmer(trim, crashed)
 	w.loop.Start("space", func() env.Instant {
 		w.refresh()
 		if w.wanted.Swap(false) {
@@ -111,7 +119,11 @@ func (w *Monitor) Start(dispatched func() bool) {
 	})
 }
 
-func (w *Monitor) Stop() { w.loop.Stop() }
+// Stop ends the background tasks.
+func (w *Monitor) Stop() {
+	w.loop.Stop()
+	w.stopTrimmer()
+}
 
 // Spare returns how many bytes a moving partition must leave free on a disk of the given size.
 func (w *Monitor) Spare(total int64) int64 {
@@ -144,8 +156,9 @@ func (w *Monitor) refresh() {
 	w.floor.Store(floor)
 
 	noInodes := floor > 0 && now.FreeInodes < min(minInodes, now.Inodes/floorPart)
+	trimming := now.Free < w.Spare(now.Total) && w.requestTrim()
 	switch {
-	case now.Free < floor, noInodes:
+	case now.Free < floor && !trimming, noInodes:
 		if !w.low.Swap(true) {
 			w.emit(event.DiskFull{Free: now.Free, Floor: floor, NoInodes: noInodes})
 		}
@@ -169,14 +182,31 @@ func Estimate(records, bytes int) int64 { return int64(bytes + records*recordOve
 // Acquire claims space for a write of size bytes, or returns an error wrapping
 // [private.ErrDiskFull]. Set accepted for messages that are already on this disk, which may use the
 // space below the floor. On success the caller must call release when the write completes.
+//
+// If padding may have the space, Acquire waits for it to be trimmed.
 func (w *Monitor) Acquire(size int64, accepted bool) error {
+	err := w.tryAcquire(size, accepted)
+	for trimming := err != nil && w.requestTrim(); trimming && err != nil; {
+		w.env.Sleep(trimPoll)
+		trimming = w.requestTrim() // before measuring, so that the last attempt sees all the space
+		w.refresh()
+		err = w.tryAcquire(size, accepted)
+	}
+	return err
+}
+
+func (w *Monitor) tryAcquire(size int64, accepted bool) error {
 	// Claim the space before checking it, so that concurrent writes count each other.
 	held := w.held.Add(size)
 	floor := w.floor.Load()
 	if floor == 0 {
 		return nil
 	}
-	if w.taken.Load()+size >= headroom(floor)/refreshesPerHeadroom {
+	// If another process has just filled the disk, the write would fail before a trim could help.
+	now := w.env.Now()
+	stale := now >= env.Instant(w.checkedAt.Load()).Add(trimPoll) && w.hasPadding()
+	if stale || w.taken.Load()+size >= headroom(floor)/refreshesPerHeadroom {
+		w.checkedAt.Store(int64(now))
 		w.refresh()
 	}
 
@@ -261,8 +291,11 @@ func (w *Monitor) reserve() {
 // change can succeed. It holds back the rest because whatever filled the disk may take that too.
 func (w *Monitor) MakeRoom() { w.releaseStep(keptFromChanges) }
 
-// RequestRoom schedules the release of one step for consumer state. It does not block.
-func (w *Monitor) RequestRoom() { w.wanted.Store(true) }
+// RequestRoom schedules a trim and the release of one step for consumer state. It does not block.
+func (w *Monitor) RequestRoom() {
+	w.requestTrim()
+	w.wanted.Store(true)
+}
 
 // releaseStep shrinks the reserve by one step if less than a step is free, but not below keptSteps.
 func (w *Monitor) releaseStep(keptSteps int64) {
@@ -295,7 +328,7 @@ func (w *Monitor) Reclaim() {
 // returns the new size, given the current size, the free space and the size of a step.
 func (w *Monitor) resizeReserve(choose func(size, free, step int64) int64) {
 	w.refresh()
-	if !w.low.Load() {
+	if !w.low.Load() && w.free.Load() >= w.floor.Load() { // a trim may not free enough in time
 		return
 	}
 	w.io.Lock()
