@@ -950,7 +950,7 @@ components:
         topic: {type: string, description: The topic that the message failed in.}
         reason: {type: string, enum: [max_deliveries, rejected, retention]}
         failures: {type: integer}
-        error: {type: string, description: "The error text of the last failure, if it had one."}
+        error: {type: string, description: "The error text of the last failure that had one."}
     OpenMessage:
       type: object
       required: [name, topic, partition, offset, state, age_ms, due_in_ms, failures, payload_bytes, timestamp]

@@ -21,7 +21,7 @@ import (
 type Lease struct {
 	Nonce        inflight.Nonce
 	UntilMs      int64 // on the ledger's clock
-	VisibilityMs int64 // its length
+	VisibilityMs int64 // its length, or 0 if it was adopted
 	Confirmed    bool  // see [Ledger.Confirm]
 }
 
@@ -58,19 +58,21 @@ func (l *Ledger) untilMs(expiry env.Instant) int64 {
 
 // SaveLeases is for a partition that stops accepting acks. It adds the leases of remote consumers
 // to the ledger's state, for whoever opens it next. Consumers are not to blame for what expires
-// meanwhile, so it also undoes Confirm.
-func (l *Ledger) SaveLeases(table *inflight.Table) {
+// meanwhile, so it also undoes Confirm. The ledger does not know who holds the leases that it has
+// adopted, so the caller says whether they are remote.
+func (l *Ledger) SaveLeases(table *inflight.Table, adoptedAreRemote bool) {
 	for offset, e := range l.open { // order-free: each entry is updated on its own
-		if !e.offered {
+		if !e.offered && !e.adopted {
 			continue
 		}
+		e.remote = e.remote || e.adopted && adoptedAreRemote
 		e.confirmed = false
 		l.open[offset] = e
 		if _, stored := l.leases[offset]; e.remote && !stored {
 			lease, _ := table.Lookup(offset)
 			l.setLease(offset, Lease{
 				Nonce: lease.Nonce, UntilMs: l.untilMs(lease.Expiry),
-				VisibilityMs: e.visibility.Milliseconds(),
+				VisibilityMs: l.Visibility(offset).Milliseconds(),
 			})
 		}
 	}
@@ -145,7 +147,8 @@ func (l *Ledger) resume(e Entry, lease Lease) bool {
 	l.open[e.Offset] = openEntry{
 		Entry:      e,
 		visibility: time.Duration(lease.VisibilityMs) * time.Millisecond,
-		offered:    true,
+		offered:    lease.VisibilityMs != 0,
+		adopted:    lease.VisibilityMs == 0,
 		remote:     true,
 		confirmed:  lease.Confirmed,
 	}

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -529,7 +530,7 @@ func (l *Ledger) Fail(offset int64, r inflight.Retry) {
 		e.DueMs = min(e.DueMs, l.nowMs)
 		l.changed(Died, e)
 	}
-	l.setError(e, r.Error)
+	l.setError(e, cmp.Or(r.Error, l.LastError(offset))) // an expiry says nothing about the cause
 	l.add(e)
 }
 

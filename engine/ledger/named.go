@@ -88,6 +88,9 @@ func (l *Ledger) Expedite(offset, hw int64) {
 	l.add(e)
 }
 
+// IsExpedited reports whether Expedite has given e its due time, since the ledger was opened.
+func (l *Ledger) IsExpedited(e Entry) bool { return l.expeditedMs != 0 && e.DueMs == l.expeditedMs }
+
 // Reject sends a seized offset to the dead-letter topic, in its key's turn, without counting a
 // failure. The letter has its last error, or else text. HasDeadLetters must be true.
 func (l *Ledger) Reject(offset int64, text string) {

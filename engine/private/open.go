@@ -134,7 +134,12 @@ func (f *MessageFilter) Matches(m *OpenMessage) bool {
 func (f *MessageFilter) MightMatch(m *OpenMessage) bool {
 	rest := *f
 	rest.Error = ""
-	return f.Error != "" && m.Failures > 0 && m.LastError == "" && rest.Matches(m)
+	if f.Error == "" || m.LastError != "" {
+		return false
+	}
+	letter := m.Fields.Attributes().DeadLetter
+	unexplained := m.Failures > 0 || letter != nil && letter.Error == ""
+	return unexplained && rest.Matches(m)
 }
 
 // Limits of one call.

@@ -68,7 +68,7 @@ type progress struct {
 	doomed   bool // it must go to the dead-letter topic, whatever its failures
 	expired  bool // a consumer has let a lease expire
 	settled  bool
-	lastText int // index in Message.texts of the last failure's
+	lastText int // index in Message.texts of the last failure that had one
 }
 
 // Message is the model of one offset of a tracked partition.
@@ -259,13 +259,17 @@ func (p *Partition) Fail(offset int64, r Retry, now Time) {
 	}
 
 	p.step(offset, now.True)
+	lastText := m.least.lastText
+	if r.Error != "" {
+		lastText = len(m.texts)
+	}
 	m.least = progress{
 		failures: m.least.failures + 1,
 		pause:    wait{now, shortest},
 		lapsed:   lapsed,
 		doomed:   doomed,
 		expired:  m.least.expired,
-		lastText: len(m.texts),
+		lastText: lastText,
 	}
 	// Clip, because a successor's model shares the array.
 	m.texts = append(slices.Clip(m.texts), r.Error)

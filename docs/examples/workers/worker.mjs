@@ -101,7 +101,7 @@ async function run(message, leaseMs, tracked) {
   try {
     await handle(message);
   } catch (error) {
-    outcome = { extend: 0, error: String(error?.message || error).slice(0, 256) };
+    outcome = { extend: 0, error: String(error?.message || error).slice(-256) };
     console.error(`job failed: ${outcome.error}`);
   }
   running = null;

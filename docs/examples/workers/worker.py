@@ -110,7 +110,7 @@ def run(message, lease, tracked):
     try:
         handle(message)
     except Exception as error:
-        outcome = {"extend": 0, "error": (str(error) or repr(error))[:256]}
+        outcome = {"extend": 0, "error": (str(error) or repr(error))[-256:]}
         print(f"job failed: {outcome['error']}", file=sys.stderr)
     running = None
     done.set()

@@ -16,12 +16,16 @@ type Head struct {
 	Log       *segment.Log
 	tracker   *tracker
 	entry     ledger.Entry
-	Since     env.Instant // when it became due
+	Since     env.Instant // when it became due, less any expediteLead
 }
 
 // sendWindow is how far apart the commits of two messages may be for their WAL to decide which is
 // older. Partitions commit in batches, concurrently, so commit times do not show the order sent.
 const sendWindow = time.Second
+
+// expediteLead is how much older a message counts once an operator has asked to run it. Its due
+// time puts it first only in its own partition, and others may have a backlog of any age.
+const expediteLead = 10 * 365 * 24 * time.Hour
 
 // Head opens the partition and refills its ledger as a take would, and returns its head. It finds
 // none in a partition that cannot be read.
@@ -52,6 +56,9 @@ func (p *Partition) headInMemory(log *segment.Log) (h Head, found, needsRefill b
 			_, needsRefill = t.ledger.NextRefill(hw, false)
 			h = Head{Partition: p, Log: log, tracker: t, Since: now.Add(-t.ledger.Overdue())}
 			h.entry, found = t.ledger.Next()
+			if found && t.ledger.IsExpedited(h.entry) {
+				h.Since = h.Since.Add(-expediteLead)
+			}
 		}
 		return expired
 	})

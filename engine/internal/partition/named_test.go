@@ -232,3 +232,31 @@ func TestMessageIsDeliveredIfItsIDCannotBeFreed(t *testing.T) {
 		require.Equal(t, []string{"x"}, l.all("t"))
 	})
 }
+
+func TestRunOvertakesTheBacklogOfOtherPartitions(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 2, Tracked: true})
+		l.send(engine.Message{Partition: engine.Pin(1), Payload: []byte("bulk")})
+		l.sleep(time.Minute)
+		l.send(engine.Message{Partition: engine.Pin(0), Payload: []byte("urgent"), Delay: time.Hour})
+		l.sleep(time.Second)
+		l.requireAct(runNow, nil, l.open()...)
+		require.Equal(t, "urgent", string(l.mustConsume("t").Payload))
+	})
+}
+
+func TestExpiryKeepsTheLastError(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Second})
+		l.produce("t", "a")
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, Error: "refused"})
+		l.mustConsume("t")
+		l.sleep(3 * time.Second)
+		found := l.open()
+		require.Len(t, found, 1)
+		require.EqualValues(t, 2, found[0].Failures)
+		require.Equal(t, "refused", found[0].LastError)
+	})
+}

@@ -43,6 +43,7 @@ func (p *Partition) OfferAll(offers []Offer, r *private.ConsumeRequest) {
 	inTurn := r.Followers && p.info.Ordered // there may be several messages of a key
 	var lost []ledger.Key
 	p.queue.mu.Lock()
+	p.hadEmbedded = p.hadEmbedded || !r.Tentative
 	now := p.shared.env.Now()
 	for i := range offers {
 		switch o := &offers[i]; {

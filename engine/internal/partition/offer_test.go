@@ -73,6 +73,31 @@ func TestRemoteLeaseOutlastsGracefulStops(t *testing.T) {
 	})
 }
 
+// RTY-17
+func TestLeaseFromBeforeTrackingOutlastsGracefulStops(t *testing.T) {
+	for _, remote := range []bool{true, false} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1})
+			l.produce("t", "a")
+			var d *engine.Delivery
+			l.call(func(e *core) {
+				var err error
+				d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Second, Tentative: remote})
+				require.NoError(t, err)
+				_, err = e.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
+				require.NoError(t, err)
+			})
+			for range 2 {
+				l.close()
+				l.mustBoot()
+				l.sleep(time.Second)
+			}
+			require.Equal(t, remote, l.ack(d) == nil)
+		})
+	}
+}
+
 // INF-42: a cluster node would tell the client to retry until it has opened the partition.
 func TestStaleHandleOpensNoPartition(t *testing.T) {
 	inWorld(t, func(l *lab) {

@@ -58,6 +58,9 @@ type Partition struct {
 	// arrivals counts the times that the partition has got files, from 1. leasesRead is its value
 	// when their stored leases were last resumed, or found to be none. queueState.mu guards both.
 	arrivals, leasesRead uint8
+	// hadEmbedded is set once a consumer in this process has had a lease, which a server's never
+	// has. queueState.mu guards it.
+	hadEmbedded bool
 
 	// The retention task owns these; see keepScheduled.
 	heldReported bool  // the current wait for a scheduled message has been reported
