@@ -29,9 +29,9 @@ func TestErrorTexts(t *testing.T) {
 	journal := Encode(1, l.Checkpoint(0, 0))
 
 	l.Advance(1e9)
-	fail(inflight.Retry{}) // forgets its text
-	l.Take()               // keeps it
-	want := map[int64]string{1: "nack 1"}
+	fail(inflight.Retry{}) // keeps its text
+	l.Take()               // likewise
+	want := map[int64]string{0: "nack 0", 1: "nack 1"}
 	for offset := int64(2); offset < messages; offset++ {
 		want[offset] = fmt.Sprint("reject ", offset)
 		fail(inflight.Retry{Reject: true, Error: want[offset]})

@@ -41,7 +41,8 @@
 //   - to choose a partition: [Partition.Open], [Partition.OpenFilled], [Partition.Available],
 //     [Partition.Head], [OldestOf]
 //   - to lease: [Partition.Take], [Partition.TakeAfter]
-//   - to respond: [Partition.StillLeased], [Partition.OfferAll], [Partition.Release]
+//   - to respond: [Partition.StillLeased], [Partition.OfferAll],
+//     [Partition.NoteConsumer], [Partition.Release]
 //   - to wait for dead letters: [Shared.Forwarding], [Shared.FlushForwards]
 //
 // The holder of a lease: [Partition.Apply], [Partition.ApplyReceipt], [StrandablePause].

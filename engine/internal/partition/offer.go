@@ -37,13 +37,21 @@ func (o *Offer) lease() inflight.Lease {
 	return inflight.Lease{Offset: o.Handle.Offset, Nonce: o.Handle.Nonce}
 }
 
+// NoteConsumer replaces OfferAll for a plain lease that needs no check. If the topic becomes
+// tracked, such leases outlast a stop, unless their consumers may be in this process (RTY-17).
+func (p *Partition) NoteConsumer(r *private.ConsumeRequest) {
+	if !r.Tentative && !p.hadEmbedded.Load() {
+		p.hadEmbedded.Store(true)
+	}
+}
+
 // OfferAll offers to r's consumer the messages whose leases are still live, and marks those.
 func (p *Partition) OfferAll(offers []Offer, r *private.ConsumeRequest) {
+	p.NoteConsumer(r)
 	var effect inflight.Effect
 	inTurn := r.Followers && p.info.Ordered // there may be several messages of a key
 	var lost []ledger.Key
 	p.queue.mu.Lock()
-	p.hadEmbedded = p.hadEmbedded || !r.Tentative
 	now := p.shared.env.Now()
 	for i := range offers {
 		switch o := &offers[i]; {

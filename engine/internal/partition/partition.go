@@ -58,15 +58,13 @@ type Partition struct {
 	// arrivals counts the times that the partition has got files, from 1. leasesRead is its value
 	// when their stored leases were last resumed, or found to be none. queueState.mu guards both.
 	arrivals, leasesRead uint8
-	// hadEmbedded is set once a consumer in this process has had a lease, which a server's never
-	// has. queueState.mu guards it.
-	hadEmbedded bool
 
 	// The retention task owns these; see keepScheduled.
 	heldReported bool  // the current wait for a scheduled message has been reported
 	lastDelayed  int64 // the offset at which the last search beyond the mark found a delayed record
 
 	seenTracked atomic.Bool // see tracked
+	hadEmbedded atomic.Bool // see NoteConsumer
 	hadJournal  atomic.Bool // according to the clean mark
 	ownsJournal atomic.Bool // this process has opened its ledger or rewritten the journal
 	wanted      atomic.Bool // it is waiting for its ledger to be opened

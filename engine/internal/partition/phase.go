@@ -41,7 +41,7 @@ func (p *Partition) enter(to event.Phase) {
 	switch t := p.queue.tracker; {
 	case t == nil:
 	case to == event.Sealed || to == event.Closed:
-		t.ledger.SaveLeases(p.queue.table, !p.hadEmbedded) // RTY-17
+		t.ledger.SaveLeases(p.queue.table, !p.hadEmbedded.Load()) // RTY-17
 	case to == event.Serving:
 		t.ledger.ForgetSaved()
 	}

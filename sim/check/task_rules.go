@@ -30,7 +30,9 @@ func resizing(op sim.Op) bool { return op == sim.OpResize }
 
 var lazyChanges = []lazy{
 	// Hints, which are verified or rebuilt, and the reserve of free space.
-	{ops: anyOp, paths: []string{"*.idx", "ledger.end", "slow-appends", "data/reserve"}},
+	{ops: anyOp, paths: []string{
+		"*.idx", "ledger.end", "groups/progress", "slow-appends", "data/reserve",
+	}},
 	// Another task syncs these later. durable.go and ledger.go check when.
 	{ops: contents, paths: []string{
 		"bounds", "checkpoint", "checkpoint.tmp", "consumer.ahead", "consumer.offset", "ledger",
