@@ -11,17 +11,17 @@ import (
 	frames "narad/internal/record"
 )
 
-// ProgressName is the file, in the WAL's directory, that says how far the log had got.
+// progressName is the file, in the WAL's directory, that says how far the log had got.
 //
 // The WAL cannot tell that its end is missing, nor a damaged last write from a torn one. This file
 // can, because it is written after each sync. It is never synced itself, so a power loss may leave
 // it stale or invalid. It then proves less or nothing, which is not an error.
-const ProgressName = "progress"
+const progressName = frames.WALEndName
 
 // maxProgressBytes bounds the size of that file.
 const maxProgressBytes = 4 << 10
 
-// progress is the contents of that file, where it is the payload of a WAL frame.
+// progress is the contents of that file; see [frames.AppendWALEnd].
 type progress struct {
 	Next    uint64 // the WAL's records below this one were durable
 	Commits [Count]commitPoint
@@ -30,8 +30,8 @@ type progress struct {
 // commitPoint says that a replica's log was committed up to an index.
 type commitPoint struct{ ID, Lineage, Index uint64 }
 
+// Fields covers only the commits.
 func (m *progress) Fields(c *wire.Codec) {
-	wire.Int(c, &m.Next)
 	for i := range m.Commits {
 		p := &m.Commits[i]
 		wire.Int(c, &p.ID)
@@ -40,15 +40,13 @@ func (m *progress) Fields(c *wire.Codec) {
 	}
 }
 
-// ParseProgress returns the sequence number that the WAL must have reached, given the contents of
-// the file [ProgressName]. It returns 0 if they are invalid.
-func ParseProgress(b []byte) (next uint64) { return parseProgress(b).Next }
-
+// parseProgress returns the zero value if b is invalid.
 func parseProgress(b []byte) (p progress) {
-	payload, _, err := frames.ParseWALFrame(b, 0)
-	if err != nil || wire.Decode(payload, &p) != nil {
+	next, payload := frames.ParseWALEnd(b)
+	if next == 0 || wire.Decode(payload, &p) != nil {
 		return progress{}
 	}
+	p.Next = next
 	return p
 }
 
@@ -67,9 +65,9 @@ func (f *progressFile) open(root vfs.Dir, next uint64) error {
 		return err
 	}
 	defer dir.Close()
-	file, err := dir.Open(ProgressName)
+	file, err := dir.Open(progressName)
 	if errors.Is(err, fs.ErrNotExist) {
-		file, err = dir.Create(ProgressName)
+		file, err = dir.Create(progressName)
 	}
 	if err != nil {
 		return err
@@ -97,7 +95,7 @@ func (f *progressFile) save(p progress) {
 	}
 	f.saved = p
 	f.payload = wire.Append(f.payload[:0], &f.saved)
-	f.frame = frames.AppendWALFrame(f.frame[:0], 0, f.payload)
+	f.frame = frames.AppendWALEnd(f.frame[:0], p.Next, f.payload)
 	_, _ = f.file.WriteAt(f.frame, 0) // a failure does no more harm than a power loss
 }
 

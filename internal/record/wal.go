@@ -161,6 +161,25 @@ func ParseWALTrailer(b []byte, fileSize int64) (limit int64, err error) {
 	return fileSize - WALTrailerSize, nil
 }
 
+// WALEndName is the file in which the owner of a WAL may note how far the log was synced. It holds
+// one frame, whose payload is that sequence number (u64, big-endian) and then the owner's data.
+const WALEndName = "progress"
+
+// AppendWALEnd appends the contents of that file to dst. The records below next were durable.
+func AppendWALEnd(dst []byte, next uint64, data []byte) []byte {
+	payload := binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(data)), next)
+	return AppendWALFrame(dst, 0, append(payload, data...))
+}
+
+// ParseWALEnd decodes that file, and ignores what follows its frame. next is 0 if it is invalid.
+func ParseWALEnd(b []byte) (next uint64, data []byte) {
+	payload, _, err := ParseWALFrame(b, 0)
+	if err != nil || len(payload) < 8 {
+		return 0, nil
+	}
+	return binary.BigEndian.Uint64(payload), payload[8:]
+}
+
 // The WAL names file, big-endian:
 //
 //	 0  8  magic  "NWNAME02", the last two characters are the version

@@ -51,8 +51,8 @@
 //	INV-36  harmless damage loses nothing      workload      at the next start; in the drain
 //	INV-37  other damage is never silent       workload      on a spare machine, at the end
 //	INV-37  no damage, no alarm                alarms.go     at each event before the drain
-//	INV-38  changes are synced                 habits.go     when a task renames, idles or ends
-//	INV-39  no idle task has work              habits.go     at quiescence, now and then
+//	INV-38  changes are synced                 task_rules.go when a task renames, idles or ends
+//	INV-39  no idle task has work              task_rules.go at quiescence, now and then
 //	ORD-02  no record overtakes another        partition.go  at each commit
 //
 // In a cluster each volume has a Node, and [Nodes] checks across them:

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"narad/cluster/group"
 	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // Names that only a node with replicated topics has. See packages cluster/group and engine.
@@ -70,8 +70,9 @@ func (x *inspector) allowForCopies(f *Finding) {
 // payloads are not decoded.
 func (x *inspector) groupsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	// Read this first, so that a running node's log is not behind it.
-	b, _ := vfs.ReadFile(d, group.ProgressName, maxProgressBytes) // progressFile reports an error
-	synced, unread := group.ParseProgress(b), x.report.Totals.Unread
+	b, _ := vfs.ReadFile(d, record.WALEndName, maxProgressBytes) // progressFile reports an error
+	synced, _ := record.ParseWALEnd(b)
+	unread := x.report.Totals.Unread
 	x.walDirectory(d, n, entries, walFacts{})
 
 	in := n.Ingress
@@ -104,7 +105,7 @@ func (x *inspector) progressFile(d vfs.Dir, n *Node) {
 		return
 	}
 	n.Summary = "no synced end is recorded"
-	if next := group.ParseProgress(b); next > 0 {
+	if next, _ := record.ParseWALEnd(b); next > 0 {
 		n.Summary = fmt.Sprintf("the records below %d were synced", next)
 	}
 }

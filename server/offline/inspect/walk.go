@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"narad/cluster/group"
 	"narad/committer"
 	"narad/engine/age"
 	"narad/engine/ledger"
@@ -18,6 +17,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/metastore"
+	"narad/internal/record"
 	"narad/internal/statefile"
 	"narad/segment"
 	"narad/wal"
@@ -108,7 +108,7 @@ func kindOfFile(name string) Kind {
 		return KindCheckpoint
 	case wal.NamesFile:
 		return KindNames
-	case group.ProgressName:
+	case record.WALEndName:
 		return KindProgress
 	case segment.BoundsFile:
 		return KindBounds
