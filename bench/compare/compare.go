@@ -16,7 +16,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -377,7 +376,7 @@ func (o Options) measure(ctx context.Context, dir string, s system, r row) (res 
 	if err != nil {
 		return res, err
 	}
-	syscall.Sync() // finish writing the new files and removing those of the previous run
+	syncDisks() // finish writing the new files and removing those of the previous run
 	spec := o.spec(r)
 	open := func(ctx context.Context) (load.Queue, error) { return connect(ctx, spec) }
 	res, err = load.RunQueue(ctx, spec, open, group.cpu, dir)

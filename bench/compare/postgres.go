@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"narad/bench/load"
+	"narad/internal/testutil/testcluster"
 )
 
 const (
@@ -39,11 +40,12 @@ func findPostgres(dir string) (system, error) {
 	if err != nil {
 		return system{}, err
 	}
-	var user *syscall.Credential
+	var user uint32
 	if os.Geteuid() == 0 {
-		user = &syscall.Credential{Uid: nobody, Gid: nobody}
+		user = nobody
 		probe := exec.Command(path, "--version")
-		probe.Dir, probe.SysProcAttr = dir, &syscall.SysProcAttr{Credential: user}
+		probe.Dir = dir
+		testcluster.SetUser(probe, user)
 		if err := errors.Join(os.Chmod(dir, 0o711), probe.Run()); err != nil {
 			return system{}, fmt.Errorf("it refuses to run as root, and the user nobody cannot run it in %s; "+
 				"choose a --dir that every user can reach (%w)", filepath.Dir(dir), err)
@@ -70,7 +72,7 @@ func initPostgres(g *servers, initdb string) (password string, err error) {
 	password = rand.Text()
 	file := filepath.Join(g.dir, "password")
 	err = os.WriteFile(file, []byte(password), 0o600)
-	if err == nil && g.user != nil {
+	if err == nil && g.user != 0 {
 		err = errors.Join(os.Chown(g.dir, nobody, nobody), os.Chown(file, nobody, nobody))
 	}
 	if err != nil {

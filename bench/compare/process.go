@@ -46,7 +46,7 @@ type servers struct {
 	ordered bool // Narad's topics are ordered
 	fleet   bool
 	tls     certificates
-	user    *syscall.Credential // nil: the current user
+	user    uint32 // user and group ID; 0 is the current user
 	pids    []int
 	stops   []func() error
 }
@@ -54,7 +54,10 @@ type servers struct {
 // run starts a process that stop ends with the given signal.
 func (g *servers) run(stop syscall.Signal, environ []string, command ...string) (*testcluster.Process, error) {
 	p, err := testcluster.Run(g.dir, environ, command, func(c *exec.Cmd) {
-		c.Stdout, c.SysProcAttr.Credential = c.Stderr, g.user
+		c.Stdout = c.Stderr
+		if g.user != 0 {
+			testcluster.SetUser(c, g.user)
+		}
 	})
 	if err != nil {
 		return nil, err
@@ -62,7 +65,7 @@ func (g *servers) run(stop syscall.Signal, environ []string, command ...string) 
 	g.pids = append(g.pids, p.Pid())
 	g.stops = append(g.stops, func() error {
 		if !p.Ended() {
-			syscall.Kill(-p.Pid(), stop) // the whole process group
+			p.SignalGroup(stop)
 		}
 		_, err := p.Wait() // also waits for its children, because they share its log
 		return err

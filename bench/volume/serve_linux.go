@@ -140,3 +140,7 @@ func (m *image) Write(_ context.Context, _ fs.FileHandle, p []byte, at int64) (u
 }
 
 func (m *image) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno { return 0 }
+
+// ProcAttr returns the attributes for a process that calls [Serve]. It must outlive the volume's
+// users, so Ctrl-C must not reach it.
+func ProcAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

@@ -2,7 +2,13 @@
 
 package volume
 
-import "errors"
+import (
+	"errors"
+	"syscall"
+)
 
 // Serve is supported only on Linux.
 func Serve(string, Model, func()) error { return errors.New("a modelled volume needs Linux") }
+
+// ProcAttr returns nil.
+func ProcAttr() *syscall.SysProcAttr { return nil }

@@ -48,7 +48,7 @@ func (a *app) volumeCommand() *cobra.Command {
 func (a *app) mountVolume(dir string) (unmount func(), err error) {
 	child := exec.Command(executable(), "volume", "--dir", dir,
 		"--volume-latency", a.model.Latency.String(), "--volume-iops", strconv.Itoa(a.model.IOPS))
-	child.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // it must outlive the volume's users
+	child.SysProcAttr = volume.ProcAttr()
 	var complaint strings.Builder
 	child.Stderr = &complaint
 	in, inErr := child.StdinPipe()

@@ -1,13 +1,5 @@
 //go:build linux
 
-// Package faultdisk mounts a FUSE passthrough that injects errors, so that a real process can be
-// tested against a failing disk. It needs /dev/fuse and permission to mount; [Mount] reports if
-// either is missing.
-//
-// This package is not a stable API.
-//
-// It does not simulate power loss, but [MountObserved] reports every change, from which package
-// sim/crash derives the states that a power loss could leave.
 package faultdisk
 
 import (
@@ -20,22 +12,6 @@ import (
 	"github.com/hanwen/go-fuse/v2/fs"
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
-
-// Op is a kind of call.
-type Op string
-
-// Operations that can fail.
-const (
-	Read   Op = "read"
-	Write  Op = "write" // including any call that extends a file
-	Sync   Op = "sync"  // of files and directories
-	Create Op = "create"
-	Rename Op = "rename"
-	Remove Op = "remove"
-)
-
-// Ops lists every Op.
-var Ops = []Op{Read, Write, Sync, Create, Rename, Remove}
 
 // Disk is a mounted directory. It is safe for concurrent use.
 type Disk struct {

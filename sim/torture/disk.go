@@ -33,7 +33,7 @@ func (r *run) mountDisk() (err error) {
 func (r *run) failDisk() time.Duration {
 	r.diskFailed.Store(true)
 	// The process may be paused. An error only means that it has exited.
-	r.now().process.Signal(syscall.SIGCONT)
+	r.now().process.Thaw()
 	began := time.Now()
 	duration := 100*time.Millisecond + below(r.rng, time.Second)
 

@@ -85,7 +85,7 @@ func (r *run) terminate() (code int, err error) {
 	r.stopping.Store(true)
 	defer r.stopping.Store(false)
 	// SIGCONT follows, because the process may be paused.
-	if err := errors.Join(p.Signal(syscall.SIGTERM), p.Signal(syscall.SIGCONT)); err != nil {
+	if err := errors.Join(p.Signal(syscall.SIGTERM), p.Thaw()); err != nil {
 		return 0, fmt.Errorf("torture: %w", err)
 	}
 	code, err = p.Wait()
@@ -107,7 +107,7 @@ func (r *run) live(duration time.Duration) (stopped time.Duration, err error) {
 
 	p := r.now().process
 	began := time.Now()
-	if err := p.Signal(syscall.SIGSTOP); err != nil {
+	if err := p.Freeze(); err != nil {
 		return 0, fmt.Errorf("torture: %w", err)
 	}
 	time.Sleep(below(r.rng, 500*time.Millisecond))
@@ -115,7 +115,7 @@ func (r *run) live(duration time.Duration) (stopped time.Duration, err error) {
 	if r.rng.IntN(2) == 0 {
 		return time.Since(began), nil // the process is killed while it is paused
 	}
-	if err := p.Signal(syscall.SIGCONT); err != nil {
+	if err := p.Thaw(); err != nil {
 		return 0, fmt.Errorf("torture: %w", err)
 	}
 	stopped = time.Since(began)

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"narad/client"
@@ -143,11 +142,11 @@ func (c *clusterRun) drainJobs() error {
 func (c *clusterRun) freeze(n *testcluster.Node, d time.Duration) error {
 	defer c.noteFault(frozen, n.ID, c.clock())
 	c.pauses++
-	if err := n.Process().Signal(syscall.SIGSTOP); err != nil {
+	if err := n.Process().Freeze(); err != nil {
 		return err
 	}
 	time.Sleep(d)
-	return n.Process().Signal(syscall.SIGCONT)
+	return n.Process().Thaw()
 }
 
 // bounce stops or kills nodes, and restarts them after a delay.

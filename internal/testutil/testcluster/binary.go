@@ -26,6 +26,9 @@ var Binary = sync.OnceValues(func() (string, error) {
 
 // Build builds narad into dir and returns its path. It must run inside the source tree.
 func Build(dir string) (string, error) {
+	if errUnsupported != nil {
+		return "", errUnsupported
+	}
 	path := filepath.Join(dir, "narad")
 	cmd := exec.Command("go", "build", "-o", path, "narad/cmd/narad")
 	if out, err := cmd.CombinedOutput(); err != nil {

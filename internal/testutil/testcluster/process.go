@@ -42,6 +42,9 @@ func Start(binary, dir string, environ []string, more ...string) (*Process, erro
 // Run starts any command in dir. environ extends a minimal environment. adjust may change the
 // command just before it starts.
 func Run(dir string, environ, command []string, adjust ...func(*exec.Cmd)) (*Process, error) {
+	if errUnsupported != nil {
+		return nil, errUnsupported
+	}
 	p := &Process{up: make(chan struct{}), gone: make(chan struct{})}
 	p.cmd = exec.Command(command[0], command[1:]...)
 	p.cmd.Dir = dir

@@ -1,10 +1,12 @@
 package testcluster
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -36,6 +38,9 @@ func Proxies() Cuttable {
 func (p *proxies) String() string { return "proxies" }
 
 func (p *proxies) Attach(n *Node) (Endpoint, error) {
+	if runtime.GOOS != "linux" { // see dialler
+		return Endpoint{}, errors.New("cutting the links between nodes needs Linux")
+	}
 	place, err := p.loopback.Attach(n)
 	if err != nil {
 		return place, err

@@ -1,0 +1,7 @@
+//go:build unix
+
+package compare
+
+import "syscall"
+
+func syncDisks() { syscall.Sync() }
