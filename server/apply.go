@@ -59,7 +59,10 @@ func (x *exchange) parseFile(text []byte) (*declare.File, error) {
 	}
 	defer x.call.ReleaseDecoding()
 
-	defaults := declare.Defaults{Topics: x.s.broker.TopicDefaults(), QueueReplicas: x.s.opts.QueueReplicas}
+	defaults := declare.Defaults{
+		Topics: x.s.broker.TopicDefaults(), QueueReplicas: x.s.opts.QueueReplicas,
+		OneCopy: x.s.opts.OneCopy,
+	}
 	file, err := declare.Parse(text, defaults)
 	if err != nil {
 		return nil, err

@@ -53,6 +53,8 @@ type Options struct {
 	MetricsUsers []string
 	// QueueReplicas is the number of copies of a declared SQS queue that names none. Default 1.
 	QueueReplicas int
+	// OneCopy gives declared topics one copy even if they ask for three, for development.
+	OneCopy bool
 	// Ready, if set, returns a further reason why /readyz must fail, or nil.
 	Ready func() error
 	// StatusPage, if set, serves the console.

@@ -309,7 +309,7 @@ func TestUnwritableDirectory(t *testing.T) {
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "sealed"), 0o500))
 	status, output := runToExit(t, dir, "serve", "--addr=127.0.0.1:0", "--data-dir=sealed")
 	require.Equal(t, exitFailed, status)
-	require.Equal(t, "narad: cannot write to the data directory sealed: permission denied\n", output)
+	require.Regexp(t, `^narad: cannot write to the data directory sealed: permission denied; .*chown -R`, output)
 }
 
 // SIGTERM and SIGINT stop a server with status 0. Its log shows the data directory only as the user

@@ -39,7 +39,7 @@ func onVolume(cmd *cobra.Command, run func(dataDir string) error) *cobra.Command
 			return err
 		}
 
-		err = run(dir)
+		err = keepingOwner(dir, func() error { return run(dir) })
 		if errors.Is(err, vfs.ErrLocked) {
 			return inUseError(shown)
 		}

@@ -22,10 +22,11 @@ import (
 
 // Environment variables for the server and the credentials.
 const (
-	envServer   = "NARAD_ADDR"
-	envUser     = "NARAD_USER"
-	envPassword = "NARAD_PASS"
-	envCACert   = "NARAD_CACERT"
+	envServer       = "NARAD_ADDR"
+	envUser         = "NARAD_USER"
+	envPassword     = "NARAD_PASS"
+	envPasswordFile = "NARAD_PASS_FILE"
+	envCACert       = "NARAD_CACERT"
 )
 
 // queryTimeout is how long a read-only request waits for one node. It leaves a healthy node time to
@@ -100,6 +101,12 @@ func (a *app) givenLogin() (l login, err error) {
 		if l.Password, err = a.readLine(); err != nil {
 			return l, fmt.Errorf("--password-stdin: %w", err)
 		}
+	case l.Password == "" && os.Getenv(envPasswordFile) != "":
+		text, err := os.ReadFile(os.Getenv(envPasswordFile))
+		if err != nil {
+			return l, fmt.Errorf("%s: %w", envPasswordFile, err)
+		}
+		l.Password = strings.TrimRight(string(text), "\r\n")
 	}
 	return l, nil
 }

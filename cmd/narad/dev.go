@@ -117,7 +117,27 @@ func (r *devRun) developmentMode(flags *pflag.FlagSet) config.Sources {
 	if r.sqs {
 		mode["sqs.addr"] = loopbackAddr(devSQSPort)
 	}
-	return config.Sources{ModeName: "server start --dev", Mode: mode}
+	return config.Sources{ModeName: "server start --dev", Mode: mode, Development: true}
+}
+
+// envDev opens "serve" for development. It is a variable because some CI systems cannot change the
+// command of a service container.
+const envDev = "NARAD_DEV"
+
+// containerMode returns the defaults that envDev selects. Unlike --dev it listens on all
+// interfaces, because a container's loopback address cannot be published.
+func containerMode() (config.Sources, error) {
+	on, err := strconv.ParseBool(cmp.Or(os.Getenv(envDev), "false"))
+	if err != nil {
+		return config.Sources{}, usagef("%s is %q, but must be true or false", envDev, os.Getenv(envDev))
+	}
+	if !on {
+		return config.Sources{}, nil
+	}
+	mode := map[string]string{
+		"security.enabled": "false", "sqs.addr": fmt.Sprint(":", devSQSPort), "log.format": devLogFormat,
+	}
+	return config.Sources{ModeName: envDev, Mode: mode, Development: true}, nil
 }
 
 func loopbackAddr(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }

@@ -85,6 +85,7 @@ var examples = map[string][]string{
 		"narad server start --dev --nodes 3",
 		"narad server start --dev --nodes 3 --node 2    # restarts the second node",
 	},
+	"server ready":  {"narad server ready", "narad server ready --config /etc/narad/narad.json"},
 	"server report": {"narad server report", "narad server report --json"},
 
 	"topic": {"narad topic add orders", "narad topic ls", "narad topic info orders"},

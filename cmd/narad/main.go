@@ -2,6 +2,7 @@
 //
 //	narad serve                        run a server
 //	narad server start --dev           run a development server
+//	narad server ready                 check the server on this machine, without a login
 //	narad server report                show the backlog of each topic
 //	narad topic add|ls|info|edit|…     manage topics
 //	narad apply                        make topics match a file

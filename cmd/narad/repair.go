@@ -17,7 +17,7 @@ import (
 
 const repairLong = `Let a node continue without files that are missing or corrupt. The command reads the whole data
 directory, lists what the node would give up, asks, and does it. It deletes no message. Run it as
-the service user, with the node stopped.
+the service user or root, with the node stopped.
 
 Look for the files first: a disk may not be mounted, or a backup may have them. Replicated
 partitions are left alone, because their peers fill them. See docs/operations/recovery.md.`

@@ -64,9 +64,18 @@ Configuration comes from defaults, the --config file, the environment and flags,
 of precedence. docs/reference/config.md describes every key. --print-config shows the effective
 values and their sources.
 
+NARAD_DEV=true makes it a development server for a container: it needs no credentials, serves the
+SQS API on port 9324, and logs as text. Anyone who can reach its ports has full access.
+
 ` + exitSection,
 		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return r.run(cmd.Flags(), config.Sources{}) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			from, err := containerMode()
+			if err != nil {
+				return err
+			}
+			return r.run(cmd.Flags(), from)
+		},
 	}
 	r.addAllFlags(cmd.Flags())
 	return cmd
@@ -123,7 +132,8 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 	for _, l := range []struct{ key, addr string }{{"http.addr", c.HTTP.Addr}, {"sqs.addr", c.SQS.Addr}} {
 		if r.loopback && l.addr != "" && !config.Loopback(l.addr) {
 			return usagef("%s is %s (from %s), but a development server may only listen on "+
-				"a loopback address", l.key, l.addr, c.Origin(l.key))
+				`a loopback address; in a container, use "serve" with %s=true`,
+				l.key, l.addr, c.Origin(l.key), envDev)
 		}
 	}
 	shown := c.Storage.DataDir // messages name the directory as the user wrote it
@@ -167,7 +177,7 @@ func checkPeerCerts(c *config.Loaded) error {
 
 // addSources adds the environment, the flags and the config file to from.
 func (r *serveRun) addSources(flags *pflag.FlagSet, from *config.Sources) (err error) {
-	from.Environ = os.Environ()
+	from.Environ, from.ReadFile = os.Environ(), os.ReadFile
 	from.Hostname, _ = os.Hostname() // validated by config.Load
 
 	for _, f := range serveFlags {
@@ -273,7 +283,7 @@ func (a *app) printWarnings(c *config.Loaded) error {
 
 func (a *app) serverCommand() *cobra.Command {
 	return group("server", "Run a development server, or report on a running one",
-		a.serverStartCommand(), a.serverReportCommand())
+		a.serverStartCommand(), a.serverReadyCommand(), a.serverReportCommand())
 }
 
 // expandHome expands a leading "~/" to the home directory.

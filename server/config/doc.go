@@ -12,7 +12,7 @@
 //
 // Load also rejects keys that name internal constants.
 //
-// The package reads neither files nor the environment; the caller passes their contents to [Load].
+// The package reads neither files nor the environment; the caller supplies both in [Sources].
 //
 // To add a key, add a field in config.go and a row in settings.go. The row gives its default, range
 // and documentation. Constraints between keys go in rules.go or cluster.go.

@@ -28,13 +28,21 @@ type Sources struct {
 	Environ  []string          // NAME=value
 	Flags    []Flag
 	Joining  bool // Peers came from a running cluster, so fewer than three are allowed
+	// Development marks a development server. See [Loaded.OneCopy].
+	Development bool
+	// ReadFile reads a secret that a variable such as NARAD_ADMIN_PASSWORD_FILE names. If it is
+	// nil, such variables are unknown.
+	ReadFile func(name string) ([]byte, error)
 }
 
 // Loaded is a validated configuration that records where each value came from.
 type Loaded struct {
 	Config
 	Warnings []string // for the operator, one line each
-	origins  map[string]string
+	// OneCopy is set on a single development server. It accepts production's declarations of
+	// replicated topics, and keeps one copy of them.
+	OneCopy bool
+	origins map[string]string
 }
 
 // Origin returns the source of a key's value, for example "the default" or "the file narad.json,
@@ -124,10 +132,11 @@ func Load(from Sources) (*Loaded, error) {
 	if from.File != nil {
 		l.file(from)
 	}
-	l.environ(from.Environ)
+	l.environ(from)
 	for _, f := range from.Flags {
 		l.flag(f)
 	}
+	l.loaded.OneCopy = from.Development && len(l.loaded.Cluster.Peers) == 0
 
 	// A rejected value was not stored, so the rules would judge a value that nobody has asked for.
 	if len(l.problems) == 0 {
@@ -228,18 +237,50 @@ func (l *loader) similar(key string) string {
 // prefix starts every Narad environment variable.
 const prefix = "NARAD_"
 
+// fromVariable, followed by a name, is the origin of a value in the environment.
+const fromVariable = "the environment variable "
+
 // environ applies the environment, in sorted order so that errors are listed predictably.
-func (l *loader) environ(environ []string) {
-	for _, variable := range slices.Sorted(slices.Values(environ)) {
+func (l *loader) environ(from Sources) {
+	for _, variable := range slices.Sorted(slices.Values(from.Environ)) {
 		name, value, _ := strings.Cut(variable, "=")
 		if value == "" || !strings.HasPrefix(name, prefix) || foreign[name] {
 			continue
 		}
 		if s, known := l.byEnv[name]; known {
-			l.apply(s, value, "the environment variable "+name)
+			l.apply(s, value, fromVariable+name)
+		} else if s, isSecret := l.secretFor(name); isSecret && from.ReadFile != nil {
+			l.secretFile(s, value, from.ReadFile)
 		} else {
 			l.warn("ignoring unknown environment variable %s", name)
 		}
+	}
+}
+
+// fileSuffix turns the variable of a secret into one that names a file with that secret.
+const fileSuffix = "_FILE"
+
+// secretFor returns the secret whose file a variable names.
+func (l *loader) secretFor(variable string) (setting, bool) {
+	s, known := l.byEnv[strings.TrimSuffix(variable, fileSuffix)]
+	return s, known && s.key == ""
+}
+
+// secretFile applies a secret from a file. The secret's own variable sorts first, and so has been
+// applied already.
+func (l *loader) secretFile(s setting, path string, read func(string) ([]byte, error)) {
+	origin := fromVariable + s.env + fileSuffix
+	text, err := read(path)
+	value := strings.TrimRight(string(text), "\r\n")
+	switch {
+	case l.loaded.Origin(s.env) == fromVariable+s.env:
+		l.reject(s.env, "", origin, "set only one of the two variables")
+	case err != nil:
+		l.reject(s.env, "", origin, err.Error())
+	case value == "":
+		l.reject(s.env, "", origin, "the file "+path+" is empty")
+	default:
+		l.apply(s, value, origin)
 	}
 }
 

@@ -46,6 +46,10 @@ func (l *loader) rules() {
 		l.conflict("http.metrics_users", "it must be empty if http.metrics_unauthenticated or "+
 			"http.metrics_addr serves /metrics without credentials")
 	}
+	if c.SQS.Replicas > 1 && l.loaded.OneCopy {
+		l.warn("sqs.replicas is %d, but this development server keeps one copy", c.SQS.Replicas)
+		c.SQS.Replicas = 1
+	}
 	if c.SQS.Replicas > 1 && len(c.Cluster.Peers) == 0 {
 		l.conflict("sqs.replicas", "it must be 1 on a single node; three copies need cluster.peers")
 	}

@@ -21,6 +21,7 @@ import (
 	"net/http"
 	"net/http/pprof"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -551,6 +552,7 @@ func (n *daemon) serverOptions() server.Options {
 		MetricsOpen:    h.MetricsOpen,
 		MetricsAway:    h.MetricsAddr != "",
 		QueueReplicas:  n.config.SQS.Replicas,
+		OneCopy:        n.config.OneCopy,
 		Ready:          n.awaitsDeclared,
 		StatusPage:     n.observer.Console.ServeStatus,
 	}
@@ -715,15 +717,23 @@ func (n *daemon) openError(err error) error {
 	case errors.Is(err, vfs.ErrLocked):
 		return fmt.Errorf("the data directory %s is in use by another narad process", n.displayDir)
 	case atDataDir && notWritable:
-		return fmt.Errorf("cannot write to the data directory %s: %w", n.displayDir, at.Err)
+		return fmt.Errorf("cannot write to the data directory %s: %w%s",
+			n.displayDir, at.Err, n.ownerAdvice(err))
 	case errors.Is(err, syscall.ENOTDIR):
 		return fmt.Errorf("the data directory %s, or one of its parents, is not a directory",
 			n.displayDir)
 	}
 
 	text := strings.ReplaceAll(err.Error(), n.config.Storage.DataDir, n.displayDir)
-	if errors.Is(err, fs.ErrPermission) {
-		text += "; the user that runs the server must own all files in the directory"
+	return fmt.Errorf("cannot open the data directory %s: %s%s", n.displayDir, text, n.ownerAdvice(err))
+}
+
+// ownerAdvice returns the remedy for a denied access to the data directory, or "" for other errors.
+// It gives numeric IDs, because a container's user has no name on the host.
+func (n *daemon) ownerAdvice(err error) string {
+	if !errors.Is(err, fs.ErrPermission) || os.Geteuid() < 0 { // Windows has no user IDs
+		return ""
 	}
-	return fmt.Errorf("cannot open the data directory %s: %s", n.displayDir, text)
+	return fmt.Sprintf("; the server's user must own it: run \"chown -R %d:%d %s\", or for a "+
+		"container the same on the host's directory", os.Geteuid(), os.Getegid(), n.displayDir)
 }

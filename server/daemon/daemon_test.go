@@ -97,9 +97,10 @@ func TestOpenError(t *testing.T) {
 	const dir = "/srv/someone/.narad/data"
 	n := &daemon{config: &config.Loaded{Config: config.Config{Storage: config.Storage{DataDir: dir}}}, displayDir: "~/.narad/data"}
 	sealed := &os.PathError{Op: "mkdir", Path: dir, Err: syscall.EACCES}
-	require.EqualError(t, n.openError(sealed), "cannot write to the data directory ~/.narad/data: permission denied")
+	require.Regexp(t, `^cannot write to the data directory ~/.narad/data: permission denied; `+
+		`.*"chown -R \d+:\d+ ~/.narad/data"`, n.openError(sealed).Error())
 	below := fmt.Errorf("topic t: %w", &os.PathError{Op: "open", Path: "incarnation", Err: syscall.EACCES})
-	require.ErrorContains(t, n.openError(below), "topic t: open incarnation: permission denied; the user that runs the server must own")
+	require.ErrorContains(t, n.openError(below), "topic t: open incarnation: permission denied; the server's user must own")
 	other := &os.PathError{Op: "open", Path: dir + "/topics", Err: syscall.EIO}
 	require.EqualError(t, n.openError(other), "cannot open the data directory ~/.narad/data: open ~/.narad/data/topics: input/output error")
 }

@@ -33,7 +33,9 @@ func readDeclared(c *config.Loaded) (*declare.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the declared topics: %w", err)
 	}
-	f, err := declare.Parse(text, declare.Defaults{Topics: topicDefaults(c), QueueReplicas: c.SQS.Replicas})
+	f, err := declare.Parse(text, declare.Defaults{
+		Topics: topicDefaults(c), QueueReplicas: c.SQS.Replicas, OneCopy: c.OneCopy,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("%s, %w", c.Topic.File, err)
 	}
@@ -83,6 +85,9 @@ func storedMetadata(c *config.Loaded) (_ *metastore.State, known bool) {
 func (n *daemon) loadDeclared() (err error) {
 	n.declared, err = readDeclared(n.config)
 	n.declaring.Store(n.declared != nil)
+	if n.declared != nil && n.declared.Warning() != "" {
+		n.logger.Warn(n.declared.Warning(), "file", n.config.Topic.File)
+	}
 	return err
 }
 

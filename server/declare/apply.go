@@ -120,6 +120,10 @@ func (d *declaration) reconcile(c *broker.Call) (Result, error) {
 	t, found := lookUp(c, d.name)
 	if !found {
 		result.Action = Create
+		if d.reduced {
+			const why = "1, because this development server keeps one copy"
+			result.Settings = append(result.Settings, Difference{Name: keyReplicas, To: why})
+		}
 		for _, s := range d.settings {
 			if !s.implied {
 				result.Settings = append(result.Settings, Difference{Name: s.key, To: s.value})

@@ -29,6 +29,8 @@ const minPartitions = 3
 type Defaults struct {
 	Topics        broker.TopicDefaults // with all fields set
 	QueueReplicas int
+	// OneCopy makes a topic have one copy although the file asks for three, for development.
+	OneCopy bool
 }
 
 // File is a valid file of declarations. It is immutable.
@@ -52,6 +54,7 @@ type declaration struct {
 	line     int
 	base     engine.TopicSpec // what a new topic has without any settings
 	settings []setting        // in the file's order
+	reduced  bool             // it has one copy because of [Defaults.OneCopy]
 }
 
 // errorAt returns the error for a line of a file.
@@ -144,7 +147,29 @@ func parseDeclaration(kind string, entry pair, defaults Defaults) (*declaration,
 		s.key, s.line = p.key, p.line
 		d.settings = append(d.settings, s)
 	}
-	return d, d.validate(defaults.Topics.MaxPartitions)
+	if err := d.validate(defaults.Topics.MaxPartitions); err != nil {
+		return nil, err
+	}
+	// This follows the validation, so that development rejects what production would.
+	if defaults.OneCopy && requestFor(d.settings).replicas > 1 {
+		d.settings = slices.DeleteFunc(d.settings, func(s setting) bool { return s.key == keyReplicas })
+		d.reduced = true
+	}
+	return d, nil
+}
+
+// Warning names the topics that [Defaults.OneCopy] has changed. It is empty if there are none.
+func (f *File) Warning() string {
+	var names []string
+	for _, d := range f.topics {
+		if d.reduced {
+			names = append(names, d.name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return "this development server keeps one copy, not three, of " + strings.Join(names, ", ")
 }
 
 // implied returns a setting that a queue must have turned on, although the file does not name it.
