@@ -1,4 +1,4 @@
-package topicdir_test
+package cluster_test
 
 import (
 	"cmp"
