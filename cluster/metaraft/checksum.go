@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"sync/atomic"
@@ -132,6 +133,9 @@ func rewriteFile(path string, p *pages, buckets []string, noSync bool, finish ed
 		return err
 	}
 	err := writeCopy(fresh, p, buckets, noSync, finish)
+	if err == nil && runtime.GOOS == "windows" && p != nil && p.path == path {
+		err = p.close() // Windows cannot replace a file that is open
+	}
 	if err == nil {
 		err = os.Rename(fresh, path)
 		// A rename that failed may have taken effect (vfs D6). On a full disk, the new file would

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"testing"
 
@@ -140,9 +141,11 @@ func TestOSErrorsKeepTheirCause(t *testing.T) {
 	require.ErrorIs(t, d.Rename("a", "b/f"), syscall.ENOTDIR)
 	require.ErrorIs(t, d.Rename("a", "a/b"), syscall.EINVAL)
 	require.ErrorIs(t, d.Remove("b"), syscall.ENOTEMPTY)
-	var errno syscall.Errno
-	require.ErrorAs(t, f.Preallocate(1<<62), &errno)
-	require.Contains(t, []syscall.Errno{syscall.EFBIG, syscall.ENOSPC}, errno, "depending on the file system")
+	if runtime.GOOS == "linux" { // elsewhere the file only grows, and may be sparse
+		var errno syscall.Errno
+		require.ErrorAs(t, f.Preallocate(1<<62), &errno)
+		require.Contains(t, []syscall.Errno{syscall.EFBIG, syscall.ENOSPC}, errno, "depending on the file system")
+	}
 
 	var path *fs.PathError
 	_, err = d.Open("no/f")

@@ -13,7 +13,8 @@ import (
 // not found.
 const onlyDirectory = os.O_RDONLY
 
-// handleID identifies an open file or directory.
+// handleID identifies an open file or directory. It leaves out the time of birth: an NTFS index
+// counts its own reuses, and Wine reports the time of the last write instead.
 func handleID(f *os.File) (id ID, err error) {
 	err = control(f, "stat", func(fd uintptr) error {
 		var info windows.ByHandleFileInformation
@@ -23,7 +24,6 @@ func handleID(f *os.File) (id ID, err error) {
 		id = ID{
 			Device: uint64(info.VolumeSerialNumber),
 			Inode:  uint64(info.FileIndexHigh)<<32 | uint64(info.FileIndexLow),
-			Birth:  info.CreationTime.Nanoseconds(),
 		}
 		return nil
 	})
