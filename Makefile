@@ -23,8 +23,12 @@ VERSION ?= $(shell git describe --tags --always --dirty)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
 SIM := bin/narad-sim
+# The browser, whole-node, deploy and SQS-client tests have this tag, so that a plain "go test" need
+# not compile them.
+TAGS := -tags integration
+HOST_LINUX = linux/$(shell go env GOARCH)
 # The packages whose tests depend on the test size.
-SIZED = $(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKG) | \
+SIZED = $(shell go list $(TAGS) -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKG) | \
 	awk '/ .*testutil\/testsize/ {print $$1}')
 # The packages that have benchmarks. Linking the other tests would take longer than running these.
 BENCHED = $(sort $(dir $(shell grep -rl --include='*_test.go' '^func Benchmark' $(PKG:%/...=%))))
@@ -34,7 +38,7 @@ SEQUENTIAL := ^narad/(engine|engine/internal/partition|wal|segment|cluster/move|
 
 .PHONY: help build test medium long soak lint race race-long sim determinism crash wipe-test mutants mutate \
 	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test order-test isolation dist \
-	soak-test release-check
+	soak-test release-check container-test package-test macos-test windows-test arm64-test
 
 help:
 	@awk -F ':.*## ' '/^##@/ {printf "\n%s\n", substr($$0, 5)} \
@@ -46,12 +50,12 @@ build: ## build the three binaries into bin/
 	go build -o bin/ ./cmd/...
 
 test: ## run the short tests; PKG=./wal selects a package, here and below
-	go test $(PKG)
+	go test -vet=off $(PKG)
 
 lint: ## run gofmt, vet, staticcheck and our own rules for sources and pages
 	unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "$$unformatted"; exit 1; }
-	go vet $(PKG)
-	go tool staticcheck $(PKG)
+	go vet $(TAGS) $(PKG)
+	go tool staticcheck $(TAGS) $(PKG)
 	NARAD_TEST_SIZE=medium go test ./internal/testutil/tidy
 	go mod verify
 
@@ -67,13 +71,13 @@ sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of ot
 ##@ Larger tests
 
 medium: ## run the tests with larger enumerations and real processes
-	NARAD_TEST_SIZE=medium go test -count 1 -timeout 30m $(PKG)
+	NARAD_TEST_SIZE=medium go test $(TAGS) -count 1 -timeout 30m $(PKG)
 
 long: ## run the tests with their full enumerations, except those of system-test
-	NARAD_TEST_SIZE=long go test $(TESTFLAGS) -count 1 -p 3 -timeout 30m $(filter-out %/systemtest,$(SIZED))
+	NARAD_TEST_SIZE=long go test $(TAGS) $(TESTFLAGS) -count 1 -p 3 -timeout 30m $(filter-out %/systemtest,$(SIZED))
 
 soak: ## run the deepest enumerations and the real-process suites (hours)
-	NARAD_TEST_SIZE=soak go test -count 1 -timeout 0 $(SIZED)
+	NARAD_TEST_SIZE=soak go test $(TAGS) -count 1 -timeout 0 $(SIZED)
 
 # Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
 # Only the packages that use real goroutines and sockets run more than their short tests. The
@@ -99,7 +103,7 @@ fuzz: ## fuzz a rotating share of the targets; TARGETS=all FUZZTIME=60s runs the
 ##@ Simulation
 
 system-test: ## run whole nodes in virtual time: RUNS seeds from FIRST, for at most BUDGET; ROUTINE=1 has no faults
-	go test -v -count 1 -timeout 0 ./sim/systemtest -run '^TestSystem$$' \
+	go test $(TAGS) -v -count 1 -timeout 0 ./sim/systemtest -run '^TestSystem$$' \
 		-runs $(RUNS) -first $(FIRST) -repeat $(REPEAT) -budget $(BUDGET) -keep-going \
 		-with '$(WITH)' $(if $(ROUTINE),-routine)
 
@@ -143,19 +147,47 @@ order-test: ## check the order of 200 keys on three real nodes that are restarte
 # The tests mostly wait, so several run at once. Debian installs haproxy in /usr/sbin.
 deploy-test: ## run deploy/ with helm, docker-compose, haproxy, nginx and prometheus; QUICK=1 skips the slow parts
 	PATH="$$PATH:/usr/sbin:$(CURDIR)/bin/tools/bin" \
-		go test -v -count 1 -timeout 30m -parallel 6 ./deploy/test -deploy -skip TestSoak $(if $(QUICK),-short)
+		go test $(TAGS) -v -count 1 -timeout 30m -parallel 6 ./deploy/test -deploy -skip 'TestSoak|TestContainers' $(if $(QUICK),-short)
 
 sqs-test: ## run real SQS clients, which it installs with micromamba, npm and apt; QUICK=1 runs boto3 and Celery
 	.ci/sqs-tools $(if $(QUICK),quick)
-	go test -v -count 1 -timeout 40m -parallel 3 ./server/sqs/clienttest \
+	go test $(TAGS) -v -count 1 -timeout 40m -parallel 3 ./server/sqs/clienttest \
 		-tools $(CURDIR)/bin/sqs-tools -tasks $(TASKS) $(if $(QUICK),-short)
 
 browser-test: ## test the console in Chromium, against three real nodes
-	NARAD_TEST_SIZE=soak go test -v -count 1 ./server/observe/console -run 'InABrowser'
+	NARAD_TEST_SIZE=soak go test $(TAGS) -v -count 1 ./server/observe/console -run 'InABrowser'
 
 soak-test: ## load three nodes behind HAProxy for SOAKTIME, and plot them in bin/soak; FROM=BINARY adds an upgrade
-	PATH="$$PATH:/usr/sbin" go test -v -count 1 -timeout 0 ./deploy/test -deploy -run '^TestSoak$$' \
+	PATH="$$PATH:/usr/sbin" go test $(TAGS) -v -count 1 -timeout 0 ./deploy/test -deploy -run '^TestSoak$$' \
 		-soak $(SOAKTIME) -soak-from '$(abspath $(FROM))' -soak-out $(CURDIR)/bin/soak
+
+##@ Other platforms and packages
+
+container-test: ## build the image from an archive, and run the manual's containers; needs Docker, or root and podman
+	rm -rf bin/dist && .ci/dist bin/dist 0.0.0 $(HOST_LINUX)
+	-.ci/sqs-tools quick
+	go test $(TAGS) -c -o bin/deploy.test ./deploy/test
+	cd deploy/test && PATH="$$PATH:/usr/sbin:$(CURDIR)/bin/tools/bin" ../../.ci/with-docker \
+		../../bin/deploy.test -test.v -test.run TestContainers \
+		-dist $(CURDIR)/bin/dist -python $(CURDIR)/bin/sqs-tools/python
+
+package-test: ## install, upgrade and remove the .deb, on overlays; needs dpkg, and root or sudo
+	rm -rf bin/dist && .ci/dist bin/dist 0.0.0 $(HOST_LINUX)
+	.ci/package-test bin/dist
+
+macos-test: ## run the short tests on Linux as if it were macOS; needs user namespaces
+	.ci/like-macos go test -vet=off $(PKG)
+
+windows-test: ## try the Windows programs; needs Wine, see .ci/wine-prefix
+	CGO_ENABLED=0 GOOS=windows GOARCH=amd64 go build -trimpath -o bin/windows/ ./cmd/...
+	export WINEPREFIX=$(CURDIR)/bin/_wine WINEDEBUG=-all; .ci/wine-prefix; .ci/smoke bin/windows wine
+
+arm64-test: build ## check that seeds replay alike on arm64; needs qemu-aarch64
+	CGO_ENABLED=0 GOARCH=arm64 go build -trimpath -o $(SIM)-arm64 ./cmd/narad-sim
+	for profile in node cluster; do \
+		$(SIM) -hashes -profile $$profile -seeds 16 >bin/hashes; \
+		qemu-aarch64 $(SIM)-arm64 -hashes -profile $$profile -seeds 16 | cmp bin/hashes -; \
+	done
 
 ##@ Benchmarks
 
@@ -184,6 +216,6 @@ reference: ## regenerate the pages in docs/reference from their sources
 release-check: ## run all that the gate only samples or skips (hours); it resumes, and ONLY=REGEXP selects checks
 	.ci/release '$(ONLY)'
 
-dist: ## cross-compile release archives and their checksums into dist/; VERSION=0.1.0 names them
+dist: ## cross-compile release archives and packages into dist/; VERSION=0.1.0 names them
 	rm -rf dist
 	.ci/dist dist $(VERSION) $(PLATFORMS)

@@ -1,12 +1,13 @@
 # docker build -f deploy/Dockerfile -t narad .
-# docker run -d -p 7942:7942 -v narad:/var/lib/narad -e NARAD_ADMIN_PASSWORD=… --stop-timeout 30 narad
+#
+# See docs/operations/containers.md. Podman needs "--format docker" to keep the health check.
+
 FROM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-RUN CGO_ENABLED=0 go build -trimpath -o /narad ./cmd/narad \
- && mkdir -p /data && chmod 700 /data
+RUN CGO_ENABLED=0 go build -trimpath -o /narad ./cmd/narad
 
 # The simulator, for kubernetes/campaign.yaml: docker build --target sim …
 FROM build AS build-sim
@@ -16,14 +17,21 @@ FROM busybox:1.37 AS sim
 COPY --from=build-sim /narad-sim /usr/local/bin/narad-sim
 USER 65532
 
+# This makes an empty directory without a shell. Podman 4.3 creates it only if a COPY follows.
+FROM scratch AS volume
+WORKDIR /parent/narad
+COPY LICENSE /
+
 FROM gcr.io/distroless/static-debian12:nonroot
 COPY --from=build /narad /usr/local/bin/narad
-COPY --from=build --chown=nonroot:nonroot /data /var/lib/narad
-ENV NARAD_DATA_DIR=/var/lib/narad
+# Any UID may take a new volume. The server keeps all that it creates there private.
+COPY --from=volume --chown=65532:65532 --chmod=777 /parent/ /var/lib/
+ENV NARAD_DATA_DIR=/var/lib/narad PATH=/usr/local/bin
+WORKDIR /
+USER 65532:65532
 VOLUME /var/lib/narad
-EXPOSE 7942 7943
+EXPOSE 7942 7943 9324
 STOPSIGNAL SIGTERM
-# There is no HEALTHCHECK because the image has no shell. Have the orchestrator probe /healthz and
-# /readyz.
+HEALTHCHECK --interval=5s --timeout=10s --start-period=5m CMD ["/usr/local/bin/narad", "server", "ready"]
 ENTRYPOINT ["/usr/local/bin/narad"]
 CMD ["serve"]

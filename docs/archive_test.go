@@ -55,6 +55,9 @@ func TestArchive(t *testing.T) {
 	}
 	version := strings.TrimSuffix(strings.TrimPrefix(name, "narad-"), suffix)
 	require.Equal(t, []string{"narad", version}, strings.Fields(run(dir+"/narad", "version"))[:2])
+	run(dir+"/narad-sim", "run", dir+"/docs/examples/scenarios/crash.txt")
+	run(dir+"/narad-bench", "--help")
+	require.NotContains(t, read(t, dir+"/deploy/Dockerfile"), "go build")
 
 	// The page tells such a reader to skip the step before this one, which builds the binary.
 	_, steps, _ := strings.Cut(read(t, dir+"/docs/getting-started.md"), "\n## Start a server\n")

@@ -90,7 +90,10 @@ func TestPages(t *testing.T) {
 }
 
 // slowPages take ten seconds or more each, so they run with "make long", as in CI.
-var slowPages = []string{"README.md", "cadence.md", "children.md", "crash.md", "planted-bug.md", "scenarios.md", "simulator.md"}
+var slowPages = []string{
+	"README.md", "cadence.md", "children.md", "crash.md", "lose-a-node.md", "planted-bug.md",
+	"scenarios.md", "simulator.md",
+}
 
 func read(t *testing.T, name string) string {
 	text, err := os.ReadFile(name)

@@ -39,6 +39,10 @@ jobs:
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends haproxy nginx prometheus fuse3 sqlite3
           micromamba create -y -q -p "$PWD/bin/tools" -c conda-forge kubernetes-helm docker-compose
+      - if: matrix.check == 'windows' || matrix.check == 'arm64'
+        run: sudo apt-get install -y --no-install-recommends wine wine64 qemu-user
+      - if: matrix.check == 'macos'
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: make release-check ONLY=${{ matrix.check }}
       - uses: actions/upload-artifact@v4
         if: failure()

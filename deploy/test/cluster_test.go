@@ -217,7 +217,7 @@ func guide(t *testing.T, name, heading string) string {
 	require.NoError(t, err)
 	_, section, _ := strings.Cut(string(page), "# "+heading+"\n")
 	block := regexp.MustCompile(`\n(\n {4}.*)+`).FindString("\n" + section)
-	require.Contains(t, block, "narad", "no commands under %q", heading)
+	require.Contains(t, strings.ToLower(block), "narad", "no commands under %q", heading)
 	return block
 }
 

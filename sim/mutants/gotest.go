@@ -48,7 +48,7 @@ func (m Mutant) runTests(root string) (Outcome, error) {
 	o := Outcome{Name: m.Name, Title: m.Title, Files: m.Files()}
 	err := m.withOverlay(root, func(overlay string) error {
 		binary := filepath.Join(filepath.Dir(overlay), "test")
-		build := goCommand(root, "test", overlay, "-vet=off", "-c", "-o", binary, m.Package)
+		build := goCommand(root, "test", overlay, testTags, "-vet=off", "-c", "-o", binary, m.Package)
 		if out, err := build.CombinedOutput(); err != nil {
 			return fmt.Errorf("mutants: %s does not build: %w\n%s", m.Name, err, out)
 		}

@@ -23,6 +23,9 @@ const SystemProfile = "system"
 
 const systemPackage = "./sim/systemtest"
 
+// testTags includes the tests that a plain "go test" does not compile, such as systemPackage's.
+const testTags = "-tags=integration"
+
 // DroppedVariable names the environment variable that tells an instrumented simulator the ID of its
 // mutant, for the commands that it suggests.
 const DroppedVariable = "NARAD_DROPPED"
@@ -101,7 +104,8 @@ func (s *Source) Build(dir string, runs []Run) (_ *Runner, err error) {
 		r.simulator, err = s.build(filepath.Join(dir, "simulator"), "build", "./cmd/narad-sim")
 	}
 	if err == nil && slices.ContainsFunc(runs, func(r Run) bool { return r.Profile == SystemProfile }) {
-		r.system, err = s.build(filepath.Join(dir, "system"), "test", "-vet=off", "-c", systemPackage)
+		r.system, err = s.build(filepath.Join(dir, "system"),
+			"test", testTags, "-vet=off", "-c", systemPackage)
 	}
 	if err != nil {
 		return nil, errors.Join(err, r.Close())
