@@ -67,6 +67,7 @@ const last = "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 // from net/http. One difference is known: if the handler needs a body that ends early, net/http
 // does not send Connection: close.
 func TestDirectPiecesAsNetHTTP(t *testing.T) {
+	needsLoop(t)
 	testsize.Require(t, testsize.Medium)
 	withAndWithoutTLS(t, settings{MaxProducesPerIdentity: 2}, testPieces)
 }
@@ -181,6 +182,7 @@ func TestDirectNothingAfterPartialResponse(t *testing.T) {
 
 // A rejected batch holds none of the budget while its remainder is drained.
 func TestDirectRefusedBatchHoldsNothing(t *testing.T) {
+	needsLoop(t)
 	const budget = 1 << 20
 	s := newServed(t, settings{MaxBatchBodyBytes: budget, ReadTimeout: testTimeout})
 	s.topic(`"name":"orders"`)

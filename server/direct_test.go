@@ -7,12 +7,23 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 )
+
+// hasLoop says whether the event loop serves real sockets. Without epoll, net/http serves them all.
+const hasLoop = runtime.GOOS == "linux"
+
+func needsLoop(t *testing.T) {
+	t.Helper()
+	if !hasLoop {
+		t.Skip("the event loop needs Linux")
+	}
+}
 
 // dialDirect returns a connection and a reader for its responses.
 func (s *served) dialDirect() (net.Conn, *bufio.Reader) {
@@ -196,6 +207,7 @@ func TestDirectParkedClientSends(t *testing.T) {
 
 // A connection stays on the event loop through long polls and acks.
 func TestDirectStaysDirect(t *testing.T) {
+	needsLoop(t)
 	s := newServed(t, settings{})
 	s.topic(`"name":"orders"`)
 	producer, fromProducer := s.dialDirect()

@@ -102,7 +102,7 @@ func TestResponsesAreNotCacheable(t *testing.T) {
 		check(405, "HEAD", "/v1/topics/orders/consume", headers...)
 		check(200, "GET", "/v1/topics/orders", headers...)
 		check(200, "GET", "/readyz", headers...)
-		if len(headers) == 1 {
+		if hasLoop && len(headers) == 1 {
 			require.Greater(t, s.plain.Load(), before)
 		} else {
 			require.Equal(t, before, s.plain.Load())

@@ -29,6 +29,7 @@ func (q hookedRounds) ProduceEach(batches [][]engine.Message, errs []error) {
 // sendUntil sends a request on new connections until reached has a value. A request misses the loop
 // if the watchdog happens to step in.
 func sendUntil(t *testing.T, s *served, request string, reached chan struct{}) *bufio.Reader {
+	needsLoop(t)
 	for {
 		c, from := s.dialDirect()
 		_, err := io.WriteString(c, request)

@@ -18,6 +18,7 @@ import (
 
 // RTY-04: the event loop caches header blocks, and must not give one request another's headers.
 func TestDirectKeepsMessageHeaders(t *testing.T) {
+	needsLoop(t)
 	s := newServed(t, settings{})
 	s.topic(`"name":"jobs","tracked":true`)
 	c, from := s.dialDirect()
