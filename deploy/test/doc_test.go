@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package test runs the files in deploy/ with the real programs: narad, helm, docker-compose,
 // haproxy, nginx and prometheus. Use "make deploy-test". A test skips if its program is missing.
 //
