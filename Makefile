@@ -26,7 +26,6 @@ SIM := bin/narad-sim
 # The browser, whole-node, deploy and SQS-client tests have this tag, so that a plain "go test" need
 # not compile them.
 TAGS := -tags integration
-TAGGED := ./sim/systemtest ./server/observe/console ./server/sqs/clienttest/... ./deploy/...
 HOST_LINUX = linux/$(shell go env GOARCH)
 # The packages whose tests depend on the test size.
 SIZED = $(shell go list $(TAGS) -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKG) | \
@@ -56,7 +55,7 @@ test: ## run the short tests; PKG=./wal selects a package, here and below
 lint: ## run gofmt, vet, staticcheck and our own rules for sources and pages
 	unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "$$unformatted"; exit 1; }
 	go vet $(TAGS) $(PKG)
-	go vet $(TAGGED) # fails if a new file there lacks the tag
+	go vet $(PKG) # mostly cached; finds a test file that lacks its package's tag
 	go tool staticcheck $(TAGS) $(PKG)
 	NARAD_TEST_SIZE=medium go test ./internal/testutil/tidy
 	go mod verify
