@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testutil/testsize"
 	"narad/sim/model"
 	"narad/sim/shrink"
 	"narad/sim/workload"
@@ -57,6 +58,7 @@ func none(workload.Case, shrink.NeighbourOptions) ([]shrink.Decision, error) { r
 
 // The report correctly names the fault and the calls that the failure requires.
 func TestExplore(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	r := smallFailing(t)
 	n := r.Needed
 	require.Equal(t, Gone, n.Spared["fault"], "no ack is undone without a crash")

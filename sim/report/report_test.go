@@ -83,6 +83,7 @@ func TestRecordingChangesNothing(t *testing.T) {
 
 // The trace follows the offset named by the failed check, starting at its produce.
 func TestTrace(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	r := failing(t)
 	f := r.Focus()
 	require.Equal(t, "INV-06", f.Invariant)
