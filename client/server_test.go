@@ -150,7 +150,7 @@ func TestLateRecurringJob(t *testing.T) {
 	current := time.Now().Add(-time.Minute).UTC().Truncate(time.Second)
 	for _, at := range []time.Time{current, current.Add(-48 * time.Hour)} {
 		m := client.Outgoing{Topic: "t", ID: at.Format(time.RFC3339), Payload: []byte("x")}
-		require.NoError(t, c.Produce(ctx, m))
+		require.NoError(t, c.ProduceBatch(ctx, "t", []client.Outgoing{m}))
 	}
 
 	var successors []time.Time
