@@ -1,15 +1,19 @@
 package fanout_test
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/segment"
+	"narad/sim/simcluster"
 )
 
 var track = engine.TopicPatch{Tracked: new(true)}
@@ -260,5 +264,36 @@ func TestRepeatWithAnotherKey(t *testing.T) {
 		}
 		require.ElementsMatch(t, []string{"b1", "a2"}, ids)
 		f.awaitLevel()
+	})
+}
+
+// A batch that ends at a deletion record does not linger, because more records may follow it.
+func TestDeletionsDoNotSlowAChild(t *testing.T) {
+	config := singleNode
+	config.Options = func(m *simcluster.Member, o *node.Options) {
+		singleNodeOptions(m, o)
+		o.Fanout.Linger = time.Minute
+	}
+	report(t, config, func(f *rig) {
+		f.alter("parent", track)
+		f.createChild(3, 0)
+		f.pause(true)
+		const rounds = 5
+		for range rounds {
+			f.send(engine.Message{ID: "reminder"})
+			f.must(func(n *node.Node) error {
+				page, err := n.ListMessages(cluster.ListRequest{Topic: "parent", Limit: 1})
+				if err != nil || len(page.Messages) != 1 {
+					return fmt.Errorf("listed %d messages: %w", len(page.Messages), err)
+				}
+				results, err := n.ActOnMessages("parent", private.NamedAction{
+					Verb: private.VerbDelete, Names: []private.MessageName{page.Messages[0].Name},
+				})
+				return errors.Join(append(results, err)...)
+			})
+		}
+		f.pause(false)
+		f.Sleep(30 * time.Second)
+		require.EqualValues(t, rounds, sent(f.at))
 	})
 }
