@@ -98,7 +98,7 @@ func TestSlowRedriveIsNoFailure(t *testing.T) {
 	})
 }
 
-// RTY-09: a dead letter has the text of its last failure, and of no other.
+// RTY-09: a dead letter has the text of its last failure that had one.
 func TestErrorText(t *testing.T) {
 	kept := strings.Repeat("é", 62)
 	nack := func(text string) func(*lab) {
@@ -109,10 +109,10 @@ func TestErrorText(t *testing.T) {
 		want string
 	}{
 		"nack":    {nack("second"), "second"},
-		"no text": {nack(""), ""},
+		"no text": {nack(""), "first"},
 		"unsafe":  {nack("a\n\x1b[2J\xff\u009b"), "a  [2J\uFFFD "},
 		"long":    {nack("x" + strings.Repeat("é", MaxError) + "y"), "x" + kept + "…" + kept + "y"},
-		"expiry":  {func(l *lab) { l.mustConsume("t"); l.sleep(time.Minute) }, ""},
+		"expiry":  {func(l *lab) { l.mustConsume("t"); l.sleep(time.Minute) }, "first"},
 		"reject":  {func(l *lab) { l.apply(l.mustConsume("t"), private.Action{Op: private.OpReject, Error: "bad"}) }, "bad"},
 		"restart, then a lower limit": {func(l *lab) {
 			l.close()

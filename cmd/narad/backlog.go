@@ -83,6 +83,9 @@ func (t backlogTable) row(first any, b *backlog, rest ...any) {
 	t.table.row(append(cells, rest...)...)
 }
 
+// manyRetrying is how many failed messages earn a note. A few retries are routine.
+const manyRetrying = 10
+
 // noteOn explains why a topic has a backlog, and which copies it lacks. It may return "".
 func noteOn(t client.Topic) string {
 	if t.DeliveryPaused {
@@ -97,6 +100,9 @@ func noteOn(t client.Topic) string {
 	notes := health.PartitionNotes(reasons)
 
 	b := backlogOf(t)
+	if b.Retrying >= manyRetrying {
+		notes = append(notes, fmt.Sprintf("%d jobs have failed", b.Retrying))
+	}
 	all := health.Backlog{
 		Waiting:   b.Waiting,
 		Leased:    int(b.Leased),

@@ -138,3 +138,11 @@ func TestParentWithoutConsumersHasNoNote(t *testing.T) {
 	p := client.PartitionStats{FanoutOnly: true, Backlog: &client.Backlog{Waiting: 5, OldestAgeMs: 60_000}}
 	require.Empty(t, noteOn(client.Topic{PartitionStats: []client.PartitionStats{p}}))
 }
+
+func TestNoteOnFailedJobs(t *testing.T) {
+	for retrying, want := range map[int64]string{1: "", 30: "30 jobs have failed"} {
+		b := &client.Backlog{Delayed: retrying, Retrying: retrying}
+		stats := []client.PartitionStats{{Status: "ok", Backlog: b}}
+		require.Equal(t, want, noteOn(client.Topic{PartitionStats: stats}))
+	}
+}
