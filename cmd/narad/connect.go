@@ -106,7 +106,9 @@ func (a *app) givenLogin() (l login, err error) {
 		if err != nil {
 			return l, fmt.Errorf("%s: %w", envPasswordFile, err)
 		}
-		l.Password = strings.TrimRight(string(text), "\r\n")
+		if l.Password = strings.TrimRight(string(text), "\r\n"); l.Password == "" {
+			return l, fmt.Errorf("%s: the file %s is empty", envPasswordFile, os.Getenv(envPasswordFile))
+		}
 	}
 	return l, nil
 }

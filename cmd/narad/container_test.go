@@ -9,8 +9,11 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testutil/testcluster"
 )
 
 // These tests cover what the image relies on. "make container-test" runs the image itself.
@@ -27,6 +30,8 @@ func TestPasswordFile(t *testing.T) {
 	require.Zero(t, narad("", "-s", p.addr, "-u", "admin", "-p", "a password in a file", "topic", "ls").status)
 	t.Setenv(envPasswordFile, file)
 	require.Zero(t, narad("", "-s", p.addr, "-u", "admin", "topic", "ls").status)
+	t.Setenv(envPasswordFile, fileWith(t, "\n"))
+	require.Contains(t, narad("", "-s", p.addr, "-u", "admin", "topic", "ls").stderr, "is empty")
 }
 
 func TestUnusableSecretFile(t *testing.T) {
@@ -54,7 +59,15 @@ func TestDevelopmentSwitch(t *testing.T) {
 		t.Setenv(envDev, value)
 		got := narad("", "serve", "--print-config")
 		require.Regexp(t, want, got.stdout+got.stderr)
+		require.Equal(t, got.stdout, narad("", "server", "start", "--print-config").stdout)
 	}
+}
+
+func TestDevFlagInTheImageNamesTheSwitch(t *testing.T) {
+	check := []string{"server", "start", "--dev", "--sqs", "--check-config"}
+	require.NotContains(t, narad("", check...).stderr, envDev)
+	t.Setenv(envHealthURLFile, fileWith(t, ""))
+	require.Contains(t, narad("", check...).stderr, envDev+"=true")
 }
 
 func TestOnlyDevelopmentKeepsOneCopyForThree(t *testing.T) {
@@ -87,6 +100,16 @@ func TestServerReady(t *testing.T) {
 	got := narad("", "server", "ready", "-s", unready.URL)
 	require.Equal(t, exitFailed, got.status)
 	require.Contains(t, got.stderr, "no leader")
+}
+
+// The image's health check knows nothing of the server's flags.
+func TestServerReadyFindsTheRecordedURL(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "url")
+	startWith(t, t.TempDir(), []string{envHealthURLFile + "=" + file}).serving()
+	t.Setenv(envHealthURLFile, file)
+	t.Setenv("NARAD_HTTP_ADDR", "127.0.0.1:1")
+	require.Eventually(t, func() bool { return narad("", "server", "ready").status == 0 },
+		testcluster.Timeout, 10*time.Millisecond)
 }
 
 func TestRootLeavesNewFilesToTheNodesUser(t *testing.T) {

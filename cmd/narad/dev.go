@@ -89,7 +89,7 @@ func (r *devRun) start(flags *pflag.FlagSet) error {
 	case singleNode && r.dev:
 		return r.run(flags, r.developmentMode(flags))
 	case singleNode:
-		return r.run(flags, config.Sources{})
+		return r.runDefault(flags)
 	}
 
 	if err := r.readClusterFlags(flags); err != nil {

@@ -4,14 +4,34 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"narad/server/config"
 )
+
+// envHealthURLFile names a file in which a server leaves its URL for "server ready". The image sets
+// it, because a health check sees the container's environment, but not the server's flags.
+const envHealthURLFile = "NARAD_HEALTH_URL_FILE"
+
+// inImage reports whether the program runs in our container image.
+func inImage() bool { return os.Getenv(envHealthURLFile) != "" }
+
+// recordURL tells the image's health check that the server listens on addr.
+func recordURL(c config.HTTP, addr string, logger *slog.Logger) {
+	if !inImage() {
+		return
+	}
+	c.Addr = addr
+	if err := os.WriteFile(os.Getenv(envHealthURLFile), []byte(localURL(c)), 0o600); err != nil {
+		logger.Warn("the health check may not find this server", "error", err)
+	}
+}
 
 func (a *app) serverReadyCommand() *cobra.Command {
 	r := serveRun{app: a}
@@ -20,11 +40,16 @@ func (a *app) serverReadyCommand() *cobra.Command {
 		Short: "Succeed if the server on this machine is ready",
 		Long: `Succeed if the server on this machine is ready. This is the health check of the container image.
 It asks /readyz, which needs no login. Unless --server is given, it finds the address as "serve"
-does, in the environment and the --config file.`,
+does, in the environment and the --config file. In the image, the server leaves its address in the
+file NARAD_HEALTH_URL_FILE, so the check also follows the server's flags.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if a.global.server != "" {
 				return a.probe(withScheme(a.global.server, "http"))
+			}
+			// The file is missing outside the image, and until the server has recovered.
+			if url, _ := os.ReadFile(os.Getenv(envHealthURLFile)); len(url) > 0 && r.file == "" {
+				return a.probe(string(url))
 			}
 			from, err := containerMode()
 			if err != nil {

@@ -69,13 +69,7 @@ SQS API on port 9324, and logs as text. Anyone who can reach its ports has full 
 
 ` + exitSection,
 		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			from, err := containerMode()
-			if err != nil {
-				return err
-			}
-			return r.run(cmd.Flags(), from)
-		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return r.runDefault(cmd.Flags()) },
 	}
 	r.addAllFlags(cmd.Flags())
 	return cmd
@@ -120,6 +114,15 @@ func (r *serveRun) addCommonFlags(f *pflag.FlagSet) {
 		"how often consumer state is synced to disk, 10ms to 1m")
 }
 
+// runDefault is run with the defaults that the environment selects.
+func (r *serveRun) runDefault(flags *pflag.FlagSet) error {
+	from, err := containerMode()
+	if err != nil {
+		return err
+	}
+	return r.run(flags, from)
+}
+
 // run loads the configuration, then prints it, validates it or runs the server.
 func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 	if err := r.addSources(flags, &from); err != nil {
@@ -135,6 +138,10 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 				`a loopback address; in a container, use "serve" with %s=true`,
 				l.key, l.addr, c.Origin(l.key), envDev)
 		}
+	}
+	if r.loopback && inImage() {
+		c.Warnings = append(c.Warnings, "--dev listens on a loopback address, which a container "+
+			"cannot publish: run the image with "+envDev+"=true and no command instead")
 	}
 	shown := c.Storage.DataDir // messages name the directory as the user wrote it
 	if c.Storage.DataDir, err = expandHome(shown); err != nil {
@@ -223,6 +230,7 @@ func (a *app) serve(c *config.Loaded, shownDir string) error {
 	err := daemon.Run(ctx, daemon.Options{
 		Config: c, DisplayDir: shownDir, Logger: logger, LogDropped: a.log.Dropped,
 		Version: version.String(), TuneRuntime: true,
+		Serving: func(addr string) { recordURL(c.HTTP, addr, logger) },
 	})
 	if err == nil {
 		logger.Info("stopped; consumer state is durable")

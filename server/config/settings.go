@@ -334,6 +334,6 @@ var inert = map[string]bool{"storage.high_watermark_sync_interval_ms": true}
 // silently.
 var foreign = map[string]bool{
 	"NARAD_ADDR": true, "NARAD_USER": true, "NARAD_PASS": true, "NARAD_CONFIG_DIR": true,
-	"NARAD_CACERT": true, "NARAD_PASS_FILE": true, "NARAD_DEV": true,
+	"NARAD_CACERT": true, "NARAD_PASS_FILE": true, "NARAD_DEV": true, "NARAD_HEALTH_URL_FILE": true,
 	"NARAD_KILLS": true, "NARAD_TEST_SIZE": true, "NARAD_BINARY": true, "NARAD_CONFORMANCE_URL": true,
 }

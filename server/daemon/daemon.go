@@ -734,6 +734,10 @@ func (n *daemon) ownerAdvice(err error) string {
 	if !errors.Is(err, fs.ErrPermission) || os.Geteuid() < 0 { // Windows has no user IDs
 		return ""
 	}
-	return fmt.Sprintf("; the server's user must own it: run \"chown -R %d:%d %s\", or for a "+
-		"container the same on the host's directory", os.Geteuid(), os.Getegid(), n.displayDir)
+	create := ""
+	if _, err := os.Stat(n.config.Storage.DataDir); errors.Is(err, fs.ErrNotExist) {
+		create = "create it and "
+	}
+	return fmt.Sprintf("; the server's user must own it: %srun \"chown -R %d:%d %s\", or for a "+
+		"container the same on the host's directory", create, os.Geteuid(), os.Getegid(), n.displayDir)
 }

@@ -98,7 +98,7 @@ func TestOpenError(t *testing.T) {
 	n := &daemon{config: &config.Loaded{Config: config.Config{Storage: config.Storage{DataDir: dir}}}, displayDir: "~/.narad/data"}
 	sealed := &os.PathError{Op: "mkdir", Path: dir, Err: syscall.EACCES}
 	require.Regexp(t, `^cannot write to the data directory ~/.narad/data: permission denied; `+
-		`.*"chown -R \d+:\d+ ~/.narad/data"`, n.openError(sealed).Error())
+		`.*create it and run "chown -R \d+:\d+ ~/.narad/data"`, n.openError(sealed).Error())
 	below := fmt.Errorf("topic t: %w", &os.PathError{Op: "open", Path: "incarnation", Err: syscall.EACCES})
 	require.ErrorContains(t, n.openError(below), "topic t: open incarnation: permission denied; the server's user must own")
 	other := &os.PathError{Op: "open", Path: dir + "/topics", Err: syscall.EIO}
