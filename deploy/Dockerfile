@@ -17,16 +17,13 @@ FROM busybox:1.37 AS sim
 COPY --from=build-sim /narad-sim /usr/local/bin/narad-sim
 USER 65532
 
-# This makes an empty directory without a shell. Podman 4.3 creates it only if a COPY follows.
-FROM scratch AS volume
-WORKDIR /parent/narad
-COPY LICENSE /
-
 FROM gcr.io/distroless/static-debian12:nonroot
+# These are two empty directories: /usr/local/bin, and /var/lib/narad with mode 777, so that any UID
+# may take a new volume. The server keeps all that it creates there private. Without a shell or
+# BuildKit, only an archive can set a mode.
+ADD deploy/directories.tar.gz /
 COPY --from=build /narad /usr/local/bin/narad
-# Any UID may take a new volume. The server keeps all that it creates there private.
-COPY --from=volume --chown=65532:65532 --chmod=777 /parent/ /var/lib/
-ENV NARAD_DATA_DIR=/var/lib/narad PATH=/usr/local/bin
+ENV NARAD_DATA_DIR=/var/lib/narad NARAD_HEALTH_URL_FILE=/dev/shm/narad-url PATH=/usr/local/bin
 WORKDIR /
 USER 65532:65532
 VOLUME /var/lib/narad

@@ -1,6 +1,6 @@
 # A simulation campaign in 16 shards, and a second job that merges their results.
 #
-#   docker build -f deploy/Dockerfile --target sim -t narad-sim .   # then push it and set image:
+#   docker build -f deploy/Dockerfile --target sim -t narad-sim .   # in a checkout; push, and set image:
 #   kubectl apply -f deploy/kubernetes/campaign.yaml
 #   kubectl wait --for=condition=complete --timeout=6h job/narad-sim
 #   kubectl patch job narad-sim-merge -p '{"spec":{"suspend":false}}'

@@ -44,6 +44,7 @@ func TestContainers(t *testing.T) {
 		{"ElasticMQ", archive.elasticMQ},
 		{"password", archive.password},
 		{"any user", archive.anyUser},
+		{"config file", archive.configFile},
 		{"unwritable volume", archive.unwritableVolume},
 		{"cluster", archive.cluster},
 	} {
@@ -56,6 +57,13 @@ func TestDockerfilesAgree(t *testing.T) {
 	_, settings, found := strings.Cut(shipped(t, "Dockerfile.binary"), " narad /usr/local/bin/narad\n")
 	require.True(t, found)
 	require.True(t, strings.HasSuffix(shipped(t, "Dockerfile"), settings))
+}
+
+// The Docker of Debian 12 builds without BuildKit, as does any that lacks the buildx plugin.
+func TestDockerfilesNeedNoBuildKit(t *testing.T) {
+	for _, name := range []string{"Dockerfile", "Dockerfile.binary"} {
+		require.NotRegexp(t, `--(chmod|link|mount)|<<`, shipped(t, name))
+	}
 }
 
 // archive is an unpacked release, in which a test runs commands.
@@ -174,6 +182,17 @@ func (a archive) anyUser() {
 		docker exec -i narad-node narad -u admin --password-stdin topic add orders <admin-password`)
 }
 
+// The health check finds a server whose port and TLS are not in the environment.
+func (a archive) configFile() {
+	a.atEnd("docker rm -fv narad-node")
+	write(a.t, a.dir+"/conf/config.json", `{"http": {"tls_cert_file": "/conf/crt", "tls_key_file": "/conf/key"}}`)
+	a.sh(`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=queue -keyout conf/key -out conf/crt
+		chmod -R a+rX conf
+		docker run -d --name narad-node --read-only -v "$PWD/conf:/conf:ro" ` + a.name +
+		" serve --config /conf/config.json --port 8443")
+	a.awaitHealthy("narad-node")
+}
+
 func (a archive) unwritableVolume() {
 	_, err := a.try(`mkdir -m 755 mine; docker run --rm -v "$PWD/mine:/var/lib/narad" narad`)
 	require.ErrorContains(a.t, err, "chown -R 65532:65532 /var/lib/narad")
@@ -187,7 +206,7 @@ func (a archive) cluster() {
 			shipped(t, "compose.yaml", "mem_limit: 1g", "", "ulimits: {nofile: 65536}", ""))
 	}
 	const compose = "docker compose -f deploy/compose.yaml -f deploy/compose.sqs.yaml "
-	a.atEnd(compose + "down -v --rmi local")
+	a.atEnd(compose + "down -v --remove-orphans --rmi local")
 	// The environment overrides the password that the manual generates.
 	t.Setenv("NARAD_ADMIN_PASSWORD", adminPassword)
 	a.sh(guide(t, "production.md", "Compose"))
@@ -224,4 +243,8 @@ func (a archive) cluster() {
 	}
 	replace(1, compose+"kill narad-1; "+compose+"rm -fs narad-1; docker volume rm "+a.name+"_narad-1")
 	receive(t, c.nodes[1].admin()).await(t, load.stop())
+
+	a.follow("In a cluster")
+	a.await("./narad -s 127.0.0.1:7946 -u admin --password-stdin cluster status <deploy/admin-password")
+	require.ErrorContains(t, probe("http://127.0.0.1:7942/v1/topics"), "401")
 }
