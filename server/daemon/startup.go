@@ -24,6 +24,15 @@ const maxStartupRequests = 4096
 // than an election.
 const startupRecheck = 3 * time.Second
 
+// After a restart, all clients connect at once. Their TLS handshakes would take the CPU that
+// recovery needs, for connections that carry only one request. So most are left in the kernel's
+// backlog, for the node. Health checks wait there too, and the pacing therefore ends before a
+// supervisor would give up.
+const (
+	startupAcceptInterval = 20 * time.Millisecond
+	startupPacing         = 5 * time.Second
+)
+
 // startupServer serves a listener during recovery. It responds to /healthz, so that a supervisor
 // does not kill the process, and holds other requests unless startup is blocked. Afterwards it
 // hands the listener over to the node.
@@ -48,6 +57,7 @@ func newStartupServer(
 	s.web = &http.Server{Handler: s, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: headerBytes}
 	var from net.Listener = acceptor{s}
 	if secure != nil {
+		from = pacedListener{from, time.Now().Add(startupPacing)}
 		from = httpfront.ListenTLS(from, secure, s.web.ReadHeaderTimeout, slog.New(slog.DiscardHandler))
 	}
 	go func() {
@@ -70,6 +80,17 @@ func (a acceptor) Accept() (net.Conn, error) {
 
 func (acceptor) Close() error     { return nil }
 func (a acceptor) Addr() net.Addr { return a.s.ln.Addr() }
+
+// pacedListener accepts one connection per startupAcceptInterval, until the given time.
+type pacedListener struct {
+	net.Listener
+	until time.Time
+}
+
+func (l pacedListener) Accept() (net.Conn, error) {
+	time.Sleep(min(startupAcceptInterval, time.Until(l.until)))
+	return l.Listener.Accept()
+}
 
 // ServeHTTP responds to health checks and holds all other requests until the node is open. It
 // closes the connection after responding, so that the client's next request reaches the node

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -120,4 +121,31 @@ func TestStartupWithTLS(t *testing.T) {
 		resp.Body.Close()
 		require.Equal(t, want, resp.StatusCode)
 	}
+}
+
+// fleetListener always has a client in its backlog, until limit of them have been accepted.
+type fleetListener struct {
+	net.Listener
+	limit    int64
+	accepted atomic.Int64
+}
+
+func (l *fleetListener) Accept() (net.Conn, error) {
+	if l.accepted.Add(1) > l.limit {
+		return nil, net.ErrClosed
+	}
+	near, far := net.Pipe()
+	far.Close()
+	return near, nil
+}
+
+func TestStartupLeavesAFleetsHandshakesToTheNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ln := &fleetListener{limit: 1000}
+		newStartupServer(ln, new(certs.Reloader), 1<<16, func() error { return nil })
+		time.Sleep(time.Second)
+		require.Less(t, ln.accepted.Load(), int64(100))
+		time.Sleep(startupPacing)
+		require.Greater(t, ln.accepted.Load(), ln.limit, "a health check would still be in the backlog")
+	})
 }
