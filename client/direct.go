@@ -67,7 +67,11 @@ func (t *fastTransport) roundTrip(ctx context.Context, n *node, op *call) (respo
 	// A request that is merely slow must not be repeated, so it waits for its timeout. But no other
 	// should meanwhile use a connection that has not worked since this response was due.
 	due := time.Now().Add(op.wait)
-	overdue := time.AfterFunc(op.wait+overdueAfter, func() { t.closeIdleFor(n, overdueAfter) })
+	overdue := time.AfterFunc(op.wait+overdueAfter, func() {
+		if !n.handshakes.isCongested() {
+			t.closeIdleFor(n, overdueAfter)
+		}
+	})
 	defer overdue.Stop()
 
 	// Closing the connection is also how the server learns that nobody waits for a long poll.

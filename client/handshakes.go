@@ -2,6 +2,9 @@ package client
 
 import (
 	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +19,12 @@ const (
 	// nothing back, because another connection to the same address may reach a different node.
 	stuckHandshake = 4 * time.Second
 	handshakePoll  = 100 * time.Millisecond
+	// maxHandshakeBackoff limits the backoff after handshakes that the server has dropped.
+	maxHandshakeBackoff = 16 * time.Second
+	// A server that completes or drops a handshake only after congestedAfter is overloaded, and not
+	// silent. For congestionLasts, the client then makes do with as few handshakes as it can.
+	congestedAfter  = time.Second
+	congestionLasts = 30 * time.Second
 )
 
 // handshakes follows the TLS handshakes with one node. It is safe for concurrent use.
@@ -25,26 +34,63 @@ type handshakes struct {
 	mu      sync.Mutex // guards the fields below
 	began   time.Time  // of the first handshake since one has ended; zero if there is none
 	setback time.Time  // when a slow handshake last ended, or an attempt got no connection
+
+	pending   int
+	congested time.Time     // when the server last proved overloaded; zero after a quick handshake
+	backoff   time.Duration // doubles with each dropped handshake
+	retryAt   time.Time     // the end of the current backoff
 }
 
-func (h *handshakes) begin() {
+// begin notes the start of a handshake, and returns the argument for end.
+func (h *handshakes) begin() time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.pending++
 	if h.began.IsZero() || time.Since(h.began) >= stuckHandshake {
 		h.began = time.Now()
 	}
+	return time.Now()
 }
 
-func (h *handshakes) end(err error) {
+func (h *handshakes) end(began time.Time, err error) {
 	if err == nil {
 		h.succeeded.Add(1)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.began.IsZero() && time.Since(h.began) >= slowHandshake {
+	h.pending--
+	took := time.Since(began)
+	if took >= slowHandshake {
 		h.setback = time.Now()
 	}
 	h.began = time.Time{}
+
+	switch {
+	case err == nil && took < congestedAfter:
+		h.congested, h.backoff, h.retryAt = time.Time{}, 0, time.Time{}
+	case err == nil:
+		h.congested = time.Now()
+	case took >= congestedAfter && isAlert(err):
+		// The server has dropped it from its queue. That costs it CPU too, and a fleet that came
+		// straight back would leave it none for the handshakes themselves.
+		h.backoff = min(max(2*h.backoff, stuckHandshake), maxHandshakeBackoff)
+		h.retryAt = time.Now().Add(rand.N(h.backoff))
+		h.congested, h.setback = time.Now(), h.retryAt
+	}
+}
+
+// isAlert reports whether the server itself has ended a handshake. A balancer whose node is down
+// only closes the connection.
+func isAlert(err error) bool {
+	e, ok := errors.AsType[*net.OpError](err)
+	return ok && e.Op == "remote error"
+}
+
+// isCongested reports whether connections should be kept, because a new one would be hard to get.
+func (h *handshakes) isCongested() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return time.Since(h.congested) < congestionLasts
 }
 
 // noteFailure records that an attempt got no connection.
@@ -54,10 +100,14 @@ func (h *handshakes) noteFailure() {
 	h.setback = time.Now()
 }
 
-// areSlow reports whether a handshake seems to be in the server's queue.
+// areSlow reports whether a handshake seems to be in the server's queue, or has just been
+// dropped from it.
 func (h *handshakes) areSlow() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if time.Since(h.congested) < congestionLasts {
+		return h.pending > 0 || time.Now().Before(h.retryAt)
+	}
 	age := time.Since(h.began)
 	return slowHandshake <= age && age < stuckHandshake
 }

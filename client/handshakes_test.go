@@ -94,3 +94,42 @@ func TestCallWaitsForSlowHandshake(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.EqualValues(t, 1, count.Load())
 }
+
+func TestDroppedHandshakesBackOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const queued, tries = 3 * time.Second, 100
+		var h handshakes
+		start := time.Now()
+		for range tries {
+			began := h.begin()
+			time.Sleep(queued)
+			h.end(began, &net.OpError{Op: "remote error"})
+			h.awaitSlow(t.Context())
+		}
+		require.Greater(t, time.Since(start), tries*(queued+maxHandshakeBackoff/4))
+
+		began := h.begin()
+		time.Sleep(stuckHandshake)
+		require.True(t, h.areSlow(), "the node is known to be overloaded, not silent")
+		h.end(began, nil)
+		h.end(h.begin(), nil)
+		require.False(t, h.isCongested())
+	})
+}
+
+// Further fetches are a remedy for a silent node. They must not add to the load of a slow one.
+func TestIdleWorkerSparesASlowServer(t *testing.T) {
+	const late, polls = 2 * time.Second, 30
+	q := newFakeQueue()
+	slow := func(r request) reply {
+		a := q.respond(r)
+		a.after = late
+		return a
+	}
+	virtual(t, oneNode, Options{}, slow, func(t *testing.T, c *Client, tr *transport) {
+		stop := startWork(t, c, "t", WorkOptions{}, taking(0))
+		time.Sleep(polls * (defaultWait + late))
+		stop()
+		require.LessOrEqual(t, tr.count("/consume"), polls+maxFetches)
+	})
+}

@@ -113,6 +113,7 @@ func (t *stdTransport) send(ctx context.Context, n *node, op *call) (*http.Respo
 	})
 	r := t.request(n, op)
 	var connecting, connected atomic.Bool
+	var handshakeBegan atomic.Pointer[time.Time]
 	trace := &httptrace.ClientTrace{
 		GetConn: func(string) { connecting.Store(true) },
 		GotConn: func(got httptrace.GotConnInfo) {
@@ -121,8 +122,12 @@ func (t *stdTransport) send(ctx context.Context, n *node, op *call) (*http.Respo
 				r.Header.Set("Connection", "close") // the header has not been written yet
 			}
 		},
-		TLSHandshakeStart: n.handshakes.begin,
-		TLSHandshakeDone:  func(_ tls.ConnectionState, err error) { n.handshakes.end(err) },
+		TLSHandshakeStart: func() { handshakeBegan.Store(new(n.handshakes.begin())) },
+		TLSHandshakeDone: func(_ tls.ConnectionState, err error) {
+			if began := handshakeBegan.Load(); began != nil {
+				n.handshakes.end(*began, err)
+			}
+		},
 		// The hook runs again if a transport repeats the request.
 		GotFirstResponseByte: sync.OnceFunc(waitIfSecond),
 	}

@@ -158,7 +158,7 @@ func (n *node) record(err error) {
 		return
 	}
 	n.down.Store(errors.Is(err, ErrNoResponse))
-	if e, ok := err.(*Error); ok && e.Unsent && n.url.Scheme == "https" {
+	if e, ok := err.(*Error); ok && e.Unsent {
 		n.handshakes.noteFailure()
 	}
 	if !isNodeFailure(err) {

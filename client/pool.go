@@ -135,12 +135,12 @@ func (p *pool) dial(ctx context.Context) (*conn, error) {
 func (p *pool) startHandshake(c *conn) {
 	secure, result := tls.Client(c.tcp, p.tls), make(chan error, 1)
 	c.stream, c.handshake = secure, result
-	p.handshakes.begin()
+	began := p.handshakes.begin()
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 		defer cancel()
 		err := secure.HandshakeContext(ctx)
-		p.handshakes.end(err)
+		p.handshakes.end(began, err)
 		result <- err
 	}()
 }

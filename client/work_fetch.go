@@ -23,6 +23,8 @@ const (
 	avoidWaits = 10
 	// hurryFactor shortens the long polls for as long, if that node cannot be avoided.
 	hurryFactor = 20
+	// maxSlack limits fetcher.slack, and so how long a silent node can hold up an idle worker.
+	maxSlack = 10 * time.Second
 )
 
 // fetcher is the state from which Work decides when to fetch, and how much.
@@ -33,6 +35,7 @@ type fetcher struct {
 	claimed  int              // sum of the claims of the fetches in flight
 	failures int              // consecutive failed fetches
 	backoff  <-chan time.Time // if not nil, no fetch starts until it fires
+	slack    time.Duration    // delays the time at which a fetch is overdue; see noteLateness
 
 	supplied   bool  // the last successful fetch got messages
 	dry        *node // see noteSupply
@@ -61,6 +64,7 @@ type fetch struct {
 	claim int // room that dispatch keeps for it: size, or 0 once it is overdue
 	began time.Time
 	wait  time.Duration
+	slack time.Duration
 	ended atomic.Bool
 
 	// The fetch's goroutine owns these until it sends the fetch to work.fetched.
@@ -90,7 +94,9 @@ func (w *work) startFetches() {
 			return
 		}
 
-		f := &fetch{size: size, claim: size, began: time.Now(), wait: w.opts.Wait, terms: w.terms}
+		f := &fetch{
+			size: size, claim: size, began: time.Now(), wait: w.opts.Wait, slack: w.slack, terms: w.terms,
+		}
 		if f.began.Before(w.dryUntil) {
 			f.detour.avoid = w.dry
 		}
@@ -113,7 +119,7 @@ func (w *work) startFetches() {
 func (w *work) runFetch(f *fetch) {
 	// A fetch that is stuck at one node must not keep Work from asking the others. Even a single
 	// address may have several nodes behind it.
-	timer := time.AfterFunc(w.opts.Wait+overdueAfter, func() { w.reportOverdue(f) })
+	timer := time.AfterFunc(w.opts.Wait+overdueAfter+f.slack, func() { w.reportOverdue(f) })
 	defer timer.Stop()
 	defer f.ended.Store(true)
 
@@ -126,7 +132,7 @@ func (w *work) runFetch(f *fetch) {
 }
 
 // reportOverdue lets another fetch start beside f. The time that f has spent on connecting does not
-// count, because the other would need a handshake too.
+// count, because the other would have to connect too.
 func (w *work) reportOverdue(f *fetch) {
 	// After a failure to connect, the retry and its long poll may start a second later.
 	for w.client.isConnecting(time.Second + w.opts.Wait + overdueAfter) {
@@ -267,6 +273,19 @@ func (w *work) noteSupply(f *fetch) {
 	w.supplied = f.batch != nil
 }
 
+// noteLateness adapts w.slack to a fetch that has succeeded, as TCP adapts its retransmission
+// timeout. If a server is late because a fleet of idle workers overloads it, a further fetch from
+// each would keep it overloaded for good. A worker that gets messages allows no slack, because
+// waiting for a silent node would delay them.
+func (w *work) noteLateness(f *fetch) {
+	if f.batch != nil {
+		w.slack = 0
+		return
+	}
+	late := time.Since(f.began) - f.wait
+	w.slack = min(max(4*late, w.slack*3/4), maxSlack)
+}
+
 // receive takes in the result of a fetch.
 func (w *work) receive(f *fetch) {
 	w.unclaim(f)
@@ -284,6 +303,7 @@ func (w *work) receive(f *fetch) {
 	case f.err == nil:
 		w.failures = 0
 		w.noteSupply(f)
+		w.noteLateness(f)
 	case w.leasing.ended():
 	case retryable(f.err):
 		w.opts.Report(f.err)
