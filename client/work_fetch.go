@@ -304,10 +304,14 @@ func (w *work) receive(f *fetch) {
 		w.failures = 0
 		w.noteSupply(f)
 		w.noteLateness(f)
+		if w.hasIdledOut(f) {
+			w.leasing.end()
+		}
 	case w.leasing.ended():
 	case retryable(f.err):
 		w.opts.Report(f.err)
 		w.failures++
+		w.resetIdleTime()
 		w.backoff = time.After(w.client.backoff(w.failures, asError(f.err)))
 	default:
 		w.rejection = f.err

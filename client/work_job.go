@@ -181,6 +181,12 @@ func (j *job) run() {
 			err := fmt.Errorf("panic: %v", p)
 			result, complaint = failure(err), fmt.Errorf("%w\n%s", err, debug.Stack())
 		}
+		if !j.tracked && result.d != nil {
+			cancel(nil)
+			w.finish(j, began, false)
+			go j.nackAfter(*result.d)
+			return
+		}
 		taken := j.take()
 		cancel(nil)
 		succeeded := taken && result.verb == VerbAck && j.lost == nil
@@ -213,6 +219,9 @@ func (w *work) classify(ctx context.Context, err error) (action, error) {
 	sawStop := w.leasing.ended() && errors.Is(err, context.Canceled)
 	interrupted := ctx.Err() != nil || sawStop
 	switch {
+	case errors.Is(err, ErrNotReady):
+		w.standBy(err)
+		return action{verb: VerbRelease, keepPlace: true}, nil
 	case errors.Is(err, ErrNack):
 		return failure(err), nil
 	case interrupted && !errors.Is(err, ErrReject):
@@ -230,6 +239,22 @@ func (j *job) conclude(result action, complaint error) {
 		j.report(fmt.Errorf("handler failed: %w", complaint))
 	}
 	j.settle(result)
+}
+
+// nackAfter gives a plain topic's message a pause, by renewing its lease for that long. A stop or an
+// isolation ends the pause, because they wait for all leases.
+func (j *job) nackAfter(d time.Duration) {
+	w := j.batch.work
+	if paused, changed := w.client.isolator.state(); !paused {
+		select {
+		case <-time.After(d):
+		case <-changed:
+		case <-w.leasing.ctx.Done():
+		}
+	}
+	if j.take() {
+		j.conclude(action{verb: VerbNack}, nil)
+	}
 }
 
 // release gives back, in the background, a message whose handler has not been started. It keeps its

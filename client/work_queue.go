@@ -74,6 +74,9 @@ func (w *work) accept(b *batch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	limit := w.opts.Workers + w.prefetchLimit()
+	if time.Now().Before(w.standby.until) {
+		limit = 0
+	}
 	for i := range b.jobs {
 		// There may be no room if the fetch was overdue, and another has filled it.
 		full := len(w.running)+len(w.queue) >= limit
@@ -140,6 +143,10 @@ func (w *work) finish(j *job, began time.Time, ack bool) {
 	w.mu.Lock()
 	delete(w.running, j)
 	w.pace.note(began, now)
+	w.activeAt = now
+	if began.After(w.standby.until) { // or its ErrNotReady would have begun another
+		w.standby.length = 0
+	}
 	if ack {
 		w.ackLocked(j)
 	}

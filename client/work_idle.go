@@ -1,0 +1,62 @@
+package client
+
+import (
+	"fmt"
+	"time"
+)
+
+// The bounds of the backoff after [ErrNotReady].
+const (
+	minStandby = 100 * time.Millisecond
+	maxStandby = 5 * time.Second
+)
+
+// standby is a time in which Work leases nothing, because its handlers are not ready.
+type standby struct {
+	length time.Duration // zero once a handler has been ready since
+	until  time.Time
+}
+
+// standBy begins a standby and reports its cause, unless another handler has just done so.
+func (w *work) standBy(cause error) {
+	w.mu.Lock()
+	if time.Now().Before(w.standby.until) {
+		w.mu.Unlock()
+		return
+	}
+	length := min(max(2*w.standby.length, minStandby), maxStandby)
+	w.standby = standby{length: length, until: time.Now().Add(length)}
+	w.mu.Unlock()
+	w.opts.Report(fmt.Errorf("%w; trying again in %v", cause, length))
+}
+
+// standbyTimer returns a channel that fires when the standby ends, or nil if there is none.
+func (w *work) standbyTimer() <-chan time.Time {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if left := time.Until(w.standby.until); left > 0 {
+		return time.After(left)
+	}
+	return nil
+}
+
+// hasIdledOut reports whether WorkOptions.IdleTimeout has passed, given a fetch that has succeeded.
+// The fetch must have begun after the last job, whose end may have made another deliverable.
+func (w *work) hasIdledOut(f *fetch) bool {
+	if w.opts.IdleTimeout <= 0 {
+		return false
+	}
+	if f.batch != nil {
+		w.resetIdleTime()
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	idle := len(w.running)+len(w.queue) == 0 && !f.began.Before(w.activeAt)
+	return idle && time.Since(w.activeAt) >= w.opts.IdleTimeout
+}
+
+func (w *work) resetIdleTime() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.activeAt = time.Now()
+}
