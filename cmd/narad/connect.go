@@ -195,17 +195,19 @@ func (a *app) client() (*client.Client, error) {
 	return a.clientOf(l)
 }
 
-// clientOf returns a client for a server. It prints a warning if the credentials would be sent
-// unencrypted to another machine.
+// clientOf returns a client for a server, which gives up as soon as a person would want.
 func (a *app) clientOf(l login) (*client.Client, error) {
-	o := client.Options{
+	return a.clientWith(l, client.Options{
 		Name:         "narad-cli",
-		Username:     l.User,
-		Password:     l.Password,
-		CAFile:       l.CACert,
 		QueryTimeout: queryTimeout,
 		Attempts:     4, // also for acks: the commands repeat those themselves, and stop at Ctrl-C
-	}
+	})
+}
+
+// clientWith returns a client with the options o and the credentials of l. It prints a warning if
+// those would be sent unencrypted to another machine.
+func (a *app) clientWith(l login, o client.Options) (*client.Client, error) {
+	o.Username, o.Password, o.CAFile = l.User, l.Password, l.CACert
 	c, err := client.New(l.Server, o)
 	if err != nil {
 		return nil, usageError{err}

@@ -88,6 +88,12 @@ var examples = map[string][]string{
 	"server ready":  {"narad server ready", "narad server ready --config /etc/narad/narad.json"},
 	"server report": {"narad server report", "narad server report --json"},
 
+	"work": {
+		"narad work thumbnails --workers 4 -- python3 resize.py",
+		"narad work mail --url http://127.0.0.1:8000/jobs",
+		"narad work imports --timeout 10m --idle-timeout 30s -- ./import.sh",
+	},
+
 	"topic": {"narad topic add orders", "narad topic ls", "narad topic info orders"},
 	"topic add": {
 		"narad topic add orders --partitions 6 --retention 7d",

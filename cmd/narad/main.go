@@ -7,6 +7,7 @@
 //	narad topic add|ls|info|edit|…     manage topics
 //	narad apply                        make topics match a file
 //	narad pub, sub, replay             produce, consume and reread messages
+//	narad work                         run a command or call a URL for each message
 //	narad message ls|show|run|rm|…     see, retry and remove single messages
 //	narad redrive                      move dead letters back to their topics
 //	narad bench                        measure a server
@@ -151,8 +152,8 @@ func (a *app) root() *cobra.Command {
 	a.global.add(root.PersistentFlags())
 
 	addSection(root, "Messages",
-		a.pubCommand(), a.subCommand(), a.replayCommand(), a.messageCommand(), a.redriveCommand(),
-		a.benchCommand())
+		a.pubCommand(), a.subCommand(), a.workCommand(), a.replayCommand(), a.messageCommand(),
+		a.redriveCommand(), a.benchCommand())
 	addSection(root, "Administration", a.topicCommand(), a.applyCommand(), a.userCommand(),
 		a.clusterCommand(), a.remoteCommand(), a.contextCommand())
 	addSection(root, "Server", a.serveCommand(), a.serverCommand())

@@ -1,0 +1,186 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/net/http/httpguts"
+
+	"narad/client"
+	"narad/internal/worker"
+)
+
+// defaultDrain leaves time to end the jobs and release them within the 10 s of "docker stop".
+const defaultDrain = 8 * time.Second
+
+const workHelp = `Run a command, or POST to a URL, for each message of a topic. The worker renews the leases of
+running jobs, waits out restarts of the server, and logs a line for each job to standard error.
+
+A command runs without a shell, and its output passes through. It reads the payload from standard
+input; a URL gets it as the body. The result decides what becomes of the job:
+
+    command           URL                  the job
+    status 0          2xx                  is acked
+    status 65         422                  goes to the dead-letter topic; without one it fails
+    any other         any other            fails, and is retried
+    does not start    takes no connection  is released without a failure, and the worker waits
+
+The job's error is the end of standard error, or the start of the response. A retry waits for the
+response's Retry-After or the topic's backoff, or else for 1 s, doubling up to 1 min.
+
+    variable                    request header
+    NARAD_JOB_TOPIC             X-Narad-Topic
+    NARAD_JOB_PARTITION         X-Narad-Partition
+    NARAD_JOB_OFFSET            X-Narad-Offset
+    NARAD_JOB_KEY               X-Narad-Key
+    NARAD_JOB_ID                X-Narad-Id               empty in a plain topic
+    NARAD_JOB_DELIVERY_COUNT    X-Narad-Delivery-Count   from 1; 0 in a plain topic
+    NARAD_JOB_HEADER_TRACE_ID   X-Narad-Header-Trace-Id  the message's header trace-id
+    NARAD_JOB_HEADERS                                    all its headers, as a JSON object
+
+A value that such a name cannot carry, like a binary key, comes in base64 instead, as
+NARAD_JOB_KEY_BASE64 or X-Narad-Key-Base64. A command also inherits the worker's environment. A URL
+gets none of its credentials, and no redirect or proxy is used.
+
+SIGTERM and Ctrl-C let running jobs finish for --drain. After that, or after --timeout, a command's
+process group gets SIGTERM, and SIGKILL a second later. It gets SIGKILL at once when the lease is
+lost, when the command exits, and on Linux when the worker dies. Windows ends only the command.
+
+Exit status:
+  0  stopped by a signal or by --idle-timeout, whatever became of the jobs
+  1  the command cannot be started, or the server refuses the worker
+  2  usage error
+  3  a second signal interrupted the drain`
+
+// workFlags are the flags of the work command.
+type workFlags struct {
+	worker.Options
+	url       string
+	headers   []string
+	logFormat string
+}
+
+func (a *app) workCommand() *cobra.Command {
+	var w workFlags
+	cmd := &cobra.Command{
+		Use:   "work TOPIC [flags] (--url URL | -- COMMAND [ARG...])",
+		Short: "Run a command or call a URL for each message",
+		Long:  workHelp,
+		Args: func(cmd *cobra.Command, args []string) error {
+			hasCommand := cmd.ArgsLenAtDash() == 1 && len(args) > 1
+			hasOnlyTopic := cmd.ArgsLenAtDash() < 0 && len(args) == 1
+			if w.url == "" && hasCommand || w.url != "" && hasOnlyTopic {
+				return nil
+			}
+			return usagef("narad work needs a topic, and either --url or a command after --")
+		},
+		RunE: func(_ *cobra.Command, args []string) error { return a.work(&w, args[0], args[1:]) },
+	}
+	f := cmd.Flags()
+	f.IntVar(&w.Workers, "workers", 8, "how many jobs run at once")
+	f.StringVar(&w.url, "url", "", "POST each job to this URL, instead of running a command")
+	f.StringArrayVar(&w.headers, "header", nil,
+		`"Name: value" to add to each request, or @FILE with one on each line (repeatable)`)
+	durationVar(f, &w.Timeout, "timeout", 0, "fail a job that runs longer (default: unlimited)")
+	durationVar(f, &w.Drain, "drain", defaultDrain,
+		"how long running jobs may go on after a signal, before they are released")
+	durationVar(f, &w.IdleTimeout, "idle-timeout", 0,
+		"exit once no job has come for this long (default: never)")
+	f.StringVar(&w.logFormat, "log-format", "text", "log format: text or json")
+	return cmd
+}
+
+func (w *workFlags) validate() error {
+	switch {
+	case w.Workers < 1:
+		return usagef("--workers is %d, but must be at least 1", w.Workers)
+	case min(w.Timeout, w.Drain, w.IdleTimeout) < 0:
+		return usagef("--timeout, --drain and --idle-timeout must not be negative")
+	case w.logFormat != "text" && w.logFormat != "json":
+		return usagef("--log-format is %q, but must be text or json", w.logFormat)
+	case w.headers != nil && w.url == "":
+		return usagef("--header needs --url")
+	}
+	return nil
+}
+
+// work runs a worker until it is stopped.
+func (a *app) work(w *workFlags, topic string, command []string) error {
+	if err := w.validate(); err != nil {
+		return err
+	}
+	if os.Getpid() == 1 {
+		return worker.RunUnderInit()
+	}
+	stderr := worker.NewOutput(a.stderr)
+	handler, err := a.newJobHandler(w, command, stderr)
+	if err != nil {
+		return err
+	}
+	l, err := a.login()
+	if err != nil {
+		return err
+	}
+	c, err := a.clientWith(l, client.Options{Name: "narad-work"})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+
+	w.Drain = cmp.Or(w.Drain, time.Nanosecond) // zero would select the client's default
+	w.Log = slog.New(slog.NewTextHandler(stderr.Lines(), nil))
+	if w.logFormat == "json" {
+		w.Log = slog.New(slog.NewJSONHandler(stderr.Lines(), nil))
+	}
+	ctx, stop := a.untilSignal(w.Log)
+	defer stop()
+	return worker.Run(ctx, c, topic, handler, w.Options)
+}
+
+func (a *app) newJobHandler(
+	w *workFlags, command []string, stderr *worker.Output,
+) (worker.Handler, error) {
+	if w.url == "" {
+		return worker.NewCommand(command, a.rawOut, stderr)
+	}
+	header, err := parseRequestHeaders(w.headers)
+	if err != nil {
+		return nil, usagef("--header: %w", err)
+	}
+	endpoint, err := worker.NewEndpoint(w.url, header)
+	if err != nil {
+		return nil, usagef("--url: %w", err)
+	}
+	return endpoint, nil
+}
+
+// parseRequestHeaders parses the values of --header. Its errors do not quote them, as they may be
+// secrets.
+func parseRequestHeaders(values []string) (http.Header, error) {
+	header := http.Header{}
+	for _, text := range values {
+		lines := []string{text}
+		if path, ok := strings.CutPrefix(text, "@"); ok {
+			content, err := os.ReadFile(path)
+			if err != nil {
+				return nil, err
+			}
+			lines = strings.Split(strings.TrimSpace(string(content)), "\n")
+		}
+		for _, line := range lines {
+			name, value, ok := strings.Cut(line, ":")
+			value = strings.TrimSpace(value)
+			if !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
+				return nil, fmt.Errorf("a header must have the form %q", "Name: value")
+			}
+			header.Add(name, value)
+		}
+	}
+	return header, nil
+}

@@ -1,0 +1,173 @@
+package worker
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"os"
+	"strconv"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"narad/client"
+)
+
+const (
+	connectTimeout = 10 * time.Second
+	// probeWait is how long a connection must stay open to show that an application is behind it.
+	probeWait = 100 * time.Millisecond
+	// maxRetryAfter keeps a mistaken header from shelving a job for good.
+	maxRetryAfter = 24 * time.Hour
+)
+
+var dialer = net.Dialer{Timeout: connectTimeout}
+
+// Endpoint POSTs each job to a URL.
+//
+// If a request gets no response, the job may have crashed the application, and that must count. An
+// application that restarts must not look the same. So each request has a new connection: the
+// application could close an idle one just as a request is sent.
+type Endpoint struct {
+	url     string
+	address string // host and port
+	header  http.Header
+	client  http.Client
+	alive   atomic.Bool // the latest request got a response
+}
+
+// NewEndpoint returns a handler for an http or https URL. It adds header to each request, and keeps
+// it. It does not connect.
+func NewEndpoint(rawURL string, header http.Header) (*Endpoint, error) {
+	u, err := url.Parse(rawURL)
+	if err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" {
+		return nil, errors.New("it must be a URL such as http://127.0.0.1:8000/jobs")
+	}
+	e := &Endpoint{
+		url: rawURL, address: net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), u.Scheme)), header: header,
+	}
+	e.client.CheckRedirect = func(*http.Request, []*http.Request) error {
+		return http.ErrUseLastResponse
+	}
+	e.client.Transport = &http.Transport{
+		DialContext:         dialer.DialContext,
+		TLSClientConfig:     &tls.Config{ClientSessionCache: tls.NewLRUClientSessionCache(0)},
+		TLSHandshakeTimeout: connectTimeout,
+		DisableKeepAlives:   true,
+		DisableCompression:  true,
+	}
+	return e, nil
+}
+
+// unsentError is the failure of a request that has not reached the application.
+type unsentError struct{ error }
+
+func (e *Endpoint) handle(ctx context.Context, m *client.Message) result {
+	resp, err := e.post(ctx, m)
+	// A reset means that the request was not read, as when a listener closes with the connection in
+	// its backlog. A second attempt shows whether the application is gone or refuses this job.
+	if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
+		resp, err = e.post(ctx, m)
+	}
+	if err == nil {
+		defer resp.Body.Close()
+		if resp.StatusCode/100 != 2 {
+			return resultOfRefusal(resp)
+		}
+		// An application that streams its response is still working until the end.
+		_, err = io.Copy(io.Discard, resp.Body)
+	}
+
+	switch _, unsent := err.(unsentError); {
+	case err == nil:
+		return result{outcome: done}
+	case unsent:
+		return result{outcome: notReady, text: err.Error()}
+	case ctx.Err() != nil:
+		return result{outcome: interrupted}
+	}
+	return result{outcome: failed, text: describe("no complete response", err.Error())}
+}
+
+// post sends one request.
+func (e *Endpoint) post(ctx context.Context, m *client.Message) (*http.Response, error) {
+	if !e.alive.Load() {
+		if err := e.probe(ctx); err != nil {
+			return nil, unsentError{err}
+		}
+	}
+
+	var connected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	r, err := http.NewRequestWithContext(
+		httptrace.WithClientTrace(ctx, trace), http.MethodPost, e.url, bytes.NewReader(m.Payload))
+	if err != nil {
+		return nil, err
+	}
+	r.Header = headersOf(m)
+	maps.Copy(r.Header, e.header)
+	r.Host = e.header.Get("Host")
+
+	resp, err := e.client.Do(r)
+	if ctx.Err() == nil {
+		e.alive.Store(err == nil)
+	}
+	if withURL, ok := errors.AsType[*url.Error](err); ok {
+		err = withURL.Err // the URL may hold a token, and a job's error is there for others to read
+	}
+	if err != nil && !connected.Load() {
+		err = unsentError{err}
+	}
+	return resp, err
+}
+
+// probe checks that an application takes connections. While it is down, a container's published
+// port or a TCP balancer accepts them too, but closes them at once.
+func (e *Endpoint) probe(ctx context.Context) error {
+	c, err := dialer.DialContext(ctx, "tcp", e.address)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	_ = c.SetReadDeadline(time.Now().Add(probeWait)) // if it is closed, Read fails
+	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		return fmt.Errorf("%s accepts connections, but does not wait for a request", e.address)
+	}
+	e.alive.Store(true)
+	return nil
+}
+
+// resultOfRefusal judges a response that is no success.
+func resultOfRefusal(resp *http.Response) result {
+	detail, _ := io.ReadAll(io.LimitReader(resp.Body, maxDetail)) // the status is enough
+	r := result{
+		outcome:    failed,
+		text:       describe(fmt.Sprint("status ", resp.StatusCode), string(detail)),
+		retryAfter: parseRetryAfter(resp.Header.Get("Retry-After")),
+	}
+	if resp.StatusCode == http.StatusUnprocessableEntity {
+		r.outcome = rejected
+	}
+	return r
+}
+
+// parseRetryAfter parses seconds or a date (RFC 9110, section 10.2.3). It returns 0 for anything
+// else, and for the past.
+func parseRetryAfter(text string) time.Duration {
+	var d time.Duration
+	if seconds, err := strconv.ParseUint(text, 10, 32); !errors.Is(err, strconv.ErrSyntax) {
+		d = time.Duration(seconds) * time.Second
+	} else if at, err := http.ParseTime(text); err == nil {
+		d = time.Until(at).Round(time.Millisecond)
+	}
+	return min(max(d, 0), maxRetryAfter)
+}

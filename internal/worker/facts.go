@@ -1,0 +1,77 @@
+package worker
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"narad/client"
+)
+
+// Every name has one of these prefixes, so a producer's header can set nothing else.
+const (
+	envPrefix    = "NARAD_JOB_"
+	headerPrefix = "X-Narad-"
+)
+
+// fact is something that a handler is told about a message.
+type fact struct{ name, value string }
+
+// factsOf returns the facts about m. A value for which fits is false is encoded.
+func factsOf(m *client.Message, fits func(string) bool) []fact {
+	facts := []fact{
+		{"Topic", m.Topic},
+		{"Partition", strconv.Itoa(m.Partition)},
+		{"Offset", strconv.FormatInt(m.Offset, 10)},
+		{"Key", string(m.Key)},
+		{"Id", m.ID},
+		{"Delivery-Count", strconv.Itoa(m.DeliveryCount)},
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Headers)) {
+		facts = append(facts, fact{"Header-" + name, m.Headers[name]})
+	}
+	for i, f := range facts {
+		if !utf8.ValidString(f.value) || !fits(f.value) {
+			facts[i] = fact{f.name + "-Base64", base64.StdEncoding.EncodeToString([]byte(f.value))}
+		}
+	}
+	return facts
+}
+
+// A header's name consists of [a-z0-9._-], and a shell can read no variable with a dot or a dash.
+var toUnderscores = strings.NewReplacer("-", "_", ".", "_")
+
+// environmentOf returns the variables that describe m.
+func environmentOf(m *client.Message) (env []string) {
+	fits := func(value string) bool { return !strings.Contains(value, "\x00") }
+	for _, f := range factsOf(m, fits) {
+		env = append(env, envPrefix+strings.ToUpper(toUnderscores.Replace(f.name))+"="+f.value)
+	}
+	// Two headers can share a variable, so the exact names are there too.
+	all := []byte("{}")
+	if len(m.Headers) > 0 {
+		all, _ = json.Marshal(m.Headers) // strings always marshal
+	}
+	return append(env, envPrefix+"HEADERS="+string(all))
+}
+
+// headersOf returns the request headers that describe m.
+func headersOf(m *client.Message) http.Header {
+	fits := func(value string) bool {
+		return !strings.ContainsFunc(value, unicode.IsControl) && strings.Trim(value, " ") == value
+	}
+	header := http.Header{"Content-Type": {"application/octet-stream"}, "User-Agent": {"narad-work"}}
+	if json.Valid(m.Payload) {
+		header.Set("Content-Type", "application/json")
+	}
+	for _, f := range factsOf(m, fits) {
+		header.Set(headerPrefix+f.name, f.value)
+	}
+	return header
+}
