@@ -44,7 +44,7 @@ import (
 	"narad/internal/testutil/testsize"
 )
 
-// hangTimeout bounds a page or a worker. It only serves to detect hangs.
+// hangTimeout bounds a page. It only serves to detect hangs.
 const hangTimeout = 15 * time.Minute
 
 func TestPages(t *testing.T) {
@@ -200,6 +200,7 @@ func newShell(t *testing.T, bin string) *shell {
 	cmd := exec.CommandContext(ctx, "bash")
 	cmd.Dir = dir
 	cmd.Env = append(cleanEnv(), "PATH="+dir+":"+bin+":"+os.Getenv("PATH"), "GOBIN="+bin, "TMPDIR="+dir,
+		"PYTHONDONTWRITEBYTECODE=1",
 		"CHECKOUT="+checkout, fmt.Sprint("NARAD_ADDR=http://127.0.0.1:", port), "WRAPPER="+fmt.Sprintf(wrapper, port, sqsPort))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

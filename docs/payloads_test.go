@@ -12,10 +12,9 @@ import (
 	"encoding/xml"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -49,8 +48,7 @@ func TestPayloadsArriveUnchanged(t *testing.T) {
 	for name, start := range map[string]func(t *testing.T, topic string) (next func() []byte){
 		"Consume": s.consume, "ConsumeBatch": s.consumeBatch, "Work": s.work, "narad sub": s.sub,
 		"SQS JSON": s.receiveJSON, "SQS Query": s.receiveQuery,
-		"worker.py":  s.exampleWorker("python3", "worker.py", `(?s)(def handle\(message\):\n).*?\n\n\n`, "    print(message['payload'].hex(), flush=True)\n\n\n"),
-		"worker.mjs": s.exampleWorker("node", "worker.mjs", `(?s)(function handle\(message\) \{\n).*?\n\}\n`, "console.log(message.payload.toString('hex'));\n}\n"),
+		"narad work": s.workCommand, "narad work --url": s.workURL,
 	} {
 		t.Run(name, func(t *testing.T) {
 			topic := regexp.MustCompile(`\W`).ReplaceAllString(name, "-")
@@ -174,26 +172,32 @@ func (s *server) sub(t *testing.T, topic string) func() []byte {
 	}
 }
 
-// exampleWorker runs a copy of an example worker, whose handler prints payloads in hexadecimal.
-func (s *server) exampleWorker(interpreter, file, handler, body string) func(*testing.T, string) func() []byte {
-	return func(t *testing.T, topic string) func() []byte {
-		needs(t, interpreter)
-		source := regexp.MustCompile(handler).ReplaceAllString(read(t, "examples/workers/"+file), "${1}"+body)
-		path := filepath.Join(t.TempDir(), file)
-		require.NoError(t, os.WriteFile(path, []byte(source), 0o600))
-		cmd := s.command(t, interpreter, path, topic)
-		out, err := cmd.StdoutPipe()
+func (s *server) workCommand(t *testing.T, topic string) func() []byte {
+	cmd := s.command(t, s.node.Binary, "work", topic, "--", "sh", "-c", `od -An -v -tx1 | tr -d ' \n'; echo`)
+	out, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() { cmd.Wait() })
+	lines := bufio.NewScanner(out)
+	return func() []byte {
+		require.True(t, lines.Scan(), "the worker has exited")
+		payload, err := hex.DecodeString(lines.Text())
 		require.NoError(t, err)
-		require.NoError(t, cmd.Start())
-		t.Cleanup(func() { cmd.Wait() })
-		lines := bufio.NewScanner(out)
-		return func() []byte {
-			require.True(t, lines.Scan(), "the worker has exited")
-			payload, err := hex.DecodeString(lines.Text())
-			require.NoError(t, err)
-			return payload
-		}
+		return payload
 	}
+}
+
+func (s *server) workURL(t *testing.T, topic string) func() []byte {
+	bodies := make(chan []byte, 1)
+	app := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		bodies <- body
+	}))
+	t.Cleanup(app.Close)
+	cmd := s.command(t, s.node.Binary, "work", topic, "--url", app.URL)
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() { cmd.Wait() })
+	return func() []byte { return <-bodies }
 }
 
 // callSQS returns the body of the response, or nil if the request had a message that is not text.

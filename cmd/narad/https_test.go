@@ -165,9 +165,10 @@ func (n *httpsNode) console(int64) (err error) {
 	return errors.Join(err, failed)
 }
 
-// worker starts an example worker. A step has it do one job.
-func (n *httpsNode) worker(program, file string) (step func(int64) error) {
-	cmd := exec.CommandContext(n.t.Context(), program, "../../docs/examples/workers/"+file, "jobs")
+// worker starts narad work. A step has it do one job.
+func (n *httpsNode) worker() (step func(int64) error) {
+	cmd := exec.CommandContext(n.t.Context(), buildBinary(n.t),
+		"work", "jobs", "--", "sh", "../../docs/examples/workers/handle.sh")
 	cmd.Env = append(os.Environ(), "no_proxy=*",
 		"NARAD_ADDR="+n.url, "NARAD_USER=admin", "NARAD_PASS=secret", "NARAD_CACERT="+n.caFile)
 	out, err := cmd.StdoutPipe()
@@ -177,21 +178,20 @@ func (n *httpsNode) worker(program, file string) (step func(int64) error) {
 	n.t.Cleanup(func() { cmd.Wait() })
 	lines := bufio.NewScanner(out)
 	return func(i int64) error {
-		job := client.Outgoing{Topic: "jobs", Payload: fmt.Appendf(nil, `{"n":%d}`, i)}
+		job := client.Outgoing{Topic: "jobs", Payload: fmt.Append(nil, i)}
 		if err := n.api.Produce(n.t.Context(), job); err != nil {
 			return err
 		}
 		for lines.Scan() {
 			switch line := lines.Text(); {
-			case line == fmt.Sprintf("job %d done", i):
+			case strings.HasPrefix(line, fmt.Sprintf("job %d done", i)):
 				return nil
 			// A worker's own timeouts can pass on a busy machine. No other failure is expected.
-			case strings.HasPrefix(line, "retrying:") &&
-				!strings.Contains(line, "timed out") && !strings.Contains(line, "TimeoutError"):
-				return fmt.Errorf("%s: %s", file, line)
+			case strings.Contains(line, "level=WARN") && !strings.Contains(line, "deadline exceeded"):
+				return errors.New(line)
 			}
 		}
-		return fmt.Errorf("%s has exited", file)
+		return errors.New("the worker has exited")
 	}
 }
 
@@ -202,8 +202,7 @@ func TestRenewalUnderLoad(t *testing.T) {
 	for program, begin := range map[string]func(*httpsNode) step{
 		"console": func(n *httpsNode) step { return n.console },
 		"curl":    func(n *httpsNode) step { return n.curl },
-		"python3": func(n *httpsNode) step { return n.worker("python3", "worker.py") },
-		"node":    func(n *httpsNode) step { return n.worker("node", "worker.mjs") },
+		"sh":      (*httpsNode).worker,
 	} {
 		t.Run(program, func(t *testing.T) {
 			if _, err := exec.LookPath(program); err != nil && program != "console" {
@@ -298,20 +297,11 @@ func TestCommandsOverHTTPS(t *testing.T) {
 }
 
 // TLS-06
-func TestWorkersRefusePlainHTTPWithAnAuthority(t *testing.T) {
+func TestWorkRefusesPlainHTTPWithAnAuthority(t *testing.T) {
 	caFile := filepath.Join(t.TempDir(), "ca.crt")
 	require.NoError(t, os.WriteFile(caFile, []byte(testcluster.NewAuthority().PEM), 0o600))
 	server := newRecorder(t, always(400, "the worker has sent a request"))
-	for program, file := range map[string]string{"python3": "worker.py", "node": "worker.mjs"} {
-		t.Run(program, func(t *testing.T) {
-			if _, err := exec.LookPath(program); err != nil {
-				t.Skipf("needs %s", program)
-			}
-			cmd := exec.Command(program, "../../docs/examples/workers/"+file, "jobs")
-			cmd.Env = append(os.Environ(), "no_proxy=*", "NARAD_ADDR="+server.url, "NARAD_CACERT="+caFile)
-			out, err := cmd.CombinedOutput()
-			require.Error(t, err)
-			require.Contains(t, string(out), "needs https:// URLs")
-		})
-	}
+	r := narad("", "work", "jobs", "--server", server.url, "--cacert", caFile, "--url", server.url)
+	require.Equal(t, exitUsage, r.status)
+	require.Contains(t, r.stderr, "use an https:// URL")
 }

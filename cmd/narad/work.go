@@ -175,6 +175,9 @@ func parseRequestHeaders(values []string) (http.Header, error) {
 		}
 		for _, line := range lines {
 			name, value, ok := strings.Cut(line, ":")
+			if !ok || strings.Contains(name, "=") { // as in "narad pub"
+				name, value, ok = strings.Cut(line, "=")
+			}
 			value = strings.TrimSpace(value)
 			if !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
 				return nil, fmt.Errorf("a header must have the form %q", "Name: value")

@@ -16,8 +16,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	o := client.WorkOptions{Report: func(err error) { log.Print(err) }}
-	log.Fatal(c.Work(context.Background(), "jobs", o, handle))
+	log.Fatal(c.Work(context.Background(), "jobs", client.WorkOptions{}, handle))
 }
 
 func handle(_ context.Context, m *client.Message) error {
