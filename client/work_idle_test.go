@@ -1,0 +1,94 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"log"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestHandlerThatIsNotReadyFailsNoJob(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 50)
+	q.add("t", "last", 2)
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		readyAt := time.Now().Add(time.Minute)
+		var tries, reports atomic.Int32
+		o := WorkOptions{Report: func(error) { reports.Add(1) }}
+		stop := startWork(t, c, "t", o, func(context.Context, *Message) error {
+			if time.Now().Before(readyAt) {
+				tries.Add(1)
+				return ErrNotReady
+			}
+			return nil
+		})
+		time.Sleep(time.Minute + 2*maxStandby)
+		stop()
+		require.Equal(t, 51, q.count(isAcked))
+		require.Equal(t, 1, q.count(hasFailed))
+		require.InDelta(t, 17, reports.Load(), 2, "six doublings, and then one every 5 s")
+		require.LessOrEqual(t, tries.Load(), 8*reports.Load())
+	})
+}
+
+func TestPauseInAPlainTopicOccupiesNoWorker(t *testing.T) {
+	q := newFakeQueue()
+	q.plain = true
+	q.add("t", "paused", 0)
+	q.addMany("t", 5)
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		pause := 3 * q.timeout
+		var deliveries atomic.Int32
+		stop := startWork(t, c, "t", WorkOptions{Workers: 1}, func(_ context.Context, m *Message) error {
+			if m.Offset > 0 {
+				return nil
+			}
+			deliveries.Add(1)
+			return RetryAfter(pause)
+		})
+		time.Sleep(pause - time.Second)
+		require.Equal(t, 5, q.count(isAcked))
+		require.EqualValues(t, 1, deliveries.Load())
+		time.Sleep(3 * time.Second)
+		require.EqualValues(t, 2, deliveries.Load())
+		stop()
+		require.Zero(t, q.count(isLeased))
+	})
+}
+
+func TestIdleTimeoutWaitsForOutagesAndJobs(t *testing.T) {
+	const outage, job, idle = time.Minute, time.Minute, 5 * time.Second
+	q := newFakeQueue()
+	q.addMany("t", 1)
+	respond := func(r request) reply {
+		if r.at < outage {
+			return reply{status: 503}
+		}
+		return q.respond(r)
+	}
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		end := time.Now().Add(outage + job + idle)
+		require.NoError(t, c.Work(t.Context(), "t", WorkOptions{IdleTimeout: idle}, taking(job)))
+		require.WithinRange(t, time.Now(), end, end.Add(idle))
+		require.Equal(t, 1, q.count(isAcked))
+	})
+}
+
+func TestWorkLogsErrorsByDefault(t *testing.T) {
+	var logged strings.Builder
+	log.SetOutput(&logged) // of slog's default handler
+	defer log.SetOutput(os.Stderr)
+	q := newFakeQueue()
+	q.addMany("t", 1)
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		fail := func(context.Context, *Message) error { return errors.New("boom") }
+		require.NoError(t, c.Work(t.Context(), "t", WorkOptions{IdleTimeout: time.Minute}, fail))
+	})
+	require.Regexp(t, `WARN narad worker topic=t error=.*boom`, logged.String())
+}

@@ -1,0 +1,232 @@
+//go:build unix
+
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/testutil/testcluster"
+)
+
+// oneFailure are the flags of a topic in which any failure shows as a dead letter.
+const oneFailure = "--max-deliveries 1 --dead-letter dead"
+
+// workTest has a server with the topic jobs, and runs real workers in dir.
+type workTest struct {
+	t                   *testing.T
+	binary, dir, server string
+}
+
+func newWorkTest(t *testing.T, topicFlags string, payloads ...string) *workTest {
+	t.Parallel()
+	w := &workTest{t: t, binary: buildBinary(t), dir: t.TempDir(), server: served(t)}
+	w.cli("topic add jobs " + topicFlags)
+	for _, payload := range payloads {
+		w.cli("pub jobs --partition 0", payload)
+	}
+	return w
+}
+
+func (w *workTest) cli(line string, more ...string) string {
+	w.t.Helper()
+	r := narad("", append(strings.Fields(line+" "+w.server), more...)...)
+	require.Equal(w.t, exitOK, r.status, r.stderr)
+	return r.stdout
+}
+
+func (w *workTest) commandLine(flags string, command ...string) []string {
+	return append(append([]string{w.binary, "work", "jobs", w.server}, strings.Fields(flags)...), command...)
+}
+
+func (w *workTest) run(command []string, adjust ...func(*exec.Cmd)) *testcluster.Process {
+	p, err := testcluster.Run(w.dir, nil, command, adjust...)
+	require.NoError(w.t, err)
+	w.t.Cleanup(func() { p.Kill() })
+	return p
+}
+
+// shell starts a worker whose handler is a script.
+func (w *workTest) shell(flags, script string, adjust ...func(*exec.Cmd)) *testcluster.Process {
+	return w.run(w.commandLine(flags, "--", "sh", "-c", script), adjust...)
+}
+
+// await waits until p has logged text so many times.
+func (w *workTest) await(p *testcluster.Process, times int, text string) {
+	w.t.Helper()
+	require.NoError(w.t, p.Await(func() error { return unless(strings.Count(p.Log(), text) >= times, text) }))
+}
+
+func (w *workTest) exits(p *testcluster.Process, want int) {
+	w.t.Helper()
+	status, err := p.Wait()
+	require.NoError(w.t, err)
+	require.Equal(w.t, want, status, p.Log())
+}
+
+// requireReleased checks that the topic's job is still there, and has never failed.
+func (w *workTest) requireReleased() {
+	w.t.Helper()
+	w.await(w.shell("", "exit 0"), 1, "delivery=1")
+}
+
+func TestWorkKeepsTheEndOfALongError(t *testing.T) {
+	w := newWorkTest(t, oneFailure, strings.Repeat("while calling the mail service: ", 99)+"connection refused")
+	w.shell("", "cat >&2; exit 1")
+	require.Regexp(t, `error="exit status 1: .*connection refused"`, w.cli("sub dead --count 1"))
+}
+
+func TestWorkFailsAJobAtItsTimeout(t *testing.T) {
+	w := newWorkTest(t, oneFailure, "a")
+	w.shell("--timeout 100ms", "sleep 600")
+	require.Contains(t, w.cli("sub dead --count 1"), `error="timed out after 100ms`)
+}
+
+func TestFailingJobDoesNotSpin(t *testing.T) {
+	for name, test := range map[string]struct{ topic, status string }{
+		"plain": {"", "1"}, "no backoff": {"--tracked", "1"}, "no dead-letter topic": {"--tracked", "65"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorkTest(t, test.topic, test.status, "0")
+			began := time.Now()
+			p := w.shell("--workers 1", "exit $(cat)")
+			w.await(p, 1, "job done")
+			w.await(p, 3, "job failed")
+			require.Greater(t, time.Since(began), 3*time.Second)
+		})
+	}
+}
+
+func TestWorkLogsJSONAndExitsWhenIdle(t *testing.T) {
+	w := newWorkTest(t, "--tracked", "a")
+	w.cli("sub jobs --peek --count 1") // waits until it can be delivered
+	p := w.shell("--log-format json --idle-timeout 1s", "printf 'an open line' >&2")
+	w.exits(p, exitOK)
+	_, last, _ := strings.Cut(p.Log(), "an open line\n")
+	var line map[string]any
+	require.NoError(t, json.Unmarshal([]byte(last), &line), p.Log())
+	require.Subset(t, line, map[string]any{"msg": "job done", "topic": "jobs", "delivery": 1.0})
+}
+
+func TestWorkFailsWithoutItsCommandOrTopic(t *testing.T) {
+	w := newWorkTest(t, "")
+	w.exits(w.run(w.commandLine("-- no-such-program")), exitFailed)
+	p := w.shell("", "exit 0")
+	w.cli("topic rm jobs --force")
+	w.exits(p, exitFailed)
+}
+
+func TestBrokenDeploymentCostsNoJob(t *testing.T) {
+	w := newWorkTest(t, oneFailure)
+	script := filepath.Join(w.dir, "job.sh")
+	require.NoError(t, os.WriteFile(script, nil, 0o600))
+	p := w.run(w.commandLine("-- sh job.sh"))
+	w.await(p, 1, "started")
+	require.NoError(t, os.Remove(script))
+	w.cli("pub jobs a")
+	w.await(p, 1, "job.sh: no such file or directory; trying again in 400ms")
+	require.NoError(t, p.Stop())
+	w.requireReleased()
+}
+
+func TestCtrlCLetsAJobFinish(t *testing.T) {
+	w := newWorkTest(t, oneFailure, "a")
+	p := w.shell("--drain 1h", "echo running >&2; until [ -e proceed ]; do sleep 0.1; done")
+	w.await(p, 1, "running")
+	require.NoError(t, p.SignalGroup(syscall.SIGINT))
+	w.await(p, 1, "stopping")
+	require.NoError(t, os.WriteFile(filepath.Join(w.dir, "proceed"), nil, 0o600))
+	w.exits(p, exitOK)
+	require.Contains(t, p.Log(), "job done")
+}
+
+func TestStoppedJobIsReleased(t *testing.T) {
+	for name, test := range map[string]struct{ flags, script string }{
+		"after the drain":     {"--drain 0", `trap "" TERM; kill $PPID; sleep 600`},
+		"signalled as a unit": {"--drain 1h", `kill $PPID $$`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorkTest(t, oneFailure, "a")
+			w.exits(w.shell(test.flags, test.script), exitOK)
+			w.requireReleased()
+		})
+	}
+}
+
+func TestClosedOutputCostsNoJob(t *testing.T) {
+	w := newWorkTest(t, oneFailure, "a")
+	w.exits(w.shell("", "yes", func(c *exec.Cmd) { c.Stdout = closedPipe(t) }), exitFailed)
+	w.requireReleased()
+}
+
+func TestCommandDiesWithItsWorker(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("needs Linux")
+	}
+	w := newWorkTest(t, "", "a")
+	output, inherited, err := os.Pipe()
+	require.NoError(t, err)
+	defer output.Close()
+	p := w.shell("", "sleep 600 & echo running >&2; wait", func(c *exec.Cmd) { c.Stdout = inherited })
+	inherited.Close()
+	w.await(p, 1, "running")
+	require.NoError(t, p.Kill())
+	require.NoError(t, output.SetReadDeadline(time.Now().Add(testcluster.Timeout)))
+	_, err = io.ReadAll(output)
+	require.NoError(t, err, "the command's child is still running")
+}
+
+func TestWorkAsPID1(t *testing.T) {
+	unshare := []string{"unshare", "--map-root-user", "--pid", "--kill-child"}
+	if err := exec.Command(unshare[0], append(unshare[1:], "true")...).Run(); err != nil {
+		t.Skipf("needs PID namespaces: %v", err)
+	}
+	w := newWorkTest(t, "", "a")
+	// A zombie can still be signalled.
+	const script = `orphan=$(sleep 0.2 & echo $!); while kill -0 $orphan; do sleep 0.1; done; kill 1`
+	p := w.run(append(unshare, w.commandLine("-- sh -c", script)...))
+	w.exits(p, exitOK)
+	require.Contains(t, p.Log(), "job done")
+}
+
+func needsProgram(t testing.TB, name string) {
+	if _, err := exec.LookPath(name); err != nil {
+		t.Skipf("needs %s", name)
+	}
+}
+
+// The pool ends its processes with SIGTERM, so they must not inherit a handler or a mask for it.
+func TestHandlerCanUseAProcessPool(t *testing.T) {
+	needsProgram(t, "python3")
+	w := newWorkTest(t, oneFailure, "a", "b", "c")
+	w.await(w.run(w.commandLine("-- python3 -c", `
+import multiprocessing, time
+for _ in range(10):
+    with multiprocessing.get_context("fork").Pool(4) as pool:
+        pool.apply_async(time.sleep, [600])
+        pool.map(abs, range(100))
+`)), 3, "job done")
+}
+
+func TestWorkSurvivesMessagesThatCrashItsHandler(t *testing.T) {
+	needsProgram(t, "python3")
+	digits := fmt.Sprintf(`{"n":-%s}`, strings.Repeat("9", 5000))
+	w := newWorkTest(t, "", digits, strings.Repeat("[", 9000)+strings.Repeat("]", 9000))
+	handler, err := filepath.Abs("../../docs/examples/workers/handle.py")
+	require.NoError(t, err)
+	p := w.run(w.commandLine("--workers 1 -- python3", handler))
+	w.await(p, 2, "job failed")
+	w.cli("pub jobs", `{"n":1}`)
+	w.await(p, 1, "job done")
+}

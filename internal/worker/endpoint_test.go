@@ -1,0 +1,112 @@
+package worker
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/client"
+)
+
+func endpointAt(t *testing.T, url string) *Endpoint {
+	e, err := NewEndpoint(url+"/jobs?token=secret", http.Header{"X-Token": {"t"}, "Host": {"app"}})
+	require.NoError(t, err)
+	return e
+}
+
+func serving(t *testing.T, h http.HandlerFunc) *Endpoint {
+	app := httptest.NewServer(h)
+	t.Cleanup(app.Close)
+	return endpointAt(t, app.URL)
+}
+
+func TestEndpointResults(t *testing.T) {
+	e := serving(t, func(w http.ResponseWriter, r *http.Request) { // the payload is the response
+		response, _ := io.ReadAll(r.Body)
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		conn.Write(response)
+		conn.Close()
+	})
+	for response, want := range map[string]result{
+		"HTTP/1.1 202 A\n\n":                      {outcome: done},
+		"HTTP/1.1 422 A\n\nno\ngood":              {outcome: rejected, text: "status 422: no good"},
+		"HTTP/1.1 404 A\n\n":                      {outcome: failed, text: "status 404"},
+		"HTTP/1.1 307 A\nLocation: /\n\n":         {outcome: failed, text: "status 307"},
+		"HTTP/1.1 429 A\nRetry-After: 60\n\n":     {outcome: failed, text: "status 429", retryAfter: time.Minute},
+		"HTTP/1.1 200 A\nContent-Length: 9\n\ncu": {outcome: failed, text: "no complete response: unexpected EOF"},
+		"": {outcome: failed, text: "no complete response: EOF"},
+	} {
+		require.Equal(t, want, e.handle(t.Context(), &client.Message{Payload: []byte(response)}), response)
+	}
+}
+
+func TestEndpointGetsTheFacts(t *testing.T) {
+	requests := make(chan *http.Request, 1)
+	e := serving(t, func(_ http.ResponseWriter, r *http.Request) { requests <- r })
+	require.Equal(t, result{outcome: done}, e.handle(t.Context(), &client.Message{
+		Topic: "t", Partition: 1, Offset: 2, ID: "i", DeliveryCount: 3, Key: []byte("\r\n"),
+		Headers: map[string]string{"x-token": "evil"}, Payload: []byte("{}"),
+	}))
+	r := <-requests
+	require.Equal(t, "POST app", r.Method+" "+r.Host)
+	require.Equal(t, http.Header{
+		"Connection": {"close"}, "Content-Length": {"2"}, "Content-Type": {"application/json"},
+		"User-Agent": {"narad-work"}, "X-Token": {"t"}, "X-Narad-Header-X-Token": {"evil"},
+		"X-Narad-Topic": {"t"}, "X-Narad-Partition": {"1"}, "X-Narad-Offset": {"2"}, "X-Narad-Id": {"i"},
+		"X-Narad-Delivery-Count": {"3"}, "X-Narad-Key-Base64": {"DQo="},
+	}, r.Header)
+}
+
+func TestRequestEndsWithTheJob(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	e := serving(t, func(_ http.ResponseWriter, r *http.Request) {
+		cancel()
+		<-r.Context().Done()
+	})
+	require.Equal(t, interrupted, e.handle(ctx, &client.Message{}).outcome)
+}
+
+func TestApplicationThatStopsBeforeItReadsFailsNoJob(t *testing.T) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	go func() {
+		conn, _ := ln.Accept()
+		conn.Read(make([]byte, 1))
+		ln.Close()
+		conn.Close()
+	}()
+	e := endpointAt(t, "http://"+ln.Addr().String())
+	e.alive.Store(true)
+	r := e.handle(t.Context(), &client.Message{})
+	require.Equal(t, notReady, r.outcome)
+	require.Contains(t, r.text, "refused")
+}
+
+func TestForwardedPortWithoutAnApplicationIsNotReady(t *testing.T) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer ln.Close()
+	go func() {
+		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
+			conn.Close()
+		}
+	}()
+	e := endpointAt(t, "http://"+ln.Addr().String())
+	isNotReady := func() bool { return e.handle(t.Context(), &client.Message{}).outcome == notReady }
+	require.Eventually(t, isNotReady, time.Minute, time.Millisecond) // a stall can outlast a probe
+}
+
+func TestParseRetryAfter(t *testing.T) {
+	for text, want := range map[string]time.Duration{
+		"": 0, "soon": 0, "-1": 0, "7": 7 * time.Second, "99999999999999999999": maxRetryAfter,
+		"Sun, 06 Nov 1994 08:49:37 GMT": 0, "Fri, 31 Dec 2100 23:59:59 GMT": maxRetryAfter,
+	} {
+		require.Equal(t, want, parseRetryAfter(text), text)
+	}
+}
