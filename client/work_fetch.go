@@ -278,11 +278,11 @@ func (w *work) noteSupply(f *fetch) {
 // each would keep it overloaded for good. A worker that gets messages allows no slack, because
 // waiting for a silent node would delay them.
 func (w *work) noteLateness(f *fetch) {
-	if f.batch != nil {
+	if f.batch != nil || f.detour.askedAt.IsZero() {
 		w.slack = 0
 		return
 	}
-	late := time.Since(f.began) - f.wait
+	late := time.Since(f.detour.askedAt) - f.wait // an earlier attempt may have met a silent node
 	w.slack = min(max(4*late, w.slack*3/4), maxSlack)
 }
 

@@ -214,16 +214,18 @@ func (w *work) classify(ctx context.Context, err error) (action, error) {
 	if err == nil {
 		return action{verb: VerbAck}, nil
 	}
+	if errors.Is(err, ErrNotReady) {
+		w.standBy(err)
+	}
 	// Once the handler's context has ended, any error but a deliberate one is taken to come from
 	// that. A handler may also have used Work's own context, which ends earlier.
 	sawStop := w.leasing.ended() && errors.Is(err, context.Canceled)
 	interrupted := ctx.Err() != nil || sawStop
 	switch {
-	case errors.Is(err, ErrNotReady):
-		w.standBy(err)
-		return action{verb: VerbRelease, keepPlace: true}, nil
 	case errors.Is(err, ErrNack):
 		return failure(err), nil
+	case errors.Is(err, ErrNotReady):
+		return action{verb: VerbRelease, keepPlace: true}, nil
 	case interrupted && !errors.Is(err, ErrReject):
 		return action{verb: VerbRelease}, err
 	}

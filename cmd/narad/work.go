@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -32,7 +33,9 @@ input; a URL gets it as the body. The result decides what becomes of the job:
     does not start    takes no connection  is released without a failure, and the worker waits
 
 The job's error is the end of standard error, or the start of the response. A retry waits for the
-response's Retry-After or the topic's backoff, or else for 1 s, doubling up to 1 min.
+response's Retry-After or the topic's backoff, or else for 1 s, doubling up to 1 min. The worker
+also waits after failures that suggest a broken deployment: status 126 or 127, no response, or 401,
+403, 502 or 503. If the application goes away before it responds, a job is excused once.
 
     variable                    request header
     NARAD_JOB_TOPIC             X-Narad-Topic
@@ -43,6 +46,7 @@ response's Retry-After or the topic's backoff, or else for 1 s, doubling up to 1
     NARAD_JOB_DELIVERY_COUNT    X-Narad-Delivery-Count   from 1; 0 in a plain topic
     NARAD_JOB_HEADER_TRACE_ID   X-Narad-Header-Trace-Id  the message's header trace-id
     NARAD_JOB_HEADERS                                    all its headers, as a JSON object
+    NARAD_JOB_ATTRIBUTE_COLOR   X-Narad-Attribute-Color  the SQS attribute Color, up to 1 KiB
 
 A value that such a name cannot carry, like a binary key, comes in base64 instead, as
 NARAD_JOB_KEY_BASE64 or X-Narad-Key-Base64. A command also inherits the worker's environment. A URL
@@ -91,7 +95,7 @@ func (a *app) workCommand() *cobra.Command {
 	durationVar(f, &w.Drain, "drain", defaultDrain,
 		"how long running jobs may go on after a signal, before they are released")
 	durationVar(f, &w.IdleTimeout, "idle-timeout", 0,
-		"exit once no job has come for this long (default: never)")
+		"exit once no job has come for this long, unless a partition is down (default: never)")
 	f.StringVar(&w.logFormat, "log-format", "text", "log format: text or json")
 	return cmd
 }
@@ -134,12 +138,14 @@ func (a *app) work(w *workFlags, topic string, command []string) error {
 	defer c.Close()
 
 	w.Drain = cmp.Or(w.Drain, time.Nanosecond) // zero would select the client's default
-	w.Log = slog.New(slog.NewTextHandler(stderr.Lines(), nil))
+	a.stderr = stderr.Lines()
+	w.Log = slog.New(slog.NewTextHandler(a.stderr, nil))
 	if w.logFormat == "json" {
-		w.Log = slog.New(slog.NewJSONHandler(stderr.Lines(), nil))
+		w.Log = slog.New(slog.NewJSONHandler(a.stderr, nil))
 	}
 	ctx, stop := a.untilSignal(w.Log)
 	defer stop()
+	context.AfterFunc(ctx, stderr.BeginStop)
 	return worker.Run(ctx, c, topic, handler, w.Options)
 }
 

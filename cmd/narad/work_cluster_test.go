@@ -44,6 +44,8 @@ func TestDeadNodeDoesNotStallWork(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(w.dir, "proceed"), nil, 0o600))
 	pub(c.Nodes[1], 30)
 	w.await(p, 4+30, "job done")
+
+	w.await(w.shell("--idle-timeout 1s", "exit 0"), 1, "part of the topic is unavailable")
 }
 
 // Both handlers take "NUMBER SECONDS", and append the start and the end of a job to the file events.

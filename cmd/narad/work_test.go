@@ -170,6 +170,16 @@ func TestClosedOutputCostsNoJob(t *testing.T) {
 	w.requireReleased()
 }
 
+func TestWorkStopsAlthoughItsLogIsBlocked(t *testing.T) {
+	w := newWorkTest(t, oneFailure, "a")
+	unread, log, err := os.Pipe()
+	require.NoError(t, err)
+	defer unread.Close()
+	defer log.Close()
+	w.exits(w.shell("--drain 1s", "kill $PPID; yes >&2", func(c *exec.Cmd) { c.Stderr = log }), exitOK)
+	w.requireReleased()
+}
+
 func TestCommandDiesWithItsWorker(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("needs Linux")

@@ -17,12 +17,17 @@ import (
 const (
 	// rejectStatus is EX_DATAERR of sysexits.h. No interpreter exits with it by accident.
 	rejectStatus = 65
+	// A shell exits with these if it cannot run a program, or cannot find it.
+	cannotRunStatus, notFoundStatus = 126, 127
 	// killGrace is the time between SIGTERM and SIGKILL. After the drain, Work waits only 1.5 s for
 	// a handler before it releases the job.
 	killGrace = time.Second
 	// flushGrace is how long processes that a command leaves behind may hold its stderr. One may be
 	// a filter that has yet to write the command's last lines.
 	flushGrace = 100 * time.Millisecond
+	// errorGrace is how long a failed job waits for the end of its stderr, which is copied only as
+	// fast as the worker's own is read.
+	errorGrace = 5 * time.Second
 )
 
 // Command runs a program once for each job.
@@ -58,6 +63,13 @@ func (c *Command) handle(ctx context.Context, m *client.Message) result {
 	if !finished { // its status says only how it takes a signal
 		return result{outcome: interrupted, text: p.stderr.String()}
 	}
+	if p.err != nil {
+		select {
+		case <-p.copied:
+		case <-ctx.Done():
+		case <-time.After(errorGrace):
+		}
+	}
 	return c.resultOf(p)
 }
 
@@ -79,6 +91,7 @@ func (c *Command) resultOf(p *process) result {
 		if err := checkCommand(c.args); err != nil {
 			return result{outcome: notReady, text: err.Error()}
 		}
+		r.general = state.ExitCode() == cannotRunStatus || state.ExitCode() == notFoundStatus
 	}
 	return r
 }
@@ -144,28 +157,31 @@ func (p *process) await(ctx context.Context) (finished bool) {
 	// After a lost lease there is no time to clean up: another worker is about to get the job.
 	if !errors.Is(context.Cause(ctx), client.ErrLeaseLost) {
 		signalGroup(p.cmd.Process, syscall.SIGTERM)
+		signalOtherGroups(p.cmd.Process, syscall.SIGTERM)
 		waitAtMost(killGrace, p.exited, p.copied) // a shell exits before its children do
 	}
+	signalGroup(p.cmd.Process, syscall.SIGKILL) // first, so that it starts no more of the others
+	signalOtherGroups(p.cmd.Process, syscall.SIGKILL)
 	return false
 }
 
 // endGroup kills whatever is left of the process group.
 func (p *process) endGroup() {
 	signalGroup(p.cmd.Process, syscall.SIGKILL)
-	_ = p.cmd.Process.Kill() // in case it has left its own group
 	<-p.exited
 	p.untie()
 	waitAtMost(flushGrace, p.copied) // a daemon that has left the group may keep it open
 }
 
-// waitAtMost waits until all channels are closed, or d has passed.
-func waitAtMost(d time.Duration, channels ...chan struct{}) {
+// waitAtMost waits until all channels are closed. It returns false if d passes first.
+func waitAtMost(d time.Duration, channels ...chan struct{}) bool {
 	timeout := time.After(d)
 	for _, c := range channels {
 		select {
 		case <-c:
 		case <-timeout:
-			return
+			return false
 		}
 	}
+	return true
 }

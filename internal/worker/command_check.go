@@ -12,8 +12,12 @@ import (
 	"strings"
 )
 
-// interpreters matches programs whose first argument is a script, unless it is an option.
-var interpreters = regexp.MustCompile(`^(python|node|ruby|perl|php|lua|sh|bash|dash|zsh)[0-9.]*$`)
+// These match the parts of a command like "python3 -u job.py".
+var (
+	interpreters = regexp.MustCompile(`^(python|node|ruby|perl|php|lua|sh|bash|dash|zsh)[0-9.]*$`)
+	simpleOption = regexp.MustCompile(`^-[BOeuwx]+$`)
+	scriptName   = regexp.MustCompile(`^[\w./][\w./-]*\.(py|[cm]?js|ts|rb|pl|php|lua|sh)$`)
+)
 
 // checkCommand returns an error if args cannot be started, as far as it can tell without running
 // them.
@@ -22,8 +26,8 @@ func checkCommand(args []string) error {
 	if err == nil && runtime.GOOS != "windows" {
 		err = checkExecutable(path)
 	}
-	if err == nil && namesScript(args) {
-		_, err = os.Stat(args[1])
+	if script := scriptOf(args); err == nil && script != "" {
+		_, err = os.Stat(script)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot start the command: %w", err)
@@ -31,11 +35,17 @@ func checkCommand(args []string) error {
 	return nil
 }
 
-// namesScript reports whether args[1] is the path of a script. Without an extension it may be a
-// name that the interpreter resolves.
-func namesScript(args []string) bool {
-	return len(args) > 1 && interpreters.MatchString(filepath.Base(args[0])) &&
-		!strings.HasPrefix(args[1], "-") && filepath.Ext(args[1]) != ""
+// scriptOf returns the file that args have an interpreter run, or "" if that is not certain.
+func scriptOf(args []string) string {
+	rest := args[1:]
+	for len(rest) > 0 && simpleOption.MatchString(rest[0]) {
+		rest = rest[1:]
+	}
+	isInterpreter := interpreters.MatchString(filepath.Base(args[0]))
+	if isInterpreter && len(rest) > 0 && scriptName.MatchString(rest[0]) {
+		return rest[0]
+	}
+	return ""
 }
 
 // checkExecutable checks that a file is a binary, or a script whose interpreter exists.

@@ -39,13 +39,14 @@ func rest(t *testing.T, output io.Reader) string {
 func TestCommandResults(t *testing.T) {
 	unread := &client.Message{Payload: make([]byte, 1<<20)}
 	for script, want := range map[string]result{
-		`exit 0`:                        {outcome: done},
-		`sleep 600 & exit 0`:            {outcome: done},
-		`echo no good >&2; exit 65`:     {outcome: rejected, text: "exit status 65: no good"},
-		`printf 'a\n\377b' >&2; exit 3`: {outcome: failed, text: "exit status 3: a b"},
-		`exit 127`:                      {outcome: failed, text: "exit status 127"},
-		`kill -9 $$`:                    {outcome: failed, text: "signal: killed"},
-		`kill $$`:                       {outcome: terminated, text: "signal: terminated"},
+		`exit 0`:                           {outcome: done},
+		`sleep 600 & exit 0`:               {outcome: done},
+		`echo no good >&2; exit 65`:        {outcome: rejected, text: "exit status 65: no good"},
+		`printf 'a\n\377b' >&2; exit 3`:    {outcome: failed, text: "exit status 3: a b"},
+		`exit 127`:                         {outcome: failed, text: "exit status 127", general: true},
+		`printf "E\n  at f\n" >&2; exit 1`: {outcome: failed, text: "exit status 1: E"},
+		`kill -9 $$`:                       {outcome: failed, text: "signal: killed"},
+		`kill $$`:                          {outcome: terminated, text: "signal: terminated"},
 	} {
 		c, output, release := shell(t, script)
 		require.Equal(t, want, c.handle(t.Context(), unread), script)
@@ -60,9 +61,11 @@ func TestCommandGetsTheFacts(t *testing.T) {
 	c.handle(t.Context(), &client.Message{
 		Topic: "t", Partition: 1, Offset: 2, ID: "$(id)", DeliveryCount: 3, Key: []byte("\x00"),
 		Headers: map[string]string{"path": "/evil", "a-b.c": "é"}, Payload: []byte("\xff\x00"),
+		Attributes: []client.Attribute{{Name: "Color", Value: []byte("red")}, {Name: "Big", Value: make([]byte, 1<<20)}},
 	})
 	release()
-	require.Equal(t, "\xff\x00"+`NARAD_JOB_DELIVERY_COUNT=3
+	require.Equal(t, "\xff\x00"+`NARAD_JOB_ATTRIBUTE_COLOR=red
+NARAD_JOB_DELIVERY_COUNT=3
 NARAD_JOB_HEADERS={"a-b.c":"é","path":"/evil"}
 NARAD_JOB_HEADER_A_B_C=é
 NARAD_JOB_HEADER_PATH=/evil
@@ -96,10 +99,14 @@ func TestProcessGroupEndsWithTheJob(t *testing.T) {
 		cause  error
 	}{
 		"ignores SIGTERM":       {`trap "" TERM; sleep 600 & echo; wait`, errTimeout},
+		"another group":         {`timeout 600 sh -c "echo; exec sleep 600" & wait`, errTimeout},
 		"exits with 0 for it":   {`trap "exit 0" TERM; sleep 600 & echo; wait`, context.Canceled},
 		"no time without lease": {`trap "echo still running" TERM; sleep 600 & echo; wait`, client.ErrLeaseLost},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "another group" && runtime.GOOS != "linux" {
+				t.Skip("needs Linux")
+			}
 			c, output, release := shell(t, test.script)
 			ctx, cancel := context.WithCancelCause(t.Context())
 			go func() {
@@ -122,7 +129,7 @@ func TestCommandThatCannotStart(t *testing.T) {
 		damage      func(path string) error
 	}{
 		"removed":               {nil, os.Remove},
-		"script removed":        {[]string{"sh"}, os.Remove},
+		"script removed":        {[]string{"sh", "-eu"}, os.Remove},
 		"not executable":        {nil, func(path string) error { return os.Chmod(path, 0o600) }},
 		"no first line":         {nil, write("exit 0\n")},
 		"no interpreter":        {nil, write("#!/no/such/shell\n")},

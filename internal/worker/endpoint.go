@@ -59,7 +59,7 @@ func NewEndpoint(rawURL string, header http.Header) (*Endpoint, error) {
 		return http.ErrUseLastResponse
 	}
 	e.client.Transport = &http.Transport{
-		DialContext:         dialer.DialContext,
+		DialContext:         dialLenient,
 		TLSClientConfig:     &tls.Config{ClientSessionCache: tls.NewLRUClientSessionCache(0)},
 		TLSHandshakeTimeout: connectTimeout,
 		DisableKeepAlives:   true,
@@ -73,29 +73,55 @@ type unsentError struct{ error }
 
 func (e *Endpoint) handle(ctx context.Context, m *client.Message) result {
 	resp, err := e.post(ctx, m)
-	// A reset means that the request was not read, as when a listener closes with the connection in
-	// its backlog. A second attempt shows whether the application is gone or refuses this job.
-	if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
-		resp, err = e.post(ctx, m)
-	}
 	if err == nil {
 		defer resp.Body.Close()
 		if resp.StatusCode/100 != 2 {
 			return resultOfRefusal(resp)
 		}
-		// An application that streams its response is still working until the end.
-		_, err = io.Copy(io.Discard, resp.Body)
+		if err = awaitEnd(resp); err == nil {
+			return result{outcome: done}
+		}
 	}
-
-	switch _, unsent := err.(unsentError); {
-	case err == nil:
-		return result{outcome: done}
-	case unsent:
+	if _, unsent := err.(unsentError); unsent {
 		return result{outcome: notReady, text: err.Error()}
-	case ctx.Err() != nil:
+	}
+	if ctx.Err() != nil {
 		return result{outcome: interrupted}
 	}
-	return result{outcome: failed, text: describe("no complete response", err.Error())}
+
+	r := result{outcome: failed, text: describe("no complete response", err.Error()), general: true}
+	// A listener that closes resets the connections in its backlog.
+	if resp == nil && (errors.Is(err, syscall.ECONNRESET) || e.probe(ctx) != nil) {
+		r.outcome = cutOff
+	}
+	return r
+}
+
+// awaitEnd reads a response, because an application that streams it is working until then.
+func awaitEnd(resp *http.Response) error {
+	_, err := io.Copy(io.Discard, resp.Body)
+	endsWithConnection := resp.ContentLength < 0 && resp.TransferEncoding == nil
+	if endsWithConnection && errors.Is(err, syscall.ECONNRESET) { // it has not read the payload
+		return nil
+	}
+	return err
+}
+
+// lenientConn ignores write errors. An application may respond and hang up without reading the
+// payload, and net/http would then report the failed write instead of the response.
+type lenientConn struct{ net.Conn }
+
+func (c lenientConn) Write(p []byte) (int, error) {
+	_, _ = c.Conn.Write(p) // if there is no response, Read fails too
+	return len(p), nil
+}
+
+func dialLenient(ctx context.Context, network, address string) (net.Conn, error) {
+	c, err := dialer.DialContext(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	return lenientConn{c}, nil
 }
 
 // post sends one request.
@@ -154,8 +180,12 @@ func resultOfRefusal(resp *http.Response) result {
 		text:       describe(fmt.Sprint("status ", resp.StatusCode), string(detail)),
 		retryAfter: parseRetryAfter(resp.Header.Get("Retry-After")),
 	}
-	if resp.StatusCode == http.StatusUnprocessableEntity {
+	switch resp.StatusCode {
+	case http.StatusUnprocessableEntity:
 		r.outcome = rejected
+	case http.StatusUnauthorized, http.StatusForbidden, // a wrong --header
+		http.StatusBadGateway, http.StatusServiceUnavailable: // a proxy without its application
+		r.general = r.retryAfter == 0
 	}
 	return r
 }

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"testing"
 	"time"
 
@@ -39,8 +40,9 @@ func TestEndpointResults(t *testing.T) {
 		"HTTP/1.1 404 A\n\n":                      {outcome: failed, text: "status 404"},
 		"HTTP/1.1 307 A\nLocation: /\n\n":         {outcome: failed, text: "status 307"},
 		"HTTP/1.1 429 A\nRetry-After: 60\n\n":     {outcome: failed, text: "status 429", retryAfter: time.Minute},
-		"HTTP/1.1 200 A\nContent-Length: 9\n\ncu": {outcome: failed, text: "no complete response: unexpected EOF"},
-		"": {outcome: failed, text: "no complete response: EOF"},
+		"HTTP/1.1 200 A\nContent-Length: 9\n\ncu": {outcome: failed, text: "no complete response: unexpected EOF", general: true},
+		"":                   {outcome: failed, text: "no complete response: EOF", general: true},
+		"HTTP/1.1 502 A\n\n": {outcome: failed, text: "status 502", general: true},
 	} {
 		require.Equal(t, want, e.handle(t.Context(), &client.Message{Payload: []byte(response)}), response)
 	}
@@ -83,9 +85,37 @@ func TestApplicationThatStopsBeforeItReadsFailsNoJob(t *testing.T) {
 	}()
 	e := endpointAt(t, "http://"+ln.Addr().String())
 	e.alive.Store(true)
-	r := e.handle(t.Context(), &client.Message{})
-	require.Equal(t, notReady, r.outcome)
-	require.Contains(t, r.text, "refused")
+	w := &worker{handler: e, retries: new(retries)}
+	for range 3 {
+		require.Equal(t, notReady, w.run(t.Context(), &client.Message{}).outcome)
+	}
+}
+
+// hangingUp returns an endpoint whose application writes response, and ignores the payload.
+func hangingUp(t *testing.T, response string) *Endpoint {
+	return serving(t, func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		io.WriteString(conn, response)
+		conn.(*net.TCPConn).SetLinger(0)
+		conn.Close()
+	})
+}
+
+func TestJobThatCrashesTheApplicationIsExcusedOnce(t *testing.T) {
+	w := &worker{handler: hangingUp(t, ""), retries: new(retries)}
+	for _, want := range []outcome{notReady, failed, failed} {
+		require.Equal(t, want, w.run(t.Context(), &client.Message{}).outcome)
+	}
+}
+
+func TestApplicationNeedNotReadThePayload(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("needs Linux, where a reset does not discard what has arrived")
+	}
+	e, m := hangingUp(t, "HTTP/1.0 200 OK\n\n"), &client.Message{Payload: make([]byte, 1<<20)}
+	for range 100 {
+		require.Equal(t, result{outcome: done}, e.handle(t.Context(), m))
+	}
 }
 
 func TestForwardedPortWithoutAnApplicationIsNotReady(t *testing.T) {

@@ -20,6 +20,10 @@ const (
 	headerPrefix = "X-Narad-"
 )
 
+// maxAttribute is the size in bytes of the largest SQS attribute that a handler gets. They may be as
+// large as a payload, which neither an environment nor a web server would take.
+const maxAttribute = 1024
+
 // fact is something that a handler is told about a message.
 type fact struct{ name, value string }
 
@@ -36,6 +40,11 @@ func factsOf(m *client.Message, fits func(string) bool) []fact {
 	for _, name := range slices.Sorted(maps.Keys(m.Headers)) {
 		facts = append(facts, fact{"Header-" + name, m.Headers[name]})
 	}
+	for _, a := range m.Attributes {
+		if len(a.Value) <= maxAttribute {
+			facts = append(facts, fact{"Attribute-" + a.Name, string(a.Value)})
+		}
+	}
 	for i, f := range facts {
 		if !utf8.ValidString(f.value) || !fits(f.value) {
 			facts[i] = fact{f.name + "-Base64", base64.StdEncoding.EncodeToString([]byte(f.value))}
@@ -44,7 +53,7 @@ func factsOf(m *client.Message, fits func(string) bool) []fact {
 	return facts
 }
 
-// A header's name consists of [a-z0-9._-], and a shell can read no variable with a dot or a dash.
+// Names consist of [A-Za-z0-9._-], and a shell can read no variable with a dot or a dash.
 var toUnderscores = strings.NewReplacer("-", "_", ".", "_")
 
 // environmentOf returns the variables that describe m.

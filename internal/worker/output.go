@@ -1,19 +1,34 @@
 package worker
 
 import (
+	"bytes"
 	"io"
+	"regexp"
 	"sync"
+	"sync/atomic"
+	"time"
 )
 
-// Output is a stream that the log shares with the commands. It is safe for concurrent use.
+// stopPatience is how long a log line may hold up a worker that is stopping.
+const stopPatience = time.Second
+
+// Output is a stream that the log shares with the commands. If nobody reads it, jobs wait. It is
+// safe for concurrent use.
 type Output struct {
+	stopping chan struct{}
+	blocked  atomic.Bool // a line has used up stopPatience, so no other waits
+
 	mu      sync.Mutex
 	to      io.Writer
 	midLine bool
 }
 
 // NewOutput returns an Output that writes to w.
-func NewOutput(w io.Writer) *Output { return &Output{to: w} }
+func NewOutput(w io.Writer) *Output { return &Output{to: w, stopping: make(chan struct{})} }
+
+// BeginStop limits how long log lines wait, so that a blocked stream cannot keep the worker from
+// settling its jobs and exiting. Call it at most once.
+func (o *Output) BeginStop() { close(o.stopping) }
 
 // Write passes p through unchanged.
 func (o *Output) Write(p []byte) (int, error) {
@@ -25,38 +40,58 @@ func (o *Output) Write(p []byte) (int, error) {
 	return o.to.Write(p)
 }
 
-// Lines returns a writer for whole lines. It first ends any line that a command has left open, so
-// that the log can be parsed.
+// Lines returns a writer for whole lines, which ignores errors. It first ends any line that a
+// command has left open, so that the log can be parsed.
 func (o *Output) Lines() io.Writer { return (*lineWriter)(o) }
 
 type lineWriter Output
 
-func (w *lineWriter) Write(line []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.midLine {
-		_, _ = io.WriteString(w.to, "\n") // the next write would fail too
-		w.midLine = false
+func (w *lineWriter) Write(p []byte) (int, error) {
+	line, written := bytes.Clone(p), make(chan struct{})
+	go func() {
+		defer close(written)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.midLine {
+			line, w.midLine = append([]byte("\n"), line...), false
+		}
+		_, _ = w.to.Write(line)
+	}()
+	select {
+	case <-written:
+	case <-w.stopping:
+		if !w.blocked.Load() && !waitAtMost(stopPatience, written) {
+			w.blocked.Store(true)
+		}
 	}
-	return w.to.Write(line)
+	return len(p), nil
 }
 
-// tail keeps the last maxDetail bytes that were written to it. It is safe for concurrent use.
+// tailBytes has room for an error and its stack.
+const tailBytes = 8 << 10
+
+// stackFrame matches the lines that Node, Java, .NET and Ruby print after an error's message.
+var stackFrame = regexp.MustCompile(`(?m)^[ \t]+(at|from) .*\n`)
+
+// tail keeps the end of what was written to it. It is safe for concurrent use.
 type tail struct {
 	mu   sync.Mutex
 	last []byte
 }
 
 func (t *tail) Write(p []byte) (int, error) {
-	end := func(b []byte) []byte { return b[max(len(b)-maxDetail, 0):] }
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.last = end(append(t.last, end(p)...))
+	t.last = append(t.last, p...)
+	t.last = t.last[:copy(t.last, lastBytes(t.last, tailBytes))]
 	return len(p), nil
 }
 
+// String returns the last maxDetail bytes, without stack frames.
 func (t *tail) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return string(t.last)
+	return string(lastBytes(bytes.TrimSpace(stackFrame.ReplaceAll(t.last, nil)), maxDetail))
 }
+
+func lastBytes(b []byte, n int) []byte { return b[max(len(b)-n, 0):] }

@@ -15,9 +15,10 @@ func ownGroup() *syscall.SysProcAttr {
 // signalGroup kills the command itself, unless it has exited. Windows has no signals.
 func signalGroup(leader *os.Process, _ syscall.Signal) { _ = leader.Kill() }
 
-func tieToWorker(*os.Process) (untie func()) { return func() {} }
-func wasTerminated(*os.ProcessState) bool    { return false }
-func isClosed(io.Writer) bool                { return false }
+func signalOtherGroups(*os.Process, syscall.Signal) {}
+func tieToWorker(*os.Process) (untie func())        { return func() {} }
+func wasTerminated(*os.ProcessState) bool           { return false }
+func isClosed(io.Writer) bool                       { return false }
 
 // RunUnderInit is never needed, because Windows has no PID 1.
 func RunUnderInit() error { return errors.ErrUnsupported }

@@ -12,7 +12,7 @@ const (
 	// The bounds of the backoff in a topic that has none of its own.
 	minBackoff = time.Second
 	maxBackoff = time.Minute
-	// maxCounted limits the failure counts. Jobs that another worker finishes leave theirs behind.
+	// maxCounted limits a jobCounts. Jobs that another worker finishes leave their counts behind.
 	maxCounted = 100_000
 
 	describeTimeout = time.Second
@@ -38,17 +38,13 @@ type retries struct {
 	current  policy
 	expiry   time.Time
 
-	failuresMu sync.Mutex
-	failures   map[position]int // of a plain topic's jobs, which the server does not count
+	excuses  jobCounts
+	failures jobCounts // of a plain topic's jobs, which the server does not count
 }
 
 type position struct {
 	partition int
 	offset    int64
-}
-
-func newRetries(c *client.Client, topic string) *retries {
-	return &retries{client: c, topic: topic, failures: map[position]int{}}
 }
 
 // policy returns the topic's policy, or the last known one if the server does not respond.
@@ -83,25 +79,41 @@ func (r *retries) refresh(ctx context.Context) error {
 func (r *retries) nextBackoff(m *client.Message) time.Duration {
 	failures := m.DeliveryCount
 	if failures == 0 {
-		failures = r.count(position{m.Partition, m.Offset})
+		failures = r.failures.add(m)
 	}
 	const maxDoublings = 16 // past maxBackoff, and far from an overflow
 	return min(minBackoff<<min(failures-1, maxDoublings), maxBackoff)
 }
 
-func (r *retries) count(at position) int {
-	r.failuresMu.Lock()
-	defer r.failuresMu.Unlock()
-	if len(r.failures) >= maxCounted {
-		clear(r.failures)
-	}
-	r.failures[at]++
-	return r.failures[at]
+// tryExcuse returns true the first time that it is called for a job.
+func (r *retries) tryExcuse(m *client.Message) bool { return r.excuses.add(m) == 1 }
+
+// forget drops the counts of a job that is done.
+func (r *retries) forget(m *client.Message) {
+	r.failures.remove(m)
+	r.excuses.remove(m)
 }
 
-// forget drops the failure count of a job that is done.
-func (r *retries) forget(m *client.Message) {
-	r.failuresMu.Lock()
-	defer r.failuresMu.Unlock()
-	delete(r.failures, position{m.Partition, m.Offset})
+// jobCounts has a count for each job. The zero value is ready, and safe for concurrent use.
+type jobCounts struct {
+	mu     sync.Mutex
+	counts map[position]int
+}
+
+// add increments the count of m, and returns it.
+func (c *jobCounts) add(m *client.Message) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.counts == nil || len(c.counts) >= maxCounted {
+		c.counts = map[position]int{}
+	}
+	at := position{m.Partition, m.Offset}
+	c.counts[at]++
+	return c.counts[at]
+}
+
+func (c *jobCounts) remove(m *client.Message) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.counts, position{m.Partition, m.Offset})
 }

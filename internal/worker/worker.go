@@ -5,8 +5,8 @@
 // allows, and translates the result. It keeps these rules:
 //
 //   - A job is acked only if its handler has succeeded without being told to end.
-//   - A job that never reached its handler is released, which is no failure. Nothing in a message
-//     can cause that, or one message could hold up every worker.
+//   - A job that never reached its handler is released, which is no failure. If that is in doubt,
+//     it is released only once, or a job that crashes the application would never fail.
 //   - A failed job always waits before its next delivery.
 //   - No process in a command's group outlives its job.
 package worker
@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"time"
 
 	"narad/client"
@@ -44,6 +45,7 @@ const (
 	rejected
 	interrupted  // the job's context has ended
 	terminated   // somebody else has sent the command SIGTERM or SIGINT
+	cutOff       // the application has gone away, before the job or because of it
 	notReady     // the job has not reached a working handler
 	outputClosed // the command has failed, and nobody reads its output any more
 )
@@ -53,6 +55,7 @@ type result struct {
 	outcome    outcome
 	text       string        // why it has not succeeded
 	retryAfter time.Duration // zero if the handler has no preference
+	general    bool          // the failure suggests that the next jobs would fail too
 }
 
 var (
@@ -67,12 +70,17 @@ type worker struct {
 	retries *retries
 	running context.Context // ends when the drain begins
 	stop    context.CancelCauseFunc
+
+	warnPlain sync.Once
 }
+
+const plainAdvice = "in a plain topic, a job that keeps failing stops its partition once " +
+	"--max-acked-ahead later ones are done; see narad topic edit --dead-letter"
 
 // Run handles the messages of a topic until ctx ends or o.IdleTimeout passes. It returns an error
 // if the server refuses the worker, or if nobody reads a command's output.
 func Run(ctx context.Context, c *client.Client, topic string, h Handler, o Options) error {
-	w := &worker{Options: o, handler: h, retries: newRetries(c, topic)}
+	w := &worker{Options: o, handler: h, retries: &retries{client: c, topic: topic}}
 	w.Log = o.Log.With("topic", topic)
 	w.Report = w.report
 	w.running, w.stop = context.WithCancelCause(ctx)
@@ -86,10 +94,20 @@ func Run(ctx context.Context, c *client.Client, topic string, h Handler, o Optio
 	defer context.AfterFunc(ctx, func() { w.Log.Info("stopping", "drain", w.Drain.String()) })()
 
 	err := c.Work(w.running, topic, w.WorkOptions, w.handle)
+	for err == nil && w.running.Err() == nil && mayHideJobs(w.running, c, topic) {
+		w.Log.Warn("no job has come, but part of the topic is unavailable; waiting for it")
+		err = c.Work(w.running, topic, w.WorkOptions, w.handle)
+	}
 	if context.Cause(w.running) == errOutputClosed {
 		return errOutputClosed
 	}
 	return err
+}
+
+// mayHideJobs reports whether a topic may seem idle only because a node is down.
+func mayHideJobs(ctx context.Context, c *client.Client, topic string) bool {
+	t, err := c.Topic(ctx, topic)
+	return ctx.Err() == nil && (err != nil || t.Partial)
 }
 
 // handle is Work's handler.
@@ -124,20 +142,27 @@ func (w *worker) handle(ctx context.Context, m *client.Message) error {
 		facts = append(facts, "note", "rejected, but kept because the topic has no dead-letter topic")
 	}
 	w.Log.Warn("job failed", facts...)
+	if m.DeliveryCount == 0 {
+		w.warnPlain.Do(func() { w.Log.Warn(plainAdvice) })
+	}
 	if r.retryAfter == 0 && !policy.hasBackoff {
 		r.retryAfter = w.retries.nextBackoff(m)
 	}
+	verdict := client.ErrNack
 	if r.retryAfter > 0 {
-		return jobError{r.text, client.RetryAfter(r.retryAfter)}
+		verdict = client.RetryAfter(r.retryAfter)
 	}
-	return jobError{r.text, client.ErrNack}
+	if r.general {
+		verdict = errors.Join(verdict, client.ErrNotReady)
+	}
+	return jobError{r.text, verdict}
 }
 
 // signalSkew is how much earlier than the worker a command may get a signal that is sent to both.
 const signalSkew = 200 * time.Millisecond
 
 // run calls the handler, and decides whether the job is to blame if it was cut short. The outcome
-// is neither terminated nor outputClosed.
+// is not terminated, cutOff or outputClosed.
 func (w *worker) run(ctx context.Context, m *client.Message) result {
 	if w.Timeout > 0 {
 		var cancel context.CancelFunc
@@ -153,6 +178,10 @@ func (w *worker) run(ctx context.Context, m *client.Message) result {
 		r.text = "its lease was lost"
 	case r.outcome == interrupted:
 		r.text = "it outlasted the drain"
+	case r.outcome == cutOff && w.retries.tryExcuse(m):
+		r.outcome = notReady
+	case r.outcome == cutOff:
+		r.outcome = failed
 	case r.outcome == outputClosed:
 		w.stop(errOutputClosed)
 		r.outcome = interrupted
