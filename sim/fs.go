@@ -29,7 +29,7 @@ func (f *fileSystem) OpenRoot(path string, create bool) (vfs.Dir, error) {
 	}
 	var inner vfs.Dir
 	kind := f.p.w.kindOf(path)
-	err := f.p.do(op, path, kind, func() (err error) {
+	err := f.p.do(op, Target{f.p.machine.disk.Root(), path}, path, kind, func() (err error) {
 		inner, err = disk.FS(f.p.machine.disk).OpenRoot(path, create)
 		return err
 	})
@@ -54,7 +54,7 @@ func (d *dir) at(name string) string { return d.path + "/" + name }
 // named runs a call on a name in the directory.
 func (d *dir) named(op Op, name string, apply func() error) error {
 	path := d.at(name)
-	return d.p.do(op, path, d.p.w.kindOf(path), apply)
+	return d.p.do(op, Target{d.ino(), name}, path, d.p.w.kindOf(path), apply)
 }
 
 // OpenDir implements vfs.Dir.
@@ -62,7 +62,7 @@ func (d *dir) OpenDir(name string) (vfs.Dir, error) {
 	var inner vfs.Dir
 	path := d.at(name)
 	kind := d.p.w.kindOf(path)
-	err := d.p.do(OpOpen, path, kind, func() (err error) {
+	err := d.p.do(OpOpen, Target{d.ino(), name}, path, kind, func() (err error) {
 		inner, err = d.inner.OpenDir(name)
 		return err
 	})
@@ -104,7 +104,7 @@ func (d *dir) open(op Op, name string, open func(string) (vfs.File, error)) (vfs
 	var inner vfs.File
 	path := d.at(name)
 	kind := d.p.w.kindOf(path)
-	err := d.p.do(op, path, kind, func() (err error) {
+	err := d.p.do(op, Target{d.ino(), name}, path, kind, func() (err error) {
 		inner, err = open(name)
 		return err
 	})
@@ -126,7 +126,7 @@ func (d *dir) Stat(name string) (info vfs.Info, err error) {
 
 // List implements vfs.Dir.
 func (d *dir) List() (infos []vfs.Info, err error) {
-	err = d.p.do(OpOpen, d.path, d.kind, func() (err error) {
+	err = d.p.do(OpOpen, Target{Handle: d.ino()}, d.path, d.kind, func() (err error) {
 		infos, err = d.inner.List()
 		return err
 	})
@@ -173,7 +173,7 @@ func (d *dir) Sync() error { return d.sync(d.inner) }
 
 // sync is a call that syncs the directory, and has its effect through to.
 func (d *dir) sync(to interface{ Sync() error }) error {
-	a, err := d.p.enter(OpSyncDir, d.path, d.kind, 0)
+	a, err := d.p.enter(OpSyncDir, Target{Handle: d.ino()}, d.path, d.kind, 0)
 	if err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ type file struct {
 
 // ReadAt implements vfs.File.
 func (f *file) ReadAt(b []byte, off int64) (n int, err error) {
-	a, err := f.p.enter(OpRead, f.path, f.kind, len(b))
+	a, err := f.p.enter(OpRead, f.target(), f.path, f.kind, len(b))
 	if err != nil {
 		return 0, err
 	}
@@ -276,7 +276,7 @@ func (f *file) ReadAt(b []byte, off int64) (n int, err error) {
 
 // WriteAt implements vfs.File.
 func (f *file) WriteAt(b []byte, off int64) (n int, err error) {
-	a, err := f.p.enter(OpWrite, f.path, f.kind, len(b))
+	a, err := f.p.enter(OpWrite, f.target(), f.path, f.kind, len(b))
 	if err != nil {
 		return 0, err
 	}
@@ -363,7 +363,7 @@ func (f *file) Sync() error { return f.sync(f.inner) }
 
 // sync is a call that syncs the file, and has its effect through to.
 func (f *file) sync(to interface{ Sync() error }) error {
-	a, err := f.p.enter(OpSync, f.path, f.kind, 0)
+	a, err := f.p.enter(OpSync, f.target(), f.path, f.kind, 0)
 	if err != nil {
 		return err
 	}
@@ -383,14 +383,14 @@ func (f *file) sync(to interface{ Sync() error }) error {
 
 // Truncate implements vfs.File.
 func (f *file) Truncate(size int64) error {
-	err := f.p.do(OpResize, f.path, f.kind, func() error { return f.inner.Truncate(size) })
+	err := f.p.do(OpResize, f.target(), f.path, f.kind, func() error { return f.inner.Truncate(size) })
 	f.changed(OpResize, err)
 	return err
 }
 
 // Preallocate implements vfs.File.
 func (f *file) Preallocate(size int64) error {
-	return f.p.do(OpResize, f.path, f.kind, func() error { return f.inner.Preallocate(size) })
+	return f.p.do(OpResize, f.target(), f.path, f.kind, func() error { return f.inner.Preallocate(size) })
 }
 
 // Size implements vfs.File.
@@ -409,6 +409,8 @@ func (f *file) Close() error { return f.p.release(f.inner) }
 
 // ino returns the file's inode number.
 func (f *file) ino() disk.Ino { return disk.Ino(f.inner.ID().Inode) }
+
+func (f *file) target() Target { return Target{Handle: f.ino()} }
 
 // Space implements [vfs.SpaceTeller]. It takes no time and never faults.
 func (d *dir) Space() (vfs.Space, error) { return vfs.SpaceOf(d.inner) }

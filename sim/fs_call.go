@@ -3,8 +3,10 @@ package sim
 import (
 	"fmt"
 	"io/fs"
+	"strings"
 
 	"narad/env/vfs"
+	"narad/sim/disk"
 )
 
 // fsAccess is a file system call in progress.
@@ -93,8 +95,23 @@ func (a *fsAccess) writePrefix(off int64, size int) int {
 	return wholePages(off, prefix(part(a.choice, partPosition), size), size)
 }
 
+// Target is what a file call acts on: an open file or directory, or a name in that directory.
+type Target struct {
+	Handle disk.Ino
+	Name   string
+}
+
+// Path returns the path that the target has now, or "" if its handle has been removed.
+func (t Target) Path(d *disk.Disk) string {
+	at, found := d.Path(t.Handle)
+	if !found {
+		return ""
+	}
+	return strings.Trim(at+"/"+t.Name, "/")
+}
+
 // enter begins a call. It fails only when the process is dead.
-func (p *Process) enter(op Op, path string, kind *fileKind, size int) (fsAccess, error) {
+func (p *Process) enter(op Op, to Target, path string, kind *fileKind, size int) (fsAccess, error) {
 	a := fsAccess{p: p, op: op, path: path, kind: kind, start: p.w.now}
 	w := p.w
 	if p.dead || w.fenced() {
@@ -109,6 +126,9 @@ func (p *Process) enter(op Op, path string, kind *fileKind, size int) (fsAccess,
 	}
 	if onCall := p.machine.OnCall; onCall != nil {
 		onCall(op, path)
+	}
+	if onTarget := p.machine.OnTarget; onTarget != nil {
+		onTarget(op, to)
 	}
 	a.t = w.current
 	a.t.path = path
@@ -180,7 +200,7 @@ func (a *fsAccess) latency() int64 {
 		}
 		d += int64(l.Stall.at(part(a.choice, partStallTime)))
 	}
-	return d
+	return d + max(a.p.machine.hungUntil-a.p.w.now, 0)
 }
 
 // failing reports whether an injected fault makes the call fail.
@@ -212,8 +232,8 @@ func (a *fsAccess) log(format string, args ...any) {
 
 // do runs a call that takes effect atomically, at either its start or its end. It may fail after
 // apply has succeeded, and the caller must then release any handle that apply opened.
-func (p *Process) do(op Op, path string, kind *fileKind, apply func() error) error {
-	a, err := p.enter(op, path, kind, 0)
+func (p *Process) do(op Op, to Target, path string, kind *fileKind, apply func() error) error {
+	a, err := p.enter(op, to, path, kind, 0)
 	if err != nil {
 		return err
 	}

@@ -65,6 +65,9 @@ type Machine struct {
 	// OnCall, if set, is called by each task that is about to make a file call. It must not park,
 	// but may crash the machine, which leaves the call without any effect.
 	OnCall func(op Op, path string)
+	// OnTarget is like OnCall, whose path is the one that a file was opened with. A Target follows
+	// renames.
+	OnTarget func(op Op, to Target)
 	// OnSync is like OnCall for the sync of a file that has this many unsynced sectors.
 	OnSync func(path string, sectors int)
 	// OnUnsynced, if set, is called for each change that a task has not synced when it ends, goes
@@ -89,6 +92,7 @@ type Machine struct {
 	starved     map[string]Starvation // by task name
 	mono        clock                 // restarts after a power loss
 	wall        clock                 // nanoseconds since epoch
+	hungUntil   int64                 // see HangDisk
 	pausedUntil int64                 // true time; 0 if not paused
 	stalled     []*task               // tasks that could run if the machine were not paused
 	pause       timer                 // fires at pausedUntil
@@ -156,6 +160,9 @@ func (m *Machine) Process() *Process { return m.process }
 
 // SetLatency changes the duration of disk calls from now on.
 func (m *Machine) SetLatency(l Latency) { m.config.Latency = l }
+
+// HangDisk makes each disk call that begins within d wait until d has passed.
+func (m *Machine) HangDisk(d time.Duration) { m.hungUntil = max(m.hungUntil, m.w.now+int64(d)) }
 
 // SetEvict changes [MachineConfig.Evict] from now on.
 func (m *Machine) SetEvict(ppm int) { m.config.Evict = ppm }

@@ -105,7 +105,7 @@ func (t toDevice) Sync() error {
 
 // flushDevice syncs what the process has handed to the device. A failure may lose all of it.
 func (p *Process) flushDevice(path string, kind *fileKind) error {
-	a, err := p.enter(OpSync, path, kind, 0)
+	a, err := p.enter(OpSync, Target{p.machine.disk.Root(), path}, path, kind, 0)
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,8 @@ type Replicas struct {
 	Current func(topic string) engine.Incarnation
 	// Single lists the topics with one copy, which may lose what they had when a volume is lost.
 	Single []string
+	// Damaged lists the topics whose only copy is damaged. They may lack or withhold any message.
+	Damaged []string
 	// Children must not change once a message has been produced, except for their times.
 	Children []*ReplicaChild
 	// DeadLetters is the dead-letter topic, or "". Only [Replicas.Lose] needs it.
@@ -111,7 +113,9 @@ func (c *Replicas) VolumeLost() { c.lostAt = c.Now() }
 
 // mayBeLost reports whether a message has been at the mercy of one volume in any of the topics.
 func (c *Replicas) mayBeLost(m *sentCopy, topics ...string) bool {
-	return m.at <= c.lostAt && slices.ContainsFunc(topics, c.isSingle)
+	isDamaged := func(topic string) bool { return slices.Contains(c.Damaged, topic) }
+	return m.at <= c.lostAt && slices.ContainsFunc(topics, c.isSingle) ||
+		slices.ContainsFunc(topics, isDamaged)
 }
 
 func (c *Replicas) isSingle(topic string) bool { return slices.Contains(c.Single, topic) }

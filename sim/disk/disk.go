@@ -226,6 +226,13 @@ func (d *Disk) SetCapacity(bytes int64) {
 	d.capacity = bytes
 }
 
+// Capacity returns the limit that SetCapacity has set.
+func (d *Disk) Capacity() int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.capacity
+}
+
 // Used returns the space taken by visible and open files, in bytes.
 func (d *Disk) Used() int64 {
 	d.mu.Lock()

@@ -247,6 +247,26 @@ func (d *Disk) unlink(i Ino) {
 	}
 }
 
+// Path returns a visible path of an inode, such as "/a/b", or "" for the root. It searches the
+// whole tree.
+func (d *Disk) Path(i Ino) (path string, found bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.pathFrom(rootIno, i)
+}
+
+func (d *Disk) pathFrom(from, to Ino) (path string, found bool) {
+	if from == to {
+		return "", true
+	}
+	for _, e := range d.node(from).entries {
+		if rest, found := d.pathFrom(e.ino, to); found {
+			return "/" + e.name + rest, true
+		}
+	}
+	return "", false
+}
+
 // List describes the entries of a directory, ordered by name.
 func (d *Disk) List(dir Ino) ([]vfs.Info, error) {
 	d.mu.Lock()

@@ -3,7 +3,6 @@ package scenario
 import (
 	"errors"
 	"fmt"
-	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -31,7 +30,7 @@ func (a *Aim) MatchesPoint(name string) bool { return a.Point == name || a.Point
 // Calls selects file calls.
 type Calls struct {
 	Op   sim.Op // sim.OpAny: all that change the disk
-	File string // a pattern for some consecutive elements of the path; "": any
+	File string // see [MatchesFile]; "": any
 }
 
 // Matches reports whether a call is one of c.
@@ -40,13 +39,7 @@ func (c Calls) Matches(op sim.Op, file string) bool {
 	if op != c.Op && (c.Op != sim.OpAny || !changes) {
 		return false
 	}
-	names, n := strings.Split(file, "/"), strings.Count(c.File, "/")+1
-	for ; len(names) >= n; names = names[1:] {
-		if found, _ := path.Match(c.File, path.Join(names[:n]...)); found {
-			return true
-		}
-	}
-	return c.File == ""
+	return c.File == "" || MatchesFile(c.File, file)
 }
 
 // serial matches the parts of a file's name that differ between runs, or are merely long.
@@ -67,9 +60,8 @@ func (c *Calls) setOp(name string) error {
 	return spell.Check("file operation", name, names)
 }
 
-func (c *Calls) setFile(pattern string) error {
-	c.File = strings.Trim(pattern, "/")
-	_, err := path.Match(pattern, "")
+func (c *Calls) setFile(pattern string) (err error) {
+	c.File, err = parseFile(pattern)
 	return err
 }
 

@@ -24,11 +24,9 @@ var claims = []claim{
 	{"order", "MESSAGE...", "exactly these came, in this order", func(want *Step, got *Result) bool {
 		return slices.EqualFunc(got.Delivered, want.Messages, Delivery.is)
 	}},
-	{"not-delivered", "MESSAGE...", "the node answered, and none of these came", func(want *Step, got *Result) bool {
-		return got.Status == OK && !slices.ContainsFunc(got.Delivered, func(d Delivery) bool {
-			return slices.ContainsFunc(want.Messages, d.is)
-		})
-	}},
+	{"not-delivered", "MESSAGE...", "the node answered, and none of these came", notDelivered},
+	{"all-or-none", "MESSAGE...", "either delivered or not-delivered holds for these",
+		func(want *Step, got *Result) bool { return delivered(want, got) || notDelivered(want, got) }},
 	{"nothing", "", "the node answered, and no message came", func(_ *Step, got *Result) bool {
 		return got.Status == OK && len(got.Delivered) == 0
 	}},
@@ -53,12 +51,68 @@ func delivered(want *Step, got *Result) bool {
 	return true
 }
 
+func notDelivered(want *Step, got *Result) bool {
+	return got.Status == OK && !slices.ContainsFunc(got.Delivered, func(d Delivery) bool {
+		return slices.ContainsFunc(want.Messages, d.is)
+	})
+}
+
 // expectation is an expect line.
 type expectation struct {
 	*Step
 	claim     string // "" for a status
 	sometimes bool
+	subjects  []*Step // the steps that it is about, in the order of the file
 	holds     func(*Result) bool
+}
+
+// isMet reports whether the expectation holds for the results of its subjects, taken together.
+func (e *expectation) isMet(r *Run) bool {
+	all := Result{Status: OK}
+	for _, st := range e.subjects {
+		got := r.Results[st]
+		if got == nil {
+			return false
+		}
+		if all.Status == OK {
+			all.Status = got.Status
+		}
+		all.Took, all.Delivered = got.Took, append(all.Delivered, got.Delivered...)
+	}
+	return e.holds(&all)
+}
+
+// outcome describes the results of the expectation's subjects.
+func (e *expectation) outcome(r *Run) string {
+	if len(e.subjects) == 1 {
+		return r.outcome(e.subjects[0])
+	}
+	var parts []string
+	for _, st := range e.subjects {
+		parts = append(parts, r.outcome(st)+" in "+st.Topic)
+	}
+	return strings.Join(parts, ", and ")
+}
+
+// lastReceives parses "[either] TOPIC or TOPIC", and returns the last consume or drain of each.
+func (p *parser) lastReceives(args []string) (steps []*Step, _ error) {
+	for topic := range strings.SplitSeq(strings.TrimPrefix(strings.Join(args, " "), "either "), " or ") {
+		if err := p.topicInto(&topic)(topic); err != nil {
+			return nil, err
+		}
+		var last *Step
+		for _, st := range p.Steps {
+			if st.receives() && st.Topic == topic {
+				last = st
+			}
+		}
+		if last == nil {
+			return nil, fmt.Errorf("no earlier line consumes or drains %s", topic)
+		}
+		steps = append(steps, last)
+	}
+	slices.SortFunc(steps, func(a, b *Step) int { return a.Line - b.Line })
+	return slices.Compact(steps), nil
 }
 
 func (p *parser) expect(st *Step, args []string) error {
@@ -70,13 +124,21 @@ func (p *parser) expect(st *Step, args []string) error {
 		return errors.New(`expect follows a request, and reads like "expect delivered a" or "expect ok"`)
 	}
 	p.subject.expects = append(p.subject.expects, e)
+	e.subjects = []*Step{p.subject}
+	if i := slices.Index(args, "in"); i > 0 && p.produced["in"] == nil {
+		subjects, err := p.lastReceives(args[i+1:])
+		if err != nil {
+			return err
+		}
+		e.subjects, args = subjects, args[:i]
+	}
 
 	known := slices.Clone(statuses)
 	for _, c := range claims {
 		if known = append(known, c.name); c.name != args[0] {
 			continue
 		}
-		if c.args != "DURATION" && !p.subject.receives() {
+		if c.args != "DURATION" && !e.subjects[0].receives() {
 			return fmt.Errorf("this must follow a consume or a drain, even one that ends in &, not %q", p.subject.Text)
 		}
 		e.claim, e.holds = c.name, func(got *Result) bool { return c.holds(st, got) }
@@ -94,7 +156,7 @@ func (p *parser) expect(st *Step, args []string) error {
 
 // checkExpected refuses the messages of an expect line that its subject could never get, because
 // not-delivered would always hold for them.
-func (p *parser) checkExpected(subject *Step, e *expectation) error {
+func (p *parser) checkExpected(e *expectation) error {
 	for _, name := range e.Messages {
 		name, count, counted := strings.Cut(name, "#")
 		if err := p.checkNames(e.Step, []string{name}); err != nil {
@@ -106,8 +168,8 @@ func (p *parser) checkExpected(subject *Step, e *expectation) error {
 		if _, err := parseCount(count); err != nil {
 			return err
 		}
-		if !p.isTracked(subject.Topic) {
-			return fmt.Errorf("%s counts no deliveries; create it with --tracked", subject.Topic)
+		if !slices.ContainsFunc(e.subjects, func(st *Step) bool { return p.isTracked(st.Topic) }) {
+			return fmt.Errorf("%s counts no deliveries; create it with --tracked", e.subjects[0].Topic)
 		}
 	}
 	return nil

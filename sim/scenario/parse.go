@@ -29,6 +29,7 @@ const (
 type parser struct {
 	*Scenario
 	subject *Step // of an expect line
+	joined  int   // nodes so far
 }
 
 func newParser(file string) *parser {
@@ -50,8 +51,11 @@ func Parse(file, text string) (*Scenario, error) {
 		}
 	}
 	for _, st := range p.Steps {
+		if err := p.checkFiles(st); err != nil {
+			return nil, p.Mistake(st, err)
+		}
 		for _, e := range st.expects {
-			if err := p.checkExpected(st, e); err != nil {
+			if err := p.checkExpected(e); err != nil {
 				return nil, p.Mistake(e.Step, err)
 			}
 		}
@@ -210,6 +214,8 @@ func (p *parser) argument(st *Step, param, arg string) (err error) {
 		return p.message(st, arg)
 	case "NODE":
 		return p.node(&st.Nodes, arg)
+	case "FILE":
+		st.Damage.File, err = parseFile(arg)
 	case "COUNT":
 		st.Count, err = parseCount(arg)
 	case "DURATION":
@@ -295,7 +301,7 @@ var roles = map[string]Role{"all": All, "leader": Leader, "owner": Owner, "other
 // :TOPIC/PARTITION.
 func (p *parser) node(list *[]Node, arg string) error {
 	var known []string
-	for i := range p.Nodes {
+	for i := range p.Nodes + p.joined {
 		known = append(known, fmt.Sprint("n", i+1))
 	}
 	name, of, _ := strings.Cut(arg, ":")
@@ -354,14 +360,21 @@ func (p *parser) add(w word, st *Step) error {
 		return p.set(st)
 	}
 	p.Steps = append(p.Steps, st)
-	if w.kind == request || st.Word == "restart" {
+	if w.kind == request || st.Word == "restart" || st.Word == "join" {
 		p.subject = st
 	}
 	switch {
 	case st.Background && w.kind != request:
 		return errors.New("only a request can run in the background")
-	case p.Nodes == 1 && (st.Word == "cut" || st.Word == "move" || st.Remote):
+	case p.Nodes == 1 && (slices.Contains(clusterWords, st.Word) || st.Remote):
 		return errors.New(`this needs a cluster; begin the file with "nodes 3"`)
+	case w.kind == request && len(st.Nodes) > 0 && st.Nodes[0].Role == All:
+		return fmt.Errorf("%s takes one node", st.Word)
+	case st.Word == "join":
+		if p.joined++; p.Nodes+p.joined > maxNodes {
+			return fmt.Errorf("a scenario has at most %d nodes, including those that have left", maxNodes)
+		}
+		return nil
 	case w.kind == fault:
 		return p.addFault(st)
 	case st.Word == "topic":
@@ -416,7 +429,11 @@ func (p *parser) addFault(st *Step) error {
 		return fmt.Errorf("a %v cannot fail with that error", op)
 	case st.Remote && !slices.ContainsFunc(p.Topics, isRemote):
 		return errors.New("no topic has --remote")
-	case st.Aim == nil && p.Nodes > 1 && len(st.Nodes) == 0 && !st.Remote:
+	case st.Damage.Message != "" && st.Damage.Byte != nil:
+		return errors.New("use either --message or --byte")
+	case st.Word == "revert" && !p.Has("backup"):
+		return errors.New(`this needs an earlier line "backup"`)
+	case st.Aim == nil && p.Nodes > 1 && len(st.Nodes) == 0 && !st.Remote && st.Word != "depose":
 		return errors.New("say which node: n1, owner, other, leader or all")
 	case st.Aim == nil || st.Aim.Nth > 0:
 	case p.Sweep != nil:

@@ -144,10 +144,10 @@ func (r *Run) Failures() (list []Failure) {
 			list = append(list, Failure{fmt.Sprintf("line %d never fired", st.Line), st.Text + ": " + got.Missed})
 		}
 		for _, e := range st.expects {
-			if e.sometimes || e.holds(got) {
+			if e.sometimes || e.isMet(r) {
 				continue
 			}
-			gave := r.outcome(st)
+			gave := e.outcome(r)
 			if e.Duration > 0 {
 				gave += fmt.Sprint(" after ", got.Took.Round(time.Millisecond))
 			}

@@ -65,7 +65,19 @@ type Step struct {
 	Fault        sim.Fault
 	Calls        Calls // those that a failing disk fails
 
+	Damage Damage
+	Flaky  bool  // a slow network also resets connections
+	Leave  int64 // the bytes that a full disk has left
+
 	expects []*expectation
+}
+
+// Damage says where a fault damages a node's files. Each seed chooses what it leaves open.
+type Damage struct {
+	File    string // see [MatchesFile]; "" if the step damages none
+	All     bool   // every file that matches, instead of one
+	Message string // the message whose bytes are hit, or ""
+	Byte    *int   // the offset that is hit, or nil
 }
 
 // Attributes are what a produce says about its messages.
@@ -99,6 +111,12 @@ const (
 // Has reports whether some step has one of the words.
 func (s *Scenario) Has(words ...string) bool {
 	return slices.ContainsFunc(s.Steps, func(st *Step) bool { return slices.Contains(words, st.Word) })
+}
+
+// HasDamage reports whether some step changes what a node has stored.
+func (s *Scenario) HasDamage() bool {
+	return s.Has("revert-metadata") ||
+		slices.ContainsFunc(s.Steps, func(st *Step) bool { return st.Damage.File != "" })
 }
 
 // Topic returns the step that first creates a topic, or nil.

@@ -66,8 +66,7 @@ func (t *Table) Findings() (list []Finding) {
 	}
 	for _, st := range t.Steps {
 		for _, e := range st.expects {
-			met := func(r *Run) bool { return r.Results[st] != nil && e.holds(r.Results[st]) }
-			if e.sometimes && !slices.ContainsFunc(t.Runs, met) {
+			if e.sometimes && !slices.ContainsFunc(t.Runs, e.isMet) {
 				list = append(list, Finding{Failure: Failure{fmt.Sprintf("line %d never holds", e.Line), e.Text}})
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -53,6 +54,11 @@ var words = []word{
 	{"purge", "TOPIC", request, "Remove all messages of a topic.", nil},
 	{"delete", "TOPIC", request, "Delete a topic.", nil},
 	{"move", "TOPIC NODE", request, "Begin to move a partition to a node.", moveFlags},
+	{"abort-move", "TOPIC", request, "Cancel the move of a partition.", moveFlags},
+	{"decommission", "NODE", request,
+		"Begin to retire a node. Once the cluster has removed it, it is down for good.", nil},
+	{"cancel-decommission", "NODE", request, "Keep a node that is being retired.", nil},
+	{"forget", "NODE", request, "Remove a dead node without waiting for it, if three others stay.", nil},
 
 	{"crash", "[NODE...]", fault, "Kill the process. What it has written stays in the page cache.", nil},
 	{"power-loss", "[NODE...]", fault,
@@ -61,19 +67,38 @@ var words = []word{
 	{"lose-disk", "[NODE...]", fault, "Cut the power, and replace the disk with an empty one.", nil},
 	{"fail-disk", "[NODE...]", fault,
 		"Fail file operations until heal. If aimed at an operation, fail only that one.", failFlags},
-	{"fill-disk", "[NODE...]", fault, "Leave no free space until heal.", nil},
+	{"fill-disk", "[NODE...]", fault, "Leave no free space until heal.", fillFlags},
+	{"hang-disk", "[NODE...] DURATION", fault, "Block every file operation until this time has passed.", nil},
 	{"slow-disk", "[NODE...] DURATION", fault,
 		"Make each sync take this long until heal. If aimed at an operation, delay only that one.", nil},
 	{"cut", "[NODE...]", fault,
 		"Cut the first node off from the others named, or else from all, until heal.", cutFlags},
+	{"split", "NODE...", fault, "Cut these nodes off from the rest, but not from each other, until heal.", nil},
+	{"disconnect", "[NODE...]", fault, "Reset the connections to all other nodes, once.", nil},
+	{"slow-network", "[NODE...] DURATION", fault,
+		"Delay what the node sends by up to this long, until heal.", networkFlags},
+	{"lag", "[NODE...]", fault, "Keep the node from applying changes of the metadata until heal.", nil},
+	{"depose", "", fault, "Make the leader of the metadata step down.", nil},
 	{"pause", "[NODE...] DURATION", fault, "Freeze the process for this long. The scenario goes on.", nil},
 	{"skew", "[NODE...] OFFSET", fault, "Step the wall clock, such as by +1h or -5m.", nil},
+	{"flip-bit", "[NODE...] FILE", fault, "Flip one bit of a file. A running process goes on.", byteFlags},
+	{"zero-sector", "[NODE...] FILE", fault, "Kill the process, and zero 512 bytes of a file.", byteFlags},
+	{"truncate", "[NODE...] FILE", fault, "Kill the process, and cut a file short.", byteFlags},
+	{"repeat-tail", "[NODE...] FILE", fault, "Kill the process, and append a file's end to it again.", byteFlags},
+	{"remove", "[NODE...] FILE", fault, "Kill the process, and remove a file or directory.", damageFlags},
+	{"revert", "[NODE...] FILE", fault,
+		"Kill the process, and put back a topic's file or directory from the last backup.", damageFlags},
+	{"revert-metadata", "[NODE...]", fault,
+		"Kill the process, and take its copy of the cluster's metadata back to an earlier state.", nil},
 
+	{"join", "", control, "Start a new node, which gets the next name and a share of the partitions.", nil},
+	{"backup", "[NODE...]", control, "Copy what is durable on each disk, for revert.", nil},
 	{"restart", "[NODE...]", control,
 		"Start the nodes that are down. If none is, or a running one is named, stop it gracefully first.", nil},
-	{"heal", "", control, "End all cuts and disk faults. Nodes that are down stay down.", nil},
+	{"heal", "", control, "End the faults that last until heal. Nodes stay down, and files damaged.", nil},
 	{"sleep", "DURATION", control, "Let virtual time pass.", nil},
-	{"wait", "", control, "Wait for the steps that end in &, and up to a minute for aimed faults to fire.", nil},
+	{"wait", "", control,
+		"Wait for the steps that end in &, and up to a minute each for aims, and nodes that join or leave.", nil},
 }
 
 // synonyms are what people try first.
@@ -82,6 +107,14 @@ var synonyms = map[string]string{
 	"wipe": "lose-disk", "send": "produce", "pub": "produce", "publish": "produce", "sub": "consume",
 	"receive": "consume", "freeze": "pause", "clock": "skew", "set": "storage", "assert": "expect",
 	"cluster": "nodes", "disk-full": "fill-disk", "full-disk": "fill-disk", "create": "topic",
+	"corrupt": "flip-bit", "damage": "flip-bit", "rm": "remove", "restore": "revert",
+	"add-node": "join", "leave": "decommission", "remove-node": "decommission", "elect": "depose",
+}
+
+// clusterWords make no sense for a single node.
+var clusterWords = []string{
+	"move", "abort-move", "join", "decommission", "cancel-decommission", "forget",
+	"cut", "split", "disconnect", "slow-network", "lag", "depose", "revert-metadata",
 }
 
 func lookUp(name string) (word, error) {
@@ -201,6 +234,33 @@ func failFlags(_ *parser, f *pflag.FlagSet, st *Step) {
 		})
 }
 
+func fillFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	f.Int64Var(&st.Leave, "leave", 0, "leave this many bytes; a member wants 1 MiB")
+}
+
+func networkFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	f.BoolVar(&st.Flaky, "flaky", false, "also reset its connections often")
+}
+
+func damageFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	f.BoolVar(&st.Damage.All, "all", false, "every file that matches, instead of one")
+}
+
+func byteFlags(p *parser, f *pflag.FlagSet, st *Step) {
+	f.Func("message", "where the message with this `name` is stored", func(name string) error {
+		st.Damage.Message = name
+		return p.checkNames(st, []string{name})
+	})
+	f.Func("byte", "at this `offset`, from 0", func(arg string) error {
+		at, err := strconv.Atoi(arg)
+		if st.Damage.Byte = &at; err != nil || at < 0 {
+			return fmt.Errorf("%q is not an offset", arg)
+		}
+		return nil
+	})
+	damageFlags(p, f, st)
+}
+
 func cutFlags(_ *parser, f *pflag.FlagSet, st *Step) {
 	f.BoolVar(&st.OneWay, "one-way", false, "drop only what the first node sends")
 	f.BoolVar(&st.Remote, "remote", false, "cut off the cluster of the remote child instead")
@@ -223,10 +283,11 @@ func Reference() string {
 		flags := w.flagSet(newParser(""), &Step{}).FlagUsages()
 		fmt.Fprintf(&b, "  %s\n    %s\n%s\n", w.usage(), w.about, strings.ReplaceAll(flags, " (default [])", ""))
 	}
-	b.WriteString(`Expectations, about the last request or restart. "expect sometimes ..." needs only one run.` + "\n\n")
+	b.WriteString(`Expectations, about the last request, restart or join. "expect sometimes ..." needs only one run.` + "\n\n")
 	for _, c := range claims {
 		fmt.Fprintf(&b, "  expect %-26s%s\n", c.name+" "+c.args, c.about)
 	}
+	fmt.Fprintf(&b, "  expect %-26s%s\n", "... in TOPIC or TOPIC", "about the last consume or drain of each, together")
 	fmt.Fprintf(&b, "  expect %-26s%s\n", "STATUS [or STATUS]...", strings.Join(statuses, ", "))
 	return b.String()
 }

@@ -31,6 +31,7 @@ type node struct {
 	m         *sim.Machine
 	check     *check.Node
 	membership
+	nodeDamage
 
 	proc    *sim.Process
 	engine  *engine.Internals // nil while the node is down or recovering
@@ -228,6 +229,7 @@ func (n *node) boot() {
 	n.killed = false
 	n.abandonLocalAcks()
 	n.boots++
+	n.refusal, n.rotten = nil, nil
 	n.stopping = false
 	n.faulted, n.recovered = n.failing, false
 	n.changeFailed = false
@@ -240,6 +242,10 @@ func (n *node) boot() {
 		eng, err := n.open(e)
 		if err != nil && n.faulted && ioError(err) {
 			n.check.Goal("a start was refused by a failing disk")
+			return
+		}
+		if err != nil && n.mayRefuse {
+			n.refusal = err
 			return
 		}
 		if n.endedEarly(err) {

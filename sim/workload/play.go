@@ -12,6 +12,7 @@ import (
 	"narad/internal/record"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/disk"
 	script "narad/sim/scenario"
 )
 
@@ -78,9 +79,13 @@ type player struct {
 	isolated map[*node]bool
 	striking *env.Group // the parts of faults that take time
 	losing   int        // disks that are about to be replaced
-	lost     bool       // some disk has been
+	lost     []*node    // those that have lost one
 	// These end the faults, and the excuses that outlast them.
 	onHeal, atEnd []func()
+	troubledUntil env.Instant // see lasts
+
+	members part // empty unless nodes join or leave
+	damages
 }
 
 // play runs a scenario and then the final checks.
@@ -92,6 +97,7 @@ func (r *run) play(out *script.Run) error {
 		children: map[string]*check.Children{}, numbers: map[string]int{}, leases: map[string][]*lease{},
 		tearing: map[*node]*script.Result{}, isolated: map[*node]bool{},
 	}
+	p.backups = map[*disk.Disk]*disk.Disk{}
 	r.clients = r.e.NewGroup()
 	r.draining = true // which keeps the nodes and clients from adding faults of their own
 	p.setUp()
@@ -121,6 +127,9 @@ func (p *player) setUp() {
 	}
 	for _, t := range p.out.Topics {
 		p.followChildren(t.Topic)
+	}
+	if p.out.Has("join", "decommission", "forget") {
+		p.followMembers()
 	}
 }
 
@@ -194,8 +203,14 @@ func (p *player) do(st *script.Step, res *script.Result) {
 		p.drainTopic(st, res)
 	case "ack", "nack", "release", "reject", "extend":
 		p.settleNamed(st, res)
-	case "purge", "delete", "grow", "move", "redrive":
+	case "purge", "delete", "grow", "move", "abort-move", "redrive":
 		p.administer(st, res)
+	case "decommission", "cancel-decommission", "forget":
+		p.changeMember(st, res)
+	case "join":
+		p.join(res)
+	case "backup":
+		p.backUp(st)
 	case "restart":
 		p.restart(st, res)
 	case "heal":
@@ -205,6 +220,7 @@ func (p *player) do(st *script.Step, res *script.Result) {
 	case "wait":
 		p.clients.Wait()
 		p.awaitAims(p.aims)
+		p.awaitMembers()
 	default:
 		p.inject(st, res)
 	}
@@ -239,9 +255,12 @@ func (n *node) isDown() bool { return n.proc == nil || !n.proc.Alive() }
 
 func (n *node) isReady() bool { return n.inService() && (n.member == nil || n.member.Ready() == nil) }
 
+// nodesThat leaves out the nodes that the cluster has removed.
 func (p *player) nodesThat(are func(*node) bool) []*node {
-	return slices.DeleteFunc(slices.Clone(p.nodes), func(n *node) bool { return !are(n) })
+	return slices.DeleteFunc(slices.Clone(p.nodes), func(n *node) bool { return n.gone || !are(n) })
 }
+
+func (p *player) anyIsDown() bool { return len(p.nodesThat((*node).isDown)) > 0 }
 
 // selected returns the nodes that a step names.
 func (p *player) selected(list []script.Node) (nodes []*node) {
@@ -301,7 +320,7 @@ func (p *player) via(st *script.Step) *node {
 
 // restart first gives the faults that were aimed at earlier steps time to take a node down.
 func (p *player) restart(st *script.Step, res *script.Result) {
-	if !slices.ContainsFunc(p.nodes, (*node).isDown) {
+	if !p.anyIsDown() {
 		p.awaitAims(slices.DeleteFunc(slices.Clone(p.aims), func(a *aim) bool { return a.steps < 2 }))
 	}
 	p.striking.Wait()
@@ -318,12 +337,20 @@ func (p *player) restart(st *script.Step, res *script.Result) {
 	}
 	p.striking.Wait()
 	res.Status, res.Detail = p.start(nodes), "on "+namesOf(nodes)
+	for _, n := range nodes {
+		if n.refusal != nil {
+			res.Detail += fmt.Sprintf("; %s refuses: %v", n.name, n.refusal)
+		}
+	}
 }
+
+// stallingWords are the faults that can hold up a request or a stop for any length of time.
+var stallingWords = []string{"slow-disk", "hang-disk", "pause"}
 
 // stop stops a node gracefully, or like a supervisor kills it if that takes too long.
 func (p *player) stop(n *node) {
 	p.within(time.Minute, func() bool { return n.isDown() || n.inService() })
-	if !n.isDown() && !n.stopGracefully() && !n.isDown() && !p.out.Has("slow-disk", "pause") {
+	if !n.isDown() && !n.stopGracefully() && !n.isDown() && !p.out.Has(stallingWords...) {
 		p.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
 	}
 	n.m.CrashProcess()
@@ -331,6 +358,10 @@ func (p *player) stop(n *node) {
 
 // start boots nodes, and waits until they serve or have died again.
 func (p *player) start(nodes []*node) script.Status {
+	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return n.gone })
+	if len(nodes) == 0 {
+		return script.Down
+	}
 	for _, n := range nodes {
 		n.boot()
 	}
@@ -351,7 +382,7 @@ func (p *player) start(nodes []*node) script.Status {
 func (p *player) awaitIfHealthy(done func() bool) {
 	brief := p.e.Now().Add(5 * time.Second)
 	p.within(time.Minute, func() bool {
-		troubled := len(p.onHeal) > 0 || slices.ContainsFunc(p.nodes, (*node).isDown)
+		troubled := len(p.onHeal) > 0 || p.anyIsDown()
 		return done() || troubled && p.e.Now() > brief
 	})
 }
@@ -366,7 +397,7 @@ func (p *player) finish() {
 			p.e.Sleep(st.Duration)
 		}
 	}
-	p.e.Sleep(10 * time.Millisecond)
+	p.e.Sleep(max(p.troubledUntil.Sub(p.e.Now()), 10*time.Millisecond))
 	for _, n := range p.nodes {
 		for n.m.Paused() {
 			p.e.Sleep(time.Second)
@@ -376,7 +407,13 @@ func (p *player) finish() {
 		}
 	}
 	p.start(p.nodesThat((*node).isDown))
+	if p.over = !p.replaceRefused(); p.over {
+		return
+	}
 	callAll(p.atEnd)
+	if p.members.drain != nil {
+		p.w.Go("operator", p.members.drain)
+	}
 	if p.cluster != nil {
 		p.cluster.awaitReady()
 	}
@@ -394,7 +431,7 @@ func (p *player) finish() {
 			for p.e.Now().Sub(start) < 2*limit && p.sweep(st, &script.Result{}, 0) {
 			}
 		}
-		switch why := p.pending(); {
+		switch why := cmp.Or(p.pending(), p.changingMember()); {
 		case why == "":
 			return
 		case p.e.Now().Sub(start) > 2*limit:

@@ -76,11 +76,10 @@ func (p *player) hook(n *node) {
 		}
 		return 0
 	}
-	n.m.OnCall = func(op sim.Op, path string) {
-		if p.cluster != nil {
-			p.cluster.beforeFileCall(n, op, path)
+	n.m.OnTarget = func(op sim.Op, to sim.Target) {
+		if len(p.aims)+len(p.failures) > 0 {
+			p.beforeCall(n, op, to.Path(n.m.Disk()))
 		}
-		p.beforeCall(n, op, path)
 	}
 	n.m.OnCrash = func(kind sim.CrashKind, lost disk.Report) {
 		n.crashed(kind, lost)
@@ -189,12 +188,23 @@ func (p *player) disarm(which func(*aim) bool) {
 
 // strike applies a fault. It may run in a task of a.by, and then does not return if that dies.
 func (p *player) strike(a *aim) {
-	if a.Word == "cut" {
+	switch a.Word {
+	case "cut":
 		p.cut(a)
+		return
+	case "split":
+		p.split(a)
+		return
+	case "depose":
+		p.depose(a)
 		return
 	}
 	hitsOneCall := a.op != sim.OpAny && (a.Word == "fail-disk" || a.Word == "slow-disk")
 	switch {
+	case !slices.ContainsFunc(a.nodes, func(n *node) bool { return !n.gone }):
+		a.res.Missed = namesOf(a.nodes) + " had left the cluster"
+	case a.Damage.File != "" && a.Step != p.out.Sweep:
+		a.res.Missed = noTarget(a)
 	case a.Torn && a.Step != p.out.Sweep:
 		a.res.Missed = "no unsynced write spanned two sectors of 512 bytes; aim at a sync, and write more"
 	case a.Word == "fail-disk" && !hitsOneCall:
@@ -205,7 +215,7 @@ func (p *player) strike(a *aim) {
 		}
 	}
 	for _, n := range a.nodes {
-		if n != a.by && !hitsOneCall {
+		if n != a.by && !hitsOneCall && !n.gone {
 			p.strikeNode(a, n)
 		}
 	}
@@ -227,7 +237,7 @@ func (p *player) strikeNode(a *aim, n *node) {
 	case "stop":
 		p.striking.Go("operator", func() { p.stop(n) })
 	case "lose-disk":
-		p.noteLoss()
+		p.noteLoss(n)
 		p.striking.Go("operator", func() { p.replaceDisk(n) })
 		a.kill(n, sim.PowerFailure)
 	case "fail-disk":
@@ -240,10 +250,24 @@ func (p *player) strikeNode(a *aim, n *node) {
 	case "fill-disk":
 		p.breakDisk(n, check.DiskFull)
 		volume := n.m.Disk()
-		volume.SetCapacity(max(volume.Used(), 1))
+		volume.SetCapacity(max(volume.Used()+a.Leave, 1))
 		p.onHeal = append(p.onHeal, func() { volume.SetCapacity(scenarioDisk) })
 	case "slow-disk":
 		p.slowDisk(a, n)
+	case "hang-disk":
+		p.hangDisk(a, n)
+	case "flip-bit":
+		p.damageFiles(a, n)
+	case "zero-sector", "truncate", "repeat-tail", "remove", "revert":
+		p.whileDown(a, n, func() { p.damageFiles(a, n) })
+	case "revert-metadata":
+		p.whileDown(a, n, func() { p.revertMetadata(a, n) })
+	case "disconnect":
+		p.disconnect(n)
+	case "slow-network":
+		p.slowNetwork(a, n)
+	case "lag":
+		p.lag(n)
 	case "pause":
 		p.after(a.Duration, p.referee.mayUndo())
 		n.check.Paused(p.w.Now().Add(a.Duration))
@@ -275,15 +299,17 @@ func (p *player) after(d time.Duration, do func()) {
 }
 
 // noteLoss decides whether the loss of a disk now is more than Narad recovers from by itself.
-func (p *player) noteLoss() {
+func (p *player) noteLoss(n *node) {
 	switch f := p.cluster; {
 	case f == nil:
 		p.out.Unchecked = "the only disk was lost"
-	case p.losing > 0 || !f.allVote() || f.replicas != nil && p.lost && f.replicas.incomplete() != "":
+	case p.losing > 0 || p.lost != nil && (!f.allVote() || f.replicas != nil && f.replicas.incomplete() != ""):
 		p.out.Unchecked = "a second disk was lost before the first was replaced"
+	case p.isDamagedElsewhere(n, allGroups):
+		p.beyondReplication("a disk was lost while another copy was damaged")
 	}
 	p.losing++
-	p.lost = true
+	p.lost = append(p.lost, n)
 }
 
 func (p *player) replaceDisk(n *node) {
@@ -296,6 +322,7 @@ func (p *player) replaceDisk(n *node) {
 		n.newChecker()
 	}
 	p.losing--
+	n.mayRefuse = false
 	p.referee.diskLost()
 	p.hook(n)
 }
@@ -344,6 +371,20 @@ func (p *player) slowDisk(a *aim, n *node) {
 		}
 		p.after(a.Duration, func() { callAll(ends) })
 	})
+}
+
+// hangDisk blocks each file call that begins within a time until that has passed.
+func (p *player) hangDisk(a *aim, n *node) {
+	until := p.e.Now().Add(a.Duration)
+	n.check.Paused(until.Add(time.Second)) // tasks that need the disk are as good as paused
+	ends := []func(){p.referee.mayUndo()}
+	if f := p.cluster; f != nil {
+		f.diskFailed = true
+		n.hungSince = min(n.hungSince, p.w.Now())
+		ends = append(ends, f.check.Fault(check.DiskHung, n.name), func() { n.hungSince = env.Forever })
+	}
+	p.lasts(a.Duration+time.Second, ends...)
+	n.m.HangDisk(a.Duration)
 }
 
 func (p *player) cut(a *aim) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	clusternode "narad/cluster/node"
@@ -30,9 +31,10 @@ type referee struct {
 	disturbedAt env.Instant // when the last one had worn off
 }
 
-// needsReferee reports whether a scenario has a topic that the nodes' checkers do not model.
+// needsReferee reports whether a scenario has damage, or a topic, that the nodes' checkers do not
+// model.
 func needsReferee(s *script.Scenario) bool {
-	return slices.ContainsFunc(s.Topics, func(t *script.Step) bool {
+	return s.HasDamage() || slices.ContainsFunc(s.Topics, func(t *script.Step) bool {
 		unfollowed := t.Parent != "" && (s.Nodes == 1 || t.Spec.DeadLetterTopic != "")
 		return unfollowed || t.Spec.Replicas > 1 || t.Spec.DurableLeases
 	})
@@ -142,9 +144,14 @@ func (o *referee) diskLost() {
 	}
 	o.judge.VolumeLost()
 	for _, topic := range o.judge.Single {
-		delete(o.receipts, topic)
-		delete(o.keys, topic)
+		o.voidLeases(topic)
 	}
+}
+
+// voidLeases ends the checks of a topic's durable leases and of its order.
+func (o *referee) voidLeases(topic string) {
+	delete(o.receipts, topic)
+	delete(o.keys, topic)
 }
 
 func (o *referee) attaching(st *script.Step) (attached func()) {
@@ -303,6 +310,9 @@ func (o *referee) ending(topic string) {
 }
 
 func (o *referee) pending() string {
+	if o.judge.Damaged = o.excusedTopics(); o.judge.Damaged != nil {
+		o.out.Unchecked = "those of " + strings.Join(o.judge.Damaged, " and ") + ", after damage to an only copy"
+	}
 	why := cmp.Or(o.judge.Pending(), o.judge.PendingCopy())
 	outlived := func(s engine.TopicSpec) bool { return s.Retention > 0 && s.Retention < o.endedAt }
 	if why != "" && slices.ContainsFunc(o.plan.Topics, outlived) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"narad/cluster"
 	"narad/cluster/fanout"
 	clusternode "narad/cluster/node"
 	"narad/engine"
@@ -34,7 +35,10 @@ var statuses = []struct {
 	{script.Down, []error{errDown}},
 	{script.NotHeld, []error{errNotHeld}},
 	{script.Gone, []error{engine.ErrLeaseGone}},
-	{script.Refused, []error{engine.ErrTopicNotFound, engine.ErrTopicExists, engine.ErrTopicChanged}},
+	{script.Refused, []error{
+		engine.ErrTopicNotFound, engine.ErrTopicExists, engine.ErrTopicChanged,
+		metastore.ErrMemberNotFound, metastore.ErrNotFound,
+	}},
 	{script.Unavailable, []error{engine.ErrDiskFull}},
 	{script.Failed, []error{engine.ErrProduceFailed}},
 	{script.Unknown, []error{
@@ -58,6 +62,9 @@ func isAny(err error, targets []error) bool {
 }
 
 func statusOf(err error) script.Status {
+	if isA[cluster.Refusal](err) {
+		return script.Refused
+	}
 	for _, s := range statuses {
 		if isAny(err, s.errs) {
 			return s.status
@@ -209,6 +216,10 @@ func (p *player) administer(st *script.Step, res *script.Result) {
 		err = p.request(st, n, "move", changeTimeout, func(*engine.Internals) error {
 			return n.proposeMove(st.Topic, st.Partition, to)
 		})
+	case "abort-move":
+		err = p.request(st, n, "abort move", changeTimeout, func(*engine.Internals) error {
+			return errOf(n.member.AbortMove(st.Topic, st.Partition, ""))
+		})
 	case "redrive":
 		err = p.request(st, n, "redrive", time.Minute, func(eng *engine.Internals) error {
 			request := engine.RedriveRequest{Topic: st.Topic, Max: 1000}
@@ -271,7 +282,8 @@ func (p *player) produce(st *script.Step, res *script.Result) {
 			case script.Down, script.Refused:
 				p.messages.Unsent(id)
 			case script.Failed:
-				if p.plan.FaultGap == 0 && p.out.Topic(st.Topic).Spec.Replicas == 1 { // or a leader was lost
+				healthy := p.plan.FaultGap == 0 && !p.hasDamagedOnlyCopy(st.Topic)
+				if healthy && p.out.Topic(st.Topic).Spec.Replicas == 1 { // or a leader was lost
 					p.fail("AVL-02", "%s: produce failed on a healthy disk: %v", n.name, err)
 				}
 			}
@@ -365,7 +377,7 @@ func (p *player) drainTopic(st *script.Step, res *script.Result) {
 	silence := cmp.Or(st.Wait, p.out.Horizon()+5*time.Second)
 	remote := p.out.Topic(st.Topic).Remote
 	// The nodes' checkers know when nothing more can come, unless a produce may be on its way.
-	foreseeable := st.Wait == 0 && p.referee == nil && !st.Background && !p.out.Has("slow-disk", "pause")
+	foreseeable := st.Wait == 0 && p.referee == nil && !st.Background && !p.out.Has(stallingWords...)
 	for last := p.e.Now(); p.e.Now().Sub(last) < silence && res.Status != script.Down; {
 		quiet := p.e.Now().Sub(last)
 		res.Status = script.OK

@@ -92,6 +92,10 @@ func (r *replicasRun) checkFillsEnded() {
 // first. A missing file is damage that the replica finds by itself.
 func (r *run) checkSaved(n *node, v event.ReplicaSaved) {
 	d, path := n.m.Disk(), directoryOf(v.Key)
+	if slices.Contains(n.rotten, path+"/"+committer.AheadFile) ||
+		slices.Contains(n.rotten, path+"/"+ledger.JournalName) {
+		return // the replica finds that damage at its next start
+	}
 	dir, err := disk.FS(d).OpenRoot(path, false)
 	if err != nil {
 		return // the topic has been removed

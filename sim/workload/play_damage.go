@@ -1,0 +1,186 @@
+package workload
+
+import (
+	"bytes"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"narad/env/vfs"
+	"narad/sim"
+	script "narad/sim/scenario"
+)
+
+// This file damages the files that a scenario names. play_promises.go decides what that may cost.
+
+// damage is a change to one file or directory.
+type damage struct {
+	diskFile
+	word string
+	node *node
+	at   int // the byte that was hit
+}
+
+// whileDown kills n's process, and then calls do. Like strike, it may not return.
+func (p *player) whileDown(a *aim, n *node, do func()) {
+	p.striking.Go("nemesis", func() {
+		n.m.CrashProcess()
+		do()
+	})
+	a.kill(n, sim.ProcessCrash)
+}
+
+func (p *player) backUp(st *script.Step) {
+	nodes := p.selected(st.Nodes)
+	if len(nodes) == 0 {
+		nodes = p.nodes
+	}
+	for _, n := range nodes {
+		p.backups[n.m.Disk()] = n.m.Disk().Durable()
+	}
+}
+
+func (p *player) revertMetadata(a *aim, n *node) {
+	if !p.cluster.quorum.RollBack(n.m) {
+		a.res.Missed = n.name + " has no earlier metadata"
+	}
+}
+
+// damageFiles damages one of the files of n that a fault names, or all of them.
+func (p *player) damageFiles(a *aim, n *node) {
+	targets := p.targets(a, n)
+	if len(targets) == 0 {
+		return
+	}
+	if !a.Damage.All {
+		targets = []damage{pick(p.w, targets...)}
+	}
+	a.res.Missed = ""
+	d := n.m.Disk()
+	p.disks.Inspect(d)
+	capacity := d.Capacity()
+	d.SetCapacity(0) // a full disk can be damaged too
+	for _, t := range targets {
+		p.noteDamage(t)
+		how := t.path + " " + p.apply(t)
+		p.w.Logf("nemesis: on %s, %s", n.name, how)
+		a.res.Detail += "; " + strings.TrimPrefix(how, "data/")
+	}
+	d.SetCapacity(capacity)
+	if n.isDown() {
+		d.SyncAll()
+	}
+	p.noteHiddenCuts(n)
+}
+
+// noTarget says why a fault has found nothing to damage.
+func noTarget(a *aim) string {
+	switch {
+	case a.Word == "revert":
+		return "no such file of a topic is both in the backup and on the disk"
+	case a.Damage.Message != "":
+		return "no such file had " + a.Damage.Message + " uncompressed; a sleep gives it time to get there"
+	}
+	return "no such file had any data there; a sleep gives the node time to write it"
+}
+
+// targets returns the places on n's disk that a fault can hit, at most one in each file.
+func (p *player) targets(a *aim, n *node) (list []damage) {
+	d := n.m.Disk()
+	for _, f := range filesUnder(d, "data") {
+		if f.path == "data" || !script.MatchesFile(a.Damage.File, f.path) {
+			continue
+		}
+		t := damage{diskFile: f, word: a.Word, node: n}
+		// A directory is removed or reverted as a whole.
+		outermost := path.Dir(f.path) == "data" || !script.MatchesFile(a.Damage.File, path.Dir(f.path))
+		var found bool
+		switch {
+		case a.Word == "remove":
+			found = outermost
+		case a.Word == "revert":
+			backup := p.backups[d]
+			found = outermost && isUnder(f.path, "data/topics") && backup != nil && filesUnder(backup, f.path) != nil
+		case !f.dir:
+			t.at, found = p.position(a.Damage, contents(d, f))
+		}
+		if found {
+			list = append(list, t)
+		}
+	}
+	return list
+}
+
+// position picks the byte of a file that is to be hit.
+func (p *player) position(want script.Damage, b []byte) (at int, found bool) {
+	switch {
+	case want.Message != "":
+		id, sent := p.numbers[want.Message]
+		if !sent {
+			return 0, false
+		}
+		payload := p.sent[id].Payload
+		at = bytes.LastIndex(b, payload)
+		return at + p.w.Choose(len(payload)), at >= 0
+	case want.Byte != nil:
+		return *want.Byte, *want.Byte < len(b)
+	case len(b) == 0:
+		return 0, false
+	}
+	// Files are padded with zeros, where most damage would change nothing.
+	var used []int
+	for at := 0; at < len(b); at += vfs.SectorSize {
+		if len(usedPart(b, at)) > 0 {
+			used = append(used, at)
+		}
+	}
+	if used == nil {
+		return p.w.Choose(len(b)), true
+	}
+	at = pick(p.w, used...)
+	return at + p.w.Choose(len(usedPart(b, at))), true
+}
+
+// usedPart returns the sector that begins at an offset, without its trailing zeros.
+func usedPart(b []byte, at int) []byte {
+	return bytes.TrimRight(b[at:min(at+vfs.SectorSize, len(b))], "\x00")
+}
+
+// sector returns the offset of the sector that was hit.
+func (t damage) sector() int { return t.at - t.at%vfs.SectorSize }
+
+// apply does the damage, and describes it.
+func (p *player) apply(t damage) (how string) {
+	d := t.node.m.Disk()
+	switch t.word {
+	case "remove":
+		p.removeAll(d, t.path)
+		return "was removed"
+	case "revert":
+		p.removeAll(d, t.path)
+		p.copyAll(p.backups[d], t.path, d, t.path)
+		return "is from the backup"
+	case "truncate":
+		p.must(d.Truncate(t.ino, int64(t.at)))
+		return fmt.Sprint("was cut at byte ", t.at)
+	}
+	b := contents(d, t.diskFile)
+	switch t.word {
+	case "zero-sector":
+		p.must(d.WriteAt(t.ino, make([]byte, len(usedPart(b, t.sector()))), int64(t.sector())))
+		return fmt.Sprint("lost the sector at byte ", t.sector())
+	case "repeat-tail":
+		p.must(d.WriteAt(t.ino, b[t.at:], int64(len(b))))
+		return fmt.Sprint("repeats itself from byte ", t.at)
+	}
+	// After Machine.Rot the checkers could no longer tell what is durable.
+	p.must(d.WriteAt(t.ino, []byte{b[t.at] ^ 1<<p.w.Choose(8)}, int64(t.at)))
+	p.must(d.Sync(t.ino))
+	return fmt.Sprint("has a flipped bit in byte ", t.at)
+}
+
+// isInPlace reports whether the damaged file still has its name.
+func (t damage) isInPlace() bool {
+	return slices.Contains(filesUnder(t.node.m.Disk(), t.path), t.diskFile)
+}

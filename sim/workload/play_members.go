@@ -1,0 +1,157 @@
+package workload
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/cluster"
+	"narad/engine"
+	"narad/internal/metastore"
+	"narad/sim"
+	"narad/sim/check"
+	script "narad/sim/scenario"
+)
+
+// This file plays the steps that change a cluster's members, and the faults of its network and its
+// metadata.
+
+// followMembers has each removal checked, and the removed node shut down for good.
+func (p *player) followMembers() {
+	f := p.cluster
+	p.members = members(f)
+	next := f.quorum.OnCommit
+	f.quorum.OnCommit = func(before, after *metastore.State) {
+		next(before, after)
+		p.members.Committed(before, after)
+		for _, m := range after.Members() {
+			was, _ := before.Member(m.ID)
+			if m.Removed && !was.Removed && m.Dead && f.named(m.ID).forgotten {
+				p.referee.diskLost() // its WAL may have had messages
+			}
+		}
+	}
+}
+
+func (p *player) join(res *script.Result) {
+	f := p.cluster
+	p.addNode(fmt.Sprint("n", len(p.nodes)+1))
+	n := p.nodes[len(p.nodes)-1]
+	n.blackBox = p.referee != nil
+	f.registerNode(n)
+	p.hook(n)
+	f.check.Fault(check.Membership, n.name)()
+	if away := p.nodesThat(func(o *node) bool { return p.isolated[o] }); len(away) > 0 {
+		p.onHeal = append(p.onHeal, f.separate(away, []*node{n}))
+	}
+
+	res.Status, res.Detail = p.start([]*node{n}), "as "+n.name
+	p.awaitIfHealthy(func() bool { return n.isDown() || f.votes(n) })
+	if res.Status == script.OK && !n.isReady() {
+		res.Status = script.Unavailable
+	}
+}
+
+// changeMember makes an operator's request about a node.
+func (p *player) changeMember(st *script.Step, res *script.Result) {
+	n, at := p.selected(st.Nodes)[0], p.via(st)
+	keepsEnough := func(s *metastore.State) error {
+		if staying(s, n.name) < minVoters {
+			return cluster.Refusal{{Message: "a simulated cluster keeps three nodes"}}
+		}
+		return nil
+	}
+	note(res, at, p.request(st, at, st.Word, changeTimeout, func(*engine.Internals) error {
+		switch st.Word {
+		case "decommission":
+			n.leavesAsNonVoter = n.leavesAsNonVoter || !p.cluster.votes(n)
+			return at.member.Decommission(n.name)
+		case "cancel-decommission":
+			n.recalled = true
+			return at.member.CancelDecommission(n.name)
+		}
+		n.forgotten = true
+		return errOf(at.member.Forget(n.name, keepsEnough))
+	}))
+	res.Detail = "for " + n.name + " " + res.Detail
+}
+
+// changingMember describes a join or a decommission that has yet to finish, or returns "".
+func (p *player) changingMember() string {
+	if p.members.pending == nil || len(p.onlyCopies) > 0 { // a damaged partition may never move
+		return ""
+	}
+	return p.members.pending()
+}
+
+// awaitMembers gives the joins and decommissions time to finish.
+func (p *player) awaitMembers() {
+	if f := p.cluster; p.members.pending != nil {
+		p.within(time.Minute, func() bool {
+			return p.changingMember() == "" && (f.replicas == nil || f.replicas.incomplete() == "")
+		})
+	}
+}
+
+// split cuts all links between a fault's nodes and the others.
+func (p *player) split(a *aim) {
+	others := p.nodesThat(func(n *node) bool { return !slices.Contains(a.nodes, n) })
+	if len(others) == 0 {
+		a.res.Missed = "no node is left on the other side"
+		return
+	}
+	p.onHeal = append(p.onHeal, p.cluster.separate(a.nodes, others), p.referee.mayUndo())
+}
+
+// disconnect resets a node's connections.
+func (p *player) disconnect(n *node) {
+	p.cluster.check.Fault(check.BadLink, n.name)()
+	p.referee.mayUndo()()
+	for _, other := range p.nodesThat(func(o *node) bool { return o != n }) {
+		p.w.Net().Break(n.name, other.name)
+	}
+}
+
+// slowNetwork delays what a node sends until the next heal.
+func (p *player) slowNetwork(a *aim, n *node) {
+	configure := func(c sim.NetConfig) {
+		for _, other := range p.nodes {
+			p.w.Net().ConfigureLink(n.name, other.name, c)
+		}
+	}
+	slow := healthyNet
+	slow.Delay.Max = max(slow.Delay.Max, a.Duration)
+	if a.Flaky {
+		slow.Break = 200_000
+	}
+	configure(slow)
+	ends := []func(){p.cluster.check.Fault(check.BadLink, n.name), p.referee.mayUndo()}
+	p.onHeal = append(p.onHeal, func() {
+		configure(healthyNet)
+		p.lasts(a.Duration, ends...) // for what is on its way
+	})
+}
+
+// lag keeps a node from applying changes of the metadata until the next heal.
+func (p *player) lag(n *node) {
+	const untilHealed = 10 * 365 * 24 * time.Hour
+	f := p.cluster
+	f.quorum.Stall(n.m, untilHealed)
+	p.onHeal = append(p.onHeal, f.check.Fault(check.ReplicaLag, n.name), p.referee.mayUndo(),
+		func() { f.quorum.Stall(n.m, 0) })
+}
+
+func (p *player) depose(a *aim) {
+	f := p.cluster
+	if f.quorum.Leader() == "" {
+		a.res.Missed = "the metadata had no leader"
+	}
+	f.quorum.Depose()
+	f.faultEverywhere(check.Election)()
+}
+
+// lasts notes a fault that no heal can cut short, and calls ends when it is over.
+func (p *player) lasts(d time.Duration, ends ...func()) {
+	p.troubledUntil = max(p.troubledUntil, p.e.Now().Add(d))
+	p.after(d, func() { callAll(ends) })
+}
