@@ -46,7 +46,7 @@ func (s *Scenario) layout() (paths []string) {
 	const (
 		wal       = "#.wal next-segment.prep checkpoint names"
 		partition = "#.log #.idx bounds consumer.ahead consumer.offset ledger ledger.end ledger-#.run " +
-			"fanout.cursors leader.clock filling manifest reproduced"
+			"fanout.cursors leader.clock filling manifest reproduced #.log.partial ledger-#.run.partial"
 		copies = "p# p#.filling p#.incoming-# p#.old-# p#.spare-# p#.aside-#"
 	)
 	add("", "clean clock lock reserve ingress/slow-appends")
@@ -55,7 +55,7 @@ func (s *Scenario) layout() (paths []string) {
 	if s.Nodes == 1 {
 		add("metastore", "topics.journal topics.snapshot")
 	} else {
-		add("", "owned/# group-#-#.lost")
+		add("", "owned/# group-#-#-#.lost")
 		add("groups", wal+" progress")
 		add("groups.lost", wal+" progress")
 	}
@@ -64,7 +64,7 @@ func (s *Scenario) layout() (paths []string) {
 		add("ingress/detours", address+".to#")
 		add("ingress/parked/"+address, wal)
 		add("ingress/parked/"+address+".dedup", wal)
-		for _, suffix := range []string{"", ".stale-#", ".kept-#"} {
+		for _, suffix := range []string{"", ".next-#", ".stale-#", ".kept-#"} {
 			dir := "topics/" + t.Topic + suffix
 			add(dir, "incarnation removal-# p#.used")
 			for name := range strings.FieldsSeq(copies) {

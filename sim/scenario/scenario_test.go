@@ -63,7 +63,8 @@ func TestExamples(t *testing.T) {
 	files, err := filepath.Glob("../../docs/examples/scenarios/*.txt")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
-	pages := read(t, "../../docs/reference/delivery.md") + read(t, "../../docs/guides/scenarios.md")
+	pages := read(t, "../../docs/reference/delivery.md") + read(t, "../../docs/guides/scenarios.md") +
+		read(t, "../../docs/internals/published-bugs.md")
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			require.True(t, strings.Contains(pages, "scenarios/"+filepath.Base(file)), "no page links to it")
@@ -120,18 +121,20 @@ func TestAttachedChildIsTracked(t *testing.T) {
 func TestFailures(t *testing.T) {
 	for text, want := range map[string]string{
 		`crash at "wal: torn tail cut, not synced"; produce t a`: "line 2 never fired",
-		"crash at sync of *.wall; produce t a":                   "1 × sync of ingress/produce/*.wal",
-		"crash at each rename of nothing; produce t a":           "line 2 never fired",
-		"fail-disk --file nothing; produce t a":                  "line 2 never fired",
+		"crash at sync of *.idx; produce t a":                    "1 × sync of ingress/produce/*.wal",
+		"crash at each rename of ledger; produce t a":            "line 2 never fired",
+		"fail-disk --file ledger; produce t a":                   "line 2 never fired",
 		"sleep 5s; power-loss --torn":                            "line 3 never fired",
 		"produce t a; crash; consume t; expect not-delivered a":  "but got: down",
 		"crash; produce t a; expect within 1s":                   "but got: down",
-		"crash; crash":                                           "n1 was not running",
-		"produce t a; drain t; expect sometimes nothing":         "line 4 never holds",
-		"produce t a b; drain t; expect only a":                  "but got: a b",
-		"produce t a b; drain t; expect order b a":               "but got: a b",
-		"produce t a; drain t; expect delivered a a":             "but got: a",
-		"crash; drain t; expect nothing":                         "but got: down",
+		"truncate *.log":                                         "no such file had any data",
+		"produce t a b; consume t; expect all-or-none a b":       "but got: a",
+		"crash; crash": "n1 was not running",
+		"produce t a; drain t; expect sometimes nothing": "line 4 never holds",
+		"produce t a b; drain t; expect only a":          "but got: a b",
+		"produce t a b; drain t; expect order b a":       "but got: a b",
+		"produce t a; drain t; expect delivered a a":     "but got: a",
+		"crash; drain t; expect nothing":                 "but got: down",
 	} {
 		require.Contains(t, findings(t, "topic t; "+text, 1), want, text)
 	}
@@ -169,8 +172,14 @@ func TestReplaySaysWhatIsUnchecked(t *testing.T) {
 
 func TestMistakes(t *testing.T) {
 	for line, want := range map[string]string{
-		"powerloss": `did you mean "power-loss"?`,
-		"kill":      `did you mean "crash"?`,
+		"crash at sync of *.wall":          `did you mean "*.wal"?`,
+		"flip-bit orders/checkpoint":       "no file of a node",
+		"fail-disk --file order":           `did you mean "orders"?`,
+		"revert orders":                    `"backup"`,
+		"join":                             "needs a cluster",
+		"expect delivered first in orders": "no earlier line consumes",
+		"powerloss":                        `did you mean "power-loss"?`,
+		"kill":                             `did you mean "crash"?`,
 		`crash at "wal: batch writen not synced"`: `did you mean "wal: batch written, not synced"?`,
 		"crash at 2nd fsync of *.wal":             `did you mean "sync"?`,
 		"crash n2":                                `"nodes 3"`,

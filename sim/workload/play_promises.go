@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"narad/engine"
+	"narad/engine/event"
 	"narad/engine/ledger"
 	"narad/env/vfs"
 	"narad/internal/record"
@@ -61,9 +63,15 @@ type nodeDamage struct {
 	rotten []string
 }
 
+func reportsDamage(v engine.Event) bool {
+	_, refused := v.(event.PartitionRefused)
+	return refused || check.IsAlarm(v)
+}
+
 // isDispensable reports whether a node must do without a file (INV-36).
 func isDispensable(file string) bool {
-	return path.Ext(file) == ".idx" || path.Base(file) == ledger.EndName || file == cleanMark
+	return path.Ext(file) == ".idx" || path.Base(file) == ledger.EndName ||
+		slices.Contains([]string{cleanMark, "data/clock", "data/lock", "data/reserve"}, file)
 }
 
 // noteDamage is called before t is applied.
