@@ -79,7 +79,7 @@ type player struct {
 	isolated map[*node]bool
 	striking *env.Group // the parts of faults that take time
 	losing   int        // disks that are about to be replaced
-	lost     []*node    // those that have lost one
+	lost     []*node    // those that have lost one, until the cluster has made up for it
 	// These end the faults, and the excuses that outlast them.
 	onHeal, atEnd []func()
 	troubledUntil env.Instant // see lasts
@@ -171,6 +171,7 @@ func (p *player) script() {
 	}
 	for _, st := range p.out.Steps {
 		p.advanceAims(st)
+		p.forgetReplaced()
 		p.w.Logf("scenario: line %d: %s", st.Line, st.Text)
 		res := &script.Result{At: p.w.Now().Sub(0)}
 		p.out.Results[st] = res

@@ -31,8 +31,8 @@ type damages struct {
 
 // onlyCopyDamage is damage to something that a topic has only once.
 type onlyCopyDamage struct {
-	damage
-	topic string
+	topic     string
+	inPayload bool // a bit of a message was flipped
 }
 
 // replicaDamage is damage that other nodes must make up for.
@@ -114,8 +114,16 @@ func (p *player) groupOf(topic, file string) int {
 }
 
 func (p *player) noteOnlyCopy(t damage, topic string) {
-	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{t, topic})
+	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{topic, t.word == "flip-bit" && p.hitsPayload(t)})
 	p.referee.voidLeases(topic)
+}
+
+func (p *player) hitsPayload(t damage) bool {
+	b := contents(t.node.m.Disk(), t.diskFile)
+	return slices.ContainsFunc(p.sent, func(m engine.Message) bool {
+		size := len(m.Payload)
+		return bytes.Contains(b[max(t.at-size+1, 0):min(t.at+size, len(b))], m.Payload)
+	})
 }
 
 func (p *player) hasDamagedOnlyCopy(topic string) bool {
@@ -126,9 +134,8 @@ func (p *player) hasDamagedOnlyCopy(topic string) bool {
 // checksum covers every bit of a message, so a flipped one is an excuse only once it is reported.
 func (p *player) excusedTopics() (topics []string) {
 	for _, t := range p.onlyCopies {
-		hasMessages := path.Ext(t.path) == ".log" || path.Ext(t.path) == ".wal"
 		alarmed := slices.ContainsFunc(p.nodes, func(n *node) bool { return n.alarmed })
-		if t.word == "flip-bit" && hasMessages && !alarmed {
+		if t.inPayload && !alarmed {
 			continue
 		}
 		for _, spec := range p.plan.Topics {
@@ -161,6 +168,19 @@ func (p *player) isDamagedElsewhere(n *node, group int) bool {
 	})
 }
 
+// forgetReplaced forgets the lost and damaged copies that have been replaced. It runs before each
+// step, because no group looks complete once the next fault has taken a node down.
+func (p *player) forgetReplaced() {
+	f := p.cluster
+	if f == nil || f.replicas == nil {
+		return
+	}
+	p.replicas = slices.DeleteFunc(p.replicas, p.isReplaced)
+	if p.lost != nil && p.losing == 0 && f.allVote() && f.replicas.incomplete() == "" {
+		p.lost = nil
+	}
+}
+
 // noticeWithin is how long a node takes, after its start, to open its copies and report on them.
 const noticeWithin = 5 * time.Second
 
@@ -191,7 +211,7 @@ func (p *player) beyondReplication(why string) {
 
 // noteCut notes damage to a Raft log that leaves no later write behind it, as a torn write would.
 func (p *player) noteCut(t damage) {
-	if path.Ext(t.path) != ".wal" || t.word == "flip-bit" || t.word == "repeat-tail" {
+	if path.Ext(t.path) != ".wal" || t.word == "repeat-tail" {
 		return
 	}
 	b := contents(t.node.m.Disk(), t.diskFile)
@@ -206,7 +226,9 @@ func (p *player) noteCut(t damage) {
 			at++ // padding, or earlier damage
 			continue
 		}
-		if at >= to && h.Stamp != 0 {
+		// A flipped bit hides only in the header of the last frame, which it can make look longer.
+		flipShows := at > t.at || at+record.WALHeaderSize <= t.at && t.at < at+h.Size()
+		if at >= to && h.Stamp != 0 || t.word == "flip-bit" && flipShows {
 			return
 		}
 		if cut.lost == nil && at+h.Size() > from {
