@@ -45,6 +45,7 @@ other with an optional :TOPIC/PARTITION. A MESSAGE is a name, or a range: m1..m9
 
 ` + scenario.Reference(),
 		Example: `  narad-sim run ack-window.txt
+  narad-sim run ack-window.txt --explain
   narad-sim run ack-window.txt --seed 7 --report run.html
   narad-sim run ack-window.txt --mutant ` + exampleMutant,
 		Args: cobra.ExactArgs(1),
@@ -71,10 +72,10 @@ func pointsCommand() *cobra.Command {
 
 // runFlags are the options of "narad-sim run".
 type runFlags struct {
-	file, report, mutantName string
-	seeds, nth               int
-	first, seed              uint64
-	single, log, checks      bool
+	file, report, mutantName     string
+	seeds, nth                   int
+	first, seed                  uint64
+	single, log, checks, explain bool
 
 	mutant  mutants.Mutant
 	forward []string // the arguments for the mutated binary
@@ -88,6 +89,7 @@ func (f *runFlags) register(set *pflag.FlagSet) {
 	set.IntVar(&f.nth, "nth", 1, `with --seed: the operation at which a fault with "each" strikes`)
 	set.BoolVar(&f.log, "log", false, "with --seed: print every event and file operation")
 	set.StringVar(&f.report, "report", "", "draw the first failing run, or else the first, in the HTML `file`")
+	set.BoolVar(&f.explain, "explain", false, "say why messages came back or did not come, and why requests failed")
 	set.BoolVar(&f.checks, "checks", false, "list the checks that ran")
 	set.StringVar(&f.mutantName, "mutant", "", "plant the bug `name` first")
 }
@@ -163,7 +165,12 @@ func (f *runFlags) explore(s *scenario.Scenario) (v verdict, err error) {
 	}
 
 	v = verdict{what: english.Plural(len(t.Runs), "run", ""), interrupted: ctx.Err() != nil}
-	t.Write(os.Stdout, f.replayLine)
+	t.Write(os.Stdout, func(r *scenario.Run) string {
+		if f.explain && r.Err == nil {
+			return f.replayLine(r) + "\n" + causesText(report.Causes(r))
+		}
+		return f.replayLine(r)
+	})
 	fmt.Println()
 	var failed []*scenario.Run
 	for _, found := range t.Findings() {
@@ -200,6 +207,8 @@ func (f *runFlags) replay(s *scenario.Scenario) (v verdict, err error) {
 	fmt.Println(recording.Transcript)
 	if r.Err != nil {
 		recording.Explain(os.Stdout)
+	} else if f.explain {
+		fmt.Printf("%s\n\n", causesText(recording.Causes))
 	}
 	v.what = fmt.Sprint("seed ", f.seed)
 	for _, failure := range r.Failures() {
@@ -219,10 +228,17 @@ func (f *runFlags) record(r *scenario.Run) *report.Recording {
 	recording := report.Record(workload.Case{Seed: r.Seed, Mutant: planted}, workload.Playing(r))
 	recording.Patch = f.mutant.String()
 	recording.Command, recording.Transcript = f.replayLine(r), r.Transcript()
+	if f.explain || f.report != "" {
+		recording.Causes = report.Causes(r)
+	}
 	if failures := r.Failures(); len(failures) > 0 {
 		recording.Unmet = failures[0].Kind + ": " + failures[0].Detail
 	}
 	return recording
+}
+
+func causesText(causes []string) string {
+	return cmp.Or(strings.Join(causes, "\n"), "Nothing to explain.")
 }
 
 // replayLine returns the command that replays and draws a run. A scenario needs no checkout, so it

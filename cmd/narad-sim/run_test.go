@@ -17,6 +17,7 @@ func TestRunScenario(t *testing.T) {
 		drawn  string
 	}{
 		{"expect only a", exitOK, "No violation found"},
+		{"ack a", exitOK, "it had been acked at"},
 		{"expect nothing", exitFailed, "line 4 does not hold"},
 		{"expect nothnig", exitUsage, ""},
 	} {

@@ -33,6 +33,7 @@ type stored struct {
 	from, to   int // the bytes of the write that show it to be there
 	place          // zero outside a partition log
 	stampMs    int64
+	order      int // of the write among all observations
 }
 
 var (
@@ -52,7 +53,10 @@ func storedBy(w sim.Write) (list []stored) {
 		for _, b := range frame.Records() {
 			rec, _ := record.ParseRecord(b) // a malformed one has no payload
 			if id, err := check.MessageID(rec.Payload); err == nil {
-				list = append(list, stored{id, w.Machine.Name(), w.Path, at, at + size, next, rec.CommittedMs})
+				list = append(list, stored{
+					message: id, node: w.Machine.Name(), path: w.Path,
+					from: at, to: at + size, place: next, stampMs: rec.CommittedMs,
+				})
 			}
 			next.offset++
 		}

@@ -9,6 +9,8 @@
 // for clients, engine tasks, files and faults, and each partition's frontier, high watermark,
 // leases and consumer.ahead slots.
 //
+// [Causes] explains a run of a scenario file that has violated nothing, by the scenario's names.
+//
 // [CrashHTML] presents the result of package crash in the same style.
 //
 // This package is not a stable API.

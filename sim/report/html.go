@@ -43,6 +43,7 @@ type page struct {
 	Expected      string
 	Missing       string
 	Transcript    string
+	Causes        []string
 	Unmet         string
 	Summary       string
 	Decisive      string
@@ -109,7 +110,7 @@ func (r *Recording) HTML(w io.Writer) error {
 		Summary:  r.summary(),
 		Style:    template.CSS(webstyle.CSS),
 	}
-	p.Transcript, p.Unmet = r.Transcript, r.Unmet
+	p.Transcript, p.Causes, p.Unmet = r.Transcript, r.Causes, r.Unmet
 	p.Title = "no violation"
 	if p.Failed {
 		p.Story = r.Story()

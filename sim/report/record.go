@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/sim"
 	"narad/sim/workload"
@@ -31,7 +32,8 @@ type Recording struct {
 	// These are set for a run of a scenario file.
 	Command    string // replays it
 	Transcript string
-	Unmet      string // why it fails, even without a violation; "": it passes
+	Causes     []string // see [Causes]
+	Unmet      string   // why it fails, even without a violation; "": it passes
 
 	names map[int64]string // names of tasks
 	view  workload.View
@@ -96,7 +98,7 @@ func observe(c workload.Case, o workload.Options, f *follower) *Recording {
 	r := &Recording{Case: c, options: o, names: map[int64]string{}}
 	w := &workload.Watch{}
 	if o.Watch != nil {
-		w.Until = o.Watch.Until
+		w.Until, w.Detailed = o.Watch.Until, o.Watch.Detailed
 	}
 	w.Call = func(v workload.Call) { r.Calls = append(r.Calls, v) }
 	w.Response = func(at env.Instant, t sim.Task, v workload.Response) {
@@ -108,6 +110,7 @@ func observe(c workload.Case, o workload.Options, f *follower) *Recording {
 	}
 	w.Trace.Write = func(v sim.Write) {
 		for _, s := range storedBy(v) {
+			s.order = r.order
 			r.stores = append(r.stores, s)
 			f.wrote(v, s)
 		}
@@ -122,6 +125,10 @@ func observe(c workload.Case, o workload.Options, f *follower) *Recording {
 		}
 	}
 	w.Event = func(v workload.Event) {
+		if s, ok := v.Event.(event.ConsumerSnapshot); ok { // the committer reuses its buffer
+			s.State.Ahead = slices.Clone(s.State.Ahead)
+			v.Event = s
+		}
 		if len(r.Events) < maxLines {
 			r.name(v.Task)
 			r.Events = append(r.Events, Event{v, r.next()})

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"narad/env"
 )
 
 // Status is how a request has ended, as its client sees it.
@@ -40,6 +42,10 @@ type Result struct {
 	Detail    string // which is no part of the outcome, such as a node or an error's text
 	Delivered []Delivery
 	Missed    string // why a fault never fired, or ""
+
+	Calls    []*Call
+	Victims  []string // the nodes that a fault has struck
+	StruckAt env.Instant
 }
 
 // Run is one run of a scenario. The player fills in the fields after Nth.
@@ -190,11 +196,7 @@ func (r *Run) Transcript() string {
 		fmt.Fprintf(&b, "Not checked for lost messages: %s\n", r.Unchecked)
 	}
 	if len(r.Names) > 0 {
-		all := make([]Delivery, len(r.Names))
-		for i, name := range r.Names {
-			all[i].Name = name
-		}
-		fmt.Fprintf(&b, "Events number the messages from 0, in this order: %s\n", abbreviate(all))
+		fmt.Fprintf(&b, "Events number the messages from 0, in this order: %s\n", Abbreviate(r.Names))
 	}
 	return b.String()
 }

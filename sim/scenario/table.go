@@ -91,7 +91,7 @@ func groupBy(runs []*Run, key func(*Run) string) (groups [][]*Run) {
 const maxOutcomes = 26
 
 // Write prints the steps with the results that all runs share, and then each distinct outcome.
-// replay returns the command that replays a run.
+// replay returns the command that replays a run, and may add lines about that run.
 func (t *Table) Write(out io.Writer, replay func(*Run) string) {
 	if len(t.Runs) == 0 {
 		return
@@ -122,7 +122,8 @@ func (t *Table) Write(out io.Writer, replay func(*Run) string) {
 			letters[r] = string(rune('A' + i))
 		}
 		r := runs[0]
-		fmt.Fprintf(out, "%s %6d  %s\n%10s$ %s\n", letters[r], len(runs), describe(r), "", replay(r))
+		command := strings.ReplaceAll(replay(r), "\n", "\n"+strings.Repeat(" ", 12))
+		fmt.Fprintf(out, "%s %6d  %s\n%10s$ %s\n", letters[r], len(runs), describe(r), "", command)
 	}
 	if more := len(outcomes) - maxOutcomes; more > 0 {
 		fmt.Fprintf(out, "? %6d  %s\n", len(t.Runs)-len(letters), english.Plural(more, "rarer outcome", ""))

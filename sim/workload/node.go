@@ -295,6 +295,9 @@ func (n *node) options(e *env.Env) engine.Options {
 	} else {
 		o.Listener = n.listen(n.check.Listen())
 	}
+	if w := n.run.watch; w != nil && w.Detailed {
+		o.Coarse, o.Counters = false, nil
+	}
 	return o
 }
 

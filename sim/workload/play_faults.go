@@ -188,6 +188,10 @@ func (p *player) disarm(which func(*aim) bool) {
 
 // strike applies a fault. It may run in a task of a.by, and then does not return if that dies.
 func (p *player) strike(a *aim) {
+	a.res.StruckAt = p.w.Now()
+	for _, n := range a.nodes {
+		a.res.Victims = append(a.res.Victims, n.name)
+	}
 	switch a.Word {
 	case "cut":
 		p.cut(a)

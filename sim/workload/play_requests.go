@@ -73,8 +73,9 @@ func statusOf(err error) script.Status {
 	return script.Failed
 }
 
-// note records the end of one of a step's calls, unless an earlier one has failed.
+// note records the end of one of a step's calls. The first that fails gives the step its status.
 func note(res *script.Result, n *node, err error) {
+	res.Calls = append(res.Calls, &script.Call{Node: n.name, End: n.run.w.Now(), Status: statusOf(err), Err: err})
 	if res.Status == "" || res.Status == script.OK {
 		res.Status, res.Detail = statusOf(err), "via "+n.name
 		if res.Status != script.OK {
@@ -275,6 +276,7 @@ func (p *player) produce(st *script.Step, res *script.Result) {
 		}
 		err := p.request(st, n, "produce", st.Timeout, submit)
 		note(res, n, err)
+		res.LastCall().Produced = ids
 		for _, id := range ids {
 			switch statusOf(err) {
 			case script.OK:
@@ -345,6 +347,7 @@ func (p *player) receive(st *script.Step, res *script.Result, count int, wait ti
 		name := p.out.Names[l.message]
 		p.leases[name] = append(p.leases[name], l)
 		res.Delivered = append(res.Delivered, script.Delivery{Name: name, Count: l.delivery.DeliveryCount})
+		res.LastCall().Received = append(res.LastCall().Received, l.delivery)
 		res.Took = p.since(res)
 	}
 	return got
@@ -411,11 +414,13 @@ func (p *player) settleNamed(st *script.Step, res *script.Result) {
 		leases := slices.DeleteFunc(slices.Clone(p.leases[name]), func(l *lease) bool {
 			return st.Topic != "" && l.delivery.Topic != st.Topic
 		})
-		n, err := p.via(st), errNotHeld
+		n := p.via(st)
 		if nth := cmp.Or(st.Delivery, len(leases)); nth > 0 && nth <= len(leases) {
-			err = p.settle(st, n, leases[nth-1], a)
+			note(res, n, p.settle(st, n, leases[nth-1], a))
+			res.LastCall().Settled = leases[nth-1].delivery
+		} else {
+			note(res, n, errNotHeld)
 		}
-		note(res, n, err)
 	}
 }
 
