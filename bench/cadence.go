@@ -267,7 +267,8 @@ func (o Options) compareDesigns() (report.Section, error) {
 	s.Data = cells
 	s.Plots = []report.Plot{produce, tick, tail, syncs}
 	s.Notes = []string{
-		"“8 syncs at a time” is a model of “sync every tick”. The other two designs are the committer itself.",
+		"“two cadences” is the committer itself. The others are models that sync on every tick, one " +
+			"file at a time or eight.",
 		"fsyncs/s counts those of consumer state. p99 is that of a produce. “to cache” and “to disk” are the " +
 			"p99 of the time until an ack survives a process crash and a power loss. --json has more figures.",
 		"Config keys begin with storage." + keyPrefix + ".",
@@ -333,7 +334,7 @@ func (o Options) sweepWriters() (report.Section, error) {
 	return s, err
 }
 
-// sweepBoth varies one parameter for both designs that use the real committer.
+// sweepBoth varies one parameter for the committer and for the serial baseline.
 func (o Options) sweepBoth(
 	s *report.Section, values []int, set func(*Cell, int),
 ) (all []Cell, err error) {

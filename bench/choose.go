@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -9,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 
 	"narad/bench/internal/tap"
@@ -36,7 +34,8 @@ type Question struct {
 	Rate       float64       // messages per second; 0: as many as possible
 	Batch      int           // messages per request
 	Size       int           // payload in bytes
-	Duration   time.Duration // minimum measured time per interval
+	Duration   time.Duration // minimum measured time per interval and round
+	Rounds     int           // how often each interval is measured
 }
 
 // maxPartitions bounds the clients and open files of a trial.
@@ -61,6 +60,8 @@ func (q Question) Validate() error {
 	case q.Rate != 0 && !(q.Rate >= q.minRate() && q.Rate <= 1e8):
 		return fmt.Errorf("--rate is %v, but must be from %v to 100 million, or 0 for as fast as possible",
 			q.Rate, q.minRate())
+	case q.Rounds < 1:
+		return fmt.Errorf("--rounds is %d, but must be positive", q.Rounds)
 	case q.Duration <= 0:
 		return fmt.Errorf("--duration is %v, but must be positive", q.Duration)
 	}
@@ -95,7 +96,7 @@ func (q Question) Estimate() (total time.Duration) {
 		overhead := 500*time.Millisecond + time.Duration(q.Partitions)*5*time.Millisecond
 		total += warmUp + measured + overhead
 	}
-	return total
+	return total * time.Duration(q.Rounds)
 }
 
 // String describes the load.
@@ -124,9 +125,11 @@ func (q Question) specs() (specs []load.Spec) {
 	return specs
 }
 
-// Trial is the result for one commit interval. Rates are per second.
+// Trial is the result for one commit interval in one round. Rates are per second.
 type Trial struct {
 	Interval   time.Duration `json:"commit_interval_ns"`
+	ToDisk     time.Duration `json:"ack_to_disk_p99_ns"` // from an ack until it is synced
+	Produce    time.Duration `json:"produce_p99_ns"`
 	Acked      float64       `json:"acked_per_second"` // messages produced, consumed and acked
 	Syncs      float64       `json:"fsyncs_per_second"`
 	StateSyncs float64       `json:"consumer_state_fsyncs_per_second"` // part of Syncs
@@ -137,20 +140,23 @@ type Trial struct {
 	Crash     int `json:"acks_at_risk_process_crash"`
 }
 
-// Choose runs an engine under the user's load once for each interval, and recommends one. q must be
-// valid.
+// Choose runs an engine under the user's load with each interval, and recommends one if the rounds
+// agree. q must be valid.
 func Choose(o Options, q Question) ([]report.Section, error) {
-	var trials []Trial
 	intervals := q.intervals()
-	for i, d := range intervals {
-		o.Progress("%d of %d: %s %d", i+1, len(intervals), commitKey, d.Milliseconds())
-		t, err := o.try(q, d)
-		if err != nil {
-			return nil, err
+	trials := make([][]Trial, len(intervals))
+	// The intervals take turns, so that a busy spell of the machine shows as spread.
+	for round := range q.Rounds {
+		for i, d := range intervals {
+			o.Progress("round %d of %d: %s %d", round+1, q.Rounds, commitKey, d.Milliseconds())
+			t, err := o.try(q, d)
+			if err != nil {
+				return nil, err
+			}
+			trials[i] = append(trials[i], t)
 		}
-		trials = append(trials, t)
 	}
-	return []report.Section{q.answer(trials)}, nil
+	return []report.Section{o.answer(q, trials)}, nil
 }
 
 // try runs the user's load on a new engine with the given commit interval.
@@ -182,7 +188,7 @@ func (o Options) try(q Question, interval time.Duration) (t Trial, err error) {
 		err = errors.Join(err, e.Close())
 	}()
 	for i, s := range q.specs() {
-		wait, stop, err := load.Background(s, e, fmt.Sprint(trafficTopic, i), nil)
+		wait, stop, err := load.Background(s, e, fmt.Sprint(trafficTopic, i), load.Hooks{Produced: acks.produced})
 		if err != nil {
 			return t, err
 		}
@@ -192,17 +198,22 @@ func (o Options) try(q Question, interval time.Duration) (t Trial, err error) {
 
 	warmUp, measured := q.phases(interval)
 	time.Sleep(warmUp)
-	acks.take() // discards the warm-up
+	// Discard the warm-up.
+	acks.takeLatencies()
+	acks.take()
 	begin := time.Now()
 	before := files.Counts()
 	time.Sleep(measured)
 	seen := acks.take()
 	done := files.Counts().Since(before)
 	seconds := time.Since(begin).Seconds()
+	toDisk, produce := acks.takeLatencies()
 
 	ahead, offset := done[tap.Ahead], done[tap.Offset] // the two files of consumer state
 	return Trial{
 		Interval:   interval,
+		ToDisk:     toDisk,
+		Produce:    produce,
 		Acked:      float64(seen.acks) / seconds,
 		Syncs:      float64(done.Total().Syncs) / seconds,
 		StateSyncs: float64(ahead.Syncs+offset.Syncs) / seconds,
@@ -212,20 +223,28 @@ func (o Options) try(q Question, interval time.Duration) (t Trial, err error) {
 	}, nil
 }
 
-// exposure follows an engine's acks on their way to the disk. It is safe for concurrent use.
+// exposure follows an engine's acks on their way to the disk, and times its produces. It is safe for
+// concurrent use.
 type exposure struct {
+	clock func() int64 // in nanoseconds
+
 	mu    sync.Mutex
 	parts map[engine.Key]stages
 	now   ackCounts // acks is the number since take
 	peak  ackCounts
+
+	toDisk, produces []int64 // nanoseconds, since takeLatencies
 }
 
 // stages counts a partition's acks that are in memory only, being written, and in the page cache.
-type stages struct{ acked, taken, written int }
+type stages struct {
+	acked, taken, written int
+	ackedAt               []int64 // of all those, oldest first
+}
 
 type ackCounts struct{ acks, unwritten, unsynced int }
 
-func newExposure() *exposure { return &exposure{parts: map[engine.Key]stages{}} }
+func newExposure() *exposure { return &exposure{clock: now, parts: map[engine.Key]stages{}} }
 
 // see moves acks from one stage to the next.
 func (x *exposure) see(v engine.Event) {
@@ -233,6 +252,7 @@ func (x *exposure) see(v engine.Event) {
 	case event.Acked:
 		x.update(v.Key, func(p *stages) {
 			p.acked++
+			p.ackedAt = append(p.ackedAt, x.clock())
 			x.now.acks++
 			x.now.unwritten++
 			x.now.unsynced++
@@ -256,7 +276,8 @@ func (x *exposure) see(v engine.Event) {
 		if w, ok := v.Event.(committer.WrittenOut); ok && w.Err == nil {
 			x.update(w.Key, func(p *stages) {
 				x.now.unsynced -= p.written
-				p.written = 0
+				x.toDisk = x.appendAges(x.toDisk, p.ackedAt[:p.written])
+				p.ackedAt, p.written = p.ackedAt[p.written:], 0
 			})
 		}
 	}
@@ -281,88 +302,32 @@ func (x *exposure) take() ackCounts {
 	return peak
 }
 
-// An interval qualifies if it reaches minShare of the wanted throughput, and spends at most maxBusy
-// of the time syncing consumer state. That leaves room for a burst or a slower disk: at 1, the
-// syncs fall behind and the interval no longer bounds the loss.
-const (
-	minShare = 0.95
-	maxBusy  = 0.2
-)
-
-// keepsUp reports whether a trial reached the user's rate. It allows for one request per topic that
-// missed the measurement, which matters at low rates.
-func (q Question) keepsUp(t Trial) bool {
-	return t.Acked+q.minRate()/q.Duration.Seconds() >= minShare*q.Rate
+// produced notes how long a produce has taken.
+func (x *exposure) produced(took time.Duration) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.produces = append(x.produces, int64(took))
 }
 
-// recommend returns the index of the best trial and the reason. trials are ordered by interval.
-func (q Question) recommend(trials []Trial) (best int, why string) {
-	fastest := slices.MaxFunc(trials, func(a, b Trial) int { return cmp.Compare(a.Acked, b.Acked) })
-	fast := q.keepsUp
-	why = "It is the shortest interval that keeps up and leaves the disk room to spare."
-	if q.Rate == 0 || !q.keepsUp(fastest) {
-		fast = func(t Trial) bool { return t.Acked >= minShare*fastest.Acked }
-		why = "It is the shortest interval near the best throughput that leaves the disk room to spare."
+// takeLatencies returns the p99 of the time until an ack was synced, and that of the produces, since
+// the last call. Acks that are still waiting count too, or a stalled disk would look fast.
+func (x *exposure) takeLatencies() (toDisk, produce time.Duration) {
+	x.mu.Lock()
+	synced, produces := x.toDisk, x.produces
+	x.toDisk, x.produces = nil, nil
+	var waiting []int64
+	for _, p := range x.parts {
+		waiting = x.appendAges(waiting, p.ackedAt)
 	}
-	for i, t := range trials {
-		if !fast(t) {
-			continue
-		}
-		best = i
-		if t.Busy <= maxBusy {
-			return best, why
-		}
-	}
-	return best, "WARNING: syncs keep the disk busy even at this interval. Try longer --intervals."
+	x.mu.Unlock()
+	toDisk = max(report.Distribution(synced).P99, report.Distribution(synced, waiting).P99)
+	return toDisk, report.Distribution(produces).P99
 }
 
-// answer reports the recommendation, followed by all trials.
-func (q Question) answer(trials []Trial) report.Section {
-	best, why := q.recommend(trials)
-	t := trials[best]
-	s := report.Section{Title: "Commit intervals for " + q.String(), Data: trials}
-	s.Answer = []string{
-		fmt.Sprintf("Use a commit interval of %v for %v.", t.Interval, q),
-		why,
+func (x *exposure) appendAges(ages, times []int64) []int64 {
+	end := x.clock()
+	for _, at := range times {
+		ages = append(ages, end-at)
 	}
-	if !slices.ContainsFunc(trials, q.keepsUp) {
-		s.Answer = append(s.Answer,
-			"WARNING: no interval reached that rate. Try larger batches, a faster disk or more nodes.")
-	}
-	s.Answer = append(s.Answer, "",
-		fmt.Sprintf("  fsyncs        %s/s for acks, %s/s in all", report.Number(t.StateSyncs), report.Number(t.Syncs)),
-		fmt.Sprintf("  throughput    %s messages/s, produced, consumed and acked", report.Number(t.Acked)),
-		fmt.Sprintf("  acks at risk  %s in a power loss, %s in a process crash", count(t.PowerLoss), count(t.Crash)),
-		fmt.Sprintf(`  config        {"storage": {"%s": %d}}`, keyPrefix+commitKey, t.Interval.Milliseconds()),
-		fmt.Sprintf("  or the flag   narad serve --consumer-offset-commit-interval %v", t.Interval),
-	)
-
-	s.Table.Columns = []string{commitKey, "messages/s", "fsyncs/s", "for acks", "busy", "acks at risk", ""}
-	risk := report.Plot{Title: "Acks at risk", X: commitKey, Y: "acks", LogX: true, LogY: true}
-	syncs := report.Plot{Title: "fsyncs", X: commitKey, Y: "per second", LogX: true, LogY: true}
-	for i, t := range trials {
-		mark := ""
-		if i == best {
-			mark = "<-"
-		}
-		busy := fmt.Sprintf("%.0f%%", 100*t.Busy)
-		s.Table.Add(t.Interval.Milliseconds(), t.Acked, t.Syncs, t.StateSyncs, busy, count(t.PowerLoss), mark)
-		x := report.Milliseconds(t.Interval)
-		risk.Add("power loss", x, float64(t.PowerLoss))
-		risk.Add("process crash", x, float64(t.Crash))
-		syncs.Add("all", x, t.Syncs)
-		syncs.Add("for acks", x, t.StateSyncs)
-	}
-	s.Plots = []report.Plot{risk, syncs}
-	s.Notes = []string{
-		"acks at risk: the most that a power loss at the worst moment would have undone. Their messages " +
-			"are delivered again; no message is lost.",
-		fmt.Sprintf("busy: the share of the time spent in fsyncs for acks. "+
-			"Up to %.0f%% leaves room to spare.", 100*maxBusy),
-		fmt.Sprintf("The engine ran in this process, without HTTP, "+
-			"with messages of %d bytes in batches of %d.", q.Size, q.Batch),
-	}
-	return s
+	return ages
 }
-
-func count(n int) string { return humanize.Comma(int64(n)) }

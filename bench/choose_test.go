@@ -47,37 +47,77 @@ func TestTrialUsesItsInterval(t *testing.T) {
 	for attempt := 1; ; attempt++ {
 		got, err := Options{Dir: t.TempDir()}.try(q, 10*time.Millisecond)
 		require.NoError(t, err)
-		if got.StateSyncs*q.Duration.Seconds() > 3 && got.Acked > 0 && got.PowerLoss > 0 && got.Busy > 0 {
+		if got.StateSyncs*q.Duration.Seconds() > 3 && got.Acked > 0 && got.PowerLoss > 0 && got.Busy > 0 &&
+			got.ToDisk > 0 && got.Produce > 0 {
 			return
 		}
 		require.Less(t, attempt, 50, "%+v", got)
 	}
 }
 
-func TestAnswer(t *testing.T) {
+func TestTimeUntilAnAckIsOnDisk(t *testing.T) {
+	var at time.Duration
+	x := newExposure()
+	x.clock = func() int64 { return int64(at) }
+	for _, v := range []engine.Event{
+		event.Acked{}, event.ConsumerSnapshot{}, event.Acked{},
+		event.Consumer{Event: committer.WindowWritten{}}, event.Consumer{Event: committer.WrittenOut{}},
+	} {
+		x.see(v)
+		at += time.Second
+	}
+	toDisk, _ := x.takeLatencies()
+	require.InDelta(t, 4, toDisk.Seconds(), 0.01)
+	toDisk, _ = x.takeLatencies()
+	require.InDelta(t, 3, toDisk.Seconds(), 0.01, "the second ack is still waiting")
+}
+
+// rounds is a figure in each of three rounds.
+type rounds [3]float64
+
+// adviceFor returns the answer to measurements at 100 ms and at 1 s.
+func adviceFor(o Options, q Question, acked, busy [2]rounds) string {
+	q.Partitions, q.Batch, q.Duration = 8, 1, time.Second
+	trials := make([][]Trial, 2)
+	for i, d := range []time.Duration{100 * time.Millisecond, time.Second} {
+		for round := range q.Rounds {
+			trials[i] = append(trials[i], Trial{Interval: d, Acked: acked[i][round], Busy: busy[i][round]})
+		}
+	}
+	return strings.Join(o.answer(q, trials).Answer, "\n")
+}
+
+func TestAdvice(t *testing.T) {
+	full, behind, noisy := rounds{995, 1000, 1005}, rounds{500, 510, 520}, rounds{800, 990, 1000}
+	idle, busy := rounds{.01, .02, .03}, rounds{.8, .9, 1}
+	const tie = "A tie between 100ms and 1s"
 	for name, c := range map[string]struct {
 		rate        float64
-		acked, busy [3]float64 // at 100 ms, 1 s and 3 s
-		want        []string
+		acked, busy [2]rounds
+		want        string
 	}{
-		"all qualify":      {1000, [3]float64{1000, 1000, 1000}, [3]float64{}, []string{`_ms": 100}}`, "keeps up"}},
-		"one falls behind": {1000, [3]float64{900, 990, 1000}, [3]float64{}, []string{`_ms": 1000}}`, "-interval 1s"}},
-		"two are busy":     {1000, [3]float64{1000, 1000, 1000}, [3]float64{1, .3, .1}, []string{`_ms": 3000}}`, "keeps up"}},
-		"all are busy":     {1000, [3]float64{1000, 1000, 1000}, [3]float64{1, 1, .5}, []string{`_ms": 3000}}`, "longer --intervals"}},
-		"all fall behind":  {9000, [3]float64{500, 990, 1000}, [3]float64{}, []string{`_ms": 1000}}`, "no interval reached"}},
-		"unlimited rate":   {0, [3]float64{500, 990, 1000}, [3]float64{}, []string{`_ms": 1000}}`, "near the best"}},
+		"both qualify":      {1000, [2]rounds{full, full}, [2]rounds{idle, idle}, `_ms": 100}}`},
+		"one falls behind":  {1000, [2]rounds{behind, full}, [2]rounds{idle, idle}, `_ms": 1000}}`},
+		"one is busy":       {1000, [2]rounds{full, full}, [2]rounds{busy, idle}, `_ms": 1000}}`},
+		"both are busy":     {1000, [2]rounds{full, full}, [2]rounds{busy, busy}, "longer --intervals"},
+		"both fall behind":  {9000, [2]rounds{behind, full}, [2]rounds{idle, idle}, "no interval reached"},
+		"rounds disagree":   {1000, [2]rounds{full, full}, [2]rounds{{.1, .15, .3}, idle}, tie},
+		"barely below":      {1000, [2]rounds{full, full}, [2]rounds{{.12, .17, .19}, idle}, tie},
+		"barely above":      {1000, [2]rounds{full, full}, [2]rounds{{.21, .23, .3}, idle}, tie},
+		"the last is noisy": {1000, [2]rounds{behind, noisy}, [2]rounds{idle, idle}, "only 1s may"},
+		"unlimited":         {0, [2]rounds{behind, full}, [2]rounds{idle, idle}, `_ms": 1000}}`},
+		"unlimited, noisy":  {0, [2]rounds{full, noisy}, [2]rounds{idle, idle}, tie},
 	} {
-		q := Question{Partitions: 8, Rate: c.rate, Batch: 1, Duration: time.Second}
-		var trials []Trial
-		for i, d := range []time.Duration{100 * time.Millisecond, time.Second, 3 * time.Second} {
-			trials = append(trials, Trial{Interval: d, Acked: c.acked[i], Busy: c.busy[i]})
-		}
-		text := strings.Join(q.answer(trials).Answer, "\n")
-		for _, want := range c.want {
-			require.Contains(t, text, want, name)
-		}
-		require.Equal(t, strings.HasPrefix(name, "all ") && name != "all qualify", strings.Contains(text, "WARNING"), name)
+		text := adviceFor(Options{}, Question{Rate: c.rate, Rounds: 3}, c.acked, c.busy)
+		require.Contains(t, text, c.want, name)
+		require.Equal(t, strings.HasSuffix(c.want, "}}"), strings.Contains(text, "Use "), name)
 	}
+}
+
+func TestNoAdviceFromTooLittle(t *testing.T) {
+	acked := [2]rounds{{9, 9, 9}, {9, 9, 9}}
+	require.Regexp(t, "^No advice.*$", adviceFor(Options{Quick: true}, Question{Rounds: 3}, acked, [2]rounds{}))
+	require.Regexp(t, "^No advice.*$", adviceFor(Options{}, Question{Rounds: 2}, acked, [2]rounds{}))
 }
 
 // The topics of a trial add up to the user's partitions and rate.

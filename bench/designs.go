@@ -32,9 +32,9 @@ var (
 	twoCadences = Design{
 		Name: "two cadences", T: tickTime, D: time.Second, Parallel: 1, Real: true,
 	}
-	eachTick = Design{
-		Name: "sync every tick", T: tickTime, D: tickTime, Parallel: 1, Real: true,
-	}
+	// eachTick is the serial baseline. The committer cannot stand in for it, because its slow ticks
+	// overlap their writeouts (COM-09).
+	eachTick     = Design{Name: "sync every tick", T: tickTime, D: tickTime, Parallel: 1}
 	parallelTick = Design{Name: "8 syncs at a time", T: tickTime, D: tickTime, Parallel: 8}
 )
 
@@ -190,7 +190,8 @@ func (s *model) run() error {
 		}
 		select {
 		case <-s.stop:
-			return nil
+			_, err := s.tick(0, 1) // like the committer, it leaves nothing unsynced
+			return err
 		case <-time.After(s.design.T - time.Since(start)):
 		}
 	}

@@ -222,9 +222,9 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 		return r, err
 	}
 	seen := acksSeen{acks: map[messageID]int64{}}
-	wait, stop, err := load.Background(trafficSpec, e, trafficTopic, func(m *engine.Delivery) {
+	wait, stop, err := load.Background(trafficSpec, e, trafficTopic, load.Hooks{Acked: func(m *engine.Delivery) {
 		seen.add(messageID{m.Partition, m.Offset}, time.Now().UnixNano())
-	})
+	}})
 	if err != nil {
 		return r, errors.Join(err, e.Close())
 	}

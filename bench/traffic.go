@@ -31,11 +31,11 @@ func Traffic(dir string, interval time.Duration, w io.Writer) error {
 		return err
 	}
 	var mu sync.Mutex
-	wait, _, err := load.Background(trafficSpec, e, trafficTopic, func(d *engine.Delivery) {
+	wait, _, err := load.Background(trafficSpec, e, trafficTopic, load.Hooks{Acked: func(d *engine.Delivery) {
 		mu.Lock()
 		defer mu.Unlock()
 		fmt.Fprintf(w, "%d %d %d\n", d.Partition, d.Offset, time.Now().UnixNano())
-	})
+	}})
 	if err != nil {
 		return err
 	}

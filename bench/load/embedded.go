@@ -21,7 +21,7 @@ import (
 type embedded struct {
 	engine *engine.Internals
 	files  *tap.FS
-	onAck  func(*engine.Delivery) // if set, called after each successful ack
+	hooks  Hooks
 }
 
 func openEmbedded(dir string, prepared bool) (*embedded, error) {
@@ -78,6 +78,9 @@ func (t *embedded) produce(group *clients, p *producer, topic string, size int) 
 				group.fail(fmt.Errorf("load: produce: %w", err))
 				return
 			}
+			if t.hooks.Produced != nil {
+				t.hooks.Produced(time.Duration(now() - p.sent))
+			}
 			p.done()
 		}
 	})
@@ -109,8 +112,8 @@ func (t *embedded) consume(group *clients, c *consumer, wait time.Duration, batc
 			c.sent = now()
 			results := t.ack(c.topic, handles)
 			for i, err := range results {
-				if err == nil && t.onAck != nil {
-					t.onAck(ds[i])
+				if err == nil && t.hooks.Acked != nil {
+					t.hooks.Acked(ds[i])
 				}
 				if err != nil && !errors.Is(err, engine.ErrLeaseGone) {
 					group.fail(fmt.Errorf("load: ack: %w", err))

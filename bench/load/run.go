@@ -84,13 +84,18 @@ func RunEmbedded(s Spec, dir string) (Result, error) {
 	return r, errors.Join(err, e.close())
 }
 
-// Background creates a topic in e and starts a Full load on it, without measuring or draining. It
-// calls onAck after each ack, from several goroutines. wait returns when all clients have exited,
-// which they do after stop or on an error.
+// Hooks observe a [Background] load. They may be nil, and are called from several goroutines.
+type Hooks struct {
+	Produced func(took time.Duration) // after each successful produce request
+	Acked    func(*engine.Delivery)   // after each successful ack
+}
+
+// Background creates a topic in e and starts a Full load on it, without measuring or draining. wait
+// returns when all clients have exited, which they do after stop or on an error.
 func Background(
-	s Spec, e *engine.Internals, topic string, onAck func(*engine.Delivery),
+	s Spec, e *engine.Internals, topic string, hooks Hooks,
 ) (wait func() error, stop func(), err error) {
-	r := &runner{s: s.withDefaults(), t: &inProcess{&embedded{engine: e, onAck: onAck}}, topic: topic}
+	r := &runner{s: s.withDefaults(), t: &inProcess{&embedded{engine: e, hooks: hooks}}, topic: topic}
 	if err := r.t.createTopic(topic, r.s.Partitions, s.Tracked); err != nil {
 		return nil, nil, err
 	}

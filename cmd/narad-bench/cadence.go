@@ -20,15 +20,19 @@ func (a *app) cadenceCommand() *cobra.Command {
 disk. A shorter interval costs more fsyncs. A longer one lets a power loss undo more acks, whose
 messages are then delivered again. No interval loses a message.
 
-The command runs the engine under your load once per interval, on the disk of --dir. It recommends
-the shortest interval that keeps up and leaves the disk room to spare, and prints its fsyncs,
-throughput, acks at risk and config line. In a cluster, give one node's partitions and rate.
+The command runs the engine under your load with each interval in turn, for several rounds, on the
+disk of --dir. It shows how long an ack takes to reach the disk, beside the p99 of produces. It
+recommends the shortest interval that keeps up and leaves the disk room to spare, or calls a tie if
+the rounds vary too much. --quick gives no advice. In a cluster, give one node's partitions and rate.
 The guide is docs/guides/cadence.md.`,
 		Example: `  narad-bench cadence --dir /var/lib/narad --partitions 200 --rate 3000
   narad-bench cadence --intervals 250ms,1s,10s --rate 0 --batch 100`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if a.quick && !cmd.Flags().Changed("duration") {
 				q.Duration = 200 * time.Millisecond
+			}
+			if a.quick && !cmd.Flags().Changed("rounds") {
+				q.Rounds = 1
 			}
 			if err := q.Validate(); err != nil {
 				return err
@@ -53,9 +57,10 @@ The guide is docs/guides/cadence.md.`,
 	f.Float64Var(&q.Rate, "rate", 2000, "messages per second; 0 is as fast as possible")
 	f.IntVar(&q.Batch, "batch", 1, "messages per request")
 	f.IntVar(&q.Size, "size", 1024, "message size in bytes")
-	f.DurationVar(&q.Duration, "duration", 3*time.Second, "minimum time to measure each interval")
+	f.DurationVar(&q.Duration, "duration", 3*time.Second, "minimum time of each measurement")
+	f.IntVar(&q.Rounds, "rounds", bench.MinRounds, "how often to measure each interval")
 	f.BoolVar(&study, "study", false, "instead, compare designs and real crashes under fixed loads")
-	for _, name := range []string{"intervals", "partitions", "rate", "batch", "size", "duration"} {
+	for _, name := range []string{"intervals", "partitions", "rate", "batch", "size", "duration", "rounds"} {
 		c.MarkFlagsMutuallyExclusive("study", name)
 	}
 	return c

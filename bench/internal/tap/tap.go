@@ -205,6 +205,14 @@ func (f *file) Sync() error {
 	return err
 }
 
+// StartWriteback implements [vfs.WritebackStarter]. Without it, a committer that falls behind would
+// be slower in a benchmark than in a server.
+func (f *file) StartWriteback() {
+	if s, ok := f.File.(vfs.WritebackStarter); ok {
+		s.StartWriteback()
+	}
+}
+
 // deviceFile is a file on a drive with a write cache. SyncToDevice counts as a file sync, and
 // FlushDevice as a Directory sync.
 type deviceFile struct {
