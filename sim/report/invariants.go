@@ -87,7 +87,7 @@ var rules = map[string]string{
 	"CON-19":  "A receipt handle refers to a live reservation when it is issued.",
 	"COM-05":  "Every partition that was written is written out once per durability interval.",
 	"COM-06":  "Partition writeouts are spread across the ticks of the interval.",
-	"COM-09":  "A tick writes its partitions out one at a time.",
+	"COM-09":  "A tick makes the sync calls of its writeouts one at a time.",
 	"COM-16":  "After a failed writeout the anchor is unchanged, and the window is rewritten in full.",
 	"COM-28":  "A truncated consumer.offset counts as a missing one.",
 	"COM-34":  "A descriptor is closed only after its window is durable.",

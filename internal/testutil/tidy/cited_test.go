@@ -1,6 +1,7 @@
 package tidy
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -9,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 
 	"narad/internal/testutil/testsize"
 )
@@ -55,6 +58,16 @@ func requirements(text string) (all []requirement) {
 		return all[i].n < all[j].n
 	})
 	return slices.CompactFunc(all, func(a, b requirement) bool { return a.id == b.id })
+}
+
+// The page's first sentence counts its lines.
+func TestRequirementsAreCounted(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/requirements.md")
+	require.NoError(t, err)
+	count := func(prefix string) int { return strings.Count(string(page), "\n- "+prefix) }
+	intro, _, _ := strings.Cut(string(page), "\n## ")
+	require.Contains(t, intro, fmt.Sprintf("%d requirements, %d invariants, %d known bugs",
+		count("["), count("**INV-"), count("**BUG-")))
 }
 
 // proves reports whether citations in path count: it must be a test, or simulator, fuzz or
