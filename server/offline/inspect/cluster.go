@@ -46,7 +46,7 @@ func (x *inspector) listDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			c.Summary = "damaged list"
 			x.damage(c, 0, c.Size, "list", err.Error(),
 				"The node refuses to serve its partitions of this topic.",
-				adviceRepair)
+				restoreOr(RemoveList))
 		case err != nil:
 			x.unread(c, err)
 		default:

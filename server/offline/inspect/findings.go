@@ -9,12 +9,6 @@ import (
 	"narad/env/vfs"
 )
 
-const repairCommand = `"narad repair"`
-
-// AdvisesRepair reports whether the finding sends the operator to "narad repair". That command acts
-// on no other finding, so it cannot disagree with the advice.
-func (f Finding) AdvisesRepair() bool { return strings.Contains(f.Advice, repairCommand) }
-
 // add records a finding for n. At most maxFindings are kept per file, but the totals count all.
 func (x *inspector) add(n *Node, f Finding) {
 	f.File = n.file
@@ -49,10 +43,10 @@ func (x *inspector) add(n *Node, f Finding) {
 }
 
 // damage reports damage in length bytes of n, starting at byte at. See [Finding] for the arguments.
-func (x *inspector) damage(n *Node, at, length int64, code, what, effect, advice string) {
+func (x *inspector) damage(n *Node, at, length int64, code, what, effect string, advice remedy) {
 	x.add(n, Finding{
 		Severity: SeverityDamage, Offset: at, Length: length,
-		Code: code, What: what, Effect: effect, Advice: advice,
+		Code: code, What: what, Effect: effect, Advice: advice.text, Repair: advice.repair,
 	})
 }
 
@@ -81,16 +75,18 @@ func (x *inspector) unread(n *Node, err error) {
 	effect := "The rest of the file is in an unknown state. The server cannot read it either, " +
 		"and will keep retrying or refuse to start."
 	advice := "Check the kernel log for disk errors, and copy the file before trying anything else."
+	repair := NoRepair
 	if errors.Is(err, fs.ErrPermission) {
 		effect = "Its state is unknown."
 		advice = "Run this as the user that owns the data directory."
 	} else if n.Kind == KindLedger || n.Kind == KindLedgerRun {
 		advice += " If it will never be readable again, run " + repairCommand + "."
+		repair = QuarantineLedger
 	}
 	n.Summary = "could not be read"
 	x.add(n, Finding{
 		Severity: SeverityUnread, Offset: at,
-		Code: "unread", What: err.Error(), Effect: effect, Advice: advice,
+		Code: "unread", What: err.Error(), Effect: effect, Advice: advice, Repair: repair,
 	})
 }
 

@@ -15,19 +15,8 @@ import (
 	"narad/internal/record"
 )
 
-// Advice and effects that several findings share.
-const (
-	adviceKeep = "Copy the whole data directory first. Then have producers resend " +
-		"unconfirmed messages, or restore from a volume snapshot."
-	adviceRepair = "Restore the files from a volume snapshot if you have one. " +
-		"To continue without them, stop the node and run " + repairCommand + "."
-	adviceLost = "The server can still run. To get the messages back, " +
-		"stop it and restore the file from a volume snapshot."
-	adviceNone       = "No action needed: the server rewrites the file."
-	effectCheckpoint = "The server ignores it and dispatches the whole WAL again. " +
-		"No message is lost, and partitions discard the duplicates."
-	adviceState = "The server can still run; expect some redeliveries."
-)
+const effectCheckpoint = "The server ignores it and dispatches the whole WAL again. " +
+	"No message is lost, and partitions discard the duplicates."
 
 // maxPreview is how many bytes of a key or payload a report shows.
 const maxPreview = 64

@@ -49,8 +49,11 @@ func (x *inspector) boundsFile(d vfs.Dir, n *Node, o owner) *segment.StoredBound
 		x.damage(n, 0, 0, "partition-foreign",
 			"the directory belongs to "+x.partitionOf(last),
 			"The server refuses every call to this partition; others are unaffected.",
-			"Stop the server and put the correct directory in its place. "+
-				"If this is the correct one, run "+repairCommand+".")
+			remedy{
+				"Stop the server and put the correct directory in its place. " +
+					"If this is the correct one, run " + repairCommand + ".",
+				AcceptLog,
+			})
 		return nil
 	}
 	for i, err := range s.Cells {
@@ -115,12 +118,12 @@ func (x *inspector) checkBounds(n *Node, s *segment.StoredBounds, p *Partition) 
 	case p.Oldest > s.Oldest:
 		x.damage(n, -1, 0, "log-oldest-missing",
 			fmt.Sprintf("the log started at offset %d but now starts at %d", s.Oldest, p.Oldest),
-			effect, adviceRepair)
+			effect, restoreOr(AcceptLog))
 	case p.HighWatermark < s.End:
 		x.damage(n, -1, 0, "log-end-missing",
 			fmt.Sprintf("the log's durable end offset was %d but is now %d",
 				s.End, p.HighWatermark),
-			effect, adviceRepair)
+			effect, restoreOr(AcceptLog))
 	case s.HasCRC:
 		for _, c := range n.Children {
 			isNewest := c.Log != nil && !c.Log.Sealed
@@ -129,7 +132,7 @@ func (x *inspector) checkBounds(n *Node, s *segment.StoredBounds, p *Partition) 
 					fmt.Sprintf("the frame ending at offset %d has checksum %08x, "+
 						"but the committed frame had %08x",
 						s.End, c.Log.lastCRC, s.CRC),
-					effect, adviceRepair)
+					effect, restoreOr(AcceptLog))
 			}
 		}
 	}
@@ -149,7 +152,7 @@ func (x *inspector) checkIndexes(n *Node, indexes []*segment.Index) {
 					"but %s was built for %d bytes and %08x",
 					c.Log.End, c.Log.lastCRC, name, index.Bytes, index.LastCRC),
 				"The server refuses to read this segment.",
-				adviceRepair)
+				restoreOr(AcceptLog))
 		}
 	}
 }
@@ -174,5 +177,5 @@ func (x *inspector) checkSuccessor(n *Node, index *segment.Index, newest int64) 
 	x.damage(n, 0, 0, "log-missing",
 		fmt.Sprintf("the segment starting at offset %d is missing", index.End),
 		"The server refuses every call to this partition.",
-		adviceRepair)
+		restoreOr(AcceptLog))
 }

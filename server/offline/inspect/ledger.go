@@ -12,15 +12,13 @@ import (
 	"narad/inflight"
 )
 
-// Effects and advice for damage to a ledger.
+// Effects of damage to a ledger.
 const (
 	effectLedger = "The partition delivers nothing once the server needs these bytes. " +
 		"No message is lost."
 	effectRebuilt = "The server rebuilds it from the log. Messages that were acked above the " +
 		"frontier are delivered again, and failure counts and pauses start over. " +
 		"No message is lost."
-	adviceLedger = "Stop the node and run " + repairCommand + ". " +
-		`Messages that were acked above the frontier are then delivered again.`
 )
 
 // stopped reports whether no server can be changing the files.
@@ -164,7 +162,7 @@ func (x *inspector) runFile(d vfs.Dir, n *Node, s *ledger.State) {
 			x.damage(n, bad.At, 0, string(n.Kind),
 				bad.Why,
 				"None: the server has loaded this part already, and never reads it again.",
-				"")
+				noAdvice)
 		} else if err != nil {
 			x.unread(n, err)
 		}
@@ -192,7 +190,7 @@ func (x *inspector) singleRun(d vfs.Dir, n *Node) {
 // checkLedger checks the journal s, from the file n, against the rest of its partition.
 func (x *inspector) checkLedger(partition, n *Node, s *ledger.State) {
 	// A running server changes the files while they are read, so they may only seem to disagree.
-	report := func(code, what, effect, advice string) {
+	report := func(code, what, effect string, advice remedy) {
 		if x.stopped() {
 			x.damage(n, -1, 0, code, what, effect, advice)
 		} else {

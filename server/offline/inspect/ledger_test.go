@@ -76,7 +76,7 @@ func TestLedgerEveryByte(t *testing.T) {
 			require.LessOrEqual(t, found[0].Offset, int64(at))
 			if name == runPath {
 				require.EqualValues(t, at/32*32, found[0].Offset)
-				require.Equal(t, at >= 32, found[0].Advice == adviceLedger, "the first entry has been loaded")
+				require.Equal(t, at >= 32, found[0].Repair == QuarantineLedger, "the first entry has been loaded")
 			}
 		}
 	}

@@ -191,7 +191,7 @@ func (l *logScan) records(f record.Frame) {
 				f.Base, reason(err)),
 			"The messages are delivered, but are stored twice if they are dispatched again "+
 				"after a crash.",
-			"")
+			noAdvice)
 	}
 	for i, b := range f.Records() {
 		offset := f.Base + int64(i)
@@ -203,7 +203,7 @@ func (l *logScan) records(f record.Frame) {
 					"the frame holding offset %d is intact, but the record is malformed: %s",
 					offset, reason(err)),
 				fmt.Sprintf("The message at offset %d cannot be read; consumers skip it.", offset),
-				"")
+				noAdvice)
 			continue
 		}
 		l.checkTime(offset, r.CommittedMs)

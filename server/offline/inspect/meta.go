@@ -119,11 +119,7 @@ func (x *inspector) replayDamage(dir *Node, files []*Node, err error) {
 	x.damage(about, c.Offset, 0, "metastore", c.Why, effectMeta, adviceMeta)
 }
 
-const (
-	effectMeta = "The server refuses to start rather than lose topics."
-	adviceMeta = "Copy the data directory, then restore metastore/ from a volume snapshot. " +
-		"The directories under topics/ show which topics existed."
-)
+const effectMeta = "The server refuses to start rather than lose topics."
 
 func topicsOf(topics []metastore.Topic) []Topic {
 	list := make([]Topic, 0, len(topics))

@@ -113,7 +113,7 @@ func (x *inspector) checkLogEnd(n *Node, o owner) {
 		x.damage(n, -1, 0, "log-shorter-than-it-was",
 			fmt.Sprintf("the log's end offset was %d at the last clean shutdown but is now %d",
 				was, is),
-			"The server refuses every call to this partition.", adviceRepair)
+			"The server refuses every call to this partition.", restoreOr(AcceptLog))
 	}
 }
 

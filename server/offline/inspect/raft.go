@@ -56,7 +56,7 @@ func (x *inspector) raftDirectory(d vfs.Dir, n *Node) {
 			x.damage(n, -1, 0, "metastore-rebuilt",
 				damage.Error(),
 				"None: the server rebuilds the file from the others on its next start.",
-				"")
+				noAdvice)
 		}
 		x.olderMetastore(n, x.replica.sequence)
 	case errors.Is(err, errors.ErrUnsupported):
@@ -68,8 +68,8 @@ func (x *inspector) raftDirectory(d vfs.Dir, n *Node) {
 		x.damage(n, -1, 0, "metastore",
 			fmt.Sprintf("%s: %s", corrupt.File, corrupt.Why),
 			effectMeta,
-			"Copy the data directory, then restore all of raft/ from a volume snapshot. "+
-				"The directories under topics/ show which topics existed.")
+			manual("Copy the data directory, then restore all of raft/ from a volume snapshot. "+
+				"The directories under topics/ show which topics existed."))
 	default:
 		x.unread(n, err)
 	}
@@ -80,9 +80,9 @@ func (x *inspector) olderMetastore(n *Node, sequence uint64) {
 	if sequence >= x.mark.Metastore {
 		return
 	}
-	advice := adviceRepair
+	advice := restoreOr(AcceptMetastore)
 	if sequence == 0 {
-		advice = "Restore the metastore from a volume snapshot."
+		advice = manual("Restore the metastore from a volume snapshot.")
 	}
 	x.damage(n, -1, 0, "metastore-older",
 		fmt.Sprintf("the metastore had %d changes at the last clean shutdown but now has %d",

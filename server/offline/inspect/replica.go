@@ -22,8 +22,6 @@ const (
 		"refills all its copies from other nodes. No message is lost while those are intact."
 	effectReplica = "This is one of three copies. The node refills it from another if it needs " +
 		"this part. No message is lost while the others are intact."
-	adviceReplica = `Start the node, and change no other until "narad cluster status" succeeds. ` +
-		"If this may be the last copy, back up the data directory first."
 )
 
 // inDataDir returns the elements of a file's path in the data directory, or nil if there is none.
@@ -60,9 +58,9 @@ func (x *inspector) allowForCopies(f *Finding) {
 	switch {
 	case !needsRefill:
 	case x.inGroups(f.File):
-		f.Effect, f.Advice = effectGroups, adviceReplica
+		f.Effect, f.Advice, f.Repair = effectGroups, adviceReplica.text, NoRepair
 	case x.inReplica(f.File) && !strings.HasPrefix(f.Code, "incarnation"):
-		f.Effect, f.Advice = effectReplica, adviceReplica
+		f.Effect, f.Advice, f.Repair = effectReplica, adviceReplica.text, NoRepair
 	}
 }
 

@@ -82,6 +82,7 @@ type Finding struct {
 	// Effect is the consequence for messages and for the next start.
 	Effect string `json:"effect"`
 	Advice string `json:"advice,omitempty"` // advice for the operator, if any
+	Repair Repair `json:"-"`                // set if the advice is to run "narad repair"
 }
 
 // Kind is the kind of a file or directory.

@@ -62,7 +62,7 @@ func (x *inspector) checkSpillLogs(ingress vfs.Dir, n *Node) {
 			x.damage(n, -1, 0, "parked-missing",
 				fmt.Sprintf("spill log %s existed at the last clean shutdown but is missing",
 					p.Log),
-				"Its messages are gone. "+effectSpillRefused, adviceRepair)
+				"Its messages are gone. "+effectSpillRefused, restoreOr(ForgetSpillLogs))
 		}
 	}
 }

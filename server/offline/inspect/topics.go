@@ -62,7 +62,7 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		case has(entries, name):
 		case name == statefile.IngressDir:
 			x.damage(n, -1, 0, "missing-directory", "the directory ingress is missing",
-				effectNoWAL, adviceRepair)
+				effectNoWAL, restoreOr(CreateWAL))
 		default:
 			x.damage(n, -1, 0, "missing-directory",
 				fmt.Sprintf("the directory %s is missing", name),
@@ -131,7 +131,7 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 	if !has(entries, produceName) {
 		x.damage(n, -1, 0, "missing-directory",
 			"the directory produce is missing",
-			effectNoWAL, adviceRepair)
+			effectNoWAL, restoreOr(CreateWAL))
 	}
 }
 
@@ -186,7 +186,7 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		if !has(entries, name) && len(x.expected(x.topics[name])) > 0 {
 			effect := "The server refuses the topic, whose messages are all gone; " +
 				"other topics are unaffected."
-			advice := adviceRepair
+			advice := restoreOr(CreateTopics)
 			if x.replicated(name) {
 				effect, advice = effectReplica, adviceReplica
 			}
@@ -287,7 +287,7 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	for _, i := range x.expected(*t) {
 		if name := fmt.Sprintf("p%05d", i); !has(entries, name) {
 			effect := "All its messages are gone, and new messages for it cannot be dispatched."
-			advice := adviceRepair
+			advice := restoreOr(CreatePartitions)
 			if t.Replicated() {
 				effect, advice = effectReplica, adviceReplica
 			}
@@ -299,11 +299,12 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 }
 
 // adviceIncarnation says how to repair an incarnation file, if the right incarnation is known.
-func adviceIncarnation(want base.Incarnation) string {
+func adviceIncarnation(want base.Incarnation) remedy {
 	if want == "" {
-		return ""
+		return noAdvice
 	}
-	return "Stop the node and run " + repairCommand + ", which rewrites the file."
+	text := "Stop the node and run " + repairCommand + ", which rewrites the file."
+	return remedy{text, RewriteIncarnation}
 }
 
 // incarnationBytes is the length of an incarnation.
@@ -342,9 +343,12 @@ func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want base.Incarnation) {
 					id, want),
 				"The server refuses the topic rather than serve another incarnation's messages; "+
 					"other topics are unaffected.",
-				"Either the metastore or the directory was restored or copied from elsewhere. "+
-					"Restore both from the same snapshot, or delete the topic. "+
-					"If only this file is wrong, run "+repairCommand+".")
+				remedy{
+					"Either the metastore or the directory was restored or copied from elsewhere. " +
+						"Restore both from the same snapshot, or delete the topic. " +
+						"If only this file is wrong, run " + repairCommand + ".",
+					RewriteIncarnation,
+				})
 		}
 	})
 }

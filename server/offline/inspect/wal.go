@@ -88,7 +88,7 @@ func (x *inspector) walDirectory(d vfs.Dir, n *Node, entries []vfs.Info, facts w
 			x.damage(c, -1, 0, "wal-name",
 				"the name ends in .wal but is not 20 digits",
 				"The server refuses to start.",
-				"Find out where the file came from, and move it elsewhere.")
+				manual("Find out where the file came from, and move it elsewhere."))
 		default:
 			x.orphan(d, c)
 		}
@@ -105,7 +105,7 @@ func (x *inspector) walDirectory(d vfs.Dir, n *Node, entries []vfs.Info, facts w
 			fmt.Sprintf("records %d to %d were waiting at the last clean shutdown but are missing",
 				start, in.First-1),
 			"The server refuses this log until its first segments are restored.",
-			adviceRepair)
+			restoreOr(AcceptWALExtent))
 	}
 	x.ingressSummary(n, point)
 	if checkpoint != nil {
@@ -126,7 +126,7 @@ func (x *inspector) checkWALExists(n *Node) {
 		return
 	}
 	if !slices.ContainsFunc(n.Children, func(c *Node) bool { return c.Kind == KindWAL }) {
-		x.damage(n, -1, 0, "wal-missing", "all segments are missing", effectNoWAL, adviceRepair)
+		x.damage(n, -1, 0, "wal-missing", "all segments are missing", effectNoWAL, restoreOr(CreateWAL))
 	}
 }
 
@@ -136,18 +136,18 @@ func (x *inspector) shortened(n *Node, chain *walChain, next uint64) {
 	what := fmt.Sprintf("the WAL's next record was %d at the last clean shutdown but is now %d",
 		end, next)
 	if chain.spill {
-		x.damage(n, -1, 0, "wal-shorter-than-it-was", what, effectSpillRefused, adviceRepair)
+		x.damage(n, -1, 0, "wal-shorter-than-it-was", what, effectSpillRefused, restoreOr(AcceptWALExtent))
 		return
 	}
 	if chain.point != nil && *chain.point == end { // everything had been dispatched
 		x.damage(n, -1, 0, "wal-shorter-than-it-was", what,
 			"None for the messages: all are already in their partitions. "+
 				"The server continues with the next record.",
-			"")
+			noAdvice)
 		return
 	}
 	x.damage(n, -1, 0, "wal-shorter-than-it-was", what,
-		"The server refuses to start.", adviceRepair)
+		"The server refuses to start.", restoreOr(AcceptWALExtent))
 }
 
 // ingressSummary describes the WAL in one line.
@@ -207,18 +207,18 @@ func (x *inspector) checkChain(n *Node, w *walScan) {
 	if n.WAL.Next > w.end {
 		x.damage(n, -1, 0, "wal-chain", what,
 			"Two files hold the same records. "+refusal(n.WAL.Done),
-			w.advice())
+			w.advice(CreateWALSegment))
 		return
 	}
 	if n.WAL.Records == 0 || n.WAL.Done {
-		x.damage(n, w.s.size, 0, "wal-chain", what, w.lost(w.end), w.advice())
+		x.damage(n, w.s.size, 0, "wal-chain", what, w.lost(w.end), w.advice(CreateWALSegment))
 		return
 	}
 	x.damage(n, w.s.size, 0, "wal-chain", what,
 		fmt.Sprintf("The server refuses to start: records %d to %d are missing, "+
 			"possibly in a misplaced file.",
 			n.WAL.Next, w.end-1),
-		adviceRepair)
+		restoreOr(CreateWALSegment))
 }
 
 // refusal returns the effect of two overlapping segments. done means that the older one lies below
@@ -274,7 +274,7 @@ func (x *inspector) names(d vfs.Dir, n *Node) {
 			"Nothing is lost. The log gets a new name on the next start, "+
 				"and messages above the checkpoint that are already in their partitions may be "+
 				"stored twice.",
-			"Restore the file from a copy taken at the same time, or leave it.")
+			manual("Restore the file from a copy taken at the same time, or leave it."))
 		return
 	}
 	last := names[len(names)-1]
@@ -345,7 +345,7 @@ func (x *inspector) checkpoint(d vfs.Dir, n *Node, chain *walChain, in *Ingress)
 			"The server refuses to start because the end of the WAL is missing. "+
 				"Messages below the checkpoint are already in their partitions; "+
 				"there is no way to tell whether later ones were accepted.",
-			adviceRepair)
+			restoreOr(RewindWAL))
 	case *point < in.First && in.First > 1:
 		x.note(n, 0, "checkpoint-behind",
 			fmt.Sprintf("it is %d, but the oldest record in the log is %d", *point, in.First),

@@ -278,7 +278,7 @@ func (w *walScan) damaged(cause error) (more bool, err error) {
 	} else {
 		what += fmt.Sprintf("the next intact frame is record %d, at byte %d", next, to)
 	}
-	w.x.damage(w.n, w.at, to-w.at, "wal-frame", what, w.lost(next), w.advice())
+	w.x.damage(w.n, w.at, to-w.at, "wal-frame", what, w.lost(next), w.advice(KeepWALTail))
 	w.at, w.seq = to, next
 	return true, nil
 }
@@ -298,19 +298,19 @@ func (w *walScan) tornTail(cause error, left int64) {
 			w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what,
 				"The server refuses to start because the checkpoint is past the last record. "+
 					"Messages below the checkpoint are already in their partitions.",
-				adviceRepair)
+				restoreOr(RewindWAL))
 			return
 		}
 		w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what,
 			"None for the messages: those below the checkpoint are already in their partitions. "+
 				"The server skips the damage.",
-			"")
+			noAdvice)
 		w.seq = max(w.point, w.cleanNext)
 
 	case w.spill && w.seq < w.cleanNext:
 		w.x.damage(w.n, w.at, left, "wal-tail-after-clean-stop",
 			fmt.Sprintf("record %d is incomplete: %s", w.seq, reason(cause)),
-			effectSpillRefused, adviceRepair)
+			effectSpillRefused, restoreOr(KeepWALTail))
 
 	case w.x.clean:
 		w.x.damage(w.n, w.at, left, "wal-tail-after-clean-stop",
@@ -345,14 +345,14 @@ func (w *walScan) damagedTail(cause error, left int64, first bool) {
 				"the segment is sealed but does not end with a complete frame: record %d: %s",
 				w.seq, reason(cause)),
 			w.lost(w.end),
-			w.advice())
+			w.advice(KeepWALTail))
 		return
 	}
 	what := fmt.Sprintf("record %d is damaged: %s", w.seq, reason(cause))
 	if first {
 		what += fmt.Sprintf("; this cannot be a torn write: %v", w.refused)
 	}
-	w.x.damage(w.n, w.at, left, "wal-tail", what, w.lost(0), w.advice())
+	w.x.damage(w.n, w.at, left, "wal-tail", what, w.lost(0), w.advice(KeepWALTail))
 }
 
 // maxRecordsIn returns the maximum number of records that the server assumes the remaining bytes
@@ -378,13 +378,13 @@ func (w *walScan) frameEnd() int64 {
 	return w.at + int64(h.Size())
 }
 
-// advice returns the advice for the current damage.
-func (w *walScan) advice() string {
+// advice returns the advice for the current damage, with a repair if the server needs one to start.
+func (w *walScan) advice(repair Repair) remedy {
 	switch {
 	case w.seg.Done:
-		return ""
+		return noAdvice
 	case w.refuses():
-		return adviceRepair
+		return restoreOr(repair)
 	}
 	return adviceKeep
 }

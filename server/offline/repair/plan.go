@@ -67,20 +67,21 @@ type planner struct {
 }
 
 func (p planner) stepFor(f inspect.Finding) Step {
-	switch {
-	case !f.AdvisesRepair():
-		return Step{}
-	case f.Code == "topic-missing":
+	switch f.Repair {
+	case inspect.CreateWAL, inspect.ForgetSpillLogs, inspect.AcceptWALExtent, inspect.CreateWALSegment,
+		inspect.RewindWAL, inspect.KeepWALTail:
+		return p.walStep(f)
+	case inspect.CreateTopics:
 		return p.missingTopicsStep()
-	case strings.HasPrefix(f.File, topicdir.Name+"/"):
+	case inspect.RewriteIncarnation, inspect.CreatePartitions, inspect.AcceptLog, inspect.QuarantineLedger:
 		return p.topicStep(f)
-	case f.Code == "list":
+	case inspect.RemoveList:
 		return Step{
 			Path:    f.File,
 			GivesUp: "any partition of this topic whose directory is missing. It starts empty.",
 			Apply:   func() error { return p.remove(f.File) },
 		}
-	case f.Code == "metastore-older":
+	case inspect.AcceptMetastore:
 		return Step{
 			Path: f.File,
 			GivesUp: "the later changes to topics and users. " +
@@ -88,27 +89,27 @@ func (p planner) stepFor(f inspect.Finding) Step {
 			Apply: func() error { return p.editMark(func(m *statefile.CleanMark) { m.Metastore = 0 }) },
 		}
 	}
-	return p.walStep(f)
+	return Step{}
 }
 
 // walStep repairs the ingress WAL or a spill log.
 func (p planner) walStep(f inspect.Finding) Step {
 	step := Step{Path: f.File, GivesUp: "the missing messages that had not reached their partitions."}
 	n, dir := p.node(f.File), path.Dir(f.File)
-	switch f.Code {
-	case "missing-directory", "wal-missing":
+	switch f.Repair {
+	case inspect.CreateWAL:
 		step.Path, step.Apply = statefile.WALDir, p.createWAL
-	case "parked-missing":
+	case inspect.ForgetSpillLogs:
 		step.Apply = p.forgetMissingSpillLogs
-	case "wal-start-missing", "wal-shorter-than-it-was":
+	case inspect.AcceptWALExtent:
 		step.Apply = func() error { return p.acceptExtent(f.File, n.Ingress.Next) }
-	case "wal-chain":
+	case inspect.CreateWALSegment:
 		step.Apply = func() error { return p.createSegment(dir, n.WAL.Next) }
-	case "checkpoint-ahead", "wal-tail-dispatched":
+	case inspect.RewindWAL:
 		step.Path = dir
 		step.GivesUp = "any messages that were accepted after the checkpoint."
 		step.Apply = func() error { return p.rewind(dir, *p.node(dir).Ingress.Checkpoint) }
-	case "wal-frame", "wal-tail", "wal-tail-after-clean-stop":
+	case inspect.KeepWALTail:
 		// Findings come in the order of their bytes, and a step keeps its first Apply.
 		step.GivesUp = "the messages from the damage to the end of this file. " +
 			"Their bytes are kept in a .lost file."
@@ -120,38 +121,47 @@ func (p planner) walStep(f inspect.Finding) Step {
 // topicStep needs the metastore, which alone shows that a topic is current and not replicated.
 func (p planner) topicStep(f inspect.Finding) Step {
 	names := strings.Split(f.File, "/")
+	if len(names) < 2 || names[0] != topicdir.Name {
+		return Step{}
+	}
 	topic, known := p.report.Topics[names[1]]
 	if !known {
 		return Step{}
 	}
-	if strings.HasPrefix(f.Code, "incarnation") {
+	if f.Repair == inspect.RewriteIncarnation {
 		return p.incarnationStep(topic)
 	}
 	if p.node(topicdir.Path(topic.Name)).ID != topic.ID {
 		return Step{} // intact files look damaged if they are checked against the wrong ID
 	}
-	if f.Code == "partition-missing" {
+	if f.Repair == inspect.CreatePartitions {
 		return p.missingPartitionsStep(topic)
 	}
+	return p.partitionStep(f.Repair, topic, path.Join(names[:3]...))
+}
 
-	dir := path.Join(names[:3]...)
-	index, _ := strconv.Atoi(strings.TrimPrefix(names[2], "p"))
+// partitionStep repairs the log or the ledger of the partition in dir.
+func (p planner) partitionStep(repair inspect.Repair, topic metastore.Topic, dir string) Step {
+	index, _ := strconv.Atoi(strings.TrimPrefix(path.Base(dir), "p"))
 	identity := topicdir.Identity(topic.ID, int32(index))
 	if _, foreign := p.checkBounds(dir, identity); foreign && !p.hasAcksOf(dir, identity) {
 		return Step{} // the whole directory may be in the wrong place
 	}
-	if strings.HasPrefix(f.Code, "log-") || f.Code == "partition-foreign" {
+	switch repair {
+	case inspect.AcceptLog:
 		return Step{
 			Path:    dir,
 			GivesUp: "the messages that this partition's files lack. It serves the rest.",
 			Apply:   func() error { return p.acceptLog(dir, topic.ID, int32(index)) },
 		}
+	case inspect.QuarantineLedger:
+		return Step{
+			Path:    path.Join(dir, ledger.JournalName),
+			GivesUp: ledgerCost(p.node(dir)),
+			Apply:   func() error { return p.in(dir, ledger.Quarantine) },
+		}
 	}
-	return Step{
-		Path:    path.Join(dir, ledger.JournalName),
-		GivesUp: ledgerCost(p.node(dir)),
-		Apply:   func() error { return p.in(dir, ledger.Quarantine) },
-	}
+	return Step{}
 }
 
 // ledgerCost says what a partition delivers without its ledger.
@@ -224,7 +234,7 @@ func (p planner) incarnationStep(topic metastore.Topic) Step {
 	return Step{
 		Path:    dir,
 		GivesUp: "nothing. The file gets the ID " + string(topic.ID) + " from the metastore.",
-		Apply:   func() error { return p.write(dir+"/incarnation", []byte(topic.ID)) },
+		Apply:   func() error { return p.write(path.Join(dir, metastore.IncarnationFile), []byte(topic.ID)) },
 	}
 }
 
