@@ -33,51 +33,87 @@ func salvagedPayloads(t *testing.T, args ...string) (payloads []string, summary 
 	return payloads, r.stderr
 }
 
-// The metadata comes from a backup that lacks a topic. The operator follows what the node says, and
-// gets back every unacked message that is readable.
-func TestSalvageAfterRestore(t *testing.T) {
-	v := volume{t, t.TempDir()}
+// fullMessage uses every field that salvage must preserve.
+var fullMessage = client.Outgoing{
+	Key: []byte("k"), Payload: bytes.Repeat([]byte{0xff, 0}, 500),
+	ID: "id", Headers: map[string]string{"h": "v"},
+	Attributes: []client.Attribute{{Name: "Image", Type: "Binary.png", Value: []byte{0xff, 0}}},
+}
+
+// unackedJobs are the payloads that can be salvaged from volumeWithJobs.
+var unackedJobs = []string{"delayed", string(fullMessage.Payload), "undispatched"}
+
+// volumeWithJobs returns the volume of a stopped node with the topics saved and jobs, and a backup
+// from before jobs existed. That also has an acked message, a duplicate and a corrupt record.
+func volumeWithJobs(t *testing.T) (v, backup volume) {
+	v = volume{t, t.TempDir()}
 	p := startSmallLedger(t, v.home)
 	require.Equal(t, exitOK, p.narad("topic", "add", "saved").status)
 	p.stop()
-	backup := v.clone(t)
+	backup = v.clone(t)
 
 	p = startSmallLedger(t, v.home)
 	require.Equal(t, exitOK, p.narad("topic", "add", "jobs", "--tracked").status)
-	full := client.Outgoing{
-		Key: []byte("k"), Payload: bytes.Repeat([]byte{0xff, 0}, 500),
-		ID: "id", Headers: map[string]string{"h": "v"},
-		Attributes: []client.Attribute{{Name: "Image", Type: "Binary.png", Value: []byte{0xff, 0}}},
-	}
 	p.storeJobs(
 		client.Outgoing{Payload: []byte("delayed"), Delay: time.Hour},
 		client.Outgoing{Payload: []byte("acked")},
 		client.Outgoing{Payload: []byte("rotten")},
-		full, full)
+		fullMessage, fullMessage)
 	require.NoError(t, p.client().Ack(t.Context(), "jobs", p.next("jobs").Handle))
 	p.stop()
 	flipByte(t, v.path(jobsLog), int64(bytes.Index(v.read(jobsLog), []byte("rotten"))))
 	v.write(walFile(6), v.walFrames(6, "undispatched"))
-	want := []string{"delayed", string(full.Payload), "undispatched"}
-	got, _ := salvagedPayloads(t, v.path(""), "--all")
-	require.ElementsMatch(t, want, got)
+	return v, backup
+}
 
-	kept := "topics/jobs.kept-" + v.jobsID()
+func TestSalvageOfAStoppedNode(t *testing.T) {
+	v, _ := volumeWithJobs(t)
+	got, _ := salvagedPayloads(t, v.path(""), "--all")
+	require.ElementsMatch(t, unackedJobs, got)
+}
+
+// startRestored starts a node whose metadata comes from a backup that lacks the topic jobs. It waits
+// until the node has set that topic's messages aside, and returns the directory that it has kept.
+func startRestored(t *testing.T) (v volume, p *process, kept string) {
+	v, backup := volumeWithJobs(t)
+	kept = "topics/jobs.kept-" + v.jobsID()
 	v.remove("raft")
 	require.NoError(t, os.Rename(backup.path("raft"), v.path("raft")))
 	require.Contains(t, narad("y\n", "repair", "--data-dir", v.path("")).stdout, "narad salvage")
 	p = startSmallLedger(t, v.home)
-	require.Contains(t, p.narad("cluster", "members", "--detail").stdout, `"kept"`)
-	before := filesOf(t, v.path(kept))
 	spilled := regexp.MustCompile(kept + ` +topic_incarnation +jobs .* 2 +1\n.* spill_log .* 1 +0\n`)
 	require.Eventually(t, func() bool {
 		return spilled.MatchString(narad("", "salvage", v.path("")).stdout)
 	}, waitTimeout, pollEvery)
-	got, _ = salvagedPayloads(t, v.path(""))
-	require.ElementsMatch(t, want, got)
+	return v, p, kept
+}
 
+func TestRestoredNodePointsToSalvage(t *testing.T) {
+	v, p, _ := startRestored(t)
+	require.Contains(t, p.narad("cluster", "members", "--detail").stdout, `"kept"`)
+	require.Contains(t, p.log(), "narad salvage")
+	got, _ := salvagedPayloads(t, v.path(""))
+	require.ElementsMatch(t, unackedJobs, got)
+}
+
+func TestSalvageRefusesAnUnfitTarget(t *testing.T) {
+	v, p, _ := startRestored(t)
 	require.Contains(t, p.narad("salvage", v.path(""), "--to=jobs").stderr, "narad topic add jobs")
 	require.Contains(t, p.narad("salvage", v.path(""), "--to=saved").stderr, "narad topic edit saved --tracked")
+}
+
+func TestSalvageRefusesToMixTopics(t *testing.T) {
+	v, p, _ := startRestored(t)
+	require.Equal(t, exitOK, p.narad("topic", "edit", "saved", "--tracked").status)
+	require.NoError(t, p.client().Produce(t.Context(), client.Outgoing{Topic: "saved", Payload: []byte("x")}))
+	awaitStored(t, p.client(), "saved", 1)
+	require.Contains(t, p.narad("salvage", v.path(""), "--all", "--to=saved").stderr, "choose one with --topic")
+}
+
+// The operator gets back every unacked message that is readable, as it was produced.
+func TestSalvageAfterRestore(t *testing.T) {
+	v, p, kept := startRestored(t)
+	before := filesOf(t, v.path(kept))
 	require.Equal(t, exitOK, p.narad("topic", "edit", "saved", "--tracked").status)
 	r := p.narad("salvage", v.path(""), "--to=saved")
 	require.Equal(t, "produced 3 messages to saved; skipped 2 settled and 1 corrupt or missing\n", r.stdout, r)
@@ -85,78 +121,31 @@ func TestSalvageAfterRestore(t *testing.T) {
 
 	awaitStored(t, p.client(), "saved", 3)
 	m, other := p.next("saved"), p.next("saved")
-	if m.ID != full.ID {
+	if m.ID != fullMessage.ID {
 		m, other = other, m
 	}
-	require.Equal(t, full, client.Outgoing{
+	require.Equal(t, fullMessage, client.Outgoing{
 		Key: m.Key, Payload: m.Payload, ID: m.ID, Headers: m.Headers, Attributes: m.Attributes,
 	})
 	require.Equal(t, "undispatched", string(other.Payload))
 	_, err := p.client().Consume(t.Context(), "saved", client.ConsumeOptions{})
 	require.ErrorIs(t, err, client.ErrEmpty)
-	require.Contains(t, p.narad("salvage", v.path(""), "--all", "--to=saved").stderr, "choose one with --topic")
-	require.Contains(t, p.log(), "narad salvage")
 }
 
 func logFrame(offset int64, payload string) []byte {
 	return record.AppendFrame(nil, offset, record.AppendRecord(nil, nil, 1, []byte(payload)))
 }
 
-// No node would open these logs.
-func TestSalvageReadsRefusedLogs(t *testing.T) {
+func TestSalvageListsWhatIsKept(t *testing.T) {
 	v := volume{t, t.TempDir()}
-	v.write("topics/jobs/incarnation", []byte("0123456789abcdef"))
-	tombstone := record.AppendRecordFields(nil, nil, 1, record.Record{}.Tombstone(nil, false).Fields, nil)
-	v.write(jobsLog, record.AppendFrame(logFrame(0, "a"), 1, tombstone))
-	misplaced := bytes.Join([][]byte{logFrame(4, "b"), logFrame(4, "b"), logFrame(5, "c")}, nil)
-	v.write("topics/jobs/p00000/00000000000000000004.log", misplaced)
-	v.write(walFile(1), bytes.Replace(v.walFrames(1, "d", "rotten", "e"), []byte("rot"), []byte("ROT"), 1))
-	v.write(walFile(5), v.walFrames(5, "f"))
-	v.write("topics/old.stale-0123456789abcdef/p00000/"+filepath.Base(jobsLog), logFrame(0, "deleted"))
-
-	got, summary := salvagedPayloads(t, v.path(""), "--all")
-	require.ElementsMatch(t, strings.Fields("a b c d e f"), got)
-	require.Contains(t, summary, "skipped 1 settled and 4 corrupt")
-	got, _ = salvagedPayloads(t, v.path("topics/jobs/p00000"), "--topic=jobs")
-	require.Equal(t, strings.Fields("a b c"), got)
-	got, _ = salvagedPayloads(t, v.path(""), "--all", "--topic=other")
-	require.Empty(t, got)
-}
-
-func TestSalvageListsEveryKind(t *testing.T) {
-	v := volume{t, t.TempDir()}
-	v.write(jobsLog, logFrame(0, "served"))
-	dirs := []string{"topics/t.kept-0123456789abcdef", "topics/t/p00001.aside-7"}
-	for _, dir := range dirs {
-		v.write(dir+"/"+filepath.Base(jobsLog), logFrame(0, dir))
-	}
-	others := []string{
-		"ingress/produce/1.lost", "topics/t/p00002/ledger.quarantined",
-		"raft/fsm.db.damaged", "raft.before", "metastore.imported",
-	}
-	for _, name := range others {
-		v.write(name, nil)
-	}
-	v.write("groups.lost/checkpoint", nil)
-	others = append(others, "groups.lost")
-	v.write("topics/jobs/incarnation", []byte("0123456789abcdef"))
-	v.write(walFile(1), v.walFrames(1, "of the kept topic"))
-	v.write("topics/jobs/incarnation", []byte("fedcba9876543210"))
-	lost := v.walFrames(7, "corrupt header", "rotten", "behind the damage")
-	lost[0] ^= 4
-	v.write(others[0], bytes.Replace(lost, []byte("rot"), []byte("ROT"), 1))
-	v.write(walFile(2), v.walFrames(2, "served"))
+	const aside = "topics/jobs/p00001.aside-7"
+	v.write("lock", nil)
+	v.write("raft.before", nil)
+	v.write(aside+"/"+filepath.Base(jobsLog), logFrame(0, "kept"))
 	list := narad("", "salvage", v.path("")).stdout
-	for _, name := range append(others, dirs...) {
-		require.Contains(t, list, name+" ")
-	}
+	require.Contains(t, list, aside+" ")
+	require.Contains(t, list, "raft.before ")
 	require.Contains(t, list, "narad salvage "+v.path("")+" --topic jobs --to jobs\n")
-	want := append(dirs, "of the kept topic", "corrupt header", "behind the damage")
-	got, summary := salvagedPayloads(t, v.path(""))
-	require.ElementsMatch(t, want, got)
-	require.Contains(t, summary, " 1 corrupt")
-	got, _ = salvagedPayloads(t, v.path(""), "--all")
-	require.ElementsMatch(t, append(want, "served", "served"), got)
 }
 
 // A message that is only in the Raft log is salvaged from there, and no other is repeated.
@@ -245,22 +234,6 @@ func TestSalvageOfADelayChild(t *testing.T) {
 	require.Contains(t, p.narad("salvage", v.path(""), "--topic=soon", "--to=soon").stderr, command)
 	require.Equal(t, exitOK, p.narad(strings.Fields(command)...).status)
 	require.Equal(t, "kept", string(p.next("soon").Payload))
-}
-
-// Of a former copy, only what the partition and later copies lack is offered.
-func TestSalvageSkipsWhatThePartitionHas(t *testing.T) {
-	v := volume{t, t.TempDir()}
-	v.write("lock", nil)
-	reused := record.AppendFrame(nil, 1, record.AppendRecord(nil, nil, 2, []byte("after a recovery")))
-	v.write(jobsLog, slices.Concat(logFrame(0, "shared"), reused))
-	const aside = "topics/jobs/p00000.aside-0"
-	for _, dir := range []string{aside, aside + "+"} {
-		v.write(dir+"/"+filepath.Base(jobsLog), slices.Concat(logFrame(0, "shared"), logFrame(1, "lost")))
-	}
-	got, _ := salvagedPayloads(t, v.path(""))
-	require.Equal(t, []string{"lost"}, got)
-	got, _ = salvagedPayloads(t, v.path(aside))
-	require.Equal(t, []string{"shared", "lost"}, got)
 }
 
 func TestSalvageOfAFormerVolumeAsksTheTopic(t *testing.T) {

@@ -10,11 +10,16 @@ import (
 	"narad/segment"
 )
 
-// A former copy of a partition knows only the acks of its own time. Producing what a later copy has
-// had too would run finished jobs again, so the latest copy of a record speaks for it.
+// A node may have several copies of a partition: the one that it serves, and older ones that it has
+// quarantined. An old copy lacks later acks, so salvaging all that it calls unacked would run
+// finished jobs again. Salvage each record only from the newest copy that has it. The served copy is
+// the newest, and quarantined ones are ordered by name.
+//
+// Skipping a record wrongly loses a message, while salvaging it wrongly only repeats one. So a record
+// is skipped only on evidence that a newer copy has, or once had, that same record.
 
-// superseded returns the records of a quarantined copy, from an offset on, that a later copy next
-// to it has had. It finds none if r.Root is the copy itself.
+// superseded returns the records of a quarantined copy, from an offset on, that are left to a newer
+// copy. If r.Root is the copy itself, the others are out of reach, and it returns none.
 func (r *Reader) superseded(log Item, from int64) map[recordID]bool {
 	name := path.Base(log.Path)
 	if c, _ := topicdir.ParseCopy(name); c.Kind != topicdir.Quarantined {
@@ -22,52 +27,74 @@ func (r *Reader) superseded(log Item, from int64) map[recordID]bool {
 	}
 	var ids []recordID
 	r.scanIDs(log.Path, from, func(id recordID) { ids = append(ids, id) })
-	return r.heldElsewhere(path.Dir(log.Path), base.Key{Topic: log.Topic, Partition: log.Partition}, name, ids)
+	return r.inNewerCopy(path.Dir(log.Path), base.Key{Topic: log.Topic, Partition: log.Partition}, name, ids)
 }
 
-// heldElsewhere reports for each record whether its partition in topicDir has had it, or a
-// quarantined copy has it whose name sorts after the given one.
-func (r *Reader) heldElsewhere(topicDir string, at base.Key, after string, ids []recordID) map[recordID]bool {
-	held := make(map[recordID]bool, len(ids))
-	offsets := make(map[int64]bool, len(ids))
-	from := int64(metastore.NoEnd)
-	for _, id := range ids {
-		held[id], offsets[id.offset] = false, true
-		from = min(from, id.offset)
-	}
-	note := func(id recordID) (wanted bool) {
-		if _, wanted = held[id]; wanted {
-			held[id] = true
-		}
-		return wanted
-	}
-
-	shared, differs := false, false
-	served := path.Join(topicDir, path.Base(topicdir.PartitionPath(at)))
-	bounds := r.scanIDs(served, from, func(id recordID) {
-		if note(id) {
-			shared = true
-		} else if offsets[id.offset] {
-			differs = true
-		}
-	})
-	// The partition has removed its oldest records, so they cannot be compared. They were the same
-	// if later ones are, or if the group was never recovered, so no offset was used twice. With
-	// a single copy, a repair may have given them up instead.
-	if g := r.groupOf(at, bounds.Identity); g != nil && (shared || (g.Lineage == 1 && !differs)) {
-		for _, id := range ids {
-			held[id] = held[id] || id.offset < bounds.Oldest
-		}
-	}
-
+// inNewerCopy reports for each record whether a newer copy in topicDir has had it. after is the name
+// of the copy that the records come from, or "" if every copy counts as newer.
+func (r *Reader) inNewerCopy(topicDir string, at base.Key, after string, ids []recordID) map[recordID]bool {
+	s := newSearch(ids)
+	r.searchServed(s, topicDir, at)
 	f := &finder{root: r.Root}
 	for _, e := range f.list(topicDir) {
 		c, _ := topicdir.ParseCopy(e.Name)
 		if c.Kind == topicdir.Quarantined && c.Partition == at.Partition && e.Name > after {
-			r.scanIDs(path.Join(topicDir, e.Name), from, func(id recordID) { note(id) })
+			r.scanIDs(path.Join(topicDir, e.Name), s.from, s.see)
 		}
 	}
-	return held
+	return s.found
+}
+
+// search looks for some records in other copies of their partition.
+type search struct {
+	found   map[recordID]bool // has a key for each wanted record
+	offsets map[int64]bool    // of those records
+	from    int64             // the lowest offset
+
+	matched    bool // a wanted record was seen
+	conflicted bool // a different record was seen at the offset of a wanted one
+}
+
+func newSearch(ids []recordID) *search {
+	s := &search{found: map[recordID]bool{}, offsets: map[int64]bool{}, from: metastore.NoEnd}
+	for _, id := range ids {
+		s.found[id], s.offsets[id.offset] = false, true
+		s.from = min(s.from, id.offset)
+	}
+	return s
+}
+
+func (s *search) see(id recordID) {
+	if _, wanted := s.found[id]; wanted {
+		s.found[id], s.matched = true, true
+	} else if s.offsets[id.offset] {
+		s.conflicted = true
+	}
+}
+
+// searchServed finds the records that the served copy has, and those that it has had and removed. It
+// must be the first copy that s sees.
+func (r *Reader) searchServed(s *search, topicDir string, at base.Key) {
+	bounds := r.scanIDs(path.Join(topicDir, path.Base(topicdir.PartitionPath(at))), s.from, s.see)
+
+	// The records below bounds.Oldest are gone, so they cannot be compared. Without replicas, "narad
+	// repair" may have given them up undelivered, and they must be salvaged.
+	group := r.groupOf(at, bounds.Identity)
+	if group == nil {
+		return
+	}
+	// A replica removes only what is settled or expired. But a recovery of its group gives the offsets
+	// of lost records to new ones, so it may have removed other records than ours. Two things rule
+	// that out: the logs agree on a later record, and so on all before it; or there was no recovery.
+	neverRecovered := group.Lineage == 1 && !s.conflicted
+	if !s.matched && !neverRecovered {
+		return
+	}
+	for id := range s.found { // order-free: each entry is set by itself
+		if id.offset < bounds.Oldest {
+			s.found[id] = true
+		}
+	}
 }
 
 // groupOf returns the group that replicates the partition with this identity, or nil.
