@@ -60,7 +60,7 @@ func TestTrackedMessageWithoutAnIDKeepsItsAttributes(t *testing.T) {
 func TestOnlyItsOwnTopicEndsAnOwnerlessWait(t *testing.T) {
 	for incarnation, waiting := range map[base.Incarnation]int{"old": 0, "new": 1} {
 		l := topicWaiters{route: &route{incarnation: "old"}}
-		l.add(&waiter{local: new(private.ConsumeRequest)}, false, 0)
+		l.add(&waiter{local: new(private.ConsumeRequest)}, 0)
 		l.setRoute(&route{incarnation: incarnation, local: true})
 		require.Equal(t, waiting, l.waiters.Len())
 	}

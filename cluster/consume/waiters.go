@@ -31,6 +31,8 @@ type waiter struct {
 	local    *private.ConsumeRequest
 	deadline env.Instant
 	idle     bool // it relies on the tokens of an idle topic
+	// returning is set after an empty claim or probe. The waiter then keeps its place at the front.
+	returning bool
 
 	// keeper.mu guards the rest.
 	parent *topicWaiters
@@ -89,14 +91,14 @@ func (l *topicWaiters) token(owner string) *token {
 	return nil
 }
 
-// add parks a waiter. One that returns from an empty claim or probe keeps its place at the front.
-func (l *topicWaiters) add(g *waiter, returns bool, now env.Instant) {
+// add parks a waiter.
+func (l *topicWaiters) add(g *waiter, now env.Instant) {
 	if l.waiters.Len() == 0 {
 		l.until = 0
 	}
 	g.parent = l
 	l.until = max(l.until, g.deadline)
-	if returns {
+	if g.returning {
 		g.elem = l.waiters.PushFront(g)
 	} else {
 		g.elem = l.waiters.PushBack(g)
