@@ -7,6 +7,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/sim/model"
 )
@@ -79,20 +80,30 @@ func (e *message) done() bool {
 // lossCause returns why an accepted message may remain undelivered, or "".
 func (c *Nodes) lossCause(e *message) Cause {
 	r := e.receipt
-	// A copy in an earlier incarnation neither discharges the 202 nor explains a loss.
-	owed := slices.DeleteFunc(slices.Clone(e.stored), func(k *Copy) bool {
-		return k.Incarnation != r.owed.topic.ID
-	})
-	switch {
+	switch id := r.owed.topic.ID; {
 	case r.owed.gone:
 		return "topic deleted or purged"
-	case r.node.destroyed && r.node.retains(r.Seq) && len(owed) == 0,
-		slices.ContainsFunc(owed, func(k *Copy) bool { return k.Node.destroyed }):
+	case lostWithVolume(r.node, r.Seq, copiesIn(id, e.stored)):
 		return "volume destroyed"
-	case slices.ContainsFunc(owed, c.Expired):
+	case slices.ContainsFunc(copiesIn(id, e.stored), c.Expired):
 		return "retention"
 	}
 	return e.hopCause()
+}
+
+// copiesIn returns a message's copies in the incarnation that it is owed to. A copy in an earlier one
+// neither discharges the 202 nor explains a loss.
+func copiesIn(owed base.Incarnation, copies []*Copy) []*Copy {
+	return slices.DeleteFunc(slices.Clone(copies), func(k *Copy) bool { return k.Incarnation != owed })
+}
+
+// lostWithVolume reports whether a message was on a destroyed volume: as one of its copies or, if it
+// has none, as record seq of the node that accepted it.
+func lostWithVolume(sender *Node, seq uint64, copies []*Copy) bool {
+	if len(copies) == 0 {
+		return sender.destroyed && sender.retains(seq)
+	}
+	return slices.ContainsFunc(copies, func(k *Copy) bool { return k.Node.destroyed })
 }
 
 // retains reports whether a restart could still dispatch a record from the WAL or a spill log.

@@ -8,57 +8,44 @@ import (
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
-	"narad/internal/metastore"
 	"narad/sim"
 	"narad/wal"
 )
 
-// FAIL-18: a destroyed volume excuses only the loss of what was on it. The message is record 5 of
+// FAIL-18: a destroyed volume excuses only the loss of what was on it. The message is record 1 of
 // the sender, and is owed to the second incarnation of its topic.
 func TestDestroyedVolumeExcusesOnlyItsMessages(t *testing.T) {
-	type nodes struct{ sender, owner *Node }
-	in := func(n *Node, owed bool) []*Copy {
-		if owed {
-			return []*Copy{{Key: key, Incarnation: second, Node: n}}
-		}
-		return []*Copy{{Key: key, Node: n}}
-	}
+	spilled := []engine.Event{dispatch.SpillBegan{Key: key}, dispatch.Spilled{Key: key, Seqs: []uint64{1}}}
+	dropped := []engine.Event{log(wal.CheckpointSynced{Seq: 2})}
+	owed, purged := &Copy{Incarnation: second}, &Copy{}
 	for name, c := range map[string]struct {
-		excused bool
-		stored  func(nodes) []*Copy
+		atSender []engine.Event // after the 202
+		atOwner  *Copy
+		destroy  string
+		excused  bool
 	}{
-		"in the WAL": {true, func(n nodes) []*Copy { n.sender.Destroy(); return nil }},
-		"in the WAL, and an earlier attempt was purged": {true, func(n nodes) []*Copy {
-			n.sender.Destroy()
-			return in(n.owner, false)
-		}},
-		"in a spill log": {true, func(n nodes) []*Copy {
-			n.sender.log.synced, n.sender.spill.left[5] = 6, spillKey{}
-			n.sender.Destroy()
-			return nil
-		}},
-		"in the partition": {true, func(n nodes) []*Copy { n.owner.Destroy(); return in(n.owner, true) }},
-		"dropped from the WAL before": {false, func(n nodes) []*Copy {
-			n.sender.log.synced = 6
-			n.sender.Destroy()
-			return in(n.owner, false)
-		}},
-		"on another volume":    {false, func(n nodes) []*Copy { n.sender.Destroy(); return in(n.owner, true) }},
-		"only its purged copy": {false, func(n nodes) []*Copy { n.owner.Destroy(); return in(n.owner, false) }},
+		"in the WAL":                  {destroy: "sender", excused: true},
+		"in the WAL and a purged log": {atOwner: purged, destroy: "sender", excused: true},
+		"in a spill log":              {atSender: append(spilled, dropped...), destroy: "sender", excused: true},
+		"in the partition":            {atOwner: owed, destroy: "owner", excused: true},
+		"dropped from the WAL before": {atSender: dropped, atOwner: purged, destroy: "sender"},
+		"on another volume":           {atOwner: owed, destroy: "sender"},
+		"only its purged copy":        {atOwner: purged, destroy: "owner"},
 	} {
-		w := sim.New(sim.Options{Seed: 1})
-		cluster := NewNodes(w, &Messages{})
-		add := func(name string) *Node {
-			n := New(Config{World: w, Machine: w.Machine(name, sim.MachineConfig{})})
-			cluster.Add(n, name)
-			return n
-		}
-		n := nodes{add("sender"), add("owner")}
-		cluster.homes[incKey{key, second}] = &home{
-			Assignment: metastore.Assignment{Since: 1}, successors: map[uint64]*partition{1: newPart(key, again())},
-		}
-		r := &receipt{Accepted: event.Accepted{Seq: 5}, node: n.sender, owed: &topicIncarnation{topic: again()}}
-		require.Equal(t, c.excused, cluster.lossCause(&message{receipt: r, stored: c.stored(n)}) != "", name)
+		var excused bool
+		err := watched(t, func(w *sim.World, sender *Node, see func(...engine.Event)) {
+			owner := New(Config{World: w, Machine: w.Machine("owner", sim.MachineConfig{})})
+			see(log(wal.BatchSynced{First: 1, Next: 2}), event.Accepted{Key: key, Seq: 1})
+			see(c.atSender...)
+			var copies []*Copy
+			if c.atOwner != nil {
+				copies = []*Copy{{Key: key, Incarnation: c.atOwner.Incarnation, Node: owner}}
+			}
+			map[string]*Node{"sender": sender, "owner": owner}[c.destroy].Destroy()
+			excused = lostWithVolume(sender, 1, copiesIn(second, copies))
+		})
+		require.NoError(t, err, name)
+		require.Equal(t, c.excused, excused, name)
 	}
 }
 

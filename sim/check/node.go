@@ -77,7 +77,7 @@ type Node struct {
 	waitedAt      int64                    // true time of the last event about a parked request
 	producing     []response               // the produces in progress, with the times at which they began
 	accepted      []event.Accepted         // accepted records that AcceptedAs has not matched yet
-	turns         map[topicKey]*turn
+	streaks       map[topicKey]*streak
 	ticks         tickShadow
 	cycle         lifecycle
 	expected      expected
@@ -137,7 +137,7 @@ func New(c Config) *Node {
 		pausedUntil: never,
 		inert:       map[int64]inert{},
 		taken:       map[int64][]taken{},
-		turns:       map[topicKey]*turn{},
+		streaks:     map[topicKey]*streak{},
 		Causes:      map[model.Ending]int{},
 		Goals:       map[string]int{},
 		Excuses:     map[Excuse]int{},

@@ -343,7 +343,7 @@ func (p *partition) lowest(v event.Leased) int64 {
 // node's process at the instant of the response.
 func (n *Node) AcceptedAs(topic string, ids []int) {
 	if newest := len(n.accepted) - len(ids); newest >= 0 {
-		n.inTurn(n.accepted[newest:], ids)
+		n.checkRoundRobin(n.accepted[newest:], ids)
 	}
 	n.accepted = n.accepted[:0]
 	if n.keeps(engine.Key{Topic: topic}) == nil || len(n.age.accepted) < len(ids) {

@@ -243,7 +243,7 @@ func (c *consumer) checkStored(id int, d *engine.Delivery) error {
 	if err := c.node.check.Belongs(id, d); err != nil {
 		return err
 	}
-	return c.node.check.Stamped(id, d)
+	return c.node.check.CheckTimestamp(id, d)
 }
 
 // checkWait checks how long a consume waited before returning empty.
