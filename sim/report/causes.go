@@ -131,7 +131,10 @@ func (h *history) failure(st *scenario.Step, res *scenario.Result) []remark {
 
 // startFailure says what has struck between the start and the end of a restart.
 func (h *history) startFailure(start, end env.Instant) string {
-	if s := h.findStop(anyNode, func(s stop) bool { return s.abrupt && start < s.at && s.at < end }); s != nil {
+	inRecovery := func(s stop) bool {
+		return s.abrupt && start < s.at && s.at < end && h.downAt(s.node, s.at-1) != ""
+	}
+	if s := h.findStop(anyNode, inRecovery); s != nil {
 		return "it was interrupted by " + s.String()
 	}
 	for _, l := range slices.Backward(h.Lines) {

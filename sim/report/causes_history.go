@@ -158,10 +158,15 @@ func (x indexer) seeWrite(s stored) {
 }
 
 func (x indexer) seeEvent(e Event) {
-	if v, ok := e.inner().(event.Log); ok {
-		x.seeLog(e, v)
-	}
 	key, offset, single := about(e.Event.Event)
+	switch v := e.inner().(type) {
+	case event.Log:
+		x.seeLog(e, v)
+	case event.LeaseConfirmed:
+		key, offset, single = v.Key, v.Offset, true
+	case event.LeaseResumed:
+		key, offset, single = v.Key, v.Lease.Offset, true
+	}
 	if !single {
 		key = keyOf(e.unwrapped())
 		x.ofPartition[key] = append(x.ofPartition[key], e)

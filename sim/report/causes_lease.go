@@ -28,6 +28,10 @@ func (h *history) follow(g grant, until int) leaseEnd {
 			if v.Lease.Nonce == lease.Nonce {
 				holder, lease = e, v.Lease
 			}
+		case event.LeaseConfirmed: // a journal that was written before this may lack the lease
+			if v.Nonce == lease.Nonce {
+				holder = e
+			}
 		case event.LeaseResumed:
 			if v.Lease.Nonce == lease.Nonce {
 				holder, lease, end.cause = e, v.Lease, ""

@@ -265,8 +265,6 @@ func about(v engine.Event) (engine.Key, int64, bool) {
 		return v.Key, v.Offset, true
 	case event.LeaseExtended:
 		return v.Key, v.Lease.Offset, true
-	case event.LeaseResumed:
-		return v.Key, v.Lease.Offset, true
 	case event.HandleRefused:
 		return v.Key, v.Handle.Offset, true
 	case event.CorruptSkipped:

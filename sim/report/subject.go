@@ -225,7 +225,7 @@ func (s *subject) rankOf(e Event) rank {
 	case event.LeaseTableOpened, event.LedgerOpened, event.ReplicaSaved, dispatch.DispatchFailed:
 		return turning.when(inPartition)
 	case dispatch.Routed, dispatch.Stored, event.Withheld, event.ConsumerSnapshot, event.LimitsSet,
-		event.LedgerRead, event.LedgerSyncing, event.LeaseConfirmed,
+		event.LedgerRead, event.LedgerSyncing, event.LeaseConfirmed, event.LeaseResumed,
 		dispatch.DestinationBehind, dispatch.DestinationCaughtUp:
 		return unrelated
 	}
