@@ -98,7 +98,7 @@ func (h *history) failure(st *scenario.Step, res *scenario.Result) []remark {
 		i = len(res.Calls) - 1
 	}
 	if i < 0 { // a restart makes no call
-		m.cause = h.startFailure(env.Instant(res.At), h.endOf(st))
+		m.cause = cmp.Or(strings.Join(res.Refusals, "; "), h.startFailure(env.Instant(res.At), h.endOf(st)))
 		return []remark{m}
 	}
 

@@ -13,6 +13,7 @@ import (
 	"narad/inflight"
 	"narad/sim"
 	"narad/sim/scenario"
+	"narad/wal"
 )
 
 // wait is a consume or a drain that would have taken more messages. from and until are the orders
@@ -332,6 +333,13 @@ func (w wait) undispatched(message int) string {
 	to := accepted.inner().(event.Accepted)
 	if cause := w.topicEnd(to.Incarnation, w.until); cause != "" {
 		return cause
+	}
+	damage := first(since, func(e Event, v event.WAL) bool {
+		d, ok := v.Event.(wal.Damaged)
+		return ok && e.Node == at.node && d.First <= at.seq && at.seq < d.Next
+	})
+	if damage != nil {
+		return fmt.Sprintf("%s found it damaged in its WAL at %s", at.node, when(damage.At))
 	}
 	cause := ""
 	if s := w.diskLoss(at.node, accepted.Order, w.until); s != nil {

@@ -326,6 +326,21 @@ func (h *history) orderAt(at env.Instant) int {
 	return order
 }
 
+// timeOf returns the time of the last event up to an observation. There must be one.
+func (h *history) timeOf(order int) env.Instant {
+	seen := between(h.Events, 0, order)
+	return seen[len(seen)-1].At
+}
+
+// damaged reports whether a step has damaged a node's files between two observations.
+func (h *history) damaged(node string, from, to int) bool {
+	return slices.ContainsFunc(h.run.Steps, func(st *scenario.Step) bool {
+		res := h.run.Results[st]
+		return res != nil && st.Damage.File != "" && slices.Contains(res.Victims, node) &&
+			h.timeOf(from) <= res.StruckAt && res.StruckAt <= h.timeOf(to)
+	})
+}
+
 // endOf returns when a step ended.
 func (h *history) endOf(st *scenario.Step) env.Instant {
 	res := h.run.Results[st]

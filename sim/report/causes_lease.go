@@ -65,8 +65,6 @@ func givenBack(c event.Cause) string {
 
 // lapse says how a lease that no request has ended was over by an observation, or returns "".
 func (h *history) lapse(r *logRecord, holder Event, expiry env.Instant, until int) string {
-	seen := between(h.Events, 0, until)
-	now := seen[len(seen)-1].At
 	if cause := h.removal(r, min(until, h.orderAt(expiry))); cause != "" {
 		return cause
 	}
@@ -74,7 +72,7 @@ func (h *history) lapse(r *logRecord, holder Event, expiry env.Instant, until in
 	ranOut := "its lease ran out at " + when(expiry)
 	s, next := h.interruption(r, holder, until), h.reopening(r, holder, until)
 	switch {
-	case s == nil && now < expiry:
+	case s == nil && h.timeOf(until) < expiry:
 		return ""
 	case s == nil || expiry <= s.at:
 		return ranOut
@@ -187,7 +185,7 @@ func (h *history) undone(what string, r *logRecord, change Event, until int) str
 	if h.replicated(r.key.Topic) || next.Node != change.Node {
 		if h.reopening(r, *next, until) != nil { // it may have been lost at any of them
 			return fmt.Sprintf("%s was not in the state that %v was last opened with%s",
-				made, r.key, h.faultsBefore(between(h.Events, until-1, h.order)[0].At))
+				made, r.key, h.faultsBefore(h.timeOf(until)))
 		}
 		return fmt.Sprintf("%s was not in the copy that %s served from %s on, after %v",
 			made, next.Node, when(next.At), s)
@@ -207,11 +205,11 @@ func (h *history) undone(what string, r *logRecord, change Event, until int) str
 		return s.lostPower && change.Order < s.order && s.order <= until
 	})
 	save := h.saved(r, change, cmp.Or(loss, s).order)
-	if loss != nil && save.synced == nil {
+	if loss != nil && save.synced == nil && !h.damaged(change.Node, change.Order, until) {
 		return fmt.Sprintf("%s was written at %s, and not synced before %v", what, when(save.written.At), loss)
 	}
 	return fmt.Sprintf("%s was written at %s, but recovery did not find it%s",
-		what, when(save.written.At), h.faultsBefore(next.At))
+		what, when(save.written.At), h.faultsBefore(h.timeOf(until)))
 }
 
 // kept says how an ack has outlived the interruption s.

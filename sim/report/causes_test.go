@@ -80,6 +80,14 @@ func TestCauses(t *testing.T) {
 			replicated + leased + "ack a; produce t b; consume t; sleep 6s; produce t c; drain t",
 			"b came back: its lease ran out at T",
 		},
+		"damaged record": {
+			"topic t; produce t a; sleep 1s; produce t b; sleep 1s; stop; flip-bit *.log --message a; restart; drain t",
+			"a did not come: n1 skipped its record at T: .*",
+		},
+		"damaged acks": {
+			"topic t" + leased + "ack a; sleep 2s; remove consumer.* --all; restart; drain t",
+			"a came back: its ack was written at T, but recovery did not find it .faults so far: remove n1 at T.",
+		},
 		"node down": {
 			"topic t; crash; produce t a", `the produce got "down": n1 had been down since the crash at T`,
 		},

@@ -44,6 +44,7 @@ type Result struct {
 	Missed    string // why a fault never fired, or ""
 
 	Calls    []*Call
+	Refusals []string // of the nodes that a restart could not start
 	Victims  []string // the nodes that a fault has struck
 	StruckAt env.Instant
 }

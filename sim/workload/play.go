@@ -340,7 +340,8 @@ func (p *player) restart(st *script.Step, res *script.Result) {
 	res.Status, res.Detail = p.start(nodes), "on "+namesOf(nodes)
 	for _, n := range nodes {
 		if n.refusal != nil {
-			res.Detail += fmt.Sprintf("; %s refuses: %v", n.name, n.refusal)
+			refusal := fmt.Sprintf("%s refuses: %v", n.name, n.refusal)
+			res.Detail, res.Refusals = res.Detail+"; "+refusal, append(res.Refusals, refusal)
 		}
 	}
 }
