@@ -223,8 +223,8 @@ func (o Options) try(q Question, interval time.Duration) (t Trial, err error) {
 	}, nil
 }
 
-// exposure follows an engine's acks on their way to the disk, and times its produces. It is safe for
-// concurrent use.
+// exposure follows an engine's acks on their way to the disk, and times its produces. It is safe
+// for concurrent use.
 type exposure struct {
 	clock func() int64 // in nanoseconds
 
@@ -309,8 +309,8 @@ func (x *exposure) produced(took time.Duration) {
 	x.produces = append(x.produces, int64(took))
 }
 
-// takeLatencies returns the p99 of the time until an ack was synced, and that of the produces, since
-// the last call. Acks that are still waiting count too, or a stalled disk would look fast.
+// takeLatencies returns the p99 of the time until an ack was synced, and that of the produces,
+// since the last call. Acks that are still waiting count too, or a stalled disk would look fast.
 func (x *exposure) takeLatencies() (toDisk, produce time.Duration) {
 	x.mu.Lock()
 	synced, produces := x.toDisk, x.produces

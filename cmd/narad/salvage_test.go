@@ -72,8 +72,9 @@ func TestSalvageOfAStoppedNode(t *testing.T) {
 	require.ElementsMatch(t, unackedJobs, got)
 }
 
-// startRestored starts a node whose metadata comes from a backup that lacks the topic jobs. It waits
-// until the node has set that topic's messages aside, and returns the directory that it has kept.
+// startRestored starts a node whose metadata comes from a backup that lacks the topic jobs. It
+// waits until the node has set that topic's messages aside, and returns the directory that it has
+// kept.
 func startRestored(t *testing.T) (v volume, p *process, kept string) {
 	v, backup := volumeWithJobs(t)
 	kept = "topics/jobs.kept-" + v.jobsID()

@@ -91,14 +91,14 @@ func (c *Nodes) lossCause(e *message) Cause {
 	return e.hopCause()
 }
 
-// copiesIn returns a message's copies in the incarnation that it is owed to. A copy in an earlier one
-// neither discharges the 202 nor explains a loss.
+// copiesIn returns a message's copies in the incarnation that it is owed to. A copy in an earlier
+// one neither discharges the 202 nor explains a loss.
 func copiesIn(owed base.Incarnation, copies []*Copy) []*Copy {
 	return slices.DeleteFunc(slices.Clone(copies), func(k *Copy) bool { return k.Incarnation != owed })
 }
 
-// lostWithVolume reports whether a message was on a destroyed volume: as one of its copies or, if it
-// has none, as record seq of the node that accepted it.
+// lostWithVolume reports whether a message was on a destroyed volume: as one of its copies or, if
+// it has none, as record seq of the node that accepted it.
 func lostWithVolume(sender *Node, seq uint64, copies []*Copy) bool {
 	if len(copies) == 0 {
 		return sender.destroyed && sender.retains(seq)

@@ -18,8 +18,8 @@ type streak struct {
 const maxStreak = 16
 
 // checkRoundRobin checks at each 202 that keyless messages are assigned round-robin (WAL-24, Q-47).
-// A batch takes one turn. It skips tracked topics, where IDs choose partitions too, and dead letters
-// take turns.
+// A batch takes one turn. It skips tracked topics, where IDs choose partitions too, and dead
+// letters take turns.
 func (n *Node) checkRoundRobin(accepted []event.Accepted, ids []int) {
 	var counted *streak
 	for i, v := range accepted {

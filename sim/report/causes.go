@@ -13,9 +13,9 @@ import (
 	"narad/sim/workload"
 )
 
-// The files causes*.go explain a run of a scenario that has violated nothing. A wrong explanation is
-// worse than none, so every cause needs an event that shows it. A function that finds no such event
-// returns "", and the explanation says so.
+// The files causes*.go explain a run of a scenario that has violated nothing. A wrong explanation
+// is worse than none, so every cause needs an event that shows it. A function that finds no such
+// event returns "", and the explanation says so.
 
 // Causes plays a run again, and returns a sentence for each message that came back, came twice,
 // is a dead letter or did not come, and for each request that failed. It returns nothing for a run
@@ -169,8 +169,8 @@ func (h *history) callFailure(c *scenario.Call, began env.Instant) string {
 	return fmt.Sprintf("%s answered %q%s", c.Node, firstLine(c.Err.Error()), h.faultsBefore(c.End))
 }
 
-// faultsBefore lists the faults that had struck before an instant. It does not claim that they caused
-// anything.
+// faultsBefore lists the faults that had struck before an instant. It does not claim that they
+// caused anything.
 func (h *history) faultsBefore(at env.Instant) string {
 	var list []string
 	for _, st := range h.run.Steps {

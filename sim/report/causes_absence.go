@@ -51,7 +51,8 @@ func (h *history) absences(st *scenario.Step, res *scenario.Result) (remarks []r
 			}
 			m := w.absence(r)
 			m.subject = name
-			// A dropped retry is of interest where its original comes, and all else where nothing does.
+			// A dropped retry is of interest where its original comes, and all else where nothing
+			// does.
 			if m.what != "" && came[name] == (m.what == droppedRetry) {
 				remarks = append(remarks, m)
 			}
@@ -75,8 +76,8 @@ func (w wait) expects(message int) bool {
 	})
 }
 
-// absence explains why a record was not delivered. It returns the zero remark for one that is simply
-// done.
+// absence explains why a record was not delivered. It returns the zero remark for one that is
+// simply done.
 func (w wait) absence(r *logRecord) remark {
 	missing := func(format string, args ...any) remark {
 		return remark{what: "did not come", cause: fmt.Sprintf(format, args...)}
@@ -144,7 +145,8 @@ func (w wait) leased(g grant) string {
 	return ""
 }
 
-// lastChange returns the last event that has leased, postponed or settled a record, or a zero Event.
+// lastChange returns the last event that has leased, postponed or settled a record, or a zero
+// Event.
 func lastChange(r *logRecord, until int) Event {
 	for _, e := range slices.Backward(between(r.events, 0, until)) {
 		switch e.inner().(type) {

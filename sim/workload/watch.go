@@ -18,7 +18,8 @@ import (
 type Watch struct {
 	Trace sim.Trace     // simulator kernel events
 	Until time.Duration // if not 0, end the run at this instant with [sim.ErrTime]
-	// Detailed asks for every event, even from engines that otherwise report only what a server logs.
+	// Detailed asks for every event, even from engines that otherwise report only what a server
+	// logs.
 	Detailed bool
 
 	Began   func(plan string, nodes int, traffic time.Duration)

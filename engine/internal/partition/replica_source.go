@@ -99,8 +99,8 @@ func (r *replica) describeLog(log *segment.Log, s *appliedState, nowMs int64) []
 	return []entry.Entry{end, r.entry(entry.Oldest, log.Oldest()), r.entry(entry.Acks, 0).WithAcks(s.acks)}
 }
 
-// describeJournal returns the ledger's journal, if there is one. A journal that is too large for the
-// reply is announced like a run, and the receiver fetches it in chunks.
+// describeJournal returns the ledger's journal, if there is one. A journal that is too large for
+// the reply is announced like a run, and the receiver fetches it in chunks.
 func (r *replica) describeJournal(s *appliedState, nowMs int64) []entry.Entry {
 	journal := s.journal.Bytes()
 	if journal == nil {

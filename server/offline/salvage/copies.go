@@ -12,11 +12,11 @@ import (
 
 // A node may have several copies of a partition: the one that it serves, and older ones that it has
 // quarantined. An old copy lacks later acks, so salvaging all that it calls unacked would run
-// finished jobs again. Salvage each record only from the newest copy that has it. The served copy is
-// the newest, and quarantined ones are ordered by name.
+// finished jobs again. Salvage each record only from the newest copy that has it. The served copy
+// is the newest, and quarantined ones are ordered by name.
 //
-// Skipping a record wrongly loses a message, while salvaging it wrongly only repeats one. So a record
-// is skipped only on evidence that a newer copy has, or once had, that same record.
+// Skipping a record wrongly loses a message, while salvaging it wrongly only repeats one. So a
+// record is skipped only on evidence that a newer copy has, or once had, that same record.
 
 // superseded returns the records of a quarantined copy, from an offset on, that are left to a newer
 // copy. If r.Root is the copy itself, the others are out of reach, and it returns none.
@@ -30,8 +30,8 @@ func (r *Reader) superseded(log Item, from int64) map[recordID]bool {
 	return r.inNewerCopy(path.Dir(log.Path), base.Key{Topic: log.Topic, Partition: log.Partition}, name, ids)
 }
 
-// inNewerCopy reports for each record whether a newer copy in topicDir has had it. after is the name
-// of the copy that the records come from, or "" if every copy counts as newer.
+// inNewerCopy reports for each record whether a newer copy in topicDir has had it. after is the
+// name of the copy that the records come from, or "" if every copy counts as newer.
 func (r *Reader) inNewerCopy(topicDir string, at base.Key, after string, ids []recordID) map[recordID]bool {
 	s := newSearch(ids)
 	r.searchServed(s, topicDir, at)
@@ -72,20 +72,21 @@ func (s *search) see(id recordID) {
 	}
 }
 
-// searchServed finds the records that the served copy has, and those that it has had and removed. It
-// must be the first copy that s sees.
+// searchServed finds the records that the served copy has, and those that it has had and removed.
+// It must be the first copy that s sees.
 func (r *Reader) searchServed(s *search, topicDir string, at base.Key) {
 	bounds := r.scanIDs(path.Join(topicDir, path.Base(topicdir.PartitionPath(at))), s.from, s.see)
 
-	// The records below bounds.Oldest are gone, so they cannot be compared. Without replicas, "narad
-	// repair" may have given them up undelivered, and they must be salvaged.
+	// The records below bounds.Oldest are gone, so they cannot be compared. Without replicas,
+	// "narad repair" may have given them up undelivered, and they must be salvaged.
 	group := r.groupOf(at, bounds.Identity)
 	if group == nil {
 		return
 	}
-	// A replica removes only what is settled or expired. But a recovery of its group gives the offsets
-	// of lost records to new ones, so it may have removed other records than ours. Two things rule
-	// that out: the logs agree on a later record, and so on all before it; or there was no recovery.
+	// A replica removes only what is settled or expired. But a recovery of its group gives the
+	// offsets of lost records to new ones, so it may have removed other records than ours. Two
+	// things rule that out: the logs agree on a later record, and so on all before it; or there was
+	// no recovery.
 	neverRecovered := group.Lineage == 1 && !s.conflicted
 	if !s.matched && !neverRecovered {
 		return
