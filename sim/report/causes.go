@@ -99,6 +99,9 @@ func (h *history) failure(st *scenario.Step, res *scenario.Result) []remark {
 	}
 	if i < 0 { // a restart makes no call
 		m.cause = cmp.Or(strings.Join(res.Refusals, "; "), h.startFailure(env.Instant(res.At), h.endOf(st)))
+		if res.Status == scenario.Down {
+			m.cause = "its nodes had left the cluster"
+		}
 		return []remark{m}
 	}
 

@@ -162,8 +162,6 @@ func (x indexer) seeEvent(e Event) {
 	switch v := e.inner().(type) {
 	case event.Log:
 		x.seeLog(e, v)
-	case event.LeaseConfirmed:
-		key, offset, single = v.Key, v.Offset, true
 	case event.LeaseResumed:
 		key, offset, single = v.Key, v.Lease.Offset, true
 	}

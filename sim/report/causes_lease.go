@@ -28,10 +28,6 @@ func (h *history) follow(g grant, until int) leaseEnd {
 			if v.Lease.Nonce == lease.Nonce {
 				holder, lease = e, v.Lease
 			}
-		case event.LeaseConfirmed: // a journal that was written before this may lack the lease
-			if v.Nonce == lease.Nonce {
-				holder = e
-			}
 		case event.LeaseResumed:
 			if v.Lease.Nonce == lease.Nonce {
 				holder, lease, end.cause = e, v.Lease, ""
@@ -84,6 +80,10 @@ func (h *history) lapse(r *logRecord, holder Event, expiry env.Instant, until in
 		return fmt.Sprintf("no node had resumed its lease since %v", s)
 	case expiry <= next.At:
 		return fmt.Sprintf("%s, before the partition was reopened after %v", ranOut, s)
+	case durable && !h.replicated(r.key.Topic) && h.saved(r, holder, s.order).written != nil:
+		// An early batch leaves out new leases, and no event tells it from a full one.
+		return fmt.Sprintf("its lease at %s was not in the journal that was recovered after %v",
+			when(holder.At), s)
 	case durable:
 		return h.undone("its lease", r, holder, until)
 	}
