@@ -95,6 +95,9 @@ func (f *flags) loadCase() (workload.Case, error) {
 
 // single runs and analyses one case, and returns the exit status.
 func single(f flags) int {
+	if f.campaign.Profile == workload.GeneratedProfile && f.failure.plan == "" {
+		return generated(f)
+	}
 	start := time.Now()
 	a := f.failure
 	c, err := f.loadCase()

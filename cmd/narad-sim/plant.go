@@ -85,6 +85,9 @@ func (f *flags) prepareHunt(set *pflag.FlagSet) error {
 		// Name the plan after the report, if there is one.
 		stem := strings.TrimSuffix(a.report, filepath.Ext(a.report))
 		a.out = cmp.Or(stem, m.Name) + ".plan.json"
+		if f.campaign.Profile == workload.GeneratedProfile {
+			a.out = cmp.Or(stem, m.Name) + ".txt"
+		}
 	}
 	f.hunt = true
 	a.shrink = true

@@ -15,6 +15,7 @@ var profiles = []struct {
 	{workload.NodeProfile, "one node; each seed combines single-node profiles and features"},
 	{workload.ClusterProfile, "three to five nodes, network partitions and partition moves"},
 	{workload.ReplicasProfile, "cluster, with replicated topics and lost disks"},
+	{workload.GeneratedProfile, "short random scenarios; --seed writes one to a file, shrunk if it fails"},
 	{workload.TrackedProfile, "node, with delays, retries and dead letters in every seed"},
 	{workload.TrackedClusterProfile, "cluster, with the same"},
 	{workload.ReclaimProfile, "node, with topics that delete acked messages"},

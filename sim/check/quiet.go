@@ -115,6 +115,8 @@ func (n *Node) retries(v engine.Event) {
 		if p := n.parts[v.Key]; p != nil && p.gone {
 			n.cancelRetry(v.Key)
 		}
+	case dispatch.CallBegan: // on a full disk it then waits for padding to be trimmed
+		n.cancelRetry(engine.Key{Topic: v.At.Topic, Partition: v.At.Partition})
 	case dispatch.DestinationHung:
 		n.cancelRetry(v.Key) // the commit was retried and is still in progress
 	case dispatch.Stored:

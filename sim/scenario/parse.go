@@ -139,6 +139,9 @@ func (p *parser) flags(w word, st *Step, args []string) (rest []string, err erro
 			return p.node(&st.Via, name)
 		})
 	}
+	if w.kind == fault {
+		set.DurationVar(&st.Within, "within", 0, "")
+	}
 	var known []string
 	set.VisitAll(func(f *pflag.Flag) { known = append(known, "--"+f.Name) })
 	for ; len(args) > 0; args = args[1:] {
@@ -427,6 +430,8 @@ func (p *parser) addFault(st *Step) error {
 	switch {
 	case st.Fault != sim.NoFault && op != sim.OpAny && !st.Fault.Strikes(op):
 		return fmt.Errorf("a %v cannot fail with that error", op)
+	case st.Within > 0 && (st.Aim == nil || st.Aim.Nth == 0):
+		return errors.New(`--within needs an aim, without "each"`)
 	case st.Remote && !slices.ContainsFunc(p.Topics, isRemote):
 		return errors.New("no topic has --remote")
 	case st.Damage.Message != "" && st.Damage.Byte != nil:

@@ -60,7 +60,8 @@ type Step struct {
 	Wait, Timeout, Visibility time.Duration
 	Delivery                  int // which delivery of a message to settle, from 1; 0: the latest
 
-	Aim          *Aim // nil for a fault that strikes at once
+	Aim          *Aim          // nil for a fault that strikes at once
+	Within       time.Duration // after which the aim is given up; 0: it must fire
 	Torn, OneWay bool
 	Fault        sim.Fault
 	Calls        Calls // those that a failing disk fails

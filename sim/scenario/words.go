@@ -269,7 +269,8 @@ func cutFlags(_ *parser, f *pflag.FlagSet, st *Step) {
 var headings = [...]string{
 	setting: "Settings",
 	request: "Requests. Each takes --via NODE, and otherwise goes to any healthy node.",
-	fault:   `Faults. Each may end in an aim: at|before [2nd|each] "POINT" | OPERATION [of FILE]`,
+	fault: `Faults. Each may end in an aim: at|before [2nd|each] "POINT" | OPERATION [of FILE]
+With --within DURATION, an aim that has not fired by then is dropped.`,
 	control: "Recovery and time",
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/sim"
 	"narad/sim/check"
@@ -140,6 +141,12 @@ func (p *player) followChildren(parent string) {
 		if p.referee == nil {
 			f.parts = append(f.parts, part)
 			f.check.Observe(part.Observer)
+			return
+		}
+		tellReferee := f.quorum.OnCommit
+		f.quorum.OnCommit = func(before, after *metastore.State) {
+			tellReferee(before, after)
+			part.Committed(before, after)
 		}
 	}
 	var local []string

@@ -52,6 +52,9 @@ func (p *player) inject(st *script.Step, res *script.Result) {
 			a.left = p.out.Nth
 		}
 		p.aims = append(p.aims, a)
+		if st.Within > 0 {
+			p.after(st.Within, func() { p.disarm(func(other *aim) bool { return other == a }) })
+		}
 		return
 	}
 	if len(a.nodes) == 0 {
@@ -160,7 +163,8 @@ func (p *player) endSweep() {
 func (p *player) awaitAims(aims []*aim) {
 	aims = slices.Clone(aims)
 	p.within(time.Minute, func() bool {
-		return !slices.ContainsFunc(aims, func(a *aim) bool { return a.by == nil && a.Aim.Nth > 0 })
+		isArmed := func(a *aim) bool { return slices.Contains(p.aims, a) && a.Aim.Nth > 0 }
+		return !slices.ContainsFunc(aims, isArmed)
 	})
 	p.striking.Wait()
 }
@@ -170,6 +174,10 @@ func (p *player) disarm(which func(*aim) bool) {
 	const maxListed = 12
 	for _, a := range p.aims {
 		if !which(a) {
+			continue
+		}
+		if a.Within > 0 {
+			a.res.Detail = "did not fire"
 			continue
 		}
 		a.res.Missed = "no node got there; the line must come before the step that it is to hit"

@@ -56,7 +56,7 @@ func Profiles() []Profile {
 	list := []Profile{NodeProfile, LongProfile}
 	list = append(append(list, optionProfiles...),
 		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile, ReplicasProfile,
-		RestoreClusterProfile, NamedProfile, SteadyProfile)
+		RestoreClusterProfile, NamedProfile, SteadyProfile, GeneratedProfile)
 	return append(list, orderedProfiles...)
 }
 
@@ -193,6 +193,9 @@ const historyBudget = 10 * time.Second
 // of each other, so Run may be called concurrently, provided that the calls do not share a Watch or
 // Log.
 func Run(o Options) Result {
+	if o.Profile == GeneratedProfile {
+		o.play = generatedRun(o.Seed)
+	}
 	r := newRun(o)
 	drawn := r.plan.String() // a scenario may change the settings
 	r.watch.begin(r)

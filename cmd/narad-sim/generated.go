@@ -1,0 +1,73 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"narad/sim/scenario"
+	"narad/sim/workload"
+)
+
+// generated is single for the generated profile. It writes a seed's scenario to a file, after
+// shrinking it if it fails, and then does what "narad-sim run" does with that file.
+func generated(f flags) int {
+	a, start := f.failure, time.Now()
+	if a.until != 0 || a.neighbours != 0 {
+		return usageError("narad-sim", errors.New("a generated scenario has no --until or --neighbours"))
+	}
+	tuneGC(1)
+	text, seed := scenario.Generate(f.seed), f.seed
+	r := workload.Run(workload.Options{Profile: workload.GeneratedProfile, Seed: seed})
+	v := verdict{what: fmt.Sprint("seed ", seed)}
+	if r.Err != nil {
+		text, seed = shrinkScenario(text, r, a)
+		text = fmt.Sprintf("# Fails with --seed %d: %s\n%s", seed, workload.Fingerprint(r.Err), text)
+	}
+
+	run := runFlags{
+		file: cmp.Or(a.out, fmt.Sprintf("seed-%d.txt", f.seed)),
+		seed: seed, report: a.report, mutant: f.mutant,
+	}
+	s, err := scenario.Parse(run.file, text)
+	if err != nil {
+		return cannotRun(err)
+	}
+	if err := os.WriteFile(run.file, []byte(text), 0o644); err != nil {
+		return cannotRun(err)
+	}
+	fmt.Printf("wrote %s:\n\n%s\n", run.file, text)
+	if _, err := run.replay(s); err != nil {
+		return cannotRun(err)
+	}
+
+	if r.Err != nil {
+		kind := kindOf(r.Err)
+		if f.hunt {
+			kind += " caught " + planted
+		}
+		v.fail(run.replayLine(&scenario.Run{Scenario: s, Seed: seed}), kind)
+	}
+	v.took = f.searched + time.Since(start)
+	return v.write(os.Stdout)
+}
+
+// shrinkScenario shrinks the scenario of a failed run within the budget, or until an interrupt.
+func shrinkScenario(text string, r workload.Result, a failureFlags) (_ string, seed uint64) {
+	step("shrinking seed %d for up to %v; Ctrl-C keeps the shortest scenario so far", r.Seed, a.budget)
+	ctx, stop := untilInterrupt()
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, a.budget)
+	defer cancel()
+	bar, runs := newProgress(a.runs, "runs"), 0
+	defer bar.clear()
+	return workload.ShrinkScenario(ctx, text, r.Seed, r.Err, func(steps int) {
+		if runs++; runs >= a.runs {
+			cancel()
+		}
+		bar.set(runs, "trying %d steps", steps)
+	})
+}
