@@ -199,6 +199,7 @@ func (LeaseResumed) IsEvent() {}
 type ReplicaSaved struct {
 	Key         base.Key
 	Incarnation base.Incarnation
+	End         int64 // the records below it are durable too
 	Acks        inflight.State
 	Journal     []byte // nil without a ledger
 }

@@ -119,6 +119,11 @@ func when(condition bool, words ...any) string {
 
 func (g *generator) line(words ...any) { g.lines = append(g.lines, when(true, words...)) }
 
+// has reports whether some line begins with a word.
+func (g *generator) has(word string) bool {
+	return slices.ContainsFunc(g.lines, func(line string) bool { return strings.HasPrefix(line, word) })
+}
+
 // timeout returns one of the values, which later sleeps may aim at.
 func (g *generator) timeout(values ...time.Duration) time.Duration {
 	d := oneOf(g, values...)
@@ -127,7 +132,7 @@ func (g *generator) timeout(values ...time.Duration) time.Duration {
 }
 
 func (g *generator) settings() {
-	if g.nodes = oneOf(g, 1, 1, 1, 1, 1, 1, 3, 3, 3, 3, 3, 3, 3, 4, 5); g.nodes > 1 {
+	if g.nodes = oneOf(g, 1, 1, 1, 1, 1, 1, 1, 3, 3, 3, 3, 3, 3, 3, 4); g.nodes > 1 {
 		g.line("nodes", g.nodes)
 	}
 	flags := when(true,
@@ -147,7 +152,7 @@ func (g *generator) settings() {
 func (g *generator) topics() {
 	s := &g.spec
 	s.Partitions, s.Replicas = oneOf(g, 1, 1, 1, 2, 3), 1
-	if g.nodes > 1 && g.percent(60) {
+	if g.nodes > 1 && g.percent(50) {
 		s.Replicas = 3
 	}
 	copies := when(s.Replicas > 1, "--replicas 3")
@@ -162,7 +167,7 @@ func (g *generator) topics() {
 
 	g.line("topic", mainTopic, copies, kind,
 		when(s.Partitions > 1, "--partitions", s.Partitions),
-		"--visibility", g.timeout(2*time.Second, 5*time.Second, 30*time.Second, time.Minute),
+		"--visibility", g.timeout(2*time.Second, 5*time.Second, 15*time.Second, 30*time.Second),
 		when(s.DeadLetterTopic != "", "--dead-letter", deadTopic, "--max-deliveries", 1+g.IntN(3)),
 		when(s.Tracked,
 			g.maybe(30, "--backoff", oneOf(g, "100ms", "3s", "1s,10s")),
@@ -193,6 +198,9 @@ func (g *generator) episode() {
 		g.addOneOf(g.faults)
 	}
 	faults := strings.Join(g.lines[first:], "\n")
+	if g.percent(50) { // most faults do nothing to an idle node
+		g.produce()
+	}
 	g.traffic()
 	if g.percent(85) {
 		g.recoverFrom(faults)
@@ -258,7 +266,7 @@ func (g *generator) produce() {
 	flags := when(true,
 		when(s.Ordered || g.percent(20), "--key", oneOf(g, "k", "k", "l")),
 		when(!s.Ordered && s.Partitions > 1, g.maybe(50, "--partition 0")),
-		when(s.Tracked && !s.Ordered, g.maybe(20, "--delay", oneOf(g, "1s", "5s", "30s"))),
+		when(s.Tracked && !s.Ordered, g.maybe(20, "--delay", oneOf(g, "1s", "5s", "15s"))),
 		when(s.Tracked, g.maybe(30, "--with-id")),
 		g.maybe(30, "--size", oneOf(g, 600, 3000, 3000, 70_000)))
 	var names []string
@@ -300,7 +308,7 @@ func (g *generator) leaseLength() string {
 	if !g.spec.Tracked || g.percent(75) {
 		return ""
 	}
-	return when(true, "--visibility", g.timeout(time.Second, 5*time.Second, 40*time.Second))
+	return when(true, "--visibility", g.timeout(time.Second, 5*time.Second, 20*time.Second))
 }
 
 // settle acts on some of the held messages. A few stay held, to be settled twice.
@@ -313,7 +321,7 @@ func (g *generator) settle(word string) {
 	names, flags := g.held[from:to], ""
 	switch word {
 	case "nack", "release":
-		flags = when(g.spec.Tracked, g.maybe(40, "--delay", oneOf(g, "1s", "5s", "30s")))
+		flags = when(g.spec.Tracked, g.maybe(40, "--delay", oneOf(g, "1s", "5s", "15s")))
 		g.waiting = slices.Concat(names, g.waiting)
 	case "extend":
 		flags = g.leaseLength()
@@ -340,8 +348,7 @@ func (g *generator) redrive() {
 
 // grow may fail, so no later step names the new partitions.
 func (g *generator) grow() {
-	isGrow := func(line string) bool { return strings.HasPrefix(line, "grow") }
-	if !g.spec.Ordered && !slices.ContainsFunc(g.lines, isGrow) {
+	if !g.spec.Ordered && !g.has("grow") {
 		g.request("grow", mainTopic, g.spec.Partitions+1)
 	}
 }
@@ -360,5 +367,8 @@ func (g *generator) move() {
 	if g.nodes > 1 && g.spec.Replicas == 1 {
 		partition := g.IntN(g.spec.Partitions)
 		g.line("move", mainTopic, fmt.Sprintf("other:%s/%d", mainTopic, partition), "--partition", partition)
+		if g.percent(20) {
+			g.request("abort-move", mainTopic, "--partition", partition)
+		}
 	}
 }

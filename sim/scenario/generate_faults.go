@@ -10,16 +10,27 @@ import (
 )
 
 var faultDraws = []draw{
-	{4, func(g *generator) { g.fault("crash", g.victims()) }},
-	{6, func(g *generator) { g.fault("power-loss", g.victims(), g.maybe(20, "--torn")) }},
+	{6, func(g *generator) { g.fault("crash", g.victims()) }},
+	{8, func(g *generator) { g.fault("power-loss", g.victims(), g.maybe(20, "--torn")) }},
 	{2, func(g *generator) { g.fault("stop", g.victims()) }},
-	{2, (*generator).loseDisk},
-	{10, (*generator).failDisk},
-	{2, func(g *generator) { g.fault("fill-disk", g.victims()) }},
+	{2, func(g *generator) { g.clusterFault("lose-disk", g.node()) }},
+	{14, (*generator).failDisk},
+	{2, func(g *generator) { g.fault("fill-disk", g.victims(), g.maybe(30, "--leave 500000")) }},
 	{2, func(g *generator) { g.fault("slow-disk", g.victims(), oneOf(g, "200ms", "2s", "6s")) }},
 	{4, (*generator).cut},
 	{3, func(g *generator) { g.fault("pause", g.victims(), g.nearTimeout()) }},
 	{1, func(g *generator) { g.fault("skew", g.victims(), oneOf(g, "+10s", "-10s", "+2h", "-1m")) }},
+	{1, func(g *generator) { g.fault("hang-disk", g.victims(), g.nearTimeout()) }},
+	{1, func(g *generator) { g.clusterFault("split", g.node(), g.node()) }},
+	{1, func(g *generator) { g.clusterFault("disconnect", g.victims()) }},
+	{1, func(g *generator) { g.clusterFault("lag", g.node()) }},
+	{1, func(g *generator) { g.clusterFault("depose") }},
+	{1, func(g *generator) { g.clusterFault("revert-metadata", g.node()) }},
+	{1, func(g *generator) {
+		g.clusterFault("slow-network", g.victims(), oneOf(g, "100ms", "2s"), g.maybe(30, "--flaky"))
+	}},
+	{5, (*generator).damage},
+	{3, (*generator).changeMembers},
 }
 
 // node names one node.
@@ -36,8 +47,14 @@ func (g *generator) victims() string {
 // fault adds a fault, and aims half of them.
 func (g *generator) fault(words ...any) { g.line(when(true, words...), g.maybe(50, g.aim())) }
 
+func (g *generator) clusterFault(words ...any) {
+	if g.nodes > 1 {
+		g.fault(words...)
+	}
+}
+
 // aimLasts keeps an aim that misses from costing a minute.
-const aimLasts = "--within 10s"
+const aimLasts = "--within 5s"
 
 func (g *generator) aim() string {
 	op, file := g.fileCall()
@@ -63,16 +80,21 @@ func (g *generator) point() string {
 	})...)
 }
 
-// fileCall returns an operation and a pattern of files.
-func (g *generator) fileCall() (op, file string) {
+// file returns a pattern of files.
+func (g *generator) file() string {
 	files := []string{"*.wal", "*.log", "*.log", "bounds", "consumer.*", "checkpoint", mainTopic}
 	if g.spec.Tracked {
 		files = append(files, "ledger*", "ledger*")
 	}
+	return oneOf(g, files...)
+}
+
+// fileCall returns an operation and a pattern of files.
+func (g *generator) fileCall() (op, file string) {
 	if g.percent(20) { // these are rare, so any file of the topic will do
 		return oneOf(g, "syncdir", "create", "rename", "remove", "resize", "read", "open"), mainTopic
 	}
-	return oneOf(g, "sync", "sync", "write", "operation"), oneOf(g, files...)
+	return oneOf(g, "sync", "sync", "write", "operation"), g.file()
 }
 
 func (g *generator) failDisk() {
@@ -90,9 +112,48 @@ func (g *generator) failDisk() {
 		when(true, "--op", op, g.maybe(50, "--file", file))))
 }
 
-func (g *generator) loseDisk() {
-	if g.nodes > 1 {
-		g.fault("lose-disk", g.node())
+// damage damages a file of one node. That excuses the loss of an only copy, so it is rarer there.
+func (g *generator) damage() {
+	if g.sent == 0 || g.spec.Replicas == 1 && g.percent(70) {
+		return
+	}
+	victim, all := when(g.nodes > 1, g.node()), g.maybe(15, "--all")
+	switch word := oneOf(g, "flip-bit", "zero-sector", "truncate", "repeat-tail", "remove", "revert"); {
+	case word == "revert":
+		g.line("backup")
+		g.traffic()
+		g.line(word, victim, oneOf(g, mainTopic, "p00000", "*.log", "consumer.*"), all)
+	case word == "remove":
+		g.line(word, victim, g.file(), all)
+	case g.percent(40):
+		g.line(word, victim, oneOf(g, "*.wal", "*.log"), "--message", fmt.Sprint("m", 1+g.IntN(g.sent)))
+	default:
+		g.line(word, victim, g.file(), all, g.maybe(15, "--byte 0"))
+	}
+}
+
+// changeMembers adds a node, removes one, or both.
+func (g *generator) changeMembers() {
+	if g.nodes == 1 || g.has("join") || g.has("decommission") || g.has("forget") {
+		return
+	}
+	leaver := fmt.Sprint("n", 1+g.IntN(g.nodes))
+	if g.nodes == 3 || g.percent(30) {
+		g.line("join")
+		g.nodes++
+	}
+	switch {
+	case g.percent(30):
+	case g.percent(20):
+		g.line("crash", leaver)
+		g.line("sleep 35s") // until it counts as dead
+		g.line("forget", leaver)
+	case g.percent(25):
+		g.line("decommission", leaver)
+		g.maybeSleep()
+		g.line("cancel-decommission", leaver)
+	default:
+		g.line("decommission", oneOf(g, leaver, "owner:"+mainTopic))
 	}
 }
 
@@ -106,8 +167,9 @@ func (g *generator) cut() {
 }
 
 var (
-	needsHeal    = regexp.MustCompile(`(?m)^(fail-disk|fill-disk|slow-disk|cut)`)
-	needsRestart = regexp.MustCompile(`(?m)^(crash|power-loss|stop|lose-disk)`)
+	needsHeal    = regexp.MustCompile(`(?m)^(fail-disk|fill-disk|slow-disk|cut|split|slow-network|lag)`)
+	needsRestart = regexp.MustCompile(
+		`(?m)^(crash|power-loss|stop|lose-disk|zero-sector|truncate|repeat-tail|remove|revert)`)
 )
 
 // recoverFrom ends the faults in some lines.

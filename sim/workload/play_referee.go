@@ -137,6 +137,14 @@ func (o *referee) mayUndo() (end func()) {
 	return func() { callAll(ends) }
 }
 
+// noteMinority follows each call about a lease. A leader goes on for a moment after both of its
+// followers have stopped, and cannot store what it then grants.
+func (o *referee) noteMinority(topic string) {
+	if o.out.Topic(topic).Spec.Replicas > 1 && len(o.nodesThat((*node).isDown)) >= 2 {
+		o.mayUndo()()
+	}
+}
+
 // diskLost voids the promises of the topics with one copy. o may be nil.
 func (o *referee) diskLost() {
 	if o == nil {
@@ -218,6 +226,7 @@ func (o *referee) producer(n *node, ids []int) func(*engine.Internals) error {
 // received checks the response to a consume.
 func (o *referee) received(q *consumeCall) (got []*lease) {
 	topic := q.req.Topic
+	defer o.noteMinority(topic)
 	visibility := cmp.Or(q.req.Visibility, o.out.Topic(topic).Spec.Visibility)
 	for _, d := range q.deliveries {
 		id, err := check.MessageID(d.Payload)
@@ -249,6 +258,7 @@ func (o *referee) received(q *consumeCall) (got []*lease) {
 
 func (o *referee) settle(st *script.Step, n *node, l *lease, a private.Action) error {
 	d, asked := l.delivery, o.w.Now()
+	defer o.noteMinority(d.Topic)
 	keys := o.keys[d.Topic]
 	switch {
 	case keys == nil || a.Op == private.OpAck || a.Op == private.OpExtend && a.For == 0:

@@ -13,6 +13,7 @@ import (
 	"narad/engine/ledger"
 	"narad/engine/topicdir"
 	"narad/internal/metastore"
+	"narad/segment"
 	"narad/sim/disk"
 )
 
@@ -101,6 +102,7 @@ func (r *run) checkSaved(n *node, v event.ReplicaSaved) {
 		return // the topic has been removed
 	}
 	defer dir.Close()
+	r.checkSavedRecords(n, v)
 	slots, err := committer.ReadSlots(dir, topicdir.Identity(v.Incarnation, v.Key.Partition))
 	if err != nil || slots.Newest < 0 {
 		return
@@ -116,6 +118,22 @@ func (r *run) checkSaved(n *node, v event.ReplicaSaved) {
 	journal, found := d.DurableFile(path + "/" + ledger.JournalName)
 	if found && !bytes.HasPrefix(journal, v.Journal) {
 		r.fail("REP-04", "%s has saved the journal of %v, but its file differs", n.name, v.Key)
+	}
+}
+
+// checkSavedRecords fails if a replica lets its group drop records that its own log may yet lose
+// (REP-02). Clients would notice only if a majority did so at once. The bounds are synced after the
+// records, so they speak for both.
+func (r *run) checkSavedRecords(n *node, v event.ReplicaSaved) {
+	path := directoryOf(v.Key) + "/" + segment.BoundsFile
+	if n.m.Disk().Lied() || slices.Contains(n.rotten, path) {
+		return
+	}
+	file, found := n.m.Disk().DurableFile(path)
+	end := segment.CombineBounds(file, topicdir.Identity(v.Incarnation, v.Key.Partition)).End
+	if found && end < v.End {
+		r.fail("REP-02", "%s has saved %v up to offset %d, but its durable bounds end at %d",
+			n.name, v.Key, v.End, end)
 	}
 }
 

@@ -152,6 +152,9 @@ func (r *replica) apply(entries []entry.Entry, from routing.Clock) error {
 	if !s.used && log.HighWatermark() > 0 {
 		s.noteFirstRecord()
 	}
+	if s.endChanged {
+		s.end = log.HighWatermark()
+	}
 
 	r.p.shared.env.Point("engine: records applied, consumer state not")
 	r.p.progress.Add(1)

@@ -30,6 +30,8 @@ type appliedState struct {
 	acksIndex uint64
 	// arriving lists the runs with chunks since the last checkpoint, which the next one will name.
 	arriving []uint64
+	// end is the offset after the records that were last applied, or 0. Only checkers need it.
+	end int64
 	// removeBelow is the offset of a removal that has not succeeded yet, or 0.
 	removeBelow int64
 	// borrowed is the leader's state as of the last trim; see borrowState.
@@ -247,7 +249,7 @@ func (r *replica) saveFiles(dir vfs.Dir, s *appliedState) error {
 	s.unsaved = false
 	r.unsavedFrom.Store(0)
 	sh.emit(event.ReplicaSaved{
-		Key: p.key, Incarnation: p.info.ID, Acks: s.acks, Journal: s.journal.Bytes(),
+		Key: p.key, Incarnation: p.info.ID, End: s.end, Acks: s.acks, Journal: s.journal.Bytes(),
 	})
 	return nil
 }
