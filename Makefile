@@ -64,6 +64,7 @@ sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of ot
 	$(SIM) -first $(DAY)00000 -seeds $(SEEDS)
 	$(SIM) -profile cluster
 	$(SIM) -profile cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 3 ))
+	$(SIM) -profile generated -first $(DAY)00000 -seeds $(SEEDS)
 	$(SIM) -profile reclaim -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
 	$(SIM) -profile reclaim-cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
 	$(SIM) -profile replicas -first $(DAY)00000 -seeds $$(( $(SEEDS) / 30 ))

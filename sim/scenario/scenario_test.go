@@ -228,3 +228,9 @@ func TestReferencePage(t *testing.T) {
 	}
 	require.Equal(t, want, read(t, file), "run make reference")
 }
+
+func TestAimIsDroppedAfterItsTime(t *testing.T) {
+	const text = "topic t; sleep 5s; crash --within 1s at write of *.wal; %s; produce t a; expect %s"
+	require.Empty(t, findings(t, fmt.Sprintf(text, "sleep 2s", "ok"), 2))
+	require.Empty(t, findings(t, fmt.Sprintf(text, "sleep 1ms", "unknown"), 2))
+}
