@@ -243,8 +243,8 @@ func (j *job) conclude(result action, complaint error) {
 	j.settle(result)
 }
 
-// nackAfter gives a plain topic's message a pause, by renewing its lease for that long. A stop or an
-// isolation ends the pause, because they wait for all leases.
+// nackAfter gives a plain topic's message a pause, by renewing its lease for that long. A stop or
+// an isolation ends the pause, because they wait for all leases.
 func (j *job) nackAfter(d time.Duration) {
 	w := j.batch.work
 	if paused, changed := w.client.isolator.state(); !paused {

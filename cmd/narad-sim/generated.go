@@ -30,7 +30,7 @@ func generated(f flags) int {
 
 	run := runFlags{
 		file: cmp.Or(a.out, fmt.Sprintf("seed-%d.txt", f.seed)),
-		seed: seed, report: a.report, mutant: f.mutant,
+		seed: seed, report: a.report, explain: a.explain, mutant: f.mutant,
 	}
 	s, err := scenario.Parse(run.file, text)
 	if err != nil {

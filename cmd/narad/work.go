@@ -14,7 +14,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"narad/client"
-	"narad/internal/worker"
+	"narad/cmd/narad/worker"
 )
 
 // defaultDrain leaves time to end the jobs and release them within the 10 s of "docker stop".

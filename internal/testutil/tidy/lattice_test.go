@@ -86,8 +86,8 @@ server/offline/inspect < server/offline/repair # inspect itself changes nothing
 engine, cluster/group < server/offline/salvage # it only reads their formats, and does not know where the messages go
 server, server/sqs, server/config, server/observe, cluster/metaraft, cluster/transport/tcp, server/offline/salvage, cluster/remote/https < server/daemon # the server does not depend on the CLI
 NONE < sim/systemtest # it has only tests, so no binary links the simulator through it
-client < internal/worker # it has no lease logic of its own
-internal/worker, server/offline/repair, server/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
+client < cmd/narad/worker # it has no lease logic of its own
+cmd/narad/worker, server/offline/repair, server/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
 
 env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them

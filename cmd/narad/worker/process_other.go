@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// ownGroup gives a command a session and a process group. Without a terminal, it gets no Ctrl-C, and
-// a prompt fails instead of stopping it for good.
+// ownGroup gives a command a session and a process group. Without a terminal, it gets no Ctrl-C,
+// and a prompt fails instead of stopping it for good.
 func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
 
 // tieToWorker needs Linux.

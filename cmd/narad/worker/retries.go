@@ -16,7 +16,8 @@ const (
 	maxCounted = 100_000
 
 	describeTimeout = time.Second
-	// A policy is trusted for policyLasts, plus policyLastsFactor times as long as its request took.
+	// A policy is trusted for policyLasts, plus policyLastsFactor times as long as its request
+	// took.
 	// Failing jobs wait for that request, so a slow server must be asked less often.
 	policyLasts       = time.Second
 	policyLastsFactor = 10

@@ -20,8 +20,8 @@ const (
 	headerPrefix = "X-Narad-"
 )
 
-// maxAttribute is the size in bytes of the largest SQS attribute that a handler gets. They may be as
-// large as a payload, which neither an environment nor a web server would take.
+// maxAttribute is the size in bytes of the largest SQS attribute that a handler gets. They may be
+// as large as a payload, which neither an environment nor a web server would take.
 const maxAttribute = 1024
 
 // fact is something that a handler is told about a message.

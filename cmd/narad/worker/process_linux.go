@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ownGroup gives a command a session and a process group. Without a terminal, it gets no Ctrl-C, and
-// a prompt fails instead of stopping it for good.
+// ownGroup gives a command a session and a process group. Without a terminal, it gets no Ctrl-C,
+// and a prompt fails instead of stopping it for good.
 //
 // Pdeathsig covers the time until tieToWorker. It fires when the starting thread exits, which in Go
 // takes a goroutine that ends while locked to it. The worker has none.
