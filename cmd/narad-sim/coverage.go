@@ -193,6 +193,34 @@ func excuseTable(total workload.Result) string {
 	return b.String()
 }
 
+// workloadTable shows how often each fault of the simulated cluster struck in each workload, and
+// why some runs leave one out.
+func workloadTable(s workload.Summary) string {
+	if len(s.Faults) == 0 {
+		return ""
+	}
+	var b strings.Builder
+	b.WriteString("\ncluster faults by workload: how often each struck\n")
+	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
+	workloads := slices.Sorted(maps.Keys(s.Faults))
+	for i, name := range workloads {
+		fmt.Fprintf(&b, "  %c: %s\n", 'A'+i, name)
+		fmt.Fprintf(t, "\t%c", 'A'+i)
+	}
+	for _, fault := range workload.FaultNames() {
+		fmt.Fprintf(t, "\t\n%s", fault)
+		for _, name := range workloads {
+			fmt.Fprintf(t, "\t%d", s.Faults[name][fault])
+		}
+	}
+	fmt.Fprint(t, "\t\n")
+	t.Flush()
+	for _, e := range workload.Exclusions() {
+		fmt.Fprintf(&b, "  no %s: %s\n", strings.Join(e.Faults, ", "), e.Reason)
+	}
+	return b.String()
+}
+
 // pairTable lists the features and faults of the cluster profile that never met in one run.
 func pairTable(s workload.Summary) string {
 	if len(s.Pairs) == 0 {

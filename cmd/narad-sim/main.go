@@ -294,6 +294,7 @@ func summarize(f flags, s workload.Summary, hashes []string) int {
 			faultTable(s.Total.Stats),
 			pointTable(s.Total.Stats),
 			excuseTable(s.Total),
+			workloadTable(s),
 			pairTable(s),
 			"\n")
 	default:

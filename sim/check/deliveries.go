@@ -24,12 +24,13 @@ type Deliveries struct {
 	// Reopened, if set, reports whether a restart or a move may have ended leases since a time.
 	// It is for leases that are not durable, and excuses nothing else.
 	Reopened func(since env.Instant) bool
-	// SteadyClocks is set if no wall clock is ever set or shifted.
+	// SteadyClocks is set if no wall clock is set or shifted without a call to ClockSetForward.
 	SteadyClocks bool
 
-	sent    map[string]sentMessage // by payload
-	last    map[deliveredCopy]*lastDelivery
-	checked Counts
+	sent      map[string]sentMessage // by payload
+	last      map[deliveredCopy]*lastDelivery
+	checked   Counts
+	steppedAt env.Instant // see ClockSetForward
 }
 
 type sentMessage struct {
@@ -60,6 +61,10 @@ type lastDelivery struct {
 	nacked      bool
 	ackedAt     env.Instant // env.Forever until an ack has succeeded
 }
+
+// ClockSetForward notes that a wall clock has been set forward, which may end the delays, pauses
+// and stored leases that are running (RTY-05).
+func (c *Deliveries) ClockSetForward() { c.steppedAt = c.Now() }
 
 // Producing notes an attempt to produce a batch. Attributes must be sorted by name.
 func (c *Deliveries) Producing(batch []engine.Message) {
@@ -124,7 +129,7 @@ func (c *Deliveries) checkAsSent(d *engine.Delivery) error {
 		return model.Violate("SQS-20", "%.10s came to %s with the attributes %q instead of %q",
 			d.Payload, d.Topic, d.Attributes, m.Attributes)
 	case !slices.ContainsFunc(m.actions, func(r *reschedule) bool { return r.endsPause }) &&
-		age < m.Delay-slack-maxDrift(m.Delay):
+		c.steppedAt <= m.at && age < m.Delay-slack-maxDrift(m.Delay):
 		return model.Violate("RTY-05", "%.10s came to %s after %v of its %v",
 			d.Payload, d.Topic, age, m.Delay)
 	}
@@ -161,7 +166,7 @@ func (c *Deliveries) rescheduling(d *engine.Delivery, a private.NamedAction) (an
 
 // keptLeases reports whether no fault, restart or move can have ended a lease since a time.
 func (c *Deliveries) keptLeases(since env.Instant) bool {
-	return c.Undisturbed(since) && (c.Reopened == nil || !c.Reopened(since))
+	return c.Undisturbed(since) && c.steppedAt <= since && (c.Reopened == nil || !c.Reopened(since))
 }
 
 // mayBeCutShort reports whether something since a time may have ended a delivery's lease or pause.

@@ -168,6 +168,7 @@ func (n *Node) seeDurable(v engine.Event) {
 func (n *Node) seeCoarse(v engine.Event) {
 	switch v := v.(type) {
 	case event.WAL:
+		n.seeLatch(v.Event)
 		n.durableWAL(v.Event)
 	case event.Opened:
 		n.seeDurable(v)

@@ -20,13 +20,16 @@ type endedLease struct {
 // JournalFails notes that the only copy of a ledger may be unwritable until end is called. Workers
 // go on meanwhile, because losing their calls takes a crash as well.
 func (c *Receipts) JournalFails() (end func()) {
-	c.journalFailedUntil = env.Forever
-	return func() { c.journalFailedUntil = c.Now() }
+	c.journalFaults++
+	return func() {
+		c.journalFaults--
+		c.journalFailedUntil = c.Now()
+	}
 }
 
 // Ended notes the result of a call that began at asked, and ends d's lease if it succeeds.
 func (c *Receipts) Ended(d *engine.Delivery, asked env.Instant, err error) {
-	if err == nil && asked > c.journalFailedUntil {
+	if err == nil && c.journalFaults == 0 && asked > c.journalFailedUntil {
 		c.ended = append(c.ended, endedLease{d, promise{asked, c.Now()}})
 	}
 }

@@ -283,7 +283,7 @@ func (c *Keys) Verdict(budget time.Duration) (v Verdict) {
 // first message of a response is given back, but the later ones are still leased then.
 func (c *Keys) checkLeasedOnce(m *keyedMessage) error {
 	for i, l := range m.leases {
-		until := min(l.until, c.Crashes.undoneAt(l.promise))
+		until := min(l.until, c.Crashes.cutShortAt(l.promise))
 		for _, next := range m.leases[i+1:] {
 			if next.asked > l.answered && next.answered < until {
 				return model.Violate("ORD-13", "%q was delivered at %v, while it was leased",
@@ -355,7 +355,7 @@ func (c *Keys) history(
 				}
 			}
 			in.Count, in.Ret = 1+len(call.more), int64(call.answered)
-			in.UndoneAt = int64(c.Crashes.undoneAt(call.promise))
+			in.UndoneAt = int64(c.Crashes.cutShortAt(call.promise))
 			in.RewindsTo = c.rewindsTo(calls, call.promise)
 			in.DeadFrom = in.Place
 			for in.DeadFrom > 0 && c.mayBeGone(messages[in.DeadFrom-1], call.promise) {

@@ -201,7 +201,7 @@ func (n *Node) ListenCoarse() func(engine.Event) {
 			n.World.Logf("%T %+v", v, v)
 		}
 		if _, failed := v.(event.DirSyncFailed); failed {
-			n.namesLatchedIn = max(n.namesLatchedIn, run)
+			n.latchedIn, n.namesLatchedIn = max(n.latchedIn, run), max(n.namesLatchedIn, run)
 		}
 		if run == n.run {
 			n.seeCoarse(v)

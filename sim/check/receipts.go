@@ -25,6 +25,8 @@ type Receipts struct {
 	ended   []endedLease
 	// journalFailedUntil is when the last fault of JournalFails ended, or 0.
 	journalFailedUntil env.Instant
+	journalFaults      int           // those in progress
+	clockSteps         []env.Instant // see ClockSetForward
 }
 
 // undoing is the instant of a crash, or the time for which a disk has failed before one.
@@ -59,6 +61,15 @@ type received struct {
 // Crashed notes that a process has crashed.
 func (c *Receipts) Crashed() { c.crashes = append(c.crashes, undoing{c.Now(), c.Now()}) }
 
+// CrashedAfterStall is like Crashed, for a process that may have synced nothing since a time.
+func (c *Receipts) CrashedAfterStall(since env.Instant) {
+	c.crashes = append(c.crashes, undoing{since, c.Now()})
+}
+
+// ClockSetForward notes that a wall clock has been set forward. A stored lease ends by the wall
+// clock, so those that are running may end early. No ack or deletion is undone.
+func (c *Receipts) ClockSetForward() { c.clockSteps = append(c.clockSteps, c.Now()) }
+
 // DiskFails notes that nothing can be made durable until end is called.
 func (c *Receipts) DiskFails() (end func()) {
 	i := len(c.crashes)
@@ -77,16 +88,27 @@ func (c *Receipts) Undisturbed(since env.Instant) bool { return c.holds(promise{
 
 // undoneAt returns the time of the first crash that may have undone p, or env.Forever.
 func (c *Receipts) undoneAt(p promise) env.Instant {
+	first := env.Forever
 	for _, at := range c.crashes {
 		if p.asked <= at.to && at.from <= p.answered.Add(c.Window) {
-			return at.from
+			first = min(first, at.from)
 		}
 	}
-	return env.Forever
+	return first
+}
+
+// cutShortAt is like undoneAt for a lease, which a clock may also end.
+func (c *Receipts) cutShortAt(lease promise) env.Instant {
+	for _, at := range c.clockSteps {
+		if lease.asked <= at {
+			return min(at, c.undoneAt(lease))
+		}
+	}
+	return c.undoneAt(lease)
 }
 
 func (c *Receipts) isHidden(m *received) bool {
-	return !m.inDoubt && c.holds(m.hidden) && c.Now() < m.hiddenUntil
+	return !m.inDoubt && c.cutShortAt(m.hidden) == env.Forever && c.Now() < m.hiddenUntil
 }
 
 func (c *Receipts) hide(m *received, asked env.Instant, d time.Duration) {

@@ -35,12 +35,14 @@ type Summary struct {
 	Failures []Result
 	Diverged []Result // runs whose repetition differed
 	// Undecided holds the runs in which a linearizability check timed out. They have not passed.
-	Undecided           []Result
-	Real                time.Duration
-	Simulated           time.Duration
-	Pairs               map[Pair]int // cluster runs in which a feature met a fault
-	Total               Result       // the sums of all counters
-	WithoutProcessCrash int          // seeds without a process crash, except for those that ended early
+	Undecided []Result
+	Real      time.Duration
+	Simulated time.Duration
+	Pairs     map[Pair]int // cluster runs in which a feature met a fault
+	// Faults has, by Result.Workload, how often each of [FaultNames] struck.
+	Faults              map[string]map[string]int
+	Total               Result // the sums of all counters
+	WithoutProcessCrash int    // seeds without a process crash, except for those that ended early
 	// EndedEarly counts the seeds whose disk violated an assumption of the delivery contract.
 	EndedEarly int
 
@@ -143,6 +145,7 @@ func newSummary() Summary {
 	return Summary{
 		Profiles: map[Profile]int{},
 		Pairs:    map[Pair]int{},
+		Faults:   map[string]map[string]int{},
 		Total: Result{
 			Goals:   map[string]int{},
 			Causes:  map[string]int{},
@@ -236,7 +239,19 @@ func (s *Summary) add(r Result) {
 			s.Pairs[p]++
 		}
 	}
+	if r.Workload != "" {
+		s.addFaults(r)
+	}
 	s.Total.sum(r)
+}
+
+func (s *Summary) addFaults(r Result) {
+	if s.Faults[r.Workload] == nil {
+		s.Faults[r.Workload] = map[string]int{}
+	}
+	for _, name := range FaultNames() {
+		s.Faults[r.Workload][name] += r.Goals[FaultGoal+name]
+	}
 }
 
 // sum adds the counters of another run.

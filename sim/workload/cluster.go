@@ -14,23 +14,25 @@ import (
 // ClusterProfile runs three to five nodes that share a metastore. Clients may use any node.
 const ClusterProfile Profile = "cluster"
 
-// clusterRun is the state of a run whose nodes form a cluster.
+// clusterRun is the state of a run whose nodes form a cluster. A serviceRun also uses it for a
+// single node, which then has its own metastore and no network.
 type clusterRun struct {
 	*run
-	quorum      *quorum.Quorum
-	check       *check.Nodes
-	topics      topicHistories
-	parts       []part
-	fanout      fanout.Settings
-	replicas    *replicasRun      // nil unless only the clients judge the run
-	restores    *restoreRun       // nil without restores
-	far         *remoteCluster    // nil without a remote child
-	cuts        map[[2]string]int // number of active faults on each directed link
-	orphaned    bool              // a message was accepted while a majority was down
-	diskFailed  bool              // some disk has failed
-	hasChildren bool
-	wears       bool // see cluster_wear.go
-	staying     bool // clients switch nodes only when theirs is down
+	quorum     *quorum.Quorum // nil for a single node
+	check      *check.Nodes
+	topics     topicHistories
+	parts      []part
+	fanout     fanout.Settings
+	replicas   *replicasRun      // nil unless only the clients judge the run
+	restores   *restoreRun       // nil without restores
+	far        *remoteCluster    // nil without a remote child
+	cuts       map[[2]string]int // number of active faults on each directed link
+	orphaned   bool              // a message was accepted while a majority was down
+	diskFailed bool              // some disk has failed
+	wears      bool              // see cluster_wear.go
+	staying    bool              // clients switch nodes only when theirs is down
+	// beforeCrash, if set, makes a call whose effect a crash is to follow at once.
+	beforeCrash func()
 }
 
 // part is one feature's contribution to a cluster run. Any field may be nil.
@@ -79,25 +81,41 @@ func (r *run) formCluster() *clusterRun {
 		f.check.ClientAcks = ackBatch.limit
 	}
 
-	var founders []*sim.Machine
-	for _, n := range r.nodes {
-		founders = append(founders, n.m)
+	if len(r.nodes) > 1 {
+		f.formQuorum()
 	}
-	f.quorum = quorum.New(r.w, founders...)
-	f.quorum.OnCommit = f.check.Committed
-	f.quorum.Lag.Max = r.plan.Cluster.Lag
-	f.check.StableLeader = f.quorum.StableLeader
-	f.check.Servers, f.check.Term = f.quorum.Servers, f.quorum.Term
-	r.w.Net().Configure(r.plan.Cluster.Net)
 	for _, n := range r.nodes {
 		f.registerNode(n)
 	}
 	return f
 }
 
+func (f *clusterRun) formQuorum() {
+	var founders []*sim.Machine
+	for _, n := range f.nodes {
+		founders = append(founders, n.m)
+	}
+	f.quorum = quorum.New(f.w, founders...)
+	f.quorum.OnCommit = f.check.Committed
+	f.quorum.Lag.Max = f.plan.Cluster.Lag
+	f.check.StableLeader = f.quorum.StableLeader
+	f.check.Servers, f.check.Term = f.quorum.Servers, f.quorum.Term
+	f.w.Net().Configure(f.plan.Cluster.Net)
+}
+
 // driveCluster runs the cluster simulation and then the final checks.
 func (r *run) driveCluster() error {
 	f := r.formCluster()
+	switch f.plan.service() {
+	case durableLeases:
+		return f.driveDurable()
+	case ordering:
+		return f.driveOrdered()
+	case namedActions:
+		return f.driveNamed()
+	case steadyLoad:
+		return f.driveSteady()
+	}
 	for _, name := range f.plan.Cluster.Features {
 		f.check.Goal(FeatureGoal + string(name))
 	}
@@ -212,6 +230,27 @@ func (f *clusterRun) heal() {
 	f.createTopics()
 }
 
+// endFaults is heal for nodes that are checked from the outside. It also waits for the joins and
+// decommissions, which their drains know nothing of.
+func (f *clusterRun) endFaults() {
+	f.run.heal()
+	f.w.Net().Configure(healthyNet)
+	for _, n := range f.present() {
+		n.m.SetLatency(promptDisk())
+		if n.faulted && n.engine != nil && n.member.Ready() != nil { // WAL-11
+			n.m.CrashProcess()
+		}
+	}
+	if f.quorum != nil {
+		operator := members(f)
+		f.clients.Go("operator", operator.drain)
+		f.await("REP-02", "the membership has not settled", 2*drainLimit, operator.pending)
+		f.drained = true
+		f.clients.Wait()
+	}
+	f.awaitReady()
+}
+
 // await polls until pending returns "". On timeout it fails the run and never returns.
 func (f *clusterRun) await(invariant, what string, limit time.Duration, pending func() string) {
 	start := f.e.Now()
@@ -237,7 +276,7 @@ func (f *clusterRun) unready() string {
 		if n.engine == nil {
 			return n.name + " is down"
 		}
-		if m, _ := f.quorum.State().Member(n.name); m.Draining || m.Removed {
+		if f.isLeaving(n) {
 			continue
 		}
 		if err := n.member.Ready(); err != nil {
@@ -245,6 +284,14 @@ func (f *clusterRun) unready() string {
 		}
 	}
 	return ""
+}
+
+func (f *clusterRun) isLeaving(n *node) bool {
+	if f.quorum == nil {
+		return false
+	}
+	m, _ := f.quorum.State().Member(n.name)
+	return m.Draining || m.Removed
 }
 
 // drainAll consumes and acks until no message is left.

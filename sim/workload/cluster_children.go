@@ -36,7 +36,6 @@ func withChildren(f *clusterRun) part {
 		names:      f.drawChildren(),
 	}
 	y.children = check.NewChildren(f.check, y.parent, y.names)
-	f.hasChildren = true
 	f.fanout = fanout.Settings{
 		BatchRecords: pick(f.w, 0, 1, 5), BatchBytes: pick(f.w, 0, 0, 5*f.plan.Size),
 		Linger: pick(f.w, 0, -1, time.Second),

@@ -36,17 +36,17 @@ func (f *clusterRun) grow(*node, time.Duration) {
 // the node may die, at any step.
 func (f *clusterRun) decommission(n *node, d time.Duration) {
 	if len(f.present()) == minVoters && f.w.Chance(5, 6) {
-		f.grow(n, d)
+		f.inflict("join", n, d)
 	}
 	for !f.stopping && !f.allVote() {
 		f.e.Sleep(250 * time.Millisecond)
 	}
 	if !f.stopping && f.w.Chance(1, 2) && f.mayStrike() {
 		f.w.Logf("nemesis: topic outage at %s, as it leaves", n.name)
-		end := f.failTopic(n)
+		ends := []func(){f.announce("topic outage"), f.failTopic(n)}
 		f.clients.Go("nemesis", func() {
 			f.e.Sleep(f.w.Duration(5*time.Second, 20*time.Second)) // even after the traffic ends
-			end()
+			callAll(ends)
 		})
 	}
 	f.askToLeave(n)
@@ -54,7 +54,7 @@ func (f *clusterRun) decommission(n *node, d time.Duration) {
 		pick(f.w, f.askToLeave, f.askToLeave, f.forget)(pick(f.w, f.nodes...))
 	}
 
-	if f.replicas == nil && !f.staying && f.w.Chance(1, 3) {
+	if !n.blackBox && !f.staying && f.w.Chance(1, 3) {
 		f.mistypeMember()
 		f.recallAtLastReport(n)
 		return
@@ -171,8 +171,10 @@ func (f *clusterRun) recallAtLastReport(n *node) {
 // even if the traffic ends. An operator then looks into it, and often forgets the node.
 func (f *clusterRun) loseLeaver(n *node) {
 	if f.w.Chance(1, 3) {
+		defer f.announce("isolate")()
 		defer f.isolate(n)()
 	} else {
+		defer f.announce("down")()
 		defer n.keepDown()()
 		n.m.CrashProcess()
 	}
@@ -186,6 +188,9 @@ func (f *clusterRun) loseLeaver(n *node) {
 // forget asks to remove a node without waiting for it. The cluster lets an operator go below three
 // voters this way, but the other strikes need that many.
 func (f *clusterRun) forget(n *node) {
+	if f.plan.excludes("wipe") { // the messages in its WAL would be lost in the same way
+		return
+	}
 	keepsEnough := func(s *metastore.State) error {
 		if staying(s, n.name) < minVoters {
 			return cluster.Refusal{{Message: "the workload needs more nodes"}}
@@ -343,7 +348,7 @@ func (f *clusterRun) intoTheMove() {
 // move moves a partition. Most moves are aborted or hit by a fault on their source or target.
 func (f *clusterRun) move(_ *node, d time.Duration) {
 	if f.plan.hasReplicas() {
-		f.replicas.strikeLeader(d)
+		f.strikeLeader(d)
 		return
 	}
 	names := f.quorum.State().TopicNames()
@@ -356,20 +361,22 @@ func (f *clusterRun) move(_ *node, d time.Duration) {
 	from := f.named(all.Of(partition).Owner)
 	to := f.other(from)
 	f.beginMove(topic, partition, to)
-	if f.replicas == nil && topic == f.plan.Topics[0].Name && int(partition) < f.plan.Topics[0].Partitions {
+	if !from.blackBox && topic == f.plan.Topics[0].Name && int(partition) < f.plan.Topics[0].Partitions {
 		f.clients.Go("producer", func() { f.trickle(from, partition) })
 	}
 	f.intoTheMove()
-	abort := func(*node, time.Duration) {
+	switch {
+	case !f.w.Chance(3, 4):
+	case f.service != nil && f.w.Chance(1, 2): // a crash would excuse what the move has lost
+	case f.w.Chance(9, 10):
+		name := pick(f.w, "down", "down", "isolate", "one way", "pause", "replica", "disk", "wipe",
+			"decommission")
+		f.inflict(name, pick(f.w, from, to), d)
+	default:
 		if f.w.Chance(1, 3) { // a typing error
 			f.abortMove(pick(f.w, topic, topic, "nowhere"), int32(f.w.Choose(8))-1, "")
 		}
 		f.abortMove(topic, partition, pick(f.w, "", "", to.name, from.name))
-	}
-	if f.w.Chance(3, 4) {
-		strike := pick(f.w, abort, f.takeDown, f.takeDown, f.cutOff, f.cutOneWay, f.pauseNode,
-			f.stallReplica, f.failDisk, f.wipeVolume, f.decommission)
-		strike(pick(f.w, from, to), d)
 	}
 }
 
@@ -432,9 +439,9 @@ func freezes(f *clusterRun) (p part) {
 		strikes = f.w.Chance(1, 2)
 		f.clients.Go("nemesis", func() {
 			f.e.Sleep(f.w.Duration(0, 5*time.Millisecond))
-			strike := pick(f.w, f.pauseNode, f.pauseNode, f.hangDisk, f.takeDown, f.cutOff, f.cutOneWay,
-				f.crashSoon, f.failDisk)
-			strike(n, d)
+			name := pick(f.w, "pause", "pause", "hung disk", "down", "isolate", "one way",
+				"armed crash", "disk")
+			f.inflict(name, n, d)
 			striking = false
 		})
 	}

@@ -12,47 +12,6 @@ import (
 	"narad/sim/check"
 )
 
-// clusterStrike is a cluster fault that targets node n, lasts about d, and then undoes itself.
-// Strikes may overlap.
-type clusterStrike struct {
-	name string
-	do   func(f *clusterRun, n *node, d time.Duration)
-}
-
-var clusterStrikes = []clusterStrike{
-	{"local", func(_ *clusterRun, n *node, _ time.Duration) { n.strike() }},
-	{"down", (*clusterRun).takeDown},
-	{"majority down", (*clusterRun).takeMajorityDown},
-	{"pause", (*clusterRun).pauseNode},
-	{"isolate", (*clusterRun).cutOff},
-	{"split", (*clusterRun).split},
-	{"one link", (*clusterRun).cutOneLink},
-	{"one way", (*clusterRun).cutOneWay},
-	{"flap", (*clusterRun).flap},
-	{"bad links", (*clusterRun).degradeLinks},
-	{"replica", (*clusterRun).stallReplica},
-	{"election", (*clusterRun).depose},
-	{"disk", (*clusterRun).failDisk},
-	{"full disk", (*clusterRun).fillDisk},
-	{"hung disk", (*clusterRun).hangDisk},
-	{"topic outage", func(f *clusterRun, n *node, d time.Duration) { f.during(d, f.failTopic(n)) }},
-	{"rename", (*clusterRun).failRenames},
-	{"clock", (*clusterRun).jumpClock},
-	{"wipe", (*clusterRun).wipeVolume},
-	{"rolling restart", (*clusterRun).rollingRestart},
-	{"join", (*clusterRun).grow},
-	{"decommission", (*clusterRun).decommission},
-	{"move", (*clusterRun).move},
-}
-
-// drawStrikes picks a few kinds of strike. A run that used every kind would rarely repeat one.
-func drawStrikes(w *sim.World) (names []string) {
-	for range 1 + w.Choose(5) {
-		names = append(names, pick(w, clusterStrikes...).name)
-	}
-	return append(names, pick(w, "local", "local", "move"))
-}
-
 // nemesis strikes until the traffic ends. It prefers the leader.
 func (f *clusterRun) nemesis() {
 	f.clients.Go("nemesis", f.tearWrites)
@@ -63,13 +22,13 @@ func (f *clusterRun) nemesis() {
 		}
 		name := pick(f.w, f.plan.Cluster.Strikes...)
 		n := f.anyNode()
-		if leader := f.named(f.quorum.Leader()); leader != nil && f.w.Chance(1, 4) {
-			n = leader
+		if f.quorum != nil && f.quorum.Leader() != "" && f.w.Chance(1, 4) {
+			n = f.named(f.quorum.Leader())
 		}
 		// The larger of two draws favours long faults.
 		d := max(f.w.Duration(0, f.plan.Cluster.Outage), f.w.Duration(0, f.plan.Cluster.Outage))
 		f.strike(name, n, d)
-		if f.w.Chance(1, 4) { // an operator reacts while the fault lasts
+		if f.quorum != nil && f.w.Chance(1, 4) { // an operator reacts while the fault lasts
 			name := pick(f.w, "decommission", "move", "join")
 			other := f.other(n)
 			after := f.w.Duration(0, d/2)
@@ -81,17 +40,6 @@ func (f *clusterRun) nemesis() {
 			})
 		}
 	}
-}
-
-// strike starts the named strike in a task of its own.
-func (f *clusterRun) strike(name string, n *node, d time.Duration) {
-	if !f.tryEnterPart(faultPart, "strike: "+name) {
-		return
-	}
-	f.w.Logf("nemesis: %s at %s for %v", name, n.name, d)
-	f.check.Goal(FaultGoal + name)
-	at := slices.IndexFunc(clusterStrikes, func(s clusterStrike) bool { return s.name == name })
-	f.clients.Go("nemesis", func() { clusterStrikes[at].do(f, n, d) })
 }
 
 // strikeAfterChanges strikes just after metastore changes, in a quarter of the runs. That is when
@@ -110,8 +58,8 @@ func strikeAfterChanges(f *clusterRun) (p part) {
 		f.clients.Go("nemesis", func() {
 			f.e.Sleep(f.w.Duration(0, f.plan.Cluster.Lag))
 			if f.w.Chance(1, 2) {
-				strike := pick(f.w, f.failDisk, f.failDisk, f.cutOff, f.stallReplica, f.takeDown)
-				strike(n, f.w.Duration(0, 2*time.Second))
+				name := pick(f.w, "disk", "disk", "isolate", "replica", "down")
+				f.inflict(name, n, f.w.Duration(0, 2*time.Second))
 				return
 			}
 			n.m.ArmCrash(sim.CrashKind(f.w.Choose(2)), 1+f.w.Choose(60))
@@ -228,6 +176,28 @@ func (f *clusterRun) faultEverywhere(cause check.Cause) (end func()) {
 	return func() { callAll(ends) }
 }
 
+// crash kills a node's process, or takes its power.
+func (f *clusterRun) crash(n *node, _ time.Duration) {
+	if f.beforeCrash != nil {
+		f.beforeCrash()
+	}
+	pick(f.w, n.m.CrashProcess, func() { n.m.PowerLoss() })()
+}
+
+// tearWrite takes a node's power in the middle of a write, if it makes a suitable one in time.
+func (f *clusterRun) tearWrite(n *node, d time.Duration) { f.during(d, n.aimTear()) }
+
+// strikeLocally applies one of the strikes of the node profile.
+func (f *clusterRun) strikeLocally(n *node, _ time.Duration) {
+	n.strike()
+	for n.m.Paused() {
+		f.e.Sleep(100 * time.Millisecond)
+	}
+}
+
+// stopNode stops a node gracefully. Its supervisor starts it again.
+func (f *clusterRun) stopNode(n *node, _ time.Duration) { n.stopGracefully() }
+
 // takeDown stops a node by a crash, a power loss or a graceful stop, and keeps it down.
 func (f *clusterRun) takeDown(n *node, d time.Duration) {
 	release := n.keepDown()
@@ -250,13 +220,20 @@ func (f *clusterRun) pauseNode(n *node, d time.Duration) {
 	f.e.Sleep(d)
 }
 
-// jumpClock steps a wall clock, unless the run has children: a delay child correctly waits for a
-// clock that was set back (TIM-03), and the drain cannot wait for an hour. Retention under
-// clock steps is left to the single-node profiles.
+// jumpClock steps a wall clock in either direction, but no further off than the plan allows.
 func (f *clusterRun) jumpClock(n *node, _ time.Duration) {
-	if !f.hasChildren && !f.has(retention) {
-		n.m.JumpWall(pick(f.w, time.Hour, -time.Hour))
+	limit := f.plan.Cluster.Skew
+	by := pick(f.w, limit, -limit)
+	if (n.skew + by).Abs() > limit {
+		by = -by
 	}
+	n.stepClock(by)
+}
+
+func (n *node) stepClock(by time.Duration) {
+	n.run.w.Logf("nemesis: the wall clock of %s is stepped by %v", n.name, by)
+	n.skew += by
+	n.m.JumpWall(by)
 }
 
 // stallReplica makes a replica lag.
@@ -293,25 +270,40 @@ func (f *clusterRun) breakDisk(n *node) (end func()) {
 	endFault := f.beginDiskFault(n)
 	return func() {
 		endFault()
-		if n.needsRestart() {
-			n.m.CrashProcess()
-		}
+		n.restartIfLatched()
 	}
 }
 
 // failDisk makes one kind of file operation fail.
 func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	kind := pick(f.w, faultKinds...)
+	if f.service != nil && f.w.Chance(1, 2) { // most of its promises rest on the ledgers
+		kind = ledgerFaults
+	}
 	if f.plan.Lasting {
 		kind, d = f.drawLasting(), max(d, lastingTime)
 		f.clients.Go("operator", func() { f.changeDirectories(n, d) })
 	}
 	plan := kind.plan(pick(f.w, 30_000, 300_000, 1_000_000))
 	plan.Only = kind.only
+	if reachesLedger(plan) {
+		defer f.service.mayUndo(leaseEnds)()
+	}
 	defer f.breakDisk(n)()
 	n.m.SetFaults(plan)
 	f.during(d, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults)
+	if f.service != nil && f.w.Chance(1, 2) { // before a retry makes up for what has failed
+		f.inflict("crash", n, 0)
+	}
 }
+
+// reachesLedger reports whether faults can keep a ledger from being written. After any failed
+// directory sync, no checkpoint can be created.
+func reachesLedger(faults sim.FaultPlan) bool {
+	return faults.SyncDirEIO > 0 || faults.Only("data/topics/t/p00000/ledger")
+}
+
+func (f *clusterRun) topicOutage(n *node, d time.Duration) { f.during(d, f.failTopic(n)) }
 
 // failTopic keeps n from committing to any partition of the first topic until end is called, by
 // cutting it off from the owners or by failing their writes. With no sibling to reroute to, n has
@@ -319,7 +311,7 @@ func (f *clusterRun) failDisk(n *node, d time.Duration) {
 func (f *clusterRun) failTopic(n *node) (end func()) {
 	topic := f.plan.Topics[0].Name
 	var ends []func()
-	if f.w.Chance(1, 4) {
+	if f.quorum != nil && f.w.Chance(1, 4) {
 		for _, a := range f.quorum.State().Placement(topic).All() {
 			ends = append(ends, f.separate([]*node{n}, []*node{f.named(a.Owner)}))
 		}
@@ -333,7 +325,7 @@ func (f *clusterRun) failTopic(n *node) (end func()) {
 			ends = append(ends, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults, f.breakDisk(n))
 		}
 	}
-	if f.replicas == nil {
+	if !n.blackBox {
 		f.send(n, 0, 1)
 	}
 	return func() { callAll(ends) }
@@ -403,18 +395,16 @@ func (f *clusterRun) changeDirectories(n *node, d time.Duration) {
 	if f.plan.Churn > 0 && f.w.Chance(1, 2) {
 		f.purge(n, pick(f.w, f.plan.Topics...).Name)
 	} else {
-		f.move(n, d)
+		f.inflict("move", n, d)
 	}
 }
 
-// wipeVolume wipes a volume if the other voters can replace it.
+// canReplace reports whether the cluster would recover by itself from the loss of n's volume.
+func (f *clusterRun) canReplace(n *node) bool {
+	return !n.gone && f.allVote() && len(f.present()) >= minVoters && f.incomplete() == ""
+}
+
 func (f *clusterRun) wipeVolume(n *node, d time.Duration) {
-	if n.gone || !f.allVote() || len(f.present()) < 3 {
-		return
-	}
-	if f.replicas != nil && f.replicas.incomplete() != "" {
-		return
-	}
 	f.wipe(n)
 	f.during(pick(f.w, 0, d), n.keepDown())
 }
@@ -435,7 +425,7 @@ func (f *clusterRun) rollingRestart(n *node, _ time.Duration) {
 		if !f.stopping {
 			n.stopGracefully()
 		}
-		for !f.stopping && (n.engine == nil || n.member.Ready() != nil) {
+		for !f.stopping && !n.gone && (n.engine == nil || n.member.Ready() != nil) {
 			f.e.Sleep(100 * time.Millisecond)
 		}
 	}

@@ -7,7 +7,6 @@ import (
 
 	"narad/cluster"
 	"narad/cluster/fanout"
-	"narad/cluster/move"
 	clusternode "narad/cluster/node"
 	"narad/cluster/transport/rpc"
 	"narad/cluster/transport/wire"
@@ -20,8 +19,10 @@ import (
 
 // membership is the part of a node that only a cluster needs.
 type membership struct {
-	member *clusternode.Node // of the newest process; valid while node.engine is set
-	held   int               // number of faults that are keeping the machine down
+	member   *clusternode.Node // of the newest process; valid while node.engine is set
+	held     int               // number of faults that are keeping the machine down
+	released *env.Event        // wakes the supervisor when one of them ends
+	skew     time.Duration     // the sum of the calls to stepClock
 	// adopted holds, by topic, when the replica last assigned a partition to this node after the
 	// topic had no live owner.
 	adopted    map[string]env.Instant
@@ -51,7 +52,9 @@ func (f *clusterRun) capacity() int64 {
 
 // registerNode registers a node's current volume with the cluster checker.
 func (f *clusterRun) registerNode(n *node) {
-	f.check.Add(n.check, f.quorum.Volume(n.m))
+	if f.quorum != nil { // a single node has stricter checks
+		f.check.Add(n.check, f.quorum.Volume(n.m))
+	}
 	n.hungSince = env.Forever
 	n.m.OnCall = func(op sim.Op, path string) { f.beforeFileCall(n, op, path) }
 	n.m.Disk().SetCapacity(f.capacity())
@@ -74,7 +77,8 @@ func (f *clusterRun) switchOn(n *node) {
 			n.engine = nil
 			f.e.Sleep(n.downtime())
 			for n.held > 0 && !n.gone {
-				f.e.Sleep(250 * time.Millisecond)
+				n.released = f.e.NewEvent()
+				n.released.Wait()
 			}
 		}
 	})
@@ -84,7 +88,7 @@ func (f *clusterRun) switchOn(n *node) {
 func (f *clusterRun) join() *node {
 	f.addNode(fmt.Sprintf("n%d", len(f.nodes)+1))
 	n := f.nodes[len(f.nodes)-1]
-	n.topicsMade = f.replicas == nil // whose clients are not the node's
+	n.topicsMade = f.replicas == nil && f.service == nil // whose clients are not the node's
 	f.registerNode(n)
 	f.check.Fault(check.Membership, n.name)()
 	f.switchOn(n)
@@ -95,7 +99,12 @@ func (f *clusterRun) join() *node {
 // process.
 func (n *node) keepDown() (release func()) {
 	n.held++
-	return func() { n.held-- }
+	return func() {
+		n.held--
+		if n.released != nil {
+			n.released.Set()
+		}
+	}
 }
 
 // wipe destroys a node's volume. The node comes back with an empty one.
@@ -118,6 +127,7 @@ func (f *clusterRun) renew(n *node) {
 // destroy tells the checkers that a node's volume is lost for good.
 func (f *clusterRun) destroy(n *node) {
 	n.check.Destroy()
+	f.disks.Inspect(n.m.Disk())
 	if f.restores != nil {
 		f.restores.excuseLosses(map[*node]*snapshot{n: {}})
 	} else if f.replicas != nil {
@@ -145,45 +155,34 @@ func (f *clusterRun) named(name string) *node {
 	return nil
 }
 
-// open opens a single-node engine, or all the components of a cluster member.
+// open opens the node in a new process. Every workload and the scenario player come here.
 func (n *node) open(e *env.Env) (*engine.Internals, error) {
 	f := n.run.cluster
-	if f == nil && n.run.plan.Scripted && n.blackBox {
-		return n.openAlone(e)
+	if f == nil && !(n.run.plan.Scripted && n.blackBox) {
+		return n.openEngine(e) // its clients need nothing above the engine
 	}
-	if f == nil {
-		return n.openEngine(e)
+	var o clusternode.Options
+	o.Engine = n.options(e)
+	if f != nil {
+		f.configure(n, e, &o)
 	}
-	o := cluster.Options{
-		Engine: n.options(e), Store: f.quorum.Open(n.m), Net: n.m.Net(),
-		Expected: f.plan.Machines, AckWindow: f.plan.Cluster.AckWindow,
-	}
-	o.Engine.MinFreeBytes = minFree
-	o.Engine.Stalled = func() bool { return n.hungSince < f.e.Now().Add(-stallTimeout) }
-	if f.replicas != nil {
-		return n.openReplica(o)
+	if n.blackBox {
+		n.observe(&o)
+	} else {
+		n.follow(&o)
 	}
 
-	n.watchAdoptions(o.Store)
-	n.check.Follows(o.Store)
-	checkEvent := n.check.ListenAbove()
-	listen := func(v any) {
-		f.watch.above(n, v)
-		checkEvent(v)
-	}
-	o.Listener = func(v cluster.Event) { listen(v) }
-	settings := f.fanout
-	settings.Event = func(v fanout.Event) { listen(v) }
-
-	member, err := clusternode.Open("data", clusternode.Options{
-		Options: o,
-		Fanout:  settings,
-		Move:    move.Settings{Rate: f.plan.Cluster.MoveRate},
-		Remote:  f.far.settings(n, e),
-	})
+	member, err := clusternode.Open("data", o)
 	if err != nil {
-		o.Store.Close()
+		if o.Store != nil {
+			o.Store.Close()
+		}
 		return nil, err
+	}
+	n.member = member
+	n.rollsBegun, n.rollsEnded = 0, 0
+	if n.blackBox {
+		return member.Engine, nil
 	}
 	if f.has(olderPeer) && n == f.nodes[1] {
 		member.Calls().Handle(wire.OpAckBatch, rpc.Inline, func(*rpc.Request) (wire.Message, error) {
@@ -191,10 +190,38 @@ func (n *node) open(e *env.Env) (*engine.Internals, error) {
 		})
 	}
 	n.check.Serves(member.Node)
-	n.member = member
-	n.rollsBegun = 0
-	n.rollsEnded = 0
 	return member.Engine, nil
+}
+
+// configure adds the cluster's settings to the options of n.
+func (f *clusterRun) configure(n *node, e *env.Env, o *clusternode.Options) {
+	c := f.plan.Cluster
+	if f.quorum != nil {
+		o.Store, o.Net, o.Expected = f.quorum.Open(n.m), n.m.Net(), f.plan.Machines
+	}
+	o.Engine.MinFreeBytes = minFree
+	o.Engine.Stalled = func() bool { return n.hungSince < f.e.Now().Add(-stallTimeout) }
+	if f.plan.expiresEarly() {
+		o.Engine.RetentionInterval = time.Second
+	}
+	o.AckWindow, o.Fanout, o.Remote = c.AckWindow, f.fanout, f.far.settings(n, e)
+	o.Replicas = cluster.ReplicaSettings{MaxProbation: shortProbation, TailBytes: c.TailBytes}
+	if f.replicas == nil || f.restores != nil { // ReplicasProfile allows no time for slow copies
+		o.Move.Rate = c.MoveRate
+	}
+}
+
+// follow adds the listeners for a member whose checker gets every event.
+func (n *node) follow(o *clusternode.Options) {
+	n.watchAdoptions(o.Store)
+	n.check.Follows(o.Store)
+	checkEvent := n.check.ListenAbove()
+	listen := func(v any) {
+		n.run.watch.above(n, v)
+		checkEvent(v)
+	}
+	o.Listener = func(v cluster.Event) { listen(v) }
+	o.Fanout.Event = func(v fanout.Event) { listen(v) }
 }
 
 // close closes everything that open opened.
@@ -203,8 +230,11 @@ func (n *node) close(eng *engine.Internals) error {
 		defer n.closeStore()
 		return eng.Close()
 	}
+	if q := n.run.served[eng]; q != nil && n.run.service != nil {
+		q.Drain()
+	}
 	err := n.member.Close()
-	if n.run.cluster != nil {
+	if f := n.run.cluster; f != nil && f.quorum != nil {
 		n.member.Store().Close()
 	}
 	return err

@@ -15,7 +15,8 @@ type clusterPlan struct {
 	Net       sim.NetConfig
 	Lag       time.Duration // maximum replica lag
 	Outage    time.Duration // maximum strike duration
-	Strikes   []string      // the kinds of strikes
+	Strikes   []string      // the faults that the nemesis picks from
+	Skew      time.Duration // how far a wall clock is set at once, and how far it may be off
 	Roam      int           // percentage of calls before which a client picks another node
 	Features  []feature
 	AckWindow int
@@ -54,8 +55,9 @@ func clustered(w *sim.World, p *plan) {
 	p.Crashes = w.Choose(11)
 	p.Cluster = &clusterPlan{
 		Net: healthyNet, Lag: pick(w, 10*time.Millisecond, 10*time.Millisecond, 300*time.Millisecond),
-		Outage: pick(w, time.Second, 5*time.Second, 8*time.Second), Strikes: drawStrikes(w),
-		Roam: pick(w, 0, 30, 100, 100), AckWindow: pick(w, 0, 1, 2),
+		Outage: pick(w, time.Second, 5*time.Second, 8*time.Second), Skew: time.Hour,
+		Strikes: append(drawStrikes(w, FaultNames()), pick(w, "local", "local", "move")),
+		Roam:    pick(w, 0, 30, 100, 100), AckWindow: pick(w, 0, 1, 2),
 		MoveRate: pick[int64](w, 0, 0, 32<<10, 4<<10),
 	}
 	if w.Chance(1, 5) { // long enough for members to be marked dead

@@ -16,9 +16,25 @@ func (r *run) heal() {
 		n.m.ClearFaults()
 		n.m.SetLatency(sim.DefaultLatency())
 		n.failing = false
-		if n.needsRestart() {
-			n.m.CrashProcess()
-		}
+		n.restartIfLatched()
+	}
+}
+
+// restartIfLatched restarts a node that needs it at the end of a disk fault, as an operator would
+// (WAL-11). A call that is in progress may still fail, so restartIfLatchedLate keeps watching.
+func (n *node) restartIfLatched() {
+	n.mayLatch = n.faulted
+	if n.needsRestart() {
+		n.m.CrashProcess()
+	}
+}
+
+// restartIfLatchedLate is called after each event of the node.
+func (n *node) restartIfLatchedLate() {
+	if n.mayLatch && !n.failing && n.check.Latched() {
+		n.mayLatch = false
+		n.check.Goal("a disk was latched after its fault had ended")
+		n.run.w.Go("operator", n.m.CrashProcess)
 	}
 }
 

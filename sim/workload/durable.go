@@ -13,14 +13,12 @@ import (
 	"narad/engine/private"
 	"narad/internal/metastore"
 	"narad/sim"
-	"narad/sim/check"
 )
 
 // Some seeds of the node and cluster profiles run a queue with durable leases instead. One client
 // uses it as an SQS consumer would, with receipts of any age and through any node, and pauses,
-// purges and edits it. Meanwhile nodes restart, crash and freeze, disks and links fail, and
-// partitions move. The ledgers are tiny, so that most entries are in runs. check.Receipts judges
-// what the client is told.
+// purges and edits it. It meets every fault of cluster_faults.go. The ledgers are tiny, so that
+// most entries are in runs. check.Receipts judges what the client is told.
 
 // hasDurableLeases reports whether a seed is one of those: one in 16, and twice as many in the
 // tracked profiles. With replicated topics, starving a task can depose a leader at any time, after
@@ -61,7 +59,6 @@ func durablePlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) 
 		Interval: time.Second,
 		Tick:     100 * time.Millisecond,
 		Topics:   []engine.TopicSpec{spec, other},
-		Crashes:  1,
 		Tracked:  trackedPlan{Entries: pick(w, 8, 8, 64), Delayed: pick(w, 0, 30)},
 	}
 	p.Policy.Linger = pick(w, "", "engine: run written, not in the ledger", "engine: reserved, not read")
@@ -71,16 +68,15 @@ func durablePlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) 
 	}
 	if p.note(bystanders, profile != ReplicasProfile && seed/16%2 == 1) {
 		p.IdleAfter = pick(w, time.Second, 0)
+		p.Lasting = w.Chance(1, 2)
 	}
+	drawServiceFaults(w, &p, time.Hour)
 	return p
 }
 
 // durableRun is the state of a run with durable leases.
 type durableRun struct {
-	*brokers
-	check *check.Receipts
-	// beforeCrash, if set, makes a call whose effect a crash is to follow at once.
-	beforeCrash func()
+	*serviceRun
 
 	topic  engine.Incarnation // of the queue
 	paused bool               // every owner has confirmed a pause
@@ -89,34 +85,26 @@ type durableRun struct {
 	unseen map[string]bool    // the payloads that were accepted and never delivered
 }
 
-func (r *run) driveDurable() error {
-	skew := func(int) time.Duration { return pick(r.w, 0, time.Hour, -time.Hour) }
-	d := &durableRun{brokers: r.newBrokers(skew), unseen: map[string]bool{}}
-	d.check = d.newChecker()
+func (f *clusterRun) newDurableRun() *durableRun {
+	d := &durableRun{serviceRun: f.newServiceRun(), unseen: map[string]bool{}}
+	d.skewClocks()
+	return d
+}
+
+func (f *clusterRun) driveDurable() error {
+	d := f.newDurableRun()
 	if d.quorum != nil {
 		return d.play(d.script)
 	}
 	return d.play(d.script, d.misuseReceipts, d.countBacklog)
 }
 
-func (d *durableRun) newChecker() *check.Receipts {
-	c := &check.Receipts{Now: d.w.Now, Window: 2 * d.plan.Interval}
-	if d.plan.Policy.Starve {
-		c.Window = stepTimeout
-	}
-	d.deliveries.Undisturbed = c.Undisturbed
-	return c
-}
-
 func (d *durableRun) script() {
-	for _, s := range d.servers {
-		d.start(s)
-	}
 	for _, spec := range d.plan.Topics {
 		d.create(spec)
 	}
 
-	d.clients.Go("nemesis", d.nemesis)
+	d.startFaults()
 	if d.hasBystanders() {
 		d.clients.Go("bystander", func() {
 			for d.rest(pick(d.w, time.Second, 6*time.Second)) {
@@ -134,8 +122,8 @@ func (d *durableRun) script() {
 			d.e.Sleep(d.pause(4 * d.plan.IdleAfter))
 		}
 	}
-	d.stopping = true
-	d.clients.Wait()
+	d.heal()
+	d.probeEnded()
 	d.finish()
 }
 
@@ -203,7 +191,7 @@ func (d *durableRun) purge() {
 	}
 	d.got = nil
 	clear(d.unseen)
-	d.check.Purged()
+	d.receipts.Purged()
 }
 
 // useUntilPurged has bystanders use the queue until end is called. They may do anything to its
@@ -244,31 +232,27 @@ func (d *durableRun) count() error {
 	return d.call(func(n *clusternode.Node) error { return errOf(n.Count(d.plan.Topics[0].Name)) })
 }
 
-// nemesis strikes one server at a time. It begins with a process crash, so that every seed has one.
-func (d *durableRun) nemesis() {
-	if d.replicated() {
-		d.strikeReplicas()
-		return
-	}
-	strikes := []func(*server){d.restart, d.restart, d.crash, d.tear, d.freeze, d.failDisk}
-	if d.quorum != nil {
-		strikes = append(strikes, d.move, d.move, d.move, d.move, d.isolate)
-	}
-	for first := true; d.rest(15*time.Second) && d.mayStrike(); first = false {
-		s := pick(d.w, d.servers...)
-		if first {
-			d.kill(s, s.m.CrashProcess)
-		} else {
-			pick(d.w, strikes...)(s)
+// startFaults starts the nemesis, and the probes that follow its crashes.
+func (d *durableRun) startFaults() {
+	d.awaitGroups()
+	d.clients.Go("nemesis", d.nemesis)
+	d.clients.Go("nemesis", func() { // every seed has a process crash
+		d.rest(d.plan.Traffic)
+		d.anyNode().crashIfSpared()
+	})
+	d.clients.Go("prober", func() {
+		for d.rest(500 * time.Millisecond) {
+			if d.failovers == 0 { // or the old leader might answer, which knows that they have ended
+				d.probeEnded()
+			}
 		}
-		d.probeEnded()
-	}
+	})
 }
 
 // probeEnded tries to extend the leases that ended shortly before a crash.
 func (d *durableRun) probeEnded() {
 	end := d.e.Now().Add(3 * time.Second) // for a restarted node to serve its partitions
-	d.verify(d.check.ProbeEnded(func(got *engine.Delivery) error {
+	d.verify(d.receipts.ProbeEnded(func(got *engine.Delivery) error {
 		for ; ; d.e.Sleep(100 * time.Millisecond) {
 			err := d.call(func(n *clusternode.Node) error { return d.queueOf(n).Extend(got.Topic, got.Handle) })
 			if err == nil || errors.Is(err, engine.ErrLeaseGone) || d.e.Now() > end {
@@ -276,103 +260,6 @@ func (d *durableRun) probeEnded() {
 			}
 		}
 	}))
-}
-
-// strikeReplicas is the nemesis of a replicated queue. Any failure may depose a leader, which
-// counts as a crash, and a leader without a majority answers in vain. It destroys one volume at the
-// most.
-func (d *durableRun) strikeReplicas() {
-	wipe := func(s *server) {
-		d.kill(s, func() {
-			s.m.PowerLoss()
-			d.disks.Inspect(s.m.Disk())
-			s.m.Wipe()
-		})
-	}
-	strikes := []func(*server){d.crash, d.tear, d.freeze, d.failDisk, d.isolate, wipe}
-	for d.awaitGroups(); d.rest(20*time.Second) && d.mayStrike(); d.awaitGroups() {
-		s := pick(d.w, d.servers...)
-		if d.w.Chance(1, 3) {
-			d.restart(s)
-			continue
-		}
-		end := d.check.DiskFails()
-		i := d.w.Choose(len(strikes))
-		strikes[i](s)
-		strikes = slices.Delete(strikes, i, i+1)
-		strikes = append(strikes, d.crash)
-		d.awaitGroups()
-		end()
-		d.probeEnded()
-	}
-}
-
-func (d *durableRun) crash(s *server) {
-	if d.beforeCrash != nil {
-		d.beforeCrash()
-	}
-	d.kill(s, pick(d.w, s.m.CrashProcess, func() { s.m.PowerLoss() }))
-}
-
-// tear takes a server's power in the middle of a write, if it makes a suitable one soon.
-func (d *durableRun) tear(s *server) {
-	disarm := s.host.aimTear()
-	s.m.Process().WaitUntil(d.e.Now().Add(8 * time.Second))
-	disarm()
-	if !s.m.Process().Alive() {
-		d.kill(s, func() {})
-	}
-}
-
-// kill ends a server's process, and starts it again.
-func (d *durableRun) kill(s *server, how func()) {
-	d.check.Crashed()
-	d.reboot(s, how)
-}
-
-func (d *durableRun) freeze(s *server) {
-	length := d.w.Duration(0, 5*time.Second)
-	s.m.Pause(length)
-	d.e.Sleep(length + d.check.Window) // it writes nothing while it is frozen
-}
-
-func (d *durableRun) isolate(s *server) {
-	eachLink := func(do func(from, to string)) {
-		for _, other := range d.servers {
-			if other != s {
-				do(s.m.Name(), other.m.Name())
-				do(other.m.Name(), s.m.Name())
-			}
-		}
-	}
-	eachLink(d.w.Net().Partition)
-	d.e.Sleep(d.w.Duration(0, 8*time.Second))
-	eachLink(d.w.Net().Reopen)
-}
-
-// failDisk makes one kind of file operation fail for a while. Then the server crashes, as it must
-// if its WAL has failed.
-func (d *durableRun) failDisk(s *server) {
-	kind := pick(d.w, ledgerFaults, pick(d.w, faultKinds...))
-	if d.hasBystanders() && d.w.Chance(1, 2) {
-		kind = d.drawLasting()
-	}
-	faults := kind.plan(pick(d.w, 30_000, 300_000, 1_000_000))
-	faults.Only = kind.only
-	defer d.check.DiskFails()()
-	if !d.replicated() && reachesLedger(faults) {
-		defer d.check.JournalFails()()
-	}
-	s.host.faulted = true
-	s.m.SetFaults(faults)
-	d.e.Sleep(d.w.Duration(0, 5*time.Second))
-	d.crash(s)
-}
-
-// reachesLedger reports whether faults can keep a ledger from being written. After any failed
-// directory sync, no checkpoint can be created.
-func reachesLedger(faults sim.FaultPlan) bool {
-	return faults.SyncDirEIO > 0 || faults.Only("data/topics/t/p00000/ledger")
 }
 
 func (d *durableRun) drawHide() time.Duration {
@@ -397,12 +284,12 @@ func (d *durableRun) step() {
 	switch roll {
 	case 4, 5:
 		err := d.apply(got.Topic, private.ReceiptAction{Receipt: r, Delete: true})
-		d.verify(d.check.Deleted(r, asked, err))
-		d.check.Ended(got, asked, err)
+		d.verify(d.receipts.Deleted(r, asked, err))
+		d.receipts.Ended(got, asked, err)
 	case 6:
 		err := d.call(func(n *clusternode.Node) error { return d.queueOf(n).Ack(got.Topic, got.Handle) })
-		d.verify(d.check.Acked(r, asked, err))
-		d.check.Ended(got, asked, err)
+		d.verify(d.receipts.Acked(r, asked, err))
+		d.receipts.Ended(got, asked, err)
 		if err == nil {
 			d.acked++
 		}
@@ -417,9 +304,9 @@ func (d *durableRun) step() {
 	default:
 		visibility := pick(d.w, 0, d.drawHide(), d.drawHide())
 		err := d.apply(got.Topic, private.ReceiptAction{Receipt: r, Visibility: visibility})
-		d.verify(d.check.Changed(r, asked, visibility, err))
+		d.verify(d.receipts.Changed(r, asked, visibility, err))
 		if visibility == 0 {
-			d.check.Ended(got, asked, err)
+			d.receipts.Ended(got, asked, err)
 		}
 	}
 }
@@ -429,7 +316,7 @@ func (d *durableRun) extend(got *engine.Delivery) {
 	a := private.Action{Op: private.OpExtend, For: pick(d.w, 0, 0, d.drawHide())}
 	asked := d.e.Now()
 	err := d.call(func(n *clusternode.Node) error { return d.queueOf(n).Apply(got.Topic, got.Handle, a) })
-	d.verify(d.check.Extended(got.Durable.Receipt, asked, a.For, err))
+	d.verify(d.receipts.Extended(got.Durable.Receipt, asked, a.For, err))
 }
 
 func (d *durableRun) apply(topic string, a private.ReceiptAction) error {
@@ -466,7 +353,7 @@ func (d *durableRun) send() {
 		for k := range messages {
 			messages[k].Topic = spec.Name
 		}
-		err := d.produceAt(pick(d.w, d.servers...), messages)
+		err := d.produceAt(d.anyNode(), messages)
 		for _, m := range messages {
 			if i == 0 && err == nil {
 				d.unseen[string(m.Payload)] = true
@@ -480,7 +367,7 @@ func (d *durableRun) send() {
 func (d *durableRun) receive(visibility, wait time.Duration) int {
 	request := &private.ConsumeRequest{Topic: d.plan.Topics[0].Name, Visibility: visibility, Wait: wait}
 	asked := d.e.Now()
-	ds, err := d.consumeAt(pick(d.w, d.servers...), request, d.size(consumeBatch, 10))
+	ds, err := d.consumeAt(d.anyNode(), request, d.size(consumeBatch, 10))
 	if err != nil {
 		return 0
 	}
@@ -495,7 +382,7 @@ func (d *durableRun) receive(visibility, wait time.Duration) int {
 		if d.w.Logging() {
 			d.w.Logf("client: received %v for %v", got.Handle, visibility)
 		}
-		d.verify(d.check.Received(got, asked, visibility))
+		d.verify(d.receipts.Received(got, asked, visibility))
 		delete(d.unseen, string(got.Payload))
 	}
 	d.got = append(d.got, ds...)
@@ -530,7 +417,7 @@ func (d *durableRun) forge(r engine.Receipt) {
 			})
 		}
 	}
-	d.verify(d.check.Forged(r, d.apply(topic, private.ReceiptAction{Receipt: r, Delete: true})))
+	d.verify(d.receipts.Forged(r, d.apply(topic, private.ReceiptAction{Receipt: r, Delete: true})))
 }
 
 // finish leases every open message. The leases must outlast a restart of all nodes, and be counted
@@ -544,13 +431,13 @@ func (d *durableRun) finish() {
 		}
 		d.e.Sleep(100 * time.Millisecond)
 	}
-	if missing := len(d.unseen) + d.check.Open(began); missing > 0 {
+	if missing := len(d.unseen) + d.receipts.Open(began); missing > 0 {
 		d.fail("SQS-12", "%d messages that nobody has deleted are not delivered", missing)
 	}
 
 	held := d.got[first:]
-	for _, s := range d.servers {
-		d.restart(s)
+	for _, n := range d.present() {
+		d.restart(n)
 	}
 	d.awaitCounts(engine.Counts{NotVisible: int64(len(held))})
 	for len(held) > 0 {

@@ -17,7 +17,7 @@ import (
 )
 
 // NamedProfile has operators list, delete, run, dead-letter and redrive the messages of a plain,
-// tracked or ordered topic while workers consume it, under the nemesis of durable.go. Its seeds
+// tracked or ordered topic while workers consume it, under the table of faults. Its seeds
 // take turns with one node, three nodes and three copies. check.Named judges what clients are told.
 const NamedProfile Profile = "named"
 
@@ -53,7 +53,6 @@ func namedPlan(w *sim.World, policy sim.Policy, base Profile) plan {
 		Traffic:      pick(w, 20*time.Second, 45*time.Second),
 		Interval:     time.Second,
 		Tick:         100 * time.Millisecond,
-		Crashes:      1,
 		Consumers:    1 + w.Choose(2),
 		Think:        pick(w, 3*time.Second, 500*time.Millisecond),
 		IdleAfter:    pick(w, 0, 0, time.Second),
@@ -79,6 +78,7 @@ func namedPlan(w *sim.World, policy sim.Policy, base Profile) plan {
 	if spec.Name = "dead"; spec.Tracked {
 		p.Topics = append(p.Topics, spec)
 	}
+	drawServiceFaults(w, &p, dedupSkew/2)
 	return p
 }
 
@@ -89,9 +89,8 @@ type namedRun struct {
 	listed map[string][]private.OpenMessage // by topic; any of them may have finished since
 }
 
-func (r *run) driveNamed() error {
-	d := &durableRun{brokers: r.newBrokers(func(int) time.Duration { return pick(r.w, 0, 2*time.Minute) })}
-	d.check = d.newChecker()
+func (f *clusterRun) driveNamed() error {
+	r, d := f.run, f.newDurableRun()
 	n := &namedRun{durableRun: d, listed: map[string][]private.OpenMessage{}}
 	n.judge = &check.Named{Deliveries: &r.deliveries, Ordered: r.plan.Topics[0].Ordered}
 	n.judge.Dispatched = !n.judge.Ordered && !n.replicated()
@@ -107,9 +106,6 @@ func (r *run) driveNamed() error {
 }
 
 func (n *namedRun) script() {
-	for _, s := range n.servers {
-		n.start(s)
-	}
 	for i, spec := range slices.Backward(n.plan.Topics) {
 		if i == 0 && len(n.plan.Topics) > 1 {
 			spec.MaxDeliveries, spec.DeadLetterTopic = 1000, n.plan.Topics[1].Name
@@ -125,7 +121,7 @@ func (n *namedRun) script() {
 			}
 		})
 	}
-	n.clients.Go("nemesis", n.nemesis)
+	n.startFaults()
 	every("producer", 3*time.Second, n.send)
 	every("repeater", time.Second, n.repeat)
 	every("resender", pick(n.w, 200*time.Millisecond, 10*time.Second), n.resend)
@@ -134,8 +130,7 @@ func (n *namedRun) script() {
 		every("operator", time.Second, n.operate)
 	}
 	n.e.Sleep(n.plan.Traffic)
-	n.stopping = true
-	n.clients.Wait()
+	n.heal()
 	n.e.Sleep(stepTimeout) // for calls that were given up on
 	n.resend()
 	n.drain()
@@ -177,7 +172,7 @@ func (n *namedRun) repeat() {
 	o, m := pick(n.w, originals...), n.draft(0)
 	m.ID, m.Key = o.ID, o.Key
 	accepted := n.judge.Repeating(o, m.Payload)
-	if n.produceAt(pick(n.w, n.servers...), []engine.Message{m}) == nil {
+	if n.produceAt(n.anyNode(), []engine.Message{m}) == nil {
 		accepted()
 	}
 }
@@ -194,7 +189,7 @@ func (n *namedRun) resend() {
 
 // produce makes one attempt to send messages that must be delivered.
 func (n *namedRun) produce(batch []engine.Message) {
-	if n.produceAt(pick(n.w, n.servers...), batch) == nil {
+	if n.produceAt(n.anyNode(), batch) == nil {
 		n.judge.Accepted(batch)
 		n.accepted += len(batch)
 	}
@@ -203,7 +198,7 @@ func (n *namedRun) produce(batch []engine.Message) {
 // work receives a batch and ends its leases. It reports whether there was a message.
 func (n *namedRun) work(spec engine.TopicSpec) bool {
 	asked := n.e.Now()
-	ds, _ := n.consumeAt(pick(n.w, n.servers...), &private.ConsumeRequest{Topic: spec.Name}, pick(n.w, 1, 8))
+	ds, _ := n.consumeAt(n.anyNode(), &private.ConsumeRequest{Topic: spec.Name}, pick(n.w, 1, 8))
 	for _, d := range ds {
 		n.verify(n.judge.Received(d, asked, spec.Visibility))
 	}

@@ -45,7 +45,7 @@ func (n *node) crashIfSpared() {
 	if !due || r.w.Stats().ProcessCrashes > 0 || !r.mayStrike() {
 		return
 	}
-	for !n.proc.Alive() {
+	for !n.proc.Alive() && !n.gone {
 		r.e.Sleep(10 * time.Millisecond)
 	}
 	n.m.CrashProcess()

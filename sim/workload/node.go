@@ -44,6 +44,8 @@ type node struct {
 	recovered bool // faulted was cleared since then; see recovers
 	killed    bool // the last process ended in a process crash
 	garbage   bool // a power loss left garbage in new sectors
+	// mayLatch is set if the process has outlived a disk fault; see restartIfLatched.
+	mayLatch bool
 	// outageEnding is set while a stuck partition is about to recover; see outagePoints.
 	outageEnding bool
 	// blackBox is set if the engine emits only coarse events, so that only clients check it.
@@ -82,12 +84,8 @@ func (r *run) addNode(name string) {
 		Loss:        r.plan.loss(),
 		MountPoint:  r.plan.mountPoint(),
 	})
-	r.newNode(m).blackBox = r.plan.hasReplicas() || r.plan.hasRestores()
-}
-
-// newNode puts a machine under the checks that every workload has.
-func (r *run) newNode(m *sim.Machine) *node {
-	n := &node{run: r, name: m.Name(), m: m}
+	n := &node{run: r, name: name, m: m}
+	n.blackBox = r.plan.hasReplicas() || r.plan.hasRestores() || r.plan.service() != ""
 	n.newChecker()
 	n.m.OnCrash = n.crashed
 	if len(r.plan.Holds) > 0 {
@@ -95,7 +93,6 @@ func (r *run) newNode(m *sim.Machine) *node {
 	}
 	n.m.Mark(phaseDown)
 	r.nodes = append(r.nodes, n)
-	return n
 }
 
 // newChecker gives the node a fresh checker, for an empty disk.
@@ -140,9 +137,9 @@ func (n *node) unsynced(u sim.Unsynced) {
 }
 
 // wallShift returns how far a power loss may shift a wall clock. The shifts add up, and a run with
-// restores has too many of them for the slack of a delay.
+// restores has too many of them for the slack of a delay. A serviceRun allows almost no slack.
 func (p *plan) wallShift() time.Duration {
-	if p.hasRestores() || p.Scripted {
+	if p.hasRestores() || p.Scripted || p.service() != "" {
 		return 0
 	}
 	return time.Second
@@ -172,6 +169,7 @@ func (n *node) crashed(kind sim.CrashKind, report disk.Report) {
 	n.engine = nil
 	n.run.crashes++
 	n.leads(0)
+	n.run.service.crashed(n)
 	n.killed = kind == sim.ProcessCrash
 	n.garbage = n.garbage || report.Garbage > 0
 	n.check.Crashed(kind, report)
@@ -232,7 +230,7 @@ func (n *node) boot() {
 	n.refusal, n.rotten = nil, nil
 	n.stopping = false
 	n.faulted, n.recovered = n.failing, false
-	n.changeFailed = false
+	n.changeFailed, n.mayLatch = false, false
 	if n.run.plan.LookupErrors {
 		n.m.ClearFaults() // disarm the faults meant for the previous process
 	}

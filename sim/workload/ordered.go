@@ -18,7 +18,7 @@ import (
 )
 
 // These profiles have concurrent producers and workers on an ordered topic, through any node, under
-// the nemesis of durable.go. Jobs fail, are abandoned, die and expire, an operator pauses, edits
+// the table of faults. Jobs fail, are abandoned, die and expire, an operator pauses, edits
 // and purges the topic, and an ordered child copies it. check.Keys judges what clients are told.
 const (
 	OrderedProfile         Profile = "ordered"
@@ -35,6 +35,10 @@ const (
 )
 
 const orderedChild = "kid"
+
+// dedupSkew is how far a wall clock may be off in a run that repeats produces. Another node
+// recognizes a repeat only if the clocks differ by less than the window.
+const dedupSkew = 2 * time.Minute
 
 // orderedPoints are where a task can race with a key's turn.
 var orderedPoints = []string{
@@ -53,7 +57,6 @@ func orderedPlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 		Traffic:   pick(w, 20*time.Second, 45*time.Second),
 		Interval:  time.Second,
 		Tick:      100 * time.Millisecond,
-		Crashes:   1,
 		Producers: 2 + w.Choose(2),
 		Consumers: 2 + w.Choose(4),
 		Think:     pick(w, time.Second, 3*time.Second),
@@ -92,6 +95,7 @@ func orderedPlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 		dead.Replicas = spec.Replicas
 		p.Topics = append(p.Topics, dead)
 	}
+	drawServiceFaults(w, &p, dedupSkew)
 	return p
 }
 
@@ -107,18 +111,15 @@ type orderedRun struct {
 	keyCount int
 }
 
-func (r *run) driveOrdered() error {
-	// A retry at another node is recognized only if the clocks differ by less than the window.
-	skew := func(int) time.Duration { return pick(r.w, 0, 2*time.Minute, -2*time.Minute) }
-	d := &durableRun{brokers: r.newBrokers(skew)}
-	d.check = d.newChecker()
+func (f *clusterRun) driveOrdered() error {
+	r, d := f.run, f.newDurableRun()
 	o := &orderedRun{durableRun: d, keys: map[string]*check.Keys{}, keyCount: pick(r.w, 2, 5, 12, 60)}
 	o.topics = []string{o.name()}
 	if o.uses(children) {
 		o.topics = append(o.topics, orderedChild)
 	}
 	for _, topic := range o.topics {
-		o.keys[topic] = &check.Keys{Crashes: d.check, Retention: r.plan.Retention}
+		o.keys[topic] = &check.Keys{Crashes: d.receipts, Retention: r.plan.Retention}
 		r.counted = append(r.counted, o.keys[topic].Checks)
 	}
 	if err := o.play(o.script); err != nil {
@@ -141,9 +142,6 @@ func (o *orderedRun) name() string { return o.plan.Topics[0].Name }
 func (o *orderedRun) hasDeadLetters() bool { return len(o.plan.Topics) > 1 }
 
 func (o *orderedRun) script() {
-	for _, s := range o.servers {
-		o.start(s)
-	}
 	o.createTopics()
 	if o.uses(children) {
 		o.attachChild()
@@ -152,7 +150,7 @@ func (o *orderedRun) script() {
 		o.shortenRetention()
 	}
 
-	o.clients.Go("nemesis", o.nemesis)
+	o.startFaults()
 	for range o.plan.Producers {
 		o.clients.Go("producer", func() {
 			for o.rest(o.plan.Think) {
@@ -173,8 +171,8 @@ func (o *orderedRun) script() {
 		}
 	})
 	o.e.Sleep(o.plan.Traffic)
-	o.stopping = true
-	o.clients.Wait()
+	o.heal()
+	o.probeEnded()
 
 	if o.plan.expiresEarly() {
 		o.endRetention()
@@ -222,7 +220,7 @@ func (o *orderedRun) createTopic(spec engine.TopicSpec) {
 	if o.unordered {
 		spec.Ordered, spec.DurableLeases = false, true
 	}
-	o.brokers.createTopic(spec)
+	o.serviceRun.createTopic(spec)
 }
 
 // attachChild adds an ordered child. It gets each key's messages in their order, and so must keep
@@ -250,7 +248,7 @@ func (o *orderedRun) shortenRetention() {
 		}))
 	})
 	if o.quorum == nil {
-		o.restart(o.servers[0]) // a single node does not watch its metastore
+		o.restart(o.nodes[0]) // a single node does not watch its metastore
 	}
 }
 
@@ -266,8 +264,8 @@ func (o *orderedRun) endRetention() {
 
 // learnIncarnation asks any node for the topic's incarnation. Its view may be stale during a purge.
 func (o *orderedRun) learnIncarnation() {
-	if n := pick(o.w, o.servers...).node; n != nil {
-		if t, found := n.State().Topic(o.name()); found {
+	if n := o.anyNode(); n.inService() {
+		if t, found := n.member.State().Topic(o.name()); found {
 			o.topic = t.ID
 		}
 	}
@@ -310,7 +308,7 @@ func (o *orderedRun) produce(batch []engine.Message) {
 	mayBeStored := false
 	for end := o.e.Now().Add(drainLimit); ; o.e.Sleep(o.pause(time.Second)) {
 		o.mayBreakSession()
-		err := o.produceAt(pick(o.w, o.servers...), batch)
+		err := o.produceAt(o.anyNode(), batch)
 		mayBeStored = mayBeStored || errors.Is(err, engine.ErrOutcomeUnknown)
 		purged := o.uses(purges) && errors.Is(err, engine.ErrTopicChanged)
 		switch {
@@ -335,12 +333,12 @@ func (o *orderedRun) mayBreakSession() {
 	if o.quorum == nil || o.replicated() || o.stopping || !o.w.Chance(1, 5) {
 		return
 	}
-	i := o.w.Choose(len(o.servers))
-	a, b := o.servers[i].m.Name(), o.servers[(i+1)%len(o.servers)].m.Name()
+	a := o.anyNode()
+	b := o.other(a)
 	after := o.w.Duration(0, 5*time.Millisecond)
 	o.w.Go("session breaker", func() {
 		o.e.Sleep(after)
-		o.w.Net().Break(a, b)
+		o.w.Net().Break(a.name, b.name)
 	})
 }
 
@@ -351,7 +349,7 @@ func (o *orderedRun) receive(
 	request := &private.ConsumeRequest{Topic: topic, Visibility: visibility, Wait: wait}
 	request.Followers = o.uses(followers) && o.w.Chance(1, 2)
 	asked := o.e.Now()
-	ds, err := o.consumeAt(pick(o.w, o.servers...), request, count)
+	ds, err := o.consumeAt(o.anyNode(), request, count)
 	if err != nil {
 		return nil
 	}
@@ -437,7 +435,7 @@ func (o *orderedRun) noteAck(l *check.KeyLease, i int, asked env.Instant, err er
 		o.w.Logf("client: acked %v: %v", d.Handle, err)
 	}
 	o.keys[d.Topic].Acked(l, i, asked, err)
-	o.check.Ended(d, asked, err)
+	o.receipts.Ended(d, asked, err)
 	if err == nil {
 		o.acked++
 	}
@@ -464,7 +462,7 @@ func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
 		o.deliveries.Nacking(d, a.For)
 		asked := o.e.Now()
 		err := o.call(func(n *clusternode.Node) error { return o.queueOf(n).Apply(d.Topic, d.Handle, a) })
-		o.check.Ended(d, asked, err)
+		o.receipts.Ended(d, asked, err)
 		if o.w.Logging() {
 			o.w.Logf("client: %+v for %v: %v", a, d.Handle, err)
 		}
@@ -599,32 +597,38 @@ func (o *orderedRun) passDeadLetters() {
 	const key = "doomed"
 	placeIn := func(spec engine.TopicSpec) metastore.Assignment {
 		partition := engine.PartitionOfKey([]byte(key), int32(spec.Partitions))
-		return o.servers[0].node.State().Placement(spec.Name).Of(partition)
+		return o.quorum.State().Placement(spec.Name).Of(partition)
 	}
 	from, to := placeIn(o.plan.Topics[0]), placeIn(o.plan.Topics[1])
 	if from.Target != "" || from.Owner == to.Owner || !o.tryBeginScenario("a dead-letter topic that is down") {
 		return
 	}
-	down := o.servers[slices.IndexFunc(o.servers, func(s *server) bool { return s.m.Name() == to.Owner })]
+	down := o.named(to.Owner)
 	batch := []engine.Message{o.newMessage(key), o.newMessage(key), o.newMessage(key)}
 	o.produce(batch)
-	o.kill(down, func() {
-		down.m.CrashProcess()
-		for end := o.e.Now().Add(drainLimit); o.e.Now() < end; o.e.Sleep(10 * time.Millisecond) {
-			for _, l := range o.receive(o.name(), 1, time.Second, time.Second) {
-				d := l.Messages[0]
-				o.keys[d.Topic].Rejecting(l, 0)
-				o.deliveries.Nacking(d, 0)
-				reject := private.Action{Op: private.OpReject}
-				_ = o.call(func(n *clusternode.Node) error { return o.queueOf(n).Apply(d.Topic, d.Handle, reject) })
-				if d.ID == batch[len(batch)-1].ID {
-					return
-				}
+	release := down.keepDown()
+	down.m.CrashProcess()
+	o.rejectUpTo(batch[len(batch)-1].ID)
+	release()
+	o.awaitReady()
+	o.drain(o.name())
+}
+
+// rejectUpTo rejects each message that it receives, until it has had the one with this ID.
+func (o *orderedRun) rejectUpTo(lastID string) {
+	for end := o.e.Now().Add(drainLimit); o.e.Now() < end; o.e.Sleep(10 * time.Millisecond) {
+		for _, l := range o.receive(o.name(), 1, time.Second, time.Second) {
+			d := l.Messages[0]
+			o.keys[d.Topic].Rejecting(l, 0)
+			o.deliveries.Nacking(d, 0)
+			reject := private.Action{Op: private.OpReject}
+			_ = o.call(func(n *clusternode.Node) error { return o.queueOf(n).Apply(d.Topic, d.Handle, reject) })
+			if d.ID == lastID {
+				return
 			}
 		}
-		o.fail("ORD-12", "a key waits for the node of its dead-letter topic")
-	})
-	o.drain(o.name())
+	}
+	o.fail("ORD-12", "a key waits for the node of its dead-letter topic")
 }
 
 func (o *orderedRun) drainDeadLetters() {
@@ -633,7 +637,7 @@ func (o *orderedRun) drainDeadLetters() {
 	}
 	name := o.plan.Topics[1].Name
 	drained := o.consumeUntil(name, 0, func(string) {
-		at, request := pick(o.w, o.servers...), &private.ConsumeRequest{Topic: name, Wait: time.Second}
+		at, request := o.anyNode(), &private.ConsumeRequest{Topic: name, Wait: time.Second}
 		ds, _ := o.consumeAt(at, request, engine.MaxConsumeBatch) // a failure shows in the count
 		for _, d := range ds {
 			o.verify(o.keys[o.name()].DeadLettered(d))

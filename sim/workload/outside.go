@@ -9,6 +9,7 @@ import (
 	"narad/cluster/group"
 	clusternode "narad/cluster/node"
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/env"
 	"narad/segment"
@@ -40,6 +41,10 @@ func (n *node) observe(o *clusternode.Options) {
 			r.watch.event(r, n.m, n.boots, v)
 			r.checkSaved(n, v)
 			return // a journal is too long for the log
+		case dispatch.Rerouted:
+			if f := r.cluster; f != nil && f.replicas != nil {
+				f.replicas.judge.Rerouted(v.To.Topic, v.To.Incarnation)
+			}
 		case event.LeaseTableOpened:
 			r.tableOpenedAt = r.w.Now()
 		case event.Log:

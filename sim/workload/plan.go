@@ -40,7 +40,7 @@ type plan struct {
 	FaultGap time.Duration // maximum time between disk fault periods; 0 disables them
 	Faults   []int         // indexes into faultKinds
 	Aimed    int           // individually targeted faults per period
-	Lasting  bool          // see lasting.go
+	Lasting  bool          // see persistent_faults.go
 	// FaultyStarts is set if faults also happen while the node starts and stops.
 	FaultyStarts bool
 	Files        int // limit on open consumer.ahead descriptors; 0: plenty

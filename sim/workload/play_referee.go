@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/private"
 	"narad/env"
@@ -88,19 +87,6 @@ func (o *referee) owedDelay(d time.Duration) time.Duration {
 		return 0
 	}
 	return d
-}
-
-// openAlone opens a single node with the parts above its engine.
-func (n *node) openAlone(e *env.Env) (*engine.Internals, error) {
-	var o clusternode.Options
-	o.Engine = n.options(e)
-	n.observe(&o)
-	member, err := clusternode.Open("data", o)
-	if err != nil {
-		return nil, err
-	}
-	n.member = member
-	return member.Engine, nil
 }
 
 func (o *referee) state() *metastore.State {

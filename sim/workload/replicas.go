@@ -12,7 +12,6 @@ import (
 	"narad/cluster"
 	clusternode "narad/cluster/node"
 	"narad/engine"
-	"narad/engine/dispatch"
 	"narad/engine/private"
 	"narad/internal/metastore"
 	"narad/sim"
@@ -71,22 +70,11 @@ func withReplicas(w *sim.World, p *plan) {
 	if spec.Tracked {
 		p.Tracked.Entries = pick(w, 8, 64)
 	}
-	if spec.Tracked || slices.Contains(c.Features, children) {
-		p.keepClocks()
-	}
 	if slices.Contains(p.Mix, string(deadLetters)) {
 		spec.Name = "dead"
 		p.Topics = append(p.Topics, spec)
 		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 1+w.Choose(3), spec.Name
 		p.note(redrives, w.Chance(1, 2))
-	}
-}
-
-// keepClocks is for a plan with delays. With replicas, a delay rightly follows a wall clock that is
-// set while its leader changes.
-func (p *plan) keepClocks() {
-	if c := p.Cluster; p.hasReplicas() {
-		c.Strikes = slices.DeleteFunc(c.Strikes, func(s string) bool { return s == "clock" })
 	}
 }
 
@@ -112,7 +100,6 @@ type corruption struct {
 // volumeLost is called before a node's volume is destroyed.
 func (r *replicasRun) volumeLost(n *node) {
 	r.judge.VolumeLost()
-	r.disks.Inspect(n.m.Disk())
 	c := r.corrupt
 	if c == nil || c.node == n || !c.frame.isCorruptOn(c.node.m.Disk()) {
 		return
@@ -241,19 +228,7 @@ func (r *replicasRun) startClients() {
 
 // heal ends all faults, and waits until the groups have recovered without an operator.
 func (r *replicasRun) heal() {
-	r.run.heal()
-	r.w.Net().Configure(healthyNet)
-	for _, n := range r.present() {
-		n.m.SetLatency(promptDisk())
-		if n.faulted && n.engine != nil && n.member.Ready() != nil { // WAL-11
-			n.m.CrashProcess()
-		}
-	}
-	r.clients.Go("operator", r.parts[0].drain)
-	r.await("REP-02", "the membership has not settled", 2*drainLimit, r.parts[0].pending)
-	r.drained = true
-	r.clients.Wait()
-	r.awaitReady()
+	r.endFaults()
 	r.setPaused(false)
 	r.e.Sleep(10 * time.Second) // for connections that a fault has left half open
 	if r.needsOperator() {      // a purge is only for damage that outlasts the first attempt
@@ -561,8 +536,8 @@ func (r *replicasRun) drain() {
 }
 
 // leader returns the node that leads a group in the highest term, or nil.
-func (r *replicasRun) leader(number int) (leader *node, status cluster.GroupStatus) {
-	for _, n := range r.present() {
+func (f *clusterRun) leader(number int) (leader *node, status cluster.GroupStatus) {
+	for _, n := range f.present() {
 		if n.engine == nil {
 			continue
 		}
@@ -575,13 +550,13 @@ func (r *replicasRun) leader(number int) (leader *node, status cluster.GroupStat
 }
 
 // incomplete describes the first group that would not survive the loss of a volume, or returns "".
-func (r *replicasRun) incomplete() string {
-	for _, g := range r.quorum.State().Groups() {
-		n, status := r.leader(g.Number)
+func (f *clusterRun) incomplete() string {
+	for _, g := range f.quorum.State().Groups() {
+		n, status := f.leader(g.Number)
 		if n == nil {
 			return fmt.Sprintf("group %d has no leader: %+v", g.Number, *g)
 		}
-		lost := func(s metastore.Seat) bool { return s.Volume != r.quorum.Volume(r.named(s.Member).m) }
+		lost := func(s metastore.Seat) bool { return s.Volume != f.quorum.Volume(f.named(s.Member).m) }
 		stale := n.member.State().Group(g.Number).Revision != g.Revision
 		if !status.Complete || stale || g.Converging || slices.ContainsFunc(g.Seats, lost) {
 			return fmt.Sprintf("%+v, wanted %+v", status, *g)
@@ -596,35 +571,10 @@ func (r *replicasRun) awaitComplete() {
 }
 
 // strikeLeader stands in for a move, which a replicated partition never makes.
-func (r *replicasRun) strikeLeader(d time.Duration) {
-	spec := r.plan.Topics[0]
-	a := r.quorum.State().Placement(spec.Name).Of(int32(r.w.Choose(spec.Partitions)))
-	if n, _ := r.leader(a.Group); n != nil {
-		pick(r.w, r.takeDown, r.cutOff, r.cutOneWay, r.pauseNode, r.failDisk, r.wipeVolume)(n, d)
+func (f *clusterRun) strikeLeader(d time.Duration) {
+	spec := f.plan.Topics[0]
+	a := f.quorum.State().Placement(spec.Name).Of(int32(f.w.Choose(spec.Partitions)))
+	if n, _ := f.leader(a.Group); n != nil {
+		f.inflict(pick(f.w, "down", "isolate", "one way", "pause", "disk", "wipe"), n, d)
 	}
-}
-
-// openReplica opens a member that is checked from the outside.
-func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
-	f := n.run.cluster
-	o.Replicas = cluster.ReplicaSettings{MaxProbation: shortProbation, TailBytes: n.run.plan.Cluster.TailBytes}
-	next := o.Engine.Listener
-	o.Engine.Listener = func(v engine.Event) {
-		if v, ok := v.(dispatch.Rerouted); ok {
-			f.replicas.judge.Rerouted(v.To.Topic, v.To.Incarnation)
-		}
-		next(v)
-	}
-	all := clusternode.Options{Options: o, Fanout: f.fanout, Remote: f.far.settings(n, o.Engine.Env)}
-	n.observe(&all)
-	if f.restores != nil {
-		all.Move.Rate = f.plan.Cluster.MoveRate
-	}
-	member, err := clusternode.Open("data", all)
-	if err != nil {
-		o.Store.Close()
-		return nil, err
-	}
-	n.member = member
-	return member.Engine, nil
 }

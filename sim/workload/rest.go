@@ -48,7 +48,7 @@ func (r *run) chargeIdling() {
 // stored after the drain, and a ledger does not rest while it has open messages.
 func (r *run) drainLateMessages() bool {
 	switch f := r.cluster; {
-	case r.brokers != nil:
+	case r.service != nil:
 		return false // only their clients know what is left
 	case r.plan.hasReplicas():
 		return false // the allowance for heartbeats is far larger than what a ledger takes

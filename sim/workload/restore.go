@@ -64,7 +64,6 @@ func withRestores(w *sim.World, p *plan) {
 	if on(backlog) {
 		p.Consumers = 0
 	}
-	c.Strikes = slices.DeleteFunc(c.Strikes, func(s string) bool { return s == "clock" })
 	recovers := on(recoveries)
 	if !p.note(replicating, w.Chance(1, 4)) {
 		on(rewinds) // which replicated topics do not promise to survive

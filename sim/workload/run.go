@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"slices"
 	"time"
 
 	"narad/engine"
@@ -103,6 +102,7 @@ type Result struct {
 	Calls     []CallMade    // the client calls of the traffic, with Options.Record
 	Parts     []shrink.Part // what Limits.Dropped may name, with Options.Record
 	Clustered bool          // the nodes formed a cluster
+	Workload  string        // its clients and topology, if it drew from [FaultNames]
 
 	PlanChoices int // number of leading choices that determined the plan
 	Operations  int // client requests that reached a node, including those of the drain
@@ -130,8 +130,8 @@ type run struct {
 	plan        plan
 	messages    *check.Messages
 	nodes       []*node
-	cluster     *clusterRun   // nil in single-node mode
-	brokers     *brokers      // nil without durable leases, order or a steady load
+	cluster     *clusterRun   // nil in the workloads that only have single nodes
+	service     *serviceRun   // nil without durable leases, order or a steady load
 	checkers    []*check.Node // of all volumes that ever existed
 	verdict     check.Verdict
 	spending    spending
@@ -212,7 +212,8 @@ func Run(o Options) Result {
 	res.PlanChoices = r.planned
 	res.Operations = r.requests
 	res.Calls, res.Parts = r.calls, r.reached
-	res.Clustered = r.plan.Cluster != nil
+	res.Clustered = r.plan.Cluster != nil && r.plan.Machines > 1
+	res.Workload = r.plan.workload()
 	r.watch.done(res)
 	return res
 }
@@ -284,18 +285,6 @@ func newRun(o Options) *run {
 // drive runs the simulation and then the final checks.
 func (r *run) drive() error {
 	r.clients = r.e.NewGroup()
-	if slices.Contains(r.plan.Mix, string(durableLeases)) {
-		return r.driveDurable()
-	}
-	if slices.Contains(r.plan.Mix, string(ordering)) {
-		return r.driveOrdered()
-	}
-	if r.uses(namedActions) {
-		return r.driveNamed()
-	}
-	if slices.Contains(r.plan.Mix, string(SteadyProfile)) {
-		return r.driveSteady()
-	}
 	for i := range r.plan.Machines {
 		r.addNode(fmt.Sprintf("n%d", i+1))
 	}
@@ -475,8 +464,8 @@ func (r *run) result(o Options, err error) Result {
 	if r.cluster != nil && r.cluster.replicas != nil {
 		res.Tried, res.Accepted, res.Acked = r.cluster.replicas.judge.Counts()
 	}
-	if r.brokers != nil {
-		res.Tried, res.Accepted, res.Acked = r.brokers.sent, r.brokers.accepted, r.brokers.acked
+	if r.service != nil {
+		res.Tried, res.Accepted, res.Acked = r.service.sent, r.service.accepted, r.service.acked
 	}
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
 	res.Histories = r.verdict.Checked

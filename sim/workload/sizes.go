@@ -94,13 +94,12 @@ func (r *run) stretch(o Options) {
 		lastAt: map[quantity]env.Instant{}, nextAt: map[quantity]env.Instant{},
 	}
 	for _, f := range features {
-		p.note(f, f != manyChildren || p.Cluster != nil)
+		p.note(f, f != manyChildren || p.Cluster != nil && p.service() == "")
 	}
 
 	if c := p.Cluster; c != nil {
 		if r.uses(manyChildren) && !slices.Contains(c.Features, children) {
 			c.Features = append(c.Features, children)
-			p.keepClocks()
 		}
 		if r.uses(longFields) {
 			c.MoveRate = 0
@@ -130,7 +129,7 @@ func (r *run) mayStretch(profile Profile) bool {
 	p := &r.plan
 	mixed := slices.Contains([]Profile{NodeProfile, ClusterProfile, ReplicasProfile}, profile.Base())
 	special := p.Wide > 0 || p.Retention > 0 || p.Frame > 0 || p.Size > 20_000 || r.uses(namedActions)
-	return r.uses(ordering) || mixed && !special && !r.uses(feature(SteadyProfile))
+	return r.uses(ordering) || mixed && !special && !r.uses(steadyLoad)
 }
 
 func (r *run) isStretched() bool {

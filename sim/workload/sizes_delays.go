@@ -22,74 +22,74 @@ func (r *run) delayTime() time.Duration {
 // outlastDelays holds messages back for up to a year: by their own delay, by a nack and by a link.
 // Each must come when it is due, and no sooner (RTY-05, RTY-06, FAN-08). The nodes are down for
 // most of that time, which then costs nothing.
-func (b *brokers) outlastDelays() {
-	if !b.uses(longDelays) || !b.tryBeginScenario("long delays") {
+func (s *serviceRun) outlastDelays() {
+	if !s.uses(longDelays) || !s.tryBeginScenario("long delays") {
 		return
 	}
 	const parent, child = "later", "later-kid"
-	delay := time.Duration(b.size(anyDelay, 600)) * time.Second
+	delay := time.Duration(s.size(anyDelay, 600)) * time.Second
 	for _, name := range []string{parent, child} {
 		spec := engine.TopicSpec{Name: name, Partitions: 1, Tracked: true, Visibility: time.Hour}
-		spec.Replicas, spec.DeleteAcked = b.plan.Topics[0].Replicas, b.plan.Topics[0].DeleteAcked
-		b.insist("create a topic", func(n *clusternode.Node) error { return errOf(n.CreateTopic(spec)) })
+		spec.Replicas, spec.DeleteAcked = s.plan.Topics[0].Replicas, s.plan.Topics[0].DeleteAcked
+		s.insist("create a topic", func(n *clusternode.Node) error { return errOf(n.CreateTopic(spec)) })
 	}
-	b.e.Sleep(5 * time.Second) // until the partitions are served
-	b.insist("attach a child", func(n *clusternode.Node) error {
+	s.e.Sleep(5 * time.Second) // until the partitions are served
+	s.insist("attach a child", func(n *clusternode.Node) error {
 		from, _ := n.State().Topic(parent)
 		to, _ := n.State().Topic(child)
 		return n.Fanout.Attach(from, to, delay.Milliseconds())
 	})
-	b.insist("produce", func(n *clusternode.Node) error {
+	s.insist("produce", func(n *clusternode.Node) error {
 		return n.ProduceBatch(parent, []engine.Message{
 			{ID: "nacked", Payload: []byte("1")}, {ID: "delayed", Payload: []byte("2"), Delay: delay},
 		})
 	})
-	began := b.e.Now()
+	began := s.e.Now()
 	expect := func(rule, topic string, want ...string) []*engine.Delivery {
-		got := b.collect(topic, len(want))
+		got := s.collect(topic, len(want))
 		var ids []string
 		for _, d := range got {
 			ids = append(ids, d.ID)
 		}
 		if slices.Sort(ids); !slices.Equal(ids, want) {
-			b.fail(rule, "%v into a delay of %v, %s has delivered %q instead of %q",
-				b.e.Now().Sub(began), delay, topic, ids, want)
+			s.fail(rule, "%v into a delay of %v, %s has delivered %q instead of %q",
+				s.e.Now().Sub(began), delay, topic, ids, want)
 		}
 		return got
 	}
 	first := expect("RTY-05", parent, "nacked")[0]
-	b.insist("nack", func(n *clusternode.Node) error {
+	s.insist("nack", func(n *clusternode.Node) error {
 		return n.Apply(parent, first.Handle, private.Action{Op: private.OpNackAfter, For: delay})
 	})
 
 	margin := delay/200 + 2*time.Minute // for the drift of the clocks, and for these steps
-	b.stopUntil(began.Add(delay - margin))
+	s.stopUntil(began.Add(delay - margin))
 	expect("RTY-05", parent)
 	expect("FAN-08", child)
-	if b.replicated() { // an entry that is applied after a restart counts by the slowest clock
-		margin += b.clockSpread()
+	if s.replicated() { // an entry that is applied after a restart counts by the slowest clock
+		margin += s.clockSpread()
 	}
-	b.stopUntil(began.Add(delay + margin))
+	s.stopUntil(began.Add(delay + margin))
 	expect("RTY-05", parent, "delayed", "nacked")
 	// A replica that applies a record again takes the outage for a difference between clocks.
-	if !b.replicated() {
+	if !s.replicated() {
 		expect("FAN-08", child, "nacked") // the other waits for both delays
 	}
 }
 
 // clockSpread returns the difference between the fastest wall clock and the slowest.
-func (b *brokers) clockSpread() time.Duration {
+func (s *serviceRun) clockSpread() time.Duration {
 	var readings []env.Wall
-	for _, n := range b.nodes {
+	for _, n := range s.nodes {
 		readings = append(readings, n.m.Wall())
 	}
 	return time.Duration(slices.Max(readings) - slices.Min(readings))
 }
 
 // collect leases what a topic delivers, and gives it time for the expected number of messages.
-func (b *brokers) collect(topic string, expected int) (all []*engine.Delivery) {
-	for end := b.e.Now().Add(time.Minute); ; {
-		b.insist("consume", func(n *clusternode.Node) error {
+func (s *serviceRun) collect(topic string, expected int) (all []*engine.Delivery) {
+	for end := s.e.Now().Add(time.Minute); ; {
+		s.insist("consume", func(n *clusternode.Node) error {
 			got, err := n.ConsumeBatch(&private.ConsumeRequest{Topic: topic, Wait: 3 * time.Second}, 10, nil)
 			all = append(all, got...)
 			if errors.Is(err, engine.ErrEmpty) {
@@ -97,22 +97,14 @@ func (b *brokers) collect(topic string, expected int) (all []*engine.Delivery) {
 			}
 			return err
 		})
-		if len(all) >= expected || b.e.Now() > end {
+		if len(all) >= expected || s.e.Now() > end {
 			return all
 		}
 	}
 }
 
-// stopUntil stops all servers gracefully, and starts them at the given time.
-func (b *brokers) stopUntil(at env.Instant) {
-	for _, s := range b.servers {
-		b.stop(s)
-	}
-	b.e.Sleep(at.Sub(b.e.Now()))
-	for _, s := range b.servers {
-		b.start(s)
-	}
-	if b.replicated() {
-		b.awaitGroups()
-	}
+// stopUntil stops all nodes gracefully, and starts them at the given time.
+func (s *serviceRun) stopUntil(at env.Instant) {
+	s.stopFor(at.Sub(s.e.Now()), s.present()...)
+	s.awaitGroups()
 }

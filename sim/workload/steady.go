@@ -17,9 +17,12 @@ import (
 )
 
 // SteadyProfile puts a light, steady load on one node, or on a cluster with one copy or three. It
-// has at most one fault, at the start, and no random delays. So nothing excuses a late message or a
+// has faults only at the start, and no random delays. So nothing excuses a late message or a
 // full disk, and [check.Progress] can enforce the promised times while the load lasts.
 const SteadyProfile Profile = "steady"
+
+// steadyLoad is the feature of such a run.
+const steadyLoad = feature(SteadyProfile)
 
 const (
 	steadyChild = "kid"
@@ -52,8 +55,8 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 		profile = [...]Profile{NodeProfile, ClusterProfile, ReplicasProfile}[seed%3]
 	}
 	p := plan{
-		Mix:      []string{string(SteadyProfile)},
-		Machines: 1, Policy: policy, Crashes: 1,
+		Mix:      []string{string(steadyLoad)},
+		Machines: 1, Policy: policy,
 		Traffic: 8 * time.Second, Think: 200 * time.Millisecond,
 		Interval: time.Second, Tick: 100 * time.Millisecond,
 		Segment: 1 << 12, WALSegment: 1 << 13, Size: steadySize,
@@ -63,7 +66,7 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 		MaxInFlight: pick(w, 0, 16),
 	}
 	if profile.Base() == ClusterProfile || profile == ReplicasProfile {
-		p.Machines, p.Cluster = 3, &clusterPlan{AckWindow: pick(w, 1, 1, 2)}
+		p.Machines = 3
 		p.note(clockSkew, w.Chance(1, 2))
 	}
 	if profile == ReplicasProfile {
@@ -95,6 +98,8 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 		spec.Name = steadyChild
 		p.Topics = append(p.Topics, spec)
 	}
+	drawServiceFaults(w, &p, time.Hour)
+	p.Cluster.AckWindow = pick(w, 1, 1, 2)
 	return p
 }
 
@@ -102,27 +107,31 @@ func (p *plan) isSkewed() bool { return slices.Contains(p.Mix, string(clockSkew)
 
 // steadyRun is the state of a run with a steady load.
 type steadyRun struct {
-	*brokers
+	*serviceRun
 	check     *check.Progress
 	linkDelay time.Duration
 	turn      int          // produces so far
 	failed    map[int]bool // the messages that a consumer has nacked or dropped
+
+	// The load goes on after the faults, which end with run.stopping.
+	workers  *env.Group
+	finished bool
 }
 
-func (r *run) driveSteady() error {
-	skew := func(machine int) time.Duration {
-		if r.plan.isSkewed() {
-			return time.Duration(machine) * time.Hour
-		}
-		return 0
-	}
+func (f *clusterRun) driveSteady() error {
 	s := &steadyRun{
-		brokers: r.newBrokers(skew),
-		check:   &check.Progress{Now: r.w.Now},
-		failed:  map[int]bool{},
+		serviceRun: f.newServiceRun(),
+		check:      &check.Progress{Now: f.w.Now},
+		failed:     map[int]bool{},
+		workers:    f.e.NewGroup(),
 	}
-	r.counted = append(r.counted, s.check.Checks)
-	r.deliveries.Undisturbed = s.check.Undisturbed
+	if f.plan.isSkewed() {
+		for i, n := range f.nodes {
+			n.stepClock(time.Duration(i-1) * f.plan.Cluster.Skew)
+		}
+	}
+	f.counted = append(f.counted, s.check.Checks)
+	f.deliveries.Undisturbed = s.check.Undisturbed
 	return s.play(s.script)
 }
 
@@ -146,22 +155,16 @@ func (s *steadyRun) script() {
 	if len(s.plan.Topics) > 1 && !s.plan.isSkewed() {
 		s.holdBack(s.pauseLink)
 	}
-	s.stopping = true
-	s.clients.Wait()
+	s.finished = true
+	s.workers.Wait()
 }
 
-// setUp starts the nodes, creates the topics and starts their consumers.
+// setUp creates the topics and starts their consumers.
 func (s *steadyRun) setUp() {
-	s.w.Net().Configure(healthyNet)
-	for _, at := range s.servers {
-		s.start(at)
-	}
 	for _, spec := range s.plan.Topics {
 		s.insist("create a topic", func(n *clusternode.Node) error { return errOf(n.CreateTopic(spec)) })
 	}
-	if s.replicated() {
-		s.awaitGroups()
-	}
+	s.awaitGroups()
 	if len(s.plan.Topics) > 1 {
 		s.linkDelay = pick(s.w, 0, 3*time.Second, 3*time.Second)
 		s.insist("attach a child", func(n *clusternode.Node) error {
@@ -176,7 +179,7 @@ func (s *steadyRun) setUp() {
 			if !pinned {
 				partition = engine.AnyPartition
 			}
-			s.clients.Go("consumer", func() { s.consumeLoop(spec.Name, partition) })
+			s.workers.Go("consumer", func() { s.consumeLoop(spec.Name, partition) })
 		}
 	}
 }
@@ -193,29 +196,14 @@ func (s *steadyRun) loadUntil(end env.Instant) {
 	}
 }
 
-// disturb restarts a node or moves a partition under load. Progress must then resume by itself.
+// disturb has a few faults overlap under load. Progress must then resume by itself.
 func (s *steadyRun) disturb() {
 	s.check.Suspend()
 	over := false
-	s.clients.Go("nemesis", func() {
-		at := pick(s.w, s.servers...)
-		if s.plan.isSkewed() { // the slowest clock then inherits commit times from its future
-			at = s.servers[0]
-		}
-		crash := func(at *server) { s.reboot(at, at.m.CrashProcess) }
-		switch {
-		case s.quorum == nil:
-			crash(at)
-		case s.replicated():
-			pick(s.w, crash, s.restart)(at)
-			s.awaitGroups()
-		case s.plan.isSkewed():
-			for range 2 * s.plan.Topics[0].Partitions {
-				s.move(at)
-			}
-		default:
-			pick(s.w, crash, s.restart, s.move)(at)
-		}
+	s.workers.Go("nemesis", func() {
+		s.startFaults()
+		s.e.Sleep(s.plan.Cluster.Outage)
+		s.heal()
 		// Leaders return, lost tokens are sent again, and delays that have started again end.
 		s.e.Sleep(8*time.Second + s.linkDelay + steadyDelay)
 		over = true
@@ -224,6 +212,27 @@ func (s *steadyRun) disturb() {
 		s.loadUntil(s.e.Now().Add(time.Second))
 	}
 	s.check.Resume()
+}
+
+func (s *steadyRun) startFaults() {
+	c, spec, at := s.plan.Cluster, s.plan.Topics[0], s.anyNode()
+	switch {
+	case s.quorum == nil:
+		s.clients.Go("nemesis", func() { // every seed of the node profile has a process crash
+			s.rest(c.Outage)
+			at.crashIfSpared()
+		})
+	// In these two cases the slowest clock inherits commit times from its future.
+	case s.plan.isSkewed() && s.replicated():
+		s.strike(pick(s.w, "crash", "restart"), s.nodes[0], 0)
+	case s.plan.isSkewed():
+		for partition := range int32(spec.Partitions) {
+			s.beginMove(spec.Name, partition, s.nodes[0])
+		}
+	}
+	for range 1 + s.w.Choose(2) {
+		s.strike(pick(s.w, c.Strikes...), s.anyNode(), s.pause(c.Outage))
+	}
 }
 
 // checkSpace keeps up the load until the messages that are acked by now must have left every file
@@ -245,7 +254,7 @@ func (s *steadyRun) checkSpace(began env.Instant) {
 		within += 35 * time.Second
 	}
 	s.loadUntil(ackedBy.Add(within))
-	for _, at := range s.servers {
+	for _, at := range s.present() {
 		d := at.m.Disk().Clone()
 		for _, f := range filesUnder(d, "data") {
 			if !f.dir {
@@ -287,14 +296,15 @@ func (s *steadyRun) pauseLink(n *clusternode.Node, paused bool) error {
 // produce sends a batch. Nodes and partitions take turns, so that every log keeps growing.
 func (s *steadyRun) produce(count int) {
 	s.turn++
-	spec, at := s.plan.Topics[0], s.servers[s.turn%len(s.servers)]
+	nodes := s.present()
+	spec, at := s.plan.Topics[0], nodes[s.turn%len(nodes)]
 	first, asked := s.sent, s.e.Now()
 	batch := make([]engine.Message, s.batchOf(count))
 	var owed []*check.Owed
 	for i := range batch {
 		m := &batch[i]
 		*m = s.draft(s.plan.Size)
-		m.Partition = engine.Pin(int32(s.turn / len(s.servers) % spec.Partitions))
+		m.Partition = engine.Pin(int32(s.turn / len(nodes) % spec.Partitions))
 		if percent(s.w, s.plan.Tracked.Delayed) {
 			m.Delay = pick(s.w, steadyDelay, steadyDelay/2, steadyDelay/20)
 		}
@@ -345,12 +355,15 @@ func (s *steadyRun) requireFault(asked env.Instant, what string, err error) {
 
 // consumeLoop always has a long poll open at one node. Other tasks handle the messages.
 func (s *steadyRun) consumeLoop(topic string, partition int32) {
-	at := pick(s.w, s.servers...)
+	at := s.anyNode()
 	likeWork := s.quorum != nil && partition == engine.AnyPartition && s.w.Chance(1, 2)
-	for !s.stopping {
+	for !s.finished {
 		req := &private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: longPoll}
+		if at.gone {
+			at = s.anyNode()
+		}
 		if likeWork {
-			at, req.Wait, req.Fair = pick(s.w, s.servers...), time.Second, true
+			at, req.Wait, req.Fair = s.anyNode(), time.Second, true
 		}
 		got, err := s.consumeAt(at, req, pick(s.w, 40, 10))
 		if err != nil && !errors.Is(err, engine.ErrEmpty) {
@@ -367,9 +380,9 @@ func (s *steadyRun) consumeLoop(topic string, partition int32) {
 			}
 		}
 		// Simultaneous requests to one node queue there for the owner.
-		via := pick(s.w, s.servers...)
+		via := s.anyNode()
 		for part := range slices.Chunk(done, pick(s.w, 3, 1, 7)) {
-			s.clients.Go("acker", func() { s.ack(via, part) })
+			s.workers.Go("acker", func() { s.ack(via, part) })
 		}
 	}
 }
@@ -400,7 +413,7 @@ func (s *steadyRun) work(d *engine.Delivery) (done bool) {
 		o.Due, o.Within, o.Rule = o.Due.Add(nack.For), o.Within+dueWithin, "RTY-06"
 	}
 	s.deliveries.Nacking(d, nack.For)
-	s.clients.Go("acker", func() {
+	s.workers.Go("acker", func() {
 		asked := s.e.Now()
 		err := s.call(func(n *clusternode.Node) error { return s.queueOf(n).Apply(d.Topic, d.Handle, nack) })
 		if err != nil {
@@ -412,7 +425,7 @@ func (s *steadyRun) work(d *engine.Delivery) (done bool) {
 
 // ack sends a batch of acks with some forged handles among them. Each must get its own result
 // (INV-27).
-func (s *steadyRun) ack(via *server, ds []*engine.Delivery) {
+func (s *steadyRun) ack(via *node, ds []*engine.Delivery) {
 	const forged = -1
 	var handles []inflight.Handle
 	var ids []int

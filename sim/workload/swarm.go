@@ -84,7 +84,9 @@ func drawFeatures(w *sim.World, p *plan) {
 	}
 }
 
-func (f *clusterRun) has(name feature) bool { return slices.Contains(f.plan.Cluster.Features, name) }
+func (f *clusterRun) has(name feature) bool { return f.plan.Cluster.has(name) }
+
+func (c *clusterPlan) has(name feature) bool { return slices.Contains(c.Features, name) }
 
 // Pair is a feature and a fault of the cluster profile.
 type Pair struct{ Feature, Fault string }
@@ -96,8 +98,8 @@ func Pairs() (all []Pair) {
 		features = append(features, f.name)
 	}
 	for _, f := range features {
-		for _, s := range clusterStrikes {
-			all = append(all, Pair{string(f), s.name})
+		for _, fault := range FaultNames() {
+			all = append(all, Pair{string(f), fault})
 		}
 	}
 	return all

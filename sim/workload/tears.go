@@ -62,6 +62,7 @@ func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 	return r.watch.listen(n, func(v engine.Event) {
 		checker(v)
 		n.alarmed = n.alarmed || r.plan.Scripted && reportsDamage(v)
+		n.restartIfLatchedLate()
 		if check.IsAlarm(v) && !r.mayBeDamaged() {
 			r.fail("INV-37", "%s reports damage, but there is none: %T %+v", n.name, v, v)
 		}
@@ -69,8 +70,8 @@ func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 }
 
 // mayBeDamaged reports whether anything but a node may have changed a file. The scenarios that
-// follow the traffic do so freely.
+// follow the traffic do so freely, except in a serviceRun.
 func (r *run) mayBeDamaged() bool {
-	return r.draining || r.worn || r.plan.hasRestores() ||
+	return r.draining && r.service == nil || r.worn || r.plan.hasRestores() ||
 		slices.ContainsFunc(r.nodes, func(n *node) bool { return n.garbage || n.m.Disk().Lied() })
 }

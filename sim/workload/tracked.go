@@ -599,7 +599,7 @@ var trackedScenarios = []scenario{
 	{"a ledger lies beyond the end of its log", 1, time.Minute, ledgerBeyondLog},
 	{"the disk fails under a dead letter", 1, time.Minute, failedForward},
 	{"an ID recurs behind a backlog", 1, time.Minute, recurringID},
-	{"the retention is lowered under delayed messages", 1, time.Minute, loweredRetention},
+	{"the retention is lowered under delayed messages", 2, time.Minute, loweredRetention},
 	{"a delayed message waits for its partition", 1, time.Minute, delayDuringOutage},
 	{"a message grows old", 1, time.Minute, oldMessage},
 	{"a response is lost", 1, time.Hour, lostResponse},
@@ -685,7 +685,8 @@ func (s *stage) putDelayed(delays ...time.Duration) {
 }
 
 // loweredRetention checks that a shorter retention removes no delayed message, whether it is in the
-// ledger's memory, in a run, among others that are long due, or behind a backlog (RTY-03).
+// ledger's memory, in a run, among others that are long due, or behind a backlog (RTY-03). In
+// the second partition, nothing keeps an open message from expiring.
 func loweredRetention(s *stage) {
 	const long = 70 * time.Minute
 	r := s.run
@@ -700,12 +701,17 @@ func loweredRetention(s *stage) {
 	delays[r.w.Choose(delayed)] = long
 	s.putDelayed(delays...)
 	s.stored(0, backlog+delayed)
+	s.putMany(1, 1)
+	s.stored(1, 1)
 	o := &operator{node: s.node}
 	if !o.alter(s.spec.Name, engine.TopicPatch{Retention: new(time.Hour)}) {
 		r.fail("AVL-01", "%s: could not set the retention on a healthy disk", s.node.name)
 	}
 	s.maybeRestart()
 	r.e.Sleep(72 * time.Minute)
+	if _, err := s.take(1, 0); err == nil {
+		r.fail("RTY-03", "%s has delivered a message 12 minutes after its retention", s.node.name)
+	}
 
 	// Only a long delay keeps the segment. Once those messages are acked, the rest may expire.
 	for slices.Contains(delays, long) {

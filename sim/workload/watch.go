@@ -250,7 +250,7 @@ func (v View) Nodes() (nodes []*check.Node) {
 
 // Groups returns the group of each replicated partition, counting from 1.
 func (v View) Groups() map[engine.Key]int {
-	if v.run.cluster == nil {
+	if v.run.cluster == nil || v.run.cluster.quorum == nil {
 		return nil
 	}
 	groups, s := map[engine.Key]int{}, v.run.cluster.quorum.State()

@@ -1,0 +1,103 @@
+package workload
+
+import (
+	"time"
+
+	"narad/env"
+)
+
+// This file tells the checkers of a serviceRun what the faults may have undone.
+
+// disturbances is what a serviceRun remembers of its faults.
+type disturbances struct {
+	stalls       int         // faults in progress that keep acks from a disk
+	stalledFrom  env.Instant // when the first of them began
+	stalledUntil env.Instant // when the nodes have caught up after the last
+	absences     int         // faults in progress that stop nodes gracefully
+	failovers    int         // faults from which the groups have yet to recover
+}
+
+// mayUndo notes a fault that lasts until end is called. s may be nil: the other workloads learn
+// what a fault has undone from the nodes' events.
+func (s *serviceRun) mayUndo(what undoes) (end func()) {
+	if s == nil {
+		return func() {}
+	}
+	var ends []func()
+	if what&unsynced != 0 {
+		ends = append(ends, s.beginStall())
+	}
+	if what&leaseEnds != 0 && !s.replicated() {
+		ends = append(ends, s.receipts.JournalFails())
+	}
+	if what&uncommittedIfDegraded != 0 && s.replicated() {
+		if s.absences > 0 || s.incomplete() != "" {
+			what |= uncommitted
+		}
+		s.absences++
+		ends = append(ends, s.onceRecovered(func() { s.absences-- }))
+	}
+	if what&uncommitted != 0 && s.replicated() {
+		s.failovers++
+		ends = append(ends, s.onceRecovered(s.receipts.DiskFails(), func() { s.failovers-- }))
+	}
+	if what&deadlines != 0 {
+		ends = append(ends, s.watchClocks())
+	}
+	return func() { callAll(ends) }
+}
+
+func (s *serviceRun) isStalled() bool { return s.stalls > 0 || s.w.Now() < s.stalledUntil }
+
+func (s *serviceRun) beginStall() (end func()) {
+	if !s.isStalled() {
+		s.stalledFrom = s.w.Now()
+	}
+	s.stalls++
+	return func() {
+		s.stalls--
+		s.stalledUntil = s.w.Now().Add(s.receipts.Window)
+	}
+}
+
+// onceRecovered returns a function that has ends called as soon as the groups are complete again.
+func (s *serviceRun) onceRecovered(ends ...func()) func() {
+	return func() {
+		s.w.Go("group watch", func() {
+			for !s.staysComplete() {
+				s.e.Sleep(100 * time.Millisecond)
+			}
+			callAll(ends)
+		})
+	}
+}
+
+// watchClocks tells the checkers if a clock has been set forward by the time that end is called.
+// One that is set back excuses nothing.
+func (s *serviceRun) watchClocks() (end func()) {
+	var before []time.Duration
+	for _, n := range s.nodes {
+		before = append(before, n.skew)
+	}
+	return func() {
+		for i, skew := range before {
+			if s.nodes[i].skew > skew {
+				s.receipts.ClockSetForward()
+				s.deliveries.ClockSetForward()
+			}
+		}
+	}
+}
+
+// crashed is called at the instant of every crash. s may be nil.
+func (s *serviceRun) crashed(n *node) {
+	if s == nil || n.gone { // a node that has left has handed everything over
+		return
+	}
+	if s.isStalled() {
+		s.receipts.CrashedAfterStall(s.stalledFrom)
+	} else {
+		s.receipts.Crashed()
+	}
+	s.mayUndo(uncommitted)()
+}
