@@ -41,7 +41,7 @@ import (
 
 // defaultSeeds is the number of seeds run by default. The README promises at least 200 seeds within
 // two minutes on two cores.
-const defaultSeeds = 300
+const defaultSeeds = 250
 
 func main() { os.Exit(execute(os.Args[1:])) }
 

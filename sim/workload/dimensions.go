@@ -159,16 +159,15 @@ func addFeatures(w *sim.World, p *plan, profile Profile) {
 // setUp derives the platform and the dispatch window from the seed. Like the policy, they take no
 // choice, and so do not change while a run is shrunk.
 func setUp(seed uint64, p *plan) {
-	h := seed * 0xa0761d6478bd642f
-	switch h >> 61 {
+	switch derive(seed, "platform", 8) {
 	case 0, 1:
 		p.Platform = sim.Linux
 	case 2:
 		p.Platform = sim.MacOS
 	}
 	// A window of a few messages fills its look-ahead, which otherwise takes 262,144.
-	if h>>40%8 == 0 {
-		p.DispatchWindow = [...]int{4, 16}[h>>32%2]
+	if derive(seed, "small window", 8) == 0 {
+		p.DispatchWindow = [...]int{4, 16}[derive(seed, "window", 2)]
 		if p.Cluster == nil && p.Retention == 0 {
 			p.Traffic = min(p.Traffic, 10*time.Second) // its many small commits are costly to simulate
 		}
@@ -177,8 +176,8 @@ func setUp(seed uint64, p *plan) {
 
 // tightenCluster lowers the size limits of a third of the clusters. Like setUp, it takes no choice.
 func tightenCluster(seed uint64, p *plan) {
-	if h := seed * 0x8ebc6af09c88c6e3; p.note(tightLimits, h>>48%3 == 0) {
-		p.LimitDivisor = [...]int{1 << 8, 1 << 12}[h>>40%2]
+	if p.note(tightLimits, derive(seed, "small limits", 3) == 0) {
+		p.LimitDivisor = [...]int{1 << 8, 1 << 12}[derive(seed, "divisor", 2)]
 		if p.hasReplicas() { // a group works in parts only if it has several partitions
 			p.Topics[0].Partitions = max(p.Topics[0].Partitions, metastore.Groups+1)
 		}
@@ -187,15 +186,15 @@ func tightenCluster(seed uint64, p *plan) {
 
 // setUpNode is like setUp for what only a single node has.
 func setUpNode(seed uint64, p *plan) {
-	h := seed * 0xe7037ed1a0b428db
 	healthy := !slices.ContainsFunc(diskTroubles, func(o option) bool {
 		return slices.Contains(p.Mix, string(o.name))
 	})
 	switch {
 	case p.Churn > 0 && !p.LookupErrors: // no checker expects those to strike a deletion
-		p.Mounted = p.note(mounting, h>>40%2 == 0)
+		p.Mounted = p.note(mounting, derive(seed, "mount point", 2) == 0)
 	case !healthy:
-	case p.Tracked.Entries > 0 && p.Retention == 0 && p.Traffic > 10*time.Second && h>>40%3 == 0:
+	case p.Tracked.Entries > 0 && p.Retention == 0 && p.Traffic > 10*time.Second &&
+		derive(seed, "stuck", 3) == 0:
 		// Only a tracked topic with a stuck partition has dedup logs. A writer meets their drain
 		// only if the process outlives the outage.
 		p.Mix = append(p.Mix, string(StuckProfile))
@@ -203,17 +202,17 @@ func setUpNode(seed uint64, p *plan) {
 		p.Topics[0].Partitions = max(2, p.Topics[0].Partitions)
 	}
 	// Each crash starts an outage anew, so frequent ones would leave no time for a reroute.
-	p.Interrupts = p.note(interrupting, h>>48%5 == 0 && p.Stuck == 0)
+	p.Interrupts = p.note(interrupting, derive(seed, "interrupts", 5) == 0 && p.Stuck == 0)
 	if p.Churn > 0 && p.Tracked.Entries > 0 { // messages are between two topics at these points
 		p.Holds, p.HoldFor = slices.Clone(trackedPoints), 400*time.Millisecond
 	}
 	if p.Stuck > 0 && p.Tracked.Entries > 0 {
 		p.Holds, p.HoldFor = append(p.Holds, outagePoints...), max(p.HoldFor, 4*time.Second)
 	}
-	if p.note(tightLimits, h>>56%3 == 0) {
-		p.LimitDivisor = [...]int{1 << 10, 1 << 14}[h>>24%2]
+	if p.note(tightLimits, derive(seed, "small limits", 3) == 0) {
+		p.LimitDivisor = [...]int{1 << 10, 1 << 14}[derive(seed, "divisor", 2)]
 	}
-	if h>>32%2 == 0 && p.FaultGap > 0 {
+	if derive(seed, "eviction", 2) == 0 && p.FaultGap > 0 {
 		p.Evict = 250_000 // what a failed sync has left in memory vanishes in mid-recovery
 	}
 }

@@ -17,7 +17,7 @@ import (
 // holds reports whether a seed of the profile holds tasks.
 func (p Profile) holds(seed uint64) bool {
 	mixed := p.Base() == NodeProfile || p.Base() == ClusterProfile
-	return mixed && seed*0xd6e8feb86659fd93>>40%3 == 0
+	return mixed && derive(seed, "holds", 3) == 0
 }
 
 // drawHolds picks the points at which tasks are held. Windows that race with each other tend to be

@@ -19,13 +19,12 @@ const lastingFaults feature = "lasting faults"
 // prolongFaults gives some seeds lasting faults instead of their usual disk faults. It takes no
 // choice, like setUp.
 func prolongFaults(seed uint64, p *plan) {
-	h := seed * 0x8ebc6af09c88c6e3
 	switch {
-	case p.Cluster == nil && p.FaultGap > 0 && h>>40%3 == 0:
+	case p.Cluster == nil && p.FaultGap > 0 && derive(seed, "lasting faults", 3) == 0:
 		if p.Churn == 0 {
 			p.Churn = p.Traffic / 10
 		}
-	case p.Cluster != nil && p.Churn > 0 && h>>40%4 == 0:
+	case p.Cluster != nil && p.Churn > 0 && derive(seed, "lasting faults", 4) == 0:
 		p.Cluster.Strikes = append(p.Cluster.Strikes, "disk", "disk", "disk")
 	default:
 		return

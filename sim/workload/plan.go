@@ -151,31 +151,29 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 		return sim.Policy{Kind: sim.Uniform} // this profile measures the simulator's speed
 	}
 
-	// Each decision below reads its own bits of a hash of the seed.
-	h := seed * 0x9e3779b97f4a7c15
-	h ^= h >> 31
 	p := sim.Policy{Kind: sim.Uniform, StarveFor: time.Second}
-	if h>>40%3 == 0 {
+	if derive(seed, "priorities", 3) == 0 {
 		p.Kind = sim.Priority
 	}
 	isCluster := profile.Base() == ClusterProfile || profile == ReplicasProfile ||
 		profile == RestoreClusterProfile
-	if profile.isSteady(seed) || isCluster && h>>56%3 == 0 {
+	if profile.isSteady(seed) || isCluster && derive(seed, "prompt", 3) == 0 {
 		return p // more runs in which time bounds can be checked
 	}
 	if profile == OrderedReplicasProfile {
 		return p // see hasDurableLeases
 	}
-	p.Starve = h>>50%4 == 0
-	if h>>52%3 == 0 || (profile == ChurnProfile && h>>50%4 != 1) {
+	starvation := derive(seed, "starvation", 4)
+	p.Starve = starvation == 0
+	if derive(seed, "short delays", 3) == 0 || (profile == ChurnProfile && starvation != 1) {
 		// Many short delays put tens of milliseconds between steps that normally run back to back.
 		p.Starve = true
 		p.Alone = true
 		p.StarveGap = 100
 		p.StarveFor = 60 * time.Millisecond
 	}
-	if h>>44%3 == 0 {
-		p.Linger = lingerAt[h>>20%uint64(len(lingerAt))]
+	if derive(seed, "lingers", 3) == 0 {
+		p.Linger = lingerAt[derive(seed, "linger point", len(lingerAt))]
 	}
 	return p
 }

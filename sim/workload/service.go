@@ -53,7 +53,7 @@ func drawServiceFaults(w *sim.World, p *plan, skew time.Duration) {
 	p.Crashes = max(1, int(p.Traffic/gap))
 	c.Strikes = drawStrikes(w, slices.DeleteFunc(FaultNames(), p.excludes))
 	// Most of the code under test saves, recovers or hands over state.
-	c.Strikes = append(c.Strikes, "restart", "crash")
+	c.Strikes = append(c.Strikes, "restart", "crash", pick(w, "disk", "disk", "torn write", "clock"))
 	if p.Machines > 1 {
 		c.Strikes = append(c.Strikes, "move", "move")
 	}

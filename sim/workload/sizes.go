@@ -82,7 +82,7 @@ type sizes struct {
 // stretch decides which sizes the run stretches. Like setUp, it takes no choice for that.
 func (r *run) stretch(o Options) {
 	p := &r.plan
-	features := stretches[o.Seed*0xd6e8feb86659fd93>>40%uint64(len(stretches))]
+	features := stretches[derive(o.Seed, "sizes", len(stretches))]
 	if o.largest != "" {
 		features = []feature{o.largest}
 	}
