@@ -8,6 +8,7 @@ import (
 
 	"narad/engine"
 	"narad/sim"
+	script "narad/sim/scenario"
 )
 
 // Each workload draws every fault that it does not exclude.
@@ -42,6 +43,12 @@ func TestWorkloadsDrawEveryFault(t *testing.T) {
 			require.Contains(t, drawn, pair{string(f) + ", one copy", fault})
 			require.Contains(t, drawn, pair{string(f) + ", three copies", fault})
 		}
+	}
+}
+
+func TestEachFaultHasAScenarioWord(t *testing.T) {
+	for _, fault := range clusterFaults() {
+		require.Regexp(t, `(?m)^  `+fault.word+`( [^ ]|$)`, script.Reference(), fault.name)
 	}
 }
 

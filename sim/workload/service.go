@@ -52,6 +52,9 @@ func drawServiceFaults(w *sim.World, p *plan, skew time.Duration) {
 	}
 	p.Crashes = max(1, int(p.Traffic/gap))
 	c.Strikes = drawStrikes(w, slices.DeleteFunc(FaultNames(), p.excludes))
+	if slices.Contains(c.Strikes, "full disk") {
+		c.Features = append(c.Features, spaceFloor)
+	}
 	// Most of the code under test saves, recovers or hands over state.
 	c.Strikes = append(c.Strikes, "restart", "crash", pick(w, "disk", "disk", "torn write", "clock"))
 	if p.Machines > 1 {
