@@ -83,7 +83,11 @@ func TestHealRestartsNodeThatLatchesLate(t *testing.T) {
 		n.m.SetFaults(sim.FaultPlan{SyncDirEIO: 1_000_000})
 		syncing := r.e.NewEvent()
 		n.m.OnSyncDir = func(string) { syncing.Set() }
-		r.w.Go("client", func() { n.createTopic(engine.TopicSpec{Name: "t", Partitions: 1}) })
+		r.w.Go("client", func() {
+			n.call("create topic", time.Minute, func(eng *engine.Internals) {
+				_, _ = eng.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1}) // it fails
+			})
+		})
 		syncing.Wait()
 		r.e.Sleep(time.Millisecond)
 		r.heal()

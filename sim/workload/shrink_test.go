@@ -151,6 +151,7 @@ func TestLimitsLeaveOutCalls(t *testing.T) {
 		}
 	}
 	require.NotEmpty(t, l.Without)
+	l.ScenariosBelow = 1 // the cut run might draw a scenario that makes more calls than it has saved
 	o.Limits = &l
 	cut := Run(o)
 	require.NoError(t, cut.Err)
