@@ -145,12 +145,10 @@ func TestLimitsLeaveOutCalls(t *testing.T) {
 	r := firstRun(t, o, func(r Result) bool { return len(r.Calls) > 50 && r.Accepted > 50 })
 	o.Seed = r.Seed
 	l := r.Used
-	for _, c := range r.Calls {
-		if c.Name == "produce" {
-			l.Without = append(l.Without, c.Number)
-		}
+	// The runs diverge at the first skipped call, so later numbers may belong to other calls.
+	for _, c := range r.Calls[10:] {
+		l.Without = append(l.Without, c.Number)
 	}
-	require.NotEmpty(t, l.Without)
 	l.ScenariosBelow = 1 // the cut run might draw a scenario that makes more calls than it has saved
 	o.Limits = &l
 	cut := Run(o)
