@@ -64,7 +64,7 @@ func (c *Named) noteDeletion(o *Original, call *ending, succeeded, gone bool) {
 	})
 	o.freed = o.freed || succeeded || (gone && !endedOtherwise)
 	for _, r := range o.repeats {
-		mayBeInWAL := c.Dispatched && !c.Deliveries.Undisturbed(r.asked)
+		mayBeInWAL := c.Dispatched && (!c.Deliveries.Undisturbed(r.asked) || c.Outage(r.asked))
 		r.overtaken = r.overtaken || (isPossible(call) && (call.asked <= r.answered || mayBeInWAL))
 	}
 }

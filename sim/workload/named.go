@@ -94,6 +94,7 @@ func (f *clusterRun) driveNamed() error {
 	n := &namedRun{durableRun: d, listed: map[string][]private.OpenMessage{}}
 	n.judge = &check.Named{Deliveries: &r.deliveries, Ordered: r.plan.Topics[0].Ordered}
 	n.judge.Dispatched = !n.judge.Ordered && !n.replicated()
+	n.judge.Outage = n.hadOutage
 	if spec := r.plan.Topics[0]; !spec.DurableLeases && !spec.Ordered {
 		r.deliveries.Reopened = func(since env.Instant) bool { return r.tableOpenedAt >= since }
 	}

@@ -15,6 +15,8 @@ type disturbances struct {
 	stalledUntil env.Instant // when the nodes have caught up after the last
 	absences     int         // faults in progress that stop nodes gracefully
 	failovers    int         // faults from which the groups have yet to recover
+	outages      int         // faults in progress that may keep messages from their partitions
+	outageUntil  env.Instant // when the spill logs of the last have been retried
 }
 
 // mayUndo notes a fault that lasts until end is called. s may be nil: the other workloads learn
@@ -26,6 +28,9 @@ func (s *serviceRun) mayUndo(what undoes) (end func()) {
 	var ends []func()
 	if what&unsynced != 0 {
 		ends = append(ends, s.beginStall())
+	}
+	if what&(uncommitted|uncommittedIfDegraded) != 0 {
+		ends = append(ends, s.beginOutage())
 	}
 	if what&leaseEnds != 0 && !s.replicated() {
 		ends = append(ends, s.receipts.JournalFails())
@@ -57,6 +62,19 @@ func (s *serviceRun) beginStall() (end func()) {
 	return func() {
 		s.stalls--
 		s.stalledUntil = s.w.Now().Add(s.receipts.Window)
+	}
+}
+
+// hadOutage reports whether a fault may have kept a message in a WAL or a spill log since a time.
+func (s *serviceRun) hadOutage(since env.Instant) bool {
+	return s.outages > 0 || since < s.outageUntil
+}
+
+func (s *serviceRun) beginOutage() (end func()) {
+	s.outages++
+	return func() {
+		s.outages--
+		s.outageUntil = s.w.Now().Add(restFor)
 	}
 }
 
