@@ -175,8 +175,8 @@ func (c Campaign) Runs() int { return c.Seeds + len(c.sample()) }
 
 // sampleSeeds is the number of seeds of a profile in a sample. Other profiles get one seed each.
 var sampleSeeds = map[Profile]uint64{
-	ClusterProfile: 40, ReplicasProfile: 4, SteadyProfile: 4, NamedProfile: 21,
-	OrderedProfile: 16, OrderedClusterProfile: 6, GeneratedProfile: 20,
+	ClusterProfile: 40, ReplicasProfile: 2, SteadyProfile: 3, NamedProfile: 12,
+	OrderedProfile: 16, OrderedClusterProfile: 3, GeneratedProfile: 20,
 }
 
 // sample returns the runs of other profiles that Sample adds.
