@@ -133,7 +133,9 @@ func (c *Named) Listed(
 			return model.Violate("MSG-03", "%v is listed after its deletion was confirmed", k)
 		case k.due < asked && m.State == private.StateDelayed:
 			return model.Violate("MSG-03", "%v is delayed again after it was made due", k)
-		case listed[k] || k.payload != string(m.Payload) || foreignError:
+		case foreignError:
+			return model.Violate("MSG-01", "%v is listed as %s with the error %q", k, m.State, m.LastError)
+		case listed[k] || k.payload != string(m.Payload):
 			return model.Violate("MSG-01", "%v is listed twice, or with the contents of another", k)
 		case !f.Allows(m.State) || (f.Key != nil && !bytes.Equal(f.Key, m.Key)):
 			return model.Violate("MSG-01", "%v does not match the filter %+v", k, f)

@@ -49,7 +49,15 @@ func (c *Named) Repeating(o *Original, payload []byte) (accepted func()) {
 // Freed returns the originals whose IDs a deletion has freed, and that have not been sent again.
 func (c *Named) Freed() []*Original {
 	return slices.DeleteFunc(slices.Clone(c.originals), func(o *Original) bool {
-		return !o.freed || o.resent != ""
+		return !o.freed || o.resent != "" || c.isRepeat(o.stored.payload)
+	})
+}
+
+// isRepeat reports whether a payload was sent as a duplicate. If it has become an original, its ID
+// is sent again for the one that it repeated, and a second message would be a duplicate of that.
+func (c *Named) isRepeat(payload string) bool {
+	return slices.ContainsFunc(c.originals, func(o *Original) bool {
+		return slices.ContainsFunc(o.repeats, func(r *repeat) bool { return r.payload == payload })
 	})
 }
 
