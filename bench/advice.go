@@ -166,7 +166,7 @@ func (o Options) answer(q Question, trials [][]Trial) report.Section {
 		s.Answer = q.advise(all)
 	}
 	s.Notes = []string{
-		fmt.Sprintf("A range is the lowest and highest of %s. Where ranges overlap, the intervals are tied.",
+		fmt.Sprintf("A range is the lowest and highest of %s. Figures whose ranges overlap do not differ.",
 			english.Plural(q.Rounds, "round", "")),
 		"ack on disk: the p99 of the time from an ack until it is synced.",
 		fmt.Sprintf("busy: the share of the time spent in fsyncs for acks. "+

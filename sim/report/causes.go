@@ -178,8 +178,12 @@ func (h *history) faultsBefore(at env.Instant) string {
 	var list []string
 	for _, st := range h.run.Steps {
 		if res := h.run.Results[st]; res != nil && res.Victims != nil && res.StruckAt < at {
+			fault := st.Word
+			if st.Damage.File != "" {
+				fault += " " + st.Damage.File + " on"
+			}
 			list = append(list,
-				fmt.Sprintf("%s %s at %s", st.Word, strings.Join(res.Victims, " "), when(res.StruckAt)))
+				fmt.Sprintf("%s %s at %s", fault, strings.Join(res.Victims, " "), when(res.StruckAt)))
 		}
 	}
 	if list == nil {

@@ -76,6 +76,7 @@ var requestDraws = []draw{
 	{1, (*generator).grow},
 	{1, (*generator).empty},
 	{2, (*generator).move},
+	{1, (*generator).attachChild},
 }
 
 // someOf makes a random half of the draws rare. A bug that needs the same few words several times
@@ -178,8 +179,16 @@ func (g *generator) topics() {
 		g.maybe(10, "--retention 61m"))
 	g.creation = g.lines[len(g.lines)-1]
 
+	if g.percent(10) {
+		g.attachChild()
+	}
+}
+
+func (g *generator) attachChild() {
+	s := &g.spec
+	copies := when(s.Replicas > 1, "--replicas 3")
 	switch {
-	case g.percent(85):
+	case g.has("topic " + childTopic):
 	case g.nodes > 1 && g.percent(25):
 		g.remote = true
 		g.line("topic", childTopic, "--parent", mainTopic, "--remote")
@@ -198,8 +207,11 @@ func (g *generator) episode() {
 		g.addOneOf(g.faults)
 	}
 	faults := strings.Join(g.lines[first:], "\n")
-	if g.percent(50) { // most faults do nothing to an idle node
-		g.produce()
+	// Most faults do nothing to an idle node, and most aims miss, so often take a message some or
+	// all of its way.
+	life := []func(){g.produce, g.consume, func() { g.settle("ack") }}
+	for _, step := range life[:oneOf(g, 0, 0, 1, 1, 2, 3)] {
+		step()
 	}
 	g.traffic()
 	if g.percent(85) {
@@ -251,6 +263,8 @@ func (g *generator) maybeSleep() {
 	switch {
 	case g.nodes == 1 && g.percent(1): // the window of IDs, an idle partition, the retention
 		g.line("sleep", oneOf(g, "11m", "31m", "65m"))
+	case g.spec.Replicas == 1 && g.percent(2): // a move gives up on its source
+		g.line("sleep 160s")
 	case g.percent(65):
 		g.line("sleep", g.nearTimeout())
 	}

@@ -53,12 +53,12 @@ func (g *generator) clusterFault(words ...any) {
 	}
 }
 
-// aimLasts keeps an aim that misses from costing a minute.
-const aimLasts = "--within 5s"
+// within keeps an aim that misses from costing a minute.
+func (g *generator) within() string { return "--within " + oneOf(g, "5s", "5s", "5s", "5s", "35s") }
 
 func (g *generator) aim() string {
 	op, file := g.fileCall()
-	return when(true, aimLasts, oneOf(g,
+	return when(true, g.within(), oneOf(g,
 		when(true, oneOf(g, "at", "before"), g.nth(), op, "of", file),
 		when(true, "at", g.nth(), fmt.Sprintf("%q", g.point())),
 		when(true, "at", fmt.Sprint(4+g.IntN(17), "th"), oneOf(g, "point", "operation"))))
@@ -86,6 +86,11 @@ func (g *generator) file() string {
 	if g.spec.Tracked {
 		files = append(files, "ledger*", "ledger*")
 	}
+	if g.nodes == 1 {
+		files = append(files, "metastore")
+	} else if g.spec.Replicas > 1 {
+		files = append(files, "groups")
+	}
 	return oneOf(g, files...)
 }
 
@@ -107,7 +112,7 @@ func (g *generator) failDisk() {
 		kind = g.maybe(60, "--error", oneOf(g, "enospc", "short-write"))
 	}
 	g.line("fail-disk", g.victims(), kind, oneOf(g,
-		when(true, aimLasts, "at", g.nth(), op, "of", file),
+		when(true, g.within(), "at", g.nth(), op, "of", file),
 		when(true, "--op", op, "--file", file),
 		when(true, "--op", op, g.maybe(50, "--file", file))))
 }

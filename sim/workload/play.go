@@ -228,7 +228,7 @@ func (p *player) do(st *script.Step, res *script.Result) {
 	case "wait":
 		p.clients.Wait()
 		p.awaitAims(p.aims)
-		p.awaitMembers()
+		p.awaitMembers(res)
 	default:
 		p.inject(st, res)
 	}

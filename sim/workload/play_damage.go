@@ -80,9 +80,10 @@ func noTarget(a *aim) string {
 	case a.Word == "revert":
 		return "no such file of a topic is both in the backup and on the disk"
 	case a.Damage.Message != "":
-		return "no such file had " + a.Damage.Message + " uncompressed; a sleep gives it time to get there"
+		return fmt.Sprintf("no such file had the message %q, or only compressed; "+
+			"a sleep gives it time to get there", a.Damage.Message)
 	}
-	return "no such file had any data there; a sleep gives the node time to write it"
+	return "no such file had any data there; it may take a sleep, or a step that writes it"
 }
 
 // targets returns the places on n's disk that a fault can hit, at most one in each file.

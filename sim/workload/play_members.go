@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -85,11 +86,14 @@ func (p *player) changingMember() string {
 }
 
 // awaitMembers gives the joins and decommissions time to finish.
-func (p *player) awaitMembers() {
+func (p *player) awaitMembers(res *script.Result) {
 	if f := p.cluster; p.members.pending != nil {
-		p.within(time.Minute, func() bool {
+		done := p.within(time.Minute, func() bool {
 			return p.changingMember() == "" && (f.replicas == nil || f.replicas.incomplete() == "")
 		})
+		if !done {
+			res.Detail = "gave up after a minute: " + cmp.Or(p.changingMember(), "a copy is incomplete")
+		}
 	}
 }
 

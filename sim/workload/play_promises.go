@@ -12,6 +12,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/ledger"
+	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/record"
 	"narad/sim/check"
@@ -31,8 +32,12 @@ type damages struct {
 
 // onlyCopyDamage is damage to something that a topic has only once.
 type onlyCopyDamage struct {
-	topic     string
-	inPayload bool // a bit of a message was flipped
+	topic string
+	node  *node
+	at    env.Instant
+	// evident is set for a flipped bit in a message, which a checksum covers, and for damaged acks,
+	// without which messages only come again.
+	evident bool
 }
 
 // replicaDamage is damage that other nodes must make up for.
@@ -56,9 +61,9 @@ type logCut struct {
 
 // nodeDamage is what a node's own checks need to know of a scenario's damage.
 type nodeDamage struct {
-	mayRefuse bool  // a file is damaged that the node needs in order to start
-	refusal   error // why its last start has failed for that reason
-	alarmed   bool  // it has reported damage
+	mayRefuse bool        // a file is damaged that the node needs in order to start
+	refusal   error       // why its last start has failed for that reason
+	alarmedAt env.Instant // when it last reported damage
 	// rotten has the files that were damaged while the current process may have had them open.
 	rotten []string
 }
@@ -114,7 +119,9 @@ func (p *player) groupOf(topic, file string) int {
 }
 
 func (p *player) noteOnlyCopy(t damage, topic string) {
-	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{topic, t.word == "flip-bit" && p.hitsPayload(t)})
+	ofAcks := strings.HasPrefix(path.Base(t.path), "consumer.")
+	evident := ofAcks || t.word == "flip-bit" && p.hitsPayload(t)
+	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{topic, t.node, p.w.Now(), evident})
 	p.referee.voidLeases(topic)
 }
 
@@ -130,12 +137,11 @@ func (p *player) hasDamagedOnlyCopy(topic string) bool {
 	return slices.ContainsFunc(p.onlyCopies, func(t onlyCopyDamage) bool { return t.topic == topic })
 }
 
-// excusedTopics returns the topics that may lack messages because an only copy was damaged. A
-// checksum covers every bit of a message, so a flipped one is an excuse only once it is reported.
+// excusedTopics returns the topics that may lack messages because an only copy was damaged.
+// Evident damage is an excuse only once its node has reported it.
 func (p *player) excusedTopics() (topics []string) {
 	for _, t := range p.onlyCopies {
-		alarmed := slices.ContainsFunc(p.nodes, func(n *node) bool { return n.alarmed })
-		if t.inPayload && !alarmed {
+		if t.evident && t.node.alarmedAt < t.at {
 			continue
 		}
 		for _, spec := range p.plan.Topics {

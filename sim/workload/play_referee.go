@@ -125,8 +125,21 @@ func (o *referee) mayUndo() (end func()) {
 
 // noteMinority follows each call about a lease. A leader goes on for a moment after both of its
 // followers have stopped, and cannot store what it then grants.
-func (o *referee) noteMinority(topic string) {
-	if o.out.Topic(topic).Spec.Replicas > 1 && len(o.nodesThat((*node).isDown)) >= 2 {
+func (o *referee) noteMinority(d *engine.Delivery) {
+	if o.out.Topic(d.Topic).Spec.Replicas == 1 {
+		return
+	}
+	a := o.state().Placement(d.Topic).Of(d.Partition)
+	if !a.Replicated() { // the topic is gone
+		return
+	}
+	down := 0
+	for _, seat := range o.state().Group(a.Group).Seats {
+		if o.cluster.named(seat.Member).isDown() {
+			down++
+		}
+	}
+	if down >= 2 {
 		o.mayUndo()()
 	}
 }
@@ -212,7 +225,6 @@ func (o *referee) producer(n *node, ids []int) func(*engine.Internals) error {
 // received checks the response to a consume.
 func (o *referee) received(q *consumeCall) (got []*lease) {
 	topic := q.req.Topic
-	defer o.noteMinority(topic)
 	visibility := cmp.Or(q.req.Visibility, o.out.Topic(topic).Spec.Visibility)
 	for _, d := range q.deliveries {
 		id, err := check.MessageID(d.Payload)
@@ -222,6 +234,7 @@ func (o *referee) received(q *consumeCall) (got []*lease) {
 		}
 		l := &lease{held: held{message: id, handle: d.Handle, delivery: d}}
 		got = append(got, l)
+		defer o.noteMinority(d)
 		if r := o.receipts[topic]; r != nil {
 			r.Repeats = o.judge.Redrives || topic != o.sent[id].Topic // a dead letter, or see Repeated
 			o.verify(r.Received(d, q.asked, visibility))
@@ -244,7 +257,7 @@ func (o *referee) received(q *consumeCall) (got []*lease) {
 
 func (o *referee) settle(st *script.Step, n *node, l *lease, a private.Action) error {
 	d, asked := l.delivery, o.w.Now()
-	defer o.noteMinority(d.Topic)
+	defer o.noteMinority(d)
 	keys := o.keys[d.Topic]
 	switch {
 	case keys == nil || a.Op == private.OpAck || a.Op == private.OpExtend && a.For == 0:

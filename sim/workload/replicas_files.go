@@ -92,6 +92,7 @@ func (r *replicasRun) checkFillsEnded() {
 // would undo acks once it has restarted and leads (REP-04), but the next ack usually mends it
 // first. A missing file is damage that the replica finds by itself.
 func (r *run) checkSaved(n *node, v event.ReplicaSaved) {
+	r.checkSavedRecords(n, v)
 	d, path := n.m.Disk(), directoryOf(v.Key)
 	if slices.Contains(n.rotten, path+"/"+committer.AheadFile) ||
 		slices.Contains(n.rotten, path+"/"+ledger.JournalName) {
@@ -102,7 +103,6 @@ func (r *run) checkSaved(n *node, v event.ReplicaSaved) {
 		return // the topic has been removed
 	}
 	defer dir.Close()
-	r.checkSavedRecords(n, v)
 	slots, err := committer.ReadSlots(dir, topicdir.Identity(v.Incarnation, v.Key.Partition))
 	if err != nil || slots.Newest < 0 {
 		return
@@ -129,11 +129,11 @@ func (r *run) checkSavedRecords(n *node, v event.ReplicaSaved) {
 	if n.m.Disk().Lied() || slices.Contains(n.rotten, path) {
 		return
 	}
-	file, found := n.m.Disk().DurableFile(path)
-	end := segment.CombineBounds(file, topicdir.Identity(v.Incarnation, v.Key.Partition)).End
-	if found && end < v.End {
+	file, _ := n.m.Disk().DurableFile(path)
+	bounds := segment.CombineBounds(file, topicdir.Identity(v.Incarnation, v.Key.Partition))
+	if bounds.Found && bounds.End < v.End { // otherwise the topic has been removed or replaced
 		r.fail("REP-02", "%s has saved %v up to offset %d, but its durable bounds end at %d",
-			n.name, v.Key, v.End, end)
+			n.name, v.Key, v.End, bounds.End)
 	}
 }
 

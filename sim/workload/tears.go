@@ -61,7 +61,9 @@ func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 	r := n.run
 	return r.watch.listen(n, func(v engine.Event) {
 		checker(v)
-		n.alarmed = n.alarmed || r.plan.Scripted && reportsDamage(v)
+		if r.plan.Scripted && reportsDamage(v) {
+			n.alarmedAt = r.w.Now()
+		}
 		n.restartIfLatchedLate()
 		if check.IsAlarm(v) && !r.mayBeDamaged() {
 			r.fail("INV-37", "%s reports damage, but there is none: %T %+v", n.name, v, v)
