@@ -262,6 +262,9 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 	if c.failures > 0 {
 		s.p.queue.mu.Lock()
 		m.LastError = s.tracker.ledger.LastError(c.offset)
+		if s.tracker.ledger.IsDying(c.offset) { // since the snapshot, and the error may say so
+			m.State, m.DueIn = private.StateDying, 0
+		}
 		s.p.queue.mu.Unlock()
 	}
 	if !s.q.Filter.Matches(&m) {
