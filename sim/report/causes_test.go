@@ -86,7 +86,7 @@ func TestCauses(t *testing.T) {
 		},
 		"damaged acks": {
 			"topic t" + leased + "ack a; sleep 2s; remove consumer.* --all; restart; drain t",
-			"a came back: its ack was written at T, but recovery did not find it .faults so far: remove n1 at T.",
+			"a came back: its ack was written at T, but recovery did not find it .faults so far: remove consumer.. on n1 at T.",
 		},
 		"node down": {
 			"topic t; crash; produce t a", `the produce got "down": n1 had been down since the crash at T`,
