@@ -59,7 +59,8 @@
 // With several nodes, the client also avoids one whose response is half a second overdue, until it
 // responds to a health check. If that takes two seconds, the attempt is retried at another node.
 // While a TLS handshake is slow, the client starts no other with that node, for up to four seconds.
-// If an overloaded node drops it, the next waits for a backoff of up to 16 s.
+// A node that has proved overloaded gets one at a time, with a backoff of up to 16 s after each
+// that it drops.
 //
 // # Shared requests
 //

@@ -8,7 +8,8 @@
 //   - A job that never reached its handler is released, which is no failure. If that is in doubt,
 //     it is released only once, or a job that crashes the application would never fail.
 //   - A failed job always waits before its next delivery.
-//   - No process in a command's group outlives its job.
+//   - No process in a command's group outlives its job. Only Linux ensures that if the worker is
+//     killed, and Windows ends only the command itself.
 package worker
 
 import (
