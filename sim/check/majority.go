@@ -75,7 +75,7 @@ func (c *Majority) Ended(id int) { delete(c.open, id) }
 func (c *Majority) Voted(m *sim.Machine, v group.Event) error {
 	c.checked[voteCheck]++
 	for data := range durableRaftLog(m.Disk()) {
-		for payload := range walPayloads(data) {
+		for _, payload := range slices.Backward(slices.Collect(walPayloads(data))) { // it is recent
 			if group.KeepsVote(payload, v) {
 				return nil
 			}
@@ -98,7 +98,7 @@ func durableRaftLog(d *disk.Disk) iter.Seq[[]byte] {
 		}
 		files, _ := d.List(dir)
 		for _, f := range slices.Backward(files) {
-			if data, found := d.DurableFile(RaftLogDir + "/" + f.Name); found && !yield(data) {
+			if data, found := d.DurableHead(RaftLogDir + "/" + f.Name); found && !yield(data) {
 				return
 			}
 		}

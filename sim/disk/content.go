@@ -48,6 +48,12 @@ func (c *content) at(i int64) *leaf {
 	return nil
 }
 
+// isBlank reports whether leaf i has no sectors.
+func (c *content) isBlank(i int64) bool {
+	l := c.at(i)
+	return l == nil || l.sectors == [leafSectors]*sector{}
+}
+
 // own returns leaf i, copying it first unless o owns it.
 func (c *content) own(o *owner, i int64) *leaf {
 	for int64(len(c.leaves)) <= i {

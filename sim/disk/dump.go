@@ -11,33 +11,63 @@ import (
 func (d *Disk) DurableFile(path string) ([]byte, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	n := d.durableFile(path)
+	if n == nil {
+		return nil, false
+	}
+	return n.durablePrefix(n.durableSize), true
+}
+
+// DurableHead is like DurableFile, but ends at the first 64 KiB of zeros or soon after it. It is
+// for searching a preallocated file, whose megabytes of zeros would dominate the cost of a run.
+func (d *Disk) DurableHead(path string) ([]byte, bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	n := d.durableFile(path)
+	if n == nil {
+		return nil, false
+	}
+	const leafSize = leafSectors * sectorSize
+	size := int64(2 * leafSize)
+	for i := int64(0); !n.content.isBlank(i) || !n.content.isBlank(i+1); i++ {
+		size += leafSize
+	}
+	return n.durablePrefix(min(size, n.durableSize)), true
+}
+
+// durableFile returns the file that path would name after a power loss, or nil.
+func (d *Disk) durableFile(path string) *inode {
 	n := d.node(rootIno)
 	for name := range strings.SplitSeq(path, "/") {
 		if !n.dir {
-			return nil, false
+			return nil
 		}
 		i := get(n.durable, name)
 		if i == 0 {
-			return nil, false
+			return nil
 		}
 		n = d.node(i)
 	}
 	if n.dir {
-		return nil, false
+		return nil
 	}
-	b := make([]byte, n.durableSize)
+	return n
+}
+
+func (n *inode) durablePrefix(size int64) []byte {
+	b := make([]byte, size)
 	n.content.read(b, 0)
 	for i := range n.dirty {
 		e := &n.dirty[i]
-		if off := e.number * sectorSize; off < n.durableSize {
-			to := b[off:min(off+sectorSize, n.durableSize)]
+		if off := e.number * sectorSize; off < size {
+			to := b[off:min(off+sectorSize, size)]
 			clear(to)
 			if e.base != nil {
 				copy(to, e.base[:])
 			}
 		}
 	}
-	return b, true
+	return b
 }
 
 // Durable returns a copy of the disk with all unsynced state lost.
