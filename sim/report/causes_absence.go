@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -43,7 +44,7 @@ func (h *history) absences(st *scenario.Step, res *scenario.Result) (remarks []r
 			return r.key.Topic != st.Topic || r.storedAt > w.end
 		})
 		if len(records) == 0 && !came[name] && w.expects(id) {
-			remarks = append(remarks, remark{name, "did not come", w.unstored(id)})
+			remarks = append(remarks, remark{name, "did not come", cmp.Or(w.unstored(id), w.damaged(id))})
 		}
 		for _, r := range records {
 			if !w.asksFor(r.key.Partition) {
@@ -126,7 +127,28 @@ func (w wait) absence(r *logRecord) remark {
 			return missing("it failed at %s, and was not due again until %s", when(last.At), when(due))
 		}
 	}
-	return missing("%s", w.withheld(r))
+	return missing("%s", cmp.Or(w.withheld(r), w.damaged(r.message)))
+}
+
+// damaged names the step that has damaged a file to which a message had been written, or returns
+// "".
+func (w wait) damaged(message int) string {
+	for _, st := range slices.Backward(w.run.Steps) {
+		res := w.run.Results[st]
+		if res == nil || res.StruckAt > w.end {
+			continue
+		}
+		for _, s := range w.stores {
+			hit := func(d scenario.NodePath) bool {
+				return d.Node == s.node && strings.HasPrefix(s.path+"/", d.Path+"/")
+			}
+			if s.message == message && s.order <= w.orderAt(res.StruckAt) && slices.ContainsFunc(res.Damaged, hit) {
+				return fmt.Sprintf("it was in %s of %s, which line %d damaged%s",
+					(&fileCopy{stored: s}).where(), s.node, st.Line, w.faultsBefore(w.end))
+			}
+		}
+	}
+	return ""
 }
 
 // leased describes a lease that has hidden its record until the end of the wait, or returns "".

@@ -88,6 +88,10 @@ func TestCauses(t *testing.T) {
 			"topic t" + leased + "ack a; sleep 2s; remove consumer.* --all; restart; drain t",
 			"a came back: its ack was written at T, but recovery did not find it .faults so far: remove consumer.. on n1 at T.",
 		},
+		"damaged WAL": {
+			"topic t; produce t a; power-loss; truncate *.wal --message a; restart; drain t",
+			"a did not come: it was in .* of n1, which line 4 damaged .faults so far: .*",
+		},
 		"node down": {
 			"topic t; crash; produce t a", `the produce got "down": n1 had been down since the crash at T`,
 		},

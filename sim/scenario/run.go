@@ -47,7 +47,11 @@ type Result struct {
 	Refusals []string // of the nodes that a restart could not start
 	Victims  []string // the nodes that a fault has struck
 	StruckAt env.Instant
+	Damaged  []NodePath
 }
+
+// NodePath names a file or a directory on a node's disk.
+type NodePath struct{ Node, Path string }
 
 // Run is one run of a scenario. The player fills in the fields after Nth.
 type Run struct {
