@@ -150,9 +150,9 @@ func (c *Keys) Received(
 		m := c.messages[string(d.Payload)]
 		switch {
 		case m == nil || m.key != string(d.Key):
-			return nil, model.Violate("INV-01", "%q of key %q was never produced", d.Payload, d.Key)
+			return nil, model.Violate("INV-01", "%.20q of key %q was never produced", d.Payload, d.Key)
 		case m.offset >= 0 && m.offset != d.Offset:
-			return nil, model.Violate("ORD-16", "%q is at offsets %d and %d, although it has one ID",
+			return nil, model.Violate("ORD-16", "%.20q is at offsets %d and %d, although it has one ID",
 				m.payload, m.offset, d.Offset)
 		}
 		m.offset = d.Offset
@@ -214,7 +214,7 @@ func (c *Keys) Rejecting(l *KeyLease, i int) {
 func (c *Keys) DeadLettered(d *engine.Delivery) error {
 	m := c.messages[string(d.Payload)]
 	if m == nil || m.key != string(d.Key) {
-		return model.Violate("INV-01", "dead letter %q of key %q was never produced", d.Payload, d.Key)
+		return model.Violate("INV-01", "dead letter %.20q of key %q was never produced", d.Payload, d.Key)
 	}
 	if !m.dead || d.Offset < m.letter {
 		m.dead, m.letter = true, d.Offset
@@ -242,9 +242,9 @@ func (c *Keys) Verdict(budget time.Duration) (v Verdict) {
 		m := c.messages[payload]
 		switch {
 		case m.refused && (m.offset >= 0 || m.dead):
-			v.Illegal = model.Violate("ORD-16", "%q was delivered, although its produce was refused", payload)
+			v.Illegal = model.Violate("ORD-16", "%.20q was delivered, although its produce was refused", payload)
 		case m.accepted() && !m.acked && !m.dead && !c.mayBeLost(m):
-			v.Illegal = model.Violate("INV-02", "%q was accepted, but neither acked nor dead-lettered", payload)
+			v.Illegal = model.Violate("INV-02", "%.20q was accepted, but neither acked nor dead-lettered", payload)
 		case m.offset >= 0:
 			byKey[m.queue()] = append(byKey[m.queue()], m)
 		case !m.dead:
@@ -286,7 +286,7 @@ func (c *Keys) checkLeasedOnce(m *keyedMessage) error {
 		until := min(l.until, c.Crashes.cutShortAt(l.promise))
 		for _, next := range m.leases[i+1:] {
 			if next.asked > l.answered && next.answered < until {
-				return model.Violate("ORD-13", "%q was delivered at %v, while it was leased",
+				return model.Violate("ORD-13", "%.20q was delivered at %v, while it was leased",
 					m.payload, time.Duration(next.answered))
 			}
 		}
@@ -300,7 +300,7 @@ func (c *Keys) checkNotSkipped(m *keyedMessage) error {
 	for _, call := range c.calls[m.queue()] {
 		passed := m.precedes(call.message) || slices.ContainsFunc(call.more, m.precedes)
 		if passed && call.answered < m.expires {
-			return model.Violate("ORD-12", "key %q has skipped %q at %v",
+			return model.Violate("ORD-12", "key %q has skipped %.20q at %v",
 				m.key, m.payload, time.Duration(call.answered))
 		}
 	}
@@ -316,7 +316,7 @@ func (c *Keys) checkLetters(messages []*keyedMessage) error {
 			continue
 		}
 		if last != nil && m.letter < last.letter {
-			return model.Violate("ORD-12", "dead letter %q has overtaken %q", m.payload, last.payload)
+			return model.Violate("ORD-12", "dead letter %.20q has overtaken %.20q", m.payload, last.payload)
 		}
 		last = m
 	}
@@ -351,7 +351,7 @@ func (c *Keys) history(
 		if in.Op == model.KeyDeliver {
 			for i, m := range call.more {
 				if m.place != in.Place+1+i {
-					return nil, model.Violate("ORD-12", "a response has %q out of its turn", m.payload)
+					return nil, model.Violate("ORD-12", "a response has %.20q out of its turn", m.payload)
 				}
 			}
 			in.Count, in.Ret = 1+len(call.more), int64(call.answered)

@@ -166,9 +166,13 @@ func (g *generator) topics() {
 		g.line("topic", deadTopic, "--tracked", copies)
 	}
 
+	leases := []time.Duration{2 * time.Second, 5 * time.Second, 15 * time.Second, 30 * time.Second}
+	if s.Replicas == 1 { // without heartbeats, long waits are cheap
+		leases = append(leases, 30*time.Second, time.Minute)
+	}
 	g.line("topic", mainTopic, copies, kind,
 		when(s.Partitions > 1, "--partitions", s.Partitions),
-		"--visibility", g.timeout(2*time.Second, 5*time.Second, 15*time.Second, 30*time.Second),
+		"--visibility", g.timeout(leases...),
 		when(s.DeadLetterTopic != "", "--dead-letter", deadTopic, "--max-deliveries", 1+g.IntN(3)),
 		when(s.Tracked,
 			g.maybe(30, "--backoff", oneOf(g, "100ms", "3s", "1s,10s")),

@@ -25,8 +25,8 @@ type clusterFault struct {
 type undoes uint8
 
 const (
-	// unsynced is the acks and leases since the fault began, but only if a node then crashes. The
-	// fault keeps them from the disk.
+	// unsynced is the acks and leases since the fault began, but only if its node then crashes.
+	// The fault keeps them from the disk.
 	unsynced undoes = 1 << iota
 	// leaseEnds is like unsynced for the end of a durable lease with one copy, which otherwise
 	// survives any crash (SQS-16).
@@ -172,14 +172,14 @@ func (f *clusterRun) inflict(name string, n *node, d time.Duration) {
 		return
 	}
 	f.w.Logf("nemesis: %s at %s for %v", name, n.name, d)
-	defer f.announce(name)()
+	defer f.announce(name, n)()
 	fault.do(f, n, d)
 }
 
 // announce counts the named fault, and tells the checker what it may undo until end is called.
-func (f *clusterRun) announce(name string) (end func()) {
+func (f *clusterRun) announce(name string, n *node) (end func()) {
 	f.nodes[0].check.Goal(FaultGoal + name)
-	return f.service.mayUndo(faultNamed(name).undoes)
+	return f.service.mayUndo(n, faultNamed(name).undoes)
 }
 
 // workload names the clients and the topology of a run that draws from the table, or returns "".

@@ -43,7 +43,7 @@ func (f *clusterRun) decommission(n *node, d time.Duration) {
 	}
 	if !f.stopping && f.w.Chance(1, 2) && f.mayStrike() {
 		f.w.Logf("nemesis: topic outage at %s, as it leaves", n.name)
-		ends := []func(){f.announce("topic outage"), f.failTopic(n)}
+		ends := []func(){f.announce("topic outage", n), f.failTopic(n)}
 		f.clients.Go("nemesis", func() {
 			f.e.Sleep(f.w.Duration(5*time.Second, 20*time.Second)) // even after the traffic ends
 			callAll(ends)
@@ -171,10 +171,10 @@ func (f *clusterRun) recallAtLastReport(n *node) {
 // even if the traffic ends. An operator then looks into it, and often forgets the node.
 func (f *clusterRun) loseLeaver(n *node) {
 	if f.w.Chance(1, 3) {
-		defer f.announce("isolate")()
+		defer f.announce("isolate", n)()
 		defer f.isolate(n)()
 	} else {
-		defer f.announce("down")()
+		defer f.announce("down", n)()
 		defer n.keepDown()()
 		n.m.CrashProcess()
 	}

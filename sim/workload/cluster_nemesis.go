@@ -287,7 +287,7 @@ func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	plan := kind.plan(pick(f.w, 30_000, 300_000, 1_000_000))
 	plan.Only = kind.only
 	if reachesLedger(plan) {
-		defer f.service.mayUndo(leaseEnds)()
+		defer f.service.mayUndo(n, leaseEnds)()
 	}
 	defer f.breakDisk(n)()
 	n.m.SetFaults(plan)

@@ -32,6 +32,7 @@ type node struct {
 	check     *check.Node
 	membership
 	nodeDamage
+	stall stall
 
 	proc    *sim.Process
 	engine  *engine.Internals // nil while the node is down or recovering

@@ -267,7 +267,7 @@ func (p *player) noteHiddenCuts(n *node) {
 
 func (n *node) hasDurably(payload []byte) bool {
 	return slices.ContainsFunc(filesUnder(n.m.Disk(), "data"), func(f diskFile) bool {
-		b, _ := n.m.Disk().DurableFile(f.path)
+		b, _ := n.m.Disk().DurableHead(f.path)
 		return bytes.Contains(b, payload)
 	})
 }

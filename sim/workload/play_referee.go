@@ -159,6 +159,17 @@ func (o *referee) diskLost() {
 func (o *referee) voidLeases(topic string) {
 	delete(o.receipts, topic)
 	delete(o.keys, topic)
+	o.voidLetters(topic)
+}
+
+// voidLetters notes that a topic may lose dead letters. Without them, nothing tells a message that
+// has died from one that its key has skipped.
+func (o *referee) voidLetters(topic string) {
+	for _, spec := range o.plan.Topics {
+		if spec.DeadLetterTopic == topic {
+			delete(o.keys, spec.Name)
+		}
+	}
 }
 
 func (o *referee) attaching(st *script.Step) (attached func()) {
@@ -311,6 +322,7 @@ func (o *referee) creating(topic string) {
 // ending notes that a topic is about to be purged or deleted.
 func (o *referee) ending(topic string) {
 	delete(o.receipts, topic) // its offsets start again
+	o.voidLetters(topic)
 	getsLetters := func(s engine.TopicSpec) bool { return s.DeadLetterTopic == topic }
 	if o.out.Topic(topic).Parent != "" || slices.ContainsFunc(o.plan.Topics, getsLetters) {
 		o.out.Unchecked = "a child or a dead-letter topic was emptied"

@@ -10,24 +10,28 @@ import (
 
 // disturbances is what a serviceRun remembers of its faults.
 type disturbances struct {
-	stalls       int         // faults in progress that keep acks from a disk
-	stalledFrom  env.Instant // when the first of them began
-	stalledUntil env.Instant // when the nodes have caught up after the last
-	absences     int         // faults in progress that stop nodes gracefully
-	failovers    int         // faults from which the groups have yet to recover
-	outages      int         // faults in progress that may keep messages from their partitions
-	outageUntil  env.Instant // when the spill logs of the last have been retried
+	absences    int         // faults in progress that stop nodes gracefully
+	failovers   int         // faults from which the groups have yet to recover
+	outages     int         // faults in progress that may keep messages from their partitions
+	outageUntil env.Instant // when the spill logs of the last have been retried
 }
 
-// mayUndo notes a fault that lasts until end is called. s may be nil: the other workloads learn
-// what a fault has undone from the nodes' events.
-func (s *serviceRun) mayUndo(what undoes) (end func()) {
+// stall is the latest time for which faults have kept a node's acks from its disk.
+type stall struct {
+	faults int         // in progress
+	from   env.Instant // when the first of them began
+	until  env.Instant // when the node has caught up after the last
+}
+
+// mayUndo notes a fault at n that lasts until end is called. s may be nil: the other workloads
+// learn what a fault has undone from the nodes' events.
+func (s *serviceRun) mayUndo(n *node, what undoes) (end func()) {
 	if s == nil {
 		return func() {}
 	}
 	var ends []func()
 	if what&unsynced != 0 {
-		ends = append(ends, s.beginStall())
+		ends = append(ends, s.beginStall(n))
 	}
 	if what&(uncommitted|uncommittedIfDegraded) != 0 {
 		ends = append(ends, s.beginOutage())
@@ -52,16 +56,16 @@ func (s *serviceRun) mayUndo(what undoes) (end func()) {
 	return func() { callAll(ends) }
 }
 
-func (s *serviceRun) isStalled() bool { return s.stalls > 0 || s.w.Now() < s.stalledUntil }
+func (s *serviceRun) isStalled(n *node) bool { return n.stall.faults > 0 || s.w.Now() < n.stall.until }
 
-func (s *serviceRun) beginStall() (end func()) {
-	if !s.isStalled() {
-		s.stalledFrom = s.w.Now()
+func (s *serviceRun) beginStall(n *node) (end func()) {
+	if !s.isStalled(n) {
+		n.stall.from = s.w.Now()
 	}
-	s.stalls++
+	n.stall.faults++
 	return func() {
-		s.stalls--
-		s.stalledUntil = s.w.Now().Add(s.receipts.Window)
+		n.stall.faults--
+		n.stall.until = s.w.Now().Add(s.receipts.Window)
 	}
 }
 
@@ -112,10 +116,10 @@ func (s *serviceRun) crashed(n *node) {
 	if s == nil || n.gone { // a node that has left has handed everything over
 		return
 	}
-	if s.isStalled() {
-		s.receipts.CrashedAfterStall(s.stalledFrom)
+	if s.isStalled(n) {
+		s.receipts.CrashedAfterStall(n.stall.from)
 	} else {
 		s.receipts.Crashed()
 	}
-	s.mayUndo(uncommitted)()
+	s.mayUndo(n, uncommitted)()
 }
