@@ -60,11 +60,12 @@ func TestSystem(t *testing.T) {
 		}
 	}
 	var (
-		workers   sync.WaitGroup
-		next      atomic.Int64
-		mu        sync.Mutex // guards the variables below
-		done, bad int
-		excuses   = map[string]int{}
+		workers  sync.WaitGroup
+		next     atomic.Int64
+		mu       sync.Mutex // guards the variables below
+		done     int
+		failures []string
+		excuses  = map[string]int{}
 	)
 	began, total := time.Now(), *runs**repeat
 	for range runtime.GOMAXPROCS(0) {
@@ -78,15 +79,16 @@ func TestSystem(t *testing.T) {
 				if !p.enables(*with) {
 					continue
 				}
-				output, cpu, ok := spawn(t, p)
+				output, cpu, failure := spawn(t, p)
 				mu.Lock()
-				if done++; !ok {
-					bad++
+				if done++; failure != "" {
+					t.Error(failure)
+					failures = append(failures, failure)
 				}
 				for _, m := range excuseLine.FindAllStringSubmatch(output, -1) {
 					excuses[m[2]] += must(strconv.Atoi(m[1]))
 				}
-				t.Logf("%d/%d failed=%d cpu=%.1fs %s", done, total, bad, cpu.Seconds(), p.summary())
+				t.Logf("%d/%d failed=%d cpu=%.1fs %s", done, total, len(failures), cpu.Seconds(), p.summary())
 				mu.Unlock()
 			}
 		})
@@ -95,12 +97,15 @@ func TestSystem(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(excuses)) {
 		t.Logf("excused %6d × %s", excuses[name], name)
 	}
+	if len(failures) > 0 && testing.Verbose() { // a CI system may keep only the end of the output
+		t.Logf("the first failure again: %s", failures[0])
+	}
 }
 
 var excuseLine = regexp.MustCompile(`(?m)^excused (\d+) (.*)\n`)
 
-// spawn runs a plan in a new process, and keeps its files if it fails.
-func spawn(t *testing.T, p plan) (output string, cpu time.Duration, ok bool) {
+// spawn runs a plan in a new process. If the run fails, it keeps its files and says why.
+func spawn(t *testing.T, p plan) (output string, cpu time.Duration, failure string) {
 	out := must(os.MkdirTemp("", fmt.Sprintf("narad-system-%d-", p.Seed)))
 	// Nothing depends on the real syncs of the metastore, so memory serves best.
 	scratch, err := os.MkdirTemp("/dev/shm", "narad-system-")
@@ -123,7 +128,8 @@ func spawn(t *testing.T, p plan) (output string, cpu time.Duration, ok bool) {
 		cpu = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	}
 	if output = string(text); err == nil {
-		return output, cpu, os.RemoveAll(out) == nil
+		check(os.RemoveAll(out))
+		return output, cpu, ""
 	}
 	check(os.WriteFile(filepath.Join(out, "plan.txt"), []byte(p.String()), 0o600))
 	check(os.WriteFile(filepath.Join(out, "output.txt"), text, 0o600))
@@ -132,10 +138,9 @@ func spawn(t *testing.T, p plan) (output string, cpu time.Duration, ok bool) {
 	if *routine {
 		rerun += " ROUTINE=1"
 	}
-	t.Errorf("seed %d failed: %v\n%s\nThe plan, the logs and the history are in %s.\n"+
+	return output, cpu, fmt.Sprintf("seed %d failed: %v\n%s\nThe plan, the logs and the history are in %s.\n"+
 		"This tier does not replay exactly: the seed fixes the plan, but not the schedule. To rerun the plan:\n\t%s",
 		p.Seed, err, strings.Join(lines[:min(len(lines), 8)], ""), out, rerun)
-	return output, cpu, false
 }
 
 func runSeed(t *testing.T) {
