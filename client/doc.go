@@ -33,7 +33,8 @@
 // Options.Attempts attempts in total. It uses exponential backoff with full jitter, and waits at
 // least as long as the server's Retry-After. With several nodes, each retry goes to a different
 // one, and a node that fails five times in a row is avoided for two seconds if another is usable.
-// A call about a lease tries the other nodes before it waits for a Retry-After.
+// A call about a lease tries the other nodes before it waits for a Retry-After. So does any call
+// after a 503, unless Options.Attempts is set.
 //
 // Unless Options.Attempts is set, a call goes on for 10 s while it gets no response, a 421 or a 502
 // to 504, so that it outlasts a restart. A call about a lease does so only if this client has

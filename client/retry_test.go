@@ -490,3 +490,22 @@ func TestQueryTimeout(t *testing.T) {
 		require.Len(t, tr.paths(), 6)
 	})
 }
+
+// In a rolling restart, a call can meet the node that is starting and then the one that is stopping.
+func TestProduceTriesOtherNodesBeforeRetryAfter(t *testing.T) {
+	for status, waits := range map[int]bool{503: false, 429: true} {
+		respond := func(q request) reply {
+			if q.node == "c" {
+				return reply{status: 202}
+			}
+			return reply{status: status, header: http.Header{"Retry-After": {"1"}}}
+		}
+		virtual(t, "http://a,http://b,http://c", Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
+			for range 3 {
+				require.NoError(t, c.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("x")}))
+			}
+			require.Greater(t, len(tr.requests), 4, "too few were refused")
+			require.Equal(t, waits, time.Since(epoch) >= time.Second, "status %d", status)
+		})
+	}
+}
