@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -160,6 +159,7 @@ func goCommand(root, verb, overlay string, args ...string) *exec.Cmd {
 	flags := []string{verb, "-overlay", overlay, "-gcflags=narad/...=-dwarf=false", "-ldflags=-s -w"}
 	cmd := exec.Command("go", append(flags, args...)...)
 	cmd.Dir = root
-	cmd.Env = append(os.Environ(), "GOGC=400")
+	// Environ sets PWD. Without it, Go would resolve a symbolic link in root and ignore the overlay.
+	cmd.Env = append(cmd.Environ(), "GOGC=400")
 	return cmd
 }
