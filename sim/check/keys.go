@@ -135,6 +135,14 @@ func (c *Keys) Accepted(batch []engine.Message) {
 	}
 }
 
+// RetryingApart notes an attempt to produce m again, perhaps without the rest of its batch. Unless
+// that batch has been accepted, m may then be stored without its predecessors.
+func (c *Keys) RetryingApart(m engine.Message) {
+	if k := c.messages[string(m.Payload)]; !k.accepted() {
+		k.after = nil
+	}
+}
+
 // Refused notes that no attempt to produce a batch has had an effect, and that none will follow.
 func (c *Keys) Refused(batch []engine.Message) {
 	for _, m := range batch {

@@ -205,6 +205,8 @@ func (o *referee) producer(n *node, ids []int) func(*engine.Internals) error {
 		} else if !o.recognizes(m) {
 			o.judge.Redrives = true // this retry may be stored beside its original
 			delete(o.keys, topic)
+		} else if keys := o.keys[topic]; keys != nil {
+			keys.RetryingApart(*m)
 		}
 		batch = append(batch, *m)
 		batch[len(batch)-1].Incarnation = ""
