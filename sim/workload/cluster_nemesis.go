@@ -233,6 +233,7 @@ func (f *clusterRun) jumpClock(n *node, _ time.Duration) {
 func (n *node) stepClock(by time.Duration) {
 	n.run.w.Logf("nemesis: the wall clock of %s is stepped by %v", n.name, by)
 	n.skew += by
+	n.setBack += max(-by, 0)
 	n.m.JumpWall(by)
 }
 

@@ -32,7 +32,8 @@ type node struct {
 	check     *check.Node
 	membership
 	nodeDamage
-	stall stall
+	stall   stall
+	setBack time.Duration // the sum of the backward steps of stepClock
 
 	proc    *sim.Process
 	engine  *engine.Internals // nil while the node is down or recovering

@@ -243,8 +243,9 @@ func (s *steadyRun) checkSpace(began env.Instant) {
 	switch {
 	case s.plan.Retention > 0: // a full segment goes in the first round after it has expired
 		s.loadUntil(ackedBy.Add(10 * time.Second))
-		s.e.Sleep(began.Add(s.plan.Retention - 5*time.Second).Sub(s.e.Now()))
-		rule, within = "INV-29", within+s.plan.Retention+time.Minute
+		keep := s.plan.Retention + s.nodes[0].setBack // ages follow the wall clock
+		s.e.Sleep(began.Add(keep - 5*time.Second).Sub(s.e.Now()))
+		rule, within = "INV-29", within+keep+time.Minute
 	case s.plan.Segment > 1<<20 && s.replicated():
 		// A follower's segment ends a little after its leader's, and so goes with the next one.
 		within += 2 * time.Minute
