@@ -57,3 +57,6 @@ func reserve(*os.File, int64) error { return unix.ENOTSUP }
 func (d *osDir) statBelow(string) (info Info, ok bool) { return Info{}, false }
 
 func (d *osDir) openBelow(string) (f File, ok bool) { return nil, false }
+
+// isKnownAt is a fast path that only Linux has.
+func isKnownAt(string, ID) bool { return false }

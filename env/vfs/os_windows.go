@@ -102,6 +102,9 @@ func reserve(*os.File, int64) error { return syscall.EWINDOWS }
 // openBelow and statBelow are unsupported: Windows has no equivalent of openat2.
 func (d *osDir) openBelow(string) (f File, ok bool) { return nil, false }
 
+// isKnownAt is a fast path that only Linux has.
+func isKnownAt(string, ID) bool { return false }
+
 func (d *osDir) statBelow(string) (info Info, ok bool) { return Info{}, false }
 
 // OpenFileLimit returns 0, because this system has no such limit.
