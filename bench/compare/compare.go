@@ -55,6 +55,7 @@ const (
 	flow    = "flow"
 	paced   = "paced"
 	fleet   = "fleet"
+	jobs    = "jobs" // a fleet whose handlers take jobTime
 	// These are flows with one difference each.
 	tracked = "tracked"
 	large   = "large"
@@ -65,7 +66,9 @@ const (
 )
 
 // Workloads returns the names of the default workloads.
-func Workloads() []string { return []string{produce, flow, paced, tracked, large, topics, fleet} }
+func Workloads() []string { return []string{produce, flow, paced, tracked, large, topics, fleet, jobs} }
+
+func isFleet(workload string) bool { return workload == fleet || workload == jobs }
 
 // fixedClients has the number of producers in the workloads that run at one level of concurrency.
 var fixedClients = map[string]int{
@@ -164,6 +167,8 @@ func (r row) String() string {
 			return fleet + ", full rate"
 		}
 		return fmt.Sprintf("%s %d/s", fleet, r.rate)
+	case jobs:
+		return fmt.Sprintf("%s %d/s, %v jobs", fleet, r.rate, jobTime)
 	case tracked, keyed, ordered:
 		return fmt.Sprintf("%s %d, %s", flow, r.clients, r.workload)
 	case large:
@@ -182,6 +187,10 @@ func (o Options) rows() (rows []row) {
 			}
 			continue
 		}
+		if w == jobs {
+			rows = append(rows, row{w, fleetProducers, jobsRate})
+			continue
+		}
 		if n, fixed := fixedClients[w]; fixed {
 			rows = append(rows, row{workload: w, clients: n})
 			continue
@@ -196,7 +205,7 @@ func (o Options) rows() (rows []row) {
 // warmUp outlasts the preallocation of Narad's WAL, unless the run itself is brief. A fleet also
 // has to connect, and to create each queue's files.
 func (o Options) warmUp(workload string) time.Duration {
-	if workload == fleet {
+	if isFleet(workload) {
 		return min(8*time.Second, 2*o.Duration)
 	}
 	return min(2*time.Second, o.Duration)
@@ -209,7 +218,7 @@ func (o Options) spec(r row) load.Spec {
 		s.Mode, s.Clients = load.Produce, r.clients
 	case paced:
 		s.Rate = pacedRate
-	case fleet:
+	case fleet, jobs:
 		s.Rate = float64(r.rate)
 	case large:
 		s.Size = largeBytes
@@ -299,7 +308,7 @@ func (o Options) find(dir string) (found []system, skipped []string, err error) 
 	return found, skipped, nil
 }
 
-func (s system) runs(r row) bool { return r.workload != fleet || s.fleets }
+func (s system) runs(r row) bool { return !isFleet(r.workload) || s.fleets }
 
 // withReplicas returns the variant of a system that keeps three copies.
 func (s system) withReplicas() system {
@@ -369,7 +378,10 @@ func (o Options) measure(ctx context.Context, dir string, s system, r row) (res 
 		return res, err
 	}
 	defer func() { err = errors.Join(err, group.stop(), os.RemoveAll(group.dir)) }()
-	if r.workload == fleet {
+	if r.workload == jobs {
+		group.jobTime = jobTime
+	}
+	if isFleet(r.workload) {
 		group.fleet, group.queues = true, newQueues(o.Queues)
 	}
 	connect, err := s.start(group)

@@ -15,6 +15,14 @@ import (
 
 const fleetProducers = 64
 
+// Handlers that return at once hide what a client does to keep its leases. In the workload jobs,
+// each worker has as many handlers as Narad's client by default, and they take jobTime.
+const (
+	jobTime     = 50 * time.Millisecond
+	jobHandlers = 8
+	jobsRate    = 500 // messages per second
+)
+
 // dial opens a client that produces to all of a run's queues and consumes from the given ones. It
 // lasts as long as the run.
 type dial func(from queues) (load.Queue, error)
@@ -23,7 +31,7 @@ type dial func(from queues) (load.Queue, error)
 func (g *servers) clients(ctx context.Context, s load.Spec, open dial) (load.Queue, error) {
 	switch {
 	case g.fleet:
-		return newFleet(ctx, g.queues, open)
+		return newFleet(ctx, g.queues, g.jobTime, open)
 	case s.Mode == load.Produce:
 		return open(nil)
 	}
@@ -43,7 +51,7 @@ type fleetJob struct {
 }
 
 // newFleet opens the producers, and a worker for each queue.
-func newFleet(ctx context.Context, all queues, open dial) (load.Queue, error) {
+func newFleet(ctx context.Context, all queues, jobTime time.Duration, open dial) (load.Queue, error) {
 	f := fleetQueue{make(chan load.Queue, fleetProducers), make(chan fleetJob)}
 	for range fleetProducers {
 		producer, err := open(nil)
@@ -57,7 +65,11 @@ func newFleet(ctx context.Context, all queues, open dial) (load.Queue, error) {
 		if err != nil {
 			return nil, err
 		}
-		go f.work(ctx, worker)
+		if jobTime > 0 {
+			go f.workSlowly(ctx, worker, jobTime)
+		} else {
+			go f.work(ctx, worker)
+		}
 	}
 	return f, nil
 }
@@ -65,10 +77,34 @@ func newFleet(ctx context.Context, all queues, open dial) (load.Queue, error) {
 func (f fleetQueue) work(ctx context.Context, worker load.Queue) {
 	for ctx.Err() == nil {
 		payload, ack, err := worker.Consume(ctx)
-		select {
-		case f.jobs <- fleetJob{payload, ack, err}:
-		case <-ctx.Done():
+		f.report(ctx, fleetJob{payload, ack, err})
+	}
+}
+
+// workSlowly reports each job when it starts, and acks it jobTime later.
+func (f fleetQueue) workSlowly(ctx context.Context, worker load.Queue, jobTime time.Duration) {
+	busy := make(chan struct{}, jobHandlers)
+	for ctx.Err() == nil {
+		busy <- struct{}{}
+		payload, ack, err := worker.Consume(ctx)
+		f.report(ctx, fleetJob{payload, func() error { return nil }, err})
+		if err != nil {
+			<-busy
+			continue
 		}
+		time.AfterFunc(jobTime, func() {
+			if err := ack(); err != nil {
+				f.report(ctx, fleetJob{err: err})
+			}
+			<-busy
+		})
+	}
+}
+
+func (f fleetQueue) report(ctx context.Context, j fleetJob) {
+	select {
+	case f.jobs <- j:
+	case <-ctx.Done():
 	}
 }
 

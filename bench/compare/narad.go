@@ -110,7 +110,7 @@ func (n naradServers) connect(ctx context.Context, s load.Spec) (load.Queue, err
 			return nil, err
 		}
 		q := naradQueue{
-			client: c, topics: n.queues, keyed: n.keyed,
+			client: c, topics: n.queues, keyed: n.keyed, jobTime: n.jobTime,
 			payloads: make(chan []byte), failed: make(firstError, 1),
 		}
 		for _, topic := range from {
@@ -187,6 +187,7 @@ type naradQueue struct {
 	client   *client.Client
 	topics   queues
 	keyed    bool
+	jobTime  time.Duration
 	payloads chan []byte
 	failed   firstError // of Work
 }
@@ -200,6 +201,7 @@ func (q naradQueue) work(ctx context.Context, topic string) {
 		case q.payloads <- m.Payload:
 		case <-ctx.Done():
 		}
+		time.Sleep(q.jobTime)
 		return nil
 	})
 	q.failed.set(cmp.Or(err, ctx.Err()))

@@ -45,6 +45,7 @@ type servers struct {
 	keyed   bool // Narad's messages have keys
 	ordered bool // Narad's topics are ordered
 	fleet   bool
+	jobTime time.Duration // of the handlers of a fleet
 	tls     certificates
 	user    uint32 // user and group ID; 0 is the current user
 	pids    []int

@@ -37,6 +37,7 @@ Workloads, with 1 KiB messages unless noted:
   topics   a flow of 256 over 100 topics
   fleet    64 producers and a worker for each of --queues, all with their own client, over TLS,
            at each of --rates; Narad's topics have dead letters; only Narad, Redis and NATS
+  jobs     the fleet at 500 messages per second, with handlers that take 50 ms
   keyed    as tracked, and Narad's messages have 1,000 keys; runs only if named
   ordered  as keyed, and Narad's topic is ordered; runs only if named
 
