@@ -364,7 +364,10 @@ func TestGracefulStopRedeliversNothing(t *testing.T) {
 		}
 		send("busy", "first")
 		settle("first")
-		send("quiet", "it has no waiter")
+		l.call(func(e *core) { // enough of them to linger
+			batch := slices.Repeat([]Message{{Payload: []byte("it has no waiter")}}, 50)
+			require.NoError(t, e.ProduceBatch("quiet", batch))
+		})
 		send("busy", "second")
 		settle("second")
 		l.close()

@@ -48,7 +48,7 @@ func Pin(index int32) PartitionSelector { return private.Pin(index) }
 type Message struct {
 	Topic string
 	// Partition pins the message to a partition; see [Pin]. Default: the hash of Key decides, or
-	// round-robin if Key is empty.
+	// round-robin if Key is empty. Under heavy load, a partition gets up to 128 in a row.
 	Partition PartitionSelector
 	Key       []byte // optional; at most MaxKey bytes
 	Payload   []byte // 1 to MaxPayload bytes

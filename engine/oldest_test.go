@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/engine/private"
 )
 
@@ -81,6 +82,53 @@ func TestPartitionsTakeTurns(t *testing.T) {
 			})
 		})
 	}
+}
+
+// a busy topic's turns are long while the node is loaded, and only then.
+func TestTurnsUnderLoad(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "load", Partitions: 48})
+		l.topic(TopicSpec{Name: "t", Partitions: 3})
+		var load []Message
+		for i := range int32(48) {
+			load = append(load, Message{Partition: Pin(i), Payload: []byte("x")})
+		}
+		l.call(func(e *core) {
+			loading, loader := true, e.env.NewGroup()
+			loader.Go("load", func() {
+				for ; loading; e.env.Sleep(10 * time.Millisecond) {
+					require.NoError(t, e.ProduceBatch("load", load))
+				}
+			})
+			longestTurn := func(messages int, gap time.Duration) (longest int) {
+				e.env.Sleep(500 * time.Millisecond)
+				require.Equal(t, loading, e.dispatcher.IsLoaded())
+				l.events = nil
+				for range messages {
+					require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
+					e.env.Sleep(gap)
+				}
+				var last Key
+				turn := 0
+				for _, v := range l.events {
+					if a, ok := v.(event.Accepted); ok && a.Key.Topic == "t" {
+						if a.Key != last {
+							last, turn = a.Key, 0
+						}
+						turn++
+						longest = max(longest, turn)
+					}
+				}
+				return longest
+			}
+			require.Equal(t, 128, longestTurn(150, 0))
+			require.Equal(t, 1, longestTurn(3, 250*time.Millisecond), "a slow topic")
+			loading = false
+			loader.Wait()
+			require.Equal(t, 1, longestTurn(10, 0))
+		})
+	})
 }
 
 func TestAlternatingBatchesAreSpread(t *testing.T) {

@@ -28,7 +28,12 @@ func (d *Dispatcher) dueAt(q *sendQueue, now env.Instant) env.Instant {
 	if !g.awaited { // pacing ignores full for an awaited queue
 		g.full = len(q.skipped) > 0 || !d.hasRoom()
 	}
-	return d.pacing.dueAt(g, d.queued, now)
+	return d.pacing.dueAt(g, d.backlog(), now)
+}
+
+// backlog summarizes the queues. d.mu must be held.
+func (d *Dispatcher) backlog() backlog {
+	return backlog{records: d.queued, queues: len(d.waiting) + len(d.inFlight)}
 }
 
 // isTroubled reports whether q's next commit is likely to fail, hang or be diverted. d.mu must be
@@ -71,6 +76,9 @@ func (d *Dispatcher) beginNextCommit() *sendQueue {
 				d.pacing.troubled++
 			}
 			d.inFlight = append(d.inFlight, q)
+			if d.pacing.isLoaded(d.backlog(), now) {
+				d.loadedUntil.Store(int64(now.Add(loadedFor)))
+			}
 			return q
 		}
 	}

@@ -59,7 +59,8 @@ type Dispatcher struct {
 	startSeq uint64
 	// polling is set while run polls the WAL every pollInterval, so that newly durable records need
 	// not wake it.
-	polling atomic.Bool
+	polling     atomic.Bool
+	loadedUntil atomic.Int64 // an env.Instant; see IsLoaded
 
 	mu       sync.Mutex // guards the fields below; taken before any Router lock
 	stopping bool
@@ -93,7 +94,7 @@ type Dispatcher struct {
 
 // New returns an idle dispatcher. Durable, Wake and Polling may be called before Start.
 func New(o Options) *Dispatcher {
-	return &Dispatcher{
+	d := &Dispatcher{
 		opts:     o,
 		env:      o.Env,
 		wake:     o.Env.NewWaiter(),
@@ -108,6 +109,8 @@ func New(o Options) *Dispatcher {
 		queues:   make(map[Destination]*sendQueue),
 		pacing:   pacing{ended: always},
 	}
+	d.loadedUntil.Store(int64(always))
+	return d
 }
 
 // Start begins dispatching from the WAL's checkpoint.
@@ -130,6 +133,10 @@ func (d *Dispatcher) Wake() { d.wake.Unpark() }
 // Polling reports whether the dispatcher is temporarily ignoring Durable because no consumer is
 // waiting for a queued record. Call Wake when one starts waiting.
 func (d *Dispatcher) Polling() bool { return d.polling.Load() }
+
+// IsLoaded reports whether the dispatcher has lately had so many small commits that it makes all
+// records linger. Fewer destinations would then make the commits larger. It never blocks.
+func (d *Dispatcher) IsLoaded() bool { return d.now() < env.Instant(d.loadedUntil.Load()) }
 
 // Durable signals that new WAL records are durable. It never blocks.
 func (d *Dispatcher) Durable() {

@@ -24,10 +24,9 @@ const (
 	// twice the destination's commit latency, up to maxLinger.
 	lingerRecords = 64
 
-	// Keeping up: fewer than keptUpSlots commits are running, and fewer than keptUpQueued records
-	// are queued in total. A lone record for an awaited destination then starts at once. Its
-	// partition is one of many quiet ones, so no other record would join it.
-	keptUpSlots  = commitSlots / 2
+	// Keeping up: fewer than keptUpQueued records are queued in total. An awaited destination then
+	// starts at once if its record is alone, or most are. Its partition is one of many quiet ones,
+	// so no other record would join it.
 	keptUpQueued = 32
 
 	// Busy: at least busyQueued records are queued in total, and the last busyCommits commits began
@@ -39,14 +38,30 @@ const (
 	busyWindow  = 10 * time.Millisecond
 	busyLinger  = 15 * time.Millisecond
 
+	// Loaded: at least loadedQueues destinations have keptUpQueued records between them, and the
+	// last loadedCommits commits began within loadedWindow. Small commits would then take most of
+	// the CPU and the disk, so each queued record adds loadedStep to the linger of all. That
+	// sustains itself only while records arrive faster than one per step. A burst on an idle node
+	// and a single busy topic are not load.
+	loadedQueues  = 8
+	loadedCommits = 64
+	loadedWindow  = 100 * time.Millisecond
+	loadedStep    = 500 * time.Microsecond
+	// loadedFor is how long [Dispatcher.IsLoaded] remembers load. Lingering makes commits come in
+	// waves, and it must outlast the gaps.
+	loadedFor = 250 * time.Millisecond
+
 	// Quiet: no consumer is waiting for the destination. Every concurrent sync slows the WAL's
-	// syncs, and therefore the producers, so records linger for maxLinger. The exceptions are the
-	// first record after maxLinger of idleness, and queues that reach quietRecords or quietBytes.
-	// While quietSlots commits are running, the oldest record lingers for quietLinger.
+	// syncs, and therefore the producers. So each queued record adds twice the destination's commit
+	// latency, and at least quietStep, to the linger. A trickle hardly waits, while a producer that
+	// sends without a pause reaches quietLinger, which leaves time for a poll of the WAL. The first
+	// record after maxLinger of idleness does not linger, nor does a queue that reaches quietRecords
+	// or quietBytes, unless quietSlots commits are running.
 	quietRecords = 256
 	quietBytes   = 512 << 10
 	quietSlots   = 2
-	quietLinger  = 250 * time.Millisecond
+	quietStep    = time.Millisecond
+	quietLinger  = maxLinger - pollInterval
 )
 
 // always is earlier than any clock reading.
@@ -54,11 +69,11 @@ const always env.Instant = math.MinInt64
 
 // pacing decides when a queue's next commit starts.
 type pacing struct {
-	running  int                      // commits in flight that hold a slot
-	troubled int                      // those among them that count against troubledSlots
-	begun    [busyCommits]env.Instant // ring of recent commit start times
-	begins   int                      // total commits started
-	ended    env.Instant              // when the last commit ended
+	running  int                        // commits in flight that hold a slot
+	troubled int                        // those among them that count against troubledSlots
+	begun    [loadedCommits]env.Instant // ring of recent commit start times
+	begins   int                        // total commits started
+	ended    env.Instant                // when the last commit ended
 }
 
 // gathered summarizes the records waiting in a queue.
@@ -70,9 +85,15 @@ type gathered struct {
 	latency        time.Duration // the destination's commit latency; 0 if unknown
 }
 
+// backlog summarizes all queues.
+type backlog struct {
+	records int
+	queues  int // those that have any
+}
+
 // begin counts a commit that takes a slot.
 func (p *pacing) begin(now env.Instant) {
-	p.begun[p.begins%busyCommits] = now
+	p.begun[p.begins%len(p.begun)] = now
 	p.begins++
 	p.running++
 }
@@ -81,18 +102,20 @@ func (p *pacing) begin(now env.Instant) {
 func (p *pacing) hasSlot() bool { return p.running < commitSlots }
 
 // dueAt returns when a queue's next commit may start, or [env.Forever] if another commit must
-// finish first. queued is the number of records in all queues.
-func (p *pacing) dueAt(g gathered, queued int, now env.Instant) env.Instant {
+// finish first.
+func (p *pacing) dueAt(g gathered, all backlog, now env.Instant) env.Instant {
 	switch {
 	case !p.hasSlot():
 		return env.Forever
 	case !g.awaited:
-		return p.quietDueAt(g, now)
+		return p.quietDueAt(g, all, now)
 	case g.records >= lingerRecords:
 		return always
-	case g.records == 1 && p.running < keptUpSlots && queued < keptUpQueued:
+	case p.isLoaded(all, now):
+		return g.oldest.Add(min(maxLinger, time.Duration(all.records)*loadedStep))
+	case all.records < keptUpQueued && (g.records == 1 || all.records < 2*all.queues):
 		return always
-	case p.isBusy(queued, now):
+	case p.isBusy(all.records, now):
 		return g.oldest.Add(busyLinger)
 	case p.running == 0:
 		return always
@@ -102,18 +125,27 @@ func (p *pacing) dueAt(g gathered, queued int, now env.Instant) env.Instant {
 
 // isBusy reports whether commits are starting so often that lingering would form larger batches.
 func (p *pacing) isBusy(queued int, now env.Instant) bool {
-	first := p.begun[p.begins%busyCommits] // oldest of the last busyCommits
-	return queued >= busyQueued && p.begins >= busyCommits && now < first.Add(busyWindow)
+	return queued >= busyQueued && p.hasBegun(busyCommits, now.Add(-busyWindow))
+}
+
+// isLoaded reports whether the node is busy with many destinations, and has been for a while.
+func (p *pacing) isLoaded(all backlog, now env.Instant) bool {
+	return all.queues >= loadedQueues && all.records >= keptUpQueued &&
+		p.hasBegun(loadedCommits, now.Add(-loadedWindow))
+}
+
+// hasBegun reports whether n commits have begun after a time.
+func (p *pacing) hasBegun(n int, after env.Instant) bool {
+	return p.begins >= n && p.begun[(p.begins-n)%len(p.begun)] > after
 }
 
 // quietDueAt is dueAt for a destination that no consumer is waiting for.
-func (p *pacing) quietDueAt(g gathered, now env.Instant) env.Instant {
+func (p *pacing) quietDueAt(g gathered, all backlog, now env.Instant) env.Instant {
 	afterPause := p.running == 0 && now >= p.ended.Add(maxLinger)
-	switch {
-	case p.running >= quietSlots:
-		return g.oldest.Add(quietLinger)
-	case g.records >= quietRecords, g.bytes >= quietBytes, afterPause, g.full:
+	large := g.records >= quietRecords || g.bytes >= quietBytes || g.full
+	if afterPause || large && p.running < quietSlots {
 		return always
 	}
-	return g.oldest.Add(maxLinger)
+	step := max(2*g.latency, quietStep)
+	return g.oldest.Add(min(quietLinger, time.Duration(all.records)*step))
 }

@@ -77,6 +77,7 @@ type Node struct {
 	waitedAt      int64                    // true time of the last event about a parked request
 	producing     []response               // the produces in progress, with the times at which they began
 	accepted      []event.Accepted         // accepted records that AcceptedAs has not matched yet
+	commits       commitRate
 	streaks       map[topicKey]*streak
 	ticks         tickShadow
 	cycle         lifecycle

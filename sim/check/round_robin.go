@@ -1,8 +1,11 @@
 package check
 
 import (
+	"time"
+
 	"narad/engine"
 	"narad/engine/event"
+	"narad/env"
 	"narad/sim/model"
 )
 
@@ -16,6 +19,27 @@ type streak struct {
 // maxStreak allows for concurrent produces, whose responses may come in any order. A partitioner
 // that is stuck soon exceeds any such limit.
 const maxStreak = 16
+
+// maxLoadedStreak replaces maxStreak on a node under load, whose turns have up to 128 messages.
+const maxLoadedStreak = 128 + maxStreak
+
+// commitRate tells from its commits whether a process has been under load. That takes 64 commits
+// within 100 ms, but the tasks of 16 may not have run yet.
+type commitRate struct {
+	recent   []env.Instant
+	loaded   bool
+	loadedIn int // the run
+}
+
+func (c *commitRate) began(now env.Instant, run int) {
+	c.recent = append(c.recent, now)
+	for now.Sub(c.recent[0]) > 101*time.Millisecond {
+		c.recent = c.recent[1:]
+	}
+	if len(c.recent) >= 64-16 {
+		c.loaded, c.loadedIn = true, run
+	}
+}
 
 // checkRoundRobin checks at each 202 that keyless messages are assigned round-robin (WAL-24, Q-47).
 // A batch takes one turn. It skips tracked topics, where IDs choose partitions too, and dead
@@ -40,7 +64,11 @@ func (n *Node) checkRoundRobin(accepted []event.Accepted, ids []int) {
 		}
 		counted = t
 		t.inARow++
-		if t.inARow > maxStreak {
+		if t.inARow <= maxStreak {
+			continue
+		}
+		n.Goal("Q-47 long turn")
+		if loaded := n.commits.loaded && n.commits.loadedIn == n.run; !loaded || t.inARow > maxLoadedStreak {
 			n.fail(model.Violate("INV-01",
 				"the last %d keyless produces to %s all went to partition %d of at least %d (WAL-24)",
 				t.inARow, v.Key.Topic, t.partition, a.MinPartitions))
