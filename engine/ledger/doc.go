@@ -38,6 +38,8 @@
 //	L9  Of the entries with one [Key], the lowest may be dying, in order. The next is ready, delayed
 //	    or leased, unless it awaits its revival. All others are held, or were leased along with an
 //	    earlier one. None is in a run.
+//	L10 A batch may be put off while it would only add entries as the intake made them, and pass
+//	    offsets that the frontier has passed too. The log and consumer.ahead then imply it.
 //
 // # Clock
 //

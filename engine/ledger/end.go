@@ -92,7 +92,7 @@ func (e End) encode() []byte {
 
 // Sync makes the journal in dir durable up to e, a result of [Journal.End]. It may run concurrently
 // with [Journal.Append], but not with [Journal.Checkpoint], which must follow a failure (L4).
-func (e End) Sync(dir vfs.Dir) error {
+func (e End) Sync(dir Opener) error {
 	f, err := dir.Open(JournalName)
 	if err != nil {
 		return err

@@ -507,8 +507,13 @@ func replaceJournal(dir vfs.Dir, b []byte, end End) error {
 	return nil
 }
 
+// Opener opens the files of a partition's directory. A [vfs.Dir] is one.
+type Opener interface {
+	Open(name string) (vfs.File, error)
+}
+
 // Append writes b to the page cache. [End.Sync] makes it durable.
-func (j *Journal) Append(dir vfs.Dir, b Batch) error {
+func (j *Journal) Append(dir Opener, b Batch) error {
 	invariant.Check(j.CanAppend(), "ledger: a checkpoint follows a restart or a failed write (L4)")
 	end := j.end
 	j.end = End{} // until the write has succeeded (L4)
@@ -522,7 +527,7 @@ func (j *Journal) Append(dir vfs.Dir, b Batch) error {
 }
 
 // writeAt appends data to a journal that must have the given size.
-func writeAt(dir vfs.Dir, data []byte, size int64) error {
+func writeAt(dir Opener, data []byte, size int64) error {
 	f, err := dir.Open(JournalName)
 	if err != nil {
 		return err

@@ -455,7 +455,9 @@ func (l *Ledger) Settle(offset int64) {
 	l.dropLease(offset)
 	delete(l.open, offset)
 	l.dropError(offset)
-	l.touch(offset)
+	if offset < l.journaled { // otherwise the journal has no entry to remove
+		l.touch(offset)
+	}
 	if e.Key != 0 {
 		l.leave(e)
 	}

@@ -98,7 +98,5 @@ func TestIsDrained(t *testing.T) {
 	deliver()
 	for l.Demand().Traffic > 0 {
 	}
-	require.False(t, l.IsDrained(2), "an ack to journal")
-	l.Batch(0, 0)
 	require.True(t, l.IsDrained(2))
 }

@@ -77,12 +77,14 @@ type changes struct {
 	// arrives and is acked between two batches is never written.
 	journaled int64
 	touched   []int64 // offsets below journaled whose entries have changed; may repeat
+	altered   bool    // some entry, new or not, is no longer as the intake or the journal has it
 	stale     bool    // the changes cannot be expressed as a batch
 }
 
-// touch includes a changed or removed entry in the next batch. There is nothing to note for an
+// touch includes a changed or removed entry in the next batch. There is no offset to note for an
 // entry that is new anyway, or if the next write is a checkpoint.
 func (l *Ledger) touch(offset int64) {
+	l.altered = true
 	if offset >= l.journaled || l.stale {
 		return
 	}
@@ -105,6 +107,21 @@ func (l *Ledger) NeedsCheckpoint() bool { return l.stale }
 func (l *Ledger) Changed() bool {
 	return l.stale || l.mark != l.journaled || len(l.touched) > 0 || len(l.unstored) > 0 ||
 		slices.ContainsFunc(l.runs, func(r *openRun) bool { return r.moved })
+}
+
+// maxImplied bounds how far the journal's mark falls behind while it omits changes. Whoever reads a
+// closed ledger has to search the log from that mark, and a lost consumer.ahead repeats from it.
+const maxImplied = 4096
+
+// IsImplied reports whether recovery would derive all changes since the last Batch or Checkpoint
+// from the log and the frontier (L10). That is the usual case: messages arrive, and are acked in
+// order.
+func (l *Ledger) IsImplied() bool {
+	if l.stale || l.altered || len(l.unstored) > 0 || len(l.runs) > 0 {
+		return false
+	}
+	noneSettledAhead := int64(len(l.open)) == l.mark-(l.Frontier()+1)
+	return noneSettledAhead && l.mark-l.journaled <= maxImplied
 }
 
 // Snapshot returns the current state, with the entries in no particular order. wallMs must have

@@ -16,6 +16,9 @@ import (
 // This file checks the files and the memory of ledgers. The model undoes exactly the steps that no
 // reported write covers. The ack window of RTY-08 follows from two more checks: reports are true,
 // and writes and syncs are never overdue while the process has nothing else to do.
+//
+// The journal may omit an ack that the frontier has passed. Such an ack must then survive in
+// consumer.ahead, within the windows of a plain topic (INV-08, INV-09).
 
 // journalShadow tracks the files of one open ledger.
 type journalShadow struct {
@@ -237,7 +240,8 @@ func (n *Node) checkJournal(p *partition) {
 		return n.serves(p) && overdue(max(int64(n.booted), p.movedAt), n.Interval+n.tick) &&
 			!n.excused("longer ack window", syscall.EIO)
 	}
-	unwritten, unsynced := p.model.Unsaved()
+	frontier, _ := p.model.Committed()
+	unwritten, unsynced := p.model.Unsaved(frontier)
 	switch {
 	case overdue(unwritten, n.tick):
 		n.failPart(p, model.Violate("RTY-08",
@@ -268,7 +272,7 @@ func (n *Node) inheritsJournal(p *partition) bool {
 
 // checkSaved checks that a closed ledger's whole state is durable (RTY-08).
 func (n *Node) checkSaved(p *partition, what string) {
-	if unwritten, unsynced := p.model.Unsaved(); unwritten > 0 || unsynced > 0 {
+	if unwritten, unsynced := p.model.Unsaved(p.model.Durable.Committed); unwritten > 0 || unsynced > 0 {
 		n.failPart(p, model.Violate("RTY-08", "%s, but an ack or a failure is not durable", what))
 	}
 	if n.isThere(p.journalPath()) && !n.inPredecessor(p) {

@@ -39,9 +39,10 @@ type offset struct {
 	skipped  bool   // never acked: the message is corrupt or below the retention floor
 	settled  bool   // settled in the current process run, above the frontier
 
-	// These two are read only in a tracked partition, and concern the current lease table.
-	closed bool // settled
-	leased bool // leased at least once
+	// These three are read only in a tracked partition, and concern the current lease table.
+	closed   bool  // settled
+	leased   bool  // leased at least once
+	frontier int64 // just after its ack
 }
 
 // maxOffsets is more than any run stores in one partition. A higher offset is an engine bug, and
@@ -80,10 +81,18 @@ func (p *Partition) above(o int64) iter.Seq2[int64, *offset] {
 
 // Returned records that an accepted ack returned to the client. The delivery contract's time
 // windows start here.
+//
+// In a tracked partition, consumer.ahead has only the frontier, so its windows start for the
+// offsets that this ack has moved the frontier past. The journal has its own for the others.
 func (p *Partition) Returned(offset, trueTime int64) {
-	e := p.at(offset)
-	e.returned = trueTime
-	e.known = !e.closed // a ledger has its own windows
+	last := offset
+	if e := p.of(offset); e.closed {
+		last = e.frontier
+	}
+	for o := offset; o <= last; o++ {
+		e := p.at(o)
+		e.returned, e.known = trueTime, true
+	}
 }
 
 // WasAcked reports whether an ack of the offset was ever accepted.

@@ -196,7 +196,7 @@ func (p *Partition) Ack(offset, nonce, committed, now int64) error {
 	e.acked = true
 	if p.tracked {
 		e.closed = true
-		e.known = false // a ledger has its own windows
+		e.known, e.frontier = false, committed // see Returned
 		p.announced = committed
 		return p.Follow(committed)
 	}

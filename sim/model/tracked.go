@@ -130,6 +130,7 @@ type change struct {
 	before  progress
 	at      int64 // true time of the step, and later of its write; 0 if an earlier process made it
 	written bool
+	settles bool // it is an ack, or the forwarding of a dead letter
 }
 
 // ledger is the part of a [Partition] that only a tracked topic needs.
@@ -358,7 +359,10 @@ func (p *Partition) LastDue(offset int64) int64 {
 }
 
 // Settled records that an offset was acked or dead-lettered at the true time now.
-func (p *Partition) Settled(offset, now int64) { p.step(offset, now).least.settled = true }
+func (p *Partition) Settled(offset, now int64) {
+	p.step(offset, now).least.settled = true
+	p.changes[len(p.changes)-1].settles = true
+}
 
 // IsSettledForGood reports whether the owner certainly remembers that an offset is settled.
 func (p *Partition) IsSettledForGood(offset int64) bool { return p.Message(offset).least.settled }
@@ -524,13 +528,15 @@ func (l *ledger) dropDurable(n int) {
 }
 
 // Unsaved returns the true times of the current process's oldest step that is not written, and of
-// its oldest write that is not synced. Each is 0 if there is none.
-func (p *Partition) Unsaved() (unwritten, unsynced int64) {
+// its oldest write that is not synced. Each is 0 if there is none. The journal need not have the
+// settlements up to frontier, for which the caller holds consumer.ahead responsible.
+func (p *Partition) Unsaved(frontier int64) (unwritten, unsynced int64) {
 	for _, c := range slices.Backward(p.changes) {
-		if !c.written {
-			unwritten = c.at
-		} else if c.at > 0 {
+		switch {
+		case c.written && c.at > 0:
 			unsynced = c.at
+		case !c.written && (!c.settles || c.offset > frontier):
+			unwritten = c.at
 		}
 	}
 	return unwritten, unsynced

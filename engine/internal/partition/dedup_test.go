@@ -15,6 +15,7 @@ import (
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
+	"narad/engine/private"
 	"narad/engine/routing"
 	"narad/internal/record"
 	"narad/internal/testutil/testsize"
@@ -122,6 +123,7 @@ func TestSettingsAtAcceptanceDecide(t *testing.T) {
 			}
 			l.m.ClearFaults()
 			if l.sleep(time.Minute); stage == "repair" {
+				l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack}) // creates the journal
 				l.close()
 				d := l.m.Disk()
 				require.NoError(t, d.Remove(d.Root(), "data/topics/t/p00000/"+ledger.JournalName))

@@ -22,6 +22,14 @@ var (
 	earlyBatch batchFunc = (*ledger.Ledger).EarlyBatch
 )
 
+// needsWrite reports whether the ledger has changes that a tick must write. It requires p.queue.mu.
+//
+// The committer stores the frontier on the same schedule, so a tick omits what that implies (ledger
+// L10). A replica has no committer.
+func (t *tracker) needsWrite() bool {
+	return t.ledger.Changed() && (t.p.replica != nil || !t.ledger.IsImplied())
+}
+
 // append writes the ledger's changes to the page cache, and requests a checkpoint or a sync if one
 // is due.
 func (t *tracker) append() {
@@ -35,9 +43,9 @@ func (t *tracker) append() {
 	if t.p.tracker() != t {
 		return // detached
 	}
-	_ = t.appendLocked(fullBatch) // reported by noteWrite
+	_ = t.appendLocked(fullBatch, t.needsWrite) // reported by noteWrite
 	now := t.p.shared.env.Now()
-	if t.checkpointDue() {
+	if t.checkpointDue(t.needsWrite) {
 		t.checkpointJob.Request()
 	} else if now >= t.syncAt {
 		t.syncJob.Request()
@@ -52,13 +60,13 @@ func (t *tracker) unlockWriting() {
 	}
 }
 
-// appendLocked appends the ledger's changes to the journal. It does nothing if they need a
-// checkpoint instead. It requires t.writing.
-func (t *tracker) appendLocked(take batchFunc) error {
+// appendLocked appends the ledger's changes to the journal if wanted says so. It does nothing if
+// they need a checkpoint instead. It requires t.writing, and calls wanted under p.queue.mu.
+func (t *tracker) appendLocked(take batchFunc, wanted func() bool) error {
 	p, sh := t.p, t.p.shared
 	p.queue.mu.Lock()
 	needsCheckpoint := t.rewrite || !t.journal.CanAppend() || t.ledger.NeedsCheckpoint()
-	if needsCheckpoint || !t.ledger.Changed() {
+	if needsCheckpoint || !wanted() {
 		p.queue.mu.Unlock()
 		return nil
 	}
@@ -66,7 +74,7 @@ func (t *tracker) appendLocked(take batchFunc) error {
 	t.noteRead(batch.Runs)
 	p.queue.mu.Unlock()
 	sh.env.Point("engine: ledger read, not written")
-	err := t.inDir(func(dir vfs.Dir) error { return t.journal.Append(dir, batch) })
+	err := t.journal.Append(t, batch)
 	t.noteWrite(err)
 	if err != nil {
 		return err
@@ -108,7 +116,7 @@ func (t *tracker) syncLocked(by env.Instant) error {
 	}
 	t.unlockWriting()
 
-	err := t.inDir(end.Sync)
+	err := end.Sync(t)
 	t.writing.Lock()
 	defer t.unlockWriting()
 	if err != nil {
@@ -128,12 +136,12 @@ func (t *tracker) syncLocked(by env.Instant) error {
 }
 
 // checkpointDue reports whether the journal must be replaced instead of appended to. It requires
-// t.writing.
-func (t *tracker) checkpointDue() bool {
+// t.writing. wanted is as for appendLocked.
+func (t *tracker) checkpointDue(wanted func() bool) bool {
 	t.p.queue.mu.Lock()
 	defer t.p.queue.mu.Unlock()
 	cannotAppend := t.ledger.NeedsCheckpoint() || !t.journal.CanAppend()
-	changesBlocked := t.ledger.Changed() && cannotAppend
+	changesBlocked := wanted() && cannotAppend
 	return t.rewrite || t.journal.IsLong() || changesBlocked || t.cleanupDue()
 }
 
@@ -155,7 +163,7 @@ func (t *tracker) checkpoint() {
 	defer t.syncing.Unlock()
 	t.writing.Lock()
 	defer t.unlockWriting()
-	if t.p.tracker() == t && t.checkpointDue() && t.journalRetry.due(t) {
+	if t.p.tracker() == t && t.checkpointDue(t.needsWrite) && t.journalRetry.due(t) {
 		_ = t.checkpointLocked() // reported by noteWrite
 	}
 }
@@ -201,11 +209,12 @@ func (t *tracker) journalBackoff() time.Duration {
 	return min(failingFor/10, ledgerBackoff)
 }
 
-// flush makes the ledger's changes durable now. It requires t.syncing.
+// flush makes the ledger's changes durable now, even implied ones, because its callers do not wait
+// for the committer. It requires t.syncing.
 func (t *tracker) flush(take batchFunc) error {
 	t.writing.Lock()
-	err := t.appendLocked(take)
-	if err == nil && t.checkpointDue() { // the append may have had to leave the changes
+	err := t.appendLocked(take, t.ledger.Changed)
+	if err == nil && t.checkpointDue(t.ledger.Changed) { // the append may have had to leave the changes
 		err = t.checkpointLocked()
 	}
 	t.unlockWriting()
@@ -240,7 +249,7 @@ func (t *tracker) noteRead(runs []ledger.Run) {
 func (t *tracker) lag(now env.Instant) (unwritten, unsynced time.Duration, dirty bool) {
 	t.p.queue.mu.Lock()
 	defer t.p.queue.mu.Unlock()
-	changed := t.ledger.Changed()
+	changed := t.needsWrite()
 	if changed {
 		t.unwrittenAt = min(t.unwrittenAt, now)
 	}
@@ -260,7 +269,7 @@ func (t *tracker) lag(now env.Instant) (unwritten, unsynced time.Duration, dirty
 // noteSynced records that the changes before a time are on disk. It requires p.queue.mu.
 func (t *tracker) noteSynced(before env.Instant) {
 	t.unsyncedAt, t.exposedAt = env.Forever, env.Forever
-	if t.unsynced || t.ledger.Changed() {
+	if t.unsynced || t.needsWrite() {
 		t.exposedAt = before
 	}
 }
@@ -268,7 +277,7 @@ func (t *tracker) noteSynced(before env.Instant) {
 // exposure returns the ages of the oldest changes that a crash and a power loss would undo. A
 // replica's changes do not depend on its own journal. It requires p.queue.mu.
 func (t *tracker) exposure() (unwritten, unsynced time.Duration) {
-	if t.p.replica != nil || (!t.unsynced && !t.ledger.Changed()) {
+	if t.p.replica != nil || (!t.unsynced && !t.needsWrite()) {
 		return 0, 0
 	}
 	now := t.p.shared.env.Now()

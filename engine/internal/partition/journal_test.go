@@ -24,6 +24,9 @@ import (
 	"narad/sim/disk"
 )
 
+// journaled returns messages with a short delay, which gets their entries into the journal.
+func journaled(n int) []engine.Message { return delayed(n, 500*time.Millisecond) }
+
 // tryToStop stops the engine, clears the faults, and reports whether the stop succeeded.
 func (l *lab) tryToStop() (stopped bool) {
 	l.call(func(e *core) { stopped = e.Close() == nil })
@@ -47,7 +50,7 @@ func TestPausesSurviveAFailedCall(t *testing.T) {
 			eachPartitionCall(t, fault, func(l *lab, arm func()) {
 				l.mustBoot()
 				l.topic(oneTracked)
-				l.send(delayed(pauses, 0)...)
+				l.send(journaled(pauses)...)
 				l.m.CrashProcess() // a stop has more to do after a crash
 				l.mustBoot()
 				var leased []*engine.Delivery
@@ -94,7 +97,7 @@ func TestLastChangeIsSynced(t *testing.T) {
 		inWorld(t, func(l *lab) {
 			require.NoError(t, l.boot(c.o))
 			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: time.Hour})
-			l.send(delayed(2, 0)...)
+			l.send(journaled(2)...)
 			a, b := l.mustConsume("t"), l.mustConsume("t")
 			l.sleep(2 * time.Minute)
 			l.setSyncTime(c.sync)
@@ -351,6 +354,7 @@ func TestStartOpensOnlyBusyLedgers(t *testing.T) {
 			l.mustBoot()
 			l.produce("t", "b")
 			l.sleep(time.Second)
+			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
 			edited(func([]byte) []byte { return old })(l)
 		},
 	} {
@@ -358,9 +362,10 @@ func TestStartOpensOnlyBusyLedgers(t *testing.T) {
 			require.NoError(t, l.boot(tiny))
 			l.topic(oneTracked)
 			l.produce("t", "a")
-			l.sleep(time.Second)
-			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
-			l.sleep(time.Minute)
+			for range 2 { // a checkpoint and a batch
+				l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
+				l.sleep(30 * time.Second)
+			}
 			stop(l)
 			l.events = nil
 			require.NoError(t, l.boot(tiny))
@@ -585,5 +590,62 @@ func TestUnchangedJournalIsLeftAlone(t *testing.T) {
 		l.m.AimFault(sim.FailEIO, sim.OpAny, contains("/t/p00000"))
 		l.call(func(*core) { require.True(t, old.LeaveClosed()) })
 		require.Equal(t, 1, l.m.Armed())
+	})
+}
+
+// RTY-08: acks in order need no journal, and survive all the same (ledger L10).
+func TestAcksInOrderNeedNoJournal(t *testing.T) {
+	for name, stop := range stops {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(oneTracked)
+			l.produce("t", "a", "b", "open")
+			for range 2 {
+				d := l.mustConsume("t")
+				l.sleep(time.Second)
+				require.NoError(t, l.ack(d))
+			}
+			l.sleep(1200 * time.Millisecond)
+			require.Zero(t, count[event.LedgerWritten](l))
+			stop(l)
+			_, exists := l.m.Disk().DurableFile(firstJournal)
+			require.False(t, exists, name)
+			require.Equal(t, "open", string(l.mustConsume("t").Payload), name)
+			l.requireEmpty("t", time.Second)
+		})
+	}
+}
+
+// RTY-08: a stop writes the omitted acks if the committer could not.
+func TestStopJournalsWhatTheCommitterLacks(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(oneTracked)
+		l.produce("t", "a")
+		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: contains("/consumer.")})
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.sleep(time.Second)
+		require.False(t, l.tryToStop())
+		l.mustBoot()
+		l.requireEmpty("t", time.Second)
+	})
+}
+
+// INV-32: a run from before the first checkpoint is removed, although no change needs a journal.
+func TestStrayRunIsRemoved(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(oneTracked)
+		l.close()
+		stray := ledger.Run{ID: 7}.Name()
+		l.editPartition(func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, stray, []byte("x")) })
+		l.mustBoot()
+		l.requireEmpty("t", time.Second)
+		l.close()
+		l.editPartition(func(dir vfs.Dir) error {
+			_, err := dir.Stat(stray)
+			require.Error(t, err)
+			return nil
+		})
 	})
 }

@@ -18,9 +18,10 @@ import (
 // Delays run and dead letters are forwarded without a consumer, also on a node that has restarted.
 func TestArrivalOpensTheLedger(t *testing.T) {
 	inMove(t, true, func(s *moveSource) {
-		s.sleep(time.Second)
-		s.call(func(*core) { require.NoError(t, s.commit(s.at.Epoch)) })
-		s.sleep(time.Second) // a batch after the checkpoint shows that the ledger was in use
+		for range 2 { // a batch after the checkpoint shows that the ledger was in use
+			s.apply(s.mustConsume("t"), private.Action{Op: private.OpNack})
+			s.sleep(time.Second)
+		}
 		s.m.CrashProcess()
 		s.up()
 		s.sleep(time.Second)

@@ -1,6 +1,7 @@
 package partition_test
 
 import (
+	"errors"
 	"math"
 	"testing"
 	"time"
@@ -259,4 +260,32 @@ func TestExpiryKeepsTheLastError(t *testing.T) {
 		require.EqualValues(t, 2, found[0].Failures)
 		require.Equal(t, "refused", found[0].LastError)
 	})
+}
+
+// MSG-03: a save includes what a tick would leave to consumer.ahead, also that of a killed process.
+func TestDeletionAtTheFrontierIsSaved(t *testing.T) {
+	for _, acked := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			o := engine.Options{CommitInterval: time.Minute}
+			require.NoError(t, l.boot(o))
+			l.topic(oneTracked)
+			l.produce("t", "a")
+			l.sleep(time.Second)
+			listed := l.open()
+			if acked {
+				require.NoError(t, l.ack(l.mustConsume("t")))
+				l.sleep(300 * time.Millisecond)
+				l.m.CrashProcess()
+				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: contains("/consumer.")})
+				require.NoError(t, l.boot(o))
+			}
+			err := l.act(deletion, listed...)[0].Err
+			require.True(t, err == nil || errors.Is(err, private.ErrNotOpen), err)
+			l.m.CrashProcess()
+			l.m.Disk().PowerLoss(nil) // loses all that is not synced
+			l.m.ClearFaults()
+			l.mustBoot()
+			l.requireEmpty("t", time.Second)
+		})
+	}
 }

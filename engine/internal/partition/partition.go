@@ -452,9 +452,12 @@ func (p *Partition) Close() error {
 	inherited := p.Phase().HasFiles() && p.inheritsJournal()
 	err := p.shut(event.Closed)
 	p.queue.mu.Lock()
+	// A checkpoint for each partition would prolong every restart. The committer has already been
+	// closed, and has usually stored all that the journal has omitted.
+	saved := p.queue.tracker != nil && p.replica == nil && p.queue.tracker.isIdle() && p.durability.isSaved()
 	_, tracker := p.queue.clear()
 	p.queue.mu.Unlock()
-	cerr := tracker.close(true)
+	cerr := tracker.close(!saved)
 	if inherited { // the next start will take the files to be durable
 		cerr = p.syncInheritedJournal()
 	}

@@ -57,16 +57,31 @@ func (p *Partition) recoverLedger(
 	case stored.Found && stored.Mark < mark && stored.End.Size > 0:
 		lost.Cause = event.LossOutdated
 		lost.Detail = fmt.Sprintf("it ends at offset %d, but had reached %d", stored.Mark, mark)
+	case !stored.Found && p.tracked() && p.replica == nil:
+		// A killed process may have left its frontier only in the page cache, and a save waits for
+		// nothing but the journal (MSG-03).
+		mayBeUnsynced := committed >= 0 && p.inheritsJournal()
+		stored.rewrite = mayBeUnsynced || mayHaveRuns(dir)
 	default:
 		p.reportTorn(stored)
-		stored.incomplete = stored.Torn > 0
+		stored.rewrite = stored.Torn > 0
 	}
 	if lost.Cause != "" {
 		p.shared.emit(lost)
-		stored.incomplete = true
+		stored.rewrite = true
 	}
 	p.reportMissingRuns(dir, stored.Runs, open)
 	return stored, nil
+}
+
+// mayHaveRuns reports whether a crash may have left runs before the first checkpoint. Only a
+// checkpoint removes them, and messages that are acked in order cause none (ledger L10).
+func mayHaveRuns(dir vfs.Dir) bool {
+	files, err := dir.List()
+	return err != nil || slices.ContainsFunc(files, func(f vfs.Info) bool {
+		_, isRun := ledger.ParseRunName(f.Name)
+		return isRun
+	})
 }
 
 // lacksJournal reports whether a journal is missing that is known to have existed.

@@ -36,7 +36,7 @@ func (l *lab) ackInBatches(delay time.Duration) {
 	l.mustBoot()
 	l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 	l.send(delayed(1, delay)...)
-	l.send(delayed(3, 0)...)
+	l.send(journaled(3)...)
 	for d, err := l.consume("t", time.Second); err == nil; d, err = l.consume("t", 2*time.Second) {
 		l.sleep(time.Second)
 		require.NoError(l.t, l.ack(d))

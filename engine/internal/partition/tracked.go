@@ -95,7 +95,8 @@ func (p *Partition) policy() ledger.Policy {
 type storedLedger struct {
 	ledger.State
 	ledger.Report
-	incomplete bool // a loss has been reported, which a checkpoint keeps from being reported again
+	// rewrite asks for a checkpoint, for example to keep a loss from being reported again.
+	rewrite bool
 }
 
 // readLedger reads the journal of a tracked partition. For a plain one it does nothing.
@@ -196,7 +197,7 @@ func (p *Partition) track(stored storedLedger) {
 		cleanupAt:   env.Forever,
 	}
 	mayBeUnsynced := stored.Found && p.inheritsJournal()
-	t.rewrite = stored.incomplete || mayBeUnsynced
+	t.rewrite = stored.rewrite || mayBeUnsynced
 	t.unsynced = t.rewrite
 	p.queue.table.Track(t.ledger, p.highWatermark())
 	for _, lease := range t.ledger.Leases() {
@@ -341,12 +342,12 @@ func (t *tracker) close(flush bool) error {
 	return nil
 }
 
-// isIdle reports whether the files hold the whole state, and nothing is waiting for a timer. It
-// requires p.queue.mu.
+// isIdle reports whether the journal holds all that the frontier does not imply, and nothing is
+// waiting for a timer. It requires p.queue.mu.
 func (t *tracker) isIdle() bool {
 	s := t.ledger.Stats(0)
 	waits := s.Delayed > 0 || s.Dying > 0 || t.cleanupAt != env.Forever
-	return !t.unsynced && !t.ledger.Changed() && !waits
+	return !t.unsynced && !t.needsWrite() && !waits
 }
 
 // openDir opens the directory that the ledger was read from.
@@ -357,6 +358,23 @@ func (t *tracker) openDir() (vfs.Dir, error) {
 		return nil, fmt.Errorf("%s: %w", t.p.path(), committer.ErrAbandoned)
 	}
 	return dir, err
+}
+
+// Open implements [ledger.Opener]. Opening the directory first would take a dozen system calls, so
+// it does that only to follow a symbolic link or to explain a failure.
+func (t *tracker) Open(name string) (f vfs.File, err error) {
+	root, path := t.p.shared.root, t.p.path()
+	if f, err := root.Open(path + "/" + name); err == nil {
+		if vfs.StillAt(root, path, t.dirID) == nil {
+			return f, nil
+		}
+		f.Close()
+	}
+	err = t.inDir(func(dir vfs.Dir) (err error) {
+		f, err = dir.Open(name)
+		return err
+	})
+	return f, err
 }
 
 // inDir runs do on the result of openDir.

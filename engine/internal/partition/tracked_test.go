@@ -589,7 +589,7 @@ func TestFailingJournalBacksOff(t *testing.T) {
 			l.produce("t", "a")
 			delivery := l.mustConsume("t")
 			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: isJournal})
-			require.NoError(t, l.ack(delivery))
+			l.apply(delivery, pauseForHour)
 			l.sleep(d)
 		}
 		requireWrittenWithin := func(d time.Duration) {
@@ -692,7 +692,7 @@ func TestStopSyncsInheritedJournal(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute}))
 		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(delayed(1, 0)...)
+		l.send(journaled(1)...)
 		l.sleep(time.Second)
 		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
 		l.sleep(200 * time.Millisecond)
@@ -712,7 +712,7 @@ func TestStopSyncsJournal(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute}))
 		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(delayed(1, 0)...)
+		l.send(journaled(1)...)
 		l.sleep(time.Second)
 		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
 		l.sleep(200 * time.Millisecond)
@@ -728,7 +728,7 @@ func TestLedgerOpensWhenItsRefusalEnds(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute}))
 		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(delayed(1, 0)...)
+		l.send(journaled(1)...)
 		l.sleep(time.Second)
 		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
 		l.sleep(200 * time.Millisecond)
@@ -757,7 +757,7 @@ func TestInheritedCheckpointBecomesDurable(t *testing.T) {
 			l.mustBoot()
 			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 			l.produce("t", "a")
-			l.mustConsume("t")
+			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
 			l.m.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6})
 			l.sleep(time.Second)
 			l.m.CrashProcess()

@@ -174,7 +174,7 @@ func (t *tracker) restIfDone() {
 	failing := t.journalRetry.failing.Load() || t.spillRetry.failing.Load() ||
 		t.forwardRetry.failing.Load()
 	hw := p.highWatermark()
-	unfinished := failing || t.unsynced || t.cleanupAt != env.Forever
+	unfinished := failing || t.unsynced || t.needsWrite() || t.cleanupAt != env.Forever
 	if q.tracker != t || unfinished || !t.ledger.IsDrained(hw) {
 		return
 	}

@@ -40,7 +40,7 @@ func TestSlowSyncsDoNotDelayWrites(t *testing.T) {
 		l.mustBoot()
 		l.topic(engine.TopicSpec{Name: "t", Partitions: partitions, Tracked: true})
 		for p := range int32(partitions) {
-			l.send(pinned(delayed(rounds, 0), p)...)
+			l.send(pinned(journaled(rounds), p)...)
 		}
 		l.sleep(3 * time.Second)
 		require.Zero(t, count[event.LedgersLate](l))
