@@ -15,7 +15,7 @@ import (
 // I/O on the calling goroutine, whereas [http.Transport] hands each request to two others.
 type fastTransport struct {
 	pools   map[poolKey]*pool // not modified after construction
-	headers *headers
+	headers [bodyKinds]string // encoded
 }
 
 // poolKey keeps the connections for messages apart from the rest. The server takes a connection off
@@ -28,7 +28,12 @@ type poolKey struct {
 func newFastTransport(
 	nodes []*node, h *headers, connections int, roots *x509.CertPool,
 ) *fastTransport {
-	t := &fastTransport{pools: map[poolKey]*pool{}, headers: h}
+	t := &fastTransport{pools: map[poolKey]*pool{}}
+	for kind, header := range h {
+		var encoded strings.Builder
+		_ = header.Write(&encoded) // writing to memory cannot fail
+		t.headers[kind] = encoded.String()
+	}
 	for _, n := range nodes {
 		t.pools[poolKey{n, true}] = newPool(n, connections, roots)
 		t.pools[poolKey{n, false}] = newPool(n, connections, roots)
@@ -38,6 +43,9 @@ func newFastTransport(
 
 // isMessageRoute reports whether a path is that of a produce, a consume or an ack.
 func isMessageRoute(path string) bool {
+	if path == mixedPath {
+		return true
+	}
 	_, action, _ := strings.Cut(strings.TrimPrefix(path, "/v1/topics/"), "/")
 	return action == "produce" || action == "produce/batch" || action == "consume" || action == "ack"
 }
@@ -128,9 +136,7 @@ func (t *fastTransport) write(c *conn, n *node, op *call) (int, error) {
 	if op.method != http.MethodGet && op.method != http.MethodHead || len(op.body) > 0 {
 		fmt.Fprintf(w, "Content-Length: %d\r\n", len(op.body))
 	}
-	if err := t.headers[op.kind].Write(w); err != nil {
-		return 0, err
-	}
+	w.WriteString(t.headers[op.kind])
 	w.WriteString("\r\n")
 	copied, _ := w.Write(op.body[:min(len(op.body), maxCopyBytes)])
 	buf.bytes = w.Bytes()

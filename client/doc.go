@@ -75,6 +75,9 @@
 // server refuses a batch, for example because one message is invalid, each call starts again alone.
 // A call whose context ends while it waits is never sent. Messages of more than about 16 KiB always
 // travel alone. Leases, messages with a Partition and those for an ordered topic share a request
-// only with those of the same partition. Messages that need a tracked topic share none with those
-// that do not.
+// only with those of the same partition.
+//
+// Once produces to different topics overlap, they share requests too, if the server and any proxy
+// take POST /v1/produce. A topic that is replicated, ordered or has a schema keeps to requests of
+// its own, so that it delays no other.
 package client

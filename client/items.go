@@ -20,6 +20,7 @@ type item interface {
 // batchKey is what the items of a batch have in common.
 type batchKey struct {
 	leases       bool // the items are receipt handles rather than messages
+	mixed        bool // the items are messages that each name their topic
 	topic, query string
 	// partition is that of a lease, or the only one that can take a message. A partition that has
 	// failed, or whose owner is silent, would otherwise fail or hold up the whole batch.
@@ -100,6 +101,9 @@ func (c *Client) sendBatch(
 	if key.leases {
 		return c.sendHandles(ctx, n, key, items, count, mayLeave)
 	}
+	if key.mixed {
+		return c.sendMixed(ctx, n, key, items, count, mayLeave)
+	}
 	a, err := c.attempt(ctx, n, batchCall(key.topic, key.layout.addTo(key.query), items), mayLeave)
 	if err != nil {
 		return nil, err
@@ -156,33 +160,41 @@ type leaseResults struct {
 	each []response // what each lease would have got alone
 }
 
-func (l *leaseResults) decode(a response) error {
-	// Nearly always every lease has succeeded, which is much cheaper to recognize than to parse.
-	const success = `{"status":204}`
-	body, n := a.body, l.n
-	if bytes.Count(body, []byte(success)) == n && bytes.Count(body, []byte(`"status"`)) == n {
-		l.each = slices.Repeat([]response{{status: http.StatusNoContent, ok: true}}, n)
+func (l *leaseResults) decode(a response) (err error) {
+	if allResultsAre(a.body, `{"status":204}`, l.n) {
+		l.each = slices.Repeat([]response{{status: http.StatusNoContent, ok: true}}, l.n)
 		return nil
 	}
+	l.each, err = decodeResults(a.body, l.n)
+	return err
+}
 
+// allResultsAre reports whether body has n results that all begin with prefix. Nearly always every
+// item has succeeded, which is much cheaper to recognize than to parse.
+func allResultsAre(body []byte, prefix string, n int) bool {
+	return bytes.Count(body, []byte(prefix)) == n && bytes.Count(body, []byte(`"status"`)) == n
+}
+
+// decodeResults decodes the results of a batch of n items.
+func decodeResults(body []byte, n int) ([]response, error) {
 	var batch struct{ Results []json.RawMessage }
 	if err := json.Unmarshal(body, &batch); err != nil {
-		return err
+		return nil, err
 	}
 	if len(batch.Results) != n {
-		return errForeign
+		return nil, errForeign
 	}
-	l.each = make([]response, n)
+	each := make([]response, n)
 	for i, result := range batch.Results {
 		var r struct {
 			Status        int
 			Code, Outcome string
 		}
 		if err := json.Unmarshal(result, &r); err != nil {
-			return err
+			return nil, err
 		}
 		ok := r.Status == http.StatusNoContent || r.Status == http.StatusOK
-		l.each[i] = response{status: r.Status, ok: ok, body: result, code: r.Code, outcome: r.Outcome}
+		each[i] = response{status: r.Status, ok: ok, body: result, code: r.Code, outcome: r.Outcome}
 	}
-	return nil
+	return each, nil
 }

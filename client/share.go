@@ -29,8 +29,9 @@ const (
 
 // lanes holds the lanes that have requests in flight.
 type lanes struct {
-	mu    sync.Mutex // also guards each lane, and the groups as their comments say
-	byKey map[batchKey]*lane
+	mu     sync.Mutex // also guards each lane, and the groups as their comments say
+	byKey  map[batchKey]*lane
+	mixing mixing
 }
 
 // lane tracks the requests of the calls that could share one.
@@ -101,8 +102,11 @@ func (c *Client) doShared(ctx context.Context, it item, alone func() call) (resp
 // reason may be its size or one of its items, so that says nothing about the others.
 func isRefusedBatch(err error) bool {
 	e := asError(err)
-	return e.ofBatch && e.Status != 0 && (e.NotDone() || e.noRoute())
+	return e.ofBatch && e.isRefusal()
 }
+
+// isRefusal reports whether e is a response that rules out any effect.
+func (e *Error) isRefusal() bool { return e.Status != 0 && (e.NotDone() || e.noRoute()) }
 
 // join adds an item to its lane's waiting group, as the item with index i. If there is nothing to
 // wait for, g is nil, and the caller must send request number i itself and then call finish.

@@ -186,3 +186,10 @@ func (w *work) hasQueued() bool {
 	defer w.mu.Unlock()
 	return len(w.queue) > 0
 }
+
+// hasJobs reports whether any job is queued or running.
+func (w *work) hasJobs() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.queue)+len(w.running) > 0
+}

@@ -102,6 +102,10 @@ type batchParser struct {
 	messages []engine.Message
 	vetted   bool // no error in b has a long path; see value
 
+	// In a mixed batch each message names its topic, and has its own error.
+	mixed bool
+	errs  []error
+
 	rest    bytes.Buffer // b[i:]; the decoder reads a bytes.Buffer in place
 	decoder jsontext.Decoder
 }
@@ -112,6 +116,10 @@ func (p *batchParser) parse() error {
 			return unknownField(name)
 		}
 		p.messages = p.messages[:0] // the last duplicate of a field wins
+		if p.mixed {
+			p.errs = p.errs[:0]
+			return p.array(maxMixed, p.message)
+		}
 		return p.array(engine.MaxProduceBatch, p.message)
 	})
 	if err != nil {
@@ -227,6 +235,7 @@ func (p *batchParser) valueBefore(end int) ([]byte, error) {
 type rawMessage struct {
 	key, keyEncoding, payload, payloadEncoding, partition []byte
 	id, headers, attributes, delayMs                      []byte
+	topic                                                 []byte // only in a mixed batch
 }
 
 // message reads one message and appends it.
@@ -238,6 +247,10 @@ func (p *batchParser) message() error {
 		}
 	}
 	m, err := raw.decode()
+	if p.mixed {
+		p.addMixed(m, err)
+		return nil
+	}
 	if err != nil {
 		return broker.AtMessage(len(p.messages), err)
 	}
@@ -249,7 +262,7 @@ func (p *batchParser) message() error {
 func (p *batchParser) fields(raw *rawMessage) error {
 	return p.object(func(name []byte) error {
 		field := raw.field(name)
-		if field == nil {
+		if field == nil || (field == &raw.topic && !p.mixed) {
 			return unknownField(name)
 		}
 		v, err := p.value()
@@ -267,7 +280,7 @@ func (p *batchParser) fields(raw *rawMessage) error {
 // messageFields lists the names that [rawMessage.field] knows.
 var messageFields = []string{
 	"payload", "key", "partition", "payload_encoding", "key_encoding", "id", "headers", "delay_ms",
-	"attributes",
+	"attributes", "topic",
 }
 
 // field returns the field with the given name, or nil. It tries an exact match first, because that
@@ -292,6 +305,8 @@ func (m *rawMessage) field(name []byte) *[]byte {
 		return &m.attributes
 	case "delay_ms":
 		return &m.delayMs
+	case "topic":
+		return &m.topic
 	}
 	for _, known := range messageFields {
 		if bytes.EqualFold(name, []byte(known)) {
@@ -303,6 +318,12 @@ func (m *rawMessage) field(name []byte) *[]byte {
 
 // decode runs the first validation pass: the checks that do not need the topic.
 func (m *rawMessage) decode() (out engine.Message, err error) {
+	if m.topic != nil {
+		var ok bool
+		if out.Topic, ok = exactString(m.topic); !ok {
+			return out, errTopicField
+		}
+	}
 	if out.Key, err = decodeText("key", m.key, m.keyEncoding); err != nil {
 		return out, err
 	}

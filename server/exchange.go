@@ -24,6 +24,7 @@ type exchange struct {
 	call     broker.Call
 	deferred handler           // the rest of a produce that waits for the end of the event loop's round
 	batch    *[]engine.Message // of a batch produce; from messageLists
+	results  []error           // of the messages of a mixed batch
 
 	// A consume builds its response here; see exchange.encoder.
 	response    []byte

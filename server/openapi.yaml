@@ -83,6 +83,24 @@ paths:
           description: All messages are on disk.
           content: {application/json: {schema: {$ref: "#/components/schemas/Accepted"}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/produce:
+    post:
+      operationId: produceMixed
+      tags: [messages]
+      summary: Store up to 100 messages for any topics with one fsync
+      parameters:
+        - {$ref: "#/components/parameters/dedup"}
+        - {name: Content-Encoding, in: header, schema: {type: string}, description: zstd or gzip.}
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: "#/components/schemas/MixedBatch"}}
+          application/vnd.narad.frames: {schema: {$ref: "#/components/schemas/Frames"}}
+      responses:
+        "200":
+          description: A result for each message, in order.
+          content: {application/json: {schema: {$ref: "#/components/schemas/ProduceResults"}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/consume:
     parameters: [{$ref: "#/components/parameters/topic"}]
     get:
@@ -1044,6 +1062,32 @@ components:
       properties:
         accepted: {type: integer}
         ids: {type: array, items: {type: string}, description: "In a tracked topic, the IDs of the messages, in order."}
+    MixedBatch:
+      type: object
+      required: [messages]
+      properties:
+        messages: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/MixedMessage"}}
+    MixedMessage:
+      allOf:
+        - {$ref: "#/components/schemas/NewMessage"}
+        - type: object
+          required: [topic]
+          properties:
+            topic: {type: string}
+    ProduceResults:
+      type: object
+      required: [results]
+      properties:
+        results: {type: array, items: {$ref: "#/components/schemas/ProduceResult"}}
+    ProduceResult:
+      type: object
+      required: [status]
+      properties:
+        status: {type: integer, description: "202 if the message is on disk, 412 if it must go to its topic's own route, or the status of another error."}
+        id: {type: string, description: "The message's ID, in a tracked topic."}
+        error: {type: string}
+        code: {$ref: "#/components/schemas/ErrorCode"}
+        outcome: {$ref: "#/components/schemas/Outcome"}
     Handles:
       type: object
       required: [receipt_handles]
@@ -1090,7 +1134,7 @@ components:
         - {value: offset_gone, description: The offset was deleted or cannot be read.}
         - {value: message_gone, description: "The named message has finished, or was deleted or purged."}
         - {value: message_leased, description: "The named message is leased, and `force` is not set."}
-        - {value: precondition_failed, description: "Remotes cannot be used in the cluster's current state, or a produce has the wrong `ordered_partitions`."}
+        - {value: precondition_failed, description: "Remotes cannot be used in the cluster's current state, a produce has the wrong `ordered_partitions`, or a message cannot share a request with other topics."}
         - {value: wrong_node, description: The partition has moved to another node.}
         - {value: wrong_scheme, description: "The request used plain HTTP, but this node serves HTTPS."}
         - {value: too_many_requests, description: "The user has too many requests in flight, failed logins or remote checks."}

@@ -64,9 +64,12 @@ func Routes() (patterns []string) {
 	return patterns
 }
 
+const mixedPath = "/v1/produce"
+
 const (
 	patternProduce  = "POST /v1/topics/{topic}/produce"
 	patternBatch    = "POST /v1/topics/{topic}/produce/batch"
+	patternMixed    = "POST " + mixedPath
 	patternConsume  = "GET /v1/topics/{topic}/consume"
 	patternDescribe = "GET /v1/topics/{topic}"
 	patternDelete   = "DELETE /v1/topics/{topic}"
@@ -78,6 +81,7 @@ func (s *Server) messageRoutes() []route {
 	return []route{
 		{patternProduce, s.produce},
 		{patternBatch, s.produceBatch},
+		{patternMixed, s.produceMixed},
 		{patternConsume, s.consume},
 		{patternAck, s.ack},
 		{patternRedrive, s.redrive},
@@ -91,6 +95,7 @@ const (
 	notHot hotRoute = iota
 	hotProduce
 	hotBatch
+	hotMixed
 	hotConsume
 	hotAck
 	hotRoutes // the length of an array indexed by hotRoute
@@ -99,6 +104,7 @@ const (
 var hotPatterns = [hotRoutes]string{
 	hotProduce: patternProduce,
 	hotBatch:   patternBatch,
+	hotMixed:   patternMixed,
 	hotConsume: patternConsume,
 	hotAck:     patternAck,
 }
@@ -106,6 +112,9 @@ var hotPatterns = [hotRoutes]string{
 // findHot matches a hot route and extracts its topic, saving the microsecond and the allocation
 // that the mux would cost. path must not contain escapes.
 func findHot(method, path string) (topic string, route hotRoute) {
+	if path == mixedPath && method == http.MethodPost {
+		return "", hotMixed
+	}
 	rest, ok := strings.CutPrefix(path, "/v1/topics/")
 	topic, action, _ := strings.Cut(rest, "/")
 	if !ok || topic == "" || topic[0] == '.' { // the mux redirects /./ and /../

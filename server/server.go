@@ -123,6 +123,7 @@ func New(b *broker.Broker, o Options) *Server {
 	s.hot = [hotRoutes]handler{
 		hotProduce: s.produce,
 		hotBatch:   s.produceBatch,
+		hotMixed:   s.produceMixed,
 		hotConsume: s.consume,
 		hotAck:     s.ack,
 	}

@@ -30,6 +30,9 @@ type produceState struct {
 	assigned []int // the messages of a batch whose IDs are not the client's
 	grouped  bool  // StoreGroup has tried to store them, with the result err
 	err      error
+
+	mixed   bool    // prepared is a mixed batch, which has results instead of err
+	results []error // one for each message
 }
 
 // AdmitProduce authorizes a produce and counts it as in flight. A front calls it before it reads a
@@ -151,10 +154,13 @@ func (c *Call) checkAwaited(t *metastore.Topic) error {
 // leaveRoundFor keeps a produce to a replicated or ordered topic out of the front's shared round.
 // It waits for its partitions, and one that is unavailable must not hold up the other requests.
 func (c *Call) leaveRoundFor(t *metastore.Topic) {
-	if t.Replicated() || t.Ordered {
+	if isDirect(t) {
 		c.client.Detach()
 	}
 }
+
+// isDirect reports whether a produce to t waits for its partitions instead of the WAL.
+func isDirect(t *metastore.Topic) bool { return t.Replicated() || t.Ordered }
 
 // FinishProduce is the second half of [Call.Produce]. It stores the message unless StoreGroup has,
 // and starts over if the topic was replaced after the validation.
@@ -184,28 +190,44 @@ func (c *Call) FinishProduce() (id string, err error) {
 type group struct {
 	batches [][]engine.Message
 	errs    []error
+	results []*error // where each of errs belongs
+}
+
+func (g *group) add(batch []engine.Message, result *error) {
+	g.batches = append(g.batches, batch)
+	g.errs = append(g.errs, nil)
+	g.results = append(g.results, result)
 }
 
 var groups = sync.Pool{New: func() any { return new(group) }}
 
 // StoreGroup stores the prepared messages of n calls with one append. call returns the i-th of
-// them. Each call learns its own result from [Call.FinishProduce] or [Call.FinishBatch].
+// them. Each call learns its own result from [Call.FinishProduce], [Call.FinishBatch] or
+// [Call.FinishMixed].
 func (b *Broker) StoreGroup(n int, call func(i int) *Call) {
 	g := groups.Get().(*group)
 	defer groups.Put(g)
 	g.batches = g.batches[:0]
 	g.errs = g.errs[:0]
+	g.results = g.results[:0]
 	for i := range n {
-		g.batches = append(g.batches, call(i).produce.prepared)
-		g.errs = append(g.errs, nil)
+		p := &call(i).produce
+		p.grouped = true
+		if !p.mixed {
+			g.add(p.prepared, &p.err)
+		}
+		for k, err := range p.results {
+			if err == nil {
+				g.add(p.prepared[k:k+1], &p.results[k])
+			}
+		}
 	}
 
 	b.queue.ProduceEach(g.batches, g.errs)
 	for i, err := range g.errs {
-		p := &call(i).produce
-		p.grouped = true
-		p.err = err
+		*g.results[i] = err
 	}
+	clear(g.results)
 	clear(g.batches) // drop the references to keys and payloads
 }
 
@@ -226,14 +248,8 @@ func (c *Call) PrepareBatch(topic string, messages []engine.Message, bodySize in
 	if err := c.checkRevoked(); err != nil {
 		return err
 	}
-	if size := attributeBytes(messages); size > 0 { // unlike the payloads, they do not alias the body
-		c.cpu.Release()
-		if err := c.ReserveMemory(int64(bodySize) + size); err != nil {
-			return err
-		}
-		if err := c.TakeCPU(bodySize); err != nil {
-			return err
-		}
+	if err := c.reserveAttributes(messages, bodySize); err != nil {
+		return err
 	}
 	if err := c.b.rejectDelayChild(topic); err != nil {
 		return err
@@ -246,6 +262,19 @@ func (c *Call) PrepareBatch(topic string, messages []engine.Message, bodySize in
 	}
 	c.produce.prepared = messages
 	return c.prepareBatch()
+}
+
+// reserveAttributes reserves memory for the parts of messages that do not alias the request's body.
+func (c *Call) reserveAttributes(messages []engine.Message, bodySize int) error {
+	size := attributeBytes(messages)
+	if size == 0 {
+		return nil
+	}
+	c.cpu.Release()
+	if err := c.ReserveMemory(int64(bodySize) + size); err != nil {
+		return err
+	}
+	return c.TakeCPU(bodySize)
 }
 
 // SenderAttribute is the attribute that names the user who produced a message. Consumers trust it.

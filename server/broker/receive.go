@@ -97,6 +97,10 @@ type receiveState struct {
 	stopLeft, stopOnStop func() bool
 }
 
+// smallReceive is the size up to which a flexible batch is treated like a single message: it
+// detaches only once it waits or has read [LargeWork]. A hand-off would cost more than the batch.
+const smallReceive = 16
+
 var errStopping = Errorf(CodeShuttingDown, "shutting down; no longer delivering messages")
 
 // errNoRoom reports that a receive has released its messages, because there was no memory for the
@@ -112,8 +116,10 @@ var errNoRoom = errors.New("no memory for the response")
 func (c *Call) Receive(r ReceiveRequest, enc Encoder) error {
 	weight := max(r.Max, 1)
 	if r.Flexible && r.Max > 1 {
-		c.client.Detach()
 		weight = 1
+	}
+	if r.Flexible && r.Max > smallReceive {
+		c.client.Detach()
 	}
 	if err := c.admitReceive(r.Topic, weight, false); err != nil {
 		return err

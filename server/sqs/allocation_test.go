@@ -69,6 +69,7 @@ func TestRequestsTakeBoundedMemory(t *testing.T) {
 	for _, op := range []string{
 		"POST /v1/apply", "POST /v1/topics", "PATCH /v1/topics/{topic}", "POST /v1/users",
 		"POST /v1/topics/{topic}/produce/batch", "CreateQueue", "SendMessageBatch", "TagQueue form",
+		"POST /v1/produce",
 	} {
 		require.True(t, w.succeeded[op], "no %s was valid, so its fields may not have been reached", op)
 	}

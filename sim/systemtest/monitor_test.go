@@ -454,6 +454,9 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if f.text = fmt.Sprint(err); err == nil {
 		f.status = resp.StatusCode
 	}
+	if f.request == mixedProduce {
+		return t.recordMixed(f, req, resp, err)
+	}
 	if strings.HasSuffix(f.request, "/produce") && f.status == http.StatusAccepted {
 		t.p.accepted.Add(1)
 	} else if strings.HasSuffix(f.request, "/produce") && err != nil {
@@ -482,6 +485,40 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		defer t.r.mu.Unlock()
 		f.ret = t.r.now()
 		t.r.failures = append(t.r.failures, f)
+	}
+	return resp, err
+}
+
+const mixedProduce = "POST /v1/produce"
+
+// recordMixed records the failure of a mixed batch, or those of its messages. The client repeats a
+// message that gets a 4xx at its topic's own route, where it is checked.
+func (t transport) recordMixed(
+	f failure, req *http.Request, resp *http.Response, err error,
+) (*http.Response, error) {
+	var batch struct{ Results []struct{ Status int } }
+	if err == nil {
+		var body []byte
+		body, err = io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if err != nil {
+			return nil, err
+		}
+		f.text, resp.Body = string(body), io.NopCloser(bytes.NewReader(body))
+		_ = json.Unmarshal(body, &batch) // an error response has no results
+	}
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	f.ret = t.r.now()
+	gaveUp := t.r.plan.has("bursts") && req.Context().Err() != nil && f.ret-f.call < time.Second
+	isProbe := req.ContentLength == 0
+	if f.status != http.StatusOK && !gaveUp && !isProbe {
+		t.r.failures = append(t.r.failures, f)
+	}
+	for _, result := range batch.Results {
+		if f.status = result.Status; f.status >= http.StatusInternalServerError {
+			t.r.failures = append(t.r.failures, f)
+		}
 	}
 	return resp, err
 }

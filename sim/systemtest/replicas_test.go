@@ -206,7 +206,7 @@ func (r *run) causeOfRefusal(f failure) string {
 		topic, _, _ = strings.Cut(rest, "/")
 	}
 	produces := strings.Contains(f.request, "/produce") || strings.HasSuffix(f.request, "/redrive")
-	if !produces || !r.replicated(topic) {
+	if !produces || f.request == mixedProduce || !r.replicated(topic) {
 		return ""
 	}
 	lapsed := strings.Contains(f.text, "membership lease")
