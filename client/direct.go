@@ -41,12 +41,17 @@ func newFastTransport(
 	return t
 }
 
-// isMessageRoute reports whether a path is that of a produce, a consume or an ack.
-func isMessageRoute(path string) bool {
-	if path == mixedPath {
-		return true
+// isMessageRoute reports whether op is a produce, a consume or an ack, or the description of a
+// topic with which Work begins.
+func isMessageRoute(op *call) bool {
+	rest, ofTopic := strings.CutPrefix(op.path, "/v1/topics/")
+	if !ofTopic {
+		return op.path == mixedPath
 	}
-	_, action, _ := strings.Cut(strings.TrimPrefix(path, "/v1/topics/"), "/")
+	_, action, hasAction := strings.Cut(rest, "/")
+	if !hasAction {
+		return op.method == http.MethodGet
+	}
 	return action == "produce" || action == "produce/batch" || action == "consume" || action == "ack"
 }
 
@@ -66,7 +71,7 @@ func (t *fastTransport) roundTrip(ctx context.Context, n *node, op *call) (respo
 	if err := ctx.Err(); err != nil {
 		return response{}, unsentError{err}
 	}
-	p := t.pools[poolKey{n, isMessageRoute(op.path)}]
+	p := t.pools[poolKey{n, isMessageRoute(op)}]
 	c, err := p.get(ctx)
 	if err != nil {
 		return response{}, unsentError{err}

@@ -31,6 +31,18 @@ func sockets(t *testing.T, server string) (*Client, *pool) {
 
 var hello = Outgoing{Topic: "t", Payload: []byte("hello")}
 
+// When a fleet starts, handshakes take most of the time.
+func TestDescribeNeedsNoConnectionOfItsOwn(t *testing.T) {
+	web := httptest.NewServer(http.HandlerFunc(status(404)))
+	t.Cleanup(web.Close)
+	c, p := sockets(t, web.URL)
+	require.Error(t, c.DeleteTopic(t.Context(), "t"))
+	require.Empty(t, p.idle)
+	_, err := c.Topic(t.Context(), "t")
+	require.Error(t, err)
+	require.Len(t, p.idle, 1)
+}
+
 func TestClosedConnectionIsNotUsed(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		web := httptest.NewUnstartedServer(http.HandlerFunc(status(202)))

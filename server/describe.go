@@ -111,6 +111,7 @@ func (x *exchange) topicBodyOf(t *metastore.Topic) topicBody {
 
 // getTopic describes a topic. Partition logs that were closed stay closed.
 func (s *Server) getTopic(x *exchange) error {
+	x.Detach() // it may open partitions, and ask other nodes
 	q, err := x.query()
 	if err != nil {
 		return err

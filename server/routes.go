@@ -98,15 +98,17 @@ const (
 	hotMixed
 	hotConsume
 	hotAck
-	hotRoutes // the length of an array indexed by hotRoute
+	hotDescribe // a worker begins with it, and would otherwise need another TLS handshake
+	hotRoutes   // the length of an array indexed by hotRoute
 )
 
 var hotPatterns = [hotRoutes]string{
-	hotProduce: patternProduce,
-	hotBatch:   patternBatch,
-	hotMixed:   patternMixed,
-	hotConsume: patternConsume,
-	hotAck:     patternAck,
+	hotProduce:  patternProduce,
+	hotBatch:    patternBatch,
+	hotMixed:    patternMixed,
+	hotConsume:  patternConsume,
+	hotAck:      patternAck,
+	hotDescribe: patternDescribe,
 }
 
 // findHot matches a hot route and extracts its topic, saving the microsecond and the allocation
@@ -129,6 +131,8 @@ func findHot(method, path string) (topic string, route hotRoute) {
 		return topic, hotConsume
 	case action == "ack" && method == http.MethodPost:
 		return topic, hotAck
+	case rest == topic && method == http.MethodGet:
+		return topic, hotDescribe
 	}
 	return "", notHot
 }

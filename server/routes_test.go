@@ -501,7 +501,7 @@ func TestHotRoutesAsMux(t *testing.T) {
 	for _, method := range []string{"GET", "HEAD", "POST", "PUT", "DELETE"} {
 		for _, path := range []string{
 			"/v1/topics/a/produce", "/v1/topics/a/produce/batch", "/v1/topics/a/consume", "/v1/topics/a/ack", "/v1/topics/a", "/v1/topics//ack",
-			"/v1/topics/./ack", "/v1/topics/../ack", "/v1/topics/a/ack/", "/v1/topics/a/produce/batch/x", "/v1/topics/a.b/ack", "/v2/topics/a/ack",
+			"/v1/topics/a/", "/v1/topics/./ack", "/v1/topics/../ack", "/v1/topics/a/ack/", "/v1/topics/a/produce/batch/x", "/v1/topics/a.b/ack", "/v2/topics/a/ack",
 		} {
 			topic, route := findHot(method, path)
 			require.Equal(t, route != notHot, isHot(method, path))
@@ -516,5 +516,5 @@ func TestHotRoutesAsMux(t *testing.T) {
 			require.Equal(t, strings.Split(path, "/")[3], topic)
 		}
 	}
-	require.Equal(t, 5, found)
+	require.Equal(t, 6, found)
 }

@@ -121,11 +121,12 @@ func New(b *broker.Broker, o Options) *Server {
 	s.handler = s
 	s.routes = s.newMux()
 	s.hot = [hotRoutes]handler{
-		hotProduce: s.produce,
-		hotBatch:   s.produceBatch,
-		hotMixed:   s.produceMixed,
-		hotConsume: s.consume,
-		hotAck:     s.ack,
+		hotProduce:  s.produce,
+		hotBatch:    s.produceBatch,
+		hotMixed:    s.produceMixed,
+		hotConsume:  s.consume,
+		hotAck:      s.ack,
+		hotDescribe: s.getTopic,
 	}
 	return s
 }
