@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -35,6 +37,20 @@ func TestRollingRestartNeedsRedispatch(t *testing.T) {
 		t.Skip("waits for HAProxy's retries to run out")
 	}
 	require.NotEmpty(t, rollingRestart(t, (*cluster).haproxy, "option redispatch 1", ""))
+}
+
+// The client chooses among these routes by itself, so they need the same retries and timeouts.
+func TestProxiesTreatAllProducesAlike(t *testing.T) {
+	for _, file := range []string{"../haproxy.cfg", "../nginx.conf"} {
+		text, err := os.ReadFile(file)
+		require.NoError(t, err)
+		rules := regexp.MustCompile(`\S+\(produce\S+`).FindAllString(string(text), -1)
+		require.Len(t, rules, 2, file)
+		for _, path := range []string{"/v1/topics/t/produce", "/v1/topics/t/produce/batch", "/v1/produce"} {
+			require.Regexp(t, rules[0], path, file)
+			require.Regexp(t, rules[1], path, file)
+		}
+	}
 }
 
 func TestHAProxyEndsAbandonedPolls(t *testing.T) {
