@@ -20,9 +20,9 @@ type Named struct {
 	Deliveries *Deliveries // has the clock, and learns of the actions
 	Ordered    bool
 	Dispatched bool // a produce is accepted into a WAL, and reaches its partition later
-	// Outage reports whether a fault may have kept a node from committing to a partition since a
-	// time. It must be set with Dispatched.
-	Outage func(since env.Instant) bool
+	// Outage reports whether a fault may have kept a node from committing to a partition between
+	// two times. It must be set with Dispatched.
+	Outage func(from, to env.Instant) bool
 
 	copies   map[place]*openCopy
 	order    []*openCopy     // as they were first seen

@@ -2,6 +2,7 @@ package check
 
 import (
 	"slices"
+	"time"
 
 	"narad/env"
 	"narad/sim/model"
@@ -72,7 +73,8 @@ func (c *Named) noteDeletion(o *Original, call *ending, succeeded, gone bool) {
 	})
 	o.freed = o.freed || succeeded || (gone && !endedOtherwise)
 	for _, r := range o.repeats {
-		mayBeInWAL := c.Dispatched && (!c.Deliveries.Undisturbed(r.asked) || c.Outage(r.asked))
+		dispatchedBy := min(r.answered, c.now()).Add(time.Second)
+		mayBeInWAL := c.Dispatched && (!c.Deliveries.Undisturbed(r.asked) || c.Outage(r.asked, dispatchedBy))
 		r.overtaken = r.overtaken || (isPossible(call) && (call.asked <= r.answered || mayBeInWAL))
 	}
 }

@@ -117,7 +117,7 @@ func (n *Node) retries(v engine.Event) {
 		}
 	case dispatch.CallBegan: // on a full disk it then waits for padding to be trimmed
 		if !v.Find {
-			n.commits.began(n.World.Now(), n.run)
+			n.commits.began(n.World.Now())
 			n.cancelRetry(engine.Key{Topic: v.At.Topic, Partition: v.At.Partition})
 		}
 	case dispatch.DestinationHung:

@@ -12,6 +12,7 @@ import (
 // streak counts the consecutive produces that sent their keyless messages to the same partition.
 type streak struct {
 	partition int32
+	since     env.Instant
 	inARow    int
 	run       int
 }
@@ -23,21 +24,23 @@ const maxStreak = 16
 // maxLoadedStreak replaces maxStreak on a node under load, whose turns have up to 128 messages.
 const maxLoadedStreak = 128 + maxStreak
 
+// loadLasts allows for a stalled sync between the choice of a partition and the 202.
+const loadLasts = 4 * time.Second
+
 // commitRate tells from its commits whether a process has been under load. That takes 64 commits
 // within 100 ms, but the tasks of 16 may not have run yet.
 type commitRate struct {
-	recent   []env.Instant
-	loaded   bool
-	loadedIn int // the run
+	recent      []env.Instant
+	loadedUntil env.Instant
 }
 
-func (c *commitRate) began(now env.Instant, run int) {
+func (c *commitRate) began(now env.Instant) {
 	c.recent = append(c.recent, now)
 	for now.Sub(c.recent[0]) > 101*time.Millisecond {
 		c.recent = c.recent[1:]
 	}
 	if len(c.recent) >= 64-16 {
-		c.loaded, c.loadedIn = true, run
+		c.loadedUntil = now.Add(loadLasts)
 	}
 }
 
@@ -56,7 +59,7 @@ func (n *Node) checkRoundRobin(accepted []event.Accepted, ids []int) {
 
 		t := n.streaks[key]
 		if t == nil || t.run != n.run || t.partition != v.Key.Partition {
-			t = &streak{partition: v.Key.Partition, run: n.run}
+			t = &streak{partition: v.Key.Partition, run: n.run, since: n.World.Now()}
 			n.streaks[key] = t
 		}
 		if t == counted {
@@ -68,7 +71,7 @@ func (n *Node) checkRoundRobin(accepted []event.Accepted, ids []int) {
 			continue
 		}
 		n.Goal("Q-47 long turn")
-		if loaded := n.commits.loaded && n.commits.loadedIn == n.run; !loaded || t.inARow > maxLoadedStreak {
+		if loaded := t.since < n.commits.loadedUntil; !loaded || t.inARow > maxLoadedStreak {
 			n.fail(model.Violate("INV-01",
 				"the last %d keyless produces to %s all went to partition %d of at least %d (WAL-24)",
 				t.inARow, v.Key.Topic, t.partition, a.MinPartitions))

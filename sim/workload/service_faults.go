@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"slices"
 	"time"
 
 	"narad/env"
@@ -10,11 +11,14 @@ import (
 
 // disturbances is what a serviceRun remembers of its faults.
 type disturbances struct {
-	absences    int         // faults in progress that stop nodes gracefully
-	failovers   int         // faults from which the groups have yet to recover
-	outages     int         // faults in progress that may keep messages from their partitions
-	outageUntil env.Instant // when the spill logs of the last have been retried
+	absences  int // faults in progress that stop nodes gracefully
+	failovers int // faults from which the groups have yet to recover
+	outages   []outage
 }
+
+// outage lasts from a fault that may keep messages from their partitions until its spill logs have
+// been retried.
+type outage struct{ from, until env.Instant }
 
 // stall is the latest time for which faults have kept a node's acks from its disk.
 type stall struct {
@@ -69,17 +73,15 @@ func (s *serviceRun) beginStall(n *node) (end func()) {
 	}
 }
 
-// hadOutage reports whether a fault may have kept a message in a WAL or a spill log since a time.
-func (s *serviceRun) hadOutage(since env.Instant) bool {
-	return s.outages > 0 || since < s.outageUntil
+// hadOutage reports whether a fault may have held up a dispatch between two times.
+func (s *serviceRun) hadOutage(from, to env.Instant) bool {
+	return slices.ContainsFunc(s.outages, func(o outage) bool { return o.from <= to && from < o.until })
 }
 
 func (s *serviceRun) beginOutage() (end func()) {
-	s.outages++
-	return func() {
-		s.outages--
-		s.outageUntil = s.w.Now().Add(restFor)
-	}
+	i := len(s.outages)
+	s.outages = append(s.outages, outage{s.w.Now(), env.Forever})
+	return func() { s.outages[i].until = s.w.Now().Add(restFor) }
 }
 
 // onceRecovered returns a function that has ends called as soon as the groups are complete again.
