@@ -174,7 +174,7 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 		l.observe = func(Change) {}
 	}
 	l.nowMs = l.openedMs
-	l.journaled = l.mark
+	l.journaled, l.storedMark = l.mark, s.Mark
 	l.SetPolicy(o.Policy)
 	l.SetShare(Share{Capacity: o.Capacity})
 
@@ -455,9 +455,7 @@ func (l *Ledger) Settle(offset int64) {
 	l.dropLease(offset)
 	delete(l.open, offset)
 	l.dropError(offset)
-	if offset < l.journaled { // otherwise the journal has no entry to remove
-		l.touch(offset)
-	}
+	l.noteSettled(offset)
 	if e.Key != 0 {
 		l.leave(e)
 	}

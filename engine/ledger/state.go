@@ -79,6 +79,11 @@ type changes struct {
 	touched   []int64 // offsets below journaled whose entries have changed; may repeat
 	altered   bool    // some entry, new or not, is no longer as the intake or the journal has it
 	stale     bool    // the changes cannot be expressed as a batch
+
+	storedMark int64 // the journal's; below journaled if New has started from the frontier
+	// hasGap is set while an offset above the frontier is settled, as it has been since gapMs.
+	hasGap bool
+	gapMs  int64
 }
 
 // touch includes a changed or removed entry in the next batch. There is no offset to note for an
@@ -93,6 +98,25 @@ func (l *Ledger) touch(offset int64) {
 		l.needCheckpoint() // the journal has fallen behind, and the whole state is smaller
 	}
 }
+
+// maxGapMs is how long an ack may wait for earlier ones, and still be left to the frontier. The
+// committer's tick then comes on top of that wait, so a longer one would widen the ack window.
+const maxGapMs = 10
+
+// noteSettled is touch for an entry that has just been removed.
+func (l *Ledger) noteSettled(offset int64) {
+	switch {
+	case offset < l.journaled, l.hasGap && l.nowMs-l.gapMs > maxGapMs:
+		l.touch(offset)
+	case !l.hasSettledAhead():
+		l.hasGap = false
+	case !l.hasGap:
+		l.hasGap, l.gapMs = true, l.nowMs
+	}
+}
+
+// hasSettledAhead reports whether an offset above the frontier may be settled.
+func (l *Ledger) hasSettledAhead() bool { return int64(len(l.open)) < l.mark-(l.Frontier()+1) }
 
 // needCheckpoint makes the next write a checkpoint.
 func (l *Ledger) needCheckpoint() {
@@ -120,8 +144,7 @@ func (l *Ledger) IsImplied() bool {
 	if l.stale || l.altered || len(l.unstored) > 0 || len(l.runs) > 0 {
 		return false
 	}
-	noneSettledAhead := int64(len(l.open)) == l.mark-(l.Frontier()+1)
-	return noneSettledAhead && l.mark-l.journaled <= maxImplied
+	return !l.hasSettledAhead() && l.mark-l.storedMark <= maxImplied
 }
 
 // Snapshot returns the current state, with the entries in no particular order. wallMs must have
@@ -202,7 +225,7 @@ func (l *Ledger) EarlyBatch(now env.Instant, wallMs int64) Batch {
 }
 
 func (l *Ledger) resetChanges() {
-	l.changes = changes{journaled: l.mark, touched: l.touched[:0]}
+	l.changes = changes{journaled: l.mark, storedMark: l.mark, touched: l.touched[:0]}
 	for _, r := range l.runs {
 		r.moved = false
 	}

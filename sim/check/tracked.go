@@ -78,7 +78,7 @@ func (n *Node) seeTracked(v engine.Event) {
 		n.leaseResumed(n.parts[v.Key], v)
 	case event.Acked:
 		if p := n.parts[v.Key]; p.model.Tracked() {
-			p.model.Settled(v.Offset, now.True)
+			p.model.SettledByAck(v.Offset, now.True)
 			if k := p.recordAt(v.Offset); k != nil {
 				k.ackedAt = now.True
 			}

@@ -130,7 +130,7 @@ type change struct {
 	before  progress
 	at      int64 // true time of the step, and later of its write; 0 if an earlier process made it
 	written bool
-	settles bool // it is an ack, or the forwarding of a dead letter
+	inOrder bool // it is an ack, and no lower offset was acked more than maxAckLead later
 }
 
 // ledger is the part of a [Partition] that only a tracked topic needs.
@@ -359,9 +359,20 @@ func (p *Partition) LastDue(offset int64) int64 {
 }
 
 // Settled records that an offset was acked or dead-lettered at the true time now.
-func (p *Partition) Settled(offset, now int64) {
-	p.step(offset, now).least.settled = true
-	p.changes[len(p.changes)-1].settles = true
+func (p *Partition) Settled(offset, now int64) { p.step(offset, now).least.settled = true }
+
+// maxAckLead is how much later than an ack its windows in consumer.ahead may start.
+const maxAckLead = int64(12 * time.Millisecond)
+
+// SettledByAck is like Settled, for an ack, which may be left to the frontier.
+func (p *Partition) SettledByAck(offset, now int64) {
+	for i := range p.changes {
+		if c := &p.changes[i]; c.offset > offset && now-c.at > maxAckLead {
+			c.inOrder = false
+		}
+	}
+	p.Settled(offset, now)
+	p.changes[len(p.changes)-1].inOrder = true
 }
 
 // IsSettledForGood reports whether the owner certainly remembers that an offset is settled.
@@ -529,13 +540,13 @@ func (l *ledger) dropDurable(n int) {
 
 // Unsaved returns the true times of the current process's oldest step that is not written, and of
 // its oldest write that is not synced. Each is 0 if there is none. The journal need not have the
-// settlements up to frontier, for which the caller holds consumer.ahead responsible.
+// acks in order up to frontier, for which the caller holds consumer.ahead responsible.
 func (p *Partition) Unsaved(frontier int64) (unwritten, unsynced int64) {
 	for _, c := range slices.Backward(p.changes) {
 		switch {
 		case c.written && c.at > 0:
 			unsynced = c.at
-		case !c.written && (!c.settles || c.offset > frontier):
+		case !c.written && (!c.inOrder || c.offset > frontier):
 			unwritten = c.at
 		}
 	}
