@@ -236,9 +236,14 @@ func (o *referee) producer(n *node, ids []int) func(*engine.Internals) error {
 }
 
 // received checks the response to a consume.
-func (o *referee) received(q *consumeCall) (got []*lease) {
+func (o *referee) received(n *node, q *consumeCall) (got []*lease) {
 	topic := q.req.Topic
 	visibility := cmp.Or(q.req.Visibility, o.out.Topic(topic).Spec.Visibility)
+	if n.stopping {
+		// A server finishes its requests before it closes its node. A scenario has no such front, so
+		// the confirmation may come too late, and the lease is then only an offer (RTY-16).
+		visibility = min(visibility, private.DeliveryTimeout)
+	}
 	for _, d := range q.deliveries {
 		id, err := check.MessageID(d.Payload)
 		if err = cmp.Or(err, o.judge.Delivered(id, d), o.deliveries.Received(d, q.asked, visibility)); err != nil {

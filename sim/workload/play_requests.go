@@ -322,7 +322,7 @@ func (p *player) receive(st *script.Step, res *script.Result, count int, wait ti
 		}
 		q.req.Tentative = true // as the server's are
 		if q.put(n.front(eng)); q.err == nil {
-			got = p.referee.received(q)
+			got = p.referee.received(n, q)
 			n.member.Confirm(q.deliveries)
 		}
 		return q.err
