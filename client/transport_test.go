@@ -73,7 +73,7 @@ func TestClosedConnectionIsNotUsed(t *testing.T) {
 
 func TestMessagesHaveTheirOwnConnections(t *testing.T) {
 	f := newFake(t, Options{}, status(202))
-	require.NoError(t, f.client.Call(t.Context(), "GET", "/v1/topics/produce", nil, nil, nil))
+	require.NoError(t, f.client.Call(t.Context(), "DELETE", "/v1/topics/produce", nil, nil, nil))
 	other := f.last.RemoteAddr
 	require.NoError(t, f.client.Produce(t.Context(), hello))
 	require.Equal(t, canProbe, other != f.last.RemoteAddr)

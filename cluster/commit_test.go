@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -184,25 +185,29 @@ func TestCommitsFitIntoFrames(t *testing.T) {
 // WAL-23: messages linger only while no consumer is waiting at the owner.
 func TestOwnerReportsWaitingConsumers(t *testing.T) {
 	withCommits(t, 1, func(s commitScenario) {
-		const messages = 40
+		const bursts, each = 40, 7 // a trickle would hardly linger
+		produceBurst := func() {
+			batch := slices.Repeat([]engine.Message{{Partition: engine.Pin(0), Payload: []byte("a")}}, each)
+			require.NoError(t, s.sender.Try(func(n *node.Node) error { return n.ProduceBatch("t", batch) }))
+		}
 		commits := func() int {
 			s.sender.Events = nil
-			for range messages {
-				s.sender.Produce("t", 0, "a")
+			for range bursts {
+				produceBurst()
 				s.Sleep(10 * time.Millisecond)
 			}
 			s.Sleep(time.Second)
 			return len(simcluster.EventsOf[dispatch.Stored](s.sender))
 		}
-		for range messages {
+		for range bursts * each {
 			s.Others(s.owner, s.sender)[0].Go(func(n *node.Node) {
 				n.Consume(&private.ConsumeRequest{Topic: "t", Wait: 5 * time.Second})
 			})
 		}
 		s.Sleep(time.Second)
-		require.Greater(t, commits(), messages*3/4)
+		require.Greater(t, commits(), bursts*3/4)
 		s.Sleep(10 * time.Second)
-		require.Less(t, commits(), messages/2)
+		require.Less(t, commits(), bursts/2)
 	})
 }
 

@@ -89,7 +89,7 @@ func TestCauses(t *testing.T) {
 			"a came back: its ack was written at T, but recovery did not find it .faults so far: remove consumer.. on n1 at T.",
 		},
 		"damaged WAL": {
-			"topic t; produce t a; power-loss; truncate *.wal --message a; restart; drain t",
+			"topic t; fail-disk --op create --file *.log; produce t a; truncate *.wal --message a; heal; restart; drain t",
 			"a did not come: it was in .* of n1, which line 4 damaged .faults so far: .*",
 		},
 		"node down": {

@@ -95,7 +95,7 @@ func TestAgeOfClosedTrackedPartition(t *testing.T) {
 		_, err := r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Tracked: true})
 		require.NoError(t, err)
 		r.produce("jobs", 0, 2)
-		r.consume("jobs", 0)
+		require.NoError(t, r.e.Nack("jobs", r.consume("jobs", 0).Handle)) // creates the journal
 		require.NoError(t, r.e.Close())
 		if !keepJournal {
 			require.NoError(t, os.Remove(filepath.Join(r.dir, "topics/jobs/p00000", ledger.JournalName)))
