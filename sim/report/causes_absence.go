@@ -365,6 +365,9 @@ func (w wait) undispatched(message int) string {
 	if damage != nil {
 		return fmt.Sprintf("%s found it damaged in its WAL at %s", at.node, when(damage.At))
 	}
+	if cause := w.damaged(message); cause != "" && len(w.records[message]) == 0 {
+		return cause
+	}
 	cause := ""
 	if s := w.diskLoss(at.node, accepted.Order, w.until); s != nil {
 		cause = fmt.Sprint("it was still in the WAL, which went with ", s)
