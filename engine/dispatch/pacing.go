@@ -55,8 +55,8 @@ const (
 	// syncs, and therefore the producers. So each queued record adds twice the destination's commit
 	// latency, and at least quietStep, to the linger. A trickle hardly waits, while a producer that
 	// sends without a pause reaches quietLinger, which leaves time for a poll of the WAL. The first
-	// record after maxLinger of idleness does not linger, nor does a queue that reaches quietRecords
-	// or quietBytes, unless quietSlots commits are running.
+	// record after maxLinger of idleness does not linger, nor does a queue that reaches
+	// quietRecords or quietBytes, unless quietSlots commits are running.
 	quietRecords = 256
 	quietBytes   = 512 << 10
 	quietSlots   = 2

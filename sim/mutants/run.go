@@ -159,7 +159,8 @@ func goCommand(root, verb, overlay string, args ...string) *exec.Cmd {
 	flags := []string{verb, "-overlay", overlay, "-gcflags=narad/...=-dwarf=false", "-ldflags=-s -w"}
 	cmd := exec.Command("go", append(flags, args...)...)
 	cmd.Dir = root
-	// Environ sets PWD. Without it, Go would resolve a symbolic link in root and ignore the overlay.
+	// Environ sets PWD. Without it, Go would resolve a symbolic link in root and ignore the
+	// overlay.
 	cmd.Env = append(cmd.Environ(), "GOGC=400")
 	return cmd
 }

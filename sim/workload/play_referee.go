@@ -240,8 +240,8 @@ func (o *referee) received(n *node, q *consumeCall) (got []*lease) {
 	topic := q.req.Topic
 	visibility := cmp.Or(q.req.Visibility, o.out.Topic(topic).Spec.Visibility)
 	if n.stopping {
-		// A server finishes its requests before it closes its node. A scenario has no such front, so
-		// the confirmation may come too late, and the lease is then only an offer (RTY-16).
+		// A server finishes its requests before it closes its node. A scenario has no such front,
+		// so the confirmation may come too late, and the lease is then only an offer (RTY-16).
 		visibility = min(visibility, private.DeliveryTimeout)
 	}
 	for _, d := range q.deliveries {

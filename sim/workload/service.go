@@ -239,7 +239,7 @@ func (s *serviceRun) play(script func(), epilogues ...func()) error {
 		s.outlastDelays()
 		s.w.Stop()
 	})
-	return s.w.Run(s.watch.limit(2*time.Hour + 2*s.plan.Retention + s.delayTime()))
+	return s.w.Run(s.watch.limit(2*time.Hour + s.plan.Retention + s.delayTime()))
 }
 
 func (s *serviceRun) replicated() bool { return s.plan.hasReplicas() }

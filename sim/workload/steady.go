@@ -243,7 +243,9 @@ func (s *steadyRun) checkSpace(began env.Instant) {
 	switch {
 	case s.plan.Retention > 0: // a full segment goes in the first round after it has expired
 		s.loadUntil(ackedBy.Add(10 * time.Second))
-		keep := s.plan.Retention + s.nodes[0].setBack // ages follow the wall clock
+		// Such runs have one node. A step back of its clock may use up the factor of two that the
+		// promise allows.
+		keep := s.plan.Retention + min(s.nodes[0].setBack, s.plan.Retention)
 		s.e.Sleep(began.Add(keep - 5*time.Second).Sub(s.e.Now()))
 		rule, within = "INV-29", within+keep+time.Minute
 	case s.plan.Segment > 1<<20 && s.replicated():
