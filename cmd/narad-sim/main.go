@@ -245,6 +245,12 @@ func campaign(f flags) int {
 	ctx, stop := untilInterrupt()
 	defer stop()
 	f.campaign.Stop = ctx.Done()
+	// Hashes and shards are compared with those of other runs, so their seeds are fixed.
+	if f.goals == goalsAuto && goalsRequired(f.goals, f.campaign) && !f.hashes && f.shard.Of == 0 {
+		f.campaign.Covered = func(reached map[string]int) bool {
+			return len(missedGoals(reached, scopeOf(f.campaign))) == 0
+		}
+	}
 	var hashes []string
 	s := f.campaign.Run(func(r workload.Result) {
 		j.record(r)

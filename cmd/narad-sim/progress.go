@@ -44,7 +44,7 @@ func (p *progress) set(done int, format string, args ...any) {
 		p.bar.Set(min(done, p.total))
 	case time.Since(p.lastLine) >= logInterval:
 		p.lastLine = time.Now()
-		fmt.Fprintf(os.Stderr, "%d/%d %s, %s\n", done, p.total, p.unit, fmt.Sprintf(format, args...))
+		fmt.Fprintf(os.Stderr, "%d/%d %s, %s\n", done, max(done, p.total), p.unit, fmt.Sprintf(format, args...))
 	}
 }
 

@@ -36,6 +36,9 @@ func table(s workload.Summary, c workload.Campaign) string {
 	if c.Sample {
 		row("", "%d of them sample the other profiles", c.Runs()-c.Seeds)
 	}
+	if s.Extra > 0 {
+		row("", "%d of them were added to reach the goals", s.Extra)
+	}
 	row("failures", "%d%s", len(s.Failures), seeds(s.Failures))
 	if c.Twice {
 		row("run twice", "%d with equal trace hashes, %d diverged%s",

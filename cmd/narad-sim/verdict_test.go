@@ -72,6 +72,19 @@ func TestCampaignStops(t *testing.T) {
 	require.Equal(t, seen, s.Seeds)
 }
 
+func TestCampaignGoesOnUntilCovered(t *testing.T) {
+	run := func(covered func(seen int) bool) (seeds []uint64) {
+		c := workload.Campaign{First: 1, Seeds: 2, Workers: 1, Profile: workload.SparseProfile}
+		c.Covered = func(map[string]int) bool { return covered(len(seeds)) }
+		s := c.Run(func(r workload.Result) { seeds = append(seeds, r.Seed) })
+		require.Equal(t, len(seeds)-c.Seeds, s.Extra)
+		return seeds
+	}
+	require.Equal(t, []uint64{1, 2}, run(func(int) bool { return true }))
+	require.Equal(t, []uint64{1, 2, 3, 4}, run(func(seen int) bool { return seen >= 4 }))
+	require.Len(t, run(func(int) bool { return false }), 8, "an unreachable goal ends the search")
+}
+
 func TestMutantVerdict(t *testing.T) {
 	text, code := render(mutantVerdict([]mutants.Outcome{{Name: "a", Caught: true}, {Name: "b"}}, 2))
 	require.Equal(t, "FAIL  1 of 2 mutants caught in 0s: b survived\nnext  go run ./cmd/narad-sim mutants -only b\n", text)

@@ -25,11 +25,24 @@ type Campaign struct {
 	// Closing Stop ends the campaign: Run returns the results so far without waiting for the runs
 	// in progress. It may be nil.
 	Stop <-chan struct{}
+	// Covered reports whether the goals that were reached suffice. Until they do, a campaign
+	// without failures goes on with the next seeds, up to [maxExtension] times as many again. Any
+	// change to the code redraws what the seeds do, so a fixed set misses a rare goal now and then.
+	// It may be nil.
+	Covered func(reached map[string]int) bool
 }
+
+const (
+	maxExtension = 3
+	// extensionRounds is the number of steps in which a campaign is extended. Goals are counted
+	// only between them, so the seeds that run do not depend on the order in which they finish.
+	extensionRounds = 30
+)
 
 // Summary holds a campaign's totals. Real is wall-clock time; Simulated is summed over all runs.
 type Summary struct {
 	Seeds    int
+	Extra    int             // those of Seeds that were added to reach the goals
 	Profiles map[Profile]int // the seeds by profile
 	Stopped  bool            // Campaign.Stop was closed before all seeds had run
 	Failures []Result
@@ -72,24 +85,41 @@ func (s *Summary) ShortRatio() float64 {
 // in completion order, on the calling goroutine.
 func (c Campaign) Run(each func(Result)) Summary {
 	start := time.Now()
-	results := c.startWorkers()
 	s := newSummary()
-collect:
+	c.collect(&s, each)
+
+	limit := maxExtension * c.Seeds
+	for c.Covered != nil && s.Extra < limit {
+		if s.Stopped || len(s.Failures) > 0 || c.Covered(s.Total.Goals) {
+			break
+		}
+		round := c
+		round.Sample = false
+		round.First = c.First + uint64(c.Seeds+s.Extra)
+		round.Seeds = max(limit/extensionRounds, 1)
+		round.collect(&s, each)
+		s.Extra += round.Seeds
+	}
+	s.Real = time.Since(start)
+	return s
+}
+
+// collect runs the campaign's seeds and its sample, and adds their results to s.
+func (c Campaign) collect(s *Summary, each func(Result)) {
+	results := c.startWorkers()
 	for {
 		select {
 		case r, more := <-results:
 			if !more {
-				break collect
+				return
 			}
 			s.add(r)
 			each(r)
 		case <-c.Stop:
 			s.Stopped = true
-			break collect
+			return
 		}
 	}
-	s.Real = time.Since(start)
-	return s
 }
 
 // startWorkers starts the runs: first the campaign's own seeds, then the sample. The channel is
