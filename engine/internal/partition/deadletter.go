@@ -48,6 +48,12 @@ func (t *tracker) forward() (more bool, err error) {
 		if !p.halted() {
 			dying = l.Dying(maxLetters)
 		}
+		// A deletion has freed this message's ID, or is about to. The later ones wait for it,
+		// because they may have its key.
+		isWithheld := func(e ledger.Entry) bool { return p.queue.isWithheld(e.Offset) }
+		if i := slices.IndexFunc(dying, isWithheld); i >= 0 {
+			dying = dying[:i]
+		}
 		for _, entry := range dying {
 			texts[entry.Offset] = l.LastError(entry.Offset)
 		}

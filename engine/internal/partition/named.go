@@ -304,8 +304,8 @@ func (a *namedAction) refusal(l *ledger.Ledger, offset int64) error {
 func (a *namedAction) applyToEntry(l *ledger.Ledger, offset int64, now env.Instant) (inflight.Nonce, error) {
 	switch dying := l.IsDying(offset); {
 	case dying && a.Verb == private.VerbDeadLetter:
-	case dying && !l.IsHeld(offset): // its letter may have been written already
-		return 0, errDying
+	case dying && !l.IsHeld(offset) && !a.p.queue.isWithheld(offset):
+		return 0, errDying // its letter may have been written already
 	case a.Verb == private.VerbRedrive && l.IsDelayed(offset) && !a.Force:
 		return 0, errNotDue // a redrive takes no more than a consumer could
 	case a.Verb == private.VerbRedrive:

@@ -19,9 +19,10 @@ import (
 // from the log alone, so the deletion is appended to the log; see [record.DeletionOf].
 //
 // That record must be durable before the message is settled. After a crash in between, the repeated
-// call would otherwise report the message as gone, with its ID still taken. But no worker may get
-// the message while the record is written, or a job that has run would lose its ID. So such a
-// deletion withholds its messages, appends the record, and only then settles them.
+// call would otherwise report the message as gone, with its ID still taken. But neither a worker nor
+// the dead-letter topic may get the message while the record is written, or a job that lives on
+// would lose its ID. So such a deletion withholds its messages, appends the record, and only then
+// settles them.
 
 var errWithheld = fmt.Errorf("%w: another request is deleting the message", private.ErrUnavailable)
 
@@ -47,9 +48,13 @@ func (a *namedAction) deleteAndFreeIDs() {
 	a.p.shared.env.Point("engine: deletion logged, not settled")
 	a.pending, a.deadline = slices.Clone(withheld), a.p.shared.env.Now().Add(2*maxActTime)
 	a.forPending(a.apply)
+	// The IDs are free now, so no result may claim that nothing has changed.
 	for _, i := range withheld {
-		if r := &a.results[i]; r.Err != nil && !errors.Is(r.Err, private.ErrNotOpen) {
-			r.Err = private.ErrNotSaved // a refusal would claim that nothing has changed
+		switch r := &a.results[i]; {
+		case errors.Is(r.Err, private.ErrNotOpen): // the retention or an old receipt came first
+			r.Err = nil
+		case r.Err != nil:
+			r.Err = private.ErrNotSaved
 		}
 	}
 }

@@ -206,6 +206,34 @@ func TestOnlyADeletionFreesAnID(t *testing.T) {
 	}
 }
 
+// MSG-06: a message that is dead-lettered keeps its ID, so its deletion must not lose that race.
+func TestDeletionOutrunsTheDeadLetter(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(engine.TopicSpec{Name: "dead", Partitions: 1, Ordered: true})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Ordered: true, MaxDeliveries: 3, DeadLetterTopic: "dead"})
+		messages := keyed("a1", "a2", "a3")
+		messages[1].ID = "second"
+		l.send(messages...)
+		first, blocked := l.mustConsume("t"), l.open(private.StateBlocked)
+		l.requireAct(private.NamedAction{Verb: private.VerbDeadLetter}, nil, blocked...)
+
+		l.holdNextAt("engine: deletion logged, not settled", 5*time.Second)
+		a := deletion
+		a.Names = append(a.Names, blocked[0].Name)
+		wait := l.start(func(e *core) {
+			results, err := e.ActOnNamed(l.first().Address(), a)
+			require.NoError(t, err)
+			require.NoError(t, results[0].Err)
+		})
+		l.sleep(time.Second)
+		require.NoError(t, l.ack(first)) // it is now the second message's turn to die
+		wait()
+		l.sleep(time.Second)
+		require.Equal(t, []string{"a3"}, l.all("dead"))
+	})
+}
+
 func TestDeletionRecordIsNoWaitingMessage(t *testing.T) {
 	for _, backlog := range []int{0, 10, 100} {
 		inWorld(t, func(l *lab) {
