@@ -105,8 +105,9 @@ type Counters interface {
 	// Delivered is called when messages from one partition are about to be returned to a consumer.
 	// bytes is the total size of their keys and payloads.
 	Delivered(key Key, messages, bytes int)
-	// Acked is called for each accepted ack.
-	Acked(key Key, at env.Instant)
+	// Acked is called for each accepted ack. committing is set if the offset committer will store
+	// it, and not just a ledger or a replica group.
+	Acked(key Key, at env.Instant, committing bool)
 }
 
 func (o Options) withDefaults() Options {

@@ -91,7 +91,7 @@ func (c *counts) Delivered(key Key, messages, bytes int) {
 	c.bytes[key] += bytes
 }
 
-func (c *counts) Acked(key Key, _ env.Instant) { c.settled[key]++ }
+func (c *counts) Acked(key Key, _ env.Instant, _ bool) { c.settled[key]++ }
 
 func (c *counts) listen(v Event) {
 	switch v.(type) {

@@ -142,6 +142,8 @@ type (
 		Nonce     base.Nonce
 		Committed int64 // the frontier after the ack
 		At        env.Instant
+		// Committing is set if the offset committer will store the ack.
+		Committing bool
 	}
 	// LeaseEnded reports a lease that ended without an ack.
 	LeaseEnded struct {

@@ -23,7 +23,7 @@ type tally struct{ delivered, settled int }
 func (t *tally) Delivered(_ engine.Key, messages, _ int) { t.delivered += messages }
 
 // Acked implements [engine.Counters].
-func (t *tally) Acked(engine.Key, env.Instant) { t.settled++ }
+func (t *tally) Acked(engine.Key, env.Instant, bool) { t.settled++ }
 
 // position identifies a stored copy of a message.
 type position struct {

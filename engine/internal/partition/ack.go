@@ -49,7 +49,7 @@ func (p *Partition) ack(h inflight.Handle) private.Result {
 	effect, res := p.onLeases(func(table *inflight.Table, now env.Instant) (ok bool, effect inflight.Effect) {
 		ok, effect = table.Ack(now, h.Offset, h.Nonce)
 		if sh.listening() || sh.opts.Counters != nil {
-			p.emitAck(ok, h, now)
+			p.emitAck(ok, h, effect, now)
 		}
 		return ok, effect
 	})
@@ -59,16 +59,19 @@ func (p *Partition) ack(h inflight.Handle) private.Result {
 }
 
 // emitAck reports the outcome of an ack. p.queue.mu must be held.
-func (p *Partition) emitAck(ok bool, h inflight.Handle, now env.Instant) {
+func (p *Partition) emitAck(ok bool, h inflight.Handle, effect inflight.Effect, now env.Instant) {
 	sh := p.shared
+	committing := effect.Dirties() && p.replica == nil
 	switch {
 	case !ok:
 		sh.emit(event.HandleRefused{Key: p.key, Handle: h, At: now})
 	case sh.opts.Counters != nil:
-		sh.opts.Counters.Acked(p.key, now)
+		sh.opts.Counters.Acked(p.key, now, committing)
 	default:
-		committed := p.queue.table.Committed()
-		sh.emit(event.Acked{Key: p.key, Offset: h.Offset, Nonce: h.Nonce, Committed: committed, At: now})
+		sh.emit(event.Acked{
+			Key: p.key, Offset: h.Offset, Nonce: h.Nonce, Committed: p.queue.table.Committed(),
+			At: now, Committing: committing,
+		})
 	}
 }
 

@@ -276,10 +276,16 @@ func (a *namedAction) apply(offset int64, now env.Instant) (inflight.Nonce, erro
 		}
 		a.table.Remove(offset)
 		a.acks = append(a.acks, offset)
-		a.p.reportDeleted(private.Receipt{Partition: a.p.index, Offset: offset}, now)
+		a.reportDeleted(offset, now)
 		return 0, nil
 	}
 	return a.applyToEntry(l, offset, now)
+}
+
+// reportDeleted reports a deletion as an ack. The action waits until it is saved, so it is never
+// confirmed and still exposed to a crash.
+func (a *namedAction) reportDeleted(offset int64, now env.Instant) {
+	a.p.reportDeleted(private.Receipt{Partition: a.p.index, Offset: offset}, 0, now)
 }
 
 // refusal returns why the action cannot apply to an open message, or nil. l may be nil.
@@ -319,7 +325,7 @@ func (a *namedAction) applyToEntry(l *ledger.Ledger, offset int64, now env.Insta
 		a.tracker.forwardJob.Request()
 	default:
 		l.Settle(offset)
-		a.p.reportDeleted(private.Receipt{Partition: a.p.index, Offset: offset}, now)
+		a.reportDeleted(offset, now)
 	}
 	return 0, nil
 }

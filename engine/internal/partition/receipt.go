@@ -130,7 +130,7 @@ func (t *tracker) tryReceipt(a private.ReceiptAction, checked bool) (err error) 
 		case a.Delete:
 			l.Settle(r.Offset)
 			effect := p.sweepLocked(now) // the frontier follows
-			p.reportDeleted(r, now)
+			p.reportDeleted(r, effect, now)
 			return effect
 		default:
 			l.Hide(r.Offset, a.Visibility)
@@ -150,7 +150,7 @@ func (t *tracker) applyToLease(
 	switch {
 	case a.Delete:
 		_, effect = table.Ack(now, lease.Offset, lease.Nonce)
-		p.reportDeleted(a.Receipt, now)
+		p.reportDeleted(a.Receipt, effect, now)
 	case lease.Nonce != a.Receipt.Nonce && !t.ledger.Confirmed(lease.Offset):
 		// This lease may never reach a consumer, and giving it back would undo the change.
 		_, effect = table.Release(lease.Offset, lease.Nonce)
@@ -173,9 +173,10 @@ func (t *tracker) applyToLease(
 }
 
 // reportDeleted reports a deletion as an ack. It requires p.queue.mu.
-func (p *Partition) reportDeleted(r private.Receipt, now env.Instant) {
+func (p *Partition) reportDeleted(r private.Receipt, effect inflight.Effect, now env.Instant) {
 	if sh := p.shared; sh.listening() || sh.opts.Counters != nil {
-		p.emitAck(true, inflight.Handle{Partition: r.Partition, Offset: r.Offset, Nonce: r.Nonce}, now)
+		h := inflight.Handle{Partition: r.Partition, Offset: r.Offset, Nonce: r.Nonce}
+		p.emitAck(true, h, effect, now)
 	}
 }
 

@@ -91,8 +91,10 @@ type Options struct {
 	CompressionLevel                         record.Level
 	SharedReads, Coarse                      bool
 	Listener                                 func(event.Event)
-	Counters                                 interface{ Acked(base.Key, env.Instant) }
-	Cluster                                  routing.Cluster
+	Counters                                 interface {
+		Acked(base.Key, env.Instant, bool)
+	}
+	Cluster routing.Cluster
 }
 
 // Shared is what the partitions of a node have in common. It is set up in the order NewShared,

@@ -12,8 +12,6 @@ import (
 // with the committer's next write, and the disk with its next sync. Each step reports the age of
 // the oldest ack that it covers. Times come from the engine's clock; 0 means none.
 type lateness struct {
-	off atomic.Bool // a ledger or a replica group stores the acks, so the committer would not report them
-
 	first    atomic.Int64 // oldest ack that is in memory only
 	last     atomic.Int64 // newest ack
 	unsynced atomic.Int64 // oldest ack that is not on disk
@@ -22,9 +20,6 @@ type lateness struct {
 
 // acked records an ack. Calls for one partition never overlap.
 func (l *lateness) acked(at env.Instant) {
-	if l.off.Load() {
-		return
-	}
 	l.last.Store(int64(at))
 	if l.first.Load() == 0 {
 		l.first.Store(int64(at))

@@ -20,7 +20,7 @@ func (m *Metrics) Listen(v engine.Event) (loud bool) {
 	case event.Delivered:
 		counters{m}.Delivered(v.Key, 1, v.Bytes)
 	case event.Acked:
-		counters{m}.Acked(v.Key, v.At)
+		counters{m}.Acked(v.Key, v.At, v.Committing)
 	case dispatch.Stored:
 		m.stored(v)
 	case event.WAL:
@@ -71,9 +71,13 @@ func (t counters) Delivered(key engine.Key, messages, bytes int) {
 }
 
 // Acked implements [engine.Counters].
-func (t counters) Acked(key engine.Key, at env.Instant) {
-	if p := t.m.topics.part(key); p != nil {
-		p.acked.Add(1)
+func (t counters) Acked(key engine.Key, at env.Instant, committing bool) {
+	p := t.m.topics.part(key)
+	if p == nil {
+		return
+	}
+	p.acked.Add(1)
+	if committing { // no event would stop the clock of any other ack
 		p.late.acked(at)
 	}
 }

@@ -33,7 +33,7 @@ func steps() []engine.Event {
 		event.Log{Key: key, Event: segment.Committed{Records: 8, Bytes: 9000, Took: time.Millisecond, Syncs: 1, SyncTook: time.Millisecond}},
 		dispatch.Stored{Key: key, Records: 8, Bytes: 8192, Took: time.Millisecond},
 		event.Delivered{Key: key, Offset: 7, Nonce: 9, Bytes: 1024, At: 5},
-		event.Acked{Key: key, Offset: 7, Nonce: 9, At: 6},
+		event.Acked{Key: key, Offset: 7, Nonce: 9, At: 6, Committing: true},
 		event.LeaseEnded{Key: key, Cause: event.CauseNack},
 		event.Consumer{Event: committer.WindowWritten{Key: key, SnapshotAt: 7, End: 8}},
 	}

@@ -126,17 +126,15 @@ func (t *topicTable) add(topic *metastore.Topic) {
 	case int32(len(*s.parts.Load())) < topic.Partitions:
 		s.grow(topic.Partitions)
 	}
-	s.tracked.exported.Store(topic.Tracked)
+	wasTracked := s.tracked.exported.Swap(topic.Tracked)
 
-	purged := s.incarnation != topic.ID
-	s.incarnation = topic.ID
-	off := topic.Tracked || topic.Replicas > 0
-	for _, p := range *s.parts.Load() {
-		p.late.off.Store(off)
-		if off || purged {
+	// A new ledger takes over the acks that the committer has yet to write.
+	if s.incarnation != topic.ID || wasTracked != topic.Tracked {
+		for _, p := range *s.parts.Load() {
 			p.late.reset()
 		}
 	}
+	s.incarnation = topic.ID
 }
 
 func (t *topicTable) remove(name string) {

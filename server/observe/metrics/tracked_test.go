@@ -139,10 +139,9 @@ const unpersisted = "narad_committer_oldest_unpersisted_ack_seconds"
 // The committer never reports these acks, so nothing would stop their clock.
 func TestAcksOutsideTheCommitterDoNotAge(t *testing.T) {
 	for name, after := range map[string]private.TopicView{
-		"tracked":    {Topic: metastore.Topic{Retry: metastore.Retry{Tracked: true}}},
-		"replicated": {Topic: metastore.Topic{Replicas: 3}},
-		"purged":     {Topic: metastore.Topic{ID: "0123456789abcdef"}},
-		"moved":      {Partitions: []private.PartitionView{{Elsewhere: true}}},
+		"tracked": {Topic: metastore.Topic{Retry: metastore.Retry{Tracked: true}}},
+		"purged":  {Topic: metastore.Topic{ID: "0123456789abcdef"}},
+		"moved":   {Partitions: []private.PartitionView{{Elsewhere: true}}},
 	} {
 		table := topicTable{byName: map[string]*topicSeries{}}
 		table.add(&metastore.Topic{Partitions: 1})
@@ -156,6 +155,24 @@ func TestAcksOutsideTheCommitterDoNotAge(t *testing.T) {
 		cache, disk := late.waiting(2)
 		require.Zero(t, cache+disk, name)
 	}
+}
+
+// The journal omits acks in order, so only the committer can show that they are late.
+func TestTrackedAcksInOrderAge(t *testing.T) {
+	r := newRig(t, Config{})
+	_, err := r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Tracked: true})
+	require.NoError(t, err)
+	r.produce("jobs", 0, 3)
+	first, second := r.consume("jobs", 0), r.consume("jobs", 0)
+	late := &r.m.topics.part(engine.Key{Topic: "jobs"}).late
+
+	require.NoError(t, r.e.Ack("jobs", second.Handle))
+	require.Zero(t, late.last.Load(), "the committer will never report an ack out of order")
+	require.NoError(t, r.e.Ack("jobs", first.Handle))
+	require.Eventually(t, func() bool {
+		r.poll()
+		return gather(t, r)["narad_committer_trail_seconds"].Metric[0].Histogram.GetSampleCount() > 0
+	}, 20*time.Second, 10*time.Millisecond)
 }
 
 // Most of these messages are in runs, of which a restarted node knows only the sizes.
