@@ -291,6 +291,9 @@ type TopicPatch struct {
 	patchInternals
 }
 
+// NeedsTracking reports whether the patch makes a plain topic tracked.
+func (patch TopicPatch) NeedsTracking() bool { return TopicSpec{}.With(patch).retry().Tracked }
+
 // MapEdit changes some keys of a map: it deletes those in Remove, and then adds those in Set.
 type MapEdit struct {
 	Set    map[string]string

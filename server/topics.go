@@ -6,20 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 
 	"narad/engine"
 	"narad/internal/metastore"
 	"narad/server/broker"
 	"narad/server/broker/auth"
 )
-
-// minPartitions is the minimum partition count that the HTTP API accepts. The engine allows fewer.
-const minPartitions = 3
 
 // Page sizes for listing topics.
 const (
@@ -30,18 +25,12 @@ const (
 // createRequest is the body of POST /v1/topics. Absent and null fields are nil.
 type createRequest struct {
 	Name          string          `json:"name"`
-	Partitions    *int64          `json:"partitions"`
-	RetentionMs   *int64          `json:"retention_ms"`
-	VisibilityMs  *int64          `json:"visibility_timeout_ms"`
-	MaxInFlight   *int64          `json:"max_in_flight_per_partition"`
-	MaxAckedAhead *int64          `json:"max_acked_ahead_per_partition"`
-	DeleteAcked   bool            `json:"delete_acked"`
 	Replicas      *int64          `json:"replicas"`
 	Owner         json.RawMessage `json:"owner"` // ignored
 	Schema        json.RawMessage `json:"schema"`
 	Parent        *string         `json:"parent"`
 	FanoutDelayMs int64           `json:"fanout_delay_ms"`
-	retryRequest
+	settingsRequest
 }
 
 // createTopic creates a topic and, if the request names a parent, attaches it as a child.
@@ -61,7 +50,7 @@ func (s *Server) createTopic(x *exchange) error {
 	if err := x.call.Require(auth.Create, req.Name, ""); err != nil {
 		return err
 	}
-	spec, err := s.spec(&req)
+	spec, err := req.spec(s.broker.TopicDefaults())
 	if err != nil {
 		return err
 	}
@@ -131,7 +120,7 @@ func decodeProblem(err error) string {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return "unexpected end of JSON input"
 	case errors.As(err, &kind) && kind.Field != "":
-		field := strings.TrimPrefix(kind.Field, "retryRequest.") // the name of an embedded struct
+		field := strings.TrimPrefix(kind.Field, "settingsRequest.") // the name of an embedded struct
 		return fmt.Sprintf("%s: unexpected %s", field, kind.Value)
 	case errors.As(err, &kind):
 		return fmt.Sprintf("expected a JSON object, got %s", kind.Value)
@@ -139,63 +128,27 @@ func decodeProblem(err error) string {
 	return strings.TrimPrefix(err.Error(), "json: ")
 }
 
-// maxVisibilityMs is the largest visibility timeout, in milliseconds, that fits a [time.Duration].
-const maxVisibilityMs = math.MaxInt64 / int64(time.Millisecond)
-
-// spec fills in defaults and enforces the limits specific to the HTTP API.
-func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
-	d := s.broker.TopicDefaults()
-	spec := d.Spec(q.Name)
-	spec.MaxInFlight = capOf(q.MaxInFlight, d.MaxInFlight)
-	spec.MaxAckedAhead = capOf(q.MaxAckedAhead, d.MaxAckedAhead)
-	spec.DeleteAcked = q.DeleteAcked
-	if q.Partitions != nil {
-		n := *q.Partitions
-		if n < minPartitions || n > int64(d.MaxPartitions) {
-			return spec, badPartitions(n, d)
-		}
-		spec.Partitions = int(n)
+// spec returns the validated settings of the new topic.
+func (q *createRequest) spec(d broker.TopicDefaults) (spec engine.TopicSpec, err error) {
+	p, err := q.patch(d, minPartitions)
+	if err != nil {
+		return spec, err
 	}
+	spec = d.Spec(q.Name).With(p)
 	if q.Replicas != nil {
 		if n := *q.Replicas; n != 1 && n != metastore.ReplicationFactor {
 			return spec, badf("replicas is %d, must be 1 or %d", n, metastore.ReplicationFactor)
 		}
 		spec.Replicas = int(*q.Replicas)
 	}
-	if q.RetentionMs != nil {
-		spec.RetentionMs = *q.RetentionMs
+	// A TopicSpec cannot tell false from an absent field, so the engine would miss these two.
+	if p.NeedsTracking() && !valueOr(p.Tracked, true) {
+		return spec, badf("tracked is false, but every retry setting needs it; leave it out")
 	}
-	if q.VisibilityMs != nil {
-		visibility, err := topicVisibility(*q.VisibilityMs)
-		if err != nil {
-			return spec, err
-		}
-		spec.Visibility = visibility
-	}
-	if err := q.addTo(&spec); err != nil {
-		return spec, err
+	if spec.Ordered && !valueOr(p.DurableLeases, true) {
+		return spec, badf("durable_leases is false, but ordered needs it; leave it out")
 	}
 	return spec, spec.Validate()
-}
-
-func badPartitions(n int64, d broker.TopicDefaults) error {
-	return badf("partitions is %d, must be between %d and %d", n, minPartitions, d.MaxPartitions)
-}
-
-// topicVisibility validates and converts visibility_timeout_ms.
-func topicVisibility(ms int64) (time.Duration, error) {
-	if ms < 1 || ms > maxVisibilityMs {
-		return 0, badf("visibility_timeout_ms is %d, must be between 1 and %d", ms, maxVisibilityMs)
-	}
-	return time.Duration(ms) * time.Millisecond, nil
-}
-
-// capOf returns the requested cap, or fallback if it is absent or 0.
-func capOf(n *int64, fallback int) int {
-	if n == nil || *n == 0 {
-		return fallback
-	}
-	return clampCount(*n)
 }
 
 // listTopics returns a page of topics. The page token is the last name on the previous page.

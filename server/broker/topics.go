@@ -211,8 +211,9 @@ func (c *Call) AlterTopic(name string, change TopicChange) (metastore.Topic, err
 			return t, err
 		}
 	}
-	// Tracking cannot be undone, so it must not begin if the schema is going to be rejected.
-	if change.Schema != nil && slices.ContainsFunc(change.Steps, setsRetry) {
+	// Tracking cannot be undone, so no retry setting changes if the schema is going to be rejected.
+	tracked := t.Tracked || slices.ContainsFunc(change.Steps, engine.TopicPatch.NeedsTracking)
+	if tracked && change.Schema != nil && len(change.Steps) > 0 {
 		if err := c.precheckSchema(&t, change); err != nil {
 			return t, err
 		}
@@ -249,13 +250,6 @@ func (c *Call) checkStep(name string, step engine.TopicPatch) error {
 		added := int64(*step.Partitions) - int64(now.Partitions)
 		return footprint{partitions: added, cursors: added * int64(len(s.Children(name)))}
 	})
-}
-
-// setsRetry reports whether a patch has any of the settings that can make a topic tracked.
-func setsRetry(p engine.TopicPatch) bool {
-	return p.Tracked != nil || p.Backoff != nil || p.MaxDeliveries != nil ||
-		p.DeadLetterTopic != nil || p.DedupWindow != nil || p.DedupRecords != nil ||
-		p.DurableLeases != nil
 }
 
 // precheckSchema returns the error that appending the schema would return now.
