@@ -8,6 +8,7 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/env"
+	"narad/sim/scenario"
 )
 
 // leaseEnd is what had become of a lease by some observation.
@@ -80,6 +81,9 @@ func (h *history) lapse(r *logRecord, holder Event, expiry env.Instant, until in
 		return fmt.Sprintf("no node had resumed its lease since %v", s)
 	case expiry <= next.At:
 		return fmt.Sprintf("%s, before the partition was reopened after %v", ranOut, s)
+	case h.wasSkewedForward(holder.At, next.At):
+		// A stored lease ends by the wall clock, and no event tells that from a lost one.
+		return fmt.Sprintf("its lease was not resumed after %v%s", s, h.faultsBefore(next.At))
 	case durable && !h.replicated(r.key.Topic) && h.saved(r, holder, s.order).written != nil:
 		// An early batch leaves out new leases, and no event tells it from a full one.
 		return fmt.Sprintf("its lease at %s was not in the journal that was recovered after %v",
@@ -88,6 +92,14 @@ func (h *history) lapse(r *logRecord, holder Event, expiry env.Instant, until in
 		return h.undone("its lease", r, holder, until)
 	}
 	return fmt.Sprintf("its lease was not durable, and ended with %v", s)
+}
+
+// wasSkewedForward reports whether a step has set some wall clock forward between two instants.
+func (h *history) wasSkewedForward(from, to env.Instant) bool {
+	return slices.ContainsFunc(h.run.Steps, func(st *scenario.Step) bool {
+		res := h.run.Results[st]
+		return st.Word == "skew" && st.Duration > 0 && res != nil && from <= res.StruckAt && res.StruckAt < to
+	})
 }
 
 // reopening returns the first event after e with which a node loaded the partition's state, or nil.

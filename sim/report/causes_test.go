@@ -46,6 +46,10 @@ func TestCauses(t *testing.T) {
 			"topic t --visibility 1s" + leased + "crash; sleep 2s; restart; drain t",
 			"a came back: its lease was only in memory, and ended with the crash at T",
 		},
+		"clock set forward during a shutdown": {
+			"topic t --durable-leases" + leased + "stop; skew +1h; restart; consume t",
+			"a came back: its lease was not resumed after the shutdown at T .faults so far: .* skew n1 at T.",
+		},
 		"crash of another node": {
 			"nodes 3; topic t --visibility 2s" + leased + "crash other; consume t",
 			"a came back: its lease ran out at T",
