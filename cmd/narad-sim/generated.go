@@ -29,7 +29,7 @@ func generated(f flags) int {
 	}
 
 	run := runFlags{
-		file: cmp.Or(a.out, fmt.Sprintf("seed-%d.txt", f.seed)),
+		file: cmp.Or(a.out, scenarioPath(f.seed, text)),
 		seed: seed, report: a.report, explain: a.explain, mutant: f.mutant,
 	}
 	s, err := scenario.Parse(run.file, text)
@@ -70,4 +70,16 @@ func shrinkScenario(text string, r workload.Result, a failureFlags) (_ string, s
 		}
 		bar.set(runs, "trying %d steps", steps)
 	})
+}
+
+// scenarioPath returns the default name for a seed's scenario. The file is meant to be edited, so
+// one that has a different text is kept.
+func scenarioPath(seed uint64, text string) string {
+	path := fmt.Sprintf("seed-%d.txt", seed)
+	for n := 2; ; n++ {
+		if old, err := os.ReadFile(path); err != nil || string(old) == text {
+			return path
+		}
+		path = fmt.Sprintf("seed-%d-%d.txt", seed, n)
+	}
 }
