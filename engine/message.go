@@ -48,7 +48,8 @@ func Pin(index int32) PartitionSelector { return private.Pin(index) }
 type Message struct {
 	Topic string
 	// Partition pins the message to a partition; see [Pin]. Default: the hash of Key decides, or
-	// round-robin if Key is empty. Under heavy load, a partition gets up to 128 in a row.
+	// round-robin if Key is empty. Under heavy load, a partition gets up to 128 in a row, for
+	// at most 200 ms.
 	Partition PartitionSelector
 	Key       []byte // optional; at most MaxKey bytes
 	Payload   []byte // 1 to MaxPayload bytes

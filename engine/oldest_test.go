@@ -101,14 +101,20 @@ func TestTurnsUnderLoad(t *testing.T) {
 					require.NoError(t, e.ProduceBatch("load", load))
 				}
 			})
-			longestTurn := func(messages int, gap time.Duration) (longest int) {
+			longestTurn := func(producers, messages int, gap time.Duration) (longest int) {
 				e.env.Sleep(500 * time.Millisecond)
 				require.Equal(t, loading, e.dispatcher.IsLoaded())
 				l.events = nil
-				for range messages {
-					require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
-					e.env.Sleep(gap)
+				group := e.env.NewGroup()
+				for range producers {
+					group.Go("producer", func() {
+						for range messages {
+							require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
+							e.env.Sleep(gap)
+						}
+					})
 				}
+				group.Wait()
 				var last Key
 				turn := 0
 				for _, v := range l.events {
@@ -122,11 +128,12 @@ func TestTurnsUnderLoad(t *testing.T) {
 				}
 				return longest
 			}
-			require.Equal(t, 128, longestTurn(150, 0))
-			require.Equal(t, 1, longestTurn(3, 250*time.Millisecond), "a slow topic")
+			require.Equal(t, 128, longestTurn(50, 6, 0))
+			require.Equal(t, 1, longestTurn(1, 3, 250*time.Millisecond), "a slow topic")
+			require.Equal(t, 2, longestTurn(1, 10, 120*time.Millisecond), "a turn lasts 200 ms")
 			loading = false
 			loader.Wait()
-			require.Equal(t, 1, longestTurn(10, 0))
+			require.Equal(t, 1, longestTurn(1, 10, 0))
 		})
 	})
 }
