@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -115,20 +116,25 @@ func TestTurnsUnderLoad(t *testing.T) {
 					})
 				}
 				group.Wait()
-				var last Key
-				turn := 0
+				var accepted []event.Accepted
 				for _, v := range l.events {
 					if a, ok := v.(event.Accepted); ok && a.Key.Topic == "t" {
-						if a.Key != last {
-							last, turn = a.Key, 0
-						}
-						turn++
-						longest = max(longest, turn)
+						accepted = append(accepted, a)
 					}
+				}
+				slices.SortFunc(accepted, func(a, b event.Accepted) int { return cmp.Compare(a.Seq, b.Seq) })
+				var last Key
+				turn := 0
+				for _, a := range accepted {
+					if a.Key != last {
+						last, turn = a.Key, 0
+					}
+					turn++
+					longest = max(longest, turn)
 				}
 				return longest
 			}
-			require.Equal(t, 128, longestTurn(50, 6, 0))
+			require.Equal(t, 128, longestTurn(10, 30, 0))
 			require.Equal(t, 1, longestTurn(1, 3, 250*time.Millisecond), "a slow topic")
 			require.Equal(t, 2, longestTurn(1, 10, 120*time.Millisecond), "a turn lasts 200 ms")
 			loading = false
