@@ -46,7 +46,8 @@ func (f *tortureFlags) register(set *pflag.FlagSet) {
 	set.BoolVar(&c.FaultyDisk, "disk", false, "inject I/O errors and full disks (needs /dev/fuse and root)")
 	set.Uint64Var(&c.Seed, "seed", 0,
 		"seed for the clients and the fault schedule; timing stays random (default: from the clock)")
-	set.StringVar(&c.Binary, "binary", "", "narad binary to test (default: build it)")
+	set.StringVar(&c.Binary, "binary", "",
+		"narad binary to test (default: build it, or without the source, the one beside this program)")
 	set.StringVar(&c.Dir, "dir", "",
 		"server directory on the file system under test (default: a temporary directory)")
 	set.StringVar(&f.report, "report", "", "write an HTML report to `file`")
@@ -181,8 +182,26 @@ func (f *tortureFlags) prepare(work string) (err error) {
 		f.config.Binary, err = filepath.Abs(f.config.Binary)
 		return err
 	}
+	// In a checkout, a binary beside this one may be older than the source.
+	if _, err := moduleRoot(); err != nil && f.mutant == "" {
+		f.config.Binary, err = releasedServer()
+		return err
+	}
 	f.config.Binary = filepath.Join(work, "narad")
 	return build(f.mutant, "./cmd/narad", f.config.Binary, work)
+}
+
+// releasedServer returns the narad binary that an archive or a package puts beside this program.
+func releasedServer() (string, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	path, err := exec.LookPath(filepath.Join(filepath.Dir(self), "narad"))
+	if err != nil {
+		return "", fmt.Errorf("without Go and a checkout, name the server with --binary: %w", err)
+	}
+	return path, nil
 }
 
 // verdict prints the statistics and returns the verdict.

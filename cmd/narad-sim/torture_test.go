@@ -34,6 +34,23 @@ func TestTortureIsRepeatedWithItsFlags(t *testing.T) {
 	require.Contains(t, f.verdict(nil, os.ErrClosed).next, " --visibility=5s ")
 }
 
+func TestTortureWithoutGoUsesTheReleasedServer(t *testing.T) {
+	t.Setenv("PATH", "")
+	require.ErrorContains(t, new(tortureFlags).prepare(t.TempDir()), "--binary")
+
+	self, err := os.Executable()
+	require.NoError(t, err)
+	beside := filepath.Join(filepath.Dir(self), "narad")
+	require.NoError(t, os.Symlink(self, beside))
+	defer os.Remove(beside)
+	var f tortureFlags
+	require.NoError(t, f.prepare(t.TempDir()))
+	require.Equal(t, beside, f.config.Binary)
+
+	planted := tortureFlags{mutant: exampleMutant}
+	require.ErrorContains(t, planted.prepare(t.TempDir()), "needs the go tool")
+}
+
 // The verdict and the HTML report list the violations.
 func TestTortureVerdict(t *testing.T) {
 	f := tortureFlags{report: filepath.Join(t.TempDir(), "report.html")}
