@@ -75,9 +75,6 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 	if p.note(tracking, w.Chance(2, 3) || profile.tracks()) {
 		spec.Tracked, spec.DedupWindow = true, 2*time.Second
 		p.Tracked = trackedPlan{Entries: pick(w, 64, 8), Delayed: 30}
-		if p.isSkewed() { // a delay that the ledger has not reached may then start again (REP-06)
-			p.Tracked.Entries = 1024
-		}
 	}
 	if p.note(retention, profile == RetentionProfile || profile == NodeProfile && w.Chance(1, 5)) {
 		p.Retention, spec.Retention, p.IdleAfter = time.Hour, time.Hour, 2*time.Hour
@@ -87,6 +84,7 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 		case 1: // a trickle never fills its segment, and is too small to be compacted in time
 			p.Segment, p.Think, p.Tracked.Delayed = 64<<20, 4*p.Think, 0
 			p.Size = steadySize / 10
+			p.WALSegment /= 2 // it must still fill in time if nodes join and share the load
 		case 2:
 			if p.note(idempotence, spec.Tracked) {
 				p.Think, p.Tracked.Named = 2*p.Think, 30
@@ -99,6 +97,10 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 		p.Topics = append(p.Topics, spec)
 	}
 	drawServiceFaults(w, &p, time.Hour)
+	// If clocks differ or are set back, a delay that the ledger has not reached may start again.
+	if spec.Tracked && (p.isSkewed() || slices.Contains(p.Cluster.Strikes, "clock")) {
+		p.Tracked.Entries = 1024
+	}
 	p.Cluster.AckWindow = pick(w, 1, 1, 2)
 	return p
 }
