@@ -31,11 +31,10 @@ func (s *Server) patchTopic(x *exchange) error {
 	if err := decodeStrict(body, &req); err != nil {
 		return err
 	}
-	steps, err := req.steps(s.broker.TopicDefaults())
+	change, err := req.change(s.broker.TopicDefaults())
 	if err != nil {
 		return err
 	}
-	change := broker.TopicChange{Steps: steps, Schema: req.Schema, SchemaBase: req.SchemaBase}
 	if change.KeepUnacked, err = x.flagParam("keep_unacked"); err != nil {
 		return err
 	}
@@ -46,30 +45,31 @@ func (s *Server) patchTopic(x *exchange) error {
 	return x.value(http.StatusOK, x.topicBodyOf(&t))
 }
 
-// steps validates all fields and returns the patches to apply before the schema change.
-func (q *patchRequest) steps(d broker.TopicDefaults) ([]engine.TopicPatch, error) {
+// change validates all fields, and returns what they ask for.
+func (q *patchRequest) change(d broker.TopicDefaults) (c broker.TopicChange, err error) {
 	if string(q.Schema) == "null" {
-		return nil, errNullSchema
+		return c, errNullSchema
 	}
 	// The engine rejects a count below the topic's own, and names that.
 	p, err := q.patch(d, 1)
 	if err != nil {
-		return nil, err
+		return c, err
 	}
-	steps := splitPatch(p)
-	if len(steps) == 0 && q.Schema == nil {
-		return nil, badf("the request has no fields to update")
+	c = broker.TopicChange{Schema: q.Schema, SchemaBase: q.SchemaBase}
+	c.Steps, c.CheckSchemaFirst = splitPatch(p)
+	if len(c.Steps) == 0 && q.Schema == nil {
+		return c, badf("the request has no fields to update")
 	}
 
 	// A retention or a cap that no topic may have fails the request before its first step.
 	limits := engine.TopicPatch{MaxInFlight: p.MaxInFlight, MaxAckedAhead: p.MaxAckedAhead}
 	limits.RetentionMs = p.RetentionMs
-	return steps, engine.TopicSpec{}.With(limits).Validate()
+	return c, engine.TopicSpec{}.With(limits).Validate()
 }
 
 // splitPatch returns a step each for the retention, the caps, the partitions and delete_acked, if p
 // sets them. A patch with any other setting stays whole.
-func splitPatch(p engine.TopicPatch) []engine.TopicPatch {
+func splitPatch(p engine.TopicPatch) (steps []engine.TopicPatch, whole bool) {
 	rest := p
 	var retention, caps, partitions, deleteAcked engine.TopicPatch
 	retention.RetentionMs, rest.RetentionMs = p.RetentionMs, nil
@@ -80,7 +80,8 @@ func splitPatch(p engine.TopicPatch) []engine.TopicPatch {
 
 	isEmpty := func(step engine.TopicPatch) bool { return step == engine.TopicPatch{} }
 	if !isEmpty(rest) {
-		return []engine.TopicPatch{p}
+		return []engine.TopicPatch{p}, true
 	}
-	return slices.DeleteFunc([]engine.TopicPatch{retention, caps, partitions, deleteAcked}, isEmpty)
+	steps = []engine.TopicPatch{retention, caps, partitions, deleteAcked}
+	return slices.DeleteFunc(steps, isEmpty), false
 }

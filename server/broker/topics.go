@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"narad/cluster"
@@ -186,6 +185,9 @@ type TopicChange struct {
 	// the version that the client expects to be current.
 	Schema     json.RawMessage
 	SchemaBase *int64
+	// CheckSchemaFirst applies no step if the schema is going to be rejected. Some steps, such as
+	// one that turns tracking on, cannot be undone.
+	CheckSchemaFirst bool
 	// KeepUnacked rejects the change if a step has a [Loss].
 	KeepUnacked bool
 }
@@ -211,9 +213,7 @@ func (c *Call) AlterTopic(name string, change TopicChange) (metastore.Topic, err
 			return t, err
 		}
 	}
-	// Tracking cannot be undone, so no retry setting changes if the schema is going to be rejected.
-	tracked := t.Tracked || slices.ContainsFunc(change.Steps, engine.TopicPatch.NeedsTracking)
-	if tracked && change.Schema != nil && len(change.Steps) > 0 {
+	if change.CheckSchemaFirst && change.Schema != nil {
 		if err := c.precheckSchema(&t, change); err != nil {
 			return t, err
 		}

@@ -196,7 +196,7 @@ func (d *declaration) change(c *broker.Call, t *existing, differing []setting) e
 	r := requestFor(differing)
 	change := broker.TopicChange{Schema: r.schema}
 	if r.TopicPatch != (engine.TopicPatch{}) {
-		change.Steps = []engine.TopicPatch{r.TopicPatch}
+		change.Steps, change.CheckSchemaFirst = []engine.TopicPatch{r.TopicPatch}, true
 	}
 	if _, err := c.AlterTopic(d.name, change); err != nil || r.parent == "" {
 		return err
