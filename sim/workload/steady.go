@@ -3,6 +3,7 @@ package workload
 import (
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/disk"
 )
 
 // SteadyProfile puts a light, steady load on one node, or on a cluster with one copy or three. It
@@ -261,12 +263,35 @@ func (s *steadyRun) checkSpace(began env.Instant) {
 	s.loadUntil(ackedBy.Add(within))
 	for _, at := range s.present() {
 		d := at.m.Disk().Clone()
+		idle := s.idleRaftFile(at, d)
 		for _, f := range filesUnder(d, "data") {
-			if !f.dir {
+			if !f.dir && f.path != idle {
 				s.verify(s.check.Freed(rule, f.path+" on "+at.m.Name(), contents(d, f), ackedBy))
 			}
 		}
 	}
+}
+
+// idleRaftFile returns the last file of n's Raft log if all of n's replicas have moved away, or
+// else "". The load no longer reaches that log, and a WAL keeps its last file until it is full.
+func (s *steadyRun) idleRaftFile(n *node, d *disk.Disk) (last string) {
+	if !s.replicated() {
+		return ""
+	}
+	state := s.quorum.State()
+	for _, spec := range s.plan.Topics {
+		for partition := range int32(spec.Partitions) {
+			if state.Group(state.Placement(spec.Name).Of(partition).Group).Wants(n.name) {
+				return ""
+			}
+		}
+	}
+	for _, f := range filesUnder(d, check.RaftLogDir) {
+		if path.Ext(f.path) == ".wal" {
+			last = max(last, f.path)
+		}
+	}
+	return last
 }
 
 func (s *steadyRun) awaitDeliveries() {
