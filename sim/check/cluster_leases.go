@@ -79,6 +79,13 @@ func (c *Nodes) Holds(id int, d *engine.Delivery) error {
 	if g != nil && g.p.gone {
 		return nil
 	}
+	// The same for a replay. Until it has applied a purge, a node commits to the old incarnation,
+	// whose new records the checker no longer reads.
+	if e := &c.Messages.list[id]; g == nil && len(e.stored) == 0 && e.receipt != nil {
+		if c.incarnations[topicKey{e.receipt.Key.Topic, e.receipt.Incarnation}].gone {
+			return nil
+		}
+	}
 	isSource := func(k *Copy) bool {
 		if k.Key.Partition != d.Partition || k.Offset != d.Offset {
 			return false
