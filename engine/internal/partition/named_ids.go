@@ -19,8 +19,8 @@ import (
 // from the log alone, so the deletion is appended to the log; see [record.DeletionOf].
 //
 // That record must be durable before the message is settled. After a crash in between, the repeated
-// call would otherwise report the message as gone, with its ID still taken. But neither a worker nor
-// the dead-letter topic may get the message while the record is written, or a job that lives on
+// call would otherwise report the message as gone, with its ID still taken. But neither a worker
+// nor the dead-letter topic may get the message while the record is written, or a job that lives on
 // would lose its ID. So such a deletion withholds its messages, appends the record, and only then
 // settles them.
 
