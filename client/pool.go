@@ -116,6 +116,10 @@ func (p *pool) takeNewest() *conn {
 func (p *pool) dial(ctx context.Context) (*conn, error) {
 	tcp, err := dialer.DialContext(ctx, "tcp", p.address)
 	if err != nil {
+		// The dialer can notice the deadline before ctx does. The node would then be blamed.
+		if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+			<-ctx.Done()
+		}
 		return nil, err
 	}
 	c := &conn{tcp: tcp, stream: tcp, dialled: time.Now()}

@@ -4,10 +4,12 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"net"
 	"net/http/httptest"
 	"net/url"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -36,4 +38,26 @@ func TestRetryTakesOverAnAbandonedHandshake(t *testing.T) {
 	require.NoError(t, err)
 	c.close()
 	require.EqualValues(t, 1, handshakes.Load())
+}
+
+// lateContext is a context whose timer fires some time after its deadline, as on a busy machine.
+type lateContext struct {
+	context.Context
+	deadline time.Time
+}
+
+func (c lateContext) Deadline() (time.Time, bool) { return c.deadline, true }
+
+// A dial that the caller's deadline ends must not look like a failure of the node.
+func TestDialEndsWithItsContext(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer listener.Close()
+
+	timer, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	ctx := lateContext{timer, time.Now()}
+	_, err = (&pool{address: listener.Addr().String()}).dial(ctx)
+	require.Error(t, err)
+	require.True(t, noResponse(ctx, ctx, err).abandoned, "%v", err)
 }
