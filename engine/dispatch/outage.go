@@ -58,7 +58,7 @@ func (d *Dispatcher) noteFailure(at Address, began env.Instant, why error) *outa
 	}
 	o := d.outages[at]
 	if o == nil {
-		o = &outage{since: began, doubtBelow: d.startSeq}
+		o = &outage{since: began, doubtBelow: max(d.startSeq, d.doubtBelow)}
 		d.outages[at] = o
 		d.tasks.Go("probe", func() { d.probe(at, o) })
 	}

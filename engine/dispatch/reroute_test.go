@@ -465,6 +465,21 @@ func TestRerouteFromBrokenLocalPartition(t *testing.T) {
 	}
 }
 
+// a commit of unknown outcome is remembered even if the partition has no sibling yet.
+func TestDoubtOutlastsGrowth(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		calls := collect[CallBegan](r)
+		r.partitions = 1
+		p[0].reach, p[0].failing = Here, errBroken
+		r.send(to(0), "a")
+		r.env.Sleep(100 * time.Millisecond)
+		r.partitions, p[0].failing = 2, ErrNotStored
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"a"}, p[1].payloads())
+		require.True(t, slices.ContainsFunc(*calls, func(v CallBegan) bool { return v.Find }))
+	})
+}
+
 // a sibling that may have a spilled message is checked, however long the spill log waits, and
 // even if the first check fails.
 func TestSpillLogRemembersItsReroute(t *testing.T) {

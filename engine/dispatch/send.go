@@ -130,9 +130,12 @@ func (d *Dispatcher) commitAt(dest Destination, s *commitBatch) error {
 	defer d.mu.Unlock()
 	if err != nil {
 		o := d.noteFailure(at, began, err)
-		if o != nil && mayBeStored(err) {
-			_, next := s.span()
+		switch _, next := s.span(); {
+		case !mayBeStored(err):
+		case o != nil:
 			o.doubtBelow = max(o.doubtBelow, next)
+		default:
+			d.doubtBelow = max(d.doubtBelow, next)
 		}
 		return err
 	}
