@@ -63,7 +63,8 @@ type walTail struct {
 	latched bool              // a WAL write or sync failed in this run (WAL-11)
 	logs    map[*partition]logTail
 	named   newName
-	// failedRoll names the last segment that could not be created. An empty file may be left.
+	// failedRoll names the last segment that could not be created. A file without records may be
+	// left: an empty one, or the preallocated one if its rename failed but took effect.
 	failedRoll string
 }
 

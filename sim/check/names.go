@@ -131,7 +131,7 @@ func (n *Node) checkWALClosed() {
 		return
 	}
 	file, size := n.newest(ingressPath, walSuffix, math.MaxUint64)
-	if size == 0 && file != n.tail.file && path.Base(file) == n.tail.failedRoll {
+	if file != n.tail.file && path.Base(file) == n.tail.failedRoll {
 		orphan, _ := strconv.ParseUint(strings.TrimSuffix(path.Base(file), walSuffix), 10, 64)
 		file, size = n.newest(ingressPath, walSuffix, orphan-1)
 	}

@@ -54,6 +54,7 @@ type received struct {
 
 	deleted      promise
 	mayBeDeleted bool
+	acking       int // acks of latest that have not returned
 	// inDoubt is set for good after a call without an answer, which may take effect at any time.
 	inDoubt bool
 }
@@ -175,6 +176,17 @@ func (c *Receipts) Deleted(r engine.Receipt, asked env.Instant, err error) error
 	return nil
 }
 
+// Acking notes that the client is about to ack the delivery that has the receipt r, which may end
+// its lease before the ack returns. Call returned before [Receipts.Acked].
+func (c *Receipts) Acking(r engine.Receipt) (returned func()) {
+	m := c.of(r)
+	if r != m.latest {
+		return func() {}
+	}
+	m.acking++
+	return func() { m.acking-- }
+}
+
 // Acked checks the result of an ack with the handle of the delivery that has the receipt r.
 func (c *Receipts) Acked(r engine.Receipt, asked env.Instant, err error) error {
 	if !errors.Is(err, engine.ErrLeaseGone) {
@@ -209,7 +221,7 @@ func (c *Receipts) Extended(
 // leaseGone checks that the lease of the delivery that has the receipt r may have ended.
 func (c *Receipts) leaseGone(r engine.Receipt) error {
 	m := c.of(r)
-	if r == m.latest && m.leased && !m.mayBeDeleted && c.isHidden(m) {
+	if r == m.latest && m.leased && !m.mayBeDeleted && m.acking == 0 && c.isHidden(m) {
 		return model.Violate("SQS-10", "the lease on %s is gone %v early",
 			nameOf(r), m.hiddenUntil.Sub(c.Now()))
 	}

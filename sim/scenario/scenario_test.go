@@ -148,6 +148,23 @@ func TestTwoCallsWithOneHandle(t *testing.T) {
 	require.Empty(t, findings(t, "topic t --tracked; produce t a; consume t; nack a &; release a; drain t", 8))
 }
 
+// Each of these was shrunk from a generated scenario that failed with the given seed.
+func TestShrunkScenarios(t *testing.T) {
+	for seed, text := range map[uint64]string{
+		3019634: "topic t; produce t a; fill-disk; grow t 2; consume t",
+		3019378: "topic t --durable-leases; produce t a; consume t; ack a &; ack a",
+		3027040: "nodes 3; topic t --replicas 3 --durable-leases; produce t a; stop all at point; consume t",
+		3026984: "nodes 3; fail-disk at operation of *.wal; crash all before sync of *.wal; restart",
+		3025836: "topic t; produce t m5..m16 --size 70000; sleep 9s; fail-disk; produce t a; heal; restart",
+	} {
+		s, err := scenario.Parse("f", strings.ReplaceAll(text, "; ", "\n"))
+		require.NoError(t, err)
+		r := &scenario.Run{Scenario: s, Seed: seed}
+		workload.Run(workload.Playing(r))
+		require.NoError(t, r.Err, text)
+	}
+}
+
 func TestCutNeedsTwoNodes(t *testing.T) {
 	require.Contains(t, findings(t, "nodes 3; topic t; cut owner owner", 1), "both ends are n")
 }

@@ -359,6 +359,9 @@ var stallingWords = []string{"slow-disk", "hang-disk", "pause"}
 // stop stops a node gracefully, or like a supervisor kills it if that takes too long.
 func (p *player) stop(n *node) {
 	p.within(time.Minute, func() bool { return n.isDown() || n.inService() })
+	if !n.isDown() {
+		defer p.referee.stopping()()
+	}
 	if !n.isDown() && !n.stopGracefully() && !n.isDown() && !p.out.Has(stallingWords...) {
 		p.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
 	}
@@ -442,6 +445,7 @@ func (p *player) finish() {
 		}
 		switch why := cmp.Or(p.pending(), p.changingMember()); {
 		case why == "":
+			p.referee.collectLetters()
 			return
 		case p.e.Now().Sub(start) > 2*limit:
 			p.fail("INV-02", "not everything was delivered and acked %v after the scenario: %s", 2*limit, why)

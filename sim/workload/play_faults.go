@@ -343,7 +343,8 @@ func (p *player) replaceDisk(n *node) {
 // so its peers have an excuse until the scenario ends.
 func (p *player) breakDisk(n *node, cause check.Cause) {
 	n.faulted, n.failing = true, true
-	p.onHeal = append(p.onHeal, func() { n.failing = false })
+	// A crash can come between aiming a fault at a call and that call.
+	p.onHeal = append(p.onHeal, func() { n.failing = false }, n.m.ClearFaults)
 	p.atEnd = append(p.atEnd, p.referee.mayUndo())
 	if f := p.cluster; f != nil {
 		f.diskFailed = true

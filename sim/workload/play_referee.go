@@ -24,7 +24,9 @@ type referee struct {
 	receipts map[string]*check.Receipts
 	keys     map[string]*check.Keys
 	// crashes has all receipts, even void ones, because the keys ask them what a fault may undo.
-	crashes []*check.Receipts
+	crashes    []*check.Receipts
+	replicated []*check.Receipts // those of topics with three copies
+	stops      int               // graceful ones in progress
 
 	faults      int         // in progress
 	disturbedAt env.Instant // when the last one had worn off
@@ -64,6 +66,9 @@ func (p *player) newReferee() *referee {
 		}
 		r := &check.Receipts{Now: p.w.Now, Window: p.plan.Interval + time.Second}
 		o.receipts[t.Topic], o.crashes = r, append(o.crashes, r)
+		if t.Spec.Replicas > 1 {
+			o.replicated = append(o.replicated, r)
+		}
 		getsLetters := func(s engine.TopicSpec) bool { return s.DeadLetterTopic == t.Topic }
 		if t.Spec.Ordered && t.Parent == "" && !again && !slices.ContainsFunc(p.plan.Topics, getsLetters) {
 			keys := &check.Keys{Crashes: r, Retention: t.Spec.Retention, MaxDeliveries: t.Spec.MaxDeliveries}
@@ -142,6 +147,22 @@ func (o *referee) noteMinority(d *engine.Delivery) {
 	if down >= 2 {
 		o.mayUndo()()
 	}
+}
+
+// stopping notes a graceful stop, until stopped is called. If another is in progress, a leader may
+// have no follower left that stores its last acks and leases. o may be nil.
+func (o *referee) stopping() (stopped func()) {
+	if o == nil {
+		return func() {}
+	}
+	o.stops++
+	ends := []func(){func() { o.stops-- }}
+	if o.stops > 1 {
+		for _, r := range o.replicated {
+			ends = append(ends, r.DiskFails())
+		}
+	}
+	return func() { callAll(ends) }
 }
 
 // diskLost voids the promises of the topics with one copy. o may be nil.
@@ -291,11 +312,16 @@ func (o *referee) settle(st *script.Step, n *node, l *lease, a private.Action) e
 	if r != nil && a.Op != private.OpAck && a.Op != private.OpExtend {
 		r.GivingBack(d.Durable.Receipt, a.For)
 	}
+	returned := func() {}
+	if r != nil && a.Op == private.OpAck {
+		returned = r.Acking(d.Durable.Receipt)
+	}
 	err := o.request(st, n, "settle", time.Minute, func(eng *engine.Internals) error {
 		err := n.front(eng).Apply(d.Topic, d.Handle, a)
 		o.logSettled(cmp.Or(st.Word, "ack"), d.Topic, d.Handle, err)
 		return err
 	})
+	returned()
 	switch {
 	case err == errDown:
 	case a.Op == private.OpExtend && r != nil:
@@ -348,6 +374,23 @@ func (o *referee) pending() string {
 		return ""
 	}
 	return why
+}
+
+// collectLetters reads the dead letters that are still on their way when nothing else is pending.
+// A message can die after a crash has undone its ack, and only its letter tells that from a key
+// that has skipped it. o may be nil.
+func (o *referee) collectLetters() {
+	if o == nil {
+		return
+	}
+	for _, spec := range o.plan.Topics {
+		if o.keys[spec.Name] != nil && spec.DeadLetterTopic != "" {
+			st := &script.Step{Topic: spec.DeadLetterTopic}
+			st.Partition = engine.AnyPartition
+			for o.sweep(st, &script.Result{}, time.Second) {
+			}
+		}
+	}
 }
 
 func (o *referee) finalChecks() error {
