@@ -30,6 +30,31 @@ type TopicSpec struct {
 	// of this release, and a replicated dead-letter topic; otherwise the error is [ErrExists].
 	Replicas int `json:"replicas,omitempty"`
 	Retry
+	Limits
+}
+
+// Limits decide when a due message may be leased. They hold for all consumers together. All fields
+// are zero for a topic without limits.
+//
+// Each partition has an equal share of a limit, and lends none of it. A topic that is created with
+// a limit therefore has one partition by default, and is tracked.
+type Limits struct {
+	// Concurrency limits the live leases, from the number of partitions to 131,072. A prefetched
+	// message holds a place too. MaxInFlight still applies.
+	Concurrency int `json:"concurrency,omitempty"`
+	// Rate limits how fast leases are granted, redeliveries included: such as "10/s", "60/m" or
+	// "1000/h", from 1/m to 10000/s. It is a pace, so 1000/h is one lease every 3.6 s.
+	Rate string `json:"rate,omitempty"`
+	// BurstMs is how much idle time a rate may save up: 100, the default, to 60,000.
+	BurstMs int64 `json:"burst_ms,omitempty"`
+}
+
+// LimitsPatch changes some [Limits]. Nil fields are left unchanged. A limit applies to the backlog
+// too, and ends no lease.
+type LimitsPatch struct {
+	Concurrency *int    `json:"concurrency,omitempty"` // 0 removes the limit
+	Rate        *string `json:"rate,omitempty"`        // "none" removes the limit
+	BurstMs     *int64  `json:"burst_ms,omitempty"`    // 0 means the default
 }
 
 // Retry holds the settings of a tracked topic. All fields are zero for a plain topic.
@@ -84,6 +109,7 @@ type TopicPatch struct {
 	SchemaBaseVersion *int `json:"schema_base_version,omitempty"`
 	// VisibilityMs can change only if the topic is tracked, or becomes so.
 	VisibilityMs *int64 `json:"visibility_timeout_ms,omitempty"`
+	LimitsPatch
 
 	// The remaining fields are those of [Retry].
 
@@ -117,6 +143,7 @@ type Topic struct {
 	SchemaVersion int             `json:"schema_version,omitempty"` // 0 if there is no schema
 	Schema        json.RawMessage `json:"schema,omitempty"`
 	Retry
+	Limits
 	// DeliveryPaused is set between [Client.PauseTopic] and [Client.ResumeTopic].
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
 	// Consumers is the number of consume requests waiting for a message.
@@ -140,8 +167,8 @@ type PartitionStats struct {
 	Owner         string `json:"owner_node,omitempty"`
 	Status        string `json:"status"` // "ok" or "owner_unavailable"
 	Liveness      string `json:"owner_liveness,omitempty"`
-	// PausedExpiring reports that the topic is paused, and that an unacked message has used three
-	// quarters of its retention.
+	// PausedExpiring reports that the topic is paused or limited, and that an unacked message has
+	// used three quarters of its retention.
 	PausedExpiring bool `json:"paused_expiring,omitempty"`
 	// FanoutOnly is set if the topic has children, and the owner has no sign of consumers.
 	FanoutOnly bool `json:"fanout_only,omitempty"`
@@ -202,6 +229,8 @@ type Backlog struct {
 	Retrying int64 `json:"retrying_messages,omitempty"`
 	// AtLimit is "lookahead" or "dying_messages" while that limit keeps later messages waiting.
 	AtLimit string `json:"at_limit,omitempty"`
+	// WaitingFor is "concurrency" or "rate" while that one of the [Limits] keeps messages waiting.
+	WaitingFor string `json:"waiting_for,omitempty"`
 }
 
 // Schemas is a topic's schema history.
@@ -227,7 +256,7 @@ func (c *Client) CreateTopic(ctx context.Context, spec TopicSpec) (t Topic, err 
 
 // PatchTopic updates retention, limits, partitions and schema, in that order. It is not atomic: if
 // one change is rejected, the earlier ones remain in effect and the later ones are not attempted.
-// A patch with retry settings makes all its changes but the schema in one step.
+// A patch with retry settings or [Limits] makes all its changes but the schema in one step.
 func (c *Client) PatchTopic(ctx context.Context, name string, patch TopicPatch) (t Topic, err error) {
 	op := call{method: http.MethodPatch, path: topicPath(name, ""), want: http.StatusOK}
 	if patch.KeepUnacked {

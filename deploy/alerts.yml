@@ -212,8 +212,8 @@ groups:
         labels: {severity: page}
         annotations:
           summary: >-
-            Resume the topic, or increase its retention (`narad topic edit --retention`). Its oldest
-            unacked messages have less than a quarter of the retention left.
+            Resume the topic, raise its limits, or increase its retention (`narad topic edit
+            --retention`). Its oldest unacked messages have less than a quarter of the retention left.
       - alert: Retention is removing unconsumed messages
         expr: 'max by (topic) (narad_consumer_dropped_messages and narad_consumer_frontier >= 0) > 0'
         for: 10m

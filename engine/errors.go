@@ -27,6 +27,8 @@ var (
 	ErrNotTracked = errors.New("the topic is not tracked")
 	// ErrPaused reports a redrive out of a paused topic; see [TopicPatch.DeliveryPaused].
 	ErrPaused = errors.New("the topic is paused")
+	// ErrLimited reports a redrive out of a topic with a limit; see [TopicSpec.Concurrency].
+	ErrLimited = errors.New("the topic has a limit")
 	// ErrNoDeadLetterTopic reports a rejection in a topic that has no dead-letter topic. The lease
 	// is still live.
 	ErrNoDeadLetterTopic = errors.New("the topic has no dead-letter topic")

@@ -28,6 +28,10 @@ type Topic struct {
 
 	DeliveryPaused bool // see [TopicPatch.DeliveryPaused]
 
+	Concurrency int
+	Rate        Rate
+	Burst       time.Duration // 0 means the default
+
 	// The fields below are zero in a plain topic.
 
 	Tracked          bool
@@ -62,6 +66,9 @@ func topicOf(t metastore.Topic) Topic {
 		MaxAckedAhead:   int(t.MaxAckedAhead),
 		DeleteAcked:     t.DeleteAcked,
 		DeliveryPaused:  t.DeliveryPaused,
+		Concurrency:     int(t.Concurrency),
+		Rate:            t.Rate,
+		Burst:           millis(t.BurstMs),
 		Tracked:         t.Tracked,
 		Backoff:         backoff,
 		MaxDeliveries:   int(t.MaxDeliveries),
@@ -83,11 +90,15 @@ func millis(ms int64) time.Duration {
 	return time.Duration(min(ms, longest)) * time.Millisecond
 }
 
+// Rate is N leases Per time.Second, time.Minute or time.Hour, from one a minute to 10,000 a second.
+// The zero value is no limit.
+type Rate = metastore.Rate
+
 // TopicSpec describes a topic to create. Only Name is required; the zero value of every other field
 // selects its default.
 type TopicSpec struct {
 	Name       string        // 1 to 200 characters of [A-Za-z0-9._-], not "." or ".."
-	Partitions int           // default 3, at most MaxPartitions
+	Partitions int           // default 3, or 1 with a limit; at most MaxPartitions
 	Visibility time.Duration // how long a lease lasts; default 30 s, in whole milliseconds
 	// Retention is the minimum time that a message is stored, acked or not, in whole milliseconds.
 	// The message is removed after at most about twice that time. It must be at least an hour, or
@@ -104,6 +115,16 @@ type TopicSpec struct {
 	// unsettled message keeps the later ones of its partition. Messages also stay until every child
 	// has them, and while deduplication needs them. Replaying a removed one gives [ErrOffsetGone].
 	DeleteAcked bool
+
+	// Concurrency limits the live leases of the whole topic, from Partitions to 131,072, and Rate
+	// how fast they are granted, redeliveries included. Each partition has an equal share and lends
+	// none of it, so a topic that is created with a limit has one partition by default. Such a topic
+	// is also tracked, so that its leases outlast a restart. MaxInFlight still applies.
+	Concurrency int
+	Rate        Rate
+	// Burst is how much idle time a rate may save up: 100 ms, the default, to a minute, in whole
+	// milliseconds. Nothing is saved up when a node begins to serve a partition.
+	Burst time.Duration
 
 	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the
 	// seven settings below implies it. It cannot be turned off, it extends to the topic's children,
@@ -150,6 +171,30 @@ type TopicSpec struct {
 	specInternals
 }
 
+// HasLimits reports whether s has a setting that is exact only with one partition.
+func (s TopicSpec) HasLimits() bool { return s.limits().Throttles() }
+
+// NewWith is like [TopicSpec.With], for a spec that holds the defaults of a new topic. It applies
+// the rules of [TopicSpec.Concurrency], which take precedence over those.
+func (s TopicSpec) NewWith(patch TopicPatch) TopicSpec {
+	s = s.With(patch)
+	if s.HasLimits() && patch.Partitions == nil {
+		s.Partitions = 0
+	}
+	return s.asNew()
+}
+
+// asNew applies the rules that do not hold for an existing topic.
+func (s TopicSpec) asNew() TopicSpec {
+	if s.HasLimits() {
+		s.Tracked, s.Partitions = true, cmp.Or(s.Partitions, 1)
+	}
+	return s
+}
+
+// IsTracked reports whether s sets or implies Tracked.
+func (s TopicSpec) IsTracked() bool { return s.asNew().retry().Tracked }
+
 func (s TopicSpec) withDefaults() TopicSpec {
 	s.Partitions = cmp.Or(s.Partitions, 3)
 	s.RetentionMs = cmp.Or(s.RetentionMs, s.Retention.Milliseconds())
@@ -161,7 +206,7 @@ func (s TopicSpec) withDefaults() TopicSpec {
 
 // Validate returns an error wrapping [ErrInvalid] if a setting is out of range. It does not check
 // the name.
-func (s TopicSpec) Validate() error { return s.withDefaults().validate() }
+func (s TopicSpec) Validate() error { return s.asNew().withDefaults().validate() }
 
 func (s TopicSpec) validate() error {
 	switch {
@@ -182,6 +227,12 @@ func (s TopicSpec) validate() error {
 			fmt.Sprintf("at most %d with durable_leases", MaxDurableLeases))
 	case s.MaxAckedAhead < 1 || s.MaxAckedAhead > MaxCap:
 		return outOfRange("max_acked_ahead_per_partition", s.MaxAckedAhead, fmt.Sprintf("1 to %d", MaxCap))
+	}
+	if s.Burst%time.Millisecond != 0 {
+		return outOfRange("burst", s.Burst, "a whole number of milliseconds")
+	}
+	if err := s.limits().Validate(int32(s.Partitions)); err != nil {
+		return invalidError{err}
 	}
 	for _, d := range append([]time.Duration{s.DedupWindow}, s.Backoff...) {
 		if d%time.Millisecond != 0 {
@@ -227,6 +278,15 @@ func (s TopicSpec) retry() metastore.Retry {
 	}.WithDefaults()
 }
 
+// limits returns the limits as the metastore holds them.
+func (s TopicSpec) limits() metastore.Limits {
+	return metastore.Limits{
+		Concurrency: clamp(s.Concurrency),
+		Rate:        s.Rate,
+		BurstMs:     s.Burst.Milliseconds(),
+	}
+}
+
 // clamp converts a count to an int32 without wrapping around, so that a value that is out of range
 // stays out of range.
 func clamp(n int) int32 { return int32(min(max(n, -1), math.MaxInt32)) }
@@ -248,6 +308,7 @@ func (s TopicSpec) record() (metastore.Topic, error) {
 		DeleteAcked:   s.DeleteAcked,
 		Owner:         s.Owner,
 		Retry:         s.retry(),
+		Limits:        s.limits(),
 		Annotations:   s.annotations(),
 	}
 	if s.Replicas > 1 {
@@ -273,6 +334,12 @@ type TopicPatch struct {
 	// Produces, replays, fan-out, existing leases and retention are unaffected. The pause survives
 	// restarts, purges and other patches.
 	DeliveryPaused *bool
+
+	// A limit applies to the backlog too, and ends no lease. It leaves a plain topic plain. The zero
+	// value removes it.
+	Concurrency *int
+	Rate        *Rate
+	Burst       *time.Duration // 0 means the default
 
 	Tracked *bool            // false is invalid for a topic that is or becomes tracked
 	Backoff *[]time.Duration // empty means none
@@ -398,6 +465,9 @@ func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
 		MaxAckedAhead:   now.MaxAckedAhead,
 		DeleteAcked:     now.DeleteAcked,
 		Owner:           now.Owner,
+		Concurrency:     now.Concurrency,
+		Rate:            now.Rate,
+		Burst:           now.Burst,
 		Tracked:         now.Tracked,
 		Backoff:         now.Backoff,
 		MaxDeliveries:   now.MaxDeliveries,
@@ -421,6 +491,9 @@ func (s TopicSpec) With(patch TopicPatch) TopicSpec {
 	s.MaxInFlight = valueOr(patch.MaxInFlight, s.MaxInFlight)
 	s.MaxAckedAhead = valueOr(patch.MaxAckedAhead, s.MaxAckedAhead)
 	s.DeleteAcked = valueOr(patch.DeleteAcked, s.DeleteAcked)
+	s.Concurrency = valueOr(patch.Concurrency, s.Concurrency)
+	s.Rate = valueOr(patch.Rate, s.Rate)
+	s.Burst = valueOr(patch.Burst, s.Burst)
 	s.Tracked = s.Tracked || valueOr(patch.Tracked, false)
 	s.Backoff = valueOr(patch.Backoff, s.Backoff)
 	s.MaxDeliveries = valueOr(patch.MaxDeliveries, s.MaxDeliveries)

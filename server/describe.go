@@ -27,6 +27,7 @@ type topicBody struct {
 	// DeliveryPaused is the topic's own pause. linksBody.Paused is that of the link to its parent.
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
 	metastore.Retry
+	metastore.Limits
 	linksBody
 }
 
@@ -77,9 +78,10 @@ type backlogBody struct {
 	FirstUnconsumed int64 `json:"first_unconsumed_offset"`
 	// OldestAgeMs is the age of the first unconsumed message, or 0 if there is none or it is
 	// unknown. See [cluster.PartitionStats] for tracked topics.
-	OldestAgeMs  int64  `json:"oldest_unconsumed_age_ms,omitempty"`
-	AtLimit      string `json:"at_limit,omitempty"` // a ledger.Limit
-	*retriesBody        // nil unless the topic is tracked
+	OldestAgeMs  int64         `json:"oldest_unconsumed_age_ms,omitempty"`
+	AtLimit      string        `json:"at_limit,omitempty"` // a ledger.Limit
+	WaitingFor   private.Limit `json:"waiting_for,omitempty"`
+	*retriesBody               // nil unless the topic is tracked
 }
 
 // retriesBody counts the messages of a tracked topic that are neither waiting nor leased.
@@ -105,6 +107,7 @@ func (x *exchange) topicBodyOf(t *metastore.Topic) topicBody {
 		CreatedAt:      t.CreatedAt,
 		Owner:          t.Owner,
 		Retry:          x.call.HideTarget(t.Retry),
+		Limits:         t.Limits,
 		linksBody:      x.hideLinks(linksOf(x.s.state(), t.Name)),
 	}
 }
@@ -189,6 +192,7 @@ func (s *Server) partitionBodyOf(p *cluster.PartitionStats) partitionBody {
 			AckedAhead:      p.AckedAhead,
 			FirstUnconsumed: p.FirstUnconsumed(),
 			OldestAgeMs:     p.OldestAgeMs,
+			WaitingFor:      p.WaitingFor,
 		}
 	}
 	return stat

@@ -1168,7 +1168,7 @@ components:
     TopicSettings:
       type: object
       properties:
-        partitions: {type: integer, description: "3, the default, to 108. It can only grow."}
+        partitions: {type: integer, description: "3, the default, to 108; a tracked topic may have 1 or 2. It can only grow."}
         retention_ms: {type: integer, format: int64, description: "0 (forever), or at least an hour; by default 7 days. A message is kept for at least this long, acked or not, and is removed after about twice this time. For a delayed message, or one in a backoff, it counts from the due time."}
         visibility_timeout_ms: {type: integer, format: int64, description: "The length of a lease: at least 1, and by default 30,000. It can be changed later only on a tracked topic."}
         max_in_flight_per_partition: {type: integer, description: "The limit on leases: 1 to 1,048,576, or 0 for the default of 1024."}
@@ -1182,6 +1182,9 @@ components:
         dedup_records: {type: integer, description: "How many earlier records of a partition are checked for duplicates: 1 to 1,000,000, or 0 for the default of 100,000. A change applies likewise."}
         durable_leases: {type: boolean, description: "Stores leases as durably as acks, so that they and their handles outlast a crash too. It limits `max_in_flight_per_partition` to 131,072, and cannot be turned off."}
         ordered: {type: boolean, description: "Delivers the messages of each key one at a time, in the order of their acceptance. A produce then needs a `key`, can have no `partition` or `delay`, and gets 503 while its partition is unavailable. It implies `durable_leases`. Changing it, or the `partitions` of an ordered topic, is 409."}
+        concurrency: {type: integer, description: "The most live leases of the whole topic, from the number of partitions to 131,072; 0 for no limit. Each partition has a fixed share. A topic that is created with a limit is tracked, and has one partition by default."}
+        rate: {type: string, description: "How fast leases are granted in the whole topic, such as `10/s`, `60/m` or `1000/h`, from 1/m to 10000/s; `none` for no limit. It is shared like `concurrency`."}
+        burst_ms: {type: integer, format: int64, description: "How much idle time a rate may save up: 100 to 60,000, or 0 for the default of 100."}
     NewTopic:
       allOf:
         - {$ref: "#/components/schemas/TopicSettings"}
@@ -1278,7 +1281,7 @@ components:
         owner_node: {type: string}
         owner_liveness: {type: string}
         fanout_only: {type: boolean, description: "The topic has children, and the owner has no sign of consumers."}
-        paused_expiring: {type: boolean, description: The topic is paused and an unacked message has used three quarters of its retention.}
+        paused_expiring: {type: boolean, description: The topic is paused or limited and an unacked message has used three quarters of its retention.}
         segments: {type: integer}
         size_bytes: {type: integer, format: int64}
         oldest_offset: {type: integer, format: int64, description: "The lowest offset that can be replayed."}
@@ -1294,6 +1297,7 @@ components:
         retrying_messages: {type: integer, format: int64, description: "Those of `delayed_messages` that have failed before. Tracked topics only."}
         dying_messages: {type: integer, format: int64, description: "On their way to the dead-letter topic. Tracked topics only."}
         at_limit: {type: string, enum: [lookahead, dying_messages], description: "The limit that keeps later messages waiting: 131,072 of an ordered topic, or 65,536 dying ones."}
+        waiting_for: {type: string, enum: [concurrency, rate], description: "The setting that keeps due messages waiting, if any."}
         parked_messages: {type: integer, format: int64, description: Spilled because the partition rejects commits.}
         pinned_bytes: {type: integer, format: int64, description: "With delete_acked, about how much of size_bytes is acked messages."}
         pinned_by: {type: string, enum: [pending, unacked, child, move, dedup, ingress, parent, node, quorum, error], description: Why those are still stored.}

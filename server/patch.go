@@ -51,7 +51,7 @@ func (q *patchRequest) change(d broker.TopicDefaults) (c broker.TopicChange, err
 		return c, errNullSchema
 	}
 	// The engine rejects a count below the topic's own, and names that.
-	p, err := q.patch(d, 1)
+	p, err := q.patch(d)
 	if err != nil {
 		return c, err
 	}

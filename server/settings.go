@@ -8,7 +8,8 @@ import (
 	"narad/server/broker"
 )
 
-// minPartitions is the minimum partition count that the HTTP API accepts. The engine allows fewer.
+// minPartitions is the minimum partition count that the HTTP API accepts for a new plain topic. The
+// engine allows fewer.
 const minPartitions = 3
 
 // maxVisibilityMs is the largest visibility timeout, in milliseconds, that fits a [time.Duration].
@@ -24,6 +25,10 @@ type settingsRequest struct {
 	MaxAckedAhead *int64 `json:"max_acked_ahead_per_partition"`
 	DeleteAcked   *bool  `json:"delete_acked"`
 
+	Concurrency *int64       `json:"concurrency"`
+	Rate        *engine.Rate `json:"rate"`
+	BurstMs     *int64       `json:"burst_ms"`
+
 	Tracked         *bool    `json:"tracked"`
 	BackoffMs       *[]int64 `json:"backoff_ms"`
 	MaxDeliveries   *int64   `json:"max_deliveries"`
@@ -35,12 +40,10 @@ type settingsRequest struct {
 }
 
 // patch returns the settings in the engine's form, and enforces the limits that are specific to the
-// HTTP API. A partition count must be at least fewestPartitions.
-func (q *settingsRequest) patch(
-	d broker.TopicDefaults, fewestPartitions int64,
-) (p engine.TopicPatch, err error) {
-	if n := q.Partitions; n != nil && (*n < fewestPartitions || *n > int64(d.MaxPartitions)) {
-		return p, badf("partitions is %d, must be between %d and %d", *n, minPartitions, d.MaxPartitions)
+// HTTP API.
+func (q *settingsRequest) patch(d broker.TopicDefaults) (p engine.TopicPatch, err error) {
+	if n := q.Partitions; n != nil && (*n < 1 || *n > int64(d.MaxPartitions)) {
+		return p, badPartitions(*n, d)
 	}
 	if ms := q.VisibilityMs; ms != nil && (*ms < 1 || *ms > maxVisibilityMs) {
 		return p, badf("visibility_timeout_ms is %d, must be between 1 and %d", *ms, maxVisibilityMs)
@@ -51,6 +54,9 @@ func (q *settingsRequest) patch(
 		MaxInFlight:     capOf(q.MaxInFlight, d.MaxInFlight),
 		MaxAckedAhead:   capOf(q.MaxAckedAhead, d.MaxAckedAhead),
 		DeleteAcked:     q.DeleteAcked,
+		Concurrency:     convert(q.Concurrency, clampCount),
+		Rate:            q.Rate,
+		Burst:           convert(q.BurstMs, clampDuration),
 		Tracked:         q.Tracked,
 		Backoff:         convert(q.BackoffMs, clampDurations),
 		MaxDeliveries:   convert(q.MaxDeliveries, clampCount),
@@ -62,6 +68,11 @@ func (q *settingsRequest) patch(
 	}
 	p.RetentionMs = q.RetentionMs
 	return p, nil
+}
+
+func badPartitions(n int64, d broker.TopicDefaults) error {
+	return badf("partitions is %d, must be between %d and %d; a tracked topic may have 1 or 2",
+		n, minPartitions, d.MaxPartitions)
 }
 
 // capOf converts an optional cap, in which 0 means fallback.

@@ -130,20 +130,26 @@ func decodeProblem(err error) string {
 
 // spec returns the validated settings of the new topic.
 func (q *createRequest) spec(d broker.TopicDefaults) (spec engine.TopicSpec, err error) {
-	p, err := q.patch(d, minPartitions)
+	p, err := q.patch(d)
 	if err != nil {
 		return spec, err
 	}
-	spec = d.Spec(q.Name).With(p)
+	spec = d.Spec(q.Name).NewWith(p)
+	if q.Partitions != nil && *q.Partitions < minPartitions && !spec.IsTracked() {
+		return spec, badPartitions(*q.Partitions, d)
+	}
 	if q.Replicas != nil {
 		if n := *q.Replicas; n != 1 && n != metastore.ReplicationFactor {
 			return spec, badf("replicas is %d, must be 1 or %d", n, metastore.ReplicationFactor)
 		}
 		spec.Replicas = int(*q.Replicas)
 	}
-	// A TopicSpec cannot tell false from an absent field, so the engine would miss these two.
+	// A TopicSpec cannot tell false from an absent field, so the engine would miss these.
 	if p.NeedsTracking() && !valueOr(p.Tracked, true) {
 		return spec, badf("tracked is false, but every retry setting needs it; leave it out")
+	}
+	if spec.HasLimits() && !valueOr(p.Tracked, true) {
+		return spec, badf("tracked is false, but a topic that is created with a limit is tracked; leave it out")
 	}
 	if spec.Ordered && !valueOr(p.DurableLeases, true) {
 		return spec, badf("durable_leases is false, but ordered needs it; leave it out")

@@ -26,6 +26,8 @@ type Backlog struct {
 	AtLimit    string        // partitions only: a key of limitNotes, or empty
 	Age        time.Duration // of the oldest unacked message
 	Consumers  int           // topics only: consumers in a long poll
+	// Limited is set while a limit that an operator has chosen keeps the messages waiting.
+	Limited bool
 }
 
 // Limits are a topic's limits per partition. 0 means none.
@@ -55,7 +57,7 @@ func (b Backlog) Blocked(l Limits) string {
 
 // InFlightCapped reports whether the limit on leases keeps a partition's messages waiting.
 func (b Backlog) InFlightCapped(l Limits) bool {
-	return b.Waiting > 0 && l.InFlight > 0 && b.Leased >= l.InFlight
+	return b.Waiting > 0 && l.InFlight > 0 && b.Leased >= l.InFlight && !b.Limited
 }
 
 // AheadCapped reports whether the acked-ahead limit keeps a partition's messages waiting.
@@ -91,9 +93,12 @@ func PausedNote(expiring bool) string {
 	return "paused"
 }
 
+// LimitedExpiring is like [PausedNote], for a topic whose limits keep its messages waiting.
+const LimitedExpiring = "limited, and retention is about to remove its messages"
+
 // Idle reports whether a topic's messages have been waiting without a consumer.
 func (b Backlog) Idle() bool {
-	return b.Waiting > 0 && b.Leased == 0 && b.Consumers == 0 && b.Age >= idleFor
+	return b.Waiting > 0 && b.Leased == 0 && b.Consumers == 0 && b.Age >= idleFor && !b.Limited
 }
 
 // PartitionNotes turns the reasons why partitions are blocked, indexed by partition and empty for

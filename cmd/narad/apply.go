@@ -48,6 +48,11 @@ A topic's settings are the flags of "narad topic add". docs/guides/declare.md ha
 			if err != nil {
 				return applyError(name, err)
 			}
+			for _, r := range results {
+				if !o.DryRun && r.Action == declare.Change {
+					a.warnOfLimits(cmd.Context(), c, r.Name)
+				}
+			}
 			if asJSON {
 				return a.printJSON(results)
 			}

@@ -88,9 +88,9 @@ const manyRetrying = 10
 
 // noteOn explains why a topic has a backlog, and which copies it lacks. It may return "".
 func noteOn(t client.Topic) string {
+	expiring := slices.ContainsFunc(t.PartitionStats, func(p client.PartitionStats) bool { return p.PausedExpiring })
 	if t.DeliveryPaused {
-		expiring := func(p client.PartitionStats) bool { return p.PausedExpiring }
-		return health.PausedNote(slices.ContainsFunc(t.PartitionStats, expiring))
+		return health.PausedNote(expiring)
 	}
 
 	var reasons []string
@@ -99,6 +99,9 @@ func noteOn(t client.Topic) string {
 	}
 	notes := health.PartitionNotes(reasons)
 
+	if expiring {
+		notes = append(notes, health.LimitedExpiring)
+	}
 	b := backlogOf(t)
 	if b.Retrying >= manyRetrying {
 		notes = append(notes, fmt.Sprintf("%d jobs have failed", b.Retrying))
@@ -108,6 +111,7 @@ func noteOn(t client.Topic) string {
 		Leased:    int(b.Leased),
 		Age:       millis(b.OldestMs),
 		Consumers: t.Consumers,
+		Limited:   waitingFor(t) != "",
 	}
 	needsConsumers := func(p client.PartitionStats) bool { return p.Backlog != nil && !p.FanoutOnly }
 	if all.Idle() && slices.ContainsFunc(t.PartitionStats, needsConsumers) {
@@ -159,6 +163,7 @@ func healthOf(p client.PartitionStats) health.Backlog {
 		AckedAhead: p.AckedAhead,
 		First:      p.FirstUnconsumed,
 		AtLimit:    p.AtLimit,
+		Limited:    p.WaitingFor != "",
 	}
 }
 

@@ -34,6 +34,10 @@ var settingSamples = map[string]settingSample{
 	"max_acked_ahead_per_partition": {json: "8", flag: "max-acked-ahead=8"},
 	"delete_acked":                  {json: "true", flag: "delete-acked=true"},
 
+	"concurrency": {json: "6", flag: "concurrency=6"},
+	"rate":        {json: `"60/m"`, flag: "rate=60/m"},
+	"burst_ms":    {json: "2000", flag: "burst=2s"},
+
 	"tracked":           {json: "true", flag: "tracked=true"},
 	"backoff_ms":        {json: "[2000]", flag: "backoff=2s", yaml: "[2s]"},
 	"max_deliveries":    {json: "4", flag: "max-deliveries=4", with: "dead_letter_topic"},

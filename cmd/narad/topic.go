@@ -36,6 +36,7 @@ type topicFlags struct {
 	deleteAcked                bool
 	schema                     string
 	retry                      retryFlags
+	limits                     limitFlags
 }
 
 func (t *topicFlags) add(f *pflag.FlagSet) {
@@ -53,6 +54,7 @@ func (t *topicFlags) add(f *pflag.FlagSet) {
 	f.StringVar(&t.schema, "schema", "",
 		"JSON Schema for payloads: inline JSON, @FILE, or - for standard input")
 	t.retry.add(f)
+	t.limits.add(f)
 }
 
 // retentionMs returns nil without --retention, because 0 means forever.
@@ -82,7 +84,8 @@ func (a *app) topicAddCommand() *cobra.Command {
 		Short: "Create a topic",
 		Args:  args(1, 1, "the name of one topic"),
 		Long: `Create a topic. The defaults shown are those of a server whose configuration sets no others. A
-topic with --parent has as many partitions as its parent by default.`,
+topic with --parent has as many partitions as its parent by default. One with a limit is tracked,
+and has one partition by default, because each partition gets only a fixed share of a limit.`,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			spec, err := a.topicSpec(names[0], &t)
 			if err != nil {
@@ -105,7 +108,12 @@ topic with --parent has as many partitions as its parent by default.`,
 			if err != nil {
 				return err
 			}
-			return a.print("created topic %s with %d partitions\n", made.Name, made.Partitions)
+			partitions := english.Plural(made.Partitions, "partition", "")
+			if err := a.print("created topic %s with %s\n", made.Name, partitions); err != nil {
+				return err
+			}
+			a.adviseOnNew(cmd.Context(), made)
+			return nil
 		},
 	}
 	t.add(cmd.Flags())
@@ -139,6 +147,9 @@ func (a *app) topicSpec(name string, t *topicFlags) (spec client.TopicSpec, err 
 		DeleteAcked:   t.deleteAcked,
 	}
 	if spec.Retry, err = t.retry.settings(t.flags); err != nil {
+		return spec, err
+	}
+	if spec.Limits, err = t.limits.settings(t.flags); err != nil {
 		return spec, err
 	}
 	hasLimit := spec.MaxDeliveries != 0
@@ -194,6 +205,9 @@ A shorter retention needs --force if it would delete unacked messages; the error
 				a.note("delayed and paused messages are kept: their retention counts from when they are due, " +
 					"and later messages of their partition stay on the disk with them")
 			}
+			if patch.LimitsPatch != (client.LimitsPatch{}) {
+				a.warnOfLimits(cmd.Context(), c, changed.Name)
+			}
 			return a.print("changed topic %s\n", changed.Name)
 		},
 	}
@@ -220,6 +234,9 @@ func (a *app) topicPatch(t *topicFlags, baseVersion int) (patch client.TopicPatc
 		VisibilityMs:      given(t.flags, "visibility", t.visibility.Milliseconds()),
 	}
 	if err := t.retry.addTo(&patch, t.flags); err != nil {
+		return patch, err
+	}
+	if patch.LimitsPatch, err = t.limits.patch(t.flags); err != nil {
 		return patch, err
 	}
 	if patch.RetentionMs, err = t.retentionMs(); err != nil {
@@ -375,6 +392,7 @@ func addSettingRows(w table, t client.Topic) {
 	}
 	w.row("visibility", millisText(t.VisibilityMs))
 	w.row("max in flight", fmt.Sprintf("%d per partition", t.MaxInFlight))
+	addLimitRows(w, t)
 	if t.Tracked {
 		addRetryRows(w, t.Retry)
 	} else {
@@ -395,6 +413,9 @@ func addSettingRows(w table, t client.Topic) {
 func addBacklogRows(w table, t client.Topic) {
 	b := backlogOf(t)
 	w.row("waiting", english.Plural(int(b.Waiting), "message", ""))
+	if limits := waitingFor(t); limits != "" {
+		w.row("waiting for", limits)
+	}
 	w.row("leased", english.Plural(int(b.Leased), "message", ""))
 	if t.Tracked {
 		w.row("retrying", english.Plural(int(b.Retrying), "message", ""))

@@ -209,6 +209,7 @@ type (
 	PausedExpiring struct {
 		Key         base.Key
 		RetentionMs int64
+		Limited     bool // the topic is not paused, but has a limit
 	}
 	// AheadCapped reports that a plain partition has messages waiting, but has reached its limit
 	// on acks above Offset, which is still leased. It is not repeated while that lasts.

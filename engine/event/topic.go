@@ -68,6 +68,9 @@ type (
 	LimitsSet struct {
 		Key                        base.Key
 		MaxInFlight, MaxAckedAhead int
+		// The topic's limits, and among how many partitions they are divided.
+		Limits     metastore.Limits
+		Partitions int32
 	}
 	// OpenFailed reports a commit that could not open its partition's log.
 	OpenFailed struct {

@@ -62,8 +62,10 @@ type PartitionView struct {
 	UnwrittenFor, UnsyncedFor time.Duration `json:"-"`
 	// LedgerFailing reports that the last attempt to write the ledger's journal or a run failed.
 	LedgerFailing bool `json:",omitzero"`
-	// PausedExpiring reports that the topic is paused and retention will soon remove unsettled
-	// messages of this partition.
+	// WaitingFor is the limit that keeps its due messages waiting, if any.
+	WaitingFor Limit `json:",omitzero"`
+	// PausedExpiring reports that the topic is paused or limited, and retention will soon remove
+	// unsettled messages of this partition.
 	PausedExpiring bool `json:",omitzero"`
 	// FanoutOnly reports that the topic has children, and no sign of consumers on this node.
 	FanoutOnly bool `json:",omitzero"`
@@ -80,6 +82,15 @@ type PartitionView struct {
 	// nil.
 	Spilled *dispatch.SpillLog `json:"Parked"`
 }
+
+// Limit names a setting that keeps messages waiting. The values are part of the HTTP API.
+type Limit string
+
+// Values of Limit.
+const (
+	LimitConcurrency Limit = "concurrency"
+	LimitRate        Limit = "rate"
+)
 
 // Lag returns the number of messages above the frontier, settled or not, or 0 if unknown. In a
 // tracked topic it counts those that are waiting or leased.

@@ -15,11 +15,13 @@ const (
 	LevelUnconsumed = 18
 	// LevelCredentials has [User.OldPasswordHash], and signed receipts.
 	LevelCredentials = 19
+	// LevelLimits has [Limits].
+	LevelLimits = 20
 
 	// OldestLevel is the lowest level that this binary can be upgraded from.
 	OldestLevel = LevelOrdered
 	// Level is this binary's feature level.
-	Level = LevelCredentials
+	Level = LevelLimits
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

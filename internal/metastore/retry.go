@@ -147,6 +147,11 @@ func (s *State) propagateRetry(name string, before *entry) error {
 			return err
 		}
 	}
+	if e != nil && e.Limits != (Limits{}) && (before == nil || before.Limits != e.Limits) {
+		if err := s.Knows(LevelLimits); err != nil {
+			return err
+		}
+	}
 	if e != nil {
 		if err := s.checkReplication(e); err != nil {
 			return err

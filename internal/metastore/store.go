@@ -31,6 +31,7 @@ type Topic struct {
 	// Replicas is [ReplicationFactor] for a replicated topic, and otherwise 0. It never changes.
 	Replicas int32 `json:"replicas,omitempty"`
 	Retry
+	Limits
 	Annotations
 }
 

@@ -27,6 +27,9 @@ func (t *Topic) check() error {
 	if err := t.Retry.Validate(t.Name); err != nil {
 		return err
 	}
+	if err := t.Limits.Validate(t.Partitions); err != nil {
+		return err
+	}
 	if err := t.Annotations.Validate(t.Tracked); err != nil {
 		return err
 	}

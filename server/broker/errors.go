@@ -135,6 +135,7 @@ var (
 		{engine.ErrTopicExists, CodeTopicExists},
 		{engine.ErrNotTracked, CodeNotTracked},
 		{engine.ErrPaused, CodeConflict},
+		{engine.ErrLimited, CodeConflict},
 		{engine.ErrNoDeadLetterTopic, CodeNoDeadLetterTopic},
 		{engine.ErrLeaseGone, CodeLeaseGone},
 		{engine.ErrMessageGone, CodeLeaseGone},

@@ -24,7 +24,7 @@ type NewTopic struct {
 	// Spec holds the settings. The broker sets its Owner, and validates its Schema.
 	Spec engine.TopicSpec
 	// Parent, if not empty, makes the topic a child with a fan-out delay of DelayMs. With
-	// InheritPartitions it has as many partitions as the parent.
+	// InheritPartitions it has as many partitions as the parent, unless it has a limit.
 	Parent            string
 	DelayMs           int64
 	InheritPartitions bool
@@ -87,7 +87,7 @@ func (c *Call) createChild(n NewTopic) (t metastore.Topic, err error) {
 	if c.b.children == nil {
 		return t, errNoFanout
 	}
-	if n.InheritPartitions {
+	if n.InheritPartitions && !spec.HasLimits() {
 		spec.Partitions = int(parent.Partitions)
 	}
 

@@ -148,6 +148,12 @@ func (n *daemon) tryDeclaring(ctx context.Context) (obstacle, err error) {
 			n.logger.Info("applied a declared "+r.Kind, "topic", r.Name, "action", r.Action,
 				"settings", r.Settings)
 		}
+		for _, d := range r.Settings {
+			if d.LoosensLimit() { // an operator may have tightened it during an incident
+				n.logger.Warn("the topic file has loosened a limit; edit the file to keep a tighter one",
+					"topic", r.Name, "setting", d.Name, "from", d.From, "to", d.To)
+			}
+		}
 	}
 
 	file := n.config.Topic.File

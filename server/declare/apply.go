@@ -10,6 +10,7 @@ import (
 	"narad/internal/metastore"
 	"narad/server/broker"
 	"narad/server/broker/auth"
+	"narad/server/declare/terms"
 )
 
 // Values of [Result.Action].
@@ -33,6 +34,25 @@ type Difference struct {
 	Name string `json:"name"`
 	From string `json:"from,omitempty"`
 	To   string `json:"to"`
+}
+
+// LoosensLimit reports whether d lets a topic deliver more than before.
+func (d Difference) LoosensLimit() bool {
+	switch d.Name {
+	case keyConcurrency:
+		from, _ := terms.ParseConcurrency(d.From)
+		to, _ := terms.ParseConcurrency(d.To)
+		return from != 0 && (to == 0 || to > from)
+	case keyRate:
+		from, _ := terms.ParseRate(d.From)
+		to, _ := terms.ParseRate(d.To)
+		return to.Interval(1) < from.Interval(1)
+	case keyBurst:
+		from, err := terms.ParseDuration(d.From)
+		to, _ := terms.ParseDuration(d.To)
+		return err == nil && to > from
+	}
+	return false
 }
 
 // Plan returns what Apply would do now, or the error with which it would reject the file.

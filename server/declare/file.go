@@ -22,7 +22,7 @@ const (
 	maxTopics    = 1000
 )
 
-// minPartitions is the minimum of the HTTP API. The engine allows fewer.
+// minPartitions is the HTTP API's minimum for a plain topic. The engine allows fewer.
 const minPartitions = 3
 
 // Defaults holds the settings that a new topic or queue has unless the file names them.
@@ -183,8 +183,9 @@ func implied(key string, line int) setting {
 func (d *declaration) validate(maxPartitions int) error {
 	r := requestFor(d.settings)
 	switch n := r.Partitions; {
-	case n != nil && (*n < minPartitions || *n > maxPartitions):
-		return d.errorAt(d.find(keyPartitions).line, "partitions must be %d to %d", minPartitions, maxPartitions)
+	case n != nil && (*n > maxPartitions || *n < minPartitions && !d.spec(r).IsTracked()):
+		return d.errorAt(d.find(keyPartitions).line,
+			"partitions must be %d to %d; a tracked topic may have 1 or 2", minPartitions, maxPartitions)
 	case r.delayMs > metastore.MaxDelayMs:
 		return d.errorAt(d.find(keyDelay).line, "delay must be at most %s", millisText(metastore.MaxDelayMs))
 	case r.delayMs > 0 && r.parent == "":
@@ -206,7 +207,7 @@ func requestFor(settings []setting) (r request) {
 
 // spec returns the settings of a new topic.
 func (d *declaration) spec(r request) engine.TopicSpec {
-	spec := d.base.With(r.TopicPatch)
+	spec := d.base.NewWith(r.TopicPatch)
 	spec.Replicas = cmp.Or(r.replicas, spec.Replicas)
 	spec.Schema = r.schema
 	return spec

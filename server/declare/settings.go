@@ -19,15 +19,18 @@ import (
 
 // Keys that have rules beyond their rows.
 const (
-	keyPartitions = "partitions"
-	keyReplicas   = "replicas"
-	keyDeadLetter = "dead-letter"
-	keyDurable    = "durable-leases"
-	keyOrdered    = "ordered"
-	keyParent     = "parent"
-	keyDelay      = "delay"
-	keyRetention  = "retention"
-	keySchema     = "schema"
+	keyPartitions  = "partitions"
+	keyReplicas    = "replicas"
+	keyDeadLetter  = "dead-letter"
+	keyDurable     = "durable-leases"
+	keyOrdered     = "ordered"
+	keyConcurrency = "concurrency"
+	keyRate        = "rate"
+	keyBurst       = "burst"
+	keyParent      = "parent"
+	keyDelay       = "delay"
+	keyRetention   = "retention"
+	keySchema      = "schema"
 )
 
 // existing is a topic as the server has it.
@@ -102,6 +105,15 @@ var sharedRows = map[string]row{
 	"delete-acked": changeable(boolean,
 		func(t *existing) bool { return t.DeleteAcked },
 		func(r *request, on bool) { r.DeleteAcked = &on }),
+	keyConcurrency: changeable(concurrency,
+		func(t *existing) int { return int(t.Concurrency) },
+		func(r *request, n int) { r.Concurrency = &n }),
+	keyRate: changeable(rate,
+		func(t *existing) engine.Rate { return t.Rate },
+		func(r *request, v engine.Rate) { r.Rate = &v }),
+	keyBurst: changeable(positiveMillis,
+		func(t *existing) int64 { return t.Burst().Milliseconds() },
+		func(r *request, ms int64) { r.Burst = new(duration(ms)) }),
 	"max-deliveries": changeable(positive,
 		func(t *existing) int { return int(t.MaxDeliveries) },
 		func(r *request, n int) { r.MaxDeliveries = &n }),

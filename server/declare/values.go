@@ -29,7 +29,14 @@ var (
 	pauses         = kind[[]int64]{parsePauses, pausesText}
 	seconds        = kind[int]{parseSeconds, func(n int) string { return millisText(1000 * int64(n)) }}
 	document       = kind[[]byte]{parseDocument, documentText}
+	concurrency    = kind[int]{scalar(terms.ParseConcurrency), terms.Concurrency}
+	rate           = kind[metastore.Rate]{scalar(terms.ParseRate), metastore.Rate.String}
 )
+
+// scalar adapts a parser of text.
+func scalar[T any](parse func(string) (T, error)) func(*yaml.Node) (T, error) {
+	return func(n *yaml.Node) (T, error) { return parse(n.Value) }
+}
 
 func orNone(text string) string { return cmp.Or(text, "none") }
 

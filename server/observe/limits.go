@@ -83,6 +83,7 @@ func limitOf(t *private.TopicView, p *private.PartitionView) string {
 	stats := cluster.PartitionStats{PartitionView: *p}
 	b := health.Backlog{
 		Waiting: stats.Unsettled() - int64(p.Leases), Leased: p.Leases, AckedAhead: p.AckedAhead,
+		Limited: p.WaitingFor != "",
 	}
 	caps := health.LimitsOf(&t.Topic)
 	switch {

@@ -36,6 +36,7 @@ const (
 	freedCheck
 	keyCheck
 	namedCheck
+	limitCheck
 	kinds
 )
 
@@ -89,6 +90,7 @@ var checks = [kinds]Count{
 	freedCheck:    {Rules: "RCL-02, INV-29", What: "files under steady load: old messages are gone"},
 	keyCheck:      {Rules: "ORD-11 to 14", What: "keys of ordered topics: linearizable as FIFO queues"},
 	namedCheck:    {Rules: "MSG-02, 03", What: "actions on named messages: exact and durable"},
+	limitCheck:    {Rules: "LIM-01, 02", What: "leases of limited topics: within the concurrency and the rate"},
 }
 
 // Counts holds how often each of the main checks ran. Checkers count where they check, so a check

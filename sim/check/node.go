@@ -28,6 +28,7 @@ type Config struct {
 	// Files is the engine's limit on open consumer.ahead descriptors. 0 disables the check.
 	Files    int
 	Messages *Messages // shared by all nodes
+	Limits   *Limits   // likewise; nil if no topic gets limits, and otherwise events must be detailed
 	// Excused reports whether an injected disk fault in this run explains an error. It may be nil.
 	Excused func(error) bool
 	// These are set if opening a partition's directory, or reading its log, may fail at any time.
@@ -184,6 +185,7 @@ func (n *Node) Listen() func(engine.Event) {
 		if n.World.Logging() {
 			n.World.Logf("%s", describeEvent(v))
 		}
+		n.fail(n.Limits.see(n.name, v))
 		n.see(v)
 		if n.cluster != nil {
 			n.cluster.see(n, v)
@@ -205,6 +207,7 @@ func (n *Node) ListenCoarse() func(engine.Event) {
 			n.latchedIn, n.namesLatchedIn = max(n.latchedIn, run), max(n.namesLatchedIn, run)
 		}
 		if run == n.run {
+			n.fail(n.Limits.see(n.name, v))
 			n.seeCoarse(v)
 		}
 	}

@@ -53,7 +53,9 @@ func (n *Node) checkNotPaused(p *partition, v event.Leased) error {
 
 // delivers reports whether the partition must offer its messages. It follows the settings that the
 // node has announced, so the checks on waiters apply again from the moment of a resume (PAU-03).
-func (n *Node) delivers(p *partition) bool { return n.serves(p) && !n.topicOf(p).DeliveryPaused }
+func (n *Node) delivers(p *partition) bool {
+	return n.serves(p) && !n.topicOf(p).DeliveryPaused && n.now() >= n.pacedUntil(p)
+}
 
 // replicaPause is a pausePromise for a topic whose leases the checker cannot see.
 type replicaPause struct {

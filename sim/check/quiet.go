@@ -70,7 +70,7 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 			continue
 		}
 		limit := p.model.Visibility + time.Second + n.slack()
-		since := max(p.movedAt, int64(n.booted), int64(n.pausedUntil))
+		since := max(p.movedAt, int64(n.booted), int64(n.pausedUntil), n.pacedUntil(p))
 		if quiet := time.Duration(int64(asked) - since); quiet > limit+maxDrift(limit) {
 			return model.Violate("INV-24",
 				"%s %s/%d: a consume found nothing after the partition had been quiet for %v; the frontier is %d, the high watermark %d, %d leases, %d acked ahead",

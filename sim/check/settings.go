@@ -68,7 +68,8 @@ func (n *Node) altered(t metastore.Topic) {
 	n.Topic(t)
 	s := n.cycle.known[topicKey{t.Name, t.ID}]
 	// A change of only the retry settings or a switch is not the one that Altering has announced.
-	switched := t.DeliveryPaused != s.topic.DeliveryPaused || t.DeleteAcked != s.topic.DeleteAcked
+	switched := t.DeliveryPaused != s.topic.DeliveryPaused || t.DeleteAcked != s.topic.DeleteAcked ||
+		t.Limits != s.topic.Limits
 	unannounced := (t.Tracked || switched) && settingsOf(t) == settingsOf(s.topic)
 	if a := n.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful && !unannounced {
 		if want := patched(s.topic, a.patch); settingsOf(t) != want {
@@ -122,11 +123,19 @@ func (n *Node) limitsSet(v event.LimitsSet) {
 	p := n.parts[v.Key]
 	p.topic.MaxInFlight = int32(v.MaxInFlight)
 	p.topic.MaxAckedAhead = int32(v.MaxAckedAhead)
+	p.topic.Limits = v.Limits
 	n.failPart(p, n.capsHold(p))
 }
 
 func (n *Node) capsHold(p *partition) error {
 	want := n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].topic
+	if p.topic.Limits != want.Limits {
+		return model.Violate("LIM-07", "the lease table has the limits %+v, but the topic has %+v",
+			p.topic.Limits, want.Limits)
+	}
+	if share := concurrencyShare(want.Limits, want.Partitions, p.key.Partition); share > 0 {
+		want.MaxInFlight = min(want.MaxInFlight, int32(share))
+	}
 	if p.topic.MaxInFlight != want.MaxInFlight || p.topic.MaxAckedAhead != want.MaxAckedAhead {
 		return model.Violate("INV-16",
 			"the lease table has caps %d and %d, but the topic has %d and %d",

@@ -566,7 +566,7 @@ func (n *Node) excusedLate(p *partition) bool {
 // over a message that was due (RTY-07).
 func (n *Node) emptyTracked(p *partition, asked int64) error {
 	offset, since, due := p.model.Due(int(p.topic.MaxInFlight), n.time())
-	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil))
+	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil), n.pacedUntil(p))
 	late := time.Duration(asked - since)
 	limit := onTime + n.slack()
 	if !due || late <= limit || n.excusedLate(p) {

@@ -185,7 +185,7 @@ var statuses = []struct {
 	{502, []error{private.ErrOwnerSilent}},
 	{400, []error{engine.ErrInvalid, engine.ErrBadReceipt}},
 	{404, []error{engine.ErrTopicNotFound}},
-	{409, []error{engine.ErrNotTracked, engine.ErrNoDeadLetterTopic, engine.ErrPaused}},
+	{409, []error{engine.ErrNotTracked, engine.ErrNoDeadLetterTopic, engine.ErrPaused, engine.ErrLimited}},
 	{410, []error{engine.ErrLeaseGone, engine.ErrOffsetGone, engine.ErrMessageGone, private.ErrReceiptExpired}},
 	{413, []error{engine.ErrTooLarge}},
 	{503, []error{engine.ErrClosed, engine.ErrDiskFull, engine.ErrUnavailable, engine.ErrNotPlaced}},

@@ -74,6 +74,7 @@ var requestDraws = []draw{
 	{1, (*generator).drain},
 	{1, (*generator).redrive},
 	{1, (*generator).grow},
+	{1, (*generator).limit},
 	{1, (*generator).empty},
 	{2, (*generator).move},
 	{1, (*generator).attachChild},
@@ -180,6 +181,7 @@ func (g *generator) topics() {
 		g.maybe(10, "--max-in-flight", 1+g.IntN(3)),
 		g.maybe(10, "--max-acked-ahead", 1+g.IntN(3)),
 		g.maybe(20, "--delete-acked"),
+		when(s.Tracked && g.percent(15), g.limits()),
 		g.maybe(10, "--retention 61m"))
 	g.creation = g.lines[len(g.lines)-1]
 
@@ -369,6 +371,15 @@ func (g *generator) grow() {
 	if !g.spec.Ordered && !g.has("grow") {
 		g.request("grow", mainTopic, g.spec.Partitions+1)
 	}
+}
+
+func (g *generator) limit() { g.request("limit", mainTopic, g.limits()) }
+
+// limits returns flags for some limits. A concurrency leaves room for the topic to grow.
+func (g *generator) limits() string {
+	concurrency := when(true, "--concurrency", g.spec.Partitions+1)
+	rate := when(true, "--rate", oneOf(g, "1/s", "10/s", "20/m", "none"), g.maybe(30, "--burst 5s"))
+	return oneOf(g, concurrency, rate, concurrency+" "+rate)
 }
 
 func (g *generator) empty() {

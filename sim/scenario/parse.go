@@ -388,6 +388,10 @@ func (p *parser) add(w word, st *Step) error {
 		return errors.New("a topic in another cluster can only be drained")
 	case st.Word == "move" && p.Topic(st.Topic).Spec.Replicas > 1:
 		return errors.New("a replicated partition does not move; stop its owner to change the leader")
+	case st.Word == "limit" && st.Patch == engine.TopicPatch{}:
+		return errors.New("say which limit, such as --rate 10/s")
+	case st.Word == "limit":
+		return p.Topic(st.Topic).Spec.With(st.Patch).Validate()
 	case st.Word == "produce":
 		if err := p.addMessages(st); err != nil {
 			return err
@@ -451,9 +455,9 @@ func (p *parser) addFault(st *Step) error {
 
 func (p *parser) addTopic(st *Step) error {
 	s := &st.Spec
+	*s = s.With(st.Patch)
 	s.DurableLeases = s.DurableLeases || s.Ordered
-	s.Tracked = s.Tracked || s.DurableLeases || s.Backoff != nil || s.MaxDeliveries > 0 ||
-		s.DedupWindow > 0 || s.DedupRecords > 0
+	s.Tracked = s.IsTracked()
 	first := p.Topic(st.Topic)
 	switch {
 	case s.Replicas > p.Nodes:

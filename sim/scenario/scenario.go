@@ -53,6 +53,7 @@ type Step struct {
 	Duration time.Duration
 
 	Spec   engine.TopicSpec
+	Patch  engine.TopicPatch // of "limit"
 	Parent string
 	Remote bool // the step is about another cluster
 
@@ -132,8 +133,11 @@ func (s *Scenario) Topic(name string) *Step {
 
 // Horizon returns the longest time for which a lease and a delay or pause can hide a message.
 func (s *Scenario) Horizon() time.Duration {
-	var lease, delay, childDelay time.Duration
+	var lease, delay, childDelay, pace time.Duration
 	for _, st := range s.Steps {
+		if r := st.Patch.Rate; r != nil {
+			pace = max(pace, r.Interval(int32(s.Partitions(st.Topic))))
+		}
 		lease = max(lease, st.Spec.Visibility, st.Visibility)
 		if st.Parent != "" {
 			childDelay = max(childDelay, st.Delay)
@@ -144,7 +148,12 @@ func (s *Scenario) Horizon() time.Duration {
 			delay = max(delay, pause)
 		}
 	}
-	return lease + delay + childDelay
+	return lease + delay + childDelay + pace
+}
+
+// HasLimits reports whether some topic gets a limit.
+func (s *Scenario) HasLimits() bool {
+	return slices.ContainsFunc(s.Steps, func(st *Step) bool { return st.Patch != engine.TopicPatch{} })
 }
 
 // Error is a mistake in a scenario file.

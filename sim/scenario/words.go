@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/engine"
+	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/internal/spell"
 )
@@ -51,6 +52,7 @@ var words = []word{
 	{"drain", "TOPIC", request, "Consume and ack until nothing more comes.", drainFlags},
 	{"redrive", "TOPIC", request, "Send a topic's dead letters back to where they failed.", nil},
 	{"grow", "TOPIC COUNT", request, "Raise a topic's number of partitions to COUNT.", nil},
+	{"limit", "TOPIC", request, "Change the limits of a topic. The final drain removes them.", limitFlags},
 	{"purge", "TOPIC", request, "Remove all messages of a topic.", nil},
 	{"delete", "TOPIC", request, "Delete a topic.", nil},
 	{"move", "TOPIC NODE", request, "Begin to move a partition to a node.", moveFlags},
@@ -171,9 +173,26 @@ func topicFlags(p *parser, f *pflag.FlagSet, st *Step) {
 	f.IntVar(&s.DedupRecords, "dedup-records", 0, "and for how many records (default 100000)")
 	f.BoolVar(&s.DurableLeases, "durable-leases", false, "store leases, in the same way as acks")
 	f.BoolVar(&s.Ordered, "ordered", false, "deliver each key in order")
+	limitFlags(p, f, st)
 	f.Func("parent", "copy the messages of this `topic`", p.topicInto(&st.Parent))
 	f.DurationVar(&st.Delay, "delay", 0, "with --parent: copy them this much later")
 	f.BoolVar(&st.Remote, "remote", false, "with --parent: the topic is in another cluster")
+}
+
+func limitFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	p := &st.Patch
+	f.Func("concurrency", "the `number` of leases in the whole topic; 0 is any", parseInto(&p.Concurrency, strconv.Atoi))
+	f.Func("rate", "the topic's `pace`, such as 10/s, or none", parseInto(&p.Rate, metastore.ParseRate))
+	f.Func("burst", "the idle `time` that a rate saves up (default 100ms)", parseInto(&p.Burst, time.ParseDuration))
+}
+
+// parseInto returns a flag's function that sets a field of a patch.
+func parseInto[T any](field **T, parse func(string) (T, error)) func(string) error {
+	return func(arg string) error {
+		v, err := parse(arg)
+		*field = &v
+		return err
+	}
 }
 
 func produceFlags(_ *parser, f *pflag.FlagSet, st *Step) {

@@ -156,6 +156,7 @@ func (f *clusterRun) script() {
 
 	f.heal()
 	f.nodes[0].resumeAll()
+	f.nodes[0].removeLimits()
 	f.nodes[0].switchAllOn()
 	f.age()
 	f.drainAll()
@@ -190,6 +191,7 @@ func (f *clusterRun) startTraffic() {
 	if f.plan.Pauses {
 		f.clients.Go("pauser", f.nodes[0].pauseLoop)
 	}
+	f.startThrottling()
 	if f.plan.Switches {
 		f.clients.Go("switcher", f.nodes[0].switchLoop)
 	}

@@ -81,6 +81,14 @@ const wideSeeds = 25
 
 // planFor generates a plan for a profile.
 func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
+	p := drawWorkload(w, seed, policy, profile)
+	if base := profile.Base(); base == NodeProfile || p.Cluster != nil {
+		drawThrottling(seed, &p)
+	}
+	return p
+}
+
+func drawWorkload(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
 	if slices.Contains(orderedProfiles, profile) {
 		return orderedPlan(w, policy, profile)
 	}

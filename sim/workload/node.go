@@ -108,6 +108,7 @@ func (n *node) newChecker() {
 		Starve:       starve(r.plan.Policy),
 		Files:        files(r.plan),
 		Messages:     r.messages,
+		Limits:       r.limitChecker(),
 		Excused:      func(err error) bool { return n.faulted && ioError(err) },
 		SharedFlush:  r.plan.Platform == sim.MacOS,
 		LookupErrors: r.plan.LookupErrors,
@@ -295,7 +296,7 @@ func (n *node) options(e *env.Env) engine.Options {
 	} else {
 		o.Listener = n.listen(n.check.Listen())
 	}
-	if w := n.run.watch; w != nil && w.Detailed {
+	if w := n.run.watch; w != nil && w.Detailed || n.run.plan.Throttles {
 		o.Coarse, o.Counters = false, nil
 	}
 	return o

@@ -35,12 +35,13 @@ type plan struct {
 	Latency     sim.Latency   // disk latency
 	ReadErrors  int           // failing reads of partition logs, in ppm
 	// Churn is the maximum pause between topic changes. 0 disables them.
-	Churn    time.Duration
-	Pauses   bool          // an operator pauses and resumes topics
-	FaultGap time.Duration // maximum time between disk fault periods; 0 disables them
-	Faults   []int         // indexes into faultKinds
-	Aimed    int           // individually targeted faults per period
-	Lasting  bool          // see persistent_faults.go
+	Churn     time.Duration
+	Pauses    bool          // an operator pauses and resumes topics
+	Throttles bool          // and changes their limits; see throttle.go
+	FaultGap  time.Duration // maximum time between disk fault periods; 0 disables them
+	Faults    []int         // indexes into faultKinds
+	Aimed     int           // individually targeted faults per period
+	Lasting   bool          // see persistent_faults.go
 	// FaultyStarts is set if faults also happen while the node starts and stops.
 	FaultyStarts bool
 	Files        int // limit on open consumer.ahead descriptors; 0: plenty

@@ -31,6 +31,7 @@ func scenarioPlan(s *script.Scenario) plan {
 		Segment: s.Storage.SegmentBytes, WALSegment: s.Storage.WALSegmentBytes,
 		Preallocate: s.Storage.Preallocate,
 	}
+	p.Throttles = s.HasLimits()
 	if s.Storage.Zstd {
 		p.Codec = record.CodecZstd
 	}
@@ -211,7 +212,7 @@ func (p *player) do(st *script.Step, res *script.Result) {
 		p.drainTopic(st, res)
 	case "ack", "nack", "release", "reject", "extend":
 		p.settleNamed(st, res)
-	case "purge", "delete", "grow", "move", "abort-move", "redrive":
+	case "purge", "delete", "grow", "limit", "move", "abort-move", "redrive":
 		p.administer(st, res)
 	case "decommission", "cancel-decommission", "forget":
 		p.changeMember(st, res)
@@ -429,6 +430,7 @@ func (p *player) finish() {
 	if p.cluster != nil {
 		p.cluster.awaitReady()
 	}
+	p.nodes[0].removeLimits()
 
 	limit := p.drainLimit(len(p.sent)) + p.out.Horizon()
 	for _, st := range p.out.Steps {

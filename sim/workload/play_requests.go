@@ -209,6 +209,10 @@ func (p *player) administer(st *script.Step, res *script.Result) {
 			return errOf(n.alterTopic(eng, st.Topic, patch))
 		})
 		n.check.AlterEnded(st.Topic, err == nil)
+	case "limit":
+		err = p.request(st, n, "limit topic", changeTimeout, func(eng *engine.Internals) error {
+			return errOf(n.alterTopic(eng, st.Topic, st.Patch))
+		})
 	case "move":
 		to := p.selected(st.Nodes)[0]
 		if to == p.owner(engine.Key{Topic: st.Topic, Partition: st.Partition}) {

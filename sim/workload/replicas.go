@@ -170,6 +170,7 @@ func (r *replicasRun) script() {
 	r.clients.Go("nemesis", r.nemesis)
 	r.clients.Go("nemesis", r.aim)
 	r.clients.Go("operator", r.operate)
+	r.startThrottling()
 	r.sleep(r.plan.Traffic)
 	r.stopping = true
 	r.clients.Wait()
@@ -240,6 +241,7 @@ func (r *replicasRun) heal() {
 		r.recoverGroups()
 	}
 	r.awaitComplete()
+	r.nodes[0].removeLimits()
 }
 
 // try sends a request to a node. err is meaningful only if it responded.

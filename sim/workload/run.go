@@ -129,6 +129,7 @@ type run struct {
 	e           *env.Env // the environment outside the simulated machines
 	plan        plan
 	messages    *check.Messages
+	throttles   *check.Limits // see limitChecker
 	nodes       []*node
 	cluster     *clusterRun   // nil in the workloads that only have single nodes
 	service     *serviceRun   // nil without durable leases, order or a steady load
@@ -365,6 +366,9 @@ func (r *run) startTasks() {
 		if r.plan.Pauses {
 			r.clients.Go(n.name+" pauser", n.pauseLoop)
 		}
+		if r.plan.Throttles {
+			r.clients.Go(n.name+" throttler", n.throttleLoop)
+		}
 		if r.plan.Inspects {
 			r.clients.Go(n.name+" inspector", n.inspectLoop)
 		}
@@ -423,6 +427,7 @@ func (r *run) script() {
 	}
 	for _, n := range r.nodes {
 		n.resumeAll()
+		n.removeLimits()
 		n.switchAllOn()
 	}
 	if !r.drain() || !r.awaitReclaimed() {

@@ -89,6 +89,7 @@ func (s *serviceRun) heal() {
 	s.clients.Wait()
 	s.endFaults()
 	s.awaitGroups()
+	s.nodes[0].removeLimits()
 }
 
 // restart stops a node gracefully, and waits until it is back.

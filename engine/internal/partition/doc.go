@@ -22,7 +22,8 @@
 //
 // partition.go opens and closes a partition, and phase.go says when it may be served. Follow a
 // message through commit.go, take.go, ack.go and durability.go. Tracked topics begin in tracked.go,
-// replicated ones in replica.go, and the removal of messages in retention.go and reclaim.go.
+// replicated ones in replica.go, limits in throttle.go, and the removal of messages in
+// retention.go and reclaim.go.
 //
 // # The calls, by caller
 //

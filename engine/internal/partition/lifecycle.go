@@ -11,6 +11,7 @@ import (
 	"narad/engine/event"
 	"narad/engine/topicdir"
 	"narad/env/vfs"
+	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/statefile"
 )
@@ -104,10 +105,17 @@ func (p *Partition) ApplySettings() {
 	if p.queue.tracker != nil {
 		p.queue.tracker.ledger.SetPolicy(p.policy())
 	}
+	p.emitLimits(limits)
+}
+
+func (p *Partition) emitLimits(caps inflight.Options) {
+	s := p.topic.Settings()
 	p.shared.emit(event.LimitsSet{
 		Key:           p.key,
-		MaxInFlight:   limits.MaxInFlight,
-		MaxAckedAhead: limits.MaxAckedAhead,
+		MaxInFlight:   caps.MaxInFlight,
+		MaxAckedAhead: caps.MaxAckedAhead,
+		Limits:        s.Limits,
+		Partitions:    s.Partitions,
 	})
 }
 

@@ -53,7 +53,7 @@ func (p *Partition) TakeAfter(log *segment.Log, previous inflight.Lease) (_ Mess
 	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
 		now := sh.env.Now()
 		expired := p.sweepLocked(now)
-		if p.halted() || p.queue.deliveryPaused() || !p.isLeased(previous, now) {
+		if p.halted() || p.queue.deliveryPaused() || !p.isLeased(previous, now) || p.queue.tokens(now) == 0 {
 			return expired
 		}
 		l := p.queue.tracker.ledger
@@ -64,6 +64,7 @@ func (p *Partition) TakeAfter(log *segment.Log, previous inflight.Lease) (_ Mess
 			outcome = inflight.Empty
 		}
 		if outcome == inflight.Reserved {
+			p.queue.takeToken(lease, now)
 			l.SetVisibility(lease.Offset, lease.Expiry.Sub(now))
 			p.emitReserve(lease, outcome, now, log.HighWatermark(), log.Oldest(), event.HandoutScan)
 		}

@@ -43,6 +43,7 @@ type Partition struct {
 	end    int64        // high watermark when the log was last closed, or from the clean mark
 	cached cachedState  // the last known state of a closed log or lease table
 
+	throttle  throttle
 	reclaimed *reclaimInfo // nil unless it has children or deletes acked messages
 
 	epoch  uint64      // assignment epoch; writers also exclude changes to topics
@@ -101,6 +102,7 @@ func (sh *Shared) NewPartition(t Topic, info *metastore.Topic, index int32, phas
 	}
 	p.state.Store(uint32(phase))
 	p.arrivals = 1
+	p.throttle = newThrottle(sh.env.Now())
 	p.queue = sh.queueStates.take(p)
 	p.durability = ownFiles{p}
 	if info.Replicated() {
@@ -377,11 +379,7 @@ func (p *Partition) seedTable(log *segment.Log) error {
 			Report:      report,
 			HW:          hw,
 		})
-		sh.emit(event.LimitsSet{
-			Key:           p.key,
-			MaxInFlight:   limits.MaxInFlight,
-			MaxAckedAhead: limits.MaxAckedAhead,
-		})
+		p.emitLimits(limits)
 	}
 	if p.tracked() {
 		p.track(stored)
@@ -517,14 +515,18 @@ func (p *Partition) clampCursors(dir vfs.Dir, log *segment.Log) error {
 	return file.Write(dir)
 }
 
-// leases returns the current options for the topic's lease tables.
+// leases returns the current options for the partition's lease table.
 func (p *Partition) leases() inflight.Options {
 	s := p.topic.Settings()
-	return inflight.Options{
+	o := inflight.Options{
 		Visibility:    time.Duration(s.VisibilityMs) * time.Millisecond,
 		MaxInFlight:   int(s.MaxInFlight),
 		MaxAckedAhead: int(s.MaxAckedAhead),
 	}
+	if share := s.ConcurrencyShare(p.index); share > 0 {
+		o.MaxInFlight = min(o.MaxInFlight, share)
+	}
+	return o
 }
 
 // Address names the partition and its incarnation.

@@ -3,6 +3,7 @@ package partition
 import (
 	"narad/engine/age"
 	"narad/engine/event"
+	"narad/internal/metastore"
 )
 
 // deliveryPaused reports whether the lease table must grant nothing. It requires q.mu and an open
@@ -11,12 +12,16 @@ import (
 // that began before a purge can reach the successor's table (LOG-19).
 func (q *queueState) deliveryPaused() bool { return q.holder.topic.Settings().DeliveryPaused }
 
-// warnIfExpiring reports a paused partition whose oldest unsettled message is in the last quarter
-// of its retention (PAU-05). Retention does not wait for a paused topic, because a forgotten pause
-// would then fill the disk for every topic. Only the retention task calls it.
+// withholds reports whether an operator has chosen to keep a topic's messages waiting.
+func withholds(t *metastore.Topic) bool { return t.DeliveryPaused || t.Throttles() }
+
+// warnIfExpiring reports a paused or limited partition whose oldest unsettled message is in the
+// last quarter of its retention (PAU-05). Retention does not wait for such a topic, because a
+// forgotten pause would then fill the disk for every topic. Only the retention task calls it.
 func (p *Partition) warnIfExpiring(ages *age.Clock, retentionMs int64) {
 	expiring := false
-	if p.topic.Settings().DeliveryPaused && p.Here() {
+	settings := p.topic.Settings()
+	if withholds(settings) && p.Here() {
 		var known bool
 		expiring, known = p.hasUnsettledBefore(ages.Cutoff(retentionMs - retentionMs/4))
 		if !known {
@@ -25,7 +30,7 @@ func (p *Partition) warnIfExpiring(ages *age.Clock, retentionMs int64) {
 	}
 	warned := p.expiring.Swap(expiring)
 	if expiring && !warned {
-		p.shared.emit(event.PausedExpiring{Key: p.key, RetentionMs: retentionMs})
+		p.shared.emit(event.PausedExpiring{Key: p.key, RetentionMs: retentionMs, Limited: !settings.DeliveryPaused})
 	}
 }
 

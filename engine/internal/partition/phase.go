@@ -38,6 +38,9 @@ func (p *Partition) enter(to event.Phase) {
 	if to.HasFiles() && !from.HasFiles() {
 		p.arrivals++
 	}
+	if to == event.Serving && from != event.Serving {
+		p.throttle = newThrottle(p.shared.env.Now())
+	}
 	switch t := p.queue.tracker; {
 	case t == nil:
 	case to == event.Sealed || to == event.Closed:

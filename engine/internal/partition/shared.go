@@ -119,6 +119,7 @@ type Shared struct {
 
 	queueStates queueStates
 	trackers    trackers
+	alarms      alarms
 	replicas    replicas
 	logWatcher  atomic.Pointer[func(base.Key)]
 }
@@ -135,6 +136,7 @@ func NewShared(host Host, o Options) *Shared {
 		sh.cache = segment.NewCacheShare(o.CacheBytes)
 	}
 	sh.trackers.init(sh)
+	sh.alarms.init(o.Env)
 	sh.reads.init(o.Env)
 	return sh
 }
@@ -183,8 +185,11 @@ func (sh *Shared) onCommitterEvent(v committer.Event) {
 // StartLedgers starts the background work of tracked partitions.
 func (sh *Shared) StartLedgers() { sh.trackers.start() }
 
-// StopLedgers stops that work. Closing a partition then flushes its ledger.
-func (sh *Shared) StopLedgers() { sh.trackers.stop() }
+// StopLedgers stops that work, and the pacers' alarms. Closing a partition then flushes its ledger.
+func (sh *Shared) StopLedgers() {
+	sh.alarms.stop()
+	sh.trackers.stop()
+}
 
 func (sh *Shared) emit(v event.Event) {
 	if sh.opts.Listener != nil {

@@ -202,6 +202,9 @@ func (p *Partition) reserve(
 		if p.queue.deliveryPaused() {
 			return expired // PAU-01
 		}
+		if p.queue.tokens(now) == 0 {
+			return expired // LIM-02
+		}
 		if t := p.queue.tracker; t != nil && mayRefill {
 			_, refill = t.ledger.NextRefill(hw, false)
 			if refill {
@@ -212,6 +215,9 @@ func (p *Partition) reserve(
 		for outcome == inflight.Reserved && p.queue.isWithheld(lease.Offset) {
 			expired |= effect
 			lease, outcome, effect = table.Reserve(now, hw)
+		}
+		if outcome == inflight.Reserved {
+			p.queue.takeToken(lease, now)
 		}
 		if t := p.queue.tracker; t != nil && outcome == inflight.Reserved {
 			// The topic's visibility timeout may change before the message is offered.
@@ -284,6 +290,10 @@ func (p *Partition) handleReadError(lease inflight.Lease, err error) (settled bo
 	var corrupt *segment.CorruptError
 	switch {
 	case errors.As(err, &below):
+		p.onTable(func(*inflight.Table) inflight.Effect {
+			p.queue.refund(lease)
+			return 0
+		})
 		p.jump(below.Oldest)
 		return true
 	case errors.As(err, &corrupt):
@@ -331,6 +341,7 @@ func (p *Partition) skip(lease inflight.Lease, cause error) {
 		if !p.Phase().HasFiles() {
 			return 0
 		}
+		p.queue.refund(lease)
 		skipped, effect := table.SkipCorrupt(lease.Offset, lease.Nonce)
 		if skipped && sh.listening() {
 			sh.emit(event.CorruptSkipped{
@@ -351,6 +362,7 @@ func (p *Partition) settleTombstone(lease inflight.Lease) {
 		if !p.Phase().HasFiles() {
 			return 0
 		}
+		p.queue.refund(lease)
 		skipped, effect := table.SkipCorrupt(lease.Offset, lease.Nonce)
 		if skipped {
 			p.shared.emit(event.TombstoneSkipped{Key: p.key, Offset: lease.Offset})
@@ -371,6 +383,9 @@ func (p *Partition) Release(lease inflight.Lease, cause event.Cause) {
 // releaseLocked is release for a caller that holds p.queue.mu, and acts on the effect.
 func (p *Partition) releaseLocked(lease inflight.Lease, cause event.Cause) inflight.Effect {
 	released, effect := p.queue.table.Release(lease.Offset, lease.Nonce)
+	if released {
+		p.queue.refund(lease)
+	}
 	if sh := p.shared; released && sh.listening() {
 		sh.emit(event.LeaseEnded{
 			Key:    p.key,
@@ -444,12 +459,16 @@ func (p *Partition) OpenFilled(quick bool) error {
 	return err
 }
 
-// Available returns how many reservations would succeed now, within the caps.
+// Available returns how many reservations would succeed now, within the caps and the rate.
 func (p *Partition) Available() int {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	if p.log == nil || p.queue.table == nil || p.halted() || p.queue.deliveryPaused() {
 		return 0
 	}
-	return int(p.queue.table.Available(p.log.HighWatermark(), p.log.Oldest()))
+	n := int(p.queue.table.Available(p.log.HighWatermark(), p.log.Oldest()))
+	if n == 0 {
+		return 0
+	}
+	return min(n, p.queue.tokens(p.shared.env.Now()))
 }

@@ -104,7 +104,7 @@ func (p *Partition) View() private.PartitionView {
 		}
 	}
 
-	if now := p.topic.Settings(); now.DeliveryPaused && now.RetentionMs > 0 {
+	if now := p.topic.Settings(); withholds(now) && now.RetentionMs > 0 {
 		v.PausedExpiring = p.expiring.Load()
 	}
 
@@ -124,6 +124,9 @@ func (p *Partition) View() private.PartitionView {
 		}
 	}
 	s.fill(&v)
+	if v.Open && v.Lag() > int64(v.Leases+v.AckedAhead) {
+		v.WaitingFor = p.limitReached(v.Leases)
+	}
 	p.fillPin(&v)
 	if p.showsProgress(&v) {
 		p.topic.NoteProgress()

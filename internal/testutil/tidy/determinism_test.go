@@ -27,6 +27,7 @@ var simulated = []string{
 	"engine/internal/entry",
 	"engine/internal/partition",
 	"engine/internal/space",
+	"engine/internal/pace",
 	"engine/internal/task",
 	"inflight",
 	"engine/ledger",

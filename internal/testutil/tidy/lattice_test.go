@@ -42,9 +42,10 @@ engine/event, engine/age, internal/statefile < engine/topicdir # directories fol
 engine/dispatch, internal/metastore < engine/routing # the engine and the cluster meet through its interfaces
 engine/event, engine/age, engine/dispatch < engine/private # the engine shares these types with the cluster, not with applications
 env < engine/internal/task # it runs any work
+env < engine/internal/pace # topics and keys share it
 engine/private < engine/internal/space # it counts bytes, whoever writes them
 inflight, engine/dispatch < engine/internal/entry # formats are fuzzed without an engine
-engine/internal/task, engine/internal/space, engine/internal/entry, engine/routing, engine/topicdir, internal/openfiles < engine/internal/partition # it sees its node only through Host
+engine/internal/task, engine/internal/pace, engine/internal/space, engine/internal/entry, engine/routing, engine/topicdir, internal/openfiles < engine/internal/partition # it sees its node only through Host
 engine/internal/partition < engine # it runs inside the simulator: no socket, no simulator, no HTTP
 
 segment < cluster/transport/wire # peer messages are fuzzed without an environment
@@ -65,7 +66,7 @@ NONE < internal/frames # both ends of the HTTP API use the format
 cluster/node, server/broker/schema, server/broker/auth < server/broker # its rules hold for every protocol, so it knows none
 server/broker < server/broker/brokertest # a conformance suite depends on no front
 server/broker, internal/certs, server/internal/plainhttp < server/internal/httpfront # every HTTP front has the same listener and limits
-NONE < server/declare/terms # the CLI and declared topics share its words
+internal/metastore < server/declare/terms # the CLI and declared topics share its words
 engine < server/internal/sqsqueue # a queue is a topic, whichever protocol creates it
 server/broker, server/internal/sqsqueue, server/declare/terms < server/declare # a request and a starting node apply a file alike
 server/internal/httpfront, internal/frames, server/declare < server # production links no simulator

@@ -165,7 +165,8 @@ func describePartition(t *private.TopicView, p *private.PartitionView, ageS floa
 		s.Unknown = 1
 	default:
 		b := health.Backlog{Waiting: s.Waiting, Leased: s.Leased, AckedAhead: s.Ahead, First: s.First}
-		b.AtLimit = p.AtLimit
+		b.AtLimit, b.Limited = p.AtLimit, p.WaitingFor != ""
+		s.WaitingFor = p.WaitingFor
 		s.Note = b.Blocked(health.LimitsOf(&t.Topic))
 	}
 	return s

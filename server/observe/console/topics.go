@@ -31,6 +31,8 @@ type figures struct {
 	Bytes       int64   `json:"bytes,omitzero"`
 	AgeS        float64 `json:"age_s,omitzero"`           // of the oldest unacked message
 	Expiring    int     `json:"paused_expiring,omitzero"` // paused partitions that are about to lose messages
+	// WaitingFor is a limit that keeps messages waiting, if any.
+	WaitingFor private.Limit `json:"waiting_for,omitempty"`
 }
 
 func (f *figures) add(more figures) {
@@ -48,6 +50,7 @@ func (f *figures) add(more figures) {
 	f.Consumers += more.Consumers
 	f.Bytes += more.Bytes
 	f.Expiring += more.Expiring
+	f.WaitingFor = cmp.Or(f.WaitingFor, more.WaitingFor)
 	f.AgeS = max(f.AgeS, more.AgeS)
 }
 
@@ -107,16 +110,17 @@ type (
 	}
 	topicDetail struct {
 		topicStatus
-		RetentionMs     int64             `json:"retention_ms"`
-		DeleteAcked     bool              `json:"delete_acked,omitzero"`
-		VisibilityMs    int64             `json:"visibility_timeout_ms"`
-		MaxInFlight     int32             `json:"max_in_flight_per_partition"`
-		Tracked         bool              `json:"tracked,omitzero"`
-		Ordered         bool              `json:"ordered,omitzero"`
-		MaxDeliveries   int32             `json:"max_deliveries,omitzero"`
-		DeadLetterTopic string            `json:"dead_letter_topic,omitempty"`
-		May             map[string]bool   `json:"may"` // which buttons to offer
-		Parts           []partitionStatus `json:"parts"`
+		RetentionMs     int64  `json:"retention_ms"`
+		DeleteAcked     bool   `json:"delete_acked,omitzero"`
+		VisibilityMs    int64  `json:"visibility_timeout_ms"`
+		MaxInFlight     int32  `json:"max_in_flight_per_partition"`
+		Tracked         bool   `json:"tracked,omitzero"`
+		Ordered         bool   `json:"ordered,omitzero"`
+		MaxDeliveries   int32  `json:"max_deliveries,omitzero"`
+		DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
+		metastore.Limits
+		May   map[string]bool   `json:"may"` // which buttons to offer
+		Parts []partitionStatus `json:"parts"`
 	}
 	partitionStatus struct {
 		Partition int32 `json:"partition"`
@@ -260,6 +264,7 @@ func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 	t.Tracked = info.Tracked
 	t.MaxDeliveries = info.MaxDeliveries
 	t.Ordered = info.Ordered
+	t.Limits = info.Limits
 	if !r.may.consume(info) { // a key is part of its message
 		for i := range t.Parts {
 			t.Parts[i].Blockers = private.WithoutKeys(t.Parts[i].Blockers)
@@ -293,6 +298,9 @@ func (t *topicStatus) explain() {
 		t.Notes = append(t.Notes, health.Problem{Severe: expiring, Text: health.PausedNote(expiring)})
 		return
 	}
+	if t.Expiring > 0 {
+		t.Notes.Severef(health.LimitedExpiring)
+	}
 	if t.isFailing() {
 		t.Notes.Warnf("jobs are failing")
 	}
@@ -304,6 +312,7 @@ func (t *topicStatus) explain() {
 		Waiting:   t.Waiting,
 		Leased:    t.Leased,
 		Consumers: t.Consumers,
+		Limited:   t.WaitingFor != "",
 		Age:       time.Duration(t.AgeS * float64(time.Second)),
 	}
 	acked := slices.ContainsFunc(t.History.Acked, func(rate float32) bool { return rate > 0 })

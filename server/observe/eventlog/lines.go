@@ -49,6 +49,10 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 			partitionAttrs(v.Key, "messages", v.Records, "segments", v.Segments, "bytes", v.Bytes,
 				"oldest", v.Oldest)
 	case event.PausedExpiring:
+		if v.Limited {
+			return slog.LevelWarn, "retention is about to remove messages of a limited topic: raise its limits, or its retention",
+				partitionAttrs(v.Key, "retention_ms", v.RetentionMs)
+		}
 		return slog.LevelWarn, "retention is about to remove messages of a paused topic: resume it, or increase its retention",
 			partitionAttrs(v.Key, "retention_ms", v.RetentionMs)
 	case event.AheadCapped:

@@ -87,6 +87,9 @@ var (
 	descInflight = describe("inflight_size", "Leased messages.", byPartition...)
 	descAhead    = describe("acked_ahead_size",
 		"Messages acked ahead of the first unacked one.", byPartition...)
+	descLimited = describe("partition_waiting_for_limit",
+		"1 while a limit of the topic keeps due messages waiting; otherwise absent.",
+		"topic", "partition", "limit")
 	descSpilled = describe("parked_messages",
 		"Accepted messages waiting in a spill log because the partition is unavailable.",
 		byPartition...)
@@ -102,7 +105,7 @@ var (
 	descParked         = describe("parked_consumers", "Consumes waiting for a message.", "topic")
 	descPaused         = describe("topic_paused", "1 while the topic is paused on this node.", "topic")
 	descPausedExpiring = describe("topic_paused_expiring_partitions",
-		"Partitions of a paused topic with an unsettled message that has used three quarters of its retention.",
+		"Partitions of a paused or limited topic with an unsettled message that has used three quarters of its retention.",
 		"topic")
 )
 
@@ -122,7 +125,7 @@ func (c *topicCollector) Describe(to chan<- *prometheus.Desc) {
 		// Gauges.
 		descLag, descAge, descDropped, descInflight, descAhead, descSpilled, descHW, descFrontier,
 		descSize, descSegments, descTopicBytes, descParked, descPaused, descPausedExpiring,
-		descPinned,
+		descPinned, descLimited,
 		// Tracked topics.
 		descDelayed, descRetrying, descDying, descLedgerFailing, descFailures, descDuplicates,
 		descDeadLetters, descLedgerErrors,
@@ -255,6 +258,9 @@ func collectView(
 			continue
 		}
 		gauge(to, descLag, float64(p.Lag()), name, partition)
+		if p.WaitingFor != "" {
+			gauge(to, descLimited, 1, name, partition, string(p.WaitingFor))
+		}
 		if v.Topic.Tracked {
 			collectLedger(to, p, name, partition)
 		}

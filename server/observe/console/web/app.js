@@ -56,6 +56,7 @@ const bytes = { label: "Size", cell: figure((x) => size(x.bytes)), wide: true };
 const countTags = (x) => [
   x.spilled && tag(number(x.spilled) + " spilled", "bad"), x.dying && tag(number(x.dying) + " dying", "warn"),
   x.retrying && tag(number(x.retrying) + " retrying"), x.delayed && tag(number(x.delayed) + " delayed"), x.unknown && tag("not loaded yet"),
+  x.waiting_for && tag("waiting for " + x.waiting_for),
 ];
 const unavailable = (x) => `${x.unavailable} of ${plural(x.partitions, "partition")} unavailable`;
 const named = (name, ...tags) => make("div", { class: "named" }, name, tags);
@@ -227,6 +228,8 @@ function topicView(s) {
       t.retention_ms ? "retention " + span(t.retention_ms / 1000) : "kept forever", " · visibility timeout " + span(t.visibility_timeout_ms / 1000),
       t.replicas && ` · ${t.replicas} copies`,
       t.delete_acked && " · deletes acked messages",
+      t.concurrency && ` · concurrency ${number(t.concurrency)}`, t.rate && " · rate " + t.rate,
+      (t.concurrency || t.rate) && t.partitions > 1 && `, divided among ${t.partitions} partitions`,
       t.tracked && " · tracked", t.ordered && " · ordered by key", t.max_deliveries && ` · at most ${t.max_deliveries === 1 ? "1 delivery" : t.max_deliveries + " deliveries"}`,
       t.dead_letter_topic && [", then ", topicLink(t.dead_letter_topic)],
       sources?.map((source, i) => [i ? ", " : " · dead letters of ", topicLink(source)]),

@@ -1,0 +1,52 @@
+// Package pace implements the token bucket behind the rates of topics and keys (LIM-02).
+//
+// A bucket is stored as the time at which it was empty, or would have been if it had no brim. That
+// time does not depend on the rate, so a new rate applies at once.
+package pace
+
+import (
+	"math"
+	"time"
+
+	"narad/env"
+)
+
+// Limit is a rate. The zero value allows everything.
+type Limit struct {
+	Interval time.Duration // between two tokens
+	Burst    time.Duration // idle time that a bucket saves up, besides one token
+}
+
+// IsSet reports whether l limits anything.
+func (l Limit) IsSet() bool { return l.Interval > 0 }
+
+// Pacer is a token bucket on the monotonic clock. It is comparable, and a copy is a snapshot.
+type Pacer struct{ emptyAt env.Instant }
+
+// Empty returns a pacer that has no token at now.
+func Empty(now env.Instant) Pacer { return Pacer{now} }
+
+// NextAt returns the time from which the pacer has a token.
+func (p Pacer) NextAt(l Limit) env.Instant { return p.emptyAt.Add(l.Interval) }
+
+// FullAt returns the time from which the pacer saves up no more.
+func (p Pacer) FullAt(l Limit) env.Instant { return p.NextAt(l).Add(l.Burst) }
+
+// Tokens returns how many calls to Take the limit allows at now.
+func (p Pacer) Tokens(l Limit, now env.Instant) int {
+	if !l.IsSet() {
+		return math.MaxInt
+	}
+	return int(max(p.saved(l, now), 0) / l.Interval)
+}
+
+// Take removes a token, which the pacer must have. Calls need not be in the order of their times.
+func (p *Pacer) Take(l Limit, now env.Instant) {
+	if l.IsSet() {
+		p.emptyAt = now.Add(l.Interval - p.saved(l, now))
+	}
+}
+
+func (p Pacer) saved(l Limit, now env.Instant) time.Duration {
+	return min(now.Sub(p.emptyAt), l.Interval+l.Burst)
+}

@@ -1,0 +1,110 @@
+package workload
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/sim/check"
+)
+
+// In some seeds of every workload with faults, an operator sets, changes and removes the limits of
+// topics under load. check.Limits judges the leases. The steady workload is left out, because it
+// demands that every message is delivered at once.
+
+const throttling feature = "limits"
+
+// drawThrottling takes no choice, so the other seeds stay as they were.
+func drawThrottling(seed uint64, p *plan) {
+	// A restore may bring back limits that were removed, and a wide run needs all its leases.
+	fits := p.service() != steadyLoad && !p.has(RestoreClusterProfile) && p.Wide == 0
+	p.Throttles = p.note(throttling, fits && derive(seed, "limits", 6) == 0)
+}
+
+func (p *plan) has(option Profile) bool { return slices.Contains(p.Mix, string(option)) }
+
+// limitChecker returns the checker that all nodes share, or nil if no topic gets limits.
+func (r *run) limitChecker() *check.Limits {
+	if r.throttles == nil && r.plan.Throttles {
+		r.throttles = &check.Limits{Now: r.w.Now}
+		r.counted = append(r.counted, r.throttles.Checks)
+	}
+	return r.throttles
+}
+
+// noLimits is the patch that removes all limits.
+func noLimits() engine.TopicPatch {
+	return engine.TopicPatch{Concurrency: new(0), Rate: &engine.Rate{}, Burst: new(time.Duration(0))}
+}
+
+// drawLimits returns a patch with limits that the traffic is likely to reach.
+func (r *run) drawLimits(spec engine.TopicSpec) engine.TopicPatch {
+	patch := noLimits()
+	partitions := spec.Partitions
+	if r.plan.Churn > 0 { // a concurrency would keep the topic from growing
+		partitions += maxAddedPartitions
+	}
+	which := r.w.Choose(3)
+	if which != 0 {
+		patch.Concurrency = new(partitions + r.w.Choose(4))
+	}
+	if which != 1 {
+		patch.Rate = &engine.Rate{N: partitions * pick(r.w, 1, 3, 10, 300), Per: time.Second}
+	}
+	patch.Burst = new(pick(r.w, 0, 0, time.Second, time.Minute))
+	return patch
+}
+
+func (f *clusterRun) startThrottling() {
+	if f.plan.Throttles {
+		f.clients.Go("throttler", f.nodes[0].throttleLoop)
+	}
+}
+
+// throttleLoop changes the limits of the topics until the traffic ends.
+func (n *node) throttleLoop() {
+	r := n.run
+	for pause := r.plan.Traffic / 20; r.rest(pause); pause = r.plan.Traffic / 2 {
+		spec := pick(r.w, r.plan.Topics[0], pick(r.w, r.plan.Topics...))
+		patch := noLimits()
+		if r.w.Chance(5, 6) {
+			patch = r.drawLimits(spec)
+		}
+		n.setLimits(spec.Name, patch)
+	}
+}
+
+// removeLimits ends the limits before the drain. No fault may be active.
+func (n *node) removeLimits() {
+	r := n.run
+	for _, spec := range r.plan.Topics {
+		for end := r.e.Now().Add(drainLimit); r.plan.Throttles && !n.setLimits(spec.Name, noLimits()); {
+			if r.e.Sleep(200 * time.Millisecond); r.e.Now() > end {
+				r.fail("AVL-01", "could not remove the limits of %s", spec.Name)
+				return
+			}
+		}
+	}
+}
+
+// setLimits patches a topic, in a cluster at any node, and reports whether that is done.
+func (n *node) setLimits(name string, patch engine.TopicPatch) bool {
+	if f := n.run.cluster; f != nil {
+		n = f.anyNode()
+	}
+	var err error
+	asked := n.run.e.Now()
+	got := n.call("limit topic", changeTimeout, func(eng *engine.Internals) {
+		_, err = n.alterTopic(eng, name, patch)
+	})
+	switch {
+	case got != responded:
+		return false
+	case errors.Is(err, engine.ErrInvalid) && *patch.Concurrency > 0: // the topic has grown
+		return false
+	case n.blackBox:
+		return err == nil || errors.Is(err, engine.ErrTopicNotFound)
+	}
+	return n.switched(err, asked)
+}
