@@ -131,7 +131,9 @@ func (n *Node) checkWALClosed() {
 		return
 	}
 	file, size := n.newest(ingressPath, walSuffix, math.MaxUint64)
-	if file != n.tail.file && path.Base(file) == n.tail.failedRoll {
+	var head, blank [record.WALHeaderSize]byte
+	n.peek(file, 0, head[:])
+	if head == blank && file != n.tail.file && path.Base(file) == n.tail.failedRoll {
 		orphan, _ := strconv.ParseUint(strings.TrimSuffix(path.Base(file), walSuffix), 10, 64)
 		file, size = n.newest(ingressPath, walSuffix, orphan-1)
 	}

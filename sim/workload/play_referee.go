@@ -25,8 +25,8 @@ type referee struct {
 	keys     map[string]*check.Keys
 	// crashes has all receipts, even void ones, because the keys ask them what a fault may undo.
 	crashes    []*check.Receipts
-	replicated []*check.Receipts // those of topics with three copies
-	stops      int               // graceful ones in progress
+	replicated map[string]*check.Receipts // those of topics with three copies
+	stops      []*node                    // graceful ones in progress
 
 	faults      int         // in progress
 	disturbedAt env.Instant // when the last one had worn off
@@ -43,6 +43,7 @@ func needsReferee(s *script.Scenario) bool {
 
 func (p *player) newReferee() *referee {
 	o := &referee{player: p, receipts: map[string]*check.Receipts{}, keys: map[string]*check.Keys{}}
+	o.replicated = map[string]*check.Receipts{}
 	again := p.out.Has("redrive")
 	o.judge = &check.Replicas{Now: p.w.Now, Current: o.incarnation, Redrives: again}
 	p.counted = append(p.counted, o.judge.Checks)
@@ -67,7 +68,7 @@ func (p *player) newReferee() *referee {
 		r := &check.Receipts{Now: p.w.Now, Window: p.plan.Interval + time.Second}
 		o.receipts[t.Topic], o.crashes = r, append(o.crashes, r)
 		if t.Spec.Replicas > 1 {
-			o.replicated = append(o.replicated, r)
+			o.replicated[t.Topic] = r
 		}
 		getsLetters := func(s engine.TopicSpec) bool { return s.DeadLetterTopic == t.Topic }
 		if t.Spec.Ordered && t.Parent == "" && !again && !slices.ContainsFunc(p.plan.Topics, getsLetters) {
@@ -151,18 +152,39 @@ func (o *referee) noteMinority(d *engine.Delivery) {
 
 // stopping notes a graceful stop, until stopped is called. If another is in progress, a leader may
 // have no follower left that stores its last acks and leases. o may be nil.
-func (o *referee) stopping() (stopped func()) {
+func (o *referee) stopping(n *node) (stopped func()) {
 	if o == nil {
 		return func() {}
 	}
-	o.stops++
-	ends := []func(){func() { o.stops-- }}
-	if o.stops > 1 {
-		for _, r := range o.replicated {
+	ends := []func(){func() { o.stops = slices.DeleteFunc(o.stops, func(m *node) bool { return m == n }) }}
+	for _, spec := range o.plan.Topics {
+		shares := func(m *node) bool { return m != n && o.shareGroup(spec.Name, m, n) }
+		if r := o.replicated[spec.Name]; r != nil && slices.ContainsFunc(o.stops, shares) {
 			ends = append(ends, r.DiskFails())
 		}
 	}
+	o.stops = append(o.stops, n)
 	return func() { callAll(ends) }
+}
+
+// shareGroup reports whether m and n both have a copy of some partition of a topic.
+func (o *referee) shareGroup(topic string, m, n *node) bool {
+	t, _ := o.state().Topic(topic)
+	for i := range int32(t.Partitions) {
+		a, seated := o.state().Placement(topic).Of(i), 0
+		if !a.Replicated() {
+			continue
+		}
+		for _, seat := range o.state().Group(a.Group).Seats {
+			if at := o.cluster.named(seat.Member); at == m || at == n {
+				seated++
+			}
+		}
+		if seated >= 2 {
+			return true
+		}
+	}
+	return false
 }
 
 // diskLost voids the promises of the topics with one copy. o may be nil.
