@@ -72,6 +72,7 @@ type fetch struct {
 	detour detour
 	batch  *batch // nil if it got nothing
 	err    error
+	idle   bool // see findsIdle
 }
 
 // startFetches asks for as many messages as there is room for. Workers that become idle during a
@@ -124,6 +125,7 @@ func (w *work) runFetch(f *fetch) {
 	defer f.ended.Store(true)
 
 	f.err = w.consume(f)
+	f.idle = f.err == nil && w.findsIdle(f)
 	if !send(w.leasing, w.fetched, f) && f.batch != nil {
 		for i := range f.batch.jobs {
 			f.batch.jobs[i].release()

@@ -2,6 +2,7 @@ package client
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -40,6 +41,18 @@ func (w *work) standbyTimer() <-chan time.Time {
 	return nil
 }
 
+// findsIdle reports whether a fetch that has just succeeded shows the topic to be idle. To spare
+// the server, it says no until WorkOptions.IdleTimeout has passed.
+func (w *work) findsIdle(f *fetch) bool {
+	if w.opts.IdleTimeout <= 0 || f.batch != nil {
+		return false
+	}
+	w.mu.Lock()
+	idleFor := time.Since(w.activeAt)
+	w.mu.Unlock()
+	return idleFor >= w.opts.IdleTimeout && !w.isHeldBack()
+}
+
 // hasIdledOut reports whether WorkOptions.IdleTimeout has passed, given a fetch that has succeeded.
 // The fetch must have begun after the last job, whose end may have made another deliverable.
 func (w *work) hasIdledOut(f *fetch) bool {
@@ -51,8 +64,17 @@ func (w *work) hasIdledOut(f *fetch) bool {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	idle := len(w.running)+len(w.queue) == 0 && !f.began.Before(w.activeAt)
+	idle := f.idle && len(w.running)+len(w.queue) == 0 && !f.began.Before(w.activeAt)
 	return idle && time.Since(w.activeAt) >= w.opts.IdleTimeout
+}
+
+// isHeldBack reports whether the topic has a limit and due messages, so that an empty fetch does not
+// show it to be idle.
+func (w *work) isHeldBack() bool {
+	t, _ := w.client.Topic(w.leasing.ctx, w.topic) // after an error it has no limit
+	hasLimit := t.Concurrency > 0 || t.Rate != "" || t.KeyConcurrency > 0 || t.KeyRate != ""
+	hasDue := func(p PartitionStats) bool { return p.Backlog != nil && p.Waiting > 0 }
+	return hasLimit && !t.DeliveryPaused && slices.ContainsFunc(t.PartitionStats, hasDue)
 }
 
 func (w *work) resetIdleTime() {

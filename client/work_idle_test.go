@@ -80,6 +80,22 @@ func TestIdleTimeoutWaitsForOutagesAndJobs(t *testing.T) {
 	})
 }
 
+func TestIdleTimeoutWaitsForALimit(t *testing.T) {
+	const heldFor, idle = time.Minute, 5 * time.Second
+	q := newFakeQueue()
+	respond := func(r request) reply {
+		if r.at < heldFor && r.path == "/v1/topics/t" {
+			return reply{status: 200, body: `{"rate":"1/m","partition_stats":[{"waiting_messages":1}]}`}
+		}
+		return q.respond(r)
+	}
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		end := time.Now().Add(heldFor)
+		require.NoError(t, c.Work(t.Context(), "t", WorkOptions{IdleTimeout: idle}, taking(0)))
+		require.WithinRange(t, time.Now(), end, end.Add(idle))
+	})
+}
+
 func TestWorkLogsErrorsByDefault(t *testing.T) {
 	var logged strings.Builder
 	log.SetOutput(&logged) // of slog's default handler

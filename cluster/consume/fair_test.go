@@ -163,6 +163,24 @@ func TestFairConsumeOfAPlainTopic(t *testing.T) {
 	}
 }
 
+// LIM-05: a consumer that polls slowly always finds a token at its own node.
+func TestSlowPollsUseTheRateOfEveryNode(t *testing.T) {
+	run(t, 2, func(s *stage) {
+		s.store(0, 10)
+		s.store(1, 10)
+		s.NoError(s.b1.Try(func(n *node.Node) error {
+			_, err := n.AlterTopic("t", engine.TopicPatch{Rate: &engine.Rate{N: 10, Per: time.Second}})
+			return err
+		}))
+		var from [2]int
+		for range 10 {
+			s.Sleep(time.Second)
+			from[s.start(s.b1, &private.ConsumeRequest{}, 1).gets(1)[0].Partition]++
+		}
+		s.Equal([2]int{5, 5}, from)
+	})
+}
+
 // Nodes that each have consumers, and messages of the same age, forward nothing.
 func TestEvenlyServedNodesKeepTheirMessages(t *testing.T) {
 	for _, tracked := range []bool{false, true} {

@@ -275,7 +275,7 @@ func (b *Broker) runRound(topic string, task *RedriveTask) (moved int64) {
 	switch {
 	case moved == left:
 		task.Status = TaskCompleted
-	case errors.Is(err, engine.ErrPaused): // the task waits, like any other consumer
+	case errors.Is(err, engine.ErrPaused), errors.Is(err, engine.ErrLimited): // the task waits
 	case err != nil:
 		switch code := Classify(err).Code; code {
 		case CodePermissionDenied, CodeTopicNotFound, CodeNotTracked, CodeInvalidArgument, CodeConflict:
