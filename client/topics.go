@@ -37,7 +37,8 @@ type TopicSpec struct {
 // are zero for a topic without limits.
 //
 // Each partition has an equal share of a limit, and lends none of it. A topic that is created with
-// a limit therefore has one partition by default, and is tracked.
+// a limit therefore has one partition by default. It is also tracked, and with a concurrency it has
+// durable leases, so that running jobs keep their places through a crash.
 type Limits struct {
 	// Concurrency limits the live leases, from the number of partitions to 131,072. A prefetched
 	// message holds a place too. MaxInFlight still applies.
@@ -47,6 +48,17 @@ type Limits struct {
 	Rate string `json:"rate,omitempty"`
 	// BurstMs is how much idle time a rate may save up: 100, the default, to 60,000.
 	BurstMs int64 `json:"burst_ms,omitempty"`
+
+	// Fair makes the keys of each partition take turns, so that a flood of one key's messages does
+	// not hold up another's. Messages without a key take turns as one key. Fair makes the topic
+	// tracked, and an ordered one cannot have it. The fields below imply it, and count as limits.
+	Fair bool `json:"fair,omitempty"`
+	// KeyConcurrency, at most 131,072, and KeyRate are like Concurrency and Rate for each key in each
+	// partition. Messages without a key have neither.
+	KeyConcurrency int    `json:"key_concurrency,omitempty"`
+	KeyRate        string `json:"key_rate,omitempty"`
+	// Weights gives up to 64 keys turns of 1 to 1,000 leases. Those of the others have 1.
+	Weights map[string]int `json:"weights,omitempty"`
 }
 
 // LimitsPatch changes some [Limits]. Nil fields are left unchanged. A limit applies to the backlog
@@ -55,6 +67,11 @@ type LimitsPatch struct {
 	Concurrency *int    `json:"concurrency,omitempty"` // 0 removes the limit
 	Rate        *string `json:"rate,omitempty"`        // "none" removes the limit
 	BurstMs     *int64  `json:"burst_ms,omitempty"`    // 0 means the default
+
+	Fair           *bool          `json:"fair,omitempty"` // false is rejected while a setting implies it
+	KeyConcurrency *int           `json:"key_concurrency,omitempty"`
+	KeyRate        *string        `json:"key_rate,omitempty"`
+	Weights        map[string]int `json:"weights,omitzero"` // replaces all; empty but not nil means none
 }
 
 // Retry holds the settings of a tracked topic. All fields are zero for a plain topic.
@@ -184,7 +201,20 @@ type PartitionStats struct {
 	Replication *Replication `json:"replication,omitempty"`
 	// BlockingKeys are the keys of an ordered topic with the longest queues, up to three.
 	BlockingKeys []BlockingKey `json:"blocking_keys,omitempty"`
-	*Backlog                   // nil if unknown
+	// WaitingKeys are the keys of a fair topic with the most due messages, up to three.
+	WaitingKeys []WaitingKey `json:"waiting_keys,omitempty"`
+	*Backlog                 // nil if unknown
+}
+
+// WaitingKey is a key of a fair topic that has due messages.
+type WaitingKey struct {
+	Key     string `json:"key,omitempty"`     // as in [BlockingKey]
+	Keyless bool   `json:"keyless,omitempty"` // it stands for the messages without a key
+	// Waiting counts its due messages, as far as the partition has looked ahead.
+	Waiting int64 `json:"waiting_messages"`
+	Leased  int   `json:"leased_messages"`
+	// WaitingFor is "key_concurrency" or "key_rate", or empty if it waits only for its turn.
+	WaitingFor string `json:"waiting_for,omitempty"`
 }
 
 // BlockingKey is a key of an ordered topic whose first message has others waiting behind it.
@@ -227,9 +257,11 @@ type Backlog struct {
 	Dying   int64 `json:"dying_messages,omitempty"`
 	// Retrying counts those of the Delayed messages that have failed before.
 	Retrying int64 `json:"retrying_messages,omitempty"`
-	// AtLimit is "lookahead" or "dying_messages" while that limit keeps later messages waiting.
+	// AtLimit is "lookahead", "fair_backlog" or "dying_messages" while that bound on memory keeps
+	// later messages waiting.
 	AtLimit string `json:"at_limit,omitempty"`
-	// WaitingFor is "concurrency" or "rate" while that one of the [Limits] keeps messages waiting.
+	// WaitingFor is "concurrency", "rate", "key_concurrency" or "key_rate" while that one of the
+	// [Limits] keeps all due messages waiting.
 	WaitingFor string `json:"waiting_for,omitempty"`
 }
 

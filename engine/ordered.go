@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"narad/engine/event"
+	"narad/engine/internal/partition"
 	"narad/engine/private"
 )
 
@@ -52,15 +53,23 @@ func (b *batch) addFollowers() {
 
 // Blockers returns the keys of a local partition that have the most messages waiting behind their
 // first, longest first (O5). It reads their records, but opens nothing and does not count as a use.
-func (e *core) Blockers(topic string, partition int32) []private.Blocker {
+func (e *core) Blockers(topic string, index int32) []private.Blocker {
+	return describeKeys(e, topic, index, (*partition.Partition).Blockers)
+}
+
+// WaitingKeys is like Blockers, for the keys of a fair topic that have the most due messages.
+func (e *core) WaitingKeys(topic string, index int32) []private.WaitingKey {
+	return describeKeys(e, topic, index, (*partition.Partition).WaitingKeys)
+}
+
+func describeKeys[T any](e *core, topic string, index int32, describe func(*partition.Partition) []T) []T {
 	if !e.gate.Enter() {
 		return nil
 	}
 	defer e.gate.Leave()
 	t, err := e.topic(topic)
-	if err != nil || !t.info.Ordered || partition < 0 || int(partition) >= len(t.Partitions()) {
+	if err != nil || index < 0 || int(index) >= len(t.Partitions()) {
 		return nil
 	}
-
-	return t.Partitions()[partition].Blockers()
+	return describe(t.Partitions()[index])
 }

@@ -34,6 +34,11 @@ type Topic struct {
 
 	// The fields below are zero in a plain topic.
 
+	Fair           bool
+	KeyConcurrency int
+	KeyRate        Rate
+	Weights        map[string]int
+
 	Tracked          bool
 	Backoff          []time.Duration
 	MaxDeliveries    int
@@ -69,6 +74,10 @@ func topicOf(t metastore.Topic) Topic {
 		Concurrency:     int(t.Concurrency),
 		Rate:            t.Rate,
 		Burst:           millis(t.BurstMs),
+		Fair:            t.Fair,
+		KeyConcurrency:  int(t.KeyConcurrency),
+		KeyRate:         t.KeyRate,
+		Weights:         t.Weights.Map(),
 		Tracked:         t.Tracked,
 		Backoff:         backoff,
 		MaxDeliveries:   int(t.MaxDeliveries),
@@ -119,12 +128,25 @@ type TopicSpec struct {
 	// Concurrency limits the live leases of the whole topic, from Partitions to 131,072, and Rate
 	// how fast they are granted, redeliveries included. Each partition has an equal share and lends
 	// none of it, so a topic that is created with a limit has one partition by default. Such a topic
-	// is also tracked, so that its leases outlast a restart. MaxInFlight still applies.
+	// is also tracked, and with a concurrency it has DurableLeases, so that running jobs keep their
+	// places through a crash. MaxInFlight still applies.
 	Concurrency int
 	Rate        Rate
 	// Burst is how much idle time a rate may save up: 100 ms, the default, to a minute, in whole
 	// milliseconds. Nothing is saved up when a node begins to serve a partition.
 	Burst time.Duration
+
+	// Fair makes the keys of each partition take turns, so that a flood of one key's messages does
+	// not hold up another's. Messages without a key take turns as one key. Fair implies Tracked, and
+	// an Ordered topic cannot have it. The three settings below imply it, and count as limits.
+	Fair bool
+	// KeyConcurrency, at most 131,072, and KeyRate are like Concurrency and Rate for each key in each
+	// partition. Messages without a key have neither.
+	KeyConcurrency int
+	KeyRate        Rate
+	// Weights gives up to 64 keys turns of 1 to 1,000 leases. Those of the others have 1. A key here
+	// has 1 to 256 bytes of UTF-8.
+	Weights map[string]int
 
 	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the
 	// seven settings below implies it. It cannot be turned off, it extends to the topic's children,
@@ -172,7 +194,17 @@ type TopicSpec struct {
 }
 
 // HasLimits reports whether s has a setting that is exact only with one partition.
-func (s TopicSpec) HasLimits() bool { return s.limits().Throttles() }
+func (s TopicSpec) HasLimits() bool { return s.limits().Throttles() || len(s.Weights) > 0 }
+
+// CheckImplied returns an error wrapping [ErrInvalid] if patch turns Fair off although s, which has
+// the patch's values, implies it.
+func (s TopicSpec) CheckImplied(patch TopicPatch) error {
+	if s.limits().NeedsFair() && !valueOr(patch.Fair, true) {
+		return fmt.Errorf("%w: fair is false, but key_concurrency, key_rate and weights need it; "+
+			"remove them too", ErrInvalid)
+	}
+	return nil
+}
 
 // NewWith is like [TopicSpec.With], for a spec that holds the defaults of a new topic. It applies
 // the rules of [TopicSpec.Concurrency], which take precedence over those.
@@ -189,6 +221,8 @@ func (s TopicSpec) asNew() TopicSpec {
 	if s.HasLimits() {
 		s.Tracked, s.Partitions = true, cmp.Or(s.Partitions, 1)
 	}
+	// A lease that a crash forgets would give its place to a second job.
+	s.DurableLeases = s.DurableLeases || s.Concurrency != 0 || s.KeyConcurrency != 0
 	return s
 }
 
@@ -231,7 +265,7 @@ func (s TopicSpec) validate() error {
 	if s.Burst%time.Millisecond != 0 {
 		return outOfRange("burst", s.Burst, "a whole number of milliseconds")
 	}
-	if err := s.limits().Validate(int32(s.Partitions)); err != nil {
+	if err := s.limits().Validate(int32(s.Partitions), s.retry()); err != nil {
 		return invalidError{err}
 	}
 	for _, d := range append([]time.Duration{s.DedupWindow}, s.Backoff...) {
@@ -267,7 +301,7 @@ func (s TopicSpec) retry() metastore.Retry {
 		pauses[i] = d.Milliseconds()
 	}
 	return metastore.Retry{
-		Tracked:         s.Tracked,
+		Tracked:         s.Tracked || s.limits().Fair,
 		Backoff:         metastore.NewBackoff(pauses...),
 		MaxDeliveries:   clamp(s.MaxDeliveries),
 		DeadLetterTopic: s.DeadLetterTopic,
@@ -280,11 +314,16 @@ func (s TopicSpec) retry() metastore.Retry {
 
 // limits returns the limits as the metastore holds them.
 func (s TopicSpec) limits() metastore.Limits {
-	return metastore.Limits{
-		Concurrency: clamp(s.Concurrency),
-		Rate:        s.Rate,
-		BurstMs:     s.Burst.Milliseconds(),
+	l := metastore.Limits{
+		Concurrency:    clamp(s.Concurrency),
+		Rate:           s.Rate,
+		BurstMs:        s.Burst.Milliseconds(),
+		KeyConcurrency: clamp(s.KeyConcurrency),
+		KeyRate:        s.KeyRate,
+		Weights:        metastore.NewWeights(s.Weights),
 	}
+	l.Fair = s.Fair || l.NeedsFair()
+	return l
 }
 
 // clamp converts a count to an int32 without wrapping around, so that a value that is out of range
@@ -335,11 +374,15 @@ type TopicPatch struct {
 	// restarts, purges and other patches.
 	DeliveryPaused *bool
 
-	// A limit applies to the backlog too, and ends no lease. It leaves a plain topic plain. The zero
-	// value removes it.
-	Concurrency *int
-	Rate        *Rate
-	Burst       *time.Duration // 0 means the default
+	// A limit applies to the backlog too, and ends no lease. The zero value removes it. The first
+	// three leave a plain topic plain.
+	Concurrency    *int
+	Rate           *Rate
+	Burst          *time.Duration // 0 means the default
+	Fair           *bool          // false is invalid while a setting implies it; the topic stays tracked
+	KeyConcurrency *int           // leases from before the topic was fair count for no key
+	KeyRate        *Rate
+	Weights        *map[string]int // replaces all
 
 	Tracked *bool            // false is invalid for a topic that is or becomes tracked
 	Backoff *[]time.Duration // empty means none
@@ -405,6 +448,9 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 		return t, fmt.Errorf("%w: %d partitions requested, but the topic has %d and cannot shrink",
 			ErrInvalid, spec.Partitions, t.Partitions)
 	}
+	if err := spec.CheckImplied(patch); err != nil {
+		return t, err
+	}
 	after, err := spec.record()
 	if err != nil {
 		return t, err
@@ -468,6 +514,10 @@ func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
 		Concurrency:     now.Concurrency,
 		Rate:            now.Rate,
 		Burst:           now.Burst,
+		Fair:            now.Fair,
+		KeyConcurrency:  now.KeyConcurrency,
+		KeyRate:         now.KeyRate,
+		Weights:         now.Weights,
 		Tracked:         now.Tracked,
 		Backoff:         now.Backoff,
 		MaxDeliveries:   now.MaxDeliveries,
@@ -494,6 +544,10 @@ func (s TopicSpec) With(patch TopicPatch) TopicSpec {
 	s.Concurrency = valueOr(patch.Concurrency, s.Concurrency)
 	s.Rate = valueOr(patch.Rate, s.Rate)
 	s.Burst = valueOr(patch.Burst, s.Burst)
+	s.Fair = valueOr(patch.Fair, s.Fair)
+	s.KeyConcurrency = valueOr(patch.KeyConcurrency, s.KeyConcurrency)
+	s.KeyRate = valueOr(patch.KeyRate, s.KeyRate)
+	s.Weights = valueOr(patch.Weights, s.Weights)
 	s.Tracked = s.Tracked || valueOr(patch.Tracked, false)
 	s.Backoff = valueOr(patch.Backoff, s.Backoff)
 	s.MaxDeliveries = valueOr(patch.MaxDeliveries, s.MaxDeliveries)

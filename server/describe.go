@@ -66,8 +66,10 @@ type partitionBody struct {
 	// Replication is nil unless the topic is replicated.
 	Replication *cluster.Replication `json:"replication,omitempty"`
 	// Blockers are the keys of an ordered topic with the longest queues.
-	Blockers     []private.Blocker `json:"blocking_keys,omitempty"`
-	*backlogBody                   // nil if unknown
+	Blockers []private.Blocker `json:"blocking_keys,omitempty"`
+	// WaitingKeys are the keys of a fair topic with the most due messages.
+	WaitingKeys  []private.WaitingKey `json:"waiting_keys,omitempty"`
+	*backlogBody                      // nil if unknown
 }
 
 // backlogBody shows how much work consumers have left in a partition.
@@ -143,7 +145,7 @@ func (s *Server) getTopic(x *exchange) error {
 			body.Retrying += p.Retrying
 			body.Dying += p.Dying
 		}
-		stat.Blockers = p.Blockers
+		stat.Blockers, stat.WaitingKeys = p.Blockers, p.WaitingKeys
 		if stat.Status != statusOK {
 			body.Partial = true
 		}

@@ -25,9 +25,13 @@ type settingsRequest struct {
 	MaxAckedAhead *int64 `json:"max_acked_ahead_per_partition"`
 	DeleteAcked   *bool  `json:"delete_acked"`
 
-	Concurrency *int64       `json:"concurrency"`
-	Rate        *engine.Rate `json:"rate"`
-	BurstMs     *int64       `json:"burst_ms"`
+	Concurrency    *int64          `json:"concurrency"`
+	Rate           *engine.Rate    `json:"rate"`
+	BurstMs        *int64          `json:"burst_ms"`
+	Fair           *bool           `json:"fair"`
+	KeyConcurrency *int64          `json:"key_concurrency"`
+	KeyRate        *engine.Rate    `json:"key_rate"`
+	Weights        *map[string]int `json:"weights"`
 
 	Tracked         *bool    `json:"tracked"`
 	BackoffMs       *[]int64 `json:"backoff_ms"`
@@ -57,6 +61,10 @@ func (q *settingsRequest) patch(d broker.TopicDefaults) (p engine.TopicPatch, er
 		Concurrency:     convert(q.Concurrency, clampCount),
 		Rate:            q.Rate,
 		Burst:           convert(q.BurstMs, clampDuration),
+		Fair:            q.Fair,
+		KeyConcurrency:  convert(q.KeyConcurrency, clampCount),
+		KeyRate:         q.KeyRate,
+		Weights:         q.Weights,
 		Tracked:         q.Tracked,
 		Backoff:         convert(q.BackoffMs, clampDurations),
 		MaxDeliveries:   convert(q.MaxDeliveries, clampCount),

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -154,7 +155,10 @@ func (q *createRequest) spec(d broker.TopicDefaults) (spec engine.TopicSpec, err
 	if spec.Ordered && !valueOr(p.DurableLeases, true) {
 		return spec, badf("durable_leases is false, but ordered needs it; leave it out")
 	}
-	return spec, spec.Validate()
+	if spec.DurableLeases && !valueOr(p.DurableLeases, true) {
+		return spec, badf("durable_leases is false, but a new topic with a concurrency has it; leave it out")
+	}
+	return spec, cmp.Or(spec.CheckImplied(p), spec.Validate())
 }
 
 // listTopics returns a page of topics. The page token is the last name on the previous page.

@@ -13,6 +13,7 @@ const (
 	LimitAckedAhead = "max_acked_ahead_per_partition"
 	LimitDying      = "dying_messages"
 	LimitLookahead  = "lookahead"
+	LimitFair       = "fair_backlog"
 )
 
 // remedies has the limits that refuse requests, by the names in docs/reference/limits.md.
@@ -51,6 +52,9 @@ func Remedy(l cluster.ReachedLimit) string {
 		return `131,072 messages of a partition are paused or wait for their key; fix the jobs that ` +
 			`fail or hang, or move failed ones aside with "narad topic edit ` + l.Topic +
 			` --max-deliveries N --dead-letter TOPIC"`
+	case LimitFair:
+		return "too many keys of a partition have a backlog; add workers or partitions, or raise " +
+			"the limits of its keys"
 	case LimitDying:
 		return "make its dead-letter topic available"
 	}

@@ -75,6 +75,7 @@ func AheadRemedy(topic string) string {
 // limitNotes completes "partition 1 is …" for each value of at_limit.
 var limitNotes = map[string]string{
 	LimitLookahead: "at its lookahead limit (131,072), so other keys wait too",
+	LimitFair:      "at its limit of waiting keys, so newer ones wait too",
 	LimitDying:     "at its limit of dying messages (65,536), so later ones wait",
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -49,7 +50,7 @@ A topic's settings are the flags of "narad topic add". docs/guides/declare.md ha
 				return applyError(name, err)
 			}
 			for _, r := range results {
-				if !o.DryRun && r.Action == declare.Change {
+				if !o.DryRun && slices.ContainsFunc(r.Settings, isLimit) {
 					a.warnOfLimits(cmd.Context(), c, r.Name)
 				}
 			}
@@ -64,6 +65,10 @@ A topic's settings are the flags of "narad topic add". docs/guides/declare.md ha
 	cmd.Flags().BoolVar(&o.Force, "force", false, forceRetentionUsage)
 	jsonFlag(cmd, &asJSON)
 	return cmd
+}
+
+func isLimit(d client.AppliedSetting) bool {
+	return strings.HasSuffix(d.Name, "rate") || strings.HasSuffix(d.Name, "concurrency")
 }
 
 // readDeclarations reads a file, or enough of it for the server to report that it is too large.

@@ -34,9 +34,13 @@ var settingSamples = map[string]settingSample{
 	"max_acked_ahead_per_partition": {json: "8", flag: "max-acked-ahead=8"},
 	"delete_acked":                  {json: "true", flag: "delete-acked=true"},
 
-	"concurrency": {json: "6", flag: "concurrency=6"},
-	"rate":        {json: `"60/m"`, flag: "rate=60/m"},
-	"burst_ms":    {json: "2000", flag: "burst=2s"},
+	"concurrency":     {json: "6", flag: "concurrency=6"},
+	"rate":            {json: `"60/m"`, flag: "rate=60/m"},
+	"burst_ms":        {json: "2000", flag: "burst=2s"},
+	"fair":            {json: "true", flag: "fair=true"},
+	"key_concurrency": {json: "2", flag: "key-concurrency=2"},
+	"key_rate":        {json: `"5/s"`, flag: "key-rate=5/s"},
+	"weights":         {json: `{"critical":20}`, flag: "weights=critical=20", yaml: "{critical: 20}"},
 
 	"tracked":           {json: "true", flag: "tracked=true"},
 	"backoff_ms":        {json: "[2000]", flag: "backoff=2s", yaml: "[2s]"},

@@ -205,7 +205,8 @@ A shorter retention needs --force if it would delete unacked messages; the error
 				a.note("delayed and paused messages are kept: their retention counts from when they are due, " +
 					"and later messages of their partition stay on the disk with them")
 			}
-			if patch.LimitsPatch != (client.LimitsPatch{}) {
+			if patch.Concurrency != nil || patch.KeyConcurrency != nil ||
+				patch.Rate != nil || patch.KeyRate != nil {
 				a.warnOfLimits(cmd.Context(), c, changed.Name)
 			}
 			return a.print("changed topic %s\n", changed.Name)
@@ -366,6 +367,7 @@ func (a *app) printTopic(t client.Topic) error {
 	addSettingRows(w, t)
 	addBacklogRows(w, t)
 	addBlockingRows(w, t)
+	addWaitingKeyRows(w, t)
 	addPinnedRows(w, t)
 	if err := w.flush(); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -15,18 +16,23 @@ import (
 	"narad/server/declare/terms"
 )
 
-// limitFlags are the flags for a topic's limits.
+// limitFlags are the flags for a topic's limits. parseGiven reads those that have no field.
 type limitFlags struct {
-	concurrency, rate string
-	burst             time.Duration
+	burst time.Duration
+	fair  bool
 }
 
 func (l *limitFlags) add(f *pflag.FlagSet) {
-	f.StringVar(&l.concurrency, "concurrency", "",
+	f.String("concurrency", "",
 		"the `number` of messages that may be leased at once, by all consumers together; or none")
-	f.StringVar(&l.rate, "rate", "",
+	f.String("rate", "",
 		"how fast messages are leased, by all consumers together: 10/s, 60/m, 1000/h; or none")
 	durationVar(f, &l.burst, "burst", 0, "idle time that a rate may save up: 100ms, the default, to 1m")
+	f.BoolVar(&l.fair, "fair", false,
+		"let keys take turns; makes the topic tracked; implied by the key flags; =false turns it off")
+	f.String("key-concurrency", "", "the `number` of messages of each key that may be leased at once; or none")
+	f.String("key-rate", "", "how fast the messages of each key are leased, as for --rate")
+	f.String("weights", "", "longer turns for some keys, such as critical=20,normal=3; or none")
 }
 
 // patch returns the limits that the user gave.
@@ -41,17 +47,34 @@ func (l *limitFlags) patch(f *pflag.FlagSet) (p client.LimitsPatch, err error) {
 		return p, usagef("--burst must be 100ms to 1m in whole milliseconds, such as 1s")
 	}
 	p.BurstMs = given(f, "burst", l.burst.Milliseconds())
-	return p, nil
+	p.Fair = given(f, "fair", l.fair)
+	if p.KeyConcurrency, err = parseGiven(f, "key-concurrency", terms.ParseConcurrency); err != nil {
+		return p, err
+	}
+	if p.KeyRate, err = parseGiven(f, "key-rate", rateText); err != nil {
+		return p, err
+	}
+	weights, err := parseGiven(f, "weights", terms.ParseWeights)
+	p.Weights = orZero(weights)
+	return p, err
 }
 
 // settings is like patch, for a new topic.
 func (l *limitFlags) settings(f *pflag.FlagSet) (client.Limits, error) {
 	p, err := l.patch(f)
-	return client.Limits{
-		Concurrency: orZero(p.Concurrency),
-		Rate:        orZero(p.Rate),
-		BurstMs:     orZero(p.BurstMs),
-	}, err
+	s := client.Limits{
+		Concurrency:    orZero(p.Concurrency),
+		Rate:           orZero(p.Rate),
+		BurstMs:        orZero(p.BurstMs),
+		Fair:           l.fair,
+		KeyConcurrency: orZero(p.KeyConcurrency),
+		KeyRate:        orZero(p.KeyRate),
+		Weights:        p.Weights,
+	}
+	if f.Changed("fair") && !l.fair && limitsIn(client.Topic{Limits: s}).NeedsFair() {
+		return s, usagef("--fair is false, but --key-concurrency, --key-rate and --weights need it")
+	}
+	return s, err
 }
 
 // parseGiven parses the value of a flag, or returns nil if the user has not set it.
@@ -83,6 +106,8 @@ func limitsIn(t client.Topic) *metastore.Topic {
 	m := &metastore.Topic{Partitions: int32(max(t.Partitions, 1))}
 	m.Concurrency, m.BurstMs = int32(t.Concurrency), t.BurstMs
 	m.Rate, _ = metastore.ParseRate(t.Rate) // the server has checked it
+	m.KeyRate, _ = metastore.ParseRate(t.KeyRate)
+	m.KeyConcurrency, m.Weights = int32(t.KeyConcurrency), metastore.NewWeights(t.Weights)
 	return m
 }
 
@@ -98,6 +123,47 @@ func addLimitRows(w table, t client.Topic) {
 			text += fmt.Sprintf("; 1/%d of it for each partition", m.Partitions)
 		}
 		w.row("rate", text)
+	}
+	if t.Fair {
+		w.row("fair", "keys take turns")
+	}
+	if t.KeyConcurrency > 0 {
+		w.row("key concurrency", t.KeyConcurrency)
+	}
+	if t.KeyRate != "" {
+		w.row("key rate", fmt.Sprintf("%v, with a burst of %s", m.KeyRate, terms.Duration(m.Burst())))
+	}
+	if len(t.Weights) > 0 {
+		w.row("weights", terms.Weights(t.Weights))
+	}
+}
+
+// waitingKeys returns the keys of a fair topic with the most due messages, longest line first. A
+// key that has no limit of its own to wait for gets its partition's.
+func waitingKeys(t client.Topic) (keys []client.WaitingKey) {
+	for _, p := range t.PartitionStats {
+		for _, k := range p.WaitingKeys {
+			k.WaitingFor = cmp.Or(k.WaitingFor, orZero(p.Backlog).WaitingFor)
+			keys = append(keys, k)
+		}
+	}
+	slices.SortStableFunc(keys, func(a, b client.WaitingKey) int { return cmp.Compare(b.Waiting, a.Waiting) })
+	return keys
+}
+
+// addWaitingKeyRows adds the first of waitingKeys to the output of `topic info`.
+func addWaitingKeyRows(w table, t client.Topic) {
+	const maxRows = 3
+	keys := waitingKeys(t)
+	for _, k := range keys[:min(len(keys), maxRows)] {
+		name := fmt.Sprintf("%q", k.Key)
+		if k.Keyless {
+			name = "(no key)"
+		} else if k.Key == "" {
+			name = "(hidden)"
+		}
+		w.row("waiting key", fmt.Sprintf("%s: %d waiting for %s, %d leased",
+			name, k.Waiting, cmp.Or(terms.Name(k.WaitingFor), "their turns"), k.Leased))
 	}
 }
 
@@ -117,8 +183,8 @@ func (a *app) adviseOnNew(ctx context.Context, t client.Topic) {
 	if !t.Tracked && isTerminal(a.stderr) { // a script has made its choice
 		a.note("jobs that can fail want --backoff 1s,10s,1m")
 	}
-	a.warnOfCap(t)
-	if t.Partitions > 1 || t.Replicas > 1 || !limitsIn(t).Throttles() {
+	a.warnOfShares(t)
+	if t.Partitions > 1 || t.Replicas > 1 || (!limitsIn(t).Throttles() && len(t.Weights) == 0) {
 		return
 	}
 	var list health.Cluster // stays empty for a user who may not see it
@@ -135,24 +201,36 @@ func (a *app) warnOfLimits(ctx context.Context, c *client.Client, name string) {
 	if err != nil {
 		return
 	}
-	a.warnOfCap(t)
+	a.warnOfShares(t)
+	if (t.Concurrency > 0 || t.KeyConcurrency > 0) && !t.DurableLeases {
+		a.note("a node that restarts may forget the jobs that are running, and start as many again; "+
+			`"narad topic edit %s --durable-leases" prevents that`, t.Name)
+	}
 	m := limitsIn(t)
 	var longest int64
 	for _, p := range t.PartitionStats {
 		longest = max(longest, backlogIn(p).Waiting)
 	}
-	takesMs := float64(longest) * m.Rate.Interval(m.Partitions).Seconds() * 1000
-	if t.RetentionMs > 0 && takesMs > float64(t.RetentionMs) {
-		a.note("at %v, the backlog of %s outlasts its retention of %s, which would delete unacked "+
-			"messages; raise the rate or the retention", m.Rate, t.Name, retentionText(t.RetentionMs))
+	outlasts := func(messages int64, interval time.Duration) bool {
+		return t.RetentionMs > 0 && float64(messages)*interval.Seconds()*1000 > float64(t.RetentionMs)
+	}
+	tooSlow := func(k client.WaitingKey) bool { return !k.Keyless && outlasts(k.Waiting, m.KeyRate.Interval(1)) }
+	if outlasts(longest, m.Rate.Interval(m.Partitions)) || slices.ContainsFunc(waitingKeys(t), tooSlow) {
+		a.note("at this rate, the backlog of %s outlasts its retention of %s, which would delete "+
+			"unacked messages; raise the rate or the retention", t.Name, retentionText(t.RetentionMs))
 	}
 }
 
-// warnOfCap warns about a concurrency that the cap on each partition's leases keeps out of reach.
-func (a *app) warnOfCap(t client.Topic) {
-	if share := limitsIn(t).ConcurrencyShare(0); share > t.MaxInFlight {
+// warnOfShares warns where the shares of a topic's partitions do not add up to what was asked for.
+func (a *app) warnOfShares(t client.Topic) {
+	m := limitsIn(t)
+	if share := m.ConcurrencyShare(0); share > t.MaxInFlight {
 		a.note("--max-in-flight still allows %s only %d leases per partition; raise it to %d",
 			t.Name, t.MaxInFlight, share)
+	}
+	if t.Partitions > 1 && m.Rate.Interval(m.Partitions) > max(m.Burst(), time.Second) {
+		a.note("each partition of %s keeps its own pace, so %d jobs can start at once",
+			t.Name, t.Partitions)
 	}
 }
 
@@ -160,8 +238,8 @@ func (a *app) warnOfCap(t client.Topic) {
 func waitingFor(t client.Topic) string {
 	var limits []string
 	for _, p := range t.PartitionStats {
-		if p.Backlog != nil && p.WaitingFor != "" && !slices.Contains(limits, p.WaitingFor) {
-			limits = append(limits, p.WaitingFor)
+		if name := terms.Name(orZero(p.Backlog).WaitingFor); name != "" && !slices.Contains(limits, name) {
+			limits = append(limits, name)
 		}
 	}
 	return strings.Join(limits, ", ")

@@ -124,11 +124,12 @@ type (
 	}
 	// Delivered reports that a leased message is about to be returned to a consumer.
 	Delivered struct {
-		Key    base.Key
-		Offset base.Offset
-		Nonce  base.Nonce
-		Bytes  int // of key and payload
-		At     env.Instant
+		Key        base.Key
+		Offset     base.Offset
+		Nonce      base.Nonce
+		Bytes      int // of key and payload
+		At         env.Instant
+		MessageKey []byte // must not be modified
 	}
 	// Replayed reports a message that is about to be returned without a lease.
 	Replayed struct {

@@ -40,6 +40,9 @@
 //	    earlier one. None is in a run.
 //	L10 A batch may be put off while it would only add entries as the intake made them, and pass
 //	    offsets that the frontier has passed too. The log and consumer.ahead then imply it.
+//	L11 In a fair ledger, a due entry is in the line of its key, in a run, or waits for its key to be
+//	    read. Lines are outside L6. They hold [MaxDue] entries, besides a refill, those that were
+//	    leased or delayed before, and 64 from each of at most 1,024 keyed runs.
 //
 // # Clock
 //
@@ -59,6 +62,7 @@
 // # Reading order
 //
 // ledger.go has the entries and their transitions. refill.go and spill.go move entries into and out
-// of memory. durable.go has the leases that are stored, and order.go the rule for ordered topics.
-// state.go collects the changes that journal.go writes. named.go has what an operator can do.
+// of memory. durable.go has the leases that are stored, order.go the rule for ordered topics, and
+// fair.go that for fair ones. state.go collects the changes that journal.go writes. named.go has
+// what an operator can do.
 package ledger

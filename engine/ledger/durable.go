@@ -151,6 +151,10 @@ func (l *Ledger) resume(e Entry, lease Lease) bool {
 		adopted:    lease.VisibilityMs == 0,
 		remote:     true,
 		confirmed:  lease.Confirmed,
+		holdsPlace: l.isKeyed(e.Line),
+	}
+	if l.isKeyed(e.Line) {
+		l.lines.leaseResumed(e.Line)
 	}
 	return true
 }
@@ -176,6 +180,8 @@ func (l *Ledger) Seize(offset int64) bool {
 	switch {
 	case l.IsHeld(offset):
 		l.activate(offset)
+		return true
+	case l.seizeFromLine(offset):
 		return true
 	case !inMemory:
 		return false
@@ -223,7 +229,8 @@ func (l *Ledger) Mark() int64 { return l.mark }
 // consumers need it. ok is false if the ledger has no room for it (L6).
 func (l *Ledger) RefillTo(offset int64) (r Refill, ok bool) {
 	r = Refill{From: l.mark, Limit: int(min(int64(l.step()), offset+1-l.mark))}
-	return r, l.waiting()+l.held()+r.Limit <= l.maxWaiting() && len(l.dying) < DyingLimit
+	hasRoom := l.waiting()+l.held()+r.Limit <= l.maxWaiting() && l.roomInLines() > 0
+	return r, hasRoom && len(l.dying) < DyingLimit
 }
 
 // RunsOver returns the runs that may hold an offset in [from, end).
@@ -249,6 +256,7 @@ func (l *Ledger) BeginRecall(runID uint64, offsets ...int64) *Spill {
 	l.spill = &Spill{
 		ID:     l.random.Uint64(),
 		Merge:  []Run{l.runs[i].Run},
+		key:    l.runs[i].Key,
 		recall: offsets,
 	}
 	l.indexRuns()

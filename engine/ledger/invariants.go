@@ -13,10 +13,10 @@ import (
 
 // Taken implements [inflight.Ledger]. It takes time linear in the pending spill.
 func (l *Ledger) Taken() int {
-	n := l.InMemory() - l.held() - len(l.ready) - len(l.delayed) - len(l.dying)
+	n := l.InMemory() - l.held() - len(l.ready) - l.inLines() - len(l.delayed) - len(l.dying)
 	if l.spill != nil {
 		for _, e := range l.spill.Entries {
-			if _, open := l.open[e.Offset]; open { // retention may have dropped it
+			if l.Has(e.Offset) { // retention may have dropped it
 				n--
 			}
 		}
@@ -60,6 +60,36 @@ func (l *Ledger) verify() {
 	if l.order != nil {
 		l.verifyKeys()
 	}
+	if l.lines != nil {
+		l.verifyLines()
+	}
+}
+
+// verifyLines asserts L11.
+func (l *Ledger) verifyLines() {
+	ls, leases := l.lines, map[Key]int{}
+	for _, e := range l.open { // order-free: a count
+		if e.holdsPlace {
+			leases[e.Line]++
+		}
+	}
+	due, eligible := 0, 0
+	for key, ln := range ls.byKey { // order-free: assertions
+		for i, s := range ln.due {
+			e := l.entry(s.offset)
+			invariant.Check(!s.before(ln.due[(i-1)/2]), "ledger: a line is a heap")
+			invariant.Check(e.Line == key && e.DueMs == s.dueMs && e.DueMs <= l.nowMs && !l.mustDie(e),
+				"ledger: a line has due entries of its key (L11)")
+		}
+		invariant.Check(ln.leases == leases[key], "ledger: a key's leases are counted (L11)")
+		invariant.Check((ln.turn != nil) == (ls.allowed(ln) > 0),
+			"ledger: exactly the eligible lines take turns (L11)")
+		delete(leases, key)
+		due += len(ln.due)
+		eligible += min(ls.allowed(ln), 1)
+	}
+	invariant.Check(len(leases) == 0 && due == ls.due && eligible == ls.turns.Len(),
+		"ledger: the lines are counted")
 }
 
 // verifyKeys asserts L9.
@@ -117,7 +147,7 @@ func (l *Ledger) verifyRuns() {
 		invariant.Check(r.High <= l.mark, "ledger: a run lies below the mark (L1)")
 		if r.merging {
 			invariant.Check(l.spill != nil, "ledger: only a pending spill merges runs")
-		} else {
+		} else if !l.isKeyed(r.Key) {
 			invariant.Check(l.earliest != nil && l.earliest.NextMs <= r.NextMs,
 				"ledger: the run that is due first is known")
 		}

@@ -27,10 +27,11 @@ import (
 //
 //	body: varints, except as noted
 //	  mark, clock, wall clock
-//	  count, and for each run: ID (u64), count, cursor, low, high, next, last
+//	  count, and for each run: ID (u64), count, cursor, low, high, next, last;
+//	         the count is negated if the run has a key (u64), which then follows it
 //	  count, and for each entry, by offset: offset minus the previous one, clock minus due, clock
 //	         minus arrived, failures, reason for dying plus 256 if a lease has expired
-//	         and 512 if it has a key, and then that key (u64)
+//	         and 512 if it has a key, and 1024 if it has a line; then each of those (u64)
 //	  count, and for each settled offset, ascending: offset minus the previous one
 //	  to the end of the body, for each of the entries
 //	    that has an error text: offset, size, text
@@ -45,10 +46,11 @@ const (
 
 	journalMagic = "NLDG\x01\x00\x00\x00" // includes the version
 	headerSize   = 16
-	batchHead    = 8      // a batch's length and checksum
-	minEntrySize = 5      // five varints of one byte each
-	expiredFlag  = 1 << 8 // is added to an entry's reason for dying
-	keyFlag      = 1 << 9 // likewise
+	batchHead    = 8       // a batch's length and checksum
+	minEntrySize = 5       // five varints of one byte each
+	expiredFlag  = 1 << 8  // is added to an entry's reason for dying
+	keyFlag      = 1 << 9  // likewise
+	lineFlag     = 1 << 10 // likewise
 	// maxJournal bounds what Read allocates. It is far above the size of a journal that is
 	// checkpointed on time.
 	maxJournal = 1 << 30
@@ -88,7 +90,13 @@ func appendBatch(dst []byte, sum uint32, b Batch) ([]byte, uint32) {
 	put(b.Mark, b.ClockMs, b.WallMs, int64(len(b.Runs)))
 	for _, r := range b.Runs {
 		dst = binary.LittleEndian.AppendUint64(dst, r.ID)
-		put(r.Count, r.Cursor, r.Low, r.High, r.NextMs, r.LastMs)
+		if r.Key == 0 {
+			put(r.Count)
+		} else {
+			put(-r.Count)
+			dst = binary.LittleEndian.AppendUint64(dst, uint64(r.Key))
+		}
+		put(r.Cursor, r.Low, r.High, r.NextMs, r.LastMs)
 	}
 
 	put(int64(len(b.Entries)))
@@ -103,9 +111,15 @@ func appendBatch(dst []byte, sum uint32, b Batch) ([]byte, uint32) {
 		if e.Key != 0 {
 			flags |= keyFlag
 		}
+		if e.Line != 0 {
+			flags |= lineFlag
+		}
 		put(int64(e.Failures), flags)
 		if e.Key != 0 {
 			dst = binary.LittleEndian.AppendUint64(dst, uint64(e.Key))
+		}
+		if e.Line != 0 {
+			dst = binary.LittleEndian.AppendUint64(dst, uint64(e.Line))
 		}
 		previous = e.Offset
 	}
@@ -249,11 +263,14 @@ func (r *replay) applyEntries() {
 		e.DueMs = r.ClockMs - r.varint()
 		e.ArrivedMs = r.ClockMs - r.varint()
 		e.Failures = int32(r.within(0, math.MaxInt32))
-		flags := r.within(0, keyFlag|expiredFlag|math.MaxUint8)
+		flags := r.within(0, lineFlag|keyFlag|expiredFlag|math.MaxUint8)
 		e.Dying = record.Reason(flags & math.MaxUint8)
 		e.Expired = flags&expiredFlag != 0
 		if flags&keyFlag != 0 {
 			e.Key = Key(r.uint64())
+		}
+		if flags&lineFlag != 0 {
+			e.Line = Key(r.uint64())
 		}
 		r.put(e)
 	}
@@ -343,7 +360,10 @@ func (r *replay) finish() State {
 
 func (r *replay) applyRun() {
 	run := Run{ID: r.uint64()}
-	run.Count = r.within(1, math.MaxInt64/runEntrySize)
+	const maxCount = math.MaxInt64 / runEntrySize
+	if run.Count = r.within(-maxCount, maxCount); run.Count < 0 {
+		run.Count, run.Key = -run.Count, Key(r.uint64())
+	}
 	run.Cursor = r.within(0, run.Count-1)
 	run.Low = r.within(0, r.Mark-1)
 	run.High = r.within(run.Low+1, r.Mark)

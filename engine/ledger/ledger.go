@@ -20,6 +20,7 @@ type Entry struct {
 	ArrivedMs int64 // its commit, or the last millisecond of its delay; negated once it has lapsed
 	FirstMs   int64 // its first receive on the wall clock; 0 unless it has had a durable lease
 	Key       Key   // 0 unless the topic is ordered
+	Line      Key   // whose turns it takes in a fair topic; 0 until that is needed and known
 	Failures  int32
 	Dying     record.Reason // nonzero while it waits to be forwarded to the dead-letter topic
 	// Expired is set once a consumer has let a lease run out. That is the only sign of a crash that
@@ -39,6 +40,8 @@ type Policy struct {
 	// dead-letter topic.
 	MaxDeliveries int32
 	RetentionMs   int64 // 0 means forever
+	// Fair is nil unless keys take turns. The entries must then have no [Entry.Key].
+	Fair *Fairness
 }
 
 // Bounds of [Options.Capacity]. A full ledger takes about 1 MB, and its checkpoint 100 kB. A start
@@ -78,6 +81,9 @@ type Options struct {
 	Now      env.Instant
 	WallMs   int64    // read no later than Now
 	Seed     [32]byte // for jitter and run IDs; use a fresh one for each ledger
+	// ServedSince is when the pacers of all keys were empty, no later than Now.
+	ServedSince env.Instant
+	MaxDue      int // replaces the constant of that name, unless 0
 	// Observe, if set, is called for each [Change]. It must not call the ledger.
 	Observe func(Change)
 }
@@ -95,6 +101,7 @@ type Ledger struct {
 	opened   env.Instant // when New was called
 	openedMs int64       // the clock at opened
 	nowMs    int64       // the clock at the last Advance
+	now      env.Instant // the latest time that Advance has had
 
 	mark      int64   // the next offset for the intake
 	arrivedMs int64   // when the record before the mark arrived; the next one cannot be older
@@ -102,9 +109,10 @@ type Ledger struct {
 	oldest    int64   // retention has removed the offsets below
 	inherited []int64 // offsets that consumer.ahead lists as acked, ascending
 
-	// open holds every entry in memory. Each is also in ready, delayed, dying or the pending spill,
-	// or else leased or held. The backlog of an ordered ledger is the exception; see order.
+	// Every entry in memory is in open or in backlog. Each is also in ready, a line, delayed, dying
+	// or the pending spill, or else leased or held.
 	open           map[int64]openEntry
+	backlog        backlog
 	ready, delayed queue   // due by nowMs, and due later
 	retrying       int64   // the entries in delayed that have failed before
 	dying          []int64 // in the order they died or were postponed
@@ -122,6 +130,10 @@ type Ledger struct {
 	leaseChanged bool // see TakeLeaseChanged
 
 	order *order // nil until there is an entry with a key
+
+	lines       *lines // nil unless the topic is fair
+	fairBounds  fairBounds
+	servedSince env.Instant // see Options
 
 	runs     []*openRun
 	runsLow  int64    // the lowest Low of all runs
@@ -144,6 +156,7 @@ type openEntry struct {
 	confirmed  bool          // the current lease has reached its consumer
 	adopted    bool          // the current lease is older than the ledger
 	held       bool          // it waits for another entry of its key
+	holdsPlace bool          // the current lease counts for its line
 }
 
 // New returns a ledger with the entries of s that are not in settled, the state from
@@ -156,6 +169,8 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 	expected := len(s.Entries)
 	if expected > 0 && s.Entries[0].Key != 0 { // most of them go to the backlog
 		ordered, expected = make([]Entry, 0, expected), 0
+	} else if o.Policy.Fair != nil { // likewise
+		expected = 0
 	}
 	l := &Ledger{
 		observe:   o.Observe,
@@ -173,7 +188,8 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 	if l.observe == nil {
 		l.observe = func(Change) {}
 	}
-	l.nowMs = l.openedMs
+	l.nowMs, l.now = l.openedMs, o.Now
+	l.fairBounds, l.servedSince = fairBoundsFor(o.MaxDue), o.ServedSince
 	l.journaled, l.storedMark = l.mark, s.Mark
 	l.SetPolicy(o.Policy)
 	l.SetShare(Share{Capacity: o.Capacity})
@@ -186,7 +202,7 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 		if e.Key != 0 {
 			ordered = append(ordered, e)
 		} else if !leased || !l.resume(e, lease) {
-			l.enqueue(e)
+			l.admit(e)
 		}
 		if text := s.Errors[e.Offset]; text != "" {
 			l.errors[e.Offset] = text
@@ -214,7 +230,7 @@ func (l *Ledger) Inherited(offset int64) bool { return l.isSettled(offset) }
 
 // MayBeOpen reports whether an offset is open. It errs towards true for those that a run spans.
 func (l *Ledger) MayBeOpen(offset int64) bool {
-	if _, inMemory := l.open[offset]; inMemory || l.IsHeld(offset) {
+	if l.Has(offset) {
 		return true
 	}
 	if l.isSettled(offset) {
@@ -229,6 +245,7 @@ func (l *Ledger) MayBeOpen(offset int64) bool {
 func (l *Ledger) SetPolicy(p Policy) {
 	changed := p.MaxDeliveries != l.policy.MaxDeliveries
 	l.policy = p
+	l.setFairness(p.Fair)
 	if !changed {
 		return
 	}
@@ -236,6 +253,10 @@ func (l *Ledger) SetPolicy(p Policy) {
 	// Queue every entry that is not leased again, so that add applies the new limit to it.
 	waiting := slices.Concat(l.ready, l.delayed)
 	l.ready, l.delayed, l.retrying = nil, nil, 0
+	if l.lines != nil { // only these, so that the keys keep their turns
+		mustDie := func(s slot) bool { return l.mustDie(l.open[s.offset].Entry) }
+		waiting = append(waiting, l.lines.removeIf(mustDie)...)
+	}
 	if p.MaxDeliveries == 0 {
 		l.revive()
 	}
@@ -286,17 +307,19 @@ func (l *Ledger) enqueue(e Entry) {
 		l.changed(Died, e)
 	}
 
+	place := l.placeOf(e.Offset)
 	l.endLease(e.Offset)
 	l.open[e.Offset] = openEntry{Entry: e}
 	switch {
 	case e.Dying != 0:
 		l.dying = append(l.dying, e.Offset)
 	case e.DueMs <= l.nowMs:
-		l.ready.push(slot{e.DueMs, e.Offset})
+		l.makeReady(e.Line, slot{e.DueMs, e.Offset})
 	default:
 		l.delayed.push(slot{e.DueMs, e.Offset})
 		l.retrying += e.failed()
 	}
+	l.vacate(place)
 }
 
 // changed reports a transition of e to the observer, and includes e in the next batch.
@@ -312,11 +335,15 @@ func (l *Ledger) clockAt(now env.Instant) (ms int64) {
 
 // Advance sets the clock, and reports whether that made a message due.
 func (l *Ledger) Advance(now env.Instant) (due bool) {
-	l.nowMs = l.clockAt(now)
+	l.nowMs, l.now = l.clockAt(now), max(l.now, now)
+	if l.lines != nil {
+		due = l.lines.advance(l.now)
+	}
 	for len(l.delayed) > 0 && l.delayed[0].dueMs <= l.nowMs {
 		s := l.delayed.pop()
-		l.retrying -= l.open[s.offset].failed()
-		l.ready.push(s)
+		e := l.open[s.offset]
+		l.retrying -= e.failed()
+		l.makeReady(e.Line, s)
 		due = true
 	}
 	if l.audit.Due(l.auditSize()) {
@@ -337,8 +364,12 @@ func (l *Ledger) Adopt(offset int64, leased bool) {
 	}
 }
 
-// Take returns the due offset with the lowest due time, which then counts as leased.
+// Take returns the due offset with the lowest due time, which then counts as leased. A fair ledger
+// chooses among those of the key whose turn it is.
 func (l *Ledger) Take() (offset int64, ok bool) {
+	if l.lines != nil {
+		return l.takeInTurn()
+	}
 	if len(l.ready) == 0 {
 		return 0, false
 	}
@@ -349,23 +380,38 @@ func (l *Ledger) Take() (offset int64, ok bool) {
 
 // Next returns the entry whose offset Take would return.
 func (l *Ledger) Next() (e Entry, ok bool) {
-	if len(l.ready) == 0 {
+	switch {
+	case l.lines != nil && l.lines.first() != nil:
+		return l.entry(l.lines.first().due[0].offset), true
+	case l.lines != nil || len(l.ready) == 0:
 		return Entry{}, false
 	}
 	return l.open[l.ready[0].offset].Entry, true
 }
 
-// Overdue returns how long the Next entry has been due, or 0 if there is none.
+// Overdue returns how long the Next entry has been due, or 0 if there is none. In a fair ledger it
+// returns how long that entry's key has waited for its turn.
 func (l *Ledger) Overdue() time.Duration {
-	e, ok := l.Next()
-	if !ok {
+	switch e, ok := l.Next(); {
+	case !ok:
 		return 0
+	case l.lines != nil:
+		return l.now.Sub(l.lines.first().since)
+	default:
+		return time.Duration(l.overdueMs(e)) * time.Millisecond
 	}
-	return time.Duration(l.nowMs-max(e.DueMs, e.ArrivedMs)) * time.Millisecond
 }
 
-// Available returns the number of offsets that Take would return without a refill.
-func (l *Ledger) Available() int64 { return int64(len(l.ready)) }
+func (l *Ledger) overdueMs(e Entry) int64 { return l.nowMs - max(e.DueMs, e.ArrivedMs) }
+
+// Available returns the number of offsets that Take would return without a refill. With limits on
+// keys, it may leave out those beyond a few hundred.
+func (l *Ledger) Available() int64 {
+	if l.lines != nil {
+		return int64(l.lines.available())
+	}
+	return int64(len(l.ready))
+}
 
 // minIsolatingLimit is the lowest Policy.MaxDeliveries at which a last delivery is isolated. A
 // topic that allows one delivery would rather have a dead letter than a second run.
@@ -452,6 +498,7 @@ func (l *Ledger) Settle(offset int64) {
 	if l.order != nil {
 		e = l.open[offset].Entry
 	}
+	l.vacate(l.placeOf(offset))
 	l.dropLease(offset)
 	delete(l.open, offset)
 	l.dropError(offset)
@@ -638,6 +685,8 @@ func (l *Ledger) DropBelow(oldest int64) {
 
 	l.lost += max(oldest-l.mark, 0) // records that the intake never reached
 	keys := l.dropKeysBelow(oldest)
+	l.dropLinesBelow(oldest)
+	l.lost += int64(l.backlog.dropBelow(oldest))
 	before := len(l.open)
 	maps.DeleteFunc(l.open, func(offset int64, _ openEntry) bool { return offset < oldest })
 	l.lost += int64(before - len(l.open))
@@ -681,7 +730,7 @@ func (l *Ledger) TakeLost() (n int64) {
 func (l *Ledger) Frontier() int64 {
 	limit := min(l.mark, l.runsLow)
 	for steps := 0; l.low < limit; steps++ {
-		if _, found := l.open[l.low]; found || l.order.inBacklog(l.low) != nil {
+		if _, found := l.open[l.low]; found || l.backlog.find(l.low) != nil {
 			break
 		}
 		l.low++
@@ -700,8 +749,8 @@ func (l *Ledger) lowestOpen(limit int64) int64 {
 	for offset := range l.open { // order-free: a minimum
 		lowest = min(lowest, offset)
 	}
-	if l.order.backlogSize() > 0 {
-		lowest = min(lowest, l.order.backlog[0].offset)
+	if l.backlog.size() > 0 {
+		lowest = min(lowest, l.backlog.entries[0].offset)
 	}
 	return lowest
 }
@@ -723,7 +772,7 @@ type Stats struct {
 // split between Waiting and Delayed as if its due times were evenly spread.
 func (l *Ledger) Stats(hw int64) Stats {
 	s := Stats{
-		Waiting:  int64(len(l.ready)+l.held()) + max(hw-l.mark, 0),
+		Waiting:  int64(len(l.ready)+l.inLines()+l.held()) + max(hw-l.mark, 0),
 		Delayed:  int64(len(l.delayed)),
 		Retrying: l.retrying,
 		Dying:    int64(len(l.dying)),
@@ -733,6 +782,9 @@ func (l *Ledger) Stats(hw int64) Stats {
 	passed, _ := slices.BinarySearch(l.inherited, l.mark)
 	s.Waiting = max(s.Waiting-int64(len(l.inherited)-passed), 0)
 	s.OverdueMs = max(l.Overdue().Milliseconds(), l.backlogOverdueMs())
+	if l.lines != nil {
+		s.OverdueMs = max(l.linesOverdueMs(), l.backlogOverdueMs())
+	}
 
 	count := func(n, failed, firstMs, lastMs int64) {
 		share := float64(l.nowMs-firstMs+1) / float64(lastMs-firstMs+1)

@@ -22,8 +22,8 @@ func (l *Ledger) Entries(from int64) iter.Seq2[Entry, bool] {
 				return
 			}
 		}
-		for _, b := range l.order.backlogFrom(from) {
-			if b.key != 0 && !yield(b.entry(), true) {
+		for _, b := range l.backlog.from(from) {
+			if b.key != 0 && !yield(l.backlog.expand(b), l.order != nil) {
 				return
 			}
 		}
@@ -33,7 +33,7 @@ func (l *Ledger) Entries(from int64) iter.Seq2[Entry, bool] {
 // Has reports whether an offset has an entry in memory.
 func (l *Ledger) Has(offset int64) bool {
 	_, open := l.open[offset]
-	return open || l.IsHeld(offset)
+	return open || l.backlog.find(offset) != nil
 }
 
 // HasKey reports whether a new message with the given key would be held.
@@ -54,7 +54,8 @@ func (l *Ledger) HasDeadLetters() bool { return l.policy.MaxDeliveries > 0 }
 
 // IsFar reports whether the intake may run out of room before it reaches an offset.
 func (l *Ledger) IsFar(offset int64) bool {
-	return offset >= l.mark && int64(l.waiting()+l.held())+offset-l.mark >= int64(l.maxWaiting())
+	room := min(l.maxWaiting()-l.waiting()-l.held(), l.roomInLines())
+	return offset >= l.mark && offset-l.mark >= int64(room)
 }
 
 // Inherit has the intake pass an offset at or above the mark, which the caller adds to
@@ -65,11 +66,14 @@ func (l *Ledger) Inherit(offset int64) {
 	l.inherited = slices.Insert(l.inherited, i, offset)[passed:]
 }
 
-// Expedite makes a seized offset due ahead of all that were not expedited. hw is the log's high
-// watermark.
+// Expedite makes a seized offset due ahead of all that were not expedited, or in a fair ledger ahead
+// of those of its key. hw is the log's high watermark.
 func (l *Ledger) Expedite(offset, hw int64) {
 	firstMs := l.nowMs
 	next, _ := l.Next()
+	if l.lines != nil {
+		next.DueMs = l.firstDueIn(l.open[offset].Line)
+	}
 	_, unloadedMs := l.oldestSource(hw, false)
 	for _, ms := range [...]int64{next.DueMs, unloadedMs} {
 		if ms > 0 { // it is a time, and not a placeholder

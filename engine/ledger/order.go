@@ -31,19 +31,13 @@ func KeyOf(key []byte) Key {
 }
 
 // MaxOrdered is the number of waiting entries at which the intake of an ordered ledger stops. It
-// bounds how far the ledger looks beyond a stuck key, and its memory: a run has no room for keys,
-// so such a ledger does not spill.
+// bounds how far the ledger looks beyond a stuck key, and its memory: such a ledger does not spill.
 const MaxOrdered = 1 << 17
 
 // order is the part of a ledger that exists once it has had an entry with a key.
 type order struct {
 	keys map[Key]*keyQueue
-	held int // entries that are not active, in Ledger.open or in backlog
-
-	// backlog has the held entries that have not changed since their intake, by offset. They are
-	// the bulk of a stuck key, and would take four times the memory in Ledger.open.
-	backlog []backlogEntry
-	removed int // how many of them have left, which the first never has
+	held int // entries that are not active, in Ledger.open or Ledger.backlog
 
 	promoted bool // see TakePromoted
 }
@@ -51,89 +45,6 @@ type order struct {
 // keyQueue holds the open messages of one key, except for those in Ledger.dying.
 type keyQueue struct {
 	offsets []int64 // ascending, and never empty
-}
-
-// backlogEntry is an entry whose other fields are zero.
-type backlogEntry struct {
-	offset, dueMs, arrivedMs int64
-	key                      Key // 0 once it has left the backlog
-}
-
-func (b backlogEntry) entry() Entry {
-	return Entry{Offset: b.offset, DueMs: b.dueMs, ArrivedMs: b.arrivedMs, Key: b.key}
-}
-
-// backlogFrom returns the part of the backlog at and above an offset. o may be nil.
-func (o *order) backlogFrom(offset int64) []backlogEntry {
-	if o == nil {
-		return nil
-	}
-	i, _ := slices.BinarySearchFunc(o.backlog, offset, func(b backlogEntry, offset int64) int {
-		return cmp.Compare(b.offset, offset)
-	})
-	return o.backlog[i:]
-}
-
-// inBacklog returns an offset's entry in the backlog, or nil. o may be nil.
-func (o *order) inBacklog(offset int64) *backlogEntry {
-	rest := o.backlogFrom(offset)
-	if len(rest) == 0 || rest[0].offset != offset || rest[0].key == 0 {
-		return nil
-	}
-	return &rest[0]
-}
-
-// appendBacklog appends the backlog's entries at and above an offset. o may be nil.
-func (o *order) appendBacklog(dst []Entry, from int64) []Entry {
-	for _, b := range o.backlogFrom(from) {
-		if b.key != 0 {
-			dst = append(dst, b.entry())
-		}
-	}
-	return dst
-}
-
-// backlogSize returns the number of entries in the backlog. o may be nil.
-func (o *order) backlogSize() int {
-	if o == nil {
-		return 0
-	}
-	return len(o.backlog) - o.removed
-}
-
-// remove takes an entry out of the backlog, in amortized constant time.
-func (o *order) remove(b *backlogEntry) {
-	b.key = 0
-	o.removed++
-	for len(o.backlog) > 0 && o.backlog[0].key == 0 {
-		o.backlog = o.backlog[1:]
-		o.removed--
-	}
-	if len(o.backlog) > 0 && o.removed <= len(o.backlog)/2 {
-		return
-	}
-	kept := slices.DeleteFunc(o.backlog, func(b backlogEntry) bool { return b.key == 0 })
-	o.backlog = append([]backlogEntry(nil), kept...) // frees the memory of a backlog that has drained
-	o.removed = 0
-}
-
-// backlogOverdueMs returns how long the first entry of the backlog has been due, or 0.
-func (l *Ledger) backlogOverdueMs() int64 {
-	if l.order.backlogSize() == 0 {
-		return 0
-	}
-	return max(l.nowMs-l.order.backlog[0].dueMs, 0)
-}
-
-// HeldDelayed returns how many entries of the backlog are not due yet. [Stats] counts them as
-// waiting. It takes time linear in the backlog.
-func (l *Ledger) HeldDelayed() (n int64) {
-	for _, b := range l.order.backlogFrom(0) {
-		if b.key != 0 && b.dueMs > l.nowMs {
-			n++
-		}
-	}
-	return n
 }
 
 // held returns the number of entries that wait for another of their key.
@@ -162,7 +73,9 @@ func (l *Ledger) join(e Entry) *keyQueue {
 // admit stores an entry that the intake has made.
 func (l *Ledger) admit(e Entry) {
 	if e.Key == 0 {
-		l.enqueue(e)
+		if !l.tryAdmitToLine(e) {
+			l.enqueue(e)
+		}
 		return
 	}
 	if k := l.join(e); len(k.offsets) > 1 {
@@ -174,12 +87,8 @@ func (l *Ledger) admit(e Entry) {
 
 // holdNew stores an entry that has just joined its key, as held.
 func (l *Ledger) holdNew(e Entry) {
-	o := l.order
-	o.held++
-	b := backlogEntry{offset: e.Offset, dueMs: e.DueMs, arrivedMs: e.ArrivedMs, key: e.Key}
-	if b.entry() == e {
-		o.backlog = append(o.backlog, b)
-	} else {
+	l.order.held++
+	if !l.backlog.tryAppend(e) {
 		l.open[e.Offset] = openEntry{Entry: e, held: true}
 	}
 }
@@ -205,14 +114,9 @@ func (l *Ledger) restoreOrdered(entries []Entry, leases map[int64]Lease) {
 
 // activate makes a held entry active, and returns it. It counts as leased until it is queued.
 func (l *Ledger) activate(offset int64) Entry {
-	o := l.order
-	e := l.open[offset].Entry
-	if b := o.inBacklog(offset); b != nil {
-		e = b.entry()
-		o.remove(b)
-	}
+	e := l.unpack(offset)
 	l.open[offset] = openEntry{Entry: e}
-	o.held--
+	l.order.held--
 	return e
 }
 
@@ -283,8 +187,8 @@ func (l *Ledger) unlink(e Entry) bool {
 	return true
 }
 
-// dropKeysBelow removes the offsets below oldest from their keys and from the backlog, and returns
-// the keys that go on, by their lowest offset. The entries must still be in l.open.
+// dropKeysBelow removes the offsets below oldest from their keys, and returns the keys that go on,
+// by their lowest offset. The entries must still be in memory.
 func (l *Ledger) dropKeysBelow(oldest int64) (rest []*keyQueue) {
 	o := l.order
 	if o == nil {
@@ -305,24 +209,21 @@ func (l *Ledger) dropKeysBelow(oldest int64) (rest []*keyQueue) {
 		}
 	}
 	slices.SortFunc(rest, func(a, b *keyQueue) int { return cmp.Compare(a.offsets[0], b.offsets[0]) })
-
-	before := o.backlogSize()
-	o.backlog = slices.DeleteFunc(o.backlog, func(b backlogEntry) bool {
-		return b.key == 0 || b.offset < oldest
-	})
-	o.removed = 0
-	l.lost += int64(before - len(o.backlog))
 	return rest
 }
 
 // IsHeld reports whether an offset waits for another of its key.
 func (l *Ledger) IsHeld(offset int64) bool {
-	return l.open[offset].held || l.order.inBacklog(offset) != nil
+	return l.open[offset].held || (l.order != nil && l.backlog.find(offset) != nil)
 }
 
-// TakePromoted reports whether a held entry has been queued since the last call, for which a
-// waiting consumer must be woken.
+// TakePromoted reports whether a held entry has been queued since the last call, or a key of a fair
+// ledger has got a place back. A waiting consumer must then be woken.
 func (l *Ledger) TakePromoted() bool {
+	if ls := l.lines; ls != nil && ls.freed {
+		ls.freed = false
+		return true
+	}
 	if l.order == nil || !l.order.promoted {
 		return false
 	}
@@ -346,10 +247,7 @@ func (l *Ledger) TakeAfter(leased int64) (offset int64, ok bool) {
 	}
 
 	offset = offsets[i+1]
-	e := l.open[offset].Entry
-	if b := l.order.inBacklog(offset); b != nil {
-		e = b.entry()
-	}
+	e := l.entry(offset)
 	exhausted := l.policy.MaxDeliveries > 0 && e.Failures >= l.policy.MaxDeliveries
 	if e.DueMs > l.nowMs || e.Dying != 0 || exhausted {
 		return 0, false

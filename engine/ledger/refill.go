@@ -7,17 +7,18 @@ import (
 
 // The ready queue has two kinds of source, each sorted by time: the log above the mark, and the
 // runs. A refill reads a few entries from the source with the oldest ones. The caller does the I/O
-// without its lock, one refill at a time, and hands the result to Intake or Load.
+// without its lock, one refill at a time, and hands the result to Intake, Load or SetKeys.
 
 // Refill says what to read next.
 type Refill struct {
 	Run   Run   // the run to read from its cursor; zero for the log
 	From  int64 // the offset to read the log from
 	Limit int   // the maximum number of records or entries
+	Keys  bool  // read the records of [Ledger.Unkeyed] instead, for [Ledger.SetKeys]
 }
 
 // FromLog reports whether the source is the log.
-func (r Refill) FromLog() bool { return r.Run.Count == 0 }
+func (r Refill) FromLog() bool { return r.Run.Count == 0 && !r.Keys }
 
 // lookahead is the length of the ready queue at which an eager refill stops, so that an ordinary
 // backlog needs no entries.
@@ -51,6 +52,7 @@ type Limit string
 // Values of Limit. They are part of the HTTP API.
 const (
 	LimitLookahead Limit = "lookahead"      // MaxOrdered
+	LimitLines     Limit = "fair_backlog"   // MaxDue, with no line that can be spilled
 	LimitDying     Limit = "dying_messages" // DyingLimit
 )
 
@@ -62,6 +64,8 @@ func (l *Ledger) AtLimit(hw int64) Limit {
 		return LimitDying
 	case l.order != nil && l.IsFull():
 		return LimitLookahead
+	case l.roomInLines() <= 0 && !l.shouldSpillLine() && !l.isSpillingLine():
+		return LimitLines
 	}
 	return ""
 }
@@ -69,6 +73,9 @@ func (l *Ledger) AtLimit(hw int64) Limit {
 // NextRefill returns the refill that should precede the next Take, if any. If eager is set, it also
 // asks for one whenever the ready queue is short. hw is the log's high watermark.
 func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
+	if l.lines != nil {
+		return l.nextFairRefill(hw)
+	}
 	full := l.IsFull()
 	r, dueMs := l.oldestSource(hw, full)
 	if full {
@@ -120,6 +127,7 @@ type Arrival struct {
 	AgeMs   int64 // time since its commit
 	DelayMs int64
 	Key     Key // 0 unless the topic is ordered
+	Line    Key // 0 unless it is fair
 	// Unread is set if the record could not be read. Its age is unknown, so it says nothing about
 	// the records after it.
 	Unread bool
@@ -144,7 +152,7 @@ func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 			l.arrivedMs = max(l.arrivedMs, l.nowMs-max(a.AgeMs, 0))
 			arrivedMs = l.arrivedMs
 		}
-		e := Entry{Offset: l.mark, DueMs: arrivedMs, ArrivedMs: arrivedMs, Key: a.Key}
+		e := Entry{Offset: l.mark, DueMs: arrivedMs, ArrivedMs: arrivedMs, Key: a.Key, Line: a.Line}
 		l.mark++
 		if a.DelayMs > 0 {
 			e.DueMs += a.DelayMs + 2 // the age and the clock are both rounded
@@ -180,8 +188,8 @@ func (l *Ledger) Load(r Refill, entries []Entry) {
 
 	for i, e := range entries {
 		// ReadRun returns one entry beyond the limit, only so that NextMs can be set from it.
-		run.NextMs = e.DueMs
-		if i == r.Limit || e.DueMs > l.nowMs {
+		run.NextMs, run.nextOffset = e.DueMs, e.Offset
+		if i == r.Limit || (e.DueMs > l.nowMs && !l.isKeyed(run.Key)) {
 			break
 		}
 		run.Cursor++
@@ -223,7 +231,12 @@ type openRun struct {
 	moved   bool  // the cursor has changed since the last batch
 	counted bool  // failed is known
 	failed  int64 // how many of the remaining entries have failed before
+
+	nextOffset int64 // that of the entry at the cursor, or 0 before the first load
 }
+
+// next returns a lower bound on the place of the entry at the cursor.
+func (r *openRun) next() slot { return slot{r.NextMs, r.nextOffset} }
 
 // indexRuns drops the exhausted runs and recomputes what is cached about the others.
 func (l *Ledger) indexRuns() {
@@ -237,11 +250,14 @@ func (l *Ledger) indexRuns() {
 	l.earliest = nil
 	for _, r := range l.runs {
 		l.runsLow = min(l.runsLow, r.Low)
-		if r.merging {
+		if r.merging || l.isKeyed(r.Key) {
 			continue
 		}
 		if l.earliest == nil || r.NextMs < l.earliest.NextMs {
 			l.earliest = r
 		}
+	}
+	if l.lines != nil {
+		l.lines.indexRuns(l.runs)
 	}
 }

@@ -49,6 +49,8 @@ type Run struct {
 	Low, High int64
 	// NextMs and LastMs are the due times of the entry at the cursor and of the last one.
 	NextMs, LastMs int64
+	// Key is the [Entry.Line] of all its entries, or 0. Only the journal stores it.
+	Key Key
 }
 
 // Name returns the file's name in the partition's directory.
@@ -129,6 +131,7 @@ func DecodeRun(r Run, b []byte) ([]Entry, error) {
 			Offset:    int64(le.Uint64(b)),
 			DueMs:     int64(le.Uint64(b[8:])),
 			ArrivedMs: int64(le.Uint64(b[16:])),
+			Line:      r.Key,
 			Failures:  int32(le.Uint32(b[24:]) & maxRunFailures),
 			Expired:   b[27]&runExpiredFlag != 0,
 		}
@@ -292,7 +295,7 @@ func (r Run) Find(dir vfs.Dir, offsets []int64) (found []int64, _ error) {
 // WriteRun durably writes the run that s describes (L3). It holds naming only while it changes the
 // directory. After an error it tries to remove the file.
 func WriteRun(dir vfs.Dir, naming sync.Locker, s *Spill) (_ Run, err error) {
-	run := Run{ID: s.ID}
+	run := Run{ID: s.ID, Key: s.key}
 	defer func() {
 		if err != nil {
 			naming.Lock()

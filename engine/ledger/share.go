@@ -22,8 +22,9 @@ func (l *Ledger) Demand() Demand {
 // IsDrained reports whether all messages below hw are settled, and no recent traffic gives the
 // ledger a demand. The passing of time then changes nothing in it.
 func (l *Ledger) IsDrained(hw int64) bool {
-	isEmpty := len(l.open) == 0 && len(l.runs) == 0 && l.spill == nil
-	return isEmpty && l.mark >= hw && l.traffic == 0
+	isEmpty := l.InMemory() == 0 && len(l.runs) == 0 && l.spill == nil
+	hasLines := l.lines != nil && len(l.lines.byKey) > 0 // they wait for their pacers
+	return isEmpty && !hasLines && l.mark >= hw && l.traffic == 0
 }
 
 // Share is a ledger's part of that memory, in entries.

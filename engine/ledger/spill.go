@@ -15,22 +15,24 @@ type Spill struct {
 	Entries []Entry // sorted by due time; empty only for [Ledger.BeginRecall]
 	Merge   []Run   // runs whose remaining entries go into the new one as well
 
+	key      Key     // see [Run.Key]
 	recall   []int64 // the offsets that are left out, ascending
 	recalled []Entry // their entries; only the writer of the run uses them until EndSpill
 	failed   int64   // how many of the run's entries have failed before; likewise
 }
 
-// waiting returns the number of entries in memory that are queued, or in the pending spill.
+// waiting returns the number of entries in memory that are queued, or in the pending spill. Those of
+// lines have their own bound.
 func (l *Ledger) waiting() int {
 	n := len(l.ready) + len(l.delayed)
-	if l.spill != nil {
+	if l.spill != nil && !l.isSpillingLine() {
 		n += len(l.spill.Entries)
 	}
 	return n
 }
 
 // InMemory returns the number of entries that are not in a run.
-func (l *Ledger) InMemory() int { return len(l.open) + l.order.backlogSize() }
+func (l *Ledger) InMemory() int { return len(l.open) + l.backlog.size() }
 
 // maxRuns bounds the memory for run descriptors (RTY-13). It is 1024 at the full capacity, which
 // holds 4 million entries before the first merge.
@@ -38,13 +40,17 @@ func (l *Ledger) maxRuns() int { return max(l.capacity/8, 4) }
 
 // NeedsSpill reports whether BeginSpill would return a spill.
 func (l *Ledger) NeedsSpill() bool {
-	return l.order == nil && l.spill == nil && l.waiting() > l.capacity
+	return l.order == nil && l.spill == nil && (l.waiting() > l.capacity || l.shouldSpillLine())
 }
 
-// BeginSpill sets aside the entries that are due last, or returns nil if there is no need.
+// BeginSpill sets aside the entries that are due last, or most of a line, or returns nil if there
+// is no need.
 func (l *Ledger) BeginSpill() *Spill {
 	if !l.NeedsSpill() {
 		return nil
+	}
+	if l.waiting() <= l.capacity {
+		return l.beginLineSpill()
 	}
 
 	// Keep the first half of the capacity. Every ready slot sorts before every delayed one, and a
@@ -61,7 +67,7 @@ func (l *Ledger) BeginSpill() *Spill {
 	for _, s := range slots[keep:] {
 		l.spill.Entries = append(l.spill.Entries, l.open[s.offset].Entry)
 	}
-	if len(l.runs) >= l.maxRuns() {
+	if l.ordinaryRuns() >= l.maxRuns() {
 		l.mergeSmallestRuns()
 	}
 	return l.spill
@@ -73,7 +79,8 @@ func (l *Ledger) mergeSmallestRuns() {
 	slices.SortStableFunc(l.runs, func(a, b *openRun) int {
 		return cmp.Compare(a.Count-a.Cursor, b.Count-b.Cursor)
 	})
-	for _, r := range l.runs[:min(mergeWidth, len(l.runs)/2)] {
+	ordinary := slices.DeleteFunc(slices.Clone(l.runs), func(r *openRun) bool { return l.isKeyed(r.Key) })
+	for _, r := range ordinary[:min(mergeWidth, len(ordinary)/2)] {
 		r.merging = true
 		l.spill.Merge = append(l.spill.Merge, r.Run)
 	}
@@ -98,9 +105,14 @@ func (l *Ledger) EndSpill(written Run) {
 
 	for _, e := range spill.Entries {
 		_, open := l.open[e.Offset] // retention may have dropped it
-		if open && failed {
+		switch compact := l.backlog.find(e.Offset); {
+		case compact != nil && failed:
+			l.lines.add(e.Line, slot{e.DueMs, e.Offset})
+		case compact != nil:
+			l.backlog.remove(compact)
+		case open && failed:
 			l.add(e)
-		} else {
+		default:
 			delete(l.open, e.Offset)
 		}
 	}

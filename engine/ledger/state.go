@@ -159,7 +159,7 @@ func (l *Ledger) Snapshot(now env.Instant, wallMs int64) State {
 	for _, e := range l.open { // order-free: sorted when encoded, outside the caller's lock
 		s.addEntry(l, e.Entry)
 	}
-	s.Entries = l.order.appendBacklog(s.Entries, 0)
+	s.Entries = l.backlog.appendTo(s.Entries, 0)
 	for _, r := range l.runs {
 		s.Runs = append(s.Runs, r.Run)
 	}
@@ -196,8 +196,8 @@ func (l *Ledger) EarlyBatch(now env.Instant, wallMs int64) Batch {
 	for _, offset := range slices.Compact(l.touched) {
 		if e, open := l.open[offset]; open {
 			b.addEntry(l, e.Entry)
-		} else if held := l.order.inBacklog(offset); held != nil {
-			b.addEntry(l, held.entry())
+		} else if held := l.backlog.find(offset); held != nil {
+			b.addEntry(l, l.backlog.expand(*held))
 		} else {
 			b.Settled = append(b.Settled, offset)
 		}
@@ -209,7 +209,7 @@ func (l *Ledger) EarlyBatch(now env.Instant, wallMs int64) Batch {
 			b.addEntry(l, e.Entry)
 		}
 	}
-	b.Entries = l.order.appendBacklog(b.Entries, l.journaled)
+	b.Entries = l.backlog.appendTo(b.Entries, l.journaled)
 	maps.DeleteFunc(b.Leases, func(offset int64, _ Lease) bool {
 		_, unstored := l.unstored[offset]
 		return unstored

@@ -88,8 +88,10 @@ type Limit string
 
 // Values of Limit.
 const (
-	LimitConcurrency Limit = "concurrency"
-	LimitRate        Limit = "rate"
+	LimitConcurrency    Limit = "concurrency"
+	LimitRate           Limit = "rate"
+	LimitKeyConcurrency Limit = "key_concurrency"
+	LimitKeyRate        Limit = "key_rate"
 )
 
 // Lag returns the number of messages above the frontier, settled or not, or 0 if unknown. In a
@@ -155,6 +157,29 @@ func WithoutKeys(blockers []Blocker) (hidden []Blocker) {
 	for _, b := range blockers {
 		b.Key = ""
 		hidden = append(hidden, b)
+	}
+	return hidden
+}
+
+// GroupAttribute holds the MessageGroupId of a message from the SQS front. In a fair topic it stands
+// in for a missing key.
+const GroupAttribute = "AWS.MessageGroupId"
+
+// WaitingKey is a key of a fair topic that has due messages.
+type WaitingKey struct {
+	Key     string `json:"key,omitempty"` // as in Blocker
+	Keyless bool   `json:"keyless,omitempty"`
+	// Waiting counts its due messages, as far as the partition has looked ahead.
+	Waiting    int64 `json:"waiting_messages"`
+	Leased     int   `json:"leased_messages"`
+	WaitingFor Limit `json:"waiting_for,omitempty"` // empty if it waits only for its turn
+}
+
+// WithoutNames is like [WithoutKeys].
+func WithoutNames(keys []WaitingKey) (hidden []WaitingKey) {
+	for _, k := range keys {
+		k.Key = ""
+		hidden = append(hidden, k)
 	}
 	return hidden
 }

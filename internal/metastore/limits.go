@@ -2,10 +2,12 @@ package metastore
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 )
 
 // Limits holds the settings that decide when a due message may be leased. All fields are zero for a
@@ -16,6 +18,13 @@ type Limits struct {
 	Rate        Rate  `json:"rate,omitzero"`
 	// BurstMs is how much idle time a rate may save up. 0 means [MinBurst].
 	BurstMs int64 `json:"burst_ms,omitempty"`
+
+	// Fair makes the keys of each partition take turns. It needs a tracked topic that is not
+	// ordered, and the fields below need it.
+	Fair           bool    `json:"fair,omitempty"`
+	KeyConcurrency int32   `json:"key_concurrency,omitempty"`
+	KeyRate        Rate    `json:"key_rate,omitzero"`
+	Weights        Weights `json:"weights,omitempty"`
 }
 
 // Bounds of [Limits].
@@ -24,10 +33,21 @@ const (
 	// MinBurst covers the lateness of timers and consumers, which would otherwise lower a rate.
 	MinBurst = 100 * time.Millisecond
 	MaxBurst = time.Minute
+
+	MaxWeights   = 64
+	MaxWeight    = 1000
+	MaxWeightKey = 256 // bytes
 )
 
 // Throttles reports whether a limit may keep a due message from an idle consumer.
-func (l Limits) Throttles() bool { return l.Concurrency != 0 || l.Rate.IsSet() }
+func (l Limits) Throttles() bool {
+	return l.Concurrency != 0 || l.Rate.IsSet() || l.KeyConcurrency != 0 || l.KeyRate.IsSet()
+}
+
+// NeedsFair reports whether a setting implies Fair.
+func (l Limits) NeedsFair() bool {
+	return l.KeyConcurrency != 0 || l.KeyRate.IsSet() || l.Weights != ""
+}
 
 // Burst returns BurstMs, or its default.
 func (l Limits) Burst() time.Duration {
@@ -44,9 +64,9 @@ func (t *Topic) ConcurrencyShare(partition int32) int {
 	return int(share)
 }
 
-// Validate returns an error wrapping ErrInvalid if a topic with that many partitions cannot have
-// these limits.
-func (l Limits) Validate(partitions int32) error {
+// Validate returns an error wrapping ErrInvalid if a topic with that many partitions and those
+// retry settings cannot have these limits.
+func (l Limits) Validate(partitions int32, r Retry) error {
 	invalid := func(format string, a ...any) error {
 		return fmt.Errorf("%w limits: %s", ErrInvalid, fmt.Sprintf(format, a...))
 	}
@@ -55,14 +75,77 @@ func (l Limits) Validate(partitions int32) error {
 		return invalid("concurrency must be 1 to %d, such as 10", MaxConcurrency)
 	case l.Concurrency != 0 && l.Concurrency < partitions:
 		return invalid("concurrency must be at least the number of partitions, %d, because each needs "+
-			"a place; for less, create a topic with the limit, which has one partition", partitions)
+			"a place; raise it, or use a new topic, which has one partition if it is created with a limit",
+			partitions)
 	case !l.Rate.isValid():
 		return invalid("rate %v", errRate)
 	case l.BurstMs != 0 && (l.BurstMs < MinBurst.Milliseconds() || l.BurstMs > MaxBurst.Milliseconds()):
 		return invalid("burst_ms must be %d to %d, such as 1000",
 			MinBurst.Milliseconds(), MaxBurst.Milliseconds())
+	case l.KeyConcurrency < 0 || l.KeyConcurrency > MaxConcurrency:
+		return invalid("key_concurrency must be 1 to %d, such as 2", MaxConcurrency)
+	case !l.KeyRate.isValid():
+		return invalid("key_rate %v", errRate)
+	case !l.Weights.isValid():
+		return invalid("weights %v", ErrWeights)
+	case l.Fair && r.Ordered:
+		return invalid("an ordered topic cannot be fair, or have limits or weights for its keys, which " +
+			"already run one message at a time")
+	case (l.NeedsFair() && !l.Fair) || (l.Fair && !r.Tracked):
+		return invalid("the settings for keys need a fair and tracked topic")
 	}
 	return nil
+}
+
+// Weights gives some keys longer turns. It is a JSON object with sorted keys, or empty, so that
+// [Topic] stays comparable.
+type Weights string
+
+// ErrWeights continues a sentence that begins with the name of the setting.
+var ErrWeights = fmt.Errorf("must give 1 to %d to each of at most %d keys, such as critical=20; "+
+	"a key has 1 to %d bytes of UTF-8", MaxWeight, MaxWeights, MaxWeightKey)
+
+// NewWeights packs weights by key.
+func NewWeights(byKey map[string]int) Weights {
+	if len(byKey) == 0 {
+		return ""
+	}
+	for key := range byKey { // order-free: any will do
+		if !utf8.ValidString(key) { // JSON would replace it with another key
+			return `{"":0}`
+		}
+	}
+	text, _ := json.Marshal(byKey) // it cannot fail for this type
+	return Weights(text)
+}
+
+// Map returns the weights by key, or nil if there are none.
+func (w Weights) Map() (byKey map[string]int) {
+	if w != "" {
+		_ = json.Unmarshal([]byte(w), &byKey) // NewWeights has made it
+	}
+	return byKey
+}
+
+func (w Weights) isValid() bool {
+	byKey := w.Map()
+	for key, weight := range byKey { // order-free: any will do
+		if key == "" || len(key) > MaxWeightKey || weight < 1 || weight > MaxWeight {
+			return false
+		}
+	}
+	return len(byKey) <= MaxWeights
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (w Weights) MarshalJSON() ([]byte, error) { return []byte(cmp.Or(w, "{}")), nil }
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (w *Weights) UnmarshalJSON(text []byte) error {
+	var byKey map[string]int
+	err := json.Unmarshal(text, &byKey)
+	*w = NewWeights(byKey)
+	return err
 }
 
 // Rate is N leases Per second, minute or hour, from 1/m to 10000/s. The zero value is no limit. As

@@ -71,6 +71,7 @@ func (c *Call) DescribeTopic(name string, partition int32) (cluster.TopicStats, 
 	if !c.mayIn(c.b.state(), auth.Consume, name) { // a key is part of its message
 		for i := range stats.Partitions {
 			stats.Partitions[i].Blockers = private.WithoutKeys(stats.Partitions[i].Blockers)
+			stats.Partitions[i].WaitingKeys = private.WithoutNames(stats.Partitions[i].WaitingKeys)
 		}
 	}
 	return stats, err

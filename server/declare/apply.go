@@ -39,14 +39,16 @@ type Difference struct {
 // LoosensLimit reports whether d lets a topic deliver more than before.
 func (d Difference) LoosensLimit() bool {
 	switch d.Name {
-	case keyConcurrency:
+	case keyConcurrency, keyKeyConcurrency:
 		from, _ := terms.ParseConcurrency(d.From)
 		to, _ := terms.ParseConcurrency(d.To)
 		return from != 0 && (to == 0 || to > from)
-	case keyRate:
+	case keyRate, keyKeyRate:
 		from, _ := terms.ParseRate(d.From)
 		to, _ := terms.ParseRate(d.To)
 		return to.Interval(1) < from.Interval(1)
+	case keyFair:
+		return d.From == "true"
 	case keyBurst:
 		from, err := terms.ParseDuration(d.From)
 		to, _ := terms.ParseDuration(d.To)

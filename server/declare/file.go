@@ -191,7 +191,8 @@ func (d *declaration) validate(maxPartitions int) error {
 	case r.delayMs > 0 && r.parent == "":
 		return d.errorAt(d.find(keyDelay).line, "delay needs a parent")
 	}
-	if err := d.spec(r).Validate(); err != nil {
+	spec := d.spec(r)
+	if err := cmp.Or(spec.CheckImplied(r.TopicPatch), spec.Validate()); err != nil {
 		return d.blame(err.Error())
 	}
 	return nil

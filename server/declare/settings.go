@@ -19,18 +19,21 @@ import (
 
 // Keys that have rules beyond their rows.
 const (
-	keyPartitions  = "partitions"
-	keyReplicas    = "replicas"
-	keyDeadLetter  = "dead-letter"
-	keyDurable     = "durable-leases"
-	keyOrdered     = "ordered"
-	keyConcurrency = "concurrency"
-	keyRate        = "rate"
-	keyBurst       = "burst"
-	keyParent      = "parent"
-	keyDelay       = "delay"
-	keyRetention   = "retention"
-	keySchema      = "schema"
+	keyPartitions     = "partitions"
+	keyReplicas       = "replicas"
+	keyDeadLetter     = "dead-letter"
+	keyDurable        = "durable-leases"
+	keyOrdered        = "ordered"
+	keyConcurrency    = "concurrency"
+	keyRate           = "rate"
+	keyBurst          = "burst"
+	keyFair           = "fair"
+	keyKeyConcurrency = "key-concurrency"
+	keyKeyRate        = "key-rate"
+	keyParent         = "parent"
+	keyDelay          = "delay"
+	keyRetention      = "retention"
+	keySchema         = "schema"
 )
 
 // existing is a topic as the server has it.
@@ -114,6 +117,18 @@ var sharedRows = map[string]row{
 	keyBurst: changeable(positiveMillis,
 		func(t *existing) int64 { return t.Burst().Milliseconds() },
 		func(r *request, ms int64) { r.Burst = new(duration(ms)) }),
+	keyFair: changeable(boolean,
+		func(t *existing) bool { return t.Fair },
+		func(r *request, on bool) { r.Fair = &on }),
+	keyKeyConcurrency: changeable(concurrency,
+		func(t *existing) int { return int(t.KeyConcurrency) },
+		func(r *request, n int) { r.KeyConcurrency = &n }),
+	keyKeyRate: changeable(rate,
+		func(t *existing) engine.Rate { return t.KeyRate },
+		func(r *request, v engine.Rate) { r.KeyRate = &v }),
+	"weights": changeable(weights,
+		func(t *existing) map[string]int { return t.Weights.Map() },
+		func(r *request, byKey map[string]int) { r.Weights = &byKey }),
 	"max-deliveries": changeable(positive,
 		func(t *existing) int { return int(t.MaxDeliveries) },
 		func(r *request, n int) { r.MaxDeliveries = &n }),

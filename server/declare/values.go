@@ -31,6 +31,7 @@ var (
 	document       = kind[[]byte]{parseDocument, documentText}
 	concurrency    = kind[int]{scalar(terms.ParseConcurrency), terms.Concurrency}
 	rate           = kind[metastore.Rate]{scalar(terms.ParseRate), metastore.Rate.String}
+	weights        = kind[map[string]int]{parseWeights, terms.Weights}
 )
 
 // scalar adapts a parser of text.
@@ -93,6 +94,24 @@ func parseSeconds(n *yaml.Node) (int, error) {
 		return 0, errors.New("must be whole seconds")
 	}
 	return int(ms / 1000), err
+}
+
+func parseWeights(n *yaml.Node) (map[string]int, error) {
+	errWeights := errors.New("must be a mapping of keys to numbers, such as {critical: 20}, or none")
+	if n.Value == terms.None {
+		return nil, nil
+	}
+	pairs, err := pairsOf(n, "a mapping")
+	if err != nil || isNull(n) {
+		return nil, errWeights
+	}
+	byKey := map[string]int{}
+	for _, p := range pairs {
+		if byKey[p.key], err = strconv.Atoi(p.value.Value); err != nil {
+			return nil, errWeights
+		}
+	}
+	return byKey, nil
 }
 
 const forever = "forever"

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"narad/engine"
+	"narad/engine/private"
 	"narad/server/broker"
 )
 
@@ -32,7 +33,7 @@ const (
 const (
 	senderAttribute = broker.SenderAttribute
 	traceAttribute  = "AWS.TraceHeader"
-	groupAttribute  = "AWS.MessageGroupId"
+	groupAttribute  = private.GroupAttribute
 	dedupAttribute  = "AWS.MessageDeduplicationId"
 )
 

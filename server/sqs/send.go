@@ -83,6 +83,9 @@ func (x *exchange) addMessage(t *metastore.Topic, e *entry) error {
 	if e.groupID != nil {
 		add(groupAttribute, *e.groupID)
 	}
+	if e.groupID != nil && t.Fair { // so that a group has one partition, and its limits are exact
+		m.Key = []byte(*e.groupID)
+	}
 	if len(e.system) > 0 {
 		add(traceAttribute, e.system[0].Value)
 	} else if trace := x.r.Header["X-Amzn-Trace-Id"]; len(trace) > 0 && isTraceHeader(trace[0]) {

@@ -37,6 +37,7 @@ const (
 	keyCheck
 	namedCheck
 	limitCheck
+	keyLimitCheck
 	kinds
 )
 
@@ -91,6 +92,7 @@ var checks = [kinds]Count{
 	keyCheck:      {Rules: "ORD-11 to 14", What: "keys of ordered topics: linearizable as FIFO queues"},
 	namedCheck:    {Rules: "MSG-02, 03", What: "actions on named messages: exact and durable"},
 	limitCheck:    {Rules: "LIM-01, 02", What: "leases of limited topics: within the concurrency and the rate"},
+	keyLimitCheck: {Rules: "LIM-01, 02", What: "leases of fair topics: within the limits of their keys"},
 }
 
 // Counts holds how often each of the main checks ran. Checkers count where they check, so a check

@@ -118,6 +118,9 @@ func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
 		if !slices.ContainsFunc(p.journal.runs, func(old ledger.Run) bool { return old.ID == r.ID }) {
 			n.survives("RTY-03", "the journal names a run", p.directory()+"/"+r.Name(), 0, wholeFile)
 		}
+		if r.Key != 0 {
+			n.Goal("a line was spilled")
+		}
 		if r.Cursor > 0 {
 			n.Goal("RTY-13 load")
 		}
@@ -126,6 +129,8 @@ func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
 	capacity := max(n.Messages.entries, 8)
 	limit := 2*capacity + capacity/8 // a refill may exceed ledger invariant L6
 	maxRuns := max(capacity/8, 4)
+	fairEntries, keyedRuns := n.fairRoom(p)
+	limit, maxRuns = limit+fairEntries, maxRuns+keyedRuns
 	tooManyEntries := v.Entries > limit && v.Entries > limit+p.model.Touched()
 	if tooManyEntries || len(v.Runs) > maxRuns {
 		n.failPart(p, model.Violate("RTY-13",

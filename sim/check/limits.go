@@ -15,15 +15,24 @@ import (
 	"narad/sim/model"
 )
 
-// Limits checks a topic's concurrency and rate (LIM-01, LIM-02) from the lease events of all nodes.
-// It needs no model of a partition, so it also serves the runs that have none. A rate is judged in
-// true time, across restarts and owners, and only by the leases that a consume has returned.
+// Limits checks the concurrency and the rate of topics and keys (LIM-01, LIM-02) from the lease
+// events of all nodes. It needs no model of a partition, so it also serves the runs that have none.
+// A rate is judged in true time, across restarts and owners, and only by the leases that a consume
+// has returned.
 type Limits struct {
 	Now func() env.Instant
 
 	tables  map[tableKey]*limitedTable
 	paces   map[incKey]*paceHistory
+	keys    map[incKey]*fairKeys // nil once the partition is no longer fair
 	checked Counts
+}
+
+// fairKeys follows the keys of a partition while it is fair.
+type fairKeys struct {
+	byNonce map[base.Nonce]string // of the leases that were granted meanwhile, and delivered
+	rule    paceRule
+	paces   map[string]*paceHistory // under that rule
 }
 
 // tableKey names a lease table.
@@ -41,12 +50,20 @@ type limitedTable struct {
 	// pacedFrom is the true time of the last lease, or of the table's opening. The pacer was empty
 	// no later.
 	pacedFrom env.Instant
+	granted   int
 }
 
 type limitedLease struct {
 	inflight.Lease
 	granted env.Instant  // true time
 	pace    *paceHistory // nil if there was no rate
+
+	// The rules for keys under which it was granted. All are zero for a resumed lease.
+	number   int
+	keys     *fairKeys
+	keyLimit int
+	keyRule  paceRule
+	keyPaces map[string]*paceHistory
 }
 
 // share returns the table's part of the concurrency, or 0.
@@ -70,6 +87,8 @@ func paceRuleOf(r metastore.Rate, shares int32, burstMs int64) paceRule {
 func (t *limitedTable) rule() paceRule {
 	return paceRuleOf(t.limits.Rate, t.partitions, t.limits.BurstMs)
 }
+
+func (t *limitedTable) keyRule() paceRule { return paceRuleOf(t.limits.KeyRate, 1, t.limits.BurstMs) }
 
 // paceHistory has the true times of the leases under one rule, ascending. A new rule has a new one.
 type paceHistory struct {
@@ -111,6 +130,7 @@ func (c *Limits) see(node string, v engine.Event) error {
 	}
 	if c.tables == nil {
 		c.tables, c.paces = map[tableKey]*limitedTable{}, map[incKey]*paceHistory{}
+		c.keys = map[incKey]*fairKeys{}
 	}
 	table := func(key engine.Key) *limitedTable {
 		return cmp.Or(c.tables[tableKey{node, key}], new(limitedTable))
@@ -125,7 +145,7 @@ func (c *Limits) see(node string, v engine.Event) error {
 	case event.LimitsSet:
 		t := table(v.Key)
 		t.limits, t.partitions = v.Limits, v.Partitions
-		c.paces[t.at] = historyFor(t.rule(), c.paces[t.at])
+		c.follow(t)
 	case event.Leased:
 		return c.leased(table(v.Key), v)
 	case event.Delivered:
@@ -152,6 +172,21 @@ func (c *Limits) see(node string, v engine.Event) error {
 	return nil
 }
 
+// follow starts new histories for the rules in which a table differs from the last one.
+func (c *Limits) follow(t *limitedTable) {
+	c.paces[t.at] = historyFor(t.rule(), c.paces[t.at])
+	k := c.keys[t.at]
+	switch {
+	case !t.limits.Fair && k != nil:
+		c.keys[t.at] = nil
+	case !t.limits.Fair:
+	case k == nil:
+		c.keys[t.at] = &fairKeys{map[base.Nonce]string{}, t.keyRule(), map[string]*paceHistory{}}
+	case k.rule != t.keyRule():
+		k.rule, k.paces = t.keyRule(), map[string]*paceHistory{}
+	}
+}
+
 func (t *limitedTable) dropBelow(oldest base.Offset) {
 	maps.DeleteFunc(t.leases, func(offset int64, _ *limitedLease) bool { return offset < oldest })
 }
@@ -164,35 +199,80 @@ func (c *Limits) leased(t *limitedTable, v event.Leased) error {
 				"a concurrency of %d is %d", v.Lease.Offset, v.Key, len(t.leases), t.limits.Concurrency, share)
 		}
 	}
-	c.paces[t.at] = historyFor(t.rule(), c.paces[t.at])
-	t.leases[v.Lease.Offset] = &limitedLease{Lease: v.Lease, granted: c.Now(), pace: c.paces[t.at]}
+	c.follow(t)
 	t.pacedFrom = c.Now()
+	t.granted++
+	l := &limitedLease{Lease: v.Lease, granted: c.Now(), pace: c.paces[t.at], number: t.granted}
+	if k := c.keys[t.at]; k != nil {
+		l.keys, l.keyLimit, l.keyRule, l.keyPaces = k, int(t.limits.KeyConcurrency), k.rule, k.paces
+	}
+	t.leases[v.Lease.Offset] = l
 	return nil
 }
 
 func (c *Limits) delivered(t *limitedTable, v event.Delivered) error {
 	l := t.leases[v.Offset]
-	if l == nil || l.Nonce != v.Nonce || l.pace == nil {
+	if l == nil || l.Nonce != v.Nonce {
 		return nil
 	}
-	c.checked[limitCheck]++
-	return l.pace.add(l.granted)
+	var err error
+	if l.pace != nil {
+		c.checked[limitCheck]++
+		err = l.pace.add(l.granted)
+	}
+	if key := string(v.MessageKey); key != "" && l.keys != nil {
+		l.keys.byNonce[l.Nonce] = key
+		err = cmp.Or(err, c.checkKeyPlaces(t, l.keys, key), c.checkKeyPace(l, key))
+	}
+	return err
+}
+
+// checkKeyPlaces checks the leases that are known to be of a key. All were live when the newest was
+// granted, so its limit applies.
+func (c *Limits) checkKeyPlaces(t *limitedTable, keys *fairKeys, key string) error {
+	live, newest := 0, new(limitedLease)
+	for _, l := range t.leases { // order-free: a count and a maximum
+		if keys.byNonce[l.Nonce] == key {
+			live++
+			if l.number > newest.number {
+				newest = l
+			}
+		}
+	}
+	if newest.keyLimit == 0 {
+		return nil
+	}
+	if c.checked[keyLimitCheck]++; live > newest.keyLimit {
+		return model.Violate("LIM-01", "key %.20q of %v has %d leases, but its concurrency is %d",
+			key, t.at.Key, live, newest.keyLimit)
+	}
+	return nil
+}
+
+func (c *Limits) checkKeyPace(l *limitedLease, key string) error {
+	h := historyFor(l.keyRule, l.keyPaces[key])
+	if h == nil {
+		return nil
+	}
+	c.checked[keyLimitCheck]++
+	l.keyPaces[key] = h
+	return h.add(l.granted)
 }
 
 // alarmLateness bounds how long after a token accrues the pump is woken.
 const alarmLateness = 10 * time.Millisecond
 
-// pacedUntil returns the true time from which a node's table certainly has a token, and any waiting
-// consumer has been told, or 0 if it has no rate. c may be nil.
+// pacedUntil returns the true time from which a node's table and each of its keys certainly have
+// a token, or 0 if it has no rate. c may be nil.
 func (c *Limits) pacedUntil(node string, key engine.Key) env.Instant {
 	if c == nil {
 		return 0
 	}
 	t := c.tables[tableKey{node, key}]
-	if t == nil || !t.limits.Rate.IsSet() {
+	if t == nil || (!t.limits.Rate.IsSet() && !t.limits.KeyRate.IsSet()) {
 		return 0
 	}
-	interval := t.rule().interval
+	interval := max(t.rule().interval, t.keyRule().interval)
 	return t.pacedFrom.Add(interval + maxDrift(interval) + alarmLateness)
 }
 
@@ -207,4 +287,43 @@ func (n *Node) pacedUntil(p *partition) int64 {
 		return 0
 	}
 	return int64(max(until, n.pausedUntil.Add(alarmLateness)))
+}
+
+// fairRoom returns how many more entries and runs a ledger may have for having been fair (LIM-04).
+func (n *Node) fairRoom(p *partition) (entries, runs int) {
+	if n.Limits == nil {
+		return 0, 0
+	}
+	if _, wasFair := n.Limits.keys[incKey{p.key, p.topic.ID}]; !wasFair {
+		return 0, 0
+	}
+	runs = max(n.maxDue()/128, 4)
+	return n.maxDue() + runs*64, runs
+}
+
+// maxDue returns the number of due messages at which a fair partition may stop reading ahead.
+func (n *Node) maxDue() int { return max(131_072/max(n.LimitDivisor, 1), 32) }
+
+// waitsForPlace reports whether a key's concurrency may keep an offset from a consumer: its own
+// key's, or that of others whose messages fill the memory.
+func (n *Node) waitsForPlace(p *partition, offset int64) bool {
+	limit := int(n.topicOf(p).KeyConcurrency)
+	if limit == 0 {
+		return false
+	}
+	keyAt := func(offset int64) string {
+		if k := p.recordAt(offset); k != nil {
+			return string(k.Record.Key)
+		}
+		return ""
+	}
+	leased := 0
+	for _, o := range p.model.Leased() {
+		if keyAt(o) == keyAt(offset) {
+			leased++
+		}
+	}
+	committed, _ := p.model.Committed()
+	mayBeHidden := p.model.Leases() >= limit && p.model.HW-committed > int64(n.maxDue())
+	return mayBeHidden || (keyAt(offset) != "" && leased >= limit)
 }

@@ -25,6 +25,8 @@ var lastingMaps = []string{
 	// By message or run file. A message can arrive late, or return because its ack was lost.
 	"ledger.Ledger.errors", "ledger.Ledger.leases", "ledger.Ledger.open", "ledger.State.Errors",
 	"ledger.State.Leases", "partition.replica.fetched",
+	// By key with a weight.
+	"ledger.Fairness.Weights",
 	// By peer, group or source.
 	"cluster.Status.Silence", "cluster.ackQueues.byRoute", "cluster.controller.members",
 	"cluster.moveTracker.reports", "partition.replicas.byNumber", "partition.tenure.copying",

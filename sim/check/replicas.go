@@ -128,6 +128,14 @@ func (c *Replicas) child(name string) int {
 // Sending records the start of a produce.
 func (c *Replicas) Sending(id int) { c.sent[id].attempts++ }
 
+// SendingTo records that a produce has met another incarnation than its message names. That counts
+// only for the first attempt.
+func (c *Replicas) SendingTo(id int, incarnation engine.Incarnation) {
+	if m := c.sent[id]; m.attempts == 1 && m.acceptedAt == env.Forever {
+		m.Incarnation = incarnation
+	}
+}
+
 // Responded records the response to a produce.
 func (c *Replicas) Responded(id int, err error) error {
 	m := c.sent[id]

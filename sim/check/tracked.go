@@ -544,7 +544,7 @@ func (n *Node) deadLettered(p *partition, e ledger.Entry) {
 // checkOnTime checks at quiescence that no message stays due while a consumer waits for it (RTY-05,
 // RTY-06, RTY-07). A backlog shows as leases or spills, each of which restarts the clock.
 func (n *Node) checkOnTime(p *partition, waits bool) {
-	offset, _, due := p.model.Due(int(p.topic.MaxInFlight), n.time())
+	offset, _, due := n.due(p)
 	switch {
 	case !due || !waits || !n.delivers(p) || p.gone:
 		p.stuckAt = 0
@@ -558,6 +558,12 @@ func (n *Node) checkOnTime(p *partition, waits bool) {
 	}
 }
 
+// due returns the message that a consumer of p is owed, and since when.
+func (n *Node) due(p *partition) (offset, since int64, ok bool) {
+	withheld := func(offset int64) bool { return n.waitsForPlace(p, offset) }
+	return p.model.Due(int(p.topic.MaxInFlight), n.time(), withheld)
+}
+
 func (n *Node) excusedLate(p *partition) bool {
 	return p.spillFails && n.Excuse("late delivery", "spill failed")
 }
@@ -565,7 +571,7 @@ func (n *Node) excusedLate(p *partition) bool {
 // emptyTracked checks that an empty response to a consume sent at true time asked has not passed
 // over a message that was due (RTY-07).
 func (n *Node) emptyTracked(p *partition, asked int64) error {
-	offset, since, due := p.model.Due(int(p.topic.MaxInFlight), n.time())
+	offset, since, due := n.due(p)
 	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil), n.pacedUntil(p))
 	late := time.Duration(asked - since)
 	limit := onTime + n.slack()

@@ -138,6 +138,9 @@ func (q *Queue) entryFor(t *metastore.Topic, m engine.Message) (e members, want 
 		group := cmp.Or(string(m.Key), "tenant")
 		e["MessageGroupId"] = group
 		want.Attributes = append(want.Attributes, text("AWS.MessageGroupId", group))
+		if t.Fair {
+			want.Key = []byte(group)
+		}
 	}
 	if !t.Ordered {
 		return e, want

@@ -50,6 +50,7 @@ type generator struct {
 	creation      string           // its line
 	readable      []string         // the topics that can be consumed
 	remote        bool             // childTopic is in another cluster
+	keyed         bool             // mainTopic has settings for keys
 	timeouts      []time.Duration  // those that the scenario has set itself
 	sent          int
 	waiting, held []string          // messages
@@ -171,6 +172,10 @@ func (g *generator) topics() {
 	if s.Replicas == 1 { // without heartbeats, long waits are cheap
 		leases = append(leases, 30*time.Second, time.Minute)
 	}
+	limits := ""
+	if s.Tracked && g.percent(20) { // they would make a plain topic tracked
+		limits = g.limits()
+	}
 	g.line("topic", mainTopic, copies, kind,
 		when(s.Partitions > 1, "--partitions", s.Partitions),
 		"--visibility", g.timeout(leases...),
@@ -181,7 +186,7 @@ func (g *generator) topics() {
 		g.maybe(10, "--max-in-flight", 1+g.IntN(3)),
 		g.maybe(10, "--max-acked-ahead", 1+g.IntN(3)),
 		g.maybe(20, "--delete-acked"),
-		when(s.Tracked && g.percent(15), g.limits()),
+		limits,
 		g.maybe(10, "--retention 61m"))
 	g.creation = g.lines[len(g.lines)-1]
 
@@ -284,7 +289,7 @@ func (g *generator) request(words ...any) {
 func (g *generator) produce() {
 	s := &g.spec
 	flags := when(true,
-		when(s.Ordered || g.percent(20), "--key", oneOf(g, "k", "k", "l")),
+		when(s.Ordered || g.keyed || g.percent(20), "--key", oneOf(g, "k", "k", "l")),
 		when(!s.Ordered && s.Partitions > 1, g.maybe(50, "--partition 0")),
 		when(s.Tracked && !s.Ordered, g.maybe(20, "--delay", oneOf(g, "1s", "5s", "15s"))),
 		when(s.Tracked, g.maybe(30, "--with-id")),
@@ -379,6 +384,10 @@ func (g *generator) limit() { g.request("limit", mainTopic, g.limits()) }
 func (g *generator) limits() string {
 	concurrency := when(true, "--concurrency", g.spec.Partitions+1)
 	rate := when(true, "--rate", oneOf(g, "1/s", "10/s", "20/m", "none"), g.maybe(30, "--burst 5s"))
+	if g.spec.Tracked && !g.spec.Ordered && g.percent(60) {
+		g.keyed = true
+		return oneOf(g, "--fair", "--key-concurrency 1", "--key-rate 1/s", "--weights k=3", "--fair "+rate)
+	}
 	return oneOf(g, concurrency, rate, concurrency+" "+rate)
 }
 

@@ -391,7 +391,7 @@ func (p *parser) add(w word, st *Step) error {
 	case st.Word == "limit" && st.Patch == engine.TopicPatch{}:
 		return errors.New("say which limit, such as --rate 10/s")
 	case st.Word == "limit":
-		return p.Topic(st.Topic).Spec.With(st.Patch).Validate()
+		return checkLimits(p.Topic(st.Topic).Spec, st.Patch)
 	case st.Word == "produce":
 		if err := p.addMessages(st); err != nil {
 			return err
@@ -455,7 +455,7 @@ func (p *parser) addFault(st *Step) error {
 
 func (p *parser) addTopic(st *Step) error {
 	s := &st.Spec
-	*s = s.With(st.Patch)
+	*s = s.With(st.Patch).NewWith(engine.TopicPatch{Partitions: &s.Partitions})
 	s.DurableLeases = s.DurableLeases || s.Ordered
 	s.Tracked = s.IsTracked()
 	first := p.Topic(st.Topic)
@@ -472,6 +472,15 @@ func (p *parser) addTopic(st *Step) error {
 		return fmt.Errorf("a topic that is created again needs the flags of line %d", first.Line)
 	}
 	return s.Validate()
+}
+
+// checkLimits checks a change of a topic's limits. The checkers need to know from the start whether
+// it will be tracked.
+func checkLimits(s engine.TopicSpec, patch engine.TopicPatch) error {
+	if patch.NeedsTracking() && !s.Tracked {
+		return errors.New("keys take turns only in a tracked topic; create it with --tracked")
+	}
+	return s.With(patch).Validate()
 }
 
 func (p *parser) addMessages(st *Step) error {

@@ -135,8 +135,10 @@ func (s *Scenario) Topic(name string) *Step {
 func (s *Scenario) Horizon() time.Duration {
 	var lease, delay, childDelay, pace time.Duration
 	for _, st := range s.Steps {
-		if r := st.Patch.Rate; r != nil {
-			pace = max(pace, r.Interval(int32(s.Partitions(st.Topic))))
+		for _, r := range []*engine.Rate{st.Patch.Rate, st.Patch.KeyRate} {
+			if r != nil {
+				pace = max(pace, r.Interval(int32(s.Partitions(st.Topic))))
+			}
 		}
 		lease = max(lease, st.Spec.Visibility, st.Visibility)
 		if st.Parent != "" {

@@ -184,6 +184,21 @@ func limitFlags(_ *parser, f *pflag.FlagSet, st *Step) {
 	f.Func("concurrency", "the `number` of leases in the whole topic; 0 is any", parseInto(&p.Concurrency, strconv.Atoi))
 	f.Func("rate", "the topic's `pace`, such as 10/s, or none", parseInto(&p.Rate, metastore.ParseRate))
 	f.Func("burst", "the idle `time` that a rate saves up (default 100ms)", parseInto(&p.Burst, time.ParseDuration))
+	f.BoolFunc("fair", "let keys take turns; =false ends that", parseInto(&p.Fair, strconv.ParseBool))
+	f.Func("key-concurrency", "the `number` of leases of each key; 0 is any", parseInto(&p.KeyConcurrency, strconv.Atoi))
+	f.Func("key-rate", "each key's `pace`, or none", parseInto(&p.KeyRate, metastore.ParseRate))
+	f.Func("weights", "longer `turns` for some keys, such as a=3,b=2", parseInto(&p.Weights, parseWeights))
+}
+
+func parseWeights(arg string) (map[string]int, error) {
+	byKey := map[string]int{}
+	for pair := range strings.SplitSeq(arg, ",") {
+		key, weight, _ := strings.Cut(pair, "=")
+		if byKey[key], _ = strconv.Atoi(weight); byKey[key] == 0 {
+			return nil, metastore.ErrWeights
+		}
+	}
+	return byKey, nil
 }
 
 // parseInto returns a flag's function that sets a field of a patch.

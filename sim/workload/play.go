@@ -361,7 +361,7 @@ var stallingWords = []string{"slow-disk", "hang-disk", "pause"}
 func (p *player) stop(n *node) {
 	p.within(time.Minute, func() bool { return n.isDown() || n.inService() })
 	if !n.isDown() {
-		defer p.referee.stopping()()
+		defer p.referee.stopping(n)()
 	}
 	if !n.isDown() && !n.stopGracefully() && !n.isDown() && !p.out.Has(stallingWords...) {
 		p.fail("INV-10", "%s did not stop gracefully within a minute", n.name)

@@ -28,6 +28,9 @@ type referee struct {
 	replicated map[string]*check.Receipts // those of topics with three copies
 	stops      []*node                    // graceful ones in progress
 
+	// unconfirmedEnds counts the purges and deletions of each topic that have not returned nil.
+	unconfirmedEnds map[string]int
+
 	faults      int         // in progress
 	disturbedAt env.Instant // when the last one had worn off
 }
@@ -44,6 +47,7 @@ func needsReferee(s *script.Scenario) bool {
 func (p *player) newReferee() *referee {
 	o := &referee{player: p, receipts: map[string]*check.Receipts{}, keys: map[string]*check.Keys{}}
 	o.replicated = map[string]*check.Receipts{}
+	o.unconfirmedEnds = map[string]int{}
 	again := p.out.Has("redrive")
 	o.judge = &check.Replicas{Now: p.w.Now, Current: o.incarnation, Redrives: again}
 	p.counted = append(p.counted, o.judge.Checks)
@@ -264,6 +268,12 @@ func (o *referee) producer(n *node, ids []int) func(*engine.Internals) error {
 		for _, id := range ids {
 			o.judge.Sending(id)
 		}
+		if t, err := eng.Topic(topic); err == nil && o.unconfirmedEnds[topic] > 0 && keys == nil {
+			// Until a purge has returned, a node may still accept messages for the old incarnation.
+			for _, id := range ids {
+				o.judge.SendingTo(id, t.ID)
+			}
+		}
 		err := send(n.front(eng), batch)
 		for _, id := range ids {
 			o.verify(o.judge.Responded(id, err))
@@ -376,6 +386,7 @@ func (o *referee) creating(topic string) {
 
 // ending notes that a topic is about to be purged or deleted.
 func (o *referee) ending(topic string) {
+	o.unconfirmedEnds[topic]++
 	delete(o.receipts, topic) // its offsets start again
 	o.voidLetters(topic)
 	getsLetters := func(s engine.TopicSpec) bool { return s.DeadLetterTopic == topic }

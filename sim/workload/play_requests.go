@@ -138,6 +138,9 @@ func (p *player) change(st *script.Step, n *node, op model.TopicOp) error {
 			p.referee.ending(st.Topic)
 		}
 		n.call(topicCalls[op], changeTimeout, func(*engine.Internals) { _, _ = do(n.member) })
+		if op != model.TopicCreate && err == nil {
+			p.referee.unconfirmedEnds[st.Topic]--
+		}
 	case p.cluster != nil:
 		p.cluster.change(n, st.Topic, op, func(b *clusternode.Node) (metastore.Topic, error) { return do(b) })
 	default:
@@ -234,6 +237,7 @@ func (p *player) administer(st *script.Step, res *script.Result) {
 			return errOf(eng.RedriveThrough(&redriver{consumer: p.consumer(n, st.Topic), eng: eng}, request))
 		})
 	}
+	n.changeFailed = n.changeFailed || errors.Is(err, metastore.ErrFailed) // it needs a restart
 	note(res, n, err)
 }
 

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -19,7 +20,14 @@ const throttling feature = "limits"
 func drawThrottling(seed uint64, p *plan) {
 	// A restore may bring back limits that were removed, and a wide run needs all its leases.
 	fits := p.service() != steadyLoad && !p.has(RestoreClusterProfile) && p.Wide == 0
-	p.Throttles = p.note(throttling, fits && derive(seed, "limits", 6) == 0)
+	oneIn := 8
+	if p.Topics[0].IsTracked() { // it can have twice as many settings
+		oneIn = 4
+	}
+	p.Throttles = p.note(throttling, fits && derive(seed, "limits", oneIn) == 0)
+	if p.Throttles && p.Topics[0].IsTracked() && p.service() == "" { // so that lines are spilled
+		p.LimitDivisor = cmp.Or(p.LimitDivisor, 1<<12)
+	}
 }
 
 func (p *plan) has(option Profile) bool { return slices.Contains(p.Mix, string(option)) }
@@ -33,9 +41,12 @@ func (r *run) limitChecker() *check.Limits {
 	return r.throttles
 }
 
-// noLimits is the patch that removes all limits.
+// noLimits is the patch that removes all limits. A fair topic stays so.
 func noLimits() engine.TopicPatch {
-	return engine.TopicPatch{Concurrency: new(0), Rate: &engine.Rate{}, Burst: new(time.Duration(0))}
+	return engine.TopicPatch{
+		Concurrency: new(0), Rate: &engine.Rate{}, Burst: new(time.Duration(0)),
+		KeyConcurrency: new(0), KeyRate: &engine.Rate{},
+	}
 }
 
 // drawLimits returns a patch with limits that the traffic is likely to reach.
@@ -45,6 +56,12 @@ func (r *run) drawLimits(spec engine.TopicSpec) engine.TopicPatch {
 	if r.plan.Churn > 0 { // a concurrency would keep the topic from growing
 		partitions += maxAddedPartitions
 	}
+	patch.Burst = new(pick(r.w, 0, 0, time.Second, time.Minute))
+	if spec.IsTracked() && !spec.Ordered && r.w.Chance(3, 4) {
+		if r.drawFairness(&patch); r.w.Chance(2, 3) {
+			return patch
+		}
+	}
 	which := r.w.Choose(3)
 	if which != 0 {
 		patch.Concurrency = new(partitions + r.w.Choose(4))
@@ -52,8 +69,22 @@ func (r *run) drawLimits(spec engine.TopicSpec) engine.TopicPatch {
 	if which != 1 {
 		patch.Rate = &engine.Rate{N: partitions * pick(r.w, 1, 3, 10, 300), Per: time.Second}
 	}
-	patch.Burst = new(pick(r.w, 0, 0, time.Second, time.Minute))
 	return patch
+}
+
+// drawFairness adds the settings for keys to a patch.
+func (r *run) drawFairness(patch *engine.TopicPatch) {
+	patch.Fair, patch.Weights = new(r.w.Chance(5, 6)), new(map[string]int)
+	if !*patch.Fair {
+		return
+	}
+	patch.KeyConcurrency = new(r.w.Choose(3))
+	if r.w.Chance(1, 2) {
+		patch.KeyRate = &engine.Rate{N: pick(r.w, 1, 5), Per: time.Second}
+	}
+	if r.w.Chance(1, 2) {
+		*patch.Weights = map[string]int{"key0": 3, "0": 3} // see the producers' keys
+	}
 }
 
 func (f *clusterRun) startThrottling() {

@@ -22,7 +22,7 @@
 //
 // partition.go opens and closes a partition, and phase.go says when it may be served. Follow a
 // message through commit.go, take.go, ack.go and durability.go. Tracked topics begin in tracked.go,
-// replicated ones in replica.go, limits in throttle.go, and the removal of messages in
+// replicated ones in replica.go, limits in throttle.go and fair.go, and the removal of messages in
 // retention.go and reclaim.go.
 //
 // # The calls, by caller
@@ -67,7 +67,7 @@
 //
 // Statistics:
 //   - without opening anything: [Partition.View], [Partition.CommittedAt], [Partition.Blockers],
-//     [Shared.QueueStates]
+//     [Partition.WaitingKeys], [Shared.QueueStates]
 //   - from the files: [Partition.LoadStats], [Partition.Status], [Partition.Stats],
 //     [Partition.Count], [Partition.CountExpired]
 //

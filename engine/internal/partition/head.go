@@ -16,7 +16,10 @@ type Head struct {
 	Log       *segment.Log
 	tracker   *tracker
 	entry     ledger.Entry
-	Since     env.Instant // when it became due, less any expediteLead
+	fair      bool
+	// Since is when it became due, less any expediteLead. In a fair topic it is when its key began
+	// to wait for its turn, and nothing else counts.
+	Since env.Instant
 }
 
 // sendWindow is how far apart the commits of two messages may be for their WAL to decide which is
@@ -56,7 +59,8 @@ func (p *Partition) headInMemory(log *segment.Log) (h Head, found, needsRefill b
 			_, needsRefill = t.ledger.NextRefill(hw, false)
 			h = Head{Partition: p, Log: log, tracker: t, Since: now.Add(-t.ledger.Overdue())}
 			h.entry, found = t.ledger.Next()
-			if found && t.ledger.IsExpedited(h.entry) {
+			h.fair = t.ledger.IsFair()
+			if found && !h.fair && t.ledger.IsExpedited(h.entry) {
 				h.Since = h.Since.Add(-expediteLead)
 			}
 		}
@@ -86,7 +90,7 @@ func OldestOf(heads []Head) int {
 // sentBefore reports whether one WAL accepted h before other, and neither has waited for anything
 // but a consumer since.
 func (h *Head) sentBefore(other *Head) bool {
-	if !h.entry.DueOnArrival() || !other.entry.DueOnArrival() {
+	if h.fair || !h.entry.DueOnArrival() || !other.entry.DueOnArrival() {
 		return false
 	}
 	a, b := h.origin(), other.origin()

@@ -69,7 +69,7 @@ func (p *Partition) isIdle() bool {
 	if p.queue.table == nil {
 		return true
 	}
-	if t := p.queue.tracker; t != nil && !t.isIdle() {
+	if t := p.queue.tracker; t != nil && (!t.isIdle() || t.ledger.IsPacing(sh.env.Now())) {
 		return false
 	}
 	table := p.queue.table

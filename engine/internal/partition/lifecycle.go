@@ -95,6 +95,9 @@ func (p *Partition) LogEnd() statefile.LogEnd {
 // is being created reads them itself.
 func (p *Partition) ApplySettings() {
 	limits := p.leases()
+	if p.topic.Settings().Fair && p.Phase().HasFiles() {
+		defer p.readAhead()
+	}
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	if p.queue.table == nil || p.queue.holder != p {

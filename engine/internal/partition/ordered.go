@@ -18,7 +18,8 @@ func (p *Partition) orderKey(rec *segment.Record) ledger.Key {
 	return ledger.KeyOf(rec.Key)
 }
 
-// promoted returns Freed if the ledger has moved on to the next message of a key. It requires q.mu.
+// promoted returns Freed if the ledger has moved on to the next message of a key, or freed one of
+// its places. It requires q.mu.
 func (q *queueState) promoted() inflight.Effect {
 	if q.tracker != nil && q.tracker.ledger.TakePromoted() {
 		return inflight.Freed
@@ -83,7 +84,7 @@ func (p *Partition) TakeAfter(log *segment.Log, previous inflight.Lease) (_ Mess
 	return p.message(lease, rec), true
 }
 
-// Limits of the result of Blockers.
+// Limits of the results of Blockers and WaitingKeys.
 const (
 	maxBlockers   = 3
 	maxBlockerKey = 128 // bytes
@@ -103,11 +104,14 @@ func (p *Partition) Blockers() (blockers []private.Blocker) {
 
 	for _, b := range top {
 		rec, _ := log.View(b.Offset) // the offset is of use even without the key
-		key := string(rec.Key[:min(len(rec.Key), maxBlockerKey)])
 		blockers = append(blockers, private.Blocker{
-			Key: strings.ToValidUTF8(key, "\uFFFD"), Offset: b.Offset,
+			Key: displayKey(rec.Key), Offset: b.Offset,
 			Behind: b.Behind, Failures: b.Failures, BlocksOthers: full,
 		})
 	}
 	return blockers
+}
+
+func displayKey(key []byte) string {
+	return strings.ToValidUTF8(string(key[:min(len(key), maxBlockerKey)]), "\uFFFD")
 }

@@ -88,6 +88,8 @@ func (t *tracker) refill(mode refillMode) (needed bool, err error) {
 		}
 	})
 	switch {
+	case needed && r.Keys:
+		err = t.readKeys(log, r)
 	case needed && r.FromLog():
 		err = t.intake(log, r)
 	case needed:
@@ -134,7 +136,7 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 		}
 		a.AgeMs = wallMs - shift.Local(rec.CommittedMs)
 		a.DelayMs = rec.Fields.DelayMs()
-		a.Key = p.orderKey(&rec)
+		a.Key, a.Line = p.orderKey(&rec), p.lineOf(&rec)
 		a.Settled = rec.IsTombstone()
 		arrivals = append(arrivals, a)
 		bytes += rec.Size()

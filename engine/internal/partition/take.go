@@ -386,6 +386,9 @@ func (p *Partition) releaseLocked(lease inflight.Lease, cause event.Cause) infli
 	if released {
 		p.queue.refund(lease)
 	}
+	if t := p.queue.tracker; released && t != nil {
+		t.ledger.Refund(lease.Offset)
+	}
 	if sh := p.shared; released && sh.listening() {
 		sh.emit(event.LeaseEnded{
 			Key:    p.key,

@@ -24,13 +24,14 @@ import (
 //
 // A lease table is paced by the throttle of its holder, for the reason given at deliveryPaused.
 type throttle struct {
+	since env.Instant // when the partition began to be served
 	pacer pace.Pacer
 	// The last lease that took a token, and the pacer before that.
 	last   inflight.Nonce
 	before pace.Pacer
 }
 
-func newThrottle(now env.Instant) throttle { return throttle{pacer: pace.Empty(now)} }
+func newThrottle(now env.Instant) throttle { return throttle{since: now, pacer: pace.Empty(now)} }
 
 // rateShare returns the partition's share of its topic's rate.
 func (p *Partition) rateShare() pace.Limit {
@@ -84,6 +85,8 @@ func (p *Partition) limitReached(leases int) private.Limit {
 		return private.LimitConcurrency
 	case limit.IsSet() && p.throttle.pacer.NextAt(limit).Add(2*minAlarmGap) > p.shared.env.Now():
 		return private.LimitRate
+	case p.queue.tracker != nil && p.queue.holder == p:
+		return keyLimits[p.queue.tracker.ledger.KeysWaitFor()]
 	}
 	return ""
 }

@@ -88,6 +88,7 @@ func (p *Partition) policy() ledger.Policy {
 		BackoffMs:     s.Backoff.PausesMs(),
 		MaxDeliveries: s.MaxDeliveries,
 		RetentionMs:   s.RetentionMs,
+		Fair:          fairnessOf(s),
 	}
 }
 
@@ -155,9 +156,10 @@ func (p *Partition) clampLedger(dir vfs.Dir, hw int64) error {
 	return journal.Checkpoint(dir, stored.Cut(hw))
 }
 
-// newLedger returns a ledger that starts from a journal and from the state in consumer.ahead.
+// newLedger returns a ledger that starts from a journal and from the state in consumer.ahead. For
+// servedSince, see [ledger.Options].
 func (p *Partition) newLedger(
-	stored ledger.State, settled inflight.State, observe func(ledger.Change),
+	stored ledger.State, settled inflight.State, servedSince env.Instant, observe func(ledger.Change),
 ) *ledger.Ledger {
 	sh := p.shared
 	wallMs := sh.env.Wall().UnixMilli() // first, so that a pause in between can only delay messages
@@ -168,6 +170,9 @@ func (p *Partition) newLedger(
 		WallMs:   wallMs,
 		Seed:     sh.env.Seed("ledger"),
 		Observe:  observe,
+
+		ServedSince: servedSince,
+		MaxDue:      sh.env.Limit(ledger.MaxDue),
 	}, stored, settled)
 }
 
@@ -184,7 +189,7 @@ func (p *Partition) track(stored storedLedger) {
 	t := &tracker{
 		p:           p,
 		dirID:       p.queue.dirID,
-		ledger:      p.newLedger(stored.State, p.queue.table.Snapshot(nil), p.emitChange),
+		ledger:      p.newLedger(stored.State, p.queue.table.Snapshot(nil), p.throttle.since, p.emitChange),
 		refilling:   sh.env.NewMutex(),
 		writing:     sh.env.NewMutex(),
 		spilling:    sh.env.NewMutex(),

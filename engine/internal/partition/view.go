@@ -223,7 +223,7 @@ func (p *Partition) loadConsumerStats(log *segment.Log) error {
 	var open ledger.Stats
 	tracked := p.tracked()
 	if tracked {
-		l := p.newLedger(stored.State, inflight.State{Committed: state.Committed, Ahead: state.Ahead}, nil)
+		l := p.newLedger(stored.State, inflight.State{Committed: state.Committed, Ahead: state.Ahead}, 0, nil)
 		l.DropBelow(log.Oldest())
 		open = l.Stats(log.HighWatermark())
 	}

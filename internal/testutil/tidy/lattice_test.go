@@ -27,7 +27,7 @@ env < env/envtest # a conformance suite depends on no implementation
 
 env, internal/record, internal/invariant < wal, segment # each log owns its files; siblings meet in dispatch and engine only
 env, internal/record, internal/invariant, internal/minheap < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
-inflight < engine/ledger # it decides what is due, and never reads a message
+inflight, engine/internal/pace, internal/minheap < engine/ledger # it decides what is due, and never reads a message
 env, internal/base < internal/metastore # metadata is independent of message storage
 env, internal/invariant, internal/fifo < engine/waitqueue, engine/age # waiters and message ages depend only on tasks and clocks
 env < server/internal/admit # it counts units, whatever the resource

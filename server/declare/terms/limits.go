@@ -1,10 +1,14 @@
 package terms
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"narad/internal/metastore"
 )
@@ -46,4 +50,31 @@ func ParseRate(text string) (metastore.Rate, error) {
 		text = "?"
 	}
 	return metastore.ParseRate(text)
+}
+
+// ParseWeights reads a list such as "critical=20,bulk=2", or [None] as an empty map.
+func ParseWeights(text string) (map[string]int, error) {
+	byKey := map[string]int{}
+	if text == None {
+		return byKey, nil
+	}
+	for pair := range strings.SplitSeq(text, ",") {
+		at := strings.LastIndexByte(pair, '=')
+		key := strings.TrimSpace(pair[:max(at, 0)])
+		weight, err := strconv.Atoi(pair[at+1:])
+		if err != nil || key == "" || !utf8.ValidString(key) || byKey[key] != 0 {
+			return nil, metastore.ErrWeights
+		}
+		byKey[key] = weight
+	}
+	return byKey, nil
+}
+
+// Weights is the inverse of [ParseWeights], with the keys sorted.
+func Weights(byKey map[string]int) string {
+	var pairs []string
+	for _, key := range slices.Sorted(maps.Keys(byKey)) {
+		pairs = append(pairs, fmt.Sprintf("%s=%d", key, byKey[key]))
+	}
+	return cmp.Or(strings.Join(pairs, ","), None)
 }

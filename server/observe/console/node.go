@@ -99,6 +99,9 @@ func (c *Console) nodeReport() *nodeReport {
 			if v.Topic.Ordered {
 				part.Blockers = c.metrics.Blockers(name, p.Partition)
 			}
+			if v.Topic.Fair {
+				part.WaitingKeys = c.metrics.WaitingKeys(name, p.Partition)
+			}
 			t.Parts[p.Partition] = part
 			if p.LedgerFailing {
 				failingLedgers++

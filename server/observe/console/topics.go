@@ -135,6 +135,8 @@ type (
 		Replication *cluster.Replication `json:"replication,omitempty"`
 		// Blockers are the keys of an ordered topic with the longest queues.
 		Blockers []private.Blocker `json:"blocking_keys,omitempty"`
+		// WaitingKeys are the keys of a fair topic with the most due messages.
+		WaitingKeys []private.WaitingKey `json:"waiting_keys,omitempty"`
 		// StaleS is the age of the figures if they are the last ones from an unresponsive owner. No
 		// sum includes those.
 		StaleS float64 `json:"stale_s,omitzero"`
@@ -268,6 +270,7 @@ func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 	if !r.may.consume(info) { // a key is part of its message
 		for i := range t.Parts {
 			t.Parts[i].Blockers = private.WithoutKeys(t.Parts[i].Blockers)
+			t.Parts[i].WaitingKeys = private.WithoutNames(t.Parts[i].WaitingKeys)
 		}
 	}
 	// Do not reveal the name of a topic that the user may not read.

@@ -83,6 +83,14 @@ func (m *Metrics) Blockers(topic string, partition int32) []private.Blocker {
 	return nil
 }
 
+// WaitingKeys is like Blockers, for a fair topic.
+func (m *Metrics) WaitingKeys(topic string, partition int32) []private.WaitingKey {
+	if e := m.engine.Load(); e != nil {
+		return e.WaitingKeys(topic, partition)
+	}
+	return nil
+}
+
 // Traffic holds running totals, from which the console computes rates.
 type Traffic struct {
 	Accepted uint64        // messages synced to the WAL

@@ -56,7 +56,7 @@ const bytes = { label: "Size", cell: figure((x) => size(x.bytes)), wide: true };
 const countTags = (x) => [
   x.spilled && tag(number(x.spilled) + " spilled", "bad"), x.dying && tag(number(x.dying) + " dying", "warn"),
   x.retrying && tag(number(x.retrying) + " retrying"), x.delayed && tag(number(x.delayed) + " delayed"), x.unknown && tag("not loaded yet"),
-  x.waiting_for && tag("waiting for " + x.waiting_for),
+  x.waiting_for && tag("waiting for " + x.waiting_for.replace("_", " ")),
 ];
 const unavailable = (x) => `${x.unavailable} of ${plural(x.partitions, "partition")} unavailable`;
 const named = (name, ...tags) => make("div", { class: "named" }, name, tags);
@@ -200,6 +200,17 @@ function partitionTable(s, t) {
     ], [...t.parts].sort((a, b) => trouble(b) - trouble(a)), (p) => !!p.stale_s && "stale"));
 }
 
+function waitingKeyTable(t) {
+  const keys = t.parts.flatMap((p) => (p.waiting_keys ?? []).map((k) => ({ ...k, cause: k.waiting_for ?? p.waiting_for, partition: p.partition })));
+  return keys.length > 0 && panel("waiting-keys", "Waiting keys", "The keys with the most messages that are due.",
+    table("Waiting keys", [
+      { label: "Key", text: true, cell: (k) => k.key ?? (k.keyless ? "(no key)" : "(hidden)") },
+      { label: "Waiting", cell: (k) => number(k.waiting_messages) }, { label: "Leased", cell: (k) => number(k.leased_messages) },
+      { label: "Waiting for", text: true, cell: (k) => k.cause?.replace("_", " ") ?? "its turn" },
+      { label: "Partition", wide: true, cell: (k) => String(k.partition) },
+    ], keys.sort((a, b) => b.waiting_messages - a.waiting_messages).slice(0, 10)));
+}
+
 function keyTable(t) {
   const keys = t.parts.flatMap((p) => (p.blocking_keys ?? []).map((k) => ({ ...k, partition: p.partition })));
   return keys.length > 0 && panel("keys", "Blocking keys", "The keys with the most messages behind their first.",
@@ -230,6 +241,8 @@ function topicView(s) {
       t.delete_acked && " · deletes acked messages",
       t.concurrency && ` · concurrency ${number(t.concurrency)}`, t.rate && " · rate " + t.rate,
       (t.concurrency || t.rate) && t.partitions > 1 && `, divided among ${t.partitions} partitions`,
+      t.fair && " · fair", t.key_concurrency && ` · key concurrency ${number(t.key_concurrency)}`, t.key_rate && " · key rate " + t.key_rate,
+      t.weights && " · weights " + Object.entries(t.weights).map((pair) => pair.join("=")).join(", "),
       t.tracked && " · tracked", t.ordered && " · ordered by key", t.max_deliveries && ` · at most ${t.max_deliveries === 1 ? "1 delivery" : t.max_deliveries + " deliveries"}`,
       t.dead_letter_topic && [", then ", topicLink(t.dead_letter_topic)],
       sources?.map((source, i) => [i ? ", " : " · dead letters of ", topicLink(source)]),
@@ -239,7 +252,7 @@ function topicView(s) {
     problems: [...(t.unavailable ? [{ severe: true, text: unavailable(t) }] : []), ...(t.notes ?? [])]
       .map((p) => ({ ...p, text: p.text[0].toUpperCase() + p.text.slice(1) + "." })),
     summary: [tiles(backlogTiles(t)), charts(flowCharts(s, t))],
-    details: [keyTable(t), partitionTable(s, t)],
+    details: [keyTable(t), waitingKeyTable(t), partitionTable(s, t)],
   };
 }
 
