@@ -192,6 +192,9 @@ func newPlan(seed uint64) plan {
 	if rand.New(rand.NewPCG(seed, 43)).IntN(3) == 0 && p.admits("pauses") {
 		p.Features = append(p.Features, "pauses") // new topics are paused and resumed
 	}
+	if rand.New(rand.NewPCG(seed, 51)).IntN(3) == 0 && p.admits("limits") {
+		p.Features = append(p.Features, "limits") // new topics have them, and the traffic has loose ones
+	}
 	if rand.New(rand.NewPCG(seed, 44)).IntN(3) == 0 {
 		p.Features = append(p.Features, "delete-acked") // in the traffic's topics and the replica
 	}
@@ -234,8 +237,8 @@ func (p plan) admits(feature string) bool {
 		return p.Nodes > 1
 	case "imported":
 		return p.Nodes == 1 || p.has("grown")
-	case "pauses":
-		// These faults start nodes from older metadata, which lacks the pause.
+	case "pauses", "limits":
+		// These faults start nodes from older metadata, which lacks the change.
 		return !slices.ContainsFunc([]string{"recover", "restore", "resurrect", "raft-rot"}, p.enables)
 	case "purges":
 		// A recovery may undo a purge. Purges on restored volumes are left to the simulator.

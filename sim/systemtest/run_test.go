@@ -186,6 +186,9 @@ func (r *run) setUp() bool {
 		if name == parent && r.startsTracked() {
 			spec.Retry = torture.Retry()
 			r.traffic.Track()
+			if r.plan.has("limits") { // too loose to delay the traffic, which is timed
+				spec.Limits = client.Limits{Rate: "3000/s", KeyConcurrency: 100, KeyRate: "1000/s"}
+			}
 		}
 		r.create(spec)
 	}

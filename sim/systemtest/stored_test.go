@@ -94,6 +94,11 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 			r.pauseAndResume(fmt.Sprint("paused-", i), pause)
 		}
 	})
+	repeat("limits", func(i int, pause func()) {
+		if i < 2 {
+			r.limitAndLift(fmt.Sprint("limited-", i), pause)
+		}
+	})
 	repeat("bad-changes", r.changeBadly)
 	repeat("intruder", r.intrude)
 	repeat("children", r.attachAndDetach)

@@ -111,6 +111,30 @@ func TestCelery(t *testing.T) {
 	require.Equal(t, want, c.finish(len(want)))
 }
 
+// LIM-01: with the guide's recipe, four processes never run more tasks than the queue's concurrency,
+// also through a restart of the server.
+func TestCeleryKeepsAConcurrency(t *testing.T) {
+	needs(t)
+	const concurrency, count = 2, 12
+	s := secured(t, 1)
+	s.env = append(s.env, "LIMITED=1")
+	s.admin(fmt.Sprint("topic add celery --visibility 30s --concurrency ", concurrency))
+	c := startCelery(s, 2, 30*time.Second)
+	c.run(jobs("send-slow", "slow", count)...)
+	c.await(count / 3)
+	c.restart(0, (*testcluster.Node).Stop)
+	require.Len(t, c.finish(count), count)
+
+	spans, err := os.ReadFile(filepath.Join(c.dir, "spans"))
+	require.NoError(t, err)
+	running, most := 0, 0
+	for _, sign := range spans {
+		running += map[byte]int{'+': 1, '-': -1}[sign]
+		most = max(most, running)
+	}
+	require.Equal(t, concurrency, most)
+}
+
 // A receive returns a run of one group, which a worker with several processes would run at once.
 // (SQS-41, SQS-42)
 func TestCeleryFIFO(t *testing.T) {

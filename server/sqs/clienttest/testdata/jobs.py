@@ -21,6 +21,9 @@ app.conf.update(
     worker_proc_alive_timeout=120,  # the default of 4 s is too short on a busy machine
     worker_prefetch_multiplier=50,  # Celery pauses for a second whenever it reaches this limit
 )
+if "LIMITED" in env:  # the recipe in docs/guides/limits.md
+    app.conf.task_acks_late = True
+    app.conf.worker_prefetch_multiplier = 1
 
 
 @app.task(name="note")
@@ -35,6 +38,21 @@ def flaky(self):
     if self.request.retries < 2:
         raise self.retry()
     note("flaky")
+
+
+@app.task(name="slow")
+def slow(name):
+    with open("spans", "a") as spans:
+        spans.write("+")
+        spans.flush()
+        time.sleep(0.5)
+        spans.write("-")
+    note(name)
+
+
+def send_slow(prefix, count):
+    for i in range(int(count)):
+        slow.delay(f"{prefix}{i}")
 
 
 def send(prefix, count, countdown):
@@ -63,5 +81,11 @@ def await_held(count):
 
 
 if __name__ == "__main__":
-    commands = {"send": send, "send-groups": send_groups, "send-flaky": flaky.delay, "await-held": await_held}
+    commands = {
+        "send": send,
+        "send-groups": send_groups,
+        "send-slow": send_slow,
+        "send-flaky": flaky.delay,
+        "await-held": await_held,
+    }
     commands[sys.argv[1]](*sys.argv[2:])
