@@ -118,6 +118,9 @@ func (p *Partition) tryTake(
 	clock.Forget()
 	sh.env.Point("engine: reserved, not read")
 	rec, err := p.read(log, lease, via)
+	if err != nil || rec.IsTombstone() {
+		p.refundUnread(lease)
+	}
 	if rec.IsTombstone() {
 		p.settleTombstone(lease)
 		return Message{}, retryFreely, private.ErrOffsetGone
@@ -290,10 +293,6 @@ func (p *Partition) handleReadError(lease inflight.Lease, err error) (settled bo
 	var corrupt *segment.CorruptError
 	switch {
 	case errors.As(err, &below):
-		p.onTable(func(*inflight.Table) inflight.Effect {
-			p.queue.refund(lease)
-			return 0
-		})
 		p.jump(below.Oldest)
 		return true
 	case errors.As(err, &corrupt):
@@ -341,7 +340,6 @@ func (p *Partition) skip(lease inflight.Lease, cause error) {
 		if !p.Phase().HasFiles() {
 			return 0
 		}
-		p.queue.refund(lease)
 		skipped, effect := table.SkipCorrupt(lease.Offset, lease.Nonce)
 		if skipped && sh.listening() {
 			sh.emit(event.CorruptSkipped{
@@ -362,7 +360,6 @@ func (p *Partition) settleTombstone(lease inflight.Lease) {
 		if !p.Phase().HasFiles() {
 			return 0
 		}
-		p.queue.refund(lease)
 		skipped, effect := table.SkipCorrupt(lease.Offset, lease.Nonce)
 		if skipped {
 			p.shared.emit(event.TombstoneSkipped{Key: p.key, Offset: lease.Offset})

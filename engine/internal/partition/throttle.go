@@ -76,6 +76,16 @@ func (q *queueState) refund(lease inflight.Lease) {
 	}
 }
 
+// refundUnread is refund for a lease without a message. A long stretch of such offsets would
+// otherwise be skipped only at the topic's rate.
+func (p *Partition) refundUnread(lease inflight.Lease) {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if p.queue.table != nil {
+		p.queue.refund(lease)
+	}
+}
+
 // limitReached returns the limit that keeps the partition's due messages waiting, if it has any.
 // It requires p.queue.mu.
 func (p *Partition) limitReached(leases int) private.Limit {
