@@ -53,8 +53,8 @@ type Limits struct {
 	// not hold up another's. Messages without a key take turns as one key. Fair makes the topic
 	// tracked, and an ordered one cannot have it. The fields below imply it, and count as limits.
 	Fair bool `json:"fair,omitempty"`
-	// KeyConcurrency, at most 131,072, and KeyRate are like Concurrency and Rate for each key in each
-	// partition. Messages without a key have neither.
+	// KeyConcurrency, at most 131,072, and KeyRate are like Concurrency and Rate for each key in
+	// each partition. Messages without a key have neither.
 	KeyConcurrency int    `json:"key_concurrency,omitempty"`
 	KeyRate        string `json:"key_rate,omitempty"`
 	// Weights gives up to 64 keys turns of 1 to 1,000 leases. Those of the others have 1.

@@ -68,8 +68,8 @@ func (w *work) hasIdledOut(f *fetch) bool {
 	return idle && time.Since(w.activeAt) >= w.opts.IdleTimeout
 }
 
-// isHeldBack reports whether the topic has a limit and due messages, so that an empty fetch does not
-// show it to be idle.
+// isHeldBack reports whether the topic has a limit and due messages, so that an empty fetch does
+// not show it to be idle.
 func (w *work) isHeldBack() bool {
 	t, _ := w.client.Topic(w.leasing.ctx, w.topic) // after an error it has no limit
 	hasLimit := t.Concurrency > 0 || t.Rate != "" || t.KeyConcurrency > 0 || t.KeyRate != ""

@@ -85,7 +85,7 @@ func TestIdleTimeoutWaitsForALimit(t *testing.T) {
 	q := newFakeQueue()
 	respond := func(r request) reply {
 		if r.at < heldFor && r.path == "/v1/topics/t" {
-			return reply{status: 200, body: `{"rate":"1/m","partition_stats":[{"waiting_messages":1}]}`}
+			return reply{status: 200, body: `{"visibility_timeout_ms":1,"rate":"1/m","partition_stats":[{"waiting_messages":1}]}`}
 		}
 		return q.respond(r)
 	}

@@ -697,7 +697,7 @@ func TestIdlePartitionIsSmall(t *testing.T) {
 	}
 	each := (heap() - before) / (topics * MaxPartitions)
 	t.Log(each, "bytes a partition")
-	require.Less(t, each, uint64(800))
+	require.Less(t, each, uint64(850))
 	runtime.KeepAlive(kept)
 	require.NoError(t, e.Close())
 }

@@ -17,8 +17,8 @@ func TestExportedFunctionsAndTypes(t *testing.T) {
 	const want = `Open ParseReceipt PartitionOfKey Pin
 		Attribute BatchError Codec CompressionLevel ConsumeRequest CorruptError Counters Counts
 		DeadLetter DeadLetterReason Delivery DurableLease Engine Event Incarnation Internals Key
-		MapEdit Message NackOptions Options PartitionSelector PartitionStats Receipt RedriveRequest
-		RedriveResult Topic TopicPatch TopicSpec`
+		MapEdit Message NackOptions Options PartitionSelector PartitionStats Rate Receipt
+		RedriveRequest RedriveResult Topic TopicPatch TopicSpec`
 
 	paths, err := filepath.Glob("*.go")
 	require.NoError(t, err)

@@ -127,9 +127,9 @@ type TopicSpec struct {
 
 	// Concurrency limits the live leases of the whole topic, from Partitions to 131,072, and Rate
 	// how fast they are granted, redeliveries included. Each partition has an equal share and lends
-	// none of it, so a topic that is created with a limit has one partition by default. Such a topic
-	// is also tracked, and with a concurrency it has DurableLeases, so that running jobs keep their
-	// places through a crash. MaxInFlight still applies.
+	// none of it, so a topic that is created with a limit has one partition by default. Such a
+	// topic is also tracked, and with a concurrency it has DurableLeases, so that running jobs keep
+	// their places through a crash. MaxInFlight still applies.
 	Concurrency int
 	Rate        Rate
 	// Burst is how much idle time a rate may save up: 100 ms, the default, to a minute, in whole
@@ -137,15 +137,15 @@ type TopicSpec struct {
 	Burst time.Duration
 
 	// Fair makes the keys of each partition take turns, so that a flood of one key's messages does
-	// not hold up another's. Messages without a key take turns as one key. Fair implies Tracked, and
-	// an Ordered topic cannot have it. The three settings below imply it, and count as limits.
+	// not hold up another's. Messages without a key take turns as one key. Fair implies Tracked,
+	// and an Ordered topic cannot have it. The three settings below imply it, and count as limits.
 	Fair bool
-	// KeyConcurrency, at most 131,072, and KeyRate are like Concurrency and Rate for each key in each
-	// partition. Messages without a key have neither.
+	// KeyConcurrency, at most 131,072, and KeyRate are like Concurrency and Rate for each key in
+	// each partition. Messages without a key have neither.
 	KeyConcurrency int
 	KeyRate        Rate
-	// Weights gives up to 64 keys turns of 1 to 1,000 leases. Those of the others have 1. A key here
-	// has 1 to 256 bytes of UTF-8.
+	// Weights gives up to 64 keys turns of 1 to 1,000 leases. Those of the others have 1. A key
+	// here has 1 to 256 bytes of UTF-8.
 	Weights map[string]int
 
 	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the

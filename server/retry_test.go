@@ -48,7 +48,7 @@ func TestRetrySettings(t *testing.T) {
 		{`"tracked":false,"dedup_records":1`, 400, "leave it out"},
 		{`"tracked":true,"schema":{"type":7}`, 400, "schema"},
 		{`"tracked":false,"delete_acked":true,"schema":{"type":7}`, 400, "schema"},
-		{`"tracked":true,"partitions":2`, 400, "partitions"},
+		{`"tracked":true,"partitions":1000`, 400, "partitions"},
 		{`"tracked":true,"visibility_timeout_ms":0`, 400, "visibility_timeout_ms"},
 	} {
 		fields := `"retention_ms":0,` + c.fields

@@ -8,8 +8,8 @@ import (
 	"narad/env"
 )
 
-// In a fair ledger, a due entry waits in the line of its key (lines.go), and Take serves the keys in
-// turn. Ledger.ready has only the due entries whose keys are unknown, because they come from an
+// In a fair ledger, a due entry waits in the line of its key (lines.go), and Take serves the keys
+// in turn. Ledger.ready has only the due entries whose keys are unknown, because they come from an
 // ordinary run or are older than the setting. A refill reads their records before anything else.
 //
 // A key can get its turn only once the intake has reached its message. So the intake does not wait
@@ -92,7 +92,8 @@ func (l *Ledger) makeReady(line Key, s slot) {
 	}
 }
 
-// tryAdmitToLine stores and queues an entry that is new to a fair ledger, if the backlog can hold it.
+// tryAdmitToLine stores and queues an entry that is new to a fair ledger, if the backlog can hold
+// it.
 func (l *Ledger) tryAdmitToLine(e Entry) bool {
 	if l.lines == nil || e.Line == 0 || e.DueMs > l.nowMs || !l.backlog.tryAppend(e) {
 		return false
@@ -241,7 +242,8 @@ func (l *Ledger) Unkeyed(r Refill) (offsets []int64) {
 	return offsets
 }
 
-// SetKeys takes the [Entry.Line] of some offsets from Unkeyed, and ignores those that have moved on.
+// SetKeys takes the [Entry.Line] of some offsets from Unkeyed, and ignores those that have moved
+// on.
 func (l *Ledger) SetKeys(keys map[int64]Key) {
 	if l.lines == nil {
 		return
@@ -342,7 +344,8 @@ type Line struct {
 	Wait    Wait
 }
 
-// LongestLines returns up to limit lines, longest first. It takes time linear in the number of keys.
+// LongestLines returns up to limit lines, longest first. It takes time linear in the number of
+// keys.
 func (l *Ledger) LongestLines(limit int) (top []Line) {
 	if l.lines == nil {
 		return nil

@@ -66,8 +66,8 @@ func (l *Ledger) Inherit(offset int64) {
 	l.inherited = slices.Insert(l.inherited, i, offset)[passed:]
 }
 
-// Expedite makes a seized offset due ahead of all that were not expedited, or in a fair ledger ahead
-// of those of its key. hw is the log's high watermark.
+// Expedite makes a seized offset due ahead of all that were not expedited, or in a fair ledger
+// ahead of those of its key. hw is the log's high watermark.
 func (l *Ledger) Expedite(offset, hw int64) {
 	firstMs := l.nowMs
 	next, _ := l.Next()

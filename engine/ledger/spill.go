@@ -21,8 +21,8 @@ type Spill struct {
 	failed   int64   // how many of the run's entries have failed before; likewise
 }
 
-// waiting returns the number of entries in memory that are queued, or in the pending spill. Those of
-// lines have their own bound.
+// waiting returns the number of entries in memory that are queued, or in the pending spill. Those
+// of lines have their own bound.
 func (l *Ledger) waiting() int {
 	n := len(l.ready) + len(l.delayed)
 	if l.spill != nil && !l.isSpillingLine() {

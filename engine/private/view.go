@@ -161,8 +161,8 @@ func WithoutKeys(blockers []Blocker) (hidden []Blocker) {
 	return hidden
 }
 
-// GroupAttribute holds the MessageGroupId of a message from the SQS front. In a fair topic it stands
-// in for a missing key.
+// GroupAttribute holds the MessageGroupId of a message from the SQS front. In a fair topic it
+// stands in for a missing key.
 const GroupAttribute = "AWS.MessageGroupId"
 
 // WaitingKey is a key of a fair topic that has due messages.

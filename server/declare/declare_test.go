@@ -105,6 +105,8 @@ queues:
     tags: {team: shop, tier: 1}
     max-deliveries: 3
     dead-letter: mail-dead
+    concurrency: 6
+    rate: 10/s
   mail-dead:
 topics:
   late: {parent: orders, delay: 1h}
@@ -124,6 +126,12 @@ topics:
   dead: {tracked: true}
   plain: {max-acked-ahead: 8}
   accounts: {ordered: true}
+  imports:
+    burst: 2s
+    fair: true
+    key-concurrency: 2
+    key-rate: 60/m
+    weights: {critical: 20}
 `
 
 func TestApply(t *testing.T) {
@@ -135,8 +143,11 @@ func TestApply(t *testing.T) {
 	r := newRig(t)
 	require.Equal(t, []string{
 		"create mail-dead", "create mail", "create dead", "create orders", "create late", "create plain",
-		"create accounts",
+		"create accounts", "create imports",
 	}, r.apply("root", everything))
+	imports, _ := r.store.Get("imports")
+	require.EqualValues(t, 2, imports.KeyConcurrency)
+	require.True(t, imports.KeyRate.IsSet())
 	accounts, _ := r.store.Get("accounts")
 	require.True(t, accounts.Ordered)
 	orders, _ := r.store.Get("orders")

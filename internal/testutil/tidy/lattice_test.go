@@ -27,6 +27,7 @@ env < env/envtest # a conformance suite depends on no implementation
 
 env, internal/record, internal/invariant < wal, segment # each log owns its files; siblings meet in dispatch and engine only
 env, internal/record, internal/invariant, internal/minheap < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
+env < engine/internal/pace # topics and keys share it
 inflight, engine/internal/pace, internal/minheap < engine/ledger # it decides what is due, and never reads a message
 env, internal/base < internal/metastore # metadata is independent of message storage
 env, internal/invariant, internal/fifo < engine/waitqueue, engine/age # waiters and message ages depend only on tasks and clocks
@@ -42,7 +43,6 @@ engine/event, engine/age, internal/statefile < engine/topicdir # directories fol
 engine/dispatch, internal/metastore < engine/routing # the engine and the cluster meet through its interfaces
 engine/event, engine/age, engine/dispatch < engine/private # the engine shares these types with the cluster, not with applications
 env < engine/internal/task # it runs any work
-env < engine/internal/pace # topics and keys share it
 engine/private < engine/internal/space # it counts bytes, whoever writes them
 inflight, engine/dispatch < engine/internal/entry # formats are fuzzed without an engine
 engine/internal/task, engine/internal/pace, engine/internal/space, engine/internal/entry, engine/routing, engine/topicdir, internal/openfiles < engine/internal/partition # it sees its node only through Host
