@@ -51,7 +51,7 @@ type Limits struct {
 
 	// Fair makes the keys of each partition take turns, so that a flood of one key's messages does
 	// not hold up another's. Messages without a key take turns as one key. Fair makes the topic
-	// tracked, and an ordered one cannot have it. The fields below imply it, and count as limits.
+	// tracked, and an ordered one cannot have it. The fields below imply it. It counts as a limit.
 	Fair bool `json:"fair,omitempty"`
 	// KeyConcurrency, at most 131,072, and KeyRate are like Concurrency and Rate for each key in
 	// each partition. Messages without a key have neither.

@@ -59,7 +59,8 @@ type Options struct {
 	// LedgerEntries is how many delayed and waiting messages of tracked topics are indexed in
 	// memory, at about 100 bytes each. The open partitions share it by their demand, with at least
 	// 8 and at most 8192 each. The rest are indexed on disk. While that fails, up to twice this
-	// many stay in memory, in any of the partitions. Default 1,048,576.
+	// many stay in memory, in any of the partitions. The fair partitions also share four times this
+	// many due messages, at half the size. Default 1,048,576.
 	LedgerEntries int
 	// DedupEntries is how many message IDs the partitions of tracked topics remember in total, at
 	// 56 bytes each. Near this limit the partitions with the most forget their oldest, whatever

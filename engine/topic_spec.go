@@ -138,7 +138,7 @@ type TopicSpec struct {
 
 	// Fair makes the keys of each partition take turns, so that a flood of one key's messages does
 	// not hold up another's. Messages without a key take turns as one key. Fair implies Tracked,
-	// and an Ordered topic cannot have it. The three settings below imply it, and count as limits.
+	// and an Ordered topic cannot have it. The three settings below imply it. It counts as a limit.
 	Fair bool
 	// KeyConcurrency, at most 131,072, and KeyRate are like Concurrency and Rate for each key in
 	// each partition. Messages without a key have neither.
@@ -194,7 +194,7 @@ type TopicSpec struct {
 }
 
 // HasLimits reports whether s has a setting that is exact only with one partition.
-func (s TopicSpec) HasLimits() bool { return s.limits().Throttles() || len(s.Weights) > 0 }
+func (s TopicSpec) HasLimits() bool { return s.limits().Throttles() || s.Fair || len(s.Weights) > 0 }
 
 // CheckImplied returns an error wrapping [ErrInvalid] if patch turns Fair off although s, which has
 // the patch's values, implies it.

@@ -1185,7 +1185,7 @@ components:
         concurrency: {type: integer, description: "The most live leases of the whole topic, from the number of partitions to 131,072; 0 for no limit. Each partition has a fixed share. A topic that is created with a limit is tracked and has one partition by default; with a concurrency it also has `durable_leases`."}
         rate: {type: string, description: "How fast leases are granted in the whole topic, such as `10/s`, `60/m` or `1000/h`, from 1/m to 10000/s; `none` for no limit. It is shared like `concurrency`."}
         burst_ms: {type: integer, format: int64, description: "How much idle time a rate may save up: 100 to 60,000, or 0 for the default of 100."}
-        fair: {type: boolean, description: "Lets the keys of each partition take turns. It makes the topic tracked, and is 400 for an ordered one. The next three imply it, and count as limits; `false` is 400 while one of them is set."}
+        fair: {type: boolean, description: "Lets the keys of each partition take turns. It makes the topic tracked, and is 400 for an ordered one. It counts as a limit. The next three imply it, and `false` is 400 while one of them is set."}
         key_concurrency: {type: integer, description: "The most live leases of each key in each partition: 1 to 131,072, or 0 for no limit. Messages without a key have no such limit."}
         key_rate: {type: string, description: "Like `rate`, for each key in each partition."}
         weights: {type: object, additionalProperties: {type: integer}, description: "The leases in a turn of up to 64 keys: 1 to 1,000. Other keys have 1. PATCH replaces all of them, and `{}` removes them."}
@@ -1300,7 +1300,7 @@ components:
         delayed_messages: {type: integer, format: int64, description: "Waiting for a delay or a backoff to end. Tracked topics only."}
         retrying_messages: {type: integer, format: int64, description: "Those of `delayed_messages` that have failed before. Tracked topics only."}
         dying_messages: {type: integer, format: int64, description: "On their way to the dead-letter topic. Tracked topics only."}
-        at_limit: {type: string, enum: [lookahead, fair_backlog, dying_messages], description: "The limit that keeps later messages waiting: 131,072 of an ordered topic, as many of a fair one with too many keys to spill, or 65,536 dying ones."}
+        at_limit: {type: string, enum: [lookahead, fair_backlog, dying_messages], description: "The limit that keeps later messages waiting: 131,072 of an ordered topic, at most as many of a fair one with too many keys to spill, or 65,536 dying ones."}
         waiting_for: {type: string, enum: [concurrency, rate, key_concurrency, key_rate], description: "The setting that keeps all due messages waiting, if any."}
         parked_messages: {type: integer, format: int64, description: Spilled because the partition rejects commits.}
         pinned_bytes: {type: integer, format: int64, description: "With delete_acked, about how much of size_bytes is acked messages."}

@@ -184,7 +184,7 @@ func (a *app) adviseOnNew(ctx context.Context, t client.Topic) {
 		a.note("jobs that can fail want --backoff 1s,10s,1m")
 	}
 	a.warnOfShares(t)
-	if t.Partitions > 1 || t.Replicas > 1 || (!limitsIn(t).Throttles() && len(t.Weights) == 0) {
+	if t.Partitions > 1 || t.Replicas > 1 || (!limitsIn(t).Throttles() && !t.Fair) {
 		return
 	}
 	var list health.Cluster // stays empty for a user who may not see it
@@ -231,6 +231,12 @@ func (a *app) warnOfShares(t client.Topic) {
 	if t.Partitions > 1 && m.Rate.Interval(m.Partitions) > max(m.Burst(), time.Second) {
 		a.note("each partition of %s keeps its own pace, so %d jobs can start at once",
 			t.Name, t.Partitions)
+	}
+	if t.Partitions > 1 && (t.KeyConcurrency > 0 || t.KeyRate != "") {
+		a.note("a key has its limits in each of the %d partitions that has jobs of it", t.Partitions)
+	}
+	if t.Partitions > 1 && len(t.Weights) > 0 {
+		a.note("weights are exact only within a partition; a new topic with --weights has one")
 	}
 }
 

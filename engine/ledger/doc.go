@@ -41,8 +41,9 @@
 //	L10 A batch may be put off while it would only add entries as the intake made them, and pass
 //	    offsets that the frontier has passed too. The log and consumer.ahead then imply it.
 //	L11 In a fair ledger, a due entry is in the line of its key, in a run, or waits for its key to
-//	    be read. Lines are outside L6. They hold [MaxDue] entries, besides a refill, those that were
-//	    leased or delayed before, and 64 from each of at most 1,024 keyed runs.
+//	    be read. Lines are outside L6. They hold [MaxDue] entries, or [Share.Due] as it was when
+//	    they grew. On top come a refill, those that were leased or delayed before, and 64 from each
+//	    of at most 1,024 keyed runs.
 //
 // # Clock
 //

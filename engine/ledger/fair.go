@@ -3,6 +3,7 @@ package ledger
 import (
 	"cmp"
 	"math"
+	"math/bits"
 	"slices"
 
 	"narad/env"
@@ -29,9 +30,14 @@ func LineOf(key []byte) Key { return cmp.Or(KeyOf(key), Keyless) }
 // spill a line.
 const MaxDue = 1 << 17
 
-// fairBounds are the limits of a fair ledger. The figures are those for MaxDue.
+// lineCost is the memory of a line, in due entries.
+const lineCost = 4
+
+// fairBounds are the limits of a fair ledger. The figures are those for MaxDue and an ample share.
 type fairBounds struct {
-	due  int // a line without entries counts as one
+	due   int // a line without entries counts as one
+	share int // see [Share.Due]
+
 	long int // 4,096: a longer line may be spilled
 	keep int // 1,024: what a spill leaves of it
 	runs int // 1,024 keyed runs
@@ -39,11 +45,14 @@ type fairBounds struct {
 	turns int
 }
 
-// fairBoundsFor scales the bounds for [Options.MaxDue].
-func fairBoundsFor(due int) fairBounds {
-	due = max(cmp.Or(due, MaxDue), 32)
+// fairBoundsFor scales the bounds for [Options.MaxDue] and [Share.Due].
+func fairBoundsFor(due, share int) fairBounds {
+	due, share = max(cmp.Or(due, MaxDue), 32), max(cmp.Or(share, math.MaxInt32), 32)
+	// A power of two, so that the lines are rarely recounted as the share varies.
+	room := min(due, 1<<(bits.Len(uint(share))-1))
 	return fairBounds{
-		due: due, long: max(due/32, 4), keep: max(due/128, 2), runs: max(due/128, 4), turns: max(due/16, 8),
+		due: due, share: share, long: max(room/32, 4), keep: max(room/128, 2),
+		runs: max(due/128, 4), turns: max(due/16, 8),
 	}
 }
 
@@ -175,7 +184,8 @@ func (l *Ledger) roomInLines() int {
 	if l.lines == nil {
 		return math.MaxInt
 	}
-	room := l.lines.bounds.due - l.lines.due - l.lines.empty - len(l.ready)
+	ls := l.lines
+	room := min(ls.bounds.due-ls.due-ls.empty, ls.bounds.share-ls.cost()) - len(l.ready)
 	if l.isSpillingLine() {
 		room -= len(l.spill.Entries)
 	}

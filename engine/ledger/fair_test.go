@@ -329,7 +329,7 @@ func (m *fairModel) cut() {
 }
 
 func (m *fairModel) rare() {
-	switch m.draw("rare", 0, 5) {
+	switch m.draw("rare", 0, 6) {
 	case 0:
 		m.restart()
 	case 1:
@@ -344,6 +344,8 @@ func (m *fairModel) rare() {
 		m.failSpills = !m.failSpills
 	case 3:
 		m.dropOldest()
+	case 4:
+		m.SetShare(Share{Capacity: m.capacity, Due: m.draw("share", 32, 200)})
 	default:
 		m.remove()
 	}
@@ -413,13 +415,15 @@ func (m *fairModel) check() {
 	allowed := m.allowed()
 	maps.DeleteFunc(m.overtook, func(key Key, _ map[Key]int) bool { return allowed[key] == 0 })
 
-	ls, load := m.lines, 0
+	ls, load, cost := m.lines, 0, 0
 	for _, ln := range ls.byKey {
 		load += min(max(len(ln.due), 1), ls.bounds.long)
+		cost += min(len(ln.due), ls.bounds.long) + lineCost
 		require.True(m.t, len(ln.due) > 0 || ln.inRuns == 0, "an empty line loads from its run")
 	}
 	keyed := len(m.runs) - m.ordinaryRuns()
-	atBound := load >= ls.bounds.due || keyed >= ls.bounds.runs || len(allowed) >= ls.bounds.turns
+	atBound := load >= ls.bounds.due || cost >= ls.bounds.share || keyed >= ls.bounds.runs ||
+		len(allowed) >= ls.bounds.turns
 	require.True(m.t, m.Mark() >= m.hw() || atBound || m.failSpills, "the intake has stopped early")
 }
 
@@ -462,6 +466,48 @@ func TestFloodsHideNobody(t *testing.T) {
 	}
 	r.catchUp()
 	require.Equal(t, LimitLines, r.AtLimit(r.hw()))
+}
+
+// LIM-04: the fair ledgers of a node stay within one budget, although those with unique keys can
+// give nothing back. Beside them, a flood still hides nobody.
+func TestLinesShareABudget(t *testing.T) {
+	const budget, late = 10_000, Key(7)
+	var rigs []*fairRig
+	open := func(f *Fairness, produce func(*fairRig)) *fairRig {
+		r := newFairRig(t, f, MaxDue)
+		rigs = append(rigs, r)
+		produce(r)
+		for range 2 {
+			var demands []Demand
+			for _, r := range rigs {
+				demands = append(demands, r.Demand())
+			}
+			for i, share := range Divide(demands, budget) {
+				rigs[i].SetShare(share)
+				rigs[i].catchUp()
+			}
+		}
+		return r
+	}
+	for range 20 {
+		r := open(&Fairness{Interval: time.Minute}, func(r *fairRig) {
+			for key := range Key(10_000) {
+				r.produce(key+1, 1, 0)
+			}
+		})
+		require.Equal(t, LimitLines, r.AtLimit(r.hw()))
+	}
+	flooded := open(&Fairness{}, func(r *fairRig) {
+		r.produce(1, 100_000, 0)
+		r.produce(late, 1, 0)
+	})
+	require.Contains(t, flooded.ackNext(2), late)
+
+	held := 0
+	for _, r := range rigs {
+		held += r.InMemory() + lineCost*len(r.lines.byKey)
+	}
+	require.Less(t, held, 2*dueFactor*budget+len(rigs)*minDue)
 }
 
 // LIM-04: a merge would make the flood's entries ordinary ones, to be loaded before all later keys.

@@ -84,6 +84,7 @@ type Options struct {
 	// ServedSince is when the pacers of all keys were empty, no later than Now.
 	ServedSince env.Instant
 	MaxDue      int // replaces the constant of that name, unless 0
+	DueShare    int // the first [Share.Due]
 	// Observe, if set, is called for each [Change]. It must not call the ledger.
 	Observe func(Change)
 }
@@ -189,10 +190,10 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 		l.observe = func(Change) {}
 	}
 	l.nowMs, l.now = l.openedMs, o.Now
-	l.fairBounds, l.servedSince = fairBoundsFor(o.MaxDue), o.ServedSince
+	l.fairBounds, l.servedSince = fairBoundsFor(o.MaxDue, 0), o.ServedSince
 	l.journaled, l.storedMark = l.mark, s.Mark
 	l.SetPolicy(o.Policy)
-	l.SetShare(Share{Capacity: o.Capacity})
+	l.SetShare(Share{Capacity: o.Capacity, Due: o.DueShare})
 
 	for _, e := range s.Entries {
 		if l.isSettled(e.Offset) {

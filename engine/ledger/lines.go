@@ -84,6 +84,21 @@ func newLines(f Fairness, b fairBounds, now, servedSince env.Instant) *lines {
 	}
 }
 
+// cost returns the memory of the lines and their entries, in entries.
+func (ls *lines) cost() int { return ls.due + lineCost*len(ls.byKey) }
+
+func (ls *lines) setBounds(b fairBounds) {
+	if b.long != ls.bounds.long {
+		ls.long = 0
+		for _, ln := range ls.byKey { // order-free: a count
+			if ln.counted > b.long {
+				ls.long++
+			}
+		}
+	}
+	ls.bounds = b
+}
+
 // of returns a key's line, which it creates if needed. The caller must then call place.
 func (ls *lines) of(key Key) *line {
 	ln := ls.byKey[key]
@@ -277,7 +292,7 @@ func (ls *lines) refund(key Key, offset int64) {
 	if ln.turn == nil {
 		return
 	}
-	if first := ls.first(); first == ln {
+	if first := ls.first(); first == ln && ln.used > 0 {
 		ln.used = min(ln.used-1, ls.weight(ln)-1)
 	} else {
 		ln.used, ln.since = ls.weight(ln)-1, first.since

@@ -52,14 +52,15 @@ type Limit string
 // Values of Limit. They are part of the HTTP API.
 const (
 	LimitLookahead Limit = "lookahead"      // MaxOrdered
-	LimitLines     Limit = "fair_backlog"   // MaxDue, with no line that can be spilled
+	LimitLines     Limit = "fair_backlog"   // MaxDue or Share.Due, with no line that can be spilled
 	LimitDying     Limit = "dying_messages" // DyingLimit
 )
 
 // AtLimit returns the limit that holds back the records up to hw, or "".
 func (l *Ledger) AtLimit(hw int64) Limit {
+	hasDueRun := l.lines != nil && l.earliest != nil && l.earliest.NextMs <= l.nowMs
 	switch {
-	case l.mark >= hw:
+	case l.mark >= hw && !hasDueRun:
 	case len(l.dying) >= DyingLimit:
 		return LimitDying
 	case l.order != nil && l.IsFull():

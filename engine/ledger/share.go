@@ -9,12 +9,18 @@ type Demand struct {
 	Traffic int
 	// SpillFails is set by the caller while the ledger cannot write runs.
 	SpillFails bool
+
+	Fair bool
+	Due  int // what the lines of a fair ledger hold; see [Share.Due]
 }
 
 // Demand returns the ledger's demand, and ages its traffic by an eighth. Call it at regular
 // intervals.
 func (l *Ledger) Demand() Demand {
 	d := Demand{Waiting: l.waiting(), Traffic: l.traffic}
+	if l.lines != nil {
+		d.Fair, d.Due = true, l.lines.cost()
+	}
 	l.traffic = l.traffic * 7 / 8
 	return d
 }
@@ -33,6 +39,41 @@ type Share struct {
 	// Overflow is the number of waiting entries at which the intake stops, if it exceeds twice the
 	// capacity. It lets a ledger that cannot spill reach the due messages behind delayed ones.
 	Overflow int
+	// Due is the number of due entries at which a fair ledger spills a line or stops its intake,
+	// with lineCost more for each key. 0 leaves only [MaxDue].
+	Due int
+}
+
+const (
+	// dueFactor is the ratio of the budget for the lines of all fair ledgers to that for waiting
+	// entries. Those take twice the memory each.
+	dueFactor = 4
+	// minDue lets a fair ledger work however much the others hold.
+	minDue = 2048
+)
+
+// FirstShare returns the share of a ledger until [Divide] has seen it. open counts the others.
+func FirstShare(budget, open int) Share {
+	return Share{Capacity: budget / max(open, 1), Due: max(dueFactor*budget/(open+2), minDue)}
+}
+
+// dueShare returns the [Share.Due] of every ledger: an even part of the budget, with one part kept
+// for a newcomer. A ledger with many short lines cannot give back what it took while it had more,
+// so that is deducted first. All lines together then hold less than twice the budget, besides
+// minDue for each ledger.
+func dueShare(demands []Demand, budget int) int {
+	parts := 1
+	for _, d := range demands {
+		if d.Fair {
+			parts++
+		}
+	}
+	parts = max(parts, 2) // any ledger may become fair
+	left := budget
+	for _, d := range demands {
+		left -= max(d.Due-budget/parts, 0)
+	}
+	return max(left/parts, minDue)
 }
 
 // Divide returns a share of budget entries for each demand. Traffic is served first, from half of
@@ -65,7 +106,9 @@ func Divide(demands []Demand, budget int) []Share {
 	// Serve the waiting entries. A ledger with few is still offered an equal part of the budget.
 	waitingLimit := fairLimit(waiting, left)
 	shares := make([]Share, len(demands))
+	due := dueShare(demands, dueFactor*budget)
 	for i, d := range demands {
+		shares[i].Due = due
 		offered := max(d.Waiting, budget/len(demands))
 		shares[i].Capacity = busy[i] + min(offered, waitingLimit)
 		if d.SpillFails {
@@ -92,4 +135,8 @@ func fairLimit(wants []int, budget int) int {
 func (l *Ledger) SetShare(s Share) {
 	l.capacity = min(max(s.Capacity, MinCapacity), MaxCapacity)
 	l.overflow = s.Overflow
+	l.fairBounds = fairBoundsFor(l.fairBounds.due, s.Due)
+	if l.lines != nil {
+		l.lines.setBounds(l.fairBounds)
+	}
 }

@@ -18,8 +18,10 @@ const throttling feature = "limits"
 
 // drawThrottling takes no choice, so the other seeds stay as they were.
 func drawThrottling(seed uint64, p *plan) {
-	// A restore may bring back limits that were removed, and a wide run needs all its leases.
-	fits := p.service() != steadyLoad && !p.has(RestoreClusterProfile) && p.Wide == 0
+	// A restore may bring back limits that were removed, and a wide run needs all its leases. No
+	// patch is accepted while the retention is one that a user cannot set.
+	fits := p.service() != steadyLoad && !p.has(RestoreClusterProfile) && p.Wide == 0 &&
+		!p.expiresEarly()
 	oneIn := 8
 	if p.Topics[0].IsTracked() { // it can have twice as many settings
 		oneIn = 4

@@ -162,10 +162,11 @@ func (p *Partition) newLedger(
 	stored ledger.State, settled inflight.State, servedSince env.Instant, observe func(ledger.Change),
 ) *ledger.Ledger {
 	sh := p.shared
+	share := sh.trackers.firstShare()
 	wallMs := sh.env.Wall().UnixMilli() // first, so that a pause in between can only delay messages
 	return ledger.New(ledger.Options{
 		Policy:   p.policy(),
-		Capacity: sh.trackers.capacity(),
+		Capacity: share.Capacity,
 		Now:      sh.env.Now(),
 		WallMs:   wallMs,
 		Seed:     sh.env.Seed("ledger"),
@@ -173,6 +174,7 @@ func (p *Partition) newLedger(
 
 		ServedSince: servedSince,
 		MaxDue:      sh.env.Limit(ledger.MaxDue),
+		DueShare:    share.Due,
 	}, stored, settled)
 }
 

@@ -179,7 +179,7 @@ func (t *tracker) restIfDone() {
 		return
 	}
 	// It starts again with the share of a new ledger.
-	t.ledger.SetShare(ledger.Share{Capacity: p.shared.trackers.capacity()})
+	t.ledger.SetShare(p.shared.trackers.firstShare())
 	q.resting.Store(t)
 	if p.highWatermark() != hw { // commits do not take q.mu, so this one may have seen no rest
 		q.rouse()
@@ -230,8 +230,10 @@ func (s *trackers) all() []*tracker {
 	return s.open
 }
 
-// capacity returns the share of [Options.LedgerEntries] that a ledger starts with.
-func (s *trackers) capacity() int { return s.shared.opts.LedgerEntries / max(len(s.all()), 1) }
+// firstShare returns the share of [Options.LedgerEntries] that a ledger starts with.
+func (s *trackers) firstShare() ledger.Share {
+	return ledger.FirstShare(s.shared.opts.LedgerEntries, len(s.all()))
+}
 
 // shareEntries divides [Options.LedgerEntries] among the ledgers by their demand.
 func (s *trackers) shareEntries(all []*tracker) []ledger.Share {
