@@ -69,7 +69,7 @@ func (r *run) drawLimits(spec engine.TopicSpec) engine.TopicPatch {
 		patch.Concurrency = new(partitions + r.w.Choose(4))
 	}
 	if which != 1 {
-		patch.Rate = &engine.Rate{N: partitions * pick(r.w, 1, 3, 10, 300), Per: time.Second}
+		patch.Rate = &engine.Rate{N: min(partitions*pick(r.w, 1, 3, 10, 300), 10_000), Per: time.Second}
 	}
 	return patch
 }
@@ -110,15 +110,23 @@ func (n *node) throttleLoop() {
 
 // removeLimits ends the limits before the drain. No fault may be active.
 func (n *node) removeLimits() {
+	if names := n.tryRemoveLimits(); len(names) > 0 {
+		n.run.fail("AVL-01", "could not remove the limits of %v", names)
+	}
+}
+
+// tryRemoveLimits is like removeLimits, but returns the topics that could not be changed.
+func (n *node) tryRemoveLimits() (names []string) {
 	r := n.run
 	for _, spec := range r.plan.Topics {
 		for end := r.e.Now().Add(drainLimit); r.plan.Throttles && !n.setLimits(spec.Name, noLimits()); {
 			if r.e.Sleep(200 * time.Millisecond); r.e.Now() > end {
-				r.fail("AVL-01", "could not remove the limits of %s", spec.Name)
-				return
+				names = append(names, spec.Name)
+				break
 			}
 		}
 	}
+	return names
 }
 
 // setLimits patches a topic, in a cluster at any node, and reports whether that is done.

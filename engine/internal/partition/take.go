@@ -380,11 +380,11 @@ func (p *Partition) Release(lease inflight.Lease, cause event.Cause) {
 // releaseLocked is release for a caller that holds p.queue.mu, and acts on the effect.
 func (p *Partition) releaseLocked(lease inflight.Lease, cause event.Cause) inflight.Effect {
 	released, effect := p.queue.table.Release(lease.Offset, lease.Nonce)
-	if released {
+	if released && cause != event.CauseRelease { // no consumer has got it
 		p.queue.refund(lease)
-	}
-	if t := p.queue.tracker; released && t != nil {
-		t.ledger.Refund(lease.Offset)
+		if t := p.queue.tracker; t != nil {
+			t.ledger.Refund(lease.Offset)
+		}
 	}
 	if sh := p.shared; released && sh.listening() {
 		sh.emit(event.LeaseEnded{

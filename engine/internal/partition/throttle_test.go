@@ -228,3 +228,19 @@ func TestWaitingIsNoFailure(t *testing.T) {
 		})
 	})
 }
+
+// LIM-02: a job has started even if an operator ends its lease.
+func TestForcedActionRefundsNothing(t *testing.T) {
+	for _, spec := range []engine.TopicSpec{{Name: "t", Rate: perSecond(1)}, {Name: "t", KeyRate: perSecond(1)}} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(spec)
+			l.flood("k", 2)
+			l.mustConsume("t")
+			began := l.w.Now()
+			l.requireAct(private.NamedAction{Verb: private.VerbRun, Force: true}, nil, l.open()[0])
+			l.mustConsume("t")
+			require.Greater(t, l.since(began), 800*time.Millisecond)
+		})
+	}
+}
