@@ -236,9 +236,10 @@ func TestForcedActionRefundsNothing(t *testing.T) {
 			l.mustBoot()
 			l.topic(spec)
 			l.flood("k", 2)
+			first := l.open()[0]
 			l.mustConsume("t")
 			began := l.w.Now()
-			l.requireAct(private.NamedAction{Verb: private.VerbRun, Force: true}, nil, l.open()[0])
+			l.requireAct(private.NamedAction{Verb: private.VerbDelete, Force: true}, nil, first)
 			l.mustConsume("t")
 			require.Greater(t, l.since(began), 800*time.Millisecond)
 		})
