@@ -16,6 +16,9 @@ const (
 	fetchBudget = 10 * time.Second
 	trimEvery   = 2 * time.Second
 	probeEvery  = tick
+	// fillBackoff spaces the fills that keep failing. Each fetches and rewrites the state of all of
+	// the group's partitions.
+	fillBackoff = time.Second
 )
 
 var (
@@ -70,6 +73,9 @@ func (r *replica) fill() error {
 			return err
 		}
 	}
+	if g.err != nil && g.n.env.Now() < r.fillAt {
+		return g.err
+	}
 	r.generation++ // a Serve in progress may outlast the fill
 	snapshot, generation := r.snapshot, r.generation
 	r.snapshot = nil // the leader repeats it
@@ -93,6 +99,9 @@ func (r *replica) fill() error {
 		return err
 	})
 	if err != nil {
+		if now := g.n.env.Now(); now > g.failing.Add(electionTimeout) {
+			r.fillAt = now.Add(fillBackoff)
+		}
 		return fmt.Errorf("filling from %s: %w", member, err)
 	}
 	if g.replica != r {

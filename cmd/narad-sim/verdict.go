@@ -61,7 +61,7 @@ func (v verdict) write(to io.Writer) int {
 }
 
 // rule matches a requirement ID.
-var rule = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LOG|PUMP|RCL|REC|REP|RTY|WAL|Q)-\d+\b`)
+var rule = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LIM|LOG|PUMP|RCL|REC|REP|RTY|WAL|Q)-\d+\b`)
 
 // kindOf returns the ID of the violated requirement, or else an abbreviation of the error.
 func kindOf(err error) string {

@@ -46,7 +46,7 @@ type report struct {
 }
 
 // requirementID matches the ID of the violated requirement in a checker's error.
-var requirementID = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LOG|MSG|PAU|PUMP|RCL|REC|REP|RTY|SQS|WAL|Q)-\d+\b`)
+var requirementID = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LIM|LOG|MSG|PAU|PUMP|RCL|REC|REP|RTY|SQS|WAL|Q)-\d+\b`)
 
 // stackHeader matches the first line of a goroutine's stack trace.
 var stackHeader = regexp.MustCompile(`(?m)^goroutine \d+ `)
