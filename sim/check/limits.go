@@ -1,6 +1,7 @@
 package check
 
 import (
+	"bytes"
 	"cmp"
 	"maps"
 	"slices"
@@ -47,10 +48,11 @@ type limitedTable struct {
 	limits     metastore.Limits
 	partitions int32
 	leases     map[int64]*limitedLease
-	// pacedFrom is the true time of the last lease, or of the table's opening. The pacer was empty
-	// no later.
-	pacedFrom env.Instant
-	granted   int
+	// These are true times. servedFrom is when every pacer was empty, or later. pacedFrom is that
+	// or the time of the last lease, and leasedAt has that of each offset's last one.
+	servedFrom, pacedFrom env.Instant
+	leasedAt              map[int64]env.Instant
+	granted               int
 }
 
 type limitedLease struct {
@@ -138,10 +140,12 @@ func (c *Limits) see(node string, v engine.Event) error {
 	switch v := v.(type) {
 	case event.LeaseTableOpened:
 		c.tables[tableKey{node, v.Key}] = &limitedTable{
-			at: incKey{v.Key, v.Incarnation}, leases: map[int64]*limitedLease{}, pacedFrom: c.Now(),
+			at: incKey{v.Key, v.Incarnation}, leases: map[int64]*limitedLease{},
+			servedFrom: c.Now(), pacedFrom: c.Now(), leasedAt: map[int64]env.Instant{},
 		}
 	case event.PhaseChanged:
-		table(v.Key).pacedFrom = c.Now()
+		t := table(v.Key)
+		t.servedFrom, t.pacedFrom = c.Now(), c.Now()
 	case event.LimitsSet:
 		t := table(v.Key)
 		t.limits, t.partitions = v.Limits, v.Partitions
@@ -200,7 +204,9 @@ func (c *Limits) leased(t *limitedTable, v event.Leased) error {
 		}
 	}
 	c.follow(t)
-	t.pacedFrom = c.Now()
+	if t.pacedFrom = c.Now(); t.leasedAt != nil {
+		t.leasedAt[v.Lease.Offset] = c.Now()
+	}
 	t.granted++
 	l := &limitedLease{Lease: v.Lease, granted: c.Now(), pace: c.paces[t.at], number: t.granted}
 	if k := c.keys[t.at]; k != nil {
@@ -262,31 +268,52 @@ func (c *Limits) checkKeyPace(l *limitedLease, key string) error {
 // alarmLateness bounds how long after a token accrues the pump is woken.
 const alarmLateness = 10 * time.Millisecond
 
-// pacedUntil returns the true time from which a node's table and each of its keys certainly have
-// a token, or 0 if it has no rate. c may be nil.
-func (c *Limits) pacedUntil(node string, key engine.Key) env.Instant {
-	if c == nil {
-		return 0
+// nextToken returns when a pacer certainly has a token, if it has granted none since from.
+func (r paceRule) nextToken(from env.Instant) int64 {
+	return int64(from.Add(r.interval + maxDrift(r.interval) + alarmLateness))
+}
+
+// limitedTable returns what is known of p's lease table, which may be nothing.
+func (n *Node) limitedTable(p *partition) *limitedTable {
+	if n.Limits != nil && n.Limits.tables[tableKey{n.name, p.key}] != nil {
+		return n.Limits.tables[tableKey{n.name, p.key}]
 	}
-	t := c.tables[tableKey{node, key}]
-	if t == nil || (!t.limits.Rate.IsSet() && !t.limits.KeyRate.IsSet()) {
-		return 0
-	}
-	interval := max(t.rule().interval, t.keyRule().interval)
-	return t.pacedFrom.Add(interval + maxDrift(interval) + alarmLateness)
+	return new(limitedTable)
 }
 
 // Checks returns how often the checks have run.
 func (c *Limits) Checks() Counts { return c.checked }
 
-// pacedUntil is like [Limits.pacedUntil]. From then on the checks of waiting consumers and of empty
-// responses apply to p again (LIM-05).
+// pacedUntil returns the true time from which p's rates certainly allow some lease, or 0 if it has
+// none. From then on the checks of waiting consumers and of empty responses apply again (LIM-05).
 func (n *Node) pacedUntil(p *partition) int64 {
-	until := n.Limits.pacedUntil(n.name, p.key)
-	if until == 0 {
+	t := n.limitedTable(p)
+	if !t.limits.Rate.IsSet() && !t.limits.KeyRate.IsSet() {
 		return 0
 	}
-	return int64(max(until, n.pausedUntil.Add(alarmLateness)))
+	return max(t.rule().nextToken(t.pacedFrom), int64(n.pausedUntil.Add(alarmLateness)))
+}
+
+// keyPacedUntil is like pacedUntil, for the rate of an offset's key. Behind a deep backlog, the
+// offset may also be hidden by keys that wait for theirs.
+func (n *Node) keyPacedUntil(p *partition, offset int64) int64 {
+	t, k := n.limitedTable(p), p.recordAt(offset)
+	committed, _ := p.model.Committed()
+	switch {
+	case !t.limits.KeyRate.IsSet():
+		return 0
+	case k == nil || p.model.HW-committed > int64(n.maxDue()/2):
+		return t.keyRule().nextToken(t.pacedFrom)
+	case len(k.Record.Key) == 0:
+		return 0
+	}
+	from := t.servedFrom
+	for o, at := range t.leasedAt { // order-free: a maximum
+		if other := p.recordAt(o); other == nil || bytes.Equal(other.Record.Key, k.Record.Key) {
+			from = max(from, at)
+		}
+	}
+	return t.keyRule().nextToken(from)
 }
 
 // fairRoom returns how many more entries and runs a ledger may have for having been fair (LIM-04).
@@ -298,7 +325,8 @@ func (n *Node) fairRoom(p *partition) (entries, runs int) {
 		return 0, 0
 	}
 	runs = max(n.maxDue()/128, 4)
-	return n.maxDue() + runs*64, runs
+	step := min(max(n.maxDue()/128, 2), 64)
+	return n.maxDue() + runs*step, runs
 }
 
 // maxDue returns the number of due messages at which a fair partition may stop reading ahead.

@@ -560,7 +560,9 @@ func (n *Node) checkOnTime(p *partition, waits bool) {
 
 // due returns the message that a consumer of p is owed, and since when.
 func (n *Node) due(p *partition) (offset, since int64, ok bool) {
-	withheld := func(offset int64) bool { return n.waitsForPlace(p, offset) }
+	withheld := func(offset int64) bool {
+		return n.waitsForPlace(p, offset) || n.now() < n.keyPacedUntil(p, offset)
+	}
 	return p.model.Due(int(p.topic.MaxInFlight), n.time(), withheld)
 }
 
@@ -573,6 +575,9 @@ func (n *Node) excusedLate(p *partition) bool {
 func (n *Node) emptyTracked(p *partition, asked int64) error {
 	offset, since, due := n.due(p)
 	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil), n.pacedUntil(p))
+	if due {
+		since = max(since, n.keyPacedUntil(p, offset))
+	}
 	late := time.Duration(asked - since)
 	limit := onTime + n.slack()
 	if !due || late <= limit || n.excusedLate(p) {

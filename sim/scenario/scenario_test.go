@@ -165,6 +165,22 @@ func TestShrunkScenarios(t *testing.T) {
 	}
 }
 
+// A review of the checkers planted bugs that only these caught. LIM-05, INV-02
+func TestScenariosThatSeedsMiss(t *testing.T) {
+	for name, text := range map[string]string{
+		"a freed place wakes a consumer": "topic t --tracked; limit t --key-concurrency 1; " +
+			"produce t a b --key k; consume t; consume t --wait 10s &; sleep 1s; ack a; wait",
+		"a key's token wakes a consumer": "topic t --key-rate 1/s; produce t a b c --key k; " +
+			"consume t 3 --wait 10s",
+		"keyless messages have no rate": "topic t --key-rate 6/m; sleep 11s; produce t a --key k; " +
+			"consume t; ack a; produce t b c d; consume t 3 --wait 8s",
+		"a purge waits for every node": "nodes 3; topic t --durable-leases; cut n2; purge t --via n2; " +
+			"heal; sleep 60s; lag n3; purge t --via n1; produce t a --via n3; heal; sleep 5s",
+	} {
+		require.Empty(t, findings(t, text, 3), name)
+	}
+}
+
 func TestCutNeedsTwoNodes(t *testing.T) {
 	require.Contains(t, findings(t, "nodes 3; topic t; cut owner owner", 1), "both ends are n")
 }

@@ -430,7 +430,7 @@ func (p *player) finish() {
 	if p.cluster != nil {
 		p.cluster.awaitReady()
 	}
-	p.nodes[0].tryRemoveLimits() // a damaged topic refuses; a limit that stays fails the drain
+	p.nodes[0].removeLimitsExcept(p.hasDamagedOnlyCopy)
 
 	limit := p.drainLimit(len(p.sent)) + p.out.Horizon()
 	for _, st := range p.out.Steps {

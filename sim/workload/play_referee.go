@@ -30,6 +30,10 @@ type referee struct {
 
 	// unconfirmedEnds counts the purges and deletions of each topic that have not returned nil.
 	unconfirmedEnds map[string]int
+	// ended has the incarnations that those of each topic were aimed at, and gone the ones that a
+	// later success has certainly ended.
+	ended map[string][]engine.Incarnation
+	gone  map[engine.Incarnation]bool
 
 	faults      int         // in progress
 	disturbedAt env.Instant // when the last one had worn off
@@ -48,6 +52,7 @@ func (p *player) newReferee() *referee {
 	o := &referee{player: p, receipts: map[string]*check.Receipts{}, keys: map[string]*check.Keys{}}
 	o.replicated = map[string]*check.Receipts{}
 	o.unconfirmedEnds = map[string]int{}
+	o.ended, o.gone = map[string][]engine.Incarnation{}, map[engine.Incarnation]bool{}
 	again := p.out.Has("redrive")
 	o.judge = &check.Replicas{Now: p.w.Now, Current: o.incarnation, Redrives: again}
 	p.counted = append(p.counted, o.judge.Checks)
@@ -268,7 +273,8 @@ func (o *referee) producer(n *node, ids []int) func(*engine.Internals) error {
 		for _, id := range ids {
 			o.judge.Sending(id)
 		}
-		if t, err := eng.Topic(topic); err == nil && o.unconfirmedEnds[topic] > 0 && keys == nil {
+		t, unknown := eng.Topic(topic)
+		if unknown == nil && o.unconfirmedEnds[topic] > 0 && !o.gone[t.ID] && keys == nil {
 			// Until a purge has returned, a node may still accept messages for the old incarnation.
 			for _, id := range ids {
 				o.judge.SendingTo(id, t.ID)
@@ -387,6 +393,7 @@ func (o *referee) creating(topic string) {
 // ending notes that a topic is about to be purged or deleted.
 func (o *referee) ending(topic string) {
 	o.unconfirmedEnds[topic]++
+	o.ended[topic] = append(o.ended[topic], o.incarnation(topic))
 	delete(o.receipts, topic) // its offsets start again
 	o.voidLetters(topic)
 	getsLetters := func(s engine.TopicSpec) bool { return s.DeadLetterTopic == topic }

@@ -137,9 +137,13 @@ func (p *player) change(st *script.Step, n *node, op model.TopicOp) error {
 		} else {
 			p.referee.ending(st.Topic)
 		}
+		ended := p.referee.ended[st.Topic]
 		n.call(topicCalls[op], changeTimeout, func(*engine.Internals) { _, _ = do(n.member) })
 		if op != model.TopicCreate && err == nil {
 			p.referee.unconfirmedEnds[st.Topic]--
+			for _, id := range ended {
+				p.referee.gone[id] = true
+			}
 		}
 	case p.cluster != nil:
 		p.cluster.change(n, st.Topic, op, func(b *clusternode.Node) (metastore.Topic, error) { return do(b) })

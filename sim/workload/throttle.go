@@ -109,24 +109,22 @@ func (n *node) throttleLoop() {
 }
 
 // removeLimits ends the limits before the drain. No fault may be active.
-func (n *node) removeLimits() {
-	if names := n.tryRemoveLimits(); len(names) > 0 {
-		n.run.fail("AVL-01", "could not remove the limits of %v", names)
-	}
-}
+func (n *node) removeLimits() { n.removeLimitsExcept(func(string) bool { return false }) }
 
-// tryRemoveLimits is like removeLimits, but returns the topics that could not be changed.
-func (n *node) tryRemoveLimits() (names []string) {
+// removeLimitsExcept is like removeLimits, but accepts that some topics cannot be changed.
+func (n *node) removeLimitsExcept(mayRefuse func(topic string) bool) {
 	r := n.run
 	for _, spec := range r.plan.Topics {
-		for end := r.e.Now().Add(drainLimit); r.plan.Throttles && !n.setLimits(spec.Name, noLimits()); {
-			if r.e.Sleep(200 * time.Millisecond); r.e.Now() > end {
-				names = append(names, spec.Name)
-				break
+		end, done := r.e.Now().Add(drainLimit), !r.plan.Throttles
+		for !done && r.e.Now() <= end {
+			if done = n.setLimits(spec.Name, noLimits()); !done {
+				r.e.Sleep(200 * time.Millisecond)
 			}
 		}
+		if !done && !mayRefuse(spec.Name) {
+			r.fail("AVL-01", "could not remove the limits of %s", spec.Name)
+		}
 	}
-	return names
 }
 
 // setLimits patches a topic, in a cluster at any node, and reports whether that is done.
