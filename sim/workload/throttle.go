@@ -30,7 +30,31 @@ func drawThrottling(seed uint64, p *plan) {
 	if p.Throttles && p.Topics[0].IsTracked() && p.service() == "" { // so that lines are spilled
 		p.LimitDivisor = cmp.Or(p.LimitDivisor, 1<<12)
 	}
+	if spec := &p.Topics[0]; p.Throttles && (spec.DurableLeases || derive(seed, "at creation", 2) == 0) {
+		limitAtCreation(spec)
+	}
 }
+
+// limitAtCreation gives a new topic the limits that would not change its kind.
+func limitAtCreation(spec *engine.TopicSpec) {
+	if !spec.IsTracked() {
+		return
+	}
+	spec.Rate, spec.Burst = engine.Rate{N: 10 * spec.Partitions, Per: time.Second}, time.Second
+	if spec.DurableLeases {
+		spec.Concurrency = spec.Partitions + maxAddedPartitions
+	}
+	if spec.Ordered {
+		return
+	}
+	spec.Fair, spec.KeyRate, spec.Weights = true, engine.Rate{N: 5, Per: time.Second}, heavyKeys()
+	if spec.DurableLeases {
+		spec.KeyConcurrency = 2
+	}
+}
+
+// heavyKeys returns weights for the first key of each kind of producer.
+func heavyKeys() map[string]int { return map[string]int{"key0": 3, "0": 3} }
 
 func (p *plan) has(option Profile) bool { return slices.Contains(p.Mix, string(option)) }
 
@@ -85,7 +109,7 @@ func (r *run) drawFairness(patch *engine.TopicPatch) {
 		patch.KeyRate = &engine.Rate{N: pick(r.w, 1, 5), Per: time.Second}
 	}
 	if r.w.Chance(1, 2) {
-		*patch.Weights = map[string]int{"key0": 3, "0": 3} // see the producers' keys
+		*patch.Weights = heavyKeys()
 	}
 }
 
