@@ -112,17 +112,19 @@ func TestCelery(t *testing.T) {
 }
 
 // LIM-01: with the guide's recipe, four processes never run more tasks than the queue's concurrency,
-// also through a restart of the server.
+// also through a rolling restart.
 func TestCeleryKeepsAConcurrency(t *testing.T) {
 	needs(t)
 	const concurrency, count = 2, 12
-	s := secured(t, 1)
+	s := secured(t, 3)
 	s.env = append(s.env, "LIMITED=1")
-	s.admin(fmt.Sprint("topic add celery --visibility 30s --concurrency ", concurrency))
+	s.admin(fmt.Sprint("topic add celery --replicas 3 --visibility 30s --concurrency ", concurrency))
 	c := startCelery(s, 2, 30*time.Second)
 	c.run(jobs("send-slow", "slow", count)...)
-	c.await(count / 3)
-	c.restart(0, (*testcluster.Node).Stop)
+	for i := range s.nodes {
+		c.await((i + 1) * count / 4)
+		c.restart(i, (*testcluster.Node).Stop)
+	}
 	require.Len(t, c.finish(count), count)
 
 	spans, err := os.ReadFile(filepath.Join(c.dir, "spans"))
