@@ -22,6 +22,9 @@ import (
 // has returned.
 type Limits struct {
 	Now func() env.Instant
+	// HasTwoLeaders, if set, reports whether a replica group has two leaders. Each keeps the limits
+	// alone, so the leases of that time count against a rate only at their own node.
+	HasTwoLeaders func() bool
 
 	tables  map[tableKey]*limitedTable
 	paces   map[incKey]*paceHistory
@@ -53,6 +56,9 @@ type limitedTable struct {
 	servedFrom, pacedFrom env.Instant
 	leasedAt              map[int64]env.Instant
 	granted               int
+	// alone and keysAlone hold the leases that were granted beside another leader.
+	alone     *paceHistory
+	keysAlone map[string]*paceHistory
 }
 
 type limitedLease struct {
@@ -142,6 +148,7 @@ func (c *Limits) see(node string, v engine.Event) error {
 		c.tables[tableKey{node, v.Key}] = &limitedTable{
 			at: incKey{v.Key, v.Incarnation}, leases: map[int64]*limitedLease{},
 			servedFrom: c.Now(), pacedFrom: c.Now(), leasedAt: map[int64]env.Instant{},
+			keysAlone: map[string]*paceHistory{},
 		}
 	case event.PhaseChanged:
 		t := table(v.Key)
@@ -211,6 +218,10 @@ func (c *Limits) leased(t *limitedTable, v event.Leased) error {
 	l := &limitedLease{Lease: v.Lease, granted: c.Now(), pace: c.paces[t.at], number: t.granted}
 	if k := c.keys[t.at]; k != nil {
 		l.keys, l.keyLimit, l.keyRule, l.keyPaces = k, int(t.limits.KeyConcurrency), k.rule, k.paces
+	}
+	if c.HasTwoLeaders != nil && c.HasTwoLeaders() {
+		t.alone = historyFor(t.rule(), t.alone)
+		l.pace, l.keyPaces = t.alone, t.keysAlone
 	}
 	t.leases[v.Lease.Offset] = l
 	return nil

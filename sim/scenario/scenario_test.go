@@ -176,6 +176,12 @@ func TestScenariosThatSeedsMiss(t *testing.T) {
 			"consume t; ack a; produce t b c d; consume t 3 --wait 8s",
 		"a purge waits for every node": "nodes 3; topic t --durable-leases; cut n2; purge t --via n2; " +
 			"heal; sleep 60s; lag n3; purge t --via n1; produce t a --via n3; heal; sleep 5s",
+		"a pause comes too late": "topic t --tracked --retention 61m; produce t a; consume t; " +
+			"release a --delay 30m; sleep 60m; consume t; release a --delay 30m; sleep 30m; " +
+			"consume t; release a --delay 1s; expect refused",
+		"two leaders keep a rate each": "nodes 3; topic t --replicas 3 --partitions 1; " +
+			"limit t --rate 10/s; produce t m1..m90; cut owner; consume t 40 --via n1 --wait 4s &; " +
+			"consume t 40 --via n2 --wait 4s &; consume t 40 --via n3 --wait 4s; wait",
 	} {
 		require.Empty(t, findings(t, text, 3), name)
 	}

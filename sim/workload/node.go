@@ -171,7 +171,7 @@ func (r *run) rate() int {
 func (n *node) crashed(kind sim.CrashKind, report disk.Report) {
 	n.engine = nil
 	n.run.crashes++
-	n.leads(0)
+	n.leads(nil)
 	n.run.service.crashed(n)
 	n.killed = kind == sim.ProcessCrash
 	n.garbage = n.garbage || report.Garbage > 0

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"narad/cluster"
@@ -26,8 +27,8 @@ type outside struct {
 	deliveries check.Deliveries
 	disks      check.Majority
 
-	leading      map[*node]int // how many groups each node believes that it leads
-	leadingSince env.Instant   // when that last changed
+	leading      map[*node][]int // the groups that each node believes that it leads
+	leadingSince env.Instant     // when that last changed
 
 	tableOpenedAt env.Instant // when any node last opened a lease table
 }
@@ -73,9 +74,9 @@ func (n *node) seeGroup(v group.Event) {
 	case group.Voted:
 		r.verify(r.disks.Voted(n.m, v))
 	case group.Leading:
-		n.leads(r.leading[n] + 1)
+		n.leads(append(r.leading[n], v.Group))
 	case group.SteppedDown:
-		n.leads(r.leading[n] - 1)
+		n.leads(slices.DeleteFunc(r.leading[n], func(g int) bool { return g == v.Group }))
 	case group.Discarded:
 		// The other replicas make up for the log, so no client would notice.
 		if v.Group < 0 && !r.mayBeDamaged() {
@@ -84,14 +85,24 @@ func (n *node) seeGroup(v group.Event) {
 	}
 }
 
-func (n *node) leads(groups int) { n.run.leading[n], n.run.leadingSince = groups, n.run.w.Now() }
+func (n *node) leads(groups []int) { n.run.leading[n], n.run.leadingSince = groups, n.run.w.Now() }
+
+// hasTwoLeaders reports whether some group has a deposed leader that has yet to find out.
+func (r *run) hasTwoLeaders() bool {
+	var groups []int
+	for _, n := range r.nodes {
+		groups = append(groups, r.leading[n]...)
+	}
+	slices.Sort(groups)
+	return len(slices.Compact(groups)) < len(groups)
+}
 
 // sameLeaders reports whether no node has crashed, or begun or ceased to lead, since a time, and no
 // deposed leader has yet to find out.
 func (r *run) sameLeaders(since env.Instant) bool {
 	leaders := 0
 	for _, n := range r.nodes {
-		leaders += r.leading[n]
+		leaders += len(r.leading[n])
 	}
 	return leaders == group.Count && r.leadingSince < since
 }

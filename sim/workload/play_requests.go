@@ -36,7 +36,7 @@ var statuses = []struct {
 	{script.NotHeld, []error{errNotHeld}},
 	{script.Gone, []error{engine.ErrLeaseGone}},
 	{script.Refused, []error{
-		engine.ErrTopicNotFound, engine.ErrTopicExists, engine.ErrTopicChanged,
+		engine.ErrTopicNotFound, engine.ErrTopicExists, engine.ErrTopicChanged, engine.ErrInvalid,
 		metastore.ErrMemberNotFound, metastore.ErrNotFound,
 	}},
 	{script.Unavailable, []error{engine.ErrDiskFull}},
@@ -86,6 +86,11 @@ func note(res *script.Result, n *node, err error) {
 
 // vet ends the run if err shows that a step is invalid. It must see err before any checker does.
 func (p *player) vet(st *script.Step, err error) error {
+	// Whether retention still lets a message be paused depends on the run.
+	_, settles := settleOps[st.Word]
+	if settles && st.Delay > 0 && p.plan.Retention > 0 && errors.Is(err, engine.ErrInvalid) {
+		return err
+	}
 	if isAny(err, invalidStep) {
 		p.w.Fail(p.out.Mistake(st, err))
 	}
