@@ -22,9 +22,9 @@ import (
 // has returned.
 type Limits struct {
 	Now func() env.Instant
-	// HasTwoLeaders, if set, reports whether a replica group has two leaders. Each keeps the limits
-	// alone, so the leases of that time count against a rate only at their own node.
-	HasTwoLeaders func() bool
+	// IsDeposed, if set, reports whether a node still leads a group that has a newer leader. It keeps
+	// the limits alone, so its leases count against a rate only at that node.
+	IsDeposed func(node string) bool
 
 	tables  map[tableKey]*limitedTable
 	paces   map[incKey]*paceHistory
@@ -56,7 +56,7 @@ type limitedTable struct {
 	servedFrom, pacedFrom env.Instant
 	leasedAt              map[int64]env.Instant
 	granted               int
-	// alone and keysAlone hold the leases that were granted beside another leader.
+	// alone and keysAlone hold the leases that were granted by a deposed leader.
 	alone     *paceHistory
 	keysAlone map[string]*paceHistory
 }
@@ -158,7 +158,7 @@ func (c *Limits) see(node string, v engine.Event) error {
 		t.limits, t.partitions = v.Limits, v.Partitions
 		c.follow(t)
 	case event.Leased:
-		return c.leased(table(v.Key), v)
+		return c.leased(node, table(v.Key), v)
 	case event.Delivered:
 		return c.delivered(table(v.Key), v)
 	case event.LeaseResumed:
@@ -202,7 +202,7 @@ func (t *limitedTable) dropBelow(oldest base.Offset) {
 	maps.DeleteFunc(t.leases, func(offset int64, _ *limitedLease) bool { return offset < oldest })
 }
 
-func (c *Limits) leased(t *limitedTable, v event.Leased) error {
+func (c *Limits) leased(node string, t *limitedTable, v event.Leased) error {
 	maps.DeleteFunc(t.leases, func(_ int64, l *limitedLease) bool { return l.Expiry <= v.At })
 	if share := t.share(); share > 0 {
 		if c.checked[limitCheck]++; len(t.leases) >= share {
@@ -219,7 +219,7 @@ func (c *Limits) leased(t *limitedTable, v event.Leased) error {
 	if k := c.keys[t.at]; k != nil {
 		l.keys, l.keyLimit, l.keyRule, l.keyPaces = k, int(t.limits.KeyConcurrency), k.rule, k.paces
 	}
-	if c.HasTwoLeaders != nil && c.HasTwoLeaders() {
+	if c.IsDeposed != nil && c.IsDeposed(node) {
 		t.alone = historyFor(t.rule(), t.alone)
 		l.pace, l.keyPaces = t.alone, t.keysAlone
 	}

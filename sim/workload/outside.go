@@ -29,6 +29,7 @@ type outside struct {
 
 	leading      map[*node][]int // the groups that each node believes that it leads
 	leadingSince env.Instant     // when that last changed
+	newest       map[int]*node   // the last node that began to lead each group
 
 	tableOpenedAt env.Instant // when any node last opened a lease table
 }
@@ -74,6 +75,7 @@ func (n *node) seeGroup(v group.Event) {
 	case group.Voted:
 		r.verify(r.disks.Voted(n.m, v))
 	case group.Leading:
+		r.newest[v.Group] = n
 		n.leads(append(r.leading[n], v.Group))
 	case group.SteppedDown:
 		n.leads(slices.DeleteFunc(r.leading[n], func(g int) bool { return g == v.Group }))
@@ -87,14 +89,11 @@ func (n *node) seeGroup(v group.Event) {
 
 func (n *node) leads(groups []int) { n.run.leading[n], n.run.leadingSince = groups, n.run.w.Now() }
 
-// hasTwoLeaders reports whether some group has a deposed leader that has yet to find out.
-func (r *run) hasTwoLeaders() bool {
-	var groups []int
-	for _, n := range r.nodes {
-		groups = append(groups, r.leading[n]...)
-	}
-	slices.Sort(groups)
-	return len(slices.Compact(groups)) < len(groups)
+// isDeposed reports whether a node has yet to find out that one of its groups has a newer leader.
+func (r *run) isDeposed(name string) bool {
+	return slices.ContainsFunc(r.nodes, func(n *node) bool {
+		return n.name == name && slices.ContainsFunc(r.leading[n], func(g int) bool { return r.newest[g] != n })
+	})
 }
 
 // sameLeaders reports whether no node has crashed, or begun or ceased to lead, since a time, and no

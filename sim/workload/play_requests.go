@@ -88,7 +88,10 @@ func note(res *script.Result, n *node, err error) {
 func (p *player) vet(st *script.Step, err error) error {
 	// Whether retention still lets a message be paused depends on the run.
 	_, settles := settleOps[st.Word]
-	if settles && st.Delay > 0 && p.plan.Retention > 0 && errors.Is(err, engine.ErrInvalid) {
+	outlived := func(s engine.TopicSpec) bool {
+		return s.Retention > 0 && (s.Retention <= p.w.Now().Sub(0)+st.Delay || p.out.Has("skew"))
+	}
+	if settles && st.Delay > 0 && slices.ContainsFunc(p.plan.Topics, outlived) && errors.Is(err, engine.ErrInvalid) {
 		return err
 	}
 	if isAny(err, invalidStep) {

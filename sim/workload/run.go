@@ -261,7 +261,7 @@ func newRun(o Options) *run {
 		watch:    o.Watch,
 	}
 	r.unordered = o.unordered
-	r.deliveries.Now, r.leading = w.Now, map[*node][]int{}
+	r.deliveries.Now, r.leading, r.newest = w.Now, map[*node][]int{}, map[int]*node{}
 	r.counted = append(r.counted, r.deliveries.Checks, r.disks.Checks)
 
 	if o.play != nil {

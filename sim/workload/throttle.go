@@ -61,7 +61,7 @@ func (p *plan) has(option Profile) bool { return slices.Contains(p.Mix, string(o
 // limitChecker returns the checker that all nodes share, or nil if no topic gets limits.
 func (r *run) limitChecker() *check.Limits {
 	if r.throttles == nil && r.plan.Throttles {
-		r.throttles = &check.Limits{Now: r.w.Now, HasTwoLeaders: r.hasTwoLeaders}
+		r.throttles = &check.Limits{Now: r.w.Now, IsDeposed: r.isDeposed}
 		r.counted = append(r.counted, r.throttles.Checks)
 	}
 	return r.throttles
