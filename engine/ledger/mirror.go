@@ -58,6 +58,7 @@ type Mirror struct {
 	data    []byte
 	sum     uint32 // of the last batch
 	mark    int64
+	clockMs int64
 	runs    []Run // those of the checkpoint; a batch only moves their cursors
 	saved   int64 // how much of data is known to be durable; 0 if the file must be replaced (L4)
 	unsaved bool
@@ -136,6 +137,7 @@ func (m *Mirror) reset(end End, b []byte) (torn bool, err error) {
 	}
 	b = b[:int64(len(b))-report.Torn]
 	*m = Mirror{Identity: m.Identity, data: b, mark: s.Mark, runs: s.Runs, unsaved: true}
+	m.clockMs = s.ClockMs
 	for rest := b[headerSize:]; len(rest) > 0; {
 		m.sum = binary.LittleEndian.Uint32(rest[4:])
 		rest = rest[batchHead+int(binary.LittleEndian.Uint32(rest)):]
@@ -163,7 +165,9 @@ func (m *Mirror) Append(at Position, batch []byte) error {
 	}
 	m.data = append(m.data, batch...)
 	m.sum = sum
-	m.mark, _ = binary.Varint(body)
+	mark, n := binary.Varint(body)
+	m.mark = mark
+	m.clockMs, _ = binary.Varint(body[max(n, 0):])
 	m.unsaved = true
 	return nil
 }
@@ -173,6 +177,10 @@ func (m *Mirror) Bytes() []byte { return m.data }
 
 // Mark returns the mark of the last batch.
 func (m *Mirror) Mark() int64 { return m.mark }
+
+// ClockMs returns the ledger's clock in the last batch, or 0. Each ledger resumes its predecessor's
+// clock, so that orders the states of a journal across checkpoints and leaders.
+func (m *Mirror) ClockMs() int64 { return m.clockMs }
 
 // Runs returns the runs that the journal names. The caller must not modify them.
 func (m *Mirror) Runs() []Run { return m.runs }

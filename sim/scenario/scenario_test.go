@@ -179,6 +179,9 @@ func TestScenariosThatSeedsMiss(t *testing.T) {
 		"a pause comes too late": "topic t --tracked --retention 61m; produce t a; consume t; " +
 			"release a --delay 30m; sleep 60m; consume t; release a --delay 30m; sleep 30m; " +
 			"consume t; release a --delay 1s; expect refused",
+		"a reverted ledger is noticed": "nodes 3; topic t --replicas 3 --durable-leases " +
+			"--visibility 5s; produce t a b c; sleep 5.5s; consume t 3; sleep 4s; backup; ack b; " +
+			"sleep 8s; revert owner:t p00000; restart; sleep 15s; drain t",
 		"two leaders keep a rate each": "nodes 3; topic t --replicas 3 --partitions 1; " +
 			"limit t --rate 10/s; produce t m1..m90; cut owner; consume t 40 --via n1 --wait 4s &; " +
 			"consume t 40 --via n2 --wait 4s &; consume t 40 --via n3 --wait 4s; wait",

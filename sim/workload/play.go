@@ -99,7 +99,7 @@ func (r *run) play(out *script.Run) error {
 		children: map[string]*check.Children{}, numbers: map[string]int{}, leases: map[string][]*lease{},
 		tearing: map[*node]*script.Result{}, isolated: map[*node]bool{},
 	}
-	p.backups, p.backedUpAt = map[*disk.Disk]*disk.Disk{}, map[*disk.Disk]env.Instant{}
+	p.backups = map[*disk.Disk]*disk.Disk{}
 	r.clients = r.e.NewGroup()
 	r.draining = true // which keeps the nodes and clients from adding faults of their own
 	p.setUp()

@@ -37,7 +37,7 @@ func (p *player) backUp(st *script.Step) {
 		nodes = p.nodes
 	}
 	for _, n := range nodes {
-		p.backups[n.m.Disk()], p.backedUpAt[n.m.Disk()] = n.m.Disk().Durable(), p.w.Now()
+		p.backups[n.m.Disk()] = n.m.Disk().Durable()
 	}
 }
 

@@ -25,7 +25,6 @@ import (
 // damages is what a scenario has done to files.
 type damages struct {
 	backups    map[*disk.Disk]*disk.Disk // by their originals
-	backedUpAt map[*disk.Disk]env.Instant
 	onlyCopies []onlyCopyDamage
 	replicas   []replicaDamage
 	cuts       []logCut
@@ -96,11 +95,6 @@ func (p *player) noteDamage(t damage) {
 		topic, rest, _ := strings.Cut(inTopics, "/")
 		if st := p.out.Topic(topic); st != nil && st.Spec.Replicas > 1 {
 			p.noteReplicaDamage(t, p.groupOf(topic, rest))
-			// A replica notices that its records or its frontier have gone back in time, but not that
-			// its ledger has. That undoes leases and failures, as a crash at the backup would have.
-			if r := p.referee.receipts[topic]; r != nil && t.word == "revert" {
-				r.CrashedAfterStall(p.backedUpAt[n.m.Disk()])
-			}
 		} else if st != nil {
 			p.noteOnlyCopy(t, topic)
 		}

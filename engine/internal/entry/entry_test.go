@@ -94,7 +94,7 @@ func FuzzEntry(f *testing.F) {
 }
 
 func FuzzWitness(f *testing.F) {
-	f.Add(Witness{3, map[uint64]Extent{1: {300, 2}, 1 << 63: {1, 0}}}.Encode())
+	f.Add(Witness{3, map[uint64]Extent{1: {300, 2, 0}, 1 << 63: {1, 0, 1 << 41}}}.Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		w := ParseWitness(b)
 		require.Equal(t, w.Extents, ParseWitness(w.Encode()).Extents)

@@ -3,6 +3,7 @@ package entry
 import (
 	"encoding/binary"
 	"maps"
+	"math"
 	"slices"
 )
 
@@ -13,11 +14,13 @@ import (
 //
 //	metastore version                      a uvarint; the metastore had all the partitions by then
 //	for each partition: identity (8 bytes, little-endian), end, frontier (uvarints)
+//	and if it has a ledger: identity, 0, the ledger's clock; older builds ignore that as malformed
 
-// Extent is how far a partition's files have durably got. Neither offset decreases.
+// Extent is how far a partition's files have durably got. No field decreases.
 type Extent struct {
 	End      int64 // the high watermark
 	Frontier int64 // all is settled below it
+	LedgerMs int64 // the ledger's clock in its journal, or 0
 }
 
 // Witness holds the extents of a group's partitions.
@@ -33,9 +36,15 @@ func (w Witness) Encode() []byte {
 	b := binary.AppendUvarint(nil, w.Version)
 	for _, identity := range slices.Sorted(maps.Keys(w.Extents)) {
 		x := w.Extents[identity]
-		b = binary.LittleEndian.AppendUint64(b, identity)
-		b = binary.AppendUvarint(b, uint64(x.End))
-		b = binary.AppendUvarint(b, uint64(x.Frontier))
+		put := func(first, second int64) {
+			b = binary.LittleEndian.AppendUint64(b, identity)
+			b = binary.AppendUvarint(b, uint64(first))
+			b = binary.AppendUvarint(b, uint64(second))
+		}
+		put(x.End, x.Frontier)
+		if x.LedgerMs > 0 {
+			put(0, x.LedgerMs)
+		}
 	}
 	return b
 }
@@ -47,9 +56,14 @@ func ParseWitness(b []byte) Witness {
 	for len(r.rest) > 8 {
 		identity := binary.LittleEndian.Uint64(r.rest)
 		r.skip(8)
-		end, frontier := r.uvarint(), r.uvarint()
-		if !r.bad && frontier <= end && end <= MaxOffset {
-			w.Extents[identity] = Extent{int64(end), int64(frontier)}
+		first, second := r.uvarint(), r.uvarint()
+		switch x, known := w.Extents[identity]; {
+		case r.bad || first > MaxOffset || second > math.MaxInt64:
+		case second <= first:
+			w.Extents[identity] = Extent{End: int64(first), Frontier: int64(second)}
+		case first == 0 && known:
+			x.LedgerMs = int64(second)
+			w.Extents[identity] = x
 		}
 	}
 	return w

@@ -83,6 +83,7 @@ func (r *replica) applyCommitted(entries []entry.Entry, last uint64, from routin
 	if err != nil {
 		return err
 	}
+	ledgerMs := s.journal.ClockMs()
 	err = r.check(r.apply(entries, from))
 
 	// A recovery can take the metastore back to before a purge or a delete. The old incarnation
@@ -99,6 +100,9 @@ func (r *replica) applyCommitted(entries []entry.Entry, last uint64, from routin
 	}
 	if slices.ContainsFunc(entries, func(x entry.Entry) bool { return x.Kind == entry.Acks }) {
 		s.acksIndex = last
+	}
+	if s.journal.ClockMs() != ledgerMs { // or else a replay may have left it ahead of these entries
+		s.ledgerMs, s.ledgerIndex = s.journal.ClockMs(), last
 	}
 	if slices.ContainsFunc(entries, needsSave) {
 		r.unsavedFrom.CompareAndSwap(0, last)

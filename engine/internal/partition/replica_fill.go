@@ -227,6 +227,7 @@ func (r *replica) endFill(state sourceState) error {
 		return err
 	}
 	r.partial = false
+	r.trustLedger()
 	return nil
 }
 

@@ -28,6 +28,9 @@ type appliedState struct {
 	// acksIndex is an index of the group's log by which the group had these acks. It is 0 if they
 	// come from a fill or from the file, since a replay of older entries may then undo them (R4).
 	acksIndex uint64
+	// ledgerMs is a reading of the ledger's clock that the group's log had reached by ledgerIndex.
+	ledgerMs    int64
+	ledgerIndex uint64
 	// arriving lists the runs with chunks since the last checkpoint, which the next one will name.
 	arriving []uint64
 	// end is the offset after the records that were last applied, or 0. Only checkers need it.

@@ -48,8 +48,8 @@ func (g *replicaGroup) pruneWitness() {
 	maps.DeleteFunc(g.witness.Extents, func(identity uint64, _ entry.Extent) bool { return !exists[identity] })
 }
 
-// noteExtent adds the saved state to the witness for an index. Acks from beyond it are left out,
-// since a replay from there passes through earlier ones. It requires openMu.
+// noteExtent adds the saved state to the witness for an index. Acks and ledgers from beyond it are
+// left out, since a replay from there passes through earlier ones. It requires openMu.
 func (r *replica) noteExtent(index uint64) {
 	r.p.queue.mu.Lock()
 	end := r.p.highWatermark()
@@ -57,16 +57,34 @@ func (r *replica) noteExtent(index uint64) {
 	if end == 0 {
 		return
 	}
-	var frontier int64
+	var frontier, ledgerMs int64
 	if s := r.state; s.acksIndex != 0 && s.acksIndex <= index {
 		frontier = s.acks.Committed + 1
+	}
+	if s := r.state; s.ledgerIndex <= index {
+		ledgerMs = s.ledgerMs
 	}
 	g, identity, version := r.group.Load(), r.p.identity(), r.p.shared.meta.Version()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	was := g.witness.Extents[identity]
-	g.witness.Extents[identity] = entry.Extent{End: max(was.End, end), Frontier: max(was.Frontier, frontier)}
+	g.witness.Extents[identity] = entry.Extent{
+		End: max(was.End, end), Frontier: max(was.Frontier, frontier), LedgerMs: max(was.LedgerMs, ledgerMs),
+	}
 	g.witness.Version = max(g.witness.Version, version)
+}
+
+// trustLedger is for a journal that a fill has installed. No other copy could be more recent, so the
+// witness must not ask for one. It requires openMu.
+func (r *replica) trustLedger() {
+	r.state.ledgerMs = 0
+	g, identity := r.group.Load(), r.p.identity()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if x, ok := g.witness.Extents[identity]; ok {
+		x.LedgerMs = min(x.LedgerMs, r.state.journal.ClockMs())
+		g.witness.Extents[identity] = x
+	}
 }
 
 // dropExtent is for a partition that starts over.
@@ -85,11 +103,17 @@ func (r *replica) checkExtent(log *segment.Log) error {
 	had := g.witness.Extents[r.p.identity()]
 	g.mu.Unlock()
 	end, frontier := log.HighWatermark(), r.state.acks.Committed+1
-	if end >= had.End && frontier >= had.Frontier {
+	var lack string
+	switch lagMs := had.LedgerMs - r.state.journal.ClockMs(); {
+	case end < had.End || frontier < had.Frontier:
+		lack = fmt.Sprintf("they end at offset %d and are acked below %d, but had reached %d and %d",
+			end, frontier, had.End, had.Frontier)
+	case lagMs > 0:
+		lack = fmt.Sprintf("its ledger lacks the changes of %d ms", lagMs)
+	default:
 		return nil
 	}
-	err := r.damageError(fmt.Errorf("its files are older than its Raft log: they end at offset %d "+
-		"and are acked below %d, but had reached %d and %d", end, frontier, had.End, had.Frontier))
+	err := r.damageError(fmt.Errorf("its files are older than its Raft log: %s", lack))
 	r.askForFill(err)
 	return err
 }
