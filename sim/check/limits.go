@@ -22,8 +22,8 @@ import (
 // has returned.
 type Limits struct {
 	Now func() env.Instant
-	// IsDeposed, if set, reports whether a node still leads a group that has a newer leader. It keeps
-	// the limits alone, so its leases count against a rate only at that node.
+	// IsDeposed, if set, reports whether a node still leads a group that has a newer leader. It
+	// keeps the limits alone, so its leases count against a rate only at that node.
 	IsDeposed func(node string) bool
 
 	tables  map[tableKey]*limitedTable

@@ -91,7 +91,8 @@ func (p *player) vet(st *script.Step, err error) error {
 	outlived := func(s engine.TopicSpec) bool {
 		return s.Retention > 0 && (s.Retention <= p.w.Now().Sub(0)+st.Delay || p.out.Has("skew"))
 	}
-	if settles && st.Delay > 0 && slices.ContainsFunc(p.plan.Topics, outlived) && errors.Is(err, engine.ErrInvalid) {
+	mayBeLate := settles && st.Delay > 0 && slices.ContainsFunc(p.plan.Topics, outlived)
+	if mayBeLate && errors.Is(err, engine.ErrInvalid) {
 		return err
 	}
 	if isAny(err, invalidStep) {

@@ -74,8 +74,8 @@ func (r *replica) noteExtent(index uint64) {
 	g.witness.Version = max(g.witness.Version, version)
 }
 
-// trustLedger is for a journal that a fill has installed. No other copy could be more recent, so the
-// witness must not ask for one. It requires openMu.
+// trustLedger is for a journal that a fill has installed. No other copy could be more recent, so
+// the witness must not ask for one. It requires openMu.
 func (r *replica) trustLedger() {
 	r.state.ledgerMs = 0
 	g, identity := r.group.Load(), r.p.identity()
