@@ -174,7 +174,7 @@ func (n *Node) checkNoOverlap(k base.Key, start, previousEnd env.Instant) {
 func (n *Node) ticksPerInterval() int { return max(1, int(n.Interval/min(n.Interval, n.tick))) }
 
 // spreadSample is the number of partitions that cannot share one of ten or more turns by chance. At
-// most five of the names used by workloads share a turn.
+// most five of the usual names share a turn. A wide topic has more, but nowhere near half.
 const spreadSample = 6
 
 // checkTurn checks that a partition is written out only on its turn, which is one tick per
@@ -202,7 +202,7 @@ func (n *Node) checkTurn(v committer.WrittenOut) {
 		c.phases = map[base.Key]int{}
 	}
 	c.phases[v.Key] = turn
-	if n.ticksPerInterval() < 10 || len(c.phases) < spreadSample {
+	if n.ticksPerInterval() < 10 || len(c.phases) < max(spreadSample, len(c.outs)/2) {
 		return
 	}
 	for _, other := range c.phases { // order-free: compares all
