@@ -182,6 +182,11 @@ func TestScenariosThatSeedsMiss(t *testing.T) {
 		"a reverted ledger is noticed": "nodes 3; topic t --replicas 3 --durable-leases " +
 			"--visibility 5s; produce t a b c; sleep 5.5s; consume t 3; sleep 4s; backup; ack b; " +
 			"sleep 8s; revert owner:t p00000; restart; sleep 15s; drain t",
+		"a new ledger satisfies the witness": "nodes 3; storage --idle-after 1m; " +
+			"topic t --replicas 3 --durable-leases; produce t a b; consume t 2; sleep 2s; " +
+			"skew n1 n2 n3 -1h; ack b; sleep 2s; ack a; sleep 5m; " +
+			"flip-bit owner:t p00000/ledger --byte 30; produce t c; consume t; sleep 10s; " +
+			"produce t d; expect ok",
 		"two leaders keep a rate each": "nodes 3; topic t --replicas 3 --partitions 1; " +
 			"limit t --rate 10/s; produce t m1..m90; cut owner; consume t 40 --via n1 --wait 4s &; " +
 			"consume t 40 --via n2 --wait 4s &; consume t 40 --via n3 --wait 4s; wait",

@@ -71,6 +71,7 @@ func (p *Partition) recoverLedger(
 		stored.rewrite = true
 	}
 	p.reportMissingRuns(dir, stored.Runs, open)
+	p.replica.keepClock(&stored.State)
 	return stored, nil
 }
 

@@ -102,7 +102,7 @@ func (r *replica) applyCommitted(entries []entry.Entry, last uint64, from routin
 		s.acksIndex = last
 	}
 	if s.journal.ClockMs() != ledgerMs { // or else a replay may have left it ahead of these entries
-		s.ledgerMs, s.ledgerIndex = s.journal.ClockMs(), last
+		r.noteLedger(last)
 	}
 	if slices.ContainsFunc(entries, needsSave) {
 		r.unsavedFrom.CompareAndSwap(0, last)

@@ -227,7 +227,6 @@ func (r *replica) endFill(state sourceState) error {
 		return err
 	}
 	r.partial = false
-	r.trustLedger()
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"narad/engine/event"
 	"narad/engine/internal/entry"
+	"narad/engine/ledger"
 	"narad/segment"
 )
 
@@ -74,17 +75,29 @@ func (r *replica) noteExtent(index uint64) {
 	g.witness.Version = max(g.witness.Version, version)
 }
 
-// trustLedger is for a journal that a fill has installed. No other copy could be more recent, so
-// the witness must not ask for one. It requires openMu.
-func (r *replica) trustLedger() {
-	r.state.ledgerMs = 0
+// noteLedger follows entries that have moved the ledger's clock. A leader never sets it back, but
+// if one did, a witness that is ahead of the log would stop every replica. It requires openMu.
+func (r *replica) noteLedger(index uint64) {
+	s := r.state
+	s.ledgerMs, s.ledgerIndex = s.journal.ClockMs(), index
 	g, identity := r.group.Load(), r.p.identity()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if x, ok := g.witness.Extents[identity]; ok {
-		x.LedgerMs = min(x.LedgerMs, r.state.journal.ClockMs())
+	if x := g.witness.Extents[identity]; x.LedgerMs > s.ledgerMs {
+		x.LedgerMs = s.ledgerMs
 		g.witness.Extents[identity] = x
 	}
+}
+
+// keepClock keeps a leader's new ledger from starting before the applied journal's clock, as it
+// would if the file had been lost and the wall clock were behind. It requires openMu.
+func (r *replica) keepClock(stored *ledger.State) {
+	if r == nil || r.state == nil {
+		return
+	}
+	lagMs := max(r.state.journal.ClockMs()-stored.ClockMs, 0)
+	stored.ClockMs += lagMs
+	stored.WallMs += lagMs
 }
 
 // dropExtent is for a partition that starts over.
