@@ -224,7 +224,7 @@ func (d *Dispatcher) nextDeadline(failedUntil env.Instant) env.Instant {
 		}
 		wakeAtOnce = wakeAtOnce || q.dest.Awaited(now)
 	}
-	if !wakeAtOnce {
+	if !wakeAtOnce && next != env.Forever { // likewise if all wait for their spill logs
 		d.polling.Store(true)
 		next = min(next, now.Add(pollInterval))
 	}
