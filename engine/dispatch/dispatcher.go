@@ -200,7 +200,7 @@ func (d *Dispatcher) readAndCheckpoint() (more bool, err error) {
 }
 
 // nextDeadline returns when run must wake up by itself, or env.Forever if the dispatcher is idle.
-// It enables polling if no consumer is waiting on any queue.
+// It enables polling if it has a deadline anyway, and no consumer is waiting on any queue.
 func (d *Dispatcher) nextDeadline(failedUntil env.Instant) env.Instant {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 //	for each partition: identity (8 bytes, little-endian), end, frontier (uvarints)
 //	and if it has a ledger: identity, 0, the ledger's clock; older builds ignore that as malformed
 
-// Extent is how far a partition's files have durably got. No field decreases.
+// Extent is how far a partition's files have durably got. Neither offset decreases.
 type Extent struct {
 	End      int64 // the high watermark
 	Frontier int64 // all is settled below it
