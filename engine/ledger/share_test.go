@@ -27,6 +27,20 @@ func TestDivide(t *testing.T) {
 	require.Equal(t, 2*budget-1000, shares[1].Overflow+shares[2].Overflow)
 }
 
+// Each newcomer fills its share and gives nothing back. Even parts alone would add up without bound.
+func TestDueSharesStayBounded(t *testing.T) {
+	const budget = 1 << 20
+	var demands []Demand
+	held := 0
+	for range 100 {
+		demands = append(demands, Demand{Fair: true})
+		due := dueShare(demands, budget)
+		demands[len(demands)-1].Due = due
+		held += due
+	}
+	require.Less(t, held, 2*budget+len(demands)*minDue)
+}
+
 // RTY-07: a ledger that is full of delayed messages still loads the due ones from its runs.
 func TestFullLedgerLoadsDueEntries(t *testing.T) {
 	s := State{Mark: 100, Runs: []Run{{ID: 1, Count: 5, Low: 50, High: 55}}}

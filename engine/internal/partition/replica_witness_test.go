@@ -55,3 +55,38 @@ func TestWitnessForgetsOnlyEndedPartitions(t *testing.T) {
 		require.Nil(t, g.Witness())
 	})
 }
+
+// The entries of a faulty leader set the ledger's clock back. A witness that stayed ahead of them
+// would stop every replica.
+func TestWitnessFollowsTheLedgersClockBack(t *testing.T) {
+	inTrio(t, engine.Options{}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", Tracked: true, Backoff: []time.Duration{time.Hour}})
+		n := c.nodes[1]
+		witnessedMs := func() int64 {
+			p := n.partition()
+			return entry.ParseWitness(p.Replica().Group().Load().Witness()).Extents[p.Identity()].LedgerMs
+		}
+		fail := func() {
+			c.leader.produce("t", "a")
+			d := c.leader.mustConsume("t")
+			c.leader.call(func(e *core) { require.NoError(t, e.Nack("t", d.Handle)) })
+			c.agree("t")
+		}
+		fail()
+		var early [][]byte
+		for _, stored := range c.log {
+			early = append(early, stored.Entry)
+		}
+		earlyMs := witnessedMs()
+		fail()
+		require.Greater(t, witnessedMs(), earlyMs)
+
+		n.cut = true
+		n.call(func(e *core) {
+			last := uint64(len(c.log) + len(early))
+			require.NoError(t, e.Replica(c.log[0].Group).Apply(early, last, routing.UnknownClock))
+		})
+		require.Equal(t, earlyMs, witnessedMs())
+		n.files("t") // it still opens
+	})
+}
