@@ -284,6 +284,11 @@ func TestContexts(t *testing.T) {
 	left, err := os.ReadDir(filepath.Dir(path))
 	require.NoError(t, err)
 	require.Len(t, left, 1, "no temporary file is left")
+
+	homeless := filepath.Join(dir, "dangling") // even root cannot create it
+	require.NoError(t, os.Symlink("absent", homeless))
+	t.Setenv("NARAD_CONFIG_DIR", homeless)
+	require.Contains(t, narad("", "ctx", "add", "a", "-s", "http://a:1").stderr, "set NARAD_CONFIG_DIR")
 }
 
 // The CLI warns before sending credentials unencrypted to another host.

@@ -73,8 +73,8 @@ func (c contexts) save() error {
 		return err
 	}
 	dir := filepath.Dir(path)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
+	if err := os.MkdirAll(dir, 0o700); err != nil { // such as in a container, which has no home
+		return fmt.Errorf("%w; set NARAD_CONFIG_DIR to a directory that you may write", err)
 	}
 	text, err := json.MarshalIndent(c, "", "  ")
 	if err != nil {
