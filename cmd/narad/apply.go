@@ -68,7 +68,8 @@ A topic's settings are the flags of "narad topic add". docs/guides/declare.md ha
 }
 
 func isLimit(d client.AppliedSetting) bool {
-	return strings.HasSuffix(d.Name, "rate") || strings.HasSuffix(d.Name, "concurrency")
+	limits := []string{"concurrency", "rate", "burst", "weights"}
+	return slices.Contains(limits, strings.TrimPrefix(d.Name, "key-"))
 }
 
 // readDeclarations reads a file, or enough of it for the server to report that it is too large.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -205,8 +206,7 @@ A shorter retention needs --force if it would delete unacked messages; the error
 				a.note("delayed and paused messages are kept: their retention counts from when they are due, " +
 					"and later messages of their partition stay on the disk with them")
 			}
-			if patch.Concurrency != nil || patch.KeyConcurrency != nil ||
-				patch.Rate != nil || patch.KeyRate != nil {
+			if !reflect.ValueOf(patch.LimitsPatch).IsZero() {
 				a.warnOfLimits(cmd.Context(), c, changed.Name)
 			}
 			return a.print("changed topic %s\n", changed.Name)

@@ -183,7 +183,7 @@ func (a *app) adviseOnNew(ctx context.Context, t client.Topic) {
 	if !t.Tracked && isTerminal(a.stderr) { // a script has made its choice
 		a.note("jobs that can fail want --backoff 1s,10s,1m")
 	}
-	a.warnOfShares(t)
+	a.warnOfEffects(t)
 	if t.Partitions > 1 || t.Replicas > 1 || (!limitsIn(t).Throttles() && !t.Fair) {
 		return
 	}
@@ -201,7 +201,7 @@ func (a *app) warnOfLimits(ctx context.Context, c *client.Client, name string) {
 	if err != nil {
 		return
 	}
-	a.warnOfShares(t)
+	a.warnOfEffects(t)
 	if (t.Concurrency > 0 || t.KeyConcurrency > 0) && !t.DurableLeases {
 		a.note("a node that restarts may forget the jobs that are running, and start as many again; "+
 			`"narad topic edit %s --durable-leases" prevents that`, t.Name)
@@ -221,9 +221,12 @@ func (a *app) warnOfLimits(ctx context.Context, c *client.Client, name string) {
 	}
 }
 
-// warnOfShares warns where the shares of a topic's partitions do not add up to what was asked for.
-func (a *app) warnOfShares(t client.Topic) {
+// warnOfEffects warns where a topic's limits do not have the effect that was asked for.
+func (a *app) warnOfEffects(t client.Topic) {
 	m := limitsIn(t)
+	if t.BurstMs != 0 && !m.Rate.IsSet() && !m.KeyRate.IsSet() {
+		a.note("the burst of %s has no effect without --rate or --key-rate", t.Name)
+	}
 	if share := m.ConcurrencyShare(0); share > t.MaxInFlight {
 		a.note("--max-in-flight still allows %s only %d leases per partition; raise it to %d",
 			t.Name, t.MaxInFlight, share)
