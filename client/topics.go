@@ -246,7 +246,8 @@ type Backlog struct {
 	Leased  int   `json:"leased_messages"`  // leased to a consumer
 	// AckedAhead is the number of acked messages above FirstUnconsumed.
 	AckedAhead int `json:"acked_ahead_messages"`
-	// FirstUnconsumed is the lowest unacked offset.
+	// FirstUnconsumed is the lowest unacked offset. In a tracked topic with a large backlog it may
+	// lag behind that, but all lower offsets are always settled.
 	FirstUnconsumed int64 `json:"first_unconsumed_offset"`
 	// OldestAgeMs is the age of the message at FirstUnconsumed; 0 if there is none or the age is
 	// unknown. In a tracked topic it is how long the first waiting message has been due.

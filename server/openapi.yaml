@@ -1295,7 +1295,7 @@ components:
         waiting_messages: {type: integer, format: int64, description: Neither leased nor acked.}
         leased_messages: {type: integer, description: "Currently leased."}
         acked_ahead_messages: {type: integer, description: "Acked above `first_unconsumed_offset`."}
-        first_unconsumed_offset: {type: integer, format: int64, description: "The lowest offset that is not acked."}
+        first_unconsumed_offset: {type: integer, format: int64, description: "All lower offsets are settled. It is the lowest that is not acked, but may lag in a tracked topic with a large backlog."}
         oldest_unconsumed_age_ms: {type: integer, format: int64, description: "The age of the message at that offset; absent without one."}
         delayed_messages: {type: integer, format: int64, description: "Waiting for a delay or a backoff to end. Tracked topics only."}
         retrying_messages: {type: integer, format: int64, description: "Those of `delayed_messages` that have failed before. Tracked topics only."}
