@@ -228,6 +228,21 @@ func TestVerdictMatchesServer(t *testing.T) {
 	}
 }
 
+// What the server makes of damage near the end of the WAL depends on the checkpoint, which a crash
+// leaves anywhere.
+func TestVerdictOnTheWALsEnd(t *testing.T) {
+	crashed, _ := makeStore(t)
+	segments, err := fs.Glob(os.DirFS(crashed), "ingress/produce/*.wal")
+	require.NoError(t, err)
+	const next = 61 // after the records of makeStore
+	for behind := range testsize.Pick[uint64](1, 2, 4) {
+		require.NoError(t, os.WriteFile(filepath.Join(crashed, pointFile), point(next-behind), 0o600))
+		for _, change := range changes() {
+			requireVerdict(t, crashed, slices.Max(segments), change)
+		}
+	}
+}
+
 // damageable lists the files that a server reads at startup, and some that it does not.
 func damageable(t *testing.T, dir string) (names []string) {
 	require.NoError(t, filepath.WalkDir(dir, func(p string, e fs.DirEntry, err error) error {

@@ -292,9 +292,7 @@ func (w *walScan) tornTail(cause error, left int64) {
 		what := fmt.Sprintf("record %d is incomplete (%s), although the checkpoint says that "+
 			"everything below record %d was dispatched",
 			w.seq, reason(cause), w.point)
-		// The server trusts a checkpoint that the clean mark confirms or the tail can account for.
-		trusted := w.cleanNext > 0 || w.point-w.seq <= w.maxRecordsIn(left)
-		if !trusted {
+		if !w.skipsToCheckpoint(left) {
 			w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what,
 				"The server refuses to start because the checkpoint is past the last record. "+
 					"Messages below the checkpoint are already in their partitions.",
@@ -352,7 +350,20 @@ func (w *walScan) damagedTail(cause error, left int64, first bool) {
 	if first {
 		what += fmt.Sprintf("; this cannot be a torn write: %v", w.refused)
 	}
-	w.x.damage(w.n, w.at, left, "wal-tail", what, w.lost(0), w.advice(KeepWALTail))
+	var next uint64 // unknown, unless the damage is one frame and the checkpoint follows it
+	if w.point == w.seq+1 && w.frameEnd() >= w.used {
+		next = w.point
+	}
+	w.x.damage(w.n, w.at, left, "wal-tail", what, w.lost(next), w.advice(KeepWALTail))
+	if w.skipsToCheckpoint(left) {
+		w.seq = w.point
+	}
+}
+
+// skipsToCheckpoint reports whether the server takes the last left bytes for dispatched records. It
+// trusts a checkpoint that the clean mark confirms or those bytes can account for.
+func (w *walScan) skipsToCheckpoint(left int64) bool {
+	return w.point > w.seq && (w.cleanNext > 0 || w.point-w.seq <= w.maxRecordsIn(left))
 }
 
 // maxRecordsIn returns the maximum number of records that the server assumes the remaining bytes
