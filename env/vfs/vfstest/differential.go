@@ -6,6 +6,7 @@ import (
 	"hash/fnv"
 	"io"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"path"
 	"strings"
@@ -33,6 +34,8 @@ func compare(a, b vfs.Dir, ops int, seed uint64) error {
 	for i := range ops {
 		o := randomOp(rng)
 		one, two := left.do(o), right.do(o)
+		left.forgetRemoved()
+		right.forgetRemoved()
 		log = append(log, fmt.Sprintf("%d: %s -> %s", i, o, one))
 		if one != two {
 			return differ("results", one, two, log)
@@ -124,6 +127,7 @@ type actor struct {
 	files []vfs.File
 	locks []io.Closer
 	ids   map[vfs.ID]int // in the order seen, so that two disks can be compared
+	seen  int
 }
 
 func newActor(d vfs.Dir) *actor {
@@ -146,9 +150,40 @@ func (w *actor) close() {
 
 func (w *actor) number(id vfs.ID) int {
 	if _, ok := w.ids[id]; !ok {
-		w.ids[id] = len(w.ids)
+		w.ids[id] = w.seen
+		w.seen++
 	}
 	return w.ids[id]
+}
+
+// forgetRemoved drops the IDs that have neither a name nor a handle. A new file can get one of them
+// within a tick of the kernel's clock; see [vfs.ID].
+func (w *actor) forgetRemoved() {
+	exists := map[vfs.ID]bool{}
+	for _, d := range w.roots {
+		exists[d.ID()] = true
+	}
+	for _, f := range w.files {
+		exists[f.ID()] = true
+	}
+	collectIDs(w.roots[0], exists)
+	maps.DeleteFunc(w.ids, func(id vfs.ID, _ int) bool { return !exists[id] })
+}
+
+// collectIDs adds the IDs of everything below d. After an error it leaves some out, which shows as
+// a difference.
+func collectIDs(d vfs.Dir, ids map[vfs.ID]bool) {
+	infos, _ := d.List()
+	for _, info := range infos {
+		ids[info.ID] = true
+		if !info.Dir {
+			continue
+		}
+		if sub, err := d.OpenDir(info.Name); err == nil {
+			collectIDs(sub, ids)
+			sub.Close()
+		}
+	}
 }
 
 func (w *actor) do(o op) string {
