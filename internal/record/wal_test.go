@@ -116,6 +116,9 @@ func FuzzWALFrame(f *testing.F) {
 	f.Add([]byte{}, uint64(0))
 	f.Add(AppendWALFrame(nil, 1, []byte("a")), uint64(1))
 	f.Add(AppendWALFrame(AppendWALFrame(nil, 9, []byte("first")), 10, []byte("second")), uint64(9))
+	stamped := AppendWALFrame(nil, 1, []byte("a"))
+	StampWALFrame(stamped, 7)
+	f.Add(stamped, uint64(1))
 	f.Add([]byte("NWAL\xff\xff\xff\xff\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00"), uint64(1))
 	f.Fuzz(func(t *testing.T, b []byte, seq uint64) {
 		payload, n, err := ParseWALFrame(b, seq)
@@ -125,6 +128,10 @@ func FuzzWALFrame(f *testing.F) {
 			return
 		}
 		require.LessOrEqual(t, n, len(b))
-		require.Equal(t, b[:n], AppendWALFrame(nil, seq, payload), "accepted input re-encodes identically")
+		again := AppendWALFrame(nil, seq, payload)
+		if h, _ := ParseWALHeader(b); h.Stamp != 0 {
+			StampWALFrame(again, h.Stamp)
+		}
+		require.Equal(t, b[:n], again, "accepted input re-encodes identically")
 	})
 }
