@@ -19,6 +19,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/internal/testutil/testsize"
 )
 
 func TestCommitAndRead(t *testing.T) { // LOG-07
@@ -506,7 +507,7 @@ func TestConcurrentCommitsShareFailure(t *testing.T) { // LOG-25
 
 // In steady state a commit does not allocate, regardless of its record count.
 func TestCommitAllocatesNothing(t *testing.T) {
-	if poolsLeak {
+	if testsize.Race() {
 		t.Skip("the race detector empties pools at random")
 	}
 	dir, err := vfs.OS{}.OpenRoot(t.TempDir(), false)

@@ -14,11 +14,12 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/internal/testutil/testsize"
 )
 
 // Appends do not allocate in steady state, whichever task commits them.
 func TestAppendDoesNotAllocate(t *testing.T) {
-	if poolsLeak {
+	if testsize.Race() {
 		t.Skip("the race detector empties pools at random")
 	}
 	r := newRig(t)

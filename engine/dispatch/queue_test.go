@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testutil/testsize"
 )
 
 // A queue's records and skipped records always stay in WAL order.
@@ -94,7 +96,7 @@ func TestQueueCopiesRecords(t *testing.T) {
 
 // A queue that is always busy allocates nothing.
 func TestBusyQueueDoesNotAllocate(t *testing.T) {
-	if poolsLeak {
+	if testsize.Race() {
 		t.Skip("the race detector empties pools at random")
 	}
 	q, buf := &sendQueue{}, make([]byte, 300)

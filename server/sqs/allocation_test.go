@@ -40,6 +40,9 @@ const (
 // openapi.yaml and from the SDK's types, so a new route, action or field joins it by itself.
 func TestRequestsTakeBoundedMemory(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
+	if testsize.Race() {
+		t.Skip("runs with the race detector off")
+	}
 	w := &walk{rig: newRig(t, broker.Options{}), succeeded: map[string]bool{}}
 	w.api = server.New(w.broker, server.Options{Metrics: http.NotFoundHandler()})
 	w.broker.Limits().Failures.MaxDelay = 0

@@ -110,12 +110,18 @@ func Pick[T any](short T, larger ...T) T {
 	return values[min(int(current()), len(values)-1)]
 }
 
+// Race reports whether the race detector is on. It makes sync.Pool drop items at random, so counts
+// of allocations mean nothing under it.
+func Race() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+}
+
 // RequireUnlessRace is like [Require], but never skips under the race detector. CI runs the
 // detector at the short size, so it would otherwise miss a slow test of concurrent code.
 func RequireUnlessRace(t testing.TB, s Size) {
 	t.Helper()
-	info, ok := debug.ReadBuildInfo()
-	if !ok || !slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+	if !Race() {
 		Require(t, s)
 	}
 }

@@ -129,7 +129,7 @@ func TestBudgetStopsAttacks(t *testing.T) {
 			runtime.ReadMemStats(&after)
 			require.Equal(t, ReasonBudget, reasonOf(t, err), "%v", err)
 			// Allocation stands in for time: work that is not charged allocates too.
-			if !poolsLeak {
+			if !testsize.Race() {
 				require.Less(t, int64(after.TotalAlloc-before.TotalAlloc), 2*m.maxSteps+4<<20)
 			}
 		})
