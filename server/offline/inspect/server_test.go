@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,10 +18,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/engine/private"
 	"narad/env"
 	"narad/internal/testutil/testsize"
 	"narad/segment"
+	"narad/wal"
 )
 
 // makeStore runs a server that produces, delivers and acks. It returns a copy of the directory
@@ -243,6 +246,35 @@ func TestVerdictOnTheWALsEnd(t *testing.T) {
 	}
 }
 
+// The fixture's last segment has records 5 to 8, and its clean mark says so. The checkpoint and the
+// mark tell the server how many records a damaged end had.
+func TestVerdictOnTheWALsLastRecords(t *testing.T) {
+	flip := func(b []byte, seq int) []byte {
+		b[(seq-5)*walFrame+walFrame/2] ^= 2
+		return b
+	}
+	for name, change := range map[string]func(b []byte) []byte{
+		"last is damaged":       func(b []byte) []byte { return flip(b, 8) },
+		"two are damaged":       func(b []byte) []byte { return flip(flip(b, 7), 8) },
+		"damaged, then missing": func(b []byte) []byte { return flip(b, 7)[:3*walFrame] },
+		"cut within the second": func(b []byte) []byte { return b[:walFrame+walFrame/2] },
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			writeFixture(t, dir)
+			for _, clean := range []bool{true, false} {
+				if !clean {
+					require.NoError(t, os.Remove(filepath.Join(dir, "clean")))
+				}
+				for seq := uint64(7); seq <= 9; seq++ {
+					require.NoError(t, os.WriteFile(filepath.Join(dir, pointFile), point(seq), 0o600))
+					requireVerdict(t, dir, wal2, change)
+				}
+			}
+		})
+	}
+}
+
 // damageable lists the files that a server reads at startup, and some that it does not.
 func damageable(t *testing.T, dir string) (names []string) {
 	require.NoError(t, filepath.WalkDir(dir, func(p string, e fs.DirEntry, err error) error {
@@ -270,6 +302,8 @@ func changes() (list []func(b []byte) []byte) {
 	return list
 }
 
+// requireVerdict changes a file in a copy of a directory. The report must predict whether the server
+// starts, and warn of any records that it loses from the WAL.
 func requireVerdict(t *testing.T, from, name string, change func(b []byte) []byte) (refused bool) {
 	dir := filepath.Join(t.TempDir(), "copy")
 	require.NoError(t, os.CopyFS(dir, os.DirFS(from)))
@@ -282,14 +316,24 @@ func requireVerdict(t *testing.T, from, name string, change func(b []byte) []byt
 		require.NoError(t, os.WriteFile(file, b, 0o600))
 	}
 	r := verifyDir(t, dir)
-	found := false
-	for _, f := range r.Findings {
-		found = found || strings.Contains(f.Effect, "refuses to start")
+	says := func(effect string) bool {
+		return slices.ContainsFunc(r.Findings, func(f Finding) bool { return strings.Contains(f.Effect, effect) })
 	}
-	e, err := engine.Private.Open(dir, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096})
-	require.Equal(t, err != nil, found, "%s of %d bytes: server returned %v, report is %+v", name, len(b), err, r.Findings)
+	var lost atomic.Uint64
+	countLost := func(v event.Event) {
+		w, _ := v.(event.WAL)
+		damaged, _ := w.Event.(wal.Damaged)
+		lost.Add(damaged.Lost)
+	}
+	e, err := engine.Private.Open(dir, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096, Listener: countLost})
+	require.Equal(t, err != nil, says("refuses to start"),
+		"%s of %d bytes: server returned %v, report is %+v", name, len(b), err, r.Findings)
 	if err == nil {
 		require.NoError(t, e.Close())
+	}
+	if lost.Load() > 0 {
+		require.True(t, says("be lost") || says("are lost"),
+			"%s of %d bytes: server lost %d records, report is %+v", name, len(b), lost.Load(), r.Findings)
 	}
 	return err != nil
 }

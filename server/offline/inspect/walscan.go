@@ -292,18 +292,21 @@ func (w *walScan) tornTail(cause error, left int64) {
 		what := fmt.Sprintf("record %d is incomplete (%s), although the checkpoint says that "+
 			"everything below record %d was dispatched",
 			w.seq, reason(cause), w.point)
-		if !w.skipsToCheckpoint(left) {
+		next := w.nextAfterTail()
+		if next < w.point && w.point != w.cleanNext {
 			w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what,
 				"The server refuses to start because the checkpoint is past the last record. "+
 					"Messages below the checkpoint are already in their partitions.",
 				restoreOr(RewindWAL))
 			return
 		}
-		w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what,
-			"None for the messages: those below the checkpoint are already in their partitions. "+
-				"The server skips the damage.",
-			noAdvice)
-		w.seq = max(w.point, w.cleanNext)
+		effect, advice := "None for the messages: those below the checkpoint are already in their "+
+			"partitions. The server skips the damage.", noAdvice
+		if w.cleanNext > w.point {
+			effect, advice = w.lost(w.cleanNext), adviceKeep
+		}
+		w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what, effect, advice)
+		w.seq = max(w.point, next)
 
 	case w.spill && w.seq < w.cleanNext:
 		w.x.damage(w.n, w.at, left, "wal-tail-after-clean-stop",
@@ -324,7 +327,7 @@ func (w *walScan) tornTail(cause error, left int64) {
 		if w.whole {
 			what += "; complete frames follow, as happens when a disk reorders the sectors of a write"
 		}
-		if !w.prepared || w.frameEnd() <= w.used {
+		if !w.prepared || w.frameEnd(w.at) <= w.used {
 			what += rotText(cause)
 		}
 		w.x.note(w.n, w.at, "wal-torn-tail",
@@ -351,42 +354,44 @@ func (w *walScan) damagedTail(cause error, left int64, first bool) {
 		what += fmt.Sprintf("; this cannot be a torn write: %v", w.refused)
 	}
 	var next uint64 // unknown, unless the damage is one frame and the checkpoint follows it
-	if w.point == w.seq+1 && w.frameEnd() >= w.used {
+	if w.point == w.seq+1 && w.frameEnd(w.at) >= w.used {
 		next = w.point
 	}
 	w.x.damage(w.n, w.at, left, "wal-tail", what, w.lost(next), w.advice(KeepWALTail))
-	if w.skipsToCheckpoint(left) {
-		w.seq = w.point
+	w.seq = w.nextAfterTail()
+}
+
+// nextAfterTail returns the record at which the server continues after a damaged tail. Of the
+// records that are known to have existed, it counts one for each frame of full length. It takes the
+// remaining bytes for the others if they could hold them, or if the clean mark confirms them.
+func (w *walScan) nextAfterTail() uint64 {
+	known := max(w.point, w.cleanNext)
+	at, seq := w.at, w.seq
+	for ; seq < known && at < w.s.size; seq++ {
+		end := w.frameEnd(at)
+		if end == at || end > w.s.size {
+			if w.cleanNext > 0 || known-seq <= uint64(max(w.used-at, 0)/minWALFrame+1) {
+				return known
+			}
+			break
+		}
+		at = end
 	}
+	return seq
 }
 
-// skipsToCheckpoint reports whether the server takes the last left bytes for dispatched records. It
-// trusts a checkpoint that the clean mark confirms or those bytes can account for.
-func (w *walScan) skipsToCheckpoint(left int64) bool {
-	return w.point > w.seq && (w.cleanNext > 0 || w.point-w.seq <= w.maxRecordsIn(left))
-}
-
-// maxRecordsIn returns the maximum number of records that the server assumes the remaining bytes
-// could hold.
-func (w *walScan) maxRecordsIn(left int64) uint64 {
-	// The damaged frame has its full length: count it and the frames after it.
-	if end := w.frameEnd(); end > w.at && end <= w.s.size {
-		return uint64(max(w.used-end, 0)/minWALFrame + 2)
-	}
-	return uint64(left/minWALFrame + 1)
-}
-
-// frameEnd returns the end of the current frame according to its header.
-func (w *walScan) frameEnd() int64 {
-	b, err := w.s.at(w.at, record.WALHeaderSize)
+// frameEnd returns where the frame at a position ends according to its header, or that position if
+// the header is invalid.
+func (w *walScan) frameEnd(at int64) int64 {
+	b, err := w.s.at(at, record.WALHeaderSize)
 	if err != nil {
-		return w.at
+		return at
 	}
 	h, err := record.ParseWALHeader(b)
 	if err != nil {
-		return w.at
+		return at
 	}
-	return w.at + int64(h.Size())
+	return at + int64(h.Size())
 }
 
 // advice returns the advice for the current damage, with a repair if the server needs one to start.
