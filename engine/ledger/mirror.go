@@ -80,8 +80,17 @@ func (m *Mirror) Load(dir vfs.Dir) error {
 		return err
 	}
 	torn, err := m.reset(end, b)
-	m.unsaved = torn
-	return err
+	if err != nil {
+		return err
+	}
+	// The end is recorded after each sync. Whatever it does not cover, an earlier process may have
+	// left in the page cache (L4).
+	m.unsaved = torn || m.end() != end
+	return nil
+}
+
+func (m *Mirror) end() End {
+	return End{Checkpoint: checkpointSum(m.data), Size: int64(len(m.data)), Mark: m.mark}
 }
 
 // Reset replaces the journal with a copy of b, a checkpoint and any number of batches.
@@ -153,9 +162,6 @@ func (m *Mirror) Append(at Position, batch []byte) error {
 	if size == 0 {
 		return &DamageError{JournalName, 0, "it is missing"}
 	}
-	if m.saved == 0 {
-		m.unsaved = true // an earlier process may have left this very batch in the page cache
-	}
 	if at.Checkpoint != checkpointSum(m.data) || at.At < size {
 		return nil
 	}
@@ -190,8 +196,7 @@ func (m *Mirror) Save(dir vfs.Dir) (err error) {
 	if !m.unsaved {
 		return nil
 	}
-	end := End{Checkpoint: checkpointSum(m.data), Size: int64(len(m.data)), Mark: m.mark}
-	from := m.saved
+	end, from := m.end(), m.saved
 	m.saved = 0 // until the write has succeeded (L4)
 	if from == 0 {
 		err = replaceJournal(dir, m.data, end)

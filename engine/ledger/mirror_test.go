@@ -127,21 +127,31 @@ func TestMisreadJournal(t *testing.T) {
 	}
 }
 
-// L4: a replayed batch that the file has already may be only in the page cache.
-func TestReplayedBatchIsSaved(t *testing.T) {
+// L4: a batch that the file has may be only in the page cache, whether or not it is replayed before
+// the next save.
+func TestLoadedBatchIsSaved(t *testing.T) {
 	var chain Chain
 	checkpoint := chain.Checkpoint(1, State{})
 	batch, at := chain.Batch(Batch{State: State{Mark: 1}})
-	d := disk.New(disk.Adversarial)
-	dir, err := disk.FS(d).OpenRoot("p", true)
-	require.NoError(t, err)
-	require.NoError(t, vfs.ReplaceFile(dir, JournalName, checkpoint))
-	require.NoError(t, writeAt(dir, batch, at.At))
+	for _, replayed := range []bool{true, false} {
+		d := disk.New(disk.Adversarial)
+		dir, err := disk.FS(d).OpenRoot("p", true)
+		require.NoError(t, err)
+		m := Mirror{Identity: 1}
+		require.NoError(t, m.Reset(checkpoint))
+		require.NoError(t, m.Save(dir))
+		require.NoError(t, writeAt(dir, batch, at.At))
 
-	m := Mirror{Identity: 1}
-	require.NoError(t, m.Load(dir))
-	require.NoError(t, m.Append(at, batch))
-	require.NoError(t, m.Save(dir))
-	durable, _ := d.DurableFile("p/" + JournalName)
-	require.Equal(t, slices.Concat(checkpoint, batch), durable)
+		require.NoError(t, m.Load(dir))
+		if replayed {
+			require.NoError(t, m.Append(at, batch))
+		}
+		require.NoError(t, m.Save(dir))
+		durable, _ := d.DurableFile("p/" + JournalName)
+		require.Equal(t, slices.Concat(checkpoint, batch), durable)
+
+		// A failover loads every journal, and must not have to rewrite those that are durable.
+		require.NoError(t, m.Load(dir))
+		require.False(t, m.unsaved)
+	}
 }

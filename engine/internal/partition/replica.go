@@ -293,7 +293,7 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	}
 	if s.journal.Bytes() != nil {
 		p.seenTracked.Store(true)
-		s.unsaved = true // the file may have a torn tail, which a save removes
+		s.unsaved = true // the file may have a tail that is torn or not yet durable
 	}
 	if err := r.loadCursors(dir, s, hw); err != nil {
 		return err
