@@ -29,7 +29,7 @@ type clusterRun struct {
 	cuts       map[[2]string]int // number of active faults on each directed link
 	orphaned   bool              // a message was accepted while a majority was down
 	diskFailed bool              // some disk has failed
-	wears      bool              // see cluster_wear.go
+	wears      bool              // see fault_wear_cluster.go
 	staying    bool              // clients switch nodes only when theirs is down
 	// beforeCrash, if set, makes a call whose effect a crash is to follow at once.
 	beforeCrash func()

@@ -37,11 +37,11 @@ type plan struct {
 	// Churn is the maximum pause between topic changes. 0 disables them.
 	Churn     time.Duration
 	Pauses    bool          // an operator pauses and resumes topics
-	Throttles bool          // and changes their limits; see throttle.go
+	Throttles bool          // and changes their limits; see client_limits.go
 	FaultGap  time.Duration // maximum time between disk fault periods; 0 disables them
 	Faults    []int         // indexes into faultKinds
 	Aimed     int           // individually targeted faults per period
-	Lasting   bool          // see persistent_faults.go
+	Lasting   bool          // see fault_lasting.go
 	// FaultyStarts is set if faults also happen while the node starts and stops.
 	FaultyStarts bool
 	Files        int // limit on open consumer.ahead descriptors; 0: plenty
@@ -69,7 +69,7 @@ type plan struct {
 	// If Grid is not 0, clients act at multiples of it, so that many events coincide.
 	Grid        time.Duration
 	Codec       record.Codec // partition log codec
-	Annotated   bool         // see annotations.go
+	Annotated   bool         // see load_annotations.go
 	Level       record.Level // compression level
 	SharedReads bool         // deliveries share memory with other reads
 	// ColdRetention is the time between two retention checks of closed partitions; 0: the default.
@@ -83,7 +83,7 @@ type plan struct {
 	Preallocate bool     // preallocate WAL files
 	Writeback   int      // ppm of writes after which the kernel writes pages back
 	Evict       int      // ppm of reads before which the pages of the file are evicted
-	Mix         []string // the options and features that were drawn; see dimensions.go
+	Mix         []string // the options and features that were drawn; see plan_dimensions.go
 	Inspects    bool     // a client reads the statistics
 	Misuses     bool     // a client sends invalid requests
 	Wears       bool     // files are damaged and added while the node is down

@@ -8,7 +8,7 @@ import (
 )
 
 // This file has the faults from which every cluster workload draws, and the reasons why some runs
-// leave one out. cluster_nemesis.go and cluster_members.go implement them.
+// leave one out. fault_cluster.go and cluster_members.go implement them.
 
 // clusterFault is a fault that targets node n, lasts about d, and then ends by itself. Faults may
 // overlap.

@@ -10,7 +10,7 @@ import (
 
 // A seed of the node profile draws the shape of its traffic, the fault of its disk and each feature
 // independently, so that every feature meets every fault. Crashes, power losses, pauses and stops
-// are in every run. A cluster seed adds the same features to those of swarm.go.
+// are in every run. A cluster seed adds the same features to those of plan_swarm.go.
 
 // option is one value of a dimension.
 type option struct {

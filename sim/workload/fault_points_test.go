@@ -43,10 +43,10 @@ func TestPointsAreListed(t *testing.T) {
 	}))
 	require.Equal(t, slices.Sorted(maps.Keys(found)), point.Names(), "update sim/point/points.txt")
 	for _, p := range Points() {
-		require.True(t, found[p], "no code has the point %q: remove it from points.go", p)
+		require.True(t, found[p], "no code has the point %q: remove it from fault_points.go", p)
 	}
 	for p := range found { // order-free: each on its own
-		require.True(t, slices.Contains(slices.Concat(Points(), elsewhere), p), "the point %q is new: add it to points.go", p)
+		require.True(t, slices.Contains(slices.Concat(Points(), elsewhere), p), "the point %q is new: add it to fault_points.go", p)
 	}
 	for _, p := range slices.Concat(lingerAt, lifecyclePoints) {
 		require.True(t, found[p], "runs linger at %q, which is not in the source", p)

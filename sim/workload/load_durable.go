@@ -17,7 +17,7 @@ import (
 
 // Some seeds of the node and cluster profiles run a queue with durable leases instead. One client
 // uses it as an SQS consumer would, with receipts of any age and through any node, and pauses,
-// purges and edits it. It meets every fault of cluster_faults.go. The ledgers are tiny, so that
+// purges and edits it. It meets every fault of fault_table.go. The ledgers are tiny, so that
 // most entries are in runs. check.Receipts judges what the client is told.
 
 // hasDurableLeases reports whether a seed is one of those: one in 16, and twice as many in the
