@@ -97,14 +97,15 @@ env, sim/disk, sim/point, sim/internal/spell < sim # the kernel knows no engine,
 sim < sim/shrink # the kernel's tools know no engine
 internal/metastore, sim < sim/quorum # the Raft model knows no engine
 cluster/node, sim/quorum < sim/simcluster # a test cluster includes no checker
-engine, sim < sim/scenario # the language runs nothing
+NONE < sim/history # it judges any deployment, so it knows neither the engine nor the simulator
+engine, sim, sim/history < sim/scenario # the language runs nothing
 NONE < sim/model # the reference queue shares no code with the real one
-cluster/node, sim, sim/model < sim/check # checkers see the engine through its events and its disk
+cluster/node, sim, sim/model, sim/history < sim/check # checkers see the engine through its events and its disk
 server, server/sqs, sim, sim/model < sim/fronts # it translates calls, whichever workload makes them
 sim/quorum, sim/scenario, sim/check, sim/shrink, sim/fronts < sim/workload # production never imports workloads
 engine, sim/model, sim/recorder < fuzz/internal/realfs # it runs engines on real files, without workloads
 NONE < sim/faultdisk, internal/testutil/testcluster # they work with any process
-client, sim/model, sim/faultdisk, internal/testutil/testcluster, internal/webstyle < sim/torture # it treats the server as a black box
+client, sim/model, sim/history, sim/faultdisk, internal/testutil/testcluster, internal/webstyle < sim/torture # it treats the server as a black box
 sim/disk, sim/faultdisk < sim/crash # it treats the program under test as a black box
 client < sim/crash/serve # it treats the server as a black box
 client < docs/examples/worker # an example uses only the supported API

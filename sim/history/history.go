@@ -1,0 +1,251 @@
+package history
+
+import (
+	"math"
+	"time"
+)
+
+// Never is a time after every other. It is the End of a fault that has not ended.
+const Never = time.Duration(math.MaxInt64 / 4)
+
+// History is what the clients of one Narad node or cluster saw, and what was done to that cluster.
+//
+// Every time is a duration since any one origin, and all are read from one monotonic clock. The
+// slices may be in any order, except that the calls of one request keep the order that they had in
+// it. A History is plain data: the caller synchronizes its use, and [Check] does not change it.
+type History struct {
+	Header
+	Topics []Topic
+	Calls  []Call
+	Faults []Fault
+}
+
+// Header describes the deployment.
+type Header struct {
+	// Nodes is how many nodes it has. Only the difference between 1 and more matters.
+	Nodes int `json:"nodes"`
+	// CrashWindow and PowerLossWindow are the ack windows: how old an ack may be that a crash or a
+	// power loss undoes. Zero selects those of a server's default settings, 100 ms and 1.1 s.
+	CrashWindow     time.Duration `json:"crash_window,omitempty"`
+	PowerLossWindow time.Duration `json:"power_loss_window,omitempty"`
+	// Slack is how late a healthy node may be with its background work, for example because its
+	// machine is busy. It is added to the ack windows, and to the time by which a lease has
+	// certainly expired. It never excuses a lease or a delay that ends early.
+	Slack time.Duration `json:"slack,omitempty"`
+}
+
+// Kind is the kind of a topic. Each kind keeps the promises of those before it.
+type Kind string
+
+// The kinds of topic.
+const (
+	Plain         Kind = "plain"
+	Tracked       Kind = "tracked"
+	DurableLeases Kind = "durable-leases"
+	Ordered       Kind = "ordered"
+)
+
+// Topic is all settings of a topic, as its creation or an edit has left them. They may be in effect
+// from Start on, and those before them may be in effect until End.
+type Topic struct {
+	Start time.Duration `json:"start"`
+	End   time.Duration `json:"end"`
+	Name  string        `json:"topic"`
+
+	Kind       Kind          `json:"kind"`
+	Replicas   int           `json:"replicas"` // 1 or 3
+	Partitions int           `json:"partitions"`
+	Visibility time.Duration `json:"visibility"`          // the default length of a lease
+	Retention  time.Duration `json:"retention,omitempty"` // 0: forever
+
+	Backoff         []time.Duration `json:"backoff,omitempty"`
+	MaxDeliveries   int             `json:"max_deliveries,omitempty"`
+	DeadLetterTopic string          `json:"dead_letter_topic,omitempty"`
+	// DedupWindow is for how long a repeated ID is certain to be recognized. Leave it 0 if a limit
+	// on deduplication may be reached first.
+	DedupWindow time.Duration `json:"dedup_window,omitempty"`
+
+	// Parent is the topic that this one is a child of, and ParentDelay the delay of that link.
+	Parent      string        `json:"parent,omitempty"`
+	ParentDelay time.Duration `json:"parent_delay,omitempty"`
+
+	Limits
+}
+
+// Limits are the limits of a topic and of each of its keys. Zero is no limit.
+type Limits struct {
+	Concurrency    int           `json:"concurrency,omitempty"`
+	Rate           float64       `json:"rate,omitempty"` // leases per second
+	KeyConcurrency int           `json:"key_concurrency,omitempty"`
+	KeyRate        float64       `json:"key_rate,omitempty"`
+	Burst          time.Duration `json:"burst,omitempty"` // of both rates; 0 selects 100 ms
+}
+
+// Op is what a [Call] does.
+type Op string
+
+// The operations. The comments name the fields that each uses beside Topic, the times and the
+// outcome.
+const (
+	// Produce is one attempt to send one message: Message, Key, ID, Content, Headers, Delay, Batch.
+	Produce Op = "produce"
+	// Deliver is one message in the response to a consume: Message, Key, ID, Content, Headers,
+	// Partition, Offset, Handle, Visibility, Count, FirstReceived, Batch. Its outcome is always OK.
+	// A consume that returns no message has no place in a history.
+	Deliver Op = "deliver"
+
+	// These act on a lease, and get Gone once it has ended: Handle.
+	Ack     Op = "ack"
+	Nack    Op = "nack"    // also Delay, or else the topic's backoff applies if Backoff is set
+	Release Op = "release" // also Delay
+	Reject  Op = "reject"
+	Extend  Op = "extend" // also Visibility, which is 0 for the length that the lease began with
+
+	// These act on the message of a delivery whatever has become of its lease, as SQS does. They get
+	// Gone once the message is settled: Handle.
+	Delete           Op = "delete"
+	ChangeVisibility Op = "change-visibility" // also Visibility
+
+	// These are an operator's actions on one message: Message, Force.
+	Run        Op = "run"
+	Remove     Op = "remove"
+	DeadLetter Op = "dead-letter"
+	// Redrive sends the dead letters in Topic back, or only Message if that is set.
+	Redrive Op = "redrive"
+	// Purge is a purge or a deletion of Topic. Its End is when every node has learned of it.
+	Purge Op = "purge"
+
+	// Drained says that the clients have consumed and acked until Topic delivered nothing more,
+	// for longer than any lease or delay. Loss is judged only for the messages that were accepted
+	// before its Start. Its outcome is always OK.
+	Drained Op = "drained"
+)
+
+// Outcome is how a [Call] ended, as its client saw it.
+type Outcome string
+
+// The outcomes.
+const (
+	OK      Outcome = "ok"
+	Gone    Outcome = "gone"    // the lease or the message is no more: HTTP's 410
+	Refused Outcome = "refused" // it has certainly had no effect
+	// Unknown is a call without a response, or with one that leaves its effect open. It may take
+	// effect at any time after its Start, so its End does not matter.
+	Unknown Outcome = "unknown"
+)
+
+// Call is a client's request about one message, or about a topic. A request about several messages
+// is a Call for each. Start is at or before the instant when the request was sent, and End at or
+// after the instant when the response arrived.
+type Call struct {
+	Op      Op            `json:"type"`
+	Start   time.Duration `json:"start"`
+	End     time.Duration `json:"end"`
+	Outcome Outcome       `json:"outcome"`
+	Topic   string        `json:"topic"`
+	Node    string        `json:"node,omitempty"` // that got the request; only for reports
+
+	// Message names the message. The client must be able to tell the name from a delivery, so it is
+	// usually the start of the payload. A retry has the same name as its first attempt, and a copy
+	// in a child or a dead-letter topic has that of its original.
+	Message string `json:"message,omitempty"`
+	Key     string `json:"key,omitempty"`
+	// ID is the message's ID. In a Produce it is set only if it makes the produce idempotent.
+	ID string `json:"id,omitempty"`
+	// Content and Headers are digests of the payload, and of the headers and attributes. Any
+	// function will do, if the recorder applies the same one to what it sends and receives.
+	Content string `json:"content,omitempty"`
+	Headers string `json:"headers,omitempty"`
+	// Batch is the same number, other than 0, in the calls that were one request.
+	Batch int `json:"batch,omitempty"`
+
+	Partition int    `json:"partition,omitempty"`
+	Offset    int64  `json:"offset,omitempty"`
+	Handle    string `json:"handle,omitempty"` // the receipt handle
+	Count     int    `json:"count,omitempty"`  // the delivery count; 0 in a plain topic
+	// FirstReceived is when a message with a durable lease was first delivered, as the server has
+	// reported it, in any unit. It is optional.
+	FirstReceived int64 `json:"first_received,omitempty"`
+
+	Delay      time.Duration `json:"delay,omitempty"`
+	Visibility time.Duration `json:"visibility,omitempty"` // in a Deliver, 0 is the topic's
+	Backoff    bool          `json:"backoff,omitempty"`    // a Nack has left its pause to the topic
+	Force      bool          `json:"force,omitempty"`      // the action also ends a lease
+
+	// Incarnation is the ID that the topic had for a Produce or a Deliver, or that a Purge has ended.
+	// It is optional, and narrows what a purge excuses.
+	Incarnation string `json:"incarnation,omitempty"`
+}
+
+// FaultKind is the kind of a [Fault].
+type FaultKind string
+
+// The kinds of fault. [Waivers] says what each may cost.
+const (
+	// Stop is a graceful stop, and Crash and PowerLoss are the other ways for a process to end. Each
+	// lasts from the signal until the process has certainly exited. For a cluster, it lasts until
+	// the node is back, because the others miss it.
+	Stop      FaultKind = "stop"
+	Crash     FaultKind = "crash"
+	PowerLoss FaultKind = "power-loss"
+	// Pause freezes a process.
+	Pause FaultKind = "pause"
+	// Cut drops or delays what nodes send to each other.
+	Cut FaultKind = "cut"
+	// Stall is a disk that is slow, full or failing, or a process that is short of CPU time. It
+	// destroys nothing.
+	Stall FaultKind = "stall"
+	// Clock is a step of a wall clock; see [Fault.By].
+	Clock FaultKind = "clock"
+	// Move is a graceful change of owner or leader, as after a join or a decommission.
+	Move FaultKind = "move"
+	// Failover is any other change of a replicated partition's leader. It lasts from when the old
+	// leader lost its place until that leader found out. The faults above imply it, unless their
+	// Partitions rule that out.
+	Failover FaultKind = "failover"
+	// Promotion is a move that goes on with an incomplete copy, because its source is dead.
+	Promotion FaultKind = "promotion"
+	// LoseDisk replaces one node's volume with an empty one, or with a backup of it.
+	LoseDisk FaultKind = "lose-disk"
+	// Corrupt is damage to the stored messages on one node, and CorruptState to its files of acks
+	// and leases.
+	Corrupt      FaultKind = "corrupt"
+	CorruptState FaultKind = "corrupt-state"
+	// Disaster is more than Narad promises to survive, such as the loss of two of three copies, or a
+	// recovery of the whole cluster from backups.
+	Disaster FaultKind = "disaster"
+)
+
+// FaultKinds lists all kinds of fault, the mildest first.
+func FaultKinds() []FaultKind {
+	return []FaultKind{
+		Move, Stop, Crash, PowerLoss, Failover, Pause, Cut, Stall, Clock,
+		Promotion, CorruptState, Corrupt, LoseDisk, Disaster,
+	}
+}
+
+// Fault is something that happened to the deployment at some time between Start and End, or that
+// lasted for all of that time.
+type Fault struct {
+	Kind  FaultKind     `json:"kind"`
+	Start time.Duration `json:"start"`
+	End   time.Duration `json:"end"`
+	Node  string        `json:"node,omitempty"` // "": any node, or several
+	// By is how far a Clock was set forward, or back if it is negative. 0: forward by any amount.
+	By time.Duration `json:"by,omitempty"`
+
+	// A recorder that knows more than a client narrows a fault with these two fields. Nil stands
+	// for all, and an empty one for none.
+
+	// Partitions are those that the node has served as their owner or leader, or whose files the
+	// fault has damaged.
+	Partitions []Partition `json:"partitions,omitzero"`
+	// Messages has, by topic, the names of the messages whose stored bytes the fault has destroyed.
+	Messages map[string][]string `json:"messages,omitzero"`
+}
+
+// Partition names a partition of a topic.
+type Partition struct {
+	Topic string `json:"topic"`
+	Index int    `json:"partition"`
+}
