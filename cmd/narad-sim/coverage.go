@@ -173,17 +173,17 @@ func pointNames(s sim.Stats) []string {
 	return names
 }
 
-// excuseTable shows how often the checkers tolerated each deviation, and the closest call for each
+// waiverTable shows how often the checkers tolerated each deviation, and the closest call for each
 // budget.
-func excuseTable(total workload.Result) string {
+func waiverTable(total workload.Result) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprint(t, "\nexcuses: what the checkers tolerated, how often and why\n")
-	excuses := slices.SortedFunc(maps.Keys(total.Excuses), func(a, b check.Excuse) int {
+	fmt.Fprint(t, "\nwaivers: what the checkers tolerated, how often and why\n")
+	waivers := slices.SortedFunc(maps.Keys(total.Waivers), func(a, b check.Waiver) int {
 		return cmp.Or(cmp.Compare(a.What, b.What), cmp.Compare(a.Cause, b.Cause))
 	})
-	for _, e := range excuses {
-		fmt.Fprintf(t, "  %s\t%d\t%s\n", e.What, total.Excuses[e], e.Cause)
+	for _, e := range waivers {
+		fmt.Fprintf(t, "  %s\t%d\t%s\n", e.What, total.Waivers[e], e.Cause)
 	}
 	fmt.Fprint(t, "\nbudgets: the largest share that any run used\n")
 	for _, name := range slices.Sorted(maps.Keys(total.Budgets)) {

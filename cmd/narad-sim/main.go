@@ -299,7 +299,7 @@ func summarize(f flags, s workload.Summary, hashes []string) int {
 			usageTable(s.Total.Goals),
 			faultTable(s.Total.Stats),
 			pointTable(s.Total.Stats),
-			excuseTable(s.Total),
+			waiverTable(s.Total),
 			workloadTable(s),
 			pairTable(s),
 			"\n")

@@ -174,7 +174,7 @@ func (c *Children) storedInChild(child *childShadow, k *Copy) {
 	kept := slices.DeleteFunc(slices.Clone(twins), func(t *Copy) bool { return t.Node.destroyed })
 	way := stream{k.Origin.Source(), k.home()}
 	excused := func() bool {
-		return c.promoted && c.nodes.Excuse("duplicate in child", "parent copy promoted")
+		return c.promoted && c.nodes.Waive("duplicate in child", "parent copy promoted")
 	}
 	switch {
 	case !slices.ContainsFunc(originals, k.isCopyOf):

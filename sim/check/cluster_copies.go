@@ -208,9 +208,9 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 				"record %d is stored as %v and again as offset %d", k.Origin.Seq, twin, k.Offset)
 		case twin.home() == k.home(): // the partition lost it in a promotion
 		case twin.Incarnation != k.Incarnation && (c.wasRedirected(k) || c.wasRedirected(twin)):
-			c.Excuse("duplicate", "provisional message, topic replaced")
+			c.Waive("duplicate", "provisional message, topic replaced")
 		case (rerouted || c.wasRerouted(twin)) &&
-			c.Excuse("duplicate", c.attempts[attempt{k.Origin, k.home()}]):
+			c.Waive("duplicate", c.attempts[attempt{k.Origin, k.home()}]):
 			c.Goal("S-39 rerouted")
 		default:
 			return model.Violate("INV-15",

@@ -245,8 +245,8 @@ func (c *Nodes) LeaseExpiry(since env.Instant, nodes ...*Node) Cause {
 	return ""
 }
 
-// Excuse reports whether cause is set, and if so counts its use for the deviation named what.
-func (c *Nodes) Excuse(what string, cause Cause) bool { return c.all[0].Excuse(what, cause) }
+// Waive reports whether cause is set, and if so counts its use for the deviation named what.
+func (c *Nodes) Waive(what string, cause Cause) bool { return c.all[0].Waive(what, cause) }
 
 // Calm reports whether the whole cluster has been free of faults and moves since the given time.
 func (c *Nodes) Calm(since env.Instant) bool { return c.Cause(since) == "" }
@@ -315,7 +315,7 @@ func (c *Nodes) markedDead(n *Node) {
 			"marked dead only %v after a leader acknowledged its heartbeat", silence))
 	case n.serving && n.node != nil && n.node.MembershipValid():
 		n.fail(model.Violate("AVL-09", "marked dead while its membership lease was valid"))
-	case !c.Excuse("dead mark", c.causeExcept(DeadMark, since, c.heartbeatPath(since, n)...)):
+	case !c.Waive("dead mark", c.causeExcept(DeadMark, since, c.heartbeatPath(since, n)...)):
 		n.fail(model.Violate("AVL-09",
 			"marked dead although it could reach the leader for %v", deadAfter))
 	}

@@ -30,7 +30,7 @@ func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Endin
 	history := p.copyOf(l.Offset)
 	last := history.grant
 	lost := why == model.Expired && last != nil && !last.returned
-	if lost && !c.Excuse("lost lease", c.causeExcept(ReplicaLag, last.at, last.path...)) {
+	if lost && !c.Waive("lost lease", c.causeExcept(ReplicaLag, last.at, last.path...)) {
 		n.failPart(p, model.Violate("INV-18",
 			"the lease on offset %d granted at %v neither reached a client nor was released, although there was no fault between the nodes involved",
 			l.Offset, time.Duration(last.at)))

@@ -116,7 +116,7 @@ func (n *Node) retains(seq uint64) bool {
 func (c *Nodes) CountLosses() {
 	for id := range c.Messages.list {
 		if e := &c.Messages.list[id]; e.receipt != nil && !e.done() {
-			c.Excuse("lost message", c.lossCause(e))
+			c.Waive("lost message", c.lossCause(e))
 		}
 	}
 }

@@ -136,7 +136,7 @@ func (c *Nodes) newSuccessor(old *partition, a metastore.Assignment, end int64) 
 	}
 	successor.forwards = maps.Clone(old.forwards)
 	maps.DeleteFunc(successor.forwards, func(offset int64, _ forwarded) bool { return offset >= end })
-	successor.excuseForwards(Move)
+	successor.waiveForwards(Move)
 	successor.ages = old.ages.movedTo(c.withVolume(a.Volume), end)
 
 	for _, k := range successor.records {

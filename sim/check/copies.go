@@ -67,7 +67,7 @@ func (n *Node) recommitted(p *partition, v dispatch.Dispatched) {
 			v.Seq, n.log.recoveredAt))
 	}
 	at, again := n.log.storedAs[v.Seq]
-	if again && !n.Excuse("duplicate", n.duplicateCause(v.Seq, at, p)) {
+	if again && !n.Waive("duplicate", n.duplicateCause(v.Seq, at, p)) {
 		n.failPart(p, model.Violate("INV-15",
 			"record %d is stored as offset %d and again as offset %d", v.Seq, at.offset, v.Offset))
 	}

@@ -126,13 +126,13 @@ func (n *Node) dropped(p *partition, offset int64) {
 	n.checked[duplicateCheck]++
 	k := p.records[offset]
 	if k == nil {
-		n.Excuse("unchecked duplicate", "bit rot or garbage")
+		n.Waive("unchecked duplicate", "bit rot or garbage")
 		return
 	}
 	k.dropped = true
 	k.spare = n.isSecondCopy(p, k)
 	if repeat := n.repeatInPlaceOf(p, k); repeat != nil && !k.spare {
-		k.spare = n.Excuse("original dropped by a child", "its repeat replaced a lost copy")
+		k.spare = n.Waive("original dropped by a child", "its repeat replaced a lost copy")
 		repeat.standsFor = k
 	}
 	if k.source != nil && k.source.leased && !k.spare && !n.mayHaveLostOriginal(k.source) {
@@ -149,7 +149,7 @@ func (n *Node) dropped(p *partition, offset int64) {
 
 	// The original may be a record that the checker could not read.
 	unreadable := slices.Contains(p.records[:offset], nil)
-	if !unreadable || !n.Excuse("unchecked duplicate", "bit rot or garbage") {
+	if !unreadable || !n.Waive("unchecked duplicate", "bit rot or garbage") {
 		n.failPart(p, model.Violate("RTY-11", "offset %d was dropped as a duplicate, but no record of message %d "+
 			"before it and within the limits %+v is or will be delivered", offset, k.Message, k.limits))
 	}
@@ -243,7 +243,7 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 		case p.forgetsIDs && p.originalsBetween(twin, k) >= minRemembered:
 			cause = "first copy forgotten for lack of memory"
 		}
-		if !n.Excuse("duplicate with one ID", cause) {
+		if !n.Waive("duplicate with one ID", cause) {
 			n.failPart(p, model.Violate("RTY-12",
 				"offset %d is leased, although offset %d has the same ID", k.Offset, twin.Offset))
 		}

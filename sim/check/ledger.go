@@ -186,9 +186,9 @@ func (n *Node) checkRunFiles(p *partition) {
 
 	switch extra := len(files) - len(p.journal.runs); {
 	case extra <= p.journal.spills+1:
-	case p.hadTarget && n.Excuse("leftover run", Move):
-	case n.excused("leftover run", syscall.EIO):
-	case n.LookupErrors && n.Excuse("leftover run", DiskFault):
+	case p.hadTarget && n.Waive("leftover run", Move):
+	case n.waiveDiskError("leftover run", syscall.EIO):
+	case n.LookupErrors && n.Waive("leftover run", DiskFault):
 	default:
 		n.failPart(p, model.Violate("INV-32",
 			"%d run files are left that the journal does not name", extra))
@@ -216,12 +216,12 @@ func (n *Node) ledgerFailed(p *partition, v event.LedgerFailed) {
 	what := "failed " + string(v.Op) + " of a ledger"
 	forward := v.Op == event.OpForward
 	switch {
-	case p.gone || n.excused(what, v.Err):
-	case n.LookupErrors && failedAt(v.Err, "open") && n.Excuse(what, DiskFault):
-	case n.ReadErrors && failedAt(v.Err, "read") && n.Excuse(what, DiskFault):
-	case (forward || errors.Is(v.Err, engine.ErrDiskFull)) && n.excused(what, syscall.EIO):
+	case p.gone || n.waiveDiskError(what, v.Err):
+	case n.LookupErrors && failedAt(v.Err, "open") && n.Waive(what, DiskFault):
+	case n.ReadErrors && failedAt(v.Err, "read") && n.Waive(what, DiskFault):
+	case (forward || errors.Is(v.Err, engine.ErrDiskFull)) && n.waiveDiskError(what, syscall.EIO):
 	case forward && n.cluster != nil &&
-		n.Excuse(what, n.cluster.CauseOrLag(n.World.Now().Add(-deadAfter))):
+		n.Waive(what, n.cluster.CauseOrLag(n.World.Now().Add(-deadAfter))):
 	default:
 		n.failPart(p, model.Violate("RTY-03", "%s without a fault: %v", what, v.Err))
 	}
@@ -238,12 +238,12 @@ func (n *Node) checkJournal(p *partition) {
 		if since <= 0 || time.Duration(n.now()-since) <= limit+maxDrift(limit)+time.Millisecond {
 			return false
 		}
-		excused := p.journal.failing && n.Excuse("longer ack window", DiskFault)
+		excused := p.journal.failing && n.Waive("longer ack window", DiskFault)
 		return !excused
 	}
 	late := func() bool { // for an inherited journal
 		return n.serves(p) && overdue(max(int64(n.booted), p.movedAt), n.Interval+n.tick) &&
-			!n.excused("longer ack window", syscall.EIO)
+			!n.waiveDiskError("longer ack window", syscall.EIO)
 	}
 	frontier, _ := p.model.Committed()
 	unwritten, unsynced := p.model.Unsaved(frontier)

@@ -29,7 +29,7 @@ func (n *Node) Leftover() string {
 	}
 	for _, name := range n.list(reroutePath) {
 		isMarker := strings.HasPrefix(path.Ext(name), ".to0")
-		if isMarker && n.cluster == nil && !n.excused("leftover reroute marker", syscall.EIO) {
+		if isMarker && n.cluster == nil && !n.waiveDiskError("leftover reroute marker", syscall.EIO) {
 			return fmt.Sprintf("%s has %s/%s, although all is delivered", n.name, reroutePath, name)
 		}
 	}

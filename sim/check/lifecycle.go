@@ -160,7 +160,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	case event.DirectoryKept:
 		n.checkKept(v)
 	case event.RetireFailed:
-		if n.excused("failed quarantine", v.Err) {
+		if n.waiveDiskError("failed quarantine", v.Err) {
 			n.Goal("a deleted topic's directory could not be quarantined")
 			break
 		}
@@ -169,7 +169,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 			v.Name, v.Incarnation, v.Err))
 	case event.TidyFailed:
 		n.seeCleanupFailure(v)
-		if n.excused("failed directory removal", v.Err) {
+		if n.waiveDiskError("failed directory removal", v.Err) {
 			break
 		}
 		n.fail(model.Violate("INV-32",
@@ -515,7 +515,7 @@ func (n *Node) renamedAway(p *partition) bool {
 	if n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].renamedAway {
 		return true
 	}
-	return p.gone && n.excused("failed quarantine", syscall.EIO)
+	return p.gone && n.waiveDiskError("failed quarantine", syscall.EIO)
 }
 
 func (n *Node) crashCopiesOf(p *partition) { p.crashCopies(n.now()) }

@@ -147,7 +147,7 @@ func TestIdleWhileTopicIsDeleted(t *testing.T) {
 // for a false alarm at diskfault seed 327.
 func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
-		n.Excused = func(error) bool { return true } // so that the old directory may keep its name
+		n.IsInjected = func(error) bool { return true } // so that the old directory may keep its name
 		see(stored(5), open(-1), event.TopicPurged{Topic: again()})
 		see(event.LeaseTableDropped{Key: key, Why: event.DropIdle}, consumer(committer.Forgotten{Key: ckey}))
 		require.False(t, n.parts[key].dropped)
@@ -160,7 +160,7 @@ func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 func TestDeletedTopicIsNotKept(t *testing.T) {
 	after := func(v engine.Event) func(*sim.World, *Node, func(...engine.Event)) {
 		return func(_ *sim.World, n *Node, see func(...engine.Event)) {
-			n.Excused = func(error) bool { return true }
+			n.IsInjected = func(error) bool { return true }
 			see(event.TopicDeleted{Name: "t"}, v)
 		}
 	}

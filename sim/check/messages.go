@@ -299,7 +299,7 @@ func (m *Messages) Lost() error {
 		}
 		if e.accepted && !e.acked && !e.ackUnknown {
 			if cause := e.hopCause(); cause != "" &&
-				e.tracked.hops[0].node.Excuse("lost message", cause) {
+				e.tracked.hops[0].node.Waive("lost message", cause) {
 				continue
 			}
 			return model.Violate("INV-02",

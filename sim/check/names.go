@@ -83,7 +83,8 @@ func isPartitionName(name string) bool { return len(name) == len("p00000") && na
 
 // removedDurably is like staysGone for a removal whose sync is not repeated after a failure.
 func (n *Node) removedDurably(what, file string) {
-	if n.Machine.Disk().MayReturn(file) && !n.excused("removal that may be undone", syscall.EIO) {
+	mayReturn := n.Machine.Disk().MayReturn(file)
+	if mayReturn && !n.waiveDiskError("removal that may be undone", syscall.EIO) {
 		n.staysGone("INV-32", what, file)
 	}
 }
@@ -91,7 +92,7 @@ func (n *Node) removedDurably(what, file string) {
 // namedDurably checks a name that a single node syncs, but goes on without if that fails.
 func (n *Node) namedDurably(what, file string) {
 	atRisk := n.cluster == nil && n.Machine.Disk().AtRisk(file, 0, 0) != ""
-	if atRisk && !n.excused("name that may be lost", syscall.EIO) {
+	if atRisk && !n.waiveDiskError("name that may be lost", syscall.EIO) {
 		n.survives("INV-25", what, file, 0, 0)
 	}
 }
@@ -142,7 +143,7 @@ func (n *Node) checkWALClosed() {
 	n.peek(file, at, end)
 	untrimmed := bytes.Equal(end, record.AppendWALTrailer(nil, at))
 	spare := untrimmed || n.isThere(ingressPath+"/next-segment.prep") || n.Machine.Disk().MayGrow(file)
-	if spare && !n.excused("preallocated space", syscall.EIO) {
+	if spare && !n.waiveDiskError("preallocated space", syscall.EIO) {
 		n.fail(model.Violate("INV-32", "the engine has stopped, but its WAL keeps preallocated space"))
 	}
 }

@@ -29,8 +29,8 @@ type Config struct {
 	Files    int
 	Messages *Messages // shared by all nodes
 	Limits   *Limits   // likewise; nil if no topic gets limits, and otherwise events must be detailed
-	// Excused reports whether an injected disk fault in this run explains an error. It may be nil.
-	Excused func(error) bool
+	// IsInjected reports whether an injected disk fault in this run explains an error. May be nil.
+	IsInjected func(error) bool
 	// These are set if opening a partition's directory, or reading its log, may fail at any time.
 	LookupErrors, ReadErrors bool
 	// SharedFlush is set if the syncs of a tick end together, with one flush (COM-59).
@@ -110,8 +110,8 @@ type Node struct {
 	Causes map[model.Ending]int
 	// Goals counts how often each situation was reached.
 	Goals map[string]int
-	// Excuses counts the tolerated deviations.
-	Excuses map[Excuse]int
+	// Waivers counts the tolerated deviations.
+	Waivers map[Waiver]int
 	// Event counters.
 	Leases, Acks, Commits, QuiescenceChecks int
 	// Idled counts the partitions closed for being idle.
@@ -142,7 +142,7 @@ func New(c Config) *Node {
 		streaks:     map[topicKey]*streak{},
 		Causes:      map[model.Ending]int{},
 		Goals:       map[string]int{},
-		Excuses:     map[Excuse]int{},
+		Waivers:     map[Waiver]int{},
 	}
 }
 
@@ -249,9 +249,9 @@ func (n *Node) failPart(p *partition, err error) {
 	}
 }
 
-// excused reports whether an injected disk fault explains err, and counts it as an excuse for what.
-func (n *Node) excused(what string, err error) bool {
-	return n.Excused != nil && n.Excused(err) && n.Excuse(what, DiskFault)
+// waiveDiskError reports whether an injected disk fault explains err, and counts that.
+func (n *Node) waiveDiskError(what string, err error) bool {
+	return n.IsInjected != nil && n.IsInjected(err) && n.Waive(what, DiskFault)
 }
 
 // Goal records that a situation was reached.
@@ -274,7 +274,7 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 		p.garbled = p.garbled || report.Garbage > 0
 		n.safeAtCrash(p, power)
 		p.model.Crash(power)
-		p.excuseForwards(Down)
+		p.waiveForwards(Down)
 		p.crashCopies(n.now())
 	}
 	n.endGone()

@@ -120,7 +120,7 @@ func (n *Node) routed(v dispatch.Routed) {
 	switch {
 	case len(v.Origins) == 0:
 	case to == home:
-	case !n.Excuse("reroute", n.unavailable(home)):
+	case !n.Waive("reroute", n.unavailable(home)):
 		n.fail(model.Violate("WAL-21",
 			"records for %v went to a sibling, but its owner is not marked dead and commits have not been failing for %v",
 			v.Home, rerouteAfter))
@@ -230,7 +230,7 @@ func (n *Node) callEnded(v dispatch.CallEnded) {
 		return
 	}
 	cause := cmp.Or(n.cluster.CauseOrLag(c.began, c.path...), n.cluster.unconfirmed(c, v.Err))
-	if !n.Excuse("failed commit", cause) {
+	if !n.Waive("failed commit", cause) {
 		n.fail(model.Violate("INV-31",
 			"a commit to %v failed without a fault on this node, its owner or their link: %v",
 			c.At, v.Err))

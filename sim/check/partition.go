@@ -171,7 +171,7 @@ func (n *Node) seeTable(v engine.Event) {
 		n.failPart(p, model.Violate("INV-11",
 			"the recovered frontier %d is beyond the end of the log, %d", v.Frontier, v.HW))
 	case dispatch.DispatchStalled:
-		if n.excused("stalled dispatch", v.Err) {
+		if n.waiveDiskError("stalled dispatch", v.Err) {
 			n.Goal("dispatching stopped on a failing disk")
 			break
 		}

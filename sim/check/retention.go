@@ -369,7 +369,7 @@ func (n *Node) Expire() {
 		if e := &n.Messages.list[id]; !left && !e.acked && !e.expired {
 			e.expired = true
 			n.Removed.Messages++
-			n.Excuse("lost message", "retention")
+			n.Waive("lost message", "retention")
 		}
 	}
 }

@@ -274,7 +274,7 @@ func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, ba
 	case failures > t.most:
 		return model.Violate("RTY-08",
 			"message %d has delivery count %d after only %d failures", id, d.DeliveryCount, t.most)
-	case failures < t.least, failures < t.most && !n.Excuse("lower delivery count", t.undone):
+	case failures < t.least, failures < t.most && !n.Waive("lower delivery count", t.undone):
 		return model.Violate("RTY-08",
 			"message %d has delivery count %d, but %d of its %d failures were before the ack window",
 			id, d.DeliveryCount, t.least, t.most)
@@ -363,7 +363,7 @@ func (n *Node) checkFields(p *partition, k *Copy, e *message, a record.Attribute
 
 	hadAttributes := sent.needTracking() || len(sent.ids) > 0
 	if a.ID == "" && hadAttributes && n.redirectedToPlain(k) {
-		sent.stripped = n.Excuse("attributes dropped", "provisional message, topic replaced by a plain one")
+		sent.stripped = n.Waive("attributes dropped", "provisional message, topic replaced by a plain one")
 	}
 	if err := e.checkSent(k.Message, a); err != nil {
 		return err
@@ -436,7 +436,7 @@ func (n *Node) checkSamePartition(k *Copy, e *message) error {
 		case n.wasRedirected(k) || n.wasRedirected(twin):
 			cause = "provisional message, topic replaced"
 		}
-		if !n.Excuse("duplicate with one ID", cause) {
+		if !n.Waive("duplicate with one ID", cause) {
 			return model.Violate("RTY-12", "%v and %v have one ID, but are in different partitions", twin, k)
 		}
 	}

@@ -176,7 +176,7 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 		if cause == "" && c.requester(v.Holder).plainClaims {
 			cause = "older owner"
 		}
-		if !c.Excuse("lapsed hold", cause) {
+		if !c.Waive("lapsed hold", cause) {
 			return model.Violate("INV-22",
 				"a hold of %s lapsed without a fault between the two nodes", v.Holder)
 		}
@@ -206,7 +206,7 @@ func (n *Node) checkTokensPresent(monotonic env.Instant) {
 			if hasToken || justSpent {
 				continue
 			}
-			if !c.Excuse("missing token", c.missingTokenCause(since, n, other)) {
+			if !c.Waive("missing token", c.missingTokenCause(since, n, other)) {
 				n.failPart(p, model.Violate("INV-22",
 					"%s has a parked consumer but no token", other.name))
 			}

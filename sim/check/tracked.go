@@ -175,7 +175,7 @@ func (n *Node) applySettings(p *partition) {
 		}
 	}
 	if policy.MaxDeliveries == 0 {
-		p.excuseForwards("dead-letter topic unlinked")
+		p.waiveForwards("dead-letter topic unlinked")
 	}
 	p.model.SetPolicy(policy)
 	p.movedAt = n.now()
@@ -188,7 +188,7 @@ func (n *Node) phaseChanged(p *partition, to event.Phase) {
 	if !p.sealed {
 		return
 	}
-	p.excuseForwards(Move)
+	p.waiveForwards(Move)
 	for _, o := range p.model.Leased() {
 		n.termsOf(p, o).interrupt()
 	}
@@ -230,10 +230,10 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 	forward, err := p.model.Early(o, now)
 	n.failPart(p, err)
 	if forward {
-		n.Excuse("early delivery", "wall clock set forward")
+		n.Waive("early delivery", "wall clock set forward")
 	}
 	if p.model.WasAcked(o) && t.tracked {
-		n.Excuse("acked message delivered again", cmp.Or(t.undone, "ack undone before the switch"))
+		n.Waive("acked message delivered again", cmp.Or(t.undone, "ack undone before the switch"))
 	}
 	if k := p.recordAt(o); k != nil && k.hashed {
 		n.checkNotDuplicate(p, k)
@@ -340,7 +340,7 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 		p.model.Pause(v.Offset, a.For, n.time())
 		return
 	case v.Cause == event.CauseRelease && !t.tracked && n.cluster != nil:
-		n.Excuse("uncounted failure", "lease and nack of a plain topic")
+		n.Waive("uncounted failure", "lease and nack of a plain topic")
 		return
 	}
 	r := model.Retry{
@@ -399,7 +399,7 @@ func (n *Node) checkStalled(p *partition, offset int64) {
 	if starvedSoFar >= minFreeze && now < starved.Until.Add(time.Second) {
 		cause = "its owner's timer was starved"
 	}
-	if !n.Excuse("uncounted failure", cause) {
+	if !n.Waive("uncounted failure", cause) {
 		n.failPart(p, model.Violate("RTY-08",
 			"the expiry of offset %d is no failure, although its owner was running", offset))
 	}
@@ -425,7 +425,7 @@ func (n *Node) checkUncounted(p *partition, offset int64, t *terms, expiry env.I
 	case n.pausedUntil > t.received: // the report crosses no network
 		cause = Paused
 	}
-	if !n.Excuse("uncounted failure", cause) {
+	if !n.Waive("uncounted failure", cause) {
 		n.failPart(p, model.Violate("RTY-08",
 			"a consumer held offset %d for %v, but the expiry of its lease is no failure",
 			offset, expiry.Sub(t.received)))
@@ -473,7 +473,7 @@ func (n *Node) beginForward(p *partition, v event.Forwarding) {
 		case len(h.reasons) == 0:
 			n.failPart(p, model.Violate("RTY-09",
 				"offset %d is dead-lettered after %d failures, without a cause", o, h.most))
-		case p.model.IsSettledForGood(o), again && !n.Excuse("second dead letter", before.again):
+		case p.model.IsSettledForGood(o), again && !n.Waive("second dead letter", before.again):
 			n.failPart(p, model.Violate("RTY-09",
 				"offset %d is dead-lettered, although it was acked or dead-lettered before", o))
 		case again:
@@ -519,9 +519,9 @@ func (n *Node) acceptedLetter(v event.Accepted) {
 	f.accepted++
 }
 
-// excuseForwards records an event after which a message that is not settled for good may be
+// waiveForwards records an event after which a message that is not settled for good may be
 // dead-lettered again.
-func (p *partition) excuseForwards(cause Cause) {
+func (p *partition) waiveForwards(cause Cause) {
 	for o, f := range p.forwards { // order-free: each on its own
 		p.forwards[o] = forwarded{f.to, cmp.Or(f.again, cause)}
 	}
@@ -551,7 +551,7 @@ func (n *Node) checkOnTime(p *partition, waits bool) {
 	case p.stuckAt == 0 || p.stuckOffset != offset || p.stuckAt < int64(n.pausedUntil):
 		p.stuckAt = n.now()
 		p.stuckOffset = offset
-	case n.now()-p.stuckAt > int64(onTime) && !n.excusedLate(p):
+	case n.now()-p.stuckAt > int64(onTime) && !n.waiveLateness(p):
 		n.failPart(p, model.Violate("RTY-05",
 			"at quiescence, offset %d has been due for more than %v while a consumer waits",
 			offset, time.Duration(n.now()-p.stuckAt)))
@@ -566,8 +566,8 @@ func (n *Node) due(p *partition) (offset, since int64, ok bool) {
 	return p.model.Due(int(p.topic.MaxInFlight), n.time(), withheld)
 }
 
-func (n *Node) excusedLate(p *partition) bool {
-	return p.spillFails && n.Excuse("late delivery", "spill failed")
+func (n *Node) waiveLateness(p *partition) bool {
+	return p.spillFails && n.Waive("late delivery", "spill failed")
 }
 
 // emptyTracked checks that an empty response to a consume sent at true time asked has not passed
@@ -580,10 +580,10 @@ func (n *Node) emptyTracked(p *partition, asked int64) error {
 	}
 	late := time.Duration(asked - since)
 	limit := onTime + n.slack()
-	if !due || late <= limit || n.excusedLate(p) {
+	if !due || late <= limit || n.waiveLateness(p) {
 		return nil
 	}
-	if late-n.spillHeldFor(p, since, asked) <= limit && n.Excuse("late delivery", HeldTask) {
+	if late-n.spillHeldFor(p, since, asked) <= limit && n.Waive("late delivery", HeldTask) {
 		return nil
 	}
 	return model.Violate("RTY-07",

@@ -156,7 +156,7 @@ func TestUpkeepViolations(t *testing.T) {
 			n.Listen()(event.Opened{Clean: true})
 		}},
 		"a failed removal is not retried": {"INV-32", func(w *sim.World, n *Node, see see) {
-			n.Excused = func(error) bool { return true }
+			n.IsInjected = func(error) bool { return true }
 			see(found, event.Opened{}, event.TidyFailed{Name: "t.stale-1", Err: errBroken})
 			w.Env().Sleep(900 * time.Millisecond)
 			n.Quiet(w.Now()) // not yet
@@ -188,7 +188,7 @@ func TestUpkeepViolations(t *testing.T) {
 			see(consumer(committer.OffsetFileWritten{Key: ckey, Frontier: -1}))
 		}},
 		"a purged topic is placed but reported as unplaced": {"INV-31", func(_ *sim.World, n *Node, see see) {
-			n.Excused = func(error) bool { return true }
+			n.IsInjected = func(error) bool { return true }
 			see(found, event.Opened{}, event.TopicPurged{Topic: again()})
 			root := aNextDirectory(t, n)
 			see(event.RetireFailed{Name: "t", Err: errBroken})
@@ -197,7 +197,7 @@ func TestUpkeepViolations(t *testing.T) {
 			n.MatchesDisk(describing(private.TopicView{Topic: again()}))
 		}},
 		"a failed directory move is not retried": {"INV-31", func(w *sim.World, n *Node, see see) {
-			n.Excused = func(error) bool { return true }
+			n.IsInjected = func(error) bool { return true }
 			see(found, event.Opened{}, event.TopicPurged{Topic: again()}, event.RetireFailed{Name: "t", Err: errBroken})
 			w.Env().Sleep(900 * time.Millisecond)
 			n.MatchesDisk(describing(private.TopicView{Topic: again()})) // not yet
@@ -257,7 +257,7 @@ func TestUpkeepIsAllowed(t *testing.T) {
 	}))
 	// The engine's view matches the disk.
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
-		n.Excused = func(error) bool { return true }
+		n.IsInjected = func(error) bool { return true }
 		see(found, event.Opened{})
 		see(windowed()...)
 		see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}}, consumer(committer.WindowWritten{Key: ckey, Committed: -1, Err: errBroken}))

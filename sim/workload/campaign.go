@@ -179,7 +179,7 @@ func newSummary() Summary {
 		Total: Result{
 			Goals:   map[string]int{},
 			Causes:  map[string]int{},
-			Excuses: map[check.Excuse]int{},
+			Waivers: map[check.Waiver]int{},
 			Budgets: map[string]float64{},
 			Stats: sim.Stats{
 				Points: map[string]sim.PlaceCount{},
@@ -330,8 +330,8 @@ func (t *Result) sum(r Result) {
 	for g, n := range r.Goals { // order-free: sums
 		t.Goals[g] += n
 	}
-	for e, n := range r.Excuses { // order-free: sums
-		t.Excuses[e] += n
+	for e, n := range r.Waivers { // order-free: sums
+		t.Waivers[e] += n
 	}
 	for name, share := range r.Budgets { // order-free: maxima
 		t.Budgets[name] = max(t.Budgets[name], share)

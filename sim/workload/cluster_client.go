@@ -169,7 +169,7 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 // stalled reports whether err is the node's report of its own hung disk.
 func (n *node) stalled(what string, err error) bool {
 	return errors.Is(err, engine.ErrDiskStalled) && n.hungSince != env.Forever &&
-		n.check.Excuse(what, check.DiskHung)
+		n.check.Waive(what, check.DiskHung)
 }
 
 func (f *clusterRun) serving() (count int) {
@@ -235,7 +235,7 @@ func (f *clusterRun) explains(
 	if cause == "" && strings.Contains(err.Error(), "has not caught up") {
 		cause = f.check.LeaseExpiry(asked, path...)
 	}
-	if !f.check.Excuse("failed request", cause) {
+	if !f.check.Waive("failed request", cause) {
 		f.fail("INV-31", "%s: a request failed although there was no fault on its path: %v",
 			n.name, err)
 	}

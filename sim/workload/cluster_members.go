@@ -285,7 +285,7 @@ func members(f *clusterRun) (p part) {
 			all := f.quorum.State().Members()
 			i := slices.IndexFunc(all, func(m metastore.Member) bool { return m.Draining })
 			if i >= 0 && staying(f.quorum.State(), "") < minVoters {
-				f.check.Excuse("blocked decommission", "fewer than three voters would remain")
+				f.check.Waive("blocked decommission", "fewer than three voters would remain")
 				f.cancelDecommission(f.named(all[i].ID))
 			}
 		}

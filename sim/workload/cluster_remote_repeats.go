@@ -147,7 +147,7 @@ func (c *remoteCluster) sending(n *check.Node, v fanout.Sending) {
 	if w.unsavedAt == 0 || c.w.Now().Sub(w.unsavedAt) < saveTime {
 		return
 	}
-	if durable < w.unsaved && !c.check.Excuse("late cursor", c.check.Cause(w.unsavedAt, n)) {
+	if durable < w.unsaved && !c.check.Waive("late cursor", c.check.Cause(w.unsavedAt, n)) {
 		c.fail("INV-33", "%s has not saved the remote child's cursor in partition %d for %v, so a "+
 			"crash would repeat that much", n.Name(), v.Parent.Partition, c.w.Now().Sub(w.unsavedAt))
 	}
@@ -230,7 +230,7 @@ func (c *remoteCluster) checkRepeat(id, records int, sender *check.Node, respons
 	shipments := c.received[id]
 	used := slices.IndexFunc(shipments, func(earlier shipment) bool {
 		return slices.ContainsFunc(due, func(k *check.Copy) bool {
-			return c.check.Excuse("duplicate in remote child", c.repeatCause(earlier, k, now.workers[k]))
+			return c.check.Waive("duplicate in remote child", c.repeatCause(earlier, k, now.workers[k]))
 		})
 	})
 	if used >= 0 {

@@ -134,8 +134,8 @@ var anyDiskInvariants = []string{
 	"INV-01", "INV-05", "INV-06", "INV-16", "INV-17", "INV-18", "INV-19", "INV-28",
 }
 
-// excuse returns err, or nil if a lying disk excuses it.
-func (r *run) excuse(err error) error {
+// waiveLies returns err, or nil if a lying disk excuses it.
+func (r *run) waiveLies(err error) error {
 	var v *model.Violation
 	if !errors.As(err, &v) || !r.lied() {
 		return err
@@ -143,7 +143,7 @@ func (r *run) excuse(err error) error {
 	if slices.Contains(anyDiskInvariants, v.Invariant) {
 		return err
 	}
-	r.nodes[0].check.Excuse("violation of "+v.Invariant, "lying disk")
+	r.nodes[0].check.Waive("violation of "+v.Invariant, "lying disk")
 	r.over = true
 	return nil
 }

@@ -109,7 +109,7 @@ func (n *node) newChecker() {
 		Files:        files(r.plan),
 		Messages:     r.messages,
 		Limits:       r.limitChecker(),
-		Excused:      func(err error) bool { return n.faulted && ioError(err) },
+		IsInjected:   func(err error) bool { return n.faulted && ioError(err) },
 		SharedFlush:  r.plan.Platform == sim.MacOS,
 		LookupErrors: r.plan.LookupErrors,
 		ReadErrors:   r.plan.ReadErrors > 0,

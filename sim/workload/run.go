@@ -108,7 +108,7 @@ type Result struct {
 	Operations  int // client requests that reached a node, including those of the drain
 	Goals       map[string]int
 	Causes      map[string]int // redeliveries by their cause
-	Excuses     map[check.Excuse]int
+	Waivers     map[check.Waiver]int
 	Checks      check.Counts
 	Budgets     map[string]float64 // the largest share of each budget that was used
 
@@ -206,7 +206,7 @@ func Run(o Options) Result {
 	if o.play != nil {
 		res = r.result(o, r.play(o.play))
 	} else {
-		res = r.result(o, r.excuse(r.drive()))
+		res = r.result(o, r.waiveLies(r.drive()))
 	}
 	res.Plan = drawn
 	res.Used = r.used(o.policy())
@@ -453,7 +453,7 @@ func (r *run) result(o Options, err error) Result {
 	res := Result{
 		Seed:          o.Seed,
 		Profile:       cmp.Or(o.Profile, NodeProfile),
-		Excuses:       map[check.Excuse]int{},
+		Waivers:       map[check.Waiver]int{},
 		Budgets:       r.spending.peak,
 		Err:           err,
 		Hash:          r.w.Hash(),
@@ -493,8 +493,8 @@ func (r *run) result(o Options, err error) Result {
 		for g, c := range n.Goals { // order-free: sums
 			res.Goals[g] += c
 		}
-		for e, c := range n.Excuses { // order-free: sums
-			res.Excuses[e] += c
+		for e, c := range n.Waivers { // order-free: sums
+			res.Waivers[e] += c
 		}
 		for e, c := range n.Causes { // order-free: sums
 			res.Causes[e.String()] += c
