@@ -34,7 +34,7 @@ SIZED = $(shell go list $(TAGS) -f '{{.ImportPath}} {{.TestImports}} {{.XTestImp
 BENCHED = $(sort $(dir $(shell grep -rl --include='*_test.go' '^func Benchmark' $(PKG:%/...=%))))
 CONCURRENT := ^narad/(cmd/narad|bench/load|client|server(/conformance|/sqs.*|/internal/(plainhttp|httpfront))?|cluster/metaraft)$$
 ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip
-SEQUENTIAL := ^narad/(engine|engine/internal/partition|wal|segment|cluster/move|sim/workload|internal/testutil/tidy|.*/systemtest)$$
+SEQUENTIAL := ^narad/(engine|engine/internal/partition|wal|segment|cluster/move|sim/workload|sim/campaign|internal/testutil/tidy|.*/systemtest)$$
 
 .PHONY: help build test medium long soak lint race race-long sim determinism crash wipe-test mutants mutate \
 	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test order-test isolation dist \

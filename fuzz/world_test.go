@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/sim"
+	"narad/sim/campaign"
 	"narad/sim/workload"
 )
 
@@ -81,7 +82,7 @@ func FuzzWorld(f *testing.F) {
 
 // keepPlan writes the plan of a failing run and returns the command that reproduces it.
 func keepPlan(t *testing.T, o workload.Options, r workload.Result) string {
-	plan := workload.NewCase(o, r)
+	plan := campaign.NewCase(o, r)
 	path := filepath.Join(os.TempDir(), fmt.Sprintf("narad-fuzz-%016x.json", r.Hash))
 	out, err := os.Create(path)
 	require.NoError(t, err)

@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 
 	"narad/sim"
+	"narad/sim/campaign"
 	"narad/sim/check"
 	"narad/sim/workload"
 )
@@ -21,14 +22,14 @@ const (
 )
 
 // goalsRequired reports whether a campaign has to reach all goals.
-func goalsRequired(how string, c workload.Campaign) bool {
+func goalsRequired(how string, c campaign.Campaign) bool {
 	mixed := c.Profile == workload.NodeProfile || c.Profile == workload.ClusterProfile
 	runsDefaultSeeds := c.First == 1 && c.Seeds >= defaultSeeds && c.Earlier() == 0
 	return how == goalsRequire || (how == goalsAuto && mixed && runsDefaultSeeds)
 }
 
 // scopeOf returns which goals apply to a campaign.
-func scopeOf(c workload.Campaign) check.Scope {
+func scopeOf(c campaign.Campaign) check.Scope {
 	if c.Profile.Base() == workload.ClusterProfile {
 		return check.Cluster
 	}
@@ -195,7 +196,7 @@ func waiverTable(total workload.Result) string {
 
 // workloadTable shows how often each fault of the simulated cluster struck in each workload, and
 // why some runs leave one out.
-func workloadTable(s workload.Summary) string {
+func workloadTable(s campaign.Summary) string {
 	if len(s.Faults) == 0 {
 		return ""
 	}
@@ -222,7 +223,7 @@ func workloadTable(s workload.Summary) string {
 }
 
 // pairTable lists the features and faults of the cluster profile that never met in one run.
-func pairTable(s workload.Summary) string {
+func pairTable(s campaign.Summary) string {
 	if len(s.Pairs) == 0 {
 		return ""
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/sim"
+	"narad/sim/campaign"
 	"narad/sim/workload"
 )
 
@@ -74,16 +75,16 @@ func (f *failureFlags) check(single bool) error {
 }
 
 // loadCase returns the case selected by --seed or --plan.
-func (f *flags) loadCase() (workload.Case, error) {
+func (f *flags) loadCase() (campaign.Case, error) {
 	if f.failure.plan == "" {
 		o := workload.Options{Seed: f.seed, Profile: f.campaign.Profile}
-		return workload.NewCase(o, workload.Result{}), nil
+		return campaign.NewCase(o, workload.Result{}), nil
 	}
 	b, err := os.ReadFile(f.failure.plan)
 	if err != nil {
-		return workload.Case{}, err
+		return campaign.Case{}, err
 	}
-	c, err := workload.ReadCase(bytes.NewReader(b))
+	c, err := campaign.ReadCase(bytes.NewReader(b))
 	if err == nil {
 		err = c.CheckPlan()
 	}
@@ -154,7 +155,7 @@ func single(f flags) int {
 	return v.write(os.Stdout)
 }
 
-func writeCase(c workload.Case, path string) error {
+func writeCase(c campaign.Case, path string) error {
 	var b bytes.Buffer
 	if err := c.Write(&b); err != nil {
 		return err

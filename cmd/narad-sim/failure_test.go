@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/sim/campaign"
 	"narad/sim/workload"
 )
 
@@ -28,7 +29,7 @@ func TestFailureFlags(t *testing.T) {
 func TestPlanReplays(t *testing.T) {
 	r := workload.Run(workload.Options{Seed: 7, Profile: workload.NodeProfile, Record: true})
 	path := filepath.Join(t.TempDir(), "plan.json")
-	require.NoError(t, writeCase(workload.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, r), path))
+	require.NoError(t, writeCase(campaign.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, r), path))
 	c, err := (&flags{failure: failureFlags{plan: path}}).loadCase()
 	require.NoError(t, err)
 	require.NotEmpty(t, c.Choices)
@@ -40,21 +41,21 @@ func TestPassingRunHasNothingToShrink(t *testing.T) {
 	for _, a := range []failureFlags{
 		{shrink: true, budget: time.Second, runs: 10}, {neighbours: 3},
 	} {
-		require.Equal(t, 2, single(flags{seed: 7, campaign: workload.Campaign{Profile: workload.NodeProfile}, failure: a}))
+		require.Equal(t, 2, single(flags{seed: 7, campaign: campaign.Campaign{Profile: workload.NodeProfile}, failure: a}))
 	}
 }
 
 func TestStalePlanIsRefused(t *testing.T) {
 	o := workload.Options{Profile: workload.NodeProfile}
 	path := filepath.Join(t.TempDir(), "plan.json")
-	require.NoError(t, writeCase(workload.NewCase(o, workload.Result{Plan: "machines=9"}), path))
+	require.NoError(t, writeCase(campaign.NewCase(o, workload.Result{Plan: "machines=9"}), path))
 	_, err := (&flags{failure: failureFlags{plan: path}}).loadCase()
 	require.ErrorContains(t, err, "no longer draws")
 }
 
 func TestReportIsWritten(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "world.html")
-	require.Equal(t, 0, single(flags{seed: 7, campaign: workload.Campaign{Profile: workload.NodeProfile}, failure: failureFlags{report: path}}))
+	require.Equal(t, 0, single(flags{seed: 7, campaign: campaign.Campaign{Profile: workload.NodeProfile}, failure: failureFlags{report: path}}))
 	info, err := os.Stat(path)
 	require.NoError(t, err)
 	require.Positive(t, info.Size())

@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"narad/sim/campaign"
 	"narad/sim/scenario"
 	"narad/sim/workload"
 )
@@ -25,7 +26,7 @@ func generated(f flags) int {
 	v := verdict{what: fmt.Sprint("seed ", seed)}
 	if r.Err != nil {
 		text, seed = shrinkScenario(text, r, a)
-		text = fmt.Sprintf("# Fails with --seed %d: %s\n%s", seed, workload.Fingerprint(r.Err), text)
+		text = fmt.Sprintf("# Fails with --seed %d: %s\n%s", seed, campaign.Fingerprint(r.Err), text)
 	}
 
 	run := runFlags{
@@ -64,7 +65,7 @@ func shrinkScenario(text string, r workload.Result, a failureFlags) (_ string, s
 	defer cancel()
 	bar, runs := newProgress(a.runs, "runs"), 0
 	defer bar.clear()
-	return workload.ShrinkScenario(ctx, text, r.Seed, r.Err, func(steps int) {
+	return campaign.ShrinkScenario(ctx, text, r.Seed, r.Err, func(steps int) {
 		if runs++; runs >= a.runs {
 			cancel()
 		}

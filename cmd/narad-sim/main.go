@@ -34,6 +34,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"narad/sim/campaign"
 	"narad/sim/mutants"
 	"narad/sim/report"
 	"narad/sim/workload"
@@ -47,7 +48,7 @@ func main() { os.Exit(execute(os.Args[1:])) }
 
 // flags are the options of the root command.
 type flags struct {
-	campaign workload.Campaign
+	campaign campaign.Campaign
 	seed     uint64
 	single   bool // --seed or --plan: one run instead of a campaign
 	quiet    bool
@@ -135,11 +136,11 @@ func (f *flags) run() int {
 	case f.single:
 		return single(*f)
 	}
-	return campaign(*f)
+	return runCampaign(*f)
 }
 
 // replay runs one case and prints its event log to standard output.
-func replay(f flags, c workload.Case) int {
+func replay(f flags, c campaign.Case) int {
 	out := bufio.NewWriterSize(os.Stdout, 1<<20)
 	o := c.Options()
 	if !f.quiet {
@@ -207,8 +208,8 @@ func tuneGC(workers int) {
 	}
 }
 
-// campaign runs many seeds and returns the exit status.
-func campaign(f flags) int {
+// runCampaign runs many seeds and returns the exit status.
+func runCampaign(f flags) int {
 	tuneGC(workers(f.campaign))
 	if f.cpu != "" {
 		stop, err := profileCPU(f.cpu)
@@ -272,7 +273,7 @@ func campaign(f flags) int {
 }
 
 // summarize prints the result of a campaign and returns the exit status.
-func summarize(f flags, s workload.Summary, hashes []string) int {
+func summarize(f flags, s campaign.Summary, hashes []string) int {
 	for _, r := range s.Diverged[:min(len(s.Diverged), 3)] {
 		fmt.Fprint(os.Stderr, divergence(r.Seed, r.Profile))
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/sim/campaign"
 	"narad/sim/workload"
 )
 
@@ -31,7 +32,7 @@ func TestFailureReproduces(t *testing.T) {
 }
 
 func TestTable(t *testing.T) {
-	c := workload.Campaign{First: 1, Seeds: 3, Profile: workload.SparseProfile, Twice: true}
+	c := campaign.Campaign{First: 1, Seeds: 3, Profile: workload.SparseProfile, Twice: true}
 	s := c.Run(func(workload.Result) {})
 	text := table(s, c)
 	for _, part := range []string{"seeds", "failures             0", "3 with equal trace hashes", "times real time", "process crashes", "redeliveries"} {

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"narad/sim/campaign"
 	"narad/sim/mutants"
 	"narad/sim/workload"
 )
@@ -221,7 +222,7 @@ func hunt(f flags) int {
 }
 
 // missedVerdict describes a search that did not expose the planted bug.
-func missedVerdict(s workload.Summary, c workload.Campaign) verdict {
+func missedVerdict(s campaign.Summary, c campaign.Campaign) verdict {
 	more := fmt.Sprintf("-first %d -seeds %d -profile %s",
 		c.First+uint64(c.Seeds), max(c.Seeds, mutantSeeds), c.Profile)
 	return verdict{

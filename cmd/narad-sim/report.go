@@ -8,6 +8,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"narad/sim"
+	"narad/sim/campaign"
 	"narad/sim/report"
 	"narad/sim/shrink"
 	"narad/sim/workload"
@@ -15,7 +16,7 @@ import (
 
 // show runs the case and produces the output selected by --until, --explain and --report. patch is
 // the planted mutant's patch, if any.
-func show(c workload.Case, a failureFlags, patch string) (workload.Result, error) {
+func show(c campaign.Case, a failureFlags, patch string) (workload.Result, error) {
 	o := c.Options()
 	o.Watch = &workload.Watch{Until: a.until}
 	r := report.Record(c, o)

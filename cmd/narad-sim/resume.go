@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"narad/sim/campaign"
 	"narad/sim/workload"
 )
 
@@ -22,7 +23,7 @@ type journal struct {
 
 // openJournal reads or creates a campaign's journal. It rejects one written by a different binary,
 // in which the same seed may produce a different run.
-func openJournal(path string, c workload.Campaign) (*journal, error) {
+func openJournal(path string, c campaign.Campaign) (*journal, error) {
 	head, err := journalHead(c)
 	if err != nil {
 		return nil, err
@@ -60,7 +61,7 @@ func openJournal(path string, c workload.Campaign) (*journal, error) {
 }
 
 // journalHead returns the first line of a journal: everything that decides what a seed does.
-func journalHead(c workload.Campaign) (string, error) {
+func journalHead(c campaign.Campaign) (string, error) {
 	build, err := binaryHash()
 	return fmt.Sprintf("narad-sim %s profile=%s twice=%t\n", build, c.Profile, c.Twice), err
 }

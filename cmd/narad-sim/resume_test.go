@@ -7,12 +7,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/sim/campaign"
 	"narad/sim/workload"
 )
 
 func TestResumeSkipsPassedSeeds(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
-	c := workload.Campaign{Profile: workload.SparseProfile, First: 1, Seeds: 4}
+	c := campaign.Campaign{Profile: workload.SparseProfile, First: 1, Seeds: 4}
 	j, err := openJournal(path, c)
 	require.NoError(t, err)
 	j.record(workload.Result{Seed: 1})

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"narad/sim/campaign"
 	"narad/sim/check"
 	"narad/sim/mutants"
 	"narad/sim/point"
@@ -225,7 +226,7 @@ func (f *runFlags) replay(s *scenario.Scenario) (v verdict, err error) {
 }
 
 func (f *runFlags) record(r *scenario.Run) *report.Recording {
-	recording := report.Record(workload.Case{Seed: r.Seed, Mutant: planted}, workload.Playing(r))
+	recording := report.Record(campaign.Case{Seed: r.Seed, Mutant: planted}, workload.Playing(r))
 	recording.Patch = f.mutant.String()
 	recording.Command, recording.Transcript = f.replayLine(r), r.Transcript()
 	if f.explain || f.report != "" {

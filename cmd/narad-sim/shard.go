@@ -19,6 +19,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/pflag"
 
+	"narad/sim/campaign"
 	"narad/sim/check"
 	"narad/sim/workload"
 )
@@ -129,7 +130,7 @@ func (s *shardFile) record(r workload.Result) {
 	f := shardFailure{Seed: r.Seed, Replay: reproduce(r.Seed, r.Profile)}
 	switch {
 	case r.Err != nil:
-		f.Group = workload.Fingerprint(r.Err)
+		f.Group = campaign.Fingerprint(r.Err)
 		f.Error = r.Err.Error()
 		f.Replay += " -explain"
 	case r.Diverged:
@@ -146,7 +147,7 @@ func (s *shardFile) record(r workload.Result) {
 }
 
 // write completes the results from the summary, and writes them to dir as JUnit XML and JSON.
-func (s *shardFile) write(dir string, sum workload.Summary) error {
+func (s *shardFile) write(dir string, sum campaign.Summary) error {
 	if s == nil {
 		return nil
 	}
@@ -331,7 +332,7 @@ func mergeShards(shards map[int]*shardFile) *shardFile {
 	}
 
 	// An incomplete campaign is expected to miss goals, so it reports only what is incomplete.
-	scope := scopeOf(workload.Campaign{Profile: all.Campaign.Profile})
+	scope := scopeOf(campaign.Campaign{Profile: all.Campaign.Profile})
 	missed := missedGoals(all.Goals, scope)
 	if all.Campaign.Goals && len(all.Problems) == 0 && len(missed) > 0 {
 		all.Problems = append(all.Problems, "goals never reached: "+strings.Join(missed, ", "))

@@ -7,13 +7,14 @@ import (
 	"runtime"
 	"time"
 
+	"narad/sim/campaign"
 	"narad/sim/shrink"
 	"narad/sim/workload"
 )
 
 // shrinkCase minimizes c and writes the result to a plan file. An interrupt stops the search and
 // keeps the best case so far.
-func shrinkCase(c *workload.Case, a failureFlags) error {
+func shrinkCase(c *campaign.Case, a failureFlags) error {
 	before := workload.Run(recording(*c))
 	if before.Err == nil {
 		return errors.New("this run passes, so there is nothing to shrink")
@@ -26,7 +27,7 @@ func shrinkCase(c *workload.Case, a failureFlags) error {
 		bar.set(p.Runs, "%s: %d choices, %d non-zero, weight %d", p.Pass, p.Choices, p.NonZero, p.Weight)
 	}
 	options := shrink.Options{Runs: a.runs, Time: a.budget, Progress: report}
-	small, found, err := workload.Shrink(ctx, *c, options)
+	small, found, err := campaign.Shrink(ctx, *c, options)
 	bar.clear()
 	if err != nil {
 		return err
@@ -52,12 +53,12 @@ func shrinkCase(c *workload.Case, a failureFlags) error {
 }
 
 // planPath returns the name of the plan file to write.
-func planPath(c workload.Case, a failureFlags) string {
+func planPath(c campaign.Case, a failureFlags) string {
 	return cmp.Or(a.out, fmt.Sprintf("seed-%d.json", c.Seed))
 }
 
 // recording returns the options that run c and record its choices.
-func recording(c workload.Case) workload.Options {
+func recording(c campaign.Case) workload.Options {
 	o := c.Options()
 	o.Record = true
 	return o
@@ -94,9 +95,10 @@ func nonZero(choices []uint32) (n int) {
 }
 
 // neighbours prints the decisions that the failure depends on.
-func neighbours(c workload.Case, count int) error {
+func neighbours(c campaign.Case, count int) error {
 	start := time.Now()
-	decisions, err := workload.Neighbours(c, shrink.NeighbourOptions{Count: count, Workers: runtime.GOMAXPROCS(0)})
+	options := shrink.NeighbourOptions{Count: count, Workers: runtime.GOMAXPROCS(0)}
+	decisions, err := campaign.Neighbours(c, options)
 	if errors.Is(err, shrink.ErrPasses) {
 		return errors.New("this run passes, so there is no failure to analyse")
 	}

@@ -11,12 +11,13 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"narad/sim/campaign"
 	"narad/sim/check"
 	"narad/sim/workload"
 )
 
 // summaryLine summarizes a campaign in one line.
-func summaryLine(s workload.Summary) string {
+func summaryLine(s campaign.Summary) string {
 	x := s.Total
 	return fmt.Sprintf("%v simulated: %d process crashes, %d power losses, %s messages accepted, %s acked (--tables shows more)\n",
 		s.Simulated.Round(time.Second), x.Stats.ProcessCrashes, x.Stats.PowerLosses,
@@ -24,7 +25,7 @@ func summaryLine(s workload.Summary) string {
 }
 
 // table formats a campaign's statistics.
-func table(s workload.Summary, c workload.Campaign) string {
+func table(s campaign.Summary, c campaign.Campaign) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	row := func(name, format string, args ...any) {
@@ -98,7 +99,7 @@ func counts(m map[string]int) string {
 }
 
 // workers returns the number of seeds run in parallel.
-func workers(c workload.Campaign) int {
+func workers(c campaign.Campaign) int {
 	if c.Workers > 0 {
 		return c.Workers
 	}
@@ -130,7 +131,7 @@ type failureJSON struct {
 	Error   string           `json:"error"`
 }
 
-func summaryJSON(s workload.Summary) campaignJSON {
+func summaryJSON(s campaign.Summary) campaignJSON {
 	x := s.Total
 	r := campaignJSON{
 		Seeds:    s.Seeds,

@@ -15,6 +15,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"narad/sim/campaign"
 	"narad/sim/workload"
 )
 
@@ -68,7 +69,7 @@ func kindOf(err error) string {
 	if id := rule.FindString(err.Error()); id != "" {
 		return id
 	}
-	kind, _, _ := strings.Cut(workload.Fingerprint(err), ":")
+	kind, _, _ := strings.Cut(campaign.Fingerprint(err), ":")
 	return shorten(kind, 60)
 }
 
@@ -114,7 +115,7 @@ func cannotRun(err error) int {
 }
 
 // campaignVerdict summarizes a campaign. missed lists the required goals that it did not reach.
-func campaignVerdict(s workload.Summary, c workload.Campaign, missed []string) verdict {
+func campaignVerdict(s campaign.Summary, c campaign.Campaign, missed []string) verdict {
 	s.Seeds += c.Earlier()
 	v := verdict{what: english.Plural(s.Seeds, "seed", ""), took: s.Real, interrupted: s.Stopped}
 	if s.Seeds < c.Runs() {

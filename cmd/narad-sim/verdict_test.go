@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/sim/campaign"
 	"narad/sim/model"
 	"narad/sim/mutants"
 	"narad/sim/workload"
@@ -23,8 +24,8 @@ func render(v verdict) (string, int) {
 // A campaign's summary shows ok or FAIL, the seed count, the violated invariants and the command to
 // run next.
 func TestCampaignVerdict(t *testing.T) {
-	c := workload.Campaign{First: 1, Seeds: 300, Profile: workload.NodeProfile}
-	s := workload.Summary{Seeds: 300, Real: 11230 * time.Millisecond}
+	c := campaign.Campaign{First: 1, Seeds: 300, Profile: workload.NodeProfile}
+	s := campaign.Summary{Seeds: 300, Real: 11230 * time.Millisecond}
 	text, code := render(campaignVerdict(s, c, nil))
 	require.Equal(t, "ok    300 seeds in 11.2s\n", text)
 	require.Equal(t, exitOK, code)
@@ -61,7 +62,7 @@ func TestUndecidedSeedFails(t *testing.T) {
 // An interrupted campaign returns its results so far, without waiting for the runs in progress.
 func TestCampaignStops(t *testing.T) {
 	stop := make(chan struct{})
-	c := workload.Campaign{First: 1, Seeds: 1 << 40, Workers: 2, Profile: workload.SparseProfile, Stop: stop}
+	c := campaign.Campaign{First: 1, Seeds: 1 << 40, Workers: 2, Profile: workload.SparseProfile, Stop: stop}
 	seen := 0
 	s := c.Run(func(workload.Result) {
 		if seen++; seen == 3 {
@@ -74,7 +75,7 @@ func TestCampaignStops(t *testing.T) {
 
 func TestCampaignGoesOnUntilCovered(t *testing.T) {
 	run := func(covered func(seen int) bool) (seeds []uint64) {
-		c := workload.Campaign{First: 1, Seeds: 2, Workers: 1, Profile: workload.SparseProfile}
+		c := campaign.Campaign{First: 1, Seeds: 2, Workers: 1, Profile: workload.SparseProfile}
 		c.Covered = func(map[string]int) bool { return covered(len(seeds)) }
 		s := c.Run(func(r workload.Result) { seeds = append(seeds, r.Seed) })
 		require.Equal(t, len(seeds)-c.Seeds, s.Extra)

@@ -239,7 +239,8 @@ func (m Mutant) command(binary string, args ...string) *exec.Cmd {
 // rebuilt matches the packages that nearly every patch makes the compiler build again. Without
 // inlining or threads that takes 30 % less CPU time, and seeds run about as fast.
 var rebuilt = []string{
-	"engine/...", "cluster/...", "sim/check", "sim/workload", "sim/report", "cmd/...",
+	"engine/...", "cluster/...", "sim/check", "sim/workload", "sim/campaign", "sim/report",
+	"cmd/...",
 }
 
 // build runs "go build" with an overlay. The error includes the compiler's output.

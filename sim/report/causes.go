@@ -9,6 +9,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/sim"
+	"narad/sim/campaign"
 	"narad/sim/scenario"
 	"narad/sim/workload"
 )
@@ -27,7 +28,7 @@ func Causes(played *scenario.Run) []string {
 	run := &scenario.Run{Scenario: played.Scenario, Seed: played.Seed, Nth: played.Nth}
 	o := workload.Playing(run)
 	o.Watch = &workload.Watch{Detailed: true}
-	r := Record(workload.Case{Seed: run.Seed}, o)
+	r := Record(campaign.Case{Seed: run.Seed}, o)
 	switch {
 	case run.Err != nil || run.Transcript() != played.Transcript():
 		return []string{"No explanation: the replay took another course. This is a bug."}

@@ -11,6 +11,7 @@ import (
 
 	"narad/env"
 	"narad/sim"
+	"narad/sim/campaign"
 	"narad/sim/shrink"
 	"narad/sim/workload"
 )
@@ -61,17 +62,17 @@ func (r *Recording) Explore() error {
 		r.Result.Stats.Steps > exploreSteps {
 		return nil
 	}
-	return r.explore(workload.RunEdited, workload.Neighbours)
+	return r.explore(campaign.RunEdited, campaign.Neighbours)
 }
 
 func (r *Recording) explore(
 	world func(workload.Options) workload.Result,
-	neighbours func(workload.Case, shrink.NeighbourOptions) ([]shrink.Decision, error),
+	neighbours func(campaign.Case, shrink.NeighbourOptions) ([]shrink.Decision, error),
 ) error {
 	x := explorer{
 		r:      r,
 		limits: r.Result.Used,
-		want:   workload.Fingerprint(r.Result.Err),
+		want:   campaign.Fingerprint(r.Result.Err),
 		found:  &Needed{Spared: map[string]Outcome{}},
 		world:  world,
 	}
@@ -114,7 +115,7 @@ func (x *explorer) run(l workload.Limits, watch *workload.Watch) Outcome {
 	o.MaxSteps = longerBy*x.r.Result.Stats.Steps + 1000
 	x.found.Runs++
 	switch err := x.world(o).Err; {
-	case workload.Fingerprint(err) == x.want:
+	case campaign.Fingerprint(err) == x.want:
 		return Same
 	case err == nil:
 		return Gone

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testutil/testsize"
+	"narad/sim/campaign"
 	"narad/sim/model"
 	"narad/sim/shrink"
 	"narad/sim/workload"
@@ -30,7 +31,7 @@ func smallFailing(t *testing.T) *Recording {
 	for o.Seed = 1; o.Seed < 400; o.Seed++ {
 		o.Limits = &workload.Limits{Operations: 40, Strikes: 3, Traffic: 8 * time.Second, Producers: 2, Consumers: 2, Topics: 1, Partitions: 1, Size: 100, FaultsBelow: 1, Batch: 1}
 		if p := planted(o); p.Err != nil && p.Operations <= exploreCalls && !crashesAnyway(o, p) {
-			c := workload.NewCase(o, p)
+			c := campaign.NewCase(o, p)
 			r := Record(c, c.Options())
 			r.Result.Err = p.Err
 			require.NoError(t, r.explore(planted, none))
@@ -54,7 +55,7 @@ func crashesAnyway(o workload.Options, r workload.Result) bool {
 	return again.Faults() > 0
 }
 
-func none(workload.Case, shrink.NeighbourOptions) ([]shrink.Decision, error) { return nil, nil }
+func none(campaign.Case, shrink.NeighbourOptions) ([]shrink.Decision, error) { return nil, nil }
 
 // The report correctly names the fault and the calls that the failure requires.
 func TestExplore(t *testing.T) {
@@ -74,7 +75,7 @@ func TestExplore(t *testing.T) {
 			require.Greater(t, planted(o).Stats.Steps, longerBy*r.Result.Stats.Steps)
 			continue
 		}
-		again := workload.Fingerprint(planted(o).Err)
+		again := campaign.Fingerprint(planted(o).Err)
 		require.Equal(t, c.Without == Same, again == "INV-00: an ack was undone", "without call %d the run %s", c.Number, c.Without)
 	}
 	require.Contains(t, r.decisive(), "The decisive fault is the ")
@@ -86,7 +87,7 @@ func TestExplore(t *testing.T) {
 
 // Explore does nothing for a run that passes, is too large or is not reproducible.
 func TestExploreSkipsUnsuitableRuns(t *testing.T) {
-	c := workload.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{})
+	c := campaign.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{})
 	r := Record(c, c.Options())
 	require.NoError(t, r.Explore())
 	require.Nil(t, r.Needed)

@@ -10,12 +10,13 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/sim"
+	"narad/sim/campaign"
 	"narad/sim/workload"
 )
 
 // Recording holds everything observed during a run.
 type Recording struct {
-	Case      workload.Case
+	Case      campaign.Case
 	Result    workload.Result
 	Calls     []workload.Call
 	Responses []Response
@@ -92,9 +93,9 @@ type Line struct {
 const maxLines = 400_000
 
 // Record runs the case and returns everything that was observed.
-func Record(c workload.Case, o workload.Options) *Recording { return observe(c, o, &follower{}) }
+func Record(c campaign.Case, o workload.Options) *Recording { return observe(c, o, &follower{}) }
 
-func observe(c workload.Case, o workload.Options, f *follower) *Recording {
+func observe(c campaign.Case, o workload.Options, f *follower) *Recording {
 	r := &Recording{Case: c, options: o, names: map[int64]string{}}
 	w := &workload.Watch{}
 	if o.Watch != nil {

@@ -17,6 +17,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/testutil/testsize"
+	"narad/sim/campaign"
 	"narad/sim/model"
 	"narad/sim/workload"
 )
@@ -38,7 +39,7 @@ func plainSeed(t *testing.T) uint64 {
 // failing records a run and plants a failure in it, as if the check of an early ack had failed.
 func failing(t *testing.T) *Recording {
 	o := workload.Options{Seed: plainSeed(t), Profile: workload.NodeProfile}
-	r := Record(workload.NewCase(o, workload.Result{}), o)
+	r := Record(campaign.NewCase(o, workload.Result{}), o)
 	require.NoError(t, r.Result.Err)
 	n := 0
 	for _, e := range r.Events {
@@ -69,7 +70,7 @@ func (w *wrapped) Unwrap() error { return w.err }
 func TestRecordingChangesNothing(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
 	o := workload.Options{Seed: 5, Profile: workload.NodeProfile}
-	c := workload.NewCase(o, workload.Result{})
+	c := campaign.NewCase(o, workload.Result{})
 	r := Record(c, c.Options())
 	require.Equal(t, workload.Run(o).Hash, r.Result.Hash)
 	require.NotEmpty(t, r.Calls)
@@ -180,7 +181,7 @@ func wellFormed(t *testing.T, html string) {
 
 // A passing run has a page too.
 func TestPageForPassingRun(t *testing.T) {
-	c := workload.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{})
+	c := campaign.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{})
 	r := Record(c, c.Options())
 	var page bytes.Buffer
 	require.NoError(t, r.HTML(&page))
@@ -194,7 +195,7 @@ func TestPageForPassingRun(t *testing.T) {
 // Until ends the run at the given time and keeps its state.
 func TestUntil(t *testing.T) {
 	for seed := uint64(1); seed <= 10; seed++ {
-		c := workload.NewCase(workload.Options{Seed: seed, Profile: workload.NodeProfile}, workload.Result{})
+		c := campaign.NewCase(workload.Options{Seed: seed, Profile: workload.NodeProfile}, workload.Result{})
 		o := c.Options()
 		o.Watch = &workload.Watch{Until: 3 * time.Second}
 		r := Record(c, o)

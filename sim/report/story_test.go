@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/sim"
+	"narad/sim/campaign"
 	"narad/sim/disk"
 	"narad/sim/model"
 	"narad/sim/workload"
@@ -24,7 +25,7 @@ func ackedMessage(t *testing.T, profile workload.Profile) (r *Recording, message
 		Partitions: 1, Size: 10, FaultsBelow: 1, ScenariosBelow: 1,
 	}}
 	o.Choices = []uint32{} // the plainest plan, whatever a seed would draw
-	r = Record(workload.NewCase(o, workload.Result{}), o)
+	r = Record(campaign.NewCase(o, workload.Result{}), o)
 	require.NoError(t, r.Result.Err)
 	require.Equal(t, workload.Run(o).Hash, r.Result.Hash, "recording changes nothing")
 	at := slices.IndexFunc(r.Responses, func(v Response) bool { return !v.isProduce() })

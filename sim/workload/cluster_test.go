@@ -11,14 +11,11 @@ import (
 
 // The cluster profile passes on a sample of its default seeds and reaches its key goals.
 func TestClusterProfile(t *testing.T) {
-	s := Campaign{Profile: ClusterProfile, First: 1, Seeds: testsize.Pick(2, 8, 80)}.Run(func(r Result) {
-		require.NoError(t, r.Err, "seed %d", r.Seed)
-	})
-	require.Empty(t, s.Undecided)
+	ran := runSeeds(t, ClusterProfile, testsize.Pick(2, 8, 80))
 	if !testsize.AtLeast(testsize.Long) {
 		return // too few seeds to reach every goal
 	}
-	requireGoals(t, ClusterProfile, s, anyPlan,
+	requireGoals(t, ClusterProfile, ran, anyPlan,
 		"S-38", "S-39 rerouted", "S-46", "INV-34 dispatchers", "INV-34 reroute",
 		"a member was marked dead", "a volume was wiped", "a partition moved")
 }

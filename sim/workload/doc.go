@@ -1,7 +1,7 @@
 // Package workload runs Narad under deterministic simulation. A run consists of real engines on
 // simulated machines, well- and badly-behaved clients, and a nemesis: a task that crashes, pauses
 // and stops the nodes. All randomness comes from the [sim.World], so a seed determines the entire
-// run. Use [Run] for one seed, [Campaign] for many, and [Shrink] to minimize a failure.
+// run. Use [Run] for one seed, and package campaign to run many or to minimize a failure.
 //
 // A run has five phases: traffic under faults; healing; the drain, in which every accepted message
 // must be delivered and acked; a graceful restart, after which nothing may be redelivered; and

@@ -3,8 +3,6 @@ package workload
 import (
 	"testing"
 
-	"github.com/stretchr/testify/require"
-
 	"narad/internal/testutil/testsize"
 )
 
@@ -21,11 +19,9 @@ func TestDiskFaults(t *testing.T) {
 		goals[DiskFaultProfile] = append(goals[DiskFaultProfile], "faults: "+kind.name)
 	}
 	for _, profile := range []Profile{DiskFaultProfile, FewFilesProfile} {
-		s := Campaign{Profile: profile, First: 1, Seeds: seeds}.Run(func(r Result) {
-			require.NoError(t, r.Err, "%s seed %d", profile, r.Seed)
-		})
+		ran := runSeeds(t, profile, seeds)
 		if testsize.AtLeast(testsize.Long) {
-			requireGoals(t, profile, s, anyPlan, goals[profile]...)
+			requireGoals(t, profile, ran, anyPlan, goals[profile]...)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testutil/testsize"
+	"narad/sim"
 	"narad/sim/point"
 )
 
@@ -58,9 +59,21 @@ func TestPointsAreReached(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	passed := map[string]int64{}
 	cut := 0
-	for _, c := range []Campaign{{First: 1, Seeds: 40}, {Profile: ChurnProfile, First: 1, Seeds: 20}, {Profile: DiskFaultProfile, First: 1, Seeds: 20}, {Profile: GapProfile, First: 1, Seeds: 10}, {Profile: ClusterProfile, First: 1, Seeds: 20}} {
-		s := c.Run(func(r Result) { require.NoError(t, r.Err, "%s seed %d", c.Profile, r.Seed) })
-		for p, n := range s.Total.Stats.Points { // order-free: sums
+	for _, sample := range []struct {
+		profile Profile
+		seeds   int
+	}{
+		{NodeProfile, 40}, {ChurnProfile, 20}, {DiskFaultProfile, 20}, {GapProfile, 10},
+		{ClusterProfile, 20},
+	} {
+		total := map[string]sim.PlaceCount{}
+		for _, r := range runSeeds(t, sample.profile, sample.seeds) {
+			for p, n := range r.Stats.Points { // order-free: sums
+				n.Add(total[p])
+				total[p] = n
+			}
+		}
+		for p, n := range total { // order-free: sums
 			passed[p] += n.Passed
 			if n.Switched > 0 && n.Crashed[0]+n.Crashed[1] > 0 {
 				cut++

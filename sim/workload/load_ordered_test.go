@@ -13,13 +13,11 @@ import (
 // ORD-11..ORD-16
 func TestOrderedProfiles(t *testing.T) {
 	for _, profile := range orderedProfiles {
-		c := Campaign{Profile: profile, First: 1, Seeds: testsize.Pick(1, 2, 12), Twice: true}
-		c.Run(func(r Result) {
-			require.NoError(t, r.Err, "%s, seed %d", profile, r.Seed)
-			require.False(t, r.Diverged, "%s, seed %d", profile, r.Seed)
+		ran := runSeeds(t, profile, testsize.Pick(1, 2, 12))
+		requireRepeatable(t, ran)
+		for _, r := range ran {
 			require.Positive(t, r.Histories)
-			require.Zero(t, r.UnknownHistories)
-		})
+		}
 	}
 }
 

@@ -38,14 +38,13 @@ func TestProfiles(t *testing.T) {
 			} else if !slices.Contains(quick, profile) {
 				testsize.Require(t, testsize.Medium)
 			}
-			s := Campaign{Profile: profile, First: 1, Seeds: testsize.Pick(1, 1, n)}.Run(func(r Result) {
-				require.NoError(t, r.Err, "seed %d", r.Seed)
-			})
+			ran := runSeeds(t, profile, testsize.Pick(1, 1, n))
 			if !testsize.AtLeast(testsize.Long) {
 				return // too few seeds to reach every goal
 			}
-			require.Positive(t, s.Total.QuiescenceChecks, "no node was ever quiescent")
-			requireGoals(t, profile, s, anyPlan, reaches[profile]...)
+			quiescent := func(r Result) bool { return r.QuiescenceChecks > 0 }
+			require.True(t, slices.ContainsFunc(ran, quiescent), "no node was ever quiescent")
+			requireGoals(t, profile, ran, anyPlan, reaches[profile]...)
 		})
 	}
 }
@@ -54,16 +53,7 @@ func TestProfiles(t *testing.T) {
 func TestWideSeeds(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	tears := func(r *run) bool { return r.plan.Wide == wideTorn }
-	requireGoals(t, NodeProfile, Summary{}, tears, "S-11 torn")
+	requireGoals(t, NodeProfile, nil, tears, "S-11 torn")
 	fills := func(r *run) bool { return r.plan.Wide == wideFull }
-	requireGoals(t, NodeProfile, Summary{}, fills, "S-23")
-}
-
-// The README's command leaves out no profile.
-func TestSampleHasEveryProfile(t *testing.T) {
-	sampled := []Profile{NodeProfile}
-	for _, run := range (Campaign{Profile: NodeProfile, Sample: true}).sample() {
-		sampled = append(sampled, run.Profile)
-	}
-	require.Equal(t, Profiles(), slices.Compact(sampled))
+	requireGoals(t, NodeProfile, nil, fills, "S-23")
 }

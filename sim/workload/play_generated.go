@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"context"
 	"fmt"
 
 	script "narad/sim/scenario"
@@ -17,29 +16,4 @@ func generatedRun(seed uint64) *script.Run {
 		panic(err) // a bug in the generator
 	}
 	return &script.Run{Scenario: s, Seed: seed}
-}
-
-// shrinkSeeds are how many seeds each variant gets, in successive passes. Any edit changes the
-// schedule, so a variant that still has the bug may need another seed to show it.
-var shrinkSeeds = []uint64{1, 4, 12}
-
-// ShrinkScenario returns a shorter scenario that fails as text does with seed, and the seed with
-// which it does. It calls progress before each run, and returns the best so far when ctx ends.
-func ShrinkScenario(
-	ctx context.Context, text string, seed uint64, failure error, progress func(steps int),
-) (string, uint64) {
-	for _, seeds := range shrinkSeeds {
-		text = script.Shrink(text, func(s *script.Scenario) bool {
-			for i := uint64(0); i < seeds && ctx.Err() == nil; i++ {
-				progress(len(s.Steps))
-				r := RunEdited(Playing(&script.Run{Scenario: s, Seed: seed + i}))
-				if Fingerprint(r.Err) == Fingerprint(failure) {
-					seed += i
-					return true
-				}
-			}
-			return false
-		})
-	}
-	return text, seed
 }

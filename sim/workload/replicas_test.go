@@ -12,11 +12,10 @@ import (
 // while volumes are destroyed, and a run with the real Raft library repeats exactly.
 func TestReplicasProfile(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
-	c := Campaign{Profile: ReplicasProfile, First: 1, Seeds: testsize.Pick(1, 2, 12), Twice: true}
-	s := c.Run(func(r Result) {
-		require.NoError(t, r.Err, "seed %d", r.Seed)
-		require.False(t, r.Diverged, "seed %d", r.Seed)
+	ran := runSeeds(t, ReplicasProfile, testsize.Pick(1, 2, 12))
+	requireRepeatable(t, ran)
+	for _, r := range ran {
 		require.Positive(t, r.Accepted, "seed %d", r.Seed)
-	})
-	requireGoals(t, c.Profile, s, anyPlan, "a volume was wiped")
+	}
+	requireGoals(t, ReplicasProfile, ran, anyPlan, "a volume was wiped")
 }

@@ -80,10 +80,11 @@ type Options struct {
 	Log      io.Writer // receives a human-readable event log; may be nil
 	Record   bool      // keep the choices and client calls in the result
 
-	play      *script.Run         // see Playing
-	hang      func(report string) // see sim.Options.Hang
-	unordered bool                // gives the ordered profiles an ordinary topic, to test their checker
-	largest   feature             // stretches these sizes, always to their limits
+	Hang func(report string) // see sim.Options.Hang
+
+	play      *script.Run // see Playing
+	unordered bool        // gives the ordered profiles an ordinary topic, to test their checker
+	largest   feature     // stretches these sizes, always to their limits
 }
 
 // Result is the outcome of a run, with its statistics.
@@ -93,10 +94,10 @@ type Result struct {
 	Err       error    // the first violation, or nil
 	Plan      string   // human-readable description
 	Hash      uint64   // trace hash; equal for identical runs
-	Diverged  bool     // with Campaign.Twice: the second run had a different hash
+	Diverged  bool     // in a campaign that runs seeds twice: the second run had a different hash
 	Choices   []uint32 // with Options.Record
 	Simulated time.Duration
-	Real      time.Duration // wall-clock time; set by Campaign, not by Run
+	Real      time.Duration // wall-clock time; set by a campaign, not by Run
 	Stats     sim.Stats
 	Used      Limits        // the tightest limits that would not have changed the run
 	Calls     []CallMade    // the client calls of the traffic, with Options.Record
@@ -121,6 +122,17 @@ type Result struct {
 
 	// EndedEarly is set if the run's disk violated an assumption of the delivery contract.
 	EndedEarly bool
+}
+
+// Faults returns the number of crashes, pauses and disk faults in the run, excluding stalls.
+func (r *Result) Faults() int {
+	n := r.Stats.ProcessCrashes + r.Stats.PowerLosses + r.Stats.Pauses
+	for f, k := range r.Stats.Faults { // order-free: sums
+		if f.Fault != sim.Stall {
+			n += k
+		}
+	}
+	return n
 }
 
 // run is the state of one simulation.
@@ -219,6 +231,9 @@ func Run(o Options) Result {
 	return res
 }
 
+// PlanOf returns the Result.Plan of the run with these options, without simulating it.
+func PlanOf(o Options) string { return newRun(o).plan.String() }
+
 func (o Options) policy() sim.Policy {
 	if o.play != nil {
 		return scenarioPolicy(o.Seed)
@@ -239,7 +254,7 @@ func newRun(o Options) *run {
 		Trace:    o.Watch.trace(),
 		MaxSteps: cmp.Or(o.MaxSteps, maxSteps),
 		MaxBurst: maxBurstSteps,
-		Hang:     o.hang,
+		Hang:     o.Hang,
 	}
 	if o.Tail != 0 {
 		so.Seed = o.Tail

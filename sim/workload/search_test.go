@@ -1,11 +1,42 @@
 package workload
 
 import (
+	"runtime"
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
+
+// runSeeds runs the first seeds of a profile in parallel. Every run must pass.
+func runSeeds(t *testing.T, profile Profile, seeds int) []Result {
+	t.Helper()
+	results := make([]Result, seeds)
+	cores := make(chan struct{}, runtime.GOMAXPROCS(0))
+	var group sync.WaitGroup
+	for i := range results {
+		cores <- struct{}{}
+		group.Go(func() {
+			results[i] = Run(Options{Profile: profile, Seed: uint64(1 + i)})
+			<-cores
+		})
+	}
+	group.Wait()
+	for _, r := range results {
+		require.NoError(t, r.Err, "%s seed %d", profile, r.Seed)
+		require.Zero(t, r.UnknownHistories, "%s seed %d: a check timed out", profile, r.Seed)
+	}
+	return results
+}
+
+// requireRepeatable runs the seeds of runSeeds again, and requires the same traces.
+func requireRepeatable(t *testing.T, ran []Result) {
+	t.Helper()
+	for i, again := range runSeeds(t, ran[0].Profile, len(ran)) {
+		require.Equal(t, ran[i].Hash, again.Hash, "%s seed %d", again.Profile, again.Seed)
+	}
+}
 
 // What a seed draws shifts with the code. So a test that needs a situation names no seed: it says
 // which plans allow the situation, and runs those until one reaches it.
@@ -40,16 +71,18 @@ func firstRun(t *testing.T, o Options, wanted func(Result) bool) Result {
 	return r
 }
 
-// requireGoals searches further seeds for the goals that a campaign from seed 1 has not reached.
-func requireGoals(t *testing.T, profile Profile, s Summary, suits func(*run) bool, goals ...string) {
+// requireGoals searches further seeds for the goals that the results of runSeeds have not reached.
+func requireGoals(
+	t *testing.T, profile Profile, ran []Result, suits func(*run) bool, goals ...string,
+) {
 	t.Helper()
 	missing := slices.Clone(goals)
 	done := func(r Result) bool {
 		missing = slices.DeleteFunc(missing, func(goal string) bool { return r.Goals[goal] > 0 })
 		return len(missing) == 0
 	}
-	if !done(s.Total) {
-		search(t, Options{Profile: profile, Seed: 1 + uint64(s.Seeds)}, suits, done)
+	if !slices.ContainsFunc(ran, done) {
+		search(t, Options{Profile: profile, Seed: 1 + uint64(len(ran))}, suits, done)
 	}
 	require.Empty(t, missing, "goals that %s never reached", profile)
 }

@@ -109,7 +109,8 @@ client, sim/model, sim/history, sim/faultdisk, internal/testutil/testcluster, in
 sim/disk, sim/faultdisk < sim/crash # it treats the program under test as a black box
 client < sim/crash/serve # it treats the server as a black box
 client < docs/examples/worker # an example uses only the supported API
-sim/workload, sim/crash, internal/webstyle < sim/report # no run depends on its report
+sim/workload < sim/campaign # a run does not know whether it is one of many, or is being shrunk
+sim/campaign, sim/crash, internal/webstyle < sim/report # no run depends on its report
 internal/webstyle < sim/mutants # mutants are edits of the source text, built as overlays
 NONE < sim/mutants/probe # any instrumented package may import it
 sim/report, sim/mutants, sim/torture, internal/version < cmd/narad-sim # the simulator binary contains no daemon

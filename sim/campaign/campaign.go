@@ -1,4 +1,4 @@
-package workload
+package campaign
 
 import (
 	"runtime"
@@ -9,11 +9,12 @@ import (
 
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/workload"
 )
 
 // Campaign runs a range of seeds in parallel.
 type Campaign struct {
-	Profile Profile
+	Profile workload.Profile
 	First   uint64 // the first seed
 	Seeds   int    // number of consecutive seeds
 	Workers int    // seeds to run in parallel; default: GOMAXPROCS
@@ -42,20 +43,20 @@ const (
 // Summary holds a campaign's totals. Real is wall-clock time; Simulated is summed over all runs.
 type Summary struct {
 	Seeds    int
-	Extra    int             // those of Seeds that were added to reach the goals
-	Profiles map[Profile]int // the seeds by profile
-	Stopped  bool            // Campaign.Stop was closed before all seeds had run
-	Failures []Result
-	Diverged []Result // runs whose repetition differed
+	Extra    int                      // those of Seeds that were added to reach the goals
+	Profiles map[workload.Profile]int // the seeds by profile
+	Stopped  bool                     // Campaign.Stop was closed before all seeds had run
+	Failures []workload.Result
+	Diverged []workload.Result // runs whose repetition differed
 	// Undecided holds the runs in which a linearizability check timed out. They have not passed.
-	Undecided []Result
+	Undecided []workload.Result
 	Real      time.Duration
 	Simulated time.Duration
-	Pairs     map[Pair]int // cluster runs in which a feature met a fault
-	// Faults has, by Result.Workload, how often each of [FaultNames] struck.
+	Pairs     map[workload.Pair]int // cluster runs in which a feature met a fault
+	// Faults has, by Result.Workload, how often each of [workload.FaultNames] struck.
 	Faults              map[string]map[string]int
-	Total               Result // the sums of all counters
-	WithoutProcessCrash int    // seeds without a process crash, except for those that ended early
+	Total               workload.Result // the sums of all counters
+	WithoutProcessCrash int             // seeds that neither crashed a process nor ended early
 	// EndedEarly counts the seeds whose disk violated an assumption of the delivery contract.
 	EndedEarly int
 
@@ -83,7 +84,7 @@ func (s *Summary) ShortRatio() float64 {
 
 // Run runs the campaign and blocks until it finishes or is stopped. It passes every result to each,
 // in completion order, on the calling goroutine.
-func (c Campaign) Run(each func(Result)) Summary {
+func (c Campaign) Run(each func(workload.Result)) Summary {
 	start := time.Now()
 	s := newSummary()
 	c.collect(&s, each)
@@ -105,7 +106,7 @@ func (c Campaign) Run(each func(Result)) Summary {
 }
 
 // collect runs the campaign's seeds and its sample, and adds their results to s.
-func (c Campaign) collect(s *Summary, each func(Result)) {
+func (c Campaign) collect(s *Summary, each func(workload.Result)) {
 	results := c.startWorkers()
 	for {
 		select {
@@ -124,9 +125,9 @@ func (c Campaign) collect(s *Summary, each func(Result)) {
 
 // startWorkers starts the runs: first the campaign's own seeds, then the sample. The channel is
 // closed when all workers have exited.
-func (c Campaign) startWorkers() <-chan Result {
+func (c Campaign) startWorkers() <-chan workload.Result {
 	sample := c.sample()
-	results := make(chan Result)
+	results := make(chan workload.Result)
 	var claimed atomic.Int64 // runs that a worker has taken
 	var failed atomic.Bool
 	work := func() {
@@ -136,7 +137,7 @@ func (c Campaign) startWorkers() <-chan Result {
 			if i >= c.Seeds+len(sample) || givenUp {
 				return
 			}
-			run := Options{Profile: c.Profile, Seed: c.First + uint64(i)}
+			run := workload.Options{Profile: c.Profile, Seed: c.First + uint64(i)}
 			if i >= c.Seeds {
 				run = sample[i-c.Seeds]
 			} else if c.Passed[run.Seed] {
@@ -173,10 +174,10 @@ func (c Campaign) startWorkers() <-chan Result {
 // newSummary returns an empty Summary, with the maps that add writes to.
 func newSummary() Summary {
 	return Summary{
-		Profiles: map[Profile]int{},
-		Pairs:    map[Pair]int{},
+		Profiles: map[workload.Profile]int{},
+		Pairs:    map[workload.Pair]int{},
 		Faults:   map[string]map[string]int{},
-		Total: Result{
+		Total: workload.Result{
 			Goals:   map[string]int{},
 			Causes:  map[string]int{},
 			Waivers: map[check.Waiver]int{},
@@ -204,44 +205,49 @@ func (c Campaign) Earlier() (count int) {
 func (c Campaign) Runs() int { return c.Seeds + len(c.sample()) }
 
 // sampleSeeds is the number of seeds of a profile in a sample. Other profiles get one seed each.
-var sampleSeeds = map[Profile]uint64{
-	ClusterProfile: 40, ReplicasProfile: 2, SteadyProfile: 3, NamedProfile: 12,
-	OrderedProfile: 16, OrderedClusterProfile: 3, GeneratedProfile: 20,
+var sampleSeeds = map[workload.Profile]uint64{
+	workload.ClusterProfile:        40,
+	workload.ReplicasProfile:       2,
+	workload.SteadyProfile:         3,
+	workload.NamedProfile:          12,
+	workload.OrderedProfile:        16,
+	workload.OrderedClusterProfile: 3,
+	workload.GeneratedProfile:      20,
 }
 
 // sample returns the runs of other profiles that Sample adds.
-func (c Campaign) sample() (runs []Options) {
+func (c Campaign) sample() (runs []workload.Options) {
 	if !c.Sample {
 		return nil
 	}
-	for _, p := range Profiles() {
+	for _, p := range workload.Profiles() {
 		if p == c.Profile {
 			continue
 		}
 		for i := range max(sampleSeeds[p], 1) {
-			runs = append(runs, Options{Profile: p, Seed: c.First + i})
+			runs = append(runs, workload.Options{Profile: p, Seed: c.First + i})
 		}
 	}
 	return runs
 }
 
 // one runs a seed, and repeats it if Twice is set. Only the first run is timed.
-func (c Campaign) one(run Options) Result {
+func (c Campaign) one(run workload.Options) workload.Result {
 	o := timed(run)
 	if c.Twice {
-		o.Diverged = Run(run).Hash != o.Hash
+		o.Diverged = workload.Run(run).Hash != o.Hash
 	}
 	return o
 }
 
-func timed(o Options) Result {
+func timed(o workload.Options) workload.Result {
 	start := time.Now()
-	r := Run(o)
+	r := workload.Run(o)
 	r.Real = time.Since(start)
 	return r
 }
 
-func (s *Summary) add(r Result) {
+func (s *Summary) add(r workload.Result) {
 	s.Seeds++
 	s.Profiles[r.Profile]++
 	s.Simulated += r.Simulated
@@ -264,28 +270,28 @@ func (s *Summary) add(r Result) {
 	} else if r.Stats.ProcessCrashes == 0 {
 		s.WithoutProcessCrash++
 	}
-	for _, p := range Pairs() {
-		if r.Goals[FeatureGoal+p.Feature] > 0 && r.Goals[FaultGoal+p.Fault] > 0 {
+	for _, p := range workload.Pairs() {
+		if r.Goals[workload.FeatureGoal+p.Feature] > 0 && r.Goals[workload.FaultGoal+p.Fault] > 0 {
 			s.Pairs[p]++
 		}
 	}
 	if r.Workload != "" {
 		s.addFaults(r)
 	}
-	s.Total.sum(r)
+	sum(&s.Total, r)
 }
 
-func (s *Summary) addFaults(r Result) {
+func (s *Summary) addFaults(r workload.Result) {
 	if s.Faults[r.Workload] == nil {
 		s.Faults[r.Workload] = map[string]int{}
 	}
-	for _, name := range FaultNames() {
-		s.Faults[r.Workload][name] += r.Goals[FaultGoal+name]
+	for _, name := range workload.FaultNames() {
+		s.Faults[r.Workload][name] += r.Goals[workload.FaultGoal+name]
 	}
 }
 
-// sum adds the counters of another run.
-func (t *Result) sum(r Result) {
+// sum adds the counters of r to t.
+func sum(t *workload.Result, r workload.Result) {
 	t.Stats.Steps += r.Stats.Steps
 	t.Stats.Switches += r.Stats.Switches
 	t.Stats.Boots += r.Stats.Boots

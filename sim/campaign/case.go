@@ -1,4 +1,4 @@
-package workload
+package campaign
 
 import (
 	"bytes"
@@ -10,6 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"narad/sim/workload"
 )
 
 // caseVersion is the version of the [Case] file format.
@@ -21,21 +23,21 @@ const caseVersion = 1
 // The meaning of the choices depends on the code. A case only reproduces its failure on source that
 // makes the same sequence of random choices; on any other it is a different run.
 type Case struct {
-	Version     int     `json:"version"`
-	Profile     Profile `json:"profile"`
-	Seed        uint64  `json:"seed"`             // also determines the scheduling policy
-	Limits      *Limits `json:"limits,omitempty"` // nil: none
-	Fingerprint string  `json:"fingerprint"`
-	Error       string  `json:"error"`
-	Commit      string  `json:"commit,omitempty"` // git commit on which it failed
-	Mutant      string  `json:"mutant,omitempty"` // the bug that was planted, if any
-	Hash        string  `json:"hash,omitempty"`   // trace hash of the failing run
-	Plan        string  `json:"plan,omitempty"`   // the settings that it drew
-	Choices     Choices `json:"choices"`          // null: derive them from the seed
+	Version     int              `json:"version"`
+	Profile     workload.Profile `json:"profile"`
+	Seed        uint64           `json:"seed"`             // also determines the scheduling policy
+	Limits      *workload.Limits `json:"limits,omitempty"` // nil: none
+	Fingerprint string           `json:"fingerprint"`
+	Error       string           `json:"error"`
+	Commit      string           `json:"commit,omitempty"` // git commit on which it failed
+	Mutant      string           `json:"mutant,omitempty"` // the bug that was planted, if any
+	Hash        string           `json:"hash,omitempty"`   // trace hash of the failing run
+	Plan        string           `json:"plan,omitempty"`   // the settings that it drew
+	Choices     Choices          `json:"choices"`          // null: derive them from the seed
 }
 
 // NewCase returns the case that reproduces a run with options o and result r.
-func NewCase(o Options, r Result) Case {
+func NewCase(o workload.Options, r workload.Result) Case {
 	c := Case{
 		Version: caseVersion,
 		Profile: o.Profile,
@@ -50,7 +52,7 @@ func NewCase(o Options, r Result) Case {
 	return c
 }
 
-func (c *Case) setResult(r Result) {
+func (c *Case) setResult(r workload.Result) {
 	c.Fingerprint = Fingerprint(r.Err)
 	c.Hash = fmt.Sprintf("%016x", r.Hash)
 	c.Plan = r.Plan
@@ -61,15 +63,15 @@ func (c *Case) setResult(r Result) {
 }
 
 // Options returns the options that replay the case.
-func (c *Case) Options() Options {
-	return Options{Seed: c.Seed, Profile: c.Profile, Choices: c.Choices, Limits: c.Limits}
+func (c *Case) Options() workload.Options {
+	return workload.Options{Seed: c.Seed, Profile: c.Profile, Choices: c.Choices, Limits: c.Limits}
 }
 
 // CheckPlan returns an error if the case now draws other settings than it was saved with. It cannot
 // judge the later choices, which even the fix of its bug may shift.
 func (c *Case) CheckPlan() error {
-	if drawn := newRun(c.Options()).plan.String(); c.Plan != "" && drawn != c.Plan {
-		return fmt.Errorf("workload: the plan no longer draws what was saved; replay it at %s\n"+
+	if drawn := workload.PlanOf(c.Options()); c.Plan != "" && drawn != c.Plan {
+		return fmt.Errorf("campaign: the plan no longer draws what was saved; replay it at %s\n"+
 			"saved: %s\ndrawn: %s", cmp.Or(c.Commit, "the commit that wrote it"), c.Plan, drawn)
 	}
 	return nil
@@ -90,18 +92,18 @@ func ReadCase(r io.Reader) (c Case, err error) {
 	d := json.NewDecoder(r)
 	d.DisallowUnknownFields()
 	if err := d.Decode(&c); err != nil {
-		return c, fmt.Errorf("workload: invalid plan: %w", err)
+		return c, fmt.Errorf("campaign: invalid plan: %w", err)
 	}
 	if c.Version != caseVersion {
-		return c, fmt.Errorf("workload: plan has version %d, but this binary reads version %d",
+		return c, fmt.Errorf("campaign: plan has version %d, but this binary reads version %d",
 			c.Version, caseVersion)
 	}
-	for _, p := range Profiles() {
+	for _, p := range workload.Profiles() {
 		if p == c.Profile {
 			return c, nil
 		}
 	}
-	return c, fmt.Errorf("workload: plan has unknown profile %q", c.Profile)
+	return c, fmt.Errorf("campaign: plan has unknown profile %q", c.Profile)
 }
 
 // Choices is a sequence of random choices. In JSON it is base64 of deflated varints, where each 0
@@ -153,7 +155,7 @@ func (c *Choices) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-var errChoices = errors.New("workload: corrupt choices")
+var errChoices = errors.New("campaign: corrupt choices")
 
 // packChoices encodes c as varints, where each 0 is followed by the number of additional zeros.
 func packChoices(c Choices) []byte {

@@ -1,4 +1,4 @@
-package workload
+package campaign
 
 import (
 	"bytes"
@@ -14,12 +14,13 @@ import (
 	"narad/sim"
 	"narad/sim/model"
 	"narad/sim/shrink"
+	"narad/sim/workload"
 )
 
 // planted is Run with an artificial failure, reported whenever a crash undoes an ack and causes a
 // redelivery.
-func planted(o Options) Result {
-	r := Run(o)
+func planted(o workload.Options) workload.Result {
+	r := workload.Run(o)
 	if n := r.Causes[model.CrashedAcked.String()]; n > 0 && r.Err == nil {
 		r.Err = model.Violate("INV-00", "%d acks were undone", n)
 	}
@@ -30,16 +31,16 @@ func planted(o Options) Result {
 // varies by seed; see docs/internals/simulator.md.
 func TestShrinkFailingRun(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	var first Result
-	o := Options{Profile: NodeProfile, Record: true} // small enough for a test
-	o.Limits = &Limits{Operations: 250, Strikes: 6, Traffic: 10 * time.Second, Producers: 3, Consumers: 3, Topics: 2, Partitions: 4, Size: 300, Policy: 1}
+	var first workload.Result
+	o := workload.Options{Profile: workload.NodeProfile, Record: true} // small enough for a test
+	o.Limits = &workload.Limits{Operations: 250, Strikes: 6, Traffic: 10 * time.Second, Producers: 3, Consumers: 3, Topics: 2, Partitions: 4, Size: 300, Policy: 1}
 	for o.Seed = 1; ; o.Seed++ {
 		require.Less(t, o.Seed, uint64(100), "no seed has the planted failure")
 		if first = planted(o); first.Err != nil && len(first.Choices) > 2000 && first.Operations > 200 {
 			break
 		}
 	}
-	c := NewCase(o, Result{})
+	c := NewCase(o, workload.Result{})
 	small, res, err := shrinkWith(context.Background(), c, shrink.Options{Runs: 3000}, planted)
 	require.NoError(t, err)
 	require.Equal(t, Fingerprint(first.Err), small.Fingerprint)
@@ -58,7 +59,7 @@ func TestShrinkFailingRun(t *testing.T) {
 }
 
 func TestShrinkPassingRun(t *testing.T) {
-	_, _, err := Shrink(context.Background(), NewCase(Options{Seed: 7, Profile: NodeProfile}, Result{}), shrink.Options{})
+	_, _, err := Shrink(context.Background(), NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{}), shrink.Options{})
 	require.ErrorIs(t, err, shrink.ErrPasses)
 }
 
@@ -66,26 +67,13 @@ func TestShrinkPassingRun(t *testing.T) {
 func TestNonBindingLimits(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
 	for seed := uint64(1); seed <= testsize.Pick[uint64](1, 2, 20); seed++ {
-		r := Run(Options{Seed: seed, Profile: NodeProfile})
+		r := workload.Run(workload.Options{Seed: seed, Profile: workload.NodeProfile})
 		l := boundsToLimits(limitsToBounds(r.Used))
-		again := Run(Options{Seed: seed, Profile: NodeProfile, Limits: l})
+		again := workload.Run(workload.Options{Seed: seed, Profile: workload.NodeProfile, Limits: l})
 		require.Equal(t, r.Operations, again.Operations, "seed %d", seed)
 		require.Equal(t, r.Tried, again.Tried, "seed %d", seed)
 		require.Equal(t, r.Stats.Steps, again.Stats.Steps, "seed %d", seed)
 	}
-}
-
-func TestLimitsCut(t *testing.T) {
-	r := firstRun(t, Options{Profile: CapsProfile}, func(r Result) bool {
-		return r.Used.Strikes > 0 && r.Used.Operations > 200
-	})
-	l := r.Used
-	l.Operations, l.Strikes, l.ScenariosBelow = 20, 0, 1
-	cut := Run(Options{Seed: r.Seed, Profile: CapsProfile, Limits: &l})
-	require.NoError(t, cut.Err)
-	require.LessOrEqual(t, cut.Used.Operations, 20)
-	require.Zero(t, cut.Stats.ProcessCrashes+cut.Stats.PowerLosses)
-	require.Less(t, cut.Tried, r.Tried)
 }
 
 // Invariant IDs and wording distinguish failures; numbers and locations do not.
@@ -135,49 +123,14 @@ func TestChoicesRoundTrip(t *testing.T) {
 }
 
 func TestNeighboursOfPassingRun(t *testing.T) {
-	_, err := Neighbours(NewCase(Options{Seed: 7, Profile: NodeProfile}, Result{}), shrink.NeighbourOptions{})
+	_, err := Neighbours(NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{}), shrink.NeighbourOptions{})
 	require.ErrorIs(t, err, shrink.ErrPasses)
-}
-
-// Skipped calls are not made, and skipping them loses no message.
-func TestLimitsLeaveOutCalls(t *testing.T) {
-	o := Options{Profile: CapsProfile, Record: true}
-	r := firstRun(t, o, func(r Result) bool { return len(r.Calls) > 50 && r.Accepted > 50 })
-	o.Seed = r.Seed
-	l := r.Used
-	// The runs diverge at the first skipped call, so later numbers may belong to other calls.
-	for _, c := range r.Calls[10:] {
-		l.Without = append(l.Without, c.Number)
-	}
-	l.ScenariosBelow = 1 // the cut run might draw a scenario that makes more calls than it has saved
-	o.Limits = &l
-	cut := Run(o)
-	require.NoError(t, cut.Err)
-	require.Less(t, cut.Operations, r.Operations)
-	require.Equal(t, l.Without[0], cut.Used.Without[0])
-	require.Less(t, cut.Accepted, r.Accepted)
-}
-
-// The number of failing file calls can be limited.
-func TestLimitsSpareFileCalls(t *testing.T) {
-	o := Options{Profile: DiskFaultProfile}
-	var r Result
-	for r.Used.FaultsBelow <= 5 {
-		o.Seed++
-		r = Run(o)
-		require.NoError(t, r.Err)
-	}
-	r.Used.FaultsBelow = 3
-	o.Limits = &r.Used
-	cut := Run(o)
-	require.NoError(t, cut.Err)
-	require.Equal(t, 3, cut.Used.FaultsBelow)
 }
 
 // Candidates that hang or panic are discarded, and the smallest failing run is still reported.
 func TestShrinkSurvivesBrokenCandidates(t *testing.T) {
-	run := func(o Options) Result {
-		r := Result{Operations: 100, Err: model.Violate("INV-00", "planted"), Clustered: true}
+	run := func(o workload.Options) workload.Result {
+		r := workload.Result{Operations: 100, Err: model.Violate("INV-00", "planted"), Clustered: true}
 		if o.Limits != nil {
 			r.Operations = o.Limits.Operations
 		}
@@ -185,7 +138,7 @@ func TestShrinkSurvivesBrokenCandidates(t *testing.T) {
 		case r.Operations < 20:
 			panic("invalid plan")
 		case r.Operations < 50:
-			o.hang("")
+			o.Hang("")
 			<-t.Context().Done()
 		}
 		r.Used.Operations = r.Operations
@@ -200,37 +153,4 @@ func TestShrinkSurvivesBrokenCandidates(t *testing.T) {
 	same, _, err := shrinkWith(interrupted, Case{}, shrink.Options{}, run)
 	require.NoError(t, err)
 	require.Equal(t, "INV-00: planted", same.Fingerprint)
-}
-
-// A shrunk plan may ask for pauses below its grid.
-func TestRestTakesTime(t *testing.T) {
-	w := sim.New(sim.Options{Choices: []uint32{}})
-	r := &run{w: w, e: w.Env(), plan: plan{Grid: time.Millisecond}}
-	w.Go("client", func() { r.rest(time.Millisecond / 2) })
-	require.NoError(t, w.Run(0))
-	require.Positive(t, w.Now())
-}
-
-// Dropping parts must not make a healthy run fail, or a report could tell of another failure.
-func TestDroppedPartsBreakNothing(t *testing.T) {
-	testsize.Require(t, testsize.Long)
-	for _, profile := range []Profile{NodeProfile, ClusterProfile, ReplicasProfile} {
-		for seed := range testsize.Pick[uint64](1, 1, 1, 10) {
-			o := Options{Seed: seed, Profile: profile, Record: true}
-			whole := Run(o)
-			require.NotEmpty(t, whole.Parts)
-			for half := range 2 {
-				l := whole.Used
-				for i := half; i < len(whole.Parts); i += 2 {
-					l.Dropped = append(l.Dropped, whole.Parts[i].Name)
-				}
-				o.Limits = &l
-				cut := Run(o)
-				require.NoError(t, cut.Err, "%s seed %d without %q", profile, seed, l.Dropped)
-				for _, p := range cut.Parts {
-					require.NotContains(t, l.Dropped, p.Name)
-				}
-			}
-		}
-	}
 }

@@ -1,4 +1,4 @@
-package workload
+package campaign
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	"narad/sim"
 	"narad/sim/shrink"
+	"narad/sim/workload"
 )
 
 // faultWeight is how many client operations one fault is worth when measuring how hard a run is to
@@ -23,11 +24,11 @@ const stepsFactor = 3
 // Shrink searches for a smaller case that fails with the same fingerprint. It uses the budget,
 // workers and progress function from o, and fills in the rest. On error it returns c unchanged.
 func Shrink(ctx context.Context, c Case, o shrink.Options) (Case, shrink.Result, error) {
-	return shrinkWith(ctx, c, o, Run)
+	return shrinkWith(ctx, c, o, workload.Run)
 }
 
 func shrinkWith(
-	ctx context.Context, c Case, o shrink.Options, run func(Options) Result,
+	ctx context.Context, c Case, o shrink.Options, run func(workload.Options) workload.Result,
 ) (Case, shrink.Result, error) {
 	first := c.Options()
 	first.Record = true
@@ -60,10 +61,10 @@ func shrinkWith(
 type shrinker struct {
 	c     Case
 	steps int64
-	world func(Options) Result
+	world func(workload.Options) workload.Result
 }
 
-func (s *shrinker) options(in shrink.Input) Options {
+func (s *shrinker) options(in shrink.Input) workload.Options {
 	o := s.c.Options()
 	o.Choices = in.Choices
 	o.Tail = in.Tail
@@ -80,22 +81,23 @@ func (s *shrinker) run(in shrink.Input) shrink.Outcome {
 	return s.outcome(guarded(s.world, s.options(in)))
 }
 
-// RunEdited is [Run] for edited choices or limits, which may describe no valid run. If it hangs, or
-// panics outside a task, the result has only an error that wraps [shrink.ErrDiscarded].
-func RunEdited(o Options) Result { return guarded(Run, o) }
+// RunEdited is [workload.Run] for edited choices or limits, which may describe no valid run. If
+// it hangs, or panics outside a task, the result has only an error that wraps
+// [shrink.ErrDiscarded].
+func RunEdited(o workload.Options) workload.Result { return guarded(workload.Run, o) }
 
-func guarded(run func(Options) Result, o Options) Result {
-	r, err := shrink.Guard(func(hang func(string)) Result {
-		o.hang = hang
+func guarded(run func(workload.Options) workload.Result, o workload.Options) workload.Result {
+	r, err := shrink.Guard(func(hang func(string)) workload.Result {
+		o.Hang = hang
 		return run(o)
 	})
 	if err != nil {
-		return Result{Err: err}
+		return workload.Result{Err: err}
 	}
 	return r
 }
 
-func (s *shrinker) outcome(r Result) shrink.Outcome {
+func (s *shrinker) outcome(r workload.Result) shrink.Outcome {
 	calls := make([]shrink.Call, len(r.Calls))
 	for i, c := range r.Calls {
 		calls[i] = shrink.Call{
@@ -119,10 +121,10 @@ func (s *shrinker) outcome(r Result) shrink.Outcome {
 // label returns the name of the function that makes each choice in a run.
 func (s *shrinker) label(in shrink.Input) (labels []string) {
 	o := s.options(in)
-	o.Watch = &Watch{Trace: sim.Trace{Choice: func(sim.Choice) {
+	o.Watch = &workload.Watch{Trace: sim.Trace{Choice: func(sim.Choice) {
 		labels = append(labels, shrink.Site())
 	}}}
-	Run(o)
+	workload.Run(o)
 	return labels
 }
 
@@ -130,7 +132,7 @@ func (s *shrinker) label(in shrink.Input) (labels []string) {
 var minLimits = []int64{0, 1, 0, 0, 1, 0, 0, 1, 1, 1, 1, 1}
 
 // limitsToBounds lists the limits in the order in which lowering them helps most.
-func limitsToBounds(l Limits) []int64 {
+func limitsToBounds(l workload.Limits) []int64 {
 	return []int64{
 		int64(l.Policy), int64(l.ScenariosBelow), int64(l.Operations), int64(l.Strikes),
 		int64(l.FaultsBelow), int64(l.Producers), int64(l.Consumers), int64(l.Topics),
@@ -139,8 +141,8 @@ func limitsToBounds(l Limits) []int64 {
 	}
 }
 
-func boundsToLimits(b []int64) *Limits {
-	return &Limits{
+func boundsToLimits(b []int64) *workload.Limits {
+	return &workload.Limits{
 		Policy:         int(b[0]),
 		ScenariosBelow: int(b[1]),
 		Operations:     int(b[2]),
@@ -182,21 +184,10 @@ func smallLimits(b []int64) (list [][]int64) {
 	return list
 }
 
-// Faults returns the number of crashes, pauses and disk faults in the run, excluding stalls.
-func (r *Result) Faults() int {
-	n := r.Stats.ProcessCrashes + r.Stats.PowerLosses + r.Stats.Pauses
-	for f, k := range r.Stats.Faults { // order-free: sums
-		if f.Fault != sim.Stall {
-			n += k
-		}
-	}
-	return n
-}
-
 // Neighbours varies single decisions of a failing case; see [shrink.Neighbours].
 func Neighbours(c Case, o shrink.NeighbourOptions) ([]shrink.Decision, error) {
-	r := Run(c.Options())
-	at := shrinker{c: c, steps: stepsFactor*r.Stats.Steps + 10_000, world: Run}
+	r := workload.Run(c.Options())
+	at := shrinker{c: c, steps: stepsFactor*r.Stats.Steps + 10_000, world: workload.Run}
 	limits := r.Used
 	if c.Limits != nil {
 		limits = *c.Limits
@@ -213,7 +204,7 @@ func Neighbours(c Case, o shrink.NeighbourOptions) ([]shrink.Decision, error) {
 	var drawn []shrink.Drawn
 	again := c.Options()
 	open := map[int64][]int{} // decisions of a task before its next log line
-	again.Watch = &Watch{Trace: sim.Trace{
+	again.Watch = &workload.Watch{Trace: sim.Trace{
 		Choice: func(v sim.Choice) {
 			open[v.Task.ID()] = append(open[v.Task.ID()], len(drawn))
 			drawn = append(drawn, shrink.Drawn{
@@ -231,7 +222,7 @@ func Neighbours(c Case, o shrink.NeighbourOptions) ([]shrink.Decision, error) {
 			delete(open, l.Task.ID())
 		},
 	}}
-	Run(again)
+	workload.Run(again)
 	o.Drawn = slices.Clip(drawn)
 	return shrink.Neighbours(o)
 }
