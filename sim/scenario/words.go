@@ -103,6 +103,16 @@ var words = []word{
 		"Wait for the steps that end in &, and up to a minute each for aims, and nodes that join or leave.", nil},
 }
 
+// FaultWords lists the words that inject a fault.
+func FaultWords() (names []string) {
+	for _, w := range words {
+		if w.kind == fault {
+			names = append(names, w.name)
+		}
+	}
+	return names
+}
+
 // synonyms are what people try first.
 var synonyms = map[string]string{
 	"kill": "crash", "start": "restart", "reboot": "restart", "partition": "cut", "isolate": "cut",

@@ -82,35 +82,6 @@ func callAll(ends []func()) {
 	}
 }
 
-// cut drops traffic from one set of nodes to another until end is called.
-func (f *clusterRun) cut(from, to []*node) (end func()) {
-	var ends []func()
-	for _, a := range from {
-		for _, b := range to {
-			if a == b {
-				continue
-			}
-			// Strikes overlap, so a link reopens only when the last cut of it ends.
-			way := [2]string{a.name, b.name}
-			f.cuts[way]++
-			f.w.Net().Partition(a.name, b.name)
-			ends = append(ends, f.check.LinkFault(check.Partitioned, a.name, b.name), func() {
-				f.cuts[way]--
-				if f.cuts[way] == 0 {
-					f.w.Net().Reopen(a.name, b.name)
-				}
-			})
-		}
-	}
-	return func() { callAll(ends) }
-}
-
-// separate partitions two groups in both directions.
-func (f *clusterRun) separate(a, b []*node) (end func()) {
-	there, back := f.cut(a, b), f.cut(b, a)
-	return func() { there(); back() }
-}
-
 func (f *clusterRun) isolate(n *node) (end func()) { return f.separate([]*node{n}, f.nodes) }
 
 func (f *clusterRun) cutOff(n *node, d time.Duration) { f.during(d, f.isolate(n)) }
@@ -155,25 +126,9 @@ func (f *clusterRun) flap(n *node, d time.Duration) {
 
 // degradeLinks slows down a node's network links and breaks many of its sessions.
 func (f *clusterRun) degradeLinks(n *node, d time.Duration) {
-	bad := healthyNet
-	bad.Delay.Max = pick(f.w, 20*time.Millisecond, 300*time.Millisecond, 3*time.Second)
-	bad.Break = pick(f.w, 0, 200_000)
-	configure := func(c sim.NetConfig) {
-		for _, other := range f.nodes {
-			f.w.Net().ConfigureLink(n.name, other.name, c)
-		}
-	}
-	configure(bad)
-	f.during(d, f.check.Fault(check.BadLink, n.name), func() { configure(healthyNet) })
-}
-
-// faultEverywhere tells the checkers of a fault at every node, which lasts until end is called.
-func (f *clusterRun) faultEverywhere(cause check.Cause) (end func()) {
-	var ends []func()
-	for _, n := range f.nodes {
-		ends = append(ends, f.check.Fault(cause, n.name))
-	}
-	return func() { callAll(ends) }
+	delay := pick(f.w, 20*time.Millisecond, 300*time.Millisecond, 3*time.Second)
+	end := f.slowLinks(n, delay, pick(f.w, false, true))
+	f.during(d, f.check.Fault(check.BadLink, n.name), end)
 }
 
 // crash kills a node's process, or takes its power.
@@ -215,8 +170,7 @@ func (f *clusterRun) takeMajorityDown(n *node, d time.Duration) {
 }
 
 func (f *clusterRun) pauseNode(n *node, d time.Duration) {
-	n.check.Paused(f.e.Now().Add(d))
-	n.m.Pause(d)
+	n.freeze(d)
 	f.e.Sleep(d)
 }
 
@@ -230,45 +184,21 @@ func (f *clusterRun) jumpClock(n *node, _ time.Duration) {
 	n.stepClock(by)
 }
 
-func (n *node) stepClock(by time.Duration) {
-	n.run.w.Logf("nemesis: the wall clock of %s is stepped by %v", n.name, by)
-	n.skew += by
-	n.setBack += max(-by, 0)
-	n.m.JumpWall(by)
-}
-
 // stallReplica makes a replica lag.
-func (f *clusterRun) stallReplica(n *node, d time.Duration) {
-	f.quorum.Stall(n.m, d)
-	f.during(d, f.check.Fault(check.ReplicaLag, n.name), func() { f.quorum.Stall(n.m, 0) })
-}
+func (f *clusterRun) stallReplica(n *node, d time.Duration) { f.during(d, f.lag(n, d)) }
 
-// depose forces two elections, so that a former leader may lead again.
-func (f *clusterRun) depose(_ *node, d time.Duration) {
+// deposeTwice forces two elections, so that a former leader may lead again.
+func (f *clusterRun) deposeTwice(_ *node, d time.Duration) {
 	for range 2 {
-		f.quorum.Depose()
-		f.faultEverywhere(check.Election)()
+		f.depose()
 		f.during(d)
-	}
-}
-
-// beginDiskFault notes the start of a disk fault, which may overlap others. Once the last has
-// ended, the node's next process has no excuse for an I/O error.
-func (f *clusterRun) beginDiskFault(n *node) (end func()) {
-	n.faulted = true
-	n.failing = true
-	f.diskFailed = true
-	n.diskFaults++
-	return func() {
-		n.diskFaults--
-		n.failing = n.diskFaults > 0
 	}
 }
 
 // breakDisk is like beginDiskFault. When the fault ends, the node is also restarted if its WAL or
 // a directory sync has failed, as an operator would do (WAL-11).
 func (f *clusterRun) breakDisk(n *node) (end func()) {
-	endFault := f.beginDiskFault(n)
+	endFault := n.beginDiskFault()
 	return func() {
 		endFault()
 		n.restartIfLatched()
@@ -335,35 +265,17 @@ func (f *clusterRun) failTopic(n *node) (end func()) {
 // fillDisk lets another process take nearly all of the free space, down to below the floor, below
 // the headroom or to nothing.
 func (f *clusterRun) fillDisk(n *node, d time.Duration) {
-	volume := n.m.Disk()
 	defer f.breakDisk(n)()
-	volume.SetCapacity(volume.Used() + pick[int64](f.w, minFree*3/4, minFree/4, 0))
-	f.during(d, f.check.Fault(check.DiskFull, n.name), func() { volume.SetCapacity(f.capacity()) })
+	end := n.fillDisk(pick[int64](f.w, minFree*3/4, minFree/4, 0), f.capacity())
+	f.during(d, n.noteDiskTrouble(check.DiskFull), end)
 }
 
-// hangDisk blocks every file operation until the fault ends.
+// hangDisk blocks every file operation for d, unless the disk hangs already.
 func (f *clusterRun) hangDisk(n *node, d time.Duration) {
-	if n.hungSince != env.Forever {
-		return
+	if n.hungSince == env.Forever {
+		defer n.hangDisk(d)()
+		f.e.Sleep(d + hangRecovery)
 	}
-	n.hungSince = f.e.Now()
-	f.diskFailed = true
-	defer f.check.Fault(check.DiskHung, n.name)()
-	until := f.e.Now().Add(d)
-	n.check.Paused(until.Add(time.Second)) // tasks that need the disk are as good as paused
-
-	// Every operation stalls for the rest of the fault, whenever it begins.
-	hung := f.plan.Latency
-	hung.Stalls = 1_000_000
-	for f.e.Now() < until {
-		left := until.Sub(f.e.Now())
-		hung.Stall = sim.Range{Min: left, Max: left}
-		n.m.SetLatency(hung)
-		f.e.Sleep(min(left, time.Second))
-	}
-	n.m.SetLatency(f.plan.Latency)
-	f.e.Sleep(time.Second)
-	n.hungSince = env.Forever
 }
 
 // failRenames fails or interrupts the next renames of topic and partition directories on every
@@ -379,7 +291,7 @@ func (f *clusterRun) failRenames(n *node, d time.Duration) {
 		if f.w.Chance(1, 3) {
 			n.m.AimCrash(sim.CrashKind(f.w.Choose(2)), sim.OpRename, isDir)
 		} else {
-			defer f.beginDiskFault(n)()
+			defer n.beginDiskFault()()
 			defer n.m.ClearFaults() // even if n has left by then
 			n.m.AimFault(sim.FailEIO, sim.OpRename, isDir)
 		}

@@ -51,40 +51,27 @@ func (n *node) crashIfSpared() {
 	n.m.CrashProcess()
 }
 
-// localStrikes names the cases of strike.
-var localStrikes = []string{
-	"crash", "crash", "power loss", "power loss", "crash", "power loss",
-	"crash at a point", "crash at a point", "pause", "stop", "stop",
-}
-
 // strike crashes, pauses or stops the node, now or at a later step.
 func (n *node) strike() {
-	w := n.run.w
-	kind := w.Choose(len(localStrikes))
-	if !n.run.tryEnterPart(faultPart, "strike: "+localStrikes[kind]) {
-		return
-	}
-	switch kind {
-	case 0, 1:
-		n.m.CrashProcess()
-	case 2, 3:
-		n.m.PowerLoss()
-	case 4:
-		n.m.ArmCrash(sim.ProcessCrash, 1+w.Choose(300))
-	case 5:
-		n.m.ArmCrash(sim.PowerFailure, 1+w.Choose(300))
-	case 6, 7: // counting operations would almost never hit a narrow window
-		kind := sim.CrashKind(w.Choose(2))
-		point := points[w.Choose(len(points))]
-		n.m.ArmCrashAt(kind, point, 1+w.Choose(3))
-	case 8:
-		d := w.Duration(0, 3*time.Second)
-		n.check.Paused(n.run.e.Now().Add(d))
-		n.m.Pause(d)
-	case 9, 10:
-		n.strikeGently()
+	fault := pick(n.run.w, localFaults()...)
+	if n.run.tryEnterPart(faultPart, "strike: "+fault.name) {
+		fault.local(n)
 	}
 }
+
+// armCrash ends the process at one of its next operations.
+func (n *node) armCrash(kind sim.CrashKind) { n.m.ArmCrash(kind, 1+n.run.w.Choose(300)) }
+
+// armCrashAtPoint ends the process at a named point. Counting operations would almost never hit
+// such a narrow window.
+func (n *node) armCrashAtPoint() {
+	w := n.run.w
+	kind := sim.CrashKind(w.Choose(2))
+	point := points[w.Choose(len(points))]
+	n.m.ArmCrashAt(kind, point, 1+w.Choose(3))
+}
+
+func (n *node) pauseBriefly() { n.freeze(n.run.w.Duration(0, 3*time.Second)) }
 
 // strikeGently stops the node gracefully, usually in the middle of other work.
 func (n *node) strikeGently() {

@@ -7,16 +7,28 @@ import (
 	"narad/sim"
 )
 
-// This file has the faults from which every cluster workload draws, and the reasons why some runs
-// leave one out. fault_cluster.go and cluster_members.go implement them.
+// This file has the one table of faults, and the reasons why some runs leave a fault out.
+// fault_effects.go has what a fault does to a node, whoever asks for it. The rest depends on who
+// asks: play_faults.go reads its parameters from a line of a scenario, while fault_cluster.go and
+// fault_node.go draw them at random.
 
-// clusterFault is a fault that targets node n, lasts about d, and then ends by itself. Faults may
-// overlap.
-type clusterFault struct {
+// fault is a row of the table. Any of its columns but the name may be empty.
+type fault struct {
 	name   string
-	word   string // with which a scenario file asks for it
 	undoes undoes
-	do     func(f *clusterRun, n *node, d time.Duration)
+
+	// word asks for the fault in a scenario file, and play applies such a line. A fault has neither
+	// if a scenario writes it with the words of other rows, or as a request.
+	word string
+	play func(*player, *aim)
+
+	// cluster applies the fault in the random runs of a clusterRun. It targets node n, lasts about
+	// d, and then ends by itself. Faults may overlap.
+	cluster func(f *clusterRun, n *node, d time.Duration)
+
+	// local applies the fault in the random runs of single nodes, and weight says how often.
+	local  func(*node)
+	weight int
 }
 
 // undoes is the set of things that clients were told and that a fault may take back. It leaves out
@@ -45,54 +57,245 @@ const (
 	stalled        = unsynced | leaseEnds | uncommitted
 )
 
-// clusterFaults returns the table of faults. It cannot be a variable, because faults that bring
-// on others refer to it.
-func clusterFaults() []clusterFault {
-	return []clusterFault{
-		{"crash", "crash", nothing, (*clusterRun).crash},
-		{"armed crash", "crash", nothing, (*clusterRun).crashSoon},
-		{"torn write", "power-loss", nothing, (*clusterRun).tearWrite},
-		{"local", "crash", stalled, (*clusterRun).strikeLocally},
-		{"restart", "restart", uncommittedIfDegraded, (*clusterRun).stopNode},
-		{"rolling restart", "restart", uncommittedIfDegraded, (*clusterRun).rollingRestart},
-		{"down", "stop", uncommittedIfDegraded, (*clusterRun).takeDown},
-		{"majority down", "stop", uncommitted, (*clusterRun).takeMajorityDown},
-		{"pause", "pause", stalled, (*clusterRun).pauseNode},
-		{"clock", "skew", deadlines, (*clusterRun).jumpClock},
+// faultTable lists every fault. Seeds draw rows by their position, so a new row changes what the
+// existing seeds do.
+var faultTable []fault
 
-		{"isolate", "cut", uncommitted, (*clusterRun).cutOff},
-		{"split", "split", uncommitted, (*clusterRun).split},
-		{"one link", "cut", uncommitted, (*clusterRun).cutOneLink},
-		{"one way", "cut", uncommitted, (*clusterRun).cutOneWay},
-		{"flap", "disconnect", uncommitted, (*clusterRun).flap},
-		{"bad links", "slow-network", uncommitted, (*clusterRun).degradeLinks},
-		{"replica", "lag", nothing, (*clusterRun).stallReplica},
-		{"election", "depose", nothing, (*clusterRun).depose},
+// The table cannot be its variable's initializer, because faults that bring on others refer to it.
+func init() {
+	faultTable = slices.Concat(
+		processFaults(), networkFaults(), storageFaults(), damageFaults(), operatorFaults())
+}
 
-		{"disk", "fail-disk", unsynced | uncommitted, (*clusterRun).failDisk},
-		{"full disk", "fill-disk", stalled, (*clusterRun).fillDisk},
-		{"hung disk", "hang-disk", stalled, (*clusterRun).hangDisk},
-		{"topic outage", "fail-disk", uncommitted, (*clusterRun).topicOutage},
-		{"rename", "fail-disk", uncommitted, (*clusterRun).failRenames},
-		{"wipe", "lose-disk", onlyCopies | uncommitted, (*clusterRun).wipeVolume},
-
-		{"join", "join", nothing, (*clusterRun).grow},
-		{"decommission", "decommission", nothing, (*clusterRun).decommission},
-		{"move", "move", nothing, (*clusterRun).move},
+func processFaults() []fault {
+	return []fault{
+		{
+			name: "crash",
+			word: "crash", play: onRunningNodes((*player).crash),
+			cluster: (*clusterRun).crash,
+			local:   func(n *node) { n.m.CrashProcess() }, weight: 2,
+		},
+		{
+			name: "power loss", // in a cluster, half of all crashes
+			word: "power-loss", play: (*player).losePower,
+			local: func(n *node) { n.m.PowerLoss() }, weight: 2,
+		},
+		{
+			name:    "armed crash",
+			cluster: (*clusterRun).crashSoon,
+			local:   func(n *node) { n.armCrash(sim.ProcessCrash) }, weight: 1,
+		},
+		{
+			name:  "armed power loss",
+			local: func(n *node) { n.armCrash(sim.PowerFailure) }, weight: 1,
+		},
+		{
+			name:  "crash at a point",
+			local: (*node).armCrashAtPoint, weight: 2,
+		},
+		{
+			name:    "torn write",
+			cluster: (*clusterRun).tearWrite,
+		},
+		{
+			name: "local", undoes: stalled,
+			cluster: (*clusterRun).strikeLocally,
+		},
+		{
+			name: "restart", undoes: uncommittedIfDegraded,
+			cluster: (*clusterRun).stopNode,
+		},
+		{
+			name: "rolling restart", undoes: uncommittedIfDegraded,
+			cluster: (*clusterRun).rollingRestart,
+		},
+		{
+			name: "down", undoes: uncommittedIfDegraded,
+			cluster: (*clusterRun).takeDown,
+		},
+		{
+			name: "majority down", undoes: uncommitted,
+			cluster: (*clusterRun).takeMajorityDown,
+		},
+		{
+			name: "pause", undoes: stalled,
+			word: "pause", play: onRunningNodes((*player).pauseNode),
+			cluster: (*clusterRun).pauseNode,
+			local:   (*node).pauseBriefly, weight: 1,
+		},
+		{
+			name: "stop",
+			word: "stop", play: onRunningNodes((*player).beginStop),
+			local: (*node).strikeGently, weight: 2,
+		},
+		{
+			name: "clock", undoes: deadlines,
+			word: "skew", play: onNodes((*player).skew),
+			cluster: (*clusterRun).jumpClock,
+		},
 	}
 }
 
-func faultNamed(name string) clusterFault {
-	all := clusterFaults()
-	return all[slices.IndexFunc(all, func(c clusterFault) bool { return c.name == name })]
+func networkFaults() []fault {
+	return []fault{
+		{
+			name: "isolate", undoes: uncommitted,
+			word: "cut", play: (*player).cut,
+			cluster: (*clusterRun).cutOff,
+		},
+		{
+			name: "split", undoes: uncommitted,
+			word: "split", play: (*player).split,
+			cluster: (*clusterRun).split,
+		},
+		{
+			name: "one link", undoes: uncommitted,
+			cluster: (*clusterRun).cutOneLink,
+		},
+		{
+			name: "one way", undoes: uncommitted,
+			cluster: (*clusterRun).cutOneWay,
+		},
+		{
+			name: "flap", undoes: uncommitted,
+			word: "disconnect", play: onNodes((*player).disconnect),
+			cluster: (*clusterRun).flap,
+		},
+		{
+			name: "bad links", undoes: uncommitted,
+			word: "slow-network", play: onNodes((*player).slowNetwork),
+			cluster: (*clusterRun).degradeLinks,
+		},
+		{
+			name: "replica",
+			word: "lag", play: onNodes((*player).lag),
+			cluster: (*clusterRun).stallReplica,
+		},
+		{
+			name: "election",
+			word: "depose", play: (*player).depose,
+			cluster: (*clusterRun).deposeTwice,
+		},
+	}
+}
+
+func storageFaults() []fault {
+	return []fault{
+		{
+			name: "disk", undoes: unsynced | uncommitted,
+			word: "fail-disk", play: onDisks((*player).failDisk),
+			cluster: (*clusterRun).failDisk,
+		},
+		{
+			name: "full disk", undoes: stalled,
+			word: "fill-disk", play: onNodes((*player).fillDisk),
+			cluster: (*clusterRun).fillDisk,
+		},
+		{
+			name: "hung disk", undoes: stalled,
+			word: "hang-disk", play: onNodes((*player).hangDisk),
+			cluster: (*clusterRun).hangDisk,
+		},
+		{
+			name: "slow disk", // random runs draw the latency of their disks in the plan
+			word: "slow-disk", play: onDisks((*player).slowDisk),
+		},
+		{
+			name: "topic outage", undoes: uncommitted,
+			cluster: (*clusterRun).topicOutage,
+		},
+		{
+			name: "rename", undoes: uncommitted,
+			cluster: (*clusterRun).failRenames,
+		},
+		{
+			name: "wipe", undoes: onlyCopies | uncommitted,
+			word: "lose-disk", play: onNodes((*player).loseDisk),
+			cluster: (*clusterRun).wipeVolume,
+		},
+	}
+}
+
+// damageFaults change what a node has stored. No nemesis draws them, because the checkers of a
+// random run have to know beforehand which files may be damaged; see fault_rot.go, fault_wear.go
+// and restore.go.
+func damageFaults() []fault {
+	damageWhileDown := onFiles((*player).damageWhileDown)
+	return []fault{
+		{
+			name: "flipped bit",
+			word: "flip-bit", play: onFiles((*player).damageFiles),
+		},
+		{
+			name: "zeroed sector",
+			word: "zero-sector", play: damageWhileDown,
+		},
+		{
+			name: "truncated file",
+			word: "truncate", play: damageWhileDown,
+		},
+		{
+			name: "repeated tail",
+			word: "repeat-tail", play: damageWhileDown,
+		},
+		{
+			name: "removed file",
+			word: "remove", play: damageWhileDown,
+		},
+		{
+			name: "reverted file",
+			word: "revert", play: damageWhileDown,
+		},
+		{
+			name: "reverted metadata",
+			word: "revert-metadata", play: onNodes((*player).revertMetadata),
+		},
+	}
+}
+
+// operatorFaults are requests that disturb a partition as much as a fault does.
+func operatorFaults() []fault {
+	return []fault{
+		{
+			name:    "join",
+			cluster: (*clusterRun).grow,
+		},
+		{
+			name:    "decommission",
+			cluster: (*clusterRun).decommission,
+		},
+		{
+			name:    "move",
+			cluster: (*clusterRun).move,
+		},
+	}
+}
+
+func faultNamed(name string) fault {
+	return faultTable[slices.IndexFunc(faultTable, func(f fault) bool { return f.name == name })]
+}
+
+// faultOf returns the fault that a scenario asks for with a word.
+func faultOf(word string) fault {
+	return faultTable[slices.IndexFunc(faultTable, func(f fault) bool { return f.word == word })]
 }
 
 // FaultNames lists the faults from which the cluster workloads draw.
 func FaultNames() (names []string) {
-	for _, c := range clusterFaults() {
-		names = append(names, c.name)
+	for _, f := range faultTable {
+		if f.cluster != nil {
+			names = append(names, f.name)
+		}
 	}
 	return names
+}
+
+// localFaults lists the faults from which single nodes draw, each as often as its weight.
+func localFaults() (list []fault) {
+	for _, f := range faultTable {
+		list = append(list, slices.Repeat([]fault{f}, f.weight)...)
+	}
+	return list
 }
 
 // Exclusion keeps some faults out of some runs.
@@ -173,7 +376,7 @@ func (f *clusterRun) inflict(name string, n *node, d time.Duration) {
 	}
 	f.w.Logf("nemesis: %s at %s for %v", name, n.name, d)
 	defer f.announce(name, n)()
-	fault.do(f, n, d)
+	fault.cluster(f, n, d)
 }
 
 // announce counts the named fault, and tells the checker what it may undo until end is called.

@@ -46,10 +46,17 @@ func TestWorkloadsDrawEveryFault(t *testing.T) {
 	}
 }
 
-func TestEachFaultHasAScenarioWord(t *testing.T) {
-	for _, fault := range clusterFaults() {
-		require.Regexp(t, `(?m)^  `+fault.word+`( [^ ]|$)`, script.Reference(), fault.name)
+// Each fault word of the scenario language has exactly one row that plays it.
+func TestFaultWordsHaveRows(t *testing.T) {
+	var words []string
+	for _, f := range faultTable {
+		require.Equal(t, f.word != "", f.play != nil, f.name)
+		require.Equal(t, f.weight > 0, f.local != nil, f.name)
+		if f.word != "" {
+			words = append(words, f.word)
+		}
 	}
+	require.ElementsMatch(t, script.FaultWords(), words)
 }
 
 func TestExclusionsNameFaults(t *testing.T) {

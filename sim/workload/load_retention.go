@@ -146,9 +146,7 @@ func (n *node) clockLoop() {
 		if r.stopping {
 			return
 		}
-		by := pick(r.w, time.Hour, -time.Hour, 5*time.Minute, -5*time.Minute, 20*time.Second)
-		n.check.WallJumped(by)
-		n.m.JumpWall(by)
+		n.stepClock(pick(r.w, time.Hour, -time.Hour, 5*time.Minute, -5*time.Minute, 20*time.Second))
 	}
 }
 

@@ -42,9 +42,15 @@ func (p *player) backUp(st *script.Step) {
 }
 
 func (p *player) revertMetadata(a *aim, n *node) {
-	if !p.cluster.quorum.RollBack(n.m) {
-		a.res.Missed = n.name + " has no earlier metadata"
-	}
+	p.whileDown(a, n, func() {
+		if !p.cluster.quorum.RollBack(n.m) {
+			a.res.Missed = n.name + " has no earlier metadata"
+		}
+	})
+}
+
+func (p *player) damageWhileDown(a *aim, n *node) {
+	p.whileDown(a, n, func() { p.damageFiles(a, n) })
 }
 
 // damageFiles damages one of the files of n that a fault names, or all of them.

@@ -200,94 +200,109 @@ func (p *player) strike(a *aim) {
 	for _, n := range a.nodes {
 		a.res.Victims = append(a.res.Victims, n.name)
 	}
-	switch a.Word {
-	case "cut":
-		p.cut(a)
-		return
-	case "split":
-		p.split(a)
-		return
-	case "depose":
-		p.depose(a)
-		return
-	}
-	hitsOneCall := a.op != sim.OpAny && (a.Word == "fail-disk" || a.Word == "slow-disk")
-	switch {
-	case !slices.ContainsFunc(a.nodes, func(n *node) bool { return !n.gone }):
+	faultOf(a.Word).play(p, a)
+}
+
+// nodeFault applies a scenario's fault to one of its nodes.
+type nodeFault func(p *player, a *aim, n *node)
+
+// strikeNodes applies a fault to each of its nodes that is still a member. The node that has set it
+// off comes last, because the current task dies with that node's process.
+func (p *player) strikeNodes(a *aim, apply nodeFault) {
+	if !slices.ContainsFunc(a.nodes, func(n *node) bool { return !n.gone }) {
 		a.res.Missed = namesOf(a.nodes) + " had left the cluster"
-	case a.Damage.File != "" && a.Step != p.out.Sweep:
-		a.res.Missed = noTarget(a)
-	case a.Torn && a.Step != p.out.Sweep:
-		a.res.Missed = "no unsynced write spanned two sectors of 512 bytes; aim at a sync, and write more"
-	case a.Word == "fail-disk" && !hitsOneCall:
-		a.res.Missed = "no such file operation was made before the disk healed"
-	case (a.Word == "crash" || a.Word == "stop" || a.Word == "pause") && p.out.Sweep == nil:
-		if !slices.ContainsFunc(a.nodes, func(n *node) bool { return !n.isDown() }) {
-			a.res.Missed = namesOf(a.nodes) + " was not running"
-		}
 	}
 	for _, n := range a.nodes {
-		if n != a.by && !hitsOneCall && !n.gone {
-			p.strikeNode(a, n)
+		if n != a.by && !n.gone {
+			apply(p, a, n)
 		}
 	}
 	if a.by != nil {
-		p.strikeNode(a, a.by)
+		apply(p, a, a.by)
 	}
 }
 
-func (p *player) strikeNode(a *aim, n *node) {
-	switch a.Word {
-	case "crash":
-		a.kill(n, sim.ProcessCrash)
-	case "power-loss":
+// onNodes plays a fault that can strike any node.
+func onNodes(apply nodeFault) func(*player, *aim) {
+	return func(p *player, a *aim) { p.strikeNodes(a, apply) }
+}
+
+// onRunningNodes plays a fault that misses unless one of its nodes is running.
+func onRunningNodes(apply nodeFault) func(*player, *aim) {
+	return func(p *player, a *aim) {
+		isRunning := func(n *node) bool { return !n.isDown() }
+		if p.out.Sweep == nil && !slices.ContainsFunc(a.nodes, isRunning) {
+			a.res.Missed = namesOf(a.nodes) + " was not running"
+		}
+		p.strikeNodes(a, apply)
+	}
+}
+
+// onDisks plays a fault that affects only one file call if it is aimed at one.
+func onDisks(apply nodeFault) func(*player, *aim) {
+	return func(p *player, a *aim) {
+		if a.op != sim.OpAny {
+			apply(p, a, a.by)
+			return
+		}
+		p.strikeNodes(a, apply)
+	}
+}
+
+// onFiles plays a fault that misses until it has found a file to damage.
+func onFiles(apply nodeFault) func(*player, *aim) {
+	return func(p *player, a *aim) {
+		if a.Step != p.out.Sweep {
+			a.res.Missed = noTarget(a)
+		}
+		p.strikeNodes(a, apply)
+	}
+}
+
+func (p *player) crash(a *aim, n *node) { a.kill(n, sim.ProcessCrash) }
+
+func (p *player) losePower(a *aim) {
+	if a.Torn && a.Step != p.out.Sweep {
+		a.res.Missed = "no unsynced write spanned two sectors of 512 bytes; aim at a sync, and write more"
+	}
+	p.strikeNodes(a, func(p *player, a *aim, n *node) {
 		if a.Torn {
 			p.tearing[n] = a.res
 			n.m.TearNext()
 		}
 		a.kill(n, sim.PowerFailure)
-	case "stop":
-		p.striking.Go("operator", func() { p.stop(n) })
-	case "lose-disk":
-		p.noteLoss(n)
-		p.striking.Go("operator", func() { p.replaceDisk(n) })
-		a.kill(n, sim.PowerFailure)
-	case "fail-disk":
-		p.breakDisk(n, check.DiskFault)
-		if a.op != sim.OpAny {
-			n.m.AimFault(a.Fault, a.op, anyPath)
-		} else {
-			p.failures = append(p.failures, &diskFailure{a, n})
-		}
-	case "fill-disk":
-		p.breakDisk(n, check.DiskFull)
-		volume := n.m.Disk()
-		volume.SetCapacity(max(volume.Used()+a.Leave, 1))
-		p.onHeal = append(p.onHeal, func() { volume.SetCapacity(scenarioDisk) })
-	case "slow-disk":
-		p.slowDisk(a, n)
-	case "hang-disk":
-		p.hangDisk(a, n)
-	case "flip-bit":
-		p.damageFiles(a, n)
-	case "zero-sector", "truncate", "repeat-tail", "remove", "revert":
-		p.whileDown(a, n, func() { p.damageFiles(a, n) })
-	case "revert-metadata":
-		p.whileDown(a, n, func() { p.revertMetadata(a, n) })
-	case "disconnect":
-		p.disconnect(n)
-	case "slow-network":
-		p.slowNetwork(a, n)
-	case "lag":
-		p.lag(n)
-	case "pause":
-		p.after(a.Duration, p.referee.mayUndo())
-		n.check.Paused(p.w.Now().Add(a.Duration))
-		n.m.Pause(a.Duration)
-	case "skew":
-		n.check.WallJumped(a.Duration)
-		n.m.JumpWall(a.Duration)
+	})
+}
+
+func (p *player) beginStop(_ *aim, n *node) { p.striking.Go("operator", func() { p.stop(n) }) }
+
+func (p *player) pauseNode(a *aim, n *node) {
+	p.after(a.Duration, p.referee.mayUndo())
+	n.freeze(a.Duration)
+}
+
+func (p *player) skew(a *aim, n *node) { n.stepClock(a.Duration) }
+
+func (p *player) loseDisk(a *aim, n *node) {
+	p.noteLoss(n)
+	p.striking.Go("operator", func() { p.replaceDisk(n) })
+	a.kill(n, sim.PowerFailure)
+}
+
+// failDisk fails one call, or all that match until the next heal.
+func (p *player) failDisk(a *aim, n *node) {
+	p.breakDisk(n, check.DiskFault)
+	if a.op != sim.OpAny {
+		n.m.AimFault(a.Fault, a.op, anyPath)
+		return
 	}
+	a.res.Missed = "no such file operation was made before the disk healed"
+	p.failures = append(p.failures, &diskFailure{a, n})
+}
+
+func (p *player) fillDisk(a *aim, n *node) {
+	p.breakDisk(n, check.DiskFull)
+	p.onHeal = append(p.onHeal, n.fillDisk(a.Leave, scenarioDisk))
 }
 
 // kill ends n's process now, or during the call that it is beginning. Only a write that is not yet
@@ -342,14 +357,9 @@ func (p *player) replaceDisk(n *node) {
 // breakDisk tells the checkers of a disk fault. A failed WAL stays failed after a heal (WAL-11),
 // so its peers have an excuse until the scenario ends.
 func (p *player) breakDisk(n *node, cause check.Cause) {
-	n.faulted, n.failing = true, true
 	// A crash can come between aiming a fault at a call and that call.
-	p.onHeal = append(p.onHeal, func() { n.failing = false }, n.m.ClearFaults)
-	p.atEnd = append(p.atEnd, p.referee.mayUndo())
-	if f := p.cluster; f != nil {
-		f.diskFailed = true
-		p.atEnd = append(p.atEnd, f.check.Fault(cause, n.name))
-	}
+	p.onHeal = append(p.onHeal, n.beginDiskFault(), n.m.ClearFaults)
+	p.atEnd = append(p.atEnd, p.referee.mayUndo(), n.noteDiskTrouble(cause))
 }
 
 // slowDisk delays one call, or every sync until the next heal.
@@ -368,13 +378,11 @@ func (p *player) slowDisk(a *aim, n *node) {
 		n.m.SetLatency(calm())
 	})
 
-	ends := []func(){p.referee.mayUndo()}
-	if f := p.cluster; f != nil {
-		f.diskFailed = true
-		ends = append(ends, f.check.Fault(check.DiskHung, n.name), func() { n.hungSince = env.Forever })
-		if a.Duration > stallTimeout {
-			n.hungSince = p.w.Now()
-		}
+	ends := []func(){
+		p.referee.mayUndo(), n.noteDiskTrouble(check.DiskHung), func() { n.hungSince = env.Forever },
+	}
+	if a.Duration > stallTimeout {
+		n.hungSince = p.w.Now()
 	}
 	p.w.Go("nemesis", func() {
 		for again := true; again; p.e.Sleep(time.Second) {
@@ -386,18 +394,8 @@ func (p *player) slowDisk(a *aim, n *node) {
 	})
 }
 
-// hangDisk blocks each file call that begins within a time until that has passed.
 func (p *player) hangDisk(a *aim, n *node) {
-	until := p.e.Now().Add(a.Duration)
-	n.check.Paused(until.Add(time.Second)) // tasks that need the disk are as good as paused
-	ends := []func(){p.referee.mayUndo()}
-	if f := p.cluster; f != nil {
-		f.diskFailed = true
-		n.hungSince = min(n.hungSince, p.w.Now())
-		ends = append(ends, f.check.Fault(check.DiskHung, n.name), func() { n.hungSince = env.Forever })
-	}
-	p.lasts(a.Duration+time.Second, ends...)
-	n.m.HangDisk(a.Duration)
+	p.lasts(a.Duration+hangRecovery, p.referee.mayUndo(), n.hangDisk(a.Duration))
 }
 
 func (p *player) cut(a *aim) {

@@ -9,7 +9,6 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/internal/metastore"
-	"narad/sim"
 	"narad/sim/check"
 	script "narad/sim/scenario"
 )
@@ -108,7 +107,7 @@ func (p *player) split(a *aim) {
 }
 
 // disconnect resets a node's connections.
-func (p *player) disconnect(n *node) {
+func (p *player) disconnect(_ *aim, n *node) {
 	p.cluster.check.Fault(check.BadLink, n.name)()
 	p.referee.mayUndo()()
 	for _, other := range p.nodesThat(func(o *node) bool { return o != n }) {
@@ -118,31 +117,18 @@ func (p *player) disconnect(n *node) {
 
 // slowNetwork delays what a node sends until the next heal.
 func (p *player) slowNetwork(a *aim, n *node) {
-	configure := func(c sim.NetConfig) {
-		for _, other := range p.nodes {
-			p.w.Net().ConfigureLink(n.name, other.name, c)
-		}
-	}
-	slow := healthyNet
-	slow.Delay.Max = max(slow.Delay.Max, a.Duration)
-	if a.Flaky {
-		slow.Break = 200_000
-	}
-	configure(slow)
+	restore := p.cluster.slowLinks(n, a.Duration, a.Flaky)
 	ends := []func(){p.cluster.check.Fault(check.BadLink, n.name), p.referee.mayUndo()}
 	p.onHeal = append(p.onHeal, func() {
-		configure(healthyNet)
+		restore()
 		p.lasts(a.Duration, ends...) // for what is on its way
 	})
 }
 
 // lag keeps a node from applying changes of the metadata until the next heal.
-func (p *player) lag(n *node) {
+func (p *player) lag(_ *aim, n *node) {
 	const untilHealed = 10 * 365 * 24 * time.Hour
-	f := p.cluster
-	f.quorum.Stall(n.m, untilHealed)
-	p.onHeal = append(p.onHeal, f.check.Fault(check.ReplicaLag, n.name), p.referee.mayUndo(),
-		func() { f.quorum.Stall(n.m, 0) })
+	p.onHeal = append(p.onHeal, p.cluster.lag(n, untilHealed), p.referee.mayUndo())
 }
 
 func (p *player) depose(a *aim) {
@@ -150,8 +136,7 @@ func (p *player) depose(a *aim) {
 	if f.quorum.Leader() == "" {
 		a.res.Missed = "the metadata had no leader"
 	}
-	f.quorum.Depose()
-	f.faultEverywhere(check.Election)()
+	f.depose()
 }
 
 // lasts notes a fault that no heal can cut short, and calls ends when it is over.
