@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cmd/internal/login"
 	"narad/internal/testutil/testsize"
 )
 
@@ -46,7 +47,7 @@ func newRecorder(t *testing.T, resp func(method, path string) (int, string)) *re
 	}))
 	t.Cleanup(web.Close)
 	t.Setenv("NARAD_CONFIG_DIR", t.TempDir())
-	for _, v := range []string{envServer, envUser, envPassword} {
+	for _, v := range []string{login.EnvServer, login.EnvUser, login.EnvPassword} {
 		t.Setenv(v, "")
 	}
 	r.url = web.URL
@@ -223,7 +224,7 @@ func TestUserCommands(t *testing.T) {
 func TestPrecedence(t *testing.T) {
 	page := always(200, `{"topics":[],"next_page_token":""}`)
 	r := newRecorder(t, page)
-	path := filepath.Join(os.Getenv("NARAD_CONFIG_DIR"), contextsFile)
+	path := filepath.Join(os.Getenv("NARAD_CONFIG_DIR"), login.ContextsFile)
 	require.Equal(t, 0, narad("ctxpw\n", "ctx", "add", "prod", "-s", r.url, "-u", "ctx", "--password-stdin").status)
 	require.Equal(t, 0, narad("", "ctx", "add", "other", "-s", "http://127.0.0.1:1").status)
 	info, err := os.Stat(path)
@@ -244,15 +245,15 @@ func TestPrecedence(t *testing.T) {
 
 	r2 := newRecorder(t, page)
 	t.Setenv("NARAD_CONFIG_DIR", filepath.Dir(path))
-	t.Setenv(envServer, r2.url)
+	t.Setenv(login.EnvServer, r2.url)
 	got := narad("", "topic", "ls")
 	require.Equal(t, 0, got.status)
 	require.Equal(t, []string{"GET /v1/topics?limit=1000 :"}, r2.asked, "the variable beats the context, whose password it does not get")
 	got = narad("", "--ctx=prod", "topic", "ls")
 	require.Equal(t, 2, got.status)
 	require.Contains(t, got.stderr, "NARAD_ADDR is set")
-	t.Setenv(envUser, "envuser")
-	t.Setenv(envPassword, "envpw")
+	t.Setenv(login.EnvUser, "envuser")
+	t.Setenv(login.EnvPassword, "envpw")
 	require.Equal(t, "flag:envpw", who("-s", r.url, "-u", "flag"))
 	require.Equal(t, "envuser:envpw", who("-s", r.url))
 }
@@ -260,7 +261,7 @@ func TestPrecedence(t *testing.T) {
 func TestContexts(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("NARAD_CONFIG_DIR", filepath.Join(dir, "new"))
-	for _, v := range []string{envServer, envUser, envPassword} {
+	for _, v := range []string{login.EnvServer, login.EnvUser, login.EnvPassword} {
 		t.Setenv(v, "")
 	}
 	require.Equal(t, "  CONTEXT  SERVER  USER\n", narad("", "ctx", "ls").stdout)
@@ -276,7 +277,7 @@ func TestContexts(t *testing.T) {
 	require.Equal(t, 0, narad("", "ctx", "rm", "b").status)
 	require.NotContains(t, narad("", "ctx", "ls").stdout, "*")
 
-	path := filepath.Join(dir, "new", contextsFile)
+	path := filepath.Join(dir, "new", login.ContextsFile)
 	require.NoError(t, os.Chmod(path, 0o644))
 	require.Contains(t, narad("", "ctx", "ls").stderr, "readable by other users")
 	require.NoError(t, os.WriteFile(path, []byte("{"), 0o600))
@@ -293,15 +294,9 @@ func TestContexts(t *testing.T) {
 
 // The CLI warns before sending credentials unencrypted to another host.
 func TestUnencryptedCredentialsWarning(t *testing.T) {
-	for url, want := range map[string]bool{
-		"http://127.0.0.1:1": false, "http://localhost:1": false, "http://[::1]:1": false, "https://narad.example": false,
-		"http://narad.example": true, "http://10.0.0.1:7942": true, "http://127.0.0.1.evil.example": true,
-	} {
-		require.Equal(t, want, isUnencryptedRemote(url), url)
-	}
 	t.Setenv("NARAD_CONFIG_DIR", t.TempDir())
 	a := &app{stderr: new(strings.Builder)}
-	_, err := a.clientOf(login{Server: "http://127.0.0.1:1,http://narad.example:1", User: "u", Password: "secret"})
+	_, err := a.clientOf(login.Login{Server: "http://127.0.0.1:1,http://narad.example:1", User: "u", Password: "secret"})
 	require.NoError(t, err)
 	require.Equal(t, "narad: warning: sending credentials unencrypted to http://narad.example:1\n", a.stderr.(*strings.Builder).String())
 }
@@ -424,13 +419,4 @@ func TestAdvice(t *testing.T) {
 		require.Contains(t, got.stderr, want)
 	}
 	require.Equal(t, narad("", "topic", "add", "--help"), narad("", "help", "topic", "add"))
-}
-
-func TestWithScheme(t *testing.T) {
-	for given, want := range map[string]string{
-		"127.0.0.1:7942": "http://127.0.0.1:7942", "a:1, b:2": "http://a:1,http://b:2", "https://a:1": "https://a:1", "http://a/b": "http://a/b",
-		"http://[::1]:7": "http://[::1]:7", "[::1]:7": "http://[::1]:7", "nowhere": "nowhere",
-	} {
-		require.Equal(t, want, withScheme(given, "http"))
-	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cmd/internal/login"
 	"narad/internal/testutil/testcluster"
 )
 
@@ -28,9 +29,9 @@ func TestPasswordFile(t *testing.T) {
 	file := fileWith(t, "a password in a file\r\n")
 	p := startWith(t, t.TempDir(), []string{"NARAD_ADMIN_PASSWORD_FILE=" + file}).serving()
 	require.Zero(t, narad("", "-s", p.addr, "-u", "admin", "-p", "a password in a file", "topic", "ls").status)
-	t.Setenv(envPasswordFile, file)
+	t.Setenv(login.EnvPasswordFile, file)
 	require.Zero(t, narad("", "-s", p.addr, "-u", "admin", "topic", "ls").status)
-	t.Setenv(envPasswordFile, fileWith(t, "\n"))
+	t.Setenv(login.EnvPasswordFile, fileWith(t, "\n"))
 	require.Contains(t, narad("", "-s", p.addr, "-u", "admin", "topic", "ls").stderr, "is empty")
 }
 

@@ -41,6 +41,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"narad/cmd/internal/login"
 	"narad/internal/version"
 	"narad/server/observe/eventlog"
 )
@@ -74,14 +75,13 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	root.SetArgs(args)
 	ran, err := root.ExecuteC()
 
-	var usage usageError
 	var exit exitError
 	switch {
 	case err == nil:
 		return exitOK
 	case isBrokenPipe(err):
 		return exitPipe // the conventional status, as in "narad topic ls | head -1"
-	case errors.As(err, &usage):
+	case errors.As(err, new(usageError)), errors.As(err, new(login.UsageError)):
 		a.note("%v\nTry %q.", err, helpFor(ran))
 		return exitUsage
 	case errors.As(err, &exit):
@@ -123,7 +123,7 @@ type app struct {
 	stdout, stderr io.Writer
 	rawOut         io.Writer        // stdout without escaping of control characters
 	log            *eventlog.Output // a server's log, which also replaces stderr; nil for clients
-	global         globalFlags
+	global         login.Flags
 	supervised     bool // stop the server when stdin is closed
 }
 
@@ -149,7 +149,7 @@ func (a *app) root() *cobra.Command {
 	}
 	root.SetVersionTemplate("narad {{.Version}}\n")
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
-	a.global.add(root.PersistentFlags())
+	a.global.Add(root.PersistentFlags())
 
 	addSection(root, "Messages",
 		a.pubCommand(), a.subCommand(), a.workCommand(), a.replayCommand(), a.messageCommand(),

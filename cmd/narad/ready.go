@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"narad/cmd/internal/login"
 	"narad/server/config"
 )
 
@@ -44,8 +45,8 @@ does, in the environment and the --config file. In the image, the server leaves 
 file NARAD_HEALTH_URL_FILE, so the check also follows the server's flags.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if a.global.server != "" {
-				return a.probe(withScheme(a.global.server, "http"))
+			if a.global.Server != "" {
+				return a.probe(login.WithScheme(a.global.Server, "http"))
 			}
 			// The file is missing outside the image, and until the server has recovered.
 			if url, _ := os.ReadFile(os.Getenv(envHealthURLFile)); len(url) > 0 && r.file == "" {

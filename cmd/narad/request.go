@@ -6,6 +6,8 @@ import (
 	"net/url"
 
 	"github.com/spf13/pflag"
+
+	"narad/cmd/internal/login"
 )
 
 // send calls a route that the client has no method for, and prints the response.
@@ -19,7 +21,7 @@ func (a *app) send(ctx context.Context, method, path string, query url.Values, b
 
 // sendAs is like send, for a caller that has already resolved the login.
 func (a *app) sendAs(
-	ctx context.Context, l login, method, path string, query url.Values, body any,
+	ctx context.Context, l login.Login, method, path string, query url.Values, body any,
 ) error {
 	c, err := a.clientOf(l)
 	if err != nil {

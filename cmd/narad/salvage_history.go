@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"narad/cmd/internal/login"
 	"narad/server/offline/salvage"
 )
 
@@ -36,7 +37,7 @@ func (s *salvager) openHistory(topicID string) *salvageHistory {
 }
 
 func (h *salvageHistory) load(name string) error {
-	contexts, err := contextsPath()
+	contexts, err := login.ContextsPath()
 	if err != nil {
 		return err
 	}

@@ -131,7 +131,7 @@ func (a *app) work(w *workFlags, topic string, command []string) error {
 	if err != nil {
 		return err
 	}
-	c, err := a.clientWith(l, client.Options{Name: "narad-work"})
+	c, err := l.Client(a.terminal(), client.Options{Name: "narad-work"})
 	if err != nil {
 		return err
 	}

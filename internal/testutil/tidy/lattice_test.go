@@ -88,7 +88,8 @@ engine, cluster/group < server/offline/salvage # it only reads their formats, an
 server, server/sqs, server/config, server/observe, cluster/metaraft, cluster/transport/tcp, server/offline/salvage, cluster/remote/https < server/daemon # the server does not depend on the CLI
 NONE < sim/systemtest # it has only tests, so no binary links the simulator through it
 client < cmd/narad/worker # it has no lease logic of its own
-cmd/narad/worker, server/offline/repair, server/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
+client < cmd/internal/login # both programs that reach a server take the same settings
+cmd/internal/login, cmd/narad/worker, server/offline/repair, server/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
 
 env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them
@@ -113,7 +114,7 @@ sim/workload < sim/campaign # a run does not know whether it is one of many, or 
 sim/campaign, sim/crash, internal/webstyle < sim/report # no run depends on its report
 internal/webstyle < sim/mutants # mutants are edits of the source text, built as overlays
 NONE < sim/mutants/probe # any instrumented package may import it
-sim/report, sim/mutants, sim/torture, internal/version < cmd/narad-sim # the simulator binary contains no daemon
+sim/report, sim/mutants, sim/torture, cmd/internal/login, internal/version < cmd/narad-sim # the simulator binary contains no daemon
 
 env/vfs, internal/webstyle < bench/report # it renders results regardless of their subject
 sim/recorder < bench/internal/tap # it counts file operations, whoever issues them

@@ -1,0 +1,92 @@
+package login
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// ContextsFile is the name of the contexts file.
+const ContextsFile = "contexts.json"
+
+// Contexts is the content of the contexts file: saved servers by name. Passwords are stored in
+// plain text, so only the owner may read the file.
+type Contexts struct {
+	Selected string           `json:"selected,omitempty"`
+	Contexts map[string]Login `json:"contexts"`
+}
+
+// ContextsPath returns the path of the contexts file, in NARAD_CONFIG_DIR or else in narad/ under
+// the user's configuration directory.
+func ContextsPath() (string, error) {
+	if dir := os.Getenv("NARAD_CONFIG_DIR"); dir != "" {
+		return filepath.Join(dir, ContextsFile), nil
+	}
+	dir, err := os.UserConfigDir()
+	if err != nil {
+		return "", fmt.Errorf("cannot find a directory for contexts: set NARAD_CONFIG_DIR")
+	}
+	return filepath.Join(dir, "narad", ContextsFile), nil
+}
+
+// LoadContexts reads the contexts file. A missing file means no contexts.
+func LoadContexts(t Terminal) (Contexts, error) {
+	none := Contexts{Contexts: map[string]Login{}}
+	path, err := ContextsPath()
+	if err != nil {
+		return none, nil // without a directory, no context can have been saved
+	}
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return none, nil
+	}
+	if err != nil {
+		return none, err
+	}
+	if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o077 != 0 {
+		t.Note("warning: %s may contain passwords and is readable by other users; run chmod 600 on it",
+			path)
+	}
+
+	c := none
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.DisallowUnknownFields()
+	if err := d.Decode(&c); err != nil {
+		return none, fmt.Errorf("%s is corrupt: %w", path, err)
+	}
+	return c, nil
+}
+
+// Save replaces the contexts file atomically.
+func (c Contexts) Save() error {
+	path, err := ContextsPath()
+	if err != nil {
+		return err
+	}
+	dir := filepath.Dir(path)
+	if err := os.MkdirAll(dir, 0o700); err != nil { // such as in a container, which has no home
+		return fmt.Errorf("%w; set NARAD_CONFIG_DIR to a directory that you may write", err)
+	}
+	text, err := json.MarshalIndent(c, "", "  ")
+	if err != nil {
+		return err
+	}
+
+	f, err := os.CreateTemp(dir, ContextsFile+".*") // mode 0600
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(append(text, '\n'))
+	err = errors.Join(err, f.Sync(), f.Close())
+	if err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		os.Remove(f.Name())
+	}
+	return err
+}
