@@ -171,6 +171,9 @@ type Call struct {
 	Visibility time.Duration `json:"visibility,omitempty"` // in a Deliver, 0 is the topic's
 	Backoff    bool          `json:"backoff,omitempty"`    // a Nack has left its pause to the topic
 	Force      bool          `json:"force,omitempty"`      // the action also ends a lease
+	// Embedded marks a Deliver to a consumer in the node's own process. That consumer ends with the
+	// process, so its lease is not saved at a graceful stop.
+	Embedded bool `json:"embedded,omitempty"`
 
 	// Incarnation is the ID that the topic had for a Produce or a Deliver, or that a Purge has ended.
 	// It is optional, and narrows what a purge excuses.
@@ -183,8 +186,8 @@ type FaultKind string
 // The kinds of fault. [Waivers] says what each may cost.
 const (
 	// Stop is a graceful stop, and Crash and PowerLoss are the other ways for a process to end. Each
-	// lasts from the signal until the process has certainly exited. For a cluster, it lasts until
-	// the node is back, because the others miss it.
+	// lasts from the signal until the process has certainly exited. In a cluster, a node's return
+	// also moves leaders, so let the fault last until the cluster has settled, or add a Move.
 	Stop      FaultKind = "stop"
 	Crash     FaultKind = "crash"
 	PowerLoss FaultKind = "power-loss"

@@ -1,0 +1,324 @@
+package history
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// This file has the promises about a message as a whole: that it is delivered as it was produced,
+// not before it is due, from no more copies than were produced, and until it is settled.
+
+// checkDeliveries compares each delivery of m with its produces.
+func (c *checker) checkDeliveries(m *message) {
+	for _, k := range m.copies {
+		for _, l := range k.leases {
+			c.checkUnchanged(l)
+		}
+		c.checkDelay(k)
+	}
+}
+
+func (c *checker) checkUnchanged(l *lease) {
+	d, k := l.delivery, l.copy
+	claim := l.claim(Unchanged, d)
+	claim.from, claim.to = k.message.sent, k.message.sent
+	waived := c.isWaived(claim, d.End)
+
+	rule, problem := "INV-01", "was delivered, although nobody had produced it"
+	for _, p := range k.message.produces {
+		switch {
+		case p.Start > d.End || !slices.Contains(c.topics[p.Topic].reach, k.topic):
+		case p.Outcome == Refused:
+			problem = "was delivered, although its produce was refused"
+		case p.Content != d.Content || p.Key != d.Key:
+			problem = "was delivered with another payload or key than it was produced with"
+		case !waived && (p.Headers != d.Headers || p.ID != "" && p.ID != d.ID):
+			rule, problem = "RTY-04", "was delivered with another ID or other headers than it was produced with"
+		default:
+			return
+		}
+	}
+	c.report(claim, rule, d.End, "%s", problem)
+}
+
+// checkDelay checks the first delivery of a copy in the topic that its message was produced to, or
+// in a child. A dead letter has no delay.
+func (c *checker) checkDelay(k *storedCopy) {
+	var earliest *claim // of the produces that may have stored this copy
+	for _, p := range k.message.produces {
+		source, delay := c.topics[p.Topic], p.Delay
+		switch {
+		case p.Outcome == Refused:
+			continue
+		case slices.Contains(source.children, k.topic):
+			delay += k.topic.linkDelay(source)
+		case source != k.topic:
+			continue
+		}
+		if delay == 0 {
+			return
+		}
+		claim := k.leases[0].claim(DelayHolds, p)
+		claim.from, claim.to, claim.lasts = p.Start, p.latestEffect(), delay
+		claim.partition = anyPartition
+		if earliest == nil || claim.deadline() < earliest.deadline() {
+			earliest = claim
+		}
+	}
+	if earliest == nil {
+		return
+	}
+
+	r, due := c.rule(earliest), earliest.deadline()
+	for _, action := range k.message.actions { // it may have come back from the dead-letter topic
+		if action.Op == Redrive && action.Start < r.void {
+			r = ruling{action.Start, &Waiver{Row: rowOperator}}
+		}
+	}
+	c.count(earliest, r, due)
+	if at := k.first().End; at < min(due, r.void) {
+		c.report(earliest, "RTY-05", at, "was delivered after %v of its delay of %v",
+			at-earliest.from, earliest.lasts)
+	}
+}
+
+// checkStoredOnce checks that the topics that m was produced to have no more copies than produces.
+func (c *checker) checkStoredOnce(m *message) {
+	for i, k := range m.copies {
+		if !slices.ContainsFunc(m.copies[:i], func(other *storedCopy) bool { return other.topic == k.topic }) {
+			c.checkCopiesIn(k.topic, m)
+		}
+	}
+}
+
+func (c *checker) checkCopiesIn(t *topic, m *message) {
+	produces, id := 0, ""
+	for _, p := range m.produces {
+		switch {
+		case p.Outcome == Refused:
+		case p.Topic == t.name:
+			if produces++; produces == 1 {
+				id = p.ID
+			} else if p.ID != id {
+				id = ""
+			}
+		case slices.Contains(c.topics[p.Topic].reach, t):
+			return // it may also have come as a dead letter or a child's copy
+		}
+	}
+	if produces == 0 {
+		return
+	}
+
+	var last *storedCopy
+	copies, inLastPartition := 0, 0
+	for _, k := range m.copies {
+		if k.topic == t {
+			last, copies = k, copies+1
+		}
+	}
+	for _, k := range m.copies {
+		if k.topic == t && k.first().Partition == last.first().Partition {
+			inLastPartition++
+		}
+	}
+	seen := last.first().End
+	rule, allowed := "INV-15", produces
+	if produces > 1 && id != "" && c.recognizesRepeats(t, m.sent, seen) {
+		rule, allowed = "RTY-12", 1
+	}
+
+	claim := last.leases[0].claim(StoredOnce, last.first())
+	claim.partition, claim.incarnation = anyPartition, m.incarnationIn(t)
+	claim.from, claim.to = m.sent, m.sent
+	if copies > allowed && inLastPartition <= allowed && id == "" { // an ID is never rerouted
+		claim.clause, claim.to = OtherPartition, seen
+	}
+	if !c.isWaived(claim, seen) && copies > allowed {
+		c.report(claim, rule, seen, "was delivered from %d stored copies, although its produces allow %d",
+			copies, allowed)
+	}
+}
+
+// recognizesRepeats reports whether t must drop a repeat of an ID between two times. The window is
+// measured between the clocks of the nodes that accept the two, so their differences count too.
+func (c *checker) recognizesRepeats(t *topic, from, to time.Duration) bool {
+	var ahead, behind time.Duration
+	offsets := map[string]time.Duration{} // by node
+	for _, f := range c.Faults {
+		if f.Kind == Clock && f.Start <= to {
+			offsets[f.Node] = min(offsets[f.Node]+cmp.Or(f.By, Never), Never)
+			ahead, behind = max(ahead, offsets[f.Node]), min(behind, offsets[f.Node])
+		}
+	}
+	age := to - from + ahead - behind
+	versions := t.during(from, to)
+	return !slices.ContainsFunc(versions, func(v Topic) bool {
+		grown := v.Partitions != versions[0].Partitions
+		return grown || v.DedupWindow <= age || v.Retention > 0 && v.Retention/2 <= age
+	})
+}
+
+// checkLoss calls lost for each accepted message that a drained topic still owes its consumers.
+func (c *checker) checkLoss(lost func(*claim, *Call)) {
+	type topicID struct{ topic, id string }
+	sharing := map[topicID][]*message{}
+	for _, m := range c.messages {
+		for _, p := range m.produces {
+			key := topicID{p.Topic, p.ID}
+			if p.ID != "" && p.Outcome != Refused && !slices.Contains(sharing[key], m) {
+				sharing[key] = append(sharing[key], m)
+			}
+		}
+	}
+
+	for _, m := range c.messages {
+		for i, p := range m.produces {
+			isEarlierSuccess := func(earlier *Call) bool {
+				return earlier.Outcome == OK && earlier.Topic == p.Topic && earlier.Incarnation == p.Incarnation
+			}
+			if p.Outcome != OK || slices.ContainsFunc(m.produces[:i], isEarlierSuccess) {
+				continue
+			}
+			// A duplicate is dropped, and then shares the fate of its original.
+			kin := []*message{m}
+			if p.ID != "" {
+				kin = sharing[topicID{p.Topic, p.ID}]
+			}
+			source := c.topics[p.Topic]
+			c.checkOwed(source, m, p, kin, lost)
+			for _, child := range source.children {
+				isEarly := func(other *message) bool { return other.sent < child.attachedTo(source) }
+				if !slices.ContainsFunc(kin, isEarly) {
+					c.checkOwed(child, m, p, kin, lost)
+				}
+			}
+		}
+	}
+}
+
+// checkOwed checks that t has delivered m, which p has produced, until it or one of its kin was
+// settled there or as a dead letter.
+func (c *checker) checkOwed(t *topic, m *message, p *Call, kin []*message, lost func(*claim, *Call)) {
+	if t.drained < p.End {
+		return
+	}
+	settled := Never
+	for _, k := range kin {
+		for _, stored := range k.copies {
+			if slices.Contains(t.letters, stored.topic) {
+				settled = min(settled, stored.settled)
+			}
+		}
+	}
+	claim := c.lossClaim(t, m, p)
+	r := ruling{void: Never}
+	for _, k := range kin {
+		if other := c.mayBeLost(t, k, p); other.void < r.void {
+			r = other
+		}
+	}
+	unread := func(dead *topic) bool { return dead.drained < p.End }
+	if settled == Never && r.void > t.drained && m.mayHaveDiedIn(t) && slices.ContainsFunc(t.letters, unread) {
+		return // it may be waiting in a dead-letter topic that nobody has drained
+	}
+	c.count(claim, r, min(settled, t.drained+1))
+	if settled == Never && r.void > t.drained {
+		lost(claim, p)
+	}
+}
+
+// lossClaim returns the claim that t keeps m, which p has produced to t or to its parent.
+func (c *checker) lossClaim(t *topic, m *message, p *Call) *claim {
+	claim := &claim{
+		promise: NoLoss, terms: t.termsDuring(p.Start, p.End), topic: t, partition: anyPartition,
+		message: m, from: p.Start, to: p.End,
+	}
+	if p.Topic == t.name {
+		claim.incarnation = p.Incarnation
+	}
+	if p.ID != "" { // the original may be older than p
+		claim.from = min(claim.from, m.sent)
+		claim.incarnation = m.incarnationIn(t)
+	}
+	return claim
+}
+
+// mayBeLost returns from when t may lack m: because it has lost m itself, or the parent has before
+// t copied it, or a topic has to which m went as a dead letter.
+func (c *checker) mayBeLost(t *topic, m *message, p *Call) ruling {
+	places := []*topic{t}
+	if p.Topic != t.name {
+		places = append(places, c.topics[p.Topic])
+	}
+	died := m.mayHaveDiedIn(t)
+	if died {
+		places = append(places, t.letters[1:]...)
+	}
+	r := ruling{void: Never}
+	for _, place := range places {
+		claim := c.lossClaim(place, m, p)
+		if died { // a redrive may have taken it to any incarnation
+			claim.incarnation = m.incarnationIn(place)
+		}
+		if other := c.rule(claim); other.void < r.void {
+			r = other
+		}
+	}
+	return r
+}
+
+func (m *message) mayHaveDiedIn(t *topic) bool { return m.mayDieFrom(t) < Never }
+
+// mayDieFrom returns the time from which t may have made m a dead letter, or Never. No client is
+// told when that happens.
+func (m *message) mayDieFrom(t *topic) time.Duration {
+	last, from := t.lastDelivery(), Never
+	if last == 0 {
+		return Never
+	}
+	for _, action := range m.actions {
+		if action.Op == DeadLetter && action.Topic == t.name {
+			from = min(from, action.Start)
+		}
+	}
+	expires := slices.ContainsFunc(t.versions, func(v Topic) bool { return v.Retention > 0 })
+	for _, k := range m.copies {
+		if k.topic != t {
+			continue
+		}
+		for _, l := range k.leases {
+			if l.delivery.Count >= last {
+				from = min(from, l.granted)
+			}
+			for _, call := range l.calls {
+				// A pause that would outlast the retention makes a dead letter at once.
+				if call.Outcome != Gone && (call.Op == Reject || call.Op == Nack && expires) {
+					from = min(from, call.Start)
+				}
+			}
+		}
+	}
+	// The deliveries that killed it may be missing, if their responses were lost.
+	isLetter := func(k *storedCopy) bool { return k.topic != t && slices.Contains(t.letters, k.topic) }
+	if from == Never && slices.ContainsFunc(m.copies, isLetter) {
+		return m.sent
+	}
+	return from
+}
+
+func (c *checker) reportLoss(claim *claim, p *Call) {
+	rule := "INV-02"
+	switch {
+	case p.Topic != claim.topic.name:
+		rule = "INV-33"
+	case claim.replicated:
+		rule = "REP-02"
+	}
+	fate := "was never delivered"
+	if slices.ContainsFunc(claim.message.copies, func(k *storedCopy) bool { return k.topic == claim.topic }) {
+		fate = "was neither acked nor delivered again"
+	}
+	c.report(claim, rule, claim.topic.drained, "was accepted, and %s", fate)
+}

@@ -1,0 +1,184 @@
+package history
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// anyPartition is the partition of a claim that is about a message, and not about a stored copy.
+const anyPartition = -1
+
+// claim is one instance of a promise: what one call has entitled its client to.
+type claim struct {
+	promise Promise
+	clause  Clause
+	terms
+	topic       *topic
+	partition   int
+	message     *message
+	incarnation string        // "" if it is not known
+	from, to    time.Duration // the call began and ended
+	lasts       time.Duration // the length of a lease, a delay or a backoff
+}
+
+// ruling says from when a claim may be broken.
+type ruling struct {
+	void   time.Duration // Never if no waiver covers it
+	waiver *Waiver       // the one that allows it first, or nil
+}
+
+// judge applies waivers to claims, and counts the claims.
+type judge struct {
+	waivers [promiseCount][]*indexedWaiver
+	// trials are the faults that can test a claim, by Start. A stall cannot: it destroys nothing,
+	// and a simulated node has thousands.
+	trials []trial
+	tally  Tally
+}
+
+// indexedWaiver is a waiver with sets in place of its lists.
+type indexedWaiver struct {
+	*Waiver
+	partitions map[Partition]bool
+	messages   map[messageInTopic]bool
+}
+
+type messageInTopic struct{ topic, name string }
+
+type trial struct {
+	start      time.Duration
+	partitions map[Partition]bool
+}
+
+// setOf returns nil for nil. Each topic in the set also has its anyPartition there.
+func setOf(partitions []Partition) map[Partition]bool {
+	if partitions == nil {
+		return nil
+	}
+	set := make(map[Partition]bool, len(partitions))
+	for _, p := range partitions {
+		set[p], set[Partition{p.Topic, anyPartition}] = true, true
+	}
+	return set
+}
+
+func newJudge(waivers []Waiver, faults []Fault) *judge {
+	j := &judge{}
+	for i := range waivers {
+		w := &waivers[i]
+		if w.Partitions == nil || len(w.Partitions) > 0 {
+			j.waivers[w.Promise] = append(j.waivers[w.Promise], &indexedWaiver{Waiver: w})
+		}
+	}
+	for _, f := range faults {
+		if f.Kind != Stall {
+			j.trials = append(j.trials, trial{f.Start, setOf(f.Partitions)})
+		}
+	}
+	slices.SortStableFunc(j.trials, func(a, b trial) int { return cmp.Compare(a.start, b.start) })
+	return j
+}
+
+// covers reports whether c is within w's scope. It builds w's sets on their first use.
+func (w *indexedWaiver) covers(c *claim) bool {
+	rank := c.kind.rank()
+	switch {
+	case w.Clause != WholePromise && w.Clause != c.clause,
+		w.Replicas != 0 && (w.Replicas > 1) != c.replicated,
+		rank < w.MinKind.rank(), w.MaxKind != "" && rank > w.MaxKind.rank(),
+		w.Topic != "" && w.Topic != c.topic.name,
+		w.Purge != nil && !c.mayBePurgedBy(w.Purge):
+		return false
+	}
+	if w.Partitions != nil {
+		if w.partitions == nil {
+			w.partitions = setOf(w.Partitions)
+		}
+		if !w.partitions[Partition{c.topic.name, c.partition}] {
+			return false
+		}
+	}
+	if w.Messages != nil && w.messages == nil {
+		w.messages = map[messageInTopic]bool{}
+		for topic, names := range w.Messages { // order-free: a set
+			for _, name := range names {
+				w.messages[messageInTopic{topic, name}] = true
+			}
+		}
+	}
+	return w.Messages == nil || w.messages[messageInTopic{c.topic.name, c.message.name}]
+}
+
+func (c *claim) mayBePurgedBy(purge *Call) bool {
+	if c.incarnation != "" && purge.Incarnation != "" {
+		return c.incarnation == purge.Incarnation
+	}
+	return c.message.sent <= purge.latestEffect()
+}
+
+// rule returns from when c may be broken.
+func (j *judge) rule(c *claim) ruling {
+	r := ruling{void: Never}
+	// Steps of a clock add up, so their waivers are applied together.
+	step, shortened := ruling{void: Never}, time.Duration(0)
+	for _, w := range j.waivers[c.promise] {
+		if c.to < w.Since || w.Until < c.from || r.void <= w.From || !w.covers(c) {
+			continue
+		}
+		void := w.From
+		switch {
+		case w.MessageAge > 0:
+			void = max(void, c.message.sent+c.message.delay+w.MessageAge)
+		case w.ClaimAge > 0:
+			void = max(void, c.from+w.ClaimAge-drift(w.ClaimAge))
+		case w.Shortens > 0:
+			if void <= c.to+c.lasts {
+				shortened = min(shortened+w.Shortens, Never)
+				if void < step.void {
+					step = ruling{void, w.Waiver}
+				}
+			}
+			continue
+		}
+		if void < r.void && (w.To == 0 || void <= w.To) {
+			r = ruling{void, w.Waiver}
+		}
+	}
+	if step.void = max(step.void, c.deadline()-shortened); step.void < r.void {
+		return step
+	}
+	return r
+}
+
+// deadline returns the earliest time at which a lease, a delay or a backoff may end by itself.
+func (c *claim) deadline() time.Duration { return c.from + c.lasts - drift(c.lasts) }
+
+// count adds a claim to the tally. end is when the claim was fulfilled or ran out.
+func (j *judge) count(c *claim, r ruling, end time.Duration) {
+	count := &j.tally[c.promise]
+	if r.waiver != nil && r.void < end {
+		count.waive(r.waiver.Row.Cause, 1)
+		return
+	}
+	count.Judged++
+	i, _ := slices.BinarySearchFunc(j.trials, c.to, func(t trial, at time.Duration) int {
+		return cmp.Compare(t.start, at)
+	})
+	for ; i < len(j.trials) && j.trials[i].start < end; i++ {
+		hit := j.trials[i].partitions
+		// Any node may have a message that is not known to have reached a partition.
+		if hit == nil || c.partition == anyPartition || hit[Partition{c.topic.name, c.partition}] {
+			count.Tested++
+			return
+		}
+	}
+}
+
+// isWaived counts a claim that a call which ended at the given time has put to the test, and
+// reports whether it may be broken by then.
+func (j *judge) isWaived(c *claim, at time.Duration) bool {
+	r := j.rule(c)
+	j.count(c, r, at+1)
+	return r.void <= at
+}

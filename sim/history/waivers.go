@@ -1,0 +1,449 @@
+package history
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// Row is one exception in the guarantees, docs/reference/delivery.md.
+type Row struct {
+	Cause string // a few words, under which a [Tally] counts it
+	Quote string // the words of the page that allow it; a test compares them with the page
+}
+
+// The exceptions to the promise that no message is lost.
+var (
+	rowRetention = Row{"its retention ended", "**Its retention ends**, whether or not it was acked"}
+	rowPurge     = Row{"its topic was purged or deleted", "**You purge or delete its topic.**"}
+	rowLostDisk  = Row{"its only disk was lost", "**Its disk is lost**, or is restored from a backup"}
+	rowCorrupt   = Row{"its only copy was damaged", "**Its only copy is corrupt.**"}
+	rowOperator  = Row{"an operator acted on it", "changes that message or nothing"}
+	rowDisaster  = Row{
+		"more faults than Narad survives",
+		"Narad does not promise to survive the loss of two of a partition's three disks",
+	}
+)
+
+// The exceptions for acks, leases and backoffs.
+var (
+	rowCrash     = Row{"just before a crash", "| a crash | those of about the last 100 ms |"}
+	rowPowerLoss = Row{"just before a power loss", "| a power loss | those of about the last 1.1 s |"}
+	rowFailover  = Row{
+		"just before a failover",
+		"| a failover of a replicated topic | those of about the last 100 ms, and none that is a second old |",
+	}
+	rowStalled = Row{
+		"a stalled node crashed",
+		"| a crash while the disk is stalled or too slow | all that the node could not write |",
+	}
+	rowTwoLeaders = Row{
+		"a leader was cut off or stalled",
+		"A leader that is cut off may lease and ack for up to 2 s more, and one with a stalled disk for about 6 s.",
+	}
+	rowPromotion = Row{
+		"an incomplete copy was promoted",
+		"That copy lacks the latest messages, acks and failures.",
+	}
+	rowRepair = Row{
+		"the files of acks were damaged",
+		"| the repair of a ledger | all after the oldest open message of the partition |",
+	}
+	rowPlainLease = Row{
+		"a plain topic restarted or moved",
+		"In a plain topic, any restart, move or change of leader ends it.",
+	}
+	rowTrackedLease = Row{
+		"not durable, and its node failed",
+		"In a tracked topic only a crash or a failover does",
+	}
+	rowUnconfirmed = Row{
+		"cut to 10 s by a fault between nodes",
+		"did not learn within 10 s that the message had been sent",
+	}
+	rowLeaseReturns = Row{"a stalled node crashed", "If the node then crashes, such a lease does return"}
+	rowLateExpiry   = Row{"a fault has delayed its expiry", "starts again when it is sent"}
+	rowClock        = Row{"a clock was set forward", "A node's wall clock is set forward."}
+)
+
+// The exceptions for second copies.
+var (
+	rowReroute = Row{
+		"rerouted during a fault",
+		"A partition has stored the message, the accepting node does not know that",
+	}
+	rowRedrive     = Row{"it may have been redriven", "a message can be in both topics"}
+	rowProvisional = Row{"its topic was purged or deleted", "they go to the new one, even those already consumed"}
+)
+
+// The times in those rows.
+const (
+	defaultCrashWindow     = 100 * time.Millisecond
+	defaultPowerLossWindow = 1100 * time.Millisecond
+	failoverWindow         = time.Second      // "none that is a second old"
+	deposedFor             = 2 * time.Second  // how long a leader that is cut off goes on
+	unconfirmedLease       = 10 * time.Second // RTY-16
+	// longStall is the shortest stall that can make one node's request to another time out.
+	longStall = time.Second
+)
+
+// Clause is a part of a promise that a waiver may be limited to.
+type Clause int
+
+// The clauses.
+const (
+	WholePromise   Clause = iota
+	Expiry                // of LeaseEnds: a lease that nothing else has ended expires on time
+	OtherPartition        // of StoredOnce: no second copy is in another partition than the first
+)
+
+// Waiver lets some claims of one promise be broken.
+type Waiver struct {
+	Promise Promise
+	Clause  Clause
+	Row     Row
+	Scope
+
+	// The waiver covers the claims of the calls that overlap the time from Since to Until.
+	Since, Until time.Duration
+	// They may be broken from From on. If To is not 0, they may be broken only until then.
+	From, To time.Duration
+
+	// These leave a part of the claim standing, if they are not 0.
+
+	MessageAge time.Duration // it holds until its message has been due for this long
+	ClaimAge   time.Duration // it holds for this long after its call
+	Shortens   time.Duration // a lease or a delay may end early by no more than this
+}
+
+// Scope selects the claims of a waiver. The zero value selects all.
+type Scope struct {
+	Topic    string
+	Replicas int // 1 or 3
+	// MinKind and MaxKind limit the kinds of topic, inclusively.
+	MinKind, MaxKind Kind
+	Partitions       []Partition         // nil: all
+	Messages         map[string][]string // by topic; nil: all
+	// Purge limits the scope to the messages that this call may have removed.
+	Purge *Call
+}
+
+// Waivers returns every exception that the guarantees make for a history's faults, settings and
+// operators' calls. [Check] allows no other.
+func Waivers(h *History) []Waiver {
+	_, topics := topicsOf(h)
+	return waiversOf(h, topics)
+}
+
+// deriver collects the waivers of a history.
+type deriver struct {
+	Header
+	faults  []Fault // by Start
+	stalls  []Fault // those in which a node syncs nothing, by End
+	waivers []Waiver
+}
+
+func newDeriver(header Header, faults []Fault) *deriver {
+	d := &deriver{Header: header, faults: slices.Clone(faults)}
+	d.CrashWindow = cmp.Or(d.CrashWindow, defaultCrashWindow) + d.Slack
+	d.PowerLossWindow = cmp.Or(d.PowerLossWindow, defaultPowerLossWindow) + d.Slack
+	slices.SortStableFunc(d.faults, func(a, b Fault) int { return cmp.Compare(a.Start, b.Start) })
+	for _, f := range d.faults {
+		// What a crashed process has written stays unsynced for as long as it is down.
+		if f.Kind == Stall || f.Kind == Pause || f.Kind == Crash && f.End > f.Start {
+			d.stalls = append(d.stalls, f)
+		}
+	}
+	slices.SortStableFunc(d.stalls, func(a, b Fault) int { return cmp.Compare(a.End, b.End) })
+	return d
+}
+
+func waiversOf(h *History, topics []*topic) []Waiver {
+	d := newDeriver(h.Header, h.Faults)
+	for i := range d.faults {
+		d.forFault(&d.faults[i])
+	}
+	for _, t := range topics {
+		d.forRetention(t)
+		d.forRedrives(t)
+	}
+	for i := range h.Calls {
+		if c := &h.Calls[i]; c.Outcome != Refused {
+			d.forOperator(c)
+		}
+	}
+	return d.waivers
+}
+
+// waive adds a copy of w for each of the promises.
+func (d *deriver) waive(w Waiver, promises ...Promise) {
+	for _, w.Promise = range promises {
+		d.waivers = append(d.waivers, w)
+	}
+}
+
+// undone are the promises that rest on a partition's consumer state, and are lost together with it.
+var undone = []Promise{AckStays, LeaseHolds, BackoffHolds}
+
+// before returns a waiver for the claims on f's partitions that were made before f was over.
+func before(f *Fault, row Row, replicas int) Waiver {
+	return Waiver{
+		Row: row, Scope: Scope{Replicas: replicas, Partitions: f.Partitions},
+		Since: beginning, Until: f.End, From: f.Start,
+	}
+}
+
+// forFault says what each kind of fault may cost.
+func (d *deriver) forFault(f *Fault) {
+	switch f.Kind {
+	case Move:
+		d.endsPlainLeases(f)
+	case Stop:
+		d.endsPlainLeases(f)
+		if d.isAnotherMissing(f) { // a leader may have had no follower left to store its last acks
+			d.deposesLeaders(f, f.End)
+		}
+		d.reroutes(f)
+	case Crash:
+		d.endsProcess(f, rowCrash, d.CrashWindow)
+	case PowerLoss:
+		d.endsProcess(f, rowPowerLoss, d.PowerLossWindow)
+	case Failover:
+		d.deposesLeaders(f, f.End)
+		d.losesConfirmations(f)
+	case Pause, Cut, Stall:
+		// The others may elect a new leader just as the fault ends.
+		d.deposesLeaders(f, f.End+deposedFor+d.Slack)
+		if f.Kind != Stall || f.End-f.Start >= longStall {
+			d.losesConfirmations(f)
+		}
+		d.reroutes(f)
+	case Clock:
+		d.stepsClock(f)
+	case Promotion:
+		w := before(f, rowPromotion, 1)
+		d.waive(w, undone...)
+		d.waive(w, LeaseEnds, StoredOnce, WithinLimits)
+	case CorruptState:
+		w := before(f, rowRepair, 1)
+		d.waive(w, undone...)
+		d.waive(w, LeaseEnds)
+		d.deposesLeaders(f, f.End)
+	case Corrupt:
+		d.destroys(f, rowCorrupt, 1)
+		d.deposesLeaders(f, f.End)
+	case LoseDisk:
+		d.destroys(f, rowLostDisk, 1)
+		d.endsProcess(f, rowPowerLoss, d.PowerLossWindow)
+	case Disaster:
+		d.destroys(f, rowDisaster, 0)
+	}
+
+	// A tracked lease gets its full length when its owner learns of the delivery, and is converted
+	// between clocks when it is saved. Any fault can make it end a little later that way.
+	late := Waiver{Clause: Expiry, Row: rowLateExpiry, Since: f.Start, Until: f.End, From: f.Start}
+	late.MinKind = Tracked
+	d.waive(late, LeaseEnds)
+}
+
+func (d *deriver) endsPlainLeases(f *Fault) {
+	w := before(f, rowPlainLease, 0)
+	w.MaxKind = Plain
+	d.waive(w, LeaseHolds)
+}
+
+func (d *deriver) endsVolatileLeases(f *Fault, replicas int, until time.Duration) {
+	w := before(f, rowTrackedLease, replicas)
+	w.MaxKind, w.Until = Tracked, until
+	d.waive(w, LeaseHolds)
+}
+
+// endsProcess derives the waivers of a crash or a power loss.
+func (d *deriver) endsProcess(f *Fault, row Row, window time.Duration) {
+	d.endsVolatileLeases(f, 0, f.End)
+
+	oneCopy := before(f, row, 1)
+	oneCopy.Since = f.Start - window
+	d.waive(oneCopy, undone...)
+	if since := d.unsavedSince(f, window); since < oneCopy.Since {
+		oneCopy.Row, oneCopy.Since = rowStalled, since
+		d.waive(oneCopy, undone...)
+		oneCopy.Row, oneCopy.MinKind = rowLeaseReturns, DurableLeases
+		d.waive(oneCopy, LeaseEnds)
+	}
+
+	threeCopies := before(f, rowFailover, 3)
+	threeCopies.Since = d.unsavedSince(f, max(failoverWindow, d.CrashWindow))
+	d.waive(threeCopies, undone...)
+	if d.isAnotherMissing(f) {
+		d.deposesLeaders(f, f.End)
+	}
+
+	d.losesConfirmations(f)
+	d.reroutes(f)
+}
+
+// unsavedSince returns the time from which f's node may not have saved what it was told, if that
+// takes the given window. A node saves nothing while it is stalled or paused, so that time does not
+// count towards the window.
+func (d *deriver) unsavedSince(f *Fault, window time.Duration) time.Duration {
+	at := f.Start
+	for i := len(d.stalls) - 1; i >= 0; i-- {
+		s := &d.stalls[i]
+		if s.End <= at-window {
+			break
+		}
+		if s.Start < at && (s.Node == f.Node || s.Node == "" || f.Node == "") {
+			window -= max(at-s.End, 0)
+			at = s.Start
+		}
+	}
+	return at - window
+}
+
+// isAnotherMissing reports whether a node other than f's may have been down at the time of f. A
+// recorder that names f's partitions knows their leaders, and records a Failover instead.
+func (d *deriver) isAnotherMissing(f *Fault) bool {
+	if d.Nodes == 1 || f.Partitions != nil {
+		return false
+	}
+	for i := range d.faults {
+		other := &d.faults[i]
+		down := other.Kind == Stop || other.Kind == Crash || other.Kind == PowerLoss || other.Kind == LoseDisk
+		elsewhere := other != f && (other.Node != f.Node || f.Node == "")
+		if down && elsewhere && other.Start <= f.End && f.Start <= other.End {
+			return true
+		}
+	}
+	return false
+}
+
+// deposesLeaders derives the waivers of a fault during which the leader of a replicated partition
+// may serve clients without being able to commit, perhaps beside its successor.
+func (d *deriver) deposesLeaders(f *Fault, until time.Duration) {
+	if d.Nodes == 1 || f.Partitions != nil && len(f.Partitions) == 0 {
+		return
+	}
+	d.endsVolatileLeases(f, 3, until)
+	w := before(f, rowTwoLeaders, 3)
+	w.Since, w.Until = f.Start-max(failoverWindow, d.CrashWindow), until
+	d.waive(w, undone...)
+	d.waive(w, LeaseEnds, WithinLimits)
+}
+
+// losesConfirmations covers the leases that one node has passed on for another just as f began.
+// Clients cannot know which node that was, so it applies to all partitions.
+func (d *deriver) losesConfirmations(f *Fault) {
+	if d.Nodes > 1 {
+		d.waive(Waiver{
+			Row: rowUnconfirmed, Scope: Scope{MinKind: Tracked},
+			Since: d.unsavedSince(f, d.CrashWindow), Until: f.End, From: f.Start, ClaimAge: unconfirmedLease,
+		}, LeaseHolds)
+	}
+}
+
+// reroutes allows a second copy in another partition, of a message that was on its way during f.
+func (d *deriver) reroutes(f *Fault) {
+	d.waive(Waiver{
+		Clause: OtherPartition, Row: rowReroute, Scope: Scope{Replicas: 1},
+		Since: f.Start, Until: f.End, From: f.Start,
+	}, StoredOnce)
+}
+
+// stepsClock lets a step forward shorten what is stored as a time of day, by the size of the step.
+func (d *deriver) stepsClock(f *Fault) {
+	if f.By < 0 {
+		return
+	}
+	w := Waiver{Row: rowClock, Since: beginning, Until: f.End, From: f.Start, Shortens: cmp.Or(f.By, Never)}
+	d.waive(w, DelayHolds, BackoffHolds)
+	w.MinKind = DurableLeases
+	d.waive(w, LeaseHolds)
+
+	// Any other tracked lease is stored only to outlast a graceful stop or a move.
+	w.MinKind, w.MaxKind = Tracked, Tracked
+	for _, stop := range d.faults {
+		if stop.Kind == Stop || stop.Kind == Move {
+			w.Since, w.Until = beginning, min(f.End, stop.End)
+			w.From, w.Partitions = max(f.Start, stop.Start), stop.Partitions
+			d.waive(w, LeaseHolds)
+		}
+	}
+}
+
+// destroys derives the waivers of a fault that takes stored data away.
+func (d *deriver) destroys(f *Fault, row Row, replicas int) {
+	w := before(f, row, replicas)
+	d.waive(w, undone...)
+	d.waive(w, LeaseEnds, StoredOnce, InOrder, WithinLimits) // offsets may be used again
+
+	w.Partitions, w.Messages = nil, f.Messages
+	d.waive(w, NoLoss, LeaseHolds, StoredOnce)
+}
+
+func (d *deriver) forRetention(t *topic) {
+	for i, v := range t.versions {
+		if v.Retention > 0 {
+			d.waive(Waiver{
+				Row: rowRetention, Scope: Scope{Topic: t.name}, Since: beginning, Until: Never,
+				From: v.Start, To: t.until(i), MessageAge: v.Retention - drift(v.Retention),
+			}, NoLoss, LeaseHolds, StoredOnce)
+		}
+	}
+}
+
+// forRedrives allows the topics that t's messages came from to store them again.
+func (d *deriver) forRedrives(t *topic) {
+	for _, c := range t.redrives {
+		for _, source := range t.letters {
+			w := Waiver{Row: rowRedrive, Since: beginning, Until: c.latestEffect(), From: c.Start}
+			if w.Topic = source.name; c.Message != "" {
+				w.Messages = map[string][]string{source.name: {c.Message}}
+			}
+			d.waive(w, StoredOnce)
+		}
+	}
+}
+
+// forOperator derives the waivers of a purge, or of an action on one message.
+func (d *deriver) forOperator(c *Call) {
+	switch c.Op {
+	case Purge:
+		// A node that has not learned of the purge goes on with the old messages, for any time.
+		w := Waiver{
+			Row: rowPurge, Scope: Scope{Topic: c.Topic, Purge: c}, Since: beginning, Until: Never, From: c.Start,
+		}
+		d.waive(w, undone...)
+		d.waive(w, NoLoss, LeaseEnds, StoredOnce, InOrder, WithinLimits)
+		if d.Nodes > 1 { // a new topic that is plain gets neither headers nor delays
+			w.Row, w.MaxKind = rowProvisional, Plain
+			d.waive(w, Unchanged, DelayHolds)
+		}
+	case Run, Remove, DeadLetter, Redrive:
+		if c.Message == "" {
+			return
+		}
+		w := Waiver{Row: rowOperator, Since: beginning, Until: c.latestEffect(), From: c.Start}
+		w.Messages = map[string][]string{c.Topic: {c.Message}}
+		if c.Force {
+			d.waive(w, LeaseHolds)
+		}
+		if c.Op == Remove {
+			d.waive(w, NoLoss, StoredOnce) // it frees the message's ID
+		} else {
+			d.waive(w, DelayHolds, BackoffHolds)
+		}
+	}
+}
+
+// latestEffect returns the time after which c can no longer take effect.
+func (c *Call) latestEffect() time.Duration {
+	if c.Outcome == Unknown {
+		return Never
+	}
+	return c.End
+}
+
+// drift returns how much earlier than by the recorder's clock a node may see a duration pass. It
+// allows for clocks that differ in speed by a thousandth, and for rounding to milliseconds.
+func drift(d time.Duration) time.Duration { return d/1000 + 2*time.Millisecond }
