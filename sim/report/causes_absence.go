@@ -271,6 +271,9 @@ func (w wait) withheld(r *logRecord) string {
 			return "it waited for " + name + ", which has the same key and was not settled"
 		}
 	}
+	if cause := w.limitAt(r, w.end); cause != "" {
+		return cause
+	}
 	for _, e := range slices.Backward(between(w.ofPartition[r.key], 0, w.until)) {
 		switch v := e.inner().(type) {
 		case event.Withheld:

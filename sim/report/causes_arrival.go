@@ -16,7 +16,8 @@ import (
 	"narad/sim/scenario"
 )
 
-// arrivals explains a step's deliveries, except for the first one of an accepted message.
+// arrivals explains a step's deliveries. The first one of an accepted message needs no explanation,
+// unless a limit has held it up.
 func (h *history) arrivals(st *scenario.Step) (remarks []remark) {
 	type inTopic struct {
 		message int
@@ -41,7 +42,9 @@ func (h *history) arrivals(st *scenario.Step) (remarks []remark) {
 			m.what = fmt.Sprintf("came although line %d got %q", sent[0].step.Line, sent[0].Status)
 			m.cause = h.survival(d)
 		default:
-			continue
+			if m.what, m.cause = "came late", h.lateness(d); m.cause == "" {
+				continue
+			}
 		}
 		remarks = append(remarks, m)
 	}
