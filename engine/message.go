@@ -49,7 +49,7 @@ type Message struct {
 	Topic string
 	// Partition pins the message to a partition; see [Pin]. Default: the hash of Key decides, or
 	// round-robin if Key is empty. Under heavy load, a partition gets up to 128 in a row, for
-	// at most 200 ms.
+	// at most 200 ms. In a topic with two partitions, it sometimes gets two such turns.
 	Partition PartitionSelector
 	Key       []byte // optional; at most MaxKey bytes
 	Payload   []byte // 1 to MaxPayload bytes

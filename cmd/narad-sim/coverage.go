@@ -174,17 +174,32 @@ func pointNames(s sim.Stats) []string {
 	return names
 }
 
+// countedWaiver is how often the checks on the engine's events have granted a waiver.
+type countedWaiver struct {
+	What  check.Deviation `json:"what"`
+	Cause check.Cause     `json:"cause"`
+	Count int             `json:"count"`
+}
+
+func countedWaivers(total workload.Result) []countedWaiver {
+	waivers := slices.SortedFunc(maps.Keys(total.Waivers), func(a, b check.Waiver) int {
+		return cmp.Or(cmp.Compare(a.What, b.What), cmp.Compare(a.Cause, b.Cause))
+	})
+	counted := make([]countedWaiver, len(waivers))
+	for i, w := range waivers {
+		counted[i] = countedWaiver{w.What, w.Cause, total.Waivers[w]}
+	}
+	return counted
+}
+
 // waiverTable shows how often the checkers tolerated each deviation, and the closest call for each
 // budget.
 func waiverTable(total workload.Result) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprint(t, "\nwaivers: what the checkers tolerated, how often and why\n")
-	waivers := slices.SortedFunc(maps.Keys(total.Waivers), func(a, b check.Waiver) int {
-		return cmp.Or(cmp.Compare(a.What, b.What), cmp.Compare(a.Cause, b.Cause))
-	})
-	for _, e := range waivers {
-		fmt.Fprintf(t, "  %s\t%d\t%s\n", e.What, total.Waivers[e], e.Cause)
+	for _, w := range countedWaivers(total) {
+		fmt.Fprintf(t, "  %s\t%d\t%s\n", w.What, w.Count, w.Cause)
 	}
 	fmt.Fprint(t, "\nbudgets: the largest share that any run used\n")
 	for _, name := range slices.Sorted(maps.Keys(total.Budgets)) {

@@ -136,14 +136,16 @@ func (n *Node) checkOverdue(v committer.TickDone) {
 			continue
 		}
 		triedThisTick := o.tried == c.ticks
-		if !o.unsynced || o.doubt || triedThisTick {
+		if !o.unsynced || triedThisTick {
 			continue
 		}
 
-		if o.retry && o.tried < c.ticks {
+		// A window whose write has failed may be torn, so it must be written again before a sync.
+		if o.retry && o.tried < c.ticks && !n.Waive(LateWriteout, DiskFault.If(o.doubt)) {
 			n.failPart(p, model.Violate("COM-16", "failed writeout was not retried on the next tick"))
 		}
-		if waited := v.Start.Sub(o.oldest); waited >= n.Interval {
+		waited := v.Start.Sub(o.oldest)
+		if waited >= n.Interval && !n.Waive(LateWriteout, DiskFault.If(o.doubt)) {
 			n.failPart(p, model.Violate("COM-05",
 				"tick skipped a window that had already waited %v; the interval is %v",
 				waited, n.Interval))
@@ -163,7 +165,7 @@ func (c *cadence) out(k base.Key) *pendingWriteout {
 // checkNoOverlap checks that a writeout overlaps no other sync of consumer state (COM-09). It
 // checks nothing on a platform where they share one flush.
 func (n *Node) checkNoOverlap(k base.Key, start, previousEnd env.Instant) {
-	if start < previousEnd && !n.SharedFlush {
+	if start < previousEnd && !n.Waive(OverlappingSyncs, sharedFlush.If(n.SharedFlush)) {
 		n.fail(model.Violate("COM-09",
 			"overlapping syncs: the sync for %v began at %v, but the previous one ended at %v",
 			k, time.Duration(start), time.Duration(previousEnd)))

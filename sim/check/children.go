@@ -101,7 +101,7 @@ func (c *Children) link(epoch string) *link {
 	return nil
 }
 
-// committed follows a metastore change: links that begin or end, and events that excuse repeats.
+// committed follows a metastore change: links that begin or end, and events that permit repeats.
 func (c *Children) committed(_, state *metastore.State) {
 	for _, l := range c.links {
 		now, _ := state.Link(c.parent, l.Child)
@@ -144,11 +144,15 @@ func (c *Children) stored(k *Copy) {
 
 // stampOf returns a true time at or before which a new record got its commit time.
 func (c *Children) stampOf(k *Copy) env.Instant {
+	e := &c.nodes.Messages.list[k.Message]
 	stamped := env.Instant(k.Record.CommittedMs*int64(time.Millisecond) - k.Node.wallOffset())
 	if raised := stamped > c.nodes.now(); raised {
-		return env.Instant(c.nodes.Messages.list[k.Message].first)
+		return env.Instant(e.first)
 	}
-	return stamped
+	// A record that a recovery finds was stamped before the reboot, at which the clock may have
+	// been set back.
+	setBack := k.Node.time().Backward - e.backwardBefore
+	return min(stamped, max(stamped-env.Instant(setBack), env.Instant(e.first)))
 }
 
 // isCopyOf reports whether the child record k equals the parent record and refers to its offset.
@@ -168,20 +172,18 @@ func (c *Children) storedInChild(child *childShadow, k *Copy) {
 	originals := c.nodes.Messages.list[k.Message].originals(c.parent)
 	twinBehind := slices.ContainsFunc(twins, func(t *Copy) bool { return t.Behind })
 	if k.Behind || twinBehind || child.again[k.Message] {
-		return // re-ingested by its former owner (FAIL-27)
+		c.nodes.Waive(UncheckedChildCopy, Promotion) // re-ingested by its former owner (FAIL-27)
+		return
 	}
 
 	kept := slices.DeleteFunc(slices.Clone(twins), func(t *Copy) bool { return t.Node.destroyed })
 	way := stream{k.Origin.Source(), k.home()}
-	excused := func() bool {
-		return c.promoted && c.nodes.Waive("duplicate in child", "parent copy promoted")
-	}
 	switch {
 	case !slices.ContainsFunc(originals, k.isCopyOf):
 		c.fail("%v matches no parent record; message %d is at %v", k, k.Message, originals)
 	case child.closed:
 		c.fail("%v was stored after the detach was acknowledged", k)
-	case len(kept) >= len(originals) && !excused():
+	case len(kept) >= len(originals) && !c.nodes.Waive(DuplicateInChild, Promotion.If(c.promoted)):
 		c.fail("duplicate in child: message %d is at %v in the parent, at %v in the child, and again at %v",
 			k.Message, originals, kept, k)
 	case k.Origin.Seq < c.last[way] && len(twins) == 0:
@@ -249,14 +251,16 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 		// A moved record was timestamped by another node's clock. Clocks may also run slightly
 		// fast.
 		waited := c.moved && c.nodes.now().Sub(c.visibleAt[k]).Milliseconds() >= l.DelayMs*99/100
-		if age := n.Machine.Wall().UnixMilli() - k.Record.CommittedMs; age <= l.DelayMs && !waited {
+		age := n.Machine.Wall().UnixMilli() - k.Record.CommittedMs
+		if age <= l.DelayMs && !waited {
 			c.fail("%v was sent to %s after %d ms, but the delay is %d ms", k, l.Child, age, l.DelayMs)
 		}
 		// A new owner whose clock is ahead must not end the delay early either.
-		now := n.time()
-		stepsMs := time.Duration(now.Forward + now.Backward).Milliseconds() // at reboots
-		least := l.DelayMs*99/100 - clockSlackMs - stepsMs
-		if age := c.nodes.now().Sub(c.stampedAt[k]).Milliseconds(); age < least {
+		age = c.nodes.now().Sub(c.stampedAt[k]).Milliseconds()
+		earlyMs := l.DelayMs*99/100 - clockSlackMs - age
+		forward := time.Duration(n.time().Forward - c.nodes.Messages.list[k.Message].forwardBefore)
+		cause := clockSetForward.If(earlyMs <= forward.Milliseconds())
+		if earlyMs > 0 && !c.nodes.Waive(EarlyDelivery, cause) {
 			c.fail("%v was sent to %s after a true %d ms, but the delay is %d ms", k, l.Child, age, l.DelayMs)
 		}
 	}
@@ -264,8 +268,9 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 	// Only a message with a single, certain history proves anything about the attach.
 	e := &c.nodes.Messages.list[k.Message]
 	plain := e.attempts == 1 && len(e.stored) == 1 && e.receipt != nil && e.receipt.sure &&
-		!e.receipt.node.destroyed && !c.died
-	if plain && e.open == 0 && e.responded < int64(l.asked) {
+		!e.receipt.node.destroyed
+	older := plain && e.open == 0 && e.responded < int64(l.asked)
+	if older && !c.nodes.Waive(OlderThanAttach, memberDead.If(c.died)) {
 		c.fail("message %d was accepted before %s was attached, but was sent to it", k.Message, l.Child)
 	}
 }
@@ -303,11 +308,13 @@ func (c *Children) Pending() string {
 // CaughtUp checks a claim that a link has copied every message that was accepted before asked.
 func (c *Children) CaughtUp(epoch string, parent metastore.Topic, asked env.Instant) {
 	l := c.link(epoch)
-	if l == nil || l.ended || c.died { // a dead node is not waited for
+	if l == nil || l.ended {
 		return
 	}
 	for _, k := range l.owed {
-		if c.nodes.AcceptedBefore(k.Message, parent, asked) && !c.has(l, k) {
+		lacks := c.nodes.AcceptedBefore(k.Message, parent, asked) && !c.has(l, k)
+		// A dead node is not waited for.
+		if lacks && !c.nodes.Waive(IncompleteChild, memberDead.If(c.died)) {
 			c.fail("child %s is said to have caught up, but lacks %v", l.Child, k)
 		}
 	}

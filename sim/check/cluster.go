@@ -51,7 +51,7 @@ type Nodes struct {
 	origins      map[record.Origin][]*Copy
 	reroutes     map[attempt]bool
 	redirects    map[attempt]bool
-	attempts     map[attempt]Cause // what would excuse a second copy
+	attempts     map[attempt]Cause // what would permit a second copy
 	leases       map[base.Nonce]*grant
 	newest       map[keyOfTopic]*Copy // per key, the stored message that was sent last
 	faults       []*fault
@@ -139,7 +139,7 @@ func (c *Nodes) State() *metastore.State { return c.state }
 // Goal records that a situation was reached.
 func (c *Nodes) Goal(name string) { c.all[0].Goal(name) }
 
-// Destroy records that the volume is permanently lost. This excuses the loss of messages whose only
+// Destroy records that the volume is permanently lost. This permits the loss of messages whose only
 // copy was on it (FAIL-17).
 func (n *Node) Destroy() {
 	n.destroyed = true
@@ -148,7 +148,7 @@ func (n *Node) Destroy() {
 	}
 }
 
-// Retire records that the node has left the cluster and is shut down. This excuses no loss.
+// Retire records that the node has left the cluster and is shut down. This permits no loss.
 func (n *Node) Retire() { n.retired = true }
 
 // ListenAbove returns the listener for the packages above the engine. Call it after [Node.Listen].

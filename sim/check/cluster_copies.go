@@ -2,6 +2,7 @@ package check
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -110,7 +111,7 @@ func (n *Node) readCopies(p *partition, next, at, length int64) {
 			continue
 		}
 
-		if !n.mayBeCorrupt(p) {
+		if !n.Waive(UnreadableRecord, n.corruptionCause(p)) {
 			n.failPart(p, model.Violate("INV-04", "offset %d is visible but not on disk", have))
 			return
 		}
@@ -118,9 +119,12 @@ func (n *Node) readCopies(p *partition, next, at, length int64) {
 	}
 }
 
-// mayBeCorrupt reports whether an injected fault may have made a part of the log unreadable.
-func (n *Node) mayBeCorrupt(p *partition) bool {
-	return len(p.rotten) > 0 || len(p.garbage) > 0 || p.garbled || n.tamperedKeys[p.key]
+// corruptionCause returns the fault that may have made a part of the log unreadable, or "".
+func (n *Node) corruptionCause(p *partition) Cause {
+	if len(p.rotten) > 0 || len(p.garbage) > 0 || p.garbled {
+		return bitRot
+	}
+	return tamperedFiles.If(n.tamperedKeys[p.key])
 }
 
 // readFrames registers the records in b that continue the partition, up to the offset next.
@@ -206,11 +210,12 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 		case slices.Contains(p.records, twin):
 			return model.Violate("INV-15",
 				"record %d is stored as %v and again as offset %d", k.Origin.Seq, twin, k.Offset)
-		case twin.home() == k.home(): // the partition lost it in a promotion
+		case twin.home() == k.home(): // the partition has lost it
+			c.Waive(Duplicate, cmp.Or(volumeDestroyed.If(twin.Node.destroyed), Promotion))
 		case twin.Incarnation != k.Incarnation && (c.wasRedirected(k) || c.wasRedirected(twin)):
-			c.Waive("duplicate", "provisional message, topic replaced")
+			c.Waive(Duplicate, topicReplaced)
 		case (rerouted || c.wasRerouted(twin)) &&
-			c.Waive("duplicate", c.attempts[attempt{k.Origin, k.home()}]):
+			c.Waive(Duplicate, c.attempts[attempt{k.Origin, k.home()}]):
 			c.Goal("S-39 rerouted")
 		default:
 			return model.Violate("INV-15",

@@ -55,7 +55,7 @@ func (c *Nodes) Freezes() {
 	since := c.now().Add(-sealTimeout - abortTime)
 	for _, m := range c.moves {
 		askedAt, frozen := c.freezes[m.PartitionEpoch]
-		if !frozen || askedAt > since || !c.Prompt {
+		if !frozen || askedAt > since {
 			continue
 		}
 
@@ -69,7 +69,8 @@ func (c *Nodes) Freezes() {
 		if !sourceUp || !otherLeads || c.Cause(since, others...) != Move {
 			continue
 		}
-		if source.replica.State() == c.state && c.now().Sub(source.appliedAt) >= abortTime {
+		knows := source.replica.State() == c.state && c.now().Sub(source.appliedAt) >= abortTime
+		if knows && !c.Waive(LongFreeze, Delays.If(!c.Prompt)) {
 			source.fail(model.Violate("INV-30",
 				"%v is still frozen %v after the last request from its target %s (Q-155)",
 				m.PartitionEpoch.Key(), c.now().Sub(askedAt), a.Target))

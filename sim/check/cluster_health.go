@@ -12,30 +12,6 @@ import (
 // Every error, lost lease and missing token needs a cause: a fault that the simulator injected into
 // the very nodes involved, or into the link between them. This file keeps the record of faults.
 
-// Cause names a fault that can excuse a deviation from the calm behaviour.
-type Cause string
-
-// Causes.
-const (
-	Partitioned Cause = "network partition"
-	BadLink     Cause = "degraded link"
-	Down        Cause = "node down or just restarted"
-	PowerLoss   Cause = "half-open session after a power loss"
-	Paused      Cause = "paused process"
-	HeldTask    Cause = "task held at a point"
-	DiskFault   Cause = "disk errors"
-	DiskFull    Cause = "full disk"
-	DiskHung    Cause = "hung disk"
-	Election    Cause = "forced election"
-	ReplicaLag  Cause = "replica lag"
-	Membership  Cause = "membership change"
-	Move        Cause = "partition move"
-	Intercepted Cause = "intercepted RPC"
-	LeaseLapsed Cause = "expired membership lease"
-	DeadMark    Cause = "dead mark not cleared yet"
-	Delays      Cause = "random delays" // see Nodes.Prompt
-)
-
 const (
 	// aftermath is how long a fault's effects may last after it ends, for reconnects, elections and
 	// probes.
@@ -77,17 +53,25 @@ func (c *Nodes) LinkFault(cause Cause, node, peer string) (end func()) {
 	}
 }
 
-// Runs reports whether the node has been serving without restarts or pauses since the given time.
-// Its network links and disk may have failed.
-func (n *Node) Runs(since env.Instant) bool { return n.cluster.Prompt && n.up(since) }
+// Interruption returns why the node's own work may have been held up since the given time: a pause,
+// a restart or random delays. Announced faults of its links and its disk do not count.
+func (n *Node) Interruption(since env.Instant) Cause {
+	switch {
+	case n.pausedUntil > since:
+		return Paused
+	case !n.up(since):
+		return Down
+	}
+	return Delays.If(!n.cluster.Prompt)
+}
 
 func (n *Node) up(since env.Instant) bool {
 	return n.serving && !n.closing && max(n.booted, n.pausedUntil) <= since
 }
 
-// interruption returns why the node may not have been responsive at some point since the given
+// unresponsive returns why the node may not have been responsive at some point since the given
 // time.
-func (n *Node) interruption(since env.Instant) Cause {
+func (n *Node) unresponsive(since env.Instant) Cause {
 	before := since.Add(-aftermath)
 	switch {
 	case n.pausedUntil > before:
@@ -146,7 +130,7 @@ func (c *Nodes) causeExcept(ignored Cause, since env.Instant, nodes ...*Node) Ca
 		return everywhere || slices.ContainsFunc(nodes, func(n *Node) bool { return n.name == name })
 	}
 	for _, n := range nodes {
-		if cause := n.interruption(since); cause != "" {
+		if cause := n.unresponsive(since); cause != "" {
 			return cause
 		}
 	}
@@ -245,9 +229,6 @@ func (c *Nodes) LeaseExpiry(since env.Instant, nodes ...*Node) Cause {
 	return ""
 }
 
-// Waive reports whether cause is set, and if so counts its use for the deviation named what.
-func (c *Nodes) Waive(what string, cause Cause) bool { return c.all[0].Waive(what, cause) }
-
 // Calm reports whether the whole cluster has been free of faults and moves since the given time.
 func (c *Nodes) Calm(since env.Instant) bool { return c.Cause(since) == "" }
 
@@ -315,7 +296,7 @@ func (c *Nodes) markedDead(n *Node) {
 			"marked dead only %v after a leader acknowledged its heartbeat", silence))
 	case n.serving && n.node != nil && n.node.MembershipValid():
 		n.fail(model.Violate("AVL-09", "marked dead while its membership lease was valid"))
-	case !c.Waive("dead mark", c.causeExcept(DeadMark, since, c.heartbeatPath(since, n)...)):
+	case !c.Waive(MarkedDead, c.causeExcept(DeadMark, since, c.heartbeatPath(since, n)...)):
 		n.fail(model.Violate("AVL-09",
 			"marked dead although it could reach the leader for %v", deadAfter))
 	}

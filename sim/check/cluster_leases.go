@@ -30,7 +30,7 @@ func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Endin
 	history := p.copyOf(l.Offset)
 	last := history.grant
 	lost := why == model.Expired && last != nil && !last.returned
-	if lost && !c.Waive("lost lease", c.causeExcept(ReplicaLag, last.at, last.path...)) {
+	if lost && !c.Waive(LostLease, c.causeExcept(ReplicaLag, last.at, last.path...)) {
 		n.failPart(p, model.Violate("INV-18",
 			"the lease on offset %d granted at %v neither reached a client nor was released, although there was no fault between the nodes involved",
 			l.Offset, time.Duration(last.at)))
@@ -73,31 +73,63 @@ func (c *Nodes) Returned(asked *Node, responses []*engine.Delivery) {
 	}
 }
 
-// Holds checks that a delivered or replayed message is the record at its offset (INV-01).
+// Holds checks that a delivered message is the record at its offset (INV-01).
 func (c *Nodes) Holds(id int, d *engine.Delivery) error {
-	g := c.leases[d.Handle.Nonce] // nil for a replay
-	if g != nil && g.p.gone {
+	g := c.leases[d.Handle.Nonce]
+	if g == nil {
+		return model.Violate("INV-18", "message %d was delivered under an unknown nonce", id)
+	}
+	if c.Waive(UncheckedDelivery, topicRemoved.If(g.p.gone)) {
 		return nil
 	}
-	// The same for a replay. Until it has applied a purge, a node commits to the old incarnation,
-	// whose new records the checker no longer reads.
-	if e := &c.Messages.list[id]; g == nil && len(e.stored) == 0 && e.receipt != nil {
-		if c.incarnations[topicKey{e.receipt.Key.Topic, e.receipt.Incarnation}].gone {
-			return nil
-		}
-	}
 	isSource := func(k *Copy) bool {
-		if k.Key.Partition != d.Partition || k.Offset != d.Offset {
-			return false
-		}
-		if k.Record.CommittedMs != d.Timestamp.UnixMilli() {
-			return false
-		}
-		return g == nil || (k.Incarnation == g.p.topic.ID && k.Offset == d.Handle.Offset)
+		return k.Incarnation == g.p.topic.ID && k.Offset == d.Handle.Offset && k.matches(d)
 	}
 	if slices.ContainsFunc(c.Messages.list[id].stored, isSource) {
 		return nil
 	}
+	return c.notStored(id, d)
+}
+
+// Replayed checks the response to a replay that was sent at the true time asked. It must be the
+// record at its offset, in an incarnation that no client knew to be removed by then (INV-01).
+func (c *Nodes) Replayed(id int, d *engine.Delivery, asked env.Instant) error {
+	source := c.replayedFrom(&c.Messages.list[id], d)
+	switch {
+	case source == nil:
+		return c.notStored(id, d)
+	case source.outdated >= asked:
+		return nil
+	case c.Waive(ReplayAfterRemoval, c.Cause(asked)): // the owner may not have heard of the removal
+		return nil
+	}
+	return model.Violate("INV-01",
+		"message %d was replayed at %v from a topic %s whose removal was acknowledged at %v",
+		id, time.Duration(asked), d.Topic, time.Duration(source.outdated))
+}
+
+// replayedFrom returns the newest incarnation that can have had a replayed record, or nil.
+func (c *Nodes) replayedFrom(e *message, d *engine.Delivery) *topicIncarnation {
+	// Until it has applied a purge, a node commits to the old incarnation, whose new records the
+	// checker no longer reads.
+	unread := len(e.stored) == 0 && e.receipt != nil &&
+		c.incarnations[topicKey{e.receipt.Key.Topic, e.receipt.Incarnation}].gone
+	for _, l := range slices.Backward(c.name(d.Topic).incarnations) {
+		has := func(k *Copy) bool { return k.Incarnation == l.topic.ID && k.matches(d) }
+		if unread && l.gone || slices.ContainsFunc(e.stored, has) {
+			return l
+		}
+	}
+	return nil
+}
+
+// matches reports whether a delivery has k's place and commit time.
+func (k *Copy) matches(d *engine.Delivery) bool {
+	return k.Key.Partition == d.Partition && k.Offset == d.Offset &&
+		k.Record.CommittedMs == d.Timestamp.UnixMilli()
+}
+
+func (c *Nodes) notStored(id int, d *engine.Delivery) error {
 	return model.Violate("INV-01",
 		"message %d was delivered as offset %d of %s/%d with timestamp %d, but is stored at %v",
 		id, d.Offset, d.Topic, d.Partition, d.Timestamp.UnixMilli(), c.Messages.list[id].stored)

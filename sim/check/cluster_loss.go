@@ -55,7 +55,7 @@ func (s Sending) Accepted(ids []int, sure bool) {
 // IsStored reports whether some partition of the cluster has stored a message.
 func (m *Messages) IsStored(id int) bool { return len(m.list[id].stored) > 0 }
 
-// lost describes the first accepted message that is neither acked nor excused (INV-02, FAIL-18).
+// lost describes the first accepted message that is neither acked nor waived (INV-02, FAIL-18).
 func (c *Nodes) lost() string {
 	c.Messages.checked[lossCheck] = 0 // the drain polls
 	for id := range c.Messages.list {
@@ -82,11 +82,11 @@ func (c *Nodes) lossCause(e *message) Cause {
 	r := e.receipt
 	switch id := r.owed.topic.ID; {
 	case r.owed.gone:
-		return "topic deleted or purged"
+		return topicRemoved
 	case lostWithVolume(r.node, r.Seq, copiesIn(id, e.stored)):
-		return "volume destroyed"
+		return volumeDestroyed
 	case slices.ContainsFunc(copiesIn(id, e.stored), c.Expired):
-		return "retention"
+		return retentionEnded
 	}
 	return e.hopCause()
 }
@@ -112,11 +112,11 @@ func (n *Node) retains(seq uint64) bool {
 	return spilled || seq >= n.log.synced
 }
 
-// CountLosses counts the excuses for undelivered messages. Call it once, after the last drain.
+// CountLosses counts the waivers for undelivered messages. Call it once, after the last drain.
 func (c *Nodes) CountLosses() {
 	for id := range c.Messages.list {
 		if e := &c.Messages.list[id]; e.receipt != nil && !e.done() {
-			c.Waive("lost message", c.lossCause(e))
+			c.Waive(LostMessage, c.lossCause(e))
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"time"
 
 	"narad/env"
@@ -36,11 +37,15 @@ func (c *Nodes) followTargets() {
 func (c *Nodes) UnwantedMoves() {
 	for _, m := range c.moves {
 		since, found := c.unwanted[m.PartitionEpoch]
-		if !found || !c.Prompt || c.now().Sub(since) < cancelWithin {
+		if !found || c.now().Sub(since) < cancelWithin {
 			continue
 		}
 		cause := c.Cause(since)
-		if (cause == Move || cause == Membership) && c.StableLeader(since.Add(-aftermath)) != "" {
+		if cause == Move || cause == Membership { // the move itself, and the member that is leaving
+			noLeader := c.StableLeader(since.Add(-aftermath)) == ""
+			cause = cmp.Or(Election.If(noLeader), Delays.If(!c.Prompt))
+		}
+		if !c.Waive(UnwantedMove, cause) {
 			c.World.Fail(model.Violate("MOV-16", "%v still moves to %s, which has been leaving for %v",
 				m.PartitionEpoch.Key(), m.Assignment.Target, c.now().Sub(since)))
 		}

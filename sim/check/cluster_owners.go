@@ -110,7 +110,7 @@ func (p *partition) beginMove() {
 }
 
 // resumed notes that the owner has begun to serve a partition in an epoch. If that is the current
-// one and has no target, an aborted move excuses nothing any more.
+// one and has no target, an aborted move permits nothing any more.
 func (n *Node) resumed(p *partition, epoch uint64) {
 	h := n.cluster.homes[incKey{p.key, p.topic.ID}]
 	if p.moving && h.Epoch == epoch && h.Target == "" {

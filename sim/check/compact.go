@@ -14,7 +14,7 @@ import (
 )
 
 // Compaction is judged by its files, at the last moment before one replaces the other (RCL-06). A
-// tombstone excuses only the 410 of a replay.
+// tombstone permits only the 410 of a replay.
 
 // storedRecord is a record in a segment's file.
 type storedRecord struct {

@@ -84,7 +84,7 @@ func (n *Node) seeConsumer(v committer.Event) {
 		n.Goal("S-21") // a tick longer than T
 	case committer.Abandoned:
 		p := n.partOf(v.Key)
-		if !p.gone && !n.tamperedKeys[p.key] {
+		if !p.gone && !n.waiveTampering(AbandonedPartition, p.key) {
 			n.failPart(p, model.Violate("INV-25",
 				"the committer abandoned the partition, although its directory was not changed"))
 		}
@@ -178,7 +178,8 @@ func (n *Node) offsetFileWritten(p *partition, v committer.OffsetFileWritten) {
 	}
 	// consumer.ahead is written first. After a failed window write, the previous window may
 	// have since become durable.
-	if v.Frontier > p.model.Durable.Committed && !p.slots.failures.cache {
+	ahead := v.Frontier > p.model.Durable.Committed
+	if ahead && !n.Waive(OffsetFileAhead, DiskFault.If(p.slots.failures.cache)) {
 		n.failPart(p, model.Violate("INV-14",
 			"consumer.offset holds %d, ahead of the durable frontier %d",
 			v.Frontier, p.model.Durable.Committed))
@@ -199,9 +200,10 @@ func (n *Node) tickDone(v committer.TickDone) {
 	end := n.now()
 	// Took was measured by the machine's clock, so this is the earliest possible start.
 	start := end - int64(v.Took) - maxDrift(int64(v.Took)) - 1000
-	if t.seen && n.pausedUntil < env.Instant(t.lastStart) {
+	if t.seen {
 		due := max(t.lastStart+int64(n.tick), t.lastEnd)
-		if late := time.Duration(start - due); late > n.slack() {
+		late, paused := time.Duration(start-due), n.pausedUntil >= env.Instant(t.lastStart)
+		if late > n.slack() && !n.Waive(LateTick, Paused.If(paused)) {
 			n.fail(model.Violate("INV-08", "a tick began %v after it was due", late))
 		}
 	}
@@ -266,10 +268,11 @@ func (n *Node) safeAtCrash(p *partition, power bool) {
 	ongoing := max(0, n.now()-t.lastEnd-int64(n.tick)) // the duration of a tick in progress
 	bound := int64(n.Interval+n.tick+n.slack()) + 2*t.longest + ongoing
 	safe := n.now() - bound
-	if int64(n.pausedUntil) > safe { // a pause delays due work by its length
+	// A pause delays due work by its length.
+	if n.Waive(LongerAckWindow, Paused.If(int64(n.pausedUntil) > safe)) {
 		safe = min(safe, int64(n.pausedFrom)-bound)
 	}
-	if s.failures.disk {
+	if n.Waive(LongerAckWindow, DiskFault.If(s.failures.disk)) {
 		safe = min(safe, s.failures.durableAt)
 	}
 	s.durableSafe = append(s.durableSafe, span{int64(n.booted), safe})

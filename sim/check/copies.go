@@ -11,7 +11,7 @@ import (
 
 // Every stored copy of a message must be explained by its own produce (INV-15, DEL-09…DEL-11,
 // A WAL record is stored exactly once, whatever fails between its commit and the checkpoint
-// that covers it. Only a corrupt copy excuses a second one.
+// that covers it. Only a corrupt copy permits a second one.
 
 // storage tracks how one partition's records were stored.
 type storage struct {
@@ -67,7 +67,7 @@ func (n *Node) recommitted(p *partition, v dispatch.Dispatched) {
 			v.Seq, n.log.recoveredAt))
 	}
 	at, again := n.log.storedAs[v.Seq]
-	if again && !n.Waive("duplicate", n.duplicateCause(v.Seq, at, p)) {
+	if again && !n.Waive(Duplicate, n.duplicateCause(v.Seq, at, p)) {
 		n.failPart(p, model.Violate("INV-15",
 			"record %d is stored as offset %d and again as offset %d", v.Seq, at.offset, v.Offset))
 	}

@@ -79,7 +79,7 @@ func (n *Node) corruptSkipped(p *partition, v event.CorruptSkipped) {
 	case rotten:
 		n.Messages.list[id].corrupt = true
 		n.Corrupt++
-		n.Waive("lost message", "bit rot")
+		n.Waive(LostMessage, bitRot)
 	case p.garbage[v.Offset]:
 		n.Goal("garbage from an unconfirmed commit was skipped")
 	default:

@@ -126,13 +126,13 @@ func (n *Node) dropped(p *partition, offset int64) {
 	n.checked[duplicateCheck]++
 	k := p.records[offset]
 	if k == nil {
-		n.Waive("unchecked duplicate", "bit rot or garbage")
+		n.Waive(UncheckedDuplicate, bitRot)
 		return
 	}
 	k.dropped = true
 	k.spare = n.isSecondCopy(p, k)
 	if repeat := n.repeatInPlaceOf(p, k); repeat != nil && !k.spare {
-		k.spare = n.Waive("original dropped by a child", "its repeat replaced a lost copy")
+		k.spare = n.Waive(DroppedOriginal, repeatReplacedCopy)
 		repeat.standsFor = k
 	}
 	if k.source != nil && k.source.leased && !k.spare && !n.mayHaveLostOriginal(k.source) {
@@ -149,7 +149,7 @@ func (n *Node) dropped(p *partition, offset int64) {
 
 	// The original may be a record that the checker could not read.
 	unreadable := slices.Contains(p.records[:offset], nil)
-	if !unreadable || !n.Waive("unchecked duplicate", "bit rot or garbage") {
+	if !unreadable || !n.Waive(UncheckedDuplicate, bitRot) {
 		n.failPart(p, model.Violate("RTY-11", "offset %d was dropped as a duplicate, but no record of message %d "+
 			"before it and within the limits %+v is or will be delivered", offset, k.Message, k.limits))
 	}
@@ -235,15 +235,15 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 		switch {
 		case p.lostAny(k.possibleOriginals(twin, twins)),
 			k.inChild && n.mayHaveLostOriginal(k.source):
-			cause = "first copy damaged or removed"
+			cause = firstCopyGone
 		case k.outgrew(k.possibleOriginals(twin, twins)):
-			cause = "first copy deleted before the limits were raised"
+			cause = firstCopyReclaimed
 		case k.outlives(twin) && !slices.Contains(k.acked, twin):
-			cause = "first copy unacked after half the retention"
+			cause = firstCopyOld
 		case p.forgetsIDs && p.originalsBetween(twin, k) >= minRemembered:
-			cause = "first copy forgotten for lack of memory"
+			cause = firstCopyForgotten
 		}
-		if !n.Waive("duplicate with one ID", cause) {
+		if !n.Waive(DuplicateWithOneID, cause) {
 			n.failPart(p, model.Violate("RTY-12",
 				"offset %d is leased, although offset %d has the same ID", k.Offset, twin.Offset))
 		}

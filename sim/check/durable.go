@@ -442,7 +442,8 @@ func (n *Node) checkReopened(key engine.Key, err error, flag func(*logTail) *boo
 // time, or 0 if unknown. After bit rot, or a power loss that left garbage, the log may not know it
 // either.
 func (n *Node) stampsRise(p *partition, before int64, v segment.Committed) error {
-	if v.StampMs >= before || n.mayBeCorrupt(p) || n.Machine.Disk().Lied() {
+	if v.StampMs >= before || n.Waive(WrongTimestamp, n.corruptionCause(p)) ||
+		n.waiveLie(WrongTimestamp) {
 		return nil
 	}
 	return model.Violate("INV-29", "offset %d has timestamp %d, before its predecessor's %d (Q-53)",
@@ -462,7 +463,7 @@ func (n *Node) Unlinked(file string) {
 		return
 	}
 	p, d := n.parts[key], n.Machine.Disk()
-	if p == nil || p.gone || d.Lied() || n.mayBeEmptying(p) {
+	if p == nil || p.gone || n.mayBeEmptying(p) || n.waiveLie(UncheckedFiles) {
 		return
 	}
 
@@ -560,7 +561,7 @@ func failedAt(err error, op string) bool {
 func (n *Node) holdsRecord(p *partition, what string, slot int, sequence uint64) {
 	var b [aheadSlot]byte
 	held := n.peek(p.directory()+"/"+committer.AheadFile, int64(slot)*aheadSlot, b[:])
-	if held == 0 || n.tampered(p) {
+	if held == 0 || n.waiveFileChecks(p) {
 		return // the directory was moved meanwhile
 	}
 	end := aheadHeader + int64(binary.LittleEndian.Uint32(b[aheadLength:]))
@@ -581,15 +582,11 @@ func (n *Node) holdsRecord(p *partition, what string, slot int, sequence uint64)
 func (n *Node) holdsFrontier(p *partition, frontier int64) {
 	var b [8]byte
 	held := n.peek(p.directory()+"/"+committer.OffsetFile, 0, b[:])
-	if has := int64(binary.BigEndian.Uint64(b[:])); held > 0 && has != frontier && !n.tampered(p) {
+	has := int64(binary.BigEndian.Uint64(b[:]))
+	if held > 0 && has != frontier && !n.waiveFileChecks(p) {
 		n.failPart(p, model.Violate("INV-14",
 			"%d was written to consumer.offset, but the file holds %d", frontier, has))
 	}
-}
-
-// tampered reports whether something other than the engine may have changed a partition's files.
-func (n *Node) tampered(p *partition) bool {
-	return p.gone || p.left || n.tamperedKeys[p.key] || n.Machine.Disk().Lied()
 }
 
 // durableSlot checks that a slot's record is durable. For slot -1 it checks only the file's
@@ -641,11 +638,11 @@ func (n *Node) durableAtStop() {
 			"%d files and directories are still open after the engine stopped", left))
 	}
 	for _, p := range n.order {
-		if p.slots.levelled && !n.tampered(p) { // COM-31
+		if p.slots.levelled && !n.waiveFileChecks(p) { // COM-31
 			n.survives("INV-10", "engine stopped", p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
 		}
 		p.slots.levelled = false
-		if n.parts[p.key] == p && !n.tampered(p) {
+		if n.parts[p.key] == p && !n.waiveFileChecks(p) {
 			n.durablySettled(p)
 			n.checkSaved(p, "engine stopped")
 			if n.inheritsJournal(p) && !p.refused {

@@ -112,7 +112,7 @@ func (n *Node) written(describe func(string) (private.TopicView, error)) {
 // notices, because it serves no messages until then (INV-31). A background task retries the rename
 // after a delay and after its other work.
 func (n *Node) placed(describe func(string) (private.TopicView, error)) {
-	if n.World.Now() < n.pausedUntil.Add(5*time.Second) {
+	if len(n.expected.unplaced) == 0 || n.waivePause(UncheckedDeadline, 5*time.Second) {
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(n.expected.unplaced)) {

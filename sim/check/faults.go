@@ -11,7 +11,7 @@ import (
 	"narad/wal"
 )
 
-// This file determines what a failing disk excuses: the INV-08 and INV-09 windows start at the last
+// This file determines what a failing disk waives: the INV-08 and INV-09 windows start at the last
 // successful write or sync, and produces may fail after a WAL failure (WAL-11).
 
 // stateFailures records I/O failures on one partition's consumer state in this run.

@@ -14,7 +14,7 @@ func (n *Node) Described(view private.TopicView) {
 	}
 	for _, v := range view.Partitions {
 		p := n.parts[engine.Key{Topic: view.Topic.Name, Partition: v.Partition}]
-		if p != nil && p.topic.ID == view.Topic.ID && !p.refused && !n.tampered(p) {
+		if p != nil && p.topic.ID == view.Topic.ID && !p.refused && !n.waiveFileChecks(p) {
 			n.failPart(p, p.matches(v))
 		}
 	}

@@ -6,25 +6,29 @@ import (
 
 	"narad/env"
 	"narad/sim"
+	"narad/sim/point"
 )
 
 // Hold is a period in which the simulator keeps a task waiting at a point. It extends the deadlines
 // of work that has to wait for that task. In a cluster it can make a peer's call time out, so it
-// also counts as a fault of its node, and excuses what a lost response does.
+// also counts as a fault of its node, and waives what a lost response does.
 type Hold struct {
 	Task        sim.Task
-	Point       string
-	Path        string      // of the task's last file call before the point
-	From, Until env.Instant // in true time
+	Delays      point.Delays // what has to wait at its point
+	Path        string       // of the task's last file call before the point
+	From, Until env.Instant  // in true time
 
-	awaited bool // by the retirement of the partition that the task was using
+	awaited  bool // by the retirement of the partition that the task was using
+	consumes bool // the task is the pump, or is in a consume
 }
 
 // Held records a hold that begins now.
 func (n *Node) Held(h Hold) {
+	_, inConsume := n.taken[h.Task.ID()]
+	h.consumes = inConsume || h.Task == n.pump
 	n.taskHolds = append(n.taskHolds, h)
 	n.Goal("a task was held at a point")
-	if n.cluster != nil && !h.inBackground() {
+	if n.cluster != nil && h.Delays.Has(point.Caller) {
 		n.cluster.faults = append(n.cluster.faults,
 			&fault{cause: HeldTask, node: n.name, until: h.Until.Add(aftermath)})
 	}
@@ -38,54 +42,31 @@ func (n *Node) markAwaitedHolds(p *partition) {
 		return
 	}
 	for i, h := range n.taskHolds {
-		if int64(h.Until) > topic.goneAt && h.at("segment:") && strings.HasPrefix(h.Path, p.directory()) {
+		if int64(h.Until) > topic.goneAt && h.Delays.Has(point.Retirement) && h.isIn(p) {
 			n.taskHolds[i].awaited = true
 		}
 	}
 }
 
-// at reports whether the hold's point begins with one of the prefixes.
-func (h Hold) at(prefixes ...string) bool {
-	for _, prefix := range prefixes {
-		if strings.HasPrefix(h.Point, prefix) {
-			return true
-		}
-	}
-	return false
-}
-
-// inBackground reports whether no request can be waiting for the held task.
-func (h Hold) inBackground() bool {
-	return h.at("wal: checkpoint about to be synced", "wal: segment prepared")
-}
+// isIn reports whether the held task's last file call was in p's directory.
+func (h Hold) isIn(p *partition) bool { return strings.HasPrefix(h.Path, p.directory()) }
 
 // DelaysProduces reports whether a produce may have to wait for the held task.
-func (h Hold) DelaysProduces() bool {
-	return h.at("wal: batch", "wal: segment created", "wal: segment removed")
-}
+func (h Hold) DelaysProduces() bool { return h.Delays.Has(point.Produces) }
 
 // delaysConsumes reports whether a consume may have to wait for the held task: the pump or a
 // consume on its way through the engine, or a task that opens or closes a partition.
 func (h Hold) delaysConsumes() bool {
-	return h.Task.Name() == "pump" || h.Task.Name() == "consume" || h.locksPartition()
+	return h.consumes || h.locksPartition()
 }
 
 // locksPartition reports whether the held task is opening, closing or retiring a partition, or
 // holds up its retirement, which keeps requests out of it.
-func (h Hold) locksPartition() bool {
-	return h.awaited || h.at("engine: consumer state read", "engine: topic retired",
-		"engine: directory quarantined", "engine: idle partition closed",
-		"segment: recovered", "segment: tail cut", "segment: closed")
-}
+func (h Hold) locksPartition() bool { return h.awaited || h.Delays.Has(point.Partition) }
 
-// delaysSpills reports whether the held task is a spill of p's ledger, or has locked the names in
-// p's directory, where a spill has to create a file. Until a spill ends it withholds its entries,
-// and a full ledger takes in no more. Each of these points follows a file call in that directory.
-func (h Hold) delaysSpills(p *partition) bool {
-	return strings.HasPrefix(h.Path, p.directory()) &&
-		h.at("engine: run written", "segment: created", "segment: renamed", "segment: unlinked",
-			"committer: prime")
-}
+// delaysSpills reports whether a spill of p's ledger may have to wait for the held task. Until a
+// spill ends it withholds its entries, and a full ledger takes in no more.
+func (h Hold) delaysSpills(p *partition) bool { return h.Delays.Has(point.Spills) && h.isIn(p) }
 
 // AckHeldFor returns for how long holds have delayed the ack that the running task began at the
 // given true time.
@@ -98,7 +79,8 @@ func (n *Node) AckHeldFor(since env.Instant) time.Duration {
 // time. They run one at a time, so each waits for one that is held in the metastore. A purge or a
 // delete also waits for a partition that is locked.
 func (n *Node) ChangesHeldSince(since env.Instant) bool {
-	return n.HeldFor(since, func(h Hold) bool { return h.at("metastore:") || h.locksPartition() }) > 0
+	delays := func(h Hold) bool { return h.Delays.Has(point.Changes) || h.locksPartition() }
+	return n.HeldFor(since, delays) > 0
 }
 
 // HeldFor returns for how long since the given true time some task was held in a way that delays

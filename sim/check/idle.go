@@ -33,7 +33,10 @@ const tidyPause = time.Second
 
 // Tidied checks that the engine keeps retrying failed directory removals.
 func (n *Node) Tidied() {
-	if !n.serving || n.closing || n.World.Now() < n.pausedUntil.Add(5*time.Second) {
+	if !n.serving || n.closing || len(n.cycle.failedRemovals) == 0 {
+		return
+	}
+	if n.waivePause(UncheckedDeadline, 5*time.Second) {
 		return
 	}
 	rested := time.Duration(n.now() - n.cycle.tidiedAt)

@@ -49,7 +49,7 @@ func (n *Node) seeJournal(v engine.Event) {
 	case event.LedgerSynced:
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		p.model.EndSync()
-		if !n.tampered(p) {
+		if !n.waiveFileChecks(p) {
 			n.survives("RTY-08", "journal synced", p.journalPath(), 0, v.Bytes)
 			n.checkJournalSize(p, v.Bytes)
 		}
@@ -70,7 +70,7 @@ func (n *Node) seeJournal(v engine.Event) {
 	case event.LedgerCut:
 		p := n.parts[v.Key]
 		n.Goal("RTY-03 cut")
-		if !n.tamperedKeys[v.Key] {
+		if !n.waiveTampering(ShortenedLog, v.Key) {
 			n.failPart(p, model.Violate("RTY-03",
 				"the ledger's mark %d is beyond the end of the log, %d", v.Mark, v.HW))
 		}
@@ -111,7 +111,7 @@ func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
 	p.journal.reading = v.Runs
 	p.journal.spills = 0
 	n.checkJournalTask(p)
-	if n.tampered(p) || !p.model.Tracked() {
+	if n.waiveFileChecks(p) || !p.model.Tracked() {
 		return
 	}
 	for _, r := range v.Runs {
@@ -145,7 +145,7 @@ func (n *Node) ledgerWritten(p *partition, v event.LedgerWritten) {
 	if v.Checkpoint {
 		p.journal.limit, p.journal.longSyncs = 0, 0
 	}
-	if n.tampered(p) {
+	if n.waiveFileChecks(p) {
 		return
 	}
 	if v.Checkpoint {
@@ -186,9 +186,9 @@ func (n *Node) checkRunFiles(p *partition) {
 
 	switch extra := len(files) - len(p.journal.runs); {
 	case extra <= p.journal.spills+1:
-	case p.hadTarget && n.Waive("leftover run", Move):
-	case n.waiveDiskError("leftover run", syscall.EIO):
-	case n.LookupErrors && n.Waive("leftover run", DiskFault):
+	case p.hadTarget && n.Waive(LeftoverRun, Move):
+	case n.WaiveDiskError(LeftoverRun, syscall.EIO):
+	case n.LookupErrors && n.Waive(LeftoverRun, DiskFault):
 	default:
 		n.failPart(p, model.Violate("INV-32",
 			"%d run files are left that the journal does not name", extra))
@@ -200,7 +200,7 @@ func (n *Node) runUnlinked(file string) {
 	id, isRun := ledger.ParseRunName(path.Base(file))
 	key, ok := partitionAt(path.Dir(file))
 	p := n.parts[key]
-	if !isRun || !ok || p == nil || n.tampered(p) || n.mayBeEmptying(p) {
+	if !isRun || !ok || p == nil || n.waiveFileChecks(p) || n.mayBeEmptying(p) {
 		return
 	}
 	named := func(r ledger.Run) bool { return r.ID == id }
@@ -213,17 +213,18 @@ func (n *Node) runUnlinked(file string) {
 
 // ledgerFailed checks that an injected fault explains a failure of a ledger's background work.
 func (n *Node) ledgerFailed(p *partition, v event.LedgerFailed) {
-	what := "failed " + string(v.Op) + " of a ledger"
+	const what = FailedLedgerWork
 	forward := v.Op == event.OpForward
 	switch {
-	case p.gone || n.waiveDiskError(what, v.Err):
+	case n.Waive(what, topicRemoved.If(p.gone)), n.WaiveDiskError(what, v.Err):
 	case n.LookupErrors && failedAt(v.Err, "open") && n.Waive(what, DiskFault):
 	case n.ReadErrors && failedAt(v.Err, "read") && n.Waive(what, DiskFault):
-	case (forward || errors.Is(v.Err, engine.ErrDiskFull)) && n.waiveDiskError(what, syscall.EIO):
+	case (forward || errors.Is(v.Err, engine.ErrDiskFull)) && n.WaiveDiskError(what, syscall.EIO):
 	case forward && n.cluster != nil &&
 		n.Waive(what, n.cluster.CauseOrLag(n.World.Now().Add(-deadAfter))):
 	default:
-		n.failPart(p, model.Violate("RTY-03", "%s without a fault: %v", what, v.Err))
+		n.failPart(p, model.Violate("RTY-03",
+			"failed %s of a ledger without a fault: %v", v.Op, v.Err))
 	}
 	p.journal.failing = p.journal.failing || v.Op == event.OpJournal
 	p.spillFails = p.spillFails || v.Op == event.OpSpill
@@ -231,19 +232,18 @@ func (n *Node) ledgerFailed(p *partition, v event.LedgerFailed) {
 
 // checkJournal checks at quiescence that no write or sync is overdue (RTY-08, Q-08).
 func (n *Node) checkJournal(p *partition) {
-	if p.gone || p.left || n.World.Now() < n.pausedUntil.Add(time.Second) {
+	if p.gone || p.left || n.waivePause(UncheckedDeadline, time.Second) {
 		return
 	}
 	overdue := func(since int64, limit time.Duration) bool {
 		if since <= 0 || time.Duration(n.now()-since) <= limit+maxDrift(limit)+time.Millisecond {
 			return false
 		}
-		excused := p.journal.failing && n.Waive("longer ack window", DiskFault)
-		return !excused
+		return !n.Waive(LongerAckWindow, DiskFault.If(p.journal.failing))
 	}
 	late := func() bool { // for an inherited journal
 		return n.serves(p) && overdue(max(int64(n.booted), p.movedAt), n.Interval+n.tick) &&
-			!n.waiveDiskError("longer ack window", syscall.EIO)
+			!n.WaiveDiskError(LongerAckWindow, syscall.EIO)
 	}
 	frontier, _ := p.model.Committed()
 	unwritten, unsynced := p.model.Unsaved(frontier)
@@ -259,7 +259,7 @@ func (n *Node) checkJournal(p *partition) {
 		n.failPart(p, model.Violate("Q-08",
 			"at quiescence, the journal of a killed process has not been replaced"))
 	case !p.model.Inherits():
-	case n.Machine.Disk().Lied(): // AtRisk cannot tell any more, so wait for a checkpoint
+	case n.waiveLie(UncheckedFiles): // AtRisk cannot tell any more, so wait for a checkpoint
 	case n.Machine.Disk().AtRisk(p.journalPath(), 0, wholeFile) == "":
 		p.model.InheritanceSynced()
 	case late():
@@ -271,8 +271,8 @@ func (n *Node) checkJournal(p *partition) {
 // inheritsJournal reports whether a single node still has the journal that a killed process left.
 // The engine cannot tell what part of it is durable, so it must replace it even if all is.
 func (n *Node) inheritsJournal(p *partition) bool {
-	return p.journal.inherited && n.cluster == nil && n.isCurrent(p) && !n.tampered(p) &&
-		n.isThere(p.journalPath()) && !n.inPredecessor(p)
+	return p.journal.inherited && n.cluster == nil && n.isCurrent(p) &&
+		n.isThere(p.journalPath()) && !n.inPredecessor(p) && !n.waiveFileChecks(p)
 }
 
 // checkSaved checks that a closed ledger's whole state is durable (RTY-08).

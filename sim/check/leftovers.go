@@ -29,12 +29,12 @@ func (n *Node) Leftover() string {
 	}
 	for _, name := range n.list(reroutePath) {
 		isMarker := strings.HasPrefix(path.Ext(name), ".to0")
-		if isMarker && n.cluster == nil && !n.waiveDiskError("leftover reroute marker", syscall.EIO) {
+		if isMarker && n.cluster == nil && !n.WaiveDiskError(LeftoverMarker, syscall.EIO) {
 			return fmt.Sprintf("%s has %s/%s, although all is delivered", n.name, reroutePath, name)
 		}
 	}
 	for _, p := range n.order {
-		if !p.model.Tracked() || n.tampered(p) {
+		if !p.model.Tracked() || n.waiveFileChecks(p) {
 			continue
 		}
 		for _, name := range n.list(p.directory()) {
@@ -75,7 +75,7 @@ func (n *Node) checkCut(v wal.TailCut) {
 // checkLogTidy checks that opening a partition log completed what a crash had interrupted: no
 // temporary segment remains, nor one below the oldest offset (INV-32).
 func (n *Node) checkLogTidy(p *partition, oldest int64) {
-	if n.tampered(p) {
+	if n.waiveFileChecks(p) {
 		return
 	}
 	for _, name := range n.list(p.directory()) {

@@ -160,7 +160,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	case event.DirectoryKept:
 		n.checkKept(v)
 	case event.RetireFailed:
-		if n.waiveDiskError("failed quarantine", v.Err) {
+		if n.WaiveDiskError(FailedQuarantine, v.Err) {
 			n.Goal("a deleted topic's directory could not be quarantined")
 			break
 		}
@@ -169,7 +169,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 			v.Name, v.Incarnation, v.Err))
 	case event.TidyFailed:
 		n.seeCleanupFailure(v)
-		if n.waiveDiskError("failed directory removal", v.Err) {
+		if n.WaiveDiskError(FailedRemoval, v.Err) {
 			break
 		}
 		n.fail(model.Violate("INV-32",
@@ -507,7 +507,7 @@ func (n *Node) tableDropped(v event.LeaseTableDropped) {
 }
 
 // renamedAway reports whether the directory of a partition's incarnation has been renamed. A
-// failing disk excuses a missing rename.
+// failing disk permits a missing rename.
 func (n *Node) renamedAway(p *partition) bool {
 	if n.cluster != nil && p.hereIn != n.run {
 		return true // this run has not used the directory
@@ -515,7 +515,7 @@ func (n *Node) renamedAway(p *partition) bool {
 	if n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].renamedAway {
 		return true
 	}
-	return p.gone && n.waiveDiskError("failed quarantine", syscall.EIO)
+	return p.gone && n.WaiveDiskError(FailedQuarantine, syscall.EIO)
 }
 
 func (n *Node) crashCopiesOf(p *partition) { p.crashCopies(n.now()) }

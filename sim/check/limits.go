@@ -131,6 +131,16 @@ func (h *paceHistory) add(at env.Instant) error {
 	return nil
 }
 
+// seeLimits checks one of the node's events against the limits.
+func (n *Node) seeLimits(v engine.Event) {
+	n.fail(n.Limits.see(n.name, v))
+	if v, ok := v.(event.Leased); ok && n.Limits != nil && n.Limits.IsDeposed != nil {
+		t := n.Limits.tables[tableKey{n.name, v.Key}]
+		hasRate := t != nil && (t.limits.Rate.IsSet() || t.limits.KeyRate.IsSet())
+		n.Waive(UncheckedRate, deposedLeader.If(hasRate && n.Limits.IsDeposed(n.name)))
+	}
+}
+
 // see checks an event of a node. c may be nil.
 func (c *Limits) see(node string, v engine.Event) error {
 	if c == nil {
@@ -364,5 +374,6 @@ func (n *Node) waitsForPlace(p *partition, offset int64) bool {
 	}
 	committed, _ := p.model.Committed()
 	mayBeHidden := p.model.Leases() >= limit && p.model.HW-committed > int64(n.maxDue())
-	return mayBeHidden || (keyAt(offset) != "" && leased >= limit)
+	atLimit := keyAt(offset) != "" && leased >= limit
+	return atLimit || n.Waive(UncheckedFlood, readAheadFull.If(mayBeHidden))
 }

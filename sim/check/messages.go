@@ -69,6 +69,9 @@ type message struct {
 	copies     map[location]bool
 	tracked    attributes
 
+	// These are the sums of the steps that wall clocks had made before the first attempt.
+	forwardBefore, backwardBefore int64
+
 	// Only a cluster uses the fields below.
 	stored  []*Copy
 	receipt *receipt
@@ -142,6 +145,7 @@ func (m *Messages) Attempted(id int) {
 	e := &m.list[id]
 	if e.attempts == 0 {
 		e.first = m.now()
+		e.forwardBefore, e.backwardBefore = m.forward, m.backward
 	}
 	e.attempts++
 	e.open++
@@ -281,7 +285,7 @@ func (m *Messages) Acked(id int, known bool) {
 }
 
 // Lost returns an error for the first accepted message that no client acked (INV-02). A message in
-// a deleted topic is excused if it may have been accepted before the deletion; the WAL checks cover
+// a deleted topic is exempt if it may have been accepted before the deletion; the WAL checks cover
 // every other dropped record. A message whose produce got no response may be lost (DEL-19). One
 // that got a 202 may not, whatever failed since (DEL-16, FAIL-35).
 func (m *Messages) Lost() error {
@@ -299,7 +303,7 @@ func (m *Messages) Lost() error {
 		}
 		if e.accepted && !e.acked && !e.ackUnknown {
 			if cause := e.hopCause(); cause != "" &&
-				e.tracked.hops[0].node.Waive("lost message", cause) {
+				e.tracked.hops[0].node.Waive(LostMessage, cause) {
 				continue
 			}
 			return model.Violate("INV-02",

@@ -84,7 +84,7 @@ func isPartitionName(name string) bool { return len(name) == len("p00000") && na
 // removedDurably is like staysGone for a removal whose sync is not repeated after a failure.
 func (n *Node) removedDurably(what, file string) {
 	mayReturn := n.Machine.Disk().MayReturn(file)
-	if mayReturn && !n.waiveDiskError("removal that may be undone", syscall.EIO) {
+	if mayReturn && !n.WaiveDiskError(UnsyncedRemoval, syscall.EIO) {
 		n.staysGone("INV-32", what, file)
 	}
 }
@@ -92,7 +92,7 @@ func (n *Node) removedDurably(what, file string) {
 // namedDurably checks a name that a single node syncs, but goes on without if that fails.
 func (n *Node) namedDurably(what, file string) {
 	atRisk := n.cluster == nil && n.Machine.Disk().AtRisk(file, 0, 0) != ""
-	if atRisk && !n.waiveDiskError("name that may be lost", syscall.EIO) {
+	if atRisk && !n.WaiveDiskError(UnsyncedName, syscall.EIO) {
 		n.survives("INV-25", what, file, 0, 0)
 	}
 }
@@ -100,7 +100,7 @@ func (n *Node) namedDurably(what, file string) {
 // checkRemovedBelow checks that a removal of segments which is reported as complete has freed their
 // space for good (RET-04).
 func (n *Node) checkRemovedBelow(p *partition, oldest int64) {
-	if n.tampered(p) {
+	if n.waiveFileChecks(p) {
 		return
 	}
 	for _, name := range n.list(p.directory()) {
@@ -120,7 +120,7 @@ func (n *Node) checkRemovedBelow(p *partition, oldest int64) {
 func (n *Node) checkRerouteMarked(v dispatch.Rerouted) {
 	marker := fmt.Sprintf("%s/%s.%s.p%05d.to%05d",
 		reroutePath, v.From.Topic, v.From.Incarnation, v.From.Partition, v.To.Partition)
-	if !n.isThere(marker) && !n.Machine.Disk().Lied() {
+	if !n.isThere(marker) && !n.waiveLie(MissingMarker) {
 		n.fail(model.Violate("WAL-20", "messages are rerouted, but there is no %s", marker))
 	}
 	n.survives("WAL-20", "messages rerouted", marker, 0, 0)
@@ -128,7 +128,7 @@ func (n *Node) checkRerouteMarked(v dispatch.Rerouted) {
 
 // checkWALClosed checks that a graceful stop leaves a durable WAL without preallocated space.
 func (n *Node) checkWALClosed() {
-	if n.tail.latched || n.Machine.Disk().Lied() {
+	if n.Waive(UncheckedFiles, DiskFault.If(n.tail.latched)) || n.waiveLie(UncheckedFiles) {
 		return
 	}
 	file, size := n.newest(ingressPath, walSuffix, math.MaxUint64)
@@ -143,7 +143,7 @@ func (n *Node) checkWALClosed() {
 	n.peek(file, at, end)
 	untrimmed := bytes.Equal(end, record.AppendWALTrailer(nil, at))
 	spare := untrimmed || n.isThere(ingressPath+"/next-segment.prep") || n.Machine.Disk().MayGrow(file)
-	if spare && !n.waiveDiskError("preallocated space", syscall.EIO) {
+	if spare && !n.WaiveDiskError(LeftoverSpace, syscall.EIO) {
 		n.fail(model.Violate("INV-32", "the engine has stopped, but its WAL keeps preallocated space"))
 	}
 }

@@ -60,7 +60,8 @@ type Node struct {
 	pausedFrom     env.Instant // start of the last pause, or of the first of several close ones
 	pausedUntil    env.Instant // end of the last pause
 
-	taskHolds []Hold // of all runs, oldest first
+	taskHolds []Hold   // of all runs, oldest first
+	pump      sim.Task // the task that last began to serve parked requests
 
 	pausePromises map[string]pausePromise // of topics, in single-node mode
 	frozenUntil   env.Instant             // end of the last one of at least minFreeze
@@ -185,7 +186,7 @@ func (n *Node) Listen() func(engine.Event) {
 		if n.World.Logging() {
 			n.World.Logf("%s", describeEvent(v))
 		}
-		n.fail(n.Limits.see(n.name, v))
+		n.seeLimits(v)
 		n.see(v)
 		if n.cluster != nil {
 			n.cluster.see(n, v)
@@ -207,7 +208,7 @@ func (n *Node) ListenCoarse() func(engine.Event) {
 			n.latchedIn, n.namesLatchedIn = max(n.latchedIn, run), max(n.namesLatchedIn, run)
 		}
 		if run == n.run {
-			n.fail(n.Limits.see(n.name, v))
+			n.seeLimits(v)
 			n.seeCoarse(v)
 		}
 	}
@@ -247,11 +248,6 @@ func (n *Node) failPart(p *partition, err error) {
 	if err != nil {
 		n.World.Fail(fmt.Errorf("%s %s/%d: %w", n.name, p.key.Topic, p.key.Partition, err))
 	}
-}
-
-// waiveDiskError reports whether an injected disk fault explains err, and counts that.
-func (n *Node) waiveDiskError(what string, err error) bool {
-	return n.IsInjected != nil && n.IsInjected(err) && n.Waive(what, DiskFault)
 }
 
 // Goal records that a situation was reached.
@@ -424,14 +420,12 @@ func (n *Node) Closed() bool { return n.closing }
 // clock reading.
 func (n *Node) Redelivery(monotonic env.Instant) {
 	slack := time.Second + n.slack()
-	if n.World.Now() < n.pausedUntil.Add(2*slack) {
-		return
-	}
 	for _, p := range n.order {
 		if p.gone { // a removed partition has no more deliveries
 			continue
 		}
-		if o, late := p.model.Overdue(int64(monotonic), int64(slack)); late {
+		o, late := p.model.Overdue(int64(monotonic), int64(slack))
+		if late && !n.waivePause(LateExpiry, 2*slack) {
 			n.failPart(p, model.Violate("INV-23",
 				"the lease of offset %d expired more than %v ago and was not released", o, slack))
 		}

@@ -16,13 +16,6 @@ import (
 // failures on that partition (WAL-21). A second copy also needs the first one's response to have
 // been lost (WAL-20). Each failed call needs a fault.
 
-// Causes of reroutes and duplicates.
-const (
-	ownerDead Cause = "owner marked dead"
-	failing   Cause = "3 s of failed commits"
-	lateWrite Cause = "an abandoned commit arrived late"
-)
-
 // outages is one run's view of its destinations.
 type outages struct {
 	health map[incKey]*health
@@ -120,7 +113,7 @@ func (n *Node) routed(v dispatch.Routed) {
 	switch {
 	case len(v.Origins) == 0:
 	case to == home:
-	case !n.Waive("reroute", n.unavailable(home)):
+	case !n.Waive(Reroute, n.unavailable(home)):
 		n.fail(model.Violate("WAL-21",
 			"records for %v went to a sibling, but its owner is not marked dead and commits have not been failing for %v",
 			v.Home, rerouteAfter))
@@ -178,11 +171,15 @@ func (n *Node) callBegan(v dispatch.CallBegan) {
 	}
 }
 
-// causeFor returns what excuses a second copy of a record that this attempt stores.
+// causeFor returns what permits a second copy of a record that this attempt stores.
 func (s *send) causeFor(origin record.Origin) Cause {
 	for _, k := range s.copies {
-		if k.Origin == origin && k.cause != "" {
-			return "lost response, " + k.cause
+		switch {
+		case k.Origin != origin:
+		case k.cause == ownerDead:
+			return lostResponseAndDead
+		case k.cause == failing:
+			return lostResponseAndFailing
 		}
 	}
 	return lateWrite
@@ -230,7 +227,7 @@ func (n *Node) callEnded(v dispatch.CallEnded) {
 		return
 	}
 	cause := cmp.Or(n.cluster.CauseOrLag(c.began, c.path...), n.cluster.unconfirmed(c, v.Err))
-	if !n.Waive("failed commit", cause) {
+	if !n.Waive(FailedCommit, cause) {
 		n.fail(model.Violate("INV-31",
 			"a commit to %v failed without a fault on this node, its owner or their link: %v",
 			c.At, v.Err))
@@ -258,5 +255,5 @@ func (c *Nodes) unconfirmed(call *call, err error) Cause {
 			return ""
 		}
 	}
-	return "owner restarted without a quorum"
+	return ownerUnconfirmed
 }

@@ -84,6 +84,7 @@ func newPart(key engine.Key, t metastore.Topic) *partition {
 // (ORD-02).
 func (n *Node) inOrder(p *partition, v dispatch.Dispatched) {
 	if n.wasRerouted(v.Seq) || n.spill.hashed[v.Seq] {
+		n.Waive(Overtaking, reroutedRecord.If(v.Seq <= p.dispatched))
 		return
 	}
 	if v.Seq <= p.dispatched && n.Incarnation(v.Key.Topic) == p.topic.ID && !p.succeeds {
@@ -104,7 +105,7 @@ func (n *Node) seeLog(p *partition, v segment.Event) {
 		}
 		p.opened = n.run
 		p.recoveredGarbage(v.Next)
-		if !n.tamperedKeys[p.key] {
+		if !n.waiveTampering(UncheckedFiles, p.key) {
 			n.failPart(p, p.model.Advance(v.Next))
 		}
 	case segment.Committed:
@@ -165,13 +166,13 @@ func (n *Node) seeTable(v engine.Event) {
 		n.corruptSkipped(n.parts[v.Key], v)
 	case event.FrontierClamped:
 		p := n.parts[v.Key]
-		if n.tamperedKeys[v.Key] {
+		if n.waiveTampering(ShortenedLog, v.Key) {
 			break
 		}
 		n.failPart(p, model.Violate("INV-11",
 			"the recovered frontier %d is beyond the end of the log, %d", v.Frontier, v.HW))
 	case dispatch.DispatchStalled:
-		if n.waiveDiskError("stalled dispatch", v.Err) {
+		if n.WaiveDiskError(StalledDispatch, v.Err) {
 			n.Goal("dispatching stopped on a failing disk")
 			break
 		}

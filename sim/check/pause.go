@@ -44,7 +44,11 @@ func (n *Node) Resuming(name string) { delete(n.promises(), name) }
 // checkNotPaused checks a new lease against the pauses that have returned (PAU-01, PAU-02).
 func (n *Node) checkNotPaused(p *partition, v event.Leased) error {
 	promise, paused := n.promises()[v.Key.Topic]
-	if !paused || promise.id != p.topic.ID || slices.Contains(promise.unconfirmed, n.name) {
+	if !paused || promise.id != p.topic.ID {
+		return nil
+	}
+	unconfirmed := slices.Contains(promise.unconfirmed, n.name)
+	if n.Waive(DeliveryWhilePaused, reportedUnconfirmed.If(unconfirmed)) {
 		return nil
 	}
 	return model.Violate("PAU-01", "offset %d was leased after its topic's pause had returned",

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -82,16 +83,21 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 }
 
 // Waited checks how long a consume sent at true time asked waited before returning empty (API-02).
-// It must wait at least as long as requested, and not much longer unless the disk is slow.
-func (n *Node) Waited(asked env.Instant, wait time.Duration, prompt bool) error {
+// It must wait at least as long as requested, and not much longer without a cause. fault is one
+// that the caller knows of, or "".
+func (n *Node) Waited(asked env.Instant, wait time.Duration, fault Cause) error {
 	const late = 7 * time.Second // two file operations in one consume may stall for 3 s each
 	waited := n.World.Now().Sub(asked)
 	drift := maxDrift(wait) + time.Microsecond
-	disturbed := !prompt || !n.serving || n.closing || asked < n.booted || asked < n.pausedUntil
 	tooShort := waited < wait-drift
 	task := n.World.Current() // some consumers call the engine themselves
 	held := n.HeldFor(asked, func(h Hold) bool { return h.Task == task || h.delaysConsumes() })
-	tooLong := !disturbed && waited > wait+drift+late+n.slack()+held
+	excess := waited - (wait + drift + late + n.slack())
+	tooLong := excess > 0 && !n.Waive(WrongWait, cmp.Or(
+		HeldTask.If(excess <= held),
+		Down.If(!n.serving || n.closing || asked < n.booted),
+		Paused.If(asked < n.pausedUntil),
+		fault))
 	if tooShort || tooLong {
 		return model.Violate("API-02",
 			"%s: a consume returned empty after %v, but the requested wait was %v",
@@ -155,7 +161,7 @@ func (f failure) pause() time.Duration { return min(minBackoff<<min(f.times-1, 1
 
 // Retried checks at quiescence that no failed commit is overdue for a retry.
 func (n *Node) Retried() {
-	if !n.serving || n.World.Now() < n.pausedUntil.Add(5*time.Second) {
+	if !n.serving {
 		return
 	}
 	for _, p := range n.order {
@@ -163,7 +169,9 @@ func (n *Node) Retried() {
 		if !failed || f.at == never64 || !n.isCurrent(p) {
 			continue
 		}
-		if since := time.Duration(n.now() - f.at); since > f.pause()+n.slack()+maxDrift(f.pause()) {
+		since := time.Duration(n.now() - f.at)
+		late := since > f.pause()+n.slack()+maxDrift(f.pause())
+		if late && !n.waivePause(LateRetry, 5*time.Second) {
 			n.failPart(p, model.Violate("INV-31",
 				"at quiescence, a commit that failed %v ago (%d times in a row) has not been retried (WAL-27)",
 				since, f.times))

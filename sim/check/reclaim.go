@@ -12,7 +12,7 @@ import (
 	"narad/sim/model"
 )
 
-// A topic that deletes acked messages gets no excuse for it: recordAges.highest, which excuses
+// A topic that deletes acked messages gets no waiver for it: recordAges.highest, which permits
 // losses and repeats, follows retention alone. All other checks thus still demand that children
 // get every record, that none is stored twice, and that the frontier never jumps.
 

@@ -1,6 +1,8 @@
 package check
 
 import (
+	"cmp"
+
 	"narad/engine"
 	"narad/sim/model"
 )
@@ -27,14 +29,21 @@ func (n *Node) Floor(topic string, partition int32) Floor {
 	return Floor{p, min(p.ages.low, p.ages.durable), p.model.HW}
 }
 
-// same reports whether the partition still has the incarnation to which the replay was sent.
-func (n *Node) same(f Floor) bool {
-	return f.p != nil && f.p.judgedTo == 0 && n.parts[f.p.key] == f.p && !n.changing(f.p.key.Topic)
+// waiveReplay reports whether the partition may no longer have the incarnation to which the replay
+// was sent, so that f says nothing about the response.
+func (n *Node) waiveReplay(f Floor) bool {
+	if f.p == nil {
+		return true // the partition did not exist, and so had promised nothing
+	}
+	same := f.p.judgedTo == 0 && n.parts[f.p.key] == f.p && !n.changing(f.p.key.Topic)
+	return n.Waive(UncheckedReplay, cmp.Or(
+		Move.If(f.p.left && !same),
+		topicRemoved.If(!same)))
 }
 
 // ReplayFoundNothing checks a response that says an offset does not exist yet.
 func (n *Node) ReplayFoundNothing(f Floor, offset int64) error {
-	if n.same(f) && offset < f.hw {
+	if offset < f.hw && !n.waiveReplay(f) {
 		return model.Violate("INV-04",
 			"%s %s/%d: a replay of offset %d found nothing, but the high watermark was %d and the oldest offset %d (Q-50)",
 			n.name, f.p.key.Topic, f.p.key.Partition, offset, f.hw, f.low)
@@ -45,7 +54,7 @@ func (n *Node) ReplayFoundNothing(f Floor, offset int64) error {
 // Replayed checks the message that a replay returned: its offset must be within [oldest, high
 // watermark), and it must be the message of that offset (CON-09).
 func (n *Node) Replayed(f Floor, offset int64, id int) error {
-	if !n.same(f) {
+	if n.waiveReplay(f) {
 		return nil
 	}
 	switch {

@@ -68,7 +68,7 @@ func (n *Node) wasRerouted(seq uint64) bool {
 
 // checkAsked checks that a single node sends a record to another partition only after asking the
 // one that may have it. Waiting for a second copy would miss most omissions: a failed commit
-// rarely stores anything, and the outage excuses the copy.
+// rarely stores anything, and the outage permits the copy.
 func (n *Node) checkAsked(c *call) {
 	if n.reroutes.unasked == nil {
 		n.reroutes.unasked = map[record.Origin]incKey{}
@@ -101,9 +101,9 @@ func (n *Node) storedNothing(c *call) {
 func (n *Node) duplicateCause(seq uint64, at location, p *partition) Cause {
 	switch {
 	case at.mayBeGone():
-		return "first copy damaged or removed"
+		return firstCopyGone
 	case at.p != p && n.wasRerouted(seq) && n.outages.everUnavailable[incKey{at.p.key, at.p.topic.ID}]:
-		return "lost response, " + failing
+		return lostResponseAndFailing
 	}
 	return ""
 }

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -31,7 +32,7 @@ type recordAges struct {
 	retentionChanged int64 // true time of the last change of the retention
 }
 
-// movedTo returns the ages of the records below end on their next owner, whose wall clock excuses
+// movedTo returns the ages of the records below end on their next owner, whose wall clock permits
 // nothing. The copy may predate the last removals.
 func (k *recordAges) movedTo(n *Node, end int64) recordAges {
 	end = min(end, int64(len(k.records)))
@@ -75,7 +76,8 @@ type jump struct {
 // retention tracks the clocks and messages that a node's age checks need.
 type retention struct {
 	wall     int64                 // the wall clock's offset when the run began to serve
-	moved    int64                 // sum of all jumps of the wall clock
+	forward  int64                 // sum of the jumps by which the wall clock was set forward
+	backward int64                 // and of those by which it was set back
 	down     int64                 // total time without a serving process
 	downFrom int64                 // true time at which the current downtime began
 	accepted []uint64              // sequence numbers accepted in this run, in order
@@ -94,7 +96,10 @@ type RetentionStats struct {
 func (n *Node) wallOffset() int64 { return int64(n.Machine.Wall()) - n.now() }
 
 // WallJumped records a jump of the wall clock.
-func (n *Node) WallJumped(by time.Duration) { n.age.moved += int64(by.Abs()) }
+func (n *Node) WallJumped(by time.Duration) {
+	n.age.forward += int64(max(by, 0))
+	n.age.backward += int64(max(-by, 0))
+}
 
 // keeps returns the partition if its topic has retention, and nil otherwise.
 func (n *Node) keeps(key engine.Key) *partition {
@@ -172,7 +177,7 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 	case segment.Committed:
 		// A record's age counts from its timestamp, which is taken as its write begins. One
 		// that was raised to stay monotonic may lie in the future. One that predates the write,
-		// beyond rounding and drift, excuses nothing.
+		// beyond rounding and drift, permits nothing.
 		took := int64(n.Machine.Wall()) - v.StampMs*int64(time.Millisecond)
 		longest := v.Took + v.Took/1_000_000*driftPPM + time.Millisecond
 		since := n.now() - min(max(took, 0), int64(longest))
@@ -225,15 +230,19 @@ func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 		newest--
 	}
 	s := p.ages.records[newest]
-	keep := p.retention()
+	// The owner's clock may run fast, and commit times are rounded.
+	leastAge := func(keep int64) int64 { return keep - maxDrift(keep) - int64(2*time.Second) }
+	age, need := n.now()-s.earliest, leastAge(p.retention())
+	var cause Cause
 	if p.ages.shorter > 0 && n.now() < p.ages.shorterT {
-		keep = min(keep, p.ages.shorter*int64(time.Millisecond))
+		need = min(need, leastAge(p.ages.shorter*int64(time.Millisecond)))
+		cause = retentionRaised
 	}
-	need := keep - maxDrift(keep) - int64(2*time.Second)
 	if s.run != n.run {
+		cause = cmp.Or(cause.If(age >= need), clockSetForward)
 		need -= max(0, n.age.wall-s.wall)
 	}
-	if age := n.now() - s.earliest; age < need {
+	if age < leastAge(p.retention()) && !n.Waive(EarlyRemoval, cause.If(age >= need)) {
 		return model.Violate("INV-29",
 			"offset %d was removed at age %v, but the retention is %v (RET-03)",
 			newest, time.Duration(age), time.Duration(p.retention()))
@@ -268,10 +277,14 @@ func (n *Node) Kept() {
 		if p.topic.RetentionMs == 0 || p.gone || p.left || oldest >= int64(len(k.records)) {
 			continue
 		}
-		slack := int64(grace) + n.age.moved + n.age.down + k.ahead
+		stepped := n.age.forward + n.age.backward
+		slack := int64(grace) + stepped + n.age.down + k.ahead
 		age := n.now() - n.keptFrom(p, oldest, p.retention()+slack)
 		limit := 2*p.retention() + slack
-		if age > limit && n.now()-k.retentionChanged > limit {
+		if n.now()-k.retentionChanged <= limit || age <= limit-stepped {
+			continue
+		}
+		if !n.Waive(LateRemoval, clockStepped.If(age <= limit)) {
 			n.failPart(p, model.Violate("INV-29",
 				"offset %d still exists at age %v, but the retention is %v (RET-05)",
 				oldest, time.Duration(age), time.Duration(p.retention())))
@@ -357,8 +370,8 @@ func (n *Node) AcceptedAs(topic string, ids []int) {
 	}
 }
 
-// Expire excuses the messages whose copies were all removed by retention, according to its events
-// (RET-07, FAIL-32).
+// Expire waives the loss of messages whose copies were all removed by retention, according to
+// its events (RET-07, FAIL-32).
 func (n *Node) Expire() {
 	for seq, id := range n.age.sent { // order-free: each message is independent
 		copies := n.age.copies[seq]
@@ -369,7 +382,7 @@ func (n *Node) Expire() {
 		if e := &n.Messages.list[id]; !left && !e.acked && !e.expired {
 			e.expired = true
 			n.Removed.Messages++
-			n.Waive("lost message", "retention")
+			n.Waive(LostMessage, retentionEnded)
 		}
 	}
 }

@@ -274,7 +274,7 @@ func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, ba
 	case failures > t.most:
 		return model.Violate("RTY-08",
 			"message %d has delivery count %d after only %d failures", id, d.DeliveryCount, t.most)
-	case failures < t.least, failures < t.most && !n.Waive("lower delivery count", t.undone):
+	case failures < t.least, failures < t.most && !n.Waive(LowerDeliveryCount, t.undone):
 		return model.Violate("RTY-08",
 			"message %d has delivery count %d, but %d of its %d failures were before the ack window",
 			id, d.DeliveryCount, t.least, t.most)
@@ -363,7 +363,7 @@ func (n *Node) checkFields(p *partition, k *Copy, e *message, a record.Attribute
 
 	hadAttributes := sent.needTracking() || len(sent.ids) > 0
 	if a.ID == "" && hadAttributes && n.redirectedToPlain(k) {
-		sent.stripped = n.Waive("attributes dropped", "provisional message, topic replaced by a plain one")
+		sent.stripped = n.Waive(DroppedAttributes, topicReplaced)
 	}
 	if err := e.checkSent(k.Message, a); err != nil {
 		return err
@@ -429,14 +429,14 @@ func (n *Node) checkSamePartition(k *Copy, e *message) error {
 		var cause Cause
 		switch {
 		case n.hasGrown(k):
-			cause = "partitions added"
+			cause = partitionsAdded
 		case len(k.Record.Key) == 0 && slices.ContainsFunc(e.tracked.copies, realigned):
 			// Without a key, a copy's partition depends on whether parent and child are aligned.
-			cause = "partitions added to the parent"
+			cause = parentGrown
 		case n.wasRedirected(k) || n.wasRedirected(twin):
-			cause = "provisional message, topic replaced"
+			cause = topicReplaced
 		}
-		if !n.Waive("duplicate with one ID", cause) {
+		if !n.Waive(DuplicateWithOneID, cause) {
 			return model.Violate("RTY-12", "%v and %v have one ID, but are in different partitions", twin, k)
 		}
 	}
@@ -492,18 +492,18 @@ func (e *message) hopCause() Cause {
 	for _, h := range e.tracked.hops {
 		switch {
 		case h.node.isGone(h.to):
-			return "dead-letter or redrive target deleted or purged"
+			return targetRemoved
 		case h.node.destroyed:
-			return "volume destroyed"
+			return volumeDestroyed
 		}
 	}
 	for _, k := range e.tracked.copies {
 		switch {
 		case e.hopsTo(k.Key.Topic) == 0:
 		case k.Node.destroyed:
-			return "volume destroyed"
+			return volumeDestroyed
 		case k.removedByRetention():
-			return "retention"
+			return retentionEnded
 		}
 	}
 	return ""

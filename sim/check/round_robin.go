@@ -14,6 +14,8 @@ type streak struct {
 	partition int32
 	since     env.Instant
 	inARow    int
+	late      int  // those of inARow that were sent after the turn should have ended
+	second    bool // the partition has had one long turn already
 	run       int
 }
 
@@ -23,6 +25,9 @@ const maxStreak = 16
 
 // maxLoadedStreak replaces maxStreak on a node under load, whose turns have up to 128 messages.
 const maxLoadedStreak = 128 + maxStreak
+
+// maxTurnTime is how long load may prolong a turn.
+const maxTurnTime = 200 * time.Millisecond
 
 // loadLasts allows for a stalled sync between the choice of a partition and the 202.
 const loadLasts = 4 * time.Second
@@ -67,14 +72,33 @@ func (n *Node) checkRoundRobin(accepted []event.Accepted, ids []int) {
 		}
 		counted = t
 		t.inARow++
-		if t.inARow <= maxStreak {
-			continue
+		// The turn began before the streak's first 202, and a message gets its partition after it
+		// was first sent. So this never overestimates the age of the turn.
+		age := env.Instant(n.Messages.list[ids[i]].first).Sub(t.since)
+		if age > maxTurnTime+maxDrift(maxTurnTime)+time.Millisecond {
+			t.late++
 		}
-		n.Goal("Q-47 long turn")
-		if loaded := t.since < n.commits.loadedUntil; !loaded || t.inARow > maxLoadedStreak {
-			n.fail(model.Violate("INV-01",
-				"the last %d keyless produces to %s all went to partition %d of at least %d (WAL-24)",
-				t.inARow, v.Key.Topic, t.partition, a.MinPartitions))
+		if t.inARow > maxStreak {
+			n.checkLongTurn(t, v.Key.Topic, a)
 		}
 	}
+}
+
+// checkLongTurn checks a streak that concurrent produces cannot explain, so that only load can.
+func (n *Node) checkLongTurn(t *streak, topic string, a Address) {
+	n.Goal("Q-47 long turn")
+	loaded := t.since < n.commits.loadedUntil
+	if loaded && t.inARow <= maxLoadedStreak && t.late <= maxStreak {
+		return
+	}
+	// Now and then a partition's turn is skipped. With two partitions, the other one then has two
+	// turns in a row.
+	if n.Waive(LongTurn, skippedTurn.If(loaded && a.MinPartitions == 2 && !t.second)) {
+		*t = streak{partition: t.partition, since: n.World.Now(), run: t.run, second: true}
+		return
+	}
+	n.fail(model.Violate("INV-01",
+		"the last %d keyless produces to %s, over %v, "+
+			"all went to partition %d of at least %d (WAL-24)",
+		t.inARow, topic, n.World.Now().Sub(t.since), t.partition, a.MinPartitions))
 }

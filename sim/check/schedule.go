@@ -135,7 +135,7 @@ func (n *Node) checkNotStranded(p *partition, from, below int64, keep time.Durat
 			return err
 		}
 		if lapsed {
-			n.Waive("paused message removed", "it failed again after its retention")
+			n.Waive(PausedMessageRemoved, failedPastKeeping)
 		}
 	}
 	return nil

@@ -62,9 +62,6 @@ func (n *Node) Unsynced(u sim.Unsynced) {
 	if u.Task == "committer" {
 		return // it interleaves its partitions and never idles; durable.go checks each of its steps
 	}
-	if naming(u.Op) && n.namesLatchedIn >= max(n.run, 1) {
-		return // the latch may have refused the directory's sync, which then never reaches the disk
-	}
 	// A new directory may get its first file before its own name is durable, and a rename
 	// supersedes what happened to its target's name.
 	if naming(u.Op) && (u.Path == path.Dir(u.Before) || u.Path == u.Before) {
@@ -77,6 +74,10 @@ func (n *Node) Unsynced(u sim.Unsynced) {
 	}
 	if u.Before == "" && !n.isThere(path.Dir(u.Path)) {
 		return // its directory was moved away meanwhile
+	}
+	latched := n.namesLatchedIn >= max(n.run, 1)
+	if naming(u.Op) && n.Waive(UnsyncedName, DiskFault.If(latched)) {
+		return // the latch may have refused the directory's sync, which then never reaches the disk
 	}
 	then := "has finished its work"
 	if u.Before != "" {

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -62,18 +63,14 @@ func (s *tokenShadow) holder(name string) *holderShadow {
 // seeRequester handles events on the consumer's node.
 func (n *Node) seeRequester(event any) {
 	v, _ := event.(consume.Event)
+	n.reachAtRequester(v)
 	switch v.Step {
 	case consume.Registered, consume.Refreshed:
 		n.cluster.requester(n.name).ttls[v.TTL] = true
 	case consume.CallFailed:
 		n.cluster.requester(n.name).failedAt = n.World.Now()
-	case consume.PassedOn:
-		n.Goal("S-29")
-	case consume.ShareRefused:
-		n.Goal("S-31")
 	case consume.ClaimRefused:
 		n.cluster.requester(n.name).plainClaims = true
-		n.Goal("S-33")
 	}
 }
 
@@ -81,6 +78,7 @@ func (n *Node) seeRequester(event any) {
 func (n *Node) seeToken(token event.Token) {
 	s := n.waitersOf(token.Topic, token.Incarnation)
 	v := token.Event
+	n.reachAtOwner(s, v)
 	h := s.holder(v.Holder)
 	id := event.WaiterID{Topic: token.Topic, Partition: engine.AnyPartition, Seq: v.Seq}
 	switch v.Step {
@@ -116,8 +114,6 @@ func (n *Node) tokenJoined(h *holderShadow, v waitqueue.Event) error {
 			"the token for %s was shortened by %v", v.Holder, h.until.Sub(v.Until))
 	case v.Until != h.until && !n.cluster.requester(v.Holder).ttls[ttl]:
 		return model.Violate("INV-21", "a token has TTL %v, which %s never requested", ttl, v.Holder)
-	case v.Popped:
-		n.Goal("S-30")
 	}
 	h.stands = true
 	h.until = v.Until
@@ -146,8 +142,6 @@ func (n *Node) tokenSpent(s *waitShadow, token event.Token) error {
 	case len(s.holds) >= available:
 		return model.Violate("INV-20", "%s was notified of %s, which has %d messages and %d holds",
 			v.Holder, token.Topic, available, len(s.holds))
-	case v.At == s.passed:
-		n.Goal("S-27")
 	}
 	h.stands = false
 	h.spent = n.World.Now()
@@ -161,25 +155,16 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 		return model.Violate("INV-20", "hold %d of %s ended twice", v.Hold, v.Holder)
 	}
 	delete(s.holds, v.Hold)
-	c := n.cluster
-	switch v.Step {
-	case waitqueue.HoldClaimed:
-		n.Goal("S-28 claim")
-	case waitqueue.HoldPassed:
-		n.Goal("S-28 pass")
-		s.passed = v.At
-	case waitqueue.HoldLapsed:
-		n.Goal("S-28 deadline")
-		h := s.holder(v.Holder)
-		h.demoted = h.stands
-		cause := c.Cause(c.now().Add(-waitqueue.HoldTime), n, c.named(v.Holder))
-		if cause == "" && c.requester(v.Holder).plainClaims {
-			cause = "older owner"
-		}
-		if !c.Waive("lapsed hold", cause) {
-			return model.Violate("INV-22",
-				"a hold of %s lapsed without a fault between the two nodes", v.Holder)
-		}
+	if v.Step != waitqueue.HoldLapsed {
+		return nil
+	}
+
+	c, h := n.cluster, s.holder(v.Holder)
+	h.demoted = h.stands
+	fault := c.Cause(c.now().Add(-waitqueue.HoldTime), n, c.named(v.Holder))
+	if !c.Waive(LapsedHold, cmp.Or(fault, olderOwner.If(c.requester(v.Holder).plainClaims))) {
+		return model.Violate("INV-22",
+			"a hold of %s lapsed without a fault between the two nodes", v.Holder)
 	}
 	return nil
 }
@@ -206,7 +191,7 @@ func (n *Node) checkTokensPresent(monotonic env.Instant) {
 			if hasToken || justSpent {
 				continue
 			}
-			if !c.Waive("missing token", c.missingTokenCause(since, n, other)) {
+			if !c.Waive(MissingToken, c.missingTokenCause(since, n, other)) {
 				n.failPart(p, model.Violate("INV-22",
 					"%s has a parked consumer but no token", other.name))
 			}
@@ -215,7 +200,7 @@ func (n *Node) checkTokensPresent(monotonic env.Instant) {
 }
 
 // missingTokenCause returns why an owner may lack a node's token since the given time, or "". A
-// metastore change excuses that only while a node lacks it, or after a failed registration.
+// metastore change permits that only while a node lacks it, or after a failed registration.
 func (c *Nodes) missingTokenCause(since env.Instant, owner, holder *Node) Cause {
 	backoff := since.Add(-time.Second)
 	current := func(n *Node) bool { return n.replica.State() == c.state && n.appliedAt < since }

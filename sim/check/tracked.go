@@ -24,7 +24,7 @@ import (
 type tracking struct {
 	sealed       bool                // for a move, so that no lease can be acked
 	forwards     map[int64]forwarded // the latest durable one, by offset
-	interruption Cause               // the latest excuse for another forward since one began
+	interruption Cause               // the latest cause for another forward since one began
 	journal      journalShadow
 	// stuckAt is the true time since which the message at stuckOffset has been due while a consumer
 	// waits, or 0 if no message has.
@@ -38,7 +38,7 @@ type tracking struct {
 // forwarded is a dead letter that has reached the WAL.
 type forwarded struct {
 	to    topicKey
-	again Cause // what has happened since that excuses another one
+	again Cause // what has happened since that permits another one
 }
 
 // forwarding is a batch of dead letters on its way to the WAL.
@@ -175,7 +175,7 @@ func (n *Node) applySettings(p *partition) {
 		}
 	}
 	if policy.MaxDeliveries == 0 {
-		p.waiveForwards("dead-letter topic unlinked")
+		p.waiveForwards(targetUnlinked)
 	}
 	p.model.SetPolicy(policy)
 	p.movedAt = n.now()
@@ -230,10 +230,10 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 	forward, err := p.model.Early(o, now)
 	n.failPart(p, err)
 	if forward {
-		n.Waive("early delivery", "wall clock set forward")
+		n.Waive(EarlyDelivery, clockSetForward)
 	}
 	if p.model.WasAcked(o) && t.tracked {
-		n.Waive("acked message delivered again", cmp.Or(t.undone, "ack undone before the switch"))
+		n.Waive(UndoneAck, cmp.Or(t.undone, TopicSwitched))
 	}
 	if k := p.recordAt(o); k != nil && k.hashed {
 		n.checkNotDuplicate(p, k)
@@ -340,7 +340,7 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 		p.model.Pause(v.Offset, a.For, n.time())
 		return
 	case v.Cause == event.CauseRelease && !t.tracked && n.cluster != nil:
-		n.Waive("uncounted failure", "lease and nack of a plain topic")
+		n.Waive(UncountedFailure, TopicSwitched)
 		return
 	}
 	r := model.Retry{
@@ -371,6 +371,7 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 		case t.received == 0:
 			n.Goal("a lease expired before its delivery")
 		case t.interrupted && !t.confirmed:
+			n.Waive(UncountedFailure, leaseInterrupted)
 		case stalled:
 			n.checkStalled(p, o)
 		case t.confirmed:
@@ -390,16 +391,16 @@ const minFreeze = 600 * time.Millisecond
 func (n *Node) checkStalled(p *partition, offset int64) {
 	var cause Cause
 	if n.frozenUntil > 0 && n.World.Now() < n.frozenUntil.Add(time.Second) {
-		cause = "its owner was paused"
+		cause = Paused
 	}
 	// A timer that the scheduler withholds cannot tell that the other tasks are running.
 	starved := n.Machine.LastStarvation("ledger timer")
 	now := n.World.Now()
 	starvedSoFar := starved.For - max(starved.Until.Sub(now), 0)
 	if starvedSoFar >= minFreeze && now < starved.Until.Add(time.Second) {
-		cause = "its owner's timer was starved"
+		cause = StarvedTimer
 	}
-	if !n.Waive("uncounted failure", cause) {
+	if !n.Waive(UncountedFailure, cause) {
 		n.failPart(p, model.Violate("RTY-08",
 			"the expiry of offset %d is no failure, although its owner was running", offset))
 	}
@@ -414,18 +415,18 @@ func (n *Node) checkUncounted(p *partition, offset int64, t *terms, expiry env.I
 	var cause Cause
 	switch {
 	case expiry.Sub(t.received) < confirmTime:
-		cause = "received at the end of its lease"
+		cause = leaseAlmostOver
 	case t.via == n && t.viaClosing: // its engine refuses the report
-		cause = "its owner was stopping"
+		cause = ownerStopping
 	case p.gone: // the report names a topic that no longer exists
-		cause = "its topic was deleted"
+		cause = topicRemoved
 	case n.cluster == nil:
 	case t.via != n:
 		cause = n.cluster.CauseOrLag(t.received, n, t.via)
 	case n.pausedUntil > t.received: // the report crosses no network
 		cause = Paused
 	}
-	if !n.Waive("uncounted failure", cause) {
+	if !n.Waive(UncountedFailure, cause) {
 		n.failPart(p, model.Violate("RTY-08",
 			"a consumer held offset %d for %v, but the expiry of its lease is no failure",
 			offset, expiry.Sub(t.received)))
@@ -467,13 +468,13 @@ func (n *Node) beginForward(p *partition, v event.Forwarding) {
 
 		before, again := p.forwards[o]
 		if before.to != to {
-			before.again = "dead-letter topic replaced"
+			before.again = targetReplaced
 		}
 		switch {
 		case len(h.reasons) == 0:
 			n.failPart(p, model.Violate("RTY-09",
 				"offset %d is dead-lettered after %d failures, without a cause", o, h.most))
-		case p.model.IsSettledForGood(o), again && !n.Waive("second dead letter", before.again):
+		case p.model.IsSettledForGood(o), again && !n.Waive(SecondDeadLetter, before.again):
 			n.failPart(p, model.Violate("RTY-09",
 				"offset %d is dead-lettered, although it was acked or dead-lettered before", o))
 		case again:
@@ -567,7 +568,7 @@ func (n *Node) due(p *partition) (offset, since int64, ok bool) {
 }
 
 func (n *Node) waiveLateness(p *partition) bool {
-	return p.spillFails && n.Waive("late delivery", "spill failed")
+	return p.spillFails && n.Waive(LateDelivery, spillFailed)
 }
 
 // emptyTracked checks that an empty response to a consume sent at true time asked has not passed
@@ -583,7 +584,7 @@ func (n *Node) emptyTracked(p *partition, asked int64) error {
 	if !due || late <= limit || n.waiveLateness(p) {
 		return nil
 	}
-	if late-n.spillHeldFor(p, since, asked) <= limit && n.Waive("late delivery", HeldTask) {
+	if late-n.spillHeldFor(p, since, asked) <= limit && n.Waive(LateDelivery, HeldTask) {
 		return nil
 	}
 	return model.Violate("RTY-07",

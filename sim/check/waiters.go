@@ -66,6 +66,7 @@ func (n *Node) seeWaiter(v engine.Event) {
 		n.checked[waiterCheck]++
 		n.fail(n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).serve(v.Waiter, v.Err))
 	case event.PumpPass:
+		n.pump = n.World.Current()
 		s := n.waitersOf(v.Topic, v.Incarnation)
 		s.pass = s.joined
 		clear(s.tried)

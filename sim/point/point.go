@@ -8,6 +8,8 @@ import (
 	"strings"
 )
 
+// Each line of list has a point's name, the words of its [Delays], and a sentence about it.
+//
 //go:embed points.txt
 var list string
 
@@ -15,12 +17,18 @@ var list string
 func All() iter.Seq2[string, string] {
 	return func(yield func(name, about string) bool) {
 		for line := range strings.Lines(list) {
-			name, about, _ := strings.Cut(strings.TrimSpace(line), " | ")
+			name, _, about := split(line)
 			if !yield(name, about) {
 				return
 			}
 		}
 	}
+}
+
+func split(line string) (name, delays, about string) {
+	name, rest, _ := strings.Cut(strings.TrimSpace(line), " | ")
+	delays, about, _ = strings.Cut(rest, " | ")
+	return name, delays, about
 }
 
 // Names returns the names of all points.

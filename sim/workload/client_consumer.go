@@ -158,7 +158,7 @@ func (q *consumeCall) ask(eng *engine.Internals) {
 	knew := n.knows(q.req.Topic, q.req.Visibility > 0)
 	confirmed := n.confirms()
 	served := q.serve()
-	healthy := n.run.cluster == nil && n.hasHealthyDisk()
+	healthy := n.run.cluster == nil && !n.check.Waive(check.UncheckedSupply, n.diskTrouble())
 	if healthy {
 		n.check.Supplies(q.req.Topic, q.req.Partition.Index())
 	}
@@ -194,8 +194,9 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 	if q.err != nil {
 		if errors.Is(q.err, engine.ErrEmpty) {
 			// A partition that fails every operation appears empty.
-			refused := c.node.faulted && r.plan.Stuck > 0
-			if err := c.node.check.Empty(c.spec.Name, c.partition, q.asked); err != nil && !refused {
+			refused := check.DiskFault.If(c.node.faulted && r.plan.Stuck > 0)
+			err := c.node.check.Empty(c.spec.Name, c.partition, q.asked)
+			if err != nil && !c.node.check.Waive(check.LateDelivery, refused) {
 				r.w.Fail(err)
 			}
 			c.checkWait(q)
@@ -225,8 +226,9 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 
 	// Only a single node with a healthy disk must serve its partitions fairly.
 	n := c.node
-	healthy := n.engine != nil && !n.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors
-	if c.partition == engine.AnyPartition && r.cluster == nil && healthy {
+	rotates := c.partition == engine.AnyPartition && r.cluster == nil && n.engine != nil
+	mayFail := n.faulted || r.plan.ReadErrors > 0 || r.plan.LookupErrors
+	if rotates && !n.check.Waive(check.UncheckedSupply, check.DiskFault.If(mayFail)) {
 		if err := n.check.Served(c.spec.Name, q.deliveries[0].Partition, r.plan.Parked); err != nil {
 			r.w.Fail(err)
 			return nil
@@ -249,15 +251,16 @@ func (c *consumer) checkStored(id int, d *engine.Delivery) error {
 // checkWait checks how long a consume waited before returning empty.
 func (c *consumer) checkWait(q *consumeCall) {
 	n, r := c.node, c.node.run
-	prompt := !n.faulted && r.plan.Latency.Stalls <= sim.DefaultLatency().Stalls &&
-		r.plan.ReadErrors == 0
-	if at, ok := n.adopted[q.req.Topic]; ok && at.Add(starve(r.plan.Policy)) >= q.asked {
-		return // CON-06
-	}
+	fault := cmp.Or(
+		check.DiskFault.If(n.faulted || r.plan.ReadErrors > 0),
+		check.DiskSlow.If(r.plan.Latency.Stalls > sim.DefaultLatency().Stalls))
 	if r.cluster != nil {
-		prompt = r.cluster.check.Calm(q.asked)
+		fault = r.cluster.check.Cause(q.asked)
 	}
-	if err := n.check.Waited(q.asked, min(q.req.Wait, engine.MaxWait), prompt); err != nil {
+	at, adopted := n.adopted[q.req.Topic]
+	adopted = adopted && at.Add(starve(r.plan.Policy)) >= q.asked // CON-06
+	err := n.check.Waited(q.asked, min(q.req.Wait, engine.MaxWait), fault)
+	if err != nil && !n.check.Waive(check.WrongWait, check.Move.If(adopted)) {
 		r.w.Fail(err)
 	}
 }
@@ -276,10 +279,10 @@ func (c *consumer) checkError(partition int32, err error, asked env.Instant) {
 	case errors.Is(err, engine.ErrLeaseGone), errors.Is(err, engine.ErrOffsetGone):
 		r.fail("INV-29", "%s: a consume from %s returned 410 although it carries no handle: %v",
 			n.name, c.spec.Name, err)
-	case r.plan.ReadErrors > 0: // the disk causes such errors
+	case n.check.Waive(check.FailedConsume, check.DiskFault.If(r.plan.ReadErrors > 0)):
 	case n.endedEarly(err), r.cluster.explains(n, c.spec.Name, partition, err, asked):
-	case diskMayFail && ioError(err):
-	case diskMayFail && errors.Is(err, engine.ErrNotPlaced) && n.mayBeUnplaced():
+	case diskMayFail && (ioError(err) || errors.Is(err, engine.ErrNotPlaced) && n.mayBeUnplaced()):
+		n.check.Waive(check.FailedConsume, check.DiskFault)
 	default:
 		r.fail("INV-02", "%s: consume from %s failed on a healthy disk: %v", n.name, c.spec.Name, err)
 	}
@@ -327,7 +330,7 @@ func (c *consumer) replayOf(partition int32, offset int64) {
 	case err == nil:
 		id, verr := r.messages.Replayed(n.site(), d)
 		if verr == nil && r.cluster != nil {
-			verr = r.cluster.check.Holds(id, d)
+			verr = r.cluster.check.Replayed(id, d, asked)
 		} else if verr == nil {
 			verr = n.check.Replayed(before, offset, id)
 		}

@@ -6,6 +6,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/sim/check"
 )
 
 // inspectLoop lists the topics and reads their statistics until the traffic ends, as a dashboard
@@ -33,7 +34,7 @@ func (n *node) readStats(eng *engine.Internals, t metastore.Topic) {
 		r.fail("AVL-01", "%s: topic %s has %d partitions, but statistics for %d",
 			n.name, t.Name, t.Partitions, len(stats))
 	case err == nil, errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrTopicNotFound):
-	case n.hasHealthyDisk():
+	case !n.check.Waive(check.FailedRequest, n.diskTrouble()):
 		r.fail("OBS-10", "%s: the statistics of %s failed on a healthy disk: %v", n.name, t.Name, err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"narad/engine/private"
 	"narad/inflight"
 	"narad/internal/metastore"
+	"narad/sim/check"
 )
 
 // In some runs a careless client sends requests that break one documented limit each. The engine
@@ -46,6 +47,7 @@ func (n *node) misuse(eng *engine.Internals, spec engine.TopicSpec) {
 		case errors.Is(err, engine.ErrNotTracked) && !spec.Tracked:
 		case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
 		case n.faulted && (ioError(err) || errors.Is(err, engine.ErrNotPlaced)):
+			n.check.Waive(check.FailedRequest, check.DiskFault)
 		default:
 			r.fail("INV-35", "%s: %s for topic %s returned %v, expected %q",
 				n.name, m.what, spec.Name, err, m.want)

@@ -13,6 +13,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/check"
 	"narad/sim/disk"
 	"narad/sim/model"
 )
@@ -398,10 +399,9 @@ func (n *node) failedChange(err error) change {
 	failed := errors.Is(err, metastore.ErrFailed)
 	namesLatched := errors.Is(err, vfs.ErrLatched)
 	n.changeFailed = latched || failed || namesLatched
+	ofDisk := err != nil && (ioError(err) || errors.Is(err, engine.ErrNotPlaced))
 	switch {
-	case err == nil || !n.faulted:
-		return changeUnaffected
-	case !ioError(err) && !errors.Is(err, engine.ErrNotPlaced):
+	case !ofDisk || !n.check.Waive(check.FailedChange, check.DiskFault.If(n.faulted)):
 		return changeUnaffected
 	case failed:
 		// Concurrent changes get the same error, which does not say which of them was in progress.

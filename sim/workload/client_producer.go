@@ -110,6 +110,7 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			attempt++
 		case n.refusedAfterFault(err, asked) && slices.ContainsFunc(messages, isPinned):
 			// Only unpinned messages wait in a spill log.
+			n.check.Waive(check.FailedProduce, check.DiskFault)
 			retract()
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
@@ -123,13 +124,16 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			return
 		case errors.Is(err, engine.ErrProduceFailed) && checker.LatchedIn(boot):
 			// The outcome is unknown (WAL-09, WAL-11).
+			n.check.Waive(check.FailedProduce, check.DiskFault)
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		case errors.Is(err, engine.ErrDiskFull) && (r.plan.FaultGap > 0 || r.cluster.hadDiskFault()):
 			// The engine rolled the messages back, but a power loss may undo the rollback.
+			n.check.Waive(check.FailedProduce, check.DiskFull)
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		case errors.Is(err, engine.ErrDiskStalled) && r.cluster.hadDiskFault():
+			n.check.Waive(check.FailedProduce, check.DiskHung)
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		default:

@@ -11,6 +11,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/base"
+	"narad/sim/check"
 	"narad/sim/model"
 )
 
@@ -198,10 +199,11 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		if isUnavailable(err) {
 			return // a history that needs this operation is illegal (INV-27)
 		}
-	case n.faulted && ioError(err): // the partition could not be opened
-		out = model.Unknown
+	case err != nil && n.check.WaiveDiskError(check.FailedSettle, err):
+		out = model.Unknown // the partition could not be opened
 	case (r.plan.ReadErrors > 0 || r.plan.LookupErrors) &&
 		errors.Is(err, engine.ErrRefused) && errors.Is(err, syscall.EIO):
+		n.check.Waive(check.FailedSettle, check.DiskFault)
 		return // likewise, and nothing has changed
 	case err != nil:
 		r.fail("API-04", "%s: settle returned %v", n.name, err)

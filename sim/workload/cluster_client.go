@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
@@ -157,17 +158,21 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	me, _ := n.member.State().Member(n.name)
 	overlapping := n.rollsBegun - before // this produce, and those that ran at the same time
 	held := n.check.HeldFor(start, check.Hold.DelaysProduces)
-	slow := took > maxProduceTime+overlapping+held && n.check.Runs(start) && !n.faulted
+	excess := took - (maxProduceTime + overlapping)
+	slow := excess > 0 && !n.check.Waive(check.SlowProduce, cmp.Or(
+		check.HeldTask.If(excess <= held),
+		check.DiskFault.If(n.faulted),
+		n.check.Interruption(start)))
 	leaving := me.Draining || me.Removed
 	failed := slow || errors.Is(err, engine.ErrUnavailable)
-	if knew() && !n.stalled("refused produce", err) && !leaving && failed {
+	if knew() && !n.stalled(check.FailedProduce, err) && !leaving && failed {
 		f.fail("INV-31", "%s: a produce to a known topic took %v and returned %v", n.name, took, err)
 	}
 	return err
 }
 
 // stalled reports whether err is the node's report of its own hung disk.
-func (n *node) stalled(what string, err error) bool {
+func (n *node) stalled(what check.Deviation, err error) bool {
 	return errors.Is(err, engine.ErrDiskStalled) && n.hungSince != env.Forever &&
 		n.check.Waive(what, check.DiskHung)
 }
@@ -185,7 +190,8 @@ func (f *clusterRun) serving() (count int) {
 // topic-wide consume (INV-31, CON-18).
 func (f *clusterRun) consumed(q *consumeCall, knew bool) {
 	f.check.Returned(q.node.check, q.deliveries)
-	if knew && !q.req.Partition.Pinned() && isAway(q.err) && !q.node.stalled("failed consume", q.err) {
+	failed := knew && !q.req.Partition.Pinned() && isAway(q.err)
+	if failed && !q.node.stalled(check.FailedConsume, q.err) {
 		f.fail("INV-31", "%s: a topic-wide consume from %s failed: %v", q.node.name, q.req.Topic, q.err)
 	}
 }
@@ -201,11 +207,17 @@ func (n *node) inBudget(topic string) (end func()) {
 		n.check.Responds()
 		// An ack for an unknown partition may wait for the leader.
 		took := r.e.Now().Sub(start)
-		late := took > ackBudget+n.check.AckHeldFor(start)
-		if f := r.cluster; late && f != nil && f.has(large) && f.check.Has(check.BadLink) {
-			return // a slow transfer extends the budget (FWD-08), but ends soon after the fault
+		if took <= ackBudget || !knew() {
+			return
 		}
-		if late && knew() && r.plan.Churn == 0 && n.check.Runs(start) {
+		// A slow transfer extends the budget (FWD-08), but ends soon after the fault.
+		f := r.cluster
+		slowTransfer := f != nil && f.has(large) && f.check.Has(check.BadLink)
+		cause := cmp.Or(
+			check.HeldTask.If(took <= ackBudget+n.check.AckHeldFor(start)),
+			check.BadLink.If(slowTransfer),
+			check.TopicChurn.If(r.plan.Churn > 0))
+		if !n.check.Waive(check.SlowAck, cmp.Or(cause, n.check.Interruption(start))) {
 			r.fail("INV-27", "%s: an ack took %v", n.name, took)
 		}
 	}
@@ -235,7 +247,7 @@ func (f *clusterRun) explains(
 	if cause == "" && strings.Contains(err.Error(), "has not caught up") {
 		cause = f.check.LeaseExpiry(asked, path...)
 	}
-	if !f.check.Waive("failed request", cause) {
+	if !f.check.Waive(check.FailedRequest, cause) {
 		f.fail("INV-31", "%s: a request failed although there was no fault on its path: %v",
 			n.name, err)
 	}

@@ -285,14 +285,14 @@ func members(f *clusterRun) (p part) {
 			all := f.quorum.State().Members()
 			i := slices.IndexFunc(all, func(m metastore.Member) bool { return m.Draining })
 			if i >= 0 && staying(f.quorum.State(), "") < minVoters {
-				f.check.Waive("blocked decommission", "fewer than three voters would remain")
+				f.check.Waive(check.BlockedDecommission, check.TooFewVoters)
 				f.cancelDecommission(f.named(all[i].ID))
 			}
 		}
 	}
 	p.pending = func() string {
 		for _, n := range f.present() {
-			if m, _ := f.quorum.State().Member(n.name); m.Draining || m.Filling || m.Removed {
+			if m, _ := f.quorum.State().Member(n.name); isChanging(m) {
 				return n.name + " is still joining or leaving"
 			}
 		}
@@ -300,6 +300,9 @@ func members(f *clusterRun) (p part) {
 	}
 	return p
 }
+
+// isChanging reports whether a member whose node is still present is joining or leaving.
+func isChanging(m metastore.Member) bool { return m.Draining || m.Filling || m.Removed }
 
 // switchOff shuts a removed node down for good, once its volume has left the quorum. Only a node
 // that was forgotten may take messages with it.

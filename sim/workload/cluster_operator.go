@@ -8,6 +8,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/sim/check"
 	"narad/sim/model"
 )
 
@@ -149,7 +150,7 @@ func (f *clusterRun) changeFailed(n *node, err error, asked env.Instant) {
 	noQuorum := isUnavailable(err) || isUncertain(err) || refusedLeaderless(err)
 	closed := errors.Is(err, engine.ErrClosed) || errors.Is(err, metastore.ErrClosed)
 	expected := noQuorum || closed || f.isPeerIOError(err)
-	if !expected || !f.check.Waive("failed metadata change", f.check.Cause(asked)) {
+	if !expected || !f.check.Waive(check.FailedChange, f.check.Cause(asked)) {
 		f.fail("AVL-01", "%s: a topic change failed, and no fault explains it: %v", n.name, err)
 	}
 }

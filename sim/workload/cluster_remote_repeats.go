@@ -147,7 +147,7 @@ func (c *remoteCluster) sending(n *check.Node, v fanout.Sending) {
 	if w.unsavedAt == 0 || c.w.Now().Sub(w.unsavedAt) < saveTime {
 		return
 	}
-	if durable < w.unsaved && !c.check.Waive("late cursor", c.check.Cause(w.unsavedAt, n)) {
+	if durable < w.unsaved && !c.check.Waive(check.LateCursor, c.check.Cause(w.unsavedAt, n)) {
 		c.fail("INV-33", "%s has not saved the remote child's cursor in partition %d for %v, so a "+
 			"crash would repeat that much", n.Name(), v.Parent.Partition, c.w.Now().Sub(w.unsavedAt))
 	}
@@ -230,7 +230,7 @@ func (c *remoteCluster) checkRepeat(id, records int, sender *check.Node, respons
 	shipments := c.received[id]
 	used := slices.IndexFunc(shipments, func(earlier shipment) bool {
 		return slices.ContainsFunc(due, func(k *check.Copy) bool {
-			return c.check.Waive("duplicate in remote child", c.repeatCause(earlier, k, now.workers[k]))
+			return c.check.Waive(check.DuplicateInRemote, c.repeatCause(earlier, k, now.workers[k]))
 		})
 	})
 	if used >= 0 {
@@ -255,25 +255,25 @@ func (c *remoteCluster) repeatCause(earlier shipment, k *check.Copy, next *remot
 	crashed := w.crashedAt != 0
 	switch {
 	case earlier.responseLost:
-		return "lost response"
+		return check.LostResponse
 	case next == w:
 		return ""
 	case next.line.lineage > w.line.lineage:
-		return "parent copy promoted"
+		return check.Promotion
 	case next.line.lineage < w.line.lineage && disturbed:
-		return "former owner returned after a promotion"
+		return check.FormerOwnerReturned
 
 	// Only the worker's memory had the records that were sent beyond its cursor.
 	case !passed && w.failedAt >= earlier.at && disturbed:
-		return "worker stopped after a failed batch"
+		return check.FailedBatch
 	case !passed && crashed:
-		return "crash during a batch"
+		return check.CrashDuringBatch
 	case !passed:
 		return ""
 
 	// The cursor had passed the record, but was not saved.
 	case crashed && w.crashedAt.Sub(passedAt) < saveTime:
-		return "crash before the cursor was saved"
+		return check.CrashBeforeSave
 	case crashed:
 		return cmp.Or(w.node.DiskCause(passedAt), w.node.DelayCause(passedAt))
 	}

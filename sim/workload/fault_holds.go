@@ -9,6 +9,7 @@ import (
 	"narad/env"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/point"
 )
 
 // A race window of microseconds seldom meets a timeout, a tick or a fault. A third of the seeds of
@@ -34,13 +35,13 @@ func drawHolds(w *sim.World, p *plan) {
 		all = slices.Concat(all, clusterPoints)
 	}
 	focus, _, _ := strings.Cut(pick(w, all...), ":")
-	for _, point := range all {
+	for _, name := range all {
 		odds := 10
-		if strings.HasPrefix(point, focus) {
+		if strings.HasPrefix(name, focus) {
 			odds = 75
 		}
 		if percent(w, odds) {
-			p.Holds = append(p.Holds, point)
+			p.Holds = append(p.Holds, name)
 		}
 	}
 	p.HoldFor = pick(w, 400*time.Millisecond, 2*time.Second, 2*time.Second, 8*time.Second)
@@ -55,15 +56,15 @@ func (p plan) describeHolds() string {
 
 // hold is the machine's Hold. After a hold the point lets tasks pass for a while, so that a busy
 // point does not stop the node, and a rare one holds nearly every task that reaches it.
-func (n *node) hold(point string) time.Duration {
+func (n *node) hold(at string) time.Duration {
 	r := n.run
 	now := r.w.Now()
-	if r.draining || !slices.Contains(r.plan.Holds, point) {
+	if r.draining || !slices.Contains(r.plan.Holds, at) {
 		return 0
 	}
 	// An outage ends only once, so chance would seldom have a task at its points just then.
-	always := n.outageEnding && slices.Contains(outagePoints, point)
-	if !always && now < n.nextHold[point] {
+	always := n.outageEnding && slices.Contains(outagePoints, at)
+	if !always && now < n.nextHold[at] {
 		return 0
 	}
 	if !r.mayLinger() || !(always || r.w.Chance(1, 2)) {
@@ -73,10 +74,14 @@ func (n *node) hold(point string) time.Duration {
 	if n.nextHold == nil {
 		n.nextHold = map[string]env.Instant{}
 	}
-	n.nextHold[point] = now.Add(d + r.w.Duration(0, r.plan.Traffic/2))
+	n.nextHold[at] = now.Add(d + r.w.Duration(0, r.plan.Traffic/2))
+	delays, err := point.DelaysOf(at)
+	if err != nil {
+		r.w.Fail(err)
+	}
 	task := r.w.Current()
 	n.check.Held(check.Hold{
-		Task: task, Point: point, Path: task.LastPath(), From: now, Until: now.Add(d),
+		Task: task, Delays: delays, Path: task.LastPath(), From: now, Until: now.Add(d),
 	})
 	if r.plan.Cluster == nil && r.plan.Churn > 0 {
 		n.changeMeanwhile()

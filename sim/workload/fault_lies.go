@@ -12,6 +12,7 @@ import (
 	"narad/internal/record"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/check"
 	"narad/sim/disk"
 	"narad/sim/model"
 	"narad/wal"
@@ -134,7 +135,7 @@ var anyDiskInvariants = []string{
 	"INV-01", "INV-05", "INV-06", "INV-16", "INV-17", "INV-18", "INV-19", "INV-28",
 }
 
-// waiveLies returns err, or nil if a lying disk excuses it.
+// waiveLies returns err, or nil if a lying disk waives it.
 func (r *run) waiveLies(err error) error {
 	var v *model.Violation
 	if !errors.As(err, &v) || !r.lied() {
@@ -143,7 +144,7 @@ func (r *run) waiveLies(err error) error {
 	if slices.Contains(anyDiskInvariants, v.Invariant) {
 		return err
 	}
-	r.nodes[0].check.Waive("violation of "+v.Invariant, "lying disk")
+	r.nodes[0].check.Waive(check.ViolationOf(v), check.LyingDisk)
 	r.over = true
 	return nil
 }

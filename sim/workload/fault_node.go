@@ -6,6 +6,7 @@ import (
 
 	"narad/engine"
 	"narad/sim"
+	"narad/sim/check"
 )
 
 // nemesis crashes, pauses and stops one node until the traffic ends. It begins with a process
@@ -206,7 +207,8 @@ func (n *node) stopGracefully() (stopped bool) {
 			if n.run.plan.Misuses {
 				n.useClosed(eng)
 			}
-		} else if n.faulted && ioError(err) { // Close reports state that it could not make durable
+		} else if n.check.WaiveDiskError(check.FailedStop, err) {
+			// Close reports state that it could not make durable.
 			n.check.Goal("a stop was not graceful on a failing disk")
 			n.m.CrashProcess()
 		}

@@ -265,8 +265,13 @@ func (s *steadyRun) checkSpace(began env.Instant) {
 		d := at.m.Disk().Clone()
 		idle := s.idleRaftFile(at, d)
 		for _, f := range filesUnder(d, "data") {
-			if !f.dir && f.path != idle {
-				s.verify(s.check.Freed(rule, f.path+" on "+at.m.Name(), contents(d, f), ackedBy))
+			if f.dir {
+				continue
+			}
+			err := s.check.Freed(rule, f.path+" on "+at.m.Name(), contents(d, f), ackedBy)
+			cause := check.LastRaftFile.If(f.path == idle)
+			if err != nil && !at.check.Waive(check.LeftoverRaftEntry, cause) {
+				s.verify(err)
 			}
 		}
 	}

@@ -241,11 +241,11 @@ func (n *node) boot() {
 	n.m.Mark(phaseRecovery)
 	n.proc = n.m.Boot(func(e *env.Env) {
 		eng, err := n.open(e)
-		if err != nil && n.faulted && ioError(err) {
+		if err != nil && n.check.WaiveDiskError(check.FailedStart, err) {
 			n.check.Goal("a start was refused by a failing disk")
 			return
 		}
-		if err != nil && n.mayRefuse {
+		if err != nil && n.check.Waive(check.FailedStart, check.Damage.If(n.mayRefuse)) {
 			n.refusal = err
 			return
 		}
@@ -302,11 +302,16 @@ func (n *node) options(e *env.Env) engine.Options {
 	return o
 }
 
-// hasHealthyDisk reports whether no fault or damage can have reached the node's current process.
-func (n *node) hasHealthyDisk() bool {
+// diskTrouble returns a fault or damage that can have reached the node's current process, or "".
+func (n *node) diskTrouble() check.Cause {
 	p := &n.run.plan
-	planned := p.LookupErrors || p.ReadErrors > 0 || p.Rot > 0 || p.Lies > 0
-	return !planned && !n.faulted && !n.garbage
+	switch {
+	case n.faulted || p.LookupErrors || p.ReadErrors > 0:
+		return check.DiskFault
+	case n.garbage || p.Rot > 0:
+		return check.Damage
+	}
+	return check.LyingDisk.If(p.Lies > 0)
 }
 
 // callOutcome is the result of a request from the client's point of view.

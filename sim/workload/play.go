@@ -88,6 +88,7 @@ type player struct {
 
 	members part // empty unless nodes join or leave
 	damages
+	damagedFiles []damage // all that steps have done, oldest first
 }
 
 // play runs a scenario and then the final checks.

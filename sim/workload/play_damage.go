@@ -69,6 +69,7 @@ func (p *player) damageFiles(a *aim, n *node) {
 	d.SetCapacity(0) // a full disk can be damaged too
 	for _, t := range targets {
 		p.noteDamage(t)
+		p.damagedFiles = append(p.damagedFiles, t)
 		a.res.Damaged = append(a.res.Damaged, script.NodePath{Node: n.name, Path: t.path})
 		how := t.path + " " + p.apply(t)
 		p.w.Logf("nemesis: on %s, %s", n.name, how)

@@ -3,6 +3,7 @@ package workload
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"time"
 
@@ -78,10 +79,56 @@ func (p *player) changeMember(st *script.Step, res *script.Result) {
 
 // changingMember describes a join or a decommission that has yet to finish, or returns "".
 func (p *player) changingMember() string {
-	if p.members.pending == nil || len(p.onlyCopies) > 0 { // a damaged partition may never move
+	if p.members.pending == nil {
 		return ""
 	}
-	return p.members.pending()
+	state := p.cluster.quorum.State()
+	stuck := 0
+	for _, n := range p.cluster.present() {
+		switch m, _ := state.Member(n.name); {
+		case !isChanging(m):
+		case n.refusal != nil || p.awaitsDamagedPartition(state, m):
+			stuck++
+		default:
+			return n.name + " is still joining or leaving"
+		}
+	}
+	p.cluster.check.Waive(check.StuckMember, check.Damage.If(stuck > 0))
+	return ""
+}
+
+// awaitsDamagedPartition reports whether a member has to hand over or receive a partition whose
+// only copy is damaged. Such a move may never finish, and neither may the join or the decommission.
+func (p *player) awaitsDamagedPartition(state *metastore.State, m metastore.Member) bool {
+	for _, topic := range state.TopicNames() {
+		if st := p.out.Topic(topic); st != nil && st.Spec.Replicas > 1 {
+			continue
+		}
+		for i, a := range state.Placement(topic).All() {
+			awaited := a.Target == m.ID || m.Draining && a.Owner == m.ID
+			affects := func(d damage) bool {
+				return d.affects(engine.Key{Topic: topic, Partition: i}, a.Owner)
+			}
+			if awaited && slices.ContainsFunc(p.damagedFiles, affects) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// affects reports whether d has hit a file that a partition needs: one of its own, which a move may
+// have brought to its owner, or one that it shares with others on that node.
+func (d damage) affects(key engine.Key, owner string) bool {
+	dir := directoryOf(key)
+	switch {
+	case isDispensable(d.path), isUnder(d.path, check.RaftLogDir):
+		return false
+	case isUnder(d.path, dir):
+		return true
+	}
+	shared := !isUnder(d.path, "data/topics") || path.Dir(d.path) == path.Dir(dir)
+	return shared && d.node.name == owner
 }
 
 // awaitMembers gives the joins and decommissions time to finish.

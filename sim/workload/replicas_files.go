@@ -2,6 +2,7 @@ package workload
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -14,6 +15,7 @@ import (
 	"narad/engine/topicdir"
 	"narad/internal/metastore"
 	"narad/segment"
+	"narad/sim/check"
 	"narad/sim/disk"
 )
 
@@ -112,7 +114,8 @@ func (r *run) checkSaved(n *node, v event.ReplicaSaved) {
 		r.fail("REP-04", "%s has saved the acks %v of %v, but its file has %v",
 			n.name, v.Acks, v.Key, acks)
 	}
-	if lost := d.AtRisk(path+"/"+committer.AheadFile, 0, -1); lost != "" && !n.faulted {
+	lost := d.AtRisk(path+"/"+committer.AheadFile, 0, -1)
+	if lost != "" && !n.check.Waive(check.UnsyncedAcks, check.DiskFault.If(n.faulted)) {
 		r.fail("REP-04", "%s has saved the acks of %v, but not durably: %s", n.name, v.Key, lost)
 	}
 	journal, found := d.DurableFile(path + "/" + ledger.JournalName)
@@ -126,7 +129,10 @@ func (r *run) checkSaved(n *node, v event.ReplicaSaved) {
 // records, so they speak for both.
 func (r *run) checkSavedRecords(n *node, v event.ReplicaSaved) {
 	path := directoryOf(v.Key) + "/" + segment.BoundsFile
-	if n.m.Disk().Lied() || slices.Contains(n.rotten, path) {
+	cause := cmp.Or(
+		check.LyingDisk.If(n.m.Disk().Lied()),
+		check.Damage.If(slices.Contains(n.rotten, path)))
+	if n.check.Waive(check.UncheckedFiles, cause) {
 		return
 	}
 	file, _ := n.m.Disk().DurableFile(path)
@@ -152,7 +158,7 @@ func (r *replicasRun) leadersOldest() map[engine.Key]int64 {
 // checkRemoved fails if a replica keeps a whole segment of what its leader had removed some seconds
 // earlier (RET-05). Its disk would fill, although the messages have expired or been acked.
 func (r *replicasRun) checkRemoved(oldest map[engine.Key]int64) {
-	if !r.plan.Cluster.Prompt {
+	if r.check.Waive(check.UncheckedDeadline, check.Delays.If(!r.plan.Cluster.Prompt)) {
 		return
 	}
 	r.eachReplica(func(key engine.Key, _ int, n *node, files []string) {

@@ -77,7 +77,7 @@ func (r *restoreRun) excuseLosses(from map[*node]*snapshot) {
 	}
 	for c := range discarded { // order-free: a set
 		if !safe[c] && r.judge.Lose(c) {
-			r.check.Waive("lost message", "not in the snapshot")
+			r.check.Waive(check.LostMessage, check.NotInSnapshot)
 		}
 	}
 }

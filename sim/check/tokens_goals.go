@@ -1,0 +1,52 @@
+package check
+
+import (
+	"narad/cluster/consume"
+	"narad/engine/waitqueue"
+)
+
+// This file counts the situations that the checks of tokens.go need in order to prove something. It
+// judges nothing. The IDs are those of docs/requirements.md.
+const (
+	goalNotifiedAfterPass = "S-27"
+	goalHoldClaimed       = "S-28 claim"
+	goalHoldPassed        = "S-28 pass"
+	goalHoldLapsed        = "S-28 deadline"
+	goalPassedOn          = "S-29"
+	goalReplacedInFlight  = "S-30"
+	goalShareRefused      = "S-31"
+	goalClaimRefused      = "S-33"
+)
+
+// reachAtRequester counts the goals that an event on the consumer's node reaches.
+func (n *Node) reachAtRequester(v consume.Event) {
+	switch v.Step {
+	case consume.PassedOn:
+		n.Goal(goalPassedOn)
+	case consume.ShareRefused:
+		n.Goal(goalShareRefused)
+	case consume.ClaimRefused:
+		n.Goal(goalClaimRefused)
+	}
+}
+
+// reachAtOwner counts the goals that an event in an owner's wait queue reaches.
+func (n *Node) reachAtOwner(s *waitShadow, v waitqueue.Event) {
+	switch v.Step {
+	case waitqueue.TokenJoined, waitqueue.TokenReplaced:
+		if v.Popped {
+			n.Goal(goalReplacedInFlight)
+		}
+	case waitqueue.TokenSpent:
+		if v.At == s.passed {
+			n.Goal(goalNotifiedAfterPass)
+		}
+	case waitqueue.HoldClaimed:
+		n.Goal(goalHoldClaimed)
+	case waitqueue.HoldPassed:
+		n.Goal(goalHoldPassed)
+		s.passed = v.At
+	case waitqueue.HoldLapsed:
+		n.Goal(goalHoldLapsed)
+	}
+}
