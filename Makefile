@@ -212,8 +212,8 @@ isolation: build ## measure a bystander's p99 under each kind of attack; needs a
 docs: ## build the site into bin/_site/html and check its links; needs mdBook, which .ci/mdbook installs
 	PATH="$$PATH:$(CURDIR)/bin/mdbook/bin" go run ./docs/site -source '$(SOURCE_URL)'
 
-reference: ## regenerate the pages in docs/reference from their sources
-	go test -run '^TestReferencePage' ./cmd/narad ./server ./server/config ./server/observe/metrics ./sim/scenario -update
+reference: ## regenerate the generated pages in docs from their sources
+	go test -run '^TestReferencePage' ./cmd/narad ./server ./server/config ./server/observe/metrics ./sim/check ./sim/scenario -update
 
 release-check: ## run all that the gate only samples or skips (hours); it resumes, and ONLY=REGEXP selects checks
 	.ci/release '$(ONLY)'

@@ -186,21 +186,24 @@ func TestCited(t *testing.T) {
 	}
 }
 
-// TestInvariantsNameTheirChecker checks that the sim/check documentation names a checker for every
-// invariant that is not listed as unmet.
+// TestInvariantsNameTheirChecker checks that some code raises every invariant that is not listed as
+// unmet. A test in sim/check generates the page from the source.
 func TestInvariantsNameTheirChecker(t *testing.T) {
 	text, err := os.ReadFile("../../../docs/requirements.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc, err := os.ReadFile("../../../sim/check/doc.go")
+	doc, err := os.ReadFile("../../../docs/internals/invariants.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	later := excused(string(text))
 	for _, r := range requirements(string(text)) {
-		if r.area == "INV" && !later["INV"][r.n] && !strings.Contains(string(doc), "\n//\t"+r.id+" ") {
-			t.Errorf("package sim/check does not document where %s is checked", r.id)
+		if r.id == "INV-34" { // it says that no order is promised, which nothing can violate
+			continue
+		}
+		if r.area == "INV" && !later["INV"][r.n] && !strings.Contains(string(doc), "\n| "+r.id+" ") {
+			t.Errorf("no check in the simulator raises %s", r.id)
 		}
 	}
 }
