@@ -154,6 +154,20 @@ func TestPageHasEveryNameOfTheFormat(t *testing.T) {
 	}
 }
 
+func TestPageExampleNeedsItsFault(t *testing.T) {
+	_, example := formatPage(t)
+	h, err := Read(strings.NewReader(example))
+	require.NoError(t, err)
+	v := Check(h)
+	require.Empty(t, v.Violations)
+	require.Empty(t, v.Inconclusive())
+
+	h.Faults = nil
+	v = Check(h)
+	require.Len(t, v.Violations, 1)
+	require.Equal(t, AckStays, v.Violations[0].Promise)
+}
+
 func FuzzRead(f *testing.F) {
 	_, example := formatPage(f)
 	f.Add([]byte(example))
@@ -168,6 +182,9 @@ func FuzzRead(f *testing.F) {
 			return
 		}
 		require.NoError(t, h.Validate())
+		for _, v := range Check(h).Violations {
+			require.NotEmpty(t, v.Story())
+		}
 		written := fileOf(t, h)
 		again, err := Read(strings.NewReader(written))
 		require.NoError(t, err)
