@@ -71,6 +71,7 @@ Profiles:` + profileHelp(),
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 "))
 	root.SetVersionTemplate("narad-sim {{.Version}}\n")
 	root.AddCommand(bind(&runFlags{}, runCommand()), pointsCommand())
+	root.AddCommand(bind(&checkFlags{}, checkCommand()))
 	root.AddCommand(bind(&mergeFlags{}, &cobra.Command{
 		Use:   "merge DIR|FILE...",
 		Short: "Combine the results of a sharded campaign",

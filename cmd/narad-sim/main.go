@@ -6,6 +6,7 @@
 //	narad-sim --mutant M  plant a known bug, then find, shrink and explain it
 //	narad-sim run FILE    play a scenario file, and tabulate its outcomes
 //	narad-sim points      list the points at which a scenario can aim a fault
+//	narad-sim check       test a running deployment, or judge a recorded history
 //	narad-sim merge DIR   combine the results of a campaign that ran with --shard
 //	narad-sim crash       crash-test any program
 //	narad-sim mutants     inject known bugs and report which check catches each

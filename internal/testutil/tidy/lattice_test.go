@@ -107,6 +107,7 @@ sim/quorum, sim/scenario, sim/check, sim/shrink, sim/fronts < sim/workload # pro
 engine, sim/model, sim/recorder < fuzz/internal/realfs # it runs engines on real files, without workloads
 NONE < sim/faultdisk, internal/testutil/testcluster # they work with any process
 client, sim/model, sim/history, sim/faultdisk, internal/testutil/testcluster, internal/webstyle < sim/torture # it treats the server as a black box
+client, cluster/health, sim/history < sim/live # it knows only what a client is told
 sim/disk, sim/faultdisk < sim/crash # it treats the program under test as a black box
 client < sim/crash/serve # it treats the server as a black box
 client < docs/examples/worker # an example uses only the supported API
@@ -114,7 +115,7 @@ sim/workload < sim/campaign # a run does not know whether it is one of many, or 
 sim/campaign, sim/crash, internal/webstyle < sim/report # no run depends on its report
 internal/webstyle < sim/mutants # mutants are edits of the source text, built as overlays
 NONE < sim/mutants/probe # any instrumented package may import it
-sim/report, sim/mutants, sim/torture, cmd/internal/login, internal/version < cmd/narad-sim # the simulator binary contains no daemon
+sim/report, sim/mutants, sim/torture, sim/live, cmd/internal/login, internal/version < cmd/narad-sim # the simulator binary contains no daemon
 
 env/vfs, internal/webstyle < bench/report # it renders results regardless of their subject
 sim/recorder < bench/internal/tap # it counts file operations, whoever issues them
@@ -158,6 +159,7 @@ sim/mutants/probe # reports to the process that started it
 sim/disk # Export writes an image to a real directory
 sim/faultdisk # mounts a file system
 internal/testutil/testcluster, sim/torture, sim/crash, sim/crash/serve # start, load and kill processes
+sim/live # runs the commands of its user
 internal/testutil/testsize # reads the environment
 internal/testutil/docgen, docs/site # read and write pages
 `
