@@ -184,17 +184,20 @@ func (h *history) lateness(d *delivery) string {
 		}
 	}
 
-	// Other keys also go first while its own is at a limit, and then that is the cause.
 	l := h.limitsOf(r, d.lease.At, before)
-	for _, g := range l.grants {
-		if g.offset > r.offset {
-			then := h.limitsOf(r, g.At, g.Order)
-			if cause := cmp.Or(then.keyConcurrency(), then.keyRate()); cause != "" {
-				return cause
-			}
+	turns := l.turns()
+	if turns == "" {
+		return ""
+	}
+	// Other keys also go first while its own is at a limit, and that is the better explanation.
+	for _, g := range slices.Backward(l.grants) {
+		then := h.limitsOf(r, g.At, g.Order)
+		cause := cmp.Or(then.keyConcurrency(), then.keyRate())
+		if cause != "" && g.At >= r.storedAt {
+			return cause
 		}
 	}
-	return l.turns()
+	return turns
 }
 
 // callStart returns when the call began that has returned d.
