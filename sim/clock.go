@@ -103,7 +103,7 @@ func (m *Machine) JumpWall(d time.Duration) {
 	m.wall.anchor += int64(d)
 	m.w.stats.WallJumps++
 	if m.w.Logging() {
-		m.w.Logf("%s: wall clock jumps by %v", m.name, d)
+		m.w.Notef(FaultLine, "%s: wall clock jumps by %v", m.name, d)
 	}
 }
 

@@ -158,7 +158,7 @@ func (p *Process) strike(what, name string) bool {
 	m.w.stats.ArmedCrashes++
 	count(&m.w.stats.CrashPlaces, place)
 	if m.w.Logging() {
-		m.w.Logf("%s: armed %v strikes at %s", p, kind, place)
+		m.w.Notef(FaultLine, "%s: armed %v strikes at %s", p, kind, place)
 	}
 	m.crash(kind)
 	return true

@@ -145,7 +145,11 @@ func (p *Process) enter(op Op, to Target, path string, kind *fileKind, size int)
 	if a.fault != NoFault {
 		w.stats.fault(a.fault, CallPlace{kind.name, op})
 		if w.Logging() {
-			w.Logf("fault: %v on %v %s", a.fault, op, path)
+			kind := DiskFaultLine
+			if a.fault == Stall {
+				kind = StallLine
+			}
+			w.Notef(kind, "fault: %v on %v %s", a.fault, op, path)
 		}
 	}
 	return a, nil

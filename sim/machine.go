@@ -192,7 +192,7 @@ func (m *Machine) Boot(main func(e *env.Env)) *Process {
 	m.process = p
 	w.stats.Boots++
 	if w.Logging() {
-		w.Logf("%s: boot", p)
+		w.Notef(BootLine, "%s: boot", p)
 	}
 	w.spawn(p, "main", func() { main(p.env) })
 	return p
@@ -217,7 +217,7 @@ func (m *Machine) Pause(d time.Duration) {
 	}
 	w.stats.Pauses++
 	if w.Logging() {
-		w.Logf("%s: pause for %v", m.name, d)
+		w.Notef(PauseLine, "%s: pause for %v", m.name, d)
 	}
 	m.pausedUntil = max(m.pausedUntil, w.now+int64(d))
 	w.timers.disarm(&m.pause)

@@ -65,7 +65,7 @@ func (n *Network) Partition(from, to string) {
 	n.w.stats.Partitions++
 	n.w.reachChanged()
 	if n.w.Logging() {
-		n.w.Logf("network: cut %s -> %s", from, to)
+		n.w.Notef(FaultLine, "network: cut %s -> %s", from, to)
 	}
 }
 
@@ -83,7 +83,7 @@ func (n *Network) Isolate(name string) {
 func (n *Network) Reopen(from, to string) {
 	n.link(from, to).cut = false
 	if n.w.Logging() {
-		n.w.Logf("network: reopened %s -> %s", from, to)
+		n.w.Notef(HealedLine, "network: reopened %s -> %s", from, to)
 	}
 	n.resend()
 }
@@ -94,7 +94,7 @@ func (n *Network) Heal() {
 		*l = linkState{config: &n.config}
 	}
 	if n.w.Logging() {
-		n.w.Logf("network: healed")
+		n.w.Notef(HealedLine, "network: healed")
 	}
 	n.resend()
 }

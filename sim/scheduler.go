@@ -173,7 +173,7 @@ func (w *World) delay(t *task, d time.Duration) {
 	t.timer.kind = timerRelease
 	w.timers.arm(&t.timer, w.now+int64(d))
 	if w.Logging() {
-		w.Logf("starve %s for %v", t, d)
+		w.Notef(StarvationLine, "starve %s for %v", t, d)
 	}
 }
 

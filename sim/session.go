@@ -184,7 +184,7 @@ func (s *session) hangUp() {
 func (s *session) reset() {
 	s.w.stats.Broken++
 	if s.w.Logging() {
-		s.w.Logf("network: a session of %s and %s breaks", s.local, s.remote)
+		s.w.Notef(SessionBreakLine, "network: a session of %s and %s breaks", s.local, s.remote)
 	}
 	for _, end := range []*session{s, s.other} {
 		end.loseSuffix()

@@ -43,8 +43,30 @@ type Choice struct {
 type Line struct {
 	At   env.Instant
 	Task Task
+	Kind LineKind
 	Text string
 }
+
+// LineKind says what a line of the event log reports, so that no program has to read its text.
+type LineKind uint8
+
+// Kinds of lines.
+const (
+	DetailLine       LineKind = iota // anything else, such as an event or a file call
+	FailureLine                      // the run has failed
+	BootLine                         // a process starts
+	ExitLine                         // a process ends without a crash
+	StarvationLine                   // the scheduler withholds a task
+	PauseLine                        // a machine is paused
+	DiskFaultLine                    // a file call meets a fault other than a stall
+	StallLine                        // a file call stalls
+	StrikeLine                       // a fault of some duration begins on a node of a cluster
+	FaultLine                        // any other fault is injected
+	SessionBreakLine                 // a network session breaks
+	HealedLine                       // a network link works again
+	StepLine                         // a scripted situation or a step of a scenario begins
+	MetadataLine                     // the metadata or its leader changes
+)
 
 // DiskCall is a completed file call. Calls interrupted by a crash are not reported.
 type DiskCall struct {
@@ -157,9 +179,12 @@ func (w *World) Logging() bool { return w.options.Log != nil || w.options.Trace 
 
 // Logf writes a line to the event log, prefixed with the true time and the running task. It does
 // nothing unless [World.Logging] is true.
-func (w *World) Logf(format string, args ...any) {
+func (w *World) Logf(format string, args ...any) { w.Notef(DetailLine, format, args...) }
+
+// Notef is like [World.Logf], for a line that reports of a run must be able to find.
+func (w *World) Notef(kind LineKind, format string, args ...any) {
 	if tr := w.options.Trace; tr != nil && tr.Line != nil {
-		tr.Line(Line{env.Instant(w.now), Task{w.current}, fmt.Sprintf(format, args...)})
+		tr.Line(Line{env.Instant(w.now), Task{w.current}, kind, fmt.Sprintf(format, args...)})
 	}
 	if w.options.Log == nil {
 		return

@@ -132,7 +132,7 @@ func (w *World) Fail(err error) {
 	if w.err == nil {
 		w.err = err
 		if w.Logging() {
-			w.Logf("FAIL %v", err)
+			w.Notef(FailureLine, "FAIL %v", err)
 		}
 	}
 	w.stopped = true

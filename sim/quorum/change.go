@@ -6,6 +6,7 @@ import (
 
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/sim"
 )
 
 // Fault overrides the outcome of one change, to reach timings that partitions and crashes rarely
@@ -37,7 +38,8 @@ func (q *Quorum) tryCommit(p *proposal) {
 		q.wakeAll()
 		return
 	}
-	q.w.Logf("metastore: version %d by %s: %s", p.next.Sequence(), p.from, p.encoded)
+	q.w.Notef(sim.MetadataLine, "metastore: version %d by %s: %s",
+		p.next.Sequence(), p.from, p.encoded)
 	q.commit(entry{p.next, q.Servers()})
 	p.index = q.last()
 }

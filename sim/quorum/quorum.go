@@ -187,7 +187,7 @@ func (q *Quorum) commit(e entry) {
 		}
 	}
 	if e.state == before.state {
-		q.w.Logf("metastore: the servers are %v", e.servers)
+		q.w.Notef(sim.MetadataLine, "metastore: the servers are %v", e.servers)
 	} else if q.OnCommit != nil {
 		q.OnCommit(before.state, e.state)
 	}

@@ -25,7 +25,8 @@ func (q *Quorum) Recover(m *sim.Machine, state *metastore.State) {
 	q.bootstrap(m)
 	q.log[1].state = state
 	q.volumeOf(m).known = true
-	q.w.Logf("metastore: %s is recovered at version %d", m.Name(), state.Sequence())
+	q.w.Notef(sim.MetadataLine, "metastore: %s is recovered at version %d",
+		m.Name(), state.Sequence())
 }
 
 // RollBack takes a stopped machine's replica back to a random earlier entry, without a new volume.
@@ -65,5 +66,6 @@ func (q *Quorum) Rewind(version uint64) bool {
 func (q *Quorum) rollBack(v *volume, index int) {
 	v.applied = index
 	version := q.log[index].state.Sequence()
-	q.w.Logf("metastore: %s is rolled back to version %d", v.machine.Name(), version)
+	q.w.Notef(sim.MetadataLine, "metastore: %s is rolled back to version %d",
+		v.machine.Name(), version)
 }

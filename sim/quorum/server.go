@@ -110,7 +110,7 @@ func (s *Store) electable() bool {
 func (q *Quorum) elect(winner *Store) {
 	q.leader = winner
 	q.term++
-	q.w.Logf("metastore: %s leads term %d", winner.node(), q.term)
+	q.w.Notef(sim.MetadataLine, "metastore: %s leads term %d", winner.node(), q.term)
 	winner.follow(winner)
 	for _, p := range q.pending {
 		if q.w.Chance(1, 2) {

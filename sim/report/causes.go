@@ -142,8 +142,9 @@ func (h *history) startFailure(start, end env.Instant) string {
 		return "it was interrupted by " + s.String()
 	}
 	for _, l := range slices.Backward(h.Lines) {
-		fault, isFault := strings.CutPrefix(l.Text, "fault: ")
-		if node := nodeOf(l.Who); isFault && start < l.At && l.At < end && h.downAt(node, end) != "" {
+		ofDisk, node := l.Kind == sim.DiskFaultLine || l.Kind == sim.StallLine, nodeOf(l.Who)
+		if ofDisk && start < l.At && l.At < end && h.downAt(node, end) != "" {
+			fault := strings.TrimPrefix(l.Text, "fault: ")
 			return fmt.Sprintf("%s met a disk fault at %s: %s", node, when(l.At), fault)
 		}
 	}

@@ -3,7 +3,6 @@ package report
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -192,8 +191,6 @@ func (x *explorer) decisiveFileFault() (what string, found bool) {
 	return "", false
 }
 
-var clusterStrike = regexp.MustCompile(`^nemesis: .* at n\d+ for `)
-
 // lastFault returns a watch that stores a description of the run's latest fault.
 func lastFault(last *string) *workload.Watch {
 	return &workload.Watch{
@@ -205,10 +202,8 @@ func lastFault(last *string) *workload.Watch {
 			*last = fmt.Sprintf("the %s of %s at %s s", what, c.Node, clock(c.At))
 		},
 		Trace: sim.Trace{Line: func(l sim.Line) {
-			switch {
-			case strings.HasPrefix(l.Text, "fault: stall"): // stalls do not count against a run's limits
-			case strings.Contains(l.Text, ": pause"), strings.HasPrefix(l.Text, "fault: "),
-				clusterStrike.MatchString(l.Text):
+			switch l.Kind { // stalls do not count against a run's limits
+			case sim.PauseLine, sim.DiskFaultLine, sim.StrikeLine:
 				*last = fmt.Sprintf("%s at %s s", strings.TrimPrefix(l.Text, "fault: "), clock(l.At))
 			}
 		}},

@@ -82,14 +82,9 @@ func (r *Recording) addNodeStates(s *laneSet) {
 	}
 	var changes []change
 	for _, l := range r.Lines {
-		what, rest := "", ""
-		if p, _, ok := strings.Cut(l.Text, ": boot"); ok {
-			what, rest = "recovering", p
-		} else if p, _, ok := strings.Cut(l.Text, ": exited"); ok {
-			what, rest = "down", p
-		}
+		what := map[sim.LineKind]string{sim.BootLine: "recovering", sim.ExitLine: "down"}[l.Kind]
 		if what != "" {
-			node, _, _ := strings.Cut(rest, ".")
+			node := nodeOfProcess(l.process())
 			changes = append(changes, change{l.At, node, what})
 		}
 	}
@@ -144,13 +139,15 @@ func (r *Recording) addFaults(s *laneSet) {
 const minStall = 20 * time.Millisecond
 
 func otherFault(l Line) (item, bool) {
-	kind := ""
-	for _, k := range []string{"pause", "starve", "fault"} {
-		if strings.Contains(l.Text, k) {
-			kind = k
-		}
-	}
-	if kind == "" {
+	var kind string
+	switch l.Kind {
+	case sim.PauseLine:
+		kind = "pause"
+	case sim.StarvationLine:
+		kind = "starve"
+	case sim.DiskFaultLine, sim.StallLine:
+		kind = "fault"
+	default:
 		return item{}, false
 	}
 	i := item{seconds(l.At), seconds(l.At), kind, l.Text, ""}

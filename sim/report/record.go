@@ -2,7 +2,6 @@ package report
 
 import (
 	"bytes"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -85,6 +84,7 @@ type DiskCall struct {
 type Line struct {
 	At    env.Instant
 	Who   string
+	Kind  sim.LineKind
 	Text  string
 	Order int
 }
@@ -146,9 +146,7 @@ func observe(c campaign.Case, o workload.Options, f *follower) *Recording {
 			r.lost[i] = file + r.unsynced(p.Machine, file)
 		}
 	}
-	disk := 0 // number of log lines to skip, because they repeat file calls
 	w.Trace.Disk = func(v sim.DiskCall) {
-		disk++
 		if len(r.Disk) < maxLines {
 			r.Disk = append(r.Disk, DiskCall{v, r.name(v.Task), r.next()})
 		}
@@ -156,16 +154,17 @@ func observe(c campaign.Case, o workload.Options, f *follower) *Recording {
 		f.look(v.Machine)
 	}
 	w.Trace.Line = func(l sim.Line) {
-		if disk > 0 {
-			disk--
+		if l.Kind == sim.FailureLine {
+			r.failed = true
 			return
 		}
-		r.failed = r.failed || strings.HasPrefix(l.Text, "FAIL ")
-		if (kernelLine(l.Text) || clusterLine(l.Text)) && len(r.Lines) < maxLines {
-			r.Lines = append(r.Lines, Line{l.At, r.name(l.Task), l.Text, r.next()})
-			if lineEntry(Line{Text: l.Text}).Kind == "fault" {
-				f.now.At, struck = l.At, true
-			}
+		// The other callbacks have what the details say, and in a better form.
+		if l.Kind == sim.DetailLine || len(r.Lines) >= maxLines {
+			return
+		}
+		r.Lines = append(r.Lines, Line{l.At, r.name(l.Task), l.Kind, l.Text, r.next()})
+		if isFault(l.Kind) {
+			f.now.At, struck = l.At, true
 		}
 	}
 	w.End = func(v workload.View) {
@@ -210,19 +209,20 @@ func (r *Recording) name(t sim.Task) string {
 	return n
 }
 
-// kernelLine reports whether a log line carries information that the other callbacks do not.
-func kernelLine(text string) bool {
-	return kernelWords.MatchString(text)
+// isFault reports whether a line of the log is about an injected fault.
+func isFault(kind sim.LineKind) bool {
+	switch kind {
+	case sim.PauseLine, sim.DiskFaultLine, sim.StallLine, sim.StrikeLine, sim.FaultLine,
+		sim.SessionBreakLine:
+		return true
+	}
+	return false
 }
 
-var kernelWords = regexp.MustCompile(
-	`^(starve |fault: |scenario: |spare: |[\w.]+: (boot|exited|pause|armed |wall clock|bit |\S+ is damaged))`)
-
-// clusterLine reports whether a log line concerns the whole cluster.
-func clusterLine(text string) bool {
-	who, what, _ := strings.Cut(text, ": ")
-	return who == "nemesis" || who == "network" ||
-		(who == "metastore" && !strings.Contains(what, " shows "))
+// process returns the name of the process that a BootLine or an ExitLine is about.
+func (l Line) process() string {
+	name, _, _ := strings.Cut(l.Text, ": ")
+	return name
 }
 
 // copyPage returns porcupine's visualization of one stored copy's history, or nil if it is empty.

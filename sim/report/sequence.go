@@ -9,6 +9,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/sim"
 	"narad/sim/workload"
 )
 
@@ -269,7 +270,7 @@ func (s *sequencer) down(e Entry) bool {
 			continue
 		}
 		restarts := func(l Line) bool {
-			boots := strings.HasPrefix(l.Text, c.Node) && strings.HasSuffix(l.Text, ": boot")
+			boots := l.Kind == sim.BootLine && nodeOfProcess(l.process()) == c.Node
 			return boots && l.Order > c.Order && l.At <= e.At
 		}
 		down = !slices.ContainsFunc(s.r.Lines, restarts) // the latest crash decides

@@ -100,7 +100,7 @@ func fromProduce(list []Entry) []Entry {
 	}
 	var prelude []Entry
 	for _, e := range list[:first] {
-		if strings.HasPrefix(e.Text, "scenario: ") { // each begins with all faults healed
+		if e.beginsStep { // each begins with all faults healed
 			prelude = nil
 		}
 		if e.lasts {

@@ -71,12 +71,14 @@ func TestStory(t *testing.T) {
 // A network cut is a fault, and neither scheduler delays nor retries bury it.
 func TestStoryOfANoisyRun(t *testing.T) {
 	r := &Recording{Lines: []Line{
-		{At: 1, Text: "network: cut n1 -> n2"}, {At: 1, Text: "network: cut n2 -> n1"},
+		{At: 1, Kind: sim.FaultLine, Text: "network: cut n1 -> n2"},
+		{At: 1, Kind: sim.FaultLine, Text: "network: cut n2 -> n1"},
 	}}
 	r.Result.Err = model.Violate("AVL-05", "the cluster is not ready")
 	for i := range 1000 {
-		r.Lines = append(r.Lines, Line{At: 2, Text: "starve n1.1/pump#3 for 1s"},
-			Line{At: 2, Text: fmt.Sprint("metastore: n1 leads term ", i)})
+		r.Lines = append(r.Lines,
+			Line{At: 2, Kind: sim.StarvationLine, Text: "starve n1.1/pump#3 for 1s"},
+			Line{At: 2, Kind: sim.MetadataLine, Text: fmt.Sprint("metastore: n1 leads term ", i)})
 	}
 	var told []string
 	for _, e := range r.Story().Entries {

@@ -25,11 +25,12 @@ type Entry struct {
 	Text string
 	Kind string // client, response, engine, disk, process, fault, failure
 
-	order int
-	core  bool // the entry is about the offsets, records or messages of the failure
-	rank  rank
-	lasts bool  // it may still matter to a message that is produced later
-	task  int64 // the task that reported it; for a call, the task that served it
+	order      int
+	core       bool // the entry is about the offsets, records or messages of the failure
+	rank       rank
+	lasts      bool  // it may still matter to a message that is produced later
+	beginsStep bool  // of a scenario, or a scripted situation
+	task       int64 // the task that reported it; for a call, the task that served it
 }
 
 // Trace returns the events about the failure's subject, from when it was produced until the
@@ -75,7 +76,7 @@ func (r *Recording) entries(f Focus) (list []Entry) {
 // scenarioCalls returns the file calls that decide a scenario's outcome: the writes, syncs and
 // renames from its first step on.
 func (r *Recording) scenarioCalls() []DiskCall {
-	first := slices.IndexFunc(r.Lines, func(l Line) bool { return strings.HasPrefix(l.Text, "scenario: ") })
+	first := slices.IndexFunc(r.Lines, func(l Line) bool { return l.Kind == sim.StepLine })
 	return slices.DeleteFunc(slices.Clone(r.Disk), func(c DiskCall) bool {
 		decides := c.Op == sim.OpWrite || c.Op == sim.OpSync || c.Op == sim.OpRename
 		return !decides || first < 0 || c.Order < r.Lines[first].Order
@@ -184,14 +185,14 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 	}
 	for _, l := range r.Lines {
 		e := lineEntry(l)
-		switch {
-		case strings.HasPrefix(l.Text, "starve "):
+		switch l.Kind {
+		case sim.StarvationLine:
 			continue // a run can have thousands; the timeline shows them
-		case strings.HasPrefix(l.Text, "fault: "):
+		case sim.DiskFaultLine, sim.StallLine:
 			e.rank = turning.when(f.touches(nodeOf(l.Who)) && f.touchesFile(l.Text))
-		case strings.HasPrefix(l.Text, "metastore: "):
+		case sim.MetadataLine:
 			e.rank = nearby.when(strings.Contains(l.Text, f.Key.Topic))
-		case strings.HasPrefix(l.Text, "network: a session"):
+		case sim.SessionBreakLine:
 			e.rank = nearby.when(f.touches(l.Text))
 		default:
 			e.rank, e.lasts = turning.when(f.touches(l.Text) && l.At > 0), true
@@ -235,28 +236,27 @@ func (f *Focus) crashWords(c Crashed) string {
 
 // lineEntry converts a line of the simulator's log.
 func lineEntry(l Line) Entry {
-	e := Entry{At: l.At, Who: l.Who, Kind: "fault", Text: l.Text, order: l.Order}
-	process, what, _ := strings.Cut(l.Text, ": ")
-	switch {
-	case what == "boot":
-		e.Kind = "process"
-		e.Text = "process " + process + " starts"
-	case what == "exited":
-		e.Kind = "process"
-		e.Text = "process " + process + " exits"
-	case strings.HasPrefix(l.Text, "starve "), process == "scenario",
-		strings.HasPrefix(l.Text, "network: reopened"), l.Text == "network: healed":
-		e.Kind = "process"
-	case strings.HasPrefix(l.Text, "metastore: "):
-		e.Kind, e.Text = "engine", fmt.Sprintf("%.200s", l.Text)
-	}
-
-	if process, ok := strings.CutPrefix(e.Text, "process "); ok {
-		e.Who, _, _ = strings.Cut(process, ".") // its node
-	} else if e.Who == "-" {
+	e := Entry{At: l.At, Who: l.Who, Kind: "process", Text: l.Text, order: l.Order}
+	e.beginsStep = l.Kind == sim.StepLine
+	if e.Who == "-" {
 		e.Who = "scheduler"
 	}
+	switch {
+	case isFault(l.Kind):
+		e.Kind = "fault"
+	case l.Kind == sim.BootLine:
+		e.Who, e.Text = nodeOfProcess(l.process()), "process "+l.process()+" starts"
+	case l.Kind == sim.ExitLine:
+		e.Who, e.Text = nodeOfProcess(l.process()), "process "+l.process()+" exits"
+	case l.Kind == sim.MetadataLine:
+		e.Kind, e.Text = "engine", fmt.Sprintf("%.200s", l.Text)
+	}
 	return e
+}
+
+func nodeOfProcess(name string) string {
+	node, _, _ := strings.Cut(name, ".")
+	return node
 }
 
 func callWords(c workload.Call) string {

@@ -42,7 +42,7 @@ func (f *clusterRun) decommission(n *node, d time.Duration) {
 		f.e.Sleep(250 * time.Millisecond)
 	}
 	if !f.stopping && f.w.Chance(1, 2) && f.mayStrike() {
-		f.w.Logf("nemesis: topic outage at %s, as it leaves", n.name)
+		f.w.Notef(sim.FaultLine, "nemesis: topic outage at %s, as it leaves", n.name)
 		ends := []func(){f.announce("topic outage", n), f.failTopic(n)}
 		f.clients.Go("nemesis", func() {
 			f.e.Sleep(f.w.Duration(5*time.Second, 20*time.Second)) // even after the traffic ends
@@ -314,7 +314,7 @@ func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 		f.e.Sleep(time.Second)
 	}
 	if f.quorum.Volume(n.m) == volume {
-		f.w.Logf("nemesis: %s was removed and is shut down", n.name)
+		f.w.Notef(sim.FaultLine, "nemesis: %s was removed and is shut down", n.name)
 		f.check.Goal("a node was decommissioned")
 		f.faultEverywhere(check.Membership)()
 		n.gone = true
@@ -437,7 +437,7 @@ func freezes(f *clusterRun) (p part) {
 		}
 		n := f.named(pick(f.w, a.Target, a.Target, a.Owner))
 		d := f.w.Duration(0, 15*time.Second)
-		f.w.Logf("nemesis: strike at %s for %v, as %v freezes", n.name, d, e.Key)
+		f.w.Notef(sim.StrikeLine, "nemesis: strike at %s for %v, as %v freezes", n.name, d, e.Key)
 		striking = true
 		strikes = f.w.Chance(1, 2)
 		f.clients.Go("nemesis", func() {
@@ -569,7 +569,7 @@ func (f *clusterRun) damageLog(n *node, path string) {
 		return
 	}
 	e := pick(f.w, entries...)
-	f.w.Logf("nemesis: %s/%s on %s is damaged", path, e.Name, n.name)
+	f.w.Notef(sim.FaultLine, "nemesis: %s/%s on %s is damaged", path, e.Name, n.name)
 	if f.w.Chance(1, 3) {
 		err = errors.Join(dir.Remove(e.Name), dir.Sync())
 	} else if file, openErr := dir.Open(e.Name); openErr == nil {

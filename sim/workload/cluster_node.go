@@ -110,7 +110,7 @@ func (n *node) keepDown() (release func()) {
 // wipe destroys a node's volume. The node comes back with an empty one.
 func (f *clusterRun) wipe(n *node) {
 	n.m.PowerLoss()
-	f.w.Logf("nemesis: the volume of %s is wiped", n.name)
+	f.w.Notef(sim.FaultLine, "nemesis: the volume of %s is wiped", n.name)
 	f.destroy(n)
 	n.m.Wipe()
 	f.renew(n)

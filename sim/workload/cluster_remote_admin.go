@@ -11,6 +11,7 @@ import (
 	"narad/cluster/remote"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/sim"
 	"narad/sim/check"
 )
 
@@ -132,7 +133,7 @@ func (c *remoteCluster) misuse(n *node) {
 // misconfigure gives the remote cluster a trouble that ends without any action in this cluster.
 func (c *remoteCluster) misconfigure() {
 	c.trouble = pick(c.w, remoteTroubles...)
-	c.w.Logf("nemesis: the remote cluster has the trouble %s", c.trouble)
+	c.w.Notef(sim.FaultLine, "nemesis: the remote cluster has the trouble %s", c.trouble)
 	c.caused[c.trouble] = true
 	if c.trouble == remote.TargetIsStub || c.trouble == remote.TargetIsDelayChild {
 		c.caused[remote.Forbidden] = true // the state of a link to such a topic
@@ -149,7 +150,7 @@ func (c *remoteCluster) breakLink() {
 	if c.caused[cause] || c.broken() != "" {
 		return
 	}
-	c.w.Logf("nemesis: the remote child becomes %s", cause)
+	c.w.Notef(sim.FaultLine, "nemesis: the remote child becomes %s", cause)
 	c.caused[cause] = true
 	switch cause {
 	case remote.Paused:

@@ -54,7 +54,7 @@ func strikeAfterChanges(f *clusterRun) (p part) {
 			return
 		}
 		n := f.anyNode()
-		f.w.Logf("nemesis: strike at %s after a metastore change", n.name)
+		f.w.Notef(sim.FaultLine, "nemesis: strike at %s after a metastore change", n.name)
 		f.clients.Go("nemesis", func() {
 			f.e.Sleep(f.w.Duration(0, f.plan.Cluster.Lag))
 			if f.w.Chance(1, 2) {

@@ -20,7 +20,7 @@ func (n *node) freeze(d time.Duration) {
 
 // stepClock steps the node's wall clock.
 func (n *node) stepClock(by time.Duration) {
-	n.run.w.Logf("nemesis: the wall clock of %s is stepped by %v", n.name, by)
+	n.run.w.Notef(sim.FaultLine, "nemesis: the wall clock of %s is stepped by %v", n.name, by)
 	n.skew += by
 	n.setBack += max(-by, 0)
 	n.check.WallJumped(by)

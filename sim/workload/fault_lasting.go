@@ -77,7 +77,7 @@ func (r *run) drawLasting() faultKind {
 	}
 	p := pick(r.w, paths...)
 	op := pick(r.w, p.ops...)
-	r.w.Logf("nemesis: every %v of %s fails", op, p.name)
+	r.w.Notef(sim.FaultLine, "nemesis: every %v of %s fails", op, p.name)
 	return faultKind{"lasting, of " + p.name, p.only, func(int) sim.FaultPlan {
 		plan := failEverything("", true)
 		plan.SyncDirEIO = 1_000_000

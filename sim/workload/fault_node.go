@@ -195,7 +195,7 @@ func (n *node) stopGracefully() (stopped bool) {
 	if n.run.plan.LookupErrors {
 		n.m.ClearFaults()
 	}
-	n.run.w.Logf("nemesis: %s is asked to stop gracefully", n.name)
+	n.run.w.Notef(sim.FaultLine, "nemesis: %s is asked to stop gracefully", n.name)
 	n.check.Closing()
 	var err error
 	outcome := proc.Call("close", n.run.e.Now().Add(time.Minute), func() {

@@ -111,7 +111,7 @@ func (n *node) rotOne(key engine.Key) {
 	bit := f.at*8 + int64(r.w.Choose(int(f.size)*8))
 	n.m.Rot(f.path, f.file, bit)
 	if r.w.Logging() {
-		r.w.Logf("%s: bit %d of %s flips, in the frame for offsets [%d,+%d)",
+		r.w.Notef(sim.FaultLine, "%s: bit %d of %s flips, in the frame for offsets [%d,+%d)",
 			n.name, bit, f.path, f.base, len(f.ids))
 	}
 }

@@ -374,7 +374,7 @@ func (f *clusterRun) inflict(name string, n *node, d time.Duration) {
 	if !f.tryEnterPart(faultPart, "strike: "+name) {
 		return
 	}
-	f.w.Logf("nemesis: %s at %s for %v", name, n.name, d)
+	f.w.Notef(sim.StrikeLine, "nemesis: %s at %s for %v", name, n.name, d)
 	defer f.announce(name, n)()
 	fault.cluster(f, n, d)
 }

@@ -10,6 +10,7 @@ import (
 	"narad/internal/record"
 	"narad/internal/statefile"
 	"narad/segment"
+	"narad/sim"
 	"narad/sim/disk"
 )
 
@@ -144,7 +145,7 @@ func (n *node) damaged(f diskFile, err error) bool {
 		return false
 	}
 	if n.run.w.Logging() {
-		n.run.w.Logf("%s: %s is damaged at rest", n.name, f.path)
+		n.run.w.Notef(sim.FaultLine, "%s: %s is damaged at rest", n.name, f.path)
 	}
 	n.run.worn = true
 	return n.m.Disk().Sync(f.ino) == nil

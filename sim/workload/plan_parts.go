@@ -3,6 +3,7 @@ package workload
 import (
 	"slices"
 
+	"narad/sim"
 	"narad/sim/shrink"
 )
 
@@ -36,7 +37,7 @@ func (r *run) tryBeginScenario(name string) bool {
 	if !r.mayPlay() || !r.tryEnterPart(scenarioPart, "scenario: "+name) {
 		return false
 	}
-	r.w.Logf("scenario: %s", name)
+	r.w.Notef(sim.StepLine, "scenario: %s", name)
 	return true
 }
 

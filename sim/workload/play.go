@@ -181,7 +181,7 @@ func (p *player) script() {
 	for _, st := range p.out.Steps {
 		p.advanceAims(st)
 		p.forgetReplaced()
-		p.w.Logf("scenario: line %d: %s", st.Line, st.Text)
+		p.w.Notef(sim.StepLine, "scenario: line %d: %s", st.Line, st.Text)
 		res := &script.Result{At: p.w.Now().Sub(0)}
 		p.out.Results[st] = res
 		if st.Background {
@@ -403,7 +403,7 @@ func (p *player) awaitIfHealthy(done func() bool) {
 
 // finish ends all faults and drains every topic, so that the checkers can tell what was lost.
 func (p *player) finish() {
-	p.w.Logf("scenario: over; healing and draining for the final checks")
+	p.w.Notef(sim.StepLine, "scenario: over; healing and draining for the final checks")
 	p.endedAt = p.w.Now().Sub(0)
 	p.endFaults()
 	for _, st := range p.out.Steps {

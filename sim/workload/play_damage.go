@@ -72,7 +72,7 @@ func (p *player) damageFiles(a *aim, n *node) {
 		p.damagedFiles = append(p.damagedFiles, t)
 		a.res.Damaged = append(a.res.Damaged, script.NodePath{Node: n.name, Path: t.path})
 		how := t.path + " " + p.apply(t)
-		p.w.Logf("nemesis: on %s, %s", n.name, how)
+		p.w.Notef(sim.FaultLine, "nemesis: on %s, %s", n.name, how)
 		a.res.Detail += "; " + strings.TrimPrefix(how, "data/")
 	}
 	d.SetCapacity(capacity)

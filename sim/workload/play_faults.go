@@ -133,7 +133,7 @@ func (p *player) count(a *aim, n *node, op sim.Op, place string) {
 		p.out.Struck = place
 	}
 	a.res.Detail = fmt.Sprintf("fired at %.3f on %s: %s", p.w.Now().Sub(0).Seconds(), n.name, place)
-	p.w.Logf("nemesis: line %d %s", a.Line, a.res.Detail)
+	p.w.Notef(sim.FaultLine, "nemesis: line %d %s", a.Line, a.res.Detail)
 	p.strike(a)
 }
 

@@ -316,7 +316,8 @@ func (r *replicasRun) flipBit(n *node, partition int32, last int) *corruption {
 		return nil
 	}
 	f := pick(r.w, frames[max(len(frames)-last, 0):]...)
-	r.w.Logf("nemesis: a bit flips in the frame at offset %d of %v on %s", f.base, key, n.name)
+	r.w.Notef(sim.FaultLine, "nemesis: a bit flips in the frame at offset %d of %v on %s",
+		f.base, key, n.name)
 	n.m.Rot(f.path, f.file, f.at*8+int64(r.w.Choose(int(f.size)*8)))
 	r.check.Goal("a replica was corrupted")
 	group := r.quorum.State().Placement(key.Topic).Of(partition).Group

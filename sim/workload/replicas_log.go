@@ -8,6 +8,7 @@ import (
 
 	"narad/engine"
 	"narad/env/vfs"
+	"narad/sim"
 	"narad/sim/check"
 )
 
@@ -107,7 +108,7 @@ func (r *replicasRun) damageEntry(n *node, payload []byte, mayLoseRest bool) {
 			r.must(d.WriteAt(f.ino, make([]byte, min(vfs.SectorSize, len(b)-sector)), int64(sector)))
 		}
 		r.must(d.Sync(f.ino))
-		r.w.Logf("nemesis: on %s, %s %s at byte %d", n.name, f.path, how, at)
+		r.w.Notef(sim.FaultLine, "nemesis: on %s, %s %s at byte %d", n.name, f.path, how, at)
 		r.check.Goal("recent Raft entries were damaged while a replica lagged")
 		return
 	}

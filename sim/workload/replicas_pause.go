@@ -6,6 +6,7 @@ import (
 
 	"narad/cluster"
 	clusternode "narad/cluster/node"
+	"narad/sim"
 )
 
 // setPaused pauses or resumes the first topic. Only during the drain must that succeed.
@@ -51,7 +52,7 @@ func (r *replicasRun) failOverWhilePaused() {
 	_ = r.produceToFirst(leader) // the judge has the outcome
 	for _, n := range r.present() {
 		if n != leader && r.w.Chance(3, 4) {
-			r.w.Logf("nemesis: the metadata of %s lags", n.name)
+			r.w.Notef(sim.FaultLine, "nemesis: the metadata of %s lags", n.name)
 			r.quorum.Stall(n.m, time.Minute)
 		}
 	}

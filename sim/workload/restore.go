@@ -448,10 +448,11 @@ func (r *restoreRun) replace(from map[*node]*snapshot) {
 		case !found:
 			continue
 		case s == nil:
-			r.w.Logf("nemesis: the volume of %s is declared restored", n.name)
+			r.w.Notef(sim.FaultLine, "nemesis: the volume of %s is declared restored", n.name)
 			n.m.ReplaceDisk(n.m.Disk().Clone())
 		default:
-			r.w.Logf("nemesis: the volume of %s is restored to %v", n.name, time.Duration(s.at))
+			r.w.Notef(sim.FaultLine, "nemesis: the volume of %s is restored to %v",
+				n.name, time.Duration(s.at))
 			n.m.ReplaceDisk(s.disk.Clone())
 		}
 		n.check.Destroy()

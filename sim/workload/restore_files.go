@@ -14,6 +14,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/disk"
 )
@@ -34,7 +35,7 @@ type claims map[check.Claim]bool
 
 func (r *restoreRun) snapshot(n *node) *snapshot {
 	s := &snapshot{node: n, at: r.e.Now(), disk: n.m.Disk().Clone(), state: r.quorum.Stored(n.m)}
-	r.w.Logf("nemesis: snapshot of %s at version %d", n.name, s.state.Sequence())
+	r.w.Notef(sim.FaultLine, "nemesis: snapshot of %s at version %d", n.name, s.state.Sequence())
 	s.disk.PowerLoss(r.w)
 	s.holds = r.stored(s.disk, func(string, int32) bool { return true })
 

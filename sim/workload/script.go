@@ -87,7 +87,7 @@ func (s *stage) perform(sc scenario) {
 	r, n := s.run, s.node
 	n.check.Goal("scenario: " + sc.name)
 	if r.w.Logging() {
-		r.w.Logf("scenario: %s", sc.name)
+		r.w.Notef(sim.StepLine, "scenario: %s", sc.name)
 	}
 	n.m.SetLatency(calm())
 	if sc.partitions == 0 {

@@ -8,6 +8,7 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/inflight"
+	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"
 )
@@ -42,7 +43,7 @@ func (f *clusterRun) playScenario() bool {
 		return false
 	}
 	s := pick(f.w, clusterScenarios...)
-	f.w.Logf("scenario: %s", s.name)
+	f.w.Notef(sim.StepLine, "scenario: %s", s.name)
 	f.check.Goal("cluster scenario: " + s.name)
 
 	f.stopping = false

@@ -298,7 +298,7 @@ func (s *specimen) repairLedger(partition string) {
 // restart serves after a change by hand.
 func (s *specimen) restart(use func(*engine.Internals)) error {
 	s.m.Disk().SyncAll()
-	s.w.Logf("spare: %s", s.damage)
+	s.w.Notef(sim.FaultLine, "spare: %s", s.damage)
 	return s.serve(use)
 }
 

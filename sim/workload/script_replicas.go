@@ -220,7 +220,7 @@ func (r *replicasRun) revertFiles(n *node) {
 	r.removeAll(d, dir)
 	r.copyAll(earlier, dir, d, dir)
 	d.SyncAll()
-	r.w.Logf("nemesis: on %s, %s is put back from an earlier copy", n.name, dir)
+	r.w.Notef(sim.FaultLine, "nemesis: on %s, %s is put back from an earlier copy", n.name, dir)
 	r.check.Goal("a replica's files were older than its log")
 	release()
 
@@ -268,7 +268,7 @@ func (r *replicasRun) damageOneFile(n *node) {
 		how += ", and its bounds were removed"
 	}
 	d.SyncAll()
-	r.w.Logf("nemesis: on %s, %s %s", n.name, f.path, how)
+	r.w.Notef(sim.FaultLine, "nemesis: on %s, %s %s", n.name, f.path, how)
 	r.check.Goal("a replica's file was damaged")
 	release()
 
@@ -401,7 +401,7 @@ func (r *replicasRun) loseLastLog() {
 	last.m.PowerLoss()
 	had := hasRecords(partition + "/")
 	r.removeAll(last.m.Disk(), "data/"+group.DirName)
-	r.w.Logf("nemesis: %s loses its Raft log", last.name)
+	r.w.Notef(sim.FaultLine, "nemesis: %s loses its Raft log", last.name)
 	r.awaitReady()
 	r.recoverGroups()
 	if had && !hasRecords(partition+".aside-") {
