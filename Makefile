@@ -65,6 +65,7 @@ sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of ot
 	$(SIM) -profile cluster
 	$(SIM) -profile cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 3 ))
 	$(SIM) -profile generated -first $(DAY)00000 -seeds $(SEEDS)
+	$(SIM) -profile enumerated -first $(DAY)00000
 	$(SIM) -profile reclaim -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
 	$(SIM) -profile reclaim-cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
 	$(SIM) -profile replicas -first $(DAY)00000 -seeds $$(( $(SEEDS) / 30 ))

@@ -96,7 +96,7 @@ func (f *flags) loadCase() (campaign.Case, error) {
 
 // single runs and analyses one case, and returns the exit status.
 func single(f flags) int {
-	if f.campaign.Profile == workload.GeneratedProfile && f.failure.plan == "" {
+	if f.campaign.Profile.PlaysScenarios() && f.failure.plan == "" {
 		return generated(f)
 	}
 	start := time.Now()

@@ -13,16 +13,16 @@ import (
 	"narad/sim/workload"
 )
 
-// generated is single for the generated profile. It writes a seed's scenario to a file, after
-// shrinking it if it fails, and then does what "narad-sim run" does with that file.
+// generated is single for the profiles that play scenarios. It writes a seed's scenario to a file,
+// after shrinking it if it fails, and then does what "narad-sim run" does with that file.
 func generated(f flags) int {
 	a, start := f.failure, time.Now()
 	if a.until != 0 || a.neighbours != 0 {
-		return usageError("narad-sim", errors.New("a generated scenario has no --until or --neighbours"))
+		return usageError("narad-sim", errors.New("a scenario has no --until or --neighbours"))
 	}
 	tuneGC(1)
-	text, seed := scenario.Generate(f.seed), f.seed
-	r := workload.Run(workload.Options{Profile: workload.GeneratedProfile, Seed: seed})
+	text, seed := f.campaign.Profile.Scenario(f.seed), f.seed
+	r := workload.Run(workload.Options{Profile: f.campaign.Profile, Seed: seed})
 	v := verdict{what: fmt.Sprint("seed ", seed)}
 	if r.Err != nil {
 		text, seed = shrinkScenario(text, r, a)

@@ -106,6 +106,9 @@ func (f *flags) validate(set *pflag.FlagSet) error {
 		return err
 	}
 	f.single = set.Changed("seed") || f.failure.plan != ""
+	if f.campaign.Profile == workload.EnumeratedProfile && !set.Changed("seeds") {
+		f.campaign.Seeds = workload.Situations()
+	}
 	// Other profiles are sampled only if the user has not chosen what to run.
 	choosesRuns := []string{"profile", "seeds", "first", "shard", "resume", "hashes"}
 	f.campaign.Sample = !slices.ContainsFunc(choosesRuns, set.Changed)

@@ -86,7 +86,7 @@ func (f *flags) prepareHunt(set *pflag.FlagSet) error {
 		// Name the plan after the report, if there is one.
 		stem := strings.TrimSuffix(a.report, filepath.Ext(a.report))
 		a.out = cmp.Or(stem, m.Name) + ".plan.json"
-		if f.campaign.Profile == workload.GeneratedProfile {
+		if f.campaign.Profile.PlaysScenarios() {
 			a.out = cmp.Or(stem, m.Name) + ".txt"
 		}
 	}

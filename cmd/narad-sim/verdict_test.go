@@ -96,6 +96,6 @@ func TestProfileLines(t *testing.T) {
 	text := profileLines(map[workload.Profile]int{workload.NodeProfile: 3, workload.ReplicasProfile: 1})
 	ran, skipped, _ := strings.Cut(text, "\n")
 	require.Equal(t, "seeds by profile: node 3, replicas 1", ran)
-	require.Contains(t, skipped, "profiles that did not run: cluster, generated, tracked,")
+	require.Contains(t, skipped, "profiles that did not run: cluster, generated, enumerated, tracked,")
 	require.NotContains(t, skipped, " replicas")
 }

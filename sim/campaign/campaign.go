@@ -213,6 +213,7 @@ var sampleSeeds = map[workload.Profile]uint64{
 	workload.OrderedProfile:        16,
 	workload.OrderedClusterProfile: 3,
 	workload.GeneratedProfile:      20,
+	workload.EnumeratedProfile:     30,
 }
 
 // sample returns the runs of other profiles that Sample adds.

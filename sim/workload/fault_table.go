@@ -29,6 +29,10 @@ type fault struct {
 	// local applies the fault in the random runs of single nodes, and weight says how often.
 	local  func(*node)
 	weight int
+
+	// situations are the ways in which the fault strikes in the short situations of situations.go.
+	// With three copies, the owner is the leader, and the other node a follower.
+	situations []variant
 }
 
 // undoes is the set of things that clients were told and that a fault may take back. It leaves out
@@ -74,64 +78,121 @@ func processFaults() []fault {
 			word: "crash", play: onRunningNodes((*player).crash),
 			cluster: (*clusterRun).crash,
 			local:   func(n *node) { n.m.CrashProcess() }, weight: 2,
+			situations: []variant{
+				{steps: "crash owner; restart", basic: true},
+				{steps: "crash owner", needs: threeCopies},
+				{steps: "crash other; restart", needs: inCluster},
+				{steps: "crash all; restart", needs: inCluster},
+			},
 		},
 		{
 			name: "power loss", // in a cluster, half of all crashes
 			word: "power-loss", play: (*player).losePower,
 			local: func(n *node) { n.m.PowerLoss() }, weight: 2,
+			situations: []variant{
+				{steps: "power-loss all; restart", basic: true},
+				{steps: "power-loss owner; restart", needs: inCluster},
+			},
 		},
 		{
 			name:    "armed crash",
 			cluster: (*clusterRun).crashSoon,
 			local:   func(n *node) { n.armCrash(sim.ProcessCrash) }, weight: 1,
+			situations: []variant{
+				{steps: "crash at 2nd sync --within 1s; restart owner"},
+				{steps: "crash owner; crash before 3rd sync --within 1s; restart; restart"},
+			},
 		},
 		{
 			name:  "armed power loss",
 			local: func(n *node) { n.armCrash(sim.PowerFailure) }, weight: 1,
+			situations: []variant{
+				{steps: "power-loss at 2nd sync --within 1s; restart owner"},
+				{
+					steps: "crash owner; power-loss at 3rd sync --within 1s; restart; restart",
+					needs: oneCopy,
+				},
+			},
 		},
 		{
 			name:  "crash at a point",
 			local: (*node).armCrashAtPoint, weight: 2,
+			situations: []variant{
+				{steps: "crash at 3rd point --within 1s; restart owner", needs: oneCopy},
+			},
 		},
 		{
 			name:    "torn write",
 			cluster: (*clusterRun).tearWrite,
+			situations: []variant{
+				{
+					steps: "power-loss --torn at sync --within 1s; produce t big --key j --size 2000; restart",
+				},
+			},
 		},
 		{
-			name: "local", undoes: stalled,
+			name: "local", undoes: stalled, // any fault that single nodes draw
 			cluster: (*clusterRun).strikeLocally,
 		},
 		{
 			name: "restart", undoes: uncommittedIfDegraded,
 			cluster: (*clusterRun).stopNode,
+			situations: []variant{
+				{steps: "restart owner", basic: true},
+				{steps: "restart other", needs: inCluster},
+			},
 		},
 		{
 			name: "rolling restart", undoes: uncommittedIfDegraded,
 			cluster: (*clusterRun).rollingRestart,
+			situations: []variant{
+				{steps: "restart n1; restart n2; restart n3", needs: inCluster},
+			},
 		},
 		{
 			name: "down", undoes: uncommittedIfDegraded,
 			cluster: (*clusterRun).takeDown,
+			situations: []variant{
+				{steps: "stop owner; sleep 3s; restart", needs: oneCopy},
+				{steps: "crash owner; sleep 35s; restart", needs: oneCopy},
+			},
 		},
 		{
 			name: "majority down", undoes: uncommitted,
 			cluster: (*clusterRun).takeMajorityDown,
+			situations: []variant{
+				{steps: "stop all; restart", needs: threeCopies},
+				{steps: "crash other; restart owner; restart", needs: threeCopies},
+			},
 		},
 		{
 			name: "pause", undoes: stalled,
 			word: "pause", play: onRunningNodes((*player).pauseNode),
 			cluster: (*clusterRun).pauseNode,
 			local:   (*node).pauseBriefly, weight: 1,
+			situations: []variant{
+				{steps: "pause owner 3s; sleep 3s"},
+				{steps: "pause owner 3s", needs: inCluster},
+			},
 		},
 		{
 			name: "stop",
 			word: "stop", play: onRunningNodes((*player).beginStop),
 			local: (*node).strikeGently, weight: 2,
+			situations: []variant{
+				{steps: "stop owner", needs: threeCopies},
+			},
 		},
 		{
 			name: "clock", undoes: deadlines,
 			word: "skew", play: onNodes((*player).skew),
 			cluster: (*clusterRun).jumpClock,
+			situations: []variant{
+				{steps: "skew all +1h"},
+				{steps: "skew all -5s", needs: oneCopy},
+				{steps: "skew all +2s; restart owner"},
+				{steps: "skew other +1h; crash owner; restart", needs: threeCopies},
+			},
 		},
 	}
 }
@@ -142,39 +203,64 @@ func networkFaults() []fault {
 			name: "isolate", undoes: uncommitted,
 			word: "cut", play: (*player).cut,
 			cluster: (*clusterRun).cutOff,
+			situations: []variant{
+				{steps: "cut owner; sleep 3s", needs: inCluster},
+				{steps: "cut owner; sleep 3s; heal", needs: threeCopies, basic: true},
+			},
 		},
 		{
 			name: "split", undoes: uncommitted,
 			word: "split", play: (*player).split,
 			cluster: (*clusterRun).split,
+			situations: []variant{
+				{steps: "split owner other; sleep 2s; heal", needs: inCluster},
+			},
 		},
 		{
 			name: "one link", undoes: uncommitted,
 			cluster: (*clusterRun).cutOneLink,
+			situations: []variant{
+				{steps: "cut owner other; sleep 2s", needs: inCluster},
+			},
 		},
 		{
 			name: "one way", undoes: uncommitted,
 			cluster: (*clusterRun).cutOneWay,
+			situations: []variant{
+				{steps: "cut owner --one-way; sleep 3s; heal", needs: inCluster},
+			},
 		},
 		{
 			name: "flap", undoes: uncommitted,
 			word: "disconnect", play: onNodes((*player).disconnect),
 			cluster: (*clusterRun).flap,
+			situations: []variant{
+				{steps: "disconnect all", needs: inCluster},
+			},
 		},
 		{
 			name: "bad links", undoes: uncommitted,
 			word: "slow-network", play: onNodes((*player).slowNetwork),
 			cluster: (*clusterRun).degradeLinks,
+			situations: []variant{
+				{steps: "slow-network owner 300ms --flaky; sleep 2s; heal", needs: inCluster},
+			},
 		},
 		{
 			name: "replica",
 			word: "lag", play: onNodes((*player).lag),
 			cluster: (*clusterRun).stallReplica,
+			situations: []variant{
+				{steps: "lag owner; limit t --concurrency 2; sleep 1s", needs: inCluster},
+			},
 		},
 		{
 			name: "election",
 			word: "depose", play: (*player).depose,
 			cluster: (*clusterRun).deposeTwice,
+			situations: []variant{
+				{steps: "depose", needs: inCluster},
+			},
 		},
 	}
 }
@@ -185,33 +271,64 @@ func storageFaults() []fault {
 			name: "disk", undoes: unsynced | uncommitted,
 			word: "fail-disk", play: onDisks((*player).failDisk),
 			cluster: (*clusterRun).failDisk,
+			situations: []variant{
+				{steps: "fail-disk owner; stop owner; heal; restart"},
+				{
+					before: "fail-disk owner --file t",
+					steps:  "heal; sleep 2.5s; crash owner; restart",
+				},
+			},
 		},
 		{
 			name: "full disk", undoes: stalled,
 			word: "fill-disk", play: onNodes((*player).fillDisk),
 			cluster: (*clusterRun).fillDisk,
+			situations: []variant{
+				{steps: "fill-disk owner; sleep 1s"},
+				{steps: "fill-disk owner; stop owner; heal; restart", needs: oneCopy},
+			},
 		},
 		{
 			name: "hung disk", undoes: stalled,
 			word: "hang-disk", play: onNodes((*player).hangDisk),
 			cluster: (*clusterRun).hangDisk,
+			situations: []variant{
+				{steps: "hang-disk owner 3s"},
+				{steps: "hang-disk owner 1s; crash owner; restart", needs: oneCopy},
+			},
 		},
 		{
 			name: "slow disk", // random runs draw the latency of their disks in the plan
 			word: "slow-disk", play: onDisks((*player).slowDisk),
+			situations: []variant{
+				{steps: "slow-disk owner 100ms; restart owner; heal"},
+			},
 		},
 		{
 			name: "topic outage", undoes: uncommitted,
 			cluster: (*clusterRun).topicOutage,
+			situations: []variant{
+				{
+					steps: "fail-disk all --file *.log; produce t late --key k; sleep 1s; heal",
+					needs: oneCopy,
+				},
+			},
 		},
 		{
 			name: "rename", undoes: uncommitted,
 			cluster: (*clusterRun).failRenames,
+			situations: []variant{
+				{steps: "fail-disk all --op rename; move t other; sleep 2s; heal", needs: movable},
+			},
 		},
 		{
 			name: "wipe", undoes: onlyCopies | uncommitted,
 			word: "lose-disk", play: onNodes((*player).loseDisk),
 			cluster: (*clusterRun).wipeVolume,
+			situations: []variant{
+				{steps: "lose-disk owner; restart", needs: threeCopies},
+				{steps: "lose-disk other; restart", needs: inCluster},
+			},
 		},
 	}
 }
@@ -225,30 +342,58 @@ func damageFaults() []fault {
 		{
 			name: "flipped bit",
 			word: "flip-bit", play: onFiles((*player).damageFiles),
+			situations: []variant{
+				{steps: "flip-bit owner *.log --message a"},
+				{steps: "stop owner; flip-bit owner *.log --message a; restart", needs: oneCopy},
+				{steps: "stop owner; flip-bit owner *.log --message b; restart", needs: oneCopy},
+				{
+					steps: "stop owner; flip-bit owner ledger*; restart",
+					needs: oneCopy | trackedTopic,
+				},
+			},
 		},
 		{
 			name: "zeroed sector",
 			word: "zero-sector", play: damageWhileDown,
+			situations: []variant{
+				{steps: "zero-sector owner *.log --message a; restart"},
+			},
 		},
 		{
 			name: "truncated file",
 			word: "truncate", play: damageWhileDown,
+			situations: []variant{
+				{steps: "truncate owner *.log --message a; restart"},
+			},
 		},
 		{
 			name: "repeated tail",
 			word: "repeat-tail", play: damageWhileDown,
+			situations: []variant{
+				{steps: "repeat-tail owner *.log; restart", needs: oneCopy},
+			},
 		},
 		{
 			name: "removed file",
 			word: "remove", play: damageWhileDown,
+			situations: []variant{
+				{steps: "remove owner consumer.* --all; restart", needs: oneCopy | hasAck},
+				{steps: "remove owner p00000; restart", needs: threeCopies},
+			},
 		},
 		{
 			name: "reverted file",
 			word: "revert", play: damageWhileDown,
+			situations: []variant{
+				{before: "backup", steps: "revert owner t; restart", needs: threeCopies},
+			},
 		},
 		{
 			name: "reverted metadata",
 			word: "revert-metadata", play: onNodes((*player).revertMetadata),
+			situations: []variant{
+				{steps: "revert-metadata owner; restart", needs: inCluster},
+			},
 		},
 	}
 }
@@ -259,14 +404,41 @@ func operatorFaults() []fault {
 		{
 			name:    "join",
 			cluster: (*clusterRun).grow,
+			situations: []variant{
+				{steps: "join", needs: inCluster},
+			},
 		},
 		{
 			name:    "decommission",
 			cluster: (*clusterRun).decommission,
+			situations: []variant{
+				{steps: "join; decommission owner; wait", needs: inCluster},
+			},
 		},
 		{
 			name:    "move",
 			cluster: (*clusterRun).move,
+			situations: []variant{
+				{steps: "move t other; sleep 2s", needs: movable, basic: true},
+				{steps: "move t other; abort-move t", needs: movable},
+				{steps: "move t other; crash owner; restart", needs: movable},
+				{steps: "move t other; sleep 2s; move t other; sleep 2s", needs: movable},
+			},
+		},
+		{
+			name: "edit", // random runs leave this and the next to their operators
+			situations: []variant{
+				{steps: "limit t --concurrency 1"},
+				{steps: "limit t --concurrency 0 --rate none", needs: oneCopy},
+				{steps: "limit t --key-concurrency 1", needs: fairTopic},
+				{steps: "grow t 2", needs: anyOrder | growable},
+			},
+		},
+		{
+			name: "purge",
+			situations: []variant{
+				{steps: "purge t; produce t new --key k", needs: oneCopy},
+			},
 		},
 	}
 }

@@ -55,7 +55,7 @@ func Profiles() []Profile {
 	list := []Profile{NodeProfile, LongProfile}
 	list = append(append(list, optionProfiles...),
 		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile, ReplicasProfile,
-		RestoreClusterProfile, NamedProfile, SteadyProfile, GeneratedProfile)
+		RestoreClusterProfile, NamedProfile, SteadyProfile, GeneratedProfile, EnumeratedProfile)
 	return append(list, orderedProfiles...)
 }
 
@@ -206,8 +206,8 @@ const historyBudget = 10 * time.Second
 // of each other, so Run may be called concurrently, provided that the calls do not share a Watch or
 // Log.
 func Run(o Options) Result {
-	if o.Profile == GeneratedProfile {
-		o.play = generatedRun(o.Seed)
+	if o.Profile.PlaysScenarios() {
+		o.play = scenarioRun(o.Profile, o.Seed)
 	}
 	r := newRun(o)
 	drawn := r.plan.String() // a scenario may change the settings
