@@ -134,7 +134,7 @@ var minLimits = []int64{0, 1, 0, 0, 1, 0, 0, 1, 1, 1, 1, 1}
 // limitsToBounds lists the limits in the order in which lowering them helps most.
 func limitsToBounds(l workload.Limits) []int64 {
 	return []int64{
-		int64(l.Policy), int64(l.ScenariosBelow), int64(l.Operations), int64(l.Strikes),
+		int64(l.Policy), int64(l.ScriptsBelow), int64(l.Operations), int64(l.Strikes),
 		int64(l.FaultsBelow), int64(l.Producers), int64(l.Consumers), int64(l.Topics),
 		int64(l.Partitions), int64((l.Traffic + time.Millisecond - 1) / time.Millisecond),
 		int64(l.Size), int64(l.Batch),
@@ -143,18 +143,18 @@ func limitsToBounds(l workload.Limits) []int64 {
 
 func boundsToLimits(b []int64) *workload.Limits {
 	return &workload.Limits{
-		Policy:         int(b[0]),
-		ScenariosBelow: int(b[1]),
-		Operations:     int(b[2]),
-		Strikes:        int(b[3]),
-		FaultsBelow:    int(b[4]),
-		Producers:      int(b[5]),
-		Consumers:      int(b[6]),
-		Topics:         int(b[7]),
-		Partitions:     int(b[8]),
-		Traffic:        time.Duration(b[9]) * time.Millisecond,
-		Size:           int(b[10]),
-		Batch:          int(b[11]),
+		Policy:       int(b[0]),
+		ScriptsBelow: int(b[1]),
+		Operations:   int(b[2]),
+		Strikes:      int(b[3]),
+		FaultsBelow:  int(b[4]),
+		Producers:    int(b[5]),
+		Consumers:    int(b[6]),
+		Topics:       int(b[7]),
+		Partitions:   int(b[8]),
+		Traffic:      time.Duration(b[9]) * time.Millisecond,
+		Size:         int(b[10]),
+		Batch:        int(b[11]),
 	}
 }
 

@@ -114,7 +114,7 @@ func (n *Node) delayEnds(k *Copy, e *message, stamped int64) (at int64, known bo
 	delay := int64(e.tracked.delay)
 	drift := maxDrift(delay) + int64(5*time.Millisecond)
 	// A clock that was set back hides that much of the wait, and may raise the record's timestamp.
-	// Giving up instead would blind the scenarios: they come last, when most runs have had a step.
+	// Giving up instead would blind the scripts: they come last, when most runs have had a step.
 	setBack := m.backward + min(max(stamped-n.now(), 0), m.backward)
 	underWay := int64(responseTime) + r.node.longestAppend() + n.now() - began
 	return r.at + delay + drift + setBack + underWay, true

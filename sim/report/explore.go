@@ -240,7 +240,7 @@ func (r *Recording) decisive() string {
 		return fmt.Sprintf("The run has %s, and is too long to try it without each.",
 			english.Plural(faults, "fault", ""))
 	case r.Needed.Spared["fault"] == "":
-		return fmt.Sprintf("The run has %s from its scenario or its network settings.",
+		return fmt.Sprintf("The run has %s from its script or its network settings.",
 			english.Plural(faults, "fault", ""))
 	case r.Needed.Spared["fault"] == Same:
 		return fmt.Sprintf("%s, but the run still fails without the random ones.",

@@ -25,7 +25,7 @@ func planted(o workload.Options) workload.Result {
 }
 
 // smallFailing records and explores a small run whose planted failure requires some client call.
-// Not every one does: scenarios make calls that cannot be omitted.
+// Not every one does: scripts make calls that cannot be omitted.
 func smallFailing(t *testing.T) *Recording {
 	o := workload.Options{Profile: workload.NodeProfile}
 	for o.Seed = 1; o.Seed < 400; o.Seed++ {
@@ -45,7 +45,7 @@ func smallFailing(t *testing.T) *Recording {
 	return nil
 }
 
-// crashesAnyway reports whether a run crashes even without strikes, since scenarios and healing
+// crashesAnyway reports whether a run crashes even without strikes, since scripts and healing
 // also restart nodes.
 func crashesAnyway(o workload.Options, r workload.Result) bool {
 	calm := *o.Limits

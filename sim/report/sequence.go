@@ -75,7 +75,7 @@ func clientName(task string) string {
 		name = short // without the node
 	}
 	if strings.HasPrefix(name, "script#") {
-		return "final scenario"
+		return "final script"
 	}
 	return taskNumber.ReplaceAllString(name, " $1")
 }

@@ -22,7 +22,7 @@ import (
 func ackedMessage(t *testing.T, profile workload.Profile) (r *Recording, message int) {
 	o := workload.Options{Profile: profile, Limits: &workload.Limits{
 		Operations: 100, Traffic: 3 * time.Second, Producers: 1, Consumers: 1, Topics: 2,
-		Partitions: 1, Size: 10, FaultsBelow: 1, ScenariosBelow: 1,
+		Partitions: 1, Size: 10, FaultsBelow: 1, ScriptsBelow: 1,
 	}}
 	o.Choices = []uint32{} // the plainest plan, whatever a seed would draw
 	r = Record(campaign.NewCase(o, workload.Result{}), o)

@@ -163,7 +163,7 @@ func (f *clusterRun) script() {
 	if !f.awaitReclaimed() {
 		return
 	}
-	if !f.isStretched() && f.playScenario() {
+	if !f.isStretched() && f.playScript() {
 		f.drainAll()
 	}
 	f.nodes[0].pinSpace()

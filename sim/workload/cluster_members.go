@@ -585,7 +585,7 @@ func (f *clusterRun) damageLog(n *node, path string) {
 func (f *clusterRun) leaverWithBacklog() {
 	n := f.anyNode()
 	n.faulted = true
-	n.failing = true // until the scenario is healed; no strike overlaps it
+	n.failing = true // until the script is healed; no strike overlaps it
 	f.diskFailed = true
 	n.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: isWAL})
 	defer f.check.Fault(check.DiskFault, n.name)()

@@ -561,7 +561,7 @@ func (f *clusterRun) announce(name string, n *node) (end func()) {
 func (p *plan) workload() string {
 	name := string(p.service())
 	switch {
-	case p.Cluster == nil || p.Scripted:
+	case p.Cluster == nil || p.FromFile:
 		return ""
 	case p.hasRestores():
 		name = "restores"

@@ -61,7 +61,7 @@ func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 	r := n.run
 	return r.watch.listen(n, func(v engine.Event) {
 		checker(v)
-		if r.plan.Scripted && reportsDamage(v) {
+		if r.plan.FromFile && reportsDamage(v) {
 			n.alarmedAt = r.w.Now()
 		}
 		n.restartIfLatchedLate()
@@ -71,7 +71,7 @@ func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 	})
 }
 
-// mayBeDamaged reports whether anything but a node may have changed a file. The scenarios that
+// mayBeDamaged reports whether anything but a node may have changed a file. The scripts that
 // follow the traffic do so freely, except in a serviceRun.
 func (r *run) mayBeDamaged() bool {
 	return r.draining && r.service == nil || r.worn || r.plan.hasRestores() ||

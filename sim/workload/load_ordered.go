@@ -179,7 +179,7 @@ func (o *orderedRun) script() {
 	}
 	o.e.Sleep(stepTimeout) // for calls that were given up on
 	o.drain(o.name())
-	if !o.unordered && o.tryBeginScenario("a stuck key") {
+	if !o.unordered && o.tryBeginScript("a stuck key") {
 		o.passStuckKey()
 	}
 	if o.keys[o.name()].OrderedLetters && o.quorum != nil && !o.replicated() {
@@ -600,7 +600,7 @@ func (o *orderedRun) passDeadLetters() {
 		return o.quorum.State().Placement(spec.Name).Of(partition)
 	}
 	from, to := placeIn(o.plan.Topics[0]), placeIn(o.plan.Topics[1])
-	if from.Target != "" || from.Owner == to.Owner || !o.tryBeginScenario("a dead-letter topic that is down") {
+	if from.Target != "" || from.Owner == to.Owner || !o.tryBeginScript("a dead-letter topic that is down") {
 		return
 	}
 	down := o.named(to.Owner)

@@ -257,7 +257,7 @@ func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	if r.plan.Tracked.Entries == 0 {
 		return nothing
 	}
-	mayBeEmbedded := r.cluster == nil && !q.internal && !q.abandoned && !r.plan.Scripted
+	mayBeEmbedded := r.cluster == nil && !q.internal && !q.abandoned && !r.plan.FromFile
 	if mayBeEmbedded && r.w.Chance(1, 2) {
 		return nothing
 	}
@@ -594,8 +594,8 @@ func (d *redriver) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []erro
 	return errs
 }
 
-// trackedScenarios sometimes replace the scenario of a run with tracked topics.
-var trackedScenarios = []scenario{
+// trackedScripts sometimes replace the script of a run with tracked topics.
+var trackedScripts = []finalScript{
 	{"a ledger lies beyond the end of its log", 1, time.Minute, ledgerBeyondLog},
 	{"the disk fails under a dead letter", 1, time.Minute, failedForward},
 	{"an ID recurs behind a backlog", 1, time.Minute, recurringID},

@@ -142,7 +142,7 @@ func (n *node) unsynced(u sim.Unsynced) {
 // wallShift returns how far a power loss may shift a wall clock. The shifts add up, and a run with
 // restores has too many of them for the slack of a delay. A serviceRun allows almost no slack.
 func (p *plan) wallShift() time.Duration {
-	if p.hasRestores() || p.Scripted || p.service() != "" {
+	if p.hasRestores() || p.FromFile || p.service() != "" {
 		return 0
 	}
 	return time.Second

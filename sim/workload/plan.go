@@ -88,7 +88,7 @@ type plan struct {
 	Misuses     bool     // a client sends invalid requests
 	Wears       bool     // files are damaged and added while the node is down
 	Interrupts  bool     // the process is killed just before syncs
-	Scripted    bool     // a scenario file takes the place of the clients and the nemesis
+	FromFile    bool     // a scenario file takes the place of the clients and the nemesis
 	Mounted     bool     // the directory of the first topic is a mount point
 	Clients     clientMix
 	Tracked     trackedPlan

@@ -7,13 +7,13 @@ import (
 	"narad/sim/shrink"
 )
 
-// The shrinker first tries to drop whole parts of a run, such as a scenario or a kind of fault. It
+// The shrinker first tries to drop whole parts of a run, such as a script or a kind of fault. It
 // cannot refer to them by number, because dropping one shifts all later choices. So each part has a
 // name: a run reports those that it entered, and skips those in Limits.Dropped.
 
 // The kinds of part, in the order in which the shrinker drops them.
 const (
-	scenarioPart = iota
+	scriptPart = iota
 	faultPart
 	clientPart
 	topicPart
@@ -31,13 +31,13 @@ func (r *run) tryEnterPart(kind int, name string) bool {
 	return true
 }
 
-// tryBeginScenario counts and logs a scenario, which the caller must then play. It returns false if
-// the limits rule the scenario out.
-func (r *run) tryBeginScenario(name string) bool {
-	if !r.mayPlay() || !r.tryEnterPart(scenarioPart, "scenario: "+name) {
+// tryBeginScript counts and logs a script, which the caller must then play. It returns false if
+// the limits rule the script out.
+func (r *run) tryBeginScript(name string) bool {
+	if !r.mayPlay() || !r.tryEnterPart(scriptPart, "script: "+name) {
 		return false
 	}
-	r.w.Notef(sim.StepLine, "scenario: %s", name)
+	r.w.Notef(sim.StepLine, "script: %s", name)
 	return true
 }
 

@@ -26,12 +26,12 @@ type Limits struct {
 	// number of messages per client call. For both, 0 means no limit.
 	FaultsBelow int `json:"faults_below,omitempty"`
 	Batch       int `json:"batch,omitempty"`
-	// ScenariosBelow is the number of scenarios allowed, plus one. 0 means no limit.
-	ScenariosBelow int `json:"scenes_below,omitempty"`
+	// ScriptsBelow is the number of scripts allowed, plus one. 0 means no limit.
+	ScriptsBelow int `json:"scenes_below,omitempty"`
 	// Without lists the client calls to skip, in ascending order. Calls are numbered from 0,
 	// including skipped ones. Clients do not retry a skipped call.
 	Without []int `json:"without,omitempty"`
-	// Dropped names whole parts to skip: scenarios, kinds of fault, the clients of a node, topics.
+	// Dropped names whole parts to skip: scripts, kinds of fault, the clients of a node, topics.
 	Dropped []string `json:"dropped,omitempty"`
 }
 
@@ -70,16 +70,16 @@ func (l *Limits) policy(p sim.Policy) sim.Policy {
 // World was created with: plan generation depends on it, and the plan may since have changed it.
 func (r *run) used(policy sim.Policy) Limits {
 	l := Limits{
-		Operations:     r.operations,
-		Strikes:        r.strikes,
-		Traffic:        r.plan.Traffic,
-		Producers:      r.plan.Producers,
-		Consumers:      r.plan.Consumers,
-		Topics:         len(r.plan.Topics),
-		Size:           r.plan.Size,
-		FaultsBelow:    r.faults + 1,
-		Batch:          r.batch,
-		ScenariosBelow: r.scenarios + 1,
+		Operations:   r.operations,
+		Strikes:      r.strikes,
+		Traffic:      r.plan.Traffic,
+		Producers:    r.plan.Producers,
+		Consumers:    r.plan.Consumers,
+		Topics:       len(r.plan.Topics),
+		Size:         r.plan.Size,
+		FaultsBelow:  r.faults + 1,
+		Batch:        r.batch,
+		ScriptsBelow: r.scripts + 1,
 	}
 	if r.limits != nil {
 		l.Dropped = r.limits.Dropped
@@ -158,12 +158,12 @@ func (r *run) mayFail() bool {
 	return true
 }
 
-// mayPlay counts a scenario that is about to begin, and reports whether it may.
+// mayPlay counts a script that is about to begin, and reports whether it may.
 func (r *run) mayPlay() bool {
-	if r.limits != nil && r.limits.ScenariosBelow > 0 && r.scenarios+1 >= r.limits.ScenariosBelow {
+	if r.limits != nil && r.limits.ScriptsBelow > 0 && r.scripts+1 >= r.limits.ScriptsBelow {
 		return false
 	}
-	r.scenarios++
+	r.scripts++
 	return true
 }
 

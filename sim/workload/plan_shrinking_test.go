@@ -15,7 +15,7 @@ func TestLimitsCut(t *testing.T) {
 		return r.Used.Strikes > 0 && r.Used.Operations > 200
 	})
 	l := r.Used
-	l.Operations, l.Strikes, l.ScenariosBelow = 20, 0, 1
+	l.Operations, l.Strikes, l.ScriptsBelow = 20, 0, 1
 	cut := Run(Options{Seed: r.Seed, Profile: CapsProfile, Limits: &l})
 	require.NoError(t, cut.Err)
 	require.LessOrEqual(t, cut.Used.Operations, 20)
@@ -33,7 +33,7 @@ func TestLimitsLeaveOutCalls(t *testing.T) {
 	for _, c := range r.Calls[10:] {
 		l.Without = append(l.Without, c.Number)
 	}
-	l.ScenariosBelow = 1 // the cut run might draw a scenario that makes more calls than it has saved
+	l.ScriptsBelow = 1 // the cut run might draw a script that makes more calls than it has saved
 	o.Limits = &l
 	cut := Run(o)
 	require.NoError(t, cut.Err)

@@ -86,7 +86,7 @@ func (r *run) stretch(o Options) {
 	if o.largest != "" {
 		features = []feature{o.largest}
 	}
-	if len(features) == 0 || p.Scripted || !r.mayStretch(o.Profile) {
+	if len(features) == 0 || p.FromFile || !r.mayStretch(o.Profile) {
 		return
 	}
 	r.sizes = sizes{

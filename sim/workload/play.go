@@ -26,7 +26,7 @@ func Playing(r *script.Run) Options { return Options{Seed: r.Seed, play: r} }
 // here. They only tell the clients which errors to allow.
 func scenarioPlan(s *script.Scenario) plan {
 	p := plan{
-		Machines: s.Nodes, Latency: calm(), SharedReads: true, Scripted: true,
+		Machines: s.Nodes, Latency: calm(), SharedReads: true, FromFile: true,
 		Interval: s.Storage.CommitInterval, Tick: s.Storage.TickInterval, IdleAfter: s.Storage.IdleAfter,
 		Segment: s.Storage.SegmentBytes, WALSegment: s.Storage.WALSegmentBytes,
 		Preallocate: s.Storage.Preallocate,

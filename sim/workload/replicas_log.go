@@ -17,7 +17,7 @@ import (
 // replica voted for the lagging one, they would overwrite the only intact copy (REP-02).
 func (r *replicasRun) damageRecentEntries() {
 	// With bit flips, another copy may be corrupt already.
-	if r.uses(bitFlips) || !r.tryBeginScenario("a Raft log is damaged") {
+	if r.uses(bitFlips) || !r.tryBeginScript("a Raft log is damaged") {
 		return
 	}
 	r.awaitVoters()

@@ -45,7 +45,7 @@ func (r *replicasRun) failOverWhilePaused() {
 	if !r.uses(pausing) || leader == nil {
 		return
 	}
-	if !r.tryBeginScenario("a failover during a pause") {
+	if !r.tryBeginScript("a failover during a pause") {
 		return
 	}
 	r.judge.NoLostResponses, r.judge.NoFailover = false, false

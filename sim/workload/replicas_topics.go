@@ -117,7 +117,7 @@ func (r *replicasRun) driftApart() {
 	parent := r.topics[0]
 	links := r.quorum.State().Children(parent.Name)
 	affordable := len(links) <= 2*fewChildren
-	if len(links) < 2 || !affordable || !parent.DeleteAcked || !r.tryBeginScenario("children drift apart") {
+	if len(links) < 2 || !affordable || !parent.DeleteAcked || !r.tryBeginScript("children drift apart") {
 		return
 	}
 	cut := 1 + r.w.Choose(len(links)-1)

@@ -11,7 +11,7 @@ import (
 // failOverWhileWaiting stops a leader while a consumer waits at another node. That consumer must
 // get a message from the successor long before its wait ends (INV-22).
 func (r *replicasRun) failOverWhileWaiting() {
-	if !r.plan.Cluster.Prompt || !r.tryBeginScenario("a failover while a consumer waits") {
+	if !r.plan.Cluster.Prompt || !r.tryBeginScript("a failover while a consumer waits") {
 		return
 	}
 	// A message whose ack was lost returns, and would end the wait.

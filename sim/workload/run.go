@@ -183,7 +183,7 @@ type run struct {
 	calls      []CallMade
 	reached    []shrink.Part
 	strikes    int
-	scenarios  int
+	scripts    int
 	unordered  bool // see Options
 	lingered   bool // something other than the policy asked to hold tasks at a point
 }
@@ -210,7 +210,7 @@ func Run(o Options) Result {
 		o.play = scenarioRun(o.Profile, o.Seed)
 	}
 	r := newRun(o)
-	drawn := r.plan.String() // a scenario may change the settings
+	drawn := r.plan.String() // a script may change the settings
 	r.watch.begin(r)
 	r.w.Logf("seed %d: %s", o.Seed, drawn)
 
@@ -308,7 +308,7 @@ func (r *run) drive() error {
 		return r.driveCluster()
 	}
 	r.w.Go("script", r.script)
-	limit := r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(maxMessages) + scenarioTime
+	limit := r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(maxMessages) + scriptTime
 	if err := r.w.Run(r.watch.limit(limit)); err != nil || r.over {
 		return err
 	}
@@ -454,10 +454,10 @@ func (r *run) script() {
 	r.restartQuietly()
 	for _, n := range r.nodes {
 		n.pinSpace()
-		n.playScenario()
+		n.playScript()
 		n.queueAppends()
 	}
-	r.awaitForgotten() // the scenario has deleted its topic
+	r.awaitForgotten() // the script has deleted its topic
 	if r.plan.Wears && r.mayPlay() {
 		r.damageCopies()
 	}

@@ -12,17 +12,17 @@ import (
 	"narad/sim/disk"
 )
 
-// A scenario is a short script with a known outcome, played on its own topic after the drain. It
+// finalScript is a few steps with a known outcome, played on its own topic after the drain. It
 // sets up situations that random faults rarely produce: only one partition's disk fails, files are
 // edited by hand, or a node is slow for minutes.
-type scenario struct {
+type finalScript struct {
 	name       string
-	partitions int // partitions in its topic; 0 if the scenario creates its own topics
+	partitions int // partitions in its topic; 0 if the script creates its own topics
 	visibility time.Duration
 	play       func(s *stage)
 }
 
-var scenarios = []scenario{
+var finalScripts = []finalScript{
 	{name: "as the broker", play: asBroker},
 	// Listed twice, because it covers more situations than the others.
 	{name: "as the broker, and again", play: asBroker},
@@ -44,34 +44,34 @@ var scenarios = []scenario{
 	{"the disk fails for a while", 2, 10 * time.Second, failsForAWhile},
 }
 
-// scenarioPercent is the percentage of runs that end with a scenario.
-const scenarioPercent = 90
+// scriptPercent is the percentage of runs that end with a script.
+const scriptPercent = 90
 
-// stage provides a scenario with its node and its topic.
+// stage provides a script with its node and its topic.
 type stage struct {
 	run  *run
 	node *node
 	spec engine.TopicSpec
 }
 
-// playScenario usually picks a random scenario and plays it.
-func (n *node) playScenario() {
+// playScript usually picks a random script and plays it.
+func (n *node) playScript() {
 	r := n.run
-	// Rolls from 1 select a scenario. 0, which a shrunk run prefers, and the rest select none.
-	roll := r.w.Choose(len(scenarios) * 100 / scenarioPercent)
+	// Rolls from 1 select a script. 0, which a shrunk run prefers, and the rest select none.
+	roll := r.w.Choose(len(finalScripts) * 100 / scriptPercent)
 	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.hasMetadataFaults()
-	if roll == 0 || roll > len(scenarios) || unreliable {
+	if roll == 0 || roll > len(finalScripts) || unreliable {
 		return
 	}
 	if !r.mayPlay() {
 		return
 	}
-	sc := scenarios[roll-1]
+	sc := finalScripts[roll-1]
 	s := &stage{
 		r, n, engine.TopicSpec{Name: "scene", Partitions: sc.partitions, Visibility: sc.visibility},
 	}
 	if r.plan.Tracked.Entries > 0 && r.w.Chance(1, 2) {
-		sc = pick(r.w, trackedScenarios...)
+		sc = pick(r.w, trackedScripts...)
 		s.spec = engine.TopicSpec{
 			Name:       "scene",
 			Partitions: sc.partitions,
@@ -82,12 +82,12 @@ func (n *node) playScenario() {
 	s.perform(sc)
 }
 
-// perform plays a scenario, between the creation and the deletion of the stage's topic.
-func (s *stage) perform(sc scenario) {
+// perform plays a script, between the creation and the deletion of the stage's topic.
+func (s *stage) perform(sc finalScript) {
 	r, n := s.run, s.node
-	n.check.Goal("scenario: " + sc.name)
+	n.check.Goal("script: " + sc.name)
 	if r.w.Logging() {
-		r.w.Notef(sim.StepLine, "scenario: %s", sc.name)
+		r.w.Notef(sim.StepLine, "script: %s", sc.name)
 	}
 	n.m.SetLatency(calm())
 	if sc.partitions == 0 {
@@ -113,7 +113,7 @@ func calm() sim.Latency {
 	return l
 }
 
-// stepTimeout is how long a scenario waits for something that is normally instantaneous. A task may
+// stepTimeout is how long a script waits for something that is normally instantaneous. A task may
 // be starved for two seconds at a time, repeatedly.
 const stepTimeout = 20 * time.Second
 
@@ -161,7 +161,7 @@ func (s *stage) send(ids []int, messages []engine.Message) {
 	var err error
 	produce := func(eng *engine.Internals) { err = n.accept(eng, ids, messages) }
 	if n.call("produce", time.Minute, produce) != responded || err != nil {
-		r.fail("AVL-02", "%s: a scenario's produce failed: %v", n.name, err)
+		r.fail("AVL-02", "%s: a script's produce failed: %v", n.name, err)
 	}
 	for _, id := range ids {
 		r.messages.Accepted(id)
@@ -203,7 +203,7 @@ func (s *stage) take(partition int32, wait time.Duration) (held, error) {
 	c.partition = partition
 	q := c.newCall(wait)
 	if s.node.call("consume", wait+time.Minute, q.ask) != responded {
-		s.run.fail("CON-19", "%s: a scenario's consume did not return within a minute of its wait time",
+		s.run.fail("CON-19", "%s: a script's consume did not return within a minute of its wait time",
 			s.node.name)
 	}
 	if q.err != nil {
@@ -286,7 +286,7 @@ func (s *stage) isOpen(partition int) (open bool) {
 	return open
 }
 
-// fails makes the disk fail until the scenario ends.
+// fails makes the disk fail until the script ends.
 func (s *stage) fails(plan sim.FaultPlan) {
 	s.node.faulted = true
 	s.node.m.SetFaults(plan)

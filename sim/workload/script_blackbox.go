@@ -12,7 +12,7 @@ import (
 	"narad/sim/check"
 )
 
-// The black-box scenario runs the engine with the broker's options, under which it omits most
+// The black-box script runs the engine with the broker's options, under which it omits most
 // events. The event checks cannot work then, so the clients check the engine themselves, from the
 // messages that they sent and hold and from how long they waited.
 
@@ -39,7 +39,7 @@ type copySeen struct {
 	acked   bool
 }
 
-// blackBox drives and checks the black-box scenario's topic.
+// blackBox drives and checks the black-box script's topic.
 type blackBox struct {
 	*stage
 	messages  *check.Messages
@@ -56,7 +56,7 @@ type availability struct {
 
 const never env.Instant = math.MaxInt64
 
-// asBroker runs the black-box scenario: consumers race with messages, and stops race with acks.
+// asBroker runs the black-box script: consumers race with messages, and stops race with acks.
 func asBroker(s *stage) {
 	defer s.run.watch.renumber(s.run)()
 	r := s.run

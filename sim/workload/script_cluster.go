@@ -13,14 +13,14 @@ import (
 	"narad/sim/model"
 )
 
-// clusterScenario sets up a situation that random faults rarely produce. It starts in a drained,
+// clusterScript sets up a situation that random faults rarely produce. It starts in a drained,
 // healthy cluster and ends its own faults. Another drain follows.
-type clusterScenario struct {
+type clusterScript struct {
 	name string
 	play func(*clusterRun)
 }
 
-var clusterScenarios = []clusterScenario{
+var clusterScripts = []clusterScript{
 	{"owner away", (*clusterRun).ownerAway},
 	{"lost response", (*clusterRun).lostResponse},
 	{"crowd of acks", (*clusterRun).ackBurst},
@@ -36,15 +36,15 @@ var clusterScenarios = []clusterScenario{
 	{"source away", (*clusterRun).sourceAway}, // listed twice because it has two outcomes
 }
 
-// playScenario plays a scenario in most runs and reports whether it did. Its clients do not switch
+// playScript plays a script in most runs and reports whether it did. Its clients do not switch
 // nodes.
-func (f *clusterRun) playScenario() bool {
+func (f *clusterRun) playScript() bool {
 	if !f.w.Chance(5, 6) || !f.mayPlay() {
 		return false
 	}
-	s := pick(f.w, clusterScenarios...)
-	f.w.Notef(sim.StepLine, "scenario: %s", s.name)
-	f.check.Goal("cluster scenario: " + s.name)
+	s := pick(f.w, clusterScripts...)
+	f.w.Notef(sim.StepLine, "script: %s", s.name)
+	f.check.Goal("cluster script: " + s.name)
 
 	f.stopping = false
 	f.staying = true

@@ -23,7 +23,7 @@ func (r *run) delayTime() time.Duration {
 // Each must come when it is due, and no sooner (RTY-05, RTY-06, FAN-08). The nodes are down for
 // most of that time, which then costs nothing.
 func (s *serviceRun) outlastDelays() {
-	if !s.uses(longDelays) || !s.tryBeginScenario("long delays") {
+	if !s.uses(longDelays) || !s.tryBeginScript("long delays") {
 		return
 	}
 	const parent, child = "later", "later-kid"

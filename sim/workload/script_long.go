@@ -14,11 +14,11 @@ import (
 	"narad/sim/model"
 )
 
-// This file holds scenarios that need a long-running process, or that a node must recover from
+// This file holds scripts that need a long-running process, or that a node must recover from
 // without a restart.
 
-// scenarioTime bounds the duration of a scenario.
-const scenarioTime = 8 * time.Hour
+// scriptTime bounds the duration of a script.
+const scriptTime = 8 * time.Hour
 
 // outgrownJournal makes the metastore compact its journal, accept more changes and restart. Large
 // schemas keep the number of changes small (WAL-03).

@@ -11,7 +11,7 @@ import (
 	"narad/sim"
 )
 
-// This file holds scenarios in which one partition fails while the others are healthy.
+// This file holds scripts in which one partition fails while the others are healthy.
 
 // blockedPartition makes one partition impossible to open, then issues one consume per partition.
 // Those whose scan starts at a healthy partition must get its message (CON-15).

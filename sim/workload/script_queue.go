@@ -17,7 +17,7 @@ func (n *node) queueAppends() {
 		return
 	}
 	s := &stage{r, n, engine.TopicSpec{Name: "queued", Partitions: 1, Visibility: time.Minute}}
-	s.perform(scenario{name: "appends wait behind a failing WAL", partitions: 1, play: failUnderAppends})
+	s.perform(finalScript{name: "appends wait behind a failing WAL", partitions: 1, play: failUnderAppends})
 }
 
 // failUnderAppends fails a write of the WAL while the next batch is full and more appends wait

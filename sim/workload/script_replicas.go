@@ -24,7 +24,7 @@ import (
 // handOver restarts a node gracefully just after some acks, which must stay done (REP-04). The node
 // then gets its groups back under traffic.
 func (r *replicasRun) handOver() {
-	if !r.tryBeginScenario("a graceful restart") {
+	if !r.tryBeginScript("a graceful restart") {
 		return
 	}
 	n := r.anyNode()
@@ -47,7 +47,7 @@ func (r *replicasRun) handOver() {
 // losePower takes the power of all nodes some time after acks that they could not write at first.
 // The groups' logs may have dropped those acks, which must stay done (REP-04).
 func (r *replicasRun) losePower() {
-	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 4) || !r.tryBeginScenario("all nodes lose power") {
+	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 4) || !r.tryBeginScript("all nodes lose power") {
 		return
 	}
 	for range 5 {
@@ -108,7 +108,7 @@ func (r *replicasRun) loseLeader() {
 	r.awaitVoters()
 	r.e.Sleep(time.Second)
 	r.judge.NoFailover = false // the later steps rely on this
-	if !r.tryBeginScenario("a leader loses its volume") {
+	if !r.tryBeginScript("a leader loses its volume") {
 		return
 	}
 	for i := range 5 {
@@ -138,7 +138,7 @@ func (r *replicasRun) loseLeader() {
 // failLeaderDisk makes a leader's writes fail, to its partitions or to all files. It stays in touch
 // with its peers, and must give way to one of them (REP-03).
 func (r *replicasRun) failLeaderDisk() {
-	if !r.plan.Cluster.Prompt || !r.tryBeginScenario("a leader's writes fail") {
+	if !r.plan.Cluster.Prompt || !r.tryBeginScript("a leader's writes fail") {
 		return
 	}
 	n, _ := r.leader(r.firstGroup())
@@ -168,7 +168,7 @@ func (r *replicasRun) failLeaderDisk() {
 // corruptLeader flips a bit in a leader's copy of a message that nobody has consumed. The node then
 // restarts, so that it has to read the file, and leads again. The message must arrive (REP-02).
 func (r *replicasRun) corruptLeader() {
-	if !r.uses(bitFlips) || !r.tryBeginScenario("a bit flips in a leader's copy") {
+	if !r.uses(bitFlips) || !r.tryBeginScript("a bit flips in a leader's copy") {
 		return
 	}
 	r.judge.NoLostResponses = false
@@ -203,7 +203,7 @@ func (r *replicasRun) damageLeader() {
 
 // revertFiles puts an earlier copy of a node's partitions back, and leaves its Raft log as it is.
 func (r *replicasRun) revertFiles(n *node) {
-	if !r.tryBeginScenario("a node gets older files") {
+	if !r.tryBeginScript("a node gets older files") {
 		return
 	}
 	topic := "data/topics/" + r.topics[0].Name
@@ -231,7 +231,7 @@ func (r *replicasRun) revertFiles(n *node) {
 }
 
 func (r *replicasRun) damageOneFile(n *node) {
-	if !r.tryBeginScenario("a file is damaged") {
+	if !r.tryBeginScript("a file is damaged") {
 		return
 	}
 	r.judge.NoFailover = r.plan.Cluster.Prompt // these acks must stay done (REP-04)
@@ -285,7 +285,7 @@ func (r *replicasRun) outlastDelay() {
 	if !r.uses(delays) || !r.has(clockSkew) || !r.plan.Cluster.Prompt {
 		return
 	}
-	if !r.tryBeginScenario("a delay outlasts its leader") {
+	if !r.tryBeginScript("a delay outlasts its leader") {
 		return
 	}
 	// A message whose ack was lost returns, and could keep the ledger from reaching the next one.
@@ -321,7 +321,7 @@ func (r *replicasRun) outlastDelay() {
 // loseMajority cuts a node off. It must accept no replicated message (REP-02), and meanwhile accept
 // ordinary ones at once (REP-01).
 func (r *replicasRun) loseMajority() {
-	if !r.uses(mixedTopics) || !r.plan.Cluster.Prompt || !r.tryBeginScenario("a node is cut off") {
+	if !r.uses(mixedTopics) || !r.plan.Cluster.Prompt || !r.tryBeginScript("a node is cut off") {
 		return
 	}
 	r.awaitReady()
@@ -351,7 +351,7 @@ func (r *replicasRun) loseMajority() {
 // founded again, after which nothing may be missing. If the last copy is corrupt, purging its topic
 // must bring the group back.
 func (r *replicasRun) loseTwoVolumes() {
-	if !r.uses(twoLosses) || len(r.present()) < 5 || !r.tryBeginScenario("two volumes are lost") {
+	if !r.uses(twoLosses) || len(r.present()) < 5 || !r.tryBeginScript("two volumes are lost") {
 		return
 	}
 	r.judge.NoLostResponses = false
@@ -380,7 +380,7 @@ func (r *replicasRun) loseLastLog() {
 	if !r.plan.Cluster.Prompt || r.uses(bitFlips) || len(r.present()) < 5 {
 		return
 	}
-	if !r.tryBeginScenario("the last Raft log is lost") {
+	if !r.tryBeginScript("the last Raft log is lost") {
 		return
 	}
 	r.awaitVoters()
@@ -473,7 +473,7 @@ func isLastAndDamaged(g cluster.GroupStatus) bool {
 
 // expire occasionally lets all records pass their retention, so that the last fill finds none.
 func (r *replicasRun) expire() {
-	if r.has(retention) && r.w.Chance(1, 12) && r.tryBeginScenario("all records expire") {
+	if r.has(retention) && r.w.Chance(1, 12) && r.tryBeginScript("all records expire") {
 		r.expired = true
 		r.e.Sleep(70 * time.Minute)
 		r.check.Goal("replicated records expired")

@@ -9,7 +9,7 @@ import (
 	"narad/env/vfs"
 )
 
-// This file contains scenarios about consumer state.
+// This file contains scripts about consumer state.
 
 // shortOffset checks that a truncated consumer.offset is treated as missing (COM-28, COM-32).
 func shortOffset(s *stage) {

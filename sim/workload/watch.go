@@ -30,8 +30,8 @@ type Watch struct {
 	Done    func(Result)
 
 	Response func(env.Instant, sim.Task, Response) // a task responds to a client
-	// Renumber is called when a scenario begins to number its messages from 0, and restore when the
-	// scenario returns or is unwound.
+	// Renumber is called when a script begins to number its messages from 0, and restore when the
+	// script returns or is unwound.
 	Renumber func(env.Instant) (restore func())
 
 	open     []*seenCall     // calls in progress
