@@ -7,14 +7,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"narad/internal/testutil/testcluster"
-	"narad/sim/check"
 	"narad/sim/torture"
 )
 
@@ -127,6 +125,9 @@ func (f *tortureFlags) run() int {
 		os.RemoveAll(work)
 	} else {
 		fmt.Printf("data kept in %s\n", f.config.Dir)
+		if err := f.saveHistory(r); err != nil {
+			cannotTorture(err) // the verdict stands without it
+		}
 	}
 	if err := f.writeReport(r); err != nil {
 		return cannotTorture(err)
@@ -231,21 +232,20 @@ func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
 	if r.Undecided > 0 {
 		v.failures = append(v.failures, fmt.Sprintf("%d history checks timed out", r.Undecided))
 	}
-	if len(v.failures) == 0 {
-		fmt.Print(checkTable(slices.Values(tortureChecks(r))))
-	}
 	return v
 }
 
-// tortureChecks returns how often each check of the history ran.
-func tortureChecks(r *torture.Report) []check.Count {
-	return []check.Count{
-		{Rules: "INV-01", Runs: r.Deliveries, What: "deliveries: the message was produced"},
-		{Rules: "INV-02", Runs: r.Produced.OK, What: "accepted messages: none is lost"},
-		{Rules: "INV-06", Runs: r.Linearizable, What: "message histories: linearizable"},
-		{Rules: "INV-08", Runs: r.Undone, What: "undone acks and nacks: each shortly before a kill"},
-		{Rules: "INV-15", Runs: r.Duplicates, What: "messages stored more than once: each copy has a cause"},
+// saveHistory keeps a failed run's history beside its data, for narad-sim check.
+func (f *tortureFlags) saveHistory(r *torture.Report) error {
+	if r == nil {
+		return nil
 	}
+	path := filepath.Join(f.config.Dir, "history.jsonl")
+	if err := writeFileWith(path, r.History.Write); err != nil {
+		return err
+	}
+	fmt.Printf("history kept in %s\n", path)
+	return nil
 }
 
 // writeReport writes the HTML report, if one was requested and r is not nil.
@@ -253,9 +253,5 @@ func (f *tortureFlags) writeReport(r *torture.Report) error {
 	if f.report == "" || r == nil {
 		return nil
 	}
-	out, err := os.Create(f.report)
-	if err != nil {
-		return err
-	}
-	return errors.Join(r.HTML(out), out.Close())
+	return writeFileWith(f.report, r.HTML)
 }

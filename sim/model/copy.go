@@ -68,40 +68,12 @@ const (
 //	            which other checks cover); a copy that was settled once may become settled
 //	            again: a power loss can restore a window that an earlier one had torn (INV-11)
 //	final       settled
-func Copy() porcupine.Model { return copyModel(stepCopy) }
-
-// QueueCopy is [Copy] for an SQS queue, where a handle names the copy rather than a lease.
-//
-//	ack      always ok → settled
-//	extend   settled: gone; otherwise ok → leased, with the new expiry
-//	nack     settled: gone; otherwise ok → free
-func QueueCopy() porcupine.Model { return copyModel(stepQueueCopy) }
-
-func stepQueueCopy(next []copyState, s copyState, in *CopyInput, out CopyOutput) []copyState {
-	if in.Op != OpAck && in.Op != OpExtend && in.Op != OpNack {
-		return stepCopy(next, s, in, out)
-	}
-	gone := s.phase == settled && in.Op != OpAck
-	if out == Unknown || (out == Gone && gone) {
-		next = append(next, s)
-	}
-	switch {
-	case out == Gone || gone:
-		return next
-	case in.Op == OpAck:
-		return append(next, copyState{phase: settled, was: true})
-	case in.Op == OpExtend:
-		return append(next, copyState{leased, in.Nonce, in.ExpiryLow, in.ExpiryHigh, s.was})
-	}
-	return append(next, copyState{was: s.was})
-}
-
-func copyModel(step func([]copyState, copyState, *CopyInput, CopyOutput) []copyState) porcupine.Model {
+func Copy() porcupine.Model {
 	return (&porcupine.NondeterministicModel{
 		Init: func() []any { return []any{copyState{}} },
 		Step: func(state, input, output any) []any {
 			in := input.(CopyInput)
-			next := step(nil, state.(copyState), &in, output.(CopyOutput))
+			next := stepCopy(nil, state.(copyState), &in, output.(CopyOutput))
 			states := make([]any, len(next))
 			for i := range next {
 				states[i] = next[i]

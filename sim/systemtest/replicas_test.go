@@ -16,6 +16,7 @@ import (
 	"narad/client"
 	"narad/cluster"
 	"narad/cluster/health"
+	"narad/sim/history"
 	"narad/sim/torture"
 )
 
@@ -165,7 +166,7 @@ func (r *run) calmAfter(t time.Duration) time.Duration {
 func (r *run) failovers() (all []torture.Fault) {
 	for _, f := range r.disruptions() {
 		failover := torture.Fault{
-			Cause: "failover after " + f.Cause, Node: f.Node,
+			Cause: "failover after " + f.Cause, Kind: history.Failover, Node: f.Node,
 			Effects: torture.EndsLeases | torture.UndoesAcks | torture.Deposes | torture.Unavailable,
 			Since:   f.From - failoverWindow, From: f.From, To: f.To + deposeTime,
 		}
@@ -189,8 +190,8 @@ func (r *run) failovers() (all []torture.Fault) {
 		if r.isLoneCrash(f) { // the successor undoes nothing, not even when it hands back
 			crash := failover
 			crash.Cause, crash.To = "failover after a lone crash", f.From
-			crash.Effects = torture.EndsLeases | torture.UndoesAcks
-			failover.Effects = torture.Unavailable
+			crash.Kind, crash.Effects = history.Crash, torture.EndsLeases|torture.UndoesAcks
+			failover.Kind, failover.Effects = "", torture.Unavailable
 			all = append(all, crash)
 		}
 		all = append(all, failover)

@@ -23,6 +23,7 @@ import (
 	"narad/client"
 	"narad/internal/metastore"
 	"narad/server/conformance"
+	"narad/sim/history"
 	"narad/sim/torture"
 )
 
@@ -57,6 +58,7 @@ type run struct {
 	isSetUp   atomic.Bool
 	gaveUp    atomic.Bool   // a wait has timed out
 	loaded    time.Duration // when they started
+	tally     history.Tally // of the shared checker
 
 	mu         sync.Mutex // guards the fields below
 	single     bool       // nodes start without peers
@@ -80,6 +82,8 @@ type run struct {
 type fault struct {
 	torture.Fault
 	peer string // the other end of a cut
+	// skewed is the machine whose clock was set by Fault.By, and set back at the end.
+	skewed string
 }
 
 // tenure is a period in which an observer took a node for the owner of a partition.
@@ -96,8 +100,8 @@ type destruction struct {
 	files []file
 }
 
-// execute runs a plan in the current bubble, and returns the violations and the excuses used.
-func execute(p plan, scratch, out string) ([]string, map[string]int) {
+// execute runs a plan in the current bubble, and returns the finished run.
+func execute(p plan, scratch, out string) *run {
 	load := torture.Config{
 		Seed: p.Seed, Topics: 2, Partitions: partitions, Producers: 2, Consumers: 3, Rate: 4,
 		Backlog: 500, Visibility: visibility, Poison: 8,
@@ -153,7 +157,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 	r.stopRemote()
 	r.processes.Wait()
 	time.Sleep(2 * time.Minute) // lets timeouts expire; any goroutine that is left has leaked
-	return r.violations, r.excuses
+	return r
 }
 
 func (r *run) setUp() bool {
@@ -282,7 +286,17 @@ func (r *run) checkHistories() *torture.Report {
 	report := r.traffic.Check(torture.Evidence{
 		Faults: r.evidence(), Destroyed: r.destroyer, Replicated: r.replicated,
 		Excused: func(anomaly, cause string) { r.excuse(anomaly, cause) },
+		Header: history.Header{
+			Nodes: r.plan.Nodes, CrashWindow: crashWindow, PowerLossWindow: powerLossWindow,
+		},
 	})
+	r.tally = report.Tally
+	if !report.Passed() {
+		r.save("history.jsonl", func(w io.Writer) { check(report.History.Write(w)) })
+	}
+	if err := report.History.Validate(); err != nil {
+		r.violation("%v", err)
+	}
 	for _, v := range report.Violations {
 		r.violation("%s", v)
 	}
@@ -472,6 +486,9 @@ func (r *run) evidence() (all []torture.Fault) {
 					f.Partitions = append(f.Partitions, p)
 				}
 			}
+			if f.Cause == "stop" { // it hands them over
+				led.Kind = history.Move
+			}
 			if led.Partitions != nil {
 				all = append(all, led)
 			}
@@ -483,12 +500,53 @@ func (r *run) evidence() (all []torture.Fault) {
 				f.Since = min(f.Since, g.From-powerLossWindow)
 			}
 		}
+		f.Kind = historyKinds[f.Cause]
 		all = append(all, f.Fault)
+		all = append(all, impliedFaults(f, faults)...)
 	}
 	if r.plan.has("replicas") {
 		all = append(all, r.failovers()...)
 	}
 	return all
+}
+
+// historyKinds says what the shared checker is told of each cause. The others excuse nothing by
+// themselves, although they may bring a restart or a move. A recovery counts as a lost disk, and not
+// as a disaster, because it must lose no message that has three copies.
+var historyKinds = map[string]history.FaultKind{
+	"stop": history.Stop, "crash": history.Crash, "power-loss": history.PowerLoss,
+	"stop with full-disk": history.Crash, "stop with disk-errors": history.Crash,
+	"freeze":    history.Pause,
+	"full-disk": history.Stall, "hung-disk": history.Stall, "disk-errors": history.Stall,
+	"isolate": history.Cut, "cut-link": history.Cut, "new-address": history.Cut,
+	"move": history.Move, "promotion": history.Promotion,
+	"wipe": history.LoseDisk, "restore": history.LoseDisk, "resurrect": history.LoseDisk,
+	"restored": history.LoseDisk, "recover": history.LoseDisk, "forget": history.LoseDisk,
+}
+
+// impliedFaults returns what else the shared checker must be told of f, which is one of all.
+func impliedFaults(f fault, all []fault) []torture.Fault {
+	switch {
+	case f.Cause == "bit-rot" && f.Effects != 0: // another copy repairs a replica
+		return []torture.Fault{{
+			Cause: f.Cause, Kind: history.Corrupt, Partitions: f.Partitions, From: f.From, To: f.To,
+		}}
+	case f.Cause == "clock-skew" && f.By != 0:
+		return []torture.Fault{
+			{Cause: f.Cause, Kind: history.Clock, Node: f.skewed, By: f.By, From: f.From, To: f.From},
+			{Cause: f.Cause, Kind: history.Clock, Node: f.skewed, By: -f.By, From: f.To, To: f.To},
+		}
+	case f.Kind == history.Crash:
+		// What a crashed process has written is synced only by its successor, so the time in between
+		// does not count towards the window of a power loss.
+		follows := func(g fault) bool {
+			return g.Cause == "power-loss" && g.Node == f.Node && f.From < g.From && g.From <= f.To+powerLossWindow
+		}
+		if slices.ContainsFunc(all, follows) {
+			return []torture.Fault{{Cause: f.Cause, Kind: history.Stall, Node: f.Node, From: f.From, To: f.To}}
+		}
+	}
+	return nil
 }
 
 func (r *run) ownedBy(node string, from, to time.Duration) (owned []torture.Partition) {

@@ -138,7 +138,11 @@ func (r *run) skewClock(s step) {
 	m, by := r.victim(s), int64(s.Variant-30)*int64(3*time.Minute)
 	r.note("%s: the clock jumps by %v", m.name, time.Duration(by))
 	// The fault names no node, because it excuses nothing that a node's faults do.
-	defer r.end(r.begin("clock-skew", &machine{}, torture.SkewsClock))
+	f := r.begin("clock-skew", &machine{}, torture.SkewsClock)
+	defer r.end(f)
+	r.mu.Lock()
+	f.skewed, f.By = m.name, time.Duration(by)
+	r.mu.Unlock()
 	m.skew.Add(by)
 	time.Sleep(s.For)
 	m.skew.Add(-by)
@@ -626,6 +630,7 @@ func (r *run) forget(s step) {
 		r.awaitMember(m)
 		return
 	}
+	r.end(r.begin("forget", m, 0))
 	r.destroy("forget", filesOf(r.volumeOf(m).disk))
 	r.mu.Lock()
 	r.machines = slices.DeleteFunc(slices.Clone(r.machines), func(o *machine) bool { return o == m })

@@ -4,6 +4,7 @@ package systemtest
 
 import (
 	"context"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"maps"
@@ -24,6 +25,7 @@ import (
 	"time"
 
 	"narad/internal/testutil/testsize"
+	"narad/sim/history"
 )
 
 var (
@@ -65,6 +67,7 @@ func TestSystem(t *testing.T) {
 		mu       sync.Mutex // guards the variables below
 		done     int
 		failures []string
+		tally    history.Tally
 		excuses  = map[string]int{}
 	)
 	began, total := time.Now(), *runs**repeat
@@ -88,6 +91,11 @@ func TestSystem(t *testing.T) {
 				for _, m := range excuseLine.FindAllStringSubmatch(output, -1) {
 					excuses[m[2]] += must(strconv.Atoi(m[1]))
 				}
+				if m := tallyLine.FindStringSubmatch(output); m != nil {
+					var one history.Tally
+					check(json.Unmarshal([]byte(m[1]), &one))
+					tally.Add(one)
+				}
 				t.Logf("%d/%d failed=%d cpu=%.1fs %s", done, total, len(failures), cpu.Seconds(), p.summary())
 				mu.Unlock()
 			}
@@ -97,12 +105,17 @@ func TestSystem(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(excuses)) {
 		t.Logf("excused %6d × %s", excuses[name], name)
 	}
+	t.Logf("\n%v", tally)
 	if len(failures) > 0 && testing.Verbose() { // a CI system may keep only the end of the output
 		t.Logf("the first failure again: %s", failures[0])
 	}
 }
 
-var excuseLine = regexp.MustCompile(`(?m)^excused (\d+) (.*)\n`)
+// A worker reports its counts in these lines.
+var (
+	excuseLine = regexp.MustCompile(`(?m)^excused (\d+) (.*)\n`)
+	tallyLine  = regexp.MustCompile(`(?m)^tally (.*)\n`)
+)
 
 // spawn runs a plan in a new process. If the run fails, it keeps its files and says why.
 func spawn(t *testing.T, p plan) (output string, cpu time.Duration, failure string) {
@@ -133,7 +146,8 @@ func spawn(t *testing.T, p plan) (output string, cpu time.Duration, failure stri
 	}
 	check(os.WriteFile(filepath.Join(out, "plan.txt"), []byte(p.String()), 0o600))
 	check(os.WriteFile(filepath.Join(out, "output.txt"), text, 0o600))
-	lines := strings.SplitAfter(excuseLine.ReplaceAllString(output, ""), "\n")
+	withoutCounts := tallyLine.ReplaceAllString(excuseLine.ReplaceAllString(output, ""), "")
+	lines := strings.SplitAfter(withoutCounts, "\n")
 	rerun := fmt.Sprintf("make system-test FIRST=%d RUNS=1 REPEAT=20", p.Seed)
 	if *routine {
 		rerun += " ROUTINE=1"
@@ -156,11 +170,12 @@ func runSeed(t *testing.T) {
 	now := time.Now()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(now)) // a bubble starts in 2000, before the origin of env's clock
-		violations, excuses := execute(newPlan(*first), os.TempDir(), *worker)
-		for name, n := range excuses {
+		r := execute(newPlan(*first), os.TempDir(), *worker)
+		fmt.Printf("tally %s\n", must(json.Marshal(r.tally)))
+		for name, n := range r.excuses {
 			fmt.Println("excused", n, name)
 		}
-		for _, v := range violations {
+		for _, v := range r.violations {
 			t.Error(v)
 		}
 	})

@@ -79,17 +79,17 @@ func (r *run) sendAll(topic string, batch []client.Outgoing, numbers []int, rng 
 
 // noteProduce records the result of a request that carried the given messages.
 func (r *run) noteProduce(l *server, call time.Duration, err error, numbers ...int) outcome {
-	result := outcomeOf(err)
+	result, ret := outcomeOf(err), r.clock()
 	if result == refused {
 		time.Sleep(r.retryPause)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if e, _ := errors.AsType[*client.Error](err); e != nil && e.NotDone() && r.history.evidence != nil {
+	if e, _ := errors.AsType[*client.Error](err); e != nil && e.NotDone() && r.seen.evidence != nil {
 		result = refused // a rejected message must never be delivered
 	}
 	for _, number := range numbers {
-		r.history.produced = append(r.history.produced, produceOp{number, result})
+		r.seen.produced = append(r.seen.produced, produceOp{number, result, call, ret, l.name})
 		s := &r.messages[number]
 		s.nodes = append(s.nodes, l.name)
 		s.attempts.add(result)
@@ -140,7 +140,7 @@ func (r *run) newMessageTo(topic string, rng *rand.Rand) (client.Outgoing, int) 
 	}
 	r.payloads[string(m.Payload)] = number
 	r.messages = append(r.messages, sent{topic: m.Topic, key: string(m.Key)})
-	r.history.sentAt = append(r.history.sentAt, r.clock())
+	r.seen.sentAt = append(r.seen.sentAt, r.clock())
 	if r.isTracked(topic) {
 		r.addFields(&m, number, rng)
 	}
@@ -304,7 +304,7 @@ func (c *consumer) consumeUpTo(
 		r.mu.Lock()
 		r.noteStatus(l, "consume", err)
 		if outcomeOf(err) == unknown && topic != QueueTopic { // only failure counts need them
-			r.history.lostConsumes = append(r.history.lostConsumes, lostConsume{topic, call, r.clock()})
+			r.seen.lostConsumes = append(r.seen.lostConsumes, lostConsume{topic, call, r.clock()})
 		}
 		r.mu.Unlock()
 		time.Sleep(r.retryPause)
@@ -341,6 +341,7 @@ func (r *run) noteDelivery(
 		process: l.number,
 		call:    call,
 		ret:     ret,
+		id:      m.ID,
 		count:   m.DeliveryCount,
 		dead:    m.DeadLetter,
 	}
@@ -355,12 +356,10 @@ func (r *run) noteDelivery(
 	}
 	d.message = number
 	if !d.isDeadLetter() {
-		s := r.messages[number]
-		d.poison = s.poison
-		d.due = r.history.sentAt[number] + s.delay
+		d.poison = r.messages[number].poison
 	}
 	r.checkDelivery(d, m)
-	r.history.deliveries = append(r.history.deliveries, d)
+	r.seen.deliveries = append(r.seen.deliveries, d)
 	return d, true
 }
 
@@ -447,7 +446,7 @@ func (r *run) settleAt(l *server, d delivery, what verb) outcome {
 		r.backlog.Add(-1)
 		r.acked++
 	}
-	r.history.settled = append(r.history.settled, s)
+	r.seen.settled = append(r.seen.settled, s)
 	r.noteStatus(l, "settle", err)
 	return s.outcome
 }

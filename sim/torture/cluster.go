@@ -13,6 +13,7 @@ import (
 
 	"narad/client"
 	"narad/internal/testutil/testcluster"
+	"narad/sim/history"
 )
 
 // clusterRun is a run on several nodes. Each client request goes to a random running node.
@@ -30,6 +31,10 @@ type clusterRun struct {
 	healthy    bool                   // there has been no fault since awaitHealth
 }
 
+// clusterSlack is how late a lease may expire in a cluster. A forwarded one begins only when its
+// owner learns of the delivery, which may be after the client has.
+const clusterSlack = 250 * time.Millisecond
+
 // runCluster is Run for more than one node.
 func (r *run) runCluster() (*Report, error) {
 	plan := plans[r.Plan]
@@ -46,7 +51,9 @@ func (r *run) runCluster() (*Report, error) {
 		return nil, err
 	}
 	c := &clusterRun{run: r, cluster: nodes, servers: map[*testcluster.Node]*server{}}
-	r.history.evidence = &evidence{run: r, realTime: true, exactlyOnce: r.Plan == Calm}
+	r.seen.evidence = &evidence{run: r, realTime: true}
+	r.seen.evidence.Replicated = func(string) bool { return r.Replicated }
+	r.seen.evidence.Header = history.Header{Nodes: r.Nodes, CrashWindow: r.Window, Slack: clusterSlack}
 	defer c.cleanUp()
 	if err := c.boot(nodes.Nodes...); err != nil {
 		return nil, err
@@ -61,7 +68,7 @@ func (r *run) runCluster() (*Report, error) {
 	}
 	if r.Replicated && r.Plan != Calm {
 		for _, p := range c.logs {
-			r.history.evidence.Faults = append(r.history.evidence.Faults, c.handovers(p.Log())...)
+			r.seen.evidence.Faults = append(r.seen.evidence.Faults, c.handovers(p.Log())...)
 		}
 	}
 	r.reportProgress("checking")
@@ -70,7 +77,7 @@ func (r *run) runCluster() (*Report, error) {
 	if r.Replicated {
 		v.Shape += ", three copies"
 	}
-	if v.Resumed = r.history.resumed(); v.Resumed > 0 {
+	if v.Resumed = r.seen.resumed(); v.Resumed > 0 {
 		c.figure("resumed leases", "%d were acked after their owner had restarted", v.Resumed)
 	}
 	v.Figures = c.figures
@@ -122,7 +129,7 @@ func (c *clusterRun) boot(nodes ...*testcluster.Node) error {
 		if err != nil {
 			return err
 		}
-		c.servers[n] = &server{process: n.Process(), client: to}
+		c.servers[n] = &server{name: n.ID, process: n.Process(), client: to}
 		c.boots = append(c.boots, time.Since(began))
 		c.publish()
 	}
@@ -170,7 +177,7 @@ const cutLinger = 10 * time.Second
 
 // noteFault records a fault that ends now.
 func (c *clusterRun) noteFault(kind faultKind, node string, from time.Duration) {
-	e := c.history.evidence
+	e := c.seen.evidence
 	e.Faults = append(e.Faults, c.effectsOf(kind, node, from, c.clock())...)
 	c.healthy = false
 	c.reportProgress("under load")
@@ -181,32 +188,31 @@ func (c *clusterRun) effectsOf(kind faultKind, node string, from, to time.Durati
 	if c.Replicated {
 		return []Fault{c.replicatedEffects(kind, from, to)}
 	}
-	onOwned := Fault{Cause: string(kind), Partitions: c.owned[node], From: from, To: to}
+	onOwned := Fault{Cause: string(kind), Node: node, Partitions: c.owned[node], From: from, To: to}
 	onAll := onOwned
-	onAll.Partitions = c.partitions
+	onAll.Node, onAll.Partitions = "", c.partitions
 
 	switch kind {
 	case stopped:
-		onOwned.Effects = EndsLeases
+		onOwned.Kind, onOwned.Effects = history.Stop, EndsLeases
 		onOwned.certain, onOwned.saves = true, true
 		return []Fault{onOwned}
 	case killed:
-		onOwned.Effects = EndsLeases | UndoesAcks
+		onOwned.Kind, onOwned.Effects = history.Crash, EndsLeases|UndoesAcks
 		onOwned.certain = true
 		onOwned.Since = from - c.Window
 		// The node was also committing the messages that it had accepted, to any partition.
 		onAll.Effects = HidesCommits | Unavailable
 		return []Fault{onOwned, onAll}
 	case cutOff:
-		onAll.Effects = HidesCommits | Unavailable
+		onAll.Kind, onAll.Effects = history.Cut, HidesCommits|Unavailable
 		onAll.linger = cutLinger
 	case frozen:
-		onOwned.Effects = Freezes
+		onOwned.Kind, onOwned.Effects = history.Pause, Freezes
 		onAll.Effects = HidesCommits | Unavailable
 		return []Fault{onOwned, onAll}
 	case moving:
-		onAll.Effects = EndsLeases | RepeatsForwards
-		onAll.repeated = true
+		onAll.Kind, onAll.Effects = history.Move, EndsLeases|RepeatsForwards
 	}
 	return []Fault{onAll}
 }

@@ -12,6 +12,7 @@ import (
 	"narad/client"
 	"narad/internal/testutil/testcluster"
 	"narad/sim/faultdisk"
+	"narad/sim/history"
 )
 
 // mountDisk mounts a fault-injecting disk as the server's data directory, if FaultyDisk is set.
@@ -34,7 +35,7 @@ func (r *run) failDisk() time.Duration {
 	r.diskFailed.Store(true)
 	// The process may be paused. An error only means that it has exited.
 	r.now().process.Thaw()
-	began := time.Now()
+	began := r.clock()
 	duration := 100*time.Millisecond + below(r.rng, time.Second)
 
 	what := ""
@@ -61,7 +62,7 @@ func (r *run) failDisk() time.Duration {
 	if what == "full" {
 		r.awaitProduce()
 	}
-	return time.Since(began)
+	return r.noteLocalFault(history.Stall, began)
 }
 
 // awaitProduce checks that a server accepts messages again after its disk was full, without a

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"narad/sim/history"
 )
 
-// Effect is a set of deviations that the delivery contract allows after a fault.
+// Effect is a set of deviations that torture's own rules allow after a fault.
 type Effect uint16
 
 // The effects of a fault on its partitions.
@@ -50,14 +52,17 @@ type Fault struct {
 	Partitions      []Partition
 	Since, From, To time.Duration
 
+	// Kind is what the shared checker is told of the fault, or "" for nothing. By is the size of a
+	// [history.Clock].
+	Kind history.FaultKind
+	By   time.Duration
+
 	// The remaining fields describe the faults of this package's own cluster runs.
 
-	// certain: the leases did end, so that a lease that outlives the fault is a violation.
+	// certain: the owner's process did end, and with it each lease that was not saved.
 	certain bool
 	// saves: the leases of tracked topics must outlast the fault (RTY-17).
 	saves bool
-	// repeated: the fault may have ended any number of a copy's leases, not just one.
-	repeated bool
 	// linger is how long after To commits may still fail or go unconfirmed.
 	linger time.Duration
 }
@@ -74,15 +79,6 @@ func (f *Fault) hits(c copyID) bool {
 	return slices.Contains(f.Partitions, Partition{c.topic, c.partition})
 }
 
-// endsLeasesOf reports whether the fault may end a lease on c early. The queue's leases are stored,
-// with their wall-clock expiry, and so outlast a graceful stop or a move.
-func (f *Fault) endsLeasesOf(c copyID) bool {
-	if c.topic == QueueTopic {
-		return f.Effects&SkewsClock != 0 || (f.Effects&(UndoesAcks|Diverges) != 0 && f.hits(c))
-	}
-	return f.Effects&EndsLeases != 0 && f.hits(c)
-}
-
 // Evidence is what the owner of a [Traffic] knows about its faults. Nothing else excuses an
 // anomaly.
 type Evidence struct {
@@ -93,23 +89,23 @@ type Evidence struct {
 	// Replicated reports whether a topic has three copies, so that no fault excuses the loss of its
 	// messages or a second copy of one. It may be nil.
 	Replicated func(topic string) bool
-	// Excused is called for each anomaly that a fault explains. It may be nil.
+	// Excused is called for each anomaly that a fault explains to torture's own rules. It may be
+	// nil.
 	Excused func(anomaly, cause string)
+	// Header describes the cluster to the shared checker.
+	Header history.Header
 }
 
 // evidence applies the contract to an Evidence. The nil value explains nothing.
 //
 // A cluster's client does not know which process granted a lease. The history is therefore treated
 // as coming from one process, and redeliveries are explained by faults on the partition's owner.
-// Leases and ack responses are checked only by porcupine.
 type evidence struct {
 	Evidence
 	run *run
 	// realTime is set for real processes, which can time out on each other without any fault
 	// whenever the machine is busy.
 	realTime bool
-	// exactlyOnce is set if there are no faults or nacks, so that no copy may be delivered twice.
-	exactlyOnce bool
 }
 
 // first returns the first matching fault that has the effect and overlaps the interval, or nil.
@@ -139,38 +135,39 @@ func (e *evidence) excuse(anomaly, cause string) bool {
 	return cause != ""
 }
 
-func (e *evidence) replicated(message int) bool {
-	return e.Replicated != nil && e.Replicated(e.run.messages[message].topic)
+func (e *evidence) hasThreeCopies(topic string) bool {
+	return e != nil && e.Replicated != nil && e.Replicated(topic)
 }
 
-func (e *evidence) explainsLoss(message int) bool {
-	if e == nil || e.Destroyed == nil || e.replicated(message) {
+// undoes reports whether a fault can have undone request s before delivery d.
+func (e *evidence) undoes(s *settleOp, d *delivery) bool {
+	undoes := func(f *Fault) bool { return f.hits(d.copy) && s.ret >= f.Since }
+	return e.excuse("failure undone", e.find(UndoesAcks, s.call, d.ret, undoes))
+}
+
+// restartsOwner reports whether the process that granted a lease has certainly ended between its
+// delivery d and request s, without saving it. A saved lease stays on disk for a while, so it may
+// outlast a later kill too.
+func (e *evidence) restartsOwner(d *delivery, s *settleOp) bool {
+	if e == nil {
 		return false
 	}
-	for payload, number := range e.run.payloads {
-		if number == message {
-			return e.excuse("message lost", e.Destroyed(payload))
-		}
+	saves := func(f *Fault) bool { return f.saves && f.hits(d.copy) }
+	if d.count > 0 && e.first(EndsLeases, d.call, s.ret, saves) != nil {
+		return false
 	}
-	return false
-}
-
-// undoing returns a fault that can have undone request s before delivery d, or nil.
-func (e *evidence) undoing(s *settleOp, d *delivery) *Fault {
-	undoes := func(f *Fault) bool { return f.hits(d.copy) && s.ret >= f.Since }
-	f := e.first(UndoesAcks, s.call, d.ret, undoes)
-	if f != nil {
-		e.excuse("ack undone", f.Cause)
+	between := func(f *Fault) bool {
+		return f.certain && f.hits(d.copy) && d.ret < f.From && f.To < s.call
 	}
-	return f
+	return e.first(EndsLeases, d.ret, s.call, between) != nil
 }
 
 // explainsCopies applies "When a message is stored twice" in docs/reference/delivery.md.
 func (e *evidence) explainsCopies(message int, copies []copyID, leases map[copyID][]*lease) bool {
-	if e == nil || e.replicated(message) {
+	if e == nil || e.hasThreeCopies(e.run.messages[message].topic) {
 		return false
 	}
-	sent, seen := e.run.history.sentAt[message], time.Duration(0)
+	sent, seen := e.run.seen.sentAt[message], time.Duration(0)
 	for _, c := range copies {
 		first := slices.IndexFunc(leases[c], func(l *lease) bool {
 			return l.delivery.message == message
@@ -178,7 +175,7 @@ func (e *evidence) explainsCopies(message int, copies []copyID, leases map[copyI
 		seen = max(seen, leases[c][first].delivery.ret)
 	}
 	atSender := func(f *Fault) bool { return slices.Contains(e.run.messages[message].nodes, f.Node) }
-	return e.explainsStores(sent, seen, copies, atSender, !e.run.history.idempotent[message])
+	return e.explainsStores(sent, seen, copies, atSender, !e.run.seen.idempotent[message])
 }
 
 // explainsStores is explainsCopies for any sender.
@@ -212,7 +209,7 @@ func (e *evidence) explainsLetters(
 // explainsLostResult reports whether a failover in a replicated dead-letter topic explains one more
 // letter: the forwarder cannot know whether the old leader has stored it (REP-07).
 func (e *evidence) explainsLostResult(sent, seen time.Duration, letters []copyID) bool {
-	if e.Replicated == nil || !e.Replicated(DeadLetterTopic) {
+	if !e.hasThreeCopies(DeadLetterTopic) {
 		return false
 	}
 	atLetter := func(f *Fault) bool { return slices.ContainsFunc(letters, f.hits) }
@@ -232,11 +229,6 @@ func (e *evidence) explainsRedriven(sent, seen time.Duration) bool {
 func (e *evidence) explainsRevival(first, last *delivery) bool {
 	hits := func(f *Fault) bool { return f.hits(last.copy) }
 	return e != nil && e.excuse("death undone", e.find(UndoesAcks|Diverges, first.call, last.ret, hits))
-}
-
-// explainsHaste reports whether a clock jumped during a delay or a pause.
-func (e *evidence) explainsHaste(from, to time.Duration) bool {
-	return e != nil && e.excuse("delivered early", e.find(SkewsClock, from, to, anywhere))
 }
 
 // losesResponses reports whether a response from one node to another may have been lost.
@@ -260,28 +252,11 @@ func (e *evidence) diverged(leases []*lease, anomaly string) bool {
 		}
 	}
 	if !leases[len(leases)-1].acked() { // the log may have gone before the next delivery
-		until = time.Duration(never)
+		until = history.Never
 	}
 	return e.excuse(anomaly, e.find(Diverges, first.call, until, func(f *Fault) bool {
 		return f.hits(first.copy)
 	}))
-}
-
-// twoLeaders reports whether a deposed leader can have served one of a copy's requests while
-// another leader had leased it too.
-func (e *evidence) twoLeaders(leases []*lease) bool {
-	if e == nil || len(leases) < 2 {
-		return false
-	}
-	hits := func(f *Fault) bool { return f.hits(leases[0].delivery.copy) }
-	var cause string
-	for _, l := range leases {
-		cause = cmp.Or(cause, e.find(Deposes, l.delivery.call, l.delivery.ret, hits))
-		for _, s := range l.settles {
-			cause = cmp.Or(cause, e.find(Deposes, s.call, s.ret, hits))
-		}
-	}
-	return e.excuse("leased by two leaders", cause)
 }
 
 // deposesDuring returns a fault that can have left a copy with two leaders during both of its
@@ -300,27 +275,4 @@ func (l *lease) acked() bool {
 	return slices.ContainsFunc(l.settles, func(s *settleOp) bool {
 		return s.verb == ack && s.outcome == ok
 	})
-}
-
-// leaseEnds returns the faults that may have ended one of the leases of a copy.
-func (e *evidence) leaseEnds(leases []*lease, until time.Duration) (ends []Fault) {
-	if e == nil {
-		return nil
-	}
-	from := until
-	for _, l := range leases {
-		from = min(from, l.delivery.call)
-	}
-	for _, f := range e.Faults {
-		overlaps := f.To >= from && f.From <= until
-		if !overlaps || !f.endsLeasesOf(leases[0].delivery.copy) {
-			continue
-		}
-		times := 1
-		if f.repeated || f.Effects&SkewsClock != 0 {
-			times = len(leases)
-		}
-		ends = append(ends, slices.Repeat([]Fault{f}, times)...)
-	}
-	return ends
 }

@@ -122,7 +122,7 @@ func (c *jobChecker) checkEnd(j *job) {
 	switch {
 	case j.letter == nil:
 		lost := j.accepted && !j.has(completed)
-		mayBeDestroyed := c.Destroyed != nil && (c.Replicated == nil || !c.Replicated(jobTopic))
+		mayBeDestroyed := c.Destroyed != nil && !c.hasThreeCopies(jobTopic)
 		if lost && (!mayBeDestroyed || !c.excuse("job lost", c.Destroyed(j.payload))) {
 			c.violation(j, "RTY-03: a job was neither completed nor dead-lettered")
 		}
@@ -254,6 +254,6 @@ func (r *run) checkJobs(v *Report) {
 	if r.workers != nil {
 		h := &r.workers.history
 		v.Jobs = h.count()
-		v.Violations = append(v.Violations, h.check(r.history.evidence, r.Visibility)...)
+		v.Violations = append(v.Violations, h.check(r.seen.evidence, r.Visibility)...)
 	}
 }

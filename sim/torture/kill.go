@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"syscall"
 	"time"
+
+	"narad/internal/testutil/testcluster"
+	"narad/sim/history"
 )
 
 // killAll kills the server repeatedly.
@@ -106,19 +109,19 @@ func (r *run) live(duration time.Duration) (stopped time.Duration, err error) {
 	time.Sleep(before)
 
 	p := r.now().process
-	began := time.Now()
+	began := r.clock()
 	if err := p.Freeze(); err != nil {
 		return 0, fmt.Errorf("torture: %w", err)
 	}
 	time.Sleep(below(r.rng, 500*time.Millisecond))
 	r.pauses++
 	if r.rng.IntN(2) == 0 {
-		return time.Since(began), nil // the process is killed while it is paused
+		return r.noteLocalFault(history.Pause, began), nil // the process is killed while it is paused
 	}
 	if err := p.Thaw(); err != nil {
 		return 0, fmt.Errorf("torture: %w", err)
 	}
-	stopped = time.Since(began)
+	stopped = r.noteLocalFault(history.Pause, began)
 	time.Sleep(duration - before)
 	return stopped, nil
 }
@@ -131,13 +134,33 @@ func (r *run) killStarting() error {
 	}
 	time.Sleep(below(r.rng, 40*time.Millisecond))
 	r.starting++
+	return r.killUnused(p)
+}
+
+// killUnused kills a process that has had no request. That is a crash all the same, which may end
+// the leases that its predecessor has saved.
+func (r *run) killUnused(p *testcluster.Process) error {
+	defer r.noteLocalFault(history.Crash, r.clock())
 	return p.Kill()
+}
+
+// noteLocalFault records a fault of the single node that ends now, and returns its length.
+func (r *run) noteLocalFault(kind history.FaultKind, from time.Duration) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f := history.Fault{Kind: kind, Start: from, End: r.clock()}
+	r.seen.faults = append(r.seen.faults, f)
+	return f.End - f.Start
 }
 
 // died records the current process's exit.
 func (r *run) died(d death) {
-	d.over = r.clock()
+	kind := history.Crash
+	if d.graceful {
+		kind = history.Stop
+	}
+	d.over = d.at + r.noteLocalFault(kind, d.at)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.history.deaths = append(r.history.deaths, d)
+	r.seen.deaths = append(r.seen.deaths, d)
 }

@@ -188,7 +188,7 @@ func (c *clusterRun) sendTo(down *testcluster.Node) (number int, result outcome)
 	m, number := c.newMessage(c.rng)
 	m.NoDedup = true // or else it would wait for that node
 	c.mu.Lock()
-	c.history.idempotent[number] = false
+	c.seen.idempotent[number] = false
 	c.mu.Unlock()
 	for p := range c.Partitions {
 		if slices.Contains(c.owned[down.ID], Partition{m.Topic, p}) {
@@ -208,7 +208,7 @@ func (c *clusterRun) sendAround(down *testcluster.Node) error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		ofMessage := func(d delivery) bool { return d.message == number }
-		if !slices.ContainsFunc(c.history.deliveries, ofMessage) {
+		if !slices.ContainsFunc(c.seen.deliveries, ofMessage) {
 			return client.ErrEmpty
 		}
 		return nil

@@ -69,7 +69,7 @@ func (r *run) newQueueMessage(rng *rand.Rand) (client.Outgoing, int) {
 	r.payloads[string(m.Payload)] = number
 	r.messages = append(r.messages,
 		sent{topic: QueueTopic, tracked: true, headers: m.Headers, delay: m.Delay})
-	r.history.sentAt = append(r.history.sentAt, r.clock())
+	r.seen.sentAt = append(r.seen.sentAt, r.clock())
 	return m, number
 }
 

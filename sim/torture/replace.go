@@ -48,7 +48,7 @@ func (c *clusterRun) produceRates(moves [][2]time.Duration) (beside, without, se
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var sent, took [2]float64 // without a move, and with one
-	rest := c.history.sentAt
+	rest := c.seen.sentAt
 	for at := rest[0]; len(rest) > 0; at += step {
 		i := 0
 		underWay := func(m [2]time.Duration) bool { return m[0] <= at && at < m[1] }

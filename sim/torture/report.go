@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"bytes"
 	"fmt"
 	"html/template"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"narad/internal/webstyle"
+	"narad/sim/history"
 )
 
 // Report is the result of a run.
@@ -26,7 +28,7 @@ type Report struct {
 	Pauses               int
 	Starts               int
 	SlowestStart         time.Duration
-	Visibility, Window   time.Duration
+	Visibility           time.Duration
 	Produced             Outcomes
 	Acks, Nacks, Extends Outcomes
 	Tracked              Tracking
@@ -34,14 +36,15 @@ type Report struct {
 	Deliveries           int
 	Copies               int // stored copies that were delivered
 	Duplicates           int // messages delivered from more than one stored copy
-	Undone               int // deliveries after an ack or nack with 204, each explained by a kill
-	OldestUndone         time.Duration
 	Resumed              int // leases in a cluster that were acked after a graceful stop of their only copy
 	Linearizable         int // copies with a linearizable history
+	// History is what the shared checker was given, and Tally what it has judged.
+	History *history.History
+	Tally   history.Tally
 	// Undecided counts the copies whose linearizability check timed out. They have not passed.
 	Undecided  int
 	Violations []string // empty: the run passed
-	// porcupine's visualization of the first non-linearizable history
+	// porcupine's picture of the shared checker's first violation
 	Drawing []byte
 }
 
@@ -62,8 +65,36 @@ func (o *Outcomes) add(what outcome) {
 // Passed reports whether there were no violations and no check timed out.
 func (v *Report) Passed() bool { return len(v.Violations) == 0 && v.Undecided == 0 }
 
-// check fills in the results of checking the history.
-func (v *Report) check(h *history, drained time.Duration) {
+// judge applies the shared checker and torture's own rules to a run that was drained at the given
+// time, and adds their results to v.
+func (r *run) judge(v *Report, drained time.Duration) {
+	v.addVerdict(r.drainedHistory(drained))
+	v.addFindings(&r.seen)
+	v.Tracked = r.countTracked()
+	r.checkJobs(v)
+	r.checkRenames(v)
+	v.Violations = append(v.Violations, r.violations...)
+}
+
+func (v *Report) addVerdict(h *history.History) {
+	verdict := history.Check(h)
+	v.History, v.Tally = h, verdict.Tally
+	v.Linearizable, v.Undecided = verdict.Linearizable, verdict.Undecided
+	for i, broken := range verdict.Violations {
+		text := broken.Error()
+		if i == 0 { // a run on real processes cannot be replayed, so the report carries the evidence
+			text += "\n" + broken.Story() + broken.Hint
+			var page bytes.Buffer
+			if broken.Draw(&page) == nil {
+				v.Drawing = page.Bytes()
+			}
+		}
+		v.Violations = append(v.Violations, text)
+	}
+}
+
+// addFindings counts the requests, and applies torture's own rules.
+func (v *Report) addFindings(h *observations) {
 	for _, p := range h.produced {
 		v.Produced.add(p.outcome)
 	}
@@ -81,20 +112,7 @@ func (v *Report) check(h *history, drained time.Duration) {
 	v.Deliveries = len(h.deliveries)
 	v.Copies = f.copies
 	v.Duplicates = f.doubles
-	v.Undone = f.undone
-	v.OldestUndone = f.oldest
-	v.Violations = f.violations
-	l := h.linearize(drained)
-	v.Linearizable = l.checked
-	v.Undecided = l.unknown
-	v.Drawing = l.page
-	for i, c := range l.illegal {
-		text := fmt.Sprintf("INV-06: %v: history is not linearizable", c)
-		if i == 0 {
-			text += l.first
-		}
-		v.Violations = append(v.Violations, text)
-	}
+	v.Violations = append(v.Violations, f.violations...)
 }
 
 func rounded(d time.Duration) time.Duration { return d.Round(time.Millisecond) }
@@ -127,11 +145,6 @@ func (v *Report) lines() [][2]string {
 		{"tracked", fmt.Sprintf("%d messages, %d repeated produces; dead letters: %d of %d poison messages, %d others",
 			v.Tracked.Messages, v.Tracked.Repeats.Min, v.Tracked.DeadPoison, v.Tracked.Poison,
 			v.Tracked.DeadOthers)},
-		{
-			"acks undone by a kill",
-			fmt.Sprintf("%d, at most %s old (limit %s)",
-				v.Undone, rounded(v.OldestUndone), rounded(v.Window)),
-		},
 		{"porcupine", fmt.Sprintf("%d copies linearizable, %d timed out", v.Linearizable, v.Undecided)},
 	}, v.Jobs.lines(), v.Figures, [][2]string{{"violations", fmt.Sprint(len(v.Violations))}})
 }
@@ -170,7 +183,7 @@ func (v *Report) Text() string {
 	for _, one := range v.Violations[:min(len(v.Violations), violationsShown)] {
 		fmt.Fprintf(&b, "  %s\n", one)
 	}
-	return b.String()
+	return b.String() + v.Tally.String()
 }
 
 var page = template.Must(template.New("").Parse(`<!DOCTYPE html>
@@ -180,8 +193,9 @@ var page = template.Must(template.New("").Parse(`<!DOCTYPE html>
 <body class="report">
 <h1>narad-sim torture: <span class="{{if .Passed}}passed">passed{{else}}failed">FAILED{{end}}</span></h1>
 <table>{{range .Lines}}<tr><td>{{index . 0}}</td><td>{{index . 1}}</td></tr>{{end}}</table>
+<pre>{{.Tally}}</pre>
 {{with .Violations}}<h2>Violations</h2><ol class="mono">{{range .}}<li>{{.}}</li>{{end}}</ol>{{end}}
-{{with .Drawing}}<h2>The first history that is not linearizable</h2><iframe srcdoc="{{.}}"></iframe>{{end}}
+{{with .Drawing}}<h2>The calls of the first violation</h2><iframe srcdoc="{{.}}"></iframe>{{end}}
 </html>
 `))
 
@@ -190,7 +204,8 @@ func (v *Report) HTML(w io.Writer) error {
 	return page.Execute(w, struct {
 		Passed     bool
 		Lines      [][2]string
+		Tally      history.Tally
 		Violations []string
 		Drawing    string
-	}{v.Passed(), v.lines(), v.Violations[:min(len(v.Violations), violationsShown)], string(v.Drawing)})
+	}{v.Passed(), v.lines(), v.Tally, v.Violations[:min(len(v.Violations), violationsShown)], string(v.Drawing)})
 }

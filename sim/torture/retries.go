@@ -26,7 +26,7 @@ type (
 	}
 )
 
-// retries checks the delivery counts, delays and pauses of one copy.
+// retries checks the delivery counts of one copy.
 func (c *checker) retries(leases []*lease) {
 	for _, l := range leases {
 		d := l.delivery
@@ -34,11 +34,7 @@ func (c *checker) retries(leases []*lease) {
 			continue
 		}
 		leases := leasesOf(leases, d.message)
-		if d.ret < d.due && !c.evidence.explainsHaste(c.sentAt[d.message], d.ret) {
-			c.violation("RTY-05: %v was delivered at %v, %v before its delay had passed",
-				d.copy, d.ret, d.due-d.ret)
-		}
-		if d.copy.topic == QueueTopic { // it has neither a limit nor pauses
+		if d.copy.topic == QueueTopic { // it has no limit
 			c.receiveCounts(leases, d)
 			continue
 		}
@@ -112,15 +108,12 @@ func (c *checker) follows(l *lease, d *delivery) {
 		if !later || !failed {
 			continue
 		}
-		early := s.call + pauseAfter(p, s.verb) - d.ret
 		switch {
 		case s.verb == reject:
 			c.redelivered(s, d, "RTY-09", "rejected")
 		case d.count <= p.count:
 			c.redelivered(s, d, "RTY-08", fmt.Sprintf("count %d follows count %d: nacked",
 				d.count, p.count))
-		case early > 0 && !c.evidence.explainsHaste(s.call, d.ret):
-			c.redelivered(s, d, "RTY-06", fmt.Sprintf("the pause is %v short: nacked", early))
 		}
 	}
 }
@@ -167,19 +160,6 @@ func (c *checker) freezeDuring(l *lease) string {
 	}
 	onOwner := func(f *Fault) bool { return f.hits(d.copy) }
 	return c.evidence.find(Freezes, d.call, renewed+c.visibility+expiryLatency, onOwner)
-}
-
-// pauseAfter returns the shortest pause after a delivery has failed in the given way.
-func pauseAfter(d *delivery, how verb) time.Duration {
-	switch {
-	case how == postpone:
-		return postponement
-	case d.copy.topic == DeadLetterTopic:
-		return 0
-	case d.count == 1:
-		return firstBackoff
-	}
-	return laterBackoff
 }
 
 // mayHaveFailed reports whether a copy can have failed n times by the given time. It starts from
@@ -276,17 +256,6 @@ func (c *checker) mayBeRedriven(message int, copies []copyID) bool {
 			return c.mayHaveDied(leasesOf(c.byCopy[copy], message), op.ret)
 		})
 	})
-}
-
-// mayLeaveUnacked reports whether a copy can have been settled by a forward or a redrive. That the
-// message arrived at the other end is checked separately.
-func (c *checker) mayLeaveUnacked(leases []*lease, end time.Duration) bool {
-	if leases[0].delivery.copy.topic == DeadLetterTopic {
-		return slices.ContainsFunc(c.redrives, func(op redriveOp) bool {
-			return op.outcome == unknown || (op.moved > 0 && op.ret >= leases[0].delivery.call)
-		})
-	}
-	return c.mayHaveDied(leases, end)
 }
 
 // deadLetters checks that a message's dead letters have a cause (RTY-09).

@@ -50,7 +50,6 @@ func TestRetryChecks(t *testing.T) {
 	}{
 		"two failures":         {func(s *builder) { s.failed(2); s.acked(0, "x", 3) }, ""},
 		"a dead letter":        {func(s *builder) { s.failed(3); s.letter(0, "x", exhausted) }, ""},
-		"no dead letter":       {func(s *builder) { s.failed(3) }, "never acknowledged"},
 		"an early dead letter": {func(s *builder) { s.failed(2); s.letter(0, "x", exhausted) }, "the history has no such failures"},
 		"nobody rejected it":   {func(s *builder) { s.failed(3); s.letter(0, "x", "rejected") }, "the history has no such failures"},
 		"a fourth delivery":    {func(s *builder) { s.failed(3); s.acked(0, "x", 4) }, "above the limit"},
@@ -77,8 +76,6 @@ func TestRetryChecks(t *testing.T) {
 			s.acked(0, "x", 1)
 		}, ""},
 		"a kill undoes an old nack": {func(s *builder) { s.failed(1); s.restart(false); s.acked(0, "x", 1) }, "count 1 follows count 1"},
-		"no backoff":                {func(s *builder) { s.counted(0, "a", 1); s.settle("a", nack, ok); s.acked(0, "x", 2) }, "RTY-06"},
-		"no delay":                  {func(s *builder) { s.counted(0, "a", 1).due = time.Second; s.settle("a", ack, ok) }, "RTY-05"},
 		"a rejection is ignored":    {func(s *builder) { s.counted(0, "a", 1); s.settle("a", reject, ok); s.acked(0, "x", 2) }, "rejected at"},
 		"a duplicate":               {func(s *builder) { s.acked(0, "a", 1); s.acked(1, "b", 1) }, "RTY-12"},
 		"two dead letters": {func(s *builder) {
@@ -98,17 +95,8 @@ func TestRetryChecks(t *testing.T) {
 	} {
 		s := newBuilder()
 		s.h.sentAt, s.h.hasLimit, s.h.idempotent = []time.Duration{0}, map[string]bool{"t": true}, map[int]bool{0: true}
-		s.produce(0, refused)
-		s.produce(0, ok)
 		c.build(s)
-		f := s.h.check()
-		if c.want == "" {
-			require.Empty(t, f.violations, name)
-			require.Empty(t, s.h.linearize(s.clock).illegal, name)
-			continue
-		}
-		require.Len(t, f.violations, 1, name)
-		require.Contains(t, f.violations[0], c.want, name)
+		requireViolation(t, s.h.check(), c.want, name)
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 // server is one server process as its clients see it.
 type server struct {
 	number     int
-	name       string // the node; only set by a [Traffic]
+	name       string // the node; "" for a single one
 	process    *testcluster.Process
 	client     *client.Client
 	queue      Queue        // only with Config.Queue
@@ -47,7 +47,7 @@ type run struct {
 	tracking             atomic.Bool // the topics that will be tracked are so by now
 
 	mu          sync.Mutex // guards the fields below
-	history     history
+	seen        observations
 	payloads    map[string]int // message numbers by payload
 	messages    []sent         // by message number
 	violations  []string       // violations that clients detected directly
@@ -55,7 +55,8 @@ type run struct {
 	statuses    map[string]int // unexpected responses
 	acked       int
 	accepted    int
-	trackedSent int // messages sent to tracked topics
+	trackedSent int           // messages sent to tracked topics
+	trackedAt   time.Duration // when a Traffic was told to track
 
 	disk       *faultdisk.Disk // nil: the disk does not fail
 	diskFailed atomic.Bool     // the disk has failed under this process, so responses may report it
@@ -77,7 +78,7 @@ type sent struct {
 	topic    string
 	key      string
 	attempts Outcomes
-	nodes    []string // where it was sent; only named by a [Traffic]
+	nodes    []string // where it was sent
 	// These are the times of the first produce that was accepted.
 	called, returned time.Duration
 
@@ -137,10 +138,11 @@ func newRun(ctx context.Context, c Config) *run {
 		statuses:   map[string]int{},
 		ports:      map[string]bool{},
 		diskFaults: map[string]int{},
-		history:    history{hasLimit: map[string]bool{}, idempotent: map[int]bool{}},
+		seen:       observations{hasLimit: map[string]bool{}, idempotent: map[int]bool{}},
 	}
+	r.seen.visibility, r.seen.maxLostAckAge = r.Visibility, r.Window
 	for i := range r.Tracked {
-		r.history.hasLimit[topicName(i)] = true
+		r.seen.hasLimit[topicName(i)] = true
 	}
 	return r
 }
@@ -154,7 +156,7 @@ func (r *run) createTopics() error {
 			VisibilityMs: r.Visibility.Milliseconds(),
 		}
 		spec.Tracked = name == DeadLetterTopic
-		if r.history.hasLimit[name] {
+		if r.seen.hasLimit[name] {
 			spec.Retry = Retry()
 		}
 		specs = append(specs, spec)
@@ -237,7 +239,7 @@ func (r *run) boot() error {
 // bootElsewhere restarts the server when the kernel has reused an earlier process's port. A late
 // request to the old process could otherwise reach the new one.
 func (r *run) bootElsewhere(p *testcluster.Process) error {
-	if err := p.Kill(); err != nil {
+	if err := r.killUnused(p); err != nil {
 		return err
 	}
 	return r.boot()
@@ -292,7 +294,7 @@ func (r *run) drain() {
 			drainers.Go(func() { c.drainTopic(topics[i%len(topics)], quietFor) })
 		}
 		drainers.Wait()
-		if r.missing() == 0 || time.Now().After(deadline) {
+		if !r.hasMissing() || time.Now().After(deadline) {
 			return
 		}
 	}
@@ -309,26 +311,11 @@ func (c *consumer) drainTopic(topic string, quietFor time.Duration) {
 	}
 }
 
-// missing counts the accepted messages that the clients have not acked.
-func (r *run) missing() (n int) {
+// hasMissing reports whether the clients have yet to ack an accepted message.
+func (r *run) hasMissing() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	byHandle := map[string]int{}
-	for _, d := range r.history.deliveries {
-		byHandle[d.handle] = d.message
-	}
-	acked := map[int]bool{}
-	for _, s := range r.history.settled {
-		if s.verb == ack && s.outcome != refused {
-			acked[byHandle[s.handle]] = true
-		}
-	}
-	for _, p := range r.history.produced {
-		if p.outcome == ok && !acked[p.message] {
-			n++
-		}
-	}
-	return n
+	return len(r.history().Missing(r.clock())) > 0
 }
 
 // restartAndConsume restarts the server gracefully and checks that no message is left (REC-07).
@@ -355,10 +342,8 @@ func (r *run) restartAndConsume() error {
 	return nil
 }
 
-// check runs both the interval checks and porcupine on the history.
+// check judges a run on real processes.
 func (r *run) check(drained time.Duration) *Report {
-	r.history.visibility = r.Visibility
-	r.history.maxLostAckAge = r.Window
 	v := &Report{
 		Kills:          r.killed,
 		Cuts:           r.cuts,
@@ -368,17 +353,12 @@ func (r *run) check(drained time.Duration) *Report {
 		Pauses:         r.pauses,
 		Starts:         len(r.boots),
 		SlowestStart:   slices.Max(r.boots),
-		Window:         r.Window,
 		Visibility:     r.Visibility,
 		Seed:           r.Seed,
 		Shape: fmt.Sprintf("%d topics (%d tracked) × %d partitions, %d producers, %d consumers",
 			r.Topics, r.Tracked, r.Partitions, r.Producers, r.Consumers),
 	}
-	v.check(&r.history, drained)
-	v.Tracked = r.countTracked()
-	r.checkJobs(v)
-	r.checkRenames(v)
-	v.Violations = append(v.Violations, r.violations...)
+	r.judge(v, drained)
 	for what, n := range r.statuses {
 		v.Violations = append(v.Violations, fmt.Sprintf("unexpected response (%d times): %s", n, what))
 	}

@@ -20,6 +20,7 @@ const (
 	firstBackoff  = 50 * time.Millisecond
 	laterBackoff  = 200 * time.Millisecond
 	postponement  = 400 * time.Millisecond // of a nack with a delay
+	dedupWindow   = 24 * time.Hour         // more than any clock skew
 	maxAttempts   = 4                      // to produce a message with an ID
 )
 
@@ -31,7 +32,7 @@ func Retry() client.Retry {
 	return client.Retry{
 		BackoffMs:     []int64{firstBackoff.Milliseconds(), laterBackoff.Milliseconds()},
 		MaxDeliveries: maxDeliveries, DeadLetterTopic: DeadLetterTopic,
-		DedupWindowMs: (24 * time.Hour).Milliseconds(), // more than any clock skew
+		DedupWindowMs: dedupWindow.Milliseconds(),
 	}
 }
 
@@ -76,7 +77,7 @@ func (r *run) addFields(m *client.Outgoing, number int, rng *rand.Rand) {
 	s.headers = m.Headers
 	s.delay = m.Delay
 	s.poison = r.Poison > 0 && r.trackedSent%r.Poison == 0
-	r.history.idempotent[number] = isIdempotent(*m)
+	r.seen.idempotent[number] = isIdempotent(*m)
 }
 
 func isIdempotent(m client.Outgoing) bool { return m.ID != "" && !m.NoDedup }
@@ -97,7 +98,7 @@ func (r *run) sendDelayed(n int, longest time.Duration, rng *rand.Rand) {
 		// newMessageTo has recorded the fields as they were before these changes.
 		r.mu.Lock()
 		r.messages[number].delay = m.Delay
-		r.history.idempotent[number] = isIdempotent(m)
+		r.seen.idempotent[number] = isIdempotent(m)
 		r.mu.Unlock()
 	}
 	r.sendAll(topicName(0), batch, numbers, rng)
@@ -145,9 +146,9 @@ type rename struct {
 // checkRenames requires a reason for each rename. A message that a plain topic accepted is named
 // after its WAL record, and so gets another ID only if a recovery or a restore ingests it again.
 func (r *run) checkRenames(v *Report) {
-	e := r.history.evidence
+	e := r.seen.evidence
 	for _, x := range r.renames {
-		sent := r.history.sentAt[x.message]
+		sent := r.seen.sentAt[x.message]
 		if e == nil || !e.excuse("renamed", e.find(Diverges, sent, x.seen, anywhere)) {
 			v.Violations = append(v.Violations,
 				fmt.Sprintf("RTY-04: %v: message %d has a second ID", x.copy, x.message))
@@ -177,7 +178,7 @@ func (r *run) redrive(limit int) {
 		r.violations = append(r.violations,
 			fmt.Sprintf("a redrive at %v refused %d messages", op.call, result.Refused))
 	}
-	r.history.redrives = append(r.history.redrives, op)
+	r.seen.redrives = append(r.seen.redrives, op)
 }
 
 // Tracking counts what the clients observed in tracked topics, other than [QueueTopic].
@@ -198,7 +199,7 @@ type Range struct{ Min, Max int }
 func (r Range) Contains(n int64) bool { return int64(r.Min) <= n && n <= int64(r.Max) }
 
 func (r *run) countTracked() (t Tracking) {
-	h := &r.history
+	h := &r.seen
 	dead := map[int]bool{} // by message
 	t.Failures.Max = len(h.lostConsumes)
 	for _, l := range h.newChecker().order {

@@ -23,7 +23,7 @@ func NewTraffic(c Config, batches bool) *Traffic {
 	r.batches, r.volleys = batches, true
 	r.retryPause = 100 * time.Millisecond
 	r.callerChecksStatuses = true
-	r.history.evidence = &evidence{run: r}
+	r.seen.evidence = &evidence{run: r}
 	return &Traffic{r}
 }
 
@@ -46,7 +46,12 @@ func (t *Traffic) StartWorkers(connect func() *client.Client) *Workers {
 
 // Track tells the clients that every node knows those topics as tracked, with the settings of
 // [Retry]. Until then they treat them as plain.
-func (t *Traffic) Track() { t.r.tracking.Store(true) }
+func (t *Traffic) Track() {
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	t.r.trackedAt = t.r.clock()
+	t.r.tracking.Store(true)
+}
 
 // SendDelayed produces n messages with delays of up to longest to one partition of a tracked topic.
 // It requires Track.
@@ -109,14 +114,14 @@ func (t *Traffic) Messages() []Message {
 	for payload, i := range r.payloads {
 		s := r.messages[i]
 		all[i] = Message{
-			Topic: s.topic, Payload: payload, Sent: r.history.sentAt[i],
+			Topic: s.topic, Payload: payload, Sent: r.seen.sentAt[i],
 			Accepted: s.attempts.OK > 0, Resent: s.called, AcceptedAt: s.returned, Repeats: s.repeats(),
 		}
 	}
 
 	seen, acked := map[delivery]bool{}, map[delivery]bool{}
 	ends := make([]int, len(all))
-	for _, l := range r.history.newChecker().order {
+	for _, l := range r.seen.newChecker().order {
 		d := l.delivery
 		key := delivery{copy: d.copy, message: d.message}
 		if !seen[key] && d.copy.topic != DeadLetterTopic {
@@ -130,7 +135,7 @@ func (t *Traffic) Messages() []Message {
 	}
 
 	for i := range all { // each original ends with an ack of its own, wherever that is
-		if len(r.history.redrives) > 0 && r.history.hasLimit[all[i].Topic] {
+		if len(r.seen.redrives) > 0 && r.seen.hasLimit[all[i].Topic] {
 			all[i].Redriven = max(all[i].Copies-max(ends[i], 1), 0)
 		}
 	}
@@ -140,21 +145,16 @@ func (t *Traffic) Messages() []Message {
 // Check checks the history of a drained cluster. The clients must be idle.
 func (t *Traffic) Check(e Evidence) *Report {
 	r := t.r
-	r.history.visibility = r.Visibility
-	r.history.evidence.Evidence = e
+	r.seen.evidence.Evidence = e
 
 	v := &Report{Seed: r.Seed, Visibility: r.Visibility, Took: r.clock()}
-	v.check(&r.history, r.clock())
-	v.Tracked = r.countTracked()
-	r.checkJobs(v)
-	r.checkRenames(v)
-	v.Violations = append(v.Violations, r.violations...)
+	r.judge(v, r.clock())
 	return v
 }
 
 // WriteHistory writes one line for each request. The clients must be idle.
 func (t *Traffic) WriteHistory(w io.Writer) {
-	h := &t.r.history
+	h := &t.r.seen
 	if t.r.workers != nil {
 		t.r.workers.history.write(w)
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"narad/internal/testutil/testcluster"
+	"narad/sim/history"
 )
 
 const (
@@ -96,7 +97,7 @@ func (c *clusterRun) destroy(n *testcluster.Node) (time.Duration, error) {
 		return 0, err
 	}
 	c.mu.Lock()
-	dead, firstMessage, seen := c.clock(), len(c.messages), len(c.history.deliveries)
+	dead, firstMessage, seen := c.clock(), len(c.messages), len(c.seen.deliveries)
 	c.mu.Unlock()
 
 	var probes sync.WaitGroup
@@ -116,7 +117,7 @@ func (c *clusterRun) destroy(n *testcluster.Node) (time.Duration, error) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			advanced := false
-			for _, d := range c.history.deliveries[seen:] {
+			for _, d := range c.seen.deliveries[seen:] {
 				r := progress[Partition{d.copy.topic, d.copy.partition}]
 				isNew := d.message >= firstMessage
 				if r == nil || r.done || d.call <= dead && !isNew { // n may have leased that one
@@ -126,7 +127,7 @@ func (c *clusterRun) destroy(n *testcluster.Node) (time.Duration, error) {
 				advanced = advanced || isNew || d.copy.offset > r.highest
 				r.highest = max(r.highest, d.copy.offset)
 			}
-			seen = len(c.history.deliveries)
+			seen = len(c.seen.deliveries)
 			waiting = slices.DeleteFunc(waiting, func(p Partition) bool { return progress[p].done })
 			if !advanced {
 				return fmt.Errorf("%s was killed, and %v deliver no new message", n.ID, waiting)
@@ -201,12 +202,12 @@ func (c *clusterRun) replicatedEffects(kind faultKind, from, to time.Duration) F
 	f := Fault{Cause: string(kind), Partitions: c.partitions, From: from, To: to}
 	switch {
 	case kind == stopped:
-		f.Effects = EndsLeases
+		f.Kind, f.Effects = history.Stop, EndsLeases
 	case kind == moving: // see handovers
 	case kind == killed && c.healthy:
-		f.Effects, f.Since = EndsLeases|UndoesAcks, from-c.Window
+		f.Kind, f.Effects, f.Since = history.Crash, EndsLeases|UndoesAcks, from-c.Window
 	default: // a leader may have lost its majority, and still be running
-		f.Effects, f.Since = EndsLeases|UndoesAcks|Deposes, from-c.Window
+		f.Kind, f.Effects, f.Since = history.Failover, EndsLeases|UndoesAcks|Deposes, from-c.Window
 		f.To += deposeWithin
 		if kind == frozen {
 			f.Effects |= Freezes
@@ -229,7 +230,7 @@ func (c *clusterRun) handovers(log string) (all []Fault) {
 		}
 		at := entry.Time.Sub(c.started)
 		all = append(all, Fault{
-			Cause: "handover", Effects: EndsLeases | RepeatsForwards,
+			Cause: "handover", Kind: history.Move, Effects: EndsLeases | RepeatsForwards,
 			Partitions: c.inGroup[entry.Group], From: at - logLag, To: at,
 		})
 	}
