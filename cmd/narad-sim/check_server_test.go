@@ -145,9 +145,18 @@ func TestCheckServerFailsForAPlantedLoss(t *testing.T) {
 	t.Parallel()
 	work := t.TempDir()
 	binary := filepath.Join(work, "narad")
-	require.NoError(t, build("bug-032-frontier-over-hole", "./cmd/narad", binary, work))
+	require.NoError(t, build("recovery-steps-over-a-hole", "./cmd/narad", binary, work))
 	d := deploy(t, binary, 3)
-	out, status := d.check(d.flags("--duration", "5s", "--topics", "plain", "--replicas", "1"))
+	// The bug loses a partition's oldest open message at a restart, if the next one is acked. That is
+	// so most of the time, and here each of three partitions has two restarts.
+	restart := "stop=" + d.command(func() (err error) {
+		for _, n := range d.Nodes {
+			err = errors.Join(err, n.Stop(), n.Start(), n.AwaitReady())
+		}
+		return err
+	})
+	out, status := d.check(
+		d.flags("--fault", restart, "--fault", restart, "--topics", "plain", "--replicas", "1"))
 	require.Equal(t, exitFailed, status)
 	require.Contains(t, out, "INV-02")
 }

@@ -141,12 +141,14 @@ const (
 	// stableTime is how long the deployment must stay healthy to count as recovered. A command may
 	// return just before its signal takes effect, and nodes need a moment to miss a peer.
 	stableTime = 2 * time.Second
+	// patience is how often the user is told why the deployment is not healthy yet.
+	patience = 30 * time.Second
 )
 
 // awaitHealth waits until the deployment has been healthy for stableTime, and returns when that
 // period began.
 func (r *recording) awaitHealth(ctx context.Context) (since time.Duration, err error) {
-	deadline := r.now() + r.Timeout
+	deadline, nextNote := r.now()+r.Timeout, r.now()+patience
 	for since = history.Never; r.now() < since+stableTime; {
 		_, err := r.checkHealth(ctx)
 		switch {
@@ -156,6 +158,10 @@ func (r *recording) awaitHealth(ctx context.Context) (since time.Duration, err e
 			return 0, fmt.Errorf("waited %v, but %w", r.Timeout, err)
 		default:
 			since = history.Never
+			if r.now() > nextNote {
+				r.note("still waiting, because %v", err)
+				nextNote = r.now() + patience
+			}
 		}
 		if !sleep(ctx, pollInterval) {
 			return 0, ctx.Err()

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"narad/client"
 	"narad/sim/history"
 )
@@ -166,6 +168,11 @@ const (
 
 // drain waits until the consumers, which now ack everything, have emptied the topics.
 func (r *recording) drain() error {
+	if _, err := r.checkHealth(context.Background()); err != nil {
+		if _, err := r.awaitHealth(context.Background()); err != nil {
+			return fmt.Errorf("cannot drain, although no fault is under way: %w", err)
+		}
+	}
 	r.note("draining")
 	start := r.now()
 	// The backlog is at most what was produced, and consumers are faster than producers.
@@ -174,7 +181,7 @@ func (r *recording) drain() error {
 		return err
 	}
 	if n := r.missing(); n > 0 {
-		r.note("waiting for %d missing messages", n)
+		r.note("waiting for %s", english.Plural(n, "missing message", ""))
 		if err := r.awaitQuiet(start, lossTime, deadline); err != nil {
 			return err
 		}

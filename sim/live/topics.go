@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"narad/client"
 	"narad/sim/history"
 )
@@ -90,7 +92,7 @@ func (r *recording) createTopics(ctx context.Context) error {
 	}
 
 	prefix := TopicPrefix + strings.ToLower(rand.Text()[:10])
-	r.note("creating %d topics named %s-*", len(kinds)*len(replicas), prefix)
+	r.note("creating %s named %s-*", english.Plural(len(kinds)*len(replicas), "topic", ""), prefix)
 	for _, copies := range replicas {
 		nameOf := func(k Kind) string { return fmt.Sprintf("%s-%s-%d", prefix, k, copies) }
 		for _, kind := range kinds {
