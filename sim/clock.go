@@ -102,6 +102,7 @@ func (m *Machine) JumpWall(d time.Duration) {
 	}
 	m.wall.anchor += int64(d)
 	m.w.stats.WallJumps++
+	m.w.report(Incident{Kind: ClockStepped, Machine: m.name, For: d})
 	if m.w.Logging() {
 		m.w.Notef(FaultLine, "%s: wall clock jumps by %v", m.name, d)
 	}

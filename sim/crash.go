@@ -236,6 +236,7 @@ func (m *Machine) losePower() disk.Report {
 			d = shift - d // choice 0 is no shift
 		}
 		m.wall.anchor += int64(d)
+		w.report(Incident{Kind: ClockStepped, Machine: m.name, For: d})
 	}
 	if m.pausedUntil > 0 {
 		w.timers.disarm(&m.pause)

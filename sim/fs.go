@@ -281,6 +281,7 @@ func (f *file) WriteAt(b []byte, off int64) (n int, err error) {
 		return 0, err
 	}
 	n, err = f.write(&a, b, off)
+	a.noteResult(err)
 	f.changed(OpWrite, err)
 	if a.p.w.Logging() {
 		a.log("[%d,+%d) %d %v", off, len(b), n, outcome(err))

@@ -1,9 +1,12 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"strings"
+	"syscall"
+	"time"
 
 	"narad/env/vfs"
 	"narad/sim/disk"
@@ -170,7 +173,9 @@ func (a *fsAccess) wait(pending pendingOp) error {
 		w.self(a.path) // unwinds if the crash killed the caller
 		return a.fail(ErrDead)
 	}
-	w.sleep(a.t, a.latency(), a.op.String())
+	latency := a.latency()
+	a.p.machine.reportDelay(time.Duration(latency))
+	w.sleep(a.t, latency, a.op.String())
 	a.t.op, a.t.at = pendingOp{}, nil
 	if a.p.dead {
 		return a.fail(ErrDead)
@@ -221,8 +226,22 @@ func (a *fsAccess) failsLate() bool {
 
 func (a *fsAccess) fail(err error) error {
 	a.p.machine.failedAt = a.p.w.Now()
+	if err != ErrDead {
+		a.reportFailure()
+	}
 	a.p.dropChanges(a.t) // it may give up
 	return &fs.PathError{Op: a.op.String(), Path: a.path, Err: err}
+}
+
+func (a *fsAccess) reportFailure() {
+	a.p.w.report(Incident{Kind: CallFailed, Machine: a.p.machine.name, Op: a.op})
+}
+
+// noteResult takes the result of a call that no fault has struck, and that a full disk can fail.
+func (a *fsAccess) noteResult(err error) {
+	if err != nil && errors.Is(err, syscall.ENOSPC) {
+		a.reportFailure()
+	}
 }
 
 func (a *fsAccess) log(format string, args ...any) {
@@ -260,6 +279,7 @@ func (p *Process) do(op Op, to Target, path string, kind *fileKind, apply func()
 	if !early {
 		err = apply()
 	}
+	a.noteResult(err)
 	if a.p.w.Logging() {
 		a.log("%v", outcome(err))
 	}

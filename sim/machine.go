@@ -216,6 +216,7 @@ func (m *Machine) Pause(d time.Duration) {
 		return
 	}
 	w.stats.Pauses++
+	w.report(Incident{Kind: MachinePaused, Machine: m.name, For: d})
 	if w.Logging() {
 		w.Notef(PauseLine, "%s: pause for %v", m.name, d)
 	}

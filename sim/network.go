@@ -63,6 +63,7 @@ func (n *Network) ConfigureLink(from, to string, c NetConfig) { n.link(from, to)
 func (n *Network) Partition(from, to string) {
 	n.link(from, to).cut = true
 	n.w.stats.Partitions++
+	n.w.report(Incident{Kind: LinkCut, Machine: from, Peer: to})
 	n.w.reachChanged()
 	if n.w.Logging() {
 		n.w.Notef(FaultLine, "network: cut %s -> %s", from, to)
@@ -82,6 +83,7 @@ func (n *Network) Isolate(name string) {
 // Reopen undoes a Partition and delivers the data held on that link.
 func (n *Network) Reopen(from, to string) {
 	n.link(from, to).cut = false
+	n.w.report(Incident{Kind: LinkReopened, Machine: from, Peer: to})
 	if n.w.Logging() {
 		n.w.Notef(HealedLine, "network: reopened %s -> %s", from, to)
 	}
@@ -90,7 +92,10 @@ func (n *Network) Reopen(from, to string) {
 
 // Heal reopens every link and removes all ConfigureLink overrides.
 func (n *Network) Heal() {
-	for _, l := range n.links { // order-free: each is set to the same value
+	for ends, l := range n.links { // order-free: each is set to the same value
+		if l.cut {
+			n.w.report(Incident{Kind: LinkReopened, Machine: ends.from, Peer: ends.to})
+		}
 		*l = linkState{config: &n.config}
 	}
 	if n.w.Logging() {

@@ -160,6 +160,9 @@ func (s *session) post(p packet) {
 	if rate := s.link.config.BytesPerSecond; rate > 0 {
 		p.at += int64(len(p.data)) * int64(time.Second) / rate
 	}
+	if delay := time.Duration(p.at - s.w.now); delay > healthyPacketDelay {
+		s.w.report(Incident{Kind: PacketDelayed, Machine: s.local, Peer: s.remote, For: delay})
+	}
 	s.inFlight = append(s.inFlight, p)
 	s.schedule(s.w.now)
 	if p.kind == packetData && odds(part(choice, 3), s.link.config.Break) {
@@ -183,6 +186,7 @@ func (s *session) hangUp() {
 // reset breaks the session. Each end sees the reset after any data that still gets through.
 func (s *session) reset() {
 	s.w.stats.Broken++
+	s.w.report(Incident{Kind: SessionBroken, Machine: s.local, Peer: s.remote})
 	if s.w.Logging() {
 		s.w.Notef(SessionBreakLine, "network: a session of %s and %s breaks", s.local, s.remote)
 	}

@@ -28,6 +28,8 @@ type Options struct {
 	// MayFail, if not nil, is asked before a random or armed disk fault is injected, and may veto
 	// it by returning false. Stalls cannot be vetoed.
 	MayFail func() bool
+	// OnIncident, if not nil, is called at the instant of each [Incident]. It must not park.
+	OnIncident func(Incident)
 	// FileKind, if not nil, classifies paths for the per-file counters in Stats.
 	FileKind func(path string) string
 	// Watchdog is how long a step may take in real time before the watchdog prints all stacks and

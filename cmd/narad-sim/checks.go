@@ -3,12 +3,32 @@ package main
 import (
 	"fmt"
 	"iter"
+	"math"
 	"strings"
 
 	"github.com/dustin/go-humanize"
 
 	"narad/sim/check"
+	"narad/sim/history"
+	"narad/sim/workload"
 )
+
+// judgedTables says what a run or a campaign has judged: the promises to clients and, with all
+// set, every cause of their waivers and the invariants too.
+func judgedTables(r workload.Result, all bool) string {
+	if !all {
+		return r.Promises.String()
+	}
+	return checkTable(r.Checks.All()) + "\n" + r.Promises.Table(math.MaxInt)
+}
+
+func promisesByName(t history.Tally) map[string]history.Count {
+	byName := map[string]history.Count{}
+	for p, count := range t {
+		byName[history.Promise(p).String()] = count
+	}
+	return byName
+}
 
 // checkTable lists the checks that ran and how often, so that a pass can be judged by what it
 // examined.

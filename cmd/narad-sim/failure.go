@@ -143,7 +143,7 @@ func single(f flags) int {
 		r.Err = nil // --until is implemented as the run's time limit
 	}
 	if r.Err == nil {
-		fmt.Print(checkTable(r.Checks.All()))
+		fmt.Print(r.Promises)
 		v.failIfUndecided(r)
 		return v.write(os.Stdout)
 	}

@@ -83,7 +83,7 @@ func (f *flags) register(set *pflag.FlagSet) {
 	set.BoolVar(&f.hashes, "hashes", false, "print only each seed and its trace hash")
 	set.BoolVar(&f.json, "json", false, "print the summary as JSON")
 	set.BoolVar(&f.tables, "tables", false,
-		"print all statistics: totals, coverage goals, faults and named points")
+		"print all statistics: totals, invariants, waivers, coverage goals, faults and named points")
 	set.StringVar(&f.goals, "goals", goalsAuto,
 		"fail on unreached coverage goals: auto (for the default seeds), require or ignore")
 	set.StringVar(&f.cpu, "cpuprofile", "", "write a CPU profile of the campaign to `file`")
@@ -162,7 +162,7 @@ func replay(f flags, c campaign.Case) int {
 		if c.Error != "" {
 			fmt.Fprintln(out, "note: any change to the code can make a plan miss its bug; search seeds too")
 		}
-		fmt.Fprint(out, checkTable(r.Checks.All()))
+		fmt.Fprint(out, judgedTables(r, f.tables))
 		v.failIfUndecided(r)
 	}
 	code := v.write(out)
@@ -313,7 +313,7 @@ func summarize(f flags, s campaign.Summary, hashes []string) int {
 	}
 	fmt.Print(profileLines(s.Profiles))
 	if len(v.failures) == 0 {
-		fmt.Print(checkTable(s.Total.Checks.All()))
+		fmt.Print(judgedTables(s.Total, f.tables))
 	}
 	return v.write(os.Stdout)
 }

@@ -208,7 +208,7 @@ func hunt(f flags) int {
 	stop()
 
 	if len(s.Failures) == 0 {
-		fmt.Print(checkTable(s.Total.Checks.All()))
+		fmt.Print(s.Total.Promises)
 		return missedVerdict(s, c).write(os.Stdout)
 	}
 

@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/sim/campaign"
-	"narad/sim/check"
 	"narad/sim/mutants"
 	"narad/sim/point"
 	"narad/sim/report"
@@ -91,7 +90,7 @@ func (f *runFlags) register(set *pflag.FlagSet) {
 	set.BoolVar(&f.log, "log", false, "with --seed: print every event and file operation")
 	set.StringVar(&f.report, "report", "", "draw the first failing run, or else the first, in the HTML `file`")
 	set.BoolVar(&f.explain, "explain", false, "say why messages came back or did not come, and why requests failed")
-	set.BoolVar(&f.checks, "checks", false, "list the checks that ran")
+	set.BoolVar(&f.checks, "checks", false, "count the promises that were judged, and list the checks that ran")
 	set.StringVar(&f.mutantName, "mutant", "", "plant the bug `name` first")
 }
 
@@ -144,7 +143,7 @@ func (f *runFlags) explore(s *scenario.Scenario) (v verdict, err error) {
 	seeds := cmp.Or(f.seeds, s.Seeds)
 	bar := newProgress(seeds, "seeds")
 	var mu sync.Mutex
-	var checks check.Counts
+	var total workload.Result
 	done := 0
 	t, err := s.Explore(f.first, seeds, func(r *scenario.Run) bool {
 		if ctx.Err() != nil {
@@ -153,7 +152,8 @@ func (f *runFlags) explore(s *scenario.Scenario) (v verdict, err error) {
 		result := workload.Run(workload.Playing(r))
 		mu.Lock()
 		defer mu.Unlock()
-		checks.Add(result.Checks)
+		total.Promises.Add(result.Promises)
+		total.Checks.Add(result.Checks)
 		if r.Struck == "" {
 			done++
 			bar.set(done, "playing")
@@ -184,7 +184,7 @@ func (f *runFlags) explore(s *scenario.Scenario) (v verdict, err error) {
 		failed = append(failed, found.Runs...)
 	}
 	if f.checks {
-		fmt.Print(checkTable(checks.All()))
+		fmt.Print(judgedTables(total, true))
 	}
 	if f.report != "" && len(t.Runs) > 0 {
 		r := append(failed, t.Runs[0])[0]
@@ -217,7 +217,7 @@ func (f *runFlags) replay(s *scenario.Scenario) (v verdict, err error) {
 		v.fail("", failure.Kind)
 	}
 	if f.checks {
-		fmt.Print(checkTable(recording.Result.Checks.All()))
+		fmt.Print(judgedTables(recording.Result, true))
 	}
 	if f.report != "" {
 		err = writeReport(recording, f.report)

@@ -21,6 +21,7 @@ import (
 
 	"narad/sim/campaign"
 	"narad/sim/check"
+	"narad/sim/history"
 	"narad/sim/workload"
 )
 
@@ -81,6 +82,7 @@ type shardFile struct {
 	Seconds  float64        `json:"real_seconds"`
 	Failures []shardFailure `json:"failures"`
 	Goals    map[string]int `json:"goals"`
+	Promises history.Tally  `json:"promises"`
 	Checks   check.Counts   `json:"checks"`
 	// Problems lists the failures of a merged campaign that belong to no seed.
 	Problems []string `json:"problems,omitempty"`
@@ -154,7 +156,7 @@ func (s *shardFile) write(dir string, sum campaign.Summary) error {
 	s.Ran = sum.Seeds
 	s.Seconds = sum.Real.Seconds()
 	s.Goals = sum.Total.Goals
-	s.Checks = sum.Total.Checks
+	s.Promises, s.Checks = sum.Total.Promises, sum.Total.Checks
 	s.Problems = s.incomplete()
 	return errors.Join(s.writeJUnit(s.path(dir)+".xml"), s.writeJSON(s.path(dir)+".json"))
 }
@@ -325,6 +327,7 @@ func mergeShards(shards map[int]*shardFile) *shardFile {
 		all.Seconds = max(all.Seconds, s.Seconds) // shards run in parallel
 		all.Failures = append(all.Failures, s.Failures...)
 		all.Problems = append(all.Problems, s.incomplete()...)
+		all.Promises.Add(s.Promises)
 		all.Checks.Add(s.Checks)
 		for goal, count := range s.Goals { // order-free: sums
 			all.Goals[goal] += count
@@ -364,7 +367,7 @@ func (s *shardFile) report(to io.Writer) int {
 		v.fail(f.Replay, kindOf(errors.New(f.Error))+" in "+seeds)
 	}
 	if len(v.failures) == 0 {
-		fmt.Fprint(to, checkTable(s.Checks.All()))
+		fmt.Fprint(to, s.Promises)
 	}
 	return v.write(to)
 }

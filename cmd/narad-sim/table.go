@@ -13,6 +13,7 @@ import (
 
 	"narad/sim/campaign"
 	"narad/sim/check"
+	"narad/sim/history"
 	"narad/sim/workload"
 )
 
@@ -108,22 +109,23 @@ func workers(c campaign.Campaign) int {
 
 // campaignJSON is the JSON form of a summary.
 type campaignJSON struct {
-	Seeds    int             `json:"seeds"`
-	Failures []failureJSON   `json:"failures"`
-	Diverged []uint64        `json:"diverged,omitempty"`
-	RealS    float64         `json:"real_seconds"`
-	SimS     float64         `json:"simulated_seconds"`
-	Steps    int64           `json:"steps"`
-	Crashes  int             `json:"process_crashes"`
-	Power    int             `json:"power_losses"`
-	Recovery int             `json:"crashes_in_recovery"`
-	Torn     int             `json:"torn_writes"`
-	Accepted int             `json:"accepted"`
-	Acked    int             `json:"acked"`
-	Causes   map[string]int  `json:"redeliveries"`
-	Goals    map[string]int  `json:"goals"`
-	Checks   []check.Count   `json:"checks"`
-	Waivers  []countedWaiver `json:"waivers"`
+	Seeds    int                      `json:"seeds"`
+	Failures []failureJSON            `json:"failures"`
+	Diverged []uint64                 `json:"diverged,omitempty"`
+	RealS    float64                  `json:"real_seconds"`
+	SimS     float64                  `json:"simulated_seconds"`
+	Steps    int64                    `json:"steps"`
+	Crashes  int                      `json:"process_crashes"`
+	Power    int                      `json:"power_losses"`
+	Recovery int                      `json:"crashes_in_recovery"`
+	Torn     int                      `json:"torn_writes"`
+	Accepted int                      `json:"accepted"`
+	Acked    int                      `json:"acked"`
+	Causes   map[string]int           `json:"redeliveries"`
+	Goals    map[string]int           `json:"goals"`
+	Promises map[string]history.Count `json:"promises"`
+	Checks   []check.Count            `json:"checks"`
+	Waivers  []countedWaiver          `json:"waivers"`
 }
 
 type failureJSON struct {
@@ -148,6 +150,7 @@ func summaryJSON(s campaign.Summary) campaignJSON {
 		Acked:    x.Acked,
 		Causes:   x.Causes,
 		Goals:    x.Goals,
+		Promises: promisesByName(x.Promises),
 		Checks:   slices.Collect(x.Checks.All()),
 		Waivers:  countedWaivers(x),
 	}

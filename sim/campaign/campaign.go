@@ -322,6 +322,7 @@ func sum(t *workload.Result, r workload.Result) {
 		t.Stats.Faults[f] += n
 	}
 	t.Checks.Add(r.Checks)
+	t.Promises.Add(r.Promises)
 	t.Corrupt += r.Corrupt
 	t.Tried += r.Tried
 	t.Accepted += r.Accepted

@@ -34,7 +34,6 @@ const (
 	pauseCheck
 	promptCheck
 	freedCheck
-	keyCheck
 	namedCheck
 	limitCheck
 	keyLimitCheck
@@ -89,7 +88,6 @@ var checks = [kinds]Count{
 	pauseCheck:    {Rules: "PAU-02", What: "consumes of a paused replicated topic: the pause holds"},
 	promptCheck:   {Rules: "INV-22, RTY-05", What: "deliveries under steady load: on time"},
 	freedCheck:    {Rules: "RCL-02, INV-29", What: "files under steady load: old messages are gone"},
-	keyCheck:      {Rules: "ORD-11 to 14", What: "keys of ordered topics: linearizable as FIFO queues"},
 	namedCheck:    {Rules: "MSG-02, 03", What: "actions on named messages: exact and durable"},
 	limitCheck:    {Rules: "LIM-01, 02", What: "leases of limited topics: within the concurrency and the rate"},
 	keyLimitCheck: {Rules: "LIM-01, 02", What: "leases of fair topics: within the limits of their keys"},

@@ -17,12 +17,14 @@ import (
 // told. No fault excuses anything, except that it may end a lease. Payloads must be unique and
 // fit a preview, and no message may expire or die unless a client asks for that.
 type Named struct {
-	Deliveries *Deliveries // has the clock, and learns of the actions
+	Now        func() env.Instant
 	Ordered    bool
 	Dispatched bool // a produce is accepted into a WAL, and reaches its partition later
 	// Outage reports whether a fault may have kept a node from committing to a partition between
 	// two times. It must be set with Dispatched.
 	Outage func(from, to env.Instant) bool
+	// MayHaveEndedLease reports whether a fault waives a lease in a topic that began at a time.
+	MayHaveEndedLease func(topic string, granted env.Instant) bool
 
 	copies   map[place]*openCopy
 	order    []*openCopy     // as they were first seen
@@ -45,10 +47,13 @@ type openCopy struct {
 	// When a client was told that it is due, that it will not be delivered, and that it is settled.
 	due, stopped, gone env.Instant
 
-	lease     promise // the latest
+	lease     callTimes // the latest
 	heldUntil env.Instant
 	forced    bool
 }
+
+// callTimes are the times of a call and of its response.
+type callTimes struct{ asked, answered env.Instant }
 
 // ending is a call that may settle a message.
 type ending struct {
@@ -64,8 +69,6 @@ func (k *openCopy) mayHaveEnded(by env.Instant) bool {
 	return slices.ContainsFunc(k.ending, func(e *ending) bool { return e.asked <= by && !e.refused })
 }
 
-func (c *Named) now() env.Instant { return c.Deliveries.Now() }
-
 // Checks returns how often the checks have run.
 func (c *Named) Checks() Counts { return c.checked }
 
@@ -76,7 +79,7 @@ func (c *Named) copyOf(d *engine.Delivery) *openCopy {
 	}
 	if c.copies[at] == nil {
 		c.copies[at] = &openCopy{
-			place: at, key: string(d.Key), payload: string(d.Payload), seen: c.now(),
+			place: at, key: string(d.Key), payload: string(d.Payload), seen: c.Now(),
 			ran: env.Forever, due: env.Forever, stopped: env.Forever, gone: env.Forever,
 		}
 		c.order = append(c.order, c.copies[at])
@@ -97,24 +100,25 @@ func (c *Named) Received(d *engine.Delivery, asked env.Instant, visibility time.
 	if k.stopped < asked {
 		return model.Violate("MSG-03", "%v was delivered %v after its removal was confirmed", k, asked.Sub(k.stopped))
 	}
-	k.ran = min(k.ran, c.now())
-	k.lease, k.heldUntil = promise{asked, c.now()}, asked.Add(visibility-maxDrift(visibility))
+	k.ran = min(k.ran, c.Now())
+	k.lease, k.heldUntil = callTimes{asked, c.Now()}, asked.Add(visibility-maxDrift(visibility))
 	return nil
 }
 
 // Settling notes that a worker is about to end its lease with op.
 func (c *Named) Settling(d *engine.Delivery, op private.AckOp) {
 	k := c.copyOf(d)
-	k.heldUntil = min(k.heldUntil, c.now())
+	k.heldUntil = min(k.heldUntil, c.Now())
 	if op == private.OpAck || op == private.OpReject {
-		k.ending = append(k.ending, &ending{asked: c.now()})
+		k.ending = append(k.ending, &ending{asked: c.Now()})
 	}
 	c.finished[k.payload] = c.finished[k.payload] || op == private.OpAck
 }
 
 // heldSince reports whether a worker has had k's lease from a time until now.
 func (c *Named) heldSince(k *openCopy, since env.Instant) bool {
-	return !k.forced && k.lease.answered < since && c.now() < k.heldUntil && c.Deliveries.keptLeases(k.lease.asked)
+	return !k.forced && k.lease.answered < since && c.Now() < k.heldUntil &&
+		!c.MayHaveEndedLease(k.topic, k.lease.asked)
 }
 
 // FailureText returns the error with which workers must nack a message.
@@ -152,7 +156,7 @@ func (c *Named) Listed(
 	for _, k := range c.order {
 		inState := f.States == nil || (f.Allows(private.StateLeased) && c.heldSince(k, asked))
 		matches := k.topic == topic && inState && (f.Key == nil || k.key == string(f.Key))
-		open := k.seen < asked && !k.mayHaveEnded(c.now())
+		open := k.seen < asked && !k.mayHaveEnded(c.Now())
 		if matches && open && !listed[k] && !slices.Contains(skipped, k.partition) {
 			return model.Violate("MSG-01", "%v is not listed, although nobody has settled it", k)
 		}
@@ -162,16 +166,14 @@ func (c *Named) Listed(
 
 // Acting notes the start of an action on a listed message, and returns the check of its result.
 func (c *Named) Acting(d *engine.Delivery, a private.NamedAction) (result func(error) error) {
-	k, call := c.copyOf(d), &ending{asked: c.now(), refused: a.Verb == private.VerbRun}
+	k, call := c.copyOf(d), &ending{asked: c.Now(), refused: a.Verb == private.VerbRun}
 	k.ending = append(k.ending, call)
 	k.forced = k.forced || a.Force
 	freesID := a.Verb == private.VerbDelete && k.original != nil
 	if freesID {
 		k.original.deletions = append(k.original.deletions, call)
 	}
-	answered := c.Deliveries.rescheduling(d, a)
 	return func(err error) error {
-		answered(err)
 		c.checked[namedCheck]++
 		mayBeDone := err == nil || errors.Is(err, engine.ErrOutcomeUnknown)
 		call.refused = call.refused || !mayBeDone
@@ -181,14 +183,14 @@ func (c *Named) Acting(d *engine.Delivery, a private.NamedAction) (result func(e
 			c.noteDeletion(k.original, call, err == nil, notOpen)
 		}
 		switch {
-		case notOpen && !k.mayHaveEnded(c.now()):
+		case notOpen && !k.mayHaveEnded(c.Now()):
 			return model.Violate("MSG-02", "%v is gone, although nobody has settled it", k)
 		case err == nil && k.gone < call.asked:
 			return model.Violate("MSG-03", "a %s has found %v after its deletion was confirmed", a.Verb, k)
 		case err == nil && c.heldSince(k, call.asked):
 			return model.Violate("MSG-02", "a %s without force has taken %v from its worker", a.Verb, k)
 		case err == nil || (notOpen && a.Verb == private.VerbDelete):
-			k.confirm(a.Verb, c.now())
+			k.confirm(a.Verb, c.Now())
 		}
 		return nil
 	}

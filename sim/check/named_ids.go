@@ -25,8 +25,8 @@ type Original struct {
 
 // repeat is a produce with the ID of an original that nobody had tried to delete.
 type repeat struct {
-	payload string
-	promise // answered is env.Forever unless it was accepted
+	payload   string
+	callTimes // answered is env.Forever unless it was accepted
 	// overtaken is set if a deletion of the original may have reached the partition first.
 	overtaken bool
 }
@@ -42,9 +42,9 @@ func (c *Named) Repeatable() []*Original {
 
 // Repeating notes the start of a produce with the ID of a result of Repeatable.
 func (c *Named) Repeating(o *Original, payload []byte) (accepted func()) {
-	r := &repeat{payload: string(payload), promise: promise{c.now(), env.Forever}}
+	r := &repeat{payload: string(payload), callTimes: callTimes{c.Now(), env.Forever}}
 	o.repeats = append(o.repeats, r)
-	return func() { r.answered = c.now() }
+	return func() { r.answered = c.Now() }
 }
 
 // Freed returns the originals whose IDs a deletion has freed, and that have not been sent again.
@@ -73,8 +73,8 @@ func (c *Named) noteDeletion(o *Original, call *ending, succeeded, gone bool) {
 	})
 	o.freed = o.freed || succeeded || (gone && !endedOtherwise)
 	for _, r := range o.repeats {
-		dispatchedBy := min(r.answered, c.now()).Add(time.Second)
-		mayBeInWAL := c.Dispatched && (!c.Deliveries.Undisturbed(r.asked) || c.Outage(r.asked, dispatchedBy))
+		dispatchedBy := min(r.answered, c.Now()).Add(time.Second)
+		mayBeInWAL := c.Dispatched && c.Outage(r.asked, dispatchedBy)
 		r.overtaken = r.overtaken || (isPossible(call) && (call.asked <= r.answered || mayBeInWAL))
 	}
 }

@@ -11,17 +11,15 @@ import (
 	"narad/sim/model"
 )
 
-// Replicas judges what the clients of replicated topics are told. It knows nothing of disks or
-// faults, so it cannot excuse the loss of a replicated message: only a purge ends the claim of a
-// 202.
+// Replicas checks where the messages of replicated topics and of their children are stored, from
+// what clients are told: that each stays at its offset (REP-05), and that a child has the messages
+// that it is owed, once (REP-07). Package history judges the promises of every topic.
 type Replicas struct {
 	Now func() env.Instant
 	// Current returns the committed incarnation of a topic.
 	Current func(topic string) engine.Incarnation
 	// Single lists the topics with one copy, which may lose what they had when a volume is lost.
 	Single []string
-	// Damaged lists the topics whose only copy is damaged. They may lack or withhold any message.
-	Damaged []string
 	// Children must not change once a message has been produced, except for their times.
 	Children []*ReplicaChild
 	// DeadLetters is the dead-letter topic, or "". Only [Replicas.Lose] needs it.
@@ -34,11 +32,10 @@ type Replicas struct {
 
 	sent        []*sentCopy
 	records     map[place]stamped
-	order       []place        // the keys of records
-	final       map[place]bool // acked while NoFailover
-	lostAt      env.Instant    // when a volume was last lost
-	renewedAt   env.Instant    // see [Replicas.Renewed]
-	recoveredAt env.Instant    // see [Replicas.Recovered]
+	order       []place     // the keys of records
+	lostAt      env.Instant // when a volume was last lost
+	renewedAt   env.Instant // see [Replicas.Renewed]
+	recoveredAt env.Instant // see [Replicas.Recovered]
 	reroutes    []rerouteTime
 	// ended holds the incarnations that were deleted or purged since the last recovery.
 	ended map[engine.Incarnation]bool
@@ -50,7 +47,7 @@ type Replicas struct {
 // ReplicaChild is a link of which at least one end is replicated.
 type ReplicaChild struct {
 	Parent, Name string
-	Delay        time.Duration
+	Delay        time.Duration // of the link
 	// Asked is when the attach was first requested, and Attached when it was confirmed. Both are
 	// env.Forever until then.
 	Asked, Attached env.Instant
@@ -94,9 +91,6 @@ func (s *sightings) add(at place) {
 	}
 }
 
-// delaySlack allows for wall clocks that shift by a second at each boot, and for their drift.
-const delaySlack = 2100 * time.Millisecond
-
 // Next returns the number of the next message.
 func (c *Replicas) Next() int { return len(c.sent) }
 
@@ -108,14 +102,13 @@ func (c *Replicas) New(m engine.Message) {
 	})
 }
 
-// VolumeLost notes that the topics with one copy may have lost anything so far.
+// VolumeLost notes that the topics with one copy may have lost a volume or some of its files. Their
+// offsets and the cursors of their children may then have gone back.
 func (c *Replicas) VolumeLost() { c.lostAt = c.Now() }
 
 // mayBeLost reports whether a message has been at the mercy of one volume in any of the topics.
 func (c *Replicas) mayBeLost(m *sentCopy, topics ...string) bool {
-	isDamaged := func(topic string) bool { return slices.Contains(c.Damaged, topic) }
-	return m.at <= c.lostAt && slices.ContainsFunc(topics, c.isSingle) ||
-		slices.ContainsFunc(topics, isDamaged)
+	return m.at <= c.lostAt && slices.ContainsFunc(topics, c.isSingle)
 }
 
 func (c *Replicas) isSingle(topic string) bool { return slices.Contains(c.Single, topic) }
@@ -137,7 +130,7 @@ func (c *Replicas) SendingTo(id int, incarnation engine.Incarnation) {
 }
 
 // Responded records the response to a produce.
-func (c *Replicas) Responded(id int, err error) error {
+func (c *Replicas) Responded(id int, err error) {
 	m := c.sent[id]
 	if err == nil {
 		m.acceptedAt = min(m.acceptedAt, c.Now())
@@ -145,10 +138,6 @@ func (c *Replicas) Responded(id int, err error) error {
 	if errors.Is(err, engine.ErrUnavailable) && !errors.Is(err, engine.ErrOutcomeUnknown) {
 		m.attempts--
 	}
-	if m.attempts == 0 && m.own.deliveries > 0 {
-		return model.Violate("REP-03", "message %d was delivered, and then refused: %v", id, err)
-	}
-	return nil
 }
 
 func (c *Replicas) placeOf(id int, d *engine.Delivery) place {
@@ -165,9 +154,6 @@ func (c *Replicas) produced(id int, payload []byte, topic string) error {
 		return model.Violate("INV-01", "nobody produced %.40q", payload)
 	}
 	m := c.sent[id]
-	if m.attempts == 0 {
-		return model.Violate("REP-03", "message %d was refused, but has reached %s", id, topic)
-	}
 	i := c.child(topic)
 	if i < 0 {
 		return nil
@@ -186,12 +172,9 @@ func (c *Replicas) Delivered(id int, d *engine.Delivery) error {
 		return err
 	}
 	m, at, child := c.sent[id], c.placeOf(id, d), c.child(d.Topic)
-	seen, delay := &m.own, m.Delay
+	seen := &m.own
 	if child >= 0 {
-		seen, delay = &m.copies[child], delay+c.Children[child].Delay
-	}
-	if age := c.Now().Sub(m.at); age < delay-delaySlack {
-		return model.Violate("REP-06", "message %d came to %s after %v of its %v", id, d.Topic, age, delay)
+		seen = &m.copies[child]
 	}
 	deadLetter := child < 0 && d.Topic != m.Topic
 	if !deadLetter {
@@ -224,7 +207,7 @@ func (c *Replicas) Delivered(id int, d *engine.Delivery) error {
 // checkRecord compares a delivery with the earlier ones from its place.
 func (c *Replicas) checkRecord(id int, at place, d *engine.Delivery) error {
 	if c.records == nil {
-		c.records, c.final = map[place]stamped{}, map[place]bool{}
+		c.records = map[place]stamped{}
 	}
 	got := stamped{id, d.Timestamp.UnixMilli()}
 	was, seen := c.records[at]
@@ -234,8 +217,6 @@ func (c *Replicas) checkRecord(id int, at place, d *engine.Delivery) error {
 		c.order = append(c.order, at)
 	case was != got:
 		return model.Violate("REP-05", "%v held %+v, and now holds %+v", at, was, got)
-	case c.final[at]:
-		return model.Violate("REP-04", "the ack of message %d at %v was undone", id, at)
 	}
 	return nil
 }
@@ -247,6 +228,9 @@ func (c *Replicas) Shipped(child string, id int, payload []byte) error {
 		return err
 	}
 	m := c.sent[id]
+	if m.attempts == 0 {
+		return model.Violate("REP-03", "message %d was refused, but has reached %s", id, child)
+	}
 	seen := &m.copies[c.child(child)]
 	if seen.settled && m.allSeen && c.NoFailover && m.ID == "" {
 		return model.Violate("REP-04", "the remote child got message %d again without any failure", id)
@@ -321,15 +305,12 @@ func (c *Replicas) Replayed(was engine.Delivery, d *engine.Delivery) error {
 		was.Offset, was.Topic, was.Partition, was.Payload, was.Timestamp, d.Payload, d.Timestamp)
 }
 
-// Acked records an ack that may have succeeded. confirmed means that it did.
-func (c *Replicas) Acked(id int, d *engine.Delivery, confirmed bool) {
+// Acked records an ack that may have succeeded.
+func (c *Replicas) Acked(id int, d *engine.Delivery) {
 	if i := c.child(d.Topic); i >= 0 {
 		c.sent[id].copies[i].settled = true
 	} else {
 		c.sent[id].own.settled = true
-	}
-	if confirmed && c.NoFailover && c.final != nil {
-		c.final[c.placeOf(id, d)] = true
 	}
 }
 
@@ -338,22 +319,12 @@ func (c *Replicas) owed(m *sentCopy) bool {
 	return m.acceptedAt != env.Forever && m.Incarnation == c.Current(m.Topic) && !m.own.lost
 }
 
-// Pending describes the first accepted message that has not been acked, or returns "" (REP-02).
-func (c *Replicas) Pending() string {
-	for id, m := range c.sent {
-		if c.owed(m) && !m.own.settled && !c.mayBeLost(m, m.Topic) {
-			return fmt.Sprintf("message %d was sent to %s at %v with a delay of %v, and delivered at %v",
-				id, m.Topic, time.Duration(m.at), m.Delay, m.own.places)
-		}
-	}
-	return ""
-}
-
-// PendingCopy is like Pending, for the children (REP-07).
-func (c *Replicas) PendingCopy() string {
+// Unshipped describes the first accepted message that the remote child lacks, or returns ""
+// (REP-07). A history does not see that child.
+func (c *Replicas) Unshipped() string {
 	for id, m := range c.sent {
 		for i, k := range c.Children {
-			due := k.Parent == m.Topic && k.Attached <= m.at && c.owed(m)
+			due := k.Remote && k.Parent == m.Topic && k.Attached <= m.at && c.owed(m)
 			if due && !m.copies[i].settled && !m.copies[i].lost && !c.mayBeLost(m, k.Parent, k.Name) {
 				return fmt.Sprintf("%s lacks message %d, which was sent at %v and delivered at %v",
 					k.Name, id, time.Duration(m.at), m.own.places)

@@ -7,8 +7,8 @@ import (
 	"narad/env"
 )
 
-// This file extends [Replicas] to volumes and metadata that come from backups (AVL-16). Each loss
-// is excused for one message in one topic, at the moment when a volume is replaced.
+// This file extends [Replicas] to volumes and metadata that come from backups (AVL-16). A message
+// whose topic the restored metadata lacks must be in quarantine, unless a volume took it along.
 
 // Claim is a message that a topic owes its consumers: the topic that it was sent to, or a child.
 type Claim struct {
@@ -32,29 +32,26 @@ func (c *Replicas) sightingsOf(claim Claim) *sightings {
 	return nil
 }
 
-// Lose excuses a claim that was on a discarded volume and is on no remaining one. It reports
-// whether that was news about a message that nobody had acked.
-func (c *Replicas) Lose(claim Claim) bool {
-	s := c.sightingsOf(claim)
-	if s == nil || s.lost || !c.isSingle(claim.Topic) {
-		return false
+// Lose notes a claim that was on a discarded volume and is on no remaining one.
+func (c *Replicas) Lose(claim Claim) {
+	if s := c.sightingsOf(claim); s != nil && c.isSingle(claim.Topic) {
+		s.lost = true
 	}
-	s.lost = true
-	return !s.settled
 }
 
-// LoseSince excuses the messages of a replicated topic that were not accepted before a time. Their
-// offsets may be used again.
-func (c *Replicas) LoseSince(topic string, since env.Instant) {
+// LoseSince notes and returns the messages of a replicated topic that were not accepted before a
+// time. Their offsets may be used again.
+func (c *Replicas) LoseSince(topic string, since env.Instant) (lost []Claim) {
 	if c.isSingle(topic) || since == env.Forever {
-		return
+		return nil
 	}
 	for id, m := range c.sent {
 		if s := c.sightingsOf(Claim{topic, id}); s != nil && m.acceptedAt >= since {
-			s.lost = true
+			s.lost, lost = true, append(lost, Claim{topic, id})
 		}
 	}
 	c.forgetRecords()
+	return lost
 }
 
 func (c *Replicas) forgetRecords() { c.records, c.order = nil, nil }

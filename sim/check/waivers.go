@@ -175,7 +175,6 @@ const (
 	DiskSlow        Cause = "slow disk"
 	LyingDisk       Cause = "lying disk"
 	Damage          Cause = "damaged file"
-	NotInSnapshot   Cause = "not in the snapshot"
 	bitRot          Cause = "bit rot or garbage"
 	tamperedFiles   Cause = "files changed from outside"
 	volumeDestroyed Cause = "volume destroyed"

@@ -221,7 +221,8 @@ func (l *lease) claim(p Promise, call *Call) *claim {
 	k := l.copy
 	c := &claim{
 		promise: p, terms: l.terms, topic: k.topic, partition: l.delivery.Partition, message: k.message,
-		incarnation: l.delivery.Incarnation, from: max(call.Start, l.granted), to: call.latestEffect(),
+		count: l.delivery.Count, incarnation: l.delivery.Incarnation,
+		from: max(call.Start, l.granted), to: call.latestEffect(),
 	}
 	if c.incarnation == "" {
 		c.incarnation = k.message.incarnationIn(k.topic)

@@ -168,7 +168,11 @@ func (c *checker) checkCopy(k *storedCopy) {
 
 // isIllegal has porcupine search for a legal order of ops, and counts its result.
 func (c *checker) isIllegal(model porcupine.Model, ops []porcupine.Operation) bool {
-	switch porcupine.CheckOperationsTimeout(model, ops, searchTime) {
+	result := porcupine.CheckOperationsTimeout(model, withoutTies(ops), searchTime)
+	if result == porcupine.Illegal {
+		result = porcupine.CheckOperationsTimeout(model, ops, searchTime)
+	}
+	switch result {
 	case porcupine.Ok:
 		c.verdict.Linearizable++
 	case porcupine.Unknown:
@@ -177,6 +181,22 @@ func (c *checker) isIllegal(model porcupine.Model, ops []porcupine.Operation) bo
 		return true
 	}
 	return false
+}
+
+// withoutTies returns ops with the equal times put in the order of the slice. A simulated call may
+// take no time, and porcupine would try every order of the hundreds that share an instant. This
+// only rules out orders, so a legal one that remains is legal for ops too.
+func withoutTies(ops []porcupine.Operation) []porcupine.Operation {
+	ranked := slices.Clone(ops)
+	times := make([]*int64, 0, 2*len(ops))
+	for i := range ranked {
+		times = append(times, &ranked[i].Call, &ranked[i].Return)
+	}
+	slices.SortStableFunc(times, func(a, b *int64) int { return cmp.Compare(*a, *b) })
+	for rank, t := range times {
+		*t = int64(rank)
+	}
+	return ranked
 }
 
 // replay takes the steps in the given order. It returns the first that is illegal, with a state

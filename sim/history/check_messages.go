@@ -152,7 +152,7 @@ func (c *checker) recognizesRepeats(t *topic, from, to time.Duration) bool {
 			ahead, behind = max(ahead, offsets[f.Node]), min(behind, offsets[f.Node])
 		}
 	}
-	age := to - from + ahead - behind
+	age := to - from + ahead - behind + drift(to-t.versions[0].Start)
 	versions := t.during(from, to)
 	return !slices.ContainsFunc(versions, func(v Topic) bool {
 		grown := v.Partitions != versions[0].Partitions

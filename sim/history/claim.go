@@ -16,6 +16,7 @@ type claim struct {
 	terms
 	topic       *topic
 	partition   int
+	count       int // of its delivery
 	message     *message
 	incarnation string        // "" if it is not known
 	from, to    time.Duration // the call began and ended
@@ -30,7 +31,8 @@ type ruling struct {
 
 // judge applies waivers to claims, and counts the claims.
 type judge struct {
-	waivers [promiseCount][]*indexedWaiver
+	// waivers has, for the claims of each promise and clause, those that may apply.
+	waivers [promiseCount][clauseCount][]*indexedWaiver
 	// trials are the faults that can test a claim, by Start. A stall cannot: it destroys nothing,
 	// and a simulated node has thousands.
 	trials []trial
@@ -67,8 +69,14 @@ func newJudge(waivers []Waiver, faults []Fault) *judge {
 	j := &judge{}
 	for i := range waivers {
 		w := &waivers[i]
-		if w.Partitions == nil || len(w.Partitions) > 0 {
-			j.waivers[w.Promise] = append(j.waivers[w.Promise], &indexedWaiver{Waiver: w})
+		if w.Partitions != nil && len(w.Partitions) == 0 {
+			continue
+		}
+		indexed, lists := &indexedWaiver{Waiver: w}, &j.waivers[w.Promise]
+		for clause := range clauseCount {
+			if w.Clause == WholePromise || w.Clause == clause {
+				lists[clause] = append(lists[clause], indexed)
+			}
 		}
 	}
 	for _, f := range faults {
@@ -82,11 +90,9 @@ func newJudge(waivers []Waiver, faults []Fault) *judge {
 
 // covers reports whether c is within w's scope. It builds w's sets on their first use.
 func (w *indexedWaiver) covers(c *claim) bool {
-	rank := c.kind.rank()
 	switch {
-	case w.Clause != WholePromise && w.Clause != c.clause,
-		w.Replicas != 0 && (w.Replicas > 1) != c.replicated,
-		rank < w.MinKind.rank(), w.MaxKind != "" && rank > w.MaxKind.rank(),
+	case w.Replicas != 0 && (w.Replicas > 1) != c.replicated,
+		!w.HasKind(c.kind), c.count < w.MinCount,
 		w.Topic != "" && w.Topic != c.topic.name,
 		w.Purge != nil && !c.mayBePurgedBy(w.Purge):
 		return false
@@ -122,7 +128,7 @@ func (j *judge) rule(c *claim) ruling {
 	r := ruling{void: Never}
 	// Steps of a clock add up, so their waivers are applied together.
 	step, shortened := ruling{void: Never}, time.Duration(0)
-	for _, w := range j.waivers[c.promise] {
+	for _, w := range j.waivers[c.promise][c.clause] {
 		if c.to < w.Since || w.Until < c.from || r.void <= w.From || !w.covers(c) {
 			continue
 		}

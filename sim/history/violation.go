@@ -41,7 +41,12 @@ func (c *checker) report(claim *claim, rule string, at time.Duration, format str
 	c.verdict.Violations = append(c.verdict.Violations, v)
 	v.Text = fmt.Sprintf("message %s of %s %s", m.name, v.Topic, fmt.Sprintf(format, args...))
 	v.Hint = c.hint(claim, at)
-	v.involving(m)
+	for i := range c.Calls {
+		if call := &c.Calls[i]; call.Op == Purge && call.Topic == v.Topic && call.End >= m.sent && call.Start <= at {
+			v.Calls = append(v.Calls, *call)
+		}
+	}
+	v.addCalls(m)
 	for _, f := range c.Faults {
 		if f.End >= m.sent && f.Start <= at {
 			v.Faults = append(v.Faults, f)
@@ -51,11 +56,14 @@ func (c *checker) report(claim *claim, rule string, at time.Duration, format str
 	return v
 }
 
-// involving adds the calls about a message to v.
+// involving adds the calls about another message to v.
 func (v *Violation) involving(m *message) {
-	if len(v.Calls) > 0 && m.name == v.Message {
-		return
+	if m.name != v.Message && v.Text != "" {
+		v.addCalls(m)
 	}
+}
+
+func (v *Violation) addCalls(m *message) {
 	for _, call := range slices.Concat(m.produces, m.actions) {
 		v.Calls = append(v.Calls, *call)
 	}

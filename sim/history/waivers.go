@@ -63,6 +63,7 @@ var (
 	}
 	rowLeaseReturns = Row{"a stalled node crashed", "If the node then crashes, such a lease does return"}
 	rowLateExpiry   = Row{"a fault has delayed its expiry", "starts again when it is sent"}
+	rowRevived      = Row{"an edit spared a dying message", "It is then due at once."}
 	rowClock        = Row{"a clock was set forward", "A node's wall clock is set forward."}
 )
 
@@ -95,6 +96,7 @@ const (
 	WholePromise   Clause = iota
 	Expiry                // of LeaseEnds: a lease that nothing else has ended expires on time
 	OtherPartition        // of StoredOnce: no second copy is in another partition than the first
+	clauseCount
 )
 
 // Waiver lets some claims of one promise be broken.
@@ -124,8 +126,14 @@ type Scope struct {
 	MinKind, MaxKind Kind
 	Partitions       []Partition         // nil: all
 	Messages         map[string][]string // by topic; nil: all
+	MinCount         int                 // of the delivery that the claim is about
 	// Purge limits the scope to the messages that this call may have removed.
 	Purge *Call
+}
+
+// HasKind reports whether the scope includes topics of kind k.
+func (s *Scope) HasKind(k Kind) bool {
+	return k.rank() >= s.MinKind.rank() && (s.MaxKind == "" || k.rank() <= s.MaxKind.rank())
 }
 
 // Waivers returns every exception that the guarantees make for a history's faults, settings and
@@ -166,6 +174,7 @@ func waiversOf(h *History, topics []*topic) []Waiver {
 	for _, t := range topics {
 		d.forRetention(t)
 		d.forRedrives(t)
+		d.forRevivals(t)
 	}
 	for i := range h.Calls {
 		if c := &h.Calls[i]; c.Outcome != Refused {
@@ -402,6 +411,23 @@ func (d *deriver) forRedrives(t *topic) {
 			}
 			d.waive(w, StoredOnce)
 		}
+	}
+}
+
+// forRevivals covers the messages that have died, but had not reached their dead-letter topic when
+// an edit spared them. Death has ended their backoff.
+func (d *deriver) forRevivals(t *topic) {
+	for i := 1; i < len(t.versions); i++ {
+		was, is := &t.versions[i-1], &t.versions[i]
+		spares := is.DeadLetterTopic == "" || is.MaxDeliveries > was.MaxDeliveries
+		if was.DeadLetterTopic == "" || !spares {
+			continue
+		}
+		w := Waiver{Row: rowRevived, Scope: Scope{Topic: t.name}, Since: beginning, Until: is.End, From: is.Start}
+		if was.Retention == 0 { // or any failure may have been the last
+			w.MinCount = was.MaxDeliveries
+		}
+		d.waive(w, BackoffHolds)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"narad/env"
+	"narad/sim/history"
 )
 
 // Status is how a request has ended, as its client sees it.
@@ -63,6 +64,7 @@ type Run struct {
 	Names     []string          // of the messages, by the numbers that the checkers use
 	Struck    string            // the operation that Nth turned out to be, or "" if there were fewer
 	Unchecked string            // why the final checks were skipped, or ""
+	Promises  history.Tally     // what was judged and waived
 	Err       error             // a violation, or an [*Error]
 }
 
@@ -199,6 +201,9 @@ func (r *Run) Transcript() string {
 	w.Flush()
 	if r.Unchecked != "" {
 		fmt.Fprintf(&b, "Not checked for lost messages: %s\n", r.Unchecked)
+	}
+	for _, line := range r.Promises.Waived() {
+		fmt.Fprintf(&b, "Waived: %s\n", line)
 	}
 	if len(r.Names) > 0 {
 		fmt.Fprintf(&b, "Events number the messages from 0, in this order: %s\n", Abbreviate(r.Names))

@@ -12,6 +12,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"narad/sim"
+	"narad/sim/history"
 )
 
 // Table is the answer to a scenario.
@@ -123,7 +124,16 @@ func (t *Table) Write(out io.Writer, replay func(*Run) string) {
 		}
 		r := runs[0]
 		command := strings.ReplaceAll(replay(r), "\n", "\n"+strings.Repeat(" ", 12))
-		fmt.Fprintf(out, "%s %6d  %s\n%10s$ %s\n", letters[r], len(runs), describe(r), "", command)
+		fmt.Fprintf(out, "%s %6d  %s\n", letters[r], len(runs), describe(r))
+		// Whether a claim is waived depends on the seed's timing, so it does not tell outcomes apart.
+		var promises history.Tally
+		for _, r := range runs {
+			promises.Add(r.Promises)
+		}
+		for _, line := range promises.Waived() {
+			fmt.Fprintf(out, "%10swaived: %s\n", "", line)
+		}
+		fmt.Fprintf(out, "%10s$ %s\n", "", command)
 	}
 	if more := len(outcomes) - maxOutcomes; more > 0 {
 		fmt.Fprintf(out, "? %6d  %s\n", len(t.Runs)-len(letters), english.Plural(more, "rarer outcome", ""))

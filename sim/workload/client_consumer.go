@@ -112,7 +112,7 @@ type consumeCall struct {
 	fit        func(*engine.Delivery) bool // enforces fits; nil if unlimited
 	deliveries []*engine.Delivery
 	err        error
-	node       *node // if not nil, its checker observes the call inside the process
+	node       *node // its checker observes a call by ask
 	internal   bool  // the messages are for a redrive, not for a consumer
 	abandoned  bool  // a response with tracked messages does not reach the consumer
 }
@@ -150,10 +150,6 @@ func (q *consumeCall) room() int {
 // ask makes the call inside the node's process, and tells the checkers when it begins and returns.
 func (q *consumeCall) ask(eng *engine.Internals) {
 	n := q.node
-	if n == nil {
-		q.put(eng)
-		return
-	}
 	n.check.ConsumeBegins()
 	knew := n.knows(q.req.Topic, q.req.Visibility > 0)
 	confirmed := n.confirms()
@@ -162,7 +158,11 @@ func (q *consumeCall) ask(eng *engine.Internals) {
 	if healthy {
 		n.check.Supplies(q.req.Topic, q.req.Partition.Index())
 	}
-	q.put(n.front(eng))
+	if q.internal {
+		q.put(n.unrecordedFront(eng))
+	} else {
+		q.put(n.front(eng))
+	}
 	if healthy && (q.err == nil || errors.Is(q.err, engine.ErrEmpty)) {
 		n.check.Supplied(q.deliveries, q.room())
 	}

@@ -7,6 +7,7 @@ import (
 	"narad/engine/private"
 	"narad/env"
 	"narad/sim/fronts"
+	"slices"
 )
 
 // requests sends most of a run's calls through the broker and the handlers; see package fronts.
@@ -38,6 +39,18 @@ type nodeQueue interface {
 
 // queueOf returns the queue that clients of n use. Call it from the node's process.
 func (r *run) queueOf(n *clusternode.Node) nodeQueue {
+	return r.nodeOf(n).recorded(r.frontOfMember(n), n.Engine)
+}
+
+// directQueueOf is like queueOf, and never goes through the handlers.
+func (r *run) directQueueOf(n *clusternode.Node) nodeQueue { return r.nodeOf(n).recorded(n, n.Engine) }
+
+// nodeOf returns the node whose newest process has opened a member.
+func (r *run) nodeOf(member *clusternode.Node) *node {
+	return r.nodes[slices.IndexFunc(r.nodes, func(n *node) bool { return n.member == member })]
+}
+
+func (r *run) frontOfMember(n *clusternode.Node) nodeQueue {
 	if r.fronts == nil {
 		return n
 	}

@@ -231,7 +231,7 @@ func (c *consumer) ackLocally(eng *engine.Internals, h held) error {
 	call := int64(n.run.w.Now())
 	a := &localAck{c, h, call}
 	n.localAcks = append(n.localAcks, a)
-	err := n.front(eng).Ack(c.spec.Name, h.handle)
+	err := n.front(eng).Ack(c.spec.Name, h.handle) // the history ignores the handle of a redrive
 	at := slices.Index(n.localAcks, a)
 	if at < 0 {
 		return err // the process has died

@@ -297,7 +297,10 @@ func (f *clusterRun) isLeaving(n *node) bool {
 }
 
 // drainAll consumes and acks until no message is left.
-func (f *clusterRun) drainAll() { f.drainUntil(f.pending) }
+func (f *clusterRun) drainAll() {
+	f.drainUntil(f.pending)
+	f.drainedPlan()
+}
 
 // drainUntil consumes from all topics until pending returns "".
 func (f *clusterRun) drainUntil(pending func() string) {

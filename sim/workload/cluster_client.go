@@ -37,11 +37,15 @@ type queue interface {
 }
 
 // front returns the queue that clients of eng use. Call it from the node's process.
-func (n *node) front(eng *engine.Internals) queue {
+func (n *node) front(eng *engine.Internals) queue { return n.recorded(n.unrecordedFront(eng), eng) }
+
+// unrecordedFront is like front, for the calls that a server makes by itself. The history has only
+// those of clients.
+func (n *node) unrecordedFront(eng *engine.Internals) queue {
 	r := n.run
 	switch {
 	case n.member != nil:
-		return notedQueue{r.queueOf(n.member), &r.usage, r}
+		return notedQueue{r.frontOfMember(n.member), &r.usage, r}
 	case r.fronts != nil:
 		return notedQueue{r.frontsOf(n.proc.Env(), cluster.NewSingleNode(eng)), &r.usage, r}
 	}

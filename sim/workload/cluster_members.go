@@ -43,7 +43,8 @@ func (f *clusterRun) decommission(n *node, d time.Duration) {
 	}
 	if !f.stopping && f.w.Chance(1, 2) && f.mayStrike() {
 		f.w.Notef(sim.FaultLine, "nemesis: topic outage at %s, as it leaves", n.name)
-		ends := []func(){f.announce("topic outage", n), f.failTopic(n)}
+		f.announce("topic outage")
+		ends := []func(){f.failTopic(n)}
 		f.clients.Go("nemesis", func() {
 			f.e.Sleep(f.w.Duration(5*time.Second, 20*time.Second)) // even after the traffic ends
 			callAll(ends)
@@ -171,10 +172,10 @@ func (f *clusterRun) recallAtLastReport(n *node) {
 // even if the traffic ends. An operator then looks into it, and often forgets the node.
 func (f *clusterRun) loseLeaver(n *node) {
 	if f.w.Chance(1, 3) {
-		defer f.announce("isolate", n)()
+		f.announce("isolate")
 		defer f.isolate(n)()
 	} else {
-		defer f.announce("down", n)()
+		f.announce("down")
 		defer n.keepDown()()
 		n.m.CrashProcess()
 	}

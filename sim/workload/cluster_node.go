@@ -15,6 +15,7 @@ import (
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/history"
 )
 
 // membership is the part of a node that only a cluster needs.
@@ -128,8 +129,10 @@ func (f *clusterRun) renew(n *node) {
 func (f *clusterRun) destroy(n *node) {
 	n.check.Destroy()
 	f.disks.Inspect(n.m.Disk())
+	lost := f.lostWith(map[*node]*snapshot{n: {}})
+	n.recordLoss(history.LoseDisk, lost, f.ownedBy(n))
 	if f.restores != nil {
-		f.restores.excuseLosses(map[*node]*snapshot{n: {}})
+		f.restores.noteLost(lost)
 	} else if f.replicas != nil {
 		f.replicas.volumeLost(n)
 	}

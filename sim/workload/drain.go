@@ -67,6 +67,7 @@ func (r *run) drain() bool {
 		}
 		r.e.Sleep(100 * time.Millisecond)
 	}
+	r.drainedPlan()
 	r.drained = true
 	r.clients.Wait()
 	return true

@@ -217,21 +217,12 @@ func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	}
 	plan := kind.plan(pick(f.w, 30_000, 300_000, 1_000_000))
 	plan.Only = kind.only
-	if reachesLedger(plan) {
-		defer f.service.mayUndo(n, leaseEnds)()
-	}
 	defer f.breakDisk(n)()
 	n.m.SetFaults(plan)
 	f.during(d, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults)
 	if f.service != nil && f.w.Chance(1, 2) { // before a retry makes up for what has failed
 		f.inflict("crash", n, 0)
 	}
-}
-
-// reachesLedger reports whether faults can keep a ledger from being written. After any failed
-// directory sync, no checkpoint can be created.
-func reachesLedger(faults sim.FaultPlan) bool {
-	return faults.SyncDirEIO > 0 || faults.Only("data/topics/t/p00000/ledger")
 }
 
 func (f *clusterRun) topicOutage(n *node, d time.Duration) { f.during(d, f.failTopic(n)) }

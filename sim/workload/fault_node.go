@@ -197,12 +197,14 @@ func (n *node) stopGracefully() (stopped bool) {
 	}
 	n.run.w.Notef(sim.FaultLine, "nemesis: %s is asked to stop gracefully", n.name)
 	n.check.Closing()
+	n.recordStopping()
 	var err error
 	outcome := proc.Call("close", n.run.e.Now().Add(time.Minute), func() {
 		err = n.close(eng)
 		n.run.usage.note("Close", nil, err)
 		if err == nil {
 			n.engine = nil
+			n.recordStopped()
 			n.check.Stopped() // from this instant, a crash loses nothing
 			if n.run.plan.Misuses {
 				n.useClosed(eng)

@@ -108,6 +108,7 @@ func (n *node) rotOne(key engine.Key) {
 		f = candidates[r.w.Choose(len(candidates))]
 	}
 	n.check.Rotted(key, f.base, f.ids)
+	n.recordRot(key.Topic, f.ids)
 	bit := f.at*8 + int64(r.w.Choose(int(f.size)*8))
 	n.m.Rot(f.path, f.file, bit)
 	if r.w.Logging() {

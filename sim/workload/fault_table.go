@@ -15,7 +15,8 @@ import (
 // fault is a row of the table. Any of its columns but the name may be empty.
 type fault struct {
 	name   string
-	undoes undoes
+	// losesVolume is set if a random run may draw the fault only while the cluster can replace one.
+	losesVolume bool
 
 	// word asks for the fault in a scenario file, and play applies such a line. A fault has neither
 	// if a scenario writes it with the words of other rows, or as a request.
@@ -34,32 +35,6 @@ type fault struct {
 	// With three copies, the owner is the leader, and the other node a follower.
 	situations []variant
 }
-
-// undoes is the set of things that clients were told and that a fault may take back. It leaves out
-// the ack window of a crash: a crash may come long after the fault that armed it, so the node
-// reports it when it happens.
-type undoes uint8
-
-const (
-	// unsynced is the acks and leases since the fault began, but only if its node then crashes.
-	// The fault keeps them from the disk.
-	unsynced undoes = 1 << iota
-	// leaseEnds is like unsynced for the end of a durable lease with one copy, which otherwise
-	// survives any crash (SQS-16).
-	leaseEnds
-	// uncommitted is the acks and leases of a replicated topic since the fault began. The fault may
-	// depose a leader, or leave it without a majority (REP-04).
-	uncommitted
-	// uncommittedIfDegraded is like uncommitted, but only if another replica is missing too.
-	uncommittedIfDegraded
-	// deadlines is the rest of the delays, pauses and durable leases that are running (RTY-05).
-	deadlines
-	// onlyCopies is the messages that no other volume has (FAIL-17).
-	onlyCopies
-
-	nothing undoes = 0
-	stalled        = unsynced | leaseEnds | uncommitted
-)
 
 // faultTable lists every fault. Seeds draw rows by their position, so a new row changes what the
 // existing seeds do.
@@ -131,11 +106,11 @@ func processFaults() []fault {
 			},
 		},
 		{
-			name: "local", undoes: stalled, // any fault that single nodes draw
+			name: "local", // any fault that single nodes draw
 			cluster: (*clusterRun).strikeLocally,
 		},
 		{
-			name: "restart", undoes: uncommittedIfDegraded,
+			name: "restart",
 			cluster: (*clusterRun).stopNode,
 			situations: []variant{
 				{steps: "restart owner", basic: true},
@@ -143,14 +118,14 @@ func processFaults() []fault {
 			},
 		},
 		{
-			name: "rolling restart", undoes: uncommittedIfDegraded,
+			name: "rolling restart",
 			cluster: (*clusterRun).rollingRestart,
 			situations: []variant{
 				{steps: "restart n1; restart n2; restart n3", needs: inCluster},
 			},
 		},
 		{
-			name: "down", undoes: uncommittedIfDegraded,
+			name: "down",
 			cluster: (*clusterRun).takeDown,
 			situations: []variant{
 				{steps: "stop owner; sleep 3s; restart", needs: oneCopy},
@@ -158,7 +133,7 @@ func processFaults() []fault {
 			},
 		},
 		{
-			name: "majority down", undoes: uncommitted,
+			name: "majority down",
 			cluster: (*clusterRun).takeMajorityDown,
 			situations: []variant{
 				{steps: "stop all; restart", needs: threeCopies},
@@ -166,7 +141,7 @@ func processFaults() []fault {
 			},
 		},
 		{
-			name: "pause", undoes: stalled,
+			name: "pause",
 			word: "pause", play: onRunningNodes((*player).pauseNode),
 			cluster: (*clusterRun).pauseNode,
 			local:   (*node).pauseBriefly, weight: 1,
@@ -184,7 +159,7 @@ func processFaults() []fault {
 			},
 		},
 		{
-			name: "clock", undoes: deadlines,
+			name: "clock",
 			word: "skew", play: onNodes((*player).skew),
 			cluster: (*clusterRun).jumpClock,
 			situations: []variant{
@@ -200,7 +175,7 @@ func processFaults() []fault {
 func networkFaults() []fault {
 	return []fault{
 		{
-			name: "isolate", undoes: uncommitted,
+			name: "isolate",
 			word: "cut", play: (*player).cut,
 			cluster: (*clusterRun).cutOff,
 			situations: []variant{
@@ -209,7 +184,7 @@ func networkFaults() []fault {
 			},
 		},
 		{
-			name: "split", undoes: uncommitted,
+			name: "split",
 			word: "split", play: (*player).split,
 			cluster: (*clusterRun).split,
 			situations: []variant{
@@ -217,21 +192,21 @@ func networkFaults() []fault {
 			},
 		},
 		{
-			name: "one link", undoes: uncommitted,
+			name: "one link",
 			cluster: (*clusterRun).cutOneLink,
 			situations: []variant{
 				{steps: "cut owner other; sleep 2s", needs: inCluster},
 			},
 		},
 		{
-			name: "one way", undoes: uncommitted,
+			name: "one way",
 			cluster: (*clusterRun).cutOneWay,
 			situations: []variant{
 				{steps: "cut owner --one-way; sleep 3s; heal", needs: inCluster},
 			},
 		},
 		{
-			name: "flap", undoes: uncommitted,
+			name: "flap",
 			word: "disconnect", play: onNodes((*player).disconnect),
 			cluster: (*clusterRun).flap,
 			situations: []variant{
@@ -239,7 +214,7 @@ func networkFaults() []fault {
 			},
 		},
 		{
-			name: "bad links", undoes: uncommitted,
+			name: "bad links",
 			word: "slow-network", play: onNodes((*player).slowNetwork),
 			cluster: (*clusterRun).degradeLinks,
 			situations: []variant{
@@ -268,7 +243,7 @@ func networkFaults() []fault {
 func storageFaults() []fault {
 	return []fault{
 		{
-			name: "disk", undoes: unsynced | uncommitted,
+			name: "disk",
 			word: "fail-disk", play: onDisks((*player).failDisk),
 			cluster: (*clusterRun).failDisk,
 			situations: []variant{
@@ -280,7 +255,7 @@ func storageFaults() []fault {
 			},
 		},
 		{
-			name: "full disk", undoes: stalled,
+			name: "full disk",
 			word: "fill-disk", play: onNodes((*player).fillDisk),
 			cluster: (*clusterRun).fillDisk,
 			situations: []variant{
@@ -289,7 +264,7 @@ func storageFaults() []fault {
 			},
 		},
 		{
-			name: "hung disk", undoes: stalled,
+			name: "hung disk",
 			word: "hang-disk", play: onNodes((*player).hangDisk),
 			cluster: (*clusterRun).hangDisk,
 			situations: []variant{
@@ -305,7 +280,7 @@ func storageFaults() []fault {
 			},
 		},
 		{
-			name: "topic outage", undoes: uncommitted,
+			name: "topic outage",
 			cluster: (*clusterRun).topicOutage,
 			situations: []variant{
 				{
@@ -315,14 +290,14 @@ func storageFaults() []fault {
 			},
 		},
 		{
-			name: "rename", undoes: uncommitted,
+			name: "rename",
 			cluster: (*clusterRun).failRenames,
 			situations: []variant{
 				{steps: "fail-disk all --op rename; move t other; sleep 2s; heal", needs: movable},
 			},
 		},
 		{
-			name: "wipe", undoes: onlyCopies | uncommitted,
+			name: "wipe", losesVolume: true,
 			word: "lose-disk", play: onNodes((*player).loseDisk),
 			cluster: (*clusterRun).wipeVolume,
 			situations: []variant{
@@ -540,22 +515,19 @@ func (f *clusterRun) strike(name string, n *node, d time.Duration) {
 // inflict applies the named fault if the run may have it now, and returns when it is over.
 func (f *clusterRun) inflict(name string, n *node, d time.Duration) {
 	fault := faultNamed(name)
-	if f.plan.excludes(name) || fault.undoes&onlyCopies != 0 && !f.canReplace(n) {
+	if f.plan.excludes(name) || fault.losesVolume && !f.canReplace(n) {
 		return
 	}
 	if !f.tryEnterPart(faultPart, "strike: "+name) {
 		return
 	}
 	f.w.Notef(sim.StrikeLine, "nemesis: %s at %s for %v", name, n.name, d)
-	defer f.announce(name, n)()
+	f.announce(name)
 	fault.cluster(f, n, d)
 }
 
-// announce counts the named fault, and tells the checker what it may undo until end is called.
-func (f *clusterRun) announce(name string, n *node) (end func()) {
-	f.nodes[0].check.Goal(FaultGoal + name)
-	return f.service.mayUndo(n, faultNamed(name).undoes)
-}
+// announce counts the named fault.
+func (f *clusterRun) announce(name string) { f.nodes[0].check.Goal(FaultGoal + name) }
 
 // workload names the clients and the topology of a run that draws from the table, or returns "".
 func (p *plan) workload() string {

@@ -60,9 +60,10 @@ func (r *run) tearWrites() {
 func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 	r := n.run
 	return r.watch.listen(n, func(v engine.Event) {
+		n.recordEvent(v)
 		checker(v)
-		if r.plan.FromFile && reportsDamage(v) {
-			n.alarmedAt = r.w.Now()
+		if r.plan.FromFile {
+			n.noteReports(v)
 		}
 		n.restartIfLatchedLate()
 		if check.IsAlarm(v) && !r.mayBeDamaged() {

@@ -11,6 +11,7 @@ import (
 	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
 )
@@ -18,7 +19,7 @@ import (
 // Some seeds of the node and cluster profiles run a queue with durable leases instead. One client
 // uses it as an SQS consumer would, with receipts of any age and through any node, and pauses,
 // purges and edits it. It meets every fault of fault_table.go. The ledgers are tiny, so that
-// most entries are in runs. check.Receipts judges what the client is told.
+// most entries are in runs. The history judges what the client is told.
 
 // hasDurableLeases reports whether a seed is one of those: one in 16, and twice as many in the
 // tracked profiles. With replicated topics, starving a task can depose a leader at any time, after
@@ -82,11 +83,17 @@ type durableRun struct {
 	paused bool               // every owner has confirmed a pause
 	purged []engine.Receipt   // of earlier incarnations
 	got    []*engine.Delivery // every delivery of this incarnation
-	unseen map[string]bool    // the payloads that were accepted and never delivered
+	ended  []endedLease       // that a crash may yet bring back
+}
+
+// endedLease is a lease whose holder has been told that it is over.
+type endedLease struct {
+	*engine.Delivery
+	asked, answered env.Instant
 }
 
 func (f *clusterRun) newDurableRun() *durableRun {
-	d := &durableRun{serviceRun: f.newServiceRun(), unseen: map[string]bool{}}
+	d := &durableRun{serviceRun: f.newServiceRun()}
 	d.skewClocks()
 	return d
 }
@@ -190,8 +197,6 @@ func (d *durableRun) purge() {
 		d.purged = append(d.purged, got.Durable.Receipt)
 	}
 	d.got = nil
-	clear(d.unseen)
-	d.receipts.Purged()
 }
 
 // useUntilPurged has bystanders use the queue until end is called. They may do anything to its
@@ -243,24 +248,44 @@ func (d *durableRun) startFaults() {
 	})
 	d.clients.Go("prober", func() {
 		for d.rest(500 * time.Millisecond) {
-			if d.failovers == 0 { // or the old leader might answer, which knows that they have ended
-				d.probeEnded()
-			}
+			d.probeEnded()
 		}
 	})
 }
 
-// probeEnded tries to extend the leases that ended shortly before a crash.
+// noteEnded notes the result of a call that began at asked, and ends a lease if it succeeds.
+func (d *durableRun) noteEnded(got *engine.Delivery, asked env.Instant, err error) {
+	if err == nil {
+		d.ended = append(d.ended, endedLease{got, asked, d.e.Now()})
+	}
+}
+
+// probeEnded tries to extend the leases that ended shortly before a fault. A crash may undo an ack
+// or a nack, but must not bring its lease back (SQS-16). Nobody would end that lease again, so its
+// message and its key would wait for its expiry. The history judges the responses.
 func (d *durableRun) probeEnded() {
 	end := d.e.Now().Add(3 * time.Second) // for a restarted node to serve its partitions
-	d.verify(d.receipts.ProbeEnded(func(got *engine.Delivery) error {
-		for ; ; d.e.Sleep(100 * time.Millisecond) {
-			err := d.call(func(n *clusternode.Node) error { return d.queueOf(n).Extend(got.Topic, got.Handle) })
-			if err == nil || errors.Is(err, engine.ErrLeaseGone) || d.e.Now() > end {
-				return err
+	window, ended := 2*d.plan.Interval, d.ended
+	d.ended = nil // more may end meanwhile
+	for _, l := range ended {
+		if !d.history.hadUndoingFault(l.asked, l.answered.Add(window)) {
+			if d.e.Now() <= l.answered.Add(window) {
+				d.ended = append(d.ended, l)
 			}
+			continue
 		}
-	}))
+		for {
+			err := d.call(func(n *clusternode.Node) error { return d.queueOf(n).Extend(l.Topic, l.Handle) })
+			if err == nil || errors.Is(err, engine.ErrLeaseGone) {
+				break
+			}
+			if d.e.Now() > end {
+				d.ended = append(d.ended, l)
+				break
+			}
+			d.e.Sleep(100 * time.Millisecond)
+		}
+	}
 }
 
 func (d *durableRun) drawHide() time.Duration {
@@ -285,12 +310,10 @@ func (d *durableRun) step() {
 	switch roll {
 	case 4, 5:
 		err := d.apply(got.Topic, private.ReceiptAction{Receipt: r, Delete: true})
-		d.verify(d.receipts.Deleted(r, asked, err))
-		d.receipts.Ended(got, asked, err)
+		d.noteEnded(got, asked, err)
 	case 6:
 		err := d.call(func(n *clusternode.Node) error { return d.queueOf(n).Ack(got.Topic, got.Handle) })
-		d.verify(d.receipts.Acked(r, asked, err))
-		d.receipts.Ended(got, asked, err)
+		d.noteEnded(got, asked, err)
 		if err == nil {
 			d.acked++
 		}
@@ -305,9 +328,8 @@ func (d *durableRun) step() {
 	default:
 		visibility := pick(d.w, 0, d.drawHide(), d.drawHide())
 		err := d.apply(got.Topic, private.ReceiptAction{Receipt: r, Visibility: visibility})
-		d.verify(d.receipts.Changed(r, asked, visibility, err))
 		if visibility == 0 {
-			d.receipts.Ended(got, asked, err)
+			d.noteEnded(got, asked, err)
 		}
 	}
 }
@@ -315,9 +337,9 @@ func (d *durableRun) step() {
 // extend extends a lease by its handle, for a new length or for the one that it began with.
 func (d *durableRun) extend(got *engine.Delivery) {
 	a := private.Action{Op: private.OpExtend, For: pick(d.w, 0, 0, d.drawHide())}
-	asked := d.e.Now()
-	err := d.call(func(n *clusternode.Node) error { return d.queueOf(n).Apply(got.Topic, got.Handle, a) })
-	d.verify(d.receipts.Extended(got.Durable.Receipt, asked, a.For, err))
+	_ = d.call(func(n *clusternode.Node) error { // the history has the outcome
+		return d.queueOf(n).Apply(got.Topic, got.Handle, a)
+	})
 }
 
 func (d *durableRun) apply(topic string, a private.ReceiptAction) error {
@@ -355,11 +377,8 @@ func (d *durableRun) send() {
 			messages[k].Topic = spec.Name
 		}
 		err := d.produceAt(d.anyNode(), messages)
-		for _, m := range messages {
-			if i == 0 && err == nil {
-				d.unseen[string(m.Payload)] = true
-				d.accepted++
-			}
+		if i == 0 && err == nil {
+			d.accepted += len(messages)
 		}
 	}
 }
@@ -367,7 +386,6 @@ func (d *durableRun) send() {
 // receive consumes a batch, and returns how many messages it has.
 func (d *durableRun) receive(visibility, wait time.Duration) int {
 	request := &private.ConsumeRequest{Topic: d.plan.Topics[0].Name, Visibility: visibility, Wait: wait}
-	asked := d.e.Now()
 	ds, err := d.consumeAt(d.anyNode(), request, d.size(consumeBatch, 10))
 	if err != nil {
 		return 0
@@ -380,11 +398,12 @@ func (d *durableRun) receive(visibility, wait time.Duration) int {
 		d.fail("PAU-01", "a paused queue has delivered %d messages", len(ds))
 	}
 	for _, got := range ds {
+		if got.Durable == nil {
+			d.fail("SQS-11", "offset %d of partition %d has no receipt", got.Offset, got.Partition)
+		}
 		if d.w.Logging() {
 			d.w.Logf("client: received %v for %v", got.Handle, visibility)
 		}
-		d.verify(d.receipts.Received(got, asked, visibility))
-		delete(d.unseen, string(got.Payload))
 	}
 	d.got = append(d.got, ds...)
 	return len(ds)
@@ -418,7 +437,9 @@ func (d *durableRun) forge(r engine.Receipt) {
 			})
 		}
 	}
-	d.verify(d.receipts.Forged(r, d.apply(topic, private.ReceiptAction{Receipt: r, Delete: true})))
+	if d.apply(topic, private.ReceiptAction{Receipt: r, Delete: true}) == nil {
+		d.fail("SQS-12", "a forged receipt for offset %d of partition %d was accepted", r.Offset, r.Partition)
+	}
 }
 
 // finish leases every open message. The leases must outlast a restart of all nodes, and be counted
@@ -431,9 +452,6 @@ func (d *durableRun) finish() {
 			last = d.e.Now()
 		}
 		d.e.Sleep(100 * time.Millisecond)
-	}
-	if missing := len(d.unseen) + d.receipts.Open(began); missing > 0 {
-		d.fail("SQS-12", "%d messages that nobody has deleted are not delivered", missing)
 	}
 
 	held := d.got[first:]

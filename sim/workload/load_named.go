@@ -92,12 +92,9 @@ type namedRun struct {
 func (f *clusterRun) driveNamed() error {
 	r, d := f.run, f.newDurableRun()
 	n := &namedRun{durableRun: d, listed: map[string][]private.OpenMessage{}}
-	n.judge = &check.Named{Deliveries: &r.deliveries, Ordered: r.plan.Topics[0].Ordered}
+	n.judge = &check.Named{Now: r.w.Now, Ordered: r.plan.Topics[0].Ordered}
 	n.judge.Dispatched = !n.judge.Ordered && !n.replicated()
-	n.judge.Outage = n.hadOutage
-	if spec := r.plan.Topics[0]; !spec.DurableLeases && !spec.Ordered {
-		r.deliveries.Reopened = func(since env.Instant) bool { return r.tableOpenedAt >= since }
-	}
+	n.judge.Outage, n.judge.MayHaveEndedLease = n.history.hadOutage, n.history.mayHaveEndedLease
 	r.counted = append(r.counted, n.judge.Checks)
 	d.beforeCrash = n.deleteBeforeCrash
 	if err := n.play(n.script); err != nil {
@@ -217,7 +214,6 @@ func (n *namedRun) work(spec engine.TopicSpec) bool {
 			a.Op = private.OpReject
 		}
 		n.judge.Settling(d, a.Op)
-		n.deliveries.Nacking(d, a.For)
 		err := n.call(func(b *clusternode.Node) error { return n.queueOf(b).Apply(d.Topic, d.Handle, a) })
 		n.w.Logf("client: %+v for %v of %s: %v", a, d.Handle, d.Topic, err)
 	}
@@ -290,11 +286,14 @@ func (n *namedRun) act(topic string, verb private.Verb) {
 
 func (n *namedRun) actOn(topic string, a private.NamedAction, messages []private.OpenMessage) {
 	var checks []func(error) error
+	var records []func(error)
 	for _, m := range messages {
 		a.Names = append(a.Names, m.Name)
 		checks = append(checks, n.judge.Acting(engine.Private.DeliveryOf(topic, &m), a))
+		records = append(records, n.nodes[0].acting(topic, m.Payload, a))
 	}
 	for i, err := range n.request(topic, a) {
+		records[i](err)
 		n.verify(checks[i](err))
 	}
 }

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -14,12 +15,11 @@ import (
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
-	"narad/sim/check"
 )
 
 // These profiles have concurrent producers and workers on an ordered topic, through any node, under
 // the table of faults. Jobs fail, are abandoned, die and expire, an operator pauses, edits
-// and purges the topic, and an ordered child copies it. check.Keys judges what clients are told.
+// and purges the topic, and an ordered child copies it. The history judges what clients are told.
 const (
 	OrderedProfile         Profile = "ordered"
 	OrderedClusterProfile  Profile = "ordered-cluster"
@@ -106,35 +106,19 @@ func (p *plan) expiresEarly() bool { return p.Retention > 0 && p.Retention < tim
 // orderedRun is the state of a run with an ordered topic.
 type orderedRun struct {
 	*durableRun
-	topics   []string               // the first of the plan, and its child if it has one
-	keys     map[string]*check.Keys // by topic
+	topics   []string // the first of the plan, and its child if it has one
 	keyCount int
+	expiring bool // the retention is shorter than the run
 }
 
 func (f *clusterRun) driveOrdered() error {
 	r, d := f.run, f.newDurableRun()
-	o := &orderedRun{durableRun: d, keys: map[string]*check.Keys{}, keyCount: pick(r.w, 2, 5, 12, 60)}
-	o.topics = []string{o.name()}
+	o := &orderedRun{durableRun: d, keyCount: pick(r.w, 2, 5, 12, 60)}
+	o.topics, o.expiring = []string{o.name()}, o.plan.Retention > 0
 	if o.uses(children) {
 		o.topics = append(o.topics, orderedChild)
 	}
-	for _, topic := range o.topics {
-		o.keys[topic] = &check.Keys{Crashes: d.receipts, Retention: r.plan.Retention}
-		r.counted = append(r.counted, o.keys[topic].Checks)
-	}
-	if err := o.play(o.script); err != nil {
-		return err
-	}
-	for _, topic := range o.topics {
-		o.keys[topic].Current = o.topic
-		v := o.keys[topic].Verdict(3 * historyBudget) // a key has thousands of operations
-		r.verdict.Checked += v.Checked
-		r.verdict.Unknown += v.Unknown
-		if v.Illegal != nil {
-			return fmt.Errorf("%w\n  in topic %s", v.Illegal, topic)
-		}
-	}
-	return nil
+	return o.play(o.script)
 }
 
 func (o *orderedRun) name() string { return o.plan.Topics[0].Name }
@@ -182,7 +166,8 @@ func (o *orderedRun) script() {
 	if !o.unordered && o.tryBeginScript("a stuck key") {
 		o.passStuckKey()
 	}
-	if o.keys[o.name()].OrderedLetters && o.quorum != nil && !o.replicated() {
+	orderedLetters := o.hasDeadLetters() && o.plan.Topics[1].Ordered && !o.unordered
+	if orderedLetters && o.quorum != nil && !o.replicated() {
 		o.passDeadLetters()
 	}
 	if o.hasDeadLetters() || o.uses(children) {
@@ -190,18 +175,15 @@ func (o *orderedRun) script() {
 	}
 	if o.uses(children) {
 		o.drain(orderedChild)
+		o.history.drained(orderedChild)
 	}
 	o.drainDeadLetters()
-	o.learnIncarnation()
 }
 
 func (o *orderedRun) createTopics() {
 	for i, spec := range slices.Backward(o.plan.Topics) {
 		if i == 0 && o.hasDeadLetters() {
 			spec.MaxDeliveries, spec.DeadLetterTopic = pick(o.w, 6, 3), o.plan.Topics[1].Name
-			keys := o.keys[spec.Name]
-			keys.MaxDeliveries = spec.MaxDeliveries
-			keys.OrderedLetters = o.plan.Topics[1].Ordered && !o.unordered
 		}
 		o.createTopic(spec)
 	}
@@ -257,9 +239,7 @@ func (o *orderedRun) endRetention() {
 	o.insist("end the retention", func(n *clusternode.Node) error {
 		return errOf(n.AlterTopic(o.name(), engine.TopicPatch{Retention: new(time.Duration)}))
 	})
-	for _, topic := range o.topics {
-		o.keys[topic].Retention = 0
-	}
+	o.expiring = false
 }
 
 // learnIncarnation asks any node for the topic's incarnation. Its view may be stale during a purge.
@@ -298,13 +278,7 @@ func (o *orderedRun) produce(batch []engine.Message) {
 	for i := range batch {
 		batch[i].Incarnation = o.topic
 	}
-	note := func(step func(*check.Keys, []engine.Message)) {
-		for _, topic := range o.topics {
-			step(o.keys[topic], batch)
-		}
-	}
-	note((*check.Keys).Producing)
-	expires := o.keys[o.name()].Retention > 0
+	expires := o.expiring
 	mayBeStored := false
 	for end := o.e.Now().Add(drainLimit); ; o.e.Sleep(o.pause(time.Second)) {
 		o.mayBreakSession()
@@ -313,13 +287,11 @@ func (o *orderedRun) produce(batch []engine.Message) {
 		purged := o.uses(purges) && errors.Is(err, engine.ErrTopicChanged)
 		switch {
 		case err == nil:
-			note((*check.Keys).Accepted)
 			o.accepted += len(batch)
 			return
 		case mayBeStored && (purged || expires):
 			return
 		case !mayBeStored && (purged || !o.stopping && o.w.Chance(1, 2)):
-			note((*check.Keys).Refused)
 			return
 		case o.e.Now() > end:
 			o.fail("AVL-01", "could not produce to an ordered topic: %v", err)
@@ -342,27 +314,39 @@ func (o *orderedRun) mayBreakSession() {
 	})
 }
 
+// keyLease is the messages of one key in one response.
+type keyLease struct{ messages []*engine.Delivery }
+
+func splitByKey(ds []*engine.Delivery) (leases []*keyLease) {
+	for _, d := range ds {
+		i := slices.IndexFunc(leases, func(l *keyLease) bool { return bytes.Equal(l.messages[0].Key, d.Key) })
+		if i < 0 {
+			i, leases = len(leases), append(leases, &keyLease{})
+		}
+		leases[i].messages = append(leases[i].messages, d)
+	}
+	return leases
+}
+
 // receive consumes a batch at any node.
 func (o *orderedRun) receive(
 	topic string, count int, visibility, wait time.Duration,
-) []*check.KeyLease {
+) []*keyLease {
 	request := &private.ConsumeRequest{Topic: topic, Visibility: visibility, Wait: wait}
 	request.Followers = o.uses(followers) && o.w.Chance(1, 2)
-	asked := o.e.Now()
 	ds, err := o.consumeAt(o.anyNode(), request, count)
 	if err != nil {
 		return nil
 	}
-	leases, err := o.keys[topic].Received(ds, asked, visibility)
-	o.verify(err)
+	leases := splitByKey(ds)
 	for _, l := range leases {
-		first := l.Messages[0]
+		first := l.messages[0]
 		if o.w.Logging() {
 			o.w.Logf("client: received %s of key %s and %d more from %s as %v, for %v",
-				first.ID, first.Key, len(l.Messages)-1, topic, first.Handle, visibility)
+				first.ID, first.Key, len(l.messages)-1, topic, first.Handle, visibility)
 		}
-		if len(l.Messages) > 1 && !request.Followers && !o.unordered {
-			o.fail("ORD-13", "a batch has %d messages of key %q", len(l.Messages), first.Key)
+		if len(l.messages) > 1 && !request.Followers && !o.unordered {
+			o.fail("ORD-13", "a batch has %d messages of key %q", len(l.messages), first.Key)
 		}
 	}
 	return leases
@@ -378,64 +362,53 @@ func (o *orderedRun) work(topic string) {
 			o.rest(6 * time.Second)
 		}
 		done := 0
-		for done < len(l.Messages) && !o.w.Chance(1, 6) {
+		for done < len(l.messages) && !o.w.Chance(1, 6) {
 			if o.ack(l, done) != nil {
 				break
 			}
 			done++
 		}
 		abandons := visibility < 5*time.Second && o.w.Chance(1, 2)
-		if done < len(l.Messages) && !abandons {
+		if done < len(l.messages) && !abandons {
 			o.giveBack(l, done)
 		}
 	}
 }
 
-// pace separates the calls for a lease of many messages. They may take no time, and porcupine tries
-// every order of simultaneous calls.
-func (o *orderedRun) pace(l *check.KeyLease) {
-	if o.uses(fullBatches) && len(l.Messages) > 1 {
-		o.e.Sleep(time.Microsecond)
-	}
-}
-
-func (o *orderedRun) ack(l *check.KeyLease, i int) error {
-	o.pace(l)
-	d, asked := l.Messages[i], o.e.Now()
+func (o *orderedRun) ack(l *keyLease, i int) error {
+	d, asked := l.messages[i], o.e.Now()
 	err := o.call(func(n *clusternode.Node) error { return o.queueOf(n).Ack(d.Topic, d.Handle) })
 	return o.noteAck(l, i, asked, err)
 }
 
 // ackTogether acks the first message of each lease with one call, and then the others in turn.
-// Porcupine would try every order of the acks that one call has for one key.
-func (o *orderedRun) ackTogether(leases []*check.KeyLease) {
+func (o *orderedRun) ackTogether(leases []*keyLease) {
 	var ds []*engine.Delivery
 	for _, l := range leases {
-		ds = append(ds, l.Messages[0])
+		ds = append(ds, l.messages[0])
 	}
 	asked, errs := o.e.Now(), make([]error, len(ds))
 	err := o.call(func(n *clusternode.Node) error {
-		errs = n.AckDeliveries(ds, private.OpAck)
+		errs = o.directQueueOf(n).AckDeliveries(ds, private.OpAck)
 		return nil
 	})
 	for i, l := range leases {
 		errs[i] = o.noteAck(l, 0, asked, cmp.Or(err, errs[i]))
 	}
 	for i, l := range leases {
-		for next := 1; next < len(l.Messages) && errs[i] == nil; next++ {
+		for next := 1; next < len(l.messages) && errs[i] == nil; next++ {
 			errs[i] = o.ack(l, next)
 		}
 	}
 }
 
-// noteAck tells the checkers the result of an ack, and returns it.
-func (o *orderedRun) noteAck(l *check.KeyLease, i int, asked env.Instant, err error) error {
-	d := l.Messages[i]
+// noteAck notes the result of an ack, and returns it.
+func (o *orderedRun) noteAck(l *keyLease, i int, asked env.Instant, err error) error {
+	d := l.messages[i]
 	if o.w.Logging() {
 		o.w.Logf("client: acked %v: %v", d.Handle, err)
 	}
-	o.keys[d.Topic].Acked(l, i, asked, err)
-	o.receipts.Ended(d, asked, err)
+	o.noteEnded(d, asked, err)
 	if err == nil {
 		o.acked++
 	}
@@ -443,26 +416,19 @@ func (o *orderedRun) noteAck(l *check.KeyLease, i int, asked env.Instant, err er
 }
 
 // giveBack fails the message at the given index, and releases those behind it.
-func (o *orderedRun) giveBack(l *check.KeyLease, failed int) {
+func (o *orderedRun) giveBack(l *keyLease, failed int) {
 	ops := []private.AckOp{private.OpNack, private.OpNackAfter, private.OpRelease, private.OpReleaseAfter}
-	if o.hasDeadLetters() && l.Messages[0].Topic == o.name() {
+	if o.hasDeadLetters() && l.messages[0].Topic == o.name() {
 		ops = append(ops, private.OpReject)
 	}
 	a := private.Action{Op: pick(o.w, ops...)}
 	if a.Op == private.OpNackAfter || a.Op == private.OpReleaseAfter {
 		a.For = 500 * time.Millisecond
 	}
-	for i, d := range l.Messages[failed:] {
-		o.pace(l)
-		if a.Op == private.OpReject {
-			o.keys[d.Topic].Rejecting(l, failed+i)
-		} else {
-			o.keys[d.Topic].GivingBack(l, failed+i)
-		}
-		o.deliveries.Nacking(d, a.For)
+	for _, d := range l.messages[failed:] {
 		asked := o.e.Now()
 		err := o.call(func(n *clusternode.Node) error { return o.queueOf(n).Apply(d.Topic, d.Handle, a) })
-		o.receipts.Ended(d, asked, err)
+		o.noteEnded(d, asked, err)
 		if o.w.Logging() {
 			o.w.Logf("client: %+v for %v: %v", a, d.Handle, err)
 		}
@@ -486,8 +452,6 @@ func (o *orderedRun) operate() {
 		engine.TopicPatch{Backoff: new(drawBackoff(o.w, time.Second))})
 	if o.hasDeadLetters() && o.w.Chance(1, 2) {
 		patch = engine.TopicPatch{MaxDeliveries: new(pick(o.w, 6, 2))}
-		keys := o.keys[o.name()]
-		keys.MaxDeliveries = min(keys.MaxDeliveries, *patch.MaxDeliveries)
 	}
 	_ = o.call(func(n *clusternode.Node) error { return errOf(n.AlterTopic(o.name(), patch)) })
 }
@@ -500,7 +464,7 @@ func (o *orderedRun) ackAll(topic string) {
 		leases = leases[n:]
 	}
 	for _, l := range leases {
-		for i := range l.Messages {
+		for i := range l.messages {
 			if o.ack(l, i) != nil {
 				break
 			}
@@ -551,7 +515,7 @@ func (o *orderedRun) passStuckKey() {
 		backlog = append(backlog, o.newMessage("stuck"))
 	}
 	o.produce(backlog)
-	var stuck []*check.KeyLease
+	var stuck []*keyLease
 	o.consumeUntil(o.name(), int64(len(backlog)), func(topic string) {
 		for end := o.e.Now().Add(drainLimit); len(stuck) == 0 && o.e.Now() < end; {
 			stuck = o.receive(topic, 1, time.Hour, time.Second)
@@ -561,7 +525,7 @@ func (o *orderedRun) passStuckKey() {
 	if len(stuck) == 0 {
 		o.fail("INV-02", "the first message of a key is not delivered")
 	}
-	o.deleteAsFormerHolder(stuck[0].Messages[0])
+	o.deleteAsFormerHolder(stuck[0].messages[0])
 
 	for range 3 {
 		o.produce(o.drawBatch())
@@ -618,9 +582,7 @@ func (o *orderedRun) passDeadLetters() {
 func (o *orderedRun) rejectUpTo(lastID string) {
 	for end := o.e.Now().Add(drainLimit); o.e.Now() < end; o.e.Sleep(10 * time.Millisecond) {
 		for _, l := range o.receive(o.name(), 1, time.Second, time.Second) {
-			d := l.Messages[0]
-			o.keys[d.Topic].Rejecting(l, 0)
-			o.deliveries.Nacking(d, 0)
+			d := l.messages[0]
 			reject := private.Action{Op: private.OpReject}
 			_ = o.call(func(n *clusternode.Node) error { return o.queueOf(n).Apply(d.Topic, d.Handle, reject) })
 			if d.ID == lastID {
@@ -639,11 +601,8 @@ func (o *orderedRun) drainDeadLetters() {
 	drained := o.consumeUntil(name, 0, func(string) {
 		at, request := o.anyNode(), &private.ConsumeRequest{Topic: name, Wait: time.Second}
 		ds, _ := o.consumeAt(at, request, engine.MaxConsumeBatch) // a failure shows in the count
-		for _, d := range ds {
-			o.verify(o.keys[o.name()].DeadLettered(d))
-		}
 		_ = o.callAt(at, func(n *clusternode.Node) error {
-			n.AckDeliveries(ds, private.OpAck)
+			o.directQueueOf(n).AckDeliveries(ds, private.OpAck)
 			return nil
 		})
 	})

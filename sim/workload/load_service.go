@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,7 +12,6 @@ import (
 	"narad/engine/private"
 	"narad/env"
 	"narad/sim"
-	"narad/sim/check"
 )
 
 // serviceRun has the clients of a workload that judges a cluster, or a single node, only as a
@@ -21,8 +19,7 @@ import (
 // check that needs no model; see outside.go.
 type serviceRun struct {
 	*clusterRun
-	disturbances
-	receipts *check.Receipts // knows what the faults may have undone
+	history *recorder
 
 	sent, accepted int // messages
 	acked          int // successful acks
@@ -63,13 +60,8 @@ func drawServiceFaults(w *sim.World, p *plan, skew time.Duration) {
 }
 
 func (f *clusterRun) newServiceRun() *serviceRun {
-	s := &serviceRun{clusterRun: f}
+	s := &serviceRun{clusterRun: f, history: f.recorders[0]}
 	f.service = s
-	s.receipts = &check.Receipts{Now: f.w.Now, Window: 2 * f.plan.Interval}
-	if f.plan.Policy.Starve {
-		s.receipts.Window = stepTimeout
-	}
-	f.deliveries.Undisturbed, f.deliveries.SteadyClocks = s.receipts.Undisturbed, true
 	if f.quorum != nil {
 		f.quorum.OnCommit = members(f).Committed
 	}
@@ -145,6 +137,8 @@ func (s *serviceRun) callAt(at *node, fn func(*clusternode.Node) error) error {
 	s.requests++
 	s.spending.calls++
 	s.checkRates()
+	s.history.look()
+	defer s.history.look()
 	var err error
 	if at.proc.Call("request", env.Forever, func() { err = fn(n) }) != sim.Done {
 		return engine.ErrOutcomeUnknown
@@ -189,13 +183,8 @@ func (s *serviceRun) produceAt(at *node, batch []engine.Message) error {
 	})
 }
 
-// consumeAt leases up to count messages, and checks them.
+// consumeAt leases up to count messages.
 func (s *serviceRun) consumeAt(at *node, req *private.ConsumeRequest, count int) ([]*engine.Delivery, error) {
-	asked, visibility := s.e.Now(), cmp.Or(req.Visibility, s.plan.Topics[0].Visibility)
-	// Any receipt may shorten a lease, and a restart may end that of a dead letter.
-	if s.uses(durableLeases) || s.uses(ordering) && req.Visibility == 0 {
-		visibility = 0
-	}
 	var ds []*engine.Delivery
 	err := s.callAt(at, func(n *clusternode.Node) (err error) {
 		ds, err = s.queueOf(n).ConsumeBatch(req, count, nil)
@@ -207,9 +196,6 @@ func (s *serviceRun) consumeAt(at *node, req *private.ConsumeRequest, count int)
 	}
 	if len(ds) > count {
 		s.fail("INV-28", "a consume of %d messages got %d", count, len(ds))
-	}
-	for _, d := range ds {
-		s.verify(s.deliveries.Received(d, asked, visibility))
 	}
 	return ds, nil
 }
@@ -235,6 +221,7 @@ func (s *serviceRun) play(script func(), epilogues ...func()) error {
 		}
 		s.awaitReady()
 		script()
+		s.drainedPlan()
 		s.checkRetainedState()
 		callAll(epilogues)
 		s.outlastDelays()

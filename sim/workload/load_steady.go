@@ -135,7 +135,6 @@ func (f *clusterRun) driveSteady() error {
 		}
 	}
 	f.counted = append(f.counted, s.check.Checks)
-	f.deliveries.Undisturbed = s.check.Undisturbed
 	return s.play(s.script)
 }
 
@@ -447,7 +446,6 @@ func (s *steadyRun) work(d *engine.Delivery) (done bool) {
 		nack = private.Action{Op: private.OpNackAfter, For: steadyDelay / 2}
 		o.Due, o.Within, o.Rule = o.Due.Add(nack.For), o.Within+dueWithin, "RTY-06"
 	}
-	s.deliveries.Nacking(d, nack.For)
 	s.workers.Go("acker", func() {
 		asked := s.e.Now()
 		err := s.call(func(n *clusternode.Node) error { return s.queueOf(n).Apply(d.Topic, d.Handle, nack) })

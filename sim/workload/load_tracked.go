@@ -282,13 +282,15 @@ func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 // abandon loses a response. The server either notices and gives its messages back, or cannot tell.
 func (q *consumeCall) abandon(eng *engine.Internals) {
 	n, ds := q.node, q.deliveries
+	n.history.unsent(ds)
 	q.deliveries = nil
 	q.err = private.ErrCancelled
 	if n.run.w.Chance(1, 2) {
 		return
 	}
 	for _, d := range ds {
-		_ = n.front(eng).Apply(d.Topic, d.Handle, private.Action{Op: private.OpGiveBack}) // or it expires
+		giveBack := private.Action{Op: private.OpGiveBack}
+		_ = n.unrecordedFront(eng).Apply(d.Topic, d.Handle, giveBack) // or it expires
 	}
 }
 
@@ -523,6 +525,7 @@ func (n *node) redriveLoop() {
 		c, request := n.newConsumer(from), r.drawRedrive(from)
 		c.partition = request.Partition.Index()
 		n.call("redrive", time.Minute, func(eng *engine.Internals) {
+			n.redriving(request.Topic)
 			result, err := eng.RedriveThrough(&redriver{consumer: c, eng: eng}, request)
 			if result.Moved > 0 {
 				r.usage.note("Redrive", &request, err)
@@ -574,7 +577,7 @@ func (d *redriver) ProduceBatch(topic string, messages []engine.Message) error {
 		id, _ := check.MessageID(m.Payload)
 		d.node.check.Redriving(id, d.spec.Name, topic, m.Incarnation)
 	}
-	return d.node.front(d.eng).ProduceBatch(topic, messages)
+	return d.node.unrecordedFront(d.eng).ProduceBatch(topic, messages)
 }
 
 func (d *redriver) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []error {
@@ -582,7 +585,7 @@ func (d *redriver) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []erro
 		d.node.check.Keeping(ds)
 	}
 	if op != private.OpAck {
-		return d.node.front(d.eng).AckDeliveries(ds, op)
+		return d.node.unrecordedFront(d.eng).AckDeliveries(ds, op)
 	}
 	errs := make([]error, len(ds))
 	for i, moved := range ds {

@@ -32,7 +32,7 @@ type node struct {
 	check     *check.Node
 	membership
 	nodeDamage
-	stall   stall
+	nodeLog
 	setBack time.Duration // the sum of the backward steps of stepClock
 
 	proc    *sim.Process
@@ -73,11 +73,13 @@ type node struct {
 }
 
 func (r *run) addNode(name string) {
+	rate := r.rate()
+	offset := r.w.Duration(0, 2*time.Second) - time.Second
 	m := r.w.Machine(name, sim.MachineConfig{
 		Personality: r.plan.Personality,
 		Platform:    r.plan.Platform,
-		RatePPM:     r.rate(),
-		WallOffset:  r.w.Duration(0, 2*time.Second) - time.Second,
+		RatePPM:     rate,
+		WallOffset:  offset,
 		WallShift:   r.plan.wallShift(),
 		Latency:     r.plan.Latency,
 		Writeback:   r.plan.Writeback,
@@ -88,6 +90,7 @@ func (r *run) addNode(name string) {
 	})
 	n := &node{run: r, name: name, m: m}
 	n.blackBox = r.plan.hasReplicas() || r.plan.hasRestores() || r.plan.service() != ""
+	n.history = r.recorderOf(n, offset)
 	n.newChecker()
 	n.m.OnCrash = n.crashed
 	if len(r.plan.Holds) > 0 {
@@ -171,8 +174,8 @@ func (r *run) rate() int {
 func (n *node) crashed(kind sim.CrashKind, report disk.Report) {
 	n.engine = nil
 	n.run.crashes++
-	n.leads(nil)
-	n.run.service.crashed(n)
+	n.recordCrash(kind)
+	n.run.leading[n] = nil
 	n.killed = kind == sim.ProcessCrash
 	n.garbage = n.garbage || report.Garbage > 0
 	n.check.Crashed(kind, report)
@@ -230,7 +233,7 @@ func (n *node) boot() {
 	n.killed = false
 	n.abandonLocalAcks()
 	n.boots++
-	n.refusal, n.rotten = nil, nil
+	n.refusal, n.refused, n.rotten = nil, nil, nil
 	n.stopping = false
 	n.faulted, n.recovered = n.failing, false
 	n.changeFailed, n.mayLatch = false, false
@@ -257,6 +260,7 @@ func (n *node) boot() {
 			return
 		}
 		n.engine = eng
+		n.recordStart()
 		n.m.Mark(phaseServing)
 	})
 }
@@ -354,12 +358,14 @@ func (n *node) call(name string, timeout time.Duration, fn func(*engine.Internal
 	seen := n.run.watch.call(n, name, number)
 	n.calls++
 	n.calledAt = e.Now()
+	n.history.look()
 	outcome := proc.Call(name, e.Now().Add(timeout), func() {
 		seen.runs()
 		fn(eng)
 	})
 	n.calls--
 	n.calledAt = e.Now()
+	n.history.look()
 	seen.ended(outcome)
 	if outcome != sim.Done {
 		return unknown

@@ -12,7 +12,6 @@ import (
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
-	"narad/env"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/check"
@@ -24,14 +23,10 @@ import (
 
 // outside is the state of those checks.
 type outside struct {
-	deliveries check.Deliveries
-	disks      check.Majority
+	disks check.Majority
 
-	leading      map[*node][]int // the groups that each node believes that it leads
-	leadingSince env.Instant     // when that last changed
-	newest       map[int]*node   // the last node that began to lead each group
-
-	tableOpenedAt env.Instant // when any node last opened a lease table
+	leading map[*node][]int // the groups that each node believes that it leads
+	newest  map[int]*node   // the last node that began to lead each group
 }
 
 // observe adds the listeners for a member whose checker gets only coarse events.
@@ -47,8 +42,6 @@ func (n *node) observe(o *clusternode.Options) {
 			if f := r.cluster; f != nil && f.replicas != nil {
 				f.replicas.judge.Rerouted(v.To.Topic, v.To.Incarnation)
 			}
-		case event.LeaseTableOpened:
-			r.tableOpenedAt = r.w.Now()
 		case event.Log:
 			if c, ok := v.Event.(segment.Compacting); ok {
 				r.verify(errOf(check.Rewritten(n.m.Disk(), directoryOf(v.Key), c)))
@@ -71,14 +64,15 @@ func (n *node) observe(o *clusternode.Options) {
 }
 
 func (n *node) seeGroup(v group.Event) {
+	n.recordGroup(v)
 	switch r := n.run; v.Kind {
 	case group.Voted:
 		r.verify(r.disks.Voted(n.m, v))
 	case group.Leading:
 		r.newest[v.Group] = n
-		n.leads(append(r.leading[n], v.Group))
+		r.leading[n] = append(r.leading[n], v.Group)
 	case group.SteppedDown:
-		n.leads(slices.DeleteFunc(r.leading[n], func(g int) bool { return g == v.Group }))
+		r.leading[n] = slices.DeleteFunc(r.leading[n], func(g int) bool { return g == v.Group })
 	case group.Discarded:
 		// The other replicas make up for the log, so no client would notice.
 		if v.Group < 0 && !r.mayBeDamaged() {
@@ -87,23 +81,11 @@ func (n *node) seeGroup(v group.Event) {
 	}
 }
 
-func (n *node) leads(groups []int) { n.run.leading[n], n.run.leadingSince = groups, n.run.w.Now() }
-
 // isDeposed reports whether a node has yet to find out that one of its groups has a newer leader.
 func (r *run) isDeposed(name string) bool {
 	return slices.ContainsFunc(r.nodes, func(n *node) bool {
 		return n.name == name && slices.ContainsFunc(r.leading[n], func(g int) bool { return r.newest[g] != n })
 	})
-}
-
-// sameLeaders reports whether no node has crashed, or begun or ceased to lead, since a time, and no
-// deposed leader has yet to find out.
-func (r *run) sameLeaders(since env.Instant) bool {
-	leaders := 0
-	for _, n := range r.nodes {
-		leaders += len(r.leading[n])
-	}
-	return leaders == group.Count && r.leadingSince < since
 }
 
 // decorate gives some messages of a tracked topic headers and attributes, by their numbers.
@@ -119,7 +101,6 @@ func decorate(m *engine.Message, number int) {
 // producing announces one attempt to produce a batch, and follows it to the disks until end is
 // called. The node's process must call accepted at the instant of a 202.
 func (r *run) producing(batch []engine.Message, replicated bool) (accepted, end func()) {
-	r.deliveries.Producing(batch)
 	var ids []int
 	for _, m := range batch {
 		if replicated && !r.plan.hasRestores() { // a restore may take back any log

@@ -14,6 +14,7 @@ import (
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/disk"
+	"narad/sim/history"
 	script "narad/sim/scenario"
 )
 
@@ -107,6 +108,11 @@ func (r *run) play(out *script.Run) error {
 	r.w.Go("client", p.script)
 	if out.Err = r.w.Run(0); out.Err == nil && !r.over {
 		out.Err = p.finalChecks()
+	}
+	if out.Err == nil {
+		p.recordDamage()
+		out.Err = r.checkHistories()
+		out.Promises = r.promises
 	}
 	if out.Err == nil && r.verdict.Unknown > 0 {
 		out.Err = errors.New("a history check timed out")
@@ -361,9 +367,6 @@ var stallingWords = []string{"slow-disk", "hang-disk", "pause"}
 // stop stops a node gracefully, or like a supervisor kills it if that takes too long.
 func (p *player) stop(n *node) {
 	p.within(time.Minute, func() bool { return n.isDown() || n.inService() })
-	if !n.isDown() {
-		defer p.referee.stopping(n)()
-	}
 	if !n.isDown() && !n.stopGracefully() && !n.isDown() && !p.out.Has(stallingWords...) {
 		p.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
 	}
@@ -449,10 +452,21 @@ func (p *player) finish() {
 		switch why := cmp.Or(p.pending(), p.changingMember()); {
 		case why == "":
 			p.referee.collectLetters()
+			p.checkPurges()
+			p.drainedPlan()
 			return
 		case p.e.Now().Sub(start) > 2*limit:
 			p.fail("INV-02", "not everything was delivered and acked %v after the scenario: %s", 2*limit, why)
 		}
+	}
+}
+
+// checkPurges checks that no topic has vanished by itself. The history would take that for a purge,
+// which excuses the loss of its messages.
+func (p *player) checkPurges() {
+	i := slices.IndexFunc(p.recorders[0].Calls, func(c history.Call) bool { return c.Op == history.Purge })
+	if i >= 0 && !p.out.Has("purge", "delete") && !p.out.HasDamage() {
+		p.fail("INV-02", "topic %s has ended, although nobody has purged or deleted it", p.recorders[0].Calls[i].Topic)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/disk"
+	"narad/sim/history"
 	script "narad/sim/scenario"
 )
 
@@ -86,7 +87,6 @@ func (p *player) hook(n *node) {
 	}
 	n.m.OnCrash = func(kind sim.CrashKind, lost disk.Report) {
 		n.crashed(kind, lost)
-		p.referee.mayUndo()()
 		if res := p.tearing[n]; res != nil && lost.TornWrites > 0 {
 			res.Missed = ""
 		}
@@ -277,7 +277,6 @@ func (p *player) losePower(a *aim) {
 func (p *player) beginStop(_ *aim, n *node) { p.striking.Go("operator", func() { p.stop(n) }) }
 
 func (p *player) pauseNode(a *aim, n *node) {
-	p.after(a.Duration, p.referee.mayUndo())
 	n.freeze(a.Duration)
 }
 
@@ -331,7 +330,7 @@ func (p *player) noteLoss(n *node) {
 	case f == nil:
 		p.out.Unchecked = "the only disk was lost"
 	case p.losing > 0 || p.lost != nil && (!f.allVote() || f.replicas != nil && f.replicas.incomplete() != ""):
-		p.out.Unchecked = "a second disk was lost before the first was replaced"
+		p.beyondReplication("a second disk was lost before the first was replaced")
 	case p.isDamagedElsewhere(n, allGroups):
 		p.beyondReplication("a disk was lost while another copy was damaged")
 	}
@@ -345,12 +344,12 @@ func (p *player) replaceDisk(n *node) {
 		p.cluster.wipe(n)
 	} else {
 		n.m.PowerLoss()
+		n.history.add(history.LoseDisk, n.name, 0, nil)
 		n.m.Wipe()
 		n.newChecker()
 	}
 	p.losing--
 	n.mayRefuse = false
-	p.referee.diskLost()
 	p.hook(n)
 }
 
@@ -359,7 +358,7 @@ func (p *player) replaceDisk(n *node) {
 func (p *player) breakDisk(n *node, cause check.Cause) {
 	// A crash can come between aiming a fault at a call and that call.
 	p.onHeal = append(p.onHeal, n.beginDiskFault(), n.m.ClearFaults)
-	p.atEnd = append(p.atEnd, p.referee.mayUndo(), n.noteDiskTrouble(cause))
+	p.atEnd = append(p.atEnd, n.noteDiskTrouble(cause))
 }
 
 // slowDisk delays one call, or every sync until the next heal.
@@ -379,7 +378,7 @@ func (p *player) slowDisk(a *aim, n *node) {
 	})
 
 	ends := []func(){
-		p.referee.mayUndo(), n.noteDiskTrouble(check.DiskHung), func() { n.hungSince = env.Forever },
+		n.noteDiskTrouble(check.DiskHung), func() { n.hungSince = env.Forever },
 	}
 	if a.Duration > stallTimeout {
 		n.hungSince = p.w.Now()
@@ -395,7 +394,7 @@ func (p *player) slowDisk(a *aim, n *node) {
 }
 
 func (p *player) hangDisk(a *aim, n *node) {
-	p.lasts(a.Duration+hangRecovery, p.referee.mayUndo(), n.hangDisk(a.Duration))
+	p.lasts(a.Duration+hangRecovery, n.hangDisk(a.Duration))
 }
 
 func (p *player) cut(a *aim) {
@@ -415,7 +414,7 @@ func (p *player) cut(a *aim) {
 		to = p.nodes
 		p.isolated[from[0]] = true
 	}
-	p.onHeal = append(p.onHeal, f.cut(from, to), p.referee.mayUndo())
+	p.onHeal = append(p.onHeal, f.cut(from, to))
 	if !a.OneWay {
 		p.onHeal = append(p.onHeal, f.cut(to, from))
 	}

@@ -25,12 +25,6 @@ func (p *player) followMembers() {
 	f.quorum.OnCommit = func(before, after *metastore.State) {
 		next(before, after)
 		p.members.Committed(before, after)
-		for _, m := range after.Members() {
-			was, _ := before.Member(m.ID)
-			if m.Removed && !was.Removed && m.Dead && f.named(m.ID).forgotten {
-				p.referee.diskLost() // its WAL may have had messages
-			}
-		}
 	}
 }
 
@@ -150,13 +144,12 @@ func (p *player) split(a *aim) {
 		a.res.Missed = "no node is left on the other side"
 		return
 	}
-	p.onHeal = append(p.onHeal, p.cluster.separate(a.nodes, others), p.referee.mayUndo())
+	p.onHeal = append(p.onHeal, p.cluster.separate(a.nodes, others))
 }
 
 // disconnect resets a node's connections.
 func (p *player) disconnect(_ *aim, n *node) {
 	p.cluster.check.Fault(check.BadLink, n.name)()
-	p.referee.mayUndo()()
 	for _, other := range p.nodesThat(func(o *node) bool { return o != n }) {
 		p.w.Net().Break(n.name, other.name)
 	}
@@ -165,7 +158,7 @@ func (p *player) disconnect(_ *aim, n *node) {
 // slowNetwork delays what a node sends until the next heal.
 func (p *player) slowNetwork(a *aim, n *node) {
 	restore := p.cluster.slowLinks(n, a.Duration, a.Flaky)
-	ends := []func(){p.cluster.check.Fault(check.BadLink, n.name), p.referee.mayUndo()}
+	ends := []func(){p.cluster.check.Fault(check.BadLink, n.name)}
 	p.onHeal = append(p.onHeal, func() {
 		restore()
 		p.lasts(a.Duration, ends...) // for what is on its way
@@ -175,7 +168,7 @@ func (p *player) slowNetwork(a *aim, n *node) {
 // lag keeps a node from applying changes of the metadata until the next heal.
 func (p *player) lag(_ *aim, n *node) {
 	const untilHealed = 10 * 365 * 24 * time.Hour
-	p.onHeal = append(p.onHeal, p.cluster.lag(n, untilHealed), p.referee.mayUndo())
+	p.onHeal = append(p.onHeal, p.cluster.lag(n, untilHealed))
 }
 
 func (p *player) depose(a *aim) {

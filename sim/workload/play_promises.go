@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"maps"
+	"math"
 	"path"
 	"slices"
 	"strings"
@@ -17,10 +19,12 @@ import (
 	"narad/internal/record"
 	"narad/sim/check"
 	"narad/sim/disk"
+	"narad/sim/history"
 )
 
 // This file decides which promises survive a scenario's damage. Damage to one of three copies
-// excuses nothing (REP-02). Damage to an only copy excuses that topic, and no other (INV-37).
+// excuses nothing (REP-02). Damage to an only copy excuses the messages whose bytes it has hit, and
+// those of a partition that its node then refuses to serve (INV-37).
 
 // damages is what a scenario has done to files.
 type damages struct {
@@ -35,9 +39,12 @@ type onlyCopyDamage struct {
 	topic string
 	node  *node
 	at    env.Instant
-	// evident is set for a flipped bit in a message, which a checksum covers, and for damaged acks,
-	// without which messages only come again.
+	// evident is set for a flipped bit in a message. A checksum covers that, so the node must report
+	// it, and must go on with the other messages.
 	evident bool
+	// fault is what the history gets, and recorded whether it has got it.
+	fault    history.Fault
+	recorded bool
 }
 
 // replicaDamage is damage that other nodes must make up for.
@@ -61,16 +68,32 @@ type logCut struct {
 
 // nodeDamage is what a node's own checks need to know of a scenario's damage.
 type nodeDamage struct {
-	mayRefuse bool        // a file is damaged that the node needs in order to start
-	refusal   error       // why its last start has failed for that reason
-	alarmedAt env.Instant // when it last reported damage
+	mayRefuse bool                // a file is damaged that the node needs in order to start
+	refusal   error               // why its last start has failed for that reason
+	alarmedAt env.Instant         // when it last reported damage
+	refused   map[engine.Key]bool // what it does not serve; a whole topic has engine.AnyPartition
 	// rotten has the files that were damaged while the current process may have had them open.
 	rotten []string
 }
 
-func reportsDamage(v engine.Event) bool {
-	_, refused := v.(event.PartitionRefused)
-	return refused || check.IsAlarm(v)
+// noteReports takes each event of a scenario's node.
+func (n *node) noteReports(v engine.Event) {
+	if n.refused == nil {
+		n.refused = map[engine.Key]bool{}
+	}
+	switch v := v.(type) {
+	case event.PartitionRefused:
+		n.refused[v.Key], n.alarmedAt = true, n.run.w.Now()
+	case event.PartitionServed:
+		delete(n.refused, v.Key)
+	case event.TopicRefused:
+		n.refused[engine.Key{Topic: v.Topic.Name, Partition: engine.AnyPartition}] = true
+	case event.TopicServed:
+		delete(n.refused, engine.Key{Topic: v.Topic.Name, Partition: engine.AnyPartition})
+	}
+	if check.IsAlarm(v) {
+		n.alarmedAt = n.run.w.Now()
+	}
 }
 
 // isDispensable reports whether a node must do without a file (INV-36).
@@ -119,10 +142,70 @@ func (p *player) groupOf(topic, file string) int {
 }
 
 func (p *player) noteOnlyCopy(t damage, topic string) {
-	ofAcks := strings.HasPrefix(path.Base(t.path), "consumer.")
-	evident := ofAcks || t.word == "flip-bit" && p.hitsPayload(t)
-	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{topic, t.node, p.w.Now(), evident})
-	p.referee.voidLeases(topic)
+	n := t.node
+	lost, hit := p.destroyedBy(t, topic)
+	fault := history.Fault{
+		Kind: history.Corrupt, Node: n.name, Start: n.history.now(), End: n.history.now(),
+		Partitions: hit, Messages: lost.names(),
+	}
+	if name := path.Base(t.path); strings.HasPrefix(name, "consumer.") || strings.HasPrefix(name, "ledger") {
+		fault.Kind = history.CorruptState
+		if !n.isDown() { // its process goes on writing behind the damage
+			n.beginFault(openFault{what: writingToDamaged, number: len(p.onlyCopies)}, fault.Kind, hit)
+		}
+	}
+	evident := t.word == "flip-bit" && p.hitsPayload(t)
+	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{topic: topic, node: n, at: p.w.Now(), evident: evident, fault: fault})
+	p.referee.judge.VolumeLost()
+}
+
+// span returns the bytes of a file that t changes.
+func (t damage) span() (from, to int) {
+	switch t.word {
+	case "flip-bit":
+		return t.at, t.at + 1
+	case "zero-sector":
+		return t.sector(), t.sector() + vfs.SectorSize
+	case "truncate":
+		return t.at, math.MaxInt
+	case "repeat-tail":
+		return 0, 0
+	}
+	return 0, math.MaxInt
+}
+
+// destroyedBy returns the messages of a topic that t is about to destroy, and the partitions whose
+// acks or offsets it may take back. Messages that were written together share a checksum, and so go
+// together.
+func (p *player) destroyedBy(t damage, topic string) (lost claims, hit []history.Partition) {
+	d, backup := t.node.m.Disk(), p.backups[t.node.m.Disk()]
+	lost, hit = claims{}, noPartitions
+	from, to := t.span()
+	for _, f := range filesUnder(d, t.path) {
+		var ids []int
+		key, inPartition := partitionAt(path.Dir(f.path))
+		goesBack := inPartition && from < to
+		switch {
+		case f.dir:
+		case isPartitionLog(f.path):
+			var areLast bool
+			ids, areLast = messagesInLog(contents(d, f), from, to)
+			goesBack = goesBack && areLast // otherwise the log keeps its end
+		case isUnder(f.path, "data/ingress"):
+			ids = messagesInWAL(contents(d, f), from, to)
+		}
+		if goesBack && !f.dir && key.Topic == topic {
+			hit = append(hit, partitionOf(key))
+		}
+		for _, id := range ids {
+			lost[check.Claim{Topic: topic, Message: id}] = true
+		}
+	}
+	if t.word == "revert" {
+		kept := p.stored(backup, func(string, int32) bool { return true })
+		maps.DeleteFunc(lost, func(c check.Claim, _ bool) bool { return kept[c] })
+	}
+	return lost, hit
 }
 
 func (p *player) hitsPayload(t damage) bool {
@@ -137,21 +220,38 @@ func (p *player) hasDamagedOnlyCopy(topic string) bool {
 	return slices.ContainsFunc(p.onlyCopies, func(t onlyCopyDamage) bool { return t.topic == topic })
 }
 
-// excusedTopics returns the topics that may lack messages because an only copy was damaged.
-// Evident damage is an excuse only once its node has reported it.
-func (p *player) excusedTopics() (topics []string) {
-	for _, t := range p.onlyCopies {
-		if t.evident && t.node.alarmedAt < t.at {
+// recordDamage adds the damage to only copies to the history. Evident damage gets there only once
+// its node has reported it. A node may answer any other by refusing a partition until an operator
+// repairs it, which no scenario does, so the messages that wait for that partition count as hit.
+func (p *player) recordDamage() {
+	for i := range p.onlyCopies {
+		t := &p.onlyCopies[i]
+		h := t.node.history
+		if !t.recorded && (!t.evident || t.node.alarmedAt >= t.at) {
+			h.Faults, t.recorded = append(h.Faults, t.fault), true
+		}
+		refuses := func(partition int32) bool {
+			return t.node.refused[engine.Key{Topic: t.topic, Partition: partition}] ||
+				t.node.refused[engine.Key{Topic: t.topic, Partition: engine.AnyPartition}]
+		}
+		refusesAny := false
+		for partition := range int32(p.out.Partitions(t.topic)) {
+			refusesAny = refusesAny || refuses(partition)
+		}
+		if t.evident || !refusesAny || h.missing(topicNames(p.plan.Topics)...) == "" {
 			continue
 		}
-		for _, spec := range p.plan.Topics {
-			if spec.Name == t.topic || spec.DeadLetterTopic == t.topic {
-				topics = append(topics, spec.Name)
-			}
+		withheld := claims{}
+		for id := range p.sent {
+			withheld[check.Claim{Topic: t.topic, Message: id}] = true
 		}
+		for _, n := range p.nodes {
+			isServed := func(_ string, partition int32) bool { return !refuses(partition) }
+			served := p.stored(n.m.Disk(), isServed)
+			maps.DeleteFunc(withheld, func(c check.Claim, _ bool) bool { return served[c] })
+		}
+		t.node.recordLoss(history.Corrupt, withheld, noPartitions)
 	}
-	slices.Sort(topics)
-	return slices.Compact(topics)
 }
 
 func (p *player) noteReplicaDamage(t damage, group int) {
@@ -161,6 +261,7 @@ func (p *player) noteReplicaDamage(t damage, group int) {
 	if refilling && p.hasGroups() || p.isDamagedElsewhere(n, group) {
 		p.beyondReplication("a second copy was damaged before the first was replaced")
 	}
+	n.recordLoss(history.Corrupt, nil, noPartitions) // it may make the node give up its groups
 	p.replicas = append(p.replicas, replicaDamage{t, n.m.Disk(), n.boots, group})
 }
 
@@ -209,9 +310,9 @@ func (p *player) isReplaced(t replicaDamage) bool {
 // used again, but whatever is delivered must still be what was produced.
 func (p *player) beyondReplication(why string) {
 	p.out.Unchecked = cmp.Or(p.out.Unchecked, why)
-	for _, spec := range p.plan.Topics {
-		p.referee.judge.Single = append(p.referee.judge.Single, spec.Name)
-		p.referee.voidLeases(spec.Name)
+	p.recorders[0].add(history.Disaster, "", history.Never, nil)
+	if p.referee != nil {
+		p.referee.judge.Single = append(p.referee.judge.Single, topicNames(p.plan.Topics)...)
 	}
 }
 

@@ -146,14 +146,7 @@ func (p *player) change(st *script.Step, n *node, op model.TopicOp) error {
 		} else {
 			p.referee.ending(st.Topic)
 		}
-		ended := p.referee.ended[st.Topic]
 		n.call(topicCalls[op], changeTimeout, func(*engine.Internals) { _, _ = do(n.member) })
-		if op != model.TopicCreate && err == nil {
-			p.referee.unconfirmedEnds[st.Topic]--
-			for _, id := range ended {
-				p.referee.gone[id] = true
-			}
-		}
 	case p.cluster != nil:
 		p.cluster.change(n, st.Topic, op, func(b *clusternode.Node) (metastore.Topic, error) { return do(b) })
 	default:
@@ -244,6 +237,7 @@ func (p *player) administer(st *script.Step, res *script.Result) {
 	case "redrive":
 		err = p.request(st, n, "redrive", time.Minute, func(eng *engine.Internals) error {
 			request := engine.RedriveRequest{Topic: st.Topic, Max: 1000}
+			n.redriving(st.Topic)
 			if p.referee != nil {
 				return errOf(n.member.Redrive(request))
 			}
@@ -317,8 +311,7 @@ func (p *player) produce(st *script.Step, res *script.Result) {
 // lease is one delivery of a message.
 type lease struct {
 	held
-	key  *check.KeyLease // nil unless its order is checked
-	busy bool            // with a call other than an ack
+	busy bool // with a call other than an ack
 }
 
 func (p *player) consumer(n *node, topic string) *consumer {
@@ -343,7 +336,7 @@ func (p *player) receive(st *script.Step, res *script.Result, count int, wait ti
 		}
 		q.req.Tentative = true // as the server's are
 		if q.put(n.front(eng)); q.err == nil {
-			got = p.referee.received(n, q)
+			got = p.referee.received(q)
 			n.member.Confirm(q.deliveries)
 		}
 		return q.err

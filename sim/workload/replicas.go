@@ -20,7 +20,7 @@ import (
 
 // ReplicasProfile runs the nodes and strikes of ClusterProfile with replicated topics, and destroys
 // a volume whenever the groups are complete. The nodes' checkers assume one copy, so they get no
-// events, and [check.Replicas] judges what the clients are told.
+// events. The history and [check.Replicas] judge what the clients are told.
 const ReplicasProfile Profile = "replicas"
 
 // The features of ReplicasProfile, each drawn for a third of the seeds.
@@ -84,6 +84,7 @@ func (p *plan) hasReplicas() bool { return p.Cluster != nil && p.Cluster.TailByt
 type replicasRun struct {
 	*clusterRun
 	judge   *check.Replicas
+	history *recorder
 	topics  []engine.TopicSpec // those of the plan, then the ordinary one, then the children
 	expired bool               // the retention has passed
 	corrupt *corruption        // the one that was made during the strikes, if any
@@ -117,11 +118,10 @@ func (f *clusterRun) driveReplicas() error {
 }
 
 func (f *clusterRun) newReplicasRun() *replicasRun {
-	r := &replicasRun{clusterRun: f}
+	r := &replicasRun{clusterRun: f, history: f.recorders[0]}
 	f.replicas = r
 	r.judge = &check.Replicas{Now: f.w.Now, Current: r.incarnation, Redrives: r.uses(redrives)}
 	f.counted = append(f.counted, r.judge.Checks)
-	r.deliveries.Undisturbed = r.sameLeaders
 	r.drawTopics()
 	f.parts = []part{members(f), withRemoteChild(f)}
 	f.quorum.OnCommit = func(before, after *metastore.State) {
@@ -277,6 +277,7 @@ func (r *replicasRun) operate() {
 			r.purge()
 		case !r.uses(purges): // a purge would take redriven messages of any incarnation with it
 			_, _ = r.try(r.anyNode(), "redrive", func(b *clusternode.Node) error {
+				r.nodeOf(b).redriving(r.plan.Topics[1].Name)
 				_, err := b.Redrive(engine.RedriveRequest{Topic: r.plan.Topics[1].Name, Max: 10})
 				return err
 			})
@@ -319,6 +320,7 @@ func (r *replicasRun) flipBit(n *node, partition int32, last int) *corruption {
 	r.w.Notef(sim.FaultLine, "nemesis: a bit flips in the frame at offset %d of %v on %s",
 		f.base, key, n.name)
 	n.m.Rot(f.path, f.file, f.at*8+int64(r.w.Choose(int(f.size)*8)))
+	n.recordRot(key.Topic, nil) // the other copies have the messages
 	r.check.Goal("a replica was corrupted")
 	group := r.quorum.State().Placement(key.Topic).Of(partition).Group
 	return &corruption{node: n, group: group, frame: f}
@@ -394,7 +396,7 @@ func (r *replicasRun) submit(n *node, first int, batch ...engine.Message) error 
 		err := send(r.queueOf(b), batch)
 		r.logProduced(err, batch...)
 		for i := range batch {
-			r.report(r.judge.Responded(first+i, err))
+			r.judge.Responded(first+i, err)
 		}
 		if err == nil {
 			accepted()
@@ -441,32 +443,22 @@ func (r *replicasRun) receiveAt(
 	var got []*engine.Delivery
 	var ids []int
 	_, err := r.try(n, "consume", func(b *clusternode.Node) (err error) {
-		got, err = b.ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
+		req.Tentative = true // as a server's are, whose leases outlast a handover
+		got, err = r.directQueueOf(b).ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
 		for _, d := range got {
 			id, _ := check.MessageID(d.Payload) // the judge compares the whole payload
 			r.logDelivered("consume", d)
 			r.report(r.judge.Delivered(id, d))
-			r.report(r.deliveries.Received(d, asked, r.leaseOf(req)))
 			ids = append(ids, id)
 		}
 		r.report(r.judge.Consumed(n.name, req.Topic, asked, got))
+		b.Confirm(got)
 		return err
 	})
 	if err != nil {
 		return nil, nil
 	}
 	return got, ids
-}
-
-// leaseOf returns how long a request's leases last while the leaders stay. A partition with one
-// copy may move at any time.
-func (r *replicasRun) leaseOf(req *private.ConsumeRequest) time.Duration {
-	for _, spec := range r.topics {
-		if spec.Name == req.Topic && spec.Replicas > 1 {
-			return cmp.Or(req.Visibility, spec.Visibility)
-		}
-	}
-	return 0
 }
 
 // consume takes some messages and settles them through any node. It reports whether there were any.
@@ -485,7 +477,6 @@ func (r *replicasRun) settle(got []*engine.Delivery, ids []int) {
 		switch {
 		case !r.stopping && percent(r.w, r.plan.Clients.Forget):
 		case !r.stopping && percent(r.w, 3*r.plan.Clients.Nack):
-			r.deliveries.Nacking(d, 0)
 			_, _ = r.try(r.anyNode(), "nack", func(b *clusternode.Node) error {
 				return r.queueOf(b).Nack(d.Topic, d.Handle)
 			})
@@ -502,7 +493,7 @@ func (r *replicasRun) ack(ds []*engine.Delivery, ids []int) {
 		if len(ds) == 1 {
 			errs[0] = r.queueOf(b).Ack(ds[0].Topic, ds[0].Handle)
 		} else {
-			errs = b.AckDeliveries(ds, private.OpAck)
+			errs = r.directQueueOf(b).AckDeliveries(ds, private.OpAck)
 		}
 		for i, d := range ds {
 			r.logSettled("ack", d.Topic, d.Handle, errs[i])
@@ -511,11 +502,8 @@ func (r *replicasRun) ack(ds []*engine.Delivery, ids []int) {
 	})
 	for i, d := range ds {
 		err := cmp.Or(failure, errs[i])
-		if err == nil && !slices.Contains(r.judge.Single, d.Topic) {
-			r.deliveries.Acked(d)
-		}
 		if !outcome.neverSent() && !errors.Is(err, engine.ErrLeaseGone) {
-			r.judge.Acked(ids[i], d, err == nil)
+			r.judge.Acked(ids[i], d)
 		}
 	}
 }
@@ -531,11 +519,26 @@ func (r *replicasRun) drain() {
 			return pending()
 		}
 	}
-	r.await("REP-02", "an accepted message is lost", drainLimit, sweep(r.judge.Pending))
-	if r.judge.PendingCopy() != "" {
-		r.await("REP-07", "a child lacks a message", drainLimit, sweep(r.judge.PendingCopy))
+	r.await("REP-02", "an accepted message is lost", drainLimit, sweep(r.missing))
+	if r.missingCopy() != "" {
+		r.await("REP-07", "a child lacks a message", drainLimit, sweep(r.missingCopy))
 	}
+	r.history.drained(topicNames(r.topics)...)
 	r.report(r.judge.Repeated())
+}
+
+// missing describes the first accepted message that its own topic still owes, or returns "".
+func (r *replicasRun) missing() string {
+	isChild := func(spec engine.TopicSpec) bool { return r.quorum.State().Parent(spec.Name) != "" }
+	return r.history.missing(topicNames(slices.DeleteFunc(slices.Clone(r.topics), isChild))...)
+}
+
+// missingCopy is like missing, and includes the children.
+func (r *replicasRun) missingCopy() string {
+	if len(r.judge.Children) == 0 {
+		return ""
+	}
+	return cmp.Or(r.history.missing(topicNames(r.topics)...), r.judge.Unshipped())
 }
 
 // leader returns the node that leads a group in the highest term, or nil.

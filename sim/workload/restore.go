@@ -17,6 +17,7 @@ import (
 	"narad/internal/record"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/history"
 )
 
 // RestoreClusterProfile runs the nodes and strikes of ClusterProfile while an operator takes
@@ -125,6 +126,7 @@ func (r *restoreRun) committed(before, after *metastore.State) {
 // earlier recovery had undone it ("Beyond the promises" in docs/reference/delivery.md).
 func (r *restoreRun) wentBack() {
 	r.judge.Recovered()
+	r.nodes[0].recordLoss(history.Disaster, nil, nil)
 	for _, id := range r.ended {
 		if r.quorum.State().HasTopicTombstone(id) {
 			r.judge.Ended(id)
@@ -383,7 +385,7 @@ func (r *restoreRun) recover() {
 		}
 	}
 
-	r.excuseReplicas(chosen.state, from)
+	r.recordReplicatedLoss(chosen.state, from)
 	r.recoverAt(chosen.node, chosen.state, from)
 }
 
@@ -417,20 +419,24 @@ func (r *restoreRun) recoverAt(first *node, state *metastore.State, from map[*no
 	}
 }
 
-// excuseReplicas tells the judge what a recovery may take from replicated topics: whatever came
+// recordReplicatedLoss records what a recovery may take from replicated topics: whatever came
 // after a backup of all volumes, and the partitions that the metadata lacks.
-func (r *restoreRun) excuseReplicas(state *metastore.State, from map[*node]*snapshot) {
+func (r *restoreRun) recordReplicatedLoss(state *metastore.State, from map[*node]*snapshot) {
 	since := env.Forever
 	if !slices.ContainsFunc(r.nodes, func(n *node) bool { return from[n] == nil }) {
 		since = from[r.nodes[0]].at
 	}
+	lost := claims{}
 	for _, spec := range r.topics {
+		from := since
 		if t, _ := state.Topic(spec.Name); t.Partitions < r.widest[t.ID] {
-			r.judge.LoseSince(spec.Name, 0)
-		} else {
-			r.judge.LoseSince(spec.Name, since)
+			from = 0
+		}
+		for _, claim := range r.judge.LoseSince(spec.Name, from) {
+			lost[claim] = true
 		}
 	}
+	r.nodes[0].recordLoss(history.Disaster, lost, nil)
 }
 
 // replace stops some nodes and gives each a new volume: a copy of its snapshot or, if that is nil,
@@ -441,7 +447,10 @@ func (r *restoreRun) replace(from map[*node]*snapshot) {
 			n.m.PowerLoss()
 		}
 	}
-	r.excuseLosses(from)
+	lost := r.lostWith(from)
+	r.noteLost(lost)
+	// Older metadata may give any partition to any node, and older files may have any.
+	r.history.Faults[r.history.add(history.LoseDisk, "", 0, nil)].Messages = lost.names()
 	for _, n := range r.nodes {
 		s, found := from[n]
 		switch {

@@ -12,6 +12,7 @@ import (
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/fronts"
+	"narad/sim/history"
 	"narad/sim/model"
 	script "narad/sim/scenario"
 	"narad/sim/shrink"
@@ -110,6 +111,7 @@ type Result struct {
 	Goals       map[string]int
 	Causes      map[string]int // redeliveries by their cause
 	Waivers     map[check.Waiver]int
+	Promises    history.Tally // what the clients' history was judged for
 	Checks      check.Counts
 	Budgets     map[string]float64 // the largest share of each budget that was used
 
@@ -141,6 +143,8 @@ type run struct {
 	e           *env.Env // the environment outside the simulated machines
 	plan        plan
 	messages    *check.Messages
+	recorders   []*recorder // one for a cluster, and otherwise one for each node
+	promises    history.Tally
 	throttles   *check.Limits // see limitChecker
 	nodes       []*node
 	cluster     *clusterRun   // nil in the workloads that only have single nodes
@@ -218,7 +222,7 @@ func Run(o Options) Result {
 	if o.play != nil {
 		res = r.result(o, r.play(o.play))
 	} else {
-		res = r.result(o, r.waiveLies(r.drive()))
+		res = r.result(o, r.waiveLies(r.driveAndJudge()))
 	}
 	res.Plan = drawn
 	res.Used = r.used(o.policy())
@@ -264,6 +268,7 @@ func newRun(o Options) *run {
 	// The world and the run refer to each other.
 	var r *run
 	so.MayFail = func() bool { return r.mayFail() }
+	so.OnIncident = func(i sim.Incident) { r.seeIncident(i) }
 	w := sim.New(so)
 	r = &run{
 		spending: spending{peak: map[string]float64{}},
@@ -276,8 +281,8 @@ func newRun(o Options) *run {
 		watch:    o.Watch,
 	}
 	r.unordered = o.unordered
-	r.deliveries.Now, r.leading, r.newest = w.Now, map[*node][]int{}, map[int]*node{}
-	r.counted = append(r.counted, r.deliveries.Checks, r.disks.Checks)
+	r.leading, r.newest = map[*node][]int{}, map[int]*node{}
+	r.counted = append(r.counted, r.disks.Checks)
 
 	if o.play != nil {
 		r.plan = scenarioPlan(o.play.Scenario)
@@ -296,6 +301,14 @@ func newRun(o Options) *run {
 	w.Linger(r.plan.Policy.Linger, r.plan.Policy.LingerFor)
 	r.planned = w.Drawn()
 	return r
+}
+
+// driveAndJudge also judges the clients' history, if no other check has failed.
+func (r *run) driveAndJudge() error {
+	if err := r.drive(); err != nil {
+		return err
+	}
+	return r.checkHistories()
 }
 
 // drive runs the simulation and then the final checks.
@@ -479,6 +492,7 @@ func (r *run) result(o Options, err error) Result {
 		Causes:        map[string]int{},
 		GracefulStops: r.stops,
 		EndedEarly:    r.over,
+		Promises:      r.promises,
 	}
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
 	if r.cluster != nil && r.cluster.replicas != nil {

@@ -10,6 +10,7 @@ import (
 	"narad/env/vfs"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/sim/history"
 )
 
 // finalScript is a few steps with a known outcome, played on its own topic after the drain. It
@@ -294,6 +295,9 @@ func (s *stage) fails(plan sim.FaultPlan) {
 
 // byHand modifies files durably, bypassing the node.
 func (s *stage) byHand(path string, change func(d vfs.Dir) error) {
+	if key, found := partitionAt(path); found {
+		s.node.recordLoss(history.Corrupt, nil, []history.Partition{partitionOf(key)})
+	}
 	dir, err := disk.FS(s.node.m.Disk()).OpenRoot(path, false)
 	if err == nil {
 		err = errors.Join(change(dir), dir.Sync(), dir.Close())

@@ -13,8 +13,8 @@ import (
 )
 
 // The black-box script runs the engine with the broker's options, under which it omits most
-// events. The event checks cannot work then, so the clients check the engine themselves, from the
-// messages that they sent and hold and from how long they waited.
+// events. The event checks cannot work then. The history judges what the clients are told, and the
+// clients themselves check that they never wait for a message that is available.
 
 // tally receives the counts that the engine reports to the broker in place of events.
 type tally struct{ delivered, settled int }
@@ -25,33 +25,19 @@ func (t *tally) Delivered(_ engine.Key, messages, _ int) { t.delivered += messag
 // Acked implements [engine.Counters].
 func (t *tally) Acked(engine.Key, env.Instant, bool) { t.settled++ }
 
-// position identifies a stored copy of a message.
-type position struct {
-	partition int32
-	offset    int64
-}
-
-// copySeen is what the clients know about a stored copy.
-type copySeen struct {
-	message int
-	asked   env.Instant // true time at or before the start of its latest lease
-	held    bool        // its newest lease was neither nacked nor lost in a restart
-	acked   bool
-}
-
 // blackBox drives and checks the black-box script's topic.
 type blackBox struct {
 	*stage
 	messages  *check.Messages
-	copies    map[position]*copySeen
 	available []availability // by message
 }
 
 // availability is a message's partition and the true time at which it became available to
 // consumers. since is never while it is unavailable.
 type availability struct {
-	since     env.Instant
-	partition int32
+	since           env.Instant
+	partition       int32
+	received, acked bool
 }
 
 const never env.Instant = math.MaxInt64
@@ -72,7 +58,7 @@ func asBroker(s *stage) {
 	if s.node.call("create topic", time.Minute, create) != responded || err != nil {
 		r.fail("AVL-01", "%s: could not create a topic on a healthy disk: %v", s.node.name, err)
 	}
-	c := &blackBox{stage: s, messages: &check.Messages{}, copies: map[position]*copySeen{}}
+	c := &blackBox{stage: s, messages: &check.Messages{}}
 	for range 2 {
 		for range 3 {
 			c.raceArrivals()
@@ -83,6 +69,7 @@ func asBroker(s *stage) {
 		c.stopAmongAcks()
 	}
 	c.finish()
+	s.node.history.drained(s.spec.Name)
 }
 
 // raceArrivals makes consumers and messages arrive together, holding tasks at a random point to
@@ -155,22 +142,19 @@ func (c *blackBox) send() {
 		MaxPartitions: c.spec.Partitions,
 	})
 	c.messages.Attempted(id)
-	c.available = append(c.available, availability{never, m.Partition.Index()})
+	c.available = append(c.available, availability{since: never, partition: m.Partition.Index()})
 	var err error
 	produce := func(eng *engine.Internals) {
-		err = eng.Produce(m)
+		err = c.node.recorded(eng, eng).Produce(m)
 		r.logProduced(err, m)
 	}
 	if c.node.call("produce", time.Minute, produce) != responded || err != nil {
 		r.fail("AVL-02", "%s: a produce failed on a healthy disk: %v", c.node.name, err)
 	}
 	c.messages.Accepted(id)
-	for _, at := range c.copies { // order-free: any match is enough
-		if at.message == id {
-			return // a consumer already has it
-		}
+	if !c.available[id].received {
+		c.available[id].since = r.e.Now()
 	}
-	c.available[id].since = r.e.Now()
 }
 
 // visit consumes, then acks, nacks or forgets each message at random.
@@ -182,38 +166,31 @@ func (c *blackBox) visit(partition int32, wait time.Duration) {
 			c.nack(d)
 		case 1: // forgotten
 		default:
-			c.settle(d, "ack", (*engine.Internals).Ack, c.acked)
+			c.settle(d, "ack", queue.Ack, c.acked)
 		}
 	}
 }
 
 func (c *blackBox) nack(d *engine.Delivery) {
-	c.settle(d, "nack", (*engine.Internals).Nack, func(at *copySeen) {
-		at.held = false
-		c.available[at.message].since = c.run.e.Now()
-	})
+	c.settle(d, "nack", queue.Nack, func(id int) { c.available[id].since = c.run.e.Now() })
 }
 
-func (c *blackBox) acked(at *copySeen) {
-	at.acked = true
-	c.available[at.message].since = never
-	c.messages.Acked(at.message, true)
+func (c *blackBox) acked(id int) {
+	c.available[id].since, c.available[id].acked = never, true
+	c.messages.Acked(id, true)
 }
 
 // settle ends a lease. done is called at the instant at which the engine confirms it.
 func (c *blackBox) settle(
-	d *engine.Delivery, op string,
-	do func(*engine.Internals, string, inflight.Handle) error, done func(*copySeen),
+	d *engine.Delivery, op string, do func(queue, string, inflight.Handle) error, done func(id int),
 ) {
-	at := c.copies[position{d.Partition, d.Offset}]
-	if err := c.messages.Intact(at.message, d); err != nil {
-		c.run.w.Fail(err)
-	}
+	id, _ := check.MessageID(d.Payload) // Intact compares the whole payload
+	c.run.verify(c.messages.Intact(id, d))
 	c.node.call("settle", time.Minute, func(eng *engine.Internals) {
-		err := do(eng, c.spec.Name, d.Handle)
+		err := do(c.node.recorded(eng, eng), c.spec.Name, d.Handle)
 		c.run.logSettled(op, c.spec.Name, d.Handle, err)
 		if err == nil {
-			done(at)
+			done(id)
 		}
 	})
 }
@@ -229,7 +206,8 @@ func (c *blackBox) ask(partition int32, wait time.Duration, count int) []*engine
 	if count > 0 {
 		q.limit(r.w.Choose(4))
 	}
-	if c.node.call("consume", wait+time.Minute, q.ask) != responded {
+	consume := func(eng *engine.Internals) { q.put(c.node.recorded(eng, eng)) }
+	if c.node.call("consume", wait+time.Minute, consume) != responded {
 		r.fail("CON-19", "%s: a consume did not return within a minute of its wait time", c.node.name)
 	}
 	switch {
@@ -244,34 +222,17 @@ func (c *blackBox) ask(partition int32, wait time.Duration, count int) []*engine
 	}
 	r.logDelivered("consume", q.deliveries...)
 	for _, d := range q.deliveries {
-		c.got(&q, d)
+		c.got(d)
 	}
 	return q.deliveries
 }
 
-// got checks a delivered message: no other client holds it, and no client has acked it.
-func (c *blackBox) got(q *consumeCall, d *engine.Delivery) {
+// got notes when a delivered message will be available again, unless it is settled first.
+func (c *blackBox) got(d *engine.Delivery) {
 	id, err := c.messages.Delivered(c.node.name, d)
-	if err != nil {
-		c.run.w.Fail(err)
-	}
-	at := c.copies[position{d.Partition, d.Offset}]
-	if at == nil {
-		at = &copySeen{message: id}
-		c.copies[position{d.Partition, d.Offset}] = at
-	}
-	duration := c.spec.Visibility - c.spec.Visibility/1000 // allows for clock drift
-	switch now := c.run.e.Now(); {
-	case at.acked:
-		c.run.fail("INV-15", "%s: offset %d of partition %d was redelivered after its ack, without a crash",
-			c.node.name, d.Offset, d.Partition)
-	case at.held && now < at.asked.Add(duration):
-		c.run.fail("INV-05", "%s: offset %d of partition %d was delivered twice within one lease",
-			c.node.name, d.Offset, d.Partition)
-	}
-	at.asked = q.asked
-	at.held = true
-	c.available[id].since = c.run.e.Now().Add(c.spec.Visibility + time.Second) // unless it is acked
+	c.run.verify(err)
+	c.available[id].received = true
+	c.available[id].since = c.run.e.Now().Add(c.spec.Visibility + time.Second)
 }
 
 // missed checks that no message had long been available when a consume returned empty. It waits
@@ -300,24 +261,23 @@ func (c *blackBox) stopAmongAcks() {
 	r.linger(ackedPoint, 60*time.Millisecond)
 	for _, d := range ds {
 		eng := n.engine
-		at := c.copies[position{d.Partition, d.Offset}]
+		id, _ := check.MessageID(d.Payload) // got has checked it
 		after := r.w.Duration(0, 40*time.Millisecond)
 		n.proc.Env().Go("ack", func() {
 			n.proc.Env().Sleep(after)
-			err := eng.Ack(c.spec.Name, d.Handle)
+			err := n.recorded(eng, eng).Ack(c.spec.Name, d.Handle)
 			r.logSettled("ack", c.spec.Name, d.Handle, err)
 			if err == nil {
-				c.acked(at)
+				c.acked(id)
 			}
 		})
 	}
 	r.e.Sleep(r.w.Duration(0, 60*time.Millisecond))
 	c.restart(nil)
 	r.w.Linger("", 0)
-	for _, at := range c.copies { // order-free: each on its own
-		at.held = false
-		if !at.acked {
-			c.available[at.message].since = min(c.available[at.message].since, r.e.Now())
+	for id, m := range c.available {
+		if m.received && !m.acked {
+			c.available[id].since = min(m.since, r.e.Now())
 		}
 	}
 }
@@ -330,7 +290,7 @@ func (c *blackBox) finish() {
 			r.w.Fail(c.messages.Lost())
 		}
 		for _, d := range c.ask(engine.AnyPartition, time.Second, 20) {
-			c.settle(d, "ack", (*engine.Internals).Ack, c.acked)
+			c.settle(d, "ack", queue.Ack, c.acked)
 		}
 	}
 }

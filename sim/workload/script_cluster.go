@@ -149,7 +149,10 @@ func (f *clusterRun) ackBurst() {
 	defer f.check.Fault(check.Intercepted, at.name)() // a client that disconnects gets an error
 	ackAndLeave := func(_ queue, topic string, h inflight.Handle) error {
 		leaving := disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)}
-		return at.member.ApplyFor(leaving, topic, h, private.Action{Op: private.OpAck})
+		ack := private.Action{Op: private.OpAck}
+		return at.recorded(at.member, at.engine).settleOne(topic, h, ack, func() error {
+			return at.member.ApplyFor(leaving, topic, h, ack)
+		})
 	}
 	for part := range slices.Chunk(c.accept(q), pick(f.w, 2, 3, 8)) {
 		var batch []held

@@ -201,7 +201,9 @@ func (r *replicasRun) pinSpace() {
 	for i := range jobs {
 		jobs[i] = engine.Message{Topic: spec.Name, Payload: incompressibleJob(i)}
 	}
-	_, err := r.try(r.runningNode(), "produce", func(b *clusternode.Node) error { return send(b, jobs) })
+	_, err := r.try(r.runningNode(), "produce", func(b *clusternode.Node) error {
+		return send(r.directQueueOf(b), jobs)
+	})
 	if err != nil {
 		r.fail("REP-03", "a produce failed while only %s was down: %v", away.name, err)
 	}
@@ -227,7 +229,7 @@ func (r *replicasRun) pinSpace() {
 	r.awaitComplete()
 	for _, h := range kept { // a handover may have saved its lease (RTY-17)
 		r.insist("nack a job", func(b *clusternode.Node) error {
-			if err := b.Nack(spec.Name, h); !errors.Is(err, engine.ErrLeaseGone) {
+			if err := r.directQueueOf(b).Nack(spec.Name, h); !errors.Is(err, engine.ErrLeaseGone) {
 				return err
 			}
 			return nil
@@ -258,12 +260,13 @@ func (r *replicasRun) receiveJobs(jobs []engine.Message, count int, ack func(*en
 	seen := map[int64]bool{}
 	consume := func(b *clusternode.Node) error {
 		req := &private.ConsumeRequest{Topic: jobs[0].Topic, Wait: time.Second}
-		got, err := b.ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
+		q := r.directQueueOf(b)
+		got, err := q.ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
 		for _, d := range got {
 			if !bytes.Equal(d.Payload, jobs[d.Offset].Payload) {
 				r.fail("RCL-06", "offset %d was delivered with another payload", d.Offset)
 			}
-			if !ack(d) || b.Ack(d.Topic, d.Handle) == nil {
+			if !ack(d) || q.Ack(d.Topic, d.Handle) == nil {
 				seen[d.Offset] = true
 			}
 		}

@@ -40,7 +40,7 @@ func (s *serviceRun) outlastDelays() {
 		return n.Fanout.Attach(from, to, delay.Milliseconds())
 	})
 	s.insist("produce", func(n *clusternode.Node) error {
-		return n.ProduceBatch(parent, []engine.Message{
+		return s.directQueueOf(n).ProduceBatch(parent, []engine.Message{
 			{ID: "nacked", Payload: []byte("1")}, {ID: "delayed", Payload: []byte("2"), Delay: delay},
 		})
 	})
@@ -59,7 +59,8 @@ func (s *serviceRun) outlastDelays() {
 	}
 	first := expect("RTY-05", parent, "nacked")[0]
 	s.insist("nack", func(n *clusternode.Node) error {
-		return n.Apply(parent, first.Handle, private.Action{Op: private.OpNackAfter, For: delay})
+		pause := private.Action{Op: private.OpNackAfter, For: delay}
+		return s.directQueueOf(n).Apply(parent, first.Handle, pause)
 	})
 
 	margin := delay/200 + 2*time.Minute // for the drift of the clocks, and for these steps
@@ -90,7 +91,8 @@ func (s *serviceRun) clockSpread() time.Duration {
 func (s *serviceRun) collect(topic string, expected int) (all []*engine.Delivery) {
 	for end := s.e.Now().Add(time.Minute); ; {
 		s.insist("consume", func(n *clusternode.Node) error {
-			got, err := n.ConsumeBatch(&private.ConsumeRequest{Topic: topic, Wait: 3 * time.Second}, 10, nil)
+			req := &private.ConsumeRequest{Topic: topic, Wait: 3 * time.Second}
+			got, err := s.directQueueOf(n).ConsumeBatch(req, 10, nil)
 			all = append(all, got...)
 			if errors.Is(err, engine.ErrEmpty) {
 				return nil

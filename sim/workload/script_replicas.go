@@ -157,7 +157,7 @@ func (r *replicasRun) failLeaderDisk() {
 			accepted = true
 		}
 		r.consume(r.topics[0])
-		return r.judge.Pending()
+		return r.missing()
 	})
 	n.m.ClearFaults()
 	end()
@@ -311,7 +311,7 @@ func (r *replicasRun) outlastDelay() {
 	n.m.PowerLoss()
 	r.await("REP-06", "a delay has not ended", max(due.Sub(r.e.Now()), 0)+slack, func() string {
 		r.consume(r.topics[0])
-		return r.judge.Pending()
+		return r.missing()
 	})
 	release()
 	r.awaitComplete()

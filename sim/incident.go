@@ -1,0 +1,47 @@
+package sim
+
+import "time"
+
+// Incident is something that the simulator has done to a machine or a link, other than a crash. It
+// is reported when it takes effect, whoever has asked for it; see [Options.OnIncident].
+type Incident struct {
+	Kind    IncidentKind
+	Machine string
+	Peer    string        // the other end, if it concerns a link
+	Op      Op            // of a CallFailed
+	For     time.Duration // how long it lasts from now, or the size of a ClockStepped
+}
+
+// IncidentKind is the kind of an [Incident].
+type IncidentKind uint8
+
+// The kinds of incident.
+const (
+	TaskDelayed   IncidentKind = iota // the scheduler holds a task back, or a file call is slow
+	CallFailed                        // a file call has failed through a fault or a full disk
+	MachinePaused                     // see [Machine.Pause]
+	ClockStepped                      // the wall clock jumps, also at a power loss
+	PacketDelayed                     // a write to a session is slow to arrive
+	SessionBroken                     // data in flight may be lost
+	LinkCut                           // in one direction, until LinkReopened
+	LinkReopened
+)
+
+// Delays up to these are those of a healthy machine and network, and so no incidents.
+const (
+	healthyTaskDelay   = 10 * time.Millisecond
+	healthyPacketDelay = 50 * time.Millisecond
+)
+
+func (w *World) report(i Incident) {
+	if w.options.OnIncident != nil {
+		w.options.OnIncident(i)
+	}
+}
+
+// reportDelay reports that a task of m has to wait for d, if that is unusually long.
+func (m *Machine) reportDelay(d time.Duration) {
+	if d > healthyTaskDelay {
+		m.w.report(Incident{Kind: TaskDelayed, Machine: m.name, For: d})
+	}
+}

@@ -1,0 +1,321 @@
+package workload
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/internal/metastore"
+	"narad/sim/history"
+	"narad/sim/model"
+)
+
+// Every run records a history, and package history judges it at the end. This file follows the
+// topics' settings. history_calls.go records the clients' calls, history_faults.go the faults, and
+// history_loss.go which messages a fault has destroyed. None of it takes simulated time or draws a
+// choice, so recording does not change a run.
+
+// recorder keeps the history of a cluster, or of one single node.
+type recorder struct {
+	history.History
+	run   *run
+	nodes []*node
+	settingsLog
+	faultLog
+	batches int // the requests so far that had several messages
+}
+
+// settingsLog is what a recorder knows of the metadata. It looks at the metadata around each call,
+// so it dates a change to the time since its previous look.
+type settingsLog struct {
+	state    *metastore.State // at the last look
+	lookedAt time.Duration
+	current  map[string]history.Topic
+	// changes has every edit and purge so far. Those before applied are known to every node.
+	changes []metadataChange
+	applied int
+	// revivals counts how often each incarnation has returned with older metadata.
+	revivals map[engine.Incarnation]int
+}
+
+// metadataChange locates a history.Topic, or the history.Call of a purge.
+type metadataChange struct {
+	version uint64 // of the metadata that has it
+	purge   bool
+	index   int
+}
+
+// recorderOf returns the recorder for a new node, whose wall clock is off by offset. The members of
+// a cluster share one.
+func (r *run) recorderOf(n *node, offset time.Duration) *recorder {
+	if r.plan.Cluster == nil || len(r.recorders) == 0 {
+		h := &recorder{run: r}
+		h.Nodes = 1
+		if r.plan.Cluster != nil {
+			h.Nodes = r.plan.Machines
+		}
+		h.CrashWindow, h.PowerLossWindow = r.plan.Tick, r.plan.Tick+r.plan.Interval
+		h.current, h.revivals = map[string]history.Topic{}, map[engine.Incarnation]int{}
+		r.recorders = append(r.recorders, h)
+	}
+	h := r.recorders[len(r.recorders)-1]
+	h.nodes = append(h.nodes, n)
+	// Its clock was off before the run began, and so before any claim.
+	if offset != 0 {
+		h.Faults = append(h.Faults, history.Fault{Kind: history.Clock, Node: n.name, By: offset})
+	}
+	return h
+}
+
+func (h *recorder) now() time.Duration { return h.run.w.Now().Sub(0) }
+
+// metadata returns the latest that was committed, or what was last seen while a single node is
+// down. It returns nil before the first start.
+func (h *recorder) metadata() *metastore.State {
+	if f := h.run.cluster; f != nil && f.quorum != nil {
+		return f.quorum.State()
+	}
+	if eng := h.nodes[0].engine; eng != nil {
+		return eng.Metastore().State()
+	}
+	return h.state
+}
+
+// look records the changes of the metadata since the last look, and which nodes have applied them.
+func (h *recorder) look() {
+	state := h.metadata()
+	if state == nil {
+		return
+	}
+	if state != h.state {
+		h.compare(h.state, state)
+		h.state = state
+	}
+	h.lookedAt = h.now()
+
+	oldest := state.Sequence()
+	for _, n := range h.nodes {
+		// A node that is down may return with what it last had, and one without topics serves none.
+		switch eng := n.engine; {
+		case eng == nil || n.applied == state.Sequence() && h.Nodes == 1:
+		case h.Nodes > 1:
+			n.applied = cmp.Or(eng.AppliedVersion(), n.applied)
+		case h.hasApplied(eng, state):
+			n.applied = state.Sequence()
+		}
+		if n.applied > 0 && !n.gone {
+			oldest = min(oldest, n.applied)
+		}
+	}
+	applied := len(h.changes)
+	for applied > 0 && h.changes[applied-1].version > oldest {
+		applied--
+	}
+	h.endChanges(min(applied, h.applied), h.lookedAt)
+	h.applied = applied
+}
+
+// hasApplied reports whether a single node serves the topics that its metadata has. It stores a
+// change before it applies it, and has no version for the latter.
+func (h *recorder) hasApplied(eng *engine.Internals, state *metastore.State) bool {
+	for name := range h.current { // order-free: all must agree
+		stored, _ := state.Topic(name)
+		served, _ := eng.Topic(name)
+		if stored.ID != served.ID || !reflect.DeepEqual(h.settingsOf(state, &stored), h.settingsOf(state, &served)) {
+			return false
+		}
+	}
+	return true
+}
+
+// endChanges notes that some node may not know the changes from an index on until the given time.
+func (h *recorder) endChanges(from int, end time.Duration) {
+	for _, c := range h.changes[from:] {
+		if c.purge {
+			h.Calls[c.index].End = end
+		} else {
+			h.Topics[c.index].End = end
+		}
+	}
+}
+
+// compare records the purges, deletions, creations and edits between two states. before may be nil.
+func (h *recorder) compare(before, after *metastore.State) {
+	if before != nil {
+		for _, name := range before.TopicNames() {
+			was, _ := before.Topic(name)
+			if is, _ := after.Topic(name); is.ID == was.ID {
+				continue
+			}
+			h.changes = append(h.changes, metadataChange{after.Sequence(), true, len(h.Calls)})
+			h.Calls = append(h.Calls, history.Call{
+				Op: history.Purge, Outcome: history.OK, Start: h.lookedAt, Topic: name,
+				Incarnation: h.incarnation(was.ID),
+			})
+			if h.run.plan.hasRestores() {
+				h.revivals[was.ID] += 0 // it may return
+			}
+		}
+	}
+	for _, name := range after.TopicNames() {
+		t, _ := after.Topic(name)
+		if _, ended := h.revivals[t.ID]; ended && !hasIncarnation(before, &t) {
+			h.revivals[t.ID]++
+		}
+		settings := h.settingsOf(after, &t)
+		if reflect.DeepEqual(settings, h.current[name]) {
+			continue
+		}
+		h.current[name] = settings
+		settings.Start = h.lookedAt
+		h.changes = append(h.changes, metadataChange{after.Sequence(), false, len(h.Topics)})
+		h.Topics = append(h.Topics, settings)
+	}
+}
+
+func hasIncarnation(s *metastore.State, t *metastore.Topic) bool {
+	has, _ := s.Topic(t.Name)
+	return has.ID == t.ID
+}
+
+// incarnation returns the history's name for an incarnation. One that a recovery has brought back
+// gets a new name, so that its purge does not excuse the messages that it accepts afterwards.
+func (h *recorder) incarnation(id engine.Incarnation) string {
+	if n := h.revivals[id]; n > 0 {
+		return fmt.Sprint(id, "+", n)
+	}
+	return string(id)
+}
+
+func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.Topic {
+	const ms = time.Millisecond
+	perSecond := func(r metastore.Rate) float64 {
+		if !r.IsSet() {
+			return 0
+		}
+		return float64(r.N) / r.Per.Seconds()
+	}
+	v := history.Topic{
+		Name: t.Name, Kind: history.Plain, Replicas: max(int(t.Replicas), 1), Partitions: int(t.Partitions),
+		Visibility: time.Duration(t.VisibilityMs) * ms, Retention: time.Duration(t.RetentionMs) * ms,
+		MaxDeliveries: int(t.MaxDeliveries), DeadLetterTopic: t.DeadLetterTopic, Parent: s.Parent(t.Name),
+		Limits: history.Limits{
+			Concurrency: int(t.Concurrency), Rate: perSecond(t.Rate), Burst: time.Duration(t.BurstMs) * ms,
+			KeyConcurrency: int(t.KeyConcurrency), KeyRate: perSecond(t.KeyRate),
+		},
+	}
+	switch {
+	case t.Ordered || h.run.unordered && t.DurableLeases:
+		v.Kind = history.Ordered
+	case t.DurableLeases:
+		v.Kind = history.DurableLeases
+	case t.Tracked:
+		v.Kind = history.Tracked
+	}
+	for _, pause := range t.Backoff.PausesMs() {
+		v.Backoff = append(v.Backoff, time.Duration(pause)*ms)
+	}
+	if link, found := s.Link(v.Parent, t.Name); found {
+		v.ParentDelay = time.Duration(link.DelayMs) * ms
+	}
+	// The checks on events know when a smaller limit on deduplication is reached.
+	hasRoom := t.DedupRecords >= maxMessages && (h.run.plan.LimitDivisor == 0 || h.run.plan.Cluster != nil)
+	if hasRoom {
+		v.DedupWindow = time.Duration(t.DedupWindowMs) * ms
+	}
+	return v
+}
+
+// drained records that the clients have consumed the topics until nothing more came.
+func (h *recorder) drained(topics ...string) {
+	h.look()
+	for _, topic := range topics {
+		h.Calls = append(h.Calls, history.Call{
+			Op: history.Drained, Outcome: history.OK, Start: h.now(), End: h.now(), Topic: topic,
+		})
+	}
+}
+
+// drainedPlan records a drain of the plan's topics.
+func (r *run) drainedPlan() {
+	for _, h := range r.recorders {
+		h.drained(topicNames(r.plan.Topics)...)
+	}
+}
+
+func topicNames(specs []engine.TopicSpec) (names []string) {
+	for _, spec := range specs {
+		names = append(names, spec.Name)
+	}
+	return names
+}
+
+// missing describes the first accepted message that the topics still owe their consumers, or
+// returns "".
+func (h *recorder) missing(topics ...string) string {
+	h.look()
+	owed := h.Missing(h.now(), topics...)
+	if len(owed) == 0 {
+		return ""
+	}
+	p := owed[0]
+	return fmt.Sprintf("message %s was sent at %v with a delay of %v, and is not acked in %s",
+		p.Message, p.Start, p.Delay, p.Topic)
+}
+
+// syncsPerPartition bounds the syncs by which one partition can delay the others' acks: those that
+// create its files, and one in each round.
+const syncsPerPartition = 4
+
+// setSlack allows for the syncs that a healthy disk makes one after another.
+func (h *recorder) setSlack() {
+	partitions := 0
+	for _, t := range h.current { // order-free: a sum
+		partitions += t.Partitions
+	}
+	h.Slack = 20*time.Millisecond + time.Duration(partitions*syncsPerPartition)*calm().Sync.Max
+}
+
+// checkHistories judges what the clients of a finished run have seen.
+func (r *run) checkHistories() error {
+	for _, h := range r.recorders {
+		h.look()
+		h.endChanges(h.applied, history.Never)
+		h.setSlack()
+		if r.lied() {
+			h.Faults = append(h.Faults, history.Fault{Kind: history.Disaster, End: history.Never})
+		}
+
+		v := history.Check(&h.History)
+		r.promises.Add(v.Tally)
+		r.verdict.Checked += v.Linearizable
+		r.verdict.Unknown += v.Undecided
+		if len(v.Violations) > 0 {
+			first := v.Violations[0]
+			return model.Violate(first.Rule, "%s\n%s%s", first.Text, first.Story(), first.Hint)
+		}
+	}
+	return nil
+}
+
+func (h *recorder) isReplicated(topic string) bool {
+	if h.Nodes == 1 {
+		return false
+	}
+	t, _ := h.metadata().Topic(topic)
+	return t.Replicated()
+}
+
+// oneCopyTopics lists the topics that have ever had one copy.
+func (h *recorder) oneCopyTopics() (names []string) {
+	h.look()
+	for _, t := range h.Topics {
+		if t.Replicas == 1 && !slices.Contains(names, t.Name) {
+			names = append(names, t.Name)
+		}
+	}
+	return names
+}

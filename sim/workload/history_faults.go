@@ -1,0 +1,435 @@
+package workload
+
+import (
+	"slices"
+	"time"
+
+	"narad/cluster/group"
+	"narad/engine"
+	"narad/engine/event"
+	"narad/env"
+	"narad/sim"
+	"narad/sim/history"
+)
+
+// The history learns of a fault when it takes effect, from the simulator's kernel and from the
+// nodes. So a new fault needs no line here, unless it destroys data; see history_loss.go.
+//
+// The simulator knows more than a client, and narrows each fault to the partitions that it has hit.
+// A pause, a stall or a cut hits none by itself. If it makes a leader lose its group, that is
+// recorded as a failover of that group's partitions.
+
+// noPartitions is the Partitions of a fault that has hit none. Nil would stand for all.
+var noPartitions = []history.Partition{}
+
+// faultLog is what a recorder remembers in order to extend and to end its faults.
+type faultLog struct {
+	cuts     map[[2]string]int // the fault of each link that is cut
+	promoted map[promotion]bool
+}
+
+type promotion struct {
+	key         engine.Key
+	incarnation engine.Incarnation
+	epoch       uint64
+}
+
+// nodeLog is what a recorder remembers of one node.
+type nodeLog struct {
+	history *recorder
+	applied uint64 // the version of the metadata that it was last seen with
+
+	served   []history.Partition // those with one copy whose consumer state its process has read
+	openedAt time.Duration       // when its process began to serve
+	// unsyncedCrashes has those whose processes may have left writes that nobody has synced since.
+	unsyncedCrashes []history.Fault
+	// latest has the index of its last stall and of its last cut, for extending them.
+	latest map[history.FaultKind]int
+	// openFaults has those that last at most until its process ends, by their reasons.
+	openFaults map[openFault]int
+	// outages has each time from the end of a process until the next one served.
+	outages []outage
+}
+
+// openFault is the reason for a fault whose end is not known yet.
+type openFault struct {
+	what   openFaultKind
+	number int // of the group, or of the damage
+}
+
+type openFaultKind int
+
+const (
+	stopping         openFaultKind = iota
+	diskFull                       // until it has room again
+	diskLatched                    // a failed directory sync keeps it from creating files
+	writingToDamaged               // a file of acks
+	stillLeading                   // a group that has a newer leader
+)
+
+// outage is a time in which a node has served nobody.
+type outage struct{ from, until time.Duration }
+
+// add records a fault that begins now, and returns its index.
+func (h *recorder) add(kind history.FaultKind, node string, lasts time.Duration, hit []history.Partition) int {
+	h.Faults = append(h.Faults, history.Fault{
+		Kind: kind, Node: node, Start: h.now(), End: min(h.now()+lasts, history.Never), Partitions: hit,
+	})
+	return len(h.Faults) - 1
+}
+
+// extend records a stall or a cut of n between two times, as a part of its last one if they overlap.
+func (n *node) extend(kind history.FaultKind, from, until time.Duration) {
+	h := n.history
+	if i, found := n.latest[kind]; found && h.Faults[i].End >= from {
+		f := &h.Faults[i]
+		f.Start, f.End = min(f.Start, from), max(f.End, until)
+		return
+	}
+	if n.latest == nil {
+		n.latest = map[history.FaultKind]int{}
+	}
+	n.latest[kind] = len(h.Faults)
+	h.Faults = append(h.Faults, history.Fault{Kind: kind, Node: n.name, Start: from, End: until, Partitions: noPartitions})
+}
+
+// beginFault records a fault that lasts until endFault or the end of n's process.
+func (n *node) beginFault(reason openFault, kind history.FaultKind, hit []history.Partition) {
+	if _, found := n.openFaults[reason]; found {
+		return
+	}
+	if n.openFaults == nil {
+		n.openFaults = map[openFault]int{}
+	}
+	n.openFaults[reason] = n.history.add(kind, n.name, history.Never, hit)
+}
+
+func (n *node) endFault(reason openFault) {
+	if i, found := n.openFaults[reason]; found {
+		f := &n.history.Faults[i]
+		f.End = min(f.End, n.history.now())
+		delete(n.openFaults, reason)
+	}
+}
+
+// retryWithin is how soon a node repeats a write or a sync that has failed.
+const retryWithin = time.Second
+
+// seeIncident is the world's OnIncident.
+func (r *run) seeIncident(i sim.Incident) {
+	at := slices.IndexFunc(r.nodes, func(n *node) bool { return n.name == i.Machine })
+	if at < 0 {
+		return // a spare machine, or a voter of a single node's metastore
+	}
+	n := r.nodes[at]
+	h, link := n.history, [2]string{i.Machine, i.Peer}
+	switch now := h.now(); i.Kind {
+	case sim.TaskDelayed:
+		n.extend(history.Stall, now, now+i.For)
+	case sim.CallFailed:
+		from := now
+		if i.Op == sim.OpSync { // it may have discarded all that was written since the last one
+			from -= h.PowerLossWindow
+		}
+		n.extend(history.Stall, from, now+retryWithin)
+	case sim.MachinePaused:
+		h.add(history.Pause, n.name, i.For, noPartitions)
+	case sim.ClockStepped:
+		if i.For != 0 {
+			h.Faults[h.add(history.Clock, n.name, 0, nil)].By = i.For
+		}
+	case sim.PacketDelayed, sim.SessionBroken:
+		n.extend(history.Cut, now, now+i.For)
+	case sim.LinkCut:
+		if _, isCut := h.cuts[link]; !isCut {
+			if h.cuts == nil {
+				h.cuts = map[[2]string]int{}
+			}
+			h.cuts[link] = h.add(history.Cut, n.name, history.Never, noPartitions)
+		}
+	case sim.LinkReopened:
+		if index, isCut := h.cuts[link]; isCut {
+			h.Faults[index].End = now
+			delete(h.cuts, link)
+		}
+	}
+}
+
+// recordEvent takes each event of n's engine.
+func (n *node) recordEvent(v engine.Event) {
+	h := n.history
+	switch v := v.(type) {
+	case event.LeaseTableOpened:
+		if p := partitionOf(v.Key); !slices.Contains(n.served, p) && !h.isReplicated(v.Key.Topic) {
+			n.served = append(n.served, p)
+		}
+	case event.PhaseChanged:
+		if v.To == event.Sealed {
+			n.recordMove(v.Key)
+		}
+	case event.PartitionLeft:
+		n.recordMove(v.Key)
+		n.served = slices.DeleteFunc(n.served, func(p history.Partition) bool { return p == partitionOf(v.Key) })
+	case event.PartitionArrived:
+		a := v.Assignment
+		p := promotion{v.Key, v.Incarnation, a.TruncatedIn}
+		if a.Copied && a.TruncatedIn > 0 && !a.Replicated() && !h.promoted[p] {
+			if h.promoted == nil {
+				h.promoted = map[promotion]bool{}
+			}
+			h.promoted[p] = true
+			h.add(history.Promotion, n.name, 0, []history.Partition{partitionOf(v.Key)})
+		}
+	case event.DiskFull:
+		n.beginFault(openFault{what: diskFull}, history.Stall, noPartitions)
+	case event.DiskHasRoom:
+		n.endFault(openFault{what: diskFull})
+	case event.DirSyncFailed:
+		n.beginFault(openFault{what: diskLatched}, history.Stall, noPartitions)
+	}
+}
+
+func partitionOf(key engine.Key) history.Partition {
+	return history.Partition{Topic: key.Topic, Index: int(key.Partition)}
+}
+
+func (n *node) recordMove(key engine.Key) {
+	if p := partitionOf(key); slices.Contains(n.served, p) {
+		n.history.add(history.Move, n.name, 0, []history.Partition{p})
+	}
+}
+
+// recordStart is called when n's process begins to serve.
+func (n *node) recordStart() {
+	n.openedAt = n.history.now()
+	if last := len(n.outages) - 1; last >= 0 {
+		n.outages[last].until = min(n.outages[last].until, n.openedAt)
+	}
+}
+
+// recordStopping is called when n is asked to stop gracefully.
+func (n *node) recordStopping() {
+	n.beginFault(openFault{what: stopping}, history.Stop, append(noPartitions, n.served...))
+}
+
+// recordStopped is called when that has succeeded.
+func (n *node) recordStopped() {
+	for _, g := range slices.Clone(n.run.leading[n]) {
+		n.recordStepDown(g)
+	}
+	n.unsyncedCrashes = nil
+	n.recordExit()
+}
+
+// syncedWithin is how long a start takes to sync what its predecessor has left in the page cache.
+const syncedWithin = 5 * time.Second
+
+// recordCrash is called at a crash or a power loss, while n still has its groups.
+func (n *node) recordCrash(kind sim.CrashKind) {
+	h := n.history
+	if n.gone { // it has handed everything over
+		return
+	}
+	hit := append(noPartitions, n.served...)
+	for _, g := range n.run.leading[n] {
+		hit = append(hit, h.partitionsOf(g)...)
+		if h.wasTroubled(g, n) {
+			n.recordFailover(g)
+		}
+	}
+
+	running := len(n.outages) == 0 || n.outages[len(n.outages)-1].until != history.Never
+	if running && h.now()-n.openedAt > syncedWithin+h.PowerLossWindow+n.stalledSince(n.openedAt) {
+		n.unsyncedCrashes = nil
+	}
+	if kind == sim.ProcessCrash {
+		n.unsyncedCrashes = append(n.unsyncedCrashes, h.Faults[h.add(history.Crash, n.name, 0, hit)])
+	} else {
+		h.add(history.PowerLoss, n.name, 0, hit)
+		for _, crash := range n.unsyncedCrashes { // it costs as much as if it had come at that time
+			crash.Kind = history.PowerLoss
+			h.Faults = append(h.Faults, crash)
+		}
+		n.unsyncedCrashes = nil
+	}
+	n.recordExit()
+}
+
+// recordExit ends what lasts only as long as n's process.
+func (n *node) recordExit() {
+	h := n.history
+	if i, found := n.openFaults[openFault{what: stopping}]; found { // it may have opened more meanwhile
+		h.Faults[i].Partitions = append(h.Faults[i].Partitions, n.served...)
+	}
+	for reason := range n.openFaults { // order-free: each ends now
+		n.endFault(reason)
+	}
+	n.served = nil
+	if last := len(n.outages) - 1; last < 0 || n.outages[last].until != history.Never {
+		n.outages = append(n.outages, outage{h.now(), history.Never})
+	}
+}
+
+// stalledSince returns for how long n has been stalled or paused since a time.
+func (n *node) stalledSince(since time.Duration) (total time.Duration) {
+	now := n.history.now()
+	for _, f := range n.history.Faults {
+		if f.Node == n.name && (f.Kind == history.Stall || f.Kind == history.Pause) {
+			total += max(min(f.End, now)-max(f.Start, since), 0)
+		}
+	}
+	return total
+}
+
+// partitionsOf returns the partitions of a group. Here, as in their events, groups count from 0.
+// The metadata counts them from 1.
+func (h *recorder) partitionsOf(group int) []history.Partition {
+	hit, state := noPartitions, h.metadata()
+	for _, topic := range state.TopicNames() {
+		for index, a := range state.Placement(topic).All() {
+			if a.Group == group+1 {
+				hit = append(hit, history.Partition{Topic: topic, Index: int(index)})
+			}
+		}
+	}
+	return hit
+}
+
+// The guarantees let a leader go on for this long without its majority.
+const (
+	cutOffLeaderTime  = 2 * time.Second
+	stalledLeaderTime = 6 * time.Second
+)
+
+// recordGroup takes each event of n's groups, before run.leading is updated.
+func (n *node) recordGroup(v group.Event) {
+	switch v.Kind {
+	case group.Leading:
+		for _, old := range n.history.nodes {
+			if old != n && slices.Contains(n.run.leading[old], v.Group) {
+				old.recordDeposed(v.Group)
+			}
+		}
+	case group.SteppedDown:
+		n.recordStepDown(v.Group)
+	}
+}
+
+// recordDeposed is called when another node begins to lead a group that n still believes it leads.
+func (n *node) recordDeposed(group int) {
+	reason := openFault{stillLeading, group}
+	if _, found := n.openFaults[reason]; found {
+		return
+	}
+	i := n.recordLeaderChange(group)
+	n.history.Faults[i].End += stalledLeaderTime
+	if n.openFaults == nil {
+		n.openFaults = map[openFault]int{}
+	}
+	n.openFaults[reason] = i
+}
+
+func (n *node) recordStepDown(group int) {
+	if _, deposed := n.openFaults[openFault{stillLeading, group}]; deposed {
+		n.endFault(openFault{stillLeading, group})
+	} else {
+		n.recordLeaderChange(group)
+	}
+}
+
+// recordLeaderChange records that n loses a group now, and returns the fault's index. That counts
+// as a failover only if some fault can have caused one. Otherwise it must be a graceful handover,
+// whatever the node did, and so is allowed to undo nothing.
+func (n *node) recordLeaderChange(group int) int {
+	if h := n.history; !h.wasTroubled(group, n) {
+		return h.add(history.Move, n.name, 0, h.partitionsOf(group))
+	}
+	return n.recordFailover(group)
+}
+
+// recordFailover records a failover that ends now, and began when n may have lost its majority.
+func (n *node) recordFailover(group int) int {
+	h := n.history
+	start := h.now() - cutOffLeaderTime
+	for _, f := range slices.Backward(h.Faults) {
+		switch {
+		case f.Node != n.name || f.End < start:
+		case f.Kind == history.Pause:
+			start = min(start, f.Start)
+		case f.Kind == history.Stall:
+			start = min(start, max(f.Start, h.now()-stalledLeaderTime))
+		}
+	}
+	i := h.add(history.Failover, n.name, 0, h.partitionsOf(group))
+	h.Faults[i].Start = start
+	return i
+}
+
+// deposingDelay is the shortest stall or delay of packets that can cost a leader its group.
+const deposingDelay = 200 * time.Millisecond
+
+// wasTroubled reports whether a fault may have kept the leader of a group from committing lately:
+// one of its own, of the network, or of another replica.
+func (h *recorder) wasTroubled(group int, leader *node) bool {
+	since := h.now() - stalledLeaderTime - time.Second
+	replicas := []string{leader.name}
+	for _, seat := range h.metadata().Group(group + 1).Holders() {
+		replicas = append(replicas, seat.Member)
+	}
+	for _, n := range h.nodes {
+		if n != leader && slices.Contains(replicas, n.name) && (!n.inService() || n.wasDown(h.now()-cutOffLeaderTime, h.now())) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(h.Faults, func(f history.Fault) bool {
+		if f.End < since || !slices.Contains(replicas, f.Node) && f.Node != "" {
+			return false
+		}
+		switch f.Kind {
+		case history.Stall:
+			return f.End-f.Start >= deposingDelay
+		case history.Pause, history.Cut, history.Corrupt, history.Disaster:
+			return true
+		}
+		return false
+	})
+}
+
+func (n *node) wasDown(from, to time.Duration) bool {
+	return slices.ContainsFunc(n.outages, func(o outage) bool { return o.from <= to && from < o.until })
+}
+
+// hadUndoingFault reports whether there was a crash, a power loss or a failover between two times.
+func (h *recorder) hadUndoingFault(from, to env.Instant) bool {
+	return slices.ContainsFunc(h.Faults, func(f history.Fault) bool {
+		undoes := f.Kind == history.Crash || f.Kind == history.PowerLoss || f.Kind == history.Failover
+		return undoes && f.Start <= to.Sub(0) && from.Sub(0) <= f.End
+	})
+}
+
+// hadOutage reports whether a fault may have held up a dispatch between two times. That includes
+// the time after a fault in which its spill logs are retried.
+func (h *recorder) hadOutage(from, to env.Instant) bool {
+	since, until := from.Sub(0)-restFor, to.Sub(0)
+	delays := func(f history.Fault) bool {
+		isBrief := f.Kind == history.Stall && f.End-f.Start < deposingDelay
+		return f.Kind != history.Clock && f.Kind != history.Move && !isBrief && f.Start <= until && since < f.End
+	}
+	return slices.ContainsFunc(h.Faults, delays) ||
+		slices.ContainsFunc(h.nodes, func(n *node) bool { return !n.gone && n.wasDown(since, until) })
+}
+
+// mayHaveEndedLease reports whether the faults so far waive some lease of an embedded consumer that
+// began at the given time in a topic.
+func (h *recorder) mayHaveEndedLease(topic string, granted env.Instant) bool {
+	h.setSlack()
+	kind := h.current[topic].Kind
+	if kind == history.Tracked {
+		kind = history.Plain
+	}
+	waives := func(w history.Waiver) bool {
+		return w.Promise == history.LeaseHolds && w.ClaimAge == 0 && w.HasKind(kind) &&
+			(w.Partitions == nil || len(w.Partitions) > 0) && granted.Sub(0) <= w.Until
+	}
+	return slices.ContainsFunc(history.Waivers(&history.History{Header: h.Header, Faults: h.Faults}), waives)
+}
