@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/sim/history"
 	"narad/sim/mutants"
 	"narad/sim/workload"
 )
@@ -113,7 +114,7 @@ func TestMissedMutant(t *testing.T) {
 	require.Equal(t, "go run ./cmd/narad-sim -plan 'a b.json' -mutant "+exampleMutant, replayPlan("a b.json"))
 }
 
-// A passing run ends with the checks that ran and a verdict, whatever else it prints.
+// A passing run ends with the promises that it has judged and a verdict, whatever else it prints.
 func TestPassListsChecks(t *testing.T) {
 	dir := t.TempDir()
 	page := filepath.Join(dir, "page.html")
@@ -126,7 +127,7 @@ func TestPassListsChecks(t *testing.T) {
 		}
 		text, status := stdout(t, args...)
 		require.Equal(t, exitOK, status, args)
-		require.Regexp(t, `checks that ran.*\n(  .*\n)+ok    .*\n$`, text, args)
+		require.Regexp(t, `promise +judged.*\n(.*\n)+ok    .*\n$`, text, args)
 	}
 	html, err := os.ReadFile(page)
 	require.NoError(t, err)
@@ -145,7 +146,8 @@ func TestChecksAreCounted(t *testing.T) {
 	require.Positive(t, runs["accepted messages"])
 	require.LessOrEqual(t, runs["accepted messages"], r.Accepted, "expired and deleted ones are exempt")
 	require.Equal(t, r.Leases, runs["leases"])
-	require.Equal(t, r.Histories, runs["message histories"])
+	require.Positive(t, runs["message histories"])
+	require.Equal(t, r.Accepted, r.Promises[history.NoLoss].Judged+r.Promises[history.NoLoss].AllWaived())
 	require.NotContains(t, checkTable(r.Checks.All()), "INV-30")
 
 	r = workload.Run(workload.Options{Seed: 1, Profile: workload.ClusterProfile})

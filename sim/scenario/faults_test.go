@@ -74,7 +74,7 @@ func TestWhatDamageExcuses(t *testing.T) {
 	)
 	for text, want := range map[string]string{
 		single + "stop; repeat-tail clean":                                   "",
-		single + "stop; flip-bit t/*/*.log":                                  "those of t, after",
+		single + "stop; flip-bit t/*/*.log":                                  "",
 		single + "remove ingress":                                            "refuses to start",
 		replicated + "remove n1 ingress":                                     "",
 		replicated + "revert owner t":                                        "",

@@ -14,7 +14,7 @@ import (
 
 // fault is a row of the table. Any of its columns but the name may be empty.
 type fault struct {
-	name   string
+	name string
 	// losesVolume is set if a random run may draw the fault only while the cluster can replace one.
 	losesVolume bool
 
@@ -106,11 +106,11 @@ func processFaults() []fault {
 			},
 		},
 		{
-			name: "local", // any fault that single nodes draw
+			name:    "local", // any fault that single nodes draw
 			cluster: (*clusterRun).strikeLocally,
 		},
 		{
-			name: "restart",
+			name:    "restart",
 			cluster: (*clusterRun).stopNode,
 			situations: []variant{
 				{steps: "restart owner", basic: true},
@@ -118,14 +118,14 @@ func processFaults() []fault {
 			},
 		},
 		{
-			name: "rolling restart",
+			name:    "rolling restart",
 			cluster: (*clusterRun).rollingRestart,
 			situations: []variant{
 				{steps: "restart n1; restart n2; restart n3", needs: inCluster},
 			},
 		},
 		{
-			name: "down",
+			name:    "down",
 			cluster: (*clusterRun).takeDown,
 			situations: []variant{
 				{steps: "stop owner; sleep 3s; restart", needs: oneCopy},
@@ -133,7 +133,7 @@ func processFaults() []fault {
 			},
 		},
 		{
-			name: "majority down",
+			name:    "majority down",
 			cluster: (*clusterRun).takeMajorityDown,
 			situations: []variant{
 				{steps: "stop all; restart", needs: threeCopies},
@@ -192,14 +192,14 @@ func networkFaults() []fault {
 			},
 		},
 		{
-			name: "one link",
+			name:    "one link",
 			cluster: (*clusterRun).cutOneLink,
 			situations: []variant{
 				{steps: "cut owner other; sleep 2s", needs: inCluster},
 			},
 		},
 		{
-			name: "one way",
+			name:    "one way",
 			cluster: (*clusterRun).cutOneWay,
 			situations: []variant{
 				{steps: "cut owner --one-way; sleep 3s; heal", needs: inCluster},
@@ -280,7 +280,7 @@ func storageFaults() []fault {
 			},
 		},
 		{
-			name: "topic outage",
+			name:    "topic outage",
 			cluster: (*clusterRun).topicOutage,
 			situations: []variant{
 				{
@@ -290,7 +290,7 @@ func storageFaults() []fault {
 			},
 		},
 		{
-			name: "rename",
+			name:    "rename",
 			cluster: (*clusterRun).failRenames,
 			situations: []variant{
 				{steps: "fail-disk all --op rename; move t other; sleep 2s; heal", needs: movable},

@@ -7,6 +7,7 @@ import (
 	clusternode "narad/cluster/node"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/sim"
 	"narad/sim/disk"
 )
 
