@@ -11,6 +11,7 @@ import (
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/sim/model"
 	"narad/wal"
 )
 
@@ -76,4 +77,16 @@ func TestMajorityNeedsTwoSyncedLogs(t *testing.T) {
 		c.Inspect(d) // a disk counts once
 	}
 	require.NoError(t, c.Accepted(1))
+}
+
+// violates requires that err breaks the rule, or that it is nil if the rule is "".
+func violates(t *testing.T, rule string, err error) {
+	t.Helper()
+	if rule == "" {
+		require.NoError(t, err)
+		return
+	}
+	var v *model.Violation
+	require.ErrorAs(t, err, &v)
+	require.Equal(t, rule, v.Invariant, v.Detail)
 }

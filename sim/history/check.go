@@ -11,8 +11,8 @@ type Verdict struct {
 	// Violations has the broken promises, the earliest first. It has at most 100.
 	Violations []*Violation
 	Tally      Tally
-	// Linearizable is how many stored copies and ordered keys have passed their models. Undecided is
-	// how many porcupine has given up on, after 10 s each. A history with any has not passed.
+	// Linearizable is how many stored copies and ordered keys have passed their models. Undecided
+	// is how many porcupine has given up on, after 10 s each. A history with any has not passed.
 	Linearizable, Undecided int
 }
 

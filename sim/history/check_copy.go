@@ -112,8 +112,8 @@ func (st *step) next(states []copyState, s copyState) []copyState {
 	return append(states, after)
 }
 
-// isSettledIfGone reports whether a receipt's Gone shows that the copy is settled. A copy that is on
-// its way to the dead-letter topic is gone too, but may return.
+// isSettledIfGone reports whether a receipt's Gone shows that the copy is settled. A copy that is
+// on its way to the dead-letter topic is gone too, but may return.
 func (st *step) isSettledIfGone() bool { return st.lease.copy.topic.lastDelivery() == 0 }
 
 var initialCopy = copyState{until: beginning, void: Never}
@@ -232,7 +232,8 @@ func (c *checker) appendSteps(steps []*step, l *lease) []*step {
 
 	var ended *Call // the first call that has certainly ended the lease
 	for i, call := range l.calls {
-		// Each call without an outcome doubles the search, and the first can do whatever its retry can.
+		// Each call without an outcome doubles the search, and the first can do whatever its retry
+		// can.
 		if i > 0 && call.retries(l.calls[i-1]) {
 			continue
 		}

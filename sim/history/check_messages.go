@@ -201,9 +201,6 @@ func (c *checker) checkLoss(lost func(*claim, *Call)) {
 // checkOwed checks that t has delivered m, which p has produced, until it or one of its kin was
 // settled there or as a dead letter.
 func (c *checker) checkOwed(t *topic, m *message, p *Call, kin []*message, lost func(*claim, *Call)) {
-	if t.drained < p.End {
-		return
-	}
 	settled := Never
 	for _, k := range kin {
 		for _, stored := range k.copies {
@@ -219,7 +216,13 @@ func (c *checker) checkOwed(t *topic, m *message, p *Call, kin []*message, lost 
 			r = other
 		}
 	}
-	unread := func(dead *topic) bool { return dead.drained < p.End }
+	unread := func(t *topic) bool { return t.drained < p.End }
+	if unread(t) {
+		if r.waiver != nil && r.waiver.Row == rowPurge { // nobody can drain a deleted topic
+			c.count(claim, r, settled)
+		}
+		return
+	}
 	if settled == Never && r.void > t.drained && m.mayHaveDiedIn(t) && slices.ContainsFunc(t.letters, unread) {
 		return // it may be waiting in a dead-letter topic that nobody has drained
 	}

@@ -189,7 +189,8 @@ type turn struct {
 	first, last int // their places in the queue
 	// open is the place of the first message that cannot have left the queue when the turn ended.
 	open int
-	// The key is certainly taken until held. Each message cannot have left before its time in stays.
+	// The key is certainly taken until held. Each message cannot have left before its time in
+	// stays.
 	held  time.Duration
 	stays []time.Duration
 	// The messages before first have left for good, unless a waiver undoes that from void on.
@@ -288,8 +289,8 @@ const searchLength = 500
 // checkTurns checks that the deliveries of a queue are linearizable.
 func (c *checker) checkTurns(queue []queued) {
 	turns := c.turnsOf(queue)
-	// A turn cannot have begun before its predecessors may have left. Long polls would otherwise all
-	// overlap. earliest[i] is the first beginning among the turns from i on.
+	// A turn cannot have begun before its predecessors may have left. Long polls would otherwise
+	// all overlap. earliest[i] is the first beginning among the turns from i on.
 	begins, earliest := make([]time.Duration, len(turns)), make([]time.Duration, len(turns)+1)
 	earliest[len(turns)] = Never
 	for i, t := range slices.Backward(turns) {
@@ -303,8 +304,8 @@ func (c *checker) checkTurns(queue []queued) {
 	for i, t := range turns {
 		op := porcupine.Operation{Input: t, Call: int64(begins[i]), Return: int64(t.end())}
 		ops = append(ops, op)
-		// Every order has a turn that overlaps no other at the same place, and nothing but that turn
-		// makes the next state. So the search can end with it, and the next begin with it.
+		// Every order has a turn that overlaps no other at the same place, and nothing but that
+		// turn makes the next state. So the search can end with it, and the next begin with it.
 		alone := i > 0 && turns[i-1].end() < begins[i] && t.end() < earliest[i+1]
 		if i+1 < len(turns) && (!alone || len(ops) < searchLength) {
 			continue

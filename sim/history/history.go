@@ -101,8 +101,8 @@ const (
 	Reject  Op = "reject"
 	Extend  Op = "extend" // also Visibility, which is 0 for the length that the lease began with
 
-	// These act on the message of a delivery whatever has become of its lease, as SQS does. They get
-	// Gone once the message is settled: Handle.
+	// These act on the message of a delivery whatever has become of its lease, as SQS does. They
+	// get Gone once the message is settled: Handle.
 	Delete           Op = "delete"
 	ChangeVisibility Op = "change-visibility" // also Visibility
 
@@ -175,8 +175,8 @@ type Call struct {
 	// process, so its lease is not saved at a graceful stop.
 	Embedded bool `json:"embedded,omitempty"`
 
-	// Incarnation is the ID that the topic had for a Produce or a Deliver, or that a Purge has ended.
-	// It is optional, and narrows what a purge excuses.
+	// Incarnation is the ID that the topic had for a Produce or a Deliver, or that a Purge has
+	// ended. It is optional, and narrows what a purge excuses.
 	Incarnation string `json:"incarnation,omitempty"`
 }
 
@@ -185,9 +185,10 @@ type FaultKind string
 
 // The kinds of fault. [Waivers] says what each may cost.
 const (
-	// Stop is a graceful stop, and Crash and PowerLoss are the other ways for a process to end. Each
-	// lasts from the signal until the process has certainly exited. In a cluster, a node's return
-	// also moves leaders, so let the fault last until the cluster has settled, or add a Move.
+	// Stop is a graceful stop, and Crash and PowerLoss are the other ways for a process to end.
+	// Each lasts from the signal until the process has certainly exited. In a cluster, a node's
+	// return also moves leaders, so let the fault last until the cluster has settled, or add a
+	// Move.
 	Stop      FaultKind = "stop"
 	Crash     FaultKind = "crash"
 	PowerLoss FaultKind = "power-loss"
@@ -214,8 +215,8 @@ const (
 	// and leases.
 	Corrupt      FaultKind = "corrupt"
 	CorruptState FaultKind = "corrupt-state"
-	// Disaster is more than Narad promises to survive, such as the loss of two of three copies, or a
-	// recovery of the whole cluster from backups.
+	// Disaster is more than Narad promises to survive, such as the loss of two of three copies, or
+	// a recovery of the whole cluster from backups.
 	Disaster FaultKind = "disaster"
 )
 

@@ -49,8 +49,8 @@ type Count struct {
 	Judged int `json:"judged"`
 	// Tested is how many of the judged claims then met a fault that they had to survive.
 	Tested int `json:"tested"`
-	// Waived counts the other claims, by the Cause of their [Row]. A waived claim is still judged up
-	// to the time of its fault, and most are kept all the same.
+	// Waived counts the other claims, by the Cause of their [Row]. A waived claim is still judged
+	// up to the time of its fault, and most are kept all the same.
 	Waived map[string]int `json:"waived,omitempty"`
 }
 

@@ -125,7 +125,8 @@ func (t *Table) Write(out io.Writer, replay func(*Run) string) {
 		r := runs[0]
 		command := strings.ReplaceAll(replay(r), "\n", "\n"+strings.Repeat(" ", 12))
 		fmt.Fprintf(out, "%s %6d  %s\n", letters[r], len(runs), describe(r))
-		// Whether a claim is waived depends on the seed's timing, so it does not tell outcomes apart.
+		// Whether a claim is waived depends on the seed's timing, so it does not tell outcomes
+		// apart.
 		var promises history.Tally
 		for _, r := range runs {
 			promises.Add(r.Promises)

@@ -78,7 +78,8 @@ func (h *recorder) add(kind history.FaultKind, node string, lasts time.Duration,
 	return len(h.Faults) - 1
 }
 
-// extend records a stall or a cut of n between two times, as a part of its last one if they overlap.
+// extend records a stall or a cut of n between two times, as a part of its last one if they
+// overlap.
 func (n *node) extend(kind history.FaultKind, from, until time.Duration) {
 	h := n.history
 	if i, found := n.latest[kind]; found && h.Faults[i].End >= from {

@@ -39,8 +39,8 @@ type onlyCopyDamage struct {
 	topic string
 	node  *node
 	at    env.Instant
-	// evident is set for a flipped bit in a message. A checksum covers that, so the node must report
-	// it, and must go on with the other messages.
+	// evident is set for a flipped bit in a message. A checksum covers that, so the node must
+	// report it, and must go on with the other messages.
 	evident bool
 	// fault is what the history gets, and recorded whether it has got it.
 	fault    history.Fault
