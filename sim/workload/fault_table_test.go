@@ -8,7 +8,7 @@ import (
 
 	"narad/engine"
 	"narad/sim"
-	script "narad/sim/scenario"
+	"narad/sim/scenario"
 )
 
 // Each workload draws every fault that it does not exclude.
@@ -56,7 +56,7 @@ func TestFaultWordsHaveRows(t *testing.T) {
 			words = append(words, f.word)
 		}
 	}
-	require.ElementsMatch(t, script.FaultWords(), words)
+	require.ElementsMatch(t, scenario.FaultWords(), words)
 }
 
 func TestExclusionsNameFaults(t *testing.T) {

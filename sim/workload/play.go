@@ -15,17 +15,17 @@ import (
 	"narad/sim/check"
 	"narad/sim/disk"
 	"narad/sim/history"
-	script "narad/sim/scenario"
+	"narad/sim/scenario"
 )
 
 // The files play*.go run a scenario file on the nodes, clients and checkers of the random profiles.
 
 // Playing returns the options that play a scenario, and record what happens in r.
-func Playing(r *script.Run) Options { return Options{Seed: r.Seed, play: r} }
+func Playing(r *scenario.Run) Options { return Options{Seed: r.Seed, play: r} }
 
 // scenarioPlan returns a plan in which nothing goes wrong by itself. Its periods start no tasks
 // here. They only tell the clients which errors to allow.
-func scenarioPlan(s *script.Scenario) plan {
+func scenarioPlan(s *scenario.Scenario) plan {
 	p := plan{
 		Machines: s.Nodes, Latency: calm(), SharedReads: true, FromFile: true,
 		Interval: s.Storage.CommitInterval, Tick: s.Storage.TickInterval, IdleAfter: s.Storage.IdleAfter,
@@ -63,7 +63,7 @@ func scenarioPlan(s *script.Scenario) plan {
 // player is the state of a run that plays a scenario.
 type player struct {
 	*run
-	out       *script.Run
+	out       *scenario.Run
 	endedAt   time.Duration // when the last step was over
 	startedAt env.Instant   // when a node last booted
 
@@ -74,11 +74,11 @@ type player struct {
 	numbers map[string]int   // of the messages, by name
 	sent    []engine.Message // by number
 	leases  map[string][]*lease
-	shipped []script.Delivery // to the remote child, since it was last drained
+	shipped []scenario.Delivery // to the remote child, since it was last drained
 
 	aims     []*aim
 	failures []*diskFailure
-	tearing  map[*node]*script.Result // the power loss that is about to tear a write
+	tearing  map[*node]*scenario.Result // the power loss that is about to tear a write
 	isolated map[*node]bool
 	striking *env.Group // the parts of faults that take time
 	losing   int        // disks that are about to be replaced
@@ -93,13 +93,13 @@ type player struct {
 }
 
 // play runs a scenario and then the final checks.
-func (r *run) play(out *script.Run) error {
-	*out = script.Run{Scenario: out.Scenario, Seed: out.Seed, Nth: out.Nth}
-	out.Results = map[*script.Step]*script.Result{}
+func (r *run) play(out *scenario.Run) error {
+	*out = scenario.Run{Scenario: out.Scenario, Seed: out.Seed, Nth: out.Nth}
+	out.Results = map[*scenario.Step]*scenario.Result{}
 	p := &player{
 		run: r, out: out, striking: r.e.NewGroup(),
 		children: map[string]*check.Children{}, numbers: map[string]int{}, leases: map[string][]*lease{},
-		tearing: map[*node]*script.Result{}, isolated: map[*node]bool{},
+		tearing: map[*node]*scenario.Result{}, isolated: map[*node]bool{},
 	}
 	p.backups = map[*disk.Disk]*disk.Disk{}
 	r.clients = r.e.NewGroup()
@@ -165,7 +165,7 @@ func (p *player) followChildren(parent string) {
 			follow(withRemoteChild(f))
 			far := f.far
 			far.parent, far.failures, far.proxied, far.latency = parent, 0, false, remoteLatency
-			far.arrived = func(id int) { p.shipped = append(p.shipped, script.Delivery{Name: p.out.Names[id]}) }
+			far.arrived = func(id int) { p.shipped = append(p.shipped, scenario.Delivery{Name: p.out.Names[id]}) }
 		default:
 			local = append(local, t.Topic)
 		}
@@ -188,7 +188,7 @@ func (p *player) script() {
 		p.advanceAims(st)
 		p.forgetReplaced()
 		p.w.Notef(sim.StepLine, "scenario: line %d: %s", st.Line, st.Text)
-		res := &script.Result{At: p.w.Now().Sub(0)}
+		res := &scenario.Result{At: p.w.Now().Sub(0)}
 		p.out.Results[st] = res
 		if st.Background {
 			p.clients.Go("client", func() { p.do(st, res) })
@@ -207,7 +207,7 @@ func (p *player) script() {
 }
 
 // do plays one step.
-func (p *player) do(st *script.Step, res *script.Result) {
+func (p *player) do(st *scenario.Step, res *scenario.Result) {
 	switch st.Word {
 	case "topic":
 		p.create(st, res)
@@ -245,7 +245,7 @@ func (p *player) do(st *script.Step, res *script.Result) {
 	}
 }
 
-func (p *player) since(res *script.Result) time.Duration { return p.w.Now().Sub(0) - res.At }
+func (p *player) since(res *scenario.Result) time.Duration { return p.w.Now().Sub(0) - res.At }
 
 // within polls until done returns true, and reports whether it did so in time.
 func (p *player) within(limit time.Duration, done func() bool) bool {
@@ -279,20 +279,20 @@ func (p *player) nodesThat(are func(*node) bool) []*node {
 func (p *player) anyIsDown() bool { return len(p.nodesThat((*node).isDown)) > 0 }
 
 // selected returns the nodes that a step names.
-func (p *player) selected(list []script.Node) (nodes []*node) {
+func (p *player) selected(list []scenario.Node) (nodes []*node) {
 	for _, s := range list {
 		var n *node
 		switch {
-		case s.Role == script.All || p.cluster == nil:
+		case s.Role == scenario.All || p.cluster == nil:
 			return p.nodes
-		case s.Role == script.Named:
+		case s.Role == scenario.Named:
 			n = p.nodes[s.Index]
-		case s.Role == script.Leader:
+		case s.Role == scenario.Leader:
 			n = p.elected(func() *node { return p.cluster.named(p.cluster.quorum.Leader()) })
 		default:
 			n = p.elected(func() *node { return p.owner(s.Of) })
 		}
-		if s.Role == script.Other {
+		if s.Role == scenario.Other {
 			others := p.nodesThat(func(o *node) bool { return o != n })
 			n = others[max(0, slices.IndexFunc(others, (*node).inService))]
 		}
@@ -321,7 +321,7 @@ func (p *player) owner(key engine.Key) *node {
 
 // via returns the node for a request: the one that the step names, or one that a load balancer
 // would choose.
-func (p *player) via(st *script.Step) *node {
+func (p *player) via(st *scenario.Step) *node {
 	if st.Via != nil {
 		return p.selected(st.Via)[0]
 	}
@@ -335,7 +335,7 @@ func (p *player) via(st *script.Step) *node {
 }
 
 // restart first gives the faults that were aimed at earlier steps time to take a node down.
-func (p *player) restart(st *script.Step, res *script.Result) {
+func (p *player) restart(st *scenario.Step, res *scenario.Result) {
 	if !p.anyIsDown() {
 		p.awaitAims(slices.DeleteFunc(slices.Clone(p.aims), func(a *aim) bool { return a.steps < 2 }))
 	}
@@ -374,21 +374,21 @@ func (p *player) stop(n *node) {
 }
 
 // start boots nodes, and waits until they serve or have died again.
-func (p *player) start(nodes []*node) script.Status {
+func (p *player) start(nodes []*node) scenario.Status {
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return n.gone })
 	if len(nodes) == 0 {
-		return script.Down
+		return scenario.Down
 	}
 	for _, n := range nodes {
 		n.boot()
 	}
 	p.startedAt = p.w.Now()
-	status := script.OK
+	status := scenario.OK
 	for _, n := range nodes {
 		p.within(time.Hour, func() bool { return n.isDown() || n.engine != nil })
 		p.awaitIfHealthy(func() bool { return n.isDown() || n.isReady() })
 		if n.engine == nil {
-			status = script.Failed
+			status = scenario.Failed
 		}
 	}
 	return status
@@ -444,9 +444,9 @@ func (p *player) finish() {
 	}
 	for start := p.e.Now(); ; p.e.Sleep(20*time.Millisecond + p.e.Now().Sub(start)/4) {
 		for _, spec := range p.plan.Topics {
-			st := &script.Step{Topic: spec.Name}
+			st := &scenario.Step{Topic: spec.Name}
 			st.Partition = engine.AnyPartition
-			for p.e.Now().Sub(start) < 2*limit && p.sweep(st, &script.Result{}, 0) {
+			for p.e.Now().Sub(start) < 2*limit && p.sweep(st, &scenario.Result{}, 0) {
 			}
 		}
 		switch why := cmp.Or(p.pending(), p.changingMember()); {

@@ -9,7 +9,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/sim"
-	script "narad/sim/scenario"
+	"narad/sim/scenario"
 )
 
 // This file damages the files that a scenario names. play_promises.go decides what that may cost.
@@ -31,7 +31,7 @@ func (p *player) whileDown(a *aim, n *node, do func()) {
 	a.kill(n, sim.ProcessCrash)
 }
 
-func (p *player) backUp(st *script.Step) {
+func (p *player) backUp(st *scenario.Step) {
 	nodes := p.selected(st.Nodes)
 	if len(nodes) == 0 {
 		nodes = p.nodes
@@ -70,7 +70,7 @@ func (p *player) damageFiles(a *aim, n *node) {
 	for _, t := range targets {
 		p.noteDamage(t)
 		p.damagedFiles = append(p.damagedFiles, t)
-		a.res.Damaged = append(a.res.Damaged, script.NodePath{Node: n.name, Path: t.path})
+		a.res.Damaged = append(a.res.Damaged, scenario.NodePath{Node: n.name, Path: t.path})
 		how := t.path + " " + p.apply(t)
 		p.w.Notef(sim.FaultLine, "nemesis: on %s, %s", n.name, how)
 		a.res.Detail += "; " + strings.TrimPrefix(how, "data/")
@@ -98,12 +98,12 @@ func noTarget(a *aim) string {
 func (p *player) targets(a *aim, n *node) (list []damage) {
 	d := n.m.Disk()
 	for _, f := range filesUnder(d, "data") {
-		if f.path == "data" || !script.MatchesFile(a.Damage.File, f.path) {
+		if f.path == "data" || !scenario.MatchesFile(a.Damage.File, f.path) {
 			continue
 		}
 		t := damage{diskFile: f, word: a.Word, node: n}
 		// A directory is removed or reverted as a whole.
-		outermost := path.Dir(f.path) == "data" || !script.MatchesFile(a.Damage.File, path.Dir(f.path))
+		outermost := path.Dir(f.path) == "data" || !scenario.MatchesFile(a.Damage.File, path.Dir(f.path))
 		var found bool
 		switch {
 		case a.Word == "remove":
@@ -122,7 +122,7 @@ func (p *player) targets(a *aim, n *node) (list []damage) {
 }
 
 // position picks the byte of a file that is to be hit.
-func (p *player) position(want script.Damage, b []byte) (at int, found bool) {
+func (p *player) position(want scenario.Damage, b []byte) (at int, found bool) {
 	switch {
 	case want.Message != "":
 		id, sent := p.numbers[want.Message]

@@ -14,13 +14,13 @@ import (
 	"narad/sim/check"
 	"narad/sim/disk"
 	"narad/sim/history"
-	script "narad/sim/scenario"
+	"narad/sim/scenario"
 )
 
 // aim is a scenario's fault. If its step has an Aim, it waits for a point or a file call.
 type aim struct {
-	*script.Step
-	res   *script.Result
+	*scenario.Step
+	res   *scenario.Result
 	nodes []*node // none: whichever gets there
 
 	left  int            // matches until it fires
@@ -46,7 +46,7 @@ func namesOf(nodes []*node) string {
 }
 
 // inject strikes at once, or arms a fault.
-func (p *player) inject(st *script.Step, res *script.Result) {
+func (p *player) inject(st *scenario.Step, res *scenario.Result) {
 	a := &aim{Step: st, res: res, nodes: p.selected(st.Nodes), seen: map[string]int{}}
 	if st.Aim != nil {
 		if a.left = st.Aim.Nth; st == p.out.Sweep {
@@ -102,12 +102,12 @@ func (a *aim) canFail(op sim.Op) bool { return a.Fault == sim.NoFault || a.Fault
 
 func (p *player) beforeCall(n *node, op sim.Op, path string) {
 	for _, a := range slices.Clone(p.aims) {
-		switch anyFile := (script.Calls{Op: a.Aim.Calls.Op}); {
+		switch anyFile := (scenario.Calls{Op: a.Aim.Calls.Op}); {
 		case a.Aim.Point != "" || !a.watches(n) || !a.canFail(op):
 		case a.Aim.Calls.Matches(op, path):
-			p.count(a, n, op, script.DescribeCall(op, path))
+			p.count(a, n, op, scenario.DescribeCall(op, path))
 		case anyFile.Matches(op, path):
-			a.seen[script.DescribeCall(op, path)]++
+			a.seen[scenario.DescribeCall(op, path)]++
 		}
 	}
 	for _, f := range p.failures {
@@ -138,7 +138,7 @@ func (p *player) count(a *aim, n *node, op sim.Op, place string) {
 }
 
 // advanceAims runs before each step. A sweep covers one step, and the waiting that follows it.
-func (p *player) advanceAims(next *script.Step) {
+func (p *player) advanceAims(next *scenario.Step) {
 	for _, a := range slices.Clone(p.aims) {
 		if next.Aim == nil {
 			a.steps++
@@ -405,7 +405,7 @@ func (p *player) cut(a *aim) {
 		return
 	}
 	from, to := a.nodes[:1], a.nodes[1:]
-	if len(a.Nodes) > 0 && a.Nodes[0].Role == script.All {
+	if len(a.Nodes) > 0 && a.Nodes[0].Role == scenario.All {
 		from, to = p.nodes, p.nodes
 	} else if len(to) == 0 && len(a.Nodes) > 1 {
 		a.res.Missed = "both ends are " + namesOf(from)

@@ -3,10 +3,10 @@ package workload
 import (
 	"fmt"
 
-	script "narad/sim/scenario"
+	"narad/sim/scenario"
 )
 
-// GeneratedProfile plays the scenario that [script.Generate] draws from the seed, with that seed.
+// GeneratedProfile plays the scenario that [scenario.Generate] draws from the seed, with that seed.
 const GeneratedProfile Profile = "generated"
 
 // PlaysScenarios reports whether each seed of the profile plays a scenario file.
@@ -18,14 +18,14 @@ func (p Profile) Scenario(seed uint64) string {
 		table := situationTable()
 		return table[seed%uint64(len(table))].text()
 	}
-	return script.Generate(seed)
+	return scenario.Generate(seed)
 }
 
 // scenarioRun returns the run of a seed of a profile that plays scenarios.
-func scenarioRun(p Profile, seed uint64) *script.Run {
-	s, err := script.Parse(fmt.Sprint(p, " scenario ", seed), p.Scenario(seed))
+func scenarioRun(p Profile, seed uint64) *scenario.Run {
+	s, err := scenario.Parse(fmt.Sprint(p, " scenario ", seed), p.Scenario(seed))
 	if err != nil {
 		panic(err) // a bug in the code that wrote it
 	}
-	return &script.Run{Scenario: s, Seed: seed}
+	return &scenario.Run{Scenario: s, Seed: seed}
 }

@@ -11,7 +11,7 @@ import (
 	"narad/engine"
 	"narad/internal/metastore"
 	"narad/sim/check"
-	script "narad/sim/scenario"
+	"narad/sim/scenario"
 )
 
 // This file plays the steps that change a cluster's members, and the faults of its network and its
@@ -28,7 +28,7 @@ func (p *player) followMembers() {
 	}
 }
 
-func (p *player) join(res *script.Result) {
+func (p *player) join(res *scenario.Result) {
 	f := p.cluster
 	p.addNode(fmt.Sprint("n", len(p.nodes)+1))
 	n := p.nodes[len(p.nodes)-1]
@@ -42,13 +42,13 @@ func (p *player) join(res *script.Result) {
 
 	res.Status, res.Detail = p.start([]*node{n}), "as "+n.name
 	p.awaitIfHealthy(func() bool { return n.isDown() || f.votes(n) })
-	if res.Status == script.OK && !n.isReady() {
-		res.Status = script.Unavailable
+	if res.Status == scenario.OK && !n.isReady() {
+		res.Status = scenario.Unavailable
 	}
 }
 
 // changeMember makes an operator's request about a node.
-func (p *player) changeMember(st *script.Step, res *script.Result) {
+func (p *player) changeMember(st *scenario.Step, res *scenario.Result) {
 	n, at := p.selected(st.Nodes)[0], p.via(st)
 	keepsEnough := func(s *metastore.State) error {
 		if staying(s, n.name) < minVoters {
@@ -126,7 +126,7 @@ func (d damage) affects(key engine.Key, owner string) bool {
 }
 
 // awaitMembers gives the joins and decommissions time to finish.
-func (p *player) awaitMembers(res *script.Result) {
+func (p *player) awaitMembers(res *scenario.Result) {
 	if f := p.cluster; p.members.pending != nil {
 		done := p.within(time.Minute, func() bool {
 			return p.changingMember() == "" && (f.replicas == nil || f.replicas.incomplete() == "")

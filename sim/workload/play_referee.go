@@ -11,7 +11,7 @@ import (
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim/check"
-	script "narad/sim/scenario"
+	"narad/sim/scenario"
 )
 
 // referee makes the calls of a scenario whose nodes' checkers get no events. The history judges
@@ -25,8 +25,8 @@ type referee struct {
 
 // needsReferee reports whether a scenario has damage, or a topic, that the nodes' checkers do not
 // model.
-func needsReferee(s *script.Scenario) bool {
-	return s.HasDamage() || slices.ContainsFunc(s.Topics, func(t *script.Step) bool {
+func needsReferee(s *scenario.Scenario) bool {
+	return s.HasDamage() || slices.ContainsFunc(s.Topics, func(t *scenario.Step) bool {
 		unfollowed := t.Parent != "" && (s.Nodes == 1 || t.Spec.DeadLetterTopic != "")
 		return unfollowed || t.Spec.Replicas > 1 || t.Spec.DurableLeases
 	})
@@ -54,7 +54,7 @@ func (p *player) newReferee() *referee {
 	return o
 }
 
-func childName(t *script.Step) string {
+func childName(t *scenario.Step) string {
 	if t.Remote {
 		return remoteName
 	}
@@ -73,7 +73,7 @@ func (o *referee) incarnation(topic string) engine.Incarnation {
 	return t.ID
 }
 
-func (o *referee) attaching(st *script.Step) (attached func()) {
+func (o *referee) attaching(st *scenario.Step) (attached func()) {
 	all := o.judge.Children
 	k := all[slices.IndexFunc(all, func(k *check.ReplicaChild) bool { return k.Name == childName(st) })]
 	k.Asked = min(k.Asked, o.w.Now())
@@ -143,7 +143,7 @@ func (o *referee) received(q *consumeCall) (got []*lease) {
 	return got
 }
 
-func (o *referee) settle(st *script.Step, n *node, l *lease, a private.Action) error {
+func (o *referee) settle(st *scenario.Step, n *node, l *lease, a private.Action) error {
 	d := l.delivery
 	err := o.request(st, n, "settle", time.Minute, func(eng *engine.Internals) error {
 		err := n.front(eng).Apply(d.Topic, d.Handle, a)
@@ -197,9 +197,9 @@ func (o *referee) collectLetters() {
 	}
 	for _, spec := range o.plan.Topics {
 		if spec.Ordered && spec.DeadLetterTopic != "" {
-			st := &script.Step{Topic: spec.DeadLetterTopic}
+			st := &scenario.Step{Topic: spec.DeadLetterTopic}
 			st.Partition = engine.AnyPartition
-			for o.sweep(st, &script.Result{}, time.Second) {
+			for o.sweep(st, &scenario.Result{}, time.Second) {
 			}
 		}
 	}

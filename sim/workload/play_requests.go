@@ -16,7 +16,7 @@ import (
 	"narad/internal/metastore"
 	"narad/sim/check"
 	"narad/sim/model"
-	script "narad/sim/scenario"
+	"narad/sim/scenario"
 )
 
 // The ways in which a scenario's request ends without a response.
@@ -26,25 +26,25 @@ var (
 	errNotHeld    = errors.New("no consume has got the message")
 )
 
-// statuses classifies errors. The first match wins, and any other error is script.Failed.
+// statuses classifies errors. The first match wins, and any other error is scenario.Failed.
 var statuses = []struct {
-	status script.Status
+	status scenario.Status
 	errs   []error
 }{
-	{script.OK, []error{nil, engine.ErrEmpty}},
-	{script.Down, []error{errDown}},
-	{script.NotHeld, []error{errNotHeld}},
-	{script.Gone, []error{engine.ErrLeaseGone}},
-	{script.Refused, []error{
+	{scenario.OK, []error{nil, engine.ErrEmpty}},
+	{scenario.Down, []error{errDown}},
+	{scenario.NotHeld, []error{errNotHeld}},
+	{scenario.Gone, []error{engine.ErrLeaseGone}},
+	{scenario.Refused, []error{
 		engine.ErrTopicNotFound, engine.ErrTopicExists, engine.ErrTopicChanged, engine.ErrInvalid,
 		metastore.ErrMemberNotFound, metastore.ErrNotFound,
 	}},
-	{script.Unavailable, []error{engine.ErrDiskFull}},
-	{script.Failed, []error{engine.ErrProduceFailed}},
-	{script.Unknown, []error{
+	{scenario.Unavailable, []error{engine.ErrDiskFull}},
+	{scenario.Failed, []error{engine.ErrProduceFailed}},
+	{scenario.Unknown, []error{
 		errNoResponse, engine.ErrOutcomeUnknown, private.ErrOwnerSilent, metastore.ErrUncertain,
 	}},
-	{script.Unavailable, []error{
+	{scenario.Unavailable, []error{
 		engine.ErrUnavailable, engine.ErrClosed, engine.ErrNotPlaced, metastore.ErrNoLeader,
 		metastore.ErrClosed, metastore.ErrNoReceiver, metastore.ErrSourceDead, fanout.ErrNoAttachPoint,
 	}},
@@ -61,31 +61,31 @@ func isAny(err error, targets []error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
-func statusOf(err error) script.Status {
+func statusOf(err error) scenario.Status {
 	if isA[cluster.Refusal](err) {
-		return script.Refused
+		return scenario.Refused
 	}
 	for _, s := range statuses {
 		if isAny(err, s.errs) {
 			return s.status
 		}
 	}
-	return script.Failed
+	return scenario.Failed
 }
 
 // note records the end of one of a step's calls. The first that fails gives the step its status.
-func note(res *script.Result, n *node, err error) {
-	res.Calls = append(res.Calls, &script.Call{Node: n.name, End: n.run.w.Now(), Status: statusOf(err), Err: err})
-	if res.Status == "" || res.Status == script.OK {
+func note(res *scenario.Result, n *node, err error) {
+	res.Calls = append(res.Calls, &scenario.Call{Node: n.name, End: n.run.w.Now(), Status: statusOf(err), Err: err})
+	if res.Status == "" || res.Status == scenario.OK {
 		res.Status, res.Detail = statusOf(err), "via "+n.name
-		if res.Status != script.OK {
+		if res.Status != scenario.OK {
 			res.Detail += fmt.Sprintf(": %.120v", err)
 		}
 	}
 }
 
 // vet ends the run if err shows that a step is invalid. It must see err before any checker does.
-func (p *player) vet(st *script.Step, err error) error {
+func (p *player) vet(st *scenario.Step, err error) error {
 	// Whether retention still lets a message be paused depends on the run.
 	_, settles := settleOps[st.Word]
 	outlived := func(s engine.TopicSpec) bool {
@@ -103,7 +103,7 @@ func (p *player) vet(st *script.Step, err error) error {
 
 // request makes one call.
 func (p *player) request(
-	st *script.Step, n *node, name string, timeout time.Duration, do func(*engine.Internals) error,
+	st *scenario.Step, n *node, name string, timeout time.Duration, do func(*engine.Internals) error,
 ) error {
 	var err error
 	switch n.call(name, timeout, func(eng *engine.Internals) { err = p.vet(st, do(eng)) }) {
@@ -123,7 +123,7 @@ type topics interface {
 }
 
 // change creates, purges or deletes a step's topic, and adds that to the history of its name.
-func (p *player) change(st *script.Step, n *node, op model.TopicOp) error {
+func (p *player) change(st *scenario.Step, n *node, op model.TopicOp) error {
 	if n.engine == nil {
 		return errDown
 	}
@@ -159,10 +159,10 @@ func (p *player) change(st *script.Step, n *node, op model.TopicOp) error {
 }
 
 // create creates a topic, and waits until a healthy cluster serves it with all its copies.
-func (p *player) create(st *script.Step, res *script.Result) {
+func (p *player) create(st *scenario.Step, res *scenario.Result) {
 	n, f := p.via(st), p.cluster
 	if !st.Remote {
-		if note(res, n, p.change(st, n, model.TopicCreate)); res.Status != script.OK {
+		if note(res, n, p.change(st, n, model.TopicCreate)); res.Status != scenario.OK {
 			return
 		}
 	}
@@ -175,7 +175,7 @@ func (p *player) create(st *script.Step, res *script.Result) {
 	}
 }
 
-func (p *player) attach(st *script.Step, n *node) error {
+func (p *player) attach(st *scenario.Step, n *node) error {
 	attached := func() {}
 	if p.referee != nil {
 		attached = p.referee.attaching(st)
@@ -203,7 +203,7 @@ func (p *player) attach(st *script.Step, n *node) error {
 }
 
 // administer makes an operator's request about an existing topic.
-func (p *player) administer(st *script.Step, res *script.Result) {
+func (p *player) administer(st *scenario.Step, res *scenario.Result) {
 	n := p.via(st)
 	var err error
 	switch st.Word {
@@ -249,7 +249,7 @@ func (p *player) administer(st *script.Step, res *script.Result) {
 }
 
 // number returns the number of a named message, which it registers on first use.
-func (p *player) number(st *script.Step, n *node, name string) int {
+func (p *player) number(st *scenario.Step, n *node, name string) int {
 	if id, found := p.numbers[name]; found {
 		return id
 	}
@@ -269,7 +269,7 @@ func (p *player) number(st *script.Step, n *node, name string) int {
 	return id
 }
 
-func (p *player) produce(st *script.Step, res *script.Result) {
+func (p *player) produce(st *scenario.Step, res *scenario.Result) {
 	for names := range slices.Chunk(st.Messages, 100) {
 		n := p.via(st)
 		ids, batch := make([]int, len(names)), make([]engine.Message, len(names))
@@ -294,11 +294,11 @@ func (p *player) produce(st *script.Step, res *script.Result) {
 		res.LastCall().Produced = ids
 		for _, id := range ids {
 			switch statusOf(err) {
-			case script.OK:
+			case scenario.OK:
 				p.messages.Accepted(id)
-			case script.Down, script.Refused:
+			case scenario.Down, scenario.Refused:
 				p.messages.Unsent(id)
-			case script.Failed:
+			case scenario.Failed:
 				healthy := p.plan.FaultGap == 0 && !p.hasDamagedOnlyCopy(st.Topic)
 				if healthy && p.out.Topic(st.Topic).Spec.Replicas == 1 { // or a leader was lost
 					p.fail("AVL-02", "%s: produce failed on a healthy disk: %v", n.name, err)
@@ -319,7 +319,7 @@ func (p *player) consumer(n *node, topic string) *consumer {
 }
 
 // receive makes one consume.
-func (p *player) receive(st *script.Step, res *script.Result, count int, wait time.Duration) []*lease {
+func (p *player) receive(st *scenario.Step, res *scenario.Result, count int, wait time.Duration) []*lease {
 	n := p.via(st)
 	c := p.consumer(n, st.Topic)
 	c.partition = st.Partition
@@ -360,24 +360,24 @@ func (p *player) receive(st *script.Step, res *script.Result, count int, wait ti
 	for _, l := range got {
 		name := p.out.Names[l.message]
 		p.leases[name] = append(p.leases[name], l)
-		res.Delivered = append(res.Delivered, script.Delivery{Name: name, Count: l.delivery.DeliveryCount})
+		res.Delivered = append(res.Delivered, scenario.Delivery{Name: name, Count: l.delivery.DeliveryCount})
 		res.LastCall().Received = append(res.LastCall().Received, l.delivery)
 		res.Took = p.since(res)
 	}
 	return got
 }
 
-func (p *player) consume(st *script.Step, res *script.Result) {
+func (p *player) consume(st *scenario.Step, res *scenario.Result) {
 	for {
 		got := p.receive(st, res, st.Count-len(res.Delivered), st.Wait-p.since(res))
-		if len(res.Delivered) >= st.Count || res.Status != script.OK || got == nil && p.since(res) >= st.Wait {
+		if len(res.Delivered) >= st.Count || res.Status != scenario.OK || got == nil && p.since(res) >= st.Wait {
 			return
 		}
 	}
 }
 
 // sweep consumes one batch, and reports whether it has acked any of it.
-func (p *player) sweep(st *script.Step, res *script.Result, wait time.Duration) (acked bool) {
+func (p *player) sweep(st *scenario.Step, res *scenario.Result, wait time.Duration) (acked bool) {
 	for _, l := range p.receive(st, res, engine.MaxConsumeBatch, wait) {
 		for range 3 { // a node may find out only now that a connection is broken
 			err := p.settle(st, p.via(st), l, private.Action{Op: private.OpAck})
@@ -390,21 +390,21 @@ func (p *player) sweep(st *script.Step, res *script.Result, wait time.Duration) 
 }
 
 // drainTopic works through errors, like a worker. Its status is that of its last consume.
-func (p *player) drainTopic(st *script.Step, res *script.Result) {
+func (p *player) drainTopic(st *scenario.Step, res *scenario.Result) {
 	silence := cmp.Or(st.Wait, p.out.Horizon()+5*time.Second)
 	remote := p.out.Topic(st.Topic).Remote
 	// The nodes' checkers know when nothing more can come, unless a produce may be on its way.
 	foreseeable := st.Wait == 0 && p.referee == nil && !st.Background && !p.out.Has(stallingWords...)
-	for last := p.e.Now(); p.e.Now().Sub(last) < silence && res.Status != script.Down; {
+	for last := p.e.Now(); p.e.Now().Sub(last) < silence && res.Status != scenario.Down; {
 		quiet := p.e.Now().Sub(last)
-		res.Status = script.OK
+		res.Status = scenario.OK
 		switch {
 		case remote && len(p.shipped) > 0:
 			res.Delivered, p.shipped = append(res.Delivered, p.shipped...), nil
 			last, res.Took = p.e.Now(), p.since(res)
 		case !remote && p.sweep(st, res, min(time.Second+quiet, silence-quiet)):
 			last = p.e.Now()
-		case remote || res.Status != script.OK:
+		case remote || res.Status != scenario.OK:
 			p.e.Sleep(100*time.Millisecond + quiet/8)
 		case foreseeable && p.pending() == "":
 			return
@@ -417,7 +417,7 @@ var settleOps = map[string]private.AckOp{
 	"reject": private.OpReject, "extend": private.OpExtend,
 }
 
-func (p *player) settleNamed(st *script.Step, res *script.Result) {
+func (p *player) settleNamed(st *scenario.Step, res *scenario.Result) {
 	a := private.Action{Op: settleOps[st.Word], For: st.Delay + st.Visibility}
 	if st.Delay > 0 && a.Op == private.OpNack {
 		a.Op = private.OpNackAfter
@@ -439,7 +439,7 @@ func (p *player) settleNamed(st *script.Step, res *script.Result) {
 }
 
 // settle makes one call with the handle of a lease.
-func (p *player) settle(st *script.Step, n *node, l *lease, a private.Action) error {
+func (p *player) settle(st *scenario.Step, n *node, l *lease, a private.Action) error {
 	if n.engine == nil {
 		return errDown
 	}

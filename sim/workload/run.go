@@ -14,7 +14,7 @@ import (
 	"narad/sim/fronts"
 	"narad/sim/history"
 	"narad/sim/model"
-	script "narad/sim/scenario"
+	"narad/sim/scenario"
 	"narad/sim/shrink"
 )
 
@@ -83,9 +83,9 @@ type Options struct {
 
 	Hang func(report string) // see sim.Options.Hang
 
-	play      *script.Run // see Playing
-	unordered bool        // gives the ordered profiles an ordinary topic, to test their checker
-	largest   feature     // stretches these sizes, always to their limits
+	play      *scenario.Run // see Playing
+	unordered bool          // gives the ordered profiles an ordinary topic, to test their checker
+	largest   feature       // stretches these sizes, always to their limits
 }
 
 // Result is the outcome of a run, with its statistics.

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testutil/testsize"
-	script "narad/sim/scenario"
+	"narad/sim/scenario"
 )
 
 // Every situation is a valid scenario file, and together they use every fault of the language.
@@ -14,13 +14,13 @@ func TestSituationsUseEveryFaultWord(t *testing.T) {
 	used := map[string]bool{}
 	for seed := range uint64(Situations()) {
 		text := EnumeratedProfile.Scenario(seed)
-		s, err := script.Parse("", text)
+		s, err := scenario.Parse("", text)
 		require.NoError(t, err, text)
 		for _, st := range s.Steps {
 			used[st.Word] = true
 		}
 	}
-	require.Subset(t, used, script.FaultWords())
+	require.Subset(t, used, scenario.FaultWords())
 }
 
 // A fault without situations, or with needs that nothing meets, would silently be left out.
