@@ -21,16 +21,11 @@
 //
 // Topics that delete acked messages (RCL-01 to RCL-09) are checked in reclaim.go and compact.go.
 //
-// Where the models do not apply, deliveries.go checks contents, delays, leases and acks from the
-// client's side.
-//
-// Replicated topics are checked from the client's side in replicas.go and pause.go, and on the
-// disks, at each 202 and vote, in majority.go.
+// Package history judges what clients saw, also where the models do not apply. For replicated
+// topics, replicas.go adds where records are stored, pause.go the pauses of a topic, and
+// majority.go what is on the disks at each 202 and vote.
 //
 // Under a steady load, progress.go checks that messages arrive and space is freed in time.
-//
-// Durable leases (SQS-10 to SQS-13) are checked from the client's side, in receipts.go. So are
-// ordered topics (ORD-11 to ORD-14, ORD-16), in keys.go.
 //
 // A corrupt frame may lose its own records and no others (corruption.go, LOG-12).
 //
