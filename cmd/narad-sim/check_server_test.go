@@ -118,7 +118,7 @@ func TestCheckServerPassesThroughKillsAndRestarts(t *testing.T) {
 		"--fault", "crash="+d.command(func() error { return errors.Join(killed.Kill(), killed.Start()) }),
 		"--fault", "stop="+d.command(func() error { return errors.Join(stopped.Stop(), stopped.Start()) }),
 		// On a busy machine leaders also change without a fault, which the check would report.
-		"--replicas", testsize.Pick("1", "1", "1,3"), "--slack", "2s")
+		"--replicas", testsize.Pick("1", "1", "1", "1,3"), "--slack", "2s")
 	out, status := d.check(f)
 	require.Equal(t, exitOK, status)
 	require.Contains(t, out, "2 declared faults")
@@ -141,7 +141,7 @@ func TestCheckServerFailsForAnUndeclaredLostVolume(t *testing.T) {
 }
 
 func TestCheckServerFailsForAPlantedLoss(t *testing.T) {
-	testsize.Require(t, testsize.Long) // it builds another server
+	testsize.Require(t, testsize.Soak) // it builds another server
 	t.Parallel()
 	work := t.TempDir()
 	binary := filepath.Join(work, "narad")
