@@ -364,10 +364,10 @@ func (c *checker) checkEnded(st *step, ended *Call, expired time.Duration) {
 		claim.to = ended.End
 		c.count(claim, r, st.End+1)
 	case isLate:
-		claim.clause = Expiry
+		claim.clause, claim.overdue = Expiry, st.Start-expired
 		if !c.isWaived(claim, st.End) && st.Outcome == OK {
 			c.report(claim, "INV-06", st.End, "got a successful %s at least %v after its lease had expired",
-				st.Op, st.Start-expired)
+				st.Op, claim.overdue)
 		}
 	}
 }

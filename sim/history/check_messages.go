@@ -272,6 +272,19 @@ func (c *checker) mayBeLost(t *topic, m *message, p *Call) ruling {
 	return r
 }
 
+// mayHaveFailed reports whether an operator has acted on m, or a delivery of it was not acked.
+func (m *message) mayHaveFailed() bool {
+	isAck := func(c *Call) bool { return c.maySettle() && c.Outcome == OK }
+	for _, k := range m.copies {
+		for _, l := range k.leases {
+			if l.delivery.Count > 1 || !slices.ContainsFunc(l.calls, isAck) {
+				return true
+			}
+		}
+	}
+	return len(m.actions) > 0
+}
+
 func (m *message) mayHaveDiedIn(t *topic) bool { return m.mayDieFrom(t) < Never }
 
 // mayDieFrom returns the time from which t may have made m a dead letter, or Never. No client is

@@ -412,3 +412,28 @@ func TestWaiversQuoteTheGuarantees(t *testing.T) {
 	}
 	require.Greater(t, len(causes), 20)
 }
+
+func TestLateExpiryIsBounded(t *testing.T) {
+	oneNode(t, topicOf(Tracked, 1),
+		situation{"INV-06", leased1 + "32 ack a"},
+		situation{"", leased1 + "2 stall until=2.9; 31.5 ack a"},
+		situation{"INV-06", leased1 + "2 stall until=2.1; 32 ack a"},
+		situation{"", leased1 + "2 stop until=3; 40 ack a"},
+		situation{"INV-06", leased1 + "2 stop until=3; 50 ack a"},
+		situation{"", leased1 + "2 clock by=-20; 2 stop until=3; 50 ack a"})
+}
+
+func TestSecondCopyNeedsItsCause(t *testing.T) {
+	const twice = "; 5 deliver a; 5.1 ack a; 6 deliver a copy=2 partition=1; 6.1 ack a"
+	oneNode(t, topicOf(Plain, 1),
+		situation{"INV-15", "0 produce a; 1 crash" + twice},
+		situation{"", "0 produce a; 1 stall until=4" + twice})
+	judgeAll(t, 3, []Topic{topicOf(Plain, 1)}, situation{"", "0 produce a; 1 crash" + twice})
+
+	source, dead := topicOf(Tracked, 1), topicOf(Tracked, 1)
+	source.DeadLetterTopic, source.MaxDeliveries, dead.Name = "dead", 3, "dead"
+	const again = "; 3 redrive topic=dead; 6 deliver a copy=2; 6.1 ack a"
+	judgeAll(t, 1, []Topic{source, dead},
+		situation{"", "0 produce a; 1 deliver a; 2 reject a" + again},
+		situation{"INV-15", "0 produce a; 1 deliver a; 2 ack a" + again})
+}

@@ -21,6 +21,7 @@ type claim struct {
 	incarnation string        // "" if it is not known
 	from, to    time.Duration // the call began and ended
 	lasts       time.Duration // the length of a lease, a delay or a backoff
+	overdue     time.Duration // for an Expiry: how long after its end the lease was used
 }
 
 // ruling says from when a claim may be broken.
@@ -94,6 +95,7 @@ func (w *indexedWaiver) covers(c *claim) bool {
 	case w.Replicas != 0 && (w.Replicas > 1) != c.replicated,
 		!w.HasKind(c.kind), c.count < w.MinCount,
 		w.Topic != "" && w.Topic != c.topic.name,
+		w.Failed && !c.message.mayHaveFailed(),
 		w.Purge != nil && !c.mayBePurgedBy(w.Purge):
 		return false
 	}
@@ -128,6 +130,7 @@ func (j *judge) rule(c *claim) ruling {
 	r := ruling{void: Never}
 	// Steps of a clock add up, so their waivers are applied together.
 	step, shortened := ruling{void: Never}, time.Duration(0)
+	lengthened := time.Duration(0) // and so do the delays of an expiry
 	for _, w := range j.waivers[c.promise][c.clause] {
 		if c.to < w.Since || w.Until < c.from || r.void <= w.From || !w.covers(c) {
 			continue
@@ -138,6 +141,10 @@ func (j *judge) rule(c *claim) ruling {
 			void = max(void, c.message.sent+c.message.delay+w.MessageAge)
 		case w.ClaimAge > 0:
 			void = max(void, c.from+w.ClaimAge-drift(w.ClaimAge))
+		case w.Lengthens > 0:
+			if lengthened = min(lengthened+w.Lengthens, Never); lengthened < c.overdue {
+				continue
+			}
 		case w.Shortens > 0:
 			if void <= c.to+c.lasts {
 				shortened = min(shortened+w.Shortens, Never)

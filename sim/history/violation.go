@@ -48,7 +48,9 @@ func (c *checker) report(claim *claim, rule string, at time.Duration, format str
 	}
 	v.addCalls(m)
 	for _, f := range c.Faults {
-		if f.End >= m.sent && f.Start <= at {
+		elsewhere := f.Kind == Move && f.Partitions != nil &&
+			!slices.ContainsFunc(f.Partitions, func(p Partition) bool { return p.Topic == v.Topic })
+		if f.End >= m.sent && f.Start <= at && !elsewhere {
 			v.Faults = append(v.Faults, f)
 		}
 	}

@@ -116,6 +116,7 @@ type Waiver struct {
 	MessageAge time.Duration // it holds until its message has been due for this long
 	ClaimAge   time.Duration // it holds for this long after its call
 	Shortens   time.Duration // a lease or a delay may end early by no more than this
+	Lengthens  time.Duration // a lease may expire late by no more than this
 }
 
 // Scope selects the claims of a waiver. The zero value selects all.
@@ -127,6 +128,8 @@ type Scope struct {
 	Partitions       []Partition         // nil: all
 	Messages         map[string][]string // by topic; nil: all
 	MinCount         int                 // of the delivery that the claim is about
+	// Failed limits the scope to the messages that may have failed, and so become dead letters.
+	Failed bool
 	// Purge limits the scope to the messages that this call may have removed.
 	Purge *Call
 }
@@ -146,9 +149,11 @@ func Waivers(h *History) []Waiver {
 // deriver collects the waivers of a history.
 type deriver struct {
 	Header
-	faults  []Fault // by Start
-	stalls  []Fault // those in which a node syncs nothing, by End
-	waivers []Waiver
+	faults []Fault // by Start
+	stalls []Fault // those in which a node syncs nothing, by End
+	// clockSteps is the sum of all steps in either direction, which bounds how far clocks differ.
+	clockSteps time.Duration
+	waivers    []Waiver
 }
 
 func newDeriver(header Header, faults []Fault) *deriver {
@@ -160,6 +165,9 @@ func newDeriver(header Header, faults []Fault) *deriver {
 		// What a crashed process has written stays unsynced for as long as it is down.
 		if f.Kind == Stall || f.Kind == Pause || f.Kind == Crash && f.End > f.Start {
 			d.stalls = append(d.stalls, f)
+		}
+		if f.Kind == Clock {
+			d.clockSteps = min(d.clockSteps+cmp.Or(f.By.Abs(), Never), Never)
 		}
 	}
 	slices.SortStableFunc(d.stalls, func(a, b Fault) int { return cmp.Compare(a.End, b.End) })
@@ -238,6 +246,7 @@ func (d *deriver) forFault(f *Fault) {
 		d.waive(w, undone...)
 		d.waive(w, LeaseEnds)
 		d.deposesLeaders(f, f.End)
+		d.reroutes(f)
 	case Corrupt:
 		d.destroys(f, rowCorrupt, 1)
 		d.deposesLeaders(f, f.End)
@@ -247,12 +256,18 @@ func (d *deriver) forFault(f *Fault) {
 	case Disaster:
 		d.destroys(f, rowDisaster, 0)
 	}
+	d.delaysExpiries(f)
+}
 
-	// A tracked lease gets its full length when its owner learns of the delivery, and is converted
-	// between clocks when it is saved. Any fault can make it end a little later that way.
-	late := Waiver{Clause: Expiry, Row: rowLateExpiry, Since: f.Start, Until: f.End, From: f.Start}
-	late.MinKind = Tracked
-	d.waive(late, LeaseEnds)
+// delaysExpiries lets tracked leases end late. Such a lease gets its full length only when its
+// owner learns of the delivery, and is converted between clocks when it is saved.
+func (d *deriver) delaysExpiries(f *Fault) {
+	w := Waiver{Clause: Expiry, Row: rowLateExpiry, Since: f.Start, Until: f.End, From: f.Start}
+	w.MinKind, w.Lengthens = Tracked, min(f.End-f.Start+1, Never)
+	if f.Kind != Stall || f.End-f.Start >= longStall {
+		w.Lengthens = min(w.Lengthens+unconfirmedLease+d.clockSteps, Never)
+	}
+	d.waive(w, LeaseEnds)
 }
 
 func (d *deriver) endsPlainLeases(f *Fault) {
@@ -353,6 +368,9 @@ func (d *deriver) losesConfirmations(f *Fault) {
 
 // reroutes allows a second copy in another partition, of a message that was on its way during f.
 func (d *deriver) reroutes(f *Fault) {
+	if d.Nodes == 1 && f.Kind != Stall && f.Kind != CorruptState {
+		return // a node that is down or paused cannot find its own partitions unavailable
+	}
 	d.waive(Waiver{
 		Clause: OtherPartition, Row: rowReroute, Scope: Scope{Replicas: 1},
 		Since: f.Start, Until: f.End, From: f.Start,
@@ -406,7 +424,8 @@ func (d *deriver) forRedrives(t *topic) {
 	for _, c := range t.redrives {
 		for _, source := range t.letters {
 			w := Waiver{Row: rowRedrive, Since: beginning, Until: c.latestEffect(), From: c.Start}
-			if w.Topic = source.name; c.Message != "" {
+			w.Topic, w.Failed = source.name, true
+			if c.Message != "" {
 				w.Messages = map[string][]string{source.name: {c.Message}}
 			}
 			d.waive(w, StoredOnce)
