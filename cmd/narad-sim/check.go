@@ -25,16 +25,16 @@ import (
 
 func checkCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "check FILE | --server URL",
+		Use:   "check FILE | --server URL | --ctx NAME",
 		Short: "Test a running deployment, or judge a recorded history",
 		Long: `Compare what the clients of a deployment saw with Narad's guarantees.
 
 With a FILE, judge the history in it. docs/reference/history.md has the format.
 
-With --server, record a history first: create topics named ` + live.TopicPrefix + `*, produce
-and consume, and run each --fault command in turn. Then drain and delete those
-topics. No other topic is touched. The server and the login, which must be an
-admin's, are chosen as for the narad command.
+With --server or --ctx, record a history first: create topics named ` + live.TopicPrefix + `*,
+produce and consume, and run each --fault command in turn. Then drain and delete
+those topics. No other topic is touched. There is no default server. The login,
+which must be an admin's, is chosen as for the narad command.
 
 A fault's command must return only once the fault has struck, and must undo what
 does not heal by itself. It cannot use the terminal. The fault lasts until
@@ -74,6 +74,7 @@ func (f *checkFlags) register(set *pflag.FlagSet) {
 	c := &f.config
 	set.StringVar(&f.report, "report", "", "write an HTML report to `file`")
 	f.login.Add(set)
+	set.Lookup("server").Usage = "server URL, or comma-separated node URLs" // it has no default here
 	set.StringArrayVar(&f.faults, "fault", nil,
 		"`KIND=COMMAND`: run a shell command as a fault of that kind; may be repeated")
 	set.DurationVar(&c.Duration, "duration", time.Minute,
@@ -108,7 +109,8 @@ func (f *checkFlags) validate(set *pflag.FlagSet) error {
 	case set.NArg() > 0:
 		f.file = set.Arg(0)
 		return nil
-	case len(recording) == 0: // the default context may well be a production cluster
+	case f.login.Server == "" && f.login.Context == "":
+		// The selected context, or the environment, may well name a production cluster.
 		return errors.New("name a history FILE, or a deployment with --server or --ctx")
 	}
 	f.record = true

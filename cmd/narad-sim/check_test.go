@@ -72,6 +72,8 @@ func TestCheckFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"":                         "name a history FILE",
 		"--report r.html":          "name a history FILE",
+		"-o x.jsonl --rate 20":     "with --server or --ctx",
+		"--server= --ctx=":         "with --server or --ctx",
 		"-s a:1 --fault reboot":    "not of the form KIND=COMMAND",
 		"-s a:1 --fault fire=true": `unknown kind of fault "fire"; choose from move, stop`,
 		"-s a:1 --topics fifo":     `unknown kind "fifo"`,
