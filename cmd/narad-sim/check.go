@@ -48,6 +48,9 @@ does not heal by itself. It cannot use the terminal. The fault lasts until
   lose-disk, disaster       one volume is lost, or more than Narad promises to survive
   none                      nothing is excused
 
+A stop, crash or power-loss means one node. If the command has several nodes down
+at once, write stop:all, crash:all or power-loss:all, which count once per node.
+
 Name several kinds with commas. The exit status is 0 if every promise was kept, 1 if
 one was broken or the history proves nothing, and 2 if the check could not run.`,
 		Example: `  narad-sim check history.jsonl
@@ -294,6 +297,7 @@ func writeFileWith(path string, write func(io.Writer) error) error {
 // judge prints the result of checking h, writes the report, and returns the verdict.
 func (f *checkFlags) judge(out io.Writer, h *history.History, result *history.Verdict) (verdict, error) {
 	v := verdict{what: describeHistory(h)}
+	hintAtSeveralNodes(h, result.Violations)
 	explainViolations(out, result.Violations)
 	fmt.Fprint(out, result.Tally.String())
 
@@ -336,6 +340,23 @@ func describeHistory(h *history.History) string {
 	}
 	calls := humanize.Comma(int64(len(h.Calls))) + " " + english.PluralWord(len(h.Calls), "call", "")
 	return calls + " and " + english.Plural(faults, "declared fault", "")
+}
+
+// hintAtSeveralNodes adds to the hints of the violations that have met a single node's downtime.
+// Whoever has restarted the whole cluster may not know that the fault was taken for one node's.
+func hintAtSeveralNodes(h *history.History, all []*history.Violation) {
+	for _, v := range all {
+		for _, f := range v.Faults {
+			isRepeat := func(other history.Fault) bool { return other.Kind == f.Kind && other.Start == f.Start }
+			first := slices.IndexFunc(v.Faults, isRepeat)
+			isSingle := !slices.ContainsFunc(v.Faults[first+1:], isRepeat)
+			if h.Nodes > 1 && live.TakesNodeDown(f.Kind) && f.Partitions == nil && isSingle {
+				v.Hint += fmt.Sprintf("\n      a %s means one node; if several were down at once, use "+
+					"--fault %[1]s:all=COMMAND, or a fault line for each", f.Kind)
+				break
+			}
+		}
+	}
 }
 
 // explainViolations tells the story of the first violation of each rule. One cause usually breaks a

@@ -54,6 +54,22 @@ func TestCheckExplainsAViolation(t *testing.T) {
 	require.Contains(t, string(page), "INV-02: message &lt;b&gt; of t")
 }
 
+func TestCheckHintsAtAFaultOnAllNodes(t *testing.T) {
+	const (
+		stop  = `{"type":"fault","start":7,"end":8,"kind":"stop"}` + "\n"
+		again = `{"type":"deliver","start":9,"end":10,"outcome":"ok","topic":"t","message":"a","handle":"i"}
+`
+	)
+	cluster := strings.NewReplacer(`"nodes":1`, `"nodes":3`, `"replicas":1`, `"replicas":3`).Replace(historyStart)
+	out, _ := checkFile(t, cluster+ackedMessage+stop+again, "")
+	require.Contains(t, out, "--fault stop:all=COMMAND")
+	out, _ = checkFile(t, cluster+ackedMessage+stop+stop+stop+again, "")
+	require.NotContains(t, out, "hint:")
+	out, _ = checkFile(t, historyStart+ackedMessage+stop+again, "")
+	require.Contains(t, out, "hint:")
+	require.NotContains(t, out, ":all")
+}
+
 func TestCheckFailsAHistoryThatProvesNothing(t *testing.T) {
 	for _, text := range []string{historyStart, historyStart + ackedMessage + lostMessage} {
 		out, status := checkFile(t, text, "")

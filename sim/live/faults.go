@@ -20,15 +20,25 @@ import (
 // heal by itself.
 type Fault struct {
 	// Kinds are what the history says has happened. With none, the command excuses nothing.
-	Kinds   []history.FaultKind
-	Command string
+	Kinds []history.FaultKind
+	// OnAllNodes are those of Kinds that strike every node. The others strike one.
+	OnAllNodes []history.FaultKind
+	Command    string
 }
 
-// undeclared stands for no kinds in the text of a Fault.
-const undeclared = "none"
+// In the text of a Fault, undeclared stands for no kinds, and allNodes follows each of OnAllNodes.
+const (
+	undeclared = "none"
+	allNodes   = ":all"
+)
+
+// TakesNodeDown reports whether a fault of this kind excuses more if it strikes several nodes.
+func TakesNodeDown(kind history.FaultKind) bool {
+	return kind == history.Stop || kind == history.Crash || kind == history.PowerLoss
+}
 
 // ParseFault parses "KIND=COMMAND". KIND is a [history.FaultKind], several with commas between
-// them, or "none".
+// them, or "none". A kind that takes a node down may have the suffix ":all".
 func ParseFault(text string) (Fault, error) {
 	kinds, command, _ := strings.Cut(text, "=")
 	f := Fault{Command: strings.TrimSpace(command)}
@@ -39,14 +49,36 @@ func ParseFault(text string) (Fault, error) {
 		return f, nil
 	}
 	for name := range strings.SplitSeq(kinds, ",") {
+		name, onAll := strings.CutSuffix(name, allNodes)
 		kind := history.FaultKind(name)
 		if !slices.Contains(history.FaultKinds(), kind) {
 			return Fault{}, fmt.Errorf("unknown kind of fault %q; choose from %s, or %s",
 				name, joinKinds(history.FaultKinds(), ", "), undeclared)
 		}
 		f.Kinds = append(f.Kinds, kind)
+		if onAll {
+			if !TakesNodeDown(kind) {
+				return Fault{}, fmt.Errorf("only stop, crash and power-loss can have %q, not %s", allNodes, kind)
+			}
+			f.OnAllNodes = append(f.OnAllNodes, kind)
+		}
 	}
 	return f, nil
+}
+
+// records returns what a history says about one run of the command. The checker takes each record
+// for one node, so only those that overlap tell it that a majority may have been down.
+func (f Fault) records(nodes int, start, end time.Duration) (all []history.Fault) {
+	for _, kind := range f.Kinds {
+		struck := 1
+		if slices.Contains(f.OnAllNodes, kind) {
+			struck = nodes
+		}
+		for range struck {
+			all = append(all, history.Fault{Kind: kind, Start: start, End: end})
+		}
+	}
+	return all
 }
 
 func joinKinds(kinds []history.FaultKind, separator string) string {
@@ -83,9 +115,7 @@ func (r *recording) inject(number int, f Fault) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.progress.Faults++
-		for _, kind := range f.Kinds {
-			r.history.Faults = append(r.history.Faults, history.Fault{Kind: kind, Start: start, End: end})
-		}
+		r.history.Faults = append(r.history.Faults, f.records(r.history.Nodes, start, end)...)
 	}()
 	if err := runCommand(f.Command, r.Timeout); err != nil {
 		return fmt.Errorf("the command of %s %w", name, err)

@@ -17,18 +17,28 @@ import (
 
 func TestParseFault(t *testing.T) {
 	for text, want := range map[string]Fault{
-		"crash=A=b kill 1":  {[]history.FaultKind{history.Crash}, "A=b kill 1"},
-		"stop,corrupt=flip": {[]history.FaultKind{history.Stop, history.Corrupt}, "flip"},
-		"none=rm -r data":   {nil, "rm -r data"},
+		"crash=A=b kill 1":  {[]history.FaultKind{history.Crash}, nil, "A=b kill 1"},
+		"stop,corrupt=flip": {[]history.FaultKind{history.Stop, history.Corrupt}, nil, "flip"},
+		"none=rm -r data":   {nil, nil, "rm -r data"},
 	} {
 		got, err := ParseFault(text)
 		require.NoError(t, err)
 		require.Equal(t, want, got)
 	}
-	for _, text := range []string{"", "crash", "crash= ", "=true", "crash,none=true", "fire=true"} {
+	for _, text := range []string{
+		"", "crash", "crash= ", "=true", "crash,none=true", "fire=true", "cut:all=true", "stop:2=true",
+	} {
 		_, err := ParseFault(text)
 		require.Error(t, err, text)
 	}
+}
+
+func TestFaultOnAllNodesIsRecordedForEach(t *testing.T) {
+	f, err := ParseFault("stop:all,corrupt=true")
+	require.NoError(t, err)
+	stop := history.Fault{Kind: history.Stop, Start: 1, End: 2}
+	corrupt := history.Fault{Kind: history.Corrupt, Start: 1, End: 2}
+	require.Equal(t, []history.Fault{stop, stop, stop, corrupt}, f.records(3, 1, 2))
 }
 
 func TestFailedCommandShowsItsOutput(t *testing.T) {
