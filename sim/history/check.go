@@ -2,6 +2,7 @@ package history
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 )
@@ -14,6 +15,10 @@ type Verdict struct {
 	// Linearizable is how many stored copies and ordered keys have passed their models. Undecided
 	// is how many porcupine has given up on, after 10 s each. A history with any has not passed.
 	Linearizable, Undecided int
+	// Undrained is how many accepted messages may be lost or may still be waiting: they were not
+	// settled, no waiver covers them, and their topic was not drained after them. A message counts
+	// once for each topic that owes it.
+	Undrained int
 }
 
 const (
@@ -34,6 +39,9 @@ func (v *Verdict) Inconclusive() string {
 		return "the declared faults may have lost every message"
 	case v.Tally[AckStays].Judged == 0:
 		return "no ack had to stay: none succeeded, or the declared faults may have undone them all"
+	case v.Undrained > 0:
+		return fmt.Sprintf("no drain of their topic follows %d of the accepted and unsettled messages, "+
+			"so their loss would not show", v.Undrained)
 	}
 	return ""
 }
@@ -81,6 +89,7 @@ type checker struct {
 	messages []*message
 	copies   []*storedCopy
 	batched  map[*Call]int // see indexOf
+	latest   time.Duration // the Start of the last call or fault
 	verdict  Verdict
 }
 
@@ -124,9 +133,12 @@ func (h *History) Missing(now time.Duration, topics ...string) (missing []Call) 
 
 // newChecker groups the calls of a history by message, copy and lease.
 func newChecker(h *History) *checker {
-	c := &checker{History: h}
+	c := &checker{History: h, latest: beginning}
 	c.topics, c.inOrder = topicsOf(h)
 	c.judge = newJudge(waiversOf(h, c.inOrder), h.Faults)
+	for i := range h.Faults {
+		c.latest = max(c.latest, h.Faults[i].Start)
+	}
 
 	byName := make(map[string]*message, len(h.Calls)/3)
 	messageOf := func(call *Call) *message {
@@ -140,6 +152,7 @@ func newChecker(h *History) *checker {
 	var deliveries, settles []*Call
 	for i := range h.Calls {
 		call := &h.Calls[i]
+		c.latest = max(c.latest, call.Start)
 		switch {
 		case c.topics[call.Topic] == nil:
 		case call.Op == Produce:
@@ -181,6 +194,14 @@ func newChecker(h *History) *checker {
 		}
 	}
 	return c
+}
+
+// countUndrained counts a message that no drain has looked for, unless it is no longer owed. A
+// waiver that begins only after the history, as that of a long retention does, covers nothing.
+func (c *checker) countUndrained(r ruling, settled time.Duration) {
+	if settled == Never && r.void > c.latest {
+		c.verdict.Undrained++
+	}
 }
 
 func byStart(a, b *Call) int { return cmp.Compare(a.Start, b.Start) }

@@ -221,9 +221,11 @@ func (c *checker) checkOwed(t *topic, m *message, p *Call, kin []*message, lost 
 		if r.waiver != nil && r.waiver.Row == rowPurge { // nobody can drain a deleted topic
 			c.count(claim, r, settled)
 		}
+		c.countUndrained(r, settled)
 		return
 	}
 	if settled == Never && r.void > t.drained && m.mayHaveDiedIn(t) && slices.ContainsFunc(t.letters, unread) {
+		c.countUndrained(r, settled)
 		return // it may be waiting in a dead-letter topic that nobody has drained
 	}
 	c.count(claim, r, min(settled, t.drained+1))

@@ -375,6 +375,23 @@ func TestHistoriesThatProveNothing(t *testing.T) {
 	}
 }
 
+func TestUndrainedMessagesAreCounted(t *testing.T) {
+	topic := topicOf(Plain, 1)
+	topic.Retention = time.Hour
+	for text, want := range map[string]int{
+		"10 produce b; 11 produce c":           2,
+		"10 produce b; 11 deliver b":           1,
+		"10 produce b; 11 deliver b; 12 ack b": 0,
+		"10 produce b unknown":                 0,
+		"10 produce b; 11 disaster":            0,
+	} {
+		v := Check(story(t, 1, []Topic{topic}, acked2+"9 drained; "+text))
+		require.Empty(t, v.Violations, text)
+		require.Equal(t, want, v.Undrained, text)
+		require.Equal(t, want > 0, strings.HasPrefix(v.Inconclusive(), "no drain"), text)
+	}
+}
+
 func TestViolationExplainsItself(t *testing.T) {
 	v := Check(story(t, 1, []Topic{topicOf(Plain, 1)}, acked2+"5 crash; 20 deliver a")).Violations[0]
 	require.Equal(t, "INV-07: message a of t came back 18s after it was settled", v.Error())
