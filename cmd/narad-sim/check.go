@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -251,12 +253,15 @@ func (f *checkFlags) recordTo(ctx context.Context) (*history.History, error) {
 	}
 	// A path that cannot be written should not be found out after an hour of faults. An older
 	// history in that file is kept until there is a new one.
-	_, statErr := os.Stat(f.file)
+	_, statErr := os.Lstat(f.file)
 	file, err := os.OpenFile(f.file, os.O_WRONLY|os.O_CREATE, 0o666)
 	if err != nil {
 		return nil, err
 	}
 	file.Close() // nothing was written
+	if errors.Is(statErr, os.ErrNotExist) {
+		os.Remove(f.file) // or it would stay empty if this process is killed
+	}
 
 	bar := newProgress(int(f.config.Duration.Seconds()), "s")
 	defer bar.clear()
@@ -271,11 +276,12 @@ func (f *checkFlags) recordTo(ctx context.Context) (*history.History, error) {
 	stopAnnouncing := announceInterrupt(ctx, bar, "the current fault, the drain and the clean-up")
 	defer stopAnnouncing()
 
-	h, err := live.Record(ctx, f.config)
+	interrupts := make(chan os.Signal, 2)
+	signal.Notify(interrupts, os.Interrupt, syscall.SIGTERM)
+	defer signal.Stop(interrupts) // only after the save, which must not be cut short
+
+	h, err := recordOrAbandon(ctx, f.config, interrupts)
 	if h == nil {
-		if errors.Is(statErr, os.ErrNotExist) {
-			os.Remove(f.file)
-		}
 		return nil, err
 	}
 	if saveErr := writeFileWith(f.file, h.Write); saveErr != nil {
@@ -283,6 +289,41 @@ func (f *checkFlags) recordTo(ctx context.Context) (*history.History, error) {
 	}
 	f.config.Note("wrote " + f.file)
 	return h, err
+}
+
+// recordOrAbandon is [live.Record], except that it returns at the second interrupt, with an error
+// that says what is left behind. The recording then goes on until the process exits.
+func recordOrAbandon(ctx context.Context, c live.Config, interrupts <-chan os.Signal) (*history.History, error) {
+	type result struct {
+		history *history.History
+		err     error
+	}
+	done, creating := make(chan result, 1), make(chan string)
+	c.Creating = func(topic string) { creating <- topic } // once abandoned, it creates no more
+	go func() {
+		h, err := live.Record(ctx, c)
+		done <- result{h, err}
+	}()
+
+	var topics []string
+	for seen := 0; seen < 2; {
+		select {
+		case r := <-done:
+			return r.history, r.err
+		case topic := <-creating:
+			topics = append(topics, topic)
+		case <-interrupts:
+			seen++
+		}
+	}
+	text := "interrupted again, so no history is saved"
+	if len(topics) > 0 {
+		if len(c.Faults) > 0 {
+			text += ", and a fault's command may still be running"
+		}
+		text += "\n" + live.HowToDelete(topics)
+	}
+	return nil, errors.New(text)
 }
 
 // writeFileWith creates a file with what write writes.

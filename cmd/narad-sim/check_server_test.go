@@ -7,8 +7,10 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -191,4 +193,22 @@ func TestCheckServerCleansUpAfterAnInterrupt(t *testing.T) {
 	v := history.Check(h)
 	require.Empty(t, v.Violations)
 	require.Empty(t, v.Inconclusive(), "it has drained")
+}
+
+func TestCheckServerSaysWhatASecondInterruptLeavesBehind(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
+	// It is not parallel, because the signals reach every check in this process.
+	d := deploy(t, serverBinary(t), 1)
+	interrupt := d.command(func() error {
+		// Signals of different kinds cannot be merged into one.
+		return errors.Join(syscall.Kill(os.Getpid(), syscall.SIGINT), syscall.Kill(os.Getpid(), syscall.SIGTERM))
+	})
+	// The command fails in the end, which spares the test the drain.
+	f := d.flags("--topics", "tracked", "--interval", "0s", "--fault", "none="+interrupt+"; sleep 2; false")
+	require.NoError(t, f.logIn())
+	h, err := f.recordTo(t.Context())
+	require.Nil(t, h)
+	require.Regexp(t, `rm --force \S+-tracked-1\n  narad topic rm --force \S+-dead-letters-1$`, err.Error())
+	require.NoFileExists(t, f.file)
+	d.requireOnlyOtherTopic() // this process goes on, so wait for the recording to end
 }

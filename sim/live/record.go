@@ -40,6 +40,8 @@ type Config struct {
 	// Note is told of each step, and Progress is called every second. Calls are not concurrent.
 	Note     func(text string)
 	Progress func(Progress)
+	// Creating is told of each topic before it exists, for a caller that may not wait for Record.
+	Creating func(topic string)
 }
 
 // Progress is the state of a recording.

@@ -162,6 +162,9 @@ func specOf(s history.Topic) client.TopicSpec {
 // create is not interrupted by Ctrl-C, or the topic could appear after its deletion.
 func (r *recording) create(t *topic, s history.Topic) error {
 	ctx := context.Background()
+	if r.Creating != nil {
+		r.Creating(t.name)
+	}
 	s.Start = r.now()
 	created, err := r.admin.CreateTopic(ctx, specOf(s))
 	if e, ok := errors.AsType[*client.Error](err); ok && e.NotDone() {
@@ -189,14 +192,23 @@ func (r *recording) deleteTopics() error {
 			continue
 		}
 		// The client has retried for a while, so the others would fail too, and as slowly.
-		var commands string
-		for _, left := range slices.Backward(r.topics[:i+1]) {
-			commands += "\n  narad topic rm --force " + left.name
+		var left []string
+		for _, t := range r.topics[:i+1] {
+			left = append(left, t.name)
 		}
-		return fmt.Errorf("cannot delete the topics: %w\nDelete them later with:%s", err, commands)
+		return fmt.Errorf("cannot delete the topics: %w\n%s", err, HowToDelete(left))
 	}
 	if len(r.topics) > 0 {
 		r.note("deleted the topics")
 	}
 	return nil
+}
+
+// HowToDelete tells the user the commands that delete topics, given in the order of their creation.
+func HowToDelete(topics []string) string {
+	text := "Delete the topics with these commands, adding the same --server or --ctx and login:"
+	for _, name := range slices.Backward(topics) {
+		text += "\n  narad topic rm --force " + name
+	}
+	return text
 }
