@@ -71,6 +71,9 @@ var malformedFiles = []struct{ file, want string }{
 	{edited(3, "\n", ""), "line 3: invalid JSON at column 78"},
 	{edited(4, `"ok"`, `"unknown"`), `line 4: "outcome" cannot be "unknown"; choose from ok`},
 	{edited(4, `,"handle":"h"`, ""), `line 4: "handle" is missing`},
+	{edited(2, `"replicas":1`, `"replicas":3`), `line 2: "replicas" must be 1, because the header has one node`},
+	{edited(4, `}`, `,"partition":1}`), `line 4: "partition" is 1, but those of "t" end at 0`},
+	{edited(6, `}`, `,"partitions":[{"topic":"t","partition":1}]}`), `line 6: "partition" is 1`},
 	{edited(5, `"h"`, `"i"`), `line 5: no delivery from "t" has the handle "i"`},
 	{"\n" + edited(6, "crash", "fire"), `line 7: "kind" cannot be "fire"; choose from move, stop`},
 	{edited(6, `}`, `,"messages":{"u":[]}}`), `line 6: the topic "u" is not declared`},
@@ -100,6 +103,12 @@ func TestReadAcceptsAnyOrderAndLineEnding(t *testing.T) {
 	h, err := Read(strings.NewReader(strings.TrimSpace(strings.ReplaceAll(file, "\n", "\r\n"))))
 	require.NoError(t, err)
 	require.Len(t, h.Calls, 3)
+}
+
+func TestReadAcceptsAPartitionOfAnyVersion(t *testing.T) {
+	grown := strings.Replace(aTopicLine, `"partitions":1`, `"partitions":2`, 1)
+	_, err := Read(strings.NewReader(edited(4, `}`, `,"partition":1}`) + grown + aTopicLine))
+	require.NoError(t, err)
 }
 
 // A fault with no partitions is not the same as one that does not name any.

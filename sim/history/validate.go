@@ -85,14 +85,16 @@ func (op Op) possibleOutcomes() []Outcome {
 
 // validator knows what the elements of a history may refer to.
 type validator struct {
-	topics  map[string]bool
-	handles map[[2]string]bool // by topic and handle
+	nodes int
+	// partitions has the most that any version of each topic has.
+	partitions map[string]int
+	handles    map[[2]string]bool // by topic and handle
 }
 
 func newValidator(h *History) *validator {
-	v := &validator{topics: map[string]bool{}, handles: map[[2]string]bool{}}
+	v := &validator{nodes: h.Nodes, partitions: map[string]int{}, handles: map[[2]string]bool{}}
 	for _, t := range h.Topics {
-		v.topics[t.Name] = true
+		v.partitions[t.Name] = max(v.partitions[t.Name], t.Partitions)
 	}
 	for i := range h.Calls {
 		if c := &h.Calls[i]; c.Op == Deliver {
@@ -135,6 +137,9 @@ func (v *validator) topic(t *Topic) error {
 	if t.Replicas != 1 && t.Replicas != 3 {
 		err = cmp.Or(err, errors.New(`"replicas" must be 1 or 3`))
 	}
+	if t.Replicas > 1 && v.nodes == 1 { // it would be judged by the promises of a cluster
+		err = cmp.Or(err, errors.New(`"replicas" must be 1, because the header has one node`))
+	}
 	for _, other := range []string{t.DeadLetterTopic, t.Parent} {
 		if other == t.Name {
 			err = cmp.Or(err, errors.New("a topic cannot be its own parent or dead-letter topic"))
@@ -151,7 +156,7 @@ func (v *validator) fault(f *Fault) error {
 		err = cmp.Or(err, errors.New(`"by" is out of range`))
 	}
 	for _, p := range f.Partitions {
-		err = cmp.Or(err, v.requireTopic(p.Topic), requireNotNegative("partition", p.Index))
+		err = cmp.Or(err, v.requireTopic(p.Topic), v.requirePartition(p.Topic, p.Index))
 	}
 	for _, topic := range slices.Sorted(maps.Keys(f.Messages)) {
 		err = cmp.Or(err, v.requireTopic(topic))
@@ -166,7 +171,7 @@ func (v *validator) call(c *Call) error {
 		requireOneOf("outcome", c.Outcome, c.Op.possibleOutcomes()),
 		requireText("topic", c.Topic),
 		v.requireTopic(c.Topic),
-		requireNotNegative("partition", c.Partition),
+		v.requirePartition(c.Topic, c.Partition),
 		requireNotNegative("offset", c.Offset),
 		requireNotNegative("count", c.Count),
 		requireDuration("delay", c.Delay),
@@ -185,10 +190,17 @@ func (v *validator) call(c *Call) error {
 }
 
 func (v *validator) requireTopic(name string) error {
-	if !v.topics[name] {
+	if _, declared := v.partitions[name]; !declared {
 		return fmt.Errorf("the topic %.80q is not declared", name)
 	}
 	return nil
+}
+
+func (v *validator) requirePartition(topic string, index int) error {
+	if n := v.partitions[topic]; index >= n {
+		return fmt.Errorf(`"partition" is %d, but those of %.80q end at %d`, index, topic, n-1)
+	}
+	return requireNotNegative("partition", index)
 }
 
 func (v *validator) requireDelivery(c *Call) error {
