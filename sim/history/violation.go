@@ -107,8 +107,8 @@ func (c *checker) hint(claim *claim, at time.Duration) string {
 			continue
 		}
 		until := at
-		for tooLate := at; !explains(kind, until); until = from + (tooLate-from)/2 {
-			tooLate = until // halve the distance, and then close in from below
+		for !explains(kind, until) {
+			until = from + (until-from)/2 // halve the distance, and then close in from below
 		}
 		for step := (until - from) / 2; until < at && step > 0; step /= 2 {
 			if until+step <= at && explains(kind, until+step) {

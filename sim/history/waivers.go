@@ -35,7 +35,7 @@ var (
 	}
 	rowStalled = Row{
 		"a stalled node crashed",
-		"| a crash while the disk is stalled or too slow | all that the node could not write |",
+		"while the disk is stalled or too slow, or two of three are, or are full | all that could not be written |",
 	}
 	rowTwoLeaders = Row{
 		"a leader was cut off or stalled",
@@ -234,7 +234,9 @@ func (d *deriver) forFault(f *Fault) {
 		if f.Kind != Stall || f.End-f.Start >= longStall {
 			d.losesConfirmations(f)
 		}
-		d.reroutes(f)
+		if f.Kind != Pause || f.End-f.Start >= longStall {
+			d.reroutes(f)
+		}
 	case Clock:
 		d.stepsClock(f)
 	case Promotion:
@@ -379,10 +381,17 @@ func (d *deriver) reroutes(f *Fault) {
 
 // stepsClock lets a step forward shorten what is stored as a time of day, by the size of the step.
 func (d *deriver) stepsClock(f *Fault) {
-	if f.By < 0 {
+	// A message is with one node at a time, so only the largest of simultaneous steps counts.
+	step := cmp.Or(f.By, Never)
+	for i := 0; &d.faults[i] != f; i++ {
+		if other := &d.faults[i]; other.Kind == Clock && other.End == f.Start && other.Node != f.Node {
+			step = min(step, cmp.Or(f.By, Never)-other.By)
+		}
+	}
+	if f.By < 0 || step <= 0 {
 		return
 	}
-	w := Waiver{Row: rowClock, Since: beginning, Until: f.End, From: f.Start, Shortens: cmp.Or(f.By, Never)}
+	w := Waiver{Row: rowClock, Since: beginning, Until: f.End, From: f.Start, Shortens: step}
 	d.waive(w, DelayHolds, BackoffHolds)
 	w.MinKind = DurableLeases
 	d.waive(w, LeaseHolds)
@@ -401,8 +410,13 @@ func (d *deriver) stepsClock(f *Fault) {
 // destroys derives the waivers of a fault that takes stored data away.
 func (d *deriver) destroys(f *Fault, row Row, replicas int) {
 	w := before(f, row, replicas)
+	d.waive(w, InOrder) // offsets may be used again
+	// Damage to known messages costs the others nothing. CorruptState stands for damage that does.
+	if f.Kind == Corrupt && f.Messages != nil {
+		w.Partitions, w.Messages = nil, f.Messages
+	}
 	d.waive(w, undone...)
-	d.waive(w, LeaseEnds, StoredOnce, InOrder, WithinLimits) // offsets may be used again
+	d.waive(w, LeaseEnds, StoredOnce, WithinLimits)
 
 	w.Partitions, w.Messages = nil, f.Messages
 	d.waive(w, NoLoss, LeaseHolds, StoredOnce)

@@ -351,19 +351,67 @@ func (n *node) recordLeaderChange(group int) int {
 // recordFailover records a failover that ends now, and began when n may have lost its majority.
 func (n *node) recordFailover(group int) int {
 	h := n.history
-	start := h.now() - cutOffLeaderTime
-	for _, f := range slices.Backward(h.Faults) {
-		switch {
-		case f.Node != n.name || f.End < start:
-		case f.Kind == history.Pause:
-			start = min(start, f.Start)
-		case f.Kind == history.Stall:
-			start = min(start, max(f.Start, h.now()-stalledLeaderTime))
+	start := h.blockedSince(n)
+	var allBlocked time.Duration // since when no follower has been able to store anything
+	for _, replica := range h.replicasOf(group, n) {
+		start = min(start, max(h.unreachableSince(replica), h.now()-cutOffLeaderTime))
+		if replica != n {
+			since := h.blockedSince(replica)
+			if !replica.inService() {
+				since = h.unreachableSince(replica)
+			}
+			allBlocked = max(allBlocked, since)
 		}
+	}
+	if allBlocked > 0 { // the group has followers
+		start = min(start, allBlocked)
 	}
 	i := h.add(history.Failover, n.name, 0, h.partitionsOf(group))
 	h.Faults[i].Start = start
 	return i
+}
+
+// electionLag is how long after the end of a fault a leader may still lose its group through it.
+const electionLag = cutOffLeaderTime + time.Second
+
+// blockedSince returns from when n has been stalled or paused until lately, or else the present.
+func (h *recorder) blockedSince(n *node) time.Duration {
+	since, reach := h.now(), electionLag
+	for _, f := range slices.Backward(h.Faults) {
+		blocks := f.Kind == history.Stall || f.Kind == history.Pause
+		if f.Node == n.name && blocks && f.End-f.Start >= deposingDelay && f.End >= since-reach {
+			since, reach = min(since, f.Start), retryWithin
+		}
+	}
+	return since
+}
+
+// unreachableSince is like blockedSince, and also counts cuts and outages.
+func (h *recorder) unreachableSince(n *node) time.Duration {
+	since, lately := h.blockedSince(n), h.now()-electionLag
+	for _, f := range h.Faults {
+		cuts := f.Kind == history.Cut || f.Kind == history.Stop
+		if f.Node == n.name && cuts && f.End >= lately {
+			since = min(since, f.Start)
+		}
+	}
+	for _, o := range n.outages {
+		if o.until >= lately {
+			since = min(since, o.from)
+		}
+	}
+	return since
+}
+
+// replicasOf returns the leader of a group and the nodes that hold its seats.
+func (h *recorder) replicasOf(group int, leader *node) []*node {
+	var names []string
+	for _, seat := range h.metadata().Group(group + 1).Holders() {
+		names = append(names, seat.Member)
+	}
+	return slices.DeleteFunc(slices.Clone(h.nodes), func(n *node) bool {
+		return n != leader && !slices.Contains(names, n.name)
+	})
 }
 
 // deposingDelay is the shortest stall or delay of packets that can cost a leader its group.
@@ -372,24 +420,24 @@ const deposingDelay = 200 * time.Millisecond
 // wasTroubled reports whether a fault may have kept the leader of a group from committing lately:
 // one of its own, of the network, or of another replica.
 func (h *recorder) wasTroubled(group int, leader *node) bool {
-	since := h.now() - stalledLeaderTime - time.Second
-	replicas := []string{leader.name}
-	for _, seat := range h.metadata().Group(group + 1).Holders() {
-		replicas = append(replicas, seat.Member)
-	}
-	for _, n := range h.nodes {
-		if n != leader && slices.Contains(replicas, n.name) && (!n.inService() || n.wasDown(h.now()-cutOffLeaderTime, h.now())) {
+	replicas := h.replicasOf(group, leader)
+	for _, n := range replicas {
+		if n != leader && (!n.inService() || n.wasDown(h.now()-cutOffLeaderTime, h.now())) {
 			return true
 		}
 	}
+	since := h.now() - stalledLeaderTime - time.Second
 	return slices.ContainsFunc(h.Faults, func(f history.Fault) bool {
-		if f.End < since || !slices.Contains(replicas, f.Node) && f.Node != "" {
+		isStruck := func(n *node) bool { return f.Node == n.name || f.Node == "" }
+		if f.End < since || !slices.ContainsFunc(replicas, isStruck) {
 			return false
 		}
 		switch f.Kind {
 		case history.Stall:
 			return f.End-f.Start >= deposingDelay
-		case history.Pause, history.Cut, history.Corrupt, history.Disaster:
+		case history.Pause:
+			return f.End-f.Start >= deposingDelay && f.End >= h.now()-electionLag
+		case history.Cut, history.Corrupt, history.Disaster:
 			return true
 		}
 		return false

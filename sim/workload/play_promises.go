@@ -143,7 +143,7 @@ func (p *player) groupOf(topic, file string) int {
 
 func (p *player) noteOnlyCopy(t damage, topic string) {
 	n := t.node
-	lost, hit := p.destroyedBy(t, topic)
+	lost, hit, unacked := p.destroyedBy(t, topic)
 	fault := history.Fault{
 		Kind: history.Corrupt, Node: n.name, Start: n.history.now(), End: n.history.now(),
 		Partitions: hit, Messages: lost.names(),
@@ -153,6 +153,8 @@ func (p *player) noteOnlyCopy(t damage, topic string) {
 		if !n.isDown() { // its process goes on writing behind the damage
 			n.beginFault(openFault{what: writingToDamaged, number: len(p.onlyCopies)}, fault.Kind, hit)
 		}
+	} else if len(unacked) > 0 {
+		n.history.add(history.CorruptState, n.name, 0, unacked)
 	}
 	evident := t.word == "flip-bit" && p.hitsPayload(t)
 	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{topic: topic, node: n, at: p.w.Now(), evident: evident, fault: fault})
@@ -174,10 +176,10 @@ func (t damage) span() (from, to int) {
 	return 0, math.MaxInt
 }
 
-// destroyedBy returns the messages of a topic that t is about to destroy, and the partitions whose
-// acks or offsets it may take back. Messages that were written together share a checksum, and so go
-// together.
-func (p *player) destroyedBy(t damage, topic string) (lost claims, hit []history.Partition) {
+// destroyedBy returns the messages of a topic that t is about to destroy, the partitions whose acks
+// or offsets it may take back, and those among them where it reaches more than the log. Messages
+// that were written together share a checksum, and so go together.
+func (p *player) destroyedBy(t damage, topic string) (lost claims, hit, unacked []history.Partition) {
 	d, backup := t.node.m.Disk(), p.backups[t.node.m.Disk()]
 	lost, hit = claims{}, noPartitions
 	from, to := t.span()
@@ -196,6 +198,9 @@ func (p *player) destroyedBy(t damage, topic string) (lost claims, hit []history
 		}
 		if goesBack && !f.dir && key.Topic == topic {
 			hit = append(hit, partitionOf(key))
+			if !isPartitionLog(f.path) {
+				unacked = append(unacked, partitionOf(key))
+			}
 		}
 		for _, id := range ids {
 			lost[check.Claim{Topic: topic, Message: id}] = true
@@ -205,7 +210,7 @@ func (p *player) destroyedBy(t damage, topic string) (lost claims, hit []history
 		kept := p.stored(backup, func(string, int32) bool { return true })
 		maps.DeleteFunc(lost, func(c check.Claim, _ bool) bool { return kept[c] })
 	}
-	return lost, hit
+	return lost, hit, unacked
 }
 
 func (p *player) hitsPayload(t damage) bool {

@@ -296,7 +296,7 @@ func (s *stage) fails(plan sim.FaultPlan) {
 // byHand modifies files durably, bypassing the node.
 func (s *stage) byHand(path string, change func(d vfs.Dir) error) {
 	if key, found := partitionAt(path); found {
-		s.node.recordLoss(history.Corrupt, nil, []history.Partition{partitionOf(key)})
+		s.node.recordLoss(history.CorruptState, nil, []history.Partition{partitionOf(key)})
 	}
 	dir, err := disk.FS(s.node.m.Disk()).OpenRoot(path, false)
 	if err == nil {
