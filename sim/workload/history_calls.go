@@ -52,7 +52,7 @@ func (h *recorder) end(index int, err error) {
 var refusals = []error{
 	engine.ErrInvalid, engine.ErrTooLarge, engine.ErrTopicNotFound, engine.ErrTopicChanged,
 	engine.ErrNotTracked, engine.ErrNoDeadLetterTopic, engine.ErrUnavailable, engine.ErrClosed,
-	private.ErrReceiptExpired, private.ErrNotOpen,
+	private.ErrReceiptExpired, private.ErrNotOpen, private.ErrLeased, private.ErrWrongState,
 }
 
 func outcomeOf(err error) history.Outcome {
