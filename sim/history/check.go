@@ -68,6 +68,9 @@ type storedCopy struct {
 // first returns the copy's first delivery, which says where it is stored.
 func (k *storedCopy) first() *Call { return k.leases[0].delivery }
 
+// last returns the copy's last delivery.
+func (k *storedCopy) last() *Call { return k.leases[len(k.leases)-1].delivery }
+
 // lease is one delivery, with the calls that have used its handle.
 type lease struct {
 	copy     *storedCopy
@@ -105,7 +108,9 @@ func Check(h *History) *Verdict {
 	c.checkLoss(c.reportLoss)
 	for _, k := range c.copies {
 		c.checkCopy(k)
+		c.checkFailures(k)
 	}
+	c.checkRemovals()
 	c.checkOrder()
 	c.checkLimits()
 

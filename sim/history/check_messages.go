@@ -173,45 +173,119 @@ func (c *checker) checkLoss(lost func(*claim, *Call)) {
 		}
 	}
 
+	skew := c.stampSkew()
 	for _, m := range c.messages {
 		for i, p := range m.produces {
+			if p.Outcome != OK {
+				continue
+			}
+			source := c.topics[p.Topic]
 			isEarlierSuccess := func(earlier *Call) bool {
 				return earlier.Outcome == OK && earlier.Topic == p.Topic && earlier.Incarnation == p.Incarnation
 			}
-			if p.Outcome != OK || slices.ContainsFunc(m.produces[:i], isEarlierSuccess) {
-				continue
-			}
+			isRepeat := slices.ContainsFunc(m.produces[:i], isEarlierSuccess)
+
 			// A duplicate is dropped, and then shares the fate of its original.
-			kin := []*message{m}
+			all := kin{messages: []*message{m}, since: beginning}
+			originals := all
 			if p.ID != "" {
-				kin = sharing[topicID{p.Topic, p.ID}]
+				all.messages = sharing[topicID{p.Topic, p.ID}]
+				originals = originalsOf(p, all.messages, source.forgetsBefore(p, skew))
 			}
-			source := c.topics[p.Topic]
-			c.checkOwed(source, m, p, kin, lost)
+			// An earlier success answers for its repeats, unless its window was over.
+			isAnswering := func(earlier *Call) bool {
+				return isEarlierSuccess(earlier) && earlier.End >= originals.since
+			}
+			if !slices.ContainsFunc(m.produces[:i], isAnswering) {
+				c.checkOwed(source, m, p, originals, lost)
+			}
+			// A child may deliver a repeat in the place of its original, so any of them will do.
 			for _, child := range source.children {
 				isEarly := func(other *message) bool { return other.sent < child.attachedTo(source) }
-				if !slices.ContainsFunc(kin, isEarly) {
-					c.checkOwed(child, m, p, kin, lost)
+				if !isRepeat && !slices.ContainsFunc(all.messages, isEarly) {
+					c.checkOwed(child, m, p, all, lost)
 				}
 			}
 		}
 	}
 }
 
+// kin are the messages whose copies may stand for a produce, unless they were delivered before
+// since.
+type kin struct {
+	messages []*message
+	since    time.Duration
+}
+
+// originalsOf returns those of the messages with p's ID that p may be a duplicate of, and its own.
+// A later produce counts too, because it may reach the partition first.
+func originalsOf(p *Call, sharing []*message, forgotten time.Duration) kin {
+	originals := kin{since: p.Start}
+	for _, m := range sharing {
+		found := false
+		for _, other := range m.produces {
+			// A history leaves out the ID of a produce that has not asked for deduplication.
+			isSame := other.Topic == p.Topic && cmp.Or(other.ID, p.ID) == p.ID && other.Key == p.Key
+			if isSame && other.Outcome != Refused && other.latestEffect() >= forgotten {
+				found, originals.since = true, min(originals.since, other.Start)
+			}
+		}
+		if found {
+			originals.messages = append(originals.messages, m)
+		}
+	}
+	return originals
+}
+
+// forgetsBefore returns a time such that p is no duplicate of anything that t has accepted earlier.
+func (t *topic) forgetsBefore(p *Call, skew time.Duration) time.Duration {
+	var window time.Duration
+	for _, v := range t.during(p.Start, p.End) {
+		window = max(window, cmp.Or(v.DedupWindow, Never))
+	}
+	if window == Never || skew == Never {
+		return beginning
+	}
+	// Two clocks may have drifted in opposite directions, and since the history began.
+	return p.Start - window - skew - 2*drift(p.End-t.versions[0].Start)
+}
+
+// stampSkew bounds by how much faults can bring the times that two messages are stamped with closer
+// together than their produces were.
+func (c *checker) stampSkew() (skew time.Duration) {
+	if c.mayRestoreBy(Never) {
+		return Never
+	}
+	for _, f := range c.Faults {
+		if f.Kind == Clock {
+			skew = min(skew+cmp.Or(f.By.Abs(), Never), Never)
+		}
+	}
+	return skew
+}
+
+// mayRestoreBy reports whether a fault has begun by the given time after which older data may
+// return, or a salvage may produce a message again.
+func (c *checker) mayRestoreBy(at time.Duration) bool {
+	return slices.ContainsFunc(c.Faults, func(f Fault) bool {
+		return f.Start <= at && slices.Contains([]FaultKind{Promotion, Corrupt, LoseDisk, Disaster}, f.Kind)
+	})
+}
+
 // checkOwed checks that t has delivered m, which p has produced, until it or one of its kin was
 // settled there or as a dead letter.
-func (c *checker) checkOwed(t *topic, m *message, p *Call, kin []*message, lost func(*claim, *Call)) {
+func (c *checker) checkOwed(t *topic, m *message, p *Call, kin kin, lost func(*claim, *Call)) {
 	settled := Never
-	for _, k := range kin {
+	for _, k := range kin.messages {
 		for _, stored := range k.copies {
-			if slices.Contains(t.letters, stored.topic) {
+			if slices.Contains(t.letters, stored.topic) && stored.last().End >= kin.since {
 				settled = min(settled, stored.settled)
 			}
 		}
 	}
 	claim := c.lossClaim(t, m, p)
 	r := ruling{void: Never}
-	for _, k := range kin {
+	for _, k := range kin.messages {
 		if other := c.mayBeLost(t, k, p); other.void < r.void {
 			r = other
 		}

@@ -6,18 +6,26 @@
 //
 // [Check] judges each [Promise] for each message: that it is not lost, arrives unchanged and is
 // stored once; that its acks stay; that its leases, delays and backoffs last; that an ended lease
-// stays ended; and that keys keep their order and topics their limits. Porcupine checks that the
-// calls on each stored copy of a message are linearizable, and so are the deliveries of each
-// ordered key.
+// stays ended; that its nacks are counted; that it stays away once it has died or was removed or
+// purged; and that keys keep their order and topics their limits. Porcupine checks that the calls
+// on each stored copy of a message are linearizable, and so are the deliveries of each ordered key.
 //
 // # What it does not verify
 //
 // It judges safety, not speed: a message that arrives late passes, as does a request that fails.
 // It cannot see a fault's effect that no client has met, such as an undone ack in a topic that
 // nobody consumes again. It takes an ack with an unknown outcome for a success when it looks for
-// lost messages. It does not check that failures are counted, why a message became a dead letter,
-// how often a child or a dead-letter topic stores a message, pauses of a topic, fair turns, or
-// remote children. Package check has rules for those.
+// lost messages. It does not check pauses of a topic, fair turns, remote children, or how often a
+// child or a dead-letter topic stores a message. Nor does it check what a history cannot show:
+//
+//   - whether an expired lease was a failure, and so whether a delivery count is too high or a
+//     dead letter too early, because a delivery whose response was lost may have failed too;
+//   - that only one of two messages with different names and the same ID is delivered, because
+//     their users or partition parameters may differ;
+//   - that a removed message stays away if it may have a second copy, or a purged one with one copy
+//     in a cluster, where it may have been provisional.
+//
+// Package check has rules for most of those.
 //
 // # Claims and waivers
 //

@@ -61,8 +61,8 @@ type Topic struct {
 	Backoff         []time.Duration `json:"backoff,omitempty"`
 	MaxDeliveries   int             `json:"max_deliveries,omitempty"`
 	DeadLetterTopic string          `json:"dead_letter_topic,omitempty"`
-	// DedupWindow is for how long a repeated ID is certain to be recognized. Leave it 0 if a limit
-	// on deduplication may be reached first.
+	// DedupWindow is for how long a repeated ID is recognized, and after which it is new again.
+	// Leave it 0 if it is not known, or if a limit on deduplication may be reached first.
 	DedupWindow time.Duration `json:"dedup_window,omitempty"`
 
 	// Parent is the topic that this one is a child of, and ParentDelay the delay of that link.
