@@ -113,8 +113,9 @@ func (n *node) endFault(reason openFault) {
 	}
 }
 
-// retryWithin is how soon a node repeats a write or a sync that has failed.
-const retryWithin = time.Second
+// retryWithin is how soon a node repeats a write or a sync that has failed: at the first tick after
+// its longest backoff.
+const retryWithin = 1200 * time.Millisecond
 
 // seeIncident is the world's OnIncident.
 func (r *run) seeIncident(i sim.Incident) {
