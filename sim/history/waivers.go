@@ -35,7 +35,7 @@ var (
 	}
 	rowStalled = Row{
 		"a stalled node crashed",
-		"while the disk is stalled or too slow, or two of three are, or are full | all that could not be written |",
+		"| a crash while the disk is stalled, failing or too slow | all that the node could not write |",
 	}
 	rowTwoLeaders = Row{
 		"a leader was cut off or stalled",
@@ -63,7 +63,7 @@ var (
 	}
 	rowLeaseReturns = Row{"a stalled node crashed", "If the node then crashes, such a lease does return"}
 	rowLateExpiry   = Row{"a fault has delayed its expiry", "starts again when it is sent"}
-	rowRevived      = Row{"an edit spared a dying message", "It is then due at once."}
+	rowRevived      = Row{"an edit spared a dying message", "stays in its own topic, and may be due at once"}
 	rowClock        = Row{"a clock was set forward", "A node's wall clock is set forward."}
 )
 
@@ -448,12 +448,11 @@ func (d *deriver) forRedrives(t *topic) {
 }
 
 // forRevivals covers the messages that have died, but had not reached their dead-letter topic when
-// an edit spared them. Death has ended their backoff.
+// an edit removed it. Death has ended their backoff.
 func (d *deriver) forRevivals(t *topic) {
 	for i := 1; i < len(t.versions); i++ {
 		was, is := &t.versions[i-1], &t.versions[i]
-		spares := is.DeadLetterTopic == "" || is.MaxDeliveries > was.MaxDeliveries
-		if was.DeadLetterTopic == "" || !spares {
+		if was.DeadLetterTopic == "" || is.DeadLetterTopic != "" {
 			continue
 		}
 		w := Waiver{Row: rowRevived, Scope: Scope{Topic: t.name}, Since: beginning, Until: is.End, From: is.Start}

@@ -39,6 +39,9 @@ type settingsLog struct {
 	applied int
 	// revivals counts how often each incarnation has returned with older metadata.
 	revivals map[engine.Incarnation]int
+	// seen lacks an incarnation that was replaced between two looks, and so has no purge of its
+	// own.
+	seen map[engine.Incarnation]bool
 }
 
 // metadataChange locates a history.Topic, or the history.Call of a purge.
@@ -59,6 +62,7 @@ func (r *run) recorderOf(n *node, offset time.Duration) *recorder {
 		}
 		h.CrashWindow, h.PowerLossWindow = r.plan.Tick, r.plan.Tick+r.plan.Interval
 		h.current, h.revivals = map[string]history.Topic{}, map[engine.Incarnation]int{}
+		h.seen = map[engine.Incarnation]bool{}
 		r.recorders = append(r.recorders, h)
 	}
 	h := r.recorders[len(r.recorders)-1]
@@ -165,6 +169,7 @@ func (h *recorder) compare(before, after *metastore.State) {
 		if _, ended := h.revivals[t.ID]; ended && !hasIncarnation(before, &t) {
 			h.revivals[t.ID]++
 		}
+		h.seen[t.ID] = true
 		settings := h.settingsOf(after, &t)
 		if reflect.DeepEqual(settings, h.current[name]) {
 			continue
@@ -184,6 +189,9 @@ func hasIncarnation(s *metastore.State, t *metastore.Topic) bool {
 // incarnation returns the history's name for an incarnation. One that a recovery has brought back
 // gets a new name, so that its purge does not excuse the messages that it accepts afterwards.
 func (h *recorder) incarnation(id engine.Incarnation) string {
+	if !h.seen[id] {
+		return ""
+	}
 	if n := h.revivals[id]; n > 0 {
 		return fmt.Sprint(id, "+", n)
 	}
