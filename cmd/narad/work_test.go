@@ -53,7 +53,12 @@ func (w *workTest) commandLine(flags string, command ...string) []string {
 func (w *workTest) run(command []string, adjust ...func(*exec.Cmd)) *testcluster.Process {
 	p, err := testcluster.Run(w.dir, nil, command, adjust...)
 	require.NoError(w.t, err)
-	w.t.Cleanup(func() { p.Kill() })
+	w.t.Cleanup(func() {
+		p.Kill()
+		if w.t.Failed() {
+			w.t.Logf("log of %q:\n%s", command, p.Log())
+		}
+	})
 	return p
 }
 
