@@ -335,7 +335,14 @@ func (p *player) receive(st *scenario.Step, res *scenario.Result, count int, wai
 			return q.err
 		}
 		q.req.Tentative = true // as the server's are
-		if q.put(n.front(eng)); q.err == nil {
+		q.put(n.front(eng))
+		// A server finishes its responses before it stops its node. Nothing here waits for them, so
+		// the confirmation would come too late, and the response counts as not sent.
+		if _, isStopping := n.openFaults[openFault{what: stopping}]; isStopping && q.err == nil && len(p.nodes) == 1 {
+			n.history.unsent(q.deliveries)
+			return engine.ErrClosed
+		}
+		if q.err == nil {
 			got = p.referee.received(q)
 			n.member.Confirm(q.deliveries)
 		}
