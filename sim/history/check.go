@@ -140,7 +140,8 @@ func (h *History) Missing(now time.Duration, topics ...string) (missing []Call) 
 func newChecker(h *History) *checker {
 	c := &checker{History: h, latest: beginning}
 	c.topics, c.inOrder = topicsOf(h)
-	c.judge = newJudge(waiversOf(h, c.inOrder), h.Faults)
+	waivers := waiversOf(h, c.inOrder)
+	c.judge = newJudge(waivers, h.Faults)
 	for i := range h.Faults {
 		c.latest = max(c.latest, h.Faults[i].Start)
 	}
@@ -198,7 +199,44 @@ func newChecker(h *History) *checker {
 			}
 		}
 	}
+	for i := range waivers {
+		if w := &waivers[i]; w.AfterOldestOpen {
+			w.oldestOpen = c.oldestOpen(w)
+		}
+	}
 	return c
+}
+
+// oldestOpen returns, for each partition, the first offset that may have been open at w.OpenAt. All
+// before it had been acked by then, and no fault before w's may have undone those acks.
+func (c *checker) oldestOpen(w *Waiver) map[Partition]int64 {
+	type place struct {
+		Partition
+		offset int64
+	}
+	// An offset can have several copies, if a purge or a loss has let it be used again.
+	finished := map[place]bool{}
+	for _, k := range c.copies {
+		stays := false
+		for _, l := range k.leases {
+			for _, call := range l.calls {
+				if call.maySettle() && call.Outcome == OK && call.End < w.OpenAt {
+					stays = stays || c.rule(l.claim(AckStays, call)).void >= w.From
+				}
+			}
+		}
+		at := place{Partition{k.topic.name, k.first().Partition}, k.first().Offset}
+		othersFinished, hasOthers := finished[at]
+		finished[at] = stays && (othersFinished || !hasOthers)
+	}
+
+	oldest := map[Partition]int64{}
+	for at := range finished { // order-free: each partition is counted up from offset 0
+		for finished[place{at.Partition, oldest[at.Partition]}] {
+			oldest[at.Partition]++
+		}
+	}
+	return oldest
 }
 
 // countUndrained counts a message that no drain has looked for, unless it is no longer owed. A
@@ -247,7 +285,7 @@ func (l *lease) claim(p Promise, call *Call) *claim {
 	k := l.copy
 	c := &claim{
 		promise: p, terms: l.terms, topic: k.topic, partition: l.delivery.Partition, message: k.message,
-		count: l.delivery.Count, incarnation: l.delivery.Incarnation,
+		offset: l.delivery.Offset, count: l.delivery.Count, incarnation: l.delivery.Incarnation,
 		from: max(call.Start, l.granted), to: call.latestEffect(),
 	}
 	if c.incarnation == "" {

@@ -54,7 +54,8 @@ func (c *checker) checkOrder() {
 
 		q := queued{storedCopy: k, accepted: Never, leaves: m.mayDieFrom(k.topic)}
 		if p := c.orderedProduce(m, k.topic); p != nil {
-			q.accepted, q.leaves = c.acceptance(k, p), min(q.leaves, c.mayBeLost(k.topic, m, p).void)
+			lost := c.mayBeLost(k.topic, m, p).void
+			q.accepted, q.leaves = c.acceptance(k, p, lost), min(q.leaves, lost)
 			if p.Topic != k.topic.name {
 				id.from = m.incarnationIn(c.topics[p.Topic])
 			}
@@ -106,8 +107,9 @@ func (c *checker) orderedProduce(m *message, t *topic) (found *Call) {
 	return found
 }
 
-// acceptance returns the time by which p had stored k, or Never if k may be a later copy.
-func (c *checker) acceptance(k *storedCopy, p *Call) time.Duration {
+// acceptance returns the time by which p had stored k, or Never if k may be a later copy. The
+// copy that p has stored may be missing from the time lost on.
+func (c *checker) acceptance(k *storedCopy, p *Call, lost time.Duration) time.Duration {
 	m := k.message
 	isEarlier := func(other *storedCopy) bool {
 		return other.topic == k.topic && other.first().Offset < k.first().Offset
@@ -115,7 +117,8 @@ func (c *checker) acceptance(k *storedCopy, p *Call) time.Duration {
 	redriven := m.mayHaveDiedIn(k.topic) && slices.ContainsFunc(k.topic.letters, func(dead *topic) bool {
 		return len(dead.redrives) > 0
 	})
-	retried := len(m.produces) > 1 && m.incarnationIn(c.topics[p.Topic]) == ""
+	mayBeMissing := lost <= k.first().End || m.incarnationIn(c.topics[p.Topic]) == ""
+	retried := len(m.produces) > 1 && mayBeMissing
 	if p.Outcome != OK || redriven || retried || slices.ContainsFunc(m.copies, isEarlier) {
 		return Never
 	}

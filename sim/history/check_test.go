@@ -422,7 +422,9 @@ func TestWaiversQuoteTheGuarantees(t *testing.T) {
 		lines += "; 1 " + string(kind)
 	}
 	causes := map[string]bool{}
-	for _, w := range Waivers(story(t, 3, []Topic{topic, edited, dead}, lines)) {
+	h := story(t, 3, []Topic{topic, edited, dead}, lines)
+	h.Faults = append(h.Faults, Fault{Kind: CorruptState, LedgerOnly: true})
+	for _, w := range Waivers(h) {
 		causes[w.Row.Cause] = true
 		require.NotEmpty(t, w.Row.Quote)
 		require.True(t, strings.Contains(text, w.Row.Quote), "the guarantees do not say: %s", w.Row.Quote)

@@ -16,7 +16,8 @@ type claim struct {
 	terms
 	topic       *topic
 	partition   int
-	count       int // of its delivery
+	offset      int64 // of its delivery
+	count       int   // likewise
 	message     *message
 	incarnation string        // "" if it is not known
 	from, to    time.Duration // the call began and ended
@@ -96,7 +97,8 @@ func (w *indexedWaiver) covers(c *claim) bool {
 		!w.HasKind(c.kind), c.count < w.MinCount,
 		w.Topic != "" && w.Topic != c.topic.name,
 		w.Failed && !c.message.mayHaveFailed(),
-		w.Purge != nil && !c.mayBePurgedBy(w.Purge):
+		w.Purge != nil && !c.mayBePurgedBy(w.Purge),
+		w.AfterOldestOpen && c.offset < w.oldestOpen[Partition{c.topic.name, c.partition}]:
 		return false
 	}
 	if w.Partitions != nil {

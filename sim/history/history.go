@@ -238,7 +238,7 @@ type Fault struct {
 	// By is how far a Clock was set forward, or back if it is negative. 0: forward by any amount.
 	By time.Duration `json:"by,omitempty"`
 
-	// A recorder that knows more than a client narrows a fault with these two fields. Nil stands
+	// A recorder that knows more than a client narrows a fault with these fields. A nil list stands
 	// for all, and an empty one for none.
 
 	// Partitions are those that the node has served as their owner or leader, or whose files the
@@ -246,6 +246,8 @@ type Fault struct {
 	Partitions []Partition `json:"partitions,omitzero"`
 	// Messages has, by topic, the names of the messages whose stored bytes the fault has destroyed.
 	Messages map[string][]string `json:"messages,omitzero"`
+	// LedgerOnly says that a CorruptState has damaged no other files than those of ledgers.
+	LedgerOnly bool `json:"ledger_only,omitempty"`
 }
 
 // Partition names a partition of a topic.

@@ -155,6 +155,9 @@ func (v *validator) fault(f *Fault) error {
 	if f.By < -Never || f.By > Never {
 		err = cmp.Or(err, errors.New(`"by" is out of range`))
 	}
+	if f.LedgerOnly && f.Kind != CorruptState {
+		err = cmp.Or(err, errors.New(`"ledger_only" needs the kind corrupt-state`))
+	}
 	for _, p := range f.Partitions {
 		err = cmp.Or(err, v.requireTopic(p.Topic), v.requirePartition(p.Topic, p.Index))
 	}

@@ -45,8 +45,12 @@ var (
 		"an incomplete copy was promoted",
 		"That copy lacks the latest messages, acks and failures.",
 	}
-	rowRepair = Row{
+	rowLostAcks = Row{
 		"the files of acks were damaged",
+		"| damage to the only copy of a partition's `consumer.ahead` | all that the file held |",
+	}
+	rowRepair = Row{
+		"a ledger was damaged",
 		"| the repair of a ledger | all after the oldest open message of the partition |",
 	}
 	rowPlainLease = Row{
@@ -132,6 +136,11 @@ type Scope struct {
 	Failed bool
 	// Purge limits the scope to the messages that this call may have removed.
 	Purge *Call
+	// AfterOldestOpen limits the scope to the offsets of each partition from the oldest message on
+	// that may have been open at the time OpenAt.
+	AfterOldestOpen bool
+	OpenAt          time.Duration
+	oldestOpen      map[Partition]int64 // those offsets, which [Check] finds in the calls
 }
 
 // HasKind reports whether the scope includes topics of kind k.
@@ -244,7 +253,11 @@ func (d *deriver) forFault(f *Fault) {
 		d.waive(w, undone...)
 		d.waive(w, LeaseEnds, StoredOnce, WithinLimits)
 	case CorruptState:
-		w := before(f, rowRepair, 1)
+		w := before(f, rowLostAcks, 1)
+		if f.LedgerOnly {
+			w.Row, w.AfterOldestOpen = rowRepair, true
+			w.OpenAt = d.unsavedSince(f, d.PowerLossWindow)
+		}
 		d.waive(w, undone...)
 		d.waive(w, LeaseEnds)
 		d.deposesLeaders(f, f.End)

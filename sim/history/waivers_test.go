@@ -23,3 +23,42 @@ func TestSimultaneousClockStepsDoNotAddUp(t *testing.T) {
 		situation{"", delayed + "1 clock by=30 node=n2; 31 deliver a"},
 		situation{"", delayed + "2 clock by=20 node=n2; 21 deliver a"})
 }
+
+func TestLedgerRepairKeepsTheAcksBeforeTheOldestOpenMessage(t *testing.T) {
+	const (
+		produced = "0 produce a; 0 produce b; 0 produce c; 1 deliver a; 1 deliver c; "
+		acked    = produced + "2 ack a; 2 ack c; "
+	)
+	for _, tc := range []struct {
+		story  string
+		broken bool
+	}{
+		{acked + "9 corrupt-state; 10 deliver a", true},
+		{acked + "9 corrupt-state; 10 deliver c", false},
+		{acked + "3 deliver b; 4 ack b; 9 corrupt-state; 10 deliver c", true},
+		{acked + "3 deliver b; 8.5 ack b; 9 corrupt-state; 10 deliver c", false},
+		{acked + "3 deliver b; 4 ack b; 4.05 crash; 9 corrupt-state; 10 deliver c", false},
+	} {
+		h := story(t, 1, []Topic{topicOf(Tracked, 1)}, tc.story)
+		require.Empty(t, Check(h).Violations, tc.story)
+		h.Faults[len(h.Faults)-1].LedgerOnly = true
+		require.Equal(t, tc.broken, len(Check(h).Violations) > 0, tc.story)
+	}
+}
+
+// ORD-11
+func TestRepeatMayStandForItsLostOriginal(t *testing.T) {
+	const (
+		repeated = "0 produce a key=k; 1 produce b key=k; 2 produce a key=k; "
+		bThenA   = "5 deliver b; 6 ack b; 7 deliver a copy=second; 8 ack a"
+	)
+	violations := func(text string) []*Violation {
+		h := story(t, 1, []Topic{topicOf(Ordered, 1)}, text)
+		for i := range h.Calls {
+			h.Calls[i].Incarnation = "first" // or a purge may have taken the original
+		}
+		return Check(h).Violations
+	}
+	require.NotEmpty(t, violations(repeated+bThenA))
+	require.Empty(t, violations(repeated+"3 corrupt lost=a; "+bThenA))
+}
