@@ -261,6 +261,10 @@ func storageFaults() []fault {
 			situations: []variant{
 				{steps: "fill-disk owner; sleep 1s"},
 				{steps: "fill-disk owner; stop owner; heal; restart", needs: oneCopy},
+				{
+					before: "fill-disk owner --leave 500000; sleep 1s",
+					steps:  "crash owner; heal; restart", needs: oneCopy | hasHandle,
+				},
 			},
 		},
 		{
@@ -353,6 +357,10 @@ func damageFaults() []fault {
 			word: "remove", play: damageWhileDown,
 			situations: []variant{
 				{steps: "remove owner consumer.* --all; restart", needs: oneCopy | hasAck},
+				{ // without a delayed message, the ledger would have no file
+					steps: "produce t later --delay 3s; sleep 200ms; stop owner; remove owner ledger; restart",
+					needs: oneCopy | fairTopic | hasAck,
+				},
 				{steps: "remove owner p00000; restart", needs: threeCopies},
 			},
 		},

@@ -183,7 +183,11 @@ func (n *node) recordEvent(v engine.Event) {
 			h.add(history.Promotion, n.name, 0, []history.Partition{partitionOf(v.Key)})
 		}
 	case event.DiskFull:
-		n.beginFault(openFault{what: diskFull}, history.Stall, noPartitions)
+		// A disk that is only low on space still stores acks and leases, and one that refuses a write
+		// reports that as an incident. But in a cluster, its node also turns its peers away.
+		if n.run.cluster != nil {
+			n.beginFault(openFault{what: diskFull}, history.Stall, noPartitions)
+		}
 	case event.DiskHasRoom:
 		n.endFault(openFault{what: diskFull})
 	case event.DirSyncFailed:

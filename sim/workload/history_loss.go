@@ -209,6 +209,22 @@ func messagesInWAL(b []byte, from, to int) (ids []int) {
 	return ids
 }
 
+// reachesLastWrite reports whether no write to a file of a WAL begins at or after the byte to.
+func reachesLastWrite(b []byte, to int) bool {
+	for at := 0; at < len(b); {
+		h, err := record.ParseWALHeader(b[at:])
+		switch {
+		case err != nil:
+			at++
+		case at >= to && h.Stamp != 0:
+			return false
+		default:
+			at += h.Size()
+		}
+	}
+	return true
+}
+
 // eachFile calls do for the files below dir, on a clone of d.
 func (r *run) eachFile(d *disk.Disk, dir string, do func(root vfs.Dir, file string)) {
 	root, err := disk.FS(d.Clone()).OpenRoot(".", false)

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/sim/history"
+	"narad/sim/scenario"
 )
 
 // A wider waiver, or a workload whose faults no longer meet its messages, fails no seed. It only
@@ -52,6 +53,29 @@ func TestRunsJudgeWhatTheyUsedTo(t *testing.T) {
 				require.Positive(t, runs[i], "%v: never came up", want.promise)
 				assert.GreaterOrEqual(t, judged[i]/runs[i], want.judged, "%v: percent judged", want.promise)
 				assert.GreaterOrEqual(t, tested[i]/runs[i], want.tested, "%v: percent tested", want.promise)
+			}
+		})
+	}
+}
+
+// A fault must excuse nothing that it cannot have caused.
+func TestHarmlessFaultsWaiveNothing(t *testing.T) {
+	const twoLeased = "produce t a b\nconsume t 2 --wait 2s\nsleep 2.5s\n"
+	for name, text := range map[string]string{
+		"a short pause before a handover": "nodes 3\ntopic t --replicas 3 --tracked\n" + twoLeased +
+			"ack a\npause owner 1ms\nstop owner\nack b\nrestart",
+		"an ack well before a failover": "nodes 3\ntopic t --replicas 3 --tracked\n" + twoLeased +
+			"ack a b\nsleep 1.3s\npause owner 4s\nsleep 4s",
+		"a disk that is low on space": "topic t --tracked\n" + twoLeased +
+			"fill-disk --leave 500000\nsleep 3s\nack a b\nsleep 1s\ncrash\nrestart",
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, err := scenario.Parse("", text)
+			require.NoError(t, err)
+			r := Run(Playing(&scenario.Run{Scenario: s, Seed: 1}))
+			require.NoError(t, r.Err)
+			for _, promise := range []history.Promise{history.AckStays, history.LeaseHolds} {
+				assert.Equal(t, 2, r.Promises[promise].Judged, "%v: %v", promise, r.Promises.Waived())
 			}
 		})
 	}

@@ -149,9 +149,11 @@ func (p *player) noteOnlyCopy(t damage, topic string) {
 		Partitions: hit, Messages: lost.names(),
 	}
 	if name := path.Base(t.path); strings.HasPrefix(name, "consumer.") || strings.HasPrefix(name, "ledger") {
-		fault.Kind = history.CorruptState
+		fault.Kind, fault.LedgerOnly = history.CorruptState, strings.HasPrefix(name, "ledger")
 		if !n.isDown() { // its process goes on writing behind the damage
-			n.beginFault(openFault{what: writingToDamaged, number: len(p.onlyCopies)}, fault.Kind, hit)
+			reason := openFault{what: writingToDamaged, number: len(p.onlyCopies)}
+			n.beginFault(reason, fault.Kind, hit)
+			n.history.Faults[n.openFaults[reason]].LedgerOnly = fault.LedgerOnly
 		}
 	} else if len(unacked) > 0 {
 		n.history.add(history.CorruptState, n.name, 0, unacked)
@@ -194,7 +196,13 @@ func (p *player) destroyedBy(t damage, topic string) (lost claims, hit, unacked 
 			ids, areLast = messagesInLog(contents(d, f), from, to)
 			goesBack = goesBack && areLast // otherwise the log keeps its end
 		case isUnder(f.path, "data/ingress"):
-			ids = messagesInWAL(contents(d, f), from, to)
+			b, end := contents(d, f), to
+			// After a crash, zeros in the last write look like a torn write, which is cut off there.
+			crashed := filesUnder(d, cleanMark) == nil
+			if t.word == "zero-sector" && crashed && reachesLastWrite(b, to) {
+				end = len(b)
+			}
+			ids = messagesInWAL(b, from, end)
 		}
 		if goesBack && !f.dir && key.Topic == topic {
 			hit = append(hit, partitionOf(key))
