@@ -100,7 +100,8 @@ func millis(ms int64) time.Duration {
 }
 
 // Rate is N leases Per time.Second, time.Minute or time.Hour, from one a minute to 10,000 a second.
-// The zero value is no limit.
+// With the default [TopicSpec.Burst], no such period has more than N, and a backlog gets N in each
+// period plus 100 ms. The zero value is no limit.
 type Rate = metastore.Rate
 
 // TopicSpec describes a topic to create. Only Name is required; the zero value of every other field

@@ -188,12 +188,15 @@ func (r Rate) IsSet() bool { return r != Rate{} }
 
 // Interval returns the time between the leases of one of some equal shares, rounded up. It is 0
 // if r is not set.
+//
+// A rate of N means at most N leases in any period. A pacer that has saved up [MinBurst] is that
+// far ahead of its schedule, so the schedule spreads N leases over a period plus MinBurst.
 func (r Rate) Interval(shares int32) time.Duration {
 	if !r.IsSet() {
 		return 0
 	}
 	n := time.Duration(r.N)
-	return (r.Per*time.Duration(shares) + n - 1) / n
+	return ((r.Per+MinBurst)*time.Duration(shares) + n - 1) / n
 }
 
 // String implements [fmt.Stringer].

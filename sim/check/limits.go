@@ -88,8 +88,11 @@ func paceRuleOf(r metastore.Rate, shares int32, burstMs int64) paceRule {
 	if r.N == 0 {
 		return paceRule{}
 	}
-	burst := time.Duration(cmp.Or(burstMs, 100)) * time.Millisecond
-	return paceRule{r.Per * time.Duration(shares) / time.Duration(r.N), burst}
+	// Users read N a period as at most N leases in any period. With this interval, paceHistory.add
+	// demands just that of the default burst: N+1 leases must take a whole period.
+	const defaultBurst = 100 * time.Millisecond
+	burst := cmp.Or(time.Duration(burstMs)*time.Millisecond, defaultBurst)
+	return paceRule{(r.Per + defaultBurst) * time.Duration(shares) / time.Duration(r.N), burst}
 }
 
 func (t *limitedTable) rule() paceRule {

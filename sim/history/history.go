@@ -75,10 +75,16 @@ type Topic struct {
 // Limits are the limits of a topic and of each of its keys. Zero is no limit.
 type Limits struct {
 	Concurrency    int           `json:"concurrency,omitempty"`
-	Rate           float64       `json:"rate,omitempty"` // leases per second
+	Rate           float64       `json:"rate,omitempty"` // leases per second; see PaceOf
 	KeyConcurrency int           `json:"key_concurrency,omitempty"`
 	KeyRate        float64       `json:"key_rate,omitempty"`
 	Burst          time.Duration `json:"burst,omitempty"` // of both rates; 0 selects 100 ms
+}
+
+// PaceOf returns the [Limits.Rate] that, with the default burst, allows at most n leases in any
+// period.
+func PaceOf(n int, period time.Duration) float64 {
+	return float64(n) / (period + defaultBurst).Seconds()
 }
 
 // Op is what a [Call] does.

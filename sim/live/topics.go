@@ -130,7 +130,7 @@ func (t *topic) settings(replicas int, deadLetterTopic string) history.Topic {
 		// The load reaches these limits now and then, but they let a backlog shrink.
 		s.Kind = history.DurableLeases
 		s.Concurrency, s.KeyConcurrency = partitions*(2+t.rate/3), 1
-		s.Rate = float64(min(3*t.rate+2*partitions, maxRate))
+		s.Rate = history.PaceOf(min(3*t.rate+2*partitions, maxRate), time.Second)
 	}
 	return s
 }
@@ -154,7 +154,7 @@ func specOf(s history.Topic) client.TopicSpec {
 		spec.BackoffMs = append(spec.BackoffMs, pause.Milliseconds())
 	}
 	if s.Rate > 0 {
-		spec.Rate = fmt.Sprintf("%.0f/s", s.Rate)
+		spec.Rate = fmt.Sprintf("%.0f/s", s.Rate/history.PaceOf(1, time.Second))
 	}
 	return spec
 }

@@ -110,7 +110,7 @@ func (l limited) rate() string {
 		return ""
 	}
 	return fmt.Sprintf("the topic's rate of %v allows %v one lease every %v, and %s",
-		l.topic.Rate, l.record.key, interval, last)
+		l.topic.Rate, l.record.key, interval.Round(time.Millisecond), last)
 }
 
 func (l limited) keyRate() string {

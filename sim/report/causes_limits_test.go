@@ -34,12 +34,12 @@ func TestCausesNameLimits(t *testing.T) {
 		},
 		"rate": {
 			"topic t --rate 6/m; produce t a b; consume t --wait 15s; consume t --wait 1s",
-			"b did not come: the topic's rate of 6/m allows t/0 one lease every 10s, " +
+			"b did not come: the topic's rate of 6/m allows t/0 one lease every 10.017s, " +
 				"and a was leased at T",
 		},
 		"first interval of a rate": {
 			"topic t --rate 6/m; produce t a; consume t --wait 1s; consume t --wait 15s",
-			"a came late: the topic's rate of 6/m allows t/0 one lease every 10s, " +
+			"a came late: the topic's rate of 6/m allows t/0 one lease every 10.017s, " +
 				"and t/0 had only been served since T",
 		},
 		"rate of a key": {

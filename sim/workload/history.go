@@ -204,7 +204,7 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 		if !r.IsSet() {
 			return 0
 		}
-		return float64(r.N) / r.Per.Seconds()
+		return history.PaceOf(r.N, r.Per)
 	}
 	v := history.Topic{
 		Name: t.Name, Kind: history.Plain, Replicas: max(int(t.Replicas), 1), Partitions: int(t.Partitions),

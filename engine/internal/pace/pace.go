@@ -14,8 +14,16 @@ import (
 // Limit is a rate. The zero value allows everything.
 type Limit struct {
 	Interval time.Duration // between two tokens
-	Burst    time.Duration // idle time that a bucket saves up, besides one token
+	Burst    time.Duration // bounds the idle time that a bucket saves up, besides one token
 }
+
+// jitterMargin is the part of a burst that a bucket does not save up. A full bucket would otherwise
+// reach a rate's bound exactly, and whoever counts the jobs would see one too many whenever the
+// first took a little longer to arrive than the last.
+const jitterMargin = 25 * time.Millisecond
+
+// capacity returns the most time that a bucket saves up.
+func (l Limit) capacity() time.Duration { return l.Interval + max(l.Burst-jitterMargin, 0) }
 
 // IsSet reports whether l limits anything.
 func (l Limit) IsSet() bool { return l.Interval > 0 }
@@ -30,7 +38,7 @@ func Empty(now env.Instant) Pacer { return Pacer{now} }
 func (p Pacer) NextAt(l Limit) env.Instant { return p.emptyAt.Add(l.Interval) }
 
 // FullAt returns the time from which the pacer saves up no more.
-func (p Pacer) FullAt(l Limit) env.Instant { return p.NextAt(l).Add(l.Burst) }
+func (p Pacer) FullAt(l Limit) env.Instant { return p.emptyAt.Add(l.capacity()) }
 
 // Tokens returns how many calls to Take the limit allows at now.
 func (p Pacer) Tokens(l Limit, now env.Instant) int {
@@ -48,5 +56,5 @@ func (p *Pacer) Take(l Limit, now env.Instant) {
 }
 
 func (p Pacer) saved(l Limit, now env.Instant) time.Duration {
-	return min(now.Sub(p.emptyAt), l.Interval+l.Burst)
+	return min(now.Sub(p.emptyAt), l.capacity())
 }

@@ -95,12 +95,12 @@ func TestRateIsAPace(t *testing.T) {
 			l.flood("k", 200)
 			began := l.w.Now()
 			l.ackKeys(51)
-			require.InDelta(t, 10, l.since(began).Seconds(), 0.2)
+			require.InDelta(t, 11, l.since(began).Seconds(), 0.2)
 
 			l.alter("t", engine.TopicPatch{Burst: new(4 * time.Second)})
 			l.sleep(time.Minute)
 			got, _ := l.batch(&private.ConsumeRequest{}, 100)
-			require.Len(t, got, 21)
+			require.Len(t, got, 19) // one, and 4 s of one every 220 ms
 
 			l.sleep(time.Minute)
 			l.close()
