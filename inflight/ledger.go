@@ -11,8 +11,8 @@ import (
 // has taken or adopted as leased with exactly one of Settle, Release, Expire, Fail and DropBelow.
 type Ledger interface {
 	// Adopt adds an unsettled offset that was handed out before the table became tracked. Offsets
-	// are adopted in ascending order.
-	Adopt(offset int64, leased bool)
+	// are adopted in ascending order. length is that of its lease, or 0 if it has none.
+	Adopt(offset int64, length time.Duration)
 	// Advance sets the time for the following calls, and reports whether an offset became due.
 	Advance(now env.Instant) (due bool)
 	// Available returns how many calls to Take would succeed.
@@ -47,7 +47,8 @@ type Retry struct {
 
 // Track hands the choice of offsets to l for good. l must have been created from the table's
 // current Snapshot. Leases stay valid. From now on MaxAckedAhead has no effect, Reserve ignores the
-// high watermark, and only Remove adds to the acked-ahead set.
+// high watermark, and only Remove adds to the acked-ahead set. The table must still have the
+// visibility timeout with which its leases were granted.
 //
 // Offsets at or above hw are forgotten, leased or not. They were reserved against the high
 // watermark of another log (LOG-19), and must not hide the records that will get them.
@@ -60,10 +61,12 @@ func (t *Table) Track(l Ledger, hw int64) {
 			t.leases.remove(offset)
 		case offset >= hw:
 			t.skipped.clear(offset)
-		case leased || returned:
-			l.Adopt(offset, leased)
+		case leased:
+			l.Adopt(offset, t.opts.Visibility)
+		case returned:
+			l.Adopt(offset, 0)
 		case t.skipped.has(offset): // no Snapshot has told the ledger
-			l.Adopt(offset, true)
+			l.Adopt(offset, t.opts.Visibility)
 			l.Settle(offset)
 		}
 	}

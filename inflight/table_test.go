@@ -443,8 +443,8 @@ type adopter struct {
 	offsets []int64
 }
 
-func (a *adopter) Adopt(offset int64, _ bool) { a.offsets = append(a.offsets, offset) }
-func (a *adopter) Settle(int64)               {}
+func (a *adopter) Adopt(offset int64, _ time.Duration) { a.offsets = append(a.offsets, offset) }
+func (a *adopter) Settle(int64)                        {}
 
 // LOG-19: Track forgets the offsets beyond the log, whether leased, returned or skipped.
 func TestTrackForgetsOffsetsBeyondTheLog(t *testing.T) {

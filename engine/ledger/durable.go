@@ -21,7 +21,7 @@ import (
 type Lease struct {
 	Nonce        inflight.Nonce
 	UntilMs      int64 // on the ledger's clock
-	VisibilityMs int64 // its length, or 0 if it was adopted
+	VisibilityMs int64 // its length; older releases wrote 0 if it was adopted
 	Confirmed    bool  // see [Ledger.Confirm]
 }
 

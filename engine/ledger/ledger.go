@@ -355,11 +355,11 @@ func (l *Ledger) Advance(now env.Instant) (due bool) {
 
 // Adopt implements [inflight.Ledger]. Adopted messages go out before all others. An adopted lease
 // is never confirmed, because it may never have reached a consumer that could ack it (RTY-08).
-func (l *Ledger) Adopt(offset int64, leased bool) {
+func (l *Ledger) Adopt(offset int64, length time.Duration) {
 	e := Entry{Offset: offset, ArrivedMs: l.nowMs}
 	l.mark = offset + 1
-	if leased {
-		l.open[offset] = openEntry{Entry: e, adopted: true}
+	if length != 0 {
+		l.open[offset] = openEntry{Entry: e, visibility: length, adopted: true}
 	} else {
 		l.add(e)
 	}
@@ -468,9 +468,9 @@ func (l *Ledger) Confirmed(offset int64) bool { return l.open[offset].confirmed 
 // Adopted reports whether an offset's lease is older than the ledger.
 func (l *Ledger) Adopted(offset int64) bool { return l.open[offset].adopted }
 
-// Visibility returns the length of an offset's offered lease, or 0.
+// Visibility returns the length of an offset's offered or adopted lease, or 0.
 func (l *Ledger) Visibility(offset int64) time.Duration {
-	if e := l.open[offset]; e.offered {
+	if e := l.open[offset]; e.offered || e.adopted {
 		return e.visibility
 	}
 	return 0

@@ -281,10 +281,6 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 	}
 
 	t.extension = length
-	// The ledger does not know the length of such a lease, so it may use the topic's.
-	if t.action.For == 0 && !t.tracked && length == p.model.Visibility {
-		return extendFor(length)
-	}
 	return extendFor(cmp.Or(t.action.For, t.length))
 }
 

@@ -245,10 +245,6 @@ func (c *checker) appendSteps(steps []*step, l *lease) []*step {
 			length, atMost := call.Visibility, call.Visibility
 			if call.Op == Extend && length == 0 {
 				length, atMost = shortest, longest
-				if l.kind.rank() < DurableLeases.rank() { // a saved lease may take the topic's length
-					now := l.copy.topic.termsDuring(l.granted, call.latestEffect())
-					length, atMost = min(length, now.shortest), max(atMost, now.longest)
-				}
 			}
 			st = c.newStep(l, call, LeaseHolds, length)
 			if call.Outcome == OK && call.End < l.liveUntil {

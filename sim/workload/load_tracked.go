@@ -432,6 +432,10 @@ func (n *node) retuneLoop() {
 				patch = engine.TopicPatch{Visibility: &visibility}
 			}
 		}
+		// The leases of the plain topic must keep their length through the switch (LIM-07).
+		if !spec.Tracked && !r.switched && r.w.Chance(1, 2) {
+			patch.Visibility = new(2 * spec.Visibility)
+		}
 		if n.retune(spec, patch) && i == 0 {
 			r.switched = true
 		}

@@ -103,8 +103,10 @@ func (p *Partition) ApplySettings() {
 	if p.queue.table == nil || p.queue.holder != p {
 		return
 	}
-	p.queue.table.SetLimits(limits)
+	// The ledger adopts the running leases with the table's visibility timeout, so that must be the
+	// old one. Their consumers renew them at its pace (LIM-07).
 	p.queue.trackIfDue()
+	p.queue.table.SetLimits(limits)
 	if p.queue.tracker != nil {
 		p.queue.tracker.ledger.SetPolicy(p.policy())
 	}

@@ -120,7 +120,7 @@ const minLateTransit = time.Second
 func (p *Partition) confirm(h inflight.Handle, op private.AckOp) error {
 	effect, result := p.onLeases(func(table *inflight.Table, now env.Instant) (live bool, effect inflight.Effect) {
 		live = p.isLeased(inflight.Lease{Offset: h.Offset, Nonce: h.Nonce}, now)
-		if !live || p.queue.tracker == nil {
+		if !live || p.queue.tracker == nil || p.queue.tracker.ledger.Adopted(h.Offset) {
 			return live, 0
 		}
 		l := p.queue.tracker.ledger
