@@ -112,6 +112,9 @@ type specInternals struct {
 type patchInternals struct {
 	// RetentionMs applies if Retention is nil; see specInternals.
 	RetentionMs *int64
+	// ImpliesNothing sets limits as older releases did, without tracking or durable leases. Every
+	// owner must be able to serve such a topic during an upgrade, so the simulator makes them.
+	ImpliesNothing bool
 	// nowSeconds is the Unix time of the change. AlterTopic sets it.
 	nowSeconds int64
 }

@@ -197,12 +197,18 @@ type TopicSpec struct {
 // HasLimits reports whether s has a setting that is exact only with one partition.
 func (s TopicSpec) HasLimits() bool { return s.limits().Throttles() || s.Fair || len(s.Weights) > 0 }
 
-// CheckImplied returns an error wrapping [ErrInvalid] if patch turns Fair off although s, which has
-// the patch's values, implies it.
+// CheckImplied returns an error wrapping [ErrInvalid] if patch turns off a setting that its limits
+// imply, or Fair although s, which has the patch's values, implies it.
 func (s TopicSpec) CheckImplied(patch TopicPatch) error {
-	if s.limits().NeedsFair() && !valueOr(patch.Fair, true) {
+	switch implied := (TopicSpec{}).withImplied(TopicSpec{}.With(patch)); {
+	case s.limits().NeedsFair() && !valueOr(patch.Fair, true):
 		return fmt.Errorf("%w: fair is false, but key_concurrency, key_rate and weights need it; "+
 			"remove them too", ErrInvalid)
+	case implied.Tracked && !valueOr(patch.Tracked, true):
+		return fmt.Errorf("%w: tracked is false, but a limit needs it; leave it out", ErrInvalid)
+	case implied.DurableLeases && !valueOr(patch.DurableLeases, true):
+		return fmt.Errorf("%w: durable_leases is false, but a concurrency needs it; leave it out",
+			ErrInvalid)
 	}
 	return nil
 }
@@ -217,14 +223,47 @@ func (s TopicSpec) NewWith(patch TopicPatch) TopicSpec {
 	return s.asNew()
 }
 
-// asNew applies the rules that do not hold for an existing topic.
+// asNew applies what the limits of a new topic imply, and their default for its partitions.
 func (s TopicSpec) asNew() TopicSpec {
 	if s.HasLimits() {
-		s.Tracked, s.Partitions = true, cmp.Or(s.Partitions, 1)
+		s.Partitions = cmp.Or(s.Partitions, 1)
 	}
+	return s.withImplied(s)
+}
+
+// EditedWith is like [TopicSpec.With], for the spec of an existing topic. It also turns on what the
+// limits in the patch imply.
+func (s TopicSpec) EditedWith(patch TopicPatch) TopicSpec {
+	if patch.ImpliesNothing {
+		return s.With(patch)
+	}
+	return s.With(patch).withImplied(TopicSpec{}.With(patch))
+}
+
+// withImplied turns on what the limits of given imply, at a creation and at an edit alike (LIM-08).
+func (s TopicSpec) withImplied(given TopicSpec) TopicSpec {
+	// A plain topic has no pauses, so a failed job keeps its lease or is leased again at once. A few
+	// such jobs would take every place, and every token of a rate.
+	s.Tracked = s.Tracked || given.HasLimits()
 	// A lease that a crash forgets would give its place to a second job.
-	s.DurableLeases = s.DurableLeases || s.Concurrency != 0 || s.KeyConcurrency != 0
+	s.DurableLeases = s.DurableLeases || given.Concurrency != 0 || given.KeyConcurrency != 0
 	return s
+}
+
+// MissingImplied returns a patch that turns on what the limits of t imply, and whether t lacks any
+// of that. An older release has left such topics, because its edits implied nothing.
+func (privateFuncs) MissingImplied(t *metastore.Topic) (patch TopicPatch, lacks bool) {
+	if t.Limits == (metastore.Limits{}) || t.DurableLeases {
+		return patch, false
+	}
+	spec := patch.specFor(*t).asNew()
+	if spec.Tracked && !t.Tracked {
+		patch.Tracked = new(true)
+	}
+	if spec.DurableLeases && spec.MaxInFlight <= MaxDurableLeases {
+		patch.DurableLeases = new(true)
+	}
+	return patch, patch != TopicPatch{}
 }
 
 // IsTracked reports whether s sets or implies Tracked.
@@ -365,8 +404,9 @@ type TopicPatch struct {
 	MaxAckedAhead *int           // 0 means the default
 	Partitions    *int           // may only grow
 	DeleteAcked   *bool          // true also removes the messages that are already settled
-	// Visibility applies to later leases. Changing it needs a topic that is tracked, or that this
-	// patch makes tracked. 0 means the default.
+	// Visibility applies to later leases; running ones keep their length when they are extended.
+	// Changing it needs a topic that is tracked, or that this patch makes tracked. 0 means the
+	// default.
 	Visibility *time.Duration
 
 	// DeliveryPaused pauses or resumes the topic. Once [Engine.AlterTopic] has paused it, no lease
@@ -375,8 +415,8 @@ type TopicPatch struct {
 	// restarts, purges and other patches.
 	DeliveryPaused *bool
 
-	// A limit applies to the backlog too, and ends no lease. The zero value removes it. The first
-	// three leave a plain topic plain.
+	// A limit applies to the backlog too, and ends no lease. As in a new topic, it turns on Tracked,
+	// and either concurrency turns on DurableLeases. The zero value removes the limit, but not those.
 	Concurrency    *int
 	Rate           *Rate
 	Burst          *time.Duration // 0 means the default
@@ -403,7 +443,7 @@ type TopicPatch struct {
 }
 
 // NeedsTracking reports whether the patch makes a plain topic tracked.
-func (patch TopicPatch) NeedsTracking() bool { return TopicSpec{}.With(patch).retry().Tracked }
+func (patch TopicPatch) NeedsTracking() bool { return TopicSpec{}.With(patch).IsTracked() }
 
 // MapEdit changes some keys of a map: it deletes those in Remove, and then adds those in Set.
 type MapEdit struct {
@@ -532,7 +572,7 @@ func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
 	}
 	spec.Replicas = int(t.Replicas)
 	spec.RetentionMs = t.RetentionMs // now.Retention may be saturated
-	return spec.With(patch)
+	return spec.EditedWith(patch)
 }
 
 // With returns s with the values of a patch in their place. It validates nothing.

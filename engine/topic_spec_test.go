@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
 
 	"narad/engine/event"
 	"narad/internal/metastore"
@@ -22,6 +23,38 @@ func TestTopicSpecRanges(t *testing.T) {
 	}
 	require.NoError(t, TopicSpec{specInternals: specInternals{Replicas: 1}}.Validate())
 	require.NoError(t, TopicSpec{MaxInFlight: MaxCap}.Validate())
+}
+
+// LIM-08: an edit gives a topic the same settings as a creation with the same values.
+func TestEditImpliesWhatCreationDoes(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		count := rapid.Ptr(rapid.SampledFrom([]int{0, 5}), true)
+		rate := rapid.Ptr(rapid.SampledFrom([]Rate{{}, {N: 5, Per: time.Second}}), true)
+		patch := TopicPatch{
+			Concurrency: count.Draw(t, "concurrency"), KeyConcurrency: count.Draw(t, "key concurrency"),
+			Rate: rate.Draw(t, "rate"), KeyRate: rate.Draw(t, "key rate"),
+			Weights:      rapid.Ptr(rapid.SampledFrom([]map[string]int{{}, {"k": 2}}), true).Draw(t, "weights"),
+			Burst:        rapid.Ptr(rapid.Just(time.Second), true).Draw(t, "burst"),
+			DedupRecords: count.Draw(t, "dedup records"), MaxInFlight: new(7),
+		}
+		spec := TopicSpec{Name: "t", Partitions: 3, Tracked: rapid.Bool().Draw(t, "tracked")}
+		created, err := spec.With(patch).asNew().record()
+		require.NoError(t, err)
+		before, err := spec.record()
+		require.NoError(t, err)
+		edited, err := patch.apply(before)
+		require.NoError(t, err)
+		require.Equal(t, created, edited)
+	})
+}
+
+func TestPatchCannotRefuseWhatItImplies(t *testing.T) {
+	plain, err := TopicSpec{Name: "t"}.record()
+	require.NoError(t, err)
+	_, err = TopicPatch{Rate: &Rate{N: 1, Per: time.Second}, Tracked: new(false)}.apply(plain)
+	require.ErrorContains(t, err, "a limit needs it")
+	_, err = TopicPatch{Concurrency: new(5), DurableLeases: new(false)}.apply(plain)
+	require.ErrorContains(t, err, "a concurrency needs it")
 }
 
 func TestTopicPatchOfRetrySettings(t *testing.T) {

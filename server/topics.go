@@ -2,7 +2,6 @@ package server
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -146,19 +145,16 @@ func (q *createRequest) spec(d broker.TopicDefaults) (spec engine.TopicSpec, err
 		spec.Replicas = int(*q.Replicas)
 	}
 	// A TopicSpec cannot tell false from an absent field, so the engine would miss these.
+	if err := spec.CheckImplied(p); err != nil {
+		return spec, err
+	}
 	if p.NeedsTracking() && !valueOr(p.Tracked, true) {
 		return spec, badf("tracked is false, but every retry setting needs it; leave it out")
-	}
-	if spec.HasLimits() && !valueOr(p.Tracked, true) {
-		return spec, badf("tracked is false, but a topic that is created with a limit is tracked; leave it out")
 	}
 	if spec.Ordered && !valueOr(p.DurableLeases, true) {
 		return spec, badf("durable_leases is false, but ordered needs it; leave it out")
 	}
-	if spec.DurableLeases && !valueOr(p.DurableLeases, true) {
-		return spec, badf("durable_leases is false, but a new topic with a concurrency has it; leave it out")
-	}
-	return spec, cmp.Or(spec.CheckImplied(p), spec.Validate())
+	return spec, spec.Validate()
 }
 
 // listTopics returns a page of topics. The page token is the last name on the previous page.

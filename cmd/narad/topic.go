@@ -178,7 +178,10 @@ everything but the schema in one step.
 
 Settings without a flag are unchanged. The partition count can only grow. A new schema must accept
 everything that the old one accepts. The visibility timeout can be changed only on a tracked topic.
-A shorter retention needs --force if it would delete unacked messages; the error counts them.`,
+A shorter retention needs --force if it would delete unacked messages; the error counts them.
+
+As in a new topic, any limit turns on --tracked, and either concurrency turns on --durable-leases.
+Neither can be turned off again.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			patch, err := a.topicPatch(&t, base)
@@ -194,7 +197,8 @@ A shorter retention needs --force if it would delete unacked messages; the error
 				return c.PatchTopic(cmd.Context(), names[0], patch)
 			}
 			var now client.Topic
-			if t.retry.deadLetter != "" {
+			hasLimits := !reflect.ValueOf(patch.LimitsPatch).IsZero()
+			if t.retry.deadLetter != "" || hasLimits {
 				now, _ = c.Topic(cmd.Context(), names[0]) // the edit reports any problem
 			}
 			target := deadLetterSpec(t.retry.deadLetter, now.Replicas, now.Retry)
@@ -206,7 +210,8 @@ A shorter retention needs --force if it would delete unacked messages; the error
 				a.note("delayed and paused messages are kept: their retention counts from when they are due, " +
 					"and later messages of their partition stay on the disk with them")
 			}
-			if !reflect.ValueOf(patch.LimitsPatch).IsZero() {
+			if hasLimits {
+				a.noteImplied(now, changed, cmd.Flags())
 				a.warnOfLimits(cmd.Context(), c, changed.Name)
 			}
 			return a.print("changed topic %s\n", changed.Name)

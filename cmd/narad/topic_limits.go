@@ -194,6 +194,22 @@ func (a *app) adviseOnNew(ctx context.Context, t client.Topic) {
 	}
 }
 
+// noteImplied says what an edit of limits has turned on without a flag for it, because that cannot
+// be undone. before is the zero value if the user may not read the topic.
+func (a *app) noteImplied(before, after client.Topic, f *pflag.FlagSet) {
+	var flags []string
+	if after.Tracked && !before.Tracked && !f.Changed("tracked") {
+		flags = append(flags, "--tracked")
+	}
+	if after.DurableLeases && !before.DurableLeases && !f.Changed("durable-leases") {
+		flags = append(flags, "--durable-leases")
+	}
+	if before.Name != "" && len(flags) > 0 {
+		a.note("turned on %s for %s, as its limits need; that cannot be undone",
+			strings.Join(flags, " and "), after.Name)
+	}
+}
+
 // warnOfLimits warns about limits that a topic has just been given. It reports no error, because
 // the change has been made.
 func (a *app) warnOfLimits(ctx context.Context, c *client.Client, name string) {
@@ -202,10 +218,6 @@ func (a *app) warnOfLimits(ctx context.Context, c *client.Client, name string) {
 		return
 	}
 	a.warnOfEffects(t)
-	if (t.Concurrency > 0 || t.KeyConcurrency > 0) && !t.DurableLeases {
-		a.note("a node that restarts may forget the jobs that are running, and start as many again; "+
-			`"narad topic edit %s --durable-leases" prevents that`, t.Name)
-	}
 	m := limitsIn(t)
 	var longest int64
 	for _, p := range t.PartitionStats {

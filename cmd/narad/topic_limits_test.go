@@ -14,7 +14,7 @@ func TestLimitsWarnOfSurprises(t *testing.T) {
 		{line: "topic edit exact --rate none", want: "the burst of exact has no effect"},
 		{line: "topic add idle --burst 1s", want: "the burst of idle has no effect"},
 		{line: "topic add wide --max-in-flight 2"},
-		{line: "topic edit wide --concurrency 6", want: "--durable-leases"},
+		{line: "topic edit wide --concurrency 6", want: "turned on --tracked and --durable-leases"},
 		{line: "topic edit wide --concurrency 9", want: "only 2 leases per partition; raise it to 3"},
 		{line: "topic edit wide --rate 1/m", want: "3 jobs can start at once"},
 		{line: "topic edit wide --key-rate 1/s", want: "in each of the 3 partitions"},

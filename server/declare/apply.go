@@ -174,6 +174,12 @@ func (d *declaration) reconcile(c *broker.Call) (Result, error) {
 			result.Settings = append(result.Settings, Difference{s.key, before, s.value})
 		}
 	}
+	// What a setting has implied cannot be undone, so it is reported too.
+	for _, key := range []string{keyTracked, keyDurable} {
+		if s := implied(key, 0); d.find(key).key == "" && s.in(t) != s.in(after) {
+			result.Settings = append(result.Settings, Difference{key, s.in(t), s.value})
+		}
+	}
 	return result, nil
 }
 

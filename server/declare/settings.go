@@ -22,6 +22,7 @@ const (
 	keyPartitions     = "partitions"
 	keyReplicas       = "replicas"
 	keyDeadLetter     = "dead-letter"
+	keyTracked        = "tracked"
 	keyDurable        = "durable-leases"
 	keyOrdered        = "ordered"
 	keyConcurrency    = "concurrency"
@@ -153,7 +154,7 @@ var topicRows = withShared(map[string]row{
 	"max-acked-ahead": changeable(positive,
 		func(t *existing) int { return int(t.MaxAckedAhead) },
 		func(r *request, n int) { r.MaxAckedAhead = &n }),
-	"tracked": changeable(forGood,
+	keyTracked: changeable(forGood,
 		func(t *existing) bool { return t.Tracked },
 		func(r *request, on bool) { r.Tracked = &on }),
 	keyDurable: changeable(forGood,

@@ -178,7 +178,7 @@ func (p *parser) checkExpected(e *expectation) error {
 // isTracked reports whether a topic is tracked, or another one makes it so.
 func (p *parser) isTracked(topic string) bool {
 	t := p.Topic(topic)
-	return t.Spec.Tracked || t.Parent != "" && p.isTracked(t.Parent) ||
+	return p.Edited(topic).Tracked || t.Parent != "" && p.isTracked(t.Parent) ||
 		slices.ContainsFunc(p.Topics, func(o *Step) bool { return o.Spec.DeadLetterTopic == topic })
 }
 

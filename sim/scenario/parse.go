@@ -391,7 +391,8 @@ func (p *parser) add(w word, st *Step) error {
 	case st.Word == "limit" && st.Patch == engine.TopicPatch{}:
 		return errors.New("say which limit, such as --rate 10/s")
 	case st.Word == "limit":
-		return checkLimits(p.Topic(st.Topic).Spec, st.Patch)
+		spec := p.Topic(st.Topic).Spec.EditedWith(st.Patch)
+		return cmp.Or(spec.CheckImplied(st.Patch), spec.Validate())
 	case st.Word == "produce":
 		if err := p.addMessages(st); err != nil {
 			return err
@@ -472,15 +473,6 @@ func (p *parser) addTopic(st *Step) error {
 		return fmt.Errorf("a topic that is created again needs the flags of line %d", first.Line)
 	}
 	return s.Validate()
-}
-
-// checkLimits checks a change of a topic's limits. The checkers need to know from the start whether
-// it will be tracked.
-func checkLimits(s engine.TopicSpec, patch engine.TopicPatch) error {
-	if patch.NeedsTracking() && !s.Tracked {
-		return errors.New("keys take turns only in a tracked topic; create it with --tracked")
-	}
-	return s.With(patch).Validate()
 }
 
 func (p *parser) addMessages(st *Step) error {

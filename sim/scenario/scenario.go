@@ -131,6 +131,18 @@ func (s *Scenario) Topic(name string) *Step {
 	return nil
 }
 
+// Edited returns the settings of a topic after all the steps that change its limits. These may have
+// made it tracked, and given it durable leases.
+func (s *Scenario) Edited(name string) engine.TopicSpec {
+	spec := s.Topic(name).Spec
+	for _, st := range s.Steps {
+		if st.Word == "limit" && st.Topic == name {
+			spec = spec.EditedWith(st.Patch)
+		}
+	}
+	return spec
+}
+
 // Horizon returns the longest time for which a lease and a delay or pause can hide a message.
 func (s *Scenario) Horizon() time.Duration {
 	var lease, delay, childDelay, pace time.Duration

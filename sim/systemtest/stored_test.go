@@ -99,6 +99,11 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 			r.limitAndLift(fmt.Sprint("limited-", i), pause)
 		}
 	})
+	repeat("limits", func(i int, _ func()) {
+		if i < 3 {
+			r.editUnderWork(fmt.Sprint("edited-", i), r.rng(uint64(i)+52))
+		}
+	})
 	repeat("bad-changes", r.changeBadly)
 	repeat("intruder", r.intrude)
 	repeat("children", r.attachAndDetach)

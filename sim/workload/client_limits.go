@@ -82,6 +82,8 @@ func (r *run) drawLimits(spec engine.TopicSpec) engine.TopicPatch {
 	if r.plan.Churn > 0 { // a concurrency would keep the topic from growing
 		partitions += maxAddedPartitions
 	}
+	// The checkers of most workloads model only one kind of topic. A scenario can change the kind.
+	patch.ImpliesNothing = true
 	patch.Burst = new(pick(r.w, 0, 0, time.Second, time.Minute))
 	if spec.IsTracked() && !spec.Ordered && r.w.Chance(3, 4) {
 		if r.drawFairness(&patch); r.w.Chance(2, 3) {

@@ -53,7 +53,7 @@ func scenarioPlan(s *scenario.Scenario) plan {
 		p.Topics = append(p.Topics, t.Spec)
 		p.Retention = max(p.Retention, t.Spec.Retention)
 		p.Reclaim = p.Reclaim || t.Spec.DeleteAcked
-		if t.Spec.Tracked {
+		if s.Edited(t.Topic).Tracked {
 			p.Tracked.Entries = s.Storage.LedgerEntries
 		}
 	}

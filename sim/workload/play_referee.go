@@ -28,7 +28,7 @@ type referee struct {
 func needsReferee(s *scenario.Scenario) bool {
 	return s.HasDamage() || slices.ContainsFunc(s.Topics, func(t *scenario.Step) bool {
 		unfollowed := t.Parent != "" && (s.Nodes == 1 || t.Spec.DeadLetterTopic != "")
-		return unfollowed || t.Spec.Replicas > 1 || t.Spec.DurableLeases
+		return unfollowed || t.Spec.Replicas > 1 || s.Edited(t.Topic).DurableLeases
 	})
 }
 

@@ -36,7 +36,7 @@ func (l *lab) ackKeys(n int) (keys string) {
 	return keys
 }
 
-// LIM-01, LIM-07: the shares add up, every end of a lease frees its place, and a plain topic stays so.
+// LIM-01, LIM-07: the shares add up, and every end of a lease frees its place.
 func TestConcurrencyIsDivided(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -46,7 +46,6 @@ func TestConcurrencyIsDivided(t *testing.T) {
 		got, err := l.batch(&private.ConsumeRequest{}, 30)
 		require.NoError(t, err)
 		require.Len(t, got, 5)
-		require.Zero(t, got[0].DeliveryCount)
 		l.requireEmpty("t", time.Second)
 		require.Equal(t, private.LimitConcurrency, l.first().View().WaitingFor)
 
