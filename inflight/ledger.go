@@ -41,6 +41,7 @@ type Retry struct {
 	HasPause bool
 	Reject   bool   // dead-letter the message now
 	Error    string // what the consumer says went wrong
+	Crashed  bool   // the process that ran the message has died, possibly of another message
 	// Requeue counts no failure. The message is due after Pause, and the other fields are ignored.
 	Requeue bool
 }

@@ -151,6 +151,7 @@ paths:
         - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "With a nack or a release, the pause before the next delivery. Tracked topics only."}
         - {name: keep_place, in: query, schema: {type: boolean}, description: "With a release, the message stays ahead of those that came after it."}
         - {name: dead, in: query, schema: {type: boolean}, description: "With a nack, dead-letters the message. Tracked topics only."}
+        - {name: crashed, in: query, schema: {type: boolean}, description: "With a nack, says that the process that ran the message has died. The last delivery is then used up only if it was isolated. A plain topic ignores it."}
         - {name: error, in: query, allowEmptyValue: true, schema: {type: string}, description: "With a nack, what went wrong, for the list and the dead letter. Above 256 bytes it loses its middle. A plain topic ignores it."}
         - {$ref: "#/components/parameters/client"}
       requestBody:

@@ -50,3 +50,27 @@ func TestFlexibleBatchShrinks(t *testing.T) {
 	r := s.do("GET", "/v1/topics/orders/consume?max=5&flexible=true", nil, asClient)
 	require.Equal(t, 3, strings.Count(string(r.body), "receipt_handle"))
 }
+
+// RTY-09: a crash uses up a last delivery only if that was isolated, whichever node is told of it.
+func TestCrashOfALastDeliveryIsForgivenOnce(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 3}, func(c *simcluster.Cluster) {
+		sendTo(t, c.Leader(), "POST ", `{"name":"dead"}`, 201)
+		sendTo(t, c.Leader(), "POST ", `{"name":"t","max_deliveries":2,"dead_letter_topic":"dead"}`, 201)
+		c.Leader().Produce("t", 0, "job")
+		c.Sleep(time.Second)
+		at := c.Others(c.Owner("t", 0))[0]
+		for i, count := range []string{"1", "2", "2"} {
+			body := sendTo(t, at, "GET /t/consume?wait=1s", "", 200)
+			require.Contains(t, body, `"delivery_count":`+count)
+			require.Equal(t, i == 2, strings.Contains(body, `"isolated":true`))
+			_, rest, _ := strings.Cut(body, `"receipt_handle":"`)
+			handle, _, _ := strings.Cut(rest, `"`)
+			ack := "POST /t/ack?crashed=true&receipt_handle=" + handle
+			for _, invalid := range []string{"", "&extend=release", "&extend=0&dead=true"} {
+				sendTo(t, at, ack+invalid, "", 400)
+			}
+			sendTo(t, at, ack+"&extend=0&error=broken", "", 204)
+		}
+		require.Contains(t, sendTo(t, at, "GET /dead/consume?wait=5s", "", 200), "broken")
+	})
+}

@@ -87,6 +87,10 @@ func fromWire(topic, peer string, items []wire.Delivery) []*engine.Delivery {
 	return ds
 }
 
+// crashedBit is set in [wire.Ack.Action] for [private.Action.Crashed]. An older owner refuses such
+// an action as invalid, and the lease stays.
+const crashedBit = 0x80
+
 // NewAck returns the wire form of an action on a lease. The actions that a plain topic allows keep
 // their own operations, which every release understands.
 func NewAck(topic string, h inflight.Handle, a private.Action) wire.Ack {
@@ -108,6 +112,9 @@ func NewAck(topic string, h inflight.Handle, a private.Action) wire.Ack {
 		ack.Action = uint8(a.Op)
 		ack.For = a.For
 	}
+	if a.Crashed {
+		ack.Action |= crashedBit
+	}
 	return ack
 }
 
@@ -121,7 +128,10 @@ func ActionOf(ack wire.Ack) private.Action {
 	case wire.OpExtend:
 		return private.Action{Op: private.OpExtend}
 	}
-	return private.Action{Op: private.AckOp(ack.Action), For: ack.For, Error: ack.Error}
+	return private.Action{
+		Op: private.AckOp(ack.Action &^ crashedBit), For: ack.For, Error: ack.Error,
+		Crashed: ack.Action&crashedBit != 0,
+	}
 }
 
 func handles(ds []*engine.Delivery) []inflight.Handle {

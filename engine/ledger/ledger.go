@@ -23,8 +23,8 @@ type Entry struct {
 	Line      Key   // whose turns it takes in a fair topic; 0 until that is needed and known
 	Failures  int32
 	Dying     record.Reason // nonzero while it waits to be forwarded to the dead-letter topic
-	// Expired is set once a consumer has let a lease run out. That is the only sign of a crash that
-	// an owner gets; see [Ledger.Delivery].
+	// Expired is set once a consumer has let a lease run out, or has reported a crash in a nack.
+	// Those are the only signs of a crash that an owner gets; see [Ledger.Delivery].
 	Expired bool
 }
 
@@ -522,13 +522,8 @@ func (l *Ledger) Expire(offset int64) {
 	// A tentative consumer confirms a last delivery only if it is isolated. The expiry of any other
 	// is no failure, but must lead to isolation, or a message that crashes it would never die.
 	isLast := e.offered && MayIsolate(int(e.Failures)+1, int(l.policy.MaxDeliveries))
-	// With a limit of two, counting the first expiry would have every neighbour of one killed
-	// worker run alone. Their last deliveries get a chance together first.
-	isFirstOfTwo := e.Failures == 0 && l.policy.MaxDeliveries == minIsolatingLimit
-	if (e.confirmed || isLast) && !isFirstOfTwo && !l.stalled {
-		e.Expired = true
-		l.open[offset] = e
-		l.touch(offset)
+	if (e.confirmed || isLast) && !l.stalled {
+		l.noteCrash(offset)
 	}
 
 	if e.confirmed && !l.stalled {
@@ -538,8 +533,38 @@ func (l *Ledger) Expire(offset int64) {
 	}
 }
 
-// Fail counts a failure of a leased offset, unless r says Requeue, and schedules its next delivery.
+// noteCrash has the last delivery of a leased offset isolated, because its consumer has died.
+func (l *Ledger) noteCrash(offset int64) {
+	e := l.open[offset]
+	// With a limit of two, counting the first crash would have every neighbour of one killed
+	// worker run alone. Their last deliveries get a chance together first.
+	if e.Failures == 0 && l.policy.MaxDeliveries == minIsolatingLimit {
+		return
+	}
+	e.Expired = true
+	l.open[offset] = e
+	l.touch(offset)
+}
+
+// ForgivesCrash reports whether a leased offset is in a last delivery that is not isolated. A crash
+// is then no failure, because another message may have caused it (RTY-09).
+func (l *Ledger) ForgivesCrash(offset int64) bool {
+	count, isolated := l.Delivery(offset)
+	return MayIsolate(count, int(l.policy.MaxDeliveries)) && !isolated
+}
+
+// Fail counts a failure of a leased offset and schedules its next delivery. It counts none if r
+// says Requeue, or reports a crash that the ledger forgives.
 func (l *Ledger) Fail(offset int64, r inflight.Retry) {
+	if r.Crashed {
+		forgiven := l.ForgivesCrash(offset)
+		l.noteCrash(offset)
+		if forgiven {
+			l.Release(offset)
+			return
+		}
+	}
+
 	e := l.open[offset].Entry
 	overdue := l.IsOverdue(offset)
 	if overdue && r.Requeue && r.Pause == 0 {

@@ -11,6 +11,9 @@ type Action struct {
 	// Error says what went wrong, for OpNack, OpNackAfter and OpReject; see engine.NackOptions. The
 	// other operations and plain topics ignore it.
 	Error string
+	// Crashed says, for OpNack and OpNackAfter, that the process that ran the message has died,
+	// possibly of another message. The nack then leads to isolation, as an expiry does (RTY-09).
+	Crashed bool
 }
 
 // AckOp selects what an [Action] does with a lease. The zero value is OpAck.

@@ -124,6 +124,7 @@ var goals = []Goal{
 		"RTY-09 retention",
 		"a message was dead-lettered because its pause would outlast the retention", OneNode,
 	},
+	{"RTY-09 forgiven", "a crash did not use up a last delivery that was not isolated", OneNode},
 	{"RTY-09 isolated", "a last delivery was alone in its response", OneNode},
 	{
 		"RTY-09 revived",

@@ -335,6 +335,8 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 	case a.Op == private.OpReleaseAfter:
 		p.model.Pause(v.Offset, a.For, n.time())
 		return
+	case a.Crashed && n.crashReported(p, v):
+		return
 	case v.Cause == event.CauseRelease && !t.tracked && n.cluster != nil:
 		n.Waive(UncountedFailure, TopicSwitched)
 		return
@@ -348,6 +350,23 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 		r.Pause = a.For
 	}
 	p.model.Fail(v.Offset, r, n.time())
+}
+
+// crashReported checks the owner's answer to a nack that reports a crash, and returns whether the
+// owner has forgiven it. It must do so just for a last delivery that was not isolated (RTY-09).
+func (n *Node) crashReported(p *partition, v event.LeaseEnded) (forgiven bool) {
+	forgiven = v.Cause == event.CauseRelease
+	switch must, may := p.model.ForgivesCrash(v.Offset); {
+	case must && !forgiven:
+		n.failPart(p, model.Violate("RTY-09",
+			"a crash has used up the last delivery of offset %d, which was not isolated", v.Offset))
+	case forgiven && !may:
+		n.failPart(p, model.Violate("RTY-09", "a crash of offset %d is no failure", v.Offset))
+	case forgiven:
+		n.Goal("RTY-09 forgiven")
+	}
+	p.model.Expired(v.Offset, true, !forgiven, n.time().True)
+	return forgiven
 }
 
 // expiredTracked counts a failure for each expired lease that a consumer received and could have

@@ -339,10 +339,11 @@ func ackQuery(a private.Action) (url.Values, private.Action) {
 		query.Set("extend", "true")
 		set(query, "visibility", a.For)
 	case private.OpNack, private.OpNackAfter, private.OpReject:
-		want.Error = a.Error
+		want.Error, want.Crashed = a.Error, a.Crashed
 		query.Set("extend", "0")
 		set(query, "error", a.Error)
 		set(query, "dead", a.Op == private.OpReject)
+		set(query, "crashed", a.Crashed)
 	case private.OpRelease, private.OpReleaseAfter, private.OpGiveBack:
 		query.Set("extend", "release")
 		set(query, "keep_place", a.Op == private.OpGiveBack)

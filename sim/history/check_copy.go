@@ -259,6 +259,9 @@ func (c *checker) appendSteps(steps []*step, l *lease) []*step {
 			if call.Op == Nack && call.Backoff {
 				pause = l.copy.topic.backoff(d.Count, l.granted, call.latestEffect())
 			}
+			if l.mayForgive(call) {
+				pause = 0
+			}
 			st = c.newStep(l, call, BackoffHolds, pause)
 		}
 		if call.Op != Extend && call.Op != ChangeVisibility {
@@ -295,7 +298,8 @@ func (c *Call) endsLease() bool {
 // retries reports whether c repeats a call on a lease, and neither has an outcome.
 func (c *Call) retries(earlier *Call) bool {
 	return c.Outcome == Unknown && earlier.Outcome == Unknown && c.Op == earlier.Op &&
-		c.endsLease() && !c.usesReceipt() && c.Delay == earlier.Delay && c.Backoff == earlier.Backoff
+		c.endsLease() && !c.usesReceipt() && c.Delay == earlier.Delay &&
+		c.Backoff == earlier.Backoff && c.Crashed == earlier.Crashed
 }
 
 // newStep returns the step of a call whose success would claim p for the given time.

@@ -16,11 +16,20 @@ func (c *checker) checkFailures(k *storedCopy) {
 		}
 		for _, call := range l.calls {
 			// A plain topic counts nothing.
-			if d.Count > 0 && call.Outcome == OK && (call.Op == Nack || call.Op == Reject) {
+			if d.Count > 0 && call.Outcome == OK && (call.Op == Nack || call.Op == Reject) &&
+				!l.mayForgive(call) {
 				c.checkFailureStays(l, call)
 			}
 		}
 	}
+}
+
+// mayForgive reports whether call is a nack that reports a crash in what may be a last delivery.
+// Unless that delivery was isolated, which a history does not show, the nack is no failure and is
+// followed by no pause (RTY-09).
+func (l *lease) mayForgive(call *Call) bool {
+	isLast := func(t Topic) bool { return t.MaxDeliveries >= 2 && l.delivery.Count >= t.MaxDeliveries }
+	return call.Crashed && slices.ContainsFunc(l.copy.topic.during(l.granted, call.latestEffect()), isLast)
 }
 
 // checkFailureStays checks the first delivery that has certainly followed a nack or a rejection.

@@ -54,6 +54,8 @@ func TestFailures(t *testing.T) {
 	topic.DeadLetterTopic, topic.MaxDeliveries, dead.Name = "dead", 2, "dead"
 	judgeAll(t, 1, []Topic{topic, dead},
 		situation{"RTY-09", last + "4 nack a; 9 deliver a count=2"},
+		situation{"", last + "4 nack a crashed=true; 9 deliver a count=2"},
+		situation{"RTY-08", first + "2 nack a crashed=true; 9 deliver a count=1"},
 		situation{"RTY-09", last + "40 deliver a count=3"},
 		situation{"", last + "40 deliver a count=2"},
 		situation{"RTY-09", first + "2 reject a; 9 deliver a count=2"},

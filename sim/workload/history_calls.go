@@ -230,6 +230,7 @@ func (q recordedQueue) settle(
 	h := q.node.history
 	h.look()
 	c, first := history.Call{Op: op, Topic: topic, Backoff: a.Op == private.OpNack}, len(h.Calls)
+	c.Crashed = a.Crashed
 	switch a.Op {
 	case private.OpExtend:
 		c.Visibility = a.For

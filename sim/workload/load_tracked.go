@@ -331,10 +331,13 @@ func (c *consumer) retry(h held) bool {
 		return true
 	}
 	switch r.w.Choose(8) {
-	case 0, 1:
+	case 0:
 		c.apply(h, private.Action{Op: private.OpNack, Error: text})
+	case 1:
+		c.apply(h, private.Action{Op: private.OpNack, Error: text, Crashed: true})
 	case 2:
-		c.apply(h, private.Action{Op: private.OpNackAfter, For: pause, Error: text})
+		crashed := h.handle.Nonce%2 == 0
+		c.apply(h, private.Action{Op: private.OpNackAfter, For: pause, Error: text, Crashed: crashed})
 	case 3:
 		c.apply(h, private.Action{Op: private.OpReject, Error: text})
 	case 4:

@@ -152,6 +152,10 @@ func (p *Partition) retryOf(h inflight.Handle, a private.Action) (inflight.Retry
 		HasPause: a.Op == private.OpNackAfter,
 		Reject:   a.Op == private.OpReject,
 		Error:    record.ErrorText(a.Error),
+		Crashed:  a.Crashed,
+	}
+	if t := p.queue.tracker; a.Crashed && t != nil && t.ledger.ForgivesCrash(h.Offset) {
+		return failure, event.CauseRelease
 	}
 	return failure, event.CauseNack
 }
