@@ -26,9 +26,10 @@ type action struct {
 	// d is the new lease length for VerbExtend, and otherwise the pause before the redelivery. If
 	// it is nil, the topic's settings apply.
 	d    *time.Duration
-	text string // why the message failed
+	text string // why the message failed; a release keeps it only in case it is refused
 	// keepPlace makes VerbRelease leave the message ahead of those that came after it.
 	keepPlace bool
+	crashed   bool // for VerbNack; see ErrCrashed
 }
 
 // extendParam maps each verb to its "extend" query parameter. Empty means omit it.
@@ -77,8 +78,9 @@ func (c *Client) Reject(ctx context.Context, topic, handle string) error {
 
 // Fail is like [Client.Nack], and says why. The text of cause becomes the message's
 // [OpenMessage.LastError] or [DeadLetter.Error]; above 256 bytes, it loses its middle. Fail is like
-// [Client.Reject] if cause wraps [ErrReject], and like [Client.NackAfter] if it wraps the result of
-// [RetryAfter].
+// [Client.Reject] if cause wraps [ErrReject], like [Client.ReleaseAfter] if it wraps the result of
+// [Later], and like [Client.NackAfter] if it wraps that of [RetryAfter]. If cause wraps
+// [ErrCrashed], Fail reports a crash.
 func (c *Client) Fail(ctx context.Context, topic, handle string, cause error) error {
 	return c.settle(ctx, topic, handle, failure(cause))
 }
@@ -97,12 +99,16 @@ func failure(cause error) action {
 	}
 
 	pause, paused := errors.AsType[pauseError](cause)
+	delay, later := errors.AsType[laterError](cause)
 	switch {
 	case errors.Is(cause, ErrReject):
 		a.verb = VerbReject
+	case later:
+		a.verb, a.d = VerbRelease, new(time.Duration(delay))
 	case paused:
 		a.d = new(max(time.Duration(pause), 0))
 	}
+	a.crashed = a.verb == VerbNack && errors.Is(cause, ErrCrashed)
 	return a
 }
 
@@ -201,7 +207,10 @@ func (v action) addParams(q *params) {
 	if v.keepPlace {
 		q.add("keep_place", "true")
 	}
-	if v.text != "" {
+	if v.crashed {
+		q.add("crashed", "true")
+	}
+	if v.text != "" && v.verb != VerbRelease {
 		q.add("error", v.text)
 	}
 	switch {

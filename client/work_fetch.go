@@ -296,6 +296,7 @@ func (w *work) receive(f *fetch) {
 		w.client.fetchSlots.Add(-1)
 	}
 	w.terms = f.terms
+	w.connected.Store(f.err == nil)
 	w.backlog = f.batch != nil && len(f.batch.jobs) >= f.size
 	if f.batch != nil {
 		w.accept(f.batch)

@@ -31,14 +31,16 @@ func (w *work) standBy(cause error) {
 	w.opts.Report(fmt.Errorf("%w; trying again in %v", cause, length))
 }
 
-// standbyTimer returns a channel that fires when the standby ends, or nil if there is none.
-func (w *work) standbyTimer() <-chan time.Time {
+// leaseTimer returns a channel that fires when Work may lease again, or nil if it may do so now. It
+// also reports whether Work stands by; the other cause of a wait is the pause of a slowdown.
+func (w *work) leaseTimer() (ready <-chan time.Time, standsBy bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if left := time.Until(w.standby.until); left > 0 {
-		return time.After(left)
+	now := time.Now()
+	if left := max(w.standby.until.Sub(now), w.slowdown.pauseLeft(now)); left > 0 {
+		return time.After(left), now.Before(w.standby.until)
 	}
-	return nil
+	return nil, false
 }
 
 // findsIdle reports whether a fetch that has just succeeded shows the topic to be idle. To spare

@@ -14,12 +14,11 @@ type job struct {
 	batch   *batch
 	message *Message // belongs to the handler, which may change it
 
-	handle    string
-	partition int
-	offset    int64
-	tracked   bool
-	isolated  bool
-	trail     trail // of the requests about the lease
+	position
+	handle   string
+	tracked  bool
+	isolated bool
+	trail    trail // of the requests about the lease
 
 	// batch.mu guards the rest.
 	cancel   context.CancelCauseFunc // of the handler's context; nil until it starts
@@ -30,6 +29,12 @@ type job struct {
 	refused  bool                    // the server has refused that renewal
 	renewing chan struct{}           // closed when the renewal in progress ends; nil without one
 	taken    bool
+}
+
+// position identifies a message within its topic.
+type position struct {
+	partition int
+	offset    int64
 }
 
 func (j *job) init(b *batch, m *Message, deadline time.Time) {
@@ -181,6 +186,9 @@ func (j *job) run() {
 			err := fmt.Errorf("panic: %v", p)
 			result, complaint = failure(err), fmt.Errorf("%w\n%s", err, debug.Stack())
 		}
+		if result.verb != VerbAck && !began.IsZero() {
+			w.noteResult(j, result)
+		}
 		if !j.tracked && result.d != nil {
 			cancel(nil)
 			w.finish(j, began, false)
@@ -221,8 +229,9 @@ func (w *work) classify(ctx context.Context, err error) (action, error) {
 	// that. A handler may also have used Work's own context, which ends earlier.
 	sawStop := w.leasing.ended() && errors.Is(err, context.Canceled)
 	interrupted := ctx.Err() != nil || sawStop
+	_, later := errors.AsType[laterError](err)
 	switch {
-	case errors.Is(err, ErrNack):
+	case later || errors.Is(err, ErrNack):
 		return failure(err), nil
 	case errors.Is(err, ErrNotReady):
 		return action{verb: VerbRelease, keepPlace: true}, nil
@@ -307,12 +316,18 @@ func (j *job) settle(a action) {
 
 	// A plain topic counts no failures, so it needs neither an error text nor a release.
 	if !j.tracked {
-		a.text, a.keepPlace = "", false
+		a.text, a.keepPlace, a.crashed = "", false, false
 		if a.verb == VerbRelease {
 			a.verb = VerbNack
 		}
 	}
 	err := j.persist(a, nil)
+
+	// During an upgrade, an older owner refuses the report of a crash that a newer node passes on.
+	if errors.Is(err, ErrBadRequest) && a.crashed {
+		a.crashed = false
+		err = j.persist(a, nil)
+	}
 
 	// A pause beyond the retention is refused. Without any pause the job would be retried at once.
 	for errors.Is(err, ErrBadRequest) && a.d != nil && *a.d > time.Second {

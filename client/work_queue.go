@@ -64,7 +64,11 @@ func (w *work) prefetchLimit() int {
 func (w *work) room() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	ahead := min(w.pace.recent(time.Now()), w.prefetchLimit())
+	now := time.Now()
+	if w.slowdown.isActive(now) {
+		return min(w.opts.Workers-len(w.running), 1) - len(w.queue)
+	}
+	ahead := min(w.pace.recent(now), w.prefetchLimit())
 	return w.opts.Workers + ahead - len(w.running) - len(w.queue)
 }
 
@@ -74,12 +78,14 @@ func (w *work) accept(b *batch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	limit := w.opts.Workers + w.prefetchLimit()
-	if time.Now().Before(w.standby.until) {
+	now := time.Now()
+	if now.Before(w.standby.until) {
 		limit = 0
 	}
 	for i := range b.jobs {
 		// There may be no room if the fetch was overdue, and another has filled it.
-		full := len(w.running)+len(w.queue) >= limit
+		// During a slowdown, a fetch that began before it may bring more than one job.
+		full := len(w.running)+len(w.queue) >= limit || !w.slowdown.tryStart(now)
 		switch j := &b.jobs[i]; {
 		case !full && j.runsAlone():
 			w.isolate(j)
@@ -148,6 +154,7 @@ func (w *work) finish(j *job, began time.Time, ack bool) {
 		w.standby.length = 0
 	}
 	if ack {
+		w.slowdown.succeeded(j.position)
 		w.ackLocked(j)
 	}
 	if j.runsAlone() {

@@ -1,0 +1,130 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"time"
+)
+
+// A worker with a wrong address or a broken dependency fails every job, and at full speed it would
+// turn a backlog into dead letters within seconds. But a run of bad jobs looks just the same, and
+// must not stop the queue. So Work bounds the harm of either case: the failures count as always,
+// but it starts fewer and fewer jobs, until one succeeds or WorkOptions.MaxSlowdown has passed.
+//
+// The slowdown spaces out the starts, and does not wait for a job to end. Otherwise one long job
+// would stop the worker.
+
+// ErrSlowdown is wrapped by the error that WorkOptions.Report gets when 20 different messages in a
+// row have failed or been put off with [Later]. Work then starts jobs one by one, with a pause that
+// grows from 10 ms to 5 s. That allows about 75 deliveries in the first 20 s, and 250 in 15
+// minutes. The slowdown ends when a handler returns nil or [ErrReject]. It also ends after
+// WorkOptions.MaxSlowdown, and then does not begin again before such a result.
+var ErrSlowdown = errors.New("no job succeeds, so the worker slows down")
+
+// DefaultMaxSlowdown is the default of WorkOptions.MaxSlowdown.
+const DefaultMaxSlowdown = 15 * time.Minute
+
+const (
+	slowdownAfter = 20 // messages
+	// The pause between two starts grows by a tenth with each bad result.
+	minSlowdownPause = 10 * time.Millisecond
+	maxSlowdownPause = 5 * time.Second
+	// maxSetbacks limits slowdown.seen. Messages that end at another worker stay in it.
+	maxSetbacks = 10_000
+)
+
+// setback is a message's bad result.
+type setback struct {
+	position
+	later bool // the handler has put it off, and so not failed it
+}
+
+// slowdown decides how fast Work may start jobs. work.mu guards it.
+type slowdown struct {
+	limit time.Duration // WorkOptions.MaxSlowdown
+
+	// A message that has failed before says nothing new about the worker. Without seen, a few bad
+	// messages that keep returning would slow down a healthy worker whenever it has no others.
+	seen   map[setback]struct{}
+	streak int // new setbacks since the last success
+
+	until     time.Time // when the slowdown ends; zero if none has begun since the last success
+	pause     time.Duration
+	nextStart time.Time
+}
+
+func (s *slowdown) isActive(now time.Time) bool { return now.Before(s.until) }
+
+// pauseLeft returns how long the next job must wait, which may be negative.
+func (s *slowdown) pauseLeft(now time.Time) time.Duration {
+	if !s.isActive(now) {
+		return 0
+	}
+	return s.nextStart.Sub(now)
+}
+
+// tryStart reports whether a job may start now, and if so begins the pause that follows it.
+func (s *slowdown) tryStart(now time.Time) bool {
+	if s.pauseLeft(now) > 0 {
+		return false
+	}
+	s.nextStart = now.Add(s.pause)
+	return true
+}
+
+// succeeded ends any slowdown, because a handler has finished or rejected the message at p.
+func (s *slowdown) succeeded(p position) {
+	s.streak, s.until, s.pause = 0, time.Time{}, 0
+	if len(s.seen) > 0 {
+		delete(s.seen, setback{p, false})
+		delete(s.seen, setback{p, true})
+	}
+}
+
+// failed takes in a bad result, and whether it has used up a delivery. It reports whether a
+// slowdown begins.
+func (s *slowdown) failed(b setback, usedDelivery bool, now time.Time) (begins bool) {
+	_, repeated := s.seen[b]
+	if !repeated {
+		if s.seen == nil || len(s.seen) >= maxSetbacks {
+			s.seen = map[setback]struct{}{}
+		}
+		s.seen[b] = struct{}{}
+		s.streak++
+	}
+
+	switch {
+	case s.until.IsZero() && s.streak >= slowdownAfter && s.limit > 0:
+		s.until, s.pause = now.Add(s.limit), minSlowdownPause
+		return true
+	case repeated && !usedDelivery:
+		// Such a message can return without end, and in a plain topic it is ahead of all new ones.
+		// If each of its turns took a pause, the job that would end the slowdown might never start.
+		s.nextStart = now
+	default:
+		s.pause = min(s.pause+s.pause/10, maxSlowdownPause)
+	}
+	return false
+}
+
+// noteResult tells the slowdown about a handler that has not succeeded, and reports if one begins.
+func (w *work) noteResult(j *job, result action) {
+	begins := false
+	w.mu.Lock()
+	switch later := result.verb == VerbRelease; {
+	case result.verb == VerbReject:
+		w.slowdown.succeeded(j.position)
+	case later && result.d == nil: // it was interrupted or not ready, and so has no result
+	case !j.tracked && result.d == nil:
+		// A plain topic delivers the message again at once, before any other. A worker that took
+		// one at a time would never get past it.
+	default:
+		begins = w.slowdown.failed(setback{j.position, later}, j.tracked && !later, time.Now())
+	}
+	w.mu.Unlock()
+	if begins {
+		w.releaseQueued(0)
+		w.opts.Report(fmt.Errorf("%w until one does, for at most %v; the last of %d errors: %s",
+			ErrSlowdown, w.opts.MaxSlowdown, slowdownAfter, result.text))
+	}
+}

@@ -1,0 +1,159 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+var errBroken = errors.New("broken")
+
+// countingSlowdowns returns options that count the reports of ErrSlowdown.
+func countingSlowdowns(n *atomic.Int32) WorkOptions {
+	return WorkOptions{Monitor: new(WorkMonitor), Report: func(err error) {
+		if errors.Is(err, ErrSlowdown) {
+			n.Add(1)
+		}
+	}}
+}
+
+func TestWorkSlowsDownUntilAJobSucceeds(t *testing.T) {
+	for _, result := range []error{errBroken, ErrCrashed, RetryAfter(time.Second), Later(time.Second)} {
+		q := newFakeQueue()
+		q.addMany("t", 500)
+		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+			var runs, slowdowns atomic.Int32
+			o := countingSlowdowns(&slowdowns)
+			stop := startWork(t, c, "t", o, func(context.Context, *Message) error {
+				if time.Since(epoch) < 20*time.Second {
+					runs.Add(1)
+					return result
+				}
+				return nil
+			})
+			time.Sleep(19 * time.Second)
+			require.Equal(t, WorkState{Connected: true, Slowed: true}, o.Monitor.State())
+			time.Sleep(maxSlowdownPause + time.Second)
+			require.Equal(t, WorkState{Connected: true}, o.Monitor.State())
+			stop()
+			// The fake has no backoff, so a message fails three times before the next one's turn.
+			require.InDelta(t, 100, runs.Load(), 30, result)
+			require.EqualValues(t, 1, slowdowns.Load())
+			require.Greater(t, q.count(isAcked), 450)
+		})
+	}
+}
+
+func TestSlowdownEndsAtItsLimit(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 500)
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		var slowdowns atomic.Int32
+		o := countingSlowdowns(&slowdowns)
+		o.MaxSlowdown = time.Minute
+		stop := startWork(t, c, "t", o, func(context.Context, *Message) error { return errBroken })
+		time.Sleep(time.Minute)
+		require.Less(t, q.count(hasFailed), 60)
+		time.Sleep(time.Minute)
+		stop()
+		require.Equal(t, 500, q.count(hasFailed))
+		require.EqualValues(t, 1, slowdowns.Load())
+	})
+}
+
+func TestJobThatHangsDoesNotProlongASlowdown(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 200)
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		var slowdowns atomic.Int32
+		var hung atomic.Bool
+		o := countingSlowdowns(&slowdowns)
+		o.Isolation = -1
+		stop := startWork(t, c, "t", o, func(ctx context.Context, m *Message) error {
+			switch {
+			case hung.Load():
+				return nil
+			case slowdowns.Load() > 0 && m.DeliveryCount == 1 && !hung.Swap(true):
+				<-ctx.Done()
+			}
+			return errBroken
+		})
+		time.Sleep(10 * time.Second)
+		require.True(t, hung.Load())
+		require.Greater(t, q.count(isAcked), 150)
+		stop()
+	})
+}
+
+// Bad messages that keep returning must not keep a new one from its turn.
+func TestReturningMessagesDoNotDelayANewOne(t *testing.T) {
+	for name, test := range map[string]struct {
+		plain  bool
+		bad    int
+		result error
+	}{
+		"one that is nacked at once": {true, 1, errBroken},
+		"many that pause":            {true, 30, RetryAfter(time.Second)},
+		"many that are put off":      {false, 30, Later(time.Second)},
+	} {
+		q := newFakeQueue()
+		q.plain = test.plain
+		q.addMany("t", test.bad)
+		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+			stop := startWork(t, c, "t", WorkOptions{Report: func(error) {}}, func(_ context.Context, m *Message) error {
+				time.Sleep(20 * time.Millisecond)
+				if int(m.Offset) < test.bad {
+					return test.result
+				}
+				return nil
+			})
+			time.Sleep(30 * time.Second)
+			q.addMany("t", 1)
+			time.Sleep(2 * time.Second)
+			stop()
+			require.Equal(t, 1, q.count(isAcked), name)
+		})
+	}
+}
+
+// A server or an owner that refuses a delay or the report of a crash gets the nearest that it takes.
+func TestWorkFallsBackFromLaterAndCrashed(t *testing.T) {
+	for _, test := range []struct {
+		result        error
+		refused, want string
+	}{
+		{Later(0), "nothing", "extend=release&delay=1s"},
+		{Later(time.Minute), "delay", "extend=0&error=message put off for 1m0s"},
+		{fmt.Errorf("x%.0w", ErrCrashed), "nothing", "extend=0&crashed=true&error=x"},
+		{fmt.Errorf("x%.0w%.0w", ErrCrashed, RetryAfter(time.Minute)), "crashed", "extend=0&error=x&delay=1m0s"},
+	} {
+		var accepted []string
+		respond := func(r request) reply {
+			switch query, _ := url.QueryUnescape(r.query); {
+			case !strings.HasSuffix(r.path, "/ack"):
+				return reply{status: 200, body: `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":1}]}`}
+			case strings.Contains(query, test.refused):
+				return reply{status: 400}
+			case !strings.HasSuffix(query, "extend=true"):
+				accepted = append(accepted, strings.TrimPrefix(query, "receipt_handle=h&"))
+			}
+			return reply{status: 204}
+		}
+		virtual(t, oneNode, Options{}, inTrackedTopic(respond), func(t *testing.T, c *Client, _ *transport) {
+			ctx, stop := context.WithCancel(t.Context())
+			o := WorkOptions{Workers: 1, Visibility: time.Hour, Report: func(error) {}}
+			require.NoError(t, c.Work(ctx, "t", o, func(context.Context, *Message) error {
+				stop()
+				return test.result
+			}))
+			require.Equal(t, []string{test.want}, accepted)
+		})
+	}
+}
