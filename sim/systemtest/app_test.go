@@ -166,6 +166,7 @@ func (r *run) runApplication() {
 	}
 	a.createQueues()
 	actOnFilter := a.newFilterActions()
+	services := a.newTroubledServices()
 	if !r.awaitThreeCopies() {
 		return
 	}
@@ -179,6 +180,9 @@ func (r *run) runApplication() {
 	a.pollQuietQueues(ctx)
 	var callers sync.WaitGroup
 	callers.Go(actOnFilter)
+	for _, serve := range services {
+		callers.Go(serve)
+	}
 	callers.Go(a.useFIFOQueue)
 	callers.Go(a.watchAdvice)
 	for _, w := range workloads {
