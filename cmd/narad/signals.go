@@ -17,12 +17,14 @@ import (
 // supervisors send the same signal twice: to the process and to its group.
 const signalDebounce = 200 * time.Millisecond
 
-// untilSignal returns a context that is cancelled by the first SIGINT or SIGTERM, or by SIGHUP if
-// the process has a terminal. A second signal exits immediately.
-func (a *app) untilSignal(logger *slog.Logger) (context.Context, context.CancelFunc) {
+// untilSignal returns a context that is cancelled by the first SIGINT, SIGTERM or signal in
+// more, or by SIGHUP if the process has a terminal. A second signal exits immediately.
+func (a *app) untilSignal(
+	logger *slog.Logger, more ...os.Signal,
+) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
 	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	signal.Notify(signals, append(more, os.Interrupt, syscall.SIGTERM)...)
 	hangups := make(chan os.Signal, 2)
 	if !signal.Ignored(syscall.SIGHUP) { // ignored under nohup(1)
 		signal.Notify(hangups, syscall.SIGHUP)

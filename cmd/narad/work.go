@@ -5,9 +5,11 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,16 +28,18 @@ running jobs, waits out restarts of the server, and logs a line for each job to 
 A command runs without a shell, and its output passes through. It reads the payload from standard
 input; a URL gets it as the body. The result decides what becomes of the job:
 
-    command           URL                  the job
-    status 0          2xx                  is acked
-    status 65         422                  goes to the dead-letter topic; without one it fails
-    any other         any other            fails, and is retried
-    does not start    takes no connection  is released without a failure, and the worker waits
+    command           URL                        the job
+    status 0          2xx                        is acked
+    status 65         422                        goes to the dead-letter topic; without one it fails
+    status 75         429; 503 with Retry-After  is put off for Retry-After or 10 s, without a failure
+    does not start    takes no connection        is released without a failure, and the worker waits
+                      breaks off; 502; other 503 fails, but is dead-lettered only if it ran alone
+    any other         any other                  fails, and is retried
 
 The job's error is the end of standard error, or the start of the response. A retry waits for the
-response's Retry-After or the topic's backoff, or else for 1 s, doubling up to 1 min. The worker
-also waits after failures that suggest a broken deployment: status 126 or 127, no response, or 401,
-403, 502 or 503. If the application goes away before it responds, a job is excused once.
+topic's backoff, or else for 1 s, doubling up to 1 min. After a 502 or such a 503, the worker sends
+HEAD requests until the application is back; only a POST is a job. Once 20 jobs in a row have failed
+or been put off, it starts jobs ever more slowly, until one succeeds or --max-slowdown has passed.
 
     variable                    request header
     NARAD_JOB_TOPIC             X-Narad-Topic
@@ -48,26 +52,29 @@ also waits after failures that suggest a broken deployment: status 126 or 127, n
     NARAD_JOB_HEADERS                                    all its headers, as a JSON object
     NARAD_JOB_ATTRIBUTE_COLOR   X-Narad-Attribute-Color  the SQS attribute Color, up to 1 KiB
 
-A value that such a name cannot carry, like a binary key, comes in base64 instead, as
-NARAD_JOB_KEY_BASE64 or X-Narad-Key-Base64. A command also inherits the worker's environment. A URL
-gets none of its credentials, and no redirect or proxy is used.
+A value that such a name cannot carry comes in base64 instead, as in NARAD_JOB_KEY_BASE64 or
+X-Narad-Key-Base64. A variable carries any UTF-8 text, and a header only printable ASCII. A command
+also inherits the worker's environment. A URL gets none of its credentials, and no redirect or proxy
+is used. The request has the message's header content-type as its Content-Type, if there is one.
 
-SIGTERM and Ctrl-C let running jobs finish for --drain. After that, or after --timeout, a command's
-process group gets SIGTERM, and SIGKILL a second later. It gets SIGKILL at once when the lease is
-lost, when the command exits, and on Linux when the worker dies. Windows ends only the command.
+SIGTERM, SIGQUIT and Ctrl-C let running jobs finish for --drain. After that, or after --timeout, a
+command's process group gets SIGTERM, and SIGKILL a second later. It gets SIGKILL at once when the
+lease is lost, when the command exits, and on Linux when the worker dies. Windows ends only the
+command.
 
 Exit status:
   0  stopped by a signal or by --idle-timeout, whatever became of the jobs
-  1  the command cannot be started, or the server refuses the worker
+  1  the command cannot be started, --metrics-addr is taken, or the server refuses the worker
   2  usage error
   3  a second signal interrupted the drain`
 
 // workFlags are the flags of the work command.
 type workFlags struct {
 	worker.Options
-	url       string
-	headers   []string
-	logFormat string
+	url         string
+	headers     []string
+	logFormat   string
+	metricsAddr string
 }
 
 func (a *app) workCommand() *cobra.Command {
@@ -96,6 +103,10 @@ func (a *app) workCommand() *cobra.Command {
 		"how long running jobs may go on after a signal, before they are released")
 	durationVar(f, &w.IdleTimeout, "idle-timeout", 0,
 		"exit once no job has come for this long, unless a partition is down (default: never)")
+	durationVar(f, &w.MaxSlowdown, "max-slowdown", client.DefaultMaxSlowdown,
+		"how long the worker stays slow while no job succeeds; 0 never slows it down")
+	f.StringVar(&w.metricsAddr, "metrics-addr", "",
+		"serve /healthz, /readyz and /metrics at this host:port, without a login (default: none)")
 	f.StringVar(&w.logFormat, "log-format", "text", "log format: text or json")
 	return cmd
 }
@@ -104,12 +115,15 @@ func (w *workFlags) validate() error {
 	switch {
 	case w.Workers < 1:
 		return usagef("--workers is %d, but must be at least 1", w.Workers)
-	case min(w.Timeout, w.Drain, w.IdleTimeout) < 0:
-		return usagef("--timeout, --drain and --idle-timeout must not be negative")
+	case min(w.Timeout, w.Drain, w.IdleTimeout, w.MaxSlowdown) < 0:
+		return usagef("--timeout, --drain, --idle-timeout and --max-slowdown must not be negative")
 	case w.logFormat != "text" && w.logFormat != "json":
 		return usagef("--log-format is %q, but must be text or json", w.logFormat)
 	case w.headers != nil && w.url == "":
 		return usagef("--header needs --url")
+	}
+	if _, _, err := net.SplitHostPort(w.metricsAddr); err != nil && w.metricsAddr != "" {
+		return usagef("--metrics-addr is %q, but must be host:port or :port", w.metricsAddr)
 	}
 	return nil
 }
@@ -137,13 +151,21 @@ func (a *app) work(w *workFlags, topic string, command []string) error {
 	}
 	defer c.Close()
 
-	w.Drain = cmp.Or(w.Drain, time.Nanosecond) // zero would select the client's default
+	if w.metricsAddr != "" {
+		if w.Metrics, err = net.Listen("tcp", w.metricsAddr); err != nil {
+			return fmt.Errorf("--metrics-addr: %w", err)
+		}
+	}
+
+	// Zero would select the client's defaults.
+	w.Drain, w.MaxSlowdown = cmp.Or(w.Drain, time.Nanosecond), cmp.Or(w.MaxSlowdown, -1)
 	a.stderr = stderr.Lines()
 	w.Log = slog.New(slog.NewTextHandler(a.stderr, nil))
 	if w.logFormat == "json" {
 		w.Log = slog.New(slog.NewJSONHandler(a.stderr, nil))
 	}
-	ctx, stop := a.untilSignal(w.Log)
+	// A container that is built on the image of php-fpm or nginx is stopped with SIGQUIT.
+	ctx, stop := a.untilSignal(w.Log, syscall.SIGQUIT)
 	defer stop()
 	context.AfterFunc(ctx, stderr.BeginStop)
 	return worker.Run(ctx, c, topic, handler, w.Options)

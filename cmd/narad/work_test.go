@@ -6,11 +6,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -145,15 +149,68 @@ func TestBrokenDeploymentCostsNoJob(t *testing.T) {
 	w.requireReleased()
 }
 
-func TestCtrlCLetsAJobFinish(t *testing.T) {
+func TestSignalLetsAJobFinish(t *testing.T) {
+	for _, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGQUIT} {
+		t.Run(signal.String(), func(t *testing.T) {
+			w := newWorkTest(t, oneFailure, "a")
+			p := w.shell("--drain 1h", "echo running >&2; until [ -e proceed ]; do sleep 0.1; done")
+			w.await(p, 1, "running")
+			require.NoError(t, p.SignalGroup(signal))
+			w.await(p, 1, "stopping")
+			require.NoError(t, os.WriteFile(filepath.Join(w.dir, "proceed"), nil, 0o600))
+			w.exits(p, exitOK)
+			require.Contains(t, p.Log(), "job done")
+		})
+	}
+}
+
+func TestJobThatIsPutOffUsesNoDelivery(t *testing.T) {
 	w := newWorkTest(t, oneFailure, "a")
-	p := w.shell("--drain 1h", "echo running >&2; until [ -e proceed ]; do sleep 0.1; done")
-	w.await(p, 1, "running")
-	require.NoError(t, p.SignalGroup(syscall.SIGINT))
-	w.await(p, 1, "stopping")
-	require.NoError(t, os.WriteFile(filepath.Join(w.dir, "proceed"), nil, 0o600))
-	w.exits(p, exitOK)
-	require.Contains(t, p.Log(), "job done")
+	var requests atomic.Int32
+	app := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
+		if requests.Add(1) == 1 {
+			rw.Header().Set("Retry-After", "1")
+			rw.WriteHeader(http.StatusTooManyRequests)
+		}
+	}))
+	defer app.Close()
+	p := w.run(w.commandLine("--url " + app.URL))
+	w.await(p, 1, "job done")
+	require.Regexp(t, `job put off.* delivery=1 .*\n.*job done.* delivery=1 `, p.Log())
+}
+
+func TestWorkServesHealthAndMetrics(t *testing.T) {
+	w := newWorkTest(t, oneFailure)
+	p := w.shell("--metrics-addr 127.0.0.1:0", "$(cat)")
+	w.await(p, 1, "started")
+	addr := regexp.MustCompile(`addr=(\S+)`).FindStringSubmatch(p.Log())[1]
+	awaitPage := func(path, pattern string) {
+		t.Helper()
+		require.NoError(t, p.Await(func() error {
+			resp, err := http.Get("http://" + addr + path)
+			if err != nil {
+				return err
+			}
+			defer resp.Body.Close()
+			body, _ := io.ReadAll(resp.Body)
+			page := fmt.Sprint(resp.StatusCode, " ", string(body))
+			return unless(regexp.MustCompile(pattern).MatchString(page), page)
+		}))
+	}
+	awaitPage("/readyz", "200 ok")
+	w.exits(w.shell("--metrics-addr "+addr, "exit 0"), exitFailed)
+
+	w.cli("pub jobs", "sleep 600")
+	awaitPage("/metrics", `narad_worker_oldest_running_job_age_seconds{topic="jobs"} [1-9]`)
+	for range 20 {
+		w.cli("pub jobs false")
+	}
+	awaitPage("/readyz", "503 no job succeeds")
+	awaitPage("/healthz", "200 ok")
+	awaitPage("/metrics", `narad_worker_jobs_total{result="failed",topic="jobs"} 20`)
+	w.await(p, 1, "the worker slows down")
+	w.cli("pub jobs true")
+	awaitPage("/readyz", "200 ok")
 }
 
 func TestStoppedJobIsReleased(t *testing.T) {
@@ -209,7 +266,7 @@ func TestWorkAsPID1(t *testing.T) {
 	}
 	w := newWorkTest(t, "", "a")
 	// A zombie can still be signalled.
-	const script = `orphan=$(sleep 0.2 & echo $!); while kill -0 $orphan; do sleep 0.1; done; kill 1`
+	const script = `orphan=$(sleep 0.2 & echo $!); while kill -0 $orphan; do sleep 0.1; done; kill -QUIT 1`
 	p := w.run(append(unshare, w.commandLine("-- sh -c", script)...))
 	w.exits(p, exitOK)
 	require.Contains(t, p.Log(), "job done")

@@ -17,8 +17,8 @@ import (
 const (
 	// rejectStatus is EX_DATAERR of sysexits.h. No interpreter exits with it by accident.
 	rejectStatus = 65
-	// A shell exits with these if it cannot run a program, or cannot find it.
-	cannotRunStatus, notFoundStatus = 126, 127
+	// laterStatus is EX_TEMPFAIL, with which a mail filter asks to be tried again later.
+	laterStatus = 75
 	// killGrace is the time between SIGTERM and SIGKILL. After the drain, Work waits only 1.5 s for
 	// a handler before it releases the job.
 	killGrace = time.Second
@@ -82,6 +82,8 @@ func (c *Command) resultOf(p *process) result {
 	switch state := p.cmd.ProcessState; {
 	case state.ExitCode() == rejectStatus:
 		r.outcome = rejected
+	case state.ExitCode() == laterStatus:
+		r.outcome, r.delay = later, defaultDelay
 	case state != nil && wasTerminated(state):
 		r.outcome = terminated
 	case isClosed(c.stdout):
@@ -91,7 +93,6 @@ func (c *Command) resultOf(p *process) result {
 		if err := checkCommand(c.args); err != nil {
 			return result{outcome: notReady, text: err.Error()}
 		}
-		r.general = state.ExitCode() == cannotRunStatus || state.ExitCode() == notFoundStatus
 	}
 	return r
 }

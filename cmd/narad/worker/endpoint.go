@@ -26,6 +26,8 @@ const (
 	connectTimeout = 10 * time.Second
 	// probeWait is how long a connection must stay open to show that an application is behind it.
 	probeWait = 100 * time.Millisecond
+	// headTimeout limits a probe through a proxy.
+	headTimeout = 10 * time.Second
 	// maxRetryAfter keeps a mistaken header from shelving a job for good.
 	maxRetryAfter = 24 * time.Hour
 )
@@ -36,13 +38,15 @@ var dialer = net.Dialer{Timeout: connectTimeout}
 //
 // If a request gets no response, the job may have crashed the application, and that must count. An
 // application that restarts must not look the same. So each request has a new connection: the
-// application could close an idle one just as a request is sent.
+// application could close an idle one just as a request is sent. And once the application has gone
+// away, no job is sent until a probe has shown that it is back.
 type Endpoint struct {
 	url     string
 	address string // host and port
 	header  http.Header
 	client  http.Client
-	alive   atomic.Bool // the latest request got a response
+	alive   atomic.Bool // a probe has succeeded since the application last went away
+	proxied atomic.Bool // a proxy has answered in the application's place
 }
 
 // NewEndpoint returns a handler for an http or https URL. It adds header to each request, and keeps
@@ -72,9 +76,30 @@ func NewEndpoint(rawURL string, header http.Header) (*Endpoint, error) {
 type unsentError struct{ error }
 
 func (e *Endpoint) handle(ctx context.Context, m *client.Message) result {
-	resp, err := e.post(ctx, m)
+	// Only a proxy's answer to a job would show that the application is down, and an isolated job
+	// would pay for that with its last delivery.
+	if !e.alive.Load() || m.Isolated && e.proxied.Load() {
+		err := e.probe(ctx)
+		e.alive.Store(err == nil)
+		if err != nil {
+			return result{outcome: notReady, text: err.Error()}
+		}
+	}
+	r := e.post(ctx, m)
+	if r.outcome == crashed || r.outcome == cutOff || r.outcome == notReady {
+		e.alive.Store(false)
+	}
+	return r
+}
+
+// post sends a job, and judges the response.
+func (e *Endpoint) post(ctx context.Context, m *client.Message) result {
+	resp, err := e.send(ctx, http.MethodPost, headersOf(m), m.Payload)
 	if err == nil {
 		defer resp.Body.Close()
+		if isFromProxy(resp) {
+			e.proxied.Store(true)
+		}
 		if resp.StatusCode/100 != 2 {
 			return resultOfRefusal(resp)
 		}
@@ -89,9 +114,9 @@ func (e *Endpoint) handle(ctx context.Context, m *client.Message) result {
 		return result{outcome: interrupted}
 	}
 
-	r := result{outcome: failed, text: describe("no complete response", err.Error()), general: true}
-	// A listener that closes resets the connections in its backlog.
-	if resp == nil && (errors.Is(err, syscall.ECONNRESET) || e.probe(ctx) != nil) {
+	r := result{outcome: crashed, text: describe("no complete response", err.Error())}
+	// A listener that closes resets the connections in its backlog, which it has never read.
+	if resp == nil && errors.Is(err, syscall.ECONNRESET) {
 		r.outcome = cutOff
 	}
 	return r
@@ -124,29 +149,22 @@ func dialLenient(ctx context.Context, network, address string) (net.Conn, error)
 	return lenientConn{c}, nil
 }
 
-// post sends one request.
-func (e *Endpoint) post(ctx context.Context, m *client.Message) (*http.Response, error) {
-	if !e.alive.Load() {
-		if err := e.probe(ctx); err != nil {
-			return nil, unsentError{err}
-		}
-	}
-
+// send sends one request. It adds the endpoint's own headers to header.
+func (e *Endpoint) send(
+	ctx context.Context, method string, header http.Header, body []byte,
+) (*http.Response, error) {
 	var connected atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
 	r, err := http.NewRequestWithContext(
-		httptrace.WithClientTrace(ctx, trace), http.MethodPost, e.url, bytes.NewReader(m.Payload))
+		httptrace.WithClientTrace(ctx, trace), method, e.url, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
-	r.Header = headersOf(m)
+	r.Header = header
 	maps.Copy(r.Header, e.header)
 	r.Host = e.header.Get("Host")
 
 	resp, err := e.client.Do(r)
-	if ctx.Err() == nil {
-		e.alive.Store(err == nil)
-	}
 	if withURL, ok := errors.AsType[*url.Error](err); ok {
 		err = withURL.Err // the URL may hold a token, and a job's error is there for others to read
 	}
@@ -156,9 +174,17 @@ func (e *Endpoint) post(ctx context.Context, m *client.Message) (*http.Response,
 	return resp, err
 }
 
-// probe checks that an application takes connections. While it is down, a container's published
-// port or a TCP balancer accepts them too, but closes them at once.
+// probe checks that the application is there, without sending it a job.
 func (e *Endpoint) probe(ctx context.Context) error {
+	if e.proxied.Load() {
+		return e.probeThroughProxy(ctx)
+	}
+	return e.probeConnection(ctx)
+}
+
+// probeConnection checks that an application takes connections. While it is down, a container's
+// published port or a TCP balancer accepts them too, but closes them at once.
+func (e *Endpoint) probeConnection(ctx context.Context) error {
 	c, err := dialer.DialContext(ctx, "tcp", e.address)
 	if err != nil {
 		return err
@@ -168,36 +194,54 @@ func (e *Endpoint) probe(ctx context.Context) error {
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		return fmt.Errorf("%s accepts connections, but does not wait for a request", e.address)
 	}
-	e.alive.Store(true)
 	return nil
+}
+
+// probeThroughProxy checks that a HEAD request reaches the application. Any status of the
+// application's own will do; most answer with 405.
+func (e *Endpoint) probeThroughProxy(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, headTimeout)
+	defer cancel()
+	resp, err := e.send(ctx, http.MethodHead, http.Header{"User-Agent": {userAgent}}, nil)
+	if err != nil {
+		return fmt.Errorf("a HEAD request gets no response: %w", err)
+	}
+	defer resp.Body.Close()
+	if isFromProxy(resp) || resp.StatusCode == http.StatusGatewayTimeout {
+		return fmt.Errorf("a HEAD request gets status %d", resp.StatusCode)
+	}
+	return nil
+}
+
+// isFromProxy reports whether a response is what a proxy sends when its application has gone away.
+func isFromProxy(resp *http.Response) bool {
+	return resp.StatusCode == http.StatusBadGateway ||
+		resp.StatusCode == http.StatusServiceUnavailable && resp.Header.Get("Retry-After") == ""
 }
 
 // resultOfRefusal judges a response that is no success.
 func resultOfRefusal(resp *http.Response) result {
 	detail, _ := io.ReadAll(io.LimitReader(resp.Body, maxDetail)) // the status is enough
-	r := result{
-		outcome:    failed,
-		text:       describe(fmt.Sprint("status ", resp.StatusCode), string(detail)),
-		retryAfter: parseRetryAfter(resp.Header.Get("Retry-After")),
-	}
-	switch resp.StatusCode {
-	case http.StatusUnprocessableEntity:
+	r := result{outcome: failed, text: describe(fmt.Sprint("status ", resp.StatusCode), string(detail))}
+	switch status := resp.StatusCode; {
+	case status == http.StatusUnprocessableEntity:
 		r.outcome = rejected
-	case http.StatusUnauthorized, http.StatusForbidden, // a wrong --header
-		http.StatusBadGateway, http.StatusServiceUnavailable: // a proxy without its application
-		r.general = r.retryAfter == 0
+	case isFromProxy(resp):
+		r.outcome = crashed
+	case status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable:
+		r.outcome, r.delay = later, parseRetryAfter(resp.Header.Get("Retry-After"))
 	}
 	return r
 }
 
-// parseRetryAfter parses seconds or a date (RFC 9110, section 10.2.3). It returns 0 for anything
-// else, and for the past.
+// parseRetryAfter parses seconds or a date (RFC 9110, section 10.2.3), and returns from a second to
+// maxRetryAfter. For any other text it returns defaultDelay.
 func parseRetryAfter(text string) time.Duration {
-	var d time.Duration
-	if seconds, err := strconv.ParseUint(text, 10, 32); !errors.Is(err, strconv.ErrSyntax) {
-		d = time.Duration(seconds) * time.Second
+	d := defaultDelay
+	if seconds, err := strconv.ParseFloat(text, 64); err == nil && seconds >= 0 { // some send "1.5"
+		d = time.Duration(min(seconds, maxRetryAfter.Seconds()) * float64(time.Second))
 	} else if at, err := http.ParseTime(text); err == nil {
 		d = time.Until(at).Round(time.Millisecond)
 	}
-	return min(max(d, 0), maxRetryAfter)
+	return min(max(d, time.Second), maxRetryAfter)
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"runtime"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,11 +40,16 @@ func TestEndpointResults(t *testing.T) {
 		"HTTP/1.1 422 A\n\nno\ngood":              {outcome: rejected, text: "status 422: no good"},
 		"HTTP/1.1 404 A\n\n":                      {outcome: failed, text: "status 404"},
 		"HTTP/1.1 307 A\nLocation: /\n\n":         {outcome: failed, text: "status 307"},
-		"HTTP/1.1 429 A\nRetry-After: 60\n\n":     {outcome: failed, text: "status 429", retryAfter: time.Minute},
-		"HTTP/1.1 200 A\nContent-Length: 9\n\ncu": {outcome: failed, text: "no complete response: unexpected EOF", general: true},
-		"":                   {outcome: failed, text: "no complete response: EOF", general: true},
-		"HTTP/1.1 502 A\n\n": {outcome: failed, text: "status 502", general: true},
+		"HTTP/1.1 500 A\nRetry-After: 60\n\n":     {outcome: failed, text: "status 500"},
+		"HTTP/1.1 429 A\n\n":                      {outcome: later, text: "status 429", delay: defaultDelay},
+		"HTTP/1.1 429 A\nRetry-After: 60\n\n":     {outcome: later, text: "status 429", delay: time.Minute},
+		"HTTP/1.1 503 A\nRetry-After: 0\n\n":      {outcome: later, text: "status 503", delay: time.Second},
+		"HTTP/1.1 503 A\n\n":                      {outcome: crashed, text: "status 503"},
+		"HTTP/1.1 502 A\n\n":                      {outcome: crashed, text: "status 502"},
+		"HTTP/1.1 200 A\nContent-Length: 9\n\ncu": {outcome: crashed, text: "no complete response: unexpected EOF"},
+		"": {outcome: crashed, text: "no complete response: EOF"},
 	} {
+		e.alive.Store(true)
 		require.Equal(t, want, e.handle(t.Context(), &client.Message{Payload: []byte(response)}), response)
 	}
 }
@@ -101,9 +107,9 @@ func hangingUp(t *testing.T, response string) *Endpoint {
 	})
 }
 
-func TestJobThatCrashesTheApplicationIsExcusedOnce(t *testing.T) {
-	w := &worker{handler: hangingUp(t, ""), retries: new(retries)}
-	for _, want := range []outcome{notReady, failed, failed} {
+func TestJobWhoseConnectionIsResetIsExcusedOnce(t *testing.T) {
+	w := &worker{handler: hangingUp(t, ""), retries: new(retries), running: t.Context()}
+	for _, want := range []outcome{notReady, crashed, crashed} {
 		require.Equal(t, want, w.run(t.Context(), &client.Message{}).outcome)
 	}
 }
@@ -134,9 +140,61 @@ func TestForwardedPortWithoutAnApplicationIsNotReady(t *testing.T) {
 
 func TestParseRetryAfter(t *testing.T) {
 	for text, want := range map[string]time.Duration{
-		"": 0, "soon": 0, "-1": 0, "7": 7 * time.Second, "99999999999999999999": maxRetryAfter,
-		"Sun, 06 Nov 1994 08:49:37 GMT": 0, "Fri, 31 Dec 2100 23:59:59 GMT": maxRetryAfter,
+		"": defaultDelay, "soon": defaultDelay, "-1": defaultDelay, "NaN": defaultDelay, "0": time.Second,
+		"7": 7 * time.Second, "1.5": 1500 * time.Millisecond, "99999999999999999999": maxRetryAfter,
+		"Sun, 06 Nov 1994 08:49:37 GMT": time.Second, "Fri, 31 Dec 2100 23:59:59 GMT": maxRetryAfter,
 	} {
 		require.Equal(t, want, parseRetryAfter(text), text)
+	}
+}
+
+func TestApplicationThatStopsWithTheWorkerFailsNoJob(t *testing.T) {
+	stopping, stop := context.WithCancel(t.Context())
+	stop()
+	e := serving(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) })
+	w := &worker{handler: e, running: stopping}
+	require.Equal(t, interrupted, w.run(t.Context(), &client.Message{}).outcome)
+}
+
+func TestNoJobIsSentDuringAnOutageBehindAProxy(t *testing.T) {
+	var down atomic.Bool
+	e := serving(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case down.Load():
+			w.WriteHeader(http.StatusBadGateway)
+		case r.Method != http.MethodPost:
+			w.WriteHeader(http.StatusMethodNotAllowed)
+		}
+	})
+	for i, step := range []struct {
+		down, isolated bool
+		want           outcome
+	}{
+		{down: true, want: crashed}, {down: true, want: notReady}, {want: done},
+		{down: true, isolated: true, want: notReady}, {isolated: true, want: done},
+	} {
+		down.Store(step.down)
+		require.Equal(t, step.want, e.handle(t.Context(), &client.Message{Isolated: step.isolated}).outcome, i)
+	}
+}
+
+func TestValuesBeyondASCIIAreEncoded(t *testing.T) {
+	header := headersOf(&client.Message{
+		Key: []byte("ü"), ID: "ü", Headers: map[string]string{"a": "ü", "b": "u ~"},
+		Attributes: []client.Attribute{{Name: "C", Value: []byte("ü")}},
+	})
+	for _, name := range []string{"Key", "Id", "Header-A", "Attribute-C"} {
+		require.Equal(t, "w7w=", header.Get(headerPrefix+name+"-Base64"), name)
+		require.NotContains(t, header, headerPrefix+name)
+	}
+	require.Equal(t, "u ~", header.Get("X-Narad-Header-B"))
+}
+
+func TestMessageNamesItsContentType(t *testing.T) {
+	for named, want := range map[string]string{
+		"text/csv; charset=utf-8": "text/csv; charset=utf-8", "": "application/json", "tëxt": "application/json",
+	} {
+		m := &client.Message{Payload: []byte("1"), Headers: map[string]string{"content-type": named}}
+		require.Equal(t, want, headersOf(m).Get("Content-Type"))
 	}
 }

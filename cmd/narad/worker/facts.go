@@ -8,17 +8,19 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 
 	"narad/client"
 )
 
-// Every name has one of these prefixes, so a producer's header can set nothing else.
+// Every name has one of these prefixes, so a producer's header can set nothing else but the type of
+// its own payload.
 const (
 	envPrefix    = "NARAD_JOB_"
 	headerPrefix = "X-Narad-"
 )
+
+const userAgent = "narad-work"
 
 // maxAttribute is the size in bytes of the largest SQS attribute that a handler gets. They may be
 // as large as a payload, which neither an environment nor a web server would take.
@@ -70,17 +72,29 @@ func environmentOf(m *client.Message) (env []string) {
 	return append(env, envPrefix+"HEADERS="+string(all))
 }
 
+// fitsHeader reports whether every web server passes value on unchanged. That rules out all but
+// ASCII: Python and Node read a header as Latin-1, where Go and PHP read it as UTF-8.
+func fitsHeader(value string) bool {
+	isUnprintable := func(r rune) bool { return r < ' ' || r > '~' }
+	return !strings.ContainsFunc(value, isUnprintable) && strings.Trim(value, " ") == value
+}
+
 // headersOf returns the request headers that describe m.
 func headersOf(m *client.Message) http.Header {
-	fits := func(value string) bool {
-		return !strings.ContainsFunc(value, unicode.IsControl) && strings.Trim(value, " ") == value
-	}
-	header := http.Header{"Content-Type": {"application/octet-stream"}, "User-Agent": {"narad-work"}}
-	if json.Valid(m.Payload) {
-		header.Set("Content-Type", "application/json")
-	}
-	for _, f := range factsOf(m, fits) {
+	header := http.Header{"Content-Type": {contentTypeOf(m)}, "User-Agent": {userAgent}}
+	for _, f := range factsOf(m, fitsHeader) {
 		header.Set(headerPrefix+f.name, f.value)
 	}
 	return header
+}
+
+// contentTypeOf returns the type that m's producer has named, or else a guess.
+func contentTypeOf(m *client.Message) string {
+	switch named := strings.TrimSpace(m.Headers["content-type"]); {
+	case named != "" && fitsHeader(named):
+		return named
+	case json.Valid(m.Payload):
+		return "application/json"
+	}
+	return "application/octet-stream"
 }

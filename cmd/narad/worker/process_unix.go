@@ -21,7 +21,7 @@ func signalGroup(leader *os.Process, s syscall.Signal) { _ = syscall.Kill(-leade
 // wasTerminated reports whether a process has died of a signal that also stops the worker.
 func wasTerminated(state *os.ProcessState) bool {
 	s := syscall.Signal(shellStatus(state.Sys().(syscall.WaitStatus)) - signalStatus)
-	return s == syscall.SIGTERM || s == syscall.SIGINT
+	return s == syscall.SIGTERM || s == syscall.SIGINT || s == syscall.SIGQUIT
 }
 
 func shellStatus(status syscall.WaitStatus) int {
@@ -53,7 +53,7 @@ func RunUnderInit() error {
 		program = os.Args[0] // there may be no /proc
 	}
 	signals := make(chan os.Signal, 4)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGHUP)
 	child := exec.Command(program, os.Args[1:]...)
 	child.Stdin, child.Stdout, child.Stderr = os.Stdin, os.Stdout, os.Stderr
 	if err := child.Start(); err != nil {

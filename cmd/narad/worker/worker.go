@@ -7,6 +7,8 @@
 //   - A job is acked only if its handler has succeeded without being told to end.
 //   - A job that never reached its handler is released, which is no failure. If that is in doubt,
 //     it is released only once, or a job that crashes the application would never fail.
+//   - A job that is put off uses no delivery. One whose application dies is reported as a crash, so
+//     that the server can find out which job is to blame.
 //   - A failed job always waits before its next delivery.
 //   - No process in a command's group outlives its job. Only Linux ensures that if the worker is
 //     killed, and Windows ends only the command itself.
@@ -17,6 +19,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"strings"
 	"sync"
 	"time"
@@ -32,9 +35,11 @@ type Handler interface {
 
 // Options configures [Run].
 type Options struct {
-	client.WorkOptions               // Run sets Report
+	client.WorkOptions               // Run sets Report and Monitor
 	Timeout            time.Duration // after which a job fails; zero means never
 	Log                *slog.Logger
+	// Metrics, if not nil, is where Run serves health checks and metrics. Run closes it.
+	Metrics net.Listener
 }
 
 // outcome is how a job has ended.
@@ -44,20 +49,24 @@ const (
 	done outcome = iota
 	failed
 	rejected
+	later        // the handler has asked for the job to be put off
+	crashed      // the application has gone away during the job
 	interrupted  // the job's context has ended
-	terminated   // somebody else has sent the command SIGTERM or SIGINT
-	cutOff       // the application has gone away, before the job or because of it
+	terminated   // somebody else has sent the command a signal that also stops the worker
+	cutOff       // the application has gone away, probably before it had read the job
 	notReady     // the job has not reached a working handler
 	outputClosed // the command has failed, and nobody reads its output any more
 )
 
 // result is what a Handler says about a job.
 type result struct {
-	outcome    outcome
-	text       string        // why it has not succeeded
-	retryAfter time.Duration // zero if the handler has no preference
-	general    bool          // the failure suggests that the next jobs would fail too
+	outcome outcome
+	text    string        // why it has not succeeded
+	delay   time.Duration // for how long it is put off
 }
+
+// defaultDelay is how long a job is put off if its handler names no time.
+const defaultDelay = 10 * time.Second
 
 var (
 	errTimeout      = errors.New("timed out")
@@ -69,6 +78,7 @@ type worker struct {
 	Options
 	handler Handler
 	retries *retries
+	metrics *metrics
 	running context.Context // ends when the drain begins
 	stop    context.CancelCauseFunc
 
@@ -86,6 +96,11 @@ func Run(ctx context.Context, c *client.Client, topic string, h Handler, o Optio
 	w.Report = w.report
 	w.running, w.stop = context.WithCancelCause(ctx)
 	defer w.stop(nil)
+	w.Monitor = new(client.WorkMonitor)
+	w.metrics = newMetrics(topic, o.Workers, w.Monitor)
+	if o.Metrics != nil {
+		defer w.serve(o.Metrics)()
+	}
 
 	// Work would retry for ten seconds before it mentions a wrong address.
 	if err := w.retries.refresh(ctx); errors.Is(err, client.ErrNoResponse) && ctx.Err() == nil {
@@ -113,53 +128,82 @@ func mayHideJobs(ctx context.Context, c *client.Client, topic string) bool {
 
 // handle is Work's handler.
 func (w *worker) handle(ctx context.Context, m *client.Message) error {
-	began := time.Now()
-	r := w.run(ctx, m)
-	facts := []any{"partition", m.Partition, "offset", m.Offset}
+	log := w.Log.With("partition", m.Partition, "offset", m.Offset)
 	if m.DeliveryCount > 0 {
-		facts = append(facts, "id", m.ID, "delivery", m.DeliveryCount)
+		log = log.With("id", m.ID, "delivery", m.DeliveryCount)
 	}
-	facts = append(facts, "duration_ms", time.Since(began).Milliseconds())
+	began := time.Now()
+	w.metrics.begin(m, began)
+	stopLogging := logWhileRunning(log, began)
+	r := w.run(ctx, m)
+	stopLogging()
+	w.metrics.end(m, r.outcome)
+	log = log.With("duration_ms", time.Since(began).Milliseconds())
 
 	switch r.outcome {
 	case done:
 		w.retries.forget(m)
-		w.Log.Info("job done", facts...)
+		log.Info("job done")
 		return nil
 	case notReady: // Work reports it, once for all jobs
 		return jobError{r.text, client.ErrNotReady}
+	case later:
+		log.Info("job put off", "delay", r.delay.String(), "reason", r.text)
+		return jobError{r.text, client.Later(r.delay)}
 	case interrupted:
-		w.Log.Warn("job interrupted", append(facts, "error", r.text)...)
+		log.Warn("job interrupted", "error", r.text)
 		return jobError{r.text, context.Canceled}
 	}
+	return jobError{r.text, w.fail(ctx, m, r, log.With("error", r.text))}
+}
 
-	facts = append(facts, "error", r.text)
+// fail logs a job that has failed, crashed or been rejected, and returns the verdict for Work.
+func (w *worker) fail(ctx context.Context, m *client.Message, r result, log *slog.Logger) error {
 	policy := w.retries.policy(ctx)
-	if r.outcome == rejected {
-		if !policy.lacksDeadLetters {
-			w.Log.Warn("job rejected", facts...)
-			return jobError{r.text, client.ErrReject}
-		}
-		facts = append(facts, "note", "rejected, but kept because the topic has no dead-letter topic")
+	switch {
+	case r.outcome == rejected && !policy.lacksDeadLetters:
+		log.Warn("job rejected")
+		return client.ErrReject
+	case r.outcome == rejected:
+		log.Warn("job failed", "note", "rejected, but kept because the topic has no dead-letter topic")
+	case r.outcome == crashed:
+		log.Warn("job failed", "note", "the application has gone away, possibly because of another job")
+	default:
+		log.Warn("job failed")
 	}
-	w.Log.Warn("job failed", facts...)
 	if m.DeliveryCount == 0 {
 		w.warnPlain.Do(func() { w.Log.Warn(plainAdvice) })
 	}
-	if r.retryAfter == 0 && !policy.hasBackoff {
-		r.retryAfter = w.retries.nextBackoff(m)
-	}
+
 	verdict := client.ErrNack
-	if r.retryAfter > 0 {
-		verdict = client.RetryAfter(r.retryAfter)
+	if !policy.hasBackoff {
+		verdict = client.RetryAfter(w.retries.nextBackoff(m))
 	}
-	if r.general {
-		verdict = errors.Join(verdict, client.ErrNotReady)
+	if r.outcome == crashed {
+		verdict = errors.Join(verdict, client.ErrCrashed)
 	}
-	return jobError{r.text, verdict}
+	return verdict
 }
 
-// signalSkew is how much earlier than the worker a command may get a signal that is sent to both.
+// A job is logged once it has run for longJob, and again whenever its age has doubled, but at least
+// once in maxSilence. So the log shows which worker has a job that hangs.
+const (
+	longJob    = 10 * time.Second
+	maxSilence = time.Hour
+)
+
+// logWhileRunning logs a long job until stop is called.
+func logWhileRunning(log *slog.Logger, began time.Time) (stop func()) {
+	ended := make(chan struct{})
+	go func() {
+		for wait := longJob; !waitAtMost(wait, ended); wait = min(time.Since(began), maxSilence) {
+			log.Info("job still running", "duration_ms", time.Since(began).Milliseconds())
+		}
+	}()
+	return func() { close(ended) }
+}
+
+// signalSkew is how much earlier than the worker a handler may get a signal that is sent to both.
 const signalSkew = 200 * time.Millisecond
 
 // run calls the handler, and decides whether the job is to blame if it was cut short. The outcome
@@ -181,20 +225,27 @@ func (w *worker) run(ctx context.Context, m *client.Message) result {
 		r.text = "it outlasted the drain"
 	case r.outcome == cutOff && w.retries.tryExcuse(m):
 		r.outcome = notReady
-	case r.outcome == cutOff:
-		r.outcome = failed
+	case r.outcome == cutOff || r.outcome == crashed:
+		r.outcome = w.unlessStopping(crashed)
 	case r.outcome == outputClosed:
 		w.stop(errOutputClosed)
 		r.outcome = interrupted
-	case r.outcome == terminated: // by default, systemd stops a unit by signalling all its processes
-		select {
-		case <-w.running.Done():
-			r.outcome = interrupted
-		case <-time.After(signalSkew):
-			r.outcome = failed
-		}
+	case r.outcome == terminated:
+		r.outcome = w.unlessStopping(failed)
 	}
 	return r
+}
+
+// unlessStopping returns o, the outcome of a job whose process has gone, or interrupted if the
+// worker is being stopped too. Kubernetes signals all containers of a pod at once, and by default
+// systemd does the same to the processes of a unit.
+func (w *worker) unlessStopping(o outcome) outcome {
+	select {
+	case <-w.running.Done():
+		return interrupted
+	case <-time.After(signalSkew):
+		return o
+	}
 }
 
 // report logs Work's errors, except those that handle has logged.
@@ -202,6 +253,8 @@ func (w *worker) report(err error) {
 	switch _, isJobError := errors.AsType[jobError](err); {
 	case errors.Is(err, client.ErrNotReady):
 		w.Log.Warn("the handler is not ready, so jobs wait", "error", err)
+	case errors.Is(err, client.ErrSlowdown):
+		w.Log.Error("no job succeeds, so the worker slows down; check the handler", "error", err)
 	case !isJobError:
 		w.Log.Warn("request to the server failed", "error", err)
 	}
