@@ -632,21 +632,27 @@ func TestStopJournalsWhatTheCommitterLacks(t *testing.T) {
 	})
 }
 
-// INV-32: a run from before the first checkpoint is removed, although no change needs a journal.
+// INV-32: a run that no journal names is removed, although no change needs a checkpoint.
 func TestStrayRunIsRemoved(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(oneTracked)
-		l.close()
-		stray := ledger.Run{ID: 7}.Name()
-		l.editPartition(func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, stray, []byte("x")) })
-		l.mustBoot()
-		l.requireEmpty("t", time.Second)
-		l.close()
-		l.editPartition(func(dir vfs.Dir) error {
-			_, err := dir.Stat(stray)
-			require.Error(t, err)
-			return nil
+	for _, hasJournal := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(oneTracked)
+			if hasJournal {
+				l.produce("t", "a")
+				l.apply(l.mustConsume("t"), pauseForHour)
+			}
+			l.close()
+			stray := ledger.Run{ID: 7}.Name()
+			l.editPartition(func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, stray, []byte("x")) })
+			l.mustBoot()
+			l.requireEmpty("t", time.Second)
+			l.close()
+			l.editPartition(func(dir vfs.Dir) error {
+				_, err := dir.Stat(stray)
+				require.Error(t, err, "with a journal: %v", hasJournal)
+				return nil
+			})
 		})
-	})
+	}
 }

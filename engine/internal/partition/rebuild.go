@@ -61,10 +61,11 @@ func (p *Partition) recoverLedger(
 		// A killed process may have left its frontier only in the page cache, and a save waits for
 		// nothing but the journal (MSG-03).
 		mayBeUnsynced := committed >= 0 && p.inheritsJournal()
-		stored.rewrite = mayBeUnsynced || mayHaveRuns(dir)
+		stored.rewrite = mayBeUnsynced || mayHaveStrayRuns(dir, nil)
 	default:
 		p.reportTorn(stored)
-		stored.rewrite = stored.Torn > 0
+		isOnlyCopy := stored.Found && p.replica == nil
+		stored.rewrite = stored.Torn > 0 || isOnlyCopy && mayHaveStrayRuns(dir, stored.Runs)
 	}
 	if lost.Cause != "" {
 		p.shared.emit(lost)
@@ -75,13 +76,14 @@ func (p *Partition) recoverLedger(
 	return stored, nil
 }
 
-// mayHaveRuns reports whether a crash may have left runs before the first checkpoint. Only a
-// checkpoint removes them, and messages that are acked in order cause none (ledger L10).
-func mayHaveRuns(dir vfs.Dir) bool {
+// mayHaveStrayRuns reports whether dir may have other runs than those that its journal names. A
+// crash leaves them, and so does a stop while a move's target is copying. Only a checkpoint removes
+// them, and messages that are acked in order cause none (ledger L10).
+func mayHaveStrayRuns(dir vfs.Dir, named []ledger.Run) bool {
 	files, err := dir.List()
 	return err != nil || slices.ContainsFunc(files, func(f vfs.Info) bool {
-		_, isRun := ledger.ParseRunName(f.Name)
-		return isRun
+		id, isRun := ledger.ParseRunName(f.Name)
+		return isRun && !hasRun(named, id)
 	})
 }
 
