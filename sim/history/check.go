@@ -220,7 +220,7 @@ func (c *checker) oldestOpen(w *Waiver) map[Partition]int64 {
 		stays := false
 		for _, l := range k.leases {
 			for _, call := range l.calls {
-				if call.maySettle() && call.Outcome == OK && call.End < w.OpenAt {
+				if call.hasSettled() && call.End < w.OpenAt {
 					stays = stays || c.rule(l.claim(AckStays, call)).void >= w.From
 				}
 			}
@@ -254,6 +254,9 @@ func byEnd(a, b *Call) int   { return cmp.Compare(a.End, b.End) }
 func (c *Call) maySettle() bool {
 	return (c.Op == Ack || c.Op == Delete) && (c.Outcome == OK || c.Outcome == Unknown)
 }
+
+// hasSettled reports whether c is an ack or a delete that has certainly succeeded.
+func (c *Call) hasSettled() bool { return c.maySettle() && c.Outcome == OK }
 
 func (c *checker) addLease(m *message, d *Call) *lease {
 	t := c.topics[d.Topic]

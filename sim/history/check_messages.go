@@ -350,10 +350,9 @@ func (c *checker) mayBeLost(t *topic, m *message, p *Call) ruling {
 
 // mayHaveFailed reports whether an operator has acted on m, or a delivery of it was not acked.
 func (m *message) mayHaveFailed() bool {
-	isAck := func(c *Call) bool { return c.maySettle() && c.Outcome == OK }
 	for _, k := range m.copies {
 		for _, l := range k.leases {
-			if l.delivery.Count > 1 || !slices.ContainsFunc(l.calls, isAck) {
+			if l.delivery.Count > 1 || !slices.ContainsFunc(l.calls, (*Call).hasSettled) {
 				return true
 			}
 		}

@@ -261,7 +261,7 @@ func (c *checker) turnsOf(queue []queued) (turns []*turn) {
 		t.open, _ = slices.BinarySearch(passable, t.end()+1)
 		// The first open message holds the key, so its ack passes the key on to the next.
 		for i, l := range t.leases {
-			acked := len(l.calls) > 0 && l.calls[0].maySettle() && l.calls[0].Start == l.liveUntil
+			acked := len(l.calls) > 0 && l.calls[0].hasSettled() && l.calls[0].Start == l.liveUntil
 			if !acked || i == len(t.leases)-1 {
 				t.held = l.liveUntil
 				break

@@ -313,6 +313,7 @@ func TestOrder(t *testing.T) {
 		situation{"ORD-12", two + "2 deliver b"},
 		situation{"", two + "1.5 corrupt lost=a; 2 deliver b"},
 		situation{"", two + "2 deliver a batch=2; 2 deliver b batch=2; 3 ack a; 4 ack b"},
+		situation{"", two + "2 deliver a batch=2; 2 deliver b batch=2; 3 ack a unknown; 3 nack a; 4 deliver a"},
 		situation{"ORD-13", two + "1.5 produce c key=k; 2 deliver a batch=2; 2 deliver b batch=2; 3 ack a; " +
 			"3.5 remove b; 4 deliver c"},
 		// A crash may rewind a key, which then takes the same turns again.
