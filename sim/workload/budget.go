@@ -14,8 +14,8 @@ import (
 const maxSteps, maxBurstSteps = 100_000_000, 500_000
 
 // fullBatchTime is how long the allowance for a full batch lasts. With small size limits, it takes
-// seconds to store and copy.
-const fullBatchTime = 10 * time.Second
+// seconds to store and copy, and a node that joins meanwhile copies it again.
+const fullBatchTime = 20 * time.Second
 
 // budget is a token bucket. It fills with time and with the work that clients ask for.
 type budget struct {

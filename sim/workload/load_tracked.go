@@ -271,12 +271,20 @@ func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 		plain := func(d *engine.Delivery) bool { return d.DeliveryCount == 0 }
 		switch {
 		case q.err != nil || q.internal:
-		case q.abandoned && !slices.ContainsFunc(q.deliveries, plain):
+		case (q.abandoned || n.isTooLateToConfirm()) && !slices.ContainsFunc(q.deliveries, plain):
 			q.abandon(eng)
 		default:
 			q.confirm(eng)
 		}
 	}
+}
+
+// isTooLateToConfirm reports whether n is a scenario's single node, and is closing its engine. A
+// server would have finished or cut off its responses by then, but a scenario may aim a stop at the
+// middle of a consume. That response is therefore lost.
+func (n *node) isTooLateToConfirm() bool {
+	_, isStopping := n.openFaults[openFault{what: stopping}]
+	return isStopping && n.run.plan.FromFile && len(n.run.nodes) == 1
 }
 
 // abandon loses a response. The server either notices and gives its messages back, or cannot tell.

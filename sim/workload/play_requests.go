@@ -336,9 +336,7 @@ func (p *player) receive(st *scenario.Step, res *scenario.Result, count int, wai
 		}
 		q.req.Tentative = true // as the server's are
 		q.put(n.front(eng))
-		// A server finishes its responses before it stops its node. Nothing here waits for them, so
-		// the confirmation would come too late, and the response counts as not sent.
-		if _, isStopping := n.openFaults[openFault{what: stopping}]; isStopping && q.err == nil && len(p.nodes) == 1 {
+		if q.err == nil && n.isTooLateToConfirm() {
 			n.history.unsent(q.deliveries)
 			return engine.ErrClosed
 		}
