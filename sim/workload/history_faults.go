@@ -41,6 +41,8 @@ type nodeLog struct {
 
 	served   []history.Partition // those with one copy whose consumer state its process has read
 	openedAt time.Duration       // when its process began to serve
+	// callFailedAt is when its last file call failed, and pausedUntil when its last pause ends.
+	callFailedAt, pausedUntil time.Duration
 	// unsyncedCrashes has those whose processes may have left writes that nobody has synced since.
 	unsyncedCrashes []history.Fault
 	// latest has the index of its last stall and of its last cut, for extending them.
@@ -133,9 +135,14 @@ func (r *run) seeIncident(i sim.Incident) {
 		if i.Op == sim.OpSync { // it may have discarded all that was written since the last one
 			from -= h.PowerLossWindow
 		}
-		n.extend(history.Stall, from, now+retryWithin)
+		n.callFailedAt = now
+		n.extend(history.Stall, from, max(now, n.pausedUntil)+retryWithin)
 	case sim.MachinePaused:
 		h.add(history.Pause, n.name, i.For, noPartitions)
+		// A process that is frozen in a failing call begins its backoff only when it thaws.
+		if n.pausedUntil = now + i.For; n.callFailedAt == now {
+			n.extend(history.Stall, now, n.pausedUntil+retryWithin)
+		}
 	case sim.ClockStepped:
 		if i.For != 0 {
 			h.Faults[h.add(history.Clock, n.name, 0, nil)].By = i.For
