@@ -42,7 +42,7 @@ type troubledService struct {
 	slowed    bool          // Work has reported a slowdown
 	hung      bool          // a job has begun to hang
 	process   chan struct{} // closed when the service crashes
-	downUntil time.Duration
+	downUntil time.Duration // 0 until it has crashed
 }
 
 // troubledJob is a job of a troubledService. Its payload and its ID are its index.
@@ -192,14 +192,17 @@ func (s *troubledService) awaitOthers(ctx context.Context) {
 // with it all jobs that are running. The others take longer, so that they are still running then.
 func (s *troubledService) runInProcess(job int) error {
 	var process chan struct{}
-	var down bool
-	s.locked(func() { process, down = s.process, s.now() < s.downUntil })
+	var down, hasCrashed bool
+	s.locked(func() { process, down, hasCrashed = s.process, s.now() < s.downUntil, s.downUntil > 0 })
 	if down {
 		return client.ErrNotReady
 	}
 	length := 2 * time.Second
-	if job == s.poison {
-		length /= 2
+	switch {
+	case job == s.poison:
+		length = time.Second
+	case !hasCrashed: // the poisonous job may be late, if a step has hit its partition
+		length = recoveryTime
 	}
 	select {
 	case <-process:
