@@ -190,8 +190,8 @@ func (n *node) recordEvent(v engine.Event) {
 			h.add(history.Promotion, n.name, 0, []history.Partition{partitionOf(v.Key)})
 		}
 	case event.DiskFull:
-		// A disk that is only low on space still stores acks and leases, and one that refuses a write
-		// reports that as an incident. But in a cluster, its node also turns its peers away.
+		// A disk that is only low on space still stores acks and leases, and a write that it
+		// refuses is an incident. But in a cluster, its node also turns its peers away.
 		if n.run.cluster != nil {
 			n.beginFault(openFault{what: diskFull}, history.Stall, noPartitions)
 		}

@@ -197,7 +197,7 @@ func (p *player) destroyedBy(t damage, topic string) (lost claims, hit, unacked 
 			goesBack = goesBack && areLast // otherwise the log keeps its end
 		case isUnder(f.path, "data/ingress"):
 			b, end := contents(d, f), to
-			// After a crash, zeros in the last write look like a torn write, which is cut off there.
+			// After a crash, zeros in the last write look like a tear, so it is cut off there.
 			crashed := filesUnder(d, cleanMark) == nil
 			if t.word == "zero-sector" && crashed && reachesLastWrite(b, to) {
 				end = len(b)
