@@ -53,8 +53,8 @@ func Remedy(l cluster.ReachedLimit) string {
 			`fail or hang, or move failed ones aside with "narad topic edit ` + l.Topic +
 			` --max-deliveries N --dead-letter TOPIC"`
 	case LimitFair:
-		return "too many keys of a partition have a backlog; add workers or memory, or raise " +
-			"the limits of its keys"
+		return "too many keys of a partition have a backlog; raise any limit that they wait for, " +
+			"or add partitions or memory"
 	case LimitDying:
 		return "make its dead-letter topic available"
 	}

@@ -38,9 +38,9 @@ type fairBounds struct {
 	due   int // a line without entries counts as one
 	share int // see [Share.Due]
 
-	long int // 4,096: a longer line may be spilled
-	keep int // 1,024: what a spill leaves of it
-	runs int // 1,024 keyed runs
+	long int // a line with more entries in memory may be spilled; 256
+	keep int // how many of a key's entries stay in memory after a spill; 64
+	runs int // the most keyed runs; 1,024
 	// 8,192 eligible lines. Beyond that most keys are unique, and reading on would only use memory.
 	turns int
 }
@@ -51,10 +51,16 @@ func fairBoundsFor(due, share int) fairBounds {
 	// A power of two, so that the lines are rarely recounted as the share varies.
 	room := min(due, 1<<(bits.Len(uint(share))-1))
 	return fairBounds{
-		due: due, share: share, long: max(room/32, 4), keep: max(room/128, 2),
+		due: due, share: share,
+		long: min(max(room/32, 4), maxLong), keep: min(max(room/128, 2), keyedStep),
 		runs: max(due/128, 4), turns: max(due/16, 8),
 	}
 }
+
+// maxLong is the length above which a line may always be spilled. The lines of more than
+// MaxDue/maxLong keys can fill the memory without any of them being that long. A lower value would
+// not help more keys, because their small spills would soon use up the keyed runs.
+const maxLong = 4 * keyedStep
 
 // keyedStep is the most entries that a line loads at once. Each keyed run can have that many in
 // memory, even beyond the bound.
@@ -231,7 +237,7 @@ func (l *Ledger) nextFairRefill(hw int64) (r Refill, needed bool) {
 		return r, false
 	}
 	if run := l.lines.runToLoad(); run != nil {
-		return Refill{Run: run.Run, Limit: min(l.lines.bounds.keep, keyedStep)}, true
+		return Refill{Run: run.Run, Limit: l.lines.bounds.keep}, true
 	}
 
 	full := l.IsFull() // of delayed entries

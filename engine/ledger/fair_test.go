@@ -448,21 +448,29 @@ func (m *fairModel) drain() {
 
 // LIM-04, at the real bounds.
 func TestFloodsHideNobody(t *testing.T) {
-	const late = Key(1000)
-	r := newFairRig(t, &Fairness{Concurrency: 1}, MaxDue)
-	for range 100 {
-		for key := range Key(30) {
-			r.produce(key+1, 100, 0)
+	const late = Key(1_000_000)
+	type floods struct{ keys, rounds, each int } // in each round, each key sends that many
+	for _, f := range []floods{{50, 1, 3000}, {50, 100, 60}, {500, 1, 500}, {500, 50, 10}} {
+		r := newFairRig(t, &Fairness{Concurrency: 1}, MaxDue)
+		for range f.rounds {
+			for key := range Key(f.keys) {
+				r.produce(key+1, f.each, 0)
+			}
 		}
+		r.produce(late, 1, 0)
+		r.catchUp()
+		require.Equal(t, r.hw(), r.Mark(), "%+v", f)
+		require.Empty(t, r.AtLimit(r.hw()))
+		require.LessOrEqual(t, r.InMemory(), MaxDue+r.step())
+		require.Contains(t, r.ackNext(f.keys+1), late)
 	}
-	r.produce(late, 1, 0)
-	r.catchUp()
-	require.Equal(t, r.hw(), r.Mark())
-	require.LessOrEqual(t, r.InMemory(), MaxDue+r.step())
-	require.Contains(t, r.ackNext(31), late)
+}
 
-	for key := range Key(70) {
-		r.produce(key+100, 4000, 0)
+// LIM-04: a ledger says so when too many keys have a backlog.
+func TestTooManyFloodsAreReported(t *testing.T) {
+	r := newFairRig(t, &Fairness{Concurrency: 1}, MaxDue)
+	for key := range Key(1000) {
+		r.produce(key+1, 200, 0)
 	}
 	r.catchUp()
 	require.Equal(t, LimitLines, r.AtLimit(r.hw()))
