@@ -252,6 +252,9 @@ type Backlog struct {
 	// OldestAgeMs is the age of the message at FirstUnconsumed; 0 if there is none or the age is
 	// unknown. In a tracked topic it is how long the first waiting message has been due.
 	OldestAgeMs int64 `json:"oldest_unconsumed_age_ms,omitempty"`
+	// OldestLeaseMs is how long the oldest lease has been held, through its extensions; 0 if there
+	// is none. It starts again after a restart, move or failover of the partition.
+	OldestLeaseMs int64 `json:"oldest_lease_age_ms,omitempty"`
 	// Delayed messages are waiting for a delay or a backoff to end, and Dying ones for the
 	// dead-letter topic. Only tracked topics have them, and Waiting includes neither.
 	Delayed int64 `json:"delayed_messages,omitempty"`

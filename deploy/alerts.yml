@@ -199,13 +199,23 @@ groups:
             keeps them on the disk, most often a child that is behind.
           runbook: docs/operations/delete-acked.md#what-is-pinned-and-why
       - alert: Consumers are behind
-        expr: 'max by (topic) (narad_oldest_unconsumed_message_age_seconds) > 600'
+        expr: 'max by (topic) (narad_oldest_unconsumed_message_age_seconds) > 600 unless on (topic) sum without (limit) (count_over_time(narad_partition_waiting_for_limit[10m])) > count_over_time(narad_oldest_unconsumed_message_age_seconds[10m]) / 4'
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: >-
             Add consumers, or find out why they are failing: `narad_leases_ended_total` shows the
-            causes. Set this alert's threshold well below the retention.
+            causes. Set this alert's threshold well below the retention. It leaves out a topic that
+            has waited for one of its limits for a quarter of the time.
+      - alert: A job has been running for an hour
+        expr: 'max by (topic) (narad_oldest_lease_age_seconds) > 3600'
+        for: 0s
+        labels: {severity: ticket}
+        annotations:
+          summary: >-
+            Its worker keeps extending the lease, so the job may hang, and it holds a place of any
+            concurrency. Find it with `narad message ls TOPIC --state leased`, and give the worker a
+            `--timeout`. Set this alert's threshold above your longest job.
       - alert: A paused topic is about to lose messages
         expr: 'max by (topic) (narad_topic_paused_expiring_partitions) > 0'
         for: 0s
@@ -228,9 +238,10 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: >-
-            Increase retention, or add consumers. Retention removed unconsumed messages, and
-            consumers continued after the gap. Ignore this for the first consumers of a topic that
-            is older than its retention.
+            Increase retention. If `narad topic info` shows that the topic waits for a limit, raise
+            that; otherwise add consumers. Retention removed unconsumed messages, and consumers
+            continued after the gap. Ignore this for the first consumers of a topic that is older
+            than its retention.
       - alert: Dead letters are arriving
         expr: 'sum by (topic, reason) (increase(narad_dead_letters_total[15m])) > 0'
         for: 0s

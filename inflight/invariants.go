@@ -41,7 +41,7 @@ func (t *Table) verifyLeases(now env.Instant) {
 		count++
 		invariant.Check(l.Nonce > 0, "inflight: nonces are positive (I7)")
 		invariant.Check(now < l.Expiry, "inflight: expired leases are released (I3)")
-		invariant.Check(t.leases.get(l.Offset) == l, "inflight: an offset has one lease (I2)")
+		invariant.Check(t.leases.get(l.Offset) == &l.Lease, "inflight: an offset has one lease (I2)")
 	}
 	invariant.Check(count == t.leases.count, "inflight: the leases are counted")
 }

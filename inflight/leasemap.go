@@ -1,12 +1,21 @@
 package inflight
 
-import mathbits "math/bits"
+import (
+	mathbits "math/bits"
+
+	"narad/env"
+)
 
 // leaseMap is a hash table of leases by offset, using linear probing and a load factor of at most
 // one half. Deletion shifts later entries back, so there are no tombstones.
 type leaseMap struct {
-	slots []Lease // length is zero or a power of two; a zero nonce marks a free slot
+	slots []leaseSlot // length is zero or a power of two; a zero nonce marks a free slot
 	count int
+}
+
+type leaseSlot struct {
+	Lease
+	since env.Instant // when it was granted or resumed
 }
 
 const minLeaseSlots = 8
@@ -33,13 +42,13 @@ func (m *leaseMap) get(offset int64) *Lease {
 		case l.Nonce == 0:
 			return nil
 		case l.Offset == offset:
-			return l
+			return &l.Lease
 		}
 	}
 }
 
 // put adds a lease. Its offset must not already have one.
-func (m *leaseMap) put(l Lease) {
+func (m *leaseMap) put(l Lease, since env.Instant) {
 	if 2*(m.count+1) > len(m.slots) {
 		m.resize(max(minLeaseSlots, 2*len(m.slots)))
 	}
@@ -47,7 +56,7 @@ func (m *leaseMap) put(l Lease) {
 	for m.slots[i].Nonce != 0 {
 		i = (i + 1) & (len(m.slots) - 1)
 	}
-	m.slots[i] = l
+	m.slots[i] = leaseSlot{l, since}
 	m.count++
 }
 
@@ -69,7 +78,7 @@ func (m *leaseMap) remove(offset int64) {
 			hole = i
 		}
 	}
-	m.slots[hole] = Lease{}
+	m.slots[hole] = leaseSlot{}
 	m.count--
 }
 
@@ -95,11 +104,11 @@ func (m *leaseMap) countFrom(from int64) (n int64) {
 
 func (m *leaseMap) resize(slots int) {
 	old := m.slots
-	m.slots = make([]Lease, slots)
+	m.slots = make([]leaseSlot, slots)
 	m.count = 0
 	for _, l := range old {
 		if l.Nonce != 0 {
-			m.put(l)
+			m.put(l.Lease, l.since)
 		}
 	}
 }

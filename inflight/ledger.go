@@ -76,8 +76,8 @@ func (t *Table) Track(l Ledger, hw int64) {
 
 // Resume adds a lease from an earlier table, on an offset that the ledger counts as taken. The
 // table must be tracked. MaxInFlight does not apply.
-func (t *Table) Resume(lease Lease) {
-	t.leases.put(lease)
+func (t *Table) Resume(now env.Instant, lease Lease) {
+	t.leases.put(lease, now)
 	t.deadlines.push(lease)
 }
 

@@ -370,7 +370,7 @@ func (p *pair) invariants() error {
 func (t *leaseMap) appendTo(dst []Lease) []Lease {
 	for _, l := range t.slots {
 		if l.Nonce != 0 {
-			dst = append(dst, l)
+			dst = append(dst, l.Lease)
 		}
 	}
 	return dst

@@ -68,7 +68,7 @@ func TestTableAgainstMap(t *testing.T) {
 			switch _, found := m[x]; {
 			case !found:
 				l := Lease{Offset: x, Nonce: base.Nonce(i + 1)}
-				table.put(l)
+				table.put(l, 0)
 				m[x] = l
 			case r.IntN(3) > 0:
 				table.remove(x)

@@ -437,6 +437,20 @@ func TestOutcomeNames(t *testing.T) {
 	require.Equal(t, "none", Effect(0).String())
 }
 
+func TestOldestLeaseAge(t *testing.T) {
+	s := newTable(Options{Visibility: time.Minute})
+	at := func(seconds time.Duration) env.Instant { return start.Add(seconds * time.Second) }
+	require.Zero(t, s.OldestLeaseAge(start))
+	first := reserve(t, s, start, 2, 0)
+	reserve(t, s, at(20), 2, 1)
+
+	s.Extend(at(50), first.Offset, first.Nonce)
+	require.Equal(t, 70*time.Second, s.OldestLeaseAge(at(70)), "an extension begins no new lease")
+	s.Ack(at(70), first.Offset, first.Nonce)
+	require.Equal(t, 50*time.Second, s.OldestLeaseAge(at(70)))
+	require.Zero(t, s.OldestLeaseAge(at(80)), "the second lease has expired")
+}
+
 // adopter is a ledger that only records what it adopts.
 type adopter struct {
 	Ledger

@@ -80,10 +80,11 @@ type backlogBody struct {
 	FirstUnconsumed int64 `json:"first_unconsumed_offset"`
 	// OldestAgeMs is the age of the first unconsumed message, or 0 if there is none or it is
 	// unknown. See [cluster.PartitionStats] for tracked topics.
-	OldestAgeMs  int64         `json:"oldest_unconsumed_age_ms,omitempty"`
-	AtLimit      string        `json:"at_limit,omitempty"` // a ledger.Limit
-	WaitingFor   private.Limit `json:"waiting_for,omitempty"`
-	*retriesBody               // nil unless the topic is tracked
+	OldestAgeMs   int64         `json:"oldest_unconsumed_age_ms,omitempty"`
+	OldestLeaseMs int64         `json:"oldest_lease_age_ms,omitempty"`
+	AtLimit       string        `json:"at_limit,omitempty"` // a ledger.Limit
+	WaitingFor    private.Limit `json:"waiting_for,omitempty"`
+	*retriesBody                // nil unless the topic is tracked
 }
 
 // retriesBody counts the messages of a tracked topic that are neither waiting nor leased.
@@ -194,6 +195,7 @@ func (s *Server) partitionBodyOf(p *cluster.PartitionStats) partitionBody {
 			AckedAhead:      p.AckedAhead,
 			FirstUnconsumed: p.FirstUnconsumed(),
 			OldestAgeMs:     p.OldestAgeMs,
+			OldestLeaseMs:   p.OldestLeaseMs,
 			WaitingFor:      p.WaitingFor,
 		}
 	}

@@ -1298,6 +1298,7 @@ components:
         acked_ahead_messages: {type: integer, description: "Acked above `first_unconsumed_offset`."}
         first_unconsumed_offset: {type: integer, format: int64, description: "All lower offsets are settled. It is the lowest that is not acked, but may lag in a tracked topic with a large backlog."}
         oldest_unconsumed_age_ms: {type: integer, format: int64, description: "The age of the message at that offset; absent without one."}
+        oldest_lease_age_ms: {type: integer, format: int64, description: "How long the oldest lease has been held, through its extensions; absent without one. It starts again after a restart, move or failover of the partition."}
         delayed_messages: {type: integer, format: int64, description: "Waiting for a delay or a backoff to end. Tracked topics only."}
         retrying_messages: {type: integer, format: int64, description: "Those of `delayed_messages` that have failed before. Tracked topics only."}
         dying_messages: {type: integer, format: int64, description: "On their way to the dead-letter topic. Tracked topics only."}

@@ -57,6 +57,18 @@ func backlogOf(t client.Topic) (sum backlog) {
 	return sum
 }
 
+// longLease is the age from which `topic info` shows the oldest lease. Younger ones come and go too
+// quickly to tell anything.
+const longLease = 10 * time.Second
+
+// oldestLeaseOf returns how long the oldest lease of a topic has been held.
+func oldestLeaseOf(t client.Topic) (age time.Duration) {
+	for _, p := range t.PartitionStats {
+		age = max(age, millis(orZero(p.Backlog).OldestLeaseMs))
+	}
+	return age
+}
+
 // backlogTable is a table that has the columns of a backlog after its first one.
 type backlogTable struct {
 	table

@@ -424,6 +424,9 @@ func addBacklogRows(w table, t client.Topic) {
 		w.row("waiting for", limits)
 	}
 	w.row("leased", english.Plural(int(b.Leased), "message", ""))
+	if age := oldestLeaseOf(t); age >= longLease {
+		w.row("oldest lease", ageText(age))
+	}
 	if t.Tracked {
 		w.row("retrying", english.Plural(int(b.Retrying), "message", ""))
 		w.row("delayed", english.Plural(int(b.Delayed), "message", ""))

@@ -77,7 +77,15 @@ var alertCases = map[string]struct {
 	"Acked messages are pinned": {30, series{`narad_partition_pinned_bytes{topic="t"}`: "2000000000x40"}},
 	// It loses 100 MB a minute, and is ignored for the first six hours.
 	"The disk will be full in a day": {390, series{`narad_data_dir_available_bytes`: "100000000000-100000000x400"}},
-	"Consumers are behind":           {21, series{`narad_oldest_unconsumed_message_age_seconds{topic="t",partition="0"}`: "0+60x30"}},
+	// One topic meets its limit only now and then. The other waits for it, in one of its partitions.
+	"Consumers are behind": {21, series{
+		`narad_oldest_unconsumed_message_age_seconds{topic="t",partition="0"}`:          "0+60x30",
+		`narad_partition_waiting_for_limit{topic="t",partition="0",limit="rate"}`:       "_x14 1 stale",
+		`narad_oldest_unconsumed_message_age_seconds{topic="limited",partition="0"}`:    "0+120x30",
+		`narad_oldest_unconsumed_message_age_seconds{topic="limited",partition="1"}`:    "0+120x30",
+		`narad_partition_waiting_for_limit{topic="limited",partition="0",limit="rate"}`: "1x12 stale 1x17",
+	}},
+	"A job has been running for an hour": {61, series{`narad_oldest_lease_age_seconds{topic="t",partition="0"}`: "0+60x70"}},
 	"Retention is removing unconsumed messages": {15, series{
 		`narad_consumer_dropped_messages{topic="t",partition="0"}`:      raised,
 		`narad_consumer_frontier{topic="t",partition="0"}`:              "7x20",

@@ -47,6 +47,9 @@ type PartitionView struct {
 	Committed     int64 // the frontier, or -1 if nothing is settled
 	AckedAhead    int
 	Leases        int
+	// OldestLeaseMs is how long the oldest lease has been held. One that an earlier process or
+	// owner has granted counts from when this one resumed it.
+	OldestLeaseMs int64 `json:",omitzero"`
 	// Tracked reports whether the partition has a ledger, so that the next four fields are valid.
 	// They are as in engine.PartitionStats.
 	Tracked                 bool   `json:",omitzero"`

@@ -208,7 +208,7 @@ func (p *Partition) track(stored storedLedger) {
 	t.unsynced = t.rewrite
 	p.queue.table.Track(t.ledger, p.highWatermark())
 	for _, lease := range t.ledger.Leases() {
-		p.queue.table.Resume(lease)
+		p.queue.table.Resume(sh.env.Now(), lease)
 		if sh.detailed() {
 			sh.emit(event.LeaseResumed{Key: p.key, Lease: lease, At: sh.env.Now()})
 		}

@@ -115,6 +115,7 @@ func (p *Partition) View() private.PartitionView {
 	if p.queue.table != nil && p.queue.holder == p {
 		s.noteTable(p.queue)
 		v.Leases = p.queue.table.Leases()
+		v.OldestLeaseMs = p.queue.table.OldestLeaseAge(p.shared.env.Now()).Milliseconds()
 		v.Written = p.queue.table.Version() == p.queue.stored
 		if t := p.queue.tracker; t != nil {
 			v.AtLimit = string(t.ledger.AtLimit(p.highWatermark()))

@@ -85,7 +85,11 @@ var (
 		"Unconsumed messages removed by retention: the gap between the frontier and the start of the log.",
 		byPartition...)
 	descInflight = describe("inflight_size", "Leased messages.", byPartition...)
-	descAhead    = describe("acked_ahead_size",
+	descLeaseAge = describe("oldest_lease_age_seconds",
+		"How long the oldest running job has held its lease, through all extensions; 0 if there is none. "+
+			"It starts again after a restart, move or failover.",
+		byPartition...)
+	descAhead = describe("acked_ahead_size",
 		"Messages acked ahead of the first unacked one.", byPartition...)
 	descLimited = describe("partition_waiting_for_limit",
 		"1 while a limit of the topic keeps due messages waiting; otherwise absent.",
@@ -125,7 +129,7 @@ func (c *topicCollector) Describe(to chan<- *prometheus.Desc) {
 		// Gauges.
 		descLag, descAge, descDropped, descInflight, descAhead, descSpilled, descHW, descFrontier,
 		descSize, descSegments, descTopicBytes, descParked, descPaused, descPausedExpiring,
-		descPinned, descLimited,
+		descPinned, descLimited, descLeaseAge,
 		// Tracked topics.
 		descDelayed, descRetrying, descDying, descLedgerFailing, descFailures, descDuplicates,
 		descDeadLetters, descLedgerErrors,
@@ -239,6 +243,7 @@ func collectView(
 			expiring++
 		}
 		gauge(to, descInflight, float64(p.Leases), name, partition)
+		gauge(to, descLeaseAge, float64(p.OldestLeaseMs)/1000, name, partition)
 		if p.LogKnown {
 			bytes += p.Bytes
 			gauge(to, descHW, float64(p.HighWatermark), name, partition)

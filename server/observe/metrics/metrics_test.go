@@ -61,6 +61,7 @@ func workload(t *testing.T) *rig {
 	require.NoError(t, err)
 	_, err = r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Tracked: true})
 	require.NoError(t, err)
+	r.fillLimitedTopic("limited")
 
 	// Inject the events that would take too long or need a broken disk.
 	key, ckey := engine.Key{Topic: "orders", Partition: 1}, base.Key{Topic: "orders", Partition: 1}
@@ -92,6 +93,28 @@ func workload(t *testing.T) *rig {
 	r.m.node.boot.Set(0.1)
 	childEvents(r.m)
 	return r
+}
+
+// fillLimitedTopic creates a topic whose only place is taken, and in which another job waits.
+func (r *rig) fillLimitedTopic(name string) {
+	_, err := r.e.CreateTopic(engine.TopicSpec{Name: name, Concurrency: 1, Visibility: time.Hour})
+	require.NoError(r.t, err)
+	r.produce(name, 0, 2)
+	r.consume(name, 0)
+	r.dispatched()
+}
+
+// An operator can tell that a topic waits for its limit, and that the job in its place is old.
+func TestLimitedTopicShowsItsOldestLease(t *testing.T) {
+	r := newRig(t, Config{})
+	r.fillLimitedTopic("t")
+	require.Eventually(t, func() bool {
+		r.learn()
+		all := gather(t, r)
+		ages := all["narad_oldest_lease_age_seconds"].GetMetric()
+		return len(all["narad_partition_waiting_for_limit"].GetMetric()) == 1 &&
+			len(ages) == 1 && ages[0].GetGauge().GetValue() > 0
+	}, time.Minute, 10*time.Millisecond)
 }
 
 // childEvents reports a delayed child that is lagging and has lost records.
@@ -150,8 +173,8 @@ func TestValues(t *testing.T) {
 		{"narad_high_watermark", "partition=1 topic=orders", 5},
 		{"narad_ingress_wal_failed", "", 0},
 		{"narad_ingress_dispatch_backlog_records", "", 0},
-		{"narad_topics_total", "", 2},
-		{"narad_partitions_total", "", 4},
+		{"narad_topics_total", "", 3},
+		{"narad_partitions_total", "", 5},
 		{"narad_errors_total", "component=http kind=5xx", 1},
 		{"narad_errors_total", "component=storage kind=fsync_poisoned", 1},
 		{"narad_consume_empty_total", "topic=orders", 2},

@@ -28,7 +28,8 @@ var sections = []struct{ title, prefixes, note string }{
 	{"Traffic", "bytes_ consume_ http_ limit_ messages_ produce_", ""},
 	{
 		"Queue",
-		"ack consumer_ high_watermark inflight_ leases_ nack_ oldest_ parked_ reserve_ topic_paused",
+		"ack consumer_ high_watermark inflight_ leases_ nack_ oldest_ parked_ partition_waiting_ " +
+			"reserve_ topic_paused",
 		"",
 	},
 	{
