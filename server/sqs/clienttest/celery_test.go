@@ -3,6 +3,7 @@
 package clienttest
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -135,6 +136,27 @@ func TestCeleryKeepsAConcurrency(t *testing.T) {
 		most = max(most, running)
 	}
 	require.Equal(t, concurrency, most)
+}
+
+// With the guide's recipe, a worker repeats its deletes until an outage is over. If it gave them
+// up, the finished tasks would hold every place for the visibility timeout.
+func TestCeleryFreesItsPlacesAfterAnOutage(t *testing.T) {
+	needsAll(t)
+	const concurrency, outage = 2, 30 * time.Second
+	s := secured(t, 1)
+	s.announce(s.balance(), s.env[:2]...) // the node's own address changes with a restart
+	s.env = append(s.env, "LIMITED=1")
+	s.admin(fmt.Sprint("topic add celery --visibility 30m --concurrency ", concurrency))
+	c := startCelery(s, 1, 30*time.Minute)
+	c.run(jobs("send-gated", "gated", 3*concurrency)...)
+	c.await(concurrency)
+
+	c.restart(0, func(n *testcluster.Node) error {
+		err := errors.Join(n.Stop(), os.WriteFile(filepath.Join(c.dir, "gate"), nil, 0o600))
+		time.Sleep(outage) // the running tasks end meanwhile
+		return err
+	})
+	require.Equal(t, once("gated", 3*concurrency), c.finish(3*concurrency))
 }
 
 // A receive returns a run of one group, which a worker with several processes would run at once.

@@ -24,6 +24,7 @@ app.conf.update(
 if "LIMITED" in env:  # the recipe in docs/guides/limits.md
     app.conf.task_acks_late = True
     app.conf.worker_prefetch_multiplier = 1
+    app.conf.broker_transport_options["client-config"] = {"retries": {"mode": "standard", "max_attempts": 30}}
 
 
 @app.task(name="note")
@@ -48,6 +49,19 @@ def slow(name):
         time.sleep(0.5)
         spans.write("-")
     note(name)
+
+
+@app.task(name="gated")
+def gated(name):
+    """Runs until the file "gate" exists."""
+    note(name)
+    while not os.path.exists("gate"):
+        time.sleep(0.1)
+
+
+def send_gated(prefix, count):
+    for i in range(int(count)):
+        gated.delay(f"{prefix}{i}")
 
 
 def send_slow(prefix, count):
@@ -83,6 +97,7 @@ def await_held(count):
 if __name__ == "__main__":
     commands = {
         "send": send,
+        "send-gated": send_gated,
         "send-groups": send_groups,
         "send-slow": send_slow,
         "send-flaky": flaky.delay,
