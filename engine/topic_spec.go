@@ -242,8 +242,8 @@ func (s TopicSpec) EditedWith(patch TopicPatch) TopicSpec {
 
 // withImplied turns on what the limits of given imply, at a creation and at an edit alike (LIM-08).
 func (s TopicSpec) withImplied(given TopicSpec) TopicSpec {
-	// A plain topic has no pauses, so a failed job keeps its lease or is leased again at once. A few
-	// such jobs would take every place, and every token of a rate.
+	// A plain topic has no pauses, so a failed job keeps its lease or is leased again at once. A
+	// few such jobs would take every place, and every token of a rate.
 	s.Tracked = s.Tracked || given.HasLimits()
 	// A lease that a crash forgets would give its place to a second job.
 	s.DurableLeases = s.DurableLeases || given.Concurrency != 0 || given.KeyConcurrency != 0
@@ -415,8 +415,8 @@ type TopicPatch struct {
 	// restarts, purges and other patches.
 	DeliveryPaused *bool
 
-	// A limit applies to the backlog too, and ends no lease. As in a new topic, it turns on Tracked,
-	// and either concurrency turns on DurableLeases. The zero value removes the limit, but not those.
+	// A limit applies to the backlog too, and ends no lease. As in a new topic, it turns on
+	// Tracked, and either concurrency turns on DurableLeases. Zero removes only the limit.
 	Concurrency    *int
 	Rate           *Rate
 	Burst          *time.Duration // 0 means the default
