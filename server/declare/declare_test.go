@@ -134,6 +134,16 @@ topics:
     weights: {critical: 20}
 `
 
+// LIM-08: the result names what a limit has turned on, because that cannot be undone.
+func TestApplyReportsWhatLimitsImply(t *testing.T) {
+	r := newRig(t)
+	r.apply("root", "topics: {t: {}}")
+	require.Equal(t, []string{"change t rate:none>1/s tracked:false>true"},
+		r.apply("root", "topics: {t: {rate: 1/s}}"))
+	require.Equal(t, []string{"change t concurrency:none>5 durable-leases:false>true"},
+		r.apply("root", "topics: {t: {concurrency: 5}}"))
+}
+
 func TestApply(t *testing.T) {
 	for _, rows := range []map[string]row{topicRows, queueRows} {
 		for key := range rows {

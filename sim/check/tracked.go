@@ -375,7 +375,9 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 	for _, o := range p.model.Leased() {
 		lease, _ := p.model.Lease(o)
 		t := n.termsOf(p, o)
-		if !t.tracked || at < lease.Expiry {
+		// A lease from before the switch to tracked is no failure. Once another ledger has resumed
+		// it, its consumer can confirm it like any other.
+		if fromPlain := !t.tracked && (!t.resumed || !t.confirmed); fromPlain || at < lease.Expiry {
 			continue
 		}
 		n.checkOffer(p, t, env.Instant(lease.Expiry))

@@ -170,6 +170,9 @@ func TestScenariosThatSeedsMiss(t *testing.T) {
 	for name, text := range map[string]string{
 		"a freed place wakes a consumer": "topic t --tracked; limit t --key-concurrency 1; " +
 			"produce t a b --key k; consume t; consume t --wait 10s &; sleep 1s; ack a; wait",
+		"a limit turns on durable leases": "topic t --visibility 1m; limit t --concurrency 1; " +
+			"produce t a b; consume t; sleep 2s; power-loss; restart; consume t --wait 5s; " +
+			"expect not-delivered a b",
 		"a key's token wakes a consumer": "topic t --key-rate 1/s; produce t a b c --key k; " +
 			"consume t 3 --wait 10s",
 		"keyless messages have no rate": "topic t --key-rate 6/m; sleep 11s; produce t a --key k; " +

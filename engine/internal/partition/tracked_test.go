@@ -484,6 +484,36 @@ func TestSwitchDuringAConsume(t *testing.T) {
 	})
 }
 
+// LIM-07: a consumer renews its lease at the pace of the length that it began with, so no edit may
+// shorten that.
+func TestRunningLeaseKeepsItsLength(t *testing.T) {
+	track, shorten := engine.TopicPatch{Tracked: new(true)}, engine.TopicPatch{Visibility: new(time.Second)}
+	limit := engine.TopicPatch{Concurrency: new(5), Visibility: new(time.Second)}
+	for _, edits := range [][]engine.TopicPatch{{limit}, {track, shorten}} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: time.Minute})
+			l.produce("t", "job")
+			var d *engine.Delivery
+			l.call(func(e *core) {
+				var err error
+				d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Second, Tentative: true})
+				require.NoError(t, err)
+			})
+			for _, edit := range edits {
+				l.alter("t", edit)
+			}
+			for range 2 { // the second time, another ledger has resumed the lease
+				l.apply(d, private.Action{Op: private.OpExtend})
+				l.requireEmpty("t", 50*time.Second)
+				l.close()
+				l.mustBoot()
+			}
+			require.NoError(t, l.ack(d))
+		})
+	}
+}
+
 // RTY-01: a plain topic refuses everything that needs tracking, and has no ledger and no task for
 // one.
 func TestPlainTopicStaysPlain(t *testing.T) {
