@@ -36,12 +36,12 @@ type TopicSpec struct {
 // Limits decide when a due message may be leased. They hold for all consumers together. All fields
 // are zero for a topic without limits.
 //
-// Each partition has an equal share of a limit, and lends none of it. A topic that is created with
-// a limit therefore has one partition by default. It is also tracked, and with a concurrency it has
-// durable leases, so that running jobs keep their places through a crash.
+// Concurrency and Rate belong to the whole topic, and any partition can use all of them. A topic
+// that is created with a limit has one partition by default. It is also tracked, and with a
+// concurrency it has durable leases, so that running jobs keep their places through a crash.
 type Limits struct {
-	// Concurrency limits the live leases, from the number of partitions to 131,072. A prefetched
-	// message holds a place too. MaxInFlight still applies.
+	// Concurrency limits the live leases, from 1 to 131,072. A prefetched message holds a place
+	// too. MaxInFlight still applies.
 	Concurrency int `json:"concurrency,omitempty"`
 	// Rate limits how fast leases are granted, redeliveries included: such as "10/s", "60/m" or
 	// "1000/h", from 1/m to 10000/s. It is a pace, so 1000/h is one lease every 3.6 s.

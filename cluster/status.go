@@ -39,11 +39,12 @@ type Status struct {
 	VerdictRefused bool     // the condition behind the VerdictRefused event persists
 	Work           Work
 
-	Forked          []string          `json:",omitempty"` // see Options.Forked
-	Kept            []QuarantinedCopy `json:",omitempty"` // see Options.Kept
-	Limits          []ReachedLimit    `json:",omitempty"` // see Options.Limits
-	StalledChildren []StalledChild    `json:",omitempty"`
-	Groups          []GroupStatus     `json:",omitempty"`
+	Forked          []string           `json:",omitempty"` // see Options.Forked
+	Kept            []QuarantinedCopy  `json:",omitempty"` // see Options.Kept
+	Limits          []ReachedLimit     `json:",omitempty"` // see Options.Limits
+	Missing         []MissingPartition `json:",omitempty"`
+	StalledChildren []StalledChild     `json:",omitempty"`
+	Groups          []GroupStatus      `json:",omitempty"`
 }
 
 // ReachedLimit is a limit that has recently refused requests, or holds back a topic's messages.
@@ -95,6 +96,7 @@ func (n *Node) Status() Status {
 	if n.stalledChildren != nil {
 		status.StalledChildren = n.stalledChildren()
 	}
+	status.Missing = n.missingPartitions()
 	status.Producing = n.producing.Load()
 	status.Backlog = uint64(n.Engine.Backlog())
 	status.Awaits = n.awaitedPartitions()

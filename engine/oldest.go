@@ -55,7 +55,8 @@ func (t *topic) appendHeads(heads []partition.Head, via event.Handout) []partiti
 }
 
 // Overdue reports whether this node has a message of the topic for a consumer. For a tracked topic
-// it also returns how long the oldest one has been due.
+// it also returns how long the oldest one has been due. It ignores permits, because a node asks
+// for those only once a consumer has come to it.
 func (e *core) Overdue(topic string) (waited time.Duration, available bool) {
 	if !e.gate.Enter() {
 		return 0, false
@@ -66,7 +67,7 @@ func (e *core) Overdue(topic string) (waited time.Duration, available bool) {
 		return 0, false
 	}
 	if !t.settings.Load().Tracked {
-		return 0, t.Available() > 0
+		return 0, t.due() > 0
 	}
 	var scratch [manyPartitions]partition.Head
 	for _, h := range t.appendHeads(scratch[:0], event.HandoutScan) {

@@ -351,6 +351,7 @@ func (t *topic) arrange(state *metastore.State, current bool) error {
 		return nil
 	}
 
+	t.throttle.Follow(t.settings.Load())
 	err := t.find(current)
 	// Otherwise a partition may only seem not to be held, as while its list cannot be read.
 	mayArrange := current && t.placed.Load()

@@ -126,15 +126,15 @@ type TopicSpec struct {
 	// has them, and while deduplication needs them. Replaying a removed one gives [ErrOffsetGone].
 	DeleteAcked bool
 
-	// Concurrency limits the live leases of the whole topic, from Partitions to 131,072, and Rate
-	// how fast they are granted, redeliveries included. Each partition has an equal share and lends
-	// none of it, so a topic that is created with a limit has one partition by default. Such a
-	// topic is also tracked, and with a concurrency it has DurableLeases, so that running jobs keep
-	// their places through a crash. MaxInFlight still applies.
+	// Concurrency limits the live leases of the whole topic, from 1 to 131,072, and Rate how fast
+	// they are granted, redeliveries included. Any partition can use all of a limit. A topic that
+	// is created with one has one partition by default. Such a topic is also tracked, and with a
+	// concurrency it has DurableLeases, so that running jobs keep their places through a crash.
+	// MaxInFlight still applies.
 	Concurrency int
 	Rate        Rate
 	// Burst is how much idle time a rate may save up: 100 ms, the default, to a minute, in whole
-	// milliseconds. Nothing is saved up when a node begins to serve a partition.
+	// milliseconds. Nothing is saved up when a node begins to serve partition 0.
 	Burst time.Duration
 
 	// Fair makes the keys of each partition take turns, so that a flood of one key's messages does
@@ -305,7 +305,7 @@ func (s TopicSpec) validate() error {
 	if s.Burst%time.Millisecond != 0 {
 		return outOfRange("burst", s.Burst, "a whole number of milliseconds")
 	}
-	if err := s.limits().Validate(int32(s.Partitions), s.retry()); err != nil {
+	if err := s.limits().Validate(s.retry()); err != nil {
 		return invalidError{err}
 	}
 	for _, d := range append([]time.Duration{s.DedupWindow}, s.Backoff...) {

@@ -38,23 +38,24 @@ type joiningBody struct {
 
 // nodeStatusBody is the status that a member reports.
 type nodeStatusBody struct {
-	Node            string                    `json:"node"`
-	Version         string                    `json:"version,omitempty"`
-	Draining        bool                      `json:"draining"`
-	NotReady        string                    `json:"not_ready,omitempty"`
-	Faulty          bool                      `json:"faulty,omitempty"`
-	Degraded        []string                  `json:"degraded,omitempty"`
-	Refused         int                       `json:"partitions_refused,omitempty"`
-	Groups          []cluster.GroupStatus     `json:"groups,omitempty"`
-	BrokenLinks     []cluster.BrokenLink      `json:"broken_links,omitempty"`
-	Forked          []string                  `json:"forked_from,omitempty"`
-	StalledChildren []cluster.StalledChild    `json:"stalled_children,omitempty"`
-	Limits          []cluster.ReachedLimit    `json:"limits_reached,omitempty"`
-	ProduceInFlight int64                     `json:"produce_in_flight"`
-	DispatchBacklog uint64                    `json:"dispatch_backlog"`
-	Quarantine      quarantineBody            `json:"quarantine"`
-	Kept            []cluster.QuarantinedCopy `json:"kept,omitempty"`
-	Moves           []cluster.MoveProgress    `json:"moves"`
+	Node            string                     `json:"node"`
+	Version         string                     `json:"version,omitempty"`
+	Draining        bool                       `json:"draining"`
+	NotReady        string                     `json:"not_ready,omitempty"`
+	Faulty          bool                       `json:"faulty,omitempty"`
+	Degraded        []string                   `json:"degraded,omitempty"`
+	Refused         int                        `json:"partitions_refused,omitempty"`
+	Groups          []cluster.GroupStatus      `json:"groups,omitempty"`
+	BrokenLinks     []cluster.BrokenLink       `json:"broken_links,omitempty"`
+	Forked          []string                   `json:"forked_from,omitempty"`
+	StalledChildren []cluster.StalledChild     `json:"stalled_children,omitempty"`
+	Limits          []cluster.ReachedLimit     `json:"limits_reached,omitempty"`
+	Missing         []cluster.MissingPartition `json:"missing_partitions,omitempty"`
+	ProduceInFlight int64                      `json:"produce_in_flight"`
+	DispatchBacklog uint64                     `json:"dispatch_backlog"`
+	Quarantine      quarantineBody             `json:"quarantine"`
+	Kept            []cluster.QuarantinedCopy  `json:"kept,omitempty"`
+	Moves           []cluster.MoveProgress     `json:"moves"`
 }
 
 type quarantineBody struct {
@@ -132,6 +133,7 @@ func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 		Forked:          v.Status.Forked,
 		StalledChildren: v.Status.StalledChildren,
 		Limits:          v.Status.Limits,
+		Missing:         v.Status.Missing,
 		ProduceInFlight: v.Status.Producing,
 		DispatchBacklog: v.Status.Backlog,
 		Moves:           listOf(work.Moves),

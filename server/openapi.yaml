@@ -1183,8 +1183,8 @@ components:
         dedup_records: {type: integer, description: "How many earlier records of a partition are checked for duplicates: 1 to 1,000,000, or 0 for the default of 100,000. A change applies likewise."}
         durable_leases: {type: boolean, description: "Stores leases as durably as acks, so that they and their handles outlast a crash too. It limits `max_in_flight_per_partition` to 131,072, and cannot be turned off."}
         ordered: {type: boolean, description: "Delivers the messages of each key one at a time, in the order of their acceptance. A produce then needs a `key`, can have no `partition` or `delay`, and gets 503 while its partition is unavailable. It implies `durable_leases`. Changing it, or the `partitions` of an ordered topic, is 409."}
-        concurrency: {type: integer, description: "The most live leases of the whole topic, from the number of partitions to 131,072; 0 for no limit. Each partition has a fixed share. Any limit makes the topic tracked, and either concurrency turns on `durable_leases`, in a PATCH too. A topic that is created with a limit has one partition by default."}
-        rate: {type: string, description: "How fast leases are granted in the whole topic, such as `10/s`, `60/m` or `1000/h`, from 1/m to 10000/s; `none` for no limit. With the default burst, `10/s` allows at most ten in any second. It is shared like `concurrency`."}
+        concurrency: {type: integer, description: "The most live leases of the whole topic, from 1 to 131,072; 0 for no limit. Any partition can use all of it. Any limit makes the topic tracked, and either concurrency turns on `durable_leases`, in a PATCH too. A topic that is created with a limit has one partition by default."}
+        rate: {type: string, description: "How fast leases are granted in the whole topic, such as `10/s`, `60/m` or `1000/h`, from 1/m to 10000/s; `none` for no limit. With the default burst, `10/s` allows at most ten in any second. Any partition can use all of it."}
         burst_ms: {type: integer, format: int64, description: "How much idle time a rate may save up: 100 to 60,000, or 0 for the default of 100."}
         fair: {type: boolean, description: "Lets the keys of each partition take turns. It makes the topic tracked, and is 400 for an ordered one. It counts as a limit. The next three imply it, and `false` is 400 while one of them is set."}
         key_concurrency: {type: integer, description: "The most live leases of each key in each partition: 1 to 131,072, or 0 for no limit. Messages without a key have no such limit."}
@@ -1560,6 +1560,7 @@ components:
         forked_from: {type: array, items: {type: string}, description: "Nodes whose metadata has another history."}
         stalled_children: {type: array, items: {$ref: "#/components/schemas/StalledChild"}}
         limits_reached: {type: array, items: {$ref: "#/components/schemas/ReachedLimit"}}
+        missing_partitions: {type: array, items: {$ref: "#/components/schemas/MissingPartition"}}
         produce_in_flight: {type: integer, format: int64}
         dispatch_backlog: {type: integer, format: int64}
         quarantine: {$ref: "#/components/schemas/Quarantine"}
@@ -1568,6 +1569,14 @@ components:
           items: {$ref: "#/components/schemas/QuarantinedCopy"}
           description: "The first 100 files and directories of any kind that the node keeps for its operator, as `narad salvage` lists them. Up to 30 s old."
         moves: {type: array, items: {$ref: "#/components/schemas/MoveProgress"}}
+    MissingPartition:
+      type: object
+      description: A partition without which a topic with a concurrency or a rate delivers nothing.
+      required: [topic, partition, node]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        node: {type: string, description: "Its owner."}
     ReachedLimit:
       type: object
       required: [limit]

@@ -127,14 +127,6 @@ func (b *backlogs) nextTurn(owners []string, now env.Instant) string {
 	return turns[b.turn%len(turns)]
 }
 
-// rotate returns the numbers below n in turn.
-func (b *backlogs) rotate(n int) int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.turn++
-	return b.turn % n
-}
-
 func (b *backlogs) attend(now env.Instant) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -169,16 +161,6 @@ func (r *request) takeOlder(route *route) ([]*engine.Delivery, error) {
 		return ds, err
 	}
 	return nil, engine.ErrEmpty
-}
-
-// takeInRotation is like takeOlder, for a topic with a rate. A consumer that polls slowly would
-// always find a new token here, while those of the other owners go to waste. So each node is asked
-// first equally often, however old its messages are.
-func (r *request) takeInRotation(route *route) ([]*engine.Delivery, error) {
-	if route.backlogs.rotate(len(route.owners)+1) == 0 {
-		return nil, engine.ErrEmpty
-	}
-	return r.probe(false)
 }
 
 // chooseOlder returns the owner to serve before this node, if any, and how long it must have

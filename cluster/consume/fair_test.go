@@ -163,22 +163,23 @@ func TestFairConsumeOfAPlainTopic(t *testing.T) {
 	}
 }
 
-// LIM-05: a consumer that polls slowly always finds a token at its own node.
-func TestSlowPollsUseTheRateOfEveryNode(t *testing.T) {
-	run(t, 2, func(s *stage) {
-		s.store(0, 10)
-		s.store(1, 10)
-		s.NoError(s.b1.Try(func(n *node.Node) error {
-			_, err := n.AlterTopic("t", engine.TopicPatch{Rate: &engine.Rate{N: 10, Per: time.Second}})
-			return err
-		}))
-		var from [2]int
-		for range 10 {
-			s.Sleep(time.Second)
-			from[s.start(s.b1, &private.ConsumeRequest{}, 1).gets(1)[0].Partition]++
-		}
-		s.Equal([2]int{5, 5}, from)
-	})
+// LIM-05: a consume that does not wait gets its permit from the grantor, wherever the two are.
+func TestPollsFetchTheirPermits(t *testing.T) {
+	for partition := range int32(2) {
+		run(t, 2, func(s *stage) {
+			s.store(partition, 10)
+			s.NoError(s.b1.Try(func(n *node.Node) error {
+				_, err := n.AlterTopic("t", engine.TopicPatch{Rate: &engine.Rate{N: 10, Per: time.Second}})
+				return err
+			}))
+			for range 5 {
+				for _, at := range []*member{s.b1, s.b2} {
+					s.Sleep(time.Second)
+					s.start(at, &private.ConsumeRequest{}, 1).gets(1)
+				}
+			}
+		})
+	}
 }
 
 // Nodes that each have consumers, and messages of the same age, forward nothing.

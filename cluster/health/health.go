@@ -6,7 +6,9 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -35,18 +37,19 @@ type Member struct {
 	Stuck       []cluster.StuckMove `json:"stuck_moves"`
 	StatusError string              `json:"status_error"`
 	Report      struct {
-		Node        string                    `json:"node"`
-		Version     string                    `json:"version"`
-		NotReady    string                    `json:"not_ready"`
-		Faulty      bool                      `json:"faulty"`
-		Degraded    []string                  `json:"degraded"`
-		Refused     int                       `json:"partitions_refused"`
-		Groups      []cluster.GroupStatus     `json:"groups"`
-		BrokenLinks []cluster.BrokenLink      `json:"broken_links"`
-		Forked      []string                  `json:"forked_from"`
-		Stalled     []cluster.StalledChild    `json:"stalled_children"`
-		Limits      []cluster.ReachedLimit    `json:"limits_reached"`
-		Kept        []cluster.QuarantinedCopy `json:"kept"`
+		Node        string                     `json:"node"`
+		Version     string                     `json:"version"`
+		NotReady    string                     `json:"not_ready"`
+		Faulty      bool                       `json:"faulty"`
+		Degraded    []string                   `json:"degraded"`
+		Refused     int                        `json:"partitions_refused"`
+		Groups      []cluster.GroupStatus      `json:"groups"`
+		BrokenLinks []cluster.BrokenLink       `json:"broken_links"`
+		Forked      []string                   `json:"forked_from"`
+		Stalled     []cluster.StalledChild     `json:"stalled_children"`
+		Limits      []cluster.ReachedLimit     `json:"limits_reached"`
+		Missing     []cluster.MissingPartition `json:"missing_partitions"`
+		Kept        []cluster.QuarantinedCopy  `json:"kept"`
 		Quarantine  struct {
 			Copies int `json:"copies"`
 		} `json:"quarantine"`
@@ -77,6 +80,7 @@ func MemberOf(v cluster.MemberView) Member {
 		r.Forked = s.Forked
 		r.Stalled = s.StalledChildren
 		r.Limits = s.Limits
+		r.Missing = s.Missing
 		r.Kept = s.Kept
 		r.Quarantine.Copies = len(s.Work.Quarantined)
 	}
@@ -205,6 +209,7 @@ func (c Cluster) Problems() (all Problems) {
 			all = append(all, childProblem(child, "is stuck"))
 		}
 	}
+	all = append(all, c.stoppedTopics()...)
 	all = append(all, c.groupProblems()...)
 	if slow != "" && len(all) > 0 { // a slow write that harms nothing is no problem
 		all.Warnf("The disk is slow on %s: syncs take over half a second, which can make "+
@@ -232,6 +237,26 @@ func (c Cluster) stalledChildren() (all []cluster.StalledChild) {
 				all[at] = child
 			}
 		}
+	}
+	return all
+}
+
+// stoppedTopics describes the topics whose limits wait for partitions that are missing.
+func (c Cluster) stoppedTopics() (all Problems) {
+	byTopic := map[string][]string{}
+	for _, m := range c.Members {
+		for _, p := range m.Report.Missing {
+			name := fmt.Sprintf("partition %d on %s", p.Partition, cmp.Or(p.Node, "no node"))
+			if !slices.Contains(byTopic[p.Topic], name) {
+				byTopic[p.Topic] = append(byTopic[p.Topic], name)
+			}
+		}
+	}
+	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
+		text := fmt.Sprintf(`%s delivers nothing, because its limits cannot be kept without %s. Bring that `+
+			`back, or remove them with "narad topic edit %s --concurrency none --rate none".`,
+			topic, strings.Join(byTopic[topic], " and "), topic)
+		all = append(all, Problem{Severe: true, Topic: topic, Text: text})
 	}
 	return all
 }

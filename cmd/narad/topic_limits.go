@@ -111,18 +111,14 @@ func limitsIn(t client.Topic) *metastore.Topic {
 	return m
 }
 
-// addLimitRows adds a topic's limits and their shares to the output of `topic info`.
+// addLimitRows adds a topic's limits to the output of `topic info`.
 func addLimitRows(w table, t client.Topic) {
 	m := limitsIn(t)
 	if m.Concurrency > 0 {
-		w.row("concurrency", fmt.Sprint(m.Concurrency)+concurrencyShares(m))
+		w.row("concurrency", m.Concurrency)
 	}
 	if m.Rate.IsSet() {
-		text := fmt.Sprintf("%v, with a burst of %s", m.Rate, terms.Duration(m.Burst()))
-		if m.Partitions > 1 {
-			text += fmt.Sprintf("; 1/%d of it for each partition", m.Partitions)
-		}
-		w.row("rate", text)
+		w.row("rate", fmt.Sprintf("%v, with a burst of %s", m.Rate, terms.Duration(m.Burst())))
 	}
 	if t.Fair {
 		w.row("fair", "keys take turns")
@@ -167,30 +163,35 @@ func addWaitingKeyRows(w table, t client.Topic) {
 	}
 }
 
-func concurrencyShares(m *metastore.Topic) string {
-	most, fewest := m.ConcurrencyShare(0), m.ConcurrencyShare(m.Partitions-1)
-	switch {
-	case m.Partitions == 1:
-		return ""
-	case most == fewest:
-		return fmt.Sprintf("; %d for each partition", most)
-	}
-	return fmt.Sprintf("; %d or %d for each partition", fewest, most)
-}
-
 // adviseOnNew says what a user may not expect of a topic that has just been created.
 func (a *app) adviseOnNew(ctx context.Context, t client.Topic) {
 	if !t.Tracked && isTerminal(a.stderr) { // a script has made its choice
 		a.note("jobs that can fail want --backoff 1s,10s,1m")
 	}
 	a.warnOfEffects(t)
-	if t.Partitions > 1 || t.Replicas > 1 || (!limitsIn(t).Throttles() && !t.Fair) {
+	a.warnOfOneCopy(ctx, t)
+}
+
+// warnOfOneCopy warns that a limited topic with one copy depends on the nodes that have it.
+func (a *app) warnOfOneCopy(ctx context.Context, t client.Topic) {
+	m := limitsIn(t)
+	var cost string
+	switch {
+	case t.Replicas > 1:
+		return
+	case t.Partitions == 1 && (m.Throttles() || t.Fair):
+		cost = "has one partition, so it delivers nothing while that node is down"
+	case m.Concurrency > 0:
+		cost = "has one copy, so its concurrency can stop all delivery while the node of any of its " +
+			"partitions is down"
+	case m.Rate.IsSet():
+		cost = "has one copy, so its rate stops all delivery while the node of partition 0 is down"
+	default:
 		return
 	}
 	var list health.Cluster // stays empty for a user who may not see it
 	if _, _ = a.getCluster(ctx, membersPath, false, &list); len(list.Members) > 1 {
-		a.note("%s has one partition, so it delivers nothing while that node is down; "+
-			"--replicas 3 avoids that", t.Name)
+		a.note("%s %s; a topic that is created with --replicas 3 avoids that", t.Name, cost)
 	}
 }
 
@@ -218,16 +219,17 @@ func (a *app) warnOfLimits(ctx context.Context, c *client.Client, name string) {
 		return
 	}
 	a.warnOfEffects(t)
+	a.warnOfOneCopy(ctx, t)
 	m := limitsIn(t)
-	var longest int64
+	var waiting int64
 	for _, p := range t.PartitionStats {
-		longest = max(longest, backlogIn(p).Waiting)
+		waiting += backlogIn(p).Waiting
 	}
 	outlasts := func(messages int64, interval time.Duration) bool {
 		return t.RetentionMs > 0 && float64(messages)*interval.Seconds()*1000 > float64(t.RetentionMs)
 	}
-	tooSlow := func(k client.WaitingKey) bool { return !k.Keyless && outlasts(k.Waiting, m.KeyRate.Interval(1)) }
-	if outlasts(longest, m.Rate.Interval(m.Partitions)) || slices.ContainsFunc(waitingKeys(t), tooSlow) {
+	tooSlow := func(k client.WaitingKey) bool { return !k.Keyless && outlasts(k.Waiting, m.KeyRate.Interval()) }
+	if outlasts(waiting, m.Rate.Interval()) || slices.ContainsFunc(waitingKeys(t), tooSlow) {
 		a.note("at this rate, the backlog of %s outlasts its retention of %s, which would delete "+
 			"unacked messages; raise the rate or the retention", t.Name, retentionText(t.RetentionMs))
 	}
@@ -239,19 +241,12 @@ func (a *app) warnOfEffects(t client.Topic) {
 	if t.BurstMs != 0 && !m.Rate.IsSet() && !m.KeyRate.IsSet() {
 		a.note("the burst of %s has no effect without --rate or --key-rate", t.Name)
 	}
-	if share := m.ConcurrencyShare(0); share > t.MaxInFlight {
+	if t.Concurrency > t.MaxInFlight {
 		a.note("--max-in-flight still allows %s only %d leases per partition; raise it to %d",
-			t.Name, t.MaxInFlight, share)
-	}
-	if t.Partitions > 1 && m.Rate.Interval(m.Partitions) > max(m.Burst(), time.Second) {
-		a.note("each partition of %s keeps its own pace, so %d jobs can start at once",
-			t.Name, t.Partitions)
+			t.Name, t.MaxInFlight, t.Concurrency)
 	}
 	if t.Partitions > 1 && (t.KeyConcurrency > 0 || t.KeyRate != "") {
 		a.note("a key has its limits in each of the %d partitions that has jobs of it", t.Partitions)
-	}
-	if t.Partitions > 1 && len(t.Weights) > 0 {
-		a.note("weights are exact only within a partition; a new topic with --weights has one")
 	}
 }
 

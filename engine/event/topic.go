@@ -68,9 +68,7 @@ type (
 	LimitsSet struct {
 		Key                        base.Key
 		MaxInFlight, MaxAckedAhead int
-		// The topic's limits, and among how many partitions they are divided.
-		Limits     metastore.Limits
-		Partitions int32
+		Limits                     metastore.Limits // of the topic
 	}
 	// OpenFailed reports a commit that could not open its partition's log.
 	OpenFailed struct {

@@ -69,6 +69,21 @@ const keyedStep = 64
 // IsFair reports whether the policy makes keys take turns.
 func (l *Ledger) IsFair() bool { return l.lines != nil }
 
+// Weight returns how many leases the ledger grants before every eligible key has had a turn. That
+// is 1 unless it is fair.
+func (l *Ledger) Weight() int {
+	if l.lines == nil {
+		return 1
+	}
+	sum := l.lines.turns.Len()
+	for key, weight := range l.lines.Weights { // order-free: a sum
+		if ln := l.lines.byKey[key]; ln != nil && ln.turn != nil {
+			sum += weight - 1
+		}
+	}
+	return sum
+}
+
 // setFairness applies [Policy.Fair].
 func (l *Ledger) setFairness(f *Fairness) {
 	switch {

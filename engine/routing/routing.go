@@ -42,6 +42,7 @@ type Owners interface {
 // Cluster is an engine's view of its cluster.
 type Cluster interface {
 	Owners
+	Grantors
 	// Volume returns the name that assignments use for this data directory.
 	Volume() string
 	// MembershipValid reports whether the node's membership lease is valid, which guarantees that

@@ -17,11 +17,14 @@ const (
 	LevelCredentials = 19
 	// LevelLimits has [Limits].
 	LevelLimits = 20
+	// LevelTopicLimits has one grantor for a topic's concurrency and rate, instead of a share for
+	// each partition, and so allows a concurrency below the number of partitions.
+	LevelTopicLimits = 21
 
 	// OldestLevel is the lowest level that this binary can be upgraded from.
 	OldestLevel = LevelOrdered
 	// Level is this binary's feature level.
-	Level = LevelLimits
+	Level = LevelTopicLimits
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

@@ -13,7 +13,7 @@ import (
 // Limits holds the settings that decide when a due message may be leased. All fields are zero for a
 // topic without them, and are then omitted from its encoding.
 type Limits struct {
-	// Concurrency and Rate apply to the whole topic. Each partition has a fixed share of them.
+	// Concurrency and Rate apply to the whole topic.
 	Concurrency int32 `json:"concurrency,omitempty"`
 	Rate        Rate  `json:"rate,omitzero"`
 	// BurstMs is how much idle time a rate may save up. 0 means [MinBurst].
@@ -54,29 +54,15 @@ func (l Limits) Burst() time.Duration {
 	return cmp.Or(time.Duration(l.BurstMs)*time.Millisecond, MinBurst)
 }
 
-// ConcurrencyShare returns a partition's part of the topic's concurrency, or 0 if there is none.
-// The lowest partitions get the remainder.
-func (t *Topic) ConcurrencyShare(partition int32) int {
-	share := t.Concurrency / t.Partitions
-	if partition < t.Concurrency%t.Partitions {
-		share++
-	}
-	return int(share)
-}
-
-// Validate returns an error wrapping ErrInvalid if a topic with that many partitions and those
-// retry settings cannot have these limits.
-func (l Limits) Validate(partitions int32, r Retry) error {
+// Validate returns an error wrapping ErrInvalid if a topic with those retry settings cannot have
+// these limits.
+func (l Limits) Validate(r Retry) error {
 	invalid := func(format string, a ...any) error {
 		return fmt.Errorf("%w limits: %s", ErrInvalid, fmt.Sprintf(format, a...))
 	}
 	switch {
 	case l.Concurrency < 0 || l.Concurrency > MaxConcurrency:
 		return invalid("concurrency must be 1 to %d, such as 10", MaxConcurrency)
-	case l.Concurrency != 0 && l.Concurrency < partitions:
-		return invalid("concurrency must be at least the number of partitions, %d, because each needs "+
-			"a place; raise it, or use a new topic, which has one partition if it is created with a limit",
-			partitions)
 	case !l.Rate.isValid():
 		return invalid("rate %v", errRate)
 	case l.BurstMs != 0 && (l.BurstMs < MinBurst.Milliseconds() || l.BurstMs > MaxBurst.Milliseconds()):
@@ -186,17 +172,16 @@ func (r Rate) isValid() bool {
 // IsSet reports whether r limits anything.
 func (r Rate) IsSet() bool { return r != Rate{} }
 
-// Interval returns the time between the leases of one of some equal shares, rounded up. It is 0
-// if r is not set.
+// Interval returns the time between leases, rounded up. It is 0 if r is not set.
 //
 // A rate of N means at most N leases in any period. A pacer that has saved up [MinBurst] is that
 // far ahead of its schedule, so the schedule spreads N leases over a period plus MinBurst.
-func (r Rate) Interval(shares int32) time.Duration {
+func (r Rate) Interval() time.Duration {
 	if !r.IsSet() {
 		return 0
 	}
 	n := time.Duration(r.N)
-	return ((r.Per+MinBurst)*time.Duration(shares) + n - 1) / n
+	return (r.Per + MinBurst + n - 1) / n
 }
 
 // String implements [fmt.Stringer].

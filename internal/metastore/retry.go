@@ -152,6 +152,11 @@ func (s *State) propagateRetry(name string, before *entry) error {
 			return err
 		}
 	}
+	if e != nil && e.Concurrency != 0 && e.Concurrency < e.Partitions {
+		if err := s.Knows(LevelTopicLimits); err != nil {
+			return err
+		}
+	}
 	if e != nil {
 		if err := s.checkReplication(e); err != nil {
 			return err

@@ -27,7 +27,7 @@ func (t *Topic) check() error {
 	if err := t.Retry.Validate(t.Name); err != nil {
 		return err
 	}
-	if err := t.Limits.Validate(t.Partitions, t.Retry); err != nil {
+	if err := t.Limits.Validate(t.Retry); err != nil {
 		return err
 	}
 	if err := t.Annotations.Validate(t.Tracked); err != nil {

@@ -46,7 +46,7 @@ func (d Difference) LoosensLimit() bool {
 	case keyRate, keyKeyRate:
 		from, _ := terms.ParseRate(d.From)
 		to, _ := terms.ParseRate(d.To)
-		return to.Interval(1) < from.Interval(1)
+		return to.Interval() < from.Interval()
 	case keyFair:
 		return d.From == "true"
 	case keyBurst:

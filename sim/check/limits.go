@@ -22,14 +22,58 @@ import (
 // has returned.
 type Limits struct {
 	Now func() env.Instant
-	// IsDeposed, if set, reports whether a node still leads a group that has a newer leader. It
-	// keeps the limits alone, so its leases count against a rate only at that node.
+	// IsDeposed, if set, reports whether a node still leads a group that has a newer leader. Its
+	// successor knows neither its newest leases nor its permits.
 	IsDeposed func(node string) bool
 
 	tables  map[tableKey]*limitedTable
-	paces   map[incKey]*paceHistory
+	topics  map[topicKey]*limitedTopic
 	keys    map[incKey]*fairKeys // nil once the partition is no longer fair
 	checked Counts
+}
+
+// limitedTopic follows an incarnation of a topic on all nodes.
+type limitedTopic struct {
+	known  map[string]topicRule    // by node
+	newest map[int32]*limitedTable // of each partition's latest owner
+	pace   *paceHistory            // nil unless the nodes agree on a rate
+	// pacedFrom is the true time of the last lease, or a later one at which the pacer was empty.
+	pacedFrom env.Instant
+}
+
+// topicRule is what a topic's partitions must keep together.
+type topicRule struct {
+	concurrency int
+	pace        paceRule
+}
+
+func topicRuleOf(l metastore.Limits) topicRule {
+	return topicRule{int(l.Concurrency), paceRuleOf(l.Rate, l.BurstMs)}
+}
+
+// rule returns the limits that are in force. There are none while an edit is spreading.
+func (t *limitedTopic) rule() (rule topicRule) {
+	for i, node := range slices.Sorted(maps.Keys(t.known)) {
+		if i > 0 && t.known[node] != rule {
+			return topicRule{}
+		}
+		rule = t.known[node]
+	}
+	return rule
+}
+
+// learn records the limits that a node has applied.
+func (t *limitedTopic) learn(node string, l metastore.Limits) {
+	t.known[node] = topicRuleOf(l)
+	t.pace = historyFor(t.rule().pace, t.pace)
+}
+
+func (c *Limits) topic(name string, id base.Incarnation) *limitedTopic {
+	key := topicKey{name, id}
+	if c.topics[key] == nil {
+		c.topics[key] = &limitedTopic{known: map[string]topicRule{}, newest: map[int32]*limitedTable{}}
+	}
+	return c.topics[key]
 }
 
 // fairKeys follows the keys of a partition while it is fair.
@@ -47,17 +91,20 @@ type tableKey struct {
 
 // limitedTable follows the leases of one table. Expiries are on its node's clock.
 type limitedTable struct {
-	at         incKey
-	limits     metastore.Limits
-	partitions int32
-	leases     map[int64]*limitedLease
+	at     incKey
+	topic  *limitedTopic
+	node   string
+	isOpen func() bool // false once it is dropped, or its process has ended
+	limits metastore.Limits
+	// inherited has the leases of the partition's previous table.
+	inherited map[int64]*limitedLease
+	leases    map[int64]*limitedLease
 	// These are true times. servedFrom is when every pacer was empty, or later. pacedFrom is that
 	// or the time of the last lease, and leasedAt has that of each offset's last one.
 	servedFrom, pacedFrom env.Instant
 	leasedAt              map[int64]env.Instant
 	granted               int
-	// alone and keysAlone hold the leases that were granted by a deposed leader.
-	alone     *paceHistory
+	// keysAlone holds the leases that were granted by a deposed leader.
 	keysAlone map[string]*paceHistory
 }
 
@@ -65,6 +112,8 @@ type limitedLease struct {
 	inflight.Lease
 	granted env.Instant  // true time
 	pace    *paceHistory // nil if there was no rate
+	// countsUntil is the true time until which it certainly holds one of the topic's places.
+	countsUntil env.Instant
 
 	// The rules for keys under which it was granted. All are zero for a resumed lease.
 	number   int
@@ -74,17 +123,10 @@ type limitedLease struct {
 	keyPaces map[string]*paceHistory
 }
 
-// share returns the table's part of the concurrency, or 0.
-func (t *limitedTable) share() int { return concurrencyShare(t.limits, t.partitions, t.at.Partition) }
-
-func concurrencyShare(l metastore.Limits, partitions, index int32) int {
-	return int((l.Concurrency + partitions - 1 - index) / partitions)
-}
-
-// paceRule is a rate, as one partition must keep it.
+// paceRule is a rate.
 type paceRule struct{ interval, burst time.Duration }
 
-func paceRuleOf(r metastore.Rate, shares int32, burstMs int64) paceRule {
+func paceRuleOf(r metastore.Rate, burstMs int64) paceRule {
 	if r.N == 0 {
 		return paceRule{}
 	}
@@ -92,14 +134,10 @@ func paceRuleOf(r metastore.Rate, shares int32, burstMs int64) paceRule {
 	// demands just that of the default burst: N+1 leases must take a whole period.
 	const defaultBurst = 100 * time.Millisecond
 	burst := cmp.Or(time.Duration(burstMs)*time.Millisecond, defaultBurst)
-	return paceRule{(r.Per + defaultBurst) * time.Duration(shares) / time.Duration(r.N), burst}
+	return paceRule{(r.Per + defaultBurst) / time.Duration(r.N), burst}
 }
 
-func (t *limitedTable) rule() paceRule {
-	return paceRuleOf(t.limits.Rate, t.partitions, t.limits.BurstMs)
-}
-
-func (t *limitedTable) keyRule() paceRule { return paceRuleOf(t.limits.KeyRate, 1, t.limits.BurstMs) }
+func (t *limitedTable) keyRule() paceRule { return paceRuleOf(t.limits.KeyRate, t.limits.BurstMs) }
 
 // paceHistory has the true times of the leases under one rule, ascending. A new rule has a new one.
 type paceHistory struct {
@@ -136,49 +174,63 @@ func (h *paceHistory) add(at env.Instant) error {
 
 // seeLimits checks one of the node's events against the limits.
 func (n *Node) seeLimits(v engine.Event) {
-	n.fail(n.Limits.see(n.name, v))
+	n.fail(n.Limits.see(n, v))
 	if v, ok := v.(event.Leased); ok && n.Limits != nil && n.Limits.IsDeposed != nil {
 		t := n.Limits.tables[tableKey{n.name, v.Key}]
 		hasRate := t != nil && (t.limits.Rate.IsSet() || t.limits.KeyRate.IsSet())
-		n.Waive(UncheckedRate, deposedLeader.If(hasRate && n.Limits.IsDeposed(n.name)))
+		n.Waive(UncheckedRate, deposedLeader.If(hasRate && n.Limits.anyDeposed(t.topic)))
 	}
 }
 
 // see checks an event of a node. c may be nil.
-func (c *Limits) see(node string, v engine.Event) error {
+func (c *Limits) see(n *Node, v engine.Event) error {
 	if c == nil {
 		return nil
 	}
+	node := n.name
 	if c.tables == nil {
-		c.tables, c.paces = map[tableKey]*limitedTable{}, map[incKey]*paceHistory{}
+		c.tables, c.topics = map[tableKey]*limitedTable{}, map[topicKey]*limitedTopic{}
 		c.keys = map[incKey]*fairKeys{}
 	}
 	table := func(key engine.Key) *limitedTable {
-		return cmp.Or(c.tables[tableKey{node, key}], new(limitedTable))
+		return cmp.Or(c.tables[tableKey{node, key}], &limitedTable{topic: c.topic(key.Topic, "")})
 	}
 	switch v := v.(type) {
 	case event.LeaseTableOpened:
-		c.tables[tableKey{node, v.Key}] = &limitedTable{
-			at: incKey{v.Key, v.Incarnation}, leases: map[int64]*limitedLease{},
-			servedFrom: c.Now(), pacedFrom: c.Now(), leasedAt: map[int64]env.Instant{},
-			keysAlone: map[string]*paceHistory{},
+		c.open(n, v)
+	case event.LeaseTableDropped:
+		table(v.Key).isOpen = func() bool { return false }
+	case event.PartitionArrived:
+		if t := c.topic(v.Key.Topic, v.Incarnation).newest[v.Key.Partition]; t != nil {
+			t.isOpen = func() bool { return false }
 		}
+	case event.TopicAltered:
+		c.topic(v.Topic.Name, v.Topic.ID).learn(node, v.Topic.Limits)
 	case event.PhaseChanged:
 		t := table(v.Key)
-		t.servedFrom, t.pacedFrom = c.Now(), c.Now()
+		t.servedFrom, t.pacedFrom, t.topic.pacedFrom = c.Now(), c.Now(), c.Now()
 	case event.LimitsSet:
 		t := table(v.Key)
-		t.limits, t.partitions = v.Limits, v.Partitions
+		t.limits = v.Limits
+		t.topic.learn(node, v.Limits)
 		c.follow(t)
 	case event.Leased:
 		return c.leased(node, table(v.Key), v)
 	case event.Delivered:
 		return c.delivered(table(v.Key), v)
 	case event.LeaseResumed:
-		table(v.Key).leases[v.Lease.Offset] = &limitedLease{Lease: v.Lease}
+		t, l := table(v.Key), &limitedLease{Lease: v.Lease}
+		// A crash can revive a lease that had ended, and whose place has been given away.
+		if was := t.inherited[l.Offset]; was != nil && was.Nonce == l.Nonce && was.countsUntil > c.Now() {
+			l.countsUntil = min(was.countsUntil, c.certainlyBefore(l.Expiry, v.At))
+		}
+		t.leases[l.Offset] = l
 	case event.LeaseExtended:
 		if l := table(v.Key).leases[v.Lease.Offset]; l != nil {
 			l.Expiry = v.Lease.Expiry
+			if l.countsUntil != 0 {
+				l.countsUntil = c.certainlyBefore(l.Expiry, v.At)
+			}
 		}
 	case event.Acked:
 		delete(table(v.Key).leases, v.Offset)
@@ -198,7 +250,6 @@ func (c *Limits) see(node string, v engine.Event) error {
 
 // follow starts new histories for the rules in which a table differs from the last one.
 func (c *Limits) follow(t *limitedTable) {
-	c.paces[t.at] = historyFor(t.rule(), c.paces[t.at])
 	k := c.keys[t.at]
 	switch {
 	case !t.limits.Fair && k != nil:
@@ -217,27 +268,82 @@ func (t *limitedTable) dropBelow(oldest base.Offset) {
 
 func (c *Limits) leased(node string, t *limitedTable, v event.Leased) error {
 	maps.DeleteFunc(t.leases, func(_ int64, l *limitedLease) bool { return l.Expiry <= v.At })
-	if share := t.share(); share > 0 {
-		if c.checked[limitCheck]++; len(t.leases) >= share {
-			return model.Violate("LIM-01", "offset %d of %v is leased beside %d others, but its share of "+
-				"a concurrency of %d is %d", v.Lease.Offset, v.Key, len(t.leases), t.limits.Concurrency, share)
+	if limit := t.topic.rule().concurrency; limit > 0 && !c.isDeposed(node) {
+		c.checked[limitCheck]++
+		if others := c.leasesBeside(t); others >= limit {
+			return model.Violate("LIM-01", "offset %d of %v is leased beside %d others, but the topic's "+
+				"concurrency is %d", v.Lease.Offset, v.Key, others, limit)
 		}
 	}
 	c.follow(t)
-	if t.pacedFrom = c.Now(); t.leasedAt != nil {
+	if t.pacedFrom, t.topic.pacedFrom = c.Now(), c.Now(); t.leasedAt != nil {
 		t.leasedAt[v.Lease.Offset] = c.Now()
 	}
 	t.granted++
-	l := &limitedLease{Lease: v.Lease, granted: c.Now(), pace: c.paces[t.at], number: t.granted}
+	l := &limitedLease{Lease: v.Lease, granted: c.Now(), pace: t.topic.pace, number: t.granted}
+	l.countsUntil = c.certainlyBefore(l.Expiry, v.At)
 	if k := c.keys[t.at]; k != nil {
 		l.keys, l.keyLimit, l.keyRule, l.keyPaces = k, int(t.limits.KeyConcurrency), k.rule, k.paces
 	}
-	if c.IsDeposed != nil && c.IsDeposed(node) {
-		t.alone = historyFor(t.rule(), t.alone)
-		l.pace, l.keyPaces = t.alone, t.keysAlone
+	if c.anyDeposed(t.topic) { // it may be the grantor
+		l.pace = nil
+	}
+	if c.isDeposed(node) {
+		l.keyPaces, l.countsUntil = t.keysAlone, 0
 	}
 	t.leases[v.Lease.Offset] = l
 	return nil
+}
+
+func (c *Limits) isDeposed(node string) bool { return c.IsDeposed != nil && c.IsDeposed(node) }
+
+func (c *Limits) anyDeposed(t *limitedTopic) bool {
+	return slices.ContainsFunc(slices.Sorted(maps.Keys(t.known)), c.isDeposed)
+}
+
+// certainlyBefore converts an expiry to a true time that is no later. now is on the same clock.
+func (c *Limits) certainlyBefore(expiry, now env.Instant) env.Instant {
+	left := expiry.Sub(now)
+	return c.Now().Add(left - maxDrift(left) - 1)
+}
+
+// leasesBeside counts the leases that hold a topic's places when one of its tables grants another.
+// It leaves out those of a process that has ended, which may be forgotten. Package history judges
+// the ones that were promised to survive.
+func (c *Limits) leasesBeside(granting *limitedTable) int {
+	n := len(granting.leases)
+	for _, l := range granting.leases { // order-free: a count
+		if l.countsUntil == 0 {
+			n--
+		}
+	}
+	for partition, t := range granting.topic.newest { // order-free: a count
+		if partition == granting.at.Partition || !t.isOpen() || c.isDeposed(t.node) {
+			continue
+		}
+		for _, l := range t.leases { // order-free: a count
+			if l.countsUntil > c.Now() {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// open starts to follow a new lease table.
+func (c *Limits) open(n *Node, v event.LeaseTableOpened) {
+	topic, run := c.topic(v.Key.Topic, v.Incarnation), n.run
+	t := &limitedTable{
+		at: incKey{v.Key, v.Incarnation}, topic: topic, node: n.name,
+		isOpen: func() bool { return n.run == run },
+		leases: map[int64]*limitedLease{}, leasedAt: map[int64]env.Instant{},
+		servedFrom: c.Now(), pacedFrom: c.Now(), keysAlone: map[string]*paceHistory{},
+	}
+	if previous := topic.newest[v.Key.Partition]; previous != nil {
+		t.inherited = previous.leases
+	}
+	c.tables[tableKey{n.name, v.Key}], topic.newest[v.Key.Partition] = t, t
+	topic.pacedFrom = c.Now()
 }
 
 func (c *Limits) delivered(t *limitedTable, v event.Delivered) error {
@@ -308,14 +414,47 @@ func (n *Node) limitedTable(p *partition) *limitedTable {
 // Checks returns how often the checks have run.
 func (c *Limits) Checks() Counts { return c.checked }
 
-// pacedUntil returns the true time from which p's rates certainly allow some lease, or 0 if it has
-// none. From then on the checks of waiting consumers and of empty responses apply again (LIM-05).
+// pacedUntil returns the true time from which the limits of p's topic and the rates of its keys
+// certainly allow some lease, or 0 if there are none. From then on the checks of waiting consumers
+// and of empty responses apply again (LIM-05).
 func (n *Node) pacedUntil(p *partition) int64 {
-	t := n.limitedTable(p)
-	if !t.limits.Rate.IsSet() && !t.limits.KeyRate.IsSet() {
+	limits, t := n.topicOf(p).Limits, n.limitedTable(p)
+	rule := topicRuleOf(limits)
+	if rule == (topicRule{}) && !t.limits.KeyRate.IsSet() {
 		return 0
 	}
-	return max(t.rule().nextToken(t.pacedFrom), int64(n.pausedUntil.Add(alarmLateness)))
+	if rule != (topicRule{}) && n.cluster != nil {
+		return never64 // the permits may be on any node, or on their way
+	}
+	from := t.pacedFrom
+	if rule.pace != (paceRule{}) && n.Limits != nil {
+		from = max(from, n.booted, n.Limits.topic(p.key.Topic, p.topic.ID).pacedFrom)
+	}
+	until := max(rule.pace.nextToken(from), int64(n.pausedUntil.Add(alarmLateness)))
+	if rule.concurrency > 0 {
+		until = max(until, n.hasPlaceFrom(p, rule.concurrency))
+	}
+	return until
+}
+
+// hasPlaceFrom returns the true time since which p's topic has certainly had a free place on a
+// single node, or never64.
+func (n *Node) hasPlaceFrom(p *partition, concurrency int) (from int64) {
+	leases := 0
+	for _, other := range n.order {
+		if other.key.Topic != p.key.Topic || !n.isCurrent(other) {
+			continue
+		}
+		if _, open := other.model.Committed(); !n.serves(other) || (!open && n.topicOf(p).Tracked) {
+			return never64 // it may have stored leases
+		}
+		leases += other.model.Leases()
+		from = max(from, other.movedAt, other.expiredAt)
+	}
+	if leases >= concurrency {
+		return never64
+	}
+	return from
 }
 
 // keyPacedUntil is like pacedUntil, for the rate of an offset's key. Behind a deep backlog, the

@@ -133,9 +133,6 @@ func (n *Node) capsHold(p *partition) error {
 		return model.Violate("LIM-07", "the lease table has the limits %+v, but the topic has %+v",
 			p.topic.Limits, want.Limits)
 	}
-	if share := concurrencyShare(want.Limits, want.Partitions, p.key.Partition); share > 0 {
-		want.MaxInFlight = min(want.MaxInFlight, int32(share))
-	}
 	if p.topic.MaxInFlight != want.MaxInFlight || p.topic.MaxAckedAhead != want.MaxAckedAhead {
 		return model.Violate("INV-16",
 			"the lease table has caps %d and %d, but the topic has %d and %d",

@@ -32,7 +32,7 @@ func (n *Node) Supplies(topic string, partition int32) {
 		if p.key.Topic != topic || !wanted || !n.isCurrent(p) {
 			continue
 		}
-		if t := n.topicOf(p); t.Tracked || t.Rate.IsSet() || !n.delivers(p) {
+		if t := n.topicOf(p); t.Tracked || t.Throttles() || !n.delivers(p) {
 			return
 		}
 		s.messages += p.model.Available(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))

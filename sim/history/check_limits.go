@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// This file checks the concurrencies and rates of topics and keys (LIM-01, LIM-02). Each partition
-// keeps its share of them alone.
+// This file checks the concurrencies and rates of topics and keys (LIM-01, LIM-02). Those of a
+// topic bind all its partitions together. Each partition keeps those of a key alone.
 
 const (
 	defaultBurst = 100 * time.Millisecond
@@ -15,23 +15,22 @@ const (
 	editTime = 100 * time.Millisecond
 )
 
-// period is a time in which a topic's limits and partitions have certainly stayed the same.
+// period is a time in which a topic's limits have certainly stayed the same.
 type period struct {
 	Limits
-	partitions int
-	from, to   time.Duration
+	from, to time.Duration
 }
 
 func (c *checker) periodsOf(t *topic) (periods []period) {
 	for i, v := range t.versions {
-		p := period{v.Limits, v.Partitions, v.End + editTime + c.Slack, Never}
+		p := period{v.Limits, v.End + editTime + c.Slack, Never}
 		if i == 0 {
 			p.from = beginning
 		}
 		if i+1 < len(t.versions) {
 			p.to = t.versions[i+1].Start
 		}
-		if last := len(periods) - 1; last >= 0 && periods[last].Limits == p.Limits && periods[last].partitions == p.partitions {
+		if last := len(periods) - 1; last >= 0 && periods[last].Limits == p.Limits {
 			periods[last].to = p.to
 		} else {
 			periods = append(periods, p)
@@ -40,11 +39,11 @@ func (c *checker) periodsOf(t *topic) (periods []period) {
 	return slices.DeleteFunc(periods, func(p period) bool { return p.Limits == Limits{} })
 }
 
-// sharers are the leases that share a limit: those of a partition, or of one key in it.
+// sharers are the leases that share a limit: those of a topic, or of one key in a partition.
 type sharers struct {
 	topic     *topic
-	partition int
-	key       string // "" for the partition
+	partition int    // of the key
+	key       string // "" for the topic
 }
 
 func (c *checker) checkLimits() {
@@ -73,7 +72,7 @@ func (c *checker) checkLimits() {
 			if r.void <= d.End {
 				continue
 			}
-			if add(sharers{k.topic, d.Partition, ""}, l); d.Key != "" {
+			if add(sharers{topic: k.topic}, l); d.Key != "" {
 				add(sharers{k.topic, d.Partition, d.Key}, l)
 			}
 		}
@@ -82,7 +81,7 @@ func (c *checker) checkLimits() {
 	for _, s := range order {
 		leases := groups[s]
 		for _, p := range periods[s.topic] {
-			concurrency, rate := (p.Concurrency+p.partitions-1-s.partition)/p.partitions, p.Rate/float64(p.partitions)
+			concurrency, rate := p.Concurrency, p.Rate
 			if s.key != "" {
 				concurrency, rate = p.KeyConcurrency, p.KeyRate
 			}
@@ -102,7 +101,7 @@ func (s sharers) String() string {
 	if s.key != "" {
 		return "its key"
 	}
-	return "its partition"
+	return "its topic"
 }
 
 // checkConcurrency counts the leases that are certainly live when each delivery ends. Whichever of

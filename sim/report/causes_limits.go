@@ -16,7 +16,7 @@ import (
 )
 
 // No event says that a rate or a key's limit has withheld a message. So this file names a limit
-// only if the partition's leases show that it was reached at the time.
+// only if the leases show that it was reached at the time.
 
 const (
 	// pacerLateness bounds how long after its interval a rate lets the next message go.
@@ -33,9 +33,10 @@ type limited struct {
 	at     env.Instant
 	until  int // the order of the last observation up to that instant
 
-	topic  metastore.Topic // its limits and its number of partitions
+	topic  metastore.Topic // its limits
 	opened env.Instant     // when the partition began to be served
-	grants []grant         // all of the partition's so far, oldest first
+	// All of the topic's and of the partition's grants so far, oldest first.
+	ofTopic, grants []grant
 }
 
 // limitAt names the limit that kept an available record from consumers at an instant, or returns
@@ -55,17 +56,17 @@ func (h *history) limitsOf(r *logRecord, at env.Instant, until int) limited {
 		case event.LeaseTableOpened:
 			l.opened = e.At
 		case event.LimitsSet:
-			l.topic.Limits, l.topic.Partitions = v.Limits, v.Partitions
+			l.topic.Limits = v.Limits
 		}
 	}
 	if l.topic.Limits == (metastore.Limits{}) {
 		return l
 	}
 	byOrder := func(a, b grant) int { return a.Order - b.Order }
-	l.grants = slices.SortedFunc(maps.Values(h.leases), byOrder)
-	l.grants = slices.DeleteFunc(l.grants, func(g grant) bool {
-		return g.key != r.key || g.incarnation != r.incarnation || g.Order > until
+	l.ofTopic = slices.DeleteFunc(slices.SortedFunc(maps.Values(h.leases), byOrder), func(g grant) bool {
+		return g.key.Topic != r.key.Topic || g.incarnation != r.incarnation || g.Order > until
 	})
+	l.grants = slices.DeleteFunc(slices.Clone(l.ofTopic), func(g grant) bool { return g.key != r.key })
 	return l
 }
 
@@ -83,12 +84,12 @@ func (l limited) concurrency() string {
 	if l.topic.Concurrency == 0 {
 		return ""
 	}
-	holders := l.live(l.grants)
-	if len(holders) < l.topic.ConcurrencyShare(l.record.key.Partition) {
+	holders := l.live(l.ofTopic)
+	if len(holders) < int(l.topic.Concurrency) {
 		return ""
 	}
-	return fmt.Sprintf("the topic's concurrency is %d, and %s held all the places of %v",
-		l.topic.Concurrency, l.namesOf(holders), l.record.key)
+	return fmt.Sprintf("the topic's concurrency is %d, and %s held all its places",
+		l.topic.Concurrency, l.namesOf(holders))
 }
 
 func (l limited) keyConcurrency() string {
@@ -104,13 +105,13 @@ func (l limited) rate() string {
 	if !l.topic.Rate.IsSet() {
 		return ""
 	}
-	interval := l.topic.Rate.Interval(l.topic.Partitions)
-	last := l.within(interval, l.grants)
+	interval := l.topic.Rate.Interval()
+	last := l.within(interval, l.ofTopic)
 	if last == "" {
 		return ""
 	}
-	return fmt.Sprintf("the topic's rate of %v allows %v one lease every %v, and %s",
-		l.topic.Rate, l.record.key, interval.Round(time.Millisecond), last)
+	return fmt.Sprintf("the topic's rate of %v allows one lease every %v, and %s",
+		l.topic.Rate, interval.Round(time.Millisecond), last)
 }
 
 func (l limited) keyRate() string {
@@ -118,7 +119,7 @@ func (l limited) keyRate() string {
 	if !l.topic.KeyRate.IsSet() || key == "" {
 		return ""
 	}
-	last := l.within(l.topic.KeyRate.Interval(1), l.grantsOfKey())
+	last := l.within(l.topic.KeyRate.Interval(), l.grantsOfKey())
 	if last == "" {
 		return ""
 	}

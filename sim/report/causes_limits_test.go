@@ -11,11 +11,11 @@ func TestCausesNameLimits(t *testing.T) {
 	for name, c := range map[string]struct{ steps, want string }{
 		"concurrency": {
 			"topic t --concurrency 2; produce t a b c; consume t 3 --wait 1s",
-			"c did not come: the topic's concurrency is 2, and a b held all the places of t/0",
+			"c did not come: the topic's concurrency is 2, and a b held all its places",
 		},
 		"an acked lease holds no place": {
 			"topic t --concurrency 2; produce t a b c d; consume t 2; ack a; consume t 2 --wait 1s",
-			"d did not come: the topic's concurrency is 2, and b c held all the places of t/0",
+			"d did not come: the topic's concurrency is 2, and b c held all its places",
 		},
 		"concurrency of a key": {
 			"topic t --key-concurrency 1; produce t x --key j; produce t a b --key k; " +
@@ -34,12 +34,12 @@ func TestCausesNameLimits(t *testing.T) {
 		},
 		"rate": {
 			"topic t --rate 6/m; produce t a b; consume t --wait 15s; consume t --wait 1s",
-			"b did not come: the topic's rate of 6/m allows t/0 one lease every 10.017s, " +
+			"b did not come: the topic's rate of 6/m allows one lease every 10.017s, " +
 				"and a was leased at T",
 		},
 		"first interval of a rate": {
 			"topic t --rate 6/m; produce t a; consume t --wait 1s; consume t --wait 15s",
-			"a came late: the topic's rate of 6/m allows t/0 one lease every 10.017s, " +
+			"a came late: the topic's rate of 6/m allows one lease every 10.017s, " +
 				"and t/0 had only been served since T",
 		},
 		"rate of a key": {

@@ -380,9 +380,9 @@ func (g *generator) grow() {
 
 func (g *generator) limit() { g.request("limit", mainTopic, g.limits()) }
 
-// limits returns flags for some limits. A concurrency leaves room for the topic to grow.
+// limits returns flags for some limits.
 func (g *generator) limits() string {
-	concurrency := when(true, "--concurrency", g.spec.Partitions+1)
+	concurrency := when(true, "--concurrency", oneOf(g, 1, g.spec.Partitions+1))
 	rate := when(true, "--rate", oneOf(g, "1/s", "10/s", "20/m", "none"), g.maybe(30, "--burst 5s"))
 	if g.spec.Tracked && !g.spec.Ordered && g.percent(60) {
 		g.keyed = true

@@ -149,7 +149,7 @@ func (s *Scenario) Horizon() time.Duration {
 	for _, st := range s.Steps {
 		for _, r := range []*engine.Rate{st.Patch.Rate, st.Patch.KeyRate} {
 			if r != nil {
-				pace = max(pace, r.Interval(int32(s.Partitions(st.Topic))))
+				pace = max(pace, r.Interval())
 			}
 		}
 		lease = max(lease, st.Spec.Visibility, st.Visibility)

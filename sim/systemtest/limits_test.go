@@ -4,6 +4,8 @@ package systemtest
 
 import (
 	"context"
+	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -56,6 +58,88 @@ func (r *run) limitAndLift(name string, pause func()) {
 	}
 	if rest := r.leaseEverywhere(name, 0, 2*time.Second); calm() && len(rest.times) != 11-limitedPlaces {
 		r.violation("%s has delivered %v after its limits were removed", name, rest.count)
+	}
+}
+
+// limitUnevenBacklog adds a concurrency or a rate to a topic whose backlog is mostly in one
+// partition, and has workers at all nodes. Their handlers see that the limit is never exceeded
+// (LIM-01, LIM-02), and absent faults that nine tenths of it are used (LIM-05).
+func (r *run) limitUnevenBacklog(name string, rng *rand.Rand) {
+	const (
+		jobTime = 500 * time.Millisecond
+		warmUp  = time.Second
+		watched = 4 * time.Second
+	)
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	began, api := r.now(), r.any().client
+	spec := client.TopicSpec{Name: name, Partitions: 3, VisibilityMs: time.Minute.Milliseconds()}
+	if _, err := api.CreateTopic(ctx, r.withCopies(spec)); err != nil {
+		return
+	}
+	heavy := fmt.Sprint("tenant-", rng.IntN(10))
+	for _, key := range append(slices.Repeat([]string{heavy}, 70), "a", "b", "c") {
+		if api.Produce(ctx, client.Outgoing{Topic: name, Key: []byte(key), Payload: []byte("x")}) != nil {
+			return
+		}
+	}
+
+	var limits client.LimitsPatch
+	var places, rate int
+	var perSecond float64 // the jobs that the limit allows
+	if rng.IntN(2) == 0 {
+		places = 1 + rng.IntN(5)
+		limits.Concurrency, perSecond = &places, float64(places)/jobTime.Seconds()
+	} else {
+		rate = 8 + rng.IntN(4)
+		limits.Rate, perSecond = new(fmt.Sprintf("%d/s", rate)), float64(rate)/1.1 // see Rate.Interval
+	}
+	if _, err := api.PatchTopic(ctx, name, client.TopicPatch{LimitsPatch: limits}); err != nil {
+		return
+	}
+	time.Sleep(warmUp) // for the edit to reach every node
+
+	var mu sync.Mutex
+	var starts []time.Duration
+	var running, peak int
+	handle := func(context.Context, *client.Message) error {
+		mu.Lock()
+		running++
+		starts, peak = append(starts, r.now()), max(peak, running)
+		mu.Unlock()
+		time.Sleep(jobTime)
+		mu.Lock()
+		defer mu.Unlock()
+		running--
+		return nil
+	}
+	var workers sync.WaitGroup
+	for _, p := range r.latest() {
+		options := client.WorkOptions{Workers: 8, Report: func(error) {}}
+		workers.Go(func() { _ = p.client.Work(ctx, name, options, handle) }) // the counts show a failure
+	}
+	from := r.now() + warmUp
+	time.Sleep(warmUp + watched)
+	stop()
+	workers.Wait()
+
+	// A fault can cost a running job its lease, or deliver several leases at the same moment.
+	if len(r.during(began, r.now())) > 0 {
+		return
+	}
+	if places > 0 && peak > places {
+		r.violation("%s has run %d jobs at once, with a concurrency of %d", name, peak, places)
+	}
+	const jitter = 100 * time.Millisecond
+	for i := 0; rate > 0 && i+rate < len(starts); i++ {
+		if took := starts[i+rate] - starts[i]; took < time.Second-jitter {
+			r.violation("%s has started %d jobs in %v, with a rate of %d/s", name, rate+1, took, rate)
+			break
+		}
+	}
+	starts = slices.DeleteFunc(starts, func(at time.Duration) bool { return at < from || at > from+watched })
+	if allowed := perSecond * watched.Seconds(); float64(len(starts)+1) < 0.9*allowed {
+		r.violation("%s has started %d jobs in %v, but its limit allows %.0f", name, len(starts), watched, allowed)
 	}
 }
 

@@ -104,6 +104,11 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 			r.editUnderWork(fmt.Sprint("edited-", i), r.rng(uint64(i)+52))
 		}
 	})
+	repeat("limits", func(i int, _ func()) {
+		if i < 2 {
+			r.limitUnevenBacklog(fmt.Sprint("uneven-", i), r.rng(uint64(i)+57))
+		}
+	})
 	repeat("bad-changes", r.changeBadly)
 	repeat("intruder", r.intrude)
 	repeat("children", r.attachAndDetach)

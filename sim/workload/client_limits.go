@@ -42,7 +42,7 @@ func limitAtCreation(spec *engine.TopicSpec) {
 	}
 	spec.Rate, spec.Burst = engine.Rate{N: 10 * spec.Partitions, Per: time.Second}, time.Second
 	if spec.DurableLeases {
-		spec.Concurrency = spec.Partitions + maxAddedPartitions
+		spec.Concurrency = spec.Partitions + 1
 	}
 	if spec.Ordered {
 		return
@@ -78,10 +78,6 @@ func noLimits() engine.TopicPatch {
 // drawLimits returns a patch with limits that the traffic is likely to reach.
 func (r *run) drawLimits(spec engine.TopicSpec) engine.TopicPatch {
 	patch := noLimits()
-	partitions := spec.Partitions
-	if r.plan.Churn > 0 { // a concurrency would keep the topic from growing
-		partitions += maxAddedPartitions
-	}
 	// The checkers of most workloads model only one kind of topic. A scenario can change the kind.
 	patch.ImpliesNothing = true
 	patch.Burst = new(pick(r.w, 0, 0, time.Second, time.Minute))
@@ -92,10 +88,10 @@ func (r *run) drawLimits(spec engine.TopicSpec) engine.TopicPatch {
 	}
 	which := r.w.Choose(3)
 	if which != 0 {
-		patch.Concurrency = new(partitions + r.w.Choose(4))
+		patch.Concurrency = new(1 + r.w.Choose(spec.Partitions+3))
 	}
 	if which != 1 {
-		patch.Rate = &engine.Rate{N: min(partitions*pick(r.w, 1, 3, 10, 300), 10_000), Per: time.Second}
+		patch.Rate = &engine.Rate{N: min(spec.Partitions*pick(r.w, 1, 3, 10, 300), 10_000), Per: time.Second}
 	}
 	return patch
 }
@@ -165,8 +161,6 @@ func (n *node) setLimits(name string, patch engine.TopicPatch) bool {
 	})
 	switch {
 	case got != responded:
-		return false
-	case errors.Is(err, engine.ErrInvalid) && *patch.Concurrency > 0: // the topic has grown
 		return false
 	case n.blackBox:
 		return err == nil || errors.Is(err, engine.ErrTopicNotFound)

@@ -112,9 +112,6 @@ func (r *run) stretch(o Options) {
 		p.Topics[0].Partitions = min(p.Topics[0].Partitions, 2)
 	}
 	p.Topics[0].Partitions = r.size(partitionCount, p.Topics[0].Partitions)
-	if spec := &p.Topics[0]; spec.Concurrency > 0 && r.isStretched() { // each partition needs a place
-		spec.Concurrency = spec.Partitions + maxAddedPartitions
-	}
 	if r.uses(durableLeases) { // both topics get the same messages
 		p.Topics[1].Partitions = p.Topics[0].Partitions
 	}

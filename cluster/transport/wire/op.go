@@ -44,3 +44,10 @@ var (
 
 // OpDispatch asks a node to commit what it has accepted for a topic without lingering.
 var OpDispatch = newOp(82, "dispatch") // Count → the partitions that it has spilled for
+
+// Operations on the limits of a topic, which are served from metastore.LevelTopicLimits on. Package
+// cluster defines the report and its reply.
+var (
+	OpReportLeases = newOp(37, "report_leases")
+	OpAskForReport = newOp(38, "ask_for_report") // Raw, the topic's name → nothing
+)

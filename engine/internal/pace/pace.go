@@ -40,6 +40,16 @@ func (p Pacer) NextAt(l Limit) env.Instant { return p.emptyAt.Add(l.Interval) }
 // FullAt returns the time from which the pacer saves up no more.
 func (p Pacer) FullAt(l Limit) env.Instant { return p.emptyAt.Add(l.capacity()) }
 
+// GainsAt returns the first time after now at which the pacer has more tokens than at now, or
+// env.Forever if it can hold no more.
+func (p Pacer) GainsAt(l Limit, now env.Instant) env.Instant {
+	needed := time.Duration(p.Tokens(l, now)+1) * l.Interval
+	if needed > l.Interval+l.Burst {
+		return env.Forever
+	}
+	return p.emptyAt.Add(needed)
+}
+
 // Tokens returns how many calls to Take the limit allows at now.
 func (p Pacer) Tokens(l Limit, now env.Instant) int {
 	if !l.IsSet() {

@@ -48,7 +48,7 @@ func TestRateIsACeiling(t *testing.T) {
 	for _, text := range []string{"1/s", "10/s", "7/s", "10000/s", "1/m", "600/m", "1000/h"} {
 		rate, err := metastore.ParseRate(text)
 		require.NoError(t, err)
-		l := Limit{Interval: rate.Interval(1), Burst: metastore.MinBurst}
+		l := Limit{Interval: rate.Interval(), Burst: metastore.MinBurst}
 		p := Empty(0)
 		began := p.FullAt(l).Add(time.Hour)
 		now := began

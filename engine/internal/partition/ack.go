@@ -174,6 +174,7 @@ func (p *Partition) onTable(change func(*inflight.Table) inflight.Effect) (effec
 	}
 	p.queue.rouse()
 	effect = change(p.queue.table)
+	p.queue.holder.countLeases()
 	return effect | p.queue.promoted(), true
 }
 
@@ -199,6 +200,7 @@ func (p *Partition) onLeases(
 	expired := p.sweepLocked(now)
 	ok, effect := change(p.queue.table, now)
 	effect |= p.queue.promoted()
+	p.queue.holder.countLeases()
 	if !ok {
 		return expired | effect, p.queue.tracker.result(private.ErrLeaseGone)
 	}

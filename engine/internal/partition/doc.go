@@ -57,6 +57,7 @@
 //
 // The catalog of topics:
 //   - as topics change: [Shared.NewPartition], [Partition.ApplySettings], [BeginRetirement]
+//   - to apply their limits: [Shared.NewThrottle], [Partition.JoinThrottle]
 //   - as directories come and go: [Partition.Serve], [Partition.Vacate], [Partition.ForgetLog],
 //     [Partition.Refuse]
 //

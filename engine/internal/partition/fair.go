@@ -19,7 +19,7 @@ func fairnessOf(t *metastore.Topic) *ledger.Fairness {
 	}
 	f := &ledger.Fairness{
 		Concurrency: int(t.KeyConcurrency),
-		Interval:    t.KeyRate.Interval(1),
+		Interval:    t.KeyRate.Interval(),
 		Burst:       t.Burst(),
 		Weights:     map[ledger.Key]int{},
 	}

@@ -100,6 +100,7 @@ func (p *Partition) ApplySettings() {
 	}
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
+	p.countLeases()
 	if p.queue.table == nil || p.queue.holder != p {
 		return
 	}
@@ -113,6 +114,13 @@ func (p *Partition) ApplySettings() {
 	p.emitLimits(limits)
 }
 
+// JoinThrottle tells the topic's throttle about a new partition, which the topic must list by now.
+func (p *Partition) JoinThrottle() {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	p.countLeases()
+}
+
 func (p *Partition) emitLimits(caps inflight.Options) {
 	s := p.topic.Settings()
 	p.shared.emit(event.LimitsSet{
@@ -120,7 +128,6 @@ func (p *Partition) emitLimits(caps inflight.Options) {
 		MaxInFlight:   caps.MaxInFlight,
 		MaxAckedAhead: caps.MaxAckedAhead,
 		Limits:        s.Limits,
-		Partitions:    s.Partitions,
 	})
 }
 

@@ -31,6 +31,7 @@ func (p *Partition) Permit(epoch uint64, permit env.Instant) error {
 	err := p.inEpoch(epoch, func() {
 		if p.permitted() {
 			p.permit = permit
+			p.countLeases()
 		}
 	})
 	if err != nil {

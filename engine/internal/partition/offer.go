@@ -69,6 +69,7 @@ func (p *Partition) OfferAll(offers []Offer, r *private.ConsumeRequest) {
 			effect |= p.offer(o, r, now)
 		}
 	}
+	p.countLeases()
 	p.queue.mu.Unlock()
 	p.act(effect)
 }

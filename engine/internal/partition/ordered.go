@@ -54,18 +54,17 @@ func (p *Partition) TakeAfter(log *segment.Log, previous inflight.Lease) (_ Mess
 	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
 		now := sh.env.Now()
 		expired := p.sweepLocked(now)
-		if p.halted() || p.queue.deliveryPaused() || !p.isLeased(previous, now) || p.queue.tokens(now) == 0 {
+		if p.halted() || p.queue.deliveryPaused() || !p.isLeased(previous, now) {
 			return expired
 		}
 		l := p.queue.tracker.ledger
-		lease, outcome = table.ReserveWith(now, func() (int64, bool) {
-			return l.TakeAfter(previous.Offset)
+		lease, outcome = p.queue.leaseWithinLimits(func() (inflight.Lease, inflight.Outcome) {
+			return table.ReserveWith(now, func() (int64, bool) { return l.TakeAfter(previous.Offset) })
 		})
 		if outcome == inflight.Reserved && p.queue.isWithheld(lease.Offset) {
 			outcome = inflight.Empty
 		}
 		if outcome == inflight.Reserved {
-			p.queue.takeToken(lease, now)
 			l.SetVisibility(lease.Offset, lease.Expiry.Sub(now))
 			p.emitReserve(lease, outcome, now, log.HighWatermark(), log.Oldest(), event.HandoutScan)
 		}

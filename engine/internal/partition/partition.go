@@ -43,8 +43,8 @@ type Partition struct {
 	end    int64        // high watermark when the log was last closed, or from the clean mark
 	cached cachedState  // the last known state of a closed log or lease table
 
-	throttle  throttle
-	reclaimed *reclaimInfo // nil unless it has children or deletes acked messages
+	servedFrom env.Instant  // when this process began to serve it
+	reclaimed  *reclaimInfo // nil unless it has children or deletes acked messages
 
 	epoch  uint64      // assignment epoch; writers also exclude changes to topics
 	permit env.Instant // when the permit expires; env.Forever unless offered to a move target
@@ -102,7 +102,7 @@ func (sh *Shared) NewPartition(t Topic, info *metastore.Topic, index int32, phas
 	}
 	p.state.Store(uint32(phase))
 	p.arrivals = 1
-	p.throttle = newThrottle(sh.env.Now())
+	p.servedFrom = sh.env.Now()
 	p.queue = sh.queueStates.take(p)
 	p.durability = ownFiles{p}
 	if info.Replicated() {
@@ -384,6 +384,7 @@ func (p *Partition) seedTable(log *segment.Log) error {
 	if p.tracked() {
 		p.track(stored)
 	}
+	p.countLeases()
 	return nil
 }
 
@@ -518,15 +519,11 @@ func (p *Partition) clampCursors(dir vfs.Dir, log *segment.Log) error {
 // leases returns the current options for the partition's lease table.
 func (p *Partition) leases() inflight.Options {
 	s := p.topic.Settings()
-	o := inflight.Options{
+	return inflight.Options{
 		Visibility:    time.Duration(s.VisibilityMs) * time.Millisecond,
 		MaxInFlight:   int(s.MaxInFlight),
 		MaxAckedAhead: int(s.MaxAckedAhead),
 	}
-	if share := s.ConcurrencyShare(p.index); share > 0 {
-		o.MaxInFlight = min(o.MaxInFlight, share)
-	}
-	return o
 }
 
 // Address names the partition and its incarnation.

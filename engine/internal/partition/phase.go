@@ -39,8 +39,9 @@ func (p *Partition) enter(to event.Phase) {
 		p.arrivals++
 	}
 	if to == event.Serving && from != event.Serving {
-		p.throttle = newThrottle(p.shared.env.Now())
+		p.servedFrom = p.shared.env.Now()
 	}
+	p.countLeases()
 	switch t := p.queue.tracker; {
 	case t == nil:
 	case to == event.Sealed || to == event.Closed:

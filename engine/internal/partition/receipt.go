@@ -266,6 +266,7 @@ func (p *Partition) noteNoLeases(arrival uint8) {
 	defer p.queue.mu.Unlock()
 	if arrival == p.arrivals {
 		p.leasesRead = arrival
+		p.countLeases()
 	}
 }
 

@@ -62,6 +62,11 @@ type Topic interface {
 	Notify()
 	// Awaited reports whether a consumer is waiting, or has recently found nothing.
 	Awaited(now env.Instant) bool
+	// Consumers counts the parked consumers, with one for those of other nodes, and the messages
+	// that are held for consumers of other nodes. It must not be called under a partition's locks.
+	Consumers() (parked, promised int)
+	// Throttle returns what applies the topic's concurrency and rate.
+	Throttle() *Throttle
 	// SetLog publishes a partition's open log for scans, or nil once it is closed.
 	SetLog(index int32, log *segment.Log)
 	// FanoutOnly reports whether the topic has children, and no sign of consumers.
@@ -119,6 +124,7 @@ type Shared struct {
 
 	queueStates queueStates
 	trackers    trackers
+	throttles   *task.Pool // runs the rounds of the topics' limiters
 	alarms      alarms
 	replicas    replicas
 	logWatcher  atomic.Pointer[func(base.Key)]
@@ -136,6 +142,7 @@ func NewShared(host Host, o Options) *Shared {
 		sh.cache = segment.NewCacheShare(o.CacheBytes)
 	}
 	sh.trackers.init(sh)
+	sh.throttles = task.NewPool(o.Env, "throttle", maxThrottleRounds)
 	sh.alarms.init(o.Env)
 	sh.reads.init(o.Env)
 	return sh
@@ -182,12 +189,16 @@ func (sh *Shared) onCommitterEvent(v committer.Event) {
 	}
 }
 
-// StartLedgers starts the background work of tracked partitions.
-func (sh *Shared) StartLedgers() { sh.trackers.start() }
+// StartLedgers starts the background work of tracked partitions and of throttles.
+func (sh *Shared) StartLedgers() {
+	sh.trackers.start()
+	sh.throttles.Start()
+}
 
-// StopLedgers stops that work, and the pacers' alarms. Closing a partition then flushes its ledger.
+// StopLedgers stops that work. Closing a partition then flushes its ledger.
 func (sh *Shared) StopLedgers() {
 	sh.alarms.stop()
+	sh.throttles.Stop()
 	sh.trackers.stop()
 }
 

@@ -205,23 +205,21 @@ func (p *Partition) reserve(
 		if p.queue.deliveryPaused() {
 			return expired // PAU-01
 		}
-		if p.queue.tokens(now) == 0 {
-			return expired // LIM-02
-		}
 		if t := p.queue.tracker; t != nil && mayRefill {
 			_, refill = t.ledger.NextRefill(hw, false)
 			if refill {
 				return expired
 			}
 		}
-		lease, outcome, effect = table.Reserve(now, hw)
-		for outcome == inflight.Reserved && p.queue.isWithheld(lease.Offset) {
-			expired |= effect
-			lease, outcome, effect = table.Reserve(now, hw)
-		}
-		if outcome == inflight.Reserved {
-			p.queue.takeToken(lease, now)
-		}
+		lease, outcome = p.queue.leaseWithinLimits(func() (inflight.Lease, inflight.Outcome) {
+			for {
+				lease, outcome, more := table.Reserve(now, hw)
+				effect |= more
+				if outcome != inflight.Reserved || !p.queue.isWithheld(lease.Offset) {
+					return lease, outcome
+				}
+			}
+		})
 		if t := p.queue.tracker; t != nil && outcome == inflight.Reserved {
 			// The topic's visibility timeout may change before the message is offered.
 			t.ledger.SetVisibility(lease.Offset, lease.Expiry.Sub(now))
@@ -459,16 +457,22 @@ func (p *Partition) OpenFilled(quick bool) error {
 	return err
 }
 
-// Available returns how many reservations would succeed now, within the caps and the rate.
+// Available returns how many reservations would succeed now within the caps, if the topic's
+// throttle has the permits for them.
 func (p *Partition) Available() int {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	if p.log == nil || p.queue.table == nil || p.halted() || p.queue.deliveryPaused() {
-		return 0
-	}
-	n := int(p.queue.table.Available(p.log.HighWatermark(), p.log.Oldest()))
+	n := p.due()
 	if n == 0 {
 		return 0
 	}
-	return min(n, p.queue.tokens(p.shared.env.Now()))
+	return min(n, p.topic.Throttle().LeftOfShare(p.index))
+}
+
+// due returns how many reservations the caps allow now. It requires p.queue.mu.
+func (p *Partition) due() int {
+	if p.log == nil || p.queue.table == nil || p.halted() || p.queue.deliveryPaused() {
+		return 0
+	}
+	return int(p.queue.table.Available(p.log.HighWatermark(), p.log.Oldest()))
 }

@@ -1,78 +1,203 @@
 package partition
 
 import (
-	"math"
+	"slices"
 	"sync"
-	"time"
 
-	"narad/engine/internal/pace"
+	"narad/engine/event"
+	"narad/engine/internal/permit"
+	"narad/engine/internal/task"
 	"narad/engine/private"
+	"narad/engine/routing"
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/metastore"
 	"narad/internal/minheap"
 )
 
-// Each partition enforces its share of a topic's limits alone, and stores nothing for it.
+// Package permit keeps a topic's concurrency and rate. This file connects it to the partitions,
+// which tell it of their leases and ask it for each new one, and runs its rounds.
 //
-// Its share of the concurrency is a lower cap on the lease table (LIM-01); see Partition.leases.
-// The table counts its live leases, so no place can outlast its lease.
-//
-// Its share of the rate is a pacer (LIM-02). That starts empty whenever the partition begins to be
-// served, because an earlier process or owner may just have used up its own.
+// A lease table counts for the topic of its holder, for the reason given at deliveryPaused.
 
-// throttle is a partition's pacer. It outlives an idle close. queueState.mu guards it.
-//
-// A lease table is paced by the throttle of its holder, for the reason given at deliveryPaused.
-type throttle struct {
-	since env.Instant // when the partition began to be served
-	pacer pace.Pacer
-	// The last lease that took a token, and the pacer before that.
-	last   inflight.Nonce
-	before pace.Pacer
+// Throttle applies the limits of one incarnation of a topic on this node.
+type Throttle struct {
+	*permit.Limiter
+	shared *Shared
+	topic  Topic
+	job    *task.Job
+
+	mu         sync.Mutex           // guards the fields below
+	roundEnded *env.Event           // nil unless a consume waits for it
+	grantor    metastore.Assignment // of partition 0, when Follow last ran
 }
 
-func newThrottle(now env.Instant) throttle { return throttle{since: now, pacer: pace.Empty(now)} }
-
-// rateShare returns the partition's share of its topic's rate.
-func (p *Partition) rateShare() pace.Limit {
-	s := p.topic.Settings()
-	if !s.Rate.IsSet() {
-		return pace.Limit{}
-	}
-	return pace.Limit{Interval: s.Rate.Interval(s.Partitions), Burst: s.Burst()}
+// NewThrottle returns a throttle without limits. The topic need not have its partitions yet.
+func (sh *Shared) NewThrottle(topic Topic) *Throttle {
+	t := &Throttle{shared: sh, topic: topic}
+	t.Limiter = permit.NewLimiter(throttleHost{t}, sh.opts.Cluster != nil)
+	t.job = sh.throttles.NewJob(t.round)
+	return t
 }
 
-// tokens returns how many leases the rate allows at now. If there is none, the pump is woken when
-// there is one. It requires q.mu and an open table, as do the two methods below.
-func (q *queueState) tokens(now env.Instant) int {
-	p := q.holder
-	limit := p.rateShare()
-	if !limit.IsSet() {
-		return math.MaxInt
+// Follow applies a topic's settings, once it lists all its partitions. In a cluster it must also be
+// called for every new state of the metastore.
+func (t *Throttle) Follow(s *metastore.Topic) {
+	limits := routing.TopicLimits{Concurrency: int(s.Concurrency), Partitions: int(s.Partitions)}
+	if s.Rate.IsSet() {
+		limits.Interval, limits.Burst = s.Rate.Interval(), s.Burst()
 	}
-	n := p.throttle.pacer.Tokens(limit, now)
-	if n == 0 {
-		p.shared.alarms.set(p, max(p.throttle.pacer.NextAt(limit), now.Add(minAlarmGap)))
-	}
-	return n
-}
-
-// takeToken charges a new lease to the rate.
-func (q *queueState) takeToken(lease inflight.Lease, now env.Instant) {
-	limit, t := q.holder.rateShare(), &q.holder.throttle
-	if !limit.IsSet() {
+	if t.shared.opts.Cluster == nil {
+		t.SetLimits(limits, false)
 		return
 	}
-	t.last, t.before = lease.Nonce, t.pacer
-	t.pacer.Take(limit, now)
-	q.tokens(now) // sets the alarm for the consumers that were waiting for the same token
+	state := t.shared.meta.State()
+	t.SetLimits(limits, state.Knows(metastore.LevelTopicLimits) != nil)
+	if placement := state.Placement(s.Name); t.IsActive() && placement.Len() > 0 {
+		now := placement.Of(0)
+		t.mu.Lock()
+		before := t.grantor
+		t.grantor = now
+		t.mu.Unlock()
+		if now.Owner != before.Owner || now.Epoch != before.Epoch {
+			t.ReportNow()
+		}
+	}
 }
 
-// refund undoes the charge for a lease that no consumer will get. After a later lease it cannot,
-// because that may have been granted from a bucket which had filled up again.
+// round is one round of the limiter.
+func (t *Throttle) round() {
+	for _, i := range t.ToOpen() {
+		if p := t.topic.Partitions()[i]; p.RefusedNow() == nil {
+			if _, err := p.Open(); err != nil {
+				_ = p.NoteOutcome(err) // a later round tries again
+			}
+		}
+	}
+	var b permit.Backlog
+	for _, p := range t.topic.Partitions() {
+		p.addBacklog(&b)
+	}
+	b.Parked, b.Promised = t.topic.Consumers()
+
+	round := t.BeginRound(b)
+	t.EndRound(round, t.call(round))
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.roundEnded != nil {
+		t.roundEnded.Set()
+		t.roundEnded = nil
+	}
+}
+
+// call makes the calls of a round, and returns the grantor's reply, if there is one.
+func (t *Throttle) call(round permit.Round) *routing.Permits {
+	cluster, s, parts := t.shared.opts.Cluster, t.topic.Settings(), t.topic.Partitions()
+	nodes := round.Nodes
+	for _, i := range round.Partitions {
+		nodes = append(nodes, cluster.Owner(parts[i].Address()))
+	}
+	slices.Sort(nodes)
+	for _, node := range slices.Compact(nodes) {
+		cluster.AskForReport(node, s.Name)
+	}
+	if round.Report == nil {
+		return nil
+	}
+	round.Report.Topic, round.Report.Incarnation = s.Name, s.ID
+	reply, err := cluster.Report(*round.Report)
+	if err != nil {
+		return nil
+	}
+	return &reply
+}
+
+// AwaitPermits is for a consume that has found nothing and does not wait for messages. If permits
+// are being fetched, it waits for the reply. It reports whether the consume should look again.
+func (t *Throttle) AwaitPermits() (again bool) {
+	if !t.IsActive() {
+		return false
+	}
+	e := t.shared.env
+	deadline := e.Now().Add(permit.MaxAwait)
+	// The round under way may have begun before the consume, and the next may only get a ticket.
+	const maxRounds = 3
+	for rounds := 0; ; rounds++ {
+		t.mu.Lock()
+		again, pending := t.Outlook()
+		if pending && t.roundEnded == nil {
+			t.roundEnded = e.NewEvent()
+		}
+		ended := t.roundEnded
+		t.mu.Unlock()
+		if !pending || rounds == maxRounds || !ended.WaitUntil(deadline) {
+			return again
+		}
+	}
+}
+
+// throttleHost implements [permit.Host].
+type throttleHost struct{ *Throttle }
+
+func (h throttleHost) Now() env.Instant        { return h.shared.env.Now() }
+func (h throttleHost) Ticket() uint64          { return h.shared.env.Uint64() | 1 }
+func (h throttleHost) Notify()                 { h.topic.Notify() }
+func (h throttleHost) Schedule(at env.Instant) { h.shared.alarms.set(h.job, at) }
+func (h throttleHost) InDoubt() bool           { return h.topic.Partitions()[0].inDoubt() }
+
+// countLeases tells the topic's throttle about the partition. It requires p.queue.mu, and must
+// follow every change of the phase or of the number of leases.
+func (p *Partition) countLeases() {
+	t := p.topic.Throttle()
+	if !t.IsActive() {
+		return
+	}
+	s := permit.Partition{
+		Here: p.Phase().HasFiles(), Epoch: p.epoch, ServedFrom: p.servedFrom, ServedUntil: p.permit,
+	}
+	if p.replica != nil {
+		if tenure := p.replica.tenure.Load(); tenure != nil {
+			s.Epoch = tenure.term.Number()
+		}
+	}
+	if p.Phase() == event.Sealed {
+		s.ServedUntil = 0
+	}
+	if p.queue.holder == p {
+		s.Leases, s.HasDue = p.queue.table.Leases(), p.due() > 0
+	} else if p.mayHaveStoredLeases() {
+		s.Leases = routing.Uncounted
+	}
+	t.Update(p.index, s)
+}
+
+// leaseWithinLimits calls reserve if the topic's limits allow a lease, and otherwise returns
+// [inflight.Empty]. It requires q.mu and an open table.
+func (q *queueState) leaseWithinLimits(
+	reserve func() (inflight.Lease, inflight.Outcome),
+) (lease inflight.Lease, outcome inflight.Outcome) {
+	p := q.holder
+	t := p.topic.Throttle()
+	if !t.IsActive() {
+		return reserve()
+	}
+	p.countLeases() // some may just have expired
+	outcome = inflight.Empty
+	t.Lease(p.index, func() (nonce uint64, leases int) {
+		if lease, outcome = reserve(); outcome == inflight.Reserved {
+			nonce = uint64(lease.Nonce)
+		}
+		return nonce, q.table.Leases()
+	})
+	return lease, outcome
+}
+
+// refund undoes the charge for a lease that no consumer will get. It requires q.mu and an open
+// table.
 func (q *queueState) refund(lease inflight.Lease) {
-	if t := &q.holder.throttle; t.last == lease.Nonce {
-		t.pacer, t.last = t.before, 0
+	if t := q.holder.topic.Throttle(); t.IsActive() {
+		t.Refund(uint64(lease.Nonce))
 	}
 }
 
@@ -86,14 +211,30 @@ func (p *Partition) refundUnread(lease inflight.Lease) {
 	}
 }
 
+// addBacklog adds the partition's due messages to b.
+func (p *Partition) addBacklog(b *permit.Backlog) {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	due := p.due()
+	if due == 0 {
+		return
+	}
+	b.Due += due
+	if t := p.queue.tracker; t != nil {
+		b.Weight += t.ledger.Weight()
+		b.Waited = max(b.Waited, t.ledger.Overdue())
+	} else {
+		b.Weight++
+	}
+}
+
 // limitReached returns the limit that keeps the partition's due messages waiting, if it has any.
 // It requires p.queue.mu.
-func (p *Partition) limitReached(leases int) private.Limit {
-	share, limit := p.topic.Settings().ConcurrencyShare(p.index), p.rateShare()
-	switch {
-	case share > 0 && leases >= share:
+func (p *Partition) limitReached() private.Limit {
+	switch noPlace, noToken := p.topic.Throttle().Reached(p.index); {
+	case noPlace:
 		return private.LimitConcurrency
-	case limit.IsSet() && p.throttle.pacer.NextAt(limit).Add(2*minAlarmGap) > p.shared.env.Now():
+	case noToken:
 		return private.LimitRate
 	case p.queue.tracker != nil && p.queue.holder == p:
 		return keyLimits[p.queue.tracker.ledger.KeysWaitFor()]
@@ -101,38 +242,42 @@ func (p *Partition) limitReached(leases int) private.Limit {
 	return ""
 }
 
-// minAlarmGap lets a high rate go out in batches. It is far below metastore.MinBurst, so no token
-// is lost.
-const minAlarmGap = 5 * time.Millisecond
+// maxThrottleRounds bounds the rounds that run at once. It is high, because the round of a topic
+// whose grantor is silent takes a second, and must delay no other topic.
+const maxThrottleRounds = 4096
 
-// alarms wakes the pump for partitions whose pacers have a token again. Its task starts with the
-// first alarm, so an engine without rates has none.
+// alarms requests jobs at given times. Its task starts with the first alarm, so an engine without
+// limits has none.
 type alarms struct {
 	env  *env.Env
 	loop *env.Loop
 
 	mu               sync.Mutex // guards the fields below; ordered after queueState.mu
-	pending          minheap.Heap[env.Instant, *Partition]
-	earliest         map[*Partition]env.Instant // of each partition's pending alarms
+	pending          minheap.Heap[env.Instant, *task.Job]
+	earliest         map[*task.Job]env.Instant // of each job's pending alarms
 	started, stopped bool
 }
 
 func (a *alarms) init(e *env.Env) {
-	a.env, a.loop, a.earliest = e, e.NewLoop(), map[*Partition]env.Instant{}
+	a.env, a.loop, a.earliest = e, e.NewLoop(), map[*task.Job]env.Instant{}
 }
 
-// set has p wake the pump no later than at. It does not block.
-func (a *alarms) set(p *Partition, at env.Instant) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if earliest, isSet := a.earliest[p]; a.stopped || (isSet && earliest <= at) {
+// set requests a job no later than at. It does not block.
+func (a *alarms) set(job *task.Job, at env.Instant) {
+	if at <= a.env.Now() {
+		job.Request()
 		return
 	}
-	a.earliest[p] = at
-	a.pending.Push(at, p)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if earliest, isSet := a.earliest[job]; a.stopped || (isSet && earliest <= at) {
+		return
+	}
+	a.earliest[job] = at
+	a.pending.Push(at, job)
 	if !a.started {
 		a.started = true
-		a.loop.Start("pacer alarm", a.ring)
+		a.loop.Start("throttle alarm", a.ring)
 	} else if a.pending[0].Key == at {
 		a.loop.Wake()
 	}
@@ -141,29 +286,29 @@ func (a *alarms) set(p *Partition, at env.Instant) {
 // ring is one round of the task.
 func (a *alarms) ring() env.Instant {
 	for {
-		p, next := a.popDue()
-		if p == nil {
+		job, next := a.popDue()
+		if job == nil {
 			return next
 		}
-		p.wake()
+		job.Request()
 	}
 }
 
 // popDue removes an alarm that is due, or else returns the time of the next.
-func (a *alarms) popDue() (_ *Partition, next env.Instant) {
+func (a *alarms) popDue() (_ *task.Job, next env.Instant) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.pending) == 0 {
-		return nil, env.Forever
+	for len(a.pending) > 0 {
+		if next = a.pending[0].Key; next > a.env.Now() {
+			return nil, next
+		}
+		// An alarm that an earlier one has replaced is void, because that round has set the next.
+		if job := a.pending.Pop().Value; a.earliest[job] == next {
+			delete(a.earliest, job)
+			return job, next
+		}
 	}
-	if next = a.pending[0].Key; next > a.env.Now() {
-		return nil, next
-	}
-	p := a.pending.Pop().Value
-	if a.earliest[p] == next {
-		delete(a.earliest, p)
-	}
-	return p, next
+	return nil, env.Forever
 }
 
 func (a *alarms) stop() {

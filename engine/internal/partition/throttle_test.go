@@ -36,8 +36,8 @@ func (l *lab) ackKeys(n int) (keys string) {
 	return keys
 }
 
-// LIM-01, LIM-07: the shares add up, and every end of a lease frees its place.
-func TestConcurrencyIsDivided(t *testing.T) {
+// LIM-01, LIM-07: every end of a lease frees its place.
+func TestConcurrencyBindsAllPartitions(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(engine.TopicSpec{Name: "t", Visibility: 10 * time.Second})
@@ -59,6 +59,46 @@ func TestConcurrencyIsDivided(t *testing.T) {
 		l.alter("t", engine.TopicPatch{Concurrency: new(0)})
 		got, _ = l.batch(&private.ConsumeRequest{}, 30)
 		require.Len(t, got, 24)
+	})
+}
+
+// LIM-01, LIM-02, LIM-05: one partition of three can use the whole of a limit, however small.
+func TestOnePartitionUsesTheWholeLimit(t *testing.T) {
+	for _, concurrency := range []int{1, 5} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 3})
+			l.flood("k", 200)
+			l.alter("t", engine.TopicPatch{Concurrency: &concurrency})
+			got, err := l.batch(&private.ConsumeRequest{}, 30)
+			require.NoError(t, err)
+			require.Len(t, got, concurrency)
+			l.flood("", 3)
+			l.requireEmpty("t", time.Second)
+
+			l.alter("t", engine.TopicPatch{Concurrency: new(0), Rate: new(perSecond(10))})
+			began := l.w.Now()
+			l.ackKeys(101)
+			require.InDelta(t, 11, l.since(began).Seconds(), 0.2)
+		})
+	}
+}
+
+// LIM-01: after a restart, a consumer of one partition finds the places that another has stored.
+func TestUnopenedPartitionKeepsItsPlaces(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 2, Concurrency: 1, Visibility: time.Minute})
+		l.flood("", 4)
+		running := l.mustConsume("t")
+		l.close()
+		l.mustBoot()
+		other := &private.ConsumeRequest{Partition: engine.Pin(1 - running.Partition)}
+		_, err := l.batch(other, 1)
+		require.ErrorIs(t, err, engine.ErrEmpty)
+		l.sleep(2 * time.Minute)
+		_, err = l.batch(other, 1)
+		require.NoError(t, err)
 	})
 }
 

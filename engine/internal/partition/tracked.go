@@ -191,7 +191,7 @@ func (p *Partition) track(stored storedLedger) {
 	t := &tracker{
 		p:           p,
 		dirID:       p.queue.dirID,
-		ledger:      p.newLedger(stored.State, p.queue.table.Snapshot(nil), p.throttle.since, p.emitChange),
+		ledger:      p.newLedger(stored.State, p.queue.table.Snapshot(nil), p.servedFrom, p.emitChange),
 		refilling:   sh.env.NewMutex(),
 		writing:     sh.env.NewMutex(),
 		spilling:    sh.env.NewMutex(),

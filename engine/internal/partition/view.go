@@ -126,7 +126,7 @@ func (p *Partition) View() private.PartitionView {
 	}
 	s.fill(&v)
 	if v.Open && v.Lag() > int64(v.Leases+v.AckedAhead) {
-		v.WaitingFor = p.limitReached(v.Leases)
+		v.WaitingFor = p.limitReached()
 	}
 	p.fillPin(&v)
 	if p.showsProgress(&v) {

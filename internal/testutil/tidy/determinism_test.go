@@ -28,6 +28,7 @@ var simulated = []string{
 	"engine/internal/partition",
 	"engine/internal/space",
 	"engine/internal/pace",
+	"engine/internal/permit",
 	"engine/internal/task",
 	"inflight",
 	"engine/ledger",
