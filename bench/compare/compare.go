@@ -60,9 +60,10 @@ const (
 	tracked = "tracked"
 	large   = "large"
 	topics  = "topics"
-	// These are for comparing with each other. The other systems have no keys.
+	// These show what Narad's options cost. The other systems have no keys and no limits.
 	keyed   = "keyed"
 	ordered = "ordered"
+	limited = "limited"
 )
 
 // Workloads returns the names of the default workloads.
@@ -72,7 +73,7 @@ func isFleet(workload string) bool { return workload == fleet || workload == job
 
 // fixedClients has the number of producers in the workloads that run at one level of concurrency.
 var fixedClients = map[string]int{
-	paced: pacedClients, tracked: 64, large: 64, topics: 256, keyed: 64, ordered: 64,
+	paced: pacedClients, tracked: 64, large: 64, topics: 256, keyed: 64, ordered: 64, limited: 64,
 }
 
 const (
@@ -104,7 +105,7 @@ func (o Options) Validate() error {
 		return fmt.Errorf("--nodes is %d, but must be 1 or 3", o.Nodes)
 	}
 	return errors.Join(subset("--systems", o.Systems, Systems()),
-		subset("--workloads", o.Workloads, append(Workloads(), keyed, ordered)))
+		subset("--workloads", o.Workloads, append(Workloads(), keyed, ordered, limited)))
 }
 
 func subset(flag string, given, known []string) error {
@@ -169,7 +170,7 @@ func (r row) String() string {
 		return fmt.Sprintf("%s %d/s", fleet, r.rate)
 	case jobs:
 		return fmt.Sprintf("%s %d/s, %v jobs", fleet, r.rate, jobTime)
-	case tracked, keyed, ordered:
+	case tracked, keyed, ordered, limited:
 		return fmt.Sprintf("%s %d, %s", flow, r.clients, r.workload)
 	case large:
 		return fmt.Sprintf("%s %d, %d KiB", flow, r.clients, largeBytes>>10)
@@ -367,7 +368,8 @@ func (o Options) measure(ctx context.Context, dir string, s system, r row) (res 
 	group.queues = newQueues(1)
 	group.ordered = r.workload == ordered
 	group.keyed = r.workload == keyed || group.ordered
-	group.tracked = r.workload == tracked || group.keyed
+	group.limited = r.workload == limited
+	group.tracked = r.workload == tracked || group.keyed || group.limited
 	if r.workload == topics {
 		group.queues = newQueues(manyTopics)
 	}

@@ -136,10 +136,15 @@ func (n naradServers) createTopics(ctx context.Context) error {
 	}
 	topic := client.TopicSpec{Name: spareTopic, Replicas: n.copies}
 	topic.Tracked = n.tracked || n.fleet
-	if _, err := c.CreateTopic(ctx, topic); err != nil {
+	spare, err := c.CreateTopic(ctx, topic)
+	if err != nil {
 		return err
 	}
 	topic.Ordered = n.ordered
+	if n.limited {
+		// A limit would otherwise lower the default to one partition, which no nodes have to share.
+		topic.Concurrency, topic.Partitions = 10_000, spare.Partitions
+	}
 	if n.fleet {
 		topic.MaxDeliveries, topic.DeadLetterTopic = 5, spareTopic
 	}

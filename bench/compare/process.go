@@ -44,6 +44,7 @@ type servers struct {
 	tracked bool // Narad's topics count failures, as all other systems' queues do
 	keyed   bool // Narad's messages have keys
 	ordered bool // Narad's topics are ordered
+	limited bool // Narad's topics have a concurrency that is never reached
 	fleet   bool
 	jobTime time.Duration // of the handlers of a fleet
 	tls     certificates

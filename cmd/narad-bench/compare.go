@@ -40,6 +40,7 @@ Workloads, with 1 KiB messages unless noted:
   jobs     the fleet at 500 messages per second, with handlers that take 50 ms
   keyed    as tracked, and Narad's messages have 1,000 keys; runs only if named
   ordered  as keyed, and Narad's topic is ordered; runs only if named
+  limited  as tracked, with a concurrency that is never reached; runs only if named
 
 The command looks for redis-server, nats-server, rabbitmq-server and postgres in PATH and where
 Debian installs them. It does not touch servers that are already running.`,
