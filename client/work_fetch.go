@@ -73,6 +73,8 @@ type fetch struct {
 	batch  *batch // nil if it got nothing
 	err    error
 	idle   bool // see findsIdle
+	// notReady is set if it has asked for no message, because WorkOptions.Probe has failed.
+	notReady bool
 }
 
 // startFetches asks for as many messages as there is room for. Workers that become idle during a
@@ -197,6 +199,18 @@ func (w *work) tryBeginRecheck() bool {
 	return due && !w.rechecking.Swap(true)
 }
 
+// hasBecomeTracked reports whether a plain topic is known to be tracked by now. If it was last
+// described a while ago, it has it described again, in time for a later call.
+func (w *work) hasBecomeTracked() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	tracked := w.permit.expires
+	if !tracked && time.Since(w.permit.at) >= describeLasts && !w.rechecking.Swap(true) {
+		w.pending.Go(w.recheck)
+	}
+	return tracked
+}
+
 func (w *work) recheck() {
 	defer w.rechecking.Store(false)
 	if _, err := w.describe(); err != nil { // the fetches report any lasting failure
@@ -215,7 +229,7 @@ func (w *work) consume(f *fetch) error {
 		}
 		f.terms = terms
 	}
-	if w.leasing.ended() {
+	if f.notReady = !w.passesProbe(); f.notReady || w.leasing.ended() {
 		return nil
 	}
 
@@ -303,6 +317,7 @@ func (w *work) receive(f *fetch) {
 	}
 
 	switch {
+	case f.notReady: // the standby has begun
 	case f.err == nil:
 		w.failures = 0
 		w.noteSupply(f)

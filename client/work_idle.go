@@ -31,6 +31,20 @@ func (w *work) standBy(cause error) {
 	w.opts.Report(fmt.Errorf("%w; trying again in %v", cause, length))
 }
 
+// passesProbe runs WorkOptions.Probe if that is due, and reports whether Work may lease.
+func (w *work) passesProbe() bool {
+	if w.opts.Probe == nil || !w.probeDue.Load() {
+		return true
+	}
+	err := w.opts.Probe(w.leasing.ctx)
+	if err == nil {
+		w.probeDue.Store(false)
+	} else if !w.leasing.ended() {
+		w.standBy(fmt.Errorf("%w: %w", ErrNotReady, err))
+	}
+	return err == nil
+}
+
 // leaseTimer returns a channel that fires when Work may lease again, or nil if it may do so now. It
 // also reports whether Work stands by; the other cause of a wait is the pause of a slowdown.
 func (w *work) leaseTimer() (ready <-chan time.Time, standsBy bool) {
@@ -46,7 +60,7 @@ func (w *work) leaseTimer() (ready <-chan time.Time, standsBy bool) {
 // findsIdle reports whether a fetch that has just succeeded shows the topic to be idle. To spare
 // the server, it says no until WorkOptions.IdleTimeout has passed.
 func (w *work) findsIdle(f *fetch) bool {
-	if w.opts.IdleTimeout <= 0 || f.batch != nil {
+	if w.opts.IdleTimeout <= 0 || f.batch != nil || f.notReady {
 		return false
 	}
 	w.mu.Lock()

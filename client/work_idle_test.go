@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log"
+	"net/url"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -37,6 +38,41 @@ func TestHandlerThatIsNotReadyFailsNoJob(t *testing.T) {
 	})
 }
 
+// A lease would use up the topic's rate, and jobs that wait for a probe would start in a bunch.
+func TestWorkLeasesNothingUntilItsProbeSucceeds(t *testing.T) {
+	for _, result := range []error{ErrNotReady, ErrCrashed} {
+		q := newFakeQueue()
+		q.addMany("t", 5)
+		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+			var isUp atomic.Bool
+			var runs atomic.Int32
+			o := WorkOptions{Workers: 1, IdleTimeout: time.Second, Monitor: new(WorkMonitor), Report: func(error) {}}
+			o.Probe = func(context.Context) error {
+				if !isUp.Load() {
+					return errBroken
+				}
+				return nil
+			}
+			stop := startWork(t, c, "t", o, func(context.Context, *Message) error {
+				if runs.Add(1) == 1 {
+					isUp.Store(false)
+					return result
+				}
+				return nil
+			})
+			for want := range 2 {
+				time.Sleep(time.Minute)
+				require.EqualValues(t, want, runs.Load(), result)
+				require.Equal(t, WorkState{Connected: true, NotReady: true}, o.Monitor.State())
+				isUp.Store(true)
+			}
+			time.Sleep(2 * maxStandby)
+			stop()
+			require.Equal(t, 5, q.count(isAcked))
+		})
+	}
+}
+
 func TestPauseInAPlainTopicOccupiesNoWorker(t *testing.T) {
 	q := newFakeQueue()
 	q.plain = true
@@ -59,6 +95,38 @@ func TestPauseInAPlainTopicOccupiesNoWorker(t *testing.T) {
 		require.EqualValues(t, 2, deliveries.Load())
 		stop()
 		require.Zero(t, q.count(isLeased))
+	})
+}
+
+// An operator who meets 429s adds a concurrency, and the paused leases would then take its places.
+func TestPauseEndsItsLeaseOnceTheTopicIsTracked(t *testing.T) {
+	q := newFakeQueue()
+	q.plain = true
+	q.addMany("t", 1)
+	var delays []string
+	respond := func(r request) reply {
+		q.mu.Lock()
+		q.plain = r.at < time.Minute
+		if query, _ := url.ParseQuery(r.query); query.Get("extend") == "release" {
+			delays = append(delays, query.Get("delay"))
+		}
+		q.mu.Unlock()
+		return q.respond(r)
+	}
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		var runs atomic.Int32
+		stop := startWork(t, c, "t", WorkOptions{}, func(context.Context, *Message) error {
+			if runs.Add(1) == 1 {
+				return Later(time.Hour)
+			}
+			return nil // the fake has no delays
+		})
+		time.Sleep(time.Minute + 2*describeLasts)
+		stop()
+		require.Len(t, delays, 1)
+		rest, err := time.ParseDuration(delays[0])
+		require.NoError(t, err)
+		require.InDelta(t, time.Hour-time.Minute, rest, float64(2*describeLasts))
 	})
 }
 

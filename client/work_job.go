@@ -192,7 +192,7 @@ func (j *job) run() {
 		if !j.tracked && result.d != nil {
 			cancel(nil)
 			w.finish(j, began, false)
-			go j.nackAfter(*result.d)
+			go j.pauseWithLease(result)
 			return
 		}
 		taken := j.take()
@@ -221,6 +221,9 @@ func (j *job) run() {
 func (w *work) classify(ctx context.Context, err error) (action, error) {
 	if err == nil {
 		return action{verb: VerbAck}, nil
+	}
+	if errors.Is(err, ErrNotReady) || errors.Is(err, ErrCrashed) {
+		w.probeDue.Store(true)
 	}
 	if errors.Is(err, ErrNotReady) {
 		w.standBy(err)
@@ -252,20 +255,44 @@ func (j *job) conclude(result action, complaint error) {
 	j.settle(result)
 }
 
-// nackAfter gives a plain topic's message a pause, by renewing its lease for that long. A stop or
-// an isolation ends the pause, because they wait for all leases.
-func (j *job) nackAfter(d time.Duration) {
-	w := j.batch.work
-	if paused, changed := w.client.isolator.state(); !paused {
+// pauseWithLease gives a plain topic's message the pause that result asks for, by renewing its
+// lease for that long. If the topic becomes tracked meanwhile, the server takes over the rest of
+// the pause, because the lease could then hold a place of a concurrency.
+func (j *job) pauseWithLease(result action) {
+	rest := j.batch.work.sleepWhilePlain(*result.d)
+	if !j.take() {
+		return
+	}
+	if rest > 0 {
+		result.d = &rest
+	} else {
+		result = action{verb: VerbNack}
+	}
+	j.conclude(result, nil)
+}
+
+// sleepWhilePlain sleeps for d and returns 0, unless the topic becomes tracked; it then returns the
+// rest of d. A stop or an isolation cuts the sleep short, because they wait for all leases.
+func (w *work) sleepWhilePlain(d time.Duration) (rest time.Duration) {
+	paused, changed := w.client.isolator.state()
+	if paused {
+		return 0
+	}
+	end := time.Now().Add(d)
+	for rest = d; rest > 0; {
 		select {
-		case <-time.After(d):
+		case <-time.After(min(rest, describeEvery)):
 		case <-changed:
+			return 0
 		case <-w.leasing.ctx.Done():
+			return 0
+		}
+		rest = time.Until(end).Round(time.Millisecond)
+		if rest > 0 && w.hasBecomeTracked() {
+			return rest
 		}
 	}
-	if j.take() {
-		j.conclude(action{verb: VerbNack}, nil)
-	}
+	return 0
 }
 
 // release gives back, in the background, a message whose handler has not been started. It keeps its
@@ -314,8 +341,9 @@ func (j *job) settle(a action) {
 		return
 	}
 
-	// A plain topic counts no failures, so it needs neither an error text nor a release.
-	if !j.tracked {
+	// A plain topic counts no failures, so it needs neither an error text nor a release. If a pause
+	// comes this far, the topic is no longer plain.
+	if !j.tracked && a.d == nil {
 		a.text, a.keepPlace, a.crashed = "", false, false
 		if a.verb == VerbRelease {
 			a.verb = VerbNack

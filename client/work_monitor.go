@@ -14,8 +14,8 @@ type WorkState struct {
 	// Connected is set if the latest request for messages has succeeded. A request fails only once
 	// the client's retries are used up, and none is sent while all handlers are busy.
 	Connected bool
-	// NotReady is set from a handler's [ErrNotReady] until a handler has another result, or until
-	// 5 s after the backoff if none has any.
+	// NotReady is set from a handler's [ErrNotReady] or a failed probe until a handler has another
+	// result, or until 5 s after the backoff if none has any.
 	NotReady bool
 	// Slowed is set during a slowdown; see [ErrSlowdown].
 	Slowed bool

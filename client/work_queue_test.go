@@ -204,6 +204,9 @@ func (q *fakeQueue) settle(handle string, query url.Values) reply {
 	case "0":
 		e.failures++
 		e.text = query.Get("error")
+		if query.Has("dead") {
+			e.failures = fakeMaxDeliveries
+		}
 	default:
 		e.acked = true
 	}

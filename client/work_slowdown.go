@@ -15,10 +15,10 @@ import (
 // would stop the worker.
 
 // ErrSlowdown is wrapped by the error that WorkOptions.Report gets when 20 different messages in a
-// row have failed or been put off with [Later]. Work then starts jobs one by one, with a pause that
-// grows from 10 ms to 5 s. That allows about 75 deliveries in the first 20 s, and 250 in 15
-// minutes. The slowdown ends when a handler returns nil or [ErrReject]. It also ends after
-// WorkOptions.MaxSlowdown, and then does not begin again before such a result.
+// row have not succeeded. Work then starts jobs one by one, with a pause that grows from 10 ms to
+// 5 s. That allows about 75 deliveries in the first 20 s, and 250 in 15 minutes. After [Later] or
+// [ErrReject] the pause is at most 100 ms. The slowdown ends when a handler returns nil. It also
+// ends after WorkOptions.MaxSlowdown, and then does not begin again before a success.
 var ErrSlowdown = errors.New("no job succeeds, so the worker slows down")
 
 // DefaultMaxSlowdown is the default of WorkOptions.MaxSlowdown.
@@ -29,6 +29,10 @@ const (
 	// The pause between two starts grows by a tenth with each bad result.
 	minSlowdownPause = 10 * time.Millisecond
 	maxSlowdownPause = 5 * time.Second
+	// maxVerdictPause applies after a handler has put a message off or rejected it. That is usually
+	// about one tenant's messages, and a long pause would hold up the others. But a provider may be
+	// throttling all of them, and some web frameworks reject every request that lacks a token.
+	maxVerdictPause = 100 * time.Millisecond
 	// maxSetbacks limits slowdown.seen. Messages that end at another worker stay in it.
 	maxSetbacks = 10_000
 )
@@ -36,7 +40,7 @@ const (
 // setback is a message's bad result.
 type setback struct {
 	position
-	later bool // the handler has put it off, and so not failed it
+	verb Verb // VerbNack, VerbReject, or VerbRelease if the handler has put it off
 }
 
 // slowdown decides how fast Work may start jobs. work.mu guards it.
@@ -72,12 +76,12 @@ func (s *slowdown) tryStart(now time.Time) bool {
 	return true
 }
 
-// succeeded ends any slowdown, because a handler has finished or rejected the message at p.
+// succeeded ends any slowdown, because a handler has finished the message at p.
 func (s *slowdown) succeeded(p position) {
 	s.streak, s.until, s.pause = 0, time.Time{}, 0
 	if len(s.seen) > 0 {
-		delete(s.seen, setback{p, false})
-		delete(s.seen, setback{p, true})
+		delete(s.seen, setback{p, VerbNack})
+		delete(s.seen, setback{p, VerbRelease})
 	}
 }
 
@@ -101,6 +105,8 @@ func (s *slowdown) failed(b setback, usedDelivery bool, now time.Time) (begins b
 		// Such a message can return without end, and in a plain topic it is ahead of all new ones.
 		// If each of its turns took a pause, the job that would end the slowdown might never start.
 		s.nextStart = now
+	case b.verb != VerbNack:
+		s.pause = min(s.pause+s.pause/10, maxVerdictPause)
 	default:
 		s.pause = min(s.pause+s.pause/10, maxSlowdownPause)
 	}
@@ -112,14 +118,12 @@ func (w *work) noteResult(j *job, result action) {
 	begins := false
 	w.mu.Lock()
 	switch later := result.verb == VerbRelease; {
-	case result.verb == VerbReject:
-		w.slowdown.succeeded(j.position)
 	case later && result.d == nil: // it was interrupted or not ready, and so has no result
 	case !j.tracked && result.d == nil:
 		// A plain topic delivers the message again at once, before any other. A worker that took
 		// one at a time would never get past it.
 	default:
-		begins = w.slowdown.failed(setback{j.position, later}, j.tracked && !later, time.Now())
+		begins = w.slowdown.failed(setback{j.position, result.verb}, j.tracked && !later, time.Now())
 	}
 	w.mu.Unlock()
 	if begins {

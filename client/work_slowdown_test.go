@@ -25,7 +25,7 @@ func countingSlowdowns(n *atomic.Int32) WorkOptions {
 }
 
 func TestWorkSlowsDownUntilAJobSucceeds(t *testing.T) {
-	for _, result := range []error{errBroken, ErrCrashed, RetryAfter(time.Second), Later(time.Second)} {
+	for _, result := range []error{errBroken, ErrCrashed, RetryAfter(time.Second)} {
 		q := newFakeQueue()
 		q.addMany("t", 500)
 		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
@@ -47,6 +47,31 @@ func TestWorkSlowsDownUntilAJobSucceeds(t *testing.T) {
 			require.InDelta(t, 100, runs.Load(), 30, result)
 			require.EqualValues(t, 1, slowdowns.Load())
 			require.Greater(t, q.count(isAcked), 450)
+		})
+	}
+}
+
+// A handler that turns down every message is noticed, and one that turns down those of one tenant
+// does not hold up the others for long.
+func TestVerdictsSlowWorkOnlyToTenASecond(t *testing.T) {
+	const refused = 300
+	for _, result := range []error{Later(10 * time.Minute), ErrReject} {
+		q := newFakeQueue()
+		q.addMany("t", refused+1)
+		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+			var slowdowns atomic.Int32
+			stop := startWork(t, c, "t", countingSlowdowns(&slowdowns), func(_ context.Context, m *Message) error {
+				if m.Offset < refused {
+					return result
+				}
+				return nil
+			})
+			time.Sleep(refused * maxVerdictPause / 2)
+			require.EqualValues(t, 1, slowdowns.Load(), result)
+			require.Zero(t, q.count(isAcked))
+			time.Sleep(refused * maxVerdictPause / 2)
+			require.Equal(t, 1, q.count(isAcked), result)
+			stop()
 		})
 	}
 }

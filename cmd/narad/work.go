@@ -38,8 +38,8 @@ input; a URL gets it as the body. The result decides what becomes of the job:
 
 The job's error is the end of standard error, or the start of the response. A retry waits for the
 topic's backoff, or else for 1 s, doubling up to 1 min. After a 502 or such a 503, the worker sends
-HEAD requests until the application is back; only a POST is a job. Once 20 jobs in a row have failed
-or been put off, it starts jobs ever more slowly, until one succeeds or --max-slowdown has passed.
+HEAD requests until the application is back; only a POST is a job. Once 20 jobs in a row have not
+succeeded, it starts jobs ever more slowly, until one does or --max-slowdown has passed.
 
     variable                    request header
     NARAD_JOB_TOPIC             X-Narad-Topic

@@ -49,6 +49,8 @@ func NewCommand(args []string, stdout, stderr io.Writer) (*Command, error) {
 	return &Command{args: args, env: env, stdout: stdout, stderr: stderr}, nil
 }
 
+func (c *Command) probe(context.Context) error { return checkCommand(c.args) }
+
 func (c *Command) handle(ctx context.Context, m *client.Message) result {
 	p, err := c.start(m)
 	switch {

@@ -147,6 +147,7 @@ func TestCommandThatCannotStart(t *testing.T) {
 
 			require.NoError(t, test.damage(path))
 			require.Equal(t, notReady, c.handle(t.Context(), &client.Message{}).outcome)
+			require.ErrorContains(t, c.probe(t.Context()), path)
 			_, err = NewCommand(args, nil, io.Discard)
 			require.ErrorContains(t, err, path)
 		})

@@ -45,7 +45,7 @@ type Endpoint struct {
 	address string // host and port
 	header  http.Header
 	client  http.Client
-	alive   atomic.Bool // a probe has succeeded since the application last went away
+	gone    atomic.Bool // the application has gone away since the last probe that succeeded
 	proxied atomic.Bool // a proxy has answered in the application's place
 }
 
@@ -76,18 +76,19 @@ func NewEndpoint(rawURL string, header http.Header) (*Endpoint, error) {
 type unsentError struct{ error }
 
 func (e *Endpoint) handle(ctx context.Context, m *client.Message) result {
+	if e.gone.Load() { // the job was leased before Work knew that; Work will probe
+		return result{outcome: notReady, text: "the application has gone away"}
+	}
 	// Only a proxy's answer to a job would show that the application is down, and an isolated job
 	// would pay for that with its last delivery.
-	if !e.alive.Load() || m.Isolated && e.proxied.Load() {
-		err := e.probe(ctx)
-		e.alive.Store(err == nil)
-		if err != nil {
+	if m.Isolated && e.proxied.Load() {
+		if err := e.probe(ctx); err != nil {
 			return result{outcome: notReady, text: err.Error()}
 		}
 	}
 	r := e.post(ctx, m)
 	if r.outcome == crashed || r.outcome == cutOff || r.outcome == notReady {
-		e.alive.Store(false)
+		e.gone.Store(true)
 	}
 	return r
 }
@@ -176,10 +177,13 @@ func (e *Endpoint) send(
 
 // probe checks that the application is there, without sending it a job.
 func (e *Endpoint) probe(ctx context.Context) error {
+	check := e.probeConnection
 	if e.proxied.Load() {
-		return e.probeThroughProxy(ctx)
+		check = e.probeThroughProxy
 	}
-	return e.probeConnection(ctx)
+	err := check(ctx)
+	e.gone.Store(err != nil)
+	return err
 }
 
 // probeConnection checks that an application takes connections. While it is down, a container's

@@ -49,7 +49,7 @@ func TestEndpointResults(t *testing.T) {
 		"HTTP/1.1 200 A\nContent-Length: 9\n\ncu": {outcome: crashed, text: "no complete response: unexpected EOF"},
 		"": {outcome: crashed, text: "no complete response: EOF"},
 	} {
-		e.alive.Store(true)
+		e.gone.Store(false)
 		require.Equal(t, want, e.handle(t.Context(), &client.Message{Payload: []byte(response)}), response)
 	}
 }
@@ -90,7 +90,6 @@ func TestApplicationThatStopsBeforeItReadsFailsNoJob(t *testing.T) {
 		conn.Close()
 	}()
 	e := endpointAt(t, "http://"+ln.Addr().String())
-	e.alive.Store(true)
 	w := &worker{handler: e, retries: new(retries)}
 	for range 3 {
 		require.Equal(t, notReady, w.run(t.Context(), &client.Message{}).outcome)
@@ -110,6 +109,7 @@ func hangingUp(t *testing.T, response string) *Endpoint {
 func TestJobWhoseConnectionIsResetIsExcusedOnce(t *testing.T) {
 	w := &worker{handler: hangingUp(t, ""), retries: new(retries), running: t.Context()}
 	for _, want := range []outcome{notReady, crashed, crashed} {
+		require.NoError(t, w.handler.probe(t.Context()))
 		require.Equal(t, want, w.run(t.Context(), &client.Message{}).outcome)
 	}
 }
@@ -134,7 +134,7 @@ func TestForwardedPortWithoutAnApplicationIsNotReady(t *testing.T) {
 		}
 	}()
 	e := endpointAt(t, "http://"+ln.Addr().String())
-	isNotReady := func() bool { return e.handle(t.Context(), &client.Message{}).outcome == notReady }
+	isNotReady := func() bool { return e.probe(t.Context()) != nil }
 	require.Eventually(t, isNotReady, time.Minute, time.Millisecond) // a stall can outlast a probe
 }
 
@@ -167,13 +167,17 @@ func TestNoJobIsSentDuringAnOutageBehindAProxy(t *testing.T) {
 		}
 	})
 	for i, step := range []struct {
-		down, isolated bool
-		want           outcome
+		down, probed, isolated bool
+		want                   outcome
 	}{
-		{down: true, want: crashed}, {down: true, want: notReady}, {want: done},
-		{down: true, isolated: true, want: notReady}, {isolated: true, want: done},
+		{down: true, want: crashed}, {down: true, probed: true, want: notReady},
+		{want: notReady}, {probed: true, want: done},
+		{down: true, isolated: true, want: notReady}, {probed: true, isolated: true, want: done},
 	} {
 		down.Store(step.down)
+		if step.probed {
+			require.Equal(t, step.down, e.probe(t.Context()) != nil, i)
+		}
 		require.Equal(t, step.want, e.handle(t.Context(), &client.Message{Isolated: step.isolated}).outcome, i)
 	}
 }

@@ -31,11 +31,13 @@ import (
 type Handler interface {
 	// handle runs one job, and returns soon after ctx has ended.
 	handle(ctx context.Context, m *client.Message) result
+	// probe checks that jobs can run; see [client.WorkOptions.Probe].
+	probe(ctx context.Context) error
 }
 
 // Options configures [Run].
 type Options struct {
-	client.WorkOptions               // Run sets Report and Monitor
+	client.WorkOptions               // Run sets Probe, Report and Monitor
 	Timeout            time.Duration // after which a job fails; zero means never
 	Log                *slog.Logger
 	// Metrics, if not nil, is where Run serves health checks and metrics. Run closes it.
@@ -85,15 +87,21 @@ type worker struct {
 	warnPlain sync.Once
 }
 
-const plainAdvice = "in a plain topic, a job that keeps failing stops its partition once " +
-	"--max-acked-ahead later ones are done; see narad topic edit --dead-letter"
+// adviseIfPlain warns, once, if a job that has not succeeded is in a plain topic.
+func (w *worker) adviseIfPlain(m *client.Message) {
+	const advice = "in a plain topic, a job that keeps failing or is put off stops its partition once " +
+		"--max-acked-ahead later ones are done; see narad topic edit --dead-letter"
+	if m.DeliveryCount == 0 {
+		w.warnPlain.Do(func() { w.Log.Warn(advice) })
+	}
+}
 
 // Run handles the messages of a topic until ctx ends or o.IdleTimeout passes. It returns an error
 // if the server refuses the worker, or if nobody reads a command's output.
 func Run(ctx context.Context, c *client.Client, topic string, h Handler, o Options) error {
 	w := &worker{Options: o, handler: h, retries: &retries{client: c, topic: topic}}
 	w.Log = o.Log.With("topic", topic)
-	w.Report = w.report
+	w.Probe, w.Report = h.probe, w.report
 	w.running, w.stop = context.WithCancelCause(ctx)
 	defer w.stop(nil)
 	w.Monitor = new(client.WorkMonitor)
@@ -149,6 +157,7 @@ func (w *worker) handle(ctx context.Context, m *client.Message) error {
 		return jobError{r.text, client.ErrNotReady}
 	case later:
 		log.Info("job put off", "delay", r.delay.String(), "reason", r.text)
+		w.adviseIfPlain(m)
 		return jobError{r.text, client.Later(r.delay)}
 	case interrupted:
 		log.Warn("job interrupted", "error", r.text)
@@ -171,9 +180,7 @@ func (w *worker) fail(ctx context.Context, m *client.Message, r result, log *slo
 	default:
 		log.Warn("job failed")
 	}
-	if m.DeliveryCount == 0 {
-		w.warnPlain.Do(func() { w.Log.Warn(plainAdvice) })
-	}
+	w.adviseIfPlain(m)
 
 	verdict := client.ErrNack
 	if !policy.hasBackoff {
