@@ -421,6 +421,9 @@ func addBacklogRows(w table, t client.Topic) {
 	b := backlogOf(t)
 	w.row("waiting", english.Plural(int(b.Waiting), "message", ""))
 	if limits := waitingFor(t); limits != "" {
+		if t.Partial { // their jobs may hold the places
+			limits += `, or for unavailable partitions; see "narad cluster status"`
+		}
 		w.row("waiting for", limits)
 	}
 	w.row("leased", english.Plural(int(b.Leased), "message", ""))

@@ -179,6 +179,8 @@ func (a *app) warnOfOneCopy(ctx context.Context, t client.Topic) {
 	switch {
 	case t.Replicas > 1:
 		return
+	case t.Partial && m.Throttles():
+		cost = "has unavailable partitions now, so its limits may stop all delivery until they are back"
 	case t.Partitions == 1 && (m.Throttles() || t.Fair):
 		cost = "has one partition, so it delivers nothing while that node is down"
 	case m.Concurrency > 0:

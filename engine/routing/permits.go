@@ -60,7 +60,7 @@ type Permits struct {
 	Count  int // new permits
 	// Plenty says that the limits are far away, so the node may keep spare permits and report late.
 	Plenty bool
-	// NoPlace and NoToken say that the concurrency or the rate allows no further permit now.
+	// NoPlace says that leases take all places, and NoToken that the rate allows no permit now.
 	NoPlace, NoToken bool
 }
 

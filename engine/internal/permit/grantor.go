@@ -189,6 +189,15 @@ func (g *grantor) pay(n int, now env.Instant) {
 
 // places returns how many more permits the concurrency allows. It can be negative.
 func (g *grantor) places() int {
+	n := g.unleasedPlaces()
+	for _, a := range g.accounts {
+		n -= a.permits + a.dealt
+	}
+	return n
+}
+
+// unleasedPlaces returns the places that no reported lease takes. It can be negative.
+func (g *grantor) unleasedPlaces() int {
 	n := g.limits.Concurrency
 	if n == 0 {
 		return math.MaxInt32
@@ -198,9 +207,6 @@ func (g *grantor) places() int {
 			return 0 // P6
 		}
 		n -= g.charges[i].leases
-	}
-	for _, a := range g.accounts {
-		n -= a.permits + a.dealt
 	}
 	return n
 }
@@ -232,10 +238,11 @@ func (g *grantor) nextToken(now env.Instant) env.Instant {
 	return g.pacer.GainsAt(g.rate(), now)
 }
 
-// reached reports which limits allow no permit. Under a high rate a token is always about to come,
-// and that is no reason to blame the rate.
+// reached reports which limits keep messages waiting. Permits that lie unused are no reason to
+// blame the concurrency, since it is consumers that are missing. Nor is a high rate to blame, under
+// which a token is always about to come.
 func (g *grantor) reached(now env.Instant) (noPlace, noToken bool) {
-	return g.places() <= 0, g.tokens(now.Add(2*minAlarmGap)) <= 0
+	return g.unleasedPlaces() <= 0, g.tokens(now.Add(2*minAlarmGap)) <= 0
 }
 
 // expire applies the timeouts.

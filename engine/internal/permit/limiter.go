@@ -370,6 +370,9 @@ func (l *Limiter) Reached(partition int32) (noPlace, noToken bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := l.host.Now()
+	// While jobs are very short, the places are mostly on their way between the nodes. Only a
+	// consumer that waits for one shows then that the concurrency is reached.
+	lacksPlace := l.short && l.limits.Concurrency > 0 && l.limits.Interval == 0
 	switch h := &l.holder; {
 	case int(partition) >= len(l.parts):
 		return false, false
@@ -378,9 +381,10 @@ func (l *Limiter) Reached(partition int32) (noPlace, noToken bool) {
 		return l.shareOfPlaces(partition) <= 0, tokens == 0
 	case l.grantor != nil:
 		l.grantor.expire(now)
-		return l.grantor.reached(now)
+		noPlace, noToken = l.grantor.reached(now)
+		return noPlace || lacksPlace, noToken
 	case now < h.lastAt.Add(2*refreshInterval):
-		return h.last.NoPlace, h.last.NoToken
+		return h.last.NoPlace || lacksPlace, h.last.NoToken
 	}
 	silent := l.retryDelay > 0
 	return silent && l.limits.Concurrency > 0, silent
