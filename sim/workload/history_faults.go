@@ -43,6 +43,8 @@ type nodeLog struct {
 	openedAt time.Duration       // when its process began to serve
 	// callFailedAt is when its last file call failed, and pausedUntil when its last pause ends.
 	callFailedAt, pausedUntil time.Duration
+	// flakyFrom and flakyUntil span its last run of delayed packets and broken sessions.
+	flakyFrom, flakyUntil time.Duration
 	// unsyncedCrashes has those whose processes may have left writes that nobody has synced since.
 	unsyncedCrashes []history.Fault
 	// latest has the index of its last stall and of its last cut, for extending them.
@@ -149,6 +151,10 @@ func (r *run) seeIncident(i sim.Incident) {
 		}
 	case sim.PacketDelayed, sim.SessionBroken:
 		n.extend(history.Cut, now, now+i.For)
+		if n.flakyUntil == 0 || n.flakyUntil < now-retryWithin {
+			n.flakyFrom = now
+		}
+		n.flakyUntil = max(n.flakyUntil, now+i.For)
 	case sim.LinkCut:
 		if _, isCut := h.cuts[link]; !isCut {
 			if h.cuts == nil {
@@ -366,7 +372,7 @@ func (n *node) recordFailover(group int) int {
 	start := h.blockedSince(n)
 	var allBlocked time.Duration // since when no follower has been able to store anything
 	for _, replica := range h.replicasOf(group, n) {
-		start = min(start, max(h.unreachableSince(replica), h.now()-cutOffLeaderTime))
+		start = min(start, max(h.unreachableSince(replica), h.now()-cutOffLeaderTime), replica.flakySince())
 		if replica != n {
 			since := h.blockedSince(replica)
 			if !replica.inService() {
@@ -381,6 +387,17 @@ func (n *node) recordFailover(group int) int {
 	i := h.add(history.Failover, n.name, 0, h.partitionsOf(group))
 	h.Faults[i].Start = start
 	return i
+}
+
+// flakySince returns from when n's links have delayed packets or broken sessions until lately, or
+// else the present. Such links can pass a heartbeat now and then but no entry, and a leader then
+// gives up only as late as with a stalled disk.
+func (n *node) flakySince() time.Duration {
+	h := n.history
+	if n.flakyUntil == 0 || n.flakyUntil < h.now()-electionLag {
+		return h.now()
+	}
+	return max(n.flakyFrom, h.now()-stalledLeaderTime)
 }
 
 // electionLag is how long after the end of a fault a leader may still lose its group through it.
