@@ -33,16 +33,20 @@ func (w *work) standBy(cause error) {
 
 // passesProbe runs WorkOptions.Probe if that is due, and reports whether Work may lease.
 func (w *work) passesProbe() bool {
-	if w.opts.Probe == nil || !w.probeDue.Load() {
-		return true
+	for w.opts.Probe != nil {
+		asked := w.probesAsked.Load()
+		if w.probesPassed.Load() == asked {
+			break
+		}
+		if err := w.opts.Probe(w.leasing.ctx); err != nil {
+			if !w.leasing.ended() {
+				w.standBy(fmt.Errorf("%w: %w", ErrNotReady, err))
+			}
+			return false
+		}
+		w.probesPassed.Store(asked)
 	}
-	err := w.opts.Probe(w.leasing.ctx)
-	if err == nil {
-		w.probeDue.Store(false)
-	} else if !w.leasing.ended() {
-		w.standBy(fmt.Errorf("%w: %w", ErrNotReady, err))
-	}
-	return err == nil
+	return true
 }
 
 // leaseTimer returns a channel that fires when Work may lease again, or nil if it may do so now. It

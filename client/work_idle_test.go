@@ -73,6 +73,40 @@ func TestWorkLeasesNothingUntilItsProbeSucceeds(t *testing.T) {
 	}
 }
 
+// A probe that began before a crash says nothing about the time after it.
+func TestCrashDuringAProbeNeedsAnother(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 10)
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		var down atomic.Bool
+		var runs, whileDown atomic.Int32
+		o := WorkOptions{Workers: 2, Prefetch: -1, Report: func(error) {}}
+		o.Probe = func(context.Context) error {
+			wasDown := down.Load()
+			time.Sleep(200 * time.Millisecond)
+			if wasDown {
+				return errBroken
+			}
+			return nil
+		}
+		stop := startWork(t, c, "t", o, func(context.Context, *Message) error {
+			switch runs.Add(1) {
+			case 1:
+				return ErrCrashed
+			case 2:
+				time.Sleep(100 * time.Millisecond)
+				down.Store(true)
+				return ErrCrashed
+			}
+			whileDown.Add(1)
+			return ErrNotReady
+		})
+		time.Sleep(10 * time.Second)
+		stop()
+		require.Zero(t, whileDown.Load())
+	})
+}
+
 func TestPauseInAPlainTopicOccupiesNoWorker(t *testing.T) {
 	q := newFakeQueue()
 	q.plain = true

@@ -223,7 +223,7 @@ func (w *work) classify(ctx context.Context, err error) (action, error) {
 		return action{verb: VerbAck}, nil
 	}
 	if errors.Is(err, ErrNotReady) || errors.Is(err, ErrCrashed) {
-		w.probeDue.Store(true)
+		w.probesAsked.Add(1)
 	}
 	if errors.Is(err, ErrNotReady) {
 		w.standBy(err)

@@ -106,7 +106,11 @@ func (s *slowdown) failed(b setback, usedDelivery bool, now time.Time) (begins b
 		// If each of its turns took a pause, the job that would end the slowdown might never start.
 		s.nextStart = now
 	case b.verb != VerbNack:
-		s.pause = min(s.pause+s.pause/10, maxVerdictPause)
+		// A longer pause that failures have built up stays, for the starts after the next.
+		s.pause = min(s.pause+s.pause/10, max(s.pause, maxVerdictPause))
+		if soon := now.Add(maxVerdictPause); soon.Before(s.nextStart) {
+			s.nextStart = soon
+		}
 	default:
 		s.pause = min(s.pause+s.pause/10, maxSlowdownPause)
 	}

@@ -76,6 +76,25 @@ func TestVerdictsSlowWorkOnlyToTenASecond(t *testing.T) {
 	}
 }
 
+// One 429 among twenty failures must not undo the slowdown that the failures have earned.
+func TestRareVerdictsKeepTheSlowdown(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 6000)
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		var runs, failures atomic.Int32
+		stop := startWork(t, c, "t", WorkOptions{Report: func(error) {}}, func(context.Context, *Message) error {
+			if runs.Add(1)%20 == 0 {
+				return Later(time.Hour)
+			}
+			failures.Add(1)
+			return errBroken
+		})
+		time.Sleep(DefaultMaxSlowdown - time.Second)
+		stop()
+		require.Less(t, int(failures.Load()), 400)
+	})
+}
+
 func TestSlowdownEndsAtItsLimit(t *testing.T) {
 	q := newFakeQueue()
 	q.addMany("t", 500)
