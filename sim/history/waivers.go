@@ -39,7 +39,7 @@ var (
 	}
 	rowTwoLeaders = Row{
 		"a leader was cut off or stalled",
-		"A leader that is cut off may lease and ack for up to 2 s more, and one with a stalled disk or flaky links for about 6 s.",
+		"A leader that is cut off may lease and ack for up to 2 s more, and one with a stalled disk or flaky links for about 6 s after its last commit.",
 	}
 	rowPromotion = Row{
 		"an incomplete copy was promoted",

@@ -341,7 +341,13 @@ func (n *node) recordDeposed(group int) {
 		return
 	}
 	i := n.recordLeaderChange(group)
-	n.history.Faults[i].End += stalledLeaderTime
+	h, f := n.history, &n.history.Faults[i]
+	if h.blockedSince(n) < h.now() || n.flakySince() < h.now() {
+		f.End += stalledLeaderTime
+	} else {
+		const tick = 100 * time.Millisecond // at which a leader checks its quorum
+		f.End = max(f.End, h.unreachableSince(n)+cutOffLeaderTime+tick)
+	}
 	if n.openFaults == nil {
 		n.openFaults = map[openFault]int{}
 	}
@@ -371,9 +377,13 @@ func (n *node) recordFailover(group int) int {
 	h := n.history
 	start := h.blockedSince(n)
 	var allBlocked time.Duration // since when no follower has been able to store anything
+	// Flaky links count only since no follower has been in good touch with n.
+	anyFlaky, allOutOfTouch := h.now(), time.Duration(0)
 	for _, replica := range h.replicasOf(group, n) {
-		start = min(start, max(h.unreachableSince(replica), h.now()-cutOffLeaderTime), replica.flakySince())
+		start = min(start, max(h.unreachableSince(replica), h.now()-cutOffLeaderTime))
+		anyFlaky = min(anyFlaky, replica.flakySince())
 		if replica != n {
+			allOutOfTouch = max(allOutOfTouch, min(n.flakySince(), replica.flakySince(), h.unreachableSince(replica)))
 			since := h.blockedSince(replica)
 			if !replica.inService() {
 				since = h.unreachableSince(replica)
@@ -384,6 +394,7 @@ func (n *node) recordFailover(group int) int {
 	if allBlocked > 0 { // the group has followers
 		start = min(start, allBlocked)
 	}
+	start = min(start, max(anyFlaky, allOutOfTouch))
 	i := h.add(history.Failover, n.name, 0, h.partitionsOf(group))
 	h.Faults[i].Start = start
 	return i

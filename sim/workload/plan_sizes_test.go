@@ -69,7 +69,7 @@ func TestWorkloadsReachTheLimits(t *testing.T) {
 
 // A full batch may spend its allowance after the second in which it was sent, but not much later.
 func TestAllowanceOfAFullBatchExpires(t *testing.T) {
-	for after, passes := range map[time.Duration]bool{2 * time.Second: true, 2 * fullBatchTime: false} {
+	for after, passes := range map[time.Duration]bool{2 * time.Second: true, 40 * time.Second: false} {
 		r := newRun(Options{Profile: OrderedProfile, Seed: 1, largest: fullBatches})
 		r.w.Go("script", func() {
 			r.e.Sleep(time.Minute)
