@@ -80,3 +80,15 @@ func TestHarmlessFaultsWaiveNothing(t *testing.T) {
 		})
 	}
 }
+
+// A damaged message is excused only once the damage is reported, which its node may never get to do.
+func TestDamageThatLeavesItsNodeIsExcused(t *testing.T) {
+	for _, step := range []string{"move t other:t/0", "lose-disk owner:t"} {
+		s, err := scenario.Parse("", "nodes 3\ntopic t\nproduce t a\nconsume t --wait 2s\n"+
+			"flip-bit owner:t *.log --message a\n"+step)
+		require.NoError(t, err)
+		for seed := range uint64(10) {
+			require.NoError(t, Run(Playing(&scenario.Run{Scenario: s, Seed: seed + 1})).Err, step)
+		}
+	}
+}

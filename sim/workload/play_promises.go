@@ -234,13 +234,14 @@ func (p *player) hasDamagedOnlyCopy(topic string) bool {
 }
 
 // recordDamage adds the damage to only copies to the history. Evident damage gets there only once
-// its node has reported it. A node may answer any other by refusing a partition until an operator
+// some node has reported it. A node may answer any other by refusing a partition until an operator
 // repairs it, which no scenario does, so the messages that wait for that partition count as hit.
 func (p *player) recordDamage() {
 	for i := range p.onlyCopies {
 		t := &p.onlyCopies[i]
 		h := t.node.history
-		if !t.recorded && (!t.evident || t.node.alarmedAt >= t.at) {
+		hasReported := func(n *node) bool { return n.alarmedAt >= t.at } // a move takes the damage along
+		if !t.recorded && (!t.evident || slices.ContainsFunc(p.nodes, hasReported)) {
 			h.Faults, t.recorded = append(h.Faults, t.fault), true
 		}
 		refuses := func(partition int32) bool {
@@ -264,6 +265,16 @@ func (p *player) recordDamage() {
 			maps.DeleteFunc(withheld, func(c check.Claim, _ bool) bool { return served[c] })
 		}
 		t.node.recordLoss(history.Corrupt, withheld, noPartitions)
+	}
+}
+
+// recordUnreportedDamage is called before a volume is lost. Nobody can then report the damage that
+// is on it or has moved there, and a search of the volume would not recognize the damaged messages.
+func (p *player) recordUnreportedDamage() {
+	for i := range p.onlyCopies {
+		if t := &p.onlyCopies[i]; !t.recorded {
+			t.node.history.Faults, t.recorded = append(t.node.history.Faults, t.fault), true
+		}
 	}
 }
 
