@@ -121,7 +121,7 @@ func (d damage) affects(key engine.Key, owner string) bool {
 	case isUnder(d.path, dir):
 		return true
 	}
-	shared := !isUnder(d.path, "data/topics") || path.Dir(d.path) == path.Dir(dir)
+	shared := !isUnder(d.path, "data/topics") || path.Dir(d.path) == path.Dir(dir) || isUnder(dir, d.path)
 	return shared && d.node.name == owner
 }
 
