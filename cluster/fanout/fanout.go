@@ -101,10 +101,11 @@ func (f *Fanout) Close() {
 
 // FinalCursors stops sending a sealed partition to remote children for the rest of its epoch, and
 // returns the cursors for its next owner. Local children get no record under a layout that those
-// lack. It waits up to a second for in-flight requests. ok is false if no cursor is running, in
+// lack. It waits a second or two for in-flight requests. ok is false if no cursor is running, in
 // which case the partition's file is up to date.
 func (f *Fanout) FinalCursors(at metastore.PartitionEpoch) (cursors topicdir.Cursors, ok bool) {
 	f.seal(at)
+	f.awaitEarlierFeed(at)
 	d := f.feedOf(at.Key())
 	if d == nil || d.epoch() != at {
 		return topicdir.Cursors{}, false
@@ -113,6 +114,18 @@ func (f *Fanout) FinalCursors(at metastore.PartitionEpoch) (cursors topicdir.Cur
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.fileLocked(), len(d.workers) > 0
+}
+
+// awaitEarlierFeed waits until no feed of an earlier epoch runs for a partition. After a move that
+// was called off, such a feed may still be sending a batch that the file does not know of.
+func (f *Fanout) awaitEarlierFeed(at metastore.PartitionEpoch) {
+	until := f.env.Now().Add(2 * drainTimeout) // for the drain and the save
+	for ; f.env.Now() < until; f.env.Sleep(drainPoll) {
+		d := f.feedOf(at.Key())
+		if d == nil || d.at.Incarnation != at.Incarnation || d.assignment.Epoch >= at.Epoch {
+			return
+		}
+	}
 }
 
 // lastCursors is the hook for WatchHandovers. Unlike a move, a handover that fails does not end

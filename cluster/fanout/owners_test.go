@@ -272,6 +272,23 @@ func TestFeedOutlastsACancelledMove(t *testing.T) {
 	})
 }
 
+// The feed of the cancelled move's epoch is still sending when the next move asks for the cursors.
+func TestMoveAfterACancelledOneRepeatsNothing(t *testing.T) {
+	far := &farChild{answersIn: 900 * time.Millisecond}
+	far.run(t, 1, func(f *rig, owner *simcluster.Member) {
+		f.produce(0, 1)
+		f.Await("the request", time.Minute, func() bool { return far.calls == 1 })
+		at := metastore.PartitionEpoch{Topic: "parent", Incarnation: f.parent.ID, Epoch: 1}
+		f.change(metastore.SetTarget(at, f.at.ID))
+		f.change(metastore.CancelMove(at))
+		at.Epoch++
+		f.change(metastore.SetTarget(at, f.at.ID))
+		f.Sleep(10 * time.Second)
+		require.Same(t, f.at, f.Owner("parent", 0))
+		require.Len(t, far.offsets, 1)
+	})
+}
+
 // laggingStore shows an old state, if it has one, until Confirm succeeds.
 type laggingStore struct {
 	metastore.Replicated
