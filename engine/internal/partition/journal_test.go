@@ -35,7 +35,8 @@ func (l *lab) tryToStop() (stopped bool) {
 	return stopped
 }
 
-// bootWithClosedLedger starts an engine that fails to open the ledger of t, and then could.
+// bootWithClosedLedger starts an engine that fails to open the ledger of t, and then could. It
+// tries again by itself only after 10 s.
 func (l *lab) bootWithClosedLedger(o engine.Options) {
 	l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(firstJournal)})
 	require.NoError(l.t, l.boot(o))

@@ -69,6 +69,7 @@ type Partition struct {
 	hadJournal  atomic.Bool // according to the clean mark
 	ownsJournal atomic.Bool // this process has opened its ledger or rewritten the journal
 	wanted      atomic.Bool // it is waiting for its ledger to be opened
+	retrying    atomic.Bool // an alarm is set for Partition.retryOpen
 
 	// dedup belongs to the open log, and is nil until that log gets an idempotent record.
 	dedup atomic.Pointer[dedupTable]

@@ -247,7 +247,7 @@ func (p *Partition) limitReached() private.Limit {
 const maxThrottleRounds = 4096
 
 // alarms requests jobs at given times. Its task starts with the first alarm, so an engine without
-// limits has none.
+// limits or disk errors has none.
 type alarms struct {
 	env  *env.Env
 	loop *env.Loop

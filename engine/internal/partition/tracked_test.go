@@ -778,6 +778,27 @@ func TestLedgerOpensWhenItsRefusalEnds(t *testing.T) {
 	})
 }
 
+// OBS-11: a passing error must not leave a partition that nobody uses listed as refused.
+func TestRefusalOfAnUnusedPartitionEnds(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(journaled(1)...)
+		l.sleep(time.Second)
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
+		l.sleep(2 * time.Second)
+		l.m.CrashProcess()
+		const journal = "data/topics/t/p00000/" + ledger.JournalName
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
+		l.mustBoot()
+		l.sleep(time.Minute)
+		l.call(func(e *core) { require.Equal(t, 1, e.RefusedPartitions()) })
+		l.m.ClearFaults()
+		l.sleep(time.Minute)
+		l.call(func(e *core) { require.Zero(t, e.RefusedPartitions()) })
+	})
+}
+
 // RTY-08: the name of a checkpoint may be at risk too, even if the next process has no use for the
 // partition.
 func TestInheritedCheckpointBecomesDurable(t *testing.T) {
