@@ -259,6 +259,10 @@ func (c *Replicas) mayHavePurgedCopies(m *sentCopy) bool {
 	})
 }
 
+func (c *Replicas) mayBeRerouted(m *sentCopy) bool {
+	return slices.ContainsFunc(c.reroutes, func(r rerouteTime) bool { return r.topic == m.Topic && r.at >= m.at })
+}
+
 // Repeated checks that no local child has a message more often than its parent. All must have been
 // consumed.
 func (c *Replicas) Repeated() error {
@@ -266,6 +270,9 @@ func (c *Replicas) Repeated() error {
 		stored := 1
 		if c.isSingle(m.Topic) { // a dispatcher may reroute a message that was stored after all
 			stored = max(len(m.own.places), 1)
+			if m.Delay > 0 && c.mayBeRerouted(m) {
+				stored++ // by the clock of its partition's owner, one copy may not be due yet
+			}
 			if m.Incarnation != c.Current(m.Topic) {
 				if c.mayHavePurgedCopies(m) {
 					continue

@@ -252,6 +252,7 @@ type Fault struct {
 	// fault has damaged.
 	Partitions []Partition `json:"partitions,omitzero"`
 	// Messages has, by topic, the names of the messages whose stored bytes the fault has destroyed.
+	// For a CorruptState, it has those that the node's WAL will dispatch again.
 	Messages map[string][]string `json:"messages,omitzero"`
 	// LedgerOnly says that a CorruptState has damaged no other files than those of ledgers.
 	LedgerOnly bool `json:"ledger_only,omitempty"`

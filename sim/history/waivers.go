@@ -77,6 +77,7 @@ var (
 		"rerouted during a fault",
 		"A partition has stored the message, the accepting node does not know that",
 	}
+	rowCheckpoint  = Row{"a WAL's checkpoint was lost", "or has lost the checkpoint of its ingress WAL"}
 	rowRedrive     = Row{"it may have been redriven", "a message can be in both topics"}
 	rowProvisional = Row{"its topic was purged or deleted", "they go to the new one, even those already consumed"}
 )
@@ -262,6 +263,11 @@ func (d *deriver) forFault(f *Fault) {
 		d.waive(w, LeaseEnds)
 		d.deposesLeaders(f, f.End)
 		d.reroutes(f)
+		if len(f.Messages) > 0 {
+			w = before(f, rowCheckpoint, 1)
+			w.Partitions, w.Messages = nil, f.Messages
+			d.waive(w, StoredOnce)
+		}
 	case Corrupt:
 		d.destroys(f, rowCorrupt, 1)
 		d.deposesLeaders(f, f.End)

@@ -13,8 +13,8 @@ import (
 // livelock in which no time passes.
 const maxSteps, maxBurstSteps = 100_000_000, 500_000
 
-// fullBatchTime is how long the allowance for a full batch lasts. With small size limits, it takes
-// seconds to store and copy, and a node that joins meanwhile copies it again.
+// fullBatchTime is how long the allowance for a full batch lasts at least. With small size limits,
+// it takes seconds to store and copy, and a node that joins meanwhile copies it again.
 const fullBatchTime = 20 * time.Second
 
 // budget is a token bucket. It fills with time and with the work that clients ask for.
@@ -44,6 +44,7 @@ type spending struct {
 	units      int
 	calls      int        // by clients, whether or not they reached a node
 	used, debt [2]float64 // by index in rateBudgets
+	inBatch    bool       // the allowance for a full batch applied at the last check
 }
 
 // checkRates charges what was used since the last check, at most once a second. It has no task of
@@ -61,7 +62,9 @@ func (r *run) checkRates() {
 		width = 3 // one copy needs no fills
 	}
 	batched := 0.0
-	if s.at < r.sizes.lastAt[produceBatch].Add(fullBatchTime) {
+	// The allowance is not withdrawn while it is in use. Endless work still exceeds it.
+	isPaidOff := s.debt == [2]float64{}
+	if s.inBatch = s.at < r.sizes.lastAt[produceBatch].Add(fullBatchTime) || s.inBatch && !isPaidOff; s.inBatch {
 		batched = float64(r.sizes.spent[produceBatch])
 	}
 	for i, b := range rateBudgets {

@@ -158,6 +158,9 @@ func (p *player) noteOnlyCopy(t damage, topic string) {
 	} else if len(unacked) > 0 {
 		n.history.add(history.CorruptState, n.name, 0, unacked)
 	}
+	if st := p.out.Topic(topic); st != nil && st.Spec.DeleteAcked && t.path == walDir+"/checkpoint" {
+		n.recordLoss(history.CorruptState, p.traces(n.m.Disk(), walDir, []string{topic}), noPartitions)
+	}
 	evident := t.word == "flip-bit" && p.hitsPayload(t)
 	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{topic: topic, node: n, at: p.w.Now(), evident: evident, fault: fault})
 	p.referee.judge.VolumeLost()
@@ -252,7 +255,7 @@ func (p *player) recordDamage() {
 		for partition := range int32(p.out.Partitions(t.topic)) {
 			refusesAny = refusesAny || refuses(partition)
 		}
-		if t.evident || !refusesAny || h.missing(topicNames(p.plan.Topics)...) == "" {
+		if t.evident && !t.mayLookCutOff() || !refusesAny || h.missing(topicNames(p.plan.Topics)...) == "" {
 			continue
 		}
 		withheld := claims{}
@@ -266,6 +269,14 @@ func (p *player) recordDamage() {
 		}
 		t.node.recordLoss(history.Corrupt, withheld, noPartitions)
 	}
+}
+
+// mayLookCutOff reports whether t is in the last frame of a log, and its node has crashed since. If
+// that has torn the next write, the node cannot tell where its log ended, and refuses to serve it.
+func (t *onlyCopyDamage) mayLookCutOff() bool {
+	return len(t.fault.Partitions) > 0 && slices.ContainsFunc(t.node.history.Faults, func(f history.Fault) bool {
+		return f.Node == t.node.name && f.Start >= t.fault.Start && (f.Kind == history.Crash || f.Kind == history.PowerLoss)
+	})
 }
 
 // recordUnreportedDamage is called before a volume is lost. Nobody can then report the damage that
