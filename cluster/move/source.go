@@ -126,11 +126,7 @@ func (s *source) inDirectory(do func(vfs.Dir) error) error {
 // manifest describes the partition's files and state. It reads the cursors first, so that none is
 // above the end.
 func (s *source) manifest() (wire.Message, error) {
-	var cursors []byte
-	err := s.inDirectory(func(dir vfs.Dir) (err error) {
-		cursors, err = readCursors(dir)
-		return err
-	})
+	cursors, err := s.savedCursors()
 	if err != nil {
 		return nil, err
 	}
@@ -141,15 +137,27 @@ func (s *source) manifest() (wire.Message, error) {
 	}
 	if m.Sealed {
 		if final, ok := s.cursors(s.at); ok {
-			if cursors, err = json.Marshal(final); err != nil {
-				return nil, err
-			}
+			cursors, err = json.Marshal(final)
+		} else {
+			// A feed that has just stopped may have saved newer ones. The end no longer moves.
+			cursors, err = s.savedCursors()
+		}
+		if err != nil {
+			return nil, err
 		}
 	}
 	return &wire.Manifest{
 		Files: m.Files, End: m.End, Committed: m.Committed, Ahead: m.Ahead, Sealed: m.Sealed,
 		Cursors: cursors, PresentMs: presentMs, Ledger: m.Ledger,
 	}, nil
+}
+
+func (s *source) savedCursors() (cursors []byte, err error) {
+	err = s.inDirectory(func(dir vfs.Dir) (err error) {
+		cursors, err = readCursors(dir)
+		return err
+	})
+	return cursors, err
 }
 
 // readCursors returns the children's cursors as JSON, or nil. Without them the next owner restarts

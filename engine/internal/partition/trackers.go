@@ -384,7 +384,7 @@ func (p *Partition) noteFailedOpen(err error) {
 
 func (p *Partition) retryOpen() {
 	p.retrying.Store(false)
-	if !p.IsRefused() || !p.hasClosedLedger() {
+	if !p.IsRefused() {
 		return
 	}
 	if err := p.OpenFilled(false); err != nil {
