@@ -270,7 +270,7 @@ func (c *Replicas) Repeated() error {
 		stored := 1
 		if c.isSingle(m.Topic) { // a dispatcher may reroute a message that was stored after all
 			stored = max(len(m.own.places), 1)
-			if m.Delay > 0 && c.mayBeRerouted(m) {
+			if m.Delay > 0 && stored <= m.attempts && c.mayBeRerouted(m) {
 				stored++ // by the clock of its partition's owner, one copy may not be due yet
 			}
 			if m.Incarnation != c.Current(m.Topic) {

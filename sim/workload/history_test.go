@@ -92,3 +92,19 @@ func TestDamageThatLeavesItsNodeIsExcused(t *testing.T) {
 		}
 	}
 }
+
+// Neither a crash nor the loss of another disk excuses more than the damaged message, and only once
+// it is reported. Two mutants rely on these scenarios.
+func TestDamageIsSkippedAndReported(t *testing.T) {
+	const sent = "topic t\nproduce t a\nproduce t b\nsleep 2s\n"
+	for _, text := range []string{
+		sent + "flip-bit *.log --message b\ncrash\nrestart\nproduce t c\nsleep 2s",
+		"nodes 3\n" + sent + "flip-bit owner:t *.log --message a\nlose-disk other:t/0\nsleep 2s\ndrain t",
+	} {
+		s, err := scenario.Parse("", text)
+		require.NoError(t, err)
+		for seed := range uint64(5) {
+			require.NoError(t, Run(Playing(&scenario.Run{Scenario: s, Seed: seed + 1})).Err)
+		}
+	}
+}

@@ -340,7 +340,7 @@ func (p *player) noteLoss(n *node) {
 
 func (p *player) replaceDisk(n *node) {
 	p.e.Sleep(5 * time.Millisecond) // for its clients to report to the old checker
-	p.recordUnreportedDamage()
+	p.recordUnreportedDamage(n)
 	if p.cluster != nil {
 		p.cluster.wipe(n)
 	} else {

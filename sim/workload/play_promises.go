@@ -3,6 +3,7 @@ package workload
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -17,6 +18,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/segment"
 	"narad/sim/check"
 	"narad/sim/disk"
 	"narad/sim/history"
@@ -37,6 +39,7 @@ type damages struct {
 // onlyCopyDamage is damage to something that a topic has only once.
 type onlyCopyDamage struct {
 	topic string
+	path  string
 	node  *node
 	at    env.Instant
 	// evident is set for a flipped bit in a message. A checksum covers that, so the node must
@@ -72,6 +75,7 @@ type nodeDamage struct {
 	refusal   error               // why its last start has failed for that reason
 	alarmedAt env.Instant         // when it last reported damage
 	refused   map[engine.Key]bool // what it does not serve; a whole topic has engine.AnyPartition
+	missesEnd bool                // it has refused a partition because the end of its log is missing
 	// rotten has the files that were damaged while the current process may have had them open.
 	rotten []string
 }
@@ -84,6 +88,7 @@ func (n *node) noteReports(v engine.Event) {
 	switch v := v.(type) {
 	case event.PartitionRefused:
 		n.refused[v.Key], n.alarmedAt = true, n.run.w.Now()
+		n.missesEnd = n.missesEnd || errors.Is(v.Err, segment.ErrEndMissing)
 	case event.PartitionServed:
 		delete(n.refused, v.Key)
 	case event.TopicRefused:
@@ -162,7 +167,9 @@ func (p *player) noteOnlyCopy(t damage, topic string) {
 		n.recordLoss(history.CorruptState, p.traces(n.m.Disk(), walDir, []string{topic}), noPartitions)
 	}
 	evident := t.word == "flip-bit" && p.hitsPayload(t)
-	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{topic: topic, node: n, at: p.w.Now(), evident: evident, fault: fault})
+	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{
+		topic: topic, path: t.path, node: n, at: p.w.Now(), evident: evident, fault: fault,
+	})
 	p.referee.judge.VolumeLost()
 }
 
@@ -271,19 +278,20 @@ func (p *player) recordDamage() {
 	}
 }
 
-// mayLookCutOff reports whether t is in the last frame of a log, and its node has crashed since. If
-// that has torn the next write, the node cannot tell where its log ended, and refuses to serve it.
+// mayLookCutOff reports whether t is in the last frame of a log, and its node has crashed since and
+// then missed the end of a log. That happens if the crash has torn the next write.
 func (t *onlyCopyDamage) mayLookCutOff() bool {
-	return len(t.fault.Partitions) > 0 && slices.ContainsFunc(t.node.history.Faults, func(f history.Fault) bool {
+	return t.node.missesEnd && len(t.fault.Partitions) > 0 && slices.ContainsFunc(t.node.history.Faults, func(f history.Fault) bool {
 		return f.Node == t.node.name && f.Start >= t.fault.Start && (f.Kind == history.Crash || f.Kind == history.PowerLoss)
 	})
 }
 
-// recordUnreportedDamage is called before a volume is lost. Nobody can then report the damage that
-// is on it or has moved there, and a search of the volume would not recognize the damaged messages.
-func (p *player) recordUnreportedDamage() {
+// recordUnreportedDamage is called before n's volume is lost. Nobody can then report the damage
+// that is on it or has moved there, and a search of it would not recognize the damaged messages.
+func (p *player) recordUnreportedDamage(n *node) {
 	for i := range p.onlyCopies {
-		if t := &p.onlyCopies[i]; !t.recorded {
+		t := &p.onlyCopies[i]
+		if !t.recorded && (t.node == n || filesUnder(n.m.Disk(), t.path) != nil) {
 			t.node.history.Faults, t.recorded = append(t.node.history.Faults, t.fault), true
 		}
 	}
