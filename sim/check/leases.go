@@ -110,10 +110,13 @@ func (n *Node) leaseResumed(p *partition, v event.LeaseResumed) {
 		return
 	}
 	n.Goal("RTY-17 resumed")
+	n.failPart(p, p.model.Resume(l.Offset, model.Lease{Nonce: nonce, Expiry: int64(l.Expiry)}))
+	if p.flipped {
+		return // a former owner has restarted with old metadata; the lease goes on at its successor
+	}
 	t.interrupt()
 	t.resumed = true
 	t.began = l.Expiry.Add(-t.length)
-	n.failPart(p, p.model.Resume(l.Offset, model.Lease{Nonce: nonce, Expiry: int64(l.Expiry)}))
 
 	c := p.copyOf(l.Offset)
 	if t.at != p { // a call without a response may yet arrive at the new owner
