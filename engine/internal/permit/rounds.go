@@ -134,7 +134,10 @@ func (l *Limiter) BeginRound(b Backlog) (round Round) {
 		return l.grantorsRound(b, now)
 	case isDue:
 		l.beganAt, l.dueAt = now, env.Forever
-		round.Report = l.report(b, now)
+		// A single node lacks partition 0 only while the topic's partitions come or go, one by one.
+		if l.inCluster {
+			round.Report = l.report(b, now)
+		}
 	}
 	return round
 }
