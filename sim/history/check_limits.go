@@ -95,7 +95,9 @@ func (c *checker) checkLimits() {
 	}
 }
 
-func (l *lease) isWithin(p period) bool { return p.from <= l.granted && l.delivery.End <= p.to }
+// isWithin reports whether l was certainly granted in p. A delivery that ends just as an edit
+// starts may be its result.
+func (l *lease) isWithin(p period) bool { return p.from <= l.granted && l.delivery.End < p.to }
 
 func (s sharers) String() string {
 	if s.key != "" {
