@@ -44,7 +44,8 @@ type spending struct {
 	units      int
 	calls      int        // by clients, whether or not they reached a node
 	used, debt [2]float64 // by index in rateBudgets
-	inBatch    bool       // the allowance for a full batch applied at the last check
+	// owesForBatch is set while a debt remains from the time of a full batch.
+	owesForBatch bool
 }
 
 // checkRates charges what was used since the last check, at most once a second. It has no task of
@@ -63,8 +64,8 @@ func (r *run) checkRates() {
 	}
 	batched := 0.0
 	// The allowance is not withdrawn while it is in use. Endless work still exceeds it.
-	isPaidOff := s.debt == [2]float64{}
-	if s.inBatch = s.at < r.sizes.lastAt[produceBatch].Add(fullBatchTime) || s.inBatch && !isPaidOff; s.inBatch {
+	inBatch := s.owesForBatch || s.at < r.sizes.lastAt[produceBatch].Add(fullBatchTime)
+	if inBatch {
 		batched = float64(r.sizes.spent[produceBatch])
 	}
 	for i, b := range rateBudgets {
@@ -76,6 +77,7 @@ func (r *run) checkRates() {
 		s.debt[i] = max(s.debt[i]-allowed, 0)
 		s.used[i] = used
 	}
+	s.owesForBatch = inBatch && s.debt != [2]float64{}
 	s.at = r.e.Now()
 	s.units = units
 }
