@@ -44,7 +44,7 @@ type spending struct {
 	units      int
 	calls      int        // by clients, whether or not they reached a node
 	used, debt [2]float64 // by index in rateBudgets
-	// owesForBatch is set while a debt remains from the time of a full batch.
+	// owesForBatch is set while a large debt remains from the time of a full batch.
 	owesForBatch bool
 }
 
@@ -68,6 +68,7 @@ func (r *run) checkRates() {
 	if inBatch {
 		batched = float64(r.sizes.spent[produceBatch])
 	}
+	s.owesForBatch = false
 	for i, b := range rateBudgets {
 		used := float64(b.used(r))
 		forTime := b.perSecond * elapsed.Seconds() * float64(len(r.nodes)) * width
@@ -76,8 +77,8 @@ func (r *run) checkRates() {
 		r.spend(b.name, s.debt[i], allowed+b.burst*width+b.perUnit*batched)
 		s.debt[i] = max(s.debt[i]-allowed, 0)
 		s.used[i] = used
+		s.owesForBatch = s.owesForBatch || inBatch && s.debt[i] > b.burst/2
 	}
-	s.owesForBatch = inBatch && s.debt != [2]float64{}
 	s.at = r.e.Now()
 	s.units = units
 }
