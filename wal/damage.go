@@ -223,18 +223,23 @@ func (l *Log) reportDamage(inv *inventory) {
 	}
 }
 
-// reportHole reports one hole. Records below point were already processed.
-func (l *Log) reportHole(seg *segment, h hole, point uint64) {
-	e := Damaged{
+// describe returns the event for a hole in seg. Records below point were already processed.
+func (h hole) describe(seg *segment, point uint64) Damaged {
+	return Damaged{
 		File:   seg.name(),
 		Offset: h.from,
 		Bytes:  h.to - h.from,
 		First:  h.first,
 		Next:   h.next,
+		Lost:   h.next - min(max(h.first, point), h.next),
 		Cause:  h.cause,
 	}
-	if from := max(h.first, point); from < h.next {
-		e.Lost = h.next - from
+}
+
+// reportHole reports one hole, and quarantines it if it has unprocessed records.
+func (l *Log) reportHole(seg *segment, h hole, point uint64) {
+	e := h.describe(seg, point)
+	if e.Lost > 0 {
 		e.Kept, e.Err = l.quarantine(seg, h)
 	}
 	l.event(e)

@@ -136,9 +136,10 @@
 //
 // # Recovery
 //
-// Open first verifies everything from the checkpoint onward, skipping corrupt ranges. It rejects a
-// gap between segments and a checkpoint past the end of the log. The last segment may end in a torn
-// write; classifyTail explains how that is distinguished from corruption.
+// Open first makes a [Plan], which verifies everything from the checkpoint onward and modifies
+// nothing. The plan skips corrupt ranges, and rejects a gap between segments and a checkpoint past
+// the end of the log. The last segment may end in a torn write; classifyTail explains how that is
+// distinguished from corruption. Tools get the same plan from [PlanRecovery].
 //
 // A killed process can leave unsynced records in the page cache, so Open syncs the last segment
 // before treating them as durable. A sync alone is not enough: after a failed fsync the kernel may
@@ -149,5 +150,6 @@
 // # Reading order
 //
 // For the write path, read [Log.Append] in log.go and then commit.go. For recovery, read load.go,
-// which lists the steps, and then tail.go and damage.go, which decide what a bad frame means.
+// which lists the steps, then plan.go and verify.go, and then tail.go and damage.go, which decide
+// what a bad frame means.
 package wal

@@ -19,8 +19,8 @@ const (
 	tmpSuffix    = ".tmp"
 )
 
-// load recovers the log and makes its records durable. It verifies everything before modifying
-// anything, and then:
+// load recovers the log and makes its records durable. It makes a [Plan], which modifies nothing,
+// and then:
 //
 //  1. Truncates the last segment after its last valid frame, dropping a torn write or the zeros of
 //     a prepared segment.
@@ -51,20 +51,28 @@ func (l *Log) load() (Recovered, error) {
 
 // loadOnce makes one attempt at the steps of load.
 func (l *Log) loadOnce() (Recovered, error) {
-	inv, err := l.takeInventory()
+	plan, err := makePlan(l.dir, l.options, false)
 	if err != nil {
 		return Recovered{}, err
 	}
+	if err := plan.Err(); err != nil {
+		return Recovered{}, err
+	}
+	if plan.NamesErr != nil {
+		l.event(NamesLost{File: NamesFile, Err: plan.NamesErr})
+	}
+	inv, tail := plan.inv, plan.tail
 	l.segments = inv.segments
 	if len(inv.segments) == 0 {
-		return l.loadEmpty(inv)
+		return l.loadEmpty(inv, plan.Next)
 	}
 
-	tail, err := l.verify(inv)
+	last := inv.segments[len(inv.segments)-1]
+	file, err := l.dir.Open(last.name())
 	if err != nil {
 		return Recovered{}, err
 	}
-
+	l.tail.file, l.tail.seg = file, last
 	if err := l.repairTail(tail); err != nil {
 		return Recovered{}, err
 	}
@@ -93,17 +101,8 @@ func (l *Log) recovered(inv *inventory) Recovered {
 	}
 }
 
-// loadEmpty initializes a log that has no segments. It starts at record 1, or at the checkpoint if
-// the missing segments are known to have been fully processed.
-func (l *Log) loadEmpty(inv *inventory) (Recovered, error) {
-	first := max(inv.point, 1)
-	if l.options.MustExist {
-		return Recovered{}, allMissing(first)
-	}
-	if first > 1 && first != l.options.End {
-		return Recovered{}, endMissing(inv.point, 1)
-	}
-
+// loadEmpty initializes a log that has no segments, so that it starts at record first.
+func (l *Log) loadEmpty(inv *inventory, first uint64) (Recovered, error) {
 	seg := newSegment(first)
 	inv.segments = []*segment{seg}
 	l.segments = inv.segments
@@ -133,17 +132,18 @@ type inventory struct {
 	point        uint64 // stored checkpoint, or 0
 	hasPoint     bool   // point is usable: it was stored, and is neither corrupt nor ignored
 	hasPointFile bool
-	pointDamage  error // why the stored checkpoint is ignored
+	pointDamage  *CorruptError // why the stored checkpoint is ignored
 }
 
-// takeInventory lists the directory and reads the checkpoint, without modifying anything.
-func (l *Log) takeInventory() (*inventory, error) {
-	entries, err := l.dir.List()
+// takeInventory lists the directory and reads the checkpoint and the names.
+func (p *planner) takeInventory() error {
+	entries, err := p.dir.List()
 	if err != nil {
-		return nil, err
+		return err
 	}
 
 	inv := &inventory{quarantined: map[uint64]bool{}}
+	p.inv = inv
 	var namesSize int64
 	hasNames := false
 	for _, e := range entries {
@@ -165,18 +165,19 @@ func (l *Log) takeInventory() (*inventory, error) {
 		case isOrphan(e.Name):
 			inv.orphans = append(inv.orphans, e.Name)
 		case strings.HasSuffix(e.Name, segmentSuffix):
-			return nil, &CorruptError{File: e.Name, Cause: errName}
+			p.refuse(BadName, e.Name, &CorruptError{File: e.Name, Cause: errName})
 		}
 	}
 
 	if inv.hasPointFile {
-		if err := l.readCheckpoint(inv); err != nil {
-			return nil, err
+		if err := p.readCheckpoint(inv); err != nil {
+			p.refuse(ReadFailed, checkpointName, err)
 		}
+		p.Checkpoint, p.CheckpointErr = inv.point, inv.pointDamage
 	}
 	if hasNames {
-		if inv.names, err = l.readNames(namesSize); err != nil {
-			return nil, err
+		if err := p.readNames(namesSize); err != nil {
+			p.refuse(ReadFailed, NamesFile, err)
 		}
 	}
 	for i, seg := range inv.segments {
@@ -184,7 +185,7 @@ func (l *Log) takeInventory() (*inventory, error) {
 			inv.firstRequired = i
 		}
 	}
-	return inv, nil
+	return nil
 }
 
 // isOrphan reports whether name is a file that an earlier process was still preparing.
@@ -198,12 +199,12 @@ func isOrphan(name string) bool {
 
 // readCheckpoint reads the stored checkpoint. A process that exited before storing one leaves the
 // file empty or zeroed.
-func (l *Log) readCheckpoint(inv *inventory) error {
-	file, err := l.dir.Open(checkpointName)
+func (p *planner) readCheckpoint(inv *inventory) error {
+	file, err := p.dir.Open(checkpointName)
 	if err != nil {
 		return err
 	}
-	l.point.file = file
+	defer file.Close()
 	size, err := file.Size()
 	if err != nil {
 		return err
@@ -217,9 +218,9 @@ func (l *Log) readCheckpoint(inv *inventory) error {
 		inv.pointDamage = &CorruptError{File: checkpointName, Cause: err}
 		return nil
 	}
-	if l.options.End > 0 && inv.point > l.options.End {
+	if p.options.End > 0 && inv.point > p.options.End {
 		cause := fmt.Errorf("%w: checkpoint is %d, but the log was closed with next record %d",
-			errAhead, inv.point, l.options.End)
+			errAhead, inv.point, p.options.End)
 		inv.pointDamage = &CorruptError{File: checkpointName, Cause: cause}
 		inv.point = 0
 	}

@@ -1,10 +1,8 @@
 package wal
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
 	"hash/crc32"
+	"strings"
 
 	"narad/env/vfs"
 	"narad/internal/record"
@@ -14,67 +12,58 @@ import (
 // segments are missing. It modifies nothing. payload is valid only during the call, and an error
 // from visit ends the scan. lost is a lower bound on the records that were skipped.
 func Scan(dir vfs.Dir, visit func(seq uint64, payload []byte) error) (lost uint64, err error) {
-	l := &Log{dir: dir}
-	defer l.closeOpened()
-	inv, err := l.takeInventory()
+	plan, err := makePlan(dir, Options{}, false)
 	if err != nil {
 		return 0, err
 	}
-	scan := &scanner{chunk: loadChunk}
-	segments := inv.segments[inv.firstRequired:]
-	for i, seg := range segments {
-		var end uint64 // the segment has had the records below this one
-		if i < len(segments)-1 {
-			end = segments[i+1].first
-			err = l.verifySealed(scan, seg, end)
-		} else {
-			_, err = l.verifyTail(scan, seg, inv)
+	for _, r := range plan.Refusals {
+		if r.Reason == BadName || r.Reason == ReadFailed && !strings.HasSuffix(r.File, segmentSuffix) {
+			return 0, r.Err
 		}
-		if _, refused := errors.AsType[*CorruptError](err); refused {
-			end = max(end, seg.next+1)
-		} else if err != nil {
-			return lost, err
+	}
+	for i, s := range plan.Segments {
+		if s.Done {
+			continue
+		}
+		end := s.Next // the segment has had the records below this one
+		if i+1 < len(plan.Segments) {
+			end = max(end, plan.Segments[i+1].First)
+		}
+		switch r := s.Refusal; {
+		case r == nil:
+		case r.Reason == ReadFailed:
+			return lost, r.Err
+		case r.Reason == Undecidable:
+			end = max(end, s.Next+1)
 		}
 
-		from := max(seg.first, inv.point)
-		visited, err := l.visitSegment(scan, seg, from, visit)
+		from := max(s.First, plan.Checkpoint)
+		visited, err := visitSegment(dir, s, from, visit)
 		if err != nil {
 			return lost, err
 		}
-		lost += max(end, seg.next, from) - from - visited
+		lost += max(end, from) - from - visited
 	}
 	return lost, nil
 }
 
 // visitSegment calls visit for the records of a verified segment, starting with record from.
-func (l *Log) visitSegment(
-	scan *scanner, seg *segment, from uint64, visit func(uint64, []byte) error,
+func visitSegment(
+	dir vfs.Dir, s *SegmentPlan, from uint64, visit func(uint64, []byte) error,
 ) (visited uint64, err error) {
-	file, err := l.dir.Open(seg.name())
+	file, err := dir.Open(s.File)
 	if err != nil {
 		return 0, err
 	}
 	defer file.Close()
-	scan.reset(file, 0, seg.size)
-	for seq := seg.first; seq < seg.next; {
-		if h, ok := seg.holeAt(seq); ok {
-			scan.skipTo(h.to)
-			seq = h.next
-			continue
+	err = s.Walk(file, func(seq uint64, _ int64, payload []byte) error {
+		if seq < from {
+			return nil
 		}
-		_, payload, damage, err := scan.next(seq)
-		if err := cmp.Or(err, damage); err != nil {
-			return visited, fmt.Errorf("read %s: %w", seg.name(), err)
-		}
-		if seq >= from {
-			if err := visit(seq, payload); err != nil {
-				return visited, err
-			}
-			visited++
-		}
-		seq++
-	}
-	return visited, nil
+		visited++
+		return visit(seq, payload)
+	})
+	return visited, err
 }
 
 // ScanLost calls visit for each payload in a file of quarantined bytes that matches its checksum,

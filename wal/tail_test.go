@@ -120,7 +120,7 @@ func TestClassifyTail(t *testing.T) {
 		{"checksum matches up to no frame", hasMagic[:len(hasMagic)-1], nil},
 		{"many frames that end past the file", slices.Concat(junk, decoys(1<<17)), nil},
 	} {
-		_, err := ClassifyTail(tt.rest, 0, 1, int64(len(tt.rest)))
+		_, err := classifyTail(tt.rest, 0, 1, int64(len(tt.rest)), anyStamp)
 		require.Equal(t, tt.want, err, tt.name)
 	}
 }
@@ -379,7 +379,7 @@ func TestForgedProofIsRefused(t *testing.T) {
 	r := writeLog(t, map[string][]byte{segmentName(1): whole[:len(whole)-2]})
 	_, err := r.tryOpen(Options{})
 	require.ErrorIs(t, err, errLaterFrame)
-	require.True(t, Refuses(err))
+	require.ErrorIs(t, err, errDisproved)
 	r = writeLog(t, map[string][]byte{segmentName(1): whole})
 	requireSame(t, r, []string{"one", string(evil)})
 }
@@ -433,8 +433,6 @@ func TestSearchIsBounded(t *testing.T) {
 	rest[0] = 'X' // the header of the damaged frame
 	_, err := classifyTail(rest, 0, 1, size, anyStamp)
 	require.ErrorIs(t, err, errUndecided)
-	require.True(t, Refuses(err))
-	require.False(t, Refuses(errLaterFrame))
 
 	search := frameSearch{rest: segmentOf(1, "one", "two"), seq: 1, budget: len("two") - 1}
 	require.False(t, search.find(1), "the frame that exceeds the budget is not checked")

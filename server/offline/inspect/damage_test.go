@@ -298,7 +298,7 @@ func TestSearchHasABudget(t *testing.T) {
 	}
 	trap[0] = 'x'
 	r := fixture(t).with(wal2, trap).verify()
-	require.Contains(t, codes(r), "search-given-up")
+	require.Contains(t, r.Findings[0].What, "too many candidate frames")
 }
 
 // A frame within a payload is not mistaken for a frame of the log.

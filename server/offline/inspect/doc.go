@@ -8,18 +8,19 @@
 //	N1  Inspection changes nothing. Every file and directory is opened through [vfs.ReadOnly].
 //	    The data directory's lock is taken but never created.
 //	N2  Any input yields a report, never a panic. Memory is bounded by a few read windows, one
-//	    frame (16 MiB) and the bytes after the WAL's last good frame (32 MiB), or by one ledger
+//	    frame (16 MiB) and the bytes that follow damage in a WAL segment, or by one ledger
 //	    journal. The search for frames after damage has a budget, so crafted contents cannot make
 //	    it run forever.
 //	N3  Verdicts match the server's: a finding describes what the server would truncate, reject or
-//	    skip on its next start. The codecs come from record, wal, committer, ledger and
-//	    metastore.
+//	    skip on its next start. The verdict on a WAL is the [wal.Plan] that the server applies.
+//	    The other codecs come from record, committer, ledger and metastore.
 //	N4  The report is sorted by name, so identical files give identical reports.
 //
 // # Depth
 //
 // With Options.Verify, or for a single file, every checksum, body and record is read. Otherwise
-// only frame headers are read, and a file is reread in full if its headers are inconsistent.
+// only frame headers are read, and a file is reread in full if its headers are inconsistent. A
+// WAL's checksums are always verified, but its messages are not decoded.
 //
 // Verify holds the data directory's lock, and returns [ErrInUse] if a server has it. It also
 // cross-checks the files: segments must be contiguous, the checkpoint must lie within the WAL,
@@ -40,6 +41,6 @@
 //
 // report.go defines the result, which is also the output of `narad inspect --json`. Run, in
 // inspect.go, classifies the path. From there, each kind of directory or file has one method of
-// inspector, starting with dataDirectory in topics.go. The scanners in walscan.go and log.go are
-// the parts that must follow the server's recovery most closely (N3).
+// inspector, starting with dataDirectory in topics.go. The scanner in log.go is the part that
+// must follow the server's recovery most closely (N3).
 package inspect

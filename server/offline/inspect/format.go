@@ -250,3 +250,26 @@ func settledText(frontier int64, ahead int, ranges string) string {
 	}
 	return text
 }
+
+// reason describes a codec error in plain words.
+func reason(err error) string {
+	switch {
+	case errors.Is(err, record.ErrShort):
+		return "it is truncated"
+	case errors.Is(err, record.ErrMagic):
+		return "no frame starts here"
+	case errors.Is(err, record.ErrChecksum):
+		return "the checksum does not match"
+	case errors.Is(err, record.ErrLength):
+		return "its header has an invalid length"
+	case errors.Is(err, record.ErrSequence):
+		return "the frame here is out of sequence"
+	case errors.Is(err, record.ErrCodec):
+		return "the codec is unknown or the body does not decompress"
+	case errors.Is(err, record.ErrCount):
+		return "its header has an invalid record count"
+	case errors.Is(err, record.ErrFormat):
+		return "the format is unknown"
+	}
+	return err.Error()
+}

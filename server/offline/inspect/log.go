@@ -20,6 +20,13 @@ const (
 	maxFrameRecords = record.MaxFrame / 4
 )
 
+const (
+	// searchBudget bounds the search for frames after damage in one file, in bytes checksummed.
+	searchBudget = 256 << 20
+	// searchDiscount is how many bytes can be scanned for a magic at the cost of checksumming one.
+	searchDiscount = 16
+)
+
 // logScan reads one segment of a partition's log. Its methods keep two kinds of failure apart:
 // cause says why bytes are not a valid frame, and err is an I/O error, which ends the scan.
 type logScan struct {
@@ -475,4 +482,11 @@ func (x *inspector) logSegment(n *Node, s *source, base, limit int64, stamp *int
 	if n.Worst.rank() < SeverityUnread.rank() || n.Summary == "" { // keep a read error's summary
 		n.Summary = logSummary(n.Log)
 	}
+}
+
+// searchGivenUp reports that the search for frames has spent its budget at position at.
+func (x *inspector) searchGivenUp(n *Node, at int64) {
+	x.warn(n, at, "search-given-up",
+		"gave up searching for frames after the damage, because too many bytes look like frames",
+		"The rest of the file was not read.")
 }

@@ -44,7 +44,7 @@ func TestPreparedSegments(t *testing.T) {
 	require.Contains(t, r.Findings[0].Effect, "truncates 76 bytes")
 	require.NotContains(t, r.Findings[0].What, "full length")
 	r = m.with(wal1, preparedWAL(one[:3*walFrame], 1000)).verify()
-	require.Contains(t, codes(r), "wal-chain")
+	require.Contains(t, codes(r), "wal-sealed-tail")
 }
 
 // The report predicts how the server handles a preallocated segment, whichever byte is corrupt and

@@ -115,7 +115,6 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 		case e.Dir && e.Name == produceName:
 			x.descend(d, c, x.ingressDirectory)
 			n.Summary = c.Summary
-			x.checkWALExists(c)
 		case !e.Dir && e.Name == statefile.SlowAppendsName:
 			x.slowAppendsFile(d, c)
 		case e.Dir && e.Name == reroutesName:

@@ -15,6 +15,24 @@ type walFacts struct {
 	spill bool // it is a spill log
 	// Its first undelivered record and its next one at the last clean shutdown, or 0 if unknown.
 	cleanStart, cleanNext uint64
+	mustExist             bool // see wal.Options.MustExist
+}
+
+// options returns the options with which the server opens the log.
+func (f walFacts) options() wal.Options {
+	if f.spill {
+		return wal.Options{Start: f.cleanStart}
+	}
+	return wal.Options{Start: f.cleanStart, End: f.cleanNext, MustExist: f.mustExist}
+}
+
+// refuses returns the effect of a log that the server does not accept, followed by why.
+func (f walFacts) refuses(why string) string {
+	effect := "The server refuses to start."
+	if f.spill {
+		effect = effectSpillRefused
+	}
+	return strings.TrimSpace(effect + " " + why)
 }
 
 // factsOf returns the facts about the log that n belongs to, unless that is a spill log.
@@ -22,32 +40,64 @@ func (x *inspector) factsOf(n *Node) walFacts {
 	if x.inGroups(n.file) {
 		return walFacts{} // the clean mark does not describe the Raft log
 	}
-	return walFacts{cleanStart: x.mark.WALStart, cleanNext: x.mark.WALNext}
+	// Topics are created only once the WAL is durable. A member needs its WAL even without topics.
+	existed := len(x.topics) > 0 || x.o.ForRepair
+	return walFacts{
+		cleanStart: x.mark.WALStart, cleanNext: x.mark.WALNext, mustExist: existed && !x.clean,
+	}
 }
 
-// walChain is the context in which a WAL segment is inspected.
+// walChain is a log in the WAL's format, with the server's verdict on it.
 type walChain struct {
 	walFacts
-	segments []vfs.Info // oldest first
-	point    *uint64    // the checkpoint, or nil if the server would not trust it
-	needed   int        // index of the oldest segment that the server reads
-	ingest   ingest
+	*wal.Plan
+	whole          bool // the directory is being inspected, not just one of its files
+	orphanReported bool // a record without a partition was reported
 }
 
-// readChain finds the segments among a directory's entries, and reads the checkpoint.
+// listed is a directory with the entries that the report shows, whatever has changed since.
+type listed struct {
+	vfs.Dir
+	entries []vfs.Info
+}
+
+func (d listed) List() ([]vfs.Info, error) { return d.entries, nil }
+
+// readChain asks package wal what it would do with the given entries of a directory.
 func (x *inspector) readChain(d vfs.Dir, entries []vfs.Info, facts walFacts) *walChain {
-	chain := &walChain{walFacts: facts, point: readCheckpoint(d, facts.cleanNext)}
-	for _, e := range entries {
-		first, ok := wal.ParseSegmentName(e.Name)
-		if !ok || e.Dir {
-			continue
+	// A running server may be writing to the last segment, which looks like damage for a moment.
+	const attempts = 3
+	for attempt := 1; ; attempt++ {
+		plan, _ := wal.PlanRecovery(listed{d, entries}, facts.options()) // listing cannot fail
+		if x.report.Locked || attempt == attempts || !slices.ContainsFunc(plan.Segments, isFlawed) {
+			return &walChain{walFacts: facts, Plan: plan}
 		}
-		if chain.point != nil && first <= *chain.point {
-			chain.needed = len(chain.segments)
-		}
-		chain.segments = append(chain.segments, e)
 	}
-	return chain
+}
+
+func isFlawed(s *wal.SegmentPlan) bool { return len(s.Holes) > 0 || s.Cut != nil || s.Refusal != nil }
+
+// refusalFor returns the plan's first refusal for a reason, or nil.
+func (c *walChain) refusalFor(reason wal.Reason) *wal.Refusal {
+	for i, r := range c.Refusals {
+		if r.Reason == reason {
+			return &c.Refusals[i]
+		}
+	}
+	return nil
+}
+
+// indexOf returns the index of the named segment in the plan, or -1.
+func (c *walChain) indexOf(name string) int {
+	return slices.IndexFunc(c.Segments, func(s *wal.SegmentPlan) bool { return s.File == name })
+}
+
+// point returns the checkpoint, or nil if the server would not trust it.
+func (c *walChain) point() *uint64 {
+	if c.Checkpoint == 0 {
+		return nil
+	}
+	return &c.Checkpoint
 }
 
 // ingressDirectory inspects the ingress WAL.
@@ -58,58 +108,43 @@ func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 // walDirectory inspects a log in the WAL's format.
 func (x *inspector) walDirectory(d vfs.Dir, n *Node, entries []vfs.Info, facts walFacts) {
 	n.Kind = KindIngressDir
-	in := &Ingress{}
-	n.Ingress = in
 	chain := x.readChain(d, entries, facts)
-	point := chain.point
-	unreadBefore := x.report.Totals.Unread
+	chain.whole = true
+	in := &Ingress{First: chain.Next, Next: chain.Next}
+	if len(chain.Segments) > 0 {
+		in.First = chain.Segments[0].First
+	}
+	n.Ingress = in
 
-	at := 0              // index of the next segment
 	var checkpoint *Node // inspected last, because it is checked against the log
 	for _, e := range entries {
 		c := x.child(n, e)
-		switch {
+		misnamed := func(r wal.Refusal) bool { return r.Reason == wal.BadName && r.File == e.Name }
+		switch at := chain.indexOf(e.Name); {
 		case e.Dir:
 			x.orphan(d, c)
-		case c.Kind == KindWAL:
+		case at >= 0:
 			x.walSegment(d, c, chain, at)
-			if at == 0 {
-				in.First = c.WAL.First
-			}
-			in.Next = c.WAL.Next
-			at++
 		case c.Kind == KindCheckpoint:
 			checkpoint = c
 		case c.Kind == KindProgress && x.inGroups(c.file): // groupsDirectory reads it
 		case c.Kind == KindNames:
 			x.names(d, c)
-		case strings.HasSuffix(e.Name, ".wal"):
+		case slices.ContainsFunc(chain.Refusals, misnamed):
 			c.Kind, c.Summary = KindUnknown, "invalid segment name"
 			x.damage(c, -1, 0, "wal-name",
 				"the name ends in .wal but is not 20 digits",
-				"The server refuses to start.",
+				chain.refuses(""),
 				manual("Find out where the file came from, and move it elsewhere."))
 		default:
 			x.orphan(d, c)
 		}
 	}
 
-	if len(chain.segments) == 0 {
-		in.First, in.Next = 1, 1
-	}
-	if in.Next < facts.cleanNext && x.report.Totals.Unread == unreadBefore {
-		x.shortened(n, chain, in.Next)
-	}
-	if start := facts.cleanStart; start > 0 && in.First > start {
-		x.damage(n, -1, 0, "wal-start-missing",
-			fmt.Sprintf("records %d to %d were waiting at the last clean shutdown but are missing",
-				start, in.First-1),
-			"The server refuses this log until its first segments are restored.",
-			restoreOr(AcceptWALExtent))
-	}
-	x.ingressSummary(n, point)
+	x.checkExtent(n, chain)
+	x.ingressSummary(n, chain.point())
 	if checkpoint != nil {
-		x.checkpoint(d, checkpoint, chain, in)
+		x.checkpoint(checkpoint, chain, in)
 	}
 }
 
@@ -117,37 +152,29 @@ func (x *inspector) walDirectory(d vfs.Dir, n *Node, entries []vfs.Info, facts w
 const effectNoWAL = "Messages that were accepted but not dispatched are gone. " +
 	"The server refuses to start, unless it can tell that there were none."
 
-// checkWALExists reports an inspected WAL that has no segments, if neither the clean mark nor the
-// checkpoint has shown that already. Topics are created only once the WAL is durable.
-func (x *inspector) checkWALExists(n *Node) {
-	in := n.Ingress
-	mayBeNew := len(x.topics) == 0 && !x.o.ForRepair // a member refuses even without topics
-	if in == nil || x.clean || mayBeNew || (in.Checkpoint != nil && *in.Checkpoint > 1) {
-		return
-	}
-	if !slices.ContainsFunc(n.Children, func(c *Node) bool { return c.Kind == KindWAL }) {
+// checkExtent reports a log that lacks its first records, its last ones, or all of them.
+func (x *inspector) checkExtent(n *Node, chain *walChain) {
+	endIsKnown := len(chain.Segments) == 0 || chain.Segments[len(chain.Segments)-1].Refusal == nil
+	switch {
+	case chain.refusalFor(wal.NoSegments) != nil && chain.Checkpoint <= 1: // or see checkpoint
 		x.damage(n, -1, 0, "wal-missing", "all segments are missing", effectNoWAL, restoreOr(CreateWAL))
+	case chain.Next < chain.cleanNext && endIsKnown:
+		x.damage(n, -1, 0, "wal-shorter-than-it-was", shorterText(chain.cleanNext, chain.Next),
+			chain.refuses(""), restoreOr(AcceptWALExtent))
+	case len(chain.Segments) == 0 && chain.Next > 1 && len(chain.Refusals) == 0:
+		x.damage(n, -1, 0, "wal-shorter-than-it-was", shorterText(chain.Next, 1),
+			effectDispatched, noAdvice)
+	}
+	if chain.refusalFor(wal.StartMissing) != nil {
+		x.damage(n, -1, 0, "wal-start-missing",
+			fmt.Sprintf("records %d to %d were waiting at the last clean shutdown but are missing",
+				chain.cleanStart, n.Ingress.First-1),
+			chain.refuses(""), restoreOr(AcceptWALExtent))
 	}
 }
 
-// shortened reports a WAL that ends earlier than it did at the last clean shutdown.
-func (x *inspector) shortened(n *Node, chain *walChain, next uint64) {
-	end := chain.cleanNext
-	what := fmt.Sprintf("the WAL's next record was %d at the last clean shutdown but is now %d",
-		end, next)
-	if chain.spill {
-		x.damage(n, -1, 0, "wal-shorter-than-it-was", what, effectSpillRefused, restoreOr(AcceptWALExtent))
-		return
-	}
-	if chain.point != nil && *chain.point == end { // everything had been dispatched
-		x.damage(n, -1, 0, "wal-shorter-than-it-was", what,
-			"None for the messages: all are already in their partitions. "+
-				"The server continues with the next record.",
-			noAdvice)
-		return
-	}
-	x.damage(n, -1, 0, "wal-shorter-than-it-was", what,
-		"The server refuses to start.", restoreOr(AcceptWALExtent))
+func shorterText(was, is uint64) string {
+	return fmt.Sprintf("the WAL's next record was %d at the last clean shutdown but is now %d", was, is)
 }
 
 // ingressSummary describes the WAL in one line.
@@ -170,78 +197,13 @@ func (x *inspector) ingressSummary(n *Node, point *uint64) {
 	}
 }
 
-// walSegment inspects the segment at an index of its chain.
-func (x *inspector) walSegment(d vfs.Dir, n *Node, chain *walChain, at int) {
-	first, _ := wal.ParseSegmentName(n.Name)
-	n.WAL = &WALSegment{First: first, Next: first, Done: at < chain.needed}
-	sealed := at < len(chain.segments)-1
-	x.open(d, n, func(s *source) {
-		w := &walScan{
-			walFacts: chain.walFacts,
-			x:        x, n: n, s: s, seg: n.WAL, sealed: sealed, deep: x.deep, ingest: &chain.ingest,
-		}
-		if chain.point != nil {
-			w.point = *chain.point
-		}
-		if sealed {
-			w.end, _ = wal.ParseSegmentName(chain.segments[at+1].Name)
-		}
-		w.run()
-		if n.Summary == "" {
-			n.Summary = walSummary(n.WAL)
-		}
-		x.checkChain(n, w)
-	})
-}
-
-// checkChain checks that the next segment continues where this one ends.
-func (x *inspector) checkChain(n *Node, w *walScan) {
-	if !w.sealed || n.WAL.Next == w.end || n.WAL.End < w.s.size {
-		return // correct, or the damage at the end has been reported
-	}
-	what := fmt.Sprintf("it ends with record %d, but the next segment starts with %d",
-		n.WAL.Next-1, w.end)
-	if n.WAL.Records == 0 {
-		what = fmt.Sprintf("it is empty, but the next segment starts with record %d", w.end)
-	}
-	if n.WAL.Next > w.end {
-		x.damage(n, -1, 0, "wal-chain", what,
-			"Two files hold the same records. "+refusal(n.WAL.Done),
-			w.advice(CreateWALSegment))
-		return
-	}
-	if n.WAL.Records == 0 || n.WAL.Done {
-		x.damage(n, w.s.size, 0, "wal-chain", what, w.lost(w.end), w.advice(CreateWALSegment))
-		return
-	}
-	x.damage(n, w.s.size, 0, "wal-chain", what,
-		fmt.Sprintf("The server refuses to start: records %d to %d are missing, "+
-			"possibly in a misplaced file.",
-			n.WAL.Next, w.end-1),
-		restoreOr(CreateWALSegment))
-}
-
-// refusal returns the effect of two overlapping segments. done means that the older one lies below
-// the checkpoint.
-func refusal(done bool) string {
-	if done {
-		return "The server no longer reads the older one."
-	}
-	return "The server refuses to start."
-}
-
 // singleWAL inspects one segment. Its siblings show whether it is sealed.
 func (x *inspector) singleWAL(d vfs.Dir, n *Node, f vfs.File, siblings []vfs.Info) {
-	first, named := wal.ParseSegmentName(n.Name)
-	if named {
-		chain := x.readChain(d, siblings, x.factsOf(n))
-		at := slices.IndexFunc(chain.segments, func(e vfs.Info) bool { return e.Name == n.Name })
-		x.walSegment(d, n, chain, max(at, 0)) // a running server may have just removed the file
-		return
-	}
-
-	x.scanFile(f, n, func(s *source) {
-		if b, err := s.at(0, record.WALHeaderSize); err == nil {
+	name, facts := n.Name, x.factsOf(n)
+	if _, named := wal.ParseSegmentName(name); !named {
+		var first uint64
+		b := make([]byte, record.WALHeaderSize)
+		if _, err := f.ReadAt(b, 0); err == nil {
 			if h, cause := record.ParseWALHeader(b); cause == nil {
 				first = h.Sequence
 			}
@@ -249,13 +211,14 @@ func (x *inspector) singleWAL(d vfs.Dir, n *Node, f vfs.File, siblings []vfs.Inf
 		x.note(n, -1, "renamed",
 			"the file does not have a segment name, so its first record is unknown",
 			fmt.Sprintf("Using record %d from the first frame.", first))
-		n.WAL = &WALSegment{First: first, Next: first}
-		w := &walScan{walFacts: x.factsOf(n), x: x, n: n, s: s, seg: n.WAL, deep: true}
-		w.run()
-		if n.Summary == "" {
-			n.Summary = walSummary(n.WAL)
-		}
-	})
+		name = fmt.Sprintf("%020d.wal", first)
+		d, siblings, facts = alias{d, name, n.Name}, nil, walFacts{}
+	}
+	if !has(siblings, name) { // a running server may also have just removed the file
+		siblings = []vfs.Info{{Name: name}}
+	}
+	chain := x.readChain(d, siblings, facts)
+	x.walSegment(d, n, chain, chain.indexOf(name))
 }
 
 // names inspects the WAL's names file.
@@ -284,87 +247,52 @@ func (x *inspector) names(d vfs.Dir, n *Node) {
 // maxNamesBytes is an upper bound on the names file's size.
 const maxNamesBytes = 64 << 20
 
-// maxCheckpointBytes is an upper bound on a checkpoint's size.
-const maxCheckpointBytes = 64
-
-// readCheckpoint returns the directory's checkpoint, or nil if there is none that the server would
-// trust.
-func readCheckpoint(d vfs.Dir, cleanNext uint64) *uint64 {
-	b, err := vfs.ReadFile(d, checkpointName, maxCheckpointBytes)
-	if err != nil {
-		return nil
-	}
-	seq, err := wal.ParseCheckpoint(b)
-	pastCleanEnd := cleanNext > 0 && seq > cleanNext
-	if err != nil || seq == 0 || pastCleanEnd {
-		return nil
-	}
-	return &seq
-}
-
 // checkpointFile inspects a checkpoint without its log.
 func (x *inspector) checkpointFile(d vfs.Dir, n *Node) {
-	x.checkpoint(d, n, x.readChain(d, nil, x.factsOf(n)), nil)
+	only := []vfs.Info{{Name: checkpointName}}
+	x.checkpoint(n, x.readChain(d, only, x.factsOf(n)), nil)
 }
 
 // checkpoint inspects the checkpoint and, if in is not nil, checks it against the log.
-func (x *inspector) checkpoint(d vfs.Dir, n *Node, chain *walChain, in *Ingress) {
-	point := chain.point
-	stored, cause, ok := x.checkpointBytes(d, n)
-	n.Checkpoint = point
+func (x *inspector) checkpoint(n *Node, chain *walChain, in *Ingress) {
+	n.Checkpoint = chain.point()
+	unread := slices.IndexFunc(chain.Refusals, func(r wal.Refusal) bool {
+		return r.Reason == wal.ReadFailed && r.File == checkpointName
+	})
 	switch {
-	case !ok:
-	case cause != nil:
+	case unread >= 0:
+		x.unread(n, chain.Refusals[unread].Err)
+	case chain.CheckpointErr != nil:
 		n.Summary = "damaged: the whole log is dispatched again"
 		x.damage(n, min(n.Size, 8), 0, "checkpoint-damaged",
-			reason(cause), effectCheckpoint, adviceNone)
-	case point == nil && stored > 0:
-		n.Summary = "damaged: the whole log is dispatched again"
-		x.damage(n, 0, 8, "checkpoint-damaged",
-			fmt.Sprintf("it claims that everything below record %d is dispatched, "+
-				"but the log's next record was %d at the last clean shutdown",
-				stored, chain.cleanNext),
-			effectCheckpoint, adviceNone)
-	case point == nil:
+			reason(chain.CheckpointErr.Cause), effectCheckpoint, adviceNone)
+	case chain.Checkpoint == 0:
 		n.Summary = "not written yet: the whole log is dispatched again"
 	default:
-		n.Summary = fmt.Sprintf("everything below record %d is dispatched", *point)
+		n.Summary = fmt.Sprintf("everything below record %d is dispatched", chain.Checkpoint)
 	}
-	if point == nil || in == nil {
+	if chain.Checkpoint == 0 || in == nil {
 		return
 	}
 
-	logIsGone := len(chain.segments) == 0 && *point > 1
+	logIsGone := chain.refusalFor(wal.NoSegments) != nil && chain.Checkpoint > 1
 	switch {
-	case *point == chain.cleanNext: // gaps are reported for the directory
-	case *point > in.Next || logIsGone:
+	case chain.refusalFor(wal.EndMissing) != nil || logIsGone:
+		what := fmt.Sprintf("the log's next record is %d", in.Next)
+		if len(chain.Segments) == 0 {
+			what = "the log has no segments"
+		}
 		x.damage(n, 0, 8, "checkpoint-ahead",
-			fmt.Sprintf("it claims that everything below record %d is dispatched, "+
-				"but the log's next record is %d",
-				*point, in.Next),
-			"The server refuses to start because the end of the WAL is missing. "+
+			fmt.Sprintf("it claims that everything below record %d is dispatched, but %s",
+				chain.Checkpoint, what),
+			chain.refuses("The end of the log is missing. "+
 				"Messages below the checkpoint are already in their partitions; "+
-				"there is no way to tell whether later ones were accepted.",
+				"there is no way to tell whether later ones were accepted."),
 			restoreOr(RewindWAL))
-	case *point < in.First && in.First > 1:
+	case chain.Checkpoint < in.First:
 		x.note(n, 0, "checkpoint-behind",
-			fmt.Sprintf("it is %d, but the oldest record in the log is %d", *point, in.First),
+			fmt.Sprintf("it is %d, but the oldest record in the log is %d", chain.Checkpoint, in.First),
 			"The server starts from the oldest record. This is expected after a power loss that "+
 				"followed segment removal.")
 	}
-}
-
-// checkpointBytes returns a checkpoint's sequence number, or why it is damaged. ok is false if the
-// file could not be read.
-func (x *inspector) checkpointBytes(d vfs.Dir, n *Node) (seq uint64, damage error, ok bool) {
-	x.open(d, n, func(s *source) {
-		b, err := s.at(0, maxCheckpointBytes)
-		if err != nil {
-			x.unread(n, err)
-			return
-		}
-		seq, damage = wal.ParseCheckpoint(b)
-		ok = true
-	})
-	return seq, damage, ok
 }
