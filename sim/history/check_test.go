@@ -426,6 +426,7 @@ func TestWaiversQuoteTheGuarantees(t *testing.T) {
 	causes := map[string]bool{}
 	h := story(t, 3, []Topic{topic, edited, dead}, lines)
 	h.Faults = append(h.Faults, Fault{Kind: CorruptState, LedgerOnly: true})
+	h.Topics = append(h.Topics, Topic{Name: "wide", Kind: Plain, AckSpan: 2 * savedAckSpan})
 	for _, w := range Waivers(h) {
 		causes[w.Row.Cause] = true
 		require.NotEmpty(t, w.Row.Quote)

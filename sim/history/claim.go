@@ -98,7 +98,7 @@ func (w *indexedWaiver) covers(c *claim) bool {
 		w.Topic != "" && w.Topic != c.topic.name,
 		w.Failed && !c.message.mayHaveFailed(),
 		w.Purge != nil && !c.mayBePurgedBy(w.Purge),
-		w.AfterOldestOpen && c.offset < w.oldestOpen[Partition{c.topic.name, c.partition}]:
+		w.AfterOldestOpen && c.offset < w.oldestOpen[Partition{c.topic.name, c.partition}]+w.ExceptFirst:
 		return false
 	}
 	if w.Partitions != nil {

@@ -57,6 +57,9 @@ type Topic struct {
 	Partitions int           `json:"partitions"`
 	Visibility time.Duration `json:"visibility"`          // the default length of a lease
 	Retention  time.Duration `json:"retention,omitempty"` // 0: forever
+	// AckSpan is how far beyond a partition's oldest open message a plain topic can deliver: the
+	// sum of its caps on leases and on messages acked ahead. Leave it 0 for the default caps.
+	AckSpan int `json:"ack_span,omitempty"`
 
 	Backoff         []time.Duration `json:"backoff,omitempty"`
 	MaxDeliveries   int             `json:"max_deliveries,omitempty"`

@@ -125,6 +125,7 @@ func (v *validator) topic(t *Topic) error {
 		requireDuration("dedup_window", t.DedupWindow),
 		requireDuration("parent_delay", t.ParentDelay),
 		requireDuration("burst", t.Burst),
+		requireNotNegative("ack_span", t.AckSpan),
 		requireNotNegative("max_deliveries", t.MaxDeliveries),
 		requireNotNegative("concurrency", t.Concurrency),
 		requireNotNegative("key_concurrency", t.KeyConcurrency),

@@ -49,6 +49,10 @@ var (
 		"the files of acks were damaged",
 		"| damage to the only copy of a partition's `consumer.ahead` | all that the file held |",
 	}
+	rowFarAhead = Row{
+		"too far ahead of an open message",
+		"those that are 32,416 or more offsets beyond the partition's oldest open message",
+	}
 	rowRepair = Row{
 		"a ledger was damaged",
 		"| the repair of a ledger | all after the oldest open message of the partition |",
@@ -92,6 +96,10 @@ const (
 	// longStall is the shortest stall that can make one node's request to another time out.
 	longStall = time.Second
 )
+
+// savedAckSpan is how many offsets the saved acks of a plain partition are sure to cover, counting
+// from its oldest open message. It is the size of the bitmap in a slot (INV-13).
+const savedAckSpan = 32_416
 
 // Clause is a part of a promise that a waiver may be limited to.
 type Clause int
@@ -138,9 +146,10 @@ type Scope struct {
 	// Purge limits the scope to the messages that this call may have removed.
 	Purge *Call
 	// AfterOldestOpen limits the scope to the offsets of each partition from the oldest message on
-	// that may have been open at the time OpenAt.
+	// that may have been open at the time OpenAt, except for the first ExceptFirst of them.
 	AfterOldestOpen bool
 	OpenAt          time.Duration
+	ExceptFirst     int64
 	oldestOpen      map[Partition]int64 // those offsets, which [Check] finds in the calls
 }
 
@@ -193,6 +202,7 @@ func waiversOf(h *History, topics []*topic) []Waiver {
 		d.forRetention(t)
 		d.forRedrives(t)
 		d.forRevivals(t)
+		d.forAcksFarAhead(t)
 	}
 	for i := range h.Calls {
 		if c := &h.Calls[i]; c.Outcome != Refused {
@@ -479,6 +489,33 @@ func (d *deriver) forRevivals(t *topic) {
 			w.MinCount = was.MaxDeliveries
 		}
 		d.waive(w, BackoffHolds)
+	}
+}
+
+// forAcksFarAhead covers the acks that a plain partition has no room to save. They are undone
+// whenever the partition is read from its files again.
+func (d *deriver) forAcksFarAhead(t *topic) {
+	isWide := func(v Topic) bool { return v.Kind == Plain && v.AckSpan > savedAckSpan }
+	first := slices.IndexFunc(t.versions, isWide)
+	if first < 0 {
+		return
+	}
+	for i := range d.faults {
+		f := &d.faults[i]
+		w := before(f, rowFarAhead, 1)
+		w.Topic, w.MaxKind, w.Since = t.name, Plain, t.versions[first].Start
+		w.AfterOldestOpen, w.ExceptFirst = true, savedAckSpan
+		switch f.Kind {
+		case Stop, Move:
+			w.OpenAt = f.Start
+		case Crash:
+			w.OpenAt = d.unsavedSince(f, d.CrashWindow)
+		case PowerLoss:
+			w.OpenAt = d.unsavedSince(f, d.PowerLossWindow)
+		default:
+			continue
+		}
+		d.waive(w, AckStays)
 	}
 }
 

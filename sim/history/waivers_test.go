@@ -46,6 +46,35 @@ func TestLedgerRepairKeepsTheAcksBeforeTheOldestOpenMessage(t *testing.T) {
 	}
 }
 
+func TestOnlyAcksThatASlotCannotHoldMayBeUndoneByAStop(t *testing.T) {
+	const acked = "0 produce a; 0 produce z; 1 deliver a; 1 deliver z; 2 ack z; "
+	for _, tc := range []struct {
+		story  string
+		kind   Kind
+		span   int
+		offset int64 // of z
+		broken bool
+	}{
+		{acked + "9 stop; 10 deliver z", Plain, 40_000, savedAckSpan, false},
+		{acked + "9 power-loss; 10 deliver z", Plain, 40_000, savedAckSpan, false},
+		{acked + "9 stop; 10 deliver z", Plain, 40_000, savedAckSpan - 1, true},
+		{acked + "3 ack a; 9 stop; 10 deliver z", Plain, 40_000, savedAckSpan, true},
+		{acked + "9 stall; 10 deliver z", Plain, 40_000, savedAckSpan, true},
+		{acked + "9 stop; 10 deliver z", Plain, 0, savedAckSpan, true},
+		{acked + "9 stop; 10 deliver z", Tracked, 40_000, savedAckSpan, true},
+	} {
+		topic := topicOf(tc.kind, 1)
+		topic.AckSpan = tc.span
+		h := story(t, 1, []Topic{topic}, tc.story)
+		for i := range h.Calls {
+			if c := &h.Calls[i]; c.Op == Deliver && c.Message == "z" {
+				c.Offset = tc.offset
+			}
+		}
+		require.Equal(t, tc.broken, len(Check(h).Violations) > 0, "%+v", tc)
+	}
+}
+
 // ORD-11
 func TestRepeatMayStandForItsLostOriginal(t *testing.T) {
 	const (

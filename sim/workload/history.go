@@ -210,6 +210,7 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 		Name: t.Name, Kind: history.Plain, Replicas: max(int(t.Replicas), 1), Partitions: int(t.Partitions),
 		Visibility: time.Duration(t.VisibilityMs) * ms, Retention: time.Duration(t.RetentionMs) * ms,
 		MaxDeliveries: int(t.MaxDeliveries), DeadLetterTopic: t.DeadLetterTopic, Parent: s.Parent(t.Name),
+		AckSpan: int(t.MaxInFlight) + int(t.MaxAckedAhead),
 		Limits: history.Limits{
 			Concurrency: int(t.Concurrency), Rate: perSecond(t.Rate), Burst: time.Duration(t.BurstMs) * ms,
 			KeyConcurrency: int(t.KeyConcurrency), KeyRate: perSecond(t.KeyRate),
