@@ -54,6 +54,12 @@ func (t *topic) appendHeads(heads []partition.Head, via event.Handout) []partiti
 	return heads
 }
 
+// HasWeights reports whether the topic exists and gives any key a weight.
+func (e *core) HasWeights(topic string) bool {
+	t, err := e.topic(topic)
+	return err == nil && t.settings.Load().Weights != ""
+}
+
 // Overdue reports whether this node has a message of the topic for a consumer. For a tracked topic
 // it also returns how long the oldest one has been due. It ignores permits, because a node asks
 // for those only once a consumer has come to it.

@@ -3,6 +3,7 @@ package consume
 import (
 	"errors"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -142,7 +143,28 @@ func (b *backlogs) unattendedFor(now env.Instant) time.Duration {
 // takeOlder takes messages from the owner that should be served before this node. It returns
 // ErrEmpty if there is none, or it has nothing after all.
 func (r *request) takeOlder(route *route) ([]*engine.Delivery, error) {
-	owner, minWaited := r.chooseOlder(route)
+	if !r.engine.HasWeights(r.topic) {
+		owner, minWaited := r.chooseOlder(route)
+		return r.takeIfOlder(route, owner, minWaited)
+	}
+	// Each refusal brings an owner's report up to date, so the next choice is better.
+	asked := ""
+	for range len(route.owners) + 1 {
+		owner, minWaited := r.chooseNextInRound(route)
+		if owner == asked { // it is the oldest, but has nothing to lease
+			break
+		}
+		if ds, err := r.takeIfOlder(route, owner, minWaited); !errors.Is(err, engine.ErrEmpty) {
+			return ds, err
+		}
+		asked = owner
+	}
+	return nil, engine.ErrEmpty
+}
+
+// takeIfOlder takes messages from an owner that has waited for at least minWaited. It returns
+// ErrEmpty if it has not, or if owner is "".
+func (r *request) takeIfOlder(route *route, owner string, minWaited time.Duration) ([]*engine.Delivery, error) {
 	if owner == "" {
 		return nil, engine.ErrEmpty
 	}
@@ -178,6 +200,24 @@ func (r *request) chooseOlder(route *route) (owner string, minWaited time.Durati
 	}
 	if r.env.Now().Sub(since) < minWaited {
 		return "", 0
+	}
+	return owner, minWaited
+}
+
+// chooseNextInRound is like chooseOlder, for a topic with weights. Its keys wait only for one round
+// of turns, which can be much shorter than AgeSlack and SurveyInterval. A node that is served out of
+// turn gets more than its weights (LIM-03), so the owner must have waited longer than every other
+// node, without any slack.
+func (r *request) chooseNextInRound(route *route) (owner string, minWaited time.Duration) {
+	now := r.env.Now()
+	owner, since := route.backlogs.oldest(route.owners, now)
+	minWaited, _ = r.engine.Overdue(r.topic)
+	if owner == "" || now.Sub(since) < minWaited {
+		return "", 0
+	}
+	others := slices.DeleteFunc(slices.Clone(route.owners), func(o string) bool { return o == owner })
+	if second, since := route.backlogs.oldest(others, now); second != "" {
+		minWaited = max(minWaited, now.Sub(since))
 	}
 	return owner, minWaited
 }

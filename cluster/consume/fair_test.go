@@ -182,6 +182,36 @@ func TestPollsFetchTheirPermits(t *testing.T) {
 	}
 }
 
+// LIM-03: weights hold across nodes without a limit, wherever the consumes arrive.
+func TestWeightsHoldAcrossNodes(t *testing.T) {
+	for _, at := range [][]int{{0}, {1}, {2}, {0, 1, 2}, {0, 1, 2, 2, 1}} {
+		simcluster.Run(t, simcluster.Config{Nodes: 3, Seed: 1, Limit: time.Minute}, func(c *simcluster.Cluster) {
+			c.Members[0].Create(engine.TopicSpec{Name: "t", Partitions: 3, Weights: map[string]int{"critical": 5}})
+			c.Sleep(5 * time.Second)
+			for i := range int32(400) {
+				key := []string{"critical", "bulk"}[i%2]
+				m := engine.Message{Topic: "t", Partition: engine.Pin(i % 2), Key: []byte(key), Payload: []byte("m")}
+				require.NoError(t, c.Members[0].Try(func(n *node.Node) error { return n.Produce(m) }))
+			}
+			c.Sleep(time.Second)
+
+			const warmUp = 30 // until every node has the others' reports
+			byKey := map[string]int{}
+			for i := range warmUp + 120 {
+				require.NoError(t, c.Members[at[i%len(at)]].Try(func(n *node.Node) error {
+					d, err := n.Consume(&private.ConsumeRequest{Topic: "t"})
+					if err == nil && i >= warmUp {
+						byKey[string(d.Key)]++
+					}
+					return err
+				}))
+				c.Sleep(time.Millisecond)
+			}
+			require.InDelta(t, 100, byKey["critical"], 2, "at %v: %v", at, byKey)
+		})
+	}
+}
+
 // Nodes that each have consumers, and messages of the same age, forward nothing.
 func TestEvenlyServedNodesKeepTheirMessages(t *testing.T) {
 	for _, tracked := range []bool{false, true} {

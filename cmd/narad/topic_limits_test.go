@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/client"
 )
 
 func TestLimitsWarnOfSurprises(t *testing.T) {
@@ -24,5 +26,18 @@ func TestLimitsWarnOfSurprises(t *testing.T) {
 		require.Zero(t, r.status, r.stderr)
 		require.Contains(t, r.stderr, c.want, c.line)
 		require.Equal(t, c.want == "", r.stderr == "", "%s: %s", c.line, r.stderr)
+	}
+}
+
+// The jobs of a node that is down may hold every place, so the limit alone is no explanation.
+func TestInfoNamesUnavailablePartitionsBesideALimit(t *testing.T) {
+	for _, partial := range []bool{false, true} {
+		var out strings.Builder
+		w := (&app{stdout: &out}).table()
+		waiting := client.PartitionStats{Backlog: &client.Backlog{WaitingFor: "concurrency"}}
+		addBacklogRows(w, client.Topic{Partial: partial, PartitionStats: []client.PartitionStats{waiting}})
+		w.flush()
+		require.Contains(t, out.String(), "concurrency")
+		require.Equal(t, partial, strings.Contains(out.String(), "unavailable partitions"), out.String())
 	}
 }

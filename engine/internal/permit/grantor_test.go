@@ -2,6 +2,7 @@ package permit
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -24,4 +25,21 @@ func TestUnusedPermitsDoNotReachTheConcurrency(t *testing.T) {
 	require.Equal(t, 2, reply.Count)
 	require.False(t, reply.NoPlace)
 	require.True(t, report(3, 5).NoPlace)
+}
+
+// The permits of very short jobs are mostly on their way between the nodes, so the leases alone
+// rarely fill the concurrency.
+func TestShortJobsReachTheConcurrency(t *testing.T) {
+	m := newModel(t, 1, routing.TopicLimits{Concurrency: 20}, 1, 1, 1)
+	m.jobTime = func() time.Duration { return 100 * time.Microsecond }
+	m.heal()
+	const samples = 100
+	reached := 0
+	for range samples {
+		m.run(7 * time.Millisecond)
+		if noPlace, _ := m.nodes[1].limiter.Reached(1); noPlace {
+			reached++
+		}
+	}
+	require.Greater(t, reached, samples*9/10)
 }
