@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -14,9 +15,11 @@ type Visitor struct {
 	From int64
 	// Record is called for each intact record, which it may retain. An error ends the scan.
 	Record func(offset int64, r Record) error
-	// Lost is called for offsets [from, to) that the log has had, and that cannot be read.
+	// Lost is called for offsets [from, to) that the log has had, and that cannot be read,
+	// because they are corrupt, missing or in a sector that the disk fails to return.
 	Lost func(from, to int64)
 	// Segment is called after each file, with its size and any I/O error. The scan goes on.
+	// After an error, the file's lost offsets may be readable another time.
 	Segment func(bytes int64, err error)
 }
 
@@ -27,7 +30,8 @@ func Scan(dir vfs.Dir, bounds StoredBounds, v Visitor) error {
 	if _, err := l.list(); err != nil {
 		return err
 	}
-	w := &logWalk{Visitor: v, dir: dir, next: bounds.Oldest}
+	w := &logWalk{Visitor: v, next: bounds.Oldest}
+	w.dir = vfs.SkipUnreadable(dir, func(r vfs.LostRange) { w.unreadable = r.Err })
 	if !bounds.Found && len(l.segs) > 0 {
 		w.next = l.segs[0].base
 	}
@@ -41,7 +45,9 @@ func Scan(dir vfs.Dir, bounds StoredBounds, v Visitor) error {
 			w.next = max(w.next, limit)
 			continue
 		}
+		w.unreadable = nil
 		err := w.readSegment(s, limit)
+		err = cmp.Or(err, w.unreadable)
 		if w.stopped != nil {
 			return w.stopped
 		}
@@ -60,6 +66,8 @@ type logWalk struct {
 	dir     vfs.Dir
 	next    int64 // every offset below it has been visited or reported as lost
 	stopped error // from Visitor.Record
+
+	unreadable error // of a page of the current file that was skipped
 }
 
 func (w *logWalk) skipTo(offset int64) {

@@ -240,12 +240,22 @@ type file struct {
 }
 
 // ReadAt implements vfs.File.
-func (f *file) ReadAt(b []byte, off int64) (n int, err error) {
+func (f *file) ReadAt(b []byte, off int64) (int, error) { return f.read(b, off, false) }
+
+// ReadDirect implements vfs.DirectReader.
+func (f *file) ReadDirect(b []byte, off int64) (int, error) { return f.read(b, off, true) }
+
+func (f *file) read(b []byte, off int64, direct bool) (n int, err error) {
 	a, err := f.p.enter(OpRead, f.target(), f.path, f.kind, len(b))
 	if err != nil {
 		return 0, err
 	}
 	m := f.p.machine
+	// A plan that fails the reads of some files stands for a failing disk, whose other files are in
+	// the page cache.
+	if direct && a.t != nil && a.fault == NoFault && m.faults.plan.draw(OpRead, a.choice) == FailEIO {
+		a.fault = FailEIO
+	}
 	if a.t != nil && odds(part(a.choice, partEvict), m.config.Evict) {
 		m.disk.Evict(f.ino())
 	}
@@ -266,6 +276,10 @@ func (f *file) ReadAt(b []byte, off int64) (n int, err error) {
 	}
 	if !early {
 		n, err = f.inner.ReadAt(b, off)
+	}
+	if bad, found := m.disk.Unreadable(f.ino(), off, off+int64(n)); found {
+		n, err = int(bad-off), a.fail(syscall.EIO)
+		clear(b[n:])
 	}
 	a.p.w.stats.BytesRead += int64(n)
 	if a.p.w.Logging() {
@@ -297,6 +311,12 @@ func (f *file) WriteAt(b []byte, off int64) (n int, err error) {
 
 // write applies b before the call's latency, after it, or split across it.
 func (f *file) write(a *fsAccess, b []byte, off int64) (int, error) {
+	if f.splitsUnreadable(off) || f.splitsUnreadable(off+int64(len(b))) {
+		if dead := a.wait(pendingOp{}); dead != nil {
+			return 0, dead
+		}
+		return 0, a.fail(syscall.EIO)
+	}
 	if a.failing() {
 		n := 0
 		if a.fault != FailNoSpace {
@@ -329,6 +349,14 @@ func (f *file) write(a *fsAccess, b []byte, off int64) (int, error) {
 	}
 	n, err := f.inner.WriteAt(rest, off+int64(first))
 	return first + n, err
+}
+
+// splitsUnreadable reports whether a position is inside an unreadable page. A change that begins or
+// ends there fails, because the system has to read the rest of the page.
+func (f *file) splitsUnreadable(at int64) bool {
+	page := at - at%pageSize
+	_, found := f.p.machine.disk.Unreadable(f.ino(), page, at)
+	return found
 }
 
 // writeNowhere acknowledges a write that the disk loses or misdirects. A misdirected write lands in
@@ -384,7 +412,12 @@ func (f *file) sync(to interface{ Sync() error }) error {
 
 // Truncate implements vfs.File.
 func (f *file) Truncate(size int64) error {
-	err := f.p.do(OpResize, f.target(), f.path, f.kind, func() error { return f.inner.Truncate(size) })
+	err := f.p.do(OpResize, f.target(), f.path, f.kind, func() error {
+		if f.splitsUnreadable(size) {
+			return &fs.PathError{Op: OpResize.String(), Path: f.path, Err: syscall.EIO}
+		}
+		return f.inner.Truncate(size)
+	})
 	f.changed(OpResize, err)
 	return err
 }

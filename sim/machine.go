@@ -155,6 +155,17 @@ func (m *Machine) Rot(path string, file disk.Ino, bit int64) {
 	m.disk.FlipBit(file, bit)
 }
 
+// Spoil makes the page that holds byte off of a file unreadable until it is rewritten, and reports
+// whether it has; see [disk.Disk.Spoil]. Reads of the page then fail with EIO, and so do changes to
+// a part of it. path is used only for statistics.
+func (m *Machine) Spoil(path string, file disk.Ino, off int64) bool {
+	spoiled := m.disk.Spoil(file, off)
+	if spoiled {
+		m.w.stats.fault(FailEIO, CallPlace{m.w.kindOf(path).name, OpRead})
+	}
+	return spoiled
+}
+
 // Process returns the machine's current or most recent process, or nil before the first boot.
 func (m *Machine) Process() *Process { return m.process }
 

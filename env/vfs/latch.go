@@ -66,15 +66,15 @@ type latchedDir struct {
 	latch *Latch
 }
 
-// unwrap returns the directory below d's latch, or d if it has none.
+// unwrap returns the directory below d's latch and watch, or d if it has neither.
 func unwrap(d Dir) Dir {
-	if latched, ok := d.(interface{ unlatched() Dir }); ok {
-		return latched.unlatched()
+	if wrapper, ok := d.(interface{ wrapped() Dir }); ok {
+		return unwrap(wrapper.wrapped())
 	}
 	return d
 }
 
-func (d *latchedDir) unlatched() Dir { return d.dir }
+func (d *latchedDir) wrapped() Dir { return d.dir }
 
 // refusal returns an error if the latch has tripped.
 func (d *latchedDir) refusal(op, name string) error {

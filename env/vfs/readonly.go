@@ -89,6 +89,8 @@ func (f readOnlyFile) Sync() error                             { return ErrReadO
 func (f readOnlyFile) Truncate(int64) error                    { return ErrReadOnly }
 func (f readOnlyFile) Preallocate(int64) error                 { return ErrReadOnly }
 
+func (f readOnlyFile) ReadDirect(p []byte, off int64) (int, error) { return ReadDirect(f.file, p, off) }
+
 // reader is a [Dir] that can open files and take locks without write permission.
 type reader interface {
 	openToRead(name string) (File, error)

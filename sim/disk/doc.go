@@ -60,7 +60,7 @@
 // # Faults
 //
 // Faults happen only on request: [Disk.WriteShort], [Disk.SyncFails] with [Disk.Evict],
-// [Disk.FlipBit], [Disk.LoseWrite], [Disk.MisdirectWrite], [Disk.SetCapacity], and
+// [Disk.FlipBit], [Disk.Spoil], [Disk.LoseWrite], [Disk.MisdirectWrite], [Disk.SetCapacity], and
 // [Loss.TornGarbage]. Only the last violates rule D5. As on Linux (rule D4), a failed sync
 // marks pages clean although the disk has the old bytes, so a second sync succeeds without writing
 // anything.

@@ -70,6 +70,7 @@ func (d *Disk) write(f Ino, p []byte, off int64, lost bool) (int, error) {
 	d.stamp++
 	d.touch(n, off/sectorSize, (end-1)/sectorSize, lost)
 	d.put(n, part, off)
+	n.mend(off, end)
 	if end > n.size {
 		d.resize(n, end, false)
 	}
@@ -241,6 +242,7 @@ func (d *Disk) cut(n *inode, size int64) {
 	}
 
 	n.content.cut(d.owner, size)
+	n.mend(size, n.size)
 	n.reserved = min(n.reserved, pagesOf(size))
 	d.recount(n)
 }

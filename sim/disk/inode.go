@@ -50,6 +50,8 @@ type inode struct {
 	// pages below this index are allocated even if never written
 	reserved int64
 	pages    int64 // disk space in pages
+	// the numbers of the pages that cannot be read, in order
+	unreadable []int64
 }
 
 type dirent struct {
@@ -106,6 +108,7 @@ func (n *inode) copy(o *owner) *inode {
 	c.durable = slices.Clone(n.durable)
 	c.content.leaves = slices.Clone(n.content.leaves)
 	c.sizes = slices.Clone(n.sizes)
+	c.unreadable = slices.Clone(n.unreadable)
 	c.dirty = slices.Clone(n.dirty)
 	for i := range c.dirty {
 		c.dirty[i].mid = slices.Clone(c.dirty[i].mid)
