@@ -205,9 +205,9 @@ func (r *request) chooseOlder(route *route) (owner string, minWaited time.Durati
 }
 
 // chooseNextInRound is like chooseOlder, for a topic with weights. Its keys wait only for one round
-// of turns, which can be much shorter than AgeSlack and SurveyInterval. A node that is served out of
-// turn gets more than its weights (LIM-03), so the owner must have waited longer than every other
-// node, without any slack.
+// of turns, which can be much shorter than AgeSlack and SurveyInterval. A node that is served out
+// of turn gets more than its weights (LIM-03), so the owner must have waited longer than every
+// other node, without any slack.
 func (r *request) chooseNextInRound(route *route) (owner string, minWaited time.Duration) {
 	now := r.env.Now()
 	owner, since := route.backlogs.oldest(route.owners, now)
