@@ -25,7 +25,8 @@ type Engine struct {
 // are opened on first use. The caller must call [Engine.Close] when done.
 //
 // Open returns [ErrInvalid] for out-of-range options, [vfs.ErrLocked] if another engine has the
-// directory open, and a [*CorruptError] if files were lost or rolled back since the last shutdown.
+// directory open, [ErrNewerFormat] if a newer release has used it, and a [*CorruptError] if files
+// were lost or rolled back since the last shutdown.
 func Open(dir string, o Options) (*Engine, error) {
 	c, err := Private.Open(dir, o)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"narad/engine/private"
 	"narad/engine/topicdir"
 	"narad/internal/metastore"
+	"narad/internal/statefile"
 )
 
 // Errors returned by the engine, usually wrapped; test for them with [errors.Is].
@@ -66,6 +67,9 @@ var (
 	// ErrDiskStalled reports that nothing was stored because the disk is not responding; see
 	// [Options.Stalled]. It wraps ErrUnavailable.
 	ErrDiskStalled = fmt.Errorf("%w: the disk is stalled", ErrUnavailable)
+	// ErrNewerFormat reports that [Open] has left a data directory untouched, because a newer
+	// release has used it.
+	ErrNewerFormat = statefile.ErrNewerFormat
 	// ErrClosed reports that the engine is closing or closed. The call had no effect.
 	ErrClosed = topicdir.ErrClosed
 )

@@ -4,10 +4,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/statefile"
 )
 
 // Names in the data directory.
@@ -46,9 +48,24 @@ func boot(root vfs.Dir, dataDir string, c Config) error {
 	return retireLocal(root)
 }
 
+// lockRoot locks a data directory that this binary may write to, and marks it with its format.
+func lockRoot(root vfs.Dir) (io.Closer, error) {
+	if err := statefile.CheckFormat(root); err != nil {
+		return nil, err
+	}
+	lock, err := root.Lock(lockFile)
+	if err != nil {
+		return nil, err
+	}
+	if err := statefile.MarkFormat(root); err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
+	return lock, nil
+}
+
 // create atomically creates raft/, importing the state of a metastore.Local if there is one.
 func create(root vfs.Dir, dataDir string, c Config) error {
-	lock, err := root.Lock(lockFile) // keep Local's files from changing
+	lock, err := lockRoot(root) // keep Local's files from changing
 	if err != nil {
 		return err
 	}

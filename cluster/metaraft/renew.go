@@ -169,7 +169,7 @@ func renew(dataDir string, c Config, plan func() (initialState, error)) error {
 		return err
 	}
 	defer root.Close()
-	lock, err := root.Lock(lockFile)
+	lock, err := lockRoot(root)
 	if err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func resumeRenewal(root vfs.Dir) error {
 	if _, err := root.Stat(nextDir); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	lock, err := root.Lock(lockFile)
+	lock, err := lockRoot(root)
 	if err != nil {
 		return err
 	}

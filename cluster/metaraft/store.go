@@ -12,6 +12,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/statefile"
 
 	hraft "github.com/hashicorp/raft"
 )
@@ -101,6 +102,9 @@ func start(dataDir string, c Config) (*Store, error) {
 		return nil, err
 	}
 	defer root.Close()
+	if err := statefile.CheckFormat(root); err != nil {
+		return nil, err
+	}
 	if err := boot(root, dataDir, c); err != nil {
 		return nil, err
 	}
@@ -122,6 +126,9 @@ func start(dataDir string, c Config) (*Store, error) {
 
 	if s.lock, err = lockDir(root); err != nil {
 		return nil, err
+	}
+	if err := statefile.MarkFormat(root); err != nil {
+		return nil, errors.Join(err, s.lock.Close())
 	}
 	if info, err := root.Stat(raftDir); err == nil {
 		s.dirBirth = info.ID.Birth

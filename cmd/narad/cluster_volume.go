@@ -12,6 +12,8 @@ import (
 	groups "narad/cluster/group"
 	"narad/cluster/metaraft"
 	"narad/env/vfs"
+	"narad/internal/statefile"
+	"narad/server/offline/salvage"
 )
 
 // inUseError is the data directory of a running node.
@@ -38,6 +40,9 @@ func onVolume(cmd *cobra.Command, run func(dataDir string) error) *cobra.Command
 		if _, err := os.Stat(dir); err != nil {
 			return err
 		}
+		if err := checkFormat(dir); err != nil {
+			return err
+		}
 
 		err = keepingOwner(dir, func() error { return run(dir) })
 		if errors.Is(err, vfs.ErrLocked) {
@@ -46,6 +51,29 @@ func onVolume(cmd *cobra.Command, run func(dataDir string) error) *cobra.Command
 		return err
 	}
 	return cmd
+}
+
+// checkFormat refuses a path in a data directory that a newer release has used. Intact files would
+// look damaged, so even a command that only reads would give wrong advice.
+func checkFormat(path string) error {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return err
+	}
+	for at := path; at != filepath.Dir(at); at = filepath.Dir(at) {
+		root, err := vfs.OS{}.OpenRoot(at, false)
+		if err != nil {
+			continue // the command reports a path that it cannot read
+		}
+		if at == path || salvage.IsDataDir(root) { // a newer layout may not look like one
+			err = statefile.CheckFormat(root)
+		}
+		root.Close()
+		if errors.Is(err, statefile.ErrNewerFormat) {
+			return fmt.Errorf("%s: %w", at, err)
+		}
+	}
+	return nil
 }
 
 func (a *app) restoredCommand() *cobra.Command {

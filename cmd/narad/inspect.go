@@ -74,6 +74,9 @@ func (a *app) inspect(path string, o inspect.Options, asJSON bool) error {
 
 // examine inspects an absolute path, and shows the progress.
 func (a *app) examine(path string, o inspect.Options) (*inspect.Report, error) {
+	if err := checkFormat(path); err != nil {
+		return nil, err
+	}
 	progress := newProgress(a.stderr)
 	progress.bytes = true
 	defer progress.clear()

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/env/vfs"
+	"narad/internal/statefile"
 	"narad/server/offline/inspect"
 	"narad/server/offline/repair"
 	"narad/server/offline/salvage"
@@ -77,7 +78,7 @@ func (r *repairer) run(dataDir string) error {
 		if r.dryRun {
 			return r.print("%sNothing was changed.\n", leftText(left))
 		}
-		if err := r.apply(steps); err != nil {
+		if err := r.apply(root, steps); err != nil {
 			return err
 		}
 	}
@@ -94,12 +95,15 @@ func (r *repairer) printSteps(steps []repair.Step) error {
 	return r.print("%s", text.String())
 }
 
-func (r *repairer) apply(steps []repair.Step) error {
+func (r *repairer) apply(root vfs.Dir, steps []repair.Step) error {
 	declined := "nothing was changed"
 	if len(r.done) > 0 {
 		declined = "nothing more was changed"
 	}
 	if err := r.confirmOr(r.force, "Give this up?", declined); err != nil {
+		return err
+	}
+	if err := statefile.MarkFormat(root); err != nil {
 		return err
 	}
 	for _, step := range steps {

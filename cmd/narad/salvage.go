@@ -78,6 +78,9 @@ func (s *salvager) run(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
+	if err := checkFormat(dir); err != nil {
+		return err
+	}
 	root, err := vfs.ReadOnly(vfs.OS{}).OpenRoot(dir, false)
 	if err != nil {
 		return err

@@ -38,6 +38,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/certs"
 	"narad/internal/record"
+	"narad/internal/statefile"
 	"narad/server"
 	"narad/server/broker"
 	"narad/server/broker/auth"
@@ -213,6 +214,7 @@ func (n *daemon) linger(ctx context.Context) (serving context.Context, release f
 func (n *daemon) openAll(ctx context.Context, fail context.CancelCauseFunc) error {
 	steps := []func() error{
 		// A bad file or a port conflict must be detected before any data is touched.
+		n.checkFormat,
 		n.loadClientCerts,
 		n.loadDeclared,
 		n.listen,
@@ -342,6 +344,20 @@ func (n *daemon) openObserver() (err error) {
 		return err
 	}
 	n.onClose("some traces were not exported", n.observer.Close)
+	return nil
+}
+
+// checkFormat refuses a data directory that a newer release has used. The metastore and the engine
+// check that too, but the reserve file is released before they open.
+func (n *daemon) checkFormat() error {
+	root, err := vfs.OS{}.OpenRoot(n.config.Storage.DataDir, false)
+	if err != nil {
+		return nil // the directory is new, or else openMetastore reports the problem
+	}
+	defer root.Close()
+	if err := statefile.CheckFormat(root); err != nil {
+		return n.openError(err)
+	}
 	return nil
 }
 

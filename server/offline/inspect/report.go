@@ -122,6 +122,7 @@ const (
 	KindClean        Kind = "clean_mark"
 	KindSlowAppends  Kind = "slow_appends"
 	KindClock        Kind = "clock"
+	KindFormat       Kind = "format"
 	KindLock         Kind = "lock"
 	KindPassword     Kind = "password"
 	KindLeftover     Kind = "leftover" // left by an interrupted write

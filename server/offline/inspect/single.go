@@ -69,6 +69,8 @@ func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 		x.cursorFile(d, n)
 	case KindClock:
 		x.clockFile(d, n)
+	case KindFormat:
+		n.Summary = formatSummary
 	case KindLock:
 		x.lockFile(n)
 	case KindLeftover:

@@ -101,6 +101,7 @@ var kindText = map[Kind]string{
 	KindJournal:     "metastore journal",
 	KindClean:       "clean-shutdown marker",
 	KindClock:       "wall clock state",
+	KindFormat:      "format marker",
 	KindLock:        "data directory lock",
 	KindPassword:    "first user's password",
 	KindLeftover:    "leftover",

@@ -40,6 +40,8 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			x.cleanMarkFile(d, c)
 		case !e.Dir && c.Kind == KindClock:
 			x.clockFile(d, c)
+		case !e.Dir && c.Kind == KindFormat:
+			c.Summary = formatSummary
 		case !e.Dir && c.Kind == KindLock:
 			x.lockFile(c)
 		case e.Dir && e.Name == ".moves":

@@ -87,7 +87,10 @@ func kindOfFile(name string) Kind {
 	_, isLog := parseLogName(name)
 	_, isIndex := parseIndexName(name)
 	_, isRun := ledger.ParseRunName(name)
+	_, isFormat := statefile.ParseFormatName(name)
 	switch {
+	case isFormat:
+		return KindFormat
 	case isRun:
 		return KindLedgerRun
 	case strings.HasPrefix(name, ledger.JournalName) && strings.HasSuffix(name, ledger.QuarantineSuffix):
@@ -160,6 +163,8 @@ func (x *inspector) addToTotals(n *Node) {
 	x.report.Totals.Files++
 	x.report.Totals.Bytes += n.Size
 }
+
+const formatSummary = "names the format of the data directory, which older releases check"
 
 // lockFile describes the data directory's lock.
 func (x *inspector) lockFile(n *Node) {
