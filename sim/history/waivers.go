@@ -502,7 +502,7 @@ func (d *deriver) forAcksFarAhead(t *topic) {
 	}
 	for i := range d.faults {
 		f := &d.faults[i]
-		w := before(f, rowFarAhead, 1)
+		w := before(f, rowFarAhead, 0)
 		w.Topic, w.MaxKind, w.Since = t.name, Plain, t.versions[first].Start
 		w.AfterOldestOpen, w.ExceptFirst = true, savedAckSpan
 		switch f.Kind {
@@ -512,6 +512,8 @@ func (d *deriver) forAcksFarAhead(t *topic) {
 			w.OpenAt = d.unsavedSince(f, d.CrashWindow)
 		case PowerLoss:
 			w.OpenAt = d.unsavedSince(f, d.PowerLossWindow)
+		case Failover:
+			w.Replicas, w.OpenAt = 3, d.unsavedSince(f, failoverWindow)
 		default:
 			continue
 		}

@@ -2,6 +2,7 @@ package partition_test
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 	"time"
 
@@ -104,5 +105,35 @@ func TestWritesOfAnUnknownPartitionAreIgnored(t *testing.T) {
 			sharedOf(e).WindowWritten(committer.WindowWritten{Key: engine.Key{Topic: "none"}})
 			require.Zero(t, e.QueueStates())
 		})
+	})
+}
+
+// A leader, too, stays open while it has more acks ahead than consumer.ahead can hold.
+func TestIdleLeaderWithTooManyAcksAhead(t *testing.T) {
+	const messages = 33_000
+	inTrio(t, engine.Options{IdleAfter: time.Second}, func(c *trio) {
+		c.topic(engine.TopicSpec{Name: "t", MaxInFlight: messages, MaxAckedAhead: messages})
+		c.leader.call(func(e *core) {
+			batch := slices.Repeat([]Message{{Topic: "t", Payload: []byte("m")}}, 100)
+			for range messages / len(batch) {
+				require.NoError(t, e.ProduceBatch("t", batch))
+			}
+			// Short runs of acks fit neither encoding of the slot.
+			var open []*Delivery
+			for range messages {
+				d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Second})
+				require.NoError(t, err)
+				if d.Offset%10 == 0 {
+					open = append(open, d)
+				} else {
+					require.NoError(t, e.Ack("t", d.Handle))
+				}
+			}
+			for _, d := range open {
+				require.NoError(t, e.Nack("t", d.Handle))
+			}
+		})
+		c.sleep(time.Minute)
+		require.Equal(t, messages/10, len(c.drain("t")))
 	})
 }

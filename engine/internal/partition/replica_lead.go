@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"narad/committer"
 	"narad/engine/event"
 	"narad/engine/internal/entry"
 	"narad/engine/ledger"
@@ -512,7 +513,10 @@ func (r *replica) readChunk(id uint64, at, size int64) (entry.Entry, error) {
 func (r *replica) isSaved() bool {
 	t, table := r.tenure.Load(), r.p.queue.table
 	proposed := t != nil && !t.shipping && t.table == table && t.version == table.Version()
-	return proposed && r.group.Load().applied.Load() >= t.index && !r.state.unsaved
+	if !proposed || r.group.Load().applied.Load() < t.index || r.state.unsaved {
+		return false
+	}
+	return committer.Fits(committer.State{Committed: r.state.acks.Committed, Ahead: r.state.acks.Ahead})
 }
 
 // proposeAndApply appends an entry as the leader, and waits until it is applied here.
