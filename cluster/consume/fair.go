@@ -148,8 +148,11 @@ func (r *request) takeOlder(route *route) ([]*engine.Delivery, error) {
 		return r.takeIfOlder(route, owner, minWaited)
 	}
 	// Each refusal brings an owner's report up to date, so the next choice is better.
-	asked := ""
+	asked, giveUpAt := "", r.env.Now().Add(ProbeTimeout)
 	for range len(route.owners) + 1 {
+		if r.env.Now() > giveUpAt { // the waits for several slow owners must not add up
+			break
+		}
 		owner, minWaited := r.chooseNextInRound(route)
 		if owner == asked { // it is the oldest, but has nothing to lease
 			break

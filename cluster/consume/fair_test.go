@@ -207,7 +207,8 @@ func TestWeightsHoldAcrossNodes(t *testing.T) {
 				}))
 				c.Sleep(time.Millisecond)
 			}
-			require.InDelta(t, 100, byKey["critical"], 2, "at %v: %v", at, byKey)
+			// Waits that differ by less than a network delay may be served in either order.
+			require.InDelta(t, 100, byKey["critical"], 8, "at %v: %v", at, byKey)
 		})
 	}
 }
