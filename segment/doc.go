@@ -99,7 +99,7 @@
 //
 //  1. Scan the newest file, verifying all checksums, and compare its end with bounds.
 //  2. Truncate after the last intact frame. A full-length frame that must once have been intact is
-//     kept, as a gap.
+//     kept, as a gap. So is a tail with an unreadable page (rule D8 in package vfs).
 //  3. Rewrite the last frame in place and sync. It may exist only in the page cache, and may even
 //     be marked clean there after a failed sync.
 //  4. Sync the directory, and only then set the high watermark.

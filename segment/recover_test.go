@@ -635,7 +635,7 @@ func TestOnlyTheLastFrameIsRotten(t *testing.T) {
 	size := int64(len(b) / 2)
 	b[size-1] ^= 1
 	for end, want := range map[int64]int64{size: 1, size + 5: 0} {
-		lost, _, err := Rotten(bytes.NewReader(b), 0, 0, end)
+		lost, _, err := rotten(bytes.NewReader(b), 0, 0, end)
 		require.NoError(t, err)
 		require.Equal(t, want, lost)
 	}

@@ -54,6 +54,8 @@ type scanner struct {
 	// sums verifies every checksum. Otherwise checksums are verified only where the chain of
 	// headers breaks.
 	sums bool
+	// recorded is where the bounds say that the newest segment ends, or 0.
+	recorded int64
 
 	window []byte
 	start  int64 // position of the window
@@ -169,19 +171,71 @@ func (s *scanner) endInDamage(d damage, earlier []damage) (end, next int64, lost
 		return d.at, d.from, lost, nil
 	}
 
-	rotten, end, err := Rotten(s.file, d.at, d.from, s.size)
+	offsets, end, err := DamagedTail(s.file, d.at, d.from, s.size, s.recorded)
 	if err != nil {
 		return 0, 0, nil, err
 	}
-	if rotten <= 0 {
-		return d.at, d.from, lost, nil // a torn write, which the caller truncates
+	if offsets > 0 { // they may have been visible, so they must not be reassigned (G2)
+		d.to = d.from + offsets
+		lost = append(lost, d)
 	}
-	// The frame's offsets may have been visible, so they must not be reassigned (G2).
-	d.to = d.from + rotten
-	return end, d.to, append(lost, d), nil
+	return end, d.from + offsets, lost, nil
 }
 
-// Rotten distinguishes bit rot from a torn write in the last frame of the newest segment. It
+// DamagedTail judges the bytes after the last intact frame of the newest segment. They begin at
+// byte at of a file of the given size, where offset from is expected. recorded is the end in the
+// log's bounds, or 0. The bytes up to end are damage, which stays in the file and has cost that
+// many offsets. The rest is a torn write, which [Open] truncates.
+func DamagedTail(file io.ReaderAt, at, from, size, recorded int64) (offsets, end int64, err error) {
+	s := scanner{file: file, size: size, limit: noLimit}
+	unreadable, err := s.endsUnreadable(at)
+	if err != nil {
+		return 0, 0, err
+	}
+	if !unreadable {
+		offsets, end, err = rotten(file, at, from, size)
+		return offsets, max(end, at), err
+	}
+
+	// An unreadable page can hide any number of frames, so only the bounds can count them.
+	next := max(from, recorded)
+	f, cause, err := s.header(at)
+	if err != nil {
+		return 0, 0, err
+	}
+	if cause == nil && f.Base == from {
+		header, err := s.read(at, record.FrameHeaderSize+fillerSlack)
+		if err != nil {
+			return 0, 0, err
+		}
+		if !vfs.HasFiller(header, at) { // or its count might be filler
+			next = max(next, f.Next())
+		}
+	}
+	end, err = DataEnd(file, at, size)
+	return next - from, end, err
+}
+
+// fillerSlack is how far filler must reach beyond some bytes for vfs.HasFiller to find it in them.
+const fillerSlack = 32
+
+// endsUnreadable reports whether the bytes from a position on include a lost page (vfs D8), other
+// than in the padding.
+func (s *scanner) endsUnreadable(at int64) (bool, error) {
+	header, err := s.read(at, record.FrameHeaderSize)
+	if err != nil || isZero(header) {
+		return false, err
+	}
+	for ; at < s.size; at += vfs.PageSize - at%vfs.PageSize {
+		b, err := s.read(at, fillerSlack)
+		if err != nil || vfs.HasFiller(b, at) {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}
+
+// rotten distinguishes bit rot from a torn write in the last frame of the newest segment. It
 // returns the number of offsets lost to bit rot and the frame's end, or 0 if the frame is torn. The
 // frame is expected at byte at of a file of the given size, starting with offset from.
 //
@@ -192,7 +246,7 @@ func (s *scanner) endInDamage(d damage, earlier []damage) (end, next int64, lost
 // A frame that is complete, has consistent lengths and fails its checksum was once intact and has
 // since changed. If the lengths themselves are corrupt, the number of records is unknown and the
 // frame counts as torn.
-func Rotten(file io.ReaderAt, at, from, size int64) (offsets, end int64, err error) {
+func rotten(file io.ReaderAt, at, from, size int64) (offsets, end int64, err error) {
 	s := scanner{file: file, size: size, limit: noLimit}
 	f, cause, err := s.header(at)
 	if err != nil || cause != nil || f.Base != from {

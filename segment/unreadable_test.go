@@ -95,3 +95,32 @@ func TestScanReportsAnUnreadablePageAsLost(t *testing.T) {
 		require.ErrorIs(t, errs[0], syscall.EIO)
 	})
 }
+
+// The log goes on by itself wherever the page is, keeps its offsets, and cuts nothing off.
+func TestUnreadablePageCostsOnlyItsFrames(t *testing.T) { // LOG-12
+	eachBadPage(t, func(e *env.Env, dir vfs.Dir, hit []int64) {
+		require.NoError(t, vfs.ReplaceFile(dir, "witness", bytes.Repeat([]byte("x"), vfs.PageSize)))
+		watch := e.NewSectorWatch()
+		watch.Await()
+		dir = watch.Wrap(dir)
+		for next := int64(40); next < 43; next++ {
+			var ev events
+			l, err := Open(e, dir, Options{Event: ev.add})
+			require.NoError(t, err)
+			require.Zero(t, ev.take()[0].(Recovered).TailCut)
+			offset, err := l.Commit([]Record{{Payload: []byte("new")}})
+			require.NoError(t, err)
+			require.Equal(t, next, offset)
+
+			var lost []int64
+			for offset := range next + 1 {
+				if _, err := l.Read(offset); err != nil {
+					require.True(t, isCorrupt(err), err)
+					lost = append(lost, offset)
+				}
+			}
+			require.Equal(t, hit, lost)
+			require.NoError(t, l.Close())
+		}
+	})
+}

@@ -22,6 +22,7 @@ var (
 	errLaterFrame  = errors.New("valid frames follow a corrupt one")
 	errDisproved   = fmt.Errorf("%w, starting where its checksum matches", errLaterFrame)
 	errLaterWrite  = errors.New("a later write follows a corrupt frame")
+	errUnreadable  = errors.New("the disk cannot read it")
 	errComplete    = errors.New("a frame is complete, but corrupt")
 	errNumber      = errors.New("valid frame has an unexpected sequence number")
 	errUndecided   = errors.New("too many candidate frames follow a corrupt one")

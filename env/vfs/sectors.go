@@ -103,10 +103,10 @@ func (w *SectorWatch) Wrap(root Dir) Dir {
 
 // Await makes a call that meets a bad page wait for the verdict, until stop is called. It is for
 // work that nobody would retry, such as a recovery. An error that passes, and that of a disk that
-// fails as a whole, is still returned.
+// fails as a whole, is still returned. stop may be called more than once.
 func (w *SectorWatch) Await() (stop func()) {
 	w.patient.Add(1)
-	return func() { w.patient.Add(-1) }
+	return sync.OnceFunc(func() { w.patient.Add(-1) })
 }
 
 // Failing returns the paths of the files that could not be read at their last check, in order. A

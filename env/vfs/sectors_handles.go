@@ -110,16 +110,17 @@ type sectorFile struct {
 	watch     *SectorWatch
 }
 
+// ReadAt tries even a lost page first, because it may be in the page cache, or have recovered.
 func (f *sectorFile) ReadAt(p []byte, off int64) (int, error) {
 	for {
-		var n int
-		var err error
-		if lost := f.watch.lostPages(f.ID()); len(lost) > 0 && off >= 0 {
-			n, err = f.readAround(lost, p, off)
-		} else {
-			n, err = f.file.ReadAt(p, off)
+		n, err := f.file.ReadAt(p, off)
+		if !errors.Is(err, syscall.EIO) {
+			return n, err
 		}
-		if err == nil || !f.watch.failed(f, off, off+int64(len(p)), err) {
+		if lost := f.watch.lostPages(f.ID()); len(lost) > 0 {
+			n, err = f.readAround(lost, p, off)
+		}
+		if !f.watch.failed(f, off, off+int64(len(p)), err) {
 			return n, err
 		}
 	}
@@ -222,8 +223,8 @@ func (f *sectorFile) replaceLost(from, to int64) error {
 			continue
 		}
 		b := make([]byte, PageSize)
-		if _, err := readUncached(f.file, b, page); err == nil || err == io.EOF {
-			continue // it has recovered since its last check
+		if _, err := f.file.ReadAt(b, page); err == nil || err == io.EOF {
+			continue // it is in the page cache, so the change will save it
 		} else if !errors.Is(err, syscall.EIO) {
 			return err
 		}

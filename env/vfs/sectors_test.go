@@ -38,11 +38,8 @@ func onWornDisk(t *testing.T, size int, test func(*worn)) {
 		root, err := e.FS().OpenRoot("data", true)
 		require.NoError(t, err)
 		w.env = e
-		w.watch = &vfs.SectorWatch{
-			Now:    func() time.Duration { return time.Duration(e.Now()) },
-			Sleep:  e.Sleep,
-			OnLost: func(r vfs.LostRange) { w.lost = append(w.lost, r) },
-		}
+		w.watch = e.NewSectorWatch()
+		w.watch.OnLost = func(r vfs.LostRange) { w.lost = append(w.lost, r) }
 		w.root = w.watch.Wrap(root)
 		require.NoError(t, vfs.ReplaceFile(w.root, "other", []byte("other")))
 		require.NoError(t, vfs.ReplaceFile(w.root, "file", w.data))
