@@ -86,6 +86,9 @@ func (n *Node) Degraded() (codes []string) {
 	if n.diskFull() {
 		codes = append(codes, "disk_full")
 	}
+	if len(n.Engine.UnreadableFiles()) > 0 {
+		codes = append(codes, "reads_failing")
+	}
 	if len(n.Engine.SpillLogs()) > 0 {
 		codes = append(codes, "messages_parked")
 	}

@@ -107,6 +107,25 @@ func TestFailedDirSyncNamesTheRestart(t *testing.T) {
 	})
 }
 
+func TestReadErrorsDegradeANodeWhileTheyLast(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 1})
+		m := c.Owner("t", 0)
+		m.Produce("t", 0, "x")
+		c.Sleep(time.Second)
+		m.Machine.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000})
+		m.Do(func(n *node.Node) {
+			_, err := vfs.ReadFile(n.Engine.Root(), "topics/t/incarnation", 1<<10)
+			require.Error(t, err)
+		})
+		c.Sleep(time.Minute)
+		m.Do(func(n *node.Node) { require.Equal(t, []string{"reads_failing"}, n.Degraded()) })
+		m.Machine.ClearFaults()
+		c.Sleep(2 * time.Second)
+		m.Do(func(n *node.Node) { require.Empty(t, n.Degraded()) })
+	})
+}
+
 func TestSpilledMessagesDegradeANode(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 1})

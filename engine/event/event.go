@@ -410,6 +410,16 @@ type DirSyncFailed struct{ Err error }
 
 func (DirSyncFailed) IsEvent() {}
 
+// SectorsLost reports bytes of a file that have been unreadable for 20 s on a disk that otherwise
+// works. From now on they count as corrupt, and other events report what that costs.
+type SectorsLost struct {
+	Path     string // relative to the data directory
+	From, To int64  // the bytes [From, To)
+	Err      error
+}
+
+func (SectorsLost) IsEvent() {}
+
 // Token wraps an event about a token or a hold in a topic's wait queue.
 type Token struct {
 	Topic       string

@@ -142,6 +142,10 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case event.DirSyncFailed:
 		return slog.LevelError, "directory sync failed: produces get 500 and no file is created " +
 			"or removed; check the disk, then restart this process", []any{"error", v.Err}
+	case event.SectorsLost:
+		return slog.LevelError, "a part of a file stays unreadable and is treated as corrupt; " +
+				"check the disk",
+			[]any{"file", v.Path, "at", v.From, "bytes", v.To - v.From, "error", v.Err}
 	case event.DiskFull:
 		return slog.LevelError, "disk is nearly full: produces get 503 until space is freed",
 			[]any{"free_bytes", v.Free, "floor_bytes", v.Floor, "out_of_inodes", v.NoInodes}

@@ -153,7 +153,7 @@ func (l *Log) writeLine(x line) {
 func neverSuppressed(v engine.Event) bool {
 	switch v := v.(type) {
 	case event.CorruptSkipped, event.FrontierJumped, event.FrontierClamped, event.PartitionRefused,
-		event.TopicRefused:
+		event.TopicRefused, event.SectorsLost:
 		return true
 	case fanout.Dropped, fanout.Abandoned, fanout.Replaying, dispatch.SpillDamaged:
 		return true

@@ -118,6 +118,8 @@ func (m *Metrics) countRare(v engine.Event) {
 		m.topics.add(&v.Topic)
 	case event.TopicDeleted:
 		m.topics.remove(v.Name)
+	case event.SectorsLost:
+		m.node.fail(errCorruptRead)
 	case event.CorruptSkipped:
 		if p := m.topics.part(v.Key); p != nil {
 			p.corrupt.Add(1)
