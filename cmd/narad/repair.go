@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	worldenv "narad/env"
 	"narad/env/vfs"
 	"narad/internal/statefile"
 	"narad/server/offline/inspect"
@@ -52,6 +53,9 @@ func (r *repairer) run(dataDir string) error {
 		return err
 	}
 	defer root.Close()
+	sectors := worldenv.OS().NewSectorWatch()
+	defer sectors.Await()()
+	root = sectors.Wrap(root)
 	if !salvage.IsDataDir(root) {
 		return fmt.Errorf("%s is not a data directory", dataDir)
 	}

@@ -86,7 +86,10 @@ func (s *salvager) run(ctx context.Context, dir string) error {
 		return err
 	}
 	defer root.Close()
-	s.dir, s.reader.Root = dir, root
+	s.dir, s.reader.Root = dir, vfs.SkipUnreadable(root, func(r vfs.LostRange) {
+		err := fmt.Errorf("%s: skipped bytes %d to %d: %w", r.Path, r.From, r.To-1, r.Err)
+		s.readErr = errors.Join(s.readErr, err)
+	})
 	s.find(filepath.ToSlash(dir))
 
 	switch {

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -230,13 +231,38 @@ func TestPaddingThatARunningServerFills(t *testing.T) {
 	}
 }
 
-// An I/O error is not reported as damage, and the report gives its location.
+// detached is a file whose device goes away at its bad byte.
+type detached struct{ plain }
+
+func (f detached) ReadAt(b []byte, off int64) (int, error) {
+	n, err := f.plain.ReadAt(b, off)
+	if err == syscall.EIO {
+		err = syscall.ENXIO
+	}
+	return n, err
+}
+
+// Bad sectors are damage, and never a torn write.
+func TestBadSector(t *testing.T) {
+	m := fixture(t)
+	for _, name := range []string{wal2, log1, log2, snapFile, jourFile, aheadPath, idFile, pointFile} {
+		r := m.withContent(name, plain{m.bytes(name), 0}).verify()
+		require.Equal(t, Damaged, r.Outcome, name)
+		require.Zero(t, r.Totals.Unread, name)
+		require.NotContains(t, strings.Join(codes(r), " "), "torn", name)
+		last := r.Findings[slices.Index(codes(r), "unreadable")]
+		require.Equal(t, name, last.File)
+		require.Equal(t, int64(len(m.bytes(name))), last.Length)
+	}
+}
+
+// Any other I/O error is not reported as damage, and the report gives its location.
 func TestUnreadable(t *testing.T) {
 	m := fixture(t)
 	for _, name := range []string{wal2, log2, snapFile, jourFile, aheadPath, levelPath, idFile, pointFile} {
 		b := m.bytes(name)
 		bad := len(b) / 2
-		r := m.withContent(name, plain{b, bad}).verify()
+		r := m.withContent(name, detached{plain{b, bad}}).verify()
 		require.Equal(t, Unreadable, r.Outcome, "%s: %+v", name, r.Findings)
 		require.Zero(t, r.Totals.Damage)
 		require.Equal(t, "unread", r.Findings[0].Code)

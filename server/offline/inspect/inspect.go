@@ -52,6 +52,7 @@ func Run(e *env.Env, path string, o Options) (*Report, error) {
 		o.Limit = defaultLimit
 	}
 	x := &inspector{
+		env:     e,
 		fs:      vfs.ReadOnly(e.FS()), // N1
 		path:    path,
 		o:       o,
@@ -69,12 +70,14 @@ func Run(e *env.Env, path string, o Options) (*Report, error) {
 	if err := x.look(); err != nil {
 		return nil, err
 	}
+	x.reportUnreadable(x.report.Root)
 	x.finish()
 	return x.report, nil
 }
 
 // inspector is the state of one run.
 type inspector struct {
+	env    *env.Env
 	fs     vfs.FS
 	path   string
 	o      Options
@@ -82,8 +85,9 @@ type inspector struct {
 	meter  meter
 	deep   bool // read every byte
 
-	perFile map[string]int // findings so far
-	records int            // records reported so far
+	perFile    map[string]int // findings so far
+	records    int            // records reported so far
+	unreadable []vfs.LostRange
 
 	// What is known about the enclosing data directory, whatever the path is.
 	root        string              // its path, once dataDir has found it
@@ -171,7 +175,7 @@ func (x *inspector) look() error {
 	d, err := x.fs.OpenRoot(x.path, false)
 	if err == nil {
 		defer d.Close()
-		x.report.Root, err = x.directory(d)
+		x.report.Root, err = x.directory(x.pastBadSectors(d))
 		return err
 	}
 
@@ -189,7 +193,7 @@ func (x *inspector) look() error {
 		return err
 	}
 	x.deep = true
-	x.report.Root, err = x.single(parent, info)
+	x.report.Root, err = x.single(x.pastBadSectors(parent), info)
 	return err
 }
 

@@ -38,6 +38,8 @@ type logScan struct {
 	limit int64
 	deep  bool   // verify and decode each frame, not just its header
 	stamp *int64 // latest commit time seen, across all segments
+	// recorded is the end in the log's bounds, or 0.
+	recorded int64
 
 	dataEnd int64 // where the padding began when the scan did
 	at      int64 // position of the next frame
@@ -272,13 +274,14 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 	left := l.s.size - l.at
 	var lost, end int64
 	if to < 0 && !l.seg.Sealed {
-		if lost, end, err = segment.Rotten(l.s.file, l.at, l.next, l.s.size); err != nil {
+		lost, end, err = segment.DamagedTail(l.s.file, l.at, l.next, l.s.size, l.recorded)
+		if err != nil {
 			return false, err
 		}
 	}
 
 	switch {
-	case lost > 0:
+	case end > l.at:
 		l.gap(l.at, end-l.at, l.next, l.next+lost, cause)
 		l.at, l.next = end, l.next+lost
 	case to >= 0:
@@ -470,14 +473,15 @@ func (x *inspector) singleLog(n *Node, f vfs.File, siblings []vfs.Info) {
 			}
 		}
 		stamp := int64(math.MinInt64)
-		x.logSegment(n, s, base, limit, &stamp)
+		x.logSegment(n, s, base, limit, 0, &stamp)
 	})
 }
 
 // logSegment inspects one segment.
-func (x *inspector) logSegment(n *Node, s *source, base, limit int64, stamp *int64) {
+func (x *inspector) logSegment(n *Node, s *source, base, limit, recorded int64, stamp *int64) {
 	n.Log = &LogSegment{Base: base}
 	l := &logScan{x: x, n: n, s: s, seg: n.Log, limit: limit, deep: x.deep, stamp: stamp}
+	l.recorded = recorded
 	l.run()
 	if n.Worst.rank() < SeverityUnread.rank() || n.Summary == "" { // keep a read error's summary
 		n.Summary = logSummary(n.Log)

@@ -125,7 +125,11 @@ func (x *inspector) partitionLog(
 	if at < len(bases)-1 {
 		limit = bases[at+1]
 	}
-	x.open(d, n, func(s *source) { x.logSegment(n, s, bases[at], limit, stamp) })
+	var recorded int64
+	if limit == math.MaxInt64 {
+		recorded = segment.ReadBounds(d).End
+	}
+	x.open(d, n, func(s *source) { x.logSegment(n, s, bases[at], limit, recorded, stamp) })
 	if n.Log == nil {
 		return // the file could not be opened
 	}
