@@ -123,7 +123,8 @@ func (g *generator) damage() {
 		return
 	}
 	victim, all := when(g.nodes > 1, g.node()), g.maybe(15, "--all")
-	switch word := oneOf(g, "flip-bit", "zero-sector", "truncate", "repeat-tail", "remove", "revert"); {
+	word := oneOf(g, "flip-bit", "bad-sector", "zero-sector", "truncate", "repeat-tail", "remove", "revert")
+	switch {
 	case word == "revert":
 		g.line("backup")
 		g.traffic()

@@ -84,6 +84,8 @@ var words = []word{
 	{"pause", "[NODE...] DURATION", fault, "Freeze the process for this long. The scenario goes on.", nil},
 	{"skew", "[NODE...] OFFSET", fault, "Step the wall clock, such as by +1h or -5m.", nil},
 	{"flip-bit", "[NODE...] FILE", fault, "Flip one bit of a file. A running process goes on.", byteFlags},
+	{"bad-sector", "[NODE...] FILE", fault,
+		"Make 4 KiB of a file unreadable until they are rewritten. A running process goes on.", byteFlags},
 	{"zero-sector", "[NODE...] FILE", fault, "Kill the process, and zero 512 bytes of a file.", byteFlags},
 	{"truncate", "[NODE...] FILE", fault, "Kill the process, and cut a file short.", byteFlags},
 	{"repeat-tail", "[NODE...] FILE", fault, "Kill the process, and append a file's end to it again.", byteFlags},

@@ -17,7 +17,7 @@ import (
 )
 
 // rot occasionally flips a bit in a stored frame, permanently. Only that frame's messages may be
-// lost (LOG-11, LOG-12).
+// lost (LOG-11, LOG-12). In some runs a page becomes unreadable too, and costs the frames in it.
 func rot(w *sim.World, p *plan) {
 	p.Rot = pick(w, 300*time.Millisecond, time.Second, 3*time.Second)
 	p.Segment = pick[int64](w, 64<<20, 1<<14, 1<<12)
@@ -29,6 +29,10 @@ func rot(w *sim.World, p *plan) {
 	p.Clients.Replay = 20
 	p.Size = min(p.Size, 3000)
 	p.IdleAfter = pick(w, 0, time.Second)
+	if p.BadSector = w.Chance(1, 3); p.BadSector {
+		p.ReadErrors = max(p.ReadErrors, 1000) // passing errors, which must cost nothing
+		p.Traffic = 40 * time.Second           // longer than a node takes to give up a page
+	}
 	switch w.Choose(6) {
 	// Bursts of messages, and a consumer that forgets some of them and stays away until its
 	// partition is closed.
@@ -62,6 +66,9 @@ func rot(w *sim.World, p *plan) {
 func (n *node) rotLoop() {
 	r := n.run
 	n.createTopics()
+	if r.plan.BadSector && r.w.Chance(1, 2) {
+		n.failReadsForAWhile()
+	}
 	for !r.stopping {
 		r.sleep(r.pause(r.plan.every(r.plan.Rot)))
 		if r.stopping || n.engine == nil || !r.mayStrike() {
@@ -70,6 +77,37 @@ func (n *node) rotLoop() {
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
 		n.rotOne(engine.Key{Topic: spec.Name, Partition: int32(r.w.Choose(spec.Partitions))})
 	}
+}
+
+// failReadsForAWhile brings on read errors that are not damage, and so must cost no message
+// (LOG-13). Either pages are unreadable for some seconds, or the whole disk for much longer.
+func (n *node) failReadsForAWhile() {
+	r, d := n.run, n.m.Disk()
+	if !r.rest(5*time.Second) || !r.mayStrike() {
+		return
+	}
+	wait := func(d time.Duration) {
+		for end := r.e.Now().Add(d); r.e.Now() < end && !r.stopping; {
+			r.e.Sleep(100 * time.Millisecond)
+		}
+	}
+	if r.w.Chance(1, 2) {
+		r.w.Notef(sim.FaultLine, "%s: all reads fail that are not served from the page cache", n.name)
+		n.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: isPartitionLog})
+		wait(badSectorTime)
+		if !r.draining {
+			n.m.SetFaults(r.plan.machineFaults())
+		}
+		return
+	}
+	for _, f := range filesUnder(d, "data/topics") {
+		if size, _ := d.Size(f.ino); isPartitionLog(f.path) && size > 2*vfs.PageSize {
+			r.w.Notef(sim.FaultLine, "%s: the first page of %s is unreadable for a while", n.name, f.path)
+			n.m.Spoil(f.path, f.ino, 0)
+			defer d.Mend(f.ino)
+		}
+	}
+	wait(15 * time.Second)
 }
 
 // storedFrame is a frame of a partition log on the disk of a node.
@@ -107,6 +145,9 @@ func (n *node) rotOne(key engine.Key) {
 	if r.w.Choose(2) == 1 {
 		f = candidates[r.w.Choose(len(candidates))]
 	}
+	if r.plan.BadSector && !n.hasBadSector && n.spoilFrames(key, frames, f) {
+		return
+	}
 	n.check.Rotted(key, f.base, f.ids)
 	n.recordRot(key.Topic, f.ids)
 	bit := f.at*8 + int64(r.w.Choose(int(f.size)*8))
@@ -115,6 +156,39 @@ func (n *node) rotOne(key engine.Key) {
 		r.w.Notef(sim.FaultLine, "%s: bit %d of %s flips, in the frame for offsets [%d,+%d)",
 			n.name, bit, f.path, f.base, len(f.ids))
 	}
+}
+
+// spoilFrames makes the page in which f begins unreadable, unless it reaches the frames that rotOne
+// spares. A node gets one such page, because each holds up its partition for 20 s.
+func (n *node) spoilFrames(key engine.Key, frames []storedFrame, f storedFrame) bool {
+	page := f.at - f.at%vfs.PageSize
+	var hit []storedFrame
+	for i, g := range frames {
+		if g.file != f.file || g.at >= page+vfs.PageSize || g.at+g.size <= page {
+			continue
+		}
+		if i+1 == len(frames) || !n.check.IsVisible(key, frames[i+1].base) {
+			return false
+		}
+		hit = append(hit, g)
+	}
+	// After a flipped bit, framesOf cannot list the rest of a file.
+	if last := hit[len(hit)-1]; last.at+last.size < page+vfs.PageSize {
+		if size, _ := n.m.Disk().Size(f.file); size > last.at+last.size {
+			return false
+		}
+	}
+	if !n.m.Spoil(f.path, f.file, page) {
+		return false
+	}
+	for _, g := range hit {
+		n.check.Rotted(key, g.base, g.ids)
+		n.recordRot(key.Topic, g.ids)
+	}
+	n.hasBadSector = true
+	n.check.Goal(badSectorGoal)
+	n.run.w.Notef(sim.FaultLine, "%s: the page at byte %d of %s becomes unreadable", n.name, page, f.path)
+	return true
 }
 
 // framesOf reads the visible frames of a partition. A damaged frame ends the list for its file.

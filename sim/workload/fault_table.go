@@ -332,6 +332,17 @@ func damageFaults() []fault {
 			},
 		},
 		{
+			name: "unreadable sector",
+			word: "bad-sector", play: onFiles((*player).damageFiles),
+			situations: []variant{
+				{steps: "bad-sector owner *.log --message a"},
+				{steps: "stop owner; bad-sector owner *.log --message a; restart"},
+				{steps: "crash owner; bad-sector owner *.wal --message a; restart"},
+				{steps: "stop owner; bad-sector owner consumer.* --all; restart", needs: hasAck},
+				{steps: "stop owner; bad-sector owner bounds; restart"},
+			},
+		},
+		{
 			name: "zeroed sector",
 			word: "zero-sector", play: damageWhileDown,
 			situations: []variant{

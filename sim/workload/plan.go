@@ -34,6 +34,7 @@ type plan struct {
 	Parked      int           // consumers that only wait
 	Latency     sim.Latency   // disk latency
 	ReadErrors  int           // failing reads of partition logs, in ppm
+	BadSector   bool          // with Rot, a page of a partition log becomes unreadable
 	// Churn is the maximum pause between topic changes. 0 disables them.
 	Churn     time.Duration
 	Pauses    bool          // an operator pauses and resumes topics
@@ -133,6 +134,9 @@ func (p plan) String() string {
 
 // describeSetup names the platform and the size limits, unless they are the usual ones.
 func (p plan) describeSetup() (text string) {
+	if p.BadSector {
+		text = " bad sector"
+	}
 	if p.Platform != sim.Portable {
 		text += fmt.Sprint(" platform=", p.Platform)
 	}

@@ -159,6 +159,9 @@ func usedPart(b []byte, at int) []byte {
 // sector returns the offset of the sector that was hit.
 func (t damage) sector() int { return t.at - t.at%vfs.SectorSize }
 
+// page returns the offset of the page that was hit.
+func (t damage) page() int { return t.at - t.at%vfs.PageSize }
+
 // apply does the damage, and describes it.
 func (p *player) apply(t damage) (how string) {
 	d := t.node.m.Disk()
@@ -170,6 +173,10 @@ func (p *player) apply(t damage) (how string) {
 		p.removeAll(d, t.path)
 		p.copyAll(p.backups[d], t.path, d, t.path)
 		return "is from the backup"
+	case "bad-sector":
+		p.must(d.Sync(t.ino))
+		t.node.m.Spoil(t.path, t.ino, int64(t.at))
+		return fmt.Sprint("cannot be read in the page at byte ", t.page())
 	case "truncate":
 		p.must(d.Truncate(t.ino, int64(t.at)))
 		return fmt.Sprint("was cut at byte ", t.at)

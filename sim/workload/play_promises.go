@@ -42,7 +42,7 @@ type onlyCopyDamage struct {
 	path  string
 	node  *node
 	at    env.Instant
-	// evident is set for a flipped bit in a message. A checksum covers that, so the node must
+	// evident is set for a flipped bit or a bad sector in a message. The node can tell, so it must
 	// report it, and must go on with the other messages.
 	evident bool
 	// fault is what the history gets, and recorded whether it has got it.
@@ -78,6 +78,8 @@ type nodeDamage struct {
 	missesEnd bool                // it has refused a partition because the end of its log is missing
 	// rotten has the files that were damaged while the current process may have had them open.
 	rotten []string
+	// hasBadSector is set once the rot profile has made a page unreadable.
+	hasBadSector bool
 }
 
 // noteReports takes each event of a scenario's node.
@@ -166,7 +168,7 @@ func (p *player) noteOnlyCopy(t damage, topic string) {
 	if st := p.out.Topic(topic); st != nil && st.Spec.DeleteAcked && t.path == walDir+"/checkpoint" {
 		n.recordLoss(history.CorruptState, p.traces(n.m.Disk(), walDir, []string{topic}), noPartitions)
 	}
-	evident := t.word == "flip-bit" && p.hitsPayload(t)
+	evident := (t.word == "flip-bit" || t.word == "bad-sector") && p.hitsPayload(t)
 	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{
 		topic: topic, path: t.path, node: n, at: p.w.Now(), evident: evident, fault: fault,
 	})
@@ -178,6 +180,8 @@ func (t damage) span() (from, to int) {
 	switch t.word {
 	case "flip-bit":
 		return t.at, t.at + 1
+	case "bad-sector":
+		return t.page(), t.page() + vfs.PageSize
 	case "zero-sector":
 		return t.sector(), t.sector() + vfs.SectorSize
 	case "truncate":
@@ -361,7 +365,7 @@ func (p *player) beyondReplication(why string) {
 
 // noteCut notes damage to a Raft log that leaves no later write behind it, as a torn write would.
 func (p *player) noteCut(t damage) {
-	if path.Ext(t.path) != ".wal" || t.word == "repeat-tail" {
+	if path.Ext(t.path) != ".wal" || t.word == "repeat-tail" || t.word == "bad-sector" {
 		return
 	}
 	b := contents(t.node.m.Disk(), t.diskFile)

@@ -7,6 +7,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"narad/committer"
@@ -477,7 +478,7 @@ func (f diskFile) kind() string {
 
 // harm damages a file or directory, and says how, and whether it now is another that is intact.
 func (s *specimen) harm(f diskFile) (how string, substituted bool) {
-	way := s.w.Choose(9)
+	way := s.w.Choose(11)
 	if f.dir || len(contents(s.intact, f)) == 0 {
 		way %= 3
 	}
@@ -496,6 +497,8 @@ func (s *specimen) harm(f diskFile) (how string, substituted bool) {
 	case way <= 2:
 		s.remove(f.path)
 		return "was removed", false
+	case way >= 9:
+		return s.spoilPage(s.m, f), false
 	}
 	return s.corruptFile(s.m.Disk(), f, way-3), false
 }
@@ -522,6 +525,40 @@ func (r *run) corruptFile(d *disk.Disk, f diskFile, way int) (how string) {
 	}
 	r.must(d.WriteAt(f.ino, []byte{b[at] ^ 1<<w.Choose(8)}, int64(at)))
 	return fmt.Sprint("has a flipped bit in byte ", at)
+}
+
+// spoilPage makes one page of a file unreadable. No process may be running on m.
+func (r *run) spoilPage(m *sim.Machine, f diskFile) (how string) {
+	m.Disk().SyncAll()
+	size := len(contents(m.Disk(), f))
+	at := pick(r.w, 0, size-1, r.w.Choose(size))
+	if m.Spoil(f.path, f.ino, int64(at)) {
+		r.nodes[0].check.Goal(badSectorGoal)
+	}
+	return fmt.Sprint("cannot be read around byte ", at)
+}
+
+const (
+	badSectorGoal = "a sector became unreadable"
+	// badSectorTime is how long a node may take to give up an unreadable page, and to act on that.
+	badSectorTime = 30 * time.Second
+)
+
+// consume is ConsumeBatch, but waits for the node's verdict on a bad sector.
+func (s *specimen) consume(
+	eng *engine.Internals, request *private.ConsumeRequest, count int,
+) ([]*engine.Delivery, error) {
+	for end := s.e.Now().Add(badSectorTime); ; s.e.Sleep(time.Second) {
+		ds, err := eng.ConsumeBatch(request, count, nil)
+		undecided := errors.Is(err, syscall.EIO) ||
+			errors.Is(err, engine.ErrEmpty) && request.Wait == stepTimeout && len(eng.UnreadableFiles()) > 0
+		if !undecided {
+			return ds, err
+		}
+		if s.e.Now() > end {
+			s.fail("INV-37", "spare: %s, and %s still returns: %v", s.damage, request.Topic, err)
+		}
+	}
 }
 
 // twinsOf returns the files that an operator could mistake for f. A frame does not name its
@@ -611,10 +648,10 @@ func (s *specimen) useAll(eng *engine.Internals) {
 		}
 		err := eng.ProduceBatch(topic, []engine.Message{m})
 		for got := ""; err == nil && got != payload; {
-			var d *engine.Delivery
-			d, err = eng.Consume(&private.ConsumeRequest{Topic: topic, Wait: stepTimeout})
+			var ds []*engine.Delivery
+			ds, err = s.consume(eng, &private.ConsumeRequest{Topic: topic, Wait: stepTimeout}, 1)
 			if err == nil {
-				got = string(d.Payload)
+				got = string(ds[0].Payload)
 			}
 		}
 		if err != nil {
@@ -640,7 +677,7 @@ func (s *specimen) read(eng *engine.Internals, topic string) (missing, undone in
 		if missing > s.lost[topic] && !s.refused[topic] && s.e.Now() < end {
 			request.Wait = 200 * time.Millisecond
 		}
-		ds, err := eng.ConsumeBatch(request, engine.MaxConsumeBatch, nil)
+		ds, err := s.consume(eng, request, engine.MaxConsumeBatch)
 		switch empty := errors.Is(err, engine.ErrEmpty); {
 		case empty && request.Wait == 0:
 			return missing, undone, nil

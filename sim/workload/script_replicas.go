@@ -254,9 +254,15 @@ func (r *replicasRun) damageOneFile(n *node) {
 	f := r.pickVictim(slices.Concat(
 		filesUnder(d, "data/topics/"+r.topics[0].Name+"/p00000"), filesUnder(d, "data/"+group.DirName)))
 	how := "was removed"
-	if way := r.w.Choose(8); way < 6 && !f.dir && len(contents(d, f)) > 0 {
+	way, hasBytes := r.w.Choose(10), !f.dir && len(contents(d, f)) > 0
+	spoils := way >= 8 && hasBytes
+	switch {
+	case spoils:
+		defer n.beginDiskFault()()
+		how = r.spoilPage(n.m, f)
+	case way < 6 && hasBytes:
 		how = r.corruptFile(d, f, way)
-	} else {
+	default:
 		r.removeAll(d, f.path)
 		if path.Base(f.path) == ledger.JournalName && r.w.Chance(1, 2) {
 			r.removeAll(d, path.Dir(f.path)+"/"+ledger.EndName)
@@ -272,6 +278,9 @@ func (r *replicasRun) damageOneFile(n *node) {
 	r.check.Goal("a replica's file was damaged")
 	release()
 
+	if spoils {
+		r.e.Sleep(badSectorTime)
+	}
 	r.e.Sleep(10 * time.Second) // until it leads again
 	r.awaitReady()
 	r.awaitComplete()
