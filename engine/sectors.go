@@ -1,6 +1,8 @@
 package engine
 
 import (
+	"sync/atomic"
+
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
@@ -13,7 +15,13 @@ import (
 func (e *core) watchSectors(root vfs.Dir) vfs.Dir {
 	e.sectorChecker = e.env.NewLoop()
 	e.sectors = e.env.NewSectorWatch()
-	e.sectors.OnSuspect = e.sectorChecker.Wake
+	var started atomic.Bool // most processes never need the task
+	e.sectors.OnSuspect = func() {
+		if !started.Swap(true) && !e.sectorChecker.Stopped() {
+			e.sectorChecker.Start("sector checker", e.checkSectors)
+		}
+		e.sectorChecker.Wake()
+	}
 	e.sectors.OnLost = func(r vfs.LostRange) { e.emit(event.SectorsLost(r)) }
 	return e.sectors.Wrap(root)
 }

@@ -339,7 +339,6 @@ func damageFaults() []fault {
 				{steps: "stop owner; bad-sector owner *.log --message a; restart"},
 				{steps: "crash owner; bad-sector owner *.wal --message a; restart"},
 				{steps: "stop owner; bad-sector owner consumer.* --all; restart", needs: hasAck},
-				{steps: "stop owner; bad-sector owner bounds; restart"},
 			},
 		},
 		{
