@@ -338,7 +338,10 @@ func damageFaults() []fault {
 				{steps: "bad-sector owner *.log --message a"},
 				{steps: "stop owner; bad-sector owner *.log --message a; restart"},
 				{steps: "crash owner; bad-sector owner *.wal --message a; restart"},
-				{steps: "stop owner; bad-sector owner consumer.* --all; restart", needs: hasAck},
+				{
+					steps: "stop owner; bad-sector owner consumer.* --all; restart",
+					needs: oneCopy | hasAck,
+				},
 			},
 		},
 		{
