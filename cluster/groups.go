@@ -65,6 +65,7 @@ func newGroups(n *Node, o *overlay) *groups {
 		Machine: g.machine,
 		Changed: g.changed,
 		Full:    n.diskFull,
+		Space:   n.Engine.ReplicaSpace(),
 		Latched: n.latched,
 		Event:   func(v group.Event) { n.Emit(v) },
 		WAL: wal.Options{

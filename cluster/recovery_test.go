@@ -422,7 +422,9 @@ func TestReplicaReportsItsDiskFaults(t *testing.T) {
 		awaitGroups(c)
 
 		m.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000})
-		c.Others(m)[0].Produce("t", 0, "a")
+		_ = c.Others(m)[0].Try(func(n *node.Node) error { // it fails if m is the leader
+			return n.ProduceBatch("t", []engine.Message{{Payload: []byte("a")}})
+		})
 		awaitError()
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"narad/engine/dispatch"
 	"narad/engine/internal/entry"
 	"narad/engine/internal/partition"
+	"narad/engine/internal/space"
 	"narad/engine/routing"
 	"narad/internal/metastore"
 	"narad/segment"
@@ -13,7 +14,13 @@ import (
 func (e *core) AttachGroups(g routing.Groups) { e.shared.AttachGroups(g) }
 
 // Replica returns the engine's copy of a group's partitions.
-func (e *core) Replica(group int) routing.Replica { return e.shared.Replica(group) }
+func (e *core) Replica(group int) routing.Replica {
+	e.space.HoldReplicas()
+	return e.shared.Replica(group)
+}
+
+// ReplicaSpace returns the reserve of disk space for the entries that replicas have accepted.
+func (e *core) ReplicaSpace() *space.Monitor { return e.space }
 
 // WatchHandovers sets the function that a leader asks before it hands a partition over.
 func (e *core) WatchHandovers(fn partition.HandoverFunc) { e.shared.WatchHandovers(fn) }

@@ -109,14 +109,14 @@ func TestPreparedSegmentIsFilled(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// When space is scarce, only a recycled file is prepared.
+// When space is scarce, no file is prepared. Even a recycled one may have to grow.
 func TestPreparationLeavesRoom(t *testing.T) {
 	const capacity = 1 << 20
 	for _, tt := range []struct {
 		keepFree   int64
 		checkpoint uint64 // at 2, the first segment is recycled
 		prepared   bool
-	}{{0, 1, true}, {capacity, 1, false}, {capacity, 2, true}} {
+	}{{0, 1, true}, {capacity, 1, false}, {0, 2, true}, {capacity, 2, false}} {
 		d := diskWith(t, map[string][]byte{
 			segmentName(1): segmentOf(1, "one"), segmentName(2): nil,
 			checkpointName: point(tt.checkpoint),

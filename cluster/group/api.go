@@ -186,6 +186,8 @@ type Options struct {
 	// then leads only groups whose other replicas are full too, since consumers must be able to
 	// free space. It is called every tick under the node's mutex, and must not block.
 	Full func() bool
+	// Space, if set, lets the replicas store what they have accepted after the disk has filled up.
+	Space Space
 	// Latched, if set, reports whether the state machines can create no more files; see
 	// [vfs.Latch]. The node then leads only groups that no other replica can take, for the sake of
 	// their consumers. It is called as Full is.

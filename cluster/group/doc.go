@@ -47,6 +47,9 @@
 //	    leader must go and no other can take it.
 //	G13 A replica whose leader contradicts what it knows to be committed reports that, and leaves
 //	    its entries and its state for an operator before it follows.
+//	G14 A node accepts only as many entries as its reserve of disk space lets it store and apply. So
+//	    a disk that fills up stops no group. A full follower whose group goes on accepting records
+//	    falls behind before it has used that reserve.
 //
 // # Reading order
 //
@@ -54,5 +57,5 @@
 // WAL) and apply.go. timer.go and probation.go have elections and handovers, and fill.go catch-up.
 // placement.go has the life of a replica, members.go the changes of a configuration, and
 // survivor.go the recovery from a lost majority. progress.go and diverged.go notice lost entries.
-// format.go has the bytes of the WAL and the wire.
+// space.go is about full disks. format.go has the bytes of the WAL and the wire.
 package group

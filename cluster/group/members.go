@@ -34,10 +34,13 @@ func (r *replica) replicas() []ReplicaStatus {
 // recent returns the index that a leader's follower must have in order to be current.
 func (r *replica) recent() uint64 { return max(r.lead.marks[0], r.lead.first, r.configIndex) }
 
-// currentVotersBesides counts a leader's current voters, including itself, other than id.
+// currentVotersBesides counts a leader's current voters, including itself, other than id. While
+// id is only short of space, those that are too do not count, or two would leave it to each other.
 func (r *replica) currentVotersBesides(id uint64) (count uint64) {
+	needsRoom := r.contact(id).willing
 	for _, s := range r.replicas() {
-		if s.ID != id && s.Voter && s.Current {
+		full := r.contact(s.ID).full || s.ID == r.id && r.g.n.full
+		if s.ID != id && s.Voter && s.Current && !(needsRoom && full) {
 			count++
 		}
 	}

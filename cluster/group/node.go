@@ -50,6 +50,7 @@ type Node struct {
 	commitsUnsaved bool
 
 	parked    []*proposal // in no log, waiting for a leader
+	throttled bool        // some of those wait only for the budget (G14)
 	forwarded []*proposal // waiting for a leader's answer
 	number    uint64      // of the last forwarded proposal
 
@@ -96,6 +97,9 @@ type group struct {
 // New returns a node that does nothing before [Node.Start]. It registers handlers with o.Calls,
 // which must not be serving yet.
 func New(o Options) *Node {
+	if o.Space == nil {
+		o.Space = noReserve{}
+	}
 	o.TailBytes = cmp.Or(o.TailBytes, defaultTailBytes)
 	o.MaxProbation = cmp.Or(o.MaxProbation, defaultMaxProbation)
 	n := &Node{

@@ -124,7 +124,10 @@ func (n *Node) receive(r *rpc.Request) (wire.Message, error) {
 		case itemAnnounce:
 			g.noteLeader(r.Peer, it.Lineage, it.Term)
 		case itemForward:
-			n.submit(&proposal{g: g, entry: slices.Clone(it.Data), origin: r.Peer, number: it.Number})
+			n.submit(&proposal{
+				g: g, entry: slices.Clone(it.Data), origin: r.Peer, number: it.Number,
+				deadline: n.env.Now().Add(electionTimeout), // well before the origin gives up
+			})
 		case itemResult:
 			n.answered(r.Peer, it)
 		}

@@ -121,6 +121,7 @@ func (n *Node) submit(p *proposal) {
 		p.index, err = l.r.propose(p.entry)
 		if err == nil {
 			l.r.lead.pending = append(l.r.lead.pending, p)
+			l.r.lead.pendingBytes += len(p.entry)
 			return
 		}
 		if !errors.Is(err, ErrRetry) {
@@ -129,7 +130,9 @@ func (n *Node) submit(p *proposal) {
 		}
 	}
 	leader := n.Leader(g.number)
-	switch {
+	switch l := g.leadership; {
+	case l != nil && l.open && l.r.overBudget():
+		n.parked, n.throttled = append(n.parked, p), true
 	case p.call == nil:
 		p.finish(ErrRetry) // its origin looks for the leader
 	case leader.Live && leader.Member != n.o.Self:
@@ -145,12 +148,15 @@ func (n *Node) submit(p *proposal) {
 
 func (n *Node) retryParked() {
 	parked := n.parked
-	n.parked = nil
+	n.parked, n.throttled = nil, false
 	for _, p := range parked {
-		if n.env.Now() >= p.deadline {
-			p.finish(ErrNoLeader)
-		} else {
+		switch {
+		case n.env.Now() < p.deadline:
 			n.submit(p)
+		case p.call == nil:
+			p.finish(ErrRetry)
+		default:
+			p.finish(ErrNoLeader)
 		}
 	}
 }
@@ -260,7 +266,9 @@ type waiter struct {
 }
 
 // accepts reports whether the leadership takes proposals other than its own.
-func (l *Leadership) accepts() bool { return l.open && l.r.g.unfit() == nil }
+func (l *Leadership) accepts() bool {
+	return l.open && l.r.g.unfit() == nil && !l.r.overBudget()
+}
 
 // Propose appends an entry without waiting for it, and takes ownership of it. It fails with the
 // error of Sequence, with [ErrTooLarge], or for good with [ErrNotLeader]. What is committed of a

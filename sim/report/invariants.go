@@ -70,6 +70,7 @@ var rules = map[string]string{
 	"REP-05": "An offset has one record and timestamp under every leader, and a produce stores a message at most once.",
 	"REP-06": "A failover neither cuts a delay short nor starts it again.",
 	"REP-07": "A local child gets each message once, and a failover never makes a delivery count too high.",
+	"REP-08": "Workers get every accepted message of a replicated topic while disks are full.",
 
 	"PAU-02": "Once a pause has returned, only the nodes that it names as unconfirmed may deliver.",
 	"RCL-02": "Acked messages that nothing needs leave the disk, also under load.",

@@ -194,6 +194,7 @@ func (r *replicasRun) script() {
 	r.pinSpace()
 	r.loseLeader()
 	r.failLeaderDisk()
+	r.fillDisksUnderLoad()
 	r.corruptLeader()
 	r.outlastDelay()
 	r.failOverWhilePaused()

@@ -145,6 +145,8 @@ func (r *replica) forget() {
 // locked runs do under openMu, and passes its error through check. It fails without calling do
 // if the partition has no directory here, or if the incarnation has ended. That error is ErrRetired
 // and is never wrapped, so callers compare it with ==.
+//
+// If do runs out of disk space, it is given some of the reserve and called again.
 func (r *replica) locked(do func() error) error {
 	p := r.p
 	p.queue.openMu.Lock()
@@ -155,7 +157,7 @@ func (r *replica) locked(do func() error) error {
 	case !r.held.Load():
 		return r.notHeld()
 	}
-	return r.check(do())
+	return r.check(p.shared.space.Retry(0, do))
 }
 
 func (r *replica) notHeld() error {

@@ -206,12 +206,11 @@ func (r *replica) commit(log *segment.Log, base int64, records []segment.Record)
 		return err
 	}
 	p, sh := r.p, r.p.shared
-	size := space.OfRecords(records)
-	const accepted = true // the group has committed them, so they may use the space below the floor
-	if err := sh.space.Acquire(size, accepted); err != nil {
-		return err
+	if base+int64(len(records)) > log.HighWatermark() { // a replay needs no space
+		size := space.OfRecords(records)
+		sh.space.AcquireCommitted(size)
+		defer sh.space.Release(size)
 	}
-	defer sh.space.Release(size)
 
 	for i := range records {
 		// If the topic becomes tracked later, a message's ID is derived from its origin. A direct
@@ -416,5 +415,8 @@ func (r *replica) applyChunk(s *appliedState, x entry.Entry) error {
 }
 
 func (r *replica) writeChunk(x entry.Entry) error {
+	size := int64(len(x.Body))
+	r.p.shared.space.AcquireCommitted(size)
+	defer r.p.shared.space.Release(size)
 	return r.inDir(func(dir vfs.Dir) error { return ledger.WriteChunk(dir, x.ID, x.Offset, x.Body) })
 }

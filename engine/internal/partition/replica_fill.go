@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"narad/engine/internal/entry"
+	"narad/engine/private"
 	"narad/engine/routing"
 	"narad/engine/topicdir"
 	"narad/env/vfs"
@@ -232,8 +233,14 @@ func (r *replica) endFill(state sourceState) error {
 
 func removeFillMark(dir vfs.Dir) error { return removeMark(dir, fillMark) }
 
+// errNoRoomToFill stops a fill before it takes the space that is reserved for accepted entries.
+var errNoRoomToFill = fmt.Errorf("%w: there is no room for a copy", private.ErrDiskFull)
+
 // fillRecords copies some records from next on, and returns the new end of the log.
 func (r *replica) fillRecords(source fillSource, next int64) (int64, error) {
+	if r.p.shared.space.Overdrawn() {
+		return 0, errNoRoomToFill
+	}
 	reply, err := source(r.entry(entry.AskRecords, next))
 	if err != nil {
 		return 0, err
@@ -274,6 +281,9 @@ func (r *replica) fillRuns(source fillSource, runs []entry.Entry) error {
 }
 
 func (r *replica) fillChunk(source fillSource, run entry.Entry, at int64) error {
+	if r.p.shared.space.Overdrawn() {
+		return errNoRoomToFill
+	}
 	request := r.entry(entry.AskRun, at)
 	request.ID = run.ID
 	reply, err := source(request)

@@ -447,22 +447,24 @@ func TestUnseatedReplicaIsReleased(t *testing.T) {
 	})
 }
 
-func TestFullReplicaStoresNoRecords(t *testing.T) {
+// A replica whose disk has no byte left refuses new records, and applies those that are committed.
+func TestFullReplicaAppliesWhatIsCommitted(t *testing.T) {
 	inTrio(t, engine.Options{SegmentBytes: 8192, WALSegmentBytes: 8192}, func(c *trio) {
 		c.topic(engine.TopicSpec{Name: "t"})
 		n := c.nodes[1]
 		n.cut = true
 		n.m.CrashProcess()
-		n.m.Disk().SetCapacity(4 * mib)
+		n.m.Disk().SetCapacity(16 * mib)
 		n.up()
+		n.call(func(e *core) { e.Replica(1) })
 		c.leader.produce("t", "a")
+		c.sleep(2 * time.Second) // for the reserve to grow
 		n.fill()
-		c.sleep(5 * time.Second)
+		c.sleep(2 * time.Second)
 		n.call(func(e *core) {
-			require.ErrorIs(t, n.catchUp(), engine.ErrDiskFull)
 			require.ErrorIs(t, e.Replica(1).Sequence(c.log[0].Entry), engine.ErrDiskFull)
-			acks := n.partition().Replica().Entry(entry.Acks, 0).WithAcks(inflight.State{Committed: -1})
-			require.NoError(t, e.Replica(1).Apply([][]byte{acks.Encode(0)}, 0, routing.UnknownClock))
+			require.NoError(t, n.catchUp())
+			require.NoError(t, e.Replica(1).Sync())
 		})
 	})
 }

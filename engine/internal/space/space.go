@@ -8,6 +8,8 @@
 // and releases it in small steps. Startup and shutdown get all of it, and return what they do not
 // use.
 //
+// A node with replicas reserves more, for the entries that they have accepted; see replicas.go.
+//
 // The padding of logs may use only space that nothing else needs; see padding.go.
 package space
 
@@ -65,6 +67,9 @@ type Monitor struct {
 	wanted atomic.Bool  // see RequestRoom
 	owed   atomic.Int64 // bytes accepted but not yet dispatched
 	held   atomic.Int64 // bytes between acquire and release
+
+	replicas  atomic.Bool  // see HoldReplicas
+	overdraft atomic.Int64 // bytes of replicas' records since the headroom was last free
 
 	padding   padding
 	checkedAt atomic.Int64 // the env.Instant at which Acquire last measured
@@ -154,6 +159,9 @@ func (w *Monitor) refresh() {
 	w.free.Store(now.Free)
 	w.total.Store(now.Total)
 	w.floor.Store(floor)
+	if now.Free >= headroom(floor) {
+		w.overdraft.Store(0)
+	}
 
 	noInodes := floor > 0 && now.FreeInodes < min(minInodes, now.Inodes/floorPart)
 	trimming := now.Free < w.Spare(now.Total) && w.requestTrim()
@@ -232,6 +240,9 @@ func (w *Monitor) tryAcquire(size int64, accepted bool) error {
 func (w *Monitor) Borrow(size int64) error {
 	if w.floor.Load() != 0 {
 		w.refresh()
+		if size <= w.share()/budgetsPerShare {
+			w.ReleaseShare(size + size/4)
+		}
 		if free := w.free.Load(); size > free-free/8 {
 			return fmt.Errorf("%w: %d bytes free, and a compaction needs %d", private.ErrDiskFull, free, size)
 		}
@@ -261,18 +272,19 @@ func (w *Monitor) CheckHeadroom() error {
 	return w.Acquire(0, true)
 }
 
-// reserve creates or refills the reserve file if there is plenty of room for it.
+// reserve creates or refills the reserve file if there is plenty of room for it. On a node with
+// replicas it takes whatever it can without stopping produces.
 func (w *Monitor) reserve() {
-	floor := w.floor.Load()
-	size := headroom(floor)
-	if floor == 0 || w.free.Load() < 2*floor+size {
+	floor, free := w.floor.Load(), w.free.Load()
+	size, spare := headroom(floor)+w.share(), free-resumeAt(floor)
+	if floor == 0 || spare <= 0 || w.share() == 0 && free < 2*floor+size {
 		return
 	}
 	w.io.Lock()
 	defer w.io.Unlock()
-	open := w.root.Create
+	open, had := w.root.Create, int64(0)
 	if info, err := w.root.Stat(ReserveFile); err == nil && info.Size < size {
-		open = w.root.Open
+		open, had = w.root.Open, info.Size
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -280,9 +292,12 @@ func (w *Monitor) reserve() {
 	if err != nil {
 		return // the next round retries
 	}
-	err = file.Preallocate(size)
-	file.Close()
+	err = file.Preallocate(min(size, had+spare))
 	if err != nil {
+		_ = file.Truncate(had) // the disk is filling up, so the part that it had is needed
+	}
+	file.Close()
+	if err != nil && had == 0 {
 		w.root.Remove(ReserveFile)
 	}
 }
@@ -307,11 +322,15 @@ func (w *Monitor) releaseStep(keptSteps int64) {
 	})
 }
 
-// ReleaseReserve releases the whole reserve if the disk is full, for startup or shutdown.
+// ReleaseReserve releases the reserve if the disk is full, for startup or shutdown. Of one that has
+// the replicas' share, it releases only what makes up the headroom.
 func (w *Monitor) ReleaseReserve() {
 	w.resizeReserve(func(size, free, step int64) int64 {
-		if free >= reserveSteps*step {
+		switch whole := reserveSteps * step; {
+		case free >= whole:
 			return size
+		case size > whole+step:
+			return size - (whole - free)
 		}
 		return 0
 	})
@@ -350,6 +369,8 @@ func (w *Monitor) resizeReserve(choose func(size, free, step int64) int64) {
 		_ = file.Preallocate(want) // the task refills it once there is room
 	case want < size:
 		if err := file.Truncate(want); err == nil {
+			_ = file.Sync() // ext4 reuses the blocks only after its next commit
+			w.free.Add(size - want)
 			w.emit(event.ReserveRemoved{Bytes: size - want})
 		}
 	}

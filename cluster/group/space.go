@@ -1,0 +1,94 @@
+package group
+
+import (
+	"errors"
+	"math"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// Space is a node's reserve of disk space for the entries that its replicas have accepted (G14).
+type Space interface {
+	// Budget returns how many bytes of committed entries may wait to be applied. The reserve must
+	// also cover as many uncommitted ones, in the WAL and in the state machine. It must not block.
+	Budget() int64
+	// Overdrawn reports whether records keep arriving although only the reserve is left. It must
+	// not block.
+	Overdrawn() bool
+	// Retry calls write, which stores about size bytes. If that runs out of space, Retry releases
+	// some of the reserve and calls it again.
+	Retry(size int64, write func() error) error
+}
+
+// noReserve is the default Space.
+type noReserve struct{}
+
+func (noReserve) Budget() int64                           { return math.MaxInt64 }
+func (noReserve) Overdrawn() bool                         { return false }
+func (noReserve) Retry(_ int64, write func() error) error { return write() }
+
+var errNoRoom = errors.New("the disk is full, so the replica takes no entries while the others suffice")
+
+// leadersPerBudget divides the budget among the leaders that send a node entries. A follower cannot
+// limit the uncommitted ones itself, because their group commits nothing without them.
+const leadersPerBudget = 4
+
+func backlogOf(r *replica) int { return r.backlog }
+
+func proposalsOf(r *replica) int {
+	if r.lead == nil {
+		return 0
+	}
+	return r.lead.pendingBytes
+}
+
+// exceeds reports whether the sizes of the node's replicas add up to more than a limit, and this
+// one has more than an equal part of that. A group that is stuck thus cannot stop the others.
+func (r *replica) exceeds(size func(*replica) int, limit int64) bool {
+	if int64(size(r)) <= limit/Count {
+		return false
+	}
+	var total int64
+	for _, g := range r.g.n.groups {
+		if g.replica != nil {
+			total += int64(size(g.replica))
+		}
+	}
+	return total > limit
+}
+
+// overBudget reports whether some entries must be committed or applied before the replica accepts
+// more (G14).
+func (r *replica) overBudget() bool {
+	budget := r.g.n.o.Space.Budget()
+	return r.exceeds(backlogOf, budget) || r.exceeds(proposalsOf, budget/leadersPerBudget)
+}
+
+// shouldApply reports whether the committed entries are too many to wait for the next tick.
+func (r *replica) shouldApply() bool {
+	n := r.g.n
+	return r.backlog > n.env.Limit(eagerBytes) || r.exceeds(backlogOf, n.o.Space.Budget()/2)
+}
+
+// savesItsReserve reports whether a full follower should fall behind. Its group still accepts
+// records, which would use up the space that the node needs in order to delete any.
+func (r *replica) savesItsReserve() bool {
+	n := r.g.n
+	return r.lead == nil && n.env.Now() < r.coveredUntil && n.o.Space.Overdrawn()
+}
+
+// awaitsSync reports whether a checkpoint should wait instead of writing the given entries again.
+// Under load they can be all that has arrived in several seconds, which is more than the reserve
+// covers, although a healthy replica is about to sync them anyway.
+func (n *Node) awaitsSync(stuck *[Count][]*pb.Entry) bool {
+	var bytes int64
+	for i, g := range n.groups {
+		if g.replica != nil && g.unfit() == nil && g.log.synced.Index < g.log.applied.Index {
+			bytes += int64(sizeOf(stuck[i]...))
+		}
+	}
+	return bytes > n.o.Space.Budget()/2
+}
+
+// noteFull samples Options.Full.
+func (n *Node) noteFull() { n.full = n.o.Full != nil && n.o.Full() }
