@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -87,28 +86,7 @@ type replicasRun struct {
 	history *recorder
 	topics  []engine.TopicSpec // those of the plan, then the ordinary one, then the children
 	expired bool               // the retention has passed
-	corrupt *corruption        // the one that was made during the strikes, if any
-}
-
-// corruption is a flipped bit in one replica of a group.
-type corruption struct {
-	node           *node
-	group          int
-	frame          storedFrame
-	outlivedVolume bool // another replica of the group was lost before this one was filled
-}
-
-// volumeLost is called before a node's volume is destroyed.
-func (r *replicasRun) volumeLost(n *node) {
-	r.judge.VolumeLost()
-	c := r.corrupt
-	if c == nil || c.node == n || !c.frame.isCorruptOn(c.node.m.Disk()) {
-		return
-	}
-	isSeat := func(s metastore.Seat) bool { return s.Member == n.name }
-	if slices.ContainsFunc(r.quorum.State().Group(c.group).Holders(), isSeat) {
-		c.outlivedVolume = true
-	}
+	corrupt []*corruption      // all that were made, whether or not they have been repaired
 }
 
 // driveReplicas takes over from driveCluster once the nodes are registered.
@@ -196,6 +174,7 @@ func (r *replicasRun) script() {
 	r.failLeaderDisk()
 	r.fillDisksUnderLoad()
 	r.corruptLeader()
+	r.damageEveryCopy()
 	r.outlastDelay()
 	r.failOverWhilePaused()
 	r.failOverWhileWaiting()
@@ -233,12 +212,10 @@ func (r *replicasRun) heal() {
 	r.endFaults()
 	r.setPaused(false)
 	r.e.Sleep(10 * time.Second) // for connections that a fault has left half open
-	if r.needsOperator() {      // a purge is only for damage that outlasts the first attempt
-		r.insist("recover the group", func(b *clusternode.Node) error {
-			_, err := b.RecoverGroups()
-			return err
-		})
-		r.e.Sleep(10 * time.Second)
+	if lost := r.lostForGood(); len(lost) > 0 {
+		for _, c := range lost {
+			r.acceptLoss(c)
+		}
 		r.recoverGroups()
 	}
 	r.awaitComplete()
@@ -293,38 +270,17 @@ func (r *replicasRun) purge() {
 	})
 }
 
-// aim arms crashes in the narrow windows of replication, and corrupts one copy of a frame. It stops
-// at one, because a fill might not replace it before the others were corrupted too.
+// aim arms crashes in the narrow windows of replication, and corrupts records.
 func (r *replicasRun) aim() {
 	for r.rest(r.plan.Traffic/2) && r.mayStrike() {
-		n, spec := r.anyNode(), r.plan.Topics[0]
+		n := r.anyNode()
 		if r.plan.Crashes > 0 {
 			n.m.ArmCrashAt(sim.CrashKind(r.w.Choose(2)), pick(r.w, replicaPoints...), 1+r.w.Choose(3))
 		}
-		if !r.uses(bitFlips) || r.corrupt != nil || r.incomplete() != "" {
-			continue
+		if r.uses(bitFlips) {
+			r.flipRandomly(n)
 		}
-		r.corrupt = r.flipBit(n, int32(r.w.Choose(spec.Partitions)), math.MaxInt)
 	}
-}
-
-// flipBit corrupts one of the last frames in a node's copy of a partition. It returns nil if
-// there is none.
-func (r *replicasRun) flipBit(n *node, partition int32, last int) *corruption {
-	key := engine.Key{Topic: r.topics[0].Name, Partition: partition}
-	frames, err := framesOf(n.m.Disk(), key)
-	r.report(err)
-	if len(frames) == 0 {
-		return nil
-	}
-	f := pick(r.w, frames[max(len(frames)-last, 0):]...)
-	r.w.Notef(sim.FaultLine, "nemesis: a bit flips in the frame at offset %d of %v on %s",
-		f.base, key, n.name)
-	n.m.Rot(f.path, f.file, f.at*8+int64(r.w.Choose(int(f.size)*8)))
-	n.recordRot(key.Topic, nil) // the other copies have the messages
-	r.check.Goal("a replica was corrupted")
-	group := r.quorum.State().Placement(key.Topic).Of(partition).Group
-	return &corruption{node: n, group: group, frame: f}
 }
 
 // produce sends a message or a batch, and repeats it if it is idempotent.

@@ -41,6 +41,10 @@ func (r *replicasRun) drawTopics() {
 	if r.uses(mixedTopics) {
 		add(ordinaryTopic, 1)
 	}
+	if r.uses(bitFlips) {
+		add(neighborTopic, metastore.ReplicationFactor)
+		r.topics[len(r.topics)-1].Partitions = metastore.Groups
+	}
 	if r.has(remoteChild) {
 		link(check.ReplicaChild{Parent: parent.Name, Name: remoteName, Remote: true})
 	}

@@ -3,13 +3,11 @@ package workload
 import (
 	"errors"
 	"fmt"
-	"math"
 	"path"
 	"slices"
 	"strings"
 	"time"
 
-	"narad/cluster"
 	"narad/cluster/group"
 	clusternode "narad/cluster/node"
 	"narad/engine"
@@ -177,7 +175,7 @@ func (r *replicasRun) corruptLeader() {
 		r.e.Sleep(200 * time.Millisecond)
 	}
 	r.e.Sleep(pick(r.w, 0, 5*time.Second)) // until the group's log no longer has them
-	if n, _ := r.leader(r.firstGroup()); n != nil && r.flipBit(n, 0, 3) != nil {
+	if n, _ := r.leader(r.firstGroup()); n != nil && r.flipBit(n, r.firstPartition(), 3) != nil {
 		pick(r.w, n.m.CrashProcess, func() { n.m.PowerLoss() }, func() { n.stopGracefully() })()
 		r.e.Sleep(5 * time.Second)
 	}
@@ -357,8 +355,8 @@ func (r *replicasRun) loseMajority() {
 }
 
 // loseTwoVolumes destroys two replicas of a group whose third is current. The operator has it
-// founded again, after which nothing may be missing. If the last copy is corrupt, purging its topic
-// must bring the group back.
+// founded again, after which nothing may be missing. If the last copy is corrupt, only the messages
+// of its corrupt frames may be.
 func (r *replicasRun) loseTwoVolumes() {
 	if !r.uses(twoLosses) || len(r.present()) < 5 || !r.tryBeginScript("two volumes are lost") {
 		return
@@ -366,6 +364,9 @@ func (r *replicasRun) loseTwoVolumes() {
 	r.judge.NoLostResponses = false
 	for range 5 {
 		r.produce(r.anyNode())
+	}
+	if r.uses(bitFlips) {
+		r.produceTo(r.neighborPartition())
 	}
 	r.awaitVoters()
 	r.e.Sleep(2 * time.Second)
@@ -375,8 +376,14 @@ func (r *replicasRun) loseTwoVolumes() {
 		n := r.named(seat.Member)
 		if i != spared {
 			r.wipe(n)
-		} else if r.uses(bitFlips) && r.flipBit(n, 0, math.MaxInt) != nil {
+		} else if r.uses(bitFlips) && r.flipBit(n, r.neighborPartition(), 2) != nil {
 			n.m.CrashProcess()
+		}
+	}
+	for _, c := range r.corrupt {
+		if c.frame.isCorruptOn(c.node.m.Disk()) {
+			c.mayBeOnlyCopy = true
+			r.acceptLoss(c)
 		}
 	}
 	r.recoverGroups()
@@ -421,18 +428,11 @@ func (r *replicasRun) loseLastLog() {
 // recoverGroups does what the guide tells the operator of a group that has lost two disks.
 func (r *replicasRun) recoverGroups() {
 	var recovered []int
-	mayBeDamaged := r.uses(bitFlips)
 	r.await("REP-02", "a group was not founded again", drainLimit, func() string {
 		_, err := r.try(r.anyNode(), "recover", func(b *clusternode.Node) error {
-			if mayBeDamaged && slices.ContainsFunc(b.Groups(), isLastAndDamaged) {
-				r.check.Goal("a last replica was corrupt")
-				if _, err := b.PurgeTopic(r.topics[0].Name); err != nil {
-					return err
-				}
-			}
 			result, err := b.RecoverGroups()
 			for _, number := range result.Stranded {
-				if slices.Contains(recovered, number) && !mayBeDamaged {
+				if slices.Contains(recovered, number) {
 					r.fail("REP-02", "repeating the request has interrupted the fill of group %d", number)
 				}
 			}
@@ -447,39 +447,6 @@ func (r *replicasRun) recoverGroups() {
 	r.check.Goal("a group was founded again")
 }
 
-// needsOperator reports whether faults on two disks have stopped a group, which is beyond REP-02:
-// a volume was lost while another copy was corrupt, and the third needs a fill as well.
-func (r *replicasRun) needsOperator() bool {
-	c := r.corrupt
-	if c == nil || !c.outlivedVolume {
-		return false
-	}
-	var waiting []*node
-	for _, n := range r.present() {
-		if n.engine == nil || len(n.member.Groups()) == 0 {
-			return false
-		}
-		switch g := n.member.Groups()[c.group-1]; {
-		case g.Applied == 0:
-		case g.Leader != "" || !awaitsFill(g):
-			return false // this one can fill the others
-		default:
-			waiting = append(waiting, n)
-		}
-	}
-	return len(waiting) == 2 && slices.Contains(waiting, c.node)
-}
-
-// awaitsFill reports whether a replica is damaged, or in the middle of a fill. No other failure is
-// a reason for a recovery. The status has only the error's text.
-func awaitsFill(g cluster.GroupStatus) bool {
-	return strings.Contains(g.Error, "damaged") || strings.Contains(g.Error, "fill")
-}
-
-func isLastAndDamaged(g cluster.GroupStatus) bool {
-	return g.DamagedTopic != ""
-}
-
 // expire occasionally lets all records pass their retention, so that the last fill finds none.
 func (r *replicasRun) expire() {
 	if r.has(retention) && r.w.Chance(1, 12) && r.tryBeginScript("all records expire") {
@@ -491,8 +458,9 @@ func (r *replicasRun) expire() {
 
 // replay reads every record that was delivered again, from whichever replica leads now.
 func (r *replicasRun) replay() {
-	mayBeGone := r.expired || r.uses(deletingAcked)
 	for _, was := range r.judge.Seen() {
+		key := engine.Key{Topic: was.Topic, Partition: was.Partition}
+		mayBeGone := r.expired || r.uses(deletingAcked) || r.mayBeGivenUp(key, was.Offset)
 		r.await("REP-05", "a record cannot be read", drainLimit, func() string {
 			_, err := r.try(r.anyNode(), "replay", func(b *clusternode.Node) error {
 				d, err := b.Replay(was.Topic, was.Partition, was.Offset)

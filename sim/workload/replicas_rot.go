@@ -1,0 +1,246 @@
+package workload
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/internal/metastore"
+	"narad/segment"
+	"narad/sim"
+	"narad/sim/disk"
+)
+
+// This file flips bits in the records of replicas. A record must survive for as long as any node
+// can read it, whatever else is damaged on that node (REP-02).
+
+// neighborTopic has a partition in every group, so that one shares a group with the first
+// partition of the plan's topic.
+const neighborTopic = "neighbor"
+
+// maxRandomFlips bounds the flips during the strikes.
+const maxRandomFlips = 4
+
+// corruption is a flipped bit in one replica of a partition.
+type corruption struct {
+	node  *node
+	key   engine.Key
+	group int
+	frame storedFrame
+	// mayBeOnlyCopy is set if other faults may keep every other replica from supplying the frame's
+	// records. Those of finished messages are then given up.
+	mayBeOnlyCopy  bool
+	outlivedVolume bool // another replica of the group was lost before this one was repaired
+}
+
+// overlaps reports whether the corrupt frame has any of a partition's offsets in [from, to).
+func (c *corruption) overlaps(key engine.Key, from, to int64) bool {
+	return c.key == key && from < c.frame.end() && c.frame.base < to
+}
+
+func (f storedFrame) end() int64 { return f.base + int64(len(f.ids)) }
+
+// firstPartition and neighborPartition return two partitions of the first group.
+func (r *replicasRun) firstPartition() engine.Key { return engine.Key{Topic: r.topics[0].Name} }
+
+func (r *replicasRun) neighborPartition() engine.Key {
+	key, placement := engine.Key{Topic: neighborTopic}, r.quorum.State().Placement(neighborTopic)
+	for placement.Of(key.Partition).Group != r.firstGroup() {
+		key.Partition++
+	}
+	return key
+}
+
+func (r *replicasRun) produceTo(key engine.Key) {
+	m := r.draft(key.Topic)
+	m.Partition = engine.Pin(key.Partition)
+	_ = r.produceOne(r.anyNode(), m) // the judge has the outcome
+}
+
+// firstSeats returns the nodes that hold the first group, beginning with a random one.
+func (r *replicasRun) firstSeats() (nodes []*node) {
+	for _, seat := range r.quorum.State().Group(r.firstGroup()).Seats {
+		nodes = append(nodes, r.named(seat.Member))
+	}
+	at := r.w.Choose(len(nodes))
+	return slices.Concat(nodes[at:], nodes[:at])
+}
+
+// flipRandomly is a strike. It corrupts any partition on n, or else two partitions of one group on
+// different nodes, after which the third node may lose its volume.
+func (r *replicasRun) flipRandomly(n *node) {
+	r.produceTo(r.neighborPartition())
+	if len(r.corrupt) >= maxRandomFlips || r.incomplete() != "" {
+		return
+	}
+	flip := func(n *node, key engine.Key) {
+		if c := r.flipBit(n, key, math.MaxInt); c != nil {
+			c.mayBeOnlyCopy = true
+		}
+	}
+	if r.w.Chance(1, 2) {
+		flip(n, engine.Key{Topic: r.topics[0].Name, Partition: int32(r.w.Choose(r.topics[0].Partitions))})
+		return
+	}
+	seats := r.firstSeats()
+	flip(seats[0], r.firstPartition())
+	flip(seats[1], r.neighborPartition())
+	if r.w.Chance(1, 2) {
+		r.inflict("wipe", seats[2], time.Second)
+	}
+}
+
+// flipBit corrupts one of the last frames in a node's copy of a partition, other than those whose
+// records were ever corrupted on another node. It returns nil if there is none.
+func (r *replicasRun) flipBit(n *node, key engine.Key, last int) *corruption {
+	frames, err := framesOf(n.m.Disk(), key)
+	r.report(err)
+	frames = slices.DeleteFunc(frames[max(len(frames)-last, 0):], func(f storedFrame) bool {
+		return slices.ContainsFunc(r.corrupt, func(c *corruption) bool {
+			return c.node != n && c.overlaps(key, f.base, f.end())
+		})
+	})
+	if len(frames) == 0 {
+		return nil
+	}
+	return r.flipBitIn(n, key, pick(r.w, frames...))
+}
+
+func (r *replicasRun) flipBitIn(n *node, key engine.Key, f storedFrame) *corruption {
+	r.w.Notef(sim.FaultLine, "nemesis: a bit flips in the frame at offset %d of %v on %s",
+		f.base, key, n.name)
+	n.m.Rot(f.path, f.file, f.at*8+int64(r.w.Choose(int(f.size)*8)))
+	n.recordRot(key.Topic, nil) // the other copies have the messages
+	r.check.Goal("a replica was corrupted")
+	group := r.quorum.State().Placement(key.Topic).Of(key.Partition).Group
+	c := &corruption{node: n, key: key, group: group, frame: f}
+	r.corrupt = append(r.corrupt, c)
+	return c
+}
+
+// volumeLost is called before a node's volume is destroyed.
+func (r *replicasRun) volumeLost(n *node) {
+	r.judge.VolumeLost()
+	isSeat := func(s metastore.Seat) bool { return s.Member == n.name }
+	for _, c := range r.corrupt {
+		if c.node != n && c.frame.isCorruptOn(c.node.m.Disk()) &&
+			slices.ContainsFunc(r.quorum.State().Group(c.group).Holders(), isSeat) {
+			c.outlivedVolume = true
+		}
+	}
+}
+
+// damageEveryCopy leaves no node with an intact share of the first group. That must need no
+// operator, since each open message is still readable somewhere.
+func (r *replicasRun) damageEveryCopy() {
+	if !r.uses(bitFlips) || !r.tryBeginScript("every copy of a group is damaged") {
+		return
+	}
+	r.judge.NoLostResponses = false
+	first, neighbor := r.firstPartition(), r.neighborPartition()
+	for range 3 {
+		r.produceTo(first)
+		r.produceTo(neighbor)
+		r.e.Sleep(4 * time.Second) // so that each has a frame, and has left the group's log
+	}
+	finished := r.w.Chance(1, 3)
+	if finished {
+		r.drain()
+		r.e.Sleep(5 * time.Second) // until the acks are saved
+	}
+	r.awaitVoters()
+
+	seats, wipes := r.firstSeats(), r.w.Chance(1, 2)
+	damaged := seats
+	if wipes {
+		damaged = seats[:2]
+	}
+	for i, n := range damaged {
+		switch {
+		case finished:
+			r.flipLastRecord(n, neighbor)
+		case i == 0:
+			r.flipBit(n, first, 3)
+		default:
+			r.flipBit(n, pick(r.w, first, neighbor), 3)
+		}
+	}
+	if wipes {
+		r.wipe(seats[2])
+	}
+	if !wipes || r.w.Chance(1, 2) { // otherwise only the fill of the new volume finds the damage
+		for _, n := range damaged {
+			n.m.CrashProcess()
+		}
+	}
+	r.check.Goal("every copy of a group was damaged")
+	r.e.Sleep(5 * time.Second)
+	r.awaitReady()
+	r.awaitComplete()
+	r.drain()
+}
+
+// flipLastRecord corrupts the last frame of a node's copy, whatever the other nodes have there.
+func (r *replicasRun) flipLastRecord(n *node, key engine.Key) *corruption {
+	frames, err := framesOf(n.m.Disk(), key)
+	r.report(err)
+	if len(frames) == 0 {
+		return nil
+	}
+	c := r.flipBitIn(n, key, frames[len(frames)-1])
+	c.mayBeOnlyCopy = true
+	return c
+}
+
+// mayBeGivenUp reports whether a record may have been lost with a corrupt frame.
+func (r *replicasRun) mayBeGivenUp(key engine.Key, offset int64) bool {
+	return slices.ContainsFunc(r.corrupt, func(c *corruption) bool {
+		return c.mayBeOnlyCopy && c.overlaps(key, offset, offset+1)
+	})
+}
+
+// lostForGood returns the corrupt frames that have stopped a group through faults on two disks,
+// which is beyond REP-02: a volume was lost, and the third copy lacks some of their records.
+func (r *replicasRun) lostForGood() (lost []*corruption) {
+	for _, c := range r.corrupt {
+		if leader, _ := r.leader(c.group); leader != nil || !c.outlivedVolume {
+			continue
+		}
+		hasRecords := func(n *node) bool { return canRead(n.m.Disk(), c.key, c.frame) }
+		if !slices.ContainsFunc(r.present(), hasRecords) {
+			lost = append(lost, c)
+		}
+	}
+	return lost
+}
+
+// canRead reports whether a disk's copy of a partition has all offsets of a frame.
+func canRead(d *disk.Disk, key engine.Key, f storedFrame) bool {
+	dir, err := disk.FS(d.Clone()).OpenRoot(directoryOf(key), false)
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	found := 0
+	err = segment.Scan(dir, segment.StoredBounds{}, segment.Visitor{
+		Record: func(offset int64, _ segment.Record) error {
+			if f.base <= offset && offset < f.end() {
+				found++
+			}
+			return nil
+		},
+		Lost:    func(_, _ int64) {},
+		Segment: func(int64, error) {},
+	})
+	return err == nil && found == len(f.ids)
+}
+
+// acceptLoss tells the history that a recovery may skip the messages of a frame, and no others.
+// The topics that would have had them from there lose them too.
+func (r *replicasRun) acceptLoss(c *corruption) {
+	for _, spec := range r.topics {
+		c.node.recordRot(spec.Name, c.frame.ids)
+	}
+	r.check.Goal("a last replica was corrupt")
+}
