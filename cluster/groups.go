@@ -1,13 +1,11 @@
 package cluster
 
 import (
-	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"narad/cluster/group"
-	"narad/engine/routing"
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/wal"
@@ -238,9 +236,9 @@ type GroupStatus struct {
 	SlowDisk bool `json:"slow_disk,omitempty"`
 	// End is set while the group is stranded, once the replica has been verified.
 	End *group.LogEnd `json:"log_end,omitempty"`
-	// DamagedTopic is set if the replica is the survivor of a recovery, and cannot fill its peers
-	// because its copy of that topic is damaged.
-	DamagedTopic string `json:"damaged_topic,omitempty"`
+	// Skipped describes what the replica has given up as the survivor of the last recovery. A
+	// restart of the node forgets it.
+	Skipped []string `json:"skipped,omitempty"`
 
 	// Only the leader fills in the rest.
 
@@ -276,9 +274,7 @@ func (g *groups) status(wanted *metastore.Group) GroupStatus {
 	}
 	s := g.raft.Status(wanted.Number - 1)
 	status := describeGroup(g.node.ID(), wanted, s)
-	if status.Leader == "" && isLastCopy(wanted, s) {
-		status.DamagedTopic = damagedTopic(g.node.State(), s.Err)
-	}
+	status.Skipped = g.node.Engine.Replica(wanted.Number).Skipped()
 	return status
 }
 
@@ -286,19 +282,6 @@ func (g *groups) status(wanted *metastore.Group) GroupStatus {
 func isLastCopy(wanted *metastore.Group, s group.Status) bool {
 	isSurvivor := len(wanted.Founders) == 1 && wanted.Founders[0].ID == s.ID
 	return isSurvivor && (s.Lineage < wanted.Lineage || s.Voters <= 1)
-}
-
-// damagedTopic returns the topic that a replica's error is about, unless that has since been purged
-// or deleted.
-func damagedTopic(s *metastore.State, err error) string {
-	damage, found := errors.AsType[*routing.DamageError](err)
-	if !found {
-		return ""
-	}
-	if topic, _ := s.Topic(damage.Key.Topic); topic.ID != damage.Incarnation {
-		return ""
-	}
-	return damage.Key.Topic
 }
 
 // describeGroup compares what the member self knows about a group with what the metastore wants.

@@ -94,7 +94,42 @@ func (m machine) BeginSync() func() (bool, error) {
 
 func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead(term{l, m.node})) }
 
-func (m machine) Verify() error { return toGroup(m.Replica.Verify()) }
+func (m machine) Verify() (loss group.Loss, _ error) {
+	err := m.Replica.Verify()
+	if lost, ok := errors.AsType[*routing.LossError](err); ok {
+		loss = group.Loss{Parts: lost.Partitions, Records: lost.Records}
+	}
+	return loss, toGroup(err)
+}
+
+func (m machine) AcceptLoss() error { return toGroup(m.Replica.AcceptLoss()) }
+
+func (m machine) Mend(sources []group.Fetch) error {
+	var fetches []routing.Fetch
+	for _, fetch := range sources {
+		fetches = append(fetches, fromSource(fetch))
+	}
+	return toGroup(m.Replica.Mend(fetches))
+}
+
+func (m machine) Fill(fetch group.Fetch) error {
+	err := m.Replica.Fill(fromSource(fetch))
+	if errors.Is(err, routing.ErrPartlyFilled) {
+		return &textError{err.Error(), group.ErrPartlyFilled}
+	}
+	return err
+}
+
+// fromSource marks the errors of a source whose copy of a partition is damaged.
+func fromSource(fetch group.Fetch) routing.Fetch {
+	return func(request []byte) ([]byte, error) {
+		reply, err := fetch(request)
+		if errors.Is(err, group.ErrSourceDamaged) {
+			return nil, &textError{err.Error(), routing.ErrSourceDamaged}
+		}
+		return reply, err
+	}
+}
 
 func (m machine) Serve(request []byte) ([]byte, error) {
 	reply, err := m.Replica.Serve(request)

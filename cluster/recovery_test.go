@@ -12,7 +12,6 @@ import (
 	"narad/cluster/node"
 	"narad/cluster/transport/rpc"
 	"narad/cluster/transport/wire"
-	"narad/committer"
 	"narad/engine"
 	"narad/engine/routing"
 	"narad/engine/topicdir"
@@ -331,56 +330,6 @@ func TestRecoverAfterTwoLostVolumes(t *testing.T) {
 			})
 		}
 		awaitGroups(c)
-	})
-}
-
-// No copy can fill another. The status names the topic until it is purged, and the group's other
-// topics lose nothing.
-func TestDamagedLastCopyIsNamed(t *testing.T) {
-	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
-		m := c.Members[0]
-		createReplicated(c, "t")
-		spec := engine.TopicSpec{Name: "u", Partitions: metastore.Groups}
-		spec.Replicas = 3
-		m.Create(spec)
-		const sameGroup = metastore.Groups - 1
-		m.Produce("t", 0, "a")
-		m.Produce("u", sameGroup, "b")
-		c.Sleep(10 * time.Second)
-		for _, m := range c.Members {
-			m.Kill()
-			acks := topicdir.PartitionPath(engine.Key{Topic: "t"}) + "/" + committer.AheadFile
-			require.NoError(t, dataDir(t, m).Remove(acks))
-		}
-		for _, m := range c.Members {
-			m.Start()
-		}
-		damaged := func() (topics string) {
-			c.Sleep(30 * time.Second)
-			for _, m := range c.Members {
-				m.Do(func(n *node.Node) { topics += n.Groups()[0].DamagedTopic })
-			}
-			return topics
-		}
-		recoverGroup := func(n *node.Node) {
-			result, err := n.RecoverGroups()
-			require.NoError(t, err)
-			require.Equal(t, []int{1}, result.Stranded)
-		}
-
-		require.Empty(t, damaged(), "no survivor has been chosen")
-		m.Do(recoverGroup)
-		require.Equal(t, "t", damaged())
-		m.Do(func(n *node.Node) {
-			_, err := n.PurgeTopic("t")
-			require.NoError(t, err)
-		})
-		require.Empty(t, damaged())
-		m.Do(recoverGroup)
-		awaitGroups(c)
-		d, err := m.Consume("u", sameGroup, 10*time.Second)
-		require.NoError(t, err)
-		require.Equal(t, "b", string(d.Payload))
 	})
 }
 

@@ -84,16 +84,7 @@ func (w *logWalk) readSegment(s *segment, limit int64) error {
 	}
 	defer file.Close()
 
-	var frames []scanned
-	keep := func(f scanned) { frames = append(frames, f) }
-	scan := scanner{file: file, name: s.name(), size: s.size, limit: limit, sums: true}
-	_, end, _, scanErr := scan.scan(s.base, keep)
-	if _, refused := errors.AsType[*DamageError](scanErr); refused {
-		// Only the newest segment is ever refused. With a limit, the scanner skips the damage.
-		frames = nil
-		scan = scanner{file: file, name: s.name(), size: s.size, limit: noLimit - 1, sums: true}
-		_, end, _, scanErr = scan.scan(s.base, keep)
-	}
+	frames, end, scanErr := intactFrames(file, s, limit)
 	for _, f := range frames {
 		if err := w.readFrame(file, f); err != nil {
 			return err
@@ -101,6 +92,21 @@ func (w *logWalk) readSegment(s *segment, limit int64) error {
 	}
 	w.skipTo(end)
 	return scanErr
+}
+
+// intactFrames returns the frames of a segment whose checksums match, and the offset after the last
+// frame that it has had. limit is as in [scanner].
+func intactFrames(file vfs.File, s *segment, limit int64) (frames []scanned, end int64, err error) {
+	keep := func(f scanned) { frames = append(frames, f) }
+	scan := scanner{file: file, name: s.name(), size: s.size, limit: limit, sums: true}
+	_, end, _, err = scan.scan(s.base, keep)
+	if _, refused := errors.AsType[*DamageError](err); refused {
+		// Only the newest segment is ever refused. With a limit, the scanner skips the damage.
+		frames = nil
+		scan = scanner{file: file, name: s.name(), size: s.size, limit: noLimit - 1, sums: true}
+		_, end, _, err = scan.scan(s.base, keep)
+	}
+	return frames, end, err
 }
 
 // readFrame visits a frame's records. The next skipTo reports any that cannot be decoded.

@@ -1621,6 +1621,8 @@ components:
           description: Only after a recovery, until the best copy is chosen. The last entry of the node's own replica.
           properties:
             damaged: {type: boolean, description: The replica is corrupt or was being refilled.}
+            lost_parts: {type: integer, description: The partitions whose directory is missing or only partly filled.}
+            lost_records: {type: integer, format: int64, description: "The records that it cannot read, plus one for each damaged partition."}
             lineage: {type: integer, format: int64}
             term: {type: integer, format: int64}
             index: {type: integer, format: int64}
@@ -1630,7 +1632,7 @@ components:
         stuck: {type: boolean, description: "The group has had no leader for 10 s, and this node is not about to give it one."}
         electorate: {type: array, items: {type: integer, format: int64}, description: "The IDs of the voters, while the group has no leader and this node's replica is an intact voter."}
         slow_disk: {type: boolean, description: A write to this node's Raft log has taken over half a second in the last 10 s.}
-        damaged_topic: {type: string, description: "The node has the group's last copy, and cannot pass it on because this topic is damaged."}
+        skipped: {type: array, items: {type: string}, description: "What the node's replica has given up as the survivor of the last recovery. A restart of the node forgets it."}
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}
         missing: {type: array, items: {type: string}, description: "Only from the leader: the nodes whose replicas are not current voters."}
         needed: {type: array, items: {type: string}, description: "Only from the leader: the nodes without any one of which the group would lose its majority."}

@@ -37,12 +37,21 @@ var (
 	// ErrRetry from Sequence asks for the same proposal again later. From another method, it marks
 	// a failure that is routine unless it lasts.
 	ErrRetry = errors.New("the leader is not ready for the entry")
-	// ErrDamaged from Apply, Sync or Lead asks for a Fill.
+	// ErrDamaged from Apply, Sync, Lead or Serve asks for a Mend, and from Mend for a Fill.
 	ErrDamaged = errors.New("the replica is damaged")
+	// ErrPartlyFilled from Fill says that it has left out parts that are damaged at the source, and
+	// that these are intact here.
+	ErrPartlyFilled = errors.New("the source cannot fill all parts")
 	// ErrDiverged, as the cause for [Node.RequestFill], says that the state contradicts the
 	// leader's. What the fill sets aside is then left for an operator (G13).
 	ErrDiverged = errors.New("the leader lacks what this replica has committed")
 )
+
+// ErrSourceDamaged is what a [Fetch] returns, wrapped, if Serve has failed with [ErrDamaged].
+var ErrSourceDamaged = errors.New("the source is damaged")
+
+// Fetch calls [StateMachine.Serve] on another replica.
+type Fetch = func(request []byte) ([]byte, error)
 
 // Entry is a committed entry. Data may be retained, but not modified.
 type Entry struct {
@@ -58,8 +67,9 @@ type StateMachine interface {
 	// log from an older position must therefore converge on the same state. Apply should fail
 	// rather than wait.
 	Apply(entries []Entry) error
-	// ApplyRecords replaces Apply for the last entries of a survivor whose fill was cut short. Its
-	// state may be ahead of all of them, and no later entries would make up for a step back.
+	// ApplyRecords replaces Apply for the last entries of a survivor that was damaged, or whose fill
+	// was cut short. Its state may be ahead of all of them, and no later entries would make up for a
+	// step back. It may also lack what they continue.
 	ApplyRecords(entries []Entry) error
 	// Sync makes the state durable.
 	Sync() error
@@ -77,9 +87,13 @@ type StateMachine interface {
 	// Expect passes the stored witness, or nil, before any other call. From then on a state that
 	// falls short of it is damaged. A survivor gets nil again, since it has no source for a fill.
 	Expect(witness []byte)
+	// Mend repairs damage from other replicas, however far they have got, without moving the state
+	// to another point of the log. A crash must leave it no worse. It returns nil if no damage
+	// remains, and [ErrDamaged] if a Fill is needed. Mend never runs between Lead and StepDown.
+	Mend(sources []Fetch) error
 	// Fill brings the state up to another replica's, as of any time after the call began, and
-	// replaces what is damaged. fetch calls Serve there. Fill never runs between Lead and StepDown.
-	Fill(fetch func(request []byte) ([]byte, error)) error
+	// replaces what is damaged. Fill never runs between Lead and StepDown.
+	Fill(fetch Fetch) error
 	// Trim frees the space of whatever another replica has deleted for good, ahead of the entries
 	// that say so. fetch calls Serve there. Trim never runs between Lead and StepDown.
 	Trim(fetch func(request []byte) ([]byte, error)) error
@@ -94,8 +108,10 @@ type StateMachine interface {
 	// a Fill that needs the space (G11).
 	RemoveAside() error
 	// Verify reads all the state of a stranded replica, and changes nothing. It returns an error
-	// wrapping [ErrDamaged] if any is missing or corrupt. It may take long.
-	Verify() error
+	// wrapping [ErrDamaged] if any is missing or corrupt, and then also how much. It may take long.
+	Verify() (Loss, error)
+	// AcceptLoss durably gives up what Verify has found missing or corrupt in a survivor.
+	AcceptLoss() error
 
 	// Lead starts serving. Every entry of the log has been applied. Unless it fails, StepDown
 	// follows.
@@ -119,8 +135,10 @@ type StateMachine interface {
 	// Steps returns a count that rises as any call gets on with its work, so that a long call is
 	// not taken for a stalled one. It runs under the node's mutex.
 	Steps() uint64
-	// Serve answers a request of another replica's Fill or Trim with at most [MaxEntry] bytes. It
-	// runs concurrently with all other methods.
+	// Serve answers a request of another replica's Mend, Fill or Trim with at most [MaxEntry] bytes.
+	// It runs concurrently with all other methods, even while the replica is damaged or being filled.
+	// It must fail with [ErrDamaged] for a part that is behind the applied entries because of that,
+	// also after a restart.
 	Serve(request []byte) ([]byte, error)
 }
 

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -26,7 +27,7 @@ var (
 	errNotSource = wire.Errorf(wire.Unavailable, "the replica cannot serve a fill")
 )
 
-// RequestFill has the node's replica of a group filled from another, because its state machine has
+// RequestFill has the node's replica of a group repaired from others, because its state machine has
 // found damage outside Apply. A leader hands over first. The Raft log is intact, so the replica
 // keeps its ID and its vote. cause must not be nil. RequestFill does not wait.
 func (n *Node) RequestFill(group int, cause error) {
@@ -68,15 +69,19 @@ func (r *replica) fill() error {
 	if g.replica != r {
 		return nil
 	}
+	if g.err != nil && g.n.env.Now() < r.fillAt {
+		return g.err
+	}
+	if r.damage != nil {
+		if done, err := r.mend(); done || g.replica != r {
+			return err
+		}
+	}
 	if !g.log.state.NeedsFill {
 		if err := g.saveState(func(s *state) { s.NeedsFill = true }); err != nil {
 			return err
 		}
 	}
-	if g.err != nil && g.n.env.Now() < r.fillAt {
-		return g.err
-	}
-	r.generation++ // a Serve in progress may outlast the fill
 	snapshot, generation := r.snapshot, r.generation
 	r.snapshot = nil // the leader repeats it
 	request := fetchRequest{Group: g.number, Lineage: r.lineage, Applied: g.log.applied.Index}
@@ -87,8 +92,13 @@ func (r *replica) fill() error {
 		return errNoSource
 	}
 	member := r.contact(request.ID).member
+	// The entries that it has yet to apply bring the parts up to date that the fill leaves out.
+	keepsItsLog := snapshot == nil && g.log.applied.Index > 0
 	err := g.call(func() error {
-		err := g.machine.Fill(func(data []byte) ([]byte, error) { return r.fetch(member, request, data) })
+		err := g.machine.Fill(r.fetcher(member, request))
+		if errors.Is(err, ErrPartlyFilled) && keepsItsLog {
+			err = nil
+		}
 		if err == nil {
 			err = g.machine.Sync()
 		}
@@ -99,9 +109,7 @@ func (r *replica) fill() error {
 		return err
 	})
 	if err != nil {
-		if now := g.n.env.Now(); now > g.failing.Add(electionTimeout) {
-			r.fillAt = now.Add(fillBackoff)
-		}
+		r.backOff()
 		return fmt.Errorf("filling from %s: %w", member, err)
 	}
 	if g.replica != r {
@@ -123,6 +131,64 @@ func (r *replica) fill() error {
 		return nil
 	}
 	return g.saveState(func(s *state) { s.NeedsFill = false })
+}
+
+// mend has the state machine repair its damage from all other replicas. That comes before a fill,
+// which sets a damaged state aside before it knows whether its source can read all of its own. done
+// is false if a fill must follow.
+func (r *replica) mend() (done bool, _ error) {
+	g := r.g
+	var sources []Fetch
+	for _, id := range r.peers() {
+		request := fetchRequest{Group: g.number, Lineage: r.lineage, ID: id}
+		sources = append(sources, r.fetcher(r.contact(id).member, request))
+	}
+	generation := r.generation
+	err := g.call(func() error { return g.machine.Mend(sources) })
+	switch {
+	case errors.Is(err, ErrDamaged):
+		r.damage = err // it says more about what is lost
+		return false, nil
+	case vfs.IsNoSpace(err): // a fill can make room by removing the damaged state
+		return false, nil
+	case err != nil:
+		r.backOff()
+		return true, err
+	}
+	if r.generation == generation {
+		r.damage = nil
+	}
+	if r.snapshot != nil || g.log.state.NeedsFill {
+		return false, nil
+	}
+	if r.damage == nil {
+		g.emit(Filled, nil)
+	}
+	g.task.Wake()
+	return true, nil
+}
+
+// backOff follows a failed mend or fill.
+func (r *replica) backOff() {
+	if now := r.g.n.env.Now(); now > r.g.failing.Add(electionTimeout) {
+		r.fillAt = now.Add(fillBackoff)
+	}
+}
+
+// peers returns the IDs of the other replicas, beginning with the one that was heard last.
+func (r *replica) peers() (ids []uint64) {
+	for _, o := range r.config.all() {
+		if o.Member != r.g.n.o.Self {
+			ids = append(ids, o.ID)
+		}
+	}
+	if r.leader != 0 && r.leader != r.id && !slices.Contains(ids, r.leader) {
+		ids = append(ids, r.leader)
+	}
+	slices.SortStableFunc(ids, func(a, b uint64) int {
+		return cmp.Compare(r.contact(b).heard, r.contact(a).heard)
+	})
+	return ids
 }
 
 // asideIsRedundant reports whether the group has everything that the replica has set aside (G11).
@@ -163,7 +229,7 @@ func (r *replica) trimIfStuck() {
 	request := fetchRequest{Group: g.number, Lineage: r.lineage, ID: r.leader}
 	member := r.contact(r.leader).member
 	_ = g.call(func() error { // the replica already reports why it is stuck
-		return g.machine.Trim(func(data []byte) ([]byte, error) { return r.fetch(member, request, data) })
+		return g.machine.Trim(r.fetcher(member, request))
 	})
 	r.trimAt = n.env.Now().Add(trimEvery)
 }
@@ -207,6 +273,10 @@ func (r *replica) source() uint64 {
 	return others[r.fills%len(others)].ID
 }
 
+func (r *replica) fetcher(member string, request fetchRequest) Fetch {
+	return func(data []byte) ([]byte, error) { return r.fetch(member, request, data) }
+}
+
 func (r *replica) fetch(member string, request fetchRequest, data []byte) ([]byte, error) {
 	g, n := r.g, r.g.n
 	request.Data = data
@@ -226,7 +296,9 @@ func (r *replica) fetch(member string, request fetchRequest, data []byte) ([]byt
 		}
 	}
 	var reply wire.Raw
-	if err := call.Wait(&reply); err != nil {
+	if err := call.Wait(&reply); wire.StatusOf(err) == wire.Gone {
+		return nil, fmt.Errorf("%w: %v", ErrSourceDamaged, err)
+	} else if err != nil {
 		return nil, err
 	}
 	n.mu.Lock()
@@ -249,7 +321,6 @@ func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
 		return nil, errNotSource
 	}
 	n.serving++
-	generation := source.generation
 	n.mu.Unlock()
 
 	reply, err := source.g.machine.Serve(request.Data)
@@ -260,16 +331,21 @@ func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
 	if n.closed && n.serving == 0 {
 		n.served.Set()
 	}
+	if n.sourceFor(&request) != source {
+		return nil, errNotSource // it may have read a state that was being discarded
+	}
 	if errors.Is(err, ErrDamaged) {
-		source.noteDamage(err)
-	} else if n.sourceFor(&request) != source || source.generation != generation {
-		err = errNotSource // it may have read a state that was being discarded or filled
+		if source.damage == nil && !source.g.log.state.NeedsFill { // or else this is no news
+			source.noteDamage(err)
+		}
+		return nil, wire.Errorf(wire.Gone, "%v", err)
 	}
 	return new(wire.Raw(reply)), err
 }
 
 // sourceFor returns the replica that can answer a request, or nil. Each request is checked, because
-// a source that restarts during a fill goes back to its last sync.
+// a source that restarts during a fill goes back to its last sync. Damage is no obstacle, since the
+// state machine refuses the parts that have any.
 func (n *Node) sourceFor(request *fetchRequest) *replica {
 	if n.groups == nil {
 		return nil
@@ -279,7 +355,7 @@ func (n *Node) sourceFor(request *fetchRequest) *replica {
 	if r == nil || r.id != request.ID || r.lineage != request.Lineage {
 		return nil
 	}
-	if r.damage != nil || g.log.state.NeedsFill || g.log.applied.Index < request.Applied {
+	if g.log.applied.Index < max(request.Applied, 1) {
 		return nil
 	}
 	return r

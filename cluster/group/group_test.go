@@ -135,7 +135,7 @@ func TestCloseWithAFailedWAL(t *testing.T) {
 				r.reseat(m)
 			}
 			r.e.Sleep(2 * checkpointEvery)
-			r.check(r.fetchFrom(m) != nil, "the replica still serves a fill")
+			r.check((r.fetchFrom(m) == nil) == repairs, "only an obsolete replica is no source")
 			r.check((m.node.ID(0) != 0) == repairs, "only an obsolete ID is withheld")
 			m.stop()
 			r.check(len(m.toys[0].Messages) > 0, "the data is gone, but the log does not say so")
@@ -1461,7 +1461,7 @@ func (r *rig) fetchFrom(source *member) (err error) {
 }
 
 // G5
-func TestOnlyAnIntactReplicaServesAFill(t *testing.T) {
+func TestOnlyAnIntactStateServesAFill(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, _ := r.followers()
 		r.check(r.fetchFrom(m) == nil, "an intact replica is no source")
@@ -1472,11 +1472,12 @@ func TestOnlyAnIntactReplicaServesAFill(t *testing.T) {
 		r.await("the repair of what Serve found", electionTimeout, func() bool { return !m.toys[0].damaged })
 		r.await("its end", electionTimeout, func() bool { return m.node.Status(0).Err == nil })
 
-		m.toys[0].atNext("Serve", func() {
-			m.node.RequestFill(0, ErrDamaged)
-			m.sleep(2 * electionTimeout)
-		})
-		r.check(r.fetchFrom(m) != nil, "a reply was read while its source was being filled")
+		m.broken = true // so that the fill changes nothing
+		m.node.RequestFill(0, ErrDamaged)
+		r.await("the fill", electionTimeout, func() bool { return m.node.groups[0].log.state.NeedsFill })
+		r.check(r.fetchFrom(m) == nil, "damage elsewhere keeps it from serving an intact part")
+		m.broken = false
+		r.await("its end", 3*electionTimeout, func() bool { return m.node.Status(0).Err == nil })
 
 		m.disable()
 		r.e.Sleep(tick)
@@ -1485,34 +1486,6 @@ func TestOnlyAnIntactReplicaServesAFill(t *testing.T) {
 		r.check(errors.Is(m.node.Status(0).Err, errNeedsFill), "the restart has forgotten the fill")
 		r.e.Sleep(3 * electionTimeout)
 		r.check(m.node.groups[0].replica.damage == nil, "the restart has not forgotten the damage")
-		refuses := func() bool { return wire.StatusOf(r.fetchFrom(m)) == wire.Unavailable }
-		r.await("a half-filled source to refuse", electionTimeout, refuses)
-	})
-}
-
-// G5: a replica that has only fallen behind is filled too.
-func TestServeThatSpansAFillIsRefused(t *testing.T) {
-	scenario(t, func(r *rig) {
-		if r.tail != 1 {
-			return // it would catch up without a fill
-		}
-		m, _ := r.followers()
-		fills := r.events[Filled]
-		r.w.Go("lag", func() {
-			m.broken = true
-			r.commit(1)
-			r.e.Sleep(2 * electionTimeout)
-			r.commit(3)
-			r.e.Sleep(2 * syncEvery)
-			m.broken = false
-		})
-		m.toys[0].atNext("Serve", func() {
-			for r.events[Filled] == fills || m.node.Status(0).Err != nil {
-				m.sleep(tick)
-			}
-		})
-		err := r.fetchFrom(m)
-		r.check(r.events[Filled] > fills && wire.StatusOf(err) == wire.Unavailable, "got %v", err)
 	})
 }
 

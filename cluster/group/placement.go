@@ -136,16 +136,20 @@ func (g *group) join(p *Placement) error {
 func (g *group) found(p *Placement) error {
 	g.stopReplica()
 	g.stepDown()
-	if g.end != nil && g.end.Damaged {
-		g.emit(Failing, errDamagedSurvivor)
+	if g.end == nil && p.Lineage > firstLineage { // the node has restarted since it verified
+		if err := g.verify(); err != nil {
+			return err
+		}
 	}
-	g.end = nil
+	damaged := g.end != nil && g.end.Damaged
 
 	// There is no peer to fill it from, so it goes on even if its files are older than its log.
 	g.log.witness = nil
 	g.machine.Expect(nil)
-	// This also waits for Raft's last writes.
-	if err := g.saveState(func(s *state) { s.Witness = nil }); err != nil {
+	// This also waits for Raft's last writes. After a restart, only NeedsFill would still show that
+	// the state was damaged.
+	err := g.saveState(func(s *state) { s.Witness, s.NeedsFill = nil, s.NeedsFill || damaged })
+	if err != nil {
 		return err
 	}
 	l := g.log
@@ -158,6 +162,11 @@ func (g *group) found(p *Placement) error {
 	if err := g.keepEntries(); err != nil {
 		return err
 	}
+	if damaged {
+		if err := g.call(g.machine.AcceptLoss); err != nil {
+			return err
+		}
+	}
 	if err := g.applyWholeLog(); err != nil {
 		return err
 	}
@@ -165,14 +174,19 @@ func (g *group) found(p *Placement) error {
 	// The configuration's version is 0 because the founders may have seen different ones.
 	old := l.state
 	base := position{Index: l.last() + 1, Term: old.Term + 1, Config: config{Voters: p.Founders}}
-	err := g.resetLog(state{
+	err = g.resetLog(state{
 		ID: old.ID, Created: old.Created, Lineage: p.Lineage,
 		Term: base.Term, Base: base, Witness: l.witness,
 	})
-	if err == nil {
-		g.emit(Founded, nil)
+	if err != nil {
+		return err
 	}
-	return err
+	g.end = nil
+	if damaged {
+		g.emit(Failing, errDamagedSurvivor)
+	}
+	g.emit(Founded, nil)
+	return nil
 }
 
 // applyWholeLog applies and syncs all entries, committed or not.

@@ -80,10 +80,19 @@ func (p *Placement) isSurvivor(id uint64) bool {
 	return len(p.Founders) == 1 && p.Founders[0].ID == id
 }
 
+// Loss is how much a damaged replica lacks.
+type Loss struct {
+	// Parts counts the parts of its state that may lack any number of records.
+	Parts int `json:"lost_parts,omitempty"`
+	// Records counts what the other parts lack.
+	Records int64 `json:"lost_records,omitempty"`
+}
+
 // LogEnd describes a replica of a stranded group.
 type LogEnd struct {
 	// Damaged is set if the replica lacks any of the state that precedes its entries.
 	Damaged bool `json:"damaged,omitempty"`
+	Loss
 	// The last entry that it has stored. Index is 0 if there is none.
 	Lineage uint64 `json:"lineage"`
 	Term    uint64 `json:"term"`
@@ -97,15 +106,18 @@ func Survivor(ends []LogEnd) int {
 }
 
 // compareEnds orders replicas from worst to best. An empty one, as on a wiped node, is the worst. A
-// damaged one comes next, because nothing would be left to fill it from. Raft's order decides the
-// rest, so the best of an intact majority has every committed entry.
+// damaged one comes next, because nothing would be left to fill it from, and the more so if it lacks
+// whole parts. Raft's order decides then, so the best of an intact majority has every committed
+// entry. Among equal logs, the one that lacks the fewest records wins.
 func compareEnds(a, b LogEnd) int {
 	return cmp.Or(
 		compareBools(a.Index > 0, b.Index > 0),
 		compareBools(!a.Damaged, !b.Damaged),
+		cmp.Compare(b.Parts, a.Parts),
 		cmp.Compare(a.Lineage, b.Lineage),
 		cmp.Compare(a.Term, b.Term),
 		cmp.Compare(a.Index, b.Index),
+		cmp.Compare(b.Records, a.Records),
 	)
 }
 
@@ -129,13 +141,17 @@ func (g *group) verify() error {
 			return err
 		}
 	}
-	err := g.call(g.machine.Verify)
+	var loss Loss
+	err := g.call(func() (err error) {
+		loss, err = g.machine.Verify()
+		return err
+	})
 	if err != nil && !errors.Is(err, ErrDamaged) {
 		return err
 	}
 	l := g.log
 	term, _ := l.Term(l.last()) // the log has its own last entry
 	damaged := err != nil || l.state.NeedsFill
-	g.end = &LogEnd{Damaged: damaged, Lineage: l.state.Lineage, Term: term, Index: l.last()}
+	g.end = &LogEnd{Damaged: damaged, Loss: loss, Lineage: l.state.Lineage, Term: term, Index: l.last()}
 	return nil
 }

@@ -11,7 +11,9 @@ func TestSurvivor(t *testing.T) {
 		{Damaged: true, Lineage: 9},
 		{},
 		{Lineage: 9}, // a wiped node has joined the lineage
+		{Damaged: true, Loss: Loss{Parts: 1}, Lineage: 9, Term: 9, Index: 9},
 		{Damaged: true, Lineage: 1, Term: 1, Index: 1},
+		{Damaged: true, Loss: Loss{Records: 2}, Lineage: 9, Term: 9, Index: 9},
 		{Damaged: true, Lineage: 9, Term: 9, Index: 9},
 		{Lineage: 1, Term: 1, Index: 8},
 		{Lineage: 1, Term: 1, Index: 9},

@@ -37,11 +37,13 @@ type toyState struct {
 	Messages []byte
 	Last     []byte // the message applied last
 	Acks     int
+	Partial  bool // a fill has dropped the state, and has not finished
 }
 
 func (m *toyState) Fields(c *wire.Codec) {
 	wire.Bytes(c, &m.Messages)
 	wire.Bytes(c, &m.Last)
+	wire.Bool(c, &m.Partial)
 	wire.Int(c, &m.Acks)
 }
 
@@ -208,20 +210,28 @@ func (t *toy) store() error {
 	return err
 }
 
-func (t *toy) empty() error {
-	t.toyState, t.damaged = toyState{}, false
+func (t *toy) empty(partial bool) error {
+	t.toyState, t.damaged = toyState{Partial: partial}, false
 	t.m.emptied[t.group] = t.m.r.w.Now()
 	return t.store()
 }
 
-// Fill drops the state first, as mending a corrupt file does, and then takes several requests.
+// Mend leaves all damage to a fill.
+func (t *toy) Mend([]Fetch) error { return ErrDamaged }
+
+func (t *toy) AcceptLoss() error {
+	t.damaged, t.Partial, t.dirty = false, false, true
+	return nil
+}
+
+// Fill drops the state first, as replacing a corrupt file does, and then takes several requests.
 func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
 	t.enter("Fill")
 	t.m.r.check(t.l == nil, "a leader is being filled")
 	if t.cannotWrite() {
 		return cmp.Or(t.m.cause, errToy)
 	}
-	if err := t.empty(); err != nil {
+	if err := t.empty(true); err != nil {
 		return err
 	}
 	for range 2 {
@@ -249,7 +259,7 @@ func (t *toy) Serve([]byte) ([]byte, error) {
 	if t.injectFault(rare) {
 		return nil, errToy
 	}
-	if t.damaged {
+	if t.damaged || t.Partial {
 		return nil, ErrDamaged
 	}
 	return wire.Append(nil, &t.toyState), nil
@@ -281,15 +291,15 @@ func (t *toy) Probe() error {
 	return nil
 }
 
-func (t *toy) Verify() error {
+func (t *toy) Verify() (Loss, error) {
 	t.enter("Verify")
 	switch {
 	case t.m.broken:
-		return cmp.Or(t.m.cause, errToy)
+		return Loss{}, cmp.Or(t.m.cause, errToy)
 	case t.damaged:
-		return ErrDamaged
+		return Loss{}, ErrDamaged
 	}
-	return nil
+	return Loss{}, nil
 }
 
 func (t *toy) SetAside() error {
@@ -303,7 +313,7 @@ func (t *toy) SetAside() error {
 	}
 	t.m.quarantined[t.group] = slices.Concat(t.m.quarantined[t.group], t.Messages)
 	t.m.replicaFull[t.group] = false
-	return t.empty()
+	return t.empty(false)
 }
 
 func (t *toy) RemoveAside() error {

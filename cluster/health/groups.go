@@ -28,10 +28,6 @@ const (
 
 	stuck = "Replicated partitions cannot elect a leader, because too few of their copies are " +
 		`intact. Wipe no node. Run "narad cluster recover" to continue from the best copy`
-
-	lastCopyDamaged = "The last copy of topic %[1]s, on %[2]s, is damaged. Save its messages on " +
-		`every node with "narad salvage DIR --all --topic %[1]s --to %[1]s-saved". ` +
-		`Then run "narad topic purge %[1]s" and "narad cluster recover"`
 )
 
 // MissingCopies returns the note on replicated partitions that lack the copies of these nodes,
@@ -137,7 +133,7 @@ func (c Cluster) outage(group int) string {
 
 	var down []string
 	var replicas []cluster.GroupStatus
-	allStuck, advice := len(members) > 0, stuck
+	allStuck := len(members) > 0
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(members))) {
 		g, responds := reports[id]
 		if !responds {
@@ -145,9 +141,6 @@ func (c Cluster) outage(group int) string {
 		}
 		replicas = append(replicas, g)
 		allStuck = allStuck && g.Stuck
-		if g.DamagedTopic != "" {
-			advice = fmt.Sprintf(lastCopyDamaged, g.DamagedTopic, id)
-		}
 	}
 	switch {
 	case len(down) > 0 && stranded:
@@ -159,7 +152,23 @@ func (c Cluster) outage(group int) string {
 	case cluster.HasIntactMajority(replicas):
 		return hindered
 	}
-	return advice
+	return stuck
+}
+
+// Skipped reports what the survivors of recoveries have gone on without.
+func (c Cluster) Skipped() (all Problems) {
+	for _, m := range c.Members {
+		var skipped []string
+		for _, g := range m.Report.Groups {
+			skipped = append(skipped, g.Skipped...)
+		}
+		if len(skipped) > 0 {
+			all.Warnf(`No copy was intact, so the recovery from %s has skipped %s. Run `+
+				`"narad salvage DIR" on every node to get back what the other copies have.`,
+				m.ID, strings.Join(skipped, "; "))
+		}
+	}
+	return all
 }
 
 // slowDisks names the members whose disks are slow, or returns "".

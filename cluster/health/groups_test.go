@@ -49,14 +49,12 @@ func TestNextStepForAGroupWithoutALeader(t *testing.T) {
 		return c.outage(1)
 	}
 	waits, stranded := status{Stuck: true}, status{Stranded: true}
-	damaged := status{Stuck: true, DamagedTopic: "t"}
 
 	require.Equal(t, fmt.Sprintf(membersDown, "b and c"), advice(waits))
 	require.Equal(t, resuming, advice(waits, waits, status{}))
 	require.Equal(t, stuck, advice(waits, waits, waits))
 	require.Equal(t, fmt.Sprintf(strandedMembersDown, "c"), advice(stranded, stranded))
 	require.Equal(t, resuming, advice(stranded, stranded, stranded))
-	require.Equal(t, fmt.Sprintf(lastCopyDamaged, "t", "b"), advice(waits, damaged, waits))
 
 	intact := func(id uint64, voters ...uint64) status { return status{Stuck: true, ID: id, Electorate: voters} }
 	require.Equal(t, hindered, advice(intact(1, 1, 2, 3), intact(2, 1, 2, 3), waits))

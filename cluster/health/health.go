@@ -332,6 +332,7 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 // Notices returns a sentence for each condition that may need an operator, but that a healthy
 // cluster can have.
 func (c Cluster) Notices() (all Problems) {
+	all = c.Skipped()
 	for _, m := range c.Members {
 		var own Problems
 		for _, r := range m.Blocked {

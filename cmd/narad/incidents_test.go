@@ -36,7 +36,7 @@ func TestIncidents(t *testing.T) {
 		{"a lost disk", 3, loseOneDisk, nil},
 		{"two lost disks of three", 3, loseTwoDisks, []string{"cluster recover --data-dir"}},
 		{"two lost disks of five", 5, loseTwoDisks, []string{"cluster recover"}},
-		{"a corrupt last copy", 3, corruptLastCopy, []string{"salvage", "topic purge", "cluster recover"}},
+		{"a corrupt last copy", 3, corruptLastCopy, []string{"cluster recover --data-dir"}},
 		{"a damaged ledger", 3, damageLedger, []string{"repair"}},
 		{"a restore from backup", 3, restoreBackup, []string{"cluster restored", "topic add later", "salvage"}},
 		{"an undeclared restore", 3, restoreUndeclared, []string{"cluster recover", "cluster restored", "salvage"}},

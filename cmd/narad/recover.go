@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"narad/client"
+	"narad/cluster"
 	"narad/cluster/health"
 	"narad/cluster/metaraft"
 	"narad/internal/metastore"
@@ -26,7 +29,8 @@ this is needed, and in which form. See docs/operations/recovery.md.
 
 If the cluster has a leader, start all nodes, the lost ones with empty data directories, and run the
 command without --data-dir. Each replicated partition that cannot elect a leader continues from its
-most recent intact copy. The other copies are quarantined.
+most recent intact copy. If none is intact, it continues from the best one, and the command reports
+the records that it skips. The other copies are quarantined.
 
 If the cluster has lost its majority, stop all nodes and compare them with --data-dir and --dry-run.
 Recover the one with the highest term, breaking ties by the highest entry. It becomes the only
@@ -81,7 +85,7 @@ func (a *app) recoverVolume(dir string, dryRun, force bool) error {
 
 // recoverGroups has a running cluster recover the replication groups that are stuck.
 func (a *app) recoverGroups(ctx context.Context, force bool) error {
-	const question = "Give up the messages that were only on the lost disks?"
+	const question = "Give up the messages that were only on lost disks, or are corrupt?"
 	if err := a.confirmOr(force, question, "nothing was changed"); err != nil {
 		return err
 	}
@@ -110,5 +114,30 @@ func (a *app) recoverGroups(ctx context.Context, force bool) error {
 		text += "Too early for group " + health.Numbers(result.Waiting) +
 			", whose nodes are still working towards a leader.\n"
 	}
-	return a.print("%sRun \"narad cluster status\" until it succeeds or names the next step.\n", text)
+	if err := a.print("%s", text); err != nil {
+		return err
+	}
+	for _, p := range a.awaitSurvivors(ctx, result.Groups).Skipped() {
+		if err := a.print("%s\n", p.Text); err != nil {
+			return err
+		}
+	}
+	return a.print("Run \"narad cluster status\" until it succeeds or names the next step.\n")
+}
+
+// survivorsTimeout bounds the wait for recovered groups. Large ones take longer to read their
+// files, and the status then reports what they skip.
+const survivorsTimeout = 30 * time.Second
+
+// awaitSurvivors waits until some groups have leaders again, and returns the cluster as last seen.
+func (a *app) awaitSurvivors(ctx context.Context, groups []int) (list health.Cluster) {
+	waits := func(g cluster.GroupStatus) bool { return g.Leader == "" && slices.Contains(groups, g.Group) }
+	for deadline := time.Now().Add(survivorsTimeout); len(groups) > 0; time.Sleep(250 * time.Millisecond) {
+		list = health.Cluster{}
+		_, err := a.getCluster(ctx, membersPath, true, &list) // the recovery goes on regardless
+		if err != nil || !slices.ContainsFunc(list.Groups(), waits) || time.Now().After(deadline) {
+			break
+		}
+	}
+	return list
 }

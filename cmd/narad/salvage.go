@@ -202,9 +202,30 @@ func skippedText(c salvage.Counts) string {
 	return text
 }
 
+// gapWarnings warns of each log in which an ordered key may go on past a message that is lost.
+type gapWarnings struct {
+	*salvager
+	toOrdered bool // the messages go to an ordered topic, whatever their own was
+	warned    []string
+}
+
+// check must be called before a message is passed on.
+func (w *gapWarnings) check(m salvage.Message) {
+	if !m.AfterGap || slices.Contains(w.warned, m.Source) {
+		return
+	}
+	if topic, _ := w.metadataOf(m.Source).Topic(m.Topic); topic.Ordered || w.toOrdered {
+		w.warned = append(w.warned, m.Source)
+		w.note("warning: %s has a gap of corrupt or missing messages before offset %d, so ordered "+
+			"keys may skip ahead and run out of order; another node's copy may have those messages",
+			m.Source, m.Offset)
+	}
+}
+
 func (s *salvager) list() error {
-	topics := map[string]*metastore.State{}
+	topics, gaps := map[string]*metastore.State{}, gapWarnings{salvager: s}
 	sum, err := s.read(func(m salvage.Message) error {
+		gaps.check(m)
 		topics[m.Topic] = s.metadataOf(m.Source)
 		return nil
 	})
@@ -326,7 +347,11 @@ func (s *salvager) writeJSON() error {
 	out := bufio.NewWriter(s.stdout)
 	lines := json.NewEncoder(out)
 	lines.SetEscapeHTML(false)
-	sum, err := s.read(func(m salvage.Message) error { return lines.Encode(newSalvagedLine(m)) })
+	gaps := gapWarnings{salvager: s}
+	sum, err := s.read(func(m salvage.Message) error {
+		gaps.check(m)
+		return lines.Encode(newSalvagedLine(m))
+	})
 	if err := cmp.Or(err, out.Flush()); err != nil {
 		return err
 	}

@@ -128,8 +128,10 @@ func (s *salvager) checkTarget(ctx context.Context, t *salvageTarget) error {
 	}
 	topics := map[string]bool{}
 	var reduced, early int
+	gaps := gapWarnings{salvager: s, toOrdered: t.Ordered}
 	_, err := s.read(func(m salvage.Message) error {
 		topics[m.Topic] = true
+		gaps.check(m)
 		if m.DeadLetter != nil {
 			reduced++
 		}

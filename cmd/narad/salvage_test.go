@@ -293,3 +293,24 @@ func TestSalvageContinuesAnEarlierRun(t *testing.T) {
 	require.Contains(t, run().stdout, "produced 7 ")
 	require.Contains(t, run().stdout, "produced 0 ")
 }
+
+func TestSalvageWarnsOfAGapInAnOrderedTopic(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	p := startSmallLedger(t, v.home)
+	require.Equal(t, exitOK, p.narad("topic", "add", "jobs", "--ordered", "--partitions=1").status)
+	require.Equal(t, exitOK, p.narad("topic", "add", "saved", "--ordered").status)
+	job := func(payload string) client.Outgoing {
+		return client.Outgoing{Topic: "jobs", Key: []byte("k"), Payload: []byte(payload)}
+	}
+	for i, payload := range []string{"first", "rotten", "third"} {
+		require.NoError(t, p.client().Produce(t.Context(), job(payload)))
+		awaitStored(t, p.client(), "jobs", int64(i+1))
+	}
+	const warning = "has a gap of corrupt or missing messages before offset 2"
+	dir := filepath.Dir(v.path(jobsLog))
+	require.NotContains(t, p.narad("salvage", dir).stderr, "warning")
+
+	flipByte(t, v.path(jobsLog), int64(bytes.Index(v.read(jobsLog), []byte("rotten"))))
+	require.Contains(t, p.narad("salvage", dir).stderr, warning)
+	require.Contains(t, p.narad("salvage", dir, "--to=saved").stderr, warning)
+}

@@ -94,6 +94,17 @@ type (
 		Key base.Key
 		Dir string // of the copy, in the data directory
 	}
+	// ReplicaMended reports that a replica has replaced the offsets [From, To), which it could not
+	// read, from other replicas. GivenUp counts those that none had; their messages were finished.
+	ReplicaMended struct {
+		Key               base.Key
+		From, To, GivenUp int64
+	}
+	// ReplicaLost reports what the survivor of a recovery goes on without.
+	ReplicaLost struct {
+		Key  base.Key
+		What string
+	}
 	// ConsumerSnapshot reports that the committer took a snapshot of a partition's state to write
 	// it.
 	ConsumerSnapshot struct {
@@ -385,6 +396,8 @@ func (PumpPass) IsEvent()         {}
 func (OffsetFileRepaired) IsEvent() {}
 func (CursorClamped) IsEvent()      {}
 func (ReplicaQuarantined) IsEvent() {}
+func (ReplicaMended) IsEvent()      {}
+func (ReplicaLost) IsEvent()        {}
 
 // Disk space events.
 type (

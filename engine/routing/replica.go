@@ -13,8 +13,14 @@ import (
 
 var (
 	// ErrReplicaDamaged reports that a replica lacks records or state that it once had, or cannot
-	// read them. [Replica.Fill] replaces it.
+	// read them. [Replica.Mend] or [Replica.Fill] repairs it.
 	ErrReplicaDamaged = errors.New("the replica is damaged")
+	// ErrSourceDamaged is what a [Fetch] returns if Serve has failed with ErrReplicaDamaged. The
+	// source still serves its other partitions.
+	ErrSourceDamaged = errors.New("the source's copy is damaged")
+	// ErrPartlyFilled reports that a fill has left out partitions that are damaged at its source,
+	// and that this replica's own copies of them are intact.
+	ErrPartlyFilled = errors.New("some partitions were not filled")
 	// ErrNotReady reports that a replica cannot take an entry yet, usually because its metastore is
 	// behind. The call can be repeated.
 	ErrNotReady = errors.New("the replica is not ready")
@@ -35,6 +41,24 @@ func (e *DamageError) Error() string {
 }
 
 func (e *DamageError) Unwrap() error { return ErrReplicaDamaged }
+
+// LossError is the [ErrReplicaDamaged] of [Replica.Verify]. It tells which of several damaged
+// replicas would lose the least.
+type LossError struct {
+	// Partitions counts the copies that may lack any number of messages, because their directory is
+	// missing or a fill has started them over.
+	Partitions int
+	// Records counts the records that cannot be read, plus one for each damaged partition.
+	Records int64
+	Err     error
+}
+
+func (e *LossError) Error() string { return e.Err.Error() }
+
+func (e *LossError) Unwrap() error { return e.Err }
+
+// Fetch calls [Replica.Serve] on another replica of the group.
+type Fetch = func(request []byte) ([]byte, error)
 
 // Proposal is an entry for a group's log, and the outcome of proposing it.
 type Proposal struct {
@@ -103,7 +127,8 @@ type Replica interface {
 	// idempotent, and older entries over a newer state converge. It fails with [ErrNotReady],
 	// [ErrReplicaDamaged] or an I/O error, and the same entries must then be applied again.
 	Apply(entries [][]byte, last uint64, from Clock) error
-	// ApplyRecords is like Apply, but leaves the consumer state as it is.
+	// ApplyRecords is like Apply, but leaves the consumer state as it is, and skips the offsets that
+	// are missing before the entries.
 	ApplyRecords(entries [][]byte, last uint64, from Clock) error
 	// Sync makes everything that was applied durable.
 	Sync() error
@@ -119,24 +144,36 @@ type Replica interface {
 	// Expect replaces that knowledge with an earlier Witness, or with nothing. A partition whose
 	// files fall short of it is damaged. It does not block.
 	Expect(witness []byte)
-	// Fill brings the replica up to another, replacing what is damaged. fetch calls Serve there.
-	Fill(fetch func(request []byte) ([]byte, error)) error
+	// Mend replaces the records that the replica cannot read with those of any source that can. It
+	// gives up those that none has if their messages are finished. It fails with
+	// [ErrReplicaDamaged] if damage remains, which a Fill may repair.
+	Mend(sources []Fetch) error
+	// Fill brings the replica up to another, replacing what is damaged. It goes on past a partition
+	// that is damaged at the source, and then fails with [ErrPartlyFilled] or [ErrSourceDamaged].
+	Fill(fetch Fetch) error
 	// Trim removes the old records that another replica has removed. fetch calls Serve there.
 	Trim(fetch func(request []byte) ([]byte, error)) error
 	// Probe opens and closes at most one of a follower's partitions, until each has been open since
 	// the start. It fails with [ErrReplicaDamaged] or an I/O error, and later tries that one again.
 	// It also retries the removals of old records that Apply has left unfinished.
 	Probe() error
-	// Serve answers a request of Fill or Trim.
+	// Serve answers a request of Mend, Fill or Trim. It fails with [ErrReplicaDamaged] if the request
+	// needs an intact copy of a partition, and this one is damaged or partly filled.
 	Serve(request []byte) ([]byte, error)
 	// SetAside durably empties the replica. Each partition that has records becomes a quarantined
 	// copy, as a damaged one does in Fill.
 	SetAside() error
 	// RemoveAside removes the quarantined copies of the replica's partitions.
 	RemoveAside() error
-	// Verify reads every record and all consumer state, and changes nothing. It fails with
-	// [ErrReplicaDamaged] if any is missing or corrupt.
+	// Verify reads every record and all consumer state, and changes nothing. It fails with a
+	// [*LossError] if any is missing or corrupt.
 	Verify() error
+	// AcceptLoss durably gives up whatever Verify finds missing or corrupt, so that the replica is
+	// intact. Only ApplyRecords may follow it for the entries that are already in the log.
+	AcceptLoss() error
+	// Skipped describes what AcceptLoss and ApplyRecords have given up since the last Verify, one line
+	// for each loss. It does not block, and may overlap with other calls.
+	Skipped() []string
 
 	// Lead starts serving the partitions. All earlier entries must have been applied. It fails like
 	// Apply, and then serves nothing.

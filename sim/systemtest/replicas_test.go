@@ -98,11 +98,10 @@ func (r *run) awaitThreeCopies() bool {
 			return nil
 		}
 		err := fmt.Errorf("%+v", problems)
-		// Bit rot beside a lost volume is beyond REP-02 if the third copy lags. The remedy may
-		// include a purge, so the run ends here. The replicas profile goes through it.
+		// Bit rot beside a lost volume is beyond REP-02 if the third copy lags. The remedy skips
+		// messages, so the run ends here. The replicas profile goes through it.
 		text := err.Error()
-		needsOperator := strings.Contains(text, "too few of their copies are intact") ||
-			strings.Contains(text, "The last copy of topic")
+		needsOperator := strings.Contains(text, "too few of their copies are intact")
 		rotted := needsOperator && strings.Contains(text, "is damaged") && r.hasRotBesideALoss()
 		if stalled.exceeds(2*time.Minute, r.now(), rotted) {
 			r.gaveUp.Store(r.excuse("no intact copy", "bit-rot"))

@@ -38,7 +38,7 @@ const (
 	Run                        // body: the bytes at offset of the run id
 	Cursors                    // body: the fan-out cursors, in JSON
 
-	// The kinds below occur only in a fill.
+	// The kinds below occur only in a fill or a mend.
 	AskVersion   // for a ReplyVersion
 	AskState     // for a ReplyEnd, followed by the partition's state
 	AskRecords   // for the records from offset on, or from the oldest; at most id, unless that is 0
@@ -46,7 +46,8 @@ const (
 	ReplyVersion // the source's metastore version; to another request: the incarnation has ended
 	ReplyEnd     // offset is the high watermark
 	ReplyRunSize // the run id has offset bytes
-	LastKind     = ReplyRunSize
+	AskReadable  // for the first run that a damaged copy can read, of the id records from offset on
+	LastKind     = AskReadable
 )
 
 const (

@@ -75,7 +75,14 @@ func (r *replica) settled() (settledState, error) {
 		return applied.borrowed, nil
 	}
 	applied.borrowed = settledState{}
-	s := settledState{log: log, below: math.MaxInt64, acks: applied.acks, journal: applied.journal.Bytes()}
+	s, err := r.settledBy(applied)
+	s.log = log
+	return s, err
+}
+
+// settledBy returns an applied state, without the log. It requires openMu.
+func (r *replica) settledBy(applied *appliedState) (_ settledState, err error) {
+	s := settledState{below: math.MaxInt64, acks: applied.acks, journal: applied.journal.Bytes()}
 	s.end.Mark = applied.journal.Mark()
 	if applied.hasCursors {
 		err = r.inDir(func(dir vfs.Dir) error {
@@ -125,11 +132,19 @@ type openSet struct {
 
 // readOpen reads the ledger of s with its runs, unless no segment needs it.
 func (rc *Reclaimer) readOpen(p *Partition, s settledState, segments []segment.Usage) (openSet, error) {
+	if len(segments) == 0 {
+		s.end.Mark = 0
+	}
+	return s.readOpen(p)
+}
+
+// readOpen reads the ledger of s with its runs.
+func (s settledState) readOpen(p *Partition) (openSet, error) {
 	open := openSet{mark: s.acks.Committed + 1, ahead: s.acks.Ahead}
-	if len(segments) == 0 || s.end.Mark <= open.mark {
+	if s.end.Mark <= open.mark {
 		return open, nil
 	}
-	dir, err := rc.shared.root.OpenDir(p.path())
+	dir, err := p.shared.root.OpenDir(p.path())
 	if err != nil {
 		return open, err
 	}

@@ -14,6 +14,7 @@ import (
 	"narad/engine/ledger"
 	"narad/engine/routing"
 	"narad/engine/topicdir"
+	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/metastore"
@@ -42,7 +43,8 @@ import (
 //	    its runs.
 //	R4  Replay converges: applying the log again from an earlier index leads to the same state.
 //	R5  A replica never skips a corrupt record and never clamps its state. It reports the damage,
-//	    and neither leads nor serves as a source until a fill has replaced it (replica_fill.go).
+//	    and does not lead until it is mended (replica_mend.go) or filled (replica_fill.go). Only the
+//	    survivor of a recovery gives up what a consumer may need (replica_survivor.go).
 //	R6  A new leader gives each timestamp that it inherits the latest value that clock skew allows,
 //	    so that nothing becomes due or expires early (replica_clock.go).
 //	R7  A copy is set aside by one rename, and is never compared with another. Only its group knows
@@ -56,7 +58,7 @@ import (
 //	absent     !held           it has no directory here; left by hold, entered by release
 //	following  held            it applies entries
 //	leading    tenure != nil   it also serves consumers; entered by lead, left by follow
-//	damaged    damage != nil   open fails, so it applies and serves nothing until a fill
+//	damaged    damage != nil   open fails, so it applies nothing until a mend or a fill
 //	filling    partial         a fill has started it over; only openPartial succeeds
 type replica struct {
 	p     *Partition
@@ -74,6 +76,10 @@ type replica struct {
 	removeAt atomic.Int64
 	// unsavedFrom is the last index of the first Apply that still needs a save, or 0.
 	unsavedFrom atomic.Uint64
+
+	// mendingSince is when the first attempt to mend the damage began, or 0. It belongs to the
+	// group's task.
+	mendingSince env.Instant
 
 	// openMu guards the fields below.
 	state   *appliedState  // nil while the partition is closed

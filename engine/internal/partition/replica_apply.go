@@ -140,7 +140,11 @@ func (g *replicaGroup) ApplyRecords(entries [][]byte, last uint64, from routing.
 		x, err := entry.Parse(b)
 		return err == nil && x.Kind != entry.Records
 	}
-	return g.Apply(slices.DeleteFunc(slices.Clone(entries), isState), last, from)
+	entries = slices.DeleteFunc(slices.Clone(entries), isState)
+	if err := g.skipHoles(entries); err != nil {
+		return err
+	}
+	return g.Apply(entries, last, from)
 }
 
 // apply applies a partition's entries, which come from the group's log or from a fill. The records

@@ -16,17 +16,9 @@ import (
 	"narad/segment"
 )
 
-// A copy of a replicated partition is intact or damaged. Nothing repairs one in place: its
-// directory is renamed to pN.aside-0, and a new one is filled (R7). A crash in between leaves the
-// partition without a directory, which is damage too, and so leads to the same steps.
-
-// Verify implements [routing.Replica].
-func (g *replicaGroup) Verify() error {
-	if err := g.checkPlaced(); err != nil {
-		return err
-	}
-	return g.each((*replica).verify)
-}
+// A fill never repairs a damaged copy in place: its directory is renamed to pN.aside-0, and a new
+// one is filled (R7). A crash in between leaves the partition without a directory, which is damage
+// too, and so leads to the same steps.
 
 // verify reads all the partition's consumer state and records. It requires openMu.
 func (r *replica) verify() error {
@@ -138,6 +130,7 @@ func (r *replica) startOver(base int64, fate topicdir.Kind) error {
 	p := r.p
 	r.forget()
 	r.dropExtent()
+	r.mendingSince = 0
 	r.partial = true
 	r.damage.Store(new(r.damageError(errPartial))) // so that a failure below leads here again
 	if err := r.replaceDir(fate); err != nil {

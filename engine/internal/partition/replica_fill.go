@@ -20,6 +20,7 @@ import (
 //   - If a run is merged away, the fill fails, and the next one keeps what has been copied.
 //   - If the topic is purged or deleted, the partition is left out. Its successor's entries are all
 //     later than the start of the fill.
+//   - If the source's copy is damaged, the partition is left out, and the fill reports that.
 //
 // Partitions thus end up at different points of the log, and its entries bring them together (R4).
 
@@ -38,14 +39,8 @@ var errPartial = errors.New("a fill has not finished")
 // for an incarnation that has ended.
 type fillSource func(request entry.Entry) ([]entry.Entry, error)
 
-// Fill implements [routing.Replica].
-func (g *replicaGroup) Fill(fetch func(request []byte) ([]byte, error)) error {
-	sh := g.shared
-	if !sh.gate.Enter() {
-		return topicdir.ErrClosed
-	}
-	defer sh.gate.Leave()
-	source := func(request entry.Entry) ([]entry.Entry, error) {
+func (sh *Shared) fillSource(fetch routing.Fetch) fillSource {
+	return func(request entry.Entry) ([]entry.Entry, error) {
 		if sh.gate.IsClosed() {
 			return nil, topicdir.ErrClosed
 		}
@@ -62,17 +57,47 @@ func (g *replicaGroup) Fill(fetch func(request []byte) ([]byte, error)) error {
 		}
 		return nil, ErrRetired
 	}
+}
+
+// Fill implements [routing.Replica].
+func (g *replicaGroup) Fill(fetch routing.Fetch) error {
+	sh := g.shared
+	if !sh.gate.Enter() {
+		return topicdir.ErrClosed
+	}
+	defer sh.gate.Leave()
+	source := sh.fillSource(fetch)
 
 	// The partitions that the source has entries for are those of its metastore version.
 	if _, err := source(entry.Entry{Kind: entry.AskVersion}); err != ErrRetired {
 		return errors.Join(err, routing.ErrNotReady)
 	}
+	var leftOut, unrepaired error
 	for _, r := range g.all() {
-		if err := r.fill(source); err != nil && err != ErrRetired {
+		switch err := r.fill(source); {
+		case err == nil || err == ErrRetired:
+		case !errors.Is(err, routing.ErrSourceDamaged):
 			return err
+		case r.locked(r.keepOwnCopy) == nil:
+			leftOut = err
+		default: // it needs another source, and the later partitions should not wait for that
+			unrepaired = err
 		}
 	}
-	return nil
+	if unrepaired == nil && leftOut != nil {
+		return fmt.Errorf("%w: %w", routing.ErrPartlyFilled, leftOut)
+	}
+	return unrepaired
+}
+
+// keepOwnCopy abandons the partition's fill, unless it is needed because the copy is damaged. It
+// requires openMu.
+func (r *replica) keepOwnCopy() error {
+	if _, _, err := r.open(); err != nil {
+		return err
+	}
+	r.fetched = nil
+	return r.verifyRuns() // an earlier fill may have installed a ledger, and then failed
 }
 
 // all returns the group's partitions, whether or not they have a directory here.

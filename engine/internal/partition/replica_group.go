@@ -71,6 +71,7 @@ type replicaGroup struct {
 	members []*replica   // see held; copied on write, because callers keep the slice
 	term    routing.Term // nil unless this node leads the group
 	witness entry.Witness
+	skipped []string // see Skipped
 }
 
 // add marks a partition as held, and makes it a member. It requires the partition's openMu.

@@ -40,6 +40,16 @@ func (g *replicaGroup) Serve(encoded []byte) (reply []byte, err error) {
 }
 
 func (r *replica) serve(request entry.Entry) (reply []byte, err error) {
+	if request.Kind == entry.AskReadable {
+		if err := r.locked(func() error { return nil }); err != nil {
+			return nil, err
+		}
+		reply, err = r.serveReadable(request.Offset, request.Offset+int64(min(request.ID, entry.MaxOffset)))
+		if r.p.absent() == ErrRetired { // the files may have been those of its successor
+			return nil, ErrRetired
+		}
+		return reply, err
+	}
 	var log *segment.Log
 	err = r.locked(func() (err error) {
 		var s *appliedState
@@ -198,9 +208,14 @@ func (r *replica) serveRecords(log *segment.Log, from int64, limit uint64) ([]by
 			break
 		}
 	}
+	return r.encodeRecords(from, records), nil
+}
+
+// encodeRecords returns a reply with the records from an offset on.
+func (r *replica) encodeRecords(from int64, records []segment.Record) []byte {
 	reply := r.entry(entry.Records, from)
 	if len(records) > 0 {
 		reply.StampMs = records[0].CommittedMs
 	}
-	return entry.AppendSized(nil, reply.EncodeRecords(records)), nil
+	return entry.AppendSized(nil, reply.EncodeRecords(records))
 }

@@ -143,12 +143,20 @@ func (r *replica) checkSkipped(log *segment.Log, base int64, records []segment.R
 		if err != nil {
 			return err
 		}
-		// The fields include a duplicate's verdict, which is each replica's own.
-		sameContent := bytes.Equal(got.Key, want.Key) && bytes.Equal(got.Payload, want.Payload)
-		compacted := got.IsTombstone() || want.IsTombstone()
-		if got.CommittedMs != want.CommittedMs || (!sameContent && !compacted) {
+		if !sameRecord(&got, want) {
 			return r.damaged(fmt.Errorf("its record at offset %d %w", offset, errDiverged))
 		}
 	}
 	return nil
+}
+
+// sameRecord reports whether two replicas agree on a record. It ignores the fields, which include a
+// duplicate's verdict, because that is each replica's own.
+func sameRecord(a, b *segment.Record) bool {
+	if a.IsStandIn() || b.IsStandIn() {
+		return true
+	}
+	sameContent := bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Payload, b.Payload)
+	compacted := a.IsTombstone() || b.IsTombstone()
+	return a.CommittedMs == b.CommittedMs && (sameContent || compacted)
 }

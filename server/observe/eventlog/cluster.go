@@ -85,7 +85,7 @@ func (l *Log) groupEvent(v group.Event) {
 		text += "; check the storage"
 	case group.LastCopyFailing:
 		level = slog.LevelError
-		text += `; if it is damaged, "narad cluster status" says how to save its messages and go on`
+		text += `; if it is damaged, "narad cluster status" says how to go on`
 	}
 	l.report(level, text, attrs...)
 }

@@ -82,6 +82,17 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 				`if it remains after the fill, or leaves no room for it, run "narad salvage" to get ` +
 				"back any messages that only it has, and then remove it",
 			partitionAttrs(v.Key, "dir", v.Dir)
+	case event.ReplicaMended:
+		text := "replaced unreadable records from other copies; check this node's disk"
+		if v.GivenUp > 0 {
+			text = "gave up the records of finished messages that no copy can read; check the disks"
+		}
+		return slog.LevelWarn, text,
+			partitionAttrs(v.Key, "from", v.From, "to", v.To, "given_up", v.GivenUp)
+	case event.ReplicaLost:
+		return slog.LevelError, "no copy of a partition was intact, so the recovery skips what this " +
+				`one lacks; run "narad salvage" on every node to get back what the others have`,
+			partitionAttrs(v.Key, "skipped", v.What)
 	case event.PartitionKept:
 		return slog.LevelWarn, "quarantined a partition that is newer than the metastore: " +
 			"raise the topic's partition count to deliver its messages", []any{"path", v.Path}

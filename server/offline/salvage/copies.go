@@ -26,14 +26,15 @@ func (r *Reader) superseded(log Item, from int64) map[recordID]bool {
 		return nil
 	}
 	var ids []recordID
-	r.scanIDs(log.Path, from, func(id recordID) { ids = append(ids, id) })
-	return r.inNewerCopy(path.Dir(log.Path), base.Key{Topic: log.Topic, Partition: log.Partition}, name, ids)
+	_, hasGaps := r.scanIDs(log.Path, from, func(id recordID) { ids = append(ids, id) })
+	s := newSearch(ids)
+	s.mayBeSkipped = hasGaps
+	return r.inNewerCopy(path.Dir(log.Path), base.Key{Topic: log.Topic, Partition: log.Partition}, name, s)
 }
 
-// inNewerCopy reports for each record whether a newer copy in topicDir has had it. after is the
-// name of the copy that the records come from, or "" if every copy counts as newer.
-func (r *Reader) inNewerCopy(topicDir string, at base.Key, after string, ids []recordID) map[recordID]bool {
-	s := newSearch(ids)
+// inNewerCopy reports for each record of s whether a newer copy in topicDir has had it. after is
+// the name of the copy that the records come from, or "" if every copy counts as newer.
+func (r *Reader) inNewerCopy(topicDir string, at base.Key, after string, s *search) map[recordID]bool {
 	r.searchServed(s, topicDir, at)
 	f := &finder{root: r.Root}
 	for _, e := range f.list(topicDir) {
@@ -50,6 +51,9 @@ type search struct {
 	found   map[recordID]bool // has a key for each wanted record
 	offsets map[int64]bool    // of those records
 	from    int64             // the lowest offset
+	// mayBeSkipped is set if the records come from a damaged copy. A recovery may then have found no
+	// intact one, and have gone on without some of them.
+	mayBeSkipped bool
 
 	matched    bool // a wanted record was seen
 	conflicted bool // a different record was seen at the offset of a wanted one
@@ -75,7 +79,7 @@ func (s *search) see(id recordID) {
 // searchServed finds the records that the served copy has, and those that it has had and removed.
 // It must be the first copy that s sees.
 func (r *Reader) searchServed(s *search, topicDir string, at base.Key) {
-	bounds := r.scanIDs(path.Join(topicDir, path.Base(topicdir.PartitionPath(at))), s.from, s.see)
+	bounds, _ := r.scanIDs(path.Join(topicDir, path.Base(topicdir.PartitionPath(at))), s.from, s.see)
 
 	// The records below bounds.Oldest are gone, so they cannot be compared. Without replicas,
 	// "narad repair" may have given them up undelivered, and they must be salvaged.
@@ -85,10 +89,10 @@ func (r *Reader) searchServed(s *search, topicDir string, at base.Key) {
 	}
 	// A replica removes only what is settled or expired. But a recovery of its group gives the
 	// offsets of lost records to new ones, so it may have removed other records than ours. Two
-	// things rule that out: the logs agree on a later record, and so on all before it; or there was
-	// no recovery.
+	// things rule that out: the logs agree on a later record, and so on all before it that the
+	// recovery has not skipped; or there was no recovery.
 	neverRecovered := group.Lineage == 1 && !s.conflicted
-	if !s.matched && !neverRecovered {
+	if agree := s.matched && !s.mayBeSkipped; !agree && !neverRecovered {
 		return
 	}
 	for id := range s.found { // order-free: each entry is set by itself
@@ -109,21 +113,23 @@ func (r *Reader) groupOf(at base.Key, identity uint64) *metastore.Group {
 
 // scanIDs visits a log's intact records from an offset on. It ignores errors, which only cause
 // repeats. It reads the bounds last, because a running node may remove records meanwhile.
-func (r *Reader) scanIDs(at string, from int64, visit func(recordID)) (bounds segment.StoredBounds) {
+func (r *Reader) scanIDs(
+	at string, from int64, visit func(recordID),
+) (bounds segment.StoredBounds, hasGaps bool) {
 	_ = within(r.Root, at, func(dir vfs.Dir) error {
 		err := segment.Scan(dir, segment.StoredBounds{}, segment.Visitor{
 			From: from,
 			Record: func(offset int64, rec segment.Record) error {
-				if offset >= from {
+				if offset >= from && !rec.IsStandIn() {
 					visit(recordID{offset, rec.CommittedMs})
 				}
 				return nil
 			},
-			Lost:    func(_, _ int64) {},
+			Lost:    func(_, _ int64) { hasGaps = true },
 			Segment: func(int64, error) {},
 		})
 		bounds = segment.ReadBounds(dir)
 		return err
 	})
-	return bounds
+	return bounds, hasGaps
 }

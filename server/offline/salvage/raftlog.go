@@ -39,7 +39,7 @@ func (r *Reader) readRaftLog(log Item) error {
 	partitions, err := r.scanRaftLog(log)
 	for _, l := range partitions {
 		topicDir := path.Join(path.Dir(log.Path), topicdir.Path(l.at.Topic))
-		applied := r.inNewerCopy(topicDir, l.at, "", l.order)
+		applied := r.inNewerCopy(topicDir, l.at, "", newSearch(l.order))
 		for _, id := range l.order {
 			rec, first := l.records[id]
 			if !first || applied[id] {

@@ -29,6 +29,9 @@ type Message struct {
 	Key, Payload []byte
 	StoredMs     int64 // Unix milliseconds
 	DueMs        int64 // when its delay or backoff ends, in Unix milliseconds; 0 if it has none
+	// AfterGap is set if an earlier record of its log is corrupt or missing, and not known to be
+	// settled. That record may have had the same key.
+	AfterGap bool
 }
 
 // Counts counts records.
@@ -156,7 +159,7 @@ func (r *Reader) readPartition(dir vfs.Dir, log Item) error {
 	bounds := segment.ReadBounds(dir)
 	acks := readAcks(dir, bounds.Identity)
 	acks.fanned = r.lowestCursor(dir, log, bounds.Identity)
-	seen := originals{}
+	seen, corruptBefore := originals{}, r.Counts.Corrupt
 	superseded := r.superseded(log, min(acks.Committed+1, acks.fanned))
 	return segment.Scan(dir, bounds, segment.Visitor{
 		Record: func(offset int64, rec segment.Record) error {
@@ -173,7 +176,7 @@ func (r *Reader) readPartition(dir vfs.Dir, log Item) error {
 				return nil
 			}
 			m := newMessage(log.Path, base.Key{Topic: log.Topic, Partition: log.Partition}, offset, rec)
-			m.DueMs = acks.open[offset]
+			m.DueMs, m.AfterGap = acks.open[offset], r.Counts.Corrupt > corruptBefore
 			return r.visit(m)
 		},
 		Lost: func(from, to int64) { r.Counts.Corrupt += acks.countUnsettled(from, to) },
