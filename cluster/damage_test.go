@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -69,7 +70,10 @@ func (c aged) flip(member int, key engine.Key, job string) {
 	b, err := vfs.ReadFile(dir, firstSegment, 1<<20)
 	require.NoError(c.t, err)
 	b[bytes.Index(b, []byte(job))] ^= 1
-	require.NoError(c.t, vfs.ReplaceFile(dir, firstSegment, b))
+	f, err := dir.Open(firstSegment)
+	require.NoError(c.t, err)
+	_, err = f.WriteAt(b, 0)
+	require.NoError(c.t, errors.Join(err, f.Sync(), f.Close()))
 }
 
 func (c aged) remove(member int, key engine.Key, files ...string) {
@@ -168,6 +172,25 @@ func TestDamageAmongFinishedJobsStopsNothing(t *testing.T) {
 			})
 		})
 	}
+}
+
+// One replica finds a record that all have lost, as a scrub would.
+func TestMendStopsNoOtherReplica(t *testing.T) {
+	runAged(t, func(c aged) {
+		c.Sleep(10 * time.Second)
+		finder := c.Others(c.Owner(first.Topic, first.Partition))[0]
+		finder.Kill()
+		for i := range c.Members {
+			c.flip(i, first, jobs[3])
+		}
+		finder.Start()
+		c.Sleep(30 * time.Second)
+		finder.Do(func(n *node.Node) { require.Contains(t, n.Groups()[0].Error, "offsets 3 to 3") })
+		for _, m := range c.Others(finder) {
+			m.Do(func(n *node.Node) { require.Empty(t, n.Groups()[0].Error) })
+		}
+		require.Equal(t, jobs, c.drain(second))
+	})
 }
 
 // A recovery gives up only what no copy has, and the group's other partition loses nothing.

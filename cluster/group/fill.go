@@ -147,12 +147,12 @@ func (r *replica) mend() (done bool, _ error) {
 	err := g.call(func() error { return g.machine.Mend(sources) })
 	switch {
 	case errors.Is(err, ErrDamaged):
-		r.damage = err // it says more about what is lost
 		return false, nil
 	case vfs.IsNoSpace(err): // a fill can make room by removing the damaged state
 		return false, nil
 	case err != nil:
 		r.backOff()
+		r.damage = err // it says what keeps the damage from being repaired
 		return true, err
 	}
 	if r.generation == generation {

@@ -146,7 +146,7 @@ type Replica interface {
 	Expect(witness []byte)
 	// Mend replaces the records that the replica cannot read with those of any source that can. It
 	// gives up those that none has if their messages are finished. It fails with
-	// [ErrReplicaDamaged] if damage remains, which a Fill may repair.
+	// [ErrReplicaDamaged] if the damage needs a Fill, and after any other error is called again.
 	Mend(sources []Fetch) error
 	// Fill brings the replica up to another, replacing what is damaged. It goes on past a partition
 	// that is damaged at the source, and then fails with [ErrPartlyFilled] or [ErrSourceDamaged].

@@ -46,8 +46,9 @@ const (
 	ReplyVersion // the source's metastore version; to another request: the incarnation has ended
 	ReplyEnd     // offset is the high watermark
 	ReplyRunSize // the run id has offset bytes
-	AskReadable  // for the first run that a damaged copy can read, of the id records from offset on
-	LastKind     = AskReadable
+	AskReadable  // for the first run that the files have, of the id records from offset on
+	ReplyLost    // follows that run if the source cannot read one of those records either
+	LastKind     = ReplyLost
 )
 
 const (

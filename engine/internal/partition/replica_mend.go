@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
 	"math"
+	"slices"
 	"time"
 
 	"narad/engine/event"
@@ -20,13 +20,16 @@ import (
 // can read them, and keeps all else. Unlike a fill, that needs no source that is intact or up to
 // date, because an offset has the same record on all replicas (R1). It also gives up nothing that
 // this copy can read, so two damaged copies can mend each other.
+//
+// A request of a mend never marks its source as damaged. If all copies have lost the same record,
+// one replica's finding would otherwise stop a group that is serving.
 
 const (
 	// maxMendBytes bounds the records that a mend holds in memory. More is left to a fill.
-	maxMendBytes = 64 << 20
-	// giveUpAfter is how long a mend waits for a silent replica, which may have the records of
-	// finished messages that the others have lost.
-	giveUpAfter = 5 * time.Second
+	maxMendBytes = 16 << 20
+	// giveUpAfter is how long a mend waits for a replica that is silent or behind, and may have the
+	// records of finished messages that the others have lost.
+	giveUpAfter = 3 * time.Second
 )
 
 var errNotMendable = errors.New("only a fill can repair it")
@@ -73,7 +76,7 @@ func (r *replica) mend(sources []routing.Fetch) error {
 	case err != nil:
 		return err
 	}
-	return r.locked(func() error { return m.finish(damage, len(sources)) })
+	return r.locked(func() error { return m.finish(damage) })
 }
 
 // closeIfDamaged returns the partition's damage, if any is known. The applied state stays in memory,
@@ -92,7 +95,7 @@ func (r *replica) closeIfDamaged() error {
 // mending is one attempt to mend a partition.
 type mending struct {
 	*replica
-	gaps []gap
+	gaps []*gap
 	end  int64 // of the log
 
 	records map[int64]segment.Record // those that the sources have supplied
@@ -105,26 +108,30 @@ type mending struct {
 // gap is a run of offsets that a copy cannot read.
 type gap struct {
 	segment.Range
-	before *segment.Record // the record at From-1, if there is one
-	// stampMs is the commit time for a stand-in: that of the record before, or else after.
-	stampMs int64
+	before, after *segment.Record // the records at From-1 and To, if there are any
+	lostElsewhere bool            // a source cannot read all of it either
+}
+
+// stampMs returns a commit time for a stand-in that keeps the log in order.
+func (g *gap) stampMs() int64 {
+	return cmp.Or(g.before, g.after, &segment.Record{}).CommittedMs
 }
 
 // findLost reads all the records of a closed log.
 func (r *replica) findLost() (*mending, error) {
 	m := &mending{replica: r, records: map[int64]segment.Record{}}
 	var last *segment.Record
-	err := r.scan(0, func(offset int64, rec segment.Record) error {
-		if last == nil && len(m.gaps) > 0 {
-			m.gaps[0].stampMs = rec.CommittedMs
+	_, err := r.scan(0, func(offset int64, rec segment.Record) error {
+		if n := len(m.gaps); n > 0 && m.gaps[n-1].To == offset {
+			m.gaps[n-1].after = &rec
 		}
 		last, m.end = &rec, offset+1
 		return nil
 	}, func(from, to int64) {
 		if n := len(m.gaps); n > 0 && m.gaps[n-1].To == from { // it continues in the next file
 			m.gaps[n-1].To = to
-		} else if m.gaps = append(m.gaps, gap{Range: segment.Range{From: from, To: to}}); last != nil {
-			m.gaps[n].before, m.gaps[n].stampMs = last, last.CommittedMs
+		} else {
+			m.gaps = append(m.gaps, &gap{Range: segment.Range{From: from, To: to}, before: last})
 		}
 		m.end = to
 	})
@@ -132,21 +139,23 @@ func (r *replica) findLost() (*mending, error) {
 }
 
 // scan reads the partition's files from about an offset on, even if its log cannot be opened. It
-// fails after any I/O error, since the offsets that were reported as lost may not be.
+// returns the log's oldest offset. It fails after any I/O error, since the offsets that were
+// reported as lost may not be.
 func (r *replica) scan(
 	from int64, record func(int64, segment.Record) error, lost func(from, to int64),
-) error {
+) (oldest int64, _ error) {
 	p, sh := r.p, r.p.shared
 	dir, err := sh.root.OpenDir(p.path())
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer dir.Close()
 	if err := sh.dirs.Belongs(dir, p.key, p.info.ID); err != nil {
-		return err
+		return 0, err
 	}
 	var failed error
-	err = segment.Scan(dir, segment.ReadBounds(dir), segment.Visitor{
+	bounds := segment.ReadBounds(dir)
+	err = segment.Scan(dir, bounds, segment.Visitor{
 		From: from,
 		Lost: lost,
 		Record: func(offset int64, rec segment.Record) error {
@@ -157,11 +166,11 @@ func (r *replica) scan(
 		},
 		Segment: func(_ int64, err error) { failed = cmp.Or(failed, err) },
 	})
-	return cmp.Or(err, failed)
+	return bounds.Oldest, cmp.Or(err, failed)
 }
 
 // firstLacking returns the first offset of a gap that no source has accounted for, or its end.
-func (m *mending) firstLacking(g gap) int64 {
+func (m *mending) firstLacking(g *gap) int64 {
 	for offset := max(g.From, m.removedBelow); offset < g.To; offset++ {
 		if _, supplied := m.records[offset]; !supplied {
 			return offset
@@ -174,6 +183,9 @@ func (m *mending) firstLacking(g gap) int64 {
 func (m *mending) ask(sources []routing.Fetch) error {
 	var failed error
 	for _, fetch := range sources {
+		if !slices.ContainsFunc(m.gaps, m.lacksAny) {
+			break
+		}
 		err := m.askOne(m.p.shared.fillSource(fetch))
 		switch {
 		case err == ErrRetired || errors.Is(err, errNotMendable):
@@ -189,28 +201,29 @@ func (m *mending) ask(sources []routing.Fetch) error {
 	return nil
 }
 
+func (m *mending) lacksAny(g *gap) bool { return m.firstLacking(g) < g.To }
+
+// askOne asks a source for each open gap, and for the records on both sides of it.
 func (m *mending) askOne(source fillSource) error {
-	kind := entry.AskRecords
+	if _, err := source(entry.Entry{Kind: entry.AskVersion}); err != ErrRetired {
+		return cmp.Or(err, entry.ErrMalformed)
+	}
 	for _, g := range m.gaps {
-		if m.firstLacking(g) == g.To {
+		if !m.lacksAny(g) {
 			continue
 		}
-		next := g.From
-		if g.before != nil {
-			next--
-		}
-		for next < g.To {
-			request := m.entry(kind, next)
-			request.ID = uint64(g.To - next)
+		for next := max(g.From-1, 0); next <= g.To; {
+			request := m.entry(entry.AskReadable, next)
+			request.ID = uint64(g.To + 1 - next)
 			reply, err := source(request)
-			if kind == entry.AskRecords && errors.Is(err, routing.ErrSourceDamaged) {
-				kind = entry.AskReadable
-				continue
+			if err != nil && err != ErrRetired { // an older node knows only the request of a fill
+				request.Kind = entry.AskRecords
+				reply, err = source(request)
 			}
 			if err != nil {
 				return err
 			}
-			if next, err = m.take(g, request, reply[0]); err != nil {
+			if next, err = m.take(g, request, reply); err != nil {
 				return err
 			}
 		}
@@ -218,53 +231,69 @@ func (m *mending) askOne(source fillSource) error {
 	return nil
 }
 
-// take notes a reply's records, and returns the offset to ask for next.
-func (m *mending) take(g gap, request, reply entry.Entry) (next int64, _ error) {
-	if reply.Kind != entry.Records || reply.Offset < request.Offset {
+// take notes a reply, and returns the offset to ask for next.
+func (m *mending) take(g *gap, request entry.Entry, reply []entry.Entry) (next int64, _ error) {
+	run := reply[0]
+	if run.Kind != entry.Records || run.Offset < request.Offset {
 		return 0, entry.ErrMalformed
 	}
-	records, err := reply.AppendRecords(nil)
+	records, err := run.AppendRecords(nil)
 	if err != nil {
 		return 0, err
 	}
-	if request.Kind == entry.AskRecords && reply.Offset > request.Offset {
-		m.removedBelow = max(m.removedBelow, reply.Offset)
+	if request.Kind == entry.AskRecords && run.Offset > request.Offset {
+		m.removedBelow = max(m.removedBelow, run.Offset)
+	}
+	for _, x := range reply[1:] {
+		if x.Kind == entry.Oldest {
+			m.removedBelow = max(m.removedBelow, x.Offset)
+		}
+		g.lostElsewhere = g.lostElsewhere || x.Kind == entry.ReplyLost
 	}
 	for i, rec := range records {
-		offset := reply.Offset + int64(i)
-		// The file of another log looks like one with gaps, and closing them would hide that (R8).
-		if offset < g.From && !sameRecord(g.before, &rec) {
+		offset := run.Offset + int64(i)
+		if !g.fits(offset, &rec) {
 			return 0, errNotMendable
 		}
 		if _, supplied := m.records[offset]; !supplied && g.From <= offset && offset < g.To {
 			m.records[offset] = rec
 		}
 	}
-	if m.bytes += len(reply.Body); m.bytes > maxMendBytes {
+	if m.bytes += len(run.Body); m.bytes > maxMendBytes && m.lacksAny(g) {
 		return 0, errNotMendable
 	}
 	if len(records) == 0 {
-		return g.To, nil
+		return g.To + 1, nil
 	}
-	return reply.Offset + int64(len(records)), nil
+	return run.Offset + int64(len(records)), nil
+}
+
+// fits reports whether a source's record agrees with the gap's neighbors. The frames of another log
+// look like ones with gaps between them, and closing those would hide that (R8).
+func (g *gap) fits(offset int64, rec *segment.Record) bool {
+	switch {
+	case offset == g.From-1 && g.before != nil:
+		return sameRecord(g.before, rec)
+	case offset == g.To && g.after != nil:
+		return sameRecord(g.after, rec)
+	}
+	return true
 }
 
 // finish closes the gaps that it can, and returns the damage that remains. It requires openMu.
-func (m *mending) finish(damage error, sources int) error {
+func (m *mending) finish(damage error) error {
 	waited := m.p.shared.env.Now() >= m.mendingSince.Add(giveUpAfter)
 	var have []segment.Range
 	var unmended error
 	for _, g := range m.gaps {
-		lack := fmt.Errorf("no copy that responds can read all of offsets %d to %d", g.From, g.To-1)
+		finished := m.lacksAny(g) && m.answers > 0 && m.lacksOnlyFinished(g)
 		switch {
-		case m.firstLacking(g) == g.To:
+		case !m.lacksAny(g) || finished && waited:
 			have = append(have, g.Range)
-		case m.answers == 0 || !m.lacksOnlyFinished(g):
-			unmended = m.damageError(lack)
-		case m.answers == sources || waited:
-			have = append(have, g.Range)
-		case unmended == nil:
-			unmended = fmt.Errorf("%w: %s: %w", routing.ErrNotReady, m.p.key, lack)
+		case finished || g.lostElsewhere:
+			// A fill would set this copy aside, and then stop its source at the same record.
+			unmended = fmt.Errorf("%s is damaged, and no copy that responds can read all of offsets %d to %d",
+				m.p.key, g.From, g.To-1)
 		}
 	}
 
@@ -277,7 +306,7 @@ func (m *mending) finish(damage error, sources int) error {
 		return err
 	case unmended != nil:
 		return unmended
-	case len(mended) == 0 || m.partial:
+	case len(have) < len(m.gaps) || len(mended) == 0 || m.partial:
 		return damage
 	}
 	m.damage.Store(nil)
@@ -298,7 +327,7 @@ func (m *mending) givenUp(r segment.Range) (count int64) {
 
 // lacksOnlyFinished reports whether no consumer and no child needs any record that a gap still
 // lacks. It reports false if the consumer state cannot be read. It requires openMu.
-func (m *mending) lacksOnlyFinished(g gap) bool {
+func (m *mending) lacksOnlyFinished(g *gap) bool {
 	if m.state == nil {
 		if err := m.inDir(func(dir vfs.Dir) error { return m.load(dir, m.end) }); err != nil {
 			return false
@@ -334,7 +363,7 @@ func (m *mending) rewrite(have []segment.Range) (mended []segment.Range, err err
 		}
 		rec, supplied := m.records[offset]
 		if !supplied {
-			rec = segment.StandIn(max(stampMs, gaps[0].stampMs))
+			rec = segment.StandIn(max(stampMs, gaps[0].stampMs()))
 		}
 		stampMs = rec.CommittedMs
 		return rec
@@ -348,27 +377,47 @@ func (m *mending) rewrite(have []segment.Range) (mended []segment.Range, err err
 
 var errEnough = errors.New("the reply is complete")
 
-// serveReadable returns the first run of records in [from, to) that the files have, whatever else
-// is wrong with the copy.
-func (r *replica) serveReadable(from, to int64) ([]byte, error) {
+// serveReadable answers an [entry.AskReadable] from the files, whatever else is wrong with the copy.
+func (r *replica) serveReadable(request entry.Entry) ([]byte, error) {
+	err := r.locked(func() error {
+		r.p.queue.mu.Lock()
+		log := r.p.log
+		r.p.queue.mu.Unlock()
+		if log != nil {
+			_ = log.Flush() // the next sync reports a failure
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	from, to := request.Offset, request.Offset+int64(min(request.ID, entry.MaxOffset))
 	var records []segment.Record
-	size := 0
-	err := r.scan(from, func(offset int64, rec segment.Record) error {
+	first, size, hasLost := from, 0, false
+	oldest, err := r.scan(from, func(offset int64, rec segment.Record) error {
 		switch {
 		case offset < from:
 			return nil
 		case offset >= to || size >= r.limit(entry.TargetBytes):
 			return errEnough
 		case len(records) == 0:
-			from = offset
-		case offset != from+int64(len(records)):
+			first = offset
+		case offset != first+int64(len(records)):
 			return errEnough
 		}
 		records, size = append(records, rec), size+rec.Size()+entry.MinRecordBytes
 		return nil
-	}, func(_, _ int64) {})
-	if err != nil && err != errEnough && !errors.Is(err, fs.ErrNotExist) {
+	}, func(lostFrom, lostTo int64) { hasLost = hasLost || from < lostTo && lostFrom < to })
+	switch {
+	case r.p.absent() == ErrRetired: // the files may have been those of its successor
+		return nil, ErrRetired
+	case err != nil && err != errEnough && !isDataLoss(err):
 		return nil, err
 	}
-	return r.encodeRecords(from, records), nil
+	reply := append(r.encodeRecords(first, records), encodeReply(r.entry(entry.Oldest, oldest))...)
+	if hasLost {
+		reply = append(reply, encodeReply(r.entry(entry.ReplyLost, 0))...)
+	}
+	return reply, nil
 }

@@ -41,14 +41,7 @@ func (g *replicaGroup) Serve(encoded []byte) (reply []byte, err error) {
 
 func (r *replica) serve(request entry.Entry) (reply []byte, err error) {
 	if request.Kind == entry.AskReadable {
-		if err := r.locked(func() error { return nil }); err != nil {
-			return nil, err
-		}
-		reply, err = r.serveReadable(request.Offset, request.Offset+int64(min(request.ID, entry.MaxOffset)))
-		if r.p.absent() == ErrRetired { // the files may have been those of its successor
-			return nil, ErrRetired
-		}
-		return reply, err
+		return r.serveReadable(request)
 	}
 	var log *segment.Log
 	err = r.locked(func() (err error) {
