@@ -201,7 +201,10 @@ func TestRecoveryWithoutAnIntactCopy(t *testing.T) {
 		skipped string
 	}{
 		"an open job": {
-			func(c aged, i int) { c.flip(i, first, jobs[2]) },
+			func(c aged, i int) {
+				c.flip(i, first, jobs[2])
+				c.flip(i, first, jobs[i%2*2+1]) // another copy has this one
+			},
 			[]string{jobs[1], jobs[3]}, "offsets 2 to 2 of " + first.String(),
 		},
 		"the last frame": {

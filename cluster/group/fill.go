@@ -273,40 +273,47 @@ func (r *replica) source() uint64 {
 	return others[r.fills%len(others)].ID
 }
 
+// fetcher returns a Fetch for a source. A fill can be long, and a source can hang. So it gives up as
+// soon as the replica has no more use for it, or there is a leader to ask instead of a silent source.
 func (r *replica) fetcher(member string, request fetchRequest) Fetch {
-	return func(data []byte) ([]byte, error) { return r.fetch(member, request, data) }
+	g := r.g
+	return g.fetcher(member, request, func() bool { return g.replica != r }, func() bool {
+		silent := g.n.env.Now() > r.contact(request.ID).heard.Add(electionTimeout)
+		return silent && r.leader != 0 && r.leader != request.ID
+	})
 }
 
-func (r *replica) fetch(member string, request fetchRequest, data []byte) ([]byte, error) {
-	g, n := r.g, r.g.n
-	request.Data = data
-	call := n.o.Calls.Start(rpc.Call{
-		Peer: member, Op: wire.OpGroupFetch, Body: &request, Budget: fetchBudget, Bulk: true,
-	})
-	// A fill can be long, and a source can hang. Give up as soon as the replica has no more use for
-	// it, or there is a leader to ask instead of a silent source.
-	for !call.Await(n.env.Now().Add(tick)) {
-		n.mu.Lock()
-		silent := n.env.Now() > r.contact(request.ID).heard.Add(electionTimeout)
-		replaced := silent && r.leader != 0 && r.leader != request.ID
-		abandon := g.replica != r || replaced
-		n.mu.Unlock()
-		if abandon {
-			call.Cancel()
+// fetcher returns a Fetch that fails once it is useless, and stops waiting for a source that has
+// been replaced. Both functions run under the node's mutex.
+func (g *group) fetcher(member string, request fetchRequest, useless, replaced func() bool) Fetch {
+	n := g.n
+	return func(data []byte) ([]byte, error) {
+		request := request // the transport may still be reading the last one
+		request.Data = data
+		call := n.o.Calls.Start(rpc.Call{
+			Peer: member, Op: wire.OpGroupFetch, Body: &request, Budget: fetchBudget, Bulk: true,
+		})
+		for !call.Await(n.env.Now().Add(tick)) {
+			n.mu.Lock()
+			abandon := useless() || replaced()
+			n.mu.Unlock()
+			if abandon {
+				call.Cancel()
+			}
 		}
+		var reply wire.Raw
+		if err := call.Wait(&reply); wire.StatusOf(err) == wire.Gone {
+			return nil, fmt.Errorf("%w: %v", ErrSourceDamaged, err)
+		} else if err != nil {
+			return nil, err
+		}
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if useless() || g.obsolete() != nil {
+			return nil, rpc.ErrCancelled
+		}
+		return reply, nil
 	}
-	var reply wire.Raw
-	if err := call.Wait(&reply); wire.StatusOf(err) == wire.Gone {
-		return nil, fmt.Errorf("%w: %v", ErrSourceDamaged, err)
-	} else if err != nil {
-		return nil, err
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if g.replica != r || g.obsolete() != nil {
-		return nil, rpc.ErrCancelled
-	}
-	return reply, nil
 }
 
 func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
@@ -323,7 +330,7 @@ func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
 	n.serving++
 	n.mu.Unlock()
 
-	reply, err := source.g.machine.Serve(request.Data)
+	reply, err := source.machine.Serve(request.Data)
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -335,28 +342,30 @@ func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
 		return nil, errNotSource // it may have read a state that was being discarded
 	}
 	if errors.Is(err, ErrDamaged) {
-		if source.damage == nil && !source.g.log.state.NeedsFill { // or else this is no news
-			source.noteDamage(err)
+		// Unless the replica is being repaired already, this is news.
+		if r := source.replica; r != nil && r.damage == nil && !source.log.state.NeedsFill {
+			r.noteDamage(err)
 		}
 		return nil, wire.Errorf(wire.Gone, "%v", err)
 	}
 	return new(wire.Raw(reply)), err
 }
 
-// sourceFor returns the replica that can answer a request, or nil. Each request is checked, because
-// a source that restarts during a fill goes back to its last sync. Damage is no obstacle, since the
-// state machine refuses the parts that have any.
-func (n *Node) sourceFor(request *fetchRequest) *replica {
-	if n.groups == nil {
+// sourceFor returns the group whose replica can answer a request, or nil. Each request is checked,
+// because a source that restarts during a fill goes back to its last sync. Damage is no obstacle,
+// since the state machine refuses the parts that have any.
+func (n *Node) sourceFor(request *fetchRequest) *group {
+	if n.groups == nil || n.closed {
 		return nil
 	}
 	g := n.groups[request.Group]
-	r := g.replica
-	if r == nil || r.id != request.ID || r.lineage != request.Lineage {
+	stranded := g.placement != nil && g.placement.Stranded && g.obsolete() == nil
+	isMeant := g.log.state.ID == request.ID && g.log.state.Lineage == request.Lineage
+	if !isMeant || g.replica == nil && !stranded {
 		return nil
 	}
 	if g.log.applied.Index < max(request.Applied, 1) {
 		return nil
 	}
-	return r
+	return g
 }

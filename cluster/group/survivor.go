@@ -64,8 +64,10 @@ func (g *group) mayResume() bool {
 	if g.n.cannotWrite() != nil { // a recovery would wait for the disk too
 		return true
 	}
-	starting := g.replica == nil
-	elected := g.replica != nil && g.replica.lead != nil
+	// Damaged replicas vote, but take no entries. The leader that they elect gets nowhere.
+	r := g.replica
+	starting := r == nil
+	elected := r != nil && r.lead != nil && r.committed >= r.lead.first
 	return (starting || elected) && g.unfit() == nil
 }
 
@@ -142,8 +144,14 @@ func (g *group) verify() error {
 		}
 	}
 	var loss Loss
+	sources := g.strandedSources()
 	err := g.call(func() (err error) {
 		loss, err = g.machine.Verify()
+		if errors.Is(err, ErrDamaged) && len(sources) > 0 {
+			// Nothing may have read the damaged part before, and the others will soon be discarded.
+			_ = g.machine.Mend(sources) // Verify tells what remains
+			loss, err = g.machine.Verify()
+		}
 		return err
 	})
 	if err != nil && !errors.Is(err, ErrDamaged) {
@@ -154,4 +162,20 @@ func (g *group) verify() error {
 	damaged := err != nil || l.state.NeedsFill
 	g.end = &LogEnd{Damaged: damaged, Loss: loss, Lineage: l.state.Lineage, Term: term, Index: l.last()}
 	return nil
+}
+
+// strandedSources returns the other replicas of a stranded group, or else nothing.
+func (g *group) strandedSources() (sources []Fetch) {
+	p := g.placement
+	if !p.Stranded {
+		return nil
+	}
+	tooLate := func() bool { return g.n.closed || !g.placement.Stranded }
+	for _, seat := range slices.Concat(p.Wanted, p.Leaving) {
+		if seat.Member != g.n.o.Self {
+			request := fetchRequest{Group: g.number, Lineage: g.log.state.Lineage, ID: seat.ID}
+			sources = append(sources, g.fetcher(seat.Member, request, tooLate, tooLate))
+		}
+	}
+	return sources
 }

@@ -86,6 +86,8 @@ type replica struct {
 	buffer  segment.Buffer // the log's, while that is open
 	partial bool
 	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
+	// borrowed has the records from a mend that lacked others, in case a recovery follows.
+	borrowed map[int64]segment.Record
 	// cursors are the fan-out cursors that this node last saved, as the leader of cursorsTerm. They
 	// are still current if a failed handover gives it another tenure in that term.
 	cursors     []savedCursor
@@ -144,7 +146,7 @@ func (r *replica) forget() {
 	r.state = nil
 	r.unsavedFrom.Store(0)
 	r.partial = false
-	r.fetched = nil
+	r.fetched, r.borrowed = nil, nil
 	r.damage.Store(nil)
 }
 

@@ -297,9 +297,14 @@ func (m *mending) finish(damage error) error {
 		}
 	}
 
+	m.borrowed = m.records
 	mended, err := m.rewrite(have)
 	for _, r := range mended {
-		m.p.shared.emit(event.ReplicaMended{Key: m.p.key, From: r.From, To: r.To, GivenUp: m.givenUp(r)})
+		v := event.ReplicaMended{Key: m.p.key, From: r.From, To: r.To}
+		for _, lost := range m.givenUp(r) {
+			v.GivenUp += lost.To - lost.From
+		}
+		m.p.shared.emit(v)
 	}
 	switch {
 	case err != nil:
@@ -310,19 +315,24 @@ func (m *mending) finish(damage error) error {
 		return damage
 	}
 	m.damage.Store(nil)
-	m.mendingSince = 0
+	m.mendingSince, m.borrowed = 0, nil
 	_, _, err = m.open()
 	return err
 }
 
-// givenUp counts the offsets in r that no source has supplied or removed.
-func (m *mending) givenUp(r segment.Range) (count int64) {
+// givenUp returns the offsets in r that no source has supplied or removed.
+func (m *mending) givenUp(r segment.Range) (all []segment.Range) {
 	for offset := max(r.From, m.removedBelow); offset < r.To; offset++ {
-		if _, supplied := m.records[offset]; !supplied {
-			count++
+		if _, supplied := m.records[offset]; supplied {
+			continue
+		}
+		if n := len(all); n > 0 && all[n-1].To == offset {
+			all[n-1].To++
+		} else {
+			all = append(all, segment.Range{From: offset, To: offset + 1})
 		}
 	}
-	return count
+	return all
 }
 
 // lacksOnlyFinished reports whether no consumer and no child needs any record that a gap still

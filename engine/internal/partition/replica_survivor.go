@@ -128,7 +128,8 @@ func (r *replica) acceptLoss() error {
 	return nil
 }
 
-// skipLostRecords replaces the records that cannot be read with stand-ins.
+// skipLostRecords replaces the records that cannot be read with stand-ins, unless the last mend
+// has found them on another replica.
 func (r *replica) skipLostRecords() error {
 	m, err := r.findLost()
 	if err != nil {
@@ -138,9 +139,15 @@ func (r *replica) skipLostRecords() error {
 	for _, g := range m.gaps {
 		all = append(all, g.Range)
 	}
-	skipped, err := m.rewrite(all)
-	for _, gap := range skipped {
-		r.reportSkipped(gap)
+	m.records = r.borrowed
+	closed, err := m.rewrite(all)
+	for _, gap := range closed {
+		for _, skipped := range m.givenUp(gap) {
+			r.reportSkipped(skipped)
+		}
+	}
+	if err == nil {
+		r.borrowed = nil
 	}
 	r.damage.Store(nil) // verify finds any other damage again
 	return err
