@@ -197,3 +197,13 @@ func TestCopyOnItsOwnIsReadInFull(t *testing.T) {
 	got, _ := twoOldCopies().readAll(t, served+".aside-0", "")
 	require.Equal(t, []string{"shared", "lost"}, got)
 }
+
+// A stand-in has the commit time of its neighbor, which the lost record may have had too.
+func TestRecordThatARecoveryHasSkipped(t *testing.T) {
+	standIn := record.AppendRecordFields(nil, nil, 1, record.StandIn(), nil)
+	got, _ := files{
+		served + firstSegment:              record.AppendFrame(logFrame(0, "a"), 1, standIn),
+		served + ".aside-0" + firstSegment: slices.Concat(logFrame(0, "a"), logFrame(1, "b")),
+	}.readKept(t)
+	require.Equal(t, []string{"b"}, got)
+}
