@@ -36,8 +36,8 @@
 //	    failed sync produces that state.
 //	G11 Each record that came from a WAL can be found by its origin (Stored). Retention keeps
 //	    records that may still be resent (Options.MayResend); RemoveWhile leaves that to its caller.
-//	G12 Only Compact changes a sealed segment of an open log, by replacing its file atomically. Every
-//	    offset keeps its origin and commit time, and every needed record all of its bytes
+//	G12 Only Compact changes a sealed segment of an open log, by replacing its file atomically.
+//	    Every offset keeps its origin and commit time, and every needed record all of its bytes
 //	    (compact.go). Mend does the same to put lost records back into a closed log (mend.go).
 //	G13 Only the newest file may have zeros after its last frame. They are durably gone before the
 //	    next file is created, and recovery takes them for the end of the file (padding.go).

@@ -67,9 +67,9 @@ type StateMachine interface {
 	// log from an older position must therefore converge on the same state. Apply should fail
 	// rather than wait.
 	Apply(entries []Entry) error
-	// ApplyRecords replaces Apply for the last entries of a survivor that was damaged, or whose fill
-	// was cut short. Its state may be ahead of all of them, and no later entries would make up for a
-	// step back. It may also lack what they continue.
+	// ApplyRecords replaces Apply for the last entries of a survivor that was damaged, or whose
+	// fill was cut short. Its state may be ahead of all of them, and no later entries would make up
+	// for a step back. It may also lack what they continue.
 	ApplyRecords(entries []Entry) error
 	// Sync makes the state durable.
 	Sync() error
@@ -135,10 +135,10 @@ type StateMachine interface {
 	// Steps returns a count that rises as any call gets on with its work, so that a long call is
 	// not taken for a stalled one. It runs under the node's mutex.
 	Steps() uint64
-	// Serve answers a request of another replica's Mend, Fill or Trim with at most [MaxEntry] bytes.
-	// It runs concurrently with all other methods, even while the replica is damaged or being filled.
-	// It must fail with [ErrDamaged] for a part that is behind the applied entries because of that,
-	// also after a restart.
+	// Serve answers a request of another replica's Mend, Fill or Trim with at most [MaxEntry]
+	// bytes. It runs concurrently with all other methods, even while the replica is damaged or
+	// being filled. It must fail with [ErrDamaged] for a part that is behind the applied entries
+	// because of that, also after a restart.
 	Serve(request []byte) ([]byte, error)
 }
 

@@ -23,9 +23,9 @@
 //	    state machine's witness of that sync.
 //	G5  A snapshot has no data. Raft sees it only after the state machine has been filled, from a
 //	    replica that has applied at least as much, and synced. Nothing is applied between the start
-//	    of a fill and the end of a successful one, even across a restart. A damaged replica is still a
-//	    source for its intact parts. A survivor has no source left: it gives up what is damaged, and
-//	    applies only the records of its entries.
+//	    of a fill and the end of a successful one, even across a restart. A damaged replica is
+//	    still a source for its intact parts. A survivor has no source left: it gives up what is
+//	    damaged, and applies only the records of its entries.
 //	G6  A Raft ID is drawn at random, and stored in the log that it names before anyone learns it.
 //	    A replica that may have lost any part of that log never uses the ID again. Messages for
 //	    another ID or lineage are dropped.

@@ -273,8 +273,9 @@ func (r *replica) source() uint64 {
 	return others[r.fills%len(others)].ID
 }
 
-// fetcher returns a Fetch for a source. A fill can be long, and a source can hang. So it gives up as
-// soon as the replica has no more use for it, or there is a leader to ask instead of a silent source.
+// fetcher returns a Fetch for a source. A fill can be long, and a source can hang. So it gives up
+// as soon as the replica has no more use for it, or there is a leader to ask instead of a silent
+// source.
 func (r *replica) fetcher(member string, request fetchRequest) Fetch {
 	g := r.g
 	return g.fetcher(member, request, func() bool { return g.replica != r }, func() bool {

@@ -108,9 +108,9 @@ func Survivor(ends []LogEnd) int {
 }
 
 // compareEnds orders replicas from worst to best. An empty one, as on a wiped node, is the worst. A
-// damaged one comes next, because nothing would be left to fill it from, and the more so if it lacks
-// whole parts. Raft's order decides then, so the best of an intact majority has every committed
-// entry. Among equal logs, the one that lacks the fewest records wins.
+// damaged one comes next, because nothing would be left to fill it from, and the more so if it
+// lacks whole parts. Raft's order decides then, so the best of an intact majority has every
+// committed entry. Among equal logs, the one that lacks the fewest records wins.
 func compareEnds(a, b LogEnd) int {
 	return cmp.Or(
 		compareBools(a.Index > 0, b.Index > 0),

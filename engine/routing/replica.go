@@ -127,8 +127,8 @@ type Replica interface {
 	// idempotent, and older entries over a newer state converge. It fails with [ErrNotReady],
 	// [ErrReplicaDamaged] or an I/O error, and the same entries must then be applied again.
 	Apply(entries [][]byte, last uint64, from Clock) error
-	// ApplyRecords is like Apply, but leaves the consumer state as it is, and skips the offsets that
-	// are missing before the entries.
+	// ApplyRecords is like Apply, but leaves the consumer state as it is, and skips the offsets
+	// that are missing before the entries.
 	ApplyRecords(entries [][]byte, last uint64, from Clock) error
 	// Sync makes everything that was applied durable.
 	Sync() error
@@ -157,8 +157,8 @@ type Replica interface {
 	// the start. It fails with [ErrReplicaDamaged] or an I/O error, and later tries that one again.
 	// It also retries the removals of old records that Apply has left unfinished.
 	Probe() error
-	// Serve answers a request of Mend, Fill or Trim. It fails with [ErrReplicaDamaged] if the request
-	// needs an intact copy of a partition, and this one is damaged or partly filled.
+	// Serve answers a request of Mend, Fill or Trim. It fails with [ErrReplicaDamaged] if the
+	// request needs an intact copy of a partition, and this one is damaged or partly filled.
 	Serve(request []byte) ([]byte, error)
 	// SetAside durably empties the replica. Each partition that has records becomes a quarantined
 	// copy, as a damaged one does in Fill.
@@ -171,8 +171,8 @@ type Replica interface {
 	// AcceptLoss durably gives up whatever Verify finds missing or corrupt, so that the replica is
 	// intact. Only ApplyRecords may follow it for the entries that are already in the log.
 	AcceptLoss() error
-	// Skipped describes what AcceptLoss and ApplyRecords have given up since the last Verify, one line
-	// for each loss. It does not block, and may overlap with other calls.
+	// Skipped describes what AcceptLoss and ApplyRecords have given up since the last Verify, one
+	// line for each loss. It does not block, and may overlap with other calls.
 	Skipped() []string
 
 	// Lead starts serving the partitions. All earlier entries must have been applied. It fails like

@@ -43,8 +43,8 @@ func (r Record) Tombstone(dst Fields, digest bool) Record {
 // standInValue is the value of fieldTombstone in a stand-in. It is too short for a digest.
 var standInValue = []byte{0}
 
-// StandIn returns the fields of a tombstone that takes the place of a record which is lost for good.
-// Unlike other tombstones, it has neither the origin nor the commit time of that record.
+// StandIn returns the fields of a tombstone that takes the place of a record which is lost for
+// good. Unlike other tombstones, it has neither the origin nor the commit time of that record.
 func StandIn() Fields { return AppendField(nil, fieldTombstone, standInValue) }
 
 // IsStandIn reports whether f, a result of [Fields.OfMessage], comes from [StandIn].

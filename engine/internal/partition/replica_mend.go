@@ -79,8 +79,8 @@ func (r *replica) mend(sources []routing.Fetch) error {
 	return r.locked(func() error { return m.finish(damage) })
 }
 
-// closeIfDamaged returns the partition's damage, if any is known. The applied state stays in memory,
-// since the group will not apply its entries again. It requires openMu.
+// closeIfDamaged returns the partition's damage, if any is known. The applied state stays in
+// memory, since the group will not apply its entries again. It requires openMu.
 func (r *replica) closeIfDamaged() error {
 	if r.state == nil && r.damage.Load() == nil {
 		return nil
@@ -387,7 +387,8 @@ func (m *mending) rewrite(have []segment.Range) (mended []segment.Range, err err
 
 var errEnough = errors.New("the reply is complete")
 
-// serveReadable answers an [entry.AskReadable] from the files, whatever else is wrong with the copy.
+// serveReadable answers an [entry.AskReadable] from the files, whatever else is wrong with the
+// copy.
 func (r *replica) serveReadable(request entry.Entry) ([]byte, error) {
 	err := r.locked(func() error {
 		r.p.queue.mu.Lock()

@@ -51,8 +51,8 @@ type search struct {
 	found   map[recordID]bool // has a key for each wanted record
 	offsets map[int64]bool    // of those records
 	from    int64             // the lowest offset
-	// mayBeSkipped is set if the records come from a damaged copy. A recovery may then have found no
-	// intact one, and have gone on without some of them.
+	// mayBeSkipped is set if the records come from a damaged copy. A recovery may then have found
+	// no intact one, and have gone on without some of them.
 	mayBeSkipped bool
 
 	matched    bool // a wanted record was seen
