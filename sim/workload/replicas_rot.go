@@ -9,7 +9,9 @@ import (
 	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/check"
 	"narad/sim/disk"
+	"narad/sim/history"
 )
 
 // This file flips bits in the records of replicas. A record must survive for as long as any node
@@ -239,8 +241,12 @@ func canRead(d *disk.Disk, key engine.Key, f storedFrame) bool {
 // acceptLoss tells the history that a recovery may skip the messages of a frame, and no others.
 // The topics that would have had them from there lose them too.
 func (r *replicasRun) acceptLoss(c *corruption) {
+	lost := claims{}
 	for _, spec := range r.topics {
-		c.node.recordRot(spec.Name, c.frame.ids)
+		for _, id := range c.frame.ids {
+			lost[check.Claim{Topic: spec.Name, Message: id}] = true
+		}
 	}
+	c.node.recordLoss(history.Disaster, lost, noPartitions)
 	r.check.Goal("a last replica was corrupt")
 }
