@@ -45,6 +45,7 @@ type Status struct {
 	Missing         []MissingPartition `json:",omitempty"`
 	StalledChildren []StalledChild     `json:",omitempty"`
 	Groups          []GroupStatus      `json:",omitempty"`
+	Scrub           *ScrubStatus       `json:",omitempty"` // nil from an older release
 }
 
 // ReachedLimit is a limit that has recently refused requests, or holds back a topic's messages.
@@ -96,6 +97,7 @@ func (n *Node) Status() Status {
 	if n.stalledChildren != nil {
 		status.StalledChildren = n.stalledChildren()
 	}
+	status.Scrub = new(n.Engine.Scrubber().Status())
 	status.Missing = n.missingPartitions()
 	status.Producing = n.producing.Load()
 	status.Backlog = uint64(n.Engine.Backlog())

@@ -173,6 +173,24 @@ groups:
             Run `narad inspect` on the data directory and move the node to another disk: this one
             returned different bytes from those written. The log gives each message's topic,
             partition and offset.
+      - alert: A scrub has found damage
+        expr: 'sum without (state) (narad_scrub_damaged_partitions{state!="settled"}) > 0'
+        for: 0s
+        labels: {severity: ticket}
+        annotations:
+          summary: >-
+            `narad cluster status` names the partitions, and says whether they have been repaired
+            from the other copies. Consider replacing the node's disk.
+          runbook: docs/operations/scrub.md#if-it-finds-damage
+      - alert: A scrub is overdue or incomplete
+        expr: 'narad_scrub_overdue_seconds > 86400 or narad_scrub_unread_partitions > 0'
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: >-
+            Damage may go unnoticed. If `narad cluster status` names a read error, check the disk.
+            Otherwise raise storage.scrub_bytes_per_second.
+          runbook: docs/operations/scrub.md#settings
       - alert: The disk is nearly full
         expr: 'narad_data_dir_available_bytes < 5e9 and narad_data_dir_available_bytes / narad_data_dir_capacity_bytes < 0.1'
         for: 10m

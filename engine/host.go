@@ -21,6 +21,8 @@ func newShared(e *core) *partition.Shared {
 		IdleAfter:             o.IdleAfter,
 		RetentionInterval:     o.RetentionInterval,
 		ColdRetentionInterval: o.ColdRetentionInterval,
+		ScrubInterval:         o.ScrubInterval,
+		ScrubBytesPerSecond:   o.ScrubBytesPerSecond,
 		SegmentBytes:          o.SegmentBytes,
 		CacheBytes:            o.CacheBytes,
 		FrameBytes:            o.FrameBytes,
@@ -40,6 +42,9 @@ func newShared(e *core) *partition.Shared {
 
 // Shared returns what an engine's partitions have in common, for the tests of their package.
 func (privateFuncs) Shared(e *Internals) *partition.Shared { return e.shared }
+
+// Scrubber returns the task that searches the engine's partitions for damage.
+func (e *core) Scrubber() *partition.Scrubber { return e.scrubber }
 
 // host implements [partition.Host].
 type host struct{ e *core }

@@ -75,6 +75,12 @@ type Options struct {
 	// ColdRetentionInterval is how often closed partitions are checked, rounded down to a multiple
 	// of RetentionInterval. Default 5 × RetentionInterval.
 	ColdRetentionInterval time.Duration
+	// ScrubInterval is how often the engine reads all stored messages to find damage, which it
+	// reports with [event.ScrubFound]. The schedule and a pass in progress survive a restart.
+	// Default 24 hours; minimum 1 s.
+	ScrubInterval time.Duration
+	// ScrubBytesPerSecond limits the rate of those reads. Default 8 MiB; minimum 64 KiB.
+	ScrubBytesPerSecond int64
 	// Codec compresses new records in the partition logs. Existing records stay readable when it
 	// changes. Default [CodecNone].
 	Codec Codec
@@ -124,6 +130,8 @@ func (o Options) withDefaults() Options {
 	o.IdleAfter = cmp.Or(o.IdleAfter, 30*time.Minute)
 	o.RetentionInterval = cmp.Or(o.RetentionInterval, time.Minute)
 	o.ColdRetentionInterval = cmp.Or(o.ColdRetentionInterval, coldRounds*o.RetentionInterval)
+	o.ScrubInterval = cmp.Or(o.ScrubInterval, 24*time.Hour)
+	o.ScrubBytesPerSecond = cmp.Or(o.ScrubBytesPerSecond, 8<<20)
 	o.TickInterval = cmp.Or(o.TickInterval, 100*time.Millisecond)
 	o.OpenFiles = cmp.Or(o.OpenFiles, openfiles.Limit(o.Env.FS()))
 	o.MaxConsumerFiles = cmp.Or(o.MaxConsumerFiles, openfiles.Divide(o.OpenFiles).Consumers)
@@ -153,6 +161,10 @@ func (o Options) Validate() error {
 		return outOfRange("RetentionInterval", o.RetentionInterval, "1s to 10m")
 	case o.ColdRetentionInterval < o.RetentionInterval:
 		return outOfRange("ColdRetentionInterval", o.ColdRetentionInterval, "at least RetentionInterval")
+	case o.ScrubInterval < time.Second:
+		return outOfRange("ScrubInterval", o.ScrubInterval, "at least 1s")
+	case o.ScrubBytesPerSecond < 64<<10:
+		return outOfRange("ScrubBytesPerSecond", o.ScrubBytesPerSecond, "at least 65536")
 	case o.Codec > record.CodecZstd:
 		return outOfRange("Codec", o.Codec, "none or zstd")
 	case o.CompressionLevel > record.LevelBest:

@@ -31,7 +31,7 @@ func (n *peer) clusterOptions() Options {
 // Open does not go on without a file that says what was accepted, or after a failed sync.
 func TestOpenReportsEveryFailedCall(t *testing.T) {
 	t.Run("new", func(t *testing.T) {
-		inWorld(t, func(l *lab) { l.requireStrictOpen(Options{}, "clock") })
+		inWorld(t, func(l *lab) { l.requireStrictOpen(Options{}, "clock|scrub") })
 	})
 	t.Run("older metastore", func(t *testing.T) {
 		inWorld(t, func(l *lab) {
@@ -59,7 +59,7 @@ func TestOpenReportsEveryFailedCall(t *testing.T) {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
 			l.close()
-			l.requireStrictOpen(Options{}, "clock")
+			l.requireStrictOpen(Options{}, "clock|scrub")
 		})
 	})
 	t.Run("cluster", func(t *testing.T) {
@@ -67,7 +67,7 @@ func TestOpenReportsEveryFailedCall(t *testing.T) {
 			for _, n := range c.nodes {
 				n.m.CrashProcess()
 			}
-			c.leader.requireStrictOpen(c.leader.clusterOptions(), "clock|topics$")
+			c.leader.requireStrictOpen(c.leader.clusterOptions(), "clock|scrub|topics$")
 		})
 	})
 }

@@ -23,6 +23,7 @@ type Cluster interface {
 	CancelDecommission(id string, guards ...metastore.Guard) error
 	Forget(id string, guards ...metastore.Guard) (voter bool, err error)
 	RecoverGroups(guards ...metastore.Guard) (cluster.Recovery, error)
+	Scrub() []cluster.ScrubStart
 	Moves() []cluster.Move
 	AbortMove(
 		topic string, partition int32, target string, guards ...metastore.Guard,
@@ -39,6 +40,7 @@ func (s *Server) clusterRoutes() []route {
 		{"DELETE /v1/cluster/members/{id}/decommission", admin(s.cancelDecommission)},
 		{"POST /v1/cluster/members/{id}/forget", admin(s.forget)},
 		{"POST /v1/cluster/recover", admin(s.recoverGroups)},
+		{"POST /v1/cluster/scrub", admin(s.scrub)},
 		{"GET /v1/cluster/moves", admin(s.moves)},
 		{"POST /v1/cluster/moves/{topic}/{partition}/abort", admin(s.abortMove)},
 	}
@@ -160,4 +162,11 @@ func (s *Server) recoverGroups(x *exchange) error {
 	return x.value(http.StatusOK, map[string]any{
 		"groups": listOf(result.Stranded), "waiting": listOf(result.Waiting),
 	})
+}
+
+func (s *Server) scrub(x *exchange) error {
+	if err := x.onlyParams(); err != nil {
+		return err
+	}
+	return x.value(http.StatusOK, map[string]any{"nodes": listOf(s.opts.Cluster.Scrub())})
 }

@@ -55,6 +55,7 @@ type nodeStatusBody struct {
 	DispatchBacklog uint64                     `json:"dispatch_backlog"`
 	Quarantine      quarantineBody             `json:"quarantine"`
 	Kept            []cluster.QuarantinedCopy  `json:"kept,omitempty"`
+	Scrub           *cluster.ScrubStatus       `json:"scrub,omitempty"`
 	Moves           []cluster.MoveProgress     `json:"moves"`
 }
 
@@ -137,6 +138,7 @@ func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 		ProduceInFlight: v.Status.Producing,
 		DispatchBacklog: v.Status.Backlog,
 		Moves:           listOf(work.Moves),
+		Scrub:           v.Status.Scrub,
 		Kept:            v.Status.Kept,
 		Quarantine: quarantineBody{
 			Copies: len(work.Quarantined),

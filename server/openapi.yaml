@@ -695,6 +695,18 @@ paths:
           description: Refused; see reasons.
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/scrub:
+    post:
+      operationId: scrub
+      tags: [cluster]
+      summary: Start a scrub on every node that is not in one
+      description: The details of the members show the progress and the findings, in `node_status.scrub`.
+      parameters: [{$ref: "#/components/parameters/client"}]
+      responses:
+        "200":
+          description: The pass that each node is in.
+          content: {application/json: {schema: {$ref: "#/components/schemas/ScrubStarted"}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/cluster/moves:
     get:
       operationId: listMoves
@@ -1568,7 +1580,49 @@ components:
           type: array
           items: {$ref: "#/components/schemas/QuarantinedCopy"}
           description: "The first 100 files and directories of any kind that the node keeps for its operator, as `narad salvage` lists them. Up to 30 s old."
+        scrub: {$ref: "#/components/schemas/ScrubStatus"}
         moves: {type: array, items: {$ref: "#/components/schemas/MoveProgress"}}
+    ScrubStarted:
+      type: object
+      required: [nodes]
+      properties:
+        nodes: {type: array, items: {$ref: "#/components/schemas/ScrubStart"}}
+    ScrubStart:
+      type: object
+      required: [node]
+      properties:
+        node: {type: string}
+        pass: {type: integer, format: int64, description: "The number of its pass."}
+        error: {type: string, description: "Why the node could not be asked."}
+    ScrubStatus:
+      type: object
+      properties:
+        running: {$ref: "#/components/schemas/ScrubPass"}
+        last: {$ref: "#/components/schemas/ScrubPass"}
+        overdue_seconds: {type: integer, format: int64, description: "How long ago the next pass was due to begin, if it is not complete yet."}
+        findings: {type: array, items: {$ref: "#/components/schemas/ScrubFinding"}, description: "At most 1,000."}
+    ScrubPass:
+      type: object
+      required: [number, started_ms, total_partitions, partitions, bytes, damaged_partitions, unread_partitions]
+      properties:
+        number: {type: integer, format: int64}
+        started_ms: {type: integer, format: int64, description: "Unix milliseconds."}
+        ended_ms: {type: integer, format: int64}
+        total_partitions: {type: integer}
+        partitions: {type: integer, description: "Those that the pass has dealt with."}
+        bytes: {type: integer, format: int64}
+        damaged_partitions: {type: integer}
+        unread_partitions: {type: integer, description: "Those given up after an error that may pass."}
+        error: {type: string, description: "The first of those errors."}
+    ScrubFinding:
+      type: object
+      required: [topic, incarnation, partition, state, detail]
+      properties:
+        topic: {type: string}
+        incarnation: {type: string}
+        partition: {type: integer}
+        state: {type: string, enum: [lost, settled, waiting, no_intact_copy, repaired], description: "The first two are for topics with one copy."}
+        detail: {type: string}
     MissingPartition:
       type: object
       description: A partition without which a topic with a concurrency or a rate delivers nothing.

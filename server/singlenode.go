@@ -38,6 +38,12 @@ func (singleNode) RecoverGroups(...metastore.Guard) (cluster.Recovery, error) {
 	return cluster.Recovery{}, nil
 }
 
+func (n singleNode) Scrub() []cluster.ScrubStart {
+	starts := n.s.node.Scrub()
+	starts[0].Node = n.s.opts.NodeID
+	return starts
+}
+
 func (n singleNode) MayDecommission(id string) error { return n.forSelf(id, errOnlyMember) }
 
 func (n singleNode) Decommission(id string, _ ...metastore.Guard) error {

@@ -262,6 +262,11 @@ func (r *replica) probeIfDue() error {
 
 // source returns a replica to fill from, or 0. The leader is the best one, but there may be none.
 func (r *replica) source() uint64 {
+	if len(r.preferred) > 0 {
+		id := r.preferred[0]
+		r.preferred = r.preferred[1:]
+		return id
+	}
 	if r.leader != 0 && r.leader != r.id {
 		return r.leader
 	}

@@ -50,6 +50,7 @@ type Member struct {
 		Limits      []cluster.ReachedLimit     `json:"limits_reached"`
 		Missing     []cluster.MissingPartition `json:"missing_partitions"`
 		Kept        []cluster.QuarantinedCopy  `json:"kept"`
+		Scrub       *cluster.ScrubStatus       `json:"scrub"`
 		Quarantine  struct {
 			Copies int `json:"copies"`
 		} `json:"quarantine"`
@@ -82,6 +83,7 @@ func MemberOf(v cluster.MemberView) Member {
 		r.Limits = s.Limits
 		r.Missing = s.Missing
 		r.Kept = s.Kept
+		r.Scrub = s.Scrub
 		r.Quarantine.Copies = len(s.Work.Quarantined)
 	}
 	return m
@@ -211,6 +213,8 @@ func (c Cluster) Problems() (all Problems) {
 	}
 	all = append(all, c.stoppedTopics()...)
 	all = append(all, c.groupProblems()...)
+	found, _ := c.ScrubFindings()
+	all = append(all, found...)
 	if slow != "" && len(all) > 0 { // a slow write that harms nothing is no problem
 		all.Warnf("The disk is slow on %s: syncs take over half a second, which can make "+
 			"elections fail. Check the storage.", slow)
@@ -352,5 +356,6 @@ func (c Cluster) Notices() (all Problems) {
 			all = append(all, childProblem(child, "is not shipping"))
 		}
 	}
-	return all
+	_, found := c.ScrubFindings()
+	return append(all, found...)
 }

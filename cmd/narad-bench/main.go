@@ -4,6 +4,7 @@
 //	narad-bench cadence   the commit interval for your load: its fsyncs and acks at risk
 //	narad-bench load      throughput and latency, over HTTP or embedded
 //	narad-bench isolation a bystander's latency under each kind of attack
+//	narad-bench scrub     what a background scrub costs a server under load
 //	narad-bench all       load and cadence, into one directory
 //
 // Each command prints tables. It can also write JSON and an HTML page with plots.
@@ -99,7 +100,7 @@ func (a *app) root() *cobra.Command {
 		"write a CPU profile of this process to this file, for go tool pprof")
 	root.AddCommand(a.offerVolume(a.cadenceCommand()), a.trafficCommand(), a.loadCommand(),
 		a.isolationCommand(), a.attackCommand(), a.allCommand(), a.offerVolume(a.compareCommand()),
-		a.volumeCommand())
+		a.volumeCommand(), a.scrubCommand())
 	return root
 }
 

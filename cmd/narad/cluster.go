@@ -23,7 +23,8 @@ const membersPath = "/v1/cluster/members"
 func (a *app) clusterCommand() *cobra.Command {
 	return group("cluster", "Manage cluster members and partition moves",
 		a.clusterStatusCommand(), a.membersCommand(), a.joinCommand(),
-		a.movesCommand(), a.decommissionCommand(), a.restoredCommand(), a.recoverCommand())
+		a.movesCommand(), a.decommissionCommand(), a.restoredCommand(), a.recoverCommand(),
+		a.scrubCommand())
 }
 
 // stateText returns the STATUS column.

@@ -18,7 +18,8 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 		Long: `Check the health of every node. The cluster is healthy if it has a leader, no move or remote
 child is stuck, and every member is a ready voter that has disk space, can store messages and acks,
 serves all its partitions and can reach every other member. Every replicated partition must have a
-leader and three current copies. Otherwise the exit status is 1.`,
+leader and three current copies, and no damage that a scrub has found may remain among unsettled
+messages or in a replica. Otherwise the exit status is 1.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list health.Cluster
 			if _, err := a.getCluster(cmd.Context(), membersPath, true, &list); err != nil {
@@ -43,6 +44,9 @@ func (a *app) printHealth(list health.Cluster) error {
 	}
 	if leaders := list.GroupLeaders(); leaders != "" {
 		lines = append(lines, leaders)
+	}
+	if scrub := list.LastScrub(); scrub != "" {
+		lines = append(lines, scrub)
 	}
 	problems := list.Problems()
 	for _, p := range append(list.Notices(), problems...) {

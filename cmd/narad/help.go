@@ -174,6 +174,7 @@ var examples = map[string][]string{
 		"narad cluster decommission n4 --dry-run",
 		"narad cluster decommission n4 --wait",
 	},
+	"cluster scrub":    {"narad cluster scrub", "narad cluster scrub --no-wait"},
 	"cluster restored": {"narad cluster restored --data-dir /var/lib/narad"},
 	"cluster recover":  {"narad cluster recover", "narad cluster recover --data-dir /var/lib/narad --dry-run"},
 

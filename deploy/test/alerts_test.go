@@ -68,6 +68,15 @@ var alertCases = map[string]struct {
 	"A certificate cannot be reloaded":           {10, series{`narad_tls_cert_reload_failing{listener="http"}`: raised}},
 	"The metastore has stopped applying changes": {6, series{`narad_metastore_apply_stopped`: raised}},
 	"A message was lost to corruption":           {5, series{`narad_consumer_corrupt_skipped_total{topic="t",partition="0"}`: raised}},
+	"A scrub has found damage": {5, series{
+		`narad_scrub_damaged_partitions{instance="a",state="waiting"}`:  "0x4 1 0x70",
+		`narad_scrub_damaged_partitions{instance="a",state="repaired"}`: "0x5 1x70",
+		`narad_scrub_damaged_partitions{instance="b",state="settled"}`:  "1x70",
+	}},
+	"A scrub is overdue or incomplete": {15, series{
+		`narad_scrub_overdue_seconds{instance="a"}`: "86130+60x70",
+		`narad_scrub_overdue_seconds{instance="b"}`: "0+60x70",
+	}},
 	"The disk is nearly full": {15, series{
 		`narad_data_dir_available_bytes{instance="a"}`:     "6e9x4 4e9x20",
 		`narad_data_dir_capacity_bytes{instance="a"}`:      "1e11x20",

@@ -399,6 +399,29 @@ func (ReplicaQuarantined) IsEvent() {}
 func (ReplicaMended) IsEvent()      {}
 func (ReplicaLost) IsEvent()        {}
 
+// Events of the scrub, which reads all stored messages in the background.
+type (
+	// ScrubFound reports damage in this node's copy of a partition. Each pass reports it again for
+	// as long as it remains.
+	ScrubFound struct {
+		Key         base.Key
+		Incarnation base.Incarnation
+		Replicated  bool   // another copy will replace this one
+		Detail      string // names the file
+	}
+	// ScrubEnded reports that a pass is complete.
+	ScrubEnded struct {
+		Partitions int    // that it has read
+		Bytes      int64  // likewise
+		Damaged    int    // partitions
+		Unread     int    // partitions that it gave up on after an error that may pass
+		Error      string // the first of those errors
+	}
+)
+
+func (ScrubFound) IsEvent() {}
+func (ScrubEnded) IsEvent() {}
+
 // Disk space events.
 type (
 	// DiskFull reports that produces are now being rejected, because fewer than Floor bytes or too

@@ -23,6 +23,15 @@ func ReadDirect(f File, p []byte, off int64) (int, error) {
 	return 0, errors.ErrUnsupported
 }
 
+// DropCache evicts the clean pages of f from the page cache, if the system can do that.
+func DropCache(f File) {
+	if d, ok := f.(interface{ dropCache() }); ok {
+		d.dropCache()
+	}
+}
+
+func (f *sectorFile) dropCache() { DropCache(f.file) }
+
 // readUncached is ReadDirect where that is possible, and otherwise ReadAt.
 func readUncached(f File, p []byte, off int64) (int, error) {
 	n, err := ReadDirect(f, p, off)

@@ -22,6 +22,14 @@ func (f *handle) ReadDirect(p []byte, off int64) (n int, err error) {
 	return n, orEOF(n, len(p), err)
 }
 
+func (f *osFile) dropCache() {
+	_ = control(f.f, "drop cache", func(fd uintptr) error { return dropCache(int(fd)) })
+}
+
+func (f *handle) dropCache() { _ = f.call("drop cache", dropCache) }
+
+func dropCache(fd int) error { return unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED) }
+
 func orEOF(n, want int, err error) error {
 	if err == nil && n < want {
 		return io.EOF

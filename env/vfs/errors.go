@@ -16,3 +16,6 @@ func IsFixed(err error) bool {
 func IsOutOfFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
+
+// IsIOError reports whether err means that the disk has failed a call (EIO).
+func IsIOError(err error) bool { return errors.Is(err, syscall.EIO) }

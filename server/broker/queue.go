@@ -29,6 +29,7 @@ type Node interface {
 	CopiesCurrent() error
 	Degraded() []string
 	Status() cluster.Status
+	Scrub() []cluster.ScrubStart
 	Metastore() metastore.Store
 	Topic(name string) (metastore.Topic, error)
 	Topics(after string, limit int) []metastore.Topic

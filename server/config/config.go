@@ -81,7 +81,10 @@ type Storage struct {
 	CompressionLevel string        // "fastest", "default", "better" or "best"
 	IdleEviction     time.Duration // close a partition's files after this long unused; 0: never
 	// ColdWalk is how often closed partitions are checked for old records. 0: never.
-	ColdWalk       time.Duration
+	ColdWalk time.Duration
+	// ScrubInterval is how often all stored messages are read. 0: only on request.
+	ScrubInterval  time.Duration
+	ScrubRate      int64         // bytes per second
 	CommitInterval time.Duration // how often consumer state is synced to disk
 	// TickInterval is how often consumer state is written to the page cache. If CommitInterval
 	// is shorter, it applies instead.

@@ -49,6 +49,7 @@ func TestDefaults(t *testing.T) {
 		Cluster: Cluster{NodeID: "node-1", Addr: ":7943", SnapshotThreshold: 8192, SnapshotInterval: 2 * time.Minute, TrailingLogs: 10240, MoveRate: 32 << 20},
 		Storage: Storage{
 			DataDir: "data", Codec: "none", CompressionLevel: "fastest", IdleEviction: 30 * time.Minute, ColdWalk: 5 * time.Minute,
+			ScrubInterval: 24 * time.Hour, ScrubRate: 8 << 20,
 			CommitInterval: time.Second, TickInterval: 100 * time.Millisecond, StallTimeout: 5 * time.Second, WALPrealloc: true,
 		},
 		Topic: Topic{

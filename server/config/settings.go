@@ -167,6 +167,14 @@ var settings = []setting{
 		300_000, 60_000, yearMs, "never").
 		means("How often closed partitions are checked for expired records. " +
 			"Rounded to whole minutes."),
+	millis("storage.scrub_interval_ms", "NARAD_SCRUB_INTERVAL_MS",
+		func(c *Config) *time.Duration { return &c.Storage.ScrubInterval },
+		86_400_000, 1000, yearMs, "never").
+		means("How often the node reads all its stored messages to find damage. " +
+			"`narad cluster scrub` works even if this is 0."),
+	number("storage.scrub_bytes_per_second", "NARAD_SCRUB_BYTES_PER_SECOND",
+		func(c *Config) *int64 { return &c.Storage.ScrubRate }, 8<<20, 64<<10, 1<<40, "").
+		means("How fast a scrub reads. The default covers 675 GiB in a day."),
 	millis("storage.consumer_offset_commit_interval_ms", "",
 		func(c *Config) *time.Duration { return &c.Storage.CommitInterval }, 1000, 10, 60_000, "").
 		means("How often consumer state is synced to disk. After a power loss, messages " +

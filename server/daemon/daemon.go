@@ -497,6 +497,8 @@ func (n *daemon) engineOptions() engine.Options {
 		Stalled:               n.watchdog.stalled.Load,
 		IdleAfter:             orNever(s.IdleEviction),
 		ColdRetentionInterval: orNever(s.ColdWalk),
+		ScrubInterval:         orNever(s.ScrubInterval),
+		ScrubBytesPerSecond:   s.ScrubRate,
 		CompressionLevel:      levels[s.CompressionLevel],
 		DispatchBytes:         n.memory.dispatch,
 		CacheBytes:            n.memory.cache,

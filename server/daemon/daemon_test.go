@@ -25,6 +25,7 @@ func TestConfigReachesComponents(t *testing.T) {
 			"max_header_bytes": 5000, "max_connections": 17, "max_consume_in_flight_per_identity": 18, "max_produce_in_flight_per_identity": 19,
 			"max_batch_body_bytes_in_flight": 20, "metrics_addr": "127.0.0.1:0", "metrics_unauthenticated": true, "direct": false},
 		"storage": {"codec": "zstd", "compression_level": "better", "idle_log_eviction_ms": 60001, "cold_retention_walk_ms": 120000,
+			"scrub_interval_ms": 7000, "scrub_bytes_per_second": 70000,
 			"consumer_offset_commit_interval_ms": 2000, "consumer_offset_tick_interval_ms": 50, "ingress_wal_prealloc": true},
 		"topic": {"default_partitions": 4, "max_partitions": 50, "default_retention_age_ms": 3600001, "default_visibility_timeout_ms": 1234,
 			"default_max_in_flight_per_partition": 55, "default_max_acked_ahead_per_partition": 66}}`)})
@@ -39,7 +40,7 @@ func TestConfigReachesComponents(t *testing.T) {
 	require.Equal(t, engine.Options{
 		CommitInterval: 2 * time.Second, TickInterval: 50 * time.Millisecond, WALPreallocate: true, IdleAfter: 60001 * time.Millisecond,
 		ColdRetentionInterval: 2 * time.Minute, Codec: record.CodecZstd, CompressionLevel: record.LevelBetter, Coarse: e.Coarse,
-		Counters: n.observer.Counters(), SharedReads: true,
+		Counters: n.observer.Counters(), SharedReads: true, ScrubInterval: 7 * time.Second, ScrubBytesPerSecond: 70000,
 	}, e)
 	require.NoError(t, e.Validate())
 

@@ -27,7 +27,7 @@ func IsAlarm(v engine.Event) bool {
 		return v.Cause != event.LossTorn // which is within the ack window
 	case event.ClockMarkIgnored:
 		return !errors.Is(v.Err, syscall.EIO) // a failed read says nothing about the contents
-	case dispatch.SpillDamaged, event.CleanMarkIgnored, event.SectorsLost:
+	case dispatch.SpillDamaged, event.CleanMarkIgnored, event.SectorsLost, event.ScrubFound:
 		return true
 	}
 	return false

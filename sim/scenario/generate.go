@@ -146,7 +146,8 @@ func (g *generator) settings() {
 		g.maybe(30, "--wal-segment-bytes", oneOf(g, 4096, 65536)),
 		g.maybe(30, "--wal-prealloc=false"),
 		g.maybe(20, "--ledger-entries 8"),
-		g.maybe(10, "--zstd"))
+		g.maybe(10, "--zstd"),
+		g.maybe(15, "--scrub-interval", oneOf(g, "2s", "20s")))
 	if flags != "" {
 		g.line("storage", flags)
 	}

@@ -35,7 +35,8 @@ type parser struct {
 func newParser(file string) *parser {
 	storage := Storage{
 		CommitInterval: time.Second, TickInterval: 100 * time.Millisecond, IdleAfter: 30 * time.Minute,
-		SegmentBytes: 64 << 20, WALSegmentBytes: 64 << 20, LedgerEntries: 1 << 16, Preallocate: true,
+		ScrubInterval: 24 * time.Hour,
+		SegmentBytes:  64 << 20, WALSegmentBytes: 64 << 20, LedgerEntries: 1 << 16, Preallocate: true,
 	}
 	return &parser{Scenario: &Scenario{File: file, Nodes: 1, Storage: storage, produced: map[string]*Step{}}}
 }
@@ -416,6 +417,8 @@ func (p *parser) set(st *Step) error {
 		return errors.New("the intervals must be from 10ms to 1m")
 	case s.TickInterval > 100*time.Millisecond:
 		return errors.New("the tick interval must be at most 100ms")
+	case s.ScrubInterval < time.Second:
+		return errors.New("the scrub interval must be at least 1s")
 	case min(s.SegmentBytes, s.WALSegmentBytes) < 4096 || s.LedgerEntries < 8:
 		return errors.New("a file needs at least 4096 bytes, and a ledger 8 entries")
 	}

@@ -33,6 +33,7 @@ type Scenario struct {
 // Storage holds the settings of every node. See [engine.Options].
 type Storage struct {
 	CommitInterval, TickInterval, IdleAfter time.Duration
+	ScrubInterval                           time.Duration
 	SegmentBytes, WALSegmentBytes           int64
 	LedgerEntries                           int
 	Zstd, Preallocate                       bool

@@ -128,6 +128,9 @@ func (r *run) configure(m *machine) *config.Loaded {
 	if r.plan.has("spills") {
 		storage["ledger_entries"] = 8
 	}
+	if r.plan.has("scrubs") {
+		storage["scrub_interval_ms"] = 7000
+	}
 	sqs := map[string]any{}
 	if r.plan.has("sqs") {
 		sqs["addr"] = m.ip + sqsPort
@@ -395,6 +398,9 @@ func (h processLog) Enabled(ctx context.Context, l slog.Level) bool {
 
 func (h processLog) Handle(ctx context.Context, line slog.Record) error {
 	h.r.checkLogLine(h.p, line)
+	if strings.HasPrefix(line.Message, "a scrub found damage") {
+		h.r.checkFinding(h.p, line)
+	}
 	if strings.HasPrefix(line.Message, "partition cannot be served") {
 		attrs := map[string]string{}
 		line.Attrs(func(a slog.Attr) bool { attrs[a.Key] = a.Value.String(); return true })

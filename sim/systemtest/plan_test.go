@@ -20,6 +20,7 @@ var features = []string{
 	"schemas",     // schema changes among them
 	"slow-bodies", // their request bodies arrive late
 	"children",    // a child that is attached throughout, and others that come and go
+	"scrubs",      // every node scrubs its disk every few seconds
 	"linger",      // children trail their parents
 	"unconsumed",  // new topics whose messages stay until the end
 	"slow-moves",  // more data, at the lowest move rate

@@ -6,9 +6,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -251,6 +253,17 @@ func (r *run) rottedIn(path string) string {
 		}
 	}
 	return ""
+}
+
+// checkFinding checks that a scrub reports only a partition in which a bit has flipped. Only such a
+// report makes it start a fill.
+func (r *run) checkFinding(p *process, line slog.Record) {
+	attrs := map[string]string{}
+	line.Attrs(func(a slog.Attr) bool { attrs[a.Key] = a.Value.String(); return true })
+	path := fmt.Sprintf("topics/%s/p%05d", attrs["topic"], must(strconv.Atoi(attrs["partition"])))
+	if !r.excuse("a scrub found damage", r.rottedIn(path)) {
+		r.broken(truthful, "a scrub on %s reports damage in %s, but there is none: %s", p.name, path, attrs["detail"])
+	}
 }
 
 // acceptLoss follows "Repair a node" in docs/operations/recovery.md. Only bit rot in that partition's

@@ -39,7 +39,7 @@ func TestPlansDiffer(t *testing.T) {
 		policy := policyOf(seed, NodeProfile)
 		see("", reflect.ValueOf(planFor(sim.New(sim.Options{Seed: seed, Policy: policy}), seed, policy, NodeProfile)))
 	}
-	fixed := map[string]bool{"Cluster": true, "Machines": true, "Parked": true, "FromFile": true, "Policy.ChangeGap": true, "Latency.Meta.Min": true, "Latency.Meta.Max": true, "Latency.Stall.Max": true}
+	fixed := map[string]bool{"Cluster": true, "Machines": true, "Parked": true, "FromFile": true, "ScrubInterval": true, "Policy.ChangeGap": true, "Latency.Meta.Min": true, "Latency.Meta.Max": true, "Latency.Stall.Max": true}
 	for name, seen := range values { // order-free: each on its own
 		require.True(t, fixed[name] || len(seen) > 1, "%s is the same in every plan", name)
 	}

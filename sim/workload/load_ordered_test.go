@@ -23,8 +23,13 @@ func TestOrderedProfiles(t *testing.T) {
 
 // ORD-01: the same clients and the same checker find an ordinary topic out of order.
 func TestOrdinaryTopicIsNotOrdered(t *testing.T) {
-	for seed := range uint64(3) {
+	for seed, found := uint64(0), 0; found < 3; seed++ {
+		require.Less(t, seed, uint64(6), "too few seeds have found it")
 		err := Run(Options{Profile: OrderedProfile, Seed: seed, unordered: true}).Err
+		if err == nil { // a run with few messages may keep the order by chance
+			continue
+		}
+		found++
 		v, ok := errors.AsType[*model.Violation](err)
 		require.True(t, ok, "seed %d: %v", seed, err)
 		require.Equal(t, "ORD-12", v.Invariant, "seed %d: %v", seed, err)

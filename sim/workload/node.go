@@ -98,6 +98,9 @@ func (r *run) addNode(name string) {
 	}
 	n.m.Mark(phaseDown)
 	r.nodes = append(r.nodes, n)
+	if r.plan.Scrubs > 0 {
+		r.w.Go(name+" scrubs", n.scrubOften)
+	}
 }
 
 // newChecker gives the node a fresh checker, for an empty disk.
@@ -277,6 +280,8 @@ func (n *node) options(e *env.Env) engine.Options {
 		MaxConsumerFiles:      files(p),
 		IdleAfter:             p.IdleAfter,
 		ColdRetentionInterval: p.ColdRetention,
+		ScrubInterval:         p.ScrubInterval,
+		ScrubBytesPerSecond:   p.ScrubRate,
 		Codec:                 p.Codec,
 		CompressionLevel:      p.Level,
 		WALPreallocate:        p.Preallocate,

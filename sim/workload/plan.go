@@ -75,6 +75,10 @@ type plan struct {
 	SharedReads bool         // deliveries share memory with other reads
 	// ColdRetention is the time between two retention checks of closed partitions; 0: the default.
 	ColdRetention time.Duration
+	// Scrubs is the maximum pause between requests for a scrub; 0 makes none. ScrubInterval and
+	// ScrubRate are the engine's options.
+	Scrubs, ScrubInterval time.Duration
+	ScrubRate             int64
 	// These limit the messages between the WAL and the partition logs. 0 selects the default.
 	DispatchWindow, DispatchBytes int
 	// LimitDivisor divides the other size limits; see [env.Env.Limit] and nodeLimitDivisor.
@@ -121,14 +125,14 @@ func (p plan) String() string {
 		"files=%d lookup errors=%t retention=%v wall jumps=%t codec=%v/%v shared=%t "+
 		"cold=%v dispatch=%d cache=%d prealloc=%t writeback=%d evict=%d rot=%v "+
 		"kinds=%v aimed=%d starts=%t arm=%q garbage=%t lies=%d stuck=%v wide=%d gaps=%t "+
-		"pauses=%t linger=%q habits=%+v",
+		"scrubs=%v/%d pauses=%t linger=%q habits=%+v",
 		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.Frame,
 		p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid,
 		p.Mix, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap,
 		p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads,
 		p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot,
 		p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps,
-		p.Pauses, p.Policy.Linger, p.Clients) + p.Tracked.describe() + p.Cluster.describe() +
+		p.Scrubs, p.ScrubRate, p.Pauses, p.Policy.Linger, p.Clients) + p.Tracked.describe() + p.Cluster.describe() +
 		p.describeHolds() + p.describeSetup()
 }
 
@@ -297,6 +301,8 @@ func drawPlan(w *sim.World, policy sim.Policy) plan {
 	if w.Choose(10) == 9 { // the engine scans topics with many partitions differently
 		p.Topics[0].Partitions = manyPartitions + 1 + w.Choose(8)
 	}
+	p.Scrubs = pick(w, 0, 0, 2*time.Second, 10*time.Second)
+	p.ScrubRate = pick[int64](w, 0, 128<<10) // a slow scrub is overtaken by more changes
 	return p
 }
 

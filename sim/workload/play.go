@@ -30,7 +30,7 @@ func scenarioPlan(s *scenario.Scenario) plan {
 		Machines: s.Nodes, Latency: calm(), SharedReads: true, FromFile: true,
 		Interval: s.Storage.CommitInterval, Tick: s.Storage.TickInterval, IdleAfter: s.Storage.IdleAfter,
 		Segment: s.Storage.SegmentBytes, WALSegment: s.Storage.WALSegmentBytes,
-		Preallocate: s.Storage.Preallocate,
+		Preallocate: s.Storage.Preallocate, ScrubInterval: s.Storage.ScrubInterval,
 	}
 	p.Throttles = s.HasLimits()
 	if s.Storage.Zstd {

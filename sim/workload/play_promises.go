@@ -106,7 +106,7 @@ func (n *node) noteReports(v engine.Event) {
 // isDispensable reports whether a node must do without a file (INV-36).
 func isDispensable(file string) bool {
 	return path.Ext(file) == ".idx" || path.Base(file) == ledger.EndName ||
-		slices.Contains([]string{cleanMark, "data/clock", "data/lock", "data/reserve"}, file)
+		slices.Contains([]string{cleanMark, "data/clock", "data/lock", "data/reserve", "data/scrub"}, file)
 }
 
 // noteDamage is called before t is applied.

@@ -175,6 +175,7 @@ func (r *replicasRun) script() {
 	r.fillDisksUnderLoad()
 	r.corruptLeader()
 	r.damageEveryCopy()
+	r.scrubDamageAway()
 	r.outlastDelay()
 	r.failOverWhilePaused()
 	r.failOverWhileWaiting()

@@ -45,6 +45,10 @@ var (
 // OpDispatch asks a node to commit what it has accepted for a topic without lingering.
 var OpDispatch = newOp(82, "dispatch") // Count → the partitions that it has spilled for
 
+// OpScrub begins a scrub, or prepares the repair of what one has found. Package cluster defines the
+// request and the reply.
+var OpScrub = newOp(89, "scrub") // Report → Report
+
 // Operations on the limits of a topic, which are served from metastore.LevelTopicLimits on. Package
 // cluster defines the report and its reply.
 var (

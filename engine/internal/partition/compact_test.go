@@ -152,7 +152,7 @@ func TestOfferWaitsForACompaction(t *testing.T) {
 		s.at.Epoch = s.c.meta.Placement("t").Of(0).Epoch
 		s.alter("t", engine.TopicPatch{DeleteAcked: new(true)})
 		s.silent = "another"
-		s.w.Linger("segment: compacted file renamed, old one still in use", time.Minute)
+		s.holdNextAt("segment: compacted file renamed, old one still in use", 30*time.Second)
 		s.lab.send(engine.Message{Payload: []byte(largeJob)})
 		s.delivered()
 		s.c.await("the file is replaced", func() bool {

@@ -23,7 +23,7 @@
 // partition.go opens and closes a partition, and phase.go says when it may be served. Follow a
 // message through commit.go, take.go, ack.go and durability.go. Tracked topics begin in tracked.go,
 // replicated ones in replica.go, limits in throttle.go and fair.go, and the removal of messages in
-// retention.go and reclaim.go.
+// retention.go and reclaim.go. The search for damage is in scrub.go.
 //
 // # The calls, by caller
 //
@@ -75,7 +75,7 @@
 // The engine itself:
 //   - to open: [NewShared], [Shared.AttachMetastore], [Partition.ExpectEnd],
 //     [Shared.StartCommitter], [Partition.Resume], [Shared.StartLedgers], [StartRetention],
-//     [NewReclaimer]
+//     [NewReclaimer], [NewScrubber]
 //   - on a timer: [Partition.Sweep], [Shared.SweepQueueStates], [Partition.TrimIfQuiet],
 //     [Partition.CloseIfUnused]
 //   - on a disk that is short of space: [Partition.TrimNow], [Partition.TrimClosed]

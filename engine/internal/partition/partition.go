@@ -54,6 +54,9 @@ type Partition struct {
 	// was opened for consumers. Compaction has nothing new to do in between.
 	progress atomic.Uint32
 
+	// replacements rises before other files take the place of the partition's; see diskCopy.
+	replacements atomic.Uint32
+
 	cappedSweeps uint8 // the sweeper owns it; see warnIfCapped
 
 	// arrivals counts the times that the partition has got files, from 1. leasesRead is its value

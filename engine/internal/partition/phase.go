@@ -216,6 +216,7 @@ func (p *Partition) saveAcks(s inflight.State) {
 func (p *Partition) ForgetLog() {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
+	p.replacements.Add(1)
 	p.end = 0
 	p.cached = cachedState{}
 	if r := p.reclaimed; r != nil {

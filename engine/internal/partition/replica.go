@@ -209,6 +209,7 @@ func (r *replica) damaged(cause error) error {
 		return err // its files are being removed
 	}
 	r.damage.Store(&err)
+	r.p.replacements.Add(1)
 	r.askForFill(err)
 	return err
 }
@@ -299,7 +300,7 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 		return r.damaged(errors.New("its log is missing"))
 	}
 	if err := r.checkLoaded(s, report, hw); err != nil {
-		return err
+		return r.damaged(err)
 	}
 	if s.journal.Bytes() != nil {
 		p.seenTracked.Store(true)
@@ -313,21 +314,21 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	return nil
 }
 
-// checkLoaded reports damage if the acks or the journal are lost, or cover records that the log
+// checkLoaded returns an error if the acks or the journal are lost, or cover records that the log
 // lacks. An ordinary partition would clamp its acks and go on, but a replica has a better source.
 func (r *replica) checkLoaded(s *appliedState, acks committer.Report, hw int64) error {
 	if acks.Clamped || s.journal.Mark() > hw {
-		return r.damaged(fmt.Errorf("its consumer state passes the end of its log at offset %d", hw))
+		return fmt.Errorf("its consumer state passes the end of its log at offset %d", hw)
 	}
 	// A save replaces the file of acks atomically, so one without a valid slot is corrupt, not
 	// torn.
 	hadAcks := slices.Contains(s.marked, committer.AheadFile) || acks.Slots.Exists
 	if hadAcks && acks.Slots.Newest < 0 {
-		return r.damaged(errLostFile(committer.AheadFile))
+		return errLostFile(committer.AheadFile)
 	}
 	hadJournal := slices.Contains(s.marked, ledger.JournalName) || r.p.hadJournal.Load()
 	if hadJournal && s.journal.Bytes() == nil {
-		return r.damaged(errLostFile(ledger.JournalName))
+		return errLostFile(ledger.JournalName)
 	}
 	return nil
 }

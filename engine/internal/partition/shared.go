@@ -89,6 +89,8 @@ type Options struct {
 	// engine.Options documents the fields below.
 	CommitInterval, TickInterval, IdleAfter  time.Duration
 	RetentionInterval, ColdRetentionInterval time.Duration
+	ScrubInterval                            time.Duration
+	ScrubBytesPerSecond                      int64
 	SegmentBytes, CacheBytes                 int64
 	FrameBytes, OpenFiles, MaxConsumerFiles  int
 	LedgerEntries, DedupEntries              int

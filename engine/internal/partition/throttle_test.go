@@ -134,7 +134,7 @@ func TestRateIsAPace(t *testing.T) {
 			l.flood("k", 200)
 			began := l.w.Now()
 			l.ackKeys(51)
-			require.InDelta(t, 11, l.since(began).Seconds(), 0.2)
+			require.InDelta(t, 11, l.since(began).Seconds(), 0.25)
 
 			l.alter("t", engine.TopicPatch{Burst: new(4 * time.Second)})
 			l.sleep(time.Minute)

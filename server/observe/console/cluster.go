@@ -164,6 +164,7 @@ type clusterView struct {
 	soleOwner  string                 // set on a single node
 	stalled    []cluster.StalledChild // set on a single node, which has no member status
 	limits     []cluster.ReachedLimit // likewise
+	scrub      *cluster.ScrubStatus   // likewise
 	members    []member
 	moves      []moveStatus
 	views      []private.TopicView
@@ -232,6 +233,7 @@ func (c *Console) viewOfSingleNode() *clusterView {
 	}
 	view := &clusterView{
 		soleOwner:  c.config.Node,
+		scrub:      new(c.metrics.Scrub()),
 		members:    []member{{MemberView: self}},
 		assignment: func(string, int32) metastore.Assignment { return metastore.Assignment{} },
 	}
@@ -309,7 +311,7 @@ func (c *clusterView) problems() health.Problems {
 		if c.peers != nil {
 			h.Blocked = c.peers.Blocked(m.MemberView)
 		} else {
-			h.Report.Stalled, h.Report.Limits = c.stalled, c.limits
+			h.Report.Stalled, h.Report.Limits, h.Report.Scrub = c.stalled, c.limits, c.scrub
 		}
 		members.Members = append(members.Members, h)
 		reported.AddNode(m.ID, c.reportedBy(m))

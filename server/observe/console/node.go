@@ -28,15 +28,16 @@ type (
 		Spilled   map[int32]int64           `json:"spilled,omitempty"` // for any partition
 	}
 	vitalStatus struct {
-		Version   string  `json:"version"`
-		UptimeS   float64 `json:"uptime_s"`
-		WALFailed string  `json:"wal_failed,omitempty"`
-		Backlog   uint64  `json:"backlog"`
-		DiskS     float64 `json:"unpersisted_disk_s"`
-		IntervalS float64 `json:"durability_interval_s"`
-		Available uint64  `json:"disk_available,omitempty"`
-		Total     uint64  `json:"disk_total,omitempty"`
-		DataBytes int64   `json:"data_bytes,omitempty"`
+		Version   string        `json:"version"`
+		UptimeS   float64       `json:"uptime_s"`
+		WALFailed string        `json:"wal_failed,omitempty"`
+		Backlog   uint64        `json:"backlog"`
+		DiskS     float64       `json:"unpersisted_disk_s"`
+		IntervalS float64       `json:"durability_interval_s"`
+		Available uint64        `json:"disk_available,omitempty"`
+		Total     uint64        `json:"disk_total,omitempty"`
+		DataBytes int64         `json:"data_bytes,omitempty"`
+		Scrub     *scrubSummary `json:"scrub,omitempty"` // nil from an older release
 		History   struct {
 			Accepted  series `json:"accepted"`
 			Delivered series `json:"delivered"`
@@ -186,7 +187,28 @@ func (c *Console) vitalStatus(s *metrics.State) vitalStatus {
 		Available: s.DiskAvailable,
 		Total:     s.DiskTotal,
 		DataBytes: s.DataBytes,
+		Scrub:     summarizeScrub(s.Scrub),
 	}
+}
+
+// scrubSummary describes a node's last scrub. What that has found is among the problems.
+type scrubSummary struct {
+	AgeS    float64 `json:"age_s,omitzero"`    // since it ended
+	Result  string  `json:"result,omitempty"`  // empty if no scrub has ended yet
+	Running string  `json:"running,omitempty"` // the progress of the next one
+	Clean   bool    `json:"clean,omitzero"`
+}
+
+func summarizeScrub(s cluster.ScrubStatus) *scrubSummary {
+	var summary scrubSummary
+	if p := s.Last; p != nil {
+		summary.AgeS = max(time.Since(time.UnixMilli(p.EndedMs)).Seconds(), 1)
+		summary.Result, summary.Clean = health.ScrubResult(p), p.Damaged+p.Unread == 0
+	}
+	if p := s.Running; p != nil {
+		summary.Running = fmt.Sprintf("%d of %d partitions", p.Partitions, p.Total)
+	}
+	return &summary
 }
 
 // Thresholds for the console's warnings. deploy/alerts.yml has similar ones.

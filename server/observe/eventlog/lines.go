@@ -93,6 +93,20 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelError, "no copy of a partition was intact, so the recovery skips what this " +
 				`one lacks; run "narad salvage" on every node to get back what the others have`,
 			partitionAttrs(v.Key, "skipped", v.What)
+	case event.ScrubFound:
+		remedy := "the topic has one copy, so those messages cannot be read"
+		if v.Replicated {
+			remedy = "it is repaired from the other copies as soon as its group can do without it"
+		}
+		return slog.LevelError, "a scrub found damage in this node's copy of a partition; " + remedy,
+			partitionAttrs(v.Key, "detail", v.Detail)
+	case event.ScrubEnded:
+		attrs := []any{"partitions", v.Partitions, "bytes", v.Bytes, "damaged", v.Damaged}
+		if v.Unread > 0 {
+			return slog.LevelWarn, "a scrub has ended, and could not read some partitions",
+				append(attrs, "unread", v.Unread, "error", v.Error)
+		}
+		return slog.LevelInfo, "a scrub has ended", attrs
 	case event.PartitionKept:
 		return slog.LevelWarn, "quarantined a partition that is newer than the metastore: " +
 			"raise the topic's partition count to deliver its messages", []any{"path", v.Path}

@@ -158,7 +158,8 @@ func neverSuppressed(v engine.Event) bool {
 	case fanout.Dropped, fanout.Abandoned, fanout.Replaying, dispatch.SpillDamaged:
 		return true
 	case event.OffsetFileRepaired, event.LedgerCut, event.LedgerLost, event.CursorClamped,
-		event.ReplicaQuarantined, event.ReplicaMended, event.ReplicaLost, event.PartitionKept:
+		event.ReplicaQuarantined, event.ReplicaMended, event.ReplicaLost, event.PartitionKept,
+		event.ScrubFound:
 		return true
 	case event.LeaseTableOpened:
 		return v.Report.OffsetAhead()

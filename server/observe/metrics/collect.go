@@ -350,6 +350,7 @@ func (c *vitalsCollector) Describe(to chan<- *prometheus.Desc) {
 		descWALFailed, descRefused, descProduce, descStalled, descBacklog, descSpillLogs,
 		descOpenLogs, descAvailable, descCapacity, descDataDir, descOrphans, descTopics,
 		descPartitions, descWaiting, descAuthQueued, descClientCertEnd, descReloadFailing,
+		descScrubEnded, descScrubOverdue, descScrubBytes, descScrubUnread, descScrubDamaged,
 	} {
 		to <- d
 	}
@@ -362,6 +363,7 @@ func (c *vitalsCollector) Collect(to chan<- prometheus.Metric) {
 	gauge(to, descProduce, boolValue(v.diskFull.Load()))
 	gauge(to, descStalled, boolValue(c.m.diskStalled()))
 	c.collectCertificates(to)
+	c.collectScrub(to)
 	gauge(to, descBacklog, float64(v.backlog.Load()))
 	gauge(to, descSpillLogs, float64(len(v.spillLogs())))
 

@@ -43,7 +43,7 @@ var sections = []struct{ title, prefixes, note string }{
 	{
 		"Storage",
 		"cold_ data_dir_ disk_ idle_ open_ orphan_ parked_logs partition produce_refused_disk_ " +
-			"segments storage_ topic",
+			"scrub_ segments storage_ topic",
 		"",
 	},
 	{"Children", "fanout_", "The owner of the parent's partition exports these series."},

@@ -14,6 +14,7 @@ import (
 type State struct {
 	Topics []private.TopicView // sorted by name
 	Spills []dispatch.SpillLog
+	Scrub  private.ScrubStatus
 
 	WALFailure  string        // why the WAL has failed, or empty
 	Backlog     uint64        // accepted messages awaiting dispatch
@@ -35,6 +36,7 @@ func (m *Metrics) State() *State {
 	s := &State{
 		Topics:      v.current(),
 		Spills:      v.spillLogs(),
+		Scrub:       m.Scrub(),
 		Backlog:     v.backlog.Load(),
 		DiskFull:    v.diskFull.Load(),
 		DiskStalled: m.diskStalled(),

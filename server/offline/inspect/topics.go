@@ -44,6 +44,8 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			c.Summary = formatSummary
 		case !e.Dir && c.Kind == KindLock:
 			x.lockFile(c)
+		case !e.Dir && e.Name == statefile.ScrubName:
+			c.Kind, c.Summary = KindOther, "the progress and findings of the scrub; not read"
 		case e.Dir && e.Name == ".moves":
 			c.Kind = KindOther
 			c.Size = x.sizeBelow(d, e.Name)

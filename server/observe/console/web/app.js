@@ -112,6 +112,13 @@ function topicTable(s) {
 
 const nodeState = (n) => state(n.status + (n.draining ? ", draining" : ""), n.status !== "alive" ? "bad" : n.draining ? "warn" : "good");
 
+const scrubAge = (scrub) => (scrub?.result ? span(scrub.age_s) + " ago" : "not yet");
+
+function scrubTile(scrub, stale) {
+  const note = [scrub.result, scrub.running && "now at " + scrub.running].filter((x) => x).join("; ");
+  return tile("Last scrub", scrubAge(scrub), note, stale ? "stale" : scrub.result && !scrub.clean ? "warn" : "");
+}
+
 function nodeTable(s) {
   const live = (format) => (n) => (n.vitals && !n.stale_s ? format(n) : "–");
   return panel("nodes", "Nodes", "Each counts the partitions that it owns.",
@@ -122,6 +129,7 @@ function nodeTable(s) {
       { label: "Partitions", cell: (n) => number(n.partitions) }, waiting, leased,
       { label: "In/s", wide: true, cell: live((n) => rate(n.in)) }, { label: "Acked/s", wide: true, cell: live((n) => rate(n.acked)) },
       { label: "Disk free", wide: true, cell: live((n) => size(n.vitals.disk_available)) },
+      { label: "Scrubbed", wide: true, cell: live((n) => scrubAge(n.vitals.scrub)) },
       { label: "Version", wide: true, cell: live((n) => n.vitals.version.split(" ")[0]) },
     ], s.nodes, (n) => !!n.stale_s && "stale"),
     s.moves && make("p", { class: "foot dim" }, "Moving: ", s.moves.map((m) =>
@@ -153,7 +161,8 @@ function nodeView(s) {
       n.stale_s && make("p", { class: "dim aside" }, `The grey figures are from its last report, ${span(n.stale_s)} ago, where the charts end.`),
       tiles(backlogTiles(s.totals), v && [
         tile("Disk free", size(v.disk_available), `${size(v.data_bytes)} of data`, n.stale_s ? "stale" : ""),
-        tile("Unsynced acks", span(v.unpersisted_disk_s), "synced every " + span(v.durability_interval_s), n.stale_s ? "stale" : "")]),
+        tile("Unsynced acks", span(v.unpersisted_disk_s), "synced every " + span(v.durability_interval_s), n.stale_s ? "stale" : ""),
+        v.scrub && scrubTile(v.scrub, n.stale_s)]),
       v && !n.stale_s && charts(flowCharts(s, s.totals)),
     ],
     details: v && make("div", { class: !!n.stale_s && "stale" }, charts(

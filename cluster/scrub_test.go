@@ -1,0 +1,136 @@
+package cluster_test
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/node"
+	"narad/engine/private"
+	"narad/env/vfs"
+	"narad/internal/testutil/testsize"
+	"narad/sim/simcluster"
+)
+
+// withOldMessages runs a test on a topic t whose messages are in a frame each, on every disk.
+func withOldMessages(t *testing.T, test func(c *simcluster.Cluster, payloads []string)) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		createPlain(c, "t", 1)
+		payloads := []string{"<first>", "<second>", "<third>", "<fourth>"}
+		for _, p := range payloads {
+			c.Members[0].Produce("t", 0, p)
+			c.Sleep(4 * time.Second)
+		}
+		test(c, payloads)
+	})
+}
+
+func corruptMessage(t *testing.T, m *simcluster.Member, payload string) {
+	const path = "topics/t/p00000/00000000000000000000.log"
+	root := dataDir(t, m)
+	b, err := vfs.ReadFile(root, path, 1<<20)
+	require.NoError(t, err)
+	f, err := root.Open(path)
+	require.NoError(t, err)
+	defer f.Close()
+	_, err = f.WriteAt([]byte("!"), int64(bytes.Index(b, []byte(payload))))
+	require.NoError(t, err)
+}
+
+func findingsOf(members ...*simcluster.Member) string {
+	var states []string
+	for _, m := range members {
+		for _, f := range m.Node.Engine.Scrubber().Status().Findings {
+			states = append(states, string(f.State))
+		}
+	}
+	return strings.Join(states, " ")
+}
+
+// scrubUntil starts a scrub, and requires that the group of t has two fit replicas from then on,
+// until the members' findings have had the wanted states for three seconds.
+func scrubUntil(c *simcluster.Cluster, members []*simcluster.Member, want ...private.ScrubState) {
+	var states []string
+	for _, state := range want {
+		states = append(states, string(state))
+	}
+	number := c.Quorum.State().Placement("t").Of(0).Group
+	members[0].Do(func(n *node.Node) { n.Scrub() })
+	const poll = 10 * time.Millisecond
+	for steady, waited := time.Duration(0), time.Duration(0); steady < 3*time.Second; waited += poll {
+		isOut := func(m *simcluster.Member) bool { return !runs(m) || m.Node.Groups()[number-1].Error != "" }
+		require.GreaterOrEqual(c.T, len(slices.DeleteFunc(slices.Clone(c.Members), isOut)), 2)
+		require.Less(c.T, waited, time.Minute, findingsOf(members...))
+		if steady += poll; findingsOf(members...) != strings.Join(states, " ") {
+			steady = 0
+		}
+		c.Sleep(poll)
+	}
+}
+
+func requireIntactCopies(c *simcluster.Cluster, payloads []string) {
+	scrubUntil(c, c.Members)
+	require.Equal(c.T, payloads, drainAll(c))
+}
+
+func TestTwoFindingsAreRepairedInTurn(t *testing.T) { // REP-09
+	for intact := range testsize.Pick(1, 3, 3) {
+		withOldMessages(t, func(c *simcluster.Cluster, payloads []string) {
+			damaged := c.Others(c.Members[intact])
+			for _, m := range damaged {
+				corruptMessage(t, m, payloads[1])
+			}
+			scrubUntil(c, damaged, private.ScrubRepaired, private.ScrubRepaired)
+			requireIntactCopies(c, payloads)
+		})
+	}
+}
+
+func TestThreeFindingsAreRepairedInTurn(t *testing.T) { // REP-09
+	withOldMessages(t, func(c *simcluster.Cluster, payloads []string) {
+		for i, m := range c.Members {
+			corruptMessage(t, m, payloads[i])
+		}
+		scrubUntil(c, c.Members, slices.Repeat([]private.ScrubState{private.ScrubRepaired}, 3)...)
+		requireIntactCopies(c, payloads)
+	})
+}
+
+func TestFindingWaitsForANodeThatIsDown(t *testing.T) { // REP-09
+	withOldMessages(t, func(c *simcluster.Cluster, payloads []string) {
+		c.Members[2].Kill()
+		corruptMessage(t, c.Members[0], payloads[1])
+		scrubUntil(c, c.Members[:2], private.ScrubWaiting)
+		c.Members[2].Start()
+		c.Await("the repair", time.Minute, func() bool { return findingsOf(c.Members[0]) == "repaired" })
+		awaitGroups(c)
+		requireIntactCopies(c, payloads)
+	})
+}
+
+func TestDamageToAllCopiesOfARecordStopsNothing(t *testing.T) { // REP-09
+	withOldMessages(t, func(c *simcluster.Cluster, payloads []string) {
+		for _, m := range c.Members {
+			corruptMessage(t, m, payloads[1])
+		}
+		scrubUntil(c, c.Members, slices.Repeat([]private.ScrubState{private.ScrubNoIntactCopy}, 3)...)
+		c.Members[0].Produce("t", 0, "more")
+	})
+}
+
+func TestScrubReplacesAReplicaWithoutItsAcks(t *testing.T) {
+	withOldMessages(t, func(c *simcluster.Cluster, payloads []string) {
+		require.Equal(t, payloads, drainAll(c))
+		c.Sleep(5 * time.Second)
+		damaged := []*simcluster.Member{groupLeader(c), c.Others(groupLeader(c))[0]}
+		for _, m := range damaged {
+			require.NoError(t, dataDir(t, m).Remove("topics/t/p00000/consumer.ahead"))
+		}
+		scrubUntil(c, damaged, private.ScrubRepaired, private.ScrubRepaired)
+		requireIntactCopies(c, nil)
+	})
+}

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/client"
+	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
+)
+
+// flipIn corrupts the stored message that has the given text, in the logs that match a pattern. It
+// reports whether there was one.
+func flipIn(t *testing.T, pattern, text string) bool {
+	paths, err := filepath.Glob(pattern)
+	require.NoError(t, err)
+	for _, path := range paths {
+		b, _ := os.ReadFile(path)
+		if at := bytes.Index(b, []byte(text)); at >= 0 {
+			f, err := os.OpenFile(path, os.O_WRONLY, 0)
+			require.NoError(t, err)
+			defer f.Close()
+			_, err = f.WriteAt([]byte{b[at] ^ 1}, int64(at))
+			require.NoError(t, err)
+			return true
+		}
+	}
+	return false
+}
+
+// A topic with one copy cannot be repaired, so the status fails until its consumers have passed the
+// damage. These are the commands of docs/operations/scrub.md.
+func TestScrubOfASingleNode(t *testing.T) {
+	dir := t.TempDir()
+	p := startWith(t, dir, []string{"NARAD_SECURITY_ENABLED=false"}).serving()
+	c := p.client()
+	run := func(status int, text string, args ...string) {
+		t.Helper()
+		r := narad("", append(args, "--server", "http://"+p.addr)...)
+		require.Equal(t, status, r.status, r)
+		require.Contains(t, r.stdout, text)
+	}
+	_, err := c.CreateTopic(t.Context(), client.TopicSpec{Name: "jobs", Partitions: 3})
+	require.NoError(t, err)
+	require.NoError(t, c.Produce(t.Context(), client.Outgoing{Topic: "jobs", Payload: []byte("unlucky")}))
+	run(exitOK, "unlucky", "message", "ls", "jobs") // which waits until it is stored
+	run(exitOK, "no damage", "cluster", "scrub")
+	run(exitOK, "Last scrub: ", "cluster", "status")
+
+	require.True(t, flipIn(t, filepath.Join(dir, "topics/jobs/p*/*.log"), "unlucky"))
+	run(exitFailed, "has lost offsets 0 to 0", "cluster", "scrub")
+	run(exitFailed, "A scrub found damage in partition ", "cluster", "status")
+	run(exitOK, "", "topic", "purge", "jobs", "--force")
+	run(exitOK, "The cluster is healthy.", "cluster", "status")
+}
+
+// Each node's copy is damaged in turn, a scrub apart, and then a volume is destroyed.
+func TestScrubRepairsEachCopyInTurn(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 3)
+	first := c.Nodes[0]
+	logs := func(n *testcluster.Node) string { return filepath.Join(dataDirOf(n), "topics/orders/p*/*.log") }
+	for range 3 {
+		c.produce(first, "orders", sixPartitions...)
+	}
+	for _, n := range c.Nodes { // so that only the partitions' files have the records
+		require.NoError(t, n.Stop())
+		c.start(n)
+		c.healthy(n)
+	}
+	c.command(first, "cluster scrub", exitOK, "no damage")
+
+	for _, n := range c.Nodes {
+		require.True(t, flipIn(t, logs(n), c.sent["orders"][0]))
+		c.command(first, "cluster scrub", exitFailed, fmt.Sprintf("of orders on %s: ", n.ID))
+		c.healthy(first)
+		c.command(first, "cluster status", exitOK, "It has been repaired")
+	}
+	c.command(first, "cluster scrub", exitOK, "no damage")
+
+	c.destroy(first)
+	c.start(first)
+	c.healthy(c.Nodes[1])
+	require.NoError(t, c.Nodes[1].Kill()) // a majority now needs the new volume
+	c.drain(first, "orders")
+}

@@ -1,0 +1,78 @@
+package workload
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// scrubDamageAway damages old records on several nodes at once, which only a scrub reads. It must
+// have them repaired without ever leaving the group with less than two fit replicas, also while the
+// third node is down for a time (REP-09).
+func (r *replicasRun) scrubDamageAway() {
+	if !r.uses(bitFlips) || r.plan.Scrubs == 0 || !r.tryBeginScript("a scrub finds damage") {
+		return
+	}
+	r.judge.NoLostResponses = false
+	key := r.firstPartition()
+	for range 3 {
+		r.produceTo(key)
+		r.e.Sleep(4 * time.Second) // so that each has a frame, and has left the group's log
+	}
+	r.drain()
+	r.awaitVoters()
+
+	seats, release := r.firstSeats(), func() {}
+	damaged := seats[:2+r.w.Choose(2)]
+	if r.w.Chance(1, 3) {
+		damaged, release = seats[:1], seats[2].keepDown()
+		seats[2].m.CrashProcess()
+		r.e.Sleep(3 * time.Second) // for an election, whose winner may read its last records
+	}
+	var flips []*corruption
+	for _, n := range damaged {
+		if c := r.flipBit(n, key, 3); c != nil {
+			flips = append(flips, c)
+		}
+	}
+	// Compaction reads old records too, and reports their damage without waiting for a turn.
+	strict := r.plan.Cluster.Prompt && !r.topics[0].DeleteAcked
+	remains := func(c *corruption) bool {
+		return c.frame.isCorruptOn(c.node.m.Disk()) && !canRead(c.node.m.Disk(), key, c.frame)
+	}
+	for round := 0; slices.ContainsFunc(flips, remains); round++ {
+		if round == 60 {
+			r.fail("REP-09", "scrubs have not repaired %v within five minutes", key)
+			return
+		}
+		for _, n := range damaged {
+			n.beginScrub()
+		}
+		if why := r.watchMajority(seats, 5*time.Second); why != "" && strict {
+			r.fail("REP-09", "a scrub has stopped the group of %v: %s", key, why)
+		}
+		release()
+		release = func() {}
+	}
+	release()
+	r.check.Goal("a scrub had a replica repaired")
+	r.awaitComplete()
+}
+
+// watchMajority returns why two replicas of the first group were out at once during d, or "".
+func (r *replicasRun) watchMajority(seats []*node, d time.Duration) (why string) {
+	for end := r.e.Now().Add(d); r.e.Now() < end; r.e.Sleep(25 * time.Millisecond) {
+		var out []string
+		for _, n := range seats {
+			if n.engine == nil {
+				out = append(out, n.name+" is down")
+			} else if err := n.member.Groups()[r.firstGroup()-1].Error; err != "" {
+				out = append(out, fmt.Sprintf("%s is unfit: %s", n.name, err))
+			}
+		}
+		if len(out) > 1 {
+			why = fmt.Sprint(out)
+		}
+	}
+	return why
+}
