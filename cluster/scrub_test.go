@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"bytes"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"narad/engine/private"
 	"narad/env/vfs"
 	"narad/internal/testutil/testsize"
+	"narad/sim"
 	"narad/sim/simcluster"
 )
 
@@ -30,7 +32,11 @@ func withOldMessages(t *testing.T, test func(c *simcluster.Cluster, payloads []s
 }
 
 func corruptMessage(t *testing.T, m *simcluster.Member, payload string) {
-	const path = "topics/t/p00000/00000000000000000000.log"
+	corruptIn(t, m, 0, payload)
+}
+
+func corruptIn(t *testing.T, m *simcluster.Member, partition int32, payload string) {
+	path := fmt.Sprintf("topics/t/p%05d/00000000000000000000.log", partition)
 	root := dataDir(t, m)
 	b, err := vfs.ReadFile(root, path, 1<<20)
 	require.NoError(t, err)
@@ -97,6 +103,28 @@ func TestThreeFindingsAreRepairedInTurn(t *testing.T) { // REP-09
 		}
 		scrubUntil(c, c.Members, slices.Repeat([]private.ScrubState{private.ScrubRepaired}, 3)...)
 		requireIntactCopies(c, payloads)
+	})
+}
+
+// Each member learns that the others can supply what it has lost, so only turns keep them apart.
+func TestFindingsInOneGroupTakeTurns(t *testing.T) { // REP-09
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		createPlain(c, "t", 25)
+		var partitions []int32
+		for p, placement := int32(0), c.Quorum.State().Placement("t"); p < 25; p++ {
+			if placement.Of(p).Group == placement.Of(0).Group {
+				c.Members[0].Produce("t", p, "<old>")
+				partitions = append(partitions, p)
+			}
+		}
+		c.Sleep(5 * time.Second)
+		slow := sim.DefaultLatency() // so that repairs without turns would overlap
+		slow.Stalls, slow.Sync.Min, slow.Sync.Max = 0, 250*time.Millisecond, 300*time.Millisecond
+		for i, m := range c.Members {
+			corruptIn(t, m, partitions[i], "<old>")
+			m.Machine.SetLatency(slow)
+		}
+		scrubUntil(c, c.Members, slices.Repeat([]private.ScrubState{private.ScrubRepaired}, 3)...)
 	})
 }
 
