@@ -162,8 +162,11 @@ func TestDyingMessageIsUnreadable(t *testing.T) {
 			l.sleep(time.Second)
 			reads := 0
 			l.m.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Op: sim.OpRead, Only: func(path string) bool {
-				reads++
-				return strings.Contains(path, "/t/") && strings.HasSuffix(path, ".log")
+				fails := strings.Contains(path, "/t/") && strings.HasSuffix(path, ".log")
+				if fails {
+					reads++
+				}
+				return fails
 			}})
 			if logClosed {
 				l.call(func(*core) { l.first().DropLog(l.first().Log()) })

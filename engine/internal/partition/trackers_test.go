@@ -441,7 +441,8 @@ func TestIntakeMeetsAnUnreadableSegment(t *testing.T) {
 		reads, l.events = 0, nil
 		l.requireEmpty("t", d)
 		require.Less(t, count[event.PumpPass](l), int(d/partition.TimerInterval)*3/4)
-		require.Less(t, reads, int(d/partition.TimerInterval)*3/4)
+		const checkerReads = 3 * int(d/time.Second) // it bisects the file's two pages once a second
+		require.Less(t, reads-checkerReads, int(d/partition.TimerInterval)*3/4)
 
 		l.call(func(e *core) {
 			sharedOf(e).Trackers().Timer().Stop() // it would notice first
