@@ -135,9 +135,10 @@ func TestPromotionKeepsTheLastWholeLedger(t *testing.T) {
 		s.delay(14, 8*time.Minute)
 		s.delay(2, 0)
 		s.settle(s.source, 2)
-		s.whenCopied(s.isolate(s.target))
+		// The target must not get as far as asking for the seal.
+		s.whenCopied(func() { s.target.Machine.Pause(time.Second) })
 		s.target.Kill()
-		s.World.Net().Heal()
+		s.Sleep(time.Second)
 		s.delay(20, 8*time.Minute)
 		once(s.target, sim.OpCreate, ".run", s.isolate(s.source))
 		s.target.Start()
