@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -84,6 +85,7 @@ type suspect struct {
 	failures map[int64]int // for each bad page, the checks that it has failed in a row
 	due      time.Duration // of the next check
 	failing  bool          // the last check has failed too
+	widened  bool          // a bad page has had the whole file searched
 }
 
 // SkipUnreadable returns a view of d in which a page is lost as soon as a second read of it fails.
@@ -268,6 +270,12 @@ func (w *SectorWatch) count(s *suspect, from, to int64, bad []int64) (lost []int
 		undecided = undecided || n < lostAfter
 	}
 	s.failures, s.failing = failures, len(bad) > 0
+	// Bad sectors come in groups, and a reader meets only the first. Each of the others would
+	// otherwise hold it up for a verdict of its own.
+	if undecided && !s.widened {
+		s.from, s.to, s.widened = 0, math.MaxInt64, true
+		return lost, undecided
+	}
 	if s.from != from || s.to != to {
 		return lost, undecided // a call has failed elsewhere meanwhile
 	}

@@ -243,3 +243,16 @@ func TestReadDirect(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, data[page-3:page+7], got[:n])
 }
+
+// A reader stops at the first bad page, and must not then wait for a verdict on each further one.
+func TestBadPagesOfAFileAreJudgedTogether(t *testing.T) {
+	onWornDisk(t, 7<<20, func(w *worn) {
+		for _, at := range []int64{0, 3 << 20, 6 << 20} {
+			w.spoil(at)
+		}
+		_, err := w.file.ReadAt(make([]byte, 1), 0)
+		require.ErrorIs(t, err, syscall.EIO)
+		w.pass(22)
+		require.Len(t, w.lost, 3)
+	})
+}
