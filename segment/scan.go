@@ -412,7 +412,7 @@ func (s *scanner) search(at, from int64) (scanned, bool, error) {
 
 	for next := at + 1; next < s.size && !s.exhausted; next++ {
 		b, err := s.buffered(next, len(record.FrameMagic))
-		if err != nil {
+		if err != nil || len(b) == 0 { // the file may have shrunk since its size was taken
 			return scanned{}, false, err
 		}
 		i := bytes.Index(b, record.FrameMagic[:])

@@ -95,3 +95,24 @@ func TestVerifyIsOvertakenByRetention(t *testing.T) {
 		require.EqualValues(t, 12, l.Oldest())
 	})
 }
+
+// countedReads is a file that counts its reads.
+type countedReads struct {
+	*bytes.Reader
+	reads int
+}
+
+func (f *countedReads) ReadAt(b []byte, off int64) (int, error) {
+	f.reads++
+	return f.Reader.ReadAt(b, off)
+}
+
+// A log that is in use may give up its padding while it is verified.
+func TestScanEndsWithAFileThatHasShrunk(t *testing.T) {
+	file := &countedReads{Reader: bytes.NewReader(make([]byte, 100))}
+	s := scanner{file: file, size: 1 << 20, limit: 1, sums: true}
+	_, _, lost, err := s.scan(0, func(scanned) {})
+	require.NoError(t, err)
+	require.Len(t, lost, 1)
+	require.Less(t, file.reads, 10)
+}
