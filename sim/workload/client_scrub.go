@@ -19,3 +19,20 @@ func (n *node) beginScrub() (pass int64) {
 	}
 	return pass
 }
+
+// awaitScrubs waits for the passes that are still running. A slow one can take longer than a node
+// has to come to rest.
+func (r *run) awaitScrubs() {
+	const limit = time.Hour
+	start := r.e.Now()
+	for _, n := range r.nodes {
+		for n.engine != nil && n.engine.Scrubber().Status().Running != nil {
+			waited := r.e.Now().Sub(start)
+			if waited > limit {
+				r.fail("REP-09", "%s has not finished its scrub within %v", n.name, limit)
+				return
+			}
+			r.e.Sleep(250*time.Millisecond + waited/4)
+		}
+	}
+}

@@ -20,6 +20,7 @@ func (r *run) awaitRest() {
 	if !r.w.Chance(1, 2) {
 		return
 	}
+	r.awaitScrubs()
 	r.awaitEach((*node).writing)
 	r.awaitForgotten()
 	if r.plan.Parked == 0 {
