@@ -95,7 +95,7 @@ func TestEveryByteFlipped(t *testing.T) {
 			require.LessOrEqual(t, found.Offset, int64(i))
 			require.Greater(t, found.Offset+found.Bytes, int64(i))
 			require.ErrorIs(t, found.Cause, errLaterFrame)
-			require.Equal(t, []string{segmentName(1)}, segmentsOf(r), "the segment stays in use")
+			require.Contains(t, segmentsOf(r), segmentName(1), "its other records are still needed")
 		}
 	}
 }

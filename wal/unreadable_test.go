@@ -67,3 +67,40 @@ func TestUnreadablePageIsDamageAnywhere(t *testing.T) {
 		require.Equal(t, records-vfs.PageSize/frame+1, read)
 	}
 }
+
+// A bad sector stays until its file is removed, so even a small and idle log must let go of it.
+func TestSegmentWithABadSectorIsRemoved(t *testing.T) {
+	world := sim.New(sim.Options{Seed: 1})
+	m := world.Machine("m", sim.MachineConfig{})
+	var failingAtFirst, failingLater []string
+	m.Boot(func(e *env.Env) {
+		dir, err := e.FS().OpenRoot("wal", true)
+		require.NoError(t, err)
+		l, err := Open(e, dir, Options{})
+		require.NoError(t, err)
+		for range 16 {
+			_, err := l.Append(bytes.Repeat([]byte("x"), 1000))
+			require.NoError(t, err)
+		}
+		require.NoError(t, l.SetCheckpoint(l.Next()))
+		info, err := dir.Stat(segmentName(1))
+		require.NoError(t, err)
+		require.NoError(t, l.Close())
+		require.True(t, m.Spoil("wal", disk.Ino(info.ID.Inode), 0))
+
+		dir, err = e.FS().OpenRoot("wal", false)
+		require.NoError(t, err)
+		watch := e.NewSectorWatch()
+		watch.Await()
+		l, err = Open(e, watch.Wrap(dir), Options{})
+		require.NoError(t, err)
+		defer l.Close()
+		failingAtFirst = watch.Failing()
+		e.Sleep(time.Minute)
+		watch.Check()
+		failingLater = watch.Failing()
+	})
+	require.NoError(t, world.Run(time.Hour))
+	require.Equal(t, []string{segmentName(1)}, failingAtFirst)
+	require.Empty(t, failingLater)
+}
