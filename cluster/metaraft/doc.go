@@ -101,7 +101,8 @@
 //	snapshots  single node only: from the replica
 //
 // A log that ends before the replica counts as corrupt. Open fails on any other corruption, and on
-// files that do not belong together, such as a replica without Raft's files.
+// files that do not belong together, such as a replica without Raft's files. A sector of fsm.db or
+// raft.db that stays unreadable counts as corrupt (sectors.go). Any other read error fails Open.
 //
 // The directory is created as raft.new and renamed once complete. If the data directory holds a
 // [narad/internal/metastore.Local], its state becomes the first snapshot and its directory is

@@ -16,9 +16,11 @@ import (
 // corrupt page could crash the process or loop forever. This parser checks all bounds and visits
 // each page at most once per walk.
 type pages struct {
-	file *os.File // nil if data is a copy in memory
-	data io.ReaderAt
-	path string
+	file    *os.File // nil if data is a copy in memory
+	data    io.ReaderAt
+	path    string
+	patient *patientFile // what data reads, except in tests
+
 	size int64  // page size in bytes
 	root uint64 // page of the root bucket, which contains the other buckets
 	end  uint64 // number of pages
@@ -61,14 +63,15 @@ func openPages(path string) (p *pages, err error) {
 	if err != nil || info.Size() == 0 {
 		return nil, err
 	}
-	found := &pages{file: f, data: f, path: path}
+	patient := readPatiently(f, path)
+	found := &pages{file: f, patient: patient, data: patient, path: path}
 	if err := found.readMeta(); err != nil {
-		return nil, err
+		return nil, errors.Join(err, patient.close())
 	}
 	return found, nil
 }
 
-func (p *pages) close() error { return p.file.Close() }
+func (p *pages) close() error { return errors.Join(p.patient.close(), p.file.Close()) }
 
 func (p *pages) damaged(format string, a ...any) error {
 	return &metastore.CorruptError{File: p.path, Why: fmt.Sprintf(format, a...)}
@@ -85,10 +88,13 @@ type metaPage struct {
 //
 //	offset  0      4        8          16         40          48           56
 //	        magic  version  page size  root page  page count  transaction  FNV-1a of 0-55
-func (p *pages) metaAt(offset int64) (metaPage, bool) {
+func (p *pages) metaAt(offset int64) (_ metaPage, valid bool, _ error) {
 	b := make([]byte, pageHeader+metaBytes)
-	if _, err := p.data.ReadAt(b, offset); err != nil {
-		return metaPage{}, false
+	if _, err := p.data.ReadAt(b, offset); err == io.EOF {
+		return metaPage{}, false, nil
+	} else if err != nil {
+		// This may be the newer page, and falling back on the other would undo a transaction.
+		return metaPage{}, false, err
 	}
 	b = b[pageHeader:]
 	m := metaPage{
@@ -104,7 +110,7 @@ func (p *pages) metaAt(offset int64) (metaPage, bool) {
 		binary.NativeEndian.Uint32(b[4:]) == boltVersion &&
 		binary.NativeEndian.Uint64(b[56:]) == sum.Sum64()
 	isPage0Or1 := offset == 0 || offset == m.pageSize
-	return m, intact && isPage0Or1
+	return m, intact && isPage0Or1, nil
 }
 
 // readMeta picks the newer of the two meta pages. The other belongs to the previous transaction.
@@ -119,7 +125,11 @@ func (p *pages) readMeta() error {
 	var newest metaPage
 	found := false
 	for _, offset := range offsets {
-		if m, ok := p.metaAt(offset); ok && m.tx >= newest.tx {
+		m, ok, err := p.metaAt(offset)
+		if err != nil {
+			return err
+		}
+		if ok && m.tx >= newest.tx {
 			newest, found = m, true
 		}
 	}

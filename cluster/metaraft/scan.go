@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 
@@ -272,7 +274,9 @@ func (s *recoveryScan) quarantine(logger *slog.Logger) error {
 		path := filepath.Join(s.dir, name)
 		from, err := os.Open(path)
 		if err == nil {
-			err = errors.Join(writeSynced(path+damagedSuffix, from), from.Close())
+			patient := readPatiently(from, path)
+			err = writeSynced(path+damagedSuffix, io.NewSectionReader(patient, 0, math.MaxInt64))
+			err = errors.Join(err, patient.close(), from.Close())
 		}
 		if err != nil {
 			return errors.Join(damage, err)

@@ -77,10 +77,16 @@ func Open(dataDir string, c Config) (*Store, error) {
 	return s, nil
 }
 
-// withAdvice adds the remedy to an error about corruption that the store cannot repair.
+// withAdvice adds the remedy to an error about corruption that the store cannot repair, or about
+// a file that it cannot read.
 func withAdvice(err error, c Config) error {
 	var corrupt *metastore.CorruptError
-	if !errors.As(err, &corrupt) {
+	switch {
+	case errors.As(err, &corrupt):
+	case vfs.IsIOError(err):
+		err = fmt.Errorf("%w; check the disk and try again: a file that stays unreadable while "+
+			"the rest of the disk works is corrupt", err)
+	default:
 		return err
 	}
 	if !c.singleNode() {
@@ -221,7 +227,7 @@ func (s *Store) restart(in *instance, pause *time.Duration) bool {
 			return true
 		}
 		s.config.Logger.Warn("metastore: disk is still failing",
-			"error", err, "next_try", pause.String())
+			"error", withAdvice(err, s.config), "next_try", pause.String())
 	}
 }
 
