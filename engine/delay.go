@@ -79,7 +79,11 @@ func (in *ingress) loadSlowAppends() error {
 	in.delays.saving = in.env.NewMutex()
 	name := statefile.IngressDir + "/" + statefile.SlowAppendsName
 	err := statefile.SlowAppendsFile.Read(in.root, name, &in.delays.slow)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, statefile.ErrDamaged) {
+	if errors.Is(err, statefile.ErrDamaged) {
+		_ = in.root.Remove(name) // it is of no use, and may have a bad sector
+		return nil
+	}
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/metastore"
+	"narad/internal/statefile"
 )
 
 // Found reports whether a topic is listed and its directory is in place. It changes nothing.
@@ -26,14 +27,21 @@ func (t *Tree) Found(info metastore.Topic) (bool, error) {
 // was lost with the missing one, or other nodes have copies.
 func (t *Tree) Provide(info metastore.Topic) error {
 	l, err := t.list(info.ID)
+	if errors.Is(err, statefile.ErrDamaged) && info.Replicated() {
+		l, err = t.assumeList(info), nil
+	}
 	if err != nil {
 		return err
 	}
 	if l != nil && len(l.Partitions) > 0 && !t.restored(l) {
+		err := t.Locate(info)
+		if err == nil || !info.Replicated() {
+			return err
+		}
 		// A missing directory was lost, and must not be recreated (T3). A replicated topic's hides
 		// nothing: its partitions stay listed and missing, so they are damaged, and get filled.
-		if err := t.Locate(info); err == nil || !info.Replicated() || !t.isVacant(info.Name) {
-			return err
+		if !t.isVacant(info.Name) {
+			return t.reclaim(info, err)
 		}
 	}
 
@@ -53,6 +61,44 @@ func (t *Tree) Provide(info metastore.Topic) error {
 	}
 	info.Partitions = 0 // Arrange creates the partitions that are assigned here
 	return t.Make(info.Name, info)
+}
+
+// reclaim rewrites the incarnation file of a replicated topic, if that is the damage for which
+// Locate has refused the directory. It returns refusal if the directory may be another topic's.
+func (t *Tree) reclaim(info metastore.Topic, refusal error) error {
+	damage, ok := errors.AsType[*CorruptError](refusal)
+	if !ok || damage.File != Path(info.Name)+"/"+incarnationFile {
+		return refusal
+	}
+	id, err := t.IncarnationAt(info.Name)
+	if ignoreMissing(err) != nil {
+		return err
+	}
+	// A flipped bit can leave a valid ID. Only the partitions can then show whose they are.
+	ours := !incarnationID.MatchString(string(id))
+	for p := range info.Partitions {
+		own := Identity(info.ID, p)
+		var found uint64
+		err := t.In(info.Name+"/"+partitionName(p), func(dir vfs.Dir) (err error) {
+			found, _, err = identityOf(dir, own)
+			return err
+		})
+		switch {
+		case ignoreMissing(err) != nil:
+			return err
+		case found == 0:
+		case found != own:
+			return refusal
+		default:
+			ours = true
+		}
+	}
+	if !ours {
+		return refusal
+	}
+	return t.In(info.Name, func(dir vfs.Dir) error {
+		return vfs.ReplaceFile(dir, incarnationFile, []byte(info.ID))
+	})
 }
 
 // isVacant reports whether topics/name is known to be missing, or to hold no more than an

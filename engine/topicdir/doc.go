@@ -68,4 +68,8 @@
 // A list also records its volume. An operator gives a restored data directory a new volume ID,
 // which the metastore makes the old one's successor. The successor serves each partition as it
 // finds it, and creates the missing ones (AVL-16).
+//
+// A replicated topic needs no operator if its list or its incarnation file is corrupt. The list is
+// rebuilt like a restored volume's, and the incarnation file is rewritten unless the directory may
+// be another topic's.
 package topicdir

@@ -1,10 +1,8 @@
 package topicdir
 
 import (
-	"errors"
 	"fmt"
 	"hash/fnv"
-	"io/fs"
 
 	"narad/env/vfs"
 	"narad/internal/base"
@@ -24,30 +22,10 @@ func Identity(incarnation base.Incarnation, index int32) uint64 {
 // was restored to the wrong place. It checks the identity in the bounds file; a missing or corrupt
 // file proves nothing. It requires no lock.
 func (t *Tree) Belongs(dir vfs.Dir, key base.Key, id base.Incarnation) error {
-	b, err := vfs.ReadFile(dir, segment.BoundsFile, maxSmallFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
+	own := Identity(id, key.Partition)
+	other, at, err := identityOf(dir, own)
+	if err != nil || other == 0 || other == own {
 		return err
-	}
-
-	// The file has two cells. One that names this partition is proof enough.
-	var other uint64 // the identity found instead
-	var at int64
-	for i := 0; i <= segment.BoundsCellAt && i < len(b); i += segment.BoundsCellAt {
-		cell, err := segment.ParseBounds(b[i:])
-		switch {
-		case err != nil:
-			continue
-		case cell.Identity == Identity(id, key.Partition):
-			return nil
-		default:
-			other, at = cell.Identity, int64(i)
-		}
-	}
-	if other == 0 {
-		return nil
 	}
 	return &CorruptError{
 		File:   PartitionPath(key) + "/" + segment.BoundsFile,
@@ -56,6 +34,21 @@ func (t *Tree) Belongs(dir vfs.Dir, key base.Key, id base.Incarnation) error {
 			"put the correct directory in its place or, if this is the correct one, "+
 			`stop the node and run "narad repair"`, t.ownerOf(other), key.Partition, key.Topic),
 	}
+}
+
+// identityOf returns the identity in a partition's bounds file and its position there, or 0 if the
+// file is missing or corrupt. The file has two cells, and one that has own is proof enough.
+func identityOf(dir vfs.Dir, own uint64) (identity uint64, at int64, err error) {
+	b, err := vfs.ReadFile(dir, segment.BoundsFile, maxSmallFile)
+	if err != nil {
+		return 0, 0, ignoreMissing(err)
+	}
+	for i := 0; i <= segment.BoundsCellAt && i < len(b) && identity != own; i += segment.BoundsCellAt {
+		if cell, err := segment.ParseBounds(b[i:]); err == nil {
+			identity, at = cell.Identity, int64(i)
+		}
+	}
+	return identity, at, nil
 }
 
 // ownerOf describes the partition that has the given identity.

@@ -155,6 +155,18 @@ func (t *Tree) readList(id base.Incarnation) {
 	t.lists[id] = l
 }
 
+// assumeList stands in for the corrupt list of a replicated topic until [Tree.Arrange] replaces the
+// file. It assumes the worst: that any partition may have been here, so that a missing one counts
+// as lost, and that the volume was restored, so that none is used before it has been arranged.
+func (t *Tree) assumeList(info metastore.Topic) *list {
+	l := &list{Topic: info.Name, Volume: "unknown", Partitions: map[int32]Holding{}}
+	for p := range info.Partitions {
+		l.Partitions[p] = Holding{}
+	}
+	t.lists[info.ID] = l
+	return l
+}
+
 // writeIn durably writes an incarnation's list in the directory at path.
 func (t *Tree) writeIn(path string, id base.Incarnation, l *list) error {
 	return t.in(path, func(dir vfs.Dir) error { return listFile.Write(dir, string(id), l) })

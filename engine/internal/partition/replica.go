@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"unicode/utf8"
 
 	"narad/committer"
 	"narad/engine/event"
@@ -380,12 +381,20 @@ func unnamedRuns(dir vfs.Dir, named []ledger.Run) (ids []uint64, err error) {
 }
 
 // readUsed reports whether the partition is marked as having had records, and which files the mark
-// lists. Earlier builds listed none, or only the file of acks.
+// lists. Earlier builds listed none, or only the file of acks. It requires openMu.
 func (r *replica) readUsed() (hadRecords bool, files []string, _ error) {
 	const maxSize = 1 << 20
 	mark, err := vfs.ReadFile(r.p.shared.root, r.p.path()+topicdir.UsedSuffix, maxSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil, nil
+	}
+	if err == nil && !utf8.Valid(mark) {
+		// The mark is corrupt, as after a bad sector, but that it exists is what matters most.
+		if r.state != nil {
+			files = r.state.marked
+		}
+		_ = r.markUsed(files) // the next read tries again
+		return true, files, nil
 	}
 	return err == nil, strings.Fields(string(mark)), err
 }

@@ -1874,7 +1874,12 @@ func TestRefusedTopicIsReportedToItsGroups(t *testing.T) {
 		c.topic(engine.TopicSpec{Name: "t"})
 		c.agree("t")
 		n := c.nodes[1]
-		n.call(func(e *core) { require.NoError(t, e.Root().Remove(topicdir.Path("t")+"/incarnation")) })
+		n.call(func(e *core) { // nothing shows that the directory is not another topic's
+			dir, err := e.Root().OpenDir(topicdir.Path("t"))
+			require.NoError(t, err)
+			defer dir.Close()
+			require.NoError(t, vfs.ReplaceFile(dir, "incarnation", []byte("0123456789abcdef")))
+		})
 		n.m.CrashProcess()
 		n.up()
 		c.await("a request for a repair", func() bool { return n.repairs > 0 })

@@ -3,6 +3,7 @@ package partition
 import (
 	"cmp"
 	"errors"
+	"io/fs"
 	"slices"
 	"sync"
 	"time"
@@ -92,7 +93,8 @@ func NewScrubber(sh *Shared) *Scrubber {
 func (s *Scrubber) Start() {
 	sh := s.shared
 	var saved savedScrub
-	if statefile.ScrubFile.Read(sh.root, statefile.ScrubName, &saved) != nil {
+	err := statefile.ScrubFile.Read(sh.root, statefile.ScrubName, &saved)
+	if err != nil {
 		saved = savedScrub{} // which only brings the next pass forward
 	}
 	s.running, s.last, s.next = saved.Running, saved.Last, saved.Next
@@ -102,6 +104,9 @@ func (s *Scrubber) Start() {
 		s.checks = append(s.checks, &scrubCheck{at: f.address(), askedAt: sh.env.Now()})
 	}
 	s.dueAt = sh.env.Now().Add(sh.opts.ScrubInterval - s.unscrubbedFor())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.save() // now, or a bad sector would stay in the file until the next pass
+	}
 	s.loop.Start("scrub", s.round)
 }
 
