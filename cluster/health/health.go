@@ -312,6 +312,10 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 	for _, code := range m.Report.Degraded {
 		all.Warnf("%s is degraded: %s.", m.ID, degradedWords.Replace(code))
 	}
+	if slices.Contains(m.Report.Degraded, "reads_failing") {
+		all.Warnf("If reads still fail on %s after a few minutes, replace its disk or its machine. "+
+			"Its log names the files.", m.ID)
+	}
 	isFull := slices.Contains(m.Report.Degraded, "disk_full")
 	if dirs := m.quarantinedPartitions(); isFull && dirs != "" {
 		all.Warnf(`Quarantined copies take up space on %s: %s. If they remain, run `+

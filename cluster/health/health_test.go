@@ -33,6 +33,9 @@ func TestProblems(t *testing.T) {
 		"draining": {func(_, c *cluster.MemberView) { c.Draining, c.Voter, c.Status.NotReady = true, false, "leaving" }, "alive", nil, nil},
 		"refused partitions": {func(_, c *cluster.MemberView) { c.Status.Refused = 2 }, "alive",
 			Problems{{Severe: true, Node: "c", Text: "c cannot serve 2 of its partitions; see its log."}}, nil},
+		"unreadable files": {func(_, c *cluster.MemberView) { c.Status.Degraded = []string{"reads_failing"} }, "alive",
+			Problems{{Node: "c", Text: "c is degraded: reads failing."}, {Node: "c", Text: "If reads still fail on c " +
+				"after a few minutes, replace its disk or its machine. Its log names the files."}}, nil},
 		"a former copy fills the disk": {
 			func(_, c *cluster.MemberView) {
 				c.Status.Degraded = []string{"disk_full"}
