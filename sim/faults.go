@@ -113,6 +113,8 @@ type FaultPlan struct {
 type faults struct {
 	plan  FaultPlan
 	armed []armedFault
+	// directReads is set while all reads that bypass the page cache fail.
+	directReads bool
 }
 
 // armedFault is a fault scheduled for a future file call.
@@ -137,6 +139,10 @@ func (a *armedFault) matches(op Op, path string) bool {
 
 // SetFaults replaces the machine's fault plan. Armed faults are unaffected.
 func (m *Machine) SetFaults(p FaultPlan) { m.faults.plan = p }
+
+// FailDirectReads fails each read that bypasses the page cache, until ClearFaults. With it, faults
+// that are aimed at some files stand for a failing disk and not for bad sectors.
+func (m *Machine) FailDirectReads() { m.faults.directReads = true }
 
 // ArmFault injects fault into the n-th call of kind op on path, counting from 1. An empty path
 // matches every path.

@@ -253,7 +253,8 @@ func (f *file) read(b []byte, off int64, direct bool) (n int, err error) {
 	m := f.p.machine
 	// A plan that fails the reads of some files stands for a failing disk, whose other files are in
 	// the page cache.
-	if direct && a.t != nil && a.fault == NoFault && m.faults.plan.draw(OpRead, a.choice) == FailEIO {
+	diskFails := m.faults.directReads || m.faults.plan.draw(OpRead, a.choice) == FailEIO
+	if direct && diskFails && a.t != nil && a.fault == NoFault {
 		a.fault = FailEIO
 	}
 	if a.t != nil && odds(part(a.choice, partEvict), m.config.Evict) {

@@ -114,6 +114,9 @@ func (p *player) beforeCall(n *node, op sim.Op, path string) {
 		if f.node == n && f.Calls.Matches(op, path) && f.canFail(op) && n.m.Armed() == 0 {
 			f.res.Missed = ""
 			n.m.AimFault(f.Fault, op, anyPath)
+			if op == sim.OpRead { // or the node would give the file up, as it does after bad-sector
+				n.m.FailDirectReads()
+			}
 		}
 	}
 }
