@@ -33,7 +33,8 @@ command starts a pass on each node that is not in one, shows their progress, and
 have found. The passes go on if it is interrupted. See docs/operations/scrub.md.
 
 A damaged copy of a replicated partition is then repaired in the background. The exit status is 1 if
-a pass has found damage, or if a node or a partition could not be read.`,
+a pass has found damage, if damage that fails "narad cluster status" remains from an earlier one, or
+if a node or a partition could not be read.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client()
 			if err != nil {
@@ -138,6 +139,8 @@ func (a *app) printScrub(list health.Cluster, starts []cluster.ScrubStart, noWai
 	switch {
 	case damaged && !noWait:
 		return errors.New("the scrub has found damage")
+	case len(problems) > 0: // a pass leaves out the copies that are marked as damaged
+		return errors.New("damage that a scrub has found remains")
 	case incomplete:
 		return errors.New("the scrub is incomplete")
 	}

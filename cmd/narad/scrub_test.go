@@ -10,6 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/cluster"
+	"narad/cluster/health"
+	"narad/engine/private"
 	"narad/internal/testutil/testcluster"
 	"narad/internal/testutil/testsize"
 )
@@ -57,6 +60,25 @@ func TestScrubOfASingleNode(t *testing.T) {
 	run(exitFailed, "A scrub found damage in partition ", "cluster", "status")
 	run(exitOK, "", "topic", "purge", "jobs", "--force")
 	run(exitOK, "The cluster is healthy.", "cluster", "status")
+}
+
+// A pass leaves out a copy that is marked as damaged, so it does not count an earlier finding.
+func TestScrubFailsWhileAFindingRemains(t *testing.T) {
+	for state, fails := range map[private.ScrubState]bool{
+		private.ScrubNoIntactCopy: true, private.ScrubWaiting: true, private.ScrubRepaired: false,
+	} {
+		m := health.Member{ID: "a"}
+		m.Report.Scrub = &cluster.ScrubStatus{
+			Last:     &cluster.ScrubPass{Number: 2, EndedMs: 1},
+			Findings: []cluster.ScrubFinding{{Topic: "t", State: state}},
+		}
+		var out bytes.Buffer
+		a := &app{stdout: &out, rawOut: &out}
+		list := health.Cluster{Members: []health.Member{m}}
+		err := a.printScrub(list, []cluster.ScrubStart{{Node: "a", Pass: 2}}, false)
+		require.Contains(t, out.String(), "A scrub found damage")
+		require.Equal(t, fails, err != nil, state)
+	}
 }
 
 // Each node's copy is damaged in turn, a scrub apart, and then a volume is destroyed.
