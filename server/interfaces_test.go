@@ -87,6 +87,7 @@ func TestRights(t *testing.T) {
 		{"POST", "/v1/topics/orders/children/x/pause", "", "", 404},
 		{"GET", "/v1/cluster/members", "", "", 200},
 		{"GET", "/v1/cluster/moves", "", "", 200},
+		{"POST", "/v1/cluster/scrub", "", "", 200},
 		{"GET", "/v1/remotes", "", "", 412},
 		{"POST", "/v1/cluster/members/narad/decommission", "", "", 409},
 		{"GET", "/v1/topics/absent", "", "", 404},
