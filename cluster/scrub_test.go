@@ -12,6 +12,7 @@ import (
 
 	"narad/cluster/node"
 	"narad/engine/private"
+	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/testutil/testsize"
 	"narad/sim"
@@ -147,6 +148,24 @@ func TestDamageToAllCopiesOfARecordStopsNothing(t *testing.T) { // REP-09
 		}
 		scrubUntil(c, c.Members, slices.Repeat([]private.ScrubState{private.ScrubNoIntactCopy}, 3)...)
 		c.Members[0].Produce("t", 0, "more")
+	})
+}
+
+// A recovery replaces the damaged copies too, but it has skipped what they had lost.
+func TestRecoveryIsNoRepair(t *testing.T) {
+	runAged(t, func(c aged) {
+		for i := range c.Members {
+			c.flip(i, first, jobs[1])
+		}
+		scrubUntil(c.Cluster, c.Members, slices.Repeat([]private.ScrubState{private.ScrubNoIntactCopy}, 3)...)
+		for _, m := range c.Members { // as if each had needed the record
+			m.Do(func(n *node.Node) {
+				scrubber := n.Engine.Scrubber()
+				scrubber.Repair(scrubber.Suspects()[0].At, env.Forever)
+			})
+		}
+		require.Contains(t, c.recover(), "offsets 1 to 1 of "+first.String())
+		require.Empty(t, findingsOf(c.Members...))
 	})
 }
 

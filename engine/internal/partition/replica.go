@@ -73,6 +73,8 @@ type replica struct {
 	// leader keeps its tenure until the group has stepped down.
 	damage atomic.Pointer[error]
 	probed atomic.Bool // Probe or a fill has found all its files
+	// recoveries rises when a recovery verifies the copy; see [finding.refresh].
+	recoveries atomic.Uint32
 	// removeAt is the [env.Instant] at which a failed removal is tried again, or 0.
 	removeAt atomic.Int64
 	// unsavedFrom is the last index of the first Apply that still needs a save, or 0.

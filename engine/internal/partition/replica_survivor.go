@@ -30,6 +30,7 @@ func (g *replicaGroup) Verify() error {
 
 	var loss routing.LossError
 	loss.Err = g.each(func(r *replica) error {
+		r.recoveries.Add(1)
 		damage := r.check(r.verify())
 		if !errors.Is(damage, routing.ErrReplicaDamaged) {
 			return damage

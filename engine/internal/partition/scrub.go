@@ -69,6 +69,8 @@ type finding struct {
 	copy    diskCopy // zero for a finding of an earlier process, until the copy has been read again
 	foundAt env.Instant
 	lost    []segment.Loss // empty if the damage is of another kind
+
+	recoveries uint32 // [replica.recoveries] when it was found
 }
 
 func (f *finding) address() dispatch.Address {
@@ -174,7 +176,8 @@ func (s *Scrubber) Status() (status private.ScrubStatus) {
 }
 
 // refresh notes that the copy has been repaired. It reports false if the finding no longer
-// concerns the node, because the partition has been purged or deleted, or has left.
+// concerns the node, because the partition has been purged or deleted, or has left. So it does if a
+// recovery has replaced the copy. That may have skipped what was lost, and makes its own report.
 func (f *finding) refresh() bool {
 	p := f.copy.p
 	switch {
@@ -184,7 +187,10 @@ func (f *finding) refresh() bool {
 		return false
 	case f.copy.isCurrent():
 		return true
-	case p.replica != nil && p.replica.damage.Load() == nil:
+	case p.replica != nil && p.replica.damage.Load() == nil && f.State != private.ScrubRepaired:
+		if p.replica.recoveries.Load() != f.recoveries {
+			return false
+		}
 		f.State = private.ScrubRepaired
 	}
 	return p.replica != nil
@@ -342,7 +348,7 @@ func (s *Scrubber) read(p *Partition, from int64, progress func(intactBelow int6
 		State: private.ScrubLost, Detail: result.damage.Error(),
 	}}
 	if p.replica != nil {
-		f.State = private.ScrubWaiting
+		f.State, f.recoveries = private.ScrubWaiting, p.replica.recoveries.Load()
 	} else if result.settled {
 		f.State = private.ScrubSettled
 	}
