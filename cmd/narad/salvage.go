@@ -43,6 +43,7 @@ type salvager struct {
 	sources  []salvageSource
 	keptOnly bool  // the sources leave out what the node serves
 	findErr  error // the directories that could not be listed
+	skipErr  error // the bytes that any pass has given up, which later ones read without an error
 	readErr  error // the files that the last pass could not read
 }
 
@@ -86,9 +87,14 @@ func (s *salvager) run(ctx context.Context, dir string) error {
 		return err
 	}
 	defer root.Close()
+	return s.runIn(ctx, root, dir)
+}
+
+// runIn salvages root, whose absolute path is dir.
+func (s *salvager) runIn(ctx context.Context, root vfs.Dir, dir string) (err error) {
 	s.dir, s.reader.Root = dir, vfs.SkipUnreadable(root, func(r vfs.LostRange) {
 		err := fmt.Errorf("%s: skipped bytes %d to %d: %w", r.Path, r.From, r.To-1, r.Err)
-		s.readErr = errors.Join(s.readErr, err)
+		s.skipErr = errors.Join(s.skipErr, err)
 	})
 	s.find(filepath.ToSlash(dir))
 
@@ -104,7 +110,7 @@ func (s *salvager) run(ctx context.Context, dir string) error {
 	default:
 		err = s.list()
 	}
-	if unread := errors.Join(s.findErr, s.readErr); unread != nil {
+	if unread := errors.Join(s.findErr, s.skipErr, s.readErr); unread != nil {
 		return errors.Join(err, fmt.Errorf("some files could not be read, so keep %s: %w", dir, unread))
 	}
 	return err

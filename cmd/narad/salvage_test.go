@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -11,12 +12,15 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/env/vfs"
+	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/internal/testutil/testsize"
 )
@@ -313,4 +317,41 @@ func TestSalvageWarnsOfAGapInAnOrderedTopic(t *testing.T) {
 	flipByte(t, v.path(jobsLog), int64(bytes.Index(v.read(jobsLog), []byte("rotten"))))
 	require.Contains(t, p.narad("salvage", dir).stderr, warning)
 	require.Contains(t, p.narad("salvage", dir, "--to=saved").stderr, warning)
+}
+
+// unreadableLogs is a partition's directory in which every read of a segment fails.
+type unreadableLogs struct{ vfs.Dir }
+
+func (d unreadableLogs) Open(name string) (vfs.File, error) {
+	f, err := d.Dir.Open(name)
+	if err == nil && strings.HasSuffix(name, ".log") {
+		f = unreadableFile{f}
+	}
+	return f, err
+}
+
+type unreadableFile struct{ vfs.File }
+
+func (unreadableFile) ReadAt([]byte, int64) (int, error) { return 0, syscall.EIO }
+
+// --to reads twice, and only its first pass meets the error. The operator must still hear of it,
+// because the next step is to remove the directory.
+func TestSalvageToATopicReportsAReadError(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	p := startSmallLedger(t, v.home)
+	require.Equal(t, exitOK, p.narad("topic", "add", "jobs", "--tracked").status)
+	p.storeJobs(client.Outgoing{Payload: []byte("unread")})
+	dir := filepath.Dir(v.path(jobsLog))
+	root, err := vfs.OS{}.OpenRoot(dir, false)
+	require.NoError(t, err)
+	defer root.Close()
+
+	var out bytes.Buffer
+	s := salvager{app: &app{stdout: &out, stderr: io.Discard}, to: "jobs"}
+	s.metadata = map[string]*metastore.State{}
+	require.NoError(t, s.root().ParseFlags([]string{"--server=http://" + p.addr}))
+	err = s.runIn(t.Context(), unreadableLogs{root}, dir)
+	require.Contains(t, out.String(), "produced 0 messages", err)
+	require.ErrorIs(t, err, syscall.EIO)
+	require.ErrorContains(t, err, "so keep "+dir)
 }
