@@ -291,14 +291,20 @@ func (s *snapshotStore) failed(err error) {
 	s.logger.Warn("metastore: snapshot failed; the log will grow until a retry succeeds", "error", err)
 }
 
-// reap removes superseded and corrupt snapshots.
+// reap removes superseded and corrupt snapshots. One that cannot be read stays, because the error
+// may pass.
 func (s *snapshotStore) reap() {
 	good, bad, err := s.all()
 	for _, old := range good[min(len(good), snapshotsKept):] {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(s.dir, old.ID)))
 	}
 	for _, b := range bad {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(s.dir, b.id)))
+		_, corrupt := errors.AsType[*metastore.CorruptError](b.err)
+		if corrupt || errors.Is(b.err, os.ErrNotExist) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(s.dir, b.id)))
+		} else {
+			err = errors.Join(err, b.err)
+		}
 	}
 	if err != nil {
 		s.logger.Warn("metastore: failed to remove an old snapshot; will retry after the next one",

@@ -72,3 +72,22 @@ func TestFailedSnapshots(t *testing.T) {
 	require.NoError(t, err)
 	require.NoDirExists(t, filepath.Join(s.dir, "1-2-3"+tmpSuffix))
 }
+
+// A read error may pass, so only a snapshot that is known to be damaged is removed.
+func TestReapKeepsASnapshotThatItCannotRead(t *testing.T) {
+	s, err := openSnapshots(t.TempDir(), true, slog.New(slog.DiscardHandler), &counts{})
+	require.NoError(t, err)
+	for _, id := range []string{"unreadable", "corrupt", "missing"} {
+		require.NoError(t, os.Mkdir(filepath.Join(s.dir, id), 0o755))
+	}
+	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "corrupt", metaFile), []byte("{"), 0o600))
+	// Nothing is mapped at address 0, so a read of this file fails with EIO.
+	require.NoError(t, os.Symlink("/proc/self/mem", filepath.Join(s.dir, "unreadable", metaFile)))
+	_, err = s.meta("unreadable")
+	require.ErrorIs(t, err, syscall.EIO)
+
+	s.reap()
+	left, err := filepath.Glob(filepath.Join(s.dir, "*"))
+	require.NoError(t, err)
+	require.Equal(t, []string{filepath.Join(s.dir, "unreadable")}, left)
+}
