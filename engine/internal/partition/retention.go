@@ -34,7 +34,9 @@ func StartRetention(sh *Shared) *Retention {
 	r := &Retention{shared: sh, loop: sh.env.NewLoop()}
 	if err := r.ages.Load(sh.root, sh.env.Now(), sh.env.Wall().UnixMilli()); err != nil {
 		sh.emit(event.ClockMarkIgnored{Err: err})
-		r.ages.Save(sh.root) // even if nothing can expire, or a bad sector would stay in the file
+		if errors.Is(err, age.ErrInvalidMark) {
+			r.ages.Save(sh.root) // even if nothing can expire, or a bad sector would stay in the file
+		}
 	}
 	r.readClocks()
 	r.loop.Every("retention", sh.opts.RetentionInterval, r.round)

@@ -3,7 +3,6 @@ package partition
 import (
 	"cmp"
 	"errors"
-	"io/fs"
 	"slices"
 	"sync"
 	"time"
@@ -106,7 +105,7 @@ func (s *Scrubber) Start() {
 		s.checks = append(s.checks, &scrubCheck{at: f.address(), askedAt: sh.env.Now()})
 	}
 	s.dueAt = sh.env.Now().Add(sh.opts.ScrubInterval - s.unscrubbedFor())
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, statefile.ErrDamaged) {
 		s.save() // now, or a bad sector would stay in the file until the next pass
 	}
 	s.loop.Start("scrub", s.round)

@@ -7,8 +7,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/age"
 	"narad/engine/event"
 	"narad/engine/private"
+	"narad/env/vfs"
+	"narad/internal/statefile"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -104,4 +107,31 @@ func TestScrubTellsABadSectorFromAFailingDisk(t *testing.T) {
 		require.Len(t, s.Findings, 1)
 		require.Contains(t, s.Findings[0].Detail, "offsets 0 to 0")
 	})
+}
+
+// A read error may pass, so it is no reason to replace a file.
+func TestStartReplacesNoFileThatItCannotRead(t *testing.T) {
+	for _, name := range []string{statefile.ScrubName, age.MarkName} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(l *lab) {
+				const content = "never read"
+				l.mustBoot()
+				l.call(func(e *core) { require.NoError(t, vfs.ReplaceFile(e.Root(), name, []byte(content))) })
+				l.m.CrashProcess()
+				met := false
+				l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool {
+					met = met || path == "data/"+name
+					return path == "data/"+name
+				}})
+				l.mustBoot()
+				require.True(t, met)
+				l.m.ClearFaults()
+				l.call(func(e *core) {
+					b, err := vfs.ReadFile(e.Root(), name, 1<<20)
+					require.NoError(t, err)
+					require.Equal(t, content, string(b))
+				})
+			})
+		})
+	}
 }
