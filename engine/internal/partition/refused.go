@@ -2,6 +2,7 @@ package partition
 
 import (
 	"errors"
+	"time"
 
 	"narad/engine/event"
 	"narad/engine/private"
@@ -13,6 +14,9 @@ import (
 // refusalBackoff is how long unpinned consumes skip a refused partition before rechecking its
 // files.
 const refusalBackoff = SweepInterval / 2
+
+// reopenBackoff is the pause between the opens of a refused partition that nobody uses.
+const reopenBackoff = 10 * time.Second
 
 // refusal records why a partition was last refused.
 type refusal struct {
@@ -64,7 +68,35 @@ func (p *Partition) NoteOutcome(err error) error {
 	if last == nil || last.err.Error() != err.Error() {
 		sh.emit(event.PartitionRefused{Key: p.key, Err: err})
 	}
+	p.retryLater(err)
 	return err
+}
+
+// retryLater has a refused partition opened in the background. An I/O error may pass, and a
+// partition that nobody uses would then count as refused for good. Damage waits for the next commit
+// or consume, and a replica is left to its group.
+func (p *Partition) retryLater(cause error) {
+	if sh := p.shared; !isDataLoss(cause) && p.replica == nil && !p.retrying.Swap(true) {
+		sh.alarms.set(sh.trackers.opens.NewJob(p.retryOpen), sh.env.Now().Add(reopenBackoff))
+	}
+}
+
+func (p *Partition) retryOpen() {
+	p.retrying.Store(false)
+	last := p.refusal.Load()
+	if last == nil {
+		return
+	}
+	if isDataLoss(last.err) || p.RefusedNow() != nil {
+		p.retryLater(last.err) // an open may succeed where the last use has failed
+		return
+	}
+	if p.NoteOutcome(p.OpenFilled(false)) != nil {
+		return
+	}
+	if t := p.tracker(); t != nil {
+		t.refillJob.Request()
+	}
 }
 
 // RefusedNow returns the cause of a refusal that is too recent to recheck, or nil.

@@ -3,6 +3,7 @@ package partition_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -88,4 +89,26 @@ func TestLogCannotBeReopened(t *testing.T) {
 		l.into(0, []byte("a"))
 		require.Positive(t, count[event.OpenFailed](l))
 	})
+}
+
+// OBS-11: a refusal ends with its cause, even if the consumer that met it does not come back.
+func TestRefusalEndsAfterTheLastConsume(t *testing.T) {
+	for _, tracked := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: tracked})
+			l.into(0, texts(1)...)
+			l.close()
+			l.mustBoot()
+			l.sleep(time.Second)
+			l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: contains("p00000")})
+			l.call(func(e *core) { require.Zero(t, mustTopic(e, "t").(waitqueue.Source).Available()) })
+			l.sleep(time.Minute)
+			l.call(func(e *core) { require.Equal(t, 1, e.RefusedPartitions()) })
+			l.m.ClearFaults()
+			l.sleep(15 * time.Second)
+			l.call(func(e *core) { require.Zero(t, e.RefusedPartitions()) })
+			require.NotNil(t, l.mustConsume("t"))
+		})
+	}
 }

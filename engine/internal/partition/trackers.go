@@ -55,8 +55,6 @@ const (
 	timerInterval = 100 * time.Millisecond
 	// ledgerBackoff is the pause after a failed spill or forward, and the limit of journalBackoff.
 	ledgerBackoff = time.Second
-	// reopenBackoff is the pause after a failed open that no request is waiting for.
-	reopenBackoff = 10 * time.Second
 	// A journal is late if a write takes lateTicks ticks, or a sync lateIntervals intervals. That
 	// is reported once per lateReportInterval.
 	lateTicks          = 4
@@ -366,31 +364,8 @@ func (w wantedLedger) open() {
 		return
 	}
 	if err := p.OpenFilled(false); err != nil {
-		p.noteFailedOpen(err)
+		_ = p.NoteOutcome(err) // records a refusal, and has the open repeated
 	} else if t := p.tracker(); t != nil {
-		t.refillJob.Request()
-	}
-}
-
-// noteFailedOpen records that the ledger could not be opened in the background. An I/O error may
-// pass, so the open is repeated; a partition that nobody uses would otherwise count as refused for
-// good. Damage waits for the next commit or consume, and a replica is left to its group.
-func (p *Partition) noteFailedOpen(err error) {
-	_ = p.NoteOutcome(err)
-	if sh := p.shared; IsRefusal(err) && !isDataLoss(err) && p.replica == nil && !p.retrying.Swap(true) {
-		sh.alarms.set(sh.trackers.opens.NewJob(p.retryOpen), sh.env.Now().Add(reopenBackoff))
-	}
-}
-
-func (p *Partition) retryOpen() {
-	p.retrying.Store(false)
-	if !p.IsRefused() {
-		return
-	}
-	if err := p.OpenFilled(false); err != nil {
-		p.noteFailedOpen(err)
-	} else if t := p.tracker(); t != nil {
-		_ = p.NoteOutcome(nil)
 		t.refillJob.Request()
 	}
 }
