@@ -223,7 +223,7 @@ func TestReplicasRecoverFromADamagedNode(t *testing.T) {
 	c.offline(survivor, "cluster", "recover", "--force")
 	c.start(survivor)
 	c.start(c.Nodes[1:]...)
-	c.command(survivor, "cluster status", exitFailed, "narad topic purge orders")
+	c.command(survivor, "cluster status", exitOK, "has skipped offsets 0 to 0 of orders/1")
 	c.drain(c.Nodes[1], "orders")
 }
 

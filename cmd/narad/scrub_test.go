@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -51,11 +52,13 @@ func TestScrubOfASingleNode(t *testing.T) {
 	_, err := c.CreateTopic(t.Context(), client.TopicSpec{Name: "jobs", Partitions: 3})
 	require.NoError(t, err)
 	require.NoError(t, c.Produce(t.Context(), client.Outgoing{Topic: "jobs", Payload: []byte("unlucky")}))
-	run(exitOK, "unlucky", "message", "ls", "jobs") // which waits until it is stored
+	m, err := c.Consume(t.Context(), "jobs", client.ConsumeOptions{Wait: 10 * time.Second})
+	require.NoError(t, err)
+	require.NotNil(t, m, "the message must have reached its partition")
 	run(exitOK, "no damage", "cluster", "scrub")
 	run(exitOK, "Last scrub: ", "cluster", "status")
 
-	require.True(t, flipIn(t, filepath.Join(dir, "topics/jobs/p*/*.log"), "unlucky"))
+	require.True(t, flipIn(t, filepath.Join(dir, testcluster.DataDir, "topics/jobs/p*/*.log"), "unlucky"))
 	run(exitFailed, "has lost offsets 0 to 0", "cluster", "scrub")
 	run(exitFailed, "A scrub found damage in partition ", "cluster", "status")
 	run(exitOK, "", "topic", "purge", "jobs", "--force")
