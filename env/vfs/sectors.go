@@ -108,7 +108,11 @@ func (w *SectorWatch) Wrap(root Dir) Dir {
 // fails as a whole, is still returned. stop may be called more than once.
 func (w *SectorWatch) Await() (stop func()) {
 	w.patient.Add(1)
-	return sync.OnceFunc(func() { w.patient.Add(-1) })
+	return sync.OnceFunc(func() {
+		if w.patient.Add(-1) == 0 && w.watching.Load() && w.OnSuspect != nil {
+			w.OnSuspect()
+		}
+	})
 }
 
 // Failing returns the paths of the files that could not be read at their last check, in order. A
@@ -125,7 +129,11 @@ func (w *SectorWatch) Failing() (paths []string) {
 }
 
 // Check reads the suspects whose check is due. If any remain, it must be called again after wait.
+// During an Await it does nothing, because the calls that wait make their own checks.
 func (w *SectorWatch) Check() (wait time.Duration, again bool) {
+	if w.patient.Load() > 0 {
+		return 0, false
+	}
 	for _, s := range w.suspects() {
 		w.check(s)
 	}
