@@ -80,6 +80,7 @@ func (f *finding) address() dispatch.Address {
 type scrubCheck struct {
 	at      dispatch.Address
 	askedAt env.Instant
+	own     bool // no peer has asked for it, so nobody needs the result
 	done    bool
 	intact  diskCopy // zero unless the copy was found intact
 }
@@ -102,7 +103,7 @@ func (s *Scrubber) Start() {
 	for _, stored := range saved.Findings {
 		f := &finding{ScrubFinding: stored}
 		s.findings = append(s.findings, f)
-		s.checks = append(s.checks, &scrubCheck{at: f.address(), askedAt: sh.env.Now()})
+		s.checks = append(s.checks, &scrubCheck{at: f.address(), askedAt: sh.env.Now(), own: true})
 	}
 	s.dueAt = sh.env.Now().Add(sh.opts.ScrubInterval - s.unscrubbedFor())
 	if errors.Is(err, statefile.ErrDamaged) {

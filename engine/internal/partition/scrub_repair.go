@@ -104,6 +104,9 @@ func (s *Scrubber) runCheck(c *scrubCheck) {
 	s.pacer.bytes.Store(0) // they are no part of a pass
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if c.own {
+		s.checks = slices.DeleteFunc(s.checks, func(other *scrubCheck) bool { return other == c })
+	}
 	c.done = true
 	if result.damage == nil && result.err == nil {
 		c.intact = result.copy
