@@ -36,7 +36,9 @@ func TestShrinkFailingRun(t *testing.T) {
 	o.Limits = &workload.Limits{Operations: 250, Strikes: 6, Traffic: 10 * time.Second, Producers: 3, Consumers: 3, Topics: 2, Partitions: 4, Size: 300, Policy: 1}
 	for o.Seed = 1; ; o.Seed++ {
 		require.Less(t, o.Seed, uint64(100), "no seed has the planted failure")
-		if first = planted(o); first.Err != nil && len(first.Choices) > 2000 && first.Operations > 200 {
+		first = planted(o)
+		isMedium := 2000 < len(first.Choices) && len(first.Choices) < 30_000 // or it takes minutes
+		if first.Err != nil && isMedium && first.Operations > 200 {
 			break
 		}
 	}

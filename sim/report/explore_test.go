@@ -24,8 +24,8 @@ func planted(o workload.Options) workload.Result {
 	return r
 }
 
-// smallFailing records and explores a small run whose planted failure requires some client call.
-// Not every one does: scripts make calls that cannot be omitted.
+// smallFailing records and explores a small run whose planted failure requires some of its client
+// calls, but not all. Not every run does: scripts make calls that cannot be omitted.
 func smallFailing(t *testing.T) *Recording {
 	o := workload.Options{Profile: workload.NodeProfile}
 	for o.Seed = 1; o.Seed < 400; o.Seed++ {
@@ -36,7 +36,8 @@ func smallFailing(t *testing.T) *Recording {
 			r.Result.Err = p.Err
 			require.NoError(t, r.explore(planted, none))
 			require.NotNil(t, r.Needed)
-			if r.Needed.neededCalls() > 0 && r.Needed.Spared["fault"] != TooLong {
+			needed := r.Needed.neededCalls()
+			if 0 < needed && needed < len(r.Needed.Calls) && r.Needed.Spared["fault"] != TooLong {
 				return r
 			}
 		}
@@ -64,7 +65,6 @@ func TestExplore(t *testing.T) {
 	n := r.Needed
 	require.Equal(t, Gone, n.Spared["fault"], "no ack is undone without a crash")
 	require.Regexp(t, `the (process crash|power loss) of n1 at \d`, n.Fault)
-	require.Less(t, n.neededCalls(), len(n.Calls), "not every call of a random run matters")
 	for _, c := range n.Calls {
 		l := *r.Case.Limits
 		l.Without = append(slices.Clone(l.Without), c.Number)
