@@ -171,6 +171,32 @@ func TestLeftoverAboveTheMark(t *testing.T) {
 	})
 }
 
+// Older metadata undoes a move, so the target produces records again that have the source's commit
+// times, and no entry in the ledger.
+func TestLeftoverOfAMovedPartitionKeepsItsDelays(t *testing.T) {
+	runTracked(t, func(s trackedStage) {
+		s.target.Machine.JumpWall(10 * time.Minute)
+		s.delay(4, 0)
+		s.delay(20, 8*time.Minute)
+		before := s.Quorum.State().Sequence()
+		s.moveTo(s.target)
+		s.awaitDirs(s.source)
+
+		for _, m := range s.Members {
+			powerOff(m)
+		}
+		for s.Quorum.State().Sequence() > before {
+			require.True(t, s.Quorum.Rewind(before))
+		}
+		for _, m := range s.Members {
+			m.Start()
+		}
+		s.source.AwaitReady()
+		s.awaitDirs(s.target, "p00000.aside-2")
+		s.drainOnTime(2 * time.Second)
+	})
+}
+
 // The source settles some of the records that the copy lacks, so its mark lies among them.
 func TestLeftoverAtTheMark(t *testing.T) {
 	runTracked(t, func(s trackedStage) {
