@@ -22,7 +22,10 @@ func (e *core) watchSectors(root vfs.Dir) vfs.Dir {
 		}
 		e.sectorChecker.Wake()
 	}
-	e.sectors.OnLost = func(r vfs.LostRange) { e.emit(event.SectorsLost(r)) }
+	e.sectors.OnLost = func(r vfs.LostRange) {
+		e.emit(event.SectorsLost(r))
+		e.scrubber.NoteLostSectors(r.Path)
+	}
 	return e.sectors.Wrap(root)
 }
 

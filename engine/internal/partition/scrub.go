@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -155,6 +156,32 @@ func (s *Scrubber) Begin() int64 {
 		s.loop.Wake()
 	}
 	return s.running.Number
+}
+
+// NoteLostSectors has an only copy read ahead of its turn, if the file at path is one of its
+// segments. Nothing rewrites those sectors. The finding makes every later process read them too, so
+// that the status shows the bad disk for as long as the file exists. It does not block.
+func (s *Scrubber) NoteLostSectors(path string) {
+	if !strings.HasSuffix(path, ".log") {
+		return
+	}
+	for t := range s.shared.host.Topics() {
+		for _, p := range t.Partitions() {
+			if p.replica == nil && strings.HasPrefix(path, p.path()+"/") {
+				s.checkSoon(p.Address())
+			}
+		}
+	}
+}
+
+// checkSoon has a partition read ahead of its turn, unless that is pending already.
+func (s *Scrubber) checkSoon(at dispatch.Address) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !slices.ContainsFunc(s.checks, func(c *scrubCheck) bool { return c.at == at && !c.done }) {
+		s.checks = append(s.checks, &scrubCheck{at: at, askedAt: s.shared.env.Now(), own: true})
+		s.loop.Wake()
+	}
 }
 
 // Status does not block.

@@ -98,6 +98,9 @@ func (s *Scrubber) runCheck(c *scrubCheck) {
 	var result scrubResult
 	if p, err := s.shared.host.Find(c.at); err == nil {
 		result = s.read(p, 0, func(int64) {})
+		if c.own && result.damage != nil {
+			s.save()
+		}
 	} else {
 		s.setFinding(c.at, nil)
 	}

@@ -109,6 +109,35 @@ func TestScrubTellsABadSectorFromAFailingDisk(t *testing.T) {
 	})
 }
 
+// Consumers have passed the sector, so only the scrub reads it again.
+func TestBadSectorIsRememberedAcrossACrash(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(time.Second))
+		for range 4 {
+			l.into(0, bytes.Repeat([]byte("x"), 1<<20))
+		}
+		l.close()
+		info, err := openData(l.m.Disk()).Stat(firstLog)
+		require.NoError(t, err)
+		require.True(t, l.m.Spoil(firstLog, disk.Ino(info.ID.Inode), 5000))
+		l.mustBoot()
+		for acked := 0; acked < 3; l.sleep(time.Second) {
+			if d, _ := l.consume("t", 0); d != nil {
+				require.NoError(t, l.ack(d))
+				acked++
+			}
+		}
+		l.sleep(time.Minute)
+		require.Equal(t, []string{firstLog}, l.engine.UnreadableFiles())
+
+		l.m.CrashProcess()
+		l.mustBoot()
+		l.sleep(5 * time.Second)
+		require.Equal(t, []string{firstLog}, l.engine.UnreadableFiles())
+	})
+}
+
 // A read error may pass, so it is no reason to replace a file.
 func TestStartReplacesNoFileThatItCannotRead(t *testing.T) {
 	for _, name := range []string{statefile.ScrubName, age.MarkName} {
