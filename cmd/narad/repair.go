@@ -136,11 +136,15 @@ func (r *repairer) finish(left []inspect.Finding) error {
 	if err := r.print("%s", leftText(left)); err != nil {
 		return err
 	}
+	isUnread := func(f inspect.Finding) bool { return f.Severity == inspect.SeverityUnread }
 	switch {
 	case slices.ContainsFunc(left, inspect.Finding.AdvisesRepair):
 		return errors.New("some directories were not repaired, because the metastore does not show " +
 			`that they belong here: put the right ones in place, or run "narad salvage" on them ` +
 			"and delete their topics")
+	case slices.ContainsFunc(left, isUnread):
+		return errors.New("some files could not be read, and may need a repair too: " +
+			"run the command again once they can be")
 	case len(r.done) > 0:
 		return r.print("Repaired. Start the node now.\n")
 	case len(left) > 0:

@@ -339,6 +339,13 @@ func TestRepair(t *testing.T) {
 			require.Equal(t, before, filesOf(t, v.home))
 		})
 	}
+	t.Run("a file that cannot be read", func(t *testing.T) {
+		v := intact.clone(t)
+		require.NoError(t, os.Truncate(v.path("clock"), 1<<30))
+		r := narad("", "repair", "-f", "--data-dir", v.path(""))
+		require.Contains(t, r.stderr, "some files could not be read", r.stdout)
+		require.NotEqual(t, exitOK, r.status)
+	})
 	require.Contains(t, narad("", "repair", "--data-dir", intact.home).stderr, "not a data directory")
 }
 
