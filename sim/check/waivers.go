@@ -91,6 +91,7 @@ const (
 	StalledDispatch     Deviation = "stalled dispatch"
 	MarkedDead          Deviation = "dead mark"
 	BlockedDecommission Deviation = "blocked decommission"
+	PausedGroup         Deviation = "group paused by a scrub's repair"
 	StuckMember         Deviation = "unfinished join or decommission"
 )
 
@@ -139,23 +140,24 @@ func (c Cause) If(condition bool) Cause {
 
 // Faults of processes, the network and the cluster.
 const (
-	Partitioned  Cause = "network partition"
-	BadLink      Cause = "degraded link"
-	Down         Cause = "node down or just restarted"
-	PowerLoss    Cause = "half-open session after a power loss"
-	Paused       Cause = "paused process"
-	StarvedTimer Cause = "starved timer"
-	HeldTask     Cause = "task held at a point"
-	Election     Cause = "forced election"
-	ReplicaLag   Cause = "replica lag"
-	Membership   Cause = "membership change"
-	Move         Cause = "partition move"
-	Promotion    Cause = "copy promoted"
-	Intercepted  Cause = "intercepted RPC"
-	LeaseLapsed  Cause = "expired membership lease"
-	DeadMark     Cause = "dead mark not cleared yet"
-	Delays       Cause = "random delays" // see Nodes.Prompt
-	TooFewVoters Cause = "fewer than three voters would remain"
+	Partitioned       Cause = "network partition"
+	BadLink           Cause = "degraded link"
+	Down              Cause = "node down or just restarted"
+	PowerLoss         Cause = "half-open session after a power loss"
+	Paused            Cause = "paused process"
+	StarvedTimer      Cause = "starved timer"
+	HeldTask          Cause = "task held at a point"
+	Election          Cause = "forced election"
+	ReplicaLag        Cause = "replica lag"
+	Membership        Cause = "membership change"
+	Move              Cause = "partition move"
+	Promotion         Cause = "copy promoted"
+	Intercepted       Cause = "intercepted RPC"
+	LeaseLapsed       Cause = "expired membership lease"
+	DeadMark          Cause = "dead mark not cleared yet"
+	Delays            Cause = "random delays" // see Nodes.Prompt
+	TooFewVoters      Cause = "fewer than three voters would remain"
+	CorruptLastRecord Cause = "another damaged copy had lost its last record"
 
 	ownerDead        Cause = "owner marked dead"
 	memberDead       Cause = "a member was marked dead"

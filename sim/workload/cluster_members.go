@@ -314,6 +314,15 @@ func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 	for slices.ContainsFunc(f.quorum.Servers(), onVolume) {
 		f.e.Sleep(time.Second)
 	}
+	// With older metadata, a node accepts produces until it has learned of its removal again. It must
+	// then hand them over by itself, and the operator who has changed its files waits for that.
+	for n.rolledBack && !(n.forgotten && m.Dead) && f.quorum.Volume(n.m) == volume {
+		f.e.Sleep(time.Second)
+		n.rolledBack = false
+		if !n.reportsDrained() {
+			n.rolledBack = true
+		}
+	}
 	if f.quorum.Volume(n.m) == volume {
 		f.w.Notef(sim.FaultLine, "nemesis: %s was removed and is shut down", n.name)
 		f.check.Goal("a node was decommissioned")
@@ -327,6 +336,20 @@ func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 			f.destroy(n)
 		}
 	}
+}
+
+// rollBackReplica is [quorum.Quorum.RollBack].
+func (f *clusterRun) rollBackReplica(n *node) bool {
+	rolledBack := f.quorum.RollBack(n.m)
+	n.rolledBack = n.rolledBack || rolledBack
+	return rolledBack
+}
+
+// reportsDrained reports whether the node says that it is leaving, and holds no messages.
+func (n *node) reportsDrained() bool {
+	var s cluster.Status
+	outcome := n.call("status", changeTimeout, func(*engine.Internals) { s = n.member.Status() })
+	return outcome == responded && s.Leaving && s.Producing == 0 && s.Backlog == 0
 }
 
 // beginMove gives a partition a target, as the planner does.

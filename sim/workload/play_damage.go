@@ -43,7 +43,7 @@ func (p *player) backUp(st *scenario.Step) {
 
 func (p *player) revertMetadata(a *aim, n *node) {
 	p.whileDown(a, n, func() {
-		if !p.cluster.quorum.RollBack(n.m) {
+		if !p.cluster.rollBackReplica(n) {
 			a.res.Missed = n.name + " has no earlier metadata"
 		}
 	})

@@ -4,11 +4,17 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"narad/sim/check"
 )
 
-// scrubDamageAway damages old records on several nodes at once, which only a scrub reads. It must
-// have them repaired without ever leaving the group with less than two fit replicas, also while the
-// third node is down for a time (REP-09).
+// maxRepairPause is how long a group may have fewer than two fit replicas, if a repair makes another
+// replica read a corrupt last record.
+const maxRepairPause = time.Second
+
+// scrubDamageAway damages finished records on several nodes at once. A scrub must have them
+// repaired without ever leaving the group with less than two fit replicas, also while the third
+// node is down for a time (REP-09).
 func (r *replicasRun) scrubDamageAway() {
 	if !r.uses(bitFlips) || r.plan.Scrubs == 0 || !r.tryBeginScript("a scrub finds damage") {
 		return
@@ -30,13 +36,22 @@ func (r *replicasRun) scrubDamageAway() {
 		r.e.Sleep(3 * time.Second) // for an election, whose winner may read its last records
 	}
 	var flips []*corruption
+	hitsAnEnd := false
 	for _, n := range damaged {
+		frames, err := framesOf(n.m.Disk(), key)
+		r.report(err)
 		if c := r.flipBit(n, key, 3); c != nil {
 			flips = append(flips, c)
+			hitsAnEnd = hitsAnEnd || c.frame.base == frames[len(frames)-1].base
 		}
 	}
 	// Compaction reads old records too, and reports their damage without waiting for a turn.
 	strict := r.plan.Cluster.Prompt && !r.topics[0].DeleteAcked
+	// A new leader and the source of a fill read their last record, and do not wait for a turn either.
+	var allowed time.Duration
+	if len(flips) > 1 && hitsAnEnd {
+		allowed = maxRepairPause
+	}
 	remains := func(c *corruption) bool {
 		return c.frame.isCorruptOn(c.node.m.Disk()) && !canRead(c.node.m.Disk(), key, c.frame)
 	}
@@ -48,8 +63,10 @@ func (r *replicasRun) scrubDamageAway() {
 		for _, n := range damaged {
 			n.beginScrub()
 		}
-		if why := r.watchMajority(seats, 5*time.Second); why != "" && strict {
-			r.fail("REP-09", "a scrub has stopped the group of %v: %s", key, why)
+		if paused, why := r.watchMajority(seats, 5*time.Second); paused > allowed && strict {
+			r.fail("REP-09", "a scrub has stopped the group of %v for %v: %s", key, paused, why)
+		} else if paused > 0 && strict {
+			r.check.Waive(check.PausedGroup, check.CorruptLastRecord)
 		}
 		release()
 		release = func() {}
@@ -59,9 +76,11 @@ func (r *replicasRun) scrubDamageAway() {
 	r.awaitComplete()
 }
 
-// watchMajority returns why two replicas of the first group were out at once during d, or "".
-func (r *replicasRun) watchMajority(seats []*node, d time.Duration) (why string) {
-	for end := r.e.Now().Add(d); r.e.Now() < end; r.e.Sleep(25 * time.Millisecond) {
+// watchMajority returns for how much of d two replicas of the first group were out at once, and
+// why.
+func (r *replicasRun) watchMajority(seats []*node, d time.Duration) (paused time.Duration, why string) {
+	const step = 25 * time.Millisecond
+	for end := r.e.Now().Add(d); r.e.Now() < end; r.e.Sleep(step) {
 		var out []string
 		for _, n := range seats {
 			if n.engine == nil {
@@ -71,8 +90,8 @@ func (r *replicasRun) watchMajority(seats []*node, d time.Duration) (why string)
 			}
 		}
 		if len(out) > 1 {
-			why = fmt.Sprint(out)
+			paused, why = paused+step, fmt.Sprint(out)
 		}
 	}
-	return why
+	return paused, why
 }

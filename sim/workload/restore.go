@@ -271,7 +271,7 @@ func (r *restoreRun) failDirectories(n *node) {
 // rollBack restarts a node with an older replica, and tells nobody. That may lose nothing.
 func (r *restoreRun) rollBack(n *node) {
 	n.m.PowerLoss()
-	if r.quorum.RollBack(n.m) {
+	if r.rollBackReplica(n) {
 		r.check.Goal("a replica was rolled back")
 		r.quorum.Stall(n.m, pick(r.w, 0, r.w.Duration(0, 5*time.Second)))
 		r.check.Fault(check.ReplicaLag, n.name)()
