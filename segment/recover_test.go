@@ -635,9 +635,30 @@ func TestOnlyTheLastFrameIsRotten(t *testing.T) {
 	size := int64(len(b) / 2)
 	b[size-1] ^= 1
 	for end, want := range map[int64]int64{size: 1, size + 5: 0} {
-		lost, _, err := rotten(bytes.NewReader(b), 0, 0, end)
+		lost, _, err := rotten(bytes.NewReader(b), 0, 0, end, 0)
 		require.NoError(t, err)
 		require.Equal(t, want, lost)
+	}
+}
+
+// A rotten frame that Open has kept is no longer the last once the next write has begun.
+func TestRottenFrameOutlivesATornSuccessor(t *testing.T) { // LOG-09, LOG-12
+	d := disk.New(disk.Adversarial)
+	dir, err := disk.FS(d).OpenRoot("p", true)
+	require.NoError(t, err)
+	b := frames(10, 0, 1, 2, 3)
+	size := len(b) / 4
+	b[2*size-1] ^= 1
+	b[3*size-1] ^= 1
+
+	// The file ends with the first rotten frame, with the second, and in a torn one.
+	for _, step := range []struct{ bytes, next int }{{2 * size, 2}, {3 * size, 3}, {4*size - 5, 3}} {
+		writeFile(t, dir, fileName(0), b[:step.bytes])
+		require.EqualValues(t, step.next, open(t, dir, Options{}).HighWatermark())
+
+		d = d.Durable() // a power loss
+		dir, err = disk.FS(d).OpenRoot("p", true)
+		require.NoError(t, err)
 	}
 }
 

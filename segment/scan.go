@@ -193,8 +193,13 @@ func DamagedTail(file io.ReaderAt, at, from, size, recorded int64) (offsets, end
 		return 0, 0, err
 	}
 	if !unreadable {
-		offsets, end, err = rotten(file, at, from, size)
-		return offsets, max(end, at), err
+		for end = at; ; {
+			lost, frameEnd, err := rotten(file, end, from+offsets, size, recorded)
+			if lost == 0 || err != nil {
+				return offsets, end, err
+			}
+			offsets, end = offsets+lost, frameEnd
+		}
 	}
 
 	// An unreadable page can hide any number of frames, so only the bounds can count them.
@@ -235,7 +240,7 @@ func (s *scanner) endsUnreadable(at int64) (bool, error) {
 	return false, nil
 }
 
-// rotten distinguishes bit rot from a torn write in the last frame of the newest segment. It
+// rotten distinguishes bit rot from a torn write at the end of the newest segment. It
 // returns the number of offsets lost to bit rot and the frame's end, or 0 if the frame is torn. The
 // frame is expected at byte at of a file of the given size, starting with offset from.
 //
@@ -246,14 +251,19 @@ func (s *scanner) endsUnreadable(at int64) (bool, error) {
 // A frame that is complete, has consistent lengths and fails its checksum was once intact and has
 // since changed. If the lengths themselves are corrupt, the number of records is unknown and the
 // frame counts as torn.
-func rotten(file io.ReaderAt, at, from, size int64) (offsets, end int64, err error) {
+//
+// One write can tear in two frames, so a frame with data after it is rotten only if it lies below
+// recorded, the end in the log's bounds.
+func rotten(file io.ReaderAt, at, from, size, recorded int64) (offsets, end int64, err error) {
 	s := scanner{file: file, size: size, limit: noLimit}
 	f, cause, err := s.header(at)
 	if err != nil || cause != nil || f.Base != from {
 		return 0, 0, err
 	}
-	if last, err := s.isLast(f.endAt()); !last || err != nil {
-		return 0, 0, err
+	if f.Next() > recorded {
+		if last, err := s.isLast(f.endAt()); !last || err != nil {
+			return 0, 0, err
+		}
 	}
 	b := make([]byte, f.Size())
 	if n, err := file.ReadAt(b, at); n < len(b) {
