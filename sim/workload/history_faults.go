@@ -136,6 +136,7 @@ func (r *run) seeIncident(i sim.Incident) {
 		from := now
 		if i.Op == sim.OpSync { // it may have discarded all that was written since the last one
 			from -= h.PowerLossWindow
+			n.losesUnsyncedWrites()
 		}
 		n.callFailedAt = now
 		n.extend(history.Stall, from, max(now, n.pausedUntil)+retryWithin)
@@ -257,21 +258,34 @@ func (n *node) recordCrash(kind sim.CrashKind) {
 		}
 	}
 
+	if kind == sim.ProcessCrash {
+		n.forgetSyncedCrashes()
+		n.unsyncedCrashes = append(n.unsyncedCrashes, h.Faults[h.add(history.Crash, n.name, 0, hit)])
+	} else {
+		h.add(history.PowerLoss, n.name, 0, hit)
+		n.losesUnsyncedWrites()
+	}
+	n.recordExit()
+}
+
+// forgetSyncedCrashes forgets the earlier crashes if n's process has had the time to sync.
+func (n *node) forgetSyncedCrashes() {
+	h := n.history
 	running := len(n.outages) == 0 || n.outages[len(n.outages)-1].until != history.Never
 	if running && h.now()-n.openedAt > syncedWithin+h.PowerLossWindow+n.stalledSince(n.openedAt) {
 		n.unsyncedCrashes = nil
 	}
-	if kind == sim.ProcessCrash {
-		n.unsyncedCrashes = append(n.unsyncedCrashes, h.Faults[h.add(history.Crash, n.name, 0, hit)])
-	} else {
-		h.add(history.PowerLoss, n.name, 0, hit)
-		for _, crash := range n.unsyncedCrashes { // it costs as much as if it had come at that time
-			crash.Kind = history.PowerLoss
-			h.Faults = append(h.Faults, crash)
-		}
-		n.unsyncedCrashes = nil
+}
+
+// losesUnsyncedWrites is called when a power loss or a failed sync discards what crashed processes
+// have left in the page cache. That costs as much as a power loss at the time of each crash.
+func (n *node) losesUnsyncedWrites() {
+	n.forgetSyncedCrashes()
+	for _, crash := range n.unsyncedCrashes {
+		crash.Kind = history.PowerLoss
+		n.history.Faults = append(n.history.Faults, crash)
 	}
-	n.recordExit()
+	n.unsyncedCrashes = nil
 }
 
 // recordExit ends what lasts only as long as n's process.
