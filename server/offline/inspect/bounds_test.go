@@ -81,6 +81,32 @@ func TestBounds(t *testing.T) {
 	}
 }
 
+// LOG-12: the server keeps a rotten frame and truncates a torn write after it. Both are reported.
+func TestTornWriteAfterARottenFrame(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "p00000")
+	require.NoError(t, os.Mkdir(path, 0o700))
+	l, err := segment.Open(env.OS(), openDir(t, path), segment.Options{})
+	require.NoError(t, err)
+	_, err = l.Commit([]segment.Record{{Payload: []byte("a message")}})
+	require.NoError(t, err)
+	require.NoError(t, l.Close())
+
+	name := filepath.Join(path, fmt.Sprintf("%020d.log", 0))
+	b, err := os.ReadFile(name)
+	require.NoError(t, err)
+	b[len(b)-1] ^= 1
+	require.NoError(t, os.WriteFile(name, append(b, record.FrameMagic[:]...), 0o600))
+
+	r, err := Run(env.OS(), path, Options{Verify: true})
+	require.NoError(t, err)
+	require.ElementsMatch(t, []string{"log-frame", "log-torn-tail"}, codes(r))
+
+	l, err = segment.Open(env.OS(), openDir(t, path), segment.Options{})
+	require.NoError(t, err)
+	require.EqualValues(t, 1, l.HighWatermark())
+	require.NoError(t, l.Close())
+}
+
 // LOG-11: a sealed segment that does not match its index is damage, as it is to the server.
 func TestSwappedSegment(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "p00000")

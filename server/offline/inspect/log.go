@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -271,19 +272,26 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 
 	// If nothing intact follows in the newest segment, the server decides between a torn write
 	// and frames that were complete and have rotted.
-	left := l.s.size - l.at
-	var lost, end int64
 	if to < 0 && !l.seg.Sealed {
-		lost, end, err = segment.DamagedTail(l.s.file, l.at, l.next, l.s.size, l.recorded)
+		lost, end, err := segment.DamagedTail(l.s.file, l.at, l.next, l.s.size, l.recorded)
 		if err != nil {
 			return false, err
 		}
+		if end > l.at {
+			l.gap(l.at, end-l.at, l.next, l.next+lost, cause)
+			l.at, l.next = end, l.next+lost
+			if l.at >= l.dataEnd {
+				return false, nil
+			}
+			if _, cause, err = l.header(l.at); err != nil { // of the torn write that follows
+				return false, err
+			}
+			cause = cmp.Or(cause, record.ErrChecksum)
+		}
 	}
 
+	left := l.s.size - l.at
 	switch {
-	case end > l.at:
-		l.gap(l.at, end-l.at, l.next, l.next+lost, cause)
-		l.at, l.next = end, l.next+lost
 	case to >= 0:
 		l.gap(l.at, to-l.at, l.next, base, cause)
 		l.at, l.next = to, base
