@@ -341,7 +341,7 @@ func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 // rollBackReplica is [quorum.Quorum.RollBack].
 func (f *clusterRun) rollBackReplica(n *node) bool {
 	rolledBack := f.quorum.RollBack(n.m)
-	n.rolledBack = n.rolledBack || rolledBack
+	n.rolledBack = n.rolledBack || rolledBack && f.isLeaving(n)
 	return rolledBack
 }
 

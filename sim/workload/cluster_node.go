@@ -30,7 +30,7 @@ type membership struct {
 	hungSince  env.Instant // Forever unless its disk is hung
 	diskFaults int         // those in progress
 	gone       bool        // it will never run again
-	// rolledBack is set when its replica of the metadata goes back in time.
+	// rolledBack is set when its replica of the metadata goes back in time while it is leaving.
 	rolledBack bool
 	// These record what operators have asked for, whether or not it happened.
 	recalled, forgotten bool // its decommission was cancelled; it was forgotten
