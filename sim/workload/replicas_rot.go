@@ -217,6 +217,13 @@ func (r *replicasRun) lostForGood() (lost []*corruption) {
 	return lost
 }
 
+// isReadable reports whether any replica of its group can read the records of a corrupt frame.
+func (r *replicasRun) isReadable(c *corruption) bool {
+	return slices.ContainsFunc(r.quorum.State().Group(c.group).Seats, func(s metastore.Seat) bool {
+		return canRead(r.named(s.Member).m.Disk(), c.key, c.frame)
+	})
+}
+
 // canRead reports whether a disk's copy of a partition has all offsets of a frame.
 func canRead(d *disk.Disk, key engine.Key, f storedFrame) bool {
 	dir, err := disk.FS(d.Clone()).OpenRoot(directoryOf(key), false)

@@ -381,7 +381,7 @@ func (r *replicasRun) loseTwoVolumes() {
 		}
 	}
 	for _, c := range r.corrupt {
-		if c.frame.isCorruptOn(c.node.m.Disk()) {
+		if c.frame.isCorruptOn(c.node.m.Disk()) && !r.isReadable(c) {
 			c.mayBeOnlyCopy = true
 			r.acceptLoss(c)
 		}
