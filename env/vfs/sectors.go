@@ -198,6 +198,12 @@ func (w *SectorWatch) check(s *suspect) (undecided bool) {
 	if due {
 		s.due = now + checkEvery
 	}
+	// A file that was found readable stays until its next check is due. Otherwise each retry of a
+	// write that keeps failing would cause a check of its own.
+	if due && s.from >= s.to && len(s.failures) == 0 {
+		w.forgetLocked(s)
+		watched = false
+	}
 	w.mu.Unlock()
 	if !watched || !due {
 		return watched
@@ -288,9 +294,7 @@ func (w *SectorWatch) count(s *suspect, from, to int64, bad []int64) (lost []int
 		return lost, undecided // a call has failed elsewhere meanwhile
 	}
 	s.from, s.to = 0, 0
-	if len(bad) == 0 {
-		w.forgetLocked(s)
-	} else if !undecided {
+	if len(bad) > 0 && !undecided {
 		s.due = now + checkLostEvery
 	}
 	return lost, undecided

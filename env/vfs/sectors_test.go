@@ -124,6 +124,33 @@ func TestPassingErrorsDoNotAddUp(t *testing.T) {
 	})
 }
 
+func TestRetriesOfAFailingWriteShareTheirChecks(t *testing.T) {
+	onWornDisk(t, page, func(w *worn) {
+		callsOnOther := 0
+		w.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: func(path string) bool {
+			if path == "data/other" {
+				callsOnOther++
+			}
+			return true
+		}})
+		var afterFirst int
+		for attempt := range 20 {
+			_, err := w.file.WriteAt(w.data, 0)
+			require.ErrorIs(t, err, syscall.EIO)
+			w.watch.Check()
+			if attempt == 0 {
+				afterFirst = callsOnOther
+			}
+		}
+		require.Positive(t, afterFirst)
+		require.Equal(t, afterFirst, callsOnOther)
+
+		w.pass(3)
+		_, again := w.watch.Check()
+		require.False(t, again)
+	})
+}
+
 func TestFailingDiskLosesNoPage(t *testing.T) {
 	isFile := func(path string) bool { return path == "data/file" }
 	plans := map[string]sim.FaultPlan{
