@@ -288,6 +288,7 @@ func (r *restoreRun) rewind() {
 		n.m.PowerLoss()
 	}
 	before := r.quorum.State()
+	r.history.look() // it must see a deletion before that is undone
 	if !r.quorum.Rewind(r.since) {
 		return
 	}
@@ -408,6 +409,7 @@ func (r *restoreRun) recoverAt(first *node, state *metastore.State, from map[*no
 	// Only the clock orders the lineages of two recoveries from backups, so it must have advanced.
 	// "Known gaps" in docs/internals/bugs.md has the other case.
 	r.strandedMs = max(nowMs, r.strandedMs+time.Second.Milliseconds())
+	r.history.look() // as in rewind
 	r.quorum.Recover(first.m, state.Recovered(nowMs).StrandGroups(r.strandedMs))
 	r.wentBack()
 	r.forgotMove = false
