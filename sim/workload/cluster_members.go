@@ -314,8 +314,9 @@ func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 	for slices.ContainsFunc(f.quorum.Servers(), onVolume) {
 		f.e.Sleep(time.Second)
 	}
-	// With older metadata, a node accepts produces until it has learned of its removal again. It must
-	// then hand them over by itself, and the operator who has changed its files waits for that.
+	// With older metadata, a node accepts produces until it has learned of its removal again. It
+	// must then hand them over by itself, and the operator who has changed its files waits for
+	// that.
 	for n.rolledBack && !(n.forgotten && m.Dead) && f.quorum.Volume(n.m) == volume {
 		f.e.Sleep(time.Second)
 		n.rolledBack = false

@@ -8,8 +8,8 @@ import (
 	"narad/sim/check"
 )
 
-// maxRepairPause is how long a group may have fewer than two fit replicas, if a repair makes another
-// replica read a corrupt last record.
+// maxRepairPause is how long a group may have fewer than two fit replicas, if a repair makes
+// another replica read a corrupt last record.
 const maxRepairPause = time.Second
 
 // scrubDamageAway damages finished records on several nodes at once. A scrub must have them
@@ -47,7 +47,8 @@ func (r *replicasRun) scrubDamageAway() {
 	}
 	// Compaction reads old records too, and reports their damage without waiting for a turn.
 	strict := r.plan.Cluster.Prompt && !r.topics[0].DeleteAcked
-	// A new leader and the source of a fill read their last record, and do not wait for a turn either.
+	// A new leader and the source of a fill read their last record, and do not wait for a turn
+	// either.
 	var allowed time.Duration
 	if len(flips) > 1 && hitsAnEnd {
 		allowed = maxRepairPause
