@@ -11,6 +11,7 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/env"
+	"narad/internal/metastore"
 	"narad/sim"
 )
 
@@ -142,6 +143,9 @@ func (s *serviceRun) callAt(at *node, fn func(*clusternode.Node) error) error {
 	var err error
 	if at.proc.Call("request", env.Forever, func() { err = fn(n) }) != sim.Done {
 		return engine.ErrOutcomeUnknown
+	}
+	if errors.Is(err, metastore.ErrFailed) { // a single node's store, which now needs a restart
+		at.failedChange(err)
 	}
 	return err
 }

@@ -631,7 +631,8 @@ func lostResponse(s *stage) {
 		q := s.client().newCall(stepTimeout)
 		q.abandoned = true
 		s.node.call("consume", time.Minute, q.ask)
-		s.ack(s.must("RTY-16", 0))
+		forTransfer := time.Duration(s.run.plan.Size/(64<<10)) * time.Second
+		s.ack(s.mustWithin("RTY-16", 0, stepTimeout+forTransfer))
 	}
 }
 

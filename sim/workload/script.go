@@ -219,7 +219,11 @@ func (s *stage) take(partition int32, wait time.Duration) (held, error) {
 
 // must consumes a message that must be available.
 func (s *stage) must(rule string, partition int) held {
-	h, err := s.take(int32(partition), stepTimeout)
+	return s.mustWithin(rule, partition, stepTimeout)
+}
+
+func (s *stage) mustWithin(rule string, partition int, wait time.Duration) held {
+	h, err := s.take(int32(partition), wait)
 	if err != nil {
 		s.run.fail(rule, "%s: partition %d of %s has a message, but a consume returned %v",
 			s.node.name, partition, s.spec.Name, err)
