@@ -142,6 +142,9 @@ type PageOptions struct {
 	Limit int    // 1 to [MaxPage]; default 100
 	Token string // [MessagePage.Next] of the previous page, or "" for the first
 	Whole bool   // do not cut the payloads; a page then ends at about 1 MiB
+	// Complete has the server wait for every node to pass on what it has accepted, which can take
+	// several seconds, and report [MessagePage.Omissions]. Set it for all pages of a list or none.
+	Complete bool
 }
 
 // MessagePage has open messages, by partition and then by offset. The server works on it for about
@@ -154,6 +157,9 @@ type MessagePage struct {
 	// UnknownErrors counts the messages that [MessageFilter.Error] has passed over, because they
 	// have failed but have no [OpenMessage.LastError].
 	UnknownErrors int
+	// Omissions has a sentence for each cause of missing messages that Unavailable does not name:
+	// corrupt records, and nodes that may still hold some. It needs [PageOptions.Complete].
+	Omissions []string
 }
 
 // UnavailablePartition is a partition whose messages are missing from a list. As an error, it
@@ -192,11 +198,15 @@ func (p *MessagePage) decode(a response) error {
 		Progress      float64                `json:"progress"`
 		Next          string                 `json:"next_page_token"`
 		UnknownErrors int                    `json:"unknown_errors"`
+		Omissions     []string               `json:"omissions"`
 	}
 	if unmarshalMessages(a.body, &w) != nil || w.Messages == nil {
 		return errForeign
 	}
-	*p = MessagePage{make([]OpenMessage, len(w.Messages)), w.Unavailable, w.Progress, w.Next, w.UnknownErrors}
+	*p = MessagePage{
+		Messages: make([]OpenMessage, len(w.Messages)), Unavailable: w.Unavailable, Progress: w.Progress,
+		Next: w.Next, UnknownErrors: w.UnknownErrors, Omissions: w.Omissions,
+	}
 	for i := range w.Messages {
 		if err := p.Messages[i].fromWire(&w.Messages[i]); err != nil {
 			return err
@@ -217,6 +227,9 @@ func (c *Client) ListMessages(
 	q.add("page_token", o.Token)
 	if o.Whole {
 		q.add("payload", "whole")
+	}
+	if o.Complete {
+		q.add("complete", "true")
 	}
 	if o.Limit != 0 {
 		q.add("limit", strconv.Itoa(o.Limit))

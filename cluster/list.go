@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"narad/cluster/transport/rpc"
-	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/private"
@@ -25,15 +23,6 @@ const (
 	ownerPoll = 100 * time.Millisecond
 )
 
-// dispatchWait outlasts a dispatcher's backoff from an owner that has just returned.
-const dispatchWait = 1200 * time.Millisecond
-
-var (
-	errSpilled  = fmt.Errorf("%w: some messages are still in a spill log", engine.ErrUnavailable)
-	errUncopied = fmt.Errorf("%w: the topic has yet to copy messages from its parent, which a delay "+
-		"child does when they are due; they cannot be listed or changed until then", engine.ErrUnavailable)
-)
-
 // ListRequest asks for a page of a topic's open messages.
 type ListRequest struct {
 	Topic     string
@@ -42,6 +31,9 @@ type ListRequest struct {
 	Limit     int    // 1 to private.MaxNamed
 	Token     string // [MessagePage.Next] of the previous page, or ""
 	Whole     bool   // do not cut the payloads to private.PreviewBytes
+	// Complete has the pages report every cause for which they may lack a message that was accepted
+	// before the first was asked for. That one can then take several seconds.
+	Complete bool
 }
 
 // MessagePage has open messages, by partition and then by offset. It may be empty and yet have a
@@ -53,6 +45,9 @@ type MessagePage struct {
 	Progress float64 // about how much of the topic this and the earlier pages cover, from 0 to 1
 	// UnknownErrors counts the failed messages that a search by error could not judge.
 	UnknownErrors int
+	// Omissions has a sentence for each cause that Skipped does not name: corrupt records, and nodes
+	// that may still hold messages. It is empty unless [ListRequest.Complete] is set.
+	Omissions []string
 }
 
 // SkippedPartition is a partition of which a list lacks some messages, or all.
@@ -93,7 +88,7 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 	}
 	var arriving []SkippedPartition
 	if r.Token == "" {
-		arriving = n.awaitArrivals(r.Topic, end)
+		arriving, page.Omissions = n.awaitArrivals(r, end)
 	}
 	failed := failedOwners{}
 	var spent, waited time.Duration
@@ -103,7 +98,7 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		at := dispatch.Address{Topic: r.Topic, Incarnation: c.incarnation, Partition: c.partition}
 		part, err := n.listAt(at, failed, private.ListQuery{
 			From: c.next, End: cmp.Or(c.end, math.MaxInt64),
-			Filter: r.Filter, Limit: r.Limit - len(page.Messages), Whole: r.Whole,
+			Filter: r.Filter, Limit: r.Limit - len(page.Messages), Whole: r.Whole, Complete: r.Complete,
 		})
 		if waited < ownerWait && n.expectsNewOwner(at, err) {
 			n.env.Sleep(ownerPoll)
@@ -120,6 +115,11 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 			size += part.Messages[i].Bytes()
 		}
 		page.UnknownErrors += part.UnknownErrors
+		if part.Corrupt > 0 {
+			page.Omissions = append(page.Omissions, fmt.Sprintf(
+				"partition %d has corrupt records at %d of the offsets %d to %d",
+				c.partition, part.Corrupt, part.From, part.Next-1))
+		}
 		c.advance(part)
 	}
 	for _, late := range arriving {
@@ -144,79 +144,6 @@ func (n *Node) expectsNewOwner(at dispatch.Address, err error) bool {
 		return t.Replicas > 1
 	}
 	return errors.Is(err, engine.ErrUnavailable) && err != errOlderOwner
-}
-
-// AwaitCopiesWith sets the function that waits briefly for a child to copy what its parent has, and
-// reports whether it has. It must be called before Start.
-func (n *Node) AwaitCopiesWith(await func(child string) bool) { n.awaitCopies = await }
-
-// awaitArrivals waits briefly for the messages that are on their way to a topic, and returns the
-// partitions that may still lack some.
-func (n *Node) awaitArrivals(topic string, partitions int32) (late []SkippedPartition) {
-	for _, p := range n.flushEverywhere(topic) {
-		late = append(late, SkippedPartition{p, errSpilled})
-	}
-	parent := n.State().Parent(topic)
-	if parent == "" || n.awaitCopies == nil {
-		return late
-	}
-	if spilled := n.flushEverywhere(parent); !n.awaitCopies(topic) || len(spilled) > 0 {
-		for p := range partitions {
-			late = append(late, SkippedPartition{p, errUncopied})
-		}
-	}
-	return late
-}
-
-// flushEverywhere calls flushHere at every live member, so that a list has the message that its
-// client has just produced through another node, or says that it is incomplete.
-func (n *Node) flushEverywhere(topic string) []int32 {
-	var replies []*spilledPartitions
-	flushing := n.env.NewGroup()
-	for _, m := range n.State().Members() {
-		if m.ID != n.ID() && m.Alive() && !n.SingleNode() {
-			call := rpc.Call{Peer: m.ID, Op: wire.OpDispatch, Body: &wire.Count{Topic: topic}, Budget: reportWait}
-			reply := new(spilledPartitions)
-			replies = append(replies, reply)
-			flushing.Go("flush", func() { _ = n.calls.Call(call, reply) }) // the list goes on without it
-		}
-	}
-	spilled := n.flushHere(topic)
-	flushing.Wait()
-	for _, reply := range replies {
-		spilled = append(spilled, *reply...)
-	}
-	return spilled
-}
-
-// flushHere waits for what this node has accepted for a topic, and returns the partitions for which
-// it has a spill log.
-func (n *Node) flushHere(topic string) (spilled spilledPartitions) {
-	if n.FlushDispatch(topic); n.Undispatched(topic) {
-		n.Engine.AwaitDispatched(n.env.Now().Add(dispatchWait))
-	}
-	t, _ := n.State().Topic(topic)
-	for _, s := range n.Engine.SpillLogs() {
-		if s.Incarnation == t.ID && !slices.Contains(spilled, s.Partition) {
-			spilled = append(spilled, s.Partition)
-		}
-	}
-	return spilled
-}
-
-func (n *Node) serveFlush(r *rpc.Request) (wire.Message, error) {
-	var q wire.Count
-	if err := r.Decode(&q); err != nil {
-		return nil, err
-	}
-	return new(n.flushHere(q.Topic)), nil
-}
-
-type spilledPartitions []int32
-
-// Fields implements [wire.Message].
-func (m *spilledPartitions) Fields(c *wire.Codec) {
-	wire.List(c, (*[]int32)(m), engine.MaxPartitions, wire.Int)
 }
 
 // advance moves c past a partition's result. The zero result ends the partition.

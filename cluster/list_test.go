@@ -67,3 +67,66 @@ func TestListAfterAnOwnersRestart(t *testing.T) {
 		})
 	}
 }
+
+// A complete list has what waits in any node's WAL, or names the node. (MSG-07)
+func TestCompleteListNamesASilentNode(t *testing.T) {
+	for _, copies := range []int{1, 3} {
+		simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+			spec := engine.TopicSpec{Name: "t"}
+			spec.Replicas = copies
+			c.Leader().Create(spec)
+			c.Sleep(10 * time.Second)
+			front := c.Owner("t", 0)
+			ingress, third := c.Others(front)[0], c.Others(front)[1]
+			list := func() (page cluster.MessagePage) {
+				r := cluster.ListRequest{Topic: "t", Partition: engine.Pin(0), Limit: 100, Complete: true}
+				require.NoError(t, front.Try(func(n *node.Node) (err error) {
+					page, err = n.ListMessages(r)
+					return err
+				}))
+				return page
+			}
+			for i := range 10 {
+				ingress.Produce("t", 0, "x")
+				require.Len(t, list().Messages, i+1)
+			}
+			require.Empty(t, list().Omissions)
+
+			ingress.Kill()
+			if copies == 1 {
+				for range 2 { // before and after it is marked dead
+					omissions := list().Omissions
+					require.Len(t, omissions, 1)
+					require.Contains(t, omissions[0], "node "+ingress.ID+" may hold accepted messages")
+					c.Sleep(time.Minute)
+				}
+				return
+			}
+			require.Empty(t, list().Omissions)
+			third.Kill()
+			require.Len(t, list().Omissions, 2)
+		})
+	}
+}
+
+// A node that has just started knows nothing of the topics of the messages in its WAL. (MSG-07)
+func TestCompleteListWaitsForARestartedNode(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "t"})
+		front, ingress := c.Owner("t", 0), c.Owner("t", 1)
+		c.World.Net().Isolate(ingress.ID)
+		ingress.Produce("t", 0, "x")
+		ingress.Kill()
+		c.World.Net().Heal()
+		ingress.Start()
+		c.Await("the list is complete", time.Minute, func() (complete bool) {
+			front.Do(func(n *node.Node) {
+				page, err := n.ListMessages(cluster.ListRequest{Topic: "t", Limit: 100, Complete: true})
+				require.NoError(t, err)
+				complete = len(page.Omissions)+len(page.Skipped) == 0
+				require.True(t, !complete || len(page.Messages) == 1)
+			})
+			return complete
+		})
+	})
+}

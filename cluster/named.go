@@ -21,7 +21,7 @@ func (n *Node) ActOnMessages(topic string, a private.NamedAction) ([]error, erro
 	t, _ := n.State().Topic(topic)
 	if a.Verb == private.VerbDelete && len(a.Names) > 0 && t.Tracked && !t.Ordered && !t.Replicated() {
 		// A duplicate that is still in a WAL would arrive once its ID is free, and run (MSG-06).
-		n.flushEverywhere(topic)
+		n.flushEverywhere(flushRequest{topic: topic})
 	}
 	errs := make([]error, len(a.Names))
 	byPartition := map[int32][]int{}

@@ -160,6 +160,9 @@ func (m *listCall) Fields(c *wire.Codec) {
 	wire.String(c, &m.Filter.Error)
 	wire.Int(c, &m.Limit)
 	wire.Bool(c, &m.Whole)
+	if c.More(m.Complete) { // an older owner rejects the call, instead of leaving messages out
+		wire.Bool(c, &m.Complete)
+	}
 }
 
 func (m *listReply) Fields(c *wire.Codec) {
@@ -168,6 +171,9 @@ func (m *listReply) Fields(c *wire.Codec) {
 	wire.Int(c, &m.Next)
 	wire.Int(c, &m.End)
 	wire.Int(c, &m.UnknownErrors)
+	if c.More(m.Corrupt > 0) {
+		wire.Int(c, &m.Corrupt)
+	}
 }
 
 func (m *actCall) Fields(c *wire.Codec) {

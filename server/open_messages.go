@@ -62,7 +62,11 @@ func (s *Server) listMessages(x *exchange) error {
 		out = fmt.Appendf(out, `{"partition":%d,"error":%s,"arriving":%t}`,
 			skipped.Partition, encode(x.explain(skipped.Err).Text), skipped.Arriving())
 	}
-	out = fmt.Appendf(out, `],"unknown_errors":%d,"progress":%.3f,"next_page_token":%s}`,
+	out = append(out, ']')
+	if r.Complete {
+		out = fmt.Appendf(out, `,"omissions":%s`, encode(append([]string{}, page.Omissions...)))
+	}
+	out = fmt.Appendf(out, `,"unknown_errors":%d,"progress":%.3f,"next_page_token":%s}`,
 		page.UnknownErrors, page.Progress, encode(page.Next))
 	_ = x.json(http.StatusOK, out) // an error means the client is gone
 	return nil
@@ -76,7 +80,8 @@ func (x *exchange) listParams() (r cluster.ListRequest, err error) {
 		return r, err
 	}
 	q = slices.DeleteFunc(q, func(p param) bool { return p == param{name: "page_token"} })
-	err = q.only("state", "key", "id", "source", "error", "partition", "limit", "page_token", "payload")
+	err = q.only("state", "key", "id", "source", "error", "partition",
+		"limit", "page_token", "payload", "complete")
 	if err != nil {
 		return r, err
 	}
@@ -89,6 +94,9 @@ func (x *exchange) listParams() (r cluster.ListRequest, err error) {
 	}}
 	if r.Whole = q.has("payload"); r.Whole && text("payload") != "whole" {
 		return r, badf(`payload must be "whole"`)
+	}
+	if r.Complete, err = q.boolean("complete", false); err != nil {
+		return r, err
 	}
 	if q.has("state") {
 		if r.Filter.States, err = parseStates(text("state")); err != nil {

@@ -199,6 +199,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
         - {name: page_token, in: query, allowEmptyValue: true, schema: {type: string}}
         - {name: payload, in: query, schema: {type: string, enum: [whole]}, description: "Without it, each payload is cut to 128 bytes."}
+        - {name: complete, in: query, schema: {type: boolean, default: false}, description: "Wait for every node to pass on what it has accepted, and report `omissions`. The first page can then take several seconds."}
       responses:
         "200":
           description: Messages by partition and then by offset.
@@ -1012,6 +1013,7 @@ components:
       properties:
         messages: {type: array, items: {$ref: "#/components/schemas/OpenMessage"}}
         unavailable_partitions: {type: array, items: {$ref: "#/components/schemas/SkippedPartition"}, description: The list lacks some or all of their messages.}
+        omissions: {type: array, items: {type: string}, description: "With `complete`, a sentence for each other cause for which the list may lack a message: corrupt records, and nodes that may still hold some."}
         unknown_errors: {type: integer, description: "How many failed messages a search by `error` has passed over, because their error texts are not known."}
         progress: {type: number, description: "About how much of the topic is covered so far, from 0 to 1."}
         next_page_token: {type: string, description: Empty on the last page.}

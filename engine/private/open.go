@@ -155,6 +155,8 @@ type ListQuery struct {
 	Filter    MessageFilter
 	Limit     int  // 1 to MaxNamed
 	Whole     bool // do not cut the payloads to PreviewBytes
+	// Complete has the query fail if accepted records are not visible yet, and count corrupt ones.
+	Complete bool
 }
 
 // ListResult answers a [ListQuery] for the offsets [From, Next). It may have no message although
@@ -163,6 +165,7 @@ type ListResult struct {
 	Messages        []OpenMessage // by offset
 	From, Next, End int64
 	UnknownErrors   int // how many others [MessageFilter.MightMatch]
+	Corrupt         int // open messages that cannot be read; 0 unless [ListQuery.Complete]
 }
 
 // Verb selects what a [NamedAction] does. The values are part of the HTTP API.

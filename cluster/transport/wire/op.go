@@ -43,7 +43,7 @@ var (
 )
 
 // OpDispatch asks a node to commit what it has accepted for a topic without lingering.
-var OpDispatch = newOp(82, "dispatch") // Count → the partitions that it has spilled for
+var OpDispatch = newOp(82, "dispatch") // a topic → the partitions that it has spilled for
 
 // OpScrub begins a scrub, or prepares the repair of what one has found. Package cluster defines the
 // request and the reply.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -32,6 +33,9 @@ const (
 // listPause is how many times its own duration a page in the middle of a long list rests, if the
 // partition's consumers are at work. It leaves most of the CPU and the disk to them.
 const listPause = 4
+
+var errUnapplied = fmt.Errorf("%w: the leader has yet to apply records that it has accepted",
+	private.ErrUnavailable)
 
 // candidate is an open message whose record has not been read.
 type candidate struct {
@@ -62,6 +66,7 @@ type lister struct {
 
 	keys          map[ledger.Key]bool // of the records that were read from the mark on
 	unknownErrors int
+	corrupt       int
 }
 
 // List returns a page of open messages. It changes nothing, and may read the disk.
@@ -71,7 +76,10 @@ func (p *Partition) List(q private.ListQuery) (private.ListResult, error) {
 		return private.ListResult{}, err
 	}
 	if p.replica != nil && q.End > log.HighWatermark() { // accepted records may not be applied yet
-		p.replica.awaitProposed(p.shared.env.Now().Add(FlushWait), drainPoll)
+		applied := p.replica.awaitProposed(p.shared.env.Now().Add(FlushWait), drainPoll)
+		if !applied && q.Complete {
+			return private.ListResult{}, errUnapplied
+		}
 	}
 	began := p.shared.env.Now()
 	s := lister{p: p, log: log, q: q, keep: q.Limit, keys: map[ledger.Key]bool{}}
@@ -240,13 +248,19 @@ func (s *lister) readLog() (private.ListResult, error) {
 		}
 	}
 	page.UnknownErrors = s.unknownErrors
+	if s.q.Complete {
+		page.Corrupt = s.corrupt
+	}
 	return page, nil
 }
 
 // describe reads a candidate's record, and applies the filter.
 func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err error) {
-	rec, found, err := viewDeliverable(s.log, c.offset)
-	if !found {
+	rec, err := s.log.View(c.offset)
+	if _, corrupt := errors.AsType[*segment.CorruptError](err); corrupt {
+		s.corrupt++
+	}
+	if found, err := isDeliverable(&rec, err); !found {
 		return m, false, err
 	}
 	committedMs := s.shift.Local(rec.CommittedMs)
@@ -299,13 +313,19 @@ func (s *lister) predict(offset int64, rec *segment.Record, committedMs int64) c
 // viewDeliverable returns the record at an offset, unless no consumer could get one from there.
 func viewDeliverable(log *segment.Log, offset int64) (rec segment.Record, found bool, err error) {
 	rec, err = log.View(offset)
-	if err == nil {
-		return rec, !rec.IsTombstone(), nil
+	found, err = isDeliverable(&rec, err)
+	return rec, found, err
+}
+
+// isDeliverable judges the results of a read. It returns readErr only if that may pass.
+func isDeliverable(rec *segment.Record, readErr error) (bool, error) {
+	if readErr == nil {
+		return !rec.IsTombstone(), nil
 	}
-	if err := replayError(err); errors.Is(err, private.ErrEmpty) || errors.Is(err, private.ErrOffsetGone) {
-		return rec, false, nil
+	if err := replayError(readErr); errors.Is(err, private.ErrEmpty) || errors.Is(err, private.ErrOffsetGone) {
+		return false, nil
 	}
-	return rec, false, err
+	return false, readErr
 }
 
 func openMessageOf(rec *segment.Record) private.OpenMessage {
