@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -87,19 +88,14 @@ func (t *topic) checkAttributes(m *Message) error {
 		return nil
 	case m.ID == "" && len(m.Headers) == 0 && len(m.Attributes) == 0 && m.Delay == 0:
 		return nil
-	case len(m.ID) > MaxID || !isText(m.ID):
-		return fmt.Errorf("%w: the message ID must be 1 to %d bytes of UTF-8 without control characters",
-			ErrInvalid, MaxID)
-	case m.Delay < 0 || m.Delay > MaxDelay:
-		return outOfRange("delay", m.Delay, "0 to 8760h")
 	}
-	if err := checkHeaders(m.Headers); err != nil {
+	if err := checkUntyped(m); err != nil {
 		return err
 	}
 	if err := t.needsTracked("a message ID, header or delay"); err != nil {
 		return err
 	}
-	if err := t.checkTyped(m); err != nil {
+	if err := checkTyped(m); err != nil {
 		return err
 	}
 	if m.Delay == 0 {
@@ -108,8 +104,25 @@ func (t *topic) checkAttributes(m *Message) error {
 	return t.checkDelay(m.Delay)
 }
 
+// CheckMessage returns the error with which every topic would reject m, if there is one.
+func (privateFuncs) CheckMessage(m *Message) error {
+	return cmp.Or(m.check(m.Incarnation), checkUntyped(m), checkTyped(m))
+}
+
+// checkUntyped validates a message's ID, delay and headers.
+func checkUntyped(m *Message) error {
+	switch {
+	case len(m.ID) > MaxID || !isText(m.ID):
+		return fmt.Errorf("%w: the message ID must be 1 to %d bytes of UTF-8 without control characters",
+			ErrInvalid, MaxID)
+	case m.Delay < 0 || m.Delay > MaxDelay:
+		return outOfRange("delay", m.Delay, "0 to 8760h")
+	}
+	return checkHeaders(m.Headers)
+}
+
 // checkTyped validates [Message.Attributes].
-func (t *topic) checkTyped(m *Message) error {
+func checkTyped(m *Message) error {
 	if len(m.Attributes) == 0 {
 		return nil
 	}

@@ -3,18 +3,17 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"maps"
 	"math"
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
 	"narad/client"
+	"narad/cmd/narad/messagefile"
 )
 
 func (a *app) messageCommand() *cobra.Command {
@@ -22,7 +21,8 @@ func (a *app) messageCommand() *cobra.Command {
 	for _, action := range messageActions {
 		commands = append(commands, a.messageActionCommand(action))
 	}
-	return group("message", "See, retry and remove single messages", commands...)
+	commands = append(commands, a.messageExportCommand(), a.messageImportCommand())
+	return group("message", "See, retry, remove, export and import messages", commands...)
 }
 
 // filterFlags are the flags that select open messages.
@@ -162,7 +162,8 @@ func (a *app) listMessages(ctx context.Context, c *client.Client, s *search, asJ
 	err := a.search(ctx, c, s, func(page client.MessagePage) error {
 		for _, m := range page.Messages {
 			if asJSON {
-				if err := json.NewEncoder(a.stdout).Encode(messageJSON(m)); err != nil {
+				line := messagefile.OpenLine(&m, time.Now())
+				if err := line.WriteLine(a.stdout); err != nil {
 					return err
 				}
 				continue
@@ -213,26 +214,6 @@ func cell(text string, width int) string {
 		runes = append(runes[:width-1], '…')
 	}
 	return cmp.Or(string(runes), "-")
-}
-
-// messageJSON returns the fields of m under their names in the HTTP API.
-func messageJSON(m client.OpenMessage) map[string]any {
-	d := m.Message
-	fields := map[string]any{
-		"name": m.Name, "state": m.State, "partition": d.Partition, "offset": d.Offset, "id": d.ID,
-		"age_ms": m.Age.Milliseconds(), "due_in_ms": m.DueIn.Milliseconds(), "key": string(d.Key),
-		"failures": m.Failures, "last_error": m.LastError, "headers": d.Headers,
-		"dead_letter": d.DeadLetter, "payload_bytes": m.PayloadBytes,
-	}
-	if !utf8.Valid(d.Key) {
-		fields["key"], fields["key_encoding"] = d.Key, "base64"
-	}
-	if utf8.Valid(d.Payload) {
-		fields["payload_text"] = string(d.Payload)
-	} else {
-		fields["payload_base64"] = d.Payload
-	}
-	return fields
 }
 
 func (a *app) messageShowCommand() *cobra.Command {

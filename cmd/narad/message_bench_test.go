@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/internal/testutil/testcluster"
 )
 
 // BenchmarkListMillion lists a million delayed messages of a real node, first alone and then beside
@@ -135,4 +138,61 @@ func residentMB(pid int) float64 {
 	var size, pages int
 	fmt.Sscan(string(text), &size, &pages)
 	return float64(pages*os.Getpagesize()) / 1e6
+}
+
+// BenchmarkExportAndImport moves a million messages of 1 KiB from one topic of a real node to
+// another, with the real commands. It then exports beside workers that use all the CPU they get.
+func BenchmarkExportAndImport(b *testing.B) {
+	total := 1_000_000
+	if testing.Short() {
+		total = 5000
+	}
+	node, c := realNode(b, b.TempDir())
+	binary, err := testcluster.Binary()
+	require.NoError(b, err)
+	for _, name := range []string{"old", "new", "jobs"} {
+		_, err := c.CreateTopic(b.Context(), client.TopicSpec{Name: name, Retry: client.Retry{Tracked: true}})
+		require.NoError(b, err)
+	}
+	payload := fmt.Appendf(nil, `{"body":"%s"}`, strings.Repeat("x", 1013))
+	batch, began := slices.Repeat([]client.Outgoing{{Payload: payload}}, 1000), time.Now()
+	for range total / len(batch) {
+		require.NoError(b, c.ProduceBatch(b.Context(), "old", batch))
+	}
+	produced := float64(total) / time.Since(began).Seconds()
+
+	file := filepath.Join(b.TempDir(), "old.jsonl")
+	measure := func(command string, args ...string) {
+		cmd := exec.Command(binary, append([]string{"-s", node.URL(), "message", command}, args...)...)
+		var output strings.Builder
+		cmd.Stdout, cmd.Stderr = &output, &output
+		began, peak := time.Now(), 0.0
+		require.NoError(b, cmd.Start())
+		ended := make(chan error)
+		go func() { ended <- cmd.Wait() }()
+		for running := true; running; {
+			select {
+			case err := <-ended:
+				require.NoError(b, err, output.String())
+				running = false
+			case <-time.After(20 * time.Millisecond):
+				peak = max(peak, residentMB(cmd.Process.Pid))
+			}
+		}
+		require.Contains(b, output.String(), fmt.Sprint(total, " messages"))
+		b.ReportMetric(float64(total)/time.Since(began).Seconds(), command+"s/s")
+		b.ReportMetric(peak, command+"-MB")
+	}
+	for b.Loop() {
+		export := func() { measure("export", "old", "-o", file) }
+		rateDuring, stop := startJobs(b, c)
+		idle := func() { time.Sleep(time.Duration(total) * 5 * time.Microsecond) }
+		first, exporting, last := rateDuring(idle), rateDuring(export), rateDuring(idle)
+		stop()
+		b.ReportMetric(2*exporting/(first+last), "rate-kept")
+
+		export() // its metrics replace those from beside the workers
+		measure("import", "new", "-f", file)
+		b.ReportMetric(produced, "produces/s")
+	}
 }

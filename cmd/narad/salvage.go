@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,11 +11,12 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
+	"narad/client"
 	"narad/cluster/metaraft"
+	"narad/cmd/narad/messagefile"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/server/offline/salvage"
@@ -297,66 +297,29 @@ func shellWord(s string) string {
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
-// salvagedLine is a line of --json. Bytes that are not UTF-8 go into the base64 fields.
-type salvagedLine struct {
-	Source        string              `json:"source"`
-	Topic         string              `json:"topic"`
-	Partition     int32               `json:"partition"`
-	Offset        int64               `json:"offset"`
-	StoredMs      int64               `json:"stored_ms"`
-	SentMs        int64               `json:"sent_ms,omitempty"`
-	DueMs         int64               `json:"due_ms,omitempty"`
-	ID            string              `json:"id,omitempty"`
-	Headers       map[string]string   `json:"headers,omitempty"`
-	Attributes    []salvagedAttribute `json:"attributes,omitempty"`
-	DeadLetter    map[string]any      `json:"dead_letter,omitempty"`
-	Key           string              `json:"key,omitempty"`
-	KeyBase64     []byte              `json:"key_base64,omitempty"`
-	Payload       string              `json:"payload,omitempty"`
-	PayloadBase64 []byte              `json:"payload_base64,omitempty"`
-}
-
-type salvagedAttribute struct {
-	Name        string `json:"name"`
-	Type        string `json:"type"`
-	Value       string `json:"value,omitempty"`
-	ValueBase64 []byte `json:"value_base64,omitempty"`
-}
-
-func textOrBinary(b []byte) (text string, binary []byte) {
-	if utf8.Valid(b) {
-		return string(b), nil
-	}
-	return "", b
-}
-
-func newSalvagedLine(m salvage.Message) salvagedLine {
-	line := salvagedLine{
-		Source: m.Source, Topic: m.Topic, Partition: m.Partition, Offset: m.Offset,
-		StoredMs: m.StoredMs, SentMs: m.SentMs, DueMs: m.DueMs, ID: m.ID, Headers: m.Headers,
-	}
-	line.Key, line.KeyBase64 = textOrBinary(m.Key)
-	line.Payload, line.PayloadBase64 = textOrBinary(m.Payload)
+func salvagedLine(m salvage.Message) *messagefile.Line {
+	content := client.Outgoing{Key: m.Key, Payload: m.Payload, ID: m.ID, Headers: m.Headers}
 	for _, a := range m.Typed {
-		text, binary := textOrBinary([]byte(a.Value))
-		line.Attributes = append(line.Attributes, salvagedAttribute{a.Name, a.Type, text, binary})
+		typed := client.Attribute{Name: a.Name, Type: a.Type, Value: []byte(a.Value)}
+		content.Attributes = append(content.Attributes, typed)
 	}
+	line := messagefile.NewLine(content)
+	line.Source, line.Topic, line.Partition, line.Offset = m.Source, m.Topic, int(m.Partition), m.Offset
+	line.StoredMs, line.SentMs, line.DueMs = m.StoredMs, m.SentMs, m.DueMs
 	if d := m.DeadLetter; d != nil {
-		line.DeadLetter = map[string]any{
-			"topic": d.Topic, "reason": d.Reason.String(), "failures": d.Failures, "error": d.Error,
+		line.DeadLetter = &client.DeadLetter{
+			Topic: d.Topic, Reason: d.Reason.String(), Failures: int(d.Failures), Error: d.Error,
 		}
 	}
-	return line
+	return &line
 }
 
 func (s *salvager) writeJSON() error {
 	out := bufio.NewWriter(s.stdout)
-	lines := json.NewEncoder(out)
-	lines.SetEscapeHTML(false)
 	gaps := gapWarnings{salvager: s}
 	sum, err := s.read(func(m salvage.Message) error {
 		gaps.check(m)
-		return lines.Encode(newSalvagedLine(m))
+		return salvagedLine(m).WriteLine(out)
 	})
 	if err := cmp.Or(err, out.Flush()); err != nil {
 		return err

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"narad/cmd/internal/login"
 	"narad/server/offline/salvage"
 )
 
@@ -36,16 +35,8 @@ func (s *salvager) openHistory(topicID string) *salvageHistory {
 	return h
 }
 
-func (h *salvageHistory) load(name string) error {
-	contexts, err := login.ContextsPath()
-	if err != nil {
-		return err
-	}
-	dir := filepath.Dir(contexts)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	if h.file, err = os.OpenFile(filepath.Join(dir, name), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
+func (h *salvageHistory) load(name string) (err error) {
+	if h.file, err = openInConfigDir(name); err != nil {
 		return err
 	}
 	b, err := io.ReadAll(h.file)
@@ -94,14 +85,6 @@ func (h *salvageHistory) commit() {
 		_, h.err = h.file.Write(h.pending)
 	}
 	h.pending = h.pending[:0]
-}
-
-// nextRun says what another run would do, after a batch of the given size has failed.
-func (h *salvageHistory) nextRun(batch int) string {
-	if h.err != nil {
-		return "another run repeats them"
-	}
-	return fmt.Sprintf("run the command again to continue, which repeats at most %d", batch)
 }
 
 func (h *salvageHistory) close() {

@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/cmd/narad/messagefile"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/record"
@@ -30,9 +31,9 @@ func salvagedPayloads(t *testing.T, args ...string) (payloads []string, summary 
 	r := narad("", append([]string{"salvage", "--json"}, args...)...)
 	require.Equal(t, exitOK, r.status, r.stderr)
 	for text := range strings.Lines(r.stdout) {
-		var line salvagedLine
+		var line messagefile.Line
 		require.NoError(t, json.Unmarshal([]byte(text), &line))
-		payloads = append(payloads, line.Payload+string(line.PayloadBase64))
+		payloads = append(payloads, string(line.Payload)+string(line.PayloadBase64))
 	}
 	return payloads, r.stderr
 }
