@@ -45,8 +45,8 @@ type MessagePage struct {
 	Progress float64 // about how much of the topic this and the earlier pages cover, from 0 to 1
 	// UnknownErrors counts the failed messages that a search by error could not judge.
 	UnknownErrors int
-	// Omissions has a sentence for each cause that Skipped does not name: corrupt records, and nodes
-	// that may still hold messages. It is empty unless [ListRequest.Complete] is set.
+	// Omissions has a sentence for each cause that Skipped does not name: corrupt records, and
+	// nodes that may still hold messages. It is empty unless [ListRequest.Complete] is set.
 	Omissions []string
 }
 

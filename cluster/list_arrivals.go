@@ -110,8 +110,8 @@ func (n *Node) flushHere(r flushRequest) (spilled spilledPartitions, err error) 
 	}
 	t, _ := n.State().Topic(r.topic)
 	if r.complete && !t.Replicated() {
-		// Undispatched knows neither of a plain topic's messages nor of those from before a restart.
-		// An old copy passes its messages to the WAL, so it comes first.
+		// Undispatched knows neither of a plain topic's messages nor of those from before a
+		// restart. An old copy passes its messages to the WAL, so it comes first.
 		err = n.checkOldCopies()
 		if !n.Engine.AwaitDispatched(n.env.Now().Add(completeWait)) {
 			err = cmp.Or(err, errUndispatched)

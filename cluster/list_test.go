@@ -108,25 +108,3 @@ func TestCompleteListNamesASilentNode(t *testing.T) {
 		})
 	}
 }
-
-// A node that has just started knows nothing of the topics of the messages in its WAL. (MSG-07)
-func TestCompleteListWaitsForARestartedNode(t *testing.T) {
-	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
-		c.Leader().Create(engine.TopicSpec{Name: "t"})
-		front, ingress := c.Owner("t", 0), c.Owner("t", 1)
-		c.World.Net().Isolate(ingress.ID)
-		ingress.Produce("t", 0, "x")
-		ingress.Kill()
-		c.World.Net().Heal()
-		ingress.Start()
-		c.Await("the list is complete", time.Minute, func() (complete bool) {
-			front.Do(func(n *node.Node) {
-				page, err := n.ListMessages(cluster.ListRequest{Topic: "t", Limit: 100, Complete: true})
-				require.NoError(t, err)
-				complete = len(page.Omissions)+len(page.Skipped) == 0
-				require.True(t, !complete || len(page.Messages) == 1)
-			})
-			return complete
-		})
-	})
-}

@@ -26,7 +26,8 @@ Each message is stored at least once, in the order of the file. After an interru
 command again. It continues where it stopped, and repeats at most one batch. An import that has
 finished is not remembered. See docs/reference/message-files.md.`
 
-// A batch ends at either limit. The bytes are those of the file, which has all of a message's fields.
+// A batch ends at either limit. The bytes are those of the file, which has all of a message's
+// fields.
 const (
 	importBatchMessages = 1000
 	importBatchBytes    = 1 << 20

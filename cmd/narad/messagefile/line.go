@@ -159,8 +159,8 @@ func (l *Line) check() error {
 
 // Encode returns the line as JSON, with a newline.
 func (l *Line) Encode() ([]byte, error) {
-	// A stored error text may have been cut within a character. The message itself is never affected,
-	// since the server checks the text of its fields, and NewLine that of the rest.
+	// A stored error text may have been cut within a character. The message itself is never
+	// affected, since the server checks the text of its fields, and NewLine that of the rest.
 	b, err := json.Marshal(l, json.Deterministic(true), jsontext.AllowInvalidUTF8(true))
 	return append(b, '\n'), err
 }
