@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"narad/engine"
@@ -66,14 +68,24 @@ type listCursor struct {
 	// The partition's range when it was first asked, and the position in it. The fixed end keeps
 	// fast producers from prolonging a list forever. All are 0 until then.
 	first, next, end int64
+	// takeovers is the result of [Node.takeovers] when a complete list began, and otherwise 0.
+	takeovers uint64
 }
 
 func (c listCursor) String() string {
-	return fmt.Sprintf("%d.%d.%d.%d.%s", c.partition, c.first, c.next, c.end, c.incarnation)
+	token := fmt.Sprintf("%d.%d.%d.%d.%s", c.partition, c.first, c.next, c.end, c.incarnation)
+	if c.takeovers > 0 {
+		token += fmt.Sprint(".", c.takeovers)
+	}
+	return token
 }
 
 func parseCursor(token string) (c listCursor, err error) {
 	_, err = fmt.Sscanf(token, "%d.%d.%d.%d.%s", &c.partition, &c.first, &c.next, &c.end, &c.incarnation)
+	if id, takeovers, found := strings.Cut(string(c.incarnation), "."); found {
+		c.incarnation = engine.Incarnation(id)
+		c.takeovers, err = strconv.ParseUint(takeovers, 10, 64)
+	}
 	if err != nil || c.partition < 0 || c.first < 0 || c.next < c.first || c.end < c.next {
 		return c, fmt.Errorf("%w: %.64q is not a page token", engine.ErrInvalid, token)
 	}
@@ -129,12 +141,26 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 			page.Skipped = append(page.Skipped, late)
 		}
 	}
+	if r.Complete && n.takeovers(r.Topic) != c.takeovers {
+		page.Omissions = append(page.Omissions,
+			"a partition has been taken over from a dead node, which may have its latest messages")
+	}
 	page.Progress = 1
 	if c.partition < end {
 		within := float64(c.next-c.first) / float64(max(c.end-c.first, 1))
 		page.Next, page.Progress = c.String(), (float64(c.partition-first)+within)/float64(end-first)
 	}
 	return page, nil
+}
+
+// takeovers returns a number that grows whenever a partition of the topic goes on from an
+// incomplete copy. The messages that such a copy lacks return later, at offsets that a list may not
+// cover.
+func (n *Node) takeovers(topic string) (sum uint64) {
+	for _, a := range n.State().Placement(topic).All() {
+		sum += a.TruncatedIn
+	}
+	return sum
 }
 
 // expectsNewOwner reports whether err is likely to end with a failover or a move.
@@ -152,7 +178,7 @@ func (c *listCursor) advance(part private.ListResult) {
 		c.first = part.From
 	}
 	if c.next, c.end = part.Next, part.End; c.next >= c.end {
-		*c = listCursor{incarnation: c.incarnation, partition: c.partition + 1}
+		*c = listCursor{incarnation: c.incarnation, partition: c.partition + 1, takeovers: c.takeovers}
 	}
 }
 
@@ -171,7 +197,11 @@ func (n *Node) beginPage(r ListRequest) (c listCursor, first, end int32, err err
 			engine.ErrInvalid, first, t.Name, t.Partitions-1)
 	}
 	if r.Token == "" {
-		return listCursor{incarnation: t.ID, partition: first}, first, end, nil
+		c = listCursor{incarnation: t.ID, partition: first}
+		if r.Complete {
+			c.takeovers = n.takeovers(r.Topic)
+		}
+		return c, first, end, nil
 	}
 	c, err = parseCursor(r.Token)
 	if err == nil && (c.incarnation != t.ID || c.partition < first || c.partition >= end) {

@@ -197,6 +197,27 @@ func TestLeftoverOfAMovedPartitionKeepsItsDelays(t *testing.T) {
 	})
 }
 
+// The pages after a takeover lack what the dead source had not passed on. (MSG-07)
+func TestCompleteListReportsATakeover(t *testing.T) {
+	runTracked(t, func(s trackedStage) {
+		s.delay(4, 0)
+		list := func(token string) (page cluster.MessagePage) {
+			require.NoError(t, s.leader.Try(func(n *node.Node) (err error) {
+				page, err = n.ListMessages(cluster.ListRequest{Topic: "t", Limit: 1, Token: token, Complete: true})
+				return err
+			}))
+			return page
+		}
+		first := list("")
+		require.Empty(t, first.Omissions)
+		s.whenCopied(s.isolate(s.source))
+		s.end()
+		s.Sleep(time.Second)
+		require.Contains(t, fmt.Sprint(list(first.Next).Omissions), "taken over")
+		require.Empty(t, list(list("").Next).Omissions, "an earlier takeover")
+	})
+}
+
 // The source settles some of the records that the copy lacks, so its mark lies among them.
 func TestLeftoverAtTheMark(t *testing.T) {
 	runTracked(t, func(s trackedStage) {

@@ -78,10 +78,10 @@ func (a *app) messageExportCommand() *cobra.Command {
 }
 
 func (e *exporter) run(ctx context.Context) error {
-	if e.output == "-" {
+	if e.output == "-" || e.output == "/dev/stdout" { // the shell may have opened a file for it
 		return e.writeStream(ctx, e.stdout)
 	}
-	// A rename would replace a pipe or a device such as /dev/stdout, instead of writing to it.
+	// A rename would replace a pipe or a device, instead of writing to it.
 	if info, err := os.Stat(e.output); err == nil && !info.Mode().IsRegular() {
 		f, err := os.OpenFile(e.output, os.O_WRONLY, 0)
 		if err != nil {
@@ -157,6 +157,9 @@ func (e *exporter) write(ctx context.Context, out io.Writer, tempDir string) (in
 	})
 	if err != nil {
 		return 0, err
+	}
+	if len(topic.Children) > 0 {
+		e.note("the export lacks finished messages that %s may have yet to copy", strings.Join(topic.Children, " and "))
 	}
 	w, err := messagefile.NewWriter(out, e.topic, began)
 	if err != nil {

@@ -22,9 +22,9 @@ comes from "narad message export", or from any program that writes a line such a
 for each message. The whole file is checked first, so a bad line or an export that was cut off
 stores nothing. Input from a pipe is copied to a temporary file for that.
 
-Each message is stored at least once, in the order of the file. After an interruption, run the same
-command again. It continues where it stopped, and repeats at most one batch. An import that has
-finished is not remembered. See docs/reference/message-files.md.`
+Each message is stored at least once, in the order of the file. After an interruption, import the same
+file again. That continues where it stopped, and repeats at most one batch. A new export is another
+file, and an import that has finished is not remembered. See docs/reference/message-files.md.`
 
 // A batch ends at either limit. The bytes are those of the file, which has all of a message's
 // fields.

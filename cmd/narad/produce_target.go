@@ -146,5 +146,5 @@ func nextRunText(recordErr error, batch int) string {
 	if recordErr != nil {
 		return "another run repeats them"
 	}
-	return fmt.Sprintf("run the command again to continue, which repeats at most %d", batch)
+	return fmt.Sprintf("run the command again on the same input to continue, which repeats at most %d", batch)
 }

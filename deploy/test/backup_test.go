@@ -86,10 +86,10 @@ func TestExportRecipes(t *testing.T) {
 	require.NoError(t, old.nodes[2].Kill())
 	require.ErrorContains(t, n.sh(impatient("Back up a running cluster")), "the export is incomplete")
 	require.ErrorContains(t, n.sh(impatient("Go from one copy to three")), "the export is incomplete")
-	require.ErrorContains(t, n.sh(moveBacklog+impatient("Move the backlog")), "nothing was imported")
+	require.ErrorContains(t, n.sh(moveBacklog+impatient("Move the backlog")), "the export is incomplete")
 	old.start(old.nodes[2])
 
-	require.NoError(t, inFresh(guide(t, "backup.md", "Restore onto an empty cluster")))
+	require.NoError(t, inFresh("backup=$(ls -d backups/* | head -1)\n"+guide(t, "backup.md", "Restore onto an empty cluster")))
 	require.NoError(t, inFresh("narad message export orders && narad message export orders-dead")) // they wait for the WALs
 	requireAll(fresh, open)
 

@@ -92,6 +92,7 @@ func TestExportThatIsNotWhole(t *testing.T) {
 	lines := strings.SplitAfter(file, "\n")
 	for want, file := range map[string]string{
 		"cut off after line 3":            strings.Join(lines[:3], ""),
+		"line 3: the export is not whole": lines[0] + lines[1] + lines[2][:10],
 		"its beginning is missing":        strings.Join(lines[1:], ""),
 		"had 2 messages, and now has 1":   lines[0] + lines[2] + lines[3],
 		"a message has changed":           strings.Replace(file, "first", "fifth", 1),

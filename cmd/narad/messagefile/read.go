@@ -80,6 +80,9 @@ func (r *Reader) parse(text []byte) (*Line, error) {
 	}
 	// A field with a wrong name would otherwise be lost without a word.
 	if err := json.Unmarshal(text, &fields, json.RejectUnknownMembers(true)); err != nil {
+		if errors.Is(err, io.ErrUnexpectedEOF) && r.export != nil {
+			return nil, fmt.Errorf("%w: it was cut off", ErrNotWhole)
+		}
 		return nil, explain(err)
 	}
 	isFraming := fields.framing != framing{}
