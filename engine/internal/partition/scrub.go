@@ -267,6 +267,9 @@ func (s *Scrubber) continuePass() {
 	}
 	if p.Address() != next.At {
 		next = scrubCursor{At: p.Address()}
+		s.mu.Lock()
+		s.next = next // the old cursor may name a topic that has been deleted
+		s.mu.Unlock()
 	}
 	result := s.read(p, next.Offset, func(intactBelow int64) {
 		s.advance(scrubCursor{next.At, intactBelow}, func(*private.ScrubPass) {})

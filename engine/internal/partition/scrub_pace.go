@@ -63,6 +63,7 @@ func (p *scrubPacer) sleep(d time.Duration) error {
 type pacedDir struct {
 	vfs.Dir
 	pacer *scrubPacer
+	copy  diskCopy // which the directory holds
 }
 
 func (d pacedDir) Open(name string) (vfs.File, error) {
@@ -70,17 +71,21 @@ func (d pacedDir) Open(name string) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pacedFile{f, d.pacer}, nil
+	return pacedFile{f, d.pacer, d.copy}, nil
 }
 
 type pacedFile struct {
 	vfs.File
 	pacer *scrubPacer
+	copy  diskCopy
 }
 
 func (f pacedFile) ReadAt(b []byte, off int64) (int, error) {
 	if err := f.pacer.spend(max(int64(len(b)), minReadCost)); err != nil {
 		return 0, err
+	}
+	if !f.copy.isCurrent() { // the file has been removed, and keeps its space while it is open
+		return 0, errNoCopy
 	}
 	n, err := vfs.ReadDirect(f.File, b, off)
 	switch {

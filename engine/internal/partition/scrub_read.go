@@ -101,7 +101,7 @@ func (s *partitionScrub) open() error {
 		}
 		dir, err := p.shared.root.OpenDir(p.path())
 		if err == nil {
-			s.dir = pacedDir{dir, s.pacer}
+			s.dir = pacedDir{dir, s.pacer, s.diskCopy}
 		}
 		return err
 	}

@@ -87,6 +87,24 @@ func TestNodeThatKeepsCrashingIsScrubbed(t *testing.T) { // REP-09
 	})
 }
 
+// The space of a removed file is freed only once the scrub has closed it.
+func TestScrubLetsGoOfAPurgedPartition(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{ScrubBytesPerSecond: 64 << 10}))
+		l.topic(one(time.Second))
+		for range 60 {
+			l.into(0, bytes.Repeat([]byte("x"), 64<<10))
+		}
+		l.call(func(e *core) { e.Scrubber().Begin() })
+		l.sleep(5 * time.Second)
+		require.Positive(t, l.engine.Scrubber().Status().Running.Bytes)
+		l.purge("t")
+		l.sleep(5 * time.Second)
+		require.Nil(t, l.engine.Scrubber().Status().Running)
+		require.Zero(t, l.engine.Scrubber().Status().Last.Unread)
+	})
+}
+
 func TestScrubTellsABadSectorFromAFailingDisk(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
