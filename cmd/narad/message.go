@@ -162,8 +162,7 @@ func (a *app) listMessages(ctx context.Context, c *client.Client, s *search, asJ
 	err := a.search(ctx, c, s, func(page client.MessagePage) error {
 		for _, m := range page.Messages {
 			if asJSON {
-				line := messagefile.OpenLine(&m, time.Now())
-				if err := line.WriteLine(a.stdout); err != nil {
+				if err := messagefile.WriteListed(a.stdout, &m, time.Now()); err != nil {
 					return err
 				}
 				continue

@@ -107,6 +107,34 @@ func OpenLine(open *client.OpenMessage, listedAt time.Time) Line {
 	return l
 }
 
+// listFields are fields of the HTTP API that "narad message ls --json" has beside those of a
+// [Line], because scripts read them. An import ignores them.
+type listFields struct {
+	AgeMs        int64  `json:"age_ms"`
+	DueInMs      int64  `json:"due_in_ms"`
+	PayloadBytes int    `json:"payload_bytes"`
+	PayloadText  string `json:"payload_text,omitzero"`
+}
+
+// WriteListed writes the result of [OpenLine] as "narad message ls --json" has it: with the
+// listFields, and with the fields that scripts expect even if they are empty.
+func WriteListed(w io.Writer, open *client.OpenMessage, listedAt time.Time) error {
+	l := OpenLine(open, listedAt)
+	return write(w, struct {
+		Failures   int                `json:"failures"`
+		LastError  string             `json:"last_error"`
+		DeadLetter *client.DeadLetter `json:"dead_letter"`
+		ID         string             `json:"id"`
+		Headers    map[string]string  `json:"headers"`
+		Key        string             `json:"key"`
+		Line
+		listFields
+	}{
+		l.Failures, l.LastError, l.DeadLetter, l.ID, l.Headers, l.Key, l,
+		listFields{open.Age.Milliseconds(), open.DueIn.Milliseconds(), open.PayloadBytes, string(l.Payload)},
+	})
+}
+
 func textOrBinary(b []byte) (text string, binary []byte) {
 	if utf8.Valid(b) {
 		return string(b), nil
@@ -158,16 +186,20 @@ func (l *Line) check() error {
 }
 
 // Encode returns the line as JSON, with a newline.
-func (l *Line) Encode() ([]byte, error) {
+func (l *Line) Encode() ([]byte, error) { return encode(l) }
+
+// WriteLine writes the result of [Line.Encode].
+func (l *Line) WriteLine(w io.Writer) error { return write(w, l) }
+
+func encode(line any) ([]byte, error) {
 	// A stored error text may have been cut within a character. The message itself is never
 	// affected, since the server checks the text of its fields, and NewLine that of the rest.
-	b, err := json.Marshal(l, json.Deterministic(true), jsontext.AllowInvalidUTF8(true))
+	b, err := json.Marshal(line, json.Deterministic(true), jsontext.AllowInvalidUTF8(true))
 	return append(b, '\n'), err
 }
 
-// WriteLine writes the result of [Line.Encode].
-func (l *Line) WriteLine(w io.Writer) error {
-	encoded, err := l.Encode()
+func write(w io.Writer, line any) error {
+	encoded, err := encode(line)
 	if err == nil {
 		_, err = w.Write(encoded)
 	}

@@ -76,6 +76,7 @@ func (r *Reader) parse(text []byte) (*Line, error) {
 	}
 	var fields struct {
 		Line
+		listFields
 		framing
 	}
 	// A field with a wrong name would otherwise be lost without a word.
