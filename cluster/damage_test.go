@@ -153,6 +153,22 @@ func TestDamagedCopiesRepairEachOther(t *testing.T) {
 	}
 }
 
+// A list is the first to read the record, and another copy has it. (MSG-01)
+func TestListWaitsForADamagedLeader(t *testing.T) {
+	runAged(t, func(c aged) {
+		c.restart(func() {}) // so that no record is cached
+		awaitGroups(c.Cluster)
+		c.Sleep(10 * time.Second)
+		for i := range c.Members {
+			c.flip(i, first, jobs[i])
+		}
+		page := firstPage(t, c.Members[0])
+		require.Empty(t, page.Skipped)
+		require.Len(t, page.Messages, len(jobs))
+		require.NotEmpty(t, c.mended())
+	})
+}
+
 func TestDamageAmongFinishedJobsStopsNothing(t *testing.T) {
 	for _, down := range []int{0, 1} {
 		t.Run(fmt.Sprint(down, " down"), func(t *testing.T) {

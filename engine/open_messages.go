@@ -7,6 +7,7 @@ import (
 	"narad/engine/dispatch"
 	"narad/engine/internal/partition"
 	"narad/engine/private"
+	"narad/engine/routing"
 )
 
 var errReopened = fmt.Errorf("%w: the partition is being reopened", ErrUnavailable)
@@ -77,6 +78,9 @@ func (e *core) inPartition(at dispatch.Address, do func(*partition.Partition) er
 			return err
 		}
 		err = do(parts[at.Partition])
+		if errors.Is(err, routing.ErrReplicaDamaged) { // the leader hands over, and is repaired
+			return fmt.Errorf("%w: %v", ErrUnavailable, err)
+		}
 		if !partition.IsTransient(err) && !errors.Is(err, partition.ErrRetired) {
 			return err
 		}
