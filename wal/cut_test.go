@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -50,8 +51,10 @@ func TestCutWhileOpen(t *testing.T) {
 			require.Equal(t, append(payloads[:left:left], "later"), survivors(t, l, 1))
 			require.NoError(t, l.Close())
 
+			// A log rolls a damaged segment in the background, which may have come before the append.
+			rolled := slices.Contains(segmentsOf(r), segmentName(4))
 			l, err = r.tryOpen(Options{})
-			if sealed && left > 0 && size == len(segmentOf(1, payloads[:left]...)) {
+			if rolled && left > 0 && size == len(segmentOf(1, payloads[:left]...)) {
 				require.ErrorIs(t, err, errChain, "a cut between frames looks like a missing file")
 				continue
 			}
