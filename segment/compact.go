@@ -266,6 +266,7 @@ func (l *Log) install(old, next *segment, allowed func() bool) (saved int64, err
 		// Open finds out.
 		l.mu.Lock()
 		old.users++
+		l.renameFailed = true
 		l.mu.Unlock()
 		l.latch(err)
 		return 0, err

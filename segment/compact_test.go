@@ -95,6 +95,27 @@ func TestReadAcrossCompaction(t *testing.T) {
 	require.Equal(t, want[20].Payload, r.Payload)
 }
 
+// G5: a failed rename refuses later commits, but one that is under way has nothing to fear from it.
+func TestCommitOutlastsAFailedCompaction(t *testing.T) {
+	dir, h := realDir(t)
+	l, want := logToCompact(t, dir)
+	commit(t, l, int64(len(want)), recs(len(want), 1, 10)...)
+	compacted := false
+	h.before = func(c call) error {
+		switch {
+		case c.op == "rename":
+			return errDisk
+		case c.op == "sync" && !compacted:
+			compacted = true
+			_, err := l.Compact(0, Compaction{Needed: everyFifth})
+			require.ErrorIs(t, err, errDisk)
+		}
+		return nil
+	}
+	commit(t, l, int64(len(want)+1), recs(len(want)+1, 1, 10)...)
+	require.Error(t, l.Err())
+}
+
 // G12: any call may fail, with or without taking effect.
 func TestCompactionOutlastsEveryFailedCall(t *testing.T) {
 	for n, struck := 0, true; struck; n++ {
