@@ -365,6 +365,19 @@ func TestLessorsRefusalIsKept(t *testing.T) {
 	})
 }
 
+// C5: the owner's refusal must not hide that a silent lessor may have applied the ack.
+func TestLessorsSilenceIsKept(t *testing.T) {
+	withAcks(t, 0, func(s *ackScenario) {
+		lessor := s.Owner("a", 1)
+		d := &engine.Delivery{Topic: "a", Handle: inflight.Handle{Partition: 2, Nonce: 1}}
+		d.Peer, d.Partition = lessor.ID, 2 // which has another owner
+		s.World.Net().Partition(lessor.ID, s.front.ID)
+		s.front.Do(func(n *node.Node) {
+			require.ErrorIs(t, n.AckDeliveries([]*engine.Delivery{d}, private.OpAck)[0], private.ErrOwnerSilent)
+		})
+	})
+}
+
 // fake replaces an operation's handler with a fixed response.
 func fake(m *simcluster.Member, op wire.Op, reply wire.Message, err error) {
 	respond := func(*rpc.Request) (wire.Message, error) { return reply, err }
