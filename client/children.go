@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"time"
 )
@@ -27,6 +28,35 @@ type Child struct {
 func (c *Client) Children(ctx context.Context, name string) (k Children, err error) {
 	err = c.get(ctx, topicPath(name, "/children"), "", &k)
 	return k, err
+}
+
+// Cursor is how far a child has copied one partition of its parent.
+type Cursor struct {
+	Partition int   `json:"partition"`
+	Next      int64 `json:"next_offset"` // the first record that it has not copied
+}
+
+// Cursors returns a child's cursor in each partition of its parent. The error matches
+// [ErrUnavailable] if a node has not reported in time, and [ErrNotFound] if there is no such link.
+func (c *Client) Cursors(ctx context.Context, parent, child string) ([]Cursor, error) {
+	var list struct {
+		Children []struct {
+			Child
+			Partitions []Cursor `json:"partitions"`
+		} `json:"children"`
+	}
+	if err := c.get(ctx, topicPath(parent, "/children"), "partitions=true", &list); err != nil {
+		return nil, err
+	}
+	for _, k := range list.Children {
+		if k.Name == child && !k.LagComplete {
+			return nil, fmt.Errorf("%w: the state of some partitions of %s is not known", ErrUnavailable, parent)
+		}
+		if k.Name == child {
+			return k.Partitions, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: %s is not a child of %s", ErrNotFound, child, parent)
 }
 
 // Attach links child to parent, so that it receives a copy of every message produced from now on,

@@ -34,6 +34,9 @@ var (
 	ErrTooLarge = errors.New("too large")
 	// ErrTooMany reports too many concurrent requests or too many failed logins.
 	ErrTooMany = errors.New("too many requests")
+	// ErrTopicFull reports that a topic has reached its [TopicSpec.MaxSizeBytes], and stayed there
+	// through the client's retries. It accepts messages again once it is smaller.
+	ErrTopicFull = errors.New("topic full")
 	// ErrUnavailable reports that the server is temporarily unable to serve the request, or that
 	// something else, such as a proxy, has responded in its place.
 	ErrUnavailable = errors.New("unavailable")
@@ -101,6 +104,8 @@ func (e *Error) kind() error {
 		return ErrMessageGone
 	case "message_leased":
 		return ErrLeased
+	case "topic_full":
+		return ErrTopicFull
 	}
 	switch e.Status {
 	case 0:
@@ -186,7 +191,7 @@ func retryable(err error) bool {
 		return false
 	}
 	switch e.kind() {
-	case ErrNoResponse, ErrUnavailable, ErrTooMany, ErrServer:
+	case ErrNoResponse, ErrUnavailable, ErrTooMany, ErrTopicFull, ErrServer:
 		return true
 	}
 	return false

@@ -38,6 +38,7 @@ type OpenMessage struct {
 	State    State
 	Age      time.Duration // since it was written to its partition
 	DueIn    time.Duration // what is left of its delay, pause or lease
+	Delay    time.Duration // what was left of its delay when it was written to its partition
 	Failures int           // nacks and expired leases in this topic
 	// LastError is the text of its last failure. An expired lease has none, and a partition with
 	// thousands of failed messages may not keep all.
@@ -51,6 +52,7 @@ type wireOpenMessage struct {
 	State         State  `json:"state"`
 	AgeMs         int64  `json:"age_ms"`
 	DueInMs       int64  `json:"due_in_ms"`
+	DelayMs       int64  `json:"delay_ms"`
 	Failures      int    `json:"failures"`
 	LastError     string `json:"last_error"`
 	PayloadBytes  int    `json:"payload_bytes"`
@@ -60,7 +62,8 @@ type wireOpenMessage struct {
 
 func (m *OpenMessage) fromWire(w *wireOpenMessage) error {
 	*m = OpenMessage{
-		Name: w.Name, PayloadBytes: w.PayloadBytes, State: w.State, Failures: w.Failures, LastError: w.LastError,
+		Delay: time.Duration(w.DelayMs) * time.Millisecond,
+		Name:  w.Name, PayloadBytes: w.PayloadBytes, State: w.State, Failures: w.Failures, LastError: w.LastError,
 		Age: time.Duration(w.AgeMs) * time.Millisecond, DueIn: time.Duration(w.DueInMs) * time.Millisecond,
 	}
 	if w.Name == "" {
@@ -145,6 +148,10 @@ type PageOptions struct {
 	// Complete has the server wait for every node to pass on what it has accepted, which can take
 	// several seconds, and report [MessagePage.Omissions]. Set it for all pages of a list or none.
 	Complete bool
+	// StoredFrom, if set, lists a partition's messages from that offset on, even those that have
+	// finished. Each is shown as if it had never been delivered. The filter must name the
+	// partition.
+	StoredFrom *int64
 }
 
 // MessagePage has open messages, by partition and then by offset. The server works on it for about
@@ -230,6 +237,9 @@ func (c *Client) ListMessages(
 	}
 	if o.Complete {
 		q.add("complete", "true")
+	}
+	if o.StoredFrom != nil {
+		q.add("stored_from", strconv.FormatInt(*o.StoredFrom, 10))
 	}
 	if o.Limit != 0 {
 		q.add("limit", strconv.Itoa(o.Limit))

@@ -25,6 +25,10 @@ type TopicSpec struct {
 	// DeleteAcked frees the disk space of messages soon after they are acked, without waiting for
 	// the retention. They can then no longer be replayed.
 	DeleteAcked bool `json:"delete_acked,omitempty"`
+	// MaxSizeBytes is the size of one copy of the topic at which produces fail with [ErrTopicFull].
+	// It is at least 1 MiB. A pointer to 0 means no limit, even if the server has a default. Acked
+	// messages count until they are removed, so set DeleteAcked too.
+	MaxSizeBytes *int64 `json:"max_size_bytes,omitempty"`
 	// Replicas is the number of copies of each message: 1, the default, or 3. It cannot be changed.
 	// With 3, an accepted message survives the loss of a node and its disk. That needs three nodes
 	// of this release, and a replicated dead-letter topic; otherwise the error is [ErrExists].
@@ -119,6 +123,8 @@ type TopicPatch struct {
 	Partitions *int `json:"partitions,omitempty"`
 	// DeleteAcked is [TopicSpec.DeleteAcked]. True also removes messages that are already acked.
 	DeleteAcked *bool `json:"delete_acked,omitempty"`
+	// MaxSizeBytes is [TopicSpec.MaxSizeBytes]; 0 removes the limit. It removes no message.
+	MaxSizeBytes *int64 `json:"max_size_bytes,omitempty"`
 	// Schema is the new version of the topic's schema.
 	Schema json.RawMessage `json:"schema,omitempty"`
 	// SchemaBaseVersion is the version that Schema is based on. If a newer one exists, the change
@@ -150,8 +156,9 @@ type Topic struct {
 	MaxInFlight   int             `json:"max_in_flight_per_partition"`
 	MaxAckedAhead int             `json:"max_acked_ahead_per_partition"`
 	DeleteAcked   bool            `json:"delete_acked,omitempty"`
-	Replicas      int             `json:"replicas,omitempty"` // 0 for a single copy
-	CreatedAt     int64           `json:"created_at"`         // Unix seconds
+	MaxSizeBytes  int64           `json:"max_size_bytes,omitempty"` // 0 for no limit
+	Replicas      int             `json:"replicas,omitempty"`       // 0 for a single copy
+	CreatedAt     int64           `json:"created_at"`               // Unix seconds
 	Owner         string          `json:"owner,omitempty"`
 	Role          string          `json:"role,omitempty"` // standalone, parent or child
 	Parent        string          `json:"parent,omitempty"`

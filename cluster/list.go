@@ -36,6 +36,8 @@ type ListRequest struct {
 	// Complete has the pages report every cause for which they may lack a message that was accepted
 	// before the first was asked for. That one can then take several seconds.
 	Complete bool
+	// StoredFrom, if set, lists the messages of Partition from that offset on, settled or not.
+	StoredFrom *int64
 }
 
 // MessagePage has open messages, by partition and then by offset. It may be empty and yet have a
@@ -111,6 +113,7 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		part, err := n.listAt(at, failed, private.ListQuery{
 			From: c.next, End: cmp.Or(c.end, math.MaxInt64),
 			Filter: r.Filter, Limit: r.Limit - len(page.Messages), Whole: r.Whole, Complete: r.Complete,
+			Settled: r.StoredFrom != nil,
 		})
 		if waited < ownerWait && n.expectsNewOwner(at, err) {
 			n.env.Sleep(ownerPoll)
@@ -198,6 +201,9 @@ func (n *Node) beginPage(r ListRequest) (c listCursor, first, end int32, err err
 	}
 	if r.Token == "" {
 		c = listCursor{incarnation: t.ID, partition: first}
+		if r.StoredFrom != nil {
+			c.next = *r.StoredFrom
+		}
 		if r.Complete {
 			c.takeovers = n.takeovers(r.Topic)
 		}

@@ -160,8 +160,11 @@ func (m *listCall) Fields(c *wire.Codec) {
 	wire.String(c, &m.Filter.Error)
 	wire.Int(c, &m.Limit)
 	wire.Bool(c, &m.Whole)
-	if c.More(m.Complete) { // an older owner rejects the call, instead of leaving messages out
+	if c.More(m.Complete || m.Settled) { // an older owner rejects the call, instead of leaving messages out
 		wire.Bool(c, &m.Complete)
+	}
+	if c.More(m.Settled) {
+		wire.Bool(c, &m.Settled)
 	}
 }
 

@@ -57,7 +57,8 @@ func (e *Engine) Close() error { return e.core.Close() }
 // cause in parentheses, so test for ErrOutcomeUnknown first.
 //
 // After any other error nothing was stored: [ErrTopicNotFound], [ErrTopicChanged], [ErrInvalid],
-// [ErrTooLarge], [ErrNotTracked], [ErrRefused], [ErrDiskFull], [ErrDiskStalled] or [ErrClosed].
+// [ErrTooLarge], [ErrNotTracked], [ErrRefused], [ErrTopicFull], [ErrDiskFull], [ErrDiskStalled] or
+// [ErrClosed].
 func (e *Engine) Produce(ctx context.Context, m Message) error {
 	if ctx.Done() == nil {
 		return e.core.Produce(m)

@@ -180,6 +180,7 @@ func (a *walAppend) reportAccepted(first uint64, durable int) {
 		if g.topic.settings.Load().Tracked {
 			g.topic.noteAccepted(first + uint64(g.end))
 		}
+		g.topic.noteLogged(first+uint64(g.end), a.records[begin:g.end])
 		g.topic.accepted()
 		if in.detailed() {
 			info := &g.topic.info

@@ -21,7 +21,7 @@ func (t *topic) ProduceDeadLetters(
 		messages[i].Fields = l.Fields
 	}
 	// The call is not provisional, because the partition has checked the membership lease.
-	call := produceCall{nowMs: e.env.Wall().UnixMilli(), apart: true}
+	call := produceCall{nowMs: e.env.Wall().UnixMilli(), apart: true, accepted: true}
 	err = e.produceBatch(call, target.Name, messages)
 	if err == nil && !to.IsDirect() {
 		sent := &sentLetters{to: target.Name, end: to.acceptedEnd.Load(), at: e.env.Now()}

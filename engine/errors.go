@@ -64,6 +64,9 @@ var (
 	// Normally the call was refused beforehand (see [Options.MinFreeBytes]) and stored nothing. If
 	// the disk filled up during the write, the error also matches ErrOutcomeUnknown.
 	ErrDiskFull = private.ErrDiskFull
+	// ErrTopicFull reports that nothing was stored because the topic has reached its
+	// [TopicSpec.MaxSizeBytes]. Produces resume automatically once it is smaller.
+	ErrTopicFull = errors.New("the topic is full")
 	// ErrDiskStalled reports that nothing was stored because the disk is not responding; see
 	// [Options.Stalled]. It wraps ErrUnavailable.
 	ErrDiskStalled = fmt.Errorf("%w: the disk is stalled", ErrUnavailable)

@@ -25,6 +25,7 @@ type Topic struct {
 	MaxInFlight   int
 	MaxAckedAhead int
 	DeleteAcked   bool
+	MaxSizeBytes  int64 // 0 means no limit
 
 	DeliveryPaused bool // see [TopicPatch.DeliveryPaused]
 
@@ -70,6 +71,7 @@ func topicOf(t metastore.Topic) Topic {
 		MaxInFlight:     int(t.MaxInFlight),
 		MaxAckedAhead:   int(t.MaxAckedAhead),
 		DeleteAcked:     t.DeleteAcked,
+		MaxSizeBytes:    t.MaxSizeBytes,
 		DeliveryPaused:  t.DeliveryPaused,
 		Concurrency:     int(t.Concurrency),
 		Rate:            t.Rate,
@@ -125,6 +127,14 @@ type TopicSpec struct {
 	// unsettled message keeps the later ones of its partition. Messages also stay until every child
 	// has them, and while deduplication needs them. Replaying a removed one gives [ErrOffsetGone].
 	DeleteAcked bool
+	// MaxSizeBytes makes produces and redrives fail with [ErrTopicFull] while the topic stores that
+	// many bytes or more. It never removes a message. The default, 0, is no limit. Acked messages
+	// count until they are removed, so a topic without DeleteAcked stays full until its retention
+	// frees space. Dead letters and copies from a parent count, but are never refused.
+	//
+	// The size is measured in the background, about once a second and more often during a flood,
+	// so the topic can exceed its limit by the produces that are under way.
+	MaxSizeBytes int64
 
 	// Concurrency limits the live leases of the whole topic, from 1 to 131,072, and Rate how fast
 	// they are granted, redeliveries included. Any partition can use all of a limit. A topic that
@@ -301,6 +311,8 @@ func (s TopicSpec) validate() error {
 			fmt.Sprintf("at most %d with durable_leases", MaxDurableLeases))
 	case s.MaxAckedAhead < 1 || s.MaxAckedAhead > MaxCap:
 		return outOfRange("max_acked_ahead_per_partition", s.MaxAckedAhead, fmt.Sprintf("1 to %d", MaxCap))
+	case s.MaxSizeBytes < 0:
+		return outOfRange("max_size_bytes", s.MaxSizeBytes, "positive, or 0 for no limit")
 	}
 	if s.Burst%time.Millisecond != 0 {
 		return outOfRange("burst", s.Burst, "a whole number of milliseconds")
@@ -385,6 +397,7 @@ func (s TopicSpec) record() (metastore.Topic, error) {
 		MaxInFlight:   int32(s.MaxInFlight),
 		MaxAckedAhead: int32(s.MaxAckedAhead),
 		DeleteAcked:   s.DeleteAcked,
+		MaxSizeBytes:  s.MaxSizeBytes,
 		Owner:         s.Owner,
 		Retry:         s.retry(),
 		Limits:        s.limits(),
@@ -404,6 +417,7 @@ type TopicPatch struct {
 	MaxAckedAhead *int           // 0 means the default
 	Partitions    *int           // may only grow
 	DeleteAcked   *bool          // true also removes the messages that are already settled
+	MaxSizeBytes  *int64         // 0 removes the limit; it may be below the topic's size
 	// Visibility applies to later leases; running ones keep their length when they are extended.
 	// Changing it needs a topic that is tracked, or that this patch makes tracked. 0 means the
 	// default.
@@ -551,6 +565,7 @@ func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
 		MaxInFlight:     now.MaxInFlight,
 		MaxAckedAhead:   now.MaxAckedAhead,
 		DeleteAcked:     now.DeleteAcked,
+		MaxSizeBytes:    now.MaxSizeBytes,
 		Owner:           now.Owner,
 		Concurrency:     now.Concurrency,
 		Rate:            now.Rate,
@@ -582,6 +597,7 @@ func (s TopicSpec) With(patch TopicPatch) TopicSpec {
 	s.MaxInFlight = valueOr(patch.MaxInFlight, s.MaxInFlight)
 	s.MaxAckedAhead = valueOr(patch.MaxAckedAhead, s.MaxAckedAhead)
 	s.DeleteAcked = valueOr(patch.DeleteAcked, s.DeleteAcked)
+	s.MaxSizeBytes = valueOr(patch.MaxSizeBytes, s.MaxSizeBytes)
 	s.Concurrency = valueOr(patch.Concurrency, s.Concurrency)
 	s.Rate = valueOr(patch.Rate, s.Rate)
 	s.Burst = valueOr(patch.Burst, s.Burst)

@@ -23,6 +23,7 @@ type topicBody struct {
 	CreatedAt     int64            `json:"created_at"` // Unix seconds
 	Owner         string           `json:"owner,omitempty"`
 	DeleteAcked   bool             `json:"delete_acked,omitempty"`
+	MaxSizeBytes  int64            `json:"max_size_bytes,omitempty"`
 	Replicas      int32            `json:"replicas,omitempty"`
 	// DeliveryPaused is the topic's own pause. linksBody.Paused is that of the link to its parent.
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
@@ -105,6 +106,7 @@ func (x *exchange) topicBodyOf(t *metastore.Topic) topicBody {
 		MaxInFlight:    t.MaxInFlight,
 		MaxAckedAhead:  t.MaxAckedAhead,
 		DeleteAcked:    t.DeleteAcked,
+		MaxSizeBytes:   t.MaxSizeBytes,
 		Replicas:       t.Replicas,
 		DeliveryPaused: t.DeliveryPaused,
 		CreatedAt:      t.CreatedAt,

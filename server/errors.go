@@ -52,6 +52,7 @@ var statuses = map[broker.Code]int{
 	broker.CodeWrongNode:          http.StatusMisdirectedRequest,
 	broker.CodeWrongScheme:        http.StatusMisdirectedRequest,
 	broker.CodeTooManyRequests:    http.StatusTooManyRequests,
+	broker.CodeTopicFull:          http.StatusTooManyRequests,
 	broker.CodeProduceFailed:      http.StatusInternalServerError,
 	broker.CodePartitionRefused:   http.StatusInternalServerError,
 	broker.CodeInternal:           http.StatusInternalServerError,

@@ -81,7 +81,7 @@ func (x *exchange) listParams() (r cluster.ListRequest, err error) {
 	}
 	q = slices.DeleteFunc(q, func(p param) bool { return p == param{name: "page_token"} })
 	err = q.only("state", "key", "id", "source", "error", "partition",
-		"limit", "page_token", "payload", "complete")
+		"limit", "page_token", "payload", "complete", "stored_from")
 	if err != nil {
 		return r, err
 	}
@@ -106,6 +106,13 @@ func (x *exchange) listParams() (r cluster.ListRequest, err error) {
 	partition, err := q.partition()
 	if err != nil {
 		return r, err
+	}
+	if q.has("stored_from") {
+		from, err := strconv.ParseInt(text("stored_from"), 10, 64)
+		if err != nil || from < 0 || !q.has("partition") {
+			return r, badf("stored_from must be an offset, and needs a partition")
+		}
+		r.StoredFrom = &from
 	}
 	limit, err := q.count("limit", private.MaxNamed)
 	r.Partition, r.Limit = engine.Pin(partition), cmp.Or(limit, defaultPageSize)
@@ -151,6 +158,9 @@ func appendOpenMessage(dst []byte, topic string, m *private.OpenMessage) []byte 
 	dst = appendString(append(dst, `,"state":`...), string(m.State))
 	dst = strconv.AppendInt(append(dst, `,"age_ms":`...), m.Age.Milliseconds(), 10)
 	dst = strconv.AppendInt(append(dst, `,"due_in_ms":`...), m.DueIn.Milliseconds(), 10)
+	if ms := m.Fields.DelayMs(); ms > 0 {
+		dst = strconv.AppendInt(append(dst, `,"delay_ms":`...), ms, 10)
+	}
 	dst = strconv.AppendInt(append(dst, `,"failures":`...), int64(m.Failures), 10)
 	if m.LastError != "" {
 		dst = appendString(append(dst, `,"last_error":`...), m.LastError)

@@ -200,6 +200,7 @@ paths:
         - {name: page_token, in: query, allowEmptyValue: true, schema: {type: string}}
         - {name: payload, in: query, schema: {type: string, enum: [whole]}, description: "Without it, each payload is cut to 128 bytes."}
         - {name: complete, in: query, schema: {type: boolean, default: false}, description: "Wait for every node to pass on what it has accepted, and report `omissions`. The first page can then take several seconds."}
+        - {name: stored_from, in: query, schema: {type: integer, format: int64}, description: "With `partition`, list its messages from this offset on, even finished ones, as if none had been delivered. An export finds the jobs of a delay child with this."}
       responses:
         "200":
           description: Messages by partition and then by offset.
@@ -392,6 +393,21 @@ paths:
           description: The topic. Every node delivers its messages.
           content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/backlog:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    get:
+      operationId: getBacklog
+      tags: [topics]
+      summary: Count a topic's backlog
+      description: >-
+        Sums the messages of all partitions, on whichever nodes they are, for an autoscaler. It needs
+        any grant on the topic. 503 if a partition is unavailable.
+      responses:
+        "200":
+          description: The counts.
+          content: {application/json: {schema: {$ref: "#/components/schemas/TopicBacklog"}}}
+        default: {$ref: "#/components/responses/Error"}
+
   /v1/topics/{topic}/schema:
     parameters: [{$ref: "#/components/parameters/topic"}]
     get:
@@ -994,6 +1010,7 @@ components:
         state: {type: string, enum: [ready, delayed, retrying, leased, blocked, dying], description: "`blocked` is behind another message of its key, and `dying` on its way to the dead-letter topic."}
         age_ms: {type: integer, format: int64, description: Since it was committed to its partition.}
         due_in_ms: {type: integer, format: int64, description: "What is left of its delay, pause or lease."}
+        delay_ms: {type: integer, format: int64, description: "What was left of its delay when it was written to its partition; absent if none."}
         failures: {type: integer}
         last_error: {type: string}
         payload_bytes: {type: integer, description: The size of the whole payload.}
@@ -1153,6 +1170,7 @@ components:
         - {value: wrong_node, description: The partition has moved to another node.}
         - {value: wrong_scheme, description: "The request used plain HTTP, but this node serves HTTPS."}
         - {value: too_many_requests, description: "The user has too many requests in flight, failed logins or remote checks."}
+        - {value: topic_full, description: "The topic has reached its `max_size_bytes`. Produces resume once it is smaller."}
         - {value: overloaded, description: A limit of the node was reached.}
         - {value: unavailable, description: "The node cannot serve the request now, for example because it is catching up or leaving."}
         - {value: shutting_down, description: The node is stopping.}
@@ -1180,6 +1198,14 @@ components:
         moved: {type: integer}
         refused: {type: integer}
 
+    TopicBacklog:
+      type: object
+      required: [backlog_messages, waiting_messages, leased_messages, delayed_messages]
+      properties:
+        backlog_messages: {type: integer, format: int64, description: "The waiting and the leased messages together. Scale workers on this."}
+        waiting_messages: {type: integer, format: int64, description: "Messages that are due and not leased, even if a pause, a limit or their key holds them back."}
+        leased_messages: {type: integer, format: int64, description: Messages that workers have now.}
+        delayed_messages: {type: integer, format: int64, description: Messages that wait for a delay or a backoff to end.}
     TopicSettings:
       type: object
       properties:
@@ -1189,6 +1215,7 @@ components:
         max_in_flight_per_partition: {type: integer, description: "The limit on leases: 1 to 1,048,576, or 0 for the default of 1024."}
         max_acked_ahead_per_partition: {type: integer, description: "The limit on messages acked above the first unacked one: 1 to 1,048,576, or 0 for the default of 1024. It has no effect in a tracked topic."}
         delete_acked: {type: boolean, description: "Removes messages once they are acked, without waiting for the retention."}
+        max_size_bytes: {type: integer, format: int64, description: "The size of one copy of the topic at which produces get 429: at least 1,048,576, or 0 for no limit. A new topic has none, unless the server has a default. Acked messages count until they are removed; see `delete_acked`."}
         tracked: {type: boolean, description: "Gives messages IDs, headers, delays and delivery counts. Each field below turns it on, and it cannot be turned off."}
         backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The pauses after a message's first, second and later failures; the last one repeats. At most 16, each from 0 to a year, and less than `retention_ms` without a dead-letter topic."}
         max_deliveries: {type: integer, description: "After this many failures, 1 to 1000, a message moves to `dead_letter_topic`. Set both or neither."}

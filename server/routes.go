@@ -163,6 +163,7 @@ func (s *Server) topicRoutes() []route {
 		{"GET /v1/topics", s.listTopics},
 		{"POST /v1/apply", s.withLongDeadline(s.apply)},
 		{patternDescribe, s.getTopic},
+		{"GET /v1/topics/{topic}/backlog", s.getBacklog},
 		{"PATCH /v1/topics/{topic}", s.patchTopic},
 		{patternDelete, s.withLongDeadline(s.deleteTopic)},
 		{"POST /v1/topics/{topic}/purge", s.withLongDeadline(s.purgeTopic)},

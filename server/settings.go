@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/internal/metastore"
 	"narad/server/broker"
 )
 
@@ -24,6 +25,7 @@ type settingsRequest struct {
 	MaxInFlight   *int64 `json:"max_in_flight_per_partition"`
 	MaxAckedAhead *int64 `json:"max_acked_ahead_per_partition"`
 	DeleteAcked   *bool  `json:"delete_acked"`
+	MaxSizeBytes  *int64 `json:"max_size_bytes"`
 
 	Concurrency    *int64          `json:"concurrency"`
 	Rate           *engine.Rate    `json:"rate"`
@@ -52,12 +54,17 @@ func (q *settingsRequest) patch(d broker.TopicDefaults) (p engine.TopicPatch, er
 	if ms := q.VisibilityMs; ms != nil && (*ms < 1 || *ms > maxVisibilityMs) {
 		return p, badf("visibility_timeout_ms is %d, must be between 1 and %d", *ms, maxVisibilityMs)
 	}
+	if n := q.MaxSizeBytes; n != nil && *n != 0 && *n < metastore.LowestMaxSize {
+		return p, badf("max_size_bytes is %d, must be at least %d (1 MiB), or 0 for no limit",
+			*n, metastore.LowestMaxSize)
+	}
 	p = engine.TopicPatch{
 		Partitions:      convert(q.Partitions, clampCount),
 		Visibility:      convert(q.VisibilityMs, clampDuration),
 		MaxInFlight:     capOf(q.MaxInFlight, d.MaxInFlight),
 		MaxAckedAhead:   capOf(q.MaxAckedAhead, d.MaxAckedAhead),
 		DeleteAcked:     q.DeleteAcked,
+		MaxSizeBytes:    q.MaxSizeBytes,
 		Concurrency:     convert(q.Concurrency, clampCount),
 		Rate:            q.Rate,
 		Burst:           convert(q.BurstMs, clampDuration),

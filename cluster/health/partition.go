@@ -94,6 +94,9 @@ func PausedNote(expiring bool) string {
 	return "paused"
 }
 
+// Full is the note on a topic that has reached its size limit.
+const Full = "full, so produces are refused"
+
 // LimitedExpiring is like [PausedNote], for a topic whose limits keep its messages waiting.
 const LimitedExpiring = "limited, and retention is about to remove its messages"
 

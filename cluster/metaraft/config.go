@@ -30,10 +30,12 @@ type Config struct {
 	// name regardless of NodeID. Default "node".
 	NodeID string
 	// Listener accepts authenticated streams from other nodes, and is closed by Close. If it is
-	// nil, the store runs in single-node mode and ignores the next four fields.
+	// nil, the store runs in single-node mode and ignores the next five fields.
 	Listener net.Listener
 	// Dial opens an authenticated stream to another node.
 	Dial func(addr string, timeout time.Duration) (net.Conn, error)
+	// Sightings, if set, is told where verified peers are, for the benefit of Dial.
+	Sightings Sightings
 	// Addr is the address this node advertises. Default: its address in Peers.
 	Addr string
 	// Peers lists some or all of the cluster's nodes, and may include this one.
@@ -198,4 +200,13 @@ func (c Config) raftConfig(id hraft.ServerID) *hraft.Config {
 	r.SnapshotInterval = c.SnapshotInterval
 	r.TrailingLogs = c.TrailingLogs
 	return r
+}
+
+// Sightings keeps the IP addresses at which peers were seen. Package tcp implements it.
+type Sightings interface {
+	// Saw records the other end of a connection with the node that advertises addr.
+	Saw(addr, node string, at net.Addr)
+	// Report returns what a peer may pass to its Hear.
+	Report() map[string]string
+	Hear(report map[string]string)
 }

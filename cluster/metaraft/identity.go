@@ -107,6 +107,10 @@ func (in *instance) checkHandshake(c *stream) *rejection {
 	if r == nil {
 		c.closeWith(p.ctx)
 		in.noteHistory(hs)
+		if sightings := in.config.Sightings; sightings != nil {
+			sightings.Saw(hs.Addr, node, c.RemoteAddr())
+			sightings.Hear(hs.Sightings)
+		}
 	}
 	return r
 }

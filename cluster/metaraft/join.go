@@ -181,7 +181,9 @@ func checkOneCluster(seen []probeResult) error {
 		if !s.HasLeader || s.Cluster == "" {
 			continue
 		}
-		first = cmp.Or(first, s.handshake)
+		if first.Cluster == "" {
+			first = s.handshake
+		}
 		if s.Cluster != first.Cluster {
 			return fmt.Errorf("%s and %s belong to different clusters: correct cluster.peers",
 				first.Addr, s.Addr)

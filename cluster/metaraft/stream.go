@@ -47,6 +47,10 @@ type handshake struct {
 	HasLeader bool       `json:"has_leader,omitempty"`
 	History   *history   `json:"lineage,omitempty"`   // older releases send none
 	Rejection *rejection `json:"rejection,omitempty"` // responses only; the stream then closes
+
+	// Older releases send neither of these.
+	Sightings map[string]string `json:"sightings,omitempty"` // see [Sightings.Report]
+	Members   []string          `json:"members,omitempty"`   // the nodes that have not been removed
 }
 
 // stream is a connection to another server. Each message is a 4-byte big-endian length followed by
@@ -153,6 +157,20 @@ func inCluster(c Config, addr string) bool {
 	return err == nil && s.peer.Cluster != ""
 }
 
+// MembersAt asks the node at addr for the names of its cluster's members. The caller does not
+// introduce itself, so the node takes no notice of it. dial is as in [Config].
+func MembersAt(
+	ctx context.Context, dial func(string, time.Duration) (net.Conn, error), addr string,
+) ([]string, error) {
+	ctx, cancel := context.WithCancel(ctx) // which closes the stream
+	defer cancel()
+	s, err := connect(ctx, Config{Dial: dial}, addr, handshake{})
+	if err != nil {
+		return nil, err
+	}
+	return s.peer.Members, nil
+}
+
 // handshake returns the handshake that this server sends to another.
 func (in *instance) handshake(use string, to hraft.ServerID) handshake {
 	all := in.configuration()
@@ -165,6 +183,14 @@ func (in *instance) handshake(use string, to hraft.ServerID) handshake {
 	hs.Restored = in.store.volume.Restored
 	hs.HasLeader = leader != ""
 	hs.History = in.history()
+	if in.config.Sightings != nil {
+		hs.Sightings = in.config.Sightings.Report()
+	}
+	for _, m := range in.store.State().Members() {
+		if !m.Removed {
+			hs.Members = append(hs.Members, m.ID)
+		}
+	}
 	return hs
 }
 

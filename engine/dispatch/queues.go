@@ -3,6 +3,7 @@ package dispatch
 import (
 	"slices"
 
+	"narad/internal/base"
 	"narad/internal/invariant"
 )
 
@@ -176,4 +177,26 @@ func (d *Dispatcher) unregister(q *sendQueue) {
 func (d *Dispatcher) drop(seq uint64) {
 	d.window.done(seq)
 	d.emit(RecordDiscarded{seq})
+}
+
+// Undone describes the records that the dispatcher has read for one incarnation, and is not done
+// with.
+type Undone struct {
+	Bytes   int64 // of those in memory
+	Skipped int64 // the number of the others, whose sizes it does not know
+}
+
+// UndoneRecords returns the records that are not done, and the first record that has not been read.
+// Records above the checkpoint can be done already, so that says too little about any one topic.
+func (d *Dispatcher) UndoneRecords() (_ map[base.Incarnation]Undone, unread uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	all := map[base.Incarnation]Undone{}
+	for _, q := range d.all {
+		if q.size() > 0 || len(q.skipped) > 0 {
+			id := q.dest.Address().Incarnation
+			all[id] = Undone{all[id].Bytes + int64(q.bytes), all[id].Skipped + int64(len(q.skipped))}
+		}
+	}
+	return all, d.window.end()
 }

@@ -80,6 +80,7 @@ type spillLog struct {
 	discarded bool       // the topic was deleted
 	end       uint64     // last known end of the log
 	done      uint64     // records below this have been delivered
+	meanBytes int64      // of a record; 0 if unknown
 	sinceMs   int64      // when the oldest record was spilled, in Unix milliseconds; 0 if unknown
 	why       error      // last error from the destination or this log
 	closeErr  error      // result of closing the log in Stop
@@ -202,9 +203,10 @@ func (s *spillLog) write(records []segment.Record) error {
 			return fmt.Errorf("write spill log %s: %w", s.at.path(), err)
 		}
 	}
+	meanBytes := log.MeanRecordBytes()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.end = log.Next()
+	s.end, s.meanBytes = log.Next(), meanBytes
 	if s.sinceMs == 0 {
 		s.sinceMs = s.d.env.Wall().UnixMilli()
 	}
@@ -339,9 +341,10 @@ func (s *spillLog) load(log *wal.Log, first, end uint64) error {
 	if err != nil {
 		return err
 	}
+	meanBytes := log.MeanRecordBytes()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.end = next
+	s.end, s.meanBytes = next, meanBytes
 	s.done = max(s.done, done) // a drain of the log that failed may have delivered more
 	s.sinceMs = since
 	return nil
@@ -493,6 +496,7 @@ type SpillLog struct {
 	Dir         string // relative to the data directory
 	Dedup       bool   // it holds only idempotent messages, which cannot be rerouted
 	Messages    int64
+	Bytes       int64 // an estimate of their size
 	SinceMs     int64 // when the oldest was spilled, in Unix milliseconds; 0 if not known yet
 	Err         error // why the partition or the spill log is failing
 }
@@ -521,6 +525,7 @@ func (s *spillLog) view() SpillLog {
 		Dir:         s.at.path(),
 		Dedup:       s.at.dedup,
 		Messages:    int64(s.end - s.done),
+		Bytes:       int64(s.end-s.done) * s.meanBytes,
 		SinceMs:     s.sinceMs,
 		Err:         s.why,
 	}

@@ -157,6 +157,8 @@ type ListQuery struct {
 	Whole     bool // do not cut the payloads to PreviewBytes
 	// Complete has the query fail if accepted records are not visible yet, and count corrupt ones.
 	Complete bool
+	// Settled also lists the settled messages, and shows each as if no consumer had had it.
+	Settled bool
 }
 
 // ListResult answers a [ListQuery] for the offsets [From, Next). It may have no message although

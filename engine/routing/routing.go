@@ -51,6 +51,11 @@ type Cluster interface {
 	// Senders asks every other member for its report, and waits about two seconds at most. If one
 	// does not respond, it returns that member's name, and the reports are invalid.
 	Senders() (reports []Senders, silent string)
+	// Peers names the other members, dead or alive.
+	Peers() []string
+	// SizesAt returns a peer's answer to each question, or only an error. It waits about two
+	// seconds at most.
+	SizesAt(peer string, questions []SizeQuestion) ([]TopicSize, error)
 }
 
 // AddressOf returns a partition's address, which is the same in every epoch.

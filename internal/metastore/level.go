@@ -20,11 +20,13 @@ const (
 	// LevelTopicLimits has one grantor for a topic's concurrency and rate, instead of a share for
 	// each partition, and so allows a concurrency below the number of partitions.
 	LevelTopicLimits = 21
+	// LevelMaxSize has [Topic.MaxSizeBytes].
+	LevelMaxSize = 22
 
 	// OldestLevel is the lowest level that this binary can be upgraded from.
 	OldestLevel = LevelOrdered
 	// Level is this binary's feature level.
-	Level = LevelTopicLimits
+	Level = LevelMaxSize
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

@@ -157,6 +157,11 @@ func (s *State) propagateRetry(name string, before *entry) error {
 			return err
 		}
 	}
+	if e != nil && e.MaxSizeBytes != 0 && (before == nil || before.MaxSizeBytes == 0) {
+		if err := s.Knows(LevelMaxSize); err != nil {
+			return err
+		}
+	}
 	if e != nil {
 		if err := s.checkReplication(e); err != nil {
 			return err

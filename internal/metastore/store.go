@@ -23,6 +23,8 @@ type Topic struct {
 	Owner string `json:"owner,omitempty"`
 	// DeleteAcked removes messages once they are settled, without waiting for the retention.
 	DeleteAcked bool `json:"delete_acked,omitempty"`
+	// MaxSizeBytes is the size of one copy of the topic at which produces are refused. 0 is none.
+	MaxSizeBytes int64 `json:"max_size_bytes,omitempty"`
 	// DeliveryPaused stops new leases. It is unrelated to [Pause], which stops a fan-out link.
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
 	// Unconsumed marks a parent whose settled messages were all removed by an operator, and so are

@@ -5,6 +5,10 @@ import (
 	"fmt"
 )
 
+// LowestMaxSize is the lowest [Topic.MaxSizeBytes] that a server accepts. A lower one is more
+// likely a mistake in its unit. The engine takes any, because simulated topics are small.
+const LowestMaxSize = 1 << 20
+
 // check returns an error that wraps ErrInvalid if the topic is not valid.
 func (t *Topic) check() error {
 	if err := ValidateName(t.Name); err != nil {
@@ -21,6 +25,8 @@ func (t *Topic) check() error {
 		return fmt.Errorf("%w topic: visibility timeout of %d ms", ErrInvalid, t.VisibilityMs)
 	case t.MaxInFlight <= 0 || t.MaxAckedAhead <= 0:
 		return fmt.Errorf("%w topic: caps %d and %d", ErrInvalid, t.MaxInFlight, t.MaxAckedAhead)
+	case t.MaxSizeBytes < 0:
+		return fmt.Errorf("%w topic: size limit of %d bytes", ErrInvalid, t.MaxSizeBytes)
 	case t.Replicas != 0 && t.Replicas != ReplicationFactor:
 		return fmt.Errorf("%w topic: %d replicas", ErrInvalid, t.Replicas)
 	}

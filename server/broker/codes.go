@@ -35,6 +35,7 @@ const (
 	CodeWrongNode          Code = "wrong_node"
 	CodeWrongScheme        Code = "wrong_scheme"
 	CodeTooManyRequests    Code = "too_many_requests"
+	CodeTopicFull          Code = "topic_full"
 )
 
 // The node declined the request before it began the step that would have had an effect.
@@ -81,7 +82,7 @@ var classes = map[Code]class{
 	CodeLeaseGone: rejected, CodeOffsetGone: rejected,
 	CodeMessageGone: rejected, CodeMessageLeased: rejected,
 	CodePreconditionFailed: rejected, CodeWrongNode: rejected, CodeTooManyRequests: rejected,
-	CodeWrongScheme: rejected,
+	CodeWrongScheme: rejected, CodeTopicFull: rejected,
 
 	CodeOverloaded: declined, CodeUnavailable: declined, CodeShuttingDown: declined,
 	CodeDiskFull: declined, CodeNoLeader: declined, CodeOwnerDown: declined,

@@ -15,6 +15,7 @@ type TopicDefaults struct {
 	RetentionMs                int64         // default 7 days; negative means forever
 	Visibility                 time.Duration // default 30 s
 	MaxInFlight, MaxAckedAhead int           // per partition; default 1024
+	MaxSizeBytes               int64         // default 0, which is no limit
 }
 
 func (d TopicDefaults) withDefaults() TopicDefaults {
@@ -35,6 +36,7 @@ func (d TopicDefaults) Spec(name string) engine.TopicSpec {
 		Visibility:    d.Visibility,
 		MaxInFlight:   d.MaxInFlight,
 		MaxAckedAhead: d.MaxAckedAhead,
+		MaxSizeBytes:  d.MaxSizeBytes,
 	}
 	spec.RetentionMs = max(d.RetentionMs, 0) // here, 0 means forever
 	return spec

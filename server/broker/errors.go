@@ -48,6 +48,9 @@ var (
 // hides the names that the user may not see. topic is the topic that the request is about, if any.
 func (c *Call) Explain(err error, topic string) Error {
 	e := Classify(err)
+	if e.Code == CodeTopicFull {
+		c.b.countProduceRefused(topic, "size_limit")
+	}
 
 	// A change or a redrive has several steps, and a lower layer that declines one knows nothing of
 	// the others. Limits are the exception: a change waits for them before it proposes anything.
@@ -89,6 +92,9 @@ func Classify(err error) Error {
 	}
 	if deleted, ok := errors.AsType[private.DeletedError](err); ok {
 		e.Text, e.Fields = deleted.Error(), map[string]any{"next_offset": deleted.Next}
+	}
+	if e.Code == CodeTopicFull {
+		e.RetryAfter = time.Second // the topic is measured again by then
 	}
 	e.Cause = err
 	e.Text = shorten(e.Text)
@@ -149,6 +155,7 @@ var (
 		{private.ErrNotReached, CodeNotReached},
 		{private.ErrNotSaved, CodeChangeUncertain},
 		{engine.ErrTooLarge, CodeTooLarge},
+		{engine.ErrTopicFull, CodeTopicFull},
 		{engine.ErrClosed, CodeShuttingDown},
 		{engine.ErrDiskFull, CodeDiskFull},
 		{engine.ErrUnavailable, CodeUnavailable},

@@ -12,7 +12,7 @@ type Observer interface {
 	// Waited reports the end of a receive.
 	Waited(topic string, outcome WaitOutcome, took time.Duration)
 	// ProduceRefused reports a message rejected by one of its topic's rules. reason is "schema",
-	// "delayed_child" or "remote_child".
+	// "size_limit", "delayed_child" or "remote_child".
 	ProduceRefused(topic, reason string)
 	// Refused reports that a limit refused a request or evicted one. It must not block.
 	Refused(limit string)

@@ -103,6 +103,7 @@ type Topic struct {
 	DefaultVisibilityMs  int64
 	DefaultMaxInFlight   int
 	DefaultMaxAckedAhead int
+	DefaultMaxSizeBytes  int64  // 0: no limit
 	File                 string // of declared topics; empty for none
 }
 

@@ -30,6 +30,9 @@ type Sources struct {
 	Joining  bool // Peers came from a running cluster, so fewer than three are allowed
 	// Development marks a development server. See [Loaded.OneCopy].
 	Development bool
+	// Service says that Environ was written for the server alone, so that a variable of the
+	// command line is a mistake there.
+	Service bool
 	// ReadFile reads a secret that a variable such as NARAD_ADMIN_PASSWORD_FILE names. If it is
 	// nil, such variables are unknown.
 	ReadFile func(name string) ([]byte, error)
@@ -244,7 +247,8 @@ const fromVariable = "the environment variable "
 func (l *loader) environ(from Sources) {
 	for _, variable := range slices.Sorted(slices.Values(from.Environ)) {
 		name, value, _ := strings.Cut(variable, "=")
-		if value == "" || !strings.HasPrefix(name, prefix) || foreign[name] {
+		isForOthers := foreign[name] && (!from.Service || name == "NARAD_DEV")
+		if value == "" || !strings.HasPrefix(name, prefix) || isForOthers {
 			continue
 		}
 		if s, known := l.byEnv[name]; known {

@@ -227,6 +227,9 @@ var settings = []setting{
 		"NARAD_TOPIC_DEFAULT_MAX_ACKED_AHEAD_PER_PARTITION",
 		func(c *Config) *int { return &c.Topic.DefaultMaxAckedAhead }, 1024, 1, maxCap, "").
 		means("Default limit, per partition, on messages acked ahead of the first unacked one."),
+	number("topic.default_max_size_bytes", "NARAD_TOPIC_DEFAULT_MAX_SIZE_BYTES",
+		func(c *Config) *int64 { return &c.Topic.DefaultMaxSizeBytes }, 0, 1<<20, 1<<50, "no limit").
+		means("Default size limit for new topics and SQS queues."),
 
 	number("fanout.max_batch_records", "NARAD_FANOUT_MAX_BATCH_RECORDS",
 		func(c *Config) *int { return &c.Fanout.MaxBatchRecords },

@@ -63,6 +63,8 @@ type Options struct {
 	LogDropped func() uint64
 	// Version appears in the log, the console and the list of members.
 	Version string
+	// Listening is called once the node has its ports, before it recovers or looks for its peers.
+	Listening func()
 	// Serving is called with the HTTP listener's address once recovery has finished.
 	Serving func(addr string)
 	// TuneRuntime lets Run adjust GOMAXPROCS and the garbage collector's pace. Set it only if the
@@ -82,6 +84,7 @@ func Run(ctx context.Context, o Options) error {
 		logger:     cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
 		logDropped: o.LogDropped,
 		version:    o.Version,
+		listening:  o.Listening,
 		serving:    o.Serving,
 		started:    time.Now(),
 		host:       o.Host.withDefaults(),
@@ -102,6 +105,7 @@ type daemon struct {
 	logger     *slog.Logger
 	logDropped func() uint64 // number of log lines that were dropped
 	version    string
+	listening  func()
 	serving    func(addr string) // may be nil
 	started    time.Time
 	memory     memoryShares
@@ -222,6 +226,7 @@ func (n *daemon) openAll(ctx context.Context, fail context.CancelCauseFunc) erro
 		n.serveStartup,
 		n.startWatchdog,
 		n.openPort, // Raft reaches its peers through it
+		n.announceListening,
 		n.openObserver,
 		func() error { return n.openMetastore(ctx, fail) },
 		n.rejectMemberWithoutPeers, // before the engine stores anything
@@ -234,6 +239,13 @@ func (n *daemon) openAll(ctx context.Context, fail context.CancelCauseFunc) erro
 		if err := open(); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+func (n *daemon) announceListening() error {
+	if n.listening != nil {
+		n.listening()
 	}
 	return nil
 }
@@ -550,6 +562,7 @@ func topicDefaults(c *config.Loaded) broker.TopicDefaults {
 		Visibility:    time.Duration(t.DefaultVisibilityMs) * time.Millisecond,
 		MaxInFlight:   t.DefaultMaxInFlight,
 		MaxAckedAhead: t.DefaultMaxAckedAhead,
+		MaxSizeBytes:  t.DefaultMaxSizeBytes,
 	}
 }
 

@@ -46,11 +46,20 @@ func readDeclared(c *config.Loaded) (*declare.File, error) {
 // metadata in the data directory, whose node may be running. What would not stop the node goes to
 // c.Warnings, because a service manager may start it only if the check succeeds.
 func CheckDeclared(c *config.Loaded) error {
+	if c.Topic.File == "" {
+		return nil
+	}
+	state, known := storedMetadata(c)
+	return checkDeclared(c, state, known)
+}
+
+// checkDeclared is CheckDeclared for some metadata. Unless that is known to be the node's, the file
+// may refer to topics that it lacks.
+func checkDeclared(c *config.Loaded, state *metastore.State, known bool) error {
 	f, err := readDeclared(c)
 	if f == nil {
 		return err
 	}
-	state, known := storedMetadata(c)
 	var warnings []error
 	o := broker.Options{Topics: topicDefaults(c)}
 	err = broker.RehearseOffline(state, !c.Cluster.SingleNode(), o, func(call *broker.Call) error {

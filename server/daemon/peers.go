@@ -53,17 +53,9 @@ func (n *daemon) openPort() (err error) {
 		n.watch(n.certificates)
 	}
 
-	n.port, err = tcp.Open(n.listeners.peers, tcp.Config{
-		Node:           n.config.Cluster.NodeID,
-		Certificates:   n.certificates,
-		Logger:         n.logger,
-		Dial:           n.host.Dial,
-		Lookup:         n.host.Lookup,
-		Secret:         string(n.config.Secrets.ClusterSecret),
-		PreviousSecret: string(n.config.Secrets.ClusterSecretPrevious),
-
-		CertificatesOptional: n.config.Security.TLSOptional,
-	})
+	c := portConfig(n.config, n.certificates)
+	c.Logger, c.Dial, c.Lookup = n.logger, n.host.Dial, n.host.Lookup
+	n.port, err = tcp.Open(n.listeners.peers, c)
 	if err != nil {
 		return err
 	}
@@ -71,6 +63,17 @@ func (n *daemon) openPort() (err error) {
 	n.logger.Info("listening", "listener", "cluster", "addr", n.listeners.peers.Addr().String(),
 		"advertised", n.config.Cluster.Advertised(), "mutual_tls", n.certificates != nil)
 	return nil
+}
+
+// portConfig returns the settings with which a node proves itself to its peers.
+func portConfig(c *config.Loaded, certificates *certs.Reloader) tcp.Config {
+	return tcp.Config{
+		Node:                 c.Cluster.NodeID,
+		Secret:               string(c.Secrets.ClusterSecret),
+		PreviousSecret:       string(c.Secrets.ClusterSecretPrevious),
+		Certificates:         certificates,
+		CertificatesOptional: c.Security.TLSOptional,
+	}
 }
 
 // raftConfig returns the metastore's configuration.
@@ -104,6 +107,7 @@ func (n *daemon) raftConfig() metaraft.Config {
 	r.Addr = c.Advertised()
 	r.Listener = n.port.Streams()
 	r.Dial = n.port.DialStream
+	r.Sightings = n.port.Sightings()
 	r.InitialMembers = c.InitialMembers
 	for _, p := range c.PeerList() {
 		r.Peers = append(r.Peers, metaraft.Peer(p))

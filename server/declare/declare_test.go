@@ -118,6 +118,7 @@ topics:
     retention: forever
     visibility: 1500ms
     max-in-flight: 9
+    max-size: 20GiB
     delete-acked: true
     durable-leases: true
     dedup-window: 1h
@@ -162,6 +163,7 @@ func TestApply(t *testing.T) {
 	require.True(t, accounts.Ordered)
 	orders, _ := r.store.Get("orders")
 	require.EqualValues(t, 7, orders.MaxDeliveries)
+	require.EqualValues(t, 20<<30, orders.MaxSizeBytes)
 	require.Contains(t, string(r.store.Schemas("orders")[0].Document), `["2030-01-01"]`)
 	late, _ := r.store.Get("late")
 	require.EqualValues(t, 4, late.Partitions)

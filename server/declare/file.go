@@ -123,6 +123,7 @@ func parseDeclaration(kind string, entry pair, defaults Defaults) (*declaration,
 		rows = queueRows
 		d.base = sqsqueue.Spec(d.name)
 		d.base.Replicas = defaults.QueueReplicas
+		d.base.MaxSizeBytes = defaults.Topics.MaxSizeBytes
 		d.settings = []setting{implied(keyDurable, d.line)}
 		if fifo {
 			rows = fifoRows

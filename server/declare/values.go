@@ -32,6 +32,7 @@ var (
 	concurrency    = kind[int]{scalar(terms.ParseConcurrency), terms.Concurrency}
 	rate           = kind[metastore.Rate]{scalar(terms.ParseRate), metastore.Rate.String}
 	weights        = kind[map[string]int]{parseWeights, terms.Weights}
+	size           = kind[int64]{scalar(terms.ParseSize), terms.Size}
 )
 
 // scalar adapts a parser of text.

@@ -203,6 +203,7 @@ func TestOnlyLastingConditionsAreClientErrors(t *testing.T) {
 		broker.CodeTooManyRequests, broker.CodeWrongNode, broker.CodeTopicChanged, broker.CodeOverloaded,
 		broker.CodeUnavailable, broker.CodeShuttingDown, broker.CodeDiskFull, broker.CodeNoLeader,
 		broker.CodeOwnerDown, broker.CodeOwnerSilent, broker.CodeAckNotApplied, broker.CodeChangeUncertain,
+		broker.CodeTopicFull,
 	}
 	r := newRig(t, broker.Options{})
 	x := &exchange{s: r.server, queue: "q"}

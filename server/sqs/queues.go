@@ -72,6 +72,7 @@ func (x *exchange) create(attributes map[string]string) (t metastore.Topic, err 
 	spec.Partitions = cmp.Or(spec.Partitions, x.s.partitions)
 	spec.Tags = x.q.tags
 	spec.Replicas = x.s.opts.Replicas
+	spec.MaxSizeBytes = x.s.broker.TopicDefaults().MaxSizeBytes
 	err = x.change(func() error {
 		t, err = x.call.CreateTopic(broker.NewTopic{Spec: spec})
 		return err

@@ -240,3 +240,20 @@ func TestAttributeNames(t *testing.T) {
 		require.False(t, isAttributeName(name), name)
 	}
 }
+
+// SQS has no attribute for a size limit, so only the server's default can give a new queue one.
+func TestDefaultSizeLimit(t *testing.T) { // LIM-09
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, broker.Options{Topics: broker.TopicDefaults{MaxSizeBytes: 1 << 20}})
+		r.create("q", nil)
+		body := strings.Repeat("x", 600<<10)
+		r.send("q", body)
+		r.send("q", body)
+		refusal := r.serve(r.key.jsonRequest("SendMessage", object{"QueueUrl": "q", "MessageBody": "x"}))
+		require.Equal(t, "ServiceUnavailable", errorOf(refusal))
+		require.Contains(t, refusal.Body.String(), "--max-size")
+
+		r.do("PurgeQueue", object{"QueueUrl": "q"})
+		r.send("q", body)
+	})
+}

@@ -14,6 +14,9 @@
 //
 // A session then runs the [Verifier], which checks the cluster and the volume.
 //
+// A peer's name is looked up in DNS, unless the peer was last seen at another IP address; see
+// [Sightings].
+//
 // Trust rests on the secret. Without certificate files a node generates a certificate at startup,
 // whose issuer and dates are not checked. With them, both ends must also present a valid
 // certificate from the given CA. Only a node's own configuration can waive that, never its peer.

@@ -37,6 +37,12 @@ type mismatch string
 
 func (m mismatch) Error() string { return string(m) }
 
+// IsMismatch reports whether a dial has failed because the two nodes are configured differently.
+func IsMismatch(err error) bool {
+	_, is := errors.AsType[mismatch](err)
+	return is
+}
+
 const (
 	errWrongSecret mismatch = "the peer does not have this node's NARAD_CLUSTER_SECRET"
 	errHungUp      mismatch = "the peer hung up; its cluster secret may differ from this node's"

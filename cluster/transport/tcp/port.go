@@ -21,9 +21,11 @@ const (
 	handshakeTimeout = 5 * time.Second
 	maxHandshakes    = 256 // connections that have not been admitted yet
 	warnEvery        = 10 * time.Second
-	hangUpGrace      = time.Second           // see Port.diagnose
 	acceptPause      = 50 * time.Millisecond // after a failed accept, e.g. when out of file descriptors
 )
+
+// HangUpGrace is how long a peer must keep hanging up before that counts as a mismatch.
+const HangUpGrace = time.Second
 
 // Config configures a node's port.
 type Config struct {
@@ -48,14 +50,15 @@ type Config struct {
 
 // Port accepts and dials one node's connections.
 type Port struct {
-	config   Config
-	secrets  [2]string // current and previous; equal if there is no previous one
-	tls      *tls.Config
-	listener net.Listener
-	services [purposes]*service
-	resolver *resolver
-	tasks    sync.WaitGroup
-	refused  atomic.Uint64
+	config    Config
+	secrets   [2]string // current and previous; equal if there is no previous one
+	tls       *tls.Config
+	listener  net.Listener
+	services  [purposes]*service
+	resolver  *resolver
+	sightings Sightings
+	tasks     sync.WaitGroup
+	refused   atomic.Uint64
 
 	mu          sync.Mutex // guards the fields below
 	handshaking []net.Conn // not admitted yet, oldest first
@@ -166,14 +169,30 @@ func (s *service) takeOver(c *conn) bool {
 	return s.offer(c)
 }
 
+// Sightings returns where the port looks for its peers before it asks DNS.
+func (p *Port) Sightings() *Sightings { return &p.sightings }
+
 // dial connects to a node, or to any node if the name is empty. The timeout covers the lookup, the
 // handshake and the verifier.
 func (p *Port) dial(use purpose, node, addr string, timeout time.Duration) (*conn, error) {
+	if seen, found := p.sightings.find(addr); found && !p.resolver.lastFound(addr, seen.ip) {
+		_, port, _ := net.SplitHostPort(addr)
+		c, err := p.dialAt(net.JoinHostPort(seen.ip, port), use, cmp.Or(node, seen.node), addr, timeout/2)
+		if err == nil || errors.Is(err, errNotServing) { // which only the right node says
+			return c, err
+		}
+		p.sightings.fail(addr, seen)
+	}
+	return p.dialAt(addr, use, node, addr, timeout)
+}
+
+// dialAt is like dial, and looks for the node with the address addr at target.
+func (p *Port) dialAt(target string, use purpose, node, addr string, timeout time.Duration) (*conn, error) {
 	ctx, cancel := context.WithTimeout(p.services[use].open, timeout)
 	defer cancel()
-	raw, err := p.resolver.dial(ctx, addr)
+	raw, err := p.resolver.dial(ctx, target)
 	if err != nil {
-		return nil, p.diagnose(addr, err)
+		return nil, p.diagnose(target, err)
 	}
 
 	// Each step has the whole timeout. Together they take five round trips, so a distant peer would
@@ -189,7 +208,7 @@ func (p *Port) dial(use purpose, node, addr string, timeout time.Duration) (*con
 		return err
 	}
 	c := &conn{Conn: tls.Client(newSocket(raw), p.tls), peer: node}
-	err = step(func() error { return p.diagnose(addr, p.clientHandshake(c, use)) })
+	err = step(func() error { return p.diagnose(target, p.clientHandshake(c, use)) })
 	if err == nil {
 		err = step(func() error { return p.services[use].verify(c, addr) })
 	}
@@ -211,7 +230,7 @@ func (p *Port) diagnose(addr string, err error) error {
 		delete(p.hangUps, addr)
 	case !repeated:
 		p.hangUps[addr] = time.Now()
-	case time.Since(since) >= hangUpGrace:
+	case time.Since(since) >= HangUpGrace:
 		return errHungUp
 	}
 	return err
@@ -220,7 +239,7 @@ func (p *Port) diagnose(addr string, err error) error {
 // warn logs a failed handshake that indicates a misconfiguration. It is rate-limited so that an
 // outsider cannot flood the log.
 func (p *Port) warn(raw net.Conn, err error) {
-	if _, wrong := errors.AsType[mismatch](err); !wrong || p.config.Logger == nil {
+	if !IsMismatch(err) || p.config.Logger == nil {
 		return
 	}
 	p.mu.Lock()

@@ -182,7 +182,7 @@ func TestOnlyPersistentHangUpsBlameTheSecret(t *testing.T) {
 	a, addr := open(t, "a", member), startWelcomeNode(t, Config{Secret: "other"}).addr()
 	_, err := a.DialStream(addr, time.Minute)
 	require.NotContains(t, err.Error(), "secret", "the peer may just be exiting")
-	a.hangUps[addr] = a.hangUps[addr].Add(-hangUpGrace)
+	a.hangUps[addr] = a.hangUps[addr].Add(-HangUpGrace)
 	_, err = a.DialStream(addr, time.Minute)
 	require.ErrorIs(t, err, errHungUp)
 }

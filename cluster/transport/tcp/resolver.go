@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"time"
 )
@@ -81,6 +82,15 @@ func (r *resolver) dial(ctx context.Context, addr string) (net.Conn, error) {
 		err = &net.DNSError{Name: host, Err: "no response yet", IsTimeout: true}
 	}
 	return nil, err
+}
+
+// lastFound reports whether ip is in the newest result for the host of addr.
+func (r *resolver) lastFound(addr, ip string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	e := r.hosts[host]
+	return e != nil && slices.Contains(e.ips, ip)
 }
 
 // resolve returns the newest known addresses of host, and the error of the last finished lookup.

@@ -55,3 +55,6 @@ var (
 	OpReportLeases = newOp(37, "report_leases")
 	OpAskForReport = newOp(38, "ask_for_report") // Raw, the topic's name → nothing
 )
+
+// OpSizes asks what a node holds of some topics. It is served from metastore.LevelMaxSize on.
+var OpSizes = newOp(39, "sizes") // Report → Report

@@ -447,3 +447,8 @@ func (n *peer) stop() {
 	n.call(func(e *core) { require.NoError(n.t, e.Close()) })
 	n.m.CrashProcess()
 }
+
+// Peers and SizesAt implement [routing.Cluster]. Package cluster tests size limits across nodes.
+func (n *peer) Peers() []string { return nil }
+
+func (n *peer) SizesAt(string, []routing.SizeQuestion) ([]routing.TopicSize, error) { return nil, nil }

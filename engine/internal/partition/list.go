@@ -105,9 +105,16 @@ func (s *lister) readMemory(table *inflight.Table, now env.Instant) inflight.Eff
 	p, q := s.p, &s.q
 	settled := table.Snapshot(nil)
 	q.End = min(q.End, s.log.HighWatermark())
+	if q.Settled {
+		settled = inflight.State{Committed: -1}
+	}
 	q.From = min(max(q.From, settled.Committed+1, s.log.Oldest()), q.End)
 	s.horizon, s.ackedAhead, s.busy = q.End, settled.Ahead, table.Leases() > 0
 	s.wallMs, s.shift = p.shared.env.Wall().UnixMilli(), p.shift
+	if q.Settled { // with a mark of 0, the page is read from the log alone
+		s.tracker = p.queue.tracker
+		return 0
+	}
 	offer := func(c candidate) {
 		if lease, leased := table.Lookup(c.offset); leased {
 			c.state, c.dueIn = private.StateLeased, lease.Expiry.Sub(now)

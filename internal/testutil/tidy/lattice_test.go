@@ -112,6 +112,7 @@ client, sim/history, sim/faultdisk, internal/testutil/testcluster, internal/webs
 client, cluster/health, sim/history < sim/live # it knows only what a client is told
 sim/disk, sim/faultdisk < sim/crash # it treats the program under test as a black box
 client < sim/crash/serve # it treats the server as a black box
+client < deploy/test/app # it is an application
 client < docs/examples/worker # an example uses only the supported API
 sim/workload < sim/campaign # a run does not know whether it is one of many, or is being shrunk
 sim/campaign, sim/crash, internal/webstyle < sim/report # no run depends on its report
@@ -160,7 +161,7 @@ sim/mutants # builds and runs mutated binaries
 sim/mutants/probe # reports to the process that started it
 sim/disk # Export writes an image to a real directory
 sim/faultdisk # mounts a file system
-internal/testutil/testcluster, sim/torture, sim/crash, sim/crash/serve # start, load and kill processes
+internal/testutil/testcluster, sim/torture, sim/crash, sim/crash/serve, deploy/test/app # start, load and kill processes
 sim/live # runs the commands of its user
 internal/testutil/testsize # reads the environment
 internal/testutil/docgen, docs/site # read and write pages

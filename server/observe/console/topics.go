@@ -105,6 +105,7 @@ type (
 		Sources []string        `json:"dead_letter_sources,omitempty"` // those that the user may read
 		Notes   health.Problems `json:"notes,omitempty"`               // other than unavailable partitions
 
+		maxSize int64
 		blocked []string // by partition: the limit that it has reached, if any
 		missing []string // the nodes that lack a current copy, once for each partition
 	}
@@ -112,6 +113,7 @@ type (
 		topicStatus
 		RetentionMs     int64  `json:"retention_ms"`
 		DeleteAcked     bool   `json:"delete_acked,omitzero"`
+		MaxSizeBytes    int64  `json:"max_size_bytes,omitzero"`
 		VisibilityMs    int64  `json:"visibility_timeout_ms"`
 		MaxInFlight     int32  `json:"max_in_flight_per_partition"`
 		Tracked         bool   `json:"tracked,omitzero"`
@@ -148,6 +150,7 @@ func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 	t := &topicDetail{topicStatus: topicStatus{Name: info.Name}, Parts: []partitionStatus{}}
 	t.Paused = info.DeliveryPaused
 	t.Replicas = info.Replicas
+	t.maxSize = info.MaxSizeBytes
 	t.blocked = make([]string, info.Partitions)
 
 	// Any member can have consumers, and can spill messages for any partition.
@@ -261,6 +264,7 @@ func (c *clusterView) readable(may rights) readableTopics {
 func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 	t.RetentionMs = info.RetentionMs
 	t.DeleteAcked = info.DeleteAcked
+	t.MaxSizeBytes = info.MaxSizeBytes
 	t.VisibilityMs = info.VisibilityMs
 	t.MaxInFlight = info.MaxInFlight
 	t.Tracked = info.Tracked
@@ -295,6 +299,9 @@ func (t *topicStatus) explain() {
 	}
 	if len(t.missing) > 0 {
 		t.Notes.Warnf("%s", health.MissingCopies(t.missing))
+	}
+	if t.maxSize > 0 && t.Bytes >= t.maxSize {
+		t.Notes.Severef(health.Full)
 	}
 	if t.Paused { // which explains any backlog
 		expiring := t.Expiring > 0

@@ -35,7 +35,8 @@ func (l *Log) ListenCluster(v cluster.Event) {
 		if v.GaveUp {
 			l.report(slog.LevelWarn, "cluster.stop_wait is over; replicated partitions lose their majority")
 		} else {
-			l.report(slog.LevelWarn, "not stopping yet: replicated partitions need this node for their majority")
+			l.report(slog.LevelWarn, "not stopping yet: replicated partitions need this node for their majority; "+
+				`"narad cluster status" names the node that is missing, which must be repaired or replaced first`)
 		}
 	case group.Event:
 		l.groupEvent(v)

@@ -106,6 +106,9 @@ var (
 
 	descTopicBytes = describe("topic_bytes",
 		"Total size of the topic's segments on this node.", "topic")
+	descTopicMaxSize = describe("topic_max_size_bytes",
+		"The topic's size limit, if it has one. It applies to the sum of narad_topic_bytes over all nodes.",
+		"topic")
 	descParked         = describe("parked_consumers", "Consumes waiting for a message.", "topic")
 	descPaused         = describe("topic_paused", "1 while the topic is paused on this node.", "topic")
 	descPausedExpiring = describe("topic_paused_expiring_partitions",
@@ -129,7 +132,7 @@ func (c *topicCollector) Describe(to chan<- *prometheus.Desc) {
 		// Gauges.
 		descLag, descAge, descDropped, descInflight, descAhead, descSpilled, descHW, descFrontier,
 		descSize, descSegments, descTopicBytes, descParked, descPaused, descPausedExpiring,
-		descPinned, descLimited, descLeaseAge,
+		descPinned, descLimited, descLeaseAge, descTopicMaxSize,
 		// Tracked topics.
 		descDelayed, descRetrying, descDying, descLedgerFailing, descFailures, descDuplicates,
 		descDeadLetters, descLedgerErrors,
@@ -276,6 +279,9 @@ func collectView(
 		}
 	}
 	gauge(to, descTopicBytes, float64(bytes), name)
+	if limit := v.Topic.MaxSizeBytes; limit > 0 {
+		gauge(to, descTopicMaxSize, float64(limit), name)
+	}
 	gauge(to, descParked, float64(v.Parked), name)
 	gauge(to, descPaused, boolValue(v.Topic.DeliveryPaused), name)
 	gauge(to, descPausedExpiring, float64(expiring), name)

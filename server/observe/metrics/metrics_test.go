@@ -59,7 +59,7 @@ func workload(t *testing.T) *rig {
 	r.dispatched()
 	_, err = r.e.AlterTopic("orders", engine.TopicPatch{DeleteAcked: new(true)}) // its open messages pin it
 	require.NoError(t, err)
-	_, err = r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Tracked: true})
+	_, err = r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Tracked: true, MaxSizeBytes: 1 << 20})
 	require.NoError(t, err)
 	r.fillLimitedTopic("limited")
 

@@ -65,7 +65,7 @@ func endingOf(c event.Cause) int {
 
 // produceRefusals are the values of the reason label on rejected produces. Unknown reasons count as
 // the last.
-var produceRefusals = [...]string{"schema", "delayed_child", "remote_child", "other"}
+var produceRefusals = [...]string{"schema", "size_limit", "delayed_child", "remote_child", "other"}
 
 // partSeries are the counters of one partition.
 type partSeries struct {

@@ -247,9 +247,8 @@ function topicView(s) {
     about: [
       t.retention_ms ? "retention " + span(t.retention_ms / 1000) : "kept forever", " · visibility timeout " + span(t.visibility_timeout_ms / 1000),
       t.replicas && ` · ${t.replicas} copies`,
-      t.delete_acked && " · deletes acked messages",
+      t.delete_acked && " · deletes acked messages", t.max_size_bytes && " · size limit " + size(t.max_size_bytes),
       t.concurrency && ` · concurrency ${number(t.concurrency)}`, t.rate && " · rate " + t.rate,
-      (t.concurrency || t.rate) && t.partitions > 1 && `, divided among ${t.partitions} partitions`,
       t.fair && " · fair", t.key_concurrency && ` · key concurrency ${number(t.key_concurrency)}`, t.key_rate && " · key rate " + t.key_rate,
       t.weights && " · weights " + Object.entries(t.weights).map((pair) => pair.join("=")).join(", "),
       t.tracked && " · tracked", t.ordered && " · ordered by key", t.max_deliveries && ` · at most ${t.max_deliveries === 1 ? "1 delivery" : t.max_deliveries + " deliveries"}`,

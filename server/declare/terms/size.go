@@ -1,0 +1,47 @@
+package terms
+
+import (
+	"errors"
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+
+	"narad/internal/metastore"
+)
+
+var errSize = errors.New("must be at least 1MiB, such as 500MiB or 20GiB, or none")
+
+// ParseSize reads a topic's size limit, such as "20GiB" or "500MB", or [None] as 0.
+func ParseSize(text string) (bytes int64, err error) {
+	if text == None {
+		return 0, nil
+	}
+	// The library drops commas, and so would read "1,5GiB" as 15 GiB.
+	n, err := humanize.ParseBytes(text)
+	if err != nil || n < metastore.LowestMaxSize || n > math.MaxInt64 || strings.Contains(text, ",") {
+		return 0, errSize
+	}
+	return int64(n), nil
+}
+
+// Size is the inverse of [ParseSize]. It uses the largest unit that is exact.
+func Size(bytes int64) string {
+	if bytes == 0 {
+		return None
+	}
+	units := []struct {
+		name  string
+		bytes int64
+	}{
+		{"TiB", 1 << 40}, {"TB", 1e12}, {"GiB", 1 << 30}, {"GB", 1e9},
+		{"MiB", 1 << 20}, {"MB", 1e6}, {"KiB", 1 << 10},
+	}
+	for _, unit := range units {
+		if bytes%unit.bytes == 0 {
+			return strconv.FormatInt(bytes/unit.bytes, 10) + unit.name
+		}
+	}
+	return strconv.FormatInt(bytes, 10) + "B"
+}
