@@ -135,7 +135,8 @@ func (c *Replicas) Responded(id int, err error) {
 	if err == nil {
 		m.acceptedAt = min(m.acceptedAt, c.Now())
 	}
-	if errors.Is(err, engine.ErrUnavailable) && !errors.Is(err, engine.ErrOutcomeUnknown) {
+	isRefusal := errors.Is(err, engine.ErrUnavailable) || errors.Is(err, engine.ErrTopicFull)
+	if isRefusal && !errors.Is(err, engine.ErrOutcomeUnknown) {
 		m.attempts--
 	}
 }

@@ -69,7 +69,7 @@ func (n *Node) altered(t metastore.Topic) {
 	s := n.cycle.known[topicKey{t.Name, t.ID}]
 	// A change of only the retry settings or a switch is not the one that Altering has announced.
 	switched := t.DeliveryPaused != s.topic.DeliveryPaused || t.DeleteAcked != s.topic.DeleteAcked ||
-		t.Limits != s.topic.Limits
+		t.Limits != s.topic.Limits || t.MaxSizeBytes != s.topic.MaxSizeBytes
 	unannounced := (t.Tracked || switched) && settingsOf(t) == settingsOf(s.topic)
 	if a := n.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful && !unannounced {
 		if want := patched(s.topic, a.patch); settingsOf(t) != want {

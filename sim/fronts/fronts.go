@@ -188,6 +188,7 @@ var statuses = []struct {
 	{409, []error{engine.ErrNotTracked, engine.ErrNoDeadLetterTopic, engine.ErrPaused, engine.ErrLimited}},
 	{410, []error{engine.ErrLeaseGone, engine.ErrOffsetGone, engine.ErrMessageGone, private.ErrReceiptExpired}},
 	{413, []error{engine.ErrTooLarge}},
+	{429, []error{engine.ErrTopicFull}},
 	{503, []error{engine.ErrClosed, engine.ErrDiskFull, engine.ErrUnavailable, engine.ErrNotPlaced}},
 	{421, []error{private.ErrElsewhere}},
 	{409, []error{engine.ErrTopicChanged}},

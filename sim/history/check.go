@@ -113,6 +113,7 @@ func Check(h *History) *Verdict {
 	c.checkRemovals()
 	c.checkOrder()
 	c.checkLimits()
+	c.checkSizeLimits()
 
 	slices.SortStableFunc(c.verdict.Violations, func(a, b *Violation) int { return cmp.Compare(a.At, b.At) })
 	c.verdict.Tally = c.tally

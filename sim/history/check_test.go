@@ -65,6 +65,7 @@ func story(t *testing.T, nodes int, topics []Topic, text string) *History {
 		if words[3] != "" {
 			c.Outcome = Outcome(words[3])
 		}
+		c.Node, c.Bytes, c.TopicFull = fields["node"], int64(number(fields["bytes"])), fields["full"] != ""
 		switch place := topic + name + fields["copy"]; c.Op {
 		case Produce:
 			c.Message, c.Key, keys[name] = name, fields["key"], fields["key"]
@@ -351,6 +352,28 @@ func TestLimits(t *testing.T) {
 		situation{"", three + "5.5 deliver b"}, situation{"LIM-01", three + "7 deliver b"})
 }
 
+func TestSizeLimits(t *testing.T) { // LIM-09, LIM-10
+	const full = "0 produce a bytes=10000 node=n1; 1 produce b node=n1; "
+	limited := topicOf(Plain, 1)
+	limited.MaxSize = 10_000
+	judgeAll(t, 3, []Topic{limited},
+		situation{"LIM-09", full + "4 produce c node=n1"},
+		situation{"LIM-09", full + "2 deliver a; 2.1 ack a; 4 produce c node=n1"},
+		situation{"", full + "2 produce c node=n1"},
+		situation{"", full + "4 produce c node=n2"},
+		situation{"", full + "4 produce c refused full=1 node=n1"},
+		situation{"", full + "2 purge; 4 produce c node=n1"},
+		situation{"", full + "2 crash until=3; 4 produce c node=n1"},
+		situation{"LIM-09", full + "2 crash until=3; 20 produce c refused full=1 node=n1; 23 produce d node=n1"},
+		situation{"LIM-10", "0 produce a; 1 produce b refused full=1"})
+	oneNode(t, topicOf(Plain, 1), situation{"LIM-10", full + "4 produce c refused full=1"})
+
+	limited.DeleteAcked = true
+	oneNode(t, limited,
+		situation{"", full + "2 deliver a; 4 produce c node=n1"},
+		situation{"LIM-09", full + "4 produce c node=n1; 5 deliver a"})
+}
+
 func TestTallySaysWhatWasJudged(t *testing.T) {
 	v := Check(story(t, 1, []Topic{topicOf(Plain, 1)},
 		acked2+"0 produce b; 3 deliver b; 4 ack b; 0 produce c; 4 deliver c; 4.05 crash; "+
@@ -426,7 +449,7 @@ func TestWaiversQuoteTheGuarantees(t *testing.T) {
 	causes := map[string]bool{}
 	h := story(t, 3, []Topic{topic, edited, dead}, lines)
 	h.Faults = append(h.Faults, Fault{Kind: CorruptState, LedgerOnly: true})
-	h.Topics = append(h.Topics, Topic{Name: "wide", Kind: Plain, AckSpan: 2 * savedAckSpan})
+	h.Topics = append(h.Topics, Topic{Name: "wide", Kind: Plain, AckSpan: 2 * savedAckSpan, MaxSize: 1})
 	for _, w := range Waivers(h) {
 		causes[w.Row.Cause] = true
 		require.NotEmpty(t, w.Row.Quote)

@@ -32,6 +32,9 @@ type Header struct {
 	// machine is busy. It is added to the ack windows, and to the time by which a lease has
 	// certainly expired. It never excuses a lease or a delay that ends early.
 	Slack time.Duration `json:"slack,omitempty"`
+	// Compresses says that the nodes compress their logs, so that a topic may be smaller than its
+	// messages.
+	Compresses bool `json:"compresses,omitempty"`
 }
 
 // Kind is the kind of a topic. Each kind keeps the promises of those before it.
@@ -60,6 +63,9 @@ type Topic struct {
 	// AckSpan is how far beyond a partition's oldest open message a plain topic can deliver: the
 	// sum of its caps on leases and on messages acked ahead. Leave it 0 for the default caps.
 	AckSpan int `json:"ack_span,omitempty"`
+	// MaxSize is the topic's size limit in bytes, or 0. DeleteAcked matters only if it has one.
+	MaxSize     int64 `json:"max_size,omitempty"`
+	DeleteAcked bool  `json:"delete_acked,omitempty"`
 
 	Backoff         []time.Duration `json:"backoff,omitempty"`
 	MaxDeliveries   int             `json:"max_deliveries,omitempty"`
@@ -96,7 +102,8 @@ type Op string
 // The operations. The comments name the fields that each uses beside Topic, the times and the
 // outcome.
 const (
-	// Produce is one attempt to send one message: Message, Key, ID, Content, Headers, Delay, Batch.
+	// Produce is one attempt to send one message: Message, Key, ID, Content, Headers, Delay, Batch,
+	// Bytes, TopicFull.
 	Produce Op = "produce"
 	// Deliver is one message in the response to a consume: Message, Key, ID, Content, Headers,
 	// Partition, Offset, Handle, Visibility, Count, FirstReceived, Batch. Its outcome is always OK.
@@ -167,6 +174,10 @@ type Call struct {
 	Headers string `json:"headers,omitempty"`
 	// Batch is the same number, other than 0, in the calls that were one request.
 	Batch int `json:"batch,omitempty"`
+	// Bytes is the size of the key, payload, headers and attributes of a Produce, and TopicFull
+	// marks one that a size limit has refused. Both are needed only for a topic with such a limit.
+	Bytes     int64 `json:"bytes,omitempty"`
+	TopicFull bool  `json:"topic_full,omitempty"`
 
 	Partition int    `json:"partition,omitempty"`
 	Offset    int64  `json:"offset,omitempty"`

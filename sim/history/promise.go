@@ -24,7 +24,7 @@ const (
 	DelayHolds                  // a delayed message is not delivered early
 	BackoffHolds                // nor is one that was given back with a pause
 	InOrder                     // the messages of an ordered key take turns, in the order of acceptance
-	WithinLimits                // a lease stays within the concurrencies and rates
+	WithinLimits                // leases stay within the concurrencies and rates, and a topic within its size
 	promiseCount
 )
 

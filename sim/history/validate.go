@@ -126,6 +126,7 @@ func (v *validator) topic(t *Topic) error {
 		requireDuration("parent_delay", t.ParentDelay),
 		requireDuration("burst", t.Burst),
 		requireNotNegative("ack_span", t.AckSpan),
+		requireNotNegative("max_size", t.MaxSize),
 		requireNotNegative("max_deliveries", t.MaxDeliveries),
 		requireNotNegative("concurrency", t.Concurrency),
 		requireNotNegative("key_concurrency", t.KeyConcurrency),
@@ -178,11 +179,15 @@ func (v *validator) call(c *Call) error {
 		v.requirePartition(c.Topic, c.Partition),
 		requireNotNegative("offset", c.Offset),
 		requireNotNegative("count", c.Count),
+		requireNotNegative("bytes", c.Bytes),
 		requireDuration("delay", c.Delay),
 		requireDuration("visibility", c.Visibility),
 	)
 	if slices.Contains(opsWithMessage, c.Op) {
 		err = cmp.Or(err, requireText("message", c.Message))
+	}
+	if c.TopicFull && (c.Op != Produce || c.Outcome != Refused) {
+		err = cmp.Or(err, errors.New(`"topic_full" needs a produce with the outcome refused`))
 	}
 	if c.Op == Deliver {
 		err = cmp.Or(err, requireText("handle", c.Handle))

@@ -86,6 +86,13 @@ var (
 	rowProvisional = Row{"its topic was purged or deleted", "they go to the new one, even those already consumed"}
 )
 
+// The exception for size limits.
+var rowUnmeasured = Row{
+	"a fault kept a topic from being measured",
+	"A node may not know the topic's size while a node is down, cut off or stalled, or a partition is " +
+		"moving or damaged, and for up to 10 s afterwards",
+}
+
 // The times in those rows.
 const (
 	defaultCrashWindow     = 100 * time.Millisecond
@@ -93,6 +100,8 @@ const (
 	failoverWindow         = time.Second      // "none that is a second old"
 	deposedFor             = 2 * time.Second  // how long a leader that is cut off goes on
 	unconfirmedLease       = 10 * time.Second // RTY-16
+	// remeasuredAfter is how long the nodes may take to find each other again after a fault.
+	remeasuredAfter = 10 * time.Second
 	// longStall is the shortest stall that can make one node's request to another time out.
 	longStall = time.Second
 )
@@ -109,6 +118,7 @@ const (
 	WholePromise   Clause = iota
 	Expiry                // of LeaseEnds: a lease that nothing else has ended expires on time
 	OtherPartition        // of StoredOnce: no second copy is in another partition than the first
+	SizeLimit             // of WithinLimits: a full topic accepts no message
 	clauseCount
 )
 
@@ -171,8 +181,9 @@ type deriver struct {
 	faults []Fault // by Start
 	stalls []Fault // those in which a node syncs nothing, by End
 	// clockSteps is the sum of all steps in either direction, which bounds how far clocks differ.
-	clockSteps time.Duration
-	waivers    []Waiver
+	clockSteps    time.Duration
+	hasSizeLimits bool
+	waivers       []Waiver
 }
 
 func newDeriver(header Header, faults []Fault) *deriver {
@@ -195,6 +206,7 @@ func newDeriver(header Header, faults []Fault) *deriver {
 
 func waiversOf(h *History, topics []*topic) []Waiver {
 	d := newDeriver(h.Header, h.Faults)
+	d.hasSizeLimits = slices.ContainsFunc(topics, (*topic).hasHadSizeLimit)
 	for i := range d.faults {
 		d.forFault(&d.faults[i])
 	}
@@ -288,6 +300,22 @@ func (d *deriver) forFault(f *Fault) {
 		d.destroys(f, rowDisaster, 0)
 	}
 	d.delaysExpiries(f)
+	d.hidesSizes(f)
+}
+
+// hidesSizes lets a full topic accept messages during f and shortly after it.
+func (d *deriver) hidesSizes(f *Fault) {
+	if f.Kind == Clock || !d.hasSizeLimits {
+		return
+	}
+	w := Waiver{Clause: SizeLimit, Row: rowUnmeasured, Since: f.Start, Until: f.End, From: f.Start}
+	if f.Kind == Move || f.Kind == Failover { // these leave all nodes able to report
+		w.Partitions = f.Partitions
+	}
+	if d.Nodes > 1 && (f.Kind != Stall || f.End-f.Start >= longStall) {
+		w.Until += remeasuredAfter
+	}
+	d.waive(w, WithinLimits)
 }
 
 // delaysExpiries lets tracked leases end late. Such a lease gets its full length only when its

@@ -379,7 +379,9 @@ func (g *generator) grow() {
 	}
 }
 
-func (g *generator) limit() { g.request("limit", mainTopic, g.limits()) }
+func (g *generator) limit() {
+	g.request("limit", mainTopic, oneOf(g, g.limits(), g.limits(), "--max-size 100", "--max-size 5000"))
+}
 
 // limits returns flags for some limits.
 func (g *generator) limits() string {

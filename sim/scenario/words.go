@@ -201,7 +201,10 @@ func limitFlags(_ *parser, f *pflag.FlagSet, st *Step) {
 	f.Func("key-concurrency", "the `number` of leases of each key; 0 is any", parseInto(&p.KeyConcurrency, strconv.Atoi))
 	f.Func("key-rate", "each key's `pace`, or none", parseInto(&p.KeyRate, metastore.ParseRate))
 	f.Func("weights", "longer `turns` for some keys, such as a=3,b=2", parseInto(&p.Weights, parseWeights))
+	f.Func("max-size", "the `bytes` at which produces are refused; 0 is any", parseInto(&p.MaxSizeBytes, parseInt64))
 }
+
+func parseInt64(arg string) (int64, error) { return strconv.ParseInt(arg, 10, 64) }
 
 func parseWeights(arg string) (map[string]int, error) {
 	byKey := map[string]int{}

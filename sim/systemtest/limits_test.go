@@ -4,6 +4,7 @@ package systemtest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -140,6 +141,47 @@ func (r *run) limitUnevenBacklog(name string, rng *rand.Rand) {
 	starts = slices.DeleteFunc(starts, func(at time.Duration) bool { return at < from || at > from+watched })
 	if allowed := perSecond * watched.Seconds(); float64(len(starts)+1) < 0.9*allowed {
 		r.violation("%s has started %d jobs in %v, but its limit allows %.0f", name, len(starts), watched, allowed)
+	}
+}
+
+// fillAndDrain produces to a topic with a size limit, through all nodes. Absent faults, it is full
+// at about its limit (LIM-09), and accepts messages again once it is drained (LIM-10).
+func (r *run) fillAndDrain(name string) {
+	const limit, payloadBytes = 1 << 20, 64 << 10
+	ctx, began := context.Background(), r.now()
+	spec := client.TopicSpec{Name: name, DeleteAcked: true, MaxSizeBytes: new(int64(limit))}
+	if _, err := r.any().client.CreateTopic(ctx, r.withCopies(spec)); err != nil {
+		return
+	}
+	calm := func() bool { return len(r.during(began, r.now())) == 0 }
+	job := client.Outgoing{Topic: name, Payload: make([]byte, payloadBytes)}
+	random := rand.NewChaCha8([32]byte{}) // the nodes may compress
+	produce := func() error {
+		_, _ = random.Read(job.Payload) // it never fails
+		return r.any().client.Produce(ctx, job)
+	}
+
+	accepted := 0
+	for ; accepted < 2*limit/payloadBytes; accepted++ {
+		if err := produce(); errors.Is(err, client.ErrTopicFull) {
+			break
+		} else if err != nil {
+			return
+		}
+	}
+	if stored := accepted * payloadBytes; calm() && (stored < limit*3/4 || stored > limit*3/2) {
+		r.violation("%s has accepted %d bytes, with a limit of %d", name, stored, limit)
+	}
+
+	for until := r.now() + 30*time.Second; calm() && produce() != nil; {
+		messages, _ := r.any().client.ConsumeBatch(ctx, name, client.ConsumeOptions{Max: 100, Wait: time.Second})
+		for _, m := range messages {
+			_ = r.any().client.Ack(ctx, name, m.Handle) // a failure shows in the size
+		}
+		if r.now() > until && calm() {
+			r.violation("%s is still full, although it was drained", name)
+			return
+		}
 	}
 }
 

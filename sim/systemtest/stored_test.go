@@ -109,6 +109,11 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 			r.limitUnevenBacklog(fmt.Sprint("uneven-", i), r.rng(uint64(i)+57))
 		}
 	})
+	repeat("limits", func(i int, _ func()) {
+		if i == 0 {
+			r.fillAndDrain("capped")
+		}
+	})
 	repeat("bad-changes", r.changeBadly)
 	repeat("intruder", r.intrude)
 	repeat("children", r.attachAndDetach)

@@ -14,7 +14,13 @@ import (
 // topics under load. check.Limits judges the leases. The steady workload is left out, because it
 // demands that every message is delivered at once.
 
-const throttling feature = "limits"
+const (
+	throttling   feature = "limits"
+	limitingSize feature = "size limit" // package history judges it
+)
+
+// unreachedSize is a size limit that has its topic measured, and must refuse nothing.
+const unreachedSize = 1 << 40
 
 // drawThrottling takes no choice, so the other seeds stay as they were.
 func drawThrottling(seed uint64, p *plan) {
@@ -32,6 +38,10 @@ func drawThrottling(seed uint64, p *plan) {
 	}
 	if spec := &p.Topics[0]; p.Throttles && (spec.DurableLeases || derive(seed, "at creation", 2) == 0) {
 		limitAtCreation(spec)
+	}
+	p.LimitsSize = p.note(limitingSize, p.Throttles && derive(seed, "size limit", 2) == 0)
+	if p.LimitsSize {
+		p.Topics[0].MaxSizeBytes = unreachedSize
 	}
 }
 
@@ -71,7 +81,7 @@ func (r *run) limitChecker() *check.Limits {
 func noLimits() engine.TopicPatch {
 	return engine.TopicPatch{
 		Concurrency: new(0), Rate: &engine.Rate{}, Burst: new(time.Duration(0)),
-		KeyConcurrency: new(0), KeyRate: &engine.Rate{},
+		KeyConcurrency: new(0), KeyRate: &engine.Rate{}, MaxSizeBytes: new(int64(0)),
 	}
 }
 
@@ -80,6 +90,9 @@ func (r *run) drawLimits(spec engine.TopicSpec) engine.TopicPatch {
 	patch := noLimits()
 	// The checkers of most workloads model only one kind of topic. A scenario can change the kind.
 	patch.ImpliesNothing = true
+	if r.plan.LimitsSize {
+		patch.MaxSizeBytes = new(pick[int64](r.w, 300, 300, 3000, 30_000, unreachedSize))
+	}
 	patch.Burst = new(pick(r.w, 0, 0, time.Second, time.Minute))
 	if spec.IsTracked() && !spec.Ordered && r.w.Chance(3, 4) {
 		if r.drawFairness(&patch); r.w.Chance(2, 3) {

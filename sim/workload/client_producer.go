@@ -104,6 +104,10 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			return
 		case errors.Is(err, engine.ErrClosed):
 			r.e.Sleep(r.pause(200 * time.Millisecond))
+		case errors.Is(err, engine.ErrTopicFull) && r.plan.LimitsSize:
+			retract()
+			attempt++
+			r.e.Sleep(r.pause(500 * time.Millisecond))
 		case r.stillPlain(topic, err),
 			isUnavailable(err) && r.cluster.explains(n, topic, engine.AnyPartition, err, asked):
 			retract()

@@ -398,7 +398,9 @@ func (n *node) failAndDie(only func(path string) bool) {
 		if hit && n.run.mayStrike() {
 			n.dieAfterCall()
 			// A read error while opening a log must not be taken for the end of the log.
-			if n.run.plan.FaultyStarts {
+			// If starts keep crashing earlier, such errors pile up until they look like a bad
+			// sector.
+			if n.run.plan.FaultyStarts && n.m.Armed() < maxArmedFaults {
 				n.m.AimFault(sim.FailEIO, sim.OpRead, isWAL)
 				n.m.AimFault(sim.FailEIO, sim.OpRead, isPartitionLog)
 			}
@@ -406,6 +408,8 @@ func (n *node) failAndDie(only func(path string) bool) {
 		return hit
 	})
 }
+
+const maxArmedFaults = 16
 
 // dieAfterCall kills the process at the file call or point after the one that is beginning. That
 // one counts too, and a crash during it would keep its fault from taking effect.

@@ -61,6 +61,7 @@ func (r *run) recorderOf(n *node, offset time.Duration) *recorder {
 			h.Nodes = r.plan.Machines
 		}
 		h.CrashWindow, h.PowerLossWindow = r.plan.Tick, r.plan.Tick+r.plan.Interval
+		h.Compresses = r.plan.Codec != engine.CodecNone
 		h.current, h.revivals = map[string]history.Topic{}, map[engine.Incarnation]int{}
 		h.seen = map[engine.Incarnation]bool{}
 		r.recorders = append(r.recorders, h)
@@ -211,6 +212,7 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 		Visibility: time.Duration(t.VisibilityMs) * ms, Retention: time.Duration(t.RetentionMs) * ms,
 		MaxDeliveries: int(t.MaxDeliveries), DeadLetterTopic: t.DeadLetterTopic, Parent: s.Parent(t.Name),
 		AckSpan: int(t.MaxInFlight) + int(t.MaxAckedAhead),
+		MaxSize: t.MaxSizeBytes, DeleteAcked: t.DeleteAcked,
 		Limits: history.Limits{
 			Concurrency: int(t.Concurrency), Rate: perSecond(t.Rate), Burst: time.Duration(t.BurstMs) * ms,
 			KeyConcurrency: int(t.KeyConcurrency), KeyRate: perSecond(t.KeyRate),

@@ -42,6 +42,7 @@ func (n *node) begin(c history.Call) int {
 func (h *recorder) end(index int, err error) {
 	c := &h.Calls[index]
 	c.End, c.Outcome = h.now(), outcomeOf(err)
+	c.TopicFull = c.Op == history.Produce && errors.Is(err, engine.ErrTopicFull)
 	// A produce that meets a shutdown may have reached the WAL.
 	if c.Op == history.Produce && errors.Is(err, engine.ErrClosed) {
 		c.Outcome = history.Unknown
@@ -53,6 +54,7 @@ var refusals = []error{
 	engine.ErrInvalid, engine.ErrTooLarge, engine.ErrTopicNotFound, engine.ErrTopicChanged,
 	engine.ErrNotTracked, engine.ErrNoDeadLetterTopic, engine.ErrUnavailable, engine.ErrClosed,
 	private.ErrReceiptExpired, private.ErrNotOpen, private.ErrLeased, private.ErrWrongState,
+	engine.ErrTopicFull,
 }
 
 func outcomeOf(err error) history.Outcome {
@@ -112,6 +114,17 @@ func headersDigest(headers map[string]string, attributes []engine.Attribute) str
 	return digest(b)
 }
 
+func messageBytes(m *engine.Message) int64 {
+	n := len(m.Key) + len(m.Payload)
+	for name, value := range m.Headers { // order-free: a sum
+		n += len(name) + len(value)
+	}
+	for _, a := range m.Attributes {
+		n += len(a.Name) + len(a.Value)
+	}
+	return int64(n)
+}
+
 func handleName(partition int32, offset int64, nonce int64) string {
 	b := strconv.AppendInt(make([]byte, 0, 48), int64(partition), 10)
 	b = strconv.AppendInt(append(b, ':'), offset, 10)
@@ -143,7 +156,7 @@ func (q recordedQueue) produce(topic string, messages []engine.Message, do func(
 		c := history.Call{
 			Op: history.Produce, Topic: topic, Message: messageName(m.Payload), Key: string(m.Key),
 			Content: digest(m.Payload), Headers: headersDigest(m.Headers, m.Attributes), Delay: m.Delay,
-			Batch: batch, Incarnation: h.incarnation(m.Incarnation),
+			Batch: batch, Incarnation: h.incarnation(m.Incarnation), Bytes: messageBytes(m),
 		}
 		if !m.NoDedup {
 			c.ID = m.ID

@@ -293,6 +293,8 @@ func (o *orderedRun) produce(batch []engine.Message) {
 			return
 		case !mayBeStored && (purged || !o.stopping && o.w.Chance(1, 2)):
 			return
+		case o.stopping && errors.Is(err, engine.ErrTopicFull) && o.e.Now() <= end:
+			o.nodes[0].setLimits(o.name(), noLimits()) // the operator has stopped
 		case o.e.Now() > end:
 			o.fail("AVL-01", "could not produce to an ordered topic: %v", err)
 		}

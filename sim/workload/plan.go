@@ -36,13 +36,14 @@ type plan struct {
 	ReadErrors  int           // failing reads of partition logs, in ppm
 	BadSector   bool          // with Rot, a page of a partition log becomes unreadable
 	// Churn is the maximum pause between topic changes. 0 disables them.
-	Churn     time.Duration
-	Pauses    bool          // an operator pauses and resumes topics
-	Throttles bool          // and changes their limits; see client_limits.go
-	FaultGap  time.Duration // maximum time between disk fault periods; 0 disables them
-	Faults    []int         // indexes into faultKinds
-	Aimed     int           // individually targeted faults per period
-	Lasting   bool          // see fault_lasting.go
+	Churn      time.Duration
+	Pauses     bool          // an operator pauses and resumes topics
+	Throttles  bool          // and changes their limits; see client_limits.go
+	LimitsSize bool          // those include size limits
+	FaultGap   time.Duration // maximum time between disk fault periods; 0 disables them
+	Faults     []int         // indexes into faultKinds
+	Aimed      int           // individually targeted faults per period
+	Lasting    bool          // see fault_lasting.go
 	// FaultyStarts is set if faults also happen while the node starts and stops.
 	FaultyStarts bool
 	Files        int // limit on open consumer.ahead descriptors; 0: plenty

@@ -37,7 +37,7 @@ var statuses = []struct {
 	{scenario.Gone, []error{engine.ErrLeaseGone}},
 	{scenario.Refused, []error{
 		engine.ErrTopicNotFound, engine.ErrTopicExists, engine.ErrTopicChanged, engine.ErrInvalid,
-		metastore.ErrMemberNotFound, metastore.ErrNotFound,
+		engine.ErrTopicFull, metastore.ErrMemberNotFound, metastore.ErrNotFound,
 	}},
 	{scenario.Unavailable, []error{engine.ErrDiskFull}},
 	{scenario.Failed, []error{engine.ErrProduceFailed}},
