@@ -37,11 +37,11 @@ messages; the error counts them.
 A topic's settings are the flags of "narad topic add". docs/guides/declare.md has those of a queue.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			file, err := a.readDeclarations(name)
+			c, err := a.client() // first, because --password-stdin precedes a file on standard input
 			if err != nil {
 				return err
 			}
-			c, err := a.client()
+			file, err := a.readDeclarations(name)
 			if err != nil {
 				return err
 			}
@@ -52,6 +52,10 @@ A topic's settings are the flags of "narad topic add". docs/guides/declare.md ha
 			for _, r := range results {
 				if !o.DryRun && slices.ContainsFunc(r.Settings, isLimit) {
 					a.warnOfLimits(cmd.Context(), c, r.Name)
+				}
+				if !o.DryRun && slices.ContainsFunc(r.Settings, isSizeLimit) {
+					t, _ := c.Topic(cmd.Context(), r.Name) // the change has been made
+					a.warnOfKeptMessages(t)
 				}
 			}
 			if asJSON {
@@ -71,6 +75,8 @@ func isLimit(d client.AppliedSetting) bool {
 	limits := []string{"concurrency", "rate", "burst", "weights"}
 	return slices.Contains(limits, strings.TrimPrefix(d.Name, "key-"))
 }
+
+func isSizeLimit(d client.AppliedSetting) bool { return d.Name == "max-size" }
 
 // readDeclarations reads a file, or enough of it for the server to report that it is too large.
 func (a *app) readDeclarations(name string) (text []byte, err error) {

@@ -202,3 +202,9 @@ func TestCheckConfigRehearsesTheTopicFile(t *testing.T) {
 	check(fresh, "a: {parent: old}", exitOK, "parent old does not exist") // the cluster may have it
 	check(fresh, "a: {replicas: 3}, b: {schema: {type: 5}}", exitFailed, "topic b")
 }
+
+func TestApplyReadsThePasswordBeforeTheFile(t *testing.T) {
+	r := narad("the password\ntopics: {orders: }\n", "apply", "-f", "-", "-u", "admin", "--password-stdin", served(t))
+	require.Equal(t, exitOK, r.status, r.stderr)
+	require.Contains(t, r.stdout, "orders")
+}

@@ -101,15 +101,19 @@ const manyRetrying = 10
 // noteOn explains why a topic has a backlog, and which copies it lacks. It may return "".
 func noteOn(t client.Topic) string {
 	expiring := slices.ContainsFunc(t.PartitionStats, func(p client.PartitionStats) bool { return p.PausedExpiring })
+	var notes []string
+	if isFull(t) {
+		notes = append(notes, health.Full)
+	}
 	if t.DeliveryPaused {
-		return health.PausedNote(expiring)
+		return strings.Join(append(notes, health.PausedNote(expiring)), "; ")
 	}
 
 	var reasons []string
 	for _, p := range t.PartitionStats {
 		reasons = append(reasons, whyBlocked(t, p))
 	}
-	notes := health.PartitionNotes(reasons)
+	notes = append(notes, health.PartitionNotes(reasons)...)
 
 	if expiring {
 		notes = append(notes, health.LimitedExpiring)

@@ -37,11 +37,13 @@ func (a *app) client() (*client.Client, error) {
 
 // clientOf returns a client for a server, which gives up as soon as a person would want.
 func (a *app) clientOf(l login.Login) (*client.Client, error) {
-	return l.Client(a.terminal(), client.Options{
-		Name:         "narad-cli",
-		QueryTimeout: queryTimeout,
-		Attempts:     4, // also for acks: the commands repeat those themselves, and stop at Ctrl-C
-	})
+	// This is also for acks: the commands repeat those themselves, and stop at Ctrl-C.
+	const attempts = 4
+	return a.clientWithAttempts(l, attempts)
+}
+
+func (a *app) clientWithAttempts(l login.Login, attempts int) (*client.Client, error) {
+	return l.Client(a.terminal(), client.Options{Name: "narad-cli", QueryTimeout: queryTimeout, Attempts: attempts})
 }
 
 // withAdvice adds a remedy to common errors.

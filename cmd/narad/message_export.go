@@ -36,6 +36,10 @@ const defaultOutageWait = time.Minute
 // outagePoll is the pause between two attempts during an outage.
 const outagePoll = 500 * time.Millisecond
 
+// An export pauses after each page for as long as that has taken, up to maxPagePause. It could
+// otherwise take half of a small server away from the workers.
+const maxPagePause = 200 * time.Millisecond
+
 // exporter is one run of "message export".
 type exporter struct {
 	*app
@@ -43,9 +47,11 @@ type exporter struct {
 	output string
 	wait   time.Duration
 
-	client    *client.Client
-	topic     string
-	omissions []string // why the export may lack messages
+	client        *client.Client
+	topic         string
+	isFiltered    bool
+	hasParentJobs bool     // the file has the jobs that are still in the topic's parent
+	omissions     []string // why the export may lack messages
 }
 
 func (a *app) messageExportCommand() *cobra.Command {
@@ -56,7 +62,7 @@ func (a *app) messageExportCommand() *cobra.Command {
 		Long:  exportLong,
 		Args:  args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
-			if _, err := e.filter.parse(cmd); err != nil {
+			if e.isFiltered, err = e.filter.parse(cmd); err != nil {
 				return err
 			}
 			if e.output == "" {
@@ -159,11 +165,17 @@ func (e *exporter) write(ctx context.Context, out io.Writer, tempDir string) (in
 		return 0, err
 	}
 	if len(topic.Children) > 0 {
-		e.note("the export lacks finished messages that %s may have yet to copy", strings.Join(topic.Children, " and "))
+		e.note("export %s too: a child has jobs that are finished in its parent", strings.Join(topic.Children, " and "))
 	}
 	w, err := messagefile.NewWriter(out, e.topic, began)
 	if err != nil {
 		return 0, err
+	}
+	if e.hasJobsInParent(topic) {
+		if err := e.writeJobsInParent(ctx, w, topic); err != nil {
+			return 0, err
+		}
+		e.hasParentJobs = true
 	}
 	if topic.Ordered {
 		err = e.writeInOrder(ctx, w, tempDir)
@@ -178,7 +190,7 @@ func (e *exporter) write(ctx context.Context, out io.Writer, tempDir string) (in
 
 // listLines lists the whole messages, and passes each to visit with its encoded line.
 func (e *exporter) listLines(ctx context.Context, visit func(*client.Message, []byte) error) error {
-	return e.list(ctx, true, func(m *client.OpenMessage, listedAt time.Time) error {
+	return e.list(ctx, e.openMessages(true), func(m *client.OpenMessage, listedAt time.Time) error {
 		line := messagefile.OpenLine(m, listedAt)
 		encoded, err := line.Encode()
 		if err != nil {
@@ -188,13 +200,25 @@ func (e *exporter) listLines(ctx context.Context, visit func(*client.Message, []
 	})
 }
 
-// list makes one pass over the open messages, and adds what it lacks to e.omissions.
-func (e *exporter) list(ctx context.Context, whole bool, visit func(*client.OpenMessage, time.Time) error) error {
+// listing says which messages a pass covers, and how far it has got.
+type listing struct {
+	topic  string
+	filter client.MessageFilter
+	client.PageOptions
+}
+
+func (e *exporter) openMessages(whole bool) listing {
+	return listing{e.topic, e.filter.MessageFilter, client.PageOptions{Whole: whole}}
+}
+
+// list makes one pass over some messages, and adds what it lacks to e.omissions.
+func (e *exporter) list(ctx context.Context, l listing, visit func(*client.OpenMessage, time.Time) error) error {
 	progress := newProgress(e.stderr)
 	defer progress.clear()
-	o := client.PageOptions{Limit: client.MaxPage, Whole: whole, Complete: true}
+	l.Limit, l.Complete = client.MaxPage, true
 	for {
-		page, err := e.nextPage(ctx, o)
+		askedAt := time.Now()
+		page, err := e.nextPage(ctx, l)
 		if err != nil {
 			return err
 		}
@@ -204,10 +228,11 @@ func (e *exporter) list(ctx context.Context, whole bool, visit func(*client.Open
 				return err
 			}
 		}
-		if o.Token = page.Next; o.Token == "" {
+		if l.Token = page.Next; l.Token == "" {
 			return nil
 		}
 		progress.set(int64(100*page.Progress), 100)
+		time.Sleep(min(time.Since(askedAt), maxPagePause))
 	}
 }
 
@@ -215,11 +240,11 @@ func (e *exporter) list(ctx context.Context, whole bool, visit func(*client.Open
 var errPageIncomplete = errors.New("some messages cannot be listed")
 
 // nextPage asks for a page until it lacks nothing, or the time for an outage is over.
-func (e *exporter) nextPage(ctx context.Context, o client.PageOptions) (page client.MessagePage, _ error) {
+func (e *exporter) nextPage(ctx context.Context, l listing) (page client.MessagePage, _ error) {
 	err := e.retryOutage(ctx, e.wait, func() (err error) {
-		page, err = e.client.ListMessages(ctx, e.topic, e.filter.MessageFilter, o)
+		page, err = e.client.ListMessages(ctx, l.topic, l.filter, l.PageOptions)
 		// Once the export is incomplete, waiting for each further page would only prolong it.
-		if causes := omissionsOf(page); err == nil && len(causes) > 0 && len(e.omissions) == 0 {
+		if causes := e.omissionsOf(page); err == nil && len(causes) > 0 && len(e.omissions) == 0 {
 			return fmt.Errorf("%w: %s", errPageIncomplete, causes[0])
 		}
 		return err
@@ -227,7 +252,7 @@ func (e *exporter) nextPage(ctx context.Context, o client.PageOptions) (page cli
 	if err != nil && !errors.Is(err, errPageIncomplete) {
 		return page, err
 	}
-	causes := omissionsOf(page)
+	causes := e.omissionsOf(page)
 	if page.UnknownErrors > 0 {
 		causes = append(causes, `--error cannot judge failed messages whose errors are not known`)
 	}
@@ -240,16 +265,19 @@ func (e *exporter) nextPage(ctx context.Context, o client.PageOptions) (page cli
 	return page, nil
 }
 
-func omissionsOf(page client.MessagePage) []string {
+func (e *exporter) omissionsOf(page client.MessagePage) []string {
 	causes := slices.Clone(page.Omissions)
 	for _, p := range page.Unavailable {
-		causes = append(causes, p.Error())
+		// A delay child takes no produces, so what has yet to arrive is in its parent.
+		if !p.Arriving || !e.hasParentJobs {
+			causes = append(causes, p.Error())
+		}
 	}
 	return causes
 }
 
-// retryOutage repeats a call for up to wait, for as long as its error may end with a restart or a
-// failover. It returns the last error, or errInterrupted.
+// retryOutage repeats a call for up to wait, for as long as its error may end with a restart, a
+// failover or the progress of workers. It returns the last error, or errInterrupted.
 func (a *app) retryOutage(ctx context.Context, wait time.Duration, call func() error) error {
 	deadline := time.Now().Add(wait)
 	for attempt := 1; ; attempt++ {
@@ -272,7 +300,10 @@ func (a *app) retryOutage(ctx context.Context, wait time.Duration, call func() e
 }
 
 func isOutage(err error) bool {
-	kinds := []error{errPageIncomplete, client.ErrNoResponse, client.ErrUnavailable, client.ErrServer, client.ErrTooMany}
+	kinds := []error{
+		errPageIncomplete, client.ErrNoResponse, client.ErrUnavailable, client.ErrServer,
+		client.ErrTooMany, client.ErrTopicFull,
+	}
 	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
@@ -309,7 +340,7 @@ func (e *exporter) writeInOrder(ctx context.Context, w *messagefile.Writer, temp
 	}
 
 	firstOpen := map[uint64]int64{}
-	err = e.list(ctx, false, func(m *client.OpenMessage, _ time.Time) error {
+	err = e.list(ctx, e.openMessages(false), func(m *client.OpenMessage, _ time.Time) error {
 		key := maphash.Bytes(seed, m.Message.Key)
 		if first, found := firstOpen[key]; !found || m.Message.Offset < first {
 			firstOpen[key] = m.Message.Offset

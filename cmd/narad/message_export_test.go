@@ -6,6 +6,10 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -38,6 +42,10 @@ func servedThrough(t *testing.T, intercept func(http.ResponseWriter, *http.Reque
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	return "--server=" + front.URL, c
+}
+
+func servedDirectly(t *testing.T) (flag string, _ *client.Client) {
+	return servedThrough(t, func(http.ResponseWriter, *http.Request) bool { return false })
 }
 
 // linesOf returns the messages of an export, which must be whole.
@@ -76,7 +84,7 @@ func numbersOf(t *testing.T, lines []*messagefile.Line) (numbers []int) {
 }
 
 func TestPipeKeepsBinaryDataAndAttributes(t *testing.T) { // MSG-08
-	server, c := servedThrough(t, func(http.ResponseWriter, *http.Request) bool { return false })
+	server, c := servedDirectly(t)
 	for _, name := range []string{"old", "new"} {
 		require.Equal(t, exitOK, narad("", "topic", "add", name, "--tracked", server).status)
 	}
@@ -150,18 +158,92 @@ func TestImportContinuesAfterEachBatch(t *testing.T) { // MSG-08
 	require.Contains(t, importOneBatch().stderr, "stopped after 1000 of", "a finished import is forgotten")
 }
 
-// stalledOutput calls onFirstMessages when an export has begun to write its messages.
-type stalledOutput struct {
-	strings.Builder
-	onFirstMessages func()
+func TestImportSetsRejectedLinesAside(t *testing.T) { // MSG-08
+	server, _ := servedDirectly(t)
+	require.Equal(t, exitOK, narad("", "topic", "add", "jobs", "--ordered", `--schema={"maximum":5}`, server).status)
+	const file = `{"key":"a","payload":1}
+{"key":"a","payload":9}
+{"key":"b","payload":2}
+{"key":"a","payload":3}
+{"payload":4}
+`
+	require.Contains(t, narad(file, "message", "import", "jobs", server).stderr, "with --rejected FILE")
+
+	rejected := filepath.Join(t.TempDir(), "rejected.jsonl")
+	r := narad(file, "message", "import", "jobs", "--rejected", rejected, server)
+	require.Equal(t, "imported 2 messages to jobs\n", r.stdout, r.stderr)
+	require.ElementsMatch(t, []int{1, 2}, numbersOf(t, exportedLines(t, server, "jobs")))
+	text, err := os.ReadFile(rejected)
+	require.NoError(t, err)
+	require.Equal(t, []int{9, 3, 4}, numbersOf(t, linesOf(t, string(text))), "3 must not overtake 9")
 }
 
-func (o *stalledOutput) Write(b []byte) (int, error) {
-	if do := o.onFirstMessages; do != nil && strings.Contains(string(b), `"payload":`) {
-		o.onFirstMessages = nil
-		do()
+// A batch that may be stored in part is not sent again while a partition is unavailable.
+func TestImportAwaitsAllPartitions(t *testing.T) { // MSG-08
+	var batches, outagePolls atomic.Int64
+	server, _ := servedThrough(t, func(w http.ResponseWriter, r *http.Request) bool {
+		switch {
+		case strings.HasSuffix(r.URL.Path, "/produce/batch") && outagePolls.Load() < 2:
+			batches.Add(1)
+			http.Error(w, `{"error":"part of the batch may be stored"}`, http.StatusBadGateway)
+		case r.Method == http.MethodGet && batches.Load() > 0 && outagePolls.Add(1) <= 2:
+			fmt.Fprint(w, `{"name":"jobs","partitions":1,"partition_stats":[{"status":"owner_unavailable"}]}`)
+		default:
+			return false
+		}
+		return true
+	})
+	require.Equal(t, exitOK, narad("", "topic", "add", "jobs", "--ordered", server).status)
+	r := narad(`{"key":"k","payload":1}`+"\n", "message", "import", "jobs", "--wait=10s", server)
+	require.Equal(t, exitOK, r.status, r.stderr)
+	require.EqualValues(t, 1, batches.Load())
+}
+
+func TestDelayChildIsExportedWithItsPendingJobs(t *testing.T) { // MSG-07
+	c := newProcesses(t, 1)
+	c.start(c.Nodes...)
+	n := c.Nodes[0]
+	server := "--server=" + n.URL()
+	c.command(n, "topic add orders --tracked --delete-acked", exitOK, "")
+	c.command(n, "topic add reminders --parent orders --delay 1h", exitOK, "")
+	sent := time.Now()
+	require.NoError(t, c.at(n).ProduceBatch(t.Context(), "orders", numberedJobs(0, 5, 5)))
+	c.command(n, "pub orders 5 --delay 10h", exitOK, "")
+	c.command(n, "message rm orders --all --yes", exitOK, "")
+
+	file := narad("", "message", "export", "reminders", server).stdout
+	c.command(n, "topic purge reminders --force", exitOK, "")
+	require.Contains(t, narad(file, "message", "import", "reminders", server).stderr,
+		`run "narad topic detach orders reminders", import, and run "narad topic attach orders reminders --delay 1h"`)
+	c.command(n, "topic detach orders reminders --force", exitOK, "")
+	require.Equal(t, exitOK, narad(file, "message", "import", "reminders", server).status)
+	c.command(n, "topic attach orders reminders --delay 1h", exitOK, "")
+
+	lines := exportedLines(t, server, "reminders")
+	require.ElementsMatch(t, []int{0, 1, 2, 3, 4, 5}, numbersOf(t, lines))
+	for _, line := range lines {
+		delay := time.Hour
+		if line.Payload == "5" {
+			delay += 10 * time.Hour
+		}
+		require.WithinRange(t, time.UnixMilli(line.DueMs), sent.Add(delay), time.Now().Add(delay+time.Second))
 	}
-	return o.Builder.Write(b)
+}
+
+// beforeSecondPage returns the URL of a proxy that calls do when a list asks for its second page.
+func beforeSecondPage(t *testing.T, server string, do func()) string {
+	target, err := url.Parse(server)
+	require.NoError(t, err)
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	var once sync.Once
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("page_token") != "" {
+			once.Do(do)
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(front.Close)
+	return front.URL
 }
 
 // While jobs come and go, a node is killed in the middle of each export. With three copies it stays
@@ -176,7 +258,7 @@ func TestExportThroughAKill(t *testing.T) { // MSG-07, MSG-08
 	require.NoError(t, err)
 	defer api.Close()
 
-	for i, kind := range []string{"", "--tracked", "--tracked --replicas=3", "--ordered --replicas=3"} {
+	for i, kind := range []string{"", "--tracked", "--ordered", "--durable-leases --replicas=3", "--ordered --replicas=3"} {
 		topic, replicated := fmt.Sprint("jobs", i), strings.Contains(kind, "replicas")
 		c.healthy(front)
 		c.command(front, "topic add "+topic+" "+kind, exitOK, "")
@@ -185,28 +267,24 @@ func TestExportThroughAKill(t *testing.T) { // MSG-07, MSG-08
 		}
 		stopWorker := startSlowWorker(api, topic)
 
+		var killed atomic.Bool
 		kill := func() {
-			require.NoError(t, victim.Kill())
+			killed.Store(victim.Kill() == nil)
 			if !replicated {
 				time.AfterFunc(0, func() { _ = testcluster.StartAll(victim) }) // c.healthy checks it
 			}
 		}
-		out, stderr := &stalledOutput{onFirstMessages: kill}, new(strings.Builder)
-		if strings.Contains(kind, "ordered") { // it writes nothing before its lists are complete
-			out.onFirstMessages = nil
-			kill()
-		}
-		status := run([]string{"message", "export", topic, "-s", front.URL()}, nil, out, stderr)
+		export := narad("", "message", "export", topic, "-s", beforeSecondPage(t, front.URL(), kill))
 		started := stopWorker()
-		require.Equal(t, exitOK, status, stderr.String())
-		require.Nil(t, out.onFirstMessages)
+		require.Equal(t, exitOK, export.status, export.stderr)
+		require.True(t, killed.Load())
 		if replicated {
 			c.start(victim)
 		}
 
 		settings := strings.Fields(strings.TrimSuffix(kind, "--replicas=3"))
 		require.Equal(t, exitOK, narad("", append([]string{"topic", "add", topic, empty}, settings...)...).status)
-		require.Equal(t, exitOK, narad(out.String(), "message", "import", topic, empty).status)
+		require.Equal(t, exitOK, narad(export.stdout, "message", "import", topic, empty).status)
 		restored := map[int]bool{}
 		for _, n := range numbersOf(t, exportedLines(t, empty, topic)) {
 			restored[n] = true

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -8,13 +10,16 @@ import (
 	"io"
 	"net/url"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"narad/client"
 	"narad/cmd/narad/messagefile"
+	"narad/server/declare/terms"
 )
 
 const importLong = `Produce the messages of a file, with their keys, IDs, headers, attributes and due times. The file
@@ -37,6 +42,7 @@ const (
 type importer struct {
 	*app
 	file          string
+	rejectedFile  string
 	dryRun, force bool
 	wait          time.Duration
 
@@ -47,6 +53,7 @@ type importer struct {
 type checkedFile struct {
 	bytes, messages int64
 	sum             []byte
+	rejected        int64 // of the messages
 }
 
 func (a *app) messageImportCommand() *cobra.Command {
@@ -70,12 +77,18 @@ func (a *app) messageImportCommand() *cobra.Command {
 	f.StringVarP(&m.file, "file", "f", "-", "the `file` to read, or - for standard input")
 	f.BoolVar(&m.dryRun, "dry-run", false, "only check the file")
 	f.BoolVar(&m.force, "force", false, "accept an export that is incomplete, or was cut off or edited")
-	durationVar(f, &m.wait, "wait", defaultOutageWait, "how long to wait for a node that is down")
+	f.StringVar(&m.rejectedFile, "rejected", "",
+		"append the messages that the topic does not accept to this `file`, and import the others")
+	durationVar(f, &m.wait, "wait", defaultOutageWait, "how long to wait for a node that is down, or a full topic")
 	return cmd
 }
 
 func (m *importer) run(ctx context.Context, topic string) error {
-	c, err := m.client()
+	l, err := m.login()
+	if err != nil {
+		return err
+	}
+	c, err := m.clientWithAttempts(l, 1) // see store
 	if err != nil {
 		return err
 	}
@@ -86,15 +99,15 @@ func (m *importer) run(ctx context.Context, topic string) error {
 	if err != nil {
 		return err
 	}
-	if t := m.target; t.FanoutDelayMs > 0 {
-		return errors.New(delayChildText(t.Name, t.Parent))
-	}
 
 	input, closeInput, err := m.openInput()
 	if err != nil {
 		return err
 	}
 	defer closeInput()
+	if isSameFile(input, m.rejectedFile) {
+		return usagef("--rejected must be another file than the input")
+	}
 	checked, err := m.check(ctx, input)
 	if errors.Is(err, messagefile.ErrNotWhole) {
 		err = fmt.Errorf("%w; --force imports what it has", err)
@@ -102,14 +115,26 @@ func (m *importer) run(ctx context.Context, topic string) error {
 	if err != nil {
 		return fmt.Errorf("nothing was imported: %w", err)
 	}
+	// This comes last, so that the child need be detached only for an import that will succeed.
+	if t := m.target; t.FanoutDelayMs > 0 {
+		return fmt.Errorf(`%s is a delay child, which takes no produces: before anything is sent to %s, `+
+			`run "narad topic detach %[2]s %[1]s", import, and run "narad topic attach %[2]s %[1]s --delay %[3]s"`,
+			t.Name, t.Parent, terms.Duration(millis(t.FanoutDelayMs)))
+	}
 	if m.dryRun {
-		return m.print("would import %d messages to %s\n", checked.messages, topic)
+		return m.print("would import %d messages to %s\n", checked.messages-checked.rejected, topic)
 	}
 
 	ctx, stop := untilInterrupt(ctx)
 	defer stop()
 	// Lines that were appended since the check are left out.
 	return m.produce(ctx, io.NewSectionReader(input, 0, checked.bytes), checked)
+}
+
+func isSameFile(f *os.File, path string) bool {
+	opened, err := f.Stat()
+	named, namedErr := os.Stat(path)
+	return err == nil && namedErr == nil && os.SameFile(opened, named)
 }
 
 // openInput returns the input as a file that can be read twice.
@@ -153,7 +178,8 @@ func (m *importer) check(ctx context.Context, input *os.File) (checked checkedFi
 
 	sum := sha256.New()
 	r := m.newReader(io.TeeReader(io.NewSectionReader(input, 0, checked.bytes), sum))
-	var losses targetLosses
+	screen := newLineScreen(m.target)
+	var firstRejected error
 	for {
 		line, err := r.Next()
 		if err == io.EOF {
@@ -161,14 +187,22 @@ func (m *importer) check(ctx context.Context, input *os.File) (checked checkedFi
 		} else if err != nil {
 			return checked, err
 		}
-		if err := m.target.check(ctx, line, &losses); err != nil {
-			return checked, fmt.Errorf("line %d: %w", r.Number(), err)
+		if err := screen.check(ctx, line); err != nil {
+			if m.rejectedFile == "" {
+				return checked, fmt.Errorf("line %d: %w; or set such lines aside with --rejected FILE", r.Number(), err)
+			}
+			if checked.rejected++; checked.rejected == 1 {
+				firstRejected = fmt.Errorf("line %d: %w", r.Number(), err)
+			}
 		}
 		checked.messages++
 		progress.set(r.Bytes(), checked.bytes)
 	}
 	progress.clear()
-	m.noteLosses(m.target, losses)
+	m.noteLosses(m.target, screen.losses)
+	if firstRejected != nil {
+		m.note("%d messages are for %s; the first is %v", checked.rejected, m.rejectedFile, firstRejected)
+	}
 	checked.sum = sum.Sum(nil)
 	return checked, nil
 }
@@ -190,27 +224,119 @@ func (m *importer) produce(ctx context.Context, input io.Reader, checked checked
 	progress := newProgress(m.stderr)
 	defer progress.clear()
 
-	r := m.newReader(input)
+	r, screen := m.newReader(input), newLineScreen(m.target)
 	for range earlier {
-		if _, err := r.Next(); err != nil {
+		line, err := r.Next()
+		if err != nil {
 			return err
 		}
+		if checked.rejected > 0 {
+			_ = screen.check(ctx, line) // so that it knows the keys that have had a line set aside
+		}
 	}
+	var imported int
 	for position.stored < checked.messages {
 		lines, err := readBatch(r)
-		if err == nil {
-			err = m.retryOutage(ctx, m.wait, func() error { return m.target.produce(ctx, lines) })
+		accepted, rejected := lines, []*messagefile.Line(nil)
+		if checked.rejected > 0 {
+			accepted, rejected = screen.split(ctx, lines)
+		}
+		if err == nil && len(accepted) > 0 {
+			err = m.store(ctx, accepted)
+		}
+		if err == nil && len(rejected) > 0 {
+			err = m.setAside(rejected)
 		}
 		if err != nil {
 			return fmt.Errorf("stopped after %d of %d messages; %s: %w",
 				position.stored, checked.messages, nextRunText(position.err, len(lines)), err)
 		}
+		imported += len(accepted)
 		position.advance(len(lines))
 		progress.set(position.stored, checked.messages)
 	}
 	progress.clear()
 	position.remove()
-	return m.print("imported %d messages to %s\n", checked.messages-earlier, m.target.Name)
+	return m.print("imported %d messages to %s\n", imported, m.target.Name)
+}
+
+// store produces a batch, and waits out an outage.
+//
+// The partitions of a replicated or ordered topic succeed or fail separately. While one is
+// unavailable, each attempt would store another copy of the others' messages. So the client makes
+// no retries of its own, and a batch that may be stored is sent again only once all have recovered.
+func (m *importer) store(ctx context.Context, lines []*messagefile.Line) error {
+	t := m.target
+	var partial error // of the last attempt, if it may have stored some of the lines
+	return m.retryOutage(ctx, m.wait, func() error {
+		if partial != nil {
+			now, err := t.client.Topic(ctx, t.Name)
+			if err != nil || reportOf(now).Unavailable > 0 {
+				return cmp.Or(err, partial)
+			}
+		}
+		err := t.produce(ctx, lines)
+		if e, ok := errors.AsType[*client.Error](err); ok && !e.NotDone() && (t.Replicas > 1 || t.Ordered) {
+			partial = err
+		}
+		return err
+	})
+}
+
+// lineScreen checks the lines of a file in order.
+type lineScreen struct {
+	target *produceTarget
+	losses targetLosses
+	// stoppedKeys have had a line rejected. An ordered topic must not run their later jobs.
+	stoppedKeys map[string]bool
+}
+
+func newLineScreen(t *produceTarget) *lineScreen {
+	return &lineScreen{target: t, stoppedKeys: map[string]bool{}}
+}
+
+func (s *lineScreen) check(ctx context.Context, line *messagefile.Line) error {
+	err := s.target.check(ctx, line, &s.losses)
+	if !s.target.Ordered {
+		return err
+	}
+	key := string(s.target.outgoing(line).Key)
+	if err == nil && s.stoppedKeys[key] {
+		return errors.New("an earlier message of its key is rejected")
+	}
+	if err != nil {
+		s.stoppedKeys[key] = true
+	}
+	return err
+}
+
+// split checks each of the lines. An interrupt must not make one of them fail.
+func (s *lineScreen) split(ctx context.Context, lines []*messagefile.Line) (accepted, rejected []*messagefile.Line) {
+	ctx = context.WithoutCancel(ctx)
+	for _, line := range lines {
+		if s.check(ctx, line) == nil {
+			accepted = append(accepted, line)
+		} else {
+			rejected = append(rejected, line)
+		}
+	}
+	return accepted, rejected
+}
+
+// setAside durably appends lines to the file of --rejected.
+func (m *importer) setAside(lines []*messagefile.Line) error {
+	var rejected bytes.Buffer
+	for _, line := range lines {
+		if err := line.WriteLine(&rejected); err != nil {
+			return err
+		}
+	}
+	f, err := os.OpenFile(m.rejectedFile, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = rejected.WriteTo(f)
+	return errors.Join(err, f.Sync(), f.Close(), syncDirectory(filepath.Dir(m.rejectedFile)))
 }
 
 // readBatch returns at least one line, or an error.

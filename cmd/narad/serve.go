@@ -1,6 +1,8 @@
 package main
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -47,6 +49,7 @@ type serveRun struct {
 	interval time.Duration // --consumer-offset-commit-interval
 	print    bool          // --print-config
 	check    bool          // --check-config
+	nodes    []string      // --check-cluster
 	loopback bool          // allow only loopback addresses
 	fixed    []config.Flag // override all other sources
 }
@@ -72,6 +75,9 @@ SQS API on port 9324, and logs as text. Anyone who can reach its ports has full 
 		RunE: func(cmd *cobra.Command, _ []string) error { return r.runDefault(cmd.Flags()) },
 	}
 	r.addAllFlags(cmd.Flags())
+	cmd.Flags().StringSliceVar(&r.nodes, "check-cluster", nil,
+		"like --check-config, and also check that the running peers would accept this node, "+
+			"and that the cluster has no members but these `nodes`")
 	return cmd
 }
 
@@ -117,10 +123,13 @@ func (r *serveRun) addCommonFlags(f *pflag.FlagSet) {
 // runDefault is run with the defaults that the environment selects.
 func (r *serveRun) runDefault(flags *pflag.FlagSet) error {
 	from, err := containerMode()
-	if err != nil {
-		return err
+	if err == nil {
+		err = r.run(flags, from)
 	}
-	return r.run(flags, from)
+	if err != nil {
+		notifySystemd("STATUS=" + err.Error())
+	}
+	return err
 }
 
 // run loads the configuration, then prints it, validates it or runs the server.
@@ -151,20 +160,34 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 	switch {
 	case r.print:
 		return r.app.printConfig(c)
-	case r.check:
-		// A running node survives bad files, so they may otherwise show only at its restart.
-		if _, err := daemon.ClientCerts(c.HTTP); err != nil {
+	case r.check || r.nodes != nil:
+		if err := checkFiles(c); err != nil {
 			return err
 		}
-		if err := checkPeerCerts(c); err != nil {
-			return err
-		}
-		if err := daemon.CheckDeclared(c); err != nil {
-			return err
+		if r.nodes != nil {
+			if err := daemon.CheckCluster(context.Background(), c, r.nodes); err != nil {
+				return err
+			}
 		}
 		return r.app.printWarnings(c)
+	case underSystemd(): // the unit retries any failure but a usage error
+		if err := cmp.Or(checkFiles(c), checkWritable(c.Storage.DataDir)); err != nil {
+			return usageError{err}
+		}
 	}
 	return r.app.serve(c, shown)
+}
+
+// checkFiles checks the files that c names. A running node survives bad ones, so they may otherwise
+// show only at its restart.
+func checkFiles(c *config.Loaded) error {
+	if _, err := daemon.ClientCerts(c.HTTP); err != nil {
+		return err
+	}
+	if err := checkPeerCerts(c); err != nil {
+		return err
+	}
+	return daemon.CheckDeclared(c)
 }
 
 // checkPeerCerts loads the certificate for the cluster port, and adds a warning to c if peers would
@@ -186,6 +209,7 @@ func checkPeerCerts(c *config.Loaded) error {
 func (r *serveRun) addSources(flags *pflag.FlagSet, from *config.Sources) (err error) {
 	from.Environ, from.ReadFile = os.Environ(), os.ReadFile
 	from.Hostname, _ = os.Hostname() // validated by config.Load
+	from.Service = underSystemd()
 
 	for _, f := range serveFlags {
 		if flag := flags.Lookup(f.name); flag != nil && flag.Changed {
@@ -230,7 +254,9 @@ func (a *app) serve(c *config.Loaded, shownDir string) error {
 	err := daemon.Run(ctx, daemon.Options{
 		Config: c, DisplayDir: shownDir, Logger: logger, LogDropped: a.log.Dropped,
 		Version: version.String(), TuneRuntime: true,
-		Serving: func(addr string) { recordURL(c.HTTP, addr, logger) },
+		// A node of a new cluster is ready only once the others have been started too.
+		Listening: func() { notifySystemd("READY=1") },
+		Serving:   func(addr string) { recordURL(c.HTTP, addr, logger) },
 	})
 	if err == nil {
 		logger.Info("stopped; consumer state is durable")

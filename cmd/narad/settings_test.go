@@ -33,6 +33,7 @@ var settingSamples = map[string]settingSample{
 	"max_in_flight_per_partition":   {json: "7", flag: "max-in-flight=7"},
 	"max_acked_ahead_per_partition": {json: "8", flag: "max-acked-ahead=8"},
 	"delete_acked":                  {json: "true", flag: "delete-acked=true"},
+	"max_size_bytes":                {json: "21474836480", flag: "max-size=20GiB"},
 
 	"concurrency":     {json: "6", flag: "concurrency=6"},
 	"rate":            {json: `"60/m"`, flag: "rate=60/m"},

@@ -17,6 +17,7 @@ import (
 
 	"narad/client"
 	"narad/server/config"
+	"narad/server/declare/terms"
 )
 
 func (a *app) topicCommand() *cobra.Command {
@@ -52,6 +53,7 @@ func (t *topicFlags) add(f *pflag.FlagSet) {
 		"maximum messages acked ahead of an unacked one, per partition; 0 for the server's default")
 	f.BoolVar(&t.deleteAcked, "delete-acked", false,
 		"free the disk space of acked messages without waiting for the retention; =false turns it off")
+	f.String("max-size", "", "refuse produces while the topic stores this `size`, such as 20GiB; or none")
 	f.StringVar(&t.schema, "schema", "",
 		"JSON Schema for payloads: inline JSON, @FILE, or - for standard input")
 	t.retry.add(f)
@@ -85,8 +87,8 @@ func (a *app) topicAddCommand() *cobra.Command {
 		Short: "Create a topic",
 		Args:  args(1, 1, "the name of one topic"),
 		Long: `Create a topic. The defaults shown are those of a server whose configuration sets no others. A
-topic with --parent has as many partitions as its parent by default. One with a limit is tracked,
-and has one partition by default, because each partition gets only a fixed share of a limit.`,
+topic with --parent has as many partitions as its parent by default. One with a concurrency, a rate
+or fairness is tracked, and has one partition by default.`,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			spec, err := a.topicSpec(names[0], &t)
 			if err != nil {
@@ -147,6 +149,9 @@ func (a *app) topicSpec(name string, t *topicFlags) (spec client.TopicSpec, err 
 		MaxAckedAhead: t.maxAckedAhead,
 		DeleteAcked:   t.deleteAcked,
 	}
+	if spec.MaxSizeBytes, err = parseGiven(t.flags, "max-size", terms.ParseSize); err != nil {
+		return spec, err
+	}
 	if spec.Retry, err = t.retry.settings(t.flags); err != nil {
 		return spec, err
 	}
@@ -180,8 +185,8 @@ Settings without a flag are unchanged. The partition count can only grow. A new 
 everything that the old one accepts. The visibility timeout can be changed only on a tracked topic.
 A shorter retention needs --force if it would delete unacked messages; the error counts them.
 
-As in a new topic, any limit turns on --tracked, and either concurrency turns on --durable-leases.
-Neither can be turned off again.`,
+As in a new topic, a concurrency, a rate or fairness turns on --tracked, and either concurrency turns
+on --durable-leases. Neither can be turned off again.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			patch, err := a.topicPatch(&t, base)
@@ -214,6 +219,9 @@ Neither can be turned off again.`,
 				a.noteImplied(now, changed, cmd.Flags())
 				a.warnOfLimits(cmd.Context(), c, changed.Name)
 			}
+			if patch.MaxSizeBytes != nil || patch.DeleteAcked != nil {
+				a.warnOfKeptMessages(changed)
+			}
 			return a.print("changed topic %s\n", changed.Name)
 		},
 	}
@@ -238,6 +246,9 @@ func (a *app) topicPatch(t *topicFlags, baseVersion int) (patch client.TopicPatc
 		DeleteAcked:       given(t.flags, "delete-acked", t.deleteAcked),
 		SchemaBaseVersion: given(t.flags, "schema-base-version", baseVersion),
 		VisibilityMs:      given(t.flags, "visibility", t.visibility.Milliseconds()),
+	}
+	if patch.MaxSizeBytes, err = parseGiven(t.flags, "max-size", terms.ParseSize); err != nil {
+		return patch, err
 	}
 	if err := t.retry.addTo(&patch, t.flags); err != nil {
 		return patch, err
@@ -397,6 +408,7 @@ func addSettingRows(w table, t client.Topic) {
 	if t.DeleteAcked {
 		w.row("acked messages", "deleted")
 	}
+	addSizeRow(w, t)
 	w.row("visibility", millisText(t.VisibilityMs))
 	w.row("max in flight", fmt.Sprintf("%d per partition", t.MaxInFlight))
 	addLimitRows(w, t)

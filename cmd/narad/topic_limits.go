@@ -169,6 +169,7 @@ func (a *app) adviseOnNew(ctx context.Context, t client.Topic) {
 		a.note("jobs that can fail want --backoff 1s,10s,1m")
 	}
 	a.warnOfEffects(t)
+	a.warnOfKeptMessages(t)
 	a.warnOfOneCopy(ctx, t)
 }
 
