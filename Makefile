@@ -38,7 +38,7 @@ SEQUENTIAL := ^narad/(engine|engine/internal/partition|wal|segment|cluster/move|
 
 .PHONY: help build test medium long soak lint race race-long sim determinism crash wipe-test mutants mutate \
 	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test order-test isolation dist \
-	soak-test release-check container-test package-test macos-test windows-test arm64-test
+	kubernetes-test soak-test release-check container-test package-test macos-test windows-test arm64-test
 
 help:
 	@awk -F ':.*## ' '/^##@/ {printf "\n%s\n", substr($$0, 5)} \
@@ -151,6 +151,12 @@ order-test: ## check the order of 200 keys on three real nodes that are restarte
 deploy-test: ## run deploy/ with helm, docker-compose, haproxy, nginx and prometheus; QUICK=1 skips the slow parts
 	PATH="$$PATH:/usr/sbin:$(CURDIR)/bin/tools/bin" \
 		go test $(TAGS) -v -count 1 -timeout 30m -parallel 6 ./deploy/test -deploy -skip 'TestSoak|TestContainers' $(if $(QUICK),-short)
+
+# CONTEXT has no default, so that the test never uses whichever cluster happens to be selected.
+kubernetes-test: ## run the chart and its manual in the Kubernetes context CONTEXT; LOAD='kind load image-archive' loads an image
+	@test -n '$(CONTEXT)' -a -n '$(LOAD)' || { echo 'set CONTEXT and LOAD; see deploy/README.md' >&2; exit 2; }
+	PATH="$$PATH:$(CURDIR)/bin/tools/bin" go test $(TAGS) -v -count 1 -timeout 40m ./deploy/test -run TestKubernetes \
+		-context '$(CONTEXT)' -load '$(LOAD)' $(if $(REPOSITORY),-image '$(REPOSITORY)')
 
 sqs-test: ## run real SQS clients, which it installs with micromamba, npm and apt; QUICK=1 runs boto3 and Celery
 	.ci/sqs-tools $(if $(QUICK),quick)

@@ -207,6 +207,15 @@ groups:
           summary: >-
             Free space, shorten retention, or add capacity soon. Nodes younger than six hours are
             ignored, because their disk usage has not levelled off yet.
+      - alert: A topic is near its size limit
+        expr: 'sum by (topic) (narad_topic_bytes) > 0.8 * max by (topic) (narad_topic_max_size_bytes) or sum by (topic) (rate(narad_produce_rejections_total{reason="size_limit"}[2m])) > 0'
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: >-
+            Run `narad topic info`. At the limit, the topic's produces get 429. Add consumers, let
+            the topic delete its acked messages, or raise `--max-size`.
+          runbook: docs/operations/size-limit.md#when-a-topic-is-full
       - alert: Acked messages are pinned
         expr: 'sum by (topic) (narad_partition_pinned_bytes) > 1e9'
         for: 30m

@@ -43,6 +43,10 @@ jobs:
         run: sudo apt-get install -y --no-install-recommends wine wine64 qemu-user
       - if: matrix.check == 'macos'
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - if: matrix.check == 'kubernetes'
+        run: |
+          kind create cluster --wait 5m
+          printf '%s\n' CONTEXT=kind-kind 'LOAD=kind load image-archive' >>"$GITHUB_ENV"
       - run: make release-check ONLY=${{ matrix.check }}
       - uses: actions/upload-artifact@v4
         if: failure()

@@ -84,6 +84,13 @@ var alertCases = map[string]struct {
 		`narad_data_dir_capacity_bytes{instance="small"}`:  "8e9x20",
 	}},
 	"Acked messages are pinned": {30, series{`narad_partition_pinned_bytes{topic="t"}`: "2000000000x40"}},
+	// No node has 80 % by itself.
+	"A topic is near its size limit": {5, series{
+		`narad_topic_bytes{topic="t",node="a"}`:          "500x10",
+		`narad_topic_bytes{topic="t",node="b"}`:          "400x10",
+		`narad_topic_max_size_bytes{topic="t",node="a"}`: "1000x10",
+		`narad_topic_max_size_bytes{topic="t",node="b"}`: "1000x10",
+	}},
 	// It loses 100 MB a minute, and is ignored for the first six hours.
 	"The disk will be full in a day": {390, series{`narad_data_dir_available_bytes`: "100000000000-100000000x400"}},
 	// One topic meets its limit only now and then. The other waits for it, in one of its partitions.

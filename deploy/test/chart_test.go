@@ -3,6 +3,7 @@
 package test
 
 import (
+	"encoding/base64"
 	"fmt"
 	"io"
 	"strings"
@@ -87,6 +88,18 @@ func (r release) addSecret(name string, data map[string]any) {
 	r["Secret/"+name] = object{map[string]any{"stringData": data}}
 }
 
+// secret returns the keys of a Secret, which need not exist.
+func (r release) secret(t *testing.T, name object) map[string]string {
+	s := r["Secret/"+name.String()]
+	keys := s.at("stringData").strings()
+	for key, encoded := range s.at("data").strings() {
+		value, err := base64.StdEncoding.DecodeString(encoded)
+		require.NoError(t, err)
+		keys[key] = string(value)
+	}
+	return keys
+}
+
 // pods does for a StatefulSet what its controller, the cluster's DNS and the kubelet would.
 func (r release) pods(t *testing.T, name string) (pods []container) {
 	set := r["StatefulSet/"+name].at("spec")
@@ -101,13 +114,13 @@ func (r release) pods(t *testing.T, name string) (pods []container) {
 	files := map[string]string{}
 	for _, mount := range main.at("volumeMounts").list() {
 		volume := spec.at("volumes").find(mount.at("name"))
-		for _, data := range []object{
-			r["ConfigMap/"+volume.at("configMap.name").String()].at("data"),
-			r["Secret/"+volume.at("secret.secretName").String()].at("stringData"),
-		} {
-			for file, text := range data.strings() {
-				files[mount.at("mountPath").String()+"/"+file] = text
-			}
+		dir := mount.at("mountPath").String() + "/"
+		for file, text := range r.secret(t, volume.at("secret.secretName")) {
+			files[dir+file] = text
+		}
+		for _, item := range volume.at("downwardAPI.items").list() {
+			key := strings.Split(item.at("fieldRef.fieldPath").String(), "'")[1]
+			files[dir+item.at("path").String()] = set.at("template.metadata.annotations").strings()[key]
 		}
 	}
 	for i := range set.at("replicas").value.(int) {
@@ -122,7 +135,7 @@ func (r release) pods(t *testing.T, name string) (pods []container) {
 			if v.at("valueFrom.fieldRef.fieldPath").value == "metadata.name" {
 				value = pod
 			} else if ref := v.at("valueFrom.secretKeyRef"); ref.value != nil {
-				value = r["Secret/"+ref.at("name").String()].at("stringData").strings()[ref.at("key").String()]
+				value = r.secret(t, ref.at("name"))[ref.at("key").String()]
 				require.True(t, value != "" || ref.at("optional").value == true, "no such secret: %v", ref)
 			}
 			earlier = append(earlier, "$("+v.at("name").String()+")", value)
@@ -141,6 +154,8 @@ func TestChartValues(t *testing.T) {
 		"auth.existingSecret=s":            "set image",
 		"image=narad,auth.adminPassword=a": "set auth.existingSecret",
 		minimal + ",replicas=2":            "set replicas to 3 or more",
+		minimal + ",replicaCount=5":        "replicaCount",
+		minimal + ",storage.sise=1Gi":      "sise",
 	} {
 		_, err := template("narad", values)
 		require.ErrorContains(t, err, want)
@@ -157,6 +172,19 @@ func TestChartValues(t *testing.T) {
 		r["NetworkPolicy/narad"].at("spec.podSelector.matchLabels"),
 	} {
 		require.Equal(t, pod.at("metadata.labels"), selector)
+	}
+
+	placed := render(t, "narad", minimal+",podLabels.team=a,priorityClassName=high,podSecurityContext.runAsUser=null")
+	placedPod := placed["StatefulSet/narad"].at("spec.template")
+	require.Equal(t, "a", placedPod.at("metadata.labels.team").value)
+	require.Equal(t, "high", placedPod.at("spec.priorityClassName").value)
+	require.Nil(t, placedPod.at("spec.securityContext.runAsUser").value)
+	spread := pod.at("spec.topologySpreadConstraints").list()[0]
+	require.Equal(t, "topology.kubernetes.io/zone", spread.at("topologyKey").value)
+	require.Equal(t, pod.at("metadata.labels"), spread.at("labelSelector.matchLabels"))
+	for _, change := range []string{"auth.clusterSecret=new", "auth.clusterSecretPrevious=old", "topics=a"} {
+		changed := render(t, "narad", minimal+","+change)["StatefulSet/narad"].at("spec.template")
+		require.NotEqual(t, pod, changed, "%s must restart the nodes", change)
 	}
 
 	peerEnv := func(values string) []string {

@@ -3,15 +3,17 @@ image: ""
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# At least 3. Decommission the last node before lowering this, or its messages stay on its volume.
+# At least 3. Lowering it is refused until the last nodes have been decommissioned.
 replicas: 3
 
 # Required: either an existing Secret, or the two values from which the chart creates one.
 auth:
   # Its keys are admin-password, cluster-secret and, during a rotation, cluster-secret-previous.
   existingSecret: ""
-  adminPassword: "" # used only by the first start
+  # Only the first start sets the password. Later, this is what "kubectl exec" and "helm test" use.
+  adminPassword: ""
   clusterSecret: ""
+  clusterSecretPrevious: "" # the old secret, during a rotation
 
 https:
   # A Secret with tls.crt and tls.key. With it, port 7942 serves HTTPS only. A renewed Secret needs
@@ -46,8 +48,14 @@ config:
   topic:
     default_retention_age_ms: 43200000 # 12 hours
 
+# The text of a topic file, which every node applies when it starts: --set-file topics=topics.yaml.
+# Changing it restarts the nodes. With config it must stay below 256 KiB.
+topics: ""
+
 # More environment variables, such as OTEL_EXPORTER_OTLP_ENDPOINT: a list of {name, value}.
 extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
 
 # A volume holds the only copy of its unreplicated messages, so choose storage that survives its
 # machine.
@@ -77,12 +85,27 @@ networkPolicy: true
 
 clusterDomain: cluster.local
 podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+serviceAccountName: "" # Narad itself does not use the Kubernetes API
+# The image runs as any user. On OpenShift, set the three IDs to null, so that it chooses them.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
 nodeSelector: {}
 tolerations: []
 # Replaces the default, which prefers a different machine for each node.
 affinity: {}
+# The chart adds the labelSelector. DoNotSchedule makes the spread a requirement.
+topologySpreadConstraints:
+  - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
 
 # For templates/offline.yaml only. Never set it in a release.
 offline:
   node: 0
   args: []
+  withoutLogin: false # serves without a login, and only to commands inside the pod

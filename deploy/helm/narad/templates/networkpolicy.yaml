@@ -18,4 +18,6 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "narad.selector" . | nindent 14 }}
+        - podSelector:
+            matchLabels: {{- include "narad.toolSelector" . | nindent 14 }}
 {{- end }}

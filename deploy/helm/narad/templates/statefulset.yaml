@@ -18,10 +18,11 @@ spec:
     matchLabels: {{- include "narad.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "narad.selector" . | nindent 8 }}
+      labels: {{- merge (include "narad.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
       annotations:
-        # A node reads its configuration only at startup.
-        checksum/config: {{ toJson .Values.config | sha256sum | quote }}
+        {{- include "narad.files" . | nindent 8 }}
+        # A node reads the cluster secret only at startup.
+        checksum/secret: {{ include "narad.secretChecksum" . | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -40,57 +41,21 @@ spec:
                 labelSelector:
                   matchLabels: {{- include "narad.selector" . | nindent 20 }}
         {{- end }}
+      topologySpreadConstraints:
+        {{- range .Values.topologySpreadConstraints }}
+        {{- $pods := dict "labelSelector" (dict "matchLabels" (include "narad.selector" $ | fromYaml)) }}
+        - {{ merge (deepCopy .) $pods | toJson }}
+        {{- end }}
       containers:
-        - {{- include "narad.container" . | nindent 10 }}
+        - name: narad
+          {{- include "narad.container" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
           args: [serve, --config, /etc/narad/narad.json]
           env:
             - name: NARAD_NODE_ID
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            - {name: NARAD_DATA_DIR, value: {{ include "narad.dataDir" . }}}
-            - {name: NARAD_HTTP_ADDR, value: ":7942"}
-            - {name: NARAD_CLUSTER_ADDR, value: ":7943"}
-            - name: NARAD_CLUSTER_ADVERTISE_ADDR
-              value: $(NARAD_NODE_ID).{{ include "narad.domain" . }}:7943
-            - name: NARAD_CLUSTER_PEERS
-              value: {{ include "narad.peers" . }}
-            # An update does not wait for unready pods that it has yet to replace, so the node does.
-            - {name: NARAD_CLUSTER_STOP_WAIT, value: "{{ int .Values.stopWaitSeconds }}s"}
-            - name: NARAD_ADMIN_PASSWORD
-              valueFrom:
-                secretKeyRef: {name: {{ include "narad.secret" . }}, key: admin-password}
-            - name: NARAD_CLUSTER_SECRET
-              valueFrom:
-                secretKeyRef: {name: {{ include "narad.secret" . }}, key: cluster-secret}
-            - name: NARAD_CLUSTER_SECRET_PREVIOUS
-              valueFrom:
-                secretKeyRef: {name: {{ include "narad.secret" . }}, key: cluster-secret-previous, optional: true}
-            {{- if .Values.clusterTLSSecret }}
-            - {name: NARAD_CLUSTER_TLS_CERT_FILE, value: /etc/narad-tls/tls.crt}
-            - {name: NARAD_CLUSTER_TLS_KEY_FILE, value: /etc/narad-tls/tls.key}
-            - {name: NARAD_CLUSTER_TLS_CA_FILE, value: /etc/narad-tls/ca.crt}
-            {{- if .Values.clusterTLSOptional }}
-            - {name: NARAD_CLUSTER_TLS_OPTIONAL, value: {{ quote .Values.clusterTLSOptional }}}
-            {{- end }}
-            {{- end }}
-            {{- if .Values.https.secret }}
-            - {name: NARAD_HTTP_TLS_CERT_FILE, value: /etc/narad-https/tls.crt}
-            - {name: NARAD_HTTP_TLS_KEY_FILE, value: /etc/narad-https/tls.key}
-            - {name: NARAD_ADDR, value: "https://{{ .Values.https.cliHost }}:7942"}
-            {{- with .Values.https.caKey }}
-            - {name: NARAD_CACERT, value: "/etc/narad-https/{{ . }}"}
-            {{- end }}
-            {{- end }}
-            {{- if .Values.sqs.enabled }}
-            - {name: NARAD_SQS_ADDR, value: ":9324"}
-            - {name: NARAD_SQS_REPLICAS, value: {{ quote .Values.sqs.queueReplicas }}}
-            {{- with .Values.sqs.publicURL }}
-            - {name: NARAD_SQS_PUBLIC_URL, value: {{ quote . }}}
-            {{- end }}
-            {{- end }}
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "narad.env" (dict "root" . "secret" (include "narad.secret" .)) | nindent 12 }}
           ports:
             - {name: http, containerPort: 7942}
             - {name: cluster, containerPort: 7943}
@@ -116,24 +81,8 @@ spec:
               sleep: {seconds: 5}
           volumeMounts:
             - {name: data, mountPath: /var/lib/narad}
-            - {name: config, mountPath: /etc/narad, readOnly: true}
-            {{- if .Values.clusterTLSSecret }}
-            - {name: tls, mountPath: /etc/narad-tls, readOnly: true}
-            {{- end }}
-            {{- if .Values.https.secret }}
-            - {name: https, mountPath: /etc/narad-https, readOnly: true}
-            {{- end }}
-      volumes:
-        - name: config
-          configMap: {name: {{ $name }}}
-        {{- with .Values.clusterTLSSecret }}
-        - name: tls
-          secret: {secretName: {{ . }}, defaultMode: 0440}
-        {{- end }}
-        {{- with .Values.https.secret }}
-        - name: https
-          secret: {secretName: {{ . }}, defaultMode: 0440}
-        {{- end }}
+            {{- include "narad.mounts" . | nindent 12 }}
+      volumes: {{- include "narad.volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data
