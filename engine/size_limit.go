@@ -272,7 +272,11 @@ func (m *sizeMeter) round() env.Instant {
 		return next
 	}
 	if err := m.measure(due); err != nil {
-		return env.Forever // the engine is closing
+		// The engine is closing, so no measurement is due again.
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.watched = nil
+		return env.Forever
 	}
 	return env.Again // a topic may have admitted its next share meanwhile
 }
