@@ -75,7 +75,7 @@ func (n *Node) seeJournal(v engine.Event) {
 				"the ledger's mark %d is beyond the end of the log, %d", v.Mark, v.HW))
 		}
 	case event.DedupLimited:
-		if p := n.parts[v.Key]; p != nil && v.Limit == event.LimitMemory && n.LimitDivisor > 0 {
+		if p := n.parts[v.Key]; p != nil && v.Limit == event.LimitMemory && n.LacksIDMemory {
 			p.forgetsIDs = true
 		}
 	case event.LedgerFailed:

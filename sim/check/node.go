@@ -37,9 +37,10 @@ type Config struct {
 	SharedFlush bool
 	// MountPoint is the path of a topic's directory that can only be emptied in place, or "".
 	MountPoint string
-	// LimitDivisor divides the engine's size limits. Unless it is 0, the engine also has too
-	// little memory for the IDs of messages.
+	// LimitDivisor divides the engine's size limits. 0 means 1.
 	LimitDivisor int
+	// LacksIDMemory is set if the engine has too little memory for the IDs of messages.
+	LacksIDMemory bool
 }
 
 // Node checks one machine's engine across restarts.

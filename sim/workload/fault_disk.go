@@ -243,7 +243,7 @@ func (n *node) faultWindows() {
 		if r.plan.Reclaim || r.plan.Retention > 0 {
 			n.aimAtRemoval()
 		}
-		if r.plan.nodeLimitDivisor() > 0 {
+		if r.plan.lacksIDMemory() {
 			n.aimAtRoll()
 		}
 		if percent(r.w, 30) {

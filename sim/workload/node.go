@@ -120,7 +120,9 @@ func (n *node) newChecker() {
 		LookupErrors: r.plan.LookupErrors,
 		ReadErrors:   r.plan.ReadErrors > 0,
 		MountPoint:   r.plan.mountPoint(),
-		LimitDivisor: r.plan.nodeLimitDivisor(),
+		LimitDivisor: r.plan.LimitDivisor,
+
+		LacksIDMemory: r.plan.lacksIDMemory(),
 	})
 	n.m.OnRemove = n.removed
 	n.m.OnName, n.m.OnSyncDir = n.check.Named, n.check.SyncsDir
@@ -129,14 +131,9 @@ func (n *node) newChecker() {
 	r.checkers = append(r.checkers, n.check)
 }
 
-// nodeLimitDivisor returns the LimitDivisor of a single node, which is also short of memory for
-// IDs. It is 0 in a cluster, whose checkers do not allow for that.
-func (p *plan) nodeLimitDivisor() int {
-	if p.Cluster != nil {
-		return 0
-	}
-	return p.LimitDivisor
-}
+// lacksIDMemory reports whether an engine with smaller limits is also short of memory for IDs. In a
+// cluster it is not, because the checkers there do not allow for that.
+func (p *plan) lacksIDMemory() bool { return p.LimitDivisor > 0 && p.Cluster == nil }
 
 // unsynced is the machine's OnUnsynced. A stop may interrupt the removal of a directory.
 func (n *node) unsynced(u sim.Unsynced) {
@@ -292,7 +289,7 @@ func (n *node) options(e *env.Env) engine.Options {
 		LedgerEntries:         p.Tracked.Entries,
 		FrameBytes:            p.Frame,
 	}
-	if p.nodeLimitDivisor() > 0 {
+	if p.lacksIDMemory() {
 		o.DedupEntries = 1
 	}
 	if n.store != nil {

@@ -82,7 +82,7 @@ type plan struct {
 	ScrubRate             int64
 	// These limit the messages between the WAL and the partition logs. 0 selects the default.
 	DispatchWindow, DispatchBytes int
-	// LimitDivisor divides the other size limits; see [env.Env.Limit] and nodeLimitDivisor.
+	// LimitDivisor divides the other size limits; see [env.Env.Limit] and lacksIDMemory.
 	LimitDivisor int
 
 	CacheBytes  int64    // cache of partition logs; 0: the default
