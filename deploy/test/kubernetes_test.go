@@ -231,7 +231,7 @@ func rotateSecretByValues(k *kube) {
 // The volumes and the Secret outlive the release, and a new one must go on with both.
 func reinstall(k *kube) {
 	k.sh("helm get values narad -o yaml >values.yaml && helm uninstall narad")
-	k.sh("kubectl delete pods -l app.kubernetes.io/name=narad --force --grace-period 0")
+	k.until(`[ -z "$(kubectl get pods -l app.kubernetes.io/name=narad -o name)" ]`)
 	const install = "helm install narad deploy/helm/narad -f values.yaml --wait "
 	out, _ := k.try(install + "--set auth.adminPassword=another-password")
 	require.Contains(k, out, "set auth.existingSecret=narad")
