@@ -6,12 +6,14 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
+	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"flag"
 	"fmt"
 	"maps"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -214,12 +216,29 @@ func (k *kube) startClients() {
 	ctx, env := k.Context(), append(os.Environ(), k.env...)
 	go func() {
 		for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-			forward := exec.CommandContext(ctx, "kubectl", "port-forward", "pod/clients", port+":7942")
+			running, stop := context.WithCancel(ctx)
+			go stopWhenSilent(running, stop, k.server+"/readyz")
+			forward := exec.CommandContext(running, "kubectl", "port-forward", "pod/clients", port+":7942")
 			forward.Env = env
 			_ = forward.Run() // it ends when a connection is reset
+			stop()
 		}
 	}()
 	require.Eventually(k, func() bool { return probe(k.server+"/readyz") == nil }, kubeTimeout, time.Second)
+}
+
+// stopWhenSilent calls stop once a request to url has timed out. A port-forward can hang for good,
+// and still accept connections.
+func stopWhenSilent(ctx context.Context, stop func(), url string) {
+	c := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+	for ; ctx.Err() == nil; time.Sleep(time.Second) {
+		resp, err := c.Get(url)
+		if err == nil {
+			resp.Body.Close()
+		} else if os.IsTimeout(err) {
+			stop()
+		}
+	}
 }
 
 // withoutRefusals requires that the Service accepts every produce while do runs.
