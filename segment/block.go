@@ -19,6 +19,7 @@ type block struct {
 	frames  []decoded
 	records [][]byte // the records of all frames
 	damages []damage // corrupt ranges within the extent
+	suspect bool     // the extent was not exactly a sequence of intact frames
 	bytes   int      // approximate memory used, as charged to the cache
 	shared  bool     // visible to other reads, so Read must copy
 }
@@ -174,6 +175,7 @@ func (b *block) add(f record.Frame) {
 // decodeIntactFrames decodes the intact frames of a corrupt extent.
 func decodeIntactFrames(buf []byte, name string, x extent) (*block, error) {
 	b := newBlock(buf, name, x)
+	b.suspect = true
 	s := scanner{file: bytes.NewReader(buf), size: int64(len(buf)), limit: x.to, sums: true}
 	_, _, lost, err := s.scan(x.from, func(found scanned) {
 		f, _, err := record.ParseFrame(buf[found.at:])

@@ -8,7 +8,7 @@
 //	done, err := log.Retain(cutoffMs) // removes expired segments
 //
 // The log can share its directory with other files. It touches only %020d.log, %020d.log.tmp,
-// %020d.idx and bounds, and knows nothing about leases, consumers or topics.
+// %020d.idx, active.idx and bounds, and knows nothing about leases, consumers or topics.
 //
 // # Invariants
 //
@@ -43,6 +43,8 @@
 //	    next file is created, and recovery takes them for the end of the file (padding.go).
 //	G14 A log with a Buffer may show records that are not yet written. A crash loses only those,
 //	    and neither a failed write nor reopening the log loses any (buffer.go).
+//	G15 An index file only saves reading. Whatever it holds, Open ends the log where a whole scan
+//	    would, and a read returns the record or reports real corruption (active_index.go).
 //
 // # On-disk format
 //
@@ -50,6 +52,7 @@
 //	00000000000000004711.log   offsets [4711, 9000)    sealed, immutable
 //	00000000000000009000.log   offsets 9000 and up     active
 //	00000000000000000000.idx   index of [0, 4711)      a hint; see index.go
+//	active.idx                 index of 9000 and up    a hint; see active_index.go
 //	bounds                     the durable range       two cells; see bounds.go
 //
 // A segment is named after the offset of its first record, and a sealed one ends where its
@@ -85,7 +88,7 @@
 //	bounds     writes the new end, unsynced. A log that gets no slot in Options.Files does this
 //	           only every 30 seconds and on Close.
 //	publish    advances the high watermark, making the records visible
-//	return     after emitting the event and calling OnAdvance
+//	return     after emitting the event, calling OnAdvance and, once per MiB, saving active.idx
 //
 // Recovery keeps every intact frame, so records whose commit never returned can become visible, and
 // their sender may resend them. If a commit fails other than in a sync, its bytes are durably
@@ -98,7 +101,8 @@
 // Open reads only the newest segment, however long the log is. Each step is safe to interrupt and
 // repeat:
 //
-//  1. Scan the newest file, verifying all checksums, and compare its end with bounds.
+//  1. Scan the newest file from where active.idx ends, verifying all checksums, and compare its end
+//     with bounds.
 //  2. Truncate after the last intact frame. A full-length frame that must once have been intact is
 //     kept, as a gap. So is a tail with an unreadable page (rule D8 in package vfs).
 //  3. Rewrite the last frame in place and sync. It may exist only in the page cache, and may even

@@ -145,7 +145,7 @@ func (m *mender) prepare(s *segment, gaps []Range) error {
 			return err
 		}
 	}
-	for _, name := range []string{indexName(s.base), s.tempName()} {
+	for _, name := range []string{indexName(s.base), ActiveIndexFile, s.tempName()} {
 		if err := removeIfThere(m.dir, name); err != nil {
 			return err
 		}

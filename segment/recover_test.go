@@ -434,9 +434,9 @@ func TestOpenReadsTheNewestSegmentOnly(t *testing.T) {
 	h.reset()
 	l = open(t, dir, o)
 	for _, c := range h.calls {
-		require.Contains(t, []string{".", BoundsFile, fileName(bases[len(bases)-1])}, c.name, "%v", c)
+		require.Contains(t, []string{".", BoundsFile, ActiveIndexFile, fileName(bases[len(bases)-1])}, c.name, "%v", c)
 	}
-	require.Less(t, len(h.calls), 12)
+	require.Less(t, len(h.calls), 13)
 	require.Equal(t, int64(100), l.HighWatermark())
 }
 

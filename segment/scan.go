@@ -87,6 +87,11 @@ const (
 // end and next are the byte position and the offset after the last accepted frame. No intact frame
 // follows end.
 func (s *scanner) scan(base int64, keep func(scanned)) (end, next int64, lost []damage, err error) {
+	return s.scanFrom(IndexEntry{Offset: base}, keep)
+}
+
+// scanFrom is like scan, but begins with the frame at start.
+func (s *scanner) scanFrom(start IndexEntry, keep func(scanned)) (end, next int64, lost []damage, err error) {
 	var pending scanned // accepted on its header alone; not yet passed to keep
 	hasPending := false
 	flush := func() {
@@ -95,7 +100,7 @@ func (s *scanner) scan(base int64, keep func(scanned)) (end, next int64, lost []
 			hasPending = false
 		}
 	}
-	next = base
+	end, next = start.At, start.Offset
 	for {
 		f, cause, err := s.frameAt(end, next)
 		if s.sums && cause != nil && err == nil {

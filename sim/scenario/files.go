@@ -45,7 +45,7 @@ func (s *Scenario) layout() (paths []string) {
 	}
 	const (
 		wal       = "#.wal next-segment.prep checkpoint names"
-		partition = "#.log #.idx bounds consumer.ahead consumer.offset ledger ledger.end ledger-#.run " +
+		partition = "#.log #.idx active.idx bounds consumer.ahead consumer.offset ledger ledger.end ledger-#.run " +
 			"fanout.cursors leader.clock filling manifest reproduced #.log.partial ledger-#.run.partial"
 		copies = "p# p#.filling p#.incoming-# p#.old-# p#.spare-# p#.aside-#"
 	)

@@ -229,6 +229,9 @@ func (n *node) boot() {
 	if n.run.plan.Wears && !n.run.draining {
 		n.wear()
 	}
+	if n.run.plan.SpoilsIndex && !n.run.draining {
+		n.spoilIndexes()
+	}
 
 	n.killed = false
 	n.abandonLocalAcks()

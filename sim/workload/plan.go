@@ -93,6 +93,7 @@ type plan struct {
 	Inspects    bool     // a client reads the statistics
 	Misuses     bool     // a client sends invalid requests
 	Wears       bool     // files are damaged and added while the node is down
+	SpoilsIndex bool     // so are the saved indexes of the newest segments; see fault_index.go
 	Interrupts  bool     // the process is killed just before syncs
 	FromFile    bool     // a scenario file takes the place of the clients and the nemesis
 	Mounted     bool     // the directory of the first topic is a mount point

@@ -67,6 +67,7 @@ const (
 	inspecting    feature = "statistics"
 	misusing      feature = "invalid requests"
 	wearing       feature = "damage at rest"
+	spoiledIndex  feature = "spoiled indexes"
 	interrupting  feature = "interrupted syncs"
 	mounting      feature = "mount point"
 	tightLimits   feature = "small limits"
@@ -186,10 +187,16 @@ func setUp(seed uint64, p *plan) {
 func tightenCluster(seed uint64, p *plan) {
 	if p.note(tightLimits, derive(seed, "small limits", 3) == 0) {
 		p.LimitDivisor = [...]int{1 << 8, 1 << 12}[derive(seed, "divisor", 2)]
+		spoilIndexesSometimes(seed, p)
 		if p.hasReplicas() { // a group works in parts only if it has several partitions
 			p.Topics[0].Partitions = max(p.Topics[0].Partitions, metastore.Groups+1)
 		}
 	}
+}
+
+// spoilIndexesSometimes is for a plan with small limits, whose short logs get a saved index.
+func spoilIndexesSometimes(seed uint64, p *plan) {
+	p.SpoilsIndex = p.note(spoiledIndex, derive(seed, "spoiled indexes", 3) > 0)
 }
 
 // setUpNode is like setUp for what only a single node has.
@@ -219,6 +226,7 @@ func setUpNode(seed uint64, p *plan) {
 	}
 	if p.note(tightLimits, derive(seed, "small limits", 3) == 0) {
 		p.LimitDivisor = [...]int{1 << 10, 1 << 14}[derive(seed, "divisor", 2)]
+		spoilIndexesSometimes(seed, p)
 	}
 	if derive(seed, "eviction", 2) == 0 && p.FaultGap > 0 {
 		p.Evict = 250_000 // what a failed sync has left in memory vanishes in mid-recovery

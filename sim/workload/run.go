@@ -139,23 +139,25 @@ func (r *Result) Faults() int {
 
 // run is the state of one simulation.
 type run struct {
-	w           *sim.World
-	e           *env.Env // the environment outside the simulated machines
-	plan        plan
-	messages    *check.Messages
-	recorders   []*recorder // one for a cluster, and otherwise one for each node
-	promises    history.Tally
-	throttles   *check.Limits // see limitChecker
-	nodes       []*node
-	cluster     *clusterRun   // nil in the workloads that only have single nodes
-	service     *serviceRun   // nil without durable leases, order or a steady load
-	checkers    []*check.Node // of all volumes that ever existed
-	verdict     check.Verdict
-	spending    spending
-	stopping    bool // the traffic has ended
-	draining    bool // the faults have ended
-	drained     bool // no message is left
-	worn        bool // a file has been damaged at rest
+	w         *sim.World
+	e         *env.Env // the environment outside the simulated machines
+	plan      plan
+	messages  *check.Messages
+	recorders []*recorder // one for a cluster, and otherwise one for each node
+	promises  history.Tally
+	throttles *check.Limits // see limitChecker
+	nodes     []*node
+	cluster   *clusterRun   // nil in the workloads that only have single nodes
+	service   *serviceRun   // nil without durable leases, order or a steady load
+	checkers  []*check.Node // of all volumes that ever existed
+	verdict   check.Verdict
+	spending  spending
+	stopping  bool // the traffic has ended
+	draining  bool // the faults have ended
+	drained   bool // no message is left
+	worn      bool // a file has been damaged at rest
+	// seenIndexes holds the earlier contents of saved indexes, for spoilIndexes.
+	seenIndexes [][]byte
 	over        bool // the run ended early, see endEarly
 	clients     *env.Group
 	stops       int

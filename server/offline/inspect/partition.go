@@ -50,6 +50,8 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 			x.orphan(d, c)
 		case c.Kind == KindLog:
 			logs = append(logs, c)
+		case c.Name == segment.ActiveIndexFile:
+			x.indexFile(d, c) // it proves nothing about the segments
 		case c.Kind == KindIndex:
 			index := x.indexFile(d, c)
 			x.checkSuccessor(c, index, newest)

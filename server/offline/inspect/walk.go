@@ -99,7 +99,7 @@ func kindOfFile(name string) Kind {
 		return KindWAL
 	case isLog:
 		return KindLog
-	case isIndex:
+	case isIndex || name == segment.ActiveIndexFile:
 		return KindIndex
 	case strings.HasSuffix(name, tmpSuffix) || name == "next-segment.prep":
 		return KindLeftover
