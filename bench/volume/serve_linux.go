@@ -31,7 +31,7 @@ func Serve(dir string, m Model, use func()) (err error) {
 	if os.Geteuid() != 0 {
 		return errors.New("a modelled volume needs root, to mount a loop device")
 	}
-	runtime.GOMAXPROCS(16) // a sleeping write must not keep the next from being read
+	runtime.GOMAXPROCS(16) // a sleeping request must not keep the next from being read
 	img := &image{began: time.Now()}
 	img.data, err = unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE,
 		unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
@@ -60,7 +60,7 @@ func Serve(dir string, m Model, use func()) (err error) {
 	}
 	// These outlast the image, and the device's next user may depend on its flushes.
 	for name, value := range map[string]string{
-		"write_cache": "write through", "max_sectors_kb": strconv.Itoa(maxWrite >> 10),
+		"write_cache": "write through", "max_sectors_kb": strconv.Itoa(maxRequest >> 10),
 	} {
 		path := filepath.Join("/sys/block", filepath.Base(device), "queue", name)
 		old, err := os.ReadFile(path)
@@ -105,7 +105,7 @@ func (m *image) mount(dir string) (*fuse.Server, error) {
 		AttrTimeout: new(time.Hour),
 		MountOptions: fuse.MountOptions{
 			DirectMountStrict: true, AllowOther: true, DisableXAttrs: true,
-			MaxWrite: maxWrite, MaxBackground: 512, ExtraCapabilities: fuse.CAP_ASYNC_DIO,
+			MaxWrite: maxRequest, MaxBackground: 512, ExtraCapabilities: fuse.CAP_ASYNC_DIO,
 		},
 		OnAdd: func(ctx context.Context) {
 			root.AddChild("image", root.NewPersistentInode(ctx, m, fs.StableAttr{}), false)
@@ -123,20 +123,25 @@ func (m *image) Open(context.Context, uint32) (fs.FileHandle, uint32, syscall.Er
 }
 
 func (m *image) Read(_ context.Context, _ fs.FileHandle, p []byte, at int64) (fuse.ReadResult, syscall.Errno) {
-	return fuse.ReadResultData(p[:copy(p, m.data[at:])]), 0
+	return fuse.ReadResultData(p[:m.transfer(p, m.data[at:])]), 0
 }
 
 func (m *image) Write(_ context.Context, _ fs.FileHandle, p []byte, at int64) (uint32, syscall.Errno) {
+	return uint32(m.transfer(m.data[at:], p)), 0
+}
+
+// transfer is like copy, but takes as long as the model says.
+func (m *image) transfer(to, from []byte) int {
 	due := time.Since(m.began)
 	if t := m.throttle.Load(); t != nil {
-		due += t.delay(due, len(p))
+		due += t.delay(due, min(len(to), len(from)))
 	}
-	n := copy(m.data[at:], p)
+	n := copy(to, from)
 	// Go's timers would add up to a millisecond.
 	for left := due - time.Since(m.began); left > 0; left = due - time.Since(m.began) {
 		_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(left))), nil) // fails only if interrupted
 	}
-	return uint32(n), 0
+	return n
 }
 
 func (m *image) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno { return 0 }

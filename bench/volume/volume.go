@@ -1,9 +1,10 @@
 // Package volume models a cloud provider's block storage, so that a machine with a fast local disk
 // can measure what most deployments run on.
 //
-// The volume is journaled ext4 on a loop device, whose image is in memory behind FUSE. Each write
-// takes a fixed time, and writes overlap up to a cap on their number and their bytes. As in the
-// cloud there is no volatile cache, and so no flush. Reads are free.
+// The volume is journaled ext4 on a loop device, whose image is in memory behind FUSE. Each read
+// and write takes a fixed time, and they overlap up to a cap on their number and their bytes, which
+// reads and writes share. As in the cloud there is no volatile cache, and so no flush. A read that
+// the page cache serves never reaches the volume, and is free.
 //
 // This package is not a stable API.
 package volume
@@ -16,16 +17,16 @@ import (
 
 // Model describes a volume.
 type Model struct {
-	Latency time.Duration // of each write
-	IOPS    int           // writes per second
+	Latency time.Duration // of each read and write
+	IOPS    int           // reads and writes per second
 }
 
-// Default is the baseline of AWS's gp3, as are bytesPerSecond and maxWrite.
+// Default is the baseline of AWS's gp3, as are bytesPerSecond and maxRequest.
 var Default = Model{Latency: time.Millisecond, IOPS: 3000}
 
 const (
 	bytesPerSecond = 125e6
-	maxWrite       = 256 << 10
+	maxRequest     = 256 << 10
 	// burst is how much unused capacity a volume saves up.
 	burst = 20 * time.Millisecond
 )
@@ -42,23 +43,24 @@ func (m Model) Validate() error {
 }
 
 func (m Model) String() string {
-	return fmt.Sprintf("a modelled volume (%v per write, %d IOPS, %v MB/s)", m.Latency, m.IOPS, bytesPerSecond/1e6)
+	return fmt.Sprintf("a modelled volume (%v per read or write, %d IOPS, %v MB/s)",
+		m.Latency, m.IOPS, bytesPerSecond/1e6)
 }
 
-// throttle decides when writes complete. It is safe for concurrent use.
+// throttle decides when requests complete. It is safe for concurrent use.
 type throttle struct {
 	Model
 
 	mu sync.Mutex
-	// The writes so far have used up each of the two caps until this time.
-	writes, bytes time.Duration
+	// The requests so far have used up each of the two caps until this time.
+	requests, bytes time.Duration
 }
 
-// delay returns how long a write of size bytes takes that arrives at now.
+// delay returns how long a request of size bytes takes that arrives at now.
 func (t *throttle) delay(now time.Duration, size int) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.writes = max(t.writes, now-burst) + time.Second/time.Duration(t.IOPS)
+	t.requests = max(t.requests, now-burst) + time.Second/time.Duration(t.IOPS)
 	t.bytes = max(t.bytes, now-burst) + time.Second*time.Duration(size)/bytesPerSecond
-	return max(now, t.writes, t.bytes) - now + t.Latency
+	return max(now, t.requests, t.bytes) - now + t.Latency
 }

@@ -21,8 +21,10 @@ func (a *app) offerVolume(c *cobra.Command) *cobra.Command {
 	f := c.Flags()
 	f.BoolVar(&a.modelled, "volume", false,
 		"measure on a modelled cloud volume in memory, instead of the disk; needs Linux and root")
-	f.DurationVar(&a.model.Latency, "volume-latency", volume.Default.Latency, "time per write; implies --volume")
-	f.IntVar(&a.model.IOPS, "volume-iops", volume.Default.IOPS, "writes per second; implies --volume")
+	f.DurationVar(&a.model.Latency, "volume-latency", volume.Default.Latency,
+		"time per read or write; implies --volume")
+	f.IntVar(&a.model.IOPS, "volume-iops", volume.Default.IOPS,
+		"reads and writes per second; implies --volume")
 	c.PreRunE = func(*cobra.Command, []string) error {
 		a.modelled = a.modelled || f.Changed("volume-latency") || f.Changed("volume-iops")
 		return a.model.Validate()
