@@ -24,21 +24,36 @@ func processCPU(pid int) (time.Duration, bool) {
 // that have exited.
 func TreeCPU(pids ...int) (sum time.Duration) {
 	const tick = 10 * time.Millisecond // USER_HZ is 100 on every architecture that Go supports
-	all, _ := procfs.AllProcs()
-	children := map[int][]int{}
-	exited := map[int]time.Duration{} // CPU time of the children that a process has waited for
-	for _, p := range all {
-		if s, err := p.Stat(); err == nil {
-			children[s.PPID] = append(children[s.PPID], s.PID)
-			exited[s.PID] = time.Duration(s.CUTime+s.CSTime) * tick
-		}
-	}
-	for todo := slices.Clone(pids); len(todo) > 0; todo = todo[1:] {
-		own, _ := processCPU(todo[0])
-		sum += own + exited[todo[0]]
-		todo = append(todo, children[todo[0]]...)
+	for _, p := range processTree(pids) {
+		own, _ := processCPU(p.PID)
+		sum += own + time.Duration(p.stat.CUTime+p.stat.CSTime)*tick // the children it has waited for
 	}
 	return sum
+}
+
+type process struct {
+	procfs.Proc
+	stat procfs.ProcStat
+}
+
+// processTree returns those of the given processes that exist, and all their descendants.
+func processTree(pids []int) (tree []process) {
+	all, _ := procfs.AllProcs()
+	children := map[int][]process{}
+	for _, p := range all {
+		stat, err := p.Stat()
+		switch {
+		case err != nil: // it has exited
+		case slices.Contains(pids, p.PID):
+			tree = append(tree, process{p, stat})
+		default:
+			children[stat.PPID] = append(children[stat.PPID], process{p, stat})
+		}
+	}
+	for i := 0; i < len(tree); i++ {
+		tree = append(tree, children[tree[i].PID]...)
+	}
+	return tree
 }
 
 // OwnCPU returns the CPU time of this process.
