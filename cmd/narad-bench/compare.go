@@ -23,7 +23,9 @@ func (a *app) compareCommand() *cobra.Command {
 		Long: `Run the same workloads against Narad and against each of Redis, NATS JetStream, RabbitMQ and
 PostgreSQL that is installed. Every system syncs a message to disk before confirming it, and is used
 through its standard Go client, as its documentation recommends. Redis runs twice: plain, and with
-concurrent calls pipelined. The systems take turns, each run on a new server under --dir.
+concurrent calls pipelined. Both read all their streams in one call, so the workload topics also has
+redis-per-stream, which is pipelined and reads each stream by itself. The systems take turns, each
+run on a new server under --dir.
 
 With --nodes 3, Narad and NATS run with one copy of each message. Narad, NATS and RabbitMQ also run
 with three, as narad-replicated, nats-replicated and rabbitmq-replicated.
