@@ -22,6 +22,7 @@ func options(t *testing.T) Options {
 	return Options{
 		Systems: Systems(), Workloads: Workloads(), Clients: []int{16}, Duration: time.Second,
 		Rates: []int{500}, Queues: 100, Rounds: 3, Nodes: 1, Progress: t.Logf,
+		Restart: RestartOptions{Partitions: 3, StoredMiB: 1, MessageKiB: 32, Rate: 1000, GiveUpAfter: time.Second},
 	}
 }
 
@@ -42,14 +43,16 @@ func TestOnlyNaradBenchLinksTheClients(t *testing.T) {
 func TestValidate(t *testing.T) {
 	require.NoError(t, options(t).Validate())
 	for flag, spoil := range map[string]func(*Options){
-		"--systems":   func(o *Options) { o.Systems = []string{"kafka"} },
-		"--workloads": func(o *Options) { o.Workloads = []string{flow, flow} },
-		"--clients":   func(o *Options) { o.Clients = []int{1, 0} },
-		"--duration":  func(o *Options) { o.Duration = time.Millisecond },
-		"--rates":     func(o *Options) { o.Rates = []int{-1} },
-		"--queues":    func(o *Options) { o.Queues = 0 },
-		"--rounds":    func(o *Options) { o.Rounds = 0 },
-		"--nodes":     func(o *Options) { o.Nodes = 2 },
+		"--systems":     func(o *Options) { o.Systems = []string{"kafka"} },
+		"--workloads":   func(o *Options) { o.Workloads = []string{flow, flow} },
+		"--clients":     func(o *Options) { o.Clients = []int{1, 0} },
+		"--duration":    func(o *Options) { o.Duration = time.Millisecond },
+		"--rates":       func(o *Options) { o.Rates = []int{-1} },
+		"--queues":      func(o *Options) { o.Queues = 0 },
+		"--rounds":      func(o *Options) { o.Rounds = 0 },
+		"--nodes":       func(o *Options) { o.Nodes = 2 },
+		"--restart-mib": func(o *Options) { o.Restart.StoredMiB = 0 },
+		"on one node":   func(o *Options) { o.Nodes, o.Workloads = 3, []string{Restart} },
 	} {
 		o := options(t)
 		spoil(&o)

@@ -77,6 +77,10 @@ func startNATS(g *servers, path string) (connect, error) {
 		}
 		producers, consumers := map[string][]int{}, map[string][]int{}
 		for _, name := range g.queues {
+			if g.existing { // only a single node is restarted
+				producers[name], consumers[name] = []int{0}, []int{0}
+				continue
+			}
 			// A cluster refuses or ignores requests until it has elected a leader.
 			err := g.await(p, func() (err error) {
 				producers[name], consumers[name], err = admin.create(ctx, name, g.copies, s.Mode)
@@ -201,7 +205,7 @@ func (q *natsQueue) subscribe(ctx context.Context, js jetstream.JetStream, strea
 }
 
 func (q *natsQueue) Produce(ctx context.Context, payload []byte) error {
-	stream := q.streams.any()
+	stream := q.streams.pick(payload)
 	nodes := q.producers[stream]
 	_, err := q.nodes[nodes[q.turn.Add(1)%uint32(len(nodes))]].Publish(ctx, stream, payload)
 	return err

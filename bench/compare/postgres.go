@@ -69,8 +69,12 @@ func findPostgres(dir string) (system, error) {
 // initPostgres creates the data directory and returns the password of the user "bench". Without a
 // password, any local user could run programs through the server.
 func initPostgres(g *servers, initdb string) (password string, err error) {
-	password = rand.Text()
 	file := filepath.Join(g.dir, "password")
+	if g.existing {
+		saved, err := os.ReadFile(file)
+		return string(saved), err
+	}
+	password = rand.Text()
 	err = os.WriteFile(file, []byte(password), 0o600)
 	if err == nil && g.user != 0 {
 		err = errors.Join(os.Chown(g.dir, nobody, nobody), os.Chown(file, nobody, nobody))
@@ -114,7 +118,9 @@ func startPostgres(g *servers, path string) (connect, error) {
 			return err
 		}
 		defer conn.Close(g.ctx)
-		_, err = conn.Exec(g.ctx, createSQL)
+		if !g.existing {
+			_, err = conn.Exec(g.ctx, createSQL)
+		}
 		return err
 	}
 	return func(ctx context.Context, s load.Spec) (load.Queue, error) {

@@ -68,8 +68,11 @@ func startRabbitMQ(g *servers, path, epmd string) (connect, error) {
 		return nil, err
 	}
 	// The nodes share their home directory, and would race to create this file.
-	if err := os.WriteFile(filepath.Join(g.dir, ".erlang.cookie"), []byte(rand.Text()), 0o400); err != nil {
-		return nil, err
+	if !g.existing {
+		cookie := filepath.Join(g.dir, ".erlang.cookie")
+		if err := os.WriteFile(cookie, []byte(rand.Text()), 0o400); err != nil {
+			return nil, err
+		}
 	}
 
 	var names []string
@@ -209,7 +212,7 @@ func (q rabbitQueue) subscribe(ctx context.Context, ch *amqp.Channel, name strin
 func (q rabbitQueue) Produce(ctx context.Context, payload []byte) error {
 	ch := <-q.channels
 	defer func() { q.channels <- ch }()
-	confirmation, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", q.names.any(), false, false,
+	confirmation, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", q.names.pick(payload), false, false,
 		amqp.Publishing{DeliveryMode: amqp.Persistent, Body: payload})
 	if err != nil {
 		return err

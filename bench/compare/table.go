@@ -138,9 +138,5 @@ func (o Options) section(systems []system, samples []Sample) report.Section {
 			"message, as the whole disk counts them, and writes include the requests for a flush. In " +
 			"every run with consumers, each confirmed message was delivered exactly once.",
 	}
-	for _, sys := range systems {
-		s.Notes = append(s.Notes, fmt.Sprintf("%s %s: %s Produce: %s Ack: %s",
-			sys.name, sys.version, sys.settings, sys.produce, sys.ack))
-	}
 	return s
 }

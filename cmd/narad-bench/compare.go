@@ -43,17 +43,24 @@ Workloads, with 1 KiB messages unless noted:
   keyed    as tracked, and Narad's messages have 1,000 keys; runs only if named
   ordered  as keyed, and Narad's topic is ordered; runs only if named
   limited  as tracked, with a concurrency that is never reached; runs only if named
+  restart  the fleet's first seconds after a start with empty logs, and with full ones after a stop
+           and after a kill; runs only if named, and takes about 9 GB of disk for each system
 
 The command looks for redis-server, nats-server, rabbitmq-server and postgres in PATH and where
 Debian installs them. It does not touch servers that are already running.`,
 		Example: `  narad-bench compare
   narad-bench compare --systems narad,redis --workloads produce --clients 16,64 --duration 3s
   narad-bench compare --systems narad --narad ./new --narad ./old
+  narad-bench compare --systems narad,redis-pipelined --workloads restart --rounds 5
   sudo narad-bench compare --volume --workloads fleet
   narad-bench compare --nodes 3 --systems narad-replicated,nats-replicated`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if a.quick {
 				o.Rounds, o.Duration, o.Queues = 1, compare.MinDuration, min(o.Queues, 4)
+				o.Restart.StoredMiB, o.Restart.GiveUpAfter = 1, 2*compare.MinDuration
+				if !cmd.Flags().Changed("workloads") && o.Nodes == 1 {
+					o.Workloads = append(o.Workloads, compare.Restart) // it is small enough now
+				}
 			}
 			if err := o.Validate(); err != nil {
 				return err
@@ -69,11 +76,11 @@ Debian installs them. It does not touch servers that are already running.`,
 			// After an interrupt the command must not exit until Run has stopped its servers.
 			ctx := cmd.Context()
 			return a.report(context.WithoutCancel(ctx), "compare", func(dir string) ([]report.Section, error) {
-				s, err := compare.Run(ctx, dir, o)
+				sections, err := compare.Run(ctx, dir, o)
 				if ctx.Err() != nil {
 					err = errStopped
 				}
-				return []report.Section{s}, err
+				return sections, err
 			})
 		},
 	}
@@ -82,7 +89,15 @@ Debian installs them. It does not touch servers that are already running.`,
 	f.StringSliceVar(&o.Workloads, "workloads", compare.Workloads(), "workloads to run")
 	f.IntSliceVar(&o.Clients, "clients", []int{1, 16, 64, 256}, "numbers of producers, in produce and flow")
 	f.IntSliceVar(&o.Rates, "rates", []int{500, 1000, 0}, "messages per second, in fleet; 0 is as fast as possible")
-	f.IntVar(&o.Queues, "queues", 100, "number of queues, in fleet")
+	f.IntVar(&o.Queues, "queues", 100, "number of queues, in fleet and restart")
+	f.IntVar(&o.Restart.Partitions, "restart-partitions", 3, "partitions of each queue, in restart")
+	f.IntVar(&o.Restart.StoredMiB, "restart-mib", 16, "MiB stored in each partition before a restart")
+	f.IntVar(&o.Restart.MessageKiB, "restart-message-kib", 32, "size of those stored messages")
+	f.IntVar(&o.Restart.Rate, "restart-rate", 1000, "messages per second after a restart")
+	f.BoolVar(&o.Restart.Cold, "restart-cold", true,
+		"evict the server's files from the page cache before a restart")
+	f.DurationVar(&o.Restart.GiveUpAfter, "restart-limit", 2*time.Minute,
+		"how long to wait for a normal latency after a restart")
 	f.DurationVar(&o.Duration, "duration", 4*time.Second, "measured time of each run")
 	f.IntVar(&o.Rounds, "rounds", 3, "number of runs behind each median")
 	f.IntVar(&o.Nodes, "nodes", 1, "number of servers, 1 or 3")

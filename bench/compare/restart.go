@@ -1,0 +1,380 @@
+package compare
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"narad/bench/load"
+	"narad/bench/report"
+)
+
+// The workload restart shows a server that has been running for a week: its logs are full of acked
+// messages, and it starts again under a fleet's load.
+//
+// Filling takes long, so each system keeps its data from round to round. That must not flatter the
+// start after a kill, since a server may have saved an index at its last start or stop. So the
+// process that is killed has written everything in the first round, and a part in each later one.
+
+// RestartOptions describe the workload restart. Its number of queues is [Options.Queues].
+type RestartOptions struct {
+	Partitions  int           // of each of Narad's topics; other systems store as much per queue
+	StoredMiB   int           // in each partition
+	MessageKiB  int           // size of the stored messages
+	Rate        int           // of the load, in messages per second
+	Cold        bool          // evict the server's files from the page cache before each start
+	GiveUpAfter time.Duration // longest load while waiting for a normal latency
+}
+
+func (o RestartOptions) validate() error {
+	switch {
+	case o.Partitions < 1:
+		return fmt.Errorf("--restart-partitions is %d, but must be at least 1", o.Partitions)
+	case o.StoredMiB < 1:
+		return fmt.Errorf("--restart-mib is %d, but must be at least 1", o.StoredMiB)
+	case o.MessageKiB < 1 || o.MessageKiB > 512:
+		return fmt.Errorf("--restart-message-kib is %d, but must be from 1 to 512", o.MessageKiB)
+	case o.Rate < 100 || o.Rate > 10_000:
+		return fmt.Errorf("--restart-rate is %d, but must be from 100 to 10000", o.Rate)
+	case o.GiveUpAfter < MinDuration:
+		return fmt.Errorf("--restart-limit is %v, but must be at least %v", o.GiveUpAfter, MinDuration)
+	}
+	return nil
+}
+
+// The rows of the workload restart.
+const (
+	withEmptyLogs = "with empty logs"
+	afterStop     = "after a stop"
+	afterKill     = "after a kill"
+)
+
+const (
+	// topUpDivisor divides the first fill into what is written before each later kill.
+	topUpDivisor = 5
+	fillBacklog  = 1024    // messages
+	loadBacklog  = 1 << 16 // messages; only a server that delivers nothing for long reaches it
+	loadBytes    = 1024    // of each message
+)
+
+// RestartSample is the result of one restart. Its durations count from the start of the process.
+type RestartSample struct {
+	System string `json:"system"`
+	Row    string `json:"row"`
+	Round  int    `json:"round"`        // from 1
+	Stored int64  `json:"stored_bytes"` // payloads written before the restart
+
+	Read      load.Reads `json:"read"`        // until every queue had delivered
+	ReadByEnd load.Reads `json:"read_by_end"` // until the load ended, to show deferred reads
+
+	Ready    time.Duration `json:"ready_ns"` // the clients are open, and the load begins
+	Normal   time.Duration `json:"normal_ns"`
+	GaveUp   bool          `json:"gave_up,omitempty"` // Normal is only the end of the load
+	FirstP50 time.Duration `json:"first_p50_ns"`      // of the load's first second
+	UsualP50 time.Duration `json:"usual_p50_ns"`      // of the last second of the row withEmptyLogs
+}
+
+// restarts measures the workload restart. A system that fails is left out of the later rounds,
+// because the state of its data is unknown.
+func (o Options) restarts(
+	ctx context.Context, dir string, systems []system,
+) (samples []RestartSample, failed []error) {
+	dir = filepath.Join(dir, Restart)
+	defer func() {
+		if err := os.RemoveAll(dir); err != nil {
+			failed = append(failed, err)
+		}
+	}()
+	var subjects []*restartSubject
+	for i, s := range systems {
+		if s.runs(row{workload: Restart}) {
+			subjects = append(subjects, newRestartSubject(o, s, filepath.Join(dir, fmt.Sprint(i))))
+		}
+	}
+	o.Progress("restarts: each system stores %s, and a further %s in each later round",
+		report.Bytes(float64(o.firstFill())), report.Bytes(float64(o.firstFill()/topUpDivisor)))
+	for round := range o.Rounds {
+		for i := range subjects {
+			s := subjects[(i+round)%len(subjects)] // each round starts with another system
+			if s.failed {
+				continue
+			}
+			err := s.runRound(ctx)
+			if err != nil && ctx.Err() == nil {
+				s.failed = true
+				failed = append(failed, fmt.Errorf("%s, %s, round %d: %w", s.name, Restart, round+1, err))
+				o.Progress("%s", firstLine(failed[len(failed)-1]))
+			}
+		}
+	}
+	for _, s := range subjects {
+		samples = append(samples, s.samples...)
+	}
+	return samples, failed
+}
+
+// firstFill returns how many bytes each system stores before its first restart.
+func (o Options) firstFill() int64 {
+	return int64(o.Queues) * int64(o.Restart.Partitions) * int64(o.Restart.StoredMiB) << 20
+}
+
+// restartSubject is a system with the data that it keeps from round to round.
+type restartSubject struct {
+	system
+	o           Options
+	empty, full dataset
+	round       int           // from 1
+	usual       time.Duration // this round's UsualP50
+	samples     []RestartSample
+	failed      bool
+}
+
+// dataset is a server's directory.
+type dataset struct {
+	dir     string
+	created bool  // it has the queues
+	stored  int64 // bytes of payloads
+}
+
+func newRestartSubject(o Options, s system, dir string) *restartSubject {
+	return &restartSubject{
+		system: s, o: o,
+		empty: dataset{dir: filepath.Join(dir, "empty")}, full: dataset{dir: filepath.Join(dir, "full")},
+	}
+}
+
+// runRound measures each row once. No server runs afterwards, and the last one of each dataset was
+// stopped cleanly.
+func (s *restartSubject) runRound(ctx context.Context) error {
+	s.round++
+	type step struct {
+		data *dataset
+		use  func(*session) error
+	}
+	steps := []step{
+		{&s.empty, s.measureBaseline},
+		{&s.full, func(r *session) error { // the same process then writes, to save a start
+			if err := s.measure(r, afterStop); err != nil {
+				return err
+			}
+			return s.fillAndKill(r, s.o.firstFill()/topUpDivisor)
+		}},
+		{&s.full, func(r *session) error { return s.measure(r, afterKill) }},
+	}
+	if s.round == 1 {
+		steps = []step{
+			{&s.empty, s.touchQueues},
+			{&s.empty, s.measureBaseline},
+			{&s.full, func(r *session) error { return s.fillAndKill(r, s.o.firstFill()) }},
+			{&s.full, func(r *session) error { return s.measure(r, afterKill) }},
+			{&s.full, func(r *session) error { return s.measure(r, afterStop) }},
+		}
+	}
+	for _, step := range steps {
+		if err := s.withServer(ctx, step.data, step.use); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// session is one life of a server, with its clients.
+type session struct {
+	*traffic
+	servers *servers
+	data    *dataset
+	started time.Time
+}
+
+// withServer starts a server on data, calls use, and stops the server cleanly if it still runs.
+func (s *restartSubject) withServer(
+	ctx context.Context, data *dataset, use func(*session) error,
+) (err error) {
+	if err := errors.Join(ctx.Err(), os.MkdirAll(data.dir, 0o711)); err != nil {
+		return err
+	}
+	syncDisks()
+	if s.o.Restart.Cold {
+		if err := load.Evict(data.dir); err != nil {
+			return err
+		}
+	}
+	g := &servers{
+		ctx: ctx, dir: data.dir, nodes: 1, copies: 1, queues: newQueues(s.o.Queues),
+		partitions: s.o.Restart.Partitions, fleet: s.fleets, existing: data.created,
+	}
+	clients, disconnect := context.WithCancel(ctx)
+	defer func() { disconnect(); err = errors.Join(err, g.stop()) }()
+
+	started := time.Now()
+	connect, err := s.start(g)
+	if err != nil {
+		return err
+	}
+	spec := load.Spec{Mode: load.Full, Clients: 2 * fleetProducers, Rate: float64(s.o.Restart.Rate)}
+	q, err := connect(clients, spec)
+	if err != nil {
+		return err
+	}
+	data.created = true
+	if err := use(&session{startTraffic(clients, q, s.o.Queues), g, data, started}); err != nil {
+		return err
+	}
+	disconnect()
+	return g.shutDown()
+}
+
+// period is the unit of time of a restart: a second, except in brief runs.
+func (o Options) period() time.Duration { return min(time.Second, o.Duration) }
+
+// touchQueues sends a message to each partition, so that the baseline has no files to create.
+func (s *restartSubject) touchQueues(r *session) error {
+	next := func(number int) (label, bool) {
+		partition := number / r.queues
+		return label{queue: number % r.queues, partition: partition}, partition < s.o.Restart.Partitions
+	}
+	return r.send(loadBytes, fillBacklog, next, func(label) {})
+}
+
+// fillAndKill stores so many more bytes, and then kills the server under load.
+func (s *restartSubject) fillAndKill(r *session, bytes int64) error {
+	size := s.o.Restart.MessageKiB << 10
+	total := int(bytes / int64(size))
+	// Partitions that all had the same length would all be equally far from their last saved
+	// index, and the result would depend on how that length divides. So they are drawn.
+	next := func(number int) (label, bool) {
+		if number < total && number%max(1, total/4) == 0 {
+			s.progress("filling, %s of %s", report.Bytes(float64(number*size)), report.Bytes(float64(bytes)))
+		}
+		return label{queue: rand.N(r.queues), partition: rand.N(s.o.Restart.Partitions)}, number < total
+	}
+	if err := r.send(size, fillBacklog, next, func(label) {}); err != nil {
+		return err
+	}
+	r.data.stored += int64(total) * int64(size)
+
+	// Within a period, each system has made the acks of the fill durable.
+	var killed bool
+	var killErr error
+	_, err := s.runLoad(r, func(_ *timeline, elapsed time.Duration) bool {
+		if killed = elapsed >= s.o.period(); killed {
+			killErr = r.servers.kill()
+			r.fail(errors.New("killed"))
+		}
+		return killed
+	})
+	if killed {
+		return killErr // the load has failed, as it must
+	}
+	return err
+}
+
+// measureBaseline measures the row withEmptyLogs, whose end gives the round's usual latency.
+func (s *restartSubject) measureBaseline(r *session) error {
+	res, err := s.runLoad(r, func(_ *timeline, elapsed time.Duration) bool { return elapsed >= s.o.Duration })
+	if err != nil {
+		return err
+	}
+	s.usual = res.timeline.p50(s.o.Duration-s.o.period(), s.o.period())
+	s.add(r, withEmptyLogs, res)
+	return nil
+}
+
+// measure runs the load until the latency is normal.
+func (s *restartSubject) measure(r *session, row string) error {
+	res, err := s.runLoad(r, func(t *timeline, elapsed time.Duration) bool {
+		_, normal := t.normalFrom(s.usual, elapsed)
+		return normal || elapsed >= s.o.Restart.GiveUpAfter
+	})
+	if err == nil {
+		s.add(r, row, res)
+	}
+	return err
+}
+
+func (s *restartSubject) add(r *session, row string, res loadResult) {
+	ready := res.began.Sub(r.started)
+	normal, ok := res.timeline.normalFrom(s.usual, res.length)
+	x := RestartSample{
+		System: s.name, Row: row, Round: s.round, Stored: r.data.stored,
+		Read: res.read, ReadByEnd: r.servers.reads(),
+		Ready: ready, Normal: ready + normal, GaveUp: !ok,
+		FirstP50: res.timeline.p50(0, s.o.period()), UsualP50: s.usual,
+	}
+	s.samples = append(s.samples, x)
+	s.progress("%-15s  read %s, first p50 %s, normal after %s", row,
+		report.Bytes(float64(x.Read.Calls)), report.Duration(x.FirstP50), report.Duration(x.Normal))
+}
+
+func (s *restartSubject) progress(format string, args ...any) {
+	s.o.Progress("restart %d/%d  %-15s  %s", s.round, s.o.Rounds, s.name, fmt.Sprintf(format, args...))
+}
+
+// loadResult describes a load whose messages have all been delivered.
+type loadResult struct {
+	timeline *timeline
+	began    time.Time
+	length   time.Duration // of the schedule
+	read     load.Reads    // by the server, until every queue had delivered
+}
+
+// runLoad sends messages on a fixed schedule until enough returns true, which it asks after each
+// window. The first messages go to each queue in turn, and the others to random ones.
+func (s *restartSubject) runLoad(
+	r *session, enough func(t *timeline, elapsed time.Duration) bool,
+) (loadResult, error) {
+	t := &timeline{rate: s.o.Restart.Rate, period: s.o.period()}
+	res := loadResult{timeline: t, began: time.Now()}
+
+	var end atomic.Int64 // the length of the schedule; 0 until it is known
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for window := t.period / windowsPerPeriod; r.ctx.Err() == nil; {
+			res.length += window
+			time.Sleep(res.length - time.Since(res.began))
+			if enough(t, res.length) {
+				break
+			}
+		}
+		end.Store(int64(res.length))
+	})
+
+	// Go's timers fire up to a millisecond late, which is not the server's doing.
+	var overslept sync.Map // by number
+	next := func(number int) (label, bool) {
+		due := t.due(number)
+		if left := due - time.Since(res.began); left > 0 {
+			time.Sleep(left)
+			overslept.Store(number, time.Since(res.began)-due)
+		}
+		if number < r.queues {
+			return label{queue: number, partition: anyPartition}, true
+		}
+		length := time.Duration(end.Load())
+		return label{queue: rand.N(r.queues), partition: anyPartition}, length == 0 || due < length
+	}
+
+	hasDelivered := make([]atomic.Bool, r.queues)
+	var delivering atomic.Int64 // queues
+	err := r.send(loadBytes, loadBacklog, next, func(l label) {
+		latency := time.Since(res.began) - t.due(l.number)
+		if late, ok := overslept.LoadAndDelete(l.number); ok {
+			latency -= late.(time.Duration)
+		}
+		t.record(l.number, latency)
+		if !hasDelivered[l.queue].Swap(true) && delivering.Add(1) == int64(r.queues) {
+			res.read = r.servers.reads()
+		}
+	})
+	watcher.Wait()
+	if err != nil {
+		return loadResult{}, err
+	}
+	return res, nil
+}
