@@ -25,17 +25,19 @@ import (
 // so paths given to narad must be absolute. Besides testscript's own commands, a script has:
 //
 //	serve                 start a node in $DATA, which the following commands talk to
-//	stop                  stop it gracefully
+//	shutdown              stop it gracefully
 //	narad ARG...          run narad, which must succeed
 //	exits STATUS ARG...   run narad, which must exit with that status
 //	await REGEXP ARG...   run narad until its output matches
 //	waiting TOPIC N       wait until N messages are waiting
 //	fail TOPIC TEXT       consume a message, and fail it with that error
 //	flip FILE OFFSET      change one bit
+//
+// A command of testscript hides one of the same name here. Its "stop" ends a script, which passes.
 func TestScripts(t *testing.T) {
 	commands := map[string]func(*testscript.TestScript, bool, []string){}
 	for name, command := range map[string]func(*script, []string){
-		"serve": (*script).serve, "stop": (*script).stop, "narad": (*script).narad,
+		"serve": (*script).serve, "shutdown": (*script).shutdown, "narad": (*script).narad,
 		"exits": (*script).exits, "await": (*script).await, "waiting": (*script).waiting,
 		"fail": (*script).fail, "flip": (*script).flip,
 	} {
@@ -72,7 +74,7 @@ func (s *script) serve([]string) {
 	s.node = n
 }
 
-func (s *script) stop([]string)       { s.Check(s.node.stop()) }
+func (s *script) shutdown([]string)   { s.Check(s.node.stop()) }
 func (s *script) narad(args []string) { s.expect(exitOK, args) }
 func (s *script) exits(args []string) { s.expect(s.number(args[0]), args[1:]) }
 
