@@ -143,8 +143,11 @@ var examples = map[string][]string{
 	"message rm":          {"narad message rm jobs 2-1500-9f3a1c07d2e4b5a6", "narad message rm jobs --id reminder-17"},
 	"message dead-letter": {"narad message dead-letter jobs --key customer-42"},
 	"message redrive":     {"narad message redrive jobs-dead --source jobs --error timeout"},
-	"message export":      {"narad message export jobs -o jobs.jsonl", "narad message export jobs-dead --error timeout"},
-	"message import":      {"narad message import jobs -f jobs.jsonl", "narad message import jobs --dry-run < jobs.jsonl"},
+	"message export": {
+		"narad message export jobs -o jobs.jsonl", "narad message export jobs jobs-dead -o backup",
+		"narad message export jobs-dead --error timeout",
+	},
+	"message import": {"narad message import jobs -f jobs.jsonl", "narad message import jobs --dry-run < jobs.jsonl"},
 
 	"user":         {"narad -u admin user add billing --grant produce:invoices", "narad -u admin user ls"},
 	"user key":     {"narad -u admin user key add billing", "narad -u admin user key ls billing"},

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -26,8 +27,12 @@ const exportLong = `Write a topic's open messages to a file, with one line of JS
 service, and no message is leased. The file has every message that was accepted before the export
 began and is still open when it ends. It may also have some that came or finished in between.
 
-If that cannot be made sure of, because a node is down or a record is corrupt, the command exits
-with status 1 and says why. It then leaves FILE as it was, and writes what it could read to
+With several topics, --output names a directory, which gets a file TOPIC.jsonl for each. Export a
+topic together with its dead-letter topic. A job that dies or is redriven meanwhile is then in at
+least one of the files, whereas two separate exports can both miss it.
+
+If a message may be missing, because a node is down or a record is corrupt, the command exits with
+status 1 and says why. It then leaves each FILE as it was, and writes what it could read to
 FILE.incomplete. See docs/operations/backup.md.`
 
 // defaultOutageWait is how long an export or an import waits for a node to restart.
@@ -47,20 +52,30 @@ type exporter struct {
 	output string
 	wait   time.Duration
 
-	client        *client.Client
-	topic         string
-	isFiltered    bool
-	hasParentJobs bool     // the file has the jobs that are still in the topic's parent
-	omissions     []string // why the export may lack messages
+	client     *client.Client
+	names      []string // of the topics
+	isFiltered bool
+	omissions  []string // why the export may lack messages; they apply to all of its topics
+}
+
+// topicExport is the part of an export that writes one topic.
+type topicExport struct {
+	*exporter
+	topic   client.Topic // as it was when the export began
+	w       *messagefile.Writer
+	tempDir string // as in [os.CreateTemp]
+	// marks is nil unless this is the dead-letter topic of another topic of the export. The list of
+	// its open messages then ends at the marks.
+	marks *logMarks
 }
 
 func (a *app) messageExportCommand() *cobra.Command {
 	e := &exporter{app: a}
 	cmd := &cobra.Command{
-		Use:   "export TOPIC",
+		Use:   "export TOPIC...",
 		Short: "Write the messages that have not finished to a file",
 		Long:  exportLong,
-		Args:  args(1, 1, "the name of one topic"),
+		Args:  args(1, math.MaxInt, "the name of a topic"),
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
 			if e.isFiltered, err = e.filter.parse(cmd); err != nil {
 				return err
@@ -68,24 +83,66 @@ func (a *app) messageExportCommand() *cobra.Command {
 			if e.output == "" {
 				return usagef("--output must not be empty")
 			}
+			e.names = names
+			if err := e.checkSeveral(); err != nil {
+				return err
+			}
 			if e.client, err = a.client(); err != nil {
 				return err
 			}
-			e.topic = names[0]
 			ctx, stop := untilInterrupt(cmd.Context())
 			defer stop()
 			return e.run(ctx)
 		},
 	}
 	e.filter.add(cmd)
-	cmd.Flags().StringVarP(&e.output, "output", "o", "-", "the `file` to write, or - for standard output")
+	cmd.Flags().StringVarP(&e.output, "output", "o", "-",
+		"the `file` to write, or - for standard output; a directory for several topics")
 	durationVar(cmd.Flags(), &e.wait, "wait", defaultOutageWait, "how long to wait for a node that is down")
 	return cmd
 }
 
+// checkSeveral rejects what an export of several topics cannot do.
+func (e *exporter) checkSeveral() error {
+	switch {
+	case len(e.names) == 1:
+		return nil
+	case e.output == "-":
+		return usagef("several topics need --output with a directory")
+	case e.isFiltered:
+		return usagef("a filter works with one topic only")
+	}
+	for i, name := range e.names {
+		// Some file systems ignore case.
+		if slices.ContainsFunc(e.names[:i], func(s string) bool { return strings.EqualFold(s, name) }) {
+			return usagef("two of the topics would be written to %s.jsonl", name)
+		}
+	}
+	return nil
+}
+
 func (e *exporter) run(ctx context.Context) error {
+	var topics []*topicExport
+	for _, name := range e.names {
+		topic, err := e.describe(ctx, name)
+		if err != nil {
+			return err
+		}
+		children := slices.DeleteFunc(slices.Clone(topic.Children), func(child string) bool {
+			return slices.Contains(e.names, child)
+		})
+		if len(children) > 0 {
+			e.note("export %s too: a child has jobs that are finished in its parent",
+				strings.Join(children, " and "))
+		}
+		topics = append(topics, &topicExport{exporter: e, topic: topic})
+	}
+	if len(topics) > 1 {
+		return e.writeDirectory(ctx, topics)
+	}
+
 	if e.output == "-" || e.output == "/dev/stdout" { // the shell may have opened a file for it
-		return e.writeStream(ctx, e.stdout)
+		return topics[0].writeStream(ctx, e.stdout)
 	}
 	// A rename would replace a pipe or a device, instead of writing to it.
 	if info, err := os.Stat(e.output); err == nil && !info.Mode().IsRegular() {
@@ -93,46 +150,96 @@ func (e *exporter) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(e.writeStream(ctx, f), f.Close())
+		return errors.Join(topics[0].writeStream(ctx, f), f.Close())
 	}
-	return e.writeFile(ctx)
+	return e.writeFiles(ctx, topics, []string{e.output})
 }
 
-func (e *exporter) writeStream(ctx context.Context, out io.Writer) error {
-	count, err := e.write(ctx, out, "")
-	if err != nil {
+func (e *exporter) describe(ctx context.Context, name string) (topic client.Topic, _ error) {
+	err := e.retryOutage(ctx, e.wait, func() (err error) {
+		topic, err = e.client.Topic(ctx, name)
 		return err
-	}
-	return e.report(count, "the output")
+	})
+	return topic, err
 }
 
-// writeFile replaces the output only by an export that is whole and durable, since it may be the
-// last good backup.
-func (e *exporter) writeFile(ctx context.Context) error {
-	path := e.output
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		path = target
-	}
-	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, filepath.Base(path)+".tmp-*") // with mode 0600
-	if err != nil {
+func (t *topicExport) writeStream(ctx context.Context, out io.Writer) (err error) {
+	if t.w, err = messagefile.NewWriter(out, t.topic.Name, time.Now()); err != nil {
 		return err
 	}
-	defer os.Remove(f.Name())
-	count, err := e.write(ctx, f, dir)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err := errors.Join(err, f.Close()); err != nil {
+	topics := []*topicExport{t}
+	if err := t.writeTopics(ctx, topics); err != nil {
 		return err
 	}
-	if len(e.omissions) > 0 {
-		path += ".incomplete"
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
+	return t.report(topics, []string{"the output"})
+}
+
+func (e *exporter) writeDirectory(ctx context.Context, topics []*topicExport) error {
+	dir := filepath.Clean(e.output)
+	if err := os.Mkdir(dir, 0o700); err == nil {
+		if err := syncDirectory(filepath.Dir(dir)); err != nil {
+			return err
+		}
+	} else if !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	return errors.Join(syncDirectory(dir), e.report(count, path))
+	var paths []string
+	for _, t := range topics {
+		paths = append(paths, filepath.Join(dir, t.topic.Name+".jsonl"))
+	}
+	return e.writeFiles(ctx, topics, paths)
+}
+
+// writeFiles writes each topic to its path. The files there may be the last good backup, so none is
+// replaced until all the new ones are whole and durable.
+func (e *exporter) writeFiles(ctx context.Context, topics []*topicExport, paths []string) error {
+	var files []*os.File
+	defer func() {
+		for _, f := range files {
+			f.Close()
+			_ = os.Remove(f.Name())
+		}
+	}()
+	began := time.Now()
+	for i, t := range topics {
+		if target, err := filepath.EvalSymlinks(paths[i]); err == nil {
+			paths[i] = target
+		}
+		if info, err := os.Stat(paths[i]); err == nil && !info.Mode().IsRegular() {
+			return fmt.Errorf("%s is not a regular file", paths[i])
+		}
+		t.tempDir = filepath.Dir(paths[i])
+		f, err := os.CreateTemp(t.tempDir, filepath.Base(paths[i])+".tmp-*") // with mode 0600
+		if err != nil {
+			return err
+		}
+		files = append(files, f)
+		if t.w, err = messagefile.NewWriter(f, t.topic.Name, began); err != nil {
+			return err
+		}
+	}
+	if err := e.writeTopics(ctx, topics); err != nil {
+		return err
+	}
+	for _, f := range files {
+		if err := errors.Join(f.Sync(), f.Close()); err != nil {
+			return err
+		}
+	}
+
+	for i, f := range files {
+		if len(e.omissions) > 0 {
+			paths[i] += ".incomplete"
+		}
+		if err := os.Rename(f.Name(), paths[i]); err != nil {
+			return err
+		}
+	}
+	var syncErr error
+	for _, t := range topics {
+		syncErr = errors.Join(syncErr, syncDirectory(t.tempDir))
+	}
+	return errors.Join(syncErr, e.report(topics, paths))
 }
 
 func syncDirectory(path string) error {
@@ -143,76 +250,83 @@ func syncDirectory(path string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-func (e *exporter) report(count int64, name string) error {
-	if len(e.omissions) > 0 {
-		return fmt.Errorf("the export is incomplete: %s\n%s has the %d messages that could be read",
-			strings.Join(e.omissions, "; "), name, count)
+// report says how the export has ended. outputs name where each topic was written.
+func (e *exporter) report(topics []*topicExport, outputs []string) error {
+	if len(e.omissions) == 0 {
+		for _, t := range topics {
+			e.note("exported %d messages from %s", t.w.Messages(), t.topic.Name)
+		}
+		return nil
 	}
-	e.note("exported %d messages from %s", count, e.topic)
-	return nil
+	text := "the export is incomplete: " + strings.Join(e.omissions, "; ")
+	for i, t := range topics {
+		text += fmt.Sprintf("\n%s has the %d messages that could be read", outputs[i], t.w.Messages())
+	}
+	return errors.New(text)
 }
 
-// write writes the export, and returns the number of its messages. After an error, the export has
-// no trailer. tempDir is as in [os.CreateTemp].
-func (e *exporter) write(ctx context.Context, out io.Writer, tempDir string) (int64, error) {
-	began := time.Now()
-	var topic client.Topic
-	err := e.retryOutage(ctx, e.wait, func() (err error) {
-		topic, err = e.client.Topic(ctx, e.topic)
+// omit records a cause for which the export may lack messages of a topic.
+func (e *exporter) omit(topic, cause string) {
+	if len(e.names) > 1 || topic != e.names[0] {
+		cause = topic + ": " + cause
+	}
+	const maxCauses = 20
+	if len(e.omissions) < maxCauses && !slices.Contains(e.omissions, cause) {
+		e.omissions = append(e.omissions, cause)
+	}
+}
+
+// writeMessages writes the topic's open messages, with the pending jobs of a delay child.
+func (t *topicExport) writeMessages(ctx context.Context) error {
+	if t.topic.FanoutDelayMs > 0 {
+		return t.writeDelayChild(ctx)
+	}
+	return t.writeOpen(ctx)
+}
+
+// writeOpen writes the open messages of the topic's own partitions.
+func (t *topicExport) writeOpen(ctx context.Context) error {
+	if t.topic.Ordered {
+		return t.writeInOrder(ctx)
+	}
+	return t.listOpen(ctx, true, t.add)
+}
+
+// visitor gets each message of a list, with a time that is not before the response of its page.
+type visitor func(m *client.OpenMessage, listedAt time.Time) error
+
+// add writes a message that was listed with its whole payload.
+func (t *topicExport) add(m *client.OpenMessage, listedAt time.Time) error {
+	line := messagefile.OpenLine(m, listedAt)
+	encoded, err := line.Encode()
+	if err != nil {
 		return err
-	})
-	if err != nil {
-		return 0, err
 	}
-	if len(topic.Children) > 0 {
-		e.note("export %s too: a child has jobs that are finished in its parent", strings.Join(topic.Children, " and "))
-	}
-	w, err := messagefile.NewWriter(out, e.topic, began)
-	if err != nil {
-		return 0, err
-	}
-	if e.hasJobsInParent(topic) {
-		if err := e.writeJobsInParent(ctx, w, topic); err != nil {
-			return 0, err
-		}
-		e.hasParentJobs = true
-	}
-	if topic.Ordered {
-		err = e.writeInOrder(ctx, w, tempDir)
-	} else {
-		err = e.listLines(ctx, func(_ *client.Message, line []byte) error { return w.Add(line) })
-	}
-	if err != nil {
-		return 0, err
-	}
-	return w.Messages(), w.End(e.omissions)
+	return t.w.Add(encoded)
 }
 
-// listLines lists the whole messages, and passes each to visit with its encoded line.
-func (e *exporter) listLines(ctx context.Context, visit func(*client.Message, []byte) error) error {
-	return e.list(ctx, e.openMessages(true), func(m *client.OpenMessage, listedAt time.Time) error {
-		line := messagefile.OpenLine(m, listedAt)
-		encoded, err := line.Encode()
-		if err != nil {
-			return err
+// listOpen makes one pass over the topic's open messages.
+func (t *topicExport) listOpen(ctx context.Context, whole bool, visit visitor) error {
+	l := listing{topic: t.topic.Name, filter: t.filter.MessageFilter}
+	l.Whole, l.isDelayChild = whole, t.topic.FanoutDelayMs > 0
+	return t.list(ctx, l, func(m *client.OpenMessage, listedAt time.Time) error {
+		if t.marks != nil && m.Message.Offset >= t.marks.offsets[m.Message.Partition] {
+			return nil
 		}
-		return visit(&m.Message, encoded)
+		return visit(m, listedAt)
 	})
 }
 
 // listing says which messages a pass covers, and how far it has got.
 type listing struct {
-	topic  string
-	filter client.MessageFilter
+	topic        string
+	filter       client.MessageFilter
+	isDelayChild bool
 	client.PageOptions
 }
 
-func (e *exporter) openMessages(whole bool) listing {
-	return listing{e.topic, e.filter.MessageFilter, client.PageOptions{Whole: whole}}
-}
-
 // list makes one pass over some messages, and adds what it lacks to e.omissions.
-func (e *exporter) list(ctx context.Context, l listing, visit func(*client.OpenMessage, time.Time) error) error {
+func (e *exporter) list(ctx context.Context, l listing, visit visitor) error {
 	progress := newProgress(e.stderr)
 	defer progress.clear()
 	l.Limit, l.Complete = client.MaxPage, true
@@ -244,7 +358,7 @@ func (e *exporter) nextPage(ctx context.Context, l listing) (page client.Message
 	err := e.retryOutage(ctx, e.wait, func() (err error) {
 		page, err = e.client.ListMessages(ctx, l.topic, l.filter, l.PageOptions)
 		// Once the export is incomplete, waiting for each further page would only prolong it.
-		if causes := e.omissionsOf(page); err == nil && len(causes) > 0 && len(e.omissions) == 0 {
+		if causes := l.omissionsOf(page); err == nil && len(causes) > 0 && len(e.omissions) == 0 {
 			return fmt.Errorf("%w: %s", errPageIncomplete, causes[0])
 		}
 		return err
@@ -252,24 +366,21 @@ func (e *exporter) nextPage(ctx context.Context, l listing) (page client.Message
 	if err != nil && !errors.Is(err, errPageIncomplete) {
 		return page, err
 	}
-	causes := e.omissionsOf(page)
+	causes := l.omissionsOf(page)
 	if page.UnknownErrors > 0 {
 		causes = append(causes, `--error cannot judge failed messages whose errors are not known`)
 	}
-	const maxCauses = 20
 	for _, cause := range causes {
-		if len(e.omissions) < maxCauses && !slices.Contains(e.omissions, cause) {
-			e.omissions = append(e.omissions, cause)
-		}
+		e.omit(l.topic, cause)
 	}
 	return page, nil
 }
 
-func (e *exporter) omissionsOf(page client.MessagePage) []string {
+func (l listing) omissionsOf(page client.MessagePage) []string {
 	causes := slices.Clone(page.Omissions)
 	for _, p := range page.Unavailable {
 		// A delay child takes no produces, so what has yet to arrive is in its parent.
-		if !p.Arriving || !e.hasParentJobs {
+		if !p.Arriving || !l.isDelayChild {
 			causes = append(causes, p.Error())
 		}
 	}
@@ -314,8 +425,8 @@ func isOutage(err error) bool {
 // which skips a job. So a second pass finds each key's first job that is still open. All later jobs
 // of the key were open throughout the first pass, which therefore has them without a gap. The
 // earlier ones have finished, and are left out.
-func (e *exporter) writeInOrder(ctx context.Context, w *messagefile.Writer, tempDir string) error {
-	spool, err := newSpoolFile(tempDir)
+func (t *topicExport) writeInOrder(ctx context.Context) error {
+	spool, err := newSpoolFile(t.tempDir)
 	if err != nil {
 		return err
 	}
@@ -324,12 +435,17 @@ func (e *exporter) writeInOrder(ctx context.Context, w *messagefile.Writer, temp
 	// Keys are kept as hashes, to bound the memory. A collision could only keep a finished job.
 	seed := maphash.MakeSeed()
 	buffered := bufio.NewWriter(spool)
-	err = e.listLines(ctx, func(m *client.Message, line []byte) error {
-		head := spooledLine{maphash.Bytes(seed, m.Key), m.Offset, int64(len(line))}
+	err = t.listOpen(ctx, true, func(m *client.OpenMessage, listedAt time.Time) error {
+		line := messagefile.OpenLine(m, listedAt)
+		encoded, err := line.Encode()
+		if err != nil {
+			return err
+		}
+		head := spooledLine{maphash.Bytes(seed, m.Message.Key), m.Message.Offset, int64(len(encoded))}
 		if err := binary.Write(buffered, binary.BigEndian, head); err != nil {
 			return err
 		}
-		_, err := buffered.Write(line)
+		_, err = buffered.Write(encoded)
 		return err
 	})
 	if err != nil {
@@ -340,7 +456,7 @@ func (e *exporter) writeInOrder(ctx context.Context, w *messagefile.Writer, temp
 	}
 
 	firstOpen := map[uint64]int64{}
-	err = e.list(ctx, e.openMessages(false), func(m *client.OpenMessage, _ time.Time) error {
+	err = t.listOpen(ctx, false, func(m *client.OpenMessage, _ time.Time) error {
 		key := maphash.Bytes(seed, m.Message.Key)
 		if first, found := firstOpen[key]; !found || m.Message.Offset < first {
 			firstOpen[key] = m.Message.Offset
@@ -350,10 +466,10 @@ func (e *exporter) writeInOrder(ctx context.Context, w *messagefile.Writer, temp
 	if err != nil {
 		return err
 	}
-	return copySpooled(w, spool.File, func(l spooledLine) bool {
+	return copySpooled(t.w, spool.File, func(l spooledLine) bool {
 		first, isOpen := firstOpen[l.Key]
 		// An incomplete pass does not show that a job has finished.
-		return len(e.omissions) > 0 || isOpen && l.Offset >= first
+		return len(t.omissions) > 0 || isOpen && l.Offset >= first
 	})
 }
 

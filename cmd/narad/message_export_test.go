@@ -232,14 +232,21 @@ func TestDelayChildIsExportedWithItsPendingJobs(t *testing.T) { // MSG-07
 
 // beforeSecondPage returns the URL of a proxy that calls do when a list asks for its second page.
 func beforeSecondPage(t *testing.T, server string, do func()) string {
-	target, err := url.Parse(server)
-	require.NoError(t, err)
-	proxy := httputil.NewSingleHostReverseProxy(target)
 	var once sync.Once
-	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return beforeEachRequest(t, server, func(r *http.Request) {
 		if r.URL.Query().Get("page_token") != "" {
 			once.Do(do)
 		}
+	})
+}
+
+// beforeEachRequest returns the URL of a proxy that calls do before it passes a request on.
+func beforeEachRequest(t *testing.T, server string, do func(*http.Request)) string {
+	target, err := url.Parse(server)
+	require.NoError(t, err)
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		do(r)
 		proxy.ServeHTTP(w, r)
 	}))
 	t.Cleanup(front.Close)

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"context"
+	"slices"
+)
+
+// Jobs move between a topic and its dead-letter topic in both directions. Whichever of the two is
+// listed first, a job can move from the second to the first in between, and be in neither list. So
+// an export of both takes these steps:
+//
+//  1. Mark the end of each partition of the dead-letter topics.
+//  2. List their open messages below the marks.
+//  3. List the other topics.
+//  4. List all that the dead-letter topics have stored from the marks on, finished or not.
+//
+// A job is accepted by its new topic before it is finished in the old one. If it enters any
+// dead-letter topic after step 1, step 4 has it, however often it has moved since. Otherwise it
+// stays in a dead-letter topic throughout step 2, or it is in its source before step 3 begins, and
+// stays there. This also holds for a dead-letter topic that has several sources, or is itself one.
+
+// writeTopics writes the messages and the trailer of each topic. After an error, a topic may have
+// no trailer.
+func (e *exporter) writeTopics(ctx context.Context, topics []*topicExport) (err error) {
+	var dead, others []*topicExport
+	for _, t := range topics {
+		diesHere := func(source *topicExport) bool { return source.topic.DeadLetterTopic == t.topic.Name }
+		if slices.ContainsFunc(topics, diesHere) {
+			dead = append(dead, t)
+		} else {
+			others = append(others, t)
+		}
+	}
+
+	for _, t := range dead {
+		if t.marks, err = e.markEnds(ctx, t.topic.Name); err != nil {
+			return err
+		}
+	}
+	for _, t := range slices.Concat(dead, others) {
+		if err := t.writeMessages(ctx); err != nil {
+			return err
+		}
+	}
+	for _, t := range dead {
+		removed, err := e.listSince(ctx, t.marks, t.add)
+		if err != nil {
+			return err
+		}
+		for _, gap := range removed {
+			e.omitRemoved(t.topic.Name, gap)
+		}
+	}
+
+	// A job that one file lacks may belong to any of the topics, so all get the same omissions.
+	for _, t := range topics {
+		if err := t.w.End(e.omissions); err != nil {
+			return err
+		}
+	}
+	return nil
+}

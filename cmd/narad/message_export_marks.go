@@ -1,0 +1,137 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"narad/client"
+)
+
+// logMarks is an offset in each partition of a topic. An export notes them early, and later reads
+// what is stored from there on, to find the jobs that have moved while it listed something else.
+type logMarks struct {
+	topic client.Topic // as it was when the offsets were noted
+	// offsets is by partition. One that is added later has no entry, and so is read from its start.
+	offsets map[int]int64
+}
+
+// logGap is the first offset of a partition at which a list of stored messages has found none.
+type logGap struct {
+	partition int
+	offset    int64
+}
+
+// markEnds marks the offset that the next message of each partition will get.
+func (e *exporter) markEnds(ctx context.Context, name string) (*logMarks, error) {
+	topic, err := e.describePartitions(ctx, name)
+	marks := &logMarks{topic: topic, offsets: map[int]int64{}}
+	for _, p := range topic.PartitionStats {
+		marks.offsets[p.Index] = p.HighWatermark
+	}
+	return marks, err
+}
+
+// describePartitions describes a topic once all of its partitions are available. If one stays
+// unavailable, the export is incomplete.
+func (e *exporter) describePartitions(ctx context.Context, name string) (topic client.Topic, _ error) {
+	err := e.retryOutage(ctx, e.wait, func() (err error) {
+		topic, err = e.client.Topic(ctx, name)
+		if err == nil && topic.Partial && len(e.omissions) == 0 {
+			return fmt.Errorf("%w: a partition of %s is unavailable", errPageIncomplete, name)
+		}
+		return err
+	})
+	if err != nil && !errors.Is(err, errPageIncomplete) {
+		return topic, err
+	}
+	for _, p := range topic.PartitionStats {
+		if p.Status != "ok" {
+			e.omit(name, fmt.Sprintf("partition %d is unavailable", p.Index))
+		}
+	}
+	return topic, nil
+}
+
+// listSince lists the messages from the marks on that were accepted before the call, even if they
+// have finished. It returns the gaps at which the topic may have removed some already.
+func (e *exporter) listSince(ctx context.Context, from *logMarks, visit visitor) (removed []logGap, _ error) {
+	name := from.topic.Name
+	// The first page of a complete list waits until all accepted messages are in their partitions,
+	// so that they lie below the ends that are marked next.
+	arrivals := listing{topic: name, filter: client.MessageFilter{All: true}}
+	arrivals.Limit, arrivals.Complete = 1, true
+	if _, err := e.nextPage(ctx, arrivals); err != nil {
+		return nil, err
+	}
+	ends, err := e.markEnds(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+
+	gaps := map[int]int64{}
+	for p := range ends.topic.Partitions {
+		next, end := from.offsets[p], ends.offsets[p]
+		if next >= end {
+			continue
+		}
+		err := e.list(ctx, storedFrom(name, p, next), func(m *client.OpenMessage, listedAt time.Time) error {
+			if m.Message.Offset >= end {
+				return nil
+			}
+			if m.Message.Offset == next { // so it stays at the first gap
+				next++
+			}
+			return visit(m, listedAt)
+		})
+		if err != nil {
+			return nil, err
+		}
+		if next < end {
+			gaps[p] = next
+		}
+	}
+
+	now, err := e.describePartitions(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	e.checkSameLogs(from.topic, now)
+	// A duplicate leaves a gap too, so one counts only if the topic can have removed a message.
+	for _, p := range now.PartitionStats {
+		offset, found := gaps[p.Index]
+		if found && (offset < p.Oldest || from.topic.DeleteAcked || now.DeleteAcked) {
+			removed = append(removed, logGap{p.Index, offset})
+		}
+	}
+	return removed, nil
+}
+
+// storedFrom is a list of a partition's whole messages from an offset on, finished or not.
+func storedFrom(topic string, partition int, offset int64) listing {
+	l := listing{topic: topic, filter: client.MessageFilter{Partition: &partition}}
+	l.Whole, l.StoredFrom = true, &offset
+	return l
+}
+
+// checkSameLogs makes the export incomplete if new messages may have got offsets below the marks. A
+// purge starts the offsets again, and a takeover of a partition with one copy can set them back. A
+// description does not tell a takeover from a move, so both count.
+func (e *exporter) checkSameLogs(before, now client.Topic) {
+	if now.ID != before.ID {
+		e.omit(now.Name, "the topic was purged or replaced during the export")
+		return
+	}
+	for i, p := range before.PartitionStats {
+		if now.Replicas <= 1 && i < len(now.PartitionStats) && now.PartitionStats[i].Owner != p.Owner {
+			e.omit(now.Name, fmt.Sprintf("partition %d has moved during the export", i))
+		}
+	}
+}
+
+func (e *exporter) omitRemoved(topic string, gap logGap) {
+	e.omit(topic, fmt.Sprintf("jobs have moved during the export, and retention or --delete-acked "+
+		"may have removed them from offset %d of partition %d; export again",
+		gap.offset, gap.partition))
+}

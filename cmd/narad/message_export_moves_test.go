@@ -1,0 +1,208 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/client"
+)
+
+// exportRig is a server whose jobs move in the middle of an export.
+type exportRig struct {
+	*processes
+	api *client.Client
+}
+
+func newExportRig(t *testing.T, commands ...string) exportRig {
+	c := newProcesses(t, 1)
+	c.start(c.Nodes...)
+	r := exportRig{c, c.at(c.Nodes[0])}
+	r.run(commands...)
+	return r
+}
+
+func (r exportRig) run(commands ...string) {
+	r.t.Helper()
+	for _, line := range commands {
+		r.command(r.Nodes[0], line, exitOK, "")
+	}
+}
+
+func (r exportRig) server() string { return "--server=" + r.Nodes[0].URL() }
+
+// awaitOpen waits until a topic has that many open messages in its partitions.
+func (r exportRig) awaitOpen(topic string, count int) {
+	r.t.Helper()
+	r.until(func() error {
+		all := client.MessageFilter{All: true}
+		page, err := r.api.ListMessages(r.t.Context(), topic, all, client.PageOptions{})
+		return unless(err == nil && len(page.Messages) == count, page)
+	})
+}
+
+// move has the only job die or be redriven, and waits until it is in the other topic alone.
+func (r exportRig) move(verb, from, to string) {
+	r.t.Helper()
+	r.awaitOpen(from, 1)
+	r.run(fmt.Sprintf("message %s %s --all --yes", verb, from))
+	r.awaitOpen(to, 1)
+	r.awaitOpen(from, 0)
+}
+
+// awaitRemoval waits until a topic stores no message at all.
+func (r exportRig) awaitRemoval(topic string) {
+	r.t.Helper()
+	r.until(func() error {
+		t, err := r.api.Topic(r.t.Context(), topic)
+		return unless(err == nil && reportOf(t).Messages == 0, t)
+	})
+}
+
+// beforeList is what happens before the export asks for a list of a topic.
+type beforeList struct {
+	topic string
+	do    func()
+}
+
+// export runs "message export", and takes each of the steps in turn when its list is asked for.
+func (r exportRig) export(steps []beforeList, args ...string) result {
+	r.t.Helper()
+	left := make(chan beforeList, len(steps))
+	for _, step := range steps {
+		left <- step
+	}
+	proxy := beforeEachRequest(r.t, r.Nodes[0].URL(), func(req *http.Request) {
+		if next := len(steps) - len(left); next < len(steps) {
+			if req.URL.Path == "/v1/topics/"+steps[next].topic+"/messages" {
+				(<-left).do()
+			}
+		}
+	})
+	result := narad("", slices.Concat([]string{"message", "export", "-s", proxy}, args)...)
+	require.Empty(r.t, left, "the export has ended before the last step: %s", result.stderr)
+	return result
+}
+
+// requireJobIsExported exports the topics to a directory, and looks for the job 7 in its files.
+func (r exportRig) requireJobIsExported(steps []beforeList, topics ...string) {
+	r.t.Helper()
+	dir := r.t.TempDir()
+	result := r.export(steps, append(topics, "-o", dir)...)
+	require.Equal(r.t, exitOK, result.status, result.stderr)
+	var numbers []int
+	for _, topic := range topics {
+		text, err := os.ReadFile(filepath.Join(dir, topic+".jsonl"))
+		require.NoError(r.t, err)
+		numbers = append(numbers, numbersOf(r.t, linesOf(r.t, string(text)))...)
+	}
+	require.Contains(r.t, numbers, 7)
+}
+
+func TestExportHasAJobThatMoves(t *testing.T) { // MSG-07
+	for _, kind := range []string{"--tracked", "--ordered"} {
+		// The job is a dead letter when each export begins.
+		start := func(t *testing.T) (_ exportRig, die, redrive func()) {
+			r := newExportRig(t, "topic add orders --max-deliveries=1 --dead-letter=dead "+kind,
+				"pub orders 7 --key=k")
+			die = func() { r.move("dead-letter", "orders", "dead") }
+			die()
+			return r, die, func() { r.move("redrive", "dead", "orders") }
+		}
+		t.Run(kind+" redriven after its source is listed", func(t *testing.T) {
+			r, _, redrive := start(t)
+			r.requireJobIsExported([]beforeList{{"orders", func() {}}, {"dead", redrive}}, "orders", "dead")
+		})
+		t.Run(kind+" redriven before the dead letters are listed", func(t *testing.T) {
+			r, _, redrive := start(t)
+			r.requireJobIsExported([]beforeList{{"dead", redrive}}, "dead", "orders")
+		})
+		t.Run(kind+" leaves each topic before it is listed", func(t *testing.T) {
+			r, die, redrive := start(t)
+			steps := []beforeList{{"dead", redrive}, {"orders", die}, {"dead", redrive}}
+			r.requireJobIsExported(steps, "orders", "dead")
+		})
+	}
+}
+
+// The topic in the middle of a chain is both a source and a dead-letter topic, which two share.
+func TestExportHasAJobThatMovesAlongAChain(t *testing.T) { // MSG-07
+	r := newExportRig(t, "topic add retry --max-deliveries=1 --dead-letter=dead",
+		"topic add orders --max-deliveries=1 --dead-letter=retry",
+		"topic add mail --max-deliveries=1 --dead-letter=retry", "pub retry 7")
+	die := func() { r.move("dead-letter", "retry", "dead") }
+	redrive := func() { r.move("redrive", "dead", "retry") }
+	steps := []beforeList{{"retry", die}, {"dead", redrive}, {"retry", die}, {"dead", redrive}}
+	r.requireJobIsExported(steps, "mail", "retry", "orders", "dead")
+}
+
+func TestExportFailsIfAMovedJobIsGone(t *testing.T) { // MSG-07
+	for cause, remove := range map[string]func(exportRig){
+		"--delete-acked may have removed": func(r exportRig) {
+			r.run("topic edit dead --delete-acked")
+			r.awaitRemoval("dead")
+		},
+		"was purged": func(r exportRig) { r.run("topic purge dead --force") },
+	} {
+		t.Run(cause, func(t *testing.T) {
+			r := newExportRig(t, "topic add orders --max-deliveries=1 --dead-letter=dead", "pub orders 7")
+			dir := t.TempDir()
+			result := r.export([]beforeList{
+				{"orders", func() { r.move("dead-letter", "orders", "dead") }},
+				{"dead", func() { r.move("redrive", "dead", "orders"); remove(r) }},
+			}, "orders", "dead", "-o", dir)
+			require.Equal(t, exitFailed, result.status)
+			require.Contains(t, result.stderr, cause)
+			require.NoFileExists(t, filepath.Join(dir, "orders.jsonl"))
+		})
+	}
+}
+
+func TestOrderedDelayChildIsExportedAndRestored(t *testing.T) { // MSG-07
+	r := newExportRig(t, "topic add orders --ordered", "topic add reminders --ordered")
+	require.NoError(t, r.api.ProduceBatch(t.Context(), "reminders", numberedJobs(0, 3, 1)))
+	r.run("topic attach orders reminders --delay 1h")
+	require.NoError(t, r.api.ProduceBatch(t.Context(), "orders", numberedJobs(3, 6, 1)))
+	r.run("message rm orders --all --yes")
+
+	export := r.export(nil, "reminders")
+	require.Equal(t, exitOK, export.status, export.stderr)
+	r.run("topic purge reminders --force", "topic detach orders reminders --force")
+	restore := narad(export.stdout, "message", "import", "reminders", r.server())
+	require.Contains(t, restore.stderr, "3 paused or delayed messages are due at once")
+	r.run("topic attach orders reminders --delay 1h")
+	require.Equal(t, []int{0, 1, 2, 3, 4, 5}, numbersOf(t, exportedLines(t, r.server(), "reminders")))
+}
+
+// The job arrives after the child was listed. It is then copied, and removed from the parent.
+func TestExportOfOrderedDelayChildFailsIfAJobIsGone(t *testing.T) { // MSG-07
+	r := newExportRig(t, "topic add orders --delete-acked",
+		"topic add reminders --ordered --parent orders --delay 1s")
+	result := r.export([]beforeList{{"orders", func() {
+		r.run("pub orders 7 --key=k", "sub orders --count=1")
+		r.awaitRemoval("orders")
+	}}}, "reminders")
+	require.Equal(t, exitFailed, result.status)
+	require.Contains(t, result.stderr, "orders: jobs have moved during the export")
+}
+
+func TestFilterAppliesToPendingJobs(t *testing.T) { // MSG-07
+	for _, kind := range []string{"--tracked", "--ordered"} {
+		r := newExportRig(t, "topic add orders "+kind, "topic add reminders --parent orders --delay 1h "+kind,
+			"pub orders 1 --key=a --id=one", "pub orders 2 --key=b --id=two")
+		for filter, want := range map[string][]int{
+			"--key=a": {1}, "--id=two": {2}, "--state=delayed": {1, 2},
+			"--state=ready": nil, "--source=mail": nil, "--error=timeout": nil,
+		} {
+			result := r.export(nil, "reminders", filter)
+			require.Equal(t, exitOK, result.status, result.stderr)
+			require.ElementsMatch(t, want, numbersOf(t, linesOf(t, result.stdout)), "%s %s", kind, filter)
+		}
+		require.Contains(t, r.export(nil, "reminders", "--partition=0").stderr, "without --partition")
+	}
+}
