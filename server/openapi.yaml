@@ -200,7 +200,7 @@ paths:
         - {name: page_token, in: query, allowEmptyValue: true, schema: {type: string}}
         - {name: payload, in: query, schema: {type: string, enum: [whole]}, description: "Without it, each payload is cut to 128 bytes."}
         - {name: complete, in: query, schema: {type: boolean, default: false}, description: "Wait for every node to pass on what it has accepted, and report `omissions`. The first page can then take several seconds."}
-        - {name: stored_from, in: query, schema: {type: integer, format: int64}, description: "With `partition`, list its messages from this offset on, even finished ones, as if none had been delivered. An export finds the jobs of a delay child with this."}
+        - {name: stored_from, in: query, schema: {type: integer, format: int64}, description: "With `partition`, list its messages from this offset on, even finished ones, as if none had been delivered. An export finds the jobs of a delay child, and those that were redriven meanwhile, with this."}
       responses:
         "200":
           description: Messages by partition and then by offset.
