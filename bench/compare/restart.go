@@ -127,12 +127,13 @@ func (o Options) firstFill() int64 {
 // restartSubject is a system with the data that it keeps from round to round.
 type restartSubject struct {
 	system
-	o           Options
-	empty, full dataset
-	round       int           // from 1
-	usual       time.Duration // this round's UsualP50
-	samples     []RestartSample
-	failed      bool
+	o       Options
+	dir     string
+	full    dataset
+	round   int           // from 1
+	usual   time.Duration // this round's UsualP50
+	samples []RestartSample
+	failed  bool
 }
 
 // dataset is a server's directory.
@@ -143,41 +144,43 @@ type dataset struct {
 }
 
 func newRestartSubject(o Options, s system, dir string) *restartSubject {
-	return &restartSubject{
-		system: s, o: o,
-		empty: dataset{dir: filepath.Join(dir, "empty")}, full: dataset{dir: filepath.Join(dir, "full")},
-	}
+	return &restartSubject{system: s, o: o, dir: dir, full: dataset{dir: filepath.Join(dir, "full")}}
 }
 
-// runRound measures each row once. No server runs afterwards, and the last one of each dataset was
-// stopped cleanly.
+// runRound measures each row once. No server runs afterwards, and the last one on the full dataset
+// was stopped cleanly.
 func (s *restartSubject) runRound(ctx context.Context) error {
 	s.round++
-	type step struct {
-		data *dataset
-		use  func(*session) error
+	// The last round's load has left messages in these logs.
+	empty := dataset{dir: filepath.Join(s.dir, "empty")}
+	if err := os.RemoveAll(empty.dir); err != nil {
+		return err
 	}
-	steps := []step{
-		{&s.empty, s.measureBaseline},
-		{&s.full, func(r *session) error { // the same process then writes, to save a start
-			if err := s.measure(r, afterStop); err != nil {
-				return err
-			}
-			return s.fillAndKill(r, s.o.firstFill()/topUpDivisor)
-		}},
-		{&s.full, func(r *session) error { return s.measure(r, afterKill) }},
+	if err := s.withServers(ctx, &empty, s.touchQueues, s.measureBaseline); err != nil {
+		return err
 	}
+
+	stopped := func(r *session) error { return s.measure(r, afterStop) }
+	killed := func(r *session) error { return s.measure(r, afterKill) }
 	if s.round == 1 {
-		steps = []step{
-			{&s.empty, s.touchQueues},
-			{&s.empty, s.measureBaseline},
-			{&s.full, func(r *session) error { return s.fillAndKill(r, s.o.firstFill()) }},
-			{&s.full, func(r *session) error { return s.measure(r, afterKill) }},
-			{&s.full, func(r *session) error { return s.measure(r, afterStop) }},
-		}
+		fill := func(r *session) error { return s.fillAndKill(r, s.o.firstFill()) }
+		return s.withServers(ctx, &s.full, fill, killed, stopped)
 	}
-	for _, step := range steps {
-		if err := s.withServer(ctx, step.data, step.use); err != nil {
+	stoppedThenTopUp := func(r *session) error { // in one process, to save a start
+		if err := stopped(r); err != nil {
+			return err
+		}
+		return s.fillAndKill(r, s.o.firstFill()/topUpDivisor)
+	}
+	return s.withServers(ctx, &s.full, stoppedThenTopUp, killed)
+}
+
+// withServers calls withServer for each of uses in turn.
+func (s *restartSubject) withServers(
+	ctx context.Context, data *dataset, uses ...func(*session) error,
+) error {
+	for _, use := range uses {
+		if err := s.withServer(ctx, data, use); err != nil {
 			return err
 		}
 	}
@@ -196,6 +199,7 @@ type session struct {
 func (s *restartSubject) withServer(
 	ctx context.Context, data *dataset, use func(*session) error,
 ) (err error) {
+	// PostgreSQL may run as another user, who must be able to reach its directory.
 	if err := errors.Join(ctx.Err(), os.MkdirAll(data.dir, 0o711)); err != nil {
 		return err
 	}
