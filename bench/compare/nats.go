@@ -115,13 +115,17 @@ func dialNATS(ctx context.Context, g *servers, ports []string) (*natsQueue, erro
 	if g.tls.client != nil {
 		options = append(options, nats.Secure(g.tls.client))
 	}
+	var patience []jetstream.JetStreamOpt
+	if g.existing {
+		patience = append(patience, jetstream.WithDefaultTimeout(startLimit)) // as for Narad
+	}
 	for _, port := range ports {
 		conn, err := nats.Connect(loopback(port), options...)
 		if err != nil {
 			return nil, err
 		}
 		context.AfterFunc(ctx, conn.Close)
-		js, err := jetstream.New(conn)
+		js, err := jetstream.New(conn, patience...)
 		if err != nil {
 			return nil, err
 		}

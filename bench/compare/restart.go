@@ -61,6 +61,7 @@ const (
 	fillBacklog  = 1024    // messages
 	loadBacklog  = 1 << 16 // messages; only a server that delivers nothing for long reaches it
 	loadBytes    = 1024    // of each message
+	ackGrace     = 100 * time.Millisecond
 )
 
 // RestartSample is the result of one restart. Its durations count from the start of the process.
@@ -164,7 +165,9 @@ func (s *restartSubject) runRound(ctx context.Context) error {
 	killed := func(r *session) error { return s.measure(r, afterKill) }
 	if s.round == 1 {
 		fill := func(r *session) error { return s.fillAndKill(r, s.o.firstFill()) }
-		return s.withServers(ctx, &s.full, fill, killed, stopped)
+		// An earlier process creates the queues, because RabbitMQ 3.10 cannot use one again if it
+		// is killed within a second of creating it, as it would be in a brief run.
+		return s.withServers(ctx, &s.full, s.touchQueues, fill, killed, stopped)
 	}
 	stoppedThenTopUp := func(r *session) error { // in one process, to save a start
 		if err := stopped(r); err != nil {
@@ -212,6 +215,7 @@ func (s *restartSubject) withServer(
 	g := &servers{
 		ctx: ctx, dir: data.dir, nodes: 1, copies: 1, queues: newQueues(s.o.Queues),
 		partitions: s.o.Restart.Partitions, fleet: s.fleets, existing: data.created,
+		brief: s.o.Duration == MinDuration,
 	}
 	clients, disconnect := context.WithCancel(ctx)
 	defer func() { disconnect(); err = errors.Join(err, g.stop()) }()
@@ -230,6 +234,9 @@ func (s *restartSubject) withServer(
 	if err := use(&session{startTraffic(clients, q, s.o.Queues), g, data, started}); err != nil {
 		return err
 	}
+	// Some clients ack in the background. Without a server they would lose their last acks, or
+	// retry them for seconds.
+	time.Sleep(ackGrace)
 	disconnect()
 	return g.shutDown()
 }
@@ -237,7 +244,7 @@ func (s *restartSubject) withServer(
 // period is the unit of time of a restart: a second, except in brief runs.
 func (o Options) period() time.Duration { return min(time.Second, o.Duration) }
 
-// touchQueues sends a message to each partition, so that the baseline has no files to create.
+// touchQueues sends a message to each partition, so that a later server finds all the files.
 func (s *restartSubject) touchQueues(r *session) error {
 	next := func(number int) (label, bool) {
 		partition := number / r.queues
