@@ -114,7 +114,8 @@ func (e *exporter) checkSeveral() error {
 	}
 	for i, name := range e.names {
 		// Some file systems ignore case.
-		if slices.ContainsFunc(e.names[:i], func(s string) bool { return strings.EqualFold(s, name) }) {
+		sameFile := func(other string) bool { return strings.EqualFold(other, name) }
+		if slices.ContainsFunc(e.names[:i], sameFile) {
 			return usagef("two of the topics would be written to %s.jsonl", name)
 		}
 	}
@@ -260,7 +261,8 @@ func (e *exporter) report(topics []*topicExport, outputs []string) error {
 	}
 	text := "the export is incomplete: " + strings.Join(e.omissions, "; ")
 	for i, t := range topics {
-		text += fmt.Sprintf("\n%s has the %d messages that could be read", outputs[i], t.w.Messages())
+		text += fmt.Sprintf("\n%s has the %d messages that could be read",
+			outputs[i], t.w.Messages())
 	}
 	return errors.New(text)
 }
@@ -441,7 +443,8 @@ func (t *topicExport) writeInOrder(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		head := spooledLine{maphash.Bytes(seed, m.Message.Key), m.Message.Offset, int64(len(encoded))}
+		key := maphash.Bytes(seed, m.Message.Key)
+		head := spooledLine{key, m.Message.Offset, int64(len(encoded))}
 		if err := binary.Write(buffered, binary.BigEndian, head); err != nil {
 			return err
 		}

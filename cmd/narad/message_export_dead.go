@@ -24,7 +24,7 @@ import (
 func (e *exporter) writeTopics(ctx context.Context, topics []*topicExport) (err error) {
 	var dead, others []*topicExport
 	for _, t := range topics {
-		diesHere := func(source *topicExport) bool { return source.topic.DeadLetterTopic == t.topic.Name }
+		diesHere := func(s *topicExport) bool { return s.topic.DeadLetterTopic == t.topic.Name }
 		if slices.ContainsFunc(topics, diesHere) {
 			dead = append(dead, t)
 		} else {

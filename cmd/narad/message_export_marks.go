@@ -35,7 +35,8 @@ func (e *exporter) markEnds(ctx context.Context, name string) (*logMarks, error)
 
 // describePartitions describes a topic once all of its partitions are available. If one stays
 // unavailable, the export is incomplete.
-func (e *exporter) describePartitions(ctx context.Context, name string) (topic client.Topic, _ error) {
+func (e *exporter) describePartitions(ctx context.Context, name string) (client.Topic, error) {
+	var topic client.Topic
 	err := e.retryOutage(ctx, e.wait, func() (err error) {
 		topic, err = e.client.Topic(ctx, name)
 		if err == nil && topic.Partial && len(e.omissions) == 0 {
@@ -56,7 +57,9 @@ func (e *exporter) describePartitions(ctx context.Context, name string) (topic c
 
 // listSince lists the messages from the marks on that were accepted before the call, even if they
 // have finished. It returns the gaps at which the topic may have removed some already.
-func (e *exporter) listSince(ctx context.Context, from *logMarks, visit visitor) (removed []logGap, _ error) {
+func (e *exporter) listSince(
+	ctx context.Context, from *logMarks, visit visitor,
+) (removed []logGap, _ error) {
 	name := from.topic.Name
 	// The first page of a complete list waits until all accepted messages are in their partitions,
 	// so that they lie below the ends that are marked next.
@@ -76,7 +79,8 @@ func (e *exporter) listSince(ctx context.Context, from *logMarks, visit visitor)
 		if next >= end {
 			continue
 		}
-		err := e.list(ctx, storedFrom(name, p, next), func(m *client.OpenMessage, listedAt time.Time) error {
+		stored := storedFrom(name, p, next)
+		err := e.list(ctx, stored, func(m *client.OpenMessage, listedAt time.Time) error {
 			if m.Message.Offset >= end {
 				return nil
 			}
@@ -123,8 +127,11 @@ func (e *exporter) checkSameLogs(before, now client.Topic) {
 		e.omit(now.Name, "the topic was purged or replaced during the export")
 		return
 	}
+	if now.Replicas > 1 {
+		return
+	}
 	for i, p := range before.PartitionStats {
-		if now.Replicas <= 1 && i < len(now.PartitionStats) && now.PartitionStats[i].Owner != p.Owner {
+		if i < len(now.PartitionStats) && now.PartitionStats[i].Owner != p.Owner {
 			e.omit(now.Name, fmt.Sprintf("partition %d has moved during the export", i))
 		}
 	}

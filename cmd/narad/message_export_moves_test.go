@@ -116,7 +116,8 @@ func TestExportHasAJobThatMoves(t *testing.T) { // MSG-07
 		}
 		t.Run(kind+" redriven after its source is listed", func(t *testing.T) {
 			r, _, redrive := start(t)
-			r.requireJobIsExported([]beforeList{{"orders", func() {}}, {"dead", redrive}}, "orders", "dead")
+			steps := []beforeList{{"orders", func() {}}, {"dead", redrive}}
+			r.requireJobIsExported(steps, "orders", "dead")
 		})
 		t.Run(kind+" redriven before the dead letters are listed", func(t *testing.T) {
 			r, _, redrive := start(t)
@@ -150,7 +151,8 @@ func TestExportFailsIfAMovedJobIsGone(t *testing.T) { // MSG-07
 		"was purged": func(r exportRig) { r.run("topic purge dead --force") },
 	} {
 		t.Run(cause, func(t *testing.T) {
-			r := newExportRig(t, "topic add orders --max-deliveries=1 --dead-letter=dead", "pub orders 7")
+			r := newExportRig(t, "topic add orders --max-deliveries=1 --dead-letter=dead",
+				"pub orders 7")
 			dir := t.TempDir()
 			result := r.export([]beforeList{
 				{"orders", func() { r.move("dead-letter", "orders", "dead") }},
@@ -176,7 +178,8 @@ func TestOrderedDelayChildIsExportedAndRestored(t *testing.T) { // MSG-07
 	restore := narad(export.stdout, "message", "import", "reminders", r.server())
 	require.Contains(t, restore.stderr, "3 paused or delayed messages are due at once")
 	r.run("topic attach orders reminders --delay 1h")
-	require.Equal(t, []int{0, 1, 2, 3, 4, 5}, numbersOf(t, exportedLines(t, r.server(), "reminders")))
+	restored := numbersOf(t, exportedLines(t, r.server(), "reminders"))
+	require.Equal(t, []int{0, 1, 2, 3, 4, 5}, restored)
 }
 
 // The job arrives after the child was listed. It is then copied, and removed from the parent.
@@ -193,7 +196,8 @@ func TestExportOfOrderedDelayChildFailsIfAJobIsGone(t *testing.T) { // MSG-07
 
 func TestFilterAppliesToPendingJobs(t *testing.T) { // MSG-07
 	for _, kind := range []string{"--tracked", "--ordered"} {
-		r := newExportRig(t, "topic add orders "+kind, "topic add reminders --parent orders --delay 1h "+kind,
+		r := newExportRig(t, "topic add orders "+kind,
+			"topic add reminders --parent orders --delay 1h "+kind,
 			"pub orders 1 --key=a --id=one", "pub orders 2 --key=b --id=two")
 		for filter, want := range map[string][]int{
 			"--key=a": {1}, "--id=two": {2}, "--state=delayed": {1, 2},
@@ -201,8 +205,10 @@ func TestFilterAppliesToPendingJobs(t *testing.T) { // MSG-07
 		} {
 			result := r.export(nil, "reminders", filter)
 			require.Equal(t, exitOK, result.status, result.stderr)
-			require.ElementsMatch(t, want, numbersOf(t, linesOf(t, result.stdout)), "%s %s", kind, filter)
+			got := numbersOf(t, linesOf(t, result.stdout))
+			require.ElementsMatch(t, want, got, "%s %s", kind, filter)
 		}
-		require.Contains(t, r.export(nil, "reminders", "--partition=0").stderr, "without --partition")
+		refused := r.export(nil, "reminders", "--partition=0")
+		require.Contains(t, refused.stderr, "without --partition")
 	}
 }
