@@ -206,6 +206,26 @@ func TestAnyActiveIndexIsHarmless(t *testing.T) { // LOG-26
 	})
 }
 
+// Retention seals the newest segment by the age of its first record.
+func TestMisleadingIndexDoesNotHideTheFirstRecord(t *testing.T) { // LOG-26
+	dir, _ := realDir(t)
+	l := open(t, dir, Options{Replica: true})
+	for i := range int64(10) {
+		r := rec(int(i), 10_000)
+		r.CommittedMs = 1000 + i
+		commit(t, l, i, r)
+	}
+	require.NoError(t, l.Close())
+	x, err := ParseIndex(readWhole(t, dir, ActiveIndexFile))
+	require.NoError(t, err)
+	x.Entries[1].At = 100
+	writeFile(t, dir, ActiveIndexFile, AppendIndex(nil, x))
+
+	first, err := open(t, dir, Options{}).firstOfActive()
+	require.NoError(t, err)
+	require.EqualValues(t, 1000, first)
+}
+
 // Readers replace a misleading index while commits extend the segment and seal it.
 func TestMisleadingIndexIsReplacedDuringCommits(t *testing.T) { // LOG-26
 	dir, _ := realDir(t)

@@ -26,6 +26,19 @@ type block struct {
 
 // block reads and decodes the extent of s that holds offset.
 func (l *Log) block(s *segment, file vfs.File, offset int64) (*block, error) {
+	hinted := l.isHinted(s) // before the read, since another may replace the index meanwhile
+	b, err := l.blockByIndex(s, file, offset)
+	if err != nil || !b.suspect || !hinted {
+		return b, err
+	}
+	// The index file may be at fault rather than the segment. Rebuild the index and read again.
+	if err := l.distrustIndex(s, file); err != nil {
+		return nil, err
+	}
+	return l.blockByIndex(s, file, offset)
+}
+
+func (l *Log) blockByIndex(s *segment, file vfs.File, offset int64) (*block, error) {
 	x := l.locate(s, offset)
 	if x.lost {
 		return &block{file: s.name(), damages: []damage{x.damage}, extent: x.extent}, nil
