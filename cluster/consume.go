@@ -7,6 +7,9 @@ import (
 )
 
 func newConsumers(n *Node) *consume.Service {
+	if n.SingleNode() {
+		return consume.NewLocal(n.env, n.Engine)
+	}
 	return consume.New(consume.Options{
 		Env: n.env, Engine: n.Engine, Store: n.store, Calls: n.calls, Self: n.ID(), Addr: n.addrOf,
 		GiveBack: func(ds []*engine.Delivery) { n.report(ds, private.OpGiveBack) },
@@ -46,6 +49,24 @@ func (n *Node) ConsumeBatch(
 	})
 	if !r.Tentative {
 		n.Confirm(ds) // another owner's leases are always tentative
+	}
+	return ds, err
+}
+
+// Source is one topic of [Node.ConsumeTopics].
+type Source = consume.Source
+
+// ConsumeTopics is like [Node.ConsumeBatch] for several topics; see [consume.Service.ConsumeTopics].
+func (n *Node) ConsumeTopics(
+	r *private.ConsumeRequest, sources []Source, count int, fit func(*engine.Delivery) bool,
+) ([]*engine.Delivery, error) {
+	if n.Stalled() {
+		return nil, engine.ErrDiskStalled
+	}
+	deadline := n.env.Now().Add(min(max(r.Wait, 0), engine.MaxWait))
+	ds, err := n.consumers.ConsumeTopics(r, sources, count, fit, deadline)
+	if !r.Tentative {
+		n.Confirm(ds)
 	}
 	return ds, err
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"iter"
 	"time"
 
 	"narad/engine"
@@ -39,9 +40,31 @@ func (n *Node) GiveBack(d *engine.Delivery) error {
 	return err
 }
 
-// report applies op to the tracked leases among ds, which are of one topic. In a cluster it does
-// not block. It may go on reading the deliveries' handles after it returns.
+// report applies op to the tracked leases among ds. In a cluster it does not block. It may go on
+// reading the deliveries' handles after it returns.
 func (n *Node) report(ds []*engine.Delivery, op private.AckOp) {
+	for run := range TopicRuns(ds) {
+		n.reportTopic(run, op)
+	}
+}
+
+// TopicRuns splits ds into runs of adjacent deliveries that have the same topic.
+func TopicRuns(ds []*engine.Delivery) iter.Seq[[]*engine.Delivery] {
+	return func(yield func([]*engine.Delivery) bool) {
+		for len(ds) > 0 {
+			n := 1
+			for n < len(ds) && ds[n].Topic == ds[0].Topic {
+				n++
+			}
+			if !yield(ds[:n]) {
+				return
+			}
+			ds = ds[n:]
+		}
+	}
+}
+
+func (n *Node) reportTopic(ds []*engine.Delivery, op private.AckOp) {
 	var rest []*engine.Delivery
 	for _, d := range ds {
 		if d.DeliveryCount == 0 {

@@ -137,7 +137,11 @@ func (c *call) downgrade() bool {
 
 // result returns a finished call's messages. Any that do not fit in the response are first returned
 // to their owner (CON-32).
-func (c *call) result() ([]*engine.Delivery, error) {
+func (c *call) result() (ds []*engine.Delivery, err error) {
+	// An owner that was asked only for older messages may have others.
+	if hasOthers := c.older && c.err == nil && len(c.reply.Items) == 0; c.onResult != nil && !hasOthers {
+		defer func() { c.onResult(c.owner, len(ds), err) }()
+	}
 	switch {
 	case c.client.Cancelled():
 		c.giveBack(c.reply.Items)
@@ -151,14 +155,23 @@ func (c *call) result() ([]*engine.Delivery, error) {
 		limits := &c.routes.of(c.topic).limits
 		limits.note(c.owner, int32(len(c.reply.Items)), c.pending.TransferTime())
 	}
-	ds := fromWire(c.topic, c.owner, c.reply.Items)
+	ds = fromWire(c.topic, c.owner, c.reply.Items)
 	if c.offerHasLapsed(ds) {
 		c.giveBack(c.reply.Items)
 		return nil, errLateReply
 	}
-	n := c.fitting(ds, 1)
+	var n int
+	switch {
+	case !c.client.Continues:
+		n = c.fitting(ds, 1)
+	case !ds[0].Isolated:
+		n = c.fitting(ds, 0)
+	}
 	for _, nack := range c.release(c.reply.Items[n:]) {
 		_ = nack.Wait(nil) // if this fails, the lease expires
+	}
+	if n == 0 {
+		return nil, engine.ErrEmpty
 	}
 	return ds[:n], nil
 }

@@ -11,6 +11,8 @@
 // In a tracked topic, or if the consume asks to be fair, an owner that has waited longer is served
 // before all that (fair.go). Fair consumes of an idle topic leave out the probes (idle.go).
 //
+// A consume of several topics relies on tokens alone, and never probes (multi.go).
+//
 // Replays, and consumes pinned to a partition, are simply forwarded to the owner.
 //
 // Invariants:

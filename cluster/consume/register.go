@@ -36,7 +36,7 @@ func (k *keeper) renew(l *topicWaiters, t *token, now env.Instant, out *frames) 
 		step = Refreshed
 	}
 	ttl := max(l.until.Sub(now), 0) + ShareWindow
-	if l.idle {
+	if l.idle || now < l.watchedUntil {
 		ttl = max(ttl, idleTTL)
 	}
 	t.registered = true
@@ -84,6 +84,7 @@ func (k *keeper) registered(f *frame, reply wire.Registered, err error) {
 			t.unsupported = reply.Unreachable
 			if t.unsupported {
 				k.mark(l)
+				l.wakeMulti()
 			}
 		}
 	}

@@ -63,7 +63,7 @@ type Service struct {
 	calls  *rpc.Endpoint
 	tasks  *env.Group // one per hold, and per registration or survey in flight
 	routes routes
-	keeper *keeper
+	keeper *keeper // nil in a node without peers
 
 	offersStopped atomic.Bool
 }
@@ -78,6 +78,12 @@ func New(o Options) *Service {
 	s.keeper = startKeeper(s)
 	owner{s}.handle()
 	return s
+}
+
+// NewLocal returns a service for a node without peers. It offers only ConsumeTopics, has no tasks,
+// and needs no Close.
+func NewLocal(e *env.Env, engine *engine.Internals) *Service {
+	return &Service{env: e, engine: engine}
 }
 
 // StopOffers makes the node refuse its peers' consumes of tracked topics, because it will not be

@@ -21,6 +21,8 @@ type topicWaiters struct {
 	marked  bool     // scheduled for the keeper's next round
 	idle    bool     // see idle.go
 	audit   invariant.Audit
+	// watchedUntil is how long multi-topic consumes are expected to come back for the tokens.
+	watchedUntil env.Instant
 
 	probed env.Instant   // when a waiter last probed the owners
 	pause  time.Duration // current poll interval
@@ -29,6 +31,7 @@ type topicWaiters struct {
 // waiter is a parked consumer. It blocks in its engine's wait queue until a wake-up ends the wait.
 type waiter struct {
 	local    *private.ConsumeRequest
+	multi    *env.Waiter // set instead of local for a multi-topic consume, which blocks on it
 	deadline env.Instant
 	idle     bool // it relies on the tokens of an idle topic
 	// returning is set after an empty claim or probe. The waiter then keeps its place at the front.
@@ -68,6 +71,10 @@ type token struct {
 	notBefore   env.Instant   // earliest retry after a failure
 	retry       time.Duration // current backoff
 	unsupported bool          // the owner does not support tokens or cannot call this node
+
+	// For multi-topic consumes; see multi_remote.go.
+	ready  bool        // the owner may have messages
+	pollAt env.Instant // when an unsupported token next counts as ready
 }
 
 // due returns when the token must next be registered.
@@ -102,6 +109,8 @@ func (l *topicWaiters) add(g *waiter, now env.Instant) {
 		g.elem = l.waiters.PushFront(g)
 	} else {
 		g.elem = l.waiters.PushBack(g)
+	}
+	if !g.returning && g.multi == nil { // it has just probed
 		l.probed, l.pause = now, minPoll
 	}
 }
@@ -111,10 +120,37 @@ func (l *topicWaiters) wake(w wakeUp) bool {
 	if l == nil || l.waiters.Len() == 0 {
 		return false
 	}
-	g := l.waiters.Remove(l.waiters.Front()).(*waiter)
-	g.woken = w
-	g.local.EndWait()
+	l.wakeAt(l.waiters.Front(), w)
 	return true
+}
+
+// wakeAt removes and wakes the waiter e.
+func (l *topicWaiters) wakeAt(e *list.Element, w wakeUp) {
+	g := l.waiters.Remove(e).(*waiter)
+	g.woken = w
+	if g.multi != nil {
+		g.multi.Unpark()
+	} else {
+		g.local.EndWait()
+	}
+}
+
+// wakeMulti makes the multi-topic consumes look at the tokens again.
+func (l *topicWaiters) wakeMulti() {
+	for e := l.waiters.Front(); e != nil; e = e.Next() {
+		if g := e.Value.(*waiter); g.multi != nil {
+			g.multi.Unpark()
+		}
+	}
+}
+
+// firstProber returns the first waiter that is not a multi-topic consume, or nil.
+func (l *topicWaiters) firstProber() *list.Element {
+	e := l.waiters.Front()
+	for e != nil && e.Value.(*waiter).multi != nil {
+		e = e.Next()
+	}
+	return e
 }
 
 // setRoute switches to the current route. Tokens do not carry over to a new topic incarnation.
@@ -150,10 +186,14 @@ func (l *topicWaiters) wakeProber(now env.Instant) env.Instant {
 	} else if l.route.local || len(l.tokens) == 0 {
 		return env.Forever
 	}
+	prober := l.firstProber()
+	if prober == nil {
+		return env.Forever
+	}
 	if now >= l.probed.Add(every) {
 		l.probed = now
 		l.pause = min(2*l.pause, maxPoll)
-		l.wake(wakeUp{action: order})
+		l.wakeAt(prober, wakeUp{action: order})
 	}
 	return l.probed.Add(every)
 }

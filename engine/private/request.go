@@ -47,6 +47,9 @@ type ConsumeRequest struct {
 	// Fair makes a consume of a plain topic take turns with the nodes that have messages but no
 	// consumers, instead of emptying this node first. Tracked topics are always served by age.
 	Fair bool
+	// Continues says that the caller's response has messages already. Even the first message of the
+	// batch must then fit, and must not be isolated, or the result is engine.ErrEmpty.
+	Continues bool
 	// Waiting, if set, is called before the request starts to wait, possibly more than once. Use it
 	// to defer costly cancellation setup, which a request that finds a message never needs.
 	Waiting func()

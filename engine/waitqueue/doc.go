@@ -26,6 +26,8 @@
 // begins, and the holder is notified. The holder then claims a message or passes. If it does
 // neither within [HoldTime], the hold lapses.
 //
+// The local requests that wait for several topics at once are a holder too; see watch.go.
+//
 // # Invariants
 //
 //   - An entry is served or leaves, never both.

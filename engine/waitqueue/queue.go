@@ -1,6 +1,7 @@
 package waitqueue
 
 import (
+	"container/list"
 	"sync"
 	"sync/atomic"
 
@@ -69,6 +70,7 @@ type Queue struct {
 	retired    bool              // the topic is gone, and no request may join
 	tokens     map[string]*token // by holder; queued or popped
 	holds      map[HoldID]*Hold  // those that have not ended
+	watchers   list.List         // of *Watcher, oldest first
 	audit      invariant.Audit
 }
 
@@ -257,4 +259,7 @@ func (q *Queue) wakeAllLocked() {
 		q.pinned[i].wakeAll()
 	}
 	q.shared.wakeAll()
+	for e := q.watchers.Front(); e != nil; e = e.Next() {
+		e.Value.(*Watcher).party.Wake()
+	}
 }
