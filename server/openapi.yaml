@@ -133,6 +133,30 @@ paths:
           description: The message at this offset is gone.
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/consume:
+    post:
+      operationId: consumeTopics
+      tags: [messages]
+      summary: Ack and lease messages of several topics
+      parameters:
+        - {name: wait, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "How long to wait for a message; by default at most 10s."}
+        - {name: max, in: query, schema: {type: integer, minimum: 1, maximum: 100, default: 1}, description: The most messages of all topics together.}
+        - {name: visibility, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "The length of the leases in tracked topics, 1ms to 12h."}
+        - {name: tentative, in: query, schema: {type: boolean, default: false}, description: As in a consume of one topic.}
+        - {name: describe, in: query, schema: {type: boolean, default: false}, description: "If true, the response has the state of every topic."}
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: "#/components/schemas/TopicsRequest"}}
+      responses:
+        "200":
+          description: The messages, which may be none, the states of topics and the results of the acks.
+          headers:
+            X-Narad-Wait-Clamped: {schema: {type: string}, description: "The wait that was used, if it is shorter than requested."}
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/TopicsResponse"}}
+            application/vnd.narad.frames: {schema: {$ref: "#/components/schemas/Frames"}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/ack:
     parameters: [{$ref: "#/components/parameters/topic"}]
     post:
@@ -1120,6 +1144,42 @@ components:
         error: {type: string}
         code: {$ref: "#/components/schemas/ErrorCode"}
         outcome: {$ref: "#/components/schemas/Outcome"}
+    TopicsRequest:
+      type: object
+      properties:
+        topics: {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Source"}}
+        acks: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/TopicHandle"}}
+    Source:
+      type: object
+      required: [topic]
+      properties:
+        topic: {type: string}
+        weight: {type: integer, minimum: 1, maximum: 10000, default: 1, description: How many messages the topic gets in each turn.}
+        max: {type: integer, minimum: 1, maximum: 100, description: The most messages of this topic.}
+    TopicHandle:
+      type: object
+      required: [topic, receipt_handle]
+      properties:
+        topic: {type: string}
+        receipt_handle: {type: string}
+    TopicsResponse:
+      type: object
+      required: [messages, topics, acks]
+      properties:
+        messages: {type: array, items: {$ref: "#/components/schemas/Message"}}
+        topics: {type: array, items: {$ref: "#/components/schemas/SourceState"}}
+        acks: {type: array, items: {$ref: "#/components/schemas/AckResult"}}
+    SourceState:
+      type: object
+      required: [topic]
+      properties:
+        topic: {type: string}
+        tracked: {type: boolean}
+        visibility_ms: {type: integer, format: int64, description: The length of the topic's leases in this response.}
+        max_deliveries: {type: integer}
+        has_backoff: {type: boolean}
+        paused: {type: boolean}
+        failure: {$ref: "#/components/schemas/AckResult"}
     Handles:
       type: object
       required: [receipt_handles]

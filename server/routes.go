@@ -64,13 +64,17 @@ func Routes() (patterns []string) {
 	return patterns
 }
 
-const mixedPath = "/v1/produce"
+const (
+	mixedPath  = "/v1/produce"
+	topicsPath = "/v1/consume"
+)
 
 const (
 	patternProduce  = "POST /v1/topics/{topic}/produce"
 	patternBatch    = "POST /v1/topics/{topic}/produce/batch"
 	patternMixed    = "POST " + mixedPath
 	patternConsume  = "GET /v1/topics/{topic}/consume"
+	patternTopics   = "POST " + topicsPath
 	patternDescribe = "GET /v1/topics/{topic}"
 	patternDelete   = "DELETE /v1/topics/{topic}"
 	patternAck      = "POST /v1/topics/{topic}/ack"
@@ -83,6 +87,7 @@ func (s *Server) messageRoutes() []route {
 		{patternBatch, s.produceBatch},
 		{patternMixed, s.produceMixed},
 		{patternConsume, s.consume},
+		{patternTopics, s.consumeTopics},
 		{patternAck, s.ack},
 		{patternRedrive, s.redrive},
 	}
@@ -97,6 +102,7 @@ const (
 	hotBatch
 	hotMixed
 	hotConsume
+	hotTopics
 	hotAck
 	hotDescribe // a worker begins with it, and would otherwise need another TLS handshake
 	hotRoutes   // the length of an array indexed by hotRoute
@@ -107,6 +113,7 @@ var hotPatterns = [hotRoutes]string{
 	hotBatch:    patternBatch,
 	hotMixed:    patternMixed,
 	hotConsume:  patternConsume,
+	hotTopics:   patternTopics,
 	hotAck:      patternAck,
 	hotDescribe: patternDescribe,
 }
@@ -116,6 +123,9 @@ var hotPatterns = [hotRoutes]string{
 func findHot(method, path string) (topic string, route hotRoute) {
 	if path == mixedPath && method == http.MethodPost {
 		return "", hotMixed
+	}
+	if path == topicsPath && method == http.MethodPost {
+		return "", hotTopics
 	}
 	rest, ok := strings.CutPrefix(path, "/v1/topics/")
 	topic, action, _ := strings.Cut(rest, "/")

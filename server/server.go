@@ -125,6 +125,7 @@ func New(b *broker.Broker, o Options) *Server {
 		hotBatch:    s.produceBatch,
 		hotMixed:    s.produceMixed,
 		hotConsume:  s.consume,
+		hotTopics:   s.consumeTopics,
 		hotAck:      s.ack,
 		hotDescribe: s.getTopic,
 	}

@@ -46,6 +46,9 @@ type Messages interface {
 	ConsumeBatch(
 		r *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool,
 	) ([]*engine.Delivery, error)
+	ConsumeTopics(
+		r *private.ConsumeRequest, sources []cluster.Source, count int, fit func(*engine.Delivery) bool,
+	) ([]*engine.Delivery, error)
 	Replay(topic string, partition int32, offset int64) (*engine.Delivery, error)
 	CheckAction(topic string, a private.Action) error
 	ApplyFor(client cluster.Client, topic string, h inflight.Handle, a private.Action) error

@@ -5,6 +5,7 @@ import (
 
 	"narad/engine/private"
 	"narad/env"
+	"narad/server/broker/auth"
 )
 
 // checkRevoked repeats [Call.Authorize] and checks the credential, if the metadata has changed
@@ -20,7 +21,15 @@ func (c *Call) checkRevoked() error {
 	if !c.principal.validIn(now) {
 		return ErrCredentials
 	}
-	return c.checkIn(now, c.action, c.topic)
+	if c.receive.sources == nil {
+		return c.checkIn(now, c.action, c.topic)
+	}
+	for _, topic := range c.receive.granted {
+		if err := c.checkIn(now, auth.Consume, topic); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // polls ends waiting receives whose user has lost the right to them. Each node watches its own

@@ -1,0 +1,285 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"narad/cluster"
+	"narad/engine"
+	"narad/inflight"
+	"narad/internal/frames"
+	"narad/server/broker"
+)
+
+// Limits of a multi-topic consume. The body has room for the longest names.
+const (
+	maxTopicsBody = 128 << 10
+	maxWeight     = 10_000
+)
+
+// topicsCall is a multi-topic consume. It is also the [broker.Encoder] of its response, which is
+// that of a batch followed by a summary.
+type topicsCall struct {
+	broker.Encoder
+	x         *exchange
+	request   broker.TopicsRequest
+	acks      []broker.TopicLease
+	describe  bool     // the summary has all topics
+	delivered []string // the topics of the messages in the response
+}
+
+// consumeTopics applies the acks in the body, and then leases messages of the topics that it lists
+// (API-19). Either list may be empty.
+func (s *Server) consumeTopics(x *exchange) error {
+	c := &topicsCall{x: x}
+	if err := c.parseParams(); err != nil {
+		return err
+	}
+	body, err := x.ReadBody(maxTopicsBody)
+	if err != nil {
+		return err
+	}
+	if err := c.parseBody(body); err != nil {
+		return err
+	}
+	x.call.ReleaseMemory() // nothing refers to the body any longer
+
+	x.framed = slices.ContainsFunc(x.r.Header["Accept"], frames.Named)
+	c.Encoder = x.encoder(&consumeArgs{max: c.request.Max})
+	x.call.AckAtOnce(c.acks)
+	err = engine.ErrEmpty
+	if len(c.request.Sources) > 0 {
+		err = x.call.ReceiveTopics(&c.request, c)
+	}
+	switch {
+	case errors.Is(err, broker.ErrClientLeft):
+		x.clientLeft(http.StatusServiceUnavailable)
+		return nil
+	case errors.Is(err, engine.ErrEmpty):
+		c.Begin()
+		c.appendSummary()
+		_ = x.sendMessages() // the acks stand even if the client never reads the response
+		return nil
+	case err != nil && len(c.acks) > 0:
+		x.call.NotePartlyDone()
+	}
+	return err
+}
+
+func (c *topicsCall) parseParams() error {
+	q, err := c.x.query()
+	if err != nil {
+		return err
+	}
+	if err := q.only("wait", "max", "visibility", "tentative", "describe"); err != nil {
+		return err
+	}
+	var a consumeArgs
+	if err := a.parse(q); err != nil {
+		return err
+	}
+	maxWait := c.x.s.opts.MaxConsumeWait
+	c.x.waitClamped = a.wait > maxWait
+	c.request = broker.TopicsRequest{
+		Max: max(a.max, 1), Wait: min(a.wait, maxWait), Visibility: a.visibility, Tentative: a.tentative,
+	}
+	c.describe, err = q.boolean("describe", false)
+	return err
+}
+
+var errTopicsSyntax = badRequest(
+	`request body must be JSON of the form {"topics":[{"topic":"…"}],"acks":[{"topic":"…","receipt_handle":"…"}]}`)
+
+func (c *topicsCall) parseBody(body []byte) error {
+	p := &batchParser{b: body}
+	err := p.object(func(name []byte) error {
+		switch string(name) {
+		case "topics":
+			c.request.Sources = nil // the last duplicate of a field wins
+			return p.array(broker.MaxReceiveTopics, func() error { return c.parseSource(p) })
+		case "acks":
+			c.acks = nil
+			return p.array(maxAcks, func() error { return c.parseAck(p) })
+		}
+		return unknownField(name)
+	})
+	if errors.Is(err, errBatchSyntax) {
+		return errTopicsSyntax
+	}
+	if err != nil {
+		return err
+	}
+	seen := make(map[string]bool, len(c.request.Sources))
+	for _, s := range c.request.Sources {
+		if seen[s.Topic] {
+			return badf("topic %.255q is listed twice", s.Topic)
+		}
+		seen[s.Topic] = true
+	}
+	return p.end()
+}
+
+func (c *topicsCall) parseSource(p *batchParser) error {
+	s := cluster.Source{Weight: 1}
+	err := p.object(func(name []byte) (err error) {
+		switch string(name) {
+		case "topic":
+			s.Topic, err = p.text()
+		case "weight":
+			s.Weight, err = p.count("weight", maxWeight)
+		case "max":
+			s.Max, err = p.count("max", engine.MaxConsumeBatch)
+		default:
+			err = unknownField(name)
+		}
+		return err
+	})
+	if err == nil && s.Topic == "" {
+		return errTopicField
+	}
+	c.request.Sources = append(c.request.Sources, s)
+	return err
+}
+
+func (c *topicsCall) parseAck(p *batchParser) error {
+	var l broker.TopicLease
+	var handle string
+	err := p.object(func(name []byte) (err error) {
+		switch string(name) {
+		case "topic":
+			l.Topic, err = p.text()
+		case "receipt_handle":
+			handle, err = p.text()
+		default:
+			err = unknownField(name)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if l.Topic == "" {
+		return errTopicField
+	}
+	if l.Handle, err = inflight.ParseHandle(handle); err != nil {
+		l.Err = badf("%s", err) // fails this ack only
+	}
+	c.acks = append(c.acks, l)
+	return nil
+}
+
+// text reads a string.
+func (p *batchParser) text() (string, error) {
+	v, err := p.value()
+	if err != nil || v[0] != '"' {
+		return "", errBatchSyntax
+	}
+	return string(unquote(v)), nil
+}
+
+// count reads an integer between 1 and limit.
+func (p *batchParser) count(name string, limit int64) (int, error) {
+	v, err := p.value()
+	if err != nil {
+		return 0, err
+	}
+	n, err := parseJSONInt(v, 32)
+	if err != nil || n < 1 || n > limit {
+		return 0, badf("%s must be an integer between 1 and %d", name, limit)
+	}
+	return int(n), nil
+}
+
+// Begin implements [broker.Encoder].
+func (c *topicsCall) Begin() {
+	c.delivered = nil
+	c.Encoder.Begin()
+}
+
+// Append implements [broker.Encoder].
+func (c *topicsCall) Append(d *engine.Delivery) bool {
+	appended := c.Encoder.Append(d)
+	if appended && !slices.Contains(c.delivered, d.Topic) {
+		c.delivered = append(c.delivered, d.Topic)
+	}
+	return appended
+}
+
+// Send implements [broker.Encoder].
+func (c *topicsCall) Send(tracked bool) broker.SendResult {
+	c.appendSummary()
+	if c.x.Disconnected() {
+		c.x.clientLeft(http.StatusServiceUnavailable) // this route has no 204
+	}
+	return c.x.deliver(tracked)
+}
+
+// appendSummary ends the response with the state of the topics and the results of the acks. In a
+// response of frames, they are the fields of a last frame without a payload.
+func (c *topicsCall) appendSummary() {
+	x := c.x
+	if !x.framed {
+		x.response = c.appendSummaryFields(append(x.response, "],"...))
+		return
+	}
+	x.response = frames.Append(x.response, func(dst []byte) []byte {
+		return c.appendSummaryFields(append(dst, '{'))
+	}, nil)
+}
+
+func (c *topicsCall) appendSummaryFields(out []byte) []byte {
+	out = append(out, `"topics":[`...)
+	empty := len(out)
+	for i, s := range c.request.Sources {
+		paused := c.request.Settings[i].DeliveryPaused
+		if !c.describe && s.Err == nil && !paused && !slices.Contains(c.delivered, s.Topic) {
+			continue
+		}
+		if len(out) > empty {
+			out = append(out, ',')
+		}
+		out = c.appendTopic(out, i)
+	}
+
+	out = append(out, `],"acks":[`...)
+	for i, l := range c.acks {
+		if i > 0 {
+			out = append(out, ',')
+		}
+		c.x.topic = l.Topic // for the log, and for the names to hide
+		out = c.x.appendResult(out, l.Err)
+	}
+	return append(out, "]}"...)
+}
+
+// appendTopic appends what a worker needs to know of the source with index i.
+func (c *topicsCall) appendTopic(out []byte, i int) []byte {
+	s, t := c.request.Sources[i], &c.request.Settings[i]
+	out = appendString(append(out, `{"topic":`...), s.Topic)
+	if t.Name != "" {
+		visibilityMs := t.VisibilityMs
+		if t.Tracked {
+			visibilityMs = int64(s.Visibility / time.Millisecond)
+			out = append(out, `,"tracked":true`...)
+		}
+		out = strconv.AppendInt(append(out, `,"visibility_ms":`...), visibilityMs, 10)
+	}
+	if t.MaxDeliveries > 0 {
+		out = fmt.Appendf(out, `,"max_deliveries":%d`, t.MaxDeliveries)
+	}
+	if t.Backoff != "" {
+		out = append(out, `,"has_backoff":true`...)
+	}
+	if t.DeliveryPaused {
+		out = append(out, `,"paused":true`...)
+	}
+	if s.Err != nil {
+		c.x.topic = s.Topic
+		out = c.x.appendResult(append(out, `,"failure":`...), s.Err)
+	}
+	return append(out, '}')
+}
