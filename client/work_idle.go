@@ -55,22 +55,23 @@ func (w *work) leaseTimer() (ready <-chan time.Time, standsBy bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
-	if left := max(w.standby.until.Sub(now), w.slowdown.pauseLeft(now)); left > 0 {
+	if left := max(w.standby.until.Sub(now), w.pauseLeftLocked(now)); left > 0 {
 		return time.After(left), now.Before(w.standby.until)
 	}
 	return nil, false
 }
 
-// findsIdle reports whether a fetch that has just succeeded shows the topic to be idle. To spare
+// findsIdle reports whether a fetch that has just succeeded shows the topics to be idle. To spare
 // the server, it says no until WorkOptions.IdleTimeout has passed.
 func (w *work) findsIdle(f *fetch) bool {
-	if w.opts.IdleTimeout <= 0 || f.batch != nil || f.notReady {
+	if w.opts.IdleTimeout <= 0 || f.got() > 0 || f.notReady {
 		return false
 	}
 	w.mu.Lock()
 	idleFor := time.Since(w.activeAt)
 	w.mu.Unlock()
-	return idleFor >= w.opts.IdleTimeout && !w.isHeldBack()
+	hasLeftOut := f.sources != nil && len(f.sources) < len(w.topics)
+	return !hasLeftOut && idleFor >= w.opts.IdleTimeout && !slices.ContainsFunc(w.topics, w.isHeldBack)
 }
 
 // hasIdledOut reports whether WorkOptions.IdleTimeout has passed, given a fetch that has succeeded.
@@ -79,7 +80,7 @@ func (w *work) hasIdledOut(f *fetch) bool {
 	if w.opts.IdleTimeout <= 0 {
 		return false
 	}
-	if f.batch != nil {
+	if f.got() > 0 {
 		w.resetIdleTime()
 	}
 	w.mu.Lock()
@@ -88,10 +89,10 @@ func (w *work) hasIdledOut(f *fetch) bool {
 	return idle && time.Since(w.activeAt) >= w.opts.IdleTimeout
 }
 
-// isHeldBack reports whether the topic has a limit and due messages, so that an empty fetch does
+// isHeldBack reports whether a topic has a limit and due messages, so that an empty fetch does
 // not show it to be idle.
-func (w *work) isHeldBack() bool {
-	t, _ := w.client.Topic(w.leasing.ctx, w.topic) // after an error it has no limit
+func (w *work) isHeldBack(topic *workTopic) bool {
+	t, _ := w.client.Topic(w.leasing.ctx, topic.name) // after an error it has no limit
 	hasLimit := t.Concurrency > 0 || t.Rate != "" || t.KeyConcurrency > 0 || t.KeyRate != ""
 	hasDue := func(p PartitionStats) bool { return p.Backlog != nil && p.Waiting > 0 }
 	return hasLimit && !t.DeliveryPaused && slices.ContainsFunc(t.PartitionStats, hasDue)

@@ -17,7 +17,7 @@ type WorkState struct {
 	// NotReady is set from a handler's [ErrNotReady] or a failed probe until a handler has another
 	// result, or until 5 s after the backoff if none has any.
 	NotReady bool
-	// Slowed is set during a slowdown; see [ErrSlowdown].
+	// Slowed is set during a slowdown of any topic; see [ErrSlowdown].
 	Slowed bool
 }
 
@@ -33,6 +33,6 @@ func (m *WorkMonitor) State() WorkState {
 	return WorkState{
 		Connected: w.connected.Load(),
 		NotReady:  w.standby.length > 0 && now.Before(w.standby.until.Add(maxStandby)),
-		Slowed:    w.slowdown.isActive(now),
+		Slowed:    w.countSlowedLocked(now) > 0,
 	}
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -43,7 +44,7 @@ type setback struct {
 	verb Verb // VerbNack, VerbReject, or VerbRelease if the handler has put it off
 }
 
-// slowdown decides how fast Work may start jobs. work.mu guards it.
+// slowdown decides how fast Work may start the jobs of one topic. work.mu guards it.
 type slowdown struct {
 	limit time.Duration // WorkOptions.MaxSlowdown
 
@@ -119,7 +120,7 @@ func (s *slowdown) failed(b setback, usedDelivery bool, now time.Time) (begins b
 
 // noteResult tells the slowdown about a handler that has not succeeded, and reports if one begins.
 func (w *work) noteResult(j *job, result action) {
-	begins := false
+	t, begins := j.batch.topic, false
 	w.mu.Lock()
 	switch later := result.verb == VerbRelease; {
 	case later && result.d == nil: // it was interrupted or not ready, and so has no result
@@ -127,12 +128,33 @@ func (w *work) noteResult(j *job, result action) {
 		// A plain topic delivers the message again at once, before any other. A worker that took
 		// one at a time would never get past it.
 	default:
-		begins = w.slowdown.failed(setback{j.position, result.verb}, j.tracked && !later, time.Now())
+		begins = t.slowdown.failed(setback{j.position, result.verb}, j.tracked && !later, time.Now())
+	}
+	if begins && !slices.Contains(w.slowed, t) {
+		w.slowed = append(w.slowed, t)
 	}
 	w.mu.Unlock()
 	if begins {
 		w.releaseQueued(0)
-		w.opts.Report(fmt.Errorf("%w until one does, for at most %v; the last of %d errors: %s",
+		w.reportTopic(t, fmt.Errorf("%w until one does, for at most %v; the last of %d errors: %s",
 			ErrSlowdown, w.opts.MaxSlowdown, slowdownAfter, result.text))
 	}
+}
+
+// countSlowedLocked returns how many topics are in a slowdown.
+func (w *work) countSlowedLocked(now time.Time) int {
+	w.slowed = slices.DeleteFunc(w.slowed, func(t *workTopic) bool { return !t.slowdown.isActive(now) })
+	return len(w.slowed)
+}
+
+// pauseLeftLocked returns how long it is until any topic may start a job, which may be negative.
+func (w *work) pauseLeftLocked(now time.Time) time.Duration {
+	if w.countSlowedLocked(now) < len(w.topics) {
+		return 0
+	}
+	left := maxSlowdownPause
+	for _, t := range w.slowed {
+		left = min(left, t.slowdown.pauseLeft(now))
+	}
+	return left
 }

@@ -1,0 +1,257 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// MaxWorkTopics is the most topics that one call to [Client.WorkTopics] can serve.
+const MaxWorkTopics = 256
+
+// WeightedTopic is one topic of [Client.WorkTopics].
+type WeightedTopic struct {
+	Name string
+	// Weight is the topic's share of the jobs that start, while the others have messages too. With
+	// weights of 5 and 1, the first topic starts five jobs for each one of the second. Default 1.
+	Weight int
+}
+
+// ErrPaused is wrapped by the error with which [Client.WorkTopics] reports a paused topic.
+var ErrPaused = errors.New("the topic is paused")
+
+// WorkTopics is like [Client.Work] for up to [MaxWorkTopics] topics, which share o.Workers. A handler
+// finds its job's topic in [Message.Topic].
+//
+// The topics that have messages take turns by weight, so none starves, and one that has none leaves
+// its share to the others. Each keeps its own order, limits and lease length, and slows down by
+// itself (see [ErrSlowdown]). o.Visibility applies to those that are tracked. Work leases ahead only
+// if every topic allows that; see o.Prefetch. o.Partition must be nil.
+//
+// A topic that is missing, paused, forbidden or unavailable is passed to o.Report, at most once a
+// minute, and is served as soon as it can be. WorkTopics returns an error only if all of its topics
+// are missing or forbidden, or if the server is too old to serve several. With a single topic it is
+// the same as Work.
+func (c *Client) WorkTopics(
+	ctx context.Context, topics []WeightedTopic, o WorkOptions, handle func(context.Context, *Message) error,
+) error {
+	if len(topics) == 0 || len(topics) > MaxWorkTopics {
+		return fmt.Errorf("client: WorkTopics needs 1 to %d topics, not %d", MaxWorkTopics, len(topics))
+	}
+	if len(topics) > 1 && o.Partition != nil {
+		return errors.New("client: WorkOptions.Partition needs a single topic")
+	}
+	var all []*workTopic
+	for _, t := range topics {
+		switch {
+		case t.Name == "" || len(t.Name) > maxTopicBytes:
+			return fmt.Errorf("client: %.40q is not the name of a topic", t.Name)
+		case t.Weight < 0:
+			return fmt.Errorf("client: the weight of topic %q is %d; it must not be negative", t.Name, t.Weight)
+		case slices.ContainsFunc(all, func(other *workTopic) bool { return other.name == t.Name }):
+			return fmt.Errorf("client: topic %q is listed twice", t.Name)
+		}
+		all = append(all, &workTopic{name: t.Name, weight: max(t.Weight, 1)})
+	}
+	return c.work(ctx, all, o, handle)
+}
+
+// workTopic is one topic of a call to Work or WorkTopics. work.mu guards all but its name and weight.
+type workTopic struct {
+	name   string
+	weight int
+
+	slowdown slowdown
+	// served is the number of messages that the topic has delivered, divided by its weight. The
+	// topic with the lowest number is next; see noteServed.
+	served float64
+
+	// What the server has last said about the topic, if there are several.
+	tracked    bool
+	problem    string
+	reportedAt time.Time
+
+	// acksAloneUntil is set once the server has refused to take an ack along with other topics.
+	acksAloneUntil time.Time
+}
+
+func (w *work) hasSeveralTopics() bool { return len(w.topics) > 1 }
+
+// reportTopic passes an error to WorkOptions.Report. It names the topic if there are several.
+func (w *work) reportTopic(t *workTopic, err error) {
+	if w.hasSeveralTopics() {
+		err = fmt.Errorf("topic %s: %w", t.name, err)
+	}
+	w.opts.Report(err)
+}
+
+// quickTurn multiplies the weights while Work prefetches. Longer turns cost the server less, and
+// with such short jobs the other topics do not notice them.
+const quickTurn = 16
+
+// chooseSources lists the topics that f asks for, in the order in which they are due. A topic that
+// is in the pause of a slowdown is left out, and f then waits no longer than that pause.
+func (w *work) chooseSources(f *fetch) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	slices.SortStableFunc(w.order, func(a, b *workTopic) int {
+		return cmp.Or(cmp.Compare(a.served, b.served), cmp.Compare(b.weight, a.weight))
+	})
+	factor := 1
+	if f.size > w.opts.Workers {
+		factor = quickTurn
+	}
+	f.sources = make([]source, 0, len(w.order))
+	for _, t := range w.order {
+		s := source{topic: t.name, weight: min(factor*min(t.weight, maxFetch), maxFetch)}
+		if t.slowdown.isActive(f.began) {
+			s.max = 1
+		}
+		if left := t.slowdown.pauseLeft(f.began); left > 0 && w.hasSeveralTopics() {
+			f.wait = min(f.wait, left)
+			continue
+		}
+		f.sources = append(f.sources, s)
+	}
+	f.describes = w.hasSeveralTopics() && time.Since(w.permit.at) >= describeEvery
+}
+
+// noteServed charges the topics for the batches of one fetch, as in start-time fair queuing. A topic
+// without messages is kept level with the one that was first in line. It would otherwise save up
+// turns, and later shut the others out.
+func (w *work) noteServed(batches []*batch) {
+	if len(batches) == 0 || !w.hasSeveralTopics() {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	level := batches[0].topic.served
+	for _, b := range batches {
+		level = min(level, b.topic.served)
+	}
+	for _, b := range batches {
+		b.topic.served += float64(len(b.jobs)) / float64(b.topic.weight)
+	}
+	for _, t := range w.topics {
+		t.served = max(t.served, level)
+	}
+}
+
+// consumeTopics is [work.consume] for several topics. Their terms come with the response, so none
+// needs to be described.
+func (w *work) consumeTopics(f *fetch) error {
+	if f.notReady = !w.passesProbe(); f.notReady || w.leasing.ended() {
+		return nil
+	}
+	got := w.consumeWithAcks(f)
+	if got == nil {
+		got = new(topicsResponse)
+		op := w.topicsRequest(f).call(got)
+		op.retryCtx, op.detour = w.leasing.ctx, &f.detour
+		if _, err := w.client.do(w.awaiting.ctx, op); err != nil {
+			return err
+		}
+	}
+	w.addBatches(f, got)
+	w.noteTopics(f, got.Topics)
+	return w.checkAnyTopicLeft(f, got.Topics)
+}
+
+func (w *work) topicsRequest(f *fetch) topicsRequest {
+	r := topicsRequest{
+		sources: f.sources, max: f.size, wait: w.client.isolator.shorten(f.wait),
+		visibility: min(w.opts.Visibility, maxVisibility), tentative: w.opts.isolates(), describe: f.describes,
+	}
+	if f.terms.tracked { // those of a single topic are fixed when Work starts
+		r.visibility = f.terms.length
+	}
+	return r
+}
+
+// addBatches makes a batch of each run of messages that have one topic.
+func (w *work) addBatches(f *fetch, got *topicsResponse) {
+	for rest := got.messages; len(rest) > 0; {
+		n := 1
+		for n < len(rest) && rest[n].Topic == rest[0].Topic {
+			n++
+		}
+		run := rest[:n]
+		rest = rest[n:]
+
+		state := got.stateOf(run[0].Topic)
+		terms := leaseTerms{length: time.Duration(state.VisibilityMs) * time.Millisecond, tracked: state.Tracked}
+		becameTracked := !terms.tracked && run[0].DeliveryCount > 0
+		if becameTracked {
+			terms = w.termsFor(terms.length, true)
+		}
+		w.client.noteDeliveries(run)
+		f.batches = append(f.batches, w.newBatch(f, w.byName[run[0].Topic], terms, run, becameTracked))
+	}
+}
+
+// reportTopicEvery is how often Work repeats that a topic cannot be served.
+const reportTopicEvery = time.Minute
+
+// noteTopics takes in the states of a response, and reports the topics that cannot be served.
+func (w *work) noteTopics(f *fetch, states []topicState) {
+	var problems []error
+	now, prefetches := time.Now(), true
+	w.mu.Lock()
+	for _, state := range states {
+		t := w.byName[state.Topic]
+		t.tracked = state.Tracked
+		prefetches = prefetches && w.opts.mayPrefetch(state.MaxDeliveries, state.HasBackoff)
+
+		kind, problem := state.problem()
+		if problem != nil && (kind != t.problem || now.Sub(t.reportedAt) >= reportTopicEvery) {
+			t.problem, t.reportedAt = kind, now
+			problems = append(problems, fmt.Errorf("topic %s: %w", t.name, problem))
+		}
+	}
+	if f.describes {
+		w.permit = permit{granted: prefetches, expires: true, at: now}
+	} else if !prefetches {
+		w.permit.granted = false
+	}
+	w.mu.Unlock()
+	for _, err := range problems {
+		w.opts.Report(err)
+	}
+}
+
+// checkAnyTopicLeft returns an error if the server rejects Work for every topic.
+func (w *work) checkAnyTopicLeft(f *fetch, states []topicState) error {
+	var rejections []error
+	for _, state := range states {
+		if _, err := state.problem(); errors.Is(err, ErrNotFound) || errors.Is(err, ErrForbidden) {
+			rejections = append(rejections, err)
+		}
+	}
+	if len(rejections) < len(f.sources) {
+		return nil
+	}
+
+	// A node does not ask the leader about the topics of this request, so it may not know yet of
+	// one that has just been created. A describe does ask.
+	isRejected := func(t *workTopic) bool {
+		_, err := w.client.Topic(w.leasing.ctx, t.name)
+		if err == nil { // any grant allows a describe
+			return errors.Is(stateProblem(states, t.name), ErrForbidden)
+		}
+		return errors.Is(err, ErrNotFound) || errors.Is(err, ErrForbidden)
+	}
+	if len(f.sources) == len(w.topics) && !slices.ContainsFunc(w.topics, func(t *workTopic) bool { return !isRejected(t) }) {
+		return fmt.Errorf("none of the %d topics can be served: %w", len(w.topics), rejections[0])
+	}
+	sleep(w.leasing.ctx, f.wait) // the server has not waited
+	return nil
+}
+
+func stateProblem(states []topicState, topic string) error {
+	i := slices.IndexFunc(states, func(s topicState) bool { return s.Topic == topic })
+	_, err := states[i].problem()
+	return err
+}
