@@ -91,6 +91,7 @@ var examples = map[string][]string{
 	"work": {
 		"narad work thumbnails --workers 4 -- python3 resize.py",
 		"narad work mail --url http://127.0.0.1:8000/jobs",
+		"narad work mail reports critical=5 --workers 16 -- ./handle",
 		"narad work imports --timeout 10m --idle-timeout 30s -- ./import.sh",
 	},
 

@@ -8,11 +8,14 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/net/http/httpguts"
 
 	"narad/client"
@@ -24,6 +27,10 @@ const defaultDrain = 8 * time.Second
 
 const workHelp = `Run a command, or POST to a URL, for each message of a topic. The worker renews the leases of
 running jobs, waits out restarts of the server, and logs a line for each job to standard error.
+
+One worker can serve several topics. They share --workers, and take turns by weight while they have
+jobs: critical=5 starts five jobs for each one of a topic with the default weight of 1. A topic that
+is missing, paused or forbidden is logged, and holds up no other.
 
 A command runs without a shell, and its output passes through. It reads the payload from standard
 input; a URL gets it as the body. The result decides what becomes of the job:
@@ -80,21 +87,37 @@ type workFlags struct {
 func (a *app) workCommand() *cobra.Command {
 	var w workFlags
 	cmd := &cobra.Command{
-		Use:   "work TOPIC [flags] (--url URL | -- COMMAND [ARG...])",
+		Use:   "work TOPIC[=WEIGHT]... [flags] (--url URL | -- COMMAND [ARG...])",
 		Short: "Run a command or call a URL for each message",
 		Long:  workHelp,
 		Args: func(cmd *cobra.Command, args []string) error {
-			hasCommand := cmd.ArgsLenAtDash() == 1 && len(args) > 1
-			hasOnlyTopic := cmd.ArgsLenAtDash() < 0 && len(args) == 1
-			if w.url == "" && hasCommand || w.url != "" && hasOnlyTopic {
+			hasCommand := cmd.ArgsLenAtDash() >= 1 && len(args) > cmd.ArgsLenAtDash()
+			hasOnlyTopics := cmd.ArgsLenAtDash() < 0 && len(args) >= 1
+			if w.url == "" && hasCommand || w.url != "" && hasOnlyTopics {
 				return nil
 			}
 			return usagef("narad work needs a topic, and either --url or a command after --")
 		},
-		RunE: func(_ *cobra.Command, args []string) error { return a.work(&w, args[0], args[1:]) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			n := cmd.ArgsLenAtDash()
+			if n < 0 {
+				n = len(args)
+			}
+			topics, err := parseWeightedTopics(args[:n])
+			if err != nil {
+				return err
+			}
+			return a.work(&w, topics, args[n:])
+		},
 	}
 	f := cmd.Flags()
-	f.IntVar(&w.Workers, "workers", 8, "how many jobs run at once")
+	f.IntVar(&w.Workers, "workers", 8, "how many jobs run at once, in all topics together (also --concurrency)")
+	f.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		if name == "concurrency" { // as in Sidekiq and Celery
+			name = "workers"
+		}
+		return pflag.NormalizedName(name)
+	})
 	f.StringVar(&w.url, "url", "", "POST each job to this URL, instead of running a command")
 	f.StringArrayVar(&w.headers, "header", nil,
 		`"Name: value" to add to each request, or @FILE with one on each line (repeatable)`)
@@ -109,6 +132,27 @@ func (a *app) workCommand() *cobra.Command {
 		"serve /healthz, /readyz and /metrics at this host:port, without a login (default: none)")
 	f.StringVar(&w.logFormat, "log-format", "text", "log format: text or json")
 	return cmd
+}
+
+// parseWeightedTopics parses arguments such as "mail" and "critical=5".
+func parseWeightedTopics(args []string) (topics []client.WeightedTopic, _ error) {
+	if len(args) > client.MaxWorkTopics {
+		return nil, usagef("narad work takes at most %d topics, not %d", client.MaxWorkTopics, len(args))
+	}
+	for _, arg := range args {
+		name, text, hasWeight := strings.Cut(arg, "=")
+		weight, err := strconv.Atoi(text)
+		switch {
+		case name == "" || strings.Contains(name, ","):
+			return nil, usagef("%q is not a topic; separate topics with spaces, as in: mail critical=5", arg)
+		case hasWeight && (err != nil || weight < 1):
+			return nil, usagef("the weight in %q must be a whole number of at least 1", arg)
+		case slices.ContainsFunc(topics, func(t client.WeightedTopic) bool { return t.Name == name }):
+			return nil, usagef("topic %s is listed twice; to favour it, write %[1]s=2", name)
+		}
+		topics = append(topics, client.WeightedTopic{Name: name, Weight: weight})
+	}
+	return topics, nil
 }
 
 func (w *workFlags) validate() error {
@@ -129,7 +173,7 @@ func (w *workFlags) validate() error {
 }
 
 // work runs a worker until it is stopped.
-func (a *app) work(w *workFlags, topic string, command []string) error {
+func (a *app) work(w *workFlags, topics []client.WeightedTopic, command []string) error {
 	if err := w.validate(); err != nil {
 		return err
 	}
@@ -168,7 +212,7 @@ func (a *app) work(w *workFlags, topic string, command []string) error {
 	ctx, stop := a.untilSignal(w.Log, syscall.SIGQUIT)
 	defer stop()
 	context.AfterFunc(ctx, stderr.BeginStop)
-	return worker.Run(ctx, c, topic, handler, w.Options)
+	return worker.Run(ctx, c, topics, handler, w.Options)
 }
 
 func (a *app) newJobHandler(

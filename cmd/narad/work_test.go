@@ -302,3 +302,19 @@ func TestWorkSurvivesMessagesThatCrashItsHandler(t *testing.T) {
 	w.cli("pub jobs", `{"n":1}`)
 	w.await(p, 1, "job done")
 }
+
+func TestWorkServesSeveralTopics(t *testing.T) { // CON-51
+	w := newWorkTest(t, "--tracked", "a")
+	w.cli("topic add urgent")
+	w.cli("pub urgent b")
+	w.cli("sub jobs --peek --count 1") // these wait until the jobs can be delivered
+	w.cli("sub urgent --peek --count 1")
+	p := w.shell("urgent=5 missing --concurrency 1 --idle-timeout 1s", `echo "$NARAD_JOB_TOPIC has $(cat)" >&2`)
+	w.exits(p, exitOK)
+	require.Regexp(t, `(?s)urgent has b.*"job done" topic=urgent.*jobs has a.*"job done" topic=jobs`, p.Log())
+	require.Equal(t, 1, strings.Count(p.Log(), "topic missing: "), p.Log())
+
+	for _, topics := range []string{"jobs", "urgent=0", "urgent=high", "urgent,mail", "=2"} {
+		w.exits(w.shell(topics, "exit 0"), exitUsage)
+	}
+}

@@ -90,7 +90,7 @@ func TestApplicationThatStopsBeforeItReadsFailsNoJob(t *testing.T) {
 		conn.Close()
 	}()
 	e := endpointAt(t, "http://"+ln.Addr().String())
-	w := &worker{handler: e, retries: new(retries)}
+	w := &worker{handler: e, retries: map[string]*retries{"": {}}}
 	for range 3 {
 		require.Equal(t, notReady, w.run(t.Context(), &client.Message{}).outcome)
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,30 +24,35 @@ var resultLabels = map[outcome]string{
 type metrics struct {
 	registry  *prometheus.Registry
 	results   *prometheus.CounterVec
-	durations prometheus.Histogram
+	durations *prometheus.HistogramVec
 
 	mu      sync.Mutex
 	running map[*client.Message]time.Time // when each job began
 }
 
-func newMetrics(topic string, workers int, monitor *client.WorkMonitor) *metrics {
+// newMetrics labels the figures about jobs with their topic. Those about the whole worker have all
+// of its topics in that label, separated by commas.
+func newMetrics(topics []string, workers int, monitor *client.WorkMonitor) *metrics {
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
 		results: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "narad_worker_jobs_total", Help: "Jobs that have ended, by their result.",
-		}, []string{"result"}),
-		durations: prometheus.NewHistogram(prometheus.HistogramOpts{
+		}, []string{"topic", "result"}),
+		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "narad_worker_job_duration_seconds", Help: "How long the jobs that started have run.",
 			Buckets: prometheus.ExponentialBuckets(0.01, 4, 11), // up to three hours
-		}),
+		}, []string{"topic"}),
 		running: map[*client.Message]time.Time{},
 	}
-	for _, label := range resultLabels {
-		m.results.WithLabelValues(label) // a rate needs a sample before the first job
+	for _, topic := range topics { // a rate needs a sample before the first job
+		m.durations.WithLabelValues(topic)
+		for _, label := range resultLabels {
+			m.results.WithLabelValues(topic, label)
+		}
 	}
+	m.registry.MustRegister(m.results, m.durations)
 
-	registry := prometheus.WrapRegistererWith(prometheus.Labels{"topic": topic}, m.registry)
-	registry.MustRegister(m.results, m.durations)
+	registry := prometheus.WrapRegistererWith(prometheus.Labels{"topic": strings.Join(topics, ",")}, m.registry)
 	gauge := func(name, help string, value func() float64) {
 		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
 	}
@@ -81,9 +87,9 @@ func (m *metrics) end(job *client.Message, o outcome) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if o != notReady {
-		m.durations.Observe(time.Since(m.running[job]).Seconds())
+		m.durations.WithLabelValues(job.Topic).Observe(time.Since(m.running[job]).Seconds())
 	}
-	m.results.WithLabelValues(resultLabels[o]).Inc()
+	m.results.WithLabelValues(job.Topic, resultLabels[o]).Inc()
 	delete(m.running, job)
 }
 

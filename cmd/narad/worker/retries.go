@@ -29,7 +29,7 @@ type policy struct {
 	lacksDeadLetters bool
 }
 
-// retries gives failed jobs a backoff where the server would redeliver them at once. It is safe for
+// retries gives the failed jobs of one topic a backoff where the server would redeliver them at once. It is safe for
 // concurrent use.
 type retries struct {
 	client *client.Client

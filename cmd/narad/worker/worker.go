@@ -1,4 +1,4 @@
-// Package worker is "narad work". It passes the messages of a topic to a [Command] or an
+// Package worker is "narad work". It passes the messages of one or more topics to a [Command] or an
 // [Endpoint].
 //
 // [client.Client.Work] owns every lease. This package runs a job for as long as Work's context
@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -79,7 +80,7 @@ var (
 type worker struct {
 	Options
 	handler Handler
-	retries *retries
+	retries map[string]*retries // by topic
 	metrics *metrics
 	running context.Context // ends when the drain begins
 	stop    context.CancelCauseFunc
@@ -96,31 +97,42 @@ func (w *worker) adviseIfPlain(m *client.Message) {
 	}
 }
 
-// Run handles the messages of a topic until ctx ends or o.IdleTimeout passes. It returns an error
+// Run handles the messages of the topics until ctx ends or o.IdleTimeout passes. It returns an error
 // if the server refuses the worker, or if nobody reads a command's output.
-func Run(ctx context.Context, c *client.Client, topic string, h Handler, o Options) error {
-	w := &worker{Options: o, handler: h, retries: &retries{client: c, topic: topic}}
-	w.Log = o.Log.With("topic", topic)
+func Run(ctx context.Context, c *client.Client, topics []client.WeightedTopic, h Handler, o Options) error {
+	w := &worker{Options: o, handler: h, retries: map[string]*retries{}}
+	var names []string
+	for _, t := range topics {
+		names = append(names, t.Name)
+		w.retries[t.Name] = &retries{client: c, topic: t.Name}
+	}
+	var started []any
+	if len(names) == 1 {
+		w.Log = o.Log.With("topic", names[0])
+	} else { // each job's lines name its topic
+		started = []any{"topics", strings.Join(names, ",")}
+	}
 	w.Probe, w.Report = h.probe, w.report
 	w.running, w.stop = context.WithCancelCause(ctx)
 	defer w.stop(nil)
 	w.Monitor = new(client.WorkMonitor)
-	w.metrics = newMetrics(topic, o.Workers, w.Monitor)
+	w.metrics = newMetrics(names, o.Workers, w.Monitor)
 	if o.Metrics != nil {
 		defer w.serve(o.Metrics)()
 	}
 
 	// Work would retry for ten seconds before it mentions a wrong address.
-	if err := w.retries.refresh(ctx); errors.Is(err, client.ErrNoResponse) && ctx.Err() == nil {
+	if err := w.retries[names[0]].refresh(ctx); errors.Is(err, client.ErrNoResponse) && ctx.Err() == nil {
 		w.Log.Warn("waiting for the server", "error", err)
 	}
-	w.Log.Info("started", "workers", w.Workers)
+	w.Log.Info("started", append(started, "workers", w.Workers)...)
 	defer context.AfterFunc(ctx, func() { w.Log.Info("stopping", "drain", w.Drain.String()) })()
 
-	err := c.Work(w.running, topic, w.WorkOptions, w.handle)
-	for err == nil && w.running.Err() == nil && mayHideJobs(w.running, c, topic) {
+	hidesJobs := func(topic string) bool { return mayHideJobs(w.running, c, topic, len(names) > 1) }
+	err := c.WorkTopics(w.running, topics, w.WorkOptions, w.handle)
+	for err == nil && w.running.Err() == nil && slices.ContainsFunc(names, hidesJobs) {
 		w.Log.Warn("no job has come, but part of the topic is unavailable; waiting for it")
-		err = c.Work(w.running, topic, w.WorkOptions, w.handle)
+		err = c.WorkTopics(w.running, topics, w.WorkOptions, w.handle)
 	}
 	if context.Cause(w.running) == errOutputClosed {
 		return errOutputClosed
@@ -129,14 +141,21 @@ func Run(ctx context.Context, c *client.Client, topic string, h Handler, o Optio
 }
 
 // mayHideJobs reports whether a topic may seem idle only because a node is down.
-func mayHideJobs(ctx context.Context, c *client.Client, topic string) bool {
+func mayHideJobs(ctx context.Context, c *client.Client, topic string, isOneOfSeveral bool) bool {
 	t, err := c.Topic(ctx, topic)
+	if isOneOfSeveral && (errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrForbidden)) {
+		return false // the worker has gone on without it
+	}
 	return ctx.Err() == nil && (err != nil || t.Partial)
 }
 
 // handle is Work's handler.
 func (w *worker) handle(ctx context.Context, m *client.Message) error {
-	log := w.Log.With("partition", m.Partition, "offset", m.Offset)
+	log := w.Log
+	if len(w.retries) > 1 {
+		log = log.With("topic", m.Topic)
+	}
+	log = log.With("partition", m.Partition, "offset", m.Offset)
 	if m.DeliveryCount > 0 {
 		log = log.With("id", m.ID, "delivery", m.DeliveryCount)
 	}
@@ -150,7 +169,7 @@ func (w *worker) handle(ctx context.Context, m *client.Message) error {
 
 	switch r.outcome {
 	case done:
-		w.retries.forget(m)
+		w.retries[m.Topic].forget(m)
 		log.Info("job done")
 		return nil
 	case notReady: // Work reports it, once for all jobs
@@ -168,7 +187,7 @@ func (w *worker) handle(ctx context.Context, m *client.Message) error {
 
 // fail logs a job that has failed, crashed or been rejected, and returns the verdict for Work.
 func (w *worker) fail(ctx context.Context, m *client.Message, r result, log *slog.Logger) error {
-	policy := w.retries.policy(ctx)
+	policy := w.retries[m.Topic].policy(ctx)
 	switch {
 	case r.outcome == rejected && !policy.lacksDeadLetters:
 		log.Warn("job rejected")
@@ -184,7 +203,7 @@ func (w *worker) fail(ctx context.Context, m *client.Message, r result, log *slo
 
 	verdict := client.ErrNack
 	if !policy.hasBackoff {
-		verdict = client.RetryAfter(w.retries.nextBackoff(m))
+		verdict = client.RetryAfter(w.retries[m.Topic].nextBackoff(m))
 	}
 	if r.outcome == crashed {
 		verdict = errors.Join(verdict, client.ErrCrashed)
@@ -230,7 +249,7 @@ func (w *worker) run(ctx context.Context, m *client.Message) result {
 		r.text = "its lease was lost"
 	case r.outcome == interrupted:
 		r.text = "it outlasted the drain"
-	case r.outcome == cutOff && w.retries.tryExcuse(m):
+	case r.outcome == cutOff && w.retries[m.Topic].tryExcuse(m):
 		r.outcome = notReady
 	case r.outcome == cutOff || r.outcome == crashed:
 		r.outcome = w.unlessStopping(crashed)
