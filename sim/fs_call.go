@@ -208,6 +208,7 @@ func (a *fsAccess) latency() int64 {
 			a.p.w.stats.fault(Stall, CallPlace{a.kind.name, a.op})
 		}
 		d += int64(l.Stall.at(part(a.choice, partStallTime)))
+		a.p.machine.slowUntil = max(a.p.machine.slowUntil, a.p.w.now+d)
 	}
 	return d + max(a.p.machine.hungUntil-a.p.w.now, 0)
 }

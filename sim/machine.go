@@ -93,6 +93,7 @@ type Machine struct {
 	mono        clock                 // restarts after a power loss
 	wall        clock                 // nanoseconds since epoch
 	hungUntil   int64                 // see HangDisk
+	slowUntil   int64                 // see DiskStalledUntil
 	pausedUntil int64                 // true time; 0 if not paused
 	stalled     []*task               // tasks that could run if the machine were not paused
 	pause       timer                 // fires at pausedUntil
@@ -127,6 +128,9 @@ func (w *World) Machine(name string, config MachineConfig) *Machine {
 	w.network.machines[name] = m
 	return m
 }
+
+// DiskStalledUntil returns the true time at which the last file call that has stalled or hung ends.
+func (m *Machine) DiskStalledUntil() env.Instant { return env.Instant(max(m.slowUntil, m.hungUntil)) }
 
 // Name returns the machine's name, which is also its network address.
 func (m *Machine) Name() string { return m.name }

@@ -154,6 +154,7 @@ var goals = []Goal{
 	{"RTY-17 resumed", "a lease outlasted a graceful stop or a move", OneNode},
 	{"INV-33 sent again", "a child was sent a record that it already had", Cluster},
 	{"INV-33 attached again", "a child with records was reattached", Cluster},
+	{"CON-50 several topics", "one response had messages of several topics", OneNode},
 	{"INV-33 delayed", "a record went to a delay child", Cluster},
 	{"INV-33 remote", "a record went to a remote child", Cluster},
 	{"INV-34 dispatchers", "messages with one key were reordered by going through two nodes", Cluster},

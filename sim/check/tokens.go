@@ -78,7 +78,9 @@ func (n *Node) seeRequester(event any) {
 func (n *Node) seeToken(token event.Token) {
 	s := n.waitersOf(token.Topic, token.Incarnation)
 	v := token.Event
-	n.reachAtOwner(s, v)
+	if v.Holder != waitqueue.Watchers {
+		n.reachAtOwner(s, v)
+	}
 	h := s.holder(v.Holder)
 	id := event.WaiterID{Topic: token.Topic, Partition: engine.AnyPartition, Seq: v.Seq}
 	switch v.Step {
@@ -104,15 +106,16 @@ func (n *Node) tokenJoined(h *holderShadow, v waitqueue.Event) error {
 	demoted := h.demoted && v.Until == h.until
 	h.demoted = false
 	ttl := v.Until.Sub(v.At)
+	isRemote := v.Holder != waitqueue.Watchers
 	switch {
-	case n.registering[n.World.Current().ID()] != v.Holder && !demoted: // TOK-16
+	case isRemote && n.registering[n.World.Current().ID()] != v.Holder && !demoted: // TOK-16
 		return model.Violate("INV-21", "%s got a token without registering one", v.Holder)
 	case h.stands && v.Step == waitqueue.TokenJoined:
 		return model.Violate("INV-21", "%s has two tokens in one queue", v.Holder)
 	case h.stands && v.Until < h.until:
 		return model.Violate("INV-21",
 			"the token for %s was shortened by %v", v.Holder, h.until.Sub(v.Until))
-	case v.Until != h.until && !n.cluster.requester(v.Holder).ttls[ttl]:
+	case isRemote && v.Until != h.until && !n.cluster.requester(v.Holder).ttls[ttl]:
 		return model.Violate("INV-21", "a token has TTL %v, which %s never requested", ttl, v.Holder)
 	}
 	h.stands = true
@@ -161,10 +164,32 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 
 	c, h := n.cluster, s.holder(v.Holder)
 	h.demoted = h.stands
+	if v.Holder == waitqueue.Watchers {
+		return n.watcherHoldLapsed()
+	}
 	fault := c.Cause(c.now().Add(-waitqueue.HoldTime), n, c.named(v.Holder))
 	if !c.Waive(LapsedHold, cmp.Or(fault, olderOwner.If(c.requester(v.Holder).plainClaims))) {
 		return model.Violate("INV-22",
 			"a hold of %s lapsed without a fault between the two nodes", v.Holder)
+	}
+	return nil
+}
+
+// watcherHoldLapsed checks that a multi-topic consume has left a hold unused only because of a
+// fault. It may have been busy with another topic, on this node or another.
+func (n *Node) watcherHoldLapsed() error {
+	since := n.World.Now().Add(-waitqueue.HoldTime)
+	fault := cmp.Or(
+		Paused.If(n.pausedUntil > since),
+		Down.If(!n.up(since)),
+		DiskSlow.If(n.Machine.DiskStalledUntil() > since),
+		HeldTask.If(n.HeldFor(since, Hold.delaysConsumes) > 0),
+		Delays.If(n.Starve >= waitqueue.HoldTime/4))
+	if c := n.cluster; c != nil {
+		fault = cmp.Or(fault, n.Interruption(since), c.Cause(since))
+	}
+	if !n.Waive(LapsedHold, fault) {
+		return model.Violate("INV-22", "a hold of a multi-topic consume lapsed without a fault")
 	}
 	return nil
 }

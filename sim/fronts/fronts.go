@@ -102,12 +102,15 @@ type call struct {
 	// The tap passes the request's operation to one of these. The others are nil.
 	produce func([]engine.Message) error
 	consume func(*private.ConsumeRequest, int, func(*engine.Delivery) bool) ([]*engine.Delivery, error)
-	replay  func(partition int32, offset int64) (*engine.Delivery, error)
-	settle  func([]inflight.Handle, private.Action) []error
-	apply   func([]private.ReceiptAction) []error
+	// consumeTopics, if set, takes the place of the node in consume.
+	consumeTopics func(*private.ConsumeRequest, []cluster.Source, int, fitFunc) ([]*engine.Delivery, error)
+	replay        func(partition int32, offset int64) (*engine.Delivery, error)
+	settle        func([]inflight.Handle, private.Action) []error
+	apply         func([]private.ReceiptAction) []error
 
 	// What the tap has seen.
 	reached              bool
+	sources              []cluster.Source
 	err                  error // the node's latest
 	settings             metastore.Topic
 	originals            []private.Placed
@@ -119,6 +122,8 @@ type call struct {
 	header http.Header
 	bytes.Buffer
 }
+
+type fitFunc = func(*engine.Delivery) bool
 
 func (q *Queue) newCall(name, topic string) *call {
 	return &call{Queue: q, name: name, topic: topic, ctx: context.Background(), header: http.Header{}}

@@ -300,9 +300,13 @@ func (c *call) get(query url.Values) {
 		got.Messages = make([]delivery, 1)
 		c.parsed(json.Unmarshal(body, &got.Messages[0]))
 	}
-	c.same("the number of messages", len(got.Messages), len(c.leased))
+	c.checkDeliveries(got.Messages, framed)
+}
+
+func (c *call) checkDeliveries(got []delivery, framed bool) {
+	c.same("the number of messages", len(got), len(c.leased))
 	for i, d := range c.leased {
-		c.same("a delivery", got.Messages[i], deliveryOf(d, framed))
+		c.same("a delivery", got[i], deliveryOf(d, framed))
 	}
 }
 
@@ -363,6 +367,14 @@ func (q *Queue) settleNative(
 	query, want := ackQuery(a)
 	if query == nil || len(handles) == 0 || len(handles) > nativeAcks || q.direct() {
 		return apply()
+	}
+	// The server would refuse only some of the handles if they were for several partitions.
+	isElsewhere := func(h inflight.Handle) bool { return h.Partition != handles[0].Partition }
+	fitsTopics := a.Op == private.OpAck && len(handles) < nativeAcks && !slices.ContainsFunc(handles, isElsewhere)
+	if fitsTopics && q.w.Chance(1, 6) {
+		if results = q.ackAmongTopics(topic, handles, apply); results != nil {
+			return results
+		}
 	}
 	c := q.newCall("native ack", topic)
 	sent, stale := handles, -1

@@ -124,7 +124,10 @@ func (q *Queue) ConsumeBatch(
 	case fit != nil || count > engine.MaxConsumeBatch || q.direct():
 	case fitsSQS && (r.Followers || q.coin()):
 		return withoutExtras(q.receiveSQS(&t, r, count))
-	case !r.Followers && !r.NoIsolation:
+	case r.Followers || r.NoIsolation:
+	case !r.Partition.Pinned() && t.Name != "" && (t.Tracked || r.Visibility == 0) && q.w.Chance(1, 3):
+		return withoutExtras(q.receiveAsList(r, count))
+	default:
 		return withoutExtras(q.receiveNative(r, count))
 	}
 	return withoutExtras(q.Node.ConsumeBatch(r, count, fit))
@@ -164,7 +167,9 @@ func (c *call) expectConsume(r *private.ConsumeRequest, want consumeArgs) {
 		}, want)
 		c.same("the number of leases that were dropped", len(c.leased), 0)
 		got.Wait, got.Visibility, got.Tentative = r.Wait, r.Visibility, r.Tentative || c.reports
-		if count > 0 {
+		if c.sources != nil {
+			ds, err = c.consumeTopics(got, c.sources, count, fit)
+		} else if count > 0 {
 			ds, err = c.Node.ConsumeBatch(got, count, fit)
 		} else if d, failure := c.Node.Consume(got); failure == nil {
 			ds = append(ds, d)

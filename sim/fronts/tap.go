@@ -71,6 +71,15 @@ func (t tap) ConsumeBatch(
 	return ds, t.note(err)
 }
 
+func (t tap) ConsumeTopics(
+	r *private.ConsumeRequest, sources []cluster.Source, count int, fit fitFunc,
+) ([]*engine.Delivery, error) {
+	c := t.call()
+	c.reached, c.sources = true, sources
+	ds, err := c.consume(r, count, fit)
+	return ds, t.note(err)
+}
+
 func (t tap) Replay(topic string, partition int32, offset int64) (*engine.Delivery, error) {
 	d, err := t.reach(topic).replay(partition, offset)
 	return d, t.note(err)

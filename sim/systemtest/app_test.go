@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -238,19 +239,43 @@ func (a *application) startWorkers(exposed bool) *pod {
 	p := a.newPod()
 	ctx, stop := context.WithCancel(context.Background())
 	p.stop = stop
+	var shared []*workload
 	for _, w := range workloads {
-		if w.exposed != exposed {
-			continue
+		// Two workloads are about the state of a worker that has nothing else to do.
+		needsOwnWorker := w == busyJobs || w == burstJobs
+		switch {
+		case w.exposed != exposed:
+		case a.sharesWorkers() && !needsOwnWorker:
+			shared = append(shared, w)
+		default:
+			a.tasks.Go(func() { a.serve(ctx, p, w) })
 		}
-		o := client.WorkOptions{Report: func(err error) { a.noteError(w, p, err) }}
-		handle := func(ctx context.Context, m *client.Message) error { return a.handle(ctx, p, m) }
-		a.tasks.Go(func() {
-			if err := p.client.Work(ctx, w.topic, o, handle); err != nil {
-				a.violation("Work on %s has given up: %v", w.topic, err)
-			}
-		})
+	}
+	if len(shared) > 0 {
+		a.tasks.Go(func() { a.serve(ctx, p, shared...) })
 	}
 	return p
+}
+
+// sharesWorkers reports whether the run's pods serve several topics with one worker (CON-51). That is
+// so in half of the runs, even if only every fourth seed has an application.
+func (a *application) sharesWorkers() bool { return (a.plan.Seed/4+a.plan.Seed)%2 == 0 }
+
+// serve runs one worker for some workloads, with as many handlers as they would have apart.
+func (a *application) serve(ctx context.Context, p *pod, all ...*workload) {
+	var topics []client.WeightedTopic
+	for i, w := range all {
+		topics = append(topics, client.WeightedTopic{Name: w.topic, Weight: 1 + i})
+	}
+	report := func(err error) {
+		isAbout := func(w *workload) bool { return strings.HasPrefix(err.Error(), "topic "+w.topic+":") }
+		a.noteError(all[max(slices.IndexFunc(all, isAbout), 0)], p, err)
+	}
+	o := client.WorkOptions{Workers: defaultHandlers * len(all), Report: report}
+	handle := func(ctx context.Context, m *client.Message) error { return a.handle(ctx, p, m) }
+	if err := p.client.WorkTopics(ctx, topics, o, handle); err != nil {
+		a.violation("Work on %v has given up: %v", topics, err)
+	}
 }
 
 func (a *application) stopPod(p *pod) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"narad/cluster"
 	"narad/engine"
 	"narad/engine/private"
 	"narad/env"
@@ -44,6 +45,10 @@ func (n *node) newConsumer(topic int) *consumer {
 func (n *node) consumeLoop() {
 	r := n.run
 	n.createTopics()
+	if r.w.Chance(1, 5) {
+		n.topicsLoop()
+		return
+	}
 	c := n.newConsumer(r.w.Choose(r.plan.consumed()))
 	if percent(r.w, r.plan.Clients.Pinned) {
 		c.partition = int32(r.w.Choose(c.spec.Partitions))
@@ -66,7 +71,7 @@ func (n *node) consumeLoop() {
 // receive requests one message or a batch. It returns nil if it gets none, for whatever reason.
 func (c *consumer) receive(wait time.Duration) []held {
 	c.node = c.node.next()
-	n, r := c.node, c.node.run
+	r := c.node.run
 	if r.w.Choose(4) == 0 {
 		wait = 0
 	}
@@ -80,6 +85,15 @@ func (c *consumer) receive(wait time.Duration) []held {
 	if r.isTracked(c.spec) && r.w.Chance(1, 4) {
 		q.req.Visibility = c.drawVisibility()
 	}
+	if !q.send(wait) {
+		return nil
+	}
+	return c.accept(q)
+}
+
+// send makes the call, and reports whether its client has got a response.
+func (q *consumeCall) send(wait time.Duration) bool {
+	n, r := q.node, q.node.run
 	q.abandoned = r.plan.Tracked.Entries > 0 && r.w.Chance(1, 12)
 
 	// A client that leaves stops waiting early, and then cancels its request.
@@ -97,16 +111,14 @@ func (c *consumer) receive(wait time.Duration) []held {
 	if got == unknown && leaves && n.call("cancel", time.Second, cancel) == responded {
 		n.cancelled = append(n.cancelled, l)
 	}
-	if got != responded {
-		return nil
-	}
-	return c.accept(q)
+	return got == responded
 }
 
 // consumeCall is a consume request and its response.
 type consumeCall struct {
 	asked      env.Instant // true time when it was sent
 	req        private.ConsumeRequest
+	sources    []cluster.Source            // of a multi-topic consume, which ignores req.Topic
 	count      int                         // 0: not a batch
 	fits       int                         // how many messages fit in the response, or 0 if unlimited
 	fit        func(*engine.Delivery) bool // enforces fits; nil if unlimited
@@ -154,7 +166,7 @@ func (q *consumeCall) ask(eng *engine.Internals) {
 	knew := n.knows(q.req.Topic, q.req.Visibility > 0)
 	confirmed := n.confirms()
 	served := q.serve()
-	healthy := n.run.cluster == nil && !n.check.Waive(check.UncheckedSupply, n.diskTrouble())
+	healthy := n.run.cluster == nil && q.sources == nil && !n.check.Waive(check.UncheckedSupply, n.diskTrouble())
 	if healthy {
 		n.check.Supplies(q.req.Topic, q.req.Partition.Index())
 	}
@@ -177,6 +189,10 @@ func (q *consumeCall) ask(eng *engine.Internals) {
 
 // put sends the request to a queue and stores the response.
 func (q *consumeCall) put(to queue) {
+	if q.sources != nil {
+		q.deliveries, q.err = to.ConsumeTopics(&q.req, q.sources, q.count, q.fit)
+		return
+	}
 	if q.count > 0 {
 		q.deliveries, q.err = to.ConsumeBatch(&q.req, q.count, q.fit)
 		return

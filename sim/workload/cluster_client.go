@@ -27,6 +27,9 @@ type queue interface {
 	ProduceBatch(topic string, messages []engine.Message) error
 	Consume(*private.ConsumeRequest) (*engine.Delivery, error)
 	ConsumeBatch(req *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool) ([]*engine.Delivery, error)
+	ConsumeTopics(
+		req *private.ConsumeRequest, sources []cluster.Source, count int, fit func(*engine.Delivery) bool,
+	) ([]*engine.Delivery, error)
 	Replay(topic string, partition int32, offset int64) (*engine.Delivery, error)
 	Ack(topic string, h inflight.Handle) error
 	Nack(topic string, h inflight.Handle) error
@@ -49,7 +52,7 @@ func (n *node) unrecordedFront(eng *engine.Internals) queue {
 	case r.fronts != nil:
 		return notedQueue{r.frontsOf(n.proc.Env(), cluster.NewSingleNode(eng)), &r.usage, r}
 	}
-	return notedQueue{eng, &r.usage, r}
+	return notedQueue{engineQueue{eng}, &r.usage, r}
 }
 
 // site names the scope in which the node's topics exist.

@@ -145,7 +145,7 @@ func (c *blackBox) send() {
 	c.available = append(c.available, availability{since: never, partition: m.Partition.Index()})
 	var err error
 	produce := func(eng *engine.Internals) {
-		err = c.node.recorded(eng, eng).Produce(m)
+		err = c.node.recorded(engineQueue{eng}, eng).Produce(m)
 		r.logProduced(err, m)
 	}
 	if c.node.call("produce", time.Minute, produce) != responded || err != nil {
@@ -187,7 +187,7 @@ func (c *blackBox) settle(
 	id, _ := check.MessageID(d.Payload) // Intact compares the whole payload
 	c.run.verify(c.messages.Intact(id, d))
 	c.node.call("settle", time.Minute, func(eng *engine.Internals) {
-		err := do(c.node.recorded(eng, eng), c.spec.Name, d.Handle)
+		err := do(c.node.recorded(engineQueue{eng}, eng), c.spec.Name, d.Handle)
 		c.run.logSettled(op, c.spec.Name, d.Handle, err)
 		if err == nil {
 			done(id)
@@ -206,7 +206,7 @@ func (c *blackBox) ask(partition int32, wait time.Duration, count int) []*engine
 	if count > 0 {
 		q.limit(r.w.Choose(4))
 	}
-	consume := func(eng *engine.Internals) { q.put(c.node.recorded(eng, eng)) }
+	consume := func(eng *engine.Internals) { q.put(c.node.recorded(engineQueue{eng}, eng)) }
 	if c.node.call("consume", wait+time.Minute, consume) != responded {
 		r.fail("CON-19", "%s: a consume did not return within a minute of its wait time", c.node.name)
 	}
@@ -265,7 +265,7 @@ func (c *blackBox) stopAmongAcks() {
 		after := r.w.Duration(0, 40*time.Millisecond)
 		n.proc.Env().Go("ack", func() {
 			n.proc.Env().Sleep(after)
-			err := n.recorded(eng, eng).Ack(c.spec.Name, d.Handle)
+			err := n.recorded(engineQueue{eng}, eng).Ack(c.spec.Name, d.Handle)
 			r.logSettled("ack", c.spec.Name, d.Handle, err)
 			if err == nil {
 				c.acked(id)
