@@ -119,10 +119,14 @@ func (w *work) endSharedAcks(jobs []*job, n *node, results []response, err error
 	var refused []*job
 	for i, j := range jobs {
 		first := outcome{node: n}
-		if err != nil {
-			first.err = ownCopy(err)
-		} else {
+		switch {
+		case err == nil:
 			first = results[i].outcomeAt(n)
+		case asError(err).NotDone() || asError(err).noRoute():
+			first.err = ownCopy(err)
+		default:
+			// The server applies the acks first, so whatever has failed, they may have taken effect.
+			first.err = &Error{Cause: err}
 		}
 		switch e := asError(first.err); {
 		case first.err == nil:
