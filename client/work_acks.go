@@ -222,7 +222,7 @@ func (w *work) consumeWithAcks(f *fetch) *topicsResponse {
 		return nil
 	}
 	c, n := w.client, w.client.nodes[0]
-	f.detour.asked, f.detour.askedAt = n, time.Now()
+	f.avoidNode.asked, f.avoidNode.askedAt = n, time.Now()
 	got := new(topicsResponse)
 	_, err := c.attempt(w.awaiting.ctx, n, r.call(got), true)
 	w.endSharedAcks(f.acks.take(), n, got.acks, err)

@@ -150,7 +150,7 @@ func (w *work) consumeTopics(f *fetch) error {
 	if got == nil {
 		got = new(topicsResponse)
 		op := w.topicsRequest(f).call(got)
-		op.retryCtx, op.detour = w.leasing.ctx, &f.detour
+		op.retryCtx, op.avoidNode = w.leasing.ctx, &f.avoidNode
 		if _, err := w.client.do(w.awaiting.ctx, op); err != nil {
 			return err
 		}

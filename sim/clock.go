@@ -97,7 +97,7 @@ func (m *Machine) Wall() env.Wall { return env.Wall(epoch + m.wall.read(m.w.now)
 
 // JumpWall moves the wall clock by d, which may be negative.
 func (m *Machine) JumpWall(d time.Duration) {
-	if m.w.fenced() {
+	if m.w.isUnwinding() {
 		return
 	}
 	m.wall.anchor += int64(d)

@@ -49,7 +49,7 @@ func (a *armedCrash) matches(what, name string) bool {
 // CrashProcess kills the machine's process, if it has one. If the caller is a task of that process,
 // CrashProcess does not return.
 func (m *Machine) CrashProcess() {
-	if m.w.fenced() {
+	if m.w.isUnwinding() {
 		return
 	}
 	m.crash(ProcessCrash)
@@ -60,7 +60,7 @@ func (m *Machine) CrashProcess() {
 // unsynced state. It reports what survived and what was lost. If the caller is a task of that
 // process, PowerLoss does not return.
 func (m *Machine) PowerLoss() disk.Report {
-	if m.w.fenced() {
+	if m.w.isUnwinding() {
 		return disk.Report{}
 	}
 	report := m.crash(PowerFailure)
@@ -79,7 +79,7 @@ func (m *Machine) Tear() {
 // from 1. The count continues across reboots, so the crash may hit recovery. Several crashes can be
 // armed at once, each with its own count.
 func (m *Machine) ArmCrash(kind CrashKind, n int) {
-	if !m.w.fenced() {
+	if !m.w.isUnwinding() {
 		m.armed = append(m.armed, armedCrash{kind: kind, after: n})
 	}
 }
@@ -88,14 +88,14 @@ func (m *Machine) ArmCrash(kind CrashKind, n int) {
 // point or [Options.Points] lists that name.
 func (m *Machine) ArmCrashAt(kind CrashKind, point string, n int) {
 	m.w.checkPoint(point)
-	if !m.w.fenced() {
+	if !m.w.isUnwinding() {
 		m.armed = append(m.armed, armedCrash{kind: kind, after: n, point: point})
 	}
 }
 
 // AimCrash schedules a crash for the next call of kind op whose path satisfies only.
 func (m *Machine) AimCrash(kind CrashKind, op Op, only func(path string) bool) {
-	if !m.w.fenced() {
+	if !m.w.isUnwinding() {
 		m.armed = append(m.armed, armedCrash{kind: kind, after: 1, op: op, only: only})
 	}
 }

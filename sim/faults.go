@@ -147,14 +147,14 @@ func (m *Machine) FailDirectReads() { m.faults.directReads = true }
 // ArmFault injects fault into the n-th call of kind op on path, counting from 1. An empty path
 // matches every path.
 func (m *Machine) ArmFault(fault Fault, op Op, path string, n int) {
-	if !m.w.fenced() {
+	if !m.w.isUnwinding() {
 		m.faults.armed = append(m.faults.armed, armedFault{fault: fault, op: op, path: path, after: n})
 	}
 }
 
 // AimFault injects fault into the next call of kind op whose path satisfies only.
 func (m *Machine) AimFault(fault Fault, op Op, only func(path string) bool) {
-	if !m.w.fenced() {
+	if !m.w.isUnwinding() {
 		m.faults.armed = append(m.faults.armed, armedFault{fault: fault, op: op, only: only, after: 1})
 	}
 }

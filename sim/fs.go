@@ -209,7 +209,7 @@ func (d *dir) Close() error { return d.p.release(d.inner) }
 
 // release closes a handle. Closing takes no time and never faults.
 func (p *Process) release(c io.Closer) error {
-	if p.dead || p.w.fenced() {
+	if p.dead || p.w.isUnwinding() {
 		return ErrDead
 	}
 	return c.Close()
@@ -430,7 +430,7 @@ func (f *file) Preallocate(size int64) error {
 
 // Size implements vfs.File.
 func (f *file) Size() (int64, error) {
-	if f.p.dead || f.p.w.fenced() {
+	if f.p.dead || f.p.w.isUnwinding() {
 		return 0, &fs.PathError{Op: "stat", Path: f.path, Err: ErrDead}
 	}
 	return f.inner.Size()

@@ -117,7 +117,7 @@ func (t Target) Path(d *disk.Disk) string {
 func (p *Process) enter(op Op, to Target, path string, kind *fileKind, size int) (fsAccess, error) {
 	a := fsAccess{p: p, op: op, path: path, kind: kind, start: p.w.now}
 	w := p.w
-	if p.dead || w.fenced() {
+	if p.dead || w.isUnwinding() {
 		return a, a.fail(ErrDead)
 	}
 	if op != OpOpen && op != OpRead {

@@ -184,7 +184,7 @@ func (m *Machine) SetEvict(ppm int) { m.config.Evict = ppm }
 
 // Mark names the machine's current phase, for [Stats.CrashPhases].
 func (m *Machine) Mark(phase string) {
-	if !m.w.fenced() {
+	if !m.w.isUnwinding() {
 		m.phase = phase
 	}
 }
@@ -200,7 +200,7 @@ func (m *Machine) Boot(main func(e *env.Env)) *Process {
 	p := &Process{w: w, machine: m, name: m.name, boot: m.boots, mono: &m.mono}
 	p.origin = m.newOrigin()
 	p.env = env.Simulated((*backend)(p), &fileSystem{p})
-	if w.fenced() {
+	if w.isUnwinding() {
 		p.dead = true
 		return p
 	}
@@ -227,7 +227,7 @@ func (m *Machine) newOrigin() int64 {
 // Pause suspends all of the machine's tasks for d of true time. Its clocks keep running.
 func (m *Machine) Pause(d time.Duration) {
 	w := m.w
-	if w.fenced() || d <= 0 {
+	if w.isUnwinding() || d <= 0 {
 		return
 	}
 	w.stats.Pauses++

@@ -12,10 +12,10 @@ type backend Process
 
 var _ env.Backend = (*backend)(nil)
 
-// fenced reports whether the running code must have no effect because it is being unwound. A killed
-// task still runs its deferred functions, which a real crash would not, so every operation with an
-// effect checks this first (K2).
-func (w *World) fenced() bool {
+// isUnwinding reports whether the running code must have no effect because it is being unwound. A
+// killed task still runs its deferred functions, which a real crash would not, so every operation
+// with an effect checks this first (K2).
+func (w *World) isUnwinding() bool {
 	killed := w.current != nil && w.current.killed
 	return w.draining || killed
 }
@@ -50,7 +50,7 @@ func (b *backend) Wall() env.Wall {
 // Go starts a task in the process.
 func (b *backend) Go(name string, fn func()) {
 	p := (*Process)(b)
-	if p.dead || p.w.fenced() {
+	if p.dead || p.w.isUnwinding() {
 		return
 	}
 	t := p.w.spawn(p, name, fn)
@@ -123,7 +123,7 @@ func (w *World) takePermit(waiter *env.Waiter) bool {
 // Unpark gives the waiter a permit.
 func (b *backend) Unpark(waiter *env.Waiter) {
 	w := (*Process)(b).w
-	if w.fenced() {
+	if w.isUnwinding() {
 		return
 	}
 	w.unpark(waiter)

@@ -104,7 +104,7 @@ func (s *session) Write(b []byte) (int, error) {
 
 // Close implements [env.Session].
 func (s *session) Close() error {
-	if s.closed || s.w.fenced() {
+	if s.closed || s.w.isUnwinding() {
 		return nil
 	}
 	s.closed = true

@@ -35,7 +35,7 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 		l.Append(payload)
 		l.Append(batch...)
 	})
-	require.Less(t, allocs, 0.5, "now and then an index grows by a mark")
+	require.Less(t, allocs, 0.5, "now and then an index grows by an entry")
 	require.NoError(t, l.Close())
 }
 

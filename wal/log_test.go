@@ -386,10 +386,10 @@ func TestReaderSeek(t *testing.T) {
 		require.ErrorIs(t, err, ErrCompacted)
 	}
 	check(l)
-	require.NotEmpty(t, l.segments[0].marks)
+	require.NotEmpty(t, l.segments[0].index)
 	require.NoError(t, l.Close())
 	l = r.open(Options{})
-	require.NotEmpty(t, l.segments[0].marks)
+	require.NotEmpty(t, l.segments[0].index)
 	check(l)
 	require.NoError(t, l.Close())
 }

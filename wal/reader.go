@@ -144,7 +144,7 @@ func (r *Reader) enter() error {
 	r.seg, r.file = seg, file
 	r.scan.reset(file, start.offset, size)
 
-	// The index is sparse, so scan forward from its mark.
+	// The index is sparse, so scan forward from its entry.
 	seq := start.seq
 	for seq < r.pos {
 		if h, damaged := seg.holeAt(seq); damaged {
@@ -201,15 +201,15 @@ func (r *Reader) failure(err error) error {
 
 // locate returns the segment that holds record seq, a frame boundary at or before the record, and
 // the segment's durable size.
-func (l *Log) locate(seq uint64) (seg *segment, start mark, size int64, err error) {
+func (l *Log) locate(seq uint64) (seg *segment, start indexEntry, size int64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closing {
-		return nil, mark{}, 0, ErrClosed
+		return nil, indexEntry{}, 0, ErrClosed
 	}
 	i := sort.Search(len(l.segments), func(i int) bool { return l.segments[i].first > seq })
 	if i == 0 {
-		return nil, mark{}, 0, ErrCompacted
+		return nil, indexEntry{}, 0, ErrCompacted
 	}
 	seg = l.segments[i-1]
 	return seg, seg.nearest(seq), seg.size, nil

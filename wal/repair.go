@@ -47,7 +47,7 @@ func (l *Log) rewrite(from, end int64) error {
 	}
 
 	seg := l.tail.seg
-	start := seg.markAtOrBefore(from)
+	start := seg.entryAtOrBefore(from)
 	scan := &scanner{chunk: loadChunk}
 	scan.reset(l.tail.file, start.offset, end)
 

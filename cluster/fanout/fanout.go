@@ -49,7 +49,7 @@ type Fanout struct {
 	engine *engine.Internals
 	store  metastore.Store
 	inbox  inbox
-	turns  *turns
+	slots  *copySlots
 
 	loop    *env.Loop
 	unwatch func()
@@ -75,7 +75,7 @@ func Start(o Options) *Fanout {
 	}
 	f := &Fanout{
 		opts: o, env: o.Env, engine: o.Engine, store: o.Engine.Metastore(),
-		turns: newTurns(o.Env), loop: o.Env.NewLoop(), sealed: map[metastore.PartitionEpoch]bool{},
+		slots: newCopySlots(o.Env), loop: o.Env.NewLoop(), sealed: map[metastore.PartitionEpoch]bool{},
 	}
 	f.inbox.fanout = f
 	f.last = f.store.State()

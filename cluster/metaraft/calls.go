@@ -130,10 +130,10 @@ func (a attempt) askVersion() (uint64, error) {
 
 // askTurn is ownTurn for a follower. The turn keeps its stream until it ends, because the leader
 // ties the turn to the stream.
-func (a attempt) askTurn() (turn, error) {
+func (a attempt) askTurn() (changeLock, error) {
 	conn, version, err := a.begin(a.session.turns, callTurn)
 	if err != nil {
-		return turn{}, err
+		return changeLock{}, err
 	}
 	used := false
 	propose := func(entry []byte) error {
@@ -146,13 +146,13 @@ func (a attempt) askTurn() (turn, error) {
 		}
 		conn.release()
 	}
-	return turn{version, propose, end}, nil
+	return changeLock{version, propose, end}, nil
 }
 
 // caller is the leader's side of a stream.
 type caller struct {
 	*stream
-	turn   turn
+	lock   changeLock
 	expiry *time.Timer // nil while the caller has no turn
 }
 
@@ -197,11 +197,11 @@ func (c *caller) handle(a attempt, req request) (version uint64, err error) {
 	case callConfirm:
 		return a.confirmedVersion()
 	case callTurn:
-		c.turn, err = a.ownTurn()
+		c.lock, err = a.ownTurn()
 		if err == nil {
-			c.expiry = time.AfterFunc(turnTimeout, c.turn.end)
+			c.expiry = time.AfterFunc(turnTimeout, c.lock.end)
 		}
-		return c.turn.version, err
+		return c.lock.version, err
 	case callPropose:
 		return 0, c.propose(a, req.Entry)
 	case callJoin:
@@ -216,18 +216,18 @@ func (c *caller) propose(a attempt, entry []byte) (err error) {
 	inTime := c.expiry != nil && c.expiry.Stop()
 	c.expiry = nil
 	if !inTime {
-		if c.turn, err = a.ownTurn(); err != nil {
+		if c.lock, err = a.ownTurn(); err != nil {
 			return err
 		}
 	}
-	defer c.turn.end()
-	return c.turn.propose(entry)
+	defer c.lock.end()
+	return c.lock.propose(entry)
 }
 
 func (c *caller) endTurn() {
 	if c.expiry != nil {
 		c.expiry.Stop()
 		c.expiry = nil
-		c.turn.end()
+		c.lock.end()
 	}
 }

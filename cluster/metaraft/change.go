@@ -35,8 +35,8 @@ func (a attempt) awaitVersion(version uint64) error {
 	return a.until(a.ctx, func() bool { return a.store.Version() >= version })
 }
 
-// turn is the right to make the next change. The leader grants turns in request order.
-type turn struct {
+// changeLock is the right to make the next change. Callers get it in turn, in request order.
+type changeLock struct {
 	version uint64 // the leader's latest version
 	// propose returns nil once the leader has applied the entry. Otherwise it returns errRetry,
 	// errUnknownOutcome or the reason the entry was rejected.
@@ -44,7 +44,7 @@ type turn struct {
 	end     func()
 }
 
-func (a attempt) takeTurn() (turn, error) {
+func (a attempt) takeTurn() (changeLock, error) {
 	if a.session.leader == a.id {
 		return a.ownTurn()
 	}

@@ -18,13 +18,13 @@ import (
 // the cluster as a new server.
 var ErrOlderCopy = errors.New("the data directory is an older copy")
 
-// mark is a server's Raft progress, which must never regress.
-type mark struct {
+// raftPosition is a server's Raft progress, which must never regress.
+type raftPosition struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"` // a committed entry in its log
 }
 
-func (m *mark) raise(term, index uint64) {
+func (m *raftPosition) raise(term, index uint64) {
 	m.Term = max(m.Term, term)
 	m.Index = max(m.Index, index)
 }
@@ -33,7 +33,7 @@ func (m *mark) raise(term, index uint64) {
 type contact struct {
 	addr    string   // from its last handshake
 	process *process // the process holding the volume, or nil if unknown
-	seen    mark
+	seen    raftPosition
 
 	forkedAt     time.Time // when it last showed another history
 	comparedTerm uint64    // see instance.compareOnce
@@ -117,9 +117,10 @@ func knownAddresses(c Config, servers configuration, state *metastore.State, all
 	return slices.Compact(all)
 }
 
-// checkAge stops the store if a peer has seen this server further ahead than its volume is (V3).
-func (in *instance) checkAge(hs handshake) {
-	has := mark{in.raft.CurrentTerm(), in.raft.LastIndex()}
+// stopIfRolledBack stops the store if a peer has seen this server further ahead than its volume
+// is (V3).
+func (in *instance) stopIfRolledBack(hs handshake) {
+	has := raftPosition{in.raft.CurrentTerm(), in.raft.LastIndex()}
 	regressed := has.Term < hs.Seen.Term || has.Index < hs.Seen.Index
 	if !regressed || in.ctx.Err() != nil {
 		return

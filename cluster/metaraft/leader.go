@@ -111,9 +111,9 @@ func (in *instance) sendHeartbeats(term uint64) (followed func(hraft.ServerID) b
 }
 
 // ownTurn takes a turn on the leader.
-func (a attempt) ownTurn() (turn, error) {
+func (a attempt) ownTurn() (changeLock, error) {
 	release, err := a.lead(a.ctx)
-	return turn{a.store.Version(), a.propose, release}, err
+	return changeLock{a.store.Version(), a.propose, release}, err
 }
 
 // propose proposes an entry and waits until it is committed and applied.

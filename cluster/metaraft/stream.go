@@ -32,7 +32,7 @@ type handshake struct {
 	Addr    string         `json:"addr,omitempty"`    // the sender's address
 	Cluster string         `json:"cluster,omitempty"` // the sender's cluster; empty if it has no entries
 	To      hraft.ServerID `json:"to,omitempty"`      // empty: any server at this address
-	Seen    mark           `json:"seen"`              // To's progress, as seen by the sender
+	Seen    raftPosition   `json:"seen"`              // To's progress, as seen by the sender
 	Votes   bool           `json:"votes,omitempty"`   // To is a voter in the sender's configuration
 	// Restored means that the sender holds messages from a cluster, even if it has no entries.
 	Restored bool `json:"restored,omitempty"`
@@ -201,7 +201,7 @@ func (in *instance) onHandshake(hs handshake) error {
 		return fmt.Errorf("the stream is meant for %s", hs.To)
 	}
 	if hs.To == in.id {
-		in.checkAge(hs)
+		in.stopIfRolledBack(hs)
 	}
 	return in.why()
 }

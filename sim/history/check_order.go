@@ -185,9 +185,9 @@ func (c *checker) indexOf(call *Call) int {
 	return c.batched[call]
 }
 
-// turn is the messages of one key in one response. It is both an operation of the model of a key,
+// keyBatch is the messages of one key in one response. It is both an operation of the key's model,
 // and the state that follows it.
-type turn struct {
+type keyBatch struct {
 	leases      []*lease
 	first, last int // their places in the queue
 	// open is the place of the first message that cannot have left the queue when the turn ended.
@@ -200,10 +200,10 @@ type turn struct {
 	void time.Duration
 }
 
-func (t *turn) end() time.Duration { return t.leases[0].delivery.End }
+func (t *keyBatch) end() time.Duration { return t.leases[0].delivery.End }
 
 // problem says why t cannot follow previous, which may be nil, or returns "".
-func (t *turn) problem(previous *turn) (rule, text string) {
+func (t *keyBatch) problem(previous *keyBatch) (rule, text string) {
 	if t.first > t.open || t.last-t.first >= len(t.leases) {
 		return "ORD-12", "has overtaken an earlier message of its key"
 	}
@@ -225,20 +225,20 @@ func (t *turn) problem(previous *turn) (rule, text string) {
 }
 
 var keyModel = porcupine.Model{
-	Init: func() any { return (*turn)(nil) },
+	Init: func() any { return (*keyBatch)(nil) },
 	Step: func(state, input, _ any) (bool, any) {
-		rule, _ := input.(*turn).problem(state.(*turn))
+		rule, _ := input.(*keyBatch).problem(state.(*keyBatch))
 		return rule == "", input
 	},
-	DescribeOperation: func(input, _ any) string { return input.(*turn).leases[0].delivery.describe() },
+	DescribeOperation: func(input, _ any) string { return input.(*keyBatch).leases[0].delivery.describe() },
 	DescribeState:     func(any) string { return "" },
 }
 
 // turnsOf returns the deliveries of a queue, by their End.
-func (c *checker) turnsOf(queue []queued) (turns []*turn) {
+func (c *checker) turnsOf(queue []queued) (turns []*keyBatch) {
 	// passable[i] is the time from which all messages up to place i may have left.
 	passable := make([]time.Duration, len(queue))
-	inBatch := map[int]*turn{}
+	inBatch := map[int]*keyBatch{}
 	for place, q := range queue {
 		if passable[place] = min(q.leaves, q.settled); place > 0 {
 			passable[place] = max(passable[place], passable[place-1])
@@ -246,7 +246,7 @@ func (c *checker) turnsOf(queue []queued) (turns []*turn) {
 		for _, l := range q.leases {
 			t := inBatch[l.delivery.Batch]
 			if t == nil {
-				t = &turn{first: place, held: Never, void: c.rule(l.claim(AckStays, l.delivery)).void}
+				t = &keyBatch{first: place, held: Never, void: c.rule(l.claim(AckStays, l.delivery)).void}
 				turns = append(turns, t)
 			}
 			if l.delivery.Batch != 0 {
@@ -268,7 +268,7 @@ func (c *checker) turnsOf(queue []queued) (turns []*turn) {
 			}
 		}
 	}
-	slices.SortStableFunc(turns, func(a, b *turn) int { return cmp.Compare(a.end(), b.end()) })
+	slices.SortStableFunc(turns, func(a, b *keyBatch) int { return cmp.Compare(a.end(), b.end()) })
 	return turns
 }
 
@@ -323,9 +323,9 @@ func (c *checker) checkTurns(queue []queued) {
 
 // explainTurns blames the first turn that is illegal in the order of the responses.
 func (c *checker) explainTurns(ops []porcupine.Operation) *Violation {
-	var previous *turn
+	var previous *keyBatch
 	for _, op := range ops {
-		t := op.Input.(*turn)
+		t := op.Input.(*keyBatch)
 		rule, text := t.problem(previous)
 		if rule == "" {
 			previous = t
