@@ -22,39 +22,52 @@ import (
 	"narad/segment"
 )
 
-// A replicated partition has ordinary files on three nodes. Many partitions share one Raft group
-// (replica_group.go), and their files change only by applying the entries of its log.
+// A replicated partition has the same files as any other, on each of three nodes. Many partitions
+// share one Raft group (replica_group.go), and together they are its state machine: records and
+// consumer state reach their files when committed entries are applied. In these comments, "the
+// group's log" is the Raft log, and "the log" alone is the partition's log of records.
 //
-// To the rest of the engine the partition is Elsewhere, unless this node leads the group. It is
-// then Serving and is consumed like any other, except that changes to its lease table and ledger
-// are proposed to the log instead of written (replica_lead.go).
+// To the rest of the engine the partition is Elsewhere, unless this node leads the group. On the
+// leader it is Serving, and is consumed like any other partition. The difference is that changes to
+// its lease table and ledger are proposed to the group instead of being written to files
+// (replica_lead.go).
 //
 //	produce ─► the leader assigns offsets ─► committed ─► Apply ─► log's buffer ─► Sync ─► files
 //	lease table, ledger ─► Tick ─► entries ─► committed ─► Apply ─► memory ─► Sync ─► files
 //
-// Records begin in [Partition.Proposal], or in replica_fanout.go if they come from a parent. Apply
-// is in replica_apply.go, and Sync in replica_state.go. The invariants are:
+// Records are proposed through [Partition.Proposal], or in replica_fanout.go if they come from a
+// parent topic. Apply is in replica_apply.go, and Sync in replica_state.go.
 //
-//	R1  An offset has one record and commit time on all replicas, which the leader assigns. Apply
-//	    skips what a log has and stops at a hole. Only a duplicate's verdict is a replica's own.
-//	R2  The files hold only committed state, so a deposed leader has nothing to repair. The
+// A replica whose files are corrupt or incomplete is damaged, and there are three remedies. A mend
+// fetches only the unreadable records from its peers. A fill copies the partition from a peer, and
+// is also how a Raft snapshot is installed. A recovery is an operator's last resort once a group
+// has lost its majority: it starts the group again from one replica, the survivor.
+//
+// The invariants are:
+//
+//	R1  An offset has the same record and commit time on all replicas. The leader assigns both.
+//	    Apply skips the records that the log already has, and fails rather than leave a hole. Only
+//	    the verdict on whether a record is a duplicate (dedup.go) is made by each replica itself.
+//	R2  The files hold only committed state, so a deposed leader has nothing to roll back. The
 //	    exceptions are harmless: a run that no journal names, and the removal or compaction of old
 //	    records.
-//	R3  Consumer state is applied and saved after the records that it covers, and a checkpoint after
-//	    its runs.
-//	R4  Replay converges: applying the log again from an earlier index leads to the same state.
-//	R5  A replica never skips a corrupt record and never clamps its state. It reports the damage,
-//	    and does not lead until it is mended (replica_mend.go) or filled (replica_fill.go). Only the
-//	    survivor of a recovery gives up what a consumer may need (replica_survivor.go).
-//	R6  A new leader gives each timestamp that it inherits the latest value that clock skew allows,
-//	    so that nothing becomes due or expires early (replica_clock.go).
-//	R7  A copy is set aside by one rename, and is never compared with another. Only its group knows
-//	    when it may be removed (replica_aside.go).
-//	R8  A replica is damaged if its files are behind what it had synced, or if a record that it
-//	    skips differs from the entry's (replica_witness.go).
+//	R3  Consumer state is applied and saved after the records that it refers to, and a ledger's
+//	    checkpoint after the runs that it names.
+//	R4  Replay converges: applying the group's log again from an earlier index leads to the same
+//	    state.
+//	R5  A replica never skips a corrupt record and never clamps its state, because a peer has a
+//	    better copy. It reports the damage, and does not lead until it is mended (replica_mend.go)
+//	    or filled (replica_fill.go). Only the survivor of a recovery gives up records that a
+//	    consumer may need (replica_survivor.go).
+//	R6  A new leader converts each timestamp of an earlier leader to the latest value that clock
+//	    skew allows, so that nothing becomes due or expires early (replica_clock.go).
+//	R7  A copy that is replaced is set aside by a single rename, and is never compared with another
+//	    copy. Only the group decides when it may be removed (replica_aside.go).
+//	R8  A replica is damaged if its files hold less than it had synced, or if an entry has a
+//	    different record for an offset that its log already has (replica_witness.go).
 
-// replica is what a replicated partition adds to an ordinary one. Every node has one, whether or
-// not it stores the partition. It is in one of these states:
+// replica is the state that a replicated partition has in addition to an ordinary one. It exists on
+// every node, whether or not that node stores the partition. It is in one of these states:
 //
 //	absent     !held           it has no directory here; left by hold, entered by release
 //	following  held            it applies entries
@@ -69,15 +82,17 @@ type replica struct {
 	held   atomic.Bool
 	tenure atomic.Pointer[tenure]
 
-	// damage wraps routing.ErrReplicaDamaged. Any reader may set it, even without openMu. A
-	// leader keeps its tenure until the group has stepped down.
+	// damage is nil, or an error that wraps routing.ErrReplicaDamaged. Any task that reads the
+	// files may set it, even without openMu. Setting it does not end a leader's tenure: that
+	// happens when the group steps down.
 	damage atomic.Pointer[error]
-	probed atomic.Bool // Probe or a fill has found all its files
-	// recoveries rises when a recovery verifies the copy; see [finding.refresh].
+	probed atomic.Bool // Probe or a fill has confirmed that no file is missing
+	// recoveries is incremented whenever a recovery verifies this copy; see [finding.refresh].
 	recoveries atomic.Uint32
-	// removeAt is the [env.Instant] at which a failed removal is tried again, or 0.
+	// removeAt is the [env.Instant] at which to retry a failed removal of old segments, or 0.
 	removeAt atomic.Int64
-	// unsavedFrom is the last index of the first Apply that still needs a save, or 0.
+	// unsavedFrom is the Raft index at which the oldest call of Apply ended whose effects are not
+	// saved yet. It is 0 if everything is saved.
 	unsavedFrom atomic.Uint64
 
 	// mendingSince is when the first attempt to mend the damage began, or 0. It belongs to the
@@ -86,13 +101,15 @@ type replica struct {
 
 	// openMu guards the fields below.
 	state   *appliedState  // nil while the partition is closed
-	buffer  segment.Buffer // the log's, while that is open
+	buffer  segment.Buffer // records that are applied but not written; used by the open log
 	partial bool
 	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
-	// borrowed has the records from a mend that lacked others, in case a recovery follows.
+	// borrowed holds the records that the last mend fetched from peers, if it could not finish.
+	// Should a recovery follow, it uses them instead of giving them up.
 	borrowed map[int64]segment.Record
-	// cursors are the fan-out cursors that this node last saved, as the leader of cursorsTerm. They
-	// are still current if a failed handover gives it another tenure in that term.
+	// cursors are the fan-out cursors that this node last saved as the leader of cursorsTerm. If a
+	// handover of the leadership fails, the node resumes leading in the same term, and they are
+	// still current.
 	cursors     []savedCursor
 	cursorsTerm uint64
 }
@@ -142,7 +159,7 @@ func (r *replica) release() {
 // forget closes the partition, and drops all that is known about its files. It requires openMu.
 func (r *replica) forget() {
 	r.follow()
-	_ = r.p.shut(event.Elsewhere) // the group's log has whatever that cannot write
+	_ = r.p.shut(event.Elsewhere) // the group's log has any record that this fails to write
 	r.buffer = segment.Buffer{}
 	r.p.ForgetLog()
 	r.p.hadJournal.Store(false)
@@ -153,11 +170,12 @@ func (r *replica) forget() {
 	r.damage.Store(nil)
 }
 
-// locked runs do under openMu, and passes its error through check. It fails without calling do
-// if the partition has no directory here, or if the incarnation has ended. That error is ErrRetired
-// and is never wrapped, so callers compare it with ==.
+// locked runs do under openMu, and passes its error through check. It fails without calling do if
+// the partition has no directory here, or if the incarnation has ended. In the latter case the
+// error is ErrRetired, which is never wrapped, so callers compare it with ==.
 //
-// If do runs out of disk space, it is given some of the reserve and called again.
+// If do runs out of disk space, some of the node's reserved space is released and do is called
+// again.
 func (r *replica) locked(do func() error) error {
 	p := r.p
 	p.queue.openMu.Lock()
@@ -187,8 +205,8 @@ func (r *replica) check(err error) error {
 	return err
 }
 
-// isDataLoss reports whether err means that stored data is corrupt or missing, unlike an I/O error,
-// which may pass.
+// isDataLoss reports whether err means that stored data is corrupt or missing. An I/O error does
+// not, because it may be transient.
 func isDataLoss(err error) bool {
 	_, inLog := errors.AsType[*segment.DamageError](err)
 	_, inLedger := errors.AsType[*ledger.DamageError](err)
@@ -231,7 +249,7 @@ func (r *replica) open() (*segment.Log, *appliedState, error) {
 	return r.openPartial()
 }
 
-// openPartial is like open, but lets a fill go on with what it has begun.
+// openPartial is like open, but also succeeds on the incomplete copy of a fill in progress.
 func (r *replica) openPartial() (*segment.Log, *appliedState, error) {
 	if err := r.damage.Load(); err != nil {
 		return nil, nil, *err
@@ -298,8 +316,8 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	s.hasCursors = slices.Contains(marked, topicdir.CursorsName)
 
 	if hadRecords && hw == 0 {
-		// As a leader it would assign offsets that the other replicas already have, and they would
-		// skip its records (R1).
+		// The partition has had records, but its log is empty. As a leader it would assign offsets
+		// that the other replicas already have, and they would skip its new records (R1).
 		return r.damaged(errors.New("its log is missing"))
 	}
 	if err := r.checkLoaded(s, report, hw); err != nil {
@@ -307,7 +325,7 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	}
 	if s.journal.Bytes() != nil {
 		p.seenTracked.Store(true)
-		s.unsaved = true // the file may have a tail that is torn or not yet durable
+		s.unsaved = true // the journal's tail may be torn, or only in the page cache
 	}
 	if err := r.loadCursors(dir, s, hw); err != nil {
 		return err
@@ -317,8 +335,9 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	return nil
 }
 
-// checkLoaded returns an error if the acks or the journal are lost, or cover records that the log
-// lacks. An ordinary partition would clamp its acks and go on, but a replica has a better source.
+// checkLoaded returns an error if the acks or the journal are lost, or refer to records that the
+// log lacks. An ordinary partition would clamp them and go on. A replica reports damage instead,
+// because it can get the correct state from a peer (R5).
 func (r *replica) checkLoaded(s *appliedState, acks committer.Report, hw int64) error {
 	if acks.Clamped || s.journal.Mark() > hw {
 		return fmt.Errorf("its consumer state passes the end of its log at offset %d", hw)
@@ -342,8 +361,8 @@ func (r *replica) loadCursors(dir vfs.Dir, s *appliedState, hw int64) error {
 	if err != nil || file == nil {
 		return err
 	}
-	// A cursor past the end must be caught now. New records would make it look valid before its
-	// feed could notice, and the child would never get them.
+	// A cursor past the end of the log must be caught now. New records would make it look valid
+	// before fan-out could notice, and the child topic would never get those records.
 	pastEnd := func(c topicdir.Cursor) bool { return c.Next > hw }
 	if slices.ContainsFunc(file.Cursors, pastEnd) {
 		return r.damaged(errLostFile(topicdir.CursorsName))
@@ -370,8 +389,9 @@ func (r *replica) readCursors(dir vfs.Dir, s *appliedState) (*topicdir.Cursors, 
 func errLostFile(name string) error { return fmt.Errorf("its %s is missing or corrupt", name) }
 
 // unnamedRuns lists the runs in a directory that the journal does not name. Each is either garbage
-// or was still arriving, and only the next checkpoint tells which. Empty files are left out: a fill
-// copies a run by its chunks, and so would not create them.
+// or belongs to a checkpoint that has not been applied yet, and only the next checkpoint tells
+// which. Empty files are left out, because a fill copies a run chunk by chunk, and so would not
+// create them on its receiver.
 func unnamedRuns(dir vfs.Dir, named []ledger.Run) (ids []uint64, err error) {
 	files, err := dir.List()
 	for _, f := range files {
@@ -382,8 +402,9 @@ func unnamedRuns(dir vfs.Dir, named []ledger.Run) (ids []uint64, err error) {
 	return ids, err
 }
 
-// readUsed reports whether the partition is marked as having had records, and which files the mark
-// lists. Earlier builds listed none, or only the file of acks. It requires openMu.
+// readUsed reads the used mark (see appliedState). It reports whether the mark exists, which means
+// that the partition has had records, and returns the files that the mark lists. The list may be
+// empty, or name only consumer.ahead, although the partition has more files. It requires openMu.
 func (r *replica) readUsed() (hadRecords bool, files []string, _ error) {
 	const maxSize = 1 << 20
 	mark, err := vfs.ReadFile(r.p.shared.root, r.p.path()+topicdir.UsedSuffix, maxSize)
@@ -391,7 +412,8 @@ func (r *replica) readUsed() (hadRecords bool, files []string, _ error) {
 		return false, nil, nil
 	}
 	if err == nil && !utf8.Valid(mark) {
-		// The mark is corrupt, as after a bad sector, but that it exists is what matters most.
+		// The mark is corrupt, as after a bad sector. Its existence still shows that the partition
+		// has had records, so rewrite it with the list that is in memory, if any.
 		if r.state != nil {
 			files = r.state.marked
 		}
@@ -401,8 +423,9 @@ func (r *replica) readUsed() (hadRecords bool, files []string, _ error) {
 	return err == nil, strings.Fields(string(mark)), err
 }
 
-// markUsed durably sets the used mark to list files. A record, the log's bounds and those files
-// must be durable first, or a crash would look like their loss. It requires openMu.
+// markUsed durably writes the used mark with the given list of files. Those files, the log's bounds
+// file and at least one record must be durable first. Otherwise a crash could leave the mark
+// without them, and they would seem to have been lost. It requires openMu.
 func (r *replica) markUsed(files []string) error {
 	return r.inTopicDir(func(topic vfs.Dir) error {
 		list := strings.Join(files, "\n") + "\n"
@@ -417,8 +440,9 @@ func (r *replica) unmarkUsed() error {
 	})
 }
 
-// removeMark durably removes a file. It syncs even if there is none, because an attempt that failed
-// may have removed this file or others (vfs D6).
+// removeMark durably removes a file. It syncs the directory even if the file is already gone,
+// because an earlier attempt may have removed this file or others, and failed before its sync (vfs
+// D6).
 func removeMark(dir vfs.Dir, name string) error {
 	if err := dir.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -86,10 +86,11 @@ func (r *replica) applyCommitted(entries []entry.Entry, last uint64, from routin
 	ledgerMs := s.journal.ClockMs()
 	err = r.check(r.apply(entries, from))
 
-	// A recovery can take the metastore back to before a purge or a delete. The old incarnation
+	// A recovery can roll the metastore back to before a purge or a deletion. The old incarnation
 	// then exists again, with an empty log, while the group's log still has entries that continue
-	// its former one. Applying them looks like damage, which a sole founder has no peer to repair.
-	// So they are dropped. Any other loss of the log would have made open fail.
+	// its former log. Those entries leave a hole, which looks like damage, and the survivor has no
+	// peer to repair it from. So they are dropped. This hides no real loss: had the log been lost
+	// in any other way, open would have failed above.
 	continuesRemovedLog := errors.Is(err, routing.ErrReplicaDamaged) && log.HighWatermark() == 0
 	if continuesRemovedLog && r.group.Load().foundsAlone() {
 		r.forget()
@@ -101,7 +102,9 @@ func (r *replica) applyCommitted(entries []entry.Entry, last uint64, from routin
 	if slices.ContainsFunc(entries, func(x entry.Entry) bool { return x.Kind == entry.Acks }) {
 		s.acksIndex = last
 	}
-	if s.journal.ClockMs() != ledgerMs { // or else a replay may have left it ahead of these entries
+	// If the ledger's clock has not moved, these entries may be a replay of older ones. The journal
+	// may then be ahead of index last, and must not be attributed to it.
+	if s.journal.ClockMs() != ledgerMs {
 		r.noteLedger(last)
 	}
 	if slices.ContainsFunc(entries, needsSave) {
@@ -115,16 +118,17 @@ func needsSave(x entry.Entry) bool {
 	return x.Kind != entry.Oldest && x.Kind != entry.Run && x.Kind != entry.Cursors
 }
 
-// isFromLostMetadata reports whether an entry names a metastore version that a recovery has lost.
-// Normally a replica waits until its metastore has caught up with an entry. But the founder of a
-// recovered group may have entries from beyond the end of the recovered metastore, and would wait
-// forever.
+// isFromLostMetadata reports whether an entry names a metastore version that was lost in a
+// recovery. Normally a replica waits until its metastore has caught up with an entry's version. But
+// the survivor of a recovery may have entries that are newer than the recovered metastore, and
+// would wait forever.
 func (g *replicaGroup) isFromLostMetadata(x entry.Entry) bool {
 	meta := g.shared.meta
 	return g.foundsAlone() && meta.Confirm() == nil && x.Version > meta.Version()
 }
 
-// foundsAlone reports whether the group is being founded again from this replica.
+// foundsAlone reports whether this replica is the survivor of a recovery that is in progress, and
+// so the only founder of the restarted group.
 func (g *replicaGroup) foundsAlone() bool {
 	sh := g.shared
 	wanted := sh.meta.State().Group(g.number)
@@ -132,9 +136,10 @@ func (g *replicaGroup) foundsAlone() bool {
 		wanted.Founders[0].Volume == sh.opts.Cluster.Volume()
 }
 
-// ApplyRecords implements [routing.Replica]. After a fill, the log's older checkpoints may name
-// runs that the fill has removed, so they cannot be applied. Skipping them is safe, because a
-// replica may keep any consumer state that was once true.
+// ApplyRecords implements [routing.Replica]. It applies the records in entries, and skips their
+// consumer state. After a fill, older checkpoints in the group's log may name runs that the fill
+// has removed, so they cannot be applied. Skipping them is safe: any consumer state that was once
+// true loses no message, and at worst repeats some.
 func (g *replicaGroup) ApplyRecords(entries [][]byte, last uint64, from routing.Clock) error {
 	isState := func(b []byte) bool {
 		x, err := entry.Parse(b)
@@ -174,8 +179,8 @@ func (r *replica) apply(entries []entry.Entry, from routing.Clock) error {
 	return nil
 }
 
-// applyRecords stores the records in entries, with one commit for each run of consecutive offsets.
-// It also notes the clock reading in every entry that has one.
+// applyRecords stores the records in entries, with one commit for each range of consecutive
+// offsets. It also notes the leader's clock reading in every entry that has one.
 func (r *replica) applyRecords(
 	log *segment.Log, s *appliedState, entries []entry.Entry, from routing.Clock,
 ) (err error) {
@@ -217,8 +222,9 @@ func (r *replica) commit(log *segment.Log, base int64, records []segment.Record)
 	}
 
 	for i := range records {
-		// If the topic becomes tracked later, a message's ID is derived from its origin. A direct
-		// produce has none, so its position stands in, which is the same on every replica.
+		// If the topic becomes tracked later, a message's ID is derived from its origin. A record
+		// from a direct produce has no origin, so give it one made of the partition's identity and
+		// its offset, which are the same on every replica.
 		if records[i].Origin.IsZero() {
 			records[i].Origin = segment.Origin{Log: p.identity(), Seq: uint64(base) + uint64(i)}
 		}
@@ -233,15 +239,16 @@ func (r *replica) commit(log *segment.Log, base int64, records []segment.Record)
 		return err
 	}
 	if leads {
-		sh.trackers.want(p) // delays run, and are counted, without a consumer
+		// Open the ledger, so that delays run and are counted even without a consumer.
+		sh.trackers.want(p)
 	}
 	return nil
 }
 
-// commitByPeriod is like [segment.Log.CommitAt], but starts a segment with each retention period.
-// A follower can only remove whole segments of its own. Since commit times are the same on all
-// replicas, these boundaries are too, and a period leaves every disk when it leaves the leader's
-// (RET-05).
+// commitByPeriod is like [segment.Log.CommitAt], but starts a new segment with each retention
+// period. A follower can remove only whole segments, so with arbitrary boundaries it would keep
+// records that its leader has removed. Commit times are the same on all replicas, so these
+// boundaries are too, and every replica can remove a period when the leader does (RET-05).
 func (r *replica) commitByPeriod(log *segment.Log, base int64, records []segment.Record) error {
 	periods := r.p.retentionPeriods()
 	for len(records) > 0 {
@@ -313,9 +320,9 @@ func (r *replica) applyAcks(log *segment.Log, s *appliedState, x entry.Entry) er
 
 // applyOldest removes the records that the leader has removed.
 func (r *replica) applyOldest(log *segment.Log, s *appliedState, x entry.Entry) error {
-	// A removal that fails still raises Oldest, but leaves files behind, so a follower goes on even
-	// if Oldest has reached the offset. A leader must not: its own tasks retry the removal, and
-	// this call might have to wait for them.
+	// A failed removal still raises the log's Oldest, but leaves files behind. So a follower calls
+	// removeOld even if Oldest has already reached the offset. A leader must not: its own retention
+	// task and reclaimer retry the removal, and this call might block on them.
 	if r.leads() && x.Offset <= log.Oldest() {
 		return nil
 	}
@@ -399,7 +406,7 @@ func (r *replica) applyCursors(log *segment.Log, s *appliedState, x entry.Entry)
 
 // applyChunk stores part of a run that a later checkpoint will name.
 func (r *replica) applyChunk(s *appliedState, x entry.Entry) error {
-	isOwnRun := false // the leader read the chunk from this very file
+	isOwnRun := false // whether this node is the leader, and read the chunk from this very file
 	if t := r.tenure.Load(); t != nil {
 		t.mu.Lock()
 		isOwnRun = t.names(x.ID)
@@ -410,8 +417,8 @@ func (r *replica) applyChunk(s *appliedState, x entry.Entry) error {
 			return err
 		}
 	}
-	// List the run only once it has a file. Serving a fill would otherwise find it missing, and
-	// take that for damage.
+	// List the run only once its file exists. Otherwise a peer's fill could ask for it, and this
+	// replica would take the missing file for damage.
 	if !slices.Contains(s.arriving, x.ID) {
 		s.arriving = append(s.arriving, x.ID)
 	}

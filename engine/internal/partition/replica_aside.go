@@ -16,9 +16,10 @@ import (
 	"narad/segment"
 )
 
-// A fill never repairs a damaged copy in place: its directory is renamed to pN.aside-0, and a new
-// one is filled (R7). A crash in between leaves the partition without a directory, which is damage
-// too, and so leads to the same steps.
+// A fill never repairs a damaged copy in place. It sets the copy aside, by renaming the directory
+// pN to pN.aside-0, and fills a new directory (R7). A crash between the rename and the creation
+// leaves the partition without a directory. That counts as damage too, so the next start repeats
+// the same steps.
 
 // verify reads all the partition's consumer state and records. It requires openMu.
 func (r *replica) verify() error {
@@ -45,7 +46,8 @@ func (r *replica) verifyRuns() error {
 	return r.inDir(func(dir vfs.Dir) error { return ledger.VerifyRuns(dir, r.state.journal.Runs()...) })
 }
 
-// checkPlaced fails unless the engine holds all the directories that the group has on this volume.
+// checkPlaced fails unless the engine has caught up with the metastore, and holds the directory of
+// every partition of the group that is assigned to this volume.
 func (g *replicaGroup) checkPlaced() error {
 	sh := g.shared
 	if !sh.host.CaughtUp() || sh.host.AppliedVersion() < sh.meta.Version() {
@@ -61,9 +63,11 @@ func (g *replicaGroup) checkPlaced() error {
 	return nil
 }
 
-// SetAside implements [routing.Replica]. The replica then is one that has applied nothing.
+// SetAside implements [routing.Replica]. Afterwards the replica is like one that has applied no
+// entry.
 func (g *replicaGroup) SetAside() error {
-	// A directory that is put to use later would bring its old contents along.
+	// A directory that the engine does not hold yet would be missed here, and would later come into
+	// use with its old contents.
 	if err := g.checkPlaced(); err != nil {
 		return err
 	}
@@ -98,9 +102,10 @@ func (r *replica) setAside() error {
 	return r.inDir(removeFillMark)
 }
 
-// replaceDamaged begins a fill from offset 0. What an interrupted fill has left is removed instead
-// of kept: it came from a peer in the source's lineage, and a node that keeps crashing would
-// otherwise fill its disk with such copies.
+// replaceDamaged replaces a damaged copy with an empty one, for a fill from offset 0. The old copy
+// is normally kept. But the remains of an interrupted fill are removed: they came from a peer with
+// the same history as the new source, and a node that keeps crashing would otherwise fill its disk
+// with them.
 func (r *replica) replaceDamaged() error {
 	files, err := r.listFiles()
 	if slices.ContainsFunc(files, func(f vfs.Info) bool { return f.Name == fillMark }) {
@@ -109,11 +114,13 @@ func (r *replica) replaceDamaged() error {
 	return r.startOver(0, fateOf(files, err))
 }
 
-// replaceExpired continues a fill at the source's oldest offset, which is past the copy's end.
+// replaceExpired restarts a fill at the source's oldest offset, which is past the end of this copy.
+// The source has removed all the records that this copy has, so the copy is not kept.
 func (r *replica) replaceExpired(oldest int64) error { return r.startOver(oldest, topicdir.Spare) }
 
-// fateOf says what becomes of a directory, given the result of listing it. It is kept if it may
-// have records. Acks show that it had some, and tell an operator what is missing if they are gone.
+// fateOf decides whether a directory that is being replaced is quarantined or removed, given the
+// result of listing it. It is quarantined if it may have records. That includes a directory with
+// only acks, which show that it had records, and tell an operator which ones are missing.
 func fateOf(files []vfs.Info, listErr error) topicdir.Kind {
 	showsUse := func(f vfs.Info) bool {
 		hasRecords := strings.HasSuffix(f.Name, ".log") && f.Size > 0
@@ -132,7 +139,7 @@ func (r *replica) startOver(base int64, fate topicdir.Kind) error {
 	r.dropExtent()
 	r.mendingSince = 0
 	r.partial = true
-	r.damage.Store(new(r.damageError(errPartial))) // so that a failure below leads here again
+	r.damage.Store(new(r.damageError(errPartial))) // so that a failure below causes another start
 	if err := r.replaceDir(fate); err != nil {
 		return err
 	}

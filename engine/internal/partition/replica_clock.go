@@ -15,33 +15,43 @@ import (
 	"narad/segment"
 )
 
-// Commit times and the time in a journal are readings of a leader's wall clock, which may be hours
-// from its successor's. A replica therefore notes how far its own clock is ahead whenever it
-// applies a reading, and keeps that in a file. By the time that it leads, the node that took the
-// reading may be gone (R6). Its own clock may have stepped too, so the file also describes that.
+// Commit times, and the time in a ledger's journal, are readings of the leader's wall clock. The
+// next leader's clock may differ by hours. If it used those readings as they are, delays would end
+// and messages would expire too early (R6).
+//
+// The skew cannot be measured at the failover, because the old leader may be gone by then. So
+// whenever a replica applies an entry with a reading, it notes how far its own clock is ahead of
+// the leader's, and keeps that in a file. The replica's own clock may step later, so the file also
+// has what is needed to detect such a step.
 
 const (
 	clockFile statefile.Kind = "NARADCLK"
-	// clockSlackMs is the change in a skew that is not worth a write. Conversions add it.
+	// clockSlackMs is the largest change in a skew that is ignored, to avoid rewriting the file.
+	// Conversions add it, so that they still err on the late side.
 	clockSlackMs = 100
-	// commitMarginMs is how long after its commit time an inherited record is taken to have been
-	// accepted. A leader that is without a majority for that long steps down.
+	// commitMarginMs bounds the time from a record's commit time, which the leader assigns when it
+	// proposes the record, until the group accepted the record. It is a bound because a leader
+	// steps down once it has been without a majority for that long.
 	commitMarginMs = 2000
-	// skewNoiseMs is the change in the skew from another member that its frames' latency explains.
+	// skewNoiseMs is the largest change in the measured skew from another member that network
+	// latency can explain.
 	skewNoiseMs = 1000
 )
 
-// leaderClocks is the content of the file. Without one, the clocks are taken to agree.
+// leaderClocks is the content of the clock file. If there is no file, the clocks are assumed to
+// agree.
 type leaderClocks struct {
 	Journal skew `json:"journal"`
 	Records skew `json:"records"` // for the newest record
-	// SlowestMs is the largest skew of any record. The clock that stamped it may no longer exist.
+	// SlowestMs is the largest skew that any record has had. It is kept because the node that
+	// stamped that record may have left the group, so that its clock can no longer be measured.
 	SlowestMs int64 `json:"slowest_ms"`
 	// Own is the state of this node's clock for which the skews hold.
 	Own ownClock `json:"own"`
 }
 
-// ownClock relates this node's wall clock to the clocks by which a step of it shows.
+// ownClock compares this node's wall clock with its monotonic clock and with the other members'
+// wall clocks. The difference between two such values reveals a step of the wall clock.
 type ownClock struct {
 	Started   env.Wall         `json:"started"`    // identifies the process
 	SteppedMs int64            `json:"stepped_ms"` // see [Shared.steppedMs]
@@ -50,7 +60,9 @@ type ownClock struct {
 
 // steppedMs returns how far the wall clock has stepped forward since the engine started.
 func (sh *Shared) steppedMs() int64 {
-	elapsed := sh.env.Now().Sub(sh.replicas.startedAt) // first, so that a pause in between errs late
+	// Read the monotonic clock first. If the task is descheduled in between, the step is
+	// overestimated, which makes things late and not early.
+	elapsed := sh.env.Now().Sub(sh.replicas.startedAt)
 	return (time.Duration(sh.env.Wall()-sh.replicas.started) - elapsed).Milliseconds()
 }
 
@@ -64,9 +76,10 @@ func (sh *Shared) ownClock() ownClock {
 
 // stepSince returns how far the wall clock has stepped forward since an earlier state.
 //
-// Within a process the monotonic clock tells. It does not span a restart, where a step looks like
-// downtime, except that the skews from the other members have changed. A step back by one of those
-// looks the same, and then only makes things late.
+// Within one process, the monotonic clock shows the step. It does not span a restart, so there a
+// step looks like downtime. The only evidence then is that this node's clock is further ahead of
+// the other members' than it was. A backward step of another member's clock looks the same, but
+// that mistake only makes things late.
 func (c ownClock) stepSince(was ownClock) int64 {
 	if c.Started == was.Started {
 		return c.SteppedMs - was.SteppedMs
@@ -80,8 +93,8 @@ func (c ownClock) stepSince(was ownClock) int64 {
 	return stepMs
 }
 
-// followOwnClock corrects the skews for any step of this node's clock since they were noted. It
-// precedes each use of them, and requires openMu.
+// followOwnClock corrects the stored skews for any step of this node's clock since they were noted.
+// It must be called before each use of them, and requires openMu.
 func (r *replica) followOwnClock(s *appliedState) {
 	sh, c := r.p.shared, &s.clocks
 	if c.Own.Started == sh.replicas.started && isSlack(sh.steppedMs()-c.Own.SteppedMs) {
@@ -93,7 +106,7 @@ func (r *replica) followOwnClock(s *appliedState) {
 	}
 	stepMs := now.stepSince(c.Own)
 	if isSlack(stepMs) && len(now.AheadMs) == 0 {
-		return // only a member that it has yet to hear from could tell
+		return // a step could still show once another member has been heard from
 	}
 	c.Journal.AheadMs += stepMs
 	c.Records.AheadMs += stepMs
@@ -104,8 +117,9 @@ func (r *replica) followOwnClock(s *appliedState) {
 	}
 }
 
-// saveClockStep corrects the files of all partitions after a step of this node's clock. The next
-// process could not see the step if the other members' clocks have made it too.
+// saveClockStep corrects the clock files of all the group's partitions if this node's clock has
+// stepped. That cannot wait for their next use: if the other members' clocks have made the same
+// step, a later process has no way to detect it.
 func (g *replicaGroup) saveClockStep() {
 	steppedMs := g.shared.steppedMs()
 	if stepMs := steppedMs - g.steppedMs; max(stepMs, -stepMs) <= skewNoiseMs {
@@ -130,7 +144,8 @@ type skew struct {
 	AheadMs int64  `json:"ahead_ms"`
 }
 
-// observe notes a reading that looks ageMs old, and reports whether that has changed s.
+// observe updates s for a reading of the leader's clock, and reports whether s has changed. ageMs
+// is how old the reading appears by this node's clock.
 func (s *skew) observe(from routing.Clock, ageMs int64) bool {
 	ahead := from.AheadMs
 	switch sameTerm := from.Term != 0 && from.Term == s.Term; {
@@ -139,7 +154,7 @@ func (s *skew) observe(from routing.Clock, ageMs int64) bool {
 	case sameTerm:
 		ahead = s.AheadMs
 	}
-	ahead = min(ahead, ageMs) // no reading is from the future
+	ahead = min(ahead, ageMs) // the reading was taken in the past, so its age bounds the skew
 	if from.Term == s.Term && isSlack(ahead-s.AheadMs) {
 		return false
 	}
@@ -156,8 +171,10 @@ func (r *replica) noteClock(s *appliedState, x entry.Entry, from routing.Clock) 
 	case entry.Checkpoint, entry.Batch:
 		changed = s.clocks.Journal.observe(from, ageMs)
 	case entry.Records:
-		// A bound for today's members misses a slow clock that was replaced, and retention would
-		// then remove records early. Their age is always a bound, if only a loose one.
+		// If the skew was not measured against the leader that stamped the record, it is only a
+		// bound for the current members. That leader may have had a slower clock and been replaced,
+		// and retention would then remove its records early. So discard the bound. observe falls
+		// back on the record's apparent age, which is always a bound, if a loose one.
 		if !from.Measured {
 			from.AheadMs = routing.UnknownClock.AheadMs
 		}
@@ -183,14 +200,16 @@ func (r *replica) loadClocks(dir vfs.Dir, s *appliedState) error {
 	return err
 }
 
-// inheritedShift converts the commit times that a tenure begins with. Older records may be from any
-// member.
+// inheritedShift returns the conversion for the commit times of the records that exist when a
+// tenure begins. A commit time does not say which leader assigned it, so the conversion assumes the
+// slowest clock of any present or former member.
 func (t *tenure) inheritedShift(c leaderClocks) age.Shift {
 	return age.Shift{AtMs: t.beganMs, ByMs: max(t.term.AheadMs(), c.SlowestMs) + commitMarginMs}
 }
 
-// restartDelays makes the delays of records that are being applied count from now. Their commit
-// time is from before their replication, and so before their producer's response (RTY-05).
+// restartDelays makes the delays of records that are being applied count from now. A delay must not
+// start before the producer gets its response, but the commit time was assigned earlier, before the
+// record was replicated (RTY-05).
 func (r *replica) restartDelays(records []segment.Record) {
 	for i := range records {
 		if records[i].Fields.DelayMs() == 0 {
@@ -205,13 +224,15 @@ func (r *replica) restartDelays(records []segment.Record) {
 	}
 }
 
-// localWallMs converts the wall clock reading in a journal, which may be another node's. The result
-// is never in the future, or no time would pass for a partition that is closed while idle.
+// localWallMs converts the wall clock reading in a journal, which may be an earlier leader's, to
+// this node's clock. The result is capped at the start of the tenure. If it could lie in the
+// future, the time that an idle partition spends closed would not count towards its delays.
 func (r *replica) localWallMs(ms int64) int64 {
 	t := r.tenure.Load()
 	if t == nil || ms != t.inheritedMs {
 		return ms // this node's own
 	}
-	stepMs := r.p.shared.steppedMs() - t.steppedMs // the ledger may open much later
+	// The ledger may be opened long after the tenure began, and the clock may have stepped since.
+	stepMs := r.p.shared.steppedMs() - t.steppedMs
 	return min(ms+t.aheadMs+clockSlackMs, t.beganMs) + stepMs
 }

@@ -19,10 +19,11 @@ import (
 
 // commitOnce is [segment.Log.CommitOnce] for a replicated child.
 //
-// It recognizes a repeated record by looking for its origin in the partition's log, which would
-// miss a record that is proposed but not yet applied. So the calls for one source take turns, and
-// each waits until its entry is applied. A wait that fails leaves the entry's fate unknown, but the
-// term has then ended, and the next leader applies all committed entries before it serves.
+// It recognizes a resent record by looking for its origin in the partition's log. That search would
+// miss a record that is proposed but not yet applied. So the calls for one source are serialized,
+// and each waits until its entry is applied. If that wait fails, the entry may or may not be
+// committed. That is safe, because the term has then ended, and the next leader applies all
+// committed entries before it serves.
 func (r *replica) commitOnce(c routing.Commit) (result segment.CommitResult, err error) {
 	p := r.p
 	t := r.tenure.Load()

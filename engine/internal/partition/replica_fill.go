@@ -12,21 +12,28 @@ import (
 	"narad/env/vfs"
 )
 
-// A replica that is behind its group's log, or damaged, is filled from another, one partition at a
-// time. It first notes the source's consumer state, then copies the runs and the records which that
-// covers, and installs the state last (R3). The source holds nothing back meanwhile:
+// A fill is this state machine's snapshot transfer. A replica that needs entries which the group's
+// log has dropped, or that is damaged, copies the partitions from another replica, the source, one
+// at a time. For each partition it first fetches the source's consumer state, then copies the runs
+// and the records that this state refers to, and installs the state last (R3).
 //
-//   - If retention overtakes the copy, the log starts again at the source's oldest offset.
-//   - If a run is merged away, the fill fails, and the next one keeps what has been copied.
-//   - If the topic is purged or deleted, the partition is left out. Its successor's entries are all
-//     later than the start of the fill.
+// The source keeps working meanwhile, and preserves nothing for the fill:
+//
+//   - If retention removes records that have not been copied yet, the copy starts again at the
+//     source's oldest offset.
+//   - If a run is merged into another and removed, the fill fails. The next fill keeps what has
+//     been copied.
+//   - If the topic is purged or deleted, the partition is left out. All entries for its successor
+//     are later than the start of the fill, so the group's log will bring them.
 //   - If the source's copy is damaged, the partition is left out, and the fill reports that.
 //
-// Partitions thus end up at different points of the log, and its entries bring them together (R4).
+// The partitions thus reflect different indexes of the group's log when the fill ends. Replaying
+// the log from the index at which the fill began makes them consistent (R4).
 
 const (
-	// fillMark is in a partition's directory from before anything is removed until the fill ends.
-	// The group's log may be intact meanwhile, and the replica must not lead with a short copy.
+	// fillMark names a file that marks a copy as incomplete. It is in the partition's directory
+	// from before anything is removed until the fill ends. The group's log may be intact during a
+	// fill, so after a crash nothing else would keep the replica from leading with a short copy.
 	fillMark = "filling"
 	// fillMetastoreTimeout is how long a fill waits for the source's metastore version.
 	fillMetastoreTimeout = time.Second
@@ -34,9 +41,10 @@ const (
 
 var errPartial = errors.New("a fill has not finished")
 
-// fillSource sends a request to the replica that a fill copies. It returns at least one entry,
-// or ErrRetired if the source has only named its metastore version: the request was for that, or
-// for an incarnation that has ended.
+// fillSource sends a request to the source of a fill, and returns the entries of the reply, of
+// which there is at least one. The source may reply with only its metastore version, either because
+// that was the request or because the incarnation has ended. fillSource then waits until this node
+// has applied that version, and returns ErrRetired.
 type fillSource func(request entry.Entry) ([]entry.Entry, error)
 
 func (sh *Shared) fillSource(fetch routing.Fetch) fillSource {
@@ -68,7 +76,8 @@ func (g *replicaGroup) Fill(fetch routing.Fetch) error {
 	defer sh.gate.Leave()
 	source := sh.fillSource(fetch)
 
-	// The partitions that the source has entries for are those of its metastore version.
+	// First catch up with the source's metastore version, or g.all could miss partitions that the
+	// source has entries for.
 	if _, err := source(entry.Entry{Kind: entry.AskVersion}); err != ErrRetired {
 		return errors.Join(err, routing.ErrNotReady)
 	}
@@ -80,7 +89,7 @@ func (g *replicaGroup) Fill(fetch routing.Fetch) error {
 			return err
 		case r.locked(r.keepOwnCopy) == nil:
 			leftOut = err
-		default: // it needs another source, and the later partitions should not wait for that
+		default: // both copies are damaged; fill the other partitions before trying another source
 			unrepaired = err
 		}
 	}
@@ -90,8 +99,8 @@ func (g *replicaGroup) Fill(fetch routing.Fetch) error {
 	return unrepaired
 }
 
-// keepOwnCopy abandons the partition's fill, unless it is needed because the copy is damaged. It
-// requires openMu.
+// keepOwnCopy abandons the partition's fill and keeps the local copy. It fails if that copy is
+// damaged or incomplete. It requires openMu.
 func (r *replica) keepOwnCopy() error {
 	if _, _, err := r.open(); err != nil {
 		return err
@@ -137,7 +146,8 @@ func (r *replica) fill(source fillSource) error {
 			return err
 		}
 	}
-	// If retention has overtaken the copy, it has started over in a new directory without them.
+	// If retention has overtaken the fill, the copy has started over in a new directory, which
+	// lacks the runs.
 	if err := r.fillRuns(source, state.runs); err != nil {
 		return err
 	}
@@ -162,7 +172,8 @@ func (r *replica) fetchState(source fillSource) (sourceState, error) {
 	if reply[0].Kind != entry.ReplyEnd {
 		return sourceState{}, entry.ErrMalformed
 	}
-	// The source describes the clocks of its leaders by what they would read now.
+	// The source reports each former leader's clock as the time that it would show now. The
+	// difference from this node's clock is the skew.
 	sh := r.p.shared
 	nowMs := sh.env.Wall().UnixMilli()
 	state := sourceState{
@@ -182,8 +193,8 @@ func (r *replica) fetchState(source fillSource) (sourceState, error) {
 	return state, nil
 }
 
-// beginFill returns the offset of the first record to copy. It replaces a damaged copy, so the
-// source must have shown that it has one.
+// beginFill returns the offset of the first record to copy. It replaces a damaged copy with an
+// empty one, so it must be called only after the source has shown that it can supply the partition.
 func (r *replica) beginFill() (next int64, _ error) {
 	err := r.locked(func() error {
 		log, _, err := r.openPartial()
@@ -232,11 +243,15 @@ func (r *replica) endFill(state sourceState) error {
 	if _, _, err := r.openPartial(); err != nil { // a reader may have found damage meanwhile
 		return err
 	}
-	if err := r.verifyRuns(); err != nil { // not wrapped, since the damage may be the source's
+	// Do not wrap the error. The damage may be the source's, and check would then mark this copy as
+	// damaged.
+	if err := r.verifyRuns(); err != nil {
 		r.fetched = nil
 		return fmt.Errorf("%w: %s: a copied run: %s", routing.ErrNotReady, r.p.key, err.Error())
 	}
-	r.probed.Store(true) // older entries may follow, whose runs the source no longer had
+	// Probe must not look for runs now. The replay that follows may apply older checkpoints, whose
+	// runs the source no longer had.
+	r.probed.Store(true)
 
 	s := r.state
 	s.arriving, r.fetched = nil, nil

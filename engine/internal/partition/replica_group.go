@@ -62,7 +62,7 @@ type replicaGroup struct {
 	number  int
 	applied atomic.Uint64 // the index of the last entry applied
 	waiters atomic.Int32  // tasks that wait for an entry to be applied
-	probes  atomic.Uint64 // where in members Probe goes on
+	probes  atomic.Uint64 // the position in members at which Probe continues
 	steps   atomic.Uint64 // see Steps
 	// steppedMs is [Shared.steppedMs] as of the last saveClockStep. It belongs to the group's task.
 	steppedMs int64
@@ -78,14 +78,15 @@ type replicaGroup struct {
 func (g *replicaGroup) add(r *replica) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	r.held.Store(true) // under g.mu, or held might drop a former member that is returning
+	// Set the flag under g.mu. Otherwise g.held could drop a former member just as it returns.
+	r.held.Store(true)
 	if !slices.Contains(g.members, r) {
 		g.members = append(slices.Clip(g.members), r)
 	}
 }
 
-// held returns the partitions that have a directory here. It drops the others from g.members, so
-// that neither a release nor the end of an incarnation has to.
+// held returns the group's partitions that have a directory here. It also removes the others from
+// g.members, so that a partition need not do that when it is released or retired.
 func (g *replicaGroup) held() []*replica {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -114,8 +115,8 @@ func (g *replicaGroup) eachOn(tasks int, do func(*replica) error) error {
 }
 
 // diskTasks is how many of a group's partitions may wait for the disk at once. Each has its own
-// files to sync, which on a network volume would take seconds in sequence. Many more tasks would
-// crowd out the syncs of the group's log, which produces wait for.
+// files to sync, and syncing them one by one would take seconds on a network volume. Many more
+// tasks would compete with the syncs of the group's log, which produces wait for.
 const diskTasks = 4
 
 // spread calls do(0) to do(count-1) on up to the given number of tasks, including the caller's.

@@ -19,12 +19,19 @@ import (
 	"narad/inflight"
 )
 
+// This file is the leader's side of a replicated partition. The leader assigns offsets to records
+// as they are proposed (Sequence). It serves consumers from a lease table and a ledger in memory,
+// and on every tick proposes what has changed in them (ship). Those entries update the files of all
+// replicas, including its own. A new leader therefore starts from its files, once it has applied
+// all earlier entries (Lead).
+
 const (
-	// A run goes through the log in chunks of chunkBytes, and chunksPerTick of them at a time.
+	// A run is replicated in entries of chunkBytes each. A tick proposes at most chunksPerTick of
+	// them.
 	chunkBytes    = 256 << 10
 	chunksPerTick = 4
-	// maxBatchChanges keeps a ledger's batch within one entry, at under 400 bytes a change. A
-	// checkpoint takes the place of a larger one.
+	// maxBatchChanges keeps a batch of ledger changes within one entry, given that a change takes
+	// under 400 bytes. If there are more changes, a checkpoint is proposed instead.
 	maxBatchChanges = 32 << 10
 	// handoverTimeout is how long a handover waits for batches on their way to remote children.
 	handoverTimeout = 500 * time.Millisecond
@@ -32,16 +39,17 @@ const (
 
 var errQuorumFull = fmt.Errorf("%w on a node that must store a copy", private.ErrDiskFull)
 
-// tenure is a partition's state during one term as its leader.
+// tenure is the state that a partition has while this node serves it as the leader. It ends with
+// the Raft term, or earlier if the node steps down.
 type tenure struct {
 	term    routing.Term
 	beganMs int64 // this node's wall clock when the tenure began
-	// inheritedMs is the wall clock reading in the journal that it began with, or 0. This node's
-	// clock was aheadMs ahead of that one.
+	// inheritedMs is the wall clock reading in the journal that the tenure began with, or 0. This
+	// node's clock was aheadMs ahead of the clock that gave that reading.
 	inheritedMs, aheadMs int64
 	steppedMs            int64 // see [Shared.steppedMs]; as of the beginning
 
-	doubted atomic.Bool // consumers may be waiting for the end of a doubt; see inDoubt
+	doubted atomic.Bool // a request was held back by inDoubt, so Tick must wake the pump
 
 	// queueState.mu guards the fields from here to copying.
 	next    int64 // the offset for the next record that is proposed
@@ -49,28 +57,28 @@ type tenure struct {
 
 	table    *inflight.Table // the lease table whose state was proposed last
 	version  uint64          // of that state
-	shipping bool            // state has been taken and is not all proposed yet
-	index    uint64          // of the last entry with state
+	shipping bool            // some changes have been collected, but not all are proposed yet
+	index    uint64          // the Raft index of the last entry with consumer state
 
 	copying map[uint32]*env.Mutex // by source; see commitOnce
 
 	// mu guards the fields below, and keeps the proposals of state in order. It comes after
 	// openMu and before queueState.mu.
 	mu      *env.Mutex
-	oldest  int64    // the last that was proposed
-	tracker *tracker // the one that chain encodes
+	oldest  int64    // the log's oldest offset, as last proposed
+	tracker *tracker // the tracker whose ledger is encoded in chain
 	chain   ledger.Chain
 	runs    []ledger.Run // named by the last checkpoint that was proposed or inherited
-	waiting *checkpoint  // nil unless one waits for its runs to be proposed
+	waiting *checkpoint  // a checkpoint whose runs are still being proposed, or nil
 }
 
-// checkpoint is a ledger's state on its way into the log.
+// checkpoint is an encoded ledger state that waits to be proposed, after its runs (R3).
 type checkpoint struct {
 	data   []byte
-	wallMs int64 // the reading in it
+	wallMs int64 // the wall clock reading in data
 	runs   []ledger.Run
 	unsent []ledger.Run // those that the other replicas lack
-	at     int64        // in the first of them
+	at     int64        // how many bytes of unsent[0] have been proposed
 }
 
 // names reports whether a checkpoint of this term, proposed or not, names a run. It requires t.mu.
@@ -92,16 +100,19 @@ func (g *replicaGroup) currentTerm() routing.Term {
 
 // Lead implements [routing.Replica].
 func (g *replicaGroup) Lead(term routing.Term) error {
-	// Whatever can fail comes first, so that nothing is served by a leader that gives up.
+	// First open and check every partition, and only then serve any. A leader that has to give up
+	// has then served nothing.
 	err := g.eachOn(diskTasks, func(r *replica) error {
 		_, s, err := r.open()
-		if err == nil && s.hasCursors { // fan-out would take their loss for a new start
+		// Check that the cursors are intact. Fan-out would take missing cursors for those of a new
+		// link.
+		if err == nil && s.hasCursors {
 			err = r.inDir(func(dir vfs.Dir) error {
 				_, err := r.readCursors(dir, s)
 				return err
 			})
 		}
-		if err == nil { // they would be missed only when their messages are due
+		if err == nil { // a missing run would otherwise show only when its messages fall due
 			err = r.findRuns()
 		}
 		if err != nil {
@@ -162,7 +173,8 @@ func (r *replica) lead() error {
 	p.topic.Notify()
 	p.notifyWatcher()
 	if log.HighWatermark() > s.journal.Mark() {
-		// The delays of records that the ledger has not reached might otherwise restart each term.
+		// Open the ledger now, so that it records the delays of the records that it has not
+		// reached. Otherwise each new leader might start those delays again.
 		sh.trackers.want(p)
 	} else {
 		sh.trackers.wantIfBusy(p)
@@ -236,8 +248,9 @@ func (g *replicaGroup) Sequence(b []byte) error {
 	return nil
 }
 
-// isDeletion reports whether x has only a deletion record. Like an ack, that may use the space
-// below the floor, because deleting messages is a way out of a full disk.
+// isDeletion reports whether x has only a deletion record (named_ids.go). Like an ack, such a
+// record may use the disk space below the free-space floor, because deleting messages is a way out
+// of a full disk.
 func isDeletion(x entry.Entry) bool {
 	if x.ID != 1 {
 		return false
@@ -246,8 +259,8 @@ func isDeletion(x entry.Entry) bool {
 	return err == nil && records[0].Fields.Deleted() != nil
 }
 
-// Awaited implements [routing.Replica]. With durable leases, a receive that follows a send expects
-// its message without waiting.
+// Awaited implements [routing.Replica]. Topics with durable leases always count as awaited, because
+// their clients expect a receive that follows a send to return the message without waiting.
 func (g *replicaGroup) Awaited() bool {
 	now := g.shared.env.Now()
 	return g.waiters.Load() > 0 || slices.ContainsFunc(g.held(), func(r *replica) bool {
@@ -255,7 +268,8 @@ func (g *replicaGroup) Awaited() bool {
 	})
 }
 
-// Hurry has the records applied that are committed for t's partitions led here.
+// Hurry asks the groups to apply the committed records of t's partitions without delay. It affects
+// only the partitions that this node leads.
 func Hurry(t Topic) {
 	for _, p := range t.Partitions() {
 		if led, behind := p.replica.unapplied(math.MaxInt64); behind {
@@ -343,21 +357,23 @@ func (g *replicaGroup) PrepareHandover() {
 		r.p.queue.mu.Lock()
 		r.p.enter(event.Sealed)
 		r.p.queue.mu.Unlock()
-		if !r.ship(t, math.MaxInt, fullBatch) { // a checkpoint was waiting
+		if !r.ship(t, math.MaxInt, fullBatch) { // an older checkpoint was pending, and went first
 			r.ship(t, math.MaxInt, fullBatch)
 		}
 		return nil
 	})
 }
 
-// ship proposes what has changed since the last call, with at most the given number of chunks, and
-// reports whether that was everything. Any state that was once true is safe, so it does not wait
-// for these entries.
+// ship proposes the changes to the consumer state since the last call, with at most the given
+// number of run chunks. It reports whether it has proposed everything. It does not wait for the
+// entries to be committed. If they are lost, the next leader starts from an earlier state, which
+// loses no message and at worst repeats some.
 func (r *replica) ship(t *tenure, chunks int, take batchFunc) (complete bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := r.p
-	behind := t.waiting != nil // the ledger's changes stay until that checkpoint is proposed
+	// While a checkpoint waits to be proposed, later changes stay in the ledger.
+	behind := t.waiting != nil
 	c, changed := r.takeChanges(t, take)
 	if !changed && !behind {
 		return r.tenure.Load() == t
@@ -398,7 +414,8 @@ func (r *replica) ship(t *tenure, chunks int, take batchFunc) (complete bool) {
 	defer p.queue.mu.Unlock()
 	t.index = max(t.index, index)
 	t.shipping = t.waiting != nil
-	if failed != nil { // start over, in case the term goes on
+	// Forget what was proposed, so that the next call proposes the whole state if the term goes on.
+	if failed != nil {
 		t.table, t.tracker, t.oldest, t.runs, t.waiting = nil, nil, 0, nil, nil
 		if tr := p.queue.tracker; tr != nil {
 			tr.unsynced = true
@@ -472,7 +489,9 @@ func (r *replica) shipCheckpoint(t *tenure, chunks int, propose func(entry.Entry
 	}
 	x := r.entry(entry.Checkpoint, 0)
 	x.Body, x.StampMs = c.data, c.wallMs
-	if len(c.data) > r.limit(entry.TargetBytes) { // all at once, because later acks wait behind it
+	// The checkpoint is too large for one entry, so it is sent in chunks like a run. Propose them
+	// all at once, because later acks have to wait for the checkpoint.
+	if len(c.data) > r.limit(entry.TargetBytes) {
 		x.Body, x.ID = nil, ledger.RunID(c.data)
 		for at := 0; at < len(c.data); at += r.limit(chunkBytes) {
 			propose(r.journalChunk(c.data, int64(at)))
@@ -484,7 +503,8 @@ func (r *replica) shipCheckpoint(t *tenure, chunks int, propose func(entry.Entry
 
 func (r *replica) chunkSize() int64 { return int64(r.limit(chunkBytes)) }
 
-// journalChunk returns the entry for the chunk at a position in a journal that travels as a run.
+// journalChunk returns the entry for the chunk at a position in a journal that is too large for one
+// entry, and is therefore sent like a run.
 func (r *replica) journalChunk(journal []byte, at int64) entry.Entry {
 	size := int64(len(journal))
 	x := r.entry(entry.Run, at)
@@ -508,8 +528,9 @@ func (r *replica) readChunk(id uint64, at, size int64) (entry.Entry, error) {
 	return x, nil
 }
 
-// isSaved reports whether the files hold the state of the open lease table and of what has been
-// taken from its ledger. It requires openMu and p.queue.mu.
+// isSaved reports whether the state of the open lease table, and all changes that have been taken
+// from its ledger, have been proposed, applied and written to the files. It requires openMu and
+// p.queue.mu.
 func (r *replica) isSaved() bool {
 	t, table := r.tenure.Load(), r.p.queue.table
 	proposed := t != nil && !t.shipping && t.table == table && t.version == table.Version()
@@ -529,7 +550,7 @@ func (r *replica) proposeAndApply(t *tenure, b []byte) error {
 		err = t.term.Await(index)
 	}
 	if err != nil && !errors.Is(err, private.ErrDiskFull) && !errors.Is(err, private.ErrTopicChanged) {
-		// The callers repeat their requests whatever became of the entry.
+		// The entry may or may not be committed. Callers retry in either case, at the new leader.
 		return fmt.Errorf("%w: %w", private.ErrElsewhere, err)
 	}
 	return err

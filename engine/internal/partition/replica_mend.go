@@ -16,19 +16,24 @@ import (
 	"narad/segment"
 )
 
-// A copy that cannot read some of its records is mended: it gets just those from any replica that
-// can read them, and keeps all else. Unlike a fill, that needs no source that is intact or up to
-// date, because an offset has the same record on all replicas (R1). It also gives up nothing that
-// this copy can read, so two damaged copies can mend each other.
+// A mend repairs a copy that cannot read some of its records. It fetches just those records from
+// any replica that can read them, and keeps everything else. Unlike the source of a fill, that
+// replica need be neither intact nor up to date, because an offset has the same record on all
+// replicas (R1). A mend also discards nothing that this copy can read, so two damaged copies can
+// mend each other.
 //
-// A request of a mend never marks its source as damaged. If all copies have lost the same record,
-// one replica's finding would otherwise stop a group that is serving.
+// If no replica has a record and no consumer or child needs it any more, the mend writes a
+// stand-in: a tombstone that only occupies the offset.
+//
+// Serving a mend's request never marks the source as damaged. If all copies have lost the same
+// record, one replica's discovery of that would otherwise stop the whole group, although it is
+// still serving.
 
 const (
-	// maxMendBytes bounds the records that a mend holds in memory. More is left to a fill.
+	// maxMendBytes bounds the records that a mend holds in memory. A larger loss needs a fill.
 	maxMendBytes = 16 << 20
-	// giveUpAfter is how long a mend waits for a replica that is silent or behind, and may have the
-	// records of finished messages that the others have lost.
+	// giveUpAfter is how long a mend waits before it replaces lost records of settled messages with
+	// stand-ins. A replica that is unreachable or behind may still have them.
 	giveUpAfter = 3 * time.Second
 )
 
@@ -50,7 +55,8 @@ func (g *replicaGroup) Mend(sources []routing.Fetch) error {
 	return failed
 }
 
-// mend returns nil if the partition is not damaged, or no longer.
+// mend tries to repair the partition from the sources. It returns nil if the partition was not
+// damaged, or has been repaired.
 func (r *replica) mend(sources []routing.Fetch) error {
 	damage := r.locked(r.closeIfDamaged)
 	found, isDamage := errors.AsType[*routing.DamageError](damage)
@@ -61,8 +67,9 @@ func (r *replica) mend(sources []routing.Fetch) error {
 		r.mendingSince = r.p.shared.env.Now()
 	}
 
-	// The scan and the requests run without openMu, which a peer that is mending from this copy
-	// needs. A damaged copy changes only in the group's task, which this is.
+	// The scan and the requests run without openMu, because a peer that is mending from this copy
+	// needs that lock. That is safe: only the group's task changes a damaged copy, and this code
+	// runs in it.
 	m, err := r.findLost()
 	if err == nil && len(m.gaps) == 0 {
 		err = errNotMendable
@@ -79,15 +86,16 @@ func (r *replica) mend(sources []routing.Fetch) error {
 	return r.locked(func() error { return m.finish(damage) })
 }
 
-// closeIfDamaged returns the partition's damage, if any is known. The applied state stays in
-// memory, since the group will not apply its entries again. It requires openMu.
+// closeIfDamaged closes the log and returns the damage, if the partition is known to be damaged.
+// The applied state stays in memory, because the group will not apply those entries again. It
+// requires openMu.
 func (r *replica) closeIfDamaged() error {
 	if r.state == nil && r.damage.Load() == nil {
 		return nil
 	}
 	_, _, err := r.open()
 	if errors.Is(r.check(err), routing.ErrReplicaDamaged) {
-		_ = r.p.shut(event.Elsewhere) // the buffer keeps whatever that cannot write
+		_ = r.p.shut(event.Elsewhere) // r.buffer keeps any record that this fails to write
 	}
 	return err
 }
@@ -100,24 +108,27 @@ type mending struct {
 
 	records map[int64]segment.Record // those that the sources have supplied
 	bytes   int
-	// removedBelow is the oldest offset of a source. The group needs no earlier record.
+	// removedBelow is the highest oldest offset that a source has reported. That source has removed
+	// all earlier records, so the group no longer needs them.
 	removedBelow int64
 	answers      int // sources that have supplied all that they can
 }
 
-// gap is a run of offsets that a copy cannot read.
+// gap is a range of offsets that a copy cannot read.
 type gap struct {
 	segment.Range
 	before, after *segment.Record // the records at From-1 and To, if there are any
 	lostElsewhere bool            // a source cannot read all of it either
 }
 
-// stampMs returns a commit time for a stand-in that keeps the log in order.
+// stampMs returns a commit time for a stand-in in the gap, chosen so that the log's commit times
+// stay in order.
 func (g *gap) stampMs() int64 {
 	return cmp.Or(g.before, g.after, &segment.Record{}).CommittedMs
 }
 
-// findLost reads all the records of a closed log.
+// findLost reads all the records of a closed log, and returns a mending with the gaps that it has
+// found.
 func (r *replica) findLost() (*mending, error) {
 	m := &mending{replica: r, records: map[int64]segment.Record{}}
 	var last *segment.Record
@@ -138,9 +149,9 @@ func (r *replica) findLost() (*mending, error) {
 	return m, err
 }
 
-// scan reads the partition's files from about an offset on, even if its log cannot be opened. It
-// returns the log's oldest offset. It fails after any I/O error, since the offsets that were
-// reported as lost may not be.
+// scan reads the partition's files directly, so it works even if the log cannot be opened. It
+// starts at or before the offset from, and returns the log's oldest offset. It fails after any I/O
+// error, because the offsets that it has then reported as lost may in fact be readable.
 func (r *replica) scan(
 	from int64, record func(int64, segment.Record) error, lost func(from, to int64),
 ) (oldest int64, _ error) {
@@ -169,7 +180,8 @@ func (r *replica) scan(
 	return bounds.Oldest, cmp.Or(err, failed)
 }
 
-// firstLacking returns the first offset of a gap that no source has accounted for, or its end.
+// firstLacking returns the first offset of a gap that no source has supplied or removed, or the end
+// of the gap if there is none.
 func (m *mending) firstLacking(g *gap) int64 {
 	for offset := max(g.From, m.removedBelow); offset < g.To; offset++ {
 		if _, supplied := m.records[offset]; !supplied {
@@ -203,7 +215,8 @@ func (m *mending) ask(sources []routing.Fetch) error {
 
 func (m *mending) lacksAny(g *gap) bool { return m.firstLacking(g) < g.To }
 
-// askOne asks a source for each open gap, and for the records on both sides of it.
+// askOne asks a source for the records of each gap that still lacks some. It also asks for the
+// record on each side of the gap; see fits.
 func (m *mending) askOne(source fillSource) error {
 	if _, err := source(entry.Entry{Kind: entry.AskVersion}); err != ErrRetired {
 		return cmp.Or(err, entry.ErrMalformed)
@@ -216,7 +229,9 @@ func (m *mending) askOne(source fillSource) error {
 			request := m.entry(entry.AskReadable, next)
 			request.ID = uint64(g.To + 1 - next)
 			reply, err := source(request)
-			if err != nil && err != ErrRetired { // an older node knows only the request of a fill
+			// A node of an older version does not know AskReadable, so try the request that a fill
+			// uses.
+			if err != nil && err != ErrRetired {
 				request.Kind = entry.AskRecords
 				reply, err = source(request)
 			}
@@ -231,7 +246,7 @@ func (m *mending) askOne(source fillSource) error {
 	return nil
 }
 
-// take notes a reply, and returns the offset to ask for next.
+// take stores the records of a reply, and returns the offset to ask for next.
 func (m *mending) take(g *gap, request entry.Entry, reply []entry.Entry) (next int64, _ error) {
 	run := reply[0]
 	if run.Kind != entry.Records || run.Offset < request.Offset {
@@ -268,8 +283,9 @@ func (m *mending) take(g *gap, request entry.Entry, reply []entry.Entry) (next i
 	return run.Offset + int64(len(records)), nil
 }
 
-// fits reports whether a source's record agrees with the gap's neighbors. The frames of another log
-// look like ones with gaps between them, and closing those would hide that (R8).
+// fits reports whether a source's record agrees with the local record just before or after the gap.
+// If a file has been replaced by one from another log, its valid frames look like records with gaps
+// between them. Closing those gaps would hide that the records are the wrong ones (R8).
 func (g *gap) fits(offset int64, rec *segment.Record) bool {
 	switch {
 	case offset == g.From-1 && g.before != nil:
@@ -291,7 +307,8 @@ func (m *mending) finish(damage error) error {
 		case !m.lacksAny(g) || finished && waited:
 			have = append(have, g.Range)
 		case finished || g.lostElsewhere:
-			// A fill would set this copy aside, and then stop its source at the same record.
+			// Do not report this as damage, which would lead to a fill. The fill would set this
+			// copy aside, and then make its source find the same lost record and stop too.
 			unmended = fmt.Errorf("%s is damaged, and no copy that responds can read all of offsets %d to %d",
 				m.p.key, g.From, g.To-1)
 		}

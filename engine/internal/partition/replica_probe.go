@@ -6,8 +6,9 @@ import (
 	"narad/env/vfs"
 )
 
-// Probe implements [routing.Replica]. Only an entry would otherwise make a follower open a
-// partition, so an idle one that lost its files while the node was down would count as a copy.
+// Probe implements [routing.Replica]. A follower otherwise opens a partition only to apply an
+// entry. If an idle partition lost its files while the node was down, nobody would notice, and the
+// group would count on a copy that does not exist.
 func (g *replicaGroup) Probe() error {
 	sh := g.shared
 	if !sh.gate.Enter() {
@@ -21,10 +22,10 @@ func (g *replicaGroup) Probe() error {
 	held := g.held()
 	for _, r := range held {
 		if at := env.Instant(r.removeAt.Load()); at != 0 && sh.env.Now() >= at {
-			_ = r.locked(r.retryRemoval) // it reports damage, and nothing else needs to be
+			_ = r.locked(r.retryRemoval) // locked reports damage; other errors are retried
 		}
 	}
-	for range held { // in turn, so that one that keeps failing does not hide the others
+	for range held { // in rotation, so that one that keeps failing does not hide the others
 		r := held[g.probes.Add(1)%uint64(len(held))]
 		if r.probed.Load() {
 			continue
@@ -52,8 +53,8 @@ func (r *replica) retryRemoval() error {
 	return r.removeOld(log, s)
 }
 
-// probe looks for missing files, which takes opening a closed partition. It closes that again. It
-// requires openMu.
+// probe checks that none of the partition's files is missing. If it has to open the partition for
+// that, it closes it again. It requires openMu.
 func (r *replica) probe() error {
 	if r.state != nil {
 		return r.findRuns()
@@ -62,7 +63,7 @@ func (r *replica) probe() error {
 		_ = r.p.shut(r.p.Phase()) // the log may have been opened
 		return err
 	}
-	if err := r.save(); err != nil { // as before any close; Sync tries again
+	if err := r.save(); err != nil { // required before a close; Sync retries it
 		return err
 	}
 	err := r.findRuns()

@@ -119,8 +119,9 @@ func (r *replica) describeJournal(s *appliedState, nowMs int64) []entry.Entry {
 	return []entry.Entry{r.runSize(checkpoint.ID, int64(len(journal))), checkpoint}
 }
 
-// describeRuns returns the size of each run that the receiver must fetch. That includes runs that
-// are still arriving, because the Raft log will bring it only their later chunks.
+// describeRuns returns the size of each run that the receiver must fetch. That includes runs whose
+// chunks are still being applied here, because the group's log will give the receiver only their
+// later chunks.
 func (r *replica) describeRuns(dir vfs.Dir, s *appliedState) (sizes []entry.Entry, err error) {
 	ids := slices.Clone(s.arriving)
 	for _, run := range s.journal.Runs() {

@@ -17,32 +17,38 @@ import (
 // appliedState is a replica's consumer state as of the last entry applied. The partition's openMu
 // guards it.
 //
-// Apply changes this state only in memory, and buffers small commits, because the group's log can
-// replay both. Sync saves them, and only then may that log drop the entries:
+// Apply changes this state only in memory, and also keeps small commits of records in a buffer. A
+// crash loses nothing, because the group's log can replay both. Sync saves them, and only then may
+// the group's log drop the entries:
 //
 //	closed (nil) ──load──► saved ──Apply──► unsaved ──save──► saved ──idle──► closed
 type appliedState struct {
 	acks    inflight.State
 	journal ledger.Mirror
 	clocks  leaderClocks
-	// acksIndex is an index of the group's log by which the group had these acks. It is 0 if they
-	// come from a fill or from the file, since a replay of older entries may then undo them (R4).
+	// acksIndex is a Raft index by which the group had reached these acks. It is 0 if they come
+	// from a fill or from the file, because a replay of older entries may then move them back (R4).
 	acksIndex uint64
-	// ledgerMs is a reading of the ledger's clock that the group's log had reached by ledgerIndex.
+	// ledgerMs is a reading of the ledger's clock that the group had reached by the Raft index
+	// ledgerIndex.
 	ledgerMs    int64
 	ledgerIndex uint64
-	// arriving lists the runs with chunks since the last checkpoint, which the next one will name.
+	// arriving lists the runs of which chunks have been applied since the last checkpoint. The next
+	// checkpoint will name them.
 	arriving []uint64
-	// end is the offset after the records that were last applied, or 0. Only checkers need it.
+	// end is the offset after the records that were last applied, or 0. Only the simulator's
+	// checkers use it.
 	end int64
 	// removeBelow is the offset of a removal that has not succeeded yet, or 0.
 	removeBelow int64
-	// borrowed is the leader's state as of the last trim; see borrowState.
+	// borrowed is the leader's consumer state as of the last trim. Compaction uses it until
+	// borrowedUntil; see borrowState.
 	borrowed      settledState
 	borrowedUntil env.Instant
 
-	// The used mark is a file next to the partition's directory that lists the files which must be
-	// in it; see [topicdir.UsedName]. It tells a partition that has lost them from a new one.
+	// A partition that has lost all its files would look like a new one. The used mark tells them
+	// apart: it is a file next to the partition's directory, which lists the files that must be in
+	// that directory; see [topicdir.UsedName].
 	used       bool     // the log has had records, so the partition needs the mark
 	marked     []string // the files that the mark lists now
 	hasCursors bool     // there is a file of cursors; they are not kept in memory
@@ -84,8 +90,8 @@ func (s *appliedState) noteClocks() {
 	s.unsaved = true
 }
 
-// noteCheckpoint follows a new checkpoint in the journal. Any run that it does not name is garbage,
-// including those that were arriving.
+// noteCheckpoint records that a checkpoint has been applied to the journal. Any run that it does
+// not name is now garbage, even one that was arriving.
 func (s *appliedState) noteCheckpoint() {
 	s.arriving = nil
 	s.removeRuns = true
@@ -100,7 +106,7 @@ func (s *appliedState) noteCursors() {
 	}
 }
 
-// progressFiles lists the files of consumer state that a used partition has once it is saved.
+// progressFiles returns the files of consumer state that the used mark must list after a save.
 func (s *appliedState) progressFiles() []string {
 	names := []string{committer.AheadFile}
 	if s.journal.Bytes() != nil {
@@ -121,7 +127,8 @@ func (g *replicaGroup) Sync() error {
 	}
 }
 
-// syncPart is how long one part of a sync keeps starting on further partitions.
+// syncPart is the time after which one part of a sync starts no further partition. The group can
+// apply entries between the parts.
 const syncPart = 100 * time.Millisecond
 
 // BeginSync implements [routing.Replica]. It goes on after a partition has failed, and reports all
@@ -202,8 +209,9 @@ func (r *replica) save() error {
 	if s == nil || !s.unsaved {
 		return nil
 	}
-	// Once the group's log has dropped the records, only the bounds can show that the partition's
-	// log has lost its end (R5).
+	// Sync the log and its bounds file, which records where the log ends. Once the group's log has
+	// dropped these records, only that file can show that the partition's log has lost its tail
+	// (R5).
 	if s.endChanged {
 		log, _, err := r.openPartial()
 		if err != nil {
@@ -218,8 +226,9 @@ func (r *replica) save() error {
 	return r.inDir(func(dir vfs.Dir) error { return r.saveFiles(dir, s) })
 }
 
-// saveFiles writes the consumer state. The used mark follows the files that it lists, and runs are
-// removed only once the journal that drops them is durable.
+// saveFiles writes the consumer state, in an order that is safe against crashes. The used mark is
+// written after the files that it lists, and a run is removed only after the journal that no longer
+// names it is durable.
 func (r *replica) saveFiles(dir vfs.Dir, s *appliedState) error {
 	p, sh := r.p, r.p.shared
 	if s.acksChanged {
@@ -264,7 +273,9 @@ func (r *replica) needsRun(id uint64) bool {
 		return true
 	}
 	if t := r.tenure.Load(); t != nil {
-		t.mu.Lock() // to the end, or the run could pass from the ledger to a checkpoint unseen
+		// Hold t.mu until the ledger has been checked too. Otherwise a run could move from the
+		// ledger to a waiting checkpoint between the two checks, and both would miss it.
+		t.mu.Lock()
 		defer t.mu.Unlock()
 		if t.names(id) {
 			return true

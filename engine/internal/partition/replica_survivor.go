@@ -15,9 +15,11 @@ import (
 	"narad/segment"
 )
 
-// The survivor of a recovery has no peer to repair it, and the operator has accepted a loss. So it
-// gives up what it cannot read, and no more: records become stand-ins, and the loss of consumer
-// state repeats messages.
+// When a group has lost its majority for good, an operator can recover it from one replica, the
+// survivor. If the survivor is damaged too, it has no peer to repair it, and the operator has
+// accepted a loss. So it gives up what it cannot read, and no more. Lost records are replaced by
+// stand-ins (replica_mend.go). Lost consumer state is dropped, so some messages are delivered
+// again.
 
 // Verify implements [routing.Replica].
 func (g *replicaGroup) Verify() error {
@@ -75,7 +77,8 @@ func (g *replicaGroup) Skipped() []string {
 	return slices.Clone(g.skipped)
 }
 
-// skipHoles prepares the partitions for some entries of records.
+// skipHoles adds stand-ins to each partition whose log ends before the first of its records in
+// entries; see skipHole.
 func (g *replicaGroup) skipHoles(entries [][]byte) error {
 	if !g.shared.gate.Enter() {
 		return topicdir.ErrClosed
@@ -97,7 +100,7 @@ func (g *replicaGroup) skipHoles(entries [][]byte) error {
 // maxSkipped bounds the result of Skipped. The events have the rest.
 const maxSkipped = 100
 
-// reportLoss tells the operator what the partition goes on without.
+// reportLoss tells the operator what the partition has given up.
 func (r *replica) reportLoss(format string, args ...any) {
 	what := fmt.Sprintf(format, args...)
 	r.p.shared.emit(event.ReplicaLost{Key: r.p.key, What: what})
@@ -115,13 +118,14 @@ func (r *replica) reportSkipped(gap segment.Range) {
 
 // The functions below require openMu.
 
-// acceptLoss takes ever larger steps until the copy is intact. The last one always succeeds.
+// acceptLoss gives up more and more until the copy is intact: first unreadable records, then
+// unreadable consumer state, and finally the whole partition, which always leaves it intact.
 func (r *replica) acceptLoss() error {
 	for _, giveUp := range []func() error{r.skipLostRecords, r.dropLostState, r.startEmpty} {
 		if err := r.check(r.verify()); !errors.Is(err, routing.ErrReplicaDamaged) {
 			return err
 		}
-		_ = r.p.shut(event.Elsewhere) // the buffer keeps whatever that cannot write
+		_ = r.p.shut(event.Elsewhere) // r.buffer keeps any record that this fails to write
 		if err := giveUp(); err != nil && !isDataLoss(err) {
 			return err
 		}
@@ -224,14 +228,16 @@ func (r *replica) dropLostCursors(dir vfs.Dir, hw int64) error {
 	return file.Write(dir)
 }
 
-// startEmpty is for a copy whose directory is missing, or has the files of another log.
+// startEmpty gives up the whole partition. It is for a copy whose directory is missing, or has the
+// files of another log.
 func (r *replica) startEmpty() error {
 	r.reportLoss("all messages")
 	return r.setAside()
 }
 
-// skipHole adds stand-ins to a log that ends before an offset, as one does that has lost its last
-// files together with its bounds. An empty log is left to applyCommitted.
+// skipHole fills the log with stand-ins up to offset, if it ends earlier. That happens if the log
+// has lost its last segments together with its bounds file, so that the loss went unnoticed. An
+// empty log is left to applyCommitted.
 func (r *replica) skipHole(offset int64) error {
 	log, _, err := r.open()
 	if err != nil {

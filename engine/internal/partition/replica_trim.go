@@ -11,8 +11,13 @@ import (
 	"narad/engine/topicdir"
 )
 
-// Trim implements [routing.Replica]. Removing old records early is harmless (R2), even beyond the
-// end of the log: the records that are applied later are removed again by the entries after them.
+// A follower with a full disk cannot apply records, and so never reaches the later entries that
+// would let it remove old ones. A trim breaks this deadlock: the follower asks the leader for each
+// partition's oldest offset, and removes its own records below that.
+
+// Trim implements [routing.Replica]. Removing old records ahead of the entry that says so is
+// harmless (R2). That holds even if the leader's oldest offset is beyond the end of this log: the
+// records that are applied later are removed by the entries that follow them.
 func (g *replicaGroup) Trim(fetch func(request []byte) ([]byte, error)) (err error) {
 	if !g.shared.gate.Enter() {
 		return topicdir.ErrClosed
@@ -43,12 +48,12 @@ func (r *replica) trim(fetch func(request []byte) ([]byte, error)) error {
 	return nil // the topic was purged or deleted
 }
 
-// borrowFor is how long after a trim compaction goes by the leader's consumer state.
+// borrowFor is how long after a trim compaction uses the leader's consumer state.
 const borrowFor = 10 * time.Second
 
-// borrowState lets compaction use the leader's consumer state, since one open message keeps the
-// oldest offset from freeing anything. That fails for a ledger with runs that have not arrived. It
-// requires openMu.
+// borrowState lets compaction use the leader's consumer state. A trim alone may free nothing,
+// because a single open message holds the oldest offset back. Compaction cannot use the state if
+// its ledger names runs that this replica lacks. It requires openMu.
 func (r *replica) borrowState(state []entry.Entry) error {
 	if !r.p.topic.Settings().DeleteAcked || r.partial {
 		return nil

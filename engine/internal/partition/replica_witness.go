@@ -12,7 +12,11 @@ import (
 	"narad/segment"
 )
 
-// A replica checks its files against the [entry.Witness] in its group's log (R8).
+// Raft assumes that a state machine keeps what it has synced. If a partition's files are replaced
+// by older ones, as from a backup, they look intact, but the group's log no longer has the entries
+// to bring them up to date. To detect that, each sync notes how far every partition has got. This
+// record, the [entry.Witness], is stored with the group's log, and a replica checks its files
+// against it (R8).
 
 var errDiverged = errors.New("differs from the leader's")
 
@@ -30,8 +34,9 @@ func (g *replicaGroup) Expect(b []byte) {
 	g.witness = entry.ParseWitness(b)
 }
 
-// pruneWitness drops the partitions that have ended. After a restart, the engine may not know of
-// some others yet.
+// pruneWitness removes the partitions of ended incarnations from the witness. It waits until the
+// engine has reached the witness's metastore version, because after a restart a live partition may
+// just not be known yet.
 func (g *replicaGroup) pruneWitness() {
 	held, applied := len(g.held()), g.shared.host.AppliedVersion()
 	g.mu.Lock()
@@ -49,8 +54,9 @@ func (g *replicaGroup) pruneWitness() {
 	maps.DeleteFunc(g.witness.Extents, func(identity uint64, _ entry.Extent) bool { return !exists[identity] })
 }
 
-// noteExtent adds the saved state to the witness for an index. Acks and ledgers from beyond it are
-// left out, since a replay from there passes through earlier ones. It requires openMu.
+// noteExtent records the saved state in the witness of a sync that began at a Raft index. Acks and
+// ledger changes from later entries are left out: a replay from that index passes through earlier
+// states, which would seem to fall short of the witness. It requires openMu.
 func (r *replica) noteExtent(index uint64) {
 	r.p.queue.mu.Lock()
 	end := r.p.highWatermark()
@@ -75,8 +81,9 @@ func (r *replica) noteExtent(index uint64) {
 	g.witness.Version = max(g.witness.Version, version)
 }
 
-// noteLedger follows entries that have moved the ledger's clock. A leader never sets it back, but
-// if one did, a witness that is ahead of the log would stop every replica. It requires openMu.
+// noteLedger records that the entries up to a Raft index have moved the ledger's clock. A leader
+// should never set that clock back. If one did, the witness would be ahead of the group's log, and
+// every replica would count as damaged, so the witness is lowered to match. It requires openMu.
 func (r *replica) noteLedger(index uint64) {
 	s := r.state
 	s.ledgerMs, s.ledgerIndex = s.journal.ClockMs(), index
@@ -89,8 +96,9 @@ func (r *replica) noteLedger(index uint64) {
 	}
 }
 
-// keepClock keeps a leader's new ledger from starting before the applied journal's clock, as it
-// would if the file had been lost and the wall clock were behind. It requires openMu.
+// keepClock keeps the clock of a leader's new ledger from starting before that of the applied
+// journal. That would happen if the journal's file had been lost and the wall clock were behind. It
+// requires openMu.
 func (r *replica) keepClock(stored *ledger.State) {
 	if r == nil || r.state == nil {
 		return
@@ -100,7 +108,7 @@ func (r *replica) keepClock(stored *ledger.State) {
 	stored.WallMs += lagMs
 }
 
-// dropExtent is for a partition that starts over.
+// dropExtent removes a partition that starts over from the witness.
 func (r *replica) dropExtent() {
 	g := r.group.Load()
 	g.mu.Lock()
@@ -108,8 +116,9 @@ func (r *replica) dropExtent() {
 	delete(g.witness.Extents, r.p.identity())
 }
 
-// checkExtent asks for a fill if the open files fall short of the witness. The partition is not
-// marked as damaged, since a founder's witness is withdrawn. It requires openMu.
+// checkExtent asks for a fill if the open files fall short of the witness. It does not set
+// r.damage, because the survivor of a recovery discards its witness, and must then be able to open
+// the same files. It requires openMu.
 func (r *replica) checkExtent(log *segment.Log) error {
 	g := r.group.Load()
 	g.mu.Lock()
@@ -131,8 +140,9 @@ func (r *replica) checkExtent(log *segment.Log) error {
 	return err
 }
 
-// checkSkipped compares the records that belong at the offsets from base on with those that the log
-// has there already, and would therefore skip (R1).
+// checkSkipped is for records that belong at the offsets from base on. The log skips those whose
+// offsets it already has (R1), so checkSkipped compares them with the stored ones, and reports
+// damage if they differ (R8).
 func (r *replica) checkSkipped(log *segment.Log, base int64, records []segment.Record) error {
 	for i := 0; i < len(records) && base+int64(i) < log.HighWatermark(); i++ {
 		offset, want := base+int64(i), &records[i]
@@ -150,8 +160,8 @@ func (r *replica) checkSkipped(log *segment.Log, base int64, records []segment.R
 	return nil
 }
 
-// sameRecord reports whether two replicas agree on a record. It ignores the fields, which include a
-// duplicate's verdict, because that is each replica's own.
+// sameRecord reports whether two replicas agree on a record. It ignores the record's fields,
+// because they include the verdict on whether it is a duplicate, which each replica makes itself.
 func sameRecord(a, b *segment.Record) bool {
 	if a.IsStandIn() || b.IsStandIn() {
 		return true
