@@ -14,29 +14,34 @@ import (
 	"narad/segment"
 )
 
-// The reclaimer compacts the segments that it cannot remove, because of an open message or because
-// a sender or a repeat may still need them. A settled record then becomes a tombstone, which keeps
-// all that resends and deduplication read (compact_ids.go). So only these must hold (RCL-06):
+// A segment cannot be removed while it has an open message, or while a sender or deduplication may
+// still need one of its records (reclaim.go). The reclaimer compacts such a segment instead: it
+// replaces each settled record with a tombstone. A tombstone has no payload, but keeps everything
+// that is read to recognize a resent record or a duplicate (compact_ids.go). So a record can be
+// compacted once these conditions hold (RCL-06):
 //
 //   - no crash can bring the message back (compact_settled.go),
 //   - the saved cursor of every child has passed it, and
 //   - no move is copying the files.
 //
-// Each replica compacts its own files, from the state that it has applied. Consumer state can still
-// be older than the log, as after the repair of a ledger. Every reader therefore takes a tombstone
-// as proof that its message is settled and copied (RCL-08).
+// Each replica compacts its own files, based on the state that it has applied. Consumer state can
+// still end up older than the log, as after the repair of a ledger, and then shows a compacted
+// message as open. Every reader therefore takes a tombstone as proof that its message is settled,
+// and copied to all children (RCL-08).
 
 const (
-	// compactAfter is how many rounds a segment must outlast once it is sealed and consumers have
-	// passed it. Most are removed by then, which is cheaper.
+	// compactAfter is how many rounds compaction waits once a segment is sealed and consumers have
+	// passed it. Most segments can be removed within that time, which is cheaper.
 	compactAfter = 2
-	// compactBytes is the size below which a log is left alone. Segments are never merged, so a log
-	// of n segments is sealed early only at n times this size. Their number then grows with the
-	// square root of the traffic.
+	// compactBytes is the size below which a log is not compacted. Compaction needs a sealed
+	// segment, but segments are never merged, so sealing early could create very many. A log of n
+	// segments is therefore sealed early only when its active segment has n times this size. The
+	// number of segments then grows with the square root of the traffic.
 	compactBytes = 32 << 10
 	// compactTurn is the time after which a partition begins no further segment in a round.
 	compactTurn = time.Second
-	// pausePerOpen spaces out the passes over a large ledger, each of which reads all of it.
+	// pausePerOpen is the wait before the next pass for each ledger entry that a pass has read.
+	// Every pass reads the whole ledger, so passes over a large one must be rare.
 	pausePerOpen = 10 * time.Microsecond
 )
 
@@ -69,8 +74,8 @@ type logPosition struct {
 	reach  int64 // see settledState.reach
 }
 
-// passed reports whether a segment was sealed, and consumers had got through nearly all of it. A
-// backlog is thus not rewritten just before it is consumed.
+// passed reports whether, at this position, a segment was sealed and consumers had got through
+// seven eighths of it. Waiting for that avoids rewriting a backlog just before it is consumed.
 func (at logPosition) passed(u segment.Usage) bool {
 	return u.End <= at.active && at.reach >= u.End-(u.End-u.Base)/8
 }
@@ -80,8 +85,10 @@ func (sh *Shared) compactUnit() int64 {
 	return min(compactBytes, cmp.Or(sh.opts.SegmentBytes/4, compactBytes))
 }
 
-// segmentBytes returns the size of a log's segments. If they may be compacted, a new file must fit
-// in the space that messages never use, or a disk that a backlog has filled would stay full.
+// segmentBytes returns the size of the log's segments. Compaction writes a new file before it frees
+// the old one. If the topic may be compacted, a segment must therefore fit in the headroom, the
+// space that messages never use. Otherwise a disk that a backlog has filled could never be
+// compacted.
 func (p *Partition) segmentBytes() int64 {
 	const smallest = 1 << 20
 	sh := p.shared
@@ -93,8 +100,8 @@ func (p *Partition) segmentBytes() int64 {
 	return min(cmp.Or(sh.opts.SegmentBytes, limit), limit)
 }
 
-// compactRound asks other nodes on behalf of a round's partitions, so that only one of those waits
-// for a timeout.
+// compactRound shares the answers of other nodes among all partitions in a round. If a node does
+// not respond, only the first partition then waits for the timeout.
 type compactRound struct {
 	shared   *Shared
 	noQuorum bool
@@ -163,15 +170,17 @@ func (rc *Reclaimer) dueCompaction(p *Partition) *compactState {
 	return c
 }
 
-// mayHaveGarbage reports whether an owner's partition is worth a pass. A closed one is not opened
-// for a backlog that consumers have merely begun.
+// mayHaveGarbage reports whether a partition that this node owns is worth a pass. A closed
+// partition is not if its messages were acked in order and consumers are still in its oldest
+// segment.
 func mayHaveGarbage(v *private.PartitionView) bool {
 	ackedInOrder := openIn(v) >= v.HighWatermark-(v.Committed+1)
 	onlyBegun := ackedInOrder && v.Committed+1 < v.OldestEnd
 	return v.PinnedBytes > 0 && (v.Open || !onlyBegun)
 }
 
-// compact is one pass. It returns what keeps it from freeing payloads, besides consumers.
+// compact makes one pass over a partition. It returns a pin if something other than the consumers
+// keeps it from freeing payloads.
 func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound) (pin private.DiskPin, err error) {
 	sh := rc.shared
 	if p.isMoving(sh.meta.State()) {
@@ -187,7 +196,7 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 		}
 	}()
 	copied := s.copied(p, sh.meta.State())
-	sealWaits, sealErr := c.sealIfDue(sh, s.log, min(s.reach(), copied)) // it may lack the space
+	sealWaits, sealErr := c.sealIfDue(sh, s.log, min(s.reach(), copied)) // may fail on a full disk
 	segments := s.log.Usage()
 	if len(segments) == 0 {
 		return pin, sealErr
@@ -221,7 +230,8 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 		if sh.env.Now() > until || sh.gate.IsClosed() {
 			break
 		}
-		err = cmp.Or(err, rc.compactSegment(p, s, open, u, &c.ids)) // one that fails holds up no other
+		// A segment that fails does not keep the others from being compacted.
+		err = cmp.Or(err, rc.compactSegment(p, s, open, u, &c.ids))
 	}
 	c.done = len(due) == 0 && then == now && !sealWaits && err == nil
 	return pin, err
@@ -238,8 +248,8 @@ func (c *compactState) advance(sh *Shared, now logPosition) (then logPosition) {
 	return then
 }
 
-// sealIfDue seals the active segment so that it can be compacted, if it has offsets below reach. It
-// reports whether that is only a matter of time.
+// sealIfDue seals the active segment so that it can be compacted, if it has offsets below reach and
+// is large enough. waits reports that the segment qualifies, but its time has not come yet.
 func (c *compactState) sealIfDue(sh *Shared, log *segment.Log, reach int64) (waits bool, err error) {
 	segments, now := log.Usage(), sh.env.Now()
 	if len(segments) == 0 {
@@ -259,7 +269,8 @@ func (c *compactState) sealIfDue(sh *Shared, log *segment.Log, reach int64) (wai
 	return false, log.Seal()
 }
 
-// isMoving reports whether a target may be copying the files. A fill copies records instead.
+// isMoving reports whether the target of a move may be copying the partition's files. That never
+// applies to a replica, because a fill copies records and not files.
 func (p *Partition) isMoving(s *metastore.State) bool {
 	return p.replica == nil && p.movePin(s).By != ""
 }
@@ -294,8 +305,9 @@ func (rc *Reclaimer) compactSegment(p *Partition, s settledState, open openSet, 
 	return err
 }
 
-// awaitCompaction waits for a compaction that was allowed before the partition was offered. A
-// target would otherwise copy parts of two different files under one name.
+// awaitCompaction waits for a compaction that was allowed to replace a segment before the partition
+// was offered to the target of a move. The target could otherwise copy parts of two different files
+// under one name. A compaction holds the naming lock for that step, so taking the lock is enough.
 func (p *Partition) awaitCompaction() {
 	p.queue.mu.Lock()
 	mayCompact := p.reclaimed != nil && p.reclaimed.compaction.seen != compactInputs{}

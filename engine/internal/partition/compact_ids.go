@@ -9,18 +9,19 @@ import (
 	"narad/segment"
 )
 
-// The tombstone of an idempotent message keeps its key and ID, which take many times the space of
-// the rest. Compaction drops them once a flush has released them, as the reclaimer would remove
-// their segment if no open message were before it (RCL-05).
+// The tombstone of an idempotent message keeps the message's key and ID for deduplication, and
+// those take many times the space of the rest of it. Compaction drops them once no duplicate can
+// refer to the message any more. It finds that out with a flush (reclaim_dedup.go), just as the
+// reclaimer does before it removes a segment (RCL-05).
 
-// idRelease finds out which tombstones of a partition no repeat can need. It outlasts the closing
-// of an idle log, which may well happen within a window.
+// idRelease works out which of a partition's tombstones no longer need their IDs. It survives the
+// closing of an idle log, because that may well happen before a deduplication window has ended.
 type idRelease struct {
 	below     int64  // the offsets below this are released
 	flush     *flush // in progress, or nil
 	committed uint64 // see hasCaughtUp
 
-	// What the fields above are based on.
+	// The window, epoch and log that the fields above are valid for; see advance.
 	windowMs int64
 	epoch    uint64
 	end      int64 // the high watermark
@@ -70,8 +71,9 @@ func (r *idRelease) advance(p *Partition, s settledState, round *compactRound) e
 	return now
 }
 
-// hasCaughtUp reports whether a replica has applied what its group had committed at the end of the
-// window. Each replica reaches its own verdicts, so one that lags still needs the originals.
+// hasCaughtUp reports whether a replica has applied everything that its group had committed when
+// the window ended. Each replica detects duplicates itself, so one that lags still needs the
+// originals.
 func (r *idRelease) hasCaughtUp(p *Partition) bool {
 	if p.replica == nil {
 		return true

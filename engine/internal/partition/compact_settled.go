@@ -17,8 +17,9 @@ import (
 // errLedgerChanged reports that a checkpoint has replaced files while they were read.
 var errLedgerChanged = errors.New("the ledger has changed")
 
-// settledState is consumer state that no crash can take back: synced in an ordinary partition, and
-// committed in a replica. It applies only to log, since a reopened one may have reused offsets.
+// settledState is consumer state that no crash can undo: it has been synced in an ordinary
+// partition, or committed by the group in a replicated one. It is valid only for the log in its
+// field, because a reopened log may have lost records and reused their offsets.
 type settledState struct {
 	log  *segment.Log
 	acks inflight.State
@@ -30,11 +31,12 @@ type settledState struct {
 	cursors []topicdir.Cursor
 }
 
-// ackStages follows the snapshots of a lease table through the committer.
+// ackStages tracks snapshots of a lease table on their way through the committer: the last one that
+// it has taken, the last that it has written to the page cache, and the last that it has synced.
 type ackStages struct{ taken, written, synced inflight.State }
 
 // syncedEnd returns how much of the journal this tracker has made durable. If that is nothing, it
-// asks for a checkpoint, since no ack may come to cause one.
+// asks for a checkpoint, because there may be no further ack to cause one.
 func (t *tracker) syncedEnd() ledger.End {
 	q := t.p.queue
 	q.mu.Lock()
@@ -46,8 +48,9 @@ func (t *tracker) syncedEnd() ledger.End {
 	return t.synced
 }
 
-// syncedAcks returns what consumer.ahead is known to hold durably. The first call for a lease table
-// knows nothing, and has the committer write it.
+// syncedAcks returns the state that consumer.ahead is known to hold durably. Tracking starts with
+// the first call for a lease table, so that call returns an empty state, and asks the committer to
+// write the table.
 func (p *Partition) syncedAcks() inflight.State {
 	q, acks := p.queue, inflight.State{Committed: -1}
 	q.mu.Lock()
@@ -105,7 +108,7 @@ func (s settledState) reach() int64 {
 	return max(last+1, s.end.Mark)
 }
 
-// copied is [Partition.durablyCopied], also for a follower.
+// copied is like [Partition.durablyCopied], but also works on a follower.
 func (s settledState) copied(p *Partition, state *metastore.State) int64 {
 	if p.replica == nil {
 		return p.durablyCopied(state)
@@ -121,7 +124,8 @@ func (s settledState) copied(p *Partition, state *metastore.State) int64 {
 	return copied
 }
 
-// openSet holds the offsets that a recovery from a settledState would find open (ledger L1, L2).
+// openSet holds the offsets that would be open after a restart from a settledState (ledger L1, L2).
+// Compaction must keep their records.
 type openSet struct {
 	mark    int64            // the offsets from here on are open, except those in ahead
 	ahead   []int64          // ascending
@@ -159,7 +163,7 @@ func (s settledState) readOpen(p *Partition) (openSet, error) {
 		err = open.addLedger(dir, stored)
 	}
 	if _, damaged := errors.AsType[*ledger.DamageError](err); damaged {
-		return open, errLedgerChanged // real damage is reported by those who need the entries
+		return open, errLedgerChanged // a refill that needs the entries reports real damage
 	}
 	return open, err
 }

@@ -22,22 +22,31 @@ import (
 	"narad/segment"
 )
 
-// A message is a duplicate only of one that is or will be delivered (RTY-11, RTY-12). That is
-// decided once, when its record is committed, with the settings that it was accepted under. The
-// verdict is stored in the record, so no restart, move, repair or later setting can change it, and
-// the intake and the children all read the same one. Both check that the original can still be
-// read. Every doubt is resolved by delivering. A deletion record frees its originals for the
-// records after it; see named_ids.go.
+// An idempotent message carries an ID from its producer. The first message with an ID is the
+// original, and a later one within the deduplication window is a repeat. Dropping a repeat whose
+// original is never delivered would lose the message. So a repeat counts as a duplicate only if its
+// original has been or will be delivered (RTY-11, RTY-12), and in any doubt it is delivered.
+//
+// That decision, the verdict, is made once: when the record is committed, and with the settings
+// under which the message was accepted. The verdict is stored in the record, as the distance back
+// to the original. No restart, move, repair or later setting can change it, and the ledger's intake
+// and the fan-out to children read the same one. Both check that the original can still be read
+// before they drop the duplicate.
+//
+// When an operator deletes an original, a deletion record frees its ID for the records that follow;
+// see named_ids.go.
 
 const (
 	// maxDedupBytes bounds how far back the log is read to rebuild the deduplication table.
 	maxDedupBytes = 256 << 20
-	// dedupReportInterval is how often a partition reports one limit on remembering IDs.
+	// dedupReportInterval is the least time between two reports that the same limit may have let a
+	// duplicate through.
 	dedupReportInterval = 10 * time.Minute
 	// dedupReadTimeout is how long commits may fail because earlier records cannot be read.
 	dedupReadTimeout = 5 * time.Second
-	// dedupRereads is how often a record is read again after that timeout before it counts as
-	// damaged. It tells a bad sector from errors that strike a different record each time.
+	// dedupRereads is how many more times a record is read after that timeout before it counts as
+	// damaged. The rereads distinguish a bad sector from errors that hit a different record each
+	// time.
 	dedupRereads = 8
 )
 
@@ -58,8 +67,9 @@ func (p *Partition) dedupLimits(r *segment.Record) record.Dedup {
 	return DedupOf(p.topic.Settings(), waitqueue.Any)
 }
 
-// sightingOf returns an idempotent record under its identity: user, ID, key and partition
-// parameter.
+// sightingOf returns the deduplication table's item for an idempotent record. Its hash covers all
+// that a repeat must share with it: the user, the ID, the key, and the partition that the producer
+// asked for.
 func sightingOf(offset int64, r *segment.Record) ledger.Sighting {
 	hash, _ := r.Fields.Hash()
 	d, _ := r.Fields.Dedup()
@@ -116,7 +126,7 @@ func (p *Partition) markDuplicates(log *segment.Log, records []segment.Record) e
 	base := log.HighWatermark()
 	t.originals.Truncate(base) // forget the records of a commit that failed
 	if base < t.freedBelow {
-		t.horizon, t.freedBelow = 0, 0 // that commit has freed IDs, which only a rebuild undoes
+		t.horizon, t.freedBelow = 0, 0 // that commit freed IDs, and only a rebuild restores them
 	}
 	t.readFailed = false
 	if err := t.cover(base, records); err != nil {
@@ -142,9 +152,10 @@ func (p *Partition) markDuplicates(log *segment.Log, records []segment.Record) e
 	return nil
 }
 
-// read returns an earlier record, or the limit that makes it unavailable. An I/O error may pass, so
-// it fails the commit. If it persists it counts as damage: a bad sector among messages that were
-// acked long ago must not keep out new ones.
+// read returns an earlier record, or the limit that makes it unavailable for good. An I/O error may
+// be transient, so at first it fails the commit, which is then retried. If it lasts for
+// dedupReadTimeout, the record counts as damaged: a bad sector among messages that were acked long
+// ago must not block new ones.
 func (t *dedupTable) read(offset int64) (segment.Record, event.DedupLimit, error) {
 	r, err := t.log.View(offset)
 	if !isIOError(err) {
@@ -170,8 +181,9 @@ func isIOError(err error) bool {
 	return err != nil && limitOfRead(err) == "" && !IsTransient(err)
 }
 
-// admit returns how many offsets before records[i] its original is. If it has none, it becomes one.
-// The records are about to be written from base on.
+// admit returns the verdict for records[i]: how many offsets earlier its original is. If it has no
+// original, admit returns 0 and adds it to the table as one. The records are about to be written
+// from base on.
 func (t *dedupTable) admit(base int64, records []segment.Record, i int) (distance int64, err error) {
 	r := &records[i]
 	offset := base + int64(i)
@@ -195,7 +207,8 @@ func (t *dedupTable) admit(base int64, records []segment.Record, i int) (distanc
 	return 0, nil
 }
 
-// suppresses reports whether the original at offset stands for a repeat that was sent at sentMs.
+// suppresses reports whether a repeat that was sent at sentMs is a duplicate of the original at
+// offset.
 func (t *dedupTable) suppresses(
 	base int64, records []segment.Record, offset, sentMs int64,
 ) (bool, error) {
@@ -217,8 +230,9 @@ func (t *dedupTable) suppresses(
 	if !isIdempotent(original) { // compaction dropped its ID before the window was raised
 		return false, nil
 	}
-	// A later message may have overtaken the repeat. A message that was distinct when it was
-	// accepted stays distinct.
+	// The original may have been sent after the repeat, and have overtaken it on the way to the
+	// log. If the two were sent more than the original's window apart, they are distinct messages,
+	// whatever their order in the log.
 	if original.Fields.SentMs()-sentMs > t.p.dedupLimits(&original).WindowMs {
 		return false, nil
 	}
@@ -260,16 +274,17 @@ func limitOfRead(err error) event.DedupLimit {
 	return ""
 }
 
-// needsOperator reports whether a read failed in a way that no retry can cure. New messages must
-// not wait for that, since the unreadable ones may have been acked long ago.
+// needsOperator reports whether a read failed in a way that no retry can fix. New messages must not
+// wait for an operator, since the unreadable ones may have been acked long ago.
 func needsOperator(err error) bool {
 	_, swapped := errors.AsType[*segment.DamageError](err)
 	return swapped || errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)
 }
 
-// cover extends the table as far back as the given records need, and forgets older originals. The
-// records are about to be written from base on. Records with different limits can be interleaved,
-// so the horizon shrinks only once no record within it has needed all of it.
+// cover makes the table reach as far back as the given records need, and forgets older originals.
+// The records are about to be written from base on. Records with different limits can be
+// interleaved, and shrinking the horizon for each would force a rebuild for the next. So the
+// horizon shrinks only after a whole horizon of records has not needed it.
 func (t *dedupTable) cover(base int64, records []segment.Record) error {
 	var needed int64                // the largest record limit
 	sinceMs := int64(math.MaxInt64) // the earliest time at which an original could have been sent
@@ -301,8 +316,9 @@ func (t *dedupTable) cover(base int64, records []segment.Record) error {
 	return nil
 }
 
-// rebuild fills the table from the horizon records below end. It reports a limit that keeps it from
-// reading back to sinceMs.
+// rebuild fills the table by reading the log backwards from end, for at most horizon records. If a
+// limit stops it before it has reached the records that were sent at sinceMs, it reports that
+// limit.
 func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 	p, sh := t.p, t.p.shared
 	var seen []ledger.Sighting // newest first
@@ -447,8 +463,9 @@ func (p *Partition) isDuplicate(
 	return o.Offset, o.Offset != offset, err
 }
 
-// OriginalOf returns the original of r, the record at offset, which may be r itself. It also
-// returns the limit, if any, that has voided r's verdict.
+// OriginalOf returns the original of r, the record at offset. That is r itself if r is not a
+// duplicate, or if its original can no longer be read. In the second case it also returns the limit
+// that is to blame.
 func OriginalOf(
 	log *segment.Log, offset int64, r *segment.Record,
 ) (private.Original, event.DedupLimit, error) {
@@ -464,7 +481,8 @@ func OriginalOf(
 	if err != nil {
 		return self, "", err
 	}
-	// A wrong verdict would lose a message, so check that it names an original of the same one.
+	// A wrong verdict would lose a message, so check that the record it points to is an original,
+	// and has the same ID and key.
 	hash, _ := r.Fields.Hash()
 	originalHash, _ := original.Fields.Hash()
 	originalDistance, _ := original.Fields.Verdict()

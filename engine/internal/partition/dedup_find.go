@@ -10,8 +10,9 @@ import (
 	"narad/internal/record"
 )
 
-// A produce does not learn where its messages went, or whether they were repeats: with replicas,
-// that is decided after it has returned. A producer that must know asks the owner afterwards.
+// A produce does not learn the offsets of its messages, or whether they were duplicates. With
+// replicas, that is decided only when the entry is applied, after the produce has returned. A
+// producer that must know asks the partition's owner afterwards.
 
 const (
 	// findWait bounds how long FindOriginals waits for a leader to apply what it has proposed.
@@ -19,7 +20,8 @@ const (
 	findPoll = 250 * time.Microsecond
 )
 
-// errForgotten is cured by repeating the produce, whose commit rebuilds the table.
+// errForgotten reports that the deduplication table no longer has an ID. The caller should repeat
+// the produce, whose commit rebuilds the table.
 var errForgotten = fmt.Errorf("%w: the partition has been reopened since the produce", private.ErrUnavailable)
 
 // FindOriginals returns, for each DedupID, the latest message that had it and was not a repeat.

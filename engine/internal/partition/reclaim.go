@@ -12,25 +12,30 @@ import (
 	"narad/segment"
 )
 
-// The reclaimer removes the segments of topics with DeleteAcked, oldest first. A segment goes when
+// The reclaimer frees the disk space of acked messages in topics with DeleteAcked. It removes a
+// log's segments oldest first, each as soon as all of these hold:
 //
 //   - the frontier in a synced consumer.ahead has passed it (RCL-01),
 //   - the saved cursor of every child has passed it, and the partition is not moving (RCL-03),
 //   - no sender can resend one of its records (senders.go), and
 //   - deduplication does not need it (reclaim_dedup.go).
 //
-// All of this is learned anew in each run, from writes that the run has itself made durable, so the
-// reclaimer has no file. The sweeper starts it once there is such a topic. It compacts the
-// segments that have to stay (compact.go).
+// The reclaimer has no file of its own. Each process establishes these conditions again, and trusts
+// only writes that it has itself made durable. The sweeper starts the reclaimer once there is such
+// a topic. Segments that have to stay are compacted instead (compact.go).
+//
+// Whatever keeps a segment from being removed is called its pin, and is shown in the partition's
+// statistics.
 
 const (
-	// The active segment is sealed early if it is settled and has been quiet for sealAfter or in
-	// use for sealEvery, or if consumers are within it and it has sealBytes. Only a log's sole
-	// segment is sealed for a removal; see compactBytes for the others.
+	// Only a sealed segment can be removed, so the reclaimer seals the active one early in two
+	// cases: if it is settled, and has been quiet for sealAfter or in use for sealEvery; or if
+	// consumers have reached it and it has sealBytes. It does that only if the log has no other
+	// segment. See compactBytes for the sealing of other logs.
 	sealAfter = 5 * time.Second
 	sealEvery = time.Minute
 	sealBytes = 4 << 20
-	// reclaimBackoff is the pause after a failure.
+	// reclaimBackoff is the wait after a failure.
 	reclaimBackoff = 10 * time.Second
 )
 
@@ -48,9 +53,9 @@ type reclaimState struct {
 	flushed  int64            // the last flush has released the offsets below this
 	windowMs int64            // the deduplication window that flush and flushed are based on
 
-	// The fields below outlast log.
-	records    int64       // the highest DedupRecords that a repeat on its way may have
-	inherited  bool        // no flush has yet followed the repeats of earlier processes and owners
+	// forgetLog keeps the fields below.
+	records    int64       // the highest DedupRecords of any repeat that may still arrive
+	inherited  bool        // repeats accepted by earlier processes or owners may still arrive
 	unfinished bool        // a failed removal may have left files behind
 	retryAt    env.Instant // after a failure
 }
@@ -62,8 +67,9 @@ func (r *reclaimState) forgetLog() {
 	}
 }
 
-// reclaimInfo is allocated on first use, which keeps other partitions small. queueState.mu guards
-// cursors, the pins, tombstones and compaction.seen, and the reclaimer owns the rest.
+// reclaimInfo is allocated on first use, so that partitions which do not need it stay small.
+// queueState.mu guards cursors, the pins, tombstones and compaction.seen. The reclaimer owns the
+// rest.
 type reclaimInfo struct {
 	cursors []savedCursor   // the fan-out cursors that this process has last made durable
 	pin     private.DiskPin // what stopped the reclaimer in its last round, besides consumers
@@ -99,7 +105,7 @@ type Reclaimer struct {
 // NewReclaimer returns a reclaimer that has no task yet.
 func NewReclaimer(sh *Shared) *Reclaimer { return &Reclaimer{shared: sh} }
 
-// Wake has a round run.
+// Wake requests a round, and starts the task if necessary.
 func (rc *Reclaimer) Wake() {
 	if rc.loop == nil {
 		rc.loop = rc.shared.env.NewLoop()
@@ -121,8 +127,9 @@ func (rc *Reclaimer) round() env.Instant {
 	return env.Forever
 }
 
-// removeSettled reads the frontiers before it surveys the senders, so that each report is newer
-// than the records that it releases.
+// removeSettled removes the segments that nothing needs any more. It reads all frontiers before it
+// surveys the senders, so that each sender's report is newer than the records that it allows to be
+// removed.
 func (rc *Reclaimer) removeSettled() {
 	sh := rc.shared
 	type candidate struct {
@@ -165,9 +172,10 @@ func (rc *Reclaimer) removeSettled() {
 	}
 }
 
-// prepareReclaim seals the active segment if that is due. If the oldest segment is sealed and may
-// go as far as this node knows, it returns the offset below which all is durably settled.
-// Otherwise it returns 0, and the pin if it is not just the consumers.
+// prepareReclaim seals the active segment if that is due. It then checks whether the oldest segment
+// could be removed, as far as this node can tell without asking the senders. If so, it returns the
+// offset below which all messages are durably settled. Otherwise it returns 0, with a pin if
+// something other than the consumers is the cause.
 func (rc *Reclaimer) prepareReclaim(p *Partition) (settled int64, pin private.DiskPin, err error) {
 	sh, r := rc.shared, p.reclaiming()
 	r.noteLimits(sh.meta.State(), p.key.Topic)
@@ -181,7 +189,9 @@ func (rc *Reclaimer) prepareReclaim(p *Partition) (settled int64, pin private.Di
 	if err := p.LoadStats(); err != nil {
 		return 0, pin, err
 	}
-	p.emptied.Store(true) // before the view, so that a concurrent commit has the last word
+	// Set the flag before taking the view. A concurrent commit then either shows in the view, or
+	// clears the flag afterwards.
+	p.emptied.Store(true)
 	v := p.View()
 	if !v.LogKnown || v.Oldest < v.HighWatermark {
 		p.emptied.Store(false)
@@ -249,14 +259,15 @@ func (p *Partition) durablySettled() int64 {
 		return 0
 	}
 	if settled == 0 && p.replica == nil {
-		// A recovered frontier may be only in the page cache, and no ack may come to sync it.
+		// The frontier that was read from the files may be only in the page cache, and there may be
+		// no further ack to cause a sync. So ask the committer for one.
 		p.shared.committer.Dirty(p.key)
 	}
 	return settled
 }
 
-// writtenOut records a durable frontier. Dropping a lease table waits for its writeouts, so v is
-// never credited to a later table.
+// writtenOut records a frontier that the committer has synced. Dropping a lease table waits for the
+// committer's syncs, so v is never attributed to a later table.
 func (sh *Shared) writtenOut(v committer.WrittenOut) {
 	q := sh.queueStates.at(v.Key)
 	if q == nil || v.Err != nil {
@@ -277,7 +288,7 @@ func (sh *Shared) writtenOut(v committer.WrittenOut) {
 func (p *Partition) durablyCopied(s *metastore.State) int64 {
 	copied := int64(math.MaxInt64)
 	for _, l := range s.Children(p.key.Topic) {
-		c, _ := p.savedCursor(l) // a link without one holds everything
+		c, _ := p.savedCursor(l) // without a saved cursor, c.next is 0
 		copied = min(copied, c.next)
 	}
 	return copied
@@ -293,7 +304,8 @@ func (p *Partition) movePin(s *metastore.State) private.DiskPin {
 	return private.DiskPin{}
 }
 
-// reclaim removes the segments below settled that nothing needs, and returns what holds the next.
+// reclaim removes the segments below settled that nothing needs, and returns the pin of the next
+// segment.
 func (rc *Reclaimer) reclaim(p *Partition, s survey, settled int64) (pin private.DiskPin, err error) {
 	sh, r := rc.shared, p.reclaiming()
 	if t, _ := s.state.Topic(p.key.Topic); t.ID != p.info.ID || !t.DeleteAcked {
@@ -360,9 +372,9 @@ func (rc *Reclaimer) noteReclaim(p *Partition, pin private.DiskPin, err error) {
 	}
 }
 
-// fillPin completes a view with the acked messages that are still on disk. Their size and its cause
-// come from the same snapshot, so there is never one without the other (RCL-07). It requires
-// p.queue.mu.
+// fillPin adds to a view the estimated size of the acked messages that are still on disk, and the
+// pin that keeps them there. Both come from the same snapshot, so a view never has one without the
+// other (RCL-07). It requires p.queue.mu.
 func (p *Partition) fillPin(v *private.PartitionView) {
 	stored := v.HighWatermark - v.Oldest
 	if !p.topic.Settings().DeleteAcked || !v.ConsumerKnown || stored == 0 {

@@ -10,23 +10,30 @@ import (
 	"narad/segment"
 )
 
-// A repeat is dropped only if its original can be read: when the repeat is committed, when the
-// intake examines it, and when it is copied to a child. A segment with idempotent records therefore
-// stays until no repeat of them is left anywhere (RCL-05). That is so once DedupRecords later
-// records are settled and copied too, or once their window has ended and a flush has followed it.
+// A duplicate is dropped only if its original can be read. The original is read three times: when
+// the repeat is committed, when the intake examines it, and when it is copied to a child. A segment
+// with idempotent records must therefore stay until no repeat of them can still be on its way
+// (RCL-05). That is certain in either of two cases:
+//
+//   - DedupRecords later records are settled and copied too, so that a new repeat would be too far
+//     from its original to count.
+//   - The records' deduplication window has ended, and a flush has then seen all earlier messages
+//     through.
 
-// flush waits out the window of the records below an offset, then follows the messages that were
-// accepted by then on their way: out of every WAL, out of the parent if there is one, and through
-// this partition. Each stage starts in a later survey than the one that ended the stage before,
-// because reports are not simultaneous.
+// flush establishes that no repeat of the records below an offset is left anywhere. It writes
+// nothing, and only waits: first for those records' deduplication window to end, and then for all
+// messages that were accepted by that time to leave every WAL, to leave the parent topic if there
+// is one, and to pass through this partition. Each stage starts with a later survey than the one
+// that ended the previous stage. The reports in one survey are not simultaneous, so it could miss a
+// message that moved on between two of them.
 //
 // The window is measured on the monotonic clock, and so starts again after a restart. Commit times
-// would not do: a wall clock that was once ahead leaves them in the future.
+// cannot be used, because a wall clock that was once ahead leaves them in the future.
 type flush struct {
 	below int64
 	began env.Instant
 	stage flushStage
-	goals map[uint32]uint64 // by source: its end when the stage first saw it
+	goals map[uint32]uint64 // by source: the sender's end when this stage first saw it
 	end   int64             // the high watermark when flushLog began
 
 	records int64 // the highest DedupRecords since it began
@@ -49,7 +56,8 @@ type idempotentRecord struct {
 	records    int64 // the DedupRecords that it was accepted under
 }
 
-// dedupReach returns the widest limits that a repeat accepted now could bring to a topic.
+// dedupReach returns the largest window and record limit that a message could carry which is
+// accepted now, by the topic itself or by its parent.
 func dedupReach(s *metastore.State, name string) (windowMs, records int64) {
 	t, _ := s.Topic(name)
 	own := DedupOf(&t, waitqueue.Any)
@@ -57,14 +65,16 @@ func dedupReach(s *metastore.State, name string) (windowMs, records int64) {
 	if !isChild || !parent.Tracked { // a plain parent takes no IDs
 		return own.WindowMs, own.Records
 	}
-	// The records of all the parent's partitions may come between two copies.
+	// In the child, the records of all the parent's partitions may come between an original and its
+	// repeat.
 	copied := DedupOf(&parent, waitqueue.Any)
 	copies := max(copied.Records*int64(parent.Partitions), metastore.DefaultDedupRecords)
 	return max(own.WindowMs, copied.WindowMs), max(own.Records, min(copies, metastore.MaxDedupRecords))
 }
 
-// onlyReclaimedSince reports whether a removed record that was sent after sinceMs can only have
-// been removed by the reclaimer, which leaves the originals that repeats need.
+// onlyReclaimedSince reports whether only the reclaimer, and not retention, can have removed
+// records that were sent after sinceMs. Such a removal cannot let a duplicate through, because the
+// reclaimer keeps every original that a repeat may need.
 func (p *Partition) onlyReclaimedSince(sinceMs int64) bool {
 	t := p.topic.Settings()
 	ageMs := p.shared.env.Wall().UnixMilli() - sinceMs
@@ -72,7 +82,8 @@ func (p *Partition) onlyReclaimedSince(sinceMs int64) bool {
 }
 
 // dedupNeeds reports whether a repeat may still need a record of the segment. Everything below
-// limit is durably settled and copied. It starts the flush that will release the segment.
+// limit is durably settled and copied. If the segment is needed, it starts a flush, unless one is
+// running.
 func (r *reclaimState) dedupNeeds(p *Partition, s survey, span segment.Span, limit int64) (bool, error) {
 	last, err := r.lastIdempotent(p, span)
 	if err != nil || !last.found || last.offset < r.flushed {
@@ -129,8 +140,9 @@ func (r *reclaimState) lastIdempotent(p *Partition, span segment.Span) (idempote
 	return last, nil
 }
 
-// noteLimits takes in the current limits. A repeat keeps those that it was accepted under, so a
-// lowered limit applies only once a flush has followed such repeats.
+// noteLimits updates r with the current deduplication limits. A message keeps the limits under
+// which it was accepted. So a raised limit applies at once, but a lowered one only after a flush
+// has seen the earlier messages through.
 func (r *reclaimState) noteLimits(s *metastore.State, topic string) {
 	windowMs, records := dedupReach(s, topic)
 	if windowMs > r.windowMs { // a longer window covers all the originals that are still here
@@ -138,8 +150,9 @@ func (r *reclaimState) noteLimits(s *metastore.State, topic string) {
 	}
 	r.windowMs = windowMs
 	if r.records == 0 {
-		// The limit may have been higher before this restart or move. Repeats that were accepted
-		// then are already on their way, so the flush that follows them need not wait for a window.
+		// The limit may have been higher before this restart or move, so assume the maximum.
+		// Repeats that were accepted under such a limit are already on their way, so the flush that
+		// sees them through need not wait for a window first.
 		r.records = metastore.MaxDedupRecords
 		r.inherited = true
 	}

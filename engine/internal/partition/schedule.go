@@ -14,14 +14,16 @@ import (
 	"narad/segment"
 )
 
-// Nothing is scheduled beyond its retention (RTY-03). A request that plainly asks for that is
-// refused. No such check can see every message, because the retention may be lowered while one is
-// in another node's WAL or in a parent. The promise is therefore kept by the owner, where segments
-// are removed: the retention of a delayed or paused message counts from when it falls due.
+// Retention must not remove a message that is still waiting for its delay or backoff to end
+// (RTY-03). A request that asks for a delay beyond the retention is refused. But that check cannot
+// cover every message, because the retention may be lowered while a message is still in another
+// node's WAL or in a parent topic. So the partition's owner enforces the rule when it removes
+// segments: the retention of a message that is delayed or in backoff counts from when it falls due.
 
-// StrandablePause returns the pause that an action asks for, if retention could remove the message
-// during it. It returns 0 for a nack in a topic with a delivery limit, where a pause that outlasts
-// the retention leads to a dead letter. A release never leads to one, because it is not a failure.
+// StrandablePause returns the backoff that an action asks for, if retention could remove the
+// message during it, and otherwise 0. The result is 0 for a nack in a topic with a delivery limit,
+// because a backoff that outlasts the retention sends the message to the dead-letter topic. A
+// release is not a failure, so it never has that way out.
 func StrandablePause(settings *metastore.Topic, a private.Action) time.Duration {
 	switch {
 	case a.Op == private.OpReleaseAfter:
@@ -32,7 +34,8 @@ func StrandablePause(settings *metastore.Topic, a private.Action) time.Duration 
 	return 0
 }
 
-// checkNotOverdue rejects a pause for a message that retention would not wait for again.
+// checkNotOverdue rejects a further backoff for a message that has already outlived its retention,
+// because retention would not wait for the message again.
 func (p *Partition) checkNotOverdue(h inflight.Handle, a private.Action) error {
 	if StrandablePause(p.topic.Settings(), a) == 0 {
 		return nil
@@ -46,13 +49,15 @@ func (p *Partition) checkNotOverdue(h inflight.Handle, a private.Action) error {
 		"delayed again", private.ErrInvalid, p.key.Topic)
 }
 
-// keepScheduled returns the condition under which an expired segment stays: it has an open message
-// that falls due at cutoff or later. It returns nil for a plain topic.
+// keepScheduled returns the function that tells retention to keep an expired segment. A segment
+// stays if it has an open message that falls due at cutoff or later. The result is nil for a plain
+// topic.
 func (p *Partition) keepScheduled(log *segment.Log, cutoff int64) segment.Keep {
 	if !p.tracked() {
 		return nil
 	}
-	// No segment is removed until all have been asked about, so each search resumes after the last.
+	// The log asks about each expired segment in order before it removes any. searched lets each
+	// search start where the last one ended.
 	var searched int64
 	return func(end int64) (bool, error) {
 		// If all of the segment is settled, the ledger's state does not matter.
@@ -75,8 +80,9 @@ func (p *Partition) keepScheduled(log *segment.Log, cutoff int64) segment.Keep {
 	}
 }
 
-// ledgerAwaits searches the ledger, open or closed, and returns its mark. A damaged ledger is an
-// error, so nothing is removed until it is repaired.
+// ledgerAwaits reports whether the ledger, open or closed, has an entry below end that falls due at
+// cutoff or later. It also returns the ledger's mark. A damaged ledger is an error, so nothing is
+// removed until it is repaired.
 func (p *Partition) ledgerAwaits(end, cutoff int64) (mark int64, found bool, err error) {
 	sh := p.shared
 	dir, err := sh.root.OpenDir(p.path())
@@ -115,8 +121,9 @@ func (p *Partition) hasDropped(runs []ledger.Run) (dropped bool) {
 	return dropped
 }
 
-// logAwaits searches the records in [from, end), which the intake has not reached because of a
-// backlog or because the ledger is closed.
+// logAwaits reports whether a record in [from, end) has a delay that ends at cutoff or later. It
+// covers the records that have no ledger entry yet, because of a backlog or because the ledger is
+// closed.
 func (p *Partition) logAwaits(log *segment.Log, from, end, cutoff int64) (bool, error) {
 	p.queue.mu.Lock()
 	shift := p.shift

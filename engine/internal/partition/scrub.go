@@ -17,20 +17,22 @@ import (
 	"narad/segment"
 )
 
-// Nothing else reads an old record until it is needed, which for a follower is when another copy
-// has just been lost. The scrub therefore reads all partitions once in every interval, one after
-// another (scrub_read.go).
+// An old record is normally not read until it is needed. On a follower that is just when another
+// copy has been lost, which is too late to discover damage. The scrub therefore reads all
+// partitions once per interval, one after another (scrub_read.go). One such round is a pass.
 //
-// A finding changes nothing by itself. A replica that has one goes on serving, because its group
-// may need it for a majority. The cluster calls [Scrubber.Repair] once that is safe.
+// Damage that the scrub discovers is a finding, which changes nothing by itself. In particular the
+// replica is not marked as damaged, because it would then stop applying entries, and its group may
+// need it for a majority. The cluster calls [Scrubber.Repair] once that is safe.
 
 const (
-	// scrubSaveEvery is how much of a pass a crash may undo, apart from the file being read.
+	// scrubSaveEvery is how often a pass saves its position. A crash repeats at most that much
+	// work, plus the file that was being read.
 	scrubSaveEvery = 5 * time.Second
-	// scrubRetry is the pause before the second attempt at a partition, and between two looks at
-	// whether the node has caught up.
+	// scrubRetry is the wait before the second attempt at a partition, and between two checks of
+	// whether the node has caught up with the metastore.
 	scrubRetry = time.Second
-	// lastScrubRetry is the longest pause between attempts. The pauses double up to it.
+	// lastScrubRetry is the longest wait between attempts. The wait doubles up to it.
 	lastScrubRetry = 16 * time.Second
 )
 
@@ -77,7 +79,8 @@ func (f *finding) address() dispatch.Address {
 	return dispatch.Address{Topic: f.Topic, Incarnation: f.Incarnation, Partition: f.Partition}
 }
 
-// scrubCheck is a request to read one partition ahead of its turn, and then the result.
+// scrubCheck is a request to read one partition without waiting for a pass to reach it. It also
+// holds the result.
 type scrubCheck struct {
 	at      dispatch.Address
 	askedAt env.Instant
@@ -98,7 +101,7 @@ func (s *Scrubber) Start() {
 	var saved savedScrub
 	err := statefile.ScrubFile.Read(sh.root, statefile.ScrubName, &saved)
 	if err != nil {
-		saved = savedScrub{} // which only brings the next pass forward
+		saved = savedScrub{} // the only effect is that the next pass may start early
 	}
 	s.running, s.last, s.next = saved.Running, saved.Last, saved.Next
 	for _, stored := range saved.Findings {
@@ -108,7 +111,7 @@ func (s *Scrubber) Start() {
 	}
 	s.dueAt = sh.env.Now().Add(sh.opts.ScrubInterval - s.unscrubbedFor())
 	if errors.Is(err, statefile.ErrDamaged) {
-		s.save() // now, or a bad sector would stay in the file until the next pass
+		s.save() // overwrite it now, or a bad sector would stay in it until the next pass
 	}
 	s.loop.Start("scrub", s.round)
 }
@@ -158,9 +161,10 @@ func (s *Scrubber) Begin() int64 {
 	return s.running.Number
 }
 
-// NoteLostSectors has an only copy read ahead of its turn, if the file at path is one of its
-// segments. Nothing rewrites those sectors. The finding makes every later process read them too, so
-// that the status shows the bad disk for as long as the file exists. It does not block.
+// NoteLostSectors reports that the file at path has unreadable sectors. If it is a segment of an
+// unreplicated partition, that partition is scrubbed at once. Nothing will ever rewrite those
+// sectors. The resulting finding is saved, and makes every later process read them again, so the
+// status shows the bad disk for as long as the file exists. It does not block.
 func (s *Scrubber) NoteLostSectors(path string) {
 	if !strings.HasSuffix(path, ".log") {
 		return
@@ -174,7 +178,7 @@ func (s *Scrubber) NoteLostSectors(path string) {
 	}
 }
 
-// checkSoon has a partition read ahead of its turn, unless that is pending already.
+// checkSoon requests a check of a partition, unless one is already pending.
 func (s *Scrubber) checkSoon(at dispatch.Address) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -202,9 +206,10 @@ func (s *Scrubber) Status() (status private.ScrubStatus) {
 	return status
 }
 
-// refresh notes that the copy has been repaired. It reports false if the finding no longer
-// concerns the node, because the partition has been purged or deleted, or has left. So it does if a
-// recovery has replaced the copy. That may have skipped what was lost, and makes its own report.
+// refresh marks the finding as repaired if the damaged copy has been mended or filled. It reports
+// false if the finding should be dropped, because the partition has been purged or deleted, or has
+// left the node. It also does if a recovery has replaced the copy: a recovery may have given up the
+// lost records instead of repairing them, and reports that itself.
 func (f *finding) refresh() bool {
 	p := f.copy.p
 	switch {
@@ -389,8 +394,9 @@ func (s *Scrubber) read(p *Partition, from int64, progress func(intactBelow int6
 	return result
 }
 
-// readPatiently tries again after an error, from the file that has failed. It keeps trying after a
-// read error, until a [vfs.SectorWatch] has had the time to give up a bad page.
+// readPatiently scrubs a partition, and retries once after any error, starting at the file that
+// failed. After an I/O error it keeps retrying with a backoff, so that a [vfs.SectorWatch] has the
+// time to declare a bad page lost.
 func (s *Scrubber) readPatiently(p *Partition, from int64, progress func(int64)) scrubResult {
 	for pause := scrubRetry; ; pause *= 2 {
 		result := p.scrub(s.pacer, from, func(intactBelow int64) {
@@ -409,7 +415,9 @@ func (s *Scrubber) setFinding(at dispatch.Address, f *finding) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if old := s.findingAt(at); old != nil && f != nil {
-		f.foundAt = old.foundAt // or frequent passes would keep the verdicts of its peers too old
+		// Keep the original time. A peer's verdict counts only if it is newer than the finding, and
+		// frequent passes would otherwise keep making it too old.
+		f.foundAt = old.foundAt
 	}
 	s.findings = slices.DeleteFunc(s.findings, func(old *finding) bool {
 		if !old.refresh() {

@@ -26,7 +26,7 @@ type scrubPacer struct {
 	perSecond int64
 	stopped   *env.Event
 	bytes     atomic.Int64 // read, and not yet added to a pass
-	paidAt    env.Instant  // when the rate allows all reads so far
+	paidAt    env.Instant  // when the rate limit has caught up with the reads so far
 	postponed bool         // a lock is held, so a later read must do the waiting
 }
 
@@ -58,8 +58,9 @@ func (p *scrubPacer) sleep(d time.Duration) error {
 	return nil
 }
 
-// pacedDir opens files whose reads are paced, and bypass the page cache where the system can do
-// that. The cache may have had a good copy of a page for weeks after the disk has lost it.
+// pacedDir opens files whose reads are rate-limited, and bypass the page cache where the system
+// allows. The cache can keep a good copy of a page for weeks after the disk has lost it, which
+// would hide the damage.
 type pacedDir struct {
 	vfs.Dir
 	pacer *scrubPacer
@@ -92,8 +93,9 @@ func (f pacedFile) ReadAt(b []byte, off int64) (int, error) {
 	case errors.Is(err, errors.ErrUnsupported):
 		n, err = f.File.ReadAt(b, off)
 	case vfs.IsIOError(err):
-		// An ordinary read has filler once the page has been given up, and its checksum then fails.
-		// Any other result may come from the cache.
+		// Once a SectorWatch has declared a page lost, an ordinary read returns filler bytes for
+		// it, which then fail their checksum and count as damage. Accept only that result, because
+		// any other may come from the page cache.
 		if m, again := f.File.ReadAt(b, off); vfs.HasFiller(b[:m], off) {
 			n, err = m, again
 		}

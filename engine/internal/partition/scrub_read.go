@@ -27,8 +27,9 @@ type diskCopy struct {
 	replacements uint32
 }
 
-// isCurrent reports whether the partition still has those files. A partition stops being stored, or
-// counts a replacement, before any of its files are removed. It does not block.
+// isCurrent reports whether the partition still has those files. Before any file is removed, either
+// isStored becomes false or p.replacements is incremented. So if a copy is still current after a
+// read, the errors of that read are real. It does not block.
 func (c diskCopy) isCurrent() bool {
 	return c.p != nil && c.p.isStored() && c.p.replacements.Load() == c.replacements
 }
@@ -47,7 +48,7 @@ type scrubResult struct {
 	copy    diskCopy
 	damage  error
 	lost    []segment.Loss // if that is the damage
-	settled bool           // the damage has only messages that are settled
+	settled bool           // all lost records are those of settled messages
 	err     error          // why the copy could not be read to its end
 }
 
@@ -86,7 +87,8 @@ func (p *Partition) scrub(pacer *scrubPacer, from int64, progress func(int64)) s
 	return result
 }
 
-// open opens the partition's directory, which its lock keeps from being replaced meanwhile.
+// open opens the partition's directory. It holds openMu, so that the directory is not replaced
+// meanwhile.
 func (s *partitionScrub) open() error {
 	p := s.p
 	if err := s.pacer.spend(partitionCost); err != nil {
@@ -127,9 +129,10 @@ func (s *partitionScrub) verify(from int64, progress func(int64)) error {
 	return segment.Verify(s.dir, v)
 }
 
-// confirmed calls check, and calls it again if that finds damage in a replica. While a replica
-// replays its group's log, its state may name runs that later entries have removed. So the second
-// call waits until the replica has applied what is committed.
+// confirmed calls check. If that finds damage in a replica, it calls check again, because the
+// damage may not be real: while a replica replays its group's log, its state can name runs that
+// later entries have removed. The second call waits until the replica has applied everything that
+// is committed.
 func (s *partitionScrub) confirmed(check func() error) error {
 	err := check()
 	r := s.p.replica
@@ -175,7 +178,7 @@ func (s *partitionScrub) verifyState() (hadRecords bool, _ error) {
 // readState checks the small files of a replica as [replica.load] does, and returns its runs.
 func (s *partitionScrub) readState() (runs []ledger.Run, hadRecords bool, _ error) {
 	p, r := s.p, s.p.replica
-	s.pacer.postponed = true // the group waits for the lock in order to apply entries
+	s.pacer.postponed = true // do not sleep under openMu, which applying entries needs
 	defer func() { s.pacer.postponed = false }()
 	p.queue.openMu.Lock()
 	defer p.queue.openMu.Unlock()
@@ -219,7 +222,7 @@ func (s *partitionScrub) allSettled() bool {
 	if err != nil {
 		return false
 	}
-	// A ledger has taken over the offsets below its mark, and has an entry for each open one.
+	// Offsets below the ledger's mark are settled unless they have an entry.
 	state, _, err := ledger.Read(s.dir, identity)
 	if err != nil || s.lost[len(s.lost)-1].To > max(acks.Committed+1, state.Mark) {
 		return false

@@ -48,7 +48,8 @@ func (f *finding) lostOffsets() (all []private.LostOffsets) {
 	return all
 }
 
-// hasFindingBeside reports whether any replica in p's group has a finding. It requires s.mu.
+// hasFindingBeside reports whether any partition in p's group has a finding on this node. It
+// requires s.mu.
 func (s *Scrubber) hasFindingBeside(p *Partition) bool {
 	return slices.ContainsFunc(s.findings, func(f *finding) bool {
 		return f.copy.isCurrent() && f.copy.p.replica != nil && p.replica != nil &&
@@ -66,9 +67,9 @@ func (s *Scrubber) findingAt(at dispatch.Address) *finding {
 	return nil
 }
 
-// Verdict says whether the node's copy of a partition is damaged. It calls a copy intact only if it
-// began to read it less than maxAge ago. Otherwise it has the copy read, and the caller should ask
-// again. It does not block.
+// Verdict says whether this node's copy of a partition is damaged. It reports the copy as intact
+// only if a check that was requested at most maxAge ago found it so. Otherwise it requests a check
+// and returns the zero verdict, and the caller should ask again. It does not block.
 func (s *Scrubber) Verdict(at dispatch.Address, maxAge time.Duration) private.ScrubVerdict {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,7 +94,7 @@ func (s *Scrubber) Verdict(at dispatch.Address, maxAge time.Duration) private.Sc
 	return private.ScrubVerdict{}
 }
 
-// runCheck reads a partition ahead of its turn.
+// runCheck reads the partition that a check asks for.
 func (s *Scrubber) runCheck(c *scrubCheck) {
 	var result scrubResult
 	if p, err := s.shared.host.Find(c.at); err == nil {
@@ -147,8 +148,9 @@ func (s *Scrubber) Repair(at dispatch.Address, deadline env.Instant) {
 	})
 }
 
-// dropCache evicts the damaged files from the page cache, whose good copy of them would hide the
-// damage from a mend. If it fails, the mend finds nothing to do, and a fill follows.
+// dropCache evicts the damaged files from the page cache. The scrub read the disk, but a mend reads
+// through the cache, where a good copy would hide the damage. If the eviction fails, the mend finds
+// nothing to repair, and a fill follows.
 func (f *finding) dropCache() {
 	p := f.copy.p
 	for i, l := range f.lost {

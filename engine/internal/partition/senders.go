@@ -12,15 +12,17 @@ import (
 	"narad/segment"
 )
 
-// A partition recognizes a resent record only by finding its origin in the log, so a record must
-// stay until its sender has durably passed it (RCL-04). Senders are the WALs of all nodes, with
-// their spill logs, and the partitions of a parent.
+// A sender is anything that commits records to a partition and may send them again after a crash:
+// the WAL of any node, with its spill log, and each partition of a parent topic. A partition
+// recognizes a resent record only by finding the record's origin in its log. If the record had been
+// removed, it would be stored and delivered again. So it must stay until its sender has durably
+// moved past it (RCL-04). The reclaimer finds that out with a survey of all nodes.
 
 // savedCursor is a fan-out cursor that is known to be durable.
 type savedCursor struct {
 	link   string // the link's epoch
 	next   int64
-	source uint32 // of its copies' origins; 0 for a remote child
+	source uint32 // the source in the origins of the records it copies; 0 for a remote child
 }
 
 // SaveCursors durably replaces the fan-out cursors; see the engine's method of that name.
@@ -81,8 +83,8 @@ type survey struct {
 	reports []routing.Senders
 }
 
-// confirmSettings reports whether the metastore's state is current. A stale one may lack a member
-// or a child, or the end of the setting (RCL-03).
+// confirmSettings reports whether this node's metastore state is current. A stale state could lack
+// a new member or a new child, or show DeleteAcked although it has been turned off (RCL-03).
 func (sh *Shared) confirmSettings() bool {
 	return sh.opts.Cluster == nil || (!sh.host.IsProvisional() && sh.meta.Confirm() == nil)
 }
@@ -94,7 +96,8 @@ func (s survey) hasSenders(topic string) bool {
 	return !t.Replicated() || s.state.Parent(topic) != ""
 }
 
-// survey asks all nodes. If one does not respond, it returns the pin that this causes.
+// survey asks all nodes what they may still send. If it cannot get a complete answer, it returns a
+// pin that names the cause, such as a node that does not respond.
 func (sh *Shared) survey() (survey, private.DiskPin) {
 	s := survey{began: sh.env.Now()}
 	if !sh.confirmSettings() {
@@ -154,8 +157,9 @@ func (s survey) feeds(topic string) (all []sender, complete bool) {
 	return all, !slices.Contains(reported, false)
 }
 
-// resender returns the pin of a sender that may resend a record below the ceilings, if there is
-// one. The records must have been committed before the survey.
+// resender returns the pin of a sender that may still resend one of a segment's records, if there
+// is one. ceilings bounds the sequence numbers that the segment has from each source. The records
+// must have been committed before the survey began.
 func (s survey) resender(topic string, ceilings []segment.Ceiling) private.DiskPin {
 	feeds, complete := s.feeds(topic)
 	if !complete {
