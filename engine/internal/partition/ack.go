@@ -35,7 +35,8 @@ func (p *Partition) apply(h inflight.Handle, a private.Action) private.Result {
 	case private.OpConfirm, private.OpKeep:
 		return private.Result{Err: p.confirm(h, a.Op)}
 	case private.OpGiveBack:
-		// Do not wait for the save: no caller retries a give-back, and none may block.
+		// Drop the result's wait for a save: no caller retries OpGiveBack, and its callers must not
+		// block.
 		return private.Result{Err: p.nack(h, a).Err}
 	}
 	return p.nack(h, a)
@@ -142,7 +143,9 @@ func (p *Partition) retryOf(h inflight.Handle, a private.Action) (inflight.Retry
 	case private.OpReleaseAfter:
 		return inflight.Retry{Requeue: true, Pause: a.For}, event.CauseRelease
 	case private.OpPlainNack:
-		// A lease from before the topic was tracked may be given back this way; see OpPlainNack.
+		// A node that still takes the topic to be plain also uses this operation to return a
+		// message that it could not deliver. So it is no failure if the lease began before the
+		// topic was tracked; see OpPlainNack.
 		if t := p.queue.tracker; t != nil && t.ledger.Adopted(h.Offset) {
 			return inflight.Retry{Requeue: true}, event.CauseRelease
 		}
@@ -160,9 +163,10 @@ func (p *Partition) retryOf(h inflight.Handle, a private.Action) (inflight.Retry
 	return failure, event.CauseNack
 }
 
-// Every lease table operation follows the same steps: lock, release expired leases, update the
-// table, emit the event, unlock, act on the effect. onTable and onLeases implement the locked part,
-// and their callers pass the effect to act.
+// A lease table operation locks p.queue.mu, updates the table, emits its event, unlocks, and then
+// acts on the effect of the update. onTable and onLeases implement the locked part, and their
+// callers pass the effect to act. An operation that grants a lease or checks a handle releases the
+// expired leases first: onLeases does that itself, and callers of onTable use sweepLocked.
 
 // onTable runs change on the lease table, under its lock. found is false if there is no lease
 // table, and so no lease (INF-42).
@@ -178,9 +182,10 @@ func (p *Partition) onTable(change func(*inflight.Table) inflight.Effect) (effec
 	return effect | p.queue.promoted(), true
 }
 
-// onLeases is like onTable, for operations that take a receipt handle. It releases expired leases
+// onLeases is like onTable, for operations that take a lease's handle. It releases expired leases
 // first, so that an expired handle can never settle a message (INF-14). change reports whether the
-// handle was live. The effect must be passed to act even with an error, because of those releases.
+// handle was live. The caller must pass the effect to act even after an error, because leases may
+// have been released.
 func (p *Partition) onLeases(
 	change func(*inflight.Table, env.Instant) (bool, inflight.Effect),
 ) (inflight.Effect, private.Result) {

@@ -13,9 +13,10 @@ import (
 	"narad/segment"
 )
 
-// Commit writes records to the log. No freeze or move can happen
-// between the epoch check and the end of the commit. A log that has failed permanently is dropped,
-// so that the next attempt recovers it from disk.
+// Commit writes records to the log, if the partition is served here in c's epoch. A move may freeze
+// the partition during the commit, but waits for the commit to end before it hands the partition
+// over. A log that has failed permanently is dropped, so that the next attempt recovers it from
+// disk.
 func (p *Partition) Commit(c routing.Commit) (r segment.CommitResult, err error) {
 	if p.isDirect(c) {
 		return p.commitDirect(c)
@@ -40,7 +41,8 @@ func (p *Partition) Commit(c routing.Commit) (r segment.CommitResult, err error)
 		p.noteFields(c.Records)
 		p.openForDedup(c.Records)
 		r, err = log.CommitOnce(c.Records, c.Abandoned)
-		p.shared.trackers.want(p) // delays run, and are counted, without a consumer
+		// Open the ledger, so that delays run and are counted even without a consumer.
+		p.shared.trackers.want(p)
 	}
 	if err != nil && log.Err() != nil {
 		p.dropLog(log)
@@ -48,16 +50,16 @@ func (p *Partition) Commit(c routing.Commit) (r segment.CommitResult, err error)
 	return r, err
 }
 
-// isDirect reports whether c is a direct produce. A dispatcher's records, and a parent's, have
-// origins.
+// isDirect reports whether c comes straight from a producer to an ordered topic, bypassing the WAL.
+// Such records have no origin, unlike those from the dispatcher or from a parent topic.
 func (p *Partition) isDirect(c routing.Commit) bool {
 	return p.info.Ordered && p.replica == nil && len(c.Records) > 0 &&
 		c.Records[0].Origin.IsZero()
 }
 
-// commitDirect is commit for the records of a direct produce. They are never sent again, so they
-// need no search for their origins, and concurrent producers can share a sync. An error from the
-// partition's files matches either dispatch.ErrNotStored or ErrOutcomeUnknown.
+// commitDirect is Commit for the records of a direct produce. Those are never sent again, so the
+// log need not be searched for earlier copies, and concurrent producers can share a sync. An error
+// from the partition's files matches either dispatch.ErrNotStored or ErrOutcomeUnknown.
 func (p *Partition) commitDirect(c routing.Commit) (r segment.CommitResult, err error) {
 	notStored := func(err error) error { return fmt.Errorf("%w: %w", dispatch.ErrNotStored, err) }
 	if err := p.beginCommit(c.Epoch); IsRefusal(err) {
@@ -95,7 +97,8 @@ func (p *Partition) commitDirect(c routing.Commit) (r segment.CommitResult, err 
 	return r, private.OutcomeUnknown(&refusedError{err}) // the records may reappear after a crash
 }
 
-// Proposal returns the entry that appends records to a replicated partition.
+// Proposal returns the Raft entry that appends records to a replicated partition, and the group to
+// propose it to.
 func (p *Partition) Proposal(records []segment.Record) (routing.Proposal, error) {
 	g := p.replica.group.Load()
 	if g == nil {

@@ -15,16 +15,19 @@ import (
 	"narad/segment"
 )
 
-// A partition's owner forwards a dying message by producing it to the dead-letter topic, through
-// its own WAL, and settles it only after that sync (RTY-03). A crash in between leaves two dead
-// letters with one ID (RTY-09).
+// A message is dying once it has failed for the last time and is waiting to be moved to the
+// dead-letter topic. The partition's owner forwards it by producing a dead letter to that topic,
+// through its own WAL unless the topic takes direct produces. It settles the message only once the
+// dead letter is durable (RTY-03). After a crash between the two steps the message is forwarded
+// again, which leaves two dead letters with the same ID (RTY-09).
 
 const (
 	// maxLetters is the size of a batch of dead letters.
 	maxLetters = 1000
 	// maxForwardBytes ends a batch of dead letters early if they are large.
 	maxForwardBytes = 4 << 20
-	// maxLetterBytes bounds the batches that wait for other nodes without a place in the pool.
+	// maxLetterBytes bounds the total size of the batches that wait for other nodes without
+	// counting against the pool's size; see produceLetters.
 	maxLetterBytes = 16 << 20
 )
 
@@ -48,8 +51,9 @@ func (t *tracker) forward() (more bool, err error) {
 		if !p.halted() {
 			dying = l.Dying(maxLetters)
 		}
-		// A deletion has freed this message's ID, or is about to. The later ones wait for it,
-		// because they may have its key.
+		// A withheld message is being deleted, and its ID is freed or about to be (named_ids.go),
+		// so it must not be forwarded. End the batch before it: later messages may have the same
+		// key, and must not overtake it.
 		isWithheld := func(e ledger.Entry) bool { return p.queue.isWithheld(e.Offset) }
 		if i := slices.IndexFunc(dying, isWithheld); i >= 0 {
 			dying = dying[:i]
@@ -63,7 +67,8 @@ func (t *tracker) forward() (more bool, err error) {
 	}
 
 	offsets, letters, err := t.readDying(dying, texts)
-	// During a slow read, a message can be revived and even acked.
+	// The read ran without the lock. Meanwhile a message may have stopped dying, and even been
+	// acked.
 	unchanged := false
 	t.onLedger(func(l *ledger.Ledger) { unchanged = slices.Equal(l.Dying(len(dying)), dying) })
 	if err != nil {
@@ -76,7 +81,8 @@ func (t *tracker) forward() (more bool, err error) {
 		return false, ErrUnconfirmedMember
 	}
 
-	// Both topics come from one state, so the name cannot mean a successor that is not linked.
+	// Look up both topics in one snapshot of the metastore. Otherwise the target's name could
+	// resolve to a newer incarnation that is not this topic's dead-letter topic.
 	state := sh.meta.State()
 	source, _ := state.Topic(p.key.Topic)
 	target, linked := state.Topic(source.DeadLetterTopic)
@@ -91,7 +97,8 @@ func (t *tracker) forward() (more bool, err error) {
 	}
 	stored, err := t.produceLetters(&target, letters, offsets)
 	if err != nil && target.Ordered {
-		// The letters for a partition that is down would otherwise come to fill every batch.
+		// Move the messages of this batch to the back. If one partition of the target is down, the
+		// letters for it would otherwise come to fill every batch, and block all others.
 		tried := slices.Sorted(slices.Values(offsets))
 		defer t.onLedger(func(l *ledger.Ledger) { l.Postpone(tried) })
 	}
@@ -110,8 +117,9 @@ func (t *tracker) forward() (more bool, err error) {
 	return err == nil, err
 }
 
-// produceLetters stores dead letters in target. A direct produce waits for other nodes, so it gives
-// up its place in the pool: one frozen node would otherwise delay the letters of every topic.
+// produceLetters stores dead letters in target. A direct produce waits for other nodes, so the pool
+// gets an extra worker for as long as it runs. One unresponsive node could otherwise occupy all
+// workers, and delay the dead letters of every topic.
 func (t *tracker) produceLetters(
 	target *metastore.Topic, letters []Letter, offsets []int64,
 ) (stored []int64, err error) {

@@ -1,10 +1,41 @@
 // Package partition implements one partition of a topic: its log, its lease table, the ledger of a
-// tracked topic, the replica of a replicated one, and their background tasks. Package engine
-// defines the terms and the invariants E1 to E12.
+// tracked topic, the replica of a replicated one, and their background tasks.
 //
-// A partition does not know the engine. It sees its node through [Host] and its topic through
-// [Topic], and has the rest in common with the node's other partitions, in [Shared]. Its methods
-// are safe for concurrent use, unless they say otherwise.
+// A partition appends records to its log, leases them to consumers, makes their acks durable, and
+// finally frees their disk space. Acks are applied in memory and saved on a timer, so a crash can
+// cause a message to be delivered again. The rules in this package ensure that it cannot cause one
+// to be skipped.
+//
+// A partition does not import the engine. It sees its node through [Host] and its topic through
+// [Topic]. What all partitions of a node have in common is in [Shared]. Methods are safe for
+// concurrent use, unless they say otherwise.
+//
+// # Terms
+//
+// Package engine defines the basic terms, such as frontier, settled and incarnation, and the
+// invariants E1 to E12. The ledger's invariants L1 to L11 are in package ledger, and those of
+// replicas, R1 to R8, in replica.go. IDs such as LOG-19 refer to docs/requirements.md. The comments
+// here also use these terms:
+//
+//	open message   a message that is not settled
+//	committer      the task that writes the lease tables to consumer.ahead (package committer)
+//	pump           the task that hands messages to the consumers that wait for one
+//	clean mark     the file, written by a graceful shutdown, that says where each log ended
+//	epoch          the version of a partition's assignment to a node
+//	move           the transfer of an unreplicated partition to another node, the target
+//	origin         the sender and sequence number of a record, by which a resend is recognized
+//	fan-out        copying a parent topic's records to its children; each link has a cursor
+//	tombstone      what compaction leaves of a settled record: it has no payload
+//
+// In a tracked topic:
+//
+//	ledger         the state of each open message: when it is due, and how often it has failed
+//	intake         reading new records from the log to give them entries in the ledger
+//	mark           the offset that the intake has reached
+//	journal        the ledger's file: a checkpoint of its state, followed by batches of changes
+//	run            an immutable file of ledger entries that were spilled from memory
+//	dying          waiting to be forwarded to the dead-letter topic
+//	stored lease   a lease that is in the journal, and so survives a restart or a failover
 //
 // # Locks
 //
@@ -15,8 +46,8 @@
 //	queueState.naming   changes to the directory's entries
 //	queueState.mu       the lease table, the ledger and the phase
 //
-// All but the last are held across I/O. None is held when a call returns, except during a
-// [Retirement].
+// A leader's tenure.mu also comes between openMu and queueState.mu. All but queueState.mu are held
+// across I/O. None is held when a call returns, except during a [Retirement].
 //
 // # Reading order
 //

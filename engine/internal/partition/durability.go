@@ -8,35 +8,37 @@ import (
 	"narad/inflight"
 )
 
-// durability is how a partition's consumer state, which changes in memory, becomes durable.
+// durability is the way in which a partition's consumer state becomes durable. That state changes
+// in memory first. The two implementations are ownFiles and groupLog:
 //
 //	             acks                                   the ledger of a tracked topic
 //	one copy     package committer: consumer.ahead      journal.go
 //	replicated   the group's log (replica.ship), and from there the files (replica_state.go)
 //
-// Both happen on a timer. Only a change to a stored lease (lease_save.go) and an action on a named
-// message (named.go) are saved at once.
+// Both write on a timer, so a crash can undo the most recent acks. Only a change to a stored lease
+// (lease_save.go) and an operator's action on a message (named.go) are saved at once.
 type durability interface {
 	// tableChanged schedules a write of the lease table. p.queue.mu must not be held.
 	tableChanged()
 	// ledgerChanged schedules a write of the ledger.
 	ledgerChanged(*tracker)
 
-	// saveEarly makes the ledger's changes durable now, in a job of savePool. It returns false if
-	// the calls that made them must fail.
+	// saveEarly makes the ledger's changes durable now, without waiting for the timer. It runs in a
+	// job of savePool. It returns false if the calls that made the changes must fail.
 	saveEarly(*tracker) bool
 	savePool() *task.Pool
-	// awaitSave returns the function by which a call that ends now waits for a save.
+	// awaitSave returns the function with which a call on a lease waits for a save before it
+	// responds.
 	awaitSave(*leaseSave) func() error
 
-	// saveNow reports whether it has made the changes to a ledger, which may be nil, and some acks
-	// of its lease table durable.
+	// saveNow makes the ledger's changes and the given acks of the lease table durable, and reports
+	// whether it succeeded. t is nil in a plain topic.
 	saveNow(table *inflight.Table, t *tracker, acks []int64) bool
 
 	// isSaved reports whether the files match the open lease table. It requires p.queue.openMu and
 	// p.queue.mu.
 	isSaved() bool
-	// readSettled opens the partition, and returns the state that no crash can take back.
+	// readSettled opens the partition, and returns the consumer state that no crash can undo.
 	readSettled() (settledState, error)
 }
 
@@ -50,8 +52,9 @@ func (d ownFiles) tableChanged() {
 
 func (ownFiles) ledgerChanged(t *tracker) { t.appendJob.Request() }
 
-// saveEarly lets workers go on while the disk is full or failing: no other node can take over, so
-// only a crash on top of that undoes their calls.
+// saveEarly reports success even if the sync fails, so that workers can go on while the disk is
+// full or failing. No other node could take over the partition, and their calls are undone only if
+// the node also crashes.
 func (ownFiles) saveEarly(t *tracker) bool {
 	t.syncEarly()
 	return true
@@ -59,7 +62,8 @@ func (ownFiles) saveEarly(t *tracker) bool {
 
 func (d ownFiles) savePool() *task.Pool { return d.p.shared.trackers.syncs }
 
-// awaitSave likewise lets them go on while it is slow. They share one timeout.
+// awaitSave never fails, for the reason given at saveEarly. It stops waiting for a slow disk after
+// leaseSyncTimeout, counted from the request of the save, so all of its waiters share one deadline.
 func (ownFiles) awaitSave(s *leaseSave) func() error {
 	return func() error {
 		s.done.WaitUntil(s.requested.Add(leaseSyncTimeout))
@@ -132,7 +136,8 @@ func (d groupLog) saveNow(table *inflight.Table, _ *tracker, _ []int64) bool {
 	return d.r.commitEarly(func() bool { return d.r.p.hasTable(table) })
 }
 
-// savePool is separate, because a wait for other nodes must not hold up this one's journals.
+// savePool is not the pool that syncs journals, because saves that wait for other nodes could
+// otherwise take all of its workers.
 func (d groupLog) savePool() *task.Pool { return d.r.p.shared.trackers.commits }
 
 func (d groupLog) awaitSave(s *leaseSave) func() error {

@@ -9,8 +9,9 @@ import (
 	"narad/segment"
 )
 
-// In a fair topic the ledger lets keys take turns, and applies their limits (package ledger). This
-// file gives it the settings and the keys.
+// In a fair topic, the ledger serves the keys in rotation, and applies the limits of each key
+// (package ledger). The due messages of one key form a line. This file gives the ledger the topic's
+// settings and the records' keys.
 
 // fairnessOf returns the ledger's form of a topic's settings, or nil if it is not fair.
 func fairnessOf(t *metastore.Topic) *ledger.Fairness {
@@ -30,8 +31,8 @@ func fairnessOf(t *metastore.Topic) *ledger.Fairness {
 	return f
 }
 
-// fairKey returns the key under which a record takes turns. An SQS message that was sent before its
-// queue became fair has its group only as an attribute.
+// fairKey returns the key that decides a record's line. An SQS message that was sent before its
+// queue became fair has no key, so its group attribute is used instead.
 func (p *Partition) fairKey(rec *segment.Record) []byte {
 	if len(rec.Key) > 0 || !p.topic.Settings().DurableLeases {
 		return rec.Key

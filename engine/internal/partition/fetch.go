@@ -11,14 +11,18 @@ import (
 	"narad/segment"
 )
 
-// A receipt or a name can mean any open message. Its entry may be in memory, in a run, or yet to be
-// made by the intake. Only one in memory can be changed, so it is fetched first.
+// A receipt or an operator's request can refer to any open message. The message's ledger entry may
+// be in memory, may have been spilled to a run, or may not exist yet because the intake has not
+// reached its record. Only an entry in memory can be changed, so the code in this file brings it
+// there first.
 
 // errNoRoom reports a ledger that is full and cannot spill.
 var errNoRoom = errors.New("the ledger has no room")
 
-// fetch takes one step towards bringing the entries of some sorted offsets into memory, and returns
-// those that it has found to have none. It requires t.spilling, so entries only move into memory.
+// fetch takes one step towards bringing the entries of some sorted offsets into memory: it recalls
+// them from runs, advances the intake, or spills other entries to make room. It returns the offsets
+// that it has found to have no entry, which means that they are settled. It requires t.spilling, so
+// that no other task moves the entries out of memory again.
 func (t *tracker) fetch(log *segment.Log, offsets []int64, deadline env.Instant) (settled []int64, err error) {
 	var spilled []int64
 	var runs []ledger.Run
@@ -26,7 +30,7 @@ func (t *tracker) fetch(log *segment.Log, offsets []int64, deadline env.Instant)
 	var spill *ledger.Spill
 	attached := t.onLedger(func(l *ledger.Ledger) {
 		if slices.ContainsFunc(offsets, l.Has) {
-			return // it has arrived meanwhile
+			return // one of the entries has reached memory since the caller looked
 		}
 		below, _ := slices.BinarySearch(offsets, l.Mark())
 		next, hasRoom := l.RefillTo(offsets[len(offsets)-1])
@@ -60,8 +64,9 @@ func (t *tracker) fetch(log *segment.Log, offsets []int64, deadline env.Instant)
 	return nil, err
 }
 
-// recall moves the entries of some sorted offsets into memory, by writing their runs anew. Unless
-// it stops early, it returns the offsets that no run has. It requires t.spilling.
+// recall moves the entries of some sorted offsets into memory, by rewriting their runs without
+// them. It returns the offsets that are in no run, or nil if it stopped before it had searched all
+// runs. It requires t.spilling.
 func (t *tracker) recall(runs []ledger.Run, offsets []int64, deadline env.Instant) (missing []int64, _ error) {
 	p := t.p
 	missing = slices.Clone(offsets)
@@ -76,7 +81,7 @@ func (t *tracker) recall(runs []ledger.Run, offsets []int64, deadline env.Instan
 			return err
 		})
 		if err != nil && p.hasDropped([]ledger.Run{r}) {
-			return nil, nil // all of it has been loaded, so look again
+			return nil, nil // the run has been loaded and removed meanwhile, so look again
 		}
 		if err != nil {
 			return nil, p.explainDamage(err)

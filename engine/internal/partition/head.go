@@ -10,6 +10,9 @@ import (
 	"narad/segment"
 )
 
+// A consume that can choose among several tracked partitions should get the message that has waited
+// the longest. It asks each partition for its Head, and compares those with OldestOf.
+
 // Head is the message that a partition would hand out next.
 type Head struct {
 	Partition *Partition
@@ -17,17 +20,20 @@ type Head struct {
 	tracker   *tracker
 	entry     ledger.Entry
 	fair      bool
-	// Since is when it became due, less any expediteLead. In a fair topic it is when its key began
-	// to wait for its turn, and nothing else counts.
+	// Since is when the message became due, less expediteLead if an operator has asked to run it.
+	// In a fair topic it is when the message's key began to wait for its turn, and neither
+	// expediteLead nor the order of sending applies.
 	Since env.Instant
 }
 
-// sendWindow is how far apart the commits of two messages may be for their WAL to decide which is
-// older. Partitions commit in batches, concurrently, so commit times do not show the order sent.
+// sendWindow is how close the Since of two heads must be for their WAL positions to decide which is
+// older. Partitions commit concurrently and in batches, so commit times that are this close do not
+// show the order in which the messages were sent.
 const sendWindow = time.Second
 
-// expediteLead is how much older a message counts once an operator has asked to run it. Its due
-// time puts it first only in its own partition, and others may have a backlog of any age.
+// expediteLead is added to the age of a message that an operator has asked to run. Its due time
+// puts it first only within its own partition. To go first in the topic, it must also beat the
+// other partitions, whose backlogs can be of any age.
 const expediteLead = 10 * 365 * 24 * time.Hour
 
 // Head opens the partition and refills its ledger as a take would, and returns its head. It finds
@@ -87,8 +93,9 @@ func OldestOf(heads []Head) int {
 	return first
 }
 
-// sentBefore reports whether one WAL accepted h before other, and neither has waited for anything
-// but a consumer since.
+// sentBefore reports whether the same WAL accepted both messages, h before other. It reports false
+// if either has had a delay or a backoff, or if the topic is fair, because the order of sending is
+// then irrelevant.
 func (h *Head) sentBefore(other *Head) bool {
 	if h.fair || !h.entry.DueOnArrival() || !other.entry.DueOnArrival() {
 		return false

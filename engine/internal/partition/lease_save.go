@@ -9,11 +9,14 @@ import (
 	"narad/env"
 )
 
-// A durable lease reaches the journal at the next tick. If a crash then undid its ack, the lease
-// would return without a holder, keep its message and its key until it expires, and count as a
-// failure. So a change to a stored lease is saved at once, and calls on the partition's leases
-// wait for that before they respond (SQS-16). Refusals wait too, because a client that repeats an
-// ack takes "gone" for success.
+// A durable lease is stored in the journal at the next tick. Suppose that its consumer then acks
+// it, and a crash undoes the ack. The lease would be restored although no consumer holds it. It
+// would block its message, and the message's key, until it expired, and would then count as a
+// failure.
+//
+// A change to a stored lease is therefore saved at once, and calls on the partition's leases wait
+// for that save before they respond (SQS-16). Calls that are refused wait too, because a client
+// that retries an ack takes "the lease is gone" to mean that its first attempt succeeded.
 //
 // The change itself takes effect in memory as any other does, so no delivery waits. A lease that
 // begins and ends between two ticks is never stored, and needs no save.
@@ -21,8 +24,8 @@ import (
 const (
 	// leaseSyncTimeout bounds the wait for a save with one copy. A healthy disk needs far less.
 	leaseSyncTimeout = 250 * time.Millisecond
-	// leaseCommitTimeout bounds it with replicas. It leaves a forwarded ack time to return within
-	// its budget of 2 s.
+	// leaseCommitTimeout bounds the wait for a save with replicas. It leaves an ack that another
+	// node has forwarded enough time to return within its timeout of 2 s.
 	leaseCommitTimeout = 1500 * time.Millisecond
 )
 
@@ -42,8 +45,9 @@ type leaseSaves struct {
 	failed        bool       // the last one was not committed, so the next call needs another
 }
 
-// result ends every call on a lease. It requests the work that the call has made urgent, and
-// returns err with the save to wait for, if any. t may be nil. It requires p.queue.mu.
+// result is the last step of every call on a lease. It requests the work that cannot wait for a
+// tick: forwarding dead letters, and saving a change to a stored lease. It returns err together
+// with the save that the caller must wait for, if any. t may be nil. It requires p.queue.mu.
 func (t *tracker) result(err error) private.Result {
 	if t == nil {
 		return private.Result{Err: err}
@@ -78,8 +82,9 @@ func (t *tracker) saveLeases() {
 	s.done.Set()
 }
 
-// syncEarly makes the ledger's changes durable ahead of their turn, and reports whether it has. It
-// leaves a failing journal to the ticker, which paces its retries.
+// syncEarly makes the ledger's changes durable without waiting for the timer, and reports whether
+// it succeeded. It does not try if the journal is failing, because the ticker retries that with a
+// backoff.
 func (t *tracker) syncEarly() bool {
 	t.syncing.Lock()
 	defer t.syncing.Unlock()
@@ -88,7 +93,7 @@ func (t *tracker) syncEarly() bool {
 	}
 	t.writing.Lock()
 	defer t.unlockWriting()
-	return !t.rewrite // a tick's append may have failed, and so have called off the sync
+	return !t.rewrite // if a concurrent append has failed, flush has skipped the sync
 }
 
 // commitEarly proposes the changes to the consumer state ahead of the next tick, and reports
@@ -96,7 +101,8 @@ func (t *tracker) syncEarly() bool {
 func (r *replica) commitEarly(isOpen func() bool) bool {
 	sh := r.p.shared
 	led := r.tenure.Load()
-	// The changes may be behind a checkpoint whose runs take several rounds to propose.
+	// The changes may have to wait for an earlier checkpoint, whose runs can take several calls of
+	// ship to propose.
 	deadline := sh.env.Now().Add(leaseCommitTimeout)
 	for ; sh.env.Now() < deadline; sh.env.Sleep(drainPoll) {
 		proposed := led != nil && r.ship(led, chunksPerTick, earlyBatch)

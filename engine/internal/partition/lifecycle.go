@@ -16,8 +16,8 @@ import (
 	"narad/internal/statefile"
 )
 
-// Resume restarts the background work that the previous run has left. It is for a partition that
-// starts out Serving; Serve does the same for one that arrives.
+// Resume restarts the background work that the previous process left unfinished. It is for a
+// partition that is Serving from the start. Serve does the same for one that arrives later.
 func (p *Partition) Resume() {
 	p.resync()
 	p.shared.trackers.wantIfBusy(p)
@@ -70,7 +70,8 @@ func (p *Partition) checkEnd(dir vfs.Dir, hw int64) error {
 	return checkLogEnd(dir, p.path(), hw, end)
 }
 
-// ExpectEnd records what the clean mark says. A log that falls short of it is refused.
+// ExpectEnd records where the log ended at the last graceful shutdown, according to the clean mark.
+// If the log turns out to be shorter, it has lost records, and opening it fails.
 func (p *Partition) ExpectEnd(end statefile.LogEnd) {
 	p.hadJournal.Store(end.Ledger)
 	p.queue.mu.Lock()
@@ -84,7 +85,8 @@ func (p *Partition) LogEnd() statefile.LogEnd {
 	end := p.end
 	p.queue.mu.Unlock()
 	if p.replica != nil {
-		end -= int64(p.replica.buffer.Len()) // it could not write them, and will replay them
+		// Buffered records could not be written. The Raft log will replay them.
+		end -= int64(p.replica.buffer.Len())
 	}
 	return statefile.LogEnd{
 		ID: p.info.ID, Partition: p.index, HighWatermark: end, Ledger: end > 0 && p.hasJournal(),
@@ -104,8 +106,9 @@ func (p *Partition) ApplySettings() {
 	if p.queue.table == nil || p.queue.holder != p {
 		return
 	}
-	// The ledger adopts the running leases with the table's visibility timeout, so that must be the
-	// old one. Their consumers renew them at its pace (LIM-07).
+	// Attach the ledger before changing the limits. A new ledger adopts the live leases with the
+	// table's visibility timeout, and that must be the old timeout, because their consumers still
+	// renew them at the old pace (LIM-07).
 	p.queue.trackIfDue()
 	p.queue.table.SetLimits(limits)
 	if p.queue.tracker != nil {

@@ -17,21 +17,24 @@ import (
 	"narad/segment"
 )
 
-// A list goes by offset, which is the only thing about a message that never changes. So its pages
-// have each message that stays open exactly once, whatever the consumers do (MSG-01).
+// A listing of open messages is paged by offset, because nothing else about a message stays the
+// same. A message that stays open therefore appears on exactly one page, whatever the consumers do
+// meanwhile (MSG-01).
 //
-// There is no index for that. Below the mark, each page picks the lowest offsets from the ledger's
-// memory and runs. From the mark on, it reads the log as the intake would, but makes no entries.
+// There is no index by offset. Below the ledger's mark, each page picks the lowest offsets from the
+// entries in memory and in the runs. From the mark on, it reads the log as the intake would, but
+// creates no entries.
 
 // Limits on the work for one page.
 const (
 	maxSearched   = 1 << 14 // records that are read
-	maxRunEntries = 1 << 19 // entries after which no run is begun that a later page can read
+	maxRunEntries = 1 << 19 // run entries read before further runs are left to the next page
 	maxListTime   = 50 * time.Millisecond
 )
 
-// listPause is how many times its own duration a page in the middle of a long list rests, if the
-// partition's consumers are at work. It leaves most of the CPU and the disk to them.
+// listPause throttles a long listing while the partition has leases. Each page other than the first
+// and the last sleeps for this multiple of its own duration, which leaves most of the CPU and the
+// disk to the consumers.
 const listPause = 4
 
 var errUnapplied = fmt.Errorf("%w: the leader has yet to apply records that it has accepted",
@@ -283,7 +286,8 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 	if c.failures > 0 {
 		s.p.queue.mu.Lock()
 		m.LastError = s.tracker.ledger.LastError(c.offset)
-		if s.tracker.ledger.IsDying(c.offset) { // since the snapshot, and the error may say so
+		// It has begun dying since the snapshot, and the error may already say so.
+		if s.tracker.ledger.IsDying(c.offset) {
 			m.State, m.DueIn = private.StateDying, 0
 		}
 		s.p.queue.mu.Unlock()
@@ -301,8 +305,9 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 	return detached(m), true, nil
 }
 
-// predict returns what the intake would make of a record. It misses that a message is blocked if
-// the first of its key is also above the mark, and on an earlier page.
+// predict returns the state that the intake would give a record at or above the mark. It fails to
+// see that a message is blocked if the first message of its key is also above the mark, but on an
+// earlier page.
 func (s *lister) predict(offset int64, rec *segment.Record, committedMs int64) candidate {
 	e, held := ledger.Entry{Offset: offset}, false
 	if delayMs := rec.Fields.DelayMs(); delayMs > 0 {
@@ -324,7 +329,8 @@ func viewDeliverable(log *segment.Log, offset int64) (rec segment.Record, found 
 	return rec, found, err
 }
 
-// isDeliverable judges the results of a read. It returns readErr only if that may pass.
+// isDeliverable reports whether a read has found a record that a consumer could get. It returns
+// readErr only if the error may be transient.
 func isDeliverable(rec *segment.Record, readErr error) (bool, error) {
 	if readErr == nil {
 		return !rec.IsTombstone(), nil

@@ -11,6 +11,11 @@ import (
 	"narad/env"
 )
 
+// This file is the old owner's side of moving an unreplicated partition to another node, the
+// target. Permit lets the target copy the files while the partition is still served, and Manifest
+// tells it what to copy. StopServing then takes the partition through the phases Frozen and Sealed,
+// so that the target's last copy is complete.
+
 // drainPoll is how often StopServing checks a frozen partition for leases and commits in progress.
 const drainPoll = time.Millisecond
 
@@ -25,8 +30,9 @@ func (p *Partition) inEpoch(epoch uint64, do func()) error {
 	return nil
 }
 
-// Permit durably records that a target may copy the partition, and serves it only until permit.
-// The caller must exclude other changes to topics.
+// Permit durably records that the target of a move may copy the partition. From then on this node
+// serves the partition only until the time permit, which a later call can extend unless it has
+// passed. The caller must exclude other changes to topics.
 func (p *Partition) Permit(epoch uint64, permit env.Instant) error {
 	err := p.inEpoch(epoch, func() {
 		if p.permitted() {
@@ -47,8 +53,9 @@ func (p *Partition) HaltedIn(epoch uint64) (halted bool) {
 	return halted
 }
 
-// StopServing stops commits and new leases, and then acks too. In between it waits for the commits
-// in progress, and until the given time for the leases.
+// StopServing first stops new commits and leases (phase Frozen). It then waits for the commits in
+// progress and, until the given time, for the live leases to end. Finally it stops acks too (phase
+// Sealed).
 func (p *Partition) StopServing(epoch uint64, until env.Instant) error {
 	sh := p.shared
 	for !sh.gate.IsClosed() {
@@ -61,10 +68,10 @@ func (p *Partition) StopServing(epoch uint64, until env.Instant) error {
 	return topicdir.ErrClosed
 }
 
-// tryStopServing freezes the partition, and seals it if it has drained. Leases count only until the
-// end of the grace period. It requires p.queue.mu.
+// tryStopServing enters phase Frozen, and then phase Sealed if no commit is in progress and no
+// lease is live. After graceEnd it no longer waits for leases. It requires p.queue.mu.
 func (p *Partition) tryStopServing(graceEnd env.Instant) {
-	p.enter(max(p.Phase(), event.Frozen)) // a sealed partition stays sealed
+	p.enter(max(p.Phase(), event.Frozen)) // never go back from Sealed
 	if p.committing() {
 		return
 	}

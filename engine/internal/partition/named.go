@@ -15,14 +15,20 @@ import (
 	"narad/segment"
 )
 
-// An action on named messages has three steps. It compares each name with its record (MSG-02). It
-// changes the entries, once fetch.go has brought them into memory. Then it saves the consumer
-// state, and unlike an ack it fails if that does (MSG-03).
+// An operator can delete, run, dead-letter or redrive individual messages. The request identifies
+// each by a name: its partition, its offset and a checksum of its record. The action has three
+// steps:
 //
-// In an ordered topic, a message is removed only after the later named ones of its key. Any of
-// those that stayed would otherwise run in its place (MSG-05).
+//   - It checks each name against the record at that offset (MSG-02).
+//   - It changes the ledger entries, once fetch.go has brought them into memory.
+//   - It saves the consumer state. Unlike an ack, the action fails if the save does (MSG-03).
+//
+// In an ordered topic, a request that removes several messages of one key removes the latest first,
+// and stops at one that it cannot remove. Otherwise that message would be delivered in place of the
+// earlier ones, although the operator wanted it gone too (MSG-05).
 
-// maxActTime is when an action leaves its remaining messages to the next call.
+// maxActTime is how long an action may take before it leaves its remaining messages to the next
+// call.
 const maxActTime = time.Second
 
 // rejectedText is the error of a dead letter that has no other.
@@ -53,21 +59,22 @@ type namedAction struct {
 
 	results []private.NamedResult
 	pending []int   // the indexes of the names that have no result yet, in the order to act
-	wanted  []int64 // the offsets of those that were out of reach
+	wanted  []int64 // the offsets of the pending names whose entries are not in memory
 	acks    []int64 // settled offsets that only the lease table knows of
 
 	// These are by the index of the name.
 	hasID []bool
-	keys  []ledger.Key // 0 unless removing the message could leave a gap
+	keys  []ledger.Key // 0 unless the action removes messages from an ordered topic
 
 	staying     map[ledger.Key]refusedMessage
 	farWithheld int
 }
 
-// refusedMessage keeps the earlier messages of its key from being removed.
+// refusedMessage is a message that could not be removed. The earlier messages of its key must then
+// stay too.
 type refusedMessage struct {
 	offset int64
-	err    error // for those
+	err    error // the result for those earlier messages
 }
 
 // step changes one open message that is not leased, or returns ErrOutOfReach. It requires
@@ -121,7 +128,8 @@ func (a *namedAction) forPending(do step) {
 	}
 }
 
-// checkNames reads the records, and makes the names pending that match theirs.
+// checkNames reads the named records. It adds each name that matches its record to a.pending, and
+// gives the others an error.
 func (a *namedAction) checkNames() error {
 	a.results = make([]private.NamedResult, len(a.Names))
 	a.hasID, a.keys = make([]bool, len(a.Names)), make([]ledger.Key, len(a.Names))
@@ -163,7 +171,7 @@ func (a *namedAction) checkNames() error {
 	return nil
 }
 
-// applyPending acts on the pending messages that are within reach.
+// applyPending acts on the pending messages, except those whose entries must first be fetched.
 func (a *namedAction) applyPending(do step) (err error) {
 	p := a.p
 	served := p.onServed(func(table *inflight.Table, now env.Instant) (effect inflight.Effect) {
@@ -179,7 +187,7 @@ func (a *namedAction) applyPending(do step) (err error) {
 		if table.Version() != version {
 			effect |= inflight.Advanced
 		}
-		return effect | p.sweepLocked(now) // the frontier follows
+		return effect | p.sweepLocked(now) // lets the frontier advance
 	})
 	return cmp.Or(served, err)
 }
@@ -200,7 +208,7 @@ func (a *namedAction) applyInOrder(do step, now env.Instant) {
 		case ErrOutOfReach:
 			a.wanted, unreached[key] = append(a.wanted, offset), true
 			return false
-		case errWithheld: // the earlier ones of its key are repeated with it
+		case errWithheld: // the caller retries this one, and the earlier ones of its key
 			a.staying[key] = refusedMessage{offset, errWithheld}
 		case nil, private.ErrNotOpen, errDying, errFollowed:
 		default:
@@ -237,7 +245,8 @@ func (a *namedAction) ledger() *ledger.Ledger {
 	return a.tracker.ledger
 }
 
-// claim returns why a message must be left alone, or else ends its lease. It requires p.queue.mu.
+// claim returns the reason why the action must leave a message alone. If there is none, it ends the
+// message's lease, if any, and returns nil. It requires p.queue.mu.
 func (a *namedAction) claim(offset int64, key ledger.Key) error {
 	l := a.ledger()
 	lease, leased := a.table.Lookup(offset)
@@ -269,7 +278,8 @@ func (a *namedAction) claim(offset int64, key ledger.Key) error {
 // apply is the step that does what the verb says.
 func (a *namedAction) apply(offset int64, now env.Instant) (inflight.Nonce, error) {
 	l := a.ledger()
-	// A message that is deep in the log needs no entry to be deleted.
+	// Without a ledger, or if the message is far beyond the mark, settle it in the lease table.
+	// That needs no entry, and the intake will pass over it.
 	if l == nil || (a.Verb == private.VerbDelete && l.IsFar(offset) && a.table.CanRemove(offset)) {
 		if l != nil {
 			l.Inherit(offset)
@@ -282,8 +292,8 @@ func (a *namedAction) apply(offset int64, now env.Instant) (inflight.Nonce, erro
 	return a.applyToEntry(l, offset, now)
 }
 
-// reportDeleted reports a deletion as an ack. The action waits until it is saved, so it is never
-// confirmed and still exposed to a crash.
+// reportDeleted reports a deletion as an ack. It passes no effect, so the ack is not counted as
+// waiting for the committer: the action responds only once it is saved.
 func (a *namedAction) reportDeleted(offset int64, now env.Instant) {
 	a.p.reportDeleted(private.Receipt{Partition: a.p.index, Offset: offset}, 0, now)
 }
@@ -330,7 +340,8 @@ func (a *namedAction) applyToEntry(l *ledger.Ledger, offset int64, now env.Insta
 	return 0, nil
 }
 
-// lease keeps a message from everyone else during a redrive. Its expiry is no failure.
+// lease reserves a message for a redrive, so that no consumer gets it meanwhile. The expiry of this
+// lease does not count as a failure.
 func (a *namedAction) lease(l *ledger.Ledger, offset int64, now env.Instant) (inflight.Nonce, error) {
 	if a.p.halted() {
 		return 0, private.ErrFrozen // MOV-02
@@ -346,8 +357,9 @@ func (a *namedAction) lease(l *ledger.Ledger, offset int64, now env.Instant) (in
 	return lease.Nonce, nil
 }
 
-// save makes the results durable, or withdraws them. That includes ErrNotOpen, which is all that
-// the repeat of an unconfirmed deletion gets.
+// save makes the action's changes durable. If that fails, it replaces each successful result with
+// ErrNotSaved. ErrNotOpen counts as a success here, because a caller that retries a deletion whose
+// save failed gets that result, and takes it to mean that the message is gone for good.
 func (a *namedAction) save() {
 	promises := func(r private.NamedResult) bool { return r.Err == nil || errors.Is(r.Err, private.ErrNotOpen) }
 	if a.Verb == private.VerbRedrive || !slices.ContainsFunc(a.results, promises) {

@@ -15,19 +15,21 @@ import (
 	"narad/segment"
 )
 
-// Deleting a message frees its ID (MSG-06). Every replica and every later owner finds duplicates
-// from the log alone, so the deletion is appended to the log; see [record.DeletionOf].
+// Deleting an idempotent message frees its ID for reuse (MSG-06). Every replica and every later
+// owner detects duplicates from the log alone, so the deletion is appended to the log as a record;
+// see [record.DeletionOf].
 //
-// That record must be durable before the message is settled. After a crash in between, the repeated
-// call would otherwise report the message as gone, with its ID still taken. But neither a worker
-// nor the dead-letter topic may get the message while the record is written, or a job that lives on
-// would lose its ID. So such a deletion withholds its messages, appends the record, and only then
-// settles them.
+// That record must be durable before the message is settled. Otherwise, after a crash in between,
+// the retried call would report the message as gone while its ID was still taken. But neither a
+// worker nor the dead-letter topic may get the message while the record is being written, or a
+// message that lives on would have lost its ID. Such a deletion therefore has three steps: it
+// withholds its messages from delivery, appends the record, and only then settles them.
 
 var errWithheld = fmt.Errorf("%w: another request is deleting the message", private.ErrUnavailable)
 
-// isWithheld reports whether an offset is about to be deleted. A consume that reserves it leaves
-// the lease for the deletion to end. It requires q.mu.
+// isWithheld reports whether an offset is about to be deleted. A consume that reserves such an
+// offset does not deliver it, and leaves the lease in place for the deletion to end. It requires
+// q.mu.
 func (q *queueState) isWithheld(offset int64) bool {
 	return q.tracker != nil && q.tracker.withheld[offset] != nil
 }
@@ -51,7 +53,7 @@ func (a *namedAction) deleteAndFreeIDs() {
 	// The IDs are free now, so no result may claim that nothing has changed.
 	for _, i := range withheld {
 		switch r := &a.results[i]; {
-		case errors.Is(r.Err, private.ErrNotOpen): // the retention or an old receipt came first
+		case errors.Is(r.Err, private.ErrNotOpen): // retention or an old receipt removed it first
 			r.Err = nil
 		case r.Err != nil:
 			r.Err = private.ErrNotSaved
@@ -108,8 +110,9 @@ func (a *namedAction) freeIDs(indexes []int) error {
 	return err
 }
 
-// passDeletionRecords settles the deletion records from an offset on. Until the intake reached
-// them, they would count as waiting messages. Nothing else depends on it, so it ignores errors.
+// passDeletionRecords settles the deletion records from an offset on. They would otherwise count as
+// waiting messages until the intake reached them. Only the counts depend on this, so it ignores
+// errors.
 func (a *namedAction) passDeletionRecords(from int64) {
 	t := a.tracker
 	t.spilling.Lock()
@@ -125,8 +128,9 @@ func (a *namedAction) passDeletionRecords(from int64) {
 	}
 }
 
-// needsIntake settles a deletion record that is far from the mark, if there is room to remember
-// that. Otherwise it reports whether the intake has yet to pass the record.
+// needsIntake reports whether the intake must advance to settle the deletion record at offset. If
+// the record is too far beyond the mark for that, needsIntake instead settles it in the lease
+// table, provided that the table has room.
 func (a *namedAction) needsIntake(l *ledger.Ledger, offset int64) (needed bool) {
 	_ = a.p.onServed(func(table *inflight.Table, _ env.Instant) inflight.Effect {
 		switch {

@@ -12,13 +12,20 @@ import (
 	"narad/inflight"
 )
 
-// In a tracked topic, a server's lease begins in two steps. The offer is short, because the message
-// may never arrive: its node can die, or its client can leave. The confirmation follows once the
-// response is sent. It gives the lease its full length, and makes its expiry a failure (RTY-08,
-// RTY-16). Only the expiry tells the two apart, so an offer stays short through a failover.
+// A leased message may never reach its consumer: the node that relays it can die, or the client can
+// disconnect. With a long visibility timeout the message would then be stuck, and the expiry would
+// count as a failure of a message that no worker saw. In a tracked topic, a lease for a remote
+// consumer therefore begins in two steps (RTY-08, RTY-16):
+//
+//   - The offer starts a short lease, whose expiry does not count as a failure.
+//   - The confirmation follows once the response has been sent. It extends the lease to its full
+//     length, and from then on an expiry counts as a failure.
+//
+// A stored offer differs from a confirmed lease only in its expiry time, so an offer stays short
+// after a failover.
 
-// slowLink is the rate, in bytes per second, at which a large message still arrives within its
-// offer.
+// slowLink is the slowest transfer rate, in bytes per second, that an offer allows for. The offer
+// of a large message is lengthened accordingly.
 const slowLink = 64 << 10
 
 // Offer is a leased message that is about to be returned to its consumer.
@@ -37,15 +44,17 @@ func (o *Offer) lease() inflight.Lease {
 	return inflight.Lease{Offset: o.Handle.Offset, Nonce: o.Handle.Nonce}
 }
 
-// NoteConsumer replaces OfferAll for a plain lease that needs no check. If the topic becomes
-// tracked, such leases outlast a stop, unless their consumers may be in this process (RTY-17).
+// NoteConsumer records whether r comes from a consumer in this process. Callers use it instead of
+// OfferAll for a lease in a plain topic that needs no check. If the topic later becomes tracked,
+// its ledger adopts such leases without knowing who holds them. It saves them across a stop only if
+// no consumer was in this process, since such a consumer stops too (RTY-17).
 func (p *Partition) NoteConsumer(r *private.ConsumeRequest) {
 	if !r.Tentative && !p.hadEmbedded.Load() {
 		p.hadEmbedded.Store(true)
 	}
 }
 
-// OfferAll offers to r's consumer the messages whose leases are still live, and marks those.
+// OfferAll starts the offers to r's consumer. It sets Live in those whose messages may be returned.
 func (p *Partition) OfferAll(offers []Offer, r *private.ConsumeRequest) {
 	p.NoteConsumer(r)
 	var effect inflight.Effect
@@ -74,7 +83,8 @@ func (p *Partition) OfferAll(offers []Offer, r *private.ConsumeRequest) {
 	p.act(effect)
 }
 
-// overtakes reports whether o has the key of one of the messages before it that a batch has lost.
+// overtakes reports whether delivering o would break the order of its key, because an earlier
+// message of that key has dropped out of the batch. lost has the keys of those messages.
 func overtakes(o *Offer, lost []ledger.Key) bool {
 	return len(lost) > 0 && len(o.Key) > 0 && slices.Contains(lost, ledger.KeyOf(o.Key))
 }
@@ -89,7 +99,9 @@ func (p *Partition) offer(o *Offer, r *private.ConsumeRequest, now env.Instant) 
 	t.ledger.Offer(o.Handle.Offset, r.Tentative)
 	full := cmp.Or(r.Visibility, t.ledger.Visibility(o.Handle.Offset))
 	length := full
-	if r.Tentative && !t.ledger.Adopted(o.Handle.Offset) { // an adopted lease is never confirmed
+	// A lease that began before the topic was tracked will never be confirmed, so it keeps its full
+	// length.
+	if r.Tentative && !t.ledger.Adopted(o.Handle.Offset) {
 		length = min(full, private.DeliveryTimeout+time.Duration(o.Size/slowLink)*time.Second)
 	}
 	if r.Visibility > 0 || length < full {
@@ -112,8 +124,8 @@ func (p *Partition) offer(o *Offer, r *private.ConsumeRequest, now env.Instant) 
 	return effect
 }
 
-// minLateTransit is the shortest transit time for which a confirmation restarts a lease that was
-// offered at its full length.
+// minLateTransit applies to a lease that was offered at its full length. Its confirmation restarts
+// it only if the message took at least this long to reach the consumer.
 const minLateTransit = time.Second
 
 // confirm applies OpConfirm or OpKeep. A lease that is gone is not reported as a refused handle,
@@ -129,8 +141,9 @@ func (p *Partition) confirm(h inflight.Handle, op private.AckOp) error {
 		length := l.Visibility(h.Offset)
 		missing := length - lease.Expiry.Sub(now)
 		short := length > private.DeliveryTimeout && missing > 0
-		// The consumer counts from the arrival. If the lease has spent much of its length on the
-		// way, the consumer would be blamed for an expiry that it cannot foresee.
+		// The consumer measures the lease from the message's arrival. If much of the lease was
+		// spent in transit, it would expire earlier than the consumer expects, and count as a
+		// failure. So restart it.
 		late := op == private.OpConfirm && missing >= max(length/3, minLateTransit)
 		if (short || late) && !l.Confirmed(h.Offset) {
 			effect = p.restart(lease, length, now)
@@ -163,7 +176,7 @@ func (p *Partition) confirmLocked(h inflight.Handle) {
 	}
 }
 
-// HasOffers reports whether a lease here may still need its confirmation to get its full length.
+// HasOffers reports whether any lease on this node is a short offer that may still be confirmed.
 func (sh *Shared) HasOffers() (found bool) {
 	for _, t := range sh.trackers.inRounds() {
 		t.onLedger(func(l *ledger.Ledger) {

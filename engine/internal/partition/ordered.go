@@ -10,7 +10,7 @@ import (
 	"narad/segment"
 )
 
-// orderKey returns the key under which a record takes turns, or 0 if the topic is not ordered.
+// orderKey returns the key by which a record is ordered, or 0 if the topic is not ordered.
 func (p *Partition) orderKey(rec *segment.Record) ledger.Key {
 	if !p.info.Ordered {
 		return 0
@@ -18,8 +18,9 @@ func (p *Partition) orderKey(rec *segment.Record) ledger.Key {
 	return ledger.KeyOf(rec.Key)
 }
 
-// promoted returns Freed if the ledger has moved on to the next message of a key, or freed one of
-// its places. It requires q.mu.
+// promoted returns inflight.Freed if a message may have become available because of its key: the
+// ledger has moved on to the key's next message, or the key has dropped below its concurrency
+// limit. It requires q.mu.
 func (q *queueState) promoted() inflight.Effect {
 	if q.tracker != nil && q.tracker.ledger.TakePromoted() {
 		return inflight.Freed
@@ -27,8 +28,10 @@ func (q *queueState) promoted() inflight.Effect {
 	return 0
 }
 
-// skipUnordered passes a corrupt record at the mark of an ordered partition, like Partition.skip.
-// An entry for it would have no key, and so could overtake if a later read succeeded.
+// skipUnordered settles a corrupt record that the intake of an ordered partition has reached, like
+// Partition.skip. Other topics give such a record an entry, and skip it at delivery. Here that
+// entry would lack the record's key, so if a later read succeeded, the message could overtake
+// earlier ones of its key.
 func (t *tracker) skipUnordered(offset int64, cause error) {
 	p := t.p
 	t.onLedger(func(l *ledger.Ledger) {
@@ -45,8 +48,8 @@ func (t *tracker) skipUnordered(offset int64, cause error) {
 	})
 }
 
-// TakeAfter leases the next message of a leased message's key, if it can. A record that cannot
-// be read is dealt with when it is the first of its key.
+// TakeAfter leases the message that follows previous in the order of its key, if it can. It does
+// not skip a record that it cannot read: Take does that, once the record is the first of its key.
 func (p *Partition) TakeAfter(log *segment.Log, previous inflight.Lease) (_ Message, ok bool) {
 	sh := p.shared
 	var lease inflight.Lease

@@ -6,13 +6,17 @@ import (
 	"narad/internal/metastore"
 )
 
-// deliveryPaused reports whether the lease table must grant nothing. It requires q.mu and an open
-// table. A pause stores its settings and then takes every q.mu in ApplySettings, so no reservation
-// that missed it is still running when it returns. The holder's settings decide, because a consume
-// that began before a purge can reach the successor's table (LOG-19).
+// deliveryPaused reports whether an operator has paused the topic, so that no lease may be granted.
+// It requires q.mu and an open table.
+//
+// A pause first stores the new settings, and then takes every partition's q.mu in ApplySettings. So
+// once it returns, no reservation that saw the old settings is still running. The settings are
+// those of the table's holder and not of the caller's partition, because a consume that began
+// before a purge can reach the next incarnation's table (LOG-19).
 func (q *queueState) deliveryPaused() bool { return q.holder.topic.Settings().DeliveryPaused }
 
-// withholds reports whether an operator has chosen to keep a topic's messages waiting.
+// withholds reports whether an operator has chosen to keep a topic's messages waiting, by pausing
+// it or by limiting its concurrency or rate.
 func withholds(t *metastore.Topic) bool { return t.DeliveryPaused || t.Throttles() }
 
 // warnIfExpiring reports a paused or limited partition whose oldest unsettled message is in the

@@ -10,7 +10,12 @@ import (
 	"narad/internal/metastore"
 )
 
-// Phase returns the partition's phase. It changes under queueState.mu, but can be read without it.
+// Phase returns the partition's phase, which says which operations this node may perform on it. The
+// phase changes under queueState.mu, but can be read without it.
+//
+// A partition is Awaited while it is assigned to this node but its directory is not ready, and
+// Elsewhere while another node owns it. Frozen and Sealed are the two steps by which it stops
+// serving before it changes owner.
 //
 //	                  ┌────────────── another volume owns it ───────────────────┐
 //	                  │                │               │              │         ▼
@@ -27,8 +32,10 @@ import (
 //	ack, nack, extend  no lease    yes       yes         ErrFrozen   ErrElsewhere
 //	log, lease table   closed      └─ open while they are used ─┘    closed
 //
-// Single-node mode uses only Awaited and Serving. A partition offered to a move target has a permit
-// (move.go). It counts as Frozen once the permit expires, and starts out Sealed after a restart.
+// A node without a cluster never uses Frozen, Sealed or Elsewhere. A partition that has been
+// offered to the target of a move may be served only until its permit expires (move.go). After that
+// it behaves as if it were Frozen. If the node restarts, the partition starts out Sealed, because
+// the handover may already have happened.
 func (p *Partition) Phase() event.Phase { return event.Phase(p.state.Load()) }
 
 // enter changes the phase. It requires p.queue.mu.
@@ -67,8 +74,9 @@ func (p *Partition) permitted() bool {
 	return p.permit == env.Forever || p.shared.env.Now() < p.permit
 }
 
-// inDoubt reports whether the partition is led here in a term that may be over, as after the
-// process was frozen. A successor may then have settled the messages that look open here.
+// inDoubt reports whether this node leads the partition's group in a term that may have ended
+// without its knowledge, as after the process was suspended. A new leader may then have settled
+// messages that still look open here, so this node must not serve them.
 func (p *Partition) inDoubt() bool {
 	if p.replica == nil {
 		return false
@@ -81,7 +89,8 @@ func (p *Partition) inDoubt() bool {
 	return true
 }
 
-// halted reports whether a move or a doubt forbids new leases and commits. It requires p.queue.mu.
+// halted reports whether new leases and commits are forbidden, because the partition is changing
+// owner or because its leadership is in doubt. It requires p.queue.mu.
 func (p *Partition) halted() bool {
 	phase := p.Phase()
 	if phase == event.Frozen || phase == event.Sealed || phase == event.Elsewhere {
@@ -105,12 +114,14 @@ func (p *Partition) absent() error {
 	return nil
 }
 
-// isFinal reports whether an error from absent is final. ErrNotPlaced must be rechecked under
-// openMu, which a purge holds until the new directory is in place.
+// isFinal reports whether a caller can return an error from absent at once. That is not so for
+// ErrNotPlaced: a purge holds openMu until the new directory is in place, so the caller must take
+// that lock and check again.
 func isFinal(err error) bool { return err != nil && err != private.ErrNotPlaced }
 
-// beginCommit admits a commit for the given epoch, or for any epoch if it is 0. A move's final read
-// waits for endCommit.
+// beginCommit admits a commit if the partition is served here in the given epoch, or in any epoch
+// if that is 0. The caller must then call endCommit. A move waits for that call before its final
+// copy of the log.
 func (p *Partition) beginCommit(epoch uint64) error {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
@@ -128,8 +139,9 @@ func (p *Partition) beginCommit(epoch uint64) error {
 
 func (p *Partition) endCommit() { p.commits.Add(-1) }
 
-// committing reports whether a commit is in progress. The log must not be closed as unused then:
-// the commit would still finish, and the cached end would lack its records. It requires p.queue.mu.
+// committing reports whether a commit is in progress. The log must not be closed as unused during
+// one: the commit would still finish, and the high watermark cached at the close would lack its
+// records. It requires p.queue.mu.
 func (p *Partition) committing() bool { return p.commits.Load() > 0 }
 
 // Serve starts serving a partition whose directory is ready. The caller must exclude other changes
@@ -158,7 +170,9 @@ func (p *Partition) Serve(a metastore.Assignment, h topicdir.Holding) {
 	p.permit = env.Forever
 	p.shift = h.Shift
 	p.enter(event.Serving)
-	if h.Offered != 0 && h.Offered >= a.Epoch { // a previous run may have handed it over
+	// The partition was offered to the target of a move in this epoch, so an earlier process may
+	// already have handed it over.
+	if h.Offered != 0 && h.Offered >= a.Epoch {
 		p.enter(event.Sealed)
 	}
 	p.queue.mu.Unlock()
@@ -199,15 +213,17 @@ func (p *Partition) Vacate(to event.Phase) {
 	p.topic.Notify() // requests waiting on this partition must go elsewhere
 }
 
-// saveAcks persists acks that no other node has read. If it fails, their messages may be reingested
-// from the old copy.
+// saveAcks writes the acks of a partition that has left this node without reaching phase Sealed, so
+// its new owner has not seen them. The messages of the old copy may later be reingested. If the
+// write fails, that includes those which were acked.
 func (p *Partition) saveAcks(s inflight.State) {
 	dir, err := p.shared.root.OpenDir(p.path())
 	if err != nil {
 		return
 	}
 	defer dir.Close()
-	p.queue.naming.Lock() // Forget may have left the committer a resync of the same files
+	// Even after Forget, the committer may still have a resync of these files to do.
+	p.queue.naming.Lock()
 	defer p.queue.naming.Unlock()
 	committer.Reseed(dir, p.identity(), committer.State{Committed: s.Committed, Ahead: s.Ahead})
 }

@@ -14,17 +14,20 @@ import (
 	"narad/segment"
 )
 
-// queueState holds a partition's lease table. Like directories and committer state, queue states
-// are keyed by topic name and partition rather than by incarnation (LOG-19). A consume that still
-// holds the closed log of an ended incarnation can therefore reach the successor's lease table. All
-// it can do is reserve an offset and release it again, because every read from its log fails with
-// ErrClosed and a retired partition ignores the outcome of earlier reads.
+// queueState holds a partition's lease table and its locks. Like directories and committer state,
+// queue states are keyed by topic name and partition number, not by incarnation (LOG-19).
+//
+// After a purge, a consume that still holds the closed log of the old incarnation can therefore
+// reach the lease table of the new one. That is harmless, because all it can do is reserve an
+// offset and release it again: every read from its log fails with ErrClosed, and a retired
+// partition ignores the outcome of earlier reads.
 type queueState struct {
-	// openMu is the specification's create fence (COM-50, COM-51, REC-12). A task creating a lease
-	// table holds it from reading the state files until the table is stored. A task dropping one
-	// holds it from before the directory is marked stale until the committer has forgotten the
-	// table. It is held across I/O, and is per partition so that one slow disk does not block other
-	// partitions. It also serializes opening the log.
+	// openMu keeps a lease table from being created from a directory that is being removed (COM-50,
+	// COM-51, REC-12, where it is called the create fence). A task that creates a table holds it
+	// from reading the state files until the table is stored. A task that drops one holds it from
+	// before the directory is marked stale until the committer has forgotten the table. It also
+	// serializes opening the log. It is held across I/O, so each partition has its own, and one
+	// slow disk does not block other partitions.
 	openMu *env.Mutex
 	// naming serializes changes to the partition's directory entries by the log and the committer.
 	// It covers both the change and the sync that makes it durable (segment.Options.Naming). Its
@@ -40,12 +43,12 @@ type queueState struct {
 	dirID   vfs.ID     // the directory that the lease table was seeded from
 	taken   uint64     // table version last snapshotted by the committer
 	stored  uint64     // table version known to be in the files
-	durable int64      // the offset after the last frontier that was synced from this table, or 0
+	durable int64      // the durable frontier plus one; 0 until this table has made one durable
 	acks    *ackStages // nil until syncedAcks asks for them
 
 	dropped *segment.Log // a failed log that may still be closing; see awaitDropped
 
-	resting atomic.Pointer[tracker] // the tracker while it rests (see trackers); set under mu
+	resting atomic.Pointer[tracker] // the tracker, while it rests (see trackers); set under mu
 
 	owner *Partition // the current incarnation's partition, or nil; guarded by queueStates.mu
 }
@@ -125,7 +128,8 @@ func (p *Partition) drop(why event.Drop) *inflight.Table {
 		sh.emit(event.LeaseTableDropped{Key: p.key, Incarnation: p.info.ID, Why: why})
 	}
 	p.queue.mu.Unlock()
-	// The partition's next owner has its own copy, so a failure only makes a reingestion longer.
+	// An error can be ignored. The partition's next owner has its own copy of the ledger, so the
+	// only cost is that more messages are repeated if this copy is reingested.
 	_ = tracker.close(why == event.DropLeft)
 	// Forget waits for the committer, which takes p.queue.mu, so the lock must not be held.
 	sh.committer.Forget(p.key)
@@ -190,8 +194,8 @@ func (sh *Shared) windowWritten(v committer.WindowWritten) {
 	}
 }
 
-// emitLate emits an event if the lease table was dropped between an update and the notification to
-// the committer.
+// emitLate emits event.ReportedLate if the partition was retired, and its lease table dropped,
+// between an update of the table and the notification of the committer.
 func (p *Partition) emitLate() {
 	sh := p.shared
 	if !sh.listening() || p.Phase() != event.Retired {

@@ -13,9 +13,13 @@ import (
 	"narad/segment"
 )
 
-// A ledger that is opened from incomplete files loses no message, but it undoes acks and failures.
-// Each such case emits an [event.LedgerLost] before the next checkpoint replaces the evidence.
-// Damage that would undo them is left for an operator, and the partition is refused until then.
+// This file decides what to do when a ledger's files are incomplete. Opening the ledger anyway
+// loses no message, but it can undo acks and failure counts.
+//
+//   - If the journal is missing, outdated or torn, the ledger is opened, and an [event.LedgerLost]
+//     reports the loss before the next checkpoint overwrites the evidence.
+//   - If the journal is damaged and still covers messages that may be open, the partition is
+//     refused until an operator repairs it.
 
 // recoverLedger reads the journal for a new lease table whose frontier is committed, and reports
 // what it lacks. It requires p.queue.openMu.
@@ -58,8 +62,9 @@ func (p *Partition) recoverLedger(
 		lost.Cause = event.LossOutdated
 		lost.Detail = fmt.Sprintf("it ends at offset %d, but had reached %d", stored.Mark, mark)
 	case !stored.Found && p.tracked() && p.replica == nil:
-		// A killed process may have left its frontier only in the page cache, and a save waits for
-		// nothing but the journal (MSG-03).
+		// There is no journal yet. A killed process may have left its frontier only in the page
+		// cache. An operator's action waits only for the journal to be durable, and could thus rely
+		// on a frontier that a power loss would undo (MSG-03). So force a checkpoint.
 		mayBeUnsynced := committed >= 0 && p.inheritsJournal()
 		stored.rewrite = mayBeUnsynced || mayHaveStrayRuns(dir, nil)
 	default:
@@ -76,9 +81,10 @@ func (p *Partition) recoverLedger(
 	return stored, nil
 }
 
-// mayHaveStrayRuns reports whether dir may have other runs than those that its journal names. A
-// crash leaves them, and so does a stop while a move's target is copying. Only a checkpoint removes
-// them, and messages that are acked in order cause none (ledger L10).
+// mayHaveStrayRuns reports whether dir may have runs that its journal does not name. A crash can
+// leave such runs, and so can a shutdown while the target of a move is copying. The caller must
+// then force a checkpoint: only a checkpoint removes runs, and a partition whose messages are acked
+// in order never writes one (ledger L10).
 func mayHaveStrayRuns(dir vfs.Dir, named []ledger.Run) bool {
 	files, err := dir.List()
 	return err != nil || slices.ContainsFunc(files, func(f vfs.Info) bool {
@@ -123,7 +129,8 @@ func (p *Partition) reportTorn(stored storedLedger) {
 	sh.emit(lost)
 }
 
-// reportMissingRuns warns of runs that the partition will need, which may be days from now.
+// reportMissingRuns reports runs that the journal names but the directory lacks. Their absence
+// would otherwise be noticed only when their messages fall due, which may be days from now.
 func (p *Partition) reportMissingRuns(dir vfs.Dir, runs []ledger.Run, open int64) {
 	if len(runs) == 0 {
 		return

@@ -16,20 +16,29 @@ import (
 	"narad/segment"
 )
 
-// A receipt is checked in one of two ways. If its nonce is that of a live lease, it is as good as a
-// handle. Otherwise its sum must match the record. Its entry may then be anywhere: in memory, in a
-// run, or beyond the mark if a crash has undone the intake. It is brought into memory first.
+// In a topic with durable leases a consumer gets a receipt, which keeps working after its lease has
+// ended. A receipt is validated in one of two ways:
+//
+//   - If its nonce is that of a live lease, it is valid, just as a handle would be.
+//   - Otherwise its checksum must match the record at its offset.
+//
+// In the second case the message's ledger entry may be in memory or in a run. It may also not
+// exist, if a crash has moved the ledger's mark back below the offset. fetch.go brings the entry
+// into memory before the receipt is applied.
 
 var (
-	// errLedgerClosed reports a handle that may be of a stored lease which is not resumed yet.
+	// errLedgerClosed reports that a handle cannot be checked yet, because it may belong to a
+	// stored lease that has not been loaded.
 	errLedgerClosed = fmt.Errorf("%w: the partition's leases are being loaded", private.ErrUnavailable)
-	// ErrOutOfReach reports a receipt that a repeated call will get closer to applying.
+	// ErrOutOfReach reports that a message's ledger entry is not in memory yet. Each repeat of the
+	// call makes progress towards loading it.
 	ErrOutOfReach = fmt.Errorf("%w: the message is not in memory yet", private.ErrUnavailable)
 	// errUnchecked reports that a receipt cannot be applied before its record has been read.
 	errUnchecked = errors.New("the receipt is not of a live lease")
 )
 
-// sumOf returns [private.Receipt.Sum] for a record. The fields have its random ID.
+// sumOf returns the checksum that ties a receipt to a record; see [private.Receipt.Sum]. It covers
+// the record's fields, which include the message's random ID.
 func (p *Partition) sumOf(offset int64, rec *segment.Record) uint64 {
 	be := binary.BigEndian
 	b := be.AppendUint64(make([]byte, 0, 128), p.identity())
@@ -58,7 +67,7 @@ func (p *Partition) openTracker() (*segment.Log, *tracker, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	p.Sweep() // tracks a lease table that was already open
+	p.Sweep() // attaches a ledger if the topic became tracked while the lease table was open
 	t := p.tracker()
 	if t == nil {
 		return nil, nil, segment.ErrClosed
@@ -108,8 +117,9 @@ func (t *tracker) applyReceipt(log *segment.Log, a private.ReceiptAction) error 
 	return ErrOutOfReach
 }
 
-// tryReceipt applies a if its entry is within reach, and otherwise returns ErrOutOfReach. Unless
-// the receipt's sum has been checked, it must be of a live lease.
+// tryReceipt applies a if the message's entry is in memory, and otherwise returns ErrOutOfReach.
+// checked says that the receipt's checksum has been compared with the record. If it has not, the
+// receipt must be that of a live lease, or tryReceipt returns errUnchecked.
 func (t *tracker) tryReceipt(a private.ReceiptAction, checked bool) (err error) {
 	p, r, l := t.p, a.Receipt, t.ledger
 	served := p.onServed(func(table *inflight.Table, now env.Instant) inflight.Effect {
@@ -129,7 +139,7 @@ func (t *tracker) tryReceipt(a private.ReceiptAction, checked bool) (err error) 
 			err = ErrOutOfReach
 		case a.Delete:
 			l.Settle(r.Offset)
-			effect := p.sweepLocked(now) // the frontier follows
+			effect := p.sweepLocked(now) // lets the frontier advance
 			p.reportDeleted(r, effect, now)
 			return effect
 		default:
@@ -152,7 +162,9 @@ func (t *tracker) applyToLease(
 		_, effect = table.Ack(now, lease.Offset, lease.Nonce)
 		p.reportDeleted(a.Receipt, effect, now)
 	case lease.Nonce != a.Receipt.Nonce && !t.ledger.Confirmed(lease.Offset):
-		// This lease may never reach a consumer, and giving it back would undo the change.
+		// The receipt is from an earlier delivery, and the current lease is an unconfirmed offer.
+		// If the offer never reached a consumer, it would be given back, and that would undo the
+		// new visibility. So end the offer now, and hide the message instead.
 		_, effect = table.Release(lease.Offset, lease.Nonce)
 		ended.Cause = event.CauseUnsent
 		sh.emit(ended)
@@ -248,8 +260,9 @@ func (p *Partition) countUnread(log *segment.Log, from, end int64) (delayed, rep
 	return delayed, repeats
 }
 
-// mayHaveStoredLeases reports whether a partition without a lease table may yet honour a handle.
-// One that was closed as idle has no lease. It requires p.queue.mu.
+// mayHaveStoredLeases reports whether a partition without a lease table may have leases in its
+// journal, so that a handle cannot be rejected yet. A partition that was closed as idle has none,
+// because it is not idle while it has leases. It requires p.queue.mu.
 func (p *Partition) mayHaveStoredLeases() bool {
 	return p.tracked() && (!p.Phase().HasFiles() || p.leasesRead != p.arrivals)
 }
@@ -260,7 +273,8 @@ func (p *Partition) arrival() uint8 {
 	return p.arrivals
 }
 
-// noteNoLeases records that the files of the given arrival have no stored lease.
+// noteNoLeases records that the partition's files hold no stored lease. arrival is the value of
+// p.arrivals from before they were read. If other files have arrived since, it does nothing.
 func (p *Partition) noteNoLeases(arrival uint8) {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
@@ -270,9 +284,10 @@ func (p *Partition) noteNoLeases(arrival uint8) {
 	}
 }
 
-// resumeLeases prepares a closed partition for a repeat of a call that returned errLedgerClosed,
-// and returns an error if the caller must repeat it later. In a cluster the call may come from a
-// handler that must not wait for the disk.
+// resumeLeases loads the stored leases after a call has returned errLedgerClosed. It returns nil if
+// the call can be repeated at once. In a cluster the call may come from a handler that must not
+// wait for the disk, so there it only starts the loading, and returns an error that asks for a
+// retry.
 func (p *Partition) resumeLeases() error {
 	sh := p.shared
 	if sh.opts.Cluster != nil {
@@ -281,9 +296,9 @@ func (p *Partition) resumeLeases() error {
 	}
 	_, _, err := p.openTracker()
 	switch {
-	case errors.Is(err, ErrRetired), errors.Is(err, private.ErrNotPlaced): // its files are gone, or to come
+	case errors.Is(err, ErrRetired), errors.Is(err, private.ErrNotPlaced): // no files, so no leases
 		return private.ErrLeaseGone
-	case IsTransient(err): // it has been closed again, which the repeat finds out
+	case IsTransient(err): // closed again meanwhile; the repeated call finds that out
 		return nil
 	}
 	return err

@@ -8,10 +8,13 @@ import (
 	"narad/segment"
 )
 
-// A ledger makes an entry for a record only after reading it, because its fields may delay it or
-// mark it as a duplicate. A consume that needs entries refills the ledger itself, so a message is
-// available as soon as it is committed, and the record is then in the cache for its delivery. A
-// background task refills ahead of consumers and gets through long runs of delayed records.
+// A ledger creates an entry for a record only after reading it, because the record's fields may
+// delay it or mark it as a duplicate. A refill gives the ledger more entries, either by reading new
+// records from the log (the intake) or by loading entries from a run.
+//
+// A consume that needs entries does the refill itself. A message is therefore available as soon as
+// it is committed, and its record is in the cache for the delivery. A background job also refills
+// ahead of the consumers, and works through long stretches of delayed records.
 
 const (
 	// maxRefills bounds the refills of one consume, or of one partition's turn in the background.
@@ -31,7 +34,8 @@ var (
 // refillMode says who is refilling.
 type refillMode struct {
 	eager bool // see [ledger.Ledger.NextRefill]
-	// quick is for the pump, which serves all topics. It does not wait for another refill.
+	// quick is set by the pump, which serves all topics and must not be held up by one. A quick
+	// refill gives up if another refill is running.
 	quick bool
 }
 
@@ -99,7 +103,7 @@ func (t *tracker) refill(mode refillMode) (needed bool, err error) {
 
 	refilled := needed && err == nil
 	if refilled || !mode.quick {
-		t.p.wake() // the pump may have found the lock taken
+		t.p.wake() // the pump may have given up because this refill held the lock
 	}
 	return needed, err
 }
@@ -142,7 +146,9 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 		bytes += rec.Size()
 	}
 
-	// The ledger subtracts the ages from its current time, so a slow read would add to every delay.
+	// The ages were computed from the clock before the reads, but the ledger subtracts them from
+	// its current time. Add the time that the reads took, or a slow read would lengthen every
+	// delay.
 	readMs := p.shared.env.Now().Sub(began).Milliseconds()
 	for i := range arrivals {
 		arrivals[i].AgeMs += readMs
@@ -162,9 +168,9 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 	return err
 }
 
-// mayPassUnread reports whether the intake may pass a record whose read failed with err. A corrupt
-// record is reported and skipped by the consume that reaches it, and an acked one is never read
-// again.
+// mayPassUnread reports whether the intake may move past a record whose read failed with err. It
+// may if the record is corrupt, because the consume that reaches it will report and skip it. It
+// also may if the record is already acked, because nothing will read it again.
 func (t *tracker) mayPassUnread(offset int64, err error) bool {
 	if isCorrupt(err) {
 		return true

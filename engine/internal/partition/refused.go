@@ -11,11 +11,15 @@ import (
 	"narad/segment"
 )
 
-// refusalBackoff is how long unpinned consumes skip a refused partition before rechecking its
-// files.
+// A partition is refused while its files cannot be used, because of damage or an I/O error. This
+// file records the refusal, so that consumes skip the partition for a while instead of all hitting
+// the same error. The next use that succeeds ends the refusal.
+
+// refusalBackoff is how long consumes that do not ask for a particular partition skip a refused
+// one, before they try its files again.
 const refusalBackoff = SweepInterval / 2
 
-// reopenBackoff is the pause between the opens of a refused partition that nobody uses.
+// reopenBackoff is the time between attempts to open a refused partition that nobody uses.
 const reopenBackoff = 10 * time.Second
 
 // refusal records why a partition was last refused.
@@ -52,7 +56,8 @@ func (p *Partition) NoteOutcome(err error) error {
 		if last != nil && err == nil && p.refusal.CompareAndSwap(last, nil) {
 			p.shared.emit(event.PartitionServed{Key: p.key})
 			p.topic.Notify() // consumers may be waiting for its messages
-			// The refusal may have kept a busy ledger from opening, and a replay does not open it.
+			// The refusal may have kept the ledger from opening although it has work to do, and the
+			// use that succeeded may have been a replay, which does not open it.
 			p.shared.trackers.wantIfBusy(p)
 		}
 		return err
@@ -72,9 +77,9 @@ func (p *Partition) NoteOutcome(err error) error {
 	return err
 }
 
-// retryLater has a refused partition opened in the background. An I/O error may pass, and a
-// partition that nobody uses would then count as refused for good. Damage waits for the next commit
-// or consume, and a replica is left to its group.
+// retryLater schedules an attempt to open a refused partition. An I/O error may be transient, and
+// without this a partition that nobody uses would count as refused forever. Damage is not retried
+// before the next commit or consume, and a replica is left to its group.
 func (p *Partition) retryLater(cause error) {
 	if sh := p.shared; !isDataLoss(cause) && p.replica == nil && !p.retrying.Swap(true) {
 		sh.alarms.set(sh.trackers.opens.NewJob(p.retryOpen), sh.env.Now().Add(reopenBackoff))
@@ -88,7 +93,7 @@ func (p *Partition) retryOpen() {
 		return
 	}
 	if isDataLoss(last.err) || p.RefusedNow() != nil {
-		p.retryLater(last.err) // an open may succeed where the last use has failed
+		p.retryLater(last.err) // a successful open would not show that the cause is gone
 		return
 	}
 	if p.NoteOutcome(p.OpenFilled(false)) != nil {

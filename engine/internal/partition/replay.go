@@ -37,7 +37,8 @@ func (p *Partition) Replay(offset int64) (Message, error) {
 // maxDeletedRun bounds the tombstones that one replay reads.
 const maxDeletedRun = 4096
 
-// deletedFrom returns the error for a replay of a tombstone, which says where the run ends.
+// deletedFrom returns the error for a replay of a tombstone. The error has the offset after the
+// consecutive tombstones, so that the caller can skip them.
 func deletedFrom(log *segment.Log, offset int64) error {
 	next := offset + 1
 	for ; next < offset+maxDeletedRun; next++ {

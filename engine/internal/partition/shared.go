@@ -32,22 +32,25 @@ type Host interface {
 
 	// AppliedVersion returns the metastore version that the topics reflect.
 	AppliedVersion() uint64
-	// AwaitApplied waits for that to reach version, and reports whether it did in time.
+	// AwaitApplied waits for AppliedVersion to reach version, and reports whether it did in time.
 	AwaitApplied(version uint64, until env.Instant) bool
 	// CaughtUp reports whether the directories have been matched with current metadata since the
 	// node started.
 	CaughtUp() bool
-	// IsProvisional reports whether a topic may have ended without the node's knowledge.
+	// IsProvisional reports whether the node's view of the topics may be stale, so that a topic may
+	// have been deleted or purged without its knowledge.
 	IsProvisional() bool
 
-	// MayResend reports whether the node's WAL could resend records below a ceiling.
+	// MayResend reports whether the node's WAL could send a record again whose sequence number is
+	// below the ceiling.
 	MayResend(record.Ceiling) bool
-	// Senders reports all that the node may still send. It may read the disk.
+	// Senders reports which records the node may still send to partitions (senders.go). It may read
+	// the disk.
 	Senders() (routing.Senders, error)
 }
 
-// Topic is a partition's view of its incarnation of a topic. Only ProduceDeadLetters blocks; the
-// other methods may be called under a partition's locks.
+// Topic is a partition's view of its incarnation of a topic. Only ProduceDeadLetters blocks. The
+// other methods, except Consumers, may be called under a partition's locks.
 type Topic interface {
 	// Settings returns the current settings, and Partitions the partitions. Neither result may be
 	// modified.
@@ -62,8 +65,9 @@ type Topic interface {
 	Notify()
 	// Awaited reports whether a consumer is waiting, or has recently found nothing.
 	Awaited(now env.Instant) bool
-	// Consumers counts the parked consumers, with one for those of other nodes, and the messages
-	// that are held for consumers of other nodes. It must not be called under a partition's locks.
+	// Consumers returns the number of consumers that wait here for a message, or 1 if only
+	// consumers of other nodes are waiting. It also returns the number of messages that are held
+	// for consumers of other nodes. It must not be called under a partition's locks.
 	Consumers() (parked, promised int)
 	// Throttle returns what applies the topic's concurrency and rate.
 	Throttle() *Throttle

@@ -50,8 +50,9 @@ func (p *Partition) warnIfCapped(table *inflight.Table) {
 	}
 }
 
-// sweepLocked releases expired leases. Every lease table operation starts with it (INF-20). It
-// requires p.queue.mu and an open lease table.
+// sweepLocked releases expired leases. Every operation that grants a lease or checks a handle
+// starts with it (INF-20). It also attaches a ledger if the topic has become tracked. It requires
+// p.queue.mu and an open lease table.
 func (p *Partition) sweepLocked(now env.Instant) inflight.Effect {
 	p.queue.trackIfDue()
 	stalled := false

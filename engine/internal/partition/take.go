@@ -12,7 +12,8 @@ import (
 	"narad/segment"
 )
 
-// MaxAttempts limits how often take retries because its log was closed or its lease expired.
+// MaxAttempts limits the attempts of a Take that keeps failing because its log was closed or its
+// lease expired during the read.
 const MaxAttempts = 3
 
 // IsTransient reports whether a take failed only because its log was closed concurrently. The next
@@ -22,8 +23,9 @@ func IsTransient(err error) bool { return errors.Is(err, segment.ErrClosed) }
 // errNoTable reports that the partition's lease table is not in memory.
 var errNoTable = errors.New("no consumer state")
 
-// Take leases the lowest available offset and returns its message, or ErrEmpty if there is none.
-// Pass an open log, or nil to let take open the log.
+// Take leases the next available offset and returns its message, or ErrEmpty if there is none. In a
+// plain topic that is the lowest available offset, and in a tracked topic the ledger chooses. Pass
+// an open log, or nil to let Take open the log.
 func (p *Partition) Take(log *segment.Log, clock *ScanClock, via event.Handout) (Message, error) {
 	policy := takePolicy{refillsLeft: maxRefills}
 	for {
@@ -84,8 +86,8 @@ func (t *takePolicy) beforeRetry(p *Partition, via event.Handout, retry takeRetr
 	return nil
 }
 
-// tryTake makes one attempt. It reserves an offset and then reads its record, never the other way
-// round (INF-09, INF-10). If it fails, it leaves no reservation behind (E4).
+// tryTake makes one attempt of Take. It reserves an offset and then reads its record, never the
+// other way round (INF-09, INF-10). If it fails, it leaves no reservation behind (E4).
 func (p *Partition) tryTake(
 	log *segment.Log, clock *ScanClock, via event.Handout, mayRefill bool,
 ) (Message, takeRetry, error) {
@@ -142,15 +144,16 @@ func (p *Partition) tryTake(
 	return Message{}, retryNever, err
 }
 
-// A read's size is not known in advance, and nothing accounts for its buffer. Partitions that have
-// delivered a message of largeMessage bytes therefore share largeReaders turns, so that a thousand
-// consumers cannot each have a megabyte in flight.
+// The size of a record is not known before it is read, and no memory budget covers the read buffer.
+// A thousand consumers could therefore each hold a megabyte at once. To prevent that, once a
+// partition has delivered a message of largeMessage bytes, its reads take one of largeReaders
+// locks, which the whole node shares.
 const (
 	largeMessage = 64 << 10
 	largeReaders = 16
 )
 
-// readTurns hands out the turns for large reads in rotation.
+// readTurns holds the locks that limit concurrent large reads. Readers pick them in rotation.
 type readTurns struct {
 	next  atomic.Uint32
 	turns [largeReaders]*env.Mutex
@@ -163,7 +166,8 @@ func (r *readTurns) init(sh *env.Env) {
 }
 
 // read returns a lease's record, or ErrLeaseExpired if the lease ends before the read starts. The
-// pump reads one message at a time for all topics, so it does not wait for a turn.
+// pump does not take a lock from readTurns: it reads only one message at a time, and waiting would
+// delay all topics.
 func (p *Partition) read(
 	log *segment.Log, lease inflight.Lease, via event.Handout,
 ) (rec segment.Record, err error) {
@@ -189,8 +193,9 @@ func (p *Partition) read(
 	return rec, err
 }
 
-// reserve leases the lowest available offset. Reading the high watermark before locking is safe
-// because it only grows. If mayRefill is set, it returns errRefill for a ledger that needs one.
+// reserve leases the next available offset. It reads the high watermark before it locks, which is
+// safe because the high watermark only grows. If mayRefill is set and the ledger needs a refill
+// first, it returns errRefill.
 func (p *Partition) reserve(
 	log *segment.Log, now env.Instant, via event.Handout, mayRefill bool,
 ) (lease inflight.Lease, err error) {
@@ -221,7 +226,8 @@ func (p *Partition) reserve(
 			}
 		})
 		if t := p.queue.tracker; t != nil && outcome == inflight.Reserved {
-			// The topic's visibility timeout may change before the message is offered.
+			// Record the lease's length now, because the topic's visibility timeout may change
+			// before the message is offered.
 			t.ledger.SetVisibility(lease.Offset, lease.Expiry.Sub(now))
 		}
 		if p.shared.listening() {
@@ -242,8 +248,8 @@ func (p *Partition) reserve(
 	return lease, nil
 }
 
-// emitReserve reports a reservation, or the cap that withheld one despite available records
-// (OBS-09).
+// emitReserve reports a reservation. If records were available but a cap prevented the reservation,
+// it reports that cap (OBS-09).
 func (p *Partition) emitReserve(
 	lease inflight.Lease, outcome inflight.Outcome, now env.Instant, hw, oldest int64,
 	via event.Handout,
@@ -297,8 +303,8 @@ func (p *Partition) handleReadError(lease inflight.Lease, err error) (settled bo
 		p.skip(lease, err)
 		return true
 	}
-	// A closed log is not a gap and an I/O error is not corruption, so release the reservation
-	// (LOG-13, LOG-17).
+	// The log was closed or had an I/O error. Neither shows that the record is gone or corrupt, so
+	// the offset must not be skipped. Release the reservation instead (LOG-13, LOG-17).
 	p.Release(lease, event.CauseReadFail)
 	return false
 }
@@ -352,7 +358,8 @@ func (p *Partition) skip(lease inflight.Lease, cause error) {
 	p.act(effect)
 }
 
-// settleTombstone settles an offset again whose ack the consumer state has lost (RCL-08).
+// settleTombstone settles an offset whose record is a tombstone. Only settled messages are
+// compacted, so the consumer state must have lost this message's ack (RCL-08).
 func (p *Partition) settleTombstone(lease inflight.Lease) {
 	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
 		if !p.Phase().HasFiles() {
@@ -375,10 +382,13 @@ func (p *Partition) Release(lease inflight.Lease, cause event.Cause) {
 	p.act(effect)
 }
 
-// releaseLocked is release for a caller that holds p.queue.mu, and acts on the effect.
+// releaseLocked is Release for a caller that holds p.queue.mu. The caller must pass the effect to
+// act.
 func (p *Partition) releaseLocked(lease inflight.Lease, cause event.Cause) inflight.Effect {
 	released, effect := p.queue.table.Release(lease.Offset, lease.Nonce)
-	if released && cause != event.CauseRelease { // no consumer has got it
+	// Unless the cause is CauseRelease, the message never reached a consumer, so it must not count
+	// against the limits of the topic or of its key.
+	if released && cause != event.CauseRelease {
 		p.queue.refund(lease)
 		if t := p.queue.tracker; t != nil {
 			t.ledger.Refund(lease.Offset)
@@ -450,7 +460,7 @@ func (p *Partition) OpenFilled(quick bool) error {
 	if err != nil || !p.tracked() {
 		return err
 	}
-	p.Sweep() // tracks a lease table that was already open
+	p.Sweep() // attaches a ledger if the topic became tracked while the lease table was open
 	if t := p.tracker(); t != nil {
 		_, err = t.refillAhead(quick)
 	}

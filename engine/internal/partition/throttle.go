@@ -15,10 +15,13 @@ import (
 	"narad/internal/minheap"
 )
 
-// Package permit keeps a topic's concurrency and rate. This file connects it to the partitions,
-// which tell it of their leases and ask it for each new one, and runs its rounds.
+// Package permit enforces a topic's limits on concurrency and rate. Every lease needs a permit from
+// the grantor, which is the node that serves partition 0. This file connects the topic's limiter to
+// its partitions, which report their leases to it and ask it before each new one. It also runs the
+// limiter's rounds, in which a node reports to the grantor and receives permits.
 //
-// A lease table counts for the topic of its holder, for the reason given at deliveryPaused.
+// A lease counts against the topic of the lease table's holder, for the reason given at
+// deliveryPaused.
 
 // Throttle applies the limits of one incarnation of a topic on this node.
 type Throttle struct {
@@ -40,8 +43,8 @@ func (sh *Shared) NewThrottle(topic Topic) *Throttle {
 	return t
 }
 
-// Follow applies a topic's settings, once it lists all its partitions. In a cluster it must also be
-// called for every new state of the metastore.
+// Follow applies a topic's settings. The topic must already list all its partitions. In a cluster
+// Follow must also be called for every new state of the metastore.
 func (t *Throttle) Follow(s *metastore.Topic) {
 	limits := routing.TopicLimits{Concurrency: int(s.Concurrency), Partitions: int(s.Partitions)}
 	if s.Rate.IsSet() {
@@ -121,7 +124,8 @@ func (t *Throttle) AwaitPermits() (again bool) {
 	}
 	e := t.shared.env
 	deadline := e.Now().Add(permit.MaxAwait)
-	// The round under way may have begun before the consume, and the next may only get a ticket.
+	// Three rounds may be needed: the current one may have begun before the consume, and the next
+	// may only obtain the ticket that a valid report needs (permit P3).
 	const maxRounds = 3
 	for rounds := 0; ; rounds++ {
 		t.mu.Lock()
@@ -201,8 +205,8 @@ func (q *queueState) refund(lease inflight.Lease) {
 	}
 }
 
-// refundUnread is refund for a lease without a message. A long stretch of such offsets would
-// otherwise be skipped only at the topic's rate.
+// refundUnread is refund for a lease whose offset turned out to have no readable message. Without
+// it, a long stretch of such offsets could be skipped only at the topic's rate limit.
 func (p *Partition) refundUnread(lease inflight.Lease) {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
@@ -242,8 +246,8 @@ func (p *Partition) limitReached() private.Limit {
 	return ""
 }
 
-// maxThrottleRounds bounds the rounds that run at once. It is high, because the round of a topic
-// whose grantor is silent takes a second, and must delay no other topic.
+// maxThrottleRounds bounds the rounds that run at once. It is high, because a round takes a second
+// if the topic's grantor does not respond, and must not delay the rounds of other topics.
 const maxThrottleRounds = 4096
 
 // alarms requests jobs at given times. Its task starts with the first alarm, so an engine without
@@ -302,7 +306,8 @@ func (a *alarms) popDue() (_ *task.Job, next env.Instant) {
 		if next = a.pending[0].Key; next > a.env.Now() {
 			return nil, next
 		}
-		// An alarm that an earlier one has replaced is void, because that round has set the next.
+		// Skip an alarm that an earlier one for the same job has superseded. The job has run since,
+		// and has set its next alarm itself.
 		if job := a.pending.Pop().Value; a.earliest[job] == next {
 			delete(a.earliest, job)
 			return job, next

@@ -19,12 +19,13 @@ import (
 // trackers runs the background work of all open ledgers. It starts with the first tracked
 // partition, so an engine with only plain topics has no task for it (RTY-01).
 //
-// Two loops find the work, and do no I/O. The timer expires leases, notices due messages and wakes
-// the pump. The ticker notices changes for the journals. Each kind of I/O has a pool, in which a
-// partition has one job, so neither a slow partition nor a slow kind of work holds up the others.
+// Two loops find the work, and do no I/O themselves. The timer expires leases, notices due messages
+// and wakes the pump. The ticker notices changes that must be written to the journals. Each kind of
+// I/O has its own pool of workers, and a partition has at most one job in each pool. So neither a
+// slow partition nor a slow kind of work holds up the others.
 //
-// A ledger without open messages rests: the loops leave it out until its partition is used again,
-// and they sleep while all ledgers rest.
+// A ledger without open messages is put to rest: the loops skip it until its partition is used
+// again. While all ledgers rest, the loops sleep.
 type trackers struct {
 	shared        *Shared
 	timer, ticker *env.Loop
@@ -37,8 +38,8 @@ type trackers struct {
 	opens, refills, spills, forwards, appends, syncs, checkpoints, commits *task.Pool
 
 	mu      sync.Mutex // guards the fields below; ordered after queueState.mu
-	open    []*tracker // replaced, never modified
-	awake   []*tracker // those in the loops' rounds; appended to or replaced
+	open    []*tracker // copied on write, because callers keep the slice
+	awake   []*tracker // those that the loops visit; only appended to or replaced
 	ready   bool       // the engine has recovered and is not closing
 	started bool
 	asleep  bool // the timer has found no ledger awake, and waits for one
@@ -53,7 +54,7 @@ type wantedLedger struct {
 const (
 	// timerInterval bounds how late a waiting consumer gets a message that has become due.
 	timerInterval = 100 * time.Millisecond
-	// ledgerBackoff is the pause after a failed spill or forward, and the limit of journalBackoff.
+	// ledgerBackoff is the wait after a failed spill or forward, and the limit of journalBackoff.
 	ledgerBackoff = time.Second
 	// A journal is late if a write takes lateTicks ticks, or a sync lateIntervals intervals. That
 	// is reported once per lateReportInterval.
@@ -66,8 +67,8 @@ func (s *trackers) init(sh *Shared) {
 	s.shared = sh
 	s.shareDedup()
 	s.timer, s.ticker = sh.env.NewLoop(), sh.env.NewLoop()
-	// The limits bound threads, open files and buffers. Jobs that only wait for the disk have the
-	// highest, because concurrent syncs share its flushes.
+	// The pool sizes bound threads, open files and buffers. Jobs that mostly wait for a sync get
+	// the largest pools, because concurrent syncs share the disk's flushes.
 	most := openfiles.Divide(sh.opts.OpenFiles).LedgerJobs
 	s.syncs = task.NewPool(sh.env, "ledger syncer", most)
 	s.checkpoints = task.NewPool(sh.env, "ledger checkpointer", most)
@@ -111,7 +112,7 @@ func (s *trackers) stop() {
 	s.update(func() { s.ready = false })
 	s.timer.Stop()
 	s.stalls.Stop()
-	for _, p := range s.pools() { // the journals last, since the others may take a while
+	for _, p := range s.pools() { // the journals' pools last, since the others may take a while
 		p.Stop()
 	}
 	s.ticker.Stop()
@@ -130,7 +131,7 @@ func (s *trackers) add(t *tracker) {
 		s.open = append(slices.Clip(s.open), t)
 		s.enlist(t)
 	})
-	s.dedupResized.Store(true) // the log may have a table already
+	s.dedupResized.Store(true) // the log may already have a deduplication table
 }
 
 // enlist includes t in the loops' rounds. It requires s.mu.
@@ -153,8 +154,8 @@ func (s *trackers) enlist(t *tracker) {
 	}
 }
 
-// rouse ends the rest of q's ledger, if it has one. Whatever may give a ledger work must call it.
-// It does not block, and may be called with or without q.mu.
+// rouse makes the loops visit q's ledger again, if it is resting. Any code that may give a ledger
+// work must call it. It does not block, and may be called with or without q.mu.
 func (q *queueState) rouse() {
 	t := q.resting.Load()
 	if t == nil {
@@ -178,10 +179,13 @@ func (t *tracker) restIfDone() {
 	if q.tracker != t || unfinished || !t.ledger.IsDrained(hw) {
 		return
 	}
-	// It starts again with the share of a new ledger.
+	// A resting ledger is left out when memory is divided, so give it the share of a new ledger to
+	// resume with.
 	t.ledger.SetShare(p.shared.trackers.firstShare())
 	q.resting.Store(t)
-	if p.highWatermark() != hw { // commits do not take q.mu, so this one may have seen no rest
+	// Commits do not take q.mu. One may have advanced the log and called rouse just before resting
+	// was set, and the ledger would then rest with work to do.
+	if p.highWatermark() != hw {
 		q.rouse()
 	}
 }
@@ -247,7 +251,8 @@ func (s *trackers) shareEntries(all []*tracker) []ledger.Share {
 	return ledger.Divide(demands, s.shared.opts.LedgerEntries)
 }
 
-// want has p's ledger opened in the background, if it is tracked and closed. It does not block.
+// want opens p's ledger in the background, if p is tracked and its ledger is closed. It does not
+// block.
 func (s *trackers) want(p *Partition) {
 	if !p.hasClosedLedger() {
 		return
@@ -321,7 +326,8 @@ func (t *tracker) tick(share ledger.Share) {
 	if cleanup {
 		t.checkpointJob.Request()
 	}
-	// A job that finds nothing left to do ends the failure.
+	// Also request a job that has been failing, even without work for it. Only a run of the job
+	// clears its failing state.
 	if spill || t.spillRetry.failing.Load() {
 		t.spillJob.Request()
 	}
@@ -364,14 +370,14 @@ func (w wantedLedger) open() {
 		return
 	}
 	if err := p.OpenFilled(false); err != nil {
-		_ = p.NoteOutcome(err) // records a refusal, and has the open repeated
+		_ = p.NoteOutcome(err) // records a refusal, which schedules a retry
 	} else if t := p.tracker(); t != nil {
 		t.refillJob.Request()
 	}
 }
 
-// leaveClosed makes the journal of a partition that needs no ledger durable, and reports whether
-// that worked.
+// leaveClosed is for a partition whose ledger need not be opened. It syncs a journal that a crash
+// has left behind, and reports whether that succeeded.
 func (p *Partition) leaveClosed() bool {
 	p.queue.openMu.Lock()
 	defer p.queue.openMu.Unlock()
@@ -449,8 +455,10 @@ func (s *trackers) requestWrites() env.Instant {
 // concurrently.
 type retryState struct {
 	failing atomic.Bool
-	since   env.Instant  // when failing was last set
-	at      atomic.Int64 // an env.Instant, or 0 if there is no pause; the clock may read less
+	since   env.Instant // when failing was last set
+	// at is the env.Instant of the next attempt, or 0 if there is no backoff. due tests for 0
+	// explicitly, because an Instant can be negative.
+	at atomic.Int64
 }
 
 // due reports whether the work may be attempted now.
@@ -468,7 +476,7 @@ func (r *retryState) postpone(t *tracker, d time.Duration) {
 func (r *retryState) note(t *tracker, op event.LedgerOp, err error) {
 	sh := t.p.shared
 	if err == nil {
-		r.at.Store(0) // a flush does not wait for the pause
+		r.at.Store(0) // a flush ignores the backoff, so an attempt can succeed during it
 	}
 	if vfs.IsNoSpace(err) {
 		sh.space.RequestRoom()
