@@ -14,22 +14,32 @@ import (
 	"narad/sim/model"
 )
 
-// Children checks INV-33 for one topic's children. It reads the parent's and children's records
-// from the disks, and verifies fan-out events against them.
+// This file checks fan-out, which copies a parent topic's records to its children (INV-33). While a
+// child is attached, it must get every record that the parent stores: once, unchanged, in order,
+// and not before the link's delay has passed.
+//
+// The checker reads the records of both topics from the disks (see cluster_copies.go). Each new
+// record of the parent is owed to every attached child, and each new record of a child must match
+// one in the parent. A cursor, which is fan-out's position in a parent partition, may pass only
+// records that the child has. At the end, Children.Pending reports what is still owed.
+
+// Children checks the fan-out from one topic to its children in the same cluster.
 type Children struct {
 	nodes     *Nodes
 	parent    string
-	links     []*link // includes detached links
-	children  map[string]*childShadow
+	links     []*link                 // includes detached links
+	children  map[string]*childShadow // the parent offset that each stream has stored last
 	last      map[stream]uint64
 	visibleAt map[*Copy]env.Instant // true time at which each parent record became visible
-	stampedAt map[*Copy]env.Instant // and, no later than that, at which it got its commit time
-	// A promoted copy may repeat records. A dead node may deliver old messages after an attach.
+	stampedAt map[*Copy]env.Instant // a true time at or before which it got its timestamp
+	// promoted is set once the copy of a parent partition has been promoted, which may repeat
+	// records. died is set once a node has been marked dead: it may return with messages that it
+	// accepted before an attach, and store them after it.
 	promoted, died bool
 	moved          bool // a parent partition has moved, or its volume was replaced
 }
 
-// link is the ground truth for one fan-out link, from attach to detach.
+// link is the shadow of one fan-out link, from attach to detach.
 type link struct {
 	metastore.Link
 	asked env.Instant // at or before the attach request
@@ -38,9 +48,9 @@ type link struct {
 	sent  map[*Copy]bool
 }
 
-// childShadow is the ground truth for one child name.
+// childShadow is the shadow of one child name, which may be attached several times.
 type childShadow struct {
-	asked  env.Instant     // oldest attach that may still succeed, or Forever
+	asked  env.Instant     // when the oldest attach that may still succeed was sent, or Forever
 	closed bool            // every node knows that it is detached
 	copies map[int][]*Copy // by message
 	again  map[int]bool    // messages that a former owner re-ingests
@@ -101,7 +111,8 @@ func (c *Children) link(epoch string) *link {
 	return nil
 }
 
-// committed follows a metastore change: links that begin or end, and events that permit repeats.
+// committed follows a change in the metastore. It notes the links that begin or end, and the
+// promotions, moves and deaths that later checks accept as causes.
 func (c *Children) committed(_, state *metastore.State) {
 	for _, l := range c.links {
 		now, _ := state.Link(c.parent, l.Child)
@@ -218,8 +229,9 @@ func (c *Children) see(n *Node, e any) {
 			}
 		}
 	case fanout.Dropped: // FAN-06
-		// Once DeleteAcked is off, a new cursor cannot tell what it removed from what has expired.
-		// RCL-03 has checked that no child was owed those records.
+		// A cursor may skip only records that the parent has removed. Those may also have been
+		// removed as acked, before DeleteAcked was turned off: a new cursor cannot tell them from
+		// expired ones. seeReclaimed has checked that no child was owed them (RCL-03).
 		p := n.cycle.all[homeAt(v.Parent)]
 		if p == nil || v.Below > max(p.ages.highest, min(p.ages.reclaimed, p.ages.keptFrom)) {
 			c.fail("%s skipped offsets %d to %d of %v, which still exist",
@@ -240,7 +252,8 @@ func recordsAt(n *Node, c fanout.Cursor, from, below int64) []*Copy {
 // clockSlackMs allows for the rounding of commit times, and of the difference between two clocks.
 const clockSlackMs = 2
 
-// sending checks that a record is neither early (FAN-08, TIM-03) nor older than its link.
+// sending checks a record that fan-out is about to send to a child. The link's delay must have
+// passed (FAN-08, TIM-03), and the message must not have been accepted before the attach.
 func (c *Children) sending(n *Node, l *link, k *Copy) {
 	if l.sent[k] && c.has(l, k) {
 		c.nodes.Goal("INV-33 sent again")
@@ -248,14 +261,15 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 	l.sent[k] = true
 	if l.DelayMs > 0 {
 		c.nodes.Goal("INV-33 delayed")
-		// A moved record was timestamped by another node's clock. Clocks may also run slightly
-		// fast.
+		// The delay must have passed on the sender's wall clock. After a move, the timestamp is
+		// from another node's clock, so true time is accepted instead, less 1% for a fast clock.
 		waited := c.moved && c.nodes.now().Sub(c.visibleAt[k]).Milliseconds() >= l.DelayMs*99/100
 		age := n.Machine.Wall().UnixMilli() - k.Record.CommittedMs
 		if age <= l.DelayMs && !waited {
 			c.fail("%v was sent to %s after %d ms, but the delay is %d ms", k, l.Child, age, l.DelayMs)
 		}
-		// A new owner whose clock is ahead must not end the delay early either.
+		// The delay must also have passed in true time. Otherwise a new owner whose wall clock is
+		// ahead could end it early.
 		age = c.nodes.now().Sub(c.stampedAt[k]).Milliseconds()
 		earlyMs := l.DelayMs*99/100 - clockSlackMs - age
 		forward := time.Duration(n.time().Forward - c.nodes.Messages.list[k.Message].forwardBefore)
@@ -265,7 +279,8 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 		}
 	}
 
-	// Only a message with a single, certain history proves anything about the attach.
+	// A message that was retried, stored twice or accepted provisionally may rightly be stored
+	// after the attach, so only the others are checked.
 	e := &c.nodes.Messages.list[k.Message]
 	plain := e.attempts == 1 && len(e.stored) == 1 && e.receipt != nil && e.receipt.sure &&
 		!e.receipt.node.destroyed
@@ -313,7 +328,7 @@ func (c *Children) CaughtUp(epoch string, parent metastore.Topic, asked env.Inst
 	}
 	for _, k := range l.owed {
 		lacks := c.nodes.AcceptedBefore(k.Message, parent, asked) && !c.has(l, k)
-		// A dead node is not waited for.
+		// The engine does not wait for messages that are still in a dead node's WAL.
 		if lacks && !c.nodes.Waive(IncompleteChild, memberDead.If(c.died)) {
 			c.fail("child %s is said to have caught up, but lacks %v", l.Child, k)
 		}

@@ -16,15 +16,21 @@ import (
 	"narad/sim"
 )
 
+// This file defines Nodes, the checker of a whole cluster, and passes it the events of all nodes
+// and every change that the metastore commits. The checks themselves are in the files cluster_*.go.
+//
+// The checker sees each change at the instant of its commit, and so knows more than any node, whose
+// replica of the metastore may lag behind. In these files "replica" means that replica.
+
 // Nodes checks the invariants that span nodes. Each volume in the cluster has a [Node] for its
-// local invariants. The committed metastore state is the ground truth for topics and owners, and
-// the disks are the ground truth for stored messages.
+// local invariants. Nodes takes the topics and their owners from the committed state of the
+// metastore, and the stored messages from the disks. It does not rely on any node's view of either.
 type Nodes struct {
 	World    *sim.World
 	Messages *Messages
-	// Prompt is set if every disk stall, slow link and delayed task is announced with
-	// [Nodes.Fault]. Only then can the checks enforce time bounds and require a cause for each
-	// error.
+	// Prompt is set if nothing is slow at random: the workload announces every disk stall, slow
+	// link and delayed task with [Nodes.Fault]. Only then can the checks enforce time bounds and
+	// require a cause for each error. Otherwise the cause [Delays] applies at all times.
 	Prompt bool
 	// ClientAcks is the largest ack batch of a client, if that may exceed maxAckBatch.
 	ClientAcks int
@@ -42,25 +48,26 @@ type Nodes struct {
 	all          []*Node // includes destroyed volumes
 	observers    []Observer
 	term         uint64      // as DeadMarks last saw it
-	termSeenAt   env.Instant // when it first did
+	termSeenAt   env.Instant // when DeadMarks first saw that term
 	state        *metastore.State
 	moves        []metastore.Move // the moves in state
 	incarnations map[topicKey]*topicIncarnation
 	names        map[string]*nameShadow
-	homes        map[incKey]*home
-	origins      map[record.Origin][]*Copy
-	reroutes     map[attempt]bool
-	redirects    map[attempt]bool
-	attempts     map[attempt]Cause // what would permit a second copy
+	homes        map[incKey]*home          // each partition, across its owners
+	origins      map[record.Origin][]*Copy // the copies of each WAL record
+	reroutes     map[attempt]bool          // the records that were rerouted to a partition
+	redirects    map[attempt]bool          // the records that went to their topic's successor
+	attempts     map[attempt]Cause         // what would permit a second copy
 	leases       map[base.Nonce]*grant
 	newest       map[keyOfTopic]*Copy // per key, the stored message that was sent last
 	faults       []*fault
 	requesters   map[string]*requester
 	owedShare    map[string]bool // by member
-	// freezes holds, for each frozen partition, when it froze or its source last heard from the
-	// target.
+	// freezes holds, for each partition that a move has frozen, when it froze or when its source
+	// last heard from the target.
 	freezes map[metastore.PartitionEpoch]env.Instant
-	// unwanted holds, for each move that the planner must cancel, since when it has had to.
+	// unwanted holds, for each move whose target is leaving the cluster, since when that has been
+	// so.
 	unwanted map[metastore.PartitionEpoch]env.Instant
 	// orphaned holds, for each move whose source has been marked dead, when that first happened.
 	orphaned map[metastore.PartitionEpoch]env.Instant
@@ -186,7 +193,7 @@ func (c *Nodes) emit(n *Node, v any) {
 	}
 }
 
-// down handles a crash or stop. c is nil in single-node mode.
+// crashed tells the observers that a node's process has crashed. c is nil in single-node mode.
 func (c *Nodes) crashed(n *Node) {
 	if c == nil {
 		return

@@ -15,8 +15,14 @@ import (
 	"narad/sim/model"
 )
 
-// In a cluster, one node may accept a message and another store it. These checks therefore read
-// each record from its owner's disk and verify the dispatchers' reports against it.
+// This file checks that every record in a cluster's partitions has a reason to be there (INV-01,
+// INV-15), and that a record which a dispatcher considers stored really is (INV-03).
+//
+// One node may accept a message and another store it, so no single node's events tell the whole
+// story. The checker therefore reads each record from its owner's disk as soon as it is visible. A
+// record carries its origin, which is the WAL that accepted it and its sequence number there. Two
+// records with the same origin are duplicates, and need a cause. Single nodes use the same code to
+// read their records, in simulations with tracked topics.
 
 // Copy is a record in a partition. It keeps its identity when the partition moves.
 type Copy struct {
@@ -28,12 +34,13 @@ type Copy struct {
 	Message     int   // ID in [Messages], or -1 if the payload has none
 	Node        *Node // the volume that currently holds it
 	Acked       bool  // an owner has accepted an ack
-	// Behind is set if a promotion left the record behind. Its node re-ingests it on returning.
+	// Behind is set if a promotion left the record behind on the former owner, which re-ingests it
+	// when it returns. See cluster_owners.go.
 	Behind   bool
 	Redriven bool // it has returned from a dead-letter topic
 
 	since  uint64 // Assignment.Since of the owner that stored it
-	hashed bool
+	hashed bool   // it has a hash for deduplication
 	idempotence
 }
 
@@ -71,7 +78,8 @@ func (c *Nodes) seeStored(n *Node, v engine.Event) {
 			if v.To != v.Home {
 				c.reroutes[attempt{origin, homeAt(v.To)}] = true
 			}
-			// A redirected record is still one when it is rerouted within the successor.
+			// A record that was redirected to its topic's successor still counts as redirected when
+			// it is then rerouted to another partition of that successor.
 			if c.redirects[attempt{origin, homeAt(v.Home)}] {
 				c.redirects[attempt{origin, homeAt(v.To)}] = true
 			}
@@ -95,8 +103,8 @@ func (n *Node) readLog(v event.Log) {
 	}
 }
 
-// readCopies reads the records below next that the checker has not seen yet. They are in length
-// bytes from a position in their file, or in the wholeFile.
+// readCopies reads the records below the offset next that the checker has not seen yet. It looks in
+// length bytes from the position at of their segment, or in all of it if length is wholeFile.
 func (n *Node) readCopies(p *partition, next, at, length int64) {
 	for int64(len(p.records)) < next && !p.gone {
 		have := len(p.records)
@@ -132,7 +140,7 @@ func (n *Node) readFrames(p *partition, b []byte, next int64) {
 	for {
 		frame, size, err := record.ParseFrame(b)
 		if err != nil && len(b) > 0 && len(p.rotten) > 0 {
-			b = b[1:] // the frames behind a rotten one are intact, and the engine serves them
+			b = b[1:] // search for the next frame: those after a corrupt one are still served
 			continue
 		}
 		if err != nil {
@@ -201,8 +209,9 @@ func (c *Nodes) stored(p *partition, k *Copy) {
 	}
 }
 
-// causeOf checks that a copy has a cause (INV-15, WAL-20, DEL-11). A record's first copy requires a
-// produce. Any other requires a reroute, or that the partition lost the first.
+// causeOf checks that a new copy has a cause (INV-15, WAL-20, DEL-11), and is in the right
+// partition and incarnation (INV-01). The first copy of a WAL record requires a produce. Any other
+// requires a reroute, a redirect to the topic's successor, or that the partition lost the first.
 func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 	rerouted := c.wasRerouted(k)
 	for _, twin := range c.origins[k.Origin] {
@@ -223,18 +232,20 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 		}
 	}
 
-	// Each WAL record needs a produce, a reingestion or a hop to another topic.
+	// Each WAL record of the message needs its own produce, re-ingestion, dead letter or redrive.
 	records := map[record.Origin]bool{k.Origin: true}
 	for _, other := range e.stored {
 		records[other.Origin] = true
 	}
-	pinned := e.attempts == 1 && e.receipt != nil && e.receipt.sure // to one incarnation
+	// A message that was accepted once, under a valid membership lease, must be in that
+	// incarnation.
+	pinned := e.attempts == 1 && e.receipt != nil && e.receipt.sure
 	switch {
 	case len(records) > e.attempts+e.again+len(e.tracked.hops):
 		return model.Violate("INV-15",
 			"message %d was produced %d times and accepted as %d records",
 			k.Message, e.attempts, len(records))
-	case e.again > 0: // it keeps the partition of its old copy
+	case e.again > 0: // a re-ingested message keeps the partition of its old copy
 	case k.Redriven || k.Key.Topic != e.topic:
 	case !rerouted && !e.address.leadsTo(k.Key.Partition):
 		return model.Violate("INV-01",
@@ -266,7 +277,8 @@ func (c *Nodes) Exists(k *Copy) bool {
 // Expired reports whether retention has removed the record.
 func (c *Nodes) Expired(k *Copy) bool { return k.Offset < c.shadow(k.home()).ages.highest }
 
-// overtakes counts a message stored after a later one with the same key (INV-34, ORD-06, ORD-07).
+// overtakes counts a goal if a message is stored after a later one with the same key, which is
+// allowed (INV-34, ORD-06, ORD-07).
 func (c *Nodes) overtakes(k *Copy, e *message) {
 	key := keyOfTopic{e.topic, string(e.address.Key)}
 	later := c.newest[key]

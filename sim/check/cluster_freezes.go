@@ -12,13 +12,18 @@ import (
 	"narad/sim/model"
 )
 
-// A partition that stays frozen loses nothing, and thaws once the faults have healed, so only a
-// bound on the freeze itself shows it.
+// This file checks that a move does not keep its partition frozen for long (INV-30, Q-155).
+//
+// Near the end of a move, the source freezes the partition so that the target can copy the rest. If
+// the target then goes silent, the source must abort the move and serve again. No other check would
+// notice if it did not: a frozen partition loses nothing, and the move completes once the faults
+// have healed. So the duration of the freeze is checked directly.
 
 const (
 	// sealTimeout is how long a frozen source waits for a request from its target.
 	sealTimeout = 5 * time.Second
-	// abortTime covers the source's poll and one proposal that no other change overtakes.
+	// abortTime is how long the abort may then take. The source has to notice the timeout at its
+	// next poll, and get one proposal committed that no other change overtakes.
 	abortTime = 1500 * time.Millisecond
 )
 
@@ -35,7 +40,8 @@ func (c *Nodes) seeFreeze(v engine.Event) {
 	}
 }
 
-// noteTarget lets a target's request restart the timeouts of all its moves from this node.
+// noteTarget wraps the handler of a request that the target of a move sends to its source. Such a
+// request restarts the timeouts of all frozen moves from this node to that target.
 func (n *Node) noteTarget(serve rpc.Handler) rpc.Handler {
 	return func(r *rpc.Request) (wire.Message, error) {
 		c := n.cluster

@@ -9,8 +9,14 @@ import (
 	"narad/sim/model"
 )
 
-// Every error, lost lease and missing token needs a cause: a fault that the simulator injected into
-// the very nodes involved, or into the link between them. This file keeps the record of faults.
+// This file keeps the record of faults in a cluster. It also checks that a member is marked dead
+// when it has been silent for 30 s, and never sooner (AVL-09).
+//
+// In a cluster, requests may fail, leases may be lost and tokens may be missing, but only for a
+// cause. If any fault anywhere counted as that cause, a fault of one node would hide the bugs of
+// all others. A check therefore names the nodes that were involved, and Nodes.Cause looks only for
+// a fault of those nodes or of the links between them. Moves and changes of membership count as
+// faults of the nodes that they affect.
 
 const (
 	// aftermath is how long a fault's effects may last after it ends, for reconnects, elections and
@@ -53,8 +59,9 @@ func (c *Nodes) LinkFault(cause Cause, node, peer string) (end func()) {
 	}
 }
 
-// Interruption returns why the node's own work may have been held up since the given time: a pause,
-// a restart or random delays. Announced faults of its links and its disk do not count.
+// Interruption returns why the node's own work may have been held up since the given time: a
+// process pause, a restart or random delays. Announced faults of its links and its disk do not
+// count.
 func (n *Node) Interruption(since env.Instant) Cause {
 	switch {
 	case n.pausedUntil > since:
@@ -65,12 +72,14 @@ func (n *Node) Interruption(since env.Instant) Cause {
 	return Delays.If(!n.cluster.Prompt)
 }
 
+// up reports whether the node has been serving, without a process pause, since the given time.
 func (n *Node) up(since env.Instant) bool {
 	return n.serving && !n.closing && max(n.booted, n.pausedUntil) <= since
 }
 
-// unresponsive returns why the node may not have been responsive at some point since the given
-// time.
+// unresponsive returns why the node may have failed to answer its peers at some point since the
+// given time, or "". A process pause or a restart counts until its aftermath is over. The node's
+// first start counts for only a second.
 func (n *Node) unresponsive(since env.Instant) Cause {
 	before := since.Add(-aftermath)
 	switch {
@@ -135,7 +144,7 @@ func (c *Nodes) causeExcept(ignored Cause, since env.Instant, nodes ...*Node) Ca
 		}
 	}
 
-	var planned Cause // reported only if there is no real fault
+	var planned Cause // a move or a membership change; returned only if there is no real fault
 	for _, f := range c.faults {
 		onPath := involved(f.node) && (f.peer == "" || involved(f.peer))
 		switch {
@@ -172,7 +181,8 @@ func (c *Nodes) causeExcept(ignored Cause, since env.Instant, nodes ...*Node) Ca
 	return planned
 }
 
-// CauseOrLag is like Cause, for exchanges that also need the nodes to agree on the metadata.
+// CauseOrLag is like Cause, for exchanges that also need the nodes to agree on the metadata. A
+// replica of the metastore that may have been behind is then a cause too.
 func (c *Nodes) CauseOrLag(since env.Instant, nodes ...*Node) Cause {
 	if cause := c.Cause(since, nodes...); cause != "" {
 		return cause
@@ -213,6 +223,9 @@ func (c *Nodes) lag(since env.Instant, nodes []*Node) Cause {
 }
 
 // Responds notes that the node is responding to a request. Call it from the node's process.
+//
+// A node holds a membership lease while the leader acknowledges its heartbeats. Without one, its
+// metadata may be out of date, so the time of such a response is kept for [Nodes.LeaseExpiry].
 func (n *Node) Responds() {
 	if n.cluster != nil && !n.node.MembershipValid() {
 		n.unsureAt = n.World.Now()
@@ -285,6 +298,8 @@ func (c *Nodes) followMembers(before *metastore.State) {
 	}
 }
 
+// markedDead checks a new dead mark. The member must have been silent for deadAfter, its membership
+// lease must have expired, and a fault must explain the silence.
 func (c *Nodes) markedDead(n *Node) {
 	n.checked[deadMarkCheck]++
 	c.Goal("a member was marked dead")
@@ -302,8 +317,8 @@ func (c *Nodes) markedDead(n *Node) {
 	}
 }
 
-// DeadMarks checks that a member is marked dead if it has been silent for long enough, and the
-// leader could have done so for a while (AVL-09). Call it every few seconds.
+// DeadMarks checks the converse of markedDead: a member that has been silent for long enough must
+// be marked dead, once a healthy leader has had time to do so (AVL-09). Call it every few seconds.
 func (c *Nodes) DeadMarks() {
 	now := c.now()
 	if term := c.Term(); term != c.term {
@@ -328,7 +343,7 @@ func (c *Nodes) DeadMarks() {
 // a majority of the voters. Moves, and faults of the other nodes, are no reason to wait.
 func (c *Nodes) canMarkDead(since env.Instant) bool {
 	leader := c.named(c.StableLeader(since))
-	handedOver := c.termSeenAt > since // each term times the silence afresh
+	handedOver := c.termSeenAt > since // each new term counts the silence from zero
 	if leader == nil || handedOver || !c.Prompt {
 		return false
 	}

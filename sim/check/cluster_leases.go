@@ -13,6 +13,14 @@ import (
 	"narad/sim/model"
 )
 
+// This file follows each lease from the owner that grants it to the node that returns it to a
+// client, which may be another one.
+//
+// A lease that is dropped on the way loses no message, but hides one until the visibility timeout.
+// So every lease must reach a client or be released, unless a fault came between the two nodes
+// (INV-18). The file also checks that a delivery is the record stored at its offset (INV-01), and
+// the size of the batches in which nodes forward acks (INV-27).
+
 // grant is a lease granted by an owner.
 type grant struct {
 	node     *Node
@@ -24,8 +32,9 @@ type grant struct {
 	back     bool    // released by a node rather than a client
 }
 
-// granted registers a new lease. If the previous lease expired, a consume must have returned it, or
-// a fault must have lost it between nodes (INV-18, CON-38, CON-46). Replica lag cannot.
+// granted registers a new lease. If the offset's previous lease expired, a consume must have
+// returned that lease to a client, or a fault must explain its loss between the nodes (INV-18,
+// CON-38, CON-46). A lagging replica of the metastore is no such fault.
 func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Ending) {
 	history := p.copyOf(l.Offset)
 	last := history.grant
@@ -43,7 +52,9 @@ func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Endin
 	c.leases[l.Nonce] = history.grant
 }
 
-// givenBack reports whether a nack came from a node, which is the case if no client has the handle.
+// givenBack reports whether a lease was released by a node, and if so records that. The owner sees
+// the same nack from a node as from a client, but no client can send one before a consume has
+// returned the lease.
 func (c *Nodes) givenBack(nonce base.Nonce) bool {
 	g := c.leases[nonce]
 	if g == nil || g.returned {
@@ -92,7 +103,8 @@ func (c *Nodes) Holds(id int, d *engine.Delivery) error {
 }
 
 // Replayed checks the response to a replay that was sent at the true time asked. It must be the
-// record at its offset, in an incarnation that no client knew to be removed by then (INV-01).
+// record at its offset. It must not come from an incarnation whose delete or purge had already been
+// confirmed to a client when the replay was sent (INV-01).
 func (c *Nodes) Replayed(id int, d *engine.Delivery, asked env.Instant) error {
 	source := c.replayedFrom(&c.Messages.list[id], d)
 	switch {

@@ -12,7 +12,17 @@ import (
 	"narad/sim/model"
 )
 
-// receipt describes the latest 202 for a message.
+// This file checks that a cluster loses no accepted message (INV-02).
+//
+// Each 202 obliges one incarnation of the topic to deliver the message. The drain waits until every
+// such message is acked, or its loss has one of the causes in lossCause. If a message stays
+// missing, the drain times out and reports the text from Nodes.lost.
+//
+// A node without a valid membership lease may not know that a topic was purged, or deleted and
+// created again. A message that it accepts is provisional: if the incarnation turns out to have
+// ended, the message must go to the successor.
+
+// receipt describes the latest 202 for a message. It has nothing to do with a receipt handle.
 type receipt struct {
 	event.Accepted
 	node *Node
@@ -24,7 +34,7 @@ type receipt struct {
 type Sending struct {
 	node      *Node
 	at        env.Instant
-	announced *topicIncarnation
+	announced *topicIncarnation // the newest incarnation that a client had been told of by then
 }
 
 // Sending records the start of a produce. Call it from the node's process.
@@ -32,10 +42,11 @@ func (n *Node) Sending(topic string) Sending {
 	return Sending{n, n.World.Now(), n.cluster.name(topic).announced}
 }
 
-// Accepted records a 202 at the instant it is sent, before [Node.AcceptedAs]. sure means that the
-// node's membership lease was valid, in which case it must not accept a message for a topic whose
-// deletion was acknowledged. Otherwise the message is provisional and must reach the topic's
-// successor.
+// Accepted records a 202. Call it at the instant of the response, before [Node.AcceptedAs].
+//
+// sure means that the node's membership lease was valid. The node must then not accept a message
+// for an incarnation whose removal had already been confirmed to a client. Otherwise the message is
+// provisional, and is owed to the newest incarnation that a client had been told of.
 func (s Sending) Accepted(ids []int, sure bool) {
 	n := s.node
 	for i, v := range n.accepted[len(n.accepted)-len(ids):] {
@@ -92,7 +103,7 @@ func (c *Nodes) lossCause(e *message) Cause {
 }
 
 // copiesIn returns a message's copies in the incarnation that it is owed to. A copy in an earlier
-// one neither discharges the 202 nor explains a loss.
+// incarnation does not keep the promise of the 202, so the loss of that copy explains nothing.
 func copiesIn(owed base.Incarnation, copies []*Copy) []*Copy {
 	return slices.DeleteFunc(slices.Clone(copies), func(k *Copy) bool { return k.Incarnation != owed })
 }

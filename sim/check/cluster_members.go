@@ -9,10 +9,15 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks two rules about moves whose members change. A move to a member that is leaving
+// the cluster must be cancelled promptly (MOV-16). And if a move's source dies, the target's
+// incomplete copy may be promoted to be the partition only after two minutes (MOV-10).
+
 // cancelWithin is how long a healthy leader may take to cancel a move: two rounds of its planner,
 // and the lag of its replica.
 const cancelWithin = 3 * time.Second
 
+// promoteAfter is how long a move's source must have been marked dead before a promotion.
 const promoteAfter = 2 * time.Minute
 
 // followTargets notes since when each move has had a live source and a target that is leaving.
@@ -52,8 +57,8 @@ func (c *Nodes) UnwantedMoves() {
 	}
 }
 
-// followPromotions checks that a copy is promoted only after its source has been marked dead for
-// two minutes of the move (MOV-10, TIM-08).
+// followPromotions checks that a copy is promoted only when two minutes have passed since the move
+// first had a source that was marked dead (MOV-10, TIM-08).
 func (c *Nodes) followPromotions(before *metastore.State) {
 	for _, m := range before.Moves() {
 		a, _ := c.state.Assignment(m.PartitionEpoch)

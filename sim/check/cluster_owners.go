@@ -17,14 +17,27 @@ import (
 	"narad/sim/model"
 )
 
-// A partition has one shadow per owner. The next owner's shadow is created the instant the
-// metastore assigns it, so that the per-node checks hold across moves (INV-30).
+// This file checks that a partition has one owner at a time, and that a change of owner loses
+// nothing that it must keep (INV-30).
+//
+// In a move, a target node copies the partition from its owner, the source. The move ends in one of
+// two ways:
+//
+//   - In a handover, the source stops serving and the target receives everything. The metastore's
+//     switch to the new owner is called the flip.
+//   - In a promotion, the source has died, and the target's incomplete copy becomes the partition.
+//     The records that the copy lacks are left behind. If the source returns, it re-ingests them:
+//     it puts the unacked ones through its WAL again, and they get new offsets.
+//
+// A partition has one shadow per owner. The next owner's shadow is derived from the previous one at
+// the instant when the metastore commits the change. The checks of a single node thus go on at the
+// new owner, and notice if a record or an ack has not arrived.
 
-// home is the ground truth for one partition across its owners.
+// home is what the checker knows about one partition across all its owners.
 type home struct {
 	metastore.Assignment
 	successors map[uint64]*partition // shadows of later owners, by Assignment.Since
-	ever       map[int64][]*Copy     // by offset; a successor may reuse an offset
+	ever       map[int64][]*Copy     // all records of each offset, which a later owner may reuse
 }
 
 // ownership is the part of a partition's shadow that only a cluster needs.
@@ -33,11 +46,11 @@ type ownership struct {
 	since       uint64      // Assignment.Since of this owner
 	hereIn      int         // the run in which it last arrived
 	givenBackAt env.Instant // when a peer last released a lease
-	hadTarget   bool        // a move has begun at some time
+	hadTarget   bool        // a move has begun at some time, so its files may be left
 	moving      bool        // a move has begun, and this owner may not know that it was aborted
 	left        bool        // the metastore names a later owner
-	ownState    bool        // this owner has primed the consumer state
-	flipped     bool        // the next owner has received everything
+	ownState    bool        // this owner's committer has primed the consumer state
+	flipped     bool        // the move ended in a handover, so the next owner has everything
 }
 
 // shadow returns a partition's shadow at its current owner.
@@ -109,8 +122,9 @@ func (p *partition) beginMove() {
 	p.moving = true
 }
 
-// resumed notes that the owner has begun to serve a partition in an epoch. If that is the current
-// one and has no target, an aborted move permits nothing any more.
+// resumed notes that the owner has begun to serve a partition in an epoch. If that epoch is the
+// current one and has no move, the owner knows that any earlier move was aborted. From then on it
+// must grant leases again; see serves.
 func (n *Node) resumed(p *partition, epoch uint64) {
 	h := n.cluster.homes[incKey{p.key, p.topic.ID}]
 	if p.moving && h.Epoch == epoch && h.Target == "" {
@@ -178,8 +192,9 @@ func (n *Node) arrived(v event.PartitionArrived) {
 	n.resumed(p, v.Epoch)
 }
 
-// checkCopyDurable checks that a power loss could not take anything from a copy that has become the
-// partition, because its source no longer keeps it (INV-30). An index can be rebuilt.
+// checkCopyDurable checks the files that a move has copied, at the moment when they become the
+// partition. They must be durable, because the source no longer keeps them (INV-30). Index files
+// are exempt, because they can be rebuilt.
 func (n *Node) checkCopyDurable(p *partition) {
 	for _, name := range n.list(p.directory()) {
 		if ext := path.Ext(name); ext == logSuffix || ext == ".run" || name == ledger.JournalName {
@@ -188,11 +203,12 @@ func (n *Node) checkCopyDurable(p *partition) {
 	}
 }
 
-// ReplacesManifest checks an incoming copy whose new manifest is about to get the given path. A
-// power loss may keep that name, so it must not take any record that the manifest lists. The copy
-// could no longer be promoted (MOV-10).
+// ReplacesManifest checks a move's target, which is about to rename a new manifest to the given
+// path. The manifest lists the files that have been copied so far, and their sizes. All of that
+// must be durable first. Otherwise a power loss could keep the manifest but lose data that it
+// lists, and the copy could no longer be promoted (MOV-10).
 func (n *Node) ReplacesManifest(file string) {
-	const header = 12 // of a state file
+	const header = 12 // the size of the header before a state file's JSON
 	dir := path.Dir(file)
 	b := make([]byte, 1<<16)
 	b = b[:n.peek(file+".tmp", header, b)]
@@ -210,7 +226,7 @@ func (n *Node) serves(p *partition) bool {
 	if n.cluster == nil {
 		return !p.refused
 	}
-	// A move's source grants no leases while it cannot reach the leader.
+	// The source of a move is exempt, because it grants no leases while it cannot reach the leader.
 	return !p.refused && !p.left && p.hereIn == n.run && !p.moving
 }
 
@@ -240,7 +256,8 @@ func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 		if _, is := v.Event.(segment.Committed); !is {
 			return
 		}
-		// A promotion has no handover, so the owner that it left behind may still commit.
+		// A promotion has no handover, so the former owner may not know of it, and may still
+		// commit.
 		if p.flipped || (!p.left && !c.owns(n, p)) {
 			n.failPart(p, model.Violate("INV-30",
 				"records were committed although another volume owns the partition"))
@@ -261,7 +278,8 @@ func (n *Node) reingests(v move.Reingesting) {
 	for i, m := range v.Messages {
 		id, err := MessageID(m.Payload)
 		for _, k := range n.cluster.homes[at].ever[v.Offsets[i]] {
-			// It was handed over and then lost with the new owner's volume.
+			// The record was handed over, and then lost with the new owner's volume. So the former
+			// owner is right to re-ingest it.
 			if k.Message == id && k.Node.destroyed {
 				k.Behind = true
 			}

@@ -6,8 +6,12 @@ import (
 	"narad/internal/metastore"
 )
 
-// followShares tracks the members that have joined, come back to life or stopped draining, until
-// they have their share of the partitions.
+// This file checks that the cluster rebalances. A member that is new, or can take partitions again,
+// must get its share of them; the metastore calls that filling. There is no deadline of its own:
+// the drain does not end while a member is still waiting (see Nodes.Pending).
+
+// followShares tracks the members that have joined, have returned from being marked dead, or whose
+// decommission was cancelled, until they have their share of the partitions.
 func (c *Nodes) followShares(before *metastore.State) {
 	for _, m := range c.state.Members() {
 		if was, found := before.Member(m.ID); !found || !was.Receives() {
@@ -19,15 +23,17 @@ func (c *Nodes) followShares(before *metastore.State) {
 	}
 }
 
-// endsFill reports whether an operator is aborting a move to the member, which ends its fill. The
-// planner only ends a fill when no move is inbound.
+// endsFill reports whether an operator has just aborted a move to the member, which gives up its
+// claim to a share. The planner also ends a fill, but only when no move is inbound, so an inbound
+// move tells the two apart.
 func (c *Nodes) endsFill(before *metastore.State, m metastore.Member) bool {
 	was, _ := before.Member(m.ID)
 	return was.Filling && !m.Filling && c.state.Load(m.ID).Inbound > 0
 }
 
-// hasShare reports whether no other member has two more partitions, once the current moves finish.
-// The other members' parents and children do not count, because they must stay apart (FAN-02).
+// hasShare reports whether the member has its share: no other member will have at least two more
+// partitions than it, once the current moves finish. The other members' partitions of parents and
+// children do not count. They must stay on different nodes (FAN-02), and so may be unable to move.
 func (c *Nodes) hasShare(member string) bool {
 	own := 0
 	movable := map[string]int{}

@@ -8,7 +8,15 @@ import (
 	"narad/sim/model"
 )
 
-// topicIncarnation is the ground truth for one incarnation of a topic. Replicas may lag behind it.
+// This file tracks the incarnations of a cluster's topics, for the checks in other files. Two
+// moments matter for each change: when the metastore commits it, and when a client is told of it.
+// Between the two, a node may still act on the old incarnation, because its replica lags.
+//
+// The file also checks that a create or purge returns only a committed incarnation (AVL-01), and
+// that no node keeps the directory of a deleted topic or a moved partition (INV-32).
+
+// topicIncarnation is one incarnation of a topic, as the metastore has committed it. The nodes'
+// replicas may lag behind it.
 type topicIncarnation struct {
 	topic      metastore.Topic // latest settings
 	createdIn  uint64          // metastore version at creation
@@ -17,7 +25,7 @@ type topicIncarnation struct {
 	outdated   env.Instant // when a client first learned that it is gone; Forever until then
 }
 
-// nameShadow is the ground truth for one topic name.
+// nameShadow is the history of one topic name.
 type nameShadow struct {
 	incarnations []*topicIncarnation
 	taken        env.Instant // when the name came into use; Forever while it is free
@@ -110,7 +118,8 @@ func (c *Nodes) Announced(t metastore.Topic) {
 	c.Outdated(t.Name, l.createdIn-1)
 }
 
-// Outdated records a response showing that all incarnations up to version have ended.
+// Outdated records that a client has been told of the end of all incarnations of a name that were
+// created up to the given version of the metastore.
 func (c *Nodes) Outdated(name string, version uint64) {
 	for _, l := range c.name(name).incarnations {
 		if l.createdIn <= version {
@@ -120,7 +129,8 @@ func (c *Nodes) Outdated(name string, version uint64) {
 }
 
 // Residue names a leftover directory of a deleted topic or moved partition, or returns "" (INV-32,
-// MOV-09). Copies quarantined by a takeover are meant to stay.
+// MOV-09). A directory that a node has set aside for the operator, after another node took its
+// partition over, is meant to stay.
 func (c *Nodes) Residue() string {
 	for _, n := range c.all {
 		if n.destroyed || n.retired {

@@ -12,11 +12,17 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks that Raft's state is durable before a node acts on it (REP-02). At a 202 for a
+// replicated topic, the message must be synced in the Raft logs of two of its three replicas. A
+// vote must be synced before it is sent.
+//
+// A 202 or a vote that comes too early does harm only if power is lost just then. So the checks do
+// not wait for that, but search the synced bytes on the simulated disks.
+
 // RaftLogDir is the directory of the groups' WAL on a simulated disk.
 const RaftLogDir = "data/" + group.DirName
 
-// Majority asks the simulated disks what a power loss would leave of the Raft logs, at the instants
-// when a node vouches for them (REP-02). An early 202 or vote is thus caught without any crash.
+// Majority checks the Raft logs on the disks at each 202 and each vote.
 type Majority struct {
 	open    map[int]*proposed // the messages whose produce has not returned
 	checked Counts

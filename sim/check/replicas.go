@@ -11,9 +11,18 @@ import (
 	"narad/sim/model"
 )
 
-// Replicas checks where the messages of replicated topics and of their children are stored, from
-// what clients are told: that each stays at its offset (REP-05), and that a child has the messages
-// that it is owed, once (REP-07). Package history judges the promises of every topic.
+// This file checks replicated topics, and links between a parent and a child of which at least one
+// is replicated. The models cannot follow their partitions, so the checks use only what clients are
+// told:
+//
+//   - A message stays at its offset, with its timestamp, across failovers (REP-05).
+//   - A child gets the messages that it is owed, and none more often than its parent (REP-07).
+//   - A remote child, which is in another cluster, gets no refused message (REP-03), and no repeat
+//     without a failure (REP-04).
+//
+// Package history checks the promises that hold for every topic, such as that no message is lost.
+
+// Replicas checks where the messages of replicated topics and of their children are stored.
 type Replicas struct {
 	Now func() env.Instant
 	// Current returns the committed incarnation of a topic.
@@ -26,7 +35,8 @@ type Replicas struct {
 	DeadLetters string
 	// Redrives is set if a message may be produced again from the dead-letter topic.
 	Redrives bool
-	// The workload sets these while its faults allow the stricter checks.
+	// The workload sets these while it injects no fault that could lose a response, or cause a
+	// failover. Each enables a stricter check.
 	NoLostResponses bool
 	NoFailover      bool
 
@@ -71,7 +81,7 @@ type sentCopy struct {
 	engine.Message
 	at, acceptedAt env.Instant // the latter is env.Forever without a 202
 	attempts       int         // those that may have stored it
-	allSeen        bool        // its deliveries, because it was sent under NoLostResponses
+	allSeen        bool        // clients see all its deliveries; see NoLostResponses
 	own            sightings   // in its topic; a dead letter counts only as settled
 	copies         []sightings // by child
 }
@@ -106,7 +116,8 @@ func (c *Replicas) New(m engine.Message) {
 // offsets and the cursors of their children may then have gone back.
 func (c *Replicas) VolumeLost() { c.lostAt = c.Now() }
 
-// mayBeLost reports whether a message has been at the mercy of one volume in any of the topics.
+// mayBeLost reports whether a lost volume may have taken the message from one of the topics: that
+// topic has only one copy, and the message was sent before the loss.
 func (c *Replicas) mayBeLost(m *sentCopy, topics ...string) bool {
 	return m.at <= c.lostAt && slices.ContainsFunc(topics, c.isSingle)
 }
@@ -121,8 +132,8 @@ func (c *Replicas) child(name string) int {
 // Sending records the start of a produce.
 func (c *Replicas) Sending(id int) { c.sent[id].attempts++ }
 
-// SendingTo records that a produce has met another incarnation than its message names. That counts
-// only for the first attempt.
+// SendingTo records that a produce has reached a different incarnation from the one that its
+// message names. The message then belongs to that one, but only if this is its first attempt.
 func (c *Replicas) SendingTo(id int, incarnation engine.Incarnation) {
 	if m := c.sent[id]; m.attempts == 1 && m.acceptedAt == env.Forever {
 		m.Incarnation = incarnation
@@ -149,7 +160,8 @@ func (c *Replicas) placeOf(id int, d *engine.Delivery) place {
 	return at
 }
 
-// produced checks that a topic may have a message.
+// produced checks that a client has produced the message, and, if topic is a child, that the
+// message was owed to it.
 func (c *Replicas) produced(id int, payload []byte, topic string) error {
 	if id < 0 || id >= len(c.sent) || string(payload) != string(c.sent[id].Payload) {
 		return model.Violate("INV-01", "nobody produced %.40q", payload)

@@ -7,8 +7,11 @@ import (
 	"narad/env"
 )
 
-// This file extends [Replicas] to volumes and metadata that come from backups (AVL-16). A message
-// whose topic the restored metadata lacks must be in quarantine, unless a volume took it along.
+// This file extends [Replicas] to volumes and metadata that are restored from backups (AVL-16).
+//
+// A restore may lose or repeat messages, and the workload reports here which ones. But restoring
+// older metadata must not destroy data. If that metadata lacks a topic, the topic's unacked
+// messages must be in a quarantined directory, unless they were lost with a volume.
 
 // Claim is a message that a topic owes its consumers: the topic that it was sent to, or a child.
 type Claim struct {
@@ -39,8 +42,8 @@ func (c *Replicas) Lose(claim Claim) {
 	}
 }
 
-// LoseSince notes and returns the messages of a replicated topic that were not accepted before a
-// time. Their offsets may be used again.
+// LoseSince marks as lost, and returns, the messages of a replicated topic that were not accepted
+// before the given time. Their offsets may be used again.
 func (c *Replicas) LoseSince(topic string, since env.Instant) (lost []Claim) {
 	if c.isSingle(topic) || since == env.Forever {
 		return nil

@@ -8,6 +8,10 @@ import (
 	"narad/sim/model"
 )
 
+// This file wraps the handlers of the requests between nodes. That tells the other checks what no
+// event does: when a heartbeat reached the leader, and which peer a task is working for. Its one
+// check is that an owner does not deny having a partition (WAL-21).
+
 // Serves wraps the RPC handlers of the node's new process, so that the checks see the actual
 // requests and responses.
 func (n *Node) Serves(member *cluster.Node) {

@@ -13,33 +13,46 @@ import (
 	"narad/sim/model"
 )
 
-// A message reaches a consumer on another node without waiting for a timer (INV-22) if three things
-// hold: every owner has a token from that node; no token waits while a message is available, which
-// INV-17 checks as for any waiter; and no hold runs to its deadline.
+// This file checks how a consumer that waits on one node learns of a message on another (INV-20 to
+// INV-22).
+//
+// The consumer's node registers a token with each owner of the topic's partitions. The token waits
+// in the owner's queue like a local waiter. When a message is available, the owner spends the
+// token: it notifies the node, and keeps one message back for it, which is called a hold. The node
+// then claims a message, or passes. If it does neither in time, the hold lapses. Package waitqueue
+// has the details.
+//
+// A lost notification is hard to see from outside, because a timer soon makes up for it. So the
+// checks demand the three things that together deliver a message without any timer (INV-22):
+//
+//   - Every owner has a token from each node with a parked consumer (checkTokensPresent).
+//   - No token waits while a message is available. waiters.go checks that for all waiters (INV-17).
+//   - No hold lapses, unless a fault explains it (holdEnded).
 
-// tokenTravel bounds the latency of a notification plus the next registration in a calm cluster.
+// tokenTravel is the longest that a notification and the registration of the next token take
+// together, in a cluster without faults.
 const tokenTravel = 50 * time.Millisecond
 
 // tokenShadow is the expected state of the tokens and holds in one wait queue.
 type tokenShadow struct {
 	holders map[string]*holderShadow
 	holds   map[waitqueue.HoldID]bool
-	passed  env.Instant // the last pass, on the owner's clock
+	passed  env.Instant // when a holder last passed, on the owner's clock; only for a goal
 }
 
 // holderShadow is the expected state of one node's token in a wait queue.
 type holderShadow struct {
 	stands  bool        // the node has a token in the queue
 	demoted bool        // its hold lapsed, so its token is about to move to the back
-	until   env.Instant // of its newest token, on the owner's clock
+	until   env.Instant // the expiry of its newest token, on the owner's clock
 	spent   env.Instant // true time of its last notification
 }
 
 // requester records one node's requests to the owners.
 type requester struct {
-	ttls        map[time.Duration]bool // of all its registrations
+	ttls        map[time.Duration]bool // the TTLs that it has asked for in any registration
 	failedAt    env.Instant            // when a registration or claim last failed
-	plainClaims bool                   // an owner has refused its claim, so holds may lapse
+	plainClaims bool                   // an older owner refused its claim, so holds may lapse
 }
 
 func (c *Nodes) requester(node string) *requester {
@@ -74,7 +87,8 @@ func (n *Node) seeRequester(event any) {
 	}
 }
 
-// seeToken handles the events at an owner. A token takes its turn like any waiter (INV-19).
+// seeToken handles the events of tokens and holds at an owner. A token must be served in its turn,
+// like any waiter (INV-19).
 func (n *Node) seeToken(token event.Token) {
 	s := n.waitersOf(token.Topic, token.Incarnation)
 	v := token.Event
@@ -123,7 +137,8 @@ func (n *Node) tokenJoined(h *holderShadow, v waitqueue.Event) error {
 	return nil
 }
 
-// tokenSpent checks that a notification has a live token (INV-21) and a message (INV-20).
+// tokenSpent checks a notification. The notified node must have a live token (INV-21), and the
+// owner must have more available messages than it has already promised in holds (INV-20).
 func (n *Node) tokenSpent(s *waitShadow, token event.Token) error {
 	n.checked[tokenCheck]++
 	v := token.Event
@@ -175,8 +190,9 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 	return nil
 }
 
-// watcherHoldLapsed checks that a multi-topic consume has left a hold unused only because of a
-// fault. It may have been busy with another topic, on this node or another.
+// watcherHoldLapsed checks a lapsed hold that was made for this node's multi-topic consumes. A
+// fault must explain it. The consume may have been busy with another topic, whose owner can be any
+// node, so a fault anywhere in the cluster counts.
 func (n *Node) watcherHoldLapsed() error {
 	since := n.World.Now().Add(-waitqueue.HoldTime)
 	fault := cmp.Or(
@@ -225,7 +241,8 @@ func (n *Node) checkTokensPresent(monotonic env.Instant) {
 }
 
 // missingTokenCause returns why an owner may lack a node's token since the given time, or "". A
-// metastore change permits that only while a node lacks it, or after a failed registration.
+// recent change in the metastore is no cause by itself. It counts only if one of the two nodes had
+// not applied it by then, or if a registration has just failed and is waiting for its retry.
 func (c *Nodes) missingTokenCause(since env.Instant, owner, holder *Node) Cause {
 	backoff := since.Add(-time.Second)
 	current := func(n *Node) bool { return n.replica.State() == c.state && n.appliedAt < since }
@@ -235,7 +252,8 @@ func (c *Nodes) missingTokenCause(since env.Instant, owner, holder *Node) Cause 
 	return c.CauseOrLag(backoff, owner, holder)
 }
 
-// parkedSince reports whether a request without a partition has been parked from since until now.
+// parkedSince reports whether a consume that accepts any partition of the topic has been parked on
+// this node from since until now.
 func (n *Node) parkedSince(topic topicKey, since env.Instant) bool {
 	s := n.waiters[topic]
 	if !n.serving || s == nil {
