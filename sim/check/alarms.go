@@ -11,6 +11,9 @@ import (
 	"narad/wal"
 )
 
+// This file tells which events are alarms about damaged data. A crash alone must not raise one, so
+// the workloads fail if they see an alarm without having damaged anything.
+
 // IsAlarm reports whether an event tells the operator that synced data is corrupt or missing.
 func IsAlarm(v engine.Event) bool {
 	switch v := v.(type) {
@@ -24,7 +27,7 @@ func IsAlarm(v engine.Event) bool {
 		_, corrupt := v.Event.(segment.CorruptRead)
 		return corrupt || recovered.Gap > 0
 	case event.LedgerLost:
-		return v.Cause != event.LossTorn // which is within the ack window
+		return v.Cause != event.LossTorn // a torn tail loses only the ack window
 	case event.ClockMarkIgnored:
 		return !errors.Is(v.Err, syscall.EIO) // a failed read says nothing about the contents
 	case dispatch.SpillDamaged, event.CleanMarkIgnored, event.SectorsLost, event.ScrubFound:

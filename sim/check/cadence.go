@@ -12,8 +12,16 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks how often the committer writes and syncs, that it syncs one file at a time, and
-// which warnings it emits. All times are on the process clock, so no tolerance is needed.
+// This file checks the committer's schedule: when it writes and syncs (COM-05, COM-06, COM-16),
+// that it syncs one file at a time (COM-09), and that it warns exactly when it is late (COM-52,
+// COM-56). consumer.go explains the terms prime, window and writeout.
+//
+// The committer spreads its syncs over the durability interval. Each partition has one tick of the
+// interval, its turn, on which it is written out. The checker does not compute the turns. It learns
+// each from the partition's first regular writeout, and then demands that it stays the same.
+//
+// All times here come from the committer's events and are on its own clock, so no tolerance for
+// drift is needed.
 
 // cadence tracks the committer during one run.
 type cadence struct {
@@ -46,7 +54,8 @@ type warning struct {
 	not   string // why the warning is not allowed now
 }
 
-// checkDescriptors enforces the open descriptor limit at quiescence, when every one-off descriptor
+// checkDescriptors checks the limit on open descriptors of consumer.ahead. The committer may exceed
+// it for a single operation, so it is checked at quiescence, when every such one-off descriptor
 // must have been closed (COM-33).
 func (n *Node) checkDescriptors() {
 	handles := n.Machine.Disk().Held(committer.AheadFile)
@@ -162,8 +171,8 @@ func (c *cadence) out(k base.Key) *pendingWriteout {
 	return o
 }
 
-// checkNoOverlap checks that a writeout overlaps no other sync of consumer state (COM-09). It
-// checks nothing on a platform where they share one flush.
+// checkNoOverlap checks that a sync of consumer state began after the previous one ended (COM-09).
+// The overlap is waived on a platform where the syncs of a tick share one flush of the device.
 func (n *Node) checkNoOverlap(k base.Key, start, previousEnd env.Instant) {
 	if start < previousEnd && !n.Waive(OverlappingSyncs, sharedFlush.If(n.SharedFlush)) {
 		n.fail(model.Violate("COM-09",
@@ -175,8 +184,10 @@ func (n *Node) checkNoOverlap(k base.Key, start, previousEnd env.Instant) {
 // ticksPerInterval returns the number of ticks in a commit interval.
 func (n *Node) ticksPerInterval() int { return max(1, int(n.Interval/min(n.Interval, n.tick))) }
 
-// spreadSample is the number of partitions that cannot share one of ten or more turns by chance. At
-// most five of the usual names share a turn. A wide topic has more, but nowhere near half.
+// spreadSample is how many partitions must be known before it counts as a violation that all have
+// the same turn, out of ten or more. Turns come from a hash of the name, and at most five of the
+// workloads' usual partitions share one. A topic with very many partitions has more on one turn,
+// but far fewer than half, so checkTurn also waits until it knows half of the partitions.
 const spreadSample = 6
 
 // checkTurn checks that a partition is written out only on its turn, which is one tick per

@@ -13,8 +13,13 @@ import (
 	"narad/sim/model"
 )
 
-// Compaction is judged by its files, at the last moment before one replaces the other (RCL-06). A
-// tombstone permits only the 410 of a replay.
+// This file checks compaction in topics that delete acked messages (RCL-06). Compaction rewrites a
+// segment, and replaces each settled record with a tombstone: a stub without the payload.
+//
+// Just before the new file replaces the segment, the checker reads both from the disk. The new file
+// must be durable, and must differ only by tombstones for records that are durably settled. A
+// tombstone waives nothing else: its only permitted effect is that a replay of its offset gets a
+// 410.
 
 // storedRecord is a record in a segment's file.
 type storedRecord struct {
@@ -81,7 +86,8 @@ func Rewritten(d *disk.Disk, dir string, v segment.Compacting) (dropped []int64,
 	return dropped, nil
 }
 
-// compacting checks that nothing unsettled becomes a tombstone, even after a power loss.
+// compacting checks that only records whose ack would survive a power loss become tombstones. If a
+// power loss undid the ack, the message would be due again, but its payload would be gone.
 func (n *Node) compacting(p *partition, v segment.Compacting) error {
 	if p.gone {
 		return nil
@@ -107,7 +113,8 @@ func (n *Node) compacting(p *partition, v segment.Compacting) error {
 	return nil
 }
 
-// noteDroppedIDs treats an original whose tombstone has lost its ID as removed (RCL-05).
+// noteDroppedIDs notes the records whose tombstones no longer have their deduplication hash. For
+// deduplication they count as removed (RCL-05).
 func (n *Node) noteDroppedIDs(p *partition, v segment.Compacting) {
 	for i, r := range recordsIn(fileContents(n.Machine.Disk(), p.directory()+"/"+v.File)) {
 		offset := int(v.Base) + i
@@ -123,8 +130,9 @@ func (n *Node) MayBeCompacted(key engine.Key, offset int64) bool {
 	return slices.ContainsFunc(n.order, has)
 }
 
-// Oversized describes a quiet log in dir that takes more space than its open messages justify, or
-// returns "" (RCL-06). Payloads count uncompressed, since those of a workload are mostly padding.
+// Oversized describes a log in dir that takes more space than its unsettled messages justify, or
+// returns "" (RCL-06). The log must have had time to be compacted. Payloads count with their
+// uncompressed size, because a workload's payloads are mostly padding.
 func Oversized(d *disk.Disk, dir string, openBytes int) string {
 	const perRecord, perLog = 100, 96 << 10
 	_, ino, err := d.Lookup(d.Root(), dir)

@@ -15,6 +15,25 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks that a crash undoes only recent acks (INV-08, INV-09), and the committer's
+// protocol that makes it so (INV-12, INV-14).
+//
+// The committer saves a partition's frontier and acks in the file consumer.ahead, which has two
+// slots. The anchor is the slot with the newest durable state, and is never written. The other slot
+// is the window. There are three steps:
+//
+//   - A prime makes the existing file durable, before the committer first writes to it.
+//   - A window write, on every tick T, puts the state into the page cache. It then survives a
+//     process crash.
+//   - A writeout, once per interval D, syncs the file, and the two slots swap roles. The state then
+//     survives a power loss.
+//
+// The frontier is also copied to the file consumer.offset, for operators and older releases.
+//
+// The checker follows these steps from the committer's events. It also works out at each crash,
+// from the times of the ticks alone, which acks were old enough to be safe (safeAtCrash). When the
+// partition is next opened, none of those may be missing (onlyRecent).
+
 // slotShadow is the expected state of the slots in consumer.ahead (INV-12), and the acks that must
 // survive a crash.
 type slotShadow struct {
@@ -22,7 +41,7 @@ type slotShadow struct {
 	anchor   int   // -1: none
 	window   int   // slot of the newest window write since the last writeout, -1: none
 	levelAt  int64 // true time of the last write of consumer.offset, -1: none
-	levelled bool  // the committer has written consumer.offset since opening the partition
+	levelled bool  // the committer has written consumer.offset since it opened the partition
 	// Acks that returned within these spans must survive: durableSafe across any crash, cachedSafe
 	// across process crashes until the next power loss.
 	cachedSafe, durableSafe []span
@@ -176,8 +195,9 @@ func (n *Node) offsetFileWritten(p *partition, v committer.OffsetFileWritten) {
 	if v.Err != nil {
 		return
 	}
-	// consumer.ahead is written first. After a failed window write, the previous window may
-	// have since become durable.
+	// consumer.ahead is written out first, so its durable frontier is never lower. After a
+	// failed window write the checker cannot be sure of that frontier, because the previous window
+	// may have become durable since.
 	ahead := v.Frontier > p.model.Durable.Committed
 	if ahead && !n.Waive(OffsetFileAhead, DiskFault.If(p.slots.failures.cache)) {
 		n.failPart(p, model.Violate("INV-14",
@@ -213,7 +233,7 @@ func (n *Node) tickDone(v committer.TickDone) {
 	t.longest = max(t.longest, int64(v.Took))
 }
 
-// slack is how late a runnable task may be because of starvation and clock drift.
+// slack is how late a runnable task may be, because the scheduler starves it or its clock drifts.
 func (n *Node) slack() time.Duration { return n.Starve + 5*time.Millisecond }
 
 // openTable compares the recovered state with everything that must have survived.
@@ -230,8 +250,9 @@ func (n *Node) openTable(p *partition, v event.LeaseTableOpened) error {
 	return p.model.OpenTable(recovered)
 }
 
-// onlyRecent checks that crashes lost only recent acks (INV-08, INV-09). It relies on tick times
-// alone, not on what the committer reports about its writes.
+// onlyRecent checks that crashes lost only recent acks (INV-08, INV-09). It relies on the times of
+// ticks alone, so it also catches a committer that reports its writes correctly but makes them too
+// late.
 func (p *partition) onlyRecent(recovered *model.Snapshot) error {
 	undone := p.model.Undone(recovered)
 	for _, o := range slices.Sorted(maps.Keys(undone)) {
@@ -250,9 +271,9 @@ func (p *partition) onlyRecent(recovered *model.Snapshot) error {
 	return nil
 }
 
-// safeAtCrash determines which of this run's acks must survive. Acks from before the start of the
-// last completed tick survive a process crash. Acks older than D + T, plus tick and sync delays,
-// survive a power loss (TIM-04, DEL-07, DEL-08).
+// safeAtCrash determines which of this run's acks must survive. An ack survives a process crash if
+// it returned before the last completed tick began. It survives a power loss if it is older than D
+// + T, plus the time that slow ticks and their syncs took (TIM-04, DEL-07, DEL-08).
 func (n *Node) safeAtCrash(p *partition, power bool) {
 	s, t := &p.slots, n.ticks
 	n.reachCrash(p, power)
@@ -268,7 +289,7 @@ func (n *Node) safeAtCrash(p *partition, power bool) {
 	ongoing := max(0, n.now()-t.lastEnd-int64(n.tick)) // the duration of a tick in progress
 	bound := int64(n.Interval+n.tick+n.slack()) + 2*t.longest + ongoing
 	safe := n.now() - bound
-	// A pause delays due work by its length.
+	// A process pause delays the work that was due by the length of the pause.
 	if n.Waive(LongerAckWindow, Paused.If(int64(n.pausedUntil) > safe)) {
 		safe = min(safe, int64(n.pausedFrom)-bound)
 	}

@@ -9,9 +9,17 @@ import (
 	"narad/sim/model"
 )
 
-// Every stored copy of a message must be explained by its own produce (INV-15, DEL-09…DEL-11,
-// A WAL record is stored exactly once, whatever fails between its commit and the checkpoint
-// that covers it. Only a corrupt copy permits a second one.
+// This file checks that a single node stores each WAL record exactly once (INV-15, DEL-09…DEL-11,
+// cluster_copies.go does the same for a cluster.
+//
+// After a crash, or a commit that was reported as failed, the dispatcher sends records again that
+// the partition may already have. The partition must recognise them, whatever failed between the
+// first commit and the checkpoint that covers it. A second copy is permitted only if the first is
+// damaged or gone, or after a reroute (see duplicateCause).
+//
+// A commit is confirmed when the dispatcher reports it, with the record's WAL sequence number. Each
+// confirmation is checked at once. At the end, Messages.Copies checks that no message has more
+// unexplained copies than it had produces.
 
 // storage tracks how one partition's records were stored.
 type storage struct {
@@ -81,7 +89,8 @@ func (l location) mayBeGone() bool {
 	return rotten || l.p.garbage[l.offset] || l.p.garbled || l.p.gone || l.p.succeeds
 }
 
-// recognised checks that a record which the engine deduplicated really is stored.
+// recognised checks a resent record that the partition claims to have already. It must really be at
+// that offset, or the message would be lost.
 func (n *Node) recognised(p *partition, v dispatch.Recognised) {
 	n.Goal("INV-15 recognised")
 	at, found := n.log.storedAs[v.Seq]

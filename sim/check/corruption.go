@@ -7,6 +7,16 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks what the engine does about a corrupt frame, which is a checksummed batch of
+// records in a partition's log. It may skip the records of that frame, and no others (INV-02,
+// LOG-11 to LOG-13).
+//
+// The checker knows two kinds of corruption. A frame is rotten if the workload has damaged it on
+// purpose, and has said so with Node.Rotted. Garbage is what a power loss may leave in place of a
+// write that was not synced, and so can only affect commits that were never confirmed.
+//
+// The end of the file counts the goal S-07, which is about extended leases.
+
 // Rotted records that the frame holding these messages, starting at offset base, is permanently
 // corrupt. The engine may skip exactly these messages (LOG-11, LOG-12).
 func (n *Node) Rotted(key engine.Key, base int64, ids []int) {
@@ -57,7 +67,8 @@ func (p *partition) isRotten(offset int64) bool {
 }
 
 // recoveredGarbage handles the recovery of a log after a power loss that left garbage. Records
-// beyond the confirmed ones may be unreadable; they are stored again elsewhere.
+// beyond the confirmed ones may be unreadable. That loses nothing, because the dispatcher commits
+// them again from the WAL.
 func (p *partition) recoveredGarbage(next int64) {
 	if !p.garbled {
 		return
@@ -112,8 +123,9 @@ func (p *partition) superseded(v event.LeaseExtended) {
 	}
 }
 
-// touched runs whenever the owner checks a partition for expired leases. A superseded deadline that
-// has passed must not have ended the lease (S-07, INF-17).
+// touched runs whenever the owner checks a partition for expired leases. It counts the goal S-07 if
+// a lease is still live after the expiry that an extend has replaced (INF-17). The model checks
+// that the lease does not end early.
 func (n *Node) touched(p *partition, at env.Instant) {
 	kept := p.stale[:0]
 	for _, d := range p.stale {

@@ -2,6 +2,9 @@ package check
 
 import "iter"
 
+// This file counts how often the main checks ran, so that a report can show what a simulation
+// without violations has actually examined.
+
 // kind is a check, or several that always run together.
 type kind int
 

@@ -7,6 +7,10 @@ import (
 	"narad/engine"
 )
 
+// This file tells the workload whether a node has finished its work. After the faults have ended,
+// the workload keeps consuming until every node is drained. If that takes too long, a message is
+// lost or stuck (INV-02), and the failure quotes the remaining work as it is described here.
+
 // Drained reports whether every partition is settled up to its high watermark and the WAL
 // is dispatched. If not, pending describes the remaining work.
 func (n *Node) Drained() (drained bool, pending string) {

@@ -13,6 +13,9 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks nothing. It prints the checker's view of a node, and draws the history of a
+// copy, for the report of a failed simulation.
+
 // Dump writes the checker's view of the node: the WAL, and each partition's leases and slots.
 func (n *Node) Dump(w io.Writer) {
 	l := &n.log

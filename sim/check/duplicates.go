@@ -8,7 +8,10 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks what a producer is promised about IDs:
+// This file checks deduplication. A producer can give a message an ID, and the record then has a
+// hash of it. A later record with the same hash is stored too, but is dropped instead of delivered.
+// The earlier record is its original. Deduplication has two limits: a window of time, and a number
+// of records. The promises are:
 //
 //	RTY-11  A record is dropped only if the same message is in the log before it, is or will be
 //	        delivered, and lies within the limits that held when the dropped one was accepted.
@@ -16,9 +19,13 @@ import (
 //	RTY-10  A child drops a copy only if its parent drops the record, and then does so if it has
 //	        the original. A child that lost the original delivers a repeat in its place.
 //
-// The workload gives each message an identity of its own, and produces it again and again. So two
-// records are the same message if their payloads are. Neither their hashes nor the verdicts that
-// the engine stores are used here, only what is leased and what is reported as dropped.
+// Node.dropped checks that each drop was allowed, and Node.checkNotDuplicate that each leased
+// record did not have to be dropped.
+//
+// The workload gives each message an ID of its own, and produces it again and again. So two records
+// are the same message if their payloads are equal; the code calls them twins. The checks compare
+// no hashes, and ignore the verdicts that the engine stores. They rely only on what is leased and
+// what is reported as dropped.
 
 // dedupSettings are a topic's limits of deduplication at some time.
 type dedupSettings struct {
@@ -42,23 +49,27 @@ type idempotence struct {
 	acked   []*Copy // the earlier records of its message that were acked well before it was stored
 
 	dropped, leased bool
-	spare           bool  // when it was dropped, an earlier record in its log stood for its source
-	original        *Copy // the record that explains why it was dropped
-	standsFor       *Copy // a dropped record in a child, which this parent's record has replaced
+	// spare is set if a child may drop this record although its parent delivers the source, because
+	// an earlier record in the child is delivered in its place.
+	spare     bool
+	original  *Copy // the record that explains why it was dropped
+	standsFor *Copy // a child's dropped record, in whose place the child delivers this one's copy
 
-	// source is the parent's record that it is a copy of, and nil if that is not certain. mirrors
-	// is the inverse.
+	// In a child, source is the parent's record that this one is a copy of, or nil if that is not
+	// certain. In a parent, mirrors holds the children's copies of this record.
 	source  *Copy
 	mirrors []*Copy
 	inChild bool
 }
 
-// suppresses reports whether k is or will be delivered, as far as deduplication goes. Records are
-// dropped in the order of their log, so that is known when a later one is dropped or leased.
+// suppresses reports whether k can be the original of a later record, which it can unless it was
+// dropped itself. Records are dropped in the order of their log, so the answer is known by the time
+// that a later one is dropped or leased.
 func (k *Copy) suppresses() bool { return k.leased || !k.dropped }
 
-// within reports whether k is within its limits of deduplication after the earlier record. If that
-// was accepted later and has overtaken k, its own window counts too.
+// within reports whether a record that is earlier in the log lies within k's limits of
+// deduplication. That record may have been accepted after k, and have overtaken it on the way to
+// the partition. Then k must also lie within that record's window.
 func (k *Copy) within(earlier *Copy) bool {
 	apart := k.sentMs - earlier.sentMs
 	if -apart > earlier.limits.windowMs {
@@ -70,7 +81,8 @@ func (k *Copy) within(earlier *Copy) bool {
 // minRemembered is how many originals a partition remembers however short memory is.
 const minRemembered = 64
 
-// commitTime is how long before it is stored a record may have been compared with its original.
+// commitTime is the longest that a commit is assumed to take. The engine may have compared a record
+// with its original that long before the record is stored.
 const commitTime = time.Minute
 
 // storedIdempotent notes a new record with a hash. It runs before k is added to its message.
@@ -117,7 +129,7 @@ func (n *Node) earlier(p *partition, k *Copy) (twins []*Copy) {
 // dropped checks that a duplicate has an original (RTY-10, RTY-11).
 func (n *Node) dropped(p *partition, offset int64) {
 	p.model.Discard(offset)
-	if p.gone { // a consume in progress may yet lease a repeat, which this one does not suppress
+	if p.gone { // a consume in progress may still lease a twin, so this drop must not count
 		if offset < int64(len(p.records)) && p.records[offset] != nil {
 			p.records[offset].dropped, p.records[offset].spare = true, true
 		}
@@ -167,9 +179,13 @@ func (n *Node) isSecondCopy(p *partition, k *Copy) bool {
 	})
 }
 
-// repeatInPlaceOf returns the parent's repeat of k's source that a child delivers instead of k, or
-// nil. A child that has lost its first copy with a volume delivers the next repeat. If the parent's
-// cursor is then rewound, the source arrives after that repeat, and would be a second delivery.
+// repeatInPlaceOf explains why a child drops k although the parent delivers k's source. It returns
+// the parent's later record that the child delivers instead, or nil. This happens in three steps:
+//
+//   - The child loses its first copy of the source together with a volume.
+//   - A repeat of the message arrives. The child no longer has an original, and so delivers it.
+//   - The parent's cursor is rewound, and the source arrives again, as k. Delivering k too would be
+//     a second delivery.
 func (n *Node) repeatInPlaceOf(p *partition, k *Copy) *Copy {
 	if k.source == nil {
 		return nil
@@ -259,7 +275,9 @@ func (k *Copy) possibleOriginals(twin *Copy, earlier []*Copy) []*Copy {
 	})
 }
 
-// outlives reports whether the earlier record may have had half its retention when k was stored.
+// outlives reports whether the earlier record may have reached half of its retention when k was
+// stored. An original that is still unacked by then need not suppress a repeat (RTY-12), because it
+// might expire without being delivered.
 func (k *Copy) outlives(earlier *Copy) bool {
 	elapsed := k.storedAt.True - earlier.storedAt.True
 	age := time.Duration(elapsed + k.storedAt.Forward - earlier.storedAt.Forward)

@@ -26,10 +26,18 @@ import (
 	"narad/wal"
 )
 
-// When an event reports data as durable, a power loss at that very instant must not be able to lose
-// it. These checks ask the simulated disk, which knows which contents, sizes and directory entries
-// have been synced. A sync that is missing, premature, on the wrong file, or trusted after an
-// earlier failure is detected immediately, without a crash.
+// This file checks that whatever an event reports as durable would survive a power loss at that
+// very instant. It covers the WAL (INV-03), partition logs (INV-04), consumer state (INV-12,
+// INV-14), topics (INV-25) and graceful stops (INV-10).
+//
+// A real crash exposes a missing sync only if it strikes at just the right moment. So these checks
+// do not wait for one. They ask the simulated disk, which knows which contents, sizes and directory
+// entries have been synced (see Node.survives). A sync that is missing, premature, on the wrong
+// file, or trusted after an earlier failure is thus detected the first time.
+//
+// After a failed sync, nobody knows what the file holds. A WAL must then refuse all appends until a
+// restart, and is called latched. A partition's log must refuse all commits until it is reopened,
+// and is called poisoned.
 //
 // The first element of each path is the data directory, whose own entry the engine need not sync.
 
@@ -91,9 +99,10 @@ func (n *Node) Named(file string) {
 	}
 }
 
-// SyncsDir checks a directory sync that the running task begins. Only the caller learns
-// of a failure, so the sync that covers a new WAL segment must be its creator's, who has to latch
-// the log (WAL-11). Like the other checks here, this one does not wait for the fault.
+// SyncsDir checks a directory sync that the running task begins. If the sync that covers a new WAL
+// segment fails, the segment's creator has to latch the WAL (WAL-11). But only the caller of a sync
+// learns of its failure, so no other task may sync the directory first. Like the other checks here,
+// this one fails without waiting for the sync to go wrong.
 func (n *Node) SyncsDir(dir string) {
 	delete(n.newBounds, dir)
 	named := n.tail.named
@@ -112,7 +121,7 @@ func (n *Node) SyncsDir(dir string) {
 type logTail struct {
 	end      int64 // committed bytes in the active segment
 	poisoned bool  // the log rejects commits until it is reopened
-	// The engine has since noticed the poisoning through a failed commit or retention round.
+	// These are set once a commit, or a round of retention, has failed on the poisoned log.
 	refusedCommit, refusedRound bool
 	// stamp is the commit time of the newest record in Unix milliseconds, or 0 if unknown.
 	stamp int64
@@ -146,7 +155,8 @@ func (n *Node) seeDurable(v engine.Event) {
 	case event.TopicCreated:
 		n.durableTopic("topic created", topicsPath+"/"+v.Topic.Name, v.Topic)
 	case event.TopicAltered:
-		// Otherwise either name may survive, and recovery accepts both.
+		// While the directory of a purged topic is waiting to be renamed into place, either of its
+		// names may survive a power loss, and recovery accepts both.
 		if _, unplaced := n.expected.unplaced[v.Topic.Name]; !unplaced {
 			n.durableTopic("topic altered", topicsPath+"/"+v.Topic.Name, v.Topic)
 		}
@@ -188,7 +198,7 @@ func (n *Node) seeCoarse(v engine.Event) {
 }
 
 // survives checks that a power loss could lose neither bytes [from, to) of a file nor a directory
-// entry on its path.
+// entry on its path. to may be wholeFile. invariant and what are for the message of the violation.
 func (n *Node) survives(invariant, what, path string, from, to int64) {
 	n.checked[durableCheck]++
 	if lost := n.Machine.Disk().AtRisk(path, from, to); lost != "" {
@@ -404,7 +414,7 @@ func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
 	case failedAt(err, "sync"):
 		n.failPart(p, model.Violate("INV-04",
 			"the log still accepts commits after a failed sync (LOG-25): %v", err))
-	case failedAt(err, "truncate") && n.onlyZerosFrom(p.logFile, tail.end): // it could not unpad
+	case failedAt(err, "truncate") && n.onlyZerosFrom(p.logFile, tail.end): // only padding is left
 	case p.logFile != "":
 		if info, _, err := d.Lookup(d.Root(), p.logFile); err == nil && info.Size != tail.end {
 			n.failPart(p, model.Violate("INV-04",
@@ -421,8 +431,9 @@ func (n *Node) onlyZerosFrom(path string, at int64) bool {
 	return len(bytes.TrimRight(b[:n.peek(path, at, b)], "\x00")) == 0
 }
 
-// checkReopened checks that the engine reopens a poisoned log before using it again (LOG-25). flag
-// selects the field that records whether this caller has already seen the failure.
+// checkReopened checks that the engine reopens a poisoned log before using it again (LOG-25).
+// Commits and retention may each fail once, which is how they learn of the poisoning. flag selects
+// the field that records whether this caller has had its failure.
 func (n *Node) checkReopened(key engine.Key, err error, flag func(*logTail) *bool) {
 	p := n.parts[key]
 	tail, known := n.tail.logs[p]
@@ -607,7 +618,7 @@ func (n *Node) durableSlot(p *partition, what string, slot int) {
 // partitions, and the metastore.
 func (n *Node) durableTopic(what, dir string, t metastore.Topic) {
 	if n.cluster != nil {
-		return // the record comes first, and the directories follow
+		return // in a cluster the metastore commits the topic first, and directories follow
 	}
 	n.survives("INV-25", what, dir+"/incarnation", 0, wholeFile)
 	for i := range t.Partitions {

@@ -15,8 +15,11 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks the engine's view of its disk against the results of its file operations. A
-// wrong view can go unnoticed for a long time before it does harm.
+// This file checks that the engine does not take a failed file operation for a success. Such a
+// mistake can go unnoticed for a long time before it does harm. So the checker notes the failures,
+// and at quiescence compares them with what the engine says about itself. There are two cases:
+// consumer state that was not written in full (INV-13), and the new directory of a purged topic
+// that could not be renamed into place (INV-31).
 
 // expected records the file operations that failed in this run, for which the engine must not
 // assume success.
@@ -83,8 +86,9 @@ func (n *Node) MatchesDisk(describe func(topic string) (private.TopicView, error
 	n.placed(describe)
 }
 
-// written checks that the engine does not treat incomplete files as complete. If it did, it could
-// close an idle partition and lose acks (INV-13, COM-36).
+// written checks that the engine does not report a partition's consumer state as saved when its
+// last window write failed, or could not hold all acks. If the engine believed that, it could close
+// the partition as idle and lose those acks (INV-13, COM-36).
 func (n *Node) written(describe func(string) (private.TopicView, error)) {
 	keys := slices.SortedFunc(maps.Keys(n.expected.partial), func(a, b engine.Key) int {
 		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))

@@ -11,8 +11,17 @@ import (
 	"narad/wal"
 )
 
-// This file determines what a failing disk waives: the INV-08 and INV-09 windows start at the last
-// successful write or sync, and produces may fail after a WAL failure (WAL-11).
+// This file tracks two failures of a disk that last beyond the failed call, and so weaken promises
+// for a while:
+//
+//   - After a failed prime, window write or writeout (see consumer.go), that partition's ack
+//     windows (INV-08, INV-09) reach back to the last successful write or sync.
+//   - After a failure of the WAL or of a directory sync, produces may fail until a restart
+//     (WAL-11).
+//
+// A single failed call is waived where it is checked, with Node.WaiveDiskError.
+//
+// The second half of the file counts the goals that take several steps of the committer.
 
 // stateFailures records I/O failures on one partition's consumer state in this run.
 type stateFailures struct {
@@ -29,7 +38,8 @@ type stateFailures struct {
 // known.
 func (p *partition) failed() {
 	p.model.Cached = p.model.Durable
-	// This applies immediately, because a new lease table is loaded from the page cache.
+	// Do not wait for a crash to forget these: a lease table that is opened again in this run is
+	// loaded from the page cache too.
 	p.slots.cachedSafe = nil
 	p.slots.failures.cache, p.slots.failures.disk = true, true
 }
@@ -83,7 +93,8 @@ type reached struct {
 	primedCutOff bool  // after that, a prime, and no window since
 }
 
-// reach counts goals S-12 to S-23 from committer events.
+// reach counts the goals S-12, S-15, S-16, S-18 and S-22 from committer events, and notes the steps
+// towards S-11.
 func (n *Node) reach(v committer.Event) {
 	switch v := v.(type) {
 	case committer.Primed:

@@ -6,8 +6,11 @@ import (
 	"narad/sim/model"
 )
 
-// Described checks at quiescence that the figures which a single node reports for a topic are those
-// of the model (OBS-10). Operators alert on them, and decide by them that a topic may go.
+// This file checks the statistics that a single node reports for a topic, such as its frontier and
+// its number of leases (OBS-10). Operators alert on them, and use them to decide that a topic can
+// be deleted.
+
+// Described checks at quiescence that a topic's statistics agree with the model.
 func (n *Node) Described(view private.TopicView) {
 	if !n.serving || n.closing {
 		return
@@ -46,7 +49,7 @@ func (p *partition) matches(v private.PartitionView) (err error) {
 		want("number acked ahead", int64(v.AckedAhead), int64(m.Ahead()), int64(m.Ahead()))
 	case v.LogKnown:
 		least, most := m.Open(v.Oldest)
-		most += v.Oldest // a run counts the messages that retention took until it is read
+		most += v.Oldest // a run file counts expired messages until it is read
 		want("number of leases", int64(v.Leases), int64(m.Leases()), int64(m.Leases()))
 		want("number of open messages", v.Waiting+v.Delayed+v.Dying+int64(v.Leases), least, most)
 	}

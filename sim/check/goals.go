@@ -1,5 +1,9 @@
 package check
 
+// This file lists the goals. A check that passes proves nothing if the situation that it guards
+// never arose. So the checks call Node.Goal when they see such a situation, and a campaign must
+// reach every goal in this list.
+
 // Scope is the kind of simulation that can reach a goal.
 type Scope uint8
 
@@ -9,9 +13,9 @@ const (
 	Cluster              // the default seeds of the cluster profile must reach the goal
 )
 
-// Goal is a situation that a campaign must reach at least once, because a check that is never
-// exercised proves nothing. The goals are situations S-nn from docs/requirements.md, some split
-// into parts, and the reordering mechanisms of INV-34.
+// Goal is a situation that a campaign must reach at least once. Most IDs refer to
+// docs/requirements.md: to a situation S-nn, or to a requirement such as INV-34, followed by a word
+// if it is split into several goals.
 type Goal struct {
 	ID    string
 	What  string

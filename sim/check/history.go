@@ -13,6 +13,14 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks that the leases, acks, extends and nacks of each stored copy are linearizable
+// (INV-06).
+//
+// partition.go compares the engine's own events with the model, but cannot tell whether clients
+// were told the truth. So each copy also has a history of the clients' calls and responses,
+// together with the engine's leases and the crashes. At the end of the simulation, that history
+// must fit the sequential specification model.Copy. A violation prints the whole history.
+
 // copyHistory is the history of one stored copy.
 type copyHistory struct {
 	offset int64
@@ -28,7 +36,8 @@ const driftPPM = 500
 // maxDrift returns how far a machine's clock can drift in a duration.
 func maxDrift[D ~int64](d D) D { return d / 1_000_000 * driftPPM }
 
-// leaseEnd bounds the end of a lease that was granted between the true times from and to.
+// leaseEnd returns the earliest and the latest true time at which a lease can expire, if it was
+// granted between the true times from and to.
 func leaseEnd(from, to int64, visibility time.Duration) (low, high int64) {
 	drift := maxDrift(int64(visibility))
 	return from + int64(visibility) - drift - 1, to + int64(visibility) + drift + 1
@@ -54,7 +63,8 @@ func (n *Node) reserveOp(p *partition, v event.Leased) {
 	c.add(0, in, model.OK)
 }
 
-// instantOp adds an operation that the engine did by itself, and so took no time.
+// instantOp adds an operation that the engine did without a client's call, such as releasing a
+// lease. Its call and its return have the same time.
 func (n *Node) instantOp(p *partition, offset int64, op model.CopyOp, nonce int64) {
 	now := n.now()
 	p.copyOf(offset).add(0, model.CopyInput{Op: op, Nonce: nonce, Call: now, Ret: now}, model.OK)
@@ -146,17 +156,17 @@ func (n *Node) Histories(budget time.Duration) (v Verdict) {
 func (p *partition) endHistory(now int64) { p.judgedTo = cmp.Or(p.judgedTo, now, 1) }
 
 // upTo returns the part of the history that can be checked: all of it, unless the partition was
-// removed. Operations in progress at the removal may or may not have taken effect.
+// removed or moved. Operations in progress at that moment may or may not have taken effect.
 func (c *copyHistory) upTo(p *partition, now int64) []model.CopyOperation {
 	if p.judgedTo == 0 {
 		if c.offset < p.ages.low || c.offset >= p.model.HW {
-			// Retention removed the message, or the offset was only ever leased by a consume
-			// holding an old log.
+			// Do not demand that the copy was acked. Retention removed the message, or the offset
+			// was only ever leased by a consume that held a previous incarnation's log.
 			return c.ops
 		}
 		_, rotten := p.rotten[c.offset]
 		if rotten || p.garbage[c.offset] || p.model.WasDiscarded(c.offset) {
-			return c.ops // a skip or a forward is not a client operation
+			return c.ops // the engine skipped, dropped or dead-lettered it, so no client acks it
 		}
 		return c.final(now)
 	}

@@ -12,6 +12,10 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks that the engine frees resources without being asked (INV-32): it keeps retrying
+// a directory removal that has failed, and it closes partitions that nobody uses. The engine calls
+// the removal of obsolete directories tidying.
+
 // seeCleanupFailure handles directories that could not be removed. The engine must retry until it
 // succeeds or the process ends (INV-32).
 func (n *Node) seeCleanupFailure(v engine.Event) {
@@ -63,10 +67,12 @@ func (n *Node) Tidied() {
 func (n *Node) LastIdled() engine.Key { return n.idled }
 
 // Idle checks that idle partitions are closed (INV-32). since is the true time of the last client
-// request, and after is the configured idle timeout. A lease table may only be closed once its
-// files are durable and consumer.offset is up to date, which takes at most another 60 s: 30 s to
-// write consumer.offset and 30 s to sync it. A partition stays open while it has leases, or skipped
-// offsets that exist only in memory, or an acked segment that it has yet to delete.
+// request, and after is the configured idle timeout.
+//
+// A lease table may only be closed once its files are durable and consumer.offset is up to date.
+// That takes at most another 60 s: 30 s to write consumer.offset and 30 s to sync it. A partition
+// may stay open while it has leases, skipped offsets that exist only in memory, an acked segment
+// that it has yet to delete, or a message that is waiting to be dead-lettered.
 func (n *Node) Idle(since env.Instant, after time.Duration) {
 	if !n.serving || n.closing {
 		return
@@ -87,7 +93,7 @@ func (n *Node) Idle(since env.Instant, after time.Duration) {
 			continue
 		}
 		if p.topic.DeleteAcked && p.ages.hasSettledSegment(committed) {
-			continue // the reclaimer is waiting for whatever pins it
+			continue // the segment cannot be deleted yet, and the partition stays open for that
 		}
 		var busy int64
 		if p.model.Tracked() {

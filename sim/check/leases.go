@@ -15,10 +15,15 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks how long the leases of a tracked topic last: one that nobody received ends soon
-// (RTY-16), and one that a consumer holds outlasts a graceful stop or a move (RTY-17).
+// This file checks how long the leases of a tracked topic last.
+//
+// A lost response should not hide its message for a long visibility timeout. So a server's lease
+// begins as an offer of about 10 s. It is confirmed, and gets its full length, when the owner
+// learns that the response was sent (RTY-16). A lease that a consumer has received must then
+// outlast a graceful stop or a move: the partition's next ledger resumes it (RTY-17).
 
-// checkOffer checks a lease that has expired. checkRestart has judged one that was restarted.
+// checkOffer checks an expired lease that no consumer received: it must not have lasted longer than
+// an offer (RTY-16). If the owner restarted the lease, checkRestart has checked that instead.
 func (n *Node) checkOffer(p *partition, t *terms, expiry env.Instant) {
 	k := p.recordAt(t.offset)
 	if k == nil || !t.delivered || t.received != 0 || t.restarted || t.resumed {
@@ -35,7 +40,8 @@ func (n *Node) checkOffer(p *partition, t *terms, expiry env.Instant) {
 	}
 }
 
-// Keeping records that a node is about to keep leases for itself, as a redrive does.
+// Keeping records that a node is about to ask for the full length of leases that it holds itself,
+// as a redrive does, although no consumer has received them.
 func (n *Node) Keeping(ds []*engine.Delivery) {
 	for _, d := range ds {
 		n.Messages.terms[d.Handle.Nonce].kept = true
@@ -47,7 +53,8 @@ func (n *Node) leaseConfirmed(p *partition, t *terms) {
 	t.confirmed = true
 	lease, _ := p.model.Lease(t.offset)
 	lasts := env.Instant(lease.Expiry).Sub(t.began)
-	// An extension with a length confirms the lease before it is reported.
+	// An extend that names a length also confirms the lease, and the engine reports the
+	// confirmation first. The lease may then have any length.
 	extended := t.extension != 0 || t.action.Op == private.OpExtend && t.action.For != 0
 	if t.tracked && !extended && !t.interrupted && lasts < t.length {
 		n.failPart(p, model.Violate("RTY-16",
@@ -66,10 +73,12 @@ func (p *partition) prolong(l inflight.Lease, now int64, length time.Duration) {
 	}
 }
 
-// interrupt notes that a lease cannot be acked for a while, so that its expiry is no failure.
+// interrupt notes that a lease cannot be acked for a while, because of a stop or a move. If it
+// expires without being confirmed again, that does not count as a failure of its message.
 func (t *terms) interrupt() { t.interrupted, t.confirmed = true, false }
 
-// oweLeases notes the leases that p's next ledger must take over. m may be nil.
+// oweLeases notes, at a graceful stop or a handover, the leases that p's next ledger must resume:
+// those that a consumer outside the process has received. m may be nil.
 func (m *Messages) oweLeases(p *partition) {
 	if m == nil || !m.tracking || !p.model.Tracked() {
 		return
@@ -84,8 +93,9 @@ func (m *Messages) oweLeases(p *partition) {
 	}
 }
 
-// checkOwed checks that a ledger starts with the leases that it is owed. A former owner that
-// restarts on stale metadata opens its sealed copy, whose leases are its successor's.
+// checkOwed checks that a ledger starts with the leases that oweLeases noted. A former owner is
+// exempt. It may restart with stale metadata and open its old copy of the partition, but the leases
+// now belong to the new owner.
 func (n *Node) checkOwed(p *partition, s ledger.State) {
 	if p.left {
 		return
@@ -99,8 +109,8 @@ func (n *Node) checkOwed(p *partition, s ledger.State) {
 	p.owed = nil
 }
 
-// leaseResumed continues a lease at a new ledger. [Receipts] checks that a stored lease keeps its
-// end.
+// leaseResumed checks a lease that a new ledger has resumed, and carries the lease's history over.
+// Package history checks, from what clients saw, that a lease holds until its end.
 func (n *Node) leaseResumed(p *partition, v event.LeaseResumed) {
 	l, nonce, now := v.Lease, int64(v.Lease.Nonce), n.now()
 	t := n.Messages.terms[l.Nonce]

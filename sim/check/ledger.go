@@ -13,12 +13,22 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks the files and the memory of ledgers. The model undoes exactly the steps that no
-// reported write covers. The ack window of RTY-08 follows from two more checks: reports are true,
-// and writes and syncs are never overdue while the process has nothing else to do.
+// This file checks the files and the memory of ledgers (RTY-02, RTY-03, RTY-08, RTY-13).
+//
+// A ledger saves its state in a journal. Each tick appends the latest changes, and a checkpoint
+// replaces the whole file. When a ledger has too many entries for its memory, it spills some to an
+// immutable run file, which the journal then names. In this file "run", "spill" and "checkpoint"
+// mean these things, and have nothing to do with processes or the WAL.
+//
+// RTY-08 promises that a crash undoes only the acks and failures within the ack window. Three
+// checks together establish that:
+//
+//   - After a crash, the model undoes exactly the steps that no reported write covers.
+//   - Whatever the engine reports as synced is durable on the disk.
+//   - No write or sync is overdue while the node is quiescent.
 //
 // The journal may omit an ack that the frontier has passed. Such an ack must then survive in
-// consumer.ahead, within the windows of a plain topic (INV-08, INV-09).
+// consumer.ahead, within the ack windows of a plain topic (INV-08, INV-09).
 
 // journalShadow tracks the files of one open ledger.
 type journalShadow struct {
@@ -26,11 +36,12 @@ type journalShadow struct {
 	reading []ledger.Run // named by the write in progress
 	spills  int          // since that write began
 	failing bool
-	// limit is the size at which a checkpoint is due, or 0 if unknown. longSyncs counts the syncs
-	// beyond it.
+	// limit is the journal's size at which a checkpoint is due, or 0 if unknown. longSyncs counts
+	// the syncs of a journal that was larger.
 	limit     int64
 	longSyncs int
-	// inherited is set from a process crash until the ledger is opened or its journal is replaced.
+	// inherited is set if the journal was left by a killed process, and so may be only in the page
+	// cache. It is cleared when the ledger is opened or its journal is replaced.
 	inherited bool
 }
 
@@ -96,7 +107,8 @@ func (n *Node) SettleBegins() (returned func()) {
 	}
 }
 
-// checkJournalTask checks that no request waits for the journal (RTY-02).
+// checkJournalTask checks that the task which writes or syncs the journal is not serving a consume,
+// an ack or a nack. Those requests must not wait for the journal (RTY-02).
 func (n *Node) checkJournalTask(p *partition) {
 	task := n.World.Current().ID()
 	if _, consuming := n.taken[task]; consuming || slices.Contains(n.settling, task) {
@@ -104,8 +116,9 @@ func (n *Node) checkJournalTask(p *partition) {
 	}
 }
 
-// ledgerRead checks the state that a journal write begins with: its new runs must be durable, and
-// its memory bounded (RTY-13).
+// ledgerRead checks the state that the engine has read from a ledger in order to write it to the
+// journal. Run files that it names for the first time must be durable already (RTY-03), and the
+// numbers of entries and runs must be within their bounds (RTY-13).
 func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
 	p.model.BeginWrite()
 	p.journal.reading = v.Runs
@@ -127,7 +140,7 @@ func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
 	}
 
 	capacity := max(n.Messages.entries, 8)
-	limit := 2*capacity + capacity/8 // a refill may exceed ledger invariant L6
+	limit := 2*capacity + capacity/8 // ledger invariant L6, plus room for one refill
 	maxRuns := max(capacity/8, 4)
 	fairEntries, keyedRuns := n.fairRoom(p)
 	limit, maxRuns = limit+fairEntries, maxRuns+keyedRuns
@@ -159,8 +172,9 @@ func (n *Node) ledgerWritten(p *partition, v event.LedgerWritten) {
 	}
 }
 
-// checkJournalSize checks that a journal, which every start reads, does not keep growing (RTY-13).
-// When it becomes too long, one sync may be running and another may have been requested.
+// checkJournalSize checks that a checkpoint replaces a journal that has grown too long, because
+// every start has to read it (RTY-13). Two more syncs are tolerated: when the journal passes its
+// limit, one may be running and another may have been requested.
 func (n *Node) checkJournalSize(p *partition, size int64) {
 	j := &p.journal
 	if j.limit == 0 || size <= j.limit {
@@ -172,8 +186,9 @@ func (n *Node) checkJournalSize(p *partition, size int64) {
 	}
 }
 
-// checkRunFiles checks after a checkpoint that the directory has the runs that it names. Others may
-// be there only because of a spill or a move.
+// checkRunFiles checks after a checkpoint that every run file which the checkpoint names exists.
+// Other run files must have been removed, except those of recent spills, and those that a move or a
+// disk error has left.
 func (n *Node) checkRunFiles(p *partition) {
 	files := slices.DeleteFunc(n.list(p.directory()), func(name string) bool {
 		return path.Ext(name) != ".run"
@@ -195,7 +210,8 @@ func (n *Node) checkRunFiles(p *partition) {
 	}
 }
 
-// runUnlinked checks that no journal which a power loss could leave names a removed run (RTY-03).
+// runUnlinked checks the removal of a run file. No version of the journal that could survive a
+// power loss may still name it, or recovery would miss its entries (RTY-03).
 func (n *Node) runUnlinked(file string) {
 	id, isRun := ledger.ParseRunName(path.Base(file))
 	key, ok := partitionAt(path.Dir(file))
@@ -230,7 +246,9 @@ func (n *Node) ledgerFailed(p *partition, v event.LedgerFailed) {
 	p.spillFails = p.spillFails || v.Op == event.OpSpill
 }
 
-// checkJournal checks at quiescence that no write or sync is overdue (RTY-08, Q-08).
+// checkJournal checks at quiescence that no write or sync of the journal is overdue. A change must
+// be written within one tick, and synced within one interval (RTY-08). A journal that a killed
+// process left must be made durable as promptly, even if nothing changes.
 func (n *Node) checkJournal(p *partition) {
 	if p.gone || p.left || n.waivePause(UncheckedDeadline, time.Second) {
 		return
@@ -269,7 +287,8 @@ func (n *Node) checkJournal(p *partition) {
 }
 
 // inheritsJournal reports whether a single node still has the journal that a killed process left.
-// The engine cannot tell what part of it is durable, so it must replace it even if all is.
+// The engine cannot tell how much of that file is durable, so it must replace the file even if the
+// disk knows that all of it is.
 func (n *Node) inheritsJournal(p *partition) bool {
 	return p.journal.inherited && n.cluster == nil && n.isCurrent(p) &&
 		n.isThere(p.journalPath()) && !n.inPredecessor(p) && !n.waiveFileChecks(p)

@@ -13,6 +13,10 @@ import (
 	"narad/wal"
 )
 
+// This file checks that no needless file stays on a disk (INV-32). Node.Leftover looks for such
+// files after the drain. The other checks run when the WAL or a log is opened, which must clean up
+// whatever a crash left unfinished.
+
 // Leftover describes a file that a drained node no longer needs and has not removed, or returns ""
 // (INV-32). The node must get there on its own, without further traffic or a restart.
 func (n *Node) Leftover() string {
@@ -64,8 +68,9 @@ func (n *Node) checkWALTidy() {
 	}
 }
 
-// checkCut checks that a torn write is gone from the WAL. Otherwise, once new records have replaced
-// its beginning, the rest could pass for their successors (INV-03).
+// checkCut checks that recovery has truncated the WAL at a torn write. If the rest of that write
+// stayed, new records would overwrite its beginning, and a later recovery could take the remaining
+// old frames for their continuation (INV-03).
 func (n *Node) checkCut(v wal.TailCut) {
 	if n.peek(ingressPath+"/"+v.File, v.Offset, make([]byte, 1)) > 0 {
 		n.fail(model.Violate("INV-03", "%s goes on after the cut at byte %d", v.File, v.Offset))

@@ -16,6 +16,20 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks creates, deletes and purges of topics (INV-25). A name can have several
+// incarnations, which use the same paths one after another. Nothing of an old one may reach its
+// successor: no message (INV-01), no lease and no saved ack. And no topic or accepted message may
+// disappear unless a client has removed it (INV-02).
+//
+// An incarnation ends in three steps, and requests can race with each of them:
+//
+//   - It is gone once its removal is durable.
+//   - Its directory is then renamed away, to be removed in the background.
+//   - Only then are its partitions dropped, which discards their state in memory.
+//
+// Many events name a partition only by its topic's name and its number. Node.parts resolves that
+// key to the old incarnation until it is dropped, and to the successor afterwards.
+
 // incKey identifies a partition of one incarnation.
 type incKey struct {
 	engine.Key
@@ -198,8 +212,10 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	return true
 }
 
-// checkKept checks that no ended incarnation is left to an operator: its topic tombstone is durable
-// with its end, whatever fails afterwards (INV-32).
+// checkKept checks a directory that the engine has quarantined for an operator, because it found no
+// proof that the topic was deleted. That must not happen to an incarnation that has ended. The
+// proof is its tombstone in the metastore, which becomes durable together with the removal,
+// whatever fails afterwards (INV-32).
 func (n *Node) checkKept(v event.DirectoryKept) {
 	for _, s := range n.cycle.order {
 		if s.gone && s.key.incarnation == v.Incarnation {
@@ -219,8 +235,9 @@ func (n *Node) nameVacated(name string) {
 
 func (n *Node) isMountPoint(name string) bool { return topicsPath+"/"+name == n.MountPoint }
 
-// mayBeEmptying reports whether the files at p's path may be those of an ended incarnation in the
-// mount point: its predecessor's, or its own if a starting engine has yet to announce a change.
+// mayBeEmptying reports whether the engine may be removing the files at p's path because it is
+// emptying the mount point after a delete or purge. The files may be those of p's predecessor. They
+// may also be p's own, if a starting engine is completing a change that it has not reported yet.
 func (n *Node) mayBeEmptying(p *partition) bool {
 	if !n.isMountPoint(p.key.Topic) {
 		return false
@@ -282,7 +299,8 @@ func (n *Node) refuseAll(topic string, refused bool) {
 	}
 }
 
-// refusedTopic checks that a topic is refused only because of a disk error, never a crash.
+// refusedTopic checks that the engine refuses to serve a topic only because of a disk error. What a
+// crash leaves behind is never a reason.
 func (n *Node) refusedTopic(v event.TopicRefused) {
 	n.refuseAll(v.Topic.Name, true)
 	if !errors.Is(v.Err, syscall.EIO) && !errors.Is(v.Err, syscall.ENOSPC) {
@@ -302,8 +320,8 @@ func (n *Node) opened() {
 	clear(n.cycle.failedRemovals)
 }
 
-// vanished handles an incarnation that is missing after a start: a change must have been in
-// progress.
+// vanished handles an incarnation that is missing after a start. A client must have been deleting
+// or purging it when the previous process ended (INV-02).
 func (n *Node) vanished(s *topicShadow) {
 	if !n.changing(s.key.name) && !n.isGone(s.key) {
 		n.fail(model.Violate("INV-02",
@@ -324,8 +342,8 @@ func (n *Node) forgetFailures(name string) {
 
 // absence records when a topic name was last free.
 type absence struct {
-	here  bool
-	until int64 // true time
+	here  bool  // a topic has the name now
+	until int64 // the true time at which it got the name
 }
 
 func (n *Node) absence(name string) *absence {
@@ -520,8 +538,9 @@ func (n *Node) renamedAway(p *partition) bool {
 
 func (n *Node) crashCopiesOf(p *partition) { p.crashCopies(n.now()) }
 
-// seeded returns the partition of a new lease table, after checking that the table may exist
-// (COM-50, COM-51).
+// seeded returns the partition whose lease table has just been opened. It checks that the table
+// belongs to the incarnation that the key refers to, and that this was not dropped (COM-50,
+// COM-51).
 func (n *Node) seeded(v event.LeaseTableOpened) *partition {
 	p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 	switch {
@@ -543,8 +562,9 @@ func (n *Node) seeded(v event.LeaseTableOpened) *partition {
 	return p
 }
 
-// foreign handles a consume that holds a removed incarnation's closed log but takes a lease from
-// the successor's table (LOG-19). Such a lease must have no effect.
+// foreign handles a race with a delete or purge: a consume still holds the old incarnation's closed
+// log, but takes a lease from the successor's table (LOG-19). That is allowed if the lease has no
+// effect, so its nonce is noted, and may be neither delivered nor acked.
 func (n *Node) foreign(p *partition, v event.Leased) {
 	n.Goal("a closed log met its successor's lease table")
 	if v.Lease.Offset < v.Oldest {

@@ -16,14 +16,27 @@ import (
 	"narad/sim/model"
 )
 
-// Limits checks the concurrency and the rate of topics and keys (LIM-01, LIM-02) from the lease
-// events of all nodes. It needs no model of a partition, so it also serves the runs that have none.
-// A rate is judged in true time, across restarts and owners, and only by the leases that a consume
-// has returned.
+// This file checks the limits that an operator can set for a topic, and for each key of a fair
+// topic: the concurrency (LIM-01), which is how many leases may be live at once, and the rate
+// (LIM-02).
+//
+// Each live lease takes one of the concurrency's places. The engine enforces a rate with a token
+// bucket, called a pacer, and shares a topic's limits among nodes as permits. The checks copy
+// neither mechanism. They count the live leases at each new one, and compare the times of all pairs
+// of leases with the rate.
+//
+// A limit is also a valid reason to keep a consumer waiting. The functions from pacedUntil on tell
+// the checks in other files when that reason certainly no longer applies (LIM-05).
+
+// Limits checks the concurrency and the rate of topics and keys from the lease events of all nodes.
+// It needs no model of a partition, so it also works in simulations that have none. A rate is
+// checked in true time, across restarts and owners, and counts only the leases that a consume has
+// returned.
 type Limits struct {
 	Now func() env.Instant
-	// IsDeposed, if set, reports whether a node still leads a group that has a newer leader. Its
-	// successor knows neither its newest leases nor its permits.
+	// IsDeposed, if set, reports whether a node still acts as the leader of a Raft group that has
+	// elected a newer one. The new leader knows neither that node's newest leases nor its permits,
+	// so together the two may exceed a limit.
 	IsDeposed func(node string) bool
 
 	tables  map[tableKey]*limitedTable
@@ -51,7 +64,8 @@ func topicRuleOf(l metastore.Limits) topicRule {
 	return topicRule{int(l.Concurrency), paceRuleOf(l.Rate, l.BurstMs)}
 }
 
-// rule returns the limits that are in force. There are none while an edit is spreading.
+// rule returns the limits that are in force. While the nodes disagree, because some have not
+// applied a change yet, none are checked.
 func (t *limitedTopic) rule() (rule topicRule) {
 	for i, node := range slices.Sorted(maps.Keys(t.known)) {
 		if i > 0 && t.known[node] != rule {
@@ -78,7 +92,7 @@ func (c *Limits) topic(name string, id base.Incarnation) *limitedTopic {
 
 // fairKeys follows the keys of a partition while it is fair.
 type fairKeys struct {
-	byNonce map[base.Nonce]string // of the leases that were granted meanwhile, and delivered
+	byNonce map[base.Nonce]string // the key of each lease that was granted and delivered meanwhile
 	rule    paceRule
 	paces   map[string]*paceHistory // under that rule
 }
@@ -99,12 +113,14 @@ type limitedTable struct {
 	// inherited has the leases of the partition's previous table.
 	inherited map[int64]*limitedLease
 	leases    map[int64]*limitedLease
-	// These are true times. servedFrom is when every pacer was empty, or later. pacedFrom is that
-	// or the time of the last lease, and leasedAt has that of each offset's last one.
+	// These are true times. servedFrom is when the table was opened or last changed its phase, at
+	// which point any pacer may have been empty. pacedFrom is the later of that and the last lease.
+	// leasedAt has the time of each offset's last lease.
 	servedFrom, pacedFrom env.Instant
 	leasedAt              map[int64]env.Instant
 	granted               int
-	// keysAlone holds the leases that were granted by a deposed leader.
+	// keysAlone holds, by key, the leases that this table granted as a deposed leader. They are
+	// checked against the key's rate apart from those of the new leader.
 	keysAlone map[string]*paceHistory
 }
 
@@ -112,7 +128,8 @@ type limitedLease struct {
 	inflight.Lease
 	granted env.Instant  // true time
 	pace    *paceHistory // nil if there was no rate
-	// countsUntil is the true time until which it certainly holds one of the topic's places.
+	// countsUntil is the true time until which the lease certainly counts against the topic's
+	// concurrency, or 0 if that is not certain at all.
 	countsUntil env.Instant
 
 	// The rules for keys under which it was granted. All are zero for a resumed lease.
@@ -130,8 +147,9 @@ func paceRuleOf(r metastore.Rate, burstMs int64) paceRule {
 	if r.N == 0 {
 		return paceRule{}
 	}
-	// Users read N a period as at most N leases in any period. With this interval, paceHistory.add
-	// demands just that of the default burst: N+1 leases must take a whole period.
+	// Users take a rate of N per period to mean at most N leases in any period. A burst would allow
+	// more, so the interval is stretched by the default burst. With that burst, paceHistory.add
+	// then demands exactly that N+1 leases take a whole period.
 	const defaultBurst = 100 * time.Millisecond
 	burst := cmp.Or(time.Duration(burstMs)*time.Millisecond, defaultBurst)
 	return paceRule{(r.Per + defaultBurst) / time.Duration(r.N), burst}
@@ -139,7 +157,8 @@ func paceRuleOf(r metastore.Rate, burstMs int64) paceRule {
 
 func (t *limitedTable) keyRule() paceRule { return paceRuleOf(t.limits.KeyRate, t.limits.BurstMs) }
 
-// paceHistory has the true times of the leases under one rule, ascending. A new rule has a new one.
+// paceHistory has the true times of the leases that were granted under one rate, in ascending
+// order. A change of the rate starts a new history.
 type paceHistory struct {
 	paceRule
 	granted []env.Instant
@@ -156,7 +175,9 @@ func historyFor(rule paceRule, h *paceHistory) *paceHistory {
 	return &paceHistory{paceRule: rule}
 }
 
-// add adds a lease, and checks the stretches of time that end with it or a later one.
+// add inserts a lease, and checks every stretch of time that ends with it or a later one. A stretch
+// may hold one lease per interval, plus the burst. Leases are added when they are delivered, and so
+// not always in the order in which they were granted.
 func (h *paceHistory) add(at env.Instant) error {
 	from, _ := slices.BinarySearch(h.granted, at)
 	h.granted = slices.Insert(h.granted, from, at)
@@ -248,7 +269,8 @@ func (c *Limits) see(n *Node, v engine.Event) error {
 	return nil
 }
 
-// follow starts new histories for the rules in which a table differs from the last one.
+// follow updates the record of a partition's keys to the limits of its table. If the rate of keys
+// has changed, their histories start anew.
 func (c *Limits) follow(t *limitedTable) {
 	k := c.keys[t.at]
 	switch {
@@ -285,7 +307,7 @@ func (c *Limits) leased(node string, t *limitedTable, v event.Leased) error {
 	if k := c.keys[t.at]; k != nil {
 		l.keys, l.keyLimit, l.keyRule, l.keyPaces = k, int(t.limits.KeyConcurrency), k.rule, k.paces
 	}
-	if c.anyDeposed(t.topic) { // it may be the grantor
+	if c.anyDeposed(t.topic) { // the permit for this lease may have come from the deposed leader
 		l.pace = nil
 	}
 	if c.isDeposed(node) {
@@ -363,8 +385,9 @@ func (c *Limits) delivered(t *limitedTable, v event.Delivered) error {
 	return err
 }
 
-// checkKeyPlaces checks the leases that are known to be of a key. All were live when the newest was
-// granted, so its limit applies.
+// checkKeyPlaces checks the concurrency of a key. The checker learns a lease's key only at its
+// delivery, and the limit may have changed since the grant. All of the key's live leases were live
+// when the newest of them was granted, so the limit of that moment applies.
 func (c *Limits) checkKeyPlaces(t *limitedTable, keys *fairKeys, key string) error {
 	live, newest := 0, new(limitedLease)
 	for _, l := range t.leases { // order-free: a count and a maximum
@@ -457,8 +480,9 @@ func (n *Node) hasPlaceFrom(p *partition, concurrency int) (from int64) {
 	return from
 }
 
-// keyPacedUntil is like pacedUntil, for the rate of an offset's key. Behind a deep backlog, the
-// offset may also be hidden by keys that wait for theirs.
+// keyPacedUntil is like pacedUntil, for the rate of an offset's key. A fair partition reads only so
+// far ahead. With a deep backlog, the offset may be beyond that, behind messages of other keys that
+// wait for their own rates. The time then counts from the last lease of any key.
 func (n *Node) keyPacedUntil(p *partition, offset int64) int64 {
 	t, k := n.limitedTable(p), p.recordAt(offset)
 	committed, _ := p.model.Committed()
@@ -479,7 +503,8 @@ func (n *Node) keyPacedUntil(p *partition, offset int64) int64 {
 	return t.keyRule().nextToken(from)
 }
 
-// fairRoom returns how many more entries and runs a ledger may have for having been fair (LIM-04).
+// fairRoom returns how many more entries and run files a ledger may have if its partition has ever
+// been fair (LIM-04).
 func (n *Node) fairRoom(p *partition) (entries, runs int) {
 	if n.Limits == nil {
 		return 0, 0
@@ -495,8 +520,9 @@ func (n *Node) fairRoom(p *partition) (entries, runs int) {
 // maxDue returns the number of due messages at which a fair partition may stop reading ahead.
 func (n *Node) maxDue() int { return max(131_072/max(n.LimitDivisor, 1), 32) }
 
-// waitsForPlace reports whether a key's concurrency may keep an offset from a consumer: its own
-// key's, or that of others whose messages fill the memory.
+// waitsForPlace reports whether the concurrency of keys may keep an offset from a consumer. Either
+// its own key is at the limit, or other keys are, and their messages fill the read-ahead buffer so
+// that the partition has not reached the offset.
 func (n *Node) waitsForPlace(p *partition, offset int64) bool {
 	limit := int(n.topicOf(p).KeyConcurrency)
 	if limit == 0 {

@@ -11,8 +11,12 @@ import (
 	"narad/internal/metastore"
 )
 
-// A leak of one entry per topic or request breaks nothing within a run. So a drained node's memory
-// is searched by reflection, which also covers the tables that are added later (INV-32).
+// This file checks that a node leaks no memory (INV-32).
+//
+// A leak of one entry per topic or request is too small to break a simulation. So after the drain,
+// the checker walks the node's data structures by reflection. Every map must be empty, unless it is
+// listed here, and nothing may refer to a removed topic. Reflection also covers the maps that are
+// added later: if a new one fails this check, either delete its entries or list it with its reason.
 
 // lastingMaps may have entries in a drained node. Every other map must be empty.
 var lastingMaps = []string{
@@ -38,7 +42,7 @@ var lastingMaps = []string{
 	"partition.dedupReports.quietUntil",
 }
 
-// unsearched fields may keep what is stale.
+// unsearched lists the fields that the search skips, because they may keep stale entries.
 var unsearched = []string{
 	// Bounded, and tidied when they are next used.
 	"committer.evictionHeap.entries", "consume.routes.byTopic", "partition.replicaGroup.members",
@@ -51,7 +55,7 @@ var unsearched = []string{
 
 // Remembered describes something that a drained node should have forgotten, or returns "": an entry
 // of a map that is not in lastingMaps, or a mention of an incarnation that is not among topics.
-// root is the node's engine or broker. No task of the node may be running.
+// root is the node's engine, or the value that contains it. No task of the node may be running.
 func Remembered(root any, topics []metastore.Topic) string {
 	s := search{live: map[string]bool{"": true}, seen: map[visit]bool{}}
 	for _, t := range topics {

@@ -13,6 +13,14 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks messages from end to end. Every delivery is exactly what a client produced, from
+// the right topic and partition (INV-01), and every accepted message is acked in the end (INV-02).
+// It also checks the size and the order of a batch (INV-28).
+//
+// Each payload begins with the number of its message, which this package calls its ID. A check can
+// therefore identify a message anywhere: in a response, in a log or in a file. That number is not
+// the ID that a producer may attach for deduplication.
+
 // Messages holds every message that the simulated clients tried to produce.
 type Messages struct {
 	list     []message
@@ -49,7 +57,7 @@ func (m *Messages) respondedBy(id int) (int64, bool) {
 	return e.responded, e.open == 0
 }
 
-// message is the ground truth for one message, across all attempts to produce it.
+// message is what really happened to one message, across all attempts to produce it.
 type message struct {
 	topic     string
 	node      string
@@ -69,16 +77,17 @@ type message struct {
 	copies     map[location]bool
 	tracked    attributes
 
-	// These are the sums of the steps that wall clocks had made before the first attempt.
+	// These are the totals by which wall clocks had been stepped before the first attempt.
 	forwardBefore, backwardBefore int64
 
 	// Only a cluster uses the fields below.
 	stored  []*Copy
 	receipt *receipt
-	again   int // times a node has re-ingested it from an old copy
+	again   int // how often a former owner has re-ingested it; see cluster_owners.go
 }
 
-// belongsIn reports whether the message was produced to a topic, or has been passed on to it.
+// belongsIn reports whether the message was produced to a topic, or has been dead-lettered or
+// redriven to it.
 func (e *message) belongsIn(topic string) bool { return e.topic == topic || e.hopsTo(topic) > 0 }
 
 // New creates a message of at least size bytes and returns its ID and payload.
@@ -223,7 +232,7 @@ func (m *Messages) provenance(node string, d *engine.Delivery) (int, error) {
 		return 0, model.Violate("INV-01",
 			"message %d was produced with key %q but delivered with %q", id, e.address.Key, d.Key)
 	case len(e.stored) > 0: // the cluster checks have verified its location
-	case e.hopsTo(d.Topic) > 0: // the node that passed it on has chosen the partition
+	case e.hopsTo(d.Topic) > 0: // the node that dead-lettered or redrove it chose the partition
 	case !e.address.leadsTo(d.Partition) && !m.wasRerouted(e, d.Partition):
 		return 0, model.Violate("INV-01",
 			"message %d, key %q, was sent to partition %d but delivered from %d; the topic has %d to %d partitions (WAL-24)",
@@ -247,8 +256,9 @@ func Batch(responses []*engine.Delivery, asked, fits int) error {
 	bytes := 0
 	last := map[int32]int64{} // by partition: its last offset so far
 	for i, d := range responses {
-		// A batch may return only to the partition of its first message (CON-28), unless the
-		// topic is tracked, and so merges its partitions by age (RTY-15).
+		// A batch takes its messages one partition after another, and may come back only to the
+		// partition of its first message (CON-28). A tracked topic is exempt, because it merges its
+		// partitions by age (RTY-15). Only its deliveries have a DeliveryCount.
 		before, seen := last[d.Partition]
 		returns := seen && i > 1 && responses[i-1].Partition != d.Partition
 		if returns && responses[0].Partition != d.Partition && d.DeliveryCount == 0 {
@@ -284,10 +294,12 @@ func (m *Messages) Acked(id int, known bool) {
 	}
 }
 
-// Lost returns an error for the first accepted message that no client acked (INV-02). A message in
-// a deleted topic is exempt if it may have been accepted before the deletion; the WAL checks cover
-// every other dropped record. A message whose produce got no response may be lost (DEL-19). One
-// that got a 202 may not, whatever failed since (DEL-16, FAIL-35).
+// Lost returns an error for the first accepted message that no client acked (INV-02). A message
+// whose produce got no response may be lost (DEL-19). One that got a 202 may not, whatever failed
+// since (DEL-16, FAIL-35), unless retention or injected corruption destroyed it.
+//
+// A message in a deleted topic is exempt if it may have been accepted before the deletion.
+// mayDiscard checks that the engine drops no other record from its WAL.
 func (m *Messages) Lost() error {
 	m.checked[lossCheck] = 0 // callers may poll
 	for id := range m.list {
@@ -342,7 +354,8 @@ func (m *Messages) Produced(topic string, key, payload []byte) (id, copies int, 
 	return id, len(e.originals(topic)), nil
 }
 
-// originals returns the records of a message that a topic must pass on to its children (RTY-10).
+// originals returns the records of a message that a topic must copy to its children: all that it
+// has stored, except those that a redrive brought back (RTY-10).
 func (e *message) originals(topic string) []*Copy {
 	return slices.DeleteFunc(slices.Clone(e.stored), func(k *Copy) bool {
 		return k.Redriven || k.Key.Topic != topic

@@ -13,9 +13,16 @@ import (
 	"narad/sim/model"
 )
 
-// Named checks lists of open messages and actions on them, from what concurrent clients ask and are
-// told. No fault excuses anything, except that it may end a lease. Payloads must be unique and
-// fit a preview, and no message may expire or die unless a client asks for that.
+// This file checks what an operator can do with the unsettled messages of a tracked topic: list
+// them, and run, delete, dead-letter or redrive one that the request names (MSG-01 to MSG-04).
+//
+// The checks use only the calls of clients and their responses. Workers and operators act
+// concurrently, so the checker notes when each call began and when it was answered. It demands an
+// effect only if that was confirmed before the call in question began.
+
+// Named checks lists of open messages and actions on them. The only thing that a fault waives is
+// that it may end a lease. The workload's payloads must be unique and short enough for a list to
+// show them whole, and no message may expire or be dead-lettered unless a client asks for that.
 type Named struct {
 	Now        func() env.Instant
 	Ordered    bool
@@ -23,7 +30,8 @@ type Named struct {
 	// Outage reports whether a fault may have kept a node from committing to a partition between
 	// two times. It must be set with Dispatched.
 	Outage func(from, to env.Instant) bool
-	// MayHaveEndedLease reports whether a fault waives a lease in a topic that began at a time.
+	// MayHaveEndedLease reports whether a fault may have ended a lease in the topic that was
+	// granted at the given time.
 	MayHaveEndedLease func(topic string, granted env.Instant) bool
 
 	copies   map[place]*openCopy
@@ -44,12 +52,13 @@ type openCopy struct {
 	seen   env.Instant // first listed or delivered
 	ran    env.Instant // first delivered or redriven
 	ending []*ending
-	// When a client was told that it is due, that it will not be delivered, and that it is settled.
+	// due is when a client was first told that the message is due, stopped that it will not be
+	// delivered, and gone that it is settled.
 	due, stopped, gone env.Instant
 
-	lease     callTimes // the latest
-	heldUntil env.Instant
-	forced    bool
+	lease     callTimes   // the consume that got its latest lease
+	heldUntil env.Instant // until when that lease certainly lasts
+	forced    bool        // an action with Force may have taken it from its worker
 }
 
 // callTimes are the times of a call and of its response.
@@ -147,7 +156,8 @@ func (c *Named) Listed(
 			return model.Violate("MSG-01", "%v is listed as %s while it is leased", k, m.State)
 		}
 		listed[k] = true
-		// A FIFO queue goes by a deduplication ID, which its front may take from the payload.
+		// Skip a record whose hash is not of its message ID. It is from an SQS FIFO queue, and its
+		// hash is of a deduplication ID, which the SQS front end may derive from the payload.
 		if _, idempotent := m.Fields.Hash(); idempotent && !m.Fields.IsHashOnly() && k.original == nil {
 			k.original = &Original{ID: m.Fields.Attributes().ID, Key: m.Key, stored: k}
 			c.originals = append(c.originals, k.original)

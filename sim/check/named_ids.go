@@ -8,8 +8,13 @@ import (
 	"narad/sim/model"
 )
 
-// A deletion frees a message's ID, and nothing else does (MSG-06). A run is shorter than the
-// deduplication window.
+// This file checks that deleting a message frees its ID for a new message, and that nothing else
+// does, not even an ack (MSG-06).
+//
+// The workload produces two kinds of messages with the ID of a listed original. A repeat is sent
+// while nobody has tried to delete the original, and must never appear. A resend follows a
+// confirmed deletion, and must be delivered. A simulation is shorter than the deduplication window,
+// so no ID is freed by its age.
 
 // Original is a listed message that was produced with an ID.
 type Original struct {
@@ -18,8 +23,8 @@ type Original struct {
 
 	stored    *openCopy
 	deletions []*ending
-	freed     bool // a client knows that it was deleted
-	resent    string
+	freed     bool   // a client knows that it was deleted
+	resent    string // the payload of the resend, or ""
 	repeats   []*repeat
 }
 
@@ -54,8 +59,9 @@ func (c *Named) Freed() []*Original {
 	})
 }
 
-// isRepeat reports whether a payload was sent as a duplicate. If it has become an original, its ID
-// is sent again for the one that it repeated, and a second message would be a duplicate of that.
+// isRepeat reports whether a payload was sent as a repeat. A repeat can itself become an original,
+// if a deletion overtakes it. Freed leaves it out, because the ID is already resent for the first
+// original, and a second resend would be a duplicate of that one.
 func (c *Named) isRepeat(payload string) bool {
 	return slices.ContainsFunc(c.originals, func(o *Original) bool {
 		return slices.ContainsFunc(o.repeats, func(r *repeat) bool { return r.payload == payload })
@@ -65,9 +71,11 @@ func (c *Named) isRepeat(payload string) bool {
 // Resending notes the start of a produce with the ID of a result of Freed.
 func (c *Named) Resending(o *Original, payload []byte) { o.resent = string(payload) }
 
-// noteDeletion takes the result of a deletion of o. gone is set if the client was told that o is.
+// noteDeletion records the result of a deletion of o. gone is set if the response said that o is no
+// longer open.
 func (c *Named) noteDeletion(o *Original, call *ending, succeeded, gone bool) {
-	// The repeat of an unconfirmed deletion confirms it, if nothing else can have ended o.
+	// If a deletion got no response and its retry finds o gone, the first one took effect, unless
+	// another call can have settled o.
 	endedOtherwise := slices.ContainsFunc(o.stored.ending, func(e *ending) bool {
 		return isPossible(e) && !slices.Contains(o.deletions, e)
 	})
@@ -83,7 +91,8 @@ func (c *Named) wasSeen(payload string) bool {
 	return slices.ContainsFunc(c.order, func(k *openCopy) bool { return k.payload == payload })
 }
 
-// isSuperseded reports whether a resent message has met a late repeat as its new original.
+// isSuperseded reports whether a resend may rightly have been dropped. A repeat that arrived after
+// the deletion has become the new original, and the resend is a duplicate of it.
 func (c *Named) isSuperseded(payload string) bool {
 	return slices.ContainsFunc(c.originals, func(o *Original) bool {
 		isLate := func(r *repeat) bool { return r.overtaken && c.wasSeen(r.payload) }

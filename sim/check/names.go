@@ -17,9 +17,13 @@ import (
 	"narad/sim/model"
 )
 
-// A missing sync between two changes of names does harm only if power is lost between them, and
-// then only with some luck. These checks therefore follow the renames and removals themselves, and
-// ask the disk whether what each relies on is durable.
+// This file checks that files are renamed and removed in an order that is safe at a power loss. For
+// example, a file's contents must be durable before it gets its final name (INV-02), and a removal
+// must be durable before anything relies on it (INV-32).
+//
+// A missing sync between two such steps does harm only if power is lost between them, and even then
+// only sometimes. These checks therefore follow the renames and removals themselves, and ask the
+// disk whether what each relies on is durable.
 
 const (
 	spillPath   = dataDir + "/ingress/parked"
@@ -37,7 +41,9 @@ type removal struct {
 func (n *Node) checkNamed(file string) {
 	n.checkRecognized(file)
 	setAside := strings.HasSuffix(file, ledger.QuarantineSuffix) || path.Ext(file) == ".prep"
-	if cached := strings.Contains(file, ".incoming-"); cached || setAside { // see move M10
+	// Nothing relies on the contents of a quarantined or a preallocated file. Nor on a file that a
+	// move is still copying, until a manifest lists it (invariant M10 of package move).
+	if cached := strings.Contains(file, ".incoming-"); cached || setAside {
 		return
 	}
 	n.checked[durableCheck]++
@@ -47,9 +53,9 @@ func (n *Node) checkNamed(file string) {
 	}
 }
 
-// checkRecognized checks that a file in a topic's directory would identify it as the engine's by
-// itself. An interrupted removal can leave any of them behind, and the engine never removes a
-// directory that it does not recognize.
+// checkRecognized checks that a file in a topic's directory is enough, by itself, for the engine to
+// recognize the directory as its own. An interrupted removal can leave any one file behind, and the
+// engine never removes a directory that it does not recognize.
 func (n *Node) checkRecognized(file string) {
 	if path.Dir(path.Dir(file)) != topicsPath {
 		return
@@ -62,8 +68,9 @@ func (n *Node) checkRecognized(file string) {
 	}
 }
 
-// checkRemovalOrder checks that the file which describes a directory's messages outlasts them.
-// Otherwise a power loss could bring back messages without an owner, or ones that were delivered.
+// checkRemovalOrder checks that a directory's messages are durably removed before the file that
+// describes them: a topic's incarnation file, or a spill log's checkpoint. Otherwise a power loss
+// could bring back messages that belong to no known incarnation, or that were already delivered.
 func (n *Node) checkRemovalOrder(file string) {
 	dir, name := path.Dir(file), path.Base(file)
 	inSpill, inTopic := path.Dir(dir) == spillPath, path.Dir(dir) == topicsPath
@@ -81,7 +88,8 @@ func (n *Node) checkRemovalOrder(file string) {
 
 func isPartitionName(name string) bool { return len(name) == len("p00000") && name[0] == 'p' }
 
-// removedDurably is like staysGone for a removal whose sync is not repeated after a failure.
+// removedDurably is like staysGone, for a removal whose sync the engine does not retry. A disk
+// error therefore waives it.
 func (n *Node) removedDurably(what, file string) {
 	mayReturn := n.Machine.Disk().MayReturn(file)
 	if mayReturn && !n.WaiveDiskError(UnsyncedRemoval, syscall.EIO) {
@@ -89,7 +97,8 @@ func (n *Node) removedDurably(what, file string) {
 	}
 }
 
-// namedDurably checks a name that a single node syncs, but goes on without if that fails.
+// namedDurably checks that a file's name is durable on a single node. The engine carries on if that
+// sync fails, so a disk error waives it.
 func (n *Node) namedDurably(what, file string) {
 	atRisk := n.cluster == nil && n.Machine.Disk().AtRisk(file, 0, 0) != ""
 	if atRisk && !n.WaiveDiskError(UnsyncedName, syscall.EIO) {
@@ -115,8 +124,9 @@ func (n *Node) checkRemovedBelow(p *partition, oldest int64) {
 	}
 }
 
-// checkRerouteMarked checks that any later run would learn of a reroute. It could otherwise store
-// the same messages in their own partition too (WAL-20).
+// checkRerouteMarked checks that a reroute has a durable marker file. After a crash, the marker
+// tells the dispatcher to look for the messages in the other partition. Without it, the dispatcher
+// could store them again in their own partition (WAL-20).
 func (n *Node) checkRerouteMarked(v dispatch.Rerouted) {
 	marker := fmt.Sprintf("%s/%s.%s.p%05d.to%05d",
 		reroutePath, v.From.Topic, v.From.Incarnation, v.From.Partition, v.To.Partition)

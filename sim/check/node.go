@@ -16,28 +16,38 @@ import (
 	"narad/wal"
 )
 
+// This file defines Node, which follows one machine through its starts, crashes and stops, and
+// passes each engine event to the checks in the other files. Start at Node.see to find the checks
+// that an event reaches.
+
 // Config describes the node to a checker.
 type Config struct {
 	World    *sim.World
 	Machine  *sim.Machine
-	Interval time.Duration // the commit interval, D
-	// Tick bounds the tick period T, like the engine's TickInterval. 0 selects the default.
+	Interval time.Duration // the committer's durability interval, called D
+	// Tick is an upper bound on the committer's tick period, called T, like the engine's
+	// TickInterval. 0 selects the default.
 	Tick time.Duration
 	// Starve is how long the scheduler may starve a runnable task.
 	Starve time.Duration
 	// Files is the engine's limit on open consumer.ahead descriptors. 0 disables the check.
 	Files    int
 	Messages *Messages // shared by all nodes
-	Limits   *Limits   // likewise; nil if no topic gets limits, and otherwise events must be detailed
+	// Limits is shared by all nodes too, and is nil if no topic gets limits. If it is set, the
+	// engine must emit detailed events.
+	Limits *Limits
 	// IsInjected reports whether an injected disk fault in this run explains an error. May be nil.
 	IsInjected func(error) bool
-	// These are set if opening a partition's directory, or reading its log, may fail at any time.
+	// LookupErrors is set if opening a partition's directory may fail at any time, and ReadErrors
+	// if reading its log may.
 	LookupErrors, ReadErrors bool
 	// SharedFlush is set if the syncs of a tick end together, with one flush (COM-59).
 	SharedFlush bool
-	// MountPoint is the path of a topic's directory that can only be emptied in place, or "".
+	// MountPoint is the path of a topic's directory that is a mount point, or "". The engine cannot
+	// rename or remove such a directory, and has to empty it in place.
 	MountPoint string
-	// LimitDivisor divides the engine's size limits. 0 means 1.
+	// LimitDivisor is the factor by which the simulation has shrunk the engine's size limits. 0
+	// means 1.
 	LimitDivisor int
 	// LacksIDMemory is set if the engine has too little memory for the IDs of messages.
 	LacksIDMemory bool
@@ -48,7 +58,7 @@ type Node struct {
 	Config
 	member
 	name string
-	tick time.Duration // T
+	tick time.Duration // the committer's tick period, T
 
 	run         int // identifies the current run; events from earlier runs are ignored
 	cacheLosses int // power losses so far
@@ -58,16 +68,16 @@ type Node struct {
 	// namesLatchedIn is the newest run in which a directory sync failed (vfs D7).
 	namesLatchedIn int
 	booted         env.Instant // when the current run started, and later when it began serving
-	pausedFrom     env.Instant // start of the last pause, or of the first of several close ones
-	pausedUntil    env.Instant // end of the last pause
+	pausedFrom     env.Instant // start of the last process pause, or of a series of close ones
+	pausedUntil    env.Instant // end of the last process pause
 
 	taskHolds []Hold   // of all runs, oldest first
 	pump      sim.Task // the task that last began to serve parked requests
 
-	pausePromises map[string]pausePromise // of topics, in single-node mode
-	frozenUntil   env.Instant             // end of the last one of at least minFreeze
-	parts         map[engine.Key]*partition
-	order         []*partition
+	pausePromises map[string]pausePromise   // by topic name; only in single-node mode
+	frozenUntil   env.Instant               // end of the last process pause of at least minFreeze
+	parts         map[engine.Key]*partition // the shadow that each key refers to now
+	order         []*partition              // all shadows, including those of ended incarnations
 	log           walShadow
 	spill         spillShadow
 	reroutes      rerouteShadow
@@ -86,20 +96,20 @@ type Node struct {
 	cycle         lifecycle
 	expected      expected
 	supply        supply
-	inert         map[int64]inert   // by task
+	inert         map[int64]inert   // leases taken for a closed log, by task
 	taken         map[int64][]taken // leases taken by consumes in progress, by task
 
 	settling   []int64               // the tasks that are in an ack, extend or nack
-	forwarding map[int64]*forwarding // the latest of each task
-	lastWall   int64                 // see time
+	forwarding map[int64]*forwarding // the latest batch of dead letters, by task
+	lastWall   int64                 // the wall clock's offset at the last call of Node.time
 	sawWall    bool
 
 	age      retention
 	cadence  cadence
-	lastRead map[int64]tableState // by task
-	// overflows counts the windows that were read back because they could not hold all offsets.
-	// mayBeClean is set once a graceful stop has begun.
-	overflows    int
+	lastRead map[int64]tableState // the lease table state that each task read last
+	// overflows counts the windows that keepsLowest has read back from the disk.
+	overflows int
+	// mayBeClean is set once a graceful stop has begun, so the next start may report a clean one.
 	mayBeClean   bool
 	lastNonce    base.Nonce
 	tamperedKeys map[engine.Key]bool
@@ -108,7 +118,7 @@ type Node struct {
 
 	// Removed counts the effects of retention.
 	Removed RetentionStats
-	// Causes counts redeliveries by the end of the previous lease.
+	// Causes counts redeliveries by how the previous lease ended.
 	Causes map[model.Ending]int
 	// Goals counts how often each situation was reached.
 	Goals map[string]int
@@ -152,7 +162,7 @@ func New(c Config) *Node {
 func (n *Node) Ticks(bound time.Duration) {
 	if tick := min(bound, n.Interval); tick != n.tick {
 		n.tick = tick
-		n.cadence.phases = nil // an interval now has a different number of turns
+		n.cadence.phases = nil // an interval now has a different number of ticks
 	}
 }
 
@@ -178,7 +188,8 @@ func (n *Node) Listen() func(engine.Event) {
 		p.openLogs = 0
 		p.endStored()
 	}
-	// A run that ends during recovery guarantees nothing about the previous run's acks.
+	// Set booted now, and not only once the engine serves. If this run crashes during recovery,
+	// safeAtCrash must not credit it with saving the acks of the previous run.
 	n.booted = n.World.Now()
 	return func(v engine.Event) {
 		if run != n.run {
@@ -195,8 +206,8 @@ func (n *Node) Listen() func(engine.Event) {
 	}
 }
 
-// ListenCoarse replaces Listen for a run that the models cannot follow. It keeps the checks that
-// need only the disk.
+// ListenCoarse replaces Listen for a run whose engine emits too few events for the models to
+// follow. It keeps the checks that need only the disk.
 func (n *Node) ListenCoarse() func(engine.Event) {
 	n.run++
 	run := n.run
@@ -215,7 +226,8 @@ func (n *Node) ListenCoarse() func(engine.Event) {
 	}
 }
 
-// forgetWaiters resets the queues of parked requests.
+// forgetWaiters resets what ends with a process: the queues of parked requests, the leases that no
+// request has received yet, and the order of commits.
 func (n *Node) forgetWaiters() {
 	n.waiters, n.topics = map[topicKey]*waitShadow{}, nil
 	for _, p := range n.order {
@@ -263,7 +275,7 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 	if power {
 		n.cacheLosses++
 	}
-	inService := n.serving && !n.closing // at other times the clean mark may exist
+	inService := n.serving && !n.closing // during a start or a stop, the clean mark may exist
 	n.run++
 	n.serving = false
 	for _, p := range n.order {
@@ -309,7 +321,7 @@ func (n *Node) Stopped() {
 // Closing records that a graceful stop has begun.
 func (n *Node) Closing() { n.closing, n.mayBeClean = true, true }
 
-// Paused records that the machine is paused until the given true time, which delays its tasks.
+// Paused records a process pause: the machine runs none of its tasks until the given true time.
 func (n *Node) Paused(until env.Instant) {
 	if n.World.Now() > n.pausedUntil.Add(pauseSpacing) {
 		n.pausedFrom = n.World.Now()
@@ -320,7 +332,7 @@ func (n *Node) Paused(until env.Instant) {
 	}
 }
 
-// pauseSpacing is the minimum gap between two pauses that count as separate.
+// pauseSpacing is the minimum gap between two process pauses that count as separate.
 const pauseSpacing = 10 * time.Second
 
 func (n *Node) now() int64 { return int64(n.World.Now()) }
@@ -374,7 +386,7 @@ func (n *Node) see(v engine.Event) {
 	case event.Consumer:
 		n.seeConsumer(v.Event)
 	case dispatch.RecordHeld:
-		if n.cluster == nil { // a member may hold any record until it has heard from the leader
+		if n.cluster == nil { // a cluster member may wait for the leader's word on any record
 			n.fail(model.Violate("INV-03", "WAL record %d matches no topic: %v", v.Seq, v.Err))
 		}
 	case event.PartitionRefused:
@@ -417,8 +429,8 @@ func (n *Node) seeWAL(v wal.Event) {
 // Closed reports whether a graceful stop has begun in this run.
 func (n *Node) Closed() bool { return n.closing }
 
-// Redelivery checks that expired leases are released promptly (INV-23). monotonic is the process's
-// clock reading.
+// Redelivery checks that the engine releases an expired lease within about a second, so that its
+// message can be delivered again (INV-23). monotonic is the process's clock reading.
 func (n *Node) Redelivery(monotonic env.Instant) {
 	slack := time.Second + n.slack()
 	for _, p := range n.order {

@@ -5,15 +5,17 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks nothing, but counts the ways in which a partition delivers an older record after
+// a newer one.
+//
 // Only the order of first deliveries is guaranteed (ORD-01). A workload that never reorders
-// anything else is too gentle, so each way that a partition can deliver an older record after a
-// newer one is a coverage goal (INV-34).
+// anything else is too gentle, so each way is a goal (INV-34).
 
 // orderShadow tracks a partition's lease order across runs.
 type orderShadow struct {
 	newest   int64 // the highest offset ever leased
-	stranded bool  // the lease on hole blocked all other messages
-	hole     int64
+	stranded bool  // the lease on hole has blocked all other messages
+	hole     int64 // the lowest unsettled offset at that time
 }
 
 // reordered handles a lease of a record that is older than the newest leased one.

@@ -11,12 +11,22 @@ import (
 	"narad/sim/model"
 )
 
-// The checker keeps its own view of which partitions a dispatcher may treat as unavailable, from
-// the calls that the dispatcher makes, in true time. A reroute needs a dead owner or 3 s of
-// failures on that partition (WAL-21). A second copy also needs the first one's response to have
-// been lost (WAL-20). Each failed call needs a fault.
+// This file checks that a dispatcher avoids a partition only while that partition is unavailable.
+//
+// A dispatcher may reroute records to a sibling, which is another partition of the same topic. That
+// gives up their order and risks a duplicate, so it needs a reason:
+//
+//   - A reroute needs an owner that is marked dead, or 3 s of failed calls to the partition
+//     (WAL-21).
+//   - A second copy of a record also needs the response to its first commit to have been lost
+//     (WAL-20).
+//   - In a cluster, each failed call needs a fault (INV-31).
+//
+// The checker does not take the dispatcher's word for which partitions are unavailable. It works
+// that out itself, in true time, from the calls that the dispatcher makes: commits, probes (which
+// carry no records) and lookups (which ask whether a partition has a record).
 
-// outages is one run's view of its destinations.
+// outages is the checker's view of the partitions that one run's dispatcher sends to.
 type outages struct {
 	health map[incKey]*health
 	open   []*call
@@ -41,10 +51,11 @@ type call struct {
 	firstSent []record.Origin // the records that the partition cannot have had before
 }
 
-// send is one attempt to place a batch.
+// send is one attempt of the dispatcher to store a batch, which may take several calls.
 type send struct {
-	// copies holds the batch's existing copies in the same topic. A copy has a cause if its
-	// partition was unavailable at any point during the attempt.
+	// copies holds the copies that the batch's records already have in other partitions of the
+	// topic. A copy has a cause, which permits a second one, if its partition was unavailable at
+	// any point during the attempt.
 	copies []existingCopy
 }
 
@@ -203,7 +214,7 @@ func (n *Node) callEnded(v dispatch.CallEnded) {
 	slow := lasted(n.World.Now().Sub(c.began), rerouteAfter)
 	failed := v.Err != nil
 	if errors.Is(v.Err, dispatch.ErrLater) {
-		failed = probe && h != nil // a postponement can only prolong an outage
+		failed = probe && h != nil // "try later" can prolong an outage, but cannot begin one
 	}
 	switch {
 	case v.Err == nil && !probe && !c.Find:
@@ -234,8 +245,10 @@ func (n *Node) callEnded(v dispatch.CallEnded) {
 	}
 }
 
-// unconfirmed explains a commit that was postponed because its partition has no directory yet, and
-// the owner may not create one: it has restarted, and has reached no quorum to confirm its replica.
+// unconfirmed returns ownerUnconfirmed if that explains why an owner has postponed a commit, or "".
+// An owner that has restarted may not create a partition's directory until the leader has confirmed
+// that its metadata is current. Without a quorum that confirmation cannot come, so commits to a
+// partition without a directory have to wait.
 func (c *Nodes) unconfirmed(call *call, err error) Cause {
 	if len(call.path) == 0 || call.path[1].run == 1 || !errors.Is(err, dispatch.ErrLater) {
 		return ""

@@ -13,6 +13,15 @@ import (
 	"narad/sim/model"
 )
 
+// This file defines the shadow of a partition, and passes the events of its log and its lease table
+// to the reference model, model.Partition. Most violations that arise here are raised by the model:
+//
+//   - Offsets have no gaps, and the high watermark (the end of the visible log) never falls
+//     (INV-04).
+//   - An offset has at most one lease at a time (INV-05), and the partition's caps hold (INV-16).
+//   - An ack, extend or nack succeeds exactly if its lease is live (INV-06).
+//   - A settled offset is not leased again, unless a crash has undone its ack (INV-07).
+
 // partition is the shadow of one incarnation of a partition on this node.
 type partition struct {
 	key     engine.Key
@@ -27,14 +36,17 @@ type partition struct {
 	tracking
 
 	undelivered map[int64]int64 // nonces of undelivered leases, by offset
-	// the last ack brought the lease count below the cap, and nothing has been leased since
+	// freedByAck is set if the last ack brought the number of leases below the cap, and nothing has
+	// been leased since.
 	freedByAck bool
-	// at the last attempt every offset of the window was leased or settled
+	// allReserved is set if the last attempt to lease found every offset within reach leased or
+	// settled.
 	allReserved bool
 	opened      int    // the run in which the log was last opened
 	dispatched  uint64 // highest sequence number committed in this run
 
-	// the engine has reported that it lacks the memory for all of its message IDs
+	// forgetsIDs is set once the engine has reported that it lacks the memory for all of the
+	// partition's message IDs.
 	forgetsIDs bool
 
 	ages      recordAges
@@ -45,7 +57,7 @@ type partition struct {
 	movedAt   int64          // true time of the last activity; see Node.moved
 	expiredAt int64          // true time at which the owner last found expired leases
 	failedAt  int64          // true time of the last failed write of consumer.offset
-	// its lease table was dropped as idle, and the committer does not know yet
+	// idling is set if the lease table was dropped as idle, and the committer does not know yet.
 	idling    bool
 	logClosed bool
 	logFile   string // path of the newest segment, as far as it is known
@@ -55,7 +67,7 @@ type partition struct {
 	passed    int // consumes served from other partitions since the last lease here; see Served
 	passedRun int
 	contents  map[int64]int // messages that clients read, by offset
-	// the end offset if reopening the log revealed more records, otherwise -1
+	// reopened is the log's end if reopening it revealed more records, and otherwise -1.
 	reopened int64
 
 	gone     bool           // its incarnation is durably removed

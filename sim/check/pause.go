@@ -12,6 +12,13 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks that a topic which an operator has paused delivers nothing (PAU-01, PAU-02).
+//
+// The promise begins when the pause returns, and ends with a resume. In a cluster, the response
+// names the nodes that have not confirmed the pause, and those may go on delivering. For a topic
+// with one copy, the checker sees every new lease. For a replicated topic it sees only the
+// responses to consumes, and has to infer when their leases were granted.
+
 // pausePromise is what the response to a pause has promised: until a resume is sent, only the
 // nodes that it names as unconfirmed may lease from this incarnation.
 type pausePromise struct {
@@ -83,8 +90,9 @@ func (c *Replicas) Committed(s *metastore.State) {
 	}
 }
 
-// Consumed checks a node's response to a consume against the pause (PAU-02). A lease is younger
-// than both its request and its message.
+// Consumed checks a node's response to a consume against the pause (PAU-02). A lease is granted
+// after its consume was sent, and after its message was produced. If either happened after the
+// pause returned, so did the lease.
 func (c *Replicas) Consumed(node, topic string, asked env.Instant, got []*engine.Delivery) error {
 	p := c.pause
 	if p == nil || p.topic != topic {

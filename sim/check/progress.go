@@ -10,9 +10,15 @@ import (
 	"narad/sim/model"
 )
 
-// Progress checks that a healthy service keeps up with a light load while that load lasts. A drain
-// hides such failures, because it polls, and lets all background work catch up. Progress sees only
-// what clients see and what is on the disks. A consumer must always be waiting for each topic.
+// This file checks that a healthy service keeps up with a light load while that load lasts: each
+// message arrives in time (INV-22, RTY-05) and only once (INV-15), and the space of acked messages
+// is freed (RCL-02, INV-29).
+//
+// The drain cannot show a failure to keep up, because it polls, and gives all background work time
+// to catch up.
+
+// Progress checks deadlines under a steady load. It sees only what clients see and what is on the
+// disks. The workload must keep a consumer waiting for each topic at all times.
 type Progress struct {
 	Now func() env.Instant
 
@@ -28,8 +34,8 @@ type Owed struct {
 	Topic   string
 	Message int
 	Due     env.Instant   // env.Forever until the message has its 202
-	Within  time.Duration // how long after that Rule allows it to arrive
-	Rule    string
+	Within  time.Duration // how long after Due it may arrive
+	Rule    string        // the requirement that a late delivery violates
 }
 
 // Expect adds a delivery. The caller may set its Due later.
@@ -41,7 +47,8 @@ func (c *Progress) Expect(o *Owed) {
 	c.sentAt[o.Message] = cmp.Or(c.sentAt[o.Message], c.Now())
 }
 
-// Suspend begins a pause or a fault. Whatever falls due during it counts as due at the Resume.
+// Suspend stops the deadlines for a pause of a topic, or for a fault. Whatever falls due meanwhile
+// counts as due at the next Resume.
 func (c *Progress) Suspend() { c.resumed = env.Forever }
 
 // Resume ends what Suspend began.
@@ -50,7 +57,7 @@ func (c *Progress) Resume() { c.resumed = c.Now() }
 // Undisturbed reports whether deliveries have not been suspended since a true time.
 func (c *Progress) Undisturbed(since env.Instant) bool { return c.resumed <= since }
 
-// Delivered checks a delivery, and returns the share of its allowance that it has used.
+// Delivered checks a delivery, and returns its lateness as a fraction of what is allowed.
 func (c *Progress) Delivered(topic string, id int) (share float64, err error) {
 	i := slices.IndexFunc(c.owed, func(o *Owed) bool { return o.Topic == topic && o.Message == id })
 	if i < 0 && c.Undisturbed(c.sentAt[id]) {

@@ -7,7 +7,8 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks individual requirements that can be verified from a single event.
+// This file checks two small promises that need no model: a start reports a clean shutdown only
+// after a graceful stop (REC-07), and a client cannot guess the nonce of a lease (INF-23).
 
 // seePromises gets every event before the models are updated.
 func (n *Node) seePromises(v engine.Event) {
@@ -35,13 +36,16 @@ func (n *Node) cleanStart(v event.Opened) {
 	n.mayBeClean = false
 }
 
-// CleanMarkDamaged records that the next start has no proof of a graceful stop.
+// CleanMarkDamaged records that the workload has damaged the clean mark, the file that a graceful
+// stop leaves. The next start then has no proof of such a stop.
 func (n *Node) CleanMarkDamaged() { n.mayBeClean = false }
 
-// near is so small that only one in 2^43 pairs of random nonces is closer.
+// near is the distance below which two nonces count as related. Only one in 2^43 pairs of random
+// nonces is that close.
 const near = 1 << 20
 
-// checkNonce checks that a nonce does not reveal the next one (INF-23, INF-25).
+// checkNonce checks that consecutive nonces are far apart. A nonce is the random part of a receipt
+// handle, so a client that could predict one could ack another's message (INF-23, INF-25).
 func (n *Node) checkNonce(v event.Leased) {
 	if d := v.Lease.Nonce - n.lastNonce; n.lastNonce != 0 && d > -near && d < near {
 		n.fail(model.Violate("INF-23",

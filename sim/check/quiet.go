@@ -13,8 +13,16 @@ import (
 	"narad/sim/model"
 )
 
+// This file has three checks. The first two notice a node that does nothing when it should:
+//
+//   - A consume may return empty only if no message had to be available (INV-24), and only after it
+//     has waited as long as it asked to (API-02). See Empty and Waited.
+//   - A failed commit must be retried in time (INV-31). See Retried.
+//   - A consume that still holds a log which has been closed must change nothing (INV-26). See
+//     closedLog.
+
 // moved records the time of the last event that changed a partition or may temporarily withhold its
-// records.
+// records. It has nothing to do with moves between nodes.
 func (n *Node) moved(v engine.Event) {
 	var key engine.Key
 	switch v := v.(type) {
@@ -46,11 +54,13 @@ func (n *Node) moved(v engine.Event) {
 	}
 }
 
-// Empty checks an empty response to a consume sent at true time asked (INV-24). A partition with
-// unsettled records can stay quiet for at most a visibility timeout plus one second. By then every
-// lease has ended, including those on holes under the acked-ahead cap, so the next request must get
-// a message. Partitions that the engine refuses are exempt, because it reports a persistent error
-// only once.
+// Empty checks an empty response to a consume sent at true time asked (INV-24).
+//
+// A partition with unsettled records may have nothing to offer, because they are leased, or because
+// the lowest is leased and the cap on acks ahead of it is reached. But after a visibility timeout
+// plus one second without any activity, every lease has ended, so the next consume must get a
+// message. A partition that the engine refuses to serve is exempt: the engine reports a persistent
+// error only once, and later consumes just find nothing.
 func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 	if !n.serving || n.closing || asked < n.booted {
 		return nil
@@ -83,7 +93,7 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 }
 
 // Waited checks how long a consume sent at true time asked waited before returning empty (API-02).
-// It must wait at least as long as requested, and not much longer without a cause. fault is one
+// It must wait at least as long as requested, and not much longer without a cause. fault is a cause
 // that the caller knows of, or "".
 func (n *Node) Waited(asked env.Instant, wait time.Duration, fault Cause) error {
 	const late = 7 * time.Second // two file operations in one consume may stall for 3 s each
@@ -121,7 +131,7 @@ func (n *Node) retries(v engine.Event) {
 		if p := n.parts[v.Key]; p != nil && p.gone {
 			n.cancelRetry(v.Key)
 		}
-	case dispatch.CallBegan: // on a full disk it then waits for padding to be trimmed
+	case dispatch.CallBegan: // the retry has begun, even if a full disk then makes it wait
 		if !v.Find {
 			n.commits.began(n.World.Now())
 			n.cancelRetry(engine.Key{Topic: v.At.Topic, Partition: v.At.Partition})

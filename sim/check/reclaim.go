@@ -12,11 +12,17 @@ import (
 	"narad/sim/model"
 )
 
-// A topic that deletes acked messages gets no waiver for it: recordAges.highest, which permits
-// losses and repeats, follows retention alone. All other checks thus still demand that children
-// get every record, that none is stored twice, and that the frontier never jumps.
+// This file checks topics that delete acked messages (DeleteAcked) without waiting for retention,
+// which is called reclaiming. Only durably settled records may go (RCL-01), and only once every
+// child has them (RCL-03). In the end, all of those must go (RCL-02). compact.go checks the removal
+// of single records from a segment.
+//
+// Reclaiming gets no waiver from the other checks. They permit losses and repeats only below
+// recordAges.highest, which follows retention alone. So they still demand that children get every
+// record, that none is stored twice, and that the frontier never jumps.
 
-// reclaimed checks an early removal: nothing unsettled goes, even after a power loss (RCL-01).
+// reclaimed checks the removal of acked segments. The durable frontier must have passed all their
+// records, or a power loss could undo the ack of a message that no longer exists (RCL-01).
 func (n *Node) reclaimed(p *partition, v segment.Removed) error {
 	p.ages.reclaimed = max(p.ages.reclaimed, v.Oldest)
 	if p.gone {
@@ -41,8 +47,9 @@ func (n *Node) reclaimed(p *partition, v segment.Removed) error {
 	return nil
 }
 
-// noteRemovedOriginal notes the limits under which k, which may be nil, has lost its ID. A window
-// that was raised after an earlier compaction cannot have brought the ID back.
+// noteRemovedOriginal notes the limits of deduplication under which the partition has forgotten k's
+// ID. k may be nil. If a compaction removed the ID earlier, the shorter window counts, because
+// raising the window cannot have brought the ID back.
 func (n *Node) noteRemovedOriginal(p *partition, k *Copy) {
 	if k == nil || !k.hashed {
 		return
@@ -55,8 +62,8 @@ func (n *Node) noteRemovedOriginal(p *partition, k *Copy) {
 	k.reclaimedUnder = &limits
 }
 
-// deleteAckedSet follows an edit. A removal may be under way when the setting is turned off, but
-// only of records that are already stored.
+// deleteAckedSet follows a change of the DeleteAcked setting. When it is turned off, a removal may
+// still be under way, but only of records that are already stored.
 func (p *partition) deleteAckedSet(on bool) {
 	if on {
 		p.topic.DeleteAcked = true // from now on, records may be missing
@@ -65,9 +72,10 @@ func (p *partition) deleteAckedSet(on bool) {
 	}
 }
 
-// outgrew reports whether one of the earlier records was removed under limits that did not reach as
-// far as k. Raising a limit cannot bring a record back. The record limit of a child is never
-// reached in a run.
+// outgrew reports whether the limits of deduplication were raised too late for k: one of the
+// earlier records was reclaimed under old limits that did not reach as far as k. Raising a limit
+// cannot bring a record back. A child's limit on the number of records is ignored, because no
+// simulation reaches it.
 func (k *Copy) outgrew(earlier []*Copy) bool {
 	return slices.ContainsFunc(earlier, func(twin *Copy) bool {
 		was := twin.reclaimedUnder
@@ -132,11 +140,13 @@ func (c *Nodes) Reclaimable(k *Copy) bool {
 		(p.topic.DeleteAcked && settled)
 }
 
-// longestWindow is the longest deduplication window that a run waits for.
+// longestWindow is the longest deduplication window whose end a simulation waits for. A record with
+// an ID must be kept for that window, even if it is acked.
 const longestWindow = time.Minute
 
-// Unreclaimed describes a record that a drained node should remove and has not, or returns ""
-// (RCL-02). A produce that outlived its client may store one after the drain, which nobody acks.
+// Unreclaimed describes a record that a drained node should have removed and has not, or returns ""
+// (RCL-02). drained is when the drain ended. A partition with a later record is exempt: a produce
+// whose client has given up may still store one, and nobody acks it.
 func (n *Node) Unreclaimed(drained env.Instant) string {
 	for _, p := range n.order {
 		if p.gone || p.left || !n.topicOf(p).DeleteAcked || p.ages.low >= p.model.HW {
@@ -156,8 +166,9 @@ func (n *Node) Unreclaimed(drained env.Instant) string {
 	return ""
 }
 
-// Unsettled describes an open partition that deletes acked messages and has other records, or
-// returns "". A drain can leave such records: it ends once one copy of each message is acked.
+// Unsettled describes an open partition that deletes acked messages and still has unacked records,
+// or returns "". A drain can leave such records, because it ends once one copy of each message is
+// acked.
 func (n *Node) Unsettled() string {
 	for _, p := range n.order {
 		if p.gone || p.left || !n.topicOf(p).DeleteAcked {

@@ -7,6 +7,13 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks replays, which read the record at an offset without leasing it. A replay must
+// find every offset that the log had when it was sent (INV-04), must not return one that had been
+// removed by then (INV-29), and must always find the same message at an offset.
+//
+// The log can change while a replay is under way. So the workload takes a Floor before it sends the
+// request, and passes that in with the response.
+
 // Floor is the range of offsets that a partition certainly had when a replay was sent.
 type Floor struct {
 	p       *partition

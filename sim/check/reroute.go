@@ -9,9 +9,13 @@ import (
 	"narad/sim/model"
 )
 
-// A message may be rerouted to a sibling partition (WAL-22, ORD-07), which gives up its ordering.
-// It may end up in both partitions, but only if a partition failed when the dispatcher had to query
-// it (WAL-20).
+// This file tracks rerouted records, and checks reroutes on a single node. outage.go checks when a
+// reroute is allowed at all.
+//
+// If a partition is unavailable, its messages may be rerouted to a sibling partition (WAL-22,
+// ORD-07), which gives up their order. But a commit that failed may have stored its records anyway,
+// so the dispatcher must first ask the partition whether it has them. A message may end up in both
+// partitions only if that question failed too (WAL-20).
 
 // rerouteShadow tracks the records that a node has rerouted.
 type rerouteShadow struct {
@@ -67,8 +71,8 @@ func (n *Node) wasRerouted(seq uint64) bool {
 }
 
 // checkAsked checks that a single node sends a record to another partition only after asking the
-// one that may have it. Waiting for a second copy would miss most omissions: a failed commit
-// rarely stores anything, and the outage permits the copy.
+// one that may have it. Checking only for a second copy would miss most omissions: a failed
+// commit rarely stores anything, and when it does, the outage permits the copy.
 func (n *Node) checkAsked(c *call) {
 	if n.reroutes.unasked == nil {
 		n.reroutes.unasked = map[record.Origin]incKey{}
@@ -90,7 +94,8 @@ func (n *Node) checkAsked(c *call) {
 	}
 }
 
-// storedNothing notes that a commit was refused.
+// storedNothing notes that a commit was refused, so its partition need not be asked for the records
+// that it was sent for the first time.
 func (n *Node) storedNothing(c *call) {
 	for _, origin := range c.firstSent {
 		delete(n.reroutes.unasked, origin)

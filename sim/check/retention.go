@@ -12,12 +12,20 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks retention (INV-29). A record is removed no earlier than its topic's retention
+// (checkOldEnough), and no later than about twice that (Kept). If unacked records are removed, the
+// frontier jumps over them in one step (jumped), and that jump is saved like an ack (jumpsSurvive).
+//
+// The engine computes ages from wall clocks, which the simulator steps and lets drift. The checker
+// notes in true time when each record was written, and tolerates only the errors of a clock that
+// the engine could not have known about.
+
 // recordAges tracks the ages of a partition's records, for topics with retention (INV-29).
 type recordAges struct {
 	low       int64 // the log's last reported start offset
 	highest   int64 // the highest value of low so far: a crash may undo a removal
-	reclaimed int64 // like highest, which it does not raise, for the removal of acked messages
-	keptFrom  int64 // the high watermark when that removal was last turned off
+	reclaimed int64 // like highest, but for the removal of acked messages; see reclaim.go
+	keptFrom  int64 // the high watermark when DeleteAcked was last turned off
 	durable   int64 // the lowest offset after the last completed removal
 	records   []written
 	bases     []int64 // the first offsets of the segments that were seen to begin
@@ -32,8 +40,9 @@ type recordAges struct {
 	retentionChanged int64 // true time of the last change of the retention
 }
 
-// movedTo returns the ages of the records below end on their next owner, whose wall clock permits
-// nothing. The copy may predate the last removals.
+// movedTo returns the ages of the records below end, for their next owner n. That node's wall clock
+// may differ from the previous owner's, but the difference does not permit it to remove a record
+// early. The start of the log is not carried over, because the copy may predate the last removals.
 func (k *recordAges) movedTo(n *Node, end int64) recordAges {
 	end = min(end, int64(len(k.records)))
 	moved := recordAges{highest: k.highest, reclaimed: k.reclaimed, records: slices.Clone(k.records[:end])}
@@ -175,9 +184,10 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 	case segment.Rolled:
 		k.bases = append(k.bases, v.Base)
 	case segment.Committed:
-		// A record's age counts from its timestamp, which is taken as its write begins. One
-		// that was raised to stay monotonic may lie in the future. One that predates the write,
-		// beyond rounding and drift, permits nothing.
+		// A record's age counts from its timestamp, which is taken as its write begins. The
+		// timestamp is trusted only if it lies within the write, allowing for rounding and drift.
+		// It may lie in the future, if it was raised to keep timestamps in order. And one from
+		// before the write must not permit an earlier removal.
 		took := int64(n.Machine.Wall()) - v.StampMs*int64(time.Millisecond)
 		longest := v.Took + v.Took/1_000_000*driftPPM + time.Millisecond
 		since := n.now() - min(max(took, 0), int64(longest))
@@ -217,9 +227,10 @@ func (k *recordAges) write(next int64, s written) {
 	}
 }
 
-// checkOldEnough checks that the newest removed record had reached the retention age (RET-03). The
-// engine cannot know about clock jumps that happened before its process started, nor the age of a
-// corrupt record, which is lost in any case (LOG-11).
+// checkOldEnough checks that the newest removed record had reached the retention age (RET-03).
+// There are two exceptions. The engine cannot know that the wall clock was set forward before its
+// process started. And it cannot read the age of a corrupt record, which is lost in any case
+// (LOG-11).
 func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 	n.checked[retentionCheck]++
 	if newest >= int64(len(p.ages.records)) {

@@ -16,8 +16,16 @@ import (
 )
 
 // This file follows the messages of tracked topics from producer to consumer, through children,
-// dead-letter topics and redrives. It rests on what clients send and receive, and on the records on
-// the disks. tracked.go checks the partitions, and ledger.go their files.
+// dead-letter topics and redrives (which send a dead letter back to its source). Wherever a message
+// is stored or delivered, it checks that:
+//
+//   - the message has the ID, headers and attributes that its producer gave it (RTY-04);
+//   - its delivery count matches its failures (RTY-08), and is within max_deliveries (RTY-09);
+//   - the note on a dead letter describes what really happened (RTY-09);
+//   - all records with one ID are in one partition, where they can be deduplicated (RTY-12).
+//
+// The checks rest on what clients send and receive, and on the records on the disks. tracked.go
+// checks the partitions, and ledger.go their files.
 
 // retries is the part of [Messages] that only runs with tracked topics need.
 type retries struct {
@@ -68,7 +76,8 @@ type attributes struct {
 	copies   []*Copy  // in all topics
 	// firstStored is the true time at which the first of them was stored.
 	firstStored int64
-	// copies that fan-out or a reingestion made while the topic was plain, and so had no ID to keep
+	// plainCopies counts the copies that fan-out or a re-ingestion made while the topic was plain.
+	// They had no ID to keep, so each may get a new one.
 	plainCopies int
 	stripped    bool // a copy went to a plain successor of its topic, which cannot keep attributes
 	hops        []hop
@@ -77,7 +86,8 @@ type attributes struct {
 // needTracking reports whether the producer gave anything that a plain topic cannot store.
 func (a *attributes) needTracking() bool { return a.id != "" || a.headers != nil || a.delay > 0 }
 
-// hop is an attempt to pass a message on to another topic: a forward or a redrive.
+// hop is an attempt to pass a message on to another topic: to forward it to a dead-letter topic, or
+// to redrive it from there.
 type hop struct {
 	node *Node
 	from string
@@ -100,29 +110,31 @@ func (h hop) explains(topic string, note *record.DeadLetter) bool {
 
 // terms is what a lease promises its consumer, and what the consumer has asked of it.
 type terms struct {
-	tracked     bool // it was granted from a ledger
-	least, most int  // bounds on the message's failures
-	undone      Cause
+	tracked     bool          // it was granted from a ledger
+	least, most int           // bounds on the message's failures
+	undone      Cause         // why a crash or a move may have undone some of those failures
 	limit       int           // max_deliveries, or 0 if that has changed since
-	delivered   bool          // its owner has passed it on
+	delivered   bool          // the consume at its owner has returned it
 	received    env.Instant   // when its consumer got it, or 0
-	confirmed   bool          // its owner knows that
+	confirmed   bool          // its owner knows that the consumer got it
 	via         *Node         // the node that the consumer asked
-	interrupted bool          // its partition was sealed or stopped, so that it could not be acked
+	interrupted bool          // a handover or a stop kept it from being acked
 	began       env.Instant   // on its owner's clock
 	standard    time.Duration // the topic's visibility timeout
 	length      time.Duration
 	restarted   bool       // its owner has given it its length anew
-	kept        bool       // a node has a reason to ask for that, although no consumer has it
-	resumed     bool       // by another ledger, on another clock
+	kept        bool       // a node may ask for that restart, although no consumer has the lease
+	resumed     bool       // another ledger has taken it over, on another clock
 	embedded    bool       // its consumer is in its owner's process
-	at          *partition // the latest to have it
+	at          *partition // the partition that had it last
 	offset      int64
-	// viaClosing: when the consumer got the message, via had stopped accepting requests.
+	// viaClosing is set if via had stopped accepting requests when the consumer got the message.
 	viaClosing bool
 	extension  time.Duration // the length that an extension has set, if any
 	action     private.Action
-	// whether the owner must isolate a last delivery, and whether it may
+	// expired is set if an earlier lease of the message has certainly expired, so that the owner
+	// must isolate its last delivery: send it in a response of its own. mayHaveExpired is set if
+	// the owner may.
 	expired, mayHaveExpired bool
 }
 
@@ -238,7 +250,8 @@ func (e *message) checkSent(message int, got record.Attributes) error {
 	return e.unchanged(message, got)
 }
 
-// checkNote checks that a dead letter's note describes a real death (RTY-09).
+// checkNote checks that a dead letter's note, which says where and why the message failed, matches
+// one of the times that it was forwarded (RTY-09).
 func (e *message) checkNote(message int, topic string, note *record.DeadLetter) error {
 	explains := func(h hop) bool { return h.explains(topic, note) }
 	if note == nil || slices.ContainsFunc(e.tracked.hops, explains) {
@@ -329,8 +342,9 @@ func (n *Node) storeDelay(p *partition, k *Copy, e *message, a record.Attributes
 	now := n.time()
 	delay := time.Duration(a.DelayMs) * time.Millisecond
 
-	// The record was committed when the wall clock showed its timestamp, which may have been
-	// raised.
+	// The record was committed when the wall clock showed its timestamp. A timestamp in the future
+	// was raised to keep timestamps in order, and says nothing, so the first produce is used
+	// instead.
 	stamped := k.Record.CommittedMs*int64(time.Millisecond) - n.wallOffset()
 	from := now
 	from.True = stamped
@@ -381,7 +395,7 @@ func (n *Node) checkFields(p *partition, k *Copy, e *message, a record.Attribute
 
 	hopped := a.Redriven || a.DeadLetter != nil
 	delay := time.Duration(a.DelayMs) * time.Millisecond
-	ownDelay := delay > 0 && !reingested // a reingested record keeps the rest of its pause
+	ownDelay := delay > 0 && !reingested // a re-ingested record keeps the rest of its backoff
 	switch {
 	case child && hopped:
 		return model.Violate("RTY-10", "%v is a redriven message or a dead letter in a child", k)
@@ -412,7 +426,9 @@ func (n *Node) redirectedToPlain(k *Copy) bool {
 	return n.cluster.incarnations[topicKey{k.Key.Topic, k.Incarnation}].beganPlain
 }
 
-// checkSamePartition checks that a record with a hash is where its retries will be (RTY-12).
+// checkSamePartition checks that a record with a hash is in the partition to which a retry of its
+// produce would go. Partitions deduplicate on their own, so anywhere else it would not be found
+// (RTY-12).
 func (n *Node) checkSamePartition(k *Copy, e *message) error {
 	asProduced := k.Key.Topic == e.topic && e.again == 0
 	if asProduced && !e.address.leadsTo(k.Key.Partition) && !n.wasRedirected(k) {
@@ -431,7 +447,8 @@ func (n *Node) checkSamePartition(k *Copy, e *message) error {
 		case n.hasGrown(k):
 			cause = partitionsAdded
 		case len(k.Record.Key) == 0 && slices.ContainsFunc(e.tracked.copies, realigned):
-			// Without a key, a copy's partition depends on whether parent and child are aligned.
+			// The child's partition for a record without a key depends on whether parent and child
+			// have the same number of partitions, and that has changed.
 			cause = parentGrown
 		case n.wasRedirected(k) || n.wasRedirected(twin):
 			cause = topicReplaced
@@ -448,8 +465,9 @@ func (n *Node) hasGrown(k *Copy) bool {
 	return n.Messages.partitions[topicKey{k.Key.Topic, k.Incarnation}] == 0
 }
 
-// wasRealigned reports whether the topic of source has grown to or from the partition count of the
-// child that holds k, after the true time since or unknown to some node then.
+// wasRealigned reports whether a parent, the topic of source, has grown to or from the partition
+// count of the child that holds k. That must have happened after the true time since, or some node
+// may not have known of it by then.
 func (n *Node) wasRealigned(source, k *Copy, since int64) bool {
 	if n.cluster == nil || source.Key.Topic == k.Key.Topic {
 		return false

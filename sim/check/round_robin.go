@@ -9,6 +9,13 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks that messages without a key are spread over a topic's partitions (WAL-24, Q-47).
+// The partitions take turns. Normally a turn lasts for one append to the WAL. Under load it may
+// last for 128 messages or 200 ms.
+//
+// Concurrent produces may be answered in any order, so the checker cannot follow the rotation
+// exactly. It only limits how many produces in a row may go to one partition.
+
 // streak counts the consecutive produces that sent their keyless messages to the same partition.
 type streak struct {
 	partition int32
@@ -32,8 +39,9 @@ const maxTurnTime = 200 * time.Millisecond
 // loadLasts allows for a stalled sync between the choice of a partition and the 202.
 const loadLasts = 4 * time.Second
 
-// commitRate tells from its commits whether a process has been under load. That takes 64 commits
-// within 100 ms, but the tasks of 16 may not have run yet.
+// commitRate tells from its commits whether a process has been under load. The engine's threshold
+// is 64 commits within 100 ms. The checker accepts 16 fewer, because it sees a commit only when its
+// task runs, and 16 tasks may not have run yet.
 type commitRate struct {
 	recent      []env.Instant
 	loadedUntil env.Instant
@@ -50,8 +58,8 @@ func (c *commitRate) began(now env.Instant) {
 }
 
 // checkRoundRobin checks at each 202 that keyless messages are assigned round-robin (WAL-24, Q-47).
-// A batch takes one turn. It skips tracked topics, where IDs choose partitions too, and dead
-// letters take turns.
+// A batch counts as one produce. Tracked topics are not checked, because there a message's ID can
+// choose its partition, and dead letters use up turns that no 202 shows.
 func (n *Node) checkRoundRobin(accepted []event.Accepted, ids []int) {
 	var counted *streak
 	for i, v := range accepted {

@@ -9,16 +9,22 @@ import (
 	"narad/internal/record"
 )
 
-// This file checks two promises about messages that are scheduled for later. A delay counts from
-// the 202, wherever the message waits (RTY-05). And retention removes no message before it was due
-// and could be delivered (RTY-03).
+// This file supports two promises about messages that are scheduled for later.
+//
+// A delay counts from the 202, even if the message then waits in the WAL or a spill log (RTY-05).
+// The checker cannot know the exact instant that the engine counts from, so delayBegins and
+// delayEnds compute bounds. The model then rejects a delivery that is too early or too late.
+//
+// And retention removes no message before it was due and could be delivered (RTY-03); see
+// checkNotStranded.
 
 // schedules is the part of [Messages] that these checks need.
 type schedules struct {
 	// commits holds, by record, the true start time of the earliest commit that may still store it.
 	commits map[record.Origin]int64
-	// These cover the whole simulation, because a node cannot tell which of its messages a slow
-	// append has held up, or how slow the append of a reingested message was.
+	// slowestAppend is the duration of the slowest produce, and anyReingested is set once any
+	// message was re-ingested. Both cover the whole simulation, because a node cannot tell which of
+	// its messages a slow append has held up, or how slow the append of a re-ingested message was.
 	slowestAppend int64
 	anyReingested bool
 }
@@ -29,7 +35,7 @@ type response struct {
 	node *Node
 	run  int
 
-	cacheLosses int // the node's count at the time of the response
+	cacheLosses int // the node's number of power losses at the time of the response
 }
 
 // responseTime is how long a node allows for a 202 to travel. A delay may end that much later.
@@ -90,9 +96,10 @@ func (n *Node) commitFailed(c *call, err error) {
 	}
 }
 
-// delayBegins returns the earliest true time from which the delay of a copy that was committed at
-// stamped may count. That is the 202, if this copy is known to have had one, or the message's
-// first commit if that overtook the 202. A node that has lost its page cache may only know when the
+// delayBegins returns the earliest true time from which the delay of a copy may count, if it was
+// committed at the true time stamped. Normally that is the 202, or the message's first commit if
+// that came sooner. It is the first attempt to produce the message in three cases: there was no
+// 202, there were several attempts, or the node has since lost power, and may only know when the
 // request came.
 func (e *message) delayBegins(stamped int64) int64 {
 	r := e.tracked.response
@@ -102,8 +109,9 @@ func (e *message) delayBegins(stamped int64) int64 {
 	return min(r.at, stamped, e.tracked.firstStored)
 }
 
-// delayEnds returns the true time by which the delay of a copy that was committed at stamped must
-// be over, if that is known. Only the time that its last commit was under way does not count.
+// delayEnds returns the true time by which the delay of a copy must be over, if that is known. The
+// copy was committed at the true time stamped. All time since the 202 counts towards the delay,
+// except while the commit that stored the copy was under way.
 func (n *Node) delayEnds(k *Copy, e *message, stamped int64) (at int64, known bool) {
 	m, r := n.Messages, e.tracked.response
 	began, dispatched := m.commits[k.Origin]
@@ -113,14 +121,18 @@ func (n *Node) delayEnds(k *Copy, e *message, stamped int64) (at int64, known bo
 	}
 	delay := int64(e.tracked.delay)
 	drift := maxDrift(delay) + int64(5*time.Millisecond)
-	// A clock that was set back hides that much of the wait, and may raise the record's timestamp.
-	// Giving up instead would blind the scripts: they come last, when most runs have had a step.
+	// A wall clock that was set back hides that much of the wait, and may raise the record's
+	// timestamp, so allow for both. Skipping the check after any such step would be simpler. But
+	// the scripted situations would then go unchecked: they run last, when most simulations have
+	// had a step.
 	setBack := m.backward + min(max(stamped-n.now(), 0), m.backward)
 	underWay := int64(responseTime) + r.node.longestAppend() + n.now() - began
 	return r.at + delay + drift + setBack + underWay, true
 }
 
-// checkNotStranded checks the messages in [from, below), which retention has just removed.
+// checkNotStranded checks the messages in [from, below), which retention has just removed. One that
+// was delayed or in backoff must have been leased since, or have been due for the time keep
+// (RTY-03).
 func (n *Node) checkNotStranded(p *partition, from, below int64, keep time.Duration) error {
 	if n.Messages == nil || !n.Messages.tracking {
 		return nil
@@ -141,8 +153,9 @@ func (n *Node) checkNotStranded(p *partition, from, below int64, keep time.Durat
 	return nil
 }
 
-// keptFrom returns the true time from which the age of the oldest record counts: the end of the
-// last delay or pause among the records that may share its segment.
+// keptFrom returns the true time from which Kept counts the age of the oldest record. Retention
+// removes whole segments, so that is postponed by any delay or backoff among the records that may
+// share its segment: those written within span of it.
 func (n *Node) keptFrom(p *partition, oldest, span int64) int64 {
 	k := &p.ages
 	from := k.records[oldest].latest

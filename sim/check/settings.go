@@ -10,9 +10,12 @@ import (
 	"narad/sim/model"
 )
 
-// An AlterTopic change is in effect when the call returns, for both open and future lease tables,
-// and survives crashes. The cap checks (INV-16, INV-17) and age checks (INV-29) therefore use the
-// promised settings, not the engine's.
+// This file checks changes to a topic's settings, called alterations. An alteration changes what
+// was asked for and nothing else, and survives crashes and purges (AVL-01). It is in effect when
+// the call returns, for both open and future lease tables (INV-16, LIM-07).
+//
+// The checks of caps (INV-16, INV-17) and of ages (INV-29) can therefore use the settings that the
+// client was promised, not those that the engine happens to apply.
 
 // alteration tracks the alterations in progress for one topic name.
 type alteration struct {
@@ -67,7 +70,9 @@ func (n *Node) Altered(patch engine.TopicPatch, t metastore.Topic) {
 func (n *Node) altered(t metastore.Topic) {
 	n.Topic(t)
 	s := n.cycle.known[topicKey{t.Name, t.ID}]
-	// A change of only the retry settings or a switch is not the one that Altering has announced.
+	// Altering announces only changes to the fields of type settings. A change that leaves those
+	// alone, such as a pause or new retry settings, is another request, and is not compared with
+	// the announced patch.
 	switched := t.DeliveryPaused != s.topic.DeliveryPaused || t.DeleteAcked != s.topic.DeleteAcked ||
 		t.Limits != s.topic.Limits || t.MaxSizeBytes != s.topic.MaxSizeBytes
 	unannounced := (t.Tracked || switched) && settingsOf(t) == settingsOf(s.topic)
@@ -141,7 +146,7 @@ func (n *Node) capsHold(p *partition) error {
 	return nil
 }
 
-// settings are the settings that can be altered.
+// settings are those of a topic's settings whose alterations this file compares with the request.
 type settings struct {
 	Retention                  int64
 	MaxInFlight, MaxAckedAhead int32

@@ -11,9 +11,15 @@ import (
 	"narad/sim/model"
 )
 
-// A spill log takes over from the WAL for the messages of an unavailable partition. The checkpoint
-// may pass these messages once they are durable in the spill log. They must still be committed,
-// even below the checkpoint, unless their topic is removed (INV-03).
+// This file checks that spilled messages are not lost (INV-02, INV-03).
+//
+// If a partition is unavailable or too slow, and its messages are not rerouted, they would hold
+// back the WAL's checkpoint. So the dispatcher moves them to a spill log, which belongs to that
+// partition. Messages with a deduplication hash are never rerouted, and have a second spill log,
+// the dedup log.
+//
+// The checkpoint may pass messages once they are durable in a spill log. They must still be
+// committed, even below the checkpoint, unless their topic is removed.
 
 // spillShadow tracks a node's spilled messages.
 type spillShadow struct {
@@ -99,8 +105,8 @@ func (n *Node) messagesSpilled(at spillKey, seqs []uint64) {
 	for _, seq := range seqs {
 		n.log.dispatched(seq)
 		n.spill.ever[seq] = true
-		// The spill log may deliver or discard a message, in any run, before the event that reports
-		// its spilling, or pass it on to the dedup log.
+		// The event that reports the spilling can come late. The spill log may already have
+		// delivered or discarded the message, in any run, or have passed it on to the dedup log.
 		if !n.log.sent[seq] && !n.spill.done[seq] && !n.spill.left[seq].dedup {
 			n.spill.left[seq] = at
 		}

@@ -6,9 +6,12 @@ import (
 	"narad/sim/model"
 )
 
-// A consume of a plain topic gets as many messages as it asks for, if they are available (CON-27,
-// CON-28). How many are available is certain only while nothing else happens on the node, so the
-// check follows the newest consume, and gives up at any event but those of its own messages.
+// This file checks that a consume of a plain topic gets as many messages as it asks for, if they
+// are available (CON-27, CON-28).
+//
+// How many are available is certain only while nothing else happens on the node. So the check
+// follows only the newest consume, and is abandoned at any event that is not about that consume's
+// own messages.
 
 // supply is what the newest consume must get.
 type supply struct {

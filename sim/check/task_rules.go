@@ -8,16 +8,23 @@ import (
 	"narad/sim/model"
 )
 
-// These checks know no engine event, and so hold for every package and in every profile. Their
-// rules apply to all code that is not listed as an exception.
+// This file checks two rules that hold for every task:
+//
+//   - A task syncs each change that it makes to a file or a directory before it renames anything,
+//     goes idle or ends (INV-38).
+//   - A task that sleeps without a deadline has no work. If it has, a wake-up was lost (INV-39).
+//
+// The simulator itself detects both, from file calls and by waking idle tasks on trial. No engine
+// event is needed, so the rules cover every package and every kind of simulation, including new
+// code. This file lists the exceptions, each with its reason.
 
 // lazy is a kind of change that a task may leave unsynced. The patterns are for [path.Match], and
 // are compared with as many of a path's last elements as they have.
 type lazy struct {
 	ops   func(sim.Op) bool
 	paths []string
-	// before, if set, limits the exception to the time of a rename to one of these. ""
-	// matches the end of the work.
+	// before, if set, limits the exception by what the task does next: it must be renaming a file
+	// to a path that matches one of these patterns. "" matches a task that has finished its work.
 	before []string
 }
 
@@ -29,7 +36,7 @@ func renaming(op sim.Op) bool { return op == sim.OpRename }
 func resizing(op sim.Op) bool { return op == sim.OpResize }
 
 var lazyChanges = []lazy{
-	// Hints, which are verified or rebuilt, and the reserve of free space.
+	// Hints, which the engine verifies or rebuilds, and the file that reserves free space.
 	{ops: anyOp, paths: []string{
 		"*.idx", "ledger.end", "groups/progress", "slow-appends", "data/reserve",
 	}},
@@ -40,7 +47,7 @@ var lazyChanges = []lazy{
 	// Preallocated space holds nothing, and recovery accepts any length of it.
 	{ops: resizing, paths: []string{"*.wal", "*.prep"}},
 	{ops: naming, paths: []string{"next-segment.prep"}},
-	// Garbage that returns is removed again.
+	// If a power loss brings back a needless file, the engine removes it again.
 	{ops: removing, paths: []string{
 		"*.tmp", "ledger-*.run", "detours/*", "owned/*", "p*.spare-*", "p*.spare-*/*",
 		"p*.incoming-*/*", "*.stale-*/*",
@@ -101,8 +108,9 @@ func endsLike(file string, patterns []string) bool {
 	return false
 }
 
-// Unprobed returns the tasks whose rounds may act without a missed wake-up. The first three are
-// woken periodically. The follower ends every round by waking those who wait for it.
+// Unprobed returns the tasks that the simulator must not wake on trial, because they may act even
+// if no wake-up was lost. The first three are woken periodically anyway. The reconciler ends every
+// round by waking those who wait for it.
 func Unprobed() []string { return []string{"idle closer", "reclaimer", "group apply", "reconciler"} }
 
 // MissedWake handles an idle task that found work when the simulator woke it for no reason

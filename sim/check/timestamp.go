@@ -7,6 +7,9 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks that the timestamp of a delivered message is plausible (INV-01). The tolerance
+// is wide, because the timestamp comes from a wall clock that drifts and may be stepped.
+
 // CheckTimestamp checks that a message's commit time lies between its first produce and now.
 func (n *Node) CheckTimestamp(id int, d *engine.Delivery) error {
 	at := d.Timestamp.UnixMilli()*int64(time.Millisecond) - n.wallOffset()

@@ -17,14 +17,23 @@ import (
 	"narad/sim/model"
 )
 
-// This file feeds the model of a tracked partition. The model counts failures and computes due
-// times itself. The ledger's own reports are only claims, which are checked against it.
+// This file checks the partitions of tracked topics against the model:
+//
+//   - A message is not leased before its delay or backoff has ended, and a waiting consumer gets it
+//     soon afterwards (RTY-05 to RTY-07).
+//   - A nack, or the expiry of a lease that a consumer has received, counts as a failure. Nothing
+//     else does (RTY-08).
+//   - A message is forwarded to the dead-letter topic only for a cause (RTY-09), and is settled
+//     only once its dead letter is durable (RTY-03).
+//
+// The model counts failures and computes due times itself, from the leases and from what clients
+// asked for. The ledger's own reports are only claims, which are checked against it.
 
 // tracking is the part of a partition's shadow that only a tracked topic needs.
 type tracking struct {
-	sealed       bool                // for a move, so that no lease can be acked
-	forwards     map[int64]forwarded // the latest durable one, by offset
-	interruption Cause               // the latest cause for another forward since one began
+	sealed       bool                // not serving during a handover, so no lease can be acked
+	forwards     map[int64]forwarded // the latest durable dead letter, by offset
+	interruption Cause               // why the forward in progress may be repeated
 	journal      journalShadow
 	// stuckAt is the true time since which the message at stuckOffset has been due while a consumer
 	// waits, or 0 if no message has.
@@ -38,7 +47,7 @@ type tracking struct {
 // forwarded is a dead letter that has reached the WAL.
 type forwarded struct {
 	to    topicKey
-	again Cause // what has happened since that permits another one
+	again Cause // what has happened since that permits a second dead letter
 }
 
 // forwarding is a batch of dead letters on its way to the WAL.
@@ -182,7 +191,8 @@ func (n *Node) applySettings(p *partition) {
 	p.stuckAt = 0
 }
 
-// phaseChanged notes a seal for a move, which interrupts the partition's leases and forwards.
+// phaseChanged notes whether a partition has stopped serving for a handover, which interrupts its
+// leases and its forwarding of dead letters.
 func (n *Node) phaseChanged(p *partition, to event.Phase) {
 	p.sealed = to == event.Sealed
 	if !p.sealed {
@@ -245,8 +255,9 @@ func (p *partition) isDamaged(offset int64) bool {
 	return rotten || p.garbage[offset]
 }
 
-// extendedTracked checks an extension, or the start of a lease of the length that a consume asked
-// for. [Node.Received] checks the latter's length.
+// extendedTracked checks a change of a lease's expiry, of which there are three kinds: the owner
+// restarts the lease, a consume gives a new lease the length that it asked for, or a consumer
+// extends it. [Node.Received] checks the length in the second case.
 func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 	t := n.Messages.terms[v.Lease.Nonce]
 	length := v.Lease.Expiry.Sub(v.At)
@@ -255,8 +266,8 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 		return p.model.ExtendFor(l.Offset, int64(l.Nonce), int64(l.Expiry), int64(v.At), want)
 	}
 
-	if v.Restarted { // its response was slow, and no consumer has asked for this
-		if n.cluster != nil { // a gateway asks whether a late reply still holds
+	if v.Restarted { // no consumer asked for this: the lease was only offered, or its response slow
+		if n.cluster != nil { // a peer may ask whether the lease in a late reply still holds
 			g := n.cluster.leases[v.Lease.Nonce]
 			t.kept = t.kept || !g.returned
 		}
@@ -295,10 +306,13 @@ func (p *partition) reserveOpOf(l inflight.Lease) *model.CopyOperation {
 	return nil
 }
 
-// checkRestart checks that an owner restarts a lease only on first learning that its response was
-// sent, and only if the lease has lost a third of its length, and at least a second. Any other
-// restart withholds the message beyond its visibility timeout (INV-05). A lease that is longer than
-// its offer needs no such loss, and may also be kept by a node.
+// checkRestart checks that an owner had a reason to restart a lease, which gives it its full length
+// anew. A needless restart withholds the message beyond its visibility timeout (INV-05).
+//
+// A lease may be restarted only when the owner first learns that its response was sent, and only if
+// a third of its length, and at least a second, has passed by then. A lease that is longer than an
+// offer (see leases.go) needs the restart to reach its full length. It may be restarted however
+// little time has passed, and also for a node that keeps it for itself.
 func (t *terms) checkRestart(v event.LeaseExtended) error {
 	lost := v.At.Sub(t.began)
 	switch {
@@ -352,8 +366,10 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 	p.model.Fail(v.Offset, r, n.time())
 }
 
-// crashReported checks the owner's answer to a nack that reports a crash, and returns whether the
-// owner has forgiven it. It must do so just for a last delivery that was not isolated (RTY-09).
+// crashReported checks the owner's answer to a nack which reports that the worker crashed, and
+// returns whether the owner has forgiven it, by counting no failure. It must do so exactly for a
+// last delivery that was not isolated, because another message of the batch may have caused the
+// crash (RTY-09).
 func (n *Node) crashReported(p *partition, v event.LeaseEnded) (forgiven bool) {
 	forgiven = v.Cause == event.CauseRelease
 	switch must, may := p.model.ForgivesCrash(v.Offset); {
@@ -375,13 +391,14 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 	for _, o := range p.model.Leased() {
 		lease, _ := p.model.Lease(o)
 		t := n.termsOf(p, o)
-		// A lease from before the switch to tracked is no failure. Once another ledger has resumed
-		// it, its consumer can confirm it like any other.
+		// The expiry of a lease that was granted while the topic was still plain is no failure. The
+		// exception is one that another ledger has resumed, and that its consumer has then
+		// confirmed.
 		if fromPlain := !t.tracked && (!t.resumed || !t.confirmed); fromPlain || at < lease.Expiry {
 			continue
 		}
 		n.checkOffer(p, t, env.Instant(lease.Expiry))
-		if !stalled { // the next owner need not learn of an expiry after the seal
+		if !stalled { // the next owner need not learn of an expiry during the handover
 			p.model.Expired(o, t.received != 0 && !p.sealed, t.confirmed, now.True)
 		}
 		switch {
@@ -400,17 +417,19 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 	}
 }
 
-// minFreeze is the shortest pause that an owner can take for a stall of 750 ms. It measures from
-// the last round of a timer.
+// minFreeze is the shortest process pause that an owner can take for a stall of 750 ms. It is
+// shorter than that, because the owner measures from the last round of a timer before the pause.
 const minFreeze = 600 * time.Millisecond
 
-// checkStalled checks that an owner that blames a stall for an expiry was really paused (RTY-08).
+// checkStalled checks an expiry that the owner does not count as a failure because its own process
+// was stalled, so that the consumer could not ack. There must really have been a stall (RTY-08).
 func (n *Node) checkStalled(p *partition, offset int64) {
 	var cause Cause
 	if n.frozenUntil > 0 && n.World.Now() < n.frozenUntil.Add(time.Second) {
 		cause = Paused
 	}
-	// A timer that the scheduler withholds cannot tell that the other tasks are running.
+	// If the scheduler starves the ledger's timer, that looks like a stall to the owner, even
+	// though its other tasks are running.
 	starved := n.Machine.LastStarvation("ledger timer")
 	now := n.World.Now()
 	starvedSoFar := starved.For - max(starved.Until.Sub(now), 0)
@@ -426,8 +445,9 @@ func (n *Node) checkStalled(p *partition, offset int64) {
 // confirmTime is how long an owner may take to learn that a consumer has received a message.
 const confirmTime = 250 * time.Millisecond
 
-// checkUncounted checks that an owner had no way to know that the consumer of a lease, which ended
-// at the true time expiry, had received it (RTY-08).
+// checkUncounted checks an expiry, at the true time expiry, that does not count as a failure
+// although a consumer had received the lease. The node that sent the response reports that to the
+// owner, so something must have kept this report from arriving (RTY-08).
 func (n *Node) checkUncounted(p *partition, offset int64, t *terms, expiry env.Instant) {
 	var cause Cause
 	switch {
@@ -464,8 +484,8 @@ func (n *Node) ledgerChanged(p *partition, c ledger.Change) {
 	}
 }
 
-// beginForward checks that each message has a cause to be dead-lettered, and to be so again
-// (RTY-09).
+// beginForward checks a batch of messages that is about to be dead-lettered. Each needs a cause,
+// and one that was dead-lettered before needs a cause for the repeat too (RTY-09).
 func (n *Node) beginForward(p *partition, v event.Forwarding) {
 	to := topicKey{v.Target, v.TargetIncarnation}
 	if n.forwarding == nil {
@@ -560,7 +580,8 @@ func (n *Node) deadLettered(p *partition, e ledger.Entry) {
 }
 
 // checkOnTime checks at quiescence that no message stays due while a consumer waits for it (RTY-05,
-// RTY-06, RTY-07). A backlog shows as leases or spills, each of which restarts the clock.
+// RTY-06, RTY-07). A ledger that is working through a backlog is not stuck, so each lease and each
+// spill restarts the clock.
 func (n *Node) checkOnTime(p *partition, waits bool) {
 	offset, _, due := n.due(p)
 	switch {

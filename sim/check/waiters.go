@@ -12,6 +12,19 @@ import (
 	"narad/sim/model"
 )
 
+// This file checks consumes that wait for a message, and that every lease reaches a request.
+//
+// A waiter is pinned if it asks for one partition, and shared if it accepts any. Each partition has
+// a queue of pinned waiters, and the topic has one of shared waiters. The pump goes over them in
+// passes. It takes the first waiter of a queue, and either serves it or puts it back.
+//
+//   - Each queue is served in order, and pinned waiters go before shared ones (INV-19).
+//   - No waiter stays parked while a message is available for it (INV-17). The next event usually
+//     hides a lost wake-up, so this is checked whenever the node is quiescent.
+//   - Each lease is delivered to exactly one request, or is released (INV-18).
+//
+// Node.Quiet also runs the checks of other files that need a quiescent node.
+
 // waitShadow is the expected state of the queues of one topic (INV-19).
 type waitShadow struct {
 	live   map[int32][]uint64 // requests and tokens by queue, in the order of joining
@@ -92,8 +105,8 @@ func (s *waitShadow) first(what string, w event.WaiterID) error {
 
 func head(queue []uint64) []uint64 { return queue[:min(len(queue), 5)] }
 
-// serve checks that a request was served in turn. One that found a record by itself was never
-// parked and may overtake.
+// serve checks that a waiter was served in turn. A new request that finds a record by itself is
+// never parked, and so may overtake the waiters.
 func (s *waitShadow) serve(w event.WaiterID, err error) error {
 	if verr := s.first("served", w); verr != nil {
 		return verr

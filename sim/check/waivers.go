@@ -7,9 +7,13 @@ import (
 	"narad/sim/model"
 )
 
-// A check that tolerates a deviation proves less than one that passes. So a check first finds the
-// deviation, and then asks [Node.Waive] whether a cause permits it. That counts the waiver, and a
-// campaign can report how much it tolerated and why.
+// This file lists everything that the checks tolerate, and the causes for which they do.
+//
+// Some faults permit behaviour that is otherwise a violation: a crash may undo a recent ack, for
+// example. If checks simply looked away during faults, nobody could tell how little they had
+// proved. So a check first finds the deviation, and then asks [Node.Waive] whether a cause permits
+// it. That counts the waiver, and a campaign (a series of simulations) can report how much it
+// tolerated and why.
 //
 // Some checks cannot be evaluated at all after a fault. Their deviations are named Unchecked…, and
 // count the checks that were skipped, whether or not they would have failed.
@@ -124,7 +128,7 @@ const (
 	UncheckedDeadline  Deviation = "unchecked deadline of background work"
 )
 
-// ViolationOf returns the deviation of a run that has ended at a violation.
+// ViolationOf returns the deviation that stands for a violation which has ended a simulation.
 func ViolationOf(v *model.Violation) Deviation { return Deviation("violation of " + v.Invariant) }
 
 // Cause is a fault or a circumstance that can permit a deviation. The zero value permits nothing.
@@ -250,8 +254,8 @@ func (n *Node) waiveLie(what Deviation) bool {
 	return n.Waive(what, LyingDisk.If(n.Machine.Disk().Lied()))
 }
 
-// waivePause waives a deviation if the process is paused, or has had less than catchUp to do the
-// work that fell due meanwhile.
+// waivePause waives a deviation during a process pause, and for catchUp after it, while the process
+// does the work that fell due meanwhile.
 func (n *Node) waivePause(what Deviation, catchUp time.Duration) bool {
 	return n.Waive(what, Paused.If(n.World.Now() < n.pausedUntil.Add(catchUp)))
 }
@@ -262,8 +266,9 @@ func (n *Node) waiveTampering(what Deviation, key engine.Key) bool {
 	return n.Waive(what, tamperedFiles.If(n.tamperedKeys[key]))
 }
 
-// waiveFileChecks reports whether the files at a partition's path say nothing about its engine:
-// they may have been removed, or something else may have changed them.
+// waiveFileChecks reports whether the checks on a partition's files must be skipped, because the
+// files say nothing about the engine. That is so if the partition was removed or has moved away, if
+// the workload has edited its files, or if the disk has lied about a sync.
 func (n *Node) waiveFileChecks(p *partition) bool {
 	if p.gone || p.left {
 		return true // nothing is promised about these files, so nothing is waived

@@ -5,6 +5,17 @@ import (
 	"narad/wal"
 )
 
+// This file checks the order of the steps that take a message through a node's WAL (INV-03):
+//
+//   - A record is synced before it gets its 202.
+//   - The checkpoint, from which the dispatcher resumes after a restart, passes a record only once
+//     that is committed to its partition, spilled, or discarded with its topic.
+//   - A segment is removed only once the durable checkpoint has passed all its records.
+//   - Recovery finds every synced record, and a checkpoint no older than the last that must have
+//     survived.
+//
+// These checks compare the events with each other. durable.go checks them against the disk.
+
 // walShadow is the expected state of the WAL (INV-03).
 type walShadow struct {
 	durable     uint64          // every record below it was synced
@@ -36,8 +47,9 @@ func newWALShadow() walShadow {
 	}
 }
 
-// began starts a run. The previous run may have exited before it opened the WAL, after an
-// unreported checkpoint sync failure that reverted the page cache to an older checkpoint.
+// began starts a run. If the previous run exited before it had opened the WAL, a sync of the
+// checkpoint may have failed without any event, and reverted the page cache to an older checkpoint.
+// Only the synced checkpoint is then certain.
 func (s *walShadow) began() {
 	if !s.opened {
 		s.stored = s.synced
@@ -63,6 +75,7 @@ func (s *walShadow) accepted(seq uint64) error {
 	return nil
 }
 
+// dispatched records that the checkpoint may pass a record.
 func (s *walShadow) dispatched(seq uint64) {
 	s.confirmed[seq] = true
 	for s.confirmed[s.prefix] {

@@ -11,8 +11,9 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks that each window holds the state that the committer last read from the lease
-// table, and that the file matches the event.
+// This file checks the contents of the committer's window writes (see consumer.go). Each must hold
+// the state that the committer has just read from the lease table (COM-37). If the acks do not all
+// fit into a slot, the window must keep the lowest ones (INV-13).
 
 // tableState is the lease table state that a task last read.
 type tableState struct {
