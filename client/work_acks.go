@@ -125,7 +125,8 @@ func (w *work) endSharedAcks(jobs []*job, n *node, results []response, err error
 		case asError(err).NotDone() || asError(err).noRoute():
 			first.err = ownCopy(err)
 		default:
-			// The server applies the acks first, so whatever has failed, they may have taken effect.
+			// The server applies the acks first, so whatever has failed, they may have taken
+			// effect.
 			first.err = &Error{Cause: err}
 		}
 		switch e := asError(first.err); {

@@ -23,13 +23,13 @@ type WeightedTopic struct {
 // ErrPaused is wrapped by the error with which [Client.WorkTopics] reports a paused topic.
 var ErrPaused = errors.New("the topic is paused")
 
-// WorkTopics is like [Client.Work] for up to [MaxWorkTopics] topics, which share o.Workers. A handler
-// finds its job's topic in [Message.Topic].
+// WorkTopics is like [Client.Work] for up to [MaxWorkTopics] topics, which share o.Workers. A
+// handler finds its job's topic in [Message.Topic].
 //
 // The topics that have messages take turns by weight, so none starves, and one that has none leaves
 // its share to the others. Each keeps its own order, limits and lease length, and slows down by
-// itself (see [ErrSlowdown]). o.Visibility applies to those that are tracked. Work leases ahead only
-// if every topic allows that; see o.Prefetch. o.Partition must be nil.
+// itself (see [ErrSlowdown]). o.Visibility applies to those that are tracked. Work leases ahead
+// only if every topic allows that; see o.Prefetch. o.Partition must be nil.
 //
 // A topic that is missing, paused, forbidden or unavailable is passed to o.Report, at most once a
 // minute, and is served as soon as it can be. WorkTopics returns an error only if all of its topics
@@ -59,7 +59,8 @@ func (c *Client) WorkTopics(
 	return c.work(ctx, all, o, handle)
 }
 
-// workTopic is one topic of a call to Work or WorkTopics. work.mu guards all but its name and weight.
+// workTopic is one topic of a call to Work or WorkTopics. work.mu guards all but its name and
+// weight.
 type workTopic struct {
 	name   string
 	weight int
@@ -119,9 +120,9 @@ func (w *work) chooseSources(f *fetch) {
 	f.describes = w.hasSeveralTopics() && time.Since(w.permit.at) >= describeEvery
 }
 
-// noteServed charges the topics for the batches of one fetch, as in start-time fair queuing. A topic
-// without messages is kept level with the one that was first in line. It would otherwise save up
-// turns, and later shut the others out.
+// noteServed charges the topics for the batches of one fetch, as in start-time fair queuing. A
+// topic without messages is kept level with the one that was first in line. It would otherwise save
+// up turns, and later shut the others out.
 func (w *work) noteServed(batches []*batch) {
 	if len(batches) == 0 || !w.hasSeveralTopics() {
 		return

@@ -17,8 +17,8 @@ import (
 // segment whose frames were durable and verified. It has a name of its own, because an index under
 // the usual name proves that a later segment existed.
 //
-// The file is only a hint (G15). It is never synced, so a crash can leave it missing, stale or torn,
-// and an operator can bring it from another copy of the log. Two rules make that harmless:
+// The file is only a hint (G15). It is never synced, so a crash can leave it missing, stale or
+// torn, and an operator can bring it from another copy of the log. Two rules make that harmless:
 //
 //   - Open starts its scan at or before the last frame that the file describes. Unless the scan
 //     finds that very frame intact, and no damage after it, Open scans the whole segment. So the

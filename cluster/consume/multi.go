@@ -80,8 +80,8 @@ func (m *member) mayHaveMessages() bool {
 // turns in the order of sources, and a topic's messages of one turn are adjacent. An isolated
 // delivery comes alone, so it waits until no earlier topic has a message.
 //
-// It waits until deadline. Of client, it ignores the topic, partition, wait and visibility. An error
-// of one topic goes into its source; if no topic is left, the result is ErrEmpty at once.
+// It waits until deadline. Of client, it ignores the topic, partition, wait and visibility. An
+// error of one topic goes into its source; if no topic is left, the result is ErrEmpty at once.
 func (s *Service) ConsumeTopics(
 	client *private.ConsumeRequest, sources []Source, count int, fit func(*engine.Delivery) bool,
 	deadline env.Instant,
@@ -149,7 +149,8 @@ func (r *multiRequest) leaveOut(m *member, err error) {
 	m.retryAt = r.env.Now().Add(localRetry)
 }
 
-// takeTurns goes round the topics that may have messages, until the request is full or none is left.
+// takeTurns goes round the topics that may have messages, until the request is full or none is
+// left.
 func (r *multiRequest) takeTurns() {
 	for {
 		weights := 0

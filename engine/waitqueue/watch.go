@@ -17,8 +17,8 @@ import (
 const Watchers = "(watchers)"
 
 const (
-	// WatchRefresh is how long the watchers rely on their token before they look at the topic again.
-	// The token reports only messages, and not, for example, a partition that has failed.
+	// WatchRefresh is how long the watchers rely on their token before they look at the topic
+	// again. The token reports only messages, and not, for example, a partition that has failed.
 	WatchRefresh = 2 * time.Second
 	// watchTTL lets a watcher that has just relied on the token wait for another WatchRefresh.
 	watchTTL = 3 * WatchRefresh

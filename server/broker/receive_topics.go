@@ -89,7 +89,8 @@ func (c *Call) admitSources(r *TopicsRequest) {
 		c.receive.granted = append(c.receive.granted, s.Topic)
 		c.b.noteConsumer(s.Topic)
 		r.Settings[i] = t
-		// The response states each topic's lease length, which must hold even if the topic is altered.
+		// The response states each topic's lease length, which must hold even if the topic is
+		// altered.
 		if t.Tracked && r.Visibility > 0 {
 			s.Visibility = r.Visibility
 		} else if t.Tracked {

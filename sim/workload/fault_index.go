@@ -8,9 +8,9 @@ import (
 	"narad/sim"
 )
 
-// The saved index of a log's newest segment is only a hint (LOG-26). While a node is down, some runs
-// therefore damage it, delete it or put another in its place. No checker excuses anything for that,
-// and the node must report no damage (INV-37).
+// The saved index of a log's newest segment is only a hint (LOG-26). While a node is down, some
+// runs therefore damage it, delete it or put another in its place. No checker excuses anything for
+// that, and the node must report no damage (INV-37).
 
 // spoilIndexes changes about half of the saved indexes of a node that is down.
 func (n *node) spoilIndexes() {

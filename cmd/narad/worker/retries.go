@@ -29,8 +29,8 @@ type policy struct {
 	lacksDeadLetters bool
 }
 
-// retries gives the failed jobs of one topic a backoff where the server would redeliver them at once. It is safe for
-// concurrent use.
+// retries gives the failed jobs of one topic a backoff where the server would redeliver them at
+// once. It is safe for concurrent use.
 type retries struct {
 	client *client.Client
 	topic  string

@@ -97,8 +97,8 @@ func (w *worker) adviseIfPlain(m *client.Message) {
 	}
 }
 
-// Run handles the messages of the topics until ctx ends or o.IdleTimeout passes. It returns an error
-// if the server refuses the worker, or if nobody reads a command's output.
+// Run handles the messages of the topics until ctx ends or o.IdleTimeout passes. It returns an
+// error if the server refuses the worker, or if nobody reads a command's output.
 func Run(ctx context.Context, c *client.Client, topics []client.WeightedTopic, h Handler, o Options) error {
 	w := &worker{Options: o, handler: h, retries: map[string]*retries{}}
 	var names []string
