@@ -19,11 +19,12 @@ const (
 	MaxEntry = wire.MaxBody - 64<<10
 	// DirName is the directory of the WAL, in the data directory.
 	DirName = "groups"
-	// LostDirName is where the last WAL that was found corrupt is kept.
+	// LostDirName is the directory to which a corrupt WAL is moved. It keeps only the latest one.
 	LostDirName = "groups.lost"
 )
 
-// Errors of a proposal. After all but ErrUnknown, the entry is in no log and never will be.
+// Errors of a proposal. After ErrUnknown, the entry may or may not be committed. After any of the
+// others, it is in no log and never will be.
 var (
 	ErrUnknown   = errors.New("the replica group lost its leader, so the outcome is unknown")
 	ErrNoLeader  = errors.New("the replica group has no leader")
@@ -34,16 +35,17 @@ var (
 
 // Errors that a [StateMachine] returns, possibly wrapped.
 var (
-	// ErrRetry from Sequence asks for the same proposal again later. From another method, it marks
-	// a failure that is routine unless it lasts.
+	// ErrRetry, returned by Sequence, asks for the same proposal to be made again later. Returned
+	// by another method, it marks a routine failure, which is reported only if it lasts.
 	ErrRetry = errors.New("the leader is not ready for the entry")
-	// ErrDamaged from Apply, Sync, Lead or Serve asks for a Mend, and from Mend for a Fill.
+	// ErrDamaged reports that the state needs a repair from other replicas. If Apply, Sync, Lead,
+	// Probe or Serve returns it, Mend is called. If Mend returns it, Fill is called.
 	ErrDamaged = errors.New("the replica is damaged")
-	// ErrPartlyFilled from Fill says that it has left out parts that are damaged at the source, and
-	// that these are intact here.
+	// ErrPartlyFilled, returned by Fill, says that the fill has skipped parts that are damaged at
+	// the source, and that this replica's own copies of those parts are intact.
 	ErrPartlyFilled = errors.New("the source cannot fill all parts")
-	// ErrDiverged, as the cause for [Node.RequestFill], says that the state contradicts the
-	// leader's. What the fill sets aside is then left for an operator (G13).
+	// ErrDiverged, as the cause for [Node.RequestFill], says that this replica's state contradicts
+	// the leader's. The state that the fill sets aside is then left for an operator (G13).
 	ErrDiverged = errors.New("the leader lacks what this replica has committed")
 )
 
@@ -59,86 +61,96 @@ type Entry struct {
 	Data        []byte
 }
 
-// StateMachine is the application of one group on one node. Its methods run one at a time and may
-// do I/O, unless they say otherwise. Those that fail are tried again.
+// StateMachine is what one node applies one group's entries to. Unless a method says otherwise, it
+// runs alone and may do I/O. A method that fails is retried.
 type StateMachine interface {
-	// Apply applies entries in order. They come again after an error, those since the last Sync
-	// come again after a restart, and after a Fill the state may be ahead of them. Replaying the
-	// log from an older position must therefore converge on the same state. Apply should fail
-	// rather than wait.
+	// Apply applies entries in order. It may see an entry more than once: after an error it gets
+	// the same entries again, after a restart those since the last Sync, and after a Fill the state
+	// may already contain them. Replaying the log from an older position must therefore converge on
+	// the same state. Apply should fail rather than wait.
 	Apply(entries []Entry) error
 	// ApplyRecords replaces Apply for the last entries of a survivor that was damaged, or whose
-	// fill was cut short. Its state may be ahead of all of them, and no later entries would make up
-	// for a step back. It may also lack what they continue.
+	// fill was interrupted. It stores the records in the entries, and ignores the rest, such as
+	// consumer state. The survivor's state may be newer than all of these entries. Apply would then
+	// move it back, and no later entries would move it forward again. The state may also lack the
+	// earlier data on which the entries build.
 	ApplyRecords(entries []Entry) error
 	// Sync makes the state durable.
 	Sync() error
-	// BeginSync is Sync in parts, between which entries are applied. Each call of next does one,
-	// and counts as a method. Once it is done, the state is durable as of BeginSync at least. It is
-	// not called after an error or a Sync. BeginSync runs under the node's mutex.
+	// BeginSync starts a Sync that proceeds in steps, between which entries are applied. Each call
+	// of next does one step, and runs alone like any method. Once next reports done, the state is
+	// durable at least as of the call of BeginSync. next is not called again after it has failed,
+	// or after a Sync. BeginSync itself runs under the node's mutex.
 	BeginSync() (next func() (done bool, err error))
-	// Witness describes the state as of the last Sync, in a few bytes for each part. It is stored
-	// with the log's base, because the state's own files cannot show that they are older than the
-	// entries which the log has dropped. It runs under the node's mutex.
+	// Witness summarizes the state as of the last Sync, in a few bytes for each part. The state's
+	// files may later be replaced by older ones, which lack entries that the log has dropped, and
+	// nothing in those files would show it. So the witness is stored with the log's base, and
+	// passed to Expect after a restart. Witness runs under the node's mutex.
 	Witness() []byte
-	// Durable reports false if the state is known to lack the sync of an entry up to an index. It
-	// is only for assertions, and runs under the node's mutex.
+	// Durable reports false if the state is known not to have synced some entry up to index. It is
+	// only for assertions, and runs under the node's mutex.
 	Durable(index uint64) bool
-	// Expect passes the stored witness, or nil, before any other call. From then on a state that
-	// falls short of it is damaged. A survivor gets nil again, since it has no source for a fill.
+	// Expect passes the stored witness, or nil, before any other method is called. From then on, a
+	// state that is older than the witness counts as damaged. On a survivor, Expect is called again
+	// with nil, because no source is left from which to repair it.
 	Expect(witness []byte)
-	// Mend repairs damage from other replicas, however far they have got, without moving the state
-	// to another point of the log. A crash must leave it no worse. It returns nil if no damage
-	// remains, and [ErrDamaged] if a Fill is needed. Mend never runs between Lead and StepDown.
+	// Mend repairs damage with data from other replicas, which may be at any position of the log.
+	// It does not move the state to another position. A crash during Mend must leave the state no
+	// worse than before. It returns nil if no damage remains, and [ErrDamaged] if a Fill is needed.
+	// Mend never runs between Lead and StepDown.
 	Mend(sources []Fetch) error
-	// Fill brings the state up to another replica's, as of any time after the call began, and
-	// replaces what is damaged. Fill never runs between Lead and StepDown.
+	// Fill copies another replica's state, as of any time after the call began, and replaces what
+	// is damaged here. Fill never runs between Lead and StepDown.
 	Fill(fetch Fetch) error
-	// Trim frees the space of whatever another replica has deleted for good, ahead of the entries
-	// that say so. fetch calls Serve there. Trim never runs between Lead and StepDown.
+	// Trim frees the space of whatever another replica has deleted for good, without waiting for
+	// the entries that order the deletion. It is for a follower whose disk is too full to store
+	// those entries. fetch calls Serve on that replica. Trim never runs between Lead and StepDown.
 	Trim(fetch func(request []byte) ([]byte, error)) error
-	// Probe looks for damage in a small part of the state that no entry may touch for long. A
-	// follower calls it regularly while it has a leader. [ErrDamaged] asks for a Fill. While it
-	// returns any other error but [ErrRetry], the replica does not count as current.
+	// Probe checks a small part of the state for damage, which could otherwise go unnoticed for as
+	// long as no entry touches that part. A follower calls it regularly while it has a leader.
+	// [ErrDamaged] starts a repair. While Probe returns any other error except [ErrRetry], the
+	// replica does not count as current.
 	Probe() error
-	// SetAside durably replaces the state, of which there may be none, with an empty one. It keeps
-	// the former state for an operator, as Fill does with one that is damaged.
+	// SetAside durably replaces the state, if there is one, with an empty state. It keeps the old
+	// state for an operator, as Fill does with a damaged one.
 	SetAside() error
-	// RemoveAside removes all that has been set aside. It follows a Fill and a Sync, or precedes
-	// a Fill that needs the space (G11).
+	// RemoveAside removes every state that has been set aside. It is called after a Fill and a
+	// Sync, or before a Fill that needs the space (G11).
 	RemoveAside() error
-	// Verify reads all the state of a stranded replica, and changes nothing. It returns an error
-	// wrapping [ErrDamaged] if any is missing or corrupt, and then also how much. It may take long.
+	// Verify reads the whole state of a stranded replica, and changes nothing. If any of it is
+	// missing or corrupt, it returns how much, and an error wrapping [ErrDamaged]. It may take
+	// long.
 	Verify() (Loss, error)
-	// AcceptLoss durably gives up what Verify has found missing or corrupt in a survivor.
+	// AcceptLoss is called on a survivor. It durably gives up the data that Verify has found
+	// missing or corrupt.
 	AcceptLoss() error
 
-	// Lead starts serving. Every entry of the log has been applied. Unless it fails, StepDown
-	// follows.
+	// Lead starts serving as the leader. Every entry of the log has been applied by then. If Lead
+	// succeeds, StepDown will be called later.
 	Lead(l *Leadership) error
 	// Tick is called every 100 ms between Lead and StepDown.
 	Tick()
-	// PrepareHandover precedes StepDown in a graceful handover. It stops serving and proposes the
-	// final state.
+	// PrepareHandover is called before StepDown in a graceful handover. It stops serving, and
+	// proposes the state that only the leader has, so that the successor gets it.
 	PrepareHandover()
 	// StepDown stops serving. Lead may follow, even in the same term.
 	StepDown()
 
 	// Sequence is called on the leader for each proposal, in log order. It returns the entry to
-	// append, which may be its argument, modified, and may be up to 32 KiB longer. If it fails it
-	// must change nothing, and the proposer gets the error. It runs under the node's mutex, so it
-	// must not block, nor call anything in this package that locks.
+	// append. That may be the argument, modified in place, and may be up to 32 KiB longer. If
+	// Sequence fails, it must change nothing, and the proposer gets the error. It runs under the
+	// node's mutex, so it must not block, nor call anything in this package that locks.
 	Sequence(entry []byte) ([]byte, error)
-	// Awaited reports whether a leader should apply entries as soon as they are committed, instead
-	// of at the next tick. It runs under the node's mutex.
+	// Awaited reports whether anyone is waiting for new entries. The leader then applies them as
+	// soon as they are committed, instead of at the next tick. It runs under the node's mutex.
 	Awaited() bool
-	// Steps returns a count that rises as any call gets on with its work, so that a long call is
-	// not taken for a stalled one. It runs under the node's mutex.
+	// Steps returns a counter that rises whenever a method makes progress, so that a long call is
+	// not mistaken for a stalled one. It runs under the node's mutex.
 	Steps() uint64
-	// Serve answers a request of another replica's Mend, Fill or Trim with at most [MaxEntry]
-	// bytes. It runs concurrently with all other methods, even while the replica is damaged or
-	// being filled. It must fail with [ErrDamaged] for a part that is behind the applied entries
-	// because of that, also after a restart.
+	// Serve answers a request from another replica's Mend, Fill or Trim, with at most [MaxEntry]
+	// bytes. It runs concurrently with all other methods, even while this replica is damaged or
+	// being filled. If damage or an unfinished fill has left a part behind the applied entries,
+	// Serve must fail with [ErrDamaged] for that part, also after a restart.
 	Serve(request []byte) ([]byte, error)
 }
 
@@ -146,28 +158,31 @@ type StateMachine interface {
 type Replica struct {
 	Member string
 	ID     uint64 // what the member last reported from [Node.ID], or 0
-	// Since is the Version of the placement that gave the member's volume this seat. A replica that
-	// was created earlier is discarded.
+	// Since is the Version of the placement that gave this seat to the member's volume (its data
+	// directory). A replica that was created before that version is left over from an earlier seat,
+	// and is discarded.
 	Since uint64
 }
 
 // Placement says where a group should be. It comes from the metastore.
 type Placement struct {
-	// Version rises whenever the placement changes. Each rise costs the group an entry.
+	// Version rises whenever the placement changes. The leader records each new version in a
+	// configuration change, so each costs the group an entry.
 	Version uint64
-	// Lineage is 0 until the group is founded, and then 1. A higher one founds it again: a sole
-	// founder keeps its whole log, and all other replicas of the old lineage are discarded.
+	// Lineage is 0 until the group is founded, and then 1. A higher number founds the group again,
+	// after a recovery. The sole founder, which is the survivor, then keeps its whole log, and all
+	// other replicas of the old lineage are discarded.
 	Lineage uint64
 	// Founders are the first voters of the lineage, and never change within it. Either all of them
-	// are new, or there is only one.
+	// are new and empty, or there is only one, the survivor.
 	Founders []Replica
 	// Wanted are the replicas that should vote.
 	Wanted []Replica
-	// Leaving are replicas that must keep running until the group is [Status.Converged]. A member
-	// that is in neither list discards its replica.
+	// Leaving are replicas that are being replaced. They must keep running until the group is
+	// [Status.Converged]. A member that is in neither Wanted nor Leaving discards its replica.
 	Leaving []Replica
-	// Stranded stops the replicas until a later placement names the survivor. They may be a
-	// minority, or backups from different times, which Raft cannot reconcile.
+	// Stranded stops the replicas until a later placement names the survivor. The remaining
+	// replicas may be a minority, or backups from different times, and Raft cannot reconcile those.
 	Stranded bool
 	// Preferred is the member that should lead, if any.
 	Preferred string
@@ -200,15 +215,17 @@ type Options struct {
 	Changed func()
 	// Event, if set, receives events. It must neither block nor call this package.
 	Event func(Event)
-	// Full, if set, reports whether the state machines refuse proposals for lack of space. The node
-	// then leads only groups whose other replicas are full too, since consumers must be able to
-	// free space. It is called every tick under the node's mutex, and must not block.
+	// Full, if set, reports whether the state machines refuse proposals for lack of disk space. A
+	// full node hands over the groups that it leads, unless their other replicas are full too. Such
+	// a group still needs a leader, so that consumers can free space. Full is called every tick
+	// under the node's mutex, and must not block.
 	Full func() bool
-	// Space, if set, lets the replicas store what they have accepted after the disk has filled up.
+	// Space, if set, is a reserve of disk space. It lets the replicas store the entries that they
+	// have already accepted, even after the disk has filled up.
 	Space Space
-	// Latched, if set, reports whether the state machines can create no more files; see
-	// [vfs.Latch]. The node then leads only groups that no other replica can take, for the sake of
-	// their consumers. It is called as Full is.
+	// Latched, if set, reports whether the state machines can no longer create files, because a
+	// directory sync has failed; see [vfs.Latch]. The node then leads only groups that no other
+	// replica can take over, so that their consumers are still served. It is called like Full.
 	Latched func() bool
 	// Restored is set if the data directory has ever been declared to come from a backup (G11).
 	Restored bool
@@ -217,8 +234,9 @@ type Options struct {
 	// TailBytes is how much of each group's synced log is kept in memory, so that a follower can
 	// catch up without a fill. The default is 8 MiB.
 	TailBytes int
-	// MaxProbation bounds how long a member that has failed must stay well before it is handed the
-	// leadership. One that stays well for this long starts afresh. The default is 5 minutes.
+	// MaxProbation is the longest time for which a member that has failed must stay healthy before
+	// it is handed the leadership (G12). Once a member has been healthy for this long, its earlier
+	// failures are forgotten. The default is 5 minutes.
 	MaxProbation time.Duration
 }
 
@@ -238,14 +256,15 @@ type Status struct {
 	Voters                    int     // in its configuration, once it runs
 	Err                       error   // why it cannot keep up, if it cannot
 	End                       *LogEnd // nil unless the group is stranded and the replica is verified
-	// Behind is set if the group counts on a replica here that no leader has found current: not
-	// since the start, not for 5 s, or not since it began to need a fill.
+	// Behind is set if the group relies on this node's replica, and the replica is not known to be
+	// current. That is so if no leader has found it current since the node started, or in the last
+	// 5 s, and while it needs a fill.
 	Behind bool
-	// Stuck is set if the group has had no leader for 10 s, and this node is not about to give it
-	// one. That says nothing about the cause.
+	// Stuck is set if the group has had no leader for 10 s, and this node is not about to become
+	// one. It says nothing about the cause.
 	Stuck bool
-	// Electorate has the IDs of the voters, if the local replica is one of them, and is neither
-	// damaged nor waiting for a fill.
+	// Electorate has the IDs of the voters in the local replica's configuration. It is empty unless
+	// that replica is itself a voter, and is neither damaged nor waiting for a fill.
 	Electorate []uint64
 	// SlowDisk is set if a write to the WAL has taken over half a second in the last 10 s.
 	SlowDisk bool
@@ -256,7 +275,8 @@ type Status struct {
 	// Converged reports that the voters are exactly the wanted replicas, and all are current. The
 	// group then survives the loss of any one.
 	Converged bool
-	// Needed lists the current voters, if the others are no majority without any one of them.
+	// Needed lists the current voters if the group cannot spare any of them: without one, the rest
+	// would not be a majority. Otherwise it is empty.
 	Needed []string
 }
 
@@ -294,8 +314,8 @@ const (
 	Filled       EventKind = "replica filled"
 	Failing      EventKind = "replica failing"                             // once for each run of failures
 	Diverged     EventKind = "committed entries are missing at the leader" // G13
-	// These report the start of [Status.Stuck]. LastCopyFailing is for a survivor that cannot
-	// fill its peers.
+	// One of these three is emitted when a group becomes [Status.Stuck]. LastCopyFailing is for a
+	// survivor that cannot fill its peers.
 	Stuck           EventKind = "group has no leader"
 	StuckOnSlowDisk EventKind = "group has no leader, and the disk is slow"
 	LastCopyFailing EventKind = "last copy is unusable"

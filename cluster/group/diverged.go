@@ -7,12 +7,13 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// Raft elects no leader that lacks a committed entry, unless a voter has lost the entry without
-// noticing, as when its disk has gone back in time. The replica that still has the entry is then
-// the last copy, and following that leader would destroy it (G13).
+// Raft never elects a leader that lacks a committed entry, provided that no voter loses entries
+// without noticing. A voter can, for example if its disk is reverted to an earlier state. A replica
+// that still has the entry may then hold the last copy, and following the new leader would
+// overwrite it. This file detects that case, and saves the entries for an operator first (G13).
 
-// lastKnownCommit returns the highest index of the log that the replica knows to be committed. That
-// includes what it knew before a restart, and Raft has yet to learn again.
+// lastKnownCommit returns the highest index in the replica's log that it knows to be committed.
+// That includes what it knew before a restart, which the library has to learn again from a leader.
 func (r *replica) lastKnownCommit() uint64 {
 	index := max(r.committed, r.g.log.start)
 	if c := r.g.commit; c.ID == r.id && c.Lineage == r.lineage {
@@ -52,9 +53,10 @@ func (r *replica) checkLeader(m *pb.Message) error {
 		ErrDiverged, m.GetTerm(), commit, commitTerm)
 }
 
-// reportDivergence keeps the replica's entries for an operator, if it has diverged. It must precede
-// whatever replaces them or the state. The file also keeps the state from being removed once that
-// has been set aside; see [replica.removeAside].
+// reportDivergence saves the replica's entries in a file for an operator, if the replica has
+// diverged from its leader. It must be called before anything replaces the entries or the state. As
+// long as that file exists, the state that is then set aside is not removed either; see
+// [replica.removeAside].
 func (g *group) reportDivergence() error {
 	cause := g.diverged
 	if cause == nil {

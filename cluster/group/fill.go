@@ -12,13 +12,18 @@ import (
 	"narad/env/vfs"
 )
 
+// This file repairs a replica with data from other replicas. A replica needs a fill if it is too
+// far behind for the leader's log, which Raft signals with a snapshot, or if its state machine is
+// damaged. For damage, a mend is tried first. In both cases the state machine fetches the data
+// itself, through calls that the source answers in serveFetch.
+
 const (
 	// fetchBudget is the timeout of one request of a fill, not counting the transfer.
 	fetchBudget = 10 * time.Second
 	trimEvery   = 2 * time.Second
 	probeEvery  = tick
-	// fillBackoff spaces the fills that keep failing. Each fetches and rewrites the state of all of
-	// the group's partitions.
+	// fillBackoff is the delay between fills that keep failing. Each attempt is expensive: it
+	// fetches and rewrites the state of all the group's partitions.
 	fillBackoff = time.Second
 )
 
@@ -27,9 +32,9 @@ var (
 	errNotSource = wire.Errorf(wire.Unavailable, "the replica cannot serve a fill")
 )
 
-// RequestFill has the node's replica of a group repaired from others, because its state machine has
-// found damage outside Apply. A leader hands over first. The Raft log is intact, so the replica
-// keeps its ID and its vote. cause must not be nil. RequestFill does not wait.
+// RequestFill starts the repair of this node's replica of a group, for damage that the state
+// machine has found outside Apply. If the replica leads, it hands over first. Its Raft log is
+// intact, so it keeps its ID and its vote. cause must not be nil. RequestFill does not wait.
 func (n *Node) RequestFill(group int, cause error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -50,15 +55,16 @@ func (r *replica) noteDamage(err error) {
 	r.generation++
 }
 
+// needsFill reports whether the replica must be repaired or filled before it applies entries again.
 func (r *replica) needsFill() bool {
 	if m := r.snapshot; m != nil && (m.GetTerm() < r.term || !r.lacks(positionOf(m.Snapshot))) {
-		r.snapshot = nil // it has been overtaken
+		r.snapshot = nil // it is from an earlier term, or the log has reached it meanwhile
 	}
 	return r.snapshot != nil || r.damage != nil || r.g.log.state.NeedsFill
 }
 
-// fill brings the state machine up to date from another replica, and then shows Raft the snapshot
-// that called for it, if one did (G5).
+// fill brings the state machine up to date from another replica. If a snapshot was the reason for
+// the fill, it passes that snapshot to Raft afterwards (G5).
 func (r *replica) fill() error {
 	g := r.g
 	g.stepDown()
@@ -83,7 +89,7 @@ func (r *replica) fill() error {
 		}
 	}
 	snapshot, generation := r.snapshot, r.generation
-	r.snapshot = nil // the leader repeats it
+	r.snapshot = nil // if this attempt fails, the leader sends another
 	request := fetchRequest{Group: g.number, Lineage: r.lineage, Applied: g.log.applied.Index}
 	if snapshot != nil {
 		request.ID = snapshot.GetFrom()
@@ -92,7 +98,8 @@ func (r *replica) fill() error {
 		return errNoSource
 	}
 	member := r.contact(request.ID).member
-	// The entries that it has yet to apply bring the parts up to date that the fill leaves out.
+	// A source may be unable to supply some parts. That does no harm if no snapshot replaces this
+	// replica's log: the entries that it has yet to apply will bring those parts up to date.
 	keepsItsLog := snapshot == nil && g.log.applied.Index > 0
 	err := g.call(func() error {
 		err := g.machine.Fill(r.fetcher(member, request))
@@ -121,21 +128,22 @@ func (r *replica) fill() error {
 	if r.generation == generation {
 		r.damage = nil
 	}
-	// A snapshot that came meanwhile is already stale. If the leader's tail does not reach back to
-	// this one, it sends another.
+	// A snapshot that has arrived during the fill may be ahead of what was copied, so it is
+	// dropped. If the leader's log no longer reaches back to the snapshot that is installed here,
+	// the leader sends another.
 	r.snapshot = nil
 	if snapshot != nil {
 		r.step(snapshot)
 	}
-	if r.installing { // that write ends the need
+	if r.installing { // the write that stores the snapshot also clears NeedsFill
 		return nil
 	}
 	return g.saveState(func(s *state) { s.NeedsFill = false })
 }
 
-// mend has the state machine repair its damage from all other replicas. That comes before a fill,
-// which sets a damaged state aside before it knows whether its source can read all of its own. done
-// is false if a fill must follow.
+// mend has the state machine repair its damage with data from all other replicas. It is tried
+// before a fill, because a fill sets the damaged state aside before it knows whether the source's
+// copy is readable. done is false if a fill must follow.
 func (r *replica) mend() (done bool, _ error) {
 	g := r.g
 	var sources []Fetch
@@ -152,7 +160,7 @@ func (r *replica) mend() (done bool, _ error) {
 		return false, nil
 	case err != nil:
 		r.backOff()
-		r.damage = err // it says what keeps the damage from being repaired
+		r.damage = err // so that the status shows why the repair fails
 		return true, err
 	}
 	if r.generation == generation {
@@ -168,14 +176,15 @@ func (r *replica) mend() (done bool, _ error) {
 	return true, nil
 }
 
-// backOff follows a failed mend or fill.
+// backOff delays the next attempt after a failed mend or fill, once failures have lasted for an
+// election timeout.
 func (r *replica) backOff() {
 	if now := r.g.n.env.Now(); now > r.g.failing.Add(electionTimeout) {
 		r.fillAt = now.Add(fillBackoff)
 	}
 }
 
-// peers returns the IDs of the other replicas, beginning with the one that was heard last.
+// peers returns the IDs of the other replicas, the most recently heard first.
 func (r *replica) peers() (ids []uint64) {
 	for _, o := range r.config.all() {
 		if o.Member != r.g.n.o.Self {
@@ -191,9 +200,10 @@ func (r *replica) peers() (ids []uint64) {
 	return ids
 }
 
-// asideIsRedundant reports whether the group has everything that the replica has set aside (G11).
-// Raft guarantees that in the first lineage, unless a majority has gone back in time. A restored
-// volume is a sign that backups are in use, and its own state may well be the latest.
+// asideIsRedundant reports whether the group is sure to have all the data that this replica has set
+// aside (G11). Raft guarantees that in the first lineage, unless a majority of the disks has been
+// reverted to an earlier state. If this volume was restored from a backup, the others may have been
+// too, and this one's state may well be the latest.
 func (r *replica) asideIsRedundant() bool {
 	return r.lineage == firstLineage && !r.g.n.o.Restored
 }
@@ -207,9 +217,9 @@ func (r *replica) removeAside() error {
 	return r.g.machine.RemoveAside()
 }
 
-// makeRoom removes what has been set aside ahead of a fill that is short of space, since a disk
-// that is more than half full cannot hold both copies. It requires two current copies elsewhere, so
-// that the loss of another disk still loses nothing.
+// makeRoom removes the states that have been set aside before a fill that is short of space,
+// because a disk that is more than half full cannot hold both the old and the new copy. It does so
+// only while two other voters are current, so that the loss of one more disk still loses nothing.
 func (r *replica) makeRoom() {
 	g := r.g
 	short := g.n.full || vfs.IsNoSpace(g.err)
@@ -218,8 +228,9 @@ func (r *replica) makeRoom() {
 	}
 }
 
-// trimIfStuck frees space on a follower that has run out of it. The entries that would do so are
-// behind those that it cannot store, so it would otherwise stay full of what was consumed long ago.
+// trimIfStuck frees disk space on a follower that has run out of it. The entries that would delete
+// old data come after entries that the follower cannot store. Without a trim, its disk would stay
+// full of messages that were consumed long ago.
 func (r *replica) trimIfStuck() {
 	g, n := r.g, r.g.n
 	follows := r.leader != 0 && r.leader != r.id && g.leadership == nil
@@ -228,15 +239,16 @@ func (r *replica) trimIfStuck() {
 	}
 	request := fetchRequest{Group: g.number, Lineage: r.lineage, ID: r.leader}
 	member := r.contact(r.leader).member
-	_ = g.call(func() error { // the replica already reports why it is stuck
+	_ = g.call(func() error { // the error is dropped: the replica already reports a fault
 		return g.machine.Trim(r.fetcher(member, request))
 	})
 	r.trimAt = n.env.Now().Add(trimEvery)
 }
 
-// probeIfDue has a follower look for damage, but only while there is a leader to fill from. A
-// replica that waits for a fill counts as damaged in a recovery, however little it has lost, so
-// without a leader the search is left to Verify. One that has applied nothing has nothing to lose.
+// probeIfDue has a follower check its state for damage, but only while there is a leader to repair
+// it from. Without a leader the group may be about to be recovered. A replica that waits for a fill
+// counts as damaged in a recovery, however little it has lost, so the check is then left to Verify.
+// A replica that has applied nothing has nothing to check.
 func (r *replica) probeIfDue() error {
 	g, now := r.g, r.g.n.env.Now()
 	follows := g.replica == r && r.leader != 0 && r.leader != r.id && g.leadership == nil
@@ -244,15 +256,18 @@ func (r *replica) probeIfDue() error {
 		return nil
 	}
 	if g.log.applied.Index < min(r.lastAtStart, g.log.last()) {
-		return nil // entries that come again may name files that later ones have removed
+		// The replica is still replaying its log after a restart. Replayed entries may name files
+		// that later entries have removed, which would look like damage.
+		return nil
 	}
 	r.probeAt = now.Add(probeEvery)
 	err := g.call(g.machine.Probe)
 	if err == nil || errors.Is(err, ErrDamaged) || errors.Is(err, ErrRetry) || g.n.closed {
 		return err
 	}
-	// It could not serve that part, so it is not current. But it goes on storing and applying
-	// entries, which are for other parts, or else fail by themselves.
+	// The part is unreadable, but not known to be damaged. The replica could not serve it, so it
+	// must not count as current. It goes on storing and applying entries all the same: they are
+	// either for other parts, or will fail by themselves.
 	if now >= r.unreadableUntil {
 		g.emit(Failing, err)
 	}
@@ -260,7 +275,8 @@ func (r *replica) probeIfDue() error {
 	return nil
 }
 
-// source returns a replica to fill from, or 0. The leader is the best one, but there may be none.
+// source returns the ID of a replica to fill from, or 0. That is the one that PreferSource has
+// named, or else the leader. Without a leader, successive calls try each of the other replicas.
 func (r *replica) source() uint64 {
 	if len(r.preferred) > 0 {
 		id := r.preferred[0]
@@ -278,9 +294,9 @@ func (r *replica) source() uint64 {
 	return others[r.fills%len(others)].ID
 }
 
-// fetcher returns a Fetch for a source. A fill can be long, and a source can hang. So it gives up
-// as soon as the replica has no more use for it, or there is a leader to ask instead of a silent
-// source.
+// fetcher returns a Fetch that calls the source which request names. A fill can take long, and a
+// source can hang. So the Fetch gives up as soon as this replica is stopped, or when the source is
+// silent and there is a leader to ask instead.
 func (r *replica) fetcher(member string, request fetchRequest) Fetch {
 	g := r.g
 	return g.fetcher(member, request, func() bool { return g.replica != r }, func() bool {
@@ -289,8 +305,9 @@ func (r *replica) fetcher(member string, request fetchRequest) Fetch {
 	})
 }
 
-// fetcher returns a Fetch that fails once it is useless, and stops waiting for a source that has
-// been replaced. Both functions run under the node's mutex.
+// fetcher returns a Fetch that calls member. The Fetch fails once useless reports true, even if the
+// reply has arrived. It stops waiting for a reply once replaced reports true. Both functions run
+// under the node's mutex.
 func (g *group) fetcher(member string, request fetchRequest, useless, replaced func() bool) Fetch {
 	n := g.n
 	return func(data []byte) ([]byte, error) {
@@ -348,7 +365,7 @@ func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
 		return nil, errNotSource // it may have read a state that was being discarded
 	}
 	if errors.Is(err, ErrDamaged) {
-		// Unless the replica is being repaired already, this is news.
+		// Serve has found damage in this replica. Start a repair, unless one is under way.
 		if r := source.replica; r != nil && r.damage == nil && !source.log.state.NeedsFill {
 			r.noteDamage(err)
 		}
@@ -357,9 +374,9 @@ func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
 	return new(wire.Raw(reply)), err
 }
 
-// sourceFor returns the group whose replica can answer a request, or nil. Each request is checked,
-// because a source that restarts during a fill goes back to its last sync. Damage is no obstacle,
-// since the state machine refuses the parts that have any.
+// sourceFor returns the group whose local replica can answer a request, or nil. Every request of a
+// fill is checked, not just the first, because a source that restarts during the fill falls back to
+// its last sync. A damaged replica may answer, because its state machine refuses the damaged parts.
 func (n *Node) sourceFor(request *fetchRequest) *group {
 	if n.groups == nil || n.closed {
 		return nil

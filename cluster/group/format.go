@@ -10,20 +10,24 @@ import (
 	"narad/env"
 )
 
-// Everything is encoded with wire.Codec, except that the library requires a configuration change to
-// be a protobuf. Members that differ in these formats need different metastore levels.
+// This file has the formats of the WAL's records and of the frames between nodes. Everything is
+// encoded with wire.Codec, except that the library requires a configuration change to be a
+// protobuf. A change to these formats needs a new metastore level (see metastore.Level), so that it
+// is used only once every member understands it.
 
 const (
 	maxReplicas = 64      // in a decoded configuration
 	maxEntries  = 1 << 20 // in a decoded message
 )
 
-// config is a group's membership. Each change carries the whole result, with the members' names, so
-// that a replica finds its peers even if its placement is out of date.
+// config is a group's membership. Each configuration change carries the whole resulting config,
+// with the members' names, so that a replica can find its peers even if its placement is out of
+// date.
 type config struct {
 	Version          uint64 // of the placement that the last change followed
 	Voters, Learners []Replica
-	// Confirmed is set if the last change altered no membership. See [raftLog.knownCommit].
+	// Confirmed is set if the last change left the membership as it was. Such a change only proves
+	// that the one before it is committed; see [raftLog.knownCommit].
 	Confirmed bool
 }
 
@@ -108,7 +112,8 @@ func (m position) snapshot() *pb.Snapshot {
 	}
 }
 
-// positionOf is the inverse of [position.snapshot], which makes every snapshot.
+// positionOf is the inverse of [position.snapshot]. Every snapshot comes from that method, so
+// decoding cannot fail.
 func positionOf(s *pb.Snapshot) (p position) {
 	_ = wire.Decode(s.GetData(), &p)
 	return p
@@ -158,11 +163,11 @@ func (m *state) Fields(c *wire.Codec) {
 type recordKind uint8
 
 const (
-	recordEntry recordKind = iota + 1 // overrides any entry of another term, and those after it
+	recordEntry recordKind = iota + 1 // an entry; see replay.addEntry
 	recordState                       // replaces the state
 	recordReset                       // replaces the state and drops all entries
 
-	withWitness recordKind = 1 << 4 // added to the kind of a state that has one
+	withWitness recordKind = 1 << 4 // a flag in the kind: a witness follows the state
 )
 
 // record is the payload of a WAL record.
@@ -198,8 +203,9 @@ func (m *record) Fields(c *wire.Codec) {
 	}
 }
 
-// KeepsVote reports whether a record of the WAL keeps a replica from contradicting the vote of a
-// [Voted] event: it has that vote, or a later term. The simulator checks G2 with it.
+// KeepsVote reports whether a record of the WAL prevents a replica from voting a second time in the
+// term of a [Voted] event. It does if it has that vote, or a later term. The simulator uses this to
+// check G2.
 func KeepsVote(payload []byte, v Event) bool {
 	var r record
 	if wire.Decode(payload, &r) != nil || r.Group != v.Group || r.State.ID != v.Voter {
@@ -213,8 +219,9 @@ func groupField(c *wire.Codec, group *int) {
 	c.Check(*group >= 0 && *group < Count)
 }
 
-// frame is the body of a post: the sender's wall clock, and then items up to the end. A sender
-// encodes a frame without items and appends each as it arises.
+// frame is the body of a one-way message between two nodes: the sender's wall clock, followed by
+// items up to the end. A sender encodes a frame without items, and then appends each item as it
+// arises.
 type frame struct {
 	Wall  env.Wall
 	Items []item
@@ -324,7 +331,7 @@ func messageFields(c *wire.Codec, p **pb.Message) {
 		return
 	}
 
-	// The library takes a message without a term for a local one.
+	// The library would treat a message without a term as a local one, so a peer must not send any.
 	c.Check(slices.Contains(peerMessages, kind) && term > 0)
 	c.Check(validID(from) && validID(to) && from != to)
 	for i, e := range entries { // order-free: a slice

@@ -35,7 +35,8 @@ func (g *group) checkPositions() {
 	}
 }
 
-// checkReplay asserts that a restart that reads p gets the log back. It requires the node's mutex.
+// checkReplay asserts that p, which is what a restart would read from the WAL, restores this log.
+// It requires the node's mutex.
 func (l *raftLog) checkReplay(p *replay) {
 	if l.state.ID == 0 {
 		invariant.Check(p.state.ID == 0, "group: a restart revives no replica (G6)")

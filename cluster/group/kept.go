@@ -12,7 +12,9 @@ import (
 	"narad/wal"
 )
 
-// This file lets an operator get back the entries that no replica will apply.
+// A recovery or a divergence (G13) drops entries from a replica's log that no other replica may
+// have. This file saves them first, in files named group-*.lost, so that an operator can get their
+// messages back.
 
 // IsKeptEntries reports whether a file in the data directory has entries from before a recovery or
 // a divergence. [wal.ScanLost] reads their data.
@@ -21,9 +23,10 @@ func IsKeptEntries(name string) bool {
 	return ok
 }
 
-// keepEntries durably saves the entries that the state machine has not synced, before a recovery
-// resets their log (G11). A follower learns of a commit only later, so these may be the last copy
-// of proposals that have succeeded. Applying them would not do: the state may be damaged.
+// keepEntries durably saves the entries that the state machine has not synced, if a recovery is
+// about to reset the log (G11). A follower learns of a commit only after the proposer does, so even
+// entries that it takes to be uncommitted may be the last copy of successful proposals. Applying
+// them instead would not be enough, because the state may be damaged.
 func (g *group) keepEntries() error {
 	l, p := g.log, g.placement
 	if recovered := p.Stranded || l.state.Lineage < p.Lineage; !recovered {
@@ -49,7 +52,7 @@ func (g *group) unsyncedEntries() (b []byte) {
 // keptPrefix begins the names of the group's files of kept entries.
 func (g *group) keptPrefix() string { return fmt.Sprintf("group-%d-", g.number+1) }
 
-// hasKept reports whether the group has such a file. It is called without the mutex.
+// hasKept reports whether the group has a file of kept entries. It is called without the mutex.
 func (g *group) hasKept() (bool, error) {
 	files, err := g.n.o.Dir.List()
 	return slices.ContainsFunc(files, func(f vfs.Info) bool {
@@ -60,7 +63,8 @@ func (g *group) hasKept() (bool, error) {
 // writeKept durably stores the result of unsyncedEntries.
 func (g *group) writeKept(b []byte) error {
 	l := g.log
-	// With the index in its name, a retry that has fewer entries left replaces nothing.
+	// A retry may come after a sync, and then has fewer entries to save. The name includes the
+	// first index, so that such a retry does not overwrite the fuller file.
 	name := fmt.Sprintf("%s%016x-%d.lost", g.keptPrefix(), l.state.ID, l.synced.Index+1)
 	return g.call(func() error { return vfs.ReplaceFile(g.n.o.Dir, name, b) })
 }

@@ -19,12 +19,12 @@ type raftLog struct {
 	start, startTerm uint64 // of the entry before entries[0]
 	entries          []*pb.Entry
 	applied, synced  position
-	witness          []byte       // as of synced, or of a later fill
-	syncing          *partialSync // nil unless one is under way
+	witness          []byte       // of the sync at synced, or of a later fill
+	syncing          *partialSync // nil unless a sync is under way
 	tailBytes        int          // the size of the entries up to synced
 }
 
-// partialSync is a sync of the state machine that has parts left.
+// partialSync is a sync of the state machine that has steps left; see [StateMachine.BeginSync].
 type partialSync struct {
 	upTo position
 	next func() (done bool, err error)
@@ -65,8 +65,9 @@ func (l *raftLog) append(entries []*pb.Entry) {
 	l.entries = append(l.entries, entries...)
 }
 
-// markSynced records that the state machine is durable up to a position, and trims the entries that
-// are then needed only by followers to at most keep bytes.
+// markSynced records that the state machine is durable up to a position. The entries up to there,
+// the tail, are then needed only by slow followers. It drops the oldest of them until at most keep
+// bytes remain.
 func (l *raftLog) markSynced(upTo position, keep int) {
 	l.tailBytes += sizeOf(l.between(l.synced.Index, upTo.Index)...)
 	l.synced, l.syncing = upTo, nil
@@ -111,12 +112,14 @@ func (l *raftLog) Term(index uint64) (uint64, error) {
 	return l.entries[index-l.start-1].GetTerm(), nil
 }
 
-// knownCommit returns a commit index to restart with, although none is stored. A leader proposes a
-// configuration change only after committing the previous one, so all but the last in a log are
-// committed. That keeps a restarted replica at most one change behind, as Raft requires.
+// knownCommit returns the commit index with which Raft restarts. The replica's state does not store
+// one, so it is derived from the log. Applied entries are committed. So is every configuration
+// change but the last, because a leader proposes a change only after it has committed the previous
+// one. A restarted replica is thus at most one change behind, as Raft requires.
 //
-// It is also why a leader confirms the final change with one that alters nothing. Otherwise the two
-// survivors of a lost leader might not know that both are voters, and never elect another.
+// This is also why a leader follows the final change with one that alters nothing. Without it, a
+// restarted replica would not know that the final change is committed. If the leader were then
+// lost, the two remaining replicas might not know that both are voters, and never elect another.
 func (l *raftLog) knownCommit() uint64 {
 	commit, lastChange := l.applied.Index, uint64(0)
 	for _, e := range l.entries {
@@ -145,6 +148,8 @@ func (p *replay) add(r *record) {
 	}
 }
 
+// addEntry adds an entry, which replaces an entry of another term at its index and all those after
+// it. An entry that does not connect to the earlier ones replaces them all.
 func (p *replay) addEntry(e *pb.Entry) {
 	keep := 0
 	if len(p.entries) > 0 {
@@ -153,7 +158,8 @@ func (p *replay) addEntry(e *pb.Entry) {
 			keep = int(e.GetIndex() - first)
 		}
 	}
-	// A checkpoint writes entries again. If a crash cuts that short, those after it must stay.
+	// A checkpoint writes existing entries to the WAL again, and a crash may interrupt it. So an
+	// entry that only repeats a known one must not truncate the entries after it.
 	repeated := keep < len(p.entries) &&
 		p.entries[keep].GetIndex() == e.GetIndex() && p.entries[keep].GetTerm() == e.GetTerm()
 	if !repeated {

@@ -10,6 +10,9 @@ import (
 	"narad/cluster/transport/wire"
 )
 
+// This file decides which replicas are current, and changes a group's Raft configuration, one
+// replica at a time, until it matches the placement (G8).
+
 // replicas returns a leader's view of the configuration, voters first.
 func (r *replica) replicas() []ReplicaStatus {
 	now := r.g.n.env.Now()
@@ -31,11 +34,15 @@ func (r *replica) replicas() []ReplicaStatus {
 	return list
 }
 
-// recent returns the index that a leader's follower must have in order to be current.
+// recent returns the index that a follower must have reached in order to be current. It is called
+// on the leader. The index covers what was committed up to a second ago, the first entry of the
+// term, and the latest configuration change.
 func (r *replica) recent() uint64 { return max(r.lead.marks[0], r.lead.first, r.configIndex) }
 
-// currentVotersBesides counts a leader's current voters, including itself, other than id. While
-// id is only short of space, those that are too do not count, or two would leave it to each other.
+// currentVotersBesides counts the current voters other than id, including the leader, on which it
+// is called. The follower id relies on that count when it falls behind to save space. If its only
+// trouble is a full disk, other full voters are not counted. Otherwise two full followers would
+// both fall behind, each relying on the other.
 func (r *replica) currentVotersBesides(id uint64) (count uint64) {
 	needsRoom := r.contact(id).willing
 	for _, s := range r.replicas() {
@@ -64,8 +71,9 @@ func needed(replicas []ReplicaStatus) (members []string) {
 	return members
 }
 
-// isCountedOn reports whether the group is short of a copy unless this node's is current. That is
-// not so for a newcomer, since the replica that it replaces keeps voting meanwhile.
+// isCountedOn reports whether the group is short of a copy while this node's replica is not
+// current. That is not so for a new replica that does not vote yet, as long as the replica that it
+// replaces is still there.
 func (g *group) isCountedOn() bool {
 	p, r := g.placement, g.replica
 	if _, seated := p.seat(g.n.o.Self); !seated || p.Lineage == 0 {
@@ -78,7 +86,8 @@ func (g *group) isCountedOn() bool {
 func (r *replica) votes() bool { return hasID(r.config.Voters, r.id) }
 
 // noteCurrent is called whenever the replica is known to have the leader's recent entries. A new
-// voter counts only once it would know that after a restart (G8).
+// voter counts as current only once its configuration is confirmed, so that it would still know
+// that it is a voter after a restart (G8).
 func (r *replica) noteCurrent() {
 	if r.votes() && r.config.Confirmed && r.g.unfit() == nil {
 		r.g.currentAt = r.g.n.env.Now()
@@ -128,7 +137,7 @@ func (r *replica) converged(replicas []ReplicaStatus) bool {
 // reconfigure proposes the next step towards the placement, if there is one.
 func (r *replica) reconfigure() {
 	p := r.g.placement
-	// Raft takes a change only once the previous one and the term's first entry are committed.
+	// Raft accepts a change only once the previous change and the term's first entry are committed.
 	pending := r.committed < max(r.lead.first, r.lead.changing)
 	handingOver := r.lead.handover != nil || r.raw.BasicStatus().LeadTransferee != 0
 	outdated := p.Lineage != r.lineage || p.Version < r.config.Version
@@ -163,9 +172,12 @@ func (r *replica) reconfigure() {
 	r.advance(false)
 }
 
-// nextChange returns the change that brings replicas closer to a placement, or ConfChangeUpdateNode
-// if there is none to make now. A new replica is a learner until it is current. An unwanted voter
-// stays until its replacement votes, unless it is lost and could only raise the quorum.
+// nextChange returns the configuration change that brings replicas closer to a placement, or
+// ConfChangeUpdateNode if there is none to make now.
+//
+// A new replica is a learner until it is current. An unwanted voter stays until its replacement
+// votes. The exception is a voter that is lost, which the placement shows by not even listing it as
+// leaving. It will never vote again and only raises the quorum, so it may go first.
 func nextChange(p *Placement, replicas []ReplicaStatus, self uint64) (pb.ConfChangeType, Replica) {
 	var voters, current, wantedVoters int
 	for _, s := range replicas {

@@ -23,7 +23,8 @@ type Node struct {
 	leaders [Count]atomic.Pointer[Leader] // written under mu
 	store   store
 
-	refusing [Count]atomic.Bool // the group has refused this node's last proposal
+	// refusing is set for a group that has refused this node's last proposal; see Propose.
+	refusing [Count]atomic.Bool
 
 	timer, writer, notifier *env.Loop
 
@@ -38,19 +39,19 @@ type Node struct {
 	peers   []*peer
 	tickAt  env.Instant
 	ticks   int
-	changed bool // Options.Changed is due
+	changed bool // a call of Options.Changed is due
 	audit   invariant.Audit
 
 	writes    []write     // for the write task
 	slowUntil env.Instant // see slowDisk
-	writing   env.Instant // since when it has been appending, or env.Forever
+	writing   env.Instant // when its current append began, or env.Forever
 	writeErr  error       // of its last attempt
 	fastDisk  bool        // that attempt succeeded within fastWrite
 	// commitsUnsaved is set if a group's commit has changed since the last saveProgress.
 	commitsUnsaved bool
 
 	parked    []*proposal // in no log, waiting for a leader
-	throttled bool        // some of those wait only for the budget (G14)
+	throttled bool        // some of those wait only for the space budget (G14)
 	forwarded []*proposal // waiting for a leader's answer
 	number    uint64      // of the last forwarded proposal
 
@@ -58,7 +59,7 @@ type Node struct {
 	served  *env.Event // set once the node is closed and there are none
 }
 
-// group is what a node has of a group, whether or not it holds a replica.
+// group is a node's state for one group. It exists whether or not the node holds a replica.
 type group struct {
 	n       *Node
 	number  int
@@ -66,15 +67,15 @@ type group struct {
 	task    *env.Loop // the apply task
 
 	placement *Placement  // nil before Place
-	announced env.Instant // when its leader last did
+	announced env.Instant // when the leader last announced itself
 	currentAt env.Instant // when its replica last was current, or 0
 	log       *raftLog    // only the write task replaces it
 	replica   *replica    // nil unless one is running
 	lost      error       // why the log's ID must not be used again
-	commit    commitPoint // the latest that is known, perhaps from before a restart
-	diverged  error       // why reportDivergence is due
+	commit    commitPoint // the latest known commit, perhaps from before a restart
+	diverged  error       // a divergence that reportDivergence has yet to report
 
-	progressAt env.Instant // when mayResume last held
+	progressAt env.Instant // when mayResume last returned true
 	stuck      bool        // that was at least stuckAfter ago
 
 	standings map[string]*standing // by member
@@ -87,8 +88,8 @@ type group struct {
 	err        error       // why the last round failed
 	reported   bool        // the Failing event for it has been emitted
 	failing    env.Instant // since when rounds have been failing, or env.Forever
-	overdue    env.Instant // when the call of the state machine is, or env.Forever
-	steps      uint64      // of the state machine, at the last tick
+	overdue    env.Instant // when the running call counts as stalled, or env.Forever
+	steps      uint64      // StateMachine.Steps at the last tick
 	syncAt     env.Instant // when the next Sync is due
 
 	unsyncedBytes int // of the entries applied since the last Sync
@@ -130,7 +131,9 @@ func (n *Node) Start() error {
 	random := n.env.Stream("groups")
 	n.mu.Lock()
 	n.groups, n.random = groups, random
-	n.number = random.Uint64() >> 1 // so that an answer to the last run's proposal matches none
+	// Start at a random number, so that a late answer to a proposal from before a restart matches
+	// no new proposal.
+	n.number = random.Uint64() >> 1
 	n.mu.Unlock()
 
 	n.writer.Start("group write", n.writeRound)
@@ -179,9 +182,10 @@ func (n *Node) Leader(group int) Leader {
 	return Leader{}
 }
 
-// MayBeDeposed reports whether a group may have another leader than this node. It is false only
-// if a majority's responses to this leader have arrived within half the time after which they elect
-// a successor. Responses that a cut has delayed can therefore make it briefly wrong.
+// MayBeDeposed reports whether a group may have a leader other than this node. It is false only if
+// this node leads, and a majority has responded to it within half an election timeout. Those voters
+// will not elect a successor yet. It goes by when the responses arrived, so responses that the
+// network has delayed can make it wrongly false for a moment.
 func (n *Node) MayBeDeposed(group int) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -224,9 +228,9 @@ func (n *Node) Status(group int) Status {
 	return s
 }
 
-// Resign hands over the groups that the node leads, and keeps it from leading again. It reports
-// whether all had another leader by until. It does not wait for a group in which no other voter is
-// current.
+// Resign hands over the groups that the node leads, and keeps the node from leading again. It
+// reports whether all of them had another leader by the time until. It does not wait for a group in
+// which no other voter is current.
 func (n *Node) Resign(until env.Instant) bool {
 	for first := true; ; first = false {
 		waiting, stuck := false, false
@@ -262,8 +266,9 @@ func (n *Node) Resign(until env.Instant) bool {
 	}
 }
 
-// Flush has the state machines apply and sync what is committed, and waits for that until the given
-// time at most. A stopped node's files are then complete, and it has noted its leaders' clocks.
+// Flush has the state machines apply and sync all committed entries, and waits for that, but not
+// beyond until. It is called before a graceful stop. The stopped node's files are then complete,
+// and the state machines have stored what they know about their leaders' clocks.
 func (n *Node) Flush(until env.Instant) {
 	var goals [Count]uint64
 	for waiting := true; waiting && n.env.Now() < until; {
@@ -286,8 +291,9 @@ func (n *Node) Flush(until env.Instant) {
 	}
 }
 
-// stillNeeded reports whether a replica that has handed over should keep running. Its successor may
-// need its vote, and the proposals that are on their way to it need to be sent back.
+// stillNeeded reports whether a replica that has just handed over should keep running. Its
+// successor may need its vote. Also, proposals may still be on their way to it, and their senders
+// must be told to retry elsewhere.
 func (r *replica) stillNeeded() bool {
 	since := r.g.n.env.Now().Sub(r.handedOver)
 	return since < answerGrace || since < electionTimeout && !r.g.n.Leader(r.g.number).Live
@@ -338,7 +344,8 @@ func (n *Node) Close() error {
 	return n.store.wal.Close()
 }
 
-// stepProposals lets Raft act on the proposals that it has not seen.
+// stepProposals passes to Raft the proposals that have been sequenced, but that it has not seen
+// yet.
 func (n *Node) stepProposals() {
 	for _, g := range n.groups {
 		if r := g.replica; r != nil && r.lead != nil && len(r.lead.unstepped) > 0 {
@@ -347,9 +354,12 @@ func (n *Node) stepProposals() {
 	}
 }
 
-// unlock releases the mutex and sends the frames. While the write task is busy with a fast disk,
-// new proposals wait for it, or for the next tick. They then share a frame and the followers'
-// syncs. On a slow disk, the followers had better start at once.
+// unlock releases the mutex, and sends the frames that were built while it was held.
+//
+// It normally passes new proposals to Raft first. But if the write task is busy and the disk is
+// fast, they wait for that task, or for the next tick. Several proposals then share one frame, and
+// one sync on each follower. On a slow disk the wait would be long, so the followers get them at
+// once.
 func (n *Node) unlock() {
 	busy := n.writing != env.Forever || len(n.writes) > 0
 	if !busy || !n.fastDisk {
@@ -395,7 +405,8 @@ func (n *Node) notifyRound() env.Instant {
 	return env.Forever
 }
 
-// noteLeader records an announcement, unless a later leader is known.
+// noteLeader records that member has announced itself as the leader, unless a later leader is
+// known.
 func (g *group) noteLeader(member string, lineage, term uint64) {
 	n := g.n
 	known := n.Leader(g.number)

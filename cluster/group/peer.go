@@ -11,6 +11,10 @@ import (
 	"narad/env"
 )
 
+// This file carries messages between nodes. All that a node has for one peer, from any group, is
+// collected in one frame while the node's mutex is held, and sent when the mutex is released. Each
+// frame also carries the sender's wall clock, so that nodes know how far their clocks differ.
+
 // frameBytes is the size beyond which a frame takes no further item.
 const frameBytes = 1 << 20
 
@@ -19,11 +23,11 @@ type peer struct {
 	name     string
 	frame    []byte      // being built; empty while the mutex is free
 	item     item        // scratch space
-	forwards []*proposal // in frame
-	posted   bool        // a flush is due
+	forwards []*proposal // the forwarded proposals in frame
+	posted   bool        // the transport has a frame that unlock must flush
 
 	heard bool
-	clock reading // in its last frame
+	clock reading // from its last frame; valid if heard is set
 }
 
 // reading is another node's wall clock, as a frame carried it.
@@ -32,8 +36,9 @@ type reading struct {
 	arrived env.Instant
 }
 
-// skew returns how far this node's wall clock is ahead of that one. The monotonic clock bridges the
-// time since the reading, in which this node's wall clock may have jumped.
+// skew returns how far this node's wall clock is ahead of the clock that was read. The time since
+// the reading is measured on the monotonic clock, because this node's wall clock may have jumped
+// meanwhile.
 func (r reading) skew(e *env.Env) time.Duration {
 	elapsed := e.Now().Sub(r.arrived)
 	return time.Duration(e.Wall()-r.wall) - elapsed
@@ -62,9 +67,9 @@ func (n *Node) beginFrame(p *peer) {
 	}
 }
 
-// greetPeers sends every member a frame now and then, even an empty one. Two followers have nothing
-// to say to each other, but an election must not wait for their session, and each may need the
-// other's clock.
+// greetPeers sends every member a frame twice a second, even if it is empty. Two followers
+// otherwise exchange no messages. But their connection must be up before an election needs it, and
+// each may need to know the other's clock.
 func (n *Node) greetPeers() {
 	if n.ticks%followerTicks != 1 {
 		return
@@ -76,7 +81,7 @@ func (n *Node) greetPeers() {
 	}
 }
 
-// post passes the peer's frame to the transport. Raft makes up for a frame that is lost.
+// post passes the peer's frame to the transport, which may lose it. Raft resends what it needs.
 func (n *Node) post(p *peer) {
 	if len(p.frame) == 0 {
 		return
@@ -135,9 +140,9 @@ func (n *Node) receive(r *rpc.Request) (wire.Message, error) {
 	return nil, nil
 }
 
-// Skew returns how far this node's wall clock is ahead of a member's, going by the member's last
-// frame. It errs high by that frame's latency, so a time that is converted with it errs late. It
-// reports false if no frame has arrived since Start.
+// Skew returns how far this node's wall clock is ahead of a member's, judging by the member's last
+// frame. The result is too high by that frame's latency, so a time that is converted with it is
+// late, and never early. It reports false if no frame has arrived since Start.
 func (n *Node) Skew(member string) (time.Duration, bool) {
 	if member == n.o.Self {
 		return 0, true
@@ -151,9 +156,10 @@ func (n *Node) Skew(member string) (time.Duration, bool) {
 	return p.clock.skew(n.env), true
 }
 
-// LeaderSkew is like [Node.Skew] for the leader of a group's term, and goes by the last frame that
-// it sent as such. It may have restarted with another clock since. LeaderSkew reports false unless
-// that is the last leader that this node has heard or been.
+// LeaderSkew is like [Node.Skew] for the member that led a group in the given term. It judges by
+// the last frame that the member sent as that leader, because the member may have restarted with a
+// different clock since. It reports false unless the term is that of the latest leader that this
+// node has heard from, or has been itself.
 func (n *Node) LeaderSkew(group int, term uint64) (time.Duration, bool) {
 	if leader := n.Leader(group); leader.Term == term && leader.Member == n.o.Self {
 		return 0, true

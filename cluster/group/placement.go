@@ -26,7 +26,9 @@ func (g *group) obsolete() error {
 	if s.ID == 0 || g.lost != nil {
 		return g.lost
 	}
-	if p.Version < s.Created { // a restarted node's metastore may be behind what it had seen
+	if p.Version < s.Created {
+		// The placement is older than the replica. After a restart, the node's copy of the
+		// metastore may be behind what the node had seen before.
 		return nil
 	}
 	seat, seated := p.seat(g.n.o.Self)
@@ -42,8 +44,8 @@ func (g *group) obsolete() error {
 	return nil
 }
 
-// followPlacement takes one step after another until the replica agrees with the placement. Each
-// step releases the mutex, so the placement may change in between.
+// followPlacement changes the local replica, one step at a time, until it agrees with the
+// placement. Each step releases the mutex, so the placement may change in between.
 func (g *group) followPlacement() error {
 	for !g.n.closed {
 		s, p := g.log.state, g.placement
@@ -79,8 +81,8 @@ func (g *group) followPlacement() error {
 	return ErrClosed
 }
 
-// discard forgets the replica's ID and log. Its state is set aside only afterwards, so that no
-// crash leaves an ID without its state.
+// discard durably forgets the replica's ID and log. followPlacement sets the state aside only
+// afterwards. In the other order, a crash could leave a replica that has its ID but not its state.
 func (g *group) discard(cause error) error {
 	g.stopReplica()
 	g.stepDown()
@@ -102,7 +104,7 @@ func (g *group) discard(cause error) error {
 	return nil
 }
 
-// setAside empties a state machine that no log describes (G11).
+// setAside empties a state machine whose log is gone, and keeps its old state (G11).
 func (g *group) setAside() error {
 	err := g.call(g.machine.SetAside)
 	g.clean = err == nil
@@ -121,8 +123,8 @@ func (g *group) create(p *Placement) error {
 	return nil
 }
 
-// join moves the replica to the placement's lineage. Unless it is a founder it is empty, and then
-// waits for a snapshot.
+// join moves the replica to the placement's lineage. A replica that is not a founder is empty at
+// this point, and then waits for a snapshot from the leader.
 func (g *group) join(p *Placement) error {
 	if hasID(p.Founders, g.log.state.ID) {
 		return g.found(p)
@@ -131,8 +133,9 @@ func (g *group) join(p *Placement) error {
 }
 
 // found begins a lineage with the founders as its voters. The three founders of a new group are
-// empty, and so all begin at index 1. The survivor of a recovery first applies its whole log,
-// because the lost majority may have committed the end of it.
+// empty, and so all begin at index 1. The survivor of a recovery first applies its whole log, even
+// the entries that it does not know to be committed, because the lost majority may have committed
+// them.
 func (g *group) found(p *Placement) error {
 	g.stopReplica()
 	g.stepDown()
@@ -143,22 +146,24 @@ func (g *group) found(p *Placement) error {
 	}
 	damaged := g.end != nil && g.end.Damaged
 
-	// There is no peer to fill it from, so it goes on even if its files are older than its log.
+	// No peer is left to repair a survivor. So the witness is dropped, and the survivor goes on
+	// even if its files are older than its log.
 	g.log.witness = nil
 	g.machine.Expect(nil)
-	// This also waits for Raft's last writes. After a restart, only NeedsFill would still show that
-	// the state was damaged.
+	// Record the damage as NeedsFill: without the witness, nothing else would show it after a
+	// restart. This write also waits for Raft's last writes.
 	err := g.saveState(func(s *state) { s.Witness, s.NeedsFill = nil, s.NeedsFill || damaged })
 	if err != nil {
 		return err
 	}
 	l := g.log
-	if l.last() == 0 && p.Lineage > firstLineage { // it may have part of its first fill
+	if l.last() == 0 && p.Lineage > firstLineage { // its first fill may be unfinished
 		if err := g.call(g.machine.SetAside); err != nil {
 			return err
 		}
 	}
-	// The state machine skips the entries of topics that a recovered metastore lacks.
+	// Save the entries before applying them. If the metastore was recovered too, it may lack some
+	// topics, and the state machine skips their entries.
 	if err := g.keepEntries(); err != nil {
 		return err
 	}
@@ -171,7 +176,8 @@ func (g *group) found(p *Placement) error {
 		return err
 	}
 
-	// The configuration's version is 0 because the founders may have seen different ones.
+	// The configuration's Version is left 0. All founders must start with the same configuration,
+	// and they may have seen different versions of the placement.
 	old := l.state
 	base := position{Index: l.last() + 1, Term: old.Term + 1, Config: config{Voters: p.Founders}}
 	err = g.resetLog(state{

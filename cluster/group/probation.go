@@ -6,17 +6,22 @@ import (
 	"narad/env"
 )
 
+// A member that crashes again and again would interrupt its groups each time if it kept getting the
+// leadership back. So a member that has failed is on probation: it must stay healthy for some time
+// before a leader hands over to it (G12).
+
 const (
-	// minProbation is how long a member must stay well after one failure.
+	// minProbation is how long a member must stay healthy after its first failure.
 	minProbation        = 5 * time.Second
 	defaultMaxProbation = 5 * time.Minute
 )
 
-// standing is what a replica has seen of another member's failures while it led their group. A
-// crashing member cannot keep that record itself (G12).
+// standing is the record of another member's failures, as this node has seen them while it led the
+// group. The leader keeps it, because a member that crashes cannot (G12).
 //
-// Each failure makes the probation longer, and at least twice as long as the member had been well.
-// One that fails at regular intervals therefore gets the leadership from this replica only once.
+// Each failure lengthens the probation, to at least twice the time for which the member had been
+// healthy. A member that fails at regular intervals therefore gets the leadership from this node
+// only once.
 type standing struct {
 	limit     time.Duration // Options.MaxProbation
 	failing   bool
@@ -48,16 +53,18 @@ func (g *group) standingOf(member string) *standing {
 	return g.standings[member]
 }
 
-// hasJustLost reports whether a candidate is the leader that has only now fallen silent. A process
-// that restarts within a second would otherwise win each election that its crash has caused.
+// hasJustLost reports whether member, which asks for a pre-vote, is the leader that has only just
+// fallen silent. Its request is then ignored. Otherwise a process that restarts within a second
+// would win every election that its own crash has caused.
 func (r *replica) hasJustLost(member string) bool {
 	n := r.g.n
 	recent := n.env.Now() < r.heard.Add(electionTimeout+electionTimeout/2)
 	return member == n.Leader(r.g.number).Member && recent
 }
 
-// blamePredecessor is called when the replica becomes the leader. A preferred leader gives way only
-// to a failure or a stop, even one that was over before anyone missed its messages.
+// blamePredecessor is called when the replica becomes the leader. If the previous leader was the
+// preferred one, it counts that as a failure. A preferred leader gives way only because it has
+// failed or stopped, and that may have been too brief for anyone to miss its messages.
 func (r *replica) blamePredecessor() {
 	g := r.g
 	if last := g.n.Leader(g.number).Member; last == g.placement.Preferred && last != g.n.o.Self {
@@ -65,7 +72,7 @@ func (r *replica) blamePredecessor() {
 	}
 }
 
-// observeFollowers is called at each tick of a leader.
+// observeFollowers updates the standing of each follower. It is called at each tick of a leader.
 func (r *replica) observeFollowers() {
 	now := r.g.n.env.Now()
 	hadTimeToRespond := now > r.lead.began.Add(electionTimeout)
@@ -74,7 +81,8 @@ func (r *replica) observeFollowers() {
 			continue
 		}
 		c := r.contact(seat.ID)
-		// A quick restart leaves too short a silence to notice, but it does end the sessions.
+		// A quick restart causes too short a silence to notice. But it does break the follower's
+		// connections, and Breaks counts that.
 		if breaks := r.g.n.o.Calls.Breaks(seat.Member); breaks != c.breaks {
 			c.breaks, c.brokeAt = breaks, now
 		}

@@ -11,11 +11,14 @@ import (
 	frames "narad/internal/record"
 )
 
-// progressName is the file, in the WAL's directory, that says how far the log had got.
+// progressName is the name of a file, in the WAL's directory, that records how far the WAL had been
+// written and each group committed.
 //
-// The WAL cannot tell that its end is missing, nor a damaged last write from a torn one. This file
-// can, because it is written after each sync. It is never synced itself, so a power loss may leave
-// it stale or invalid. It then proves less or nothing, which is not an error.
+// From the WAL alone, a restart cannot tell that records are missing at its end. Nor can it tell a
+// last record that was synced and later damaged from a torn write, which is harmless. This file
+// can, because it is written after each sync of the WAL. The file itself is never synced, so a
+// power loss may leave it stale or invalid. It then detects fewer losses or none, which is not an
+// error.
 const progressName = frames.WALEndName
 
 // maxProgressBytes bounds the size of that file.
@@ -30,7 +33,7 @@ type progress struct {
 // commitPoint says that a replica's log was committed up to an index.
 type commitPoint struct{ ID, Lineage, Index uint64 }
 
-// Fields covers only the commits.
+// Fields encodes or decodes only Commits. Next is part of the enclosing frame.
 func (m *progress) Fields(c *wire.Codec) {
 	for i := range m.Commits {
 		p := &m.Commits[i]
@@ -58,7 +61,7 @@ type progressFile struct {
 }
 
 // open reads or creates the file in the data directory root. next is where the recovered WAL ends.
-// If that is short of the file, open returns an error wrapping errLogLost.
+// If the file says that the WAL had been longer, open returns an error wrapping errLogLost.
 func (f *progressFile) open(root vfs.Dir, next uint64) error {
 	dir, err := root.OpenDir(DirName)
 	if err != nil {
@@ -88,7 +91,7 @@ func (f *progressFile) open(root vfs.Dir, next uint64) error {
 	return nil
 }
 
-// save overwrites the file if p is news.
+// save overwrites the file, unless it already has p.
 func (f *progressFile) save(p progress) {
 	if p == f.saved {
 		return
@@ -99,7 +102,7 @@ func (f *progressFile) save(p progress) {
 	_, _ = f.file.WriteAt(f.frame, 0) // a failure does no more harm than a power loss
 }
 
-// saveProgress is called by the write task, without the mutex.
+// saveProgress updates the file. The write task calls it without the mutex.
 func (n *Node) saveProgress() {
 	s := &n.store
 	if s.wal == nil {

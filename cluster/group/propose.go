@@ -13,10 +13,16 @@ import (
 	"narad/env"
 )
 
+// This file takes a proposal to its group's leader, and brings back the result. A proposal is
+// appended if this node leads, forwarded if another node does, and parked while no leader is known.
+// It is retried only as long as it is certain to be in no log (G1). The file also has [Leadership],
+// through which a leading state machine makes its own proposals.
+
 const (
 	// proposeTimeout bounds the wait for a leader, and then the wait for its answer.
 	proposeTimeout = 5 * time.Second
-	// answerGrace is how long a leader's answer may trail the news that it no longer leads.
+	// answerGrace is how much longer a forwarded proposal waits for its answer, once the leader has
+	// changed or the connection has broken. The answer may arrive just after that news.
 	answerGrace = 3 * tick
 )
 
@@ -24,8 +30,9 @@ const (
 type Proposal struct {
 	Group int
 	Entry []byte // the node takes ownership
-	// Err is nil once the entry is committed. Otherwise it is one of this package's errors or that
-	// of [StateMachine.Sequence], which comes from another node as a [wire.Error].
+	// Err is nil once the entry is committed. Otherwise it is one of this package's errors, or the
+	// error of [StateMachine.Sequence]. If the leader is another node, the latter arrives as a
+	// [wire.Error].
 	Err error
 }
 
@@ -35,7 +42,8 @@ type proposal struct {
 	g     *group
 	entry []byte
 
-	// Either a local caller waits for it, or a peer does.
+	// Either a local caller waits for the proposal (call and result), or the peer that has
+	// forwarded it does (origin).
 	call     *call
 	result   *error
 	deadline env.Instant // for finding a leader
@@ -57,9 +65,10 @@ type call struct {
 // Propose passes each entry to its group's leader, and blocks until all have a result. It waits up
 // to 5 s for a leader. Entries may be committed in any order.
 //
-// The entries of groups that are leaderless, or have refused their last one, go first. If one is
-// refused, the others fail with it. A producer that repeats its batch would otherwise store those
-// again on each attempt.
+// A producer repeats its whole batch if any entry is refused, and would store the other entries
+// again with each attempt. So the entries that are likely to be refused go first: those of groups
+// that have no leader, or have refused this node's last proposal. If one of them is refused, the
+// remaining entries are not proposed, and fail with the same error.
 func (n *Node) Propose(batch ...*Proposal) {
 	var first, rest []*Proposal
 	for _, p := range batch {
@@ -134,7 +143,7 @@ func (n *Node) submit(p *proposal) {
 	case l != nil && l.open && l.r.overBudget():
 		n.parked, n.throttled = append(n.parked, p), true
 	case p.call == nil:
-		p.finish(ErrRetry) // its origin looks for the leader
+		p.finish(ErrRetry) // a proposal is never forwarded twice; its origin finds the leader
 	case leader.Live && leader.Member != n.o.Self:
 		n.number++
 		p.number, p.sentTo, p.answerBy = n.number, leader, n.env.Now().Add(proposeTimeout)
@@ -208,8 +217,9 @@ func (n *Node) answered(from string, it *item) {
 	}
 }
 
-// expireForwarded gives up on answers that are overdue, and soon on those that may have been lost.
-// Their proposals may be in a log, so they cannot be tried again (G1).
+// expireForwarded fails the forwarded proposals whose answers are overdue. If the leader has
+// changed or the connection has broken, the answer may be lost, so the wait is cut to answerGrace.
+// These proposals may be in a log, so they cannot be retried, and end with ErrUnknown (G1).
 func (n *Node) expireForwarded() {
 	now := n.env.Now()
 	n.forwarded = slices.DeleteFunc(n.forwarded, func(p *proposal) bool {
@@ -225,8 +235,8 @@ func (n *Node) expireForwarded() {
 }
 
 // propose sequences an entry and gives it the next index. The replica must have a leadership that
-// has not ended, which ensures that Raft takes the entry. Raft sees it before any other input,
-// together with its neighbours, so that they share a message.
+// has not ended, which ensures that Raft will accept the entry. Raft does not see it yet, so that
+// several entries can share one message. But it sees it before any other input, so the index holds.
 func (r *replica) propose(entry []byte) (index uint64, err error) {
 	if entry, err = r.g.machine.Sequence(entry); err != nil {
 		return 0, err
@@ -234,15 +244,16 @@ func (r *replica) propose(entry []byte) (index uint64, err error) {
 	return r.appendEntry(entry), nil
 }
 
-// appendEntry is propose without the state machine, which never sees an empty entry.
+// appendEntry is like propose, but bypasses the state machine. Called directly, it appends an empty
+// entry, which the state machine never sees.
 func (r *replica) appendEntry(entry []byte) (index uint64) {
 	r.lead.unstepped = append(r.lead.unstepped, &pb.Entry{Data: entry})
 	r.last++
 	return r.last
 }
 
-// Leadership is a state machine's turn as the leader, from Lead to StepDown. It is safe for
-// concurrent use.
+// Leadership is the period in which a state machine serves as the leader, from Lead to StepDown. It
+// is safe for concurrent use.
 type Leadership struct {
 	Group         int
 	Lineage, Term uint64
@@ -256,7 +267,7 @@ type Leadership struct {
 	ended   bool
 	waiters []waiter
 	tickBy  env.Instant // a tick after this is late
-	proof   uint64      // the entry that was appended at the last late tick
+	proof   uint64      // index of the entry appended at the last late tick (G10)
 }
 
 type waiter struct {
@@ -265,14 +276,15 @@ type waiter struct {
 	err   *error
 }
 
-// accepts reports whether the leadership takes proposals other than its own.
+// accepts reports whether the leadership takes proposals from [Node.Propose], on any node. Those of
+// [Leadership.Propose] are not subject to this check.
 func (l *Leadership) accepts() bool {
 	return l.open && l.r.g.unfit() == nil && !l.r.overBudget()
 }
 
-// Propose appends an entry without waiting for it, and takes ownership of it. It fails with the
-// error of Sequence, with [ErrTooLarge], or for good with [ErrNotLeader]. What is committed of a
-// leadership's entries is a prefix.
+// Propose appends an entry without waiting for its commit, and takes ownership of it. It fails with
+// the error of Sequence, with [ErrTooLarge], or with [ErrNotLeader], which is final. If one of a
+// leadership's entries is committed, so are all its earlier ones.
 func (l *Leadership) Propose(entry []byte) (index uint64, err error) {
 	n := l.r.g.n
 	n.mu.Lock()
@@ -301,7 +313,8 @@ func (l *Leadership) Await(index uint64) (err error) {
 }
 
 // AwaitCommit blocks until the entries that Propose has appended so far are committed. It returns
-// [ErrUnknown] if the node stops leading first. Unlike Await, it outlasts the start of a handover.
+// [ErrUnknown] if the node stops being the Raft leader first. Unlike Await, it keeps waiting when a
+// handover ends the leadership.
 func (l *Leadership) AwaitCommit() (err error) {
 	r, n := l.r, l.r.g.n
 	c := &call{open: 1, done: n.env.NewEvent()}
@@ -320,7 +333,8 @@ func (l *Leadership) AwaitCommit() (err error) {
 	return err
 }
 
-// release wakes the waiters that have their answer.
+// release wakes the callers of Await whose entry has been applied, or all of them if the leadership
+// has ended.
 func (l *Leadership) release() {
 	l.waiters = slices.DeleteFunc(l.waiters, func(w waiter) bool {
 		switch {
@@ -351,7 +365,8 @@ func (l *Leadership) end() {
 // Hurry has the committed entries applied now rather than at the next tick. It takes no lock.
 func (l *Leadership) Hurry() { l.r.g.task.Wake() }
 
-// QuorumFull reports whether a commit needs a voter that is short of space; see [Options.Full]. The
-// state machine should then refuse what takes space, or that voter would run out and the group
-// could commit nothing, not even what frees space. It takes no lock, so Sequence may call it.
+// QuorumFull reports whether the group cannot commit without a voter that is short of disk space;
+// see [Options.Full]. The state machine should then refuse proposals that take up space. Otherwise
+// that voter would run out, and the group could commit nothing, not even the entries that free
+// space. It takes no lock, so Sequence may call it.
 func (l *Leadership) QuorumFull() bool { return l.quorumFull.Load() }

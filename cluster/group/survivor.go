@@ -7,6 +7,11 @@ import (
 	"time"
 )
 
+// This file has a replica's part in the recovery from a lost majority. It reports that a group is
+// stuck without a leader, so that an operator can decide to strand it. Each replica of a stranded
+// group then verifies its state and describes it in a [LogEnd], and [Survivor] picks the best one.
+// placement.go founds the new lineage.
+
 // stuckAfter is how long a group goes without a leader before it counts as stuck. It outlasts the
 // slowest election, in which a replica that waits for a fill campaigns as a last resort.
 const stuckAfter = stallTimeout + 5*time.Second
@@ -34,8 +39,9 @@ func (g *group) noteProgress() {
 	}
 }
 
-// writeIsSlow reports whether the WAL's write in progress has taken long enough to spoil an
-// election, in which the candidate and then a voter each store a vote.
+// writeIsSlow reports whether the WAL's current write has taken over half an election timeout. Such
+// a disk can make elections fail, because each needs two writes in a row: the candidate stores its
+// vote, and then a voter does.
 func (n *Node) writeIsSlow() bool {
 	return n.writeErr == nil && n.env.Now() > n.writing.Add(electionTimeout/2)
 }
@@ -55,8 +61,9 @@ func (g *group) electorate() (voters []uint64) {
 	return voters
 }
 
-// mayResume reports whether the group has a leader, or this node is working towards one. Either may
-// take long: a survivor must fill a peer before it serves, and a new leader must read its state.
+// mayResume reports whether the group has a leader, or this node is making progress towards one.
+// That can take long: a survivor must fill a peer before it serves, and a new leader must read its
+// state.
 func (g *group) mayResume() bool {
 	if g.placement == nil || g.placement.Stranded || g.n.Leader(g.number).Live {
 		return true
@@ -64,7 +71,8 @@ func (g *group) mayResume() bool {
 	if g.n.cannotWrite() != nil { // a recovery would wait for the disk too
 		return true
 	}
-	// Damaged replicas vote, but take no entries. The leader that they elect gets nowhere.
+	// Being elected is not enough. Damaged replicas vote but accept no entries, so a leader that
+	// they have elected commits nothing. It counts only once it has committed its first entry.
 	r := g.replica
 	starting := r == nil
 	elected := r != nil && r.lead != nil && r.committed >= r.lead.first
@@ -107,10 +115,14 @@ func Survivor(ends []LogEnd) int {
 	return slices.Index(ends, slices.MaxFunc(ends, compareEnds))
 }
 
-// compareEnds orders replicas from worst to best. An empty one, as on a wiped node, is the worst. A
-// damaged one comes next, because nothing would be left to fill it from, and the more so if it
-// lacks whole parts. Raft's order decides then, so the best of an intact majority has every
-// committed entry. Among equal logs, the one that lacks the fewest records wins.
+// compareEnds orders replicas from the worst survivor to the best. The criteria are, in order:
+//
+//  1. An empty replica, as on a wiped node, is the worst.
+//  2. A damaged replica is worse than an intact one, because no source would be left to repair it.
+//  3. A replica that lacks more whole parts is worse.
+//  4. The later lineage, term and index wins, as in a Raft election. So if a majority is intact,
+//     the best replica has every committed entry.
+//  5. Among equal logs, the replica that lacks the fewest records wins.
 func compareEnds(a, b LogEnd) int {
 	return cmp.Or(
 		compareBools(a.Index > 0, b.Index > 0),
@@ -148,7 +160,8 @@ func (g *group) verify() error {
 	err := g.call(func() (err error) {
 		loss, err = g.machine.Verify()
 		if errors.Is(err, ErrDamaged) && len(sources) > 0 {
-			// Nothing may have read the damaged part before, and the others will soon be discarded.
+			// The damage may have gone unnoticed until now. This is the last chance to mend it,
+			// because all replicas but the survivor will soon be discarded.
 			_ = g.machine.Mend(sources) // Verify tells what remains
 			loss, err = g.machine.Verify()
 		}
@@ -164,7 +177,8 @@ func (g *group) verify() error {
 	return nil
 }
 
-// strandedSources returns the other replicas of a stranded group, or else nothing.
+// strandedSources returns a Fetch for each of the group's other replicas, or none if the group is
+// not stranded.
 func (g *group) strandedSources() (sources []Fetch) {
 	p := g.placement
 	if !p.Stranded {
