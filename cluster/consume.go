@@ -48,7 +48,7 @@ func (n *Node) ConsumeBatch(
 		return err
 	})
 	if !r.Tentative {
-		n.Confirm(ds) // another owner's leases are always tentative
+		n.Confirm(ds) // a lease from another node is always tentative; see report.go
 	}
 	return ds, err
 }

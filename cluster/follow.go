@@ -14,6 +14,14 @@ import (
 	"narad/internal/metastore"
 )
 
+// Each node reads metadata from its own replica of the metastore, which may lag. This file has the
+// waits that hide the lag from clients:
+//
+//   - [Node.CatchUp] brings this node up to date with the leader, before it rejects a request.
+//   - [Node.Spread] gives the other members a moment to apply a change, before a client hears of
+//     it.
+//   - [Node.AwaitMembers] waits until every live member has applied a delete or a purge (C1).
+
 // EndWait bounds the wait for all members after a delete or purge. It allows time to elect a new
 // leader and mark a member dead.
 const EndWait = DeadAfter + 10*time.Second
@@ -26,7 +34,7 @@ const (
 
 var errLagging = fmt.Errorf("%w: this node has not caught up with the metastore", engine.ErrUnavailable)
 
-// confirmer lets concurrent requests share one round trip to the leader.
+// confirmer lets concurrent calls of CatchUp share one round trip to the leader.
 type confirmer struct {
 	turn  *env.Mutex    // held during a round trip; guards err
 	asked atomic.Uint64 // round trips started
@@ -40,11 +48,12 @@ func (n *Node) CatchUp() error {
 		return nil
 	}
 	c := n.confirmer
-	// The round trips started so far may have missed a change that this caller must see.
+	// A round trip that began before this call may have missed a change that the caller must see.
 	earlier := c.asked.Load()
 	c.turn.Lock()
 	defer c.turn.Unlock()
-	// If another one has started since, it has finished by now, and its result will do.
+	// If another round trip has begun since then, it has finished by now, and its result is recent
+	// enough. Otherwise make one.
 	if c.asked.CompareAndSwap(earlier, earlier+1) {
 		c.err = n.confirm()
 	}
@@ -172,12 +181,12 @@ func (n *Node) AwaitMembers(version uint64) error {
 	return nil
 }
 
-// BeginShutdown announces that the node is about to stop. Requests then no longer wait for a silent
-// member to be marked dead, which takes longer than a shutdown may.
+// BeginShutdown announces that the node is about to stop. From then on, requests no longer wait for
+// a silent member to be marked dead, because that takes longer than a shutdown is allowed to.
 func (n *Node) BeginShutdown() { n.shuttingDown.Store(true) }
 
-// Metastore returns the store for users and schemas. Changes to them, and Propose, wait as in
-// [Node.Spread].
+// Metastore returns the store through which users and schemas are changed. Each successful change
+// through it waits briefly for the other members, as in [Node.Spread].
 func (n *Node) Metastore() metastore.Store {
 	if n.SingleNode() {
 		return n.Engine.Metastore()

@@ -18,7 +18,7 @@ const (
 	convergedPoll = 200 * time.Millisecond
 	// resignBudget is how long Close may spend handing over the groups that this node leads.
 	resignBudget = 3 * time.Second
-	// flushBudget is how long it may then spend bringing the replicas' files up to date.
+	// flushBudget is how long Close may then spend bringing the replicas' files up to date.
 	flushBudget = 2 * time.Second
 )
 
@@ -33,10 +33,13 @@ type ReplicaSettings struct {
 // GroupsFailed reports that the node could not open its replicas. It keeps trying.
 type GroupsFailed struct{ Err error }
 
-// groups joins the replication groups to the rest of the node. The metastore's seats go down to
-// package group, whose Raft IDs and progress go back up, and whose leaders go to the overlay. It
-// has no task or file until the cluster has groups.
+// groups connects package group to the rest of the node. It has three jobs:
 //
+//   - The placer passes the seats from the metastore to package group.
+//   - The reporter writes this node's Raft IDs to the metastore, and that a group has converged.
+//   - changed publishes the groups' leaders in the overlay, by which requests are routed.
+//
+// It starts no task and creates no file until the first replicated topic has created the groups.
 // The metastore numbers the groups from 1, and package group from 0.
 type groups struct {
 	node    *Node
@@ -111,7 +114,8 @@ func (g *groups) close() error {
 func (g *groups) place() env.Instant {
 	n := g.node
 	s := n.State()
-	// Until the member record has this volume, its seats describe the volume that was lost.
+	// If this node has returned with a new volume, the member's seats still describe the lost one.
+	// Wait until the member record names the new volume.
 	if me, _ := s.Member(n.ID()); me.Volume != n.Volume() {
 		return env.Forever
 	}
@@ -167,8 +171,8 @@ func (g *groups) changed() {
 	g.reporter.Wake()
 }
 
-// report records this node's Raft IDs in the metastore, and which of the groups that it leads have
-// converged. It proposes nothing if the metastore knows all that.
+// report records in the metastore this node's Raft IDs, and which of the groups that it leads have
+// converged. It proposes nothing if the metastore is up to date.
 func (g *groups) report() env.Instant {
 	n := g.node
 	if !g.running.Load() {
@@ -218,7 +222,7 @@ type GroupStatus struct {
 	Leader string `json:"leader,omitempty"` // empty unless it has been heard from within a second
 	Term   uint64 `json:"term,omitempty"`
 
-	// These are set only while it has no leader.
+	// These are set only while the group has no leader.
 
 	Members    []string `json:"members,omitempty"`    // those that hold it
 	Stranded   bool     `json:"stranded,omitempty"`   // a recovery has yet to choose its survivor
@@ -230,24 +234,24 @@ type GroupStatus struct {
 	ID      uint64 `json:"id,omitempty"`
 	Applied uint64 `json:"applied,omitempty"` // 0 until it has been filled
 	Error   string `json:"error,omitempty"`   // why it is unfit
-	// Behind means that the group counts on the replica, which is not current.
+	// Behind means that the group relies on this replica, but the replica is not current.
 	Behind bool `json:"behind,omitempty"`
 	// SlowDisk is [group.Status.SlowDisk].
 	SlowDisk bool `json:"slow_disk,omitempty"`
 	// End is set while the group is stranded, once the replica has been verified.
 	End *group.LogEnd `json:"log_end,omitempty"`
-	// Skipped describes what the replica has given up as the survivor of the last recovery. A
-	// restart of the node forgets it.
+	// Skipped describes the data that the replica has given up as the survivor of the last
+	// recovery. It is kept only in memory, until the node restarts.
 	Skipped []string `json:"skipped,omitempty"`
 
-	// Only the leader fills in the rest.
+	// The rest is filled in only by the group's leader, or by a survivor that has no peer yet.
 
 	// Complete means that the wanted replicas are current, and are the only voters. The group then
 	// survives the loss of any of them.
 	Complete bool     `json:"complete,omitempty"`
 	Missing  []string `json:"missing,omitempty"` // wanted members that are not current voters
-	Needed   []string `json:"needed,omitempty"`  // members without any of which it loses its majority
-	Removed  []string `json:"removed,omitempty"` // leaving members that are out of its config
+	Needed   []string `json:"needed,omitempty"`  // see [group.Status.Needed]
+	Removed  []string `json:"removed,omitempty"` // leaving members no longer in the Raft config
 	Lag      uint64   `json:"lag,omitempty"`     // entries that the slowest replica lacks
 }
 

@@ -11,10 +11,12 @@ import (
 	"narad/internal/metastore"
 )
 
-// Readiness is decided here and nowhere else: /readyz and "narad cluster status" report the same.
-// /readyz adds [Node.CopiesCurrent], which the status reports for each group instead.
+// This file decides whether a node is ready, so that /readyz and "narad cluster status" agree.
+// /readyz also checks [Node.CopiesCurrent]. The status command does not, because it reports on the
+// copies of each group separately.
 
-// pingTimeout leaves a link check enough of reportWait to send its response.
+// pingTimeout is the timeout of each ping in checkLinks. It is shorter than reportWait, so that the
+// result still reaches the node that has asked for the check.
 const pingTimeout = reportWait * 3 / 4
 
 var (

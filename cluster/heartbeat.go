@@ -10,6 +10,10 @@ import (
 	"narad/internal/metastore"
 )
 
+// This file is the member's side of membership; controller.go is the leader's. Each acknowledged
+// heartbeat renews the member's membership lease. While that lease lasts, the member knows that it
+// is not marked dead, and so that no delete or purge has completed without it (C1, C2).
+
 // Membership timing (AVL-09). The gap between membershipLease and DeadAfter allows for clock drift.
 const (
 	DeadAfter = 30 * time.Second // silence after which the leader marks a member dead
@@ -53,7 +57,9 @@ func (h *heartbeater) stop() {
 // once the engine has applied the version in the response (C2).
 func (h *heartbeater) beat() env.Instant {
 	n := h.node
-	sent := n.env.Now() // the leader receives it later, so its timeout also expires later
+	// The lease counts from the sending. The leader's timeout counts from the arrival, which is
+	// later, so the lease always expires first.
+	sent := n.env.Now()
 	version, err := h.send()
 	h.failing.Store(err != nil)
 	if err != nil || !n.Engine.AwaitApplied(version, n.env.Now().Add(time.Second)) {

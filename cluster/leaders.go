@@ -8,9 +8,10 @@ import (
 	"narad/internal/metastore"
 )
 
-// overlay is what a node knows about the leaders of the replication groups. It is part of the
-// node's store, so that consumes, acks and tokens find a replicated partition's leader just as they
-// find any other partition's owner.
+// overlay is what a node knows about the leaders of the replication groups. Leaders are not stored
+// in the metastore, so that a failover needs no quorum there. Instead, the node lays them over each
+// state that its store returns. Code that looks up a partition's owner, as for a consume or an ack,
+// thus finds a replicated partition's leader in the same way.
 type overlay struct {
 	leaders atomic.Pointer[metastore.Leaders] // nil until the first is known
 	view    atomic.Pointer[overlaid]
@@ -19,7 +20,8 @@ type overlay struct {
 	watchers []*func()  // copy-on-write
 }
 
-// overlaid caches a view, because readers recognize an unchanged state by its address.
+// overlaid caches a stored state with the leaders laid over it. Readers recognize an unchanged
+// state by its address, so State must return the same pointer until either input changes.
 type overlaid struct {
 	stored  *metastore.State
 	leaders *metastore.Leaders

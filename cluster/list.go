@@ -15,11 +15,16 @@ import (
 	"narad/engine/private"
 )
 
-// pageTime is when a page of open messages is returned although it is not full. It lets the client
-// of a long search show progress, and cancel it by not asking again.
+// This file lists a topic's open messages, which are those that have not been settled yet. A list
+// goes through the partitions in order, and asks each one's owner. The page token holds the
+// position, so any node can serve the next page.
+
+// pageTime is the search time after which a page is returned even if it is not full. The client of
+// a long search can then show progress, and can cancel the search by not asking for the next page.
 const pageTime = 100 * time.Millisecond
 
-// A page waits this long in all for failovers and moves.
+// If a partition is between owners, because of a failover or a move, a page retries every
+// ownerPoll. It waits for ownerWait at most, over all its partitions.
 const (
 	ownerWait = 3 * time.Second
 	ownerPoll = 100 * time.Millisecond
@@ -33,28 +38,30 @@ type ListRequest struct {
 	Limit     int    // 1 to private.MaxNamed
 	Token     string // [MessagePage.Next] of the previous page, or ""
 	Whole     bool   // do not cut the payloads to private.PreviewBytes
-	// Complete has the pages report every cause for which they may lack a message that was accepted
-	// before the first was asked for. That one can then take several seconds.
+	// Complete makes the pages report every reason why they may lack a message that was accepted
+	// before the list began. The first page can then take several seconds.
 	Complete bool
 	// StoredFrom, if set, lists the messages of Partition from that offset on, settled or not.
 	StoredFrom *int64
 }
 
-// MessagePage has open messages, by partition and then by offset. It may be empty and yet have a
-// successor.
+// MessagePage has open messages, sorted by partition and then by offset. A page may be empty and
+// still not be the last.
 type MessagePage struct {
 	Messages []private.OpenMessage
 	Skipped  []SkippedPartition
 	Next     string  // "" on the last page
 	Progress float64 // about how much of the topic this and the earlier pages cover, from 0 to 1
-	// UnknownErrors counts the failed messages that a search by error could not judge.
+	// UnknownErrors counts the failed messages that a filter by error could not be applied to,
+	// because their last error is unknown.
 	UnknownErrors int
-	// Omissions has a sentence for each cause that Skipped does not name: corrupt records, and
-	// nodes that may still hold messages. It is empty unless [ListRequest.Complete] is set.
+	// Omissions has one sentence for each further reason why messages may be missing, besides
+	// Skipped: corrupt records, nodes that may still hold messages, or a takeover during the list.
+	// It is empty unless [ListRequest.Complete] is set.
 	Omissions []string
 }
 
-// SkippedPartition is a partition of which a list lacks some messages, or all.
+// SkippedPartition is a partition whose messages are partly or wholly missing from a list.
 type SkippedPartition struct {
 	Partition int32
 	Err       error
@@ -67,8 +74,9 @@ func (s SkippedPartition) Arriving() bool { return s.Err == errSpilled || s.Err 
 type listCursor struct {
 	incarnation engine.Incarnation
 	partition   int32
-	// The partition's range when it was first asked, and the position in it. The fixed end keeps
-	// fast producers from prolonging a list forever. All are 0 until then.
+	// first and end are the partition's range of offsets when the list reached it, and next is the
+	// position in that range. All are 0 until then. The end stays fixed, so that fast producers
+	// cannot prolong a list forever.
 	first, next, end int64
 	// takeovers is the result of [Node.takeovers] when a complete list began, and otherwise 0.
 	takeovers uint64
@@ -156,9 +164,9 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 	return page, nil
 }
 
-// takeovers returns a number that grows whenever a partition of the topic goes on from an
-// incomplete copy. The messages that such a copy lacks return later, at offsets that a list may not
-// cover.
+// takeovers returns a number that grows whenever a partition of the topic is taken over from a dead
+// owner with an incomplete copy. The messages that the copy lacks come back later, at new offsets,
+// which a list in progress may not cover.
 func (n *Node) takeovers(topic string) (sum uint64) {
 	for _, a := range n.State().Placement(topic).All() {
 		sum += a.TruncatedIn

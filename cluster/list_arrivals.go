@@ -12,11 +12,14 @@ import (
 	"narad/engine"
 )
 
-// A list reads partitions, but an accepted message may still be in the WAL or a spill log of any
-// node, or in a parent topic. So the first page waits for those, and reports what it still lacks.
+// A list reads only partitions. But an accepted message may not have reached its partition yet. It
+// may be in the WAL of any node, in a spill log (where a node keeps messages for a partition that
+// is unavailable), or in a parent topic that has yet to copy it. So the first page of a list waits
+// briefly for such messages, and reports what may still be missing.
 
 const (
-	// dispatchWait outlasts a dispatcher's backoff from an owner that has just returned.
+	// dispatchWait is how long a list waits for a node's dispatcher. It is longer than the
+	// dispatcher's backoff, so that messages for an owner that has just come back arrive in time.
 	dispatchWait = 1200 * time.Millisecond
 	// completeWait is how long a complete list waits for a node to dispatch its whole WAL.
 	completeWait = 3 * time.Second
@@ -63,8 +66,8 @@ type flushResult struct {
 	err     error
 }
 
-// flushEverywhere calls flushHere at every live member, so that a list has the message that its
-// client has just produced through another node, or says that it is incomplete.
+// flushEverywhere calls flushHere at every live member. A client may have just produced a message
+// through another node, and its list must either have that message or say that it is incomplete.
 func (n *Node) flushEverywhere(r flushRequest) (spilled []int32, omissions []string) {
 	budget := reportWait
 	if r.complete {
@@ -94,24 +97,26 @@ func (n *Node) flushEverywhere(r flushRequest) (spilled []int32, omissions []str
 				result.member, r.topic, result.err))
 		}
 	}
-	// No single node holds a message of a replicated topic by itself. But if two do not respond,
-	// they may have elected a leader, and accepted messages that the old one lacks.
+	// An accepted message of a replicated topic is always on at least two nodes, so one silent node
+	// hides nothing. Two silent nodes may: they could have elected a leader, and accepted messages
+	// that the old leader lacks.
 	if t, _ := n.State().Topic(r.topic); t.Replicated() && len(omissions) == 1 {
 		return spilled, nil
 	}
 	return spilled, omissions
 }
 
-// flushHere waits for what this node has accepted for a topic, and returns the partitions for which
-// it has a spill log. Only a complete request can fail.
+// flushHere waits until this node has dispatched the messages that it has accepted for a topic. It
+// returns the partitions for which the node has a spill log. It can fail only if r.complete is set.
 func (n *Node) flushHere(r flushRequest) (spilled spilledPartitions, err error) {
 	if n.FlushDispatch(r.topic); n.Undispatched(r.topic) {
 		n.Engine.AwaitDispatched(n.env.Now().Add(dispatchWait))
 	}
 	t, _ := n.State().Topic(r.topic)
 	if r.complete && !t.Replicated() {
-		// Undispatched knows neither of a plain topic's messages nor of those from before a
-		// restart. An old copy passes its messages to the WAL, so it comes first.
+		// Undispatched does not cover the messages of a plain topic, nor those from before a
+		// restart, so wait for the whole WAL. Check the old copies of partitions first, because
+		// their messages are passed on through the WAL.
 		err = n.checkOldCopies()
 		if !n.Engine.AwaitDispatched(n.env.Now().Add(completeWait)) {
 			err = cmp.Or(err, errUndispatched)
@@ -125,7 +130,8 @@ func (n *Node) flushHere(r flushRequest) (spilled spilledPartitions, err error) 
 	return spilled, err
 }
 
-// checkOldCopies returns an error if the node may have messages that a takeover has left behind.
+// checkOldCopies returns an error if the node may still have messages in its old copy of a
+// partition that another node has taken over.
 func (n *Node) checkOldCopies() error {
 	if n.Stalled() { // the report needs the disk
 		return engine.ErrDiskStalled

@@ -47,7 +47,9 @@ func (m machine) byTerm(entries []group.Entry, apply func([][]byte, uint64, rout
 	return nil
 }
 
-// clockOf describes the wall clock of the leader of a term.
+// clockOf describes the wall clock of the leader of a term, which wrote the times in that term's
+// entries. If this node has no measurement of that clock, it assumes the slowest one in the
+// cluster, so that a converted time is late and never early.
 func (m machine) clockOf(term uint64) routing.Clock {
 	if skew, known := m.node.groups.raft.LeaderSkew(m.index, term); known {
 		return routing.Clock{Term: term, AheadMs: skew.Milliseconds(), Measured: true}
@@ -59,8 +61,8 @@ func (m machine) clockOf(term uint64) routing.Clock {
 	return routing.Clock{Term: term, AheadMs: ahead}
 }
 
-// aheadMs returns how far this node's wall clock is ahead of the slowest one that it knows, which
-// may be its own. complete is false unless it has heard from every member.
+// aheadMs returns how far this node's wall clock is ahead of the slowest member's clock that it
+// knows, which may be its own. complete is false unless it has heard from every member.
 func (g *groups) aheadMs() (ahead int64, complete bool) {
 	complete = true
 	for _, m := range g.node.State().Members() {
@@ -142,7 +144,8 @@ func (m machine) SetAside() error { return toGroup(m.Replica.SetAside()) }
 
 func (m machine) RemoveAside() error { return toGroup(m.Replica.RemoveAside()) }
 
-// toGroup marks the errors after which a replica must be filled, and the transient ones.
+// toGroup translates the engine's errors for damage and for transient failures to those of package
+// group.
 func toGroup(err error) error {
 	switch {
 	case errors.Is(err, routing.ErrReplicaDamaged):
@@ -153,7 +156,8 @@ func toGroup(err error) error {
 	return err
 }
 
-// Sequence gives a refusal the form in which it can travel to the proposer; see fromGroup.
+// Sequence implements [group.StateMachine]. The proposer may be another node, so a refusal is
+// converted to a wire error, which fromGroup converts back.
 func (m machine) Sequence(entry []byte) ([]byte, error) {
 	switch err := m.Replica.Sequence(entry); {
 	case err == nil:
@@ -162,7 +166,9 @@ func (m machine) Sequence(entry []byte) ([]byte, error) {
 		return nil, group.ErrRetry
 	case errors.Is(err, engine.ErrTopicChanged):
 		return nil, wire.Errorf(wire.Conflict, "%v", err)
-	case errors.Is(err, engine.ErrDiskFull): // another node's, as far as most producers know
+	case errors.Is(err, engine.ErrDiskFull):
+		// The full disk is usually not that of the node which the producer has called, so the
+		// producer is told that the partition is unavailable.
 		return nil, wire.Errorf(wire.Unavailable, "%v", err)
 	default:
 		return nil, toPeer(err)

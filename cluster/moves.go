@@ -7,7 +7,7 @@ import (
 	"narad/internal/metastore"
 )
 
-// Move describes a partition that has a target.
+// Move describes a partition that is being moved from its owner to another member, the target.
 type Move struct {
 	metastore.PartitionEpoch
 	From, To metastore.Member
@@ -39,7 +39,7 @@ func (n *Node) AbortMove(
 		return Move{}, err
 	}
 
-	// Stop filling the target first, or the planner could start the same move again.
+	// Clear the target's Filling flag first. Otherwise the planner could start the same move again.
 	err = n.editMember(move.To.ID, func(s *metastore.State, m *metastore.Member) error {
 		m.Filling = false
 		_, err := abortable(s, topic, partition, move.To.ID)

@@ -11,6 +11,9 @@ import (
 	"narad/inflight"
 )
 
+// This file has the operator's actions on individual messages, which a request names by partition
+// and offset: delete, run now, dead-letter and redrive. named_rpc.go takes them to the owners.
+
 // ActOnMessages deletes, runs or dead-letters messages at the owners of their partitions, and
 // returns one result for each name. A result of nil or [private.ErrNotOpen] is durable. After an
 // error for the whole call, nothing has changed.
@@ -20,7 +23,9 @@ func (n *Node) ActOnMessages(topic string, a private.NamedAction) ([]error, erro
 	}
 	t, _ := n.State().Topic(topic)
 	if a.Verb == private.VerbDelete && len(a.Names) > 0 && t.Tracked && !t.Ordered && !t.Replicated() {
-		// A duplicate that is still in a WAL would arrive once its ID is free, and run (MSG-06).
+		// Deleting a message frees its ID. A duplicate of the message may still be in some node's
+		// WAL. If it arrived after the deletion, it would be taken for a new message and be
+		// delivered (MSG-06).
 		n.flushEverywhere(flushRequest{topic: topic})
 	}
 	errs := make([]error, len(a.Names))
@@ -79,7 +84,8 @@ func (n *Node) RedriveMessages(r engine.RedriveRequest, a private.NamedAction) (
 	return q.errs, nil
 }
 
-// namedQueue is the data path of a redrive that sees only some messages of its topic.
+// namedQueue lets the engine's redrive work on only the named messages. The redrive consumes from
+// it and acks to it as if it were the whole topic.
 type namedQueue struct {
 	*Node
 	topic  string
@@ -106,7 +112,9 @@ func (q *namedQueue) ConsumeBatch(
 	results := q.actAt(q.topic, only(q.action, indexes))
 	progress := slices.ContainsFunc(results, func(r private.NamedResult) bool { return r.Err == nil })
 	for k, r := range results {
-		// The messages that go now may be what another waits for, or what fills the lease table.
+		// A message may be refused because it must wait for another one, or because the lease table
+		// is full. The messages that were just leased may be the cause. So if there are any, the
+		// refused message stays pending, and is tried again in the next call.
 		mayPass := errors.Is(r.Err, private.ErrWrongState) || errors.Is(r.Err, engine.ErrUnavailable)
 		switch {
 		case r.Err == nil:
@@ -123,7 +131,8 @@ func (q *namedQueue) ConsumeBatch(
 	return ds, nil
 }
 
-// AckDeliveries deletes the messages that have been moved, and returns the others to their places.
+// AckDeliveries deletes the messages that the redrive has moved, and gives back those that it has
+// not.
 func (q *namedQueue) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []error {
 	if len(ds) == 0 || op == private.OpKeep {
 		return nil
@@ -140,8 +149,9 @@ func (q *namedQueue) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []er
 	if op != private.OpAck {
 		return q.AckBatch(q.topic, handles, private.OpGiveBack)
 	}
-	// A deletion would free the ID of a message that was produced to this topic, although its job
-	// lives on. After an ack, the deletion only makes that durable.
+	// A message that is not a dead letter was produced to this topic directly. Deleting it would
+	// free its ID, although its job lives on in the destination. So it is acked first, which frees
+	// no ID, and the deletion then only makes the ack durable.
 	if slices.ContainsFunc(ds, func(d *engine.Delivery) bool { return d.DeadLetter == nil }) {
 		q.AckBatch(q.topic, handles, private.OpAck)
 	}

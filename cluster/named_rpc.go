@@ -13,9 +13,10 @@ import (
 	"narad/engine/private"
 )
 
-// This file takes a list query or a named action to the owner of one partition.
+// This file takes a list query, or an action on named messages, to the owner of one partition.
 
-// The budgets leave time for a partition to be opened, and for an action to be saved.
+// Timeouts of the two calls. They leave the owner time to open the partition, and to save an
+// action.
 const (
 	listBudget = 3 * time.Second
 	actBudget  = 8 * time.Second
@@ -23,7 +24,8 @@ const (
 
 var errOlderOwner = fmt.Errorf("%w: the partition's owner runs an older version", engine.ErrUnavailable)
 
-// addressOf returns the partition of a message's name, or ErrNotOpen if the topic has none such.
+// addressOf returns the address of a topic's partition, or ErrNotOpen if there is no such
+// partition.
 func (n *Node) addressOf(topic string, partition int32) (dispatch.Address, error) {
 	t, err := n.Topic(topic)
 	if err == nil && partition >= t.Partitions {
@@ -67,7 +69,8 @@ func (n *Node) askOwner(
 	return fromOwner(err)
 }
 
-// asOwner converts an error of the local engine that only means that some node's view is stale.
+// asOwner converts an error of the local engine to ErrUnavailable if it may only mean that this
+// node's metadata, or the caller's, is out of date. The client then retries.
 func (n *Node) asOwner(at dispatch.Address, err error) error {
 	switch {
 	case n.mayLag(err), errors.Is(err, engine.ErrTopicChanged):

@@ -13,9 +13,10 @@ import (
 	"narad/engine/private"
 )
 
-// Originals returns the message that stands for each of a batch: itself, or the one that it
-// repeats. The batch must have just been produced to an ordered topic, and each message must have
-// its Topic, Incarnation, Key and DedupID. After an error, the batch can be produced again.
+// Originals returns, for each message of a batch, the stored message that represents it: the
+// message itself, or the earlier one of which it is a duplicate. The batch must have just been
+// produced to an ordered topic, and each message must have its Topic, Incarnation, Key and DedupID.
+// After an error, it is safe to produce the batch again.
 func (n *Node) Originals(messages []engine.Message) ([]private.Placed, error) {
 	t, err := n.Engine.Topic(messages[0].Topic)
 	if err != nil {
@@ -35,7 +36,8 @@ func (n *Node) Originals(messages []engine.Message) ([]private.Placed, error) {
 		}
 		found, err := n.askOriginals(&q)
 		if err != nil {
-			// The cause is not wrapped, because it could pass for a refusal of the produce.
+			// The messages are stored. The cause is not wrapped, because a caller could mistake it
+			// for a refusal of the produce.
 			return nil, private.OutcomeUnknown(fmt.Errorf("%w: the messages are stored, but their "+
 				"partition has not confirmed their order: %v", engine.ErrUnavailable, err))
 		}

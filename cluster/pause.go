@@ -53,9 +53,12 @@ func (n *Node) SetDeliveryPaused(
 }
 
 // unconfirmedOwners waits for a topic's owners to apply this node's current state, and returns
-// those that did not. It asks dead ones too, because one that is only cut off still serves its
-// partitions. Other members do not matter: a replica is durable, and a node learns that it has
-// become an owner only from a later state.
+// those that did not. It also asks owners that are marked dead, because a node that is only cut off
+// still serves its partitions.
+//
+// Other members need not confirm. A member can learn that it has become an owner only from a later
+// state, which includes this change. And an owner that has confirmed cannot forget the change,
+// because its replica of the metastore is durable.
 func (n *Node) unconfirmedOwners(topic string) []string {
 	state, until := n.State(), n.env.Now().Add(pauseWait)
 	version := state.Sequence()

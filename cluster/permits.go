@@ -11,8 +11,9 @@ import (
 	"narad/internal/metastore"
 )
 
-// This file carries the calls by which the owners of a topic's partitions keep its concurrency and
-// rate; see [routing.Grantors].
+// A topic's limits on concurrency and rate apply to all its partitions together. The owner of
+// partition 0, the grantor, enforces them: the other owners report their leases to it, and get
+// permits for more. This file carries those calls; see [routing.Grantors].
 
 // permitBudget is the timeout of those calls. Permits that took longer would arrive expired.
 const permitBudget = time.Second
@@ -55,14 +56,16 @@ func (n *Node) serveAskForReport(r *rpc.Request) (wire.Message, error) {
 	return nil, nil
 }
 
-// MissingPartition is a partition without which a topic with a limit delivers nothing.
+// MissingPartition is an unavailable partition that keeps a topic with a concurrency or rate limit
+// from delivering anything. Either its owner is the grantor, or its leases cannot be counted.
 type MissingPartition struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Node      string `json:"node"` // its owner
 }
 
-// missingPartitions returns the partitions that this node knows to stop their topics.
+// missingPartitions returns the partitions that, as far as this node knows, are blocking their
+// topics in that way.
 func (n *Node) missingPartitions() (missing []MissingPartition) {
 	if n.SingleNode() {
 		return nil

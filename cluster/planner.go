@@ -7,6 +7,10 @@ import (
 	"narad/internal/metastore"
 )
 
+// This file decides which partitions move, and where. It runs on the leader, and covers topics with
+// one copy; seats.go does the same for the groups. A move begins when the planner records a target
+// for a partition in the metastore. progress.go tells the planner which moves are failing.
+
 // MaxMoves limits concurrent moves in a cluster. Moves that are stuck because their source is down
 // do not count.
 const MaxMoves = 8
@@ -30,9 +34,9 @@ func (c *controller) planRound() env.Instant {
 	return c.node.env.Now().Add(controllerTick)
 }
 
-// stepDownIfFaulty transfers leadership if Options.Check fails and a peer is ready. A leader that
-// is out of file descriptors keeps its Raft connections, so it would never be replaced, but it
-// cannot accept the connections on which followers forward their changes.
+// stepDownIfFaulty transfers the leadership if Options.Check fails here and some peer has no fault.
+// For example, a leader that is out of file descriptors keeps its Raft connections, so no election
+// would replace it. But it cannot accept the connections on which followers forward their changes.
 func (c *controller) stepDownIfFaulty() {
 	n := c.node
 	if n.opts.Check() != nil && n.anyPeer(func(s Status) bool { return !s.Faulty }) {
@@ -59,7 +63,8 @@ func (c *controller) plan(term uint64) {
 	}
 	c.stuck.Store(new(t.stuckMoves(s)))
 	step := func(s *metastore.State) (metastore.Change, error) { return nextStep(s, t), nil }
-	// The bound keeps the reports fresh while short moves finish as fast as they are planned.
+	// Short moves may finish as fast as they are planned, so this loop might never end. It stops
+	// after one tick, so that the next round plans with fresh reports.
 	for until := t.now.Add(controllerTick); c.leadsIn(term) && n.env.Now() < until; {
 		if nextStep(n.State(), t).IsNone() || n.store.Propose(step) != nil {
 			return
@@ -84,15 +89,17 @@ func (n *Node) liveReports() map[string]*Status {
 	return reports
 }
 
-// planner chooses moves. It drains decommissioned members and fills new ones. It moves nothing
-// else, because every move drops leases. Package move executes the moves.
+// planner chooses moves. It moves partitions off members that are being decommissioned, and onto
+// members that are new or have returned. It moves nothing else, because every move drops leases.
+// Package move executes the moves.
 type planner struct {
 	*moveTracker
 	state     *metastore.State
 	receivers []metastore.Member // lightest first
 	weight    map[string]int     // partitions per member once current moves finish
 	moves     []Move
-	// These count the routes in backoff, by topic and by the target that may be at fault.
+	// These count the routes (see route) that are in backoff after a failure: by topic, and by the
+	// target if that may be at fault.
 	topicFailures, targetFailures map[string]int
 }
 
@@ -101,7 +108,8 @@ type planner struct {
 func nextStep(s *metastore.State, t *moveTracker) metastore.Change {
 	p := newPlanner(s, t)
 
-	// A move whose source is down takes no slot. Any other stuck move does, but can be evicted.
+	// Count the free slots out of MaxMoves. A move that is stuck because its source is down takes
+	// no slot. Any other stuck move takes one, but may be cancelled to make room for a better move.
 	slots := MaxMoves
 	var evict metastore.Change
 	for _, m := range p.moves {
@@ -235,8 +243,8 @@ func (p *planner) bestTarget(at metastore.PartitionEpoch) string {
 	}).ID
 }
 
-// drain moves the draining partition that is most likely to succeed. doomed reports that even this
-// move is expected to fail.
+// drain returns the move off a draining member that is most likely to succeed. doomed reports that
+// even this move is expected to fail.
 func (p *planner) drain() (change metastore.Change, doomed bool) {
 	var least []int
 	for at, a := range p.state.Partitions() {
@@ -294,8 +302,9 @@ func (p *planner) fill() metastore.Change {
 	return metastore.Change{}
 }
 
-// choose returns a partition of the topic that the two members share most unevenly. It prefers
-// one that has not failed, and then one whose copy can resume.
+// choose picks a partition to move between two members. It prefers, in this order: one whose move
+// is not expected to fail, one whose earlier copy can resume, one of a topic with few failed moves,
+// and one of the topic that the two members share most unevenly.
 func (p *planner) choose(from, to string) (best metastore.PartitionEpoch, found bool) {
 	excess := map[string]int{}
 	for at, a := range p.state.Partitions() {
@@ -323,9 +332,9 @@ func (p *planner) choose(from, to string) (best metastore.PartitionEpoch, found 
 	return best, found
 }
 
-// hasTwin reports whether a member has the same partition of the topic's parent or of a child. A
-// replica on the same node as its parent adds no redundancy (FAN-02). Both ends of a move count,
-// because it may be cancelled.
+// hasTwin reports whether a member has the partition with the same number in the topic's parent, or
+// in one of its children. A replica child on the same node as its parent adds no redundancy
+// (FAN-02). Both the source and the target of a move count, because the move may be cancelled.
 func (p *planner) hasTwin(member string, at metastore.PartitionEpoch) bool {
 	has := func(topic string) bool {
 		a := p.state.Placement(topic).Of(at.Partition)

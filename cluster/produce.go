@@ -60,8 +60,8 @@ func (n *Node) takesProduces() error {
 	return nil
 }
 
-// leaves reports whether this node has reached the last step of a decommission, in which its WAL
-// must drain.
+// leaves reports whether this node has reached the last step of a decommission: it has no partition
+// or seat left, and only has to dispatch the messages in its WAL.
 func (n *Node) leaves(s *metastore.State) bool {
 	me, _ := s.Member(n.ID())
 	if me.Volume != n.Volume() {
@@ -72,7 +72,8 @@ func (n *Node) leaves(s *metastore.State) bool {
 
 // Redrive is [engine.Engine.Redrive] across all nodes. The messages pass through this node's WAL.
 func (n *Node) Redrive(r engine.RedriveRequest) (result engine.RedriveResult, err error) {
-	// The messages name their destinations, and one that this node has not heard of is refused.
+	// Each message names the topic to which it returns, and a topic that this node has not heard of
+	// would be refused. So catch up with the leader first.
 	if err := n.CatchUp(); err != nil {
 		return result, err
 	}

@@ -12,6 +12,10 @@ import (
 	"narad/internal/metastore"
 )
 
+// This file tracks the progress of partition moves on the leader, from the members' status reports.
+// It decides when a move is stuck and why. The planner then avoids that combination of partition
+// and target, with exponential backoff, and operators see the reason.
+
 // Reasons why a move is stuck.
 const (
 	TargetFull       = "target_full"
@@ -51,7 +55,8 @@ func (m StuckMove) String() string {
 		m.Partition, m.Topic, m.From, m.To, m.Message)
 }
 
-// route identifies the moves of one partition to one target, across epochs.
+// route identifies all attempts to move one partition to one target. Each attempt has its own
+// epoch.
 type route struct {
 	incarnation base.Incarnation
 	partition   int32
@@ -71,7 +76,7 @@ type routeHistory struct {
 	restarts int                      // consecutive moves that were cancelled without being stuck
 	failures int                      // how often it became stuck while the source was up
 	copied   int64                    // bytes, as last reported
-	needs    int64                    // the bytes left to copy, if the target's reported room was too small for them
+	needs    int64                    // bytes left to copy, if the target had no room for them
 
 	progressAt env.Instant // when copied last changed, or the move began
 	graceUntil env.Instant // see sourceGrace
@@ -243,8 +248,8 @@ func (t *moveTracker) stuckReason(m Move) string {
 	return ""
 }
 
-// stuckMoves returns the latest failure of each partition that is not advancing on another route.
-// It leaves out moves with a dead member, which [Move.Blocked] reports.
+// stuckMoves returns the latest failure of each partition, unless the partition is now advancing
+// towards another target. It leaves out moves with a dead member, which [Move.Blocked] reports.
 func (t *moveTracker) stuckMoves(s *metastore.State) (all []StuckMove) {
 	for at, a := range s.Partitions() {
 		var last *routeHistory

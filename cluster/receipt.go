@@ -12,6 +12,10 @@ import (
 	"narad/engine/private"
 )
 
+// In a topic with durable leases, a consumer gets a receipt for each message, as in SQS, and uses
+// it to delete the message or to change its visibility. This file takes those actions to the owners
+// of the partitions. It also counts a topic's messages across all nodes.
+
 // ApplyReceipts deletes or hides the messages that receipts name, at the owners of their
 // partitions, and returns one result for each. The owners are called concurrently, and each applies
 // its actions in order. A result is as for [engine.Engine.ChangeVisibility], also for a deletion,
@@ -46,12 +50,13 @@ func (n *Node) ApplyReceipts(topic string, actions []private.ReceiptAction) []er
 	return results
 }
 
-// groupReceipts groups the indexes of actions by owner, and fills in the results of those that need
-// none or have none.
+// groupReceipts groups the indexes of actions by owner. If an action is invalid, or its partition
+// has no live owner, it stores the error in results instead.
 func (n *Node) groupReceipts(
 	topic string, actions []private.ReceiptAction, results []error,
 ) map[string][]int {
-	// Only a replica that has caught up may call a receipt stale: it may be from a later purge.
+	// A receipt of an unknown incarnation may be stale, or may come from after a purge that this
+	// node has not applied yet. So catch up with the leader before rejecting it.
 	mayBeNewer := func(err error) bool {
 		return !n.SingleNode() && (n.mayLag(err) || errors.Is(err, engine.ErrTopicChanged))
 	}
@@ -117,9 +122,9 @@ func (n *Node) applyReceipt(topic string, a private.ReceiptAction) private.Resul
 	switch err := result.Err; {
 	case err == nil || n.SingleNode():
 	case n.mayLag(err), errors.Is(err, engine.ErrTopicChanged):
-		result.Err = errLagging // one of the two replicas is behind
+		result.Err = errLagging // this node's metadata is behind, or the sender's is
 	case isStaleReceipt(err) && n.mayHaveSuccessor(topic, a.Receipt.Partition):
-		// It may be open at an owner that this node does not know of yet.
+		// The message may still be open at a new owner that this node does not know of yet.
 		result = private.Result{Err: errLagging}
 	case errors.Is(err, private.ErrElsewhere), errors.Is(err, engine.ErrNotPlaced):
 		result.Err = fmt.Errorf("%w: %v", engine.ErrUnavailable, err)
@@ -149,7 +154,7 @@ func (n *Node) serveReceipts(r *rpc.Request) (wire.Message, error) {
 	return replyWith(r, results)
 }
 
-// Undispatched reports whether this node may hold messages for a topic with durable leases that a
+// Undispatched reports whether this node may hold accepted messages for a tracked topic that a
 // consume cannot see yet. It does not block.
 func (n *Node) Undispatched(topic string) bool { return n.Engine.Undispatched(topic) }
 

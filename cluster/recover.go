@@ -7,11 +7,15 @@ import (
 	"narad/internal/metastore"
 )
 
-// A replication group that has lost its majority resumes in two steps. An operator accepts the
-// loss, which strands the group: its replicas stop, verify their files and report the ends of their
-// logs. The controller then picks the survivor, which starts a new lineage and fills the others.
-// [Node.RecoverGroups] strands the groups that are stuck, and a recovery of the metadata strands
-// all of them.
+// A replication group that has lost its majority for good resumes in two steps:
+//
+//  1. An operator accepts the loss, which marks the group as stranded. Its replicas stop, verify
+//     their files and report where their logs end.
+//  2. The controller picks the best replica as the survivor. That replica founds the group again,
+//     in a new lineage, and the others are filled from it.
+//
+// [Node.RecoverGroups] strands the groups that are stuck. A recovery of the metadata strands all of
+// them.
 
 // Recovery is the result of [Node.RecoverGroups]. It lists the groups without a leader.
 type Recovery struct {
@@ -19,18 +23,20 @@ type Recovery struct {
 	Waiting  []int // they may yet get a leader, or are being recovered already
 }
 
-// RecoverGroups strands the replication groups that have too few intact copies to elect a
-// leader. The messages that each group's surviving copy lacks are lost. The node must have
-// peers.
+// RecoverGroups strands the replication groups that have too few intact copies to elect a leader.
+// The messages that each group's surviving copy lacks are lost. It must not be called in
+// single-node mode.
 //
 // If a member of a group without a leader does not respond, nothing changes and the error is a
-// [Refusal]. That member may have the best copy, or be all that the group needs.
+// [Refusal]. That member may have the best copy, or its return may be all that the group needs.
 func (n *Node) RecoverGroups(guards ...metastore.Guard) (result Recovery, err error) {
 	store := metastore.Guarded(n.store, guards...)
 	propose := func(c metastore.Change) error {
 		return store.Propose(func(*metastore.State) (metastore.Change, error) { return c, nil })
 	}
-	// The reports must be newer than the state, whose revisions the changes name.
+	// Bring the nodes up to date with an empty proposal, and read the state before the reports.
+	// Each change below names the revision of its group in that state, so it fails if the group has
+	// changed since, and is never based on a report about an earlier revision.
 	if err := n.Spread(propose(metastore.Change{})); err != nil {
 		return result, err
 	}
@@ -67,8 +73,9 @@ func (n *Node) RecoverGroups(guards ...metastore.Guard) (result Recovery, err er
 }
 
 // HasIntactMajority reports whether the replicas of a group without a leader could elect one, given
-// working disks and links. A recovery would then gain nothing. Any of them may have the latest
-// configuration, so each must have a majority of its own.
+// working disks and links. A recovery would then gain nothing. The replicas may disagree about who
+// the voters are, and any of them may have the latest configuration. So the intact replicas must be
+// a majority in each one's configuration.
 func HasIntactMajority(replicas []GroupStatus) bool {
 	intact := slices.DeleteFunc(slices.Clone(replicas), func(r GroupStatus) bool { return len(r.Electorate) == 0 })
 	for _, candidate := range intact {

@@ -15,10 +15,10 @@ import (
 // removalCheckEvery is how often a node without a leader asks whether it was removed.
 const removalCheckEvery = 3 * time.Second
 
-// localStore is a member's metastore, which keeps working after the member is removed. The leader
-// sends no entries to a removed node, yet that node may hold accepted messages and needs the
-// current owners to hand them over. It therefore fetches an in-memory copy of the state from a
-// member.
+// localStore is a member's metastore, extended to keep working after the member is removed. The
+// leader sends no Raft entries to a removed node. But that node may still hold accepted messages,
+// and must know the current owners in order to dispatch them. It therefore fetches a copy of the
+// state from a member, and keeps it in memory.
 type localStore struct {
 	metastore.Replicated
 	overlay
@@ -36,7 +36,8 @@ func (l *localStore) Confirm() error {
 	return l.Replicated.Confirm()
 }
 
-// isRemoved reports whether a member was removed with this volume. With another one it may rejoin.
+// isRemoved reports whether a member was removed while it had this volume. A node with the same
+// name and a new volume may join again.
 func isRemoved(s *metastore.State, id, volume string) bool {
 	m, _ := s.Member(id)
 	return m.Removed && m.Volume == volume

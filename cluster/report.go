@@ -9,9 +9,14 @@ import (
 	"narad/engine/private"
 )
 
-// The node that sends a response tells the owner what became of its leases. No client repeats such
-// a report, and in a tracked topic a lease outlasts a handover. So the node repeats it until an
-// owner responds, or the offer has expired (RTY-16).
+// In a tracked topic, the owner at first only offers a lease: the lease is tentative, and expires
+// after about 10 s. A response that gets lost thus does not hide its message for a whole visibility
+// timeout. The node that sends the response then reports to the owner whether the messages have
+// reached the consumer.
+//
+// No client retries such a report, and the lease may meanwhile have passed to a new owner in a
+// handover. So the node retries the report until an owner responds, or the offer has expired
+// (RTY-16).
 
 const (
 	// Backoff between the attempts at a report.
@@ -22,14 +27,15 @@ const (
 )
 
 // Confirm reports that the messages of one tentative consume have reached their consumer. Their
-// leases get their full length, and an expiry counts as a failure (RTY-08). It waits for no other
-// node.
+// leases get their full length, and from then on an expiry counts as a failure of the message
+// (RTY-08). Confirm waits for no other node.
 func (n *Node) Confirm(ds []*engine.Delivery) { n.report(ds, private.OpConfirm) }
 
-// Keep is like [Node.Confirm], but an expiry remains no failure.
+// Keep is like [Node.Confirm], except that an expiry still does not count as a failure.
 func (n *Node) Keep(ds []*engine.Delivery) { n.report(ds, private.OpKeep) }
 
-// GiveBack releases a message that never reached its consumer, which is no failure (RTY-08).
+// GiveBack releases a message that never reached its consumer. That does not count as a failure of
+// the message (RTY-08).
 func (n *Node) GiveBack(d *engine.Delivery) error {
 	ds := []*engine.Delivery{d}
 	err := n.AckDeliveries(ds, n.Engine.GiveBackOp(d.Topic, d.DeliveryCount))[0]
@@ -107,8 +113,9 @@ func ownerMissed(err error) bool {
 		errors.Is(err, private.ErrOwnerSilent) || errors.Is(err, private.ErrOwnerDead)
 }
 
-// drainReports ends the reports at a graceful stop. If one were cut off, the lease of a running job
-// would expire with its offer.
+// drainReports is called at a graceful stop. It stops offering leases to peers, and waits briefly
+// for the reports that this node has yet to send or receive. If a report were lost, the lease would
+// expire as an unconfirmed offer, although its job is running.
 func (n *Node) drainReports() {
 	n.consumers.StopOffers()
 	until := n.env.Now().Add(reportDrain)

@@ -11,12 +11,16 @@ import (
 	"narad/engine/private"
 )
 
-// Each engine scrubs its own disk, and only reports what it finds. This file starts passes on
-// request, and has damaged replicas repaired at a time when that cannot stop their group:
+// A scrub reads a node's files in the background to find damage. Each engine scrubs its own disk,
+// and only reports what it finds. This file starts scrub passes on request, and has damaged
+// replicas repaired. A replica accepts no entries during its repair, so a repair at the wrong time
+// could stop the group. It therefore begins only after two steps:
 //
 //  1. The other replicas read their copies of the partition. They must be able to supply what is
-//     lost, or the replica would be out for good, although it can serve most of its messages.
-//  2. The group's leader grants a turn, to one member at a time and only while all are current.
+//     lost. Otherwise the repair would never end, and would take a replica out of service that can
+//     still serve most of its messages.
+//  2. The group's leader grants a turn, which is the permission to begin. It does so for one member
+//     at a time, and only while all replicas are current.
 //
 // Until then, the damaged replica goes on as if nothing had been found.
 
@@ -58,10 +62,11 @@ func (n *Node) Scrub() []ScrubStart {
 // scrubRequest is the body of [wire.OpScrub]. It asks for one of three things.
 type scrubRequest struct {
 	Begin bool `json:",omitempty"`
-	// Verdict is a partition whose copy must have been read within MaxAge.
+	// Verdict asks whether the member's copy of this partition is intact. The answer must come from
+	// a read within the last MaxAge.
 	Verdict *dispatch.Address `json:",omitempty"`
 	MaxAge  time.Duration     `json:",omitempty"`
-	// Turn is the number of a group; see [group.Node.GrantTurn].
+	// Turn asks the leader of the group with this number for a turn; see [group.Node.GrantTurn].
 	Turn int `json:",omitempty"`
 }
 
@@ -102,14 +107,14 @@ func (n *Node) answerScrub(asker string, request scrubRequest) (reply scrubReply
 	return reply
 }
 
-// repair is what a node can have repaired in one group.
+// repair lists the damaged partitions of one group that the other replicas are able to repair.
 type repair struct {
 	suspects []dispatch.Address
 	source   string // a member that can serve a whole fill, if there is one
 }
 
-// repairSuspects has the replicas repaired in which the scrub has found damage, as far as that is
-// safe now. It asks no peer unless there are any.
+// repairSuspects starts the repair of the replicas in which the scrub has found damage, as far as
+// that is safe now. If the scrub has found none, it calls no peer.
 func (n *Node) repairSuspects() {
 	scrubber := n.Engine.Scrubber()
 	var repairs [group.Count]repair
@@ -122,8 +127,9 @@ func (n *Node) repairSuspects() {
 		if others == nil {
 			continue
 		}
-		// A fill reads from all the group's partitions, and would stop a source that has damage in
-		// any. A mend only takes the records that it needs, from whoever can read them.
+		// A fill reads all the group's partitions from its source. If the source had damage in any
+		// of them, it would notice that and stop for its own repair. So the source must have none.
+		// A mend needs less: it takes only the lost records, from any replica that can read them.
 		r := &repairs[s.Group-1]
 		source := slices.IndexFunc(others, func(o memberVerdict) bool { return o.OnlyIntact })
 		if source >= 0 {

@@ -6,12 +6,17 @@ import (
 	"narad/internal/metastore"
 )
 
+// This file decides which members hold the replicas of each group, and which member should lead it.
+// It runs on the metastore's leader, and only records the wanted seats there. Each group's own
+// leader then changes its Raft configuration to match.
+
 const (
-	// replaceAfter is the silence after which a member's seats go to other members, if there are
-	// any. It is longer than a restart takes, because the newcomers must copy everything.
+	// replaceAfter is how long a member must be silent before its seats go to other members, if
+	// there are any. It is longer than a restart takes, because a new replica must copy all the
+	// group's data.
 	replaceAfter = 2 * DeadAfter
-	// maxConverging limits the groups that are copied at once by choice. It does not delay the
-	// repair of a group that lacks a replica.
+	// maxConverging limits how many groups are moved at once for a decommission or for balance. It
+	// does not delay the repair of a group that has lost a replica.
 	maxConverging = 3
 )
 
@@ -38,8 +43,8 @@ func (c *controller) planSeats(term uint64) {
 	}
 }
 
-// seatPlanner decides which members should have the replicas of each group, and which should lead.
-// The groups' leaders carry that out. Like the planner, it derives all work from the state.
+// seatPlanner chooses the next change to the groups' seats and preferred leaders. Like the planner
+// of moves, it derives all remaining work from the metastore, so a new leader can continue it.
 type seatPlanner struct {
 	gone    func(member string) bool // it has been silent for replaceAfter
 	healthy func(member string) bool // it can take on more
@@ -64,15 +69,20 @@ func (p seatPlanner) next(s *metastore.State) metastore.Change {
 	}
 	slices.SortStableFunc(receivers, func(a, b string) int { return seats[a] - seats[b] })
 
-	// A group moves by choice only while it is whole, so that the move does not cost its quorum.
+	// Unless a member is lost, a group moves only after its previous move has finished, so that
+	// moving does not cost it its quorum.
 	mayMove := func(g *metastore.Group) bool { return !g.Converging && converging < maxConverging }
+	// The reasons to replace a seat, most urgent first: its member is lost, its member is draining,
+	// or the seats are spread unevenly.
 	reasons := []func(g *metastore.Group, from metastore.Member, to string) bool{
 		func(_ *metastore.Group, from metastore.Member, _ string) bool {
 			return from.Dead && (from.Draining || p.gone(from.ID))
 		},
 		func(g *metastore.Group, from metastore.Member, to string) bool {
-			// A group cannot finish a move while another of its replicas fails. Taking back the
-			// leaving seat frees it, and is no further copy.
+			// A group cannot finish a move while another of its replicas is failing. If that
+			// replica's member is draining, the member whose seat is leaving can take its place.
+			// That unblocks the group, and needs no copying, because that member still has its
+			// replica.
 			_, takesBack := g.SeatOf(to)
 			return from.Draining && (takesBack || mayMove(g))
 		},

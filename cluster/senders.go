@@ -8,7 +8,8 @@ import (
 	"narad/engine/routing"
 )
 
-// Senders implements [routing.Cluster]. Dead members count, because they resend when they return.
+// Senders implements [routing.Cluster]. It asks every other member what that member may still send.
+// A dead member makes the result invalid, because it will resend its messages when it returns.
 func (s commitSender) Senders() (reports []routing.Senders, silent string) {
 	var peers []string
 	for _, m := range s.store.State().Members() {

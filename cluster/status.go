@@ -9,7 +9,7 @@ import (
 	"narad/internal/metastore"
 )
 
-// reportWait is how long an operator's query waits for other nodes.
+// reportWait is the timeout for asking another node for its status, statistics or a similar report.
 const reportWait = 2 * time.Second
 
 // Status is a node's report on itself.
@@ -22,7 +22,8 @@ type Status struct {
 	Closing   bool   `json:",omitempty"` // it has begun to stop, and waits for no other node
 	Producing int64  // produces in progress
 	Backlog   uint64 // accepted messages that may not be in their partitions yet
-	// Awaits names some of the unavailable partitions for which it holds idempotent messages.
+	// Awaits names some of the unavailable partitions for which the node holds messages with an ID.
+	// Those messages cannot be rerouted to another partition.
 	Awaits []string `json:",omitempty"`
 	// Silence is the time since each member's last heartbeat. It is set only on the leader.
 	Silence map[string]time.Duration
@@ -61,7 +62,8 @@ type StalledChild = wire.StalledChild
 func (n *Node) ReportStalledChildren(read func() []StalledChild) { n.stalledChildren = read }
 
 // Status returns this node's report. It reads the counters in the order in which a message passes
-// through them, so a leaving node that reports zero Producing and Backlog holds no messages.
+// through them, first Producing and then Backlog, so that no message slips between the two reads. A
+// leaving node that reports zero for both therefore holds no messages.
 func (n *Node) Status() Status {
 	s := n.State()
 	status := Status{
@@ -117,7 +119,9 @@ func (n *Node) Status() Status {
 // maxAwaits bounds [Status.Awaits].
 const maxAwaits = 5
 
-// awaitedPartitions lists partitions with a dedup log. No sibling can take their messages.
+// awaitedPartitions returns [Status.Awaits]: the partitions whose spill log on this node has
+// messages with an ID. Only their own partition can recognize their duplicates, so no other may
+// take them.
 func (n *Node) awaitedPartitions() (names []string) {
 	for _, p := range n.Engine.SpillLogs() {
 		if p.Dedup && len(names) < maxAwaits {
@@ -171,9 +175,10 @@ type MemberView struct {
 // Members describes the current members according to the local replica. It returns nil in
 // single-node mode.
 //
-// A decommissioned peer is listed as draining for as long as it is a Raft server. It still counts
-// towards the quorum, so the operator must not stop it yet. A node may never learn of its own
-// server's removal, so this does not apply to itself.
+// A decommissioned peer is listed as draining for as long as it is in the Raft configuration. It
+// still counts towards the quorum, so the operator must not stop it yet. This rule does not apply
+// to this node itself, because a node may never learn that it has been removed from the
+// configuration.
 func (n *Node) Members() (views []MemberView) {
 	if n.SingleNode() {
 		return nil

@@ -46,7 +46,8 @@ func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (me
 			return metastore.Topic{}, err
 		}
 	}
-	// Wait first, because others can use the topic as soon as it exists.
+	// Wait for the deletion of an earlier topic with this name before the create, because other
+	// clients can use the new topic as soon as it exists (C1).
 	if err := n.awaitEnd(spec.Name); err != nil {
 		return metastore.Topic{}, err
 	}
@@ -60,8 +61,9 @@ func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (me
 	return t, n.Spread(err)
 }
 
-// checkFounders refuses to found the replication groups while a member that would get seats is
-// silent, but not yet marked dead. A group cannot start until all its founders have responded.
+// checkFounders refuses to create the replication groups while a member that would get seats is
+// silent, but not yet marked dead. A group cannot start until each of its first members has
+// reported its Raft ID.
 func (n *Node) checkFounders() error {
 	for _, m := range n.State().Members() {
 		if !m.Receives() {
@@ -136,8 +138,9 @@ func (n *Node) PurgeTopic(name string, guards ...metastore.Guard) (metastore.Top
 	return t, n.awaitEnd(name)
 }
 
-// awaitEnd waits until no member with a valid membership lease accepts messages for an earlier
-// topic with this name (C1).
+// awaitEnd waits until no member with a valid membership lease accepts messages for a deleted or
+// purged topic with this name (C1). The metastore keeps a tombstone, called an end, until all live
+// members are known to have applied the deletion.
 func (n *Node) awaitEnd(name string) error {
 	end, open := n.State().End(name)
 	if !open || n.SingleNode() {

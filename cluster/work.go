@@ -10,7 +10,8 @@ import (
 type Work struct {
 	Moves       []MoveProgress    // inbound moves
 	Quarantined []QuarantinedCopy `json:"Asides"`
-	// Owes is set while an old copy may hold records that must be reingested.
+	// Owes is set while this node's old copy of a partition may hold records that the new owner
+	// lacks. The node must still reingest them, which means passing them on through its WAL.
 	Owes      bool
 	OwesError string // the last reingest failure, if any
 	// Partial lists the unfinished copies from which a move to this node could resume.
