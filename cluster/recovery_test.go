@@ -490,62 +490,97 @@ func TestReportsOnGroupsArePaced(t *testing.T) {
 	})
 }
 
-// Seats go only to a member that is ready. A round of the seat planner ends with its work, a failed
-// proposal or its term, and settled groups cost no proposals.
-func TestWhenSeatsArePlanned(t *testing.T) {
-	var proposing func(m *simcluster.Member, isSeat bool) error
-	replace := new(metastore.Group).Replace("", "").Op
-	config := beforeProposals(3, func(m *simcluster.Member, change metastore.Change) error {
-		if proposing == nil {
-			return nil
-		}
-		return proposing(m, change.Op == replace)
+// isSeatChange reports whether a change gives a member's seat to another.
+func isSeatChange(change metastore.Change) bool {
+	return change.Op == new(metastore.Group).Replace("", "").Op
+}
+
+// addFourthNode creates the groups on three nodes and starts another, which is due some seats. It
+// returns once that node is a member.
+func addFourthNode(c *simcluster.Cluster) *simcluster.Member {
+	createReplicated(c, "t")
+	fresh := c.Add()
+	fresh.Start()
+	c.Await("the fourth member", time.Minute, func() bool {
+		m, found := c.Quorum.State().Member(fresh.ID)
+		return found && m.Receives()
 	})
-	fault, intercept := errors.New("too many open files"), config.Options
-	config.Options = func(m *simcluster.Member, o *node.Options) {
-		if intercept(m, o); m.ID == "n4" {
+	return fresh
+}
+
+func TestSeatsGoOnlyToAReadyMember(t *testing.T) {
+	fault := errors.New("too many open files")
+	config := simcluster.Config{Nodes: 3, Options: func(m *simcluster.Member, o *node.Options) {
+		if m.ID == "n4" {
 			o.Check = func() error { return fault }
 		}
-	}
+	}}
 	simcluster.Run(t, config, func(c *simcluster.Cluster) {
-		createReplicated(c, "t")
-		fresh := c.Add()
-		fresh.Start()
+		fresh := addFourthNode(c)
 		c.Sleep(5 * time.Second)
-		require.True(t, memberRecord(c, fresh).Receives())
 		require.False(t, c.Quorum.State().Involves(fresh.ID))
 
-		attempts := 0
-		fault, proposing = nil, func(_ *simcluster.Member, isSeat bool) error {
-			if !isSeat {
-				return nil
-			}
-			attempts++
-			require.LessOrEqual(t, attempts, 4)
-			return metastore.ErrUncertain
-		}
+		fault = nil
 		c.Sleep(3 * time.Second)
-		require.NotZero(t, attempts)
+		require.True(t, c.Quorum.State().Involves(fresh.ID))
+	})
+}
 
-		first, deposed := c.Leader(), false
-		proposing = func(m *simcluster.Member, isSeat bool) error {
-			if m != first || !isSeat {
-				return nil
-			}
-			require.False(t, deposed)
-			deposed = true
-			return m.Node.Store().TransferLeadership()
-		}
-		c.Sleep(15 * time.Second)
-		awaitGroups(c)
-		require.True(t, deposed && c.Quorum.State().Involves(fresh.ID))
-
-		attempts = 0
-		proposing = func(*simcluster.Member, bool) error {
-			attempts++
-			require.LessOrEqual(t, attempts, len(c.Members), "one for each heartbeat")
+// The seat planner retries a failed proposal in its next round, a second later, and not at once.
+func TestFailedSeatChangeEndsTheRound(t *testing.T) {
+	attempts := 0
+	config := beforeProposals(3, func(_ *simcluster.Member, change metastore.Change) error {
+		if !isSeatChange(change) {
 			return nil
 		}
+		attempts++
+		require.LessOrEqual(t, attempts, 4)
+		return metastore.ErrUncertain
+	})
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
+		addFourthNode(c)
+		c.Sleep(3 * time.Second)
+		require.NotZero(t, attempts)
+	})
+}
+
+// A leader that is deposed during a round proposes no further seat, and its successor goes on.
+func TestSeatPlanningEndsWithTheTerm(t *testing.T) {
+	var deposed *simcluster.Member
+	config := beforeProposals(3, func(m *simcluster.Member, change metastore.Change) error {
+		if !isSeatChange(change) {
+			return nil
+		}
+		if deposed == nil {
+			deposed = m
+			return m.Node.Store().TransferLeadership()
+		}
+		require.NotEqual(t, deposed.ID, m.ID)
+		return nil
+	})
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
+		fresh := addFourthNode(c)
+		c.Sleep(15 * time.Second)
+		awaitGroups(c)
+		require.NotNil(t, deposed)
+		require.True(t, c.Quorum.State().Involves(fresh.ID))
+	})
+}
+
+func TestSettledGroupsCostNoProposals(t *testing.T) {
+	settled, proposals := false, 0
+	config := beforeProposals(3, func(*simcluster.Member, metastore.Change) error {
+		if settled {
+			proposals++
+			require.LessOrEqual(t, proposals, 4, "one for each member's heartbeat")
+		}
+		return nil
+	})
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
+		addFourthNode(c)
+		c.Sleep(15 * time.Second)
+		awaitGroups(c)
+		settled = true
 		c.Sleep(4 * time.Second)
 	})
 }
