@@ -36,7 +36,7 @@ var errLagging = fmt.Errorf("%w: this node has not caught up with the metastore"
 
 // confirmer lets concurrent calls of CatchUp share one round trip to the leader.
 type confirmer struct {
-	turn  *env.Mutex    // held during a round trip; guards err
+	mu    *env.Mutex    // held during a round trip; guards err
 	asked atomic.Uint64 // round trips started
 	err   error         // result of the last one
 }
@@ -50,8 +50,8 @@ func (n *Node) CatchUp() error {
 	c := n.confirmer
 	// A round trip that began before this call may have missed a change that the caller must see.
 	earlier := c.asked.Load()
-	c.turn.Lock()
-	defer c.turn.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	// If another round trip has begun since then, it has finished by now, and its result is recent
 	// enough. Otherwise make one.
 	if c.asked.CompareAndSwap(earlier, earlier+1) {

@@ -51,14 +51,14 @@ func (l *localStore) copyState() error {
 	if len(peers) == 0 {
 		return metastore.ErrNoLeader
 	}
-	turn := l.nextPeer.Load()
+	next := l.nextPeer.Load()
 	var got wire.State
 	call := rpc.Call{
-		Peer: peers[int(turn)%len(peers)].ID, Op: wire.OpState, Budget: reportWait,
+		Peer: peers[int(next)%len(peers)].ID, Op: wire.OpState, Budget: reportWait,
 		Body: &wire.StateRequest{Volume: l.node.Volume(), Has: l.Version()},
 	}
 	if err := l.node.calls.Call(call, &got); err != nil {
-		l.nextPeer.Store(turn + 1)
+		l.nextPeer.Store(next + 1)
 		return errors.Join(metastore.ErrNoLeader, err)
 	}
 	return l.publishCopy(got)

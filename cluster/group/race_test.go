@@ -155,12 +155,12 @@ func TestHandoverDuringLead(t *testing.T) {
 // Raft's transfer outlasts the handover, or after the handover has been called off. Raft takes no
 // proposal during its transfer.
 func TestPlacementChangesDuringAHandover(t *testing.T) {
-	for _, seal := range []time.Duration{electionTimeout, handoverTimeout - 3*tick, 2 * handoverTimeout} {
+	for _, preparing := range []time.Duration{electionTimeout, handoverTimeout - 3*tick, 2 * handoverTimeout} {
 		scenario(t, func(r *rig) {
 			m := r.leader(0)
 			next, _ := r.followers()
 			r.produce()
-			await := m.holdUp("PrepareHandover", seal)
+			await := m.holdUp("PrepareHandover", preparing)
 			r.change(0, func(p *Placement) { p.Preferred = next.Name() })
 			await()
 			next.PowerLoss()
@@ -193,15 +193,16 @@ func TestEndedLeadershipStaysInDoubt(t *testing.T) {
 	})
 }
 
-// G7: an unfit leader seals if it can, and otherwise steps down without holding up the group.
+// G7: an unfit leader prepares a handover if it can, and otherwise steps down without holding up
+// the group.
 func TestHowAnUnfitLeaderLeaves(t *testing.T) {
 	const hang = 3 * stallTimeout
 	writeToOtherGroup := func(r *rig) { r.w.Go("producer", func() { _ = r.propose(r.members[3], 1) }) }
 	for _, test := range []struct {
-		name             string
-		fault            func(r *rig, m *member)
-		noticed          time.Duration
-		handovers, seals int
+		name                string
+		fault               func(r *rig, m *member)
+		noticed             time.Duration
+		handovers, prepares int
 	}{
 		{"damage", func(_ *rig, m *member) { m.node.RequestFill(0, ErrDamaged) }, 0, 1, 1},
 		{"no willing successor", func(r *rig, m *member) {
@@ -237,9 +238,9 @@ func TestHowAnUnfitLeaderLeaves(t *testing.T) {
 				clear(m.toys[0].calls)
 				test.fault(r, m)
 				r.awaitSuccessor(m, test.noticed+3*electionTimeout)
-				handovers, seals := r.events[HandingOver]-before, m.toys[0].calls["PrepareHandover"]
-				r.check(handovers == test.handovers && seals == test.seals,
-					"%d handovers and %d seals", handovers, seals)
+				handovers, prepares := r.events[HandingOver]-before, m.toys[0].calls["PrepareHandover"]
+				r.check(handovers == test.handovers && prepares == test.prepares,
+					"%d handovers and %d calls of PrepareHandover", handovers, prepares)
 				m.SetLatency(sim.Latency{})
 			})
 		})

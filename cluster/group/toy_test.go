@@ -59,7 +59,7 @@ type toy struct {
 	dirty    bool // the state has changed since it was stored
 
 	l          *Leadership
-	sealed     bool
+	prepared   bool
 	onStepDown func()
 	hooks      map[string]func() // by method; each runs as its next call begins
 	calls      map[string]int    // likewise
@@ -354,7 +354,7 @@ func (t *toy) Tick() {
 }
 
 func (t *toy) PrepareHandover() {
-	t.sealed = true
+	t.prepared = true
 	t.enter("PrepareHandover")
 	t.injectFault(rare)
 	t.Tick()
@@ -367,7 +367,7 @@ func (t *toy) StepDown() {
 	if t.onStepDown != nil {
 		t.onStepDown()
 	}
-	t.l, t.sealed = nil, false
+	t.l, t.prepared = nil, false
 }
 
 // Witness returns the last message.
@@ -394,7 +394,7 @@ func (t *toy) Sequence(entry []byte) ([]byte, error) {
 		return entry, nil
 	}
 	r := t.m.r
-	r.check(!t.sealed, "%s takes a message during a handover", t.m.Name())
+	r.check(!t.prepared, "%s takes a message during a handover", t.m.Name())
 	r.check(t.l.r.g.unfit() == nil, "%s takes a message although it is unfit (G7)", t.m.Name())
 	r.check(t.l.r.g.log.state.Term >= t.l.Term, "%s has not stored its term (G2)", t.m.Name())
 	r.check(!r.decided[string(x.Message)], "message %q was tried again", x.Message)
