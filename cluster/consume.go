@@ -56,7 +56,8 @@ func (n *Node) ConsumeBatch(
 // Source is one topic of [Node.ConsumeTopics].
 type Source = consume.Source
 
-// ConsumeTopics is like [Node.ConsumeBatch] for several topics; see [consume.Service.ConsumeTopics].
+// ConsumeTopics is like [Node.ConsumeBatch] for several topics; see
+// [consume.Service.ConsumeTopics].
 func (n *Node) ConsumeTopics(
 	r *private.ConsumeRequest, sources []Source, count int, fit func(*engine.Delivery) bool,
 ) ([]*engine.Delivery, error) {
