@@ -1,9 +1,17 @@
-// Package ledger tracks the open messages of one partition of a tracked topic: when each is due,
-// and how often it has failed. Messages stay at their offsets and are never copied for a retry or a
-// delay. A plain partition remembers the acks above its frontier; a ledger remembers the messages
-// that are not settled yet, so one that stays open for a year holds back no other.
+// Package ledger decides which message of a partition is delivered next, in a tracked topic: one
+// that has retries with backoff, delays or a dead-letter topic. It keeps an [Entry] for each open
+// message, with the time at which the message is due and the number of its failures. The message
+// stays at its offset in the log, and is never copied for a retry or a delay.
+//
+// A message is settled once it needs no further delivery, usually because it was acked, and is open
+// until then. The frontier is the highest offset up to which all messages are settled. A plain
+// partition stores its frontier and a bounded list of the acks above it, in the file
+// consumer.ahead. One message that stays open for days would fill that list and stop the partition.
+// A ledger lists the open messages instead, so one that stays open for a year holds back no other.
 //
 // This package is not a stable API.
+//
+// # The life of a message
 //
 //	log ─ intake ─► delayed ─ due ─► ready ─ Take ─► leased ─ ack ─► settled
 //	     (the mark)  │ ▲  ▲                            │ │
@@ -11,45 +19,72 @@
 //	                 ▼ │ load                                                  forwarded
 //	          runs on disk, sorted by due time
 //
+// The intake reads the log in order and makes an entry for each record. The mark is the first
+// offset that the intake has not read. An entry waits in the delayed queue until it is due, and
+// then in the ready queue, from which [Ledger.Take] hands it out for a lease. An ack removes the
+// entry. A failure, which is a nack or an expired lease, queues it again after a backoff. After its
+// last allowed failure the message is dying: it waits until the caller has forwarded it to the
+// dead-letter topic.
+//
+// When too many entries wait in memory, a spill writes those that are due last to a run, an
+// immutable sorted file. They are loaded again when they fall due. A refill is one step of the
+// intake, or one load from a run.
+//
 // A [Ledger] is a pure state machine: the caller provides the time, mutual exclusion and all I/O.
-// Leases belong to package inflight, which calls the ledger through [inflight.Ledger]. [Journal],
+// Leases belong to package inflight, which calls the ledger through [inflight.Ledger]. The caller
+// stores the ledger in a journal, which starts with a checkpoint of the whole state. At regular
+// intervals, called ticks, it appends a batch with the changes since the last one. [Journal],
 // [WriteRun] and [Read] implement the files.
+//
+// Two kinds of topic add rules for messages that share a key. An ordered topic delivers them in
+// offset order, and a message that waits for an earlier one is held. A fair topic keeps the due
+// messages of each key in a queue of their own, called a line, and serves the lines round-robin.
 //
 // # Invariants
 //
 //	L1  Each offset below the mark is settled or has exactly one entry, in memory or in a run. No
-//	    offset at or above the mark has an entry. The mark never exceeds the high watermark.
-//	L2  Each prefix of the journal is a state that the ledger once had, perhaps without its newest
-//	    leases. Recovery takes as settled whatever the journal or consumer.ahead calls settled, so
-//	    the two files need no write order.
-//	L3  A run's contents and name are durable before the journal names it. It is removed only after
-//	    a checkpoint that does not name it is durable.
-//	L4  Nothing is appended to a journal after a failed write or sync, or by a later process. The
-//	    next write is a checkpoint, which replaces the file.
-//	L5  If the log ends below the mark, the ledger is cut durably before an offset is reused.
-//	L6  At most twice [Options.Capacity] entries wait in memory, besides leased and dying ones,
-//	    or [Share.Overflow] while spills fail, or [MaxOrdered] and a refill if they have keys. No
-//	    entry is added while 65,536 are dying. Recalled entries come on top until the next spill.
-//	L7  The end file covers only bytes of the journal that were durable. If they are not intact,
-//	    the journal is damaged. A bad batch after them is a torn tail.
-//	L8  An error text has at most 256 bytes. One is journaled only for a dying entry, or while there
-//	    are fewer than an eighth of [Options.Capacity]. As many again are kept in memory only, and
-//	    shared by about four times the capacity of entries. Runs hold none.
-//	L9  Of the entries with one [Key], the lowest may be dying, in order. The next is ready, delayed
-//	    or leased, unless it awaits its revival. All others are held, or were leased along with an
-//	    earlier one. None is in a run.
-//	L10 A batch may be put off while it would only add entries as the intake made them, and pass
-//	    offsets that the frontier has passed too. The log and consumer.ahead then imply it.
-//	L11 In a fair ledger, a due entry is in the line of its key, in a run, or waits for its key to
-//	    be read. Lines are outside L6. They hold [MaxDue] entries, or [Share.Due] as it was when
-//	    they grew. On top come a refill, those that were leased or delayed before, and 64 from each
-//	    of at most 1,024 keyed runs.
+//	    offset at or above the mark has an entry. The mark never exceeds the log's high watermark.
+//	L2  Each prefix of the journal describes a state that the ledger once had, except that it may
+//	    lack the newest leases. Recovery treats an offset as settled if either the journal or
+//	    consumer.ahead says so. The two files can therefore be written in any order.
+//	L3  A run's contents and name are durable before the journal refers to the run. A run is removed
+//	    only after a checkpoint that no longer refers to it is durable.
+//	L4  Nothing is appended to a journal after a failed write or sync, or by a later process,
+//	    because it is then unknown which of its bytes are durable. The next write is a checkpoint,
+//	    which replaces the file.
+//	L5  If recovery finds that the log ends below the mark, the entries beyond that end are removed
+//	    durably before the log reuses an offset. Otherwise a new message would count as settled, or
+//	    inherit the entry of a lost one.
+//	L6  Memory is bounded. Not counting leased and dying entries, at most twice [Options.Capacity]
+//	    entries wait in memory. While spills fail, the bound is [Share.Overflow]. In an ordered
+//	    ledger it is [MaxOrdered] plus one refill. No entry is added while 65,536 are dying. Entries
+//	    that [Ledger.BeginRecall] has fetched from a run may exceed the bound until the next spill.
+//	L7  The end file covers only bytes of the journal that have been synced. A bad batch within
+//	    those bytes is therefore damage, and a bad batch after them is a torn write.
+//	L8  An error text has at most 256 bytes. The text of a dying entry is always journaled. That of
+//	    another entry is journaled only while the journaled texts number less than an eighth of
+//	    [Options.Capacity]. As many distinct texts again are kept in memory only, where about four
+//	    times the capacity of entries can share them. Runs hold no texts.
+//	L9  In an ordered ledger, consider the entries of one [Key] in offset order. The first few may
+//	    be dying, and are forwarded in that order. The next one is ready, delayed or leased, unless
+//	    it was dying and must wait to be revived (see awaitsRevival). Each later one is held, or was
+//	    leased together with an earlier one. None is in a run.
+//	L10 A batch may be put off while recovery can derive it from the log and consumer.ahead. That is
+//	    the case if its only changes are new entries, still as the intake made them, and settled
+//	    offsets that the frontier has passed.
+//	L11 In a fair ledger, a due entry is in the line of its key, is in a run, or waits for its key
+//	    to be read from the log. L6 does not count the lines. They hold at most [MaxDue] entries,
+//	    and at most the [Share.Due] that applied when they grew. They may exceed that by one refill,
+//	    by entries that were leased or delayed before, and by 64 entries from each of at most 1,024
+//	    keyed runs (runs that were spilled from one line).
 //
 // # Clock
 //
-// Times are milliseconds on the ledger's own clock, which starts at the wall clock and then follows
-// the monotonic one. Each batch stores both readings, and [New] adds the wall time that has passed
-// since, if positive. Only a wall clock that was set forward can therefore shorten a delay.
+// A delay must not depend on a wall clock that can jump, but must also survive a restart. Times are
+// therefore milliseconds on the ledger's own clock, which starts at the wall clock's reading and
+// then follows the monotonic clock. Each batch stores the readings of both the ledger's clock and
+// the wall clock. [New] resumes from the stored reading, and adds the wall time that has passed
+// since, if that is positive. So only a wall clock that was set forward can shorten a delay.
 //
 // # Files
 //
@@ -57,13 +92,20 @@
 //	ledger.end               how much of the journal is durable; see end.go
 //	ledger-%016x.run         an immutable run; see run.go
 //
-// A run file that the journal does not name is garbage. Removing the journal is always safe: all
-// messages above the frontier in consumer.ahead become open again, with their original delays.
+// A run file that the journal does not refer to is garbage. Removing the journal loses no message,
+// but it undoes acks and failures: all messages above the frontier that consumer.ahead does not
+// list become open again, with their original delays.
 //
 // # Reading order
 //
-// ledger.go has the entries and their transitions. refill.go and spill.go move entries into and out
-// of memory. durable.go has the leases that are stored, order.go the rule for ordered topics, and
-// fair.go that for fair ones. state.go collects the changes that journal.go writes. named.go has
-// what an operator can do.
+//	ledger.go              the entries and their transitions
+//	refill.go, spill.go    moving entries into and out of memory
+//	state.go, journal.go   collecting the changes, and writing them
+//	durable.go             leases that are stored in the journal
+//	order.go               ordered topics
+//	fair.go, lines.go      fair topics
+//	named.go               what an operator can do to a message
+//	mirror.go              the journal of a replicated partition
+//	share.go               dividing a node's memory among its ledgers
+//	dedup.go               detecting repeated message IDs
 package ledger
