@@ -5,19 +5,20 @@ import (
 	"slices"
 )
 
-// backlog has entries that have not changed since their intake, by offset: the held ones of an
-// ordered ledger, or the due ones of a fair ledger. They are the bulk of a stuck or flooded key,
-// and would take four times the memory in Ledger.open.
+// backlog is compact storage, sorted by offset, for entries that have not changed since the intake
+// made them. An ordered ledger uses it for held entries, and a fair ledger for due ones. A key that
+// is stuck or flooded has very many of those, and they would take four times the memory in
+// Ledger.open.
 type backlog struct {
 	entries []backlogEntry
-	removed int  // how many of them have left, which the first never has
-	fair    bool // their keys are [Entry.Line], and not [Entry.Key]
+	removed int  // how many of entries are marked as removed; entries[0] never is
+	fair    bool // backlogEntry.key is an [Entry.Line], and not an [Entry.Key]
 }
 
-// backlogEntry is an entry whose other fields are zero.
+// backlogEntry is the compact form of an [Entry] whose other fields are all zero.
 type backlogEntry struct {
 	offset, dueMs, arrivedMs int64
-	key                      Key // 0 once it has left the backlog
+	key                      Key // 0 marks the entry as removed
 }
 
 func (b *backlog) expand(c backlogEntry) Entry {
@@ -30,7 +31,8 @@ func (b *backlog) expand(c backlogEntry) Entry {
 	return e
 }
 
-// tryAppend adds an entry that has a key, unless it has changed or is out of order.
+// tryAppend adds an entry that has a key, and reports whether it could. It cannot if the compact
+// form would lose a field, or if the offset is not the highest in the backlog.
 func (b *backlog) tryAppend(e Entry) bool {
 	c := backlogEntry{e.Offset, e.DueMs, e.ArrivedMs, cmp.Or(e.Key, e.Line)}
 	n := len(b.entries)
@@ -41,7 +43,7 @@ func (b *backlog) tryAppend(e Entry) bool {
 	return true
 }
 
-// from returns the part at and above an offset, including the entries that have left.
+// from returns the entries at and above an offset, including those that are marked as removed.
 func (b *backlog) from(offset int64) []backlogEntry {
 	i, _ := slices.BinarySearchFunc(b.entries, offset, func(c backlogEntry, offset int64) int {
 		return cmp.Compare(c.offset, offset)

@@ -9,46 +9,54 @@ import (
 	"narad/env"
 )
 
-// In a fair ledger, a due entry waits in the line of its key (lines.go), and Take serves the keys
-// in turn. Ledger.ready has only the due entries whose keys are unknown, because they come from an
-// ordinary run or are older than the setting. A refill reads their records before anything else.
+// In a fair topic, a key with many messages must not delay the other keys. So a due entry waits in
+// the line of its key, and Take serves the lines round-robin (lines.go). Ledger.ready holds only
+// the due entries whose keys are unknown, because they come from an ordinary run or were made
+// before the topic became fair. The next refill reads their keys from the log, before it reads
+// anything else.
 //
-// A key can get its turn only once the intake has reached its message. So the intake does not wait
-// for consumers, and makes room by spilling the longest line to a keyed run (LIM-04). That is never
-// merged, and is loaded when its line needs it. To a ledger that is not fair it is an ordinary run.
+// A key can get its turn only once the intake has reached its message, which may lie behind a flood
+// of another key's messages. So the intake reads ahead without waiting for consumers. When the
+// lines are full, it makes room by spilling most of the longest line to a keyed run, which holds
+// entries of that key only (LIM-04). A keyed run is loaded when its line needs it, and is never
+// merged, because a merged run has no key. If the topic stops being fair, its keyed runs are
+// treated as ordinary ones.
 //
-// The files store the keys, but no turn and no pacer.
+// The files store the keys, but neither the order of the turns nor the keys' token buckets.
 
 // Keyless is the [Entry.Line] of the messages without a key.
 const Keyless Key = math.MaxUint64
 
-// LineOf returns the [Entry.Line] for a message's key. Two keys with one hash share their turns and
-// their limits.
+// LineOf returns the [Entry.Line] for a message's key. Two keys with the same hash share one line,
+// and so their turns and their limits.
 func LineOf(key []byte) Key { return cmp.Or(KeyOf(key), Keyless) }
 
 // MaxDue is the number of due entries at which the intake of a fair ledger stops, unless it can
 // spill a line.
 const MaxDue = 1 << 17
 
-// lineCost is the memory of a line, in due entries.
+// lineCost is the memory that a line itself takes, measured in due entries.
 const lineCost = 4
 
-// fairBounds are the limits of a fair ledger. The figures are those for MaxDue and an ample share.
+// fairBounds limits the memory and the runs of a fair ledger. The figures in parentheses are the
+// values for MaxDue and a large share.
 type fairBounds struct {
-	due   int // a line without entries counts as one
+	due   int // the most entries in all lines; an empty line counts as one
 	share int // see [Share.Due]
 
-	long int // a line with more entries in memory may be spilled; 256
-	keep int // how many of a key's entries stay in memory after a spill; 64
-	runs int // the most keyed runs; 1,024
-	// 8,192 eligible lines. Beyond that most keys are unique, and reading on would only use memory.
+	long int // a line with more entries in memory may be spilled (256)
+	keep int // how many of a key's entries stay in memory after a spill (64)
+	runs int // the most keyed runs (1,024)
+	// turns is the number of eligible lines at which the intake stops (8,192). With that many, most
+	// keys are unique, and reading further would only use memory.
 	turns int
 }
 
 // fairBoundsFor scales the bounds for [Options.MaxDue] and [Share.Due].
 func fairBoundsFor(due, share int) fairBounds {
 	due, share = max(cmp.Or(due, MaxDue), 32), max(cmp.Or(share, math.MaxInt32), 32)
-	// A power of two, so that the lines are rarely recounted as the share varies.
+	// Round the share down to a power of two. The share varies all the time, and each change of
+	// long makes setBounds recount the lines.
 	room := min(due, 1<<(bits.Len(uint(share))-1))
 	return fairBounds{
 		due: due, share: share,
@@ -57,13 +65,15 @@ func fairBoundsFor(due, share int) fairBounds {
 	}
 }
 
-// maxLong is the length above which a line may always be spilled. The lines of more than
-// MaxDue/maxLong keys can fill the memory without any of them being that long. A lower value would
-// not help more keys, because their small spills would soon use up the keyed runs.
+// maxLong is the highest value of fairBounds.long, so a longer line may always be spilled. More
+// than MaxDue/maxLong keys can fill the memory without any line being that long, and the intake
+// then stops. A lower value would not serve more keys, because their small spills would soon reach
+// the limit on keyed runs.
 const maxLong = 4 * keyedStep
 
-// keyedStep is the most entries that a line loads at once. Each keyed run can have that many in
-// memory, even beyond the bound.
+// keyedStep is the most entries that a line loads from a keyed run at once. A line must be able to
+// load even while the lines are full, so each keyed run can add that many entries beyond the bound
+// (L11).
 const keyedStep = 64
 
 // IsFair reports whether the policy makes keys take turns.
@@ -98,7 +108,8 @@ func (l *Ledger) setFairness(f *Fairness) {
 	}
 }
 
-// dissolveLines makes a fair ledger an ordinary one. The next spill brings it within L6.
+// dissolveLines makes a fair ledger an ordinary one, by moving the entries of all lines to the
+// ready queue. They may exceed the bound of L6 until the next spill.
 func (l *Ledger) dissolveLines() {
 	for _, s := range l.lines.removeIf(func(slot) bool { return true }) {
 		l.ready.push(s)
@@ -122,8 +133,9 @@ func (l *Ledger) makeReady(line Key, s slot) {
 	}
 }
 
-// tryAdmitToLine stores and queues an entry that is new to a fair ledger, if the backlog can hold
-// it.
+// tryAdmitToLine puts a new entry into its line and stores it in the backlog. It returns false, and
+// does nothing, unless the ledger is fair and the entry is due, has a known key and fits the
+// backlog.
 func (l *Ledger) tryAdmitToLine(e Entry) bool {
 	if l.lines == nil || e.Line == 0 || e.DueMs > l.nowMs || !l.backlog.tryAppend(e) {
 		return false
@@ -150,7 +162,7 @@ func (l *Ledger) seizeFromLine(offset int64) bool {
 	return true
 }
 
-// placeOf returns the key for which an offset's lease counts, or 0.
+// placeOf returns the key against whose concurrency limit an offset's lease counts, or 0.
 func (l *Ledger) placeOf(offset int64) Key {
 	if l.lines == nil || !l.open[offset].holdsPlace {
 		return 0
@@ -158,23 +170,25 @@ func (l *Ledger) placeOf(offset int64) Key {
 	return l.open[offset].Line
 }
 
-// vacate frees the place of a lease that has ended. key is what placeOf returned before that.
+// vacate stops counting an ended lease against its key's concurrency limit. key is what placeOf
+// returned while the lease existed.
 func (l *Ledger) vacate(key Key) {
 	if key != 0 {
 		l.lines.leaseEnded(key)
 	}
 }
 
-// Refund follows the Release of an offset that no consumer has got. In a fair ledger its key gets
-// the turn back. Refund several in the reverse order of their takes.
+// Refund is called after the Release of an offset that no consumer has received. In a fair ledger,
+// the offset's key gets back the turn that it used. Several offsets must be refunded in the reverse
+// order of their Takes.
 func (l *Ledger) Refund(offset int64) {
 	if l.lines != nil {
 		l.lines.refund(l.open[offset].Line, offset)
 	}
 }
 
-// dropLinesBelow removes the offsets below oldest from the lines. Their entries must still be in
-// l.open.
+// dropLinesBelow removes the offsets below oldest from the lines, and stops counting their leases.
+// It must be called before their entries are removed from l.open.
 func (l *Ledger) dropLinesBelow(oldest int64) {
 	if l.lines == nil {
 		return
@@ -243,7 +257,7 @@ func (l *Ledger) beginLineSpill() *Spill {
 	return l.spill
 }
 
-// nextFairRefill is NextRefill for a fair ledger, which is always eager.
+// nextFairRefill is NextRefill for a fair ledger, which reads ahead whether or not eager is set.
 func (l *Ledger) nextFairRefill(hw int64) (r Refill, needed bool) {
 	if len(l.ready) > 0 {
 		return Refill{Keys: true, Limit: l.step()}, true
@@ -255,7 +269,7 @@ func (l *Ledger) nextFairRefill(hw int64) (r Refill, needed bool) {
 		return Refill{Run: run.Run, Limit: l.lines.bounds.keep}, true
 	}
 
-	full := l.IsFull() // of delayed entries
+	full := l.IsFull() // the ready queue is empty, so this counts delayed entries
 	eligible := l.lines.turns.Len()
 	if l.roomInLines() <= 0 || eligible >= l.lines.bounds.turns || (full && eligible > 0) {
 		return r, false
@@ -264,7 +278,8 @@ func (l *Ledger) nextFairRefill(hw int64) (r Refill, needed bool) {
 	return r, r.Limit > 0
 }
 
-// Unkeyed returns the offsets whose keys a [Refill] asks for, oldest first.
+// Unkeyed returns the offsets whose keys the caller must read for a [Refill] with Keys set, in the
+// order of their due times.
 func (l *Ledger) Unkeyed(r Refill) (offsets []int64) {
 	slices.SortFunc(l.ready, slot.compare) // a sorted slice is a heap
 	for _, s := range l.ready[:min(r.Limit, len(l.ready))] {
@@ -273,8 +288,8 @@ func (l *Ledger) Unkeyed(r Refill) (offsets []int64) {
 	return offsets
 }
 
-// SetKeys takes the [Entry.Line] of some offsets from Unkeyed, and ignores those that have moved
-// on.
+// SetKeys moves entries into their lines. keys has the [Entry.Line] for offsets that Unkeyed
+// returned. An offset that has left the ready queue since then is ignored.
 func (l *Ledger) SetKeys(keys map[int64]Key) {
 	if l.lines == nil {
 		return
@@ -293,7 +308,8 @@ func (l *Ledger) SetKeys(keys map[int64]Key) {
 	l.traffic += len(keys)
 }
 
-// IsPacing reports whether a key's pacer may not be full at now. A new ledger would not know that.
+// IsPacing reports whether some key's token bucket may not be full at now. The buckets are not
+// stored, so closing the ledger and opening it again would forget the tokens that the key has used.
 func (l *Ledger) IsPacing(now env.Instant) bool {
 	ls := l.lines
 	return ls != nil && ls.Interval > 0 && now < ls.lastTake.Add(ls.Interval+ls.Burst)
@@ -319,8 +335,8 @@ func (l *Ledger) firstDueIn(key Key) (ms int64) {
 	return ms
 }
 
-// linesOverdueMs returns how long the first entry of any line has been due. It leaves out those in
-// the backlog, which knows its own oldest.
+// linesOverdueMs returns the longest time for which the first entry of a line has been due. It
+// skips entries that are stored in the backlog, which backlogOverdueMs covers.
 func (l *Ledger) linesOverdueMs() (ms int64) {
 	for _, ln := range l.lines.byKey { // order-free: a maximum
 		if len(ln.due) == 0 {
@@ -353,8 +369,9 @@ func (ls *lines) waitOf(ln *line) Wait {
 	return WaitToken
 }
 
-// KeysWaitFor returns the limit that holds back the lines, or WaitTurn if one is eligible or all
-// are empty. Of two limits it names the one that ends by itself.
+// KeysWaitFor returns the per-key limit that keeps all lines from being served, or WaitTurn if a
+// line is eligible or all are empty. If some lines wait for their rate and others for their
+// concurrency, it returns WaitToken, because that wait ends without any consumer's help.
 func (l *Ledger) KeysWaitFor() (wait Wait) {
 	if l.inLines() == 0 || l.lines.first() != nil {
 		return WaitTurn
@@ -370,7 +387,7 @@ func (l *Ledger) KeysWaitFor() (wait Wait) {
 // Line describes the due messages of one key.
 type Line struct {
 	First   int64 // the offset of its next message
-	Waiting int64 // those that the intake has reached
+	Waiting int64 // its due messages, as far as the intake has read
 	Leases  int
 	Wait    Wait
 }

@@ -14,17 +14,20 @@ import (
 
 // Fairness holds the settings of a fair topic.
 type Fairness struct {
-	// Concurrency limits the leases of each key, and Interval and Burst their rate. 0 is no limit.
-	// [Keyless] has none.
+	// Concurrency limits how many leases each key has at once. Interval and Burst limit the rate at
+	// which a key gets them. A Concurrency or Interval of 0 means no limit. No limit applies to
+	// [Keyless].
 	Concurrency     int
 	Interval, Burst time.Duration
-	// Weights has the length of some keys' turns, in leases. That of any other is 1.
+	// Weights says how many leases a key gets in one turn. A key that is not listed gets 1.
 	Weights map[Key]int
 }
 
-// lines decides which key of a fair ledger gets the next lease. Each key has a line of its due
-// entries. A line is eligible while it has one and its key is below its limits. The eligible lines
-// take turns: the first gets up to its weight, and then joins again at the back (LIM-03).
+// lines decides which key of a fair ledger gets the next lease, by weighted round-robin. Each key
+// has a line, which is the queue of its due entries. To get a lease, a line needs an entry, a free
+// place under its key's concurrency limit, and a token from its key's token bucket (its pacer). A
+// line that has all three is eligible. The eligible lines take turns: the first gets as many leases
+// as its weight, and then goes to the back (LIM-03).
 //
 //	           an entry, a place and a token
 //	no line ──────► waiting ─────────► in turns ──┐ its turn ends
@@ -32,22 +35,28 @@ type Fairness struct {
 //	   └─────────────┘  └────────────────┘  └─────┘
 //	nothing to remember   one of them is used up
 //
-// It knows only slots. fair.go connects it to the entries and the runs.
+// A line is deleted once it has no entries, no leases and a full token bucket, because a new line
+// would then be no different.
+//
+// This type knows only the due times and offsets of entries. fair.go connects it to the rest of the
+// ledger.
 type lines struct {
 	Fairness
 	bounds fairBounds
 	now    env.Instant
-	// servedSince is when every pacer was empty. A key without a line has used none of its own
-	// since, or has waited until that was full again.
+	// servedSince is when all token buckets were empty, and the bucket of a new line has been
+	// filling since then. That is right for any key without a line: either the key has used no
+	// token, or its last line was kept until the bucket was full again.
 	servedSince env.Instant
 	lastTake    env.Instant
 
 	byKey   map[Key]*line
 	turns   list.List                        // of the eligible lines
-	alarms  minheap.Heap[env.Instant, *line] // valid while the time is the line's alarmAt
-	spilled []*line                          // those that have keyed runs
+	alarms  minheap.Heap[env.Instant, *line] // stale unless the time equals the line's alarmAt
+	spilled []*line                          // the lines that have keyed runs
 
-	// Sums over the lines; see recount.
+	// The number of entries in all lines, of empty lines, and of lines that are longer than
+	// bounds.long; see recount.
 	due, empty, long int
 
 	freed bool // a lease has ended that may have kept its line waiting; see TakePromoted
@@ -66,7 +75,7 @@ type line struct {
 	since env.Instant   // when it joined the turns
 	used  int           // leases in this turn
 
-	// What refund needs to know of the last take.
+	// The state before the line's last take, which refund restores.
 	lastOffset int64
 	lastPacer  pace.Pacer
 	lastSince  env.Instant
@@ -84,7 +93,7 @@ func newLines(f Fairness, b fairBounds, now, servedSince env.Instant) *lines {
 	}
 }
 
-// cost returns the memory of the lines and their entries, in entries.
+// cost returns the memory of the lines and their entries, measured in due entries.
 func (ls *lines) cost() int { return ls.due + lineCost*len(ls.byKey) }
 
 func (ls *lines) setBounds(b fairBounds) {
@@ -141,14 +150,17 @@ func (ls *lines) allowed(ln *line) int {
 
 func (ls *lines) weight(ln *line) int { return max(ls.Weights[ln.key], 1) }
 
-// place puts a line where its state says that it belongs. Every change of a line ends with it.
+// place must be called after every change to a line. It adds the line to the turns or removes it,
+// sets an alarm if the line waits for its token bucket, and deletes a line that is no longer
+// needed.
 func (ls *lines) place(ln *line) {
 	ls.recount(ln)
 	eligible := ls.allowed(ln) > 0
 	if !eligible {
 		ls.endTurn(ln)
 	} else if ln.turn == nil {
-		// Partitions are merged by since. It must rise even if the clock has not, or the first
+		// A consume that may use several partitions picks the one whose first line has the earliest
+		// since. So since must rise with each turn even if the clock has not moved, or the first
 		// partition would win every tie.
 		ln.turn, ln.since, ln.used = ls.turns.PushBack(ln), max(ls.now, ln.since+1), 0
 	}
@@ -194,7 +206,7 @@ func (ls *lines) endTurn(ln *line) {
 	}
 }
 
-// setAlarm has advance place a line no later than at.
+// setAlarm makes advance call place for a line no later than at.
 func (ls *lines) setAlarm(ln *line, at env.Instant) {
 	if at < ln.alarmAt {
 		ln.alarmAt = at
@@ -264,7 +276,7 @@ func (ls *lines) take() (offset int64, ok bool) {
 	return offset, true
 }
 
-// leaseResumed counts a lease from an earlier ledger.
+// leaseResumed counts a lease that was restored from the journal.
 func (ls *lines) leaseResumed(key Key) {
 	ln := ls.of(key)
 	ln.leases++
@@ -278,8 +290,9 @@ func (ls *lines) leaseEnded(key Key) {
 	ls.place(ln)
 }
 
-// refund gives a key the turn back that it has used for an offset, and the token if it has taken
-// no other since. Otherwise a key whose message is always cut from the same batch would starve.
+// refund undoes a take whose message reached no consumer, for example because it did not fit into
+// the response. The key gets its turn back, and also its token unless it has taken another since.
+// Without this, a key whose message is always the one that is left out would starve.
 func (ls *lines) refund(key Key, offset int64) {
 	ln := ls.byKey[key]
 	if ln == nil {
@@ -301,7 +314,8 @@ func (ls *lines) refund(key Key, offset int64) {
 	ln.since = min(ln.since, ln.lastSince)
 }
 
-// maxCounted bounds the work of available. It is plenty for the tokens of other nodes.
+// maxCounted bounds the work of available. The count decides how many waiting consumers of other
+// nodes are told that there is a message, and this many is plenty for that.
 const maxCounted = 256
 
 // available returns how many calls to take would succeed, but may stop counting at maxCounted.
@@ -344,7 +358,8 @@ func (ls *lines) removeIf(matches func(slot) bool) (removed []slot) {
 	return removed
 }
 
-// cutLongest takes all but the first slots out of the longest line, and returns them in order.
+// cutLongest shortens the longest line to its first bounds.keep slots. It returns the line's key
+// and the removed slots, in order.
 func (ls *lines) cutLongest() (Key, []slot) {
 	longest := new(line)
 	for _, ln := range ls.byKey { // order-free: a maximum, with ties broken by key
@@ -384,8 +399,9 @@ func (ls *lines) indexRuns(runs []*openRun) {
 	}
 }
 
-// runToLoad returns a keyed run that has the oldest entry of its line, or nil. A line also loads
-// before it runs empty, which would end its turn early.
+// runToLoad returns a keyed run that must be loaded, or nil. That is a run whose next entry comes
+// before all that its line has in memory, or whose line has at most one entry left. If the line ran
+// empty first, its turn would end early.
 func (ls *lines) runToLoad() *openRun {
 	for _, ln := range ls.spilled {
 		if ln.run != nil && (len(ln.due) <= 1 || ln.run.next().before(ln.due[0])) {

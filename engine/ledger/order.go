@@ -6,18 +6,21 @@ import (
 	"slices"
 )
 
-// In an ordered topic each entry has a key, and the entries of one key take turns (L9). An entry is
-// active while it is queued or leased, and held otherwise. The lowest offset in a key's queue is
-// active. Later ones are only while they are leased; see TakeAfter.
+// An ordered topic delivers the messages of one key in offset order, to one consumer at a time
+// (L9). Each key has a queue of its open offsets. The entry with the lowest offset is active, which
+// means that it is ready, delayed or leased. The later entries are held: Take cannot return them.
+// When the active entry is settled, the next one is promoted to active. A later entry is active
+// only while it is leased together with its predecessor; see TakeAfter.
 //
-// A dying entry leaves its key's queue when its turn comes, so the key never waits for the
-// dead-letter topic, and its entries reach Ledger.dying in their order.
+// An entry that must be dead-lettered leaves its key's queue as soon as it is at the front, before
+// it is forwarded. So a key never waits for the dead-letter topic, and its entries reach
+// Ledger.dying in offset order.
 //
 // The files store a held entry like any other, with its key. They need not say that it is held,
 // because that follows from the offsets and the leases.
 
-// Key stands for the key of a message, or is 0 if the message waits for no other. Two keys with
-// one hash merely take turns.
+// Key is the hash of a message's key, or 0 if the message waits for no other. Two keys with the
+// same hash are treated as one, which costs concurrency but keeps both in order.
 type Key uint64
 
 // KeyOf returns the Key for a message's key. The files store it, so it must not change.
@@ -30,8 +33,9 @@ func KeyOf(key []byte) Key {
 	return Key(max(h.Sum64(), 1))
 }
 
-// MaxOrdered is the number of waiting entries at which the intake of an ordered ledger stops. It
-// bounds how far the ledger looks beyond a stuck key, and its memory: such a ledger does not spill.
+// MaxOrdered is the number of waiting and held entries at which the intake of an ordered ledger
+// stops. Such a ledger never spills, so this bounds its memory. It also bounds how far the ledger
+// can read past the messages of a stuck key to find those of other keys.
 const MaxOrdered = 1 << 17
 
 // order is the part of a ledger that exists once it has had an entry with a key.
@@ -93,7 +97,8 @@ func (l *Ledger) holdNew(e Entry) {
 	}
 }
 
-// restoreOrdered adds stored entries that have keys.
+// restoreOrdered adds the journal's entries that have keys. It resumes their leases, holds all
+// other entries, and then promotes the first entry of each key.
 func (l *Ledger) restoreOrdered(entries []Entry, leases map[int64]Lease) {
 	slices.SortFunc(entries, byOffset)
 	var keys []*keyQueue
@@ -120,8 +125,9 @@ func (l *Ledger) activate(offset int64) Entry {
 	return e
 }
 
-// promote passes the dying entries at the front of a key, and queues its lowest offset if that is
-// held. It is the only way by which a held entry becomes deliverable (O2, O3).
+// promote lets a key continue. It first moves the entries at the front of the key's queue that must
+// die to Ledger.dying. It then queues the first remaining entry, if that is held. Nothing else puts
+// a held entry into the ready or delayed queue (O2 and O3; see ORD-12 and ORD-13).
 func (l *Ledger) promote(k *keyQueue) {
 	for l.IsHeld(k.offsets[0]) && l.mustDie(l.open[k.offsets[0]].Entry) {
 		e := l.activate(k.offsets[0])
@@ -137,8 +143,10 @@ func (l *Ledger) promote(k *keyQueue) {
 	l.order.promoted = true
 }
 
-// awaitsRevival reports whether a key's first entry was dying when the dead-letter topic was
-// removed, and a later one is still leased. Reviving it now would give the key a second worker.
+// awaitsRevival reports whether a key's first entry must stay held. A key continues while its first
+// entry is dying, so a later entry may be leased when the dead-letter topic is removed and the
+// dying entry returns to the front. Delivering that entry before the lease has ended would give the
+// key two workers at once.
 func (l *Ledger) awaitsRevival(k *keyQueue) bool {
 	isActive := func(offset int64) bool { return !l.IsHeld(offset) }
 	return l.open[k.offsets[0]].Dying != 0 && slices.ContainsFunc(k.offsets, isActive)
@@ -150,7 +158,8 @@ func (l *Ledger) mustDie(e Entry) bool {
 	return limit > 0 && (e.Dying != 0 || e.Failures >= limit)
 }
 
-// yield makes an active entry that is not queued wait for its turn, which may come at once.
+// yield makes an active entry held, and ends its lease. The entry must be in no queue. If it is the
+// first of its key, promote queues it again at once.
 func (l *Ledger) yield(e Entry) {
 	l.endLease(e.Offset)
 	l.open[e.Offset] = openEntry{Entry: e, held: true}
@@ -158,7 +167,7 @@ func (l *Ledger) yield(e Entry) {
 	l.promote(l.order.keys[e.Key])
 }
 
-// leave lets a key go on after one of its entries has been settled.
+// leave removes a settled entry from its key's queue, and promotes the next one.
 func (l *Ledger) leave(e Entry) {
 	k := l.order.keys[e.Key]
 	if k == nil || e.Offset < k.offsets[0] {
@@ -176,7 +185,8 @@ func (l *Ledger) unlink(e Entry) bool {
 		delete(l.order.keys, e.Key)
 		return false
 	}
-	// Workers settle a key from its front and operators from its end, so move the shorter side.
+	// Workers settle a key's messages from the front, and operators may delete them from the end.
+	// Moving the shorter side makes both cheap.
 	i, _ := slices.BinarySearch(k.offsets, e.Offset)
 	if i > len(k.offsets)/2 {
 		k.offsets = slices.Delete(k.offsets, i, i+1)
@@ -187,8 +197,9 @@ func (l *Ledger) unlink(e Entry) bool {
 	return true
 }
 
-// dropKeysBelow removes the offsets below oldest from their keys, and returns the keys that go on,
-// by their lowest offset. The entries must still be in memory.
+// dropKeysBelow removes the offsets below oldest from their keys' queues. It returns the queues
+// that have lost some offsets but not all, sorted by their lowest offset, for the caller to
+// promote. It must be called before the entries are removed from memory.
 func (l *Ledger) dropKeysBelow(oldest int64) (rest []*keyQueue) {
 	o := l.order
 	if o == nil {
@@ -217,8 +228,9 @@ func (l *Ledger) IsHeld(offset int64) bool {
 	return l.open[offset].held || (l.order != nil && l.backlog.find(offset) != nil)
 }
 
-// TakePromoted reports whether a held entry has been queued since the last call, or a key of a fair
-// ledger has got a place back. A waiting consumer must then be woken.
+// TakePromoted reports whether a message may have become deliverable since the last call, because a
+// held entry was queued, or because a lease ended that counted against a key's concurrency limit in
+// a fair ledger. The caller must then wake a waiting consumer.
 func (l *Ledger) TakePromoted() bool {
 	if ls := l.lines; ls != nil && ls.freed {
 		ls.freed = false
@@ -231,10 +243,13 @@ func (l *Ledger) TakePromoted() bool {
 	return true
 }
 
-// TakeAfter is like Take, for the next open message of a leased offset's key. It returns false
-// unless that is held and could be delivered now. The caller must hand both to one consumer, in
-// order. As in SQS, the later lease does not hold back the earlier message if that fails. The two
-// would otherwise return together each time, and use up their deliveries together.
+// TakeAfter is like Take, but takes the message that follows a leased offset in its key's queue. It
+// returns false unless that message is held and could be delivered now. The caller must hand both
+// messages to the same consumer, in order.
+//
+// As in SQS, if the earlier message fails, it can be delivered again while the later one is still
+// leased. Otherwise the two would always be delivered together, and the later one would use up its
+// deliveries along with the one that fails.
 func (l *Ledger) TakeAfter(leased int64) (offset int64, ok bool) {
 	key := l.open[leased].Key
 	if key == 0 {
@@ -261,7 +276,7 @@ func (l *Ledger) TakeAfter(leased int64) (offset int64, ok bool) {
 // Blocker is the first open message of a key that has others behind it.
 type Blocker struct {
 	Offset   int64
-	Behind   int // those that the intake has reached
+	Behind   int // the later messages of its key, as far as the intake has read
 	Failures int
 }
 
