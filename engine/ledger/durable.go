@@ -10,18 +10,19 @@ import (
 	"narad/internal/invariant"
 )
 
-// In a topic with durable leases, the caller tells the ledger about each lease that it hands out.
-// The journal then stores it next to its entry, and [New] resumes it. A consumer may also settle or
-// hide a message whose lease has lapsed, so an entry can be taken from wherever it waits.
+// A lease normally lives only in memory, and a crash ends it. In a topic with durable leases, the
+// caller reports each lease to [Ledger.Hold]. The journal then stores the lease next to its entry,
+// and [New] resumes it. In such a topic a consumer may also ack or hide a message after its lease
+// has expired, so [Ledger.Seize] can take an entry out of whichever queue it waits in.
 //
-// In any other topic, leases are stored only while the partition changes hands: from
-// [Ledger.SaveLeases] until [Ledger.ForgetSaved].
+// Any other topic stores leases only across a graceful stop or a change of the partition's owner:
+// from [Ledger.SaveLeases] until [Ledger.ForgetSaved].
 
 // Lease is the stored form of a lease.
 type Lease struct {
 	Nonce        inflight.Nonce
 	UntilMs      int64 // on the ledger's clock
-	VisibilityMs int64 // its length; older releases wrote 0 if it was adopted
+	VisibilityMs int64 // its length; 0 marks an adopted lease in an older release's journal
 	Confirmed    bool  // see [Ledger.Confirm]
 }
 
@@ -56,10 +57,13 @@ func (l *Ledger) untilMs(expiry env.Instant) int64 {
 	return l.openedMs + (expiry.Sub(l.opened) + time.Millisecond - 1).Milliseconds()
 }
 
-// SaveLeases is for a partition that stops accepting acks. It adds the leases of remote consumers
-// to the ledger's state, for whoever opens it next. Consumers are not to blame for what expires
-// meanwhile, so it also undoes Confirm. The ledger does not know who holds the leases that it has
-// adopted, so the caller says whether they are remote.
+// SaveLeases is called when a partition stops accepting acks, before it closes or moves. It adds
+// the leases of remote consumers to the stored state, so that the next ledger resumes them and
+// their jobs can finish. A lease may expire while its ack is refused, which is not the consumer's
+// fault, so SaveLeases also undoes Confirm.
+//
+// The ledger does not know who holds the leases that it has adopted, so the caller says whether
+// those consumers are remote.
 func (l *Ledger) SaveLeases(table *inflight.Table, adoptedAreRemote bool) {
 	for offset, e := range l.open { // order-free: each entry is updated on its own
 		if !e.offered && !e.adopted {
@@ -78,8 +82,8 @@ func (l *Ledger) SaveLeases(table *inflight.Table, adoptedAreRemote bool) {
 	}
 }
 
-// ForgetSaved takes the leases that are not durable out of the ledger's state again, so that their
-// acks need no save. They stay live.
+// ForgetSaved removes the leases that SaveLeases added from the stored state, so that their acks
+// need not wait for the journal. The leases themselves stay valid.
 func (l *Ledger) ForgetSaved() {
 	for offset := range l.leases { // order-free: touched is sorted before its use
 		if l.isSaved(offset) {
@@ -107,7 +111,8 @@ func (l *Ledger) endLease(offset int64) {
 	}
 }
 
-// dropLease is endLease for a caller that touches the entry. It reports whether there was a lease.
+// dropLease is like endLease, but leaves it to the caller to include the entry in the next batch.
+// It reports whether there was a stored lease.
 func (l *Ledger) dropLease(offset int64) bool {
 	_, durable := l.leases[offset]
 	if durable {
@@ -124,17 +129,18 @@ func (l *Ledger) noteLeaseChange(offset int64) {
 	}
 }
 
-// TakeLeaseChanged reports whether a lease that may be in the journal has ended or has a new expiry
-// since the last call. A crash would bring it back as it was, until the next batch is durable.
+// TakeLeaseChanged reports whether a durable lease that may be in the journal has ended or has got
+// a new expiry since the last call. Until the next batch is durable, a crash would restore the
+// lease as it was. So the caller must save that batch before it answers the consumer.
 func (l *Ledger) TakeLeaseChanged() bool {
 	changed := l.leaseChanged
 	l.leaseChanged = false
 	return changed
 }
 
-// resume adds a stored entry with its lease, or returns false if that has ended. A lease that ran
-// out while the ledger was closed is no failure, because its consumer had nowhere to send the ack
-// (RTY-08).
+// resume adds an entry from the journal as leased. If the lease has ended, it adds nothing and
+// returns false. A lease that ran out while the ledger was closed is not a failure, because its
+// consumer had nowhere to send the ack (RTY-08).
 func (l *Ledger) resume(e Entry, lease Lease) bool {
 	if lease.UntilMs <= l.nowMs || e.Dying != 0 {
 		l.touch(e.Offset)
@@ -159,8 +165,8 @@ func (l *Ledger) resume(e Entry, lease Lease) bool {
 	return true
 }
 
-// Leases returns the stored leases in offset order. Those of a new ledger count as taken, so the
-// caller must pass them to [inflight.Table.Resume].
+// Leases returns the stored leases in offset order. A new ledger treats their entries as leased, so
+// after New the caller must pass each of them to [inflight.Table.Resume].
 func (l *Ledger) Leases() (leases []inflight.Lease) {
 	if len(l.leases) == 0 {
 		return nil
@@ -173,8 +179,8 @@ func (l *Ledger) Leases() (leases []inflight.Lease) {
 	return leases
 }
 
-// Seize is like Take for a given offset, whether it is due, delayed, dying or held. It returns
-// false if the offset is leased, settled or not in memory, or is part of the pending spill.
+// Seize is like Take for a given offset, whether its entry is due, delayed, dying or held. It
+// returns false if the offset is leased, settled or not in memory, or is part of the pending spill.
 func (l *Ledger) Seize(offset int64) bool {
 	e, inMemory := l.open[offset]
 	switch {
@@ -202,8 +208,8 @@ func (l *Ledger) Seize(offset int64) bool {
 // IsDying reports whether an offset waits for the dead-letter topic.
 func (l *Ledger) IsDying(offset int64) bool { return l.open[offset].Dying != 0 }
 
-// Hide makes a seized offset due after pause, however long it had left to wait. That is no failure:
-// the end of its last lease has been counted.
+// Hide makes a seized offset due after the given time, however long it had left to wait. It counts
+// no failure, because the message's last lease was accounted for when it ended.
 func (l *Ledger) Hide(offset int64, pause time.Duration) {
 	e := l.open[offset]
 	e.DueMs = min(e.DueMs, l.nowMs)
@@ -225,8 +231,9 @@ func (l *Ledger) Hidden() (n int64) {
 // Mark returns the first offset that the intake has not reached.
 func (l *Ledger) Mark() int64 { return l.mark }
 
-// RefillTo returns the next refill on the way to an offset at or above the mark, whether or not
-// consumers need it. ok is false if the ledger has no room for it (L6).
+// RefillTo is for a caller that needs the entry of an offset at or above the mark. It returns the
+// next refill that moves the intake towards that offset, whether or not consumers need one. ok is
+// false if the ledger has no room for it (L6).
 func (l *Ledger) RefillTo(offset int64) (r Refill, ok bool) {
 	r = Refill{From: l.mark, Limit: int(min(int64(l.step()), offset+1-l.mark))}
 	hasRoom := l.waiting()+l.held()+r.Limit <= l.maxWaiting() && l.roomInLines() > 0
@@ -243,9 +250,12 @@ func (l *Ledger) RunsOver(from, end int64) (runs []Run) {
 	return runs
 }
 
-// BeginRecall is like BeginSpill, for a spill that rewrites a run without some sorted offsets,
-// whose entries [Ledger.EndSpill] then puts into memory. It returns nil if the ledger no longer has
-// the run. No other spill may be pending.
+// BeginRecall brings the entries of some offsets from a run back into memory. A run is immutable
+// and is loaded only in order, so this takes a spill that rewrites the run without those entries.
+// [Ledger.EndSpill] then adds them to the memory.
+//
+// offsets must be sorted, and no other spill may be pending. BeginRecall returns nil if the ledger
+// no longer has the run.
 func (l *Ledger) BeginRecall(runID uint64, offsets ...int64) *Spill {
 	invariant.Check(l.spill == nil, "ledger: one spill is pending at a time")
 	i := slices.IndexFunc(l.runs, func(r *openRun) bool { return r.ID == runID })

@@ -11,10 +11,14 @@ import (
 	"narad/env/vfs"
 )
 
-// The end file tells damage from a torn write: no crash can affect the bytes that it covers (L7).
-// Like the bounds of a log, it is overwritten after each sync and never synced itself. One that is
-// missing, torn or stale proves nothing, and is not an error. A stale one is recognized by
-// its checkpoint's checksum, which covers the time: journals are written at most once per tick.
+// A bad batch at the end of the journal may be a write that a power loss has torn, which is
+// harmless, or damage to data that had been synced, which is not. The end file tells the two apart.
+// It records how many bytes of the journal have been synced, and no crash can affect those (L7).
+//
+// Like a log's bounds file, the end file is overwritten after each sync of the journal, and is
+// never synced itself. So it may be missing, torn, or left over from an earlier journal. It then
+// proves nothing, which is not an error. A leftover is recognized by the checksum of its journal's
+// checkpoint, which covers the whole state and the time in milliseconds.
 //
 //	offset size  little-endian
 //	     0    4  magic "NLDE"
@@ -90,8 +94,9 @@ func (e End) encode() []byte {
 	return le.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// Sync makes the journal in dir durable up to e, a result of [Journal.End]. It may run concurrently
-// with [Journal.Append], but not with [Journal.Checkpoint], which must follow a failure (L4).
+// Sync makes the journal in dir durable up to e, a result of [Journal.End], and then records e in
+// the end file. It may run concurrently with [Journal.Append], but not with [Journal.Checkpoint].
+// If it fails, the next write must be a checkpoint (L4).
 func (e End) Sync(dir Opener) error {
 	f, err := dir.Open(JournalName)
 	if err != nil {
@@ -105,7 +110,8 @@ func (e End) Sync(dir Opener) error {
 	return nil
 }
 
-// Decode is like the function [Decode], for a journal that was durable up to e.
+// Decode is like the function [Decode], for a journal that was durable up to e. A journal whose
+// intact part ends before e is damaged.
 func (e End) Decode(identity uint64, b []byte) (State, Report, error) {
 	s, report, err := Decode(identity, b)
 	report.End = e
@@ -126,7 +132,8 @@ func (e End) Decode(identity uint64, b []byte) (State, Report, error) {
 }
 
 // ReadPrefix returns the state that the journal in dir had at e. It may run while the journal is
-// written. Errors are I/O errors or a [*DamageError], also if a checkpoint has replaced it.
+// being written. It returns an I/O error or a [*DamageError], the latter also if a checkpoint has
+// replaced the journal since e.
 func (e End) ReadPrefix(dir vfs.Dir, identity uint64) (State, error) {
 	b, err := vfs.ReadFile(dir, JournalName, maxJournal)
 	if err != nil {

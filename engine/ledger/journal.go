@@ -38,8 +38,10 @@ import (
 //	    that has had a durable lease: -1 minus offset, wall clock minus first receive, nonce or 0;
 //	         after a nonce: expiry minus clock, visibility, 1 if confirmed or else 0
 //
-// The checkpoint is synced before the file gets its name, so a bad one is corruption. A bad batch
-// ends the journal (L2) if a power loss may have torn it, which the end file decides; see end.go.
+// The checkpoint is synced before the file gets its name, so a bad checkpoint is always damage. A
+// later batch may have been torn by a power loss. If the end file shows that a bad batch had been
+// synced, it is damage too; see end.go. Otherwise recovery drops it with all that follows, which
+// leaves a state that the ledger once had (L2).
 const (
 	// JournalName is the journal's name in a partition's directory.
 	JournalName = "ledger"
@@ -285,7 +287,8 @@ func (r *replay) applySettled() {
 	}
 }
 
-// forget drops what the trailing records of earlier batches said about an offset.
+// forget drops the error text, the lease and the time of the first receive that earlier batches
+// stored for an offset.
 func (r *replay) forget(offset int64) {
 	delete(r.Errors, offset)
 	delete(r.Leases, offset)
@@ -319,7 +322,8 @@ func (r *replay) applyError(offset int64) {
 	r.body = r.body[size:]
 }
 
-// put adds or replaces an entry. The batch has its error text and lease, if they still apply.
+// put adds or replaces an entry. It drops the entry's old error text and lease, because the batch
+// repeats them if they still apply.
 func (r *replay) put(e Entry) {
 	r.forget(e.Offset)
 	n := len(r.Entries)
@@ -434,8 +438,9 @@ func Read(dir vfs.Dir, identity uint64) (State, Report, error) {
 	return end.Decode(identity, b)
 }
 
-// readJournal returns the contents of the journal in dir. Unless they are intact it reads them
-// twice, because one bad read would pass for damage, or for a torn tail and lose synced batches.
+// readJournal returns the contents of the journal in dir. If they are not intact, it reads the file
+// again and returns the better result. One faulty read would otherwise be taken for damage, or for
+// a torn write, in which case recovery would drop batches that had been synced.
 func readJournal(dir vfs.Dir) ([]byte, error) {
 	first, err := vfs.ReadFile(dir, JournalName, maxJournal)
 	if err != nil {
@@ -472,7 +477,7 @@ func intactSize(b []byte) int {
 // is ready for a checkpoint. It is not safe for concurrent use.
 type Journal struct {
 	Identity  uint64
-	MinGrowth int // replaces the constant of that name, unless 0
+	MinGrowth int // overrides the constant [MinGrowth], unless 0
 
 	end   End    // zero if nothing may be appended (L4)
 	limit int64  // the size at which a checkpoint is due
@@ -496,8 +501,8 @@ func (j *Journal) IsLong() bool { return j.end.Size > j.limit }
 // End returns the end of what has been written. CanAppend must be true.
 func (j *Journal) End() End { return j.end }
 
-// Checkpoint durably replaces the journal with s, whose runs must be durable. The caller must hold
-// the directory's naming lock.
+// Checkpoint durably replaces the journal with s, whose runs must be durable (L3). The caller must
+// hold the naming lock, which serializes all changes to the entries of the partition's directory.
 func (j *Journal) Checkpoint(dir vfs.Dir, s State) error {
 	b := Encode(j.Identity, s)
 	j.end = End{} // until the write has succeeded (L4)
@@ -514,7 +519,7 @@ func (j *Journal) Checkpoint(dir vfs.Dir, s State) error {
 // replaceJournal durably replaces the journal with b, and records its end.
 func replaceJournal(dir vfs.Dir, b []byte, end End) error {
 	if err := vfs.ReplaceFile(dir, JournalName, b); err != nil {
-		dir.Remove(JournalName + ".tmp") // on a full disk, consumer.ahead needs its space
+		dir.Remove(JournalName + ".tmp") // if the disk is full, consumer.ahead needs this space
 		return err
 	}
 	end.write(func(name string) (vfs.File, error) {

@@ -10,20 +10,26 @@ import (
 	"narad/env/vfs"
 )
 
-// The journal of a replicated partition travels as bytes. The leader's [Chain] encodes them, and
-// the [Mirror] of every replica, the leader's included, puts them together and writes the file. A
-// journal that is too long for one message arrives in chunks, as if it were a run.
+// All replicas of a partition keep the same journal, byte for byte. The leader encodes each
+// checkpoint and batch with a [Chain], and replicates the bytes through the partition's Raft log.
+// Every replica, including the leader, applies them to its [Mirror], which assembles the journal in
+// memory and writes the file.
+//
+// A journal that is too large for one Raft entry is sent in chunks, the way that a run is. The
+// replica stores the chunks in a run file, and then calls [Mirror.ResetFromRun].
 
-// minChainGrowth replaces MinGrowth for a chain, because mirrors keep all of it in memory.
+// minChainGrowth takes the place of MinGrowth for a Chain. It is lower, because each Mirror keeps
+// the whole journal in memory.
 const minChainGrowth = 64 << 10
 
-// Position is where a batch belongs.
+// Position identifies a journal, and the place in it where a batch belongs.
 type Position struct {
 	Checkpoint uint32 // as in [End]
 	At         int64  // in bytes
 }
 
-// Chain encodes a journal piece by piece. The zero value needs a checkpoint.
+// Chain encodes a journal one checkpoint or batch at a time, and writes no file. The zero value
+// needs a checkpoint first.
 type Chain struct {
 	next  Position
 	limit int64
@@ -83,8 +89,8 @@ func (m *Mirror) Load(dir vfs.Dir) error {
 	if err != nil {
 		return err
 	}
-	// The end is recorded after each sync. Whatever it does not cover, an earlier process may have
-	// left in the page cache (L4).
+	// The end file is written after each sync. An earlier process may have left any bytes beyond
+	// that end in the page cache only, so the next Save must then replace the file (L4).
 	m.unsaved = torn || m.end() != end
 	return nil
 }
@@ -99,8 +105,8 @@ func (m *Mirror) Reset(b []byte) error {
 	return err
 }
 
-// RunID returns the ID under which a journal travels as a run: its checkpoint's checksum and its
-// size.
+// RunID returns the run ID under which a journal is sent in chunks. It consists of the checksum of
+// the journal's checkpoint, and the journal's size.
 func RunID(journal []byte) uint64 { return uint64(checkpointSum(journal))<<32 | uint64(len(journal)) }
 
 // Prefix returns the start of the journal that has the given [RunID], or nil if there is none. The
@@ -115,8 +121,10 @@ func (m *Mirror) Prefix(id uint64) []byte {
 
 // ResetFromRun replaces the journal with the one that [WriteChunk] has stored under a [RunID].
 //
-// If that lacks its first chunk, nothing changes. Chunks are durable, and are removed only once the
-// journal or a later one has been saved. So this is a replay that began among them.
+// If that file is missing or lacks its first chunk, ResetFromRun does nothing. Chunks are durable,
+// and are removed only after this journal or a later one has been saved. So a missing chunk means
+// that the journal was saved before a restart, and that the replay of the Raft log began after that
+// chunk.
 func (m *Mirror) ResetFromRun(dir vfs.Dir, id uint64) error {
 	name := Run{ID: id}.Name()
 	b, err := vfs.ReadFile(dir, name, maxJournal)
@@ -154,9 +162,10 @@ func (m *Mirror) reset(end End, b []byte) (torn bool, err error) {
 	return report.Torn > 0, nil
 }
 
-// Append adds a batch at its position. It ignores one that the journal has already, and one of
-// another journal, which can only be an earlier one that is being replayed. If something is missing
-// before the batch, it returns a [*DamageError].
+// Append adds a batch at its position. After a restart, the Raft log may replay batches that were
+// saved before. So Append ignores a batch that the journal already has, and a batch of another
+// journal, which can only be an earlier one. If bytes are missing before the batch, it returns a
+// [*DamageError].
 func (m *Mirror) Append(at Position, batch []byte) error {
 	size := int64(len(m.data))
 	if size == 0 {
@@ -184,8 +193,9 @@ func (m *Mirror) Bytes() []byte { return m.data }
 // Mark returns the mark of the last batch.
 func (m *Mirror) Mark() int64 { return m.mark }
 
-// ClockMs returns the ledger's clock in the last batch, or 0. Each ledger resumes its predecessor's
-// clock, so that orders the states of a journal across checkpoints and leaders.
+// ClockMs returns the ledger's clock in the last batch, or 0. Each ledger resumes the clock of its
+// predecessor, so the clock shows which of two states is newer, even across checkpoints and changes
+// of leader.
 func (m *Mirror) ClockMs() int64 { return m.clockMs }
 
 // Runs returns the runs that the journal names. The caller must not modify them.
@@ -223,7 +233,8 @@ func WriteChunk(dir vfs.Dir, id uint64, at int64, data []byte) error {
 		return err
 	}
 	defer f.Close()
-	// The name comes first, so that a file that is found again has a durable one.
+	// Sync the directory before writing. A later call that finds the file can then rely on its name
+	// being durable.
 	if created || at == 0 {
 		if err := dir.Sync(); err != nil {
 			if created {

@@ -20,9 +20,10 @@ func Verify(dir vfs.Dir, identity uint64) (Report, error) {
 	return report, nil
 }
 
-// Quarantine durably renames the journal in dir and then its runs, replacing any files from an
-// earlier quarantine. The journal goes first, so a crash leaves either the whole ledger or runs
-// that are garbage. No engine may be using dir.
+// Quarantine takes a damaged ledger out of use. It durably renames the journal in dir and then its
+// runs, replacing any files from an earlier quarantine. The journal is renamed first, so a crash
+// leaves either the whole ledger, or only runs that no journal refers to. No engine may be using
+// dir.
 func Quarantine(dir vfs.Dir) error {
 	files, err := dir.List()
 	if err != nil {

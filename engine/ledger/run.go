@@ -28,8 +28,8 @@ import (
 //	    27    1  format, 1; plus 128 if a lease has expired
 //	    28    4  CRC-32C of bytes 0 to 27, seeded with the run's ID and the entry's index
 //
-// An entry with a first receive has format 2. Its first 24 bytes are four signed values of 6 bytes:
-// offset, due, arrived and first receive.
+// An entry whose [Entry.FirstMs] is set has format 2. Its first 24 bytes are four signed values of
+// 6 bytes each: offset, due, arrived and first receive.
 const (
 	runEntrySize   = 32
 	runFormat      = 1
@@ -45,11 +45,13 @@ type Run struct {
 	ID     uint64 // random, so that a name never stands for two different contents
 	Count  int64  // entries in the file
 	Cursor int64  // entries that have been loaded
-	// The offsets that count are in [Low, High). The file may have higher ones; see [State.Cut].
+	// The run's valid entries have offsets in [Low, High). The file may also have higher offsets,
+	// which are ignored; see [State.Cut].
 	Low, High int64
 	// NextMs and LastMs are the due times of the entry at the cursor and of the last one.
 	NextMs, LastMs int64
-	// Key is the [Entry.Line] of all its entries, or 0. Only the journal stores it.
+	// Key is the [Entry.Line] of all entries in a keyed run, and 0 for an ordinary run. It is
+	// stored in the journal, and not in the run file.
 	Key Key
 }
 
@@ -193,7 +195,7 @@ func newReaders(inMemory []Entry, runs []Run) []runReader {
 	return readers
 }
 
-// head returns the place of the next entry, which must be available.
+// head returns the slot of the next entry, which fill must have made available.
 func (r *runReader) head() slot { return slot{r.entries[0].DueMs, r.entries[0].Offset} }
 
 // fill makes the next entry available in entries, unless the run has ended.
@@ -241,8 +243,8 @@ func VerifyRuns(dir vfs.Dir, runs ...Run) error {
 	return nil
 }
 
-// VerifyChunk checks the entries that are left in r among b, which is read from the file at the
-// start of an entry. Any error is a [*DamageError].
+// VerifyChunk checks b, a part of r's file that begins at byte at, which must be the start of an
+// entry. It skips the entries before r's cursor. Any error is a [*DamageError].
 func (r Run) VerifyChunk(at int64, b []byte) error {
 	loaded := min(max(r.Cursor*runEntrySize-at, 0), int64(len(b)))
 	r.Cursor = (at + loaded) / runEntrySize
@@ -253,8 +255,9 @@ func (r Run) VerifyChunk(at int64, b []byte) error {
 // RunScanner picks a few entries out of long runs. The zero value is ready for use.
 type RunScanner struct{ buf []byte }
 
-// Scan calls visit for the entries that are left in r and have an offset in [from, end). It does
-// not verify the others, so damage can hide one. Errors are as for [ReadRun].
+// Scan calls visit for the entries that are left in r and have an offset in [from, end). It
+// verifies the checksums of only those entries, so it can miss one whose offset is damaged. Errors
+// are as for [ReadRun].
 func (s *RunScanner) Scan(dir vfs.Dir, r Run, from, end int64, visit func(Entry)) error {
 	end = min(end, r.High)
 	for r.Cursor < r.Count {
@@ -292,8 +295,9 @@ func (r Run) Find(dir vfs.Dir, offsets []int64) (found []int64, _ error) {
 	return found, nil
 }
 
-// WriteRun durably writes the run that s describes (L3). It holds naming only while it changes the
-// directory. After an error it tries to remove the file.
+// WriteRun durably writes the run that s describes (L3). naming is the lock that serializes changes
+// to the directory's entries, and WriteRun holds it only while it creates or removes the file.
+// After an error it tries to remove the file.
 func WriteRun(dir vfs.Dir, naming sync.Locker, s *Spill) (_ Run, err error) {
 	run := Run{ID: s.ID, Key: s.key}
 	defer func() {
@@ -360,8 +364,9 @@ func (s *Spill) merge(dir vfs.Dir, put func(Entry)) error {
 	}
 }
 
-// RemoveRuns removes the run files in dir for which keep returns false. It syncs nothing, because a
-// file that reappears is garbage again. The caller must hold the directory's naming lock.
+// RemoveRuns removes the run files in dir for which keep returns false. It does not sync the
+// directory: a file that reappears after a power loss is still garbage, and is removed again. The
+// caller must hold the directory's naming lock.
 func RemoveRuns(dir vfs.Dir, keep func(id uint64) bool) error {
 	files, err := dir.List()
 	for _, f := range files {
