@@ -10,13 +10,15 @@ import (
 	"narad/internal/record"
 )
 
-// Dedup remembers the recent originals of one log: the idempotent records that are not duplicates.
-// Each record stores its verdict, so a Dedup is never persisted: it is rebuilt from the log. The
-// zero value is empty. It is not safe for concurrent use.
+// Dedup detects a message that was produced again with the same ID. It remembers the recent
+// originals of one log, which are the idempotent records that were not themselves duplicates. Each
+// record stores whether it is a duplicate, so a Dedup is never persisted, and is rebuilt from the
+// log. The zero value is empty. It is not safe for concurrent use.
 //
-// It is a chained hash table over a ring, which takes half the memory of a map and a queue: 56
-// bytes for each original, their number rounded up to a power of two. A chain leads from
-// newer sightings to older ones, so forgetting the oldest needs no unlinking.
+// It is a chained hash table whose items, called sightings, are stored in a ring buffer in offset
+// order. That takes half the memory of a map and a queue: 56 bytes for each original, with their
+// number rounded up to a power of two. A chain leads from newer sightings to older ones, so
+// forgetting the oldest needs no unlinking.
 type Dedup struct {
 	// Seed keeps a producer from choosing IDs that share a chain. It does not affect any result,
 	// and must not change after the first Add.
@@ -31,8 +33,9 @@ type Dedup struct {
 	heads       []int64    // for each chain, the sequence number of its newest sighting
 	first, next int64
 
-	// The records from committed on may yet be truncated. displaced holds the earlier ones that
-	// they have pushed out of a full ring, oldest first, so that Truncate can bring those back.
+	// The records at and above the offset committed belong to a commit that may still fail.
+	// displaced holds the earlier records that they have pushed out of a full ring, oldest first,
+	// so that Truncate can restore those.
 	committed int64
 	displaced []Sighting
 }
@@ -75,8 +78,9 @@ func (d *Dedup) Forget(below int64) (sentMs int64, forgot bool) {
 	return sentMs, forgot
 }
 
-// Truncate drops the records at and above an offset, whose commit has failed, and restores those
-// that they displaced. It must be called before each commit, with the end of the log.
+// Truncate must be called before each commit, with the end of the log. Any records at and above
+// that offset belong to a commit that has failed. Truncate drops them, and restores the records
+// that they displaced.
 func (d *Dedup) Truncate(end int64) {
 	next := d.next
 	for d.first < d.next && d.at(d.next-1).Offset >= end {
@@ -115,11 +119,13 @@ func (d *Dedup) Add(s Sighting) {
 	invariant.Check(fits, "ledger: a Dedup stays within its limit")
 }
 
-// Free makes the record at an offset the original of no later one. Truncate does not undo that.
+// Free is called when the record at an offset has been deleted. A later record with the same ID is
+// then no longer a duplicate of it. Truncate does not undo that.
 func (d *Dedup) Free(offset int64) {
 	i := sort.Search(int(d.next-d.first), func(i int) bool { return d.at(d.first+int64(i)).Offset >= offset })
 	if seq := d.first + int64(i); seq < d.next && d.at(seq).Offset == offset {
-		// The second half of the hash keeps the sighting in its chain. A flag would take 8 bytes.
+		// Clearing the first half of the hash prevents any match. The second half selects the
+		// chain, so the sighting stays linked. A separate flag would add 8 bytes to every sighting.
 		clear(d.at(seq).Hash[:8])
 	}
 }

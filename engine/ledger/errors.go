@@ -1,7 +1,8 @@
 package ledger
 
-// setError replaces the text of an entry's last failure. A dying entry always keeps its text, for
-// the dead letter. Only a few others have theirs in the journal, and more in memory alone (L8).
+// setError replaces the text of an entry's last failure. A dying entry always keeps its text in the
+// journal, because the dead letter needs it. Other entries do so only while there are few texts.
+// Beyond that their texts are kept in memory only, as far as there is room (L8).
 func (l *Ledger) setError(e Entry, text string) {
 	l.dropError(e.Offset)
 	switch {
@@ -26,7 +27,8 @@ func (l *Ledger) LastError(offset int64) string {
 	return l.errors[offset]
 }
 
-// sharedErrors holds each of its texts once. An outage fails many messages, but in a few ways.
+// sharedErrors holds the error texts that are not journaled. It stores each distinct text once,
+// because an outage fails many messages with only a few different texts.
 type sharedErrors struct {
 	byOffset map[int64]*sharedText
 	byText   map[string]*sharedText
@@ -37,8 +39,9 @@ type sharedText struct {
 	users int
 }
 
-// set gives a text to an offset that has none, if a ledger of that capacity has room. A new text
-// has room of its own, so that a rare error shows amid a common one.
+// set gives a text to an offset that has none, if a ledger of the given capacity has room. The
+// limit on offsets does not apply to a text that is new, so that a rare error is still visible
+// while a common one has used up that limit.
 func (s *sharedErrors) set(offset int64, text string, capacity int) {
 	t := s.byText[text]
 	if t == nil && len(s.byText) >= capacity/8 || t != nil && len(s.byOffset) >= 4*capacity {

@@ -8,8 +8,8 @@ import (
 	"narad/internal/record"
 )
 
-// A ledger's entries come from files, which may have been copied from a peer. The assertions about
-// them are therefore never on in production.
+// A ledger's entries come from files, which may have been copied from another node. A bad file must
+// not crash the process, so the assertions about entries are never enabled in production.
 
 // Taken implements [inflight.Ledger]. It takes time linear in the pending spill.
 func (l *Ledger) Taken() int {
@@ -30,7 +30,7 @@ func (l *Ledger) verifyOpen(offset int64) {
 	invariant.Check(open, "ledger: a leased offset has an entry (L1)")
 }
 
-// auditSize returns the cost of verify. An entry takes several map lookups.
+// auditSize estimates the cost of verify, which makes several map lookups for each entry.
 func (l *Ledger) auditSize() int { return 4*l.InMemory() + len(l.errors) + len(l.runs) }
 
 // verify asserts the invariants in the package comment that concern memory.

@@ -8,7 +8,9 @@ import (
 	"narad/internal/record"
 )
 
-// An operator can list the entries, and act on any of them once [Ledger.Seize] has taken it.
+// This file supports an operator who lists a partition's open messages, or names one to act on. The
+// caller first takes the message's entry out of its queue with [Ledger.Seize], and then settles,
+// expedites or rejects it.
 
 // NowMs returns the ledger's clock as of the last Advance.
 func (l *Ledger) NowMs() int64 { return l.nowMs }
@@ -36,7 +38,8 @@ func (l *Ledger) Has(offset int64) bool {
 	return open || l.backlog.find(offset) != nil
 }
 
-// HasKey reports whether a new message with the given key would be held.
+// HasKey reports whether a key of an ordered ledger has an open message that is not dying, so that
+// a new message with that key would be held.
 func (l *Ledger) HasKey(key Key) bool { return l.order != nil && l.order.keys[key] != nil }
 
 // IsBehind reports whether an entry in memory is held, or is leased along with an earlier one of
@@ -46,7 +49,7 @@ func (l *Ledger) IsBehind(offset int64) bool {
 	return l.IsHeld(offset) || (l.HasKey(key) && l.order.keys[key].offsets[0] < offset)
 }
 
-// IsDelayed reports whether an entry in memory waits for a delay or a pause.
+// IsDelayed reports whether an entry in memory waits for a delay or a backoff to end.
 func (l *Ledger) IsDelayed(offset int64) bool { return l.open[offset].DueMs > l.nowMs }
 
 // HasDeadLetters reports whether the policy lets messages die.
@@ -58,16 +61,17 @@ func (l *Ledger) IsFar(offset int64) bool {
 	return offset >= l.mark && offset-l.mark >= int64(room)
 }
 
-// Inherit has the intake pass an offset at or above the mark, which the caller adds to
-// consumer.ahead.
+// Inherit marks an offset at or above the mark as settled, so that the intake will make no entry
+// for it. The journal cannot store that, so the caller must add the offset to consumer.ahead.
 func (l *Ledger) Inherit(offset int64) {
 	passed, _ := slices.BinarySearch(l.inherited, l.low)
 	i, _ := slices.BinarySearch(l.inherited, offset)
 	l.inherited = slices.Insert(l.inherited, i, offset)[passed:]
 }
 
-// Expedite makes a seized offset due ahead of all that were not expedited, or in a fair ledger
-// ahead of those of its key. hw is the log's high watermark.
+// Expedite makes a seized offset due before all messages that were not expedited, or in a fair
+// ledger before those of its key. It does so by giving the entry a due time just before the
+// earliest one in memory, in the runs and in the unread log. hw is the log's high watermark.
 func (l *Ledger) Expedite(offset, hw int64) {
 	firstMs := l.nowMs
 	next, _ := l.Next()
@@ -80,11 +84,13 @@ func (l *Ledger) Expedite(offset, hw int64) {
 			firstMs = min(firstMs, ms)
 		}
 	}
-	if l.policy.RetentionMs > 0 { // it may count from the due time, so some of it must be left
+	// Retention may count from the due time, so a very early one would let the message expire.
+	if l.policy.RetentionMs > 0 {
 		firstMs = max(firstMs, l.nowMs-l.policy.RetentionMs/2)
 	}
-	if firstMs != l.expeditedMs { // otherwise they tie, and go by offset
-		l.expeditedMs = firstMs - 10 // more than arrival times are rounded by
+	// If the first message was expedited too, use the same due time, so that the two go by offset.
+	if firstMs != l.expeditedMs {
+		l.expeditedMs = firstMs - 10 // 10 ms exceeds the rounding error of arrival times
 	}
 	e := l.open[offset].Entry
 	e.bringForward(l.expeditedMs)
@@ -95,8 +101,9 @@ func (l *Ledger) Expedite(offset, hw int64) {
 // IsExpedited reports whether Expedite has given e its due time, since the ledger was opened.
 func (l *Ledger) IsExpedited(e Entry) bool { return l.expeditedMs != 0 && e.DueMs == l.expeditedMs }
 
-// Reject sends a seized offset to the dead-letter topic, in its key's turn, without counting a
-// failure. The letter has its last error, or else text. HasDeadLetters must be true.
+// Reject sends a seized offset to the dead-letter topic, without counting a failure. In an ordered
+// ledger that happens once the offset is the first of its key. The dead letter carries the
+// message's last error, or text if it has none. HasDeadLetters must be true.
 func (l *Ledger) Reject(offset int64, text string) {
 	e := l.open[offset].Entry
 	e.Dying = record.Rejected
@@ -106,7 +113,8 @@ func (l *Ledger) Reject(offset int64, text string) {
 	l.add(e)
 }
 
-// bringForward makes e due no later than dueMs. If retention waits for it, that remains so.
+// bringForward makes e due no later than dueMs. If e's retention counts from its due time, the
+// arrival is moved too, so that this stays true; see isScheduled.
 func (e *Entry) bringForward(dueMs int64) {
 	if e.isScheduled() {
 		e.ArrivedMs = min(e.ArrivedMs, dueMs-1)

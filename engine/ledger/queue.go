@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// slot is an entry's place in a queue. Slots are ordered by due time, and then by offset.
+// slot stands for an entry in a queue. Slots are ordered by due time, and then by offset.
 type slot struct{ dueMs, offset int64 }
 
 func (s slot) compare(t slot) int {
@@ -73,7 +73,8 @@ func (q *queue) remove(offset int64) bool {
 	if i < 0 {
 		return false
 	}
-	// Move its ancestors down over it, which leaves a spare slot at the top.
+	// Move each of the slot's ancestors one level down, which overwrites the slot. That leaves a
+	// spare slot at the root, for pop to remove.
 	for ; i > 0; i = (i - 1) / 2 {
 		h[i] = h[(i-1)/2]
 	}

@@ -5,9 +5,13 @@ import (
 	"slices"
 )
 
-// The ready queue has two kinds of source, each sorted by time: the log above the mark, and the
-// runs. A refill reads a few entries from the source with the oldest ones. The caller does the I/O
-// without its lock, one refill at a time, and hands the result to Intake, Load or SetKeys.
+// Only some of the open messages are in memory. The others are in the log at and above the mark, or
+// in runs, and each of these sources is sorted by time. A refill reads a few entries from the
+// source whose next entry is due first.
+//
+// The ledger does no I/O itself. [Ledger.NextRefill] says what to read. The caller reads it without
+// holding the lock that guards the ledger, one refill at a time, and passes the result to Intake,
+// Load or SetKeys.
 
 // Refill says what to read next.
 type Refill struct {
@@ -20,8 +24,8 @@ type Refill struct {
 // FromLog reports whether the source is the log.
 func (r Refill) FromLog() bool { return r.Run.Count == 0 && !r.Keys }
 
-// lookahead is the length of the ready queue at which an eager refill stops, so that an ordinary
-// backlog needs no entries.
+// lookahead is the length of the ready queue at which an eager refill stops. Any further due
+// messages stay in the log, where they need no entries.
 func (l *Ledger) lookahead() int { return l.capacity / lookaheadPart }
 
 // lookaheadPart is the ratio of a ledger's capacity to its lookahead.
@@ -31,8 +35,8 @@ const lookaheadPart = 8
 // they are delivered.
 func (l *Ledger) step() int { return min(l.lookahead(), 256) }
 
-// DyingLimit is the number of dying entries at which refills pause. They cannot be spilled, so
-// while forwarding fails they would otherwise grow with the backlog.
+// DyingLimit is the number of dying entries at which refills stop. Dying entries cannot be spilled.
+// Without the limit, a dead-letter topic that is unavailable would let them fill the memory.
 const DyingLimit = 1 << 16
 
 // maxWaiting returns the number of waiting and held entries at which the intake stops (L6).
@@ -56,7 +60,8 @@ const (
 	LimitDying     Limit = "dying_messages" // DyingLimit
 )
 
-// AtLimit returns the limit that holds back the records up to hw, or "".
+// AtLimit returns the limit that keeps the ledger from reading further, or "" if there is none, or
+// if nothing is left to read. hw is the log's high watermark.
 func (l *Ledger) AtLimit(hw int64) Limit {
 	hasDueRun := l.lines != nil && l.earliest != nil && l.earliest.NextMs <= l.nowMs
 	switch {
@@ -83,7 +88,8 @@ func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
 		if len(l.ready) > 0 {
 			return r, false
 		}
-		// A due entry from a run leaves again with the next Take, so one at a time is allowed.
+		// The memory is full of entries that cannot be delivered, which must not block a due entry
+		// in a run. Load just one, since the next Take removes it from the queue again.
 		r.Limit = min(r.Limit, 1)
 	}
 	if r.Limit == 0 || len(l.dying) >= DyingLimit { // L6
@@ -94,14 +100,16 @@ func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
 		return r, true
 	}
 	short := len(l.ready) < l.lookahead()
-	// The ready queue of a topic with few keys is always short. Reading far ahead for it would only
-	// fill the memory and the journal with held entries.
+	// In an ordered topic with few keys, the ready queue is always short, because each key has at
+	// most one entry in it. Reading far ahead would only fill the memory and the journal with held
+	// entries.
 	if eager && short && l.held() < l.capacity {
 		return r, true
 	}
 
-	// Messages that keep failing can keep the queue long. Older ones then get in as fast as
-	// messages are taken, so they neither starve nor flood the memory.
+	// Messages that keep failing can keep the ready queue long, while older messages wait in the
+	// log or in a run. Allow one refill of those for each refill's worth of Takes. They then
+	// neither starve nor flood the memory.
 	older := dueMs < l.ready[0].dueMs
 	hasRoom := short || l.taken >= l.step()
 	return r, older && hasRoom
@@ -140,7 +148,7 @@ type Arrival struct {
 }
 
 // Intake makes entries for the records at consecutive offsets from r.From, and raises the mark. The
-// ages must have been computed no later than the last Advance.
+// ages must have been computed no later than the last Advance, or a delay could end early.
 func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 	if r.From != l.mark {
 		return // retention has moved the mark
@@ -156,12 +164,12 @@ func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 		e := Entry{Offset: l.mark, DueMs: arrivedMs, ArrivedMs: arrivedMs, Key: a.Key, Line: a.Line}
 		l.mark++
 		if a.DelayMs > 0 {
-			e.DueMs += a.DelayMs + 2 // the age and the clock are both rounded
+			e.DueMs += a.DelayMs + 2 // the age and the clock may each be rounded by 1 ms
 			e.ArrivedMs = e.DueMs - 1
 		}
 		switch {
 		case a.Settled || l.isSettled(e.Offset):
-			// An inherited ack needs no entry.
+			// The message was settled before the intake reached it, so it needs no entry.
 		case a.Duplicate:
 			l.observe(Change{Kind: Duplicate, Entry: e, NowMs: l.nowMs, Original: a.Original})
 		default:
@@ -172,7 +180,7 @@ func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 		}
 	}
 
-	// Take counts the records that became ready, so count only the others here.
+	// Take will add the records that became ready to the traffic, so add only the others here.
 	becameReady := len(l.ready) - wasReady
 	l.traffic += len(arrivals) - becameReady
 }
@@ -199,7 +207,7 @@ func (l *Ledger) Load(r Refill, entries []Entry) {
 		}
 		switch {
 		case e.Offset >= run.High:
-			// The log was cut below it (L5).
+			// The log was truncated below this offset, so the entry no longer counts (L5).
 		case e.Offset < l.oldest:
 			l.lost++ // retention has removed it
 		case !l.isSettled(e.Offset):
@@ -233,10 +241,10 @@ type openRun struct {
 	counted bool  // failed is known
 	failed  int64 // how many of the remaining entries have failed before
 
-	nextOffset int64 // that of the entry at the cursor, or 0 before the first load
+	nextOffset int64 // the offset of the entry at the cursor, or 0 before the first load
 }
 
-// next returns a lower bound on the place of the entry at the cursor.
+// next returns a lower bound on the slot of the entry at the cursor.
 func (r *openRun) next() slot { return slot{r.NextMs, r.nextOffset} }
 
 // indexRuns drops the exhausted runs and recomputes what is cached about the others.

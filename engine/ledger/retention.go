@@ -6,12 +6,17 @@ import (
 	"narad/env/vfs"
 )
 
-// The retention of a message that has a delay or a pause counts from when it falls due (RTY-03).
-// Without a dead-letter topic, one message that keeps failing would then pin its log forever. So
-// retention waits for only one delivery that falls due after the message's original retention has
-// run out. If that delivery fails too, the entry has lapsed, and retention no longer waits for it.
+// Retention must not delete a message that is still waiting for its delivery time. So if a message
+// is delayed or in backoff, its retention counts from its due time (RTY-03), and its entry is
+// called scheduled.
 //
-// A lapsed entry has a negated ArrivedMs, which needs no room in the journal or the runs.
+// Without a dead-letter topic, one message that keeps failing would then keep its log from being
+// deleted forever. So retention waits for only one delivery that falls due after the message's
+// original retention has run out. If that delivery fails too, the entry has lapsed, and retention
+// no longer waits for it.
+//
+// A lapsed entry is marked by negating its ArrivedMs, so the journal and the runs need no extra
+// field.
 
 // arrival returns when the entry arrived, whether or not it has lapsed.
 func (e Entry) arrival() (ms int64) { return max(e.ArrivedMs, -e.ArrivedMs) }
@@ -29,14 +34,15 @@ func (e *Entry) setLapsed(lapsed bool) {
 // isScheduled reports whether retention counts from the entry's due time.
 func (e Entry) isScheduled() bool { return e.ArrivedMs >= 0 && e.ageWhenDue() > 0 }
 
-// IsOverdue reports whether an offset fell due beyond its retention, so that retention would not
-// wait for another pause.
+// IsOverdue reports whether an offset fell due after its original retention had run out. Retention
+// would then not wait for another backoff, unless the topic has a dead-letter topic.
 func (l *Ledger) IsOverdue(offset int64) bool {
 	return l.policy.RetentionMs > 0 && l.open[offset].ageWhenDue() >= l.policy.RetentionMs
 }
 
-// Awaits reports whether s has a scheduled entry below the offset end that falls due at cutoffMs or
-// later, on the wall clock. It reads the runs that may have one. Errors are as for [ReadRun].
+// Awaits reports whether retention must keep the log below the offset end, because s has a
+// scheduled entry there that falls due at cutoffMs or later, on the wall clock. It reads the runs
+// that may have such an entry. Errors are as for [ReadRun].
 func (s State) Awaits(dir vfs.Dir, end, cutoffMs int64) (bool, error) {
 	expired := func(dueMs int64) bool { return s.wallMsAt(dueMs) < cutoffMs }
 
@@ -70,5 +76,5 @@ func (s State) CountExpired(dir vfs.Dir, from, end, cutoffMs int64) (n int64, _ 
 	return n, nil
 }
 
-// wallMsAt converts a time on the ledger's clock.
+// wallMsAt converts a time on the ledger's clock to the wall clock.
 func (s State) wallMsAt(clockMs int64) int64 { return s.WallMs + (clockMs - s.ClockMs) }

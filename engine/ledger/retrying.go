@@ -2,9 +2,10 @@ package ledger
 
 import "narad/env/vfs"
 
-// An entry is retrying while it waits for the pause after a failure. The ledger keeps count of
-// those in memory, and of the failed entries in each run that it writes. The journal does not store
-// the latter, so the runs that a ledger starts with must be read once to be counted.
+// This file maintains [Stats.Retrying], the number of entries that have failed and are not due yet.
+// The ledger counts those in memory as they come and go, and counts the failed entries of each run
+// that it writes. The journal does not store the counts of runs, so the caller must read each run
+// that the ledger started with once, and report its count to SetFailed.
 
 // failed returns 1 if the entry has failed before, and otherwise 0.
 func (e Entry) failed() int64 { return int64(min(e.Failures, 1)) }
@@ -39,7 +40,7 @@ func (r Run) CountFailed(dir vfs.Dir) (n int64, _ error) {
 	return n, nil
 }
 
-// SetFailed takes the result of [Run.CountFailed], unless the run has changed since.
+// SetFailed records the result of [Run.CountFailed], unless the run has changed since.
 func (l *Ledger) SetFailed(r Run, n int64) {
 	if run := l.loadable(r); run != nil {
 		run.failed, run.counted = n, true

@@ -2,7 +2,11 @@ package ledger
 
 import "sort"
 
-// Demand is what a ledger needs of the memory that it shares with others.
+// All ledgers of a node share one memory budget, which is measured in entries. At regular intervals
+// the caller collects the [Demand] of each ledger, calls [Divide], and passes each [Share] to
+// [Ledger.SetShare].
+
+// Demand is what a ledger needs of the memory budget.
 type Demand struct {
 	Waiting int // entries in memory that are neither leased nor dying
 	// Traffic counts the recent deliveries, and the recent intake of records that were not due.
@@ -14,8 +18,8 @@ type Demand struct {
 	Due  int // what the lines of a fair ledger hold; see [Share.Due]
 }
 
-// Demand returns the ledger's demand, and ages its traffic by an eighth. Call it at regular
-// intervals.
+// Demand returns the ledger's demand. Each call also reduces the traffic count by an eighth, so
+// that the count reflects recent traffic. Call it at regular intervals.
 func (l *Ledger) Demand() Demand {
 	d := Demand{Waiting: l.waiting(), Traffic: l.traffic}
 	if l.lines != nil {
@@ -29,38 +33,42 @@ func (l *Ledger) Demand() Demand {
 // ledger a demand. The passing of time then changes nothing in it.
 func (l *Ledger) IsDrained(hw int64) bool {
 	isEmpty := l.InMemory() == 0 && len(l.runs) == 0 && l.spill == nil
-	hasLines := l.lines != nil && len(l.lines.byKey) > 0 // they wait for their pacers
+	hasLines := l.lines != nil && len(l.lines.byKey) > 0 // kept until their token buckets are full
 	return isEmpty && !hasLines && l.mark >= hw && l.traffic == 0
 }
 
-// Share is a ledger's part of that memory, in entries.
+// Share is a ledger's part of the memory budget, in entries.
 type Share struct {
 	Capacity int // see [Options.Capacity]
 	// Overflow is the number of waiting entries at which the intake stops, if it exceeds twice the
-	// capacity. It lets a ledger that cannot spill reach the due messages behind delayed ones.
+	// capacity. It lets a ledger whose spills fail keep more delayed entries in memory, and so
+	// reach the due messages behind them.
 	Overflow int
-	// Due is the number of due entries at which a fair ledger spills a line or stops its intake,
-	// with lineCost more for each key. 0 leaves only [MaxDue].
+	// Due is the number of due entries at which a fair ledger spills a line or stops its intake.
+	// Each key counts as lineCost further entries. If Due is 0, only [MaxDue] applies.
 	Due int
 }
 
 const (
-	// dueFactor is the ratio of the budget for the lines of all fair ledgers to that for waiting
-	// entries. Those take twice the memory each.
+	// The lines of all fair ledgers have a budget of their own, which is dueFactor times the budget
+	// for waiting entries. An entry in a line takes half the memory of a waiting one.
 	dueFactor = 4
-	// minDue lets a fair ledger work however much the others hold.
+	// minDue is the lowest [Share.Due]. It lets a fair ledger work however much the others hold.
 	minDue = 2048
 )
 
-// FirstShare returns the share of a ledger until [Divide] has seen it. open counts the others.
+// FirstShare returns the share that a new ledger uses until the next [Divide]. open is the number
+// of other open ledgers.
 func FirstShare(budget, open int) Share {
 	return Share{Capacity: budget / max(open, 1), Due: max(dueFactor*budget/(open+2), minDue)}
 }
 
-// dueShare returns the [Share.Due] of every ledger: an even part of the budget, with one part kept
-// for a newcomer. A ledger with many short lines cannot give back what it took while it had more,
-// so that is deducted first. All lines together then hold less than twice the budget, besides
-// minDue for each ledger.
+// dueShare returns the [Share.Due] of every ledger. The budget is split evenly among the fair
+// ledgers, with one extra part for a ledger that opens later.
+//
+// A ledger may hold more than its part, because it grew while its share was larger, and short lines
+// cannot be spilled. That excess is deducted from the budget first. All lines together then hold
+// less than twice the budget, plus minDue for each ledger.
 func dueShare(demands []Demand, budget int) int {
 	parts := 1
 	for _, d := range demands {
@@ -76,11 +84,13 @@ func dueShare(demands []Demand, budget int) int {
 	return max(left/parts, minDue)
 }
 
-// Divide returns a share of budget entries for each demand. Traffic is served first, from half of
-// the budget, and the rest goes to the entries that are already waiting. What a ledger does not use
-// is offered to all others, so the shares can add up to more than the budget. The next call takes
-// back what too many have accepted. Ledgers that cannot spill divide what is left of twice the
-// budget.
+// Divide splits a budget of entries among ledgers, and returns a share for each demand.
+//
+// Busy ledgers are served first, from at most half of the budget, so that they can read far enough
+// ahead of their consumers. The rest goes to the entries that are already waiting. What one ledger
+// does not use is offered to all the others, so the shares can add up to more than the budget. If
+// too many ledgers use that offer, the next call lowers their shares. Ledgers that cannot spill
+// also divide among themselves what is unused of twice the budget, as their [Share.Overflow].
 func Divide(demands []Demand, budget int) []Share {
 	busy := make([]int, len(demands)) // capacity at which the lookahead covers the traffic
 	waiting := make([]int, len(demands))
@@ -118,8 +128,8 @@ func Divide(demands []Demand, budget int) []Share {
 	return shares
 }
 
-// fairLimit returns the highest limit, up to the budget and MaxCapacity, at which the limited wants
-// fit the budget.
+// fairLimit returns the highest limit for which the wants, each capped at that limit, fit into the
+// budget (max-min fairness). The result is at most the budget, and at most MaxCapacity.
 func fairLimit(wants []int, budget int) int {
 	// Find the first limit that cannot be raised by one.
 	return sort.Search(min(budget, MaxCapacity), func(limit int) bool {

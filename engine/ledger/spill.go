@@ -5,24 +5,26 @@ import (
 	"slices"
 )
 
-// mergeWidth is how many runs a spill absorbs once there are too many.
+// mergeWidth is the most runs that a spill merges into its new run, once the ledger has maxRuns.
 const mergeWidth = 16
 
-// Spill describes a run to be written by [WriteRun]. Until [Ledger.EndSpill], its entries are still
-// part of the ledger's state but cannot be taken.
+// Spill describes a run that [WriteRun] is to write. A spill frees memory in three steps:
+// [Ledger.BeginSpill] takes entries out of their queues, the caller writes the run without holding
+// the ledger's lock, and [Ledger.EndSpill] drops the entries from memory. In between, the spill is
+// pending: its entries are still part of the ledger's state, but cannot be taken.
 type Spill struct {
 	ID      uint64
 	Entries []Entry // sorted by due time; empty only for [Ledger.BeginRecall]
 	Merge   []Run   // runs whose remaining entries go into the new one as well
 
 	key      Key     // see [Run.Key]
-	recall   []int64 // the offsets that are left out, ascending
-	recalled []Entry // their entries; only the writer of the run uses them until EndSpill
+	recall   []int64 // the offsets to leave out of the run, ascending; see BeginRecall
+	recalled []Entry // their entries; only WriteRun uses this field until EndSpill
 	failed   int64   // how many of the run's entries have failed before; likewise
 }
 
-// waiting returns the number of entries in memory that are queued, or in the pending spill. Those
-// of lines have their own bound.
+// waiting returns the number of entries in the ready and delayed queues and in the pending spill.
+// It leaves out the entries of lines, which have their own bound (L11).
 func (l *Ledger) waiting() int {
 	n := len(l.ready) + len(l.delayed)
 	if l.spill != nil && !l.isSpillingLine() {
@@ -34,8 +36,9 @@ func (l *Ledger) waiting() int {
 // InMemory returns the number of entries that are not in a run.
 func (l *Ledger) InMemory() int { return len(l.open) + l.backlog.size() }
 
-// maxRuns bounds the memory for run descriptors (RTY-13). It is 1024 at the full capacity, which
-// holds 4 million entries before the first merge.
+// maxRuns is the number of ordinary runs at which a spill starts to merge them. It bounds the
+// memory for run descriptors (RTY-13). At the full capacity it is 1024, and those runs hold 4
+// million entries.
 func (l *Ledger) maxRuns() int { return max(l.capacity/8, 4) }
 
 // NeedsSpill reports whether BeginSpill would return a spill.
@@ -43,8 +46,8 @@ func (l *Ledger) NeedsSpill() bool {
 	return l.order == nil && l.spill == nil && (l.waiting() > l.capacity || l.shouldSpillLine())
 }
 
-// BeginSpill sets aside the entries that are due last, or most of a line, or returns nil if there
-// is no need.
+// BeginSpill starts a spill of the entries that are due last, or of most of a fair ledger's longest
+// line. It returns nil if no spill is needed.
 func (l *Ledger) BeginSpill() *Spill {
 	if !l.NeedsSpill() {
 		return nil
@@ -53,8 +56,8 @@ func (l *Ledger) BeginSpill() *Spill {
 		return l.beginLineSpill()
 	}
 
-	// Keep the first half of the capacity. Every ready slot sorts before every delayed one, and a
-	// sorted slice is a heap, so the two queues can be cut from the sorted slots.
+	// Keep the capacity/2 entries that are due first. Every ready slot sorts before every delayed
+	// one, and a sorted slice is a heap, so both queues can be cut from the sorted slots.
 	slots := slices.Concat(l.ready, l.delayed)
 	slices.SortFunc(slots, slot.compare)
 	keep := l.capacity / 2
@@ -96,8 +99,9 @@ func (s *Spill) Bytes() int64 {
 	return r.Size()
 }
 
-// EndSpill replaces the pending spill's entries and runs with the run that WriteRun returned. If
-// that failed, pass the zero Run, and they become available again.
+// EndSpill replaces the pending spill's entries and merged runs with the run that WriteRun
+// returned. If WriteRun failed, pass the zero Run, and those entries and runs become available
+// again.
 func (l *Ledger) EndSpill(written Run) {
 	failed := written == Run{}
 	spill := l.spill
