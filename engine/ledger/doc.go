@@ -103,7 +103,8 @@
 //	state.go, journal.go   collecting the changes, and writing them
 //	durable.go             leases that are stored in the journal
 //	order.go               ordered topics
-//	fair.go, lines.go      fair topics
+//	scheduler.go           which due entry is delivered next
+//	fair*.go, lines.go     fair topics
 //	named.go               what an operator can do to a message
 //	mirror.go              the journal of a replicated partition
 //	share.go               dividing a node's memory among its ledgers

@@ -236,7 +236,7 @@ func (l *Ledger) Mark() int64 { return l.mark }
 // false if the ledger has no room for it (L6).
 func (l *Ledger) RefillTo(offset int64) (r Refill, ok bool) {
 	r = Refill{From: l.mark, Limit: int(min(int64(l.step()), offset+1-l.mark))}
-	hasRoom := l.waiting()+l.held()+r.Limit <= l.maxWaiting() && l.roomInLines() > 0
+	hasRoom := l.waiting()+l.held()+r.Limit <= l.maxWaiting() && l.scheduler.roomInLines() > 0
 	return r, hasRoom && len(l.dying) < DyingLimit
 }
 

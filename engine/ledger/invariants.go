@@ -13,7 +13,7 @@ import (
 
 // Taken implements [inflight.Ledger]. It takes time linear in the pending spill.
 func (l *Ledger) Taken() int {
-	n := l.InMemory() - l.held() - len(l.ready) - l.inLines() - len(l.delayed) - len(l.dying)
+	n := l.InMemory() - l.held() - len(l.ready) - l.lines.due - len(l.delayed) - len(l.dying)
 	if l.spill != nil {
 		for _, e := range l.spill.Entries {
 			if l.Has(e.Offset) { // retention may have dropped it
@@ -60,14 +60,13 @@ func (l *Ledger) verify() {
 	if l.order != nil {
 		l.verifyKeys()
 	}
-	if l.lines != nil {
-		l.verifyLines()
-	}
+	l.verifyLines()
 }
 
 // verifyLines asserts L11.
 func (l *Ledger) verifyLines() {
 	ls, leases := l.lines, map[Key]int{}
+	invariant.Check(l.IsFair() || ls.isEmpty(), "ledger: only a fair ledger has lines (L11)")
 	for _, e := range l.open { // order-free: a count
 		if e.holdsPlace {
 			leases[e.Line]++

@@ -86,12 +86,28 @@ type line struct {
 	counted int // len(due) at the last recount
 }
 
-func newLines(f Fairness, b fairBounds, now, servedSince env.Instant) *lines {
+// firstDueMs returns a lower bound on the due times in a line and its keyed runs, or math.MaxInt64
+// if it has no entries. ln may be nil.
+func (ln *line) firstDueMs() int64 {
+	ms := int64(math.MaxInt64)
+	if ln != nil && len(ln.due) > 0 {
+		ms = ln.due[0].dueMs
+	}
+	if ln != nil && ln.run != nil {
+		ms = min(ms, ln.run.NextMs)
+	}
+	return ms
+}
+
+// newLines returns an empty set of lines, with no limits and no weights until set is called.
+func newLines(b fairBounds, now, servedSince env.Instant) *lines {
 	return &lines{
-		Fairness: f, bounds: b, now: now, servedSince: servedSince, lastTake: servedSince,
+		bounds: b, now: now, servedSince: servedSince, lastTake: servedSince,
 		byKey: map[Key]*line{},
 	}
 }
+
+func (ls *lines) isEmpty() bool { return len(ls.byKey) == 0 }
 
 // cost returns the memory of the lines and their entries, measured in due entries.
 func (ls *lines) cost() int { return ls.due + lineCost*len(ls.byKey) }
@@ -149,6 +165,17 @@ func (ls *lines) allowed(ln *line) int {
 }
 
 func (ls *lines) weight(ln *line) int { return max(ls.Weights[ln.key], 1) }
+
+// eligibleWeight returns the sum of the weights of the eligible lines.
+func (ls *lines) eligibleWeight() int {
+	sum := ls.turns.Len()
+	for key, weight := range ls.Weights { // order-free: a sum
+		if ln := ls.byKey[key]; ln != nil && ln.turn != nil {
+			sum += weight - 1
+		}
+	}
+	return sum
+}
 
 // place must be called after every change to a line. It adds the line to the turns or removes it,
 // sets an alarm if the line waits for its token bucket, and deletes a line that is no longer
@@ -374,15 +401,15 @@ func (ls *lines) cutLongest() (Key, []slot) {
 	return longest.key, all[ls.bounds.keep:]
 }
 
-// indexRuns tells the lines about their keyed runs.
-func (ls *lines) indexRuns(runs []*openRun) {
+// indexRuns tells the lines about their keyed runs, which are those whose key isKeyed accepts.
+func (ls *lines) indexRuns(runs []*openRun, isKeyed func(Key) bool) {
 	before := ls.spilled
 	ls.spilled = nil
 	for _, ln := range before {
 		ln.run, ln.inRuns = nil, 0
 	}
 	for _, r := range runs {
-		if r.Key == 0 {
+		if !isKeyed(r.Key) {
 			continue
 		}
 		ln := ls.of(r.Key)

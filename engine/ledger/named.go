@@ -57,7 +57,7 @@ func (l *Ledger) HasDeadLetters() bool { return l.policy.MaxDeliveries > 0 }
 
 // IsFar reports whether the intake may run out of room before it reaches an offset.
 func (l *Ledger) IsFar(offset int64) bool {
-	room := min(l.maxWaiting()-l.waiting()-l.held(), l.roomInLines())
+	room := min(l.maxWaiting()-l.waiting()-l.held(), l.scheduler.roomInLines())
 	return offset >= l.mark && offset-l.mark >= int64(room)
 }
 
@@ -74,12 +74,9 @@ func (l *Ledger) Inherit(offset int64) {
 // earliest one in memory, in the runs and in the unread log. hw is the log's high watermark.
 func (l *Ledger) Expedite(offset, hw int64) {
 	firstMs := l.nowMs
-	next, _ := l.Next()
-	if l.lines != nil {
-		next.DueMs = l.firstDueIn(l.open[offset].Line)
-	}
+	queuedMs := l.scheduler.firstDueMs(l.open[offset].Line)
 	_, unloadedMs := l.oldestSource(hw, false)
-	for _, ms := range [...]int64{next.DueMs, unloadedMs} {
+	for _, ms := range [...]int64{queuedMs, unloadedMs} {
 		if ms > 0 { // it is a time, and not a placeholder
 			firstMs = min(firstMs, ms)
 		}

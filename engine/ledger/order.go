@@ -232,8 +232,8 @@ func (l *Ledger) IsHeld(offset int64) bool {
 // held entry was queued, or because a lease ended that counted against a key's concurrency limit in
 // a fair ledger. The caller must then wake a waiting consumer.
 func (l *Ledger) TakePromoted() bool {
-	if ls := l.lines; ls != nil && ls.freed {
-		ls.freed = false
+	if l.lines.freed {
+		l.lines.freed = false
 		return true
 	}
 	if l.order == nil || !l.order.promoted {

@@ -63,14 +63,13 @@ const (
 // AtLimit returns the limit that keeps the ledger from reading further, or "" if there is none, or
 // if nothing is left to read. hw is the log's high watermark.
 func (l *Ledger) AtLimit(hw int64) Limit {
-	hasDueRun := l.lines != nil && l.earliest != nil && l.earliest.NextMs <= l.nowMs
 	switch {
-	case l.mark >= hw && !hasDueRun:
+	case !l.scheduler.hasUnread(hw):
 	case len(l.dying) >= DyingLimit:
 		return LimitDying
 	case l.order != nil && l.IsFull():
 		return LimitLookahead
-	case l.roomInLines() <= 0 && !l.shouldSpillLine() && !l.isSpillingLine():
+	case l.scheduler.roomInLines() <= 0 && !l.shouldSpillLine() && !l.isSpillingLine():
 		return LimitLines
 	}
 	return ""
@@ -79,9 +78,13 @@ func (l *Ledger) AtLimit(hw int64) Limit {
 // NextRefill returns the refill that should precede the next Take, if any. If eager is set, it also
 // asks for one whenever the ready queue is short. hw is the log's high watermark.
 func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
-	if l.lines != nil {
-		return l.nextFairRefill(hw)
-	}
+	return l.scheduler.nextRefill(hw, eager)
+}
+
+// nextRefill reads only a little ahead of the consumers, because the sources are already in the
+// order of delivery.
+func (s dueTimeScheduler) nextRefill(hw int64, eager bool) (r Refill, needed bool) {
+	l := s.l
 	full := l.IsFull()
 	r, dueMs := l.oldestSource(hw, full)
 	if full {
@@ -266,7 +269,5 @@ func (l *Ledger) indexRuns() {
 			l.earliest = r
 		}
 	}
-	if l.lines != nil {
-		l.lines.indexRuns(l.runs)
-	}
+	l.lines.indexRuns(l.runs, l.isKeyed)
 }

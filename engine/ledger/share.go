@@ -21,10 +21,7 @@ type Demand struct {
 // Demand returns the ledger's demand. Each call also reduces the traffic count by an eighth, so
 // that the count reflects recent traffic. Call it at regular intervals.
 func (l *Ledger) Demand() Demand {
-	d := Demand{Waiting: l.waiting(), Traffic: l.traffic}
-	if l.lines != nil {
-		d.Fair, d.Due = true, l.lines.cost()
-	}
+	d := Demand{Waiting: l.waiting(), Traffic: l.traffic, Fair: l.IsFair(), Due: l.lines.cost()}
 	l.traffic = l.traffic * 7 / 8
 	return d
 }
@@ -33,7 +30,7 @@ func (l *Ledger) Demand() Demand {
 // ledger a demand. The passing of time then changes nothing in it.
 func (l *Ledger) IsDrained(hw int64) bool {
 	isEmpty := l.InMemory() == 0 && len(l.runs) == 0 && l.spill == nil
-	hasLines := l.lines != nil && len(l.lines.byKey) > 0 // kept until their token buckets are full
+	hasLines := !l.lines.isEmpty() // kept until their token buckets are full
 	return isEmpty && !hasLines && l.mark >= hw && l.traffic == 0
 }
 
@@ -145,8 +142,5 @@ func fairLimit(wants []int, budget int) int {
 func (l *Ledger) SetShare(s Share) {
 	l.capacity = min(max(s.Capacity, MinCapacity), MaxCapacity)
 	l.overflow = s.Overflow
-	l.fairBounds = fairBoundsFor(l.fairBounds.due, s.Due)
-	if l.lines != nil {
-		l.lines.setBounds(l.fairBounds)
-	}
+	l.lines.setBounds(fairBoundsFor(l.lines.bounds.due, s.Due))
 }
