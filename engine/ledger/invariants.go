@@ -8,12 +8,12 @@ import (
 	"narad/internal/record"
 )
 
-// A ledger's entries come from files, which may have been copied from a peer. The assertions about
-// them are therefore never on in production.
+// A ledger's entries come from files, which may have been copied from another node. A bad file must
+// not crash the process, so the assertions about entries are never enabled in production.
 
 // Taken implements [inflight.Ledger]. It takes time linear in the pending spill.
 func (l *Ledger) Taken() int {
-	n := l.InMemory() - l.held() - len(l.ready) - l.inLines() - len(l.delayed) - len(l.dying)
+	n := l.InMemory() - l.held() - len(l.ready) - l.lines.due - len(l.delayed) - len(l.dying)
 	if l.spill != nil {
 		for _, e := range l.spill.Entries {
 			if l.Has(e.Offset) { // retention may have dropped it
@@ -30,7 +30,7 @@ func (l *Ledger) verifyOpen(offset int64) {
 	invariant.Check(open, "ledger: a leased offset has an entry (L1)")
 }
 
-// auditSize returns the cost of verify. An entry takes several map lookups.
+// auditSize estimates the cost of verify, which makes several map lookups for each entry.
 func (l *Ledger) auditSize() int { return 4*l.InMemory() + len(l.errors) + len(l.runs) }
 
 // verify asserts the invariants in the package comment that concern memory.
@@ -60,14 +60,13 @@ func (l *Ledger) verify() {
 	if l.order != nil {
 		l.verifyKeys()
 	}
-	if l.lines != nil {
-		l.verifyLines()
-	}
+	l.verifyLines()
 }
 
 // verifyLines asserts L11.
 func (l *Ledger) verifyLines() {
 	ls, leases := l.lines, map[Key]int{}
+	invariant.Check(l.IsFair() || ls.isEmpty(), "ledger: only a fair ledger has lines (L11)")
 	for _, e := range l.open { // order-free: a count
 		if e.holdsPlace {
 			leases[e.Line]++
