@@ -139,6 +139,9 @@ func (s *lister) readMemory(table *inflight.Table, now env.Instant) inflight.Eff
 			offer(s.candidateOf(e, held))
 		}
 	}
+	// The entries came in map order, which has decided when offer trimmed. Without a last trim, the
+	// horizon, and so the runs that are read, would differ between two runs of one seed.
+	s.trim()
 	if q.Filter.Allows(private.StateReady, private.StateDelayed, private.StateRetrying) {
 		s.runs = l.RunsOver(q.From, q.End)
 	}
