@@ -6,15 +6,19 @@ import (
 	"narad/env"
 )
 
-// Livelocks, RPC storms and leaks violate no invariant, so budgets turn them into failures. Each
-// budget is several times what a healthy run needs; narad-sim --tables shows the peak usage.
+// A livelock, a storm of RPCs or a leak violates no invariant, so the checkers would let it pass.
+// Budgets turn them into failures, by limiting the scheduler steps and RPCs that a run may use, and
+// the tasks and files that a drained node may keep. Each budget is several times what a healthy run
+// needs; narad-sim --tables shows the peak usage.
 
-// maxSteps limits a run, and maxBurstSteps one simulated millisecond. The rate budgets cannot end a
-// livelock in which no time passes.
+// maxSteps limits the scheduler steps of a run, and maxBurstSteps those of one simulated
+// millisecond. The rate budgets are checked as time passes, so they cannot end a livelock in which
+// it stands still.
 const maxSteps, maxBurstSteps = 100_000_000, 500_000
 
-// fullBatchTime is how long the allowance for a full batch lasts at least. With small size limits,
-// it takes seconds to store and copy, and a node that joins meanwhile copies it again.
+// fullBatchTime is the least time for which a produce of a full batch raises the budgets. With
+// small size limits, such a batch takes seconds to store and copy, and a node that joins meanwhile
+// copies it again.
 const fullBatchTime = 20 * time.Second
 
 // budget is a token bucket. It fills with time and with the work that clients ask for.
@@ -44,12 +48,13 @@ type spending struct {
 	units      int
 	calls      int        // by clients, whether or not they reached a node
 	used, debt [2]float64 // by index in rateBudgets
-	// owesForBatch is set while a large debt remains from the time of a full batch.
+	// owesForBatch is set while much of the work that a full batch has caused is still unpaid.
 	owesForBatch bool
 }
 
-// checkRates charges what was used since the last check, at most once a second. It has no task of
-// its own, which would keep a deadlocked run alive.
+// checkRates charges the rate budgets for what was used since the last check, at most once a
+// second. Clients call it with each request. A periodic task would be simpler, but its timer would
+// keep the simulator from noticing a deadlock.
 func (r *run) checkRates() {
 	s := &r.spending
 	elapsed := r.e.Now().Sub(s.at)
@@ -57,13 +62,17 @@ func (r *run) checkRates() {
 	if elapsed < time.Second {
 		return
 	}
-	// A start, a fill and each retry on a failing disk take some steps for every partition.
+	// A start, the copying of a replica (a fill) and each retry on a failing disk take some steps
+	// for every partition. The allowance therefore grows with the stretched numbers of partitions
+	// and children.
 	width := float64(1 + (r.sizes.spent[partitionCount]+2*r.sizes.spent[childCount])/manyPartitions)
 	if width > 3 && r.plan.Topics[0].Replicas <= 1 {
-		width = 3 // one copy needs no fills
+		width = 3 // there are no fills without replicas
 	}
 	batched := 0.0
-	// The allowance is not withdrawn while it is in use. Endless work still exceeds it.
+	// The extra allowance for a full batch stays until its debt is mostly paid, or the run would
+	// fail just because the allowance ended. It is a fixed amount, so endless work still exceeds
+	// it.
 	inBatch := s.owesForBatch || s.at < r.sizes.lastAt[produceBatch].Add(fullBatchTime)
 	if inBatch {
 		batched = float64(r.sizes.spent[produceBatch])
@@ -86,7 +95,8 @@ func (r *run) checkRates() {
 // cleanupLimit is how long a drained node may take to remove the files that it no longer needs.
 const cleanupLimit = time.Minute
 
-// awaitCleanup waits until no running node has such a file, or else fails the run.
+// awaitCleanup waits until no running node has a file that it no longer needs, or else fails the
+// run (INV-32).
 func (r *run) awaitCleanup() {
 	end := r.e.Now().Add(cleanupLimit)
 	for _, n := range r.nodes {

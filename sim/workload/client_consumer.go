@@ -14,6 +14,11 @@ import (
 	"narad/sim/check"
 )
 
+// This file has the consumers of the traffic. They consume singly and in batches, disconnect while
+// they wait, and replay old offsets; client_settle.go has what they do with a message. Every
+// response is checked: a delivery must match what was produced and stored, an empty response must
+// not hide an available message, and an error needs a fault that explains it.
+
 // consumer is a client that consumes one topic.
 type consumer struct {
 	node      *node
@@ -28,10 +33,10 @@ type held struct {
 	message  int
 	handle   inflight.Handle
 	delivery *engine.Delivery
-	// needsSetting is set if the next call needs a setting of the topic, for which a member may
-	// have to ask the leader.
+	// needsSetting is set if the next call on this lease depends on a setting of the topic. A
+	// member may then have to ask the metastore's leader, so a fault on any node can fail the call.
 	needsSetting bool
-	passedOn     bool // a redrive has produced it again, so its ack does not end the message
+	passedOn     bool // a copy lives on in another topic, so this ack is not the message's last
 }
 
 func (n *node) newConsumer(topic int) *consumer {
@@ -96,7 +101,7 @@ func (q *consumeCall) send(wait time.Duration) bool {
 	n, r := q.node, q.node.run
 	q.abandoned = r.plan.Tracked.Entries > 0 && r.w.Chance(1, 12)
 
-	// A client that leaves stops waiting early, and then cancels its request.
+	// Some clients disconnect: they stop waiting early, and then cancel their request.
 	timeout := wait + 20*time.Second
 	leaves := percent(r.w, r.plan.Clients.Cancel)
 	if leaves {
@@ -124,7 +129,7 @@ type consumeCall struct {
 	fit        func(*engine.Delivery) bool // enforces fits; nil if unlimited
 	deliveries []*engine.Delivery
 	err        error
-	node       *node // its checker observes a call by ask
+	node       *node // the node that serves the call, and whose checker sees it
 	internal   bool  // the messages are for a redrive, not for a consumer
 	abandoned  bool  // a response with tracked messages does not reach the consumer
 }
@@ -240,7 +245,8 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 		got = append(got, held{message: id, handle: d.Handle, delivery: d})
 	}
 
-	// Only a single node with a healthy disk must serve its partitions fairly.
+	// A topic-wide consume must rotate among the partitions, so that none starves. That is only
+	// checked on a single node with a healthy disk.
 	n := c.node
 	rotates := c.partition == engine.AnyPartition && r.cluster == nil && n.engine != nil
 	mayFail := n.faulted || r.plan.ReadErrors > 0 || r.plan.LookupErrors
@@ -273,6 +279,8 @@ func (c *consumer) checkWait(q *consumeCall) {
 	if r.cluster != nil {
 		fault = r.cluster.check.Cause(q.asked)
 	}
+	// A consume that waits at a node without partitions of the topic returns empty as soon as that
+	// node is given one (CON-06). Such a wait is rightly short.
 	at, adopted := n.adopted[q.req.Topic]
 	adopted = adopted && at.Add(starve(r.plan.Policy)) >= q.asked // CON-06
 	err := n.check.Waited(q.asked, min(q.req.Wait, engine.MaxWait), fault)
@@ -386,8 +394,8 @@ func (n *node) checkCancelled() {
 	n.cancelled = n.cancelled[:0]
 }
 
-// leaks checks that removed topics have left nothing in memory (PUMP-13). It runs some time after
-// the last removal.
+// leaks checks that removed topics have left nothing in memory (PUMP-13). Cleanup is asynchronous,
+// so call it some time after the last removal.
 func (n *node) leaks() {
 	members, partitions := 0, 0
 	got := n.call("seats", time.Minute, func(eng *engine.Internals) {
@@ -420,7 +428,8 @@ func (n *node) returnLoop() {
 			}
 			c := n.newConsumer(topic)
 			c.partition = key.Partition
-			// An added partition may have disappeared with its incarnation.
+			// An operator may have added this partition, which is then gone if the topic was
+			// recreated since.
 			if c.partition < int32(spec.Partitions) {
 				for _, h := range c.receive(0) {
 					c.ack(h)

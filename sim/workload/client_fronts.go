@@ -10,10 +10,16 @@ import (
 	"slices"
 )
 
-// requests sends most of a run's calls through the broker and the handlers; see package fronts.
+// Most runs call the engine or the cluster member directly. This file sends the calls of some runs
+// through the server's real HTTP and SQS handlers instead. Package fronts checks that a request
+// reaches the node unchanged, and that the response says what the node did.
+
+// requests is the feature of a run that sends most of its calls through the handlers and package
+// broker.
 const requests feature = "HTTP and SQS requests"
 
-// drawFronts gives that feature to one seed in seven, and to three if SQS can serve the topics.
+// drawFronts gives that feature to one seed in seven, or to three in seven if SQS can serve the
+// topics.
 func (r *run) drawFronts(o Options) {
 	share := uint64(1)
 	if r.uses(durableLeases) || r.uses(ordering) {
@@ -23,7 +29,7 @@ func (r *run) drawFronts(o Options) {
 		return
 	}
 	if r.mayStretch(o.Profile) {
-		r.plan.Traffic -= r.plan.Traffic / 4 // pays for the encoding
+		r.plan.Traffic -= r.plan.Traffic / 4 // encoding the requests takes CPU
 	}
 	r.fronts, r.served = fronts.NewClients(r.w), map[*engine.Internals]*fronts.Queue{}
 	if t := &r.plan.Topics[0]; t.DurableLeases || t.Ordered {
@@ -42,7 +48,7 @@ func (r *run) queueOf(n *clusternode.Node) nodeQueue {
 	return r.nodeOf(n).recorded(r.frontOfMember(n), n.Engine)
 }
 
-// directQueueOf is like queueOf, and never goes through the handlers.
+// directQueueOf is like queueOf, but never goes through the handlers.
 func (r *run) directQueueOf(n *clusternode.Node) nodeQueue { return r.nodeOf(n).recorded(n, n.Engine) }
 
 // nodeOf returns the node whose newest process has opened a member.

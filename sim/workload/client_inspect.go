@@ -9,8 +9,12 @@ import (
 	"narad/sim/check"
 )
 
-// inspectLoop lists the topics and reads their statistics until the traffic ends, as a dashboard
-// or the metrics collector does. That must disturb nothing.
+// This file has a client that reads a single node's statistics during the traffic. Reading them
+// opens partitions or their files, which must disturb nothing, and the figures must match the
+// checker's model.
+
+// inspectLoop lists the topics and reads their statistics until the traffic ends, as a dashboard or
+// the metrics collector does.
 func (n *node) inspectLoop() {
 	r := n.run
 	inspect := pick(r.w, n.readStats, n.scrape)

@@ -13,9 +13,10 @@ import (
 	"narad/sim/check"
 )
 
-// In some runs a careless client sends requests that break one documented limit each. The engine
-// must refuse them with the documented error (INV-35). The other checkers would notice an effect:
-// its messages were never produced, and its topics and settings never announced.
+// In some runs a careless client sends requests that each break one documented limit. The engine
+// must refuse them with the documented error (INV-35). This file need not check that they had no
+// effect: the other checkers are never told of these messages, topics and settings, so they would
+// fail the run on seeing one.
 
 // mistake is an invalid request.
 type mistake struct {
@@ -206,7 +207,8 @@ func allMistakes() (all []mistake) {
 			return eng.LoadStats(topic, partition)
 		})
 	}
-	// The metrics collector asks about partitions that it has listed, and that may be gone by then.
+	// The metrics collector asks about partitions that it has listed earlier, and which may be gone
+	// by then. The engine must report no age for those, and no error.
 	add(nil, "an age in a missing partition", func(eng *engine.Internals, topic string) error {
 		for _, k := range []engine.Key{
 			{Topic: "missing"}, {Topic: topic, Partition: absent},

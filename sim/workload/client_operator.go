@@ -18,6 +18,11 @@ import (
 	"narad/sim/model"
 )
 
+// This file has the operator of a single node, who deletes, recreates, purges and alters topics
+// under load. Many of its purges are timed to race with acks or with arriving consumers. The
+// changes to each topic name must be linearizable, and a deleted topic must leave nothing behind on
+// disk or in memory.
+
 // operator deletes, recreates, purges and alters topics under load.
 type operator struct {
 	node   *node
@@ -60,9 +65,12 @@ func (h *topicHistories) check(node string) (unknown int, err error) {
 	return unknown, nil
 }
 
-// withoutSpareCreates shortens a history without changing its verdict. Porcupine tries every subset
-// of the creates that had no response when a crash ended them. Only one of them can take effect,
-// and one more for each delete meanwhile, and the earliest can stand in for any other.
+// withoutSpareCreates shortens a history without changing whether it is linearizable.
+//
+// Clients retry a create, so one crash can leave many creates without a response. Porcupine would
+// try every subset of them, which takes exponential time. But only one of them can have taken
+// effect, plus one more for each delete in the same period, and the earliest can stand in for any
+// later one. The others are dropped.
 func withoutSpareCreates(ops []porcupine.Operation) (kept []porcupine.Operation) {
 	is := func(op porcupine.Operation, kind model.TopicOp) bool {
 		return op.Input.(model.TopicInput).Op == kind
@@ -70,7 +78,7 @@ func withoutSpareCreates(ops []porcupine.Operation) (kept []porcupine.Operation)
 	ops = slices.SortedStableFunc(slices.Values(ops), func(a, b porcupine.Operation) int {
 		return cmp.Compare(a.Call, b.Call)
 	})
-	left := map[int64]int{} // how many more to keep, by their common end
+	left := map[int64]int{} // by the time of the crash, how many more creates to keep
 	for _, op := range ops {
 		if is(op, model.TopicCreate) && op.Output.(model.TopicOutput).Result == model.TopicUnknown {
 			if _, seen := left[op.Return]; !seen {
@@ -173,7 +181,9 @@ func (o *operator) purgeWhileAcking(topic int) {
 	if n.call("consume", time.Minute, q.ask) != responded {
 		return
 	}
-	if r.mayLinger() && r.w.Choose(2) == 1 { // S-19
+	// Hold acks between settling a message and reporting that, so that the purge falls in between
+	// (S-19).
+	if r.mayLinger() && r.w.Choose(2) == 1 {
 		r.w.Linger("engine: acked, not reported", 60*time.Millisecond)
 		defer r.w.Linger(r.plan.Policy.Linger, r.plan.Policy.LingerFor)
 	}
@@ -244,7 +254,8 @@ func (o *operator) caps(spec engine.TopicSpec) engine.TopicPatch {
 		engine.TopicPatch{MaxInFlight: &inFlight}, engine.TopicPatch{MaxAckedAhead: &ahead})
 }
 
-// grow adds partitions to a topic, and uses the last unless another operator may undo the change.
+// grow adds partitions to a topic, and produces to the last one. It skips the produce if another
+// operator is recreating a topic, which may remove that partition again.
 func (o *operator) grow(spec engine.TopicSpec) {
 	n := o.node
 	n.growing = spec.Name
@@ -351,7 +362,8 @@ func (r *run) isPlanned(name string) bool {
 	return false
 }
 
-// residue checks for files left by deleted topics, some time after the last deletion.
+// residue checks that deleted topics have left nothing on disk or in memory. It first gives the
+// nodes time to clean up.
 func (r *run) residue() {
 	if r.plan.Churn == 0 {
 		return
@@ -391,9 +403,10 @@ const (
 	changeInDoubt                  // the change may have been made
 )
 
-// failedChange classifies the error from a topic change. After a failure with an unknown outcome
-// the metastore rejects further changes until it is reopened, so the node is restarted, as an
-// operator would do. So it is after a failed directory sync.
+// failedChange classifies the error from a topic change. If a write of the metastore fails with an
+// unknown outcome, the metastore rejects further changes until it is reopened. A failed directory
+// sync also lasts until a restart. In both cases failedChange restarts the node, as an operator
+// would.
 func (n *node) failedChange(err error) change {
 	latched := n.changeFailed
 	failed := errors.Is(err, metastore.ErrFailed)

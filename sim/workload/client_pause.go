@@ -10,6 +10,10 @@ import (
 	"narad/internal/metastore"
 )
 
+// This file has an operator who pauses and resumes the delivery of topics. It tells the checkers
+// which nodes have confirmed a pause, and they check that those nodes deliver nothing until the
+// resume.
+
 // pauseLoop pauses one topic at a time and resumes it, until the traffic ends.
 func (n *node) pauseLoop() {
 	r := n.run
@@ -24,7 +28,8 @@ func (n *node) pauseLoop() {
 	}
 }
 
-// resumeAll ends the pauses that a fault has left behind. No fault may be active.
+// resumeAll resumes every topic before the drain, since a fault may have made the last resume fail.
+// No fault may be active.
 func (n *node) resumeAll() {
 	for _, spec := range n.run.plan.Topics {
 		for n.run.plan.Pauses && !n.setPaused(spec.Name, false) {
@@ -53,7 +58,9 @@ func (n *node) setPaused(name string, paused bool) bool {
 		} else {
 			t, err = n.alterTopic(eng, name, engine.TopicPatch{DeliveryPaused: &paused})
 		}
-		if !paused || !waiting { // a response that nobody awaits promises nothing
+		// The checkers hold a node to a pause only if the client got the response. After a timeout,
+		// the client may already have sent the resume.
+		if !paused || !waiting {
 			return
 		}
 		if partly, ok := errors.AsType[*cluster.UnconfirmedError](err); ok {
@@ -66,7 +73,8 @@ func (n *node) setPaused(name string, paused bool) bool {
 	return got == responded && n.switched(err, asked)
 }
 
-// switched checks the response to a change of one setting, and reports whether it is done.
+// switched checks the response to an edit of one setting. It reports whether the caller can stop
+// retrying: the edit has succeeded, or the topic is gone.
 func (n *node) switched(err error, asked env.Instant) bool {
 	switch f := n.run.cluster; {
 	case err == nil || errors.Is(err, engine.ErrTopicNotFound):

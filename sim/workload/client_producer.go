@@ -12,6 +12,10 @@ import (
 	"narad/sim/check"
 )
 
+// This file has the producers of the traffic. They tell the checkers the outcome of each attempt: a
+// message that got a 202 must be delivered, one that was definitely refused must not be, and one
+// with an unknown outcome may be. Every error needs a fault or a setting that explains it (AVL-02).
+
 // produceLoop sends single messages and batches until the traffic ends, some keyed and some to an
 // explicit partition.
 func (n *node) produceLoop() {
@@ -50,7 +54,8 @@ func (n *node) newMessage(spec engine.TopicSpec) (id int, m engine.Message) {
 	return id, m
 }
 
-// produce sends messages to one topic, making up to three attempts.
+// produce sends messages to one topic, and gives up after three failed attempts. An attempt does
+// not count if the node was down or stopping.
 func (n *node) produce(ids []int, messages []engine.Message) {
 	r := n.run
 	topic := messages[0].Topic
@@ -113,7 +118,8 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			retract()
 			attempt++
 		case n.refusedAfterFault(err, asked) && slices.ContainsFunc(messages, isPinned):
-			// Only unpinned messages wait in a spill log.
+			// While a node refuses a topic after a disk error, it still accepts unpinned messages
+			// into a spill log. Only pinned ones may fail.
 			n.check.Waive(check.FailedProduce, check.DiskFault)
 			retract()
 			attempt++
@@ -178,8 +184,9 @@ func isPinned(m engine.Message) bool { return m.Partition.Pinned() }
 // it every 5 s, and the rest allows for stalled file calls.
 const readmission = 10 * time.Second
 
-// refusedAfterFault reports whether err is the refusal of a topic because of a disk error that was
-// recent at true time asked, or that lasts until a restart.
+// refusedAfterFault reports whether err says that the node refuses a topic because of a disk error.
+// That error must have been recent when the request was sent, at true time asked, or be one that
+// lasts until a restart.
 func (n *node) refusedAfterFault(err error, asked env.Instant) bool {
 	isRecent := asked <= n.m.LastFailure().Add(readmission) || errors.Is(err, vfs.ErrLatched)
 	return errors.Is(err, engine.ErrTopicRefused) && ioError(err) && isRecent

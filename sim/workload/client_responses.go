@@ -9,6 +9,9 @@ import (
 	"narad/sim/check"
 )
 
+// This file describes the responses that clients get, for the event log and for the story that
+// narad-sim -explain tells about a message. It checks nothing.
+
 // Response is what a node has told a client about one message.
 type Response struct {
 	Message int        // Unnamed for a request that has only a handle

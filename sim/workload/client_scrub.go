@@ -2,9 +2,13 @@ package workload
 
 import "time"
 
-// scrubOften has a node scrub its disk again and again during the traffic, so that its reads race
-// with commits, retention, compaction, moves, purges and fills. Any finding is an alarm, which
-// fails a run without damage (INV-37). A schedule would not let the node come to rest afterwards.
+// A scrub reads a node's files in the background to find damage. This file runs scrubs during the
+// traffic, so that their reads race with commits, retention, compaction, moves, purges and the
+// copying of replicas. A scrub must not mistake any of those for damage: in a run without damage,
+// any finding fails the run (INV-37).
+
+// scrubOften requests one scrub after another until the traffic ends. It does not use the engine's
+// own schedule, because that would go on afterwards and keep the node from coming to rest.
 func (n *node) scrubOften() {
 	r := n.run
 	for r.e.Sleep(time.Second); !r.stopping && !r.draining; r.e.Sleep(r.pause(r.plan.every(r.plan.Scrubs))) {
@@ -20,8 +24,8 @@ func (n *node) beginScrub() (pass int64) {
 	return pass
 }
 
-// awaitScrubs waits for the passes that are still running. A slow one can take longer than a node
-// has to come to rest.
+// awaitScrubs waits for the scrubs that are still running. A slow scrub can take longer than the
+// time within which a drained node must come to rest; see rest.go.
 func (r *run) awaitScrubs() {
 	const limit = time.Hour
 	start := r.e.Now()

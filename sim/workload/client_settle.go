@@ -15,6 +15,10 @@ import (
 	"narad/sim/model"
 )
 
+// This file has what consumers do with a message: they ack it at once, late, twice or never, nack
+// or extend it, or try a forged handle. Each outcome goes into the history of that stored message,
+// which must be linearizable. A forged handle must never be accepted (INV-06).
+
 // handleAll processes the messages of a response, and may settle many of them with one call.
 func (c *consumer) handleAll(got []held) {
 	if n := c.node.run.sizeUpTo(ackBatch, 1, len(got)); n > 1 {
@@ -175,7 +179,8 @@ func (c *consumer) settleAll(
 	}
 }
 
-// settled records one handle's outcome in the history.
+// settled checks the outcome of an ack, nack or extend for one handle, and records it in the
+// history of the stored message. A call that definitely had no effect is left out.
 func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, call, ret int64) {
 	n, r := c.node, c.node.run
 	partition := partitionOrAny(h.handle.Partition, h.needsSetting)
@@ -188,7 +193,7 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 	case errors.Is(err, engine.ErrNoDeadLetterTopic), r.stillPlain(c.spec.Name, err):
 		return
 	case errors.Is(err, engine.ErrInvalid) && h.needsSetting && r.plan.Retention > 0:
-		return // a pause beyond the retention was refused, and the lease stays
+		return // a delay beyond the retention was refused, and the lease stays
 	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
 		n.notFound(c.spec.Name, env.Instant(call))
 		out = model.Gone
@@ -197,14 +202,16 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 	case r.cluster.explains(n, c.spec.Name, partition, err, env.Instant(call)):
 		out = model.Unknown
 		if isUnavailable(err) {
-			return // a history that needs this operation is illegal (INV-27)
+			// A 503 promises that the call had no effect, so it is left out. If it did have one,
+			// the history is not linearizable (INV-27).
+			return
 		}
 	case err != nil && n.check.WaiveDiskError(check.FailedSettle, err):
 		out = model.Unknown // the partition could not be opened
 	case (r.plan.ReadErrors > 0 || r.plan.LookupErrors) &&
 		errors.Is(err, engine.ErrRefused) && errors.Is(err, syscall.EIO):
 		n.check.Waive(check.FailedSettle, check.DiskFault)
-		return // likewise, and nothing has changed
+		return // the partition could not be opened, and nothing has changed
 	case err != nil:
 		r.fail("API-04", "%s: settle returned %v", n.name, err)
 		return
@@ -231,7 +238,7 @@ func (c *consumer) ackLocally(eng *engine.Internals, h held) error {
 	call := int64(n.run.w.Now())
 	a := &localAck{c, h, call}
 	n.localAcks = append(n.localAcks, a)
-	err := n.front(eng).Ack(c.spec.Name, h.handle) // the history ignores the handle of a redrive
+	err := n.front(eng).Ack(c.spec.Name, h.handle) // the history ignores a redrive's ack
 	at := slices.Index(n.localAcks, a)
 	if at < 0 {
 		return err // the process has died

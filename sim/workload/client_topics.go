@@ -9,8 +9,9 @@ import (
 	"narad/engine/private"
 )
 
-// Some consumers serve all of a run's topics through the multi-topic consume (CON-50). Each topic's
-// part of a response then goes through the checks and the handling of an ordinary consume.
+// Some consumers serve all of a run's topics through the multi-topic consume (CON-50). This file
+// checks that a response respects the request's limits. It then splits the response by topic, and
+// passes each part through the checks and the handling of an ordinary consume.
 
 // topicsLoop is like consumeLoop for all topics.
 func (n *node) topicsLoop() {
@@ -111,8 +112,9 @@ func (c *consumer) acceptNothing(q *consumeCall, s cluster.Source) {
 	part := &consumeCall{asked: q.asked, node: q.node, err: q.err}
 	part.req.Topic, part.req.Wait = s.Topic, q.req.Wait
 	if errors.Is(q.err, engine.ErrEmpty) && s.Err != nil {
-		// Unlike a consume of one topic, this request does not ask the leader about an unknown
-		// one, and it reports the owners that it cannot reach.
+		// A consume of one topic asks the metastore's leader before it denies that the topic
+		// exists, and hides unreachable owners. A multi-topic consume does neither, so in a cluster
+		// these errors need no cause.
 		isAboutPeers := errors.Is(s.Err, engine.ErrTopicNotFound) || isAway(s.Err) ||
 			errors.Is(s.Err, private.ErrOwnerDead) || errors.Is(s.Err, private.ErrElsewhere)
 		if isAboutPeers && c.node.run.cluster != nil {

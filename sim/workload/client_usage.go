@@ -11,10 +11,12 @@ import (
 )
 
 // No checker can find a bug in a request that no client makes. Runs therefore record which methods
-// of [engine.Engine] and which fields of their arguments took part in a successful call. The list
-// to compare with comes from reflection, so a new method or field fails the default campaign until
-// a client uses it. The clients call the engine's internals, which take no context, and record the
-// name of the public method.
+// of [engine.Engine], and which fields of their arguments, took part in a successful call. A
+// campaign compares that record with the whole API, which it finds by reflection. So a new method
+// or field fails the default campaign until a client uses it.
+//
+// The clients actually call the engine's internal methods, which take no context, and record the
+// name of the corresponding public method.
 
 // UseGoal prefixes the keys in Result.Goals that name a method or a field that the run has used.
 const UseGoal = "used: "
@@ -90,7 +92,7 @@ func (u *usage) addTo(goals map[string]int) {
 	}
 }
 
-// notedQueue records the calls to a queue.
+// notedQueue wraps a queue, to log its responses and to record which parts of the API were used.
 type notedQueue struct {
 	queue
 	usage *usage

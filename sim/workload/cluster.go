@@ -11,6 +11,13 @@ import (
 	"narad/sim/quorum"
 )
 
+// This file takes a cluster through the phases of a run. The nodes share a simulated metastore
+// quorum and a cluster-wide checker. Optional features, such as child topics, plug into the phases
+// as parts. Runs with their own clients and phases branch off in driveCluster.
+//
+// Besides what a single node must do, a healed cluster must become ready by itself (AVL-05), finish
+// its moves and membership changes, and report itself as healthy.
+
 // ClusterProfile runs three to five nodes that share a metastore. Clients may use any node.
 const ClusterProfile Profile = "cluster"
 
@@ -23,7 +30,7 @@ type clusterRun struct {
 	topics     topicHistories
 	parts      []part
 	fanout     fanout.Settings
-	replicas   *replicasRun      // nil unless only the clients judge the run
+	replicas   *replicasRun      // nil unless check.Replicas judges the run
 	restores   *restoreRun       // nil without restores
 	far        *remoteCluster    // nil without a remote child
 	cuts       map[[2]string]int // number of active faults on each directed link
@@ -31,7 +38,8 @@ type clusterRun struct {
 	diskFailed bool              // some disk has failed
 	wears      bool              // see fault_wear_cluster.go
 	staying    bool              // clients switch nodes only when theirs is down
-	// beforeCrash, if set, makes a call whose effect a crash is to follow at once.
+	// beforeCrash, if set, is called just before a crash strike. It makes a client call whose
+	// effect must survive that crash.
 	beforeCrash func()
 }
 
@@ -232,14 +240,15 @@ func (f *clusterRun) heal() {
 	f.createTopics()
 }
 
-// endFaults is heal for nodes that are checked from the outside. It also waits for the joins and
-// decommissions, which their drains know nothing of.
+// endFaults is like heal, for black-box nodes. Their drains wait only for messages, so endFaults
+// also waits for joins and decommissions to finish.
 func (f *clusterRun) endFaults() {
 	f.run.heal()
 	f.w.Net().Configure(healthyNet)
 	for _, n := range f.present() {
 		n.m.SetLatency(promptDisk())
-		if n.faulted && n.engine != nil && n.member.Ready() != nil { // WAL-11
+		// A latched WAL needs a restart (WAL-11).
+		if n.faulted && n.engine != nil && n.member.Ready() != nil {
 			n.m.CrashProcess()
 		}
 	}
@@ -253,7 +262,8 @@ func (f *clusterRun) endFaults() {
 	f.awaitReady()
 }
 
-// await polls until pending returns "". On timeout it fails the run and never returns.
+// await polls until pending returns "". On timeout it fails the run with pending's last
+// description, and never returns.
 func (f *clusterRun) await(invariant, what string, limit time.Duration, pending func() string) {
 	start := f.e.Now()
 	for why := pending(); why != ""; why = pending() {

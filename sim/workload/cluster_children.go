@@ -17,6 +17,11 @@ import (
 	"narad/sim/model"
 )
 
+// A child topic gets a copy of every message of its parent. This file has an operator who attaches,
+// pauses, grows, detaches and deletes children of the first topic during the traffic. It also moves
+// the parent's partitions, and crashes nodes in the middle of a copy. check.Children checks that
+// each child gets the messages that it is owed, and duplicates only for a cause (INV-33).
+
 // fanoutOperator attaches, changes and detaches children of the first topic.
 type fanoutOperator struct {
 	*clusterRun
@@ -54,11 +59,14 @@ func (y *fanoutOperator) forEach(task func(child string)) func() {
 	}
 }
 
-// manage changes one child until the traffic ends, keeping it attached most of the time. Of many
-// children only the first few change, or their strikes would leave no node running.
+// manage changes one child until the traffic ends, and keeps it attached most of the time. If there
+// are many children, only the first few change after their attach. Some changes crash a node, and
+// with all children making them no node would be left running.
 func (y *fanoutOperator) manage(child string) {
 	i := slices.Index(y.names, child)
-	if i >= fewChildren { // each change wakes all that wait for theirs
+	// Spread the attaches over time, because each metastore change wakes every request that is
+	// waiting for its own.
+	if i >= fewChildren {
 		y.during(y.plan.Traffic / 2 * time.Duration(i) / time.Duration(len(y.names)))
 	}
 	for !y.stopping {
@@ -194,7 +202,8 @@ func (y *fanoutOperator) drainChild(child string) {
 	}
 }
 
-// report demands that no local child of a drained cluster is said to lag.
+// report describes a local child that a node of a drained cluster wrongly lists as lagging, or
+// returns "".
 func (y *fanoutOperator) report(at *node) string {
 	parent, _ := y.quorum.State().Topic(y.parent)
 	all := at.member.Fanout.Children(parent)
@@ -209,8 +218,8 @@ func (y *fanoutOperator) report(at *node) string {
 	return ""
 }
 
-// awaitChildren waits for the children, as a delete does. Those that are not said to be
-// behind must have every message that was accepted before (F9).
+// awaitChildren waits for the children to catch up, as the deletion of a parent does. A child that
+// is then not reported as behind must have every message that was accepted before the request (F9).
 func (y *fanoutOperator) awaitChildren(child string) {
 	link, _ := y.quorum.State().Link(y.parent, child)
 	asked := y.e.Now()

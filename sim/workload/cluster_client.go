@@ -18,8 +18,10 @@ import (
 	"narad/sim/model"
 )
 
-// Cluster runs reuse the single-node clients. This file holds the differences: clients switch
-// nodes, and get errors that must be explained by a fault on another node.
+// Cluster runs reuse the single-node clients. This file has the differences: clients switch nodes,
+// and get errors that must be explained by a fault on another node. It also checks that such a
+// fault stays contained: a produce or a topic-wide consume must not fail, and a produce or an ack
+// must not wait for long, just because some other node is down (INV-27, INV-31).
 
 // queue serves client requests. It is a single-node engine or a cluster member.
 type queue interface {
@@ -55,7 +57,7 @@ func (n *node) unrecordedFront(eng *engine.Internals) queue {
 	return notedQueue{engineQueue{eng}, &r.usage, r}
 }
 
-// site names the scope in which the node's topics exist.
+// site names the scope in which the node's topics exist: the node itself, or the whole cluster.
 func (n *node) site() string {
 	if n.run.cluster != nil {
 		return "the cluster"
@@ -91,9 +93,11 @@ func (c *consumer) sweep(wait time.Duration) bool {
 	return len(got) > 0
 }
 
-// knows returns a function that reports whether the member can serve the topic without a leader: it
-// knew the topic when knows was called and has seen no change since. If tracked is set, it also
-// knew the topic to be tracked. Call it from the node's process.
+// knows finds out whether a member can serve a request without the metastore's leader. Such a
+// request must not fail or wait because of other nodes. The returned function reports true if the
+// member knew the topic when knows was called, and has seen no metastore change since. If tracked
+// is set, the member must also have known that the topic is tracked. Call it from the node's
+// process.
 func (n *node) knows(topic string, tracked bool) (still func() bool) {
 	if n.member == nil {
 		return func() bool { return false }
@@ -104,9 +108,10 @@ func (n *node) knows(topic string, tracked bool) (still func() bool) {
 	return func() bool { return known && n.member.State() == state }
 }
 
-// confirms returns a check for the result of a produce or consume that is about to begin. A member
-// may deny that a topic exists only after applying every change committed before the request (C3).
-// Call both functions from the node's process.
+// confirms returns a check for the result of a request that is about to begin. A member's replica
+// of the metastore may lag, and so lack a topic that was just created. The member may therefore
+// deny that a topic exists only after it has applied every change that was committed before the
+// request (C3). Call both functions from the node's process.
 func (n *node) confirms() (check func(error)) {
 	f := n.run.cluster
 	if f == nil {
@@ -125,8 +130,9 @@ func (n *node) confirms() (check func(error)) {
 // maxProduceTime allows for a few syncs on a healthy disk, and maxRollTime for starting a WAL file.
 const maxProduceTime, maxRollTime = 100 * time.Millisecond, 15 * time.Millisecond
 
-// rollTime bounds the time that the WAL spends on starting files for these messages. Any two
-// consecutive files hold at least one file's worth of bytes.
+// rollTime bounds the time that the WAL spends on starting new files for these messages. A message
+// starts at most one file. And since any two consecutive files hold at least one file's worth of
+// bytes, a file is started at most once per half a file of bytes.
 func (f *clusterRun) rollTime(messages []engine.Message) (d time.Duration) {
 	const overhead = 100 // bytes per WAL record
 	for _, m := range messages {
@@ -163,7 +169,7 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 		f.orphaned = f.orphaned || 2*f.serving() <= len(f.present())
 	}
 	me, _ := n.member.State().Member(n.name)
-	overlapping := n.rollsBegun - before // this produce, and those that ran at the same time
+	overlapping := n.rollsBegun - before // roll time of this and concurrent produces
 	held := n.check.HeldFor(start, check.Hold.DelaysProduces)
 	excess := took - (maxProduceTime + overlapping)
 	slow := excess > 0 && !n.check.Waive(check.SlowProduce, cmp.Or(
@@ -206,18 +212,21 @@ func (f *clusterRun) consumed(q *consumeCall, knew bool) {
 // ackBudget is the latency limit for a forwarded ack (INV-27, FWD-08).
 const ackBudget = 2*time.Second + 10*time.Millisecond
 
-// inBudget starts timing an ack. Call it from the node's process.
+// inBudget starts timing an ack. The returned function fails the run if the ack has exceeded
+// ackBudget without a cause. Call both from the node's process.
 func (n *node) inBudget(topic string) (end func()) {
 	r := n.run
 	start, knew := r.e.Now(), n.knows(topic, false)
 	return func() {
 		n.check.Responds()
-		// An ack for an unknown partition may wait for the leader.
+		// An ack for a topic that the node does not know may have to wait for the metastore's
+		// leader.
 		took := r.e.Now().Sub(start)
 		if took <= ackBudget || !knew() {
 			return
 		}
-		// A slow transfer extends the budget (FWD-08), but ends soon after the fault.
+		// The budget is extended while a large transfer crawls over a slow link (FWD-08). That
+		// transfer ends soon after the fault does.
 		f := r.cluster
 		slowTransfer := f != nil && f.has(large) && f.check.Has(check.BadLink)
 		cause := cmp.Or(
@@ -237,9 +246,9 @@ func isUnavailable(err error) bool { return errors.Is(err, engine.ErrUnavailable
 
 func isAway(err error) bool { return isUnavailable(err) || errors.Is(err, private.ErrOwnerSilent) }
 
-// explains reports whether a fault on another node can cause err, for a request to the given
-// partition or to engine.AnyPartition. It fails the run if there was no fault on the request's path
-// (CHK-01). f is nil in single-node mode.
+// explains reports whether err is a kind of error that a fault on another node can cause, in a
+// request to the given partition or to engine.AnyPartition. If so, it also demands such a fault on
+// the request's path, and fails the run if there was none (CHK-01). f is nil in single-node mode.
 func (f *clusterRun) explains(
 	n *node, topic string, partition int32, err error, asked env.Instant,
 ) bool {
@@ -252,7 +261,9 @@ func (f *clusterRun) explains(
 	path := f.check.Path(n.check, topic, partition)
 	cause := f.check.CauseOrLag(asked, path...)
 	if cause == "" && strings.Contains(err.Error(), "has not caught up") {
-		cause = f.check.LeaseExpiry(asked, path...)
+		// A node whose membership lease has expired responds with 503 until its next heartbeat
+		//
+		cause = f.check.LeaseExpiry(asked, path...)
 	}
 	if !f.check.Waive(check.FailedRequest, cause) {
 		f.fail("INV-31", "%s: a request failed although there was no fault on its path: %v",

@@ -10,8 +10,9 @@ import (
 	"narad/env"
 )
 
-// Operators act on what the cluster reports about itself. During the traffic, reports must be well
-// formed, and true unless there is a fault. After the drain they must be exact (OBS-11).
+// Operators act on what the cluster reports about itself, so this file checks the statistics of
+// topics and the status of members. During the traffic, reports must always be well formed, and
+// must be true unless there is a fault. After the drain they must be exact (OBS-11).
 
 // withDashboard polls the reports until the traffic ends, in the runs that have that feature.
 func withDashboard(f *clusterRun) (p part) {
@@ -60,7 +61,8 @@ func (f *clusterRun) pollStats(at *node) {
 	after := f.check.Ends(name)
 	for i, p := range stats.Partitions {
 		ok := p.Partition == first+int32(i) && isConsistent(&p)
-		// An owner does not wait for a partition that another task is opening.
+		// An owner does not wait for a partition that another task is opening, and reports it as
+		// OwnerUnknown. That needs no fault.
 		if ok && calm && p.Missing != cluster.OwnerUnknown {
 			ok = p.Missing == "" &&
 				before[p.Partition] <= p.HighWatermark && p.HighWatermark <= after[p.Partition]
@@ -127,7 +129,9 @@ func (f *clusterRun) misreported(v cluster.MemberView, blocked []cluster.Reason,
 		return fmt.Sprintf("a decommission is blocked by %v", blocked)
 	}
 
-	// Nothing is reported only while partitions are moving, or if the removal is imminent.
+	// A decommission may give no reason for not having finished only while its partitions are
+	// moving, or if the removal is imminent. An unresponsive member or an undelivered backlog needs
+	// a reason.
 	responsive := v.Status != nil && v.Status.FailedBeats == 0 && !v.Dead
 	if len(blocked) == 0 && (!responsive || v.Owned == 0 && v.Status.Backlog > 0) {
 		return "a decommission cannot finish, but nothing is said to block it"
@@ -187,8 +191,9 @@ func (f *clusterRun) unhealthyMember(at *node) string {
 	return ""
 }
 
-// parksOnlyOrphans reports whether the node has spill logs, and all are of incarnations that a
-// recovery has lost. Their messages wait for the topic's return. Those of a deleted one must go.
+// parksOnlyOrphans reports whether the node has spill logs, and all of them belong to incarnations
+// that were lost when the metadata was recovered from a backup. The node rightly keeps those
+// messages, in case the topic returns. It must not keep those of an incarnation that was deleted.
 func (n *node) parksOnlyOrphans() bool {
 	if n.engine == nil {
 		return false
@@ -219,7 +224,9 @@ func (f *clusterRun) wrongStats(at *node) string {
 		for i, p := range stats.Partitions {
 			stored := p.Missing == "" && p.Owner == owners.Of(int32(i)).Owner && p.HighWatermark == ends[i]
 			settled := p.Unsettled() == 0 && p.OldestAgeMs == 0 && p.SpilledMessages == 0
-			// A copy that is reingested late has no consumer until the next drain.
+			// A record that is reingested from an old copy of the partition after the drain has no
+			// consumer until the next drain. So only a cluster with nothing pending must report all
+			// as settled.
 			if !stored || !settled && f.check.Pending() == "" {
 				return fmt.Sprintf("%s/%d has %d records, but %s reports %+v",
 					spec.Name, i, ends[i], at.name, p)

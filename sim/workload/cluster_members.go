@@ -19,7 +19,13 @@ import (
 	"narad/sim/disk"
 )
 
-// This file holds the operator actions that add and decommission nodes and move partitions.
+// This file has the operator actions that add, decommission and forget nodes and move partitions,
+// and the faults that are timed to hit them. A node may be removed only when it owns no partition,
+// and a decommission must leave enough voters (AVL-18). A removed node is switched off for good, so
+// removing it too early shows as a lost message.
+//
+// A move copies a partition from its source to its target, freezes it for the last records, and
+// then switches the owner. If the source dies, the target's incomplete copy is eventually promoted.
 
 // maxNodes limits the size of a simulated cluster.
 const maxNodes = 6
@@ -62,7 +68,7 @@ func (f *clusterRun) decommission(n *node, d time.Duration) {
 	}
 	if f.w.Chance(1, 2) {
 		f.awaitEmptied(n)
-		f.during(f.w.Duration(0, time.Second)) // a part of the planner's round that removes it
+		f.during(f.w.Duration(0, time.Second)) // into the round that removes it
 	} else {
 		f.during(pick(f.w, 0, f.w.Duration(0, 3*time.Second)))
 	}
@@ -124,9 +130,11 @@ func (f *clusterRun) mistypeMember() {
 	})
 }
 
-// recallAtLastReport holds up the report that would let the leader remove n. Meanwhile the
-// decommission is cancelled, and often begun again after n has accepted a message that it cannot
-// hand over. The leader must not act on that report.
+// recallAtLastReport checks that the leader does not remove a node on the strength of a stale
+// status report. It delays the report in which n says that it has nothing left. Meanwhile the
+// operator cancels the decommission. Often n then accepts a message that it cannot hand over, and
+// the decommission is requested again. If the leader acted on the old report, that message would be
+// lost.
 func (f *clusterRun) recallAtLastReport(n *node) {
 	f.awaitEmptied(n)
 	if f.stopping || n.engine == nil {
@@ -141,7 +149,8 @@ func (f *clusterRun) recallAtLastReport(n *node) {
 		if r.Peer != f.quorum.Leader() {
 			return reply, err
 		}
-		// The leader asks twice in a round, first for its planner.
+		// The leader asks for the status twice in each round: first for its planner, and then to
+		// decide on the removal. Delay the second request, which follows the first closely.
 		reported = reported || f.e.Now() < asked.Add(400*time.Millisecond)
 		asked = f.e.Now()
 		until := asked.Add(3 * time.Second) // the leader has given up by then
@@ -186,10 +195,12 @@ func (f *clusterRun) loseLeaver(n *node) {
 	}
 }
 
-// forget asks to remove a node without waiting for it. The cluster lets an operator go below three
-// voters this way, but the other strikes need that many.
+// forget asks the cluster to remove a node without waiting for it to hand anything over. The
+// product lets an operator go below three voters this way. The workload refuses that, because its
+// other strikes need three.
 func (f *clusterRun) forget(n *node) {
-	if f.plan.excludes("wipe") { // the messages in its WAL would be lost in the same way
+	// Forgetting a node loses the messages in its WAL, just as wiping its volume does.
+	if f.plan.excludes("wipe") {
 		return
 	}
 	keepsEnough := func(s *metastore.State) error {
@@ -267,8 +278,9 @@ func (f *clusterRun) administer(what string, request func(at *node) error) {
 	}
 }
 
-// members shuts down each removed node permanently, so that removing a node too early loses
-// messages. The drain waits for every decommission to finish.
+// members returns the part that checks membership changes. It shuts down each removed node
+// permanently, so that removing a node too early loses messages. The drain waits for every join and
+// decommission to finish.
 func members(f *clusterRun) (p part) {
 	p.Committed = func(before, after *metastore.State) {
 		for _, m := range after.Members() {
@@ -279,8 +291,9 @@ func members(f *clusterRun) (p part) {
 			}
 		}
 	}
-	// A node is no voter while its volume is being replaced, so its decommission can be accepted
-	// although too few voters remain. The cluster then blocks it, and the operator cancels it.
+	// A node has no vote while its volume is being replaced, so its decommission is accepted
+	// without a check that enough voters remain. If too few do, the cluster blocks the
+	// decommission, and the operator has to cancel it.
 	p.drain = func() {
 		for ; !f.drained; f.e.Sleep(time.Second) {
 			all := f.quorum.State().Members()
@@ -305,8 +318,9 @@ func members(f *clusterRun) (p part) {
 // isChanging reports whether a member whose node is still present is joining or leaving.
 func isChanging(m metastore.Member) bool { return m.Draining || m.Filling || m.Removed }
 
-// switchOff shuts a removed node down for good, once its volume has left the quorum. Only a node
-// that was forgotten may take messages with it.
+// switchOff shuts a removed node down for good, once its volume has left the metastore's quorum. If
+// it still holds a message, the drain fails. The exception is a node that was dead and forgotten,
+// because the operator has then accepted that loss.
 func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 	volume := m.Volume
 	defer f.check.Fault(check.Membership, n.name)()
@@ -314,9 +328,9 @@ func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 	for slices.ContainsFunc(f.quorum.Servers(), onVolume) {
 		f.e.Sleep(time.Second)
 	}
-	// With older metadata, a node accepts produces until it has learned of its removal again. It
-	// must then hand them over by itself, and the operator who has changed its files waits for
-	// that.
+	// A node whose metadata was rolled back does not know that it was removed, and accepts produces
+	// until it learns that again. It must then hand those messages over by itself. An operator who
+	// has changed a node's files would wait for that, and so does this loop.
 	for n.rolledBack && !(n.forgotten && m.Dead) && f.quorum.Volume(n.m) == volume {
 		f.e.Sleep(time.Second)
 		n.rolledBack = false
@@ -339,7 +353,8 @@ func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 	}
 }
 
-// rollBackReplica is [quorum.Quorum.RollBack].
+// rollBackReplica gives a node an older replica of the metadata, and reports whether there was one;
+// see [quorum.Quorum.RollBack].
 func (f *clusterRun) rollBackReplica(n *node) bool {
 	rolledBack := f.quorum.RollBack(n.m)
 	n.rolledBack = n.rolledBack || rolledBack && f.isLeaving(n)
@@ -395,13 +410,14 @@ func (f *clusterRun) move(_ *node, d time.Duration) {
 	f.intoTheMove()
 	switch {
 	case !f.w.Chance(3, 4):
-	case f.service != nil && f.w.Chance(1, 2): // a crash would excuse what the move has lost
+	case f.service != nil && f.w.Chance(1, 2): // no fault, so nothing excuses a lost lease
 	case f.w.Chance(9, 10):
 		name := pick(f.w, "down", "down", "isolate", "one way", "pause", "replica", "disk", "wipe",
 			"decommission")
 		f.inflict(name, pick(f.w, from, to), d)
 	default:
-		if f.w.Chance(1, 3) { // a typing error
+		// The operator mistypes the topic or the partition.
+		if f.w.Chance(1, 3) {
 			f.abortMove(pick(f.w, topic, topic, "nowhere"), int32(f.w.Choose(8))-1, "")
 		}
 		f.abortMove(topic, partition, pick(f.w, "", "", to.name, from.name))
@@ -439,8 +455,9 @@ func (f *clusterRun) crashSoon(n *node, _ time.Duration) {
 	n.m.ArmCrash(sim.CrashKind(f.w.Choose(2)), 1+f.w.Choose(20))
 }
 
-// freezes checks that no partition stays frozen for too long. In half of the runs it also strikes
-// the ends of moves as they freeze, a phase so short that a randomly timed strike would miss it.
+// freezes returns the part that checks that no partition stays frozen for too long at the end of a
+// move. In half of the runs it also strikes a move's source or target just as the partition
+// freezes. That phase is so short that a randomly timed strike would miss it.
 func freezes(f *clusterRun) (p part) {
 	strikes := f.w.Chance(1, 2) // the next freeze is to be struck
 	striking := false           // a strike is in progress
@@ -485,8 +502,9 @@ func (f *clusterRun) sourceAway() {
 	c := from.newConsumer(0)
 	held := c.receiveOnce(0)
 
-	// A source that does not freeze commits and acks records after the copy. Children must get all
-	// of those, and consumers the unacked ones.
+	// Sometimes keep the source from freezing the partition, so that it commits and acks more
+	// records after the target has made its copy. Despite the promotion, children must get all of
+	// those records, and consumers the unacked ones.
 	serving := f.has(children) || f.w.Chance(1, 2)
 	if serving {
 		defer f.intercept(from, wire.OpSeal, func(*rpc.Request) (wire.Message, error) {
@@ -510,7 +528,7 @@ func (f *clusterRun) sourceAway() {
 	for serving && c.sweep(0) {
 	}
 	if f.w.Chance(2, 3) {
-		f.send(from, 0, 2) // the copy then lacks both settled and untouched records
+		f.send(from, 0, 2) // so the copy lacks both acked and unconsumed records
 	}
 	f.e.Sleep(pick(f.w, 0, 2*f.plan.Interval, 2*f.plan.Interval)) // for the acks to become durable
 	if f.w.Chance(1, 2) {
@@ -605,8 +623,8 @@ func (f *clusterRun) damageLog(n *node, path string) {
 	}
 }
 
-// leaverWithBacklog decommissions a node that temporarily cannot read its WAL. The node must stay
-// until it has handed over its messages.
+// leaverWithBacklog decommissions a node that temporarily cannot read its WAL. The node must not be
+// removed until it has handed over the messages in that WAL.
 func (f *clusterRun) leaverWithBacklog() {
 	n := f.anyNode()
 	n.faulted = true

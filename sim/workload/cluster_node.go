@@ -18,14 +18,17 @@ import (
 	"narad/sim/history"
 )
 
+// This file has the life of one cluster member: how it is opened, configured, kept down, wiped and
+// closed, and what the checkers are told at each of those steps.
+
 // membership is the part of a node that only a cluster needs.
 type membership struct {
 	member   *clusternode.Node // of the newest process; valid while node.engine is set
 	held     int               // number of faults that are keeping the machine down
 	released *env.Event        // wakes the supervisor when one of them ends
-	skew     time.Duration     // the sum of the calls to stepClock
-	// adopted holds, by topic, when the replica last assigned a partition to this node after the
-	// topic had no live owner.
+	skew     time.Duration     // the net effect of stepClock on its wall clock
+	// adopted holds, by topic, the last time at which this node learned that it owns a partition of
+	// a topic that had no live owner before.
 	adopted    map[string]env.Instant
 	hungSince  env.Instant // Forever unless its disk is hung
 	diskFaults int         // those in progress
@@ -36,7 +39,8 @@ type membership struct {
 	recalled, forgotten bool // its decommission was cancelled; it was forgotten
 	leaveRequests       int
 	leavesAsNonVoter    bool
-	// These add up rollTime over the produces that the newest process has begun and ended.
+	// These add up rollTime over the produces that the newest process has begun and ended. Their
+	// difference bounds how long concurrent produces can delay one another.
 	rollsBegun, rollsEnded time.Duration
 }
 
@@ -55,7 +59,8 @@ func (f *clusterRun) capacity() int64 {
 
 // registerNode registers a node's current volume with the cluster checker.
 func (f *clusterRun) registerNode(n *node) {
-	if f.quorum != nil { // a single node has stricter checks
+	// A single node stays out of the cluster's checker, and keeps its own stricter checks.
+	if f.quorum != nil {
 		f.check.Add(n.check, f.quorum.Volume(n.m))
 	}
 	n.hungSince = env.Forever
@@ -91,7 +96,9 @@ func (f *clusterRun) switchOn(n *node) {
 func (f *clusterRun) join() *node {
 	f.addNode(fmt.Sprintf("n%d", len(f.nodes)+1))
 	n := f.nodes[len(f.nodes)-1]
-	n.topicsMade = f.replicas == nil && f.service == nil // whose clients are not the node's
+	// With topicsMade, some strikes start consumers of the kind that client_consumer.go has. Runs
+	// with replicas and serviceRuns have clients of their own, and must not get those.
+	n.topicsMade = f.replicas == nil && f.service == nil
 	f.registerNode(n)
 	f.check.Fault(check.Membership, n.name)()
 	f.switchOn(n)
@@ -211,7 +218,8 @@ func (f *clusterRun) configure(n *node, e *env.Env, o *clusternode.Options) {
 	}
 	o.AckWindow, o.Fanout, o.Remote = c.AckWindow, f.fanout, f.far.settings(n, e)
 	o.Replicas = cluster.ReplicaSettings{MaxProbation: shortProbation, TailBytes: c.TailBytes}
-	if f.replicas == nil || f.restores != nil { // ReplicasProfile allows no time for slow copies
+	// ReplicasProfile has deadlines that a throttled copy would miss.
+	if f.replicas == nil || f.restores != nil {
 		o.Move.Rate = c.MoveRate
 	}
 }
@@ -248,7 +256,8 @@ func (n *node) close(eng *engine.Internals) error {
 // lingers reports whether a task has outlived the graceful stop of its process.
 func (n *node) lingers() bool { return n.stopping && n.proc.Alive() }
 
-// watchAdoptions maintains membership.adopted. An adoption ends consumers' waits early (CON-06).
+// watchAdoptions maintains membership.adopted. When a node is given a partition of such a topic,
+// the consumes that wait there return early (CON-06), which checkWait must allow.
 func (n *node) watchAdoptions(store metastore.Store) {
 	before := store.State()
 	if n.adopted == nil {

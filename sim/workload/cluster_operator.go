@@ -12,6 +12,10 @@ import (
 	"narad/sim/model"
 )
 
+// This file has the operator who creates, alters, purges and deletes topics at any node of a
+// cluster. The changes to one name must be linearizable, and a change may fail only because of a
+// fault (AVL-01).
+
 // changeTimeout is longer than any topic change takes.
 const changeTimeout = 3 * time.Minute
 
@@ -54,8 +58,9 @@ func (f *clusterRun) create(n *node, spec engine.TopicSpec) bool {
 	})
 }
 
-// lookUpEarly has clients ask a node for a topic while another node is creating it. Ordinary
-// traffic seldom falls between the commit and the moment when the replica applies it.
+// lookUpEarly has clients ask one node for a topic while another node is creating it. The first
+// node must not deny that the topic exists once the creation has committed, even if its own replica
+// has not applied it yet. Ordinary traffic seldom falls into that window.
 func (f *clusterRun) lookUpEarly(at *node, topic string) {
 	until := f.e.Now().Add(30 * time.Millisecond)
 	for range 3 {

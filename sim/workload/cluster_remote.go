@@ -17,6 +17,10 @@ import (
 	"narad/sim/check"
 )
 
+// A remote child copies a topic to another Narad cluster over HTTP. This file models that other
+// cluster, which is slow, refuses requests and loses responses. cluster_remote_admin.go has the
+// operator of the link, and cluster_remote_repeats.go the check for duplicates.
+
 // remoteCluster models the HTTP API of another cluster, to which a remote child copies the first
 // topic from its earliest offset. It must receive every record that the parent still has, and a
 // record twice only for a cause (INV-33).
@@ -25,10 +29,12 @@ type remoteCluster struct {
 	parent   string
 	batchMax int // 100 for an older release, which also lacks compression
 	failures int // percentage of requests that fail from the attach until the traffic ends
-	// proxied makes some failures look like successes, and rejections name the wrong message.
+	// proxied imitates a proxy in front of the remote cluster. Some failures then look like
+	// successes, and a rejection may name the wrong message.
 	proxied   bool
-	heldBytes int64 // of each node
-	// latency bounds the time of a request during the traffic. A long one meets stops and moves.
+	heldBytes int64 // each node's remote.Settings.HeldBytes
+	// latency bounds the time of a request during the traffic. A long request is likely to overlap
+	// a stop or a move.
 	latency time.Duration
 	// Only a scenario file sets these.
 	unreachable bool
@@ -38,17 +44,18 @@ type remoteCluster struct {
 	lockedOut bool         // no request has had the password since it changed
 	topicID   string       // of the target
 	trouble   remote.Class // one of remoteTroubles, or ""
-	// Once rejection is set, the next new message is rejected in that way, until a drain ends or it
-	// has been skipped twice.
+	// Once rejection is set, the remote cluster rejects the next new message with that class of
+	// error. It keeps rejecting that message until a drain ends, or until the operator has skipped
+	// two records.
 	rejection remote.Class
 	rejected  int // that message, or -1
 	rejecting bool
 	caused    map[remote.Class]bool // the states that the link has had a reason to be in
 	targets   []string              // the topic IDs that the link has had
-	shippedAt env.Instant           // the link was said to have shipped what was accepted before
+	shippedAt env.Instant           // all accepted before this was reported as shipped
 
 	owed     []*check.Copy
-	received map[int][]shipment    // by message, those that have not excused a repeat
+	received map[int][]shipment    // by message, those not yet used to waive a repeat
 	records  map[int][]*check.Copy // in the parent, by message
 	sources  map[dispatch.Address]*remoteSource
 	// troubledAt is when a request of each node last failed or was refused, or a check failed.
@@ -153,7 +160,8 @@ func (c *remoteCluster) settings(n *node, e *env.Env) remote.Settings {
 			case remote.Reread:
 				c.batchFailed(n.check)
 			case remote.Failed:
-				if v.Check && c.trouble != "" { // that stops the batches in progress
+				// A failed check of the target stops the batches in progress.
+				if v.Check && c.trouble != "" {
 					c.troubledAt[n.check] = c.w.Now()
 				}
 			}
@@ -178,7 +186,8 @@ func (c *remoteCluster) pending() string {
 	return c.broken()
 }
 
-// canSpare reports whether the remote cluster has a record, or has lost its claim to it.
+// canSpare reports whether a record need not be sent any more: the remote cluster has it, the
+// parent no longer has it, or the operator has skipped it.
 func (c *remoteCluster) canSpare(k *check.Copy) bool {
 	parent, _ := c.quorum.State().Topic(c.parent)
 	gone := k.Incarnation != parent.ID || !c.check.Exists(k)
@@ -203,7 +212,8 @@ func (c *remoteCluster) serve(conn remoteConn, q remote.Request, responseLost bo
 	case c.trouble == remote.Edge:
 		status := pick(c.w, 200, 202, 404)
 		if status == 404 && string(q.Body) == `{"messages":[]}` {
-			// It began in the middle of a check, to which it looks just like a missing endpoint.
+			// The trouble began in the middle of a check of the target. To that check, this 404
+			// looks just like a missing endpoint.
 			c.caused[remote.NoBatchProduce] = true
 		}
 		return respond(status, "<html>")
@@ -319,7 +329,8 @@ func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bo
 	c.checkRepeat(id, copies, from, responseLost)
 }
 
-// checkNotShipped checks that a message which has only now arrived was not said to be shipped.
+// checkNotShipped is called when a message arrives for the first time. It fails the run if a node
+// has already told the operator that this message was shipped (FAN-16).
 func (c *remoteCluster) checkNotShipped(id int) {
 	parent, _ := c.quorum.State().Topic(c.parent)
 	if id != c.rejected && c.check.AcceptedBefore(id, parent, c.shippedAt) {
@@ -355,7 +366,7 @@ func (c remoteConn) Prepare(q remote.Request) (do func() (remote.Response, error
 			latency = remoteLatency
 		}
 		if cancelled.WaitUntil(c.env.Now().Add(w.Duration(time.Millisecond, latency))) {
-			c.far.serve(c, q, false) // it arrives, but its sender has chosen not to wait
+			c.far.serve(c, q, false) // it arrives, but the sender has stopped waiting
 			return remote.Response{}, &remote.Failure{Class: remote.Unavailable, TimedOut: true}
 		}
 		if c.far.unreachable {

@@ -15,11 +15,13 @@ import (
 	"narad/sim/check"
 )
 
-// This file holds what goes wrong with a remote child, and the operator who looks after it. The
-// operator repairs only what the link's status names, so a wrong status keeps a drain from ending.
+// This file misconfigures and breaks a remote child's link, and has the operator who repairs it.
+// The operator repairs only what the link's status names. So if the status is wrong, the link stays
+// broken, and the drain times out. A status must also name no problem that the link never had
+// (FAN-16).
 
-// remoteTroubles are the ways in which the remote cluster is misconfigured for a while, each named
-// by what a check must find.
+// remoteTroubles are the ways in which the remote cluster is misconfigured for a while. Each is the
+// class of failure that a node's check of the remote must then report.
 var remoteTroubles = []remote.Class{
 	remote.TargetMissing, remote.Forbidden, remote.TargetHasRemotes, remote.TargetIsStub,
 	remote.TargetIsDelayChild, remote.NoBatchProduce, remote.RedirectRefused, remote.Edge,
@@ -259,7 +261,8 @@ func (c *remoteCluster) checkState(n *node, state remote.Class) {
 	}
 }
 
-// test checks the remote from all nodes, which must find its trouble and invent none.
+// test has all nodes check the remote cluster. No node may miss its trouble. If there is no other
+// fault, each must report exactly that trouble, or none if there is none.
 func (c *remoteCluster) test() {
 	want, asked := c.trouble, c.e.Now()
 	if c.lockedOut {
@@ -287,7 +290,8 @@ func (c *remoteCluster) test() {
 	}
 }
 
-// askIfShipped asks what a detach asks first. After a yes, store objects to any older message.
+// askIfShipped asks whether the remote cluster has every message, as a detach does before it
+// proceeds. After a yes, checkNotShipped fails the run if an older message still arrives.
 func (c *remoteCluster) askIfShipped() {
 	asked := c.e.Now()
 	c.askOfLink("ask if shipped", func(n *node, tie metastore.ParentLink) error {
@@ -306,7 +310,8 @@ func (c *remoteCluster) wasSkipped(k *check.Copy) bool {
 	return k.Message == c.rejected && slices.Contains(link.Remote.Skips, at)
 }
 
-// report demands that the link of a drained cluster is said to be running and to lack nothing.
+// report describes what is wrong with a drained cluster's report on the link, or returns "". The
+// link must be reported as running, with nothing left to send.
 func (c *remoteCluster) report(at *node) string {
 	if !c.attached() {
 		return ""

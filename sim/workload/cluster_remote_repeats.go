@@ -16,11 +16,17 @@ import (
 	"narad/sim/check"
 )
 
-// This file checks the duplicates at a remote child (INV-33). Whatever the faults:
+// This file checks the duplicates that arrive at a remote child (INV-33).
 //
-//   - no worker sends a record that a saved cursor of its lineage has passed,
-//   - no worker sends a record again, unless the response was lost, and
-//   - a worker sends what another has sent only if that very shipment could not be remembered.
+// For each partition of the parent, a worker on its owner sends batches of records, and keeps its
+// position in a cursor that it saves every second. Delivery is at least once, but a checker that
+// allowed duplicates after any fault would miss a cursor that is never saved. So this file follows
+// each worker, and whatever the faults it demands that:
+//
+//   - no worker sends a record that is below a saved cursor of its lineage (see cursorLine),
+//   - no worker sends a record twice, unless the response was lost, and
+//   - a worker sends what another worker has sent only if a fault kept that particular shipment
+//     from being remembered.
 
 const (
 	// saveTime is how soon a healthy node saves a cursor: a second, and the time for two writes.
@@ -31,15 +37,17 @@ const (
 
 // remoteSource is what has happened to one partition of the parent.
 type remoteSource struct {
-	lineages map[string]uint64 // in which each node last owned it
+	lineages map[string]uint64 // the lineage in which each node last owned it
 	saved    map[cursorLine]int64
 	workers  map[*check.Node]*remoteWorker // the latest of each node
 }
 
-// cursorLine identifies a cursor that never moves back once it is saved. A move carries it along,
-// but a takeover starts another from the promoted copy, and leaves this one to the former owner.
+// cursorLine identifies a cursor that never moves back once it is saved. A lineage is one
+// continuous history of a partition's log. A move stays in the lineage, and carries the cursor
+// along. A promotion starts a new lineage from an incomplete copy, with a cursor of its own, while
+// the former owner keeps the old one.
 type cursorLine struct {
-	link    string // its epoch
+	link    string // the epoch of the link
 	lineage uint64
 }
 
@@ -50,23 +58,25 @@ type remoteWorker struct {
 	task        int64
 	line        cursorLine
 	from, below int64       // its latest batch
-	sendingAt   env.Instant // when that began
+	sendingAt   env.Instant // when that batch began
 	deposed     bool        // it has begun a batch although its node knew of another owner
 
 	confirmed map[int64]bool        // the offsets for which it got a 202
 	passedAt  map[int64]env.Instant // when its cursor passed each offset
-	failedAt  env.Instant           // when a batch last failed for a reason
+	failedAt  env.Instant           // when a batch last failed with a cause
 	crashedAt env.Instant           // or 0
 
-	// The cursor had reached unsaved at unsavedAt, which is 0 if no save is awaited.
+	// The cursor reached the offset unsaved at the time unsavedAt, and must be saved within
+	// saveTime. unsavedAt is 0 if no save is awaited.
 	unsaved   int64
 	unsavedAt env.Instant
 }
 
 // shipment is one arrival of a message at the remote cluster.
 type shipment struct {
-	// workers has the records that it may have been. A request does not tell several records of one
-	// message apart.
+	// workers has each record of the parent that this may have been, with the worker that was
+	// sending it. A message can be stored several times, and a request does not tell its records
+	// apart.
 	workers      map[*check.Copy]*remoteWorker
 	at           env.Instant
 	responseLost bool
@@ -84,13 +94,16 @@ func (c *remoteCluster) source(id base.Incarnation, partition int32) *remoteSour
 	return c.sources[at]
 }
 
-// seeWorker follows the batches of the link's workers. The judge checks replicated parents.
+// seeWorker follows the batches of the link's workers. It ignores a replicated parent, which
+// check.Replicas judges instead.
 func (c *remoteCluster) seeWorker(n *check.Node, e any) {
 	if c.replicas != nil {
 		return
 	}
 	switch v := e.(type) {
-	case event.Log: // pending would miss the loss if the child were detached later
+	case event.Log:
+		// Check each removal at once. The drain would miss the loss if the child were detached
+		// later.
 		for _, k := range check.ReclaimedBy(v, c.owed) {
 			if c.attached() && !c.canSpare(k) {
 				c.fail("RCL-03", "%v was removed, but the remote child does not have it", k)
@@ -113,8 +126,8 @@ func (c *remoteCluster) seeWorker(n *check.Node, e any) {
 	}
 }
 
-// sending checks a batch against the owner and the saved cursor, and that the cursor is saved in
-// time.
+// sending is called when a worker begins a batch. It checks that the worker's node is the owner,
+// that the batch is not below the saved cursor, and that the cursor is saved in time.
 func (c *remoteCluster) sending(n *check.Node, v fanout.Sending) {
 	s := c.source(v.Parent.Incarnation, v.Parent.Partition)
 	w, task := s.workers[n], c.w.Current().ID()
@@ -127,7 +140,8 @@ func (c *remoteCluster) sending(n *check.Node, v fanout.Sending) {
 	}
 	w.from, w.below, w.sendingAt = v.From, v.Below, c.w.Now()
 
-	// The news may come while it reads a batch, but it reads no other.
+	// A worker may learn of a new owner while it is reading a batch. It may send that one batch,
+	// but no other.
 	if n.Metadata().Placement(c.parent).Of(v.Parent.Partition).Owner != n.Name() {
 		if w.deposed {
 			c.fail("INV-33", "%s keeps sending partition %d to the remote cluster, although it knows "+
@@ -167,7 +181,9 @@ func (c *remoteCluster) durableCursor(n *check.Node, at dispatch.Address, line c
 		case cursor.Epoch != line.link:
 		case file.Lineage == line.lineage:
 			return cursor.Next
-		default: // the cursor of a promoted copy holds as far as the two logs agree
+		default:
+			// This is the cursor of a promoted copy. It is valid only as far as the logs of the two
+			// lineages agree.
 			return min(cursor.Next, c.quorum.State().Common(metastore.PartitionEpoch{
 				Topic: at.Topic, Partition: at.Partition, Epoch: file.Lineage,
 			}))
@@ -176,8 +192,9 @@ func (c *remoteCluster) durableCursor(n *check.Node, at dispatch.Address, line c
 	return 0
 }
 
-// batchFailed notes that the running worker's batch has failed. That counts only if the remote
-// cluster has failed a request meanwhile, or the batch has outlasted a drain.
+// batchFailed is called when the running worker gives up on a batch. A failed batch can excuse
+// duplicates, so the failure needs a cause itself: the remote cluster has failed a request since
+// the batch began, or the batch has taken drainTime, after which a stop abandons it.
 func (c *remoteCluster) batchFailed(n *check.Node) {
 	for _, s := range c.sources { // order-free: one worker matches
 		w := s.workers[n]
@@ -191,7 +208,8 @@ func (c *remoteCluster) batchFailed(n *check.Node) {
 	}
 }
 
-// crashed notes the end of a node's workers, except those that had ended with a stop or a move.
+// crashed notes that a node's workers have died in a crash. It leaves out those that had already
+// ended with a graceful stop or a move, because they had to save their cursors then.
 func (c *remoteCluster) crashed(n *check.Node) {
 	for at, s := range c.sources { // order-free: independent updates
 		w := s.workers[n]
@@ -207,9 +225,10 @@ func (c *remoteCluster) crashed(n *check.Node) {
 	}
 }
 
-// checkRepeat checks an arrival of a message that has the given number of records in the parent. It
-// must be a record of a batch in progress, whose worker does not know the remote cluster to have
-// it. Each earlier shipment excuses at most one repeat.
+// checkRepeat checks one arrival of a message, of which the parent has the given number of records.
+// The arrival must belong to a batch in progress, whose worker has had no 202 for that record. The
+// message may arrive once per record. Each further arrival needs an earlier shipment that a fault
+// kept from being remembered, and one shipment excuses at most one repeat.
 func (c *remoteCluster) checkRepeat(id, records int, sender *check.Node, responseLost bool) {
 	now := shipment{map[*check.Copy]*remoteWorker{}, c.w.Now(), responseLost}
 	var due []*check.Copy

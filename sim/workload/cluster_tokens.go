@@ -11,6 +11,12 @@ import (
 	"narad/sim/check"
 )
 
+// This file has the scripts about consumers that wait at a node other than the partition's owner.
+// Such a node leaves a token with the owner, which sends a notification when it has a message, and
+// the node then claims it. Timers repair a lost token, and so would hide a bug in this protocol.
+// The scripts therefore send single messages to an idle cluster, and demand that a consumer is
+// served sooner than any timer fires (INV-22).
+
 // parkAt parks a consumer on the first topic. It sets served when it gets a message, and acks it.
 func (f *clusterRun) parkAt(at *node, count int) (q *consumeCall, served *env.Event) {
 	c := at.newConsumer(0)
@@ -30,8 +36,9 @@ func (f *clusterRun) parkAt(at *node, count int) (q *consumeCall, served *env.Ev
 	return q, served
 }
 
-// servedWithin stores a message on the first partition's owner and reports whether a consumer is
-// served in time. A calm cluster must meet the limit (INV-22).
+// servedWithin stores a message on the first partition's owner, and reports whether a consumer is
+// served within the limit. If calm is set, there is no fault, and a late consumer fails the run
+// (INV-22).
 func (f *clusterRun) servedWithin(limit time.Duration, calm bool, served *env.Event) bool {
 	f.awaitStored(time.Minute, f.send(f.ownerOf(0), 0, 1))
 	inTime := served.WaitUntil(f.e.Now().Add(limit))
@@ -90,7 +97,9 @@ func (f *clusterRun) sparseStream() {
 	f.servedWithin(50*time.Millisecond, calm, served)
 }
 
-// lostNotification loses one notification, or all of them at a gateway (S-34).
+// lostNotification drops notifications, and checks that the consumer is still served at the next
+// refresh (S-34). A node that owns a partition of the topic loses one notification, and recovers by
+// registering its token again. A gateway loses all of them, and recovers by polling the owners.
 func (f *clusterRun) lostNotification() {
 	calm := f.stopFaults()
 	at := f.other(f.ownerOf(0))
@@ -119,8 +128,9 @@ func (f *clusterRun) lostNotification() {
 	}
 }
 
-// olderOwner makes an owner reject a claim's optional fields (S-33), and then upgrades it. Within
-// two minutes it must get them again (CON-45).
+// olderOwner imitates a rolling upgrade. The owner first rejects the optional fields of a claim, as
+// an older release does, and the consumer's node must fall back to the old form (S-33). The owner
+// then accepts them. Within two minutes the node must send the new form again (CON-45).
 func (f *clusterRun) olderOwner() {
 	if f.plan.Tracked.Entries > 0 {
 		return // such an owner cannot be a member of a cluster with tracked topics

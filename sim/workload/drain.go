@@ -7,6 +7,10 @@ import (
 	"narad/sim"
 )
 
+// This file has the phases that follow the traffic on single nodes: healing, the drain and a
+// graceful restart. Once the faults have ended, every accepted message must be delivered and acked
+// within a time limit (INV-02), and no acked message may return after the restart (INV-10).
+
 // heal ends all faults: from now on every request must succeed.
 func (r *run) heal() {
 	r.draining = true
@@ -20,8 +24,10 @@ func (r *run) heal() {
 	}
 }
 
-// restartIfLatched restarts a node that needs it at the end of a disk fault, as an operator would
-// (WAL-11). A call that is in progress may still fail, so restartIfLatchedLate keeps watching.
+// restartIfLatched is called at the end of a disk fault. Some failures, such as a failed sync of
+// the WAL, are latched: the node keeps refusing work even after the disk has recovered (WAL-11). An
+// operator would restart such a node, and so does this function. A file call that is still in
+// progress may latch the node later, so restartIfLatchedLate keeps watching.
 func (n *node) restartIfLatched() {
 	n.mayLatch = n.faulted
 	if n.needsRestart() {
@@ -29,7 +35,8 @@ func (n *node) restartIfLatched() {
 	}
 }
 
-// restartIfLatchedLate is called after each event of the node.
+// restartIfLatchedLate restarts a node that has become latched after its disk fault ended. It is
+// called after each event of the node.
 func (n *node) restartIfLatchedLate() {
 	if n.mayLatch && !n.failing && n.check.Latched() {
 		n.mayLatch = false
@@ -38,8 +45,9 @@ func (n *node) restartIfLatchedLate() {
 	}
 }
 
-// needsRestart reports whether the WAL, a directory sync or the metastore has failed, which lasts
-// until a restart. A node must recover from every other failure by itself.
+// needsRestart reports whether the WAL, a directory sync or the metastore has failed. Those
+// failures last until a restart, whereas a node must recover from any other by itself. It also
+// reports true if the node is down or still starting after a disk fault.
 func (n *node) needsRestart() bool {
 	return n.faulted && (n.engine == nil || n.changeFailed || n.check.Latched())
 }
@@ -79,14 +87,15 @@ func (r *run) undrained() string {
 	for _, n := range r.nodes {
 		if ok, why := n.check.Drained(); !ok {
 			pending += why + "; "
-		} else if n.engine == nil { // the checker sees the start before Open returns
+			// The checker already sees the start while Open is still running.
+		} else if n.engine == nil {
 			pending += n.name + " is still starting; "
 		}
 	}
 	return pending
 }
 
-// drainLoop is a well-behaved consumer.
+// drainLoop is a well-behaved consumer: it acks every message at once, until the drain is over.
 func (n *node) drainLoop(topic int) {
 	c := n.newConsumer(topic)
 	for !n.run.drained {
@@ -100,7 +109,7 @@ func (n *node) drainLoop(topic int) {
 	}
 }
 
-// receiveOnce is a well-behaved receive.
+// receiveOnce makes one consume that neither disconnects nor asks for a batch.
 func (c *consumer) receiveOnce(wait time.Duration) []held {
 	q := c.newCall(wait)
 	if c.node.call("consume", wait+time.Minute, q.ask) != responded {
@@ -128,8 +137,9 @@ func (r *run) restartQuietly() {
 	}
 }
 
-// nothingLeft consumes a topic's remaining messages, none of which may have been acked before. A
-// produce whose client disconnected may have been stored after the drain; its message is acked now.
+// nothingLeft consumes a topic's remaining messages, and fails the run if one was acked before. A
+// message that was never acked is legitimate: a produce whose client disconnected may have been
+// stored after the drain. It is acked now.
 func (n *node) nothingLeft(topic int) {
 	c := n.newConsumer(topic)
 	for p := range c.spec.Partitions {

@@ -12,7 +12,12 @@ import (
 	"narad/sim/check"
 )
 
-// nemesis strikes until the traffic ends. It prefers the leader.
+// This file has the nemesis of a cluster, and the strikes that it draws from fault_table.go. Each
+// strike picks its parameters at random, lasts about as long as it is told, and ends by itself. It
+// also tells the checkers what it does, so that they can waive the errors that it explains.
+
+// nemesis makes the plan's number of strikes, spread over the traffic. It prefers the metastore's
+// leader as a target.
 func (f *clusterRun) nemesis() {
 	f.clients.Go("nemesis", f.tearWrites)
 	for range f.plan.Crashes {
@@ -184,10 +189,10 @@ func (f *clusterRun) jumpClock(n *node, _ time.Duration) {
 	n.stepClock(by)
 }
 
-// stallReplica makes a replica lag.
+// stallReplica makes a node's replica of the metastore lag.
 func (f *clusterRun) stallReplica(n *node, d time.Duration) { f.during(d, f.lag(n, d)) }
 
-// deposeTwice forces two elections, so that a former leader may lead again.
+// deposeTwice forces two elections in the metastore, so that a former leader may lead again.
 func (f *clusterRun) deposeTwice(_ *node, d time.Duration) {
 	for range 2 {
 		f.depose()
@@ -208,7 +213,8 @@ func (f *clusterRun) breakDisk(n *node) (end func()) {
 // failDisk makes one kind of file operation fail.
 func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	kind := pick(f.w, faultKinds...)
-	if f.service != nil && f.w.Chance(1, 2) { // most of its promises rest on the ledgers
+	// Most guarantees of these runs depend on the ledgers, so hit those often.
+	if f.service != nil && f.w.Chance(1, 2) {
 		kind = ledgerFaults
 	}
 	if f.plan.Lasting {
@@ -220,7 +226,8 @@ func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	defer f.breakDisk(n)()
 	n.m.SetFaults(plan)
 	f.during(d, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults)
-	if f.service != nil && f.w.Chance(1, 2) { // before a retry makes up for what has failed
+	// Crash at once, before a retry can repeat the write that has failed.
+	if f.service != nil && f.w.Chance(1, 2) {
 		f.inflict("crash", n, 0)
 	}
 }
@@ -253,8 +260,8 @@ func (f *clusterRun) failTopic(n *node) (end func()) {
 	return func() { callAll(ends) }
 }
 
-// fillDisk lets another process take nearly all of the free space, down to below the floor, below
-// the headroom or to nothing.
+// fillDisk lets another process take nearly all of the free space. It leaves a little less than the
+// node's free-space floor (minFree), far less, or nothing.
 func (f *clusterRun) fillDisk(n *node, d time.Duration) {
 	defer f.breakDisk(n)()
 	end := n.fillDisk(pick[int64](f.w, minFree*3/4, minFree/4, 0), f.capacity())

@@ -14,6 +14,11 @@ import (
 	"narad/sim"
 )
 
+// This file injects the disk faults that Narad promises to survive: failed reads, writes and syncs,
+// and a full disk. They come in periods, each with one kind of fault on one kind of file. Besides
+// failing calls at a random rate, a period can aim faults at single calls that are too rare to be
+// hit by chance. Clients may get errors meanwhile, but no accepted message may be lost.
+
 // diskFaults injects periods of disk faults that the delivery contract must survive. Each run
 // enables a subset of the fault kinds.
 func diskFaults(w *sim.World, p *plan) {
@@ -35,7 +40,7 @@ func diskFaults(w *sim.World, p *plan) {
 		p.WALSegment = pick[int64](w, 1<<14, 1<<14, 1<<16)
 		p.Size = pick(w, 300, 3000)
 		return
-	case 2: // writeouts fail
+	case 2: // the syncs that make acks durable fail
 		p.Faults = faultsNamed("syncs of consumer state")
 		p.FaultGap = 200 * time.Millisecond
 		p.Interval = pick(w, 100*time.Millisecond, 300*time.Millisecond)
@@ -53,7 +58,8 @@ func diskFaults(w *sim.World, p *plan) {
 	p.Faults = drawFaults(w)
 	p.Aimed = pick(w, 3, 10, 20)
 	p.FaultyStarts = w.Choose(2) == 1
-	if w.Choose(2) == 1 { // the metastore writes only when topics change
+	// The metastore writes only when topics change, so its faults need churn.
+	if w.Choose(2) == 1 {
 		p.Churn = pick(w, time.Second, 300*time.Millisecond)
 		p.IdleAfter = pick(w, 0, time.Second)
 		p.Segment = pick[int64](w, 1<<14, 1<<12)
@@ -236,7 +242,8 @@ func (n *node) faultWindows() {
 		for range r.plan.Aimed {
 			n.aim()
 		}
-		if r.plan.Frame > 0 { // let a commit store its first frames, and fail a later one
+		// Let a commit store its first frames, and fail a later one.
+		if r.plan.Frame > 0 {
 			n.aimAt(kindLog, sim.OpWrite, 1+r.w.Choose(3))
 			n.aimAt(kindLog, pick(r.w, sim.OpWrite, sim.OpSync, sim.OpRead), 1+r.w.Choose(12))
 		}
@@ -345,7 +352,8 @@ func (n *node) aimAt(kind string, op sim.Op, skip int) {
 		}
 	}
 	way := ways[w.Choose(len(ways))]
-	// The next process must detect the effects of the failed sync.
+	// Half of the time, kill the process right after a failed sync. The next process has not seen
+	// the error, and must detect its effects by itself.
 	dies := (way == sim.SyncLost || way == sim.SyncVisible) && percent(w, 50)
 	n.m.AimFault(way, op, func(path string) bool {
 		hit := (n.run.plan.FaultyStarts || n.inService()) && due(path)
@@ -376,8 +384,8 @@ func (n *node) aimAtRemoval() {
 	})
 }
 
-// aimAtRoll leaves no space for the WAL's next segment. An append that spans the roll is then
-// stored in part.
+// aimAtRoll leaves no space for the WAL's next segment. An append that spans two segments is then
+// stored only in part.
 func (n *node) aimAtRoll() {
 	if n.m.Armed() < maxArmed {
 		n.m.AimFault(sim.FailNoSpace, sim.OpCreate, func(file string) bool {
@@ -386,8 +394,9 @@ func (n *node) aimAtRoll() {
 	}
 }
 
-// failAndDie makes the next sync of a file fail and kills the process right after. The next process
-// finds pages that look written and are marked clean (D4).
+// failAndDie makes the next sync of a file fail, and kills the process right after. The kernel may
+// keep the unwritten pages in its cache and mark them clean. The next process then reads data that
+// is not on the disk, and that no later sync would write (D4).
 func (n *node) failAndDie(only func(path string) bool) {
 	way := sim.SyncVisible
 	if n.run.w.Choose(4) == 0 {
@@ -397,9 +406,9 @@ func (n *node) failAndDie(only func(path string) bool) {
 		hit := only(path)
 		if hit && n.run.mayStrike() {
 			n.dieAfterCall()
-			// A read error while opening a log must not be taken for the end of the log.
-			// If starts keep crashing earlier, such errors pile up until they look like a bad
-			// sector.
+			// Also fail a read in the next start, which must not take that error for the end of a
+			// log. If starts keep crashing before they read, these faults pile up until they look
+			// like a bad sector, so their number is limited.
 			if n.run.plan.FaultyStarts && n.m.Armed() < maxArmedFaults {
 				n.m.AimFault(sim.FailEIO, sim.OpRead, isWAL)
 				n.m.AimFault(sim.FailEIO, sim.OpRead, isPartitionLog)
@@ -409,10 +418,12 @@ func (n *node) failAndDie(only func(path string) bool) {
 	})
 }
 
+// maxArmedFaults is the number of armed faults at which failAndDie stops adding read errors.
 const maxArmedFaults = 16
 
-// dieAfterCall kills the process at the file call or point after the one that is beginning. That
-// one counts too, and a crash during it would keep its fault from taking effect.
+// dieAfterCall kills the process just after the file call that is beginning, at the next call or
+// point. The count is 2 because the current call counts too, and a crash during it would keep its
+// fault from taking effect.
 func (n *node) dieAfterCall() { n.m.ArmCrash(sim.ProcessCrash, 2) }
 
 // lookupErrors occasionally fails opens of consumer state or its directory (COM-47).
@@ -468,7 +479,8 @@ var fileKinds = []string{
 func FileKind(path string) string {
 	base := path[strings.LastIndexByte(path, '/')+1:]
 	switch {
-	case strings.Contains(base, ".wal"): // including the .tmp file for an empty WAL's first segment
+	case strings.Contains(base, ".wal"):
+		// This includes the .tmp file for the first segment of an empty WAL.
 		return kindIngress
 	case strings.Contains(path, "/ingress/") && !strings.HasSuffix(path, "/produce"):
 		return kindCheckpoint

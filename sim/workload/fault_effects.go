@@ -27,8 +27,8 @@ func (n *node) stepClock(by time.Duration) {
 	n.m.JumpWall(by)
 }
 
-// noteDiskTrouble tells the cluster's checker of a fault of the node's disk, which lasts until end
-// is called. A node outside a cluster has no such checker.
+// noteDiskTrouble tells the cluster's checker that the node's disk has a fault until end is called.
+// A node outside a cluster has no such checker.
 func (n *node) noteDiskTrouble(cause check.Cause) (end func()) {
 	f := n.run.cluster
 	if f == nil {
@@ -68,7 +68,7 @@ const hangRecovery = time.Second
 func (n *node) hangDisk(d time.Duration) (end func()) {
 	now := n.run.e.Now()
 	n.hungSince = min(n.hungSince, now)
-	n.check.Paused(now.Add(d + hangRecovery)) // tasks that need the disk are as good as paused
+	n.check.Paused(now.Add(d + hangRecovery)) // tasks that need the disk are in effect paused
 	endTrouble := n.noteDiskTrouble(check.DiskHung)
 	n.m.HangDisk(d)
 	return func() {

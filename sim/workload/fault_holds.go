@@ -12,8 +12,9 @@ import (
 	"narad/sim/point"
 )
 
-// A race window of microseconds seldom meets a timeout, a tick or a fault. A third of the seeds of
-// the node and cluster profiles therefore hold tasks for seconds, at a random subset of the points.
+// A race window of microseconds seldom overlaps a timeout, a tick or a fault. A third of the seeds
+// of the node and cluster profiles therefore hold tasks for up to seconds, at a random subset of
+// the points. The checkers are told of each hold, and relax only the deadlines that it can affect.
 
 // holds reports whether a seed of the profile holds tasks.
 func (p Profile) holds(seed uint64) bool {
@@ -54,15 +55,17 @@ func (p plan) describeHolds() string {
 	return fmt.Sprintf(" hold for=%v at=%q", p.HoldFor, p.Holds)
 }
 
-// hold is the machine's Hold. After a hold the point lets tasks pass for a while, so that a busy
-// point does not stop the node, and a rare one holds nearly every task that reaches it.
+// hold is the machine's Hold: it returns how long to hold the task that has reached a point. After
+// each hold, the point lets tasks pass for a while. A busy point therefore does not stop the node,
+// while a rare one holds a large share of the tasks that reach it.
 func (n *node) hold(at string) time.Duration {
 	r := n.run
 	now := r.w.Now()
 	if r.draining || !slices.Contains(r.plan.Holds, at) {
 		return 0
 	}
-	// An outage ends only once, so chance would seldom have a task at its points just then.
+	// A partition's outage ends at one instant, and chance would seldom hold a task at the
+	// outagePoints just then. So those always hold while the outage is ending.
 	always := n.outageEnding && slices.Contains(outagePoints, at)
 	if !always && now < n.nextHold[at] {
 		return 0

@@ -8,9 +8,10 @@ import (
 	"narad/sim"
 )
 
-// The saved index of a log's newest segment is only a hint (LOG-26). While a node is down, some runs
-// therefore damage it, delete it or put another in its place. No checker excuses anything for that,
-// and the node must report no damage (INV-37).
+// The saved index of a log's newest segment is only a hint, which a node must verify before it
+// relies on it (LOG-26). While a node is down, some runs therefore damage that index, delete it or
+// put another in its place. No checker waives anything for that, and the node must report no damage
+// (INV-37).
 
 // spoilIndexes changes about half of the saved indexes of a node that is down.
 func (n *node) spoilIndexes() {
@@ -54,8 +55,8 @@ func (n *node) savedIndexes() []diskFile {
 	})
 }
 
-// withWrongEntry returns an index that has the same last frame, but divides the earlier records
-// into other frames. That of another replica can look like this.
+// withWrongEntry returns an index that is well formed and has the right last frame, but divides the
+// earlier records into different frames. The index of another replica can look like this.
 func withWrongEntry(w *sim.World, encoded []byte) []byte {
 	x, err := segment.ParseIndex(encoded)
 	if err != nil || x.End-x.Base < 3 || x.LastAt < 2 {

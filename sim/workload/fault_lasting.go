@@ -10,14 +10,16 @@ import (
 	"narad/sim"
 )
 
-// A fault that strikes at random is gone by the first retry, and one that fails everything stops a
-// task at its first step. A lasting fault fails every call of one kind on one kind of path for
-// seconds, while topics are deleted and purged, so that a task gets halfway again and again.
+// Ordinary disk faults seldom test the retry of an operation with several steps. A fault that
+// strikes at random is gone by the first retry, and one that fails every call stops the operation
+// at its first step. A lasting fault fails every call of one kind, on one kind of path, for
+// seconds, while topics are deleted and purged. An operation then gets halfway again and again, and
+// each retry must cope with what the last one left.
 
 const lastingFaults feature = "lasting faults"
 
-// prolongFaults gives some seeds lasting faults instead of their usual disk faults. It takes no
-// choice, like setUp.
+// prolongFaults gives some seeds lasting faults instead of their usual disk faults. Like setUp, it
+// draws no choice.
 func prolongFaults(seed uint64, p *plan) {
 	switch {
 	case p.Cluster == nil && p.FaultGap > 0 && derive(seed, "lasting faults", 3) == 0:
@@ -47,7 +49,7 @@ var lastingPaths = []struct {
 	{"ledgers", ledgerFaults.only, fileOps},
 	{"ledger runs", runFaults.only, []sim.Op{sim.OpRemove, sim.OpOpen, sim.OpRead}},
 	{"spill logs", under(spillDir), dirOps},
-	{"ownership lists", under("data/" + topicdir.ListDir), fileOps}, // only in a cluster
+	{"ownership lists", under("data/" + topicdir.ListDir), fileOps}, // only in a cluster; keep last
 }
 
 var (

@@ -18,9 +18,11 @@ import (
 	"narad/wal"
 )
 
-// This file holds the profiles whose disk violates an assumption of the delivery contract. The
-// engine cannot restore the lost data, so a node may refuse to start or to open a partition, with a
-// typed error. The run ends there; until then everything is checked.
+// This file has the profiles whose disk violates an assumption of the delivery contract: it leaves
+// garbage after a power loss, or lies by losing writes that it has acknowledged. The engine cannot
+// restore the lost data, so a node may refuse to start or to open a partition, with a typed error.
+// The run ends there. Until then everything is checked, except that a disk that has lied waives all
+// but the anyDiskInvariants.
 
 // garbage lets a power loss leave arbitrary bytes in sectors that had no durable contents
 // (violating D5).
@@ -135,7 +137,8 @@ var anyDiskInvariants = []string{
 	"INV-01", "INV-05", "INV-06", "INV-16", "INV-17", "INV-18", "INV-19", "INV-28",
 }
 
-// waiveLies returns err, or nil if a lying disk waives it.
+// waiveLies returns err, or nil if the disk has lied and err violates an invariant that depends on
+// an honest disk.
 func (r *run) waiveLies(err error) error {
 	var v *model.Violation
 	if !errors.As(err, &v) || !r.lied() {

@@ -11,6 +11,10 @@ import (
 	"narad/sim/quorum"
 )
 
+// This file gives a single node a replicated metastore whose changes fail or commit late. A change
+// with an uncertain outcome may or may not take effect, but the history of each topic name must
+// stay linearizable.
+
 // MetadataFaultsProfile runs churn on a replicated metastore. Sometimes there is no leader, or
 // the leader is lost during a change. The change then commits immediately, later or never, and the
 // node's replica lags.
@@ -29,7 +33,8 @@ func (n *node) openEngine(e *env.Env) (*engine.Internals, error) {
 			n.quorum.Inject = n.metastoreFault
 		}
 		n.store = n.quorum.Open(n.m)
-		for n.store.Confirm() != nil { // outside a cluster, the engine needs a current store
+		// Outside a cluster, the engine needs a store that has applied every committed change.
+		for n.store.Confirm() != nil {
 		}
 	}
 	eng, err := engine.Private.Open("data", n.options(e))

@@ -9,6 +9,10 @@ import (
 	"narad/sim/check"
 )
 
+// This file has the nemesis of a single node, which crashes, pauses and stops it. A randomly timed
+// fault seldom hits a narrow window, so most of these are aimed: at a point, at a sync, or at a
+// stop while acks or consumes are in progress. A graceful stop must keep every ack (INV-10).
+
 // nemesis crashes, pauses and stops one node until the traffic ends. It begins with a process
 // crash, so that every seed has one.
 func (n *node) nemesis() {
@@ -38,8 +42,9 @@ func (n *node) crashServing() {
 	n.m.CrashProcess()
 }
 
-// crashIfSpared gives a run its process crash after the traffic, if it has had none. The node may
-// have had to outlive a partition's outage, or have been down when the nemesis came.
+// crashIfSpared crashes the process after the traffic if the run has had no process crash yet, so
+// that every seed tests recovery. That happens if the plan left out crashes for the sake of a
+// partition's outage, or if the node was down when the nemesis struck.
 func (n *node) crashIfSpared() {
 	r := n.run
 	due := r.plan.Stuck > 0 || r.plan.Crashes > 0
@@ -79,7 +84,8 @@ func (n *node) strikeGently() {
 	switch kind := n.run.w.Choose(4); {
 	case kind == 0:
 		n.stopGracefully()
-	case kind == 1: // before the node has synced the state left by the kill
+	case kind == 1:
+		// Kill and then stop the node, before it has synced the state that the kill left behind.
 		n.m.CrashProcess()
 		for n.engine == nil && !n.run.stopping {
 			n.run.e.Sleep(5 * time.Millisecond)
@@ -127,20 +133,21 @@ func (n *node) stopAmongArrivals() {
 	r.w.Linger(r.plan.Policy.Linger, r.plan.Policy.LingerFor)
 }
 
-// syncPlace tells the syncs of the engine apart, roughly as their call sites do.
+// syncPlace identifies a sync by its operation, task and kind of file, which approximates its call
+// site.
 type syncPlace struct {
 	op         sim.Op
 	task, file string
 }
 
 // interruptLoop kills the process just before some syncs. The next process sees changes that are
-// not durable, and must sync them before it relies on them. Only the first few syncs of each place
-// are candidates, or the busy places would take all the crashes.
+// not durable, and must sync them before it relies on them. Only the first few syncs of each
+// syncPlace are candidates, or the busy places would take all the crashes.
 func (n *node) interruptLoop() {
 	r := n.run
 	seen := map[syncPlace]int{}
 	armed := false
-	changes := 4 // that may still be interrupted
+	changes := 4 // kills during topic changes that are left
 	kill := func() {
 		n.check.Goal("a kill just before a sync")
 		n.m.CrashProcess()
@@ -150,7 +157,8 @@ func (n *node) interruptLoop() {
 			return
 		}
 		place := syncPlace{op, r.w.Current().Name(), diskFile{path: path}.kind()}
-		// A topic change syncs one directory several times, so its places look alike.
+		// A topic change syncs one directory several times, and all those syncs have the same
+		// syncPlace. They get a chance of their own, or only the first few would be hit.
 		inChange := n.topicsMade && slices.Contains(topicCalls[:], place.task)
 		if inChange && changes > 0 && r.w.Chance(1, 12) && r.mayStrike() {
 			changes--
@@ -179,7 +187,8 @@ func (n *node) interruptLoop() {
 // inService reports whether the node has finished starting and has not begun to stop.
 func (n *node) inService() bool { return n.engine != nil && !n.stopping }
 
-// stopGracefully closes the engine. If Close returns no error, every ack must survive.
+// stopGracefully closes the engine, and reports whether that succeeded. If Close returns no error,
+// every ack must survive. During a disk fault, it often kills the process instead.
 func (n *node) stopGracefully() (stopped bool) {
 	eng, proc := n.engine, n.proc
 	memberStopping := n.member != nil && n.stopping

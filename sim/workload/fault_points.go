@@ -2,6 +2,9 @@ package workload
 
 import "slices"
 
+// This file lists the named points of the product, grouped by the runs that can reach them. The
+// nemesis picks from these lists where to crash a process or hold a task.
+
 // Points lists the named points in production code (env.Env.Point), where the scheduler may preempt
 // a task or inject a crash. A test compares the list with the source.
 func Points() []string {
@@ -11,8 +14,8 @@ func Points() []string {
 // deletionPoint is only reached by runs with actions on named messages.
 const deletionPoint = "engine: deletion logged, not settled"
 
-// outagePoints are only reached while a partition of a tracked topic is unavailable. A task there
-// acts on an outage that may be over by the time it continues.
+// outagePoints are only reached while a partition of a tracked topic is unavailable. A task that is
+// held there has decided how to handle the outage, which may be over by the time it continues.
 var outagePoints = []string{
 	"dispatch: dedup log entered, not written",
 }

@@ -16,6 +16,10 @@ import (
 	"narad/sim/disk"
 )
 
+// This file damages the partition logs of a running single node, with flipped bits and unreadable
+// pages. The checkers are told exactly which frames were hit. The node may lose the messages in
+// those frames, and must deliver all others.
+
 // rot occasionally flips a bit in a stored frame, permanently. Only that frame's messages may be
 // lost (LOG-11, LOG-12). In some runs a page becomes unreadable too, and costs the frames in it.
 func rot(w *sim.World, p *plan) {
@@ -30,8 +34,8 @@ func rot(w *sim.World, p *plan) {
 	p.Size = min(p.Size, 3000)
 	p.IdleAfter = pick(w, 0, time.Second)
 	if p.BadSector = w.Chance(1, 3); p.BadSector {
-		p.ReadErrors = max(p.ReadErrors, 1000) // passing errors, which must cost nothing
-		p.Traffic = 40 * time.Second           // longer than a node takes to give up a page
+		p.ReadErrors = max(p.ReadErrors, 1000) // transient errors, which must lose no message
+		p.Traffic = 40 * time.Second           // outlasts badSectorTime
 	}
 	switch w.Choose(6) {
 	// Bursts of messages, and a consumer that forgets some of them and stays away until its
@@ -79,8 +83,9 @@ func (n *node) rotLoop() {
 	}
 }
 
-// failReadsForAWhile brings on read errors that are not damage, and so must cost no message
-// (LOG-13). Either pages are unreadable for some seconds, or the whole disk for much longer.
+// failReadsForAWhile causes read errors that the node could mistake for a bad sector. They pass,
+// and so must cost no message (LOG-13). Either single pages are unreadable for some seconds, or all
+// partition logs are for much longer.
 func (n *node) failReadsForAWhile() {
 	r, d := n.run, n.m.Disk()
 	if !r.rest(5*time.Second) || !r.mayStrike() {
@@ -158,8 +163,9 @@ func (n *node) rotOne(key engine.Key) {
 	}
 }
 
-// spoilFrames makes the page in which f begins unreadable, unless it reaches the frames that rotOne
-// spares. A node gets one such page, because each holds up its partition for 20 s.
+// spoilFrames makes the page in which f begins unreadable, and reports whether it did. It declines
+// if the page reaches the frames that rotOne spares. A node gets only one such page, because it
+// retries for 20 s before it gives a page up, and the partition waits meanwhile.
 func (n *node) spoilFrames(key engine.Key, frames []storedFrame, f storedFrame) bool {
 	page := f.at - f.at%vfs.PageSize
 	var hit []storedFrame
@@ -172,7 +178,8 @@ func (n *node) spoilFrames(key engine.Key, frames []storedFrame, f storedFrame) 
 		}
 		hit = append(hit, g)
 	}
-	// After a flipped bit, framesOf cannot list the rest of a file.
+	// framesOf cannot list the frames after a flipped bit. If the page may contain such frames, the
+	// checkers could not be told what is lost.
 	if last := hit[len(hit)-1]; last.at+last.size < page+vfs.PageSize {
 		if size, _ := n.m.Disk().Size(f.file); size > last.at+last.size {
 			return false

@@ -9,6 +9,12 @@ import (
 	"narad/sim"
 )
 
+// This file makes single partitions fail every file call while the rest of the disk works. The
+// engine must then reroute their messages to a sibling partition, or keep them in a spill log until
+// the partition recovers. Messages with an ID cannot be rerouted, because only their own partition
+// can recognize a duplicate, so they wait in a dedup log. No message may be lost, and the node must
+// recover without a restart.
+
 // stuck makes one partition after another fail every operation, for long enough that the engine
 // reroutes its messages. Sometimes all of a topic's partitions fail, so that messages are spilled.
 // The other partitions must keep working, with and without restarts.
@@ -17,10 +23,12 @@ func stuck(w *sim.World, p *plan) {
 	p.Traffic = max(p.Traffic, 20*time.Second)
 	p.Crashes = min(p.Crashes, w.Choose(6))
 	p.Segment = pick[int64](w, 1<<14, 1<<12, 64<<20)
-	if w.Choose(3) == 0 { // spill logs disappear with their topics
+	// Spill logs must disappear with their topics.
+	if w.Choose(3) == 0 {
 		p.Churn = 3 * time.Second
 	}
-	if w.Chance(2, 3) { // spill logs are then being written whenever a partition recovers
+	// With slow syncs, a spill log is usually being written when its partition recovers.
+	if w.Chance(2, 3) {
 		p.Latency.Sync = sim.Range{Min: 10 * time.Millisecond, Max: 100 * time.Millisecond}
 		p.Latency.Waits = 1_000_000
 		p.Think = min(p.Think, 100*time.Millisecond)
@@ -49,8 +57,9 @@ func (n *node) stuckLoop() {
 	for !r.stopping {
 		r.sleep(r.pause(r.plan.every(time.Second)))
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
-		// A run has time for one or two outages. Only a partition with a healthy sibling gets a
-		// dedup log, and only a long outage lets that log be written before it is drained.
+		// A run has time for only one or two outages, so with tracked topics most are made to
+		// produce a dedup log. Only a partition with a healthy sibling gets one, and only in a long
+		// outage is that log written to before the partition recovers.
 		forDedup := r.plan.Tracked.Entries > 0 && r.w.Chance(2, 3)
 		var longer time.Duration
 		if forDedup {
@@ -108,10 +117,10 @@ func (n *node) producePinned(spec engine.TopicSpec, partition int32) {
 	n.produce(ids, messages)
 }
 
-// recoverUnderDrain ends a partition's faults just as a spill log retries it. The disk is slow
-// meanwhile, tasks are held at outagePoints, and the next append to a spill log stalls, so that the
-// log is drained while batches are still on their way to it. Otherwise those have long ceased by
-// the time of the retry.
+// recoverUnderDrain ends a partition's faults at the instant at which its spill log retries it. The
+// aim is that the log is emptied into the partition while other batches are still on their way into
+// the log. Normally those have long arrived by the time of the retry. So the disk is slow
+// meanwhile, tasks are held at outagePoints, and the next append to a spill log stalls.
 func (n *node) recoverUnderDrain(faults sim.FaultPlan) {
 	r := n.run
 	slow := r.plan.Latency
@@ -143,8 +152,10 @@ func (n *node) recoverUnderDrain(faults sim.FaultPlan) {
 // recoveryTime is how long a node gets to finish its retries once its disk works again.
 const recoveryTime = 4 * time.Second
 
-// mayBeUnplaced reports whether a purged topic may still lack its new directory. The retry of that
-// rename waits for other topic changes, so a hold postpones the node's recovery.
+// mayBeUnplaced reports whether a purged topic may still lack its new directory, because a disk
+// fault failed the rename that puts it in place. The retry of that rename waits for other topic
+// changes. If one of those was held at a point, the directory may still be missing after
+// recoveryTime.
 func (n *node) mayBeUnplaced() bool {
 	return n.faulted || (n.recovered && n.check.ChangesHeldSince(n.run.w.Now().Add(-recoveryTime)))
 }
@@ -169,13 +180,16 @@ func (s *stage) breakFirst() {
 }
 
 // reroutedPartition fails one of two partitions. Its messages must be delivered from the other
-// (WAL-21). The copy checks cover the restart after the repair.
+// (WAL-21). A restart after the repair may dispatch them again, and the final check of duplicates
+// judges that.
 func reroutedPartition(s *stage) {
 	s.breakFirst()
 	for range 2 {
 		s.put(0)
 		h, err := s.take(1, stepTimeout)
-		if err != nil { // choice 0 spares a file operation, so a fuzzed run may have no failure
+		// Choice 0 spares a file call from its fault. A run with mutated choices may therefore have
+		// stored the message in partition 0 after all.
+		if err != nil {
 			h = s.must("INV-31", 0)
 		}
 		s.ack(h)

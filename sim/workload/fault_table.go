@@ -7,19 +7,22 @@ import (
 	"narad/sim"
 )
 
-// This file has the one table of faults, and the reasons why some runs leave a fault out.
-// fault_effects.go has what a fault does to a node, whoever asks for it. The rest depends on who
-// asks: play_faults.go reads its parameters from a line of a scenario, while fault_cluster.go and
-// fault_node.go draw them at random.
+// This file has the one table of faults, which random runs, scenario files and the short situations
+// all share. It also lists the reasons why some runs leave a fault out.
+//
+// fault_effects.go has what a fault does to a node, whoever asks for it. Its parameters and its end
+// depend on who asks: play_faults.go reads them from a line of a scenario, while fault_cluster.go
+// and fault_node.go draw them at random.
 
 // fault is a row of the table. Any of its columns but the name may be empty.
 type fault struct {
 	name string
-	// losesVolume is set if a random run may draw the fault only while the cluster can replace one.
+	// losesVolume is set if the fault destroys a node's volume. A random run may then inflict it
+	// only while the cluster can replace one.
 	losesVolume bool
 
 	// word asks for the fault in a scenario file, and play applies such a line. A fault has neither
-	// if a scenario writes it with the words of other rows, or as a request.
+	// if a scenario expresses it with the words of other rows, or as an operator's request.
 	word string
 	play func(*player, *aim)
 
@@ -32,7 +35,8 @@ type fault struct {
 	weight int
 
 	// situations are the ways in which the fault strikes in the short situations of situations.go.
-	// With three copies, the owner is the leader, and the other node a follower.
+	// Their steps are lines of a scenario, in which "owner" is the node that has the partition and
+	// "other" is another. With three copies, those are the Raft leader and a follower.
 	situations []variant
 }
 
@@ -40,7 +44,8 @@ type fault struct {
 // existing seeds do.
 var faultTable []fault
 
-// The table cannot be its variable's initializer, because faults that bring on others refer to it.
+// init fills the table. An initializer would be an initialization cycle, because the faults that
+// cause other faults look them up in the table.
 func init() {
 	faultTable = slices.Concat(
 		processFaults(), networkFaults(), storageFaults(), damageFaults(), operatorFaults())
@@ -422,7 +427,7 @@ func operatorFaults() []fault {
 			},
 		},
 		{
-			name: "edit", // random runs leave this and the next to their operators
+			name: "edit", // random runs have operators for edits and purges
 			situations: []variant{
 				{steps: "limit t --concurrency 1"},
 				{steps: "limit t --concurrency 0 --rate none", needs: oneCopy},
@@ -520,7 +525,8 @@ func (p *plan) excludes(fault string) bool {
 	})
 }
 
-// drawStrikes picks a few of the named faults. A run that used all would rarely repeat one.
+// drawStrikes picks up to five of the named faults for a run. A run that drew from all of them
+// would rarely get the same fault twice, which some bugs need.
 func drawStrikes(w *sim.World, from []string) (names []string) {
 	for range 1 + w.Choose(5) {
 		names = append(names, pick(w, from...))
@@ -547,7 +553,7 @@ func (f *clusterRun) inflict(name string, n *node, d time.Duration) {
 	fault.cluster(f, n, d)
 }
 
-// announce counts the named fault.
+// announce counts the named fault in the run's goals.
 func (f *clusterRun) announce(name string) { f.nodes[0].check.Goal(FaultGoal + name) }
 
 // workload names the clients and the topology of a run that draws from the table, or returns "".

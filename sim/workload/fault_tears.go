@@ -8,8 +8,11 @@ import (
 	"narad/sim/check"
 )
 
-// A disk is idle nearly all the time, and most writes fit in a sector. So a power loss that is
-// timed by the clock, or by a count of calls, almost never gives recovery a torn write to judge.
+// A torn write is one of which only some sectors survive a power loss. A disk is idle nearly all
+// the time, and most writes fit in one sector. So a power loss that is timed by the clock, or by a
+// count of calls, almost never tears a write. This file aims power losses at the syncs of larger
+// writes. Recovery must treat what they leave as the end of a log, and not report it as damage
+// (INV-37).
 
 // tearPlace is a kind of write: its kind of file, and the magnitude of its size.
 type tearPlace struct {
@@ -18,8 +21,8 @@ type tearPlace struct {
 }
 
 // aimTear has the node lose power during the sync of a write that spans sectors, if there is one
-// before disarm is called. The odds of a place fall as it is passed, so that rare files and large
-// writes get their share.
+// before disarm is called. The more often a tearPlace has been seen, the lower its odds, so that
+// rare files and large writes get their share.
 func (n *node) aimTear() (disarm func()) {
 	r := n.run
 	if r.tearPlaces == nil {
@@ -43,7 +46,8 @@ func (n *node) aimTear() (disarm func()) {
 
 // tearWrites tears a few writes, in a third of the runs with crashes.
 func (r *run) tearWrites() {
-	// Each crash starts an outage anew, so frequent ones would leave no time for a reroute.
+	// Messages are rerouted only after a partition has failed for seconds, and a crash restarts
+	// that timer. So a run with a stuck partition gets no extra power losses.
 	if r.plan.Crashes == 0 || r.plan.Stuck > 0 || !r.w.Chance(1, 3) {
 		return
 	}
@@ -54,9 +58,10 @@ func (r *run) tearWrites() {
 	}
 }
 
-// listen returns the listener of the node's next process, which passes its events on to a checker.
-// Recovery must not take what a crash has left for damage: the operator would be told of a loss,
-// and the checkers would excuse it.
+// listen returns the listener for the node's next process, which passes its events on to a checker.
+// It also fails the run if the node reports damage although nothing has damaged a file. Recovery
+// must not mistake the remains of a crash for damage: the operator would be told of a loss, and the
+// checkers would waive the messages concerned.
 func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 	r := n.run
 	return r.watch.listen(n, func(v engine.Event) {
@@ -72,8 +77,9 @@ func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 	})
 }
 
-// mayBeDamaged reports whether anything but a node may have changed a file. The scripts that
-// follow the traffic do so freely, except in a serviceRun.
+// mayBeDamaged reports whether anything other than a node may have changed a file. The scripts that
+// follow the traffic edit files without recording it, so this is true once the faults have been
+// healed, except in a serviceRun.
 func (r *run) mayBeDamaged() bool {
 	return r.draining && r.service == nil || r.worn || r.plan.hasRestores() ||
 		slices.ContainsFunc(r.nodes, func(n *node) bool { return n.garbage || n.m.Disk().Lied() })

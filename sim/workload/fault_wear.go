@@ -14,9 +14,9 @@ import (
 	"narad/sim/disk"
 )
 
-// In some runs the data directory wears while the node is down: bytes that the node can do without
-// are damaged, and other programs leave files behind. No checker excuses anything for it, so the
-// node must start, lose nothing and repeat nothing (INV-36).
+// In some runs the data directory suffers wear while the node is down: bytes that the node can do
+// without are damaged, and other programs leave files behind. No checker waives anything for that.
+// The node must start, lose no message, repeat none, and leave the foreign files alone (INV-36).
 
 const walDir = "data/ingress/produce"
 
@@ -42,7 +42,8 @@ func (n *node) wear() {
 	}
 	for _, f := range filesUnder(d, "data") {
 		name := path.Base(f.path)
-		// A stray file would make an orphan that is otherwise empty worth keeping.
+		// Only a partition directory that has a log gets stray files. The node removes an orphaned
+		// directory if it is empty, and a stray file would rightly make it keep that directory.
 		if path.Ext(name) == ".log" {
 			hosts = append(hosts, path.Dir(f.path))
 		}
@@ -62,7 +63,8 @@ func (n *node) wear() {
 	}
 
 	// These calls fail if the name is taken or the directory is missing.
-	for _, name := range strayNames { // these two directories seldom exist
+	// These two directories seldom exist, so try every name in them.
+	for _, name := range strayNames {
 		_, _ = d.Mkdir(d.Root(), spillDir+"/"+name)
 		_, _ = d.Create(d.Root(), "data/ingress/detours/"+name)
 	}
@@ -75,7 +77,8 @@ func (n *node) wear() {
 
 func isStray(name string) bool { return name == vfs.LostFound || slices.Contains(strayNames, name) }
 
-// removed is the machine's OnRemove. Foreign files go only with the directory of their topic.
+// removed is the machine's OnRemove. A node may remove a foreign file only as part of a topic's
+// directory.
 func (n *node) removed(file string) {
 	if isStray(path.Base(file)) && !strings.HasPrefix(path.Dir(file), "data/topics/") {
 		n.run.fail("INV-36", "%s removed %s, which is not its own", n.name, file)
@@ -98,7 +101,8 @@ func (n *node) spoil(f diskFile) bool {
 	return n.flip(f, 0, size)
 }
 
-// spoilBounds damages one cell of a bounds file, if the other says the same about the log's start.
+// spoilBounds damages one of the two cells of a bounds file. It does so only if both cells agree on
+// the log's oldest offset, so that the damaged one is redundant.
 func (n *node) spoilBounds(f diskFile) {
 	b := contents(n.m.Disk(), f)
 	first, err1 := segment.ParseBounds(b)
@@ -108,7 +112,8 @@ func (n *node) spoilBounds(f diskFile) {
 	}
 }
 
-// spoilDispatched damages a WAL record below the durable checkpoint.
+// spoilDispatched damages a WAL record below the durable checkpoint. Such a record is already in
+// its partition, so the node no longer needs it.
 func (n *node) spoilDispatched(f diskFile) {
 	b := contents(n.m.Disk(), f)
 	starts := []int{0}

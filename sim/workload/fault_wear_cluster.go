@@ -10,10 +10,11 @@ import (
 	"narad/sim"
 )
 
-// In some cluster runs, files that the cluster can do without are damaged. As on a single node, no
-// checker excuses anything for it.
+// In some cluster runs, files that the cluster can do without are damaged: the copies that moves
+// leave behind, and the cursors of child topics. As on a single node (see fault_wear.go), no
+// checker waives anything for that.
 
-// withWear decides whether the run is one of those.
+// withWear decides whether the run has such damage.
 func withWear(f *clusterRun) (p part) {
 	f.wears = f.w.Chance(1, 3)
 	return p
@@ -49,8 +50,8 @@ func (f *clusterRun) isSuperfluous(dir string) bool {
 	return isCopy && found && !inUse && s.Common(at) == metastore.NoEnd
 }
 
-// wearCursors damages cursor files of a node that is down. Their links start again, and the
-// children must recognize what they have.
+// wearCursors damages cursor files of a node that is down. The links to its children then start
+// copying again, and each child must recognize the records that it already has.
 func (f *clusterRun) wearCursors(n *node) {
 	if !f.wears || !f.childrenRecognize() {
 		return
@@ -63,8 +64,9 @@ func (f *clusterRun) wearCursors(n *node) {
 	}
 }
 
-// childrenRecognize reports whether each child would look for a repeated record in the partition
-// that stored it, and still find it there.
+// childrenRecognize reports whether every child would recognize a record that is copied to it
+// again. For that, the record must go to the same partition as before, with the same origin, and
+// the first copy must still be there.
 func (f *clusterRun) childrenRecognize() bool {
 	if f.far != nil || f.plan.Reclaim || f.has(retention) {
 		return false
@@ -72,11 +74,12 @@ func (f *clusterRun) childrenRecognize() bool {
 	s := f.quorum.State()
 	parent, _ := s.Topic(f.plan.Topics[0].Name)
 	if anyPartition(s.Placement(parent.Name), func(a metastore.Assignment) bool { return a.TruncatedIn != 0 }) {
-		return false // a takeover gives the records new origins
+		return false // a promotion gives the records new origins
 	}
 	return !slices.ContainsFunc(s.Children(parent.Name), func(l metastore.Link) bool {
 		child, _ := s.Topic(l.Child)
-		// A parent that has outgrown its child may have been aligned with it on the way.
+		// A parent that has grown beyond its child may have had as many partitions as the child at
+		// some time. Records were then assigned to the child's partitions in a different way.
 		outgrown := len(l.Starts) < int(child.Partitions) && child.Partitions < parent.Partitions
 		return outgrown || l.Layout != metastore.LayoutOf(parent, child)
 	})

@@ -13,10 +13,11 @@ import (
 	"narad/sim/model"
 )
 
-// Every run records a history, and package history judges it at the end. This file follows the
-// topics' settings. history_calls.go records the clients' calls, history_faults.go the faults, and
-// history_loss.go which messages a fault has destroyed. None of it takes simulated time or draws a
-// choice, so recording does not change a run.
+// Every run records a history, and package history judges it at the end. This file has the
+// recorder, and follows the topics' settings, on which the guarantees depend. history_calls.go
+// records the clients' calls, history_faults.go the faults, and history_loss.go which messages a
+// fault has destroyed. Recording takes no simulated time and draws no choice, so it does not change
+// a run.
 
 // recorder keeps the history of a cluster, or of one single node.
 type recorder struct {
@@ -28,25 +29,27 @@ type recorder struct {
 	batches int // the requests so far that had several messages
 }
 
-// settingsLog is what a recorder knows of the metadata. It looks at the metadata around each call,
-// so it dates a change to the time since its previous look.
+// settingsLog is what a recorder knows of the metadata. The recorder is not notified of changes. It
+// looks at the metadata before and after each client call, and dates a change to the interval since
+// its previous look.
 type settingsLog struct {
 	state    *metastore.State // at the last look
 	lookedAt time.Duration
 	current  map[string]history.Topic
-	// changes has every edit and purge so far. Those before applied are known to every node.
+	// changes has every edit and purge so far. Every node has applied changes[:applied].
 	changes []metadataChange
 	applied int
-	// revivals counts how often each incarnation has returned with older metadata.
+	// revivals counts how often each incarnation has come back after its end, because the metadata
+	// was restored from a backup.
 	revivals map[engine.Incarnation]int
-	// seen lacks an incarnation that was replaced between two looks, and so has no purge of its
-	// own.
+	// seen has the incarnations that some look has found. One that was created and replaced between
+	// two looks is missing, and the history has no purge for it.
 	seen map[engine.Incarnation]bool
 }
 
-// metadataChange locates a history.Topic, or the history.Call of a purge.
+// metadataChange is the position of an edit in History.Topics, or of a purge in History.Calls.
 type metadataChange struct {
-	version uint64 // of the metadata that has it
+	version uint64 // the first metadata version that has it
 	purge   bool
 	index   int
 }
@@ -68,7 +71,7 @@ func (r *run) recorderOf(n *node, offset time.Duration) *recorder {
 	}
 	h := r.recorders[len(r.recorders)-1]
 	h.nodes = append(h.nodes, n)
-	// Its clock was off before the run began, and so before any claim.
+	// Record the clock's error as a step at time 0, before any client has been promised anything.
 	if offset != 0 {
 		h.Faults = append(h.Faults, history.Fault{Kind: history.Clock, Node: n.name, By: offset})
 	}
@@ -77,8 +80,8 @@ func (r *run) recorderOf(n *node, offset time.Duration) *recorder {
 
 func (h *recorder) now() time.Duration { return h.run.w.Now().Sub(0) }
 
-// metadata returns the latest that was committed, or what was last seen while a single node is
-// down. It returns nil before the first start.
+// metadata returns the latest committed metadata, or what was last seen if a single node is down.
+// It returns nil before the first start.
 func (h *recorder) metadata() *metastore.State {
 	if f := h.run.cluster; f != nil && f.quorum != nil {
 		return f.quorum.State()
@@ -103,7 +106,9 @@ func (h *recorder) look() {
 
 	oldest := state.Sequence()
 	for _, n := range h.nodes {
-		// A node that is down may return with what it last had, and one without topics serves none.
+		// Find the oldest version that any node may still act on. A node that is down keeps its
+		// last version, because it may return with that. A node that has applied nothing serves no
+		// topic, and does not count.
 		switch eng := n.engine; {
 		case eng == nil || n.applied == state.Sequence() && h.Nodes == 1:
 		case h.Nodes > 1:
@@ -123,8 +128,9 @@ func (h *recorder) look() {
 	h.applied = applied
 }
 
-// hasApplied reports whether a single node serves the topics that its metadata has. It stores a
-// change before it applies it, and has no version for the latter.
+// hasApplied reports whether a single node serves its topics with the settings that its metadata
+// has. The node stores a change before it applies it, and unlike a cluster member it reports no
+// applied version, so the settings have to be compared.
 func (h *recorder) hasApplied(eng *engine.Internals, state *metastore.State) bool {
 	for name := range h.current { // order-free: all must agree
 		stored, _ := state.Topic(name)
@@ -136,7 +142,7 @@ func (h *recorder) hasApplied(eng *engine.Internals, state *metastore.State) boo
 	return true
 }
 
-// endChanges notes that some node may not know the changes from an index on until the given time.
+// endChanges sets the end of changes[from:]: until that time, some node may not have applied them.
 func (h *recorder) endChanges(from int, end time.Duration) {
 	for _, c := range h.changes[from:] {
 		if c.purge {
@@ -161,7 +167,7 @@ func (h *recorder) compare(before, after *metastore.State) {
 				Incarnation: h.incarnation(was.ID),
 			})
 			if h.run.plan.hasRestores() {
-				h.revivals[was.ID] += 0 // it may return
+				h.revivals[was.ID] += 0 // marks it as ended; a restore may revive it
 			}
 		}
 	}
@@ -187,8 +193,9 @@ func hasIncarnation(s *metastore.State, t *metastore.Topic) bool {
 	return has.ID == t.ID
 }
 
-// incarnation returns the history's name for an incarnation. One that a recovery has brought back
-// gets a new name, so that its purge does not excuse the messages that it accepts afterwards.
+// incarnation returns the history's name for an incarnation. An incarnation that a restore has
+// brought back gets a new name. Otherwise its earlier purge would excuse the loss of the messages
+// that it accepts afterwards.
 func (h *recorder) incarnation(id engine.Incarnation) string {
 	if !h.seen[id] {
 		return ""
@@ -232,7 +239,9 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 	if link, found := s.Link(v.Parent, t.Name); found {
 		v.ParentDelay = time.Duration(link.DelayMs) * ms
 	}
-	// The checks on events know when a smaller limit on deduplication is reached.
+	// A topic that runs out of room for IDs may deliver a duplicate within the window. The history
+	// cannot tell when that happens, so it is given the window only if there is room for every
+	// message. Otherwise the checks on engine events judge deduplication.
 	hasRoom := t.DedupRecords >= maxMessages && (h.run.plan.LimitDivisor == 0 || h.run.plan.Cluster != nil)
 	if hasRoom {
 		v.DedupWindow = time.Duration(t.DedupWindowMs) * ms
@@ -277,11 +286,12 @@ func (h *recorder) missing(topics ...string) string {
 		p.Message, p.Start, p.Delay, p.Topic)
 }
 
-// syncsPerPartition bounds the syncs by which one partition can delay the others' acks: those that
-// create its files, and one in each round.
+// syncsPerPartition bounds the syncs by which one partition can delay the saving of other
+// partitions' acks: those that create its files, and one in each round of the committer.
 const syncsPerPartition = 4
 
-// setSlack allows for the syncs that a healthy disk makes one after another.
+// setSlack sets the history's tolerance for how late an ack becomes durable. The partitions are
+// synced one after another, so even on a healthy disk it grows with their number.
 func (h *recorder) setSlack() {
 	partitions := 0
 	for _, t := range h.current { // order-free: a sum

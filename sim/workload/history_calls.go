@@ -14,6 +14,9 @@ import (
 	"narad/sim/history"
 )
 
+// This file records the clients' calls in the history, with their times and outcomes. Each error is
+// classified as a refusal, which promises that the call had no effect, or as an unknown outcome.
+
 // recordedQueue records the calls to a node's queue in the history.
 //
 // It runs in the node's process. A history therefore has every response that a node has sent, even
@@ -220,8 +223,8 @@ func (q recordedQueue) consuming(r *private.ConsumeRequest) (received func(...*e
 	}
 }
 
-// unsent takes deliveries out of the history again, because the server could not send them. It
-// must follow their consume at once.
+// unsent removes deliveries from the history, because the server could not send them to the client.
+// It removes the last entries, so call it immediately after their consume.
 func (h *recorder) unsent(ds []*engine.Delivery) { h.Calls = h.Calls[:len(h.Calls)-len(ds)] }
 
 // settleOpsInHistory has the operations on a lease that a client can ask for.
@@ -322,8 +325,9 @@ func (q recordedQueue) ApplyReceipts(topic string, actions []private.ReceiptActi
 	return errs
 }
 
-// redriving records a redrive of a topic's dead letters. A redrive that fails may have moved some,
-// and what it has sent on may arrive later, so its outcome stays unknown.
+// redriving records a redrive of a topic's dead letters. Its outcome always stays unknown: a
+// redrive that fails may have moved some messages, and those that it has moved may arrive after its
+// response.
 func (n *node) redriving(topic string) { n.begin(history.Call{Op: history.Redrive, Topic: topic}) }
 
 var verbsInHistory = map[private.Verb]history.Op{

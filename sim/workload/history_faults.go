@@ -12,19 +12,24 @@ import (
 	"narad/sim/history"
 )
 
-// The history learns of a fault when it takes effect, from the simulator's kernel and from the
-// nodes. So a new fault needs no line here, unless it destroys data; see history_loss.go.
+// This file records faults in the history, from which package history derives its waivers. A fault
+// that is recorded as too long or too wide would waive real bugs, so the aim is to record as little
+// as is true.
+//
+// Faults are recorded when they take effect, from the incidents of the simulator's kernel and the
+// events of the nodes, and not by the code that injects them. A new kind of fault therefore needs
+// no line here, unless it destroys data; see history_loss.go.
 //
 // The simulator knows more than a client, and narrows each fault to the partitions that it has hit.
-// A pause, a stall or a cut hits none by itself. If it makes a leader lose its group, that is
-// recorded as a failover of that group's partitions.
+// A pause, a stall or a cut link hits none by itself. If it makes a leader lose its Raft group,
+// that is recorded as a failover of the group's partitions.
 
 // noPartitions is the Partitions of a fault that has hit none. Nil would stand for all.
 var noPartitions = []history.Partition{}
 
 // faultLog is what a recorder remembers in order to extend and to end its faults.
 type faultLog struct {
-	cuts     map[[2]string]int // the fault of each link that is cut
+	cuts     map[[2]string]int // the index in History.Faults of each cut link
 	promoted map[promotion]bool
 }
 
@@ -39,17 +44,19 @@ type nodeLog struct {
 	history *recorder
 	applied uint64 // the version of the metadata that it was last seen with
 
-	served   []history.Partition // those with one copy whose consumer state its process has read
+	served   []history.Partition // one-copy partitions whose acks its process has loaded
 	openedAt time.Duration       // when its process began to serve
 	// callFailedAt is when its last file call failed, and pausedUntil when its last pause ends.
 	callFailedAt, pausedUntil time.Duration
 	// flakyFrom and flakyUntil span its last run of delayed packets and broken sessions.
 	flakyFrom, flakyUntil time.Duration
-	// unsyncedCrashes has those whose processes may have left writes that nobody has synced since.
+	// unsyncedCrashes has the process crashes that may have left writes in the page cache which
+	// nobody has synced since.
 	unsyncedCrashes []history.Fault
 	// latest has the index of its last stall and of its last cut, for extending them.
 	latest map[history.FaultKind]int
-	// openFaults has those that last at most until its process ends, by their reasons.
+	// openFaults has the indexes of the faults that have not ended yet. They end with the node's
+	// process at the latest.
 	openFaults map[openFault]int
 	// outages has each time from the end of a process until the next one served.
 	outages []outage
@@ -65,10 +72,10 @@ type openFaultKind int
 
 const (
 	stopping         openFaultKind = iota
-	diskFull                       // until it has room again
-	diskLatched                    // a failed directory sync keeps it from creating files
-	writingToDamaged               // a file of acks
-	stillLeading                   // a group that has a newer leader
+	diskFull                       // until the disk has room again
+	diskLatched                    // a failed directory sync keeps the node from creating files
+	writingToDamaged               // the node appends to a damaged file of acks
+	stillLeading                   // the node still leads a group that has a newer leader
 )
 
 // outage is a time in which a node has served nobody.
@@ -82,8 +89,8 @@ func (h *recorder) add(kind history.FaultKind, node string, lasts time.Duration,
 	return len(h.Faults) - 1
 }
 
-// extend records a stall or a cut of n between two times, as a part of its last one if they
-// overlap.
+// extend records a stall or a cut of n between two times. If it overlaps n's previous one, it
+// extends that instead.
 func (n *node) extend(kind history.FaultKind, from, until time.Duration) {
 	h := n.history
 	if i, found := n.latest[kind]; found && h.Faults[i].End >= from {
@@ -134,7 +141,8 @@ func (r *run) seeIncident(i sim.Incident) {
 		n.extend(history.Stall, now, now+i.For)
 	case sim.CallFailed:
 		from := now
-		if i.Op == sim.OpSync { // it may have discarded all that was written since the last one
+		// A failed sync may have discarded everything that was written since the previous one.
+		if i.Op == sim.OpSync {
 			from -= h.PowerLossWindow
 			n.losesUnsyncedWrites()
 		}
@@ -142,7 +150,8 @@ func (r *run) seeIncident(i sim.Incident) {
 		n.extend(history.Stall, from, max(now, n.pausedUntil)+retryWithin)
 	case sim.MachinePaused:
 		h.add(history.Pause, n.name, i.For, noPartitions)
-		// A process that is frozen in a failing call begins its backoff only when it thaws.
+		// If the pause begins during a failing call, the process starts its backoff only when it
+		// resumes.
 		if n.pausedUntil = now + i.For; n.callFailedAt == now {
 			n.extend(history.Stall, now, n.pausedUntil+retryWithin)
 		}
@@ -197,8 +206,9 @@ func (n *node) recordEvent(v engine.Event) {
 			h.add(history.Promotion, n.name, 0, []history.Partition{partitionOf(v.Key)})
 		}
 	case event.DiskFull:
-		// A disk that is only low on space still stores acks and leases, and a write that it
-		// refuses is an incident. But in a cluster, its node also turns its peers away.
+		// A single node that is only low on space still stores acks and leases, and any write that
+		// fails is recorded as an incident. So no fault is needed there. But a cluster member also
+		// refuses its peers' requests, which is a stall.
 		if n.run.cluster != nil {
 			n.beginFault(openFault{what: diskFull}, history.Stall, noPartitions)
 		}
@@ -232,7 +242,7 @@ func (n *node) recordStopping() {
 	n.beginFault(openFault{what: stopping}, history.Stop, append(noPartitions, n.served...))
 }
 
-// recordStopped is called when that has succeeded.
+// recordStopped is called when a graceful stop has succeeded.
 func (n *node) recordStopped() {
 	for _, g := range slices.Clone(n.run.leading[n]) {
 		n.recordStepDown(g)
@@ -241,13 +251,15 @@ func (n *node) recordStopped() {
 	n.recordExit()
 }
 
-// syncedWithin is how long a start takes to sync what its predecessor has left in the page cache.
+// syncedWithin is how long a new process takes to sync what the previous one has left in the page
+// cache.
 const syncedWithin = 5 * time.Second
 
-// recordCrash is called at a crash or a power loss, while n still has its groups.
+// recordCrash is called at a crash or a power loss, before n's groups are removed from run.leading.
 func (n *node) recordCrash(kind sim.CrashKind) {
 	h := n.history
-	if n.gone { // it has handed everything over
+	// A node that has left the cluster has handed everything over.
+	if n.gone {
 		return
 	}
 	hit := append(noPartitions, n.served...)
@@ -278,7 +290,8 @@ func (n *node) forgetSyncedCrashes() {
 }
 
 // losesUnsyncedWrites is called when a power loss or a failed sync discards what crashed processes
-// have left in the page cache. That costs as much as a power loss at the time of each crash.
+// have left in the page cache. Each of those crashes then loses as much as a power loss would have
+// at its time, so it is recorded again as one.
 func (n *node) losesUnsyncedWrites() {
 	n.forgetSyncedCrashes()
 	for _, crash := range n.unsyncedCrashes {
@@ -291,7 +304,8 @@ func (n *node) losesUnsyncedWrites() {
 // recordExit ends what lasts only as long as n's process.
 func (n *node) recordExit() {
 	h := n.history
-	if i, found := n.openFaults[openFault{what: stopping}]; found { // it may have opened more meanwhile
+	// The process may have opened more partitions while it was stopping.
+	if i, found := n.openFaults[openFault{what: stopping}]; found {
 		h.Faults[i].Partitions = append(h.Faults[i].Partitions, n.served...)
 	}
 	for reason := range n.openFaults { // order-free: each ends now
@@ -328,7 +342,8 @@ func (h *recorder) partitionsOf(group int) []history.Partition {
 	return hit
 }
 
-// The guarantees let a leader go on for this long without its majority.
+// The guarantees let a leader go on serving for this long without a majority: if it is cut off, and
+// if its disk or process is stalled.
 const (
 	cutOffLeaderTime  = 2 * time.Second
 	stalledLeaderTime = 6 * time.Second
@@ -349,6 +364,7 @@ func (n *node) recordGroup(v group.Event) {
 }
 
 // recordDeposed is called when another node begins to lead a group that n still believes it leads.
+// The change of leader lasts until n steps down, but no longer than the guarantees allow.
 func (n *node) recordDeposed(group int) {
 	reason := openFault{stillLeading, group}
 	if _, found := n.openFaults[reason]; found {
@@ -376,9 +392,10 @@ func (n *node) recordStepDown(group int) {
 	}
 }
 
-// recordLeaderChange records that n loses a group now, and returns the fault's index. That counts
-// as a failover only if some fault can have caused one. Otherwise it must be a graceful handover,
-// whatever the node did, and so is allowed to undo nothing.
+// recordLeaderChange records that n loses a group now, and returns the fault's index. A failover
+// may undo recent acks, so the change counts as one only if some fault can have caused it.
+// Otherwise it is recorded as a graceful handover, which may undo nothing, even if the node did
+// fail over. A leader that loses its group for no reason thus gets no waiver.
 func (n *node) recordLeaderChange(group int) int {
 	if h := n.history; !h.wasTroubled(group, n) {
 		return h.add(history.Move, n.name, 0, h.partitionsOf(group))
@@ -386,12 +403,15 @@ func (n *node) recordLeaderChange(group int) int {
 	return n.recordFailover(group)
 }
 
-// recordFailover records a failover that ends now, and began when n may have lost its majority.
+// recordFailover records a failover that ends now. It began at the earliest time at which n may
+// have stopped committing, because any ack since then may be lost. That is when n was blocked, a
+// replica became unreachable, all followers were blocked, or flaky links had cut n off from all of
+// them.
 func (n *node) recordFailover(group int) int {
 	h := n.history
 	start := h.blockedSince(n)
 	var allBlocked time.Duration // since when no follower has been able to store anything
-	// Flaky links count only since no follower has been in good touch with n.
+	// A flaky link counts only from the time at which n had a good link to no follower.
 	anyFlaky, allOutOfTouch := h.now(), time.Duration(0)
 	for _, replica := range h.replicasOf(group, n) {
 		start = min(start, max(h.unreachableSince(replica), h.now()-cutOffLeaderTime))
@@ -414,9 +434,9 @@ func (n *node) recordFailover(group int) int {
 	return i
 }
 
-// flakySince returns from when n's links have delayed packets or broken sessions until lately, or
-// else the present. Such links can pass a heartbeat now and then but no entry, and a leader then
-// gives up only as late as with a stalled disk.
+// flakySince returns when n's links began to delay packets or break sessions, if they have done so
+// within electionLag. Otherwise it returns the current time. Such links can pass an occasional
+// heartbeat but no log entry, so a leader steps down only as late as with a stalled disk.
 func (n *node) flakySince() time.Duration {
 	h := n.history
 	if n.flakyUntil == 0 || n.flakyUntil < h.now()-electionLag {
@@ -425,10 +445,11 @@ func (n *node) flakySince() time.Duration {
 	return max(n.flakyFrom, h.now()-stalledLeaderTime)
 }
 
-// electionLag is how long after the end of a fault a leader may still lose its group through it.
+// electionLag is how long after the end of a fault a leader may still lose its group because of it.
 const electionLag = cutOffLeaderTime + time.Second
 
-// blockedSince returns from when n has been stalled or paused until lately, or else the present.
+// blockedSince returns when n's latest run of stalls and pauses began, if it has lasted until
+// electionLag ago or later. Otherwise it returns the current time.
 func (h *recorder) blockedSince(n *node) time.Duration {
 	since, reach := h.now(), electionLag
 	for _, f := range slices.Backward(h.Faults) {
@@ -457,7 +478,7 @@ func (h *recorder) unreachableSince(n *node) time.Duration {
 	return since
 }
 
-// replicasOf returns the leader of a group and the nodes that hold its seats.
+// replicasOf returns the leader of a group and the nodes that the metadata lists as its members.
 func (h *recorder) replicasOf(group int, leader *node) []*node {
 	var names []string
 	for _, seat := range h.metadata().Group(group + 1).Holders() {
@@ -471,8 +492,8 @@ func (h *recorder) replicasOf(group int, leader *node) []*node {
 // deposingDelay is the shortest stall or delay of packets that can cost a leader its group.
 const deposingDelay = 200 * time.Millisecond
 
-// wasTroubled reports whether a fault may have kept the leader of a group from committing lately:
-// one of its own, of the network, or of another replica.
+// wasTroubled reports whether a recent fault may have kept the leader of a group from committing: a
+// fault of the leader, of the network, or of another replica.
 func (h *recorder) wasTroubled(group int, leader *node) bool {
 	replicas := h.replicasOf(group, leader)
 	for _, n := range replicas {
@@ -510,8 +531,9 @@ func (h *recorder) hadUndoingFault(from, to env.Instant) bool {
 	})
 }
 
-// hadOutage reports whether a fault may have held up a dispatch between two times. That includes
-// the time after a fault in which its spill logs are retried.
+// hadOutage reports whether a fault may have delayed the dispatch of a message from the WAL to its
+// partition between two times. The effect of a fault lasts until the spill logs have retried, so it
+// looks back by restFor.
 func (h *recorder) hadOutage(from, to env.Instant) bool {
 	since, until := from.Sub(0)-restFor, to.Sub(0)
 	delays := func(f history.Fault) bool {
@@ -522,8 +544,9 @@ func (h *recorder) hadOutage(from, to env.Instant) bool {
 		slices.ContainsFunc(h.nodes, func(n *node) bool { return !n.gone && n.wasDown(since, until) })
 }
 
-// mayHaveEndedLease reports whether the faults so far waive some lease of an embedded consumer that
-// began at the given time in a topic.
+// mayHaveEndedLease reports whether the faults so far would waive the early end of a lease that was
+// granted in a topic at the given time. It assumes an embedded consumer: one that calls the engine
+// directly, and whose leases therefore end with the process unless they are durable.
 func (h *recorder) mayHaveEndedLease(topic string, granted env.Instant) bool {
 	h.setSlack()
 	kind := h.current[topic].Kind

@@ -19,7 +19,8 @@ import (
 )
 
 // A fault that destroys data excuses the loss of the messages that it has destroyed, and of no
-// others. This file finds those messages on the disks.
+// others. This file finds those messages by reading the simulated disks. Every payload begins with
+// its message's number, so they can be found even in a damaged file.
 
 // claims is a set of messages, each in one topic.
 type claims map[check.Claim]bool
@@ -64,9 +65,10 @@ func (f *clusterRun) ownedBy(n *node) []history.Partition {
 	return owned
 }
 
-// lostWith returns the messages with one copy that are lost when volumes are replaced: those that
-// are on the old volumes, and neither in a snapshot that replaces one nor safe with their
-// partition's owner. A nil snapshot stands for a node's own files.
+// lostWith returns the messages of one-copy topics that are lost when the nodes in from get new
+// volumes. Each gets a copy of its snapshot, or of its own files if the snapshot is nil. A message
+// is lost if it is on an old volume, and is neither in a snapshot nor durable at its partition's
+// owner.
 func (f *clusterRun) lostWith(from map[*node]*snapshot) claims {
 	topics := f.recorders[0].oneCopyTopics()
 	lost, safe := claims{}, claims{}
@@ -80,16 +82,19 @@ func (f *clusterRun) lostWith(from map[*node]*snapshot) claims {
 			maps.Copy(safe, s.holds)
 			continue
 		}
-		// A former owner may be about to remove its copy, unless its volume is renewed.
+		// Only the owner's copy is safe, because a former owner may be about to remove its own. But
+		// a node whose files become a new volume keeps all its copies.
 		counts := func(topic string, partition int32) bool {
 			all := f.quorum.State().Placement(topic)
 			return replaced || (int(partition) < all.Len() && all.Of(partition).Owner == n.name)
 		}
-		if replaced || !n.faulted { // a failed commit may yet be cut off
+		// On a failing disk, a frame may belong to a failed commit that is yet to be truncated.
+		if replaced || !n.faulted {
 			maps.Copy(safe, f.stored(n.m.Disk().Durable(), counts))
 		}
 	}
-	// A message that was stored before may be on its way to the same topic again.
+	// After a redrive or a purge, a message can be on its way to a topic that has stored it before.
+	// The stored copy then does not show that the message is safe.
 	again := slices.ContainsFunc(f.recorders[0].Calls, func(c history.Call) bool {
 		return c.Op == history.Redrive || c.Op == history.Purge && f.restores == nil
 	})
@@ -121,7 +126,8 @@ func (r *run) traces(d *disk.Disk, dir string, topics []string) claims {
 		b, err := vfs.ReadFile(root, file, math.MaxInt32)
 		r.verify(err)
 		ids := payloadsIn(b)
-		if isPartitionLog(file) { // compaction compresses, whatever the codec
+		// A compacted file is compressed whatever the codec, so its payloads must be decoded.
+		if isPartitionLog(file) {
 			ids = append(ids, r.messagesIn(root, file)...)
 		}
 		for _, topic := range topics {
@@ -143,7 +149,7 @@ func partitionAt(dir string) (key engine.Key, found bool) {
 	return engine.Key{Topic: path.Base(path.Dir(dir)), Partition: int32(index)}, err == nil
 }
 
-// stored returns the messages in the intact frames of those partitions that count.
+// stored returns the messages in the intact frames of the partitions for which counts is true.
 func (r *run) stored(d *disk.Disk, counts func(topic string, partition int32) bool) claims {
 	found := claims{}
 	r.eachFile(d, "data/topics", func(root vfs.Dir, file string) {
@@ -209,7 +215,8 @@ func messagesInWAL(b []byte, from, to int) (ids []int) {
 	return ids
 }
 
-// reachesLastWrite reports whether no write to a file of a WAL begins at or after the byte to.
+// reachesLastWrite reports whether damage that ends at byte to reaches the last write to a WAL
+// file, which is so if no write begins at or after that byte.
 func reachesLastWrite(b []byte, to int) bool {
 	for at := 0; at < len(b); {
 		h, err := record.ParseWALHeader(b[at:])

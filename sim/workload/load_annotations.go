@@ -10,7 +10,8 @@ import (
 )
 
 // A third of the runs with tracked topics give messages typed attributes, and topics an owner, a
-// schema, properties and tags. The engine only stores these.
+// schema, properties and tags. The engine only stores these, so the check is that they come back
+// unchanged, and that concurrent edits lose no tag (SQS-21).
 
 const topicOwner = "owner"
 
@@ -18,7 +19,8 @@ func annotateTopics(p *plan) {
 	p.Annotated = true
 	for i := range p.Topics {
 		if spec := &p.Topics[i]; spec.Tracked {
-			if i == 0 { // a dead-letter topic cannot have one
+			// A dead-letter topic cannot have a schema, so only the first topic gets one.
+			if i == 0 {
 				spec.Schema = []byte("{}")
 			}
 			if p.Cluster == nil {
@@ -47,8 +49,8 @@ func (r *run) drawAnnotation(n int) int {
 	return r.annotations.random.IntN(n)
 }
 
-// drawTyped returns the typed attributes of a message, out of order. A few exceed what headers may
-// take.
+// drawTyped returns the typed attributes of a message, deliberately unsorted. A few are larger than
+// the limit for headers, which does not apply to them.
 func (r *run) drawTyped(id int) []engine.Attribute {
 	if !r.plan.Annotated {
 		return nil

@@ -16,14 +16,18 @@ import (
 	"narad/sim"
 )
 
-// Some seeds of the node and cluster profiles run a queue with durable leases instead. One client
-// uses it as an SQS consumer would, with receipts of any age and through any node, and pauses,
-// purges and edits it. It meets every fault of fault_table.go. The ledgers are tiny, so that
-// most entries are in runs. The history judges what the client is told.
+// This file has the workload for durable leases, which must survive restarts, moves and failovers.
+// Some seeds of the node, cluster and replicas profiles run it instead of the usual clients.
+//
+// One client uses a queue as an SQS consumer would, with receipts of any age and through any node,
+// and also pauses, purges and edits it. The nemesis draws from the cluster faults of
+// fault_table.go. The ledgers get very little memory, so that most of their entries are in run
+// files on disk. The history judges what the client is told.
 
-// hasDurableLeases reports whether a seed is one of those: one in 16, and twice as many in the
-// tracked profiles. With replicated topics, starving a task can depose a leader at any time, after
-// which no promise would be left to check.
+// hasDurableLeases reports whether a seed runs this workload: one in 16 of the node and cluster
+// profiles, and one in 8 of the tracked and replicas profiles. With replicas, the seed must not
+// starve tasks. Starvation can depose a leader at any time, and the waivers for those failovers
+// would leave nothing to check.
 func (p Profile) hasDurableLeases(seed uint64, policy sim.Policy) bool {
 	if p == ReplicasProfile {
 		return seed%8 == 6 && !policy.Starve
@@ -32,7 +36,8 @@ func (p Profile) hasDurableLeases(seed uint64, policy sim.Policy) bool {
 	return (mixed && seed%16 == 14) || (p.tracks() && seed%16 == 6)
 }
 
-// bystanders are clients whose calls overlap those of the main one, and change no promise.
+// bystanders is the feature of a run with extra clients. Their calls overlap those of the main
+// client, but do not change what it has been promised.
 const bystanders feature = "bystanders"
 
 func (d *durableRun) hasBystanders() bool { return slices.Contains(d.plan.Mix, string(bystanders)) }
@@ -40,8 +45,8 @@ func (d *durableRun) hasBystanders() bool { return slices.Contains(d.plan.Mix, s
 // longestHide is the longest delay or visibility timeout during the traffic.
 const longestHide = 40 * time.Second
 
-// durablePlan returns the plan of a run with durable leases. Its second topic gets the receipts of
-// the first.
+// durablePlan returns the plan of a run with durable leases. Its second topic gets the same
+// messages as the first, so that forge can try the first topic's receipts on it.
 func durablePlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
 	spec := engine.TopicSpec{Name: "queue", Partitions: 1 + w.Choose(2), DurableLeases: true}
 	spec.MaxInFlight = engine.MaxDurableLeases // finish leases all messages at once
@@ -83,7 +88,7 @@ type durableRun struct {
 	paused bool               // every owner has confirmed a pause
 	purged []engine.Receipt   // of earlier incarnations
 	got    []*engine.Delivery // every delivery of this incarnation
-	ended  []endedLease       // that a crash may yet bring back
+	ended  []endedLease       // recently ended leases, which a crash must not revive
 }
 
 // endedLease is a lease whose holder has been told that it is over.
@@ -166,7 +171,7 @@ func (d *durableRun) operate() {
 		patch := pick(d.w, engine.TopicPatch{DeleteAcked: new(d.w.Chance(1, 2))},
 			engine.TopicPatch{Visibility: new(d.drawHide())},
 			engine.TopicPatch{Backoff: new(drawBackoff(d.w, time.Second))})
-		_ = d.call(func(n *clusternode.Node) error { // no promise depends on these
+		_ = d.call(func(n *clusternode.Node) error { // no check depends on the outcome
 			_, err := n.AlterTopic(name, patch)
 			return err
 		})
@@ -260,9 +265,10 @@ func (d *durableRun) noteEnded(got *engine.Delivery, asked env.Instant, err erro
 	}
 }
 
-// probeEnded tries to extend the leases that ended shortly before a fault. A crash may undo an ack
-// or a nack, but must not bring its lease back (SQS-16). Nobody would end that lease again, so its
-// message and its key would wait for its expiry. The history judges the responses.
+// probeEnded tries to extend the leases that ended shortly before a fault, and the history judges
+// the responses. A crash may undo an ack or a nack, but must not bring its lease back (SQS-16). The
+// holder believes that the lease is over and would never end it again, so the message and its key
+// would have to wait for it to expire.
 func (d *durableRun) probeEnded() {
 	end := d.e.Now().Add(3 * time.Second) // for a restarted node to serve its partitions
 	window, ended := 2*d.plan.Interval, d.ended
@@ -414,7 +420,9 @@ func (d *durableRun) forge(r engine.Receipt) {
 	topic := d.plan.Topics[0].Name
 	switch d.w.Choose(4) {
 	case 3:
-		if len(d.purged) == 0 || d.quorum != nil { // an owner may not have heard of the purge
+		// In a cluster, an owner may not have heard of the purge yet, and would accept the old
+		// receipt.
+		if len(d.purged) == 0 || d.quorum != nil {
 			return
 		}
 		r = pick(d.w, d.purged...)
@@ -426,7 +434,7 @@ func (d *durableRun) forge(r engine.Receipt) {
 	case 2:
 		other := d.plan.Topics[len(d.plan.Topics)-1].Name
 		if other == topic {
-			return // the run has been shrunk
+			return // the shrinker has dropped the second topic
 		}
 		topic = other
 		if d.w.Chance(1, 2) {
@@ -509,8 +517,9 @@ func (d *durableRun) misuseReceipts() {
 	}
 }
 
-// countBacklog sends the empty queue more messages than its ledgers hold. A count must wait for
-// them, and tell the delayed ones from the others.
+// countBacklog sends the empty queue more messages than its ledgers hold in memory. A count must
+// wait until they have been examined, or until its 100 ms are over, and must tell the delayed
+// messages from the others (SQS-14).
 func (d *durableRun) countBacklog() {
 	const wait = 99 * time.Millisecond // allows for clock drift
 	name := d.plan.Topics[0].Name
@@ -539,7 +548,8 @@ func (d *durableRun) countBacklog() {
 	d.awaitCounts(want)
 }
 
-// awaitCounts waits for the counts, which leave out the owners that do not answer in time.
+// awaitCounts retries until the queue reports the wanted counts. One attempt is not enough, because
+// a count leaves out the owners that do not respond in time.
 func (d *durableRun) awaitCounts(want engine.Counts) {
 	d.insist(fmt.Sprintf("count %+v", want), func(n *clusternode.Node) error {
 		got, err := n.Count(d.plan.Topics[0].Name)

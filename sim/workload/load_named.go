@@ -16,16 +16,22 @@ import (
 	"narad/sim/check"
 )
 
+// This file has the workload for an operator's actions on single messages, which are named by the
+// entries of a listing. The actions race with workers, and each crash strike comes just after or
+// during a deletion, which it must not undo once it is confirmed.
+
 // NamedProfile has operators list, delete, run, dead-letter and redrive the messages of a plain,
-// tracked or ordered topic while workers consume it, under the table of faults. Its seeds
-// take turns with one node, three nodes and three copies. check.Named judges what clients are told.
+// tracked or ordered topic while workers consume it, under the faults of fault_table.go. Its seeds
+// alternate between one node, three nodes with one copy, and three copies. check.Named judges what
+// clients are told.
 const NamedProfile Profile = "named"
 
 // namedActions is the feature of such a run.
 const namedActions feature = "actions on named messages"
 
-// namedBase returns the profile whose nodes a seed with that feature has, or "" for any other seed.
-// One in 32 of those profiles' own seeds has it too.
+// namedBase returns the profile whose topology a seed of this workload uses, or "" if the seed runs
+// another workload. Besides the seeds of NamedProfile, one in 32 of the node, cluster and replicas
+// profiles runs this one.
 func (p Profile) namedBase(seed uint64, policy sim.Policy) Profile {
 	bases := []Profile{NodeProfile, ClusterProfile, ReplicasProfile}
 	switch {
@@ -43,7 +49,8 @@ func (p Profile) namedBase(seed uint64, policy sim.Policy) Profile {
 // outlastsRun is a delay that only an operator can end.
 const outlastsRun = 24 * time.Hour
 
-// namedPlan returns the plan of such a run. A tracked topic has a second for its dead letters.
+// namedPlan returns the plan of a run with namedActions. A tracked topic gets a second topic for
+// its dead letters.
 func namedPlan(w *sim.World, policy sim.Policy, base Profile) plan {
 	p := plan{
 		Mix:          []string{string(namedActions)},
@@ -82,7 +89,7 @@ func namedPlan(w *sim.World, policy sim.Policy, base Profile) plan {
 	return p
 }
 
-// namedRun is the state of such a run.
+// namedRun is the state of a run with namedActions.
 type namedRun struct {
 	*durableRun
 	judge  *check.Named
@@ -134,7 +141,8 @@ func (n *namedRun) script() {
 	n.drain()
 }
 
-// deleteBeforeCrash returns just after a deletion, or in the middle of one.
+// deleteBeforeCrash starts a deletion, and returns just after its response or in the middle of it.
+// The caller then crashes a node.
 func (n *namedRun) deleteBeforeCrash() {
 	answered := n.e.NewEvent()
 	n.clients.Go("deletion", func() {
@@ -161,7 +169,7 @@ func (n *namedRun) send() {
 	n.produce(batch)
 }
 
-// repeat sends a duplicate.
+// repeat sends a message with the ID of an earlier one, which must be dropped as a duplicate.
 func (n *namedRun) repeat() {
 	originals := n.judge.Repeatable()
 	if len(originals) == 0 {
@@ -175,7 +183,8 @@ func (n *namedRun) repeat() {
 	}
 }
 
-// resend sends new messages with the IDs of those that were deleted.
+// resend sends new messages with the IDs of those that were deleted. A deletion frees its ID, so
+// they must be delivered.
 func (n *namedRun) resend() {
 	for _, o := range n.judge.Freed() {
 		m := n.draft(0)
@@ -318,11 +327,12 @@ func (n *namedRun) request(topic string, a private.NamedAction) (results []error
 	return results
 }
 
-// drain runs every message that is not due, and acks all.
+// drain makes every delayed message due with the run action, and acks all messages.
 func (n *namedRun) drain() {
 	isDue := func(m private.OpenMessage) bool { return m.DueIn == 0 }
 	end := n.e.Now().Add(drainLimit)
-	for quiet := 0; quiet < 3; n.e.Sleep(2 * time.Second) { // a letter may be between the topics
+	// A dead letter may be on its way between the topics, so it takes three empty rounds in a row.
+	for quiet := 0; quiet < 3; n.e.Sleep(2 * time.Second) {
 		quiet++
 		var left error
 		if payload := n.judge.Unfinished(); payload != "" {

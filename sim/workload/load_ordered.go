@@ -17,9 +17,13 @@ import (
 	"narad/sim"
 )
 
+// This file has the workload for ordered topics, which deliver each key's messages one at a time
+// and in order. The history checks that order through all faults. After the drain, scripts check
+// that a stuck key blocks no other, and that a key does not wait for its dead-letter topic.
+
 // These profiles have concurrent producers and workers on an ordered topic, through any node, under
-// the table of faults. Jobs fail, are abandoned, die and expire, an operator pauses, edits
-// and purges the topic, and an ordered child copies it. The history judges what clients are told.
+// the faults of fault_table.go. Jobs fail, are abandoned, become dead letters and expire. An
+// operator pauses, edits and purges the topic, and an ordered child copies it.
 const (
 	OrderedProfile         Profile = "ordered"
 	OrderedClusterProfile  Profile = "ordered-cluster"
@@ -36,11 +40,12 @@ const (
 
 const orderedChild = "kid"
 
-// dedupSkew is how far a wall clock may be off in a run that repeats produces. Another node
-// recognizes a repeat only if the clocks differ by less than the window.
+// dedupSkew is how far a wall clock may be off in a run that retries produces. Another node
+// recognizes a retry by its ID only if the clocks differ by less than the deduplication window.
 const dedupSkew = 2 * time.Minute
 
-// orderedPoints are where a task can race with a key's turn.
+// orderedPoints are where a task can race with the passing of a key from one message to the next.
+// The empty name holds no task.
 var orderedPoints = []string{
 	"", "engine: reserved, not read", "engine: dead letters durable, not settled",
 	"engine: ledger read, not written", "cluster: commit received, not stored", servedPoint,
@@ -221,7 +226,8 @@ func (o *orderedRun) attachChild() {
 	})
 }
 
-// shortenRetention writes the plan's retention to the metastore, past the engine's validation.
+// shortenRetention writes the plan's retention directly to the metastore, because the engine would
+// refuse so short a value.
 func (o *orderedRun) shortenRetention() {
 	o.insist("shorten the retention", func(n *clusternode.Node) error {
 		return errOf(n.Metastore().Update(o.name(), o.topic, func(t *metastore.Topic) error {
@@ -260,7 +266,7 @@ func (o *orderedRun) newMessage(key string) engine.Message {
 
 func (o *orderedRun) drawBatch() (batch []engine.Message) {
 	count := o.batchOf(o.size(produceBatch, pick(o.w, 1, 1, 3, 8)))
-	keys := max(o.keyCount, count/5) // a key's messages take turns, which is slow
+	keys := max(o.keyCount, count/5) // a key's messages go one by one, so limit them
 	prefix := "k"
 	if count < 10 {
 		prefix = strings.TrimSuffix(o.pad(keyBytes, "k00"), "00") // with room for the number
@@ -271,8 +277,10 @@ func (o *orderedRun) drawBatch() (batch []engine.Message) {
 	return batch
 }
 
-// produce repeats a batch until it is accepted. It may give up on one that has had no effect. It
-// must give up once a purge or the retention may have removed the original that a repeat needs.
+// produce retries a batch until it is accepted, relying on its IDs to prevent duplicates. It may
+// give up on a batch that has definitely had no effect. It must give up once a purge or the
+// retention may have removed an earlier attempt, because the topic could then not recognize the
+// retry.
 func (o *orderedRun) produce(batch []engine.Message) {
 	o.learnIncarnation()
 	for i := range batch {
@@ -294,15 +302,16 @@ func (o *orderedRun) produce(batch []engine.Message) {
 		case !mayBeStored && (purged || !o.stopping && o.w.Chance(1, 2)):
 			return
 		case o.stopping && errors.Is(err, engine.ErrTopicFull) && o.e.Now() <= end:
-			o.nodes[0].setLimits(o.name(), noLimits()) // the operator has stopped
+			o.nodes[0].setLimits(o.name(), noLimits()) // remove the size limit
 		case o.e.Now() > end:
 			o.fail("AVL-01", "could not produce to an ordered topic: %v", err)
 		}
 	}
 }
 
-// mayBreakSession sometimes breaks a session while a produce is on its way, so that a commit loses
-// its response. With replicas that could depose a leader, which would count as a crash.
+// mayBreakSession sometimes breaks a session between two nodes while a produce is on its way, so
+// that a commit loses its response. It does not with replicas, where that could depose a leader,
+// and the failover would waive as much as a crash.
 func (o *orderedRun) mayBreakSession() {
 	if o.quorum == nil || o.replicated() || o.stopping || !o.w.Chance(1, 5) {
 		return
@@ -438,7 +447,8 @@ func (o *orderedRun) giveBack(l *keyLease, failed int) {
 	}
 }
 
-// operate purges, pauses or edits the topic. The checker needs no outcome.
+// operate purges, pauses or edits the topic. It ignores the outcome, because the history follows
+// the metadata itself.
 func (o *orderedRun) operate() {
 	if o.uses(purges) && o.w.Chance(1, 3) {
 		_ = o.call(func(n *clusternode.Node) error { return errOf(n.PurgeTopic(o.name())) })
@@ -509,8 +519,8 @@ func (o *orderedRun) drain(topic string) {
 	}
 }
 
-// passStuckKey leaves a key with more messages than an ordinary ledger of the smallest size holds.
-// The other keys must pass it (ORD-15).
+// passStuckKey keeps one key's first message leased, with a backlog behind it that exceeds the
+// memory of the smallest ledger. The messages of other keys must still be delivered (ORD-15).
 func (o *orderedRun) passStuckKey() {
 	var backlog []engine.Message
 	for range o.batchOf(24) {
@@ -544,8 +554,9 @@ func (o *orderedRun) passStuckKey() {
 	}
 }
 
-// deleteAsFormerHolder tries the receipt of another receive on a leased message. If that deleted
-// it, its key would go on while its worker is still busy.
+// deleteAsFormerHolder tries to delete a leased message with the receipt of a different delivery.
+// That must fail, or the key's next message would be delivered while the current worker is still
+// busy.
 func (o *orderedRun) deleteAsFormerHolder(d *engine.Delivery) {
 	a := private.ReceiptAction{Receipt: d.Durable.Receipt, Delete: true, LiveOnly: true}
 	a.Receipt.Nonce ^= 1
@@ -557,8 +568,8 @@ func (o *orderedRun) deleteAsFormerHolder(d *engine.Delivery) {
 	}
 }
 
-// passDeadLetters rejects the messages of a key while the owner of their dead letters is down. The
-// key must go on (ORD-12).
+// passDeadLetters rejects the messages of a key while the owner of their dead-letter partition is
+// down. The key's next messages must be delivered without waiting for that node (ORD-12).
 func (o *orderedRun) passDeadLetters() {
 	const key = "doomed"
 	placeIn := func(spec engine.TopicSpec) metastore.Assignment {

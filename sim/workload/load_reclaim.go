@@ -9,6 +9,10 @@ import (
 	"narad/sim/check"
 )
 
+// This file adds topics that delete their acked messages, and an operator who turns that setting
+// off and on. The ordinary checks show that nothing is deleted too early. The check here is that
+// the space is freed at all: soon after the drain, those topics must be empty on disk (RCL-02).
+
 // These profiles run the plans of the node and cluster profiles, with topics that delete acked
 // messages in every seed.
 const (
@@ -30,13 +34,15 @@ func deleteAcked(w *sim.World, p *plan) {
 	for i := range p.Topics {
 		spec := &p.Topics[i]
 		spec.DeleteAcked = i == 0 || w.Chance(3, 4)
-		if spec.Tracked { // the default window would outlast the run
+		// A message is kept while its ID is needed for deduplication, and the default window would
+		// outlast the run.
+		if spec.Tracked {
 			spec.DedupWindow = cmp.Or(spec.DedupWindow, 5*time.Second)
 		}
 	}
 }
 
-// switchLoop turns the setting off and on until the traffic ends.
+// switchLoop turns the topics' DeleteAcked setting off and on until the traffic ends.
 func (n *node) switchLoop() {
 	r := n.run
 	n.createTopics()
@@ -95,8 +101,9 @@ func (r *run) drainAgain() bool {
 // awaitReclaimed waits until the drained topics are empty. On timeout it fails the run and returns
 // false.
 //
-// Only acked records have to go (RCL-02). A commit that no drain waits for may end at any time,
-// such as a second copy or a deleted parent's last batch, so its records are acked here.
+// Only acked records have to be removed (RCL-02), and some records arrive after the drain, which
+// does not wait for them. Examples are a duplicate of a message, and the last batch from a deleted
+// parent. So this function drains again whenever it finds one.
 func (r *run) awaitReclaimed() bool {
 	const maxDrains = 10
 	for drained, drains := r.e.Now(), 0; r.plan.Reclaim; r.e.Sleep(time.Second) {

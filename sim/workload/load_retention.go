@@ -8,6 +8,11 @@ import (
 	"narad/sim"
 )
 
+// This file has the plans that last for hours, so that retention removes messages. Consumers fall
+// behind, and then arrive at a gap: offsets that they have not consumed, but which have expired.
+// They must skip the gap without an error, and no message may be removed too early or kept too long
+// (INV-29). The file also has some helpers for long runs.
+
 // shortRetention runs hours of sparse traffic with a one-hour retention. Consumers stay away until
 // they fall behind, and in some runs the wall clock jumps.
 func shortRetention(w *sim.World, p *plan) {
@@ -23,7 +28,7 @@ func shortRetention(w *sim.World, p *plan) {
 	p.Segment = pick[int64](w, 64<<20, 64<<20, 1<<14, 1<<12)
 	p.Size = pick(w, 50, 3000)
 	p.IdleAfter = pick(w, 0, 10*time.Second, 10*time.Minute)
-	p.Churn = 0 // at a rate for seconds, if a fault has set it
+	p.Churn = 0 // a disk trouble may have set a rate that is far too high for hours
 	p.WallJumps = w.Choose(3) == 0
 	p.Clients.Replay = 20
 	p.Clients.Late = 0
@@ -69,7 +74,7 @@ func (n *node) gapLoop() {
 	r := n.run
 	o := &operator{node: n}
 	n.createTopics()
-	r.sleep(2 * r.plan.Retention) // by then some messages of every backlog are removed
+	r.sleep(2 * r.plan.Retention) // by then retention has removed messages everywhere
 	for !r.stopping {
 		r.sleep(r.pause(12 * time.Minute))
 		if r.stopping {
@@ -199,7 +204,8 @@ func (n *node) tuneLoop() {
 	}
 }
 
-// every stretches the interval of a periodic check or fault in runs that last hours.
+// every stretches the interval of a periodic check or fault in runs that last hours, which would
+// otherwise be too slow to simulate.
 func (p *plan) every(d time.Duration) time.Duration {
 	if p.Retention >= time.Hour {
 		return 300 * d

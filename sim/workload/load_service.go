@@ -15,9 +15,12 @@ import (
 	"narad/sim"
 )
 
-// serviceRun has the clients of a workload that judges a cluster, or a single node, only as a
-// service: by what it tells them. A workload that uses play, produceAt and consumeAt gets every
-// check that needs no model; see outside.go.
+// This file has what the workloads for durable leases, ordered topics, named messages and a steady
+// load share: their faults, their way of calling a node, and their phases.
+
+// serviceRun is the base of a workload that treats a cluster, or a single node, as a black box, and
+// judges it by its responses. A workload that uses play, produceAt and consumeAt gets the history
+// and every check of outside.go.
 type serviceRun struct {
 	*clusterRun
 	history *recorder
@@ -43,7 +46,8 @@ func drawServiceFaults(w *sim.World, p *plan, skew time.Duration) {
 		Outage: pick(w, time.Second, 5*time.Second, 8*time.Second),
 	}
 	p.Cluster, p.Latency = c, calm()
-	// Promises are checked between the faults, and groups take a while to recover from each.
+	// The guarantees can be checked only between faults, and Raft groups take longer to recover
+	// from each, so they get fewer.
 	gap := 8 * time.Second
 	if p.Topics[0].Replicas > 1 {
 		c.TailBytes, gap = pick(w, 8<<20, 1<<12), 15*time.Second
@@ -53,7 +57,8 @@ func drawServiceFaults(w *sim.World, p *plan, skew time.Duration) {
 	if slices.Contains(c.Strikes, "full disk") {
 		c.Features = append(c.Features, spaceFloor)
 	}
-	// Most of the code under test saves, recovers or hands over state.
+	// Most of the code under test saves, recovers or hands over state, so every run gets the faults
+	// that exercise it.
 	c.Strikes = append(c.Strikes, "restart", "crash", pick(w, "disk", "disk", "torn write", "clock"))
 	if p.Machines > 1 {
 		c.Strikes = append(c.Strikes, "move", "move")
@@ -104,7 +109,8 @@ func (s *serviceRun) stopFor(d time.Duration, nodes ...*node) {
 	s.awaitReady()
 }
 
-// awaitGroups waits until the groups, if there are any, stay complete. No fault may be active.
+// awaitGroups waits until every Raft group has all its replicas, and keeps them. No fault may be
+// active.
 func (s *serviceRun) awaitGroups() {
 	s.await("REP-02", "a group lacks a copy despite having no faults", drainLimit, func() string {
 		if !s.replicated() || s.staysComplete() {
@@ -150,7 +156,8 @@ func (s *serviceRun) callAt(at *node, fn func(*clusternode.Node) error) error {
 	return err
 }
 
-// insist repeats a call until it succeeds.
+// insist retries a call until it succeeds, and fails the run after drainLimit. No fault may be
+// active.
 func (s *serviceRun) insist(what string, fn func(*clusternode.Node) error) {
 	end := s.e.Now().Add(drainLimit)
 	for err := s.call(fn); err != nil; err = s.call(fn) {
@@ -216,8 +223,9 @@ func (s *serviceRun) draft(size int) engine.Message {
 	return m
 }
 
-// play starts the nodes, runs a script, which must leave the topics drained, and checks what the
-// nodes then keep. The epilogues may leave anything.
+// play starts the nodes and runs a script, which must leave the topics drained. It then checks that
+// the nodes have released their resources. The epilogues run after that check, so they may leave
+// messages behind.
 func (s *serviceRun) play(script func(), epilogues ...func()) error {
 	s.w.Go("script", func() {
 		for _, n := range s.nodes {

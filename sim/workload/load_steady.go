@@ -18,9 +18,14 @@ import (
 	"narad/sim/disk"
 )
 
+// Most runs check only that a message arrives by the end of the drain, because their faults and
+// random delays could excuse any lateness. This file has the workload that checks deadlines: a
+// message must reach a waiting consumer promptly, and the space of acked messages must be freed
+// while the load goes on.
+
 // SteadyProfile puts a light, steady load on one node, or on a cluster with one copy or three. It
-// has faults only at the start, and no random delays. So nothing excuses a late message or a
-// full disk, and [check.Progress] can enforce the promised times while the load lasts.
+// has at most one burst of faults, near the start, and no random delays. So nothing excuses a late
+// message or unfreed space afterwards, and [check.Progress] can enforce the promised times.
 const SteadyProfile Profile = "steady"
 
 // steadyLoad is the feature of such a run.
@@ -32,14 +37,16 @@ const (
 	longPoll    = 30 * time.Second // the longest that a server allows
 	steadyDelay = 4 * time.Second
 
-	// wakeWithin is the keeper's period and some round trips (INV-22), and dueWithin is the second
-	// that a delay, a pause, an expiry or a link may each add (RTY-05, INV-23, FAN-08).
+	// wakeWithin is how soon a waiting consumer must get an available message. It allows for one
+	// period of the task that renews a node's tokens at the owners, and for some round trips
+	// (INV-22). dueWithin is the second that a delay, a backoff, a lease's expiry or a child's link
+	// may each add (RTY-05, INV-23, FAN-08).
 	wakeWithin = 600 * time.Millisecond
 	dueWithin  = time.Second
 )
 
-// isSteady reports whether a seed has a steady load. The profiles whose progress it checks each
-// give it some of theirs.
+// isSteady reports whether a seed has a steady load. Besides SteadyProfile, each profile whose
+// features have deadlines gives it a share of its seeds.
 func (p Profile) isSteady(seed uint64) bool {
 	switch {
 	case p == RetentionProfile || p.reclaims():
@@ -83,10 +90,12 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 	} else {
 		spec.DeleteAcked = p.note(deletingAcked, true)
 		switch w.Choose(5) {
-		case 1: // a trickle never fills its segment, and is too small to be compacted in time
+		case 1:
+			// A trickle never fills its segment, and is too small to be compacted in time. Its
+			// space must be freed all the same.
 			p.Segment, p.Think, p.Tracked.Delayed = 64<<20, 4*p.Think, 0
 			p.Size = steadySize / 10
-			p.WALSegment /= 2 // it must still fill in time if nodes join and share the load
+			p.WALSegment /= 2 // the WAL must fill in time even if new nodes share the load
 		case 2:
 			if p.note(idempotence, spec.Tracked) {
 				p.Think, p.Tracked.Named = 2*p.Think, 30
@@ -99,7 +108,8 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 		p.Topics = append(p.Topics, spec)
 	}
 	drawServiceFaults(w, &p, time.Hour)
-	// If clocks differ or are set back, a delay that the ledger has not reached may start again.
+	// If clocks differ or are set back, a message that the ledger has not examined yet may have its
+	// delay start again. A large ledger examines every message at once.
 	if spec.Tracked && (p.isSkewed() || slices.Contains(p.Cluster.Strikes, "clock")) {
 		p.Tracked.Entries = 1024
 	}
@@ -148,13 +158,15 @@ func (s *steadyRun) script() {
 	s.loadUntil(s.e.Now().Add(s.plan.Traffic))
 	s.checkSpace(began)
 
-	// Under load, the next message makes up for a missed wake-up. From here on there is none.
+	// Under load, the next message would make up for a missed wake-up. So from here on, a batch is
+	// sent only after all earlier messages have been delivered.
 	for range 4 {
 		s.awaitDeliveries()
 		s.produce(pick(s.w, 1, 1, 40))
 	}
 	s.holdBack(s.pauseTopic)
-	// A copy's delay starts again if the parent's commit times come from a clock that was ahead.
+	// A child's delay starts again if the parent's commit times come from a clock that was ahead,
+	// so a link is paused only if the clocks agree.
 	if len(s.plan.Topics) > 1 && !s.plan.isSkewed() {
 		s.holdBack(s.pauseLink)
 	}
@@ -207,7 +219,8 @@ func (s *steadyRun) disturb() {
 		s.startFaults()
 		s.e.Sleep(s.plan.Cluster.Outage)
 		s.heal()
-		// Leaders return, lost tokens are sent again, and delays that have started again end.
+		// Wait for the preferred leaders to return, for lost tokens to be sent again, and for
+		// restarted delays to end.
 		s.e.Sleep(8*time.Second + s.linkDelay + steadyDelay)
 		over = true
 	})
@@ -225,7 +238,8 @@ func (s *steadyRun) startFaults() {
 			s.rest(c.Outage)
 			at.crashIfSpared()
 		})
-	// In these two cases the slowest clock inherits commit times from its future.
+	// Node 0 has the slowest clock. In these two cases it takes over partitions whose commit times
+	// lie in its future.
 	case s.plan.isSkewed() && s.replicated():
 		s.strike(pick(s.w, "crash", "restart"), s.nodes[0], 0)
 	case s.plan.isSkewed():
@@ -244,19 +258,23 @@ func (s *steadyRun) checkSpace(began env.Instant) {
 	// A message may wait for its segment to fill, and for its neighbours' delays and retries.
 	rule, ackedBy, within := "RCL-02", s.e.Now(), 25*time.Second
 	switch {
-	case s.plan.Retention > 0: // a full segment goes in the first round after it has expired
+	case s.plan.Retention > 0:
+		// A full segment is removed in the first retention round after it has expired.
 		s.loadUntil(ackedBy.Add(10 * time.Second))
-		// Such runs have one node. A step back of its clock may use up the factor of two that the
-		// promise allows.
+		// Such runs have one node. Stepping its clock back delays the expiry, but the guarantees
+		// allow at most twice the retention.
 		keep := s.plan.Retention + min(s.nodes[0].setBack, s.plan.Retention)
 		s.e.Sleep(began.Add(keep - 5*time.Second).Sub(s.e.Now()))
 		rule, within = "INV-29", within+keep+time.Minute
 	case s.plan.Segment > 1<<20 && s.replicated():
-		// A follower's segment ends a little after its leader's, and so goes with the next one.
+		// A follower's segment ends a little after its leader's, and so is removed only together
+		// with the next one.
 		within += 2 * time.Minute
 	case s.plan.Segment > 1<<20:
 		within += time.Minute
-	case s.plan.Tracked.Named > 0: // two windows, and after each the delays of any repeats (RCL-05)
+	case s.plan.Tracked.Named > 0:
+		// Messages with IDs may stay for two deduplication windows, and after each window for the
+		// delays of any repeats (RCL-05).
 		within += 35 * time.Second
 	}
 	s.loadUntil(ackedBy.Add(within))
@@ -277,7 +295,8 @@ func (s *steadyRun) checkSpace(began env.Instant) {
 }
 
 // idleRaftFile returns the last file of n's Raft log if all of n's replicas have moved away, or
-// else "". The load no longer reaches that log, and a WAL keeps its last file until it is full.
+// else "". That file may keep acked messages: a log's last file is removed only once it is full,
+// and the load no longer reaches this one.
 func (s *steadyRun) idleRaftFile(n *node, d *disk.Disk) (last string) {
 	if !s.replicated() {
 		return ""
@@ -305,8 +324,8 @@ func (s *steadyRun) awaitDeliveries() {
 	}
 }
 
-// holdBack produces during a pause that outlasts all delays. The resume alone must wake the
-// consumers (PAU-03), and no delay may start again (RTY-05).
+// holdBack pauses a topic or a link, produces, and waits until all delays have passed. The resume
+// alone must then wake the consumers (PAU-03), and no delay may start again (RTY-05).
 func (s *steadyRun) holdBack(set func(n *clusternode.Node, paused bool) error) {
 	s.awaitDeliveries()
 	s.check.Suspend()
@@ -327,7 +346,8 @@ func (s *steadyRun) pauseLink(n *clusternode.Node, paused bool) error {
 	return n.Fanout.SetPause(parent, steadyChild, metastore.Pause{Paused: paused})
 }
 
-// produce sends a batch. Nodes and partitions take turns, so that every log keeps growing.
+// produce sends a batch. It rotates through the nodes and partitions, so that every log keeps
+// growing.
 func (s *steadyRun) produce(count int) {
 	s.turn++
 	nodes := s.present()
@@ -364,7 +384,8 @@ func (s *steadyRun) produce(count int) {
 	}
 }
 
-// expect announces a first delivery before its produce, whose response it may overtake.
+// expect tells the checker that a message is owed to a topic's consumers. Call it before the
+// produce, because the delivery may overtake the 202.
 func (s *steadyRun) expect(topic string, id int, delay time.Duration) *check.Owed {
 	o := &check.Owed{Topic: topic, Message: id, Due: env.Forever, Rule: "INV-22", Within: wakeWithin}
 	if s.quorum == nil {
@@ -390,6 +411,7 @@ func (s *steadyRun) requireFault(asked env.Instant, what string, err error) {
 // consumeLoop always has a long poll open at one node. Other tasks handle the messages.
 func (s *steadyRun) consumeLoop(topic string, partition int32) {
 	at := s.anyNode()
+	// likeWork imitates narad work, which sends short polls to any node.
 	likeWork := s.quorum != nil && partition == engine.AnyPartition && s.w.Chance(1, 2)
 	for !s.finished {
 		req := &private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: longPoll}
@@ -413,7 +435,8 @@ func (s *steadyRun) consumeLoop(topic string, partition int32) {
 				done = append(done, d)
 			}
 		}
-		// Simultaneous requests to one node queue there for the owner.
+		// Send all acks through one node at once, so that they queue there to be forwarded to the
+		// owner.
 		via := s.anyNode()
 		for part := range slices.Chunk(done, pick(s.w, 3, 1, 7)) {
 			s.workers.Go("acker", func() { s.ack(via, part) })
@@ -465,7 +488,7 @@ func (s *steadyRun) ack(via *node, ds []*engine.Delivery) {
 	for _, d := range ds {
 		count := pick(s.w, 0, 0, 1)
 		if len(ds) > 2 && s.w.Chance(1, 8) {
-			count = 30 // so that the queue does not fit in one call
+			count = 30 // more than one forwarded call can carry
 		}
 		for range count {
 			handles, ids = append(handles, s.forge(d.Handle)), append(ids, forged)

@@ -19,9 +19,15 @@ import (
 	"narad/sim/model"
 )
 
-// A third of the seeds of the node and cluster profiles have tracked topics. They keep their plan,
-// clients and faults, and add what this file has. Each topic may send its dead letters to a later
-// one, so dead-letter topics see the same traffic and changes as any other.
+// This file adds tracked topics, whose messages have IDs, headers, delays and delivery counts. A
+// third of the seeds of the node and cluster profiles have them, on top of their usual plan,
+// clients and faults.
+//
+// Producers then delay and repeat messages, consumers fail them until they become dead letters, and
+// operators change the retry settings and redrive. A topic may send its dead letters to any later
+// topic of the plan, so dead-letter topics see the same traffic and changes as any other. The
+// nodes' checkers judge delays, delivery counts, deduplication and dead letters. The file ends with
+// the scripts for tracked topics.
 
 // These profiles are NodeProfile and ClusterProfile with tracked topics in every seed.
 const (
@@ -46,10 +52,11 @@ func (p Profile) tracks() bool { return p == TrackedProfile || p == TrackedClust
 type trackedPlan struct {
 	Entries int           // Options.LedgerEntries; 0 in a run without tracked topics
 	Switch  time.Duration // when the first topic becomes tracked; 0: from the start
-	Horizon time.Duration // maximum delay or pause
+	Horizon time.Duration // maximum delay or backoff
 	Changes time.Duration // maximum time between changes of the retry settings
 	Redrive time.Duration // maximum time between redrives; 0 disables them
-	// These are percentages of the messages.
+	// These are the percentages of the messages that have a delay, that have an ID, and that
+	// consumers fail on every delivery.
 	Delayed, Named, Poison int
 }
 
@@ -98,7 +105,8 @@ func track(w *sim.World, p *plan) {
 			spec.DedupWindow, spec.DedupRecords = drawDedup(w)
 		}
 	}
-	// A topic can be created with its link only if the dead-letter topic is sure to exist.
+	// A topic can name its dead-letter topic at creation only if that topic is sure to exist, so
+	// only if no operator deletes topics.
 	if first := &p.Topics[0]; first.Tracked && !p.changes() && w.Chance(1, 2) {
 		first.MaxDeliveries, first.DeadLetterTopic = pick(w, 1, 3, 5), p.Topics[1].Name
 	}
@@ -107,6 +115,7 @@ func track(w *sim.World, p *plan) {
 	}
 }
 
+// drawPause returns a delay or a backoff of up to horizon, and often a much shorter one.
 func drawPause(w *sim.World, horizon time.Duration) time.Duration {
 	return w.Duration(0, pick(w, horizon, horizon, horizon/20)).Truncate(time.Millisecond)
 }
@@ -146,8 +155,8 @@ func (r *run) stillPlain(topic string, err error) bool {
 
 func hasAttributes(m engine.Message) bool { return m.ID != "" || m.Headers != nil || m.Delay > 0 }
 
-// partitionOrAny returns the partition whose owner a request depends on. One that needs a setting
-// may also depend on the leader, which can be any node.
+// partitionOrAny returns the partition whose owner a request depends on. A request that needs a
+// topic's setting may also depend on the metastore's leader, which can be any node.
 func partitionOrAny(partition int32, needsSetting bool) int32 {
 	if needsSetting {
 		return engine.AnyPartition
@@ -155,7 +164,7 @@ func partitionOrAny(partition int32, needsSetting bool) int32 {
 	return partition
 }
 
-// identity is what tells apart the messages that have the same ID and user.
+// identity has the fields that tell apart messages with the same ID and user, for deduplication.
 type identity struct {
 	topic, key string
 	partition  engine.PartitionSelector
@@ -165,11 +174,13 @@ type identity struct {
 func (n *node) addAttributes(id int, m *engine.Message) {
 	w, t := n.run.w, n.run.plan.Tracked
 	if percent(w, t.Named) {
-		// Neighbours share an ID, which only their users tell apart.
+		// Two consecutive messages get the same ID and different users. Neither is a duplicate of
+		// the other.
 		m.ID = n.run.pad(idBytes, fmt.Sprint("id", id/2))
 		m.User = fmt.Sprint("user", id%2)
 		m.NoDedup = w.Chance(1, 8)
-		// Others share ID and user, and differ in key or partition parameter.
+		// Some messages share both ID and user, and differ only in their key or their requested
+		// partition. They are no duplicates either.
 		shared := identity{m.Topic, string(m.Key), m.Partition}
 		if w.Chance(1, 4) && !slices.Contains(n.run.sharing, shared) {
 			m.ID, m.User = "shared", ""
@@ -190,8 +201,8 @@ func (n *node) addAttributes(id int, m *engine.Message) {
 	n.check.Sends(id, *m)
 }
 
-// repeat sometimes sends the idempotent ones of the messages again, like a producer that has missed
-// the response, or several times, like a scheduler whose IDs recur.
+// repeat sometimes sends those of the messages that have an ID again: once, like a producer that
+// has missed the response, or several times, like a scheduler whose IDs recur.
 func (n *node) repeat(ids []int, messages []engine.Message) {
 	r := n.run
 	messages = slices.DeleteFunc(slices.Clone(messages), func(m engine.Message) bool {
@@ -241,7 +252,7 @@ func (n *node) repeatRecent() {
 func (c *consumer) drawVisibility() time.Duration {
 	r := c.node.run
 	if r.w.Chance(1, 16) {
-		return 40 * time.Second // longer than its offer
+		return 40 * time.Second // longer than an unconfirmed lease lasts
 	}
 	if r.cluster != nil { // a lease must outlast the response
 		return pick(r.w, 300*time.Millisecond, 2*c.spec.Visibility)
@@ -249,8 +260,10 @@ func (c *consumer) drawVisibility() time.Duration {
 	return pick(r.w, 5*time.Millisecond, 300*time.Millisecond, 2*c.spec.Visibility)
 }
 
-// serve prepares a consume as the HTTP server does, and returns the function that responds once it
-// has returned. A single node also has consumers that call the engine themselves.
+// serve makes a consume behave like one that comes through the HTTP server. In a tracked topic,
+// such a lease is tentative until the server confirms that it has sent the response. serve returns
+// the function to call after the consume, which confirms or loses that response. On a single node,
+// half of the consumes are left as they are, like those of a program that embeds the engine.
 func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	n, r := q.node, q.node.run
 	nothing := func(*engine.Internals) {}
@@ -287,7 +300,8 @@ func (n *node) isTooLateToConfirm() bool {
 	return isStopping && n.run.plan.FromFile && len(n.run.nodes) == 1
 }
 
-// abandon loses a response. The server either notices and gives its messages back, or cannot tell.
+// abandon loses a response on its way to the consumer. Either the server notices and gives the
+// messages back, or it cannot tell, and their tentative leases expire.
 func (q *consumeCall) abandon(eng *engine.Internals) {
 	n, ds := q.node, q.deliveries
 	n.history.unsent(ds)
@@ -373,7 +387,8 @@ func (c *consumer) apply(h held, a private.Action) {
 	c.settle(h, op, func(q queue, topic string, h inflight.Handle) error { return q.Apply(topic, h, a) })
 }
 
-// intend tells the checkers of such a call, and returns what it is to a history.
+// intend tells the checkers that a client is about to apply an action to a lease, and returns the
+// operation that stands for it in the message's history.
 func (c *consumer) intend(h *held, a private.Action) model.CopyOp {
 	op := model.OpNack
 	if a.Op == private.OpExtend {
@@ -385,7 +400,8 @@ func (c *consumer) intend(h *held, a private.Action) model.CopyOp {
 	return op
 }
 
-// startTracked starts the tasks that only a run with tracked topics has. In a cluster they roam.
+// startTracked starts the tasks that only a run with tracked topics has. In a cluster they switch
+// nodes like other clients.
 func (n *node) startTracked() {
 	r, t := n.run, n.run.plan.Tracked
 	if t.Entries == 0 {
@@ -398,7 +414,8 @@ func (n *node) startTracked() {
 	}
 }
 
-// rest pauses for up to d, and reports whether the traffic goes on.
+// rest sleeps for a random time up to d, or until the traffic ends, and reports whether the traffic
+// goes on.
 func (r *run) rest(d time.Duration) bool {
 	d = max(d, r.plan.Grid, time.Microsecond) // or every pause would be 0, and the caller would spin
 	for end := r.e.Now().Add(r.pause(d)); r.e.Now() < end && !r.stopping; {
@@ -423,7 +440,10 @@ func (n *node) retuneLoop() {
 			continue
 		}
 		switch r.w.Choose(9) {
-		case 0, 1: // messages that have failed before die, and some are revived
+		case 0, 1:
+			// Lower MaxDeliveries to 1, so that messages that have failed before are due to become
+			// dead letters. Then remove the limit, which saves those that have not been forwarded
+			// yet.
 			if patch.MaxDeliveries != nil {
 				n.retune(spec, engine.TopicPatch{
 					MaxDeliveries:   new(1),
@@ -443,7 +463,8 @@ func (n *node) retuneLoop() {
 				patch = engine.TopicPatch{Visibility: &visibility}
 			}
 		}
-		// The leases of the plain topic must keep their length through the switch (LIM-07).
+		// Change the visibility timeout in the edit that makes the topic tracked. Running leases
+		// must keep their old length (LIM-07).
 		if !spec.Tracked && !r.switched && r.w.Chance(1, 2) {
 			patch.Visibility = new(2 * spec.Visibility)
 		}
@@ -490,8 +511,8 @@ func (n *node) retune(spec engine.TopicSpec, patch engine.TopicPatch) bool {
 	return got == responded && err == nil
 }
 
-// delayLoop sends waves of delayed messages to one partition, so that its ledger spills, and merges
-// its runs.
+// delayLoop sends waves of delayed messages to one partition, so that its ledger outgrows its
+// memory, writes run files and merges them.
 func (n *node) delayLoop() {
 	r := n.run
 	n.createTopics()
@@ -560,7 +581,8 @@ func (r *run) drawRedrive(topic int) engine.RedriveRequest {
 	}
 	if r.w.Chance(1, 2) {
 		request.To = pick(r.w, r.plan.Topics[:topic]...).Name
-		// The checkers follow a message only back to a topic that it has failed in.
+		// The checkers can follow a redriven message only back to the topic in which it failed, so
+		// allow no other.
 		request.Allow = func(to engine.Topic, d *engine.Delivery) (bool, error) {
 			return d.DeadLetter != nil && d.DeadLetter.Topic == to.Name, nil
 		}
@@ -703,15 +725,15 @@ func (s *stage) putDelayed(delays ...time.Duration) {
 	s.send(ids, messages)
 }
 
-// loweredRetention checks that a shorter retention removes no delayed message, whether it is in the
-// ledger's memory, in a run, among others that are long due, or behind a backlog (RTY-03). In
-// the second partition, nothing keeps an open message from expiring.
+// loweredRetention checks that a shorter retention removes no delayed message (RTY-03). The message
+// may be in the ledger's memory, in a run file, among others that are long due, or behind a
+// backlog. The second partition has no delayed message, so its open message must expire.
 func loweredRetention(s *stage) {
 	const long = 70 * time.Minute
 	r := s.run
 	s.restart(func() { // shorter ticks over hours would be slow to simulate
 		r.plan.Tick = 100 * time.Millisecond
-		r.plan.Segment = 64 << 20 // one delayed message keeps all the others
+		r.plan.Segment = 64 << 20 // one segment, which one delayed message keeps
 		s.node.check.Ticks(r.plan.Tick)
 	})
 	backlog, delayed := pick(r.w, 0, 40), pick(r.w, 1, 80, 80)
@@ -745,8 +767,9 @@ func loweredRetention(s *stage) {
 	}
 }
 
-// oldMessage takes a message past half its retention. Either it is acked and must still suppress a
-// repeat (RTY-12), or it pauses twice and must be kept beyond the retention (RTY-03).
+// oldMessage lets a message reach more than half of its retention. Either it was acked, and must
+// still suppress a repeat of its ID (RTY-12). Or it is nacked twice with a long delay, and must be
+// kept beyond the retention (RTY-03).
 func oldMessage(s *stage) {
 	n, r := s.node, s.run
 	s.restart(func() { // shorter ticks over hours would be slow to simulate
@@ -793,8 +816,9 @@ func delayDuringOutage(s *stage) {
 	s.maybeRestart()
 	s.node.m.ClearFaults()
 	s.node.failing = false
-	// The quiescence checks end with the traffic, so only an empty response to a consume that began
-	// after the delay shows that the message is late (RTY-07). One long wait would hide it.
+	// The quiescence checks end with the traffic, so the only sign of a late message is an empty
+	// response to a consume that began after the delay (RTY-07). One long wait would hide that, so
+	// poll every second.
 	for range delay / time.Second {
 		asked := s.run.w.Now()
 		h, err := s.take(0, time.Second)
@@ -802,7 +826,8 @@ func delayDuringOutage(s *stage) {
 			s.ack(h)
 			return
 		}
-		if errors.Is(err, engine.ErrEmpty) { // take shows the checkers only deliveries
+		// take passes only deliveries to the checkers, so report the empty response here.
+		if errors.Is(err, engine.ErrEmpty) {
 			if err := s.node.check.Empty(s.spec.Name, 0, asked); err != nil {
 				s.run.w.Fail(err)
 			}
@@ -811,20 +836,20 @@ func delayDuringOutage(s *stage) {
 	s.ack(s.must("RTY-05", 0))
 }
 
-// failedForward checks that a dying message waits until it can be read, and its dead letter can be
-// appended (RTY-03).
+// failedForward fails the disk just as a message becomes a dead letter. The message must stay in
+// its topic until it can be read, and its dead letter can be appended to the WAL (RTY-03).
 func failedForward(s *stage) {
 	n, r := s.node, s.run
 	s.restart(func() { r.plan.CacheBytes = 1 })
 	dead := &stage{r, n, engine.TopicSpec{Name: "scene-dead", Partitions: 1, Tracked: true}}
 	n.createTopic(dead.spec)
 	patch := engine.TopicPatch{MaxDeliveries: new(2), DeadLetterTopic: &dead.spec.Name}
-	patch.Retention = new(time.Hour) // few runs have both that and a dead-letter topic otherwise
+	patch.Retention = new(time.Hour) // few other runs have a retention and dead letters
 	kill := private.Action{Op: private.OpNackAfter, For: time.Hour + time.Minute}
 	n.retune(s.spec, patch)
 	s.put(0)
 	h := s.must("INV-02", 0)
-	s.put(0) // this one takes its place in the cache
+	s.put(0) // evicts the first message from the cache
 	s.ack(s.must("INV-02", 0))
 	faults := pick(r.w, sim.FaultPlan{NoSpace: 1e6}, sim.FaultPlan{WriteEIO: 1e6},
 		sim.FaultPlan{SyncLost: 1e6})
@@ -844,8 +869,9 @@ func failedForward(s *stage) {
 	(&operator{node: n}).delete(dead.spec.Name)
 }
 
-// ledgerBeyondLog checks that a ledger whose log has lost records is cut, so that it neither hides
-// nor delays the messages that reuse their offsets (RTY-03, RTY-05).
+// ledgerBeyondLog installs a ledger that refers to offsets beyond the end of its log, as if the log
+// had lost records. The engine must truncate the ledger, or it would hide or delay the new messages
+// that reuse those offsets (RTY-03, RTY-05).
 func ledgerBeyondLog(s *stage) {
 	s.put(0)
 	s.ack(s.must("INV-02", 0))
@@ -876,7 +902,8 @@ var ledgerFaults = faultKind{
 	updateFaults,
 }
 
-// runFaults spares the journal, so that a ledger goes on working while its spills fail.
+// runFaults fails a ledger's run files but spares its journal, so that the ledger goes on working
+// while it cannot move entries out of memory.
 var runFaults = faultKind{
 	"ledger runs", func(path string) bool { return strings.Contains(path, "/"+ledger.JournalName+"-") },
 	updateFaults,

@@ -9,12 +9,16 @@ import (
 	"narad/sim/model"
 )
 
-// wide acks thousands of messages ahead of one unacked message. The committer's window then spans
-// many sectors, which a power loss can tear, and eventually overflows its slot.
+// This file acks thousands of messages ahead of one that is never acked. The committer saves those
+// acks in a slot of consumer.ahead, which usually fits in one sector. Here it spans many, so a
+// power loss can tear it, and with enough acks it overflows. The checkers verify which acks survive
+// either case.
+
+// wide makes a plan ack enough messages ahead to tear a slot, or to overflow it.
 func wide(w *sim.World, p *plan) { widen(w, p, pick(w, wideTorn, wideTorn, wideFull)) }
 
-// wideTorn messages produce a window of several sectors. wideFull messages overflow a slot, which
-// covers 32,416 offsets past the frontier.
+// wideTorn acks fill several sectors of a slot. wideFull acks overflow a slot, which covers 32,416
+// offsets past the frontier.
 const (
 	wideTorn = 12_000
 	wideFull = 34_000

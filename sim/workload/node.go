@@ -16,6 +16,10 @@ import (
 	"narad/sim/quorum"
 )
 
+// This file has one simulated node: its machine, the supervisor that reboots it, the way in which
+// clients call it, and the tasks that run its periodic checks. A start may fail only because of an
+// injected disk fault or damage (INV-02).
+
 // Machine phases, for counting crashes by phase.
 const (
 	phaseDown     = "down"
@@ -38,19 +42,22 @@ type node struct {
 	proc    *sim.Process
 	engine  *engine.Internals // nil while the node is down or recovering
 	boots   int
-	stopped bool // set by run.script to keep the supervisor from restarting the node
+	stopped bool // set by restartQuietly, so that the supervisor stops rebooting the node
 
 	stopping  bool // a graceful stop is in progress
 	failing   bool // disk faults are being injected
 	faulted   bool // disk faults were injected since the last boot
-	recovered bool // faulted was cleared since then; see recovers
+	recovered bool // faulted was cleared without a reboot; see recovers
 	killed    bool // the last process ended in a process crash
 	garbage   bool // a power loss left garbage in new sectors
-	// mayLatch is set if the process has outlived a disk fault; see restartIfLatched.
+	// mayLatch is set if a disk fault has ended, but a call in progress may yet latch the process;
+	// see restartIfLatched.
 	mayLatch bool
-	// outageEnding is set while a stuck partition is about to recover; see outagePoints.
+	// outageEnding is set while a partition that fails every file call is about to recover; see
+	// outagePoints.
 	outageEnding bool
-	// blackBox is set if the engine emits only coarse events, so that only clients check it.
+	// blackBox is set if the checker's models cannot follow this node. The checker then gets only
+	// the coarse events that a server logs, and the node is judged by what its clients see.
 	blackBox bool
 	// changeFailed is set once a topic change has failed in the metastore, which then rejects
 	// further changes until a restart.
@@ -60,12 +67,13 @@ type node struct {
 	topics       topicHistories
 	cancelled    []*cancelledConsume
 	calls        int // requests in progress
-	// A topic that is recreated loses its added partitions, so operators take turns at these two.
+	// Recreating a topic discards the partitions that were added to it, so a produce to a new
+	// partition would then fail. These fields keep operators from doing both at once.
 	growing    string // the topic that is getting partitions, or ""
 	recreating int    // operators, besides the main one, that are recreating a topic
 	// calledAt is the true time at which the newest request began or ended.
 	calledAt env.Instant
-	// nextHold is the true time from which each point may hold a task again.
+	// nextHold has, for each point, the true time from which it may hold a task again.
 	nextHold map[string]env.Instant
 	// These make up the node's metastore if it has several voters.
 	quorum *quorum.Quorum
@@ -131,19 +139,24 @@ func (n *node) newChecker() {
 	r.checkers = append(r.checkers, n.check)
 }
 
-// lacksIDMemory reports whether an engine with smaller limits is also short of memory for IDs. In a
-// cluster it is not, because the checkers there do not allow for that.
+// lacksIDMemory reports whether the engine gets almost no memory for deduplicating message IDs.
+// Single nodes with scaled-down size limits do. Clusters never do, because their checkers do not
+// allow for it.
 func (p *plan) lacksIDMemory() bool { return p.LimitDivisor > 0 && p.Cluster == nil }
 
-// unsynced is the machine's OnUnsynced. A stop may interrupt the removal of a directory.
+// unsynced is the machine's OnUnsynced, and reports a change that a node has left unsynced to the
+// checker. It leaves out removals during a graceful stop, because a stop may interrupt the removal
+// of a directory.
 func (n *node) unsynced(u sim.Unsynced) {
 	if !n.stopping || u.Op != sim.OpRemove {
 		n.check.Unsynced(u)
 	}
 }
 
-// wallShift returns how far a power loss may shift a wall clock. The shifts add up, and a run with
-// restores has too many of them for the slack of a delay. A serviceRun allows almost no slack.
+// wallShift returns how far a power loss may shift a wall clock. The shifts add up, and the checks
+// of message delays tolerate only so much. A run with restores has too many power losses to stay
+// within that tolerance, and a serviceRun has almost none to spare. Those runs and scenario files
+// get no shift.
 func (p *plan) wallShift() time.Duration {
 	if p.hasRestores() || p.FromFile || p.service() != "" {
 		return 0
@@ -162,7 +175,8 @@ func (p *plan) mountPoint() string {
 	return "data/topics/" + p.Topics[0].Name
 }
 
-// rate picks a machine's clock drift, in parts per million.
+// rate picks a machine's clock drift, in parts per million. Clocks on a grid do not drift, or their
+// events would no longer coincide.
 func (r *run) rate() int {
 	if r.plan.Grid > 0 {
 		return 0
@@ -311,7 +325,8 @@ func (n *node) options(e *env.Env) engine.Options {
 	return o
 }
 
-// diskTrouble returns a fault or damage that can have reached the node's current process, or "".
+// diskTrouble returns the kind of disk fault or damage that may have affected the node's current
+// process, for use in a waiver. It returns "" if there was none.
 func (n *node) diskTrouble() check.Cause {
 	p := &n.run.plan
 	switch {
@@ -330,13 +345,16 @@ const (
 	responded callOutcome = iota // the engine returned, possibly with an error
 	unsent                       // the node is down: nothing happened
 	unknown                      // no response: the request may or may not have taken effect
-	// omitted means that Limits skipped the call. Nothing happened, and the client does not retry.
+	// omitted means that the shrinker's Limits have skipped the call. Nothing happened, and the
+	// client does not retry.
 	omitted
 )
 
 func (a callOutcome) neverSent() bool { return a == unsent || a == omitted }
 
-// call sends a request to the node and waits up to timeout for the response.
+// call sends a request to the node, and waits up to timeout for the response. fn is the request: it
+// runs as a task of the node's process, so it dies with that process, and it may still be running
+// after a timeout. The caller may read fn's results only if the outcome is responded.
 func (n *node) call(name string, timeout time.Duration, fn func(*engine.Internals)) callOutcome {
 	e := n.run.e
 
@@ -423,7 +441,8 @@ func (n *node) watch() {
 	}
 }
 
-// watchQuiet runs the quiescence checks whenever the node is quiescent (INV-17, INV-18).
+// watchQuiet runs the checks that hold only while the node is quiescent, for example that no
+// consumer waits beside an available message, and that no lease lacks a holder (INV-17, INV-18).
 func (n *node) watchQuiet() {
 	every := 37 * time.Millisecond
 	if grid := n.run.plan.Grid; grid > 0 { // halfway between two grid instants

@@ -18,10 +18,13 @@ import (
 )
 
 // The models of check.Node assume one copy of each partition, ordinary leases, and disks that never
-// go back in time. This file has the checks of all workloads that break one of those assumptions.
-// Such a workload adds a checker only for the promises of its own feature.
+// go back in time. This file has the checks for all workloads that break one of those assumptions,
+// and so must be judged from the outside. The checks read the simulated disks: a replicated message
+// must be durable on a majority at its 202, a Raft vote must be durable, and saved or compacted
+// files must have the right contents. Such a workload adds a checker of its own only for the
+// guarantees of its own feature.
 
-// outside is the state of those checks.
+// outside is the state of the checks in this file.
 type outside struct {
 	disks check.Majority
 
@@ -37,7 +40,7 @@ func (n *node) observe(o *clusternode.Options) {
 		case event.ReplicaSaved:
 			r.watch.event(r, n.m, n.boots, v)
 			r.checkSaved(n, v)
-			return // a journal is too long for the log
+			return // the event holds a whole journal, which is too long for the log
 		case dispatch.Rerouted:
 			if f := r.cluster; f != nil && f.replicas != nil {
 				f.replicas.judge.Rerouted(v.To.Topic, v.To.Incarnation)
@@ -74,7 +77,8 @@ func (n *node) seeGroup(v group.Event) {
 	case group.SteppedDown:
 		r.leading[n] = slices.DeleteFunc(r.leading[n], func(g int) bool { return g == v.Group })
 	case group.Discarded:
-		// The other replicas make up for the log, so no client would notice.
+		// A node that discards its Raft log gets the data back from the other replicas, so no
+		// client would notice. Only this check does.
 		if v.Group < 0 && !r.mayBeDamaged() {
 			r.fail("REP-02", "%s has given up a Raft log that nothing has damaged: %v", n.name, v.Err)
 		}
@@ -98,12 +102,14 @@ func decorate(m *engine.Message, number int) {
 	}
 }
 
-// producing announces one attempt to produce a batch, and follows it to the disks until end is
-// called. The node's process must call accepted at the instant of a 202.
+// producing is called before one attempt to produce a batch. If the topic is replicated, it looks
+// for the messages on the disks until end is called. The node's process must call accepted at the
+// instant of a 202, which checks that a majority has them durably.
 func (r *run) producing(batch []engine.Message, replicated bool) (accepted, end func()) {
 	var ids []int
 	for _, m := range batch {
-		if replicated && !r.plan.hasRestores() { // a restore may take back any log
+		// A restore may replace any log with an older one, so those runs are not checked.
+		if replicated && !r.plan.hasRestores() {
 			id, err := check.MessageID(m.Payload)
 			r.verify(err)
 			ids = append(ids, id)
@@ -126,7 +132,8 @@ func (r *run) producing(batch []engine.Message, replicated bool) (accepted, end 
 	}
 }
 
-// beforeFileCall notes what a Raft log has before it loses a file.
+// beforeFileCall notes the messages in a Raft log before one of its files is removed or renamed.
+// They may have counted towards a majority whose 202 is still to come.
 func (n *node) beforeFileCall(op sim.Op, file string) {
 	if (op == sim.OpRemove || op == sim.OpRename) && strings.Contains(file, check.RaftLogDir) {
 		n.run.disks.Inspect(n.m.Disk())

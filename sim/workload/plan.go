@@ -10,8 +10,12 @@ import (
 	"narad/sim/disk"
 )
 
-// plan holds the decisions that a seed makes before the simulation starts.
-// docs/internals/simulator.md lists its fields.
+// This file defines the plan, and draws the base plan that most profiles start from. It also
+// chooses the scheduling policy: whether tasks are starved, and at which point they linger. A task
+// that lingers is delayed at that point, which widens one race window.
+
+// plan holds the decisions that a seed makes before the simulation starts. narad-sim prints it at
+// the start of a seed's log.
 type plan struct {
 	Machines    int
 	Personality disk.Personality
@@ -38,11 +42,11 @@ type plan struct {
 	// Churn is the maximum pause between topic changes. 0 disables them.
 	Churn      time.Duration
 	Pauses     bool          // an operator pauses and resumes topics
-	Throttles  bool          // and changes their limits; see client_limits.go
-	LimitsSize bool          // those include size limits
+	Throttles  bool          // an operator changes their limits; see client_limits.go
+	LimitsSize bool          // those limits include max_size_bytes
 	FaultGap   time.Duration // maximum time between disk fault periods; 0 disables them
 	Faults     []int         // indexes into faultKinds
-	Aimed      int           // individually targeted faults per period
+	Aimed      int           // faults per period that wait for a particular file call
 	Lasting    bool          // see fault_lasting.go
 	// FaultyStarts is set if faults also happen while the node starts and stops.
 	FaultyStarts bool
@@ -57,13 +61,14 @@ type plan struct {
 	// Holds are the points at which tasks are held now and then, for at most HoldFor.
 	Holds   []string
 	HoldFor time.Duration
-	// Wide is the number of messages to ack ahead in one partition.
+	// Wide is the number of messages to ack ahead of an unacked one; see load_wide.go.
 	Wide int
-	Gaps bool          // episodes at retention gaps
+	Gaps bool          // consumers race for expired messages; see gapLoop
 	Rot  time.Duration // maximum time between bit flips; 0 disables them
 	// Stuck is the maximum time for which a partition fails every operation.
 	Stuck time.Duration
-	// Arm, if set, is the point at which power is usually lost after a process crash.
+	// Arm, if set, is a point at which the machine loses power in the process that follows a
+	// process crash. The second failure then hits state that the first has left unsynced.
 	Arm     string
 	Garbage bool // a power loss may leave garbage in new sectors
 	// Lies is the share of acknowledged writes that the disk loses, in ppm. It misplaces as many.
@@ -82,7 +87,8 @@ type plan struct {
 	ScrubRate             int64
 	// These limit the messages between the WAL and the partition logs. 0 selects the default.
 	DispatchWindow, DispatchBytes int
-	// LimitDivisor divides the other size limits; see [env.Env.Limit] and lacksIDMemory.
+	// LimitDivisor scales down the engine's other size limits, so that a run's few small messages
+	// reach them; see [env.Env.Limit] and lacksIDMemory.
 	LimitDivisor int
 
 	CacheBytes  int64    // cache of partition logs; 0: the default
@@ -93,7 +99,7 @@ type plan struct {
 	Inspects    bool     // a client reads the statistics
 	Misuses     bool     // a client sends invalid requests
 	Wears       bool     // files are damaged and added while the node is down
-	SpoilsIndex bool     // so are the saved indexes of the newest segments; see fault_index.go
+	SpoilsIndex bool     // saved indexes are damaged then too; see fault_index.go
 	Interrupts  bool     // the process is killed just before syncs
 	FromFile    bool     // a scenario file takes the place of the clients and the nemesis
 	Mounted     bool     // the directory of the first topic is a mount point
@@ -172,7 +178,7 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 		return p // more runs in which time bounds can be checked
 	}
 	if profile == OrderedReplicasProfile {
-		return p // see hasDurableLeases
+		return p // starvation could depose a leader at any time; see hasDurableLeases
 	}
 	starvation := derive(seed, "starvation", 4)
 	p.Starve = starvation == 0
@@ -189,13 +195,17 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 	return p
 }
 
-// pumpsPoint is where the pump has found no message for a parked request.
+// pumpsPoint is where the pump has scanned the partitions for a parked consume, found no message,
+// and not yet acted on that. A message that arrives just then is easy to miss.
 const pumpsPoint = "engine: scanned for a waiter, not answered"
 
-// primedPoint is passed, among other times, between priming a partition's consumer state and
-// writing its first window.
+// primedPoint is where the committer is about to write a snapshot of a partition's acks. After a
+// restart, a task passes it between making the old consumer.ahead durable (priming it) and the
+// first write to that file.
 const primedPoint = "committer: snapshot taken, not written"
 
+// quarantinePoint is where the directory of an incarnation that has ended is in quarantine, but its
+// consumer state is still in memory.
 const quarantinePoint = "engine: directory quarantined, consumer state not dropped"
 
 // servedPoint is where a parked request has been served but has not read its result.
@@ -204,12 +214,15 @@ const servedPoint = "engine: served, answer not taken"
 // arrivalPoint is where a consume has found no message and is about to park.
 const arrivalPoint = "engine: found nothing, not parked"
 
-// ackedPoint is where an ack has settled its message, and the committer does not know yet.
+// ackedPoint is where an ack has settled its message in memory, but has not yet told the committer,
+// which saves acks to disk.
 const ackedPoint = "engine: acked, not reported"
 
+// idlePoint is where an unused partition has been closed, but the engine still lists it.
 const idlePoint = "engine: idle partition closed, not forgotten"
 
-// lifecyclePoints are where a task can race with the end of an incarnation or a log.
+// lifecyclePoints are where a task can race with the deletion or purge of a topic, or with the
+// closing of a partition's log.
 var lifecyclePoints = []string{
 	"engine: acked, not reported",
 	"engine: log resolved, nothing reserved",
@@ -348,5 +361,6 @@ func pick[T any](w *sim.World, among ...T) T { return among[w.Choose(len(among))
 // percent returns true with a probability of n percent.
 func percent(w *sim.World, n int) bool { return w.Chance(n, 100) }
 
-// changes reports whether topics may be deleted.
+// changes reports whether topics may be deleted during the run, so that "no such topic" can be a
+// legitimate response.
 func (p *plan) changes() bool { return p.Churn > 0 || p.Cluster != nil }

@@ -9,19 +9,22 @@ import (
 	"narad/sim"
 )
 
+// This file draws the part of a plan that turns it into a cluster run: the number of nodes, the
+// network, the strikes and how long they last.
+
 // clusterPlan holds the parts of a plan that only a cluster needs.
 type clusterPlan struct {
 	Prompt    bool // disks, links and tasks are slow only during a strike
 	Net       sim.NetConfig
-	Lag       time.Duration // maximum replica lag
+	Lag       time.Duration // how late a node may apply a metastore change
 	Outage    time.Duration // maximum strike duration
 	Strikes   []string      // the faults that the nemesis picks from
-	Skew      time.Duration // how far a wall clock is set at once, and how far it may be off
+	Skew      time.Duration // the size of a clock step, and the largest clock error
 	Roam      int           // percentage of calls before which a client picks another node
 	Features  []feature
 	AckWindow int
 	MoveRate  int64 // bytes per second
-	TailBytes int   // of each group's log in memory; 0 without replicated topics
+	TailBytes int   // in-memory size of each group's Raft log; 0 without groups
 }
 
 func (c *clusterPlan) describe() string {
@@ -60,10 +63,12 @@ func clustered(w *sim.World, p *plan) {
 		Roam:    pick(w, 0, 30, 100, 100), AckWindow: pick(w, 0, 1, 2),
 		MoveRate: pick[int64](w, 0, 0, 32<<10, 4<<10),
 	}
-	if w.Chance(1, 5) { // long enough for members to be marked dead
+	// Some runs have outages that are long enough for members to be marked dead.
+	if w.Chance(1, 5) {
 		p.Traffic, p.Cluster.Outage = 45*time.Second+p.Traffic, 50*time.Second
 		p.Wait, p.Pause = 10*time.Second, time.Second
-		if w.Chance(1, 5) { // and for promotions
+		// Fewer still last until the target of a move is promoted in place of its dead source.
+		if w.Chance(1, 5) {
 			p.Traffic, p.Cluster.Outage = 5*time.Minute, 4*time.Minute
 			p.Cluster.Strikes = append(p.Cluster.Strikes, "move", "move", "move")
 			p.Crashes = min(p.Crashes, 5)
@@ -79,7 +84,8 @@ func clustered(w *sim.World, p *plan) {
 	drawDelays(w, p)
 }
 
-// drawDelays decides whether disks and links are occasionally slow.
+// drawDelays decides whether disks and links are occasionally slow. They are if the scheduling
+// policy delays tasks anyway. Otherwise the cluster is prompt, so that time bounds can be checked.
 func drawDelays(w *sim.World, p *plan) {
 	c := p.Cluster
 	c.Prompt = starve(p.Policy) == 0

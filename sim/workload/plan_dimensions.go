@@ -8,14 +8,18 @@ import (
 	"narad/sim"
 )
 
-// A seed of the node profile draws the shape of its traffic, the fault of its disk and each feature
-// independently, so that every feature meets every fault. Crashes, power losses, pauses and stops
-// are in every run. A cluster seed adds the same features to those of plan_swarm.go.
+// This file combines options and features into the plan of a seed.
+//
+// Many bugs need a particular feature to meet a particular fault. A seed of the node profile
+// therefore draws three dimensions independently: the shape of its traffic, the trouble of its
+// disk, and each feature. Crashes, power losses, pauses and graceful stops are not a dimension,
+// because every run can have them. A cluster seed draws the sharedFeatures, besides those of
+// plan_swarm.go.
 
 // option is one value of a dimension.
 type option struct {
-	name   Profile // a profile of this name, if there is one, has only this option
-	share  int     // percentage of the seeds; the rest of a dimension is the base plan
+	name   Profile // a profile of this name, if there is one, applies only this option
+	share  int     // percentage of the seeds; the remaining seeds keep the base plan
 	adjust func(*sim.World, *plan)
 }
 
@@ -33,7 +37,8 @@ var shapes = []option{
 	{"large batches", 4, largeBatches},
 }
 
-// diskTroubles exclude each other, because each controls the machine's one fault plan.
+// diskTroubles exclude each other, because a machine has only one fault plan, and each of them sets
+// it.
 var diskTroubles = []option{
 	{SlowDiskProfile, 6, slowDisk},
 	{ReadErrorProfile, 4, readErrors},
@@ -57,7 +62,8 @@ var unmixed = []option{
 	{RestoreClusterProfile, 0, withRestores},
 }
 
-// The features that both single nodes and clusters draw.
+// The features that are drawn in this file, or by a load_ file. Those in sharedFeatures occur on
+// single nodes and in clusters alike.
 const (
 	topicChanges  feature = "topic changes"
 	tracking      feature = "tracked topics"
@@ -165,8 +171,9 @@ func addFeatures(w *sim.World, p *plan, profile Profile) {
 	}
 }
 
-// setUp derives the platform and the dispatch window from the seed. Like the policy, they take no
-// choice, and so do not change while a run is shrunk.
+// setUp decides the operating system that the machines imitate, and the size of the dispatch
+// window. Like the scheduling policy, both are derived from the seed instead of drawn, so they do
+// not change while a run is shrunk.
 func setUp(seed uint64, p *plan) {
 	switch derive(seed, "platform", 8) {
 	case 0, 1:
@@ -174,51 +181,61 @@ func setUp(seed uint64, p *plan) {
 	case 2:
 		p.Platform = sim.MacOS
 	}
-	// A window of a few messages fills its look-ahead, which otherwise takes 262,144.
+	// The dispatcher reads only so far ahead of a slow partition: by default 262,144 messages,
+	// which no run reaches. With a window of a few messages, a run does reach that limit.
 	if derive(seed, "small window", 8) == 0 {
 		p.DispatchWindow = [...]int{4, 16}[derive(seed, "window", 2)]
 		if p.Cluster == nil && p.Retention == 0 {
-			p.Traffic = min(p.Traffic, 10*time.Second) // its many small commits are costly to simulate
+			p.Traffic = min(p.Traffic, 10*time.Second) // many small commits are slow to simulate
 		}
 	}
 }
 
-// tightenCluster lowers the size limits of a third of the clusters. Like setUp, it takes no choice.
+// tightenCluster scales down the size limits in a third of the cluster runs. Like setUp, it draws
+// no choice.
 func tightenCluster(seed uint64, p *plan) {
 	if p.note(tightLimits, derive(seed, "small limits", 3) == 0) {
 		p.LimitDivisor = [...]int{1 << 8, 1 << 12}[derive(seed, "divisor", 2)]
 		spoilIndexesSometimes(seed, p)
-		if p.hasReplicas() { // a group works in parts only if it has several partitions
+		// A group splits its work into parts only if it has several partitions.
+		if p.hasReplicas() {
 			p.Topics[0].Partitions = max(p.Topics[0].Partitions, metastore.Groups+1)
 		}
 	}
 }
 
-// spoilIndexesSometimes is for a plan with small limits, whose short logs get a saved index.
+// spoilIndexesSometimes enables fault_index.go in two thirds of the plans with small limits. Only
+// with those limits is a run's short log long enough to get a saved index.
 func spoilIndexesSometimes(seed uint64, p *plan) {
 	p.SpoilsIndex = p.note(spoiledIndex, derive(seed, "spoiled indexes", 3) > 0)
 }
 
-// setUpNode is like setUp for what only a single node has.
+// setUpNode is like setUp, for the settings that only a single node has.
 func setUpNode(seed uint64, p *plan) {
 	healthy := !slices.ContainsFunc(diskTroubles, func(o option) bool {
 		return slices.Contains(p.Mix, string(o.name))
 	})
 	switch {
-	case p.Churn > 0 && !p.LookupErrors: // no checker expects those to strike a deletion
+	case p.Churn > 0 && !p.LookupErrors:
+		// No checker expects a lookup error during the deletion of a topic.
 		p.Mounted = p.note(mounting, derive(seed, "mount point", 2) == 0)
 	case !healthy:
 	case p.Tracked.Entries > 0 && p.Retention == 0 && p.Traffic > 10*time.Second &&
 		derive(seed, "stuck", 3) == 0:
-		// Only a tracked topic with a stuck partition has dedup logs. A writer meets their drain
-		// only if the process outlives the outage.
+		// A dedup log holds the messages with IDs that wait for an unavailable partition, so only a
+		// tracked topic with a stuck partition has one. Its hardest race is between appending to it
+		// and emptying it when the partition recovers. That needs a process that outlives the
+		// outage, so this run has no crashes.
 		p.Mix = append(p.Mix, string(StuckProfile))
 		p.Stuck, p.Crashes = 5*time.Second, 0
 		p.Topics[0].Partitions = max(2, p.Topics[0].Partitions)
 	}
-	// Each crash starts an outage anew, so frequent ones would leave no time for a reroute.
+	// Messages are rerouted only after a partition has failed for seconds, and a crash restarts
+	// that timer. Frequent kills would therefore keep a stuck partition from causing a reroute.
 	p.Interrupts = p.note(interrupting, derive(seed, "interrupts", 5) == 0 && p.Stuck == 0)
-	if p.Churn > 0 && p.Tracked.Entries > 0 { // messages are between two topics at these points
+	// At these points a dead letter or a redriven message is between two topics, either of which
+	// may be deleted meanwhile.
+	if p.Churn > 0 && p.Tracked.Entries > 0 {
 		p.Holds, p.HoldFor = slices.Clone(trackedPoints), 400*time.Millisecond
 	}
 	if p.Stuck > 0 && p.Tracked.Entries > 0 {
@@ -229,7 +246,9 @@ func setUpNode(seed uint64, p *plan) {
 		spoilIndexesSometimes(seed, p)
 	}
 	if derive(seed, "eviction", 2) == 0 && p.FaultGap > 0 {
-		p.Evict = 250_000 // what a failed sync has left in memory vanishes in mid-recovery
+		// Frequent eviction makes the pages that a failed sync has left in the cache vanish in the
+		// middle of a recovery.
+		p.Evict = 250_000
 	}
 }
 

@@ -7,9 +7,10 @@ import (
 	"narad/sim/shrink"
 )
 
-// The shrinker first tries to drop whole parts of a run, such as a script or a kind of fault. It
-// cannot refer to them by number, because dropping one shifts all later choices. So each part has a
-// name: a run reports those that it entered, and skips those in Limits.Dropped.
+// A failing run is easier to read with fewer parts, so the shrinker first tries to drop whole ones,
+// such as a script or a kind of fault. It cannot refer to a part by its position among the choices,
+// because dropping one part shifts all later choices. Each part therefore has a name. A run reports
+// the parts that it has entered, and skips those in Limits.Dropped.
 
 // The kinds of part, in the order in which the shrinker drops them.
 const (

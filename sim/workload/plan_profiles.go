@@ -7,6 +7,9 @@ import (
 	"narad/sim"
 )
 
+// This file has the options that shape a single node's traffic, and two that slow or fail its disk.
+// Each changes the base plan so that one rare situation becomes common. They add no checks.
+
 // cancelStorm makes most waits end early, at any instant, while few messages arrive.
 func cancelStorm(w *sim.World, p *plan) {
 	p.Clients.Cancel = 50 + w.Choose(50)
@@ -38,7 +41,8 @@ func sparseStream(w *sim.World, p *plan) {
 	p.Crashes = min(p.Crashes, 2)
 }
 
-// capPressure makes the caps so small that they withhold messages most of the time.
+// capPressure makes MaxInFlight and MaxAckedAhead so small that they withhold messages most of the
+// time.
 func capPressure(w *sim.World, p *plan) {
 	p.Clients.Hold = 30 + w.Choose(40)
 	p.Clients.Late += 5
@@ -154,8 +158,8 @@ func lingerAtLifecycle(w *sim.World, p *plan) {
 	}
 }
 
-// lockstep makes events simultaneous: clocks agree, operations take whole milliseconds or no time,
-// and leases are short.
+// lockstep makes many events simultaneous, which random timing almost never does: clocks agree,
+// operations take whole milliseconds or no time, and leases are short.
 func lockstep(w *sim.World, p *plan) {
 	p.Grid = time.Millisecond
 	sync := pick(w, 0, 0, time.Millisecond)
@@ -174,7 +178,8 @@ func lockstep(w *sim.World, p *plan) {
 	p.Topics = p.Topics[:1]
 	p.Topics[0].Visibility = pick(w, 5*time.Millisecond, 50*time.Millisecond, time.Second)
 	p.Clients.Cancel = pick(w, 0, 20, 60)
-	if p.Policy.Linger == servedPoint { // leases that expire while the task is held there
+	// Let leases expire while the task is held at that point.
+	if p.Policy.Linger == servedPoint {
 		p.Topics[0].Visibility = 5 * time.Millisecond
 		p.Wait = pick(w, 40*time.Millisecond, 2*time.Second)
 	}
@@ -183,8 +188,9 @@ func lockstep(w *sim.World, p *plan) {
 	}
 }
 
-// twoWaiters runs two consumers that mostly wait. One leaves while the pump is scanning for the
-// other, just as a record arrives. If the other misses that record, no later event wakes it.
+// twoWaiters looks for a lost wake-up. It runs two consumers that mostly wait. One of them leaves
+// while the pump is scanning for the other, just as a record arrives. If the remaining consumer
+// misses that record, no later event wakes it, so the checks notice.
 func twoWaiters(w *sim.World, p *plan) {
 	p.Consumers, p.Producers = 2, 1
 	p.Wait = 40 * time.Millisecond

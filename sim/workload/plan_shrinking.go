@@ -7,6 +7,10 @@ import (
 	"narad/sim"
 )
 
+// This file lets the shrinker scale a failing run down. Before each call, fault or script, the
+// workload asks one of the may... functions, which counts the event and refuses it beyond the
+// limit.
+
 // Limits scale a run down, for shrinking. Each limit caps a plan value or the number of some event,
 // and changes no choice made before it takes effect. Zero is a real limit unless noted otherwise.
 type Limits struct {
@@ -20,7 +24,8 @@ type Limits struct {
 	Topics     int           `json:"topics"`
 	Partitions int           `json:"partitions"` // per topic
 	Size       int           `json:"size"`       // largest payload, in bytes
-	// 0 forces uniform scheduling, with no starved or held tasks
+	// Policy 0 forces uniform scheduling, with no starved or held tasks. 1 allows the seed's
+	// policy.
 	Policy int `json:"policy"`
 	// FaultsBelow is the number of file operations that may fail, plus one. Batch is the maximum
 	// number of messages per client call. For both, 0 means no limit.
@@ -188,8 +193,9 @@ func (r *run) mayStrike() bool {
 	return true
 }
 
-// pause returns a random duration up to d. Choice 0 gives the longest pause, so that all-zero
-// choices produce a calm run and a loop that only pauses cannot spin without advancing time.
+// pause returns a random duration up to d. A shrunk run's choices are mostly 0, so choice 0 gives
+// the longest pause. Such a run is then calm, and a loop that only pauses cannot spin without
+// advancing time.
 func (r *run) pause(d time.Duration) time.Duration {
 	p := d - r.w.Duration(0, d)
 	if r.plan.Grid > 0 {

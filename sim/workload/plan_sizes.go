@@ -13,9 +13,11 @@ import (
 	"narad/internal/metastore"
 )
 
-// Small sizes make for cheap runs with many faults, but code changes its ways at thresholds that no
-// workload knows. So some seeds stretch one or two kinds of size as far as the product allows, and
-// pay for that with less traffic. Workloads pass their usual sizes through [run.size].
+// Small sizes make runs cheap, so that they can have many faults. But the product takes different
+// paths above thresholds that the workloads do not know, for example when a batch no longer fits in
+// one frame. A quarter of the seeds therefore stretch one or two kinds of size as far as the
+// product allows, and have less traffic to make up for the cost. Workloads pass their usual sizes
+// through [run.size], which stretches them in those seeds.
 
 // The features that stretch sizes.
 const (
@@ -26,8 +28,8 @@ const (
 	longFields   feature = "long keys, IDs and headers"
 )
 
-// stretches has what a seed may stretch, which is mostly nothing. The costs of other combinations
-// would multiply.
+// stretches lists the features that a seed may get. Each seed picks one entry, and the 24 entries
+// that are left out are empty. Other combinations are missing because their costs would multiply.
 var stretches = [32][]feature{
 	{fullBatches},
 	{fullBatches},
@@ -39,7 +41,7 @@ var stretches = [32][]feature{
 	{longDelays, longFields},
 }
 
-// quantity is something that has a size.
+// quantity is a kind of size that can be stretched, up to the product's limit.
 type quantity struct {
 	name    string
 	limit   int
@@ -61,8 +63,9 @@ var (
 	headerCount    = quantity{"headers", engine.MaxHeaders, longFields, 0}
 	headerBytes    = quantity{"header bytes", engine.MaxHeaderBytes, longFields, 4 * engine.MaxHeaderBytes}
 
-	// Delays are in seconds. A drain must be able to wait for a message's and then a link's. Only
-	// nodes that are down can afford the longest; see outlastDelays.
+	// Delays are in seconds. A message may have to wait for its own delay and then for that of a
+	// child's link, and both must fit within the drain. The product's maximum is affordable only
+	// while the nodes are down, because simulating that time then costs nothing; see outlastDelays.
 	awaitedDelay = quantity{"awaited delay", int(drainLimit / 3 / time.Second), longDelays, 0}
 	anyDelay     = quantity{"delay", int(engine.MaxDelay / time.Second), longDelays, 0}
 )
@@ -79,7 +82,8 @@ type sizes struct {
 	reached map[string]int // by goal
 }
 
-// stretch decides which sizes the run stretches. Like setUp, it takes no choice for that.
+// stretch decides which sizes the run stretches, and reduces its traffic. Like setUp, it derives
+// the features from the seed instead of drawing a choice.
 func (r *run) stretch(o Options) {
 	p := &r.plan
 	features := stretches[derive(o.Seed, "sizes", len(stretches))]
@@ -117,14 +121,16 @@ func (r *run) stretch(o Options) {
 	}
 	switch {
 	case !r.isStretched():
-	case p.Stuck > 0 || p.Cluster != nil && p.Cluster.Outage > stepTimeout: // these need their time
+	case p.Stuck > 0 || p.Cluster != nil && p.Cluster.Outage > stepTimeout:
+		// A long outage needs the full duration, so these runs send less often instead.
 		p.Think *= 3
 	default:
 		p.Traffic = min(p.Traffic/2, 12*time.Second)
 	}
 }
 
-// mayStretch leaves out the plans that are built around their sizes.
+// mayStretch reports whether the plan's sizes may be stretched. Some plans create their situation
+// through particular sizes, which must then stay as they are.
 func (r *run) mayStretch(profile Profile) bool {
 	p := &r.plan
 	mixed := slices.Contains([]Profile{NodeProfile, ClusterProfile, ReplicasProfile}, profile.Base())
@@ -136,7 +142,8 @@ func (r *run) isStretched() bool {
 	return slices.ContainsFunc([]feature{fullBatches, wideTopics, manyChildren, longDelays, longFields}, r.uses)
 }
 
-// size returns usual, or in a run that stretches q anything from there to its limit.
+// size returns usual, unless the run stretches q. It then returns a size between usual and q's
+// limit.
 func (r *run) size(q quantity, usual int) int { return r.sizeUpTo(q, usual, q.limit) }
 
 // sizeUpTo is size for a caller that has no use for more than most.
@@ -145,7 +152,8 @@ func (r *run) sizeUpTo(q quantity, usual, most int) int {
 	if usual >= most || !r.uses(q.feature) || !r.affords(q) {
 		return usual
 	}
-	// Each power of two is as likely as the next, and as the limit itself. Choice 0 yields usual.
+	// Each power of two is as likely as the next, and as the limit itself. Choice 0 yields the
+	// smallest range, which begins at usual.
 	n, least := most, max(usual, 1)
 	powers := bits.Len(uint((most - 1) / least))
 	if power := r.w.Choose(powers + 1); power < powers && !r.sizes.forced {
@@ -181,7 +189,8 @@ func (r *run) delay(usual time.Duration) time.Duration {
 	return time.Duration(r.size(awaitedDelay, int(usual/time.Second)))*time.Second + usual%time.Second
 }
 
-// pad stretches a key or an ID. Long ones differ only at their ends.
+// pad stretches a key or an ID. The padding goes in front, so that code which compares only a
+// prefix confuses long values.
 func (r *run) pad(q quantity, s string) string {
 	return strings.Repeat("_", r.size(q, len(s))-len(s)) + s
 }
@@ -210,7 +219,8 @@ func (f *clusterRun) drawChildren() (names []string) {
 	if f.has(remoteChild) {
 		most--
 	}
-	if f.uses(manyChildren) && !f.sizes.forced && !f.w.Chance(1, 4) { // a hundred take seconds
+	// A hundred children take seconds of CPU, so most runs have only a few.
+	if f.uses(manyChildren) && !f.sizes.forced && !f.w.Chance(1, 4) {
 		most = fewChildren + 1
 	}
 	for i := range f.sizeUpTo(childCount, 1+f.w.Choose(2), most) {

@@ -18,7 +18,7 @@ const (
 	FaultGoal   = "fault: "
 )
 
-// feature names something that only some cluster runs use.
+// feature names an optional part of a plan. Those below occur in cluster runs.
 type feature string
 
 const (
@@ -118,7 +118,8 @@ func withBursts(f *clusterRun) (p part) {
 	return p
 }
 
-// age leaves the backlog alone for some retention rounds, and occasionally until it has expired.
+// age lets retention run on the backlog before the drain. It waits for a few retention rounds, and
+// occasionally until the backlog has expired. It then checks that no node keeps expired messages.
 func (f *clusterRun) age() {
 	if !f.has(retention) {
 		return

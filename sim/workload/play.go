@@ -19,12 +19,19 @@ import (
 )
 
 // The files play*.go run a scenario file on the nodes, clients and checkers of the random profiles.
+// This file sets the run up, plays the steps in order, and then heals and drains, so that the usual
+// final checks apply to every scenario.
+//
+// play_requests.go has the clients' steps, play_faults.go and play_members.go the faults, and
+// play_damage.go and play_promises.go the damage to files. play_referee.go judges the scenarios
+// that the nodes' checkers cannot follow.
 
 // Playing returns the options that play a scenario, and record what happens in r.
 func Playing(r *scenario.Run) Options { return Options{Seed: r.Seed, play: r} }
 
-// scenarioPlan returns a plan in which nothing goes wrong by itself. Its periods start no tasks
-// here. They only tell the clients which errors to allow.
+// scenarioPlan returns a plan in which nothing goes wrong by itself. In a random run, FaultGap and
+// Churn start tasks that inject faults and change topics. Here they start nothing, and only tell
+// the clients' checks which errors to allow.
 func scenarioPlan(s *scenario.Scenario) plan {
 	p := plan{
 		Machines: s.Nodes, Latency: calm(), SharedReads: true, FromFile: true,
@@ -82,8 +89,9 @@ type player struct {
 	isolated map[*node]bool
 	striking *env.Group // the parts of faults that take time
 	losing   int        // disks that are about to be replaced
-	lost     []*node    // those that have lost one, until the cluster has made up for it
-	// These end the faults, and the excuses that outlast them.
+	lost     []*node    // nodes that have lost a disk, until their data is replicated again
+	// onHeal ends the active faults at the next heal step. atEnd ends the waivers that outlast
+	// those faults, once the scenario is over.
 	onHeal, atEnd []func()
 	troubledUntil env.Instant // see lasts
 
@@ -103,7 +111,7 @@ func (r *run) play(out *scenario.Run) error {
 	}
 	p.backups = map[*disk.Disk]*disk.Disk{}
 	r.clients = r.e.NewGroup()
-	r.draining = true // which keeps the nodes and clients from adding faults of their own
+	r.draining = true // keeps the nodes and clients from adding faults of their own
 	p.setUp()
 	r.w.Go("client", p.script)
 	if out.Err = r.w.Run(0); out.Err == nil && !r.over {
@@ -179,7 +187,8 @@ func (p *player) followChildren(parent string) {
 
 func (p *player) script() {
 	p.start(p.nodes)
-	// Each seed meets the periodic work of the nodes in another phase.
+	// Start at a random time, so that each seed meets the nodes' periodic work in a different
+	// phase.
 	p.e.Sleep(p.w.Duration(0, max(p.plan.Interval, time.Second)))
 	if p.referee == nil {
 		p.w.Go("watch", p.watchNodes)
@@ -334,7 +343,8 @@ func (p *player) via(st *scenario.Step) *node {
 	return p.nodes[0]
 }
 
-// restart first gives the faults that were aimed at earlier steps time to take a node down.
+// restart plays a restart step. If no node is down, it first waits for the faults that were aimed
+// at earlier steps, because one of them may be about to take a node down.
 func (p *player) restart(st *scenario.Step, res *scenario.Result) {
 	if !p.anyIsDown() {
 		p.awaitAims(slices.DeleteFunc(slices.Clone(p.aims), func(a *aim) bool { return a.steps < 2 }))
@@ -364,7 +374,7 @@ func (p *player) restart(st *scenario.Step, res *scenario.Result) {
 // stallingWords are the faults that can hold up a request or a stop for any length of time.
 var stallingWords = []string{"slow-disk", "hang-disk", "pause"}
 
-// stop stops a node gracefully, or like a supervisor kills it if that takes too long.
+// stop stops a node gracefully. Like a supervisor, it kills the process if that takes too long.
 func (p *player) stop(n *node) {
 	p.within(time.Minute, func() bool { return n.isDown() || n.inService() })
 	if !n.isDown() && !n.stopGracefully() && !n.isDown() && !p.out.Has(stallingWords...) {
@@ -394,8 +404,8 @@ func (p *player) start(nodes []*node) scenario.Status {
 	return status
 }
 
-// awaitIfHealthy waits for something that a cluster does by itself. If a fault may prevent that,
-// it waits only briefly.
+// awaitIfHealthy waits for something that a healthy cluster does by itself. While a fault is active
+// or a node is down, that may never happen, so it then waits only briefly.
 func (p *player) awaitIfHealthy(done func() bool) {
 	brief := p.e.Now().Add(5 * time.Second)
 	p.within(time.Minute, func() bool {
@@ -461,8 +471,8 @@ func (p *player) finish() {
 	}
 }
 
-// checkPurges checks that no topic has vanished by itself. The history would take that for a purge,
-// which excuses the loss of its messages.
+// checkPurges checks that no topic has vanished by itself. The history records any vanished topic
+// as a purge, and would waive the loss of its messages.
 func (p *player) checkPurges() {
 	i := slices.IndexFunc(p.recorders[0].Calls, func(c history.Call) bool { return c.Op == history.Purge })
 	if i >= 0 && !p.out.Has("purge", "delete") && !p.out.HasDamage() {

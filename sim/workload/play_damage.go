@@ -22,7 +22,8 @@ type damage struct {
 	at   int // the byte that was hit
 }
 
-// whileDown kills n's process, and then calls do. Like strike, it may not return.
+// whileDown kills n's process, and then calls do in another task. If the current task belongs to
+// that process, whileDown does not return.
 func (p *player) whileDown(a *aim, n *node, do func()) {
 	p.striking.Go("nemesis", func() {
 		n.m.CrashProcess()
@@ -190,7 +191,8 @@ func (p *player) apply(t damage) (how string) {
 		p.must(d.WriteAt(t.ino, b[t.at:], int64(len(b))))
 		return fmt.Sprint("repeats itself from byte ", t.at)
 	}
-	// After Machine.Rot the checkers could no longer tell what is durable.
+	// Write and sync instead of calling Machine.Rot, after which the checkers could no longer tell
+	// what is durable.
 	p.must(d.WriteAt(t.ino, []byte{b[t.at] ^ 1<<p.w.Choose(8)}, int64(t.at)))
 	p.must(d.Sync(t.ino))
 	return fmt.Sprint("has a flipped bit in byte ", t.at)

@@ -17,15 +17,20 @@ import (
 	"narad/sim/scenario"
 )
 
-// aim is a scenario's fault. If its step has an Aim, it waits for a point or a file call.
+// This file applies the faults that a scenario's lines ask for. A fault either strikes at once, or
+// is aimed: it waits for the nth time that a node reaches some point or file call. In a sweep
+// ("each"), the scenario is run once for every n. A fault that finds nothing to hit is reported as
+// missed, so that a scenario cannot pass by accident.
+
+// aim is one fault of a scenario. If its step has an Aim, it waits for a point or a file call.
 type aim struct {
 	*scenario.Step
 	res   *scenario.Result
-	nodes []*node // none: whichever gets there
+	nodes []*node // if empty, the first node that gets there
 
 	left  int            // matches until it fires
 	seen  map[string]int // the points or calls of its kind so far
-	steps int            // those that have begun since, without other aimed faults
+	steps int            // steps begun since, not counting aimed faults
 	// These describe where it has fired. op is sim.OpAny except at a file call.
 	by *node
 	op sim.Op
@@ -69,7 +74,8 @@ func (p *player) inject(st *scenario.Step, res *scenario.Result) {
 // scenarioDisk is the size of a disk that is not full.
 const scenarioDisk = 1 << 40
 
-// hook shows a node's points, file calls and crashes to the faults.
+// hook installs the callbacks through which aimed faults see a node's points, file calls and
+// crashes.
 func (p *player) hook(n *node) {
 	n.m.Disk().SetCapacity(scenarioDisk)
 	n.m.Hold = func(point string) time.Duration {
@@ -114,14 +120,17 @@ func (p *player) beforeCall(n *node, op sim.Op, path string) {
 		if f.node == n && f.Calls.Matches(op, path) && f.canFail(op) && n.m.Armed() == 0 {
 			f.res.Missed = ""
 			n.m.AimFault(f.Fault, op, anyPath)
-			if op == sim.OpRead { // or the node would give the file up, as it does after bad-sector
+			// Fail direct reads too. Otherwise the node would take the error for a bad sector, and
+			// give the data up.
+			if op == sim.OpRead {
 				n.m.FailDirectReads()
 			}
 		}
 	}
 }
 
-// count notes that n is at a place that a is aimed at, and strikes if it is the right one.
+// count notes that n has reached a place that the fault is aimed at, and strikes if this is the
+// occurrence that it waits for.
 func (p *player) count(a *aim, n *node, op sim.Op, place string) {
 	a.seen[place]++
 	if a.left--; a.left > 0 {
@@ -140,7 +149,8 @@ func (p *player) count(a *aim, n *node, op sim.Op, place string) {
 	p.strike(a)
 }
 
-// advanceAims runs before each step. A sweep covers one step, and the waiting that follows it.
+// advanceAims runs before each step, and ends a sweep that has not struck in time. A sweep covers
+// one step, and the sleep and wait steps that follow it.
 func (p *player) advanceAims(next *scenario.Step) {
 	for _, a := range slices.Clone(p.aims) {
 		if next.Aim == nil {
@@ -152,7 +162,8 @@ func (p *player) advanceAims(next *scenario.Step) {
 	}
 }
 
-// endSweep ends a run whose sweep has passed the last operation.
+// endSweep ends the run if its sweep has not struck. The sweep's n is then larger than the number
+// of matching operations, so the sweep is complete. In that case endSweep does not return.
 func (p *player) endSweep() {
 	if p.out.Sweep != nil && p.out.Struck == "" {
 		p.disarm(func(a *aim) bool { return a.Step == p.out.Sweep })
@@ -162,7 +173,8 @@ func (p *player) endSweep() {
 	}
 }
 
-// awaitAims waits for faults to fire. A sweep would never run out of operations that way.
+// awaitAims waits up to a minute for aimed faults to fire. It does not wait for a sweep: background
+// work would keep supplying operations, and the sweep would never be complete.
 func (p *player) awaitAims(aims []*aim) {
 	aims = slices.Clone(aims)
 	p.within(time.Minute, func() bool {
@@ -172,7 +184,8 @@ func (p *player) awaitAims(aims []*aim) {
 	p.striking.Wait()
 }
 
-// disarm gives up on some faults, and says what they have seen instead.
+// disarm cancels the aimed faults that which selects. For each, it reports the points or calls that
+// did occur, to help the scenario's author.
 func (p *player) disarm(which func(*aim) bool) {
 	const maxListed = 12
 	for _, a := range p.aims {
@@ -197,7 +210,8 @@ func (p *player) disarm(which func(*aim) bool) {
 	p.aims = slices.DeleteFunc(p.aims, which)
 }
 
-// strike applies a fault. It may run in a task of a.by, and then does not return if that dies.
+// strike applies a fault. It may run in a task of the node a.by, and does not return if it kills
+// that node's process.
 func (p *player) strike(a *aim) {
 	a.res.StruckAt = p.w.Now()
 	for _, n := range a.nodes {
@@ -252,7 +266,7 @@ func onDisks(apply nodeFault) func(*player, *aim) {
 	}
 }
 
-// onFiles plays a fault that misses until it has found a file to damage.
+// onFiles plays a fault that counts as missed unless it finds a file to damage.
 func onFiles(apply nodeFault) func(*player, *aim) {
 	return func(p *player, a *aim) {
 		if a.Step != p.out.Sweep {
@@ -307,8 +321,8 @@ func (p *player) fillDisk(a *aim, n *node) {
 	p.onHeal = append(p.onHeal, n.fillDisk(a.Leave, scenarioDisk))
 }
 
-// kill ends n's process now, or during the call that it is beginning. Only a write that is not yet
-// synced can tear.
+// kill ends n's process now, or during the file call that it is beginning. A torn write is aimed at
+// a sync, but must strike before it, because only unsynced data can tear.
 func (a *aim) kill(n *node, kind sim.CrashKind) {
 	switch {
 	case n == a.by && a.op != sim.OpAny && !a.Aim.Before && !(a.Torn && a.op == sim.OpSync):
@@ -327,7 +341,8 @@ func (p *player) after(d time.Duration, do func()) {
 	})
 }
 
-// noteLoss decides whether the loss of a disk now is more than Narad recovers from by itself.
+// noteLoss is called when n is about to lose its disk. If that exceeds what Narad promises to
+// recover from by itself, it marks the scenario as unchecked.
 func (p *player) noteLoss(n *node) {
 	switch f := p.cluster; {
 	case f == nil:
@@ -342,7 +357,7 @@ func (p *player) noteLoss(n *node) {
 }
 
 func (p *player) replaceDisk(n *node) {
-	p.e.Sleep(5 * time.Millisecond) // for its clients to report to the old checker
+	p.e.Sleep(5 * time.Millisecond) // lets its clients report to the old checker
 	p.recordUnreportedDamage(n)
 	if p.cluster != nil {
 		p.cluster.wipe(n)
@@ -357,10 +372,11 @@ func (p *player) replaceDisk(n *node) {
 	p.hook(n)
 }
 
-// breakDisk tells the checkers of a disk fault. A failed WAL stays failed after a heal (WAL-11),
-// so its peers have an excuse until the scenario ends.
+// breakDisk tells the checkers of a disk fault. A failed WAL stays failed after a heal (WAL-11), so
+// the errors that it causes on other nodes are waived until the scenario ends.
 func (p *player) breakDisk(n *node, cause check.Cause) {
-	// A crash can come between aiming a fault at a call and that call.
+	// The heal also clears the armed faults. A crash can come between arming a fault for a call and
+	// that call, which would leave the fault armed.
 	p.onHeal = append(p.onHeal, n.beginDiskFault(), n.m.ClearFaults)
 	p.atEnd = append(p.atEnd, n.noteDiskTrouble(cause))
 }
@@ -389,7 +405,7 @@ func (p *player) slowDisk(a *aim, n *node) {
 	}
 	p.w.Go("nemesis", func() {
 		for again := true; again; p.e.Sleep(time.Second) {
-			// Tasks that need the disk are as good as paused.
+			// Tasks that need the disk are in effect paused.
 			n.check.Paused(p.w.Now().Add(a.Duration + 2*time.Second))
 			again = lasting
 		}

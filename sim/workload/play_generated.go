@@ -6,6 +6,9 @@ import (
 	"narad/sim/scenario"
 )
 
+// This file connects the profiles whose seeds play a scenario to the player. The generated profile
+// plays a random scenario, and the enumerated profile one of the short situations of situations.go.
+
 // GeneratedProfile plays the scenario that [scenario.Generate] draws from the seed, with that seed.
 const GeneratedProfile Profile = "generated"
 

@@ -17,7 +17,8 @@ import (
 // This file plays the steps that change a cluster's members, and the faults of its network and its
 // metadata.
 
-// followMembers has each removal checked, and the removed node shut down for good.
+// followMembers checks each removal of a member, and shuts the removed node down for good; see
+// members.
 func (p *player) followMembers() {
 	f := p.cluster
 	p.members = members(f)
@@ -161,7 +162,7 @@ func (p *player) slowNetwork(a *aim, n *node) {
 	ends := []func(){p.cluster.check.Fault(check.BadLink, n.name)}
 	p.onHeal = append(p.onHeal, func() {
 		restore()
-		p.lasts(a.Duration, ends...) // for what is on its way
+		p.lasts(a.Duration, ends...) // for the packets that are still delayed
 	})
 }
 

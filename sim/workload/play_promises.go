@@ -24,9 +24,13 @@ import (
 	"narad/sim/history"
 )
 
-// This file decides which promises survive a scenario's damage. Damage to one of three copies
-// excuses nothing (REP-02). Damage to an only copy excuses the messages whose bytes it has hit, and
-// those of a partition that its node then refuses to serve (INV-37).
+// This file decides which guarantees still hold after a scenario has damaged files.
+//
+//   - Damage to one of three copies excuses nothing (REP-02).
+//   - Damage to a topic's only copy excuses the loss of the messages whose bytes it has hit. If the
+//     node then refuses to serve the partition, the messages in it are excused too (INV-37).
+//   - Damage to a second copy, before the first is replaced, is beyond what replication promises.
+//     Deliveries must then only match what was produced.
 
 // damages is what a scenario has done to files.
 type damages struct {
@@ -42,10 +46,10 @@ type onlyCopyDamage struct {
 	path  string
 	node  *node
 	at    env.Instant
-	// evident is set for a flipped bit or a bad sector in a message. The node can tell, so it must
-	// report it, and must go on with the other messages.
+	// evident is set for a flipped bit or a bad sector in a message. A checksum or a read error
+	// reveals such damage, so the node must report it, and must go on serving the other messages.
 	evident bool
-	// fault is what the history gets, and recorded whether it has got it.
+	// fault is the entry for the history, and recorded is set once it has been added.
 	fault    history.Fault
 	recorded bool
 }
@@ -54,7 +58,7 @@ type onlyCopyDamage struct {
 type replicaDamage struct {
 	damage
 	disk  *disk.Disk
-	boots int // of the node until then
+	boots int // the node's number of boots at the time
 	group int // or allGroups
 }
 
@@ -103,13 +107,14 @@ func (n *node) noteReports(v engine.Event) {
 	}
 }
 
-// isDispensable reports whether a node must do without a file (INV-36).
+// isDispensable reports whether a node must keep working if this file is damaged (INV-36).
 func isDispensable(file string) bool {
 	return path.Ext(file) == ".idx" || path.Base(file) == ledger.EndName ||
 		slices.Contains([]string{cleanMark, "data/clock", "data/lock", "data/reserve", "data/scrub"}, file)
 }
 
-// noteDamage is called before t is applied.
+// noteDamage works out what the damage t may cost, and tells the checkers. It reads the intact
+// file, so call it before t is applied.
 func (p *player) noteDamage(t damage) {
 	n := t.node
 	if !n.isDown() {
@@ -157,7 +162,9 @@ func (p *player) noteOnlyCopy(t damage, topic string) {
 	}
 	if name := path.Base(t.path); strings.HasPrefix(name, "consumer.") || strings.HasPrefix(name, "ledger") {
 		fault.Kind, fault.LedgerOnly = history.CorruptState, strings.HasPrefix(name, "ledger")
-		if !n.isDown() { // its process goes on writing behind the damage
+		// A running process keeps appending after the damaged bytes, so its later acks may be lost
+		// too.
+		if !n.isDown() {
 			reason := openFault{what: writingToDamaged, number: len(p.onlyCopies)}
 			n.beginFault(reason, fault.Kind, hit)
 			n.history.Faults[n.openFaults[reason]].LedgerOnly = fault.LedgerOnly
@@ -192,9 +199,10 @@ func (t damage) span() (from, to int) {
 	return 0, math.MaxInt
 }
 
-// destroyedBy returns the messages of a topic that t is about to destroy, the partitions whose acks
-// or offsets it may take back, and those among them where it reaches more than the log. Messages
-// that were written together share a checksum, and so go together.
+// destroyedBy returns what the damage t is about to cost a topic. lost has the messages that it
+// destroys. Messages that were written together share a checksum, and so are lost together. hit has
+// the partitions whose acks it may undo or whose offsets may be used again. unacked has those of
+// them in which it damages a file other than the log.
 func (p *player) destroyedBy(t damage, topic string) (lost claims, hit, unacked []history.Partition) {
 	d, backup := t.node.m.Disk(), p.backups[t.node.m.Disk()]
 	lost, hit = claims{}, noPartitions
@@ -211,7 +219,8 @@ func (p *player) destroyedBy(t damage, topic string) (lost claims, hit, unacked 
 			goesBack = goesBack && areLast // otherwise the log keeps its end
 		case isUnder(f.path, "data/ingress"):
 			b, end := contents(d, f), to
-			// After a crash, zeros in the last write look like a tear, so it is cut off there.
+			// After a crash, zeros in the WAL's last write look like a torn write, so recovery
+			// truncates the file there.
 			crashed := filesUnder(d, cleanMark) == nil
 			if t.word == "zero-sector" && crashed && reachesLastWrite(b, to) {
 				end = len(b)
@@ -247,9 +256,11 @@ func (p *player) hasDamagedOnlyCopy(topic string) bool {
 	return slices.ContainsFunc(p.onlyCopies, func(t onlyCopyDamage) bool { return t.topic == topic })
 }
 
-// recordDamage adds the damage to only copies to the history. Evident damage gets there only once
-// some node has reported it. A node may answer any other by refusing a partition until an operator
-// repairs it, which no scenario does, so the messages that wait for that partition count as hit.
+// recordDamage adds the damage to only copies to the history, which then waives the lost messages.
+// Evident damage is added only once some node has reported it, so that a silent loss fails the run.
+//
+// A node may respond to other damage by refusing the partition until an operator repairs it, which
+// no scenario does. The messages that wait for such a partition are then recorded as lost too.
 func (p *player) recordDamage() {
 	for i := range p.onlyCopies {
 		t := &p.onlyCopies[i]
@@ -282,16 +293,18 @@ func (p *player) recordDamage() {
 	}
 }
 
-// mayLookCutOff reports whether t is in the last frame of a log, and its node has crashed since and
-// then missed the end of a log. That happens if the crash has torn the next write.
+// mayLookCutOff reports whether evident damage may have looked like a truncated log, which a node
+// may refuse. That is so if t is in a log's last frame, and a later crash has torn the next write,
+// so that no intact frame follows. The node must have reported that the end of a log is missing.
 func (t *onlyCopyDamage) mayLookCutOff() bool {
 	return t.node.missesEnd && len(t.fault.Partitions) > 0 && slices.ContainsFunc(t.node.history.Faults, func(f history.Fault) bool {
 		return f.Node == t.node.name && f.Start >= t.fault.Start && (f.Kind == history.Crash || f.Kind == history.PowerLoss)
 	})
 }
 
-// recordUnreportedDamage is called before n's volume is lost. Nobody can then report the damage
-// that is on it or has moved there, and a search of it would not recognize the damaged messages.
+// recordUnreportedDamage is called before n's volume is lost. It adds to the history the damage
+// that is on that volume, or has moved there. No node can report that damage any more, and the
+// search for the messages that are lost with the volume would not recognize the damaged ones.
 func (p *player) recordUnreportedDamage(n *node) {
 	for i := range p.onlyCopies {
 		t := &p.onlyCopies[i]
@@ -322,8 +335,9 @@ func (p *player) isDamagedElsewhere(n *node, group int) bool {
 	})
 }
 
-// forgetReplaced forgets the lost and damaged copies that have been replaced. It runs before each
-// step, because no group looks complete once the next fault has taken a node down.
+// forgetReplaced forgets the lost and damaged copies that have been replaced, so that a further
+// fault counts as the first again. It runs before each step, because once the next fault has taken
+// a node down, no group looks complete.
 func (p *player) forgetReplaced() {
 	f := p.cluster
 	if f == nil || f.replicas == nil {
@@ -363,7 +377,8 @@ func (p *player) beyondReplication(why string) {
 	}
 }
 
-// noteCut notes damage to a Raft log that leaves no later write behind it, as a torn write would.
+// noteCut notes damage to a Raft log that no later write follows. Recovery cannot tell such damage
+// from a torn write, and so truncates the log there.
 func (p *player) noteCut(t damage) {
 	if path.Ext(t.path) != ".wal" || t.word == "repeat-tail" || t.word == "bad-sector" {
 		return
@@ -380,7 +395,8 @@ func (p *player) noteCut(t damage) {
 			at++ // padding, or earlier damage
 			continue
 		}
-		// A flipped bit hides only in the header of the last frame, which it can make look longer.
+		// A checksum reveals a flipped bit, except in the header of the last frame. There it can
+		// make the frame look longer than the file, and so look torn.
 		flipShows := at > t.at || at+record.WALHeaderSize <= t.at && t.at < at+h.Size()
 		if at >= to && h.Stamp != 0 || t.word == "flip-bit" && flipShows {
 			return
@@ -394,8 +410,9 @@ func (p *player) noteCut(t damage) {
 }
 
 // noteHiddenCuts looks for the one case in which damage to a single replica can lose a message. It
-// takes three things: the end of a Raft log is gone, the file that records that end is stale or
-// damaged too, and the third replica never got the message. The two then outvote the intact copy.
+// takes three things: the end of a Raft log is gone, the file that records where that log ended is
+// stale or damaged too, and the third replica never got the message. The damaged replica then does
+// not know that it lacks anything, and together with the lagging one it outvotes the intact copy.
 func (p *player) noteHiddenCuts(n *node) {
 	progress, _ := n.m.Disk().DurableFile(check.RaftLogDir + "/" + record.WALEndName)
 	recorded, _ := record.ParseWALEnd(progress)

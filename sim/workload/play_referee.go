@@ -14,6 +14,10 @@ import (
 	"narad/sim/scenario"
 )
 
+// The nodes' checkers cannot follow a scenario with replicas, durable leases, damaged files or some
+// kinds of child topic. This file makes the calls of such a scenario, and reports them to the judge
+// that ReplicasProfile uses.
+
 // referee makes the calls of a scenario whose nodes' checkers get no events. The history judges
 // those calls as in any run, and the referee adds the checks of [check.Replicas].
 type referee struct {
@@ -80,7 +84,8 @@ func (o *referee) attaching(st *scenario.Step) (attached func()) {
 	return func() { k.Attached = o.w.Now() }
 }
 
-// dedupWindow is a little less than the default of a topic.
+// dedupWindow is a little less than a topic's default deduplication window, so that a retry within
+// it is sure to be recognized.
 const dedupWindow = 9 * time.Minute
 
 // recognizes reports whether a topic is sure to know a retry of m by its ID.
@@ -102,7 +107,7 @@ func (o *referee) producer(n *node, ids []int) func(*engine.Internals) error {
 			o.judge.New(*m)
 			fresh = append(fresh, *m)
 		} else if !o.recognizes(m) {
-			o.judge.Redrives = true // this retry may be stored beside its original
+			o.judge.Redrives = true // relaxes the check: this retry may be stored twice
 		}
 		batch = append(batch, *m)
 		batch[len(batch)-1].Incarnation = ""
@@ -170,7 +175,8 @@ func (o *referee) ending(topic string) {
 	o.emptied[topic] = true
 	getsLetters := func(s engine.TopicSpec) bool { return s.DeadLetterTopic == topic }
 	if o.out.Topic(topic).Parent != "" || slices.ContainsFunc(o.plan.Topics, getsLetters) {
-		// Its offsets start again, and the judge knows no incarnation for a copy or a dead letter.
+		// The topic's offsets start again, and the judge cannot tell which incarnation a child's
+		// copy or a dead letter belongs to. So it must allow both losses and repeats.
 		o.judge.Single = append(o.judge.Single, topic)
 		o.judge.Redrives = true
 	}
@@ -180,7 +186,7 @@ func (o *referee) ending(topic string) {
 func (o *referee) pending() string {
 	o.recordDamage()
 	why := o.recorders[0].missing(topicNames(o.plan.Topics)...)
-	// A remote child does not wait for a parent's retention, or for a damaged parent.
+	// A remote child is not owed the messages that its parent has lost to retention or to damage.
 	outlived := func(s engine.TopicSpec) bool { return s.Retention > 0 && s.Retention < o.endedAt }
 	if why != "" || slices.ContainsFunc(o.plan.Topics, outlived) || len(o.onlyCopies) > 0 {
 		return why
@@ -188,9 +194,10 @@ func (o *referee) pending() string {
 	return o.judge.Unshipped()
 }
 
-// collectLetters reads the dead letters that are still on their way when nothing else is pending.
-// A message can die after a crash has undone its ack, and only its letter tells that from a key
-// that has skipped it. o may be nil.
+// collectLetters reads the dead letters of ordered topics that are still on their way when nothing
+// else is pending. A message can become a dead letter after a crash has undone its ack. Without
+// seeing that dead letter, the history would conclude that the key has skipped the message. o may
+// be nil.
 func (o *referee) collectLetters() {
 	if o == nil {
 		return

@@ -19,6 +19,10 @@ import (
 	"narad/sim/scenario"
 )
 
+// This file plays the steps of a scenario that are requests: it creates and changes topics,
+// produces, consumes and settles. Each step's outcome is recorded for the scenario's expect lines,
+// and passes through the same checks as a random client's.
+
 // The ways in which a scenario's request ends without a response.
 var (
 	errDown       = errors.New("the node is down")
@@ -84,9 +88,11 @@ func note(res *scenario.Result, n *node, err error) {
 	}
 }
 
-// vet ends the run if err shows that a step is invalid. It must see err before any checker does.
+// vet ends the run if err shows a mistake in the scenario, such as a delay on a plain topic. Call
+// it before any checker sees err, which would report a bug in Narad instead.
 func (p *player) vet(st *scenario.Step, err error) error {
-	// Whether retention still lets a message be paused depends on the run.
+	// A nack or release is invalid if its delay would outlast the message's retention. That depends
+	// on the timing of the run, and so is no mistake in the scenario.
 	_, settles := settleOps[st.Word]
 	outlived := func(s engine.TopicSpec) bool {
 		return s.Retention > 0 && (s.Retention <= p.w.Now().Sub(0)+st.Delay || p.out.Has("skew"))
@@ -300,7 +306,8 @@ func (p *player) produce(st *scenario.Step, res *scenario.Result) {
 				p.messages.Unsent(id)
 			case scenario.Failed:
 				healthy := p.plan.FaultGap == 0 && !p.hasDamagedOnlyCopy(st.Topic)
-				if healthy && p.out.Topic(st.Topic).Spec.Replicas == 1 { // or a leader was lost
+				// With replicas, a produce can also fail because its leader was lost.
+				if healthy && p.out.Topic(st.Topic).Spec.Replicas == 1 {
 					p.fail("AVL-02", "%s: produce failed on a healthy disk: %v", n.name, err)
 				}
 			}
@@ -311,7 +318,7 @@ func (p *player) produce(st *scenario.Step, res *scenario.Result) {
 // lease is one delivery of a message.
 type lease struct {
 	held
-	busy bool // with a call other than an ack
+	busy bool // a call other than an ack is in progress
 }
 
 func (p *player) consumer(n *node, topic string) *consumer {
@@ -398,7 +405,8 @@ func (p *player) sweep(st *scenario.Step, res *scenario.Result, wait time.Durati
 func (p *player) drainTopic(st *scenario.Step, res *scenario.Result) {
 	silence := cmp.Or(st.Wait, p.out.Horizon()+5*time.Second)
 	remote := p.out.Topic(st.Topic).Remote
-	// The nodes' checkers know when nothing more can come, unless a produce may be on its way.
+	// The drain ends after a long silence. It can end sooner if the nodes' checkers know that
+	// nothing is left, which they do unless a produce may still be on its way.
 	foreseeable := st.Wait == 0 && p.referee == nil && !st.Background && !p.out.Has(stallingWords...)
 	for last := p.e.Now(); p.e.Now().Sub(last) < silence && res.Status != scenario.Down; {
 		quiet := p.e.Now().Sub(last)
@@ -454,7 +462,8 @@ func (p *player) settle(st *scenario.Step, n *node, l *lease, a private.Action) 
 	h, op, err := l.held, model.OpAck, errNoResponse
 	c := p.consumer(n, h.delivery.Topic)
 	if a.Op != private.OpAck {
-		// The checkers know one intention for each lease, so these calls take turns.
+		// The checkers remember one intended action for each lease, so these calls must not
+		// overlap.
 		p.within(time.Hour, func() bool { return !l.busy })
 		l.busy = true
 		defer func() { l.busy = false }()

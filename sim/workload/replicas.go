@@ -17,12 +17,19 @@ import (
 	"narad/sim/check"
 )
 
-// ReplicasProfile runs the nodes and strikes of ClusterProfile with replicated topics, and destroys
-// a volume whenever the groups are complete. The nodes' checkers assume one copy, so they get no
-// events. The history and [check.Replicas] judge what the clients are told.
+// This file has the workload for topics with three copies. Each partition belongs to a Raft group
+// of three nodes. The traffic runs under the strikes of a cluster, which here also destroy volumes.
+// No accepted message may be lost (REP-02), and the groups must recover without an operator.
+//
+// After the drain come the scripts of script_replicas.go and the other replicas_ files. Each has
+// one known fault, and so can be checked more strictly than the traffic.
+
+// ReplicasProfile runs the nodes and strikes of ClusterProfile with replicated topics. It also
+// destroys volumes, but only while every group has all its replicas. The nodes' checkers assume one
+// copy, so they get no events. The history and [check.Replicas] judge what the clients are told.
 const ReplicasProfile Profile = "replicas"
 
-// The features of ReplicasProfile, each drawn for a third of the seeds.
+// The features of ReplicasProfile. Most are drawn for a third of the seeds; see withReplicas.
 const (
 	delays      feature = "delays"
 	deadLetters feature = "dead letters"
@@ -32,16 +39,19 @@ const (
 	bitFlips    feature = "bit flips"
 	mixedTopics feature = "ordinary topics"
 	growth      feature = "growth"
-	twoLosses   feature = "two lost volumes" // a quarter of those without random delays
+	twoLosses   feature = "two lost volumes" // in a quarter of the prompt runs
 )
 
-// shortProbation has a node that was struck lead again within a step of the run.
+// shortProbation limits how long a node that has failed must stay healthy before it gets its
+// leadership back. The product's minutes would outlast a script.
 const shortProbation = 2 * time.Second
 
 func withReplicas(w *sim.World, p *plan) {
 	clustered(w, p)
 	c := p.Cluster
-	c.TailBytes = pick(w, 1<<8, 1<<12, 1<<20) // a short tail makes fills common
+	// A replica that falls behind the tail needs a full copy (a fill), so a short tail makes fills
+	// common.
+	c.TailBytes = pick(w, 1<<8, 1<<12, 1<<20)
 	c.Strikes = append(c.Strikes, "wipe", "wipe")
 	c.Features = slices.DeleteFunc(c.Features, func(f feature) bool {
 		return f == bursts || f == topicChanges
@@ -52,7 +62,9 @@ func withReplicas(w *sim.World, p *plan) {
 	spec := p.Topics[0]
 	spec.Replicas = 3
 	oneIn := 4
-	if slices.Contains(c.Features, children) { // each of which has a say in what may go
+	// A record may be deleted only once every child has it, so that combination is drawn more
+	// often.
+	if slices.Contains(c.Features, children) {
 		oneIn = 2
 	}
 	spec.DeleteAcked = p.note(deletingAcked, w.Chance(1, oneIn))
@@ -157,7 +169,8 @@ func (r *replicasRun) script() {
 	r.judge.NoLostResponses, r.judge.NoFailover = r.plan.Cluster.Prompt, r.plan.Cluster.Prompt
 	r.drain()
 	r.driftApart()
-	if r.isStretched() { // its sizes have taken the time of the other steps
+	// A run with stretched sizes is already slow, so it skips most scripts.
+	if r.isStretched() {
 		r.loseLeader()
 		r.checkRetainedState()
 		r.w.Stop()
@@ -242,8 +255,8 @@ func (r *replicasRun) insist(what string, do func(*clusternode.Node) error) {
 	})
 }
 
-// operate pauses, purges, grows and redrives. The judge follows the metastore, so outcomes do not
-// matter.
+// operate pauses, purges, grows and redrives topics until the traffic ends. It ignores the
+// outcomes, because the judge follows the metastore itself.
 func (r *replicasRun) operate() {
 	for r.rest(r.plan.Traffic / 3) {
 		switch f := pick(r.w, pausing, purges, growth, redrives, redrives); {
@@ -254,7 +267,9 @@ func (r *replicasRun) operate() {
 			r.grow()
 		case f == purges:
 			r.purge()
-		case !r.uses(purges): // a purge would take redriven messages of any incarnation with it
+		case !r.uses(purges):
+			// Runs with purges do not redrive. A purge would remove redriven messages whichever
+			// incarnation they were first produced to, and the judge does not model that.
 			_, _ = r.try(r.anyNode(), "redrive", func(b *clusternode.Node) error {
 				r.nodeOf(b).redriving(r.plan.Topics[1].Name)
 				_, err := b.Redrive(engine.RedriveRequest{Topic: r.plan.Topics[1].Name, Max: 10})
@@ -271,7 +286,7 @@ func (r *replicasRun) purge() {
 	})
 }
 
-// aim arms crashes in the narrow windows of replication, and corrupts records.
+// aim arms crashes at the points of the replication code, and flips bits in stored records.
 func (r *replicasRun) aim() {
 	for r.rest(r.plan.Traffic/2) && r.mayStrike() {
 		n := r.anyNode()
@@ -292,7 +307,8 @@ func (r *replicasRun) produce(n *node) {
 		count = 2 + r.w.Choose(20)
 	}
 	batch := make([]engine.Message, r.batchOf(r.size(produceBatch, count)))
-	// The window of an ID is measured between the wall clocks of the nodes that accept it.
+	// Deduplication compares the wall clocks of the nodes that accept a message and its repeat, so
+	// runs with skewed clocks use no IDs.
 	named := r.uses(idempotence) && !r.has(clockSkew) && r.w.Chance(2, 3)
 	for i := range batch {
 		m := &batch[i]
@@ -320,8 +336,8 @@ func (r *replicasRun) produce(n *node) {
 	}
 }
 
-// produceTogether now and then gives one group several entries that are in different stages of
-// their commit.
+// produceTogether now and then sends a few messages to one partition within milliseconds. Its group
+// then has several log entries in different stages of their commit.
 func (r *replicasRun) produceTogether() {
 	for r.plan.Producers > 0 && r.rest(r.plan.Traffic/2) {
 		for range 4 {
@@ -389,7 +405,7 @@ func (r *replicasRun) runningNode() *node {
 // receive leases some messages through any node, and returns them with their numbers.
 func (r *replicasRun) receive(spec engine.TopicSpec) ([]*engine.Delivery, []int) {
 	req := &private.ConsumeRequest{Topic: spec.Name, Wait: pick(r.w, 0, time.Second)}
-	req.Wait /= time.Duration(1 + len(r.judge.Children)/fewChildren) // a drain asks each in turn
+	req.Wait /= time.Duration(1 + len(r.judge.Children)/fewChildren) // a drain polls each child
 	count := r.size(consumeBatch, pick(r.w, 1, 5, 30))
 	return r.receiveAt(r.runningNode(), req, count)
 }
@@ -401,7 +417,7 @@ func (r *replicasRun) receiveAt(
 	var got []*engine.Delivery
 	var ids []int
 	_, err := r.try(n, "consume", func(b *clusternode.Node) (err error) {
-		req.Tentative = true // as a server's are, whose leases outlast a handover
+		req.Tentative = true // like a server's consume, whose leases outlast a handover
 		got, err = r.directQueueOf(b).ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
 		for _, d := range got {
 			id, _ := check.MessageID(d.Payload) // the judge compares the whole payload
@@ -534,7 +550,8 @@ func (r *replicasRun) awaitComplete() {
 	r.checkFillsEnded()
 }
 
-// strikeLeader stands in for a move, which a replicated partition never makes.
+// strikeLeader replaces the move strike, because a replicated partition never moves. It inflicts a
+// fault on a partition's leader, so that another node takes over.
 func (f *clusterRun) strikeLeader(d time.Duration) {
 	spec := f.plan.Topics[0]
 	a := f.quorum.State().Placement(spec.Name).Of(int32(f.w.Choose(spec.Partitions)))

@@ -19,10 +19,12 @@ import (
 	"narad/sim/disk"
 )
 
-// This file checks what followers have on their disks, which no client sees until one of them
-// leads. It takes no simulated time.
+// This file checks what replicas have on their disks. No client sees a follower's files until that
+// follower becomes the leader, which may never happen in a run, so a client's checks alone would
+// miss most bugs in them. The checks take no simulated time.
 
-// eachReplica calls do for each seat of each replicated partition, with the files in that copy.
+// eachReplica calls do for each running replica of each replicated partition, with the names of its
+// files.
 func (r *replicasRun) eachReplica(do func(key engine.Key, group int, n *node, files []string)) {
 	s := r.quorum.State()
 	for _, topic := range s.TopicNames() {
@@ -77,8 +79,9 @@ func segmentBases(files []string) (bases []int64) {
 	return bases
 }
 
-// checkFillsEnded fails if a replica that counts as a copy would be given up at its next restart,
-// because its directory still has the mark of a fill (REP-02).
+// checkFillsEnded fails the run if a replica counts as a complete copy although its directory still
+// has the marker of an unfinished fill. The node would discard that copy at its next restart
+// (REP-02).
 func (r *replicasRun) checkFillsEnded() {
 	r.eachReplica(func(key engine.Key, group int, n *node, files []string) {
 		if !slices.Contains(files, "filling") {
@@ -90,9 +93,10 @@ func (r *replicasRun) checkFillsEnded() {
 	})
 }
 
-// checkSaved fails if a replica's files differ from the state that it claims to have saved. That
-// would undo acks once it has restarted and leads (REP-04), but the next ack usually mends it
-// first. A missing file is damage that the replica finds by itself.
+// checkSaved fails the run if a replica's files differ from the state that it claims to have saved.
+// Such a replica would undo acks once it has restarted and become the leader (REP-04). Clients
+// would seldom notice, because the next ack usually rewrites the file first. A missing file is not
+// checked here: that is damage, which the replica detects by itself.
 func (r *run) checkSaved(n *node, v event.ReplicaSaved) {
 	r.checkSavedRecords(n, v)
 	d, path := n.m.Disk(), directoryOf(v.Key)
@@ -124,9 +128,10 @@ func (r *run) checkSaved(n *node, v event.ReplicaSaved) {
 	}
 }
 
-// checkSavedRecords fails if a replica lets its group drop records that its own log may yet lose
-// (REP-02). Clients would notice only if a majority did so at once. The bounds are synced after the
-// records, so they speak for both.
+// checkSavedRecords fails the run if a replica reports records as saved that are not durable in its
+// partition log. The group would then drop them from its Raft log (REP-02). Clients would notice
+// only if a majority lost them at once. The bounds file is synced after the records, so it is
+// enough to check that file.
 func (r *run) checkSavedRecords(n *node, v event.ReplicaSaved) {
 	path := directoryOf(v.Key) + "/" + segment.BoundsFile
 	cause := cmp.Or(

@@ -12,6 +12,10 @@ import (
 	"narad/sim/check"
 )
 
+// This file has the script in which a replica's Raft log loses entries that it has acknowledged.
+// Raft assumes that this never happens, so Narad must keep such a replica from voting as if its log
+// were complete.
+
 // damageRecentEntries has two replicas accept messages while the third is down. Both then crash,
 // one's Raft log is damaged among those entries, and the nodes start in any order. If the damaged
 // replica voted for the lagging one, they would overwrite the only intact copy (REP-02).
@@ -43,8 +47,8 @@ func (r *replicasRun) damageRecentEntries() {
 		}
 	}
 	if powerLoss {
-		// The last write may then pass for a torn one, and its first sector has the end of the
-		// message before it.
+		// After a power loss, damage to the last write cannot be told from a torn write. That
+		// write's first sector also holds the end of the previous message, so spare the last two.
 		accepted = accepted[:max(len(accepted)-2, 0)]
 	}
 	if len(accepted) > 0 {
@@ -52,7 +56,7 @@ func (r *replicasRun) damageRecentEntries() {
 	}
 
 	for len(starts) > 0 {
-		i := pick(r.w, 0, r.w.Choose(len(starts))) // the given order is the dangerous one
+		i := pick(r.w, 0, r.w.Choose(len(starts))) // lagging, victim, intact is the dangerous order
 		starts[i]()
 		starts = slices.Delete(starts, i, i+1)
 		r.e.Sleep(pick(r.w, 6*time.Second, 6*time.Second, 0))

@@ -9,7 +9,11 @@ import (
 	"narad/sim"
 )
 
-// setPaused pauses or resumes the first topic. Only during the drain must that succeed.
+// This file pauses replicated topics. A pause must hold across a failover, although the new leader
+// may not have applied it from the metastore yet.
+
+// setPaused pauses or resumes the first topic. During the traffic it makes one attempt. Once the
+// faults have ended, it must succeed.
 func (r *replicasRun) setPaused(paused bool) {
 	set := func(b *clusternode.Node) error { return r.setPausedAt(b, paused) }
 	if r.draining {
@@ -38,8 +42,9 @@ func (r *replicasRun) setPausedAt(b *clusternode.Node, paused bool) error {
 	return err
 }
 
-// failOverWhilePaused pauses a topic while followers lag behind the metastore, and then stops its
-// leader. A successor may deliver only if the response has named it (PAU-02).
+// failOverWhilePaused pauses a topic while the other nodes lag behind the metastore, and then
+// crashes the topic's leader. The new leader may deliver only if the response to the pause has
+// listed it as unconfirmed (PAU-02).
 func (r *replicasRun) failOverWhilePaused() {
 	leader, _ := r.leader(r.firstGroup())
 	if !r.uses(pausing) || leader == nil {

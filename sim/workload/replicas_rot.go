@@ -31,7 +31,7 @@ type corruption struct {
 	group int
 	frame storedFrame
 	// mayBeOnlyCopy is set if other faults may keep every other replica from supplying the frame's
-	// records. Those of finished messages are then given up.
+	// records. The group may then give up those whose messages are already settled.
 	mayBeOnlyCopy  bool
 	outlivedVolume bool // another replica of the group was lost before this one was repaired
 }
@@ -133,8 +133,9 @@ func (r *replicasRun) volumeLost(n *node) {
 	}
 }
 
-// damageEveryCopy leaves no node with an intact share of the first group. That must need no
-// operator, since each open message is still readable somewhere.
+// damageEveryCopy damages the first group on all three nodes, in different records or by wiping a
+// volume. The group must repair itself without an operator, because each open message is still
+// readable on some node.
 func (r *replicasRun) damageEveryCopy() {
 	if !r.uses(bitFlips) || !r.tryBeginScript("every copy of a group is damaged") {
 		return
@@ -144,7 +145,7 @@ func (r *replicasRun) damageEveryCopy() {
 	for range 3 {
 		r.produceTo(first)
 		r.produceTo(neighbor)
-		r.e.Sleep(4 * time.Second) // so that each has a frame, and has left the group's log
+		r.e.Sleep(4 * time.Second) // so that each has its own frame, and has left the Raft log
 	}
 	finished := r.w.Chance(1, 3)
 	if finished {
@@ -171,7 +172,9 @@ func (r *replicasRun) damageEveryCopy() {
 	if wipes {
 		r.wipe(seats[2])
 	}
-	if !wipes || r.w.Chance(1, 2) { // otherwise only the fill of the new volume finds the damage
+	// Restart the damaged nodes, so that they read their files. Without a restart, the damage is
+	// found only when the new volume is filled from them.
+	if !wipes || r.w.Chance(1, 2) {
 		for _, n := range damaged {
 			n.m.CrashProcess()
 		}
@@ -202,8 +205,9 @@ func (r *replicasRun) mayBeGivenUp(key engine.Key, offset int64) bool {
 	})
 }
 
-// lostForGood returns the corrupt frames that have stopped a group through faults on two disks,
-// which is beyond REP-02: a volume was lost, and the third copy lacks some of their records.
+// lostForGood returns the corrupt frames that have stopped a group through faults on two disks:
+// this copy is corrupt, another was on a volume that was lost, and the third lacks some of the
+// records. That is beyond what REP-02 promises.
 func (r *replicasRun) lostForGood() (lost []*corruption) {
 	for _, c := range r.corrupt {
 		if leader, _ := r.leader(c.group); leader != nil || !c.outlivedVolume {
@@ -245,8 +249,9 @@ func canRead(d *disk.Disk, key engine.Key, f storedFrame) bool {
 	return err == nil && found == len(f.ids)
 }
 
-// acceptLoss tells the history that a recovery may skip the messages of a frame, and no others.
-// The topics that would have had them from there lose them too.
+// acceptLoss tells the history that recovering the group may skip the messages of a corrupt frame,
+// and no others. The children and dead-letter topics that would have got them from that frame lose
+// them too.
 func (r *replicasRun) acceptLoss(c *corruption) {
 	lost := claims{}
 	for _, spec := range r.topics {

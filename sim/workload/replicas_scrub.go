@@ -8,13 +8,17 @@ import (
 	"narad/sim/check"
 )
 
-// maxRepairPause is how long a group may have fewer than two fit replicas, if a repair makes
-// another replica read a corrupt last record.
+// This file has the script in which scrubs find damage on several replicas of a group. A replica is
+// unfit, and does not count towards the majority, while it is being repaired. The replicas must
+// therefore be repaired one at a time, or the scrub itself would stop the group.
+
+// maxRepairPause is how long a group may have fewer than two fit replicas, if one repair makes
+// another replica read its own corrupt last record.
 const maxRepairPause = time.Second
 
-// scrubDamageAway damages finished records on several nodes at once. A scrub must have them
-// repaired without ever leaving the group with less than two fit replicas, also while the third
-// node is down for a time (REP-09).
+// scrubDamageAway damages the records of settled messages on several nodes at once. Scrubs must get
+// them repaired without ever leaving the group with fewer than two fit replicas, even while the
+// third node is down for a time (REP-09).
 func (r *replicasRun) scrubDamageAway() {
 	if !r.uses(bitFlips) || r.plan.Scrubs == 0 || !r.tryBeginScript("a scrub finds damage") {
 		return
@@ -23,7 +27,7 @@ func (r *replicasRun) scrubDamageAway() {
 	key := r.firstPartition()
 	for range 3 {
 		r.produceTo(key)
-		r.e.Sleep(4 * time.Second) // so that each has a frame, and has left the group's log
+		r.e.Sleep(4 * time.Second) // so that each has its own frame, and has left the Raft log
 	}
 	r.drain()
 	r.awaitVoters()
@@ -45,10 +49,12 @@ func (r *replicasRun) scrubDamageAway() {
 			hitsAnEnd = hitsAnEnd || c.frame.base == frames[len(frames)-1].base
 		}
 	}
-	// Compaction reads old records too, and reports their damage without waiting for a turn.
+	// Only a scrub waits for its turn before it reports damage. Compaction also reads old records,
+	// and reports their damage at once, so the check cannot be strict if the topic deletes acked
+	// messages.
 	strict := r.plan.Cluster.Prompt && !r.topics[0].DeleteAcked
-	// A new leader and the source of a fill read their last record, and do not wait for a turn
-	// either.
+	// A new leader and the source of a fill read their last record, and report its damage at once
+	// too.
 	var allowed time.Duration
 	if len(flips) > 1 && hitsAnEnd {
 		allowed = maxRepairPause
@@ -77,8 +83,8 @@ func (r *replicasRun) scrubDamageAway() {
 	r.awaitComplete()
 }
 
-// watchMajority returns for how much of d two replicas of the first group were out at once, and
-// why.
+// watchMajority watches the first group for d. It returns for how long two of its replicas were
+// down or unfit at once, and why.
 func (r *replicasRun) watchMajority(seats []*node, d time.Duration) (paused time.Duration, why string) {
 	const step = 25 * time.Millisecond
 	for end := r.e.Now().Add(d); r.e.Now() < end; r.e.Sleep(step) {

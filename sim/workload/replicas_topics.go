@@ -14,8 +14,10 @@ import (
 	"narad/sim/check"
 )
 
-// This file holds the topics that ReplicasProfile adds to those of the plan: an ordinary one, and
-// children of either kind.
+// This file has the topics that ReplicasProfile adds to those of the plan: an ordinary topic with
+// one copy, and children with one copy or three. Ordinary topics must not depend on the Raft groups
+// (REP-01), and a child must get every message of its parent, whichever of them is replicated
+// (REP-07).
 
 const ordinaryTopic = "ordinary"
 
@@ -54,7 +56,8 @@ func (r *replicasRun) drawTopics() {
 	r.fanout = fanout.Settings{BatchRecords: pick(r.w, 0, 1, 5), Linger: pick(r.w, 0, -1, time.Second)}
 	for _, name := range r.drawChildren() {
 		k := check.ReplicaChild{Parent: parent.Name, Name: name}
-		if !r.has(retention) { // whose hour leaves no room for a delay
+		// A retention of one hour leaves no room for a delay.
+		if !r.has(retention) {
 			k.Delay = r.delay(pick(r.w, 0, 0, 300*time.Millisecond, 10*time.Second))
 		}
 		add(name, pick(r.w, 3, 3, 1))
@@ -115,8 +118,9 @@ func (r *replicasRun) attach(k *check.ReplicaChild) string {
 	return ""
 }
 
-// driftApart has some children fall behind the others, and then the reverse. During the traffic
-// they are seldom far enough apart for the parent to free the space between them.
+// driftApart has some children fall behind the others, and then the reverse. A parent that deletes
+// acked messages must keep them for its slowest child. During the traffic, the children are seldom
+// far enough apart for a mistake in that to lose anything.
 func (r *replicasRun) driftApart() {
 	parent := r.topics[0]
 	links := r.quorum.State().Children(parent.Name)
@@ -130,8 +134,9 @@ func (r *replicasRun) driftApart() {
 	r.drain()
 }
 
-// leaveBehind pauses some links, while the parent's consumers and the other children get ahead by
-// some segments and some rounds of the reclaimer. The paused ones must miss nothing (REP-07).
+// leaveBehind pauses some links, while the parent's consumers and the other children get several
+// segments ahead, and the parent has time to delete acked messages. The children behind the paused
+// links must miss nothing (REP-07).
 func (r *replicasRun) leaveBehind(slow []metastore.Link) {
 	parent := r.topics[0]
 	setPaused := func(paused bool) {
@@ -155,7 +160,8 @@ func (r *replicasRun) leaveBehind(slow []metastore.Link) {
 	setPaused(false)
 }
 
-// grow adds a partition to a topic. That would send the repeat of an ID to another partition.
+// grow adds a partition to a topic. It does nothing in runs that repeat IDs: the repeat could then
+// go to a different partition, which would not recognize it.
 func (r *replicasRun) grow() {
 	if r.uses(idempotence) {
 		return
@@ -169,7 +175,8 @@ func (r *replicasRun) grow() {
 
 func (r *replicasRun) produceOrdinary(n *node) error {
 	m := r.draft(ordinaryTopic)
-	if m.Incarnation == "" { // the judge could not tell which one gets it
+	// The topic is deleted, and the judge could not tell which later incarnation gets the message.
+	if m.Incarnation == "" {
 		return engine.ErrTopicNotFound
 	}
 	return r.produceOne(n, m)

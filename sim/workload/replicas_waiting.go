@@ -8,13 +8,18 @@ import (
 	"narad/env"
 )
 
+// This file has the script in which a partition's leader changes while a consumer waits at another
+// node. That node has registered its interest with the old leader, and must register again with the
+// new one.
+
 // failOverWhileWaiting stops a leader while a consumer waits at another node. That consumer must
 // get a message from the successor long before its wait ends (INV-22).
 func (r *replicasRun) failOverWhileWaiting() {
 	if !r.plan.Cluster.Prompt || !r.tryBeginScript("a failover while a consumer waits") {
 		return
 	}
-	// A message whose ack was lost returns, and would end the wait.
+	// A message whose ack was lost will be redelivered, and would end the consumer's wait too
+	// early. Drain those first.
 	r.e.Sleep(r.topics[0].Visibility + time.Second)
 	r.drain()
 	leader, _ := r.leader(r.firstGroup())
@@ -23,9 +28,9 @@ func (r *replicasRun) failOverWhileWaiting() {
 	}
 	r.judge.NoLostResponses, r.judge.NoFailover = false, false
 
-	// The harder case is a message that the old leader has leased, because no commit announces its
-	// return. But if that lease expired first it could make a dead letter, so a topic that has
-	// those gets its message after the failover.
+	// The harder case is a message that the old leader has leased, because no new commit announces
+	// that it is available again. But if the lease expired before the failover, the message could
+	// become a dead letter. So a topic with dead letters gets its message only after the failover.
 	leaseFirst := !r.uses(deadLetters)
 	if leaseFirst {
 		r.produceAvoiding(leader)

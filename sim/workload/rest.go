@@ -7,15 +7,17 @@ import (
 	"narad/sim/check"
 )
 
-// A node that has no work must come to rest: it forgets what is over, and stops writing (INV-32).
+// A node that has no work must come to rest (INV-32). This file checks that a drained node stops
+// writing to its disk, drops from memory the topics that no longer exist, and uses few scheduler
+// steps and RPCs. That catches endless retries and polling, which harm no client.
 
 const (
 	restLimit = 3 * time.Minute
-	restFor   = 6 * time.Second // longer than the pause before any retry
+	restFor   = 6 * time.Second // without a write; longer than the backoff of any retry
 )
 
-// awaitRest checks drained nodes in half of the runs. The others go on while the last acks are
-// still on their way to the disk.
+// awaitRest waits for drained nodes to come to rest, in half of the runs. The other runs skip the
+// wait, so that their next phase begins while the last acks are still on their way to the disk.
 func (r *run) awaitRest() {
 	if !r.w.Chance(1, 2) {
 		return
@@ -28,14 +30,16 @@ func (r *run) awaitRest() {
 	}
 }
 
-// chargeIdling limits what nodes at rest may do. The rate budgets would let a task poll.
+// chargeIdling limits the steps and RPCs of nodes at rest. The ordinary rate budgets are generous
+// enough to let a polling task pass.
 func (r *run) chargeIdling() {
 	rates, within := r.measureIdling()
 	if !within && r.drainLateMessages() {
 		r.awaitEach((*node).writing)
 		rates, within = r.measureIdling()
 	}
-	// The committer writes consumer.offset up to 30 s after the last ack, so that may have been it.
+	// The committer writes consumer.offset up to 30 s after the last ack. If the measurement has
+	// caught that write, repeat it.
 	if !within && slices.ContainsFunc(r.nodes, func(n *node) bool { return n.writing() != "" }) {
 		r.awaitEach((*node).writing)
 		rates, _ = r.measureIdling()
@@ -45,14 +49,15 @@ func (r *run) chargeIdling() {
 	}
 }
 
-// drainLateMessages reports whether there were any. A produce whose client has disconnected may be
-// stored after the drain, and a ledger does not rest while it has open messages.
+// drainLateMessages drains the messages that have arrived since the drain, and reports whether
+// there were any. A produce whose client has disconnected may be stored that late, and a ledger
+// does not rest while it has open messages.
 func (r *run) drainLateMessages() bool {
 	switch f := r.cluster; {
 	case r.service != nil:
 		return false // only their clients know what is left
 	case r.plan.hasReplicas():
-		return false // the allowance for heartbeats is far larger than what a ledger takes
+		return false // the allowance for heartbeats also covers a busy ledger
 	case f != nil && f.pending() != "":
 		f.drainAll()
 		return true
@@ -83,6 +88,8 @@ func (r *run) measureIdling() (rates []float64, within bool) {
 // rpcsAtRest allows for heartbeats, and for asking each peer about its free space once a second.
 func rpcsAtRest(r *run) float64 { return float64(max(len(r.nodes), 5)) }
 
+// stepsAtRest allows for the committer's ticks and a node's other periodic work, per node and
+// second.
 func stepsAtRest(r *run) float64 {
 	ticks := float64(time.Second / r.plan.Tick) // of the committer
 	if r.plan.Topics[0].Replicas > 1 {

@@ -20,6 +20,17 @@ import (
 	"narad/sim/history"
 )
 
+// This file has the workload in which volumes and metadata go back in time. An operator takes
+// snapshots, and then does one of four things during the traffic:
+//
+//   - restore gives one node a snapshot of its volume;
+//   - recover rebuilds the whole cluster's metadata from a snapshot;
+//   - rollBack gives one node older metadata, without running any command;
+//   - rewind gives all nodes older metadata, likewise without a command.
+//
+// Only the messages that no remaining volume has may be lost. All others must be delivered, or be
+// reported as quarantined, and every partition must work again afterwards (AVL-16).
+
 // RestoreClusterProfile runs the nodes and strikes of ClusterProfile while an operator takes
 // snapshots and follows docs/operations/recovery.md. The nodes' checkers assume that no disk goes
 // back in time, so it has the clients and the judge of ReplicasProfile.
@@ -39,7 +50,7 @@ func withRestores(w *sim.World, p *plan) {
 	c.Features = slices.DeleteFunc(c.Features, func(f feature) bool {
 		return !slices.Contains([]feature{children, clockSkew, spaceFloor}, f)
 	})
-	p.Codec, p.Size = record.CodecNone, min(p.Size, 600) // messages are found by their bytes
+	p.Codec, p.Size = record.CodecNone, min(p.Size, 600) // so that payloads can be found on disk
 	p.Churn = 0
 	p.Traffic, c.Outage = min(p.Traffic+5*time.Second, time.Minute), min(c.Outage, 40*time.Second)
 	p.Crashes = min(p.Crashes, 6)
@@ -67,14 +78,16 @@ func withRestores(w *sim.World, p *plan) {
 	}
 	recovers := on(recoveries)
 	if !p.note(replicating, w.Chance(1, 4)) {
-		on(rewinds) // which replicated topics do not promise to survive
+		on(rewinds) // replicated topics do not promise to survive a rewind
 		return
 	}
 	for i := range p.Topics {
 		p.Topics[i].Replicas = metastore.ReplicationFactor
 	}
 	c.TailBytes = pick(w, 1<<8, 1<<12, 1<<20)
-	if recovers { // a copy on a node where the metadata does not expect it is only quarantined
+	// With exactly three nodes, every copy is where any metadata expects it. On another node, a
+	// copy would only be quarantined.
+	if recovers {
 		p.Machines, p.Crashes = metastore.ReplicationFactor, min(p.Crashes, 3)
 	}
 }
@@ -88,7 +101,8 @@ type restoreRun struct {
 	since   uint64                       // the first metastore version with all topics and links
 	widest  map[engine.Incarnation]int32 // the most partitions that each has had
 	ended   []engine.Incarnation         // deleted or purged, in any history
-	// forgotMove is set from a rewind over a change of assignment until the next recovery.
+	// forgotMove is set if a rewind has undone a change of some partition's assignment, until the
+	// next recovery.
 	forgotMove bool
 	strandedMs int64 // the clock reading that the last recovery gave to the groups
 }
@@ -122,8 +136,9 @@ func (r *restoreRun) committed(before, after *metastore.State) {
 	}
 }
 
-// wentBack tells the judge that the metadata was replaced. A deletion that it has holds, even if an
-// earlier recovery had undone it ("Beyond the promises" in docs/reference/delivery.md).
+// wentBack tells the judge that the metadata was replaced. If the new metadata records the deletion
+// of an incarnation, that deletion holds, even if an earlier recovery had undone it ("Beyond the
+// promises" in docs/reference/delivery.md).
 func (r *restoreRun) wentBack() {
 	r.judge.Recovered()
 	r.nodes[0].recordLoss(history.Disaster, nil, nil)
@@ -152,7 +167,8 @@ func (r *restoreRun) script() {
 	r.clients.Wait()
 
 	r.recoverLate()
-	r.clients.Go("operator", r.regrow) // messages for a missing partition block a decommission
+	// Do this alongside the healing, because messages for a missing partition block a decommission.
+	r.clients.Go("operator", r.regrow)
 	r.heal()
 	for _, spec := range r.topics {
 		r.createTopic(spec)
@@ -160,7 +176,8 @@ func (r *restoreRun) script() {
 	r.drain()
 	r.checkServed()
 	r.awaitCleanup()
-	for _, n := range r.present() { // a quarantine must not depend on what a process remembers
+	// A quarantine must not depend on what a process remembers, so check again after a power loss.
+	for _, n := range r.present() {
 		n.m.PowerLoss()
 	}
 	r.awaitReady()
@@ -180,14 +197,16 @@ func (r *restoreRun) operate() {
 		case f == purges:
 			r.advance()
 			r.purge()
-		case !r.has(children): // the judge knows of no detach
+		case !r.has(children):
+			// Not in runs with children: a deletion detaches them, which the judge does not model.
 			r.recreate()
 		}
 	}
 }
 
-// advance sometimes makes more changes than a recovery does. A recovered cluster then never reaches
-// the versions that its files name.
+// advance sometimes makes more metastore changes than a recovery does. After a recovery from an
+// earlier backup, the nodes' files then name metadata versions that the cluster never reaches
+// again.
 func (r *restoreRun) advance() {
 	for i := range pick(r.w, 0, 60) {
 		if !r.stopping {
@@ -230,7 +249,8 @@ func (r *restoreRun) backUp() {
 func (r *restoreRun) goBack() {
 	r.during(r.plan.Traffic / 5)
 	for r.rest(r.plan.Traffic/2) && r.mayStrike() {
-		if r.uses(purges) && r.w.Chance(1, 2) { // an incarnation that no backup knows
+		// Create an incarnation that no backup knows.
+		if r.uses(purges) && r.w.Chance(1, 2) {
 			r.purge()
 			r.during(r.w.Duration(0, 2*time.Second))
 		}
@@ -268,7 +288,8 @@ func (r *restoreRun) failDirectories(n *node) {
 	}
 }
 
-// rollBack restarts a node with an older replica, and tells nobody. That may lose nothing.
+// rollBack restarts a node with an older replica of the metadata, without running any recovery
+// command. No message may be lost by that.
 func (r *restoreRun) rollBack(n *node) {
 	n.m.PowerLoss()
 	if r.rollBackReplica(n) {
@@ -278,8 +299,9 @@ func (r *restoreRun) rollBack(n *node) {
 	}
 }
 
-// rewind restarts all nodes with older metadata and their present files, and tells nobody. That may
-// lose nothing either ("Only part of a backup was restored").
+// rewind restarts all nodes with older metadata and their present files, as if only part of a
+// backup had been restored, and without running any recovery command. No message may be lost by
+// that either.
 func (r *restoreRun) rewind() {
 	if !r.allVote() || r.someoneLeft() {
 		return
@@ -302,8 +324,9 @@ func (r *restoreRun) rewind() {
 	}
 }
 
-// recoverLate runs the commands that a rewind left out, if it may have frozen a partition. The
-// nodes first get time to act on the older metadata.
+// recoverLate runs the recovery commands that a rewind has left out. They are needed if the rewind
+// has undone a move, which may leave a partition frozen. The nodes first get time to act on the
+// older metadata.
 func (r *restoreRun) recoverLate() {
 	if !r.forgotMove {
 		return
@@ -333,7 +356,8 @@ func (r *restoreRun) anySnapshot(n *node) *snapshot {
 	return pick(r.w, all...)
 }
 
-// restore follows "A restored volume", if the other voters can admit one.
+// restore follows "A restored volume" in docs/operations/recovery.md, if the other voters can admit
+// a new volume.
 func (r *restoreRun) restore(n *node) {
 	if !r.allVote() || len(r.present()) < minVoters || r.incomplete() != "" {
 		return
@@ -349,8 +373,9 @@ func (r *restoreRun) keepAway(n *node) {
 	r.clients.Go("operator", func() { r.during(d, release) })
 }
 
-// recover follows "A lost majority". Either all volumes come from one backup, or each node has any
-// snapshot or its own volume. The metadata need not be the newest, since a node may return late.
+// recover follows "A lost majority" in docs/operations/recovery.md. Either all volumes come from
+// one backup, or each node has any snapshot or its own volume. The chosen metadata need not be the
+// newest, since the node that has the newest may return late.
 func (r *restoreRun) recover() {
 	if len(r.backups) == 0 || r.someoneLeft() {
 		return
@@ -377,7 +402,8 @@ func (r *restoreRun) recover() {
 		return
 	}
 	if all := together && len(backup) == len(r.nodes); !all && r.undoesReplicatedPurge(chosen.state) {
-		return // it can take a salvage; see "Known gaps" in docs/internals/bugs.md
+		// This case can require narad salvage; see "Known gaps" in docs/internals/bugs.md.
+		return
 	}
 	from[chosen.node] = chosen
 	for _, s := range backup {
@@ -406,8 +432,9 @@ func (r *restoreRun) undoesReplicatedPurge(state *metastore.State) bool {
 func (r *restoreRun) recoverAt(first *node, state *metastore.State, from map[*node]*snapshot) {
 	r.replace(from)
 	nowMs := first.m.Wall().UnixMilli()
-	// Only the clock orders the lineages of two recoveries from backups, so it must have advanced.
-	// "Known gaps" in docs/internals/bugs.md has the other case.
+	// If a replicated topic is recovered from backups twice, only the wall clock tells which
+	// recovery is the later one, so the clock must have advanced. "Known gaps" in
+	// docs/internals/bugs.md describes what happens if it has not.
 	r.strandedMs = max(nowMs, r.strandedMs+time.Second.Milliseconds())
 	r.history.look() // as in rewind
 	r.quorum.Recover(first.m, state.Recovered(nowMs).StrandGroups(r.strandedMs))
@@ -451,7 +478,8 @@ func (r *restoreRun) replace(from map[*node]*snapshot) {
 	}
 	lost := r.lostWith(from)
 	r.noteLost(lost)
-	// Older metadata may give any partition to any node, and older files may have any.
+	// Record the fault for all partitions: older metadata may assign any partition to any node, and
+	// older files may contain any.
 	r.history.Faults[r.history.add(history.LoseDisk, "", 0, nil)].Messages = lost.names()
 	for _, n := range r.nodes {
 		s, found := from[n]
@@ -469,11 +497,14 @@ func (r *restoreRun) replace(from map[*node]*snapshot) {
 		n.check.Destroy()
 		wall := n.m.Wall()
 		r.renew(n)
-		n.m.JumpWall(time.Duration(wall - n.m.Wall())) // its delays rightly follow the wall clock
+		// Undo any step of the wall clock by renew. The delays in the node's files rightly follow
+		// that clock.
+		n.m.JumpWall(time.Duration(wall - n.m.Wall()))
 	}
 }
 
-// regrow gives each topic the partitions that it had before a recovery, to get their messages.
+// regrow gives each topic as many partitions as it had before a recovery. The messages of the
+// partitions that the older metadata lacks are then delivered.
 func (r *restoreRun) regrow() {
 	for _, spec := range r.topics {
 		r.insist("grow a topic", func(b *clusternode.Node) (err error) {

@@ -11,7 +11,8 @@ import (
 	"narad/sim/disk"
 )
 
-// This file finds the messages in snapshots and in quarantine. It takes no simulated time.
+// This file finds the messages in snapshots and in quarantined directories, so that the judge knows
+// which ones a restore may lose. It takes no simulated time.
 
 // snapshot is a point-in-time copy of a volume.
 type snapshot struct {
@@ -28,7 +29,8 @@ func (r *restoreRun) snapshot(n *node) *snapshot {
 	s.disk.PowerLoss(r.w)
 	s.holds = r.stored(s.disk, func(string, int32) bool { return true })
 
-	// The WAL answers for an accepted message until a partition has it.
+	// An accepted message that no partition has stored yet is only in a WAL. If the snapshot has
+	// that WAL record, a node that starts from it must deliver the message.
 	dispatched := claims{}
 	for _, other := range r.nodes {
 		maps.Copy(dispatched, r.traces(other.m.Disk(), "data/topics", topicNames(r.topics)))
@@ -50,11 +52,13 @@ func (r *restoreRun) noteLost(lost claims) {
 }
 
 // quarantined returns the messages in the directories that the nodes report as quarantined, and
-// those that are parked for them.
+// those that wait in spill logs.
 func (r *restoreRun) quarantined() claims {
 	found := claims{}
 	for _, n := range r.nodes {
-		if n.gone { // a quarantine does not block a decommission, and the operator keeps the disk
+		// A quarantine does not block a decommission, so the operator keeps the disk of a node that
+		// has left.
+		if n.gone {
 			maps.Copy(found, r.traces(n.m.Disk(), "data", topicNames(r.topics)))
 			continue
 		}

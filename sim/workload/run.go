@@ -18,6 +18,10 @@ import (
 	"narad/sim/shrink"
 )
 
+// This file is the entry point. Run draws a plan, drives the run through its phases, applies the
+// final checks and collects the result. script has the phases for single nodes; cluster.go has
+// those for a cluster.
+
 // Profile names a workload: the kind of traffic and faults that a run emphasizes.
 type Profile string
 
@@ -25,7 +29,8 @@ type Profile string
 const (
 	// NodeProfile is one node, with a random plan that combines the profiles below.
 	NodeProfile Profile = "node"
-	// LongProfile runs three independent nodes for ten calm minutes, to measure simulation speed.
+	// LongProfile runs three independent nodes for ten minutes, with a fixed plan, to measure
+	// simulation speed.
 	LongProfile      Profile = "long"
 	CancelProfile    Profile = "cancel"    // consumers that leave early
 	PinnedProfile    Profile = "pinned"    // pinned and topic-wide consumers together
@@ -40,7 +45,8 @@ const (
 	ChurnProfile     Profile = "churn"     // topics that are deleted, recreated, purged and altered
 	RetentionProfile Profile = "retention" // hours of traffic with a one-hour retention
 	ParkedProfile    Profile = "parked"    // ten thousand parked consumers
-	// GapProfile has consumers that race at retention gaps while topics are purged.
+	// GapProfile has consumers that race for messages which retention has just removed, while
+	// topics are purged.
 	GapProfile  Profile = "gap"
 	WideProfile Profile = "wide" // thousands of messages acked ahead
 	RotProfile  Profile = "rot"  // bit flips in stored frames
@@ -104,14 +110,14 @@ type Result struct {
 	Calls     []CallMade    // the client calls of the traffic, with Options.Record
 	Parts     []shrink.Part // what Limits.Dropped may name, with Options.Record
 	Clustered bool          // the nodes formed a cluster
-	Workload  string        // its clients and topology, if it drew from [FaultNames]
+	Workload  string        // names its clients and topology, if it drew from [FaultNames]
 
 	PlanChoices int // number of leading choices that determined the plan
 	Operations  int // client requests that reached a node, including those of the drain
 	Goals       map[string]int
 	Causes      map[string]int // redeliveries by their cause
 	Waivers     map[check.Waiver]int
-	Promises    history.Tally // what the clients' history was judged for
+	Promises    history.Tally // the guarantees that the history was checked against
 	Checks      check.Counts
 	Budgets     map[string]float64 // the largest share of each budget that was used
 
@@ -152,7 +158,7 @@ type run struct {
 	checkers  []*check.Node // of all volumes that ever existed
 	verdict   check.Verdict
 	spending  spending
-	stopping  bool // the traffic has ended
+	stopping  bool // the traffic has ended, and clients must finish
 	draining  bool // the faults have ended
 	drained   bool // no message is left
 	worn      bool // a file has been damaged at rest
@@ -163,12 +169,13 @@ type run struct {
 	stops       int
 	crashes     int
 	switched    bool       // the first topic began plain, and has been made tracked
-	sharing     []identity // of the messages that have the shared ID
+	sharing     []identity // of the messages with the ID "shared"
 	annotations annotations
-	usage       usage
-	sizes       sizes
-	idempotent  []sentMessage // the latest ones, oldest first
-	nextID      int           // number of clients so far
+	// the part of the API that was called
+	usage      usage
+	sizes      sizes
+	idempotent []sentMessage // the latest ones, oldest first
+	nextID     int           // number of clients so far
 
 	outside
 	tearPlaces map[tearPlace]int // how often each was passed
@@ -194,8 +201,8 @@ type run struct {
 	lingered   bool // something other than the policy asked to hold tasks at a point
 }
 
-// drainLimit bounds the drain (the horizon H of docs/requirements.md, with room for slow simulated
-// disks).
+// drainLimit bounds the drain. It is the time within which a fault-free node must deliver
+// everything (H in docs/requirements.md), with room for slow simulated disks.
 const drainLimit = 3 * time.Minute
 
 // drainPerMessage extends the drain limit for each message.
@@ -204,8 +211,9 @@ const drainPerMessage = 20 * time.Millisecond
 // maxMessages is an upper bound on the messages in any run.
 const maxMessages = 50_000
 
-// historyBudget bounds the porcupine check of one stored copy or topic name. It is real time, so it
-// must also cover the seconds for which a busy machine may not run the check.
+// historyBudget limits the time that porcupine, the linearizability checker, may spend on one
+// stored message or one topic name. It is real time, so it must also cover the seconds for which a
+// busy machine may not schedule the check.
 const historyBudget = 10 * time.Second
 
 // Run simulates one run to completion and reports any violation in Result.Err. Runs are independent
@@ -305,7 +313,7 @@ func newRun(o Options) *run {
 	return r
 }
 
-// driveAndJudge also judges the clients' history, if no other check has failed.
+// driveAndJudge runs the simulation and, if no other check has failed, judges the clients' history.
 func (r *run) driveAndJudge() error {
 	if err := r.drive(); err != nil {
 		return err
@@ -330,7 +338,9 @@ func (r *run) drive() error {
 	return r.finalChecks()
 }
 
-// finalChecks runs once single nodes are drained.
+// finalChecks runs once single nodes are drained. It checks that the calls on each stored message
+// and each topic name were linearizable, and that no message was lost or duplicated without a
+// cause.
 func (r *run) finalChecks() error {
 	if err := r.checkCopies(); err != nil {
 		return err
@@ -351,7 +361,7 @@ func (r *run) finalChecks() error {
 	return r.messages.Copies()
 }
 
-// checkCopies checks the history of each stored copy.
+// checkCopies checks that the calls on each stored copy of a message were linearizable.
 func (r *run) checkCopies() error {
 	for _, c := range r.checkers {
 		v := c.Histories(historyBudget)

@@ -13,6 +13,11 @@ import (
 	"narad/sim/history"
 )
 
+// This file lists the scripts of a single node, picks one for a run, and has the helpers that
+// scripts are written with. A script knows exactly what has happened, so it can demand a particular
+// response, where the traffic must allow whatever some fault could explain. The nodes' checkers
+// keep running meanwhile.
+
 // finalScript is a few steps with a known outcome, played on its own topic after the drain. It
 // sets up situations that random faults rarely produce: only one partition's disk fails, files are
 // edited by hand, or a node is slow for minutes.
@@ -58,7 +63,8 @@ type stage struct {
 // playScript usually picks a random script and plays it.
 func (n *node) playScript() {
 	r := n.run
-	// Rolls from 1 select a script. 0, which a shrunk run prefers, and the rest select none.
+	// Rolls 1 to len(finalScripts) select a script. Higher rolls select none, and so does 0, which
+	// is what a shrunk run tends to draw.
 	roll := r.w.Choose(len(finalScripts) * 100 / scriptPercent)
 	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.hasMetadataFaults()
 	if roll == 0 || roll > len(finalScripts) || unreliable {
@@ -260,8 +266,8 @@ func (s *stage) boot() {
 	}
 }
 
-// bootOnce fails one file operation during startup: usually the lookup of a partition's consumer
-// state, otherwise a random one.
+// bootOnce boots the node, and fails one file operation during the start: usually the lookup of a
+// partition's consumer state, otherwise a random one.
 func (s *stage) bootOnce(partition int) {
 	n := s.node
 	op, after := sim.OpAny, s.run.w.Choose(60)

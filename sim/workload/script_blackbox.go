@@ -12,11 +12,12 @@ import (
 	"narad/sim/check"
 )
 
-// The black-box script runs the engine with the broker's options, under which it omits most
-// events. The event checks cannot work then. The history judges what the clients are told, and the
-// clients themselves check that they never wait for a message that is available.
+// A server runs the engine with options under which it omits most events, and so takes other paths
+// than in the rest of the simulation. The black-box script covers those paths. The checks on events
+// cannot work there. The history judges what the clients are told, and the clients themselves check
+// that they never wait for a message that is available (INV-17).
 
-// tally receives the counts that the engine reports to the broker in place of events.
+// tally receives the counts that the engine reports to a server in place of events.
 type tally struct{ delivered, settled int }
 
 // Delivered implements [engine.Counters].
@@ -32,8 +33,8 @@ type blackBox struct {
 	available []availability // by message
 }
 
-// availability is a message's partition and the true time at which it became available to
-// consumers. since is never while it is unavailable.
+// availability is a message's partition, and the true time from which the message is available to
+// consumers. since is the constant never before the 202 and after an ack.
 type availability struct {
 	since           env.Instant
 	partition       int32
@@ -42,7 +43,8 @@ type availability struct {
 
 const never env.Instant = math.MaxInt64
 
-// asBroker runs the black-box script: consumers race with messages, and stops race with acks.
+// asBroker runs the black-box script: arriving consumers race with messages, and stops race with
+// acks.
 func asBroker(s *stage) {
 	defer s.run.watch.renumber(s.run)()
 	r := s.run
@@ -235,8 +237,9 @@ func (c *blackBox) got(d *engine.Delivery) {
 	c.available[id].since = c.run.e.Now().Add(c.spec.Visibility + time.Second)
 }
 
-// missed checks that no message had long been available when a consume returned empty. It waits
-// briefly first, because responses can be reordered.
+// missed is called after an empty consume. It fails the run if a message had been available for
+// seconds by then. It waits briefly first, because another consumer may have got that message in a
+// response that is still on its way.
 func (c *blackBox) missed(partition int32) {
 	r := c.run
 	slack := 2 * starve(r.plan.Policy)

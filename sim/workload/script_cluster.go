@@ -13,6 +13,10 @@ import (
 	"narad/sim/model"
 )
 
+// This file lists the scripts of a cluster, and has those about producing, acking and consuming
+// through a node that is not the partition's owner. cluster_tokens.go and cluster_members.go have
+// the others.
+
 // clusterScript sets up a situation that random faults rarely produce. It starts in a drained,
 // healthy cluster and ends its own faults. Another drain follows.
 type clusterScript struct {
@@ -90,8 +94,8 @@ func (f *clusterRun) awaitStored(limit time.Duration, ids []int) {
 // rerouteWithin is 3 s of failures plus the backoff before the next attempt (WAL-21, TIM-07).
 const rerouteWithin = 3*time.Second + 300*time.Millisecond
 
-// ownerAway kills or isolates an owner. Its messages must reach a sibling in time (FAIL-09,
-// FAIL-15).
+// ownerAway kills or isolates a partition's owner. The messages for that partition must be rerouted
+// to another partition of the topic in time (FAIL-09, FAIL-15).
 func (f *clusterRun) ownerAway() {
 	owner := f.ownerOf(0)
 	if f.plan.Topics[0].Partitions < 2 || f.ownerOf(1) == owner {
@@ -106,7 +110,9 @@ func (f *clusterRun) ownerAway() {
 	defer owner.keepDown()()
 	if f.w.Chance(1, 2) {
 		defer f.isolate(owner)()
-		f.send(at, 0, 1) // not rerouted, because its response may still arrive (WAL-20)
+		// The first commit is not rerouted, because it may have been stored and its response may
+		// still arrive (WAL-20).
+		f.send(at, 0, 1)
 		f.e.Sleep(200 * time.Millisecond)
 	} else {
 		owner.m.CrashProcess()
@@ -130,8 +136,9 @@ func (f *clusterRun) lostResponse() {
 	f.e.Sleep(pick(f.w, time.Second, 5*time.Second, 40*time.Second))
 }
 
-// ackBurst sends many concurrent acks to one owner, so that they queue (S-35 to S-37). Each goes
-// either twice by itself, or in a batch with forged handles.
+// ackBurst sends many concurrent acks through one node, so that they queue there for the owner
+// (S-35 to S-37). Each ack is sent either twice by itself, once by a client that disconnects, or in
+// a batch with forged handles.
 func (f *clusterRun) ackBurst() {
 	owner := f.ownerOf(0)
 	at := f.other(owner)
@@ -170,7 +177,8 @@ func (f *clusterRun) ackBurst() {
 	f.e.Sleep(pick(f.w, 100*time.Millisecond, 3*time.Second))
 }
 
-// leavingConsumers cancels forwarded batches while their responses are in flight (S-38).
+// leavingConsumers cancels forwarded batch consumes while their responses are in flight (S-38). The
+// leases that the owner has granted for them must not leak.
 func (f *clusterRun) leavingConsumers() {
 	f.e.Sleep(7 * time.Second) // so that no earlier fault can excuse a leaked lease
 	at := f.other(f.ownerOf(0))
@@ -187,8 +195,8 @@ func (f *clusterRun) leavingConsumers() {
 	}
 }
 
-// provisionalProducer replaces a topic while a node is isolated. None of the messages that the node
-// accepts afterwards may be lost.
+// provisionalProducer purges or recreates a topic while a node is isolated. That node does not
+// know, and goes on accepting messages for the old incarnation. None of them may be lost.
 func (f *clusterRun) provisionalProducer() {
 	spec := f.plan.Topics[0]
 	away := f.anyNode()

@@ -17,6 +17,11 @@ import (
 	"narad/sim/model"
 )
 
+// A few long leases must not keep a whole log on disk. After the drain, some runs that delete acked
+// messages therefore pass a batch of jobs through a new topic, and ack all but a few. Compaction
+// must free the space of the acked jobs, in a cluster even while a node is down. After a power
+// loss, exactly the unacked jobs must be delivered again (RCL-06, RCL-09).
+
 // After the drain, some runs that delete acked messages pass a batch of jobs through a new topic,
 // and keep the leases of a few. The others must give up their space, in a cluster while a node is
 // down. After a power loss, exactly those few must be delivered again (RCL-06, RCL-09).
@@ -34,7 +39,7 @@ func (r *run) pinnedTopic() engine.TopicSpec {
 	}
 }
 
-// pinSpace is that step for a single node or a cluster with one copy.
+// pinSpace plays this script on a single node, or in a cluster with one copy.
 func (n *node) pinSpace() {
 	r := n.run
 	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.hasMetadataFaults()
@@ -60,7 +65,7 @@ func (n *node) pinSpace() {
 		if !n.proc.Alive() {
 			crashedAt, _ := n.m.LastChange()
 			s.boot()
-			if crashedAt < ackWindowEnds { // the jobs whose acks it has undone are open again
+			if crashedAt < ackWindowEnds { // the crash may have undone acks, so repeat them
 				for len(s.takeJobs()) > 0 {
 				}
 			}
@@ -88,7 +93,9 @@ func (f *clusterRun) pinSpace(s *stage) {
 	f.awaitStored(time.Minute, s.sendJobs())
 
 	release := func() {}
-	if f.allVote() && sender != owner() { // it resends what its checkpoint has not passed
+	// Take the sender down. It will later resend the messages that its WAL checkpoint has not
+	// passed, and the owner must recognize them although they were compacted.
+	if f.allVote() && sender != owner() {
 		release = sender.keepDown()
 		sender.m.PowerLoss()
 	}
@@ -157,8 +164,9 @@ func (s *stage) awaitCompacted() {
 	}
 }
 
-// finishJobs acks the jobs that were kept. The checkers judge any other delivery. A move may have
-// saved their leases in a tracked topic, so it nacks those.
+// finishJobs acks the jobs that were kept, once they are delivered again. The checkers judge any
+// other delivery. In a tracked topic, a move may have saved the jobs' leases, so it nacks those
+// first.
 func (s *stage) finishJobs(leases []held) {
 	kept := map[int64]bool{}
 	s.eventually("RCL-06", "the open jobs are delivered again", func() bool {
@@ -175,7 +183,8 @@ func (s *stage) finishJobs(leases []held) {
 	})
 }
 
-// pinSpace is the step for three copies. The node that was down may need a fill, with tombstones.
+// pinSpace plays this script with three copies. The node that was down may need a fill from a
+// compacted log, in which tombstones stand for the removed records.
 func (r *replicasRun) pinSpace() {
 	if !r.uses(deletingAcked) || !r.plan.Cluster.Prompt {
 		return
@@ -244,8 +253,8 @@ func (r *replicasRun) pinSpace() {
 	r.drain()
 }
 
-// incompressibleJob returns a job's payload. With a regular one, a compressed log would be too
-// small to need compaction.
+// incompressibleJob returns a job's payload. With a repetitive payload, a compressed log would be
+// too small to need compaction.
 func incompressibleJob(job int) (payload []byte) {
 	block := [sha256.Size]byte{byte(job)}
 	for len(payload) < pinnedJobBytes {

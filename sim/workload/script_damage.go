@@ -24,20 +24,25 @@ import (
 	"narad/wal"
 )
 
-// Wear spares what a node needs, because the checkers cannot follow a node that has lost it. Runs
-// with wear therefore end on a spare machine, where any one file or directory is damaged. Its
-// clients check that the damage is contained and never silent, and that a refusal destroys nothing
-// (INV-37).
+// This file damages the files that a node does need. fault_wear.go spares those, because the
+// checkers cannot follow a node that has lost them. Runs with wear therefore end on a spare
+// machine. They build a data directory with known contents, the specimen, and damage one file or
+// directory in each of several copies of it. The clients then check that (INV-37):
+//
+//   - the damage is contained: other topics keep working,
+//   - it is never silent: each missing message is reported, or its topic is refused, and
+//   - a refusal destroys nothing: once the file is restored, every message is back.
 
-// These are the numbers of copies of the specimen in which a run damages a file, and in which it
-// restores an older metastore.
+// damageRounds is the number of copies of the specimen in which a run damages a file, and
+// rollbackRounds the number in which it restores an older metastore.
 const (
 	damageRounds   = 6
 	rollbackRounds = 2
 )
 
-// The specimen's topics have one partition each. Two are plain and two tracked, so that each file
-// has a twin to be mistaken for. The messages of the last are in a spill log, or still in the WAL.
+// specimenTopics have one partition each. Two are plain and two tracked, so that each file has a
+// twin that an operator could mistake for it. The messages of the last topic are in a spill log, or
+// still in the WAL.
 var specimenTopics = []string{"plain1", "plain2", "tracked1", "tracked2", spilledTopic}
 
 const (
@@ -55,7 +60,7 @@ type specimen struct {
 	// backups are earlier states of the disk. Each lacks the last messages of every topic.
 	backups []*disk.Disk
 	ids     map[string]engine.Incarnation // by topic
-	inWAL   bool                          // the messages of spilledTopic were produced too late to be spilled
+	inWAL   bool                          // the messages of spilledTopic are in the WAL
 	sizes   []int                         // of the payloads of each topic
 	acked   map[string]bool               // by payload
 	damage  string                        // describes the current round
@@ -127,7 +132,8 @@ func (s *specimen) listen(v engine.Event) {
 	}
 }
 
-// specimenDelay outlasts the process that fills the specimen, so that its ledgers keep their runs.
+// specimenDelay outlasts the process that fills the specimen, so that the delayed messages stay
+// open, and the ledgers keep their run files.
 const specimenDelay = 30 * time.Minute
 
 func (s *specimen) payload(topic string, i int) []byte {
@@ -194,7 +200,7 @@ func (s *specimen) fill(eng *engine.Internals) {
 				s.produce(eng, topic, first)
 			}
 		}
-		s.e.Sleep(50 * time.Millisecond) // for a frame of their own
+		s.e.Sleep(50 * time.Millisecond) // so that each batch gets its own frame
 	}
 
 	for _, topic := range specimenTopics[:len(specimenTopics)-1] {
@@ -208,7 +214,7 @@ func (s *specimen) fill(eng *engine.Internals) {
 		}
 	}
 	for in := eng.Ingress(); in.Checkpoint < in.Next; in = eng.Ingress() {
-		s.e.Sleep(time.Second) // until the spill
+		s.e.Sleep(time.Second) // until the messages of spilledTopic are spilled
 	}
 	if s.inWAL {
 		s.produce(eng, spilledTopic, 0)
@@ -222,7 +228,8 @@ func (r *run) must(err error) {
 	}
 }
 
-// round damages one file or directory. If the engine refuses anything, it is restored.
+// round damages one file or directory, and checks what a node makes of it. If the engine refuses to
+// start or to serve a topic, round restores or repairs the file, and checks that nothing was lost.
 func (s *specimen) round() {
 	s.m.ClearFaults()
 	victim := s.pickVictim(filesUnder(s.intact, "data")[1:])
@@ -235,7 +242,8 @@ func (s *specimen) round() {
 		s.remove(cleanMark)
 		s.damage += ", without a clean mark"
 	}
-	// Only its index tells a segment from a substitute.
+	// A segment that was replaced by another intact one can be detected only through its index, so
+	// keep the indexes in that case.
 	if !substituted && s.w.Chance(1, 3) {
 		s.removeIndexes()
 		s.damage += ", without indexes"
@@ -276,7 +284,7 @@ func (s *specimen) repairLedger(partition string) {
 	}
 	s.m.OnName = func(file string) {
 		if file != journal+ledger.QuarantineSuffix {
-			checkGone(journal) // it would name a run that is missing
+			checkGone(journal) // or it would name a missing run file
 		}
 		renamed = append(renamed, strings.TrimSuffix(file, ledger.QuarantineSuffix))
 	}
@@ -296,7 +304,7 @@ func (s *specimen) repairLedger(partition string) {
 	s.checkServed(journal)
 }
 
-// restart serves after a change by hand.
+// restart is like serve, and first makes a change by hand durable.
 func (s *specimen) restart(use func(*engine.Internals)) error {
 	s.m.Disk().SyncAll()
 	s.w.Notef(sim.FaultLine, "spare: %s", s.damage)
@@ -321,8 +329,8 @@ func (s *specimen) checkServed(victim string) {
 	}
 }
 
-// repairTopic sometimes restores victim under the running engine, if a whole topic is refused for
-// it. That topic must soon be served.
+// repairTopic sometimes restores victim while the engine is running, if the engine refuses a whole
+// topic because of it. That topic must soon be served again.
 func (s *specimen) repairTopic(eng *engine.Internals, victim string) {
 	topic, _, _ := strings.Cut(strings.TrimPrefix(victim, "data/topics/"), "/")
 	if eng.RefusedTopics() == 0 || s.ids[topic] == "" || s.w.Chance(1, 2) {
@@ -338,14 +346,16 @@ func (s *specimen) repairTopic(eng *engine.Internals, victim string) {
 	}
 }
 
-// rollBack starts the node with an older metastore, and lets an operator make the best of it. No
-// message may be lost by the time that the right metastore is back.
+// rollBack starts the node with an older metastore, which lacks some topics or incarnations. An
+// operator then reuses their names. No message may be lost by the time that the right metastore is
+// back.
 func (s *specimen) rollBack() {
 	s.m.ClearFaults()
 	s.copyFrom(s.backups[s.w.Choose(len(s.backups))], metastoreDir, metastoreDir)
 	s.remove(cleanMark)
 	s.damage = metastoreDir + " is from a backup, without a clean mark"
-	// Then only the messages themselves show that the metastore lacks a topic.
+	// Sometimes also remove a topic's directory, as if it were not mounted. Only the waiting
+	// messages themselves then show that the metastore lacks a topic.
 	const dir = "data/topics/" + spilledTopic
 	unmounted := s.w.Chance(1, 3)
 	if unmounted {
@@ -436,9 +446,12 @@ func (s *specimen) checkQuarantined(eng *engine.Internals) {
 	}
 }
 
-// needsCleanMark reports whether only the clean mark can expose some damage to a file: the frontier
-// has no checksum, a WAL may be torn or older, a spill log gone as well, and a partition may never
-// have been written.
+// needsCleanMark reports whether some damage to a file can be detected only with the clean mark,
+// the file in which a graceful stop records where each log ended. Without the mark:
+//
+//   - a wrong consumer.offset passes, because it has no checksum,
+//   - a shortened, older or missing WAL or spill log looks like the result of a crash, and
+//   - a missing partition looks like one that was never written.
 func (s *specimen) needsCleanMark(name string) bool {
 	holdsSpill := isUnder(name, s.waitingIn()) || isUnder(s.waitingIn(), name)
 	return path.Base(name) == committer.OffsetFile || holdsSpill || isPartitionDir(name)
@@ -476,14 +489,16 @@ func (f diskFile) kind() string {
 	return path.Join(parts...)
 }
 
-// harm damages a file or directory, and says how, and whether it now is another that is intact.
+// harm damages a file or directory, and says how. substituted is set if it was replaced by another
+// that is intact in itself.
 func (s *specimen) harm(f diskFile) (how string, substituted bool) {
 	way := s.w.Choose(11)
 	if f.dir || len(contents(s.intact, f)) == 0 {
 		way %= 3
 	}
 	backup := pick(s.w, s.backups...)
-	// Restoring all topics at once would also take back what was delivered to them meanwhile.
+	// Restoring data/topics as a whole would also take back what was dispatched to all topics since
+	// the backup, so it counts as having no backup.
 	hasBackup := len(filesUnder(backup, f.path)) > 0 && f.path != "data/topics"
 
 	switch twins := s.twinsOf(f); {
@@ -544,7 +559,8 @@ const (
 	badSectorTime = 30 * time.Second
 )
 
-// consume is ConsumeBatch, but waits for the node's verdict on a bad sector.
+// consume is ConsumeBatch, but retries until the node has decided whether an unreadable page is
+// lost for good.
 func (s *specimen) consume(
 	eng *engine.Internals, request *private.ConsumeRequest, count int,
 ) ([]*engine.Delivery, error) {
@@ -562,7 +578,8 @@ func (s *specimen) consume(
 }
 
 // twinsOf returns the files that an operator could mistake for f. A frame does not name its
-// partition, so another's segment is told from a corrupt one only if it has the same layout.
+// partition, so another partition's segment can be told from a corrupt one only if it has the same
+// layout. Such a segment is a twin only if its size is the same.
 func (s *specimen) twinsOf(f diskFile) []diskFile {
 	return slices.DeleteFunc(filesUnder(s.intact, "data"), func(g diskFile) bool {
 		if g.path == f.path || g.kind() != f.kind() {
@@ -644,7 +661,7 @@ func (s *specimen) useAll(eng *engine.Internals) {
 	for _, topic := range specimenTopics {
 		m := engine.Message{Payload: []byte(payload)}
 		if isTrackedSpecimen(topic) {
-			m.ID = payload // which must be compared with those in the log
+			m.ID = payload // makes the node compare it with the IDs in the log
 		}
 		err := eng.ProduceBatch(topic, []engine.Message{m})
 		for got := ""; err == nil && got != payload; {
@@ -671,7 +688,7 @@ func (s *specimen) read(eng *engine.Internals, topic string) (missing, undone in
 			missing++
 		}
 	}
-	// A skip wakes no consumer, so the waits are short.
+	// Skipping a corrupt record wakes no waiting consumer, so poll with short waits.
 	for end := s.e.Now().Add(time.Minute); ; {
 		request := &private.ConsumeRequest{Topic: topic}
 		if missing > s.lost[topic] && !s.refused[topic] && s.e.Now() < end {

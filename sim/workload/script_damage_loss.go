@@ -13,9 +13,10 @@ import (
 	"narad/segment"
 )
 
-// An operator who has no good backup follows a refusal's advice, and continues without what is
-// missing. New messages then reuse offsets or sequence numbers that other files still refer to.
-// Whatever goes wrong meanwhile, that must cost no further message and undo no ack (INV-37).
+// This file continues script_damage.go for an operator who has no good backup. That operator
+// follows the advice in the node's refusal, and goes on without the missing part of a log. New
+// messages then reuse offsets or sequence numbers that other files still refer to. Whatever else
+// goes wrong meanwhile, that must cost no further message and undo no ack (INV-37).
 
 // lossRounds is the number of copies of the specimen in which a run gives up part of a log.
 const lossRounds = 3
@@ -100,7 +101,8 @@ func (s *specimen) resend(topic string, unsent map[string]int) {
 			faults = kind.plan(pick(s.w, 300_000, 1_000_000))
 			faults.Only = func(name string) bool { return own(name) && kind.only(name) }
 		}
-		// The produces must succeed, so a directory sync may only run out of space.
+		// The produces must succeed, but an I/O error in a directory sync would latch the whole
+		// node. So those syncs may fail only for lack of space.
 		faults.SyncDirEIO, faults.SyncDirFull = 0, max(faults.SyncDirEIO, faults.SyncDirFull)
 		s.m.SetFaults(faults)
 		s.damage += " with faults"
@@ -116,7 +118,7 @@ func (s *specimen) resend(topic string, unsent map[string]int) {
 			s.m.ClearFaults()
 			s.e.Sleep(pick(s.w, 200*time.Millisecond, 2*time.Second))
 		}
-		s.refused[topic] = true // so the stop may fail
+		s.refused[topic] = true // tells serve that the stop may fail
 		stop()
 	})
 	s.m.ClearFaults()

@@ -11,6 +11,8 @@ import (
 	"narad/env"
 )
 
+// This file has the script for delays as long as the product allows, which no drain could wait for.
+
 // delayTime is how much simulated time outlastDelays may take.
 func (r *run) delayTime() time.Duration {
 	if r.uses(longDelays) {
@@ -19,9 +21,9 @@ func (r *run) delayTime() time.Duration {
 	return 0
 }
 
-// outlastDelays holds messages back for up to a year: by their own delay, by a nack and by a link.
-// Each must come when it is due, and no sooner (RTY-05, RTY-06, FAN-08). The nodes are down for
-// most of that time, which then costs nothing.
+// outlastDelays holds messages back for up to a year: by their own delay, by a nack and by a
+// child's link. Each must be delivered when it is due, and no sooner (RTY-05, RTY-06, FAN-08). The
+// nodes are down for most of that time, which therefore takes no CPU to simulate.
 func (s *serviceRun) outlastDelays() {
 	if !s.uses(longDelays) || !s.tryBeginScript("long delays") {
 		return
@@ -67,14 +69,16 @@ func (s *serviceRun) outlastDelays() {
 	s.stopUntil(began.Add(delay - margin))
 	expect("RTY-05", parent)
 	expect("FAN-08", child)
-	if s.replicated() { // an entry that is applied after a restart counts by the slowest clock
+	// A Raft entry that is applied after a restart may be timed by the slowest clock.
+	if s.replicated() {
 		margin += s.clockSpread()
 	}
 	s.stopUntil(began.Add(delay + margin))
 	expect("RTY-05", parent, "delayed", "nacked")
-	// A replica that applies a record again takes the outage for a difference between clocks.
+	// A replica that applies a record again after the outage mistakes the elapsed time for a
+	// difference between clocks. So the end of the link's delay is checked only with one copy.
 	if !s.replicated() {
-		expect("FAN-08", child, "nacked") // the other waits for both delays
+		expect("FAN-08", child, "nacked") // the other needs its own delay and the link's
 	}
 }
 

@@ -7,6 +7,9 @@ import (
 	"narad/sim/check"
 )
 
+// This file has the script in which the disks of replicated topics fill up. Consuming and acking
+// also write to the Raft log, so a full disk could stop the very workers that would free space.
+
 // fillDisksUnderLoad lets another process take all the free space of two nodes, or of all, while
 // records are on their way to them. Workers must get every accepted message before any of that
 // space returns, even if a node restarts meanwhile (REP-08).

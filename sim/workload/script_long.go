@@ -55,7 +55,8 @@ func outgrownJournal(s *stage) {
 }
 
 // scatteredLeases lets retention remove many leased messages, interleaved with acked and nacked
-// ones. Their expiring leases must not free anything later (INF-32).
+// ones. When those leases expire later, they must not release anything: their messages are gone
+// (INF-32).
 func scatteredLeases(s *stage) {
 	r := s.run
 	s.restart(func() { // shorter ticks over hours would be slow to simulate
@@ -94,8 +95,8 @@ func scatteredLeases(s *stage) {
 	}
 }
 
-// ackAfter stores and acks some messages after the partition's first ones, so that once retention
-// removes those, the log starts with acked messages.
+// ackAfter stores and acks some messages after the partition's first ones. Once retention has
+// removed those first ones, the log therefore starts with acked messages.
 func (s *stage) ackAfter(first int) {
 	s.putMany(0, 20)
 	s.stored(0, first+20)
@@ -149,8 +150,9 @@ func stopWhileParked(s *stage) {
 	parked.Wait()
 }
 
-// failedReopen has two partitions take one descriptor from each other, until an open fails (S-15).
-// The ack that needed it must be saved all the same.
+// failedReopen has two partitions share one file descriptor for their consumer.ahead, so that each
+// ack must reopen its file. One of those opens fails (S-15), and its ack must be saved all the
+// same.
 func failedReopen(s *stage) {
 	const turns = 5
 	p := &s.run.plan
@@ -179,7 +181,8 @@ func stopWithAFault(s *stage) {
 			s.put(p)
 			s.ack(s.must("INV-02", p))
 		}
-		if s.run.w.Choose(2) == 0 { // the stop must also sync the state left by the kill
+		// Kill the node first, so that the stop must also sync the state that the kill has left.
+		if s.run.w.Choose(2) == 0 {
 			s.run.e.Sleep(150 * time.Millisecond)
 			s.node.m.CrashProcess()
 			s.boot()

@@ -11,7 +11,9 @@ import (
 	"narad/sim"
 )
 
-// This file holds scripts in which one partition fails while the others are healthy.
+// This file has the scripts that concern one partition: it cannot be opened, it is added while a
+// consumer waits, its disk loses a write, or its log is truncated. The node must serve the healthy
+// partitions, and detect the damage before a consumer does.
 
 // blockedPartition makes one partition impossible to open, then issues one consume per partition.
 // Those whose scan starts at a healthy partition must get its message (CON-15).

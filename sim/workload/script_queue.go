@@ -9,6 +9,9 @@ import (
 	"narad/sim"
 )
 
+// This file has the script in which the WAL fails while many appends are queued behind the failing
+// write. No append may be left waiting, or get a 202 for a message that is then lost.
+
 // queueAppends plays failUnderAppends if the WAL's batches are small enough for a few messages to
 // fill them.
 func (n *node) queueAppends() {

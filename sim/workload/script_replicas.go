@@ -16,11 +16,15 @@ import (
 	"narad/sim"
 )
 
-// This file holds the steps that end a run of ReplicasProfile. Each has one known fault, and so can
-// demand more than the traffic does. They begin and end with a drained and complete cluster.
+// This file has most of the scripts that end a run of ReplicasProfile. Each has one known fault,
+// and so can demand more than the traffic does. Each begins and ends with a drained cluster whose
+// groups have all their replicas.
+//
+// The judge applies its strictest checks while NoLostResponses and NoFailover are set. A script
+// clears those that its fault would violate.
 
-// handOver restarts a node gracefully just after some acks, which must stay done (REP-04). The node
-// then gets its groups back under traffic.
+// handOver restarts a node gracefully just after some acks, which must not be undone (REP-04). The
+// node then gets the leadership of its groups back while messages arrive.
 func (r *replicasRun) handOver() {
 	if !r.tryBeginScript("a graceful restart") {
 		return
@@ -42,8 +46,9 @@ func (r *replicasRun) handOver() {
 	r.awaitComplete()
 }
 
-// losePower takes the power of all nodes some time after acks that they could not write at first.
-// The groups' logs may have dropped those acks, which must stay done (REP-04).
+// losePower has the replicas fail to save some acks at first, lets their disks recover, and then
+// cuts the power of all nodes. The Raft logs may have dropped those acks by then, so the replicas
+// must have retried the save. No ack may be undone (REP-04).
 func (r *replicasRun) losePower() {
 	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 4) || !r.tryBeginScript("all nodes lose power") {
 		return
@@ -133,8 +138,9 @@ func (r *replicasRun) loseLeader() {
 	r.drain()
 }
 
-// failLeaderDisk makes a leader's writes fail, to its partitions or to all files. It stays in touch
-// with its peers, and must give way to one of them (REP-03).
+// failLeaderDisk makes a leader's writes fail, to its partitions or to all files. Its heartbeats
+// still reach its followers, so they start no election. It must give up the leadership by itself
+// (REP-03).
 func (r *replicasRun) failLeaderDisk() {
 	if !r.plan.Cluster.Prompt || !r.tryBeginScript("a leader's writes fail") {
 		return
@@ -186,7 +192,8 @@ func (r *replicasRun) corruptLeader() {
 // damageLeader corrupts or removes files of one node's replicas, each while the node is down. That
 // is less than the loss of its volume, so it must cost no message and need no operator (REP-02).
 func (r *replicasRun) damageLeader() {
-	// With those features, another copy may be corrupt, or this one soon be the last.
+	// With bit flips, another copy may be corrupt already. With twoLosses, this copy may soon be
+	// the last one.
 	if r.uses(bitFlips) || r.uses(twoLosses) || !r.w.Chance(1, 2) {
 		return
 	}
@@ -199,7 +206,8 @@ func (r *replicasRun) damageLeader() {
 	}
 }
 
-// revertFiles puts an earlier copy of a node's partitions back, and leaves its Raft log as it is.
+// revertFiles replaces a node's partition files with an earlier copy, and leaves its Raft log as it
+// is. The node must notice that the files lack what it had saved, and get that from its peers.
 func (r *replicasRun) revertFiles(n *node) {
 	if !r.tryBeginScript("a node gets older files") {
 		return
@@ -232,7 +240,7 @@ func (r *replicasRun) damageOneFile(n *node) {
 	if !r.tryBeginScript("a file is damaged") {
 		return
 	}
-	r.judge.NoFailover = r.plan.Cluster.Prompt // these acks must stay done (REP-04)
+	r.judge.NoFailover = r.plan.Cluster.Prompt // these acks must not be undone (REP-04)
 	for i := range 8 {
 		r.produce(r.anyNode())
 		if i == 3 {
@@ -285,8 +293,8 @@ func (r *replicasRun) damageOneFile(n *node) {
 	r.drain()
 }
 
-// outlastDelay has a delay span a power loss and the end of its leader. It must end on time,
-// however far apart the wall clocks are, and although one of them may step (REP-06).
+// outlastDelay lets a message's delay span a power loss and a failover. The delay must end on time,
+// however far apart the wall clocks are, and even if one of them is stepped (REP-06).
 func (r *replicasRun) outlastDelay() {
 	const third, slack = 20 * time.Second, 10 * time.Second
 	if !r.uses(delays) || !r.has(clockSkew) || !r.plan.Cluster.Prompt {
@@ -295,7 +303,8 @@ func (r *replicasRun) outlastDelay() {
 	if !r.tryBeginScript("a delay outlasts its leader") {
 		return
 	}
-	// A message whose ack was lost returns, and could keep the ledger from reaching the next one.
+	// A message whose ack was lost will be redelivered, and could keep the ledger from examining
+	// the delayed one. Drain those first.
 	r.e.Sleep(r.topics[0].Visibility)
 	r.drain()
 
@@ -305,7 +314,9 @@ func (r *replicasRun) outlastDelay() {
 	due := r.e.Now().Add(m.Delay)
 
 	r.e.Sleep(third)
-	if len(r.judge.Children) == 0 { // the delays of a child with one copy follow its owner's clock
+	// The delays of a child with one copy follow its owner's wall clock, so step a clock only if
+	// there is no child.
+	if len(r.judge.Children) == 0 {
 		r.anyNode().m.JumpWall(pick(r.w, 0, time.Hour))
 	}
 	for _, n := range pick(r.w, r.present(), []*node{r.anyNode()}) {
@@ -354,9 +365,9 @@ func (r *replicasRun) loseMajority() {
 	r.drain()
 }
 
-// loseTwoVolumes destroys two replicas of a group whose third is current. The operator has it
-// founded again, after which nothing may be missing. If the last copy is corrupt, only the messages
-// of its corrupt frames may be.
+// loseTwoVolumes destroys two replicas of a group whose third is up to date. The group has lost its
+// majority, so the operator has it founded again from the third, after which nothing may be
+// missing. If that last copy is corrupt, only the messages of its corrupt frames may be lost.
 func (r *replicasRun) loseTwoVolumes() {
 	if !r.uses(twoLosses) || len(r.present()) < 5 || !r.tryBeginScript("two volumes are lost") {
 		return
@@ -390,8 +401,9 @@ func (r *replicasRun) loseTwoVolumes() {
 	r.drain()
 }
 
-// loseLastLog destroys two volumes of a group, and the Raft log on the third. That copy must end up
-// in quarantine. Clients would miss its messages, so nothing may follow.
+// loseLastLog destroys two volumes of a group, and the Raft log on the third. The partition files
+// on the third node must end up in quarantine, and not be deleted. Their messages are no longer
+// delivered, so this must be the last script of a run.
 func (r *replicasRun) loseLastLog() {
 	if !r.plan.Cluster.Prompt || r.uses(bitFlips) || len(r.present()) < 5 {
 		return
@@ -401,7 +413,8 @@ func (r *replicasRun) loseLastLog() {
 	}
 	r.awaitVoters()
 	g := r.quorum.State().Group(r.firstGroup())
-	last := r.named(pick(r.w, g.Preferred, pick(r.w, g.Seats...).Member)) // the former is the founder
+	// The preferred leader is the node that will found the group again.
+	last := r.named(pick(r.w, g.Preferred, pick(r.w, g.Seats...).Member))
 	partition := "data/topics/" + r.topics[0].Name + "/p00000"
 	hasRecords := func(prefix string) bool {
 		d := last.m.Disk()
@@ -447,7 +460,8 @@ func (r *replicasRun) recoverGroups() {
 	r.check.Goal("a group was founded again")
 }
 
-// expire occasionally lets all records pass their retention, so that the last fill finds none.
+// expire occasionally lets all records pass their retention, so that a later fill has no records to
+// copy.
 func (r *replicasRun) expire() {
 	if r.has(retention) && r.w.Chance(1, 12) && r.tryBeginScript("all records expire") {
 		r.expired = true
@@ -456,7 +470,8 @@ func (r *replicasRun) expire() {
 	}
 }
 
-// replay reads every record that was delivered again, from whichever replica leads now.
+// replay reads each record that was delivered during the run, from whichever replica leads now. Its
+// offset must still hold the same message (REP-05).
 func (r *replicasRun) replay() {
 	for _, was := range r.judge.Seen() {
 		key := engine.Key{Topic: was.Topic, Partition: was.Partition}

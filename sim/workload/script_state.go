@@ -9,7 +9,7 @@ import (
 	"narad/env/vfs"
 )
 
-// This file contains scripts about consumer state.
+// This file has the scripts about consumer state: the files in which a partition saves its acks.
 
 // shortOffset checks that a truncated consumer.offset is treated as missing (COM-28, COM-32).
 func shortOffset(s *stage) {
@@ -48,7 +48,7 @@ func killedThenPowerLoss(s *stage) {
 		s.put(p)
 		acked := s.must("INV-02", p)
 		s.ack(acked)
-		s.run.e.Sleep(250 * time.Millisecond) // a tick has happened, a writeout perhaps not
+		s.run.e.Sleep(250 * time.Millisecond) // probably written, but perhaps not yet synced
 		s.node.m.CrashProcess()
 		if s.run.w.Choose(3) > 0 {
 			s.bootOnce(p)
@@ -57,7 +57,7 @@ func killedThenPowerLoss(s *stage) {
 		}
 
 		h, err := s.take(int32(p), 0)
-		if !errors.Is(err, engine.ErrEmpty) { // no tick had happened before the kill
+		if !errors.Is(err, engine.ErrEmpty) { // the ack had not been written before the kill
 			if err == nil {
 				s.ack(h)
 			}

@@ -28,11 +28,13 @@ const (
 	plainTopic
 	trackedTopic // which includes durable leases and order
 	anyOrder
-	hasHandle // a client has received the message a
+	hasHandle // a client has received message a
 	hasAck
-	// oneAtATime is a state that a limit of one message would neither prevent nor make slow.
+	// oneAtATime is set for a state that can be reached, and quickly, even if the topic allows only
+	// one lease at a time.
 	oneAtATime
-	// growable is a topic whose concurrency would leave a place for a second partition.
+	// growable is set if the topic's concurrency limit, if any, is large enough for a second
+	// partition.
 	growable
 
 	movable = inCluster | oneCopy
@@ -47,9 +49,11 @@ type variant struct {
 	flags        string // of the topic
 	steps        string
 
-	// before comes ahead of the last step of the state, so that a strike can disturb that step.
+	// before is inserted ahead of the last step of the state, so that a strike can disturb that
+	// step.
 	before string
-	// recall comes ahead of the probe, for a state that only a particular request can observe.
+	// recall is inserted ahead of the probe, for a state that only a particular request can
+	// observe.
 	recall string
 	// basic marks the strikes that every deployment meets, after which a node has to rebuild a
 	// partition's state or take it over. They get more combinations than the others.
@@ -82,10 +86,12 @@ var topicSettings = []variant{
 
 // A situation costs CPU in proportion to its virtual time, so these are as short as they can be.
 const (
-	// settleStep outlasts the ack window of a power loss, so that no fault may undo the state.
+	// settleStep outlasts the time within which a power loss may undo an ack. After it, no fault
+	// may undo the state.
 	settleStep = "sleep 2.5s"
 	// leaseFlag outlasts settleStep, most strikes and the probe. It is also longer than the 10 s
-	// for which an unconfirmed lease lasts, so that one cannot pass for the other.
+	// for which an unconfirmed lease lasts, so that a lease which has wrongly become unconfirmed
+	// ends visibly early.
 	leaseFlag = "--visibility 15s"
 )
 
@@ -145,7 +151,7 @@ var probes = []variant{
 		name: "use the old handle", needs: hasHandle,
 		steps: "extend a --delivery 1; " + consumeAll + "; ack a --delivery 1",
 	},
-	// What a node has recovered once, it has to store again.
+	// A node must save again what it has recovered, so these strike a second time.
 	{name: "restart again", steps: "restart owner; " + consumeAll},
 	{name: "crash again", steps: "crash owner; restart; " + consumeAll},
 	// The final drain of every scenario then waits for the leases and delays to end.

@@ -38,10 +38,11 @@ type cover struct {
 	appliesTo func(situation) bool
 }
 
-// firstCovers are met by the beginning of the table, so that a search for a bug can stop early.
+// firstCovers are satisfied by the beginning of the table, so that a search for a bug can stop
+// early.
 //
-// They also are all that three copies get. Because of their heartbeats, such a run costs as much as
-// eight with one copy in a cluster, or twenty on a single node.
+// They are also all the coverage that three copies get. Because of its Raft heartbeats, such a run
+// costs as much as eight with one copy in a cluster, or twenty on a single node.
 var firstCovers = []cover{
 	{byLayout | byKind | byState | byStrike, situation.isDirect},
 	{byLayout | byKind | bySetting | byStrike, situation.isDirect},
@@ -75,7 +76,8 @@ func (s situation) hasThreeCopies() bool { return !s.hasOneCopy() }
 func (s situation) isBasic() bool { return s.strike.basic }
 
 // isDirect reports whether a consume follows a basic strike at once. Another probe could hide what
-// the strike did: a second crash, for example, may rightly end a lease that a restart has lost.
+// the strike did. For example, if a restart has wrongly lost a lease, a second crash would excuse
+// that loss.
 func (s situation) isDirect() bool { return s.isBasic() && s.probe.steps == consumeAll }
 
 func (s situation) isDirectOnOneCopy() bool { return s.isDirect() && s.hasOneCopy() }
@@ -160,8 +162,8 @@ func extendToCover(table, candidates []situation, covers []cover) (added []situa
 	for _, s := range table {
 		add(s)
 	}
-	// A gain can only fall, so a candidate need not be looked at again until its last gain is the
-	// best that is left.
+	// A candidate's gain can only fall as the table grows. So a candidate need not be looked at
+	// again until its last known gain is the best that is left.
 	byGain := make([][]*situation, len(covers)+1)
 	for i := range candidates {
 		byGain[len(covers)] = append(byGain[len(covers)], &candidates[i])

@@ -13,6 +13,9 @@ import (
 	"narad/sim/disk"
 )
 
+// This file has the hooks through which package report observes a run: its calls, events and
+// crashes, and its state at the end. They check nothing, and must not change the run.
+
 // Watch observes a run, for reports. Any function may be nil, and none may affect the run. Times
 // are true time, not a machine's clock. A Watch holds per-run state and must not be reused.
 type Watch struct {
@@ -30,8 +33,8 @@ type Watch struct {
 	Done    func(Result)
 
 	Response func(env.Instant, sim.Task, Response) // a task responds to a client
-	// Renumber is called when a script begins to number its messages from 0, and restore when the
-	// script returns or is unwound.
+	// Renumber is called when a script begins to number its messages from 0 again. The function
+	// that it returns is called when the script returns or is unwound.
 	Renumber func(env.Instant) (restore func())
 
 	open     []*seenCall     // calls in progress
