@@ -3,81 +3,119 @@ package workload
 import (
 	"cmp"
 	"errors"
-	"slices"
 	"time"
 
 	"narad/engine"
 	"narad/sim/check"
 )
 
-// In some seeds of every workload with faults, an operator sets, changes and removes the limits of
-// topics under load. check.Limits judges the leases. The steady workload is left out, because it
-// demands that every message is delivered at once.
+// In some seeds, an operator sets, changes and removes the limits of topics during the traffic:
+// the concurrency and the rate of a topic or of each key, and the topic's size. The limits are low
+// enough for the traffic to reach them. check.Limits checks that no lease exceeds one (LIM-01,
+// LIM-02), and package history judges the size limit (LIM-09). The operator removes all limits
+// before the drain, which would otherwise be too slow.
 
+// The features of those seeds.
 const (
 	throttling   feature = "limits"
-	limitingSize feature = "size limit" // package history judges it
+	limitingSize feature = "size limit"
 )
 
-// unreachedSize is a size limit that has its topic measured, and must refuse nothing.
-const unreachedSize = 1 << 40
+const (
+	// unreachedSize is a size limit that no run reaches. It makes the nodes measure the topic, and
+	// they must then refuse nothing.
+	unreachedSize = 1 << 40
 
-// drawThrottling takes no choice, so the other seeds stay as they were.
+	// fairLimitDivisor scales the engine's size limits down for a topic that may become fair. A
+	// fair partition moves a key's waiting messages from memory to disk only once there are
+	// hundreds of them, which a run would otherwise seldom have.
+	fairLimitDivisor = 1 << 12
+
+	// maxRate is the highest rate per second that the product accepts.
+	maxRate = 10_000
+
+	// heavyWeight gives a key a visibly larger share than the other keys, whose weight is 1.
+	heavyWeight = 3
+
+	// A topic that is created with limits may keep them for much of the traffic. So they are loose
+	// enough to let the traffic flow, and are reached by a batch or a backlog.
+	initialRatePerPartition = 10 // per second
+	initialKeyRate          = 5  // per second
+	initialKeyConcurrency   = 2
+)
+
+// drawThrottling decides whether a plan gets limits. It derives that from the seed instead of
+// drawing a choice, so the seeds without limits are not affected.
 func drawThrottling(seed uint64, p *plan) {
-	// A restore may bring back limits that were removed, and a wide run needs all its leases. No
-	// patch is accepted while the retention is one that a user cannot set.
-	fits := p.service() != steadyLoad && !p.has(RestoreClusterProfile) && p.Wide == 0 &&
-		!p.expiresEarly()
+	first := &p.Topics[0]
 	oneIn := 8
-	if p.Topics[0].IsTracked() { // it can have twice as many settings
+	if first.IsTracked() {
+		// A tracked topic can also have limits for its keys, so it has twice as much to cover.
 		oneIn = 4
 	}
-	p.Throttles = p.note(throttling, fits && derive(seed, "limits", oneIn) == 0)
-	if p.Throttles && p.Topics[0].IsTracked() && p.service() == "" { // so that lines are spilled
-		p.LimitDivisor = cmp.Or(p.LimitDivisor, 1<<12)
+	p.Throttles = p.note(throttling, canHaveLimits(p) && derive(seed, "limits", oneIn) == 0)
+	if !p.Throttles {
+		return
 	}
-	if spec := &p.Topics[0]; p.Throttles && (spec.DurableLeases || derive(seed, "at creation", 2) == 0) {
-		limitAtCreation(spec)
+	if first.IsTracked() && p.service() == "" {
+		p.LimitDivisor = cmp.Or(p.LimitDivisor, fairLimitDivisor)
 	}
-	p.LimitsSize = p.note(limitingSize, p.Throttles && derive(seed, "size limit", 2) == 0)
+	if first.DurableLeases || derive(seed, "at creation", 2) == 0 {
+		limitAtCreation(first)
+	}
+	p.LimitsSize = p.note(limitingSize, derive(seed, "size limit", 2) == 0)
 	if p.LimitsSize {
-		p.Topics[0].MaxSizeBytes = unreachedSize
+		first.MaxSizeBytes = unreachedSize
 	}
 }
 
-// limitAtCreation gives a new topic the limits that would not change its kind.
+// canHaveLimits reports whether limits are compatible with the rest of a plan.
+func canHaveLimits(p *plan) bool {
+	switch {
+	case p.service() == steadyLoad:
+		return false // it demands that every message is delivered at once
+	case p.hasRestores():
+		return false // a restore may bring back limits that were removed
+	case p.Wide > 0:
+		return false // it needs thousands of leases
+	case p.expiresEarly():
+		return false // the engine refuses to edit a topic with so short a retention
+	}
+	return true
+}
+
+// limitAtCreation gives a topic limits from its creation on. Any limit makes a new topic tracked,
+// and a concurrency gives it durable leases (LIM-08). The workload's checkers expect the kind of
+// topic that the plan has, so the topic gets only the limits that leave its kind as it is.
 func limitAtCreation(spec *engine.TopicSpec) {
 	if !spec.IsTracked() {
 		return
 	}
-	spec.Rate, spec.Burst = engine.Rate{N: 10 * spec.Partitions, Per: time.Second}, time.Second
+	spec.Rate = ratePerSecond(initialRatePerPartition * spec.Partitions)
+	spec.Burst = time.Second
 	if spec.DurableLeases {
+		// The partitions cannot simply split this number evenly.
 		spec.Concurrency = spec.Partitions + 1
 	}
 	if spec.Ordered {
-		return
+		return // an ordered topic cannot have settings for its keys
 	}
-	spec.Fair, spec.KeyRate, spec.Weights = true, engine.Rate{N: 5, Per: time.Second}, heavyKeys()
+	spec.Fair = true
+	spec.KeyRate = ratePerSecond(initialKeyRate)
+	spec.Weights = heavyKeys()
 	if spec.DurableLeases {
-		spec.KeyConcurrency = 2
+		spec.KeyConcurrency = initialKeyConcurrency
 	}
 }
 
-// heavyKeys returns weights for the first key of each kind of producer.
-func heavyKeys() map[string]int { return map[string]int{"key0": 3, "0": 3} }
+func ratePerSecond(n int) engine.Rate { return engine.Rate{N: n, Per: time.Second} }
 
-func (p *plan) has(option Profile) bool { return slices.Contains(p.Mix, string(option)) }
+// heavyKeys returns weights that favour one key: "key0" for the producers of client_producer.go,
+// and "0" for those of replicas.go.
+func heavyKeys() map[string]int { return map[string]int{"key0": heavyWeight, "0": heavyWeight} }
 
-// limitChecker returns the checker that all nodes share, or nil if no topic gets limits.
-func (r *run) limitChecker() *check.Limits {
-	if r.throttles == nil && r.plan.Throttles {
-		r.throttles = &check.Limits{Now: r.w.Now, IsDeposed: r.isDeposed}
-		r.counted = append(r.counted, r.throttles.Checks)
-	}
-	return r.throttles
-}
-
-// noLimits is the patch that removes all limits. A fair topic stays so.
+// noLimits returns the patch that removes all limits. A fair topic stays fair, which slows no
+// drain.
 func noLimits() engine.TopicPatch {
 	return engine.TopicPatch{
 		Concurrency: new(0), Rate: &engine.Rate{}, Burst: new(time.Duration(0)),
@@ -85,97 +123,163 @@ func noLimits() engine.TopicPatch {
 	}
 }
 
-// drawLimits returns a patch with limits that the traffic is likely to reach.
-func (r *run) drawLimits(spec engine.TopicSpec) engine.TopicPatch {
-	patch := noLimits()
-	// The checkers of most workloads model only one kind of topic. A scenario can change the kind.
-	patch.ImpliesNothing = true
-	if r.plan.LimitsSize {
-		patch.MaxSizeBytes = new(pick[int64](r.w, 300, 300, 3000, 30_000, unreachedSize))
+// throttler is the operator who changes the topics' limits. Every run has one, which does nothing
+// unless the plan has Throttles.
+//
+// Its methods take the node whose topics they change. In a cluster all nodes share their topics, so
+// each request goes to a random node instead.
+type throttler struct {
+	run *run
+	// checker is shared by all nodes, because a limit applies to the whole topic. It is nil in a
+	// run without limits.
+	checker *check.Limits
+}
+
+// newThrottler returns the throttler of a run whose plan is final.
+func newThrottler(r *run) *throttler {
+	t := &throttler{run: r}
+	if r.plan.Throttles {
+		t.checker = &check.Limits{Now: r.w.Now, IsDeposed: r.isDeposed}
+		r.counted = append(r.counted, t.checker.Checks)
 	}
-	patch.Burst = new(pick(r.w, 0, 0, time.Second, time.Minute))
-	if spec.IsTracked() && !spec.Ordered && r.w.Chance(3, 4) {
-		if r.drawFairness(&patch); r.w.Chance(2, 3) {
-			return patch
+	return t
+}
+
+// start begins to change the limits, until the traffic ends.
+func (t *throttler) start(n *node) {
+	r := t.run
+	if !r.plan.Throttles {
+		return
+	}
+	name := "throttler"
+	if r.cluster == nil {
+		name = n.name + " throttler"
+	}
+	r.clients.Go(name, func() { t.changeLoop(n) })
+}
+
+// changeLoop makes its first change early, so that most of the traffic runs under limits. Later
+// changes are far apart, because a rate can be checked only while it stays the same.
+func (t *throttler) changeLoop(n *node) {
+	r := t.run
+	for pause := r.plan.Traffic / 20; r.rest(pause); pause = r.plan.Traffic / 2 {
+		// Prefer the first topic, on which most workloads concentrate.
+		spec := pick(r.w, r.plan.Topics[0], pick(r.w, r.plan.Topics...))
+		patch := noLimits()
+		if r.w.Chance(5, 6) {
+			patch = t.drawLimits(spec)
+		}
+		t.setLimits(n, spec.Name, patch)
+	}
+}
+
+// drawLimits returns a patch that replaces a topic's limits with random ones.
+func (t *throttler) drawLimits(spec engine.TopicSpec) engine.TopicPatch {
+	w := t.run.w
+	patch := noLimits()
+	// A limit normally changes the kind of its topic (LIM-08), but the checkers of most workloads
+	// model only one kind. So set the limits as older releases did. Scenario files cover the change
+	// of kind.
+	patch.ImpliesNothing = true
+	if t.run.plan.LimitsSize {
+		// Payloads have from tens to thousands of bytes, so a small backlog reaches these sizes.
+		patch.MaxSizeBytes = new(pick[int64](w, 300, 300, 3000, 30_000, unreachedSize))
+	}
+	// These are the default, a moderate burst and the largest.
+	patch.Burst = new(pick(w, 0, 0, time.Second, time.Minute))
+
+	canBeFair := spec.IsTracked() && !spec.Ordered
+	if canBeFair && w.Chance(3, 4) {
+		t.drawKeyLimits(&patch)
+		if w.Chance(2, 3) {
+			return patch // limits on the whole topic would often hide those of the keys
 		}
 	}
-	which := r.w.Choose(3)
-	if which != 0 {
-		patch.Concurrency = new(1 + r.w.Choose(spec.Partitions+3))
-	}
-	if which != 1 {
-		patch.Rate = &engine.Rate{N: min(spec.Partitions*pick(r.w, 1, 3, 10, 300), 10_000), Per: time.Second}
-	}
+	t.drawTopicLimits(&patch, spec.Partitions)
 	return patch
 }
 
-// drawFairness adds the settings for keys to a patch.
-func (r *run) drawFairness(patch *engine.TopicPatch) {
-	patch.Fair, patch.Weights = new(r.w.Chance(5, 6)), new(map[string]int)
-	if !*patch.Fair {
+// drawTopicLimits adds to a patch a concurrency, a rate or both, for the whole topic.
+func (t *throttler) drawTopicLimits(patch *engine.TopicPatch, partitions int) {
+	const onlyRate, onlyConcurrency, both = 0, 1, 2
+	w := t.run.w
+	which := w.Choose(3)
+	if which == onlyConcurrency || which == both {
+		// The partitions share the limit, so try fewer leases than partitions, as many, and more.
+		patch.Concurrency = new(1 + w.Choose(partitions+3))
+	}
+	if which == onlyRate || which == both {
+		// The lowest rate holds back most traffic, and the highest only large batches.
+		perPartition := pick(w, 1, 3, 10, 300)
+		patch.Rate = new(ratePerSecond(min(partitions*perPartition, maxRate)))
+	}
+}
+
+// drawKeyLimits adds the settings for keys to a patch. It sometimes turns fairness off instead.
+func (t *throttler) drawKeyLimits(patch *engine.TopicPatch) {
+	w := t.run.w
+	fair := w.Chance(5, 6)
+	patch.Fair = &fair
+	patch.Weights = new(map[string]int) // removes any earlier weights
+	if !fair {
 		return
 	}
-	patch.KeyConcurrency = new(r.w.Choose(3))
-	if r.w.Chance(1, 2) {
-		patch.KeyRate = &engine.Rate{N: pick(r.w, 1, 5), Per: time.Second}
+	// Producers use only a few keys, so even these small limits leave the topic some throughput.
+	patch.KeyConcurrency = new(w.Choose(3)) // 0 is no limit
+	if w.Chance(1, 2) {
+		patch.KeyRate = new(ratePerSecond(pick(w, 1, 5)))
 	}
-	if r.w.Chance(1, 2) {
+	if w.Chance(1, 2) {
 		*patch.Weights = heavyKeys()
 	}
 }
 
-func (f *clusterRun) startThrottling() {
-	if f.plan.Throttles {
-		f.clients.Go("throttler", f.nodes[0].throttleLoop)
-	}
+// removeLimits removes the limits of all topics before the drain. No fault may be active.
+func (t *throttler) removeLimits(n *node) {
+	t.removeLimitsExcept(n, func(string) bool { return false })
 }
 
-// throttleLoop changes the limits of the topics until the traffic ends.
-func (n *node) throttleLoop() {
-	r := n.run
-	for pause := r.plan.Traffic / 20; r.rest(pause); pause = r.plan.Traffic / 2 {
-		spec := pick(r.w, r.plan.Topics[0], pick(r.w, r.plan.Topics...))
-		patch := noLimits()
-		if r.w.Chance(5, 6) {
-			patch = r.drawLimits(spec)
-		}
-		n.setLimits(spec.Name, patch)
+// removeLimitsExcept is like removeLimits, but does not fail the run for a topic that mayRefuse
+// reports as too damaged to be edited.
+func (t *throttler) removeLimitsExcept(n *node, mayRefuse func(topic string) bool) {
+	r := t.run
+	if !r.plan.Throttles {
+		return
 	}
-}
-
-// removeLimits ends the limits before the drain. No fault may be active.
-func (n *node) removeLimits() { n.removeLimitsExcept(func(string) bool { return false }) }
-
-// removeLimitsExcept is like removeLimits, but accepts that some topics cannot be changed.
-func (n *node) removeLimitsExcept(mayRefuse func(topic string) bool) {
-	r := n.run
 	for _, spec := range r.plan.Topics {
-		end, done := r.e.Now().Add(drainLimit), !r.plan.Throttles
-		for !done && r.e.Now() <= end {
-			if done = n.setLimits(spec.Name, noLimits()); !done {
-				r.e.Sleep(200 * time.Millisecond)
-			}
-		}
-		if !done && !mayRefuse(spec.Name) {
+		if !t.retryRemoval(n, spec.Name) && !mayRefuse(spec.Name) {
 			r.fail("AVL-01", "could not remove the limits of %s", spec.Name)
 		}
 	}
 }
 
-// setLimits patches a topic, in a cluster at any node, and reports whether that is done.
-func (n *node) setLimits(name string, patch engine.TopicPatch) bool {
-	if f := n.run.cluster; f != nil {
+// retryRemoval tries to remove a topic's limits for up to drainLimit, and reports whether it has.
+func (t *throttler) retryRemoval(n *node, topic string) bool {
+	e := t.run.e
+	for end := e.Now().Add(drainLimit); e.Now() <= end; e.Sleep(200 * time.Millisecond) {
+		if t.setLimits(n, topic, noLimits()) {
+			return true
+		}
+	}
+	return false
+}
+
+// setLimits makes one attempt to patch a topic. It reports whether the caller can stop retrying:
+// the patch has succeeded, or the topic is gone.
+func (t *throttler) setLimits(n *node, topic string, patch engine.TopicPatch) bool {
+	if f := t.run.cluster; f != nil {
 		n = f.anyNode()
 	}
 	var err error
-	asked := n.run.e.Now()
+	asked := t.run.e.Now()
 	got := n.call("limit topic", changeTimeout, func(eng *engine.Internals) {
-		_, err = n.alterTopic(eng, name, patch)
+		_, err = n.alterTopic(eng, topic, patch)
 	})
 	switch {
 	case got != responded:
 		return false
 	case n.blackBox:
+		// No checker follows this node closely enough to demand a cause for an error.
 		return err == nil || errors.Is(err, engine.ErrTopicNotFound)
 	}
 	return n.switched(err, asked)

@@ -164,7 +164,7 @@ func (f *clusterRun) script() {
 
 	f.heal()
 	f.nodes[0].resumeAll()
-	f.nodes[0].removeLimits()
+	f.throttler.removeLimits(f.nodes[0])
 	f.nodes[0].switchAllOn()
 	f.age()
 	f.drainAll()
@@ -199,7 +199,7 @@ func (f *clusterRun) startTraffic() {
 	if f.plan.Pauses {
 		f.clients.Go("pauser", f.nodes[0].pauseLoop)
 	}
-	f.startThrottling()
+	f.throttler.start(f.nodes[0])
 	if f.plan.Switches {
 		f.clients.Go("switcher", f.nodes[0].switchLoop)
 	}

@@ -246,7 +246,7 @@ func (d *durableRun) count() error {
 func (d *durableRun) startFaults() {
 	d.awaitGroups()
 	d.clients.Go("nemesis", d.nemesis)
-	d.startThrottling()
+	d.throttler.start(d.nodes[0])
 	d.clients.Go("nemesis", func() { // every seed has a process crash
 		d.rest(d.plan.Traffic)
 		d.anyNode().crashIfSpared()

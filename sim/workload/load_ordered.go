@@ -302,7 +302,8 @@ func (o *orderedRun) produce(batch []engine.Message) {
 		case !mayBeStored && (purged || !o.stopping && o.w.Chance(1, 2)):
 			return
 		case o.stopping && errors.Is(err, engine.ErrTopicFull) && o.e.Now() <= end:
-			o.nodes[0].setLimits(o.name(), noLimits()) // remove the size limit
+			// The throttler stopped with the traffic, and has left a size limit behind.
+			o.throttler.setLimits(o.nodes[0], o.name(), noLimits())
 		case o.e.Now() > end:
 			o.fail("AVL-01", "could not produce to an ordered topic: %v", err)
 		}

@@ -87,7 +87,7 @@ func (s *serviceRun) heal() {
 	s.clients.Wait()
 	s.endFaults()
 	s.awaitGroups()
-	s.nodes[0].removeLimits()
+	s.throttler.removeLimits(s.nodes[0])
 }
 
 // restart stops a node gracefully, and waits until it is back.

@@ -122,7 +122,7 @@ func (n *node) newChecker() {
 		Starve:       starve(r.plan.Policy),
 		Files:        files(r.plan),
 		Messages:     r.messages,
-		Limits:       r.limitChecker(),
+		Limits:       r.throttler.checker,
 		IsInjected:   func(err error) bool { return n.faulted && ioError(err) },
 		SharedFlush:  r.plan.Platform == sim.MacOS,
 		LookupErrors: r.plan.LookupErrors,

@@ -444,7 +444,7 @@ func (p *player) finish() {
 	if p.cluster != nil {
 		p.cluster.awaitReady()
 	}
-	p.nodes[0].removeLimitsExcept(p.hasDamagedOnlyCopy)
+	p.throttler.removeLimitsExcept(p.nodes[0], p.hasDamagedOnlyCopy)
 
 	limit := p.drainLimit(len(p.sent)) + p.out.Horizon()
 	for _, st := range p.out.Steps {

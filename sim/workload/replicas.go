@@ -160,7 +160,7 @@ func (r *replicasRun) script() {
 	r.clients.Go("nemesis", r.nemesis)
 	r.clients.Go("nemesis", r.aim)
 	r.clients.Go("operator", r.operate)
-	r.startThrottling()
+	r.throttler.start(r.nodes[0])
 	r.sleep(r.plan.Traffic)
 	r.stopping = true
 	r.clients.Wait()
@@ -233,7 +233,7 @@ func (r *replicasRun) heal() {
 		r.recoverGroups()
 	}
 	r.awaitComplete()
-	r.nodes[0].removeLimits()
+	r.throttler.removeLimits(r.nodes[0])
 }
 
 // try sends a request to a node. err is meaningful only if it responded.

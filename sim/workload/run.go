@@ -151,7 +151,7 @@ type run struct {
 	messages  *check.Messages
 	recorders []*recorder // one for a cluster, and otherwise one for each node
 	promises  history.Tally
-	throttles *check.Limits // see limitChecker
+	throttler *throttler
 	nodes     []*node
 	cluster   *clusterRun   // nil in the workloads that only have single nodes
 	service   *serviceRun   // nil without durable leases, order or a steady load
@@ -305,6 +305,7 @@ func newRun(o Options) *run {
 	r.stretch(o)
 	r.dropTopics()
 	r.plan = o.Limits.cut(r.plan)
+	r.throttler = newThrottler(r)
 	if r.plan.Tracked.Entries > 0 {
 		r.messages.Track(r.plan.Tracked.Entries)
 	}
@@ -406,9 +407,7 @@ func (r *run) startTasks() {
 		if r.plan.Pauses {
 			r.clients.Go(n.name+" pauser", n.pauseLoop)
 		}
-		if r.plan.Throttles {
-			r.clients.Go(n.name+" throttler", n.throttleLoop)
-		}
+		r.throttler.start(n)
 		if r.plan.Inspects {
 			r.clients.Go(n.name+" inspector", n.inspectLoop)
 		}
@@ -467,7 +466,7 @@ func (r *run) script() {
 	}
 	for _, n := range r.nodes {
 		n.resumeAll()
-		n.removeLimits()
+		r.throttler.removeLimits(n)
 		n.switchAllOn()
 	}
 	if !r.drain() || !r.awaitReclaimed() {
