@@ -42,6 +42,7 @@ var points = []string{
 	"committer: snapshot taken, not written",
 	"committer: window synced, not flipped",
 	"committer: window written, not synced",
+	"consume: wait for several topics over, still watching",
 	"dispatch: batch packed, not sent",
 	"dispatch: commit returned, not recorded",
 	"dispatch: spill log found empty, queue not paused",
