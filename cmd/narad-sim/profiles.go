@@ -48,7 +48,7 @@ var profiles = []struct {
 	{workload.RotProfile, "bit flips in stored messages"},
 	{workload.GarbageProfile, "power losses that leave garbage in new sectors"},
 	{workload.LyingProfile, "a disk that loses or misplaces writes that it has confirmed"},
-	{workload.LongProfile, "ten minutes without faults, to measure the simulator's speed"},
+	{workload.LongProfile, "ten minutes with a fixed plan, to measure the simulator's speed"},
 }
 
 func profileHelp() string {
