@@ -12,23 +12,42 @@ const (
 	maxStandby = 5 * time.Second
 )
 
-// standby is a time in which Work leases nothing, because its handlers are not ready.
+// standby is a time in which Work leases nothing, because its handlers are not ready. If it has
+// several topics, a handler's ErrNotReady concerns only its own, and a failed probe all of them.
 type standby struct {
 	length time.Duration // zero once a handler has been ready since
 	until  time.Time
 }
 
-// standBy begins a standby and reports its cause, unless another handler has just done so.
-func (w *work) standBy(cause error) {
+// endIfBefore resets the backoff, given the start of a handler that has been ready. One that began
+// during the standby says nothing, since its ErrNotReady would not have begun another.
+func (s *standby) endIfBefore(began time.Time) {
+	if began.After(s.until) {
+		s.length = 0
+	}
+}
+
+// isRecent reports whether the handlers count as not ready; see WorkState.NotReady.
+func (s *standby) isRecent(now time.Time) bool {
+	return s.length > 0 && now.Before(s.until.Add(maxStandby))
+}
+
+// standBy begins a standby and reports its cause, unless another handler has just done so. t is the
+// topic of that handler's job, or nil after a probe.
+func (w *work) standBy(t *workTopic, cause error) {
+	s, report := &w.standby, w.opts.Report
+	if t != nil && w.hasSeveralTopics() {
+		s, report = &t.standby, func(err error) { w.reportTopic(t, err) }
+	}
 	w.mu.Lock()
-	if time.Now().Before(w.standby.until) {
+	if time.Now().Before(s.until) {
 		w.mu.Unlock()
 		return
 	}
-	length := min(max(2*w.standby.length, minStandby), maxStandby)
-	w.standby = standby{length: length, until: time.Now().Add(length)}
+	length := min(max(2*s.length, minStandby), maxStandby)
+	*s = standby{length: length, until: time.Now().Add(length)}
 	w.mu.Unlock()
-	w.opts.Report(fmt.Errorf("%w; trying again in %v", cause, length))
+	report(fmt.Errorf("%w; trying again in %v", cause, length))
 }
 
 // passesProbe runs WorkOptions.Probe if that is due, and reports whether Work may lease.
@@ -40,7 +59,7 @@ func (w *work) passesProbe() bool {
 		}
 		if err := w.opts.Probe(w.leasing.ctx); err != nil {
 			if !w.leasing.ended() {
-				w.standBy(fmt.Errorf("%w: %w", ErrNotReady, err))
+				w.standBy(nil, fmt.Errorf("%w: %w", ErrNotReady, err))
 			}
 			return false
 		}
@@ -92,6 +111,12 @@ func (w *work) hasIdledOut(f *fetch) bool {
 // isHeldBack reports whether a topic has a limit and due messages, so that an empty fetch does
 // not show it to be idle.
 func (w *work) isHeldBack(topic *workTopic) bool {
+	w.mu.Lock()
+	isRejected := topic.isRejected
+	w.mu.Unlock()
+	if isRejected { // its messages are not for this worker
+		return false
+	}
 	t, _ := w.client.Topic(w.leasing.ctx, topic.name) // after an error it has no limit
 	hasLimit := t.Concurrency > 0 || t.Rate != "" || t.KeyConcurrency > 0 || t.KeyRate != ""
 	hasDue := func(p PartitionStats) bool { return p.Backlog != nil && p.Waiting > 0 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -15,7 +16,8 @@ type WorkState struct {
 	// the client's retries are used up, and none is sent while all handlers are busy.
 	Connected bool
 	// NotReady is set from a handler's [ErrNotReady] or a failed probe until a handler has another
-	// result, or until 5 s after the backoff if none has any.
+	// result, or until 5 s after the backoff if none has any. With several topics, that
+	// must be so for all of them.
 	NotReady bool
 	// Slowed is set during a slowdown of any topic; see [ErrSlowdown].
 	Slowed bool
@@ -30,9 +32,10 @@ func (m *WorkMonitor) State() WorkState {
 	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	isReady := func(t *workTopic) bool { return !t.standby.isRecent(now) }
 	return WorkState{
 		Connected: w.connected.Load(),
-		NotReady:  w.standby.length > 0 && now.Before(w.standby.until.Add(maxStandby)),
+		NotReady:  w.standby.isRecent(now) || !slices.ContainsFunc(w.topics, isReady),
 		Slowed:    w.countSlowedLocked(now) > 0,
 	}
 }

@@ -27,14 +27,15 @@ var ErrPaused = errors.New("the topic is paused")
 // handler finds its job's topic in [Message.Topic].
 //
 // The topics that have messages take turns by weight, so none starves, and one that has none leaves
-// its share to the others. Each keeps its own order, limits and lease length, and slows down by
-// itself (see [ErrSlowdown]). o.Visibility applies to those that are tracked. Work leases ahead
-// only if every topic allows that; see o.Prefetch. o.Partition must be nil.
+// its share to the others. Each keeps its own order, limits and lease length, and [ErrSlowdown] and
+// [ErrNotReady] hold back only the topic of their jobs. A [Message.Isolated] delivery runs alone,
+// as always. o.Visibility applies to the topics that are tracked. Work leases ahead only if every
+// topic allows that; see o.Prefetch. o.Partition must be nil.
 //
-// A topic that is missing, paused, forbidden or unavailable is passed to o.Report, at most once a
-// minute, and is served as soon as it can be. WorkTopics returns an error only if all of its topics
-// are missing or forbidden, or if the server is too old to serve several. With a single topic it is
-// the same as Work.
+// A topic that is missing, paused or forbidden, or that no node can serve, is passed to o.Report at
+// most once a minute, and is served as soon as it can be. WorkTopics returns an error only if all
+// of its topics are missing or forbidden, or if the server is too old to serve several. With a
+// single topic it is the same as Work.
 func (c *Client) WorkTopics(
 	ctx context.Context, topics []WeightedTopic, o WorkOptions, handle func(context.Context, *Message) error,
 ) error {
@@ -66,18 +67,25 @@ type workTopic struct {
 	weight int
 
 	slowdown slowdown
+	standby  standby // only if there are several topics
+	isQuick  bool    // its latest handler has returned within paceWindow
 	// served is the number of messages that the topic has delivered, divided by its weight. The
 	// topic with the lowest number is next; see noteServed.
 	served float64
 
 	// What the server has last said about the topic, if there are several.
 	tracked    bool
+	isRejected bool // it is missing or forbidden
 	problem    string
 	reportedAt time.Time
 
 	// acksAloneUntil is set once the server has refused to take an ack along with other topics.
 	acksAloneUntil time.Time
 }
+
+// charge counts jobs against the topic's share. A job that goes back without having started is
+// refunded with a count of -1.
+func (t *workTopic) charge(jobs int) { t.served += float64(jobs) / float64(t.weight) }
 
 func (w *work) hasSeveralTopics() bool { return len(w.topics) > 1 }
 
@@ -94,7 +102,7 @@ func (w *work) reportTopic(t *workTopic, err error) {
 const quickTurn = 16
 
 // chooseSources lists the topics that f asks for, in the order in which they are due. A topic that
-// is in the pause of a slowdown is left out, and f then waits no longer than that pause.
+// must wait, because of a slowdown or a standby, is left out. f then waits no longer than that.
 func (w *work) chooseSources(f *fetch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -108,10 +116,14 @@ func (w *work) chooseSources(f *fetch) {
 	f.sources = make([]source, 0, len(w.order))
 	for _, t := range w.order {
 		s := source{topic: t.name, weight: min(factor*min(t.weight, maxFetch), maxFetch)}
-		if t.slowdown.isActive(f.began) {
+		switch {
+		case t.slowdown.isActive(f.began):
 			s.max = 1
+		case !t.isQuick && f.size > w.opts.Workers: // the prefetch is for the jobs of other topics
+			s.max = w.opts.Workers
 		}
-		if left := t.slowdown.pauseLeft(f.began); left > 0 && w.hasSeveralTopics() {
+		left := max(t.slowdown.pauseLeft(f.began), t.standby.until.Sub(f.began))
+		if left > 0 && w.hasSeveralTopics() {
 			f.wait = min(f.wait, left)
 			continue
 		}
@@ -119,6 +131,9 @@ func (w *work) chooseSources(f *fetch) {
 	}
 	f.describes = w.hasSeveralTopics() && time.Since(w.permit.at) >= describeEvery
 }
+
+// maxLag is how many rounds of turns a topic can fall behind, and make up for later.
+const maxLag = 2
 
 // noteServed charges the topics for the batches of one fetch, as in start-time fair queuing. A
 // topic without messages is kept level with the one that was first in line. It would otherwise save
@@ -129,12 +144,14 @@ func (w *work) noteServed(batches []*batch) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	level := batches[0].topic.served
+	first, last := batches[0].topic.served, batches[0].topic.served
 	for _, b := range batches {
-		level = min(level, b.topic.served)
+		first, last = min(first, b.topic.served), max(last, b.topic.served)
 	}
+	// A topic with a trickle of messages is first in every fetch, and yet uses less than its share.
+	level := max(first, last-maxLag)
 	for _, b := range batches {
-		b.topic.served += float64(len(b.jobs)) / float64(b.topic.weight)
+		b.topic.charge(len(b.jobs))
 	}
 	for _, t := range w.topics {
 		t.served = max(t.served, level)
@@ -150,15 +167,31 @@ func (w *work) consumeTopics(f *fetch) error {
 	got := w.consumeWithAcks(f)
 	if got == nil {
 		got = new(topicsResponse)
-		op := w.topicsRequest(f).call(got)
-		op.retryCtx, op.avoidNode = w.leasing.ctx, &f.avoidNode
-		if _, err := w.client.do(w.awaiting.ctx, op); err != nil {
+		if err := w.askNewerNode(f, got); err != nil {
 			return err
 		}
 	}
 	w.addBatches(f, got)
 	w.noteTopics(f, got.Topics)
 	return w.checkAnyTopicLeft(f, got.Topics)
+}
+
+// askNewerNode sends the request of f. During an upgrade some nodes lack its route, and it then
+// asks the next at once. One address may have several nodes behind it.
+func (w *work) askNewerNode(f *fetch, got *topicsResponse) error {
+	const triesPerAddress = 5
+	op := w.topicsRequest(f).call(got)
+	op.retryCtx, op.avoidNode = w.leasing.ctx, &f.avoidNode
+	for tries := 1; ; tries++ {
+		_, err := w.client.do(w.awaiting.ctx, op)
+		switch {
+		case !asError(err).noRoute():
+			return err
+		case tries >= triesPerAddress*len(w.client.nodes) || w.leasing.ended():
+			return fmt.Errorf("the server is too old to serve several topics to one worker: %w", err)
+		}
+		f.avoidNode.node = f.avoidNode.asked
+	}
 }
 
 func (w *work) topicsRequest(f *fetch) topicsRequest {
@@ -207,6 +240,7 @@ func (w *work) noteTopics(f *fetch, states []topicState) {
 		prefetches = prefetches && w.opts.mayPrefetch(state.MaxDeliveries, state.HasBackoff)
 
 		kind, problem := state.problem()
+		t.isRejected = isRejection(problem)
 		if problem != nil && (kind != t.problem || now.Sub(t.reportedAt) >= reportTopicEvery) {
 			t.problem, t.reportedAt = kind, now
 			problems = append(problems, fmt.Errorf("topic %s: %w", t.name, problem))
@@ -227,7 +261,7 @@ func (w *work) noteTopics(f *fetch, states []topicState) {
 func (w *work) checkAnyTopicLeft(f *fetch, states []topicState) error {
 	var rejections []error
 	for _, state := range states {
-		if _, err := state.problem(); errors.Is(err, ErrNotFound) || errors.Is(err, ErrForbidden) {
+		if _, err := state.problem(); isRejection(err) {
 			rejections = append(rejections, err)
 		}
 	}
@@ -242,7 +276,7 @@ func (w *work) checkAnyTopicLeft(f *fetch, states []topicState) error {
 		if err == nil { // any grant allows a describe
 			return errors.Is(stateProblem(states, t.name), ErrForbidden)
 		}
-		return errors.Is(err, ErrNotFound) || errors.Is(err, ErrForbidden)
+		return isRejection(err) || errors.Is(err, ErrBadRequest) // no topic can have such a name
 	}
 	if len(f.sources) == len(w.topics) && !slices.ContainsFunc(w.topics, func(t *workTopic) bool { return !isRejected(t) }) {
 		return fmt.Errorf("none of the %d topics can be served: %w", len(w.topics), rejections[0])
@@ -250,6 +284,8 @@ func (w *work) checkAnyTopicLeft(f *fetch, states []topicState) error {
 	sleep(w.leasing.ctx, f.wait) // the server has not waited
 	return nil
 }
+
+func isRejection(err error) bool { return errors.Is(err, ErrNotFound) || errors.Is(err, ErrForbidden) }
 
 func stateProblem(states []topicState, topic string) error {
 	i := slices.IndexFunc(states, func(s topicState) bool { return s.Topic == topic })

@@ -245,6 +245,33 @@ func TestWorkTopicsSlowsDownOnlyTheFailingTopic(t *testing.T) { // CON-51
 	require.ErrorContains(t, tt.reports[0], "topic broken")
 }
 
+func TestWorkTopicsStandsByOnlyForTheTopicThatIsNotReady(t *testing.T) { // CON-51
+	tt := newTopicsTest(t)
+	tt.add(client.TopicSpec{Name: "down"}, 1000)
+	tt.add(client.TopicSpec{Name: "fine"}, 1000)
+	tt.work(named("down", "fine"), client.WorkOptions{Workers: 2}, 1000, func(m *client.Message) error {
+		if m.Topic == "down" {
+			return client.ErrNotReady
+		}
+		return nil
+	})
+	require.ErrorContains(t, tt.reports[0], "topic down")
+	require.Less(t, len(tt.reports), 20, "each standby is twice as long")
+}
+
+func TestWorkTopicsFindsTheUpgradedNode(t *testing.T) { // CON-51
+	tt := newTopicsTest(t)
+	tt.add(client.TopicSpec{Name: "a"}, 20)
+	tt.add(client.TopicSpec{Name: "b"}, 20)
+	var polls atomic.Int32
+	tt.intercept.Store(new(func(w http.ResponseWriter, r *http.Request, api http.Handler) bool {
+		return r.URL.Query().Has("wait") && polls.Add(1)%3 > 0 && lackTheRoute(w, r, api)
+	}))
+	tt.work(named("a", "b"), client.WorkOptions{Workers: 1}, 40, succeed)
+	require.Empty(t, tt.reports)
+	tt.requireAllAcked("a", "b")
+}
+
 func TestWorkTopicsGivesUp(t *testing.T) { // CON-51
 	tt := newTopicsTest(t)
 	run := func(topics []client.WeightedTopic, o client.WorkOptions) error {

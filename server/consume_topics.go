@@ -50,7 +50,9 @@ func (s *Server) consumeTopics(x *exchange) error {
 
 	x.framed = slices.ContainsFunc(x.r.Header["Accept"], frames.Named)
 	c.Encoder = x.encoder(&consumeArgs{max: c.request.Max})
-	x.call.AckAtOnce(c.acks)
+	if refused := x.call.AckAtOnce(c.acks); refused {
+		c.request.Wait = 0 // the next message may be waiting for that very ack
+	}
 	err = engine.ErrEmpty
 	if len(c.request.Sources) > 0 {
 		err = x.call.ReceiveTopics(&c.request, c)

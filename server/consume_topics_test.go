@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -72,5 +73,17 @@ func TestMalformedConsumeOfSeveralTopics(t *testing.T) {
 			require.Contains(t, r.body, want)
 		}
 		require.Equal(t, 400, s.by("root", "POST", topicsPath+"?extend=0", `{}`).status, "it would ack")
+	})
+}
+
+// In an ordered topic, the next message would wait for the ack, and the ack for the end of the poll.
+func TestConsumeDoesNotWaitAfterARefusedAck(t *testing.T) { // API-19
+	overEachTransport(t, func(t *testing.T, o settings) {
+		o.MaxConsumeWait = time.Hour
+		s := newSecured(t, o, nil)
+		require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"a","ordered":true}`).status)
+		got := topicsReplyOf(t, s.by("root", "POST", topicsPath+"?wait=1h",
+			`{"topics":[{"topic":"a"}],"acks":[{"topic":"a","receipt_handle":"0:0:1"}]}`))
+		require.Equal(t, "[{412}]", fmt.Sprint(got.Acks))
 	})
 }

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -46,9 +47,7 @@ func (r *multiRequest) locateRemote() (registered bool) {
 		l := k.waitersOf(m.Topic)
 		l.watchedUntil = now.Add(idleTTL)
 		m.route, m.owners = l.route, m.owners[:0]
-		if l.route.ownerless() && m.Err == nil {
-			m.Err = private.ErrOwnerDead
-		}
+		m.Err = cmp.Or(m.Err, k.unavailability(l))
 		for _, t := range l.tokens {
 			if t.unsupported && now >= t.pollAt {
 				t.ready, t.pollAt = true, now.Add(multiPoll)
@@ -67,6 +66,23 @@ func (r *multiRequest) locateRemote() (registered bool) {
 		k.register(f)
 	}
 	return registered
+}
+
+// unavailability returns an error if no node can serve a topic. It does not wait for the owners to
+// be marked dead, unless another replica is about to take over. k.mu must be held.
+func (k *keeper) unavailability(l *topicWaiters) error {
+	if l.route.ownerless() {
+		return private.ErrOwnerDead
+	}
+	now := k.env.Now()
+	answers := func(t *token) bool { return t.failingSince == 0 || now.Sub(t.failingSince) < Refresh }
+	if l.route.local || slices.ContainsFunc(l.tokens, answers) {
+		return nil
+	}
+	if t, _ := k.opts.Store.State().Topic(l.topic); t.Replicated() {
+		return nil
+	}
+	return private.ErrOwnerSilent
 }
 
 // awaitNotifications extends a short wait, so that owners with messages can answer new tokens.

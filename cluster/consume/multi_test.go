@@ -2,6 +2,7 @@ package consume_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/engine/waitqueue"
 )
 
 // addTopics creates topics of one partition, and returns them as sources.
@@ -183,5 +185,52 @@ func TestOwnerThatCannotNotifyIsPolled(t *testing.T) {
 		c := s.askTopics(s.a1, []consume.Source{{Topic: "t", Weight: 1}}, long, 1).parked()
 		s.fill("t", 1)
 		s.served(time.Second, c)
+	})
+}
+
+// CON-50
+func TestHoldThatARequestHasNoRoomForIsPassedOn(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		var local []consume.Source
+		for _, source := range s.addTopics(8) {
+			if s.Owner(source.Topic, 0) == s.a1 {
+				local = append(local, source)
+				s.fill(source.Topic, 1)
+			}
+		}
+		s.Sleep(time.Second)
+		held := s.askTopics(s.a1, local[:2], 0, 2).gets(2)
+		first := s.askTopics(s.a1, slices.Clone(local[:2]), long, 1).parked()
+		second := s.askTopics(s.a1, slices.Clone(local[:2]), long, 1).parked()
+		s.a1.Do(func(n *node.Node) {
+			for _, d := range held {
+				s.NoError(n.Nack(d.Topic, d.Handle))
+			}
+		})
+		s.served(hop, first, second)
+		s.Zero(atOwner(s.a1, waitqueue.HoldLapsed))
+		s.Equal(atOwner(s.a1, waitqueue.TokenSpent), atOwner(s.a1, waitqueue.HoldClaimed)+atOwner(s.a1, waitqueue.HoldPassed))
+	})
+}
+
+// CON-50
+func TestTopicOfASilentOwnerIsReported(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.b1.Machine.Pause(time.Minute)
+		sources := []consume.Source{{Topic: "t", Weight: 1}}
+		s.askTopics(s.a1, sources, 8*time.Second, 1).fails(engine.ErrEmpty)
+		s.ErrorIs(sources[0].Err, private.ErrOwnerSilent)
+	})
+}
+
+func TestWatchersCountAsConsumers(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		c := s.askTopics(s.b1, []consume.Source{{Topic: "t", Weight: 1}}, time.Second, 1).parked()
+		s.b1.Do(func(n *node.Node) {
+			v, err := n.Engine.Describe("t")
+			s.NoError(err)
+			s.Equal(1, v.Parked)
+		})
+		c.fails(engine.ErrEmpty)
 	})
 }

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -78,9 +79,10 @@ func (k *keeper) registered(f *frame, reply wire.Registered, err error) {
 		case t == nil: // the topic or the owner was dropped in the meantime
 		case err != nil || slices.Contains(reply.Unknown, sent.Topic):
 			t.retry = min(max(2*t.retry, minRetry), maxRetry)
+			t.failingSince = cmp.Or(t.failingSince, k.env.Now())
 			k.retryAfter(l, t, t.retry)
 		default:
-			t.retry = 0
+			t.retry, t.failingSince = 0, 0
 			t.unsupported = reply.Unreachable
 			if t.unsupported {
 				k.mark(l)

@@ -75,6 +75,8 @@ type token struct {
 	// For multi-topic consumes; see multi_remote.go.
 	ready  bool        // the owner may have messages
 	pollAt env.Instant // when an unsupported token next counts as ready
+	// failingSince is when the registrations began to fail, or 0 if the latest has succeeded.
+	failingSince env.Instant
 }
 
 // due returns when the token must next be registered.

@@ -78,11 +78,11 @@ type Queue struct {
 // (PUMP-08, PUMP-09).
 func (q *Queue) Present() bool { return q.present.Load() }
 
-// Live returns the number of requests in the queue. Tokens do not count.
+// Live returns the number of requests that are in the queue or watch it. Tokens do not count.
 func (q *Queue) Live() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	n := q.live
+	n := q.live + q.watchers.Len()
 	for _, t := range q.tokens { // order-free: a count
 		if t.state == queued {
 			n--

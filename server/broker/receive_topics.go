@@ -110,7 +110,8 @@ var errAckAlone = Errorf(CodePreconditionFailed,
 
 // AckAtOnce acks leases of any topics, and sets their results. It refuses each ack that would wait
 // for another node or for the disk, since the rest of the request would wait too (API-19).
-func (c *Call) AckAtOnce(leases []TopicLease) {
+// It reports whether it has refused any for that reason.
+func (c *Call) AckAtOnce(leases []TopicLease) (refused bool) {
 	if c.b.clustered {
 		c.client.Detach()
 	}
@@ -124,11 +125,14 @@ func (c *Call) AckAtOnce(leases []TopicLease) {
 		rest = rest[n:]
 	}
 	for _, l := range leases {
-		if isClientFault(l.Err) && !errors.Is(l.Err, errAckAlone) {
+		if errors.Is(l.Err, errAckAlone) {
+			refused = true
+		} else if isClientFault(l.Err) {
 			stale++
 		}
 	}
 	c.paceStale(stale, len(leases))
+	return refused
 }
 
 func (c *Call) ackTopicAtOnce(topic string, leases []TopicLease) {

@@ -143,7 +143,9 @@ func Run(ctx context.Context, c *client.Client, topics []client.WeightedTopic, h
 // mayHideJobs reports whether a topic may seem idle only because a node is down.
 func mayHideJobs(ctx context.Context, c *client.Client, topic string, isOneOfSeveral bool) bool {
 	t, err := c.Topic(ctx, topic)
-	if isOneOfSeveral && (errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrForbidden)) {
+	isRejected := errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrForbidden) ||
+		errors.Is(err, client.ErrBadRequest)
+	if isOneOfSeveral && isRejected {
 		return false // the worker has gone on without it
 	}
 	return ctx.Err() == nil && (err != nil || t.Partial)
