@@ -19,8 +19,8 @@ import (
 
 const (
 	mixedPath = "/v1/produce"
-	// mixingPause is the time from a failure of the route to the next probe.
-	mixingPause = 10 * time.Second
+	// mixingBackoff is the time from a failure of the route to the next probe.
+	mixingBackoff = 10 * time.Second
 	// unmixedFor is how long the client remembers the topics that the server does not mix.
 	unmixedFor = time.Minute
 	// maxTopicBytes is at least the length of any topic's name.
@@ -54,7 +54,7 @@ func (c *Client) shouldMix(m *produceItem) bool {
 	} else {
 		x.streak = 0
 		if !x.enabled && c.lanes.byKey[x.last] != nil && time.Now().After(x.nextProbe) {
-			x.nextProbe = time.Now().Add(mixingPause)
+			x.nextProbe = time.Now().Add(mixingBackoff)
 			go c.probeMixing()
 		}
 	}
@@ -78,7 +78,7 @@ func (c *Client) setMixing(enabled bool) {
 	c.lanes.mu.Lock()
 	defer c.lanes.mu.Unlock()
 	c.lanes.mixing.enabled = enabled
-	c.lanes.mixing.nextProbe = time.Now().Add(mixingPause)
+	c.lanes.mixing.nextProbe = time.Now().Add(mixingBackoff)
 }
 
 // keepUnmixed keeps a topic out of mixed batches for up to unmixedFor.

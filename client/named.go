@@ -46,8 +46,8 @@ func (c *Client) DeleteMessages(ctx context.Context, topic string, names []strin
 	return c.Act(ctx, ActionDelete, Selection{Topic: topic, Names: names}, o)
 }
 
-// RunMessages is like [Client.DeleteMessages], but ends each message's delay or pause, and puts it
-// first in its partition. It needs a tracked topic, and refuses a message in [StateBlocked].
+// RunMessages is like [Client.DeleteMessages], but ends each message's delay or backoff, and puts
+// it first in its partition. It needs a tracked topic, and refuses a message in [StateBlocked].
 func (c *Client) RunMessages(ctx context.Context, topic string, names []string, o ActionOptions) []error {
 	return c.Act(ctx, ActionRun, Selection{Topic: topic, Names: names}, o)
 }
@@ -151,7 +151,7 @@ func (c *Client) sendNamed(ctx context.Context, r *actionRun, b *actionBatch) (n
 		op := new(call)
 		failedAt = cmp.Or(failedAt, time.Now())
 		exhausted := attempt >= c.opts.Attempts && !(failure.mayBeRestart() && c.awaitsRestart(op, failedAt))
-		if exhausted || !sleep(ctx, c.pause(op, attempt, failure)) {
+		if exhausted || !sleep(ctx, c.retryDelay(op, attempt, failure)) {
 			return next, nil
 		}
 		attempt++

@@ -13,11 +13,12 @@ import (
 	"time"
 )
 
-// Each node has a circuit breaker, which opens for breakerPause after breakerFailures consecutive
-// failures. A single request then tries the node, and others avoid it until one succeeds.
+// Each node has a circuit breaker, which opens for breakerCooldown after breakerFailures
+// consecutive failures. A single request then tries the node, and others avoid it until one
+// succeeds.
 const (
 	breakerFailures = 5
-	breakerPause    = 2 * time.Second
+	breakerCooldown = 2 * time.Second
 )
 
 // node is one server address.
@@ -141,14 +142,14 @@ func (c *Client) pickExcept(failed *node, excluded []*node) *node {
 // isHealthy reports whether n is neither suspected nor avoided.
 func (n *node) isHealthy() bool { return !n.suspected.Load() && n.avoidUntil.Load() == 0 }
 
-// usable reports whether n may be tried. Once its pause has elapsed, only one caller gets true and
-// the pause restarts for the rest.
+// usable reports whether n may be tried. Once its cooldown has elapsed, only one caller gets true
+// and the cooldown restarts for the rest.
 func (n *node) usable(now int64) bool {
 	until := n.avoidUntil.Load()
 	if until == 0 {
 		return true
 	}
-	return now >= until && n.avoidUntil.CompareAndSwap(until, now+int64(breakerPause))
+	return now >= until && n.avoidUntil.CompareAndSwap(until, now+int64(breakerCooldown))
 }
 
 // record updates the breaker with the result of an attempt. One that its caller abandoned has no
@@ -167,7 +168,7 @@ func (n *node) record(err error) {
 		return
 	}
 	if n.failures.Add(1) >= breakerFailures {
-		n.avoidUntil.Store(time.Now().Add(breakerPause).UnixNano())
+		n.avoidUntil.Store(time.Now().Add(breakerCooldown).UnixNano())
 	}
 }
 

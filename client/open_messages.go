@@ -19,7 +19,7 @@ type State string
 const (
 	StateReady    State = "ready"    // due, and has never failed
 	StateDelayed  State = "delayed"  // not due, and has never failed
-	StateRetrying State = "retrying" // has failed, whether or not its pause is over
+	StateRetrying State = "retrying" // has failed, whether or not its backoff is over
 	StateLeased   State = "leased"
 	StateBlocked  State = "blocked" // behind another message of its key
 	StateDying    State = "dying"   // on its way to the dead-letter topic
@@ -37,7 +37,7 @@ type OpenMessage struct {
 
 	State    State
 	Age      time.Duration // since it was written to its partition
-	DueIn    time.Duration // what is left of its delay, pause or lease
+	DueIn    time.Duration // what is left of its delay, backoff or lease
 	Delay    time.Duration // what was left of its delay when it was written to its partition
 	Failures int           // nacks and expired leases in this topic
 	// LastError is the text of its last failure. An expired lease has none, and a partition with

@@ -137,9 +137,9 @@ func TestBackoff(t *testing.T) {
 			require.ErrorIs(t, c.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("x")}), ErrServer)
 			require.Len(t, tr.requests, 4)
 			for i := 1; i < 4; i++ {
-				pause := tr.requests[i].at - tr.requests[i-1].at
-				require.Less(t, pause, 100*time.Millisecond<<(i-1))
-				longest[i] = max(longest[i], pause)
+				backoff := tr.requests[i].at - tr.requests[i-1].at
+				require.Less(t, backoff, 100*time.Millisecond<<(i-1))
+				longest[i] = max(longest[i], backoff)
 			}
 		})
 	}
@@ -202,9 +202,9 @@ func TestNodes(t *testing.T) {
 		require.Greater(t, by["a:1"], 20)
 		require.Greater(t, by["c:1"], 20)
 
-		// After the pause one request probes the node. If it fails, the breaker opens again.
+		// After the cooldown one request probes the node. If it fails, the breaker opens again.
 		before := by["b:1"]
-		time.Sleep(breakerPause)
+		time.Sleep(breakerCooldown)
 		for range 30 {
 			require.NoError(t, c.Ack(t.Context(), "t", "0:0:1"))
 		}
@@ -236,7 +236,7 @@ func TestBreakerCloses(t *testing.T) {
 		}
 		require.Equal(t, breakerFailures, countNode(tr, "b:1"))
 		code = 410
-		time.Sleep(breakerPause)
+		time.Sleep(breakerCooldown)
 		for range 20 {
 			c.Ack(t.Context(), "t", "0:0:1")
 		}
@@ -413,7 +413,7 @@ func TestRetryUsesAnotherNode(t *testing.T) {
 	})
 }
 
-// After the pause one request probes the node. Others avoid it until the probe succeeds.
+// After the cooldown one request probes the node. Others avoid it until the probe succeeds.
 func TestBreakerAllowsOneProbe(t *testing.T) {
 	virtual(t, "http://a:1,http://b:1", Options{Attempts: 1}, func(q request) reply {
 		if q.node == "b:1" {
@@ -425,7 +425,7 @@ func TestBreakerAllowsOneProbe(t *testing.T) {
 			c.Ack(t.Context(), "t", "0:0:1")
 		}
 		before := countNode(tr, "b:1")
-		time.Sleep(breakerPause)
+		time.Sleep(breakerCooldown)
 		var all sync.WaitGroup
 		for range 30 {
 			all.Go(func() { c.Ack(context.Background(), "t", "0:0:1") })

@@ -23,7 +23,7 @@ const (
 // action is a verb with its optional arguments.
 type action struct {
 	verb Verb
-	// d is the new lease length for VerbExtend, and otherwise the pause before the redelivery. If
+	// d is the new lease length for VerbExtend, and otherwise the delay before the redelivery. If
 	// it is nil, the topic's settings apply.
 	d    *time.Duration
 	text string // why the message failed; a release keeps it only in case it is refused
@@ -64,7 +64,7 @@ func (c *Client) Nack(ctx context.Context, topic, handle string) error {
 }
 
 // NackAfter is like [Client.Nack], but the message waits for d instead of the topic's backoff. It
-// needs a tracked topic. Without a dead-letter topic, the server refuses a pause that is not less
+// needs a tracked topic. Without a dead-letter topic, the server refuses a delay that is not less
 // than the retention, and the lease stays.
 func (c *Client) NackAfter(ctx context.Context, topic, handle string, d time.Duration) error {
 	return c.settle(ctx, topic, handle, action{verb: VerbNack, d: &d})
@@ -98,15 +98,15 @@ func failure(cause error) action {
 		a.text = strings.ToValidUTF8(a.text[:maxError]+a.text[n-maxError:], "") // drops split characters
 	}
 
-	pause, paused := errors.AsType[pauseError](cause)
+	backoff, hasBackoff := errors.AsType[retryAfterError](cause)
 	delay, later := errors.AsType[laterError](cause)
 	switch {
 	case errors.Is(cause, ErrReject):
 		a.verb = VerbReject
 	case later:
 		a.verb, a.d = VerbRelease, new(time.Duration(delay))
-	case paused:
-		a.d = new(max(time.Duration(pause), 0))
+	case hasBackoff:
+		a.d = new(max(time.Duration(backoff), 0))
 	}
 	a.crashed = a.verb == VerbNack && errors.Is(cause, ErrCrashed)
 	return a

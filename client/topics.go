@@ -83,8 +83,8 @@ type Retry struct {
 	// Tracked gives messages IDs, headers, delays and delivery counts. Any other field implies it.
 	// It cannot be turned off, and extends to the topic's children.
 	Tracked bool `json:"tracked,omitempty"`
-	// BackoffMs lists the pauses after a message's first, second and later failures; the last one
-	// repeats. It has at most 16 pauses of 0 to a year.
+	// BackoffMs lists the delays after a message's first, second and later failures; the last one
+	// repeats. It has at most 16 delays of 0 to a year.
 	BackoffMs []int64 `json:"backoff_ms,omitempty"`
 	// After MaxDeliveries failures, 1 to 1000, a message goes to DeadLetterTopic. Set both or
 	// neither. That topic must exist, have no parent and no schema, and not lead back to this one;

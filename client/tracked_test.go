@@ -168,9 +168,9 @@ func TestWorkReleasesWhatArrivesAfterItsStop(t *testing.T) {
 	}
 }
 
-// A pause that the retention does not allow is shortened, or else becomes a plain nack. The job is
-// neither retried at once nor left to expire.
-func TestWorkShortensARefusedPause(t *testing.T) {
+// A backoff that the retention does not allow is shortened, or else becomes a plain nack. The job
+// is neither retried at once nor left to expire.
+func TestWorkShortensARefusedBackoff(t *testing.T) {
 	for limit, want := range map[time.Duration]time.Duration{20 * time.Minute: 15 * time.Minute, 0: 0} {
 		var accepted []time.Duration
 		respond := func(r request) reply {
@@ -178,12 +178,12 @@ func TestWorkShortensARefusedPause(t *testing.T) {
 				return reply{status: 200, body: `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":1}]}`}
 			}
 			query, _ := url.ParseQuery(r.query)
-			pause, _ := time.ParseDuration(query.Get("delay"))
-			if pause > limit {
+			backoff, _ := time.ParseDuration(query.Get("delay"))
+			if backoff > limit {
 				return reply{status: 400}
 			}
 			if query.Get("extend") == "0" {
-				accepted = append(accepted, pause)
+				accepted = append(accepted, backoff)
 			}
 			return reply{status: 204}
 		}

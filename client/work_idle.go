@@ -50,12 +50,13 @@ func (w *work) passesProbe() bool {
 }
 
 // leaseTimer returns a channel that fires when Work may lease again, or nil if it may do so now. It
-// also reports whether Work stands by; the other cause of a wait is the pause of a slowdown.
+// also reports whether Work stands by; the other cause of a wait is the gap that a slowdown leaves
+// between two starts.
 func (w *work) leaseTimer() (ready <-chan time.Time, standsBy bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
-	if left := max(w.standby.until.Sub(now), w.pauseLeftLocked(now)); left > 0 {
+	if left := max(w.standby.until.Sub(now), w.gapLeftLocked(now)); left > 0 {
 		return time.After(left), now.Before(w.standby.until)
 	}
 	return nil, false

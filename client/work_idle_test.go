@@ -107,22 +107,22 @@ func TestCrashDuringAProbeNeedsAnother(t *testing.T) {
 	})
 }
 
-func TestPauseInAPlainTopicOccupiesNoWorker(t *testing.T) {
+func TestBackoffInAPlainTopicOccupiesNoWorker(t *testing.T) {
 	q := newFakeQueue()
 	q.plain = true
-	q.add("t", "paused", 0)
+	q.add("t", "backoff", 0)
 	q.addMany("t", 5)
 	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
-		pause := 3 * q.timeout
+		backoff := 3 * q.timeout
 		var deliveries atomic.Int32
 		stop := startWork(t, c, "t", WorkOptions{Workers: 1}, func(_ context.Context, m *Message) error {
 			if m.Offset > 0 {
 				return nil
 			}
 			deliveries.Add(1)
-			return RetryAfter(pause)
+			return RetryAfter(backoff)
 		})
-		time.Sleep(pause - time.Second)
+		time.Sleep(backoff - time.Second)
 		require.Equal(t, 5, q.count(isAcked))
 		require.EqualValues(t, 1, deliveries.Load())
 		time.Sleep(3 * time.Second)
@@ -132,8 +132,9 @@ func TestPauseInAPlainTopicOccupiesNoWorker(t *testing.T) {
 	})
 }
 
-// An operator who meets 429s adds a concurrency, and the paused leases would then take its places.
-func TestPauseEndsItsLeaseOnceTheTopicIsTracked(t *testing.T) {
+// An operator who meets 429s adds a concurrency, and the leases of jobs in backoff would then take
+// its places.
+func TestBackoffEndsItsLeaseOnceTheTopicIsTracked(t *testing.T) {
 	q := newFakeQueue()
 	q.plain = true
 	q.addMany("t", 1)

@@ -9,14 +9,14 @@ import (
 // A crash fails every message that the process has leased, started or not. The exception is a last
 // delivery, which counts only once it has been started alone (see job.confirm). The server asks for
 // that, by marking it as isolated, if an earlier lease of the message has expired. When one
-// arrives, all of the client's calls to Work pause: they start nothing, release what they have not
-// started, and finish the rest. Then the last delivery runs alone. Other topics must pause too,
-// because a crash in one of their jobs would dead-letter it just the same.
+// arrives, all of the client's calls to Work are suspended: they start nothing, release what they
+// have not started, and finish the rest. Then the last delivery runs alone. Other topics must be
+// suspended too, because a crash in one of their jobs would dead-letter it just the same.
 
-// isolate pauses the client for a last delivery, and has it started once the client is quiet.
+// isolate suspends the client for a last delivery, and has it started once the client is quiet.
 func (w *work) isolate(j *job) {
 	iso := &w.client.isolator
-	if !iso.tryPause() {
+	if !iso.trySuspend() {
 		j.release()
 		return
 	}
@@ -34,7 +34,7 @@ func (w *work) isolate(j *job) {
 	})
 }
 
-// startIsolated starts a last delivery although the client is paused.
+// startIsolated starts a last delivery although the client is suspended.
 func (w *work) startIsolated(j *job) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -47,17 +47,17 @@ func (w *work) startIsolated(j *job) {
 	go j.run()
 }
 
-// isolator pauses a client's calls to Work. The zero value is ready for use.
+// isolator suspends a client's calls to Work. The zero value is ready for use.
 type isolator struct {
-	mu      sync.Mutex
-	paused  bool
-	resumed time.Time     // when the last pause ended
-	changed chan struct{} // closed when paused changes; nil until somebody asks
-	current *cohort       // nil until somebody enters
+	mu        sync.Mutex
+	suspended bool
+	resumed   time.Time     // when the last suspension ended
+	changed   chan struct{} // closed when suspended changes; nil until somebody asks
+	current   *cohort       // nil until somebody enters
 }
 
-// cohort counts what a pause has to wait for. If that takes too long, the isolator begins a new
-// cohort, so that a handler that is stuck delays only one pause.
+// cohort counts what a suspension has to wait for. If that takes too long, the isolator begins a
+// new cohort, so that a handler that is stuck delays only one suspension.
 type cohort struct {
 	tickets int
 	quiet   chan struct{} // if not nil, closed when no ticket is left
@@ -69,18 +69,18 @@ type ticket struct {
 	cohort   *cohort
 }
 
-// state returns whether the client is paused, and a channel that is closed when that changes.
-func (iso *isolator) state() (paused bool, changed <-chan struct{}) {
+// state returns whether the client is suspended, and a channel that is closed when that changes.
+func (iso *isolator) state() (suspended bool, changed <-chan struct{}) {
 	iso.mu.Lock()
 	defer iso.mu.Unlock()
 	if iso.changed == nil {
 		iso.changed = make(chan struct{})
 	}
-	return iso.paused, iso.changed
+	return iso.suspended, iso.changed
 }
 
-func (iso *isolator) setPausedLocked(paused bool) {
-	iso.paused = paused
+func (iso *isolator) setSuspendedLocked(suspended bool) {
+	iso.suspended = suspended
 	if iso.changed != nil {
 		close(iso.changed)
 		iso.changed = nil
@@ -94,31 +94,32 @@ func (iso *isolator) cohortLocked() *cohort {
 	return iso.current
 }
 
-// tryPause pauses the client, unless it is paused already. If it returns true, the caller must call
-// resume.
-func (iso *isolator) tryPause() bool {
+// trySuspend suspends the client, unless it is suspended already. If it returns true, the caller
+// must call resume.
+func (iso *isolator) trySuspend() bool {
 	iso.mu.Lock()
 	defer iso.mu.Unlock()
-	if iso.paused {
+	if iso.suspended {
 		return false
 	}
-	iso.setPausedLocked(true)
+	iso.setSuspendedLocked(true)
 	return true
 }
 
 func (iso *isolator) resume() {
 	iso.mu.Lock()
 	defer iso.mu.Unlock()
-	iso.setPausedLocked(false)
+	iso.setSuspendedLocked(false)
 	iso.resumed = time.Now()
 }
 
-// minWait is the long-poll time right after a pause.
+// minWait is the long-poll time right after a suspension.
 const minWait = 5 * time.Millisecond
 
-// shorten returns the long-poll time for a fetch that starts now, which is at most wait. A pause
-// waits for every fetch in flight, and last deliveries come in runs. So polls are short after a
-// pause, and the next one waits for them at most a quarter of the time that has passed since.
+// shorten returns the long-poll time for a fetch that starts now, which is at most wait. A
+// suspension waits for every fetch in flight, and last deliveries come in runs. So polls are short
+// after a suspension, and the next one waits for them at most a quarter of the time that has passed
+// since.
 func (iso *isolator) shorten(wait time.Duration) time.Duration {
 	iso.mu.Lock()
 	defer iso.mu.Unlock()
@@ -126,7 +127,7 @@ func (iso *isolator) shorten(wait time.Duration) time.Duration {
 }
 
 // awaitQuiet waits until no ticket is left or ctx ends. After limit it writes off those that
-// remain. Only the caller that has paused the client may call it.
+// remain. Only the caller that has suspended the client may call it.
 func (iso *isolator) awaitQuiet(ctx context.Context, limit time.Duration) {
 	iso.mu.Lock()
 	c := iso.cohortLocked()
@@ -148,18 +149,18 @@ func (iso *isolator) awaitQuiet(ctx context.Context, limit time.Duration) {
 	}
 }
 
-// enter returns a ticket, even during a pause.
+// enter returns a ticket, even during a suspension.
 func (iso *isolator) enter() *ticket {
 	iso.mu.Lock()
 	defer iso.mu.Unlock()
 	return iso.enterLocked()
 }
 
-// tryEnter returns a ticket unless the client is paused.
+// tryEnter returns a ticket unless the client is suspended.
 func (iso *isolator) tryEnter() (*ticket, bool) {
 	iso.mu.Lock()
 	defer iso.mu.Unlock()
-	if iso.paused {
+	if iso.suspended {
 		return nil, false
 	}
 	return iso.enterLocked(), true

@@ -716,7 +716,7 @@ func TestLeaseRequestsAvoidANodeThatLeftOneUnanswered(t *testing.T) {
 	})
 }
 
-// A pause waits for the long polls of idle topics. It must not wait a whole one each time.
+// A suspension waits for the long polls of idle topics. It must not wait a whole one each time.
 func TestIdleTopicDoesNotSlowLastDeliveries(t *testing.T) {
 	q := newFakeQueue()
 	for range 50 {

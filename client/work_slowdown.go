@@ -16,9 +16,9 @@ import (
 // would stop the worker.
 
 // ErrSlowdown is wrapped by the error that WorkOptions.Report gets when 20 different messages in a
-// row have not succeeded. Work then starts jobs one by one, with a pause that grows from 10 ms to
+// row have not succeeded. Work then starts jobs one by one, with a gap that grows from 10 ms to
 // 5 s. That allows about 75 deliveries in the first 20 s, and 250 in 15 minutes. After [Later] or
-// [ErrReject] the pause is at most 100 ms. The slowdown ends when a handler returns nil. It also
+// [ErrReject] the gap is at most 100 ms. The slowdown ends when a handler returns nil. It also
 // ends after WorkOptions.MaxSlowdown, and then does not begin again before a success.
 var ErrSlowdown = errors.New("no job succeeds, so the worker slows down")
 
@@ -27,13 +27,13 @@ const DefaultMaxSlowdown = 15 * time.Minute
 
 const (
 	slowdownAfter = 20 // messages
-	// The pause between two starts grows by a tenth with each bad result.
-	minSlowdownPause = 10 * time.Millisecond
-	maxSlowdownPause = 5 * time.Second
-	// maxVerdictPause applies after a handler has put a message off or rejected it. That is usually
-	// about one tenant's messages, and a long pause would hold up the others. But a provider may be
+	// The gap between two starts grows by a tenth with each bad result.
+	minSlowdownGap = 10 * time.Millisecond
+	maxSlowdownGap = 5 * time.Second
+	// maxVerdictGap applies after a handler has put a message off or rejected it. That is usually
+	// about one tenant's messages, and a long gap would hold up the others. But a provider may be
 	// throttling all of them, and some web frameworks reject every request that lacks a token.
-	maxVerdictPause = 100 * time.Millisecond
+	maxVerdictGap = 100 * time.Millisecond
 	// maxSetbacks limits slowdown.seen. Messages that end at another worker stay in it.
 	maxSetbacks = 10_000
 )
@@ -54,32 +54,32 @@ type slowdown struct {
 	streak int // new setbacks since the last success
 
 	until     time.Time // when the slowdown ends; zero if none has begun since the last success
-	pause     time.Duration
+	gap       time.Duration
 	nextStart time.Time
 }
 
 func (s *slowdown) isActive(now time.Time) bool { return now.Before(s.until) }
 
-// pauseLeft returns how long the next job must wait, which may be negative.
-func (s *slowdown) pauseLeft(now time.Time) time.Duration {
+// gapLeft returns how long the next job must wait, which may be negative.
+func (s *slowdown) gapLeft(now time.Time) time.Duration {
 	if !s.isActive(now) {
 		return 0
 	}
 	return s.nextStart.Sub(now)
 }
 
-// tryStart reports whether a job may start now, and if so begins the pause that follows it.
+// tryStart reports whether a job may start now, and if so begins the gap that follows it.
 func (s *slowdown) tryStart(now time.Time) bool {
-	if s.pauseLeft(now) > 0 {
+	if s.gapLeft(now) > 0 {
 		return false
 	}
-	s.nextStart = now.Add(s.pause)
+	s.nextStart = now.Add(s.gap)
 	return true
 }
 
 // succeeded ends any slowdown, because a handler has finished the message at p.
 func (s *slowdown) succeeded(p position) {
-	s.streak, s.until, s.pause = 0, time.Time{}, 0
+	s.streak, s.until, s.gap = 0, time.Time{}, 0
 	if len(s.seen) > 0 {
 		delete(s.seen, setback{p, VerbNack})
 		delete(s.seen, setback{p, VerbRelease})
@@ -100,20 +100,20 @@ func (s *slowdown) failed(b setback, usedDelivery bool, now time.Time) (begins b
 
 	switch {
 	case s.until.IsZero() && s.streak >= slowdownAfter && s.limit > 0:
-		s.until, s.pause = now.Add(s.limit), minSlowdownPause
+		s.until, s.gap = now.Add(s.limit), minSlowdownGap
 		return true
 	case repeated && !usedDelivery:
 		// Such a message can return without end, and in a plain topic it is ahead of all new ones.
-		// If each of its turns took a pause, the job that would end the slowdown might never start.
+		// If each of its turns took a gap, the job that would end the slowdown might never start.
 		s.nextStart = now
 	case b.verb != VerbNack:
-		// A longer pause that failures have built up stays, for the starts after the next.
-		s.pause = min(s.pause+s.pause/10, max(s.pause, maxVerdictPause))
-		if soon := now.Add(maxVerdictPause); soon.Before(s.nextStart) {
+		// A longer gap that failures have built up stays, for the starts after the next.
+		s.gap = min(s.gap+s.gap/10, max(s.gap, maxVerdictGap))
+		if soon := now.Add(maxVerdictGap); soon.Before(s.nextStart) {
 			s.nextStart = soon
 		}
 	default:
-		s.pause = min(s.pause+s.pause/10, maxSlowdownPause)
+		s.gap = min(s.gap+s.gap/10, maxSlowdownGap)
 	}
 	return false
 }
@@ -147,14 +147,14 @@ func (w *work) countSlowedLocked(now time.Time) int {
 	return len(w.slowed)
 }
 
-// pauseLeftLocked returns how long it is until any topic may start a job, which may be negative.
-func (w *work) pauseLeftLocked(now time.Time) time.Duration {
+// gapLeftLocked returns how long it is until any topic may start a job, which may be negative.
+func (w *work) gapLeftLocked(now time.Time) time.Duration {
 	if w.countSlowedLocked(now) < len(w.topics) {
 		return 0
 	}
-	left := maxSlowdownPause
+	left := maxSlowdownGap
 	for _, t := range w.slowed {
-		left = min(left, t.slowdown.pauseLeft(now))
+		left = min(left, t.slowdown.gapLeft(now))
 	}
 	return left
 }

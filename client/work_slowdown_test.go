@@ -40,7 +40,7 @@ func TestWorkSlowsDownUntilAJobSucceeds(t *testing.T) {
 			})
 			time.Sleep(19 * time.Second)
 			require.Equal(t, WorkState{Connected: true, Slowed: true}, o.Monitor.State())
-			time.Sleep(maxSlowdownPause + time.Second)
+			time.Sleep(maxSlowdownGap + time.Second)
 			require.Equal(t, WorkState{Connected: true}, o.Monitor.State())
 			stop()
 			// The fake has no backoff, so a message fails three times before the next one's turn.
@@ -66,10 +66,10 @@ func TestVerdictsSlowWorkOnlyToTenASecond(t *testing.T) {
 				}
 				return nil
 			})
-			time.Sleep(refused * maxVerdictPause / 2)
+			time.Sleep(refused * maxVerdictGap / 2)
 			require.EqualValues(t, 1, slowdowns.Load(), result)
 			require.Zero(t, q.count(isAcked))
-			time.Sleep(refused * maxVerdictPause / 2)
+			time.Sleep(refused * maxVerdictGap / 2)
 			require.Equal(t, 1, q.count(isAcked), result)
 			stop()
 		})
@@ -144,7 +144,7 @@ func TestReturningMessagesDoNotDelayANewOne(t *testing.T) {
 		result error
 	}{
 		"one that is nacked at once": {true, 1, errBroken},
-		"many that pause":            {true, 30, RetryAfter(time.Second)},
+		"many that back off":         {true, 30, RetryAfter(time.Second)},
 		"many that are put off":      {false, 30, Later(time.Second)},
 	} {
 		q := newFakeQueue()

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// broker is a fake queue that delivers messages and counts each one's acks and nacks.
-type broker struct {
+// countingQueue is a fake queue that delivers messages and counts each one's acks and nacks.
+type countingQueue struct {
 	mu       sync.Mutex
 	next     int
 	messages int            // total to deliver
@@ -25,11 +25,11 @@ type broker struct {
 	peak     int             // largest batch requested
 }
 
-func newBroker(messages int) *broker {
-	return &broker{messages: messages, acked: map[string]int{}, nacked: map[string]int{}, extended: map[string][]time.Duration{}, lost: map[string]bool{}}
+func newCountingQueue(messages int) *countingQueue {
+	return &countingQueue{messages: messages, acked: map[string]int{}, nacked: map[string]int{}, extended: map[string][]time.Duration{}, lost: map[string]bool{}}
 }
 
-func (b *broker) respond(q request) reply {
+func (b *countingQueue) respond(q request) reply {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	values, _ := url.ParseQuery(q.query)
@@ -54,7 +54,7 @@ func (b *broker) respond(q request) reply {
 }
 
 // settle records an operation on a lease, and returns its status.
-func (b *broker) settle(handle, extend string, at time.Duration) int {
+func (b *countingQueue) settle(handle, extend string, at time.Duration) int {
 	switch {
 	case b.lost[handle]:
 		return 410
@@ -71,7 +71,7 @@ func (b *broker) settle(handle, extend string, at time.Duration) int {
 // Work keeps all workers busy, handles and acks every message exactly once, and leaks no
 // goroutines.
 func TestWork(t *testing.T) {
-	b := newBroker(500)
+	b := newCountingQueue(500)
 	virtual(t, oneNode, Options{}, b.respond, func(t *testing.T, c *Client, tr *transport) {
 		ctx, stop := context.WithCancel(t.Context())
 		var mu sync.Mutex
@@ -102,7 +102,7 @@ func TestWork(t *testing.T) {
 
 // A lease is renewed every third of the visibility timeout, but only while its handler is running.
 func TestWorkRenews(t *testing.T) {
-	b := newBroker(1)
+	b := newCountingQueue(1)
 	virtual(t, oneNode, Options{}, b.respond, func(t *testing.T, c *Client, _ *transport) {
 		ctx, stop := context.WithCancel(t.Context())
 		require.NoError(t, c.Work(ctx, "t", WorkOptions{Visibility: 30 * time.Second, Drain: time.Hour}, func(context.Context, *Message) error {
@@ -118,7 +118,7 @@ func TestWorkRenews(t *testing.T) {
 // When a lease is lost, its handler's context is cancelled, and the client neither renews the lease
 // nor acks the message.
 func TestWorkStopsAtALostLease(t *testing.T) {
-	b := newBroker(1)
+	b := newCountingQueue(1)
 	virtual(t, oneNode, Options{}, b.respond, func(t *testing.T, c *Client, tr *transport) {
 		ctx, stop := context.WithCancel(t.Context())
 		var cause error
@@ -145,7 +145,7 @@ func TestWorkStopsAtALostLease(t *testing.T) {
 // A renewal that fails is retried. After a full visibility timeout without success, the client
 // considers the lease lost.
 func TestWorkRenewalTimesOut(t *testing.T) {
-	b := newBroker(1)
+	b := newCountingQueue(1)
 	respond := func(q request) reply {
 		if strings.HasSuffix(q.path, "/ack") {
 			return reply{status: 503, body: `{"error":"x"}`}
@@ -167,7 +167,7 @@ func TestWorkRenewalTimesOut(t *testing.T) {
 
 // When a handler fails, its message is nacked and the error reported. ErrNack is not reported.
 func TestWorkNacks(t *testing.T) {
-	b := newBroker(2)
+	b := newCountingQueue(2)
 	virtual(t, oneNode, Options{}, b.respond, func(t *testing.T, c *Client, _ *transport) {
 		ctx, stop := context.WithCancel(t.Context())
 		broken := errors.New("broken")
@@ -189,7 +189,7 @@ func TestWorkNacks(t *testing.T) {
 
 // On shutdown, running handlers get the drain period before their context is cancelled.
 func TestWorkDrains(t *testing.T) {
-	b := newBroker(2)
+	b := newCountingQueue(2)
 	virtual(t, oneNode, Options{}, b.respond, func(t *testing.T, c *Client, _ *transport) {
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
@@ -209,7 +209,7 @@ func TestWorkDrains(t *testing.T) {
 
 // Work survives a temporary outage, and returns when the server rejects it.
 func TestWorkSurvivesOutage(t *testing.T) {
-	b := newBroker(1)
+	b := newCountingQueue(1)
 	respond := func(q request) reply {
 		if time.Since(epoch) < time.Minute {
 			return reply{status: 503}
@@ -224,7 +224,7 @@ func TestWorkSurvivesOutage(t *testing.T) {
 			return nil
 		}))
 		require.Greater(t, reports, 3)
-		require.Less(t, len(tr.requests), maxFetches*200, "each fetch pauses")
+		require.Less(t, len(tr.requests), maxFetches*200, "each fetch backs off")
 		require.Equal(t, 1, b.acked["0:0:1"])
 	})
 	for _, code := range []int{401, 403, 404} {

@@ -111,7 +111,7 @@ func (w *work) chooseSources(f *fetch) {
 		if t.slowdown.isActive(f.began) {
 			s.max = 1
 		}
-		if left := t.slowdown.pauseLeft(f.began); left > 0 && w.hasSeveralTopics() {
+		if left := t.slowdown.gapLeft(f.began); left > 0 && w.hasSeveralTopics() {
 			f.wait = min(f.wait, left)
 			continue
 		}

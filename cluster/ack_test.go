@@ -22,30 +22,30 @@ import (
 
 const ackTrip = 100 * time.Millisecond // round trip
 
-// ackScenario has a topic with three partitions. Acks arrive at the owner of partition 0.
-type ackScenario struct {
+// ackScript has a topic with three partitions. Acks arrive at the owner of partition 0.
+type ackScript struct {
 	*simcluster.Cluster
 	front *simcluster.Member
 	calls map[wire.Op]int // calls made by front
 }
 
-func withAcks(t *testing.T, window int, scenario func(s *ackScenario)) {
+func withAcks(t *testing.T, window int, script func(s *ackScript)) {
 	options := func(_ *simcluster.Member, o *node.Options) { o.AckWindow = window }
 	simcluster.Run(t, simcluster.Config{Options: options}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3, Visibility: time.Hour})
-		s := &ackScenario{c, c.Owner("a", 0), map[wire.Op]int{}}
+		s := &ackScript{c, c.Owner("a", 0), map[wire.Op]int{}}
 		s.batch(inflight.Handle{Partition: 1}, inflight.Handle{Partition: 2}) // opens the sessions
 		s.front.Node.Calls().Observe(func(op wire.Op, _ time.Duration, _ error) { s.calls[op]++ })
 		s.delay(ackTrip / 2)
-		scenario(s)
+		script(s)
 	})
 }
 
-func (s *ackScenario) delay(d time.Duration) {
+func (s *ackScript) delay(d time.Duration) {
 	s.World.Net().Configure(sim.NetConfig{Delay: sim.Range{Min: d, Max: d}})
 }
 
-func (s *ackScenario) leases(partition int32, count int) (handles []inflight.Handle) {
+func (s *ackScript) leases(partition int32, count int) (handles []inflight.Handle) {
 	owner := s.Owner("a", partition)
 	for range count {
 		owner.Produce("a", partition, "x")
@@ -57,18 +57,18 @@ func (s *ackScenario) leases(partition int32, count int) (handles []inflight.Han
 }
 
 // start starts an operation in the background, ordered after those already started.
-func (s *ackScenario) start(client cluster.Client, h inflight.Handle, op private.AckOp) (result func() error) {
+func (s *ackScript) start(client cluster.Client, h inflight.Handle, op private.AckOp) (result func() error) {
 	var err error
 	wait := s.front.Go(func(n *node.Node) { err = n.ApplyFor(client, "a", h, private.Action{Op: op}) })
 	s.Sleep(10 * time.Microsecond)
 	return func() error { wait(); return err }
 }
 
-func (s *ackScenario) ack(h inflight.Handle) (result func() error) {
+func (s *ackScript) ack(h inflight.Handle) (result func() error) {
 	return s.start(nil, h, private.OpAck)
 }
 
-func (s *ackScenario) ackAll(handles []inflight.Handle) time.Duration {
+func (s *ackScript) ackAll(handles []inflight.Handle) time.Duration {
 	return s.Took(func() {
 		var results []func() error
 		for _, h := range handles {
@@ -80,12 +80,12 @@ func (s *ackScenario) ackAll(handles []inflight.Handle) time.Duration {
 	})
 }
 
-func (s *ackScenario) batch(handles ...inflight.Handle) (results []error) {
+func (s *ackScript) batch(handles ...inflight.Handle) (results []error) {
 	s.front.Do(func(n *node.Node) { results = n.AckBatch("a", handles, private.OpAck) })
 	return results
 }
 
-func (s *ackScenario) batchSizes() (sizes []int) {
+func (s *ackScript) batchSizes() (sizes []int) {
 	for _, v := range simcluster.EventsOf[cluster.AckBatchSent](s.front) {
 		sizes = append(sizes, len(v.Results))
 	}
@@ -95,7 +95,7 @@ func (s *ackScenario) batchSizes() (sizes []int) {
 // FWD-01, FWD-03, FWD-04, FWD-05, FWD-06, FWD-07, FWD-23; the ack constants in CFG-09
 // It catches BUG-89, BUG-90.
 func TestAckWindow(t *testing.T) {
-	withAcks(t, 0, func(s *ackScenario) {
+	withAcks(t, 0, func(s *ackScript) {
 		require.Less(t, s.ackAll(s.leases(1, 128)), ackTrip*11/10)
 		require.Equal(t, 128, s.calls[wire.OpAck])
 
@@ -107,7 +107,7 @@ func TestAckWindow(t *testing.T) {
 }
 
 func TestDurableLeasesHaveTheirOwnAckWindow(t *testing.T) {
-	withAcks(t, 1, func(s *ackScenario) {
+	withAcks(t, 1, func(s *ackScript) {
 		s.front.Create(engine.TopicSpec{Name: "d", Partitions: 3, DurableLeases: true})
 		plain := s.leases(1, 1)
 		s.front.Go(func(n *node.Node) {
@@ -120,7 +120,7 @@ func TestDurableLeasesHaveTheirOwnAckWindow(t *testing.T) {
 
 // FWD-10, FWD-11, FWD-13, FWD-14, FWD-24, Q-41
 func TestAckBatchKeepsOrderAndResults(t *testing.T) {
-	withAcks(t, 1, func(s *ackScenario) {
+	withAcks(t, 1, func(s *ackScript) {
 		h := s.leases(1, 3)
 		s.ack(h[0])
 		extend, ack, again := s.start(nil, h[1], private.OpExtend), s.ack(h[1]), s.ack(h[1])
@@ -137,7 +137,7 @@ func TestAckBatchKeepsOrderAndResults(t *testing.T) {
 
 // FWD-08, FWD-22, Q-39, BUG-91, BUG-95
 func TestAckBudget(t *testing.T) {
-	withAcks(t, 1, func(s *ackScenario) {
+	withAcks(t, 1, func(s *ackScript) {
 		h := s.leases(1, 3)
 		s.delay(600 * time.Millisecond)
 		first, sent := s.ack(h[0]), s.ack(h[1])
@@ -161,7 +161,7 @@ func (c *leavingClient) OnLeave(fn func()) func() bool {
 
 // FWD-09, FWD-12, Q-100, BUG-94
 func TestAckFromDisconnectedClient(t *testing.T) {
-	withAcks(t, 1, func(s *ackScenario) {
+	withAcks(t, 1, func(s *ackScript) {
 		h, client := s.leases(1, 2), &leavingClient{}
 		s.ack(h[0])
 		queued := s.start(client, h[1], private.OpAck)
@@ -181,7 +181,7 @@ func TestAckFromDisconnectedClient(t *testing.T) {
 
 // FWD-15, FWD-16, Q-55
 func TestOwnerWithoutAckBatch(t *testing.T) {
-	withAcks(t, 1, func(s *ackScenario) {
+	withAcks(t, 1, func(s *ackScript) {
 		s.Owner("a", 1).Node.Calls().Handle(wire.OpAckBatch, rpc.Inline, func(*rpc.Request) (wire.Message, error) {
 			return nil, wire.Errorf(wire.Refused, "unsupported rpc operation")
 		})
@@ -196,7 +196,7 @@ func TestOwnerWithoutAckBatch(t *testing.T) {
 
 // FWD-17, FWD-18, FWD-21, Q-38
 func TestClientBatchIsSplitByOwner(t *testing.T) {
-	withAcks(t, 0, func(s *ackScenario) {
+	withAcks(t, 0, func(s *ackScript) {
 		handles := slices.Concat(s.leases(2, 1), s.leases(0, 2), s.leases(1, 96), []inflight.Handle{{Partition: -1}})
 		var results []error
 		require.Less(t, s.Took(func() { results = s.batch(handles...) }), ackTrip*11/10)
@@ -209,7 +209,7 @@ func TestClientBatchIsSplitByOwner(t *testing.T) {
 
 // FWD-02, FWD-19, FWD-20, AVL-08, API-07, BUG-97
 func TestAckToUnavailableOwner(t *testing.T) {
-	withAcks(t, 1, func(s *ackScenario) {
+	withAcks(t, 1, func(s *ackScript) {
 		away, healthy := s.leases(1, 2), s.leases(2, 3)
 		s.World.Net().Isolate(s.Owner("a", 1).ID)
 		hanging := s.ack(away[0])
@@ -298,7 +298,7 @@ func TestPinnedRequestFollowsFailover(t *testing.T) {
 
 // An owner with an empty replica does not know the topic, but that must not cause a 404 (C3).
 func TestAckAtLaggingOwner(t *testing.T) {
-	withAcks(t, 0, func(s *ackScenario) {
+	withAcks(t, 0, func(s *ackScript) {
 		h, owner := s.leases(1, 1)[0], s.Owner("a", 1)
 		owner.Kill()
 		owner.Machine.Wipe()
@@ -317,7 +317,7 @@ func TestAckAtLaggingOwner(t *testing.T) {
 // A partitioned node settles its own leases, but cannot tell whether an unknown lease is gone
 //
 func TestAckAfterMembershipLeaseExpires(t *testing.T) {
-	withAcks(t, 0, func(s *ackScenario) {
+	withAcks(t, 0, func(s *ackScript) {
 		h, batched := s.leases(0, 1)[0], s.leases(0, 1)[0]
 		s.World.Net().Isolate(s.front.Machine.Name())
 		s.Sleep(cluster.DeadAfter)
@@ -350,7 +350,7 @@ func TestNodeInDoubtKeepsOtherErrors(t *testing.T) {
 // CON-19: if the owner is in doubt it is asked after the lessor, and its silence must not hide that
 // the lease has ended.
 func TestLessorsRefusalIsKept(t *testing.T) {
-	withAcks(t, 0, func(s *ackScenario) {
+	withAcks(t, 0, func(s *ackScript) {
 		lessor := s.Owner("a", 1)
 		ended := &engine.Delivery{Topic: "a", Handle: inflight.Handle{Partition: 1, Nonce: 1}}
 		ended.Peer, ended.Partition = lessor.ID, 2 // which has another owner
@@ -367,7 +367,7 @@ func TestLessorsRefusalIsKept(t *testing.T) {
 
 // C5: the owner's refusal must not hide that a silent lessor may have applied the ack.
 func TestLessorsSilenceIsKept(t *testing.T) {
-	withAcks(t, 0, func(s *ackScenario) {
+	withAcks(t, 0, func(s *ackScript) {
 		lessor := s.Owner("a", 1)
 		d := &engine.Delivery{Topic: "a", Handle: inflight.Handle{Partition: 2, Nonce: 1}}
 		d.Peer, d.Partition = lessor.ID, 2 // which has another owner
@@ -386,7 +386,7 @@ func fake(m *simcluster.Member, op wire.Op, reply wire.Message, err error) {
 
 // The lessor's refusal does not count if the lease has moved to the owner.
 func TestOwnersSuccessIsKept(t *testing.T) {
-	withAcks(t, 0, func(s *ackScenario) {
+	withAcks(t, 0, func(s *ackScript) {
 		lessor := s.Owner("a", 2)
 		fake(lessor, wire.OpAck, nil, wire.Errorf(wire.Gone, "no such lease"))
 		moved := &engine.Delivery{Topic: "a", Partition: 1, Handle: s.leases(1, 1)[0]}
@@ -413,7 +413,7 @@ func TestOwnersSuccessIsKept(t *testing.T) {
 // C3: an owner that refuses an action for lack of a setting, and cannot catch up, is unavailable.
 // The other results of its batch stand.
 func TestOwnerThatStaysBehind(t *testing.T) {
-	withAcks(t, 0, func(s *ackScenario) {
+	withAcks(t, 0, func(s *ackScript) {
 		owner := s.Owner("a", 1)
 		reply := []wire.Error{{Status: wire.OK}, {Status: wire.NotTracked}}
 		fake(owner, wire.OpAckBatch, &wire.AckResults{Results: reply}, nil)
@@ -431,7 +431,7 @@ func TestOwnerThatStaysBehind(t *testing.T) {
 
 // FWD-05: a client's batch that is larger than a queued call may be must not block the queue.
 func TestLargeAckBatchLeavesTheQueue(t *testing.T) {
-	withAcks(t, 1, func(s *ackScenario) {
+	withAcks(t, 1, func(s *ackScript) {
 		h := s.leases(1, wire.MaxAcks)
 		s.ack(h[0])
 		require.NoError(t, errors.Join(s.batch(h[1:]...)...))
@@ -440,7 +440,7 @@ func TestLargeAckBatchLeavesTheQueue(t *testing.T) {
 
 // Another node's lease is confirmed once, and only if it counts and has reached its consumer.
 func TestConfirmationsThatAreSent(t *testing.T) {
-	withAcks(t, 0, func(s *ackScenario) {
+	withAcks(t, 0, func(s *ackScript) {
 		s.front.Create(engine.TopicSpec{Name: "d", Visibility: time.Hour, DurableLeases: true})
 		sent := func(topic string, tentative bool) (calls int) {
 			clear(s.calls)
@@ -463,7 +463,7 @@ func TestConfirmationsThatAreSent(t *testing.T) {
 
 // The dead mark keeps others from calling a node. Its own leases are as good as before.
 func TestOwnerThatIsMarkedDeadAcksLocally(t *testing.T) {
-	withAcks(t, 0, func(s *ackScenario) {
+	withAcks(t, 0, func(s *ackScript) {
 		h := s.leases(0, 1)[0]
 		s.front.Do(func(n *node.Node) {
 			editRecord(t, n, n.ID(), func(m *metastore.Member) { m.Dead = true })

@@ -23,24 +23,24 @@ import (
 	"narad/sim/simcluster"
 )
 
-// commitScenario has a topic t. Partition 0 is on owner, and sender is a follower.
-type commitScenario struct {
+// commitScript has a topic t. Partition 0 is on owner, and sender is a follower.
+type commitScript struct {
 	*simcluster.Cluster
 	topic         metastore.Topic
 	owner, sender *simcluster.Member
 }
 
-func withCommits(t *testing.T, partitions int, scenario func(s commitScenario)) {
+func withCommits(t *testing.T, partitions int, script func(s commitScript)) {
 	largeBuffer := func(_ *simcluster.Member, o *node.Options) { o.Engine.DispatchBytes = 8 * wire.MaxBody }
 	simcluster.Run(t, simcluster.Config{Options: largeBuffer}, func(c *simcluster.Cluster) {
 		topic := c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: partitions})
 		owner := c.Owner("t", 0)
-		scenario(commitScenario{c, topic, owner, c.Others(owner, c.Leader())[0]})
+		script(commitScript{c, topic, owner, c.Others(owner, c.Leader())[0]})
 	})
 }
 
 // stored returns the payloads in a partition of t.
-func (s commitScenario) stored(partition int32) (payloads []string) {
+func (s commitScript) stored(partition int32) (payloads []string) {
 	s.Owner("t", partition).Do(func(n *node.Node) {
 		for {
 			d, err := n.Engine.Replay("t", partition, int64(len(payloads)))
@@ -53,12 +53,12 @@ func (s commitScenario) stored(partition int32) (payloads []string) {
 	return payloads
 }
 
-func (s commitScenario) awaitStored(partition int32, n int) time.Duration {
+func (s commitScript) awaitStored(partition int32, n int) time.Duration {
 	s.T.Helper()
 	return s.Await("the commit", time.Minute, func() bool { return len(s.stored(partition)) >= n })
 }
 
-func (s commitScenario) awaitNoBacklog() {
+func (s commitScript) awaitNoBacklog() {
 	s.T.Helper()
 	s.Await("an empty ingress log", time.Minute, func() (empty bool) {
 		s.sender.Do(func(n *node.Node) { empty = n.Engine.Backlog() == 0 })
@@ -70,7 +70,7 @@ func (s commitScenario) awaitNoBacklog() {
 // commits.
 func TestRerouteAroundAnOwner(t *testing.T) {
 	for _, silent := range []bool{false, true} {
-		withCommits(t, 3, func(s commitScenario) {
+		withCommits(t, 3, func(s commitScript) {
 			s.sender.Produce("t", 0, "before")
 			s.awaitNoBacklog()
 			if silent {
@@ -98,7 +98,7 @@ func TestRerouteAroundAnOwner(t *testing.T) {
 
 // WAL-21, Q-49
 func TestRerouteAtTheDeadMark(t *testing.T) {
-	withCommits(t, 3, func(s commitScenario) {
+	withCommits(t, 3, func(s commitScript) {
 		s.owner.Kill()
 		awaitDead(s.Cluster, s.owner)
 		s.Sleep(time.Second)
@@ -109,7 +109,7 @@ func TestRerouteAtTheDeadMark(t *testing.T) {
 
 // WAL-20, Q-66: the owner stores a commit, its response is lost, and both nodes restart.
 func TestLostCommitResponse(t *testing.T) {
-	withCommits(t, 1, func(s commitScenario) {
+	withCommits(t, 1, func(s commitScript) {
 		s.sender.Produce("t", 0, "a")
 		s.awaitNoBacklog()
 		s.World.Net().Partition(s.owner.ID, s.sender.ID)
@@ -128,7 +128,7 @@ func TestLostCommitResponse(t *testing.T) {
 }
 
 func TestOwnerChecksACommit(t *testing.T) {
-	withCommits(t, 3, func(s commitScenario) {
+	withCommits(t, 3, func(s commitScript) {
 		status := func(change func(*wire.Commit)) wire.Status {
 			m := wire.Commit{Topic: "t", Incarnation: s.topic.ID, Epoch: 1, Records: []segment.Record{
 				{Origin: record.Origin{Log: 7 << 32, Seq: 1}, Payload: []byte("a")},
@@ -165,7 +165,7 @@ func TestOwnerChecksACommit(t *testing.T) {
 
 // API-14: a backlog of maximum-size messages is sent in commits that fit in a frame.
 func TestCommitsFitIntoFrames(t *testing.T) {
-	withCommits(t, 1, func(s commitScenario) {
+	withCommits(t, 1, func(s commitScript) {
 		batch := make([]engine.Message, wire.MaxBody/engine.MaxPayload+1)
 		payload := []byte(strings.Repeat("x", engine.MaxPayload))
 		for i := range batch {
@@ -184,7 +184,7 @@ func TestCommitsFitIntoFrames(t *testing.T) {
 
 // WAL-23: messages linger only while no consumer is waiting at the owner.
 func TestOwnerReportsWaitingConsumers(t *testing.T) {
-	withCommits(t, 1, func(s commitScenario) {
+	withCommits(t, 1, func(s commitScript) {
 		const bursts, each = 40, 7 // a trickle would hardly linger
 		produceBurst := func() {
 			batch := slices.Repeat([]engine.Message{{Partition: engine.Pin(0), Payload: []byte("a")}}, each)
@@ -213,7 +213,7 @@ func TestOwnerReportsWaitingConsumers(t *testing.T) {
 
 // FAIL-31: a stopping node first dispatches its backlog, but does not wait forever.
 func TestStopDeliversTheBacklog(t *testing.T) {
-	withCommits(t, 3, func(s commitScenario) {
+	withCommits(t, 3, func(s commitScript) {
 		s.World.Net().Partition(s.sender.ID, s.owner.ID)
 		s.sender.Produce("t", 0, "a")
 		s.Sleep(100 * time.Millisecond)
@@ -238,7 +238,7 @@ func TestStopDeliversTheBacklog(t *testing.T) {
 func TestProvisionalMessagesGoToTheSuccessor(t *testing.T) {
 	for i := range 4 {
 		partitions, restart := 1+i&2, i&1 == 1
-		withCommits(t, partitions, func(s commitScenario) {
+		withCommits(t, partitions, func(s commitScript) {
 			s.World.Net().Isolate(s.sender.ID)
 			s.sender.Produce("t", 0, "sure")
 			awaitDead(s.Cluster, s.sender)
@@ -259,7 +259,7 @@ func TestProvisionalMessagesGoToTheSuccessor(t *testing.T) {
 
 // A deletion seen only in the local replica is not enough to discard a message.
 func TestDiscardNeedsTheLeader(t *testing.T) {
-	withCommits(t, 1, func(s commitScenario) {
+	withCommits(t, 1, func(s commitScript) {
 		s.owner.Kill()
 		s.sender.Produce("t", 0, "a")
 		s.Sleep(20 * time.Second)
@@ -319,7 +319,7 @@ func TestCommitAtAnImpairedOwner(t *testing.T) {
 
 // The dispatcher may send records elsewhere without repeating them only if none was stored.
 func TestSenderKnowsWhetherACommitWasStored(t *testing.T) {
-	withCommits(t, 3, func(s commitScenario) {
+	withCommits(t, 3, func(s commitScript) {
 		owners := cluster.CommitSenderOf(s.sender.Node.Node)
 		at := dispatch.Address{Topic: "t", Incarnation: s.topic.ID}
 		calls := 0
@@ -372,7 +372,7 @@ func TestSenderKnowsWhetherACommitWasStored(t *testing.T) {
 // An owner that is behind the sender stores a commit or refuses it at each step of a move. Any
 // other error would leave the outcome unknown, and rule out a reroute.
 func TestCommitAtALaggingOwnerDuringAMove(t *testing.T) {
-	withCommits(t, 1, func(s commitScenario) {
+	withCommits(t, 1, func(s commitScript) {
 		s.sender.Do(func(n *node.Node) {
 			at := metastore.PartitionEpoch{Topic: "t", Incarnation: s.topic.ID, Epoch: 1}
 			require.NoError(t, n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
@@ -395,7 +395,7 @@ func TestCommitAtALaggingOwnerDuringAMove(t *testing.T) {
 
 // A freeze ends soon, so the sender must keep the records in order and not reroute them.
 func TestCommitToAFrozenPartitionIsPutOff(t *testing.T) {
-	withCommits(t, 1, func(s commitScenario) {
+	withCommits(t, 1, func(s commitScript) {
 		frozen := false
 		s.sender.Machine.Hold = func(point string) time.Duration {
 			if point != "move: copy complete, flip not proposed" {

@@ -100,11 +100,11 @@ func dead(m *metastore.Member)     { m.Dead = true }
 func removed(m *metastore.Member)  { m.Removed = true }
 func draining(m *metastore.Member) { m.Draining = true }
 
-// withLeader runs a scenario on a leader that has no tasks and reaches no peer. Members a, b and c
+// withLeader runs a script on a leader that has no tasks and reaches no peer. Members a, b and c
 // are voters, and d is not.
-func withLeader(t *testing.T, scenario func(n *Node, raft *fixedRaft)) {
+func withLeader(t *testing.T, script func(n *Node, raft *fixedRaft)) {
 	w := sim.New(sim.Options{Seed: 1})
-	w.Go("scenario", func() {
+	w.Go("script", func() {
 		ended := w.Env().NewEvent()
 		w.Machine("a", sim.MachineConfig{}).Boot(func(e *env.Env) {
 			n, err := Open("data", Options{Engine: engine.Options{Env: e}})
@@ -117,7 +117,7 @@ func withLeader(t *testing.T, scenario func(n *Node, raft *fixedRaft)) {
 			}
 			n.store, n.self, n.controller = raft, raft.servers[0], newController(n)
 			require.True(t, n.controller.leadsIn(1))
-			scenario(n, raft)
+			script(n, raft)
 			require.NoError(t, n.Close())
 			ended.Set()
 		})

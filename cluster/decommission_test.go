@@ -194,16 +194,16 @@ func TestAllMembersAreReplaced(t *testing.T) {
 	})
 }
 
-// withBacklog runs a scenario in which m owns no partitions and has accepted one message that
+// withBacklog runs a script in which m owns no partitions and has accepted one message that
 // cannot reach its owner.
-func withBacklog(t *testing.T, scenario func(c *simcluster.Cluster, m, owner *simcluster.Member)) {
+func withBacklog(t *testing.T, script func(c *simcluster.Cluster, m, owner *simcluster.Member)) {
 	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 1})
 		owner := c.Owner("a", 0)
 		owner.Stop()
 		m := c.Others(owner, c.Leader())[0]
 		m.Produce("a", 0, "x")
-		scenario(c, m, owner)
+		script(c, m, owner)
 	})
 }
 

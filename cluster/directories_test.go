@@ -60,7 +60,7 @@ func (o *older) Confirm() error {
 	return o.Replicated.Confirm()
 }
 
-func runScenario(t *testing.T, scenario func(s *stage)) {
+func runScript(t *testing.T, script func(s *stage)) {
 	t.Helper()
 	s := &stage{}
 	options := func(_ *member, o *node.Options) {
@@ -74,7 +74,7 @@ func runScenario(t *testing.T, scenario func(s *stage)) {
 		s.m.Produce("t", 0, "a")
 		s.m.Produce("t", 3, "b")
 		c.Sleep(2 * time.Second)
-		scenario(s)
+		script(s)
 	})
 }
 
@@ -133,7 +133,7 @@ func remove(e *engine.Internals) (metastore.Topic, error) {
 }
 
 func TestEachOwnerCreatesItsDirectories(t *testing.T) {
-	runScenario(t, func(s *stage) {
+	runScript(t, func(s *stage) {
 		require.Equal(t, []string{"incarnation", "p00000", "p00003"}, s.names(s.m, "topics/t"))
 		s.other.Do(func(n *node.Node) {
 			_, err := n.Engine.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)})
@@ -150,7 +150,7 @@ func TestEachOwnerCreatesItsDirectories(t *testing.T) {
 
 // AVL-04
 func TestStartWithoutAQuorum(t *testing.T) {
-	runScenario(t, func(s *stage) {
+	runScript(t, func(s *stage) {
 		for _, m := range s.Members {
 			m.Kill()
 		}
@@ -165,7 +165,7 @@ func TestStartWithoutAQuorum(t *testing.T) {
 
 // T3
 func TestLostDirectoriesAreNotRecreated(t *testing.T) {
-	runScenario(t, func(s *stage) {
+	runScript(t, func(s *stage) {
 		s.restartAfter(func() { require.NoError(t, vfs.RemoveAll(s.data(s.m), "topics/t/p00000")) })
 		s.change(func(e *engine.Internals) (metastore.Topic, error) {
 			return e.AlterTopic("t", engine.TopicPatch{Partitions: new(9)})
@@ -185,7 +185,7 @@ func TestLostDirectoriesAreNotRecreated(t *testing.T) {
 
 // An error never means "not listed".
 func TestDamagedList(t *testing.T) {
-	runScenario(t, func(s *stage) {
+	runScript(t, func(s *stage) {
 		list := "owned/" + string(s.topic.ID)
 		s.restartAfter(func() {
 			f, err := s.data(s.m).Open(list)
@@ -201,7 +201,7 @@ func TestDamagedList(t *testing.T) {
 
 // T5: the replica shows an ended incarnation of t, and lacks the topic u.
 func TestOlderReplicaDestroysNothing(t *testing.T) {
-	runScenario(t, func(s *stage) {
+	runScript(t, func(s *stage) {
 		before := s.Quorum.State()
 		s.change(purge)
 		s.m.Create(engine.TopicSpec{Name: "u"})
@@ -222,7 +222,7 @@ func TestOlderReplicaDestroysNothing(t *testing.T) {
 // A recovered topic may have fewer partitions than it has directories. When it grows again they are
 // reassigned, and a node must hand over its directory even if it gets no new partition.
 func TestExtraPartitionIsHandedOver(t *testing.T) {
-	runScenario(t, func(s *stage) {
+	runScript(t, func(s *stage) {
 		grow := func(to int) {
 			s.change(func(e *engine.Internals) (metastore.Topic, error) {
 				return e.AlterTopic("t", engine.TopicPatch{Partitions: &to})
@@ -250,7 +250,7 @@ func TestExtraPartitionIsHandedOver(t *testing.T) {
 // AVL-16: a restored volume serves the partitions it has and creates the missing ones. It removes
 // the directory of a topic that was purged after the backup.
 func TestSuccessorVolume(t *testing.T) {
-	runScenario(t, func(s *stage) {
+	runScript(t, func(s *stage) {
 		snapshot := s.m.Machine.Disk().Durable()
 		s.m.Produce("t", 0, "lost")
 		s.expect("t", 0, "a", "lost")
@@ -288,7 +288,7 @@ func (s *stage) status() (status cluster.Status) {
 
 // MOV-09: removing a list is not synced, so it may reappear after its topic is recreated.
 func TestOldListSparesTheSuccessor(t *testing.T) {
-	runScenario(t, func(s *stage) {
+	runScript(t, func(s *stage) {
 		old := string(s.topic.ID)
 		list, _ := s.m.Machine.Disk().DurableFile("data/owned/" + old)
 		s.change(purge)
@@ -346,7 +346,7 @@ func TestFailureAtEveryStep(t *testing.T) {
 			for step, injected := 1, true; injected; step += testsize.Pick(3, 1) {
 				injected = false
 				t.Run(fmt.Sprintf("%s/%s/%d", name, damage, step), func(t *testing.T) {
-					runScenario(t, func(s *stage) {
+					runScript(t, func(s *stage) {
 						left := s.arm(damage, step)
 						s.change(change)
 						s.Sleep(3 * time.Second)
@@ -363,7 +363,7 @@ func TestFailureAtEveryStep(t *testing.T) {
 
 // A list whose sync failed may be on disk anyway, so the retry must leave its partitions in place.
 func TestRetryAfterAnUncertainListWrite(t *testing.T) {
-	runScenario(t, func(s *stage) {
+	runScript(t, func(s *stage) {
 		s.arm("disk", 0)
 		failed := false
 		s.m.Machine.AimFault(sim.FailRetryable, sim.OpSyncDir, func(path string) bool {
@@ -391,7 +391,7 @@ func TestRetryAfterAnUncertainListWrite(t *testing.T) {
 // A topic is deleted while a node keeps failing to finish its directory, and so has no list for it.
 func TestUnlistedDirectoryIsRemoved(t *testing.T) {
 	for _, failing := range []string{"topics/u", topicdir.ListDir} {
-		runScenario(t, func(s *stage) {
+		runScript(t, func(s *stage) {
 			s.arm("disk", 0)
 			s.m.Machine.SetFaults(sim.FaultPlan{SyncDirFull: 1e6, Only: func(path string) bool {
 				return strings.HasSuffix(path, failing)

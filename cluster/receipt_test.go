@@ -18,10 +18,10 @@ import (
 )
 
 // withReceipts has a topic t with durable leases, and a receipt from each of its three partitions.
-func withReceipts(t *testing.T, scenario func(c *simcluster.Cluster, rs []private.Receipt)) {
+func withReceipts(t *testing.T, script func(c *simcluster.Cluster, rs []private.Receipt)) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Visibility: time.Hour, DurableLeases: true})
-		scenario(c, []private.Receipt{newReceipt(c, 0), newReceipt(c, 1), newReceipt(c, 2)})
+		script(c, []private.Receipt{newReceipt(c, 0), newReceipt(c, 1), newReceipt(c, 2)})
 	})
 }
 

@@ -50,7 +50,7 @@ func (e *Engine) Delete(ctx context.Context, topic string, r Receipt) error {
 }
 
 // ChangeVisibility hides the message that r names for visibility from now, which is 0 to
-// [MaxVisibility]. A live lease gets that length, whoever has it, and 0 nacks it without a pause.
+// [MaxVisibility]. A live lease gets that length, whoever has it, and 0 nacks it without a backoff.
 // For a message without a lease no failure is counted. Another receive's lease that is still on its
 // way to the consumer ends instead.
 //

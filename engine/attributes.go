@@ -26,7 +26,7 @@ const (
 	// MaxMessageBytes is the maximum total size of a payload and of the names, types and values of
 	// its attributes.
 	MaxMessageBytes = MaxPayload + 16<<10
-	// MaxDelay is the maximum of [Message.Delay] and of the pause after a failure.
+	// MaxDelay is the maximum of [Message.Delay] and of the backoff after a failure.
 	MaxDelay = 365 * 24 * time.Hour
 	// MaxVisibility is the longest lease that a consume or an extension can ask for.
 	MaxVisibility = 12 * time.Hour
@@ -56,7 +56,7 @@ type DeadLetterReason = record.Reason
 const (
 	ReasonMaxDeliveries DeadLetterReason = record.MaxDeliveries // it failed MaxDeliveries times
 	ReasonRejected      DeadLetterReason = record.Rejected      // a consumer set [NackOptions.Reject]
-	ReasonRetention     DeadLetterReason = record.Retention     // its pause would outlast the retention
+	ReasonRetention     DeadLetterReason = record.Retention     // its backoff would outlast the retention
 )
 
 // needsTracked returns an ErrNotTracked that names the feature, unless the topic is tracked.

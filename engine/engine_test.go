@@ -128,7 +128,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 				}
 			})
 			if !injected {
-				require.Greater(t, n, 10, "the scenario has more operations than that")
+				require.Greater(t, n, 10, "the script has more operations than that")
 				break
 			}
 		}

@@ -26,10 +26,10 @@ func checkOrdered(m *Message) error {
 	return nil
 }
 
-// addFollowers extends a batch with the messages that follow its last one in that key; see
-// [private.ConsumeRequest.Followers]. Whatever it cannot take is left for a later request.
-func (b *batch) addFollowers() {
-	if !b.request.Followers || !b.topic.info.Ordered || b.full() {
+// addSuccessors extends a batch with the messages that follow its last one in that key; see
+// [private.ConsumeRequest.Successors]. Whatever it cannot take is left for a later request.
+func (b *batch) addSuccessors() {
+	if !b.request.Successors || !b.topic.info.Ordered || b.full() {
 		return
 	}
 	p := b.topic.Partitions()[b.items[len(b.items)-1].Partition]

@@ -161,7 +161,7 @@ func TestDirectoryRenameFailure(t *testing.T) {
 			}
 			for name, change := range changes {
 				t.Run(name, func(t *testing.T) {
-					for n := 0; fixedScenario(t, mount, change, n); n += testsize.Pick(23, 5, 1) {
+					for n := 0; fixedScript(t, mount, change, n); n += testsize.Pick(23, 5, 1) {
 					}
 				})
 			}
@@ -169,7 +169,7 @@ func TestDirectoryRenameFailure(t *testing.T) {
 	}
 }
 
-func fixedScenario(t *testing.T, mount bool, change func(e *core) error, n int) (injected bool) {
+func fixedScript(t *testing.T, mount bool, change func(e *core) error, n int) (injected bool) {
 	inWorld(t, func(l *lab) {
 		layer := func(name string) bool { return name == "topics/t" }
 		boot := func() {

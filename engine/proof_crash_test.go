@@ -37,8 +37,8 @@ type imageRecorder struct {
 	images  []image
 }
 
-func newImageRecorder(d *disk.Disk, power int, scenario string, version func() int, p func() promise) *imageRecorder {
-	return &imageRecorder{disk: d, promise: p, version: version, power: power, origin: scenario, stale: true, seen: map[uint64]int{}, last: -1}
+func newImageRecorder(d *disk.Disk, power int, script string, version func() int, p func() promise) *imageRecorder {
+	return &imageRecorder{disk: d, promise: p, version: version, power: power, origin: script, stale: true, seen: map[uint64]int{}, last: -1}
 }
 
 // hook runs before each operation, and thus after the previous one.
@@ -214,7 +214,7 @@ func sameSettled(a, b state) error {
 }
 
 // INV-02, INV-04, INV-08, INV-09, INV-11, FAIL-10, FAIL-12, FAIL-13, AVL-17: after a crash at any
-// operation of the scenario, and further crashes at any operation of recovery, every accepted
+// operation of the script, and further crashes at any operation of recovery, every accepted
 // message is delivered or was acked, nothing else is settled, no ack outside its window is lost, no
 // high watermark decreases, and recovery is idempotent.
 func TestProofCrashImages(t *testing.T) {
@@ -226,7 +226,7 @@ func TestProofCrashImages(t *testing.T) {
 			}
 			d, l, next := disk.New(personality), newOracle(), 0
 			version := func() int { return l.version }
-			for i := range scenarioRuns {
+			for i := range scriptRuns {
 				rec := newImageRecorder(d, p.power[0], fmt.Sprintf("run %d", i), version, l.promise)
 				require.NoError(t, executeRun(i, d, rec.hook, l, &next))
 				rec.capture("its end")

@@ -157,7 +157,7 @@ var applicable = map[sim.Op][]sim.Fault{
 	sim.OpResize:  {sim.FailEIO, sim.FailNoSpace},
 }
 
-// trial is one run of the scenario with one injected fault.
+// trial is one run of the script with one injected fault.
 type trial struct {
 	at         int // 1-based index of the call that fails, or 0 for none
 	fault      sim.Fault
@@ -375,8 +375,8 @@ func (t *trial) start(fn func()) {
 	}
 }
 
-// scenario runs the scenario in a task outside the machine.
-func (t *trial) scenario() {
+// script runs the script in a task outside the machine.
+func (t *trial) script() {
 	t.start(func() {
 		t.create()
 		t.produce(3, 30)
@@ -521,7 +521,7 @@ func (t *trial) run() error {
 	t.m = t.w.Machine("n1", sim.MachineConfig{Latency: latency})
 	t.oracle = newOracle()
 	t.w.Go("script", func() {
-		t.scenario()
+		t.script()
 		t.w.Stop()
 	})
 	err := t.w.Run(time.Hour)

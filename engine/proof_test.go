@@ -438,10 +438,10 @@ func (f *found) check(p promise) error {
 	return errors.Join(append(errs, f.altered)...)
 }
 
-// The scenario for the crash and damage proofs: one topic with two partitions, messages large
+// The script for the crash and damage proofs: one topic with two partitions, messages large
 // enough to roll every kind of segment, and acks in and out of order.
 
-// driver drives one run of the scenario.
+// driver drives one run of the script.
 type driver struct {
 	oracle *oracle
 	env    *env.Env
@@ -525,8 +525,8 @@ func (s *driver) close() error {
 	return nil
 }
 
-// scenarioRuns are the scenario's runs. The process exits after each.
-var scenarioRuns = []func(s *driver) error{
+// scriptRuns are the script's runs. The process exits after each.
+var scriptRuns = []func(s *driver) error{
 	func(s *driver) error { // a new directory; ends with a graceful stop
 		return first(
 			s.open,
@@ -584,10 +584,10 @@ func first(steps ...func() error) error {
 	return nil
 }
 
-// executeRun executes one run of the scenario on a disk.
+// executeRun executes one run of the script on a disk.
 func executeRun(number int, d *disk.Disk, hook disk.Hook, l *oracle, next *int) error {
 	return runProcess(uint64(100+number), d, hook, func(e *env.Env) error {
-		return scenarioRuns[number](&driver{oracle: l, env: e, next: next})
+		return scriptRuns[number](&driver{oracle: l, env: e, next: next})
 	})
 }
 
@@ -600,10 +600,10 @@ func reopen(seed uint64, d *disk.Disk, hook disk.Hook) (f *found, err error) {
 	return f, err
 }
 
-// Without faults, the scenario runs as written and leaves the disk state that it claims to.
-func TestProofScenario(t *testing.T) {
+// Without faults, the script runs as written and leaves the disk state that it claims to.
+func TestProofScript(t *testing.T) {
 	d, l, next := disk.New(disk.Adversarial), newOracle(), 0
-	for i := range scenarioRuns {
+	for i := range scriptRuns {
 		if err := executeRun(i, d, nil, l, &next); err != nil {
 			t.Fatalf("run %d: %v", i, err)
 		}
@@ -625,7 +625,7 @@ func TestProofScenario(t *testing.T) {
 			}
 		}
 		if n == 0 {
-			t.Errorf("the scenario leaves no %s: %v", want, files)
+			t.Errorf("the script leaves no %s: %v", want, files)
 		}
 	}
 	t.Logf("%d messages, %v", next, files)

@@ -77,7 +77,7 @@ func TestRefusedChangeConfirmsTheState(t *testing.T) {
 }
 
 // A change returns once this node has applied it, unless the disk stalls or the engine closes.
-func TestChangeWaitsForTheFollower(t *testing.T) {
+func TestChangeWaitsForTheReconciler(t *testing.T) {
 	for _, trouble := range []string{"", "stall", "close"} {
 		stalled := false
 		inTrio(t, Options{Stalled: func() bool { return stalled }}, func(c *trio) {

@@ -49,7 +49,7 @@ func (l *lab) backUpMetastore() (restore func()) {
 	}
 }
 
-// rollbackCase is a scenario in which the engine starts once with a metastore that lacks topic t's
+// rollbackCase is a script in which the engine starts once with a metastore that lacks topic t's
 // incarnation, none of whose messages has reached its partition.
 type rollbackCase struct {
 	purged bool          // the older metastore knows an earlier incarnation
@@ -106,13 +106,13 @@ func (r rollbackCase) play(t *testing.T) {
 // purge or if any operation on the topic directories fails.
 func TestOlderMetastoreDiscardsNothing(t *testing.T) {
 	create := func(l *lab) { l.topic(TopicSpec{Name: "t"}) }
-	scenarios := map[string]rollbackCase{
+	scripts := map[string]rollbackCase{
 		"created":            {},
 		"created twice":      {change: create},
 		"purged":             {purged: true},
 		"purged and deleted": {purged: true, change: func(l *lab) { l.delete("t") }},
 	}
-	for name, r := range scenarios {
+	for name, r := range scripts {
 		for _, r.wait = range []time.Duration{0, 2 * spillAfter} {
 			name := fmt.Sprint(name, " ", r.wait)
 			t.Run(name, r.play)

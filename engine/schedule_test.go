@@ -22,8 +22,8 @@ func (l *lab) setRetention(d time.Duration) (err error) {
 	return err
 }
 
-// RTY-03: a pause or backoff that no message could survive is refused, and the lease stays.
-func TestPauseBeyondRetentionIsRefused(t *testing.T) {
+// RTY-03: a delay or backoff that no message could survive is refused, and the lease stays.
+func TestBackoffBeyondRetentionIsRefused(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.trackedHourly()
@@ -51,7 +51,7 @@ func TestPauseBeyondRetentionIsRefused(t *testing.T) {
 	})
 }
 
-// RTY-03: a release makes no dead letter, so a dead-letter topic allows it no longer pause.
+// RTY-03: a release makes no dead letter, so a dead-letter topic allows it no longer delay.
 func TestReleaseBeyondRetentionIsRefused(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -202,9 +202,9 @@ func TestNoteOfSlowAppends(t *testing.T) {
 	})
 }
 
-// RTY-03: a short pause on an old message is awaited, but a message that keeps failing does not pin
-// its log.
-func TestRetentionWaitsForOnePause(t *testing.T) {
+// RTY-03: a short backoff on an old message is awaited, but a message that keeps failing does not
+// pin its log.
+func TestRetentionWaitsForOneBackoff(t *testing.T) {
 	inHours(t, func(l *lab) {
 		l.mustBoot()
 		l.trackedHourly(30 * time.Minute)

@@ -57,7 +57,7 @@ type Topic struct {
 // topicOf converts a metastore record.
 func topicOf(t metastore.Topic) Topic {
 	var backoff []time.Duration
-	for _, ms := range t.Backoff.PausesMs() {
+	for _, ms := range t.Backoff.DelaysMs() {
 		backoff = append(backoff, millis(ms))
 	}
 	return Topic{
@@ -115,8 +115,8 @@ type TopicSpec struct {
 	// Retention is the minimum time that a message is stored, acked or not, in whole milliseconds.
 	// The message is removed after at most about twice that time. It must be at least an hour, or
 	// 0, the default, which keeps messages forever: acking frees no disk space without DeleteAcked.
-	// For a message with a delay or a pause it counts from when that ends, and later messages stay
-	// as long.
+	// For a message with a delay or a backoff it counts from when that ends, and later messages
+	// stay as long.
 	Retention   time.Duration
 	MaxInFlight int // maximum leases per partition; default 1024, at most MaxCap
 	// MaxAckedAhead is how many acks a partition may accumulate above an unacked message before it
@@ -163,9 +163,9 @@ type TopicSpec struct {
 	// seven settings below implies it. It cannot be turned off, it extends to the topic's children,
 	// and it makes MaxAckedAhead irrelevant.
 	Tracked bool
-	// Backoff lists the pauses after a message's first, second and later failures; the last one
-	// repeats. It has at most 16 pauses of 0 to a year, in whole milliseconds. By default a failed
-	// message is due again at once. Without a dead-letter topic, each pause must be less than the
+	// Backoff lists the delays after a message's first, second and later failures; the last one
+	// repeats. It has at most 16 delays of 0 to a year, in whole milliseconds. By default a failed
+	// message is due again at once. Without a dead-letter topic, each delay must be less than the
 	// retention.
 	Backoff []time.Duration
 	// After MaxDeliveries failures, 1 to 1000, a message goes to DeadLetterTopic. Set both or
@@ -252,7 +252,7 @@ func (s TopicSpec) EditedWith(patch TopicPatch) TopicSpec {
 
 // withImplied turns on what the limits of given imply, at a creation and at an edit alike (LIM-08).
 func (s TopicSpec) withImplied(given TopicSpec) TopicSpec {
-	// A plain topic has no pauses, so a failed job keeps its lease or is leased again at once. A
+	// A plain topic has no backoff, so a failed job keeps its lease or is leased again at once. A
 	// few such jobs would take every place, and every token of a rate.
 	s.Tracked = s.Tracked || given.HasLimits()
 	// A lease that a crash forgets would give its place to a second job.
@@ -348,13 +348,13 @@ func (invalidError) Is(target error) bool { return target == ErrInvalid }
 
 // retry returns the retry settings as the metastore holds them.
 func (s TopicSpec) retry() metastore.Retry {
-	pauses := make([]int64, len(s.Backoff))
+	delays := make([]int64, len(s.Backoff))
 	for i, d := range s.Backoff {
-		pauses[i] = d.Milliseconds()
+		delays[i] = d.Milliseconds()
 	}
 	return metastore.Retry{
 		Tracked:         s.Tracked || s.limits().Fair,
-		Backoff:         metastore.NewBackoff(pauses...),
+		Backoff:         metastore.NewBackoff(delays...),
 		MaxDeliveries:   clamp(s.MaxDeliveries),
 		DeadLetterTopic: s.DeadLetterTopic,
 		DedupWindowMs:   s.DedupWindow.Milliseconds(),
@@ -631,14 +631,14 @@ func valueOr[T any](p *T, fallback T) T {
 	return *p
 }
 
-// checkBackoff rejects a pause that outlasts the retention, unless it leads to a dead letter.
+// checkBackoff rejects a delay that outlasts the retention, unless it leads to a dead letter.
 func checkBackoff(t *metastore.Topic) error {
 	if t.RetentionMs == 0 || t.MaxDeliveries > 0 {
 		return nil
 	}
-	for _, ms := range t.Backoff.PausesMs() {
+	for _, ms := range t.Backoff.DelaysMs() {
 		if ms >= t.RetentionMs {
-			return fmt.Errorf("%w: backoff_ms has a pause of %d, which outlasts retention_ms of %d; "+
+			return fmt.Errorf("%w: backoff_ms has a delay of %d, which outlasts retention_ms of %d; "+
 				"shorten the backoff, raise the retention or set a dead-letter topic",
 				ErrInvalid, ms, t.RetentionMs)
 		}

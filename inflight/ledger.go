@@ -37,12 +37,12 @@ type Ledger interface {
 
 // Retry tells a [Ledger] what to do with a nacked message. The zero value applies its backoff.
 type Retry struct {
-	Pause    time.Duration // replaces the backoff if HasPause is set
-	HasPause bool
+	Delay    time.Duration // replaces the backoff if HasDelay is set
+	HasDelay bool
 	Reject   bool   // dead-letter the message now
 	Error    string // what the consumer says went wrong
 	Crashed  bool   // the process that ran the message has died, possibly of another message
-	// Requeue counts no failure. The message is due after Pause, and the other fields are ignored.
+	// Requeue counts no failure. The message is due after Delay, and the other fields are ignored.
 	Requeue bool
 }
 

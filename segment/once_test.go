@@ -18,7 +18,7 @@ func placed(source, seq uint64) Record {
 	return Record{Origin: origin, Payload: fmt.Append(nil, origin)}
 }
 
-func withSimulatedLog(t *testing.T, seed uint64, scenario func(e *env.Env, l *Log)) {
+func withSimulatedLog(t *testing.T, seed uint64, script func(e *env.Env, l *Log)) {
 	w := sim.New(sim.Options{Seed: seed})
 	m := w.Machine("n1", sim.MachineConfig{Latency: sim.DefaultLatency()})
 	m.Boot(func(e *env.Env) {
@@ -26,7 +26,7 @@ func withSimulatedLog(t *testing.T, seed uint64, scenario func(e *env.Env, l *Lo
 		require.NoError(t, err)
 		l, err := Open(e, dir, Options{})
 		require.NoError(t, err)
-		scenario(e, l)
+		script(e, l)
 		w.Stop()
 	})
 	require.NoError(t, w.Run(time.Hour))

@@ -192,7 +192,7 @@ type explorer struct {
 	examined, passed atomic.Int64   // operations examined, and states passed through
 }
 
-func (x *explorer) scenario(t testing.TB) *driver {
+func (x *explorer) script(t testing.TB) *driver {
 	o := crashOptions
 	o.Files = x.files
 	s := newDriver(t, disk.New(x.p), o)
@@ -207,7 +207,7 @@ func (s *driver) place() place {
 
 // start returns the state reached by the empty program.
 func (x *explorer) start(t testing.TB) []reached {
-	s := x.scenario(t)
+	s := x.script(t)
 	defer s.log.Close()
 	at := reached{place: s.place()}
 	x.known = map[place]bool{at.place: true}
@@ -245,7 +245,7 @@ func (x *explorer) longer(t *testing.T, from []reached, workers int) (to []reach
 // operation runs one more operation after a program, checks the states it passes through, and
 // returns the state it reaches.
 func (x *explorer) operation(t *testing.T, worker int, from reached, op string) reached {
-	s := x.scenario(t)
+	s := x.script(t)
 	for _, earlier := range from.program {
 		s.operation(earlier)
 	}

@@ -50,7 +50,7 @@ paths:
         - {name: id, in: query, schema: {type: string}, description: Makes the produce idempotent. Tracked topics only.}
         - {$ref: "#/components/parameters/dedup"}
         - {$ref: "#/components/parameters/ordered_partitions"}
-        - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: The pause before the first delivery. Tracked topics only.}
+        - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: The delay before the first delivery. Tracked topics only.}
       requestBody:
         required: true
         description: 1 byte to 1 MiB, stored unchanged.
@@ -172,7 +172,7 @@ paths:
           schema: {type: string, enum: ["", "false", "true", "1", "0", release]}
           description: Absent or false acks. true or 1 extends the lease. 0 nacks. release ends it without a failure.
         - {$ref: "#/components/parameters/visibility"}
-        - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "With a nack or a release, the pause before the next delivery. Tracked topics only."}
+        - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "With a nack or a release, the delay before the next delivery. Tracked topics only."}
         - {name: keep_place, in: query, schema: {type: boolean}, description: "With a release, the message stays ahead of those that came after it."}
         - {name: dead, in: query, schema: {type: boolean}, description: "With a nack, dead-letters the message. Tracked topics only."}
         - {name: crashed, in: query, schema: {type: boolean}, description: "With a nack, says that the process that ran the message has died. The last delivery is then used up only if it was isolated. A plain topic ignores it."}
@@ -264,7 +264,7 @@ paths:
       operationId: runMessages
       tags: [messages]
       summary: Deliver named messages now
-      description: It ends their delays or pauses, and puts them first in their partitions. It needs a tracked topic, and the purge grant or ownership.
+      description: It ends their delays or backoffs, and puts them first in their partitions. It needs a tracked topic, and the purge grant or ownership.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/NamedMessages"}}}
@@ -1033,7 +1033,7 @@ components:
         offset: {type: integer, format: int64}
         state: {type: string, enum: [ready, delayed, retrying, leased, blocked, dying], description: "`blocked` is behind another message of its key, and `dying` on its way to the dead-letter topic."}
         age_ms: {type: integer, format: int64, description: Since it was committed to its partition.}
-        due_in_ms: {type: integer, format: int64, description: "What is left of its delay, pause or lease."}
+        due_in_ms: {type: integer, format: int64, description: "What is left of its delay, backoff or lease."}
         delay_ms: {type: integer, format: int64, description: "What was left of its delay when it was written to its partition; absent if none."}
         failures: {type: integer}
         last_error: {type: string}
@@ -1277,7 +1277,7 @@ components:
         delete_acked: {type: boolean, description: "Removes messages once they are acked, without waiting for the retention."}
         max_size_bytes: {type: integer, format: int64, description: "The size of one copy of the topic at which produces get 429: at least 1,048,576, or 0 for no limit. A new topic has none, unless the server has a default. Acked messages count until they are removed; see `delete_acked`."}
         tracked: {type: boolean, description: "Gives messages IDs, headers, delays and delivery counts. Each field below turns it on, and it cannot be turned off."}
-        backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The pauses after a message's first, second and later failures; the last one repeats. At most 16, each from 0 to a year, and less than `retention_ms` without a dead-letter topic."}
+        backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The delays after a message's first, second and later failures; the last one repeats. At most 16, each from 0 to a year, and less than `retention_ms` without a dead-letter topic."}
         max_deliveries: {type: integer, description: "After this many failures, 1 to 1000, a message moves to `dead_letter_topic`. Set both or neither."}
         dead_letter_topic: {type: string, description: "PATCH removes it with `\"\"`, and 0 for `max_deliveries`."}
         dedup_window_ms: {type: integer, format: int64, description: "How long after a delivered message its `id` suppresses duplicates: 1 to 86,400,000, or 0 for the default of 600,000. A change applies to messages accepted after it."}

@@ -23,8 +23,8 @@ type faulty struct {
 	failed atomic.Pointer[disk.Op]
 }
 
-// sweep runs a scenario once for each call that it makes within try, and fails that call.
-func sweep(t *testing.T, files map[string][]byte, scenario func(*faulty)) {
+// sweep runs a script once for each call that it makes within try, and fails that call.
+func sweep(t *testing.T, files map[string][]byte, script func(*faulty)) {
 	start := diskWith(t, files)
 	for n := int64(1); ; n++ {
 		f := &faulty{disk: start.Clone()}
@@ -39,7 +39,7 @@ func sweep(t *testing.T, files map[string][]byte, scenario func(*faulty)) {
 			f.failed.Store(&o)
 			return syscall.EIO
 		})
-		scenario(f)
+		script(f)
 		if f.failed.Load() == nil {
 			require.Greater(t, n, int64(1))
 			return

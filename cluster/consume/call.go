@@ -49,9 +49,9 @@ func (r *request) newCall(owner string, body wire.Consume, budget time.Duration)
 		body.Visibility = r.client.Visibility
 		body.NoIsolation = r.client.NoIsolation
 	}
-	if r.client.Followers {
+	if r.client.Successors {
 		t, _ := r.opts.Store.State().Topic(r.topic)
-		body.Followers = t.Ordered && body.Version != 0
+		body.Successors = t.Ordered && body.Version != 0
 	}
 	if body.Max > 1 {
 		body.Max = r.routes.of(r.topic).limits.apply(owner, body.Max)

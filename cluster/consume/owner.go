@@ -43,9 +43,9 @@ func (o owner) consumeWithin(maxWait time.Duration) rpc.Handler {
 		m.Wait = min(m.Wait, maxWait)
 		// Only the owner knows that a dead letter is on its way, so it does for an SQS receive
 		// what the broker does for its local partitions.
-		isSQS := m.NoIsolation || m.Followers
+		isSQS := m.NoIsolation || m.Successors
 		mayMiss := isSQS && m.Wait == 0 && m.Claim == 0 && o.engine.Forwarding(m.Topic)
-		if mayMiss && m.Followers {
+		if mayMiss && m.Successors {
 			return o.leaseAfterFlush(r, m)
 		}
 		ds, err := o.lease(r, &m)
@@ -82,7 +82,7 @@ func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error
 	}
 	local := &private.ConsumeRequest{
 		Topic: m.Topic, Partition: engine.Pin(m.Partition), Wait: m.Wait, Visibility: m.Visibility,
-		NoIsolation: m.NoIsolation, Followers: m.Followers,
+		NoIsolation: m.NoIsolation, Successors: m.Successors,
 		// The reply may wait at the caller for longer than the lease.
 		Tentative: true,
 	}

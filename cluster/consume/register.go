@@ -90,10 +90,10 @@ func (k *keeper) registered(f *frame, reply wire.Registered, err error) {
 	}
 }
 
-// retryAfter schedules t to be registered again after pause. k.mu must be held.
-func (k *keeper) retryAfter(l *topicWaiters, t *token, pause time.Duration) {
+// retryAfter schedules t to be registered again after delay. k.mu must be held.
+func (k *keeper) retryAfter(l *topicWaiters, t *token, delay time.Duration) {
 	t.registered = false
-	t.notBefore = k.env.Now().Add(pause)
+	t.notBefore = k.env.Now().Add(delay)
 	k.emit(CallFailed, l.topic, t.owner)
 	k.mark(l)
 }

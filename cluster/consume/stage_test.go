@@ -51,11 +51,11 @@ func (d dialLog) Dial(node, addr string, until env.Instant) (env.Session, error)
 	return session, err
 }
 
-func run(t *testing.T, partitions int, scenario func(s *stage)) {
-	runOn(t, engine.TopicSpec{Partitions: partitions}, scenario)
+func run(t *testing.T, partitions int, script func(s *stage)) {
+	runOn(t, engine.TopicSpec{Partitions: partitions}, script)
 }
 
-func runOn(t *testing.T, spec engine.TopicSpec, scenario func(s *stage)) {
+func runOn(t *testing.T, spec engine.TopicSpec, script func(s *stage)) {
 	s := &stage{Assertions: require.New(t), calls: map[wire.Op]int{}}
 	s.dialled = map[*member][]env.Session{}
 	options := func(m *member, o *node.Options) { o.Net = dialLog{o.Net, s, m} }
@@ -71,11 +71,11 @@ func runOn(t *testing.T, spec engine.TopicSpec, scenario func(s *stage)) {
 		}
 		c.World.Net().Configure(delay(hop))
 		clear(s.calls)
-		scenario(s)
+		script(s)
 	})
 }
 
-// prepare takes disk and dial latency out of the scenarios.
+// prepare takes disk and dial latency out of the scripts.
 func (s *stage) prepare(m *member) {
 	m.Machine.SetLatency(sim.Latency{})
 	m.Do(func(n *node.Node) {

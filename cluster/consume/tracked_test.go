@@ -142,16 +142,16 @@ func TestLaggingOwnerBehindAGateway(t *testing.T) {
 
 // A node whose replica has missed the switch does not call the topic plain.
 func TestLaggingReplicaWaits(t *testing.T) {
-	pause := private.Action{Op: private.OpNackAfter, For: time.Minute}
+	nack := private.Action{Op: private.OpNackAfter, For: time.Minute}
 	for name, request := range map[string]func(*stage, *engine.Delivery) error{
 		"consume": func(s *stage, _ *engine.Delivery) error {
 			c := s.start(s.a1, &private.ConsumeRequest{Visibility: time.Minute}, 1)
 			c.wait()
 			return c.err
 		},
-		"ack": func(s *stage, d *engine.Delivery) error { return s.apply(s.a1, d, pause) },
+		"ack": func(s *stage, d *engine.Delivery) error { return s.apply(s.a1, d, nack) },
 		"batch": func(s *stage, d *engine.Delivery) error {
-			return s.a1.Try(func(n *node.Node) error { return n.ApplyBatch("t", []inflight.Handle{d.Handle, {}}, pause)[0] })
+			return s.a1.Try(func(n *node.Node) error { return n.ApplyBatch("t", []inflight.Handle{d.Handle, {}}, nack)[0] })
 		},
 	} {
 		for _, owner := range []bool{true, false} {
@@ -500,7 +500,7 @@ func TestProbeWaitsForDeadLetters(t *testing.T) {
 			}
 		})
 		for offset := range int64(jobs) {
-			r := &private.ConsumeRequest{Followers: true, Visibility: time.Second}
+			r := &private.ConsumeRequest{Successors: true, Visibility: time.Second}
 			s.Equal(offset, s.start(s.a1, r, 1).gets(1)[0].Offset)
 			s.Sleep(r.Visibility)
 		}

@@ -24,8 +24,8 @@ type topicWaiters struct {
 	// watchedUntil is how long multi-topic consumes are expected to come back for the tokens.
 	watchedUntil env.Instant
 
-	probed env.Instant   // when a waiter last probed the owners
-	pause  time.Duration // current poll interval
+	probed    env.Instant   // when a waiter last probed the owners
+	pollEvery time.Duration // current poll interval
 }
 
 // waiter is a parked consumer. It blocks in its engine's wait queue until a wake-up ends the wait.
@@ -111,7 +111,7 @@ func (l *topicWaiters) add(g *waiter, now env.Instant) {
 		g.elem = l.waiters.PushBack(g)
 	}
 	if !g.returning && g.multi == nil { // it has just probed
-		l.probed, l.pause = now, minPoll
+		l.probed, l.pollEvery = now, minPoll
 	}
 }
 
@@ -182,7 +182,7 @@ func (l *topicWaiters) setRoute(r *route) {
 func (l *topicWaiters) wakeProber(now env.Instant) env.Instant {
 	order, every := wakeProbe, Refresh
 	if slices.ContainsFunc(l.tokens, func(t *token) bool { return t.unsupported }) {
-		order, every = wakePoll, l.pause
+		order, every = wakePoll, l.pollEvery
 	} else if l.route.local || len(l.tokens) == 0 {
 		return env.Forever
 	}
@@ -192,7 +192,7 @@ func (l *topicWaiters) wakeProber(now env.Instant) env.Instant {
 	}
 	if now >= l.probed.Add(every) {
 		l.probed = now
-		l.pause = min(2*l.pause, maxPoll)
+		l.pollEvery = min(2*l.pollEvery, maxPoll)
 		l.wakeAt(prober, wakeUp{action: order})
 	}
 	return l.probed.Add(every)

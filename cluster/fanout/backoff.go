@@ -18,7 +18,7 @@ const (
 // backoff spaces out retries during a run of failures.
 type backoff struct {
 	until    env.Instant // earliest next attempt
-	pause    time.Duration
+	delay    time.Duration
 	since    env.Instant // the first failure
 	reported bool
 }
@@ -29,11 +29,11 @@ func (b *backoff) note(now env.Instant, err error) (report bool) {
 		*b = backoff{}
 		return false
 	}
-	if b.pause == 0 {
+	if b.delay == 0 {
 		b.since = now
 	}
-	b.pause = min(max(2*b.pause, minBackoff), maxBackoff)
-	b.until = now.Add(b.pause)
+	b.delay = min(max(2*b.delay, minBackoff), maxBackoff)
+	b.until = now.Add(b.delay)
 	if retry, ok := errors.AsType[*RetryError](err); ok {
 		b.until = now.Add(retry.After)
 	}

@@ -344,15 +344,15 @@ func TestOldMetadataDropsNoCursor(t *testing.T) {
 	})
 }
 
-// replicatedParent runs a scenario whose parent has one partition and three copies.
-func replicatedParent(t *testing.T, scenario func(f *rig)) {
+// replicatedParent runs a script whose parent has one partition and three copies.
+func replicatedParent(t *testing.T, script func(f *rig)) {
 	simcluster.Run(t, three, func(c *simcluster.Cluster) {
 		f := &rig{Cluster: c, at: c.Members[0]}
 		spec := engine.TopicSpec{Name: "parent", Partitions: 1}
 		spec.Replicas = 3
 		f.parent = f.at.Create(spec)
 		f.Sleep(5 * time.Second)
-		scenario(f)
+		script(f)
 	})
 }
 

@@ -16,7 +16,7 @@ import (
 	"narad/sim/simcluster"
 )
 
-// rig is a scenario with the topics "parent" and "child". Payloads are consecutive numbers from 0.
+// rig is a script with the topics "parent" and "child". Payloads are consecutive numbers from 0.
 type rig struct {
 	*simcluster.Cluster
 	at       *simcluster.Member // the node that receives requests
@@ -31,18 +31,18 @@ var (
 
 func singleNodeOptions(_ *simcluster.Member, o *node.Options) { o.Net, o.Store = nil, nil }
 
-func report(t *testing.T, config simcluster.Config, scenario func(f *rig)) {
+func report(t *testing.T, config simcluster.Config, script func(f *rig)) {
 	simcluster.Run(t, config, func(c *simcluster.Cluster) {
 		f := &rig{Cluster: c, at: c.Members[0]}
 		f.parent = f.at.Create(engine.TopicSpec{Name: "parent", Partitions: 3})
-		scenario(f)
+		script(f)
 	})
 }
 
-// runBoth runs a scenario on a single node and in a cluster.
-func runBoth(t *testing.T, scenario func(f *rig)) {
-	t.Run("lone", func(t *testing.T) { report(t, singleNode, scenario) })
-	t.Run("cluster", func(t *testing.T) { report(t, three, scenario) })
+// runBoth runs a script on a single node and in a cluster.
+func runBoth(t *testing.T, script func(f *rig)) {
+	t.Run("lone", func(t *testing.T) { report(t, singleNode, script) })
+	t.Run("cluster", func(t *testing.T) { report(t, three, script) })
 }
 
 func (f *rig) must(fn func(n *node.Node) error) {

@@ -54,9 +54,9 @@ func (farSink) Holds(_, _ int64) (int64, error) { return 0, nil }
 func (farSink) Detail() []byte                  { return nil }
 func (s farSink) Close()                        { s.closed.Set() }
 
-// run runs a scenario in which the parent has this child. Requests go to a node other than the
+// run runs a script in which the parent has this child. Requests go to a node other than the
 // owner of partition 0.
-func (c *farChild) run(t *testing.T, replicas int, scenario func(*rig, *simcluster.Member)) {
+func (c *farChild) run(t *testing.T, replicas int, script func(*rig, *simcluster.Member)) {
 	config := simcluster.Config{Options: func(_ *simcluster.Member, o *node.Options) {
 		e := o.Engine.Env
 		o.Fanout.BatchRecords = 1 // so that a backlog builds up
@@ -78,7 +78,7 @@ func (c *farChild) run(t *testing.T, replicas int, scenario func(*rig, *simclust
 		f.Sleep(5 * time.Second)
 		owner := f.Owner("parent", 0)
 		f.at = f.Others(owner)[0]
-		scenario(f, owner)
+		script(f, owner)
 	})
 }
 

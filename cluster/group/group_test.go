@@ -26,8 +26,8 @@ import (
 	"narad/wal"
 )
 
-// scenario runs a test on disks that never stall. Three seeds cover each size of tail.
-func scenario(t *testing.T, test func(r *rig)) {
+// script runs a test on disks that never stall. Three seeds cover each size of tail.
+func script(t *testing.T, test func(r *rig)) {
 	t.Helper()
 	for i := range testsize.Pick[uint64](1, 3, 6, 150) {
 		simulate(t, testsize.Seed()+i, sim.Policy{}, func(r *rig) {
@@ -124,7 +124,7 @@ func TestNodeNeedsNoCallbacks(t *testing.T) {
 // replica's data.
 func TestCloseWithAFailedWAL(t *testing.T) {
 	for _, repairs := range []bool{false, true} {
-		scenario(t, func(r *rig) {
+		script(t, func(r *rig) {
 			m, _ := r.followers()
 			r.commit(3)
 			r.e.Sleep(2 * syncEvery)
@@ -145,7 +145,7 @@ func TestCloseWithAFailedWAL(t *testing.T) {
 
 // A node that closes before it could store a new ID, or a founder's last entries, goes no further.
 func TestCloseCutsAPlacementShort(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		founder, added := r.members[0], r.members[3]
 		r.e.Sleep(2 * syncEvery)
 		created, founded := r.events[Created], r.events[Founded]
@@ -226,7 +226,7 @@ func TestStartDespiteAFailedFileCall(t *testing.T) {
 }
 
 func TestClosedNodeIgnoresFrames(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, old := r.members[3], r.leader(0)
 		m.Process().Call("close", env.Forever, func() { _ = m.node.Close() })
 		old.PowerLoss()
@@ -237,7 +237,7 @@ func TestClosedNodeIgnoresFrames(t *testing.T) {
 }
 
 func TestResignKeepsItsDeadline(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		m.Process().Call("resign", env.Forever, func() {
 			r.check(!m.node.Resign(m.Process().Env().Now()), "a handover took no time")
@@ -249,7 +249,7 @@ func TestResignKeepsItsDeadline(t *testing.T) {
 // Resign waits for proposals on their way, and a limited time for a successor to serve.
 func TestHowLongResignTakes(t *testing.T) {
 	for _, want := range []time.Duration{answerGrace, electionTimeout} {
-		scenario(t, func(r *rig) {
+		script(t, func(r *rig) {
 			r.prefer("a", "b")
 			m := r.leader(0)
 			if want == electionTimeout {
@@ -268,7 +268,7 @@ func TestHowLongResignTakes(t *testing.T) {
 }
 
 func TestResignWithoutASuccessor(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		a, b := r.followers()
 		a.disable()
@@ -287,7 +287,7 @@ func (m *member) disable() {
 }
 
 func TestResignedNodeDoesNotLeadAgain(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		r.change(0, func(p *Placement) { p.Preferred = m.Name() })
 		r.e.Sleep(electionTimeout)
@@ -316,7 +316,7 @@ func (r *rig) reseat(m *member) {
 
 // G6
 func TestMessageOfAnotherLineageIsDropped(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, other := r.followers()
 		from := other.node.ID(0)
 		m.inspect(func(v *replica) {
@@ -331,7 +331,7 @@ func TestMessageOfAnotherLineageIsDropped(t *testing.T) {
 
 // Late messages may be for the member's previous replica (G6), or from a deposed leader.
 func TestStaleMessagesChangeNothing(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, other := r.followers()
 		from, leader := other.node.ID(0), m.node.Leader(0)
 		m.inspect(func(v *replica) {
@@ -350,7 +350,7 @@ func TestStaleMessagesChangeNothing(t *testing.T) {
 }
 
 func TestMalformedRequestsHaveNoEffect(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, d := r.leader(0), r.members[3]
 		s := m.node.Status(0)
 		foreign := &fetchRequest{Lineage: s.Lineage + 1, ID: s.ID}
@@ -369,7 +369,7 @@ func TestMalformedRequestsHaveNoEffect(t *testing.T) {
 
 // G2: a replica may learn of a term before it votes in it.
 func TestTermAndVoteOutlastAPowerLoss(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		voter, candidate := r.followers()
 		from, term := candidate.node.ID(0), voter.node.Status(0).Term
 		r.w.Net().Isolate(voter.Name())
@@ -400,7 +400,7 @@ func TestLeaderIsReplacedWithinTwoSeconds(t *testing.T) {
 		"isolated": func(m *member) { m.r.w.Net().Isolate(m.Name()) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			scenario(t, func(r *rig) {
+			script(t, func(r *rig) {
 				r.produce()
 				r.e.Sleep(electionTimeout)
 				old, began := r.leader(0), r.w.Now()
@@ -418,7 +418,7 @@ func TestLeaderIsReplacedWithinTwoSeconds(t *testing.T) {
 // A leader that was frozen must know at once that it may have been replaced, and not only when it
 // hears of its successor.
 func TestFrozenLeadershipIsInDoubt(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		l := m.toys[0].l
 		m.Pause(electionTimeout / 2)
@@ -437,7 +437,7 @@ func TestFrozenLeadershipIsInDoubt(t *testing.T) {
 
 // A handover that a freeze has made overdue is called off, and the state machine would lead again.
 func TestFreezeBetweenLeaderships(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		next, _ := r.followers()
 		machine := m.toys[0]
@@ -456,7 +456,7 @@ func TestFreezeBetweenLeaderships(t *testing.T) {
 // A stall that all nodes share, as on one host, must not cost a failover, even if the followers
 // are the first to run again.
 func TestLeadershipOutlastsCommonFreeze(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		l := m.toys[0].l
 		r.e.Sleep(electionTimeout)
@@ -483,7 +483,7 @@ func (m *member) doubts(l *Leadership) (inDoubt bool) {
 // A voter that campaigned while its vote is being synced would depose the winner, whose log is by
 // then too long for it to vote in return. Any other request must not delay the election.
 func TestOnlyAVoteDelaysACampaign(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		voter, candidate := r.followers()
 		r.w.Net().Isolate(voter.Name())
 		r.e.Sleep(2 * electionTimeout)
@@ -517,7 +517,7 @@ func TestOnlyAVoteDelaysACampaign(t *testing.T) {
 
 // G7: an unfit replica campaigns only if it waits for a fill, and then as a last resort.
 func TestWhenAnUnfitReplicaCampaigns(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		leader := r.leader(0)
 		failing, unfilled := r.followers()
 		failing.broken = true
@@ -538,7 +538,7 @@ func TestWhenAnUnfitReplicaCampaigns(t *testing.T) {
 
 // Of replicas that start together, the preferred one should win without a handover.
 func TestPreferredReplicaCampaignsFirst(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		r.prefer("a")
 		for _, m := range r.members[:3] {
 			m.inspect(func(v *replica) {
@@ -553,7 +553,7 @@ func TestPreferredReplicaCampaignsFirst(t *testing.T) {
 
 // A leader is known to be live until a later term of its own lineage begins.
 func TestWhichTermsPutALeaderInDoubt(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, other := r.followers()
 		m.inspect(func(v *replica) {
 			expect := func(live bool, term uint64) {
@@ -572,7 +572,7 @@ func TestWhichTermsPutALeaderInDoubt(t *testing.T) {
 
 // A leader that gets no response to a snapshot or a probe sends that follower nothing else.
 func TestFollowerRespondsToItsLeader(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		leader := r.leader(0)
 		m, _ := r.followers()
 		m.disable()
@@ -602,7 +602,7 @@ func TestFollowerRespondsToItsLeader(t *testing.T) {
 
 // G7: the exception is for a replica whose source needs its help, which is not so here.
 func TestUnfitFollowerTakesNoEntries(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		leader := r.leader(0)
 		failing, unfilled := r.followers()
 		failing.broken = true
@@ -628,7 +628,7 @@ func TestUnfitFollowerTakesNoEntries(t *testing.T) {
 // A leader can be heard although it hears nothing. A proposal that was lost on the way to it must
 // not keep its producer waiting once the session has been given up.
 func TestProposalEndsWithItsSession(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		r.commit(1)
 		began := r.w.Now()
 		r.w.Net().Partition(r.members[3].Name(), r.leader(0).Name())
@@ -640,7 +640,7 @@ func TestProposalEndsWithItsSession(t *testing.T) {
 
 // The session may also be replaced so soon that the leader never falls silent.
 func TestProposalEndsWithAReset(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, leader, began := r.members[3], r.leader(0), r.w.Now()
 		r.w.Net().Partition(m.Name(), leader.Name())
 		r.w.Go("reset", func() {
@@ -655,7 +655,7 @@ func TestProposalEndsWithAReset(t *testing.T) {
 
 // Nor must one that went to a leader that has fallen silent.
 func TestProposalEndsWithItsLeader(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		began := r.w.Now()
 		r.leader(0).Pause(proposeTimeout)
 		r.check(errors.Is(r.propose(r.members[3], 0), ErrUnknown), "the outcome cannot be known")
@@ -665,7 +665,7 @@ func TestProposalEndsWithItsLeader(t *testing.T) {
 
 // Followers that campaign are heard from, but no longer follow.
 func TestUnheardLeaderMayBeDeposed(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		old := r.leader(0)
 		r.check(!old.node.MayBeDeposed(0), "a leader in touch doubts itself")
 		a, b := r.followers()
@@ -680,7 +680,7 @@ func TestUnheardLeaderMayBeDeposed(t *testing.T) {
 }
 
 func TestOnlyResponsesOfItsTermReassureALeader(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		follower, _ := r.followers()
 		r.w.Net().Isolate(m.Name())
@@ -695,7 +695,7 @@ func TestOnlyResponsesOfItsTermReassureALeader(t *testing.T) {
 }
 
 func TestLeaderThatStepsDownMayBeDeposed(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, doubted := r.leader(0), false
 		m.toys[0].onStepDown = func() { doubted = m.node.MayBeDeposed(0) }
 		m.stop()
@@ -705,7 +705,7 @@ func TestLeaderThatStepsDownMayBeDeposed(t *testing.T) {
 
 func TestMinorityRefuses(t *testing.T) {
 	for _, forwards := range []bool{false, true} {
-		scenario(t, func(r *rig) {
+		script(t, func(r *rig) {
 			leader, m := r.leader(0), r.leader(0)
 			if forwards {
 				m = r.members[3]
@@ -722,7 +722,7 @@ func TestMinorityRefuses(t *testing.T) {
 
 // Followers that respond but take no entries must not keep a proposer waiting for ever.
 func TestUnfitMajorityRefuses(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		leader := r.leader(0)
 		a, b := r.followers()
 		a.broken, b.broken = true, true
@@ -736,7 +736,7 @@ func TestUnfitMajorityRefuses(t *testing.T) {
 
 // Rolling restarts, moves and a new preference fail no proposal and undo no state.
 func TestHandoverUndoesNothing(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		busy := true
 		for range 4 {
 			r.w.Go("producer", func() {
@@ -769,7 +769,7 @@ func TestHandoverUndoesNothing(t *testing.T) {
 
 // The state machine hangs until the handover is called off. It must then take proposals again.
 func TestLeaderResumesAfterAnOverdueHandover(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, began := r.leader(0), r.events[HandingOver]
 		next, _ := r.followers()
 		m.toys[0].atNext("Tick", func() { m.sleep(2 * handoverTimeout) })
@@ -783,7 +783,7 @@ func TestLeaderResumesAfterAnOverdueHandover(t *testing.T) {
 }
 
 func TestLeaderResumesAtOnceIfItsSuccessorStops(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		r.prefer("a", "a")
 		next, _ := r.followers()
 		await := r.leader(0).holdUp("PrepareHandover", tick)
@@ -798,7 +798,7 @@ func TestLeaderResumesAtOnceIfItsSuccessorStops(t *testing.T) {
 }
 
 func TestResignAfterAFailedHandover(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		m.inspect(func(v *replica) { v.lead.retryAt = v.g.n.env.Now().Add(handoverBackoff) })
 		r.check(m.stop(), "the leader stops without a handover")
@@ -806,7 +806,7 @@ func TestResignAfterAFailedHandover(t *testing.T) {
 }
 
 func TestResignWhileTakingOver(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		r.prefer("a", "a")
 		next, _ := r.followers()
 		term := next.node.Status(0).Term
@@ -823,7 +823,7 @@ func TestResignWhileTakingOver(t *testing.T) {
 }
 
 func TestLeaderResumesIfItsSuccessorDies(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		next, _ := r.followers()
 		r.leader(0).toys[0].atNext("PrepareHandover", func() { next.PowerLoss() })
 		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
@@ -837,7 +837,7 @@ func TestLeaderResumesIfItsSuccessorDies(t *testing.T) {
 
 // Another leader would have as much to apply.
 func TestBacklogCausesNoHandover(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		r.leader(0).inspect(func(v *replica) {
 			v.backlog += 2 * maxBacklog
 			v.manageHandover()
@@ -848,7 +848,7 @@ func TestBacklogCausesNoHandover(t *testing.T) {
 }
 
 func TestSuccessor(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		r.leader(0).inspect(func(v *replica) {
 			actual := v.g.placement
 			self, _ := actual.seat(v.g.n.o.Self)
@@ -891,7 +891,7 @@ func TestSuccessor(t *testing.T) {
 
 // G3: the damage is found while the new leader applies the last of its log.
 func TestDamagedReplicaDoesNotBeginToLead(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		old := r.leader(0)
 		next, other := r.followers()
 		r.commit(1)
@@ -920,7 +920,7 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 		"damage": func(m *member) { m.node.RequestFill(0, errToy) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			scenario(t, func(r *rig) {
+			script(t, func(r *rig) {
 				old := r.leader(0)
 				r.change(0, func(p *Placement) { p.Preferred = old.Name() })
 				id := old.node.ID(0)
@@ -948,7 +948,7 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 // A latched node may fail no call, and yet be unable to serve a new partition. If all are latched,
 // one must go on serving the consumers.
 func TestLatchedLeaderHandsOver(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		old := r.leader(0)
 		r.change(0, func(p *Placement) { p.Preferred = old.Name() })
 		stays := func(why string) {
@@ -990,7 +990,7 @@ func TestUnfitFollowerIsNotCurrent(t *testing.T) {
 		{func(m *member) { m.cause = ErrDamaged; m.disable() }, 0, ErrDamaged, 2},
 		{func(m *member) { m.cause, m.broken = ErrRetry, true }, 2 * electionTimeout, ErrRetry, 1},
 	} {
-		scenario(t, func(r *rig) {
+		script(t, func(r *rig) {
 			m, _ := r.followers()
 			failures := r.events[Failing]
 			test.fault(m)
@@ -1010,7 +1010,7 @@ func TestUnfitFollowerIsNotCurrent(t *testing.T) {
 }
 
 func TestBriefErrRetryIsRoutine(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		failures, calls := r.events[Failing], m.toys[0].calls
 		m.cause, m.broken = ErrRetry, true
@@ -1023,7 +1023,7 @@ func TestBriefErrRetryIsRoutine(t *testing.T) {
 }
 
 func TestFollowerASecondBehindIsNotCurrent(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		m.slowSyncs(3 * electionTimeout)
 		r.commit(1)
@@ -1035,7 +1035,7 @@ func TestFollowerASecondBehindIsNotCurrent(t *testing.T) {
 
 // The follower is one entry behind, but the leader has dropped that entry.
 func TestFollowerThatNeedsASnapshotIsNotCurrent(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		leader, id := r.leader(0), m.node.ID(0)
 		r.w.Net().Partition(leader.Name(), m.Name())
@@ -1059,7 +1059,7 @@ func TestFollowerThatNeedsASnapshotIsNotCurrent(t *testing.T) {
 }
 
 func TestMemberWithoutASeatReportsOnlyTheLeader(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		r.strand()
 		r.e.Sleep(electionTimeout)
 		s := r.members[3].node.Status(0)
@@ -1072,7 +1072,7 @@ func isInWAL(path string) bool { return strings.Contains(path, DirName) }
 
 // Even a preferred replica must leave the group to the others for most of the time.
 func TestReplicaThatCannotLeadGivesWay(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		m.cannotLead = true
 		r.change(0, func(p *Placement) { p.Preferred = m.Name() })
@@ -1090,7 +1090,7 @@ func TestReplicaThatCannotLeadGivesWay(t *testing.T) {
 
 // Without a source, a request for a fill would only count against the replica in a recovery.
 func TestOnlyAFollowerWithALeaderProbes(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, other := r.followers()
 		calls := m.toys[0].calls
 		clear(calls)
@@ -1107,7 +1107,7 @@ func TestOnlyAFollowerWithALeaderProbes(t *testing.T) {
 
 // It is no copy of the part that it cannot read, but it still is one of the rest.
 func TestFollowerThatFailsItsProbeIsNotCurrent(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, other := r.followers()
 		settled := func() bool { return r.leader(0).node.Status(0).Converged }
 		failures := r.events[Failing]
@@ -1128,7 +1128,7 @@ func TestFollowerThatFailsItsProbeIsNotCurrent(t *testing.T) {
 
 // In the middle of a replay, the state may name files that later entries have removed.
 func TestNoProbeDuringAReplay(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		const large = 3 // each takes a call of Apply
 		m, _ := r.followers()
 		m.broken = true
@@ -1158,7 +1158,7 @@ func TestNoProbeDuringAReplay(t *testing.T) {
 }
 
 func TestWorkFollowsTheLoad(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, began := r.leader(0), r.w.Now()
 		calls := m.toys[0].calls
 		clear(calls)
@@ -1189,7 +1189,7 @@ func TestWorkFollowsTheLoad(t *testing.T) {
 
 // G8
 func TestWhenMembershipMayChange(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		r.leader(0).inspect(func(v *replica) {
 			actual := v.g.placement
 			changes := func(version, lineage uint64) bool {
@@ -1227,7 +1227,7 @@ func TestWhenMembershipMayChange(t *testing.T) {
 // A leader that is short of space can still apply, so only Options.Full makes it hand over. If all
 // are, one must go on serving the consumers that free space, and still stop gracefully.
 func TestFullLeaderHandsOver(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		old := r.leader(0)
 		r.change(0, func(p *Placement) { p.Preferred = old.Name() })
 		stays := func(why string) {
@@ -1253,7 +1253,7 @@ func TestFullLeaderHandsOver(t *testing.T) {
 }
 
 func TestQuorumFull(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		leader := r.leader(0)
 		r.change(0, func(p *Placement) { p.Preferred = leader.Name() })
 		a, b := r.followers()
@@ -1276,7 +1276,7 @@ func TestQuorumFull(t *testing.T) {
 }
 
 func TestStuckFullFollowerIsTrimmed(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		m.full = true
 		r.commit(3)
@@ -1292,7 +1292,7 @@ func TestStuckFullFollowerIsTrimmed(t *testing.T) {
 
 // The replica is first a leader whose handover hangs, and then a follower without a leader.
 func TestOnlyAFollowerWithALeaderIsTrimmed(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		m.toys[0].atNext("PrepareHandover", func() {
 			r.w.Net().Isolate(m.Name())
@@ -1306,7 +1306,7 @@ func TestOnlyAFollowerWithALeaderIsTrimmed(t *testing.T) {
 
 // A deposed leader may be waiting for its WAL, and so not have told its state machine yet.
 func TestReplicaStepsDownBeforeItIsTrimmed(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		next, _ := r.followers()
 		m.inspect(func(v *replica) {
@@ -1324,7 +1324,7 @@ func TestReplicaStepsDownBeforeItIsTrimmed(t *testing.T) {
 // That write may be the first to fail, or wait behind another.
 func TestFollowerWithFullWALIsTrimmed(t *testing.T) {
 	for _, earlier := range []int{0, 3} {
-		scenario(t, func(r *rig) {
+		script(t, func(r *rig) {
 			m, _ := r.followers()
 			r.e.Sleep(2 * cutsKept * checkpointEvery) // until the WAL is idle
 			m.full = true
@@ -1341,7 +1341,7 @@ func TestFollowerWithFullWALIsTrimmed(t *testing.T) {
 // An operator recovers a group only if all its members are stuck, so a survivor that takes long to
 // fill its peers must not be.
 func TestWhenAGroupIsStuck(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		survivor, _ := r.followers()
 		r.commit(3)
 		r.e.Sleep(2 * stuckAfter)
@@ -1379,7 +1379,7 @@ func TestWhenAGroupIsStuck(t *testing.T) {
 }
 
 func TestThawedNodeIsNotStuck(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		r.commit(1)
 		r.w.Net().Isolate(m.Name()) // so that its timer comes before the leader's heartbeat
@@ -1391,7 +1391,7 @@ func TestThawedNodeIsNotStuck(t *testing.T) {
 
 // A recovery would have to write to the same disk.
 func TestStalledDiskIsNotStuck(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		const hang = 2 * stuckAfter
 		m, _ := r.followers()
 		m.SetLatency(sim.Latency{Sync: sim.Range{Min: hang, Max: hang}})
@@ -1419,7 +1419,7 @@ func TestWhenAFillTakesTheSpaceOfTheFormerCopy(t *testing.T) {
 		{"restored", func(m, _ *member) { m.full, m.node.o.Restored = true, true }, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			scenario(t, func(r *rig) {
+			script(t, func(r *rig) {
 				m, other := r.followers()
 				r.commit(3)
 				test.prepare(m, other)
@@ -1437,7 +1437,7 @@ func TestWhenAFillTakesTheSpaceOfTheFormerCopy(t *testing.T) {
 
 // A fill may drop state before its first request.
 func TestNoFillWithoutASource(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.members[3]
 		r.w.Net().Isolate(m.Name())
 		r.seat(m)
@@ -1462,7 +1462,7 @@ func (r *rig) fetchFrom(source *member) (err error) {
 
 // G5
 func TestOnlyAnIntactStateServesAFill(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		r.check(r.fetchFrom(m) == nil, "an intact replica is no source")
 		r.members[3].node.RequestFill(0, ErrDamaged) // it has no replica
@@ -1491,7 +1491,7 @@ func TestOnlyAnIntactStateServesAFill(t *testing.T) {
 
 // G5: a leader that restarts has applied less than its snapshot says.
 func TestSnapshotAheadOfItsSourceIsNotInstalled(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		var at position
 		m.inspect(func(v *replica) {
@@ -1508,7 +1508,7 @@ func TestSnapshotAheadOfItsSourceIsNotInstalled(t *testing.T) {
 
 // G4: the power fails before a checkpoint could write the new base again.
 func TestBaseOfAFillOutlastsAPowerLoss(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		r.reseat(m)
 		r.await("the discard", electionTimeout, func() bool { return m.node.Status(0).Applied == 0 })
@@ -1518,7 +1518,7 @@ func TestBaseOfAFillOutlastsAPowerLoss(t *testing.T) {
 }
 
 func TestFillLeavesASourceThatHangs(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		source, fills := r.leader(0), r.events[Filled]
 		m, _ := r.followers()
 		source.Pause(fetchBudget)
@@ -1539,7 +1539,7 @@ func TestFillKeepsItsSource(t *testing.T) {
 		},
 		"freeze": func(_, m, _ *member) { m.Pause(2 * electionTimeout) },
 	} {
-		scenario(t, func(r *rig) {
+		script(t, func(r *rig) {
 			source, fills := r.leader(0), r.events[Filled]
 			m, other := r.followers()
 			clear(m.toys[0].calls)
@@ -1554,7 +1554,7 @@ func TestFillKeepsItsSource(t *testing.T) {
 }
 
 func TestUnansweredSnapshotIsRepeatedTwiceASecond(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		m.disable()
 		r.commit(3)
@@ -1567,7 +1567,7 @@ func TestUnansweredSnapshotIsRepeatedTwiceASecond(t *testing.T) {
 }
 
 func TestCloseWaitsForEachServe(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		r.check(r.fetchFrom(m) == nil, "an earlier request failed")
 		serving := 0
@@ -1597,13 +1597,13 @@ func TestFillEndsWithItsReplica(t *testing.T) {
 		r.e.Sleep(electionTimeout)
 		return m
 	}
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := fillSlowly(r)
 		began := r.w.Now()
 		m.stop()
 		r.check(r.w.Now() < began.Add(electionTimeout), "Close waits for the source")
 	})
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := fillSlowly(r)
 		machine := m.toys[0]
 		machine.atNext("Discard", func() { r.check(len(machine.Messages) == 0, "the fill went on") })
@@ -1637,7 +1637,7 @@ func TestLostLogGetsNewID(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			scenario(t, func(r *rig) {
+			script(t, func(r *rig) {
 				m, _ := r.followers()
 				r.commit(1)
 				r.e.Sleep(2 * syncEvery)
@@ -1665,7 +1665,7 @@ func TestLostLogGetsNewID(t *testing.T) {
 
 // Once a group is settled it survives the next loss, even if the others restart at that instant.
 func TestSettledGroupSurvivesItsLeader(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		for range 3 {
 			leader := r.leader(0)
 			leader.destroy(leader.Wipe)
@@ -1682,7 +1682,7 @@ func TestSettledGroupSurvivesItsLeader(t *testing.T) {
 // damaged one's log to win an election, or its acknowledgement to commit.
 func TestDamagedReplicaHelpsItsSource(t *testing.T) {
 	for _, sourceHasLog := range []bool{false, true} {
-		scenario(t, func(r *rig) {
+		script(t, func(r *rig) {
 			if r.tail == 1 {
 				return // the source would need a fill too, and no intact copy would be left
 			}
@@ -1708,7 +1708,7 @@ func TestDamagedReplicaHelpsItsSource(t *testing.T) {
 }
 
 func TestRefoundFromOneSurvivor(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		survivor, other := r.followers()
 		leader := r.leader(0)
 		r.w.Net().Isolate(other.Name())
@@ -1759,7 +1759,7 @@ func TestLastCopyIsQuarantined(t *testing.T) {
 		"refound strand return refound",
 	} {
 		t.Run(steps, func(t *testing.T) {
-			scenario(t, func(r *rig) {
+			script(t, func(r *rig) {
 				last, other := r.members[0], r.members[1]
 				r.commit(3)
 				r.e.Sleep(2 * syncEvery)
@@ -1796,7 +1796,7 @@ func TestLastCopyIsQuarantined(t *testing.T) {
 // G11: the founder of a recovery is lost before it has refilled the others, whose logs are now empty.
 func TestSetAsideCopiesOutlastTheirFounder(t *testing.T) {
 	for _, recovers := range []bool{false, true} {
-		scenario(t, func(r *rig) {
+		script(t, func(r *rig) {
 			founder, others := r.members[0], r.members[1:3]
 			r.commit(3)
 			r.e.Sleep(2 * syncEvery)
@@ -1828,7 +1828,7 @@ func TestSetAsideCopiesOutlastTheirFounder(t *testing.T) {
 // Each call of a recovery fails in turn, on a founder with its log, on one without, and on the
 // losers. The toy and the rig check that none is passed over.
 func TestRecoveryRepeatsAFailedCall(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		founder := r.members[0]
 		for call := range 5 {
 			for _, hasLog := range []bool{true, false} {
@@ -1854,7 +1854,7 @@ func TestRecoveryRepeatsAFailedCall(t *testing.T) {
 
 // G11: a damaged replica loses even to a shorter log, so the founder may lack its entries.
 func TestDamagedLosersAreQuarantined(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		founder := r.leader(0)
 		rotten, unfilled := r.followers()
 		r.commit(3)
@@ -1879,7 +1879,7 @@ func TestDamagedLosersAreQuarantined(t *testing.T) {
 
 // A founder has no source to be filled from, so it can only report damage.
 func TestFounderReportsDamage(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		r.commit(3)
 		r.strand()
@@ -1939,7 +1939,7 @@ func withoutLog(t *testing.T, d *disk.Disk) *disk.Disk {
 
 // The entries in a founder's log may be older than what it has copied of another replica (G5).
 func TestHalfFilledFounderDoesNotGoBack(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		leader := r.leader(0)
 		m.broken = true
@@ -1965,7 +1965,7 @@ func TestHalfFilledFounderDoesNotGoBack(t *testing.T) {
 
 // The WAL stays small while one group is stuck, and still has that group's entries.
 func TestStuckGroupSurvivesCheckpoints(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		m.broken = true
 		r.commit(5)
@@ -1980,7 +1980,7 @@ func TestStuckGroupSurvivesCheckpoints(t *testing.T) {
 
 // G4: the base advances even if the entries were stored so long ago that the WAL has fallen idle.
 func TestLateSyncAdvancesTheBase(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		m.broken = true
 		r.commit(1)
@@ -2029,7 +2029,7 @@ func TestLargeBacklog(t *testing.T) {
 // Whether or not the leader's disk is fast, and even if it is busy, no entry waits for a tick.
 func TestEntriesAreSentAtOnce(t *testing.T) {
 	for _, sync := range []time.Duration{fastWrite / 10, 3 * tick / 2} {
-		scenario(t, func(r *rig) {
+		script(t, func(r *rig) {
 			leader := r.leader(0)
 			m, _ := r.followers()
 			leader.slowSyncs(sync)
@@ -2047,7 +2047,7 @@ func TestEntriesAreSentAtOnce(t *testing.T) {
 
 // Entries wait for a write on a fast disk. One that fails quickly is not about to end.
 func TestFailingDiskIsNotFast(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		m.SetLatency(sim.Latency{})
 		m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: isInWAL})
@@ -2084,7 +2084,7 @@ func TestSuccessfulAppendKeepsTheWAL(t *testing.T) {
 
 // G10: only a late tick calls for a proof, or no leadership would begin while commits are slow.
 func TestLeadershipBeginsOnSlowDisks(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		for _, m := range r.members {
 			m.slowSyncs(tick + tick/2)
 		}
@@ -2094,7 +2094,7 @@ func TestLeadershipBeginsOnSlowDisks(t *testing.T) {
 }
 
 func TestLeadership(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(1)
 		machine, l := m.toys[1], m.toys[1].l
 		entry := func() []byte { return wire.Append(nil, &toyEntry{Message: message(0)}) }
@@ -2116,7 +2116,7 @@ func TestLeadership(t *testing.T) {
 
 // The toy of group 0 is awaited, and that of group 1 is hurried. A sync may hold up a few entries.
 func TestUrgentEntriesDoNotWaitForATick(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		for group := range 2 {
 			m, prompt := r.leader(group), 0
 			for range 20 {
@@ -2136,7 +2136,7 @@ func TestUrgentEntriesDoNotWaitForATick(t *testing.T) {
 
 // Nobody awaits the toy of group 1, so its entries share a call of Apply unless Await is called.
 func TestOnlyAwaitedEntriesAreAppliedAtOnce(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, began := r.leader(1), r.w.Now()
 		machine := m.toys[1]
 		clear(machine.calls)
@@ -2158,7 +2158,7 @@ func TestOnlyAwaitedEntriesAreAppliedAtOnce(t *testing.T) {
 }
 
 func TestRejectionsReachTheProposer(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.members[3]
 		bad, large := &Proposal{Entry: []byte{0xff}}, &Proposal{Entry: make([]byte, MaxEntry+1)}
 		m.Process().Call("propose", env.Forever, func() { m.node.Propose(bad, large) })
@@ -2177,7 +2177,7 @@ func TestLargeBatchTakesSeveralFrames(t *testing.T) {
 }
 
 func TestGroupThatHasRefusedGoesFirst(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, bad := r.members[3], []byte{0xff}
 		for i, entry := range [][]byte{bad, bad, wire.Append(nil, &toyEntry{})} {
 			r.proposed++
@@ -2193,7 +2193,7 @@ func TestGroupThatHasRefusedGoesFirst(t *testing.T) {
 
 // An entry whose outcome is unknown has not been refused, so the rest of its batch goes on.
 func TestUnknownOutcomeHoldsNoBatchBack(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		r.prefer("a", "b")
 		m, entry := r.member("d"), wire.Append(nil, &toyEntry{})
 		first, rest := &Proposal{Entry: entry}, &Proposal{Group: 1, Entry: entry}
@@ -2207,7 +2207,7 @@ func TestUnknownOutcomeHoldsNoBatchBack(t *testing.T) {
 }
 
 func TestBatchWithALeaderlessGroupStoresNothing(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		r.prefer("a", "b")
 		r.w.Net().Partition("b", "d")
 		r.e.Sleep(2 * electionTimeout)
@@ -2222,7 +2222,7 @@ func TestBatchWithALeaderlessGroupStoresNothing(t *testing.T) {
 }
 
 func TestSkewFollowsJumpsAndErrsLate(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		leader := r.leader(0)
 		m, _ := r.followers()
 		leader.JumpWall(-time.Minute)
@@ -2242,7 +2242,7 @@ func TestSkewFollowsJumpsAndErrsLate(t *testing.T) {
 
 // Entries of a term may be applied after its leader has come back with another clock.
 func TestLeaderSkewIgnoresItsNextProcess(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		leader := r.leader(0)
 		m, _ := r.followers()
 		term := m.node.Leader(0).Term

@@ -12,7 +12,7 @@ import (
 
 // G11: a recovery resets every log, but each replica first saves what it had not applied.
 func TestRecoveryKeepsUnappliedEntries(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		survivor, loser := r.followers()
 		r.commit(3)
 		r.e.Sleep(tick) // too short for a sync of the state machine to reach the WAL

@@ -29,7 +29,7 @@ func (m *member) slowSyncs(d time.Duration) {
 // it cuts short must be repeated.
 func TestRoundEndsWithItsReplica(t *testing.T) {
 	for _, method := range []string{"Apply", "Trim", "Serve", "Sync"} {
-		scenario(t, func(r *rig) {
+		script(t, func(r *rig) {
 			m, _ := r.followers()
 			machine, callee := m.toys[0], m
 			if method == "Serve" {
@@ -60,7 +60,7 @@ func TestRoundEndsWithItsReplica(t *testing.T) {
 
 // G1: the leader's only follower is discarded while it stores an entry.
 func TestStoppedReplicaAcknowledgesNothing(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, other := r.followers()
 		r.e.Sleep(2 * syncEvery) // a slow Sync of the state machine would delay the stop
 		r.w.Net().Isolate(other.Name())
@@ -76,7 +76,7 @@ func TestStoppedReplicaAcknowledgesNothing(t *testing.T) {
 
 // G5
 func TestServeThatSpansADiscardIsRefused(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, _ := r.followers()
 		m.toys[0].atNext("Serve", func() {
 			r.reseat(m)
@@ -89,7 +89,7 @@ func TestServeThatSpansADiscardIsRefused(t *testing.T) {
 // A new replica is filled once, although its leader is slow to apply the change that adds it, and
 // although it is slow to store the snapshot.
 func TestNewReplicaIsFilledOnce(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		added := r.members[3]
 		added.slowSyncs(3 * tick)
 		r.leader(0).holdUp("Tick", 4*electionTimeout)()
@@ -106,7 +106,7 @@ func TestNewReplicaIsFilledOnce(t *testing.T) {
 
 // G5: the durable log has the snapshot's entry, but a write in progress replaces it.
 func TestSnapshotAtAnEntryBeingReplaced(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, other := r.followers()
 		r.e.Sleep(electionTimeout)
 		r.w.Net().Isolate(m.Name())
@@ -137,7 +137,7 @@ func TestSnapshotAtAnEntryBeingReplaced(t *testing.T) {
 
 // A leadership whose handover has begun during Lead takes no message; see [toy.Sequence].
 func TestHandoverDuringLead(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m, next := r.followers()
 		r.produce()
 		await := m.holdUp("Lead", electionTimeout)
@@ -156,7 +156,7 @@ func TestHandoverDuringLead(t *testing.T) {
 // proposal during its transfer.
 func TestPlacementChangesDuringAHandover(t *testing.T) {
 	for _, preparing := range []time.Duration{electionTimeout, handoverTimeout - 3*tick, 2 * handoverTimeout} {
-		scenario(t, func(r *rig) {
+		script(t, func(r *rig) {
 			m := r.leader(0)
 			next, _ := r.followers()
 			r.produce()
@@ -178,7 +178,7 @@ func TestPlacementChangesDuringAHandover(t *testing.T) {
 
 // G10: a handover is called off while the leadership is in doubt, and its proof commits later.
 func TestEndedLeadershipStaysInDoubt(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		l := m.toys[0].l
 		next, other := r.followers()
@@ -232,7 +232,7 @@ func TestHowAnUnfitLeaderLeaves(t *testing.T) {
 		}, stallTimeout, 0, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			scenario(t, func(r *rig) {
+			script(t, func(r *rig) {
 				r.e.Sleep(2 * cutsKept * checkpointEvery) // until the WAL is idle
 				m, before := r.leader(0), r.events[HandingOver]
 				clear(m.toys[0].calls)
@@ -249,7 +249,7 @@ func TestHowAnUnfitLeaderLeaves(t *testing.T) {
 
 // G11: a stranded replica that loses its seat has not been compared with the founder.
 func TestReplicaUnseatedWhileStrandedIsQuarantined(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.members[1]
 		r.commit(3)
 		r.e.Sleep(2 * syncEvery)
@@ -265,7 +265,7 @@ func TestReplicaUnseatedWhileStrandedIsQuarantined(t *testing.T) {
 
 // A successor may ignore the order to campaign, as one does that has not heard of its promotion.
 func TestHandoverRepeatsItsOrder(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		leader := r.leader(0)
 		a, b := r.followers()
 		setUntil := func(d time.Duration) {
@@ -284,7 +284,7 @@ func TestHandoverRepeatsItsOrder(t *testing.T) {
 }
 
 func TestFlushSyncsWhatIsCommitted(t *testing.T) {
-	scenario(t, func(r *rig) {
+	script(t, func(r *rig) {
 		m := r.leader(0)
 		for range 2 { // the second is too soon for a sync of its own accord
 			r.commit(1)

@@ -49,7 +49,7 @@ func Remedy(l cluster.ReachedLimit) string {
 	case LimitAckedAhead:
 		return AheadRemedy(l.Topic)
 	case LimitLookahead:
-		return `131,072 messages of a partition are paused or wait for their key; fix the jobs that ` +
+		return `131,072 messages of a partition are in backoff or wait for their key; fix the jobs that ` +
 			`fail or hang, or move failed ones aside with "narad topic edit ` + l.Topic +
 			` --max-deliveries N --dead-letter TOPIC"`
 	case LimitFair:

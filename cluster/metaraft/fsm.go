@@ -180,7 +180,7 @@ func (f *fsm) flush(b *batch) {
 // writeWithRetries returns the last error once Config.retryFor has passed, or at shutdown.
 func (f *fsm) writeWithRetries(b *batch) error {
 	start := time.Now()
-	pause := f.config.minWriteBackoff
+	backoff := f.config.minWriteBackoff
 	for {
 		err := f.write(b)
 		if err == nil {
@@ -192,11 +192,11 @@ func (f *fsm) writeWithRetries(b *batch) error {
 			return err
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(backoff):
 		case <-f.closing:
 			return err
 		}
-		pause = min(2*pause, 5*time.Second)
+		backoff = min(2*backoff, 5*time.Second)
 	}
 }
 

@@ -41,12 +41,12 @@ type probeResult struct {
 // runJoiner runs the joiner until the instance stops.
 func (in *instance) runJoiner() {
 	j := &joiner{instance: in, since: time.Now(), duplicate: in.store.volume.Duplicate}
-	for pause := minJoinBackoff; in.ctx.Err() == nil; {
+	for backoff := minJoinBackoff; in.ctx.Err() == nil; {
 		session := in.currentSession()
 		j.report(j.round(session))
-		pause = min(pause*5/4, maxJoinBackoff)
-		if !sleep(session.ctx, pause) {
-			pause = minJoinBackoff // the leader has changed
+		backoff = min(backoff*5/4, maxJoinBackoff)
+		if !sleep(session.ctx, backoff) {
+			backoff = minJoinBackoff // the leader has changed
 		}
 	}
 }

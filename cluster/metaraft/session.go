@@ -17,7 +17,7 @@ const (
 	// changeTimeout bounds a change in a cluster, including retries.
 	changeTimeout = 10 * time.Second
 
-	retryPause     = 50 * time.Millisecond
+	retryBackoff   = 50 * time.Millisecond
 	confirmStreams = 4 // concurrent confirm requests per follower
 )
 
@@ -107,7 +107,7 @@ func (s *Store) withLeader(try func(attempt) error) error {
 				return err
 			}
 		}
-		sleep(session.ctx, retryPause) // a new leader ends the pause early
+		sleep(session.ctx, retryBackoff) // a new leader ends the backoff early
 	}
 }
 

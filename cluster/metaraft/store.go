@@ -178,7 +178,7 @@ func (s *Store) isClosed() bool {
 
 // supervise restarts Raft after each failure, as soon as the disk works again.
 func (s *Store) supervise() {
-	pause := s.config.minRestartBackoff
+	backoff := s.config.minRestartBackoff
 	for {
 		in := s.current()
 		since := time.Now()
@@ -193,9 +193,9 @@ func (s *Store) supervise() {
 		}
 		// The backoff carries over to the next failure, unless the instance ran for a while.
 		if time.Since(since) > time.Minute {
-			pause = s.config.minRestartBackoff
+			backoff = s.config.minRestartBackoff
 		}
-		if !s.restart(in, &pause) {
+		if !s.restart(in, &backoff) {
 			return
 		}
 	}
@@ -203,7 +203,7 @@ func (s *Store) supervise() {
 
 // restart shuts down a failed instance and starts a new one, retrying with backoff. It returns
 // false if the store is closed.
-func (s *Store) restart(in *instance, pause *time.Duration) bool {
+func (s *Store) restart(in *instance, backoff *time.Duration) bool {
 	s.config.Logger.Error("metastore: disk failure: topics and users cannot be changed until "+
 		"it recovers; "+"messages are still served",
 		"error", in.why())
@@ -211,14 +211,14 @@ func (s *Store) restart(in *instance, pause *time.Duration) bool {
 
 	for {
 		select {
-		case <-time.After(*pause):
+		case <-time.After(*backoff):
 		case <-s.closing:
 			return false
 		}
 		if s.config.Stalled() {
 			continue
 		}
-		*pause = min(*pause*2, maxRestartBackoff)
+		*backoff = min(*backoff*2, maxRestartBackoff)
 		s.config.MakeRoom()
 		next, err := s.startInstance()
 		if err == nil {
@@ -227,11 +227,11 @@ func (s *Store) restart(in *instance, pause *time.Duration) bool {
 			return true
 		}
 		s.config.Logger.Warn("metastore: disk is still failing",
-			"error", withAdvice(err, s.config), "next_try", pause.String())
+			"error", withAdvice(err, s.config), "next_try", backoff.String())
 	}
 }
 
-const maxRestartBackoff = 10 * time.Second // longest pause between restart attempts
+const maxRestartBackoff = 10 * time.Second // longest backoff between restart attempts
 
 // stopInstance shuts down a failed instance. It first waits briefly for the change in flight, so
 // that the change gets its result before Raft abandons its futures.

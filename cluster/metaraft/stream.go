@@ -244,7 +244,7 @@ func (s *Store) accept() {
 		case errors.Is(err, net.ErrClosed) || s.isClosed():
 			return
 		default:
-			time.Sleep(retryPause)
+			time.Sleep(retryBackoff)
 		}
 	}
 }

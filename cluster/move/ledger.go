@@ -126,7 +126,7 @@ func (o *openMessages) settled(offset int64) bool {
 }
 
 // fields returns the fields with which a record is produced again: its own, with what is left of
-// its delay or pause.
+// its delay or backoff.
 func (r *reingester) fields(offset int64, rec *segment.Record) segment.Fields {
 	if topic, _ := r.node.State().Topic(r.at.Topic); !topic.Tracked && len(rec.Fields) == 0 {
 		return nil

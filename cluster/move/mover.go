@@ -195,8 +195,8 @@ func (mv *move) active() bool {
 	return a.Epoch == mv.at.Epoch && !mv.loop.Stopped()
 }
 
-// pause sleeps for d or until the move ends.
-func (mv *move) pause(d time.Duration) { mv.ended.WaitUntil(mv.env.Now().Add(d)) }
+// sleep sleeps for d or until the move ends.
+func (mv *move) sleep(d time.Duration) { mv.ended.WaitUntil(mv.env.Now().Add(d)) }
 
 // awaitTurn shrinks a chunk request to the size that the throttle allows, and waits for its turn.
 func (mv *move) awaitTurn(q *wire.ChunkRequest) {

@@ -14,9 +14,9 @@ import (
 	"narad/sim/simcluster"
 )
 
-func runOrdered(t *testing.T, scenario func(s *stage)) {
+func runOrdered(t *testing.T, script func(s *stage)) {
 	t.Helper()
-	runWith(t, 1, 0, engine.TopicSpec{Name: "t", Partitions: 1, Ordered: true}, scenario)
+	runWith(t, 1, 0, engine.TopicSpec{Name: "t", Partitions: 1, Ordered: true}, script)
 }
 
 func produceInOrder(at *member, payload string) error {

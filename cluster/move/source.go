@@ -46,7 +46,7 @@ type source struct {
 // run renews the permit while the partition is serving. A halted partition needs a new epoch (M2),
 // so run cancels the move unless a flip is about to provide one. Failures are retried.
 func (s *source) run() {
-	for ; s.active(); s.pause(sourcePoll) {
+	for ; s.active(); s.sleep(sourcePoll) {
 		switch now := s.env.Now(); {
 		case !s.node.Engine.Halted(s.at):
 			if s.offered.Load() && now >= env.Instant(s.renewAt.Load()) {

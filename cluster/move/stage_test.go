@@ -26,7 +26,7 @@ type member = simcluster.Member
 const visibility = 3 * time.Second
 
 // stage is a cluster with a single-partition topic t. The leader is neither source nor target.
-// Every scenario checks that only the owner grants leases (MOV-13, INV-30).
+// Every script checks that only the owner grants leases (MOV-13, INV-30).
 type stage struct {
 	*simcluster.Cluster
 	source, target, leader *member
@@ -41,18 +41,18 @@ type stage struct {
 	doubtful bool // the target's changes are applied, but return an error
 }
 
-func run(t testing.TB, seed uint64, scenario func(s *stage)) {
+func run(t testing.TB, seed uint64, script func(s *stage)) {
 	t.Helper()
-	runAt(t, seed, 0, scenario)
+	runAt(t, seed, 0, script)
 }
 
-func runAt(t testing.TB, seed uint64, rate int64, scenario func(s *stage)) {
+func runAt(t testing.TB, seed uint64, rate int64, script func(s *stage)) {
 	t.Helper()
 	spec := engine.TopicSpec{Name: "t", Partitions: 1, Visibility: visibility, Retention: 61 * time.Minute}
-	runWith(t, seed, rate, spec, scenario)
+	runWith(t, seed, rate, spec, script)
 }
 
-func runWith(t testing.TB, seed uint64, rate int64, spec engine.TopicSpec, scenario func(s *stage)) {
+func runWith(t testing.TB, seed uint64, rate int64, spec engine.TopicSpec, script func(s *stage)) {
 	t.Helper()
 	s := &stage{rate: rate, acked: map[string]bool{}, final: map[string]bool{}}
 	simcluster.Run(t, simcluster.Config{Seed: seed, Options: s.options}, func(c *simcluster.Cluster) {
@@ -63,7 +63,7 @@ func runWith(t testing.TB, seed uint64, rate int64, spec engine.TopicSpec, scena
 		}
 		s.leader = c.Leader()
 		s.target = c.Others(s.source, s.leader)[0]
-		scenario(s)
+		script(s)
 	})
 }
 

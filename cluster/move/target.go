@@ -83,7 +83,7 @@ func (t *target) run() {
 		t.locked(func() { t.progress.Attempts++ })
 		if err := t.attempt(); err != nil && t.active() {
 			t.failed(err)
-			t.pause(retry)
+			t.sleep(retry)
 		}
 	}
 

@@ -25,11 +25,11 @@ type trackedStage struct {
 	due map[string]env.Instant
 }
 
-func runTracked(t *testing.T, scenario func(s trackedStage)) {
+func runTracked(t *testing.T, script func(s trackedStage)) {
 	t.Helper()
 	run(t, 1, func(s *stage) {
 		s.alter(engine.TopicPatch{Tracked: new(true)})
-		scenario(trackedStage{s, map[string]env.Instant{}})
+		script(trackedStage{s, map[string]env.Instant{}})
 	})
 }
 
@@ -158,7 +158,7 @@ func TestPromotionKeepsTheLastWholeLedger(t *testing.T) {
 	})
 }
 
-// A due message that nobody consumes pauses the intake, so the rest have no entries.
+// A due message that nobody consumes stops the intake, so the rest have no entries.
 func TestLeftoverAboveTheMark(t *testing.T) {
 	runTracked(t, func(s trackedStage) {
 		s.delay(4, 0)
@@ -232,8 +232,8 @@ func TestLeftoverAtTheMark(t *testing.T) {
 	})
 }
 
-// A pause is only in the ledger, and a record from before the topic was tracked has no fields.
-func TestLeftoverKeepsAPause(t *testing.T) {
+// A backoff is only in the ledger, and a record from before the topic was tracked has no fields.
+func TestLeftoverKeepsABackoff(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(1)
 		s.settle(s.source, 1)
@@ -243,9 +243,9 @@ func TestLeftoverKeepsAPause(t *testing.T) {
 		s.isolate(s.source)()
 		s.target.Start()
 		d, due := s.take(s.source, time.Second), s.World.Now().Add(4*time.Minute)
-		pause := private.Action{Op: private.OpReleaseAfter, For: 4 * time.Minute}
+		release := private.Action{Op: private.OpReleaseAfter, For: 4 * time.Minute}
 		require.NoError(t, s.source.Try(func(n *node.Node) error {
-			return n.Engine.Apply("t", d.Handle, pause)
+			return n.Engine.Apply("t", d.Handle, release)
 		}))
 		s.end()
 		s.World.Net().Heal()

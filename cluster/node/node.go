@@ -1,4 +1,4 @@
-// Package node assembles the parts of a broker that also run in the simulator. The daemon and the
+// Package node assembles the parts of a server that also run in the simulator. The daemon and the
 // simulator open the same [Node].
 //
 // This package is not a stable API.

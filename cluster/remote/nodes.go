@@ -107,7 +107,7 @@ func (p *peer) useLocked() Use {
 		KeyVersion: p.Password.KeyVersion, Fingerprint: p.Password.Fingerprint, Contact: p.contact,
 	}}
 	if p.gate.closedBy != nil {
-		u.Backoff = p.gate.pause
+		u.Backoff = p.gate.backoff
 	}
 	if f := p.unusable; f != nil {
 		u.LastError = f.Error()

@@ -51,7 +51,7 @@ type peer struct {
 type gate struct {
 	closedBy *Failure      // nil while records may pass
 	until    env.Instant   // no check starts before then
-	pause    time.Duration // the current backoff
+	backoff  time.Duration // the current backoff
 	strikes  int           // failed requests since the last accepted one
 	probing  bool          // a check is running that no other may overlap
 	// proven is set once the remote has responded to a check. Until then checks run serially, in
@@ -183,7 +183,7 @@ func (p *peer) strikeLocked(f *Failure) {
 
 // noteAcceptedLocked resets the backoff, and gradually restores the size and number of requests.
 func (p *peer) noteAcceptedLocked() {
-	p.gate.strikes, p.gate.pause = 0, 0
+	p.gate.strikes, p.gate.backoff = 0, 0
 	p.accepted++
 	if p.accepted == growAfter {
 		p.accepted = 0
@@ -213,13 +213,13 @@ func (p *peer) noteContactLocked(f *Failure) {
 // pass its checks and still reject them.
 func (p *peer) closeGateLocked(f *Failure) {
 	g := &p.gate
-	g.pause = min(max(2*g.pause, minBackoff), maxBackoff)
+	g.backoff = min(max(2*g.backoff, minBackoff), maxBackoff)
 	if f.Class == AuthFailed {
-		g.pause = maxBackoff // faster retries would lock the user out
+		g.backoff = maxBackoff // faster retries would lock the user out
 	}
 	p.outage.extend(f, p.m.env.Now())
 	g.closedBy = f
-	g.until = p.m.env.Now().Add(max(g.pause, f.after))
+	g.until = p.m.env.Now().Add(max(g.backoff, f.after))
 	for _, t := range p.m.targets {
 		if t.peer == p {
 			t.verified, t.checkAt = false, 0 // the topic may have been replaced during the outage

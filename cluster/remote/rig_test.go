@@ -141,7 +141,7 @@ type rig struct {
 	env        *env.Env // of the node that started last
 }
 
-func run(t *testing.T, config simcluster.Config, scenario func(r *rig)) {
+func run(t *testing.T, config simcluster.Config, script func(r *rig)) {
 	r := &rig{other: other{topic: `{"id":"one"}`, password: password}}
 	r.settings = remote.Settings{Secret: secret, HopEncrypted: true}
 	config.Options = func(m *simcluster.Member, o *node.Options) {
@@ -162,7 +162,7 @@ func run(t *testing.T, config simcluster.Config, scenario func(r *rig)) {
 		r.must(func(m *remote.Remotes) error {
 			return m.Create("far", remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(password)}, "")
 		})
-		scenario(r)
+		script(r)
 	})
 }
 

@@ -180,9 +180,9 @@ func (t *target) note(p *peer, f *Failure, took time.Duration) {
 	t.m.wakeAllLocked()
 }
 
-// pauseLocked returns the time until a check can re-enable sending. It is 0 or less while one is
-// due or running.
-func (t *target) pauseLocked() time.Duration {
+// untilCheckLocked returns the time until a check can re-enable sending. It is 0 or less while one
+// is due or running.
+func (t *target) untilCheckLocked() time.Duration {
 	if !t.usableLocked() {
 		return maxBackoff
 	}
@@ -213,7 +213,7 @@ func (t *target) tryAwait() (_ *peer, _ *Failure, checked *env.Event) {
 	switch {
 	case t.verified:
 		return t.peer, nil, nil
-	case t.pauseLocked() > 0:
+	case t.untilCheckLocked() > 0:
 		return nil, cmp.Or(t.obstacleLocked(), errUnverified), nil
 	}
 	checked = t.m.env.NewEvent()

@@ -170,7 +170,7 @@ func measureAttack(
 	if err != nil {
 		return r, err
 	}
-	pause(ctx, each/5)
+	sleep(ctx, each/5)
 	r.Attacked, failures = ann.work(ctx, each)
 	began := time.Now()
 	if err := newUser(addr, "late").must(ctx, "GET", "/v1/topics", ""); err != nil {
@@ -249,7 +249,7 @@ func (a *app) attackCommand() *cobra.Command {
 			var strikes atomic.Int64
 			for i := range at.clients {
 				go func() {
-					pause(ctx, time.Duration(i)*ramp/time.Duration(at.clients))
+					sleep(ctx, time.Duration(i)*ramp/time.Duration(at.clients))
 					for n := 0; ctx.Err() == nil; n++ {
 						strikes.Add(1)
 						at.strike(ctx, eve, fmt.Sprint(i, "-", n))
@@ -273,8 +273,8 @@ var (
 	receiptHandle = regexp.MustCompile(`"receipt_handle":"([^"]+)"`)
 )
 
-// pause sleeps for d, or until ctx is done.
-func pause(ctx context.Context, d time.Duration) {
+// sleep sleeps for d, or until ctx is done.
+func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-ctx.Done():
@@ -343,7 +343,7 @@ func (u *user) work(ctx context.Context, d time.Duration) (_ report.Latency, fai
 	start := time.Now()
 	for i := range took {
 		due := start.Add(time.Duration(i) * bystanderEvery)
-		pause(ctx, time.Until(due))
+		sleep(ctx, time.Until(due))
 		all.Go(func() {
 			errs[i] = u.roundTrip(ctx)
 			took[i] = int64(time.Since(due))

@@ -130,7 +130,7 @@ func (a *app) messageListCommand() *cobra.Command {
 		Short: "List the messages that have not finished, without leasing them",
 		Long: `List the messages that have not been acked, by partition and then from the oldest. A message is
 blocked while it waits behind another of its key, and dying on its way to the dead-letter topic. DUE
-is what is left of its delay, pause or lease. The other message commands take the NAME.
+is what is left of its delay, backoff or lease. The other message commands take the NAME.
 
 --key, --id, --source and --error read every open message, which takes a while in a large backlog.
 The command exits with status 1 if a partition could not be asked, or a child has yet to copy

@@ -22,7 +22,7 @@ var messageActions = []messageAction{
 	{
 		name: "run", action: client.ActionRun, ask: "Run", done: "made due",
 		short: "Deliver messages now",
-		long: `End the delay or pause of messages, and put them first in their partitions. A message cannot pass
+		long: `End the delay or backoff of messages, and put them first in their partitions. A message cannot pass
 an earlier one of its key. The topic must be tracked, and you must own it or have the purge grant.`,
 	},
 	{

@@ -38,12 +38,12 @@ FILE.incomplete. See docs/operations/backup.md.`
 // defaultOutageWait is how long an export or an import waits for a node to restart.
 const defaultOutageWait = time.Minute
 
-// outagePoll is the pause between two attempts during an outage.
+// outagePoll is the wait between two attempts during an outage.
 const outagePoll = 500 * time.Millisecond
 
-// An export pauses after each page for as long as that has taken, up to maxPagePause. It could
+// An export rests after each page for as long as that has taken, up to maxPageRest. It could
 // otherwise take half of a small server away from the workers.
-const maxPagePause = 200 * time.Millisecond
+const maxPageRest = 200 * time.Millisecond
 
 // exporter is one run of "message export".
 type exporter struct {
@@ -348,7 +348,7 @@ func (e *exporter) list(ctx context.Context, l listing, visit visitor) error {
 			return nil
 		}
 		progress.set(int64(100*page.Progress), 100)
-		time.Sleep(min(time.Since(askedAt), maxPagePause))
+		time.Sleep(min(time.Since(askedAt), maxPageRest))
 	}
 }
 

@@ -176,7 +176,7 @@ func TestOrderedDelayChildIsExportedAndRestored(t *testing.T) { // MSG-07
 	require.Equal(t, exitOK, export.status, export.stderr)
 	r.run("topic purge reminders --force", "topic detach orders reminders --force")
 	restore := narad(export.stdout, "message", "import", "reminders", r.server())
-	require.Contains(t, restore.stderr, "3 paused or delayed messages are due at once")
+	require.Contains(t, restore.stderr, "3 messages with a delay or backoff are due at once")
 	r.run("topic attach orders reminders --delay 1h")
 	restored := numbersOf(t, exportedLines(t, r.server(), "reminders"))
 	require.Equal(t, []int{0, 1, 2, 3, 4, 5}, restored)

@@ -77,7 +77,7 @@ func (a *app) noteLosses(t *produceTarget, l targetLosses) {
 		a.note("%d messages are produced without their dead-letter details", l.deadLetters)
 	}
 	if l.dueTimes > 0 {
-		a.note("%d paused or delayed messages are due at once, because %s is ordered", l.dueTimes, t.Name)
+		a.note("%d messages with a delay or backoff are due at once, because %s is ordered", l.dueTimes, t.Name)
 	}
 }
 

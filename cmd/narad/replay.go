@@ -211,7 +211,7 @@ func (s *subscription) peek(ctx context.Context, start startPoint) error {
 		if err != nil || k.limitReached() {
 			return untilDone(ctx, err)
 		}
-		pause(ctx, peekEvery)
+		sleep(ctx, peekEvery)
 	}
 	return nil
 }
@@ -271,8 +271,8 @@ func untilDone(ctx context.Context, err error) error {
 	return err
 }
 
-// pause sleeps for d, or until ctx is done.
-func pause(ctx context.Context, d time.Duration) {
+// sleep sleeps for d, or until ctx is done.
+func sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

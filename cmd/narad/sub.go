@@ -22,7 +22,7 @@ import (
 // subWait is the long-poll duration of a consume request.
 const subWait = 10 * time.Second
 
-// reconnectEvery is the pause between attempts to reach a server that has gone away.
+// reconnectEvery is the wait between attempts to reach a server that has gone away.
 const reconnectEvery = 500 * time.Millisecond
 
 // subscription is one run of the sub command.
@@ -176,7 +176,7 @@ func (s *subscription) retry(ctx context.Context, request func() error) error {
 			s.app.note("%v; retrying until interrupted", err)
 		}
 		s.down = true
-		pause(ctx, reconnectEvery)
+		sleep(ctx, reconnectEvery)
 	}
 }
 

@@ -212,7 +212,7 @@ on --durable-leases. Neither can be turned off again.`,
 				return err
 			}
 			if patch.RetentionMs != nil && changed.RetentionMs > 0 && changed.Tracked {
-				a.note("delayed and paused messages are kept: their retention counts from when they are due, " +
+				a.note("messages with a delay or backoff are kept: their retention counts from when they are due, " +
 					"and later messages of their partition stay on the disk with them")
 			}
 			if hasLimits {

@@ -27,7 +27,7 @@ func (r *retryFlags) add(f *pflag.FlagSet) {
 	f.BoolVar(&r.tracked, "tracked", false,
 		"give messages IDs, headers, delays and delivery counts, for good; implied by any retry flag")
 	f.StringVar(&r.backoff, "backoff", "",
-		`pauses after each failure, such as 1s,10s,1m; the last one repeats; "" for none`)
+		`delays after each failure, such as 1s,10s,1m; the last one repeats; "" for none`)
 	f.IntVar(&r.maxDeliveries, "max-deliveries", 0,
 		"failures after which a message goes to --dead-letter, 1 to 1000")
 	f.StringVar(&r.deadLetter, "dead-letter", "",
@@ -158,9 +158,9 @@ func deadLetterSources(ctx context.Context, c *client.Client, target string) ([]
 
 // addRetryRows adds a tracked topic's settings to the output of `topic info`.
 func addRetryRows(w table, r client.Retry) {
-	var pauses []string
+	var delays []string
 	for _, ms := range r.BackoffMs {
-		pauses = append(pauses, millisText(ms))
+		delays = append(delays, millisText(ms))
 	}
 	w.row("tracked", "yes")
 	if r.Ordered {
@@ -169,7 +169,7 @@ func addRetryRows(w table, r client.Retry) {
 	if r.DurableLeases {
 		w.row("durable leases", "yes")
 	}
-	w.row("backoff", cmp.Or(strings.Join(pauses, ", "), "none"))
+	w.row("backoff", cmp.Or(strings.Join(delays, ", "), "none"))
 	if r.MaxDeliveries > 0 {
 		w.row("max deliveries", r.MaxDeliveries)
 		w.row("dead-letter topic", cmp.Or(r.DeadLetterTopic, "(hidden)"))

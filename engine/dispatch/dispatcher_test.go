@@ -136,15 +136,15 @@ func (r *rig) Route(a Address) (Destination, error) {
 	return nil, errors.New("nothing is there yet")
 }
 
-func withRig(t *testing.T, scenario func(r *rig)) {
+func withRig(t *testing.T, script func(r *rig)) {
 	w := sim.New(sim.Options{Seed: 1})
 	m := w.Machine("n1", sim.MachineConfig{})
-	w.Go("scenario", func() {
+	w.Go("script", func() {
 		ended := w.Env().NewEvent()
 		m.Boot(func(e *env.Env) {
 			r := &rig{t: t, env: e, machine: m, targets: map[Address]*target{}, deleted: map[string]bool{}}
 			r.start()
-			scenario(r)
+			script(r)
 			r.d.Stop()
 			require.NoError(t, r.log.Close())
 			ended.Set()

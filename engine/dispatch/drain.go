@@ -22,9 +22,9 @@ const (
 
 // run is the spill log's task. It probes the destination with backoff until it accepts records,
 // then delivers the spilled ones and removes the log.
-func (s *spillLog) run(pause time.Duration) {
+func (s *spillLog) run(backoff time.Duration) {
 	for {
-		s.sleep(pause)
+		s.sleep(backoff)
 		switch {
 		case s.d.stopped():
 			s.stop()
@@ -39,22 +39,22 @@ func (s *spillLog) run(pause time.Duration) {
 			return
 		}
 		s.noteError(err)
-		pause = min(max(2*pause, minDrainRetry), s.maxPause())
+		backoff = min(max(2*backoff, minDrainRetry), s.maxBackoff())
 	}
 }
 
-// maxPause returns the limit of the backoff. It is short for remote partitions, which usually fail
-// only because their node is restarting.
-func (s *spillLog) maxPause() time.Duration {
+// maxBackoff returns the limit of the backoff. It is short for remote partitions, which usually
+// fail only because their node is restarting.
+func (s *spillLog) maxBackoff() time.Duration {
 	if s.target().Reach() != Here {
 		return probeEvery
 	}
 	return MaxDrainRetry
 }
 
-// sleep waits for pause, or until the log is discarded or the dispatcher stops.
-func (s *spillLog) sleep(pause time.Duration) {
-	until := s.d.now().Add(pause)
+// sleep waits for backoff, or until the log is discarded or the dispatcher stops.
+func (s *spillLog) sleep(backoff time.Duration) {
+	until := s.d.now().Add(backoff)
 	for s.d.now() < until && !s.isEnding() {
 		s.wake.ParkUntil(until)
 	}
@@ -295,14 +295,14 @@ func (s *spillLog) stop() {
 
 // remove deletes an empty log's files, retrying on failure.
 func (s *spillLog) remove() {
-	for pause := minDrainRetry; ; pause = min(2*pause, MaxDrainRetry) {
+	for backoff := minDrainRetry; ; backoff = min(2*backoff, MaxDrainRetry) {
 		err := s.d.dirs.remove(s.at)
 		if err == nil {
 			s.d.forgetSpill(s)
 			return
 		}
 		s.d.emit(SpillFailed{s.at.key(), err})
-		until := s.d.now().Add(pause)
+		until := s.d.now().Add(backoff)
 		for s.d.now() < until {
 			if s.d.stopped() {
 				return // the next run finds an empty log

@@ -11,9 +11,9 @@ import (
 	"narad/sim"
 )
 
-// withEnded runs a scenario in which one span of records was accepted for an ended incarnation. All
+// withEnded runs a script in which one span of records was accepted for an ended incarnation. All
 // are provisional, except those with the payload "old".
-func withEnded(t *testing.T, payloads []string, scenario func(r *rig, next *target)) {
+func withEnded(t *testing.T, payloads []string, script func(r *rig, next *target)) {
 	withRig(t, func(r *rig) {
 		leader := &slowLeader{}
 		r.d.opts.Authority = leader
@@ -24,7 +24,7 @@ func withEnded(t *testing.T, payloads []string, scenario func(r *rig, next *targ
 		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
 		next := r.target(to(0))
 		leader.responds = true
-		scenario(r, next)
+		script(r, next)
 	})
 }
 

@@ -13,9 +13,9 @@ import (
 	"narad/sim"
 )
 
-// withSkipped runs a scenario in which a failing destination has one record in memory, and two that
+// withSkipped runs a script in which a failing destination has one record in memory, and two that
 // must be read again.
-func withSkipped(t *testing.T, scenario func(r *rig, d *target)) {
+func withSkipped(t *testing.T, script func(r *rig, d *target)) {
 	withRig(t, func(r *rig) {
 		d := r.target(to(0))
 		d.failing = errBroken
@@ -23,7 +23,7 @@ func withSkipped(t *testing.T, scenario func(r *rig, d *target)) {
 			r.send(to(0), payload)
 		}
 		r.env.Sleep(time.Second)
-		scenario(r, d)
+		script(r, d)
 	})
 }
 

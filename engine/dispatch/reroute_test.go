@@ -11,15 +11,15 @@ import (
 
 var errBroken = errors.New("broken")
 
-// withSiblings runs a scenario on a topic with four remote partitions.
-func withSiblings(t *testing.T, scenario func(r *rig, p []*target)) {
+// withSiblings runs a script on a topic with four remote partitions.
+func withSiblings(t *testing.T, script func(r *rig, p []*target)) {
 	withRig(t, func(r *rig) {
 		var p []*target
 		for r.partitions = 0; r.partitions < 4; r.partitions++ {
 			p = append(p, r.target(to(r.partitions)))
 			p[r.partitions].reach = Remote
 		}
-		scenario(r, p)
+		script(r, p)
 	})
 }
 
@@ -525,8 +525,8 @@ func TestRerouteFromAPartitionWithoutADestination(t *testing.T) {
 	})
 }
 
-// withOverdueCall runs a scenario in which a commit to partition 0 has had no response for long.
-func withOverdueCall(t *testing.T, scenario func(r *rig, silent *target, o *outage)) {
+// withOverdueCall runs a script in which a commit to partition 0 has had no response for long.
+func withOverdueCall(t *testing.T, script func(r *rig, silent *target, o *outage)) {
 	withRig(t, func(r *rig) {
 		r.partitions = 2
 		silent := r.target(to(0))
@@ -534,7 +534,7 @@ func withOverdueCall(t *testing.T, scenario func(r *rig, silent *target, o *outa
 		r.send(to(0), "a")
 		r.env.Sleep(RerouteAfter + probeEvery/2)
 		silent.takes = 0
-		scenario(r, silent, r.d.outages[to(0)])
+		script(r, silent, r.d.outages[to(0)])
 	})
 }
 

@@ -134,12 +134,12 @@ func (d *Dispatcher) joinSpill(q *sendQueue) {
 	q.transient = true
 }
 
-// startSpill starts a spill log's task, which first probes the destination after pause. d.mu must
+// startSpill starts a spill log's task, which first probes the destination after backoff. d.mu must
 // be held.
-func (d *Dispatcher) startSpill(s *spillLog, pause time.Duration) {
+func (d *Dispatcher) startSpill(s *spillLog, backoff time.Duration) {
 	d.spills = append(d.spills, s)
 	d.emit(SpillBegan{s.at.key(), s.at.Incarnation, s.at.path(), s.why, s.at.dedup})
-	d.tasks.Go("spill log", func() { s.run(pause) })
+	d.tasks.Go("spill log", func() { s.run(backoff) })
 }
 
 // forgetSpill unregisters a spill log whose files have been removed.

@@ -277,14 +277,14 @@ func TestRetiredDestinationSharesTheSpillLog(t *testing.T) {
 	}
 }
 
-// withSpillLog runs a scenario in which a failing destination has "a" in its spill log.
-func withSpillLog(t *testing.T, scenario func(r *rig, d *target, dir string)) {
+// withSpillLog runs a script in which a failing destination has "a" in its spill log.
+func withSpillLog(t *testing.T, script func(r *rig, d *target, dir string)) {
 	withRig(t, func(r *rig) {
 		d := r.target(to(0))
 		d.failing = errBroken
 		r.send(to(0), "a")
 		r.env.Sleep(10 * time.Second)
-		scenario(r, d, r.d.SpillLogs()[0].Dir)
+		script(r, d, r.d.SpillLogs()[0].Dir)
 	})
 }
 

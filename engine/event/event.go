@@ -247,7 +247,7 @@ type (
 	// ReclaimFailed reports that settled segments could not be examined or removed. It is retried.
 	ReclaimFailed RetentionFailed
 	// RetentionHeld reports that expired segments stay, because a message below the offset Below
-	// has a delay or a pause. It is not repeated while that lasts.
+	// has a delay or a backoff. It is not repeated while that lasts.
 	RetentionHeld struct {
 		Key   base.Key
 		Below int64

@@ -71,7 +71,7 @@ type (
 		Mark, HW int64
 	}
 	// LedgerLost reports that a ledger is opened without a part of its files. No message is lost,
-	// but acks, failure counts and pauses may be.
+	// but acks, failure counts and backoffs may be.
 	LedgerLost struct {
 		Key    base.Key
 		File   string // relative to the data directory

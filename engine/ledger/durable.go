@@ -210,12 +210,12 @@ func (l *Ledger) IsDying(offset int64) bool { return l.open[offset].Dying != 0 }
 
 // Hide makes a seized offset due after the given time, however long it had left to wait. It counts
 // no failure, because the message's last lease was accounted for when it ended.
-func (l *Ledger) Hide(offset int64, pause time.Duration) {
+func (l *Ledger) Hide(offset int64, delay time.Duration) {
 	e := l.open[offset]
 	e.DueMs = min(e.DueMs, l.nowMs)
 	l.open[offset] = e
 	l.touch(offset)
-	l.Fail(offset, inflight.Retry{Requeue: true, Pause: pause})
+	l.Fail(offset, inflight.Retry{Requeue: true, Delay: delay})
 }
 
 // Hidden returns how many of the delayed entries in memory have been received before.

@@ -23,7 +23,7 @@ func TestErrorTexts(t *testing.T) {
 		l.Fail(offset, r)
 	}
 	for i := range messages {
-		fail(inflight.Retry{Error: fmt.Sprint("nack ", i), HasPause: true, Pause: 1e6})
+		fail(inflight.Retry{Error: fmt.Sprint("nack ", i), HasDelay: true, Delay: 1e6})
 	}
 	require.Len(t, l.errors, capacity/8)
 	journal := Encode(1, l.Checkpoint(0, 0))
@@ -57,7 +57,7 @@ func TestErrorsOfAnOutageAreShared(t *testing.T) {
 	kept := map[string]int{}
 	for i := range messages {
 		offset, _ := l.Take()
-		l.Fail(offset, inflight.Retry{Error: fmt.Sprint("error ", max(i, 97)), HasPause: true, Pause: 1e6})
+		l.Fail(offset, inflight.Retry{Error: fmt.Sprint("error ", max(i, 97)), HasDelay: true, Delay: 1e6})
 		kept[l.LastError(offset)]++
 	}
 	require.Equal(t, map[string]int{"error 97": capacity/8 + 4*capacity, "error 98": 1, "": 33}, kept)

@@ -302,7 +302,7 @@ func (m *fairModel) endLeases() {
 		case 0:
 			m.Release(offset)
 		case 1:
-			m.Fail(offset, inflight.Retry{HasPause: true, Pause: time.Duration(m.draw("pause", 0, 2)) * 1e8})
+			m.Fail(offset, inflight.Retry{HasDelay: true, Delay: time.Duration(m.draw("backoff", 0, 2)) * 1e8})
 		default:
 			m.Settle(offset)
 			delete(m.open, offset)

@@ -16,7 +16,7 @@ var noAcks = inflight.State{Committed: -1}
 // RTY-03, RTY-09: what a nack makes of a message that arrived at 1 and fell due at 2000.
 func TestOutcomesOfANack(t *testing.T) {
 	const nowMs, short, long = 3000, 1000, 10_000 // the short retention makes it overdue
-	pause := inflight.Retry{HasPause: true, Pause: time.Second}
+	backoff := inflight.Retry{HasDelay: true, Delay: time.Second}
 	failed, died := []Kind{Failed}, []Kind{Failed, Died}
 	for name, c := range map[string]struct {
 		policy  Policy
@@ -40,12 +40,12 @@ func TestOutcomesOfANack(t *testing.T) {
 			Policy{RetentionMs: short, MaxDeliveries: 5}, inflight.Retry{},
 			Entry{ArrivedMs: 1, DueMs: 2000, Failures: 1}, failed,
 		},
-		"pause beyond retention": {
-			Policy{RetentionMs: short, MaxDeliveries: 5}, pause,
+		"backoff beyond retention": {
+			Policy{RetentionMs: short, MaxDeliveries: 5}, backoff,
 			Entry{ArrivedMs: 1, DueMs: nowMs, Failures: 1, Dying: record.Retention}, died,
 		},
 		"last delivery": {
-			Policy{MaxDeliveries: 1}, pause,
+			Policy{MaxDeliveries: 1}, backoff,
 			Entry{ArrivedMs: 1, DueMs: nowMs, Failures: 1, Dying: record.MaxDeliveries}, died,
 		},
 		"last delivery is rejected": {

@@ -271,7 +271,8 @@ func TestLowerDedupLimitForgetsTheOldest(t *testing.T) {
 	require.Zero(t, d.Size(), "an empty table takes nothing of the budget")
 }
 
-// RTY-07: however many messages keep failing without a pause, the backlog behind them is delivered.
+// RTY-07: however many messages keep failing without a backoff, the backlog behind them is
+// delivered.
 func TestFailingMessagesDoNotStarveTheBacklog(t *testing.T) {
 	const poison, hw = 20, 200 // more than the lookahead
 	l := New(Options{Capacity: 64}, State{}, inflight.State{Committed: -1})
@@ -377,15 +378,15 @@ func TestDyingEntryResumesNoLease(t *testing.T) {
 	require.Len(t, l.Dying(1), 1)
 }
 
-// RTY-03: retention waits for one delivery that falls due beyond it. It waits for a further pause
+// RTY-03: retention waits for one delivery that falls due beyond it. It waits for a further backoff
 // only if a dead-letter topic bounds the failures.
-func TestPauseOfAnOverdueMessage(t *testing.T) {
+func TestBackoffOfAnOverdueMessage(t *testing.T) {
 	for _, maxDeliveries := range []int32{0, 5} {
 		o := Options{Policy: Policy{MaxDeliveries: maxDeliveries, RetentionMs: 1000}}
 		s := State{Mark: 1, ClockMs: 3000, Entries: []Entry{{ArrivedMs: 1, DueMs: 2000}}}
 		l := New(o, s, inflight.State{Committed: -1})
 		offset, _ := l.Take()
-		l.Fail(offset, inflight.Retry{Requeue: true, Pause: time.Second})
+		l.Fail(offset, inflight.Retry{Requeue: true, Delay: time.Second})
 		require.Zero(t, l.Available())
 		awaits, err := l.Snapshot(0, 3000).Awaits(nil, 1, 0)
 		require.NoError(t, err)

@@ -243,11 +243,11 @@ func (m *machine) advance(ms int64) {
 func (m *machine) fail(offset int64, r inflight.Retry) {
 	msg := m.open[offset]
 	msg.failures++
-	pause := r.Pause.Milliseconds()
-	if n := len(m.policy.BackoffMs); !r.HasPause && n > 0 {
-		pause = m.policy.BackoffMs[min(int(msg.failures), n)-1]
+	backoff := r.Delay.Milliseconds()
+	if n := len(m.policy.BackoffMs); !r.HasDelay && n > 0 {
+		backoff = m.policy.BackoffMs[min(int(msg.failures), n)-1]
 	}
-	msg.notBefore, msg.dying = m.nowMs+pause, r.Reject
+	msg.notBefore, msg.dying = m.nowMs+backoff, r.Reject
 	if limit := m.policy.MaxDeliveries; r.Reject || limit > 0 && msg.failures >= limit {
 		msg.notBefore = -1 // it is due at once if it is revived
 	}
@@ -358,7 +358,7 @@ func (m *machine) endLease() {
 	default:
 		r := inflight.Retry{Reject: how == 5 && m.policy.MaxDeliveries > 0}
 		if how == 4 {
-			r = inflight.Retry{HasPause: true, Pause: 2 * time.Second}
+			r = inflight.Retry{HasDelay: true, Delay: 2 * time.Second}
 		}
 		ok, _ = m.table.NackWith(m.now(), l.Offset, l.Nonce, r)
 		m.fail(l.Offset, r)
@@ -410,7 +410,7 @@ func (m *machine) write() {
 func (m *machine) rare() {
 	switch m.draw("event", 0, 4) {
 	case 0, 1:
-		m.policy = Policy{MaxDeliveries: int32(m.draw("max deliveries", 0, 3)), BackoffMs: []int64{0, 1000, 3000}[:m.draw("pauses", 0, 3)]}
+		m.policy = Policy{MaxDeliveries: int32(m.draw("max deliveries", 0, 3)), BackoffMs: []int64{0, 1000, 3000}[:m.draw("backoffs", 0, 3)]}
 		m.ledger.SetPolicy(m.policy)
 		m.revive()
 	case 2:
@@ -483,7 +483,7 @@ func (m *machine) drain() {
 		}
 		m.leases = nil
 		if m.forward(); len(m.open) == before {
-			m.nowMs += 5000 // a pause that began with the last expiry
+			m.nowMs += 5000 // a backoff that began with the last expiry
 			require.Less(m.t, m.nowMs, int64(2.1e9), "%+v are never delivered", m.open)
 		}
 	}

@@ -133,8 +133,8 @@ func TestKeysAgainstDefinition(t *testing.T) {
 	})
 }
 
-// ORD-15: paused messages fill the lookahead, although none waits behind another.
-func TestPausedKeysReachTheLookahead(t *testing.T) {
+// ORD-15: messages in backoff fill the lookahead, although none waits behind another.
+func TestKeysInBackoffReachTheLookahead(t *testing.T) {
 	l := New(Options{}, State{}, inflight.State{Committed: -1})
 	for key := range Key(MaxOrdered) {
 		l.Intake(Refill{From: l.Mark()}, []Arrival{{Key: key + 1, DelayMs: 1000}})

@@ -157,7 +157,7 @@ func TestOneSpillIsPendingAtATime(t *testing.T) {
 	require.Nil(t, l.BeginSpill())
 }
 
-// RTY-03: retention waits for the delays and pauses that end after its cutoff.
+// RTY-03: retention waits for the delays and backoffs that end after its cutoff.
 func TestAwaits(t *testing.T) {
 	_, _, dir := withRun(t, noFaults)
 	for name, c := range map[string]struct {

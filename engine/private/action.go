@@ -5,7 +5,7 @@ import "time"
 // Action is an operation on a lease, as a value that can be forwarded to the partition's owner.
 type Action struct {
 	Op AckOp
-	// For is the new length of the lease for OpExtend, where 0 means the default, and the pause for
+	// For is the new length of the lease for OpExtend, where 0 means the default, and the delay for
 	// OpNackAfter and OpReleaseAfter. The other operations ignore it.
 	For time.Duration
 	// Error says what went wrong, for OpNack, OpNackAfter and OpReject; see engine.NackOptions. The

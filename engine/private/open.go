@@ -57,7 +57,7 @@ type MessageState string
 const (
 	StateReady    MessageState = "ready"    // due, and has never failed
 	StateDelayed  MessageState = "delayed"  // not due, and has never failed
-	StateRetrying MessageState = "retrying" // has failed, whether or not its pause is over
+	StateRetrying MessageState = "retrying" // has failed, whether or not its backoff is over
 	StateLeased   MessageState = "leased"
 	StateBlocked  MessageState = "blocked" // behind another message of its key
 	StateDying    MessageState = "dying"   // on its way to the dead-letter topic
@@ -77,7 +77,7 @@ type OpenMessage struct {
 	Name      MessageName
 	State     MessageState
 	Age       time.Duration // since its commit
-	DueIn     time.Duration // what is left of its delay, pause or lease
+	DueIn     time.Duration // what is left of its delay, backoff or lease
 	Failures  int32
 	LastError string // "" unless its last failure had a text, and the ledger has kept that
 
@@ -176,7 +176,7 @@ type Verb string
 // Values of Verb. All but VerbDelete need a tracked topic.
 const (
 	VerbDelete     Verb = "delete"
-	VerbRun        Verb = "run" // end its delay or pause, and put it first in its partition
+	VerbRun        Verb = "run" // end its delay or backoff, and put it first in its partition
 	VerbDeadLetter Verb = "dead-letter"
 	// VerbRedrive only leases the message at its partition. The node that was asked does the rest.
 	VerbRedrive Verb = "redrive"

@@ -40,10 +40,10 @@ type ConsumeRequest struct {
 	Tentative bool
 	// NoIsolation lets a batch take last deliveries like any others, and marks none as isolated.
 	NoIsolation bool
-	// Followers lets a batch from an ordered topic take several messages of one key, each directly
+	// Successors lets a batch from an ordered topic take several messages of one key, each directly
 	// after its predecessor. The key has no other delivery while its first open message is leased.
 	// A caller that does not pass on one of them must not pass on the later ones.
-	Followers bool
+	Successors bool
 	// Fair makes a consume of a plain topic take turns with the nodes that have messages but no
 	// consumers, instead of emptying this node first. Tracked topics are always served by age.
 	Fair bool

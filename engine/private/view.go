@@ -121,7 +121,7 @@ func (v *PartitionView) Missed() int64 {
 // Expired describes the records of a partition that are older than some retention.
 type Expired struct {
 	End     int64 // the offset after them
-	Unacked int64 // how many are unsettled, and not kept for a delay or a pause
+	Unacked int64 // how many are unsettled, and not kept for a delay or a backoff
 }
 
 // Ingress is a snapshot of the WAL's state.

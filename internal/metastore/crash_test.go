@@ -18,8 +18,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// scenario is a sequence of changes and the state after each: states[n] is the state at version n.
-type scenario struct {
+// script is a sequence of changes and the state after each: states[n] is the state at version n.
+type script struct {
 	changes []func(s Store) error
 	states  [][]Topic
 	more    []string // users and schemas, as rendered by describeExtras
@@ -39,10 +39,10 @@ func describeExtras(s Store) string {
 	return b.String()
 }
 
-// newScenario builds a scenario of creates, updates, deletes, a recreation, and user and schema
+// newScript builds a script of creates, updates, deletes, a recreation, and user and schema
 // changes. The expected states come from plain maps.
-func newScenario() *scenario {
-	st := &scenario{states: [][]Topic{nil}, more: []string{""}}
+func newScript() *script {
+	st := &script{states: [][]Topic{nil}, more: []string{""}}
 	now := map[string]Topic{}
 	users, schemas := map[string]string{}, map[string][]string{}
 	add := func(change func(s Store) error) {
@@ -144,7 +144,7 @@ func compareNames(a, b Topic) int {
 
 // play opens the store on a disk and applies the remaining changes until one fails. It reports the
 // number acknowledged so far to answered, and returns the error that stopped it.
-func (st *scenario) play(fs vfs.FS, acked func(n int)) error {
+func (st *script) play(fs vfs.FS, acked func(n int)) error {
 	dir, err := fs.OpenRoot("meta", true)
 	if err != nil {
 		return err
@@ -167,7 +167,7 @@ func (st *scenario) play(fs vfs.FS, acked func(n int)) error {
 
 // verify opens the store after a crash, checks that its version is in [low, high] and that its
 // state matches that version, and returns the version.
-func (st *scenario) verify(t testing.TB, d *disk.Disk, low, high int, what any) int {
+func (st *script) verify(t testing.TB, d *disk.Disk, low, high int, what any) int {
 	dir, err := disk.FS(d).OpenRoot("meta", true)
 	require.NoError(t, err, "%v", what)
 	defer dir.Close()
@@ -185,13 +185,13 @@ func (st *scenario) verify(t testing.TB, d *disk.Disk, low, high int, what any) 
 	return version
 }
 
-// TestEveryCrash interrupts the scenario before every mutating call, with a process crash and with
+// TestEveryCrash interrupts the script before every mutating call, with a process crash and with
 // every possible power loss. The recovered state has all acknowledged changes (M1), is a prefix
 // (M2), and survives a further power loss (M3).
 func TestEveryCrash(t *testing.T) {
 	for _, p := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		t.Run(p.String(), func(t *testing.T) {
-			st, d := newScenario(), disk.New(p)
+			st, d := newScript(), disk.New(p)
 			images, acked := 0, 0
 			check := func(what any) {
 				high := min(acked+1, len(st.changes))
@@ -230,7 +230,7 @@ func TestEveryCrash(t *testing.T) {
 // way.
 func TestCrashInRecovery(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	st, d := newScenario(), disk.New(disk.Adversarial)
+	st, d := newScript(), disk.New(disk.Adversarial)
 	images, acked := 0, 0
 	reopen := func(image *disk.Disk, what any) {
 		low, high := acked, min(acked+1, len(st.changes))
@@ -280,7 +280,7 @@ func TestEveryFailure(t *testing.T) {
 		for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
 			failures := 0
 			for n := 1; ; n++ {
-				st, d := newScenario(), disk.New(disk.Adversarial)
+				st, d := newScript(), disk.New(disk.Adversarial)
 				acked, failed := 0, false
 				var failedOp disk.Op
 				hook := func(op disk.Op) error {

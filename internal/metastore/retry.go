@@ -36,9 +36,9 @@ const (
 	DefaultDedupRecords  = 100_000
 )
 
-// Limits of the retry settings. A pause is at most [MaxDelayMs].
+// Limits of the retry settings. A delay of the backoff is at most [MaxDelayMs].
 const (
-	MaxBackoffPauses = 16
+	MaxBackoffDelays = 16
 	MaxMaxDeliveries = 1000
 	MaxDedupWindowMs = 24 * 3_600_000
 	MaxDedupRecords  = 1_000_000
@@ -78,7 +78,7 @@ func (r Retry) Validate(topic string) error {
 	invalid := func(format string, a ...any) error {
 		return fmt.Errorf("%w retry settings: %s", ErrInvalid, fmt.Sprintf(format, a...))
 	}
-	pauses := r.Backoff.PausesMs()
+	delays := r.Backoff.DelaysMs()
 	switch {
 	case r == Retry{}:
 		return nil
@@ -86,10 +86,10 @@ func (r Retry) Validate(topic string) error {
 		return invalid("they need a tracked topic")
 	case r.Ordered && !r.DurableLeases:
 		return invalid("an ordered topic needs durable leases")
-	case len(pauses) > MaxBackoffPauses:
-		return invalid("backoff_ms has %d pauses, must have at most %d", len(pauses), MaxBackoffPauses)
-	case slices.ContainsFunc(pauses, func(ms int64) bool { return ms < 0 || ms > MaxDelayMs }):
-		return invalid("each pause in backoff_ms must be 0 to %d (a year)", int64(MaxDelayMs))
+	case len(delays) > MaxBackoffDelays:
+		return invalid("backoff_ms has %d delays, must have at most %d", len(delays), MaxBackoffDelays)
+	case slices.ContainsFunc(delays, func(ms int64) bool { return ms < 0 || ms > MaxDelayMs }):
+		return invalid("each delay in backoff_ms must be 0 to %d (a year)", int64(MaxDelayMs))
 	case r.DedupWindowMs < 1 || r.DedupWindowMs > MaxDedupWindowMs:
 		return invalid("dedup_window_ms must be 1 to %d (a day)", MaxDedupWindowMs)
 	case r.DedupRecords < 1 || r.DedupRecords > MaxDedupRecords:
@@ -272,34 +272,34 @@ func (s *State) checkTarget(name string) error {
 	return nil
 }
 
-// Backoff lists the pauses after a message's first, second and later failures. It is packed into a
+// Backoff lists the delays after a message's first, second and later failures. It is packed into a
 // string so that [Topic] stays comparable. In JSON it is an array of milliseconds.
 type Backoff string
 
-// NewBackoff packs pauses given in milliseconds.
-func NewBackoff(pausesMs ...int64) Backoff {
+// NewBackoff packs delays given in milliseconds.
+func NewBackoff(delaysMs ...int64) Backoff {
 	var b []byte
-	for _, ms := range pausesMs {
+	for _, ms := range delaysMs {
 		b = binary.BigEndian.AppendUint64(b, uint64(ms))
 	}
 	return Backoff(b)
 }
 
-// PausesMs returns the pauses in milliseconds.
-func (b Backoff) PausesMs() (pauses []int64) {
+// DelaysMs returns the delays in milliseconds.
+func (b Backoff) DelaysMs() (delays []int64) {
 	for ; len(b) >= 8; b = b[8:] {
-		pauses = append(pauses, int64(binary.BigEndian.Uint64([]byte(b[:8]))))
+		delays = append(delays, int64(binary.BigEndian.Uint64([]byte(b[:8]))))
 	}
-	return pauses
+	return delays
 }
 
 // MarshalJSON implements [json.Marshaler].
-func (b Backoff) MarshalJSON() ([]byte, error) { return json.Marshal(b.PausesMs()) }
+func (b Backoff) MarshalJSON() ([]byte, error) { return json.Marshal(b.DelaysMs()) }
 
 // UnmarshalJSON implements [json.Unmarshaler].
 func (b *Backoff) UnmarshalJSON(text []byte) error {
-	var pauses []int64
-	err := json.Unmarshal(text, &pauses)
-	*b = NewBackoff(pauses...)
+	var delays []int64
+	err := json.Unmarshal(text, &delays)
+	*b = NewBackoff(delays...)
 	return err
 }

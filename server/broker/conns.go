@@ -103,7 +103,7 @@ func (l *listener) admit(claim *admit.Claim) error {
 	if claim.Try(1) {
 		return nil
 	}
-	// Accept does not tell how long a connection has been in the backlog. A pause since the last
+	// Accept does not tell how long a connection has been in the backlog. A gap since the last
 	// connection that had to wait means that the backlog was empty.
 	if time.Since(l.served) > backlogTimeout/10 {
 		l.queued = time.Now()

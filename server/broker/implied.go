@@ -7,7 +7,7 @@ import (
 	"narad/env"
 )
 
-// impliedRetry is the pause before RunLimitUpgrades tries again to change a topic.
+// impliedRetry is the wait before RunLimitUpgrades tries again to change a topic.
 const impliedRetry = 5 * time.Second
 
 // RunLimitUpgrades turns on what their limits imply in the topics that an older release has limited

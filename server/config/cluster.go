@@ -117,7 +117,7 @@ func (l *loader) ownAddress() {
 	}
 }
 
-// clusterSecret requires a secret, unless security is off and the operator has waived it.
+// clusterSecret requires a secret, unless security is off and the operator has opted out of it.
 func (l *loader) clusterSecret() {
 	c := &l.loaded.Config
 	switch length := len(c.Secrets.ClusterSecret); {

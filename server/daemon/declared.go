@@ -21,7 +21,7 @@ import (
 // a node that restarts without one must still serve the topics that it has. So the node retries in
 // the background, and is unready only while it lacks a declared topic.
 
-// declareRetry is the pause between attempts to apply the file.
+// declareRetry is the wait between attempts to apply the file.
 const declareRetry = 500 * time.Millisecond
 
 // readDeclared reads and validates topic.file, or returns nil if there is none.

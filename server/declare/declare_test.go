@@ -223,7 +223,7 @@ func TestBadFiles(t *testing.T) {
 		"  a:\n    delay: 1s":                             "line 4: topic a: delay needs a parent",
 		"queues:\n  a:\n    delay: 1h":                    "line 5: queue a: delay must be 0s to 15m",
 		"  a:\n    replicas: 3":                           "line 4: topic a: cannot replicate",
-		"  a:\n    backoff: [8d]":                         "line 4: topic a: backoff has a pause of 8d, which outlasts retention of 7d",
+		"  a:\n    backoff: [8d]":                         "line 4: topic a: backoff has a delay of 8d, which outlasts retention of 7d",
 		"  a:\n    schema: {type: 5}":                     "line 4: topic a: ",
 		"  a:\n    parent: nobody":                        "line 4: topic a: parent nobody does not exist",
 		"  a: {parent: b}\n  b: {parent: a}":              "line 4: topic b: parent a leads back to it",

@@ -26,7 +26,7 @@ var (
 	millis         = kind[int64]{parseMillis, millisText}
 	positiveMillis = kind[int64]{parsePositiveMillis, millisText}
 	retention      = kind[int64]{parseRetention, retentionText}
-	pauses         = kind[[]int64]{parsePauses, pausesText}
+	durations      = kind[[]int64]{parseDurations, durationsText}
 	seconds        = kind[int]{parseSeconds, func(n int) string { return millisText(1000 * int64(n)) }}
 	document       = kind[[]byte]{parseDocument, documentText}
 	concurrency    = kind[int]{scalar(terms.ParseConcurrency), terms.Concurrency}
@@ -131,22 +131,22 @@ func retentionText(ms int64) string {
 	return millisText(ms)
 }
 
-func parsePauses(n *yaml.Node) (list []int64, err error) {
-	errPauses := errors.New("must be a list of durations with units, such as [1s, 10s, 1m]")
+func parseDurations(n *yaml.Node) (list []int64, err error) {
+	errDurations := errors.New("must be a list of durations with units, such as [1s, 10s, 1m]")
 	if n.Kind != yaml.SequenceNode {
-		return nil, errPauses
+		return nil, errDurations
 	}
 	for _, item := range n.Content {
 		ms, err := parseMillis(resolve(item))
 		if err != nil {
-			return nil, errPauses
+			return nil, errDurations
 		}
 		list = append(list, ms)
 	}
 	return list, nil
 }
 
-func pausesText(list []int64) string { return orNone(strings.Join(each(list, millisText), ",")) }
+func durationsText(list []int64) string { return orNone(strings.Join(each(list, millisText), ",")) }
 
 // parseDocument reads a JSON Schema that is written in YAML, or as JSON in a string.
 func parseDocument(n *yaml.Node) ([]byte, error) {

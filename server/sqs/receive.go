@@ -41,7 +41,7 @@ func receiveMessage(x *exchange) error {
 		ZeroVisibility: t.VisibilityMs == sqsqueue.ZeroVisibility.Milliseconds(),
 		Flexible:       true,
 		NoIsolation:    true,
-		Followers:      t.Ordered,
+		Successors:     t.Ordered,
 		Flush:          true,
 	}
 	if q.visibility.given {

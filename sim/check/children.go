@@ -97,7 +97,7 @@ func (c *Children) Attaching(child string) (responded func()) {
 
 // Detached records the response to a detach.
 func (c *Children) Detached(child string, asked env.Instant) {
-	c.children[child].closed = c.nodes.Calm(asked) && c.nodes.state.Parent(child) == ""
+	c.children[child].closed = c.nodes.FaultFree(asked) && c.nodes.state.Parent(child) == ""
 }
 
 func (c *Children) fail(format string, args ...any) {
@@ -282,8 +282,8 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 	// A message that was retried, stored twice or accepted provisionally may rightly be stored
 	// after the attach, so only the others are checked.
 	e := &c.nodes.Messages.list[k.Message]
-	plain := e.attempts == 1 && len(e.stored) == 1 && e.receipt != nil && e.receipt.sure &&
-		!e.receipt.node.destroyed
+	plain := e.attempts == 1 && len(e.stored) == 1 && e.acceptance != nil && e.acceptance.sure &&
+		!e.acceptance.node.destroyed
 	older := plain && e.open == 0 && e.responded < int64(l.asked)
 	if older && !c.nodes.Waive(OlderThanAttach, memberDead.If(c.died)) {
 		c.fail("message %d was accepted before %s was attached, but was sent to it", k.Message, l.Child)

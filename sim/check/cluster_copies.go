@@ -239,7 +239,7 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 	}
 	// A message that was accepted once, under a valid membership lease, must be in that
 	// incarnation.
-	pinned := e.attempts == 1 && e.receipt != nil && e.receipt.sure
+	pinned := e.attempts == 1 && e.acceptance != nil && e.acceptance.sure
 	switch {
 	case len(records) > e.attempts+e.again+len(e.tracked.hops):
 		return model.Violate("INV-15",
@@ -250,10 +250,10 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 	case !rerouted && !e.address.leadsTo(k.Key.Partition):
 		return model.Violate("INV-01",
 			"message %d is in the wrong partition and was not rerouted (WAL-24)", k.Message)
-	case pinned && e.receipt.Incarnation != k.Incarnation:
+	case pinned && e.acceptance.Incarnation != k.Incarnation:
 		return model.Violate("INV-01",
 			"message %d was accepted for incarnation %s under a valid membership lease, but is stored in %s",
-			k.Message, e.receipt.Incarnation, k.Incarnation)
+			k.Message, e.acceptance.Incarnation, k.Incarnation)
 	}
 	return nil
 }

@@ -242,8 +242,9 @@ func (c *Nodes) LeaseExpiry(since env.Instant, nodes ...*Node) Cause {
 	return ""
 }
 
-// Calm reports whether the whole cluster has been free of faults and moves since the given time.
-func (c *Nodes) Calm(since env.Instant) bool { return c.Cause(since) == "" }
+// FaultFree reports whether the whole cluster has been free of faults and moves since the
+// given time.
+func (c *Nodes) FaultFree(since env.Instant) bool { return c.Cause(since) == "" }
 
 // present returns the nodes that are neither destroyed nor retired.
 func (c *Nodes) present() []*Node {

@@ -124,8 +124,8 @@ func (c *Nodes) Replayed(id int, d *engine.Delivery, asked env.Instant) error {
 func (c *Nodes) replayedFrom(e *message, d *engine.Delivery) *topicIncarnation {
 	// Until it has applied a purge, a node commits to the old incarnation, whose new records the
 	// checker no longer reads.
-	unread := len(e.stored) == 0 && e.receipt != nil &&
-		c.incarnations[topicKey{e.receipt.Key.Topic, e.receipt.Incarnation}].gone
+	unread := len(e.stored) == 0 && e.acceptance != nil &&
+		c.incarnations[topicKey{e.acceptance.Key.Topic, e.acceptance.Incarnation}].gone
 	for _, l := range slices.Backward(c.name(d.Topic).incarnations) {
 		has := func(k *Copy) bool { return k.Incarnation == l.topic.ID && k.matches(d) }
 		if unread && l.gone || slices.ContainsFunc(e.stored, has) {

@@ -22,8 +22,8 @@ import (
 // created again. A message that it accepts is provisional: if the incarnation turns out to have
 // ended, the message must go to the successor.
 
-// receipt describes the latest 202 for a message. It has nothing to do with a receipt handle.
-type receipt struct {
+// acceptance describes the latest 202 for a message.
+type acceptance struct {
 	event.Accepted
 	node *Node
 	sure bool              // the node's membership lease was valid throughout the produce
@@ -59,7 +59,7 @@ func (s Sending) Accepted(ids []int, sure bool) {
 		if s.announced != nil && s.announced.createdIn > owed.createdIn {
 			owed = s.announced
 		}
-		n.Messages.list[ids[i]].receipt = &receipt{v, n, sure, owed}
+		n.Messages.list[ids[i]].acceptance = &acceptance{v, n, sure, owed}
 	}
 }
 
@@ -71,12 +71,12 @@ func (c *Nodes) lost() string {
 	c.Messages.checked[lossCheck] = 0 // the drain polls
 	for id := range c.Messages.list {
 		e := &c.Messages.list[id]
-		if e.receipt != nil {
+		if e.acceptance != nil {
 			c.Messages.checked[lossCheck]++
 		}
-		if e.receipt != nil && !e.done() && c.lossCause(e) == "" {
+		if e.acceptance != nil && !e.done() && c.lossCause(e) == "" {
 			return fmt.Sprintf("message %d of %s got a 202 as record %d of %s but was never acked; it is stored at %v",
-				id, e.topic, e.receipt.Seq, e.receipt.node.name, e.stored)
+				id, e.topic, e.acceptance.Seq, e.acceptance.node.name, e.stored)
 		}
 	}
 	return ""
@@ -90,7 +90,7 @@ func (e *message) done() bool {
 
 // lossCause returns why an accepted message may remain undelivered, or "".
 func (c *Nodes) lossCause(e *message) Cause {
-	r := e.receipt
+	r := e.acceptance
 	switch id := r.owed.topic.ID; {
 	case r.owed.gone:
 		return topicRemoved
@@ -126,7 +126,7 @@ func (n *Node) retains(seq uint64) bool {
 // CountLosses counts the waivers for undelivered messages. Call it once, after the last drain.
 func (c *Nodes) CountLosses() {
 	for id := range c.Messages.list {
-		if e := &c.Messages.list[id]; e.receipt != nil && !e.done() {
+		if e := &c.Messages.list[id]; e.acceptance != nil && !e.done() {
 			c.Waive(LostMessage, c.lossCause(e))
 		}
 	}
@@ -136,7 +136,7 @@ func (c *Nodes) CountLosses() {
 // incarnation of its topic, and has neither been lost nor removed since.
 func (c *Nodes) AcceptedBefore(id int, t metastore.Topic, at env.Instant) bool {
 	e := &c.Messages.list[id]
-	r := e.receipt
+	r := e.acceptance
 	if r == nil || !r.sure || r.Incarnation != t.ID || r.owed.gone || r.node.destroyed {
 		return false
 	}

@@ -79,7 +79,7 @@ var checks = [kinds]Count{
 	deadMarkCheck:   {Rules: "AVL-09", What: "members marked dead: after 30 s of silence"},
 	delayCheck: {
 		Rules: "RTY-05, 06",
-		What:  "leases on tracked topics: not before the delay or pause",
+		What:  "leases on tracked topics: not before the delay or backoff",
 	},
 	deadLetterCheck: {Rules: "RTY-03", What: "dead letters: durable before the message is settled"},
 	duplicateCheck: {

@@ -133,7 +133,7 @@ func (n *Node) placed(describe func(string) (private.TopicView, error)) {
 				"at quiescence, the directory for %s is in place after a purge, but the engine has not noticed", name))
 		}
 		rested := time.Duration(n.now() - max(u.at, n.cycle.tidiedAt))
-		if rested > tidyPause+n.slack()+maxDrift(tidyPause) {
+		if rested > tidyBackoff+n.slack()+maxDrift(tidyBackoff) {
 			n.fail(model.Violate("INV-31",
 				"at quiescence, the directory for %s is not in place after a purge, and there has been no retry for %v",
 				name, rested))

@@ -32,8 +32,8 @@ func (n *Node) seeCleanupFailure(v engine.Event) {
 	n.cycle.tidiedAt = n.now()
 }
 
-// tidyPause is the engine's delay before it retries a failed cleanup.
-const tidyPause = time.Second
+// tidyBackoff is the engine's delay before it retries a failed cleanup.
+const tidyBackoff = time.Second
 
 // Tidied checks that the engine keeps retrying failed directory removals.
 func (n *Node) Tidied() {
@@ -55,7 +55,7 @@ func (n *Node) Tidied() {
 			n.fail(model.Violate("INV-32",
 				"removing topics/%s failed %v ago and was not retried", name, since))
 		}
-		if rested > tidyPause+n.slack()+maxDrift(tidyPause) {
+		if rested > tidyBackoff+n.slack()+maxDrift(tidyBackoff) {
 			n.fail(model.Violate("INV-32",
 				"at quiescence, topics/%s has not been removed, and there has been no retry for %v",
 				name, rested))

@@ -81,9 +81,9 @@ type message struct {
 	forwardBefore, backwardBefore int64
 
 	// Only a cluster uses the fields below.
-	stored  []*Copy
-	receipt *receipt
-	again   int // how often a former owner has re-ingested it; see cluster_owners.go
+	stored     []*Copy
+	acceptance *acceptance
+	again      int // how often a former owner has re-ingested it; see cluster_owners.go
 }
 
 // belongsIn reports whether the message was produced to a topic, or has been dead-lettered or

@@ -166,8 +166,8 @@ const (
 	maxBackoff = time.Second
 )
 
-// pause returns the backoff after this failure.
-func (f failure) pause() time.Duration { return min(minBackoff<<min(f.times-1, 10), maxBackoff) }
+// backoff returns the wait after this failure.
+func (f failure) backoff() time.Duration { return min(minBackoff<<min(f.times-1, 10), maxBackoff) }
 
 // Retried checks at quiescence that no failed commit is overdue for a retry.
 func (n *Node) Retried() {
@@ -180,7 +180,7 @@ func (n *Node) Retried() {
 			continue
 		}
 		since := time.Duration(n.now() - f.at)
-		late := since > f.pause()+n.slack()+maxDrift(f.pause())
+		late := since > f.backoff()+n.slack()+maxDrift(f.backoff())
 		if late && !n.waivePause(LateRetry, 5*time.Second) {
 			n.failPart(p, model.Violate("INV-31",
 				"at quiescence, a commit that failed %v ago (%d times in a row) has not been retried (WAL-27)",

@@ -147,7 +147,7 @@ func (n *Node) checkNotStranded(p *partition, from, below int64, keep time.Durat
 			return err
 		}
 		if lapsed {
-			n.Waive(PausedMessageRemoved, failedPastKeeping)
+			n.Waive(RemovedInBackoff, failedPastKeeping)
 		}
 	}
 	return nil

@@ -173,7 +173,7 @@ func (n *Node) applySettings(p *partition) {
 		MaxDeliveries: int(t.MaxDeliveries),
 		Retention:     time.Duration(t.RetentionMs) * time.Millisecond,
 	}
-	for _, ms := range t.Backoff.PausesMs() {
+	for _, ms := range t.Backoff.DelaysMs() {
 		policy.Backoff = append(policy.Backoff, time.Duration(ms)*time.Millisecond)
 	}
 	if policy.MaxDeliveries != p.model.Policy().MaxDeliveries {
@@ -347,7 +347,7 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 	case a.Op == private.OpRelease:
 		return
 	case a.Op == private.OpReleaseAfter:
-		p.model.Pause(v.Offset, a.For, n.time())
+		p.model.ReleaseAfter(v.Offset, a.For, n.time())
 		return
 	case a.Crashed && n.crashReported(p, v):
 		return
@@ -356,12 +356,12 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 		return
 	}
 	r := model.Retry{
-		HasPause: a.Op == private.OpNackAfter,
+		HasDelay: a.Op == private.OpNackAfter,
 		Reject:   a.Op == private.OpReject,
 		Error:    a.Error,
 	}
-	if r.HasPause {
-		r.Pause = a.For
+	if r.HasDelay {
+		r.Delay = a.For
 	}
 	p.model.Fail(v.Offset, r, n.time())
 }

@@ -29,24 +29,24 @@ type Deviation string
 
 // Deviations in what is stored and delivered.
 const (
-	LostMessage          Deviation = "lost message"
-	UnreadableRecord     Deviation = "unreadable record"
-	PausedMessageRemoved Deviation = "message in backoff removed"
-	DroppedAttributes    Deviation = "attributes dropped"
-	Duplicate            Deviation = "duplicate"
-	DuplicateWithOneID   Deviation = "duplicate with one ID"
-	DuplicateInChild     Deviation = "duplicate in child"
-	DuplicateInRemote    Deviation = "duplicate in remote child"
-	DroppedOriginal      Deviation = "original dropped by a child"
-	OlderThanAttach      Deviation = "child got a message from before its attach"
-	IncompleteChild      Deviation = "child behind, although said to have caught up"
-	SecondDeadLetter     Deviation = "second dead letter"
-	Reroute              Deviation = "reroute"
-	Overtaking           Deviation = "record committed after a later one"
-	LongTurn             Deviation = "two turns of the round robin in a row"
-	WrongTimestamp       Deviation = "wrong timestamp"
-	ReplayAfterRemoval   Deviation = "replay from a purged or deleted topic"
-	DeliveryWhilePaused  Deviation = "delivery from a paused topic"
+	LostMessage         Deviation = "lost message"
+	UnreadableRecord    Deviation = "unreadable record"
+	RemovedInBackoff    Deviation = "message in backoff removed"
+	DroppedAttributes   Deviation = "attributes dropped"
+	Duplicate           Deviation = "duplicate"
+	DuplicateWithOneID  Deviation = "duplicate with one ID"
+	DuplicateInChild    Deviation = "duplicate in child"
+	DuplicateInRemote   Deviation = "duplicate in remote child"
+	DroppedOriginal     Deviation = "original dropped by a child"
+	OlderThanAttach     Deviation = "child got a message from before its attach"
+	IncompleteChild     Deviation = "child behind, although said to have caught up"
+	SecondDeadLetter    Deviation = "second dead letter"
+	Reroute             Deviation = "reroute"
+	Overtaking          Deviation = "record committed after a later one"
+	LongTurn            Deviation = "two turns of the round robin in a row"
+	WrongTimestamp      Deviation = "wrong timestamp"
+	ReplayAfterRemoval  Deviation = "replay from a purged or deleted topic"
+	DeliveryWhilePaused Deviation = "delivery from a paused topic"
 )
 
 // Deviations in acks, leases and failure counts.
@@ -95,7 +95,7 @@ const (
 	StalledDispatch     Deviation = "stalled dispatch"
 	MarkedDead          Deviation = "dead mark"
 	BlockedDecommission Deviation = "blocked decommission"
-	PausedGroup         Deviation = "group paused by a scrub's repair"
+	GroupAwaitsRepair   Deviation = "group paused by a scrub's repair"
 	StuckMember         Deviation = "unfinished join or decommission"
 )
 

@@ -118,13 +118,13 @@ func (q *Queue) ConsumeBatch(
 	r *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool,
 ) ([]*engine.Delivery, error) {
 	t := q.local(r.Topic)
-	fitsSQS := t.DurableLeases && r.Followers == t.Ordered && count <= sqsBatch &&
+	fitsSQS := t.DurableLeases && r.Successors == t.Ordered && count <= sqsBatch &&
 		!r.Partition.Pinned() && r.Wait <= sqsWait && !r.Fair
 	switch {
 	case fit != nil || count > engine.MaxConsumeBatch || q.direct():
-	case fitsSQS && (r.Followers || q.coin()):
+	case fitsSQS && (r.Successors || q.coin()):
 		return withoutExtras(q.receiveSQS(&t, r, count))
-	case r.Followers || r.NoIsolation:
+	case r.Successors || r.NoIsolation:
 	case !r.Partition.Pinned() && t.Name != "" && (t.Tracked || r.Visibility == 0) && q.w.Chance(1, 3):
 		return withoutExtras(q.receiveAsList(r, count))
 	default:
@@ -135,10 +135,10 @@ func (q *Queue) ConsumeBatch(
 
 // consumeArgs is what a consume asks of the node. Count is 0 for a single message.
 type consumeArgs struct {
-	Partition                               int32
-	Count                                   int
-	Wait, Visibility                        time.Duration
-	Tentative, NoIsolation, Followers, Fair bool
+	Partition                                int32
+	Count                                    int
+	Wait, Visibility                         time.Duration
+	Tentative, NoIsolation, Successors, Fair bool
 }
 
 // hangUp disconnects a client when the workload cancels its request.
@@ -163,7 +163,7 @@ func (c *call) expectConsume(r *private.ConsumeRequest, want consumeArgs) {
 	) (ds []*engine.Delivery, err error) {
 		c.same("the request", consumeArgs{
 			got.Partition.Index(), count, got.Wait, got.Visibility,
-			got.Tentative, got.NoIsolation, got.Followers, got.Fair,
+			got.Tentative, got.NoIsolation, got.Successors, got.Fair,
 		}, want)
 		c.same("the number of leases that were dropped", len(c.leased), 0)
 		got.Wait, got.Visibility, got.Tentative = r.Wait, r.Visibility, r.Tentative || c.reports

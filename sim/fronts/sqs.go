@@ -214,7 +214,7 @@ func (q *Queue) receiveSQS(
 		"MessageAttributeNames":       []string{pattern},
 		"MessageSystemAttributeNames": []string{"All"},
 	}
-	want := consumeArgs{Partition: engine.AnyPartition, Count: count, NoIsolation: true, Followers: t.Ordered}
+	want := consumeArgs{Partition: engine.AnyPartition, Count: count, NoIsolation: true, Successors: t.Ordered}
 	want.Wait = request.setSeconds("WaitTimeSeconds", r.Wait)
 	if r.Visibility > 0 {
 		want.Visibility = request.setSeconds("VisibilityTimeout", r.Visibility)

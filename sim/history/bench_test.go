@@ -92,8 +92,8 @@ type synthesizer struct {
 }
 
 const (
-	syntheticLease = 2 * time.Second
-	syntheticPause = 100 * time.Millisecond
+	syntheticLease   = 2 * time.Second
+	syntheticBackoff = 100 * time.Millisecond
 )
 
 // syntheticHistory has about n calls, at 500 messages a second, in every kind of topic. It has a
@@ -173,7 +173,7 @@ func (s *synthesizer) addMessage(t *Topic, number int, at time.Duration) {
 		switch n := s.rng.IntN(100); {
 		case n < 5:
 			if settle.Op = Nack; t.Kind != Plain {
-				settle.Delay = syntheticPause
+				settle.Delay = syntheticBackoff
 			}
 			s.add(settle, at, OK)
 			at += settle.Delay
@@ -186,7 +186,7 @@ func (s *synthesizer) addMessage(t *Topic, number int, at time.Duration) {
 			acked = true
 		case n < 11: // acked twice
 			s.add(settle, at, OK)
-			s.add(settle, at+syntheticPause, Gone)
+			s.add(settle, at+syntheticBackoff, Gone)
 			acked = true
 		default:
 			s.add(settle, at, OK)

@@ -255,14 +255,14 @@ func (c *checker) appendSteps(steps []*step, l *lease) []*step {
 				expired = max(expired, call.latestEffect()+atMost)
 			}
 		default:
-			pause := call.Delay
+			backoff := call.Delay
 			if call.Op == Nack && call.Backoff {
-				pause = l.copy.topic.backoff(d.Count, l.granted, call.latestEffect())
+				backoff = l.copy.topic.backoff(d.Count, l.granted, call.latestEffect())
 			}
 			if l.mayForgive(call) {
-				pause = 0
+				backoff = 0
 			}
-			st = c.newStep(l, call, BackoffHolds, pause)
+			st = c.newStep(l, call, BackoffHolds, backoff)
 		}
 		if call.Op != Extend && call.Op != ChangeVisibility {
 			c.checkEnded(st, ended, expired)

@@ -26,7 +26,7 @@ func (c *checker) checkFailures(k *storedCopy) {
 
 // mayForgive reports whether call is a nack that reports a crash in what may be a last delivery.
 // Unless that delivery was isolated, which a history does not show, the nack is no failure and is
-// followed by no pause (RTY-09).
+// followed by no backoff (RTY-09).
 func (l *lease) mayForgive(call *Call) bool {
 	isLast := func(t Topic) bool { return t.MaxDeliveries >= 2 && l.delivery.Count >= t.MaxDeliveries }
 	return call.Crashed && slices.ContainsFunc(l.copy.topic.during(l.granted, call.latestEffect()), isLast)

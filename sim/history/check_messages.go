@@ -384,7 +384,7 @@ func (m *message) mayDieFrom(t *topic) time.Duration {
 				from = min(from, l.granted)
 			}
 			for _, call := range l.calls {
-				// A pause that would outlast the retention makes a dead letter at once.
+				// A backoff that would outlast the retention makes a dead letter at once.
 				if call.Outcome != Gone && (call.Op == Reject || call.Op == Nack && expires) {
 					from = min(from, call.Start)
 				}

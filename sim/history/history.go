@@ -189,7 +189,7 @@ type Call struct {
 
 	Delay      time.Duration `json:"delay,omitempty"`
 	Visibility time.Duration `json:"visibility,omitempty"` // in a Deliver, 0 is the topic's
-	Backoff    bool          `json:"backoff,omitempty"`    // a Nack has left its pause to the topic
+	Backoff    bool          `json:"backoff,omitempty"`    // a Nack has left its delay to the topic
 	Crashed    bool          `json:"crashed,omitempty"`    // a Nack has reported a crash
 	Force      bool          `json:"force,omitempty"`      // the action also ends a lease
 	// Embedded marks a Deliver to a consumer in the node's own process. That consumer ends with the

@@ -22,7 +22,7 @@ const (
 	LeaseHolds                  // nobody else gets a leased copy, and its handle works
 	LeaseEnds                   // the handle of a lease that has ended does not work
 	DelayHolds                  // a delayed message is not delivered early
-	BackoffHolds                // nor is one that was given back with a pause
+	BackoffHolds                // nor is one that was given back with a backoff
 	InOrder                     // the messages of an ordered key take turns, in the order of acceptance
 	WithinLimits                // leases stay within the concurrencies and rates, and a topic within its size
 	promiseCount

@@ -80,7 +80,7 @@ func (t *topic) termsDuring(from, to time.Duration) terms {
 	return weakest
 }
 
-// backoff returns the shortest pause that may have followed a message's nth failure.
+// backoff returns the shortest wait that may have followed a message's nth failure.
 func (t *topic) backoff(failure int, from, to time.Duration) time.Duration {
 	shortest := Never
 	for _, v := range t.during(from, to) {

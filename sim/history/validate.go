@@ -133,8 +133,8 @@ func (v *validator) topic(t *Topic) error {
 		requireNotNegative("rate", t.Rate),
 		requireNotNegative("key_rate", t.KeyRate),
 	)
-	for _, pause := range t.Backoff {
-		err = cmp.Or(err, requireDuration("backoff", pause))
+	for _, delay := range t.Backoff {
+		err = cmp.Or(err, requireDuration("backoff", delay))
 	}
 	if t.Replicas != 1 && t.Replicas != 3 {
 		err = cmp.Or(err, errors.New(`"replicas" must be 1 or 3`))

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// retryPause follows a request that has failed, so that an outage does not flood the history.
-	retryPause = 200 * time.Millisecond
+	// retryBackoff follows a request that has failed, so that an outage does not flood the history.
+	retryBackoff = 200 * time.Millisecond
 	// maxAttempts bounds the calls for one produce with an ID, and for one ack.
 	maxAttempts = 3
 	// maxDelay bounds the delays of produces and nacks.
@@ -151,7 +151,7 @@ func (r *recording) send(t *topic, batch []client.Outgoing) history.Outcome {
 	outcome := outcomeOf(err)
 	r.add(to, start, outcome, calls...)
 	if err != nil {
-		time.Sleep(retryPause)
+		time.Sleep(retryBackoff)
 	}
 	return outcome
 }
@@ -185,7 +185,7 @@ func (c *consumer) receive() []client.Message {
 		return nil
 	}
 	if err != nil {
-		time.Sleep(retryPause)
+		time.Sleep(retryBackoff)
 		return nil
 	}
 	calls := make([]history.Call, len(messages))

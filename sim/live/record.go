@@ -161,7 +161,7 @@ func (r *recording) run(ctx context.Context) error {
 
 const (
 	// quietTime is how long the topics must deliver nothing to count as drained. It exceeds every
-	// lease, delay and pause.
+	// lease, delay and backoff.
 	quietTime = visibility + 2*time.Second
 	// lossTime replaces it if messages are missing. A delayed message can be late by several
 	// seconds after a fault, and a lease whose response was lost can last 10 s (RTY-16).

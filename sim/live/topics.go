@@ -150,8 +150,8 @@ func specOf(s history.Topic) client.TopicSpec {
 		},
 		Limits: client.Limits{Concurrency: s.Concurrency, KeyConcurrency: s.KeyConcurrency},
 	}
-	for _, pause := range s.Backoff {
-		spec.BackoffMs = append(spec.BackoffMs, pause.Milliseconds())
+	for _, delay := range s.Backoff {
+		spec.BackoffMs = append(spec.BackoffMs, delay.Milliseconds())
 	}
 	if s.Rate > 0 {
 		spec.Rate = fmt.Sprintf("%.0f/s", s.Rate/history.PaceOf(1, time.Second))

@@ -145,8 +145,8 @@ func (c *fileCopy) where() string {
 	return strings.TrimPrefix(c.path, "data/")
 }
 
-// follower watches the copies of a few messages during a run.
-type follower struct {
+// copyWatcher watches the copies of a few messages during a run.
+type copyWatcher struct {
 	messages []int
 	copies   []*fileCopy // those that are not gone
 	entries  []Entry
@@ -156,9 +156,9 @@ type follower struct {
 }
 
 // follow runs the case again, now that it is known which messages matter.
-func (r *Recording) follow(messages []int) *follower {
+func (r *Recording) follow(messages []int) *copyWatcher {
 	if r.followed == nil || !slices.Equal(r.followed.messages, messages) {
-		r.followed = &follower{messages: messages, at202: map[int]string{}}
+		r.followed = &copyWatcher{messages: messages, at202: map[int]string{}}
 		if len(messages) > 0 {
 			observe(r.Case, r.options, r.followed)
 		}
@@ -166,7 +166,7 @@ func (r *Recording) follow(messages []int) *follower {
 	return r.followed
 }
 
-func (f *follower) wrote(w sim.Write, s stored) {
+func (f *copyWatcher) wrote(w sim.Write, s stored) {
 	at := w.Offset + int64(s.from)
 	known := func(c *fileCopy) bool {
 		return c.machine == w.Machine && c.file == w.File && c.at == at && c.message == s.message
@@ -187,7 +187,7 @@ func (f *follower) wrote(w sim.Write, s stored) {
 const anyNode = ""
 
 // look notes what has changed on a node's disk.
-func (f *follower) look(node string) {
+func (f *copyWatcher) look(node string) {
 	for _, c := range f.copies {
 		if node != anyNode && node != c.node {
 			continue
@@ -210,7 +210,7 @@ func (f *follower) look(node string) {
 	f.copies = slices.DeleteFunc(f.copies, func(c *fileCopy) bool { return c.state == copyGone })
 }
 
-func (f *follower) add(c *fileCopy, text string) {
+func (f *copyWatcher) add(c *fileCopy, text string) {
 	e := f.now
 	e.Who, e.Kind, e.Text = c.node, "disk", fmt.Sprintf("message %d %s", c.message, text)
 	e.core, e.rank = true, own
@@ -218,7 +218,7 @@ func (f *follower) add(c *fileCopy, text string) {
 }
 
 // describe lists the present copies of a message.
-func (f *follower) describe(message int) string {
+func (f *copyWatcher) describe(message int) string {
 	var list []string
 	for _, c := range f.copies {
 		if c.message == message {
@@ -229,7 +229,7 @@ func (f *follower) describe(message int) string {
 	return cmp.Or(strings.Join(list, ", "), "none on any disk")
 }
 
-func (f *follower) end() {
+func (f *copyWatcher) end() {
 	f.look(anyNode)
 	for _, m := range f.messages {
 		f.atEnd = append(f.atEnd, fmt.Sprintf("copies of message %d at the end: %s", m, f.describe(m)))

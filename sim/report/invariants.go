@@ -50,10 +50,10 @@ var rules = map[string]string{
 	"OBS-10": "The figures that a node reports for a partition are true.",
 
 	"RTY-02": "A consume, ack or nack waits for no write.",
-	"RTY-03": "A message of a tracked topic stays open until it is acked, is a duplicate, or is durable on its way to the dead-letter topic. Retention waits for its delay or pause.",
+	"RTY-03": "A message of a tracked topic stays open until it is acked, is a duplicate, or is durable on its way to the dead-letter topic. Retention waits for its delay or backoff.",
 	"RTY-04": "A message has the same ID and headers wherever it goes.",
 	"RTY-05": "A message is not delivered before its delay has passed, and a waiting consumer gets it within a second after that.",
-	"RTY-06": "A failed message is not delivered before its pause has passed.",
+	"RTY-06": "A failed message is not delivered before its backoff has passed.",
 	"RTY-07": "Leased, delayed and dying messages withhold no others.",
 	"RTY-08": "The delivery count is never too high, and a crash undoes only the acks and failures within the ack window.",
 	"RTY-09": "A message is dead-lettered instead of delivered after its last failure, and twice only for a cause.",

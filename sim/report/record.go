@@ -44,7 +44,7 @@ type Recording struct {
 	stores     []stored
 	groups     map[engine.Key]int
 	failed     bool
-	followed   *follower
+	followed   *copyWatcher
 	numberedAt env.Instant // the message numbers of earlier calls mean other messages
 }
 
@@ -93,9 +93,9 @@ type Line struct {
 const maxLines = 400_000
 
 // Record runs the case and returns everything that was observed.
-func Record(c campaign.Case, o workload.Options) *Recording { return observe(c, o, &follower{}) }
+func Record(c campaign.Case, o workload.Options) *Recording { return observe(c, o, &copyWatcher{}) }
 
-func observe(c campaign.Case, o workload.Options, f *follower) *Recording {
+func observe(c campaign.Case, o workload.Options, f *copyWatcher) *Recording {
 	r := &Recording{Case: c, options: o, names: map[int64]string{}}
 	w := &workload.Watch{}
 	if o.Watch != nil {
@@ -182,7 +182,7 @@ func observe(c campaign.Case, o workload.Options, f *follower) *Recording {
 
 // renumber sets aside all that is known about messages. If the run fails before restore is called,
 // its failure is about the new numbers.
-func (r *Recording) renumber(at env.Instant, f *follower) (restore func()) {
+func (r *Recording) renumber(at env.Instant, f *copyWatcher) (restore func()) {
 	stores, responses, followed := r.stores, r.Responses, *f
 	r.stores, r.Responses, r.numberedAt = nil, nil, at
 	f.copies, f.entries = nil, nil

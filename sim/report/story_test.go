@@ -105,9 +105,9 @@ func TestKeepClosest(t *testing.T) {
 }
 
 // The disk, not the engine, says what has become of a copy.
-func TestFollowerAsksTheDisk(t *testing.T) {
+func TestCopyWatcherAsksTheDisk(t *testing.T) {
 	m := sim.New(sim.Options{}).Machine("n1", sim.MachineConfig{})
-	d, f := m.Disk(), &follower{messages: []int{7}}
+	d, f := m.Disk(), &copyWatcher{messages: []int{7}}
 	write := func(name string) disk.Ino {
 		file, err := d.Create(d.Root(), name)
 		require.NoError(t, err)

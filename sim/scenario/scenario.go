@@ -144,7 +144,7 @@ func (s *Scenario) Edited(name string) engine.TopicSpec {
 	return spec
 }
 
-// Horizon returns the longest time for which a lease and a delay or pause can hide a message.
+// Horizon returns the longest time for which a lease and a delay or backoff can hide a message.
 func (s *Scenario) Horizon() time.Duration {
 	var lease, delay, childDelay, pace time.Duration
 	for _, st := range s.Steps {
@@ -159,8 +159,8 @@ func (s *Scenario) Horizon() time.Duration {
 		} else {
 			delay = max(delay, st.Delay)
 		}
-		for _, pause := range st.Spec.Backoff {
-			delay = max(delay, pause)
+		for _, backoff := range st.Spec.Backoff {
+			delay = max(delay, backoff)
 		}
 	}
 	return lease + delay + childDelay + pace

@@ -179,7 +179,7 @@ func TestScenariosThatSeedsMiss(t *testing.T) {
 			"consume t; ack a; produce t b c d; consume t 3 --wait 8s",
 		"a purge waits for every node": "nodes 3; topic t --durable-leases; cut n2; purge t --via n2; " +
 			"heal; sleep 60s; lag n3; purge t --via n1; produce t a --via n3; heal; sleep 5s",
-		"a pause comes too late": "topic t --tracked --retention 61m; produce t a; consume t; " +
+		"a backoff comes too late": "topic t --tracked --retention 61m; produce t a; consume t; " +
 			"release a --delay 30m; sleep 60m; consume t; release a --delay 30m; sleep 30m; " +
 			"consume t; release a --delay 1s; expect refused",
 		"a reverted ledger is noticed": "nodes 3; topic t --replicas 3 --durable-leases " +

@@ -179,7 +179,7 @@ func topicFlags(p *parser, f *pflag.FlagSet, st *Step) {
 	f.IntVar(&s.MaxAckedAhead, "max-acked-ahead", 1024, "acks above an unacked message")
 	f.BoolVar(&s.DeleteAcked, "delete-acked", false, "free the space of acked messages")
 	f.BoolVar(&s.Tracked, "tracked", false, "allow IDs and delays, and count deliveries")
-	f.DurationSliceVar(&s.Backoff, "backoff", nil, "`pauses` after failures, such as 1s,1m")
+	f.DurationSliceVar(&s.Backoff, "backoff", nil, "`delays` after failures, such as 1s,1m")
 	f.IntVar(&s.MaxDeliveries, "max-deliveries", 0, "failures that make a dead letter")
 	f.Func("dead-letter", "the `topic` for dead letters", p.topicInto(&s.DeadLetterTopic))
 	f.DurationVar(&s.DedupWindow, "dedup-window", 0, "how long an ID is remembered (default 10m)")
@@ -251,7 +251,7 @@ func settleFlags(p *parser, f *pflag.FlagSet, st *Step) {
 }
 
 func nackFlags(p *parser, f *pflag.FlagSet, st *Step) {
-	f.DurationVar(&st.Delay, "delay", 0, "pause before the next delivery, in a tracked topic")
+	f.DurationVar(&st.Delay, "delay", 0, "wait before the next delivery, in a tracked topic")
 	settleFlags(p, f, st)
 }
 

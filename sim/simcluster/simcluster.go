@@ -1,5 +1,5 @@
-// Package simcluster runs scripted scenarios on real nodes in the simulator. Time is virtual and
-// there are no random faults; a scenario injects its own.
+// Package simcluster runs scripts on real nodes in the simulator. Time is virtual and
+// there are no random faults; a script injects its own.
 //
 // This package is not a stable API.
 package simcluster
@@ -34,7 +34,7 @@ type Config struct {
 	Options func(m *Member, o *node.Options)
 }
 
-// Cluster is the environment of one scenario.
+// Cluster is the environment of one script.
 type Cluster struct {
 	T       testing.TB
 	World   *sim.World
@@ -54,8 +54,8 @@ type Member struct {
 	store   *quorum.Store
 }
 
-// Run starts a cluster, waits until all nodes are ready, and runs scenario as a simulated task.
-func Run(t testing.TB, config Config, scenario func(c *Cluster)) {
+// Run starts a cluster, waits until all nodes are ready, and runs script as a simulated task.
+func Run(t testing.TB, config Config, script func(c *Cluster)) {
 	t.Helper()
 	c := &Cluster{T: t, World: sim.New(sim.Options{Seed: config.Seed}), config: config}
 	var founders []*sim.Machine
@@ -70,7 +70,7 @@ func Run(t testing.TB, config Config, scenario func(c *Cluster)) {
 		for _, m := range c.Members {
 			m.AwaitReady()
 		}
-		scenario(c)
+		script(c)
 		c.World.Stop()
 	})
 	require.NoError(t, c.World.Run(cmp.Or(config.Limit, 24*time.Hour)))

@@ -75,11 +75,11 @@ func (r *run) editUnderWork(name string, rng *rand.Rand) {
 	if !produce("failing", failing) || !produce("good", good) {
 		return
 	}
-	calm := func() bool { return len(r.during(began, r.now())) == 0 }
-	if !reaches(&goodDone, good) && calm() {
+	faultFree := func() bool { return len(r.during(began, r.now())) == 0 }
+	if !reaches(&goodDone, good) && faultFree() {
 		r.violation("%s has done only %d of %d jobs beside failing ones", name, goodDone.Load(), good)
 	}
-	if reaches(&longDone, long) && calm() && longStarted.Load() > long {
+	if reaches(&longDone, long) && faultFree() && longStarted.Load() > long {
 		r.violation("the %d jobs that ran during an edit of %s were started %d times",
 			long, name, longStarted.Load())
 	}

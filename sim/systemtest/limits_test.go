@@ -48,8 +48,8 @@ func (r *run) limitAndLift(name string, pause func()) {
 			r.violation("%s has granted %d leases in %v", name, i+1, took)
 		}
 	}
-	calm := func() bool { return len(r.during(began, r.now())) == 0 }
-	if calm() && (keys.count["flood"] != limitedKeyPlaces || keys.count["late"] != 1) {
+	faultFree := func() bool { return len(r.during(began, r.now())) == 0 }
+	if faultFree() && (keys.count["flood"] != limitedKeyPlaces || keys.count["late"] != 1) {
 		r.violation("the leases of %s are %v", name, keys.count)
 	}
 
@@ -57,7 +57,7 @@ func (r *run) limitAndLift(name string, pause func()) {
 	if _, err := r.any().client.PatchTopic(ctx, name, client.TopicPatch{LimitsPatch: lift}); err != nil {
 		return
 	}
-	if rest := r.leaseEverywhere(name, 0, 2*time.Second); calm() && len(rest.times) != 11-limitedPlaces {
+	if rest := r.leaseEverywhere(name, 0, 2*time.Second); faultFree() && len(rest.times) != 11-limitedPlaces {
 		r.violation("%s has delivered %v after its limits were removed", name, rest.count)
 	}
 }
@@ -153,7 +153,7 @@ func (r *run) fillAndDrain(name string) {
 	if _, err := r.any().client.CreateTopic(ctx, r.withCopies(spec)); err != nil {
 		return
 	}
-	calm := func() bool { return len(r.during(began, r.now())) == 0 }
+	faultFree := func() bool { return len(r.during(began, r.now())) == 0 }
 	job := client.Outgoing{Topic: name, Payload: make([]byte, payloadBytes)}
 	random := rand.NewChaCha8([32]byte{}) // the nodes may compress
 	produce := func() error {
@@ -169,16 +169,16 @@ func (r *run) fillAndDrain(name string) {
 			return
 		}
 	}
-	if stored := accepted * payloadBytes; calm() && (stored < limit*3/4 || stored > limit*3/2) {
+	if stored := accepted * payloadBytes; faultFree() && (stored < limit*3/4 || stored > limit*3/2) {
 		r.violation("%s has accepted %d bytes, with a limit of %d", name, stored, limit)
 	}
 
-	for until := r.now() + 30*time.Second; calm() && produce() != nil; {
+	for until := r.now() + 30*time.Second; faultFree() && produce() != nil; {
 		messages, _ := r.any().client.ConsumeBatch(ctx, name, client.ConsumeOptions{Max: 100, Wait: time.Second})
 		for _, m := range messages {
 			_ = r.any().client.Ack(ctx, name, m.Handle) // a failure shows in the size
 		}
-		if r.now() > until && calm() {
+		if r.now() > until && faultFree() {
 			r.violation("%s is still full, although it was drained", name)
 			return
 		}

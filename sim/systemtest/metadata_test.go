@@ -230,7 +230,7 @@ func (r *run) changeBadly(int, func()) {
 	patches := []client.TopicPatch{
 		{Partitions: new(1), Tracked: true}, // only a change with a retry setting is atomic
 		{VisibilityMs: new(int64(1234))},    // the topic is not tracked
-		{BackoffMs: make([]int64, metastore.MaxBackoffPauses+1)},
+		{BackoffMs: make([]int64, metastore.MaxBackoffDelays+1)},
 		{BackoffMs: []int64{-1}},
 		{DedupWindowMs: new(int64(metastore.MaxDedupWindowMs + 1))},
 		{DedupRecords: new(metastore.MaxDedupRecords + 1)},

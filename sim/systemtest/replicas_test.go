@@ -150,8 +150,8 @@ func (r *run) isLoneCrash(f fault) bool {
 	return crashed && !slices.ContainsFunc(r.during(f.From-rejoinTime, f.To+handoverTime), isAnother)
 }
 
-// calmAfter returns the first time from t on at which no disruption is under way.
-func (r *run) calmAfter(t time.Duration) time.Duration {
+// undisruptedAfter returns the first time from t on at which no disruption is under way.
+func (r *run) undisruptedAfter(t time.Duration) time.Duration {
 	for _, f := range r.disruptions() {
 		if f.From <= t {
 			t = max(t, f.To)
@@ -170,7 +170,7 @@ func (r *run) failovers() (all []torture.Fault) {
 			Since:   f.From - failoverWindow, From: f.From, To: f.To + deposeTime,
 		}
 		led := r.ownedBy(f.Node, f.To, f.To)
-		for _, change := range r.during(f.From, r.calmAfter(f.To)+rejoinTime) {
+		for _, change := range r.during(f.From, r.undisruptedAfter(f.To)+rejoinTime) {
 			if change.Cause != "move" || !r.replicated(change.Partitions[0].Topic) {
 				continue
 			}

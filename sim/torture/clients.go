@@ -18,7 +18,7 @@ func (r *run) produceLoop(rng *rand.Rand) {
 	pause := 2 * time.Second * time.Duration(r.Producers) / time.Duration(r.Rate)
 	for !r.halt.Load() {
 		if r.backlog.Load() > int64(r.Backlog) {
-			time.Sleep(2 * r.retryPause)
+			time.Sleep(2 * r.retryBackoff)
 			continue
 		}
 		switch {
@@ -51,7 +51,7 @@ func (r *run) repeat(m client.Outgoing, number int, last outcome, rng *rand.Rand
 		if last == ok && rng.IntN(4) != 0 {
 			return
 		}
-		time.Sleep(time.Duration(rng.Int64N(int64(4 * r.retryPause))))
+		time.Sleep(time.Duration(rng.Int64N(int64(4 * r.retryBackoff))))
 		last = r.send(m, number)
 	}
 }
@@ -81,7 +81,7 @@ func (r *run) sendAll(topic string, batch []client.Outgoing, numbers []int, rng 
 func (r *run) noteProduce(l *server, call time.Duration, err error, numbers ...int) outcome {
 	result, ret := outcomeOf(err), r.clock()
 	if result == refused {
-		time.Sleep(r.retryPause)
+		time.Sleep(r.retryBackoff)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -307,7 +307,7 @@ func (c *consumer) consumeUpTo(
 			r.seen.lostConsumes = append(r.seen.lostConsumes, lostConsume{topic, call, r.clock()})
 		}
 		r.mu.Unlock()
-		time.Sleep(r.retryPause)
+		time.Sleep(r.retryBackoff)
 		return nil
 	}
 	for i := range messages {

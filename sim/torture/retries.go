@@ -96,14 +96,14 @@ func leasesOf(leases []*lease, message int) []*lease {
 // follows checks that d reflects the failure of another lease of its copy, if that came first.
 func (c *checker) follows(l *lease, d *delivery) {
 	p := l.delivery
-	calm := !c.disturbed(d.copy, min(p.call, d.call), max(p.ret, d.ret))
-	repeats := calm && d.count == p.count && p.handle < d.handle
+	undisturbed := !c.disturbed(d.copy, min(p.call, d.call), max(p.ret, d.ret))
+	repeats := undisturbed && d.count == p.count && p.handle < d.handle
 	if repeats && !c.mayBeUncounted(l) && !c.mayBeUncounted(c.leases[d.handle]) {
 		c.violation("RTY-08: %v has delivery count %d at both %v and %v", d.copy, d.count, p.ret, d.ret)
 	}
 	for _, s := range l.settles {
 		// Without a fault, a higher count shows the order even if the requests overlap.
-		later := d.call >= s.ret || (calm && d.count > p.count)
+		later := d.call >= s.ret || (undisturbed && d.count > p.count)
 		failed := s.verb.fails() && s.outcome == ok
 		if !later || !failed {
 			continue
@@ -124,9 +124,9 @@ func (l *lease) released() bool {
 	})
 }
 
-// mayBeUncounted reports whether a lease can have ended without a failure on a calm partition: it
-// was released, its owner was frozen, or a fault kept its owner from learning that the response had
-// been sent (RTY-08).
+// mayBeUncounted reports whether a lease can have ended without a failure on an undisturbed
+// partition: it was released, its owner was frozen, or a fault kept its owner from learning that
+// the response had been sent (RTY-08).
 func (c *checker) mayBeUncounted(l *lease) bool {
 	for _, s := range l.settles {
 		switch {

@@ -38,8 +38,8 @@ type run struct {
 	halt    atomic.Bool               // stops producers and consumers
 	clients sync.WaitGroup
 	backlog atomic.Int64
-	// retryPause follows a request that found no server.
-	retryPause           time.Duration
+	// retryBackoff follows a request that found no server.
+	retryBackoff         time.Duration
 	workers              *Workers    // nil until they start
 	batches              bool        // some produces are batches
 	volleys              bool        // see volley.go
@@ -129,16 +129,16 @@ func Run(ctx context.Context, c Config) (*Report, error) {
 
 func newRun(ctx context.Context, c Config) *run {
 	r := &run{
-		Config:     c.withDefaults(),
-		ctx:        ctx,
-		rng:        rand.New(rand.NewPCG(c.Seed, 0)),
-		started:    time.Now(),
-		retryPause: 2 * time.Millisecond,
-		payloads:   map[string]int{},
-		statuses:   map[string]int{},
-		ports:      map[string]bool{},
-		diskFaults: map[string]int{},
-		seen:       observations{hasLimit: map[string]bool{}, idempotent: map[int]bool{}},
+		Config:       c.withDefaults(),
+		ctx:          ctx,
+		rng:          rand.New(rand.NewPCG(c.Seed, 0)),
+		started:      time.Now(),
+		retryBackoff: 2 * time.Millisecond,
+		payloads:     map[string]int{},
+		statuses:     map[string]int{},
+		ports:        map[string]bool{},
+		diskFaults:   map[string]int{},
+		seen:         observations{hasLimit: map[string]bool{}, idempotent: map[int]bool{}},
 	}
 	r.seen.visibility, r.seen.maxLostAckAge = r.Visibility, r.Window
 	for i := range r.Tracked {

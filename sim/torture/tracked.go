@@ -11,7 +11,7 @@ import (
 	"narad/client"
 )
 
-// The settings of the tracked topics, and the pauses that their clients ask for.
+// The settings of the tracked topics, and the delays that their clients ask for.
 const (
 	// DeadLetterTopic is the dead-letter topic of all tracked topics.
 	DeadLetterTopic = "torture-dead"

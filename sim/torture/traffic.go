@@ -21,7 +21,7 @@ func NewTraffic(c Config, batches bool) *Traffic {
 	c.Nodes = 3 // any cluster
 	r := newRun(context.Background(), c)
 	r.batches, r.volleys = batches, true
-	r.retryPause = 100 * time.Millisecond
+	r.retryBackoff = 100 * time.Millisecond
 	r.callerChecksStatuses = true
 	r.seen.evidence = &evidence{run: r}
 	return &Traffic{r}

@@ -59,7 +59,7 @@ func (n *node) consumeLoop() {
 		c.partition = int32(r.w.Choose(c.spec.Partitions))
 	}
 	for !r.stopping {
-		got := c.receive(r.pause(r.plan.Wait))
+		got := c.receive(r.randomWait(r.plan.Wait))
 		c.handleAll(got)
 		if len(got) > 0 {
 			continue
@@ -68,7 +68,7 @@ func (n *node) consumeLoop() {
 		if percent(r.w, r.plan.Clients.Replay) {
 			c.replay()
 		}
-		r.sleep(r.pause(r.plan.Pause))
+		r.sleep(r.randomWait(r.plan.Pause))
 	}
 	c.ackHeld()
 }

@@ -106,7 +106,7 @@ func (n *node) operateLoop() {
 	o := &operator{node: n, id: r.nextID}
 	n.createTopics()
 	for !r.stopping {
-		r.sleep(r.pause(r.plan.Churn))
+		r.sleep(r.randomWait(r.plan.Churn))
 		if r.stopping {
 			return
 		}
@@ -432,7 +432,7 @@ func (n *node) failedChange(err error) change {
 func (n *node) restartLater() {
 	r, boot := n.run, n.boots
 	r.clients.Go(n.name+" restart", func() {
-		r.e.Sleep(r.pause(2 * time.Second))
+		r.e.Sleep(r.randomWait(2 * time.Second))
 		if n.boots == boot && n.engine != nil && !r.draining {
 			n.m.CrashProcess()
 		}

@@ -22,7 +22,7 @@ func (n *node) produceLoop() {
 	r := n.run
 	n.createTopics()
 	for !r.stopping {
-		r.e.Sleep(r.pause(r.plan.Think))
+		r.e.Sleep(r.randomWait(r.plan.Think))
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
 		count := 1
 		if percent(r.w, r.plan.Clients.Batch) {
@@ -91,7 +91,7 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 		switch got {
 		case unsent:
 			retract()
-			r.e.Sleep(r.pause(200 * time.Millisecond))
+			r.e.Sleep(r.randomWait(200 * time.Millisecond))
 			continue
 		case omitted:
 			retract()
@@ -108,11 +108,11 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			}
 			return
 		case errors.Is(err, engine.ErrClosed):
-			r.e.Sleep(r.pause(200 * time.Millisecond))
+			r.e.Sleep(r.randomWait(200 * time.Millisecond))
 		case errors.Is(err, engine.ErrTopicFull) && r.plan.LimitsSize:
 			retract()
 			attempt++
-			r.e.Sleep(r.pause(500 * time.Millisecond))
+			r.e.Sleep(r.randomWait(500 * time.Millisecond))
 		case r.stillPlain(topic, err),
 			isUnavailable(err) && r.cluster.explains(n, topic, engine.AnyPartition, err, asked):
 			retract()
@@ -123,12 +123,12 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			n.check.Waive(check.FailedProduce, check.DiskFault)
 			retract()
 			attempt++
-			r.e.Sleep(r.pause(200 * time.Millisecond))
+			r.e.Sleep(r.randomWait(200 * time.Millisecond))
 		case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
 			n.notFound(topic, asked)
 			retract()
 			attempt++
-			r.e.Sleep(r.pause(50 * time.Millisecond))
+			r.e.Sleep(r.randomWait(50 * time.Millisecond))
 		case errors.Is(err, engine.ErrTopicNotFound):
 			r.fail("INV-02", "%s: topic %s is gone: %v", n.name, topic, err)
 			return
@@ -136,16 +136,16 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			// The outcome is unknown (WAL-09, WAL-11).
 			n.check.Waive(check.FailedProduce, check.DiskFault)
 			attempt++
-			r.e.Sleep(r.pause(200 * time.Millisecond))
+			r.e.Sleep(r.randomWait(200 * time.Millisecond))
 		case errors.Is(err, engine.ErrDiskFull) && (r.plan.FaultGap > 0 || r.cluster.hadDiskFault()):
 			// The engine rolled the messages back, but a power loss may undo the rollback.
 			n.check.Waive(check.FailedProduce, check.DiskFull)
 			attempt++
-			r.e.Sleep(r.pause(200 * time.Millisecond))
+			r.e.Sleep(r.randomWait(200 * time.Millisecond))
 		case errors.Is(err, engine.ErrDiskStalled) && r.cluster.hadDiskFault():
 			n.check.Waive(check.FailedProduce, check.DiskHung)
 			attempt++
-			r.e.Sleep(r.pause(200 * time.Millisecond))
+			r.e.Sleep(r.randomWait(200 * time.Millisecond))
 		default:
 			r.fail("AVL-02", "%s: produce failed on a healthy disk: %v", n.name, err)
 			return

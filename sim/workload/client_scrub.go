@@ -11,7 +11,7 @@ import "time"
 // own schedule, because that would go on afterwards and keep the node from coming to rest.
 func (n *node) scrubOften() {
 	r := n.run
-	for r.e.Sleep(time.Second); !r.stopping && !r.draining; r.e.Sleep(r.pause(r.plan.every(r.plan.Scrubs))) {
+	for r.e.Sleep(time.Second); !r.stopping && !r.draining; r.e.Sleep(r.randomWait(r.plan.every(r.plan.Scrubs))) {
 		n.beginScrub()
 	}
 }

@@ -25,13 +25,13 @@ func (n *node) topicsLoop() {
 		for _, c := range consumers {
 			c.node = n
 		}
-		if receiveTopics(consumers, r.pause(r.plan.Wait)) {
+		if receiveTopics(consumers, r.randomWait(r.plan.Wait)) {
 			continue
 		}
 		for _, c := range consumers {
 			c.ackHeld()
 		}
-		r.sleep(r.pause(r.plan.Pause))
+		r.sleep(r.randomWait(r.plan.Pause))
 	}
 	for _, c := range consumers {
 		c.ackHeld()

@@ -77,9 +77,9 @@ func (y *fanoutOperator) manage(child string) {
 				y.moveParent, y.moveParent, y.awaitChildren)(child)
 		}
 		if y.quorum.State().Parent(child) == "" {
-			y.during(y.pause(time.Second))
+			y.during(y.randomWait(time.Second))
 		} else {
-			y.during(y.pause(y.plan.Traffic / 2))
+			y.during(y.randomWait(y.plan.Traffic / 2))
 		}
 	}
 }

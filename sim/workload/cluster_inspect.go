@@ -20,7 +20,7 @@ func withDashboard(f *clusterRun) (p part) {
 		return p
 	}
 	p.traffic = func() {
-		for f.during(f.pause(f.plan.Traffic / 10)); !f.stopping; f.during(f.pause(f.plan.Traffic / 10)) {
+		for f.during(f.randomWait(f.plan.Traffic / 10)); !f.stopping; f.during(f.randomWait(f.plan.Traffic / 10)) {
 			pick(f.w, f.pollStats, f.pollMembers)(f.anyNode())
 		}
 	}
@@ -39,9 +39,9 @@ func (f *clusterRun) pollStats(at *node) {
 	if at.call("statistics", changeTimeout, ask) != responded {
 		return
 	}
-	calm := f.check.CauseOrLag(asked) == ""
+	faultFree := f.check.CauseOrLag(asked) == ""
 	valid := len(before) > 0 && only >= engine.AnyPartition && int(only) < len(before)
-	if calm && valid != (err == nil) {
+	if faultFree && valid != (err == nil) {
 		f.fail("OBS-11", "%s: statistics of partition %d of %s, which has %d: error %v",
 			at.name, only, name, len(before), err)
 	}
@@ -63,7 +63,7 @@ func (f *clusterRun) pollStats(at *node) {
 		ok := p.Partition == first+int32(i) && isConsistent(&p)
 		// An owner does not wait for a partition that another task is opening, and reports it as
 		// OwnerUnknown. That needs no fault.
-		if ok && calm && p.Missing != cluster.OwnerUnknown {
+		if ok && faultFree && p.Missing != cluster.OwnerUnknown {
 			ok = p.Missing == "" &&
 				before[p.Partition] <= p.HighWatermark && p.HighWatermark <= after[p.Partition]
 		}

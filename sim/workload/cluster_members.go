@@ -554,7 +554,7 @@ func (f *clusterRun) sourceAway() {
 // damagedCopy moves a partition whose copy is damaged on the way, and on the target's disk before
 // the freeze. The target must notice and copy again. It may give up after a second bad copy.
 func (f *clusterRun) damagedCopy() {
-	calm := f.stopFaults()
+	faultFree := f.stopFaults()
 	from := f.ownerOf(0)
 	to := f.other(from)
 	topic := f.plan.Topics[0].Name
@@ -592,7 +592,7 @@ func (f *clusterRun) damagedCopy() {
 		f.e.Sleep(100 * time.Millisecond)
 	}
 	a := f.quorum.State().Placement(topic).Of(0)
-	if calm && copies == 1 && left == 0 && f.plan.Cluster.MoveRate == 0 && !a.CopiedIn(epoch) {
+	if faultFree && copies == 1 && left == 0 && f.plan.Cluster.MoveRate == 0 && !a.CopiedIn(epoch) {
 		f.fail("MOV-01", "%s/0 did not move to %s after one damaged copy: %+v", topic, to.name, a)
 	}
 }

@@ -22,7 +22,7 @@ const changeTimeout = 3 * time.Minute
 // operate changes topics at any node until the traffic ends. Its changes may overlap.
 func (f *clusterRun) operate() {
 	for f.plan.Churn > 0 {
-		f.during(f.pause(f.plan.Churn))
+		f.during(f.randomWait(f.plan.Churn))
 		if f.stopping {
 			return
 		}

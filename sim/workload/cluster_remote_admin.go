@@ -31,7 +31,7 @@ var remoteTroubles = []remote.Class{
 // administrate keeps the link attached until the traffic ends. In most runs it also disturbs it.
 func (c *remoteCluster) administrate() {
 	disturbs := c.w.Chance(2, 3)
-	for c.during(c.pause(c.plan.Traffic / 2)); !c.stopping; c.during(c.pause(2 * time.Second)) {
+	for c.during(c.randomWait(c.plan.Traffic / 2)); !c.stopping; c.during(c.randomWait(2 * time.Second)) {
 		switch {
 		case !c.attached():
 			lanes := pick(c.w, 1, 1, 3)
@@ -40,7 +40,7 @@ func (c *remoteCluster) administrate() {
 			pick(c.w, c.repair, c.repair, c.askIfShipped, c.askIfShipped, c.misconfigure,
 				c.misconfigure, c.breakLink, c.breakLink, c.tune, c.test)()
 		default:
-			c.during(c.pause(c.plan.Traffic / 2))
+			c.during(c.randomWait(c.plan.Traffic / 2))
 			c.askIfShipped()
 		}
 	}
@@ -141,7 +141,7 @@ func (c *remoteCluster) misconfigure() {
 		c.caused[remote.Forbidden] = true // the state of a link to such a topic
 	}
 	pick(c.w, c.test, c.tune)()
-	c.during(c.pause(c.plan.Traffic / 2))
+	c.during(c.randomWait(c.plan.Traffic / 2))
 	c.trouble = ""
 }
 

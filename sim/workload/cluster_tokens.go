@@ -37,12 +37,12 @@ func (f *clusterRun) parkAt(at *node, count int) (q *consumeCall, served *env.Ev
 }
 
 // servedWithin stores a message on the first partition's owner, and reports whether a consumer is
-// served within the limit. If calm is set, there is no fault, and a late consumer fails the run
-// (INV-22).
-func (f *clusterRun) servedWithin(limit time.Duration, calm bool, served *env.Event) bool {
+// served within the limit. If faultFree is set, there is no fault, and a late consumer fails the
+// run (INV-22).
+func (f *clusterRun) servedWithin(limit time.Duration, faultFree bool, served *env.Event) bool {
 	f.awaitStored(time.Minute, f.send(f.ownerOf(0), 0, 1))
 	inTime := served.WaitUntil(f.e.Now().Add(limit))
-	if calm && !inTime {
+	if faultFree && !inTime {
 		f.fail("INV-22", "a consumer on another node did not get a stored message within %v", limit)
 	}
 	return inTime
@@ -52,7 +52,7 @@ func (f *clusterRun) servedWithin(limit time.Duration, calm bool, served *env.Ev
 // be enforced.
 func (f *clusterRun) stopFaults() bool {
 	f.e.Sleep(7 * time.Second)
-	return f.check.Calm(f.e.Now())
+	return f.check.FaultFree(f.e.Now())
 }
 
 // intercept runs h before an operation's handler until end is called. The handler only runs if
@@ -76,7 +76,7 @@ func (f *clusterRun) intercept(at *node, op wire.Op, h rpc.Handler) (end func())
 // sparseStream checks that several consumers on one node are served without waiting for a timer
 // (TOK-13, TOK-40). Then a client disconnects at the instant of its notification (S-29).
 func (f *clusterRun) sparseStream() {
-	calm := f.stopFaults()
+	faultFree := f.stopFaults()
 	at := f.other(f.ownerOf(0))
 	var line []*env.Event
 	for range 3 {
@@ -84,7 +84,7 @@ func (f *clusterRun) sparseStream() {
 		line = append(line, served)
 	}
 	for _, served := range line {
-		f.servedWithin(50*time.Millisecond, calm, served)
+		f.servedWithin(50*time.Millisecond, faultFree, served)
 	}
 
 	leaving, _ := f.parkAt(at, 0)
@@ -94,14 +94,14 @@ func (f *clusterRun) sparseStream() {
 		return nil, nil
 	})
 	defer end()
-	f.servedWithin(50*time.Millisecond, calm, served)
+	f.servedWithin(50*time.Millisecond, faultFree, served)
 }
 
 // lostNotification drops notifications, and checks that the consumer is still served at the next
 // refresh (S-34). A node that owns a partition of the topic loses one notification, and recovers by
 // registering its token again. A gateway loses all of them, and recovers by polling the owners.
 func (f *clusterRun) lostNotification() {
-	calm := f.stopFaults()
+	faultFree := f.stopFaults()
 	at := f.other(f.ownerOf(0))
 
 	// A gateway owns none of the topic's partitions.
@@ -123,7 +123,7 @@ func (f *clusterRun) lostNotification() {
 		return &wire.Notified{Woken: true}, nil
 	})
 	defer end()
-	if f.servedWithin(consume.Refresh, calm, served) && calm {
+	if f.servedWithin(consume.Refresh, faultFree, served) && faultFree {
 		f.check.Goal(goal)
 	}
 }
@@ -135,7 +135,7 @@ func (f *clusterRun) olderOwner() {
 	if f.plan.Tracked.Entries > 0 {
 		return // such an owner cannot be a member of a cluster with tracked topics
 	}
-	calm := f.stopFaults()
+	faultFree := f.stopFaults()
 	owner := f.ownerOf(0)
 	at := f.other(owner)
 	upgraded, oldForm, newForm := false, false, false
@@ -152,17 +152,17 @@ func (f *clusterRun) olderOwner() {
 			}
 			return nil, nil
 		})()
-		f.servedWithin(50*time.Millisecond, calm, served)
+		f.servedWithin(50*time.Millisecond, faultFree, served)
 	}
 	serve()
 
 	upgraded = true
 	f.e.Sleep(2 * time.Minute)
-	if calm = f.stopFaults(); owner.engine == nil || f.ownerOf(0) != owner {
+	if faultFree = f.stopFaults(); owner.engine == nil || f.ownerOf(0) != owner {
 		return
 	}
 	serve()
-	if calm && oldForm && !newForm {
+	if faultFree && oldForm && !newForm {
 		f.fail("CON-45", "%s still sends the old form of a consume two minutes after a refusal", at.name)
 	}
 }

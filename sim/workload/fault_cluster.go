@@ -21,7 +21,7 @@ import (
 func (f *clusterRun) nemesis() {
 	f.clients.Go("nemesis", f.tearWrites)
 	for range f.plan.Crashes {
-		f.e.Sleep(f.pause(3 * f.plan.Traffic / time.Duration(2*f.plan.Crashes+2)))
+		f.e.Sleep(f.randomWait(3 * f.plan.Traffic / time.Duration(2*f.plan.Crashes+2)))
 		if f.stopping || !f.mayStrike() {
 			return
 		}
@@ -123,9 +123,9 @@ func (f *clusterRun) cutOneWay(n *node, d time.Duration) {
 // flap isolates a node four times, and breaks one of its sessions after each.
 func (f *clusterRun) flap(n *node, d time.Duration) {
 	for range 4 {
-		f.during(f.pause(d/4), f.isolate(n))
+		f.during(f.randomWait(d/4), f.isolate(n))
 		f.w.Net().Break(n.name, f.other(n).name)
-		f.during(f.pause(d / 4))
+		f.during(f.randomWait(d / 4))
 	}
 }
 

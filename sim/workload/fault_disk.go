@@ -276,7 +276,7 @@ func (n *node) faultWindows() {
 		}
 		n.failing = r.plan.Aimed > 0 // an aimed fault may still fire at any time
 		if n.engine != nil && n.check.Latched() {
-			r.e.Sleep(r.pause(2 * time.Second))
+			r.e.Sleep(r.randomWait(2 * time.Second))
 			if n.engine != nil && !r.stopping {
 				n.m.CrashProcess()
 			}
@@ -430,7 +430,7 @@ func (n *node) dieAfterCall() { n.m.ArmCrash(sim.ProcessCrash, 2) }
 func (n *node) lookupErrors() {
 	r := n.run
 	for !r.stopping {
-		r.sleep(r.pause(r.plan.every(300 * time.Millisecond)))
+		r.sleep(r.randomWait(r.plan.every(300 * time.Millisecond)))
 		if !n.inService() || r.stopping {
 			continue
 		}

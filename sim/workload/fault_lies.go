@@ -90,7 +90,7 @@ var lyingFaults = []sim.Fault{sim.LostWrite, sim.Misdirected, sim.BitRot}
 func (n *node) lieLoop() {
 	r := n.run
 	for !r.stopping {
-		r.sleep(r.pause(r.plan.every(300 * time.Millisecond)))
+		r.sleep(r.randomWait(r.plan.every(300 * time.Millisecond)))
 		if r.stopping {
 			return
 		}

@@ -74,7 +74,7 @@ func (n *node) rotLoop() {
 		n.failReadsForAWhile()
 	}
 	for !r.stopping {
-		r.sleep(r.pause(r.plan.every(r.plan.Rot)))
+		r.sleep(r.randomWait(r.plan.every(r.plan.Rot)))
 		if r.stopping || n.engine == nil || !r.mayStrike() {
 			continue
 		}

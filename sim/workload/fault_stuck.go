@@ -55,7 +55,7 @@ func (n *node) stuckLoop() {
 	r := n.run
 	n.createTopics()
 	for !r.stopping {
-		r.sleep(r.pause(r.plan.every(time.Second)))
+		r.sleep(r.randomWait(r.plan.every(time.Second)))
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
 		// A run has time for only one or two outages, so with tracked topics most are made to
 		// produce a dedup log. Only a partition with a healthy sibling gets one, and only in a long

@@ -233,7 +233,7 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 	case t.Tracked:
 		v.Kind = history.Tracked
 	}
-	for _, pause := range t.Backoff.PausesMs() {
+	for _, pause := range t.Backoff.DelaysMs() {
 		v.Backoff = append(v.Backoff, time.Duration(pause)*ms)
 	}
 	if link, found := s.Link(v.Parent, t.Name); found {
@@ -297,7 +297,7 @@ func (h *recorder) setSlack() {
 	for _, t := range h.current { // order-free: a sum
 		partitions += t.Partitions
 	}
-	h.Slack = 20*time.Millisecond + time.Duration(partitions*syncsPerPartition)*calm().Sync.Max
+	h.Slack = 20*time.Millisecond + time.Duration(partitions*syncsPerPartition)*steadyLatency().Sync.Max
 }
 
 // checkHistories judges what the clients of a finished run have seen.

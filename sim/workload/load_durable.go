@@ -129,9 +129,9 @@ func (d *durableRun) script() {
 		if d.w.Chance(1, 40) {
 			d.operate()
 		}
-		d.e.Sleep(d.pause(pick(d.w, time.Second, 10*time.Millisecond)))
+		d.e.Sleep(d.randomWait(pick(d.w, time.Second, 10*time.Millisecond)))
 		if d.plan.IdleAfter > 0 && d.w.Chance(1, 20) {
-			d.e.Sleep(d.pause(4 * d.plan.IdleAfter))
+			d.e.Sleep(d.randomWait(4 * d.plan.IdleAfter))
 		}
 	}
 	d.heal()
@@ -226,11 +226,11 @@ func (d *durableRun) useUntilPurged() (end func()) {
 				if errors.Is(err, engine.ErrTopicNotFound) {
 					d.fail("SQS-12", "a call during a purge returned %v", err)
 				}
-				d.e.Sleep(d.pause(5 * time.Millisecond))
+				d.e.Sleep(d.randomWait(5 * time.Millisecond))
 			}
 		})
 	}
-	d.e.Sleep(d.pause(20 * time.Millisecond))
+	d.e.Sleep(d.randomWait(20 * time.Millisecond))
 	return func() {
 		for purged = true; running > 0; {
 			d.e.Sleep(10 * time.Millisecond)

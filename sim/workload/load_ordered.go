@@ -34,8 +34,8 @@ var orderedProfiles = []Profile{OrderedProfile, OrderedClusterProfile, OrderedRe
 
 // The features of those profiles.
 const (
-	ordering  feature = "ordered keys"
-	followers feature = "several messages of a key per response"
+	ordering   feature = "ordered keys"
+	successors feature = "several messages of a key per response"
 )
 
 const orderedChild = "kid"
@@ -76,7 +76,7 @@ func orderedPlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 	p.Pauses = p.note(pausing, w.Chance(1, 3) && !p.expiresEarly())
 	p.note(purges, w.Chance(1, 3))
 	p.note(children, w.Chance(1, 3))
-	p.note(followers, w.Chance(1, 2))
+	p.note(successors, w.Chance(1, 2))
 	if p.note(tightLimits, w.Chance(1, 3)) {
 		p.LimitDivisor = 1 << 10
 	}
@@ -288,7 +288,7 @@ func (o *orderedRun) produce(batch []engine.Message) {
 	}
 	expires := o.expiring
 	mayBeStored := false
-	for end := o.e.Now().Add(drainLimit); ; o.e.Sleep(o.pause(time.Second)) {
+	for end := o.e.Now().Add(drainLimit); ; o.e.Sleep(o.randomWait(time.Second)) {
 		o.mayBreakSession()
 		err := o.produceAt(o.anyNode(), batch)
 		mayBeStored = mayBeStored || errors.Is(err, engine.ErrOutcomeUnknown)
@@ -345,7 +345,7 @@ func (o *orderedRun) receive(
 	topic string, count int, visibility, wait time.Duration,
 ) []*keyLease {
 	request := &private.ConsumeRequest{Topic: topic, Visibility: visibility, Wait: wait}
-	request.Followers = o.uses(followers) && o.w.Chance(1, 2)
+	request.Successors = o.uses(successors) && o.w.Chance(1, 2)
 	ds, err := o.consumeAt(o.anyNode(), request, count)
 	if err != nil {
 		return nil
@@ -357,7 +357,7 @@ func (o *orderedRun) receive(
 			o.w.Logf("client: received %s of key %s and %d more from %s as %v, for %v",
 				first.ID, first.Key, len(l.messages)-1, topic, first.Handle, visibility)
 		}
-		if len(l.messages) > 1 && !request.Followers && !o.unordered {
+		if len(l.messages) > 1 && !request.Successors && !o.unordered {
 			o.fail("ORD-13", "a batch has %d messages of key %q", len(l.messages), first.Key)
 		}
 	}
@@ -369,7 +369,7 @@ func (o *orderedRun) work(topic string) {
 	visibility := pick(o.w, 20*time.Second, 20*time.Second, 3*time.Second, 300*time.Millisecond)
 	count := o.size(consumeBatch, pick(o.w, 1, 10))
 	for _, l := range o.receive(topic, count, visibility, pick(o.w, 0, 2*time.Second)) {
-		o.e.Sleep(o.pause(pick(o.w, 5*time.Millisecond, 5*time.Millisecond, 50*time.Millisecond)))
+		o.e.Sleep(o.randomWait(pick(o.w, 5*time.Millisecond, 5*time.Millisecond, 50*time.Millisecond)))
 		if o.w.Chance(1, 12) {
 			o.rest(6 * time.Second)
 		}

@@ -76,7 +76,7 @@ func (n *node) gapLoop() {
 	n.createTopics()
 	r.sleep(2 * r.plan.Retention) // by then retention has removed messages everywhere
 	for !r.stopping {
-		r.sleep(r.pause(12 * time.Minute))
+		r.sleep(r.randomWait(12 * time.Minute))
 		if r.stopping {
 			return
 		}
@@ -120,7 +120,7 @@ func (n *node) burstLoop() {
 	r := n.run
 	n.createTopics()
 	for !r.stopping {
-		r.sleep(r.pause(r.plan.Retention * 4 / 3))
+		r.sleep(r.randomWait(r.plan.Retention * 4 / 3))
 		n.call("burst", time.Minute, func(eng *engine.Internals) {
 			n.burst(eng, r.w.Choose(len(r.plan.Topics)))
 		})
@@ -147,7 +147,7 @@ func (n *node) burst(eng *engine.Internals, topic int) {
 func (n *node) clockLoop() {
 	r := n.run
 	for !r.stopping {
-		r.sleep(r.pause(90 * time.Minute))
+		r.sleep(r.randomWait(90 * time.Minute))
 		if r.stopping {
 			return
 		}
@@ -178,7 +178,7 @@ func (n *node) readLoop() {
 	r := n.run
 	n.createTopics()
 	for !r.stopping {
-		r.sleep(r.pause(20 * time.Minute))
+		r.sleep(r.randomWait(20 * time.Minute))
 		if !r.stopping {
 			n.newConsumer(r.w.Choose(len(r.plan.Topics))).replayAtTheEnds()
 		}
@@ -194,7 +194,7 @@ func (n *node) tuneLoop() {
 	n.createTopics()
 	o := &operator{node: n}
 	for range 2 {
-		r.sleep(r.pause(r.plan.Retention * 3 / 2))
+		r.sleep(r.randomWait(r.plan.Retention * 3 / 2))
 		if r.stopping {
 			return
 		}

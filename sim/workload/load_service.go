@@ -45,7 +45,7 @@ func drawServiceFaults(w *sim.World, p *plan, skew time.Duration) {
 		Net: healthyNet, Lag: 10 * time.Millisecond, Skew: skew,
 		Outage: pick(w, time.Second, 5*time.Second, 8*time.Second),
 	}
-	p.Cluster, p.Latency = c, calm()
+	p.Cluster, p.Latency = c, steadyLatency()
 	// The guarantees can be checked only between faults, and Raft groups take longer to recover
 	// from each, so they get fewer.
 	gap := 8 * time.Second

@@ -206,7 +206,7 @@ func (s *steadyRun) loadUntil(end env.Instant) {
 			count = 40
 		}
 		s.produce(count)
-		s.e.Sleep(s.pause(s.plan.Think))
+		s.e.Sleep(s.randomWait(s.plan.Think))
 		s.verify(s.check.Overdue())
 	}
 }
@@ -248,7 +248,7 @@ func (s *steadyRun) startFaults() {
 		}
 	}
 	for range 1 + s.w.Choose(2) {
-		s.strike(pick(s.w, c.Strikes...), s.anyNode(), s.pause(c.Outage))
+		s.strike(pick(s.w, c.Strikes...), s.anyNode(), s.randomWait(c.Outage))
 	}
 }
 

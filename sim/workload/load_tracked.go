@@ -115,16 +115,16 @@ func track(w *sim.World, p *plan) {
 	}
 }
 
-// drawPause returns a delay or a backoff of up to horizon, and often a much shorter one.
-func drawPause(w *sim.World, horizon time.Duration) time.Duration {
+// drawDelay returns a delay or a backoff of up to horizon, and often a much shorter one.
+func drawDelay(w *sim.World, horizon time.Duration) time.Duration {
 	return w.Duration(0, pick(w, horizon, horizon, horizon/20)).Truncate(time.Millisecond)
 }
 
-func drawBackoff(w *sim.World, horizon time.Duration) (pauses []time.Duration) {
+func drawBackoff(w *sim.World, horizon time.Duration) (delays []time.Duration) {
 	for range w.Choose(4) {
-		pauses = append(pauses, drawPause(w, horizon/2))
+		delays = append(delays, drawDelay(w, horizon/2))
 	}
-	return pauses
+	return delays
 }
 
 func drawDedup(w *sim.World) (window time.Duration, records int) {
@@ -196,7 +196,7 @@ func (n *node) addAttributes(id int, m *engine.Message) {
 		m.Attributes = n.run.drawTyped(id)
 	}
 	if percent(w, t.Delayed) {
-		m.Delay = n.run.delay(drawPause(w, t.Horizon))
+		m.Delay = n.run.delay(drawDelay(w, t.Horizon))
 	}
 	n.check.Sends(id, *m)
 }
@@ -341,7 +341,7 @@ func (c *consumer) retry(h held) bool {
 	if !poison && !r.w.Chance(1, 8) {
 		return false
 	}
-	pause := r.delay(drawPause(r.w, r.plan.Tracked.Horizon))
+	delay := r.delay(drawDelay(r.w, r.plan.Tracked.Horizon))
 	text := pick(r.w, "", fmt.Sprint("error ", h.handle.Nonce), fmt.Sprint("é ", h.handle.Nonce))
 	// Few runs have both a retention and a dead-letter topic, so those try this often.
 	if r.plan.Retention > 0 && r.w.Chance(1, 3) {
@@ -359,7 +359,7 @@ func (c *consumer) retry(h held) bool {
 		c.apply(h, private.Action{Op: private.OpNack, Error: text, Crashed: true})
 	case 2:
 		crashed := h.handle.Nonce%2 == 0
-		c.apply(h, private.Action{Op: private.OpNackAfter, For: pause, Error: text, Crashed: crashed})
+		c.apply(h, private.Action{Op: private.OpNackAfter, For: delay, Error: text, Crashed: crashed})
 	case 3:
 		c.apply(h, private.Action{Op: private.OpReject, Error: text})
 	case 4:
@@ -375,7 +375,7 @@ func (c *consumer) retry(h held) bool {
 	case 7:
 		c.apply(h, private.Action{
 			Op:  private.OpReleaseAfter,
-			For: drawPause(r.w, r.plan.Tracked.Horizon),
+			For: drawDelay(r.w, r.plan.Tracked.Horizon),
 		})
 	}
 	return true
@@ -417,8 +417,8 @@ func (n *node) startTracked() {
 // rest sleeps for a random time up to d, or until the traffic ends, and reports whether the traffic
 // goes on.
 func (r *run) rest(d time.Duration) bool {
-	d = max(d, r.plan.Grid, time.Microsecond) // or every pause would be 0, and the caller would spin
-	for end := r.e.Now().Add(r.pause(d)); r.e.Now() < end && !r.stopping; {
+	d = max(d, r.plan.Grid, time.Microsecond) // or every wait would be 0, and the caller would spin
+	for end := r.e.Now().Add(r.randomWait(d)); r.e.Now() < end && !r.stopping; {
 		r.e.Sleep(min(end.Sub(r.e.Now()), r.plan.Traffic/20+time.Millisecond))
 	}
 	return !r.stopping
@@ -542,7 +542,7 @@ func (n *node) sendDelayed(count int) {
 			Topic:     topic,
 			Partition: engine.Pin(0),
 			Payload:   payload,
-			Delay:     drawPause(r.w, r.plan.Tracked.Horizon),
+			Delay:     drawDelay(r.w, r.plan.Tracked.Horizon),
 		}
 		n.check.Sends(id, m)
 		ids = append(ids, id)
@@ -798,9 +798,9 @@ func oldMessage(s *stage) {
 		return
 	}
 	for range 2 {
-		pause := private.Action{Op: private.OpNackAfter, For: 50 * time.Minute}
-		s.client().apply(s.must("RTY-03", 0), pause)
-		r.e.Sleep(pause.For + time.Minute)
+		nack := private.Action{Op: private.OpNackAfter, For: 50 * time.Minute}
+		s.client().apply(s.must("RTY-03", 0), nack)
+		r.e.Sleep(nack.For + time.Minute)
 	}
 	r.e.Sleep(30 * time.Minute)
 	s.ack(s.must("RTY-03", 0))

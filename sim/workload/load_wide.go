@@ -50,7 +50,7 @@ func (n *node) wideLoop() {
 			produced += engine.MaxProduceBatch
 		}
 		n.consumeWide(c)
-		r.e.Sleep(r.pause(40 * time.Millisecond))
+		r.e.Sleep(r.randomWait(40 * time.Millisecond))
 	}
 }
 
@@ -105,7 +105,7 @@ func (n *node) produceWide(spec engine.TopicSpec) {
 func (n *node) tearLoop() {
 	r := n.run
 	for !r.stopping && r.plan.Wide == wideTorn {
-		r.e.Sleep(r.pause(100 * time.Millisecond))
+		r.e.Sleep(r.randomWait(100 * time.Millisecond))
 		if r.stopping || n.engine == nil || !n.check.WideWindow() {
 			continue
 		}

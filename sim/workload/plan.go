@@ -321,8 +321,8 @@ func drawPlan(w *sim.World, policy sim.Policy) plan {
 	return p
 }
 
-// calmPlan returns a fixed, long and busy plan for measuring the simulator's speed.
-func calmPlan(traffic time.Duration) plan {
+// benchmarkPlan returns a fixed, long and busy plan for measuring the simulator's speed.
+func benchmarkPlan(traffic time.Duration) plan {
 	return plan{
 		Machines:   3,
 		Traffic:    traffic,

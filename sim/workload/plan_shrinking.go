@@ -193,10 +193,10 @@ func (r *run) mayStrike() bool {
 	return true
 }
 
-// pause returns a random duration up to d. A shrunk run's choices are mostly 0, so choice 0 gives
-// the longest pause. Such a run is then calm, and a loop that only pauses cannot spin without
-// advancing time.
-func (r *run) pause(d time.Duration) time.Duration {
+// randomWait returns a random duration up to d. A shrunk run's choices are mostly 0, so choice 0
+// gives the longest wait. Such a run then does little, and a loop that only waits cannot spin
+// without advancing time.
+func (r *run) randomWait(d time.Duration) time.Duration {
 	p := d - r.w.Duration(0, d)
 	if r.plan.Grid > 0 {
 		p -= p % r.plan.Grid

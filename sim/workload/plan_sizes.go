@@ -177,7 +177,7 @@ func (r *run) affords(q quantity) bool {
 	if r.stopping || r.e.Now() < at || r.sizes.spent[q] >= q.allowance {
 		return false
 	}
-	r.sizes.nextAt[q] = r.e.Now().Add(r.pause(r.plan.Traffic / 3))
+	r.sizes.nextAt[q] = r.e.Now().Add(r.randomWait(r.plan.Traffic / 3))
 	return begun || r.sizes.forced
 }
 

@@ -111,7 +111,7 @@ const maxBurst = 250
 func withBursts(f *clusterRun) (p part) {
 	if f.has(bursts) {
 		p.traffic = func() {
-			f.during(f.pause(f.plan.Traffic))
+			f.during(f.randomWait(f.plan.Traffic))
 			f.send(f.anyNode(), 0, f.batchOf(pick(f.w, 30, maxBurst/2, maxBurst)))
 		}
 	}

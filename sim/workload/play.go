@@ -34,7 +34,7 @@ func Playing(r *scenario.Run) Options { return Options{Seed: r.Seed, play: r} }
 // the clients' checks which errors to allow.
 func scenarioPlan(s *scenario.Scenario) plan {
 	p := plan{
-		Machines: s.Nodes, Latency: calm(), SharedReads: true, FromFile: true,
+		Machines: s.Nodes, Latency: steadyLatency(), SharedReads: true, FromFile: true,
 		Interval: s.Storage.CommitInterval, Tick: s.Storage.TickInterval, IdleAfter: s.Storage.IdleAfter,
 		Segment: s.Storage.SegmentBytes, WALSegment: s.Storage.WALSegmentBytes,
 		Preallocate: s.Storage.Preallocate, ScrubInterval: s.Storage.ScrubInterval,

@@ -383,7 +383,7 @@ func (p *player) breakDisk(n *node, cause check.Cause) {
 
 // slowDisk delays one call, or every sync until the next heal.
 func (p *player) slowDisk(a *aim, n *node) {
-	slow, delay := calm(), sim.Range{Min: a.Duration, Max: a.Duration}
+	slow, delay := steadyLatency(), sim.Range{Min: a.Duration, Max: a.Duration}
 	lasting := a.op == sim.OpAny
 	if lasting {
 		slow.Sync = delay
@@ -394,7 +394,7 @@ func (p *player) slowDisk(a *aim, n *node) {
 	n.m.SetLatency(slow)
 	p.onHeal = append(p.onHeal, func() {
 		lasting = false
-		n.m.SetLatency(calm())
+		n.m.SetLatency(steadyLatency())
 	})
 
 	ends := []func(){

@@ -323,7 +323,7 @@ func (r *replicasRun) produce(n *node) {
 			m.ID = r.pad(idBytes, fmt.Sprint("id", first+i))
 		}
 		if r.uses(delays) && r.w.Chance(1, 2) {
-			m.Delay = r.delay(drawPause(r.w, 20*time.Second))
+			m.Delay = r.delay(drawDelay(r.w, 20*time.Second))
 		}
 		if spec.Tracked {
 			decorate(m, first+i)

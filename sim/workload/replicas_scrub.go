@@ -73,7 +73,7 @@ func (r *replicasRun) scrubDamageAway() {
 		if paused, why := r.watchMajority(seats, 5*time.Second); paused > allowed && strict {
 			r.fail("REP-09", "a scrub has stopped the group of %v for %v: %s", key, paused, why)
 		} else if paused > 0 && strict {
-			r.check.Waive(check.PausedGroup, check.CorruptLastRecord)
+			r.check.Waive(check.GroupAwaitsRepair, check.CorruptLastRecord)
 		}
 		release()
 		release = func() {}

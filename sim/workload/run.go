@@ -297,7 +297,7 @@ func newRun(o Options) *run {
 	if o.play != nil {
 		r.plan = scenarioPlan(o.play.Scenario)
 	} else if o.Profile == LongProfile {
-		r.plan = calmPlan(10 * time.Minute)
+		r.plan = benchmarkPlan(10 * time.Minute)
 	} else {
 		r.plan = planFor(w, o.Seed, policy, cmp.Or(o.Profile, NodeProfile))
 		r.drawFronts(o)

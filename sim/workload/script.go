@@ -96,7 +96,7 @@ func (s *stage) perform(sc finalScript) {
 	if r.w.Logging() {
 		r.w.Notef(sim.StepLine, "script: %s", sc.name)
 	}
-	n.m.SetLatency(calm())
+	n.m.SetLatency(steadyLatency())
 	if sc.partitions == 0 {
 		sc.play(s)
 		return
@@ -113,8 +113,8 @@ func (s *stage) perform(sc finalScript) {
 	}
 }
 
-// calm returns the latency of a disk without stalls.
-func calm() sim.Latency {
+// steadyLatency returns the latency of a disk without stalls.
+func steadyLatency() sim.Latency {
 	l := sim.DefaultLatency()
 	l.Stalls = 0
 	return l

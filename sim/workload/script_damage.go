@@ -74,7 +74,7 @@ type specimen struct {
 func (r *run) damageCopies() {
 	s := &specimen{run: r, acked: map[string]bool{}, ids: map[string]engine.Incarnation{}}
 	s.inWAL = r.w.Chance(1, 3)
-	s.m = r.w.Machine("spare", sim.MachineConfig{Latency: calm(), Platform: r.plan.Platform})
+	s.m = r.w.Machine("spare", sim.MachineConfig{Latency: steadyLatency(), Platform: r.plan.Platform})
 	if err := s.serve(s.fill); err != nil {
 		r.fail("INV-02", "spare: failed to start: %v", err)
 	}

@@ -61,8 +61,8 @@ func (s *serviceRun) outlastDelays() {
 	}
 	first := expect("RTY-05", parent, "nacked")[0]
 	s.insist("nack", func(n *clusternode.Node) error {
-		pause := private.Action{Op: private.OpNackAfter, For: delay}
-		return s.directQueueOf(n).Apply(parent, first.Handle, pause)
+		nack := private.Action{Op: private.OpNackAfter, For: delay}
+		return s.directQueueOf(n).Apply(parent, first.Handle, nack)
 	})
 
 	margin := delay/200 + 2*time.Minute // for the drift of the clocks, and for these steps

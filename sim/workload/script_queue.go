@@ -27,7 +27,7 @@ func (n *node) queueAppends() {
 // behind it. Each must get a response, and each 202 must be kept (WAL-11, WAL-12).
 func failUnderAppends(s *stage) {
 	r, n := s.run, s.node
-	slow := calm()
+	slow := steadyLatency()
 	slow.Sync = sim.Range{Min: 5 * time.Millisecond, Max: 10 * time.Millisecond}
 	n.m.SetLatency(slow)
 

@@ -21,8 +21,8 @@ const (
 	idlePing = 10 * time.Second
 	// ioTimeout bounds the wait for a pong, and the write of one chunk without a pong.
 	ioTimeout = 5 * time.Second
-	// postTimeout replaces it for the pong of a session of posts. TCP doubles its pause after each
-	// retransmission, so that once a cut link has healed, a new session works seconds sooner.
+	// postTimeout replaces it for the pong of a session of posts. TCP doubles its backoff after
+	// each retransmission, so that once a cut link has healed, a new session works seconds sooner.
 	postTimeout = 2 * time.Second
 	// idleLimit is how long the serving node keeps a silent session.
 	idleLimit = 30 * time.Second

@@ -147,7 +147,7 @@ func (l *link) run() {
 			l.dialFailed(err, began)
 		}
 		now := l.e.env.Now()
-		if now.Sub(began) >= maxBackoff { // the session lasted, or the dial itself was a long pause
+		if now.Sub(began) >= maxBackoff { // the session lasted, or the dial itself was a long wait
 			backoff = minBackoff
 		}
 		if l.lane == bulkLane || errors.Is(err, errNoAddress) {

@@ -21,7 +21,7 @@ import (
 //	the transfer stops         the call times out
 const (
 	// A session carries a transfer while it delivers a frame of transferBytes, or as much in
-	// smaller frames within transferGap. A transfer has stopped once it pauses for transferGap.
+	// smaller frames within transferGap. A transfer has stopped once it is idle for transferGap.
 	transferBytes = 64 << 10
 	transferGap   = time.Second
 	// reportEvery is how often the receiver of a transfer reports it. The sender cannot tell

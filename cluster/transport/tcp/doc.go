@@ -19,7 +19,7 @@
 //
 // Trust rests on the secret. Without certificate files a node generates a certificate at startup,
 // whose issuer and dates are not checked. With them, both ends must also present a valid
-// certificate from the given CA. Only a node's own configuration can waive that, never its peer.
+// certificate from the given CA. Only a node's own configuration can turn that off, not its peer.
 //
 // An unauthenticated client costs one TLS handshake and one socket for a few seconds. Such sockets
 // are limited and the oldest is evicted, so idle clients cannot lock a member out.

@@ -21,7 +21,7 @@ const (
 	handshakeTimeout = 5 * time.Second
 	maxHandshakes    = 256 // connections that have not been admitted yet
 	warnEvery        = 10 * time.Second
-	acceptPause      = 50 * time.Millisecond // after a failed accept, e.g. when out of file descriptors
+	acceptBackoff    = 50 * time.Millisecond // after a failed accept, e.g. when out of file descriptors
 )
 
 // HangUpGrace is how long a peer must keep hanging up before that counts as a mismatch.
@@ -106,7 +106,7 @@ func (p *Port) accept() {
 			p.dropHandshakes()
 			return
 		case err != nil:
-			time.Sleep(acceptPause)
+			time.Sleep(acceptBackoff)
 		default:
 			p.beginHandshake(raw)
 			p.tasks.Go(func() { p.admit(raw) })

@@ -40,7 +40,7 @@ type Consume struct {
 	Visibility time.Duration // sent only with Version
 	// NoIsolation is sent only with Version.
 	NoIsolation bool
-	Followers   bool // sent only with Version, for an ordered topic
+	Successors  bool // sent only with Version, for an ordered topic
 }
 
 // Fields implements [Message].
@@ -60,13 +60,13 @@ func (m *Consume) Fields(c *Codec) {
 	if c.More(m.Version != 0) {
 		Int(c, &m.Version)
 		Int(c, &m.Visibility)
-		if c.More(m.NoIsolation || m.Followers) {
+		if c.More(m.NoIsolation || m.Successors) {
 			Bool(c, &m.NoIsolation)
-			if c.More(m.Followers) {
-				Bool(c, &m.Followers)
-				c.Check(m.Followers)
+			if c.More(m.Successors) {
+				Bool(c, &m.Successors)
+				c.Check(m.Successors)
 			}
-			c.Check((m.NoIsolation || m.Followers) && m.Version != 0)
+			c.Check((m.NoIsolation || m.Successors) && m.Version != 0)
 		}
 	}
 	c.Check(m.Max > 1 || m.Version != 0)

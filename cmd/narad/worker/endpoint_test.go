@@ -107,7 +107,7 @@ func hangingUp(t *testing.T, response string) *Endpoint {
 }
 
 func TestJobWhoseConnectionIsResetIsExcusedOnce(t *testing.T) {
-	w := &worker{handler: hangingUp(t, ""), retries: new(retries), running: t.Context()}
+	w := &worker{handler: hangingUp(t, ""), retries: map[string]*retries{"": {}}, running: t.Context()}
 	for _, want := range []outcome{notReady, crashed, crashed} {
 		require.NoError(t, w.handler.probe(t.Context()))
 		require.Equal(t, want, w.run(t.Context(), &client.Message{}).outcome)

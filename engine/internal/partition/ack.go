@@ -141,7 +141,7 @@ func (p *Partition) retryOf(h inflight.Handle, a private.Action) (inflight.Retry
 	case private.OpRelease:
 		return inflight.Retry{Requeue: true}, event.CauseRelease
 	case private.OpReleaseAfter:
-		return inflight.Retry{Requeue: true, Pause: a.For}, event.CauseRelease
+		return inflight.Retry{Requeue: true, Delay: a.For}, event.CauseRelease
 	case private.OpPlainNack:
 		// A node that still takes the topic to be plain also uses this operation to return a
 		// message that it could not deliver. So it is no failure if the lease began before the
@@ -151,8 +151,8 @@ func (p *Partition) retryOf(h inflight.Handle, a private.Action) (inflight.Retry
 		}
 	}
 	failure := inflight.Retry{
-		Pause:    a.For,
-		HasPause: a.Op == private.OpNackAfter,
+		Delay:    a.For,
+		HasDelay: a.Op == private.OpNackAfter,
 		Reject:   a.Op == private.OpReject,
 		Error:    record.ErrorText(a.Error),
 		Crashed:  a.Crashed,

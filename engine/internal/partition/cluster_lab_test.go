@@ -74,8 +74,8 @@ const (
 	trioMaxEntry = entry.TargetBytes + entry.TargetBytes/4
 )
 
-// inTrio runs a scenario with node 0 as the leader. The nodes' wall clocks are a minute apart.
-func inTrio(t *testing.T, o Options, scenario func(c *trio)) {
+// inTrio runs a script with node 0 as the leader. The nodes' wall clocks are a minute apart.
+func inTrio(t *testing.T, o Options, script func(c *trio)) {
 	t.Helper()
 	c := &trio{t: t, w: sim.New(sim.Options{Seed: 1}), options: o, meta: &metastore.State{}}
 	for i := range 3 {
@@ -95,7 +95,7 @@ func inTrio(t *testing.T, o Options, scenario func(c *trio)) {
 			n.up()
 		}
 		c.elect(0)
-		scenario(c)
+		script(c)
 		c.w.Stop()
 	})
 	require.NoError(t, c.w.Run(24*time.Hour))
@@ -409,7 +409,7 @@ type moveSource struct {
 	at metastore.PartitionEpoch
 }
 
-func inMove(t *testing.T, tracked bool, scenario func(s *moveSource)) {
+func inMove(t *testing.T, tracked bool, script func(s *moveSource)) {
 	inTrio(t, Options{}, func(c *trio) {
 		c.leader.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: tracked})
 		c.sleep(200 * time.Millisecond)
@@ -422,7 +422,7 @@ func inMove(t *testing.T, tracked bool, scenario func(s *moveSource)) {
 			s.call(func(*core) { require.NoError(t, s.commit(at.Epoch)) })
 		}
 		s.decide(metastore.SetTarget(at, c.nodes[(i+1)%3].name))
-		scenario(s)
+		script(s)
 	})
 }
 

@@ -40,9 +40,9 @@ const (
 	compactBytes = 32 << 10
 	// compactTurn is the time after which a partition begins no further segment in a round.
 	compactTurn = time.Second
-	// pausePerOpen is the wait before the next pass for each ledger entry that a pass has read.
+	// restPerOpen is the wait before the next pass for each ledger entry that a pass has read.
 	// Every pass reads the whole ledger, so passes over a large one must be rare.
-	pausePerOpen = 10 * time.Microsecond
+	restPerOpen = 10 * time.Microsecond
 )
 
 // compactState is what the reclaimer remembers about the compaction of a partition.
@@ -216,7 +216,7 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 	if err != nil {
 		return pin, err
 	}
-	c.nextAt = sh.env.Now().Add(time.Duration(open.entries) * pausePerOpen)
+	c.nextAt = sh.env.Now().Add(time.Duration(open.entries) * restPerOpen)
 
 	due := slices.DeleteFunc(ripe, func(u segment.Usage) bool {
 		return open.count(u) > u.CompactAt && !hasOldIDs(u)

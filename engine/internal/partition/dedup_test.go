@@ -297,10 +297,10 @@ func TestDedupLimitsAreReported(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, DedupWindow: time.Minute, DedupRecords: 2})
-		send := func(pause time.Duration) {
+		send := func(gap time.Duration) {
 			for i := range 6 {
 				l.send(withID(fmt.Sprint(i), i))
-				l.sleep(pause)
+				l.sleep(gap)
 			}
 		}
 		send(time.Minute)

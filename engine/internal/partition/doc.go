@@ -77,7 +77,7 @@
 //     [Partition.NoteConsumer], [Partition.Release]
 //   - to wait for dead letters: [Shared.Forwarding], [Shared.FlushForwards]
 //
-// The holder of a lease: [Partition.Apply], [Partition.ApplyReceipt], [StrandablePause].
+// The holder of a lease: [Partition.Apply], [Partition.ApplyReceipt], [StrandableBackoff].
 //
 // An operator: [Partition.List], [Partition.ActOn].
 //

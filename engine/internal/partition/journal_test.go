@@ -44,29 +44,29 @@ func (l *lab) bootWithClosedLedger(o engine.Options) {
 	l.m.ClearFaults()
 }
 
-// RTY-08: whichever call fails, pauses become durable, in time or by a stop that succeeds.
-func TestPausesSurviveAFailedCall(t *testing.T) {
+// RTY-08: whichever call fails, backoffs become durable, in time or by a stop that succeeds.
+func TestBackoffsSurviveAFailedCall(t *testing.T) {
 	for _, fault := range []sim.Fault{sim.FailRetryable, sim.SyncLost} {
-		for _, pauses := range []int{1, 24} {
+		for _, backoffs := range []int{1, 24} {
 			eachPartitionCall(t, fault, func(l *lab, arm func()) {
 				l.mustBoot()
 				l.topic(oneTracked)
-				l.send(journaled(pauses)...)
+				l.send(journaled(backoffs)...)
 				l.m.CrashProcess() // a stop has more to do after a crash
 				l.mustBoot()
 				var leased []*engine.Delivery
-				for range pauses {
+				for range backoffs {
 					leased = append(leased, l.mustConsume("t"))
 				}
 				l.sleep(2 * time.Second)
 				arm()
-				if pauses == 1 {
-					if l.apply(leased[0], pauseForHour); !l.tryToStop() {
+				if backoffs == 1 {
+					if l.apply(leased[0], nackForHour); !l.tryToStop() {
 						return
 					}
 				} else {
 					for _, d := range leased { // some follow the failure at once
-						l.apply(d, pauseForHour)
+						l.apply(d, nackForHour)
 						l.sleep(50 * time.Millisecond)
 					}
 					l.sleep(3 * time.Second)
@@ -180,7 +180,7 @@ func TestInheritedJournalIsLeftToANewTracker(t *testing.T) {
 		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute}))
 		l.topic(oneTracked)
 		l.produce("t", "a", "b")
-		l.apply(l.mustConsume("t"), pauseForHour)
+		l.apply(l.mustConsume("t"), nackForHour)
 		l.sleep(time.Second)
 		l.m.CrashProcess()
 		l.bootWithClosedLedger(engine.Options{})
@@ -330,7 +330,7 @@ func TestStartOpensOnlyBusyLedgers(t *testing.T) {
 	for name, stop := range map[string]func(l *lab){
 		"idle":    (*lab).close,
 		"crashed": func(l *lab) { l.m.CrashProcess() },
-		"paused":  func(l *lab) { l.apply(l.mustConsume("t"), pauseForHour); l.close() },
+		"backoff": func(l *lab) { l.apply(l.mustConsume("t"), nackForHour); l.close() },
 		"runs": func(l *lab) {
 			require.NoError(t, l.ack(l.mustConsume("t")))
 			l.send(delayed(40, 2*time.Second)...)
@@ -452,7 +452,7 @@ func TestWhichJournalsAreLate(t *testing.T) {
 			l.sleep(5 * time.Second)
 			l.m.SetLatency(c.latency)
 			l.m.SetFaults(c.faults)
-			l.apply(d, pauseForHour)
+			l.apply(d, nackForHour)
 			l.sleep(10 * time.Second)
 			require.Equal(t, c.late, count[event.LedgersLate](l), name)
 		})
@@ -473,7 +473,7 @@ func TestAgeOfUnsyncedAck(t *testing.T) {
 		l.mustBoot()
 		l.topic(oneTracked)
 		l.produce("t", "retrying", "acked")
-		l.apply(l.mustConsume("t"), pauseForHour)
+		l.apply(l.mustConsume("t"), nackForHour)
 		d := l.mustConsume("t")
 		l.sleep(5 * time.Second)
 		require.Zero(t, age())
@@ -545,7 +545,7 @@ func TestChangeDuringACheckpoint(t *testing.T) {
 			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
 			l.sleep(200 * time.Millisecond)
 		}
-		l.apply(d, pauseForHour)
+		l.apply(d, nackForHour)
 		l.sleep(endsAt.Sub(l.w.Now()) + 50*time.Millisecond)
 		require.Contains(t, l.events, engine.Event(event.LedgerWritten{
 			Key: l.first().Key(), Incarnation: l.first().Address().Incarnation, Checkpoint: true,
@@ -562,10 +562,10 @@ func TestNoSyncFollowsAFailedAppend(t *testing.T) {
 		l.send(delayed(2, 0)...)
 		a, b, tr := l.mustConsume("t"), l.mustConsume("t"), l.first().Tracker()
 		l.call(func(*core) { tr.Syncing().Lock() }) // the sync job has not got to it yet
-		l.apply(a, pauseForHour)
+		l.apply(a, nackForHour)
 		l.sleep(200 * time.Millisecond)
 		l.m.AimFault(sim.FailEIO, sim.OpWrite, named(firstJournal))
-		l.apply(b, pauseForHour)
+		l.apply(b, nackForHour)
 		l.sleep(200 * time.Millisecond)
 		l.events = nil
 		l.call(func(*core) { _ = tr.SyncLocked(env.Forever) })
@@ -641,7 +641,7 @@ func TestStrayRunIsRemoved(t *testing.T) {
 			l.topic(oneTracked)
 			if hasJournal {
 				l.produce("t", "a")
-				l.apply(l.mustConsume("t"), pauseForHour)
+				l.apply(l.mustConsume("t"), nackForHour)
 			}
 			l.close()
 			stray := ledger.Run{ID: 7}.Name()

@@ -45,13 +45,13 @@ type lab struct {
 	limitDivisor int // for the next boot; see env.Env.Limit
 }
 
-// inWorld runs scenario as a task in a simulation without random faults, and fails the test if the
+// inWorld runs script as a task in a simulation without random faults, and fails the test if the
 // simulation fails.
-func inWorld(t *testing.T, scenario func(l *lab)) {
-	inWorldWith(t, sim.MachineConfig{}, scenario)
+func inWorld(t *testing.T, script func(l *lab)) {
+	inWorldWith(t, sim.MachineConfig{}, script)
 }
 
-func inWorldWith(t *testing.T, config sim.MachineConfig, scenario func(l *lab)) {
+func inWorldWith(t *testing.T, config sim.MachineConfig, script func(l *lab)) {
 	t.Helper()
 	if config.Latency == (sim.Latency{}) {
 		config.Latency = sim.DefaultLatency()
@@ -61,7 +61,7 @@ func inWorldWith(t *testing.T, config sim.MachineConfig, scenario func(l *lab)) 
 	l := &lab{t: t, w: w}
 	l.m = w.Machine("n1", config)
 	w.Go("script", func() {
-		scenario(l)
+		script(l)
 		w.Stop()
 	})
 	require.NoError(t, w.Run(time.Hour))
@@ -324,16 +324,16 @@ var (
 	oneTracked = TopicSpec{Name: "t", Partitions: 1, Tracked: true}
 )
 
-// eachPartitionCall runs scenario once for each file call that t's first partition makes after
+// eachPartitionCall runs script once for each file call that t's first partition makes after
 // arm, and fails that call.
-func eachPartitionCall(t *testing.T, fault sim.Fault, scenario func(l *lab, arm func())) {
+func eachPartitionCall(t *testing.T, fault sim.Fault, script func(l *lab, arm func())) {
 	for n, left := 1, 0; left <= 0; n++ {
 		left = n
 		inWorldWith(t, sim.MachineConfig{Personality: disk.Adversarial}, func(l *lab) {
 			for range n {
 				l.w.Choose(2) // a different power loss each time
 			}
-			scenario(l, func() {
+			script(l, func() {
 				l.m.AimFault(fault, sim.OpAny, func(path string) bool {
 					if strings.Contains(path, "/t/p00000") {
 						left--
@@ -342,7 +342,7 @@ func eachPartitionCall(t *testing.T, fault sim.Fault, scenario func(l *lab, arm 
 				})
 			})
 		})
-		require.False(t, n == 1 && left > 0, "the scenario makes no such call")
+		require.False(t, n == 1 && left > 0, "the script makes no such call")
 	}
 }
 
@@ -373,7 +373,7 @@ func (l *lab) all(topic string) (payloads []string) {
 	}
 }
 
-func inSeed(t *testing.T, seed uint64, scenario func(l *lab)) {
+func inSeed(t *testing.T, seed uint64, script func(l *lab)) {
 	t.Helper()
 	w := sim.New(sim.Options{Seed: seed})
 	l := &lab{t: t, w: w}
@@ -381,7 +381,7 @@ func inSeed(t *testing.T, seed uint64, scenario func(l *lab)) {
 	config.Latency.Stalls = 0
 	l.m = w.Machine("n1", config)
 	w.Go("script", func() {
-		scenario(l)
+		script(l)
 		w.Stop()
 	})
 	require.NoError(t, w.Run(time.Hour), "seed %d", seed)
@@ -547,8 +547,8 @@ func hourly(visibility time.Duration) TopicSpec {
 	return s
 }
 
-// inHours is like inWorld, for scenarios that take hours.
-func inHours(t *testing.T, scenario func(l *lab)) {
+// inHours is like inWorld, for scripts that take hours.
+func inHours(t *testing.T, script func(l *lab)) {
 	t.Helper()
 	w := sim.New(sim.Options{Seed: 1})
 	l := &lab{t: t, w: w}
@@ -556,7 +556,7 @@ func inHours(t *testing.T, scenario func(l *lab)) {
 	latency.Stalls = 0
 	l.m = w.Machine("n1", sim.MachineConfig{Latency: latency})
 	w.Go("script", func() {
-		scenario(l)
+		script(l)
 		w.Stop()
 	})
 	require.NoError(t, w.Run(100*time.Hour))

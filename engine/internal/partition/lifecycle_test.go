@@ -305,7 +305,7 @@ func TestPurgeOvertakesAnOpen(t *testing.T) {
 			l.mustBoot()
 			l.sleep(time.Second)
 			l.first().SetLeasesRead(0) // as if the start had yet to look for leases
-			l.start(func(e *core) { l.holdFence(3 * time.Second) })
+			l.start(func(e *core) { l.holdOpenMu(3 * time.Second) })
 			l.sleep(time.Second)
 			l.w.Go("purge", func() { l.purge("t") })
 			l.sleep(time.Second)
@@ -315,11 +315,11 @@ func TestPurgeOvertakesAnOpen(t *testing.T) {
 	}
 }
 
-// holdFence keeps the first partition of t from being opened or closed for a while.
-func (l *lab) holdFence(d time.Duration) {
-	fence := l.first().Queue().OpenMu()
-	fence.Lock()
-	defer fence.Unlock()
+// holdOpenMu keeps the first partition of t from being opened or closed for a while.
+func (l *lab) holdOpenMu(d time.Duration) {
+	openMu := l.first().Queue().OpenMu()
+	openMu.Lock()
+	defer openMu.Unlock()
 	envOf(l.engine).Sleep(d)
 }
 
@@ -375,12 +375,12 @@ func TestSuccessorHasNoAcksDuringAPurge(t *testing.T) {
 }
 
 // openMu is held across I/O, so an open partition does not wait for it.
-func TestOpenPartitionNeedsNoFence(t *testing.T) {
+func TestOpenPartitionNeedsNoOpenMu(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
 		l.requireEmpty("t", 0)
-		l.start(func(*core) { l.holdFence(time.Minute) })
+		l.start(func(*core) { l.holdOpenMu(time.Minute) })
 		l.sleep(time.Second)
 		start := l.w.Now()
 		l.produce("t", "a")

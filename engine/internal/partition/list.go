@@ -32,10 +32,10 @@ const (
 	maxListTime   = 50 * time.Millisecond
 )
 
-// listPause throttles a long listing while the partition has leases. Each page other than the first
-// and the last sleeps for this multiple of its own duration, which leaves most of the CPU and the
-// disk to the consumers.
-const listPause = 4
+// listRestFactor throttles a long listing while the partition has leases. Each page other than the
+// first and the last sleeps for this multiple of its own duration, which leaves most of the CPU and
+// the disk to the consumers.
+const listRestFactor = 4
 
 var errUnapplied = fmt.Errorf("%w: the leader has yet to apply records that it has accepted",
 	private.ErrUnavailable)
@@ -98,7 +98,7 @@ func (p *Partition) List(q private.ListQuery) (private.ListResult, error) {
 	s.trim()
 	page, err := s.readLog()
 	if s.busy && q.From > 0 && page.Next < page.End {
-		p.shared.env.Sleep(listPause * min(p.shared.env.Now().Sub(began), maxListTime))
+		p.shared.env.Sleep(listRestFactor * min(p.shared.env.Now().Sub(began), maxListTime))
 	}
 	return page, err
 }

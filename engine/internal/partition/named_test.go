@@ -162,7 +162,7 @@ func TestMessageStaysWithALaterOneOfItsKey(t *testing.T) {
 		l.mustBoot()
 		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Ordered: true})
 		l.send(keyed("a1", "a2")...)
-		leased := l.requireBatch(&private.ConsumeRequest{Followers: true}, "a1", "a2")
+		leased := l.requireBatch(&private.ConsumeRequest{Successors: true}, "a1", "a2")
 		l.apply(leased[0], private.Action{Op: private.OpRelease})
 		l.send(keyed("a3", "b1")...)
 

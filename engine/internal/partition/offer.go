@@ -58,7 +58,7 @@ func (p *Partition) NoteConsumer(r *private.ConsumeRequest) {
 func (p *Partition) OfferAll(offers []Offer, r *private.ConsumeRequest) {
 	p.NoteConsumer(r)
 	var effect inflight.Effect
-	inTurn := r.Followers && p.info.Ordered // there may be several messages of a key
+	inTurn := r.Successors && p.info.Ordered // there may be several messages of a key
 	var lost []ledger.Key
 	p.queue.mu.Lock()
 	now := p.shared.env.Now()

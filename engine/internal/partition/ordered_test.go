@@ -66,44 +66,44 @@ func TestKeysTakeTurns(t *testing.T) {
 }
 
 // ORD-12, ORD-13
-func TestFollowersDoNotHoldBackTheFirstMessage(t *testing.T) {
+func TestSuccessorsDoNotHoldBackTheFirstMessage(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(orderedSpec)
-		followers := func() *private.ConsumeRequest { return &private.ConsumeRequest{Followers: true} }
+		successors := func() *private.ConsumeRequest { return &private.ConsumeRequest{Successors: true} }
 		l.send(keyed("a1", "b1")...)
 		l.sleep(time.Second)
 		l.send(keyed("a2", "a3", "a4")...) // the intake has not reached these
-		ds := l.requireBatch(followers(), "a1", "a2", "a3", "a4", "b1")
+		ds := l.requireBatch(successors(), "a1", "a2", "a3", "a4", "b1")
 		l.send(keyed("a5")...)
 
 		require.NoError(t, l.deleteMessage(ds[1]))
 		require.NoError(t, l.changeVisibility(ds[2], 0))
-		l.requireBatch(followers())
+		l.requireBatch(successors())
 		require.NoError(t, l.deleteMessage(ds[2])) // although it is held
 
 		require.NoError(t, l.changeVisibility(ds[0], 0))
-		again := l.requireBatch(followers(), "a1")
+		again := l.requireBatch(successors(), "a1")
 		require.NoError(t, l.changeVisibility(again[0], 0))
 		l.close()
 		l.mustBoot()
-		again = l.requireBatch(followers(), "a1")
+		again = l.requireBatch(successors(), "a1")
 		require.NoError(t, l.deleteMessage(again[0]))
-		l.requireBatch(followers()) // a4 is still leased
+		l.requireBatch(successors()) // a4 is still leased
 
 		require.NoError(t, l.changeVisibility(ds[3], 0))
-		l.requireBatch(followers(), "a4", "a5")
+		l.requireBatch(successors(), "a4", "a5")
 	})
 }
 
 // ORD-12: a message whose predecessor's lease has expired during the read is not returned either.
-func TestFollowerDoesNotOutliveItsPredecessor(t *testing.T) {
+func TestSuccessorDoesNotOutliveItsPredecessor(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(orderedSpec)
 		l.send(keyed("a1", "a2")...)
 		reads := 0
-		l.requireBatch(&private.ConsumeRequest{Followers: true, Holding: func(int) {
+		l.requireBatch(&private.ConsumeRequest{Successors: true, Holding: func(int) {
 			if reads++; reads <= 2 {
 				envOf(l.engine).Sleep(20 * time.Second)
 			}
@@ -175,7 +175,7 @@ func TestUnreadablePartitionRefusesOrderedProduces(t *testing.T) {
 		l.m.SetFaults(sim.FaultPlan{})
 		l.sleep(5 * time.Second)
 		l.send(keyed("a3")...)
-		l.requireBatch(&private.ConsumeRequest{Followers: true}, "a1", "a3")
+		l.requireBatch(&private.ConsumeRequest{Successors: true}, "a1", "a3")
 	})
 }
 

@@ -153,7 +153,7 @@ func TestPauseWarningOfABusyPartition(t *testing.T) {
 		l.produce("t", "open")
 		l.alter("t", engine.TopicPatch{DeliveryPaused: new(true)})
 		l.sleep(time.Minute)
-		l.call(func(*core) { l.holdFence(40 * time.Minute) })
+		l.call(func(*core) { l.holdOpenMu(40 * time.Minute) })
 		require.Zero(t, count[event.PausedExpiring](l))
 		l.sleep(6 * time.Minute)
 		require.True(t, l.first().View().PausedExpiring)

@@ -172,7 +172,7 @@ func (t *tracker) applyToLease(
 			t.ledger.Hide(lease.Offset, a.Visibility)
 		}
 	case a.Visibility == 0:
-		_, effect = table.NackWith(now, lease.Offset, lease.Nonce, inflight.Retry{HasPause: true})
+		_, effect = table.NackWith(now, lease.Offset, lease.Nonce, inflight.Retry{HasDelay: true})
 		ended.Cause = event.CauseNack
 		sh.emit(ended)
 	default:

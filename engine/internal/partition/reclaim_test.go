@@ -217,7 +217,7 @@ func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
 	failSyncs := func(l *lab, path string) {
 		l.m.SetFaults(sim.FaultPlan{SyncEIO: 1e6, Only: contains(path)})
 	}
-	for name, scenario := range map[string]func(l *lab, produce func() []*engine.Delivery){
+	for name, script := range map[string]func(l *lab, produce func() []*engine.Delivery){
 		"consumer": func(l *lab, produce func() []*engine.Delivery) {
 			ds := produce()
 			l.requireKept(0, "")
@@ -294,7 +294,7 @@ func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
 				spec := one(time.Hour)
 				spec.DeleteAcked = true
 				l.topic(spec)
-				scenario(l, func() (ds []*engine.Delivery) {
+				script(l, func() (ds []*engine.Delivery) {
 					for range 3 {
 						l.send(engine.Message{Payload: make([]byte, 5<<10)})
 						ds = append(ds, l.mustConsume("t"))
@@ -424,7 +424,7 @@ func TestFirstRoundOfTheReclaimer(t *testing.T) {
 
 			stops["graceful"](l)
 			if busy {
-				l.call(func(*core) { l.holdFence(3 * partition.SweepInterval) })
+				l.call(func(*core) { l.holdOpenMu(3 * partition.SweepInterval) })
 			} else {
 				l.m.AimFault(sim.FailEIO, sim.OpOpen, contains("/t/p00000"))
 			}

@@ -380,7 +380,7 @@ func TestFailedLeadServesNothing(t *testing.T) {
 		n.m.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: func(path string) bool {
 			return strings.Contains(path, "late/") && strings.HasSuffix(path, topicdir.UsedSuffix)
 		}})
-		n.start(func(*core) { n.holdFence(5 * time.Second) })
+		n.start(func(*core) { n.holdOpenMu(5 * time.Second) })
 		c.sleep(trioStep)
 		led := n.start(func(e *core) {
 			require.ErrorIs(t, e.Replica(1).Lead(peerTerm{n, 1}), syscall.EIO)
@@ -766,15 +766,15 @@ func (n *peer) trimBelow(oldest int64) (err error) {
 	return err
 }
 
-// withIdleFollower runs a scenario on a follower that has one record, and hears nothing more.
-func withIdleFollower(t *testing.T, scenario func(n *peer, r *partition.Replica)) {
+// withIdleFollower runs a script on a follower that has one record, and hears nothing more.
+func withIdleFollower(t *testing.T, script func(n *peer, r *partition.Replica)) {
 	inTrio(t, engine.Options{}, func(c *trio) {
 		c.topic(engine.TopicSpec{Name: "t"})
 		c.leader.produce("t", "old")
 		c.agree("t")
 		n := c.nodes[1]
 		n.cut = true
-		scenario(n, n.partition().Replica())
+		script(n, n.partition().Replica())
 	})
 }
 
@@ -2418,8 +2418,8 @@ func TestCloseEndsAFillAndAVerify(t *testing.T) {
 		c.agree("t")
 		n := c.nodes[2]
 		n.cut = true
-		fence := n.partition().Queue().OpenMu()
-		n.call(func(*core) { fence.Lock() })
+		openMu := n.partition().Queue().OpenMu()
+		n.call(func(*core) { openMu.Lock() })
 		verified := n.start(func(e *core) {
 			err := e.Replica(1).Verify()
 			require.ErrorIs(t, err, engine.ErrClosed)
@@ -2430,7 +2430,7 @@ func TestCloseEndsAFillAndAVerify(t *testing.T) {
 			envOf(e).Sleep(time.Second)
 			envOf(e).Go("close", func() { _ = e.Close() })
 			envOf(e).Sleep(time.Second)
-			fence.Unlock()
+			openMu.Unlock()
 		}), engine.ErrClosed)
 		verified()
 	})
@@ -2524,7 +2524,7 @@ func TestBusyFollowerDelaysNobody(t *testing.T) {
 		require.Zero(t, v.Term)
 		require.EqualValues(t, c.term, c.leader.partition().View().Term)
 
-		n.start(func(*core) { n.holdFence(time.Minute) })
+		n.start(func(*core) { n.holdOpenMu(time.Minute) })
 		c.sleep(time.Second)
 		start := c.w.Now()
 		n.topic(engine.TopicSpec{Name: "other"})
@@ -2551,7 +2551,7 @@ func TestPurgeOvertakesAGroup(t *testing.T) {
 		n.cut = true
 		n.up()
 		ask := n.partition().Replica().Entry(entry.AskRecords, 0).Encode(0)
-		n.start(func(*core) { n.holdFence(3 * time.Second) })
+		n.start(func(*core) { n.holdOpenMu(3 * time.Second) })
 		c.sleep(trioStep)
 		served := n.start(func(e *core) {
 			b, err := e.Replica(1).Serve(ask)
@@ -2705,7 +2705,7 @@ func TestLeaderWritesNoStateOfItsOwn(t *testing.T) {
 		c.sleep(3 * partition.SweepInterval)
 		n.cut = false
 		n.send(delayed(1, 0)...)
-		n.apply(n.mustConsume("t"), pauseForHour)
+		n.apply(n.mustConsume("t"), nackForHour)
 		n.cut = true
 		n.call(func(e *core) { _ = e.Close() })
 		require.Empty(t, n.reported(func(v engine.Event) bool {

@@ -210,7 +210,7 @@ func TestRetentionRecoversFromEveryFault(t *testing.T) {
 func TestRetentionYieldsToOtherTasks(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		p := l.closedLog()
-		released := l.start(func(*core) { l.holdFence(time.Second) })
+		released := l.start(func(*core) { l.holdOpenMu(time.Second) })
 		l.sleep(time.Millisecond)
 		l.call(func(*core) { require.False(t, p.Retain(allExpired, true), "it is in use") })
 		released()

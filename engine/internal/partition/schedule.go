@@ -20,11 +20,11 @@ import (
 // node's WAL or in a parent topic. So the partition's owner enforces the rule when it removes
 // segments: the retention of a message that is delayed or in backoff counts from when it falls due.
 
-// StrandablePause returns the backoff that an action asks for, if retention could remove the
+// StrandableBackoff returns the backoff that an action asks for, if retention could remove the
 // message during it, and otherwise 0. The result is 0 for a nack in a topic with a delivery limit,
 // because a backoff that outlasts the retention sends the message to the dead-letter topic. A
 // release is not a failure, so it never has that way out.
-func StrandablePause(settings *metastore.Topic, a private.Action) time.Duration {
+func StrandableBackoff(settings *metastore.Topic, a private.Action) time.Duration {
 	switch {
 	case a.Op == private.OpReleaseAfter:
 		return a.For
@@ -37,7 +37,7 @@ func StrandablePause(settings *metastore.Topic, a private.Action) time.Duration 
 // checkNotOverdue rejects a further backoff for a message that has already outlived its retention,
 // because retention would not wait for the message again.
 func (p *Partition) checkNotOverdue(h inflight.Handle, a private.Action) error {
-	if StrandablePause(p.topic.Settings(), a) == 0 {
+	if StrandableBackoff(p.topic.Settings(), a) == 0 {
 		return nil
 	}
 	p.queue.mu.Lock()

@@ -51,7 +51,7 @@ func TestSearchOfTheLogForDelays(t *testing.T) {
 	})
 }
 
-// RTY-03: whichever call fails, retention waits for a pause, in an open ledger or a closed one.
+// RTY-03: whichever call fails, retention waits for a backoff, in an open ledger or a closed one.
 func TestRetentionWaitsDespiteAFailedCall(t *testing.T) {
 	for _, closed := range []bool{false, true} {
 		eachPartitionCall(t, sim.FailRetryable, func(l *lab, arm func()) {

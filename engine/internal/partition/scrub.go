@@ -398,13 +398,13 @@ func (s *Scrubber) read(p *Partition, from int64, progress func(intactBelow int6
 // failed. After an I/O error it keeps retrying with a backoff, so that a [vfs.SectorWatch] has the
 // time to declare a bad page lost.
 func (s *Scrubber) readPatiently(p *Partition, from int64, progress func(int64)) scrubResult {
-	for pause := scrubRetry; ; pause *= 2 {
+	for backoff := scrubRetry; ; backoff *= 2 {
 		result := p.scrub(s.pacer, from, func(intactBelow int64) {
 			from = intactBelow
 			progress(intactBelow)
 		})
-		again := pause == scrubRetry || vfs.IsIOError(result.err) && pause <= lastScrubRetry
-		if result.err == nil || !again || s.pacer.sleep(pause) != nil {
+		again := backoff == scrubRetry || vfs.IsIOError(result.err) && backoff <= lastScrubRetry
+		if result.err == nil || !again || s.pacer.sleep(backoff) != nil {
 			return result
 		}
 	}

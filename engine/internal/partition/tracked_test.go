@@ -26,7 +26,7 @@ import (
 	"narad/sim"
 )
 
-var pauseForHour = private.Action{Op: private.OpNackAfter, For: time.Hour}
+var nackForHour = private.Action{Op: private.OpNackAfter, For: time.Hour}
 
 // RTY-04, RTY-06, RTY-08, RTY-09: a message that keeps failing backs off, and then moves to the
 // dead-letter topic with its attributes. Nacks and expiries count alike.
@@ -38,10 +38,10 @@ func TestPoisonMessage(t *testing.T) {
 		l.send(engine.Message{ID: "order-17", Key: []byte("k"), Payload: []byte("p"), Headers: headers})
 		first := l.mustConsume("t")
 		d := first
-		for i, pause := range []time.Duration{time.Second, 5 * time.Second, 5 * time.Second} {
+		for i, backoff := range []time.Duration{time.Second, 5 * time.Second, 5 * time.Second} {
 			require.Equal(t, i+1, d.DeliveryCount)
 			l.apply(d, private.Action{Op: private.OpNack})
-			d = l.consumeAfter(l.w.Now(), pause)
+			d = l.consumeAfter(l.w.Now(), backoff)
 		}
 		require.False(t, d.Isolated, "it was only nacked")
 		letter, err := l.consume("dead", 31*time.Second)
@@ -552,7 +552,7 @@ func TestPlainTopicStaysPlain(t *testing.T) {
 	})
 }
 
-// RTY-03: retention ends open messages and counts them, and a pause that would outlast it
+// RTY-03: retention ends open messages and counts them, and a backoff that would outlast it
 // dead-letters at once.
 func TestRetentionOfOpenMessages(t *testing.T) {
 	inHours(t, func(l *lab) {
@@ -619,7 +619,7 @@ func TestFailingJournalBacksOff(t *testing.T) {
 			l.produce("t", "a")
 			delivery := l.mustConsume("t")
 			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: isJournal})
-			l.apply(delivery, pauseForHour)
+			l.apply(delivery, nackForHour)
 			l.sleep(d)
 		}
 		requireWrittenWithin := func(d time.Duration) {
@@ -670,11 +670,11 @@ func TestTrackedCrashAtEveryOperation(t *testing.T) {
 		n := 1
 		for ; crashTracked(t, kind, n); n += testsize.Pick(17, 3, 1) {
 		}
-		require.Greater(t, n, 200, "the scenario has more operations than that")
+		require.Greater(t, n, 200, "the script has more operations than that")
 	}
 }
 
-// crashTracked reports whether the scenario reached its n-th operation.
+// crashTracked reports whether the script reached its n-th operation.
 func crashTracked(t *testing.T, kind sim.CrashKind, n int) (crashed bool) {
 	inWorld(t, func(l *lab) {
 		const delay = time.Second
@@ -914,7 +914,7 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 		engine.ErrRetryConflict, engine.ErrUnavailable,
 	}
 	var clients sync.WaitGroup
-	client := func(pause time.Duration, step func(i int) error) {
+	client := func(gap time.Duration, step func(i int) error) {
 		clients.Go(func() {
 			for i := 0; ; i++ {
 				err := step(i)
@@ -924,7 +924,7 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				time.Sleep(pause)
+				time.Sleep(gap)
 			}
 		})
 	}

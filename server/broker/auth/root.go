@@ -39,8 +39,8 @@ var errRootNameTaken = errors.New("auth: there is no root user, and " + RootName
 // operator deletes it after reading it.
 const PasswordFile = "admin-password"
 
-// seedPause is the retry interval while the metastore has no leader.
-const seedPause = 100 * time.Millisecond
+// seedRetry is the retry interval while the metastore has no leader.
+const seedRetry = 100 * time.Millisecond
 
 // isTemporary reports whether creating the user is worth retrying.
 func isTemporary(err error) bool {
@@ -136,7 +136,7 @@ func retryUntilRoot(ctx context.Context, store Store, call func() error) error {
 			return fmt.Errorf("auth: create the root user: %w", err)
 		}
 		select {
-		case <-time.After(seedPause):
+		case <-time.After(seedRetry):
 		case <-ctx.Done():
 			return errors.Join(err, ctx.Err())
 		}

@@ -105,19 +105,19 @@ const (
 
 // accept serves connections until the listener is closed or fails permanently.
 func (s *Server) accept() error {
-	pause := time.Duration(0)
+	backoff := time.Duration(0)
 	for {
 		c, err := s.listener.Accept()
 		var ne net.Error
 		switch {
 		case err == nil:
-			pause = 0
+			backoff = 0
 			s.begin(c)
 			//lint:ignore SA1019 net/http also relies on Temporary
 		case errors.As(err, &ne) && ne.Temporary() && !s.stopping.Load():
-			pause = min(max(2*pause, minAcceptBackoff), maxAcceptBackoff)
-			s.logger.Warn("accept failed", "error", err, "retry_in", pause.String())
-			time.Sleep(pause)
+			backoff = min(max(2*backoff, minAcceptBackoff), maxAcceptBackoff)
+			s.logger.Warn("accept failed", "error", err, "retry_in", backoff.String())
+			time.Sleep(backoff)
 		default:
 			return err
 		}

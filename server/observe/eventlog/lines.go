@@ -60,7 +60,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 			partitionAttrs(v.Key, "offset", v.Offset, "acked_ahead", v.AckedAhead,
 				"remedy", health.AheadRemedy(v.Key.Topic))
 	case event.RetentionHeld:
-		return slog.LevelWarn, "retention is waiting for a delayed or paused message; later messages stay on the disk too",
+		return slog.LevelWarn, "retention is waiting for a message with a delay or backoff; later messages stay on the disk too",
 			partitionAttrs(v.Key, "below_offset", v.Below)
 	case event.ReclaimFailed:
 		return slog.LevelWarn, "could not remove acked messages; retrying",

@@ -17,10 +17,10 @@ var ledgerFailures = map[event.LedgerOp]string{
 
 // ledgerLosses says what each loss means for messages.
 var ledgerLosses = map[event.LedgerLoss]string{
-	event.LossTorn:        "ledger journal was torn by a crash: the acks, failures and pauses after its last intact batch are undone",
-	event.LossDamagedTail: "ledger journal is damaged, although the last stop was graceful: the acks, failures and pauses after its last intact batch are undone",
-	event.LossMissing:     "ledger journal is missing and is rebuilt from the log: acked messages at these offsets are delivered again, and failure counts and pauses start over",
-	event.LossOutdated:    "ledger journal is older than the one last synced: acks, failures and pauses at these offsets may be undone",
+	event.LossTorn:        "ledger journal was torn by a crash: the acks, failures and backoffs after its last intact batch are undone",
+	event.LossDamagedTail: "ledger journal is damaged, although the last stop was graceful: the acks, failures and backoffs after its last intact batch are undone",
+	event.LossMissing:     "ledger journal is missing and is rebuilt from the log: acked messages at these offsets are delivered again, and failure counts and backoffs start over",
+	event.LossOutdated:    "ledger journal is older than the one last synced: acks, failures and backoffs at these offsets may be undone",
 	event.LossSettled:     "quarantined a damaged ledger journal whose messages were all settled, and rebuilt it from the log",
 	event.LossRun:         `ledger run is missing: the partition stops delivering when its messages are due; stop the node and run "narad repair"`,
 }
@@ -80,7 +80,7 @@ func trackedLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 		}
 		return slog.LevelWarn, dedupLimits[v.Limit], attrs
 	case event.LedgersLate:
-		return slog.LevelWarn, "ledger journals are late: a crash would undo more acks, failures and pauses than the ack window",
+		return slog.LevelWarn, "ledger journals are late: a crash would undo more acks, failures and backoffs than the ack window",
 			[]any{"partitions", v.Partitions, "unwritten", v.Unwritten, "unsynced", v.Unsynced}
 	case event.LedgerLost:
 		return lossLine(v)

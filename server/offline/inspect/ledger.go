@@ -17,7 +17,7 @@ const (
 	effectLedger = "The partition delivers nothing once the server needs these bytes. " +
 		"No message is lost."
 	effectRebuilt = "The server rebuilds it from the log. Messages that were acked above the " +
-		"frontier are delivered again, and failure counts and pauses start over. " +
+		"frontier are delivered again, and failure counts and backoffs start over. " +
 		"No message is lost."
 )
 

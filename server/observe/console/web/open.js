@@ -24,7 +24,7 @@ const actions = {
   run: {
     label: "Run now", verb: "Run", done: "Made due:", right: "purge",
     suits: (t, state) => t.tracked && !t.dead_letter_sources && state !== "blocked" && state !== "dying",
-    text: "This ends a message's delay or pause, and puts it first in its partition.",
+    text: "This ends a message's delay or backoff, and puts it first in its partition.",
   },
   "dead-letter": {
     label: "Dead-letter", done: "Dead-lettered", right: "purge", suits: (t, state) => t.max_deliveries && state !== "dying",
