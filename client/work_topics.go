@@ -122,7 +122,7 @@ func (w *work) chooseSources(f *fetch) {
 		case !t.isQuick && f.size > w.opts.Workers: // the prefetch is for the jobs of other topics
 			s.max = w.opts.Workers
 		}
-		left := max(t.slowdown.pauseLeft(f.began), t.standby.until.Sub(f.began))
+		left := max(t.slowdown.gapLeft(f.began), t.standby.until.Sub(f.began))
 		if left > 0 && w.hasSeveralTopics() {
 			f.wait = min(f.wait, left)
 			continue
