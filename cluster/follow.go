@@ -151,7 +151,8 @@ func (n *Node) Spread(result error) error {
 }
 
 // AwaitMembers waits until every member has applied version or is marked dead. This node must
-// already have that version. After [EndWait] it returns an error wrapping metastore.ErrUncertain.
+// already have that version. If that takes longer than [EndWait], it returns an error wrapping
+// metastore.ErrUncertain.
 func (n *Node) AwaitMembers(version uint64) error {
 	if n.SingleNode() {
 		return nil

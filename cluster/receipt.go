@@ -124,7 +124,8 @@ func (n *Node) applyReceipt(topic string, a private.ReceiptAction) private.Resul
 	case n.mayLag(err), errors.Is(err, engine.ErrTopicChanged):
 		result.Err = errLagging // this node's metadata is behind, or the sender's is
 	case isStaleReceipt(err) && n.mayHaveSuccessor(topic, a.Receipt.Partition):
-		// The message may still be open at a new owner that this node does not know of yet.
+		// The message may still be open at a new owner that this node does not know of yet. So have
+		// the client retry, instead of telling it that the message is gone.
 		result = private.Result{Err: errLagging}
 	case errors.Is(err, private.ErrElsewhere), errors.Is(err, engine.ErrNotPlaced):
 		result.Err = fmt.Errorf("%w: %v", engine.ErrUnavailable, err)

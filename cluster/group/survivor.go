@@ -62,8 +62,9 @@ func (g *group) electorate() (voters []uint64) {
 }
 
 // mayResume reports whether the group has a leader, or this node is making progress towards one.
-// That can take long: a survivor must fill a peer before it serves, and a new leader must read its
-// state.
+// Such a group does not count as stuck, however long it takes. A new leader must first load its
+// state. After a recovery, the one replica that the group continues from (the survivor) must also
+// copy its partitions to a peer before it serves.
 func (g *group) mayResume() bool {
 	if g.placement == nil || g.placement.Stranded || g.n.Leader(g.number).Live {
 		return true

@@ -61,8 +61,10 @@ func (l *Ledger) IsFar(offset int64) bool {
 	return offset >= l.mark && offset-l.mark >= int64(room)
 }
 
-// Inherit marks an offset at or above the mark as settled, so that the intake will make no entry
-// for it. The journal cannot store that, so the caller must add the offset to consumer.ahead.
+// Inherit settles an offset that the ledger has not yet read from the log (one at or above its
+// mark), as when an operator deletes a message far ahead. The ledger will skip the offset when it
+// gets there, instead of making an entry. The journal cannot store that, so the caller must also
+// record the offset as acked in the partition's file of acks, consumer.ahead.
 func (l *Ledger) Inherit(offset int64) {
 	passed, _ := slices.BinarySearch(l.inherited, l.low)
 	i, _ := slices.BinarySearch(l.inherited, offset)

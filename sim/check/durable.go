@@ -614,8 +614,8 @@ func (n *Node) durableSlot(p *partition, what string, slot int) {
 	n.survives("INV-12", what, path, from, from+aheadHeader+payload)
 }
 
-// durableTopic checks everything that belongs to a new topic: its directory, its incarnation, its
-// partitions, and the metastore.
+// durableTopic checks that a power loss now could lose no part of a new topic: its directory, its
+// incarnation file, its partitions, and the metastore.
 func (n *Node) durableTopic(what, dir string, t metastore.Topic) {
 	if n.cluster != nil {
 		return // in a cluster the metastore commits the topic first, and directories follow

@@ -33,7 +33,8 @@ type retries struct {
 	entries   int // the engines' Options.LedgerEntries
 	terms     map[base.Nonce]*terms
 	passingOn map[int64]bool // by task; see PassesOn
-	// the sums of all steps that wall clocks have made, in nanoseconds
+	// the total size of all forward jumps of the wall clocks, and of all backward ones, in
+	// nanoseconds
 	forward, backward int64
 	// each incarnation's number of partitions, or 0 if it has changed
 	partitions map[topicKey]int32

@@ -142,7 +142,8 @@ func (s *waitShadow) leave(w event.WaiterID) error {
 	return nil
 }
 
-// delivered checks that a message leaves the engine once, under a live lease (INV-18, CON-19).
+// delivered checks that a message leaves the engine only under a live lease, and only once for each
+// lease (INV-18, CON-19).
 func (n *Node) delivered(p *partition, v event.Delivered) {
 	n.checked[handoffCheck]++
 	nonce, reserved := p.undelivered[v.Offset]

@@ -43,8 +43,9 @@ func (n *node) crashServing() {
 }
 
 // crashIfSpared crashes the process after the traffic if the run has had no process crash yet, so
-// that every seed tests recovery. That happens if the plan left out crashes for the sake of a
-// partition's outage, or if the node was down when the nemesis struck.
+// that every seed tests recovery. A run lacks a crash if the node was already down when one was
+// due, or if the plan left out crashes so that one process would see a topic's partition fail and
+// recover.
 func (n *node) crashIfSpared() {
 	r := n.run
 	due := r.plan.Stuck > 0 || r.plan.Crashes > 0

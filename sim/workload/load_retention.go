@@ -115,7 +115,8 @@ func (n *node) backlog(spec engine.TopicSpec) {
 	n.run.e.Sleep(100 * time.Millisecond)
 }
 
-// burstLoop starts several consumers at the same instant, so that they race at a retention gap.
+// burstLoop starts several consumers at the same instant, so that they race to skip the messages
+// that retention has removed before anyone consumed them.
 func (n *node) burstLoop() {
 	r := n.run
 	n.createTopics()

@@ -141,7 +141,9 @@ func drawWorkload(w *sim.World, seed uint64, policy sim.Policy, profile Profile)
 func mixNode(w *sim.World, p *plan) {
 	trouble, shape := draw(w, diskTroubles), draw(w, shapes)
 	if at := p.Policy.Linger; at == pumpsPoint || (at != "" && w.Chance(2, 5)) {
-		// Simultaneous events are the most likely to race with a task that is held at a point.
+		// This run delays the tasks that reach one env.Point, to widen a race there. Another task
+		// must act during that short delay, which is most likely with lockstep traffic, where many
+		// operations happen at the same instant.
 		shape = optionNamed(LockstepProfile)
 	}
 	p.apply(w, trouble)

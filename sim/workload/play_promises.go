@@ -256,11 +256,14 @@ func (p *player) hasDamagedOnlyCopy(topic string) bool {
 	return slices.ContainsFunc(p.onlyCopies, func(t onlyCopyDamage) bool { return t.topic == topic })
 }
 
-// recordDamage adds the damage to only copies to the history, which then waives the lost messages.
-// Evident damage is added only once some node has reported it, so that a silent loss fails the run.
+// recordDamage adds a fault to the history for each injected damage to data that has no other copy.
+// The checker then waives the loss of those messages. A node is bound to detect a flipped bit or a
+// bad sector in a message, which is called evident damage. That is added only once some node has
+// reported it, so that a silent loss fails the run.
 //
-// A node may respond to other damage by refusing the partition until an operator repairs it, which
-// no scenario does. The messages that wait for such a partition are then recorded as lost too.
+// A node may respond to any other damage by refusing the partition until an operator repairs it,
+// which no scenario does. The messages that wait for such a partition are then recorded as lost
+// too.
 func (p *player) recordDamage() {
 	for i := range p.onlyCopies {
 		t := &p.onlyCopies[i]

@@ -28,8 +28,10 @@ func (p *Partition) recoverLedger(
 ) (storedLedger, error) {
 	stored, err := p.readLedger(dir)
 
-	// The ledger matters for the offsets in [open, mark): those that it had reached and that may
-	// not be settled.
+	// Losing the journal can undo acks and failure counts only for the offsets in [open, mark).
+	// Those below open are settled or expired anyway. The ledger had not yet read the log from mark
+	// on, so it knew nothing about those. If ledger.end does not give the mark, assume the log's
+	// end.
 	open := max(committed+1, log.Oldest())
 	mark := log.HighWatermark()
 	if stored.End.Size > 0 {
