@@ -3,7 +3,6 @@ package consume
 import (
 	"cmp"
 	"errors"
-	"slices"
 	"time"
 
 	"narad/engine"
@@ -118,7 +117,7 @@ func (r *multiRequest) run() ([]*engine.Delivery, error) {
 			return r.taken, nil
 		case r.client.Cancelled():
 			return nil, private.ErrCancelled
-		case slices.ContainsFunc(r.members, func(m member) bool { return errors.Is(m.Err, engine.ErrClosed) }):
+		case r.engine.IsClosed():
 			return nil, engine.ErrClosed
 		case r.env.Now() >= r.deadline:
 			return nil, engine.ErrEmpty
