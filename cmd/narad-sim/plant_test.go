@@ -137,7 +137,7 @@ func TestPassListsChecks(t *testing.T) {
 // The counts come from the checkers: they agree with the run's own totals, and a check that had
 // nothing to examine is not listed.
 func TestChecksAreCounted(t *testing.T) {
-	r := workload.Run(workload.Options{Seed: 1, Profile: workload.SparseProfile})
+	r := workload.Run(workload.Options{Seed: 2, Profile: workload.SparseProfile}) // it drains all topics
 	runs := map[string]int{}
 	for c := range r.Checks.All() {
 		what, _, _ := strings.Cut(c.What, ":")

@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
+	"narad/engine/waitqueue"
 	"narad/env"
 	"narad/internal/base"
 	"narad/sim/model"
@@ -227,7 +228,11 @@ func (n *Node) QuietClosing() {
 // checkEmpty checks that no request is parked.
 func (s *waitShadow) checkEmpty(topic topicKey, why string) error {
 	for _, queue := range slices.Sorted(maps.Keys(s.live)) {
-		if n := len(s.live[queue]); n > 0 {
+		n := len(s.live[queue])
+		if h := s.holders[waitqueue.Watchers]; h != nil && h.stands && queue == engine.AnyPartition {
+			n-- // their token outlasts the multi-topic consumes, and nothing waits for it
+		}
+		if n > 0 {
 			return model.Violate("INV-17",
 				"at quiescence, %s, but %d requests for %s (partition %d) are still parked",
 				why, n, topic.name, queue)

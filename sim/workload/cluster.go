@@ -6,6 +6,7 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/env"
+	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/quorum"
@@ -104,7 +105,10 @@ func (f *clusterRun) formQuorum() {
 		founders = append(founders, n.m)
 	}
 	f.quorum = quorum.New(f.w, founders...)
-	f.quorum.OnCommit = f.check.Committed
+	f.quorum.OnCommit = func(before, after *metastore.State) {
+		f.check.Committed(before, after)
+		f.nodes[0].history.notice(before)
+	}
 	f.quorum.Lag.Max = f.plan.Cluster.Lag
 	f.check.StableLeader = f.quorum.StableLeader
 	f.check.Servers, f.check.Term = f.quorum.Servers, f.quorum.Term

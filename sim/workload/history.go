@@ -92,6 +92,15 @@ func (h *recorder) metadata() *metastore.State {
 	return h.state
 }
 
+// notice records a version of the metadata that is about to be replaced. If no client makes a call
+// while that version is current, no look sees it, and the history could miss a child's whole link.
+func (h *recorder) notice(state *metastore.State) {
+	if h.state != nil && state.Sequence() > h.state.Sequence() {
+		h.compare(h.state, state)
+		h.state = state
+	}
+}
+
 // look records the changes of the metadata since the last look, and which nodes have applied them.
 func (h *recorder) look() {
 	state := h.metadata()

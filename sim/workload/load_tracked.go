@@ -292,12 +292,12 @@ func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	}
 }
 
-// isTooLateToConfirm reports whether n is a scenario's single node, and is closing its engine. A
-// server would have finished or cut off its responses by then, but a scenario may aim a stop at the
-// middle of a consume. That response is therefore lost.
+// isTooLateToConfirm reports whether n is a single node that is closing its engine. A server would
+// have finished or cut off its responses by then, but here a stop can come in the middle of a
+// consume. That response is therefore lost.
 func (n *node) isTooLateToConfirm() bool {
 	_, isStopping := n.openFaults[openFault{what: stopping}]
-	return isStopping && n.run.plan.FromFile && len(n.run.nodes) == 1
+	return isStopping && len(n.run.nodes) == 1
 }
 
 // abandon loses a response on its way to the consumer. Either the server notices and gives the
