@@ -136,6 +136,9 @@ func (e *exporter) run(ctx context.Context) error {
 			e.note("export %s too: a child has jobs that are finished in its parent",
 				strings.Join(children, " and "))
 		}
+		if dead := topic.DeadLetterTopic; dead != "" && !e.isFiltered && !slices.Contains(e.names, dead) {
+			e.note("for a backup, export %s in the same command: it has the dead letters of %s", dead, name)
+		}
 		topics = append(topics, &topicExport{exporter: e, topic: topic})
 	}
 	if len(topics) > 1 {

@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"slices"
+
+	"narad/client"
 )
 
 // Jobs move between a topic and its dead-letter topic in both directions. Whichever of the two is
@@ -24,8 +26,11 @@ import (
 func (e *exporter) writeTopics(ctx context.Context, topics []*topicExport) (err error) {
 	var dead, others []*topicExport
 	for _, t := range topics {
-		diesHere := func(s *topicExport) bool { return s.topic.DeadLetterTopic == t.topic.Name }
-		if slices.ContainsFunc(topics, diesHere) {
+		isDead, err := t.isDeadLetterTopic(ctx, topics)
+		if err != nil {
+			return err
+		}
+		if isDead {
 			dead = append(dead, t)
 		} else {
 			others = append(others, t)
@@ -47,8 +52,8 @@ func (e *exporter) writeTopics(ctx context.Context, topics []*topicExport) (err 
 		if err != nil {
 			return err
 		}
-		for _, gap := range removed {
-			e.omitRemoved(t.topic.Name, gap)
+		if len(removed) > 0 {
+			e.omitRemoved(t.topic)
 		}
 	}
 
@@ -59,4 +64,26 @@ func (e *exporter) writeTopics(ctx context.Context, topics []*topicExport) (err 
 		}
 	}
 	return nil
+}
+
+// isDeadLetterTopic reports whether jobs may be redriven from t to another of the topics. Its
+// source need not name it any longer: the dead letters that it has can still be redriven.
+func (t *topicExport) isDeadLetterTopic(ctx context.Context, topics []*topicExport) (bool, error) {
+	diesHere := func(s *topicExport) bool { return s.topic.DeadLetterTopic == t.topic.Name }
+	if slices.ContainsFunc(topics, diesHere) {
+		return true, nil
+	}
+	if len(topics) == 1 || !t.topic.Tracked {
+		return false, nil
+	}
+	// The list is not complete, so it does not wait for a node that is down. The lists that follow
+	// will report that.
+	var page client.MessagePage
+	err := t.retryOutage(ctx, t.wait, func() (err error) {
+		all := client.MessageFilter{All: true}
+		page, err = t.client.ListMessages(ctx, t.topic.Name, all, client.PageOptions{})
+		return err
+	})
+	isDeadLetter := func(m client.OpenMessage) bool { return m.Message.DeadLetter != nil }
+	return slices.ContainsFunc(page.Messages, isDeadLetter), err
 }

@@ -70,7 +70,7 @@ func (t *topicExport) writeOrderedDelayChild(ctx context.Context) error {
 	}
 	for _, gap := range removed {
 		if gap.offset < after[gap.partition] {
-			t.omitRemoved(parent.Name, gap)
+			t.omitRemoved(parent)
 		}
 	}
 	return nil

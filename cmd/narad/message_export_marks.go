@@ -61,11 +61,7 @@ func (e *exporter) listSince(
 	ctx context.Context, from *logMarks, visit visitor,
 ) (removed []logGap, _ error) {
 	name := from.topic.Name
-	// The first page of a complete list waits until all accepted messages are in their partitions,
-	// so that they lie below the ends that are marked next.
-	arrivals := listing{topic: name, filter: client.MessageFilter{All: true}}
-	arrivals.Limit, arrivals.Complete = 1, true
-	if _, err := e.nextPage(ctx, arrivals); err != nil {
+	if err := e.awaitArrivals(ctx, from); err != nil {
 		return nil, err
 	}
 	ends, err := e.markEnds(ctx, name)
@@ -112,6 +108,24 @@ func (e *exporter) listSince(
 	return removed, nil
 }
 
+// awaitArrivals waits until the messages that a topic has accepted are in its partitions, so that
+// they lie below any ends that are marked next. The first page of a complete list does that, but in
+// a replicated topic only for the partitions that the page reaches. So each gets a list of its own.
+func (e *exporter) awaitArrivals(ctx context.Context, from *logMarks) error {
+	topic, err := e.describe(ctx, from.topic.Name) // it may have gained partitions
+	if err != nil {
+		return err
+	}
+	for p := range topic.Partitions {
+		first := storedFrom(topic.Name, p, from.offsets[p])
+		first.Limit, first.Complete = 1, true
+		if _, err := e.nextPage(ctx, first); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // storedFrom is a list of a partition's whole messages from an offset on, finished or not.
 func storedFrom(topic string, partition int, offset int64) listing {
 	l := listing{topic: topic, filter: client.MessageFilter{Partition: &partition}}
@@ -137,8 +151,13 @@ func (e *exporter) checkSameLogs(before, now client.Topic) {
 	}
 }
 
-func (e *exporter) omitRemoved(topic string, gap logGap) {
-	e.omit(topic, fmt.Sprintf("jobs have moved during the export, and retention or --delete-acked "+
-		"may have removed them from offset %d of partition %d; export again",
-		gap.offset, gap.partition))
+// omitRemoved makes the export incomplete, because a topic may have removed jobs that it needs.
+func (e *exporter) omitRemoved(topic client.Topic) {
+	remedy := "export again"
+	if topic.DeleteAcked {
+		remedy += fmt.Sprintf(`, and if this recurs run "narad topic edit %s --delete-acked=false"`,
+			topic.Name)
+	}
+	e.omit(topic.Name, "jobs have moved during the export, and retention or --delete-acked may "+
+		"have removed them; "+remedy)
 }

@@ -1,16 +1,22 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/internal/testutil/testsize"
 )
 
 // exportRig is a server whose jobs move in the middle of an export.
@@ -79,7 +85,8 @@ func (r exportRig) export(steps []beforeList, args ...string) result {
 	}
 	proxy := beforeEachRequest(r.t, r.Nodes[0].URL(), func(req *http.Request) {
 		if next := len(steps) - len(left); next < len(steps) {
-			if req.URL.Path == "/v1/topics/"+steps[next].topic+"/messages" {
+			isList := req.URL.Path == "/v1/topics/"+steps[next].topic+"/messages"
+			if isList && req.URL.Query().Has("complete") {
 				(<-left).do()
 			}
 		}
@@ -89,19 +96,24 @@ func (r exportRig) export(steps []beforeList, args ...string) result {
 	return result
 }
 
-// requireJobIsExported exports the topics to a directory, and looks for the job 7 in its files.
+// requireJobIsExported exports the topics, and looks for the job 7.
 func (r exportRig) requireJobIsExported(steps []beforeList, topics ...string) {
+	r.t.Helper()
+	require.Contains(r.t, r.exportedNumbers(steps, topics...), 7)
+}
+
+// exportedNumbers exports the topics to a directory, and returns the numbered jobs in its files.
+func (r exportRig) exportedNumbers(steps []beforeList, topics ...string) (numbers []int) {
 	r.t.Helper()
 	dir := r.t.TempDir()
 	result := r.export(steps, append(topics, "-o", dir)...)
 	require.Equal(r.t, exitOK, result.status, result.stderr)
-	var numbers []int
 	for _, topic := range topics {
 		text, err := os.ReadFile(filepath.Join(dir, topic+".jsonl"))
 		require.NoError(r.t, err)
 		numbers = append(numbers, numbersOf(r.t, linesOf(r.t, string(text)))...)
 	}
-	require.Contains(r.t, numbers, 7)
+	return numbers
 }
 
 func TestExportHasAJobThatMoves(t *testing.T) { // MSG-07
@@ -140,6 +152,47 @@ func TestExportHasAJobThatMovesAlongAChain(t *testing.T) { // MSG-07
 	redrive := func() { r.move("redrive", "dead", "retry") }
 	steps := []beforeList{{"retry", die}, {"dead", redrive}, {"retry", die}, {"dead", redrive}}
 	r.requireJobIsExported(steps, "mail", "retry", "orders", "dead")
+}
+
+func TestExportHasAJobThatLeavesAFormerDeadLetterTopic(t *testing.T) { // MSG-07
+	r := newExportRig(t, "topic add orders --max-deliveries=1 --dead-letter=dead", "pub orders 7")
+	r.move("dead-letter", "orders", "dead")
+	r.run("topic edit orders --max-deliveries=0 --dead-letter=")
+	redrive := func() { r.move("redrive", "dead", "orders") }
+	r.requireJobIsExported([]beforeList{{"dead", redrive}}, "orders", "dead")
+}
+
+// A replica applies a dead letter a moment after its source has finished the job. No proxy can hold
+// that moment open, so this test exports again and again while jobs die.
+func TestExportHasTheDyingJobsOfAReplicatedTopic(t *testing.T) { // MSG-07
+	testsize.Require(t, testsize.Long)
+	const jobs = 1000
+	c := newProcesses(t, 3)
+	c.start(c.Nodes...)
+	c.healthy(c.Nodes[0])
+	r := exportRig{c, c.at(c.Nodes[0])}
+	r.run("topic add dead --tracked --replicas=3",
+		"topic add orders --max-deliveries=1 --dead-letter=dead --replicas=3")
+	c.until(func() error { return r.api.ProduceBatch(t.Context(), "orders", numberedJobs(0, jobs, jobs)) })
+
+	ctx, stop := context.WithCancel(t.Context())
+	var working sync.WaitGroup
+	defer working.Wait()
+	defer stop()
+	var failed atomic.Int64
+	working.Go(func() {
+		o := client.WorkOptions{Workers: 5, MaxSlowdown: -1}
+		_ = r.api.Work(ctx, "orders", o, func(context.Context, *client.Message) error {
+			time.Sleep(20 * time.Millisecond)
+			failed.Add(1)
+			return errors.New("no stock")
+		})
+	})
+	for failed.Load() < jobs {
+		exported := r.exportedNumbers(nil, "orders", "dead")
+		slices.Sort(exported)
+		require.Equal(t, jobs, len(slices.Compact(exported)))
+	}
 }
 
 func TestExportFailsIfAMovedJobIsGone(t *testing.T) { // MSG-07

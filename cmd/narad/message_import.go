@@ -121,6 +121,12 @@ func (m *importer) run(ctx context.Context, topic string) error {
 			`run "narad topic detach %[2]s %[1]s", import, and run "narad topic attach %[2]s %[1]s --delay %[3]s"`,
 			t.Name, t.Parent, terms.Duration(millis(t.FanoutDelayMs)))
 	}
+	if err := checkRoom(m.target.Topic, checked.bytes); err != nil {
+		if m.dryRun {
+			return err
+		}
+		m.note("%v", err) // workers may make room
+	}
 	if m.dryRun {
 		return m.print("would import %d messages to %s\n", checked.messages-checked.rejected, topic)
 	}
@@ -129,6 +135,18 @@ func (m *importer) run(ctx context.Context, topic string) error {
 	defer stop()
 	// Lines that were appended since the check are left out.
 	return m.produce(ctx, io.NewSectionReader(input, 0, checked.bytes), checked)
+}
+
+// checkRoom returns an error if a file of that size may not fit below a topic's size limit. A line
+// is a little larger than its stored message, so this errs on the safe side. What the topic stores
+// now is ignored, because a dry run often precedes the replacement of that topic.
+func checkRoom(t client.Topic, fileBytes int64) error {
+	if t.MaxSizeBytes == 0 || fileBytes < t.MaxSizeBytes {
+		return nil
+	}
+	return fmt.Errorf("the file has %s, but %s has room for only %s: "+
+		"raise its --max-size, also in your topic file",
+		sizeText(fileBytes), t.Name, terms.Size(t.MaxSizeBytes))
 }
 
 func isSameFile(f *os.File, path string) bool {
