@@ -39,6 +39,10 @@ import (
 const (
 	// maxDedupBytes bounds how far back the log is read to rebuild the deduplication table.
 	maxDedupBytes = 256 << 20
+	// dedupSlackMs is how much further back in time a rebuild reads than a record needs. It is
+	// added twice: for later records that were accepted earlier, and for an original from a node
+	// whose clock was ahead, which was committed before the time at which it was sent.
+	dedupSlackMs = 5 * 60 * 1000
 	// dedupReportInterval is the least time between two reports that the same limit may have let a
 	// duplicate through.
 	dedupReportInterval = 10 * time.Minute
@@ -104,6 +108,7 @@ type dedupTable struct {
 	originals  ledger.Dedup
 	horizon    int64 // how many offsets back originals reaches; 0 until it is built
 	neededAt   int64 // the last offset whose record needed that horizon
+	fromMs     int64 // originals may lack the records that were sent before this time
 	freedBelow int64 // the offset after the last deletion record that originals reflects
 
 	readFailed bool // an I/O error occurred during the current commit
@@ -288,6 +293,8 @@ func needsOperator(err error) bool {
 func (t *dedupTable) cover(base int64, records []segment.Record) error {
 	var needed int64                // the largest record limit
 	sinceMs := int64(math.MaxInt64) // the earliest time at which an original could have been sent
+	fromMs := int64(math.MaxInt64)  // the same, but even if the sender's clock is ahead of ours
+	nowMs := t.p.shared.env.Wall().UnixMilli()
 	for i := range records {
 		r := &records[i]
 		limits := t.p.dedupLimits(r)
@@ -296,11 +303,13 @@ func (t *dedupTable) cover(base int64, records []segment.Record) error {
 		}
 		if isIdempotent(*r) {
 			needed = max(needed, limits.Records)
+			fromMs = min(fromMs, min(r.Fields.SentMs(), nowMs)-limits.WindowMs)
 		}
 	}
 
-	if needed > t.horizon {
-		if err := t.rebuild(base, needed, sinceMs); err != nil {
+	if needed > t.horizon || fromMs < t.fromMs {
+		err := t.rebuild(base, max(needed, t.horizon), sinceMs, fromMs-dedupSlackMs)
+		if err != nil {
 			return err
 		}
 	}
@@ -316,12 +325,18 @@ func (t *dedupTable) cover(base int64, records []segment.Record) error {
 	return nil
 }
 
-// rebuild fills the table by reading the log backwards from end, for at most horizon records. If a
-// limit stops it before it has reached the records that were sent at sinceMs, it reports that
-// limit.
-func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
+// rebuild fills the table by reading the log backwards from end, for at most horizon records. It
+// stops once it has all that were sent since fromMs, because commits wait for it and a log can hold
+// days of older ones. If a limit stops it before it has reached the records that were sent at
+// sinceMs, it reports that limit.
+func (t *dedupTable) rebuild(end, horizon, sinceMs, fromMs int64) error {
 	p, sh := t.p, t.p.shared
-	var seen []ledger.Sighting // newest first
+	p.queue.mu.Lock()
+	shift := p.shift
+	p.queue.mu.Unlock()
+
+	coveredMs := int64(math.MinInt64) // unless it stops for fromMs, reading again would not help
+	var seen []ledger.Sighting        // newest first
 	freed := map[int64]bool{}
 	var limit event.DedupLimit
 	offset := end // the records from here to end have been read
@@ -336,6 +351,9 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 			break
 		} else if err != nil {
 			return err
+		} else if shift.Local(r.CommittedMs) < fromMs-dedupSlackMs { // commit times never decrease
+			coveredMs = fromMs
+			break
 		}
 		for _, deleted := range r.Fields.Deleted() {
 			if deleted >= end-horizon {
@@ -370,6 +388,7 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 		t.originals.Add(s)
 	}
 	t.originals.Truncate(end) // these are committed
+	t.fromMs = coveredMs
 	return nil
 }
 

@@ -250,6 +250,39 @@ func TestRebuildReadsABoundedLog(t *testing.T) {
 	})
 }
 
+// After a restart, the first message with an ID must not wait until a week of older ones is read.
+func TestRebuildReadsOnlyTheWindow(t *testing.T) { // RTY-12
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(withID("old", "old1"))
+		const backlogBytes = 4 << 20
+		for range 64 {
+			l.send(engine.Message{Payload: make([]byte, backlogBytes/64)})
+		}
+		l.delivered()
+		l.close()
+		l.sleep(30 * time.Minute)
+		l.mustBoot()
+		l.send(withID("recent", "recent1"))
+		require.Equal(t, "recent1", l.delivered())
+		l.close()
+		l.sleep(9 * time.Minute)
+
+		l.mustBoot()
+		before := l.w.Stats().BytesRead
+		l.send(withID("recent", "recent2"), withID("new", "new1"))
+		require.Equal(t, "new1", l.delivered())
+		require.Less(t, l.w.Stats().BytesRead-before, int64(backlogBytes/8))
+
+		// A longer window makes the table read further back.
+		l.setDedup(2*time.Hour, 0)
+		l.send(withID("old", "old2"))
+		require.Empty(t, l.delivered())
+		require.Empty(t, l.dedupLimits())
+	})
+}
+
 // RTY-11: an original that may expire undelivered suppresses nothing, unlike one that was acked.
 func TestExpiringOriginalSuppressesNothing(t *testing.T) {
 	inWorld(t, func(l *lab) {
