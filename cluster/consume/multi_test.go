@@ -178,6 +178,17 @@ func TestParkedRequestFollowsAPurge(t *testing.T) {
 	})
 }
 
+// The request would wake up by itself within WatchRefresh, but a stop must not wait for that.
+func TestStopEndsAParkedRequestAtOnce(t *testing.T) { // CON-50
+	run(t, 1, func(s *stage) {
+		c := s.askTopics(s.b1, []consume.Source{{Topic: "t", Weight: 1}}, long, 1).parked()
+		began := s.World.Now()
+		s.b1.Stop()
+		c.fails(engine.ErrClosed)
+		s.Less(c.ended.Sub(began), waitqueue.WatchRefresh/4)
+	})
+}
+
 // CON-50
 func TestOwnerThatCannotNotifyIsPolled(t *testing.T) {
 	run(t, 1, func(s *stage) {

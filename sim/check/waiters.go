@@ -187,7 +187,7 @@ func (n *Node) Quiet(monotonic env.Instant) {
 	for _, topic := range n.topics {
 		s := n.waiters[topic]
 		if t := n.cycle.known[topic]; t != nil && t.gone {
-			n.fail(s.checkEmpty(topic, "the topic is gone (Q-24)"))
+			n.fail(s.checkEmpty(topic, "the topic is gone (Q-24)", 0))
 		}
 		for _, p := range n.order {
 			shared := len(s.live[engine.AnyPartition])
@@ -221,16 +221,21 @@ func (s *waitShadow) waitsFor(partition int32) bool {
 // because it would block the shutdown.
 func (n *Node) QuietClosing() {
 	for _, topic := range n.topics {
-		n.fail(n.waiters[topic].checkEmpty(topic, "the engine is closing"))
+		// The watchers' token outlasts the multi-topic consumes, and nothing waits for it.
+		s, tokens := n.waiters[topic], 0
+		if h := s.holders[waitqueue.Watchers]; h != nil && h.stands {
+			tokens = 1
+		}
+		n.fail(s.checkEmpty(topic, "the engine is closing", tokens))
 	}
 }
 
-// checkEmpty checks that no request is parked.
-func (s *waitShadow) checkEmpty(topic topicKey, why string) error {
+// checkEmpty checks that nothing is parked, apart from that many tokens in the shared queue.
+func (s *waitShadow) checkEmpty(topic topicKey, why string, tokens int) error {
 	for _, queue := range slices.Sorted(maps.Keys(s.live)) {
 		n := len(s.live[queue])
-		if h := s.holders[waitqueue.Watchers]; h != nil && h.stands && queue == engine.AnyPartition {
-			n-- // their token outlasts the multi-topic consumes, and nothing waits for it
+		if queue == engine.AnyPartition {
+			n -= tokens
 		}
 		if n > 0 {
 			return model.Violate("INV-17",

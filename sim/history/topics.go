@@ -84,10 +84,7 @@ func (t *topic) termsDuring(from, to time.Duration) terms {
 func (t *topic) backoff(failure int, from, to time.Duration) time.Duration {
 	shortest := Never
 	for _, v := range t.during(from, to) {
-		// The last failure makes a dead letter instead. If the topic loses its dead-letter topic
-		// before that has been forwarded, the message is due at once.
-		isLast := v.MaxDeliveries > 0 && failure >= v.MaxDeliveries
-		if len(v.Backoff) == 0 || failure < 1 || isLast {
+		if len(v.Backoff) == 0 || failure < 1 {
 			return 0
 		}
 		shortest = min(shortest, v.Backoff[min(failure, len(v.Backoff))-1])
