@@ -1,7 +1,6 @@
 package client
 
 import (
-	"bytes"
 	"encoding/json"
 	"net/http"
 	"slices"
@@ -11,9 +10,12 @@ import (
 	"narad/internal/frames"
 )
 
-// This file has the wire format of the request that acks and consumes for several topics.
+// This file has the wire format of the requests that consume or ack for several topics.
 
-const topicsPath = "/v1/consume"
+const (
+	topicsPath = "/v1/consume"
+	acksPath   = "/v1/ack"
+)
 
 // source is a topic that a request consumes from.
 type source struct {
@@ -21,9 +23,8 @@ type source struct {
 	weight, max int // a max of 0 is no limit
 }
 
-// topicsRequest acks some jobs, and then leases messages of some topics. Either list may be empty.
+// topicsRequest leases messages of some topics.
 type topicsRequest struct {
-	acks    []*job
 	sources []source
 
 	max                 int
@@ -43,12 +44,11 @@ func (r topicsRequest) call(into *topicsResponse) call {
 	return call{
 		method: http.MethodPost, path: topicsPath, query: q.String(), wait: r.wait,
 		kind: jsonAcceptsFrames, body: r.encode(), want: http.StatusOK, into: into,
-		onLease: len(r.sources) == 0,
 	}
 }
 
 func (r topicsRequest) encode() []byte {
-	body := make([]byte, 0, 32+48*len(r.sources)+96*len(r.acks))
+	body := make([]byte, 0, 32+48*len(r.sources))
 	body = append(body, `{"topics":[`...)
 	for i, s := range r.sources {
 		if i > 0 {
@@ -63,15 +63,6 @@ func (r topicsRequest) encode() []byte {
 		}
 		body = append(body, '}')
 	}
-	body = append(body, `],"acks":[`...)
-	for i, j := range r.acks {
-		if i > 0 {
-			body = append(body, ',')
-		}
-		body = appendQuoted(append(body, `{"topic":`...), j.batch.topic.name)
-		body = appendQuoted(append(body, `,"receipt_handle":`...), j.handle)
-		body = append(body, '}')
-	}
 	return append(body, "]}"...)
 }
 
@@ -80,14 +71,12 @@ func (r topicsRequest) encode() []byte {
 type topicsResponse struct {
 	request  *topicsRequest
 	messages []Message
-	acks     []response // what each would have got alone
 	topicsSummary
 }
 
 type topicsSummary struct {
 	// Topics has those that have delivered or have a problem, or all if the request has asked.
-	Topics []topicState    `json:"topics"`
-	Acks   json.RawMessage `json:"acks"`
+	Topics []topicState `json:"topics"`
 }
 
 // topicState is what the server says about one topic of a request.
@@ -142,23 +131,7 @@ func (r *topicsResponse) decode(a response) (err error) {
 	if r.messages, err = decodeFrames(a.body[:summaryAt]); err != nil {
 		return err
 	}
-	if err := r.decodeAcks(); err != nil {
-		return err
-	}
 	return r.check()
-}
-
-func (r *topicsResponse) decodeAcks() (err error) {
-	n := len(r.request.acks)
-	switch {
-	case !bytes.HasPrefix(r.Acks, []byte("[")):
-		return errForeign
-	case allResultsAre(r.Acks, `{"status":204}`, n):
-		r.acks = slices.Repeat([]response{{status: http.StatusNoContent, ok: true}}, n)
-		return nil
-	}
-	r.acks, err = decodeResults(slices.Concat([]byte(`{"results":`), r.Acks, []byte("}")), n)
-	return err
 }
 
 // check verifies that the response is about the request's topics, and has the terms of its leases.
@@ -184,4 +157,21 @@ func (r *topicsResponse) check() error {
 		}
 	}
 	return nil
+}
+
+// acksCall acks jobs of any topics.
+func acksCall(jobs []*job, into *leaseResults) call {
+	body := append(make([]byte, 0, 16+96*len(jobs)), `{"acks":[`...)
+	for i, j := range jobs {
+		if i > 0 {
+			body = append(body, ',')
+		}
+		body = appendQuoted(append(body, `{"topic":`...), j.batch.topic.name)
+		body = appendQuoted(append(body, `,"receipt_handle":`...), j.handle)
+		body = append(body, '}')
+	}
+	return call{
+		method: http.MethodPost, path: acksPath, kind: jsonBody, body: append(body, "]}"...),
+		want: http.StatusOK, into: into, onLease: true,
+	}
 }

@@ -63,10 +63,6 @@ func (tr *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body != nil {
 		body, _ = io.ReadAll(r.Body)
 	}
-	if r.URL.Path == topicsPath { // these nodes are too old for it
-		header := http.Header{"X-Narad-Error-Code": {"route_not_found"}}
-		return &http.Response{StatusCode: 404, Header: header, Body: http.NoBody, Request: r}, nil
-	}
 	q := request{time.Since(epoch), r.URL.Host, r.Method, r.URL.EscapedPath(), r.URL.RawQuery, r.Header, string(body)}
 	tr.mu.Lock()
 	tr.requests = append(tr.requests, q)

@@ -4,28 +4,19 @@ import (
 	"cmp"
 	"net/http"
 	"slices"
-	"sync/atomic"
 	"time"
 )
 
-// Work gathers acks for a moment, and sends them in one of three ways:
-//
-//   - With its next fetch, which saves a request. This is for quick handlers, and for a client with
-//     one address, since an ack should go to the node that delivered its message.
-//   - In a request for several topics.
-//   - In a batch at the topic's own route. The server sends an ack here if it has to wait for
-//     another node or for the disk, so that it holds up nothing else.
+// Work gathers acks for a moment. If they are of one topic, it sends them to that topic's route,
+// and otherwise in one request for several topics. The server refuses an ack there that would have
+// to wait for another node or for the disk. Work then sends it to its topic's route, where it holds
+// up no other topic.
 
 const (
 	// ackLinger is how long an ack waits for others while Work has more jobs.
 	ackLinger = 5 * time.Millisecond
-	// fetchLinger is how long a fetch waits for quick handlers, in order to carry their acks.
-	fetchLinger = 2 * time.Millisecond
 	// acksAloneFor is how long a topic's acks keep to its own route after a refusal.
 	acksAloneFor = 10 * time.Second
-	// noCarryingFor is how long a client's fetches carry no acks after the route has failed. The
-	// server may be too old for it, or a proxy may not pass it on.
-	noCarryingFor = time.Minute
 )
 
 // ackQueue gathers the acks for one node. work.mu guards it.
@@ -108,9 +99,9 @@ func (w *work) ackTogether(jobs []*job) {
 	ctx, cancel := shortest.batch.requestContext()
 	defer cancel()
 	n := w.nodeFor(jobs)
-	var got topicsResponse
-	_, err := w.client.attempt(ctx, n, topicsRequest{acks: jobs}.call(&got), true)
-	w.endSharedAcks(jobs, n, got.acks, err)
+	got := &leaseResults{n: len(jobs)}
+	_, err := w.client.attempt(ctx, n, acksCall(jobs, got), true)
+	w.endSharedAcks(jobs, n, got.each, err)
 }
 
 // endSharedAcks takes in the results of acks that have shared a request to n, or its error. Those
@@ -118,16 +109,9 @@ func (w *work) ackTogether(jobs []*job) {
 func (w *work) endSharedAcks(jobs []*job, n *node, results []response, err error) {
 	var refused []*job
 	for i, j := range jobs {
-		first := outcome{node: n}
-		switch {
-		case err == nil:
+		first := outcome{node: n, err: ownCopy(err)}
+		if err == nil {
 			first = results[i].outcomeAt(n)
-		case asError(err).NotDone() || asError(err).noRoute():
-			first.err = ownCopy(err)
-		default:
-			// The server applies the acks first, so whatever has failed, they may have taken
-			// effect.
-			first.err = &Error{Cause: err}
 		}
 		switch e := asError(first.err); {
 		case first.err == nil:
@@ -147,96 +131,4 @@ func (w *work) endSharedAcks(jobs []*job, n *node, results []response, err error
 		j.batch.topic.acksAloneUntil = time.Now().Add(acksAloneFor)
 	}
 	w.ackByTopic(refused)
-}
-
-// mayCarryAcks reports whether fetches may carry acks at all.
-func (w *work) mayCarryAcks() bool {
-	c := w.client
-	return len(c.nodes) == 1 && w.opts.Partition == nil && time.Now().UnixNano() >= c.noCarryingUntil.Load()
-}
-
-// expectAcks is called for a fetch that has brought jobs. If the handlers are quick, the next fetch
-// waits a moment for their acks, and those wait for the fetch.
-func (w *work) expectAcks(f *fetch) {
-	// The result of an ack comes only after the long poll. If it is overdue, there must be time
-	// left to send the ack again.
-	isShort := func(b *batch) bool { return min(b.length, offerLength) < 2*(w.opts.Wait+overdueAfter) }
-	mayCarry := w.mayCarryAcks() && !slices.ContainsFunc(f.batches, isShort)
-
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	now := time.Now()
-	goesAlone := func(b *batch) bool { return now.Before(b.topic.acksAloneUntil) }
-	w.carryUntil = time.Time{}
-	if mayCarry && w.pace.lastWasQuick && !slices.ContainsFunc(f.batches, goesAlone) {
-		w.carryUntil = now.Add(fetchLinger)
-	}
-}
-
-// awaitsAcks returns how long the next fetch should still wait for acks. With a prefetch it need
-// not, because it finds those of earlier jobs.
-func (w *work) awaitsAcks() time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if busy := len(w.running) + len(w.queue); busy == 0 || busy > w.opts.Workers || w.carryUntil.IsZero() {
-		return 0
-	}
-	return time.Until(w.carryUntil)
-}
-
-// takeAcks returns the acks that a fetch which starts now carries.
-func (w *work) takeAcks() []*job {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	expected := !w.carryUntil.IsZero()
-	w.carryUntil = time.Time{}
-	if q := w.acks[w.client.nodes[0]]; expected && q != nil {
-		return w.takeSharedLocked(q)
-	}
-	return nil
-}
-
-// carriedAcks holds the acks of a fetch. Whoever takes them must see to it that they end.
-type carriedAcks struct{ jobs atomic.Pointer[[]*job] }
-
-func (c *carriedAcks) put(jobs []*job) {
-	if len(jobs) > 0 {
-		c.jobs.Store(&jobs)
-	}
-}
-
-func (c *carriedAcks) peek() []*job { return derefJobs(c.jobs.Load()) }
-func (c *carriedAcks) take() []*job { return derefJobs(c.jobs.Swap(nil)) }
-
-func derefJobs(p *[]*job) []*job {
-	if p == nil {
-		return nil
-	}
-	return *p
-}
-
-// consumeWithAcks makes one attempt at a fetch that carries acks, and returns the response. It
-// returns nil if f has no acks, or the attempt has failed. The caller then fetches without them.
-func (w *work) consumeWithAcks(f *fetch) *topicsResponse {
-	r := w.topicsRequest(f)
-	if r.acks = f.acks.peek(); r.acks == nil {
-		return nil
-	}
-	c, n := w.client, w.client.nodes[0]
-	f.avoidNode.asked, f.avoidNode.askedAt = n, time.Now()
-	got := new(topicsResponse)
-	_, err := c.attempt(w.awaiting.ctx, n, r.call(got), true)
-	w.endSharedAcks(f.acks.take(), n, got.acks, err)
-	if err == nil {
-		return got
-	}
-	if e := asError(err); e.foreign || e.noRoute() {
-		c.noCarryingUntil.Store(time.Now().Add(noCarryingFor).UnixNano())
-	}
-	return nil
-}
-
-// resendAcks sends the acks of an overdue fetch again, by themselves.
-func (w *work) resendAcks(f *fetch) {
-	w.endSharedAcks(f.acks.take(), w.client.nodes[0], nil, &Error{Cause: errSilent})
 }

@@ -123,13 +123,13 @@ func (w *work) chooseSources(f *fetch) {
 			s.max = w.opts.Workers
 		}
 		left := max(t.slowdown.gapLeft(f.began), t.standby.until.Sub(f.began))
-		if left > 0 && w.hasSeveralTopics() {
+		if left > 0 {
 			f.wait = min(f.wait, left)
 			continue
 		}
 		f.sources = append(f.sources, s)
 	}
-	f.describes = w.hasSeveralTopics() && time.Since(w.permit.at) >= describeEvery
+	f.describes = time.Since(w.permit.at) >= describeEvery
 }
 
 // maxLag is how many rounds of turns a topic can fall behind, and make up for later.
@@ -164,12 +164,9 @@ func (w *work) consumeTopics(f *fetch) error {
 	if f.notReady = !w.passesProbe(); f.notReady || w.leasing.ended() {
 		return nil
 	}
-	got := w.consumeWithAcks(f)
-	if got == nil {
-		got = new(topicsResponse)
-		if err := w.askNewerNode(f, got); err != nil {
-			return err
-		}
+	got := new(topicsResponse)
+	if err := w.askNewerNode(f, got); err != nil {
+		return err
 	}
 	w.addBatches(f, got)
 	w.noteTopics(f, got.Topics)
@@ -195,14 +192,10 @@ func (w *work) askNewerNode(f *fetch, got *topicsResponse) error {
 }
 
 func (w *work) topicsRequest(f *fetch) topicsRequest {
-	r := topicsRequest{
+	return topicsRequest{
 		sources: f.sources, max: f.size, wait: w.client.isolator.shorten(f.wait),
 		visibility: min(w.opts.Visibility, maxVisibility), tentative: w.opts.isolates(), describe: f.describes,
 	}
-	if f.terms.tracked { // those of a single topic are fixed when Work starts
-		r.visibility = f.terms.length
-	}
-	return r
 }
 
 // addBatches makes a batch of each run of messages that have one topic.

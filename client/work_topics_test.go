@@ -297,45 +297,48 @@ func lackTheRoute(w http.ResponseWriter, r *http.Request, api http.Handler) bool
 	return false
 }
 
-// Every job runs once and is acked, whatever becomes of a fetch that carries acks.
-func TestFetchesCarryAcks(t *testing.T) { // API-19
-	loseResponse := func(w http.ResponseWriter, r *http.Request, api http.Handler) bool {
-		if r.URL.Path != "/v1/consume" {
-			return false
-		}
-		r.URL.RawQuery = "max=1&tentative=true"
-		api.ServeHTTP(unreachable{w}, r)
-		panic(http.ErrAbortHandler)
-	}
-	blockRoute := func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
-		if r.URL.Path == "/v1/consume" {
-			http.Error(w, "<html>denied</html>", http.StatusForbidden)
-		}
-		return r.URL.Path == "/v1/consume"
-	}
+// Every job runs once and is acked, whatever becomes of a request with the acks of several topics.
+func TestTopicsShareTheirAcks(t *testing.T) { // API-19
+	type interceptor = func(http.ResponseWriter, *http.Request, http.Handler)
 	for name, tc := range map[string]struct {
-		intercept  func(http.ResponseWriter, *http.Request, http.Handler) bool
-		retry      client.Retry
-		maxCarried int
+		intercept interceptor
+		retry     client.Retry
+		maxShared int
 	}{
-		"as usual":      {maxCarried: 1000},
-		"older server":  {intercept: lackTheRoute, maxCarried: 1},
-		"proxy":         {intercept: blockRoute, maxCarried: 1},
-		"lost response": {intercept: loseResponse, maxCarried: 1000},
-		"durable acks":  {retry: client.Retry{Tracked: true, DurableLeases: true}, maxCarried: 5},
+		"as usual": {maxShared: 100},
+		"older node": {maxShared: 5, intercept: func(w http.ResponseWriter, r *http.Request, api http.Handler) {
+			r.URL.Path = "/v1/unknown"
+			api.ServeHTTP(w, r)
+		}},
+		"proxy": {maxShared: 100, intercept: func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+			http.Error(w, "<html>denied</html>", http.StatusForbidden)
+		}},
+		"lost response": {maxShared: 100, intercept: func(w http.ResponseWriter, r *http.Request, api http.Handler) {
+			api.ServeHTTP(unreachable{w}, r)
+			panic(http.ErrAbortHandler)
+		}},
+		"durable acks": {maxShared: 5, retry: client.Retry{Tracked: true, DurableLeases: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tt := newTopicsTest(t)
-			tt.add(client.TopicSpec{Name: "jobs", Retry: tc.retry}, 50)
-			if tc.intercept != nil {
-				tt.intercept.Store(&tc.intercept)
-			}
-			done := tt.work(named("jobs"), client.WorkOptions{Workers: 1, Prefetch: -1}, 50, succeed)
-			require.Len(t, done, 50)
+			tt.add(client.TopicSpec{Name: "a", Retry: tc.retry}, 50)
+			tt.add(client.TopicSpec{Name: "b", Retry: tc.retry}, 50)
+			var shared atomic.Int32
+			tt.intercept.Store(new(func(w http.ResponseWriter, r *http.Request, api http.Handler) bool {
+				if r.URL.Path != "/v1/ack" {
+					return false
+				}
+				if shared.Add(1); tc.intercept != nil {
+					tc.intercept(w, r, api)
+				}
+				return tc.intercept != nil
+			}))
+			done := tt.work(named("a", "b"), client.WorkOptions{Workers: 4, Prefetch: -1}, 100, succeed)
+			require.Len(t, done, 100)
 			require.Empty(t, tt.reports)
-			tt.requireAllAcked("jobs")
-			require.Positive(t, tt.requests["/v1/consume"])
-			require.LessOrEqual(t, tt.requests["/v1/consume"], tc.maxCarried)
+			tt.requireAllAcked("a", "b")
+			require.Positive(t, shared.Load())
+			require.LessOrEqual(t, int(shared.Load()), tc.maxShared)
 		})
 	}
 }

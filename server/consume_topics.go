@@ -10,12 +10,11 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/inflight"
 	"narad/internal/frames"
 	"narad/server/broker"
 )
 
-// Limits of a multi-topic consume. The body has room for the longest names.
+// Limits of a multi-topic consume or ack. The body has room for the longest names.
 const (
 	maxTopicsBody = 128 << 10
 	maxWeight     = 10_000
@@ -27,13 +26,11 @@ type topicsCall struct {
 	broker.Encoder
 	x         *exchange
 	request   broker.TopicsRequest
-	acks      []broker.TopicLease
 	describe  bool     // the summary has all topics
 	delivered []string // the topics of the messages in the response
 }
 
-// consumeTopics applies the acks in the body, and then leases messages of the topics that it lists
-// (API-19). Either list may be empty.
+// consumeTopics leases messages of the topics that the body lists, if any (API-19).
 func (s *Server) consumeTopics(x *exchange) error {
 	c := &topicsCall{x: x}
 	if err := c.parseParams(); err != nil {
@@ -50,9 +47,6 @@ func (s *Server) consumeTopics(x *exchange) error {
 
 	x.framed = slices.ContainsFunc(x.r.Header["Accept"], frames.Named)
 	c.Encoder = x.encoder(&consumeArgs{max: c.request.Max})
-	if refused := x.call.AckAtOnce(c.acks); refused {
-		c.request.Wait = 0 // the next message may be waiting for that very ack
-	}
 	err = engine.ErrEmpty
 	if len(c.request.Sources) > 0 {
 		err = x.call.ReceiveTopics(&c.request, c)
@@ -64,10 +58,8 @@ func (s *Server) consumeTopics(x *exchange) error {
 	case errors.Is(err, engine.ErrEmpty):
 		c.Begin()
 		c.appendSummary()
-		_ = x.sendMessages() // the acks stand even if the client never reads the response
+		_ = x.sendMessages() // no lease depends on the response
 		return nil
-	case err != nil && len(c.acks) > 0:
-		x.call.NotePartlyDone()
 	}
 	return err
 }
@@ -93,21 +85,16 @@ func (c *topicsCall) parseParams() error {
 	return err
 }
 
-var errTopicsSyntax = badRequest(
-	`request body must be JSON of the form {"topics":[{"topic":"…"}],"acks":[{"topic":"…","receipt_handle":"…"}]}`)
+var errTopicsSyntax = badRequest(`request body must be JSON of the form {"topics":[{"topic":"…"}]}`)
 
 func (c *topicsCall) parseBody(body []byte) error {
 	p := &batchParser{b: body}
 	err := p.object(func(name []byte) error {
-		switch string(name) {
-		case "topics":
-			c.request.Sources = nil // the last duplicate of a field wins
-			return p.array(broker.MaxReceiveTopics, func() error { return c.parseSource(p) })
-		case "acks":
-			c.acks = nil
-			return p.array(maxAcks, func() error { return c.parseAck(p) })
+		if string(name) != "topics" {
+			return unknownField(name)
 		}
-		return unknownField(name)
+		c.request.Sources = nil // the last duplicate of a field wins
+		return p.array(broker.MaxReceiveTopics, func() error { return c.parseSource(p) })
 	})
 	if errors.Is(err, errBatchSyntax) {
 		return errTopicsSyntax
@@ -145,33 +132,6 @@ func (c *topicsCall) parseSource(p *batchParser) error {
 	}
 	c.request.Sources = append(c.request.Sources, s)
 	return err
-}
-
-func (c *topicsCall) parseAck(p *batchParser) error {
-	var l broker.TopicLease
-	var handle string
-	err := p.object(func(name []byte) (err error) {
-		switch string(name) {
-		case "topic":
-			l.Topic, err = p.text()
-		case "receipt_handle":
-			handle, err = p.text()
-		default:
-			err = unknownField(name)
-		}
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	if l.Topic == "" {
-		return errTopicField
-	}
-	if l.Handle, err = inflight.ParseHandle(handle); err != nil {
-		l.Err = badf("%s", err) // fails this ack only
-	}
-	c.acks = append(c.acks, l)
-	return nil
 }
 
 // text reads a string.
@@ -220,8 +180,8 @@ func (c *topicsCall) Send(tracked bool) broker.SendResult {
 	return c.x.deliver(tracked)
 }
 
-// appendSummary ends the response with the state of the topics and the results of the acks. In a
-// response of frames, they are the fields of a last frame without a payload.
+// appendSummary ends the response with the state of the topics. In a response of frames, that is in
+// the fields of a last frame without a payload.
 func (c *topicsCall) appendSummary() {
 	x := c.x
 	if !x.framed {
@@ -245,15 +205,6 @@ func (c *topicsCall) appendSummaryFields(out []byte) []byte {
 			out = append(out, ',')
 		}
 		out = c.appendTopic(out, i)
-	}
-
-	out = append(out, `],"acks":[`...)
-	for i, l := range c.acks {
-		if i > 0 {
-			out = append(out, ',')
-		}
-		c.x.topic = l.Topic // for the log, and for the names to hide
-		out = c.x.appendResult(out, l.Err)
 	}
 	return append(out, "]}"...)
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -22,7 +21,7 @@ type topicsReply struct {
 		VisibilityMs int `json:"visibility_ms"`
 		Failure      struct{ Status int }
 	}
-	Acks []struct{ Status int }
+	Results []struct{ Status int } // of an ack
 }
 
 func topicsReplyOf(t *testing.T, r reply) (got topicsReply) {
@@ -42,13 +41,16 @@ func TestEachTopicOfAConsumeNeedsItsGrant(t *testing.T) {
 		foreign := topicsReplyOf(t, s.by("root", "POST", topicsPath+"?wait=10s", `{"topics":[{"topic":"b"}]}`))
 		require.Equal(t, 202, s.by("root", "POST", "/v1/topics/b/produce", "2").status)
 
-		got := topicsReplyOf(t, s.by("ann", "POST", topicsPath+"?wait=10s&max=10&describe=true", `{
-			"topics":[{"topic":"b"},{"topic":"b-none"},{"topic":"a-none"},{"topic":"a"}],
-			"acks":[{"topic":"b","receipt_handle":"`+foreign.Messages[0].Handle+`"}]}`))
+		got := topicsReplyOf(t, s.by("ann", "POST", topicsPath+"?wait=10s&max=10&describe=true",
+			`{"topics":[{"topic":"b"},{"topic":"b-none"},{"topic":"a-none"},{"topic":"a"}]}`))
 		require.Len(t, got.Messages, 1)
 		require.Equal(t, "a", got.Messages[0].Topic)
 		require.Equal(t, "[{b 0 {403}} {b-none 0 {403}} {a-none 0 {404}} {a 30000 {0}}]", fmt.Sprint(got.Topics))
-		require.Equal(t, "[{403}]", fmt.Sprint(got.Acks))
+
+		acked := topicsReplyOf(t, s.by("ann", "POST", acksPath, `{"acks":[
+			{"topic":"b","receipt_handle":"`+foreign.Messages[0].Handle+`"},
+			{"topic":"a","receipt_handle":"`+got.Messages[0].Handle+`"}]}`))
+		require.Equal(t, "[{403} {204}]", fmt.Sprint(acked.Results))
 	})
 }
 
@@ -65,25 +67,30 @@ func TestMalformedConsumeOfSeveralTopics(t *testing.T) {
 			`{"topics":[{"topic":"a","max":101}]}`:  "max must be",
 			`{"topics":[{"topic":"a"},{"topic":"a"}]}`: "listed twice",
 			`{"topics":[` + tooMany + `{}]}`:           "more than 256",
-			`{"acks":[{"receipt_handle":"0:0:1"}]}`:    "name of a topic",
-			`{"nacks":[]}`:                             "nacks",
+			`{"acks":[]}`:                              "acks",
 		} {
 			r := s.by("root", "POST", topicsPath, body)
 			require.Equal(t, 400, r.status, body)
 			require.Contains(t, r.body, want)
 		}
-		require.Equal(t, 400, s.by("root", "POST", topicsPath+"?extend=0", `{}`).status, "it would ack")
 	})
 }
 
-// In an ordered topic, the next message would wait for the ack, and the ack for the end of the poll.
-func TestConsumeDoesNotWaitAfterARefusedAck(t *testing.T) { // API-19
+// API-19
+func TestMalformedAckOfSeveralTopics(t *testing.T) {
 	overEachTransport(t, func(t *testing.T, o settings) {
-		o.MaxConsumeWait = time.Hour
 		s := newSecured(t, o, nil)
-		require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"a","ordered":true}`).status)
-		got := topicsReplyOf(t, s.by("root", "POST", topicsPath+"?wait=1h",
-			`{"topics":[{"topic":"a"}],"acks":[{"topic":"a","receipt_handle":"0:0:1"}]}`))
-		require.Equal(t, "[{412}]", fmt.Sprint(got.Acks))
+		tooMany := strings.Repeat(`{"topic":"a"},`, maxAcks)
+		for body, want := range map[string]string{
+			`{"acks":["0:0:1"]}`:                    "must be JSON of the form",
+			`{"acks":[{"receipt_handle":"0:0:1"}]}`: "name of a topic",
+			`{"acks":[` + tooMany + `{}]}`:          "more than 100",
+			`{"nacks":[]}`:                          "nacks",
+		} {
+			r := s.by("root", "POST", acksPath, body)
+			require.Equal(t, 400, r.status, body)
+			require.Contains(t, r.body, want)
+		}
+		require.Equal(t, 400, s.by("root", "POST", acksPath+"?extend=0", `{}`).status, "it would ack")
 	})
 }

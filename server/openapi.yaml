@@ -137,7 +137,7 @@ paths:
     post:
       operationId: consumeTopics
       tags: [messages]
-      summary: Ack and lease messages of several topics
+      summary: Lease messages of several topics
       parameters:
         - {name: wait, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "How long to wait for a message; by default at most 10s."}
         - {name: max, in: query, schema: {type: integer, minimum: 1, maximum: 100, default: 1}, description: The most messages of all topics together.}
@@ -150,7 +150,7 @@ paths:
           application/json: {schema: {$ref: "#/components/schemas/TopicsRequest"}}
       responses:
         "200":
-          description: The messages, which may be none, the states of topics and the results of the acks.
+          description: The messages, which may be none, and the states of topics.
           headers:
             X-Narad-Wait-Clamped: {schema: {type: string}, description: "The wait that was used, if it is shorter than requested."}
           content:
@@ -188,6 +188,20 @@ paths:
         "410":
           description: The lease is gone.
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/ack:
+    post:
+      operationId: ackTopics
+      tags: [messages]
+      summary: Ack leases of several topics
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: "#/components/schemas/TopicHandles"}}
+      responses:
+        "200":
+          description: A result for each ack in the body.
+          content: {application/json: {schema: {$ref: "#/components/schemas/AckResults"}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/redrive:
     parameters: [{$ref: "#/components/parameters/topic"}]
@@ -1148,7 +1162,6 @@ components:
       type: object
       properties:
         topics: {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Source"}}
-        acks: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/TopicHandle"}}
     Source:
       type: object
       required: [topic]
@@ -1156,6 +1169,10 @@ components:
         topic: {type: string}
         weight: {type: integer, minimum: 1, maximum: 10000, default: 1, description: How many messages the topic gets in each turn.}
         max: {type: integer, minimum: 1, maximum: 100, description: The most messages of this topic.}
+    TopicHandles:
+      type: object
+      properties:
+        acks: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/TopicHandle"}}
     TopicHandle:
       type: object
       required: [topic, receipt_handle]
@@ -1164,11 +1181,10 @@ components:
         receipt_handle: {type: string}
     TopicsResponse:
       type: object
-      required: [messages, topics, acks]
+      required: [messages, topics]
       properties:
         messages: {type: array, items: {$ref: "#/components/schemas/Message"}}
         topics: {type: array, items: {$ref: "#/components/schemas/SourceState"}}
-        acks: {type: array, items: {$ref: "#/components/schemas/AckResult"}}
     SourceState:
       type: object
       required: [topic]

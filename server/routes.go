@@ -67,6 +67,7 @@ func Routes() (patterns []string) {
 const (
 	mixedPath  = "/v1/produce"
 	topicsPath = "/v1/consume"
+	acksPath   = "/v1/ack"
 )
 
 const (
@@ -75,6 +76,7 @@ const (
 	patternMixed    = "POST " + mixedPath
 	patternConsume  = "GET /v1/topics/{topic}/consume"
 	patternTopics   = "POST " + topicsPath
+	patternAcks     = "POST " + acksPath
 	patternDescribe = "GET /v1/topics/{topic}"
 	patternDelete   = "DELETE /v1/topics/{topic}"
 	patternAck      = "POST /v1/topics/{topic}/ack"
@@ -89,6 +91,7 @@ func (s *Server) messageRoutes() []route {
 		{patternConsume, s.consume},
 		{patternTopics, s.consumeTopics},
 		{patternAck, s.ack},
+		{patternAcks, s.ackTopics},
 		{patternRedrive, s.redrive},
 	}
 }
@@ -104,6 +107,7 @@ const (
 	hotConsume
 	hotTopics
 	hotAck
+	hotAcks
 	hotDescribe // a worker begins with it, and would otherwise need another TLS handshake
 	hotRoutes   // the length of an array indexed by hotRoute
 )
@@ -115,17 +119,22 @@ var hotPatterns = [hotRoutes]string{
 	hotConsume:  patternConsume,
 	hotTopics:   patternTopics,
 	hotAck:      patternAck,
+	hotAcks:     patternAcks,
 	hotDescribe: patternDescribe,
 }
 
 // findHot matches a hot route and extracts its topic, saving the microsecond and the allocation
 // that the mux would cost. path must not contain escapes.
 func findHot(method, path string) (topic string, route hotRoute) {
-	if path == mixedPath && method == http.MethodPost {
-		return "", hotMixed
-	}
-	if path == topicsPath && method == http.MethodPost {
-		return "", hotTopics
+	if method == http.MethodPost {
+		switch path {
+		case mixedPath:
+			return "", hotMixed
+		case topicsPath:
+			return "", hotTopics
+		case acksPath:
+			return "", hotAcks
+		}
 	}
 	rest, ok := strings.CutPrefix(path, "/v1/topics/")
 	topic, action, _ := strings.Cut(rest, "/")

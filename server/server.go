@@ -126,6 +126,7 @@ func New(b *broker.Broker, o Options) *Server {
 		hotMixed:    s.produceMixed,
 		hotConsume:  s.consume,
 		hotTopics:   s.consumeTopics,
+		hotAcks:     s.ackTopics,
 		hotAck:      s.ack,
 		hotDescribe: s.getTopic,
 	}

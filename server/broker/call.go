@@ -104,10 +104,6 @@ func (c *Call) End(r Request) {
 	*c = Call{}
 }
 
-// NotePartlyDone makes any error of the call report an unknown outcome, since an earlier step has
-// taken effect.
-func (c *Call) NotePartlyDone() { c.partlyDone = true }
-
 // disconnected reports whether the client has disconnected.
 func (c *Call) disconnected() bool { return c.client.Context().Err() != nil }
 

@@ -24,7 +24,6 @@ type topicsSummary struct {
 		Topic   string
 		Failure *result
 	}
-	Acks []result
 }
 
 type result struct {
@@ -111,7 +110,7 @@ func isTopic(name string) func(cluster.Source) bool {
 	return func(s cluster.Source) bool { return s.Topic == name }
 }
 
-// postTopics sends a multi-topic request, and reports whether it has asked for frames.
+// postTopics sends a multi-topic consume, and reports whether it has asked for frames.
 func (c *call) postTopics(query url.Values, body any) (framed bool) {
 	h := http.Header{"X-Narad-Client": {"sim"}}
 	if framed = c.coin(); framed {
@@ -178,9 +177,13 @@ func (q *Queue) ackAmongTopics(topic string, handles []inflight.Handle, apply fu
 		acks = append(acks, map[string]string{"topic": topic, "receipt_handle": h.String()})
 	}
 	c.reached = true // a refusal does not reach it
-	got := c.checkTopicsResponse(c.postTopics(nil, map[string]any{"acks": acks})).Acks
-	c.same("the number of results", len(got), len(acks))
-	for i, r := range got {
+	h := http.Header{"X-Narad-Client": {"sim"}}
+	c.do(c.native, "POST", &url.URL{Path: "/v1/ack"}, h, marshal(map[string]any{"acks": acks}))
+	c.same("the status", c.status, http.StatusOK)
+	var got struct{ Results []result }
+	c.parsed(json.Unmarshal(c.Bytes(), &got))
+	c.same("the number of results", len(got.Results), len(acks))
+	for i, r := range got.Results {
 		if i == 0 || results == nil {
 			c.same("the status of a refused ack", r.Status, http.StatusPreconditionFailed)
 		} else {
