@@ -14,8 +14,10 @@ import (
 
 // Space is a node's reserve of disk space for the entries that its replicas have accepted (G14).
 type Space interface {
-	// Budget returns how many bytes of committed entries may wait to be applied. The reserve must
-	// also cover as many uncommitted ones, in the WAL and in the state machine. It must not block.
+	// Budget returns how many bytes of committed entries may wait to be applied. The reserved disk
+	// space must cover those, and as many bytes of uncommitted entries. The latter count twice:
+	// they are written to the WAL, and to the state machine's files once they have committed.
+	// Budget must not block.
 	Budget() int64
 	// Overdrawn reports whether records keep arriving although the disk has no space left but the
 	// reserve. It must not block.

@@ -11,9 +11,11 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks the contents of the committer's window writes (see consumer.go). Each must hold
-// the state that the committer has just read from the lease table (COM-37). If the acks do not all
-// fit into a slot, the window must keep the lowest ones (INV-13).
+// This file checks what the committer writes to consumer.ahead, the file of a partition's acks.
+// That file has two slots of a fixed size, and the one being overwritten is called the window (see
+// consumer.go). Each write must hold the state that the committer has just read from the lease
+// table (COM-37). If the acked offsets do not all fit, it must keep the lowest ones, because the
+// acks nearest to the oldest open message are promised to survive a restart (INV-13).
 
 // tableState is the lease table state that a task last read.
 type tableState struct {

@@ -481,8 +481,9 @@ func (n *node) retuneLoop() {
 	}
 }
 
-// drawLink returns a patch that makes one of the later topics the dead-letter topic, if there is
-// one.
+// drawLink returns a patch that gives the plan's topic with this index a delivery limit and a
+// dead-letter topic. It picks that from the topics that follow in the plan, so the links form no
+// cycle. For the plan's last topic, the patch is empty.
 func (r *run) drawLink(topic int) (patch engine.TopicPatch) {
 	if later := r.plan.Topics[topic+1:]; len(later) > 0 {
 		patch.MaxDeliveries = new(pick(r.w, 1, 2, 3, 3, 5))

@@ -21,8 +21,9 @@ import (
 // lossRounds is the number of copies of the specimen in which a run gives up part of a log.
 const lossRounds = 3
 
-// continueAfterLoss gives up part of a log, sends new messages, and checks that all others and the
-// new ones are delivered.
+// continueAfterLoss destroys part of a log: it deletes a partition's newest segments, or replaces
+// the WAL by an older or an empty one. It then starts the node and produces new messages. Those
+// must be delivered, and so must the unacked old messages that were not destroyed.
 func (s *specimen) continueAfterLoss() {
 	sizes, acked := s.sizes, maps.Clone(s.acked)
 	defer func() { s.sizes, s.acked = sizes, acked }()
