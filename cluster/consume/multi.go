@@ -152,17 +152,23 @@ func (r *multiRequest) leaveOut(m *member, err error) {
 // left.
 func (r *multiRequest) takeTurns() {
 	for {
-		weights := 0
+		topics, weights := 0, 0
 		for i := range r.members {
 			if m := &r.members[i]; m.mayHaveMessages() {
+				topics++
 				weights += m.Weight
 			}
 		}
-		if weights == 0 {
+		if topics == 0 {
 			return
 		}
-		// Several rounds in one give the same shares with fewer calls.
-		rounds := max((r.count-len(r.taken))/weights, 1)
+		// Several rounds in one give the same shares with fewer calls. The last topic takes all
+		// that is left in one turn, so its messages are ordered like those of an ordinary batch.
+		room := r.count - len(r.taken)
+		rounds := max(room/weights, 1)
+		if topics == 1 {
+			rounds = room
+		}
 		for i := range r.members {
 			if r.mustStop() {
 				return
