@@ -43,6 +43,10 @@ const (
 	// added twice: for later records that were accepted earlier, and for an original from a node
 	// whose clock was ahead, which was committed before the time at which it was sent.
 	dedupSlackMs = 5 * 60 * 1000
+	// dedupOverscanBytes is how much a rebuild reads beyond the last record that is recent enough.
+	// It thus also finds the records of a node whose clock was ahead by more than the slack, as
+	// long as that node kept producing.
+	dedupOverscanBytes = 256 << 10
 	// dedupReportInterval is the least time between two reports that the same limit may have let a
 	// duplicate through.
 	dedupReportInterval = 10 * time.Minute
@@ -341,6 +345,7 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs, fromMs int64) error {
 	var limit event.DedupLimit
 	offset := end // the records from here to end have been read
 	bytes := 0
+	recentBytes := 0                       // the bytes up to the oldest record that may be needed
 	reachedMs := sh.env.Wall().UnixMilli() // when the oldest of them was sent
 	for ; offset > 0 && limit == ""; offset-- {
 		r, gone, err := t.read(offset - 1)
@@ -351,7 +356,11 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs, fromMs int64) error {
 			break
 		} else if err != nil {
 			return err
-		} else if shift.Local(r.CommittedMs) < fromMs-dedupSlackMs { // commit times never decrease
+		}
+		if max(shift.Local(r.CommittedMs), r.Fields.SentMs()) >= fromMs-dedupSlackMs {
+			recentBytes = bytes + r.Size()
+		}
+		if bytes-recentBytes >= dedupOverscanBytes { // commit times never decrease
 			coveredMs = fromMs
 			break
 		}

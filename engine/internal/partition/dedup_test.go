@@ -273,7 +273,7 @@ func TestRebuildReadsOnlyTheWindow(t *testing.T) { // RTY-12
 		before := l.w.Stats().BytesRead
 		l.send(withID("recent", "recent2"), withID("new", "new1"))
 		require.Equal(t, "new1", l.delivered())
-		require.Less(t, l.w.Stats().BytesRead-before, int64(backlogBytes/8))
+		require.Less(t, l.w.Stats().BytesRead-before, int64(backlogBytes/4))
 
 		// A longer window makes the table read further back.
 		l.setDedup(2*time.Hour, 0)

@@ -411,3 +411,10 @@ func (s *trackers) InRounds() []*tracker      { return s.inRounds() }
 func (s *trackers) Refills() *task.Pool       { return s.refills }
 func (s *trackers) Started() bool             { return s.started }
 func (s *trackers) Timer() *env.Loop          { return s.timer }
+
+// KeptFindings counts the findings in memory, including those that Status leaves out.
+func (s *Scrubber) KeptFindings() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.findings)
+}

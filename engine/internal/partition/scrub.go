@@ -13,6 +13,7 @@ import (
 	"narad/engine/private"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/base"
 	"narad/internal/statefile"
 	"narad/segment"
 )
@@ -159,6 +160,19 @@ func (s *Scrubber) Begin() int64 {
 		s.loop.Wake()
 	}
 	return s.running.Number
+}
+
+// Forget drops what the scrub knows about a topic's incarnation, which has been deleted or purged.
+// That would otherwise keep its partitions in memory until the next pass. It does not block.
+func (s *Scrubber) Forget(incarnation base.Incarnation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.findings = slices.DeleteFunc(s.findings, func(f *finding) bool {
+		return f.Incarnation == incarnation
+	})
+	s.checks = slices.DeleteFunc(s.checks, func(c *scrubCheck) bool {
+		return c.done && c.at.Incarnation == incarnation
+	})
 }
 
 // NoteLostSectors reports that the file at path has unreadable sectors. If it is a segment of an

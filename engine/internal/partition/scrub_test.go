@@ -62,6 +62,7 @@ func TestFindingLastsUntilItsMessagesAreSettled(t *testing.T) {
 		require.Equal(t, private.ScrubSettled, l.scrub().Findings[0].State)
 		l.purge("t")
 		require.Empty(t, l.engine.Scrubber().Status().Findings)
+		require.Zero(t, l.engine.Scrubber().KeptFindings(), "INV-32")
 	})
 }
 

@@ -33,6 +33,7 @@ func (p *Partition) Take(log *segment.Log, clock *ScanClock, via event.Handout) 
 		if retry == retryNever {
 			return m, err
 		}
+		clock.Forget() // a refill can block, even if it fails and the scan goes on elsewhere
 		if err := policy.beforeRetry(p, via, retry, err); err != nil {
 			return Message{}, err
 		}
@@ -451,7 +452,7 @@ func (c *ScanClock) now(sh *env.Env) env.Instant {
 
 // Forget discards the cached time. Every step that can block must call it, so that the next lease
 // does not start in the past.
-func (c *ScanClock) Forget() { c.valid = false }
+func (c *ScanClock) Forget() { *c = ScanClock{} }
 
 // OpenFilled opens the partition, and refills its ledger so that its counts are current. For quick,
 // see refillMode.

@@ -100,3 +100,24 @@ func TestOnlyScansForLargeMessagesTakeTurns(t *testing.T) {
 		require.NoError(t, err)
 	})
 }
+
+// A scan goes on to the next partition after this error. With the old time, its lease there would
+// start in the past.
+func TestFailedRefillDiscardsTheScansTime(t *testing.T) { // INF-31
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.backlog()
+		l.close()
+		require.NoError(t, l.boot(tiny))
+		l.call(func(*core) {
+			log, err := l.first().Open()
+			require.NoError(t, err)
+			l.failReads(".log")
+			var clock partition.ScanClock
+			_, err = l.first().Take(log, &clock, event.HandoutScan)
+			require.Error(t, err)
+			require.Zero(t, clock)
+		})
+	})
+}
