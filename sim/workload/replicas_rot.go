@@ -251,7 +251,8 @@ func canRead(d *disk.Disk, key engine.Key, f storedFrame) bool {
 
 // acceptLoss tells the history that recovering the group may skip the messages of a corrupt frame,
 // and no others. The children and dead-letter topics that would have got them from that frame lose
-// them too.
+// them too. A damaged survivor also drops the acks that it had not synced, in all partitions of its
+// group (G5 in package group).
 func (r *replicasRun) acceptLoss(c *corruption) {
 	lost := claims{}
 	for _, spec := range r.topics {
@@ -259,6 +260,6 @@ func (r *replicasRun) acceptLoss(c *corruption) {
 			lost[check.Claim{Topic: spec.Name, Message: id}] = true
 		}
 	}
-	c.node.recordLoss(history.Disaster, lost, noPartitions)
+	c.node.recordLoss(history.Disaster, lost, c.node.history.partitionsOf(c.group-1))
 	r.check.Goal("a last replica was corrupt")
 }
