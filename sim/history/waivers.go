@@ -467,6 +467,15 @@ func (d *deriver) stepsClock(f *Fault) {
 // destroys derives the waivers of a fault that takes stored data away.
 func (d *deriver) destroys(f *Fault, row Row, replicas int) {
 	w := before(f, row, replicas)
+	// A recovery that skips known messages costs the others of its partitions only their acks,
+	// leases and backoffs.
+	if f.Kind == Disaster && f.Messages != nil && f.Partitions != nil {
+		d.waive(w, undone...)
+		d.waive(w, LeaseEnds)
+		w.Partitions, w.Messages = nil, f.Messages
+		d.waive(w, NoLoss, LeaseHolds, StoredOnce)
+		return
+	}
 	d.waive(w, InOrder) // offsets may be used again
 	// Damage to known messages costs the others nothing. CorruptState stands for damage that does.
 	if f.Kind == Corrupt && f.Messages != nil {
