@@ -46,7 +46,7 @@ func newFastTransport(
 func isMessageRoute(op *call) bool {
 	rest, ofTopic := strings.CutPrefix(op.path, "/v1/topics/")
 	if !ofTopic {
-		return op.path == mixedPath
+		return op.path == mixedPath || op.path == topicsPath || op.path == acksPath
 	}
 	_, action, hasAction := strings.Cut(rest, "/")
 	if !hasAction {

@@ -76,14 +76,15 @@ func (t *topicExport) isDeadLetterTopic(ctx context.Context, topics []*topicExpo
 	if len(topics) == 1 || !t.topic.Tracked {
 		return false, nil
 	}
-	// The list is not complete, so it does not wait for a node that is down. The lists that follow
-	// will report that.
+	// The oldest messages decide. If they cannot be seen just now, a yes is the safe answer.
 	var page client.MessagePage
 	err := t.retryOutage(ctx, t.wait, func() (err error) {
 		all := client.MessageFilter{All: true}
 		page, err = t.client.ListMessages(ctx, t.topic.Name, all, client.PageOptions{})
 		return err
 	})
+	isDown := func(p client.UnavailablePartition) bool { return !p.Arriving }
+	inDoubt := slices.ContainsFunc(page.Unavailable, isDown) || len(page.Messages) == 0 && page.Next != ""
 	isDeadLetter := func(m client.OpenMessage) bool { return m.Message.DeadLetter != nil }
-	return slices.ContainsFunc(page.Messages, isDeadLetter), err
+	return inDoubt || slices.ContainsFunc(page.Messages, isDeadLetter), err
 }

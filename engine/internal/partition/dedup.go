@@ -323,6 +323,9 @@ func (t *dedupTable) cover(base int64, records []segment.Record) error {
 		t.neededAt = base
 	}
 	sentMs, forgot := t.originals.Forget(base - t.horizon)
+	if forgot {
+		t.fromMs = math.MinInt64 // the horizon is the limit now, so a rebuild would find no more
+	}
 	if forgot && sentMs >= sinceMs {
 		t.p.reportDedupLimit(event.LimitRecords, t.horizon)
 	}

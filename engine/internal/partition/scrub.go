@@ -440,7 +440,8 @@ func (s *Scrubber) setFinding(at dispatch.Address, f *finding) {
 		inRepair := old.State == private.ScrubRepaired || old.copy.p != nil && !old.copy.isCurrent()
 		return old.address() == at && (f != nil || !inRepair)
 	})
-	if f != nil && len(s.findings) < private.MaxScrubFindings {
+	// The topic may have been deleted since the read, and Forget have run already.
+	if f != nil && len(s.findings) < private.MaxScrubFindings && !f.copy.isRetired() {
 		s.findings = append(s.findings, f)
 	}
 }

@@ -34,6 +34,8 @@ func (c diskCopy) isCurrent() bool {
 	return c.p != nil && c.p.isStored() && c.p.replacements.Load() == c.replacements
 }
 
+func (c diskCopy) isRetired() bool { return c.p != nil && c.p.Phase() == event.Retired }
+
 // isStored reports whether the partition has a directory here that is in use.
 func (p *Partition) isStored() bool {
 	phase := p.Phase()
