@@ -2134,6 +2134,23 @@ func TestUrgentEntriesDoNotWaitForATick(t *testing.T) {
 	})
 }
 
+func TestFailingApplyIsNotHurried(t *testing.T) {
+	script(t, func(r *rig) {
+		m := r.leader(1)
+		toy, l := m.toys[1], m.toys[1].l
+		m.broken = true
+		r.check(r.propose(m, 1) == nil, "a proposal failed")
+		before := toy.calls["Apply"]
+		for range 100 {
+			m.Process().Call("hurry", env.Forever, l.Hurry)
+			r.e.Sleep(tick / 50)
+		}
+		tries := toy.calls["Apply"] - before
+		r.check(tries > 0 && tries < 10, "Apply was tried %d times in two ticks", tries)
+		m.broken = false
+	})
+}
+
 // Nobody awaits the toy of group 1, so its entries share a call of Apply unless Await is called.
 func TestOnlyAwaitedEntriesAreAppliedAtOnce(t *testing.T) {
 	script(t, func(r *rig) {

@@ -88,6 +88,7 @@ type group struct {
 	err        error       // why the last round failed
 	reported   bool        // the Failing event for it has been emitted
 	failing    env.Instant // since when rounds have been failing, or env.Forever
+	hasFailed  atomic.Bool // err is set; for Hurry, which takes no lock
 	overdue    env.Instant // when the running call counts as stalled, or env.Forever
 	steps      uint64      // StateMachine.Steps at the last tick
 	syncAt     env.Instant // when the next Sync is due

@@ -363,7 +363,14 @@ func (l *Leadership) end() {
 }
 
 // Hurry has the committed entries applied now rather than at the next tick. It takes no lock.
-func (l *Leadership) Hurry() { l.r.g.task.Wake() }
+//
+// It does nothing while applying fails. A caller that polls would otherwise have a failing disk
+// tried a thousand times a second, instead of once per tick.
+func (l *Leadership) Hurry() {
+	if g := l.r.g; !g.hasFailed.Load() {
+		g.task.Wake()
+	}
+}
 
 // QuorumFull reports whether the group cannot commit without a voter that is short of disk space;
 // see [Options.Full]. The state machine should then refuse proposals that take up space. Otherwise
