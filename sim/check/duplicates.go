@@ -258,6 +258,8 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 			cause = firstCopyOld
 		case p.forgetsIDs && p.originalsBetween(twin, k) >= minRemembered:
 			cause = firstCopyForgotten
+		case twin.Offset < p.unreadBelow && k.Offset >= p.unreadBelow:
+			cause = firstCopyUnreadable
 		}
 		if !n.Waive(DuplicateWithOneID, cause) {
 			n.failPart(p, model.Violate("RTY-12",

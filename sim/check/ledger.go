@@ -86,8 +86,14 @@ func (n *Node) seeJournal(v engine.Event) {
 				"the ledger's mark %d is beyond the end of the log, %d", v.Mark, v.HW))
 		}
 	case event.DedupLimited:
-		if p := n.parts[v.Key]; p != nil && v.Limit == event.LimitMemory && n.LacksIDMemory {
+		p := n.parts[v.Key]
+		if p != nil && v.Limit == event.LimitMemory && n.LacksIDMemory {
 			p.forgetsIDs = true
+		}
+		// Intermittent read errors do not last, so they are no reason to give up.
+		mayLast := n.IsInjected != nil && n.IsInjected(syscall.EIO) && !n.ReadErrors
+		if p != nil && v.Limit == event.LimitDamage && mayLast {
+			p.unreadBelow = int64(len(p.records))
 		}
 	case event.LedgerFailed:
 		n.ledgerFailed(n.parts[v.Key], v)

@@ -48,6 +48,9 @@ type partition struct {
 	// forgetsIDs is set once the engine has reported that it lacks the memory for all of the
 	// partition's message IDs.
 	forgetsIDs bool
+	// unreadBelow is where the log ended when the engine last gave up reading it for IDs, because an
+	// injected fault had lasted.
+	unreadBelow int64
 
 	ages      recordAges
 	rotten    map[int64]int  // messages in damaged frames, by offset

@@ -352,6 +352,9 @@ func (n *Node) storeDelay(p *partition, k *Copy, e *message, a record.Attributes
 	if stamped > now.True {
 		from.True = e.first
 	}
+	if len(e.tracked.copies) == 1 { // a slow sync can follow the timestamp, from which delays count
+		e.tracked.firstStored = min(e.tracked.firstStored, from.True)
+	}
 	early := delay
 	latest := max(stamped, now.True)
 

@@ -198,6 +198,7 @@ const (
 	firstCopyReclaimed     Cause = "first copy deleted before the limits were raised"
 	firstCopyOld           Cause = "first copy unacked after half the retention"
 	firstCopyForgotten     Cause = "first copy forgotten for lack of memory"
+	firstCopyUnreadable    Cause = "first copy unreadable for 5 s"
 	repeatReplacedCopy     Cause = "its repeat replaced a lost copy"
 )
 

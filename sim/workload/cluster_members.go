@@ -587,12 +587,12 @@ func (f *clusterRun) damagedCopy() {
 
 	f.beginMove(topic, 0, to)
 	moving := func() bool { return f.quorum.State().Placement(topic).Of(0).Target != "" }
-	epoch := f.quorum.State().Placement(topic).Of(0).Epoch
 	for end := f.e.Now().Add(time.Minute); moving() && f.e.Now() < end; {
 		f.e.Sleep(100 * time.Millisecond)
 	}
 	a := f.quorum.State().Placement(topic).Of(0)
-	if faultFree && copies == 1 && left == 0 && f.plan.Cluster.MoveRate == 0 && !a.CopiedIn(epoch) {
+	moved := a.Owner == to.name && a.Copied
+	if faultFree && copies == 1 && left == 0 && f.plan.Cluster.MoveRate == 0 && !moved {
 		f.fail("MOV-01", "%s/0 did not move to %s after one damaged copy: %+v", topic, to.name, a)
 	}
 }
