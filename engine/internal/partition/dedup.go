@@ -389,7 +389,8 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs, fromMs int64) error {
 		}
 	}
 	harmless := limit == event.LimitRetention && p.onlyReclaimedSince(sinceMs)
-	if limit != "" && !harmless && reachedMs >= sinceMs && offset < end {
+	hasLostIDs := offset < end || limit == event.LimitDamage // even if it could read no record
+	if limit != "" && !harmless && reachedMs >= sinceMs && hasLostIDs {
 		p.reportDedupLimit(limit, end-offset)
 	}
 
