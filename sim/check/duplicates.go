@@ -258,7 +258,7 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 			cause = firstCopyOld
 		case p.forgetsIDs && p.originalsBetween(twin, k) >= minRemembered:
 			cause = firstCopyForgotten
-		case twin.Offset < p.unreadBelow && k.Offset >= p.unreadBelow:
+		case p.couldNotRead(twin, k):
 			cause = firstCopyUnreadable
 		}
 		if !n.Waive(DuplicateWithOneID, cause) {
@@ -266,6 +266,23 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 				"offset %d is leased, although offset %d has the same ID", k.Offset, twin.Offset))
 		}
 	}
+}
+
+// unreadIDs is the range of offsets that a partition committed after it had given up reading its
+// earlier records for their IDs. It ends when the log is opened again, and read afresh.
+type unreadIDs struct{ from, to int64 }
+
+func (p *partition) endUnreadIDs(end int64) {
+	for i := range p.unreadIDs {
+		p.unreadIDs[i].to = min(p.unreadIDs[i].to, end)
+	}
+}
+
+// couldNotRead reports whether repeat was committed while the partition had given up on original.
+func (p *partition) couldNotRead(original, repeat *Copy) bool {
+	return slices.ContainsFunc(p.unreadIDs, func(u unreadIDs) bool {
+		return original.Offset < u.from && u.from <= repeat.Offset && repeat.Offset < u.to
+	})
 }
 
 // possibleOriginals returns those of the earlier records that can be the original of k or of twin.

@@ -2,6 +2,7 @@ package check
 
 import (
 	"errors"
+	"math"
 	"path"
 	"slices"
 	"syscall"
@@ -93,7 +94,7 @@ func (n *Node) seeJournal(v engine.Event) {
 		// Intermittent read errors do not last, so they are no reason to give up.
 		mayLast := n.IsInjected != nil && n.IsInjected(syscall.EIO) && !n.ReadErrors
 		if p != nil && v.Limit == event.LimitDamage && mayLast {
-			p.unreadBelow = int64(len(p.records))
+			p.unreadIDs = append(p.unreadIDs, unreadIDs{int64(len(p.records)), math.MaxInt64})
 		}
 	case event.LedgerFailed:
 		n.ledgerFailed(n.parts[v.Key], v)

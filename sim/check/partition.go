@@ -48,9 +48,7 @@ type partition struct {
 	// forgetsIDs is set once the engine has reported that it lacks the memory for all of the
 	// partition's message IDs.
 	forgetsIDs bool
-	// unreadBelow is where the log ended when the engine last gave up reading it for IDs, because an
-	// injected fault had lasted.
-	unreadBelow int64
+	unreadIDs  []unreadIDs
 
 	ages      recordAges
 	rotten    map[int64]int  // messages in damaged frames, by offset
@@ -114,6 +112,7 @@ func (n *Node) seeLog(p *partition, v segment.Event) {
 	n.seeStored(p, v)
 	switch v := v.(type) {
 	case segment.Recovered:
+		p.endUnreadIDs(v.Next)
 		if v.Next > p.model.HW {
 			n.storedUnconfirmed(p)
 			p.reopened = v.Next
