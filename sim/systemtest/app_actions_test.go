@@ -170,7 +170,7 @@ func (f *filterActions) checkBacklog() {
 			skipped[j.key] = i
 		}
 	}
-	if len(skipped) == 0 && !f.crashExcuses("action failed", f.loaded, f.now()) {
+	if len(skipped) == 0 && !f.waiveAfterCrash("action failed", f.loaded, f.now()) {
 		f.violation("the action has removed no job")
 	}
 }

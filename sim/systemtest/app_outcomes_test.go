@@ -118,7 +118,7 @@ func (s *troubledService) serve() {
 	s.serviceMu.Lock()
 	defer s.serviceMu.Unlock()
 	for i, j := range s.backlog {
-		if i != s.poison && !j.done && !s.crashExcuses("healthy job dead-lettered", from, s.now()) {
+		if i != s.poison && !j.done && !s.waiveAfterCrash("healthy job dead-lettered", from, s.now()) {
 			s.broken(ownFailures, "job %d of %s is healthy, but was never done", i, s.trouble)
 			return
 		}
@@ -143,7 +143,7 @@ func (s *troubledService) handle(ctx context.Context, m *client.Message) error {
 		}
 		failures, began = s.backlog[i].failures, s.began
 	})
-	if m.DeliveryCount > failures+1 && !s.crashExcuses("delivery used", s.loaded, s.now()) {
+	if m.DeliveryCount > failures+1 && !s.waiveAfterCrash("delivery used", s.loaded, s.now()) {
 		s.broken(ownFailures, "job %d of %s is in delivery %d after %d failures", i, s.trouble, m.DeliveryCount, failures)
 	}
 

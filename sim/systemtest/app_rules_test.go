@@ -55,10 +55,10 @@ func (r *run) broken(rule rule, format string, args ...any) {
 	r.violation("[%s] %s", rule, fmt.Sprintf(format, args...))
 }
 
-// crashExcuses reports whether a node hung or crashed during an interval, or shortly before it.
-// Nothing else that happens to a node excuses anything, and routine runs have neither.
-func (r *run) crashExcuses(anomaly string, from, to time.Duration) bool {
-	return r.excuse(anomaly, causeAmong(r.during(from-failoverTime, to), "", []string{"freeze", "crash"}))
+// waiveAfterCrash waives an anomaly if a node hung or crashed during an interval or shortly before
+// it, and reports whether it did. No other fault leads to a waiver, and routine runs have neither.
+func (r *run) waiveAfterCrash(anomaly string, from, to time.Duration) bool {
+	return r.waive(anomaly, causeAmong(r.during(from-failoverTime, to), "", []string{"freeze", "crash"}))
 }
 
 // count returns the number of attempts that match.
@@ -101,7 +101,7 @@ func (a *application) checkCalls() {
 	for _, e := range a.errs {
 		switch {
 		case e.replicas == 1, e.at >= e.pod.harmed:
-		case a.crashExcuses("call failed", e.at-defaultLease/3, e.at): // the next renewal finds out
+		case a.waiveAfterCrash("call failed", e.at-defaultLease/3, e.at): // the next renewal finds out
 		case wasSlow(e.at, e.at) != "":
 			a.broken(contained, "a call failed at %v, although nodes were up: %v", e.at, e.err)
 		default:
@@ -110,7 +110,7 @@ func (a *application) checkCalls() {
 	}
 	for _, j := range a.jobs {
 		if j.replicas == 3 && j.accepted-j.sent > unservedTime &&
-			!a.excuse("slow produce", wasSlow(j.sent, j.accepted)) && !a.crashExcuses("slow produce", j.sent, j.accepted) {
+			!a.waive("slow produce", wasSlow(j.sent, j.accepted)) && !a.waiveAfterCrash("slow produce", j.sent, j.accepted) {
 			a.broken(invisible, "the produce of %v took from %v to %v", j, j.sent, j.accepted)
 		}
 	}
@@ -135,9 +135,9 @@ func (a *application) checkAttempts(j *job) {
 		switch {
 		case last.to <= at.from && (harmed || drained && at.delivery == last.delivery):
 		case drained && a.releasedToVictim(j, last, at):
-		case a.crashExcuses("job repeated", last.from, at.from):
+		case a.waiveAfterCrash("job repeated", last.from, at.from):
 		case last.offset != at.offset:
-			if !a.crashExcuses("job stored twice", j.sent, j.accepted) {
+			if !a.waiveAfterCrash("job stored twice", j.sent, j.accepted) {
 				a.broken(invisible, "%v, sent at %v, was stored twice", j, j.sent)
 			}
 		case harmed:
@@ -222,7 +222,7 @@ func (a *application) checkWaits(w *workload, jobs []*job) {
 		switch {
 		case started-ready > unreceivedTime:
 			a.broken(received, "%v was ready at %v, and did not start within %v", j, ready, unreceivedTime)
-		case started-unserved > unservedTime && !a.crashExcuses("partition unserved", ready, started):
+		case started-unserved > unservedTime && !a.waiveAfterCrash("partition unserved", ready, started):
 			a.broken(invisible, "%s/%d was unserved for %v from %v", w.topic, j.partition, started-unserved, unserved)
 		}
 	}

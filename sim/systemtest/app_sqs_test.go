@@ -61,7 +61,7 @@ func (a *application) pollQuietQueues(ctx context.Context) {
 					QueueUrl: queueURL(name), MaxNumberOfMessages: 10, WaitTimeSeconds: quietWait,
 				})
 				waiting.Add(-1)
-				if err != nil && ctx.Err() == nil && !p.ending.Load() && !a.crashExcuses("poll failed", began, a.now()) {
+				if err != nil && ctx.Err() == nil && !p.ending.Load() && !a.waiveAfterCrash("poll failed", began, a.now()) {
 					a.broken(contained, "%s refuses an idle poll of %s: %v", p.name, name, err)
 					return
 				}
@@ -92,7 +92,7 @@ func (a *application) useFIFOQueue() {
 	for i := 0; a.loading.Load(); i++ {
 		began := a.now()
 		if err := a.retryFirstOfGroup(fmt.Sprint("group-", i)); err != nil {
-			if !a.crashExcuses("FIFO group disturbed", began, a.now()) {
+			if !a.waiveAfterCrash("FIFO group disturbed", began, a.now()) {
 				a.broken(blameless, "FIFO group %d: %v", i, err)
 			}
 			return

@@ -76,7 +76,7 @@ func (r *run) babble(p *process, from *host, connections, size int) {
 			began, serving := r.now(), p.serving.Load()
 			_, err = io.Copy(io.Discard, c)
 			kept := errors.Is(err, os.ErrDeadlineExceeded) && serving && !p.ending.Load()
-			if kept && !r.excuse("connection kept", r.cause(p.name, began, []string{"freeze"})) {
+			if kept && !r.waive("connection kept", r.cause(p.name, began, []string{"freeze"})) {
 				r.violation("%s has kept a connection without a handshake for %v", p.name, hangUpTime)
 			}
 		})

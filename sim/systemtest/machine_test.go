@@ -203,7 +203,7 @@ func (r *run) start(m *machine) *process {
 		if p.ending.Load() {
 			return
 		}
-		if cause := r.cause(m.name, began, badDisk); p.serving.Load() || !r.excuse("start failed", cause) {
+		if cause := r.cause(m.name, began, badDisk); p.serving.Load() || !r.waive("start failed", cause) {
 			r.violation("%s exited by itself: %v", m.name, p.err)
 			return
 		}
@@ -252,7 +252,7 @@ func (r *run) terminate(m *machine) {
 	served := p.serving.Load()
 	p.stop()
 	<-p.exited
-	if cause := r.cause(m.name, f.Since, badDisk); p.err != nil && r.excuse("stop failed", cause) {
+	if cause := r.cause(m.name, f.Since, badDisk); p.err != nil && r.waive("stop failed", cause) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		f.Cause, f.Effects = "stop with "+cause, f.Effects|torture.UndoesAcks|torture.HidesCommits

@@ -173,7 +173,7 @@ func (r *run) changeMetadata(v verb, rng *rand.Rand) {
 	case e.Status == http.StatusNotFound, e.Status == http.StatusConflict:
 		c.status = e.Status
 	case e.Status == http.StatusBadRequest && mentions(err, "read request body") &&
-		r.excuse("body timed out", r.cause(p.name, c.call, []string{"freeze"})):
+		r.waive("body timed out", r.cause(p.name, c.call, []string{"freeze"})):
 		return
 	case e.Status == http.StatusBadRequest:
 		r.violation("%+v: %v", c, err)
@@ -298,7 +298,7 @@ func (r *run) checkPollEnds(p *process, name string, ended *atomic.Bool, isRevok
 	const limit = 4 * time.Second
 	for began, revoked := r.now(), (streak{}); !ended.Load(); time.Sleep(500 * time.Millisecond) {
 		if revoked.exceeds(limit, r.now(), isRevoked()) &&
-			!r.excuse("poll outlived its grant", r.cause(p.name, began, []string{"power-loss", "hung-disk", "freeze"})) {
+			!r.waive("poll outlived its grant", r.cause(p.name, began, []string{"power-loss", "hung-disk", "freeze"})) {
 			r.violation("the long poll of %s at %s has outlived its grant by %v", name, p.name, limit)
 		}
 	}

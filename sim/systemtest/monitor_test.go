@@ -132,7 +132,7 @@ func (r *run) isDegraded(m member) bool {
 			return true
 		}
 	}
-	return !r.excuse("messages stay parked", "recover")
+	return !r.waive("messages stay parked", "recover")
 }
 
 // monitor watches every process while the clients run, as a load balancer and an operator would.
@@ -342,7 +342,7 @@ func (r *run) checkMoveCount(moves []cluster.Move) {
 		return
 	}
 	for _, m := range old {
-		if excess > 0 && r.excuse("too many moves", r.cause(m.From.ID, r.now()-time.Minute, outages)) {
+		if excess > 0 && r.waive("too many moves", r.cause(m.From.ID, r.now()-time.Minute, outages)) {
 			excess--
 		}
 	}
@@ -563,7 +563,7 @@ func (r *run) checkFailures() {
 		if cause == "" && f.status >= http.StatusInternalServerError {
 			cause = r.causeOfRefusal(f)
 		}
-		if !r.excuse(fmt.Sprint("status ", f.status), cause) {
+		if !r.waive(fmt.Sprint("status ", f.status), cause) {
 			r.violation("%s at %s got %d at %v without a cause: %s", f.request, f.node, f.status, f.ret, f.text)
 		}
 	}
@@ -605,13 +605,13 @@ func (r *run) checkCounters(history *torture.Report) {
 		delivered += int64(m.Copies)
 	}
 	repeats := history.Tracked.Repeats
-	if !repeats.Contains(stored-delivered) && !r.excuse("high watermarks differ", r.cause("", 0, divergences)) {
+	if !repeats.Contains(stored-delivered) && !r.waive("high watermarks differ", r.cause("", 0, divergences)) {
 		r.violation("the high watermarks add up to %d, but clients received %d stored messages and repeated %v",
 			stored, delivered, repeats)
 	}
 	// A node counts only its own process's commits, and drops the series of a partition that leaves.
 	resets := append([]string{"crash", "power-loss", "stop", "move", "disk-errors"}, divergences...)
-	if committed != stored && !r.excuse("commit counters differ", r.cause("", r.loaded, resets)) {
+	if committed != stored && !r.waive("commit counters differ", r.cause("", r.loaded, resets)) {
 		r.violation("the nodes count %d commits, but the high watermarks add up to %d", committed, stored)
 	}
 	if r.plan.has("tracked") {

@@ -183,7 +183,7 @@ func (r *run) resends(payload string, records int) (count int) {
 		if !slices.ContainsFunc(since[:last], func(s shipment) bool { return s.lost }) {
 			cause = causeAmong(r.during(since[0].at, since[last].at), "", slices.Concat(outages, divergences, []string{"move"}))
 		}
-		if r.excuse("shipped again", cause) {
+		if r.waive("shipped again", cause) {
 			count++
 		}
 	}
@@ -297,12 +297,12 @@ func (r *run) checkRemote() {
 			resends := r.resends(m.Payload, stored)
 			extra := got - stored - resends
 			// No consumer of the parent may have seen a copy that was shipped.
-			if extra > 1 || extra == 1 && !r.excuse("shipped, never delivered", r.hiddenCopy(m)) {
+			if extra > 1 || extra == 1 && !r.waive("shipped, never delivered", r.hiddenCopy(m)) {
 				r.violation("%s was shipped %d times, but is in the parent %d times and had cause for %d resends: %v",
 					name, got, stored, resends, r.shipmentsOf(m.Payload))
 			}
 		case got == 0 && m.Accepted && m.AcceptedAt < r.remote.detaching:
-			if r.replicated(parent) || !r.excuse("never shipped", r.destroyer(m.Payload)) {
+			if r.replicated(parent) || !r.waive("never shipped", r.destroyer(m.Payload)) {
 				r.violation("%s was not shipped before the detach at %v", name, r.remote.detaching)
 			}
 		}

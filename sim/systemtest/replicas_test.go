@@ -104,7 +104,7 @@ func (r *run) awaitThreeCopies() bool {
 		needsOperator := strings.Contains(text, "too few of their copies are intact")
 		rotted := needsOperator && strings.Contains(text, "is damaged") && r.hasRotBesideALoss()
 		if stalled.exceeds(2*time.Minute, r.now(), rotted) {
-			r.gaveUp.Store(r.excuse("no intact copy", "bit-rot"))
+			r.gaveUp.Store(r.waive("no intact copy", "bit-rot"))
 		}
 		return err
 	})

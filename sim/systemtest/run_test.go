@@ -74,7 +74,7 @@ type run struct {
 	purged     []string // topics that had accepted stalePayload before
 	children   []child
 	failures   []failure
-	excuses    map[string]int
+	waivers    map[string]int
 	violations []string
 }
 
@@ -111,7 +111,7 @@ func execute(p plan, scratch, out string) *run {
 		load.Tracked = 1
 	}
 	r := &run{
-		plan: p, scratch: scratch, out: out, net: newNetwork(p.Latency), excuses: map[string]int{},
+		plan: p, scratch: scratch, out: out, net: newNetwork(p.Latency), waivers: map[string]int{},
 		cert: newCertificate(scratch), stuckFrom: map[metastore.PartitionEpoch]time.Duration{},
 		operating: newLock(), waiting: newLock(), single: p.Nodes == 1 || p.has("grown"),
 		traffic: torture.NewTraffic(load, p.has("batches")),
@@ -285,7 +285,7 @@ func (p *process) isEmpty(topic string) error {
 func (r *run) checkHistories() *torture.Report {
 	report := r.traffic.Check(torture.Evidence{
 		Faults: r.evidence(), Destroyed: r.destroyer, Replicated: r.replicated,
-		Excused: func(anomaly, cause string) { r.excuse(anomaly, cause) },
+		Waived: func(anomaly, cause string) { r.waive(anomaly, cause) },
 		Header: history.Header{
 			Nodes: r.plan.Nodes, CrashWindow: crashWindow, PowerLossWindow: powerLossWindow,
 		},
@@ -355,12 +355,12 @@ func (r *run) violation(format string, args ...any) {
 	r.violations = append(r.violations, fmt.Sprintf("%v: %s", r.now().Round(time.Millisecond), text))
 }
 
-// excuse counts an anomaly and reports true, provided that it has a cause.
-func (r *run) excuse(anomaly, cause string) bool {
+// waive counts an anomaly and reports true, provided that it has a cause.
+func (r *run) waive(anomaly, cause string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if cause != "" {
-		r.excuses[anomaly+": "+cause]++
+		r.waivers[anomaly+": "+cause]++
 	}
 	return cause != ""
 }
@@ -600,8 +600,8 @@ func (r *run) writeHistory(w io.Writer) {
 	for _, c := range r.changes {
 		fmt.Fprintf(w, "%v..%v change %+v\n", c.call, c.ret, c)
 	}
-	for _, name := range slices.Sorted(maps.Keys(r.excuses)) {
-		fmt.Fprintf(w, "excused %d times: %s\n", r.excuses[name], name)
+	for _, name := range slices.Sorted(maps.Keys(r.waivers)) {
+		fmt.Fprintf(w, "waived %d times: %s\n", r.waivers[name], name)
 	}
 	r.traffic.WriteHistory(w)
 }

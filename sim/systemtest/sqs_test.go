@@ -198,7 +198,7 @@ func (r *run) revokeKeyDuringPoll(i int) {
 			QueueUrl: queueURL(emptyQueue), WaitTimeSeconds: int32(revokedPollWait / time.Second),
 		})
 		if mentions(err, "StatusCode: 4") && !revoking.Load() &&
-			!r.excuse("key rolled back", causeAmong(r.during(began, r.now()), "", []string{"recover"})) {
+			!r.waive("key rolled back", causeAmong(r.during(began, r.now()), "", []string{"recover"})) {
 			r.violation("%s refuses the new access key of %s: %v", p.name, name, err)
 		}
 	})

@@ -261,7 +261,7 @@ func (r *run) checkFinding(p *process, line slog.Record) {
 	attrs := map[string]string{}
 	line.Attrs(func(a slog.Attr) bool { attrs[a.Key] = a.Value.String(); return true })
 	path := fmt.Sprintf("topics/%s/p%05d", attrs["topic"], must(strconv.Atoi(attrs["partition"])))
-	if !r.excuse("a scrub found damage", r.rottedIn(path)) {
+	if !r.waive("a scrub found damage", r.rottedIn(path)) {
 		r.broken(truthful, "a scrub on %s reports damage in %s, but there is none: %s", p.name, path, attrs["detail"])
 	}
 }
@@ -278,7 +278,7 @@ func (r *run) acceptLoss(p *process, at torture.Partition) {
 	if p.ending.Load() || p.process.Load() != p { // its successor will report the partition again
 		return
 	}
-	r.excuse("partition refused", "bit-rot")
+	r.waive("partition refused", "bit-rot")
 	r.terminate(p.machine)
 	d := r.volumeOf(p.machine).disk
 	for _, name := range []string{dir + "/bounds", "clean"} {

@@ -241,7 +241,7 @@ func (r *run) checkStored() {
 		if !r.replicated(m.topic) || (r.lostByRecovery(m) && r.mayBeUnapplied(m)) {
 			destroyer = destroyerAmong(r.destroyed[m.outlived:], m.payload)
 		}
-		if topics[m.topic][m.payload] == 0 && !r.excuse("message lost", destroyer) && !r.isQuarantined(m) {
+		if topics[m.topic][m.payload] == 0 && !r.waive("message lost", destroyer) && !r.isQuarantined(m) {
 			r.violation("%.40s was accepted, and is gone", m.payload)
 		}
 	}
@@ -287,7 +287,7 @@ func (r *run) isQuarantined(m unconsumed) bool {
 	}
 	return slices.ContainsFunc(slices.Concat(r.members(), r.retired), func(at *machine) bool {
 		files := slices.DeleteFunc(filesOf(r.volumeOf(at).disk), inWAL)
-		return holds(files, m.payload) && r.excuse("message quarantined", "recover")
+		return holds(files, m.payload) && r.waive("message quarantined", "recover")
 	})
 }
 
@@ -296,7 +296,7 @@ func (r *run) checkChild(c child) {
 	copies, found := r.consumeAll(r.any, c.name)
 	rolledBack := r.cause("", c.requested, []string{"recover"})
 	if !found {
-		if !r.excuse("child missing", rolledBack) {
+		if !r.waive("child missing", rolledBack) {
 			r.violation("the topic %s is gone", c.name)
 		}
 		return
@@ -312,19 +312,19 @@ func (r *run) checkChild(c child) {
 				r.violation("%s is in %s, but was not produced to its parent", name, c.name)
 			}
 		case got > originals:
-			if safe || !r.excuse("copied again", r.cause("", m.Sent, divergences)) {
+			if safe || !r.waive("copied again", r.cause("", m.Sent, divergences)) {
 				r.violation("%s is in %s %d times, and in the parent %d times", name, c.name, got, originals)
 			}
 		case got > 0 && m.Sent > c.unlinked:
-			if !r.excuse("copied after a detach", causeAmong(r.during(c.detaching-rejoinTime, m.Sent), "", outages)) {
+			if !r.waive("copied after a detach", causeAmong(r.during(c.detaching-rejoinTime, m.Sent), "", outages)) {
 				r.violation("%s is in %s, which was detached at %v", name, c.name, c.unlinked)
 			}
 		case got == 0 && m.Accepted && m.Sent > c.linked && m.Resent < c.detaching-acceptTime:
 			// A detach waits only for a child that makes progress.
 			stuck := causeAmong(r.during(c.detaching-rejoinTime, c.unlinked), "", outages)
-			destroyed := !safe && r.excuse("copy lost", r.destroyer(m.Payload))
-			if !destroyed && !r.excuse("detached with lag", stuck) &&
-				(c.name == "replica" || !r.excuse("link rolled back", rolledBack)) {
+			destroyed := !safe && r.waive("copy lost", r.destroyer(m.Payload))
+			if !destroyed && !r.waive("detached with lag", stuck) &&
+				(c.name == "replica" || !r.waive("link rolled back", rolledBack)) {
 				r.violation("%s is not in %s, which was attached from %v to %v", name, c.name, c.linked, c.detaching)
 			}
 		}
@@ -351,7 +351,7 @@ func (r *run) inspectFiles(m *machine) {
 		Metastore: func(string) ([]metastore.Topic, uint64, []error, error) { return metaraft.Read(v.dir) },
 	}))
 	for _, f := range report.Findings {
-		if f.Severity == inspect.SeverityDamage && !r.excuse("damage found", r.rottedIn(f.File)) {
+		if f.Severity == inspect.SeverityDamage && !r.waive("damage found", r.rottedIn(f.File)) {
 			r.violation("the data directory of %s is damaged: %+v", m.name, f)
 		}
 	}

@@ -68,7 +68,7 @@ func TestSystem(t *testing.T) {
 		done     int
 		failures []string
 		tally    history.Tally
-		excuses  = map[string]int{}
+		waivers  = map[string]int{}
 	)
 	began, total := time.Now(), *runs**repeat
 	for range runtime.GOMAXPROCS(0) {
@@ -88,8 +88,8 @@ func TestSystem(t *testing.T) {
 					t.Error(failure)
 					failures = append(failures, failure)
 				}
-				for _, m := range excuseLine.FindAllStringSubmatch(output, -1) {
-					excuses[m[2]] += must(strconv.Atoi(m[1]))
+				for _, m := range waiverLine.FindAllStringSubmatch(output, -1) {
+					waivers[m[2]] += must(strconv.Atoi(m[1]))
 				}
 				if m := tallyLine.FindStringSubmatch(output); m != nil {
 					var one history.Tally
@@ -102,8 +102,8 @@ func TestSystem(t *testing.T) {
 		})
 	}
 	workers.Wait()
-	for _, name := range slices.Sorted(maps.Keys(excuses)) {
-		t.Logf("excused %6d × %s", excuses[name], name)
+	for _, name := range slices.Sorted(maps.Keys(waivers)) {
+		t.Logf("waived %6d × %s", waivers[name], name)
 	}
 	t.Logf("\n%v", tally)
 	if len(failures) > 0 && testing.Verbose() { // a CI system may keep only the end of the output
@@ -113,7 +113,7 @@ func TestSystem(t *testing.T) {
 
 // A worker reports its counts in these lines.
 var (
-	excuseLine = regexp.MustCompile(`(?m)^excused (\d+) (.*)\n`)
+	waiverLine = regexp.MustCompile(`(?m)^waived (\d+) (.*)\n`)
 	tallyLine  = regexp.MustCompile(`(?m)^tally (.*)\n`)
 )
 
@@ -146,7 +146,7 @@ func spawn(t *testing.T, p plan) (output string, cpu time.Duration, failure stri
 	}
 	check(os.WriteFile(filepath.Join(out, "plan.txt"), []byte(p.String()), 0o600))
 	check(os.WriteFile(filepath.Join(out, "output.txt"), text, 0o600))
-	withoutCounts := tallyLine.ReplaceAllString(excuseLine.ReplaceAllString(output, ""), "")
+	withoutCounts := tallyLine.ReplaceAllString(waiverLine.ReplaceAllString(output, ""), "")
 	lines := strings.SplitAfter(withoutCounts, "\n")
 	rerun := fmt.Sprintf("make system-test FIRST=%d RUNS=1 REPEAT=20", p.Seed)
 	if *routine {
@@ -172,8 +172,8 @@ func runSeed(t *testing.T) {
 		time.Sleep(time.Until(now)) // a bubble starts in 2000, before the origin of env's clock
 		r := execute(newPlan(*first), os.TempDir(), *worker)
 		fmt.Printf("tally %s\n", must(json.Marshal(r.tally)))
-		for name, n := range r.excuses {
-			fmt.Println("excused", n, name)
+		for name, n := range r.waivers {
+			fmt.Println("waived", n, name)
 		}
 		for _, v := range r.violations {
 			t.Error(v)

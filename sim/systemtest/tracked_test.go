@@ -63,7 +63,7 @@ func (r *run) checkRetryCounters(metrics []byte, t torture.Tracking, duplicates,
 		if got < int64(want.Min) {
 			causes = append(tooLow, "crash", "power-loss", "stop", "stop with full-disk", "stop with disk-errors")
 		}
-		if !want.Contains(got) && !r.excuse(name+" differs", r.cause("", r.loaded, slices.Concat(causes, divergences))) {
+		if !want.Contains(got) && !r.waive(name+" differs", r.cause("", r.loaded, slices.Concat(causes, divergences))) {
 			r.violation("%s adds up to %d, but should be in %+v", name, got, want)
 		}
 	}

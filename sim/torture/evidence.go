@@ -89,9 +89,9 @@ type Evidence struct {
 	// Replicated reports whether a topic has three copies, so that no fault excuses the loss of its
 	// messages or a second copy of one. It may be nil.
 	Replicated func(topic string) bool
-	// Excused is called for each anomaly that a fault explains to torture's own rules. It may be
+	// Waived is called for each anomaly that a fault explains to torture's own rules. It may be
 	// nil.
-	Excused func(anomaly, cause string)
+	Waived func(anomaly, cause string)
 	// Header describes the cluster to the shared checker.
 	Header history.Header
 }
@@ -128,9 +128,9 @@ func (e *evidence) find(effect Effect, from, to time.Duration, matches func(*Fau
 	return ""
 }
 
-func (e *evidence) excuse(anomaly, cause string) bool {
-	if cause != "" && e.Excused != nil {
-		e.Excused(anomaly, cause)
+func (e *evidence) waive(anomaly, cause string) bool {
+	if cause != "" && e.Waived != nil {
+		e.Waived(anomaly, cause)
 	}
 	return cause != ""
 }
@@ -142,7 +142,7 @@ func (e *evidence) hasThreeCopies(topic string) bool {
 // undoes reports whether a fault can have undone request s before delivery d.
 func (e *evidence) undoes(s *settleOp, d *delivery) bool {
 	undoes := func(f *Fault) bool { return f.hits(d.copy) && s.ret >= f.Since }
-	return e.excuse("failure undone", e.find(UndoesAcks, s.call, d.ret, undoes))
+	return e.waive("failure undone", e.find(UndoesAcks, s.call, d.ret, undoes))
 }
 
 // restartsOwner reports whether the process that granted a lease has certainly ended between its
@@ -191,9 +191,9 @@ func (e *evidence) explainsStores(
 		e.find(ForgetsCommits, sent, seen, atSender))
 	away := e.find(Unavailable, sent, seen, atOwner)
 	if reroutable && hidden != "" && away != "" {
-		return e.excuse("rerouted after a commit", hidden+"+"+away)
+		return e.waive("rerouted after a commit", hidden+"+"+away)
 	}
-	return e.excuse("stored again", e.find(Diverges, sent, seen, atEitherEnd))
+	return e.waive("stored again", e.find(Diverges, sent, seen, atEitherEnd))
 }
 
 // explainsLetters reports whether a fault explains the extra dead letters, which no death does.
@@ -201,7 +201,7 @@ func (e *evidence) explainsLetters(
 	sent, seen time.Duration, extra int, sources, letters []copyID,
 ) bool {
 	atSource := func(f *Fault) bool { return slices.ContainsFunc(sources, f.hits) }
-	return e.excuse("forwarded again", e.find(UndoesAcks|RepeatsForwards, sent, seen, atSource)) ||
+	return e.waive("forwarded again", e.find(UndoesAcks|RepeatsForwards, sent, seen, atSource)) ||
 		extra == 1 && e.explainsLostResult(sent, seen, letters) ||
 		e.explainsStores(sent, seen, letters, atSource, true)
 }
@@ -213,7 +213,7 @@ func (e *evidence) explainsLostResult(sent, seen time.Duration, letters []copyID
 		return false
 	}
 	atLetter := func(f *Fault) bool { return slices.ContainsFunc(letters, f.hits) }
-	return e.excuse("forwarded again", e.find(UndoesAcks, sent, seen, atLetter))
+	return e.waive("forwarded again", e.find(UndoesAcks, sent, seen, atLetter))
 }
 
 func anywhere(*Fault) bool { return true }
@@ -221,14 +221,14 @@ func anywhere(*Fault) bool { return true }
 // explainsRedriven reports whether a fault can have duplicated a message on one of its ways to the
 // dead-letter topic and back. Clients do not know which nodes those involved.
 func (e *evidence) explainsRedriven(sent, seen time.Duration) bool {
-	return e != nil && e.excuse("redriven twice", e.find(^SkewsClock, sent, seen, anywhere))
+	return e != nil && e.waive("redriven twice", e.find(^SkewsClock, sent, seen, anywhere))
 }
 
 // explainsRevival reports whether a fault on a copy's partition can have undone its death between
 // two of its deliveries.
 func (e *evidence) explainsRevival(first, last *delivery) bool {
 	hits := func(f *Fault) bool { return f.hits(last.copy) }
-	return e != nil && e.excuse("death undone", e.find(UndoesAcks|Diverges, first.call, last.ret, hits))
+	return e != nil && e.waive("death undone", e.find(UndoesAcks|Diverges, first.call, last.ret, hits))
 }
 
 // losesResponses reports whether a response from one node to another may have been lost.
@@ -254,7 +254,7 @@ func (e *evidence) diverged(leases []*lease, anomaly string) bool {
 	if !leases[len(leases)-1].acked() { // the log may have gone before the next delivery
 		until = history.Never
 	}
-	return e.excuse(anomaly, e.find(Diverges, first.call, until, func(f *Fault) bool {
+	return e.waive(anomaly, e.find(Diverges, first.call, until, func(f *Fault) bool {
 		return f.hits(first.copy)
 	}))
 }

@@ -111,7 +111,7 @@ func (h *jobHistory) check(e *evidence, lease time.Duration) []string {
 	}
 	for _, x := range h.exits {
 		// A node on a replaced volume may not know the topic or the user yet.
-		if !e.excuse("Work ended", e.find(Diverges, x.at-lease, x.at, anywhere)) {
+		if !e.waive("Work ended", e.find(Diverges, x.at-lease, x.at, anywhere)) {
 			c.violations = append(c.violations, fmt.Sprintf("Work ended at %v: %v", x.at, x.err))
 		}
 	}
@@ -123,17 +123,17 @@ func (c *jobChecker) checkEnd(j *job) {
 	case j.letter == nil:
 		lost := j.accepted && !j.has(completed)
 		mayBeDestroyed := c.Destroyed != nil && !c.hasThreeCopies(jobTopic)
-		if lost && (!mayBeDestroyed || !c.excuse("job lost", c.Destroyed(j.payload))) {
+		if lost && (!mayBeDestroyed || !c.waive("job lost", c.Destroyed(j.payload))) {
 			c.violation(j, "RTY-03: a job was neither completed nor dead-lettered")
 		}
 	case j.flaw == healthy:
 		// Only the last failure is judged here; checkAttempts judges those before it.
-		if c.realTime || !c.excuse("healthy job dead-lettered", c.causeOfDeath(j)) {
+		if c.realTime || !c.waive("healthy job dead-lettered", c.causeOfDeath(j)) {
 			c.violation(j, "RTY-09: a healthy job was dead-lettered")
 		}
 	case !strings.Contains(j.letter.Error, j.errorText()):
 		expired := j.letter.Error == ""
-		if !expired || !(c.realTime || c.excuse("no error text", c.causeOfDeath(j))) {
+		if !expired || !(c.realTime || c.waive("no error text", c.causeOfDeath(j))) {
 			c.violation(j, "RTY-09: a dead letter lacks its job's error text")
 		}
 	}
@@ -154,10 +154,10 @@ func (c *jobChecker) checkAttempts(j *job) {
 
 		onOwner := func(f *Fault) bool { return f.hits(a.copy) }
 		blamed := a.count-1 > failures
-		if blamed && !c.excuse("job blamed", c.causeOfExpiry(since, a.began, onOwner)) {
+		if blamed && !c.waive("job blamed", c.causeOfExpiry(since, a.began, onOwner)) {
 			c.violation(j, "RTY-08: the delivery at %v counts a failure that is not the job's", a.began)
 		}
-		if !mayRepeat && !c.excuse("job repeated", c.causeOfRepeat(since, a.began, onOwner)) {
+		if !mayRepeat && !c.waive("job repeated", c.causeOfRepeat(since, a.began, onOwner)) {
 			c.violation(j, "a job ran again at %v, though its owner had no fault", a.began)
 		}
 	}

@@ -99,7 +99,7 @@ func (c *checker) receiveCounts(leases []*lease, d *delivery) {
 			unconfirmed := c.evidence.find(^SkewsClock, p.call, p.ret+time.Second, anywhere)
 			cause = cmp.Or(cause, stopped, unconfirmed)
 		}
-		if !c.evidence.excuse("receive not counted", cause) {
+		if !c.evidence.waive("receive not counted", cause) {
 			c.violation("%v has the receive count %d at %v, and %d at %v",
 				d.copy, p.count, p.ret, d.count, d.ret)
 		}

@@ -69,7 +69,7 @@ func (c *checker) countedApart(leases []*lease, d *delivery) bool {
 		return split != ""
 	})
 	return cause != "" && c.mayHaveFailed(own, d.count-1, d.ret) &&
-		c.evidence.excuse("counted by two leaders", cause)
+		c.evidence.waive("counted by two leaders", cause)
 }
 
 // describeLeases lists deliveries with their settles. A run on real processes cannot be replayed,
@@ -140,7 +140,7 @@ func (c *checker) mayBeUncounted(l *lease) bool {
 	from, to := d.call, d.ret+time.Second
 	if c.evidence != nil {
 		cause := cmp.Or(c.evidence.find(^SkewsClock, from, to, anywhere), c.freezeDuring(l))
-		return c.evidence.excuse("expiry not counted", cause)
+		return c.evidence.waive("expiry not counted", cause)
 	}
 	return d.process < len(c.deaths) && c.deaths[d.process].stopped > c.visibility/2
 }

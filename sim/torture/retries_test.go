@@ -121,7 +121,7 @@ func TestRevivalNeedsAFaultOnItsPartition(t *testing.T) {
 		s.acked(1, "b", 1)
 		fault := Fault{Cause: "fault", Effects: c.effects, Partitions: []Partition{{"t", c.partition}}, From: s.tick(), To: s.tick()}
 		s.acked(0, "c", 1)
-		s.h.evidence = &evidence{Evidence: Evidence{Faults: []Fault{fault}, Excused: func(string, string) {}}}
+		s.h.evidence = &evidence{Evidence: Evidence{Faults: []Fault{fault}, Waived: func(string, string) {}}}
 		checker := s.h.newChecker()
 		checker.endsOnce(0, sorted(checker.byCopy))
 		require.Equal(t, c.legal, len(checker.findings.violations) == 0, name)

@@ -149,7 +149,7 @@ func (r *run) checkRenames(v *Report) {
 	e := r.seen.evidence
 	for _, x := range r.renames {
 		sent := r.seen.sentAt[x.message]
-		if e == nil || !e.excuse("renamed", e.find(Diverges, sent, x.seen, anywhere)) {
+		if e == nil || !e.waive("renamed", e.find(Diverges, sent, x.seen, anywhere)) {
 			v.Violations = append(v.Violations,
 				fmt.Sprintf("RTY-04: %v: message %d has a second ID", x.copy, x.message))
 		}

@@ -12,7 +12,7 @@ import (
 // Scenario files and random runs share it, and differ only in how they choose a fault's parameters
 // and its end.
 
-// freeze pauses the node's process for d.
+// freeze suspends the node's process for d.
 func (n *node) freeze(d time.Duration) {
 	n.check.Paused(n.run.e.Now().Add(d))
 	n.m.Pause(d)
