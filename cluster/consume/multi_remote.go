@@ -163,12 +163,21 @@ func (r *multiRequest) noteResult(m *member, owner string, mayHaveMore bool, err
 	}
 }
 
-// passOnNotification hands on a notification that the request has not used (TOK-27).
+// passOnNotification hands on a notification that the request has not used (TOK-27). The next
+// waiter gets it only if this request would have claimed it, but has no room. A notification from a
+// node that is silent or no longer an owner goes back to that node. Otherwise two waiting requests
+// would pass it to each other without end.
 func (r *multiRequest) passOnNotification(m *member) {
-	if m.notification.action == wakeClaim {
-		r.keeper.passOn(m.Topic, m.notification)
-	}
+	n := m.notification
 	m.notification = wakeUp{}
+	if n.action != wakeClaim {
+		return
+	}
+	if slices.Contains(m.owners, n.owner) {
+		r.keeper.passOn(m.Topic, n)
+	} else {
+		r.pass(n.owner, m.Topic, n.hold)
+	}
 }
 
 // enterRemote parks the request among the waiters of each topic until the given time, or an earlier

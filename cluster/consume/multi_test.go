@@ -8,6 +8,7 @@ import (
 
 	"narad/cluster/consume"
 	"narad/cluster/node"
+	"narad/cluster/transport/rpc"
 	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/engine/private"
@@ -221,6 +222,24 @@ func TestHoldThatARequestHasNoRoomForIsPassedOn(t *testing.T) {
 		s.served(hop, first, second)
 		s.Zero(atOwner(s.a1, waitqueue.HoldLapsed))
 		s.Equal(atOwner(s.a1, waitqueue.TokenSpent), atOwner(s.a1, waitqueue.HoldClaimed)+atOwner(s.a1, waitqueue.HoldPassed))
+	})
+}
+
+// A notification can arrive after its sender has ceased to be an owner, as far as this node knows.
+// No parked request claims it then, so they must not hand it to each other forever.
+func TestNotificationOfAFormerOwnerIsReturned(t *testing.T) { // CON-50
+	run(t, 1, func(s *stage) {
+		first := s.askTopics(s.a1, []consume.Source{{Topic: "t", Weight: 1}}, long, 1).parked()
+		second := s.askTopics(s.a1, []consume.Source{{Topic: "t", Weight: 1}}, long, 1).parked()
+		s.a2.Do(func(n *node.Node) {
+			notify := rpc.Call{Peer: s.a1.ID, Op: wire.OpNotify, Body: &wire.Hold{Topic: "t", ID: 1}}
+			s.NoError(n.Calls().Call(notify, &wire.Notified{}))
+		})
+		s.Sleep(4 * hop)
+		s.Zero(atHome(s.a1, consume.PassedOn))
+
+		s.fill("t", 2)
+		s.served(12*hop, first, second)
 	})
 }
 
