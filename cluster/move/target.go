@@ -32,6 +32,9 @@ const (
 	minRetry = 50 * time.Millisecond
 	maxRetry = SealTimeout + 2*sourcePoll
 
+	// slowManifest is half of the second by which a delayed message may be late.
+	slowManifest = 500 * time.Millisecond
+
 	chunkBudget = 15 * time.Second
 	installWait = 5 * time.Second
 )
@@ -214,10 +217,24 @@ func (t *target) catchUp(c *incoming) error {
 	return nil
 }
 
+// fetchManifest asks the source for its manifest. The ledger's clock stands still until the
+// manifest arrives, so every delay would end late by the time that a slow response has taken, for
+// example because this node was frozen. Such a call is therefore repeated, but only once, because
+// on a slow link every call is slow.
+func (t *target) fetchManifest(op wire.Op) (*wire.Manifest, error) {
+	for repeated := false; ; repeated = true {
+		m, asked := new(wire.Manifest), t.env.Now()
+		err := t.call(rpc.Call{Peer: t.from, Op: op, Body: new(wire.Place(t.at))}, m)
+		if err != nil || repeated || t.env.Now().Sub(asked) < slowManifest {
+			return m, err
+		}
+	}
+}
+
 // round fetches the source's manifest and durably brings the copy up to it.
 func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err error) {
-	var m wire.Manifest
-	if err := t.call(rpc.Call{Peer: t.from, Op: op, Body: new(wire.Place(t.at))}, &m); err != nil {
+	m, err := t.fetchManifest(op)
+	if err != nil {
 		return 0, err
 	}
 	if op == wire.OpSeal && !m.Sealed {
@@ -229,7 +246,7 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 		Files: m.Files, End: m.End, Committed: m.Committed, Ahead: m.Ahead, Cursors: m.Cursors,
 		Shift: age.Shift{AtMs: wallMs, ByMs: wallMs - m.PresentMs}, Whole: true, Sealed: m.Sealed,
 	}
-	if goal.Ledger, err = c.receiveLedger(&m, wallMs); err != nil {
+	if goal.Ledger, err = c.receiveLedger(m, wallMs); err != nil {
 		return 0, err
 	}
 

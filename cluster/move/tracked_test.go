@@ -13,6 +13,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
@@ -106,6 +107,24 @@ func TestLedgerMoves(t *testing.T) {
 			s.awaitDirs(s.source)
 		})
 	}
+}
+
+// The target is frozen while the source's last manifest is on its way.
+func TestFrozenTargetProlongsNoDelay(t *testing.T) {
+	runTracked(t, func(s trackedStage) {
+		s.delay(3, time.Minute)
+		frozen := false
+		s.whenCopied(func() {
+			once(s.source, sim.OpOpen, topicdir.CursorsName, func() {
+				frozen = true
+				s.target.Machine.Pause(2 * time.Second)
+			})
+		})
+		s.end()
+		require.True(t, frozen)
+		require.Equal(t, s.target.ID, s.owner().ID)
+		s.drainOnTime(time.Second)
+	})
 }
 
 // M11: the target loses power at each file operation in turn, while the source writes new runs.
