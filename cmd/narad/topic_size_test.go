@@ -10,10 +10,12 @@ import (
 
 	"narad/client"
 	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 )
 
 // This follows docs/operations/size-limit.md.
 func TestSizeLimitGuide(t *testing.T) { // LIM-09, LIM-10
+	testsize.Require(t, testsize.Medium) // it waits for acked messages to be deleted
 	server, c := servedDirectly(t)
 	require.Equal(t, exitOK, narad("", "topic", "add", "jobs", server).status)
 	for _, size := range []string{"20", "0", "", "-1GiB", "1,5GiB", "20 jobs", "99999999EiB"} {
