@@ -493,6 +493,10 @@ func TestWhoIsAskedForTheState(t *testing.T) {
 		edit(t, raft, "c", removed)
 		edit(t, raft, "d", removed)
 		require.Empty(t, ask())
+
+		// An old replica has no record of a server that its Raft log already lists.
+		raft.servers = append(raft.servers, metastore.Server{Node: "e", Volume: "e", Addr: "e"})
+		require.Equal(t, []string{"e"}, ask())
 	})
 }
 

@@ -45,16 +45,14 @@ func isRemoved(s *metastore.State, id, volume string) bool {
 
 // copyState fetches the confirmed state from one member. It succeeds only on a removed node.
 func (l *localStore) copyState() error {
-	peers := slices.DeleteFunc(slices.Clone(l.State().Members()), func(m metastore.Member) bool {
-		return m.Removed || m.ID == l.node.ID()
-	})
+	peers := l.peers()
 	if len(peers) == 0 {
 		return metastore.ErrNoLeader
 	}
 	next := l.nextPeer.Load()
 	var got wire.State
 	call := rpc.Call{
-		Peer: peers[int(next)%len(peers)].ID, Op: wire.OpState, Budget: reportWait,
+		Peer: peers[int(next)%len(peers)], Op: wire.OpState, Budget: reportWait,
 		Body: &wire.StateRequest{Volume: l.node.Volume(), Has: l.Version()},
 	}
 	if err := l.node.calls.Call(call, &got); err != nil {
@@ -62,6 +60,23 @@ func (l *localStore) copyState() error {
 		return errors.Join(metastore.ErrNoLeader, err)
 	}
 	return l.publishCopy(got)
+}
+
+// peers returns the other nodes that may still be members. It includes the servers of the Raft
+// configuration that have no member record here, because an old replica may have no records at all.
+func (l *localStore) peers() (ids []string) {
+	s := l.State()
+	for _, m := range s.Members() {
+		if !m.Removed {
+			ids = append(ids, m.ID)
+		}
+	}
+	for _, server := range l.Servers() {
+		if _, known := s.Member(server.Node); !known {
+			ids = append(ids, server.Node)
+		}
+	}
+	return slices.DeleteFunc(ids, func(id string) bool { return id == l.node.ID() })
 }
 
 // publishCopy makes a fetched state visible, unless the replica has a newer one.
