@@ -85,12 +85,15 @@ soak: ## run the deepest enumerations and the real-process suites (hours)
 # Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
 # Only the packages that use real goroutines and sockets run more than their short tests. The
 # whole-node tier has not been run under the detector yet. In Go 1.26 the timers of a synctest bubble
-# share one detector context, which can crash it on several threads, so the gate uses one.
+# share one detector context, which can crash it on several threads. So the gate uses one thread, and
+# so do the client's tests, which fire the most timers.
 race: ## run the tests under the race detector; QUICK=1 runs only the short, concurrent ones
 ifdef QUICK
 	go test -race -short -vet=off -p 4 -cpu 1 -parallel 4 $$(go list ./... | grep -E '$(CONCURRENT)')
 else
-	NARAD_TEST_SIZE=medium go test $(TESTFLAGS) -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
+	NARAD_TEST_SIZE=medium go test $(TESTFLAGS) -race -cpu 1 ./client
+	NARAD_TEST_SIZE=medium go test $(TESTFLAGS) -race -timeout 30m \
+		$$(go list ./... | grep -E '$(CONCURRENT)' | grep -vx narad/client)
 	go test $(TESTFLAGS) -race -short $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
 	go test $(TESTFLAGS) -race -short ./engine ./engine/internal/partition ./wal ./segment -skip '$(ENUMERATIONS)'
 endif
