@@ -169,7 +169,8 @@ func TestShrunkScenarios(t *testing.T) {
 func TestScenariosThatSeedsMiss(t *testing.T) {
 	for name, text := range map[string]string{
 		"a freed place wakes a consumer": "topic t --tracked; limit t --key-concurrency 1; " +
-			"produce t a b --key k; consume t; consume t --wait 10s &; sleep 1s; ack a; wait",
+			"produce t a b --key k; consume t; consume t --wait 10s &; expect delivered b; " +
+			"expect within 2s; sleep 1s; ack a; wait",
 		"a limit turns on durable leases": "topic t --visibility 1m; limit t --concurrency 1; " +
 			"produce t a b; consume t; sleep 2s; power-loss; restart; consume t --wait 5s; " +
 			"expect not-delivered a b",
