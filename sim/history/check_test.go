@@ -146,6 +146,20 @@ func TestLoss(t *testing.T) {
 	expiring.Retention = time.Minute
 	oneNode(t, expiring, situation{"", "0 produce a; 61 drained"}, situation{"INV-02", "0 produce a; 58 drained"})
 
+	// The retention counts from the due time, which a clock that is set forward brings closer.
+	expiring = topicOf(Tracked, 1)
+	expiring.Retention = time.Minute
+	const delayed = "10 produce a delay=30; "
+	oneNode(t, expiring,
+		situation{"", delayed + "101 drained"},
+		situation{"INV-02", delayed + "98 drained"},
+		situation{"", delayed + "20 clock by=10; 91 drained"},
+		situation{"INV-02", delayed + "20 clock by=10; 88 drained"},
+		situation{"", delayed + "20 clock by=3600; 71 drained"},
+		situation{"INV-02", delayed + "20 clock by=3600; 68 drained"},
+		situation{"INV-02", delayed + "20 clock by=-10; 98 drained"},
+		situation{"INV-02", "1 clock by=10; " + delayed + "98 drained"})
+
 	judgeAll(t, 3, []Topic{topicOf(Plain, 3)},
 		situation{"REP-02", "0 produce a; 1 lose-disk; 2 corrupt; 9 drained"},
 		situation{"", "0 produce a; 1 disaster; 9 drained"})

@@ -140,7 +140,7 @@ func (j *judge) rule(c *claim) ruling {
 		void := w.From
 		switch {
 		case w.MessageAge > 0:
-			void = max(void, c.message.sent+c.message.delay+w.MessageAge)
+			void = max(void, j.earliestExpiry(c.message, w.MessageAge))
 		case w.ClaimAge > 0:
 			void = max(void, c.from+w.ClaimAge-drift(w.ClaimAge))
 		case w.Lengthens > 0:
@@ -164,6 +164,18 @@ func (j *judge) rule(c *claim) ruling {
 		return step
 	}
 	return r
+}
+
+// earliestExpiry returns when m may have been due for as long as a retention. A clock that is
+// set forward makes m due earlier by the size of the step at most, and never before it was sent.
+func (j *judge) earliestExpiry(m *message, retention time.Duration) time.Duration {
+	delay := m.delay
+	for _, step := range j.waivers[DelayHolds][WholePromise] {
+		if m.sent <= step.Until && step.From <= m.sent+delay+retention {
+			delay = max(delay-step.Shortens, 0)
+		}
+	}
+	return m.sent + delay + retention
 }
 
 // deadline returns the earliest time at which a lease, a delay or a backoff may end by itself.
