@@ -155,8 +155,9 @@ func TestLoss(t *testing.T) {
 		situation{"INV-02", delayed + "98 drained"},
 		situation{"", delayed + "20 clock by=10; 91 drained"},
 		situation{"INV-02", delayed + "20 clock by=10; 88 drained"},
-		situation{"", delayed + "20 clock by=3600; 71 drained"},
-		situation{"INV-02", delayed + "20 clock by=3600; 68 drained"},
+		situation{"", delayed + "20 clock by=3600; 81 drained"},
+		situation{"INV-02", delayed + "20 clock by=3600; 78 drained"},
+		situation{"INV-02", delayed + "50 clock by=3600; 98 drained"},
 		situation{"INV-02", delayed + "20 clock by=-10; 98 drained"},
 		situation{"INV-02", "1 clock by=10; " + delayed + "98 drained"})
 

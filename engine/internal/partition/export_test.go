@@ -173,15 +173,15 @@ func (p *Partition) ReportMissingRuns(dir vfs.Dir, runs []ledger.Run, open int64
 }
 
 func (p *Partition) Retain(cutoff int64, cold bool) (opened bool) {
-	return p.retain(cutoff, cold)
+	return p.retain(cutoff, 0, cold)
 }
 
 func (p *Partition) RetainClosed(cutoff int64) (opened bool) {
-	return p.retainClosed(cutoff)
+	return p.retainClosed(cutoff, 0)
 }
 
 func (p *Partition) RetainLog(log *segment.Log, cutoff int64) (segment.Retained, error) {
-	return p.retainLog(log, cutoff)
+	return p.retainLog(log, cutoff, 0)
 }
 
 func (p *Partition) SavedCursor(l metastore.Link) (savedCursor, bool) {

@@ -50,9 +50,9 @@ func (p *Partition) checkNotOverdue(h inflight.Handle, a private.Action) error {
 }
 
 // keepScheduled returns the function that tells retention to keep an expired segment. A segment
-// stays if it has an open message that falls due at cutoff or later. The result is nil for a plain
-// topic.
-func (p *Partition) keepScheduled(log *segment.Log, cutoff int64) segment.Keep {
+// stays if it has an open message that falls due at cutoff or later. The due times in the ledger
+// may be undoneMs too early. The result is nil for a plain topic.
+func (p *Partition) keepScheduled(log *segment.Log, cutoff, undoneMs int64) segment.Keep {
 	if !p.tracked() {
 		return nil
 	}
@@ -65,7 +65,7 @@ func (p *Partition) keepScheduled(log *segment.Log, cutoff int64) segment.Keep {
 			p.heldReported = false
 			return false, nil
 		}
-		mark, kept, err := p.ledgerAwaits(end, cutoff)
+		mark, kept, err := p.ledgerAwaits(end, cutoff-undoneMs)
 		if err == nil && !kept {
 			kept, err = p.logAwaits(log, max(mark, searched, log.Oldest()), end, cutoff)
 		}
