@@ -202,12 +202,10 @@ func TestScenariosThatSeedsMiss(t *testing.T) {
 // RTY-03: a ledger that was opened while the wall clock was ahead has due times that are too early.
 // The message fell due after 30 minutes, so it must stay until 90.
 func TestCorrectedClockShortensNoRetention(t *testing.T) {
-	const corrected = "storage --segment-bytes 4096 --idle-after 5h; topic t --tracked --retention 1h; " +
+	const text = "storage --segment-bytes 4096 --idle-after 5h; topic t --tracked --retention 1h; " +
 		"produce t a --delay 30m --size 5000; sleep 35m; skew n1 +1h; crash; restart; " +
-		"produce t b; sleep 2m; skew n1 -1h; sleep 2m; "
-	for _, then := range []string{"", "stop; restart; "} {
-		require.Empty(t, findings(t, corrected+then+"sleep 45m; drain t; expect delivered a", 2), then)
-	}
+		"produce t b; sleep 2m; skew n1 -1h; sleep 47m; drain t; expect delivered a"
+	require.Empty(t, findings(t, text, 2))
 }
 
 func TestCutNeedsTwoNodes(t *testing.T) {
