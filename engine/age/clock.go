@@ -17,9 +17,10 @@ import (
 //
 // After a forward jump, earlier records would look older than they are and be removed early
 // (RET-03). Clock therefore records every jump of more than a second between readings, and
-// subtracts it from the age of earlier records. A backward jump is safe: records look younger and
-// timestamps never decrease, so they are just retained longer. It also cancels a preceding forward
-// jump. Clock is not safe for concurrent use.
+// subtracts it from the age of earlier records. A backward jump is safe for commit times: records
+// look younger and timestamps never decrease, so they are just retained longer. It also cancels a
+// preceding forward jump, which due times must still allow for; see [Clock.UndoneMs]. Clock is not
+// safe for concurrent use.
 type Clock struct {
 	seen   bool        // there has been a reading
 	now    env.Instant // the last reading of the monotonic clock
