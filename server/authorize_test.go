@@ -231,7 +231,8 @@ func TestChangeIsOvertaken(t *testing.T) {
 		n.engine = e
 		eve := withEve(n)
 		other = c.other
-		r := n.do(c.method, "/v1/topics"+c.path, []byte(`{"name":"u"}`), asClient, eve)
+		body := map[string]string{"POST": `{"name":"u"}`}[c.method]
+		r := n.do(c.method, "/v1/topics"+c.path, []byte(body), asClient, eve)
 		require.Equal(t, c.status, r.status, r.body)
 		require.Contains(t, r.body, c.text)
 		require.Equal(t, []string{"t"}, store.State().TopicNames())

@@ -93,40 +93,16 @@ func (q *attachRequest) check(parent string) error {
 	return nil
 }
 
-// detachChild removes a fan-out link. Like attach, it requires manage rights on both topics.
+// detachChild removes a fan-out link.
 func (s *Server) detachChild(x *exchange) error {
-	if _, err := x.flagParam("force"); err != nil { // its value matters only for a remote child
-		return err
-	}
-	keepUnacked, err := x.flagParam("keep_unacked")
+	force, err := x.flagParam("force")
 	if err != nil {
 		return err
 	}
-	parent, err := x.call.Managed(x.topic)
-	if err != nil {
-		return err
-	}
-
-	// Managed checks with the leader if the name is unknown, so call it before looking for a remote
-	// child. Its error does not apply to a remote child, which is not a topic.
-	child := x.r.PathValue("child")
-	_, err = x.call.Managed(child)
 	if link, found := x.pathRemoteChild(); found {
 		return x.detachRemoteChild(link)
 	}
-	if err != nil {
-		return err
-	}
-
-	if s.children == nil {
-		return metastore.ErrNotAttached
-	}
-	if keepUnacked {
-		if err := x.call.RequireCaughtUp(parent, child); err != nil {
-			return err
-		}
-	}
-	if err := s.children.Detach(parent, child, x.call.Guard); err != nil {
+	if err := x.call.DetachChild(x.topic, x.r.PathValue("child"), force); err != nil {
 		return err
 	}
 	return x.noContent()

@@ -124,13 +124,6 @@ func (s *Server) tryDecommission(x *exchange) error {
 }
 
 func (s *Server) cancelDecommission(x *exchange) error {
-	q, err := x.query()
-	if err != nil {
-		return err
-	}
-	if q.has("dry_run") { // ignoring it would cancel for real
-		return badf("dry_run is not supported when cancelling a decommission")
-	}
 	if err := s.opts.Cluster.CancelDecommission(x.r.PathValue("id"), x.call.Guard); err != nil {
 		return err
 	}
@@ -140,6 +133,9 @@ func (s *Server) cancelDecommission(x *exchange) error {
 var errForgetLeader = badRequest("the leader cannot be forgotten")
 
 func (s *Server) forget(x *exchange) error {
+	if err := x.onlyParams(); err != nil { // ignoring dry_run would forget it for real
+		return err
+	}
 	id := x.r.PathValue("id")
 	if findMember(s.opts.Cluster.Members(), id).Leader {
 		return errForgetLeader

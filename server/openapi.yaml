@@ -362,8 +362,7 @@ paths:
       operationId: changeTopic
       tags: [topics]
       summary: Change a topic's settings or schema
-      parameters:
-        - {name: keep_unacked, in: query, schema: {type: boolean, default: false}, description: "If true, a shorter retention gets 409 if it would delete messages that are unacked or that a child lacks, or if they cannot be counted."}
+      parameters: [{$ref: "#/components/parameters/force"}]
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/TopicChange"}}}
@@ -503,9 +502,7 @@ paths:
       summary: Detach a child
       description: >-
         404 if there is no such link.
-      parameters:
-        - {$ref: "#/components/parameters/force"}
-        - {name: keep_unacked, in: query, schema: {type: boolean, default: false}, description: "If true, a local child that cannot catch up first gets 409."}
+      parameters: [{$ref: "#/components/parameters/force"}]
       responses:
         "204": {description: The child is detached.}
         default: {$ref: "#/components/responses/Error"}
@@ -938,7 +935,7 @@ components:
     dedup: {name: dedup, in: query, schema: {type: boolean, default: true}, description: "If false, an id only names the message."}
     ordered_partitions: {name: ordered_partitions, in: query, schema: {type: integer, minimum: 0}, description: "The number of partitions if the topic is ordered, and otherwise 0. Any other value gets 412."}
     visibility: {name: visibility, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "The length of the lease, 1ms to 12h. Tracked topics only."}
-    force: {name: force, in: query, schema: {type: boolean}, description: "Proceeds even if a remote child, or for a purge any child, lacks messages."}
+    force: {name: force, in: query, schema: {type: boolean}, description: "Accepts the loss of open messages as a side effect, which is 409 otherwise."}
     detail: {name: detail, in: query, schema: {type: boolean}, description: Also asks the other members.}
     nodes: {name: nodes, in: query, schema: {type: boolean, default: true}, description: "If false, the other members are not asked."}
     client:
@@ -1352,7 +1349,7 @@ components:
       properties:
         file: {type: string, description: "The YAML text, of at most 256 KiB and about 65,000 values, without `%TAG` directives."}
         dry_run: {type: boolean, default: false}
-        force: {type: boolean, default: false, description: Shorten a retention even if that deletes unacked messages.}
+        force: {type: boolean, default: false, description: "Change a retention or `expire` even if that deletes open messages."}
     Applied:
       type: object
       required: [topics]

@@ -35,7 +35,7 @@ func (s *Server) patchTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if change.KeepUnacked, err = x.flagParam("keep_unacked"); err != nil {
+	if change.Force, err = x.flagParam("force"); err != nil {
 		return err
 	}
 	t, err := x.call.AlterTopic(x.topic, change)

@@ -72,48 +72,6 @@ func ownedBy(c *simcluster.Cluster, m *simcluster.Member) (partition int32) {
 	return partition
 }
 
-func TestPurgeProtectsAChildsBacklog(t *testing.T) {
-	for _, c := range []struct {
-		name, child string
-		prepare     string // a request
-		ownerDown   bool
-		want        string // in the 409, or "" for a 200
-	}{
-		{name: "caught up"},
-		{name: "paused", prepare: "POST /t/children/c/pause", want: "child c lacks 3 of the messages (it is paused; resume it)"},
-		{name: "delayed", child: `,"fanout_delay_ms":60000`, want: "child c lacks 3 of the messages (it is a delay child; wait"},
-		{name: "owner down", ownerDown: true, want: "child c may lack messages"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			simcluster.Run(t, simcluster.Config{Nodes: 3}, func(cl *simcluster.Cluster) {
-				at := cl.Leader()
-				sendTo(t, at, "POST ", `{"name":"t"}`, 201)
-				sendTo(t, at, "POST ", `{"name":"c","parent":"t"`+c.child+`}`, 201)
-				if c.prepare != "" {
-					sendTo(t, at, c.prepare, "", 200)
-				}
-				if c.ownerDown {
-					cl.Others(at)[0].Kill()
-				}
-				for p := range int32(3) {
-					at.Produce("t", p, "m")
-				}
-				before, _ := at.Node.State().Topic("t")
-				if c.want == "" {
-					sendTo(t, at, "POST /t/purge", "", 200)
-					return
-				}
-				body := sendTo(t, at, "POST /t/purge", "", 409)
-				require.Contains(t, body, c.want)
-				require.Contains(t, body, `"lag_messages"`)
-				after, _ := at.Node.State().Topic("t")
-				require.Equal(t, before.ID, after.ID)
-				sendTo(t, at, "POST /t/purge?force=true", "", 200)
-			})
-		})
-	}
-}
-
 // sendTo makes a request below /v1/topics, requires its status and returns the response's body.
 func sendTo(t *testing.T, m *simcluster.Member, request, body string, status int) string {
 	method, path, _ := strings.Cut(request, " ")

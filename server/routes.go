@@ -19,6 +19,9 @@ type route struct {
 func (s *Server) newMux() *http.ServeMux {
 	mux := http.NewServeMux()
 	for _, r := range s.table() {
+		if strings.HasPrefix(r.pattern, "DELETE ") {
+			r.handle = deleting(r.handle)
+		}
 		if changesMetadata(r.pattern) {
 			r.handle = changing(r.handle)
 		}
@@ -45,6 +48,28 @@ func changesMetadata(pattern string) bool {
 func changing(h handler) handler {
 	return func(x *exchange) error {
 		return x.call.Change(func() error { return h(x) })
+	}
+}
+
+// deleting rejects the parameters and fields that no DELETE takes. A client that sends a filter or
+// dry_run means to delete less than h would.
+func deleting(h handler) handler {
+	return func(x *exchange) error {
+		q, err := x.query()
+		if err != nil {
+			return err
+		}
+		for _, p := range q {
+			if p.name != "force" && p.name != "keep_unacked" { // the second asks for the default
+				return badf("unknown parameter %.64q; nothing was deleted", p.name)
+			}
+		}
+		if x.r.ContentLength != 0 {
+			if err := x.noFields(); err != nil {
+				return err
+			}
+		}
+		return h(x)
 	}
 }
 

@@ -28,6 +28,8 @@
 //	B5  The text from Explain contains no internal details, and no name of a linked topic that the
 //	    user may not see.
 //	B6  End releases everything that a call holds.
+//	B7  Unless it is forced, a change drops no open messages but those of the topic that it
+//	    deletes or purges. It is refused with a count of the loss.
 //
 // Package brokertest checks these rules, both directly and through a front.
 //

@@ -295,7 +295,7 @@ func RemoteError(err error) error {
 		e.Code = CodeTooManyRequests
 		e.RetryAfter = quota.After
 	case errors.As(err, &unshipped):
-		e.Code = CodeConflict
+		e.Code, e.Cause = CodeConflict, ErrLoss
 		e.Fields = map[string]any{
 			"lag_messages": unshipped.Lag, "lag_complete": unshipped.Complete,
 			"dispatch_backlog": unshipped.Backlog,

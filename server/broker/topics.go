@@ -4,8 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"strings"
+	"slices"
 
 	"narad/cluster"
 	"narad/cluster/fanout"
@@ -142,6 +141,30 @@ func (c *Call) AttachChild(parentName, childName string, delayMs int64) (metasto
 	return parent, c.b.children.Attach(parent, child, delayMs, c.Guard)
 }
 
+// DetachChild removes the link to a local child. Like an attach, it needs the right to manage both
+// topics. Unless force is set, the child must have received all of its parent's messages.
+func (c *Call) DetachChild(parentName, child string, force bool) error {
+	parent, err := c.Managed(parentName)
+	if err != nil {
+		return err
+	}
+	if _, err := c.Managed(child); err != nil {
+		return err
+	}
+	children := c.b.opts.Children
+	if children == nil {
+		return metastore.ErrNotAttached
+	}
+	if _, attached := c.b.state().Link(parentName, child); attached && !force {
+		isOther := func(k fanout.Child) bool { return k.Child != child }
+		behind := slices.DeleteFunc(children.Behind(parent), isOther)
+		if err := c.refuseToAbandon(behind, "detached"); err != nil {
+			return err
+		}
+	}
+	return children.Detach(parent, child, c.Guard)
+}
+
 // requireLinkRights rejects a link that would let the user read the parent without a consume grant
 // on it.
 func (c *Call) requireLinkRights(parent, child string) error {
@@ -188,8 +211,8 @@ type TopicChange struct {
 	// CheckSchemaFirst applies no step if the schema is going to be rejected. Some steps, such as
 	// one that turns tracking on, cannot be undone.
 	CheckSchemaFirst bool
-	// KeepUnacked rejects the change if a step has a [Loss].
-	KeepUnacked bool
+	// Force accepts steps that have a [Loss].
+	Force bool
 }
 
 // AlterTopic changes a topic and returns its new settings. The rights, the partition quota and the
@@ -208,7 +231,7 @@ func (c *Call) AlterTopic(name string, change TopicChange) (metastore.Topic, err
 			return t, err
 		}
 	}
-	if change.KeepUnacked {
+	if !change.Force {
 		if err := c.requireNoLoss(name, change.Steps); err != nil {
 			return t, err
 		}
@@ -298,15 +321,15 @@ func (c *Call) SetDeliveryPaused(name string, paused bool) (metastore.Topic, err
 	return t, e
 }
 
-// DeleteTopic deletes a topic and its messages. Unless force is set, its remote children must have
-// received all of them.
+// DeleteTopic deletes a topic and its messages. Unless force is set, all its children must have
+// received them.
 func (c *Call) DeleteTopic(name string, force bool) error {
 	t, err := c.Managed(name)
 	if err != nil {
 		return err
 	}
 	if !force {
-		if err := c.requireShipped(name); err != nil {
+		if err := c.requireChildrenCaughtUp(t, "deleted"); err != nil {
 			return err
 		}
 	}
@@ -333,10 +356,7 @@ func (c *Call) PurgeTopic(name string, force bool) (metastore.Topic, error) {
 		return t, err
 	}
 	if !force {
-		if err := c.requireShipped(name); err != nil {
-			return t, err
-		}
-		if err := c.requireCopied(name); err != nil {
+		if err := c.requireChildrenCaughtUp(t, "purged"); err != nil {
 			return t, err
 		}
 	}
@@ -346,66 +366,4 @@ func (c *Call) PurgeTopic(name string, force bool) (metastore.Topic, error) {
 	}
 	c.logDiscard("topic purged on request", &t, err)
 	return purged, err
-}
-
-// requireShipped returns an error unless a topic's remote children have all of its messages.
-func (c *Call) requireShipped(name string) error {
-	if c.b.opts.Remotes == nil {
-		return nil
-	}
-	return RemoteError(c.b.opts.Remotes.Shipped(name, ""))
-}
-
-// requireCopied returns an error unless a topic's local children have all of its messages. A purge
-// keeps the links, so nothing would show afterwards that a child has a gap.
-func (c *Call) requireCopied(name string) error {
-	parent, err := c.b.queue.Topic(name)
-	if err != nil || c.b.opts.Children == nil {
-		return err
-	}
-
-	var problems []string
-	var lag int64
-	complete := true
-	for _, child := range c.b.opts.Children.Behind(parent) {
-		lag += child.Lag
-		complete = complete && child.Complete
-		subject := "a child"
-		if c.MaySee(child.Child) {
-			subject = "child " + child.Child
-		}
-		problems = append(problems, subject+" "+describeLag(&child))
-	}
-	if problems == nil {
-		return nil
-	}
-	e := Errorf(CodeConflict, "nothing was purged: %s; then retry, or use force to abandon them",
-		strings.Join(problems, ", "))
-	e.Fields = map[string]any{"lag_messages": lag, "lag_complete": complete}
-	return e
-}
-
-// RequireCaughtUp returns an error unless a local child has all of its parent's messages.
-func (c *Call) RequireCaughtUp(parent metastore.Topic, name string) error {
-	for _, child := range c.b.opts.Children.Behind(parent) {
-		if child.Child == name {
-			return Errorf(CodeConflict, "nothing was detached: child %s %s; then retry, or use force to "+
-				"abandon them", name, describeLag(&child))
-		}
-	}
-	return nil
-}
-
-// describeLag says what a child lacks, and how it can catch up.
-func describeLag(c *fanout.Child) string {
-	remedy := "wait for it to catch up"
-	switch {
-	case !c.Complete:
-		return "may lack messages (a partition or node is unavailable; wait for it)"
-	case c.Pause.Paused:
-		remedy = "it is paused; resume it"
-	case c.DelayMs > 0:
-		remedy = "it is a delay child; wait until they are due"
-	}
-	return fmt.Sprintf("lacks %d of the messages (%s)", c.Lag, remedy)
 }

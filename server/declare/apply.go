@@ -222,7 +222,7 @@ func (d *declaration) change(c *broker.Call, t *existing, differing []setting) e
 	}
 
 	r := requestFor(differing)
-	change := broker.TopicChange{Schema: r.schema}
+	change := broker.TopicChange{Schema: r.schema, Force: true} // Plan has counted the losses
 	if r.TopicPatch != (engine.TopicPatch{}) {
 		change.Steps, change.CheckSchemaFirst = []engine.TopicPatch{r.TopicPatch}, true
 	}

@@ -26,20 +26,24 @@ const (
 	kmsKeyName        = "KmsMasterKeyId"
 )
 
-// inertAttributes are stored and have no effect. Tools such as Terraform read them back.
+// inertAttributes are only stored, for tools such as Terraform to read back. [Server.checkClaim]
+// limits their values.
 var inertAttributes = []string{
 	policyName, allowPolicyName, managedSSEName, kmsKeyName, sqsqueue.KeyReusePeriod.Name,
 }
 
 // normalize validates the queue attributes of a request, and returns them in the form in which they
 // are read back. An empty value removes its attribute.
-func normalize(given map[string]string, fifo bool) (map[string]string, error) {
+func (s *Server) normalize(given map[string]string, fifo bool) (map[string]string, error) {
 	attributes := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		if fifoValues[name] != nil && !fifo {
 			return nil, unknownAttribute(name)
 		}
 		value, err := normalizeOne(name, given[name])
+		if err == nil {
+			err = s.checkClaim(name, value)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -198,13 +202,14 @@ func (x *exchange) attributesOf(t *metastore.Topic) map[string]string {
 	if t.Ordered {
 		maps.Copy(attributes, fifoAttributesOf(t))
 	}
-	if _, found := t.Properties.Get(kmsKeyName); found {
-		attributes[sqsqueue.KeyReusePeriod.Name] = strconv.Itoa(sqsqueue.KeyReusePeriod.Initial)
-	}
 	for _, name := range inertAttributes {
-		if value, found := t.Properties.Get(name); found {
+		// The value may come from a development server, or predate a change of the configuration.
+		if value, found := t.Properties.Get(name); found && x.s.checkClaim(name, value) == nil {
 			attributes[name] = value
 		}
+	}
+	if period := sqsqueue.KeyReusePeriod; attributes[kmsKeyName] != "" {
+		attributes[period.Name] = strconv.Itoa(period.Of(t))
 	}
 	if target := x.call.HideTarget(t.Retry).DeadLetterTopic; target != "" {
 		attributes[redrivePolicyName] = x.redrivePolicyOf(t)
@@ -226,12 +231,11 @@ func (x *exchange) redrivePolicyOf(t *metastore.Topic) string {
 }
 
 // unsetDefaults has the values that SQS gives by default to attributes that a queue here lacks
-// until they are set. It does not read back with them, because it is not encrypted and has no
-// policies.
+// until they are set.
 var unsetDefaults = map[string]string{
 	managedSSEName:               "true",
 	sqsqueue.KeyReusePeriod.Name: strconv.Itoa(sqsqueue.KeyReusePeriod.Initial),
-	allowPolicyName:              `{"redrivePermission":"allowAll"}`,
+	allowPolicyName:              allowAll,
 }
 
 // isUnsetDefault reports whether t lacks an attribute that SQS gives this value by default.
@@ -252,14 +256,4 @@ func sameAttribute(name, a, b string) bool {
 		return bytes.Equal(schema.Normalize([]byte(a)), schema.Normalize([]byte(b)))
 	}
 	return a == b
-}
-
-// warnOfInert logs the attributes that a user may wrongly believe to protect a queue.
-func (x *exchange) warnOfInert(attributes map[string]string) {
-	for _, name := range inertAttributes {
-		if value := attributes[name]; value != "" && value != "false" && name != sqsqueue.KeyReusePeriod.Name {
-			x.s.broker.Logger().Warn("an SQS queue attribute is stored but has no effect",
-				"topic", x.queue, "attribute", name)
-		}
-	}
 }

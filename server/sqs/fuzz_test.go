@@ -14,7 +14,7 @@ import (
 // checkDecoded validates a decoded request, and requires that both writers can quote its texts and
 // any error about them (Q3).
 func checkDecoded(t *testing.T, q *request, err error) {
-	_, attributesErr := normalize(q.attributes, true)
+	_, attributesErr := (&Server{opts: Options{Development: true}}).normalize(q.attributes, true)
 	if attributesErr == nil {
 		patchFor(q.attributes)
 	}

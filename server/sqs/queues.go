@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/base64"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -26,7 +27,7 @@ func createQueue(x *exchange) error {
 	if err := checkName(x.queue, x.q.attributes); err != nil {
 		return err
 	}
-	attributes, err := normalize(x.q.attributes, sqsqueue.IsFIFOName(x.queue))
+	attributes, err := x.s.normalize(x.q.attributes, sqsqueue.IsFIFOName(x.queue))
 	if err != nil {
 		return err
 	}
@@ -79,7 +80,7 @@ func (x *exchange) create(attributes map[string]string) (t metastore.Topic, err 
 	})
 	switch {
 	case err == nil:
-		x.warnOfInert(attributes)
+		x.warnOfClaims(attributes)
 	case broker.Classify(err).Code == broker.CodeTopicExists:
 		return x.call.DurableTopic(auth.Read, x.queue)
 	}
@@ -196,7 +197,7 @@ func setQueueAttributes(x *exchange) error {
 	if len(x.q.attributes) == 0 {
 		return missing("Attribute.Name")
 	}
-	attributes, err := normalize(x.q.attributes, t.Ordered)
+	attributes, err := x.s.normalize(x.q.attributes, t.Ordered)
 	if err != nil {
 		return err
 	}
@@ -211,14 +212,26 @@ func setQueueAttributes(x *exchange) error {
 	if err := x.alter(patchFor(attributes)); err != nil {
 		return err
 	}
-	x.warnOfInert(attributes)
+	x.warnOfClaims(attributes)
 	return nil
 }
 
 // alter applies a patch to the request's queue, in one atomic change.
 func (x *exchange) alter(patch engine.TopicPatch) error {
 	_, err := x.call.AlterTopic(x.queue, broker.TopicChange{Steps: []engine.TopicPatch{patch}})
-	return err
+	return x.explainLoss(err, "edit", "--retention DURATION --force")
+}
+
+// explainLoss adds to a refusal the command that accepts its loss, since SQS has no way to force a
+// request. It returns other errors unchanged.
+func (x *exchange) explainLoss(err error, command, flags string) error {
+	refusal, ok := errors.AsType[*broker.Error](err)
+	if !ok || !errors.Is(err, broker.ErrLoss) {
+		return err
+	}
+	explained := *refusal
+	explained.Text += fmt.Sprintf(" (narad topic %s %s %s)", command, x.queue, flags)
+	return &explained
 }
 
 // Limits of a tag, in characters. The metastore limits their number.
@@ -279,12 +292,12 @@ func purgeQueue(x *exchange) error {
 		return err
 	}
 	_, err := x.call.PurgeTopic(x.queue, false)
-	return err
+	return x.explainLoss(err, "purge", "--abandon")
 }
 
 func deleteQueue(x *exchange) error {
 	if _, err := x.open(auth.Read); err != nil {
 		return err
 	}
-	return x.call.DeleteTopic(x.queue, false)
+	return x.explainLoss(x.call.DeleteTopic(x.queue, false), "rm", "--abandon")
 }

@@ -17,6 +17,7 @@ import (
 // SQS-05
 func TestAttributesReadBack(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *rig) {
+		r.server = New(r.broker, Options{Development: true})
 		r.create("dead", nil)
 		defaults := map[string]string{
 			"QueueArn": arn("dead"), "CreatedTimestamp": "946684800", "LastModifiedTimestamp": "946684800",
@@ -62,6 +63,7 @@ func TestAttributesReadBack(t *testing.T) {
 // Applications that create their queues at every start may spell out SQS's defaults. (SQS-01)
 func TestCreateWithDefaults(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *rig) {
+		r.server = New(r.broker, Options{Development: true})
 		const period, sse = "KmsDataKeyReusePeriodSeconds", "SqsManagedSseEnabled"
 		create := func(queue, name, value string) string {
 			members := object{"QueueName": queue, "Attributes": object{name: value}}

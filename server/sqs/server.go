@@ -37,6 +37,11 @@ type Options struct {
 	PublicURL string
 	// Replicas is the number of copies of each message in a new queue: 1, the default, or 3.
 	Replicas int
+	// EncryptedVolumes declares that the nodes' disks are encrypted, so that queues may say so.
+	EncryptedVolumes bool
+	// Development accepts encryption and policies, which have no effect, so that code written for
+	// AWS runs unchanged.
+	Development bool
 }
 
 // Server is an [http.Handler] that serves a broker's queues. It is safe for concurrent use.

@@ -1,16 +1,80 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
 	"narad/cluster"
+	"narad/cluster/fanout"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/internal/metastore"
 )
 
-// Retention is the only setting that deletes unacked messages. The functions here let a caller find
-// out what a shorter one would cost before it makes the change (RET-11).
+// This file enforces B7. A request can drop open messages as a side effect in two ways: it cuts a
+// child off from what its parent still holds for it, or it makes messages expire sooner (RET-11).
+
+// ErrLoss is the cause of an error that refuses such a request. Forcing the request accepts the
+// loss.
+var ErrLoss = errors.New("the request would drop open messages")
+
+func lossError(format string, args ...any) *Error {
+	e := Errorf(CodeConflict, format, args...)
+	e.Cause = ErrLoss
+	return e
+}
+
+// requireChildrenCaughtUp returns an error unless a topic's children, local and remote, have all of
+// its messages. done says what the request would have done to the topic.
+func (c *Call) requireChildrenCaughtUp(parent metastore.Topic, done string) error {
+	if remotes := c.b.opts.Remotes; remotes != nil {
+		if err := remotes.Shipped(parent.Name, ""); err != nil {
+			return RemoteError(err)
+		}
+	}
+	if c.b.opts.Children == nil {
+		return nil
+	}
+	return c.refuseToAbandon(c.b.opts.Children.Behind(parent), done)
+}
+
+// refuseToAbandon returns an error that counts what local children lack, or nil if there are none.
+func (c *Call) refuseToAbandon(behind []fanout.Child, done string) error {
+	if len(behind) == 0 {
+		return nil
+	}
+	var problems []string
+	var lag int64
+	complete := true
+	for _, child := range behind {
+		lag += child.Lag
+		complete = complete && child.Complete
+		subject := "a child"
+		if c.MaySee(child.Child) {
+			subject = "child " + child.Child
+		}
+		problems = append(problems, subject+" "+describeLag(&child))
+	}
+	e := lossError("nothing was %s: %s; then retry, or use force to abandon them",
+		done, strings.Join(problems, ", "))
+	e.Fields = map[string]any{"lag_messages": lag, "lag_complete": complete}
+	return e
+}
+
+// describeLag says what a child lacks, and how it can catch up.
+func describeLag(c *fanout.Child) string {
+	remedy := "wait for it to catch up"
+	switch {
+	case !c.Complete:
+		return "may lack messages (a partition or node is unavailable; wait for it)"
+	case c.Pause.Paused:
+		remedy = "it is paused; resume it"
+	case c.DelayMs > 0:
+		remedy = "it is a delay child; wait until they are due"
+	}
+	return fmt.Sprintf("lacks %d of the messages (%s)", c.Lag, remedy)
+}
 
 // Loss counts the messages that a topic still needs, and would lose. The zero value means none.
 type Loss struct {
@@ -120,7 +184,7 @@ func (c *Call) requireNoLoss(name string, steps []engine.TopicPatch) error {
 			return err
 		}
 		if loss != (Loss{}) {
-			return Errorf(CodeConflict, "nothing was changed: the shorter retention would delete %v; "+
+			return lossError("nothing was changed: the shorter retention would delete %v; "+
 				"use force to accept that", loss)
 		}
 	}
