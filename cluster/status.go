@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"narad/cluster/transport/rpc"
@@ -28,6 +29,8 @@ type Status struct {
 	// Silence is the time since each member's last heartbeat. It is set only on the leader.
 	Silence map[string]time.Duration
 	Stuck   []StuckMove // set only on the leader
+	// Empty names the members that wait for [Node.Replace]. It is set only on the leader.
+	Empty []string `json:",omitempty"`
 
 	NotReady       string   // the error of Node.Ready
 	Faulty         bool     // NotReady has a cause other than a full disk or a decommission
@@ -95,6 +98,9 @@ func (n *Node) Status() Status {
 	}
 	if n.opts.Forked != nil {
 		status.Forked = n.opts.Forked()
+	}
+	if n.opts.Replacements != nil {
+		status.Empty = n.opts.Replacements.EmptyVolumes()
 	}
 	if n.stalledChildren != nil {
 		status.StalledChildren = n.stalledChildren()
@@ -169,6 +175,7 @@ type MemberView struct {
 	Status      *Status       // nil if the member was not asked or did not respond
 	StatusErr   error
 	Stuck       []StuckMove  // stuck moves of its partitions, according to the leader
+	Empty       bool         // it waits for [Node.Replace], according to the leader
 	BrokenLinks []BrokenLink // only if all members were asked
 }
 
@@ -242,6 +249,8 @@ func addLeaderReport(views []MemberView, leader *Status) {
 	for i := range views {
 		v := &views[i]
 		v.Silence = leader.Silence[v.ID]
+		// The leader remembers an empty volume for a moment after the real one has returned.
+		v.Empty = v.StatusErr != nil && slices.Contains(leader.Empty, v.ID)
 		for _, m := range leader.Stuck {
 			if m.From == v.ID {
 				v.Stuck = append(v.Stuck, m)

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"narad/cluster"
+	"narad/internal/metastore"
 )
 
 // Cluster is the response of GET /v1/cluster/members.
@@ -36,6 +37,7 @@ type Member struct {
 	Blocked     []cluster.Reason    `json:"decommission_blocked"`
 	Stuck       []cluster.StuckMove `json:"stuck_moves"`
 	StatusError string              `json:"status_error"`
+	Empty       bool                `json:"empty_volume"` // it waits for "narad cluster replace"
 	Report      struct {
 		Node        string                     `json:"node"`
 		Version     string                     `json:"version"`
@@ -61,7 +63,7 @@ type Member struct {
 func MemberOf(v cluster.MemberView) Member {
 	m := Member{
 		ID: v.ID, Status: "alive", Draining: v.Draining,
-		Voter: v.Voter, Leader: v.Leader, Stuck: v.Stuck,
+		Voter: v.Voter, Leader: v.Leader, Stuck: v.Stuck, Empty: v.Empty,
 	}
 	if v.Dead {
 		m.Status = "dead"
@@ -289,6 +291,8 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 
 	// Only the first of these is reported, because it may well be the cause of the others.
 	switch {
+	case m.Empty:
+		all.Severef("%s.", metastore.ReplaceAdvice(m.ID))
 	case m.StatusError != "":
 		messages := "messages"
 		if len(c.Groups()) > 0 {

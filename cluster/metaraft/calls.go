@@ -19,6 +19,7 @@ const (
 	callPropose = "propose"
 	callPass    = "pass" // only ends the turn, and has no reply
 	callJoin    = "join"
+	callReplace = "replace" // see [Store.ConfirmLoss]
 )
 
 // Outcomes of a request.
@@ -35,6 +36,9 @@ type request struct {
 	Entry    []byte `json:"entry,omitempty"`
 	Level    int    `json:"level,omitempty"`     // join: the joiner's feature level
 	CaughtUp bool   `json:"caught_up,omitempty"` // join: the joiner has caught up
+
+	AutoReplace bool   `json:"auto_replace,omitempty"` // join: see Config.AutoReplace
+	Node        string `json:"node,omitempty"`         // replace: the member whose volume is lost
 }
 
 // reply is the response to a request.
@@ -206,6 +210,8 @@ func (c *caller) handle(a attempt, req request) (version uint64, err error) {
 		return 0, c.propose(a, req.Entry)
 	case callJoin:
 		return 0, a.admit(c.peer, req)
+	case callReplace:
+		return 0, a.confirmLoss(req.Node)
 	}
 	return 0, fmt.Errorf("unknown request %.40q", req.Call)
 }

@@ -60,7 +60,7 @@ func (c *cluster) config(i int) Config {
 		cfg.Peers = append(cfg.Peers, Peer{name(p), c.addr(p)})
 	}
 	cfg.Listener, cfg.Dial = c.attach(i)
-	cfg.noSync = true
+	cfg.noSync, cfg.AutoReplace = true, true
 	c.tune(i, &cfg)
 	return cfg
 }

@@ -30,7 +30,7 @@ type Config struct {
 	// name regardless of NodeID. Default "node".
 	NodeID string
 	// Listener accepts authenticated streams from other nodes, and is closed by Close. If it is
-	// nil, the store runs in single-node mode and ignores the next five fields.
+	// nil, the store runs in single-node mode and ignores the next six fields.
 	Listener net.Listener
 	// Dial opens an authenticated stream to another node.
 	Dial func(addr string, timeout time.Duration) (net.Conn, error)
@@ -43,6 +43,9 @@ type Config struct {
 	// InitialMembers are the peers that bootstrap a cluster if all of them are empty. They must all
 	// have the same list. Other nodes only join. Default: all peers.
 	InitialMembers []string
+	// AutoReplace lets an empty directory replace this node's former volume without waiting for
+	// [Store.ConfirmLoss].
+	AutoReplace bool
 	// SnapshotThreshold is the number of new entries that triggers a snapshot. Default 8192.
 	SnapshotThreshold uint64
 	// SnapshotInterval is roughly how often the threshold is checked. Default 2 minutes,

@@ -35,6 +35,8 @@ type contact struct {
 	process *process // the process holding the volume, or nil if unknown
 	seen    raftPosition
 
+	replacement replacement // set if it is an empty volume that had to wait
+
 	forkedAt     time.Time // when it last showed another history
 	comparedTerm uint64    // see instance.compareOnce
 

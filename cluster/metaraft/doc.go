@@ -56,6 +56,9 @@
 //	    marked dead. A volume that has found its node name in use never joins.
 //	V10 Servers whose logs have different histories reject each other's connections. That happens
 //	    if a majority starts from older copies. Both sides keep running and keep their data.
+//	V11 An empty volume replaces one that may hold the only copy of a message only after
+//	    [Store.ConfirmLoss], or with Config.AutoReplace. Until then it changes nothing in the
+//	    cluster. [Recover] confirms the loss of all other volumes.
 //
 // # Disk failures
 //
@@ -117,5 +120,5 @@
 //
 // Start with store.go and instance.go: a Store outlives the Raft instances that it starts. Then
 // follow a change through change.go, leader.go and fsm.go. scan.go decides what to do with the
-// files at startup, and join.go and identity.go enforce the rules for voters.
+// files at startup, and join.go, identity.go and replace.go enforce the rules for voters.
 package metaraft

@@ -163,7 +163,9 @@ func (j *joiner) visit(session *leaderSession, addresses []string) []probeResult
 		return append(seen, probeResult{failure: err})
 	}
 
-	req := request{Call: callJoin, Level: j.config.level, CaughtUp: j.isCaughtUp()}
+	req := request{
+		Call: callJoin, Level: j.config.level, CaughtUp: j.isCaughtUp(), AutoReplace: j.config.AutoReplace,
+	}
 	for i, s := range streams {
 		if s != nil { // the handshake is useful even without a reply
 			calls.Go(func() { _ = s.exchange(ctx, req, &seen[i].reply) })

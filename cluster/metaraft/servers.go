@@ -116,7 +116,7 @@ func (a attempt) admit(joiner handshake, req request) error {
 	has, inConfig := all.find(want.ID)
 	switch {
 	case !inConfig:
-		if err := a.makeRoom(joiner, req.Level); err != nil {
+		if err := a.makeRoom(joiner, req); err != nil {
 			return err
 		}
 		return a.awaitConfigChange("server joined", want.ID,
@@ -136,7 +136,7 @@ func (in *instance) canPromote(id hraft.ServerID) bool {
 }
 
 // makeRoom either rejects a new server or removes its node's previous server.
-func (in *instance) makeRoom(joiner handshake, level int) error {
+func (in *instance) makeRoom(joiner handshake, req request) error {
 	node, volume := splitID(joiner.From)
 	state, all := in.store.State(), in.configuration()
 	m, _ := state.Member(node)
@@ -147,14 +147,14 @@ func (in *instance) makeRoom(joiner handshake, level int) error {
 	case m.Volume == volume && (m.Removed || m.Draining):
 		return fmt.Errorf("%w; it can join again with an empty data directory",
 			metastore.ErrMemberRemoved)
-	case level < metastore.OldestLevel:
+	case req.Level < metastore.OldestLevel:
 		return errors.New("the node runs an older release than the cluster supports: upgrade it")
-	case len(state.Members()) > 0 && state.Knows(level+1) == nil: // all are above its level
+	case len(state.Members()) > 0 && state.Knows(req.Level+1) == nil: // all are above its level
 		return errors.New("the node runs an older release than every member: upgrade it")
 	case !replaces:
 		return nil
 	}
-	if err := in.mayReplace(joiner, old.ID, m); err != nil {
+	if err := in.mayReplace(joiner, req, old.ID, m); err != nil {
 		return err
 	}
 	return in.removeServer(old.ID)
@@ -165,7 +165,8 @@ var errDuplicate = errors.New("this volume will not retry: start a new node unde
 
 // mayReplace returns nil if there is good evidence that a node's old volume is gone (V9): the
 // joiner listens at its address, or the member has been marked dead. Silence may be a restart.
-func (in *instance) mayReplace(joiner handshake, old hraft.ServerID, m metastore.Member) error {
+// If the volume may hold the only copy of a message, that also takes the operator's word (V11).
+func (in *instance) mayReplace(joiner handshake, req request, old hraft.ServerID, m metastore.Member) error {
 	node, volume := splitID(old)
 	addr := cmp.Or(m.Addr, in.locate(old))
 	switch {
@@ -178,6 +179,13 @@ func (in *instance) mayReplace(joiner handshake, old hraft.ServerID, m metastore
 		return nil // the old volume never became a member, so it holds no partitions
 	case joiner.Cluster != "": // not a new volume, although checkHandshake did not fence it
 		return errors.New("this volume was replaced; run `narad cluster restored` to bring it back")
+	}
+	// This precedes the probe of the old process. A probe uses up the connection that shows at once
+	// that the process has exited, so the real disk would then have to wait for the dead mark (V7).
+	if err := in.checkLossConfirmed(joiner, req); err != nil {
+		return err
+	}
+	switch {
 	case m.Alive() && joiner.Addr != addr:
 		return fmt.Errorf("node %s at %s may only be restarting; this volume will replace it once it "+
 			"is marked dead", node, addr)

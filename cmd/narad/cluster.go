@@ -23,8 +23,8 @@ const membersPath = "/v1/cluster/members"
 func (a *app) clusterCommand() *cobra.Command {
 	return group("cluster", "Manage cluster members and partition moves",
 		a.clusterStatusCommand(), a.membersCommand(), a.joinCommand(),
-		a.movesCommand(), a.decommissionCommand(), a.restoredCommand(), a.recoverCommand(),
-		a.scrubCommand())
+		a.movesCommand(), a.decommissionCommand(), a.replaceCommand(), a.restoredCommand(),
+		a.recoverCommand(), a.scrubCommand())
 }
 
 // stateText returns the STATUS column.
@@ -112,6 +112,30 @@ func (a *app) membersCommand() *cobra.Command {
 		},
 	})
 	return cmd
+}
+
+func (a *app) replaceCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "replace NODE",
+		Short: "Give up a node's lost disk, so that it can rejoin with an empty one",
+		Args:  args(1, 1, "the name of one node"),
+		Long: `Give up a node's lost disk, with the messages that had no other copy. A node that starts with an
+empty data directory waits for this command, because its disk may only be unmounted. Start the node
+first, and send the command to any other. The former disk cannot be started again afterwards.
+
+A node does not wait if all topics are replicated, or if it has cluster.auto_replace.`,
+		RunE: func(cmd *cobra.Command, names []string) error {
+			c, err := a.client()
+			if err != nil {
+				return err
+			}
+			err = c.Call(cmd.Context(), http.MethodPost, memberPath(names[0], "replace"), nil, nil, nil)
+			if err != nil {
+				return err
+			}
+			return a.print("%s rejoins with its empty data directory\n", names[0])
+		},
+	}
 }
 
 func (a *app) joinCommand() *cobra.Command {

@@ -70,7 +70,7 @@ func TestRecoverFromQuorumLoss(t *testing.T) {
 	persist(t, "", "--server="+c.Nodes[0].URL(), "topic", "add", "after")
 }
 
-// Follows "A fenced volume" in docs/operations/recovery.md, after a node starts with its disk unmounted.
+// Follows "A fenced volume" in docs/operations/recovery.md, after an unmounted disk was given up.
 func TestSalvageOfFencedVolume(t *testing.T) {
 	t.Parallel()
 	c := newProcesses(t, 4)
@@ -80,7 +80,7 @@ func TestSalvageOfFencedVolume(t *testing.T) {
 	p := c.partitionOf(n, "jobs")
 	data, unmounted := filepath.Join(n.Dir, testcluster.DataDir), filepath.Join(n.Dir, "unmounted")
 	c.produce(n, "jobs", p, p)
-	require.NoError(t, errors.Join(n.Stop(), os.Rename(data, unmounted)))
+	require.NoError(t, errors.Join(n.Stop(), os.Rename(data, unmounted), n.Wipe()))
 	c.start(n)
 	c.produce(n, "jobs", p, p, p)
 	c.command(peer, "cluster decommission n4 --wait", exitOK, "")

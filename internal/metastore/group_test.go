@@ -220,3 +220,28 @@ func TestStrand(t *testing.T) {
 	require.Empty(t, g.Group(1).Founders)
 	require.Greater(t, g.Group(1).Lineage, before.Lineage, "a copy that leaves now must be kept")
 }
+
+func TestMayHoldOnlyCopy(t *testing.T) {
+	g := newGrouped(t, "a", "b", "c", "d")
+	holders := func() (ids string) {
+		for _, id := range []string{"a", "b", "c", "d", "unknown"} {
+			if g.MayHoldOnlyCopy(id) {
+				ids += id
+			}
+		}
+		return ids
+	}
+	g.found()
+	require.Empty(t, holders(), "replicated partitions have other copies")
+
+	ordered := g.topic("ordered", 0)
+	ordered.Partitions, ordered.Tracked, ordered.Ordered, ordered.DurableLeases = 1, true, true, true
+	ordered.DedupWindowMs = 1000
+	require.NoError(t, g.create(ordered))
+	require.Equal(t, g.Placement("ordered").Of(0).Owner, holders(), "no WAL has ordered messages")
+
+	plain := g.topic("plain", 0)
+	plain.Partitions = 1
+	require.NoError(t, g.create(plain))
+	require.Equal(t, "abcd", holders(), "every node accepts messages for the one owner")
+}

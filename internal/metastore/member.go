@@ -39,7 +39,27 @@ var (
 	ErrMemberRemoved = errors.New("the member was removed from the cluster")
 	// ErrMemberOwns means that a member cannot be removed because an assignment refers to it.
 	ErrMemberOwns = errors.New("the member still owns or receives partitions")
+	// ErrNoEmptyVolume means that no empty volume waits to replace the member's.
+	ErrNoEmptyVolume = errors.New("no empty volume waits to replace the member's")
 )
+
+// MayHoldOnlyCopy reports whether a member's volume may have messages that no other volume has:
+// those of its unreplicated partitions, and those that it has accepted for another member's. The
+// latter wait in its ingress WAL, which only ordered and replicated topics bypass.
+func (s *State) MayHoldOnlyCopy(id string) bool {
+	if m, found := s.Member(id); !found || m.Removed {
+		return false
+	}
+	usesWAL := func(e *entry) bool { return !e.Replicated() && !e.Ordered }
+	return s.Load(id).Owned > 0 || slices.ContainsFunc(s.entries, usesWAL)
+}
+
+// ReplaceAdvice tells the operator what to do about a member that waits with an empty volume.
+func ReplaceAdvice(id string) string {
+	return fmt.Sprintf("%s has an empty data directory, and its former disk may hold the only copy of "+
+		"some messages: mount that disk and restart %[1]s, or if it is lost for good, "+
+		"run `narad cluster replace %[1]s` against another node", id)
+}
 
 // Members returns all member records, including removed ones, sorted by ID. The caller must not
 // modify the result.

@@ -72,6 +72,7 @@ type Cluster struct {
 	TrailingLogs      int           // Raft log entries kept after a snapshot
 	MoveRate          int           // bytes per second
 	StopWait          time.Duration // for a majority of replicas without this node; 0: do not wait
+	AutoReplace       bool          // an empty data directory needs no "narad cluster replace"
 }
 
 // Storage configures the data directory and how the engine uses it.

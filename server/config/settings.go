@@ -146,6 +146,11 @@ var settings = []setting{
 		"do not wait").
 		means("How long the node goes on serving after SIGTERM while replicated partitions would " +
 			"lose their majority without it."),
+	boolean("cluster.auto_replace", "NARAD_CLUSTER_AUTO_REPLACE",
+		func(c *Config) *bool { return &c.Cluster.AutoReplace }, false).
+		means("If this node starts with [an empty data directory](../operations/recovery.md#an-empty-volume), " +
+			"give up the messages on its former disk without waiting for `narad cluster replace`. " +
+			"Set it only where the node cannot start without its disk, as on Kubernetes."),
 
 	text("storage.data_dir", "NARAD_DATA_DIR",
 		func(c *Config) *string { return &c.Storage.DataDir },

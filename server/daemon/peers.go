@@ -109,6 +109,7 @@ func (n *daemon) raftConfig() metaraft.Config {
 	r.Dial = n.port.DialStream
 	r.Sightings = n.port.Sightings()
 	r.InitialMembers = c.InitialMembers
+	r.AutoReplace = c.AutoReplace
 	for _, p := range c.PeerList() {
 		r.Peers = append(r.Peers, metaraft.Peer(p))
 	}
@@ -141,6 +142,7 @@ func (n *daemon) nodeOptions() node.Options {
 	o.Remote = n.remoteSettings()
 	o.Store = n.meta
 	o.Forked = n.meta.Forked
+	o.Replacements = n.meta
 	kept := &keptData{env: cmp.Or(n.host.Env, env.OS()), dataDir: n.config.Storage.DataDir}
 	o.Kept = kept.list
 	o.Check = n.watchdog.filesErr

@@ -54,6 +54,7 @@ type machine struct {
 	skew              atomic.Int64
 	hung, failing     atomic.Bool // the state of the disk
 	process           atomic.Pointer[process]
+	unmounted         bool // it stands in for a machine whose disk is late
 
 	// Guarded by run.mu.
 	ip       string
@@ -103,6 +104,7 @@ func (r *run) configure(m *machine) *config.Loaded {
 			}
 		}
 		cluster["addr"], cluster["peers"] = m.ip+":7943", append(peers, r.peerEntry(m))
+		cluster["auto_replace"] = !m.unmounted
 	}
 	security, remotes := map[string]any{"enabled": r.plan.has("users")}, map[string]any{}
 	if r.plan.has("mutual-tls") {

@@ -88,6 +88,9 @@ var kinds = []kind{
 // freezing is not among the kinds that a plan draws from. It comes with the feature "workers".
 var freezing = kind{"freeze", anyNode, (*run).freeze}
 
+// lateMount is drawn separately too, so that it leaves the rest of each plan as it was.
+var lateMount = kind{"late-mount", operator, (*run).mountLate}
+
 // aim says how a step chooses its victim. Moves are short, so a random time would seldom hit one.
 type aim string
 
@@ -195,6 +198,13 @@ func newPlan(seed uint64) plan {
 	}
 	if rand.New(rand.NewPCG(seed, 51)).IntN(3) == 0 && p.admits("limits") {
 		p.Features = append(p.Features, "limits") // new topics have them, and the traffic has loose ones
+	}
+	if own := rand.New(rand.NewPCG(seed, 61)); own.IntN(4) == 0 && p.Nodes > 1 {
+		p.Faults = append(p.Faults, lateMount.name)
+		p.Steps = append(p.Steps, step{
+			At: time.Duration(own.Int64N(int64(faultPeriod))), For: time.Duration(2+own.IntN(10)) * time.Second,
+			Kind: lateMount.name, Node: own.IntN(60), Aim: []aim{atAny, atLeader}[own.IntN(2)], Variant: own.IntN(60),
+		})
 	}
 	if rand.New(rand.NewPCG(seed, 44)).IntN(3) == 0 {
 		p.Features = append(p.Features, "delete-acked") // in the traffic's topics and the replica

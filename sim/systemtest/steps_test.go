@@ -38,7 +38,7 @@ func (r *run) perform(s step) {
 	if s.Aim == atLeader { // while it is replicating the clients' changes
 		time.Sleep(beat - r.now()%beat + rand.N(20*time.Millisecond+4*r.plan.Latency))
 	}
-	all := slices.Concat(kinds, appKinds, []kind{freezing})
+	all := slices.Concat(kinds, appKinds, []kind{freezing, lateMount})
 	k := all[slices.IndexFunc(all, func(k kind) bool { return k.name == s.Kind })]
 	if k.scope == operator {
 		defer r.operating.hold()()
@@ -362,6 +362,33 @@ func (r *run) replaceVolume(m *machine, s step, next func(old volume) volume) (o
 
 func (r *run) wipe(s step) {
 	r.replaceVolume(r.victim(s), s, func(volume) volume { return r.newVolume() })
+}
+
+// mountLate runs a node on an empty directory for a while, and then on its own again. That excuses
+// no more than any other outage of the node, so a message that the directory took would be missed.
+func (r *run) mountLate(s step) {
+	m := r.victim(s)
+	r.bounce(m, r.anyEnd(s), func() {
+		peer := r.other(m).broker.Load()
+		if peer == nil || !peer.State().MayHoldOnlyCopy(m.name) {
+			return
+		}
+		r.note("%s starts without its disk", m.name)
+		bare := r.newMachine(m.name)
+		r.mu.Lock()
+		bare.ip, bare.unmounted = m.ip, true
+		r.mu.Unlock()
+		p := r.launch(bare)
+		for until := r.now() + s.For; r.now() < until; time.Sleep(500 * time.Millisecond) {
+			if p.ready() == nil {
+				r.violation("%s is ready without its disk", m.name)
+				break
+			}
+		}
+		p.stop()
+		<-p.exited
+	})
+	r.awaitMember(m)
 }
 
 // restore takes a snapshot of a running node's volume, and later goes back to it.

@@ -205,10 +205,13 @@ func (n *Node) named(err error) error {
 // Kill sends SIGKILL and waits for the process to exit.
 func (n *Node) Kill() error { return n.Process().Kill() }
 
-// Wipe deletes a stopped node's data directory.
+// Wipe deletes a stopped node's data directory, and confirms the loss in advance.
 func (n *Node) Wipe() error {
 	if n.Running() {
 		return errors.New("testcluster: " + n.ID + " still runs")
+	}
+	if auto := "NARAD_CLUSTER_AUTO_REPLACE=true"; !slices.Contains(n.Env, auto) {
+		n.Env = append(slices.Clip(n.Env), auto)
 	}
 	return os.RemoveAll(filepath.Join(n.Dir, DataDir))
 }

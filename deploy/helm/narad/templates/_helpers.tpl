@@ -166,6 +166,8 @@ narad/topics: {{ quote . }}
   value: {{ include "narad.peers" . }}
 # An update does not wait for unready pods that it has yet to replace, so the node does.
 - {name: NARAD_CLUSTER_STOP_WAIT, value: "{{ int .Values.stopWaitSeconds }}s"}
+# The kubelet never starts a pod without its volume, so an empty one is new.
+- {name: NARAD_CLUSTER_AUTO_REPLACE, value: "true"}
 - name: NARAD_ADMIN_PASSWORD
   valueFrom:
     secretKeyRef: {name: {{ $secret }}, key: admin-password}
