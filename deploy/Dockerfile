@@ -23,6 +23,8 @@ FROM gcr.io/distroless/static-debian12:nonroot
 # BuildKit, only an archive can set a mode.
 ADD deploy/directories.tar.gz /
 COPY --from=build /narad /usr/local/bin/narad
+# NARAD_HEALTH_URL_FILE also tells the server that it runs in this image, where it listens on :7942.
+# NARAD_HTTP_ADDR would do the same, but override the address in a configuration file.
 ENV NARAD_DATA_DIR=/var/lib/narad NARAD_HEALTH_URL_FILE=/dev/shm/narad-url PATH=/usr/local/bin
 WORKDIR /
 USER 65532:65532

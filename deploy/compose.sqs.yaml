@@ -2,12 +2,12 @@
 #
 #   docker compose -f compose.yaml -f compose.sqs.yaml up -d
 #
-# With NARAD_SQS_REPLICAS=3 in the environment, new queues keep three copies of each message.
+# New queues keep three copies of each message, or one with NARAD_SQS_REPLICAS=1 in the environment.
 services:
   narad-0:
     environment: &environment
       NARAD_SQS_ADDR: ":9324"
-      NARAD_SQS_REPLICAS: "${NARAD_SQS_REPLICAS:-1}"
+      NARAD_SQS_REPLICAS: "${NARAD_SQS_REPLICAS:-3}"
     ports: ["127.0.0.1:9324:9324"]
   narad-1:
     environment: *environment

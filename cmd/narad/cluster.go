@@ -156,7 +156,12 @@ address that its peers can reach in cluster.advertise_addr or cluster.addr.
 			}
 			a.note(`to restart this node, run "narad serve" with NARAD_CLUSTER_PEERS=%s`, peers)
 			r.fixed = []config.Flag{{Key: "cluster.peers", Name: "--server", Value: peers}}
-			return r.run(cmd.Flags(), config.Sources{Joining: true})
+			from, err := containerMode()
+			if err != nil {
+				return err
+			}
+			from.Joining = true
+			return r.run(cmd.Flags(), from)
 		},
 	}
 	r.addAllFlags(cmd.Flags())

@@ -228,9 +228,9 @@ func (c *processes) roll(round string, change func(*testcluster.Node)) {
 
 func TestRollingSecretRotation(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	c := newProcesses(t, 3, "NARAD_CLUSTER_SECRET=old")
+	c := newProcesses(t, 3, "NARAD_CLUSTER_SECRET=the old secret of a test")
 	c.start(c.Nodes...)
-	both := []string{"NARAD_CLUSTER_SECRET=new", "NARAD_CLUSTER_SECRET_PREVIOUS=old"}
+	both := []string{"NARAD_CLUSTER_SECRET=the new secret of a test", "NARAD_CLUSTER_SECRET_PREVIOUS=the old secret of a test"}
 	c.roll("both", func(n *testcluster.Node) { n.Env = both })
 	c.roll("new", func(n *testcluster.Node) { n.Env = both[:1] })
 }

@@ -54,7 +54,7 @@ func TestDevelopmentSwitch(t *testing.T) {
 	for value, want := range map[string]string{
 		"":      `security.enabled +true`,
 		"false": `security.enabled +true`,
-		"true":  `(?s)sqs.addr +:9324.*security.enabled +false.*anyone who can reach`,
+		"true":  `(?s)http.addr +127.0.0.1:7942.*sqs.addr +127.0.0.1:9324.*security.enabled +false`,
 		"no":    `must be true or false`,
 	} {
 		t.Setenv(envDev, value)
@@ -62,6 +62,17 @@ func TestDevelopmentSwitch(t *testing.T) {
 		require.Regexp(t, want, got.stdout+got.stderr)
 		require.Equal(t, got.stdout, narad("", "server", "start", "--print-config").stdout)
 	}
+}
+
+func TestImageListensOnAllInterfaces(t *testing.T) {
+	t.Setenv(envHealthURLFile, fileWith(t, ""))
+	require.Regexp(t, `http.addr +:7942 +the image`, narad("", "serve", "--print-config").stdout)
+	file := fileWith(t, `{"http": {"addr": "127.0.0.1:80"}}`)
+	require.Regexp(t, `http.addr +127.0.0.1:80 `, narad("", "serve", "--print-config", "--config", file).stdout)
+
+	t.Setenv(envDev, "true")
+	got := narad("", "serve", "--print-config")
+	require.Regexp(t, `(?s)http.addr +:7942.*sqs.addr +:9324.*anyone who can reach`, got.stdout+got.stderr)
 }
 
 func TestDevFlagInTheImageNamesTheSwitch(t *testing.T) {

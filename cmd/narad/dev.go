@@ -124,20 +124,25 @@ func (r *devRun) developmentMode(flags *pflag.FlagSet) config.Sources {
 // command of a service container.
 const envDev = "NARAD_DEV"
 
-// containerMode returns the defaults that envDev selects. Unlike --dev it listens on all
-// interfaces, because a container's loopback address cannot be published.
+// containerMode returns the defaults that envDev and the image select. The image listens on all
+// interfaces, because a container's loopback address cannot be published. These are defaults rather
+// than variables of the image, so that a configuration file overrides them.
 func containerMode() (config.Sources, error) {
 	on, err := strconv.ParseBool(cmp.Or(os.Getenv(envDev), "false"))
 	if err != nil {
 		return config.Sources{}, usagef("%s is %q, but must be true or false", envDev, os.Getenv(envDev))
 	}
-	if !on {
-		return config.Sources{}, nil
+	from := config.Sources{ModeName: "the image", Mode: map[string]string{}, Development: on}
+	sqsAddr := loopbackAddr(devSQSPort)
+	if inImage() {
+		from.Mode["http.addr"], sqsAddr = fmt.Sprint(":", devPort), fmt.Sprint(":", devSQSPort)
 	}
-	mode := map[string]string{
-		"security.enabled": "false", "sqs.addr": fmt.Sprint(":", devSQSPort), "log.format": devLogFormat,
+	if on {
+		from.ModeName = envDev
+		from.Mode["security.enabled"], from.Mode["log.format"] = "false", devLogFormat
+		from.Mode["sqs.addr"] = sqsAddr
 	}
-	return config.Sources{ModeName: envDev, Mode: mode, Development: true}, nil
+	return from, nil
 }
 
 func loopbackAddr(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }

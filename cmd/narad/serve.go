@@ -70,6 +70,9 @@ values and their sources.
 NARAD_DEV=true makes it a development server for a container: it needs no credentials, serves the
 SQS API on port 9324, and logs as text. Anyone who can reach its ports has full access.
 
+Without a certificate, and outside the container image, a server listens only on 127.0.0.1 unless
+--addr says otherwise.
+
 ` + exitSection,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return r.runDefault(cmd.Flags()) },
@@ -95,7 +98,7 @@ func (r *serveRun) addAllFlags(flags *pflag.FlagSet) {
 func showServeDefaults(flags *pflag.FlagSet, dev map[string]string) {
 	d := config.Defaults()
 	for name, value := range map[string]string{
-		"addr": d.HTTP.Addr, "port": strings.TrimPrefix(d.HTTP.Addr, ":"),
+		"addr": d.HTTP.Addr, "port": fmt.Sprint(devPort),
 		"cluster-port": strings.TrimPrefix(d.Cluster.Addr, ":"), "node-id": "the host name",
 		"data-dir": d.Storage.DataDir, "log-level": d.Log.Level, "log-format": d.Log.Format,
 		"sqs-addr": "none", "topic-file": "none", "pprof-addr": "none",

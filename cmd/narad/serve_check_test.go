@@ -49,7 +49,7 @@ func TestCheckClusterNeedsTheCertificate(t *testing.T) {
 func TestCheckCluster(t *testing.T) {
 	c := newProcesses(t, 3)
 	check := c.checkCluster
-	const running, changed = "NARAD_CLUSTER_SECRET=the secret of a test", "NARAD_CLUSTER_SECRET=another secret"
+	const running, changed = "NARAD_CLUSTER_SECRET=the secret of a test", "NARAD_CLUSTER_SECRET=another secret of a test"
 
 	out, err := check("n1", changed)
 	require.NoError(t, err, "a cluster that is down must not block its repair")

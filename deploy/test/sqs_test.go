@@ -19,9 +19,10 @@ func TestChartSQS(t *testing.T) {
 	off, err := template("narad", minimal)
 	require.NoError(t, err)
 	require.NotContains(t, off, "9324")
-	replicated, err := template("narad", minimal+",sqs.enabled=true,sqs.queueReplicas=3")
+	replicated, err := template("narad", minimal+",sqs.enabled=true,sqs.encryptedVolumes=true")
 	require.NoError(t, err)
 	require.Contains(t, replicated, `{name: NARAD_SQS_REPLICAS, value: "3"}`)
+	require.Contains(t, replicated, `{name: NARAD_SQS_ENCRYPTED_VOLUMES, value: "true"}`)
 
 	r := render(t, "narad", minimal+",sqs.enabled=true,sqs.publicURL=https://sqs.example")
 	target := r["Service/narad"].at("spec.ports").find(object{"sqs"}).at("targetPort")

@@ -236,7 +236,7 @@ func TestMayHoldOnlyCopy(t *testing.T) {
 
 	ordered := g.topic("ordered", 0)
 	ordered.Partitions, ordered.Tracked, ordered.Ordered, ordered.DurableLeases = 1, true, true, true
-	ordered.DedupWindowMs = 1000
+	ordered.DedupWindowMs, ordered.DedupRecords = 1000, 1000
 	require.NoError(t, g.create(ordered))
 	require.Equal(t, g.Placement("ordered").Of(0).Owner, holders(), "no WAL has ordered messages")
 

@@ -10,9 +10,6 @@ import (
 // minPeers is the size of the smallest cluster that survives the loss of a node.
 const minPeers = 3
 
-// minSecret is the length below which the cluster secret triggers a warning.
-const minSecret = 16
-
 // Peer is an entry of cluster.peers.
 type Peer struct{ ID, Addr string }
 
@@ -80,6 +77,10 @@ func (l *loader) cluster(joining bool) {
 	l.peers()
 	l.ownAddress()
 	l.clusterSecret()
+	// Such a cluster would look healthy, although no other machine can use it.
+	if advice := l.loaded.ListenAdvice(); advice != "" && !Loopback(c.Cluster.Advertised()) {
+		l.warn("%s", advice)
+	}
 }
 
 // peers checks that the peers are distinct, and include the initial members.
@@ -120,10 +121,8 @@ func (l *loader) ownAddress() {
 // clusterSecret requires a secret, unless security is off and the operator has opted out of it.
 func (l *loader) clusterSecret() {
 	c := &l.loaded.Config
-	switch length := len(c.Secrets.ClusterSecret); {
-	case length >= minSecret:
-	case length > 0:
-		l.warn("NARAD_CLUSTER_SECRET has fewer than %d characters and may be guessable", minSecret)
+	switch {
+	case c.Secrets.ClusterSecret != "":
 	case c.Security.AllowInsecureCluster && !c.Security.Enabled:
 		l.warn("NARAD_CLUSTER_SECRET is not set: anyone who can reach %s can act as a node",
 			c.Cluster.Addr)

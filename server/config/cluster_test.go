@@ -11,7 +11,7 @@ import (
 // variables, without the "NARAD_" prefix.
 func member(changes string) (*Loaded, error) {
 	variables := map[string]string{}
-	for v := range strings.FieldsSeq("NODE_ID=a CLUSTER_PEERS=a@ha:1,b@hb:1,c@hc:1 " +
+	for v := range strings.FieldsSeq("NODE_ID=a HTTP_ADDR=:7942 CLUSTER_PEERS=a@ha:1,b@hb:1,c@hc:1 " +
 		"CLUSTER_SECRET=0123456789abcdef " + changes) {
 		name, value, _ := strings.Cut(v, "=")
 		variables[name] = value
@@ -41,6 +41,7 @@ func TestAdvertisedAddressIsDialable(t *testing.T) {
 func TestInvalidClusterIsRejected(t *testing.T) {
 	for changes, want := range map[string]string{
 		"CLUSTER_SECRET=":                                      "NARAD_CLUSTER_SECRET",
+		"CLUSTER_SECRET=0123456789abcde":                       "at least 16 bytes",
 		"CLUSTER_SECRET= SECURITY_ENABLED=false":               "NARAD_CLUSTER_SECRET",
 		"CLUSTER_SECRET= SECURITY_ALLOW_INSECURE_CLUSTER=true": "NARAD_CLUSTER_SECRET",
 
@@ -67,4 +68,15 @@ func TestInsecureClusterNeedsTwoKeysAndWarns(t *testing.T) {
 	c, err := member("CLUSTER_SECRET= SECURITY_ENABLED=false SECURITY_ALLOW_INSECURE_CLUSTER=true")
 	require.NoError(t, err)
 	require.Contains(t, strings.Join(c.Warnings, "\n"), "can act as a node")
+}
+
+func TestMemberDefaults(t *testing.T) {
+	c, err := member("HTTP_ADDR= CLUSTER_SECRET_PREVIOUS=short")
+	require.NoError(t, err)
+	require.Equal(t, 3, c.SQS.Replicas)
+	require.Equal(t, []string{c.ListenAdvice()}, c.Warnings)
+
+	c, err = member("SQS_REPLICAS=1")
+	require.NoError(t, err)
+	require.Equal(t, 1, c.SQS.Replicas)
 }

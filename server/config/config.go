@@ -58,6 +58,8 @@ type SQS struct {
 	Addr      string // host:port; empty: none
 	PublicURL string // scheme and host of queue URLs; empty: those of each request
 	Replicas  int    // copies of each message in a new queue: 1 or 3
+
+	EncryptedVolumes bool // the operator's word that the data directories are encrypted
 }
 
 // Cluster configures this node and its peers.

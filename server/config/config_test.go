@@ -3,7 +3,9 @@ package config
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -42,7 +44,7 @@ func TestDefaults(t *testing.T) {
 	require.Empty(t, l.Warnings)
 	require.Equal(t, Config{
 		HTTP: HTTP{
-			Addr: ":7942", ReadTimeout: 10 * time.Second, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute, ShutdownGrace: 10 * time.Second,
+			Addr: "127.0.0.1:7942", ReadTimeout: 10 * time.Second, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute, ShutdownGrace: 10 * time.Second,
 			MaxConsumeWait: 10 * time.Second, MaxHeaderBytes: 65536, MaxConnections: 16384, Direct: true, MaxConsumes: 8192, MaxBatchBytes: 268435456,
 		},
 		SQS:     SQS{Replicas: 1},
@@ -112,7 +114,7 @@ func TestEveryKey(t *testing.T) {
 	other["sqs.addr"], other["sqs.public_url"] = ":9324", "https://sqs.example"
 	other["sqs.replicas"] = "3"
 	other["topic.file"] = "topics.yaml"
-	needed := map[string]string{"NARAD_CLUSTER_SECRET": "secret", "cluster.advertise_addr": "h:4"}
+	needed := map[string]string{"NARAD_CLUSTER_SECRET": "0123456789abcdef", "cluster.advertise_addr": "h:4"}
 	needed["cluster.peers"] = "a@h:1,b@h:2,d@h:3"
 	for _, name := range []string{"cert", "key", "ca"} {
 		key := "security.cluster_tls_" + name + "_file"
@@ -284,13 +286,88 @@ func TestConflictingKeys(t *testing.T) {
 
 func TestWarnings(t *testing.T) {
 	l, err := load(Sources{Environ: []string{
-		"NARAD_HTP_ADDR=x", "NARAD_ADDR=http://x", "NARAD_SERVICE_HOST=10.0.0.1", "NARAD_CLUSTER_SECRET=s3cret", "NARAD_SECURITY_ENABLED=false",
+		"NARAD_VERSION=1", "NARAD_ADDR=http://x", "NARAD_HTTP_ADDR=:7942", "NARAD_SECURITY_ENABLED=false",
 	}})
 	require.NoError(t, err)
-	require.Len(t, l.Warnings, 3)
-	require.Contains(t, l.Warnings[0], "NARAD_HTP_ADDR")
-	require.Contains(t, l.Warnings[1], "NARAD_SERVICE_HOST")
-	require.Contains(t, l.Warnings[2], "security is off (from the environment variable NARAD_SECURITY_ENABLED)")
+	require.Len(t, l.Warnings, 2)
+	require.Contains(t, l.Warnings[0], "NARAD_VERSION")
+	require.Contains(t, l.Warnings[1], "security is off (from the environment variable NARAD_SECURITY_ENABLED)")
+}
+
+func TestNearMissIsRejected(t *testing.T) {
+	for name, want := range map[string]string{
+		"NARAD_DATADIR":                       "NARAD_DATA_DIR?",
+		"NARAD_DATA_DIRECTORY":                "NARAD_DATA_DIR?",
+		"NARAD_DATA_PATH":                     "NARAD_DATA_DIR?",
+		"NARAD_STORAGE_DATA_DIR":              "NARAD_DATA_DIR?",
+		"NARAD_STORAGE_DIR":                   "NARAD_DATA_DIR?",
+		"narad_data_dir":                      "NARAD_DATA_DIR?",
+		"NARD_DATA_DIR":                       "NARAD_DATA_DIR?",
+		"NARAD_HTP_ADDR":                      "NARAD_HTTP_ADDR?",
+		"NARAD_HTTP_ADDRESS":                  "NARAD_HTTP_ADDR?",
+		"NARAD_HTTP_LISTEN_ADDR":              "NARAD_HTTP_ADDR?",
+		"NARAD_HTTP_PORT":                     "NARAD_HTTP_ADDR?",
+		"NARAD_HTTP_TLS_CERT":                 "NARAD_HTTP_TLS_CERT_FILE?",
+		"NARAD_PEERS":                         "NARAD_CLUSTER_PEERS?",
+		"NARAD_CLUSTER_PEER":                  "NARAD_CLUSTER_PEERS?",
+		"NARAD_CLUSTER_NODE_ID":               "NARAD_NODE_ID?",
+		"NARAD_CLUSTER_SECERT":                "NARAD_CLUSTER_SECRET?",
+		"NARAD_ADMIN_PASS":                    "NARAD_ADMIN_PASSWORD?",
+		"NARAD_SECURITY_ENABLE":               "NARAD_SECURITY_ENABLED?",
+		"NARAD_TOPIC_DEFAULT_RETENTION_MS":    "NARAD_TOPIC_DEFAULT_RETENTION_AGE_MS?",
+		"NARAD_TOPIC_DEFAULT_RETENTION_HOURS": "NARAD_TOPIC_DEFAULT_RETENTION_AGE_MS?",
+		"NARAD_STORAGE_CODEC":                 "storage.codec can be set only in the --config file",
+		"NARAD_CONFIG":                        "--config",
+	} {
+		found := problems(t, Sources{Environ: []string{name + "=hush"}})
+		require.Len(t, found, 1, name)
+		require.Contains(t, found[0], want, name)
+		require.NotContains(t, found[0], "hush")
+	}
+}
+
+func TestVariablesOfOthersAreAccepted(t *testing.T) {
+	var silent []string
+	for _, service := range []string{"NARAD", "NARAD_SQS", "NARAD_HTTP", "NARAD_CLUSTER", "NARAD_DATA_DIR"} {
+		for v := range strings.FieldsSeq("SERVICE_HOST=10.0.0.1 SERVICE_PORT=7942 SERVICE_PORT_HTTP=7942 " +
+			"PORT=tcp://10.0.0.1:7942 PORT_7942_TCP=tcp://10.0.0.1:7942 PORT_7942_TCP_PROTO=tcp " +
+			"PORT_7942_TCP_PORT=7942 PORT_7942_TCP_ADDR=10.0.0.1") {
+			silent = append(silent, service+"_"+v)
+		}
+	}
+	silent = append(silent, "NARAD_JOB_TOPIC=a", "NOMAD_DATA_DIR=/x", "DATA_DIR=/x", "_=/bin/narad", "=x")
+	l, err := load(Sources{Environ: silent, Service: true})
+	require.NoError(t, err)
+	require.Empty(t, l.Warnings)
+
+	others := strings.Fields("NARAD_URL NARAD_TOPIC NARAD_PASSWORD NARAD_PORT NARAD_SQS_QUEUE_URL NARAD_TEST_SEED")
+	for _, name := range slices.AppendSeq(others, maps.Keys(foreign)) {
+		_, err := load(Sources{Environ: []string{name + "=1"}, Service: true})
+		require.NoError(t, err)
+	}
+}
+
+// Passwords leave the machine in clear only if the operator names an address.
+func TestDefaultAddress(t *testing.T) {
+	certificate := []string{"NARAD_HTTP_TLS_CERT_FILE=a.pem", "NARAD_HTTP_TLS_KEY_FILE=a.pem"}
+	port := []Flag{{"http.port", "--port", "80"}}
+	for _, c := range []struct {
+		from         Sources
+		addr, advice string
+	}{
+		{Sources{}, "127.0.0.1:7942", "NARAD_HTTP_ADDR=:7942"},
+		{Sources{Flags: port}, "127.0.0.1:80", "NARAD_HTTP_ADDR=:80"},
+		{Sources{Environ: certificate}, ":7942", ""},
+		{Sources{Environ: certificate, Flags: port}, ":80", ""},
+		{Sources{Environ: append(certificate, "NARAD_HTTP_ADDR=127.0.0.1:7942")}, "127.0.0.1:7942", ""},
+		{Sources{Flags: []Flag{{"http.addr", "--addr", ":7942"}}}, ":7942", ""},
+	} {
+		l, err := load(c.from)
+		require.NoError(t, err)
+		require.Equal(t, c.addr, l.HTTP.Addr)
+		require.Equal(t, c.advice == "", l.ListenAdvice() == "")
+		require.Contains(t, l.ListenAdvice(), c.advice)
+	}
 }
 
 // A secret is never shown, even when it is rejected.
@@ -308,15 +385,16 @@ func TestSecrets(t *testing.T) {
 	require.NotContains(t, err.Error(), long)
 }
 
-// The example file is valid and contains every supported key.
+// The example file is valid, and contains every key whose default does not depend on the node.
 func TestExample(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/narad.json")
 	require.NoError(t, err)
 	l, err := load(Sources{File: text})
 	require.NoError(t, err)
 	for _, s := range settings {
-		if s.key != "" && s.key != "cluster.node_id" {
-			require.False(t, isDefault(l, s.key), "the example lacks %s", s.key)
+		if s.key != "" {
+			varies := slices.Contains([]string{"cluster.node_id", "http.addr", "sqs.replicas"}, s.key)
+			require.Equal(t, varies, isDefault(l, s.key), s.key)
 		}
 	}
 }

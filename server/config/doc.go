@@ -6,9 +6,9 @@
 // order of precedence. An empty environment variable counts as unset.
 //
 // [Load] rejects unknown keys, values of the wrong type or out of range, and conflicting values.
-// Its error lists every problem with the key, value, source and allowed values. An unknown NARAD_
-// environment variable is only a warning, because some platforms set such variables themselves:
-// Kubernetes does for a service named "narad".
+// Its error lists every problem with the key, value, source and allowed values. An unknown
+// environment variable is an error if it resembles a setting. Any other that begins with NARAD_ is
+// a warning, because the environment is shared with other programs.
 //
 // Load also rejects keys that name internal constants.
 //

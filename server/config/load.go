@@ -44,8 +44,25 @@ type Loaded struct {
 	Warnings []string // for the operator, one line each
 	// OneCopy is set on a single development server. It accepts production's declarations of
 	// replicated topics, and keeps one copy of them.
-	OneCopy bool
-	origins map[string]string
+	OneCopy     bool
+	Development bool // as in Sources
+
+	origins           map[string]string
+	loopbackByDefault bool // nobody has chosen the host of http.addr
+}
+
+// allInterfaces is the default of http.addr with a certificate.
+const allInterfaces = ":7942"
+
+// ListenAdvice says how to reach the node from other machines, if only the default of http.addr
+// prevents that. Otherwise it returns "".
+func (l *Loaded) ListenAdvice() string {
+	if !l.loopbackByDefault {
+		return ""
+	}
+	_, port, _ := net.SplitHostPort(l.HTTP.Addr)
+	return "only this machine can reach the API, because passwords would travel in clear; to listen " +
+		"on all interfaces, set http.tls_cert_file, or on a trusted network NARAD_HTTP_ADDR=:" + port
 }
 
 // Origin returns the source of a key's value, for example "the default" or "the file narad.json,
@@ -107,7 +124,10 @@ func newLoader() *loader {
 // value returns a key's current value as text.
 func (l *loader) value(key string) string { return l.byKey[key].get(&l.loaded.Config) }
 
-// Defaults returns the value that each key has if no source sets it.
+// isSet reports whether a source has set a key.
+func (l *loader) isSet(key string) bool { return l.loaded.origins[key] != "" }
+
+// Defaults returns the value that each key has if no source sets any.
 func Defaults() (c Config) {
 	for _, s := range settings {
 		// A default may be invalid, as the empty node ID is; rules checks that later.
@@ -136,10 +156,21 @@ func Load(from Sources) (*Loaded, error) {
 		l.file(from)
 	}
 	l.environ(from)
+	c := l.loaded
+	if !l.isSet("http.addr") { // before the flags, because --port keeps the host
+		c.loopbackByDefault = c.HTTP.TLSCertFile == ""
+		if !c.loopbackByDefault {
+			c.HTTP.Addr = allInterfaces
+		}
+	}
 	for _, f := range from.Flags {
 		l.flag(f)
 	}
-	l.loaded.OneCopy = from.Development && len(l.loaded.Cluster.Peers) == 0
+	if !l.isSet("sqs.replicas") && !c.Cluster.SingleNode() {
+		c.SQS.Replicas = 3
+	}
+	c.Development = from.Development
+	c.OneCopy = from.Development && c.Cluster.SingleNode()
 
 	// A rejected value was not stored, so the rules would judge a value that nobody has asked for.
 	if len(l.problems) == 0 {
@@ -248,7 +279,7 @@ func (l *loader) environ(from Sources) {
 	for _, variable := range slices.Sorted(slices.Values(from.Environ)) {
 		name, value, _ := strings.Cut(variable, "=")
 		isForOthers := foreign[name] && (!from.Service || name == "NARAD_DEV")
-		if value == "" || !strings.HasPrefix(name, prefix) || isForOthers {
+		if value == "" || isForOthers || injected.MatchString(variable) {
 			continue
 		}
 		if s, known := l.byEnv[name]; known {
@@ -256,8 +287,26 @@ func (l *loader) environ(from Sources) {
 		} else if s, isSecret := l.secretFor(name); isSecret && from.ReadFile != nil {
 			l.secretFile(s, value, from.ReadFile)
 		} else {
-			l.warn("ignoring unknown environment variable %s", name)
+			l.unknownVariable(name)
 		}
+	}
+}
+
+// unknownVariable rejects a variable that was meant as a setting, since the node would otherwise
+// run with the default. It never shows the value, which may be a secret.
+func (l *loader) unknownVariable(name string) {
+	const origin = "the environment"
+	s, isNearMiss := intended(name)
+	isNearMiss = isNearMiss && !foreign[name]
+	switch {
+	case isNearMiss && s.env == "":
+		l.reject(name, "", origin, "unknown variable; "+s.key+" can be set only in the --config file")
+	case isNearMiss:
+		l.reject(name, "", origin, "unknown variable; did you mean "+s.env+"?")
+	case name == "NARAD_CONFIG" || name == "NARAD_CONFIG_FILE":
+		l.reject(name, "", origin, "unknown variable; name the file with --config")
+	case strings.HasPrefix(name, prefix):
+		l.warn("ignoring unknown environment variable %s", name)
 	}
 }
 
@@ -296,6 +345,9 @@ func (l *loader) flag(f Flag) {
 	origin := "the flag " + f.Name
 	address, isPortFlag := portKeys[f.Key]
 	if !isPortFlag {
+		if f.Key == "http.addr" {
+			l.loaded.loopbackByDefault = false
+		}
 		l.apply(l.byKey[f.Key], f.Value, origin)
 		return
 	}

@@ -14,8 +14,9 @@ const (
 // settings lists all keys in the order in which they are documented and printed.
 var settings = []setting{
 	text("http.addr", "NARAD_HTTP_ADDR", func(c *Config) *string { return &c.HTTP.Addr },
-		":7942", allowedAddr, isAddr).
-		means("Listen address of the HTTP API."),
+		"127.0.0.1:7942", allowedAddr, isAddr).
+		means("Listen address of the HTTP API. With a certificate, and in the container image, the " +
+			"default is `:7942`, which means all interfaces."),
 	text("http.tls_cert_file", "NARAD_HTTP_TLS_CERT_FILE",
 		func(c *Config) *string { return &c.HTTP.TLSCertFile },
 		"", "a file path", nil).
@@ -105,7 +106,12 @@ var settings = []setting{
 		means("The start of queue URLs. Set it behind a proxy that terminates TLS."),
 	oneOf("sqs.replicas", "NARAD_SQS_REPLICAS", func(c *Config) *int { return &c.SQS.Replicas }, 1, 3).
 		means("Number of copies of each message in the queues that this node creates. " +
-			"Existing queues keep theirs. See [One copy or three](../guides/replicas.md)."),
+			"Existing queues keep theirs. With `cluster.peers`, the default is 3. " +
+			"See [One copy or three](../guides/replicas.md)."),
+	boolean("sqs.encrypted_volumes", "NARAD_SQS_ENCRYPTED_VOLUMES",
+		func(c *Config) *bool { return &c.SQS.EncryptedVolumes }, false).
+		means("Declares that every node's data directory is on an encrypted volume. Only then do queues " +
+			"accept `SqsManagedSseEnabled` and `KmsMasterKeyId`. Narad itself encrypts no messages."),
 
 	text("cluster.node_id", "NARAD_NODE_ID", func(c *Config) *string { return &c.Cluster.NodeID },
 		"", "1 to 255 characters of A-Z a-z 0-9 . _ -", isNodeID).
@@ -312,11 +318,11 @@ var settings = []setting{
 		means("Password of the user `admin`. It is used only if the data directory has no users " +
 			"yet."),
 	secret("NARAD_CLUSTER_SECRET", func(c *Config) *Secret { return &c.Secrets.ClusterSecret },
-		"any string", notEmpty).
+		"at least 16 bytes; generate one with `openssl rand -base64 32`", isLongEnough).
 		means("Secret shared by all nodes of a cluster. Required on a node with peers."),
 	secret("NARAD_CLUSTER_SECRET_PREVIOUS",
 		func(c *Config) *Secret { return &c.Secrets.ClusterSecretPrevious }, "any string", notEmpty).
-		means("The previous secret, during a rotation."),
+		means("The previous secret, during a rotation. It may be shorter than 16 bytes."),
 }
 
 // choiceOr is a choice whose default is not the first word.
@@ -325,6 +331,10 @@ func choiceOr(initial, key, env string, field func(*Config) *string, words ...st
 	s.initial = initial
 	return s
 }
+
+// isLongEnough rejects a cluster secret that could be guessed. The previous one is exempt, so that
+// a running cluster can replace a short secret.
+func isLongEnough(secret string) bool { return len(secret) >= 16 }
 
 func notEmpty(s string) bool { return s != "" }
 

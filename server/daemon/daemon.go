@@ -24,6 +24,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -185,6 +186,9 @@ func (n *daemon) run(ctx context.Context) (err error) {
 	n.logger.Info("serving", "addr", addr, "status_page", statusPage(n.config.HTTP.Scheme(), addr),
 		"data_dir", n.displayDir, "node", n.config.Cluster.NodeID, "security", n.config.Security.Enabled,
 		"version", n.version)
+	if advice := n.config.ListenAdvice(); advice != "" && !slices.Contains(n.config.Warnings, advice) {
+		n.logger.Info(advice)
+	}
 	if n.serving != nil {
 		n.serving(addr)
 	}
@@ -610,6 +614,9 @@ func (n *daemon) sqsOptions() sqs.Options {
 		AllowedHosts: n.config.OwnHosts(),
 		PublicURL:    n.config.SQS.PublicURL,
 		Replicas:     n.config.SQS.Replicas,
+
+		EncryptedVolumes: n.config.SQS.EncryptedVolumes,
+		Development:      n.config.Development,
 	}
 }
 

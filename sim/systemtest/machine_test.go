@@ -135,7 +135,7 @@ func (r *run) configure(m *machine) *config.Loaded {
 	}
 	sqs := map[string]any{}
 	if r.plan.has("sqs") {
-		sqs["addr"] = m.ip + sqsPort
+		sqs["addr"], sqs["replicas"] = m.ip+sqsPort, 1
 		if r.replicated(torture.QueueTopic) && m.name != remoteMachine {
 			sqs["replicas"] = 3
 		}

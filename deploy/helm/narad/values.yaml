@@ -38,9 +38,12 @@ sqs:
   # The scheme and host of queue URLs. Set it behind a proxy that ends TLS.
   publicURL: ""
   # The number of copies of each message in a new queue: 1 or 3. Existing queues keep theirs.
-  queueReplicas: 1
+  queueReplicas: 3
+  # Declares that the storage class encrypts its volumes. Only then do queues accept
+  # SqsManagedSseEnabled and KmsMasterKeyId.
+  encryptedVolumes: false
 
-# The configuration file; deploy/narad.json lists every key. The chart sets the node ID, the
+# The configuration file; docs/reference/config.md lists every key. The chart sets the node ID, the
 # addresses, the peers and the data directory itself.
 config:
   http:

@@ -202,6 +202,9 @@ narad/topics: {{ quote . }}
 {{- if .Values.sqs.enabled }}
 - {name: NARAD_SQS_ADDR, value: ":9324"}
 - {name: NARAD_SQS_REPLICAS, value: {{ quote .Values.sqs.queueReplicas }}}
+{{- if .Values.sqs.encryptedVolumes }}
+- {name: NARAD_SQS_ENCRYPTED_VOLUMES, value: "true"}
+{{- end }}
 {{- with .Values.sqs.publicURL }}
 - {name: NARAD_SQS_PUBLIC_URL, value: {{ quote . }}}
 {{- end }}
