@@ -22,6 +22,7 @@ type Cluster interface {
 	MayDecommission(id string) error
 	CancelDecommission(id string, guards ...metastore.Guard) error
 	Forget(id string, guards ...metastore.Guard) (voter bool, err error)
+	Replace(id string, guards ...metastore.Guard) error
 	RecoverGroups(guards ...metastore.Guard) (cluster.Recovery, error)
 	Scrub() []cluster.ScrubStart
 	Moves() []cluster.Move
@@ -39,6 +40,7 @@ func (s *Server) clusterRoutes() []route {
 		{"POST /v1/cluster/members/{id}/decommission", admin(s.decommission)},
 		{"DELETE /v1/cluster/members/{id}/decommission", admin(s.cancelDecommission)},
 		{"POST /v1/cluster/members/{id}/forget", admin(s.forget)},
+		{"POST /v1/cluster/members/{id}/replace", admin(s.replace)},
 		{"POST /v1/cluster/recover", admin(s.recoverGroups)},
 		{"POST /v1/cluster/scrub", admin(s.scrub)},
 		{"GET /v1/cluster/moves", admin(s.moves)},
@@ -145,6 +147,16 @@ func (s *Server) forget(x *exchange) error {
 		return err
 	}
 	return x.value(http.StatusOK, map[string]any{"id": id, "voter": voter})
+}
+
+func (s *Server) replace(x *exchange) error {
+	if err := x.onlyParams(); err != nil { // ignoring dry_run would replace for real
+		return err
+	}
+	if err := s.opts.Cluster.Replace(x.r.PathValue("id"), x.call.Guard); err != nil {
+		return err
+	}
+	return x.noContent()
 }
 
 func (s *Server) recoverGroups(x *exchange) error {

@@ -26,6 +26,7 @@ type memberBody struct {
 	StuckMoves          []cluster.StuckMove `json:"stuck_moves,omitempty"`
 	NodeStatus          *nodeStatusBody     `json:"node_status,omitempty"`
 	StatusError         string              `json:"status_error,omitempty"`
+	EmptyVolume         bool                `json:"empty_volume,omitempty"`
 }
 
 // joiningBody is a node that is known to the metastore but is not yet a member.
@@ -103,6 +104,7 @@ func (s *Server) newMemberBody(v cluster.MemberView, detail bool) memberBody {
 		HeartbeatAge:        int64(v.Silence.Seconds()),
 		DecommissionBlocked: listOf(s.opts.Cluster.Blocked(v)),
 		StuckMoves:          v.Stuck,
+		EmptyVolume:         v.Empty,
 	}
 	if v.Dead {
 		m.Status = "dead"

@@ -732,6 +732,22 @@ paths:
           description: Refused; see reasons.
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/members/{id}/replace:
+    parameters: [{$ref: "#/components/parameters/member"}]
+    post:
+      operationId: replaceMember
+      tags: [cluster]
+      summary: Give up a member's lost disk, so that its empty data directory may join
+      description: >-
+        The messages that only the lost disk had are given up. The node must be running with an
+        empty data directory; otherwise the reason for the 409 is `no_empty_volume`.
+      parameters: [{$ref: "#/components/parameters/client"}]
+      responses:
+        "204": {description: The node may join.}
+        "409":
+          description: Refused; see reasons.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/cluster/recover:
     post:
       operationId: recoverGroups
@@ -1648,6 +1664,9 @@ components:
             stuck_moves: {type: array, items: {$ref: "#/components/schemas/StuckMove"}}
             node_status: {$ref: "#/components/schemas/NodeStatus"}
             status_error: {type: string}
+            empty_volume:
+              type: boolean
+              description: It has started with an empty data directory, and waits for its disk or to be replaced.
     StuckMove:
       allOf:
         - {$ref: "#/components/schemas/Reason"}

@@ -58,6 +58,10 @@ func (n singleNode) Forget(id string, _ ...metastore.Guard) (bool, error) {
 	return true, n.forSelf(id, errForgetLeader)
 }
 
+func (n singleNode) Replace(id string, _ ...metastore.Guard) error {
+	return n.forSelf(id, cluster.Refusal{{Code: "no_empty_volume", Message: "the node is running"}})
+}
+
 // forSelf returns result if id names this node, and ErrMemberNotFound otherwise.
 func (n singleNode) forSelf(id string, result error) error {
 	if id != n.s.opts.NodeID {
