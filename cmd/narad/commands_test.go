@@ -381,7 +381,7 @@ func TestPrintConfig(t *testing.T) {
 	got := narad("", "serve", "--print-config", "--config", file, "--port=0", "--data-dir", filepath.Join(dir, "data"))
 	require.Equal(t, 0, got.status, got.stderr)
 	for _, line := range []string{
-		`http.addr +:0 +the flag --port`, `http.max_connections +9 +the environment variable NARAD_HTTP_MAX_CONNECTIONS`,
+		`http.addr +127.0.0.1:0 +the flag --port`, `http.max_connections +9 +the environment variable NARAD_HTTP_MAX_CONNECTIONS`,
 		`topic.default_partitions +7 +the file .*narad.json, line 1`, `log.level +info +the default`, `NARAD_ADMIN_PASSWORD +\(set\)`,
 	} {
 		require.Regexp(t, line, got.stdout)
