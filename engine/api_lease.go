@@ -37,11 +37,8 @@ func (e *Engine) Extend(ctx context.Context, d *Delivery, length time.Duration) 
 // settings.
 type NackOptions struct {
 	// Delay, if set, is how long the message waits instead of the topic's backoff, from 0 to
-	// [MaxDelay]. It needs a tracked topic.
-	//
-	// A delay that outlasts the message's retention dead-letters it. Without a dead-letter topic
-	// the message is kept instead, but the delay is invalid if it is not less than the retention,
-	// or if the message has already been kept beyond its retention.
+	// [MaxDelay]. It needs a tracked topic. With [TopicSpec.Expire] it must be less than the
+	// retention.
 	Delay *time.Duration
 	// Reject sends the message to the dead-letter topic whatever its delivery count. It cannot be
 	// combined with Delay.

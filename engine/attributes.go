@@ -56,7 +56,7 @@ type DeadLetterReason = record.Reason
 const (
 	ReasonMaxDeliveries DeadLetterReason = record.MaxDeliveries // it failed MaxDeliveries times
 	ReasonRejected      DeadLetterReason = record.Rejected      // a consumer set [NackOptions.Reject]
-	ReasonRetention     DeadLetterReason = record.Retention     // its backoff would outlast the retention
+	ReasonRetention     DeadLetterReason = record.Retention     // only in letters of directory format 1
 )
 
 // needsTracked returns an ErrNotTracked that names the feature, unless the topic is tracked.
@@ -149,21 +149,23 @@ func checkTyped(m *Message) error {
 	return nil
 }
 
-// checkDelay rejects a delay that leaves too little of the retention, here or in a child.
+// checkDelay rejects a delay during which the message would expire, here or in a child.
 func (t *topic) checkDelay(delay time.Duration) error {
+	err := checkDelayIn(t.settings.Load(), delay)
 	state := t.engine.meta.State()
-	topics := []metastore.Topic{*t.settings.Load()}
 	for _, link := range state.Children(t.info.Name) {
-		if child, found := state.Topic(link.Child); found {
-			topics = append(topics, child)
+		if child, found := state.Topic(link.Child); found && err == nil {
+			err = checkDelayIn(&child, delay)
 		}
 	}
-	for _, topic := range topics {
-		if topic.RetentionMs > 0 && delay.Milliseconds() > topic.RetentionMs/2 {
-			limit := time.Duration(topic.RetentionMs/2) * time.Millisecond
-			allowed := fmt.Sprintf("at most %v, half the retention of topic %s", limit, topic.Name)
-			return outOfRange("delay", delay, allowed)
-		}
+	return err
+}
+
+// checkDelayIn rejects a delay or backoff during which any message of t would expire.
+func checkDelayIn(t *metastore.Topic, delay time.Duration) error {
+	if ms := t.ExpiryMs(); ms > 0 && delay.Milliseconds() >= ms {
+		allowed := fmt.Sprintf("less than %v, after which topic %s expires its messages", millis(ms), t.Name)
+		return outOfRange("delay", delay, allowed)
 	}
 	return nil
 }

@@ -112,9 +112,9 @@ func (e *core) QueueStates() int {
 // Now returns the current time on the clock used for event timestamps.
 func (e *core) Now() env.Instant { return e.env.Now() }
 
-// CountExpired describes the messages of a local partition that another retention would no longer
-// keep. It opens the partition. The count may be too high: it ignores that a segment waits for its
-// last record, and the delays of records that the ledger has not reached.
+// CountExpired describes the messages of a local partition that would be removed if they expired at
+// the age of retentionMs. It opens the partition. The count is an estimate: it ignores that a
+// segment waits for its last record, and the delays of records that the ledger has not reached.
 func (e *core) CountExpired(topic string, partition int32, retentionMs int64) (x private.Expired, _ error) {
 	if !e.gate.Enter() {
 		return x, ErrClosed

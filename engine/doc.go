@@ -60,7 +60,8 @@
 //     to the page cache and then to disk (see [Options.CommitInterval]).
 //  6. After a restart, a partition's first consume seeds its lease table from those files. Leases
 //     are not persisted, so messages that were leased are redelivered.
-//  7. If the topic has a retention period, old segments are removed, acked or not.
+//  7. If the topic has a retention period, old segments are removed, acked or not. A tracked topic
+//     keeps its open messages; see [TopicSpec.Expire].
 //
 // Steps 1 and 2 are the buffered path. A produce to a replicated topic takes the direct path
 // instead: it bypasses the WAL, and returns once a majority of the replicas has the message. So

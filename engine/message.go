@@ -73,8 +73,8 @@ type Message struct {
 	// with the payload they take at most [MaxMessageBytes].
 	Attributes []Attribute
 	// Delay postpones the first delivery, counted from the return of the produce. It is at most
-	// [MaxDelay], and at most half the retention of the topic and of each of its children. The
-	// message's retention counts from the end of the delay.
+	// [MaxDelay], and less than the retention of the topic and of each of its children, if they
+	// have [TopicSpec.Expire].
 	Delay time.Duration
 
 	messageInternals

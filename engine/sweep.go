@@ -35,6 +35,7 @@ func (e *core) sweep() {
 		reclaim = reclaim || t.settings.Load().DeleteAcked
 		for _, part := range t.Partitions() {
 			part.Sweep()
+			reclaim = reclaim || part.HasKeptSegments()
 		}
 		t.retryRefused()
 		t.waiting.Sweep()

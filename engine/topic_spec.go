@@ -41,6 +41,7 @@ type Topic struct {
 	Weights        map[string]int
 
 	Tracked          bool
+	Expire           bool
 	Backoff          []time.Duration
 	MaxDeliveries    int
 	DeadLetterTopic  string
@@ -81,6 +82,7 @@ func topicOf(t metastore.Topic) Topic {
 		KeyRate:         t.KeyRate,
 		Weights:         t.Weights.Map(),
 		Tracked:         t.Tracked,
+		Expire:          t.Tracked && t.Expires(),
 		Backoff:         backoff,
 		MaxDeliveries:   int(t.MaxDeliveries),
 		DeadLetterTopic: t.DeadLetterTopic,
@@ -112,11 +114,11 @@ type TopicSpec struct {
 	Name       string        // 1 to 200 characters of [A-Za-z0-9._-], not "." or ".."
 	Partitions int           // default 3, or 1 with a limit; at most MaxPartitions
 	Visibility time.Duration // how long a lease lasts; default 30 s, in whole milliseconds
-	// Retention is the minimum time that a message is stored, acked or not, in whole milliseconds.
-	// The message is removed after at most about twice that time. It must be at least an hour, or
-	// 0, the default, which keeps messages forever: acking frees no disk space without DeleteAcked.
-	// For a message with a delay or a backoff it counts from when that ends, and later messages
-	// stay as long.
+	// Retention is the minimum time that a message is stored, in whole milliseconds. The message is
+	// removed after at most about twice that time: in a plain topic or with Expire whether or not
+	// it is acked, and otherwise only once it is settled and every child has it. It must be at least
+	// an hour, or 0, the default, which keeps messages forever: acking then frees no disk space
+	// without DeleteAcked.
 	Retention   time.Duration
 	MaxInFlight int // maximum leases per partition; default 1024, at most MaxCap
 	// MaxAckedAhead is how many acks a partition may accumulate above an unacked message before it
@@ -160,13 +162,15 @@ type TopicSpec struct {
 	Weights map[string]int
 
 	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the
-	// seven settings below implies it. It cannot be turned off, it extends to the topic's children,
+	// eight settings below implies it. It cannot be turned off, it extends to the topic's children,
 	// and it makes MaxAckedAhead irrelevant.
 	Tracked bool
+	// Expire makes the retention remove open messages too, as in a plain topic. Every delay and
+	// backoff must then be less than the retention.
+	Expire bool
 	// Backoff lists the delays after a message's first, second and later failures; the last one
 	// repeats. It has at most 16 delays of 0 to a year, in whole milliseconds. By default a failed
-	// message is due again at once. Without a dead-letter topic, each delay must be less than the
-	// retention.
+	// message is due again at once.
 	Backoff []time.Duration
 	// After MaxDeliveries failures, 1 to 1000, a message goes to DeadLetterTopic. Set both or
 	// neither. That topic must exist, have no parent and no schema, and not lead back to this one
@@ -353,7 +357,7 @@ func (s TopicSpec) retry() metastore.Retry {
 		delays[i] = d.Milliseconds()
 	}
 	return metastore.Retry{
-		Tracked:         s.Tracked || s.limits().Fair,
+		Tracked:         s.Tracked || s.Expire || s.limits().Fair,
 		Backoff:         metastore.NewBackoff(delays...),
 		MaxDeliveries:   clamp(s.MaxDeliveries),
 		DeadLetterTopic: s.DeadLetterTopic,
@@ -406,6 +410,7 @@ func (s TopicSpec) record() (metastore.Topic, error) {
 	if s.Replicas > 1 {
 		t.Replicas = metastore.ReplicationFactor
 	}
+	t.SetExpires(s.Expire)
 	return t, s.validate()
 }
 
@@ -440,6 +445,7 @@ type TopicPatch struct {
 	Weights        *map[string]int // replaces all
 
 	Tracked *bool            // false is invalid for a topic that is or becomes tracked
+	Expire  *bool            // applies to the backlog too; false is invalid for a plain topic
 	Backoff *[]time.Duration // empty means none
 	// To remove the dead-letter topic, set MaxDeliveries to 0 and DeadLetterTopic to "".
 	MaxDeliveries   *int
@@ -524,10 +530,14 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 			ErrInvalid)
 	}
 
-	// The backoff is checked only if the patch affects its rule. A topic from an older release may
-	// break the rule, and its other settings can still be changed.
-	losesTarget := t.MaxDeliveries > 0 && after.MaxDeliveries == 0
-	if after.RetentionMs != t.RetentionMs || after.Backoff != t.Backoff || losesTarget {
+	if patch.Expire != nil && !after.Tracked {
+		return t, fmt.Errorf("%w: a plain topic always expires its messages; also set tracked",
+			ErrInvalid)
+	}
+
+	// The backoff is checked only if the patch affects its rule. A stored topic may break the rule,
+	// and its other settings can still be changed.
+	if after.ExpiryMs() != t.ExpiryMs() || after.Backoff != t.Backoff {
 		if err := checkBackoff(&after); err != nil {
 			return t, err
 		}
@@ -537,7 +547,7 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 	after.DeliveryPaused = valueOr(patch.DeliveryPaused, t.DeliveryPaused)
 	after.ModifiedAt = t.ModifiedAt
 	after.RedriveTasks = t.RedriveTasks
-	after.Unconsumed = t.Unconsumed
+	after.Unconsumed, after.Spare = t.Unconsumed, t.Spare
 	if patch.modifies(t, after) {
 		after.ModifiedAt = max(patch.nowSeconds, t.ModifiedAt, t.CreatedAt) // clocks may differ
 	}
@@ -575,6 +585,7 @@ func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
 		KeyRate:         now.KeyRate,
 		Weights:         now.Weights,
 		Tracked:         now.Tracked,
+		Expire:          now.Expire,
 		Backoff:         now.Backoff,
 		MaxDeliveries:   now.MaxDeliveries,
 		DeadLetterTopic: now.DeadLetterTopic,
@@ -606,6 +617,7 @@ func (s TopicSpec) With(patch TopicPatch) TopicSpec {
 	s.KeyRate = valueOr(patch.KeyRate, s.KeyRate)
 	s.Weights = valueOr(patch.Weights, s.Weights)
 	s.Tracked = s.Tracked || valueOr(patch.Tracked, false)
+	s.Expire = valueOr(patch.Expire, s.Expire)
 	s.Backoff = valueOr(patch.Backoff, s.Backoff)
 	s.MaxDeliveries = valueOr(patch.MaxDeliveries, s.MaxDeliveries)
 	s.DeadLetterTopic = valueOr(patch.DeadLetterTopic, s.DeadLetterTopic)
@@ -631,16 +643,13 @@ func valueOr[T any](p *T, fallback T) T {
 	return *p
 }
 
-// checkBackoff rejects a delay that outlasts the retention, unless it leads to a dead letter.
+// checkBackoff rejects a backoff during which every message would expire.
 func checkBackoff(t *metastore.Topic) error {
-	if t.RetentionMs == 0 || t.MaxDeliveries > 0 {
-		return nil
-	}
 	for _, ms := range t.Backoff.DelaysMs() {
-		if ms >= t.RetentionMs {
+		if expiryMs := t.ExpiryMs(); expiryMs > 0 && ms >= expiryMs {
 			return fmt.Errorf("%w: backoff_ms has a delay of %d, which outlasts retention_ms of %d; "+
-				"shorten the backoff, raise the retention or set a dead-letter topic",
-				ErrInvalid, ms, t.RetentionMs)
+				"shorten the backoff, raise the retention or turn expire off",
+				ErrInvalid, ms, expiryMs)
 		}
 	}
 	return nil

@@ -103,6 +103,39 @@ func (l *Log) retain(cutoff int64, keep Keep, r *Retained) error {
 	return err
 }
 
+// Expired is like [Log.Retain], but removes nothing. It returns the offset below which Retain would
+// find the records old enough, and the commit time that a cutoff must pass to raise that offset.
+func (l *Log) Expired(cutoffMs int64) (below, nextMs int64, _ error) {
+	r, err := l.remove(func(*Retained) (err error) {
+		below, nextMs, err = l.expired(cutoffMs)
+		return err
+	})
+	return max(below, r.Oldest), nextMs, err
+}
+
+func (l *Log) expired(cutoff int64) (below, next int64, err error) {
+	first, err := l.firstOfActive()
+	if err == nil && first != unknownMs && first < cutoff {
+		err = l.roll(cutoff)
+	}
+	if err != nil {
+		return 0, 0, err
+	}
+	for _, s := range l.sealed() {
+		last, err := l.lastOf(s)
+		if err != nil || last >= cutoff {
+			return below, last, err
+		}
+		if last != unknownMs {
+			below = s.end
+		}
+	}
+	if first, err = l.firstOfActive(); first == unknownMs {
+		first = NeverMs
+	}
+	return below, first, err
+}
+
 // next returns the commit time that a cutoff must pass before Retain can remove or roll a segment.
 func (l *Log) next(firstOfActive int64) (int64, error) {
 	for _, s := range l.sealed() {

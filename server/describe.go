@@ -23,6 +23,7 @@ type topicBody struct {
 	CreatedAt     int64            `json:"created_at"` // Unix seconds
 	Owner         string           `json:"owner,omitempty"`
 	DeleteAcked   bool             `json:"delete_acked,omitempty"`
+	Expire        bool             `json:"expire,omitempty"` // never set in a plain topic
 	MaxSizeBytes  int64            `json:"max_size_bytes,omitempty"`
 	Replicas      int32            `json:"replicas,omitempty"`
 	// DeliveryPaused is the topic's own pause. linksBody.Paused is that of the link to its parent.
@@ -106,6 +107,7 @@ func (x *exchange) topicBodyOf(t *metastore.Topic) topicBody {
 		MaxInFlight:    t.MaxInFlight,
 		MaxAckedAhead:  t.MaxAckedAhead,
 		DeleteAcked:    t.DeleteAcked,
+		Expire:         t.Tracked && t.Expires(),
 		MaxSizeBytes:   t.MaxSizeBytes,
 		Replicas:       t.Replicas,
 		DeliveryPaused: t.DeliveryPaused,

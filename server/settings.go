@@ -36,6 +36,7 @@ type settingsRequest struct {
 	Weights        *map[string]int `json:"weights"`
 
 	Tracked         *bool    `json:"tracked"`
+	Expire          *bool    `json:"expire"`
 	BackoffMs       *[]int64 `json:"backoff_ms"`
 	MaxDeliveries   *int64   `json:"max_deliveries"`
 	DeadLetterTopic *string  `json:"dead_letter_topic"`
@@ -73,6 +74,7 @@ func (q *settingsRequest) patch(d broker.TopicDefaults) (p engine.TopicPatch, er
 		KeyRate:         q.KeyRate,
 		Weights:         q.Weights,
 		Tracked:         q.Tracked,
+		Expire:          q.Expire,
 		Backoff:         convert(q.BackoffMs, clampDurations),
 		MaxDeliveries:   convert(q.MaxDeliveries, clampCount),
 		DeadLetterTopic: q.DeadLetterTopic,

@@ -95,7 +95,7 @@ func startOf(p *fanout.Partition, from string) base.Offset {
 
 func (m *Remotes) warnings(parent metastore.Topic) []string {
 	all := []string{}
-	if parent.RetentionMs != 0 && parent.RetentionMs < advisedRetentionMs {
+	if ms := parent.ExpiryMs(); ms != 0 && ms < advisedRetentionMs {
 		all = append(all, "the parent keeps records for less than 72 hours; a longer outage loses some")
 	}
 	if !m.Restricted() {

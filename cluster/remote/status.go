@@ -84,7 +84,7 @@ func consumedToStart(child *fanout.Child, p *fanout.Partition) bool {
 // never.
 func (m *Remotes) Headroom(parent string, ageSeconds float64) *float64 {
 	t, _ := m.store.Get(parent)
-	if t.RetentionMs == 0 {
+	if t.ExpiryMs() == 0 {
 		return nil
 	}
 	return new(max(float64(t.RetentionMs)/1000-ageSeconds, 0))

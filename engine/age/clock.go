@@ -17,17 +17,14 @@ import (
 //
 // After a forward jump, earlier records would look older than they are and be removed early
 // (RET-03). Clock therefore records every jump of more than a second between readings, and
-// subtracts it from the age of earlier records. A backward jump is safe for commit times: records
-// look younger and timestamps never decrease, so they are just retained longer. It also cancels a
-// preceding forward jump, which due times must still allow for; see [Clock.UndoneMs]. Clock is not
-// safe for concurrent use.
+// subtracts it from the age of earlier records. A backward jump is safe: records look younger and
+// timestamps never decrease, so they are just retained longer. It also cancels a preceding forward
+// jump. Clock is not safe for concurrent use.
 type Clock struct {
 	seen   bool        // there has been a reading
 	now    env.Instant // the last reading of the monotonic clock
 	wallMs int64       // the last reading of the wall clock
 	jumps  []wallJump  // forward, oldest first
-	// undone has the backward jumps that have cancelled forward ones, oldest first; see UndoneMs.
-	undone []wallJump
 }
 
 // wallJump is a forward jump: timestamps below atMs came from a clock that was behind by byMs.
@@ -52,7 +49,7 @@ func (c *Clock) Observe(now env.Instant, wallMs int64) {
 		c.jumps = append(c.jumps, wallJump{atMs: wallMs, byMs: jumpedMs})
 		c.merge()
 	case jumpedMs < -jumpToleranceMs:
-		c.noteUndone(c.cancelJumps(-jumpedMs))
+		c.cancelJumps(-jumpedMs)
 	}
 }
 
@@ -80,49 +77,18 @@ func (c *Clock) merge() {
 	c.jumps = slices.Delete(c.jumps, best, best+1)
 }
 
-// cancelJumps offsets forward jumps, newest first, against a backward jump of ms. It returns how
-// much it has cancelled.
-func (c *Clock) cancelJumps(ms int64) (cancelledMs int64) {
+// cancelJumps offsets forward jumps, newest first, against a backward jump of ms.
+func (c *Clock) cancelJumps(ms int64) {
 	for n := len(c.jumps); n > 0 && ms > 0; n-- {
 		j := &c.jumps[n-1]
 		d := min(ms, j.byMs)
 		j.byMs -= d
 		ms -= d
-		cancelledMs += d
 		if j.byMs > 0 {
 			break
 		}
 		c.jumps = c.jumps[:n-1]
 	}
-	return cancelledMs
-}
-
-// noteUndone records that forward jumps of ms have just been cancelled. When there are too many
-// records, the oldest is added to the next, which only makes it count for longer.
-func (c *Clock) noteUndone(ms int64) {
-	if ms == 0 {
-		return
-	}
-	c.undone = append(c.undone, wallJump{atMs: c.wallMs, byMs: ms})
-	if len(c.undone) > maxJumps {
-		oldest, next := c.undone[0], &c.undone[1]
-		next.atMs = max(next.atMs, oldest.atMs)
-		next.byMs += oldest.byMs
-		c.undone = slices.Delete(c.undone, 0, 1)
-	}
-}
-
-// UndoneMs returns by how much the wall clock was ahead before it was corrected, if a correction is
-// more recent than the retention. A due time that a ledger has derived from the wrong clock stays
-// that much too early, so retention must allow for it (RTY-03).
-func (c *Clock) UndoneMs(retentionMs int64) (ms int64) {
-	cutoff := c.Cutoff(retentionMs)
-	for _, u := range c.undone {
-		if cutoff < u.atMs {
-			ms += u.byMs
-		}
-	}
-	return ms
 }
 
 // Cutoff returns the commit time before which every record is older than the retention.

@@ -58,34 +58,3 @@ func TestAgeClock(t *testing.T) {
 		require.LessOrEqual(rt, len(c.jumps), maxJumps)
 	})
 }
-
-// RTY-03: a correction counts for one retention, also after a restart.
-func TestCorrectionIsRemembered(t *testing.T) {
-	const start, hour = 1_700_000_000_000, 3_600_000
-	observe := func(c *Clock, hours, ahead int64) {
-		c.Observe(env.Instant(time.Duration(hours)*time.Hour), start+(hours+ahead)*hour)
-	}
-	var c Clock
-	observe(&c, 0, 0)
-	observe(&c, 1, 5)
-	require.Zero(t, c.UndoneMs(2*hour), "the jump itself is part of the cutoff")
-	observe(&c, 2, 0)
-
-	file, err := EncodeMark(c.mark())
-	require.NoError(t, err)
-	mark, err := DecodeMark(file)
-	require.NoError(t, err)
-	var restarted Clock
-	restarted.resume(mark, c.now)
-	observe(&restarted, 3, 0)
-	require.EqualValues(t, 5*hour, restarted.UndoneMs(2*hour))
-	observe(&restarted, 4, 0)
-	require.Zero(t, restarted.UndoneMs(2*hour))
-
-	for range 2 * maxJumps {
-		observe(&c, 2, 1)
-		observe(&c, 2, 0)
-	}
-	require.Len(t, c.undone, maxJumps)
-	require.EqualValues(t, (5+2*maxJumps)*hour, c.UndoneMs(2*hour))
-}

@@ -17,7 +17,7 @@ import (
 //	offset  size  little-endian
 //	     0     8  magic "NARADAGE"
 //	     8     4  CRC-32C over [12, end of the file)
-//	    12        JSON: {"wall_ms":W,"jumps":[{"at_ms":A,"by_ms":B},…],"undone":[…]}
+//	    12        JSON: {"wall_ms":W,"jumps":[{"at_ms":A,"by_ms":B},…]}
 //
 // It is replaced atomically, so a file that fails verification is corrupt.
 
@@ -31,8 +31,6 @@ const MaxMarkSize = 1 << 20
 type Mark struct {
 	WallMs int64  `json:"wall_ms"` // the last wall clock reading, in Unix milliseconds
 	Jumps  []Jump `json:"jumps"`   // forward, oldest first
-	// Undone has the times at which forward jumps were cancelled, and by how much, oldest first.
-	Undone []Jump `json:"undone,omitempty"`
 }
 
 // Jump records that timestamps below AtMs were taken when the clock was ByMs behind, or before a
@@ -120,21 +118,15 @@ func (c *Clock) mark() Mark {
 	for _, j := range c.jumps {
 		m.Jumps = append(m.Jumps, Jump{AtMs: j.atMs, ByMs: j.byMs})
 	}
-	for _, u := range c.undone {
-		m.Undone = append(m.Undone, Jump{AtMs: u.atMs, ByMs: u.byMs})
-	}
 	return m
 }
 
 // resume restores a previous run's state as if no time had passed since.
 func (c *Clock) resume(m Mark, now env.Instant) {
 	c.setReadings(now, m.WallMs)
-	c.jumps, c.undone = nil, nil
+	c.jumps = nil
 	for _, j := range m.Jumps {
 		c.jumps = append(c.jumps, wallJump{j.AtMs, j.ByMs})
-	}
-	for _, u := range m.Undone {
-		c.undone = append(c.undone, wallJump{u.AtMs, u.ByMs})
 	}
 }
 

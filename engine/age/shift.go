@@ -38,7 +38,6 @@ func (s Shift) Local(committedMs int64) int64 {
 func (c *Clock) Clone() *Clock {
 	clone := *c
 	clone.jumps = slices.Clone(c.jumps)
-	clone.undone = slices.Clone(c.undone)
 	return &clone
 }
 

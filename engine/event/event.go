@@ -246,12 +246,6 @@ type (
 	}
 	// ReclaimFailed reports that settled segments could not be examined or removed. It is retried.
 	ReclaimFailed RetentionFailed
-	// RetentionHeld reports that expired segments stay, because a message below the offset Below
-	// has a delay or a backoff. It is not repeated while that lasts.
-	RetentionHeld struct {
-		Key   base.Key
-		Below int64
-	}
 	// RetentionFailed reports that expired segments of a partition could not be examined or
 	// removed. Retention retries.
 	RetentionFailed struct {
@@ -377,7 +371,6 @@ func (Reclaimed) IsEvent()        {}
 func (Compacted) IsEvent()        {}
 func (TombstoneSkipped) IsEvent() {}
 func (ReclaimFailed) IsEvent()    {}
-func (RetentionHeld) IsEvent()    {}
 func (RetentionFailed) IsEvent()  {}
 func (RetentionRun) IsEvent()     {}
 func (PumpPutBack) IsEvent()      {}

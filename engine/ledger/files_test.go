@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"io/fs"
-	"math"
 	"slices"
 	"sync"
 	"syscall"
@@ -49,7 +48,6 @@ func lifeCycle(dir vfs.Dir) []fileStep {
 		}},
 		{"verify", 3, func() error { _, err := Verify(dir, identity); return err }},
 		{"verify runs", 3, func() error { return VerifyRuns(dir, run) }},
-		{"awaits", 3, func() error { _, err := state(3).Awaits(dir, 3, math.MinInt64); return err }},
 		{"load", 3, func() error { return m.Load(dir) }},
 		{"later chunk", 3, func() error { return WriteChunk(dir, id, 9, sent[9:]) }},
 		{"first chunk", 3, func() error { return WriteChunk(dir, id, 0, sent[:9]) }},

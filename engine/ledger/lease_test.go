@@ -15,7 +15,7 @@ var noAcks = inflight.State{Committed: -1}
 
 // RTY-03, RTY-09: what a nack makes of a message that arrived at 1 and fell due at 2000.
 func TestOutcomesOfANack(t *testing.T) {
-	const nowMs, short, long = 3000, 1000, 10_000 // the short retention makes it overdue
+	const nowMs = 3000
 	backoff := inflight.Retry{HasDelay: true, Delay: time.Second}
 	failed, died := []Kind{Failed}, []Kind{Failed, Died}
 	for name, c := range map[string]struct {
@@ -25,24 +25,12 @@ func TestOutcomesOfANack(t *testing.T) {
 		changes []Kind
 	}{
 		"requeue": {
-			Policy{RetentionMs: long}, inflight.Retry{Requeue: true},
+			Policy{}, inflight.Retry{Requeue: true},
 			Entry{ArrivedMs: 1, DueMs: nowMs}, nil,
 		},
-		"overdue requeue": {
-			Policy{RetentionMs: short}, inflight.Retry{Requeue: true},
-			Entry{ArrivedMs: 1, DueMs: 2000}, nil,
-		},
-		"overdue failure lapses": {
-			Policy{RetentionMs: short}, inflight.Retry{},
-			Entry{ArrivedMs: -1, DueMs: 2000, Failures: 1}, failed,
-		},
-		"overdue failure with deliveries left": {
-			Policy{RetentionMs: short, MaxDeliveries: 5}, inflight.Retry{},
+		"failure with deliveries left": {
+			Policy{MaxDeliveries: 5}, inflight.Retry{},
 			Entry{ArrivedMs: 1, DueMs: 2000, Failures: 1}, failed,
-		},
-		"backoff beyond retention": {
-			Policy{RetentionMs: short, MaxDeliveries: 5}, backoff,
-			Entry{ArrivedMs: 1, DueMs: nowMs, Failures: 1, Dying: record.Retention}, died,
 		},
 		"last delivery": {
 			Policy{MaxDeliveries: 1}, backoff,

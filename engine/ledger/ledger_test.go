@@ -378,22 +378,6 @@ func TestDyingEntryResumesNoLease(t *testing.T) {
 	require.Len(t, l.Dying(1), 1)
 }
 
-// RTY-03: retention waits for one delivery that falls due beyond it. It waits for a further backoff
-// only if a dead-letter topic bounds the failures.
-func TestBackoffOfAnOverdueMessage(t *testing.T) {
-	for _, maxDeliveries := range []int32{0, 5} {
-		o := Options{Policy: Policy{MaxDeliveries: maxDeliveries, RetentionMs: 1000}}
-		s := State{Mark: 1, ClockMs: 3000, Entries: []Entry{{ArrivedMs: 1, DueMs: 2000}}}
-		l := New(o, s, inflight.State{Committed: -1})
-		offset, _ := l.Take()
-		l.Fail(offset, inflight.Retry{Requeue: true, Delay: time.Second})
-		require.Zero(t, l.Available())
-		awaits, err := l.Snapshot(0, 3000).Awaits(nil, 1, 0)
-		require.NoError(t, err)
-		require.Equal(t, maxDeliveries > 0, awaits)
-	}
-}
-
 // Whatever earlier batches said about an offset, the last one counts.
 func TestLastBatchCounts(t *testing.T) {
 	var chain Chain

@@ -83,16 +83,12 @@ func (l *Ledger) Expedite(offset, hw int64) {
 			firstMs = min(firstMs, ms)
 		}
 	}
-	// Retention may count from the due time, so a very early one would let the message expire.
-	if l.policy.RetentionMs > 0 {
-		firstMs = max(firstMs, l.nowMs-l.policy.RetentionMs/2)
-	}
 	// If the first message was expedited too, use the same due time, so that the two go by offset.
 	if firstMs != l.expeditedMs {
 		l.expeditedMs = firstMs - 10 // 10 ms exceeds the rounding error of arrival times
 	}
 	e := l.open[offset].Entry
-	e.bringForward(l.expeditedMs)
+	l.bringForward(&e, l.expeditedMs)
 	l.touch(offset)
 	l.add(e)
 }
@@ -106,17 +102,14 @@ func (l *Ledger) IsExpedited(e Entry) bool { return l.expeditedMs != 0 && e.DueM
 func (l *Ledger) Reject(offset int64, text string) {
 	e := l.open[offset].Entry
 	e.Dying = record.Rejected
-	e.bringForward(l.nowMs)
+	l.bringForward(&e, l.nowMs)
 	l.changed(Died, e)
 	l.setError(e, cmp.Or(l.LastError(offset), text))
 	l.add(e)
 }
 
-// bringForward makes e due no later than dueMs. If e's retention counts from its due time, the
-// arrival is moved too, so that this stays true; see isScheduled.
-func (e *Entry) bringForward(dueMs int64) {
-	if e.isScheduled() {
-		e.ArrivedMs = min(e.ArrivedMs, dueMs-1)
-	}
+// bringForward makes e due no later than dueMs, and so ends the delay that it was produced with.
+func (l *Ledger) bringForward(e *Entry, dueMs int64) {
+	e.ArrivedMs = min(e.ArrivedMs, l.nowMs)
 	e.DueMs = min(e.DueMs, dueMs)
 }

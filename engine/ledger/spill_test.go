@@ -156,24 +156,3 @@ func TestOneSpillIsPendingAtATime(t *testing.T) {
 	require.Equal(t, 2*MinCapacity, l.Demand().Waiting)
 	require.Nil(t, l.BeginSpill())
 }
-
-// RTY-03: retention waits for the delays and backoffs that end after its cutoff.
-func TestAwaits(t *testing.T) {
-	_, _, dir := withRun(t, noFaults)
-	for name, c := range map[string]struct {
-		State
-		awaits bool
-	}{
-		"delayed":         {State{Entries: []Entry{{DueMs: 100}}}, true},
-		"never delayed":   {State{Entries: []Entry{{DueMs: 100, ArrivedMs: 100}}}, false},
-		"expired":         {State{Entries: []Entry{{DueMs: 99}}}, false},
-		"in a later part": {State{Entries: []Entry{{Offset: 5, DueMs: 100}}}, false},
-		// These runs need not be read, so their files may be missing.
-		"expired run": {State{Runs: []Run{{Count: 1, LastMs: 99}}}, false},
-		"later run":   {State{Runs: []Run{{Count: 1, Low: 5, LastMs: 100}}}, false},
-	} {
-		awaits, err := c.Awaits(dir, 5, 100)
-		require.NoError(t, err, name)
-		require.Equal(t, c.awaits, awaits, name)
-	}
-}

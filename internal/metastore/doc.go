@@ -31,8 +31,8 @@
 //	    partition also assigns it. Marking a member dead changes no assignment.
 //	M10 No change exceeds any member's feature level.
 //	M11 A child has one parent and no children, and parent and child refer to each other. The
-//	    child has its parent's schema versions. The parent's retention exceeds the child's
-//	    delay by at least an hour.
+//	    child has its parent's schema versions. If the parent expires messages, its
+//	    retention exceeds the child's delay by at least an hour.
 //	M12 A guarded change is applied only to a state that its guards have accepted.
 //	M13 The children and the dead-letter topic of a tracked topic are tracked. A dead-letter
 //	    topic exists, is not a child and has no schema. Dead-letter and fan-out links form no

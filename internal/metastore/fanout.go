@@ -135,7 +135,7 @@ func (s *State) checkParent(t *ParentLink) error {
 	case len(parent.Children) >= MaxChildren:
 		return fmt.Errorf("%w: %s has %d children already", ErrLinkConflict, t.Parent, MaxChildren)
 	}
-	return t.fits(&parent.Topic)
+	return s.fits(&t.Link, &parent.Topic)
 }
 
 // checkChild returns an error if this incarnation of a topic cannot become a child.
@@ -213,7 +213,8 @@ func (s *State) unlink(parent, child string) {
 		e.Children = slices.DeleteFunc(e.Children, func(l Link) bool { return l.Child == child })
 	}
 	if s.Parent(child) == parent {
-		s.editEntry(child).Parent = ""
+		e := s.editEntry(child)
+		e.Parent, e.Spare = "", false
 	}
 }
 
@@ -238,7 +239,7 @@ func (s *State) propagateToLinks(op string, before *entry) error {
 		case opDelete:
 			s.unlink(before.Name, l.Child)
 		case opUpdate:
-			err = l.fits(&s.entry(before.Name).Topic)
+			err = s.fits(&l, &s.entry(before.Name).Topic)
 		case opSchema:
 			if l.Remote == nil {
 				err = s.adoptSchemas(s.entry(before.Name), s.editEntry(l.Child))

@@ -22,11 +22,13 @@ const (
 	LevelTopicLimits = 21
 	// LevelMaxSize has [Topic.MaxSizeBytes].
 	LevelMaxSize = 22
+	// LevelExpire has [Topic.Expiry] and [Topic.Spare].
+	LevelExpire = 23
 
 	// OldestLevel is the lowest level that this binary can be upgraded from.
 	OldestLevel = LevelOrdered
 	// Level is this binary's feature level.
-	Level = LevelMaxSize
+	Level = LevelExpire
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

@@ -13,7 +13,7 @@ import (
 const (
 	MaxChildren    = 108
 	MaxDelayMs     = 31_536_000_000 // a year
-	DelayMarginMs  = 3_600_000      // a parent's retention must exceed each delay by this much
+	DelayMarginMs  = 3_600_000      // an expiring parent's retention must exceed a delay by this
 	MaxPauseReason = 256            // bytes
 )
 
@@ -121,13 +121,14 @@ func (l *Link) check() error {
 
 // fits returns an error if the parent's retention could delete records before the child receives
 // them (RET-09).
-func (l *Link) fits(parent *Topic) error {
-	if l.Remote != nil && parent.RetentionMs != 0 && parent.RetentionMs < MinRemoteRetentionMs {
+func (s *State) fits(l *Link, parent *Topic) error {
+	expiryMs := s.parentExpiryMs(parent)
+	if l.Remote != nil && expiryMs != 0 && expiryMs < MinRemoteRetentionMs {
 		return fmt.Errorf("%w: the remote child %s needs a retention of 24 hours or more in %s",
 			ErrLinkConflict, l.Child, parent.Name)
 	}
 	needs := l.DelayMs + DelayMarginMs
-	if l.DelayMs == 0 || parent.RetentionMs == 0 || parent.RetentionMs >= needs {
+	if l.DelayMs == 0 || expiryMs == 0 || expiryMs >= needs {
 		return nil
 	}
 	return fmt.Errorf("%w: the delay of %s needs a retention of %d ms or more in %s, not %d ms",

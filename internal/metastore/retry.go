@@ -162,6 +162,11 @@ func (s *State) propagateRetry(name string, before *entry) error {
 			return err
 		}
 	}
+	if e != nil && (e.Expiry != "" || e.Spare) {
+		if err := s.Knows(LevelExpire); err != nil {
+			return err
+		}
+	}
 	if e != nil {
 		if err := s.checkReplication(e); err != nil {
 			return err

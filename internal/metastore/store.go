@@ -27,9 +27,13 @@ type Topic struct {
 	MaxSizeBytes int64 `json:"max_size_bytes,omitempty"`
 	// DeliveryPaused stops new leases. It is unrelated to [Pause], which stops a fan-out link.
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
-	// Unconsumed marks a parent whose settled messages were all removed by an operator, and so are
-	// no sign of consumers. It is not a setting, and affects only alarms.
+	// Expiry stores the setting expire. Use [Topic.Expires] and [Topic.SetExpires].
+	Expiry Expiry `json:"expiry,omitempty"`
+	// Unconsumed marks a parent, a child or a remote child's target that has never had a consumer.
+	// Spare marks a topic that was set up as another topic's second copy. Neither is a setting; see
+	// [State.IsSpare] and [State.HandedOnFrom].
 	Unconsumed bool `json:"unconsumed,omitempty"`
+	Spare      bool `json:"spare,omitempty"`
 	// Replicas is [ReplicationFactor] for a replicated topic, and otherwise 0. It never changes.
 	Replicas int32 `json:"replicas,omitempty"`
 	Retry

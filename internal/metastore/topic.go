@@ -27,6 +27,8 @@ func (t *Topic) check() error {
 		return fmt.Errorf("%w topic: caps %d and %d", ErrInvalid, t.MaxInFlight, t.MaxAckedAhead)
 	case t.MaxSizeBytes < 0:
 		return fmt.Errorf("%w topic: size limit of %d bytes", ErrInvalid, t.MaxSizeBytes)
+	case t.Expiry != "" && (!t.Tracked || (t.Expiry != expiryOn && t.Expiry != expiryOff)):
+		return fmt.Errorf("%w topic: expiry %q", ErrInvalid, t.Expiry)
 	case t.Replicas != 0 && t.Replicas != ReplicationFactor:
 		return fmt.Errorf("%w topic: %d replicas", ErrInvalid, t.Replicas)
 	}

@@ -127,7 +127,7 @@ type Reason uint8
 const (
 	MaxDeliveries Reason = iota + 1 // it failed max_deliveries times
 	Rejected                        // a consumer rejected it
-	Retention                       // its next backoff would have outlasted the retention
+	Retention                       // a backoff outlasted the retention; read, but never written
 )
 
 // String returns the name that the HTTP API and metrics use.

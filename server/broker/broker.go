@@ -111,7 +111,8 @@ type Broker struct {
 	producing     atomic.Int64 // produces and redrives in flight
 	produceLogged atomic.Int64 // when a failed produce was last logged, in Unix ns
 
-	unmarking atomic.Bool // see noteConsumer
+	unmarking   atomic.Bool // see noteConsumer
+	copyTargets sync.Map    // the incarnations that NoteSpareCopies has examined
 
 	unreadableLogged stamp // when an access key that cannot be decrypted was last logged
 

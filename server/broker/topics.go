@@ -96,7 +96,10 @@ func (c *Call) createChild(n NewTopic) (t metastore.Topic, err error) {
 	if err := c.requireQuotaForTopic(spec, parent.Partitions); err != nil {
 		return t, err
 	}
-	return c.b.children.Create(parent, spec, n.DelayMs, c.Guard)
+	if t, err = c.b.children.Create(parent, spec, n.DelayMs, c.Guard); err == nil {
+		c.b.noteNewChild(parent, t.Name, n.DelayMs)
+	}
+	return t, err
 }
 
 // requireQuotaForTopic checks the quota for a new topic and the cursors that feed it.
@@ -138,7 +141,10 @@ func (c *Call) AttachChild(parentName, childName string, delayMs int64) (metasto
 	if err != nil {
 		return parent, err
 	}
-	return parent, c.b.children.Attach(parent, child, delayMs, c.Guard)
+	if err = c.b.children.Attach(parent, child, delayMs, c.Guard); err == nil {
+		c.b.NoteLink(parent.Name, child.Name)
+	}
+	return parent, err
 }
 
 // DetachChild removes the link to a local child. Like an attach, it needs the right to manage both

@@ -9,24 +9,75 @@ import (
 	"narad/internal/metastore"
 )
 
-// A parent without consumers raises no alarm about its backlog. After a restart or a move, the only
-// sign of consumers is a settled message, and a partition's files do not say who has settled it. So
-// before an operator removes a message from such a parent, the broker sets
-// [metastore.Topic.Unconsumed], and the next consume clears it. Only alarms depend on the mark, so
-// no call fails if it cannot be stored.
+// Some topics have no workers by design: a parent that only feeds its children, a replica child and
+// the target of a remote child. Their backlog is no cause for alarm, and the retention may remove it
+// (see [metastore.State.IsSpare] and [metastore.State.HandedOnFrom]). Nobody declares that, so the
+// broker sets [metastore.Topic.Unconsumed] when it links a topic that has never had a consumer, and
+// the first consume clears it. A topic without the mark keeps its jobs, so no call fails if the mark
+// cannot be stored.
 
-// markIfUnconsumed sets the mark on a parent none of whose owners has a sign of consumers.
+// NoteLink marks the ends of a new link that have never had a consumer. child is "" if it is remote.
+func (b *Broker) NoteLink(parent, child string) {
+	if child != "" && b.allPartitions(child, isUntouched) {
+		b.setMarks(child, func(t *metastore.Topic) { t.Unconsumed = true })
+	}
+	b.markIfUnconsumed(parent)
+}
+
+// noteNewChild is NoteLink for a topic that was created as a child. Such a topic is placed away from
+// its parent, and so can serve as a second copy of a parent that has only one.
+func (b *Broker) noteNewChild(parent metastore.Topic, child string, delayMs int64) {
+	b.NoteLink(parent.Name, child)
+	if len(b.state().Members()) > 1 && !parent.Replicated() && delayMs == 0 {
+		b.setMarks(child, func(t *metastore.Topic) { t.Spare = t.Tracked })
+	}
+}
+
+// NoteSpareCopies marks the target of a remote child whose parent has workers, before the first
+// copies are produced to it. A topic that has ever had a message is not marked.
+func (c *Call) NoteSpareCopies(topic string) {
+	t, _ := c.b.state().Topic(topic)
+	if t.Spare || t.Expires() {
+		return
+	}
+	if _, seen := c.b.copyTargets.LoadOrStore(t.ID, nil); seen {
+		return
+	}
+	c.client.Detach()
+	isEmpty := func(p cluster.PartitionStats) bool { return p.HighWatermark == 0 }
+	if c.b.allPartitions(topic, isEmpty) {
+		c.b.setMarks(topic, func(t *metastore.Topic) { t.Unconsumed, t.Spare = true, true })
+	}
+}
+
+// markIfUnconsumed marks a parent none of whose owners has a sign of consumers. It also precedes an
+// operator's removal of a message, which a partition's files could not tell from an ack.
 func (b *Broker) markIfUnconsumed(topic string) {
 	state := b.state()
 	t, _ := state.Topic(topic)
 	if t.Unconsumed || len(state.Children(topic)) == 0 {
 		return
 	}
-	stats, err := b.queue.TopicStats(topic, engine.AnyPartition)
-	consumed := func(p cluster.PartitionStats) bool { return p.Missing == "" && !p.FanoutOnly }
-	if err == nil && !slices.ContainsFunc(stats.Partitions, consumed) {
-		b.setUnconsumed(topic, true)
+	// In a topic that expires messages, the retention moves the frontier too.
+	unconsumed := func(p cluster.PartitionStats) bool {
+		return p.FanoutOnly && (t.Expires() || isUntouched(p))
 	}
+	if b.allPartitions(topic, unconsumed) {
+		b.setMarks(topic, func(t *metastore.Topic) { t.Unconsumed = true })
+	}
+}
+
+// isUntouched reports whether no message of a partition is leased, has failed or is settled.
+func isUntouched(p cluster.PartitionStats) bool {
+	return p.Committed < 0 && p.AckedAhead == 0 && p.Leases == 0 && p.Retrying == 0
+}
+
+// allPartitions reports whether every partition of a topic can be asked, and matches.
+func (b *Broker) allPartitions(topic string, match func(cluster.PartitionStats) bool) bool {
+	stats, err := b.queue.TopicStats(topic, engine.AnyPartition)
+	return err == nil && !slices.ContainsFunc(stats.Partitions, func(p cluster.PartitionStats) bool {
+		return p.Missing != "" || !match(p)
+	})
 }
 
 // noteConsumer clears the mark in the background. It does not block.
@@ -37,18 +88,18 @@ func (b *Broker) noteConsumer(topic string) {
 	name := strings.Clone(topic) // it outlives the request
 	b.Env().Go("note a consumer", func() {
 		defer b.unmarking.Store(false)
-		b.setUnconsumed(name, false)
+		b.setMarks(name, func(t *metastore.Topic) { t.Unconsumed = false })
 	})
 }
 
-func (b *Broker) setUnconsumed(topic string, unconsumed bool) {
+func (b *Broker) setMarks(topic string, edit func(*metastore.Topic)) {
 	store := b.queue.Metastore()
 	now, _ := store.Get(topic)
 	_, err := store.Update(topic, now.ID, func(t *metastore.Topic) error {
-		t.Unconsumed = unconsumed
+		edit(t)
 		return nil
 	})
 	if err != nil {
-		b.opts.Logger.Debug("cannot record whether a parent has consumers", "topic", topic, "error", err)
+		b.opts.Logger.Debug("cannot record whether a topic has consumers", "topic", topic, "error", err)
 	}
 }

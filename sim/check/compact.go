@@ -96,8 +96,14 @@ func (n *Node) compacting(p *partition, v segment.Compacting) error {
 	if err != nil {
 		return err
 	}
-	if !n.topicOf(p).DeleteAcked && v.End > p.ages.keptFrom {
-		return model.Violate("RCL-06", "offsets below %d were compacted in an ordinary topic", v.End)
+	if t := n.topicOf(p); !t.DeleteAcked && v.End > p.ages.keptFrom {
+		if p.topic.RetentionMs == 0 {
+			return model.Violate("RCL-06", "offsets below %d were compacted in an ordinary topic", v.End)
+		}
+		if err := n.checkOldEnough(p, v.Base, v.End-1); err != nil {
+			return err
+		}
+		n.Goal("RTY-03 kept")
 	}
 	for _, offset := range dropped {
 		if !p.model.IsDurablySettled(offset) {

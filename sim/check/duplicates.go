@@ -42,7 +42,7 @@ type idempotence struct {
 	limits dedupSettings // when it was accepted
 
 	storedAt  model.Time
-	retention time.Duration // the topic's, at storedAt
+	retention time.Duration // the topic's at storedAt, if that expires open messages
 	oldest    int64         // the start of the log at storedAt
 
 	ackedAt int64   // true time of its latest ack, or 0
@@ -91,7 +91,7 @@ func (n *Node) storedIdempotent(p *partition, k *Copy, e *message, a record.Attr
 	k.limits = dedupSettings{e.topic, a.Dedup.WindowMs, a.Dedup.Records}
 	k.storedAt = n.time()
 	k.oldest = p.ages.highest
-	k.retention = time.Duration(n.topicOf(p).RetentionMs) * time.Millisecond
+	k.retention = time.Duration(n.expiryMs(p)) * time.Millisecond
 	for _, twin := range n.earlier(p, k) {
 		longAgo := twin.ackedAt > 0 && twin.ackedAt < n.now()-int64(commitTime)
 		if longAgo && p.model.IsSettledForGood(twin.Offset) {

@@ -119,15 +119,11 @@ var goals = []Goal{
 		"a message whose ack was lost in a crash was delivered after a newer one", OneNode,
 	},
 	{"RTY-03 cut", "a ledger was cut to the end of its log", OneNode},
-	{"RTY-03 retention", "retention removed an open message of a tracked topic", OneNode},
-	{"RTY-03 held", "retention waited for a message with a delay or backoff", OneNode},
+	{"RTY-03 retention", "retention removed an open message of a topic with expire", OneNode},
+	{"RTY-03 kept", "an expired segment was compacted, because it had to be kept", OneNode},
 	{"RTY-05 waited", "a message was committed with only the rest of its delay", OneNode},
 	{"RTY-09 max_deliveries", "a message was dead-lettered after its last delivery", OneNode},
 	{"RTY-09 rejected", "a rejected message was dead-lettered", OneNode},
-	{
-		"RTY-09 retention",
-		"a message was dead-lettered because its backoff would outlast the retention", OneNode,
-	},
 	{"RTY-09 forgiven", "a crash did not use up a last delivery that was not isolated", OneNode},
 	{"RTY-09 isolated", "a last delivery was alone in its response", OneNode},
 	{

@@ -13,8 +13,9 @@ import (
 )
 
 // This file checks retention (INV-29). A record is removed no earlier than its topic's retention
-// (checkOldEnough), and no later than about twice that (Kept). If unacked records are removed, the
-// frontier jumps over them in one step (jumped), and that jump is saved like an ack (jumpsSurvive).
+// (checkOldEnough), and no later than about twice that (Kept). Unless the topic expires messages, it
+// must also be settled (checkSettled). If unacked records are removed, the frontier jumps over them
+// in one step (jumped), and that jump is saved like an ack (jumpsSurvive).
 //
 // The engine computes ages from wall clocks, which the simulator steps and lets drift. The checker
 // notes in true time when each record was written, and tolerates only the errors of a clock that
@@ -37,7 +38,8 @@ type recordAges struct {
 	// shorter is a previous, shorter retention in milliseconds that may still be applied, or 0.
 	shorter          int64
 	shorterT         int64 // the true time until which it may be applied
-	retentionChanged int64 // true time of the last change of the retention
+	retentionChanged int64 // true time of the last change of the retention, or of expire
+	expiredUntil     int64 // the true time until which expire may be applied, after it was turned off
 }
 
 // movedTo returns the ages of the records below end, for their next owner n. That node's wall clock
@@ -215,7 +217,8 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 			return n.reclaimed(p, v)
 		}
 		k.highest = max(k.highest, v.Oldest)
-		return n.checkOldEnough(p, v.Oldest-v.Records, v.Oldest-1)
+		first := v.Oldest - v.Records
+		return cmp.Or(n.checkOldEnough(p, first, v.Oldest-1), n.checkSettled(p, first, v.Oldest))
 	}
 	return nil
 }
@@ -236,7 +239,6 @@ func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 	if newest >= int64(len(p.ages.records)) {
 		return model.Violate("INV-29", "offset %d was removed but never written", newest)
 	}
-	end := newest + 1
 	for newest > first && p.isRotten(newest) {
 		newest--
 	}
@@ -258,7 +260,55 @@ func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 			"offset %d was removed at age %v, but the retention is %v (RET-03)",
 			newest, time.Duration(age), time.Duration(p.retention()))
 	}
-	return n.checkNotStranded(p, first, end, time.Duration(need))
+	return nil
+}
+
+// expiryMs returns the age at which the partition's topic expires open messages, or 0.
+func (n *Node) expiryMs(p *partition) int64 {
+	t := n.topicOf(p)
+	return t.ExpiryMs()
+}
+
+// checkSettled checks that retention has removed no open message from a topic that keeps its jobs
+// (RTY-03).
+func (n *Node) checkSettled(p *partition, from, below int64) error {
+	if t := n.topicOf(p); t.Expires() || n.now() < p.ages.expiredUntil || p.gone {
+		return nil
+	}
+	for o := from; o < below; o++ {
+		if p.model.IsOpen(o) && !p.isDamaged(o) {
+			return model.Violate("RTY-03", "retention removed offset %d, which is open", o)
+		}
+	}
+	return nil
+}
+
+// expireSet records a change of the setting expire. A round in progress may still use the old value.
+func (p *partition) expireSet(now int64) {
+	p.ages.expiredUntil = now + int64(2*time.Minute)
+	p.ages.retentionChanged = now
+}
+
+// keptFrom returns the true time from which Kept counts the age of the oldest record, or false if
+// the record may stay. A topic that keeps its jobs removes a segment only once it is settled, and
+// the records that may share the oldest one's segment are those written within span of it.
+func (n *Node) keptFrom(p *partition, oldest, span int64) (from int64, due bool) {
+	k := &p.ages
+	from = k.records[oldest].latest
+	if n.expiryMs(p) > 0 {
+		return from, true
+	}
+	if c := n.cluster; c != nil && len(c.state.Children(p.key.Topic)) > 0 {
+		return 0, false // a child may lack the record
+	}
+	for o, last := k.low, from+span; o < int64(len(k.records)) && k.records[o].earliest <= last; o++ {
+		at, settled := p.model.SettledAt(o)
+		if !settled {
+			return 0, false
+		}
+		from = max(from, at-2*p.retention())
+	}
+	return from, true
 }
 
 func (p *partition) retention() int64 { return p.topic.RetentionMs * int64(time.Millisecond) }
@@ -290,9 +340,9 @@ func (n *Node) Kept() {
 		}
 		stepped := n.age.forward + n.age.backward
 		slack := int64(grace) + stepped + n.age.down + k.ahead
-		age := n.now() - n.keptFrom(p, oldest, p.retention()+slack)
-		limit := 2*p.retention() + slack
-		if n.now()-k.retentionChanged <= limit || age <= limit-stepped {
+		from, due := n.keptFrom(p, oldest, p.retention()+slack)
+		age, limit := n.now()-from, 2*p.retention()+slack
+		if !due || n.now()-k.retentionChanged <= limit || age <= limit-stepped {
 			continue
 		}
 		if !n.Waive(LateRemoval, clockStepped.If(age <= limit)) {

@@ -9,14 +9,9 @@ import (
 	"narad/internal/record"
 )
 
-// This file supports two promises about messages that are scheduled for later.
-//
 // A delay counts from the 202, even if the message then waits in the WAL or a spill log (RTY-05).
 // The checker cannot know the exact instant that the engine counts from, so delayBegins and
 // delayEnds compute bounds. The model then rejects a delivery that is too early or too late.
-//
-// And retention removes no message before it was due and could be delivered (RTY-03); see
-// checkNotStranded.
 
 // schedules is the part of [Messages] that these checks need.
 type schedules struct {
@@ -128,42 +123,4 @@ func (n *Node) delayEnds(k *Copy, e *message, stamped int64) (at int64, known bo
 	setBack := m.backward + min(max(stamped-n.now(), 0), m.backward)
 	underWay := int64(responseTime) + r.node.longestAppend() + n.now() - began
 	return r.at + delay + drift + setBack + underWay, true
-}
-
-// checkNotStranded checks the messages in [from, below), which retention has just removed. One that
-// was delayed or in backoff must have been leased since, or have been due for the time keep
-// (RTY-03).
-func (n *Node) checkNotStranded(p *partition, from, below int64, keep time.Duration) error {
-	if n.Messages == nil || !n.Messages.tracking {
-		return nil
-	}
-	now := n.time()
-	for o := from; o < below; o++ {
-		if p.isDamaged(o) {
-			continue
-		}
-		lapsed, err := p.model.Stranded(o, keep, now)
-		if err != nil {
-			return err
-		}
-		if lapsed {
-			n.Waive(RemovedInBackoff, failedPastKeeping)
-		}
-	}
-	return nil
-}
-
-// keptFrom returns the true time from which Kept counts the age of the oldest record. Retention
-// removes whole segments, so that is postponed by any delay or backoff among the records that may
-// share its segment: those written within span of it.
-func (n *Node) keptFrom(p *partition, oldest, span int64) int64 {
-	k := &p.ages
-	from := k.records[oldest].latest
-	if n.Messages == nil || !n.Messages.tracking {
-		return from
-	}
-	for o, last := k.low, from+span; o < int64(len(k.records)) && k.records[o].earliest <= last; o++ {
-		from = max(from, p.model.LastDue(o)-p.retention())
-	}
-	return from
 }

@@ -117,6 +117,9 @@ func (n *Node) recordSettings(s *topicShadow, t metastore.Topic) {
 		if p.is(s.key) && was.DeleteAcked != t.DeleteAcked {
 			p.deleteAckedSet(t.DeleteAcked)
 		}
+		if p.is(s.key) && was.Expires() != t.Expires() {
+			p.expireSet(n.now())
+		}
 		if p.is(s.key) && p.topic.RetentionMs != t.RetentionMs {
 			p.retentionChanged(t.RetentionMs, n.now())
 		}

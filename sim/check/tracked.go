@@ -102,8 +102,6 @@ func (n *Node) seeTracked(v engine.Event) {
 		n.acceptedLetter(v)
 	case event.DeadLettered:
 		n.deadLettered(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Entry)
-	case event.RetentionHeld:
-		n.Goal("RTY-03 held")
 	case event.OpenExpired:
 		n.Goal("RTY-03 retention")
 	default:
@@ -169,10 +167,7 @@ func (n *Node) applySettings(p *partition) {
 		return
 	}
 
-	policy := model.Policy{
-		MaxDeliveries: int(t.MaxDeliveries),
-		Retention:     time.Duration(t.RetentionMs) * time.Millisecond,
-	}
+	policy := model.Policy{MaxDeliveries: int(t.MaxDeliveries)}
 	for _, ms := range t.Backoff.DelaysMs() {
 		policy.Backoff = append(policy.Backoff, time.Duration(ms)*time.Millisecond)
 	}
@@ -229,7 +224,6 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 	t.expired, t.mayHaveExpired = m.HasExpired()
 	n.Messages.terms[v.Lease.Nonce] = t
 	p.stuckAt = 0
-	p.model.Offered(o, now.True)
 
 	if p.isDamaged(o) {
 		return // the ledger could not read its fields, and the consume will skip it
@@ -527,15 +521,12 @@ func (n *Node) beginForward(p *partition, v event.Forwarding) {
 
 // deathReasons returns the reasons that a dead letter may give, for the causes that the model
 // allows.
-func deathReasons(exhausted, rejected, outlasting bool) (reasons []record.Reason) {
+func deathReasons(exhausted, rejected bool) (reasons []record.Reason) {
 	if exhausted {
 		reasons = append(reasons, record.MaxDeliveries)
 	}
 	if rejected {
 		reasons = append(reasons, record.Rejected)
-	}
-	if outlasting {
-		reasons = append(reasons, record.Retention)
 	}
 	return reasons
 }

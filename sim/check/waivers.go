@@ -31,7 +31,6 @@ type Deviation string
 const (
 	LostMessage         Deviation = "lost message"
 	UnreadableRecord    Deviation = "unreadable record"
-	RemovedInBackoff    Deviation = "message in backoff removed"
 	DroppedAttributes   Deviation = "attributes dropped"
 	Duplicate           Deviation = "duplicate"
 	DuplicateWithOneID  Deviation = "duplicate with one ID"
@@ -225,7 +224,6 @@ const (
 	parentGrown         Cause = "partitions added to the parent"
 	retentionEnded      Cause = "retention"
 	retentionRaised     Cause = "retention just raised"
-	failedPastKeeping   Cause = "it failed again after its retention"
 	leaseAlmostOver     Cause = "received at the end of its lease"
 	leaseInterrupted    Cause = "lease interrupted by a stop or a move"
 	readAheadFull       Cause = "read-ahead of a fair partition full"

@@ -374,7 +374,6 @@ func (m *message) mayDieFrom(t *topic) time.Duration {
 			from = min(from, action.Start)
 		}
 	}
-	expires := slices.ContainsFunc(t.versions, func(v Topic) bool { return v.Retention > 0 })
 	for _, k := range m.copies {
 		if k.topic != t {
 			continue
@@ -384,8 +383,7 @@ func (m *message) mayDieFrom(t *topic) time.Duration {
 				from = min(from, l.granted)
 			}
 			for _, call := range l.calls {
-				// A backoff that would outlast the retention makes a dead letter at once.
-				if call.Outcome != Gone && (call.Op == Reject || call.Op == Nack && expires) {
+				if call.Outcome != Gone && call.Op == Reject {
 					from = min(from, call.Start)
 				}
 			}

@@ -146,24 +146,12 @@ func TestLoss(t *testing.T) {
 	expiring.Retention = time.Minute
 	oneNode(t, expiring, situation{"", "0 produce a; 61 drained"}, situation{"INV-02", "0 produce a; 58 drained"})
 
-	// The retention counts from the due time, which a clock that is set forward brings closer.
+	// Another topic loses nothing to its retention, unless it is set to.
 	expiring = topicOf(Tracked, 1)
 	expiring.Retention = time.Minute
-	const delayed = "10 produce a delay=30; "
-	oneNode(t, expiring,
-		situation{"", delayed + "101 drained"},
-		situation{"INV-02", delayed + "98 drained"},
-		situation{"", delayed + "20 clock by=10; 91 drained"},
-		situation{"INV-02", delayed + "20 clock by=10; 88 drained"},
-		situation{"", delayed + "20 clock by=3600; 81 drained"},
-		situation{"INV-02", delayed + "20 clock by=3600; 78 drained"},
-		situation{"INV-02", delayed + "50 clock by=3600; 98 drained"},
-		situation{"INV-02", delayed + "20 clock by=-10; 98 drained"},
-		situation{"INV-02", "1 clock by=10; " + delayed + "98 drained"})
-
-	judgeAll(t, 3, []Topic{topicOf(Plain, 3)},
-		situation{"REP-02", "0 produce a; 1 lose-disk; 2 corrupt; 9 drained"},
-		situation{"", "0 produce a; 1 disaster; 9 drained"})
+	oneNode(t, expiring, situation{"INV-02", "0 produce a; 600 drained"})
+	expiring.Expire = true
+	oneNode(t, expiring, situation{"", "0 produce a; 61 drained"}, situation{"INV-02", "0 produce a; 58 drained"})
 }
 
 func TestLossInChildrenAndDeadLetters(t *testing.T) {
@@ -456,7 +444,7 @@ func TestWaiversQuoteTheGuarantees(t *testing.T) {
 	text := strings.Join(strings.Fields(string(page)), " ")
 
 	topic, edited, dead := topicOf(Tracked, 1), topicOf(Tracked, 1), topicOf(Tracked, 1)
-	topic.Retention, topic.DeadLetterTopic, dead.Name = time.Hour, "dead", "dead"
+	topic.Retention, topic.Expire, topic.DeadLetterTopic, dead.Name = time.Hour, true, "dead", "dead"
 	lines := "0 stall until=1; 0 purge; 0 run a; 0 remove a; 0 redrive topic=dead"
 	for _, kind := range FaultKinds() {
 		lines += "; 1 " + string(kind)

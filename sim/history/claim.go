@@ -140,7 +140,7 @@ func (j *judge) rule(c *claim) ruling {
 		void := w.From
 		switch {
 		case w.MessageAge > 0:
-			void = max(void, j.earliestDue(c.message)+w.MessageAge)
+			void = max(void, c.message.sent+w.MessageAge)
 		case w.ClaimAge > 0:
 			void = max(void, c.from+w.ClaimAge-drift(w.ClaimAge))
 		case w.Lengthens > 0:
@@ -164,18 +164,6 @@ func (j *judge) rule(c *claim) ruling {
 		return step
 	}
 	return r
-}
-
-// earliestDue returns when m may have fallen due. A clock that is set forward during the delay ends
-// it earlier by the size of the step at most, and not before the step.
-func (j *judge) earliestDue(m *message) time.Duration {
-	due := m.sent + m.delay
-	for _, step := range j.waivers[DelayHolds][WholePromise] {
-		if m.sent <= step.Until && step.From < due {
-			due = max(due-step.Shortens, step.From, m.sent)
-		}
-	}
-	return due
 }
 
 // deadline returns the earliest time at which a lease, a delay or a backoff may end by itself.

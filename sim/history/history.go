@@ -60,6 +60,8 @@ type Topic struct {
 	Partitions int           `json:"partitions"`
 	Visibility time.Duration `json:"visibility"`          // the default length of a lease
 	Retention  time.Duration `json:"retention,omitempty"` // 0: forever
+	// Expire says that the retention removes open messages too. It always does in a plain topic.
+	Expire bool `json:"expire,omitempty"`
 	// AckSpan is how far beyond a partition's oldest open message a plain topic can deliver: the
 	// sum of its caps on leases and on messages acked ahead. Leave it 0 for the default caps.
 	AckSpan int `json:"ack_span,omitempty"`

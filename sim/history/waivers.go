@@ -14,7 +14,7 @@ type Row struct {
 
 // The exceptions to the promise that no message is lost.
 var (
-	rowRetention = Row{"its retention ended", "**Its retention ends**, whether or not it was acked"}
+	rowRetention = Row{"its retention ended", "**Its retention ends** in a topic that expires messages"}
 	rowPurge     = Row{"its topic was purged or deleted", "**You purge or delete its topic.**"}
 	rowLostDisk  = Row{"its only disk was lost", "**Its disk is lost**, or is restored from a backup"}
 	rowCorrupt   = Row{"its only copy was damaged", "**Its only copy is corrupt.**"}
@@ -136,7 +136,7 @@ type Waiver struct {
 
 	// These leave a part of the claim standing, if they are not 0.
 
-	MessageAge time.Duration // it holds until its message has been due for this long
+	MessageAge time.Duration // it holds until its message is this old
 	ClaimAge   time.Duration // it holds for this long after its call
 	Shortens   time.Duration // a lease or a delay may end early by no more than this
 	Lengthens  time.Duration // a lease may expire late by no more than this
@@ -488,9 +488,12 @@ func (d *deriver) destroys(f *Fault, row Row, replicas int) {
 	d.waive(w, NoLoss, LeaseHolds, StoredOnce)
 }
 
+// expires reports whether the retention removes open messages.
+func (v *Topic) expires() bool { return v.Retention > 0 && (v.Kind == Plain || v.Expire) }
+
 func (d *deriver) forRetention(t *topic) {
 	for i, v := range t.versions {
-		if v.Retention > 0 {
+		if v.expires() {
 			d.waive(Waiver{
 				Row: rowRetention, Scope: Scope{Topic: t.name}, Since: beginning, Until: Never,
 				From: v.Start, To: t.until(i), MessageAge: v.Retention - drift(v.Retention),
@@ -522,9 +525,7 @@ func (d *deriver) forRevivals(t *topic) {
 			continue
 		}
 		w := Waiver{Row: rowRevived, Scope: Scope{Topic: t.name}, Since: beginning, Until: is.End, From: is.Start}
-		if was.Retention == 0 { // or any failure may have been the last
-			w.MinCount = was.MaxDeliveries
-		}
+		w.MinCount = was.MaxDeliveries
 		d.waive(w, BackoffHolds)
 	}
 }

@@ -168,8 +168,6 @@ func (h *history) death(r *logRecord, e Event, entry ledger.Entry) string {
 	switch entry.Dying {
 	case engine.ReasonRejected:
 		return "it was rejected at " + when(e.At)
-	case engine.ReasonRetention:
-		return fmt.Sprintf("its backoff at %s would have outlasted the retention of %s", when(e.At), r.key.Topic)
 	}
 	cause := fmt.Sprintf("it reached the limit of %s in %s",
 		english.Plural(int(entry.Failures), "failure", ""), r.key.Topic)

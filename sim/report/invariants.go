@@ -50,7 +50,7 @@ var rules = map[string]string{
 	"OBS-10": "The figures that a node reports for a partition are true.",
 
 	"RTY-02": "A consume, ack or nack waits for no write.",
-	"RTY-03": "A message of a tracked topic stays open until it is acked, is a duplicate, or is durable on its way to the dead-letter topic. Retention waits for its delay or backoff.",
+	"RTY-03": "A message of a tracked topic stays open until it is acked, is a duplicate, or is durable on its way to the dead-letter topic. The retention ends that only if the topic is set to expire messages.",
 	"RTY-04": "A message has the same ID and headers wherever it goes.",
 	"RTY-05": "A message is not delivered before its delay has passed, and a waiting consumer gets it within a second after that.",
 	"RTY-06": "A failed message is not delivered before its backoff has passed.",

@@ -188,7 +188,7 @@ func (g *generator) topics() {
 		g.maybe(10, "--max-acked-ahead", 1+g.IntN(3)),
 		g.maybe(20, "--delete-acked"),
 		limits,
-		g.maybe(10, "--retention 61m"))
+		g.maybe(10, "--retention 61m", when(s.Tracked, g.maybe(30, "--expire"))))
 	g.creation = g.lines[len(g.lines)-1]
 
 	if g.percent(10) {

@@ -180,9 +180,6 @@ func TestScenariosThatSeedsMiss(t *testing.T) {
 			"consume t; ack a; produce t b c d; consume t 3 --wait 8s",
 		"a purge waits for every node": "nodes 3; topic t --durable-leases; cut n2; purge t --via n2; " +
 			"heal; sleep 60s; lag n3; purge t --via n1; produce t a --via n3; heal; sleep 5s",
-		"a backoff comes too late": "topic t --tracked --retention 61m; produce t a; consume t; " +
-			"release a --delay 30m; sleep 60m; consume t; release a --delay 30m; sleep 30m; " +
-			"consume t; release a --delay 1s; expect refused",
 		"a reverted ledger is noticed": "nodes 3; topic t --replicas 3 --durable-leases " +
 			"--visibility 5s; produce t a b c; sleep 5.5s; consume t 3; sleep 4s; backup; ack b; " +
 			"sleep 8s; revert owner:t p00000; restart; sleep 15s; drain t",
@@ -197,15 +194,6 @@ func TestScenariosThatSeedsMiss(t *testing.T) {
 	} {
 		require.Empty(t, findings(t, text, 3), name)
 	}
-}
-
-// RTY-03: a ledger that was opened while the wall clock was ahead has due times that are too early.
-// The message fell due after 30 minutes, so it must stay until 90.
-func TestCorrectedClockShortensNoRetention(t *testing.T) {
-	const text = "storage --segment-bytes 4096 --idle-after 5h; topic t --tracked --retention 1h; " +
-		"produce t a --delay 30m --size 5000; sleep 35m; skew n1 +1h; crash; restart; " +
-		"produce t b; sleep 2m; skew n1 -1h; sleep 47m; drain t; expect delivered a"
-	require.Empty(t, findings(t, text, 2))
 }
 
 func TestCutNeedsTwoNodes(t *testing.T) {

@@ -179,6 +179,7 @@ func topicFlags(p *parser, f *pflag.FlagSet, st *Step) {
 	f.IntVar(&s.MaxAckedAhead, "max-acked-ahead", 1024, "acks above an unacked message")
 	f.BoolVar(&s.DeleteAcked, "delete-acked", false, "free the space of acked messages")
 	f.BoolVar(&s.Tracked, "tracked", false, "allow IDs and delays, and count deliveries")
+	f.BoolVar(&s.Expire, "expire", false, "let the retention remove open messages of a tracked topic")
 	f.DurationSliceVar(&s.Backoff, "backoff", nil, "`delays` after failures, such as 1s,1m")
 	f.IntVar(&s.MaxDeliveries, "max-deliveries", 0, "failures that make a dead letter")
 	f.Func("dead-letter", "the `topic` for dead letters", p.topicInto(&s.DeadLetterTopic))

@@ -255,7 +255,8 @@ func badSettings() (all []mistake) {
 		{Name: ".."}, {Name: "a/b"}, twice,
 		{Partitions: -1}, {Partitions: engine.MaxPartitions + 1},
 		{Visibility: -time.Second}, {Visibility: uneven},
-		{Retention: time.Minute}, {Retention: uneven}, {Retention: time.Hour, Backoff: hour},
+		{Retention: time.Minute}, {Retention: uneven},
+		{Retention: time.Hour, Backoff: hour, Expire: true},
 		{MaxInFlight: -1}, {MaxInFlight: engine.MaxCap + 1},
 		{MaxInFlight: engine.MaxDurableLeases + 1, DurableLeases: true},
 		{MaxAckedAhead: -1}, {MaxAckedAhead: engine.MaxCap + 1},
@@ -285,7 +286,7 @@ func badSettings() (all []mistake) {
 	alter("a negative cap", engine.TopicPatch{MaxInFlight: new(-1)})
 	alter("a backoff and no tracking", engine.TopicPatch{Backoff: &hour, Tracked: new(false)})
 	alter("a backoff beyond the retention", engine.TopicPatch{
-		Retention: &hour[0], Backoff: &hour, MaxDeliveries: new(0), DeadLetterTopic: new(""),
+		Retention: &hour[0], Backoff: &hour, Expire: new(true),
 	})
 	return all
 }

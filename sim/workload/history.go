@@ -228,7 +228,7 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 		Visibility: time.Duration(t.VisibilityMs) * ms, Retention: time.Duration(t.RetentionMs) * ms,
 		MaxDeliveries: int(t.MaxDeliveries), DeadLetterTopic: t.DeadLetterTopic, Parent: s.Parent(t.Name),
 		AckSpan: int(t.MaxInFlight) + int(t.MaxAckedAhead),
-		MaxSize: t.MaxSizeBytes, DeleteAcked: t.DeleteAcked,
+		MaxSize: t.MaxSizeBytes, DeleteAcked: t.DeleteAcked, Expire: t.Tracked && t.Expires(),
 		Limits: history.Limits{
 			Concurrency: int(t.Concurrency), Rate: perSecond(t.Rate), Burst: time.Duration(t.BurstMs) * ms,
 			KeyConcurrency: int(t.KeyConcurrency), KeyRate: perSecond(t.KeyRate),

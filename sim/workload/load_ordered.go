@@ -229,9 +229,11 @@ func (o *orderedRun) attachChild() {
 // shortenRetention writes the plan's retention directly to the metastore, because the engine would
 // refuse so short a value.
 func (o *orderedRun) shortenRetention() {
+	expire := o.w.Chance(1, 2)
 	o.insist("shorten the retention", func(n *clusternode.Node) error {
 		return errOf(n.Metastore().Update(o.name(), o.topic, func(t *metastore.Topic) error {
 			t.RetentionMs = o.plan.Retention.Milliseconds()
+			t.SetExpires(expire)
 			return nil
 		}))
 	})

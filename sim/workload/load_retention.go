@@ -186,7 +186,7 @@ func (n *node) readLoop() {
 	}
 }
 
-// tuneLoop alters the retention of a topic once or twice, in some runs.
+// tuneLoop alters the retention and expiry of a topic once or twice, in some runs.
 func (n *node) tuneLoop() {
 	r := n.run
 	if r.w.Choose(2) == 0 {
@@ -201,7 +201,11 @@ func (n *node) tuneLoop() {
 		}
 		retention := pick(r.w, 2*r.plan.Retention, 2*r.plan.Retention, r.plan.Retention)
 		topic := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
-		o.alter(topic.Name, engine.TopicPatch{Retention: new(retention.Truncate(time.Millisecond))})
+		patch := engine.TopicPatch{Retention: new(retention.Truncate(time.Millisecond))}
+		if topic.Tracked && r.w.Chance(1, 2) {
+			patch.Expire = new(r.w.Chance(1, 2))
+		}
+		o.alter(topic.Name, patch)
 	}
 }
 

@@ -101,6 +101,7 @@ func track(w *sim.World, p *plan) {
 	for i := range p.Topics {
 		if spec := &p.Topics[i]; i > 0 || t.Switch == 0 {
 			spec.Tracked = true
+			spec.Expire = (spec.Retention > 0 || spec.RetentionMs > 0) && w.Chance(1, 3)
 			spec.Backoff = drawBackoff(w, t.Horizon)
 			spec.DedupWindow, spec.DedupRecords = drawDedup(w)
 		}
@@ -343,8 +344,8 @@ func (c *consumer) retry(h held) bool {
 	}
 	delay := r.delay(drawDelay(r.w, r.plan.Tracked.Horizon))
 	text := pick(r.w, "", fmt.Sprint("error ", h.handle.Nonce), fmt.Sprint("é ", h.handle.Nonce))
-	// Few runs have both a retention and a dead-letter topic, so those try this often.
-	if r.plan.Retention > 0 && r.w.Chance(1, 3) {
+	// A topic that expires messages must refuse this backoff, and any other must keep the message.
+	if r.plan.Retention > 0 && h.delivery.DeliveryCount == 1 && r.w.Chance(1, 6) {
 		c.apply(h, private.Action{
 			Op:    private.OpNackAfter,
 			For:   r.plan.Retention + time.Minute,
@@ -640,7 +641,7 @@ var trackedScripts = []finalScript{
 	{"a ledger lies beyond the end of its log", 1, time.Minute, ledgerBeyondLog},
 	{"the disk fails under a dead letter", 1, time.Minute, failedForward},
 	{"an ID recurs behind a backlog", 1, time.Minute, recurringID},
-	{"the retention is lowered under delayed messages", 2, time.Minute, loweredRetention},
+	{"open jobs outlive the retention", 1, time.Minute, outlivedRetention},
 	{"a delayed message waits for its partition", 1, time.Minute, delayDuringOutage},
 	{"a message grows old", 1, time.Minute, oldMessage},
 	{"a response is lost", 1, time.Hour, lostResponse},
@@ -726,51 +727,38 @@ func (s *stage) putDelayed(delays ...time.Duration) {
 	s.send(ids, messages)
 }
 
-// loweredRetention checks that a shorter retention removes no delayed message (RTY-03). The message
-// may be in the ledger's memory, in a run file, among others that are long due, or behind a
-// backlog. The second partition has no delayed message, so its open message must expire.
-func loweredRetention(s *stage) {
-	const long = 70 * time.Minute
+// outlivedRetention leaves a few jobs open for hours, among finished ones. They are waiting, in
+// backoff or delayed, and all must stay (RTY-03). The finished ones must give up their space
+// (RET-05).
+func outlivedRetention(s *stage) {
+	const away = 2*time.Hour + 20*time.Minute
 	r := s.run
 	s.restart(func() { // shorter ticks over hours would be slow to simulate
 		r.plan.Tick = 100 * time.Millisecond
-		r.plan.Segment = 64 << 20 // one segment, which one delayed message keeps
 		s.node.check.Ticks(r.plan.Tick)
 	})
-	backlog, delayed := pick(r.w, 0, 40), pick(r.w, 1, 80, 80)
-	s.putMany(0, backlog)
-	delays := slices.Repeat([]time.Duration{pick(r.w, long, time.Minute)}, delayed)
-	delays[r.w.Choose(delayed)] = long
+	s.node.retune(s.spec, engine.TopicPatch{
+		Retention: new(time.Hour), Expire: new(false), MaxDeliveries: new(0), DeadLetterTopic: new(""),
+	})
+	s.sendJobs()
+	open := s.ackMostJobs()
+	for _, h := range open {
+		s.client().apply(h, private.Action{Op: private.OpNackAfter, For: pick(r.w, 0, away)})
+	}
+	delays := slices.Repeat([]time.Duration{away}, pick(r.w, 1, 12))
 	s.putDelayed(delays...)
-	s.stored(0, backlog+delayed)
-	s.putMany(1, 1)
-	s.stored(1, 1)
-	o := &operator{node: s.node}
-	if !o.alter(s.spec.Name, engine.TopicPatch{Retention: new(time.Hour)}) {
-		r.fail("AVL-01", "%s: could not set the retention on a healthy disk", s.node.name)
-	}
+	s.stored(0, pinnedJobs+len(delays))
 	s.maybeRestart()
-	r.e.Sleep(72 * time.Minute)
-	if _, err := s.take(1, 0); err == nil {
-		r.fail("RTY-03", "%s has delivered a message 12 minutes after its retention", s.node.name)
-	}
-
-	// Only a long delay keeps the segment. Once those messages are acked, the rest may expire.
-	for slices.Contains(delays, long) {
-		h := s.must("RTY-03", 0)
-		if i := int(h.handle.Offset) - backlog; i >= 0 {
-			delays[i] = 0
-		}
-		s.ack(h)
-	}
-	for h, err := s.take(0, stepTimeout); err == nil; h, err = s.take(0, stepTimeout) {
-		s.ack(h)
+	r.e.Sleep(away + time.Minute)
+	s.awaitCompacted()
+	s.maybeRestart()
+	for range len(open) + len(delays) {
+		s.ack(s.must("RTY-03", 0))
 	}
 }
 
-// oldMessage lets a message reach more than half of its retention. Either it was acked, and must
-// still suppress a repeat of its ID (RTY-12). Or it is nacked twice with a long delay, and must be
-// kept beyond the retention (RTY-03).
+// oldMessage lets a message reach more than half of its retention. It was acked, and must
+// still suppress a repeat of its ID (RTY-12).
 func oldMessage(s *stage) {
 	n, r := s.node, s.run
 	s.restart(func() { // shorter ticks over hours would be slow to simulate
@@ -778,8 +766,7 @@ func oldMessage(s *stage) {
 		n.check.Ticks(r.plan.Tick)
 	})
 	n.retune(s.spec, engine.TopicPatch{
-		Retention: new(time.Hour), DedupWindow: new(time.Hour),
-		MaxDeliveries: new(0), DeadLetterTopic: new(""),
+		Retention: new(time.Hour), DedupWindow: new(time.Hour), Expire: new(r.w.Chance(1, 2)),
 	})
 	id, m := n.newMessage(s.spec)
 	m.Key = nil
@@ -788,23 +775,13 @@ func oldMessage(s *stage) {
 	m.Delay = 0
 	n.check.Sends(id, m)
 	s.send([]int{id}, []engine.Message{m})
-	if r.w.Chance(1, 2) {
-		s.ack(s.must("INV-02", 0))
-		r.e.Sleep(35 * time.Minute)
-		s.maybeRestart()
-		s.send([]int{id}, []engine.Message{m})
-		if h, err := s.take(0, stepTimeout); err == nil {
-			s.ack(h)
-		}
-		return
+	s.ack(s.must("INV-02", 0))
+	r.e.Sleep(35 * time.Minute)
+	s.maybeRestart()
+	s.send([]int{id}, []engine.Message{m})
+	if h, err := s.take(0, stepTimeout); err == nil {
+		s.ack(h)
 	}
-	for range 2 {
-		nack := private.Action{Op: private.OpNackAfter, For: 50 * time.Minute}
-		s.client().apply(s.must("RTY-03", 0), nack)
-		r.e.Sleep(nack.For + time.Minute)
-	}
-	r.e.Sleep(30 * time.Minute)
-	s.ack(s.must("RTY-03", 0))
 }
 
 // delayDuringOutage lets most of a delay pass while the partition takes no commits. The checkers
@@ -845,8 +822,7 @@ func failedForward(s *stage) {
 	dead := &stage{r, n, engine.TopicSpec{Name: "scene-dead", Partitions: 1, Tracked: true}}
 	n.createTopic(dead.spec)
 	patch := engine.TopicPatch{MaxDeliveries: new(2), DeadLetterTopic: &dead.spec.Name}
-	patch.Retention = new(time.Hour) // few other runs have a retention and dead letters
-	kill := private.Action{Op: private.OpNackAfter, For: time.Hour + time.Minute}
+	kill := private.Action{Op: private.OpReject}
 	n.retune(s.spec, patch)
 	s.put(0)
 	h := s.must("INV-02", 0)

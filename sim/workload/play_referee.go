@@ -187,7 +187,9 @@ func (o *referee) pending() string {
 	o.recordDamage()
 	why := o.recorders[0].missing(topicNames(o.plan.Topics)...)
 	// A remote child is not owed the messages that its parent has lost to retention or to damage.
-	outlived := func(s engine.TopicSpec) bool { return s.Retention > 0 && s.Retention < o.endedAt }
+	outlived := func(s engine.TopicSpec) bool {
+		return (s.Expire || !s.IsTracked()) && s.Retention > 0 && s.Retention < o.endedAt
+	}
 	if why != "" || slices.ContainsFunc(o.plan.Topics, outlived) || len(o.onlyCopies) > 0 {
 		return why
 	}

@@ -91,16 +91,6 @@ func note(res *scenario.Result, n *node, err error) {
 // vet ends the run if err shows a mistake in the scenario, such as a delay on a plain topic. Call
 // it before any checker sees err, which would report a bug in Narad instead.
 func (p *player) vet(st *scenario.Step, err error) error {
-	// A nack or release is invalid if its delay would outlast the message's retention. That depends
-	// on the timing of the run, and so is no mistake in the scenario.
-	_, settles := settleOps[st.Word]
-	outlived := func(s engine.TopicSpec) bool {
-		return s.Retention > 0 && (s.Retention <= p.w.Now().Sub(0)+st.Delay || p.out.Has("skew"))
-	}
-	mayBeLate := settles && st.Delay > 0 && slices.ContainsFunc(p.plan.Topics, outlived)
-	if mayBeLate && errors.Is(err, engine.ErrInvalid) {
-		return err
-	}
 	if isAny(err, invalidStep) {
 		p.w.Fail(p.out.Mistake(st, err))
 	}

@@ -64,7 +64,11 @@ func scatteredLeases(s *stage) {
 		s.node.check.Ticks(r.plan.Tick)
 	})
 	o := &operator{node: s.node}
-	if !o.alter(s.spec.Name, engine.TopicPatch{Retention: new(time.Hour)}) {
+	patch := engine.TopicPatch{Retention: new(time.Hour)}
+	if s.spec.IsTracked() {
+		patch.Expire = new(true)
+	}
+	if !o.alter(s.spec.Name, patch) {
 		r.fail("AVL-01", "%s: could not set the retention on a healthy disk", s.node.name)
 	}
 	const many = 400

@@ -24,9 +24,6 @@ func (p *Partition) Apply(h inflight.Handle, a private.Action) private.Result {
 }
 
 func (p *Partition) apply(h inflight.Handle, a private.Action) private.Result {
-	if err := p.checkNotOverdue(h, a); err != nil {
-		return private.Result{Err: err}
-	}
 	switch a.Op {
 	case private.OpAck:
 		return p.ack(h)

@@ -14,12 +14,13 @@ import (
 	"narad/segment"
 )
 
-// A segment cannot be removed while it has an open message, or while a sender or deduplication may
-// still need one of its records (reclaim.go). The reclaimer compacts such a segment instead: it
-// replaces each settled record with a tombstone. A tombstone has no payload, but keeps everything
-// that is read to recognize a resent record or a duplicate (compact_ids.go). So a record can be
-// compacted once these conditions hold (RCL-06):
+// A segment cannot be removed while it or an earlier one has an open message, or while a sender or
+// deduplication may still need one of its records (reclaim.go, retention_keep.go). The reclaimer
+// compacts such a segment instead: it replaces each settled record with a tombstone. A tombstone
+// has no payload, but keeps everything that is read to recognize a resent record or a duplicate
+// (compact_ids.go). So a record can be compacted once these conditions hold (RCL-06):
 //
+//   - the topic deletes acked messages, or the segment has outlived the retention,
 //   - no crash can bring the message back (compact_settled.go),
 //   - the saved cursor of every child has passed it, and
 //   - no move is copying the files.
@@ -43,6 +44,9 @@ const (
 	// restPerOpen is the wait before the next pass for each ledger entry that a pass has read.
 	// Every pass reads the whole ledger, so passes over a large one must be rare.
 	restPerOpen = 10 * time.Microsecond
+	// restIfExpired is the least wait between two passes over expired segments. Those are in no
+	// hurry, and a backlog that is being consumed can mostly be removed instead.
+	restIfExpired = 15 * time.Second
 )
 
 // compactState is what the reclaimer remembers about the compaction of a partition.
@@ -66,6 +70,7 @@ type compactInputs struct {
 	children int
 	segments int
 	windowMs int64
+	below    int64 // see Partition.compactableBelow
 }
 
 // logPosition says how far a log and its consumers have got.
@@ -93,7 +98,8 @@ func (p *Partition) segmentBytes() int64 {
 	const smallest = 1 << 20
 	sh := p.shared
 	headroom, hasFloor := sh.space.Headroom()
-	if !hasFloor || !p.topic.Settings().DeleteAcked {
+	t := p.topic.Settings()
+	if mayCompact := t.DeleteAcked || (t.RetentionMs > 0 && !t.Expires()); !hasFloor || !mayCompact {
 		return sh.opts.SegmentBytes
 	}
 	limit := max(headroom, smallest)
@@ -127,11 +133,8 @@ func (rc *Reclaimer) compactAll() {
 	sh := rc.shared
 	round := &compactRound{shared: sh}
 	for t := range sh.host.Topics() {
-		if !t.Settings().DeleteAcked {
-			continue
-		}
 		for _, p := range t.Partitions() {
-			if p.emptied.Load() || sh.gate.IsClosed() {
+			if p.compactableBelow(t.Settings()) == 0 || p.emptied.Load() || sh.gate.IsClosed() {
 				continue
 			}
 			if c := rc.dueCompaction(p); c != nil {
@@ -152,11 +155,15 @@ func (rc *Reclaimer) dueCompaction(p *Partition) *compactState {
 	v := p.View()
 	state := sh.meta.State()
 	windowMs, _ := dedupReach(state, p.key.Topic)
-	inputs := compactInputs{p.progress.Load(), len(state.Children(p.key.Topic)), v.Segments, windowMs}
+	t := p.topic.Settings()
+	inputs := compactInputs{
+		progress: p.progress.Load(), children: len(state.Children(p.key.Topic)),
+		segments: v.Segments, windowMs: windowMs, below: p.compactableBelow(t),
+	}
 
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	if v.Bytes < sh.compactUnit() || (!follows && !mayHaveGarbage(&v)) {
+	if v.Bytes < sh.compactUnit() || (!follows && !mayHaveGarbage(t, &v)) {
 		if p.reclaimed != nil {
 			p.reclaimed.compactPin = private.DiskPin{}
 		}
@@ -171,9 +178,12 @@ func (rc *Reclaimer) dueCompaction(p *Partition) *compactState {
 }
 
 // mayHaveGarbage reports whether a partition that this node owns is worth a pass. A closed
-// partition is not if its messages were acked in order and consumers are still in its oldest
-// segment.
-func mayHaveGarbage(v *private.PartitionView) bool {
+// partition that deletes acked messages is not if they were acked in order, and consumers are still
+// in its oldest segment.
+func mayHaveGarbage(t *metastore.Topic, v *private.PartitionView) bool {
+	if !t.DeleteAcked {
+		return v.ConsumerKnown && openIn(v) < v.HighWatermark-v.Oldest
+	}
 	ackedInOrder := openIn(v) >= v.HighWatermark-(v.Committed+1)
 	onlyBegun := ackedInOrder && v.Committed+1 < v.OldestEnd
 	return v.PinnedBytes > 0 && (v.Open || !onlyBegun)
@@ -196,7 +206,12 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 		}
 	}()
 	copied := s.copied(p, sh.meta.State())
-	sealWaits, sealErr := c.sealIfDue(sh, s.log, min(s.reach(), copied)) // may fail on a full disk
+	t := p.topic.Settings()
+	var sealWaits bool
+	var sealErr error
+	if t.DeleteAcked { // otherwise retention seals a segment when it begins to expire
+		sealWaits, sealErr = c.sealIfDue(sh, s.log, min(s.reach(), copied)) // may fail on a full disk
+	}
 	segments := s.log.Usage()
 	if len(segments) == 0 {
 		return pin, sealErr
@@ -210,7 +225,10 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 	c.idsAt = c.ids.advance(p, s, round)
 	hasOldIDs := func(u segment.Usage) bool { return u.KeptIDs && u.End <= c.ids.below }
 	ripe := slices.DeleteFunc(segments, func(u segment.Usage) bool {
-		return !then.passed(u) || u.End > copied || (u.CompactAt < 0 && !hasOldIDs(u))
+		// An expired segment does not wait for consumers that have stopped in the middle of it.
+		stoppedIn := !t.DeleteAcked && then == now && u.Base < now.reach
+		allowed := u.End <= min(copied, p.compactableBelow(t))
+		return !(then.passed(u) || stoppedIn) || !allowed || (u.CompactAt < 0 && !hasOldIDs(u))
 	})
 	open, err := rc.readOpen(p, s, ripe)
 	if err != nil {
@@ -232,6 +250,9 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 		}
 		// A segment that fails does not keep the others from being compacted.
 		err = cmp.Or(err, rc.compactSegment(p, s, open, u, &c.ids))
+	}
+	if !t.DeleteAcked && len(due) == 0 {
+		c.nextAt = max(c.nextAt, sh.env.Now().Add(restIfExpired))
 	}
 	c.done = len(due) == 0 && then == now && !sealWaits && err == nil
 	return pin, err
@@ -294,7 +315,7 @@ func (rc *Reclaimer) compactSegment(p *Partition, s settledState, open openSet, 
 			state := sh.meta.State() // a link or a move may have begun meanwhile
 			t, _ := state.Topic(p.key.Topic)
 			windowMs, _ := dedupReach(state, p.key.Topic)
-			wanted := t.ID == p.info.ID && t.DeleteAcked && windowMs <= ids.windowMs
+			wanted := t.ID == p.info.ID && u.End <= p.compactableBelow(&t) && windowMs <= ids.windowMs
 			return wanted && !p.isMoving(state) && u.End <= s.copied(p, state)
 		},
 	})

@@ -248,17 +248,17 @@ func (t *dedupTable) suppresses(
 	return inThisCommit || t.willBeDelivered(offset, &original), nil
 }
 
-// willBeDelivered reports whether an original has been delivered, or can be expected to be. An
-// original that is still open after half its retention does not count, because it might expire long
-// before the repeat would have.
+// willBeDelivered reports whether an original has been delivered, or can be expected to be. If the
+// topic expires messages, an original that is still open after half its retention does not count,
+// because it might expire long before the repeat would have.
 func (t *dedupTable) willBeDelivered(offset int64, original *segment.Record) bool {
 	p := t.p
 	p.queue.mu.Lock()
 	ageMs := p.shared.env.Wall().UnixMilli() - p.shift.Local(original.CommittedMs)
 	open := p.queue.tracker == nil || p.queue.tracker.ledger.MayBeOpen(offset)
 	p.queue.mu.Unlock()
-	retentionMs := p.topic.Settings().RetentionMs
-	if expiring := retentionMs > 0 && ageMs > retentionMs/2; expiring && open {
+	expiryMs := p.topic.Settings().ExpiryMs()
+	if expiring := expiryMs > 0 && ageMs > expiryMs/2; expiring && open {
 		p.reportDedupLimit(event.LimitRetention, 0)
 		return false
 	}

@@ -140,16 +140,8 @@ func (p *Partition) LacksJournal(stored storedLedger) bool {
 	return p.lacksJournal(stored)
 }
 
-func (p *Partition) LedgerAwaits(end int64, cutoff int64) (mark int64, found bool, err error) {
-	return p.ledgerAwaits(end, cutoff)
-}
-
 func (p *Partition) LoadHead(head int64) (ms int64, ok bool) {
 	return p.loadHead(head)
-}
-
-func (p *Partition) LogAwaits(log *segment.Log, from int64, end int64, cutoff int64) (bool, error) {
-	return p.logAwaits(log, from, end, cutoff)
 }
 
 func (p *Partition) Opened() (*segment.Log, *inflight.Table, error) {
@@ -173,15 +165,15 @@ func (p *Partition) ReportMissingRuns(dir vfs.Dir, runs []ledger.Run, open int64
 }
 
 func (p *Partition) Retain(cutoff int64, cold bool) (opened bool) {
-	return p.retain(cutoff, 0, cold)
+	return p.retain(horizon{cutoff: cutoff}, cold)
 }
 
 func (p *Partition) RetainClosed(cutoff int64) (opened bool) {
-	return p.retainClosed(cutoff, 0)
+	return p.retainClosed(horizon{cutoff: cutoff})
 }
 
 func (p *Partition) RetainLog(log *segment.Log, cutoff int64) (segment.Retained, error) {
-	return p.retainLog(log, cutoff, 0)
+	return p.retainLog(log, horizon{cutoff: cutoff})
 }
 
 func (p *Partition) SavedCursor(l metastore.Link) (savedCursor, bool) {

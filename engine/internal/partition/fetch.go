@@ -100,3 +100,14 @@ func (t *tracker) recall(runs []ledger.Run, offsets []int64, deadline env.Instan
 	}
 	return missing, nil
 }
+
+// hasDropped reports whether the open ledger no longer uses one of the runs, whose file may
+// therefore be gone.
+func (p *Partition) hasDropped(runs []ledger.Run) (dropped bool) {
+	if t := p.tracker(); t != nil {
+		t.onLedger(func(l *ledger.Ledger) {
+			dropped = slices.ContainsFunc(runs, func(r ledger.Run) bool { return !l.Uses(r.ID) })
+		})
+	}
+	return dropped
+}

@@ -15,13 +15,14 @@ import (
 // before a purge can reach the next incarnation's table (LOG-19).
 func (q *queueState) deliveryPaused() bool { return q.holder.topic.Settings().DeliveryPaused }
 
-// withholds reports whether an operator has chosen to keep a topic's messages waiting, by pausing
-// it or by limiting its concurrency or rate.
-func withholds(t *metastore.Topic) bool { return t.DeliveryPaused || t.Throttles() }
+// withholds reports whether an operator has chosen to keep messages waiting that can expire, by
+// pausing their topic or by limiting its concurrency or rate.
+func withholds(t *metastore.Topic) bool {
+	return (t.DeliveryPaused || t.Throttles()) && t.ExpiryMs() > 0
+}
 
 // warnIfExpiring reports a paused or limited partition whose oldest unsettled message is in the
-// last quarter of its retention (PAU-05). Retention does not wait for such a topic, because a
-// forgotten pause would then fill the disk for every topic. Only the retention task calls it.
+// last quarter of its retention and will then expire (PAU-05). Only the retention task calls it.
 func (p *Partition) warnIfExpiring(ages *age.Clock, retentionMs int64) {
 	expiring := false
 	settings := p.topic.Settings()
@@ -39,8 +40,7 @@ func (p *Partition) warnIfExpiring(ages *age.Clock, retentionMs int64) {
 }
 
 // hasUnsettledBefore reports whether messages await delivery and the oldest unsettled one was
-// committed before cutoff. A delay extends a message's retention, so it can only make a warning
-// early.
+// committed before cutoff.
 func (p *Partition) hasUnsettledBefore(cutoff int64) (found, known bool) {
 	err := p.LoadStats()
 	v := p.View()

@@ -55,7 +55,7 @@ const borrowFor = 10 * time.Second
 // because a single open message holds the oldest offset back. Compaction cannot use the state if
 // its ledger names runs that this replica lacks. It requires openMu.
 func (r *replica) borrowState(state []entry.Entry) error {
-	if !r.p.topic.Settings().DeleteAcked || r.partial {
+	if r.p.compactableBelow(r.p.topic.Settings()) == 0 || r.partial {
 		return nil
 	}
 	log, _, err := r.open()

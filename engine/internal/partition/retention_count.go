@@ -11,17 +11,18 @@ import (
 	"narad/segment"
 )
 
-// CountExpired opens the partition, and describes the messages that are older than retentionMs.
+// CountExpired opens the partition, and describes the messages that would expire at the age of
+// retentionMs: those that are older, and the open ones that are due only after they reach it.
 func (p *Partition) CountExpired(r *Retention, retentionMs int64) (x private.Expired, _ error) {
 	log, err := p.Open()
 	if err != nil {
 		return x, err
 	}
 	cutoff := p.View().Shift.Cutoff(r.Clock().Cutoff(retentionMs))
-	if x.End, err = firstSince(log, cutoff); err != nil || x.End <= log.Oldest() {
+	if x.End, err = firstSince(log, cutoff); err != nil {
 		return x, err
 	}
-	x.Unacked, err = p.countUnacked(log.Oldest(), x.End, cutoff)
+	x.Unacked, err = p.countUnacked(log, x.End, cutoff)
 	return x, err
 }
 
@@ -40,9 +41,9 @@ func firstSince(log *segment.Log, cutoff int64) (offset int64, err error) {
 	return oldest + int64(older), err
 }
 
-// countUnacked counts the unsettled offsets in [from, end) of an open partition, except those that
-// are scheduled for cutoff or later.
-func (p *Partition) countUnacked(from, end, cutoff int64) (int64, error) {
+// countUnacked counts the unsettled offsets of an open partition that are below end, or would
+// expire before they are due. cutoff is the commit time of a record that expires now.
+func (p *Partition) countUnacked(log *segment.Log, end, cutoff int64) (int64, error) {
 	sh := p.shared
 	var acks inflight.State
 	var state ledger.State
@@ -62,10 +63,42 @@ func (p *Partition) countUnacked(from, end, cutoff int64) (int64, error) {
 		return 0, err
 	}
 	defer dir.Close()
-	entries, err := state.CountExpired(dir, from, end, cutoff)
 
-	from = min(max(from, acks.Committed+1, state.Mark), end)
+	var entries int64
+	times := commitTimes{log: log, sampled: map[int64]int64{}}
+	for e, err := range state.All(dir) {
+		if err != nil {
+			return 0, err
+		}
+		waitMs := e.DueMs - state.ClockMs
+		expires := e.Offset < end || (waitMs > 0 && times.atMost(e.Offset) < cutoff+waitMs)
+		if expires && e.Offset >= log.Oldest() {
+			entries++
+		}
+	}
+
+	from := min(max(log.Oldest(), acks.Committed+1, state.Mark), end)
 	first, _ := slices.BinarySearch(acks.Ahead, from)
 	last, _ := slices.BinarySearch(acks.Ahead, end)
-	return entries + end - from - int64(last-first), err
+	return entries + end - from - int64(last-first), nil
+}
+
+// commitTimes estimates the commit times of many records from a few reads.
+type commitTimes struct {
+	log     *segment.Log
+	sampled map[int64]int64 // by offset
+}
+
+// atMost returns a commit time that is no later than that of the record at offset.
+func (c commitTimes) atMost(offset int64) (ms int64) {
+	const samples = 1024
+	oldest := c.log.Oldest()
+	offset -= (offset - oldest) % ((c.log.HighWatermark()-oldest)/samples + 1)
+	ms, found := c.sampled[offset]
+	if !found {
+		rec, _ := c.log.View(offset) // an unreadable record counts as old
+		ms = rec.CommittedMs
+		c.sampled[offset] = ms
+	}
+	return ms
 }

@@ -75,6 +75,8 @@ type Topic interface {
 	SetLog(index int32, log *segment.Log)
 	// FanoutOnly reports whether the topic has children, and no sign of consumers.
 	FanoutOnly() bool
+	// HasHadConsumer reports whether this process has seen a consume of the topic.
+	HasHadConsumer() bool
 	// NoteProgress records that a message is leased or settled.
 	NoteProgress()
 

@@ -552,19 +552,15 @@ func TestPlainTopicStaysPlain(t *testing.T) {
 	})
 }
 
-// RTY-03: retention ends open messages and counts them, and a backoff that would outlast it
-// dead-letters at once.
+// RTY-03: with Expire, retention ends open messages and counts them.
 func TestRetentionOfOpenMessages(t *testing.T) {
 	inHours(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
-		l.topic(engine.TopicSpec{Name: "dead", Partitions: 1, Tracked: true})
 		spec := hourly(0)
-		spec.MaxDeliveries, spec.DeadLetterTopic = 5, "dead"
+		spec.Expire = true
 		l.topic(spec)
 		l.send(delayed(30, 0)...)
 		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, For: time.Hour})
-		require.Equal(t, engine.ReasonRetention, l.mustConsume("dead").DeadLetter.Reason)
 		for range 20 {
 			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, For: 50 * time.Minute})
 		}
@@ -576,7 +572,7 @@ func TestRetentionOfOpenMessages(t *testing.T) {
 				lost += v.Count
 			}
 		}
-		require.EqualValues(t, 28, lost)
+		require.EqualValues(t, 29, lost)
 		require.Equal(t, engine.PartitionStats{Oldest: 30, HighWatermark: 30, Committed: 29}, l.stats())
 	})
 }
@@ -887,12 +883,11 @@ func TestRetentionOfClosedLedger(t *testing.T) {
 	inHours(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
 		spec := hourly(0)
-		spec.Tracked = true
+		spec.Expire = true
 		l.topic(spec)
 		l.send(delayed(30, 0)...)
 		l.sleep(80 * time.Minute)
 		require.Contains(t, l.events, event.OpenExpired{Key: engine.Key{Topic: "t"}, Count: 30})
-		require.Zero(t, count[event.RetentionHeld](l))
 	})
 }
 

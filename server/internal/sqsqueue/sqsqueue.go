@@ -52,6 +52,7 @@ func Spec(name string) engine.TopicSpec {
 		MaxInFlight:   maxInFlight,
 		DurableLeases: true,
 		DeleteAcked:   true,
+		Expire:        true,
 		Visibility:    seconds(VisibilityTimeout.Initial),
 		Retention:     seconds(RetentionPeriod.Initial),
 	}

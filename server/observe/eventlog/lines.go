@@ -59,9 +59,6 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelWarn, "partition is at its acked-ahead limit, and delivers nothing until its first unacked message is acked",
 			partitionAttrs(v.Key, "offset", v.Offset, "acked_ahead", v.AckedAhead,
 				"remedy", health.AheadRemedy(v.Key.Topic))
-	case event.RetentionHeld:
-		return slog.LevelWarn, "retention is waiting for a message with a delay or backoff; later messages stay on the disk too",
-			partitionAttrs(v.Key, "below_offset", v.Below)
 	case event.ReclaimFailed:
 		return slog.LevelWarn, "could not remove acked messages; retrying",
 			partitionAttrs(v.Key, "error", v.Err)
