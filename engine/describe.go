@@ -47,7 +47,7 @@ func (e *core) Describe(name string) (private.TopicView, error) {
 	}
 	fanoutOnly := t.FanoutOnly() // after the views, any of which may show a consumer
 	for i := range v.Partitions {
-		v.Partitions[i].FanoutOnly = fanoutOnly
+		v.Partitions[i].FanoutOnly = fanoutOnly && !t.keepsOwnJobs(&v.Partitions[i])
 	}
 	for _, spill := range e.SpillLogs() {
 		ofTopic := spill.Topic == name && spill.Incarnation == t.info.ID

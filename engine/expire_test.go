@@ -171,13 +171,13 @@ func TestRetentionOfAParent(t *testing.T) {
 		acked, unconsumed, childUnconsumed, lacking, backoff bool
 		removed                                              bool
 	}{
-		"acked and copied":        {acked: true, removed: true},
-		"acked, but not copied":   {acked: true, lacking: true},
-		"its workers are away":    {},
-		"it only feeds":           {unconsumed: true, removed: true},
-		"it feeds a laggard":      {unconsumed: true, lacking: true},
-		"no topic has workers":    {unconsumed: true, childUnconsumed: true},
-		"it is set up for worker": {unconsumed: true, backoff: true},
+		"acked and copied":      {acked: true, removed: true},
+		"acked, but not copied": {acked: true, lacking: true},
+		"its workers are away":  {},
+		"it only feeds":         {unconsumed: true, removed: true},
+		"it feeds a laggard":    {unconsumed: true, lacking: true},
+		"no topic has workers":  {unconsumed: true, childUnconsumed: true},
+		"it has a backoff":      {unconsumed: true, backoff: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inHours(t, func(l *lab) {

@@ -78,7 +78,9 @@ func sendTo(t *testing.T, m *simcluster.Member, request, body string, status int
 	w := httptest.NewRecorder()
 	r := httptest.NewRequest(method, "http://localhost/v1/topics"+path, strings.NewReader(body))
 	r.Header.Set(clientHeader, "test")
-	m.Do(func(n *clusternode.Node) { newServer(n, settings{Cluster: n, Children: n.Fanout}).ServeHTTP(w, r) })
+	m.Do(func(n *clusternode.Node) {
+		newServer(n, settings{Cluster: n, Children: n.Fanout, Env: n.Env()}).ServeHTTP(w, r)
+	})
 	require.Equal(t, status, w.Code, "%s: %s", request, w.Body)
 	return w.Body.String()
 }

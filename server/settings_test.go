@@ -12,6 +12,7 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
+	"narad/env"
 	"narad/internal/certs"
 	"narad/internal/metastore"
 	"narad/server/broker"
@@ -32,6 +33,7 @@ type settings struct {
 	MaxConsumesPerIdentity, MaxProducesPerIdentity, MaxConnections int
 	MaxBatchBodyBytes, MemoryBytes                                 int64
 	OpenFiles                                                      func() int
+	Env                                                            *env.Env
 	Observer                                                       broker.Observer
 	Logger                                                         *slog.Logger
 
@@ -50,7 +52,7 @@ func newServer(q broker.Queue, o settings) *Server {
 		Users: o.Users, Keys: o.Keys, Checker: o.Checker, Children: o.Children, Remotes: o.Remotes,
 		MaxConsumesPerIdentity: o.MaxConsumesPerIdentity, MaxProducesPerIdentity: o.MaxProducesPerIdentity,
 		MaxConnections: o.MaxConnections, MaxBatchBodyBytes: o.MaxBatchBodyBytes, MemoryBytes: o.MemoryBytes,
-		OpenFiles: o.OpenFiles, Observer: o.Observer, Logger: o.Logger,
+		OpenFiles: o.OpenFiles, Observer: o.Observer, Logger: o.Logger, Env: o.Env,
 	})
 	return New(b, Options{
 		MaxConsumeWait: o.MaxConsumeWait, Grace: o.Grace, HeaderTimeout: o.HeaderTimeout,

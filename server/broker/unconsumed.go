@@ -58,9 +58,12 @@ func (b *Broker) markIfUnconsumed(topic string) {
 	if t.Unconsumed || len(state.Children(topic)) == 0 {
 		return
 	}
-	// In a topic that expires messages, the retention moves the frontier too.
 	unconsumed := func(p cluster.PartitionStats) bool {
-		return p.FanoutOnly && (t.Expires() || isUntouched(p))
+		if t.Expires() { // the retention moves its frontier too
+			return p.FanoutOnly
+		}
+		// A backlog from before the link is no sign of consumers, although it raises their alarm.
+		return isUntouched(p) && (p.FanoutOnly || p.HighWatermark > 0)
 	}
 	if b.allPartitions(topic, unconsumed) {
 		b.setMarks(topic, func(t *metastore.Topic) { t.Unconsumed = true })

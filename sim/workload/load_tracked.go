@@ -748,6 +748,7 @@ func outlivedRetention(s *stage) {
 	delays := slices.Repeat([]time.Duration{away}, pick(r.w, 1, 12))
 	s.putDelayed(delays...)
 	s.stored(0, pinnedJobs+len(delays))
+	r.e.Sleep(time.Minute) // a crash undoes no ack that is this old
 	s.maybeRestart()
 	r.e.Sleep(away + time.Minute)
 	s.awaitCompacted()
