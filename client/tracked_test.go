@@ -59,10 +59,10 @@ func inTrackedTopic(respond func(request) reply) func(request) reply {
 func TestWorkInATrackedTopic(t *testing.T) {
 	for want, handled := range map[string]error{
 		"extend=0&error=busy%3A+message+nacked+for+1m0s&delay=1m0s": fmt.Errorf("busy: %w", RetryAfter(time.Minute)),
-		"extend=0&error=" + strings.Repeat("x", 510) + "y":          errors.New(strings.Repeat("x", 255) + "é" + strings.Repeat("x", 999) + "y"),
-		"extend=0&error=a%EF%BF%BDb":                                errors.New("a\xffb"),
+		"extend=0&error=" + strings.Repeat("x", 510) + "y&delay=1s": errors.New(strings.Repeat("x", 255) + "é" + strings.Repeat("x", 999) + "y"),
+		"extend=0&error=a%EF%BF%BDb&delay=1s":                       errors.New("a\xffb"),
 		// The topic has no dead-letter topic.
-		"extend=0&dead=true&error=message+rejected extend=0&error=message+rejected": ErrReject,
+		"extend=0&dead=true&error=message+rejected extend=0&error=message+rejected&delay=1s": ErrReject,
 	} {
 		var acks []string
 		respond := func(r request) reply {
@@ -119,7 +119,7 @@ func TestWorkReleases(t *testing.T) {
 	}{
 		"interrupted": {204, context.Canceled, "extend=release"},
 		"old server":  {400, context.Canceled, "extend=release extend=0"},
-		"deliberate":  {204, ErrNack, "extend=0&error=message+nacked"},
+		"deliberate":  {204, ErrNack, "extend=0&error=message+nacked&delay=1s"},
 	} {
 		var acks []string
 		respond := func(r request) reply {
@@ -168,10 +168,10 @@ func TestWorkReleasesWhatArrivesAfterItsStop(t *testing.T) {
 	}
 }
 
-// A backoff that the retention does not allow is shortened, or else becomes a plain nack. The job
+// A backoff that the topic does not allow is shortened, or else becomes a plain nack. The job
 // is neither retried at once nor left to expire.
 func TestWorkShortensARefusedBackoff(t *testing.T) {
-	for limit, want := range map[time.Duration]time.Duration{20 * time.Minute: 15 * time.Minute, 0: 0} {
+	for limit, want := range map[time.Duration]time.Duration{20 * time.Minute: time.Minute, 0: 0} {
 		var accepted []time.Duration
 		respond := func(r request) reply {
 			if !strings.HasSuffix(r.path, "/ack") {

@@ -122,13 +122,9 @@ func (s *slowdown) failed(b setback, usedDelivery bool, now time.Time) (begins b
 func (w *work) noteResult(j *job, result action) {
 	t, begins := j.batch.topic, false
 	w.mu.Lock()
-	switch later := result.verb == VerbRelease; {
-	case later && result.d == nil: // it was interrupted or not ready, and so has no result
-	case !j.tracked && result.d == nil:
-		// A plain topic delivers the message again at once, before any other. A worker that took
-		// one at a time would never get past it.
-	default:
-		begins = t.slowdown.failed(setback{j.position, result.verb}, j.tracked && !later, time.Now())
+	// A release without a delay is no result: the handler was interrupted or not ready.
+	if released := result.verb == VerbRelease; !released || result.d != nil {
+		begins = t.slowdown.failed(setback{j.position, result.verb}, j.tracked && !released, time.Now())
 	}
 	if begins && !slices.Contains(w.slowed, t) {
 		w.slowed = append(w.slowed, t)

@@ -146,9 +146,9 @@ func TestReturningMessagesDoNotDelayANewOne(t *testing.T) {
 		bad    int
 		result error
 	}{
-		"one that is nacked at once": {true, 1, errBroken},
-		"many that back off":         {true, 30, RetryAfter(time.Second)},
-		"many that are put off":      {false, 30, Later(time.Second)},
+		"one that fails":        {true, 1, errBroken},
+		"many that back off":    {true, 30, RetryAfter(time.Second)},
+		"many that are put off": {false, 30, Later(time.Second)},
 	} {
 		q := newFakeQueue()
 		q.plain = test.plain
@@ -178,7 +178,7 @@ func TestWorkFallsBackFromLaterAndCrashed(t *testing.T) {
 	}{
 		{Later(0), "nothing", "extend=release&delay=1s"},
 		{Later(time.Minute), "delay", "extend=0&error=message put off for 1m0s"},
-		{fmt.Errorf("x%.0w", ErrCrashed), "nothing", "extend=0&crashed=true&error=x"},
+		{fmt.Errorf("x%.0w", ErrCrashed), "nothing", "extend=0&crashed=true&error=x&delay=1s"},
 		{fmt.Errorf("x%.0w%.0w", ErrCrashed, RetryAfter(time.Minute)), "crashed", "extend=0&error=x&delay=1m0s"},
 	} {
 		var accepted []string

@@ -60,12 +60,13 @@ func (c *Client) WorkTopics(
 	return c.work(ctx, all, o, handle)
 }
 
-// workTopic is one topic of a call to Work or WorkTopics. work.mu guards all but its name and
-// weight.
+// workTopic is one topic of a call to Work or WorkTopics. work.mu guards all but its name, its
+// weight and a part of its backoffs.
 type workTopic struct {
 	name   string
 	weight int
 
+	backoffs backoffs
 	slowdown slowdown
 	standby  standby // only if there are several topics
 	isQuick  bool    // its latest handler has returned within paceWindow

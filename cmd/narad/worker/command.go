@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/cmd/internal/login"
 )
 
 const (
@@ -43,10 +44,21 @@ func NewCommand(args []string, stdout, stderr io.Writer) (*Command, error) {
 	if err := checkCommand(args); err != nil {
 		return nil, err
 	}
-	// The worker may itself be a job.
-	isFact := func(v string) bool { return strings.HasPrefix(v, envPrefix) }
-	env := slices.DeleteFunc(os.Environ(), isFact)
+	env := slices.DeleteFunc(os.Environ(), isWithheld)
 	return &Command{args: args, env: env, stdout: stdout, stderr: stderr}, nil
+}
+
+// isWithheld reports whether a command must not inherit a variable, given as NAME=VALUE. Whatever
+// a job prints can end up in its error, which others may read. So it gets neither the worker's
+// login nor the secrets of a server that shares the environment.
+func isWithheld(variable string) bool {
+	name, _, _ := strings.Cut(strings.ToUpper(variable), "=") // Windows ignores case
+	if strings.HasPrefix(name, envPrefix) {                   // the worker may itself be a job
+		return true
+	}
+	words := strings.Split(name, "_")
+	isSecret := func(word string) bool { return word == "PASS" || word == "PASSWORD" || word == "SECRET" }
+	return name == login.EnvUser || words[0] == "NARAD" && slices.ContainsFunc(words, isSecret)
 }
 
 func (c *Command) probe(context.Context) error { return checkCommand(c.args) }

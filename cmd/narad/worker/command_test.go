@@ -153,3 +153,18 @@ func TestCommandThatCannotStart(t *testing.T) {
 		})
 	}
 }
+
+func TestCommandGetsNoCredentials(t *testing.T) {
+	for _, name := range []string{
+		"NARAD_USER", "NARAD_PASS", "NARAD_PASS_FILE", "NARAD_ADMIN_PASSWORD", "NARAD_ADMIN_PASSWORD_FILE",
+		"NARAD_CLUSTER_SECRET", "NARAD_CLUSTER_SECRET_PREVIOUS",
+	} {
+		t.Setenv(name, "marked")
+	}
+	t.Setenv("NARAD_ADDR", "marked")
+	t.Setenv("DATABASE_PASSWORD", "marked")
+	c, output, release := shell(t, "env | grep =marked | sort")
+	require.Equal(t, done, c.handle(t.Context(), &client.Message{}).outcome)
+	release()
+	require.Equal(t, "DATABASE_PASSWORD=marked\nNARAD_ADDR=marked\n", rest(t, output))
+}

@@ -90,7 +90,7 @@ func TestApplicationThatStopsBeforeItReadsFailsNoJob(t *testing.T) {
 		conn.Close()
 	}()
 	e := endpointAt(t, "http://"+ln.Addr().String())
-	w := &worker{handler: e, retries: map[string]*retries{"": {}}}
+	w := &worker{handler: e}
 	for range 3 {
 		require.Equal(t, notReady, w.run(t.Context(), &client.Message{}).outcome)
 	}
@@ -107,7 +107,7 @@ func hangingUp(t *testing.T, response string) *Endpoint {
 }
 
 func TestJobWhoseConnectionIsResetIsExcusedOnce(t *testing.T) {
-	w := &worker{handler: hangingUp(t, ""), retries: map[string]*retries{"": {}}, running: t.Context()}
+	w := &worker{handler: hangingUp(t, ""), running: t.Context()}
 	for _, want := range []outcome{notReady, crashed, crashed} {
 		require.NoError(t, w.handler.probe(t.Context()))
 		require.Equal(t, want, w.run(t.Context(), &client.Message{}).outcome)

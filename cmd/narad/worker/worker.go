@@ -9,7 +9,7 @@
 //     it is released only once, or a job that crashes the application would never fail.
 //   - A job that is put off uses no delivery. One whose application dies is reported as a crash, so
 //     that the server can find out which job is to blame.
-//   - A failed job always waits before its next delivery.
+//   - A job gets none of the worker's credentials.
 //   - No process in a command's group outlives its job. Only Linux ensures that if the worker is
 //     killed, and Windows ends only the command itself.
 package worker
@@ -79,11 +79,12 @@ var (
 // worker holds the state of one call to Run.
 type worker struct {
 	Options
-	handler Handler
-	retries map[string]*retries // by topic
-	metrics *metrics
-	running context.Context // ends when the drain begins
-	stop    context.CancelCauseFunc
+	handler          Handler
+	hasSeveralTopics bool
+	excuses          excuses
+	metrics          *metrics
+	running          context.Context // ends when the drain begins
+	stop             context.CancelCauseFunc
 
 	warnPlain sync.Once
 }
@@ -91,7 +92,7 @@ type worker struct {
 // adviseIfPlain warns, once, if a job that has not succeeded is in a plain topic.
 func (w *worker) adviseIfPlain(m *client.Message) {
 	const advice = "in a plain topic, a job that keeps failing or is put off stops its partition once " +
-		"--max-acked-ahead later ones are done; see narad topic edit --dead-letter"
+		"--max-acked-ahead later ones are done; narad topic edit --tracked prevents that"
 	if m.DeliveryCount == 0 {
 		w.warnPlain.Do(func() { w.Log.Warn(advice) })
 	}
@@ -100,11 +101,10 @@ func (w *worker) adviseIfPlain(m *client.Message) {
 // Run handles the messages of the topics until ctx ends or o.IdleTimeout passes. It returns an
 // error if the server refuses the worker, or if nobody reads a command's output.
 func Run(ctx context.Context, c *client.Client, topics []client.WeightedTopic, h Handler, o Options) error {
-	w := &worker{Options: o, handler: h, retries: map[string]*retries{}}
+	w := &worker{Options: o, handler: h, hasSeveralTopics: len(topics) > 1}
 	var names []string
 	for _, t := range topics {
 		names = append(names, t.Name)
-		w.retries[t.Name] = &retries{client: c, topic: t.Name}
 	}
 	var started []any
 	if len(names) == 1 {
@@ -122,13 +122,13 @@ func Run(ctx context.Context, c *client.Client, topics []client.WeightedTopic, h
 	}
 
 	// Work would retry for ten seconds before it mentions a wrong address.
-	if err := w.retries[names[0]].refresh(ctx); errors.Is(err, client.ErrNoResponse) && ctx.Err() == nil {
+	if err := reach(ctx, c, names[0]); errors.Is(err, client.ErrNoResponse) && ctx.Err() == nil {
 		w.Log.Warn("waiting for the server", "error", err)
 	}
 	w.Log.Info("started", append(started, "workers", w.Workers)...)
 	defer context.AfterFunc(ctx, func() { w.Log.Info("stopping", "drain", w.Drain.String()) })()
 
-	hidesJobs := func(topic string) bool { return mayHideJobs(w.running, c, topic, len(names) > 1) }
+	hidesJobs := func(topic string) bool { return mayHideJobs(w.running, c, topic, w.hasSeveralTopics) }
 	err := c.WorkTopics(w.running, topics, w.WorkOptions, w.handle)
 	for err == nil && w.running.Err() == nil && slices.ContainsFunc(names, hidesJobs) {
 		w.Log.Warn("no job has come, but part of the topic is unavailable; waiting for it")
@@ -137,6 +137,14 @@ func Run(ctx context.Context, c *client.Client, topics []client.WeightedTopic, h
 	if context.Cause(w.running) == errOutputClosed {
 		return errOutputClosed
 	}
+	return err
+}
+
+// reach makes one brief request about a topic.
+func reach(ctx context.Context, c *client.Client, topic string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_, err := c.Topic(ctx, topic)
 	return err
 }
 
@@ -154,7 +162,7 @@ func mayHideJobs(ctx context.Context, c *client.Client, topic string, isOneOfSev
 // handle is Work's handler.
 func (w *worker) handle(ctx context.Context, m *client.Message) error {
 	log := w.Log
-	if len(w.retries) > 1 {
+	if w.hasSeveralTopics {
 		log = log.With("topic", m.Topic)
 	}
 	log = log.With("partition", m.Partition, "offset", m.Offset)
@@ -171,7 +179,7 @@ func (w *worker) handle(ctx context.Context, m *client.Message) error {
 
 	switch r.outcome {
 	case done:
-		w.retries[m.Topic].forget(m)
+		w.excuses.forget(m)
 		log.Info("job done")
 		return nil
 	case notReady: // Work reports it, once for all jobs
@@ -184,33 +192,22 @@ func (w *worker) handle(ctx context.Context, m *client.Message) error {
 		log.Warn("job interrupted", "error", r.text)
 		return jobError{r.text, context.Canceled}
 	}
-	return jobError{r.text, w.fail(ctx, m, r, log.With("error", r.text))}
+	return jobError{r.text, w.fail(m, r.outcome, log.With("error", r.text))}
 }
 
 // fail logs a job that has failed, crashed or been rejected, and returns the verdict for Work.
-func (w *worker) fail(ctx context.Context, m *client.Message, r result, log *slog.Logger) error {
-	policy := w.retries[m.Topic].policy(ctx)
-	switch {
-	case r.outcome == rejected && !policy.lacksDeadLetters:
+func (w *worker) fail(m *client.Message, o outcome, log *slog.Logger) error {
+	defer w.adviseIfPlain(m)
+	switch o {
+	case rejected:
 		log.Warn("job rejected")
 		return client.ErrReject
-	case r.outcome == rejected:
-		log.Warn("job failed", "note", "rejected, but kept because the topic has no dead-letter topic")
-	case r.outcome == crashed:
+	case crashed:
 		log.Warn("job failed", "note", "the application has gone away, possibly because of another job")
-	default:
-		log.Warn("job failed")
+		return errors.Join(client.ErrNack, client.ErrCrashed)
 	}
-	w.adviseIfPlain(m)
-
-	verdict := client.ErrNack
-	if !policy.hasBackoff {
-		verdict = client.RetryAfter(w.retries[m.Topic].nextBackoff(m))
-	}
-	if r.outcome == crashed {
-		verdict = errors.Join(verdict, client.ErrCrashed)
-	}
-	return verdict
+	log.Warn("job failed")
+	return client.ErrNack
 }
 
 // A job is logged once it has run for longJob, and again whenever its age has doubled, but at least
@@ -251,7 +248,7 @@ func (w *worker) run(ctx context.Context, m *client.Message) result {
 		r.text = "its lease was lost"
 	case r.outcome == interrupted:
 		r.text = "it outlasted the drain"
-	case r.outcome == cutOff && w.retries[m.Topic].tryExcuse(m):
+	case r.outcome == cutOff && w.excuses.try(m):
 		r.outcome = notReady
 	case r.outcome == cutOff || r.outcome == crashed:
 		r.outcome = w.unlessStopping(crashed)
@@ -283,7 +280,10 @@ func (w *worker) report(err error) {
 		w.Log.Warn("the handler is not ready, so jobs wait", "error", err)
 	case errors.Is(err, client.ErrSlowdown):
 		w.Log.Error("no job succeeds, so the worker slows down; check the handler", "error", err)
-	case !isJobError:
+	case isJobError:
+	case errors.Is(err, client.ErrReject):
+		w.Log.Warn("rejected job kept", "error", err)
+	default:
 		w.Log.Warn("request to the server failed", "error", err)
 	}
 }
