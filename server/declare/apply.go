@@ -60,8 +60,10 @@ func (d Difference) LoosensLimit() bool {
 // Plan returns what Apply would do now, or the error with which it would reject the file.
 func (f *File) Plan(ctx context.Context, c *broker.Call) (results []Result, err error) {
 	err = c.Rehearse(func(rehearsal *broker.Call) error {
-		results, err = f.reconcileAll(ctx, rehearsal)
-		return err
+		if results, err = f.reconcileAll(ctx, rehearsal); err != nil {
+			return err
+		}
+		return f.requirePlainTopics(rehearsal)
 	})
 	if err == nil && !f.forced {
 		err = f.requireNoLoss(c)
@@ -146,6 +148,9 @@ func (d *declaration) reconcile(c *broker.Call) (Result, error) {
 			const why = "1, because this development server keeps one copy"
 			result.Settings = append(result.Settings, Difference{Name: keyReplicas, To: why})
 		}
+		if !d.createsTracked(c) && !d.asksForPlain() {
+			result.Settings = append(result.Settings, Difference{Name: keyTracked, To: "false"})
+		}
 		for _, s := range d.settings {
 			if !s.implied {
 				result.Settings = append(result.Settings, Difference{Name: s.key, To: s.value})
@@ -202,6 +207,7 @@ func lookUp(c *broker.Call, name string) (*existing, bool) {
 
 func (d *declaration) create(c *broker.Call) error {
 	r := requestFor(d.settings)
+	r.Tracked = new(d.createsTracked(c))
 	_, err := c.CreateTopic(broker.NewTopic{
 		Spec:              d.spec(r),
 		Parent:            r.parent,
@@ -216,7 +222,7 @@ func (d *declaration) change(c *broker.Call, t *existing, differing []setting) e
 	for _, s := range differing {
 		// A link is changed by detaching the child, which drops the messages on their way to it.
 		ofLink := s.key == keyParent || (s.key == keyDelay && d.kind == "topic")
-		if s.fixed || (ofLink && t.parent != "") {
+		if s.fixed || (ofLink && t.parent != "") || (s.key == keyTracked && t.Tracked) {
 			return &fixedError{s, s.in(t)}
 		}
 	}

@@ -126,6 +126,7 @@ topics:
     schema: {type: object, properties: {day: {enum: [2030-01-01]}}}
   dead: {tracked: true}
   plain: {max-acked-ahead: 8}
+  fleeting: {expire: true}
   accounts: {ordered: true}
   imports:
     burst: 2s
@@ -138,11 +139,35 @@ topics:
 // LIM-08: the result names what a limit has turned on, because that cannot be undone.
 func TestApplyReportsWhatLimitsImply(t *testing.T) {
 	r := newRig(t)
-	r.apply("root", "topics: {t: {}}")
+	r.apply("root", "topics: {t: {tracked: false}}")
 	require.Equal(t, []string{"change t rate:none>1/s tracked:false>true"},
 		r.apply("root", "topics: {t: {rate: 1/s}}"))
 	require.Equal(t, []string{"change t concurrency:none>5 durable-leases:false>true"},
 		r.apply("root", "topics: {t: {concurrency: 5}}"))
+}
+
+func TestKindOfANewTopic(t *testing.T) {
+	r := newRig(t)
+	r.apply("root", `topics:
+  queue:
+  small: {partitions: 1}
+  plain: {tracked: false}
+  capped: {max-acked-ahead: 8}
+  retried: {max-acked-ahead: 8, backoff: [1s]}
+  child: {parent: plain, delay: 1h}
+  source:
+  plain-child: {parent: source, tracked: false}
+  orphan: {tracked: false}`)
+	// A6: neither the default nor a new parent changes the kind of a topic that exists.
+	r.apply("root", "topics: {plain: {retention: 30d}, capped: {}, adopter: {}, orphan: {parent: adopter}}")
+
+	var tracked []string
+	for _, name := range r.store.State().TopicNames() {
+		if topic, _ := r.store.State().Topic(name); topic.Tracked {
+			tracked = append(tracked, name)
+		}
+	}
+	require.ElementsMatch(t, []string{"queue", "small", "retried", "child"}, tracked)
 }
 
 func TestApply(t *testing.T) {
@@ -154,7 +179,7 @@ func TestApply(t *testing.T) {
 	r := newRig(t)
 	require.Equal(t, []string{
 		"create mail-dead", "create mail", "create dead", "create orders", "create late", "create plain",
-		"create accounts", "create imports",
+		"create fleeting", "create accounts", "create imports",
 	}, r.apply("root", everything))
 	imports, _ := r.store.Get("imports")
 	require.EqualValues(t, 2, imports.KeyConcurrency)
@@ -215,15 +240,18 @@ func TestBadFiles(t *testing.T) {
 		"  a:\n    retention: 3600":                       "line 4: topic a: retention must be a duration",
 		"  a:\n    retention:":                            "line 4: topic a: retention must be a duration",
 		"  a:\n    retention: 5m":                         "line 4: topic a: retention is 5m, must be 0 (forever) or at least 1h",
-		"  a:\n    partitions: 2":                         "line 4: topic a: partitions must be 3 to 108",
-		"  a:\n    tracked: false":                        "line 4: topic a: tracked cannot be turned off",
+		"  a: {partitions: 2, tracked: false}":            "line 3: topic a: partitions must be 1 to 108, and at least 3",
+		"  orders:\n    tracked: false":                   "line 4: topic orders: tracked is true, and cannot be changed",
+		"  a: {tracked: false, backoff: [1s]}":            "line 3: topic a: a plain topic cannot",
+		"  plain: {expire: false}":                        "line 3: topic plain: a plain topic always expires",
+		"  a: {tracked: false, parent: orders}":           "line 3: topic a: a dead-letter topic, or the child",
 		"  a:\n    max-deliveries: 3":                     "line 4: topic a: invalid retry settings: set both max-deliveries",
 		"  plain:\n    ordered: true":                     "line 4: topic plain: ordered is false, and cannot be changed to true",
 		"  accounts:\n    partitions: 4":                  "line 4: topic accounts: the change would reorder messages",
 		"  a:\n    delay: 1s":                             "line 4: topic a: delay needs a parent",
 		"queues:\n  a:\n    delay: 1h":                    "line 5: queue a: delay must be 0s to 15m",
 		"  a:\n    replicas: 3":                           "line 4: topic a: cannot replicate",
-		"  a:\n    backoff: [8d]":                         "line 4: topic a: backoff has a delay of 8d, which outlasts retention of 7d",
+		"  a:\n    backoff: [8d]\n    expire: true":       "line 4: topic a: backoff has a delay of 8d, which outlasts retention of 7d",
 		"  a:\n    schema: {type: 5}":                     "line 4: topic a: ",
 		"  a:\n    parent: nobody":                        "line 4: topic a: parent nobody does not exist",
 		"  a: {parent: b}\n  b: {parent: a}":              "line 4: topic b: parent a leads back to it",

@@ -18,7 +18,9 @@
 //	    Only a fault or a concurrent change can interrupt it. Applying it again does the rest.
 //	A3  A file that the server already matches changes nothing, and needs only the right to read.
 //	A4  Callers that apply the same file at once all succeed.
-//	A5  Unless it is forced, a file sets no retention that would delete an unacked message.
+//	A5  Unless it is forced, a file sets no retention or expire that would delete an open message.
+//	A6  A plain topic becomes tracked only if the file says so, or gives it a setting or a link that
+//	    needs it.
 //
 // # Adding a setting
 //

@@ -54,6 +54,7 @@ type declaration struct {
 	line     int
 	base     engine.TopicSpec // what a new topic has without any settings
 	settings []setting        // in the file's order
+	children []*declaration   // those of the file that name it as their parent
 	reduced  bool             // it has one copy because of [Defaults.OneCopy]
 }
 
@@ -184,9 +185,12 @@ func implied(key string, line int) setting {
 func (d *declaration) validate(maxPartitions int) error {
 	r := requestFor(d.settings)
 	switch n := r.Partitions; {
-	case n != nil && (*n > maxPartitions || *n < minPartitions && !d.spec(r).IsTracked()):
+	case n != nil && (*n > maxPartitions || *n < minPartitions && !d.needsTracking()):
 		return d.errorAt(d.find(keyPartitions).line,
-			"partitions must be %d to %d; a tracked topic may have 1 or 2", minPartitions, maxPartitions)
+			"partitions must be 1 to %d, and at least %d in a plain topic", maxPartitions, minPartitions)
+	case d.asksForPlain() && d.needsTracking():
+		return d.errorAt(d.find(keyTracked).line,
+			"a plain topic cannot be ordered, or have expire, retry settings or limits")
 	case r.delayMs > metastore.MaxDelayMs:
 		return d.errorAt(d.find(keyDelay).line, "delay must be at most %s", millisText(metastore.MaxDelayMs))
 	case r.delayMs > 0 && r.parent == "":
@@ -249,7 +253,7 @@ func (d *declaration) blame(text string) *broker.Error {
 }
 
 // sortByLinks puts each declaration after its parent and its dead-letter topic, which must exist
-// first. Otherwise it keeps their order.
+// first. Otherwise it keeps their order. It also tells each parent of its children.
 func sortByLinks(all []*declaration) (sorted []*declaration, err error) {
 	byName := map[string]*declaration{}
 	for _, d := range all {
@@ -257,6 +261,11 @@ func sortByLinks(all []*declaration) (sorted []*declaration, err error) {
 			return nil, d.errorAt(d.line, "line %d declares a %s of that name", other.line, other.kind)
 		}
 		byName[d.name] = d
+	}
+	for _, d := range all {
+		if parent := byName[d.find(keyParent).value]; parent != nil {
+			parent.children = append(parent.children, d)
+		}
 	}
 
 	finished := map[*declaration]bool{} // false while its links are being followed

@@ -23,6 +23,7 @@ const (
 	keyReplicas       = "replicas"
 	keyDeadLetter     = "dead-letter"
 	keyTracked        = "tracked"
+	keyMaxAckedAhead  = "max-acked-ahead"
 	keyDurable        = "durable-leases"
 	keyOrdered        = "ordered"
 	keyConcurrency    = "concurrency"
@@ -34,6 +35,7 @@ const (
 	keyParent         = "parent"
 	keyDelay          = "delay"
 	keyRetention      = "retention"
+	keyExpire         = "expire"
 	keySchema         = "schema"
 )
 
@@ -154,12 +156,13 @@ var topicRows = withShared(map[string]row{
 	"visibility": changeable(positiveMillis,
 		func(t *existing) int64 { return t.VisibilityMs },
 		func(r *request, ms int64) { r.Visibility = new(duration(ms)) }),
-	"max-acked-ahead": changeable(positive,
+	keyMaxAckedAhead: changeable(positive,
 		func(t *existing) int { return int(t.MaxAckedAhead) },
 		func(r *request, n int) { r.MaxAckedAhead = &n }),
-	keyTracked: changeable(forGood,
+	keyTracked: changeable(boolean,
 		func(t *existing) bool { return t.Tracked },
 		func(r *request, on bool) { r.Tracked = &on }),
+	keyExpire: expire,
 	keyDurable: changeable(forGood,
 		func(t *existing) bool { return t.DurableLeases },
 		func(r *request, on bool) { r.DurableLeases = &on }),
@@ -215,6 +218,21 @@ func attribute(a sqsqueue.Attribute, k kind[int]) row {
 	return changeable(bounded,
 		func(t *existing) int { return a.Of(&t.Topic) },
 		func(r *request, v int) { a.Set(&r.TopicPatch, v) })
+}
+
+// expire is the row of a setting that a plain topic matches with neither value.
+func expire(n *yaml.Node) (setting, error) {
+	on, err := parseBool(n)
+	return setting{
+		value: strconv.FormatBool(on),
+		addTo: func(r *request) { r.Expire = &on },
+		in: func(t *existing) string {
+			if !t.Tracked {
+				return "always"
+			}
+			return strconv.FormatBool(t.Expires())
+		},
+	}, err
 }
 
 // tags is the row of a queue's tags. Those that the file does not name are neither compared nor
