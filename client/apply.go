@@ -9,7 +9,7 @@ import (
 type ApplyOptions struct {
 	// DryRun makes the same checks and returns the same results, but changes nothing.
 	DryRun bool
-	// Force shortens a retention even if that deletes unacked messages.
+	// Force changes a retention or expire even if that deletes open messages.
 	Force bool
 }
 

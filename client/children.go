@@ -70,9 +70,15 @@ func (c *Client) Attach(
 	return t, err
 }
 
-// Detach removes a link. The child keeps the messages it already has.
+// Detach removes a link. The child keeps the messages it already has. Detach fails with [ErrExists]
+// if the child still lacks some of its parent's.
 func (c *Client) Detach(ctx context.Context, parent, child string) error {
-	return c.delete(ctx, childPath(parent, child), 0)
+	return c.delete(ctx, childPath(parent, child), lossQuery(false), 0)
+}
+
+// ForceDetach is like [Client.Detach], but abandons the messages that the child lacks.
+func (c *Client) ForceDetach(ctx context.Context, parent, child string) error {
+	return c.delete(ctx, childPath(parent, child), lossQuery(true), 0)
 }
 
 // Pause stops copying to a child until [Client.Resume]. It requires an admin.

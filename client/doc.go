@@ -2,6 +2,12 @@
 //
 //	c, err := client.New("http://127.0.0.1:7942", client.Options{})
 //
+// # Topics
+//
+// "narad topic add" creates a job queue. To do the same from a program, ask for a tracked topic:
+//
+//	_, err = c.CreateTopic(ctx, client.TopicSpec{Name: "orders", Retry: client.Retry{Tracked: true}})
+//
 // # Produce
 //
 // [Client.Produce] stores a message. Once it returns nil, the message is on the server's disk.
@@ -12,7 +18,7 @@
 //
 // [Client.Work] calls a handler for each of a topic's messages, until its context ends. It renews a
 // message's lease while the handler runs, and acks the message if the handler returns nil. After an
-// error or a panic, the server delivers the message again.
+// error or a panic, the message is delivered again, after a backoff.
 //
 //	err = c.Work(ctx, "orders", client.WorkOptions{Workers: 16},
 //		func(ctx context.Context, m *client.Message) error {

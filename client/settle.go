@@ -64,8 +64,7 @@ func (c *Client) Nack(ctx context.Context, topic, handle string) error {
 }
 
 // NackAfter is like [Client.Nack], but the message waits for d instead of the topic's backoff. It
-// needs a tracked topic. Without a dead-letter topic, the server refuses a delay that is not less
-// than the retention, and the lease stays.
+// needs a tracked topic. If d is refused, as in [Client.ReleaseAfter], the lease stays.
 func (c *Client) NackAfter(ctx context.Context, topic, handle string, d time.Duration) error {
 	return c.settle(ctx, topic, handle, action{verb: VerbNack, d: &d})
 }
@@ -121,7 +120,8 @@ func (c *Client) Release(ctx context.Context, topic, handle string) error {
 }
 
 // ReleaseAfter is like [Client.Release], but the message waits for d. It needs a tracked topic, and
-// d must be at most a year and less than the retention. If d is refused, the lease stays.
+// d must be at most a year, and with [Retry.Expire] less than the retention. If d is refused, the
+// lease stays.
 func (c *Client) ReleaseAfter(ctx context.Context, topic, handle string, d time.Duration) error {
 	return c.settle(ctx, topic, handle, action{verb: VerbRelease, d: &d})
 }

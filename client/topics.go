@@ -11,7 +11,9 @@ import (
 // with the same name.
 const endWait = 40 * time.Second
 
-// TopicSpec describes a topic to create. Zero fields take the server's defaults.
+// TopicSpec describes a topic to create. Zero fields take the server's defaults, which give a plain
+// topic. Set [Retry.Tracked] for a job queue: in a plain topic, a message that keeps failing stops
+// its partition, and the retention removes messages that were never acked.
 type TopicSpec struct {
 	Name          string          `json:"name"`
 	Partitions    int             `json:"partitions,omitempty"`
@@ -83,6 +85,9 @@ type Retry struct {
 	// Tracked gives messages IDs, headers, delays and delivery counts. Any other field implies it.
 	// It cannot be turned off, and extends to the topic's children.
 	Tracked bool `json:"tracked,omitempty"`
+	// Expire makes the retention remove open messages too, as it does in a plain topic. Every delay
+	// and backoff must then be less than the retention.
+	Expire bool `json:"expire,omitempty"`
 	// BackoffMs lists the delays after a message's first, second and later failures; the last one
 	// repeats. It has at most 16 delays of 0 to a year.
 	BackoffMs []int64 `json:"backoff_ms,omitempty"`
@@ -109,11 +114,13 @@ type Retry struct {
 
 // TopicPatch describes changes to a topic. Nil fields are left unchanged.
 type TopicPatch struct {
-	// RetentionMs is how long messages are kept; 0 means forever.
+	// RetentionMs is how long finished messages are kept, or all if the topic [Topic.Expires]; 0
+	// means forever.
 	RetentionMs *int64 `json:"retention_ms,omitempty"`
-	// KeepUnacked makes the patch fail with [ErrExists] if a shorter retention would delete
-	// messages that are unacked or that a child lacks, or if the server cannot count them.
-	KeepUnacked bool `json:"-"`
+	// Force accepts that RetentionMs or Expire deletes messages that are open or that a child
+	// lacks. Otherwise the patch then fails with [ErrExists], as it does if the server cannot count
+	// them.
+	Force bool `json:"-"`
 	// MaxInFlight limits leases per partition; 0 means the server's default.
 	MaxInFlight *int `json:"max_in_flight_per_partition,omitempty"`
 	// MaxAckedAhead limits how many messages per partition may be acked beyond the first unacked
@@ -137,6 +144,7 @@ type TopicPatch struct {
 	// The remaining fields are those of [Retry].
 
 	Tracked   bool    `json:"tracked,omitempty"`   // false leaves it unchanged
+	Expire    *bool   `json:"expire,omitempty"`    // false is invalid for a topic that stays plain
 	BackoffMs []int64 `json:"backoff_ms,omitzero"` // empty but not nil means none
 	// To remove the dead-letter topic, set MaxDeliveries to 0 and DeadLetterTopic to "".
 	MaxDeliveries   *int    `json:"max_deliveries,omitempty"`
@@ -179,6 +187,9 @@ type Topic struct {
 	Retrying int64 `json:"retrying_messages,omitempty"`
 	Dying    int64 `json:"dying_messages,omitempty"`
 }
+
+// Expires reports whether the retention removes messages that are still open.
+func (t Topic) Expires() bool { return t.RetentionMs > 0 && (t.Expire || !t.Tracked) }
 
 // PartitionStats describes one partition.
 type PartitionStats struct {
@@ -302,16 +313,31 @@ func (c *Client) CreateTopic(ctx context.Context, spec TopicSpec) (t Topic, err 
 // A patch with retry settings or [Limits] makes all its changes but the schema in one step.
 func (c *Client) PatchTopic(ctx context.Context, name string, patch TopicPatch) (t Topic, err error) {
 	op := call{method: http.MethodPatch, path: topicPath(name, ""), want: http.StatusOK}
-	if patch.KeepUnacked {
-		op.query = "keep_unacked=true"
+	if patch.RetentionMs != nil || patch.Expire != nil {
+		op.query = lossQuery(patch.Force)
 	}
 	err = c.change(ctx, op, patch, &t)
 	return t, err
 }
 
-// DeleteTopic deletes a topic and its messages.
+// lossQuery says whether a request may drop open messages as a side effect. A node of an older
+// release does that unless it gets keep_unacked.
+func lossQuery(force bool) string {
+	if force {
+		return "force=true"
+	}
+	return "keep_unacked=true"
+}
+
+// DeleteTopic deletes a topic and its messages. It fails with [ErrExists] if a child still lacks
+// some of them.
 func (c *Client) DeleteTopic(ctx context.Context, name string) error {
-	return c.delete(ctx, topicPath(name, ""), endWait)
+	return c.delete(ctx, topicPath(name, ""), "", endWait)
+}
+
+// ForceDeleteTopic is like [Client.DeleteTopic], but abandons the messages that a child lacks.
+func (c *Client) ForceDeleteTopic(ctx context.Context, name string) error {
+	return c.delete(ctx, topicPath(name, ""), lossQuery(true), endWait)
 }
 
 // PurgeOptions configures [Client.PurgeTopic].
@@ -424,9 +450,9 @@ func (c *Client) get(ctx context.Context, path, query string, into any) error {
 }
 
 // delete sends a DELETE request. A 404 after an attempt with an unknown outcome counts as success.
-func (c *Client) delete(ctx context.Context, path string, wait time.Duration) error {
+func (c *Client) delete(ctx context.Context, path, query string, wait time.Duration) error {
 	return c.change(ctx, call{
-		method: http.MethodDelete, path: path, want: http.StatusNoContent, wait: wait,
+		method: http.MethodDelete, path: path, query: query, want: http.StatusNoContent, wait: wait,
 		mayBeDone: mayBeDone, provesDone: isAbsent,
 	}, nil, nil)
 }

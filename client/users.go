@@ -52,7 +52,7 @@ func (c *Client) User(ctx context.Context, name string) (u User, err error) {
 
 // DeleteUser deletes a user. The user's topics remain, without an owner.
 func (c *Client) DeleteUser(ctx context.Context, name string) error {
-	return c.delete(ctx, userPath(name, ""), 0)
+	return c.delete(ctx, userPath(name, ""), "", 0)
 }
 
 // SetGrants replaces a user's grants.
@@ -83,7 +83,7 @@ func (c *Client) RotatePassword(ctx context.Context, name, password, current str
 // DropOldPassword ends the password that [Client.RotatePassword] has kept. It succeeds if there is
 // none, and requires that user or an admin.
 func (c *Client) DropOldPassword(ctx context.Context, name string) error {
-	return c.delete(ctx, userPath(name, "/old-password"), 0)
+	return c.delete(ctx, userPath(name, "/old-password"), "", 0)
 }
 
 func (c *Client) putPassword(ctx context.Context, name, password, current string, keepOld bool) error {
@@ -123,5 +123,5 @@ func (c *Client) AccessKeys(ctx context.Context, user string) (all []AccessKey, 
 // DeleteAccessKey deletes an access key, which ends its long polls. It returns [ErrNotFound] if the
 // user has no such key.
 func (c *Client) DeleteAccessKey(ctx context.Context, user, id string) error {
-	return c.delete(ctx, userPath(user, "/keys/"+url.PathEscape(id)), 0)
+	return c.delete(ctx, userPath(user, "/keys/"+url.PathEscape(id)), "", 0)
 }

@@ -22,8 +22,8 @@ func (a *app) applyCommand() *cobra.Command {
 		Short: "Create and change topics to match a file",
 		Long: `Create the topics and SQS queues that a YAML file declares, and change the settings in which they
 differ from it. No topic is deleted, and a setting that the file does not name keeps its value. If
-the file is rejected, nothing changes. A shorter retention needs --force if it would delete unacked
-messages; the error counts them.
+the file is rejected, nothing changes. A shorter retention or "expire: true" needs --force if it
+would delete open messages; the error counts them.
 
   topics:
     orders:
@@ -34,7 +34,8 @@ messages; the error counts them.
     mail:
       visibility: 2m
 
-A topic's settings are the flags of "narad topic add". docs/guides/declare.md has those of a queue.`,
+A topic's settings are the flags of "narad topic add", with "tracked: false" for --plain.
+docs/guides/declare.md has those of a queue.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client() // first, because --password-stdin precedes a file on standard input

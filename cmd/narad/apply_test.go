@@ -108,7 +108,7 @@ func TestNodesApplyAtOnce(t *testing.T) {
 func TestShorterRetentionNeedsForce(t *testing.T) {
 	v := volume{t, t.TempDir()}
 	file := func(retention string) string {
-		return writeDeclared(t, fmt.Sprintf("topics: {jobs: {retention: %s}, empty: {retention: %[1]s}, "+
+		return writeDeclared(t, fmt.Sprintf("topics: {jobs: {retention: %s, expire: true}, empty: {retention: %[1]s}, "+
 			"copy: {parent: jobs}}\nqueues: {mail: {retention: %[1]s}}", retention))
 	}
 	p := startSmallLedger(t, v.home)
@@ -151,7 +151,7 @@ func TestRetentionIsCountedAtEveryOwner(t *testing.T) {
 func TestStartKeepsTheRetentionOfABacklog(t *testing.T) {
 	dir := t.TempDir()
 	p := startSmallLedger(t, dir)
-	require.Equal(t, exitOK, p.narad("apply", "-f", writeDeclared(t, "topics: {jobs: , empty: }")).status)
+	require.Equal(t, exitOK, p.narad("apply", "-f", writeDeclared(t, "topics: {jobs: {expire: true}, empty: }")).status)
 	p.storeJobs(client.Outgoing{Payload: []byte("young")})
 	p.stop()
 
@@ -162,6 +162,20 @@ func TestStartKeepsTheRetentionOfABacklog(t *testing.T) {
 	require.Contains(t, p.log(), "could delete 1 unacked")
 }
 
+func TestStartDoesNotMakeABacklogExpire(t *testing.T) {
+	dir := t.TempDir()
+	p := startSmallLedger(t, dir)
+	require.Equal(t, exitOK, p.narad("topic", "add", "jobs").status)
+	p.storeJobs(client.Outgoing{Payload: []byte("young")})
+	p.stop()
+
+	file := writeDeclared(t, "topics: {jobs: {expire: true}}")
+	p = startWith(t, dir, []string{"NARAD_SECURITY_ENABLED=false"}, "--topic-file", file).serving()
+	require.NotContains(t, p.narad("topic", "info", "jobs").stdout, "expire")
+	p.stop()
+	require.Contains(t, p.log(), "expire: true could delete 1 unacked")
+}
+
 func TestDetachOfALaggingChildNeedsForce(t *testing.T) {
 	p := startSmallLedger(t, t.TempDir())
 	file := writeDeclared(t, "topics: {jobs: , late: {parent: jobs, delay: 1h}}")
@@ -169,6 +183,15 @@ func TestDetachOfALaggingChildNeedsForce(t *testing.T) {
 	p.storeJobs(client.Outgoing{Payload: []byte("owed")})
 	require.Contains(t, p.narad("topic", "detach", "jobs", "late").stderr, "lacks 1 of the messages")
 	require.Equal(t, exitOK, p.narad("topic", "detach", "jobs", "late", "--force").status)
+}
+
+func TestDeletingTheParentOfALaggingChildNeedsAbandon(t *testing.T) {
+	p := startSmallLedger(t, t.TempDir())
+	file := writeDeclared(t, "topics: {jobs: , late: {parent: jobs, delay: 1h}}")
+	require.Equal(t, exitOK, p.narad("apply", "-f", file).status)
+	p.storeJobs(client.Outgoing{Payload: []byte("owed")})
+	require.Contains(t, p.narad("topic", "rm", "jobs", "--force").stderr, "--abandon")
+	require.Equal(t, exitOK, p.narad("topic", "rm", "jobs", "--force", "--abandon").status)
 }
 
 // The check fails only where a start would, because systemd runs it before each.

@@ -41,8 +41,8 @@ func (a *app) benchCommand() *cobra.Command {
 		Long: `Produce messages as fast as possible and print the rate and the latencies. With --consume, also
 consume and ack them afterwards.
 
-The command creates a temporary topic and deletes it at the end, even after an interrupt. TOPIC
-defaults to a random name. An existing topic is never used, because it may hold real messages.
+The command creates a temporary plain topic and deletes it at the end, even after an interrupt.
+TOPIC defaults to a random name. An existing topic is never used, because it may hold real messages.
 
 Each worker waits for a response before sending its next request. A client and server on the same
 machine compete for CPU.`,

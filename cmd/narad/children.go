@@ -73,15 +73,21 @@ func (a *app) detachCommand() *cobra.Command {
 		Short: "Stop copying messages to a child topic",
 		Args:  args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
-			path := childrenPath(names[0], names[1], "")
-			query := forced(force)
-			if !force {
-				query = url.Values{"keep_unacked": {"true"}}
+			c, err := a.client()
+			if err != nil {
+				return err
 			}
-			return a.send(cmd.Context(), http.MethodDelete, path, query, nil)
+			detach := c.Detach
+			if force {
+				detach = c.ForceDetach
+			}
+			if err := detach(cmd.Context(), names[0], names[1]); err != nil {
+				return err
+			}
+			return a.print("done\n")
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "detach even if the child has not caught up")
+	cmd.Flags().BoolVar(&force, "force", false, "detach even if the child lacks some messages, which it then never gets")
 	return cmd
 }
 

@@ -84,6 +84,6 @@ func TestClientManagesChildren(t *testing.T) {
 	require.Regexp(t, `later +1h.* paused`, children())
 	require.NoError(t, s.api.Resume(ctx, "orders", "later"))
 	require.Regexp(t, `later +1h.* running`, children())
-	require.NoError(t, s.api.Detach(ctx, "orders", "later"))
+	require.NoError(t, s.api.ForceDetach(ctx, "orders", "later"))
 	require.NotContains(t, children(), "later")
 }

@@ -56,7 +56,7 @@ func newHandler(t *testing.T) *server.Server {
 func TestTopicCommands(t *testing.T) {
 	s := served(t)
 	require.Equal(t, result{0, "TOPIC  PARTS  RETENTION  VISIBILITY\n", ""}, narad("", s, "topic", "ls"))
-	require.Equal(t, result{0, "created topic orders with 3 partitions\n", ""}, narad("", s, "topic", "add", "orders"))
+	require.Equal(t, result{0, "created topic orders with 3 partitions\n", ""}, narad("", s, "topic", "add", "orders", "--plain"))
 	r := narad("", s, "topic", "add", "kept", "--partitions=5", "--retention=0", "--visibility=1500ms", "--max-in-flight=7", "--max-acked-ahead=8")
 	require.Equal(t, result{0, "created topic kept with 5 partitions\n", ""}, r)
 	require.Equal(t, result{0, "TOPIC   PARTS  RETENTION  VISIBILITY\n" +
@@ -102,7 +102,7 @@ func TestPubAndSub(t *testing.T) {
 	}
 	r := narad("", s, "sub", "orders", "--count=1", "--no-ack")
 	require.Equal(t, 0, r.status, r.stderr)
-	require.Regexp(t, `^\[p1 @0\] key=some key \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ hello\n$`, r.stdout)
+	require.Regexp(t, `^\[p1 @0\] key=some key id=\S+ delivery=1 \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ hello\n$`, r.stdout)
 	r = narad("", s, "sub", "orders", "--count=3", "--raw", "--partition=1")
 	require.Equal(t, result{0, "{\"from\": \"stdin\"}\n\xff\x00\nfrom a file\n", ""}, r)
 
@@ -131,7 +131,7 @@ func TestSubExits(t *testing.T) {
 	require.Equal(t, 0, narad("", s, "topic", "add", "orders", "--visibility=1h").status)
 	require.Equal(t, 0, narad("", s, "pub", "orders", "printed").status)
 	path := buildBinary(t)
-	cmd := exec.Command(path, s, "sub", "orders", "--raw")
+	cmd := exec.Command(path, s, "sub", "orders", "--raw", "--ack")
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
@@ -183,10 +183,11 @@ func TestUsage(t *testing.T) {
 		{"topic skip a b --partition=1", "--partition and --offset"},
 		{"pub t m --count=0", "--count"},
 		{"pub t m --rate=-1", "--rate"},
-		{"sub t --from=3", "--from needs --peek"},
+		{"sub t --ack --from=3", "--from needs --peek"},
+		{"sub t --ack --peek", "only one of"},
 		{"sub t --peek --no-ack", "omit --no-ack"},
 		{"sub t --peek --from=3", "needs --partition"},
-		{"sub t --peek --partition=1 --from=-3", "must be oldest, newest or an offset"},
+		{"sub t --peek --partition=1 --from=-3", "must be oldest, unacked, newest or an offset"},
 		{"replay t", "needs --partition"},
 		{"replay t --partition=1 --from=x", "must be oldest"},
 		{"bench t --count=0", "--count"},
@@ -227,7 +228,7 @@ func TestUsage(t *testing.T) {
 		{"--server=nowhere sub t", "is not a valid server URL"},
 		{"serve extra", "unknown"},
 		{"serve --addr=7942", "http.addr is \"7942\" (from the flag --addr): it must be host:port"},
-		{"serve --data-dir=", "storage.data_dir"},
+		{"serve --data-dir=", "must not be empty"},
 		{"serve --log-level=loud", "log.level is \"loud\" (from the flag --log-level): it must be one of debug, info, warn, error"},
 		{"serve --log-format=xml", "log.format"},
 		{"serve --consumer-offset-commit-interval=9ms", "from 10 to 60000"}, // CFG-01

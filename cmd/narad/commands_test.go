@@ -48,7 +48,8 @@ func newRecorder(t *testing.T, resp func(method, path string) (int, string)) *re
 	t.Cleanup(web.Close)
 	t.Setenv("NARAD_CONFIG_DIR", t.TempDir())
 	for _, v := range []string{login.EnvServer, login.EnvUser, login.EnvPassword} {
-		t.Setenv(v, "")
+		t.Setenv(v, "") // restores it afterwards
+		require.NoError(t, os.Unsetenv(v))
 	}
 	r.url = web.URL
 	return r
@@ -93,7 +94,7 @@ func TestTopicLifecycle(t *testing.T) {
 // pub can repeat a message, and sub --peek and replay read messages without consuming them.
 func TestPubManyPeekReplay(t *testing.T) {
 	s := served(t)
-	require.Equal(t, 0, narad("", s, "topic", "add", "orders").status)
+	require.Equal(t, 0, narad("", s, "topic", "add", "orders", "--plain").status)
 	r := narad("", s, "pub", "orders", "hello", "--count=250", "--partition=1")
 	require.Equal(t, result{0, "", "accepted 250 messages (5 bytes each)\n"}, r)
 	begin := time.Now()
@@ -194,7 +195,7 @@ func TestUserCommands(t *testing.T) {
 	require.Equal(t, `POST /v1/users root:rootpw {"username":"u","password":"userpw","grants":[{"action":"produce","patterns":["a","b*"]},{"action":"admin"}]}`, r.last())
 
 	r.respond = always(200, `{"username":"u","grants":[{"action":"produce","patterns":["a","b*"]},{"action":"admin"}]}`)
-	require.Equal(t, result{0, "grants of u: produce:a,b* admin\n", ""}, narad("rootpw", append(root, "user", "grant", "u", "--grant=consume:x")...))
+	require.Equal(t, result{0, "grants of u: produce:a,b* admin\n", ""}, narad("rootpw", append(root, "user", "grant", "u", "--replace", "--grant=consume:x")...))
 	require.Equal(t, `PUT /v1/users/u/grants root:rootpw {"grants":[{"action":"consume","patterns":["x"]}]}`, r.last())
 
 	r.respond = always(200, `[{"username":"root","root":true,"created_at_ms":0},{"username":"u","grants":[{"action":"create","patterns":["*"]}]}]`)
@@ -262,7 +263,8 @@ func TestContexts(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("NARAD_CONFIG_DIR", filepath.Join(dir, "new"))
 	for _, v := range []string{login.EnvServer, login.EnvUser, login.EnvPassword} {
-		t.Setenv(v, "")
+		t.Setenv(v, "") // restores it afterwards
+		require.NoError(t, os.Unsetenv(v))
 	}
 	require.Equal(t, "  CONTEXT  SERVER  USER\n", narad("", "ctx", "ls").stdout)
 	require.Equal(t, 0, narad("", "ctx", "add", "a", "-s", "http://a:1", "-u", "ua", "-p", "secret").status)
@@ -355,7 +357,7 @@ func TestSchemaCommands(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte(`{"type":"object"}`), 0o600))
 	for stdin, from := range map[string]string{"": "@" + file, `{"type":"object"}`: "-", " ": `{"type":"object"}`} {
 		require.Equal(t, 0, narad(stdin, "-s", r.url, "topic", "add", "t", "--schema="+from).status)
-		require.Equal(t, `POST /v1/topics : {"name":"t","schema":{"type":"object"}}`, r.last())
+		require.Equal(t, `POST /v1/topics : {"name":"t","schema":{"type":"object"},"tracked":true}`, r.last())
 	}
 	require.Contains(t, narad("", "-s", r.url, "topic", "add", "t", "--schema={").stderr, "is not valid JSON")
 	require.Contains(t, narad("", "-s", r.url, "topic", "add", "t", "--schema=@absent").stderr, "no such file")

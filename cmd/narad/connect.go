@@ -43,6 +43,7 @@ func (a *app) clientOf(l login.Login) (*client.Client, error) {
 }
 
 func (a *app) clientWithAttempts(l login.Login, attempts int) (*client.Client, error) {
+	a.server = l.Server
 	return l.Client(a.terminal(), client.Options{Name: "narad-cli", QueryTimeout: queryTimeout, Attempts: attempts})
 }
 

@@ -14,15 +14,7 @@ import (
 
 func (a *app) contextCommand() *cobra.Command {
 	return group("ctx", "Manage contexts (saved servers and credentials)",
-		&cobra.Command{
-			Use:   "add NAME",
-			Short: "Save a server and credentials as a context",
-			Long: `Save --server, --user, --password-stdin and the path of --cacert, or their environment variables, as
-a context, replacing any context of the same name. The first context saved becomes the default. The
-contexts file is readable only by you.`,
-			Args: args(1, 1, "one name"),
-			RunE: func(_ *cobra.Command, names []string) error { return a.addContext(names[0]) },
-		},
+		a.contextAddCommand(),
 		&cobra.Command{
 			Use:   "select NAME",
 			Short: "Set the default context",
@@ -48,8 +40,22 @@ contexts file is readable only by you.`,
 	)
 }
 
+func (a *app) contextAddCommand() *cobra.Command {
+	var replace bool
+	cmd := &cobra.Command{
+		Use:   "add NAME",
+		Short: "Save a server and credentials as a context",
+		Long: `Save --server, --user, --password-stdin and the path of --cacert, or their environment variables, as
+a context. The first context saved becomes the default. The contexts file is readable only by you.`,
+		Args: args(1, 1, "one name"),
+		RunE: func(_ *cobra.Command, names []string) error { return a.addContext(names[0], replace) },
+	}
+	cmd.Flags().BoolVar(&replace, "replace", false, "replace a different context of the same name")
+	return cmd
+}
+
 // addContext saves the login that the flags and the environment give.
-func (a *app) addContext(name string) error {
+func (a *app) addContext(name string, replace bool) error {
 	if a.global.Context != "" {
 		return usagef("ctx add does not accept --ctx")
 	}
@@ -60,7 +66,9 @@ func (a *app) addContext(name string) error {
 	if l.Server == "" {
 		return usagef("ctx add needs --server")
 	}
-	l.Server = login.WithScheme(l.Server, l.Scheme())
+	if l, err = l.WithURLs(); err != nil {
+		return err
+	}
 	if l.CACert != "" { // the context will be used from other directories
 		if l.CACert, err = filepath.Abs(l.CACert); err != nil {
 			return err
@@ -73,6 +81,9 @@ func (a *app) addContext(name string) error {
 	c, err := login.LoadContexts(a.terminal())
 	if err != nil {
 		return err
+	}
+	if old, exists := c.Contexts[name]; exists && old != l && !replace {
+		return fmt.Errorf("context %q already exists, for %s; --replace overwrites it", name, old.Server)
 	}
 	c.Contexts[name] = l
 	if c.Selected == "" {

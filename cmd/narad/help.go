@@ -128,9 +128,9 @@ var examples = map[string][]string{
 		"narad pub jobs remind --id reminder-17 --delay 1d",
 	},
 	"sub": {
-		"narad sub orders",
+		"narad sub orders          # consumes nothing",
 		"narad sub orders --count 1 --raw",
-		"narad sub orders --peek    # consumes nothing",
+		"narad sub orders --ack",
 	},
 	"replay":  {"narad replay orders --partition 0 --from 100 --to 200"},
 	"redrive": {"narad redrive jobs-dead", "narad redrive jobs-dead --to jobs-v2 --max 10"},
@@ -158,7 +158,10 @@ var examples = map[string][]string{
 	"user add": {
 		"narad -u admin user add billing --grant produce:invoices --grant 'consume:orders-*'",
 	},
-	"user grant":  {"narad -u admin user grant billing --grant consume:orders --grant purge:orders"},
+	"user grant": {
+		"narad -u admin user grant billing --grant consume:orders --grant purge:orders",
+		"narad -u admin user grant billing --replace --grant consume:orders",
+	},
 	"user ls":     {"narad -u admin user ls"},
 	"user rm":     {"narad -u admin user rm billing"},
 	"user passwd": {"narad -u billing user passwd", "narad -u admin user passwd billing"},
@@ -180,6 +183,7 @@ var examples = map[string][]string{
 		"narad cluster decommission n4 --dry-run",
 		"narad cluster decommission n4 --wait",
 	},
+	"cluster replace":  {"narad cluster replace n2"},
 	"cluster scrub":    {"narad cluster scrub", "narad cluster scrub --no-wait"},
 	"cluster restored": {"narad cluster restored --data-dir /var/lib/narad"},
 	"cluster recover":  {"narad cluster recover", "narad cluster recover --data-dir /var/lib/narad --dry-run"},

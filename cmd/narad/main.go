@@ -124,28 +124,30 @@ type app struct {
 	rawOut         io.Writer        // stdout without escaping of control characters
 	log            *eventlog.Output // a server's log, which also replaces stderr; nil for clients
 	global         login.Flags
-	supervised     bool // stop the server when stdin is closed
+	server         string // that the command has made a client for
+	supervised     bool   // stop the server when stdin is closed
 }
 
 // firstSteps is the example in the top-level help.
 const firstSteps = `  narad server start --dev              # in a separate terminal
   narad topic add orders
   narad pub orders '{"item":"coffee"}'
-  narad sub orders                      # press Ctrl-C to stop
+  narad sub orders                      # only looks; press Ctrl-C to stop
   narad server report                   # shows each topic's backlog`
 
 // root returns the tree of all commands.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
-		Use:           "narad",
-		Short:         "A durable, at-least-once work queue",
-		Long:          "Narad is a durable, at-least-once work queue on partitioned logs.",
-		Example:       firstSteps,
-		Version:       version.String(),
-		SilenceUsage:  true,
-		SilenceErrors: true,
-		Args:          noArgs,
-		RunE:          showHelp,
+		Use:               "narad",
+		Short:             "A durable, at-least-once work queue",
+		Long:              "Narad is a durable, at-least-once work queue on partitioned logs.",
+		Example:           firstSteps,
+		Version:           version.String(),
+		SilenceUsage:      true,
+		SilenceErrors:     true,
+		Args:              noArgs,
+		PersistentPreRunE: rejectEmpty,
+		RunE:              showHelp,
 	}
 	root.SetVersionTemplate("narad {{.Version}}\n")
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })

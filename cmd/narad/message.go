@@ -44,16 +44,9 @@ func (f *filterFlags) add(cmd *cobra.Command) {
 	flags.IntVar(&f.partition, "partition", 0, "only this partition (default: all)")
 }
 
-// parse completes the filter, and reports whether any flag is set. It rejects an empty value, which
-// an unset shell variable leaves, because that would select more messages than were meant.
-func (f *filterFlags) parse(cmd *cobra.Command) (given bool, _ error) {
-	for _, name := range []string{"state", "key", "id", "source", "error", "partition"} {
-		flag := cmd.Flags().Lookup(name)
-		if flag.Changed && (flag.Value.String() == "" || name == "state" && len(f.states) == 0) {
-			return false, usagef("--%s must not be empty", name)
-		}
-		given = given || flag.Changed
-	}
+// parse completes the filter, and reports whether any flag is set.
+func (f *filterFlags) parse(cmd *cobra.Command) (given bool) {
+	given = slices.ContainsFunc([]string{"state", "key", "id", "source", "error", "partition"}, cmd.Flags().Changed)
 	for _, s := range f.states {
 		f.States = append(f.States, client.State(s))
 	}
@@ -62,7 +55,7 @@ func (f *filterFlags) parse(cmd *cobra.Command) (given bool, _ error) {
 	}
 	f.Key = []byte(f.key)
 	f.All = !given
-	return given, nil
+	return given
 }
 
 // search is one pass over a topic's open messages.
@@ -137,9 +130,7 @@ The command exits with status 1 if a partition could not be asked, or a child ha
 messages from its parent.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
-			if _, err := f.parse(cmd); err != nil {
-				return err
-			}
+			f.parse(cmd)
 			if limit < 0 {
 				return usagef("--limit must not be negative")
 			}

@@ -23,7 +23,7 @@ var messageActions = []messageAction{
 		name: "run", action: client.ActionRun, ask: "Run", done: "made due",
 		short: "Deliver messages now",
 		long: `End the delay or backoff of messages, and put them first in their partitions. A message cannot pass
-an earlier one of its key. The topic must be tracked, and you must own it or have the purge grant.`,
+an earlier one of its key. You must own the topic or have the purge grant. It cannot be plain.`,
 	},
 	{
 		name: "rm", action: client.ActionDelete, ask: "Delete", done: "deleted",
@@ -58,13 +58,8 @@ messages, asks, and then acts on exactly those. It exits with status 1 if any wa
 		Args: args(1, math.MaxInt, "a topic, and the names of messages or a filter"),
 		RunE: func(cmd *cobra.Command, words []string) error {
 			topic, names := words[0], words[1:]
-			switch filtered, err := f.parse(cmd); {
-			case err != nil:
-				return err
-			case (filtered && all) || (filtered || all) == (len(names) > 0):
+			if filtered := f.parse(cmd); (filtered && all) || (filtered || all) == (len(names) > 0) {
 				return usagef("give either the names of messages, a filter such as --id, or --all")
-			case cmd.Flags().Changed("to") && o.To == "":
-				return usagef("--to must not be empty")
 			}
 			c, err := a.client()
 			if err != nil {
@@ -86,7 +81,7 @@ messages, asks, and then acts on exactly those. It exits with status 1 if any wa
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "skip the confirmation prompt")
 	if action.name == "redrive" {
 		cmd.Flags().StringVar(&o.To, "to", "",
-			"the tracked topic that gets the messages (default: each one's source)")
+			"the topic that gets the messages (default: each one's source)")
 	}
 	return cmd
 }

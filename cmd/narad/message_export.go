@@ -77,13 +77,7 @@ func (a *app) messageExportCommand() *cobra.Command {
 		Long:  exportLong,
 		Args:  args(1, math.MaxInt, "the name of a topic"),
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
-			if e.isFiltered, err = e.filter.parse(cmd); err != nil {
-				return err
-			}
-			if e.output == "" {
-				return usagef("--output must not be empty")
-			}
-			e.names = names
+			e.names, e.isFiltered = names, e.filter.parse(cmd)
 			if err := e.checkSeveral(); err != nil {
 				return err
 			}

@@ -64,9 +64,6 @@ func (a *app) messageImportCommand() *cobra.Command {
 		Long:  importLong,
 		Args:  args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
-			if m.file == "" {
-				return usagef("--file must not be empty")
-			}
 			if m.file == "-" && isTerminal(a.stdin) {
 				return usagef("specify --file, or pipe the messages in")
 			}

@@ -12,9 +12,9 @@ func (a *app) pauseCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "pause TOPIC [CHILD]",
 		Short: "Pause a topic's deliveries, or copying to its child",
-		Long: `Stop delivering a topic's messages. Produces and acks still work, and consumers wait. Retention
-does not wait: it removes old messages from a paused topic too. If a node does not confirm the
-pause, the command names it and fails; that node may still deliver until it reaches the others.
+		Long: `Stop delivering a topic's messages. Produces and acks still work, and consumers wait. If a node does
+not confirm the pause, the command names it and fails; that node may still deliver until it reaches
+the others.
 
 With CHILD, pause only the copying from TOPIC to that child.`,
 		Args: args(1, 2, "a topic, or a parent and a child"),
@@ -43,7 +43,7 @@ func (a *app) pauseTopic(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if t.RetentionMs > 0 {
+	if t.Expires() {
 		a.note("retention still removes messages that are older than %s", millisText(t.RetentionMs))
 	}
 	return a.print("paused topic %s\n", t.Name)

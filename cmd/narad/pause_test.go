@@ -10,7 +10,7 @@ import (
 
 func TestPauseCommand(t *testing.T) {
 	s := served(t)
-	require.Equal(t, 0, narad("", s, "topic", "add", "orders").status)
+	require.Equal(t, 0, narad("", s, "topic", "add", "orders", "--expire").status)
 	r := narad("", s, "topic", "pause", "orders")
 	require.Equal(t, "paused topic orders\n", r.stdout)
 	require.Contains(t, r.stderr, "retention still removes")

@@ -102,8 +102,8 @@ func (t *produceTarget) check(ctx context.Context, line *messagefile.Line, losse
 	}
 	if m.Delay > 0 {
 		for _, topic := range append([]client.Topic{t.Topic}, t.children...) {
-			if topic.RetentionMs > 0 && m.Delay.Milliseconds() >= topic.RetentionMs/2 {
-				return fmt.Errorf("a message is due in %v: raise the retention of %s to twice that",
+			if topic.Expires() && m.Delay.Milliseconds() >= topic.RetentionMs {
+				return fmt.Errorf("a message is due in %v: raise the retention of %s, or turn its --expire off",
 					m.Delay.Round(time.Second), topic.Name)
 			}
 		}

@@ -29,7 +29,7 @@ func (a *app) pubCommand() *cobra.Command {
 		Use:   "pub TOPIC [MESSAGE]",
 		Short: "Produce a message, once or repeatedly",
 		Long: `Produce a message. Its payload is the argument MESSAGE, the file given with -f, or standard
-input, unchanged.`,
+input, unchanged. A plain topic takes no --id, --header or --delay.`,
 		Args: args(1, 2, "a topic and at most one message"),
 		RunE: func(cmd *cobra.Command, words []string) error {
 			switch {
@@ -41,8 +41,6 @@ input, unchanged.`,
 				return usagef("--rate is %v, but must not be negative", rate)
 			case delay < 0:
 				return usagef("--delay is %v, but must not be negative", delay)
-			case cmd.Flags().Changed("id") && id == "":
-				return usagef("--id must not be empty")
 			case id != "" && count > 1:
 				return usagef("messages with the same --id are delivered once: omit --id or --count")
 			}
@@ -86,10 +84,10 @@ input, unchanged.`,
 	f.Int64Var(&count, "count", 1, "how many times to produce the message")
 	f.Float64Var(&rate, "rate", 0, "maximum messages per second; 0 for unlimited")
 	f.StringVar(&id, "id", "",
-		"message ID; repeating the command with it adds no second message (tracked topics)")
+		"message ID; repeating the command with it adds no second message")
 	f.StringArrayVar(&headers, "header", nil,
-		"a header as `NAME=VALUE`; may be repeated (tracked topics)")
-	durationVar(f, &delay, "delay", 0, "postpone the first delivery by this long (tracked topics)")
+		"a header as `NAME=VALUE`; may be repeated")
+	durationVar(f, &delay, "delay", 0, "postpone the first delivery by this long")
 	return cmd
 }
 

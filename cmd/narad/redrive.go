@@ -12,7 +12,7 @@ import (
 )
 
 var errRedriveRefused = errors.New("a message is refused if it is no dead letter, if its topic is gone, " +
-	"not tracked or a delay child, if you may not produce to that topic, or if it does not match the " +
+	"plain or a delay child, if you may not produce to that topic, or if it does not match the " +
 	"schema of --to; refused messages stay where they are, and --to sends them to another topic")
 
 func (a *app) redriveCommand() *cobra.Command {
@@ -33,9 +33,6 @@ again. It is safe to interrupt and to repeat. It exits with status 1 if a messag
 				limit = math.MaxInt
 			case limit < 1:
 				return usagef("--max is %d, but must be at least 1", limit)
-			}
-			if cmd.Flags().Changed("to") && to == "" {
-				return usagef("--to must not be empty")
 			}
 
 			c, err := a.client()
@@ -58,7 +55,7 @@ again. It is safe to interrupt and to repeat. It exits with status 1 if a messag
 		},
 	}
 	cmd.Flags().StringVar(&to, "to", "",
-		"the tracked topic that gets the messages (default: each one's source)")
+		"the topic that gets the messages (default: each one's source)")
 	cmd.Flags().IntVar(&limit, "max", 0, "move at most this many messages (default: all)")
 	return cmd
 }

@@ -14,26 +14,29 @@ import (
 	"narad/client"
 )
 
-// peekEvery is how often sub --peek polls for new records.
+// peekEvery is how often a look with sub polls for new records.
 const peekEvery = 500 * time.Millisecond
 
 // startPoint is where to start reading a partition.
 type startPoint struct {
-	newest bool
-	offset int64 // -1: the oldest record
+	newest, unacked bool
+	offset          int64 // -1: the oldest record
 }
 
-// startOf parses "oldest", "newest" or an offset. An offset is only allowed for a single partition.
+// startOf parses "oldest", "unacked", "newest" or an offset. An offset is only allowed for a single
+// partition.
 func startOf(text string, onePartition bool) (startPoint, error) {
 	switch text {
 	case "oldest":
 		return startPoint{offset: -1}, nil
+	case "unacked":
+		return startPoint{unacked: true}, nil
 	case "newest":
 		return startPoint{newest: true}, nil
 	}
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || n < 0 {
-		return startPoint{}, usagef("--from is %q, but must be oldest, newest or an offset", text)
+		return startPoint{}, usagef("--from is %q, but must be oldest, unacked, newest or an offset", text)
 	}
 	if !onePartition {
 		return startPoint{}, usagef("an offset in --from needs --partition")
@@ -45,6 +48,9 @@ func startOf(text string, onePartition bool) (startPoint, error) {
 func (s startPoint) in(p client.PartitionStats) int64 {
 	if s.newest {
 		return p.HighWatermark
+	}
+	if s.unacked {
+		return max(orZero(p.Backlog).FirstUnconsumed, p.Oldest)
 	}
 	return max(s.offset, p.Oldest)
 }
@@ -80,7 +86,7 @@ retention are skipped. Unreadable ones are reported and skipped, and the exit st
 	}
 	f := cmd.Flags()
 	f.IntVar(&partition, "partition", 0, "partition to read (required)")
-	f.StringVar(&from, "from", "oldest", "first message: oldest, newest or an offset")
+	f.StringVar(&from, "from", "oldest", "first message: oldest, unacked, newest or an offset")
 	f.Int64Var(&to, "to", 0, "stop before this offset (default: the current end of the partition)")
 	f.BoolVar(&raw, "raw", false, rawUsage)
 	return cmd
@@ -161,7 +167,7 @@ func (r *replayer) read(
 		case err != nil:
 			return offset, err
 		}
-		if err := r.app.printMessage(m, r.raw); err != nil {
+		if err := r.app.printUntilInterrupt(ctx, m, r.raw); err != nil {
 			return offset, err
 		}
 		r.printed++
@@ -216,7 +222,7 @@ func (s *subscription) peek(ctx context.Context, start startPoint) error {
 	return nil
 }
 
-// peeker follows a topic's partitions for sub --peek.
+// peeker follows a topic's partitions for a look with sub.
 type peeker struct {
 	replayer
 	sub     *subscription

@@ -53,7 +53,7 @@ var unackedJobs = []string{"delayed", string(fullMessage.Payload), "undispatched
 func volumeWithJobs(t *testing.T) (v, backup volume) {
 	v = volume{t, t.TempDir()}
 	p := startSmallLedger(t, v.home)
-	require.Equal(t, exitOK, p.narad("topic", "add", "saved").status)
+	require.Equal(t, exitOK, p.narad("topic", "add", "saved", "--plain").status)
 	p.stop()
 	backup = v.clone(t)
 

@@ -44,6 +44,7 @@ var settingSamples = map[string]settingSample{
 	"weights":         {json: `{"critical":20}`, flag: "weights=critical=20", yaml: "{critical: 20}"},
 
 	"tracked":           {json: "true", flag: "tracked=true"},
+	"expire":            {json: "true", flag: "expire=true"},
 	"backoff_ms":        {json: "[2000]", flag: "backoff=2s", yaml: "[2s]"},
 	"max_deliveries":    {json: "4", flag: "max-deliveries=4", with: "dead_letter_topic"},
 	"dead_letter_topic": {json: `"dead"`, flag: "dead-letter=dead", with: "max_deliveries"},
@@ -61,6 +62,7 @@ var unsampledFields = map[string]string{
 	"modified_at":     "is set by the server",
 	"owner":           "is set by the server",
 	"unconsumed":      "is set by the server",
+	"spare":           "is set by the server",
 	"redrive_tasks":   "is set by the server",
 	"delivery_paused": "has commands of its own",
 	"properties":      "belongs to the SQS front",
@@ -113,7 +115,7 @@ func TestSettingsRoundTrip(t *testing.T) {
 	var fields []string
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[metastore.Topic]()) {
 		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); !f.Anonymous {
-			fields = append(fields, name)
+			fields = append(fields, strings.Replace(name, "expiry", "expire", 1)) // as HTTP has it
 		}
 	}
 	sampled := slices.Sorted(maps.Keys(settingSamples))
@@ -144,7 +146,7 @@ func TestSettingsRoundTrip(t *testing.T) {
 			}
 			t.Run(way+"/edit/"+name, func(t *testing.T) {
 				topic := way + "-edited-" + name
-				set(t, server, topic, false, other)
+				settingWays["client"](t, server, topic, false, other) // makes a plain topic
 				require.NotEqual(t, sample.json, settingOf(t, server, topic, name), "the sample is the default")
 				set(t, server, topic, true, names)
 				require.JSONEq(t, sample.json, settingOf(t, server, topic, name))

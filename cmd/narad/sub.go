@@ -43,38 +43,51 @@ type subscription struct {
 func (a *app) subCommand() *cobra.Command {
 	s := subscription{app: a}
 	var partition int
-	var peek bool
+	var peek, ack bool
 	var from string
 	cmd := &cobra.Command{
 		Use:   "sub TOPIC",
-		Short: "Consume messages and print them",
-		Long: `Consume messages until interrupted. Each message is printed in this form and then acked:
+		Short: "Print messages, and consume them if asked to",
+		Long: `Print a topic's messages until interrupted, in this form:
 
-    [p<partition> @<offset>] key=<key> <time> <payload>
+    [p<partition> @<offset>] key=<key> id=<id> delivery=<count> <time> <payload>
 
-In a tracked topic, the key is followed by id=<id>, delivery=<count>, a header.<name>=<value> for
-each header and, for a dead letter, dead=<topic>:<reason>:<failures>.
+The count is followed by a header.<name>=<value> for each header and, for a dead letter, by
+dead=<topic>:<reason>:<failures>. The messages of a plain topic have only a key.
+
+By itself the command only looks. With --ack or --count it consumes: it leases each message, prints
+it and acks it. On Linux, a message that goes to a pipe is acked once it has been read from there.
 
 In a terminal, control characters appear as escapes such as \x1b. Pipes and files get the bytes
 unchanged, as does a terminal with --raw.
 
-With --peek the command reads messages without consuming them. It starts at --from and continues
-with new messages as they arrive. It replays the log, so it also shows messages that have been
-acked; "narad message ls" lists only the others.
+A look replays the log from each partition's first unacked message, or with --peek from its oldest,
+and continues with new ones. So it can show messages that have been acked; "narad message ls" lists
+only the others.
 
 Once it has reached the server, the command waits out restarts and outages. It also waits for a
 server that is starting or busy, but exits if nothing responds to its first request.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
+			consumes := !peek && (ack || s.noAck || s.count > 0)
 			switch {
 			case s.count < 0:
 				return usagef("--count is %d, but must not be negative", s.count)
-			case cmd.Flags().Changed("from") && !peek:
+			case ack && (peek || s.noAck):
+				return usagef("use only one of --ack, --no-ack and --peek")
+			case cmd.Flags().Changed("from") && consumes:
 				return usagef("--from needs --peek")
 			case peek && s.noAck:
 				return usagef("--peek never acks messages: omit --no-ack")
-			case peek && s.visibility != 0:
-				return usagef("--peek takes no leases: omit --visibility")
+			case !consumes && s.visibility != 0:
+				return usagef("a look takes no leases: omit --visibility")
+			case from == "" && peek:
+				from = "oldest"
+			case from == "":
+				from = "unacked"
+			}
+			if cmd.Flags().Changed("ack") && !ack && consumes && !s.noAck {
+				return usagef("to leave messages unacked, use --peek or --no-ack")
 			}
 
 			s.topic = names[0]
@@ -88,26 +101,29 @@ server that is starting or busy, but exits if nothing responds to its first requ
 			}
 			ctx, stop := untilInterrupt(cmd.Context())
 			defer stop()
-			if peek {
-				if isTerminal(a.stderr) {
-					a.note(`--peek also shows acked messages; "narad message ls" lists the open ones`)
-				}
-				return s.peek(ctx, start)
+			switch {
+			case consumes:
+				return s.run(ctx)
+			case !peek:
+				a.note("only looking; --ack consumes the messages")
+			case isTerminal(a.stderr):
+				a.note(`--peek also shows acked messages; "narad message ls" lists the open ones`)
 			}
-			return s.run(ctx)
+			return s.peek(ctx, start)
 		},
 	}
 	f := cmd.Flags()
-	f.IntVar(&partition, "partition", 0, "consume only this partition (default: all)")
+	f.IntVar(&partition, "partition", 0, "only this partition (default: all)")
+	f.BoolVar(&ack, "ack", false, "consume messages until interrupted")
 	f.BoolVar(&s.noAck, "no-ack", false,
-		"do not ack; messages are redelivered when their leases expire")
+		"lease messages, and let the leases expire, which counts as a failure of each")
 	durationVar(f, &s.visibility, "visibility", 0,
-		"how long each lease lasts, in a tracked topic (default: the topic's timeout)")
+		"how long each lease lasts, unless the topic is plain (default: the topic's timeout)")
 	f.BoolVar(&s.raw, "raw", false, rawUsage)
-	f.IntVar(&s.count, "count", 0, "exit after this many messages (default: unlimited)")
+	f.IntVar(&s.count, "count", 0, "consume this many messages, or with --peek read them, and exit")
 	f.BoolVar(&peek, "peek", false, "read messages without consuming them")
-	f.StringVar(&from, "from", "oldest",
-		"where --peek starts: oldest, newest, or an offset in --partition")
+	f.StringVar(&from, "from", "",
+		"where a look starts: oldest, unacked, newest, or an offset in --partition")
 	return cmd
 }
 
@@ -129,10 +145,10 @@ func (s *subscription) run(ctx context.Context) error {
 		if m == nil {
 			continue
 		}
-		if err := s.handle(ctx, m); err != nil {
+		handled++
+		if err := s.handle(ctx, m, handled == s.count); err != nil {
 			return err
 		}
-		handled++
 	}
 	return nil
 }
@@ -194,8 +210,13 @@ func isBusy(err error) bool {
 
 // handle prints a message and acks it, even after an interrupt. If printing fails, it releases
 // the message, which is not to blame.
-func (s *subscription) handle(ctx context.Context, m *client.Message) error {
-	if err := s.print(ctx, m); err != nil {
+func (s *subscription) handle(ctx context.Context, m *client.Message, isLast bool) error {
+	err := s.app.printUntilInterrupt(ctx, m, s.raw)
+	// Nothing follows the last message, so its reader may well wait for this process to exit.
+	if err == nil && !isLast {
+		err = s.awaitReader(ctx)
+	}
+	if err != nil {
 		giveBack := s.client.Release
 		// In a plain topic a nack has the same effect, and even an old server supports it.
 		if m.DeliveryCount == 0 {
@@ -210,7 +231,7 @@ func (s *subscription) handle(ctx context.Context, m *client.Message) error {
 	if s.noAck {
 		return nil
 	}
-	err := s.retry(ctx, func() error { return s.client.Ack(context.Background(), s.topic, m.Handle) })
+	err = s.retry(ctx, func() error { return s.client.Ack(context.Background(), s.topic, m.Handle) })
 	if errors.Is(err, client.ErrLeaseLost) {
 		s.app.note("the lease on [p%d @%d] ended before the ack; the message may be redelivered",
 			m.Partition, m.Offset)
@@ -222,10 +243,11 @@ func (s *subscription) handle(ctx context.Context, m *client.Message) error {
 // printGrace is how long an interrupted command waits for its output to accept a message.
 const printGrace = time.Second
 
-// print prints a message. If the output is blocked, as by a pager, an interrupt ends the wait.
-func (s *subscription) print(ctx context.Context, m *client.Message) error {
+// printUntilInterrupt prints a message. If the output is blocked, as by a pager, an interrupt ends
+// the wait.
+func (a *app) printUntilInterrupt(ctx context.Context, m *client.Message, raw bool) error {
 	printed := make(chan error, 1)
-	go func() { printed <- s.app.printMessage(m, s.raw) }()
+	go func() { printed <- a.printMessage(m, raw) }()
 	select {
 	case err := <-printed:
 		return err
@@ -236,6 +258,22 @@ func (s *subscription) print(ctx context.Context, m *client.Message) error {
 		return err
 	case <-time.After(printGrace):
 		return errInterrupted
+	}
+}
+
+// awaitReader waits until the output has been read, if it is a pipe. A pipe holds about a thousand
+// short messages, which a reader such as head or less may never take.
+func (s *subscription) awaitReader(ctx context.Context) error {
+	const minPause, maxPause = 20 * time.Microsecond, 50 * time.Millisecond
+	began := time.Now()
+	for pause := minPause; ; pause = min(2*pause, maxPause) {
+		if unread, err := hasUnread(s.app.rawOut); !unread || err != nil {
+			return err
+		}
+		if ctx.Err() != nil && time.Since(began) >= printGrace {
+			return errInterrupted
+		}
+		time.Sleep(pause)
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/client"
 )
 
 // outage drops the connections of requests whose path ends in a suffix, more often than the client
@@ -46,7 +48,7 @@ func TestSubSurvivesAnOutage(t *testing.T) {
 	}
 	t.Run("never reached", func(t *testing.T) {
 		t.Parallel()
-		require.Equal(t, exitFailed, narad("", outage(t, newHandler(t), "consume", 0), "sub", "t").status)
+		require.Equal(t, exitFailed, narad("", outage(t, newHandler(t), "consume", 0), "sub", "t", "--ack").status)
 	})
 }
 
@@ -55,7 +57,7 @@ func TestSubReleasesWhatItCannotPrint(t *testing.T) {
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "add", "t", "--tracked", "--visibility=1h").status)
 	require.Equal(t, 0, narad("", s, "pub", "t", "m").status)
-	require.Equal(t, exitFailed, run([]string{s, "sub", "t"}, nil, brokenPipe{}, io.Discard))
+	require.Equal(t, exitFailed, run([]string{s, "sub", "t", "--ack"}, nil, brokenPipe{}, io.Discard))
 
 	ctx, interrupt := context.WithCancel(t.Context())
 	blocked := writerFunc(func(string) {
@@ -63,10 +65,40 @@ func TestSubReleasesWhatItCannotPrint(t *testing.T) {
 		<-t.Context().Done()
 	})
 	root := (&app{stdout: blocked, rawOut: blocked, stderr: io.Discard}).root()
-	root.SetArgs([]string{s, "sub", "t"})
+	root.SetArgs([]string{s, "sub", "t", "--ack"})
 	require.ErrorIs(t, root.ExecuteContext(ctx), errInterrupted)
 
 	require.Contains(t, narad("", s, "sub", "t", "--count=1").stdout, " delivery=1 ")
+}
+
+// openMessages returns how many messages of a topic have not been acked.
+func openMessages(t *testing.T, c *client.Client, topic string) int64 {
+	described, err := c.Topic(t.Context(), topic)
+	require.NoError(t, err)
+	b := backlogOf(described)
+	return b.Waiting + b.Leased + b.Retrying
+}
+
+func TestSubByItselfOnlyLooks(t *testing.T) {
+	s := served(t)
+	require.Zero(t, narad("", s, "topic", "add", "t", "--partitions=1").status)
+	for _, payload := range []string{"acked", "first", "second"} {
+		require.Zero(t, narad("", s, "pub", "t", payload).status)
+	}
+	require.Equal(t, "acked\n", narad("", s, "sub", "t", "--count=1", "--raw").stdout)
+
+	ctx, interrupt := context.WithCancel(t.Context())
+	var printed string
+	out := writerFunc(func(text string) {
+		if printed += text; text == "second\n" {
+			interrupt()
+		}
+	})
+	root := (&app{stdout: out, rawOut: out, stderr: io.Discard}).root()
+	root.SetArgs([]string{s, "sub", "t", "--raw"})
+	require.NoError(t, root.ExecuteContext(ctx))
+	require.Equal(t, "first\nsecond\n", printed)
+	require.EqualValues(t, 2, openMessages(t, clientFor(t, s), "t"))
 }
 
 // writerFunc is an io.Writer that passes each write to a function.

@@ -135,8 +135,12 @@ func (a *app) confirmOr(force bool, question, declined string) error {
 	return a.confirm(question, declined, "--force")
 }
 
-// confirm is confirmOr for a prompt that the given flag skips.
+// confirm is confirmOr for a prompt that the given flag skips. If the command has a client, the
+// question names its server, which a context or a variable may have chosen unseen.
 func (a *app) confirm(question, declined, flag string) error {
+	if a.server != "" {
+		question = fmt.Sprintf("On %s: %s", a.server, question)
+	}
 	fmt.Fprint(a.stderr, printable(question)+" [y/N] ")
 	resp, err := a.readLine()
 	if err != nil {

@@ -45,12 +45,12 @@ func (t *topicFlags) add(f *pflag.FlagSet) {
 	t.flags = f
 	f.IntVar(&t.partitions, "partitions", 0, "number of partitions")
 	durationVar(f, &t.retention, "retention", 0,
-		"how long messages are kept, such as 12h or 7d; at least 1h; 0 means forever")
+		"how long finished messages are kept, such as 12h or 7d; at least 1h; 0 means forever")
 	durationVar(f, &t.visibility, "visibility", 0, "how long a message is leased to a consumer")
 	f.IntVar(&t.maxInFlight, "max-in-flight", 0,
 		"maximum leased messages per partition; 0 for the server's default")
 	f.IntVar(&t.maxAckedAhead, "max-acked-ahead", 0,
-		"maximum messages acked ahead of an unacked one, per partition; 0 for the server's default")
+		"in a plain topic, maximum acks beyond an unacked message, per partition; 0 for the default")
 	f.BoolVar(&t.deleteAcked, "delete-acked", false,
 		"free the disk space of acked messages without waiting for the retention; =false turns it off")
 	f.String("max-size", "", "refuse produces while the topic stores this `size`, such as 20GiB; or none")
@@ -81,14 +81,19 @@ func (a *app) topicAddCommand() *cobra.Command {
 	var parent string
 	var delay time.Duration
 	var replicas int
-	var ordered bool
+	var ordered, plain bool
 	cmd := &cobra.Command{
 		Use:   "add TOPIC",
 		Short: "Create a topic",
 		Args:  args(1, 1, "the name of one topic"),
 		Long: `Create a topic. The defaults shown are those of a server whose configuration sets no others. A
 topic with --parent has as many partitions as its parent by default. One with a concurrency, a rate
-or fairness is tracked, and has one partition by default.`,
+or fairness has one partition by default.
+
+The topic is a job queue: a failing job holds up no other, and no job expires. --plain makes a log
+with leases instead, which is a little faster. It has no retry settings, IDs, headers or delays; a
+partition stalls at --max-acked-ahead; and the retention removes unacked messages too. A topic that
+is not plain is called tracked. "narad topic edit --tracked" converts a plain one.`,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			spec, err := a.topicSpec(names[0], &t)
 			if err != nil {
@@ -98,10 +103,19 @@ or fairness is tracked, and has one partition by default.`,
 			spec.Ordered = ordered
 			spec.Parent = parent
 			spec.FanoutDelayMs = delay.Milliseconds()
+			plain = plain || t.flags.Changed("tracked") && !spec.Tracked
+			if spec.Tracked, err = isTracked(spec, plain, t.flags.Changed("expire")); err != nil {
+				return err
+			}
 
 			c, err := a.client()
 			if err != nil {
 				return err
+			}
+			if plain && parent != "" {
+				if p, _ := c.Topic(cmd.Context(), parent); p.Tracked { // the creation reports any problem
+					return fmt.Errorf("%s cannot be plain, because its parent %s is not", spec.Name, parent)
+				}
 			}
 			create := func() (client.Topic, error) {
 				return c.CreateTopic(cmd.Context(), spec)
@@ -133,7 +147,20 @@ or fairness is tracked, and has one partition by default.`,
 	showDefault(cmd.Flags(), "replicas", 1)
 	cmd.Flags().BoolVar(&ordered, "ordered", false,
 		"deliver the messages of each key one at a time, in order; cannot be changed")
+	cmd.Flags().BoolVar(&plain, "plain", false, "make a plain topic; implied by --max-acked-ahead")
+	cmd.Flags().Lookup("tracked").Usage = "the opposite of --plain, and the default"
 	return cmd
+}
+
+// isTracked returns the kind of a new topic, given its other settings.
+func isTracked(spec client.TopicSpec, plain, namesExpire bool) (bool, error) {
+	limits := limitsIn(client.Topic{Limits: spec.Limits})
+	needsTracking := namesExpire || !reflect.ValueOf(spec.Retry).IsZero() ||
+		spec.Fair || limits.NeedsFair() || limits.Concurrency != 0 || limits.Rate.IsSet()
+	if plain && needsTracking {
+		return false, usagef("a plain topic cannot be tracked or ordered, or have --expire, retry settings or limits")
+	}
+	return needsTracking || !plain && spec.MaxAckedAhead == 0, nil
 }
 
 // topicSpec validates the flags of "topic add" and converts them.
@@ -182,11 +209,11 @@ order. If it rejects one change, the earlier ones remain in effect. With a retry
 everything but the schema in one step.
 
 Settings without a flag are unchanged. The partition count can only grow. A new schema must accept
-everything that the old one accepts. The visibility timeout can be changed only on a tracked topic.
-A shorter retention needs --force if it would delete unacked messages; the error counts them.
+everything that the old one accepts. The visibility timeout of a plain topic cannot be changed.
+A shorter retention or --expire needs --force if it would delete open messages.
 
-As in a new topic, a concurrency, a rate or fairness turns on --tracked, and either concurrency turns
-on --durable-leases. Neither can be turned off again.`,
+A retry setting, a concurrency, a rate or fairness makes a plain topic tracked, and either
+concurrency turns on --durable-leases. Neither can be undone.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			patch, err := a.topicPatch(&t, base)
@@ -197,7 +224,7 @@ on --durable-leases. Neither can be turned off again.`,
 			if err != nil {
 				return err
 			}
-			patch.KeepUnacked = patch.RetentionMs != nil && !force
+			patch.Force = force
 			edit := func() (client.Topic, error) {
 				return c.PatchTopic(cmd.Context(), names[0], patch)
 			}
@@ -210,10 +237,6 @@ on --durable-leases. Neither can be turned off again.`,
 			changed, err := a.withDeadLetterTopic(cmd.Context(), c, target, edit)
 			if err != nil {
 				return err
-			}
-			if patch.RetentionMs != nil && changed.RetentionMs > 0 && changed.Tracked {
-				a.note("messages with a delay or backoff are kept: their retention counts from when they are due, " +
-					"and later messages of their partition stay on the disk with them")
 			}
 			if hasLimits {
 				a.noteImplied(now, changed, cmd.Flags())
@@ -232,7 +255,7 @@ on --durable-leases. Neither can be turned off again.`,
 	return cmd
 }
 
-const forceRetentionUsage = "shorten a retention even if that deletes unacked messages"
+const forceRetentionUsage = "change the retention or expiry even if that deletes open messages"
 
 // topicPatch validates the flags of "topic edit" and converts those that the user has set.
 func (a *app) topicPatch(t *topicFlags, baseVersion int) (patch client.TopicPatch, err error) {
@@ -274,11 +297,13 @@ func (a *app) topicPatch(t *topicFlags, baseVersion int) (patch client.TopicPatc
 }
 
 func (a *app) topicRemoveCommand() *cobra.Command {
-	var force bool
+	var force, abandon bool
 	cmd := &cobra.Command{
 		Use:   "rm TOPIC",
 		Short: "Delete a topic and its messages",
-		Args:  args(1, 1, "the name of one topic"),
+		Long: `Delete a topic and its messages. Its children and its dead-letter topic keep theirs. The deletion is
+refused if a child still lacks some of the messages, for example because it has a delay.`,
+		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			c, err := a.client()
 			if err != nil {
@@ -294,13 +319,18 @@ func (a *app) topicRemoveCommand() *cobra.Command {
 			if err := a.confirmOr(force, question, "topic "+names[0]+" was not deleted"); err != nil {
 				return err
 			}
-			if err := c.DeleteTopic(cmd.Context(), names[0]); err != nil {
+			remove := c.DeleteTopic
+			if abandon {
+				remove = c.ForceDeleteTopic
+			}
+			if err := remove(cmd.Context(), names[0]); err != nil {
 				return err
 			}
 			return a.print("deleted topic %s\n", names[0])
 		},
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
+	cmd.Flags().BoolVar(&abandon, "abandon", false, "delete even if a child lacks some of the messages")
 	return cmd
 }
 
@@ -405,6 +435,9 @@ func addSettingRows(w table, t client.Topic) {
 		w.row("replicas", fmt.Sprint(t.Replicas))
 	}
 	w.row("retention", retentionText(t.RetentionMs))
+	if t.Expires() {
+		w.row("open messages", "expire with the retention")
+	}
 	if t.DeleteAcked {
 		w.row("acked messages", "deleted")
 	}
@@ -415,6 +448,7 @@ func addSettingRows(w table, t client.Topic) {
 	if t.Tracked {
 		addRetryRows(w, t.Retry)
 	} else {
+		w.row("kind", "plain")
 		w.row("max acked ahead", fmt.Sprintf("%d per partition", t.MaxAckedAhead))
 	}
 	if t.Parent != "" {

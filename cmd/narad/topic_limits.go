@@ -29,7 +29,7 @@ func (l *limitFlags) add(f *pflag.FlagSet) {
 		"how fast messages are leased, by all consumers together: 10/s, 60/m, 1000/h; or none")
 	durationVar(f, &l.burst, "burst", 0, "idle time that a rate may save up: 100ms, the default, to 1m")
 	f.BoolVar(&l.fair, "fair", false,
-		"let keys take turns; makes the topic tracked; implied by the key flags; =false turns it off")
+		"let keys take turns; implied by the key flags; =false turns it off")
 	f.String("key-concurrency", "", "the `number` of messages of each key that may be leased at once; or none")
 	f.String("key-rate", "", "how fast the messages of each key are leased, as for --rate")
 	f.String("weights", "", "longer turns for some keys, such as critical=20,normal=3; or none")
@@ -165,9 +165,6 @@ func addWaitingKeyRows(w table, t client.Topic) {
 
 // adviseOnNew says what a user may not expect of a topic that has just been created.
 func (a *app) adviseOnNew(ctx context.Context, t client.Topic) {
-	if !t.Tracked && isTerminal(a.stderr) { // a script has made its choice
-		a.note("jobs that can fail want --backoff 1s,10s,1m")
-	}
 	a.warnOfEffects(t)
 	a.warnOfKeptMessages(t)
 	a.warnOfOneCopy(ctx, t)
@@ -229,7 +226,7 @@ func (a *app) warnOfLimits(ctx context.Context, c *client.Client, name string) {
 		waiting += backlogIn(p).Waiting
 	}
 	outlasts := func(messages int64, interval time.Duration) bool {
-		return t.RetentionMs > 0 && float64(messages)*interval.Seconds()*1000 > float64(t.RetentionMs)
+		return t.Expires() && float64(messages)*interval.Seconds()*1000 > float64(t.RetentionMs)
 	}
 	tooSlow := func(k client.WaitingKey) bool { return !k.Keyless && outlasts(k.Waiting, m.KeyRate.Interval()) }
 	if outlasts(waiting, m.Rate.Interval()) || slices.ContainsFunc(waitingKeys(t), tooSlow) {

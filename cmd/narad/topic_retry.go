@@ -17,15 +17,17 @@ import (
 
 // retryFlags are the flags for a topic's retry settings.
 type retryFlags struct {
-	tracked, durableLeases      bool
-	backoff, deadLetter         string
-	maxDeliveries, dedupRecords int
-	dedupWindow                 time.Duration
+	tracked, expire, durableLeases bool
+	backoff, deadLetter            string
+	maxDeliveries, dedupRecords    int
+	dedupWindow                    time.Duration
 }
 
 func (r *retryFlags) add(f *pflag.FlagSet) {
 	f.BoolVar(&r.tracked, "tracked", false,
-		"give messages IDs, headers, delays and delivery counts, for good; implied by any retry flag")
+		"make a plain topic a job queue, for good; implied by any retry flag")
+	f.BoolVar(&r.expire, "expire", false,
+		"let the retention remove messages that are not done too; =false turns it off")
 	f.StringVar(&r.backoff, "backoff", "",
 		`delays after each failure, such as 1s,10s,1m; the last one repeats; "" for none`)
 	f.IntVar(&r.maxDeliveries, "max-deliveries", 0,
@@ -44,6 +46,7 @@ func (r *retryFlags) add(f *pflag.FlagSet) {
 func (r *retryFlags) settings(f *pflag.FlagSet) (s client.Retry, err error) {
 	s = client.Retry{
 		Tracked:         r.tracked,
+		Expire:          r.expire,
 		MaxDeliveries:   r.maxDeliveries,
 		DeadLetterTopic: r.deadLetter,
 		DedupRecords:    r.dedupRecords,
@@ -51,9 +54,6 @@ func (r *retryFlags) settings(f *pflag.FlagSet) (s client.Retry, err error) {
 	}
 	if f.Changed("durable-leases") && !r.durableLeases {
 		return s, usagef("--durable-leases cannot be turned off: leave it out")
-	}
-	if f.Changed("tracked") && !r.tracked {
-		return s, usagef("--tracked cannot be turned off: leave it out")
 	}
 
 	if f.Changed("backoff") {
@@ -77,9 +77,13 @@ func (r *retryFlags) settings(f *pflag.FlagSet) (s client.Retry, err error) {
 
 // addTo adds the retry settings that the user gave to a patch.
 func (r *retryFlags) addTo(p *client.TopicPatch, f *pflag.FlagSet) error {
+	if f.Changed("tracked") && !r.tracked {
+		return usagef("--tracked cannot be turned off: leave it out")
+	}
 	s, err := r.settings(f)
 	p.Tracked = s.Tracked
 	p.DurableLeases = s.DurableLeases
+	p.Expire = given(f, "expire", s.Expire)
 	p.BackoffMs = s.BackoffMs
 	p.MaxDeliveries = given(f, "max-deliveries", s.MaxDeliveries)
 	p.DeadLetterTopic = given(f, "dead-letter", s.DeadLetterTopic)
@@ -162,7 +166,6 @@ func addRetryRows(w table, r client.Retry) {
 	for _, ms := range r.BackoffMs {
 		delays = append(delays, millisText(ms))
 	}
-	w.row("tracked", "yes")
 	if r.Ordered {
 		w.row("ordered", "by key")
 	}

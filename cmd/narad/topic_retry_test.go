@@ -24,10 +24,10 @@ func TestTopicRetryFlags(t *testing.T) {
 
 	require.Equal(t, result{0, "created dead-letter topic jobs-dead\ncreated topic jobs with 3 partitions\n", ""},
 		topic("add jobs --max-deliveries 5 --backoff 1s,10s,1m --dead-letter jobs-dead"))
-	require.Contains(t, info("jobs"), "tracked yes backoff 1s, 10s, 1m max deliveries 5 dead-letter topic jobs-dead "+
+	require.Contains(t, info("jobs"), "backoff 1s, 10s, 1m max deliveries 5 dead-letter topic jobs-dead "+
 		"dedup window 10m, 100000 messages per partition")
-	require.Contains(t, info("jobs-dead"), "tracked yes backoff none dedup window")
-	require.Zero(t, topic("add plain").status)
+	require.Contains(t, info("jobs-dead"), "backoff none dedup window")
+	require.Zero(t, topic("add plain --plain").status)
 	require.NotContains(t, info("plain"), "tracked")
 
 	before := topic("ls --json")

@@ -127,18 +127,31 @@ func (a *app) userAddCommand() *cobra.Command {
 
 func (a *app) userGrantCommand() *cobra.Command {
 	var grants []string
+	var replace bool
 	cmd := &cobra.Command{
 		Use:   "grant USER",
-		Short: "Replace a user's grants; without --grant, revoke them all",
-		Args:  args(1, 1, "the name of one user, and the grants as --grant"),
+		Short: "Give a user more grants, or replace them",
+		Long: `Add grants to those that a user has. To revoke some, list those that remain and add --replace.
+--replace without --grant revokes them all.`,
+		Args: args(1, 1, "the name of one user, and the grants as --grant"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			parsed, err := parseGrants(grants)
 			if err != nil {
 				return err
 			}
+			if len(parsed) == 0 && !replace {
+				return usagef("user grant needs --grant, or --replace to revoke all grants")
+			}
 			c, err := a.client()
 			if err != nil {
 				return err
+			}
+			if !replace {
+				u, err := c.User(cmd.Context(), names[0])
+				if err != nil {
+					return err
+				}
+				parsed = withGrants(u.Grants, parsed)
 			}
 			u, err := c.SetGrants(cmd.Context(), names[0], parsed)
 			if err != nil {
@@ -148,7 +161,24 @@ func (a *app) userGrantCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringArrayVar(&grants, "grant", nil, grantUsage)
+	cmd.Flags().BoolVar(&replace, "replace", false, "revoke every grant that is not listed")
 	return cmd
+}
+
+// withGrants adds to grants whatever of more they lack. It modifies grants.
+func withGrants(grants, more []client.Grant) []client.Grant {
+	for _, g := range more {
+		i := slices.IndexFunc(grants, func(old client.Grant) bool { return old.Action == g.Action })
+		if i < 0 {
+			i, grants = len(grants), append(grants, client.Grant{Action: g.Action})
+		}
+		for _, pattern := range g.Patterns {
+			if !slices.Contains(grants[i].Patterns, pattern) {
+				grants[i].Patterns = append(grants[i].Patterns, pattern)
+			}
+		}
+	}
+	return grants
 }
 
 func (a *app) userListCommand() *cobra.Command {

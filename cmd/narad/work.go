@@ -60,9 +60,11 @@ succeeded, it starts jobs ever more slowly, until one does or --max-slowdown has
     NARAD_JOB_ATTRIBUTE_COLOR   X-Narad-Attribute-Color  the SQS attribute Color, up to 1 KiB
 
 A value that such a name cannot carry comes in base64 instead, as in NARAD_JOB_KEY_BASE64 or
-X-Narad-Key-Base64. A variable carries any UTF-8 text, and a header only printable ASCII. A command
-also inherits the worker's environment. A URL gets none of its credentials, and no redirect or proxy
-is used. The request has the message's header content-type as its Content-Type, if there is one.
+X-Narad-Key-Base64. A variable carries any UTF-8 text, and a header only printable ASCII. A request
+has the message's header content-type as its Content-Type, and uses no redirect or proxy.
+
+No job gets the worker's credentials. A command inherits the environment without NARAD_USER and
+Narad's passwords and secrets. To give it a login: -- env NARAD_USER=U NARAD_PASS_FILE=F COMMAND
 
 SIGTERM, SIGQUIT and Ctrl-C let running jobs finish for --drain. After that, or after --timeout, a
 command's process group gets SIGTERM, and SIGKILL a second later. It gets SIGKILL at once when the

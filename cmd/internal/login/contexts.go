@@ -23,7 +23,7 @@ type Contexts struct {
 // ContextsPath returns the path of the contexts file, in NARAD_CONFIG_DIR or else in narad/ under
 // the user's configuration directory.
 func ContextsPath() (string, error) {
-	if dir := os.Getenv("NARAD_CONFIG_DIR"); dir != "" {
+	if dir := os.Getenv(EnvConfigDir); dir != "" {
 		return filepath.Join(dir, ContextsFile), nil
 	}
 	dir, err := os.UserConfigDir()
@@ -36,6 +36,9 @@ func ContextsPath() (string, error) {
 // LoadContexts reads the contexts file. A missing file means no contexts.
 func LoadContexts(t Terminal) (Contexts, error) {
 	none := Contexts{Contexts: map[string]Login{}}
+	if isSetButEmpty(EnvConfigDir) { // the user's own contexts would name other servers
+		return none, emptyVariableError(EnvConfigDir)
+	}
 	path, err := ContextsPath()
 	if err != nil {
 		return none, nil // without a directory, no context can have been saved

@@ -45,6 +45,7 @@ const (
 	EnvPassword     = "NARAD_PASS"
 	EnvPasswordFile = "NARAD_PASS_FILE"
 	EnvCACert       = "NARAD_CACERT"
+	EnvConfigDir    = "NARAD_CONFIG_DIR"
 )
 
 // Flags select the server and the credentials of a command. A flag overrides the environment
@@ -94,6 +95,9 @@ func (l Login) Scheme() string {
 // Given returns the server and the credentials from flags and the environment. Missing ones
 // are empty, and the server may lack its scheme.
 func (g *Flags) Given(t Terminal) (l Login, err error) {
+	if err := g.rejectEmpty(); err != nil {
+		return l, err
+	}
 	l = Login{os.Getenv(EnvServer), os.Getenv(EnvUser), os.Getenv(EnvPassword), os.Getenv(EnvCACert)}
 	if g.flags.Changed("server") {
 		l.Server = g.Server
@@ -126,6 +130,29 @@ func (g *Flags) Given(t Terminal) (l Login, err error) {
 	return l, nil
 }
 
+// rejectEmpty returns an error for what an unset shell variable leaves. Taking it for a value that
+// was not given would select another server.
+func (g *Flags) rejectEmpty() error {
+	for _, name := range []string{"server", "ctx", "user"} {
+		if f := g.flags.Lookup(name); f.Changed && f.Value.String() == "" {
+			return usagef("--%s must not be empty", name)
+		}
+	}
+	if isSetButEmpty(EnvServer) && g.Server == "" && g.Context == "" {
+		return emptyVariableError(EnvServer)
+	}
+	return nil
+}
+
+func isSetButEmpty(variable string) bool {
+	value, isSet := os.LookupEnv(variable)
+	return isSet && value == ""
+}
+
+func emptyVariableError(variable string) error {
+	return usagef("%s is empty: give it a value, or unset it", variable)
+}
+
 // Resolve returns the server and credentials. A context's credentials are used only with that
 // context's server and user, so they never leak to a server named by a flag or variable.
 func (g *Flags) Resolve(t Terminal) (Login, error) {
@@ -143,7 +170,12 @@ func (g *Flags) Resolve(t Terminal) (Login, error) {
 	if l.CACert == "" && !g.flags.Changed("cacert") {
 		l.CACert = saved.CACert
 	}
-	l.Server = WithScheme(l.Server, l.Scheme())
+	if l.User == "" && saved.User != "" && g.Context == "" && isSetButEmpty(EnvUser) {
+		return l, emptyVariableError(EnvUser)
+	}
+	if l, err = l.WithURLs(); err != nil {
+		return l, err
+	}
 	l = l.filledFrom(saved)
 	if l.Server == "" {
 		l.Server = l.Scheme() + strings.TrimPrefix(client.DefaultServer, "http")
@@ -196,6 +228,19 @@ func (g *Flags) chosenContext(t Terminal) (Login, error) {
 	if !ok {
 		return Login{}, usagef("unknown context %q", name)
 	}
+	return l, nil
+}
+
+// WithURLs returns l with a scheme for each node. It does not choose to send credentials
+// unencrypted to another machine: that takes an http:// from the user.
+func (l Login) WithURLs() (Login, error) {
+	for _, node := range l.Nodes() {
+		full := WithScheme(node, l.Scheme())
+		if full != node && (l.User != "" || l.Password != "") && isUnencryptedRemote(full) {
+			return l, usagef("write https://%s, or http://%[1]s to send the password unencrypted", node)
+		}
+	}
+	l.Server = WithScheme(l.Server, l.Scheme())
 	return l, nil
 }
 

@@ -50,7 +50,7 @@ func runFor(world *sim.World, machine *sim.Machine, accepted map[string]bool, se
 			world.Fail(err)
 			return
 		}
-		_, err = queue.CreateTopic(ctx, engine.TopicSpec{Name: topic})
+		_, err = queue.CreateTopic(ctx, engine.TopicSpec{Name: topic, Tracked: true})
 		if err != nil && !errors.Is(err, engine.ErrTopicExists) {
 			world.Fail(err)
 		}

@@ -28,7 +28,7 @@ func run(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	if _, err := queue.CreateTopic(ctx, engine.TopicSpec{Name: topic}); err != nil {
+	if _, err := queue.CreateTopic(ctx, engine.TopicSpec{Name: topic, Tracked: true}); err != nil {
 		return err
 	}
 	for _, order := range []string{"coffee", "tea", "water"} {
