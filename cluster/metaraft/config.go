@@ -43,8 +43,8 @@ type Config struct {
 	// InitialMembers are the peers that bootstrap a cluster if all of them are empty. They must all
 	// have the same list. Other nodes only join. Default: all peers.
 	InitialMembers []string
-	// AutoReplace lets an empty directory replace this node's former volume without waiting for
-	// [Store.ConfirmLoss].
+	// AutoReplace lets an empty directory replace this node's former volume without
+	// [Store.ConfirmLoss], and an older copy do so without [MarkRestored].
 	AutoReplace bool
 	// SnapshotThreshold is the number of new entries that triggers a snapshot. Default 8192.
 	SnapshotThreshold uint64

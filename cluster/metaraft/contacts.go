@@ -14,9 +14,12 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-// ErrOlderCopy stops a store whose volume has been rolled back. On its next start the node joins
-// the cluster as a new server.
+// ErrOlderCopy stops a store whose volume has been rolled back. The node joins the cluster as a new
+// server after [MarkRestored], or at its next start if it has Config.AutoReplace.
 var ErrOlderCopy = errors.New("the data directory is an older copy")
+
+const adviceOlderCopy = "mount the node's current disk, or if that is lost for good, " +
+	"run `narad cluster restored` to go on with this copy"
 
 // raftPosition is a server's Raft progress, which must never regress.
 type raftPosition struct {
@@ -128,7 +131,7 @@ func (in *instance) stopIfRolledBack(hs handshake) {
 		return
 	}
 	found := fmt.Errorf("%w: it ends at entry %d in term %d, and %s has seen it at entry %d in "+
-		"term %d; restart the node to join as a new server",
-		ErrOlderCopy, has.Index, has.Term, nodeOf(hs.From), hs.Seen.Index, hs.Seen.Term)
+		"term %d; %s",
+		ErrOlderCopy, has.Index, has.Term, nodeOf(hs.From), hs.Seen.Index, hs.Seen.Term, adviceOlderCopy)
 	in.fail(errors.Join(found, in.store.updateVolume(func(v *volume) { v.Outdated = true })))
 }

@@ -266,6 +266,8 @@ func adopt(dataDir string, c Config) (volume, error) {
 		err = v.write(dir)
 	case v.Node != c.NodeID:
 		err = fmt.Errorf("the data directory belongs to the node %q, and this is %q", v.Node, c.NodeID)
+	case v.Outdated && !c.AutoReplace: // it may be what a late disk would have hidden (V11)
+		err = fmt.Errorf("%w; %s", ErrOlderCopy, adviceOlderCopy)
 	case v.Outdated:
 		c.Logger.Warn("metastore: the data directory is an older copy; it joins as a new server")
 		err = MarkRestored(dataDir)

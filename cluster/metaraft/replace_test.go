@@ -107,3 +107,26 @@ func TestEmptyVolumeJoinsIfNothingCanBeLost(t *testing.T) {
 		c.agree()
 	})
 }
+
+// The data was once copied to a larger disk, and the original is still under the mount point.
+func TestOlderCopyWaitsForTheRealOne(t *testing.T) {
+	withThree(t, func(t *testing.T, c *cluster) {
+		uncover := c.backUp(2)
+		c.create(0, "jobs")
+		c.agree("jobs")
+		mount := c.unmount(2)
+		uncover()
+		c.start(2)
+		time.Sleep(10 * time.Second)
+		require.ErrorIs(t, c.store(2).Ready(), ErrOlderCopy)
+		c.crash(2)
+		restart := c.config(2)
+		_, err := Open(c.dir(2), restart)
+		require.ErrorContains(t, err, "narad cluster restored")
+		restart.Listener.Close()
+
+		mount()
+		c.start(2)
+		c.agree("jobs")
+	})
+}

@@ -28,7 +28,7 @@ type volume struct {
 	Restored bool `json:"restored,omitempty"`
 	// Admitted means that every live member has learned that this server is a voter (V5).
 	Admitted bool `json:"settled,omitempty"`
-	// Outdated means that a peer has detected an older copy. The next start creates a new server.
+	// Outdated means that a peer has detected an older copy; see ErrOlderCopy.
 	Outdated bool `json:"outdated,omitempty"`
 	// Fenced is the reason why this volume must never serve again (V7, V8), or empty.
 	Fenced string `json:"fenced,omitempty"`

@@ -92,3 +92,36 @@ func TestSalvageOfFencedVolume(t *testing.T) {
 	c.start(n)
 	c.drain(peer, "jobs")
 }
+
+// Follows "An empty volume" in docs/operations/recovery.md, for a late disk and then for a lost one.
+func TestEmptyVolumeWaits(t *testing.T) {
+	t.Parallel()
+	c := newProcesses(t, 3)
+	c.start(c.Nodes...)
+	peer, n := c.Nodes[0], c.Nodes[2]
+	c.create(peer, "jobs", 3)
+	p := c.partitionOf(n, "jobs")
+	c.produce(n, "jobs", p, p)
+	c.command(peer, "cluster replace n3", exitFailed, "is not waiting")
+
+	const advice = "narad cluster replace n3"
+	data, unmounted := filepath.Join(n.Dir, testcluster.DataDir), filepath.Join(n.Dir, "unmounted")
+	startEmpty := func() {
+		require.NoError(t, errors.Join(n.Stop(), os.Rename(data, unmounted), n.Start()))
+		c.until(func() error {
+			body, err := n.Get("/readyz")
+			named := strings.Contains(body, advice) && strings.Contains(n.Process().Log(), advice)
+			return unless(err != nil && named, body)
+		})
+		c.command(peer, "cluster status", exitFailed, advice)
+	}
+	startEmpty()
+	require.Equal(t, exitFailed, narad("", "--server="+n.URL(), "pub", "jobs", "refused").status)
+	require.NoError(t, errors.Join(n.Stop(), os.RemoveAll(data), os.Rename(unmounted, data)))
+	c.start(n)
+	c.drain(peer, "jobs")
+
+	startEmpty()
+	c.command(peer, "cluster replace n3", exitOK, "n3 rejoins")
+	c.healthy(n)
+}

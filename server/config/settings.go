@@ -154,8 +154,8 @@ var settings = []setting{
 			"lose their majority without it."),
 	boolean("cluster.auto_replace", "NARAD_CLUSTER_AUTO_REPLACE",
 		func(c *Config) *bool { return &c.Cluster.AutoReplace }, false).
-		means("If this node starts with [an empty data directory](../operations/recovery.md#an-empty-volume), " +
-			"give up the messages on its former disk without waiting for `narad cluster replace`. " +
+		means("If this node starts with [an empty data directory](../operations/recovery.md#an-empty-volume) " +
+			"or an older copy, give up the messages on its former disk without waiting for a command. " +
 			"Set it only where the node cannot start without its disk, as on Kubernetes."),
 
 	text("storage.data_dir", "NARAD_DATA_DIR",
