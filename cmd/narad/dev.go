@@ -178,7 +178,11 @@ func (r *devRun) readClusterFlags(flags *pflag.FlagSet) (err error) {
 	}
 
 	given := flags.Lookup("data-dir").Value.String()
-	r.dir, err = expandHome(cmp.Or(given, os.Getenv("NARAD_DATA_DIR"), "~/.narad/cluster"))
+	variable, isSet := os.LookupEnv("NARAD_DATA_DIR")
+	if isSet && given == "" && variable == "" {
+		return usagef("NARAD_DATA_DIR is empty")
+	}
+	r.dir, err = expandHome(cmp.Or(given, variable, "~/.narad/cluster"))
 	return err
 }
 

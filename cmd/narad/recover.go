@@ -86,11 +86,11 @@ func (a *app) recoverVolume(dir string, dryRun, force bool) error {
 // recoverGroups has a running cluster recover the replication groups that are stuck.
 func (a *app) recoverGroups(ctx context.Context, force bool) error {
 	const question = "Give up the messages that were only on lost disks, or are corrupt?"
-	if err := a.confirmOr(force, question, "nothing was changed"); err != nil {
+	c, err := a.client() // first, so that the question names the server
+	if err != nil {
 		return err
 	}
-	c, err := a.client()
-	if err != nil {
+	if err := a.confirmOr(force, question, "nothing was changed"); err != nil {
 		return err
 	}
 	var result struct{ Groups, Waiting []int }

@@ -76,7 +76,7 @@ func TestPrecedence(t *testing.T) {
 	}{
 		{func() { from.Mode, from.ModeName = map[string]string{"http.addr": ":0"}, "server start --dev" }, ":1", "the file narad.json, line 2"},
 		{func() { from.Environ = []string{"NARAD_HTTP_ADDR=:2", "PATH=x"} }, ":2", "the environment variable NARAD_HTTP_ADDR"},
-		{func() { from.Environ = append(from.Environ, "NARAD_DATA_DIR=") }, ":2", "the environment variable NARAD_HTTP_ADDR"},
+		{func() { from.Environ = append(from.Environ, "NARAD_LOG_LEVEL=") }, ":2", "the environment variable NARAD_HTTP_ADDR"},
 		{func() { from.Flags = []Flag{{"http.addr", "--addr", "[::1]:3"}} }, "[::1]:3", "the flag --addr"},
 		{func() { from.Flags = append(from.Flags, Flag{"http.port", "--port", "4"}) }, "[::1]:4", "the flag --port"},
 	} {
@@ -85,7 +85,7 @@ func TestPrecedence(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, step.addr, l.HTTP.Addr)
 		require.Equal(t, step.from, l.Origin("http.addr"))
-		require.Equal(t, "data", l.Storage.DataDir, "an empty variable counts as unset")
+		require.Equal(t, "info", l.Log.Level, "an empty variable counts as unset")
 	}
 	from = Sources{Mode: map[string]string{"http.addr": "127.0.0.1:7"}, ModeName: "the mode"}
 	l, err := load(from)
@@ -292,6 +292,14 @@ func TestWarnings(t *testing.T) {
 	require.Len(t, l.Warnings, 2)
 	require.Contains(t, l.Warnings[0], "NARAD_VERSION")
 	require.Contains(t, l.Warnings[1], "security is off (from the environment variable NARAD_SECURITY_ENABLED)")
+}
+
+func TestEmptyDataDirIsNotTheDefault(t *testing.T) {
+	from := Sources{Environ: []string{"NARAD_DATA_DIR="}}
+	require.Contains(t, problems(t, from)[0], "NARAD_DATA_DIR")
+	from.Flags = []Flag{{"storage.data_dir", "--data-dir", "/x"}}
+	_, err := load(from)
+	require.NoError(t, err)
 }
 
 func TestNearMissIsRejected(t *testing.T) {

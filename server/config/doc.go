@@ -3,7 +3,8 @@
 // This package is not a stable API.
 //
 // Values come from defaults, the JSON file, the environment and the command line, in increasing
-// order of precedence. An empty environment variable counts as unset.
+// order of precedence. An empty environment variable counts as unset, except that an empty
+// NARAD_DATA_DIR never selects the default directory.
 //
 // [Load] rejects unknown keys, values of the wrong type or out of range, and conflicting values.
 // Its error lists every problem with the key, value, source and allowed values. An unknown

@@ -169,6 +169,11 @@ func Load(from Sources) (*Loaded, error) {
 	if !l.isSet("sqs.replicas") && !c.Cluster.SingleNode() {
 		c.SQS.Replicas = 3
 	}
+	// A script's unset variable must not start the node on another directory, which would be empty.
+	isFallback := !l.isSet("storage.data_dir") || c.Origin("storage.data_dir") == from.ModeName
+	if isFallback && slices.Contains(from.Environ, "NARAD_DATA_DIR=") {
+		l.reject("storage.data_dir", `""`, fromVariable+"NARAD_DATA_DIR", "it must be a directory path")
+	}
 	c.Development = from.Development
 	c.OneCopy = from.Development && c.Cluster.SingleNode()
 
