@@ -46,6 +46,7 @@ type Status struct {
 	Forked          []string           `json:",omitempty"` // see Options.Forked
 	Kept            []QuarantinedCopy  `json:",omitempty"` // see Options.Kept
 	Limits          []ReachedLimit     `json:",omitempty"` // see Options.Limits
+	StuckMessages   []StuckMessage     `json:",omitempty"` // see Options.StuckMessages
 	Missing         []MissingPartition `json:",omitempty"`
 	StalledChildren []StalledChild     `json:",omitempty"`
 	Groups          []GroupStatus      `json:",omitempty"`
@@ -95,6 +96,9 @@ func (n *Node) Status() Status {
 	}
 	if n.opts.Limits != nil {
 		status.Limits = n.opts.Limits()
+	}
+	if n.opts.StuckMessages != nil {
+		status.StuckMessages = n.opts.StuckMessages()
 	}
 	if n.opts.Forked != nil {
 		status.Forked = n.opts.Forked()

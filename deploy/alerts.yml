@@ -68,8 +68,8 @@ groups:
         labels: {severity: page}
         annotations:
           summary: >-
-            Start the node. Its unreplicated messages are unavailable until it returns. New messages
-            go to other nodes.
+            Start the node; if it runs, `narad cluster status` says what it waits for. Its
+            unreplicated messages are unavailable until it returns. New messages go to other nodes.
           runbook: docs/operations/cluster.md#when-nodes-fail
       - alert: Replicated partitions have no leader
         expr: 'count(max by (group) (narad_replication_has_leader) == 0) > 0'
@@ -232,8 +232,9 @@ groups:
         annotations:
           summary: >-
             Add consumers, or find out why they are failing: `narad_leases_ended_total` shows the
-            causes. Set this alert's threshold well below the retention. It leaves out a topic that
-            has waited for one of its limits for a quarter of the time.
+            causes. If a topic expires its messages, set this alert's threshold well below its
+            retention. It leaves out a topic that has waited for one of its limits for a quarter of
+            the time.
       - alert: A job has been running for an hour
         expr: 'max by (topic) (narad_oldest_lease_age_seconds) > 3600'
         for: 0s
@@ -250,7 +251,8 @@ groups:
         annotations:
           summary: >-
             Resume the topic, raise its limits, or increase its retention (`narad topic edit
-            --retention`). Its oldest unacked messages have less than a quarter of the retention left.
+            --retention`). The topic expires its messages, and the oldest unacked ones have less than
+            a quarter of the retention left.
       - alert: Retention is removing unconsumed messages
         expr: 'max by (topic) (narad_consumer_dropped_messages and narad_consumer_frontier >= 0) > 0'
         for: 10m
@@ -276,7 +278,8 @@ groups:
         annotations:
           summary: >-
             Read the messages in the topic's dead-letter topic, fix the consumer or the producer,
-            and run `narad redrive`. Do so before that topic's retention removes them.
+            and run `narad redrive`. If that topic expires its messages, as an SQS queue does, do so
+            within its retention.
       - alert: Dying messages are stuck
         expr: 'min_over_time(narad_dying_messages[5m]) > 0 unless on (instance, topic) increase(narad_dead_letters_total[5m]) > 0'
         for: 5m
@@ -284,7 +287,7 @@ groups:
         annotations:
           summary: >-
             The log gives the reason, such as a full disk or a node that is cut off from the
-            cluster. The messages are kept until retention removes them, and others are unaffected.
+            cluster. The messages are kept meanwhile, and others are unaffected.
       - alert: A ledger cannot be written
         expr: 'narad_ledger_failing == 1'
         for: 1m
@@ -339,13 +342,24 @@ groups:
             A partition's directory was removed or replaced while the node was running, so its acks
             are not being stored. Restart the node, and find out what is modifying its files.
       - alert: A partition is blocked by one message
-        expr: 'sum by (topic) (rate(narad_reserve_withheld_total{outcome="ahead_full"}[10m])) > 0 and on (topic) (narad_acked_ahead_size > 0 and rate(narad_messages_acked_total[10m]) == 0)'
-        for: 10m
+        expr: 'max by (topic) (narad_partition_stalled_seconds) > 0'
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: >-
+            Run `narad topic edit TOPIC --tracked`, which removes the limit on acks. Until then the
+            partition delivers nothing else, and the retention may remove what waits.
+          runbook: docs/operations/troubleshooting.md#one-message-blocks-a-partition
+      - alert: A job has been open for a day
+        expr: 'max by (topic) (narad_oldest_returned_message_age_seconds) > 86400'
+        for: 0s
         labels: {severity: ticket}
         annotations:
           summary: >-
-            Find the message that keeps being redelivered. Everything after it has been acked.
-          runbook: docs/operations/troubleshooting.md#one-message-blocks-a-partition
+            Its workers keep failing it or putting it off, and its topic does not expire it.
+            `narad cluster status` names it. Fix the worker, remove the job, or give the topic a
+            dead-letter topic.
+          runbook: docs/operations/troubleshooting.md#a-job-never-finishes
       - alert: A poller is stuck
         expr: 'time() - narad_poller_last_success_timestamp_seconds > 30'
         for: 1m

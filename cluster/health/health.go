@@ -50,6 +50,7 @@ type Member struct {
 		Forked      []string                   `json:"forked_from"`
 		Stalled     []cluster.StalledChild     `json:"stalled_children"`
 		Limits      []cluster.ReachedLimit     `json:"limits_reached"`
+		Stuck       []cluster.StuckMessage     `json:"stuck_messages"`
 		Missing     []cluster.MissingPartition `json:"missing_partitions"`
 		Kept        []cluster.QuarantinedCopy  `json:"kept"`
 		Scrub       *cluster.ScrubStatus       `json:"scrub"`
@@ -83,6 +84,7 @@ func MemberOf(v cluster.MemberView) Member {
 		r.Forked = s.Forked
 		r.Stalled = s.StalledChildren
 		r.Limits = s.Limits
+		r.Stuck = s.StuckMessages
 		r.Missing = s.Missing
 		r.Kept = s.Kept
 		r.Scrub = s.Scrub
@@ -214,6 +216,7 @@ func (c Cluster) Problems() (all Problems) {
 		}
 	}
 	all = append(all, c.stoppedTopics()...)
+	all = append(all, c.stalledPartitions()...)
 	all = append(all, c.groupProblems()...)
 	found, _ := c.ScrubFindings()
 	all = append(all, found...)
@@ -344,7 +347,7 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 // Notices returns a sentence for each condition that may need an operator, but that a healthy
 // cluster can have.
 func (c Cluster) Notices() (all Problems) {
-	all = c.Skipped()
+	all = append(c.Skipped(), c.longOpenJobs()...)
 	for _, m := range c.Members {
 		var own Problems
 		for _, r := range m.Blocked {
@@ -355,7 +358,10 @@ func (c Cluster) Notices() (all Problems) {
 				`"narad salvage DIR" there. "narad cluster members --detail" lists them.`, m.ID)
 		}
 		for _, l := range m.Report.Limits {
-			own = append(own, limitProblem(m.ID, l))
+			isStall := func(s cluster.StuckMessage) bool { return s.Stalls && s.Topic == l.Topic }
+			if l.Name != LimitAckedAhead || !slices.ContainsFunc(m.Report.Stuck, isStall) {
+				own = append(own, limitProblem(m.ID, l))
+			}
 		}
 		all.AddNode(m.ID, own)
 	}

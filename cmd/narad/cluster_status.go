@@ -19,7 +19,8 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 child is stuck, and every member is a ready voter that has disk space, can store messages and acks,
 serves all its partitions and can reach every other member. Every replicated partition must have a
 leader and three current copies, and no damage that a scrub has found may remain among unsettled
-messages or in a replica. Otherwise the exit status is 1.`,
+messages or in a replica. No plain partition may have been stalled by its acked-ahead limit for
+longer than a lease. Otherwise the exit status is 1.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list health.Cluster
 			if _, err := a.getCluster(cmd.Context(), membersPath, true, &list); err != nil {

@@ -128,15 +128,10 @@ var alertCases = map[string]struct {
 	}},
 	"Consumer state is not being written": {5, series{`narad_committer_stranded_partitions_total`: raised}},
 	// The blocking message keeps being redelivered, and the topic's other partition keeps working.
-	"A partition is blocked by one message": {15, series{
-		`narad_reserve_withheld_total{topic="t",outcome="ahead_full"}`:    counting,
-		`narad_acked_ahead_size{topic="t",partition="0"}`:                 "1024x20",
-		`narad_messages_consumed_total{topic="t",partition="0"}`:          "1025+2x20",
-		`narad_messages_acked_total{topic="t",partition="0"}`:             "1024x20",
-		`narad_messages_acked_total{topic="t",partition="1"}`:             "0+60x20",
-		`narad_reserve_withheld_total{topic="busy",outcome="ahead_full"}`: "0+60x20",
-		`narad_acked_ahead_size{topic="busy",partition="0"}`:              "1024x20",
-		`narad_messages_acked_total{topic="busy",partition="0"}`:          "0+60x20",
+	"A partition is blocked by one message": {6, series{`narad_partition_stalled_seconds{topic="t",partition="0"}`: "_x5 35+60x20"}},
+	"A job has been open for a day": {5, series{
+		`narad_oldest_returned_message_age_seconds{topic="t",partition="0"}`:     "86160+60x20",
+		`narad_oldest_returned_message_age_seconds{topic="young",partition="0"}`: "0+60x20",
 	}},
 	"A poller is stuck": {6, series{`narad_poller_last_success_timestamp_seconds{loop="vitals"}`: "0+60x4 240x9"}},
 	"High HTTP error rate": {15, series{

@@ -40,7 +40,7 @@ func TestNginxPassesMessagesOn(t *testing.T) {
 	shipped := c.nginxAt(shippedAddr)[0]
 	defaults := c.nginxAt(defaultsAddr, "underscores_in_headers on;", "", "ignore_invalid_headers off;", "",
 		"client_max_body_size 17m;", "")[0]
-	require.NoError(t, c.nodes[0].sh("narad topic add orders --tracked"))
+	require.NoError(t, c.nodes[0].sh("narad topic add orders"))
 
 	headers := map[string]string{"plain": "1", "trace_id": "2", "app.version": "3"}
 	delivered := func(addr string) map[string]string {

@@ -148,6 +148,7 @@ func (n *daemon) nodeOptions() node.Options {
 	o.Check = n.watchdog.filesErr
 	o.Degraded = n.degraded
 	o.Limits = n.observer.Limits
+	o.StuckMessages = n.observer.Metrics.Stuck
 	o.Listener = n.observer.ListenCluster
 	o.Release = n.version
 

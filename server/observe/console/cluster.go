@@ -164,6 +164,7 @@ type clusterView struct {
 	soleOwner  string                 // set on a single node
 	stalled    []cluster.StalledChild // set on a single node, which has no member status
 	limits     []cluster.ReachedLimit // likewise
+	stuck      []cluster.StuckMessage // likewise
 	scrub      *cluster.ScrubStatus   // likewise
 	members    []member
 	moves      []moveStatus
@@ -237,6 +238,7 @@ func (c *Console) viewOfSingleNode() *clusterView {
 		members:    []member{{MemberView: self}},
 		assignment: func(string, int32) metastore.Assignment { return metastore.Assignment{} },
 	}
+	view.stuck = c.metrics.Stuck()
 	if c.config.Limits != nil {
 		view.limits = c.config.Limits()
 	}
@@ -312,6 +314,7 @@ func (c *clusterView) problems() health.Problems {
 			h.Blocked = c.peers.Blocked(m.MemberView)
 		} else {
 			h.Report.Stalled, h.Report.Limits, h.Report.Scrub = c.stalled, c.limits, c.scrub
+			h.Report.Stuck = c.stuck
 		}
 		members.Members = append(members.Members, h)
 		reported.AddNode(m.ID, c.reportedBy(m))

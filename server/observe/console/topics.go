@@ -112,6 +112,7 @@ type (
 	topicDetail struct {
 		topicStatus
 		RetentionMs     int64  `json:"retention_ms"`
+		Expires         bool   `json:"expires,omitzero"` // the retention removes open messages too
 		DeleteAcked     bool   `json:"delete_acked,omitzero"`
 		MaxSizeBytes    int64  `json:"max_size_bytes,omitzero"`
 		VisibilityMs    int64  `json:"visibility_timeout_ms"`
@@ -263,6 +264,7 @@ func (c *clusterView) readable(may rights) readableTopics {
 // describe adds a topic's settings, and what the user may do with it.
 func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 	t.RetentionMs = info.RetentionMs
+	t.Expires = info.Expires()
 	t.DeleteAcked = info.DeleteAcked
 	t.MaxSizeBytes = info.MaxSizeBytes
 	t.VisibilityMs = info.VisibilityMs

@@ -112,7 +112,8 @@ var (
 	descParked         = describe("parked_consumers", "Consumes waiting for a message.", "topic")
 	descPaused         = describe("topic_paused", "1 while the topic is paused on this node.", "topic")
 	descPausedExpiring = describe("topic_paused_expiring_partitions",
-		"Partitions of a paused or limited topic with an unsettled message that has used three quarters of its retention.",
+		"Partitions of a paused or limited topic that expires its messages, with an unsettled one that has "+
+			"used three quarters of its retention.",
 		"topic")
 )
 
@@ -132,7 +133,7 @@ func (c *topicCollector) Describe(to chan<- *prometheus.Desc) {
 		// Gauges.
 		descLag, descAge, descDropped, descInflight, descAhead, descSpilled, descHW, descFrontier,
 		descSize, descSegments, descTopicBytes, descParked, descPaused, descPausedExpiring,
-		descPinned, descLimited, descLeaseAge, descTopicMaxSize,
+		descPinned, descLimited, descLeaseAge, descTopicMaxSize, descStall, descReturned,
 		// Tracked topics.
 		descDelayed, descRetrying, descDying, descLedgerFailing, descFailures, descDuplicates,
 		descDeadLetters, descLedgerErrors,
@@ -146,6 +147,8 @@ func (c *topicCollector) Collect(to chan<- prometheus.Metric) {
 	for _, t := range c.m.topics.all() {
 		t.collect(to)
 	}
+
+	c.m.vitals.stuck.collect(to, &c.m.topics)
 
 	heads := c.m.vitals.headsNow()
 	nowMs := time.Now().UnixMilli()

@@ -52,6 +52,7 @@ func (m *Metrics) newLoops(e *engine.Internals) []*loop {
 			name: "closed_partitions",
 			read: func(ctx context.Context) error { return v.loadClosed(ctx, e) },
 		},
+		{name: "stuck", read: infallible(func() { v.stuck.read(e, v.current()) })},
 		{name: "children", read: infallible(m.children.poll)},
 		{name: "data_dir", read: func(context.Context) error { return v.walk() }},
 	}

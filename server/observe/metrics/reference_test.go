@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v4"
 
+	"narad/cluster"
 	"narad/internal/testutil/docgen"
 )
 
@@ -29,13 +30,14 @@ var sections = []struct{ title, prefixes, note string }{
 	{
 		"Queue",
 		"ack consumer_ high_watermark inflight_ leases_ nack_ oldest_ parked_ partition_waiting_ " +
-			"reserve_ topic_paused",
+			"partition_stalled_ reserve_ topic_paused",
 		"",
 	},
 	{
-		"Tracked topics", "dead_letters_ delayed_ duplicates_ dying_ ledger_ message_failures_ retrying_",
-		"Plain topics have none of these series. When retention removes unacked messages of a " +
-			"tracked topic, `narad_consumer_retention_skipped_messages_total` counts them, with " +
+		"Tracked topics", "dead_letters_ delayed_ duplicates_ dying_ ledger_ message_failures_ " +
+			"oldest_returned_ retrying_",
+		"Plain topics have none of these series. If a tracked topic expires unacked " +
+			"messages, `narad_consumer_retention_skipped_messages_total` counts them, with " +
 			"or without consumers.",
 	},
 	{"Consumer state on disk", "committer_", ""},
@@ -87,6 +89,8 @@ var descriptor = regexp.MustCompile(`fqName: "(narad_\w+)", help: ("(?:[^"\\]|\\
 // allFamilies returns every metric by name.
 func allFamilies(t *testing.T) map[string]family {
 	r, all := workload(t), map[string]family{}
+	topic := r.m.Topics()[0].Topic.Name // nothing in the workload stays stuck for long enough
+	r.m.vitals.stuck.found.Store(&[]cluster.StuckMessage{{Topic: topic}, {Topic: topic, Stalls: true}})
 	for name, f := range gather(t, r) {
 		var labels []string
 		for _, l := range f.Metric[0].GetLabel() {

@@ -25,6 +25,7 @@ type vitals struct {
 	walCause  atomic.Pointer[string]
 	views     atomic.Pointer[[]private.TopicView] // sorted by name
 	spills    atomic.Pointer[[]dispatch.SpillLog]
+	stuck     stuckWatch
 
 	space struct {
 		sync.Mutex // guards the fields below

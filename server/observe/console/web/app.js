@@ -245,7 +245,8 @@ function topicView(s) {
   return {
     title: t.name,
     about: [
-      t.retention_ms ? "retention " + span(t.retention_ms / 1000) : "kept forever", " · visibility timeout " + span(t.visibility_timeout_ms / 1000),
+      t.retention_ms ? "retention " + span(t.retention_ms / 1000) : "kept forever",
+      t.retention_ms > 0 && (t.expires ? " · open messages expire" : " · open messages are kept"), " · visibility timeout " + span(t.visibility_timeout_ms / 1000),
       t.replicas && ` · ${t.replicas} copies`,
       t.delete_acked && " · deletes acked messages", t.max_size_bytes && " · size limit " + size(t.max_size_bytes),
       t.concurrency && ` · concurrency ${number(t.concurrency)}`, t.rate && " · rate " + t.rate,
