@@ -12,7 +12,7 @@ auth:
   existingSecret: ""
   # Only the first start sets the password. Later, this is what "kubectl exec" and "helm test" use.
   adminPassword: ""
-  clusterSecret: ""
+  clusterSecret: "" # at least 16 bytes
   clusterSecretPrevious: "" # the old secret, during a rotation
 
 https:
