@@ -6,7 +6,8 @@
 //
 // "narad topic add" creates a job queue. To do the same from a program, ask for a tracked topic:
 //
-//	_, err = c.CreateTopic(ctx, client.TopicSpec{Name: "orders", Retry: client.Retry{Tracked: true}})
+//	_, err = c.CreateTopic(ctx, client.TopicSpec{Name: "orders", Retry: client.Retry{Tracked:
+//	true}})
 //
 // # Produce
 //

@@ -116,9 +116,9 @@ type TopicSpec struct {
 	Visibility time.Duration // how long a lease lasts; default 30 s, in whole milliseconds
 	// Retention is the minimum time that a message is stored, in whole milliseconds. The message is
 	// removed after at most about twice that time: in a plain topic or with Expire whether or not
-	// it is acked, and otherwise only once it is settled and every child has it. It must be at least
-	// an hour, or 0, the default, which keeps messages forever: acking then frees no disk space
-	// without DeleteAcked.
+	// it is acked, and otherwise only once it is settled and every child has it. It must be at
+	// least an hour, or 0, the default, which keeps messages forever: acking then frees no disk
+	// space without DeleteAcked.
 	Retention   time.Duration
 	MaxInFlight int // maximum leases per partition; default 1024, at most MaxCap
 	// MaxAckedAhead is how many acks a partition may accumulate above an unacked message before it

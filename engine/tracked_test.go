@@ -16,7 +16,7 @@ func TestInvalidAttributes(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		spec := hourly(0)
-		spec.Tracked = true
+		spec.Expire = true
 		l.topic(spec)
 		l.produce("t", "a")
 		d, many := l.mustConsume("t"), map[string]string{}
@@ -28,7 +28,7 @@ func TestInvalidAttributes(t *testing.T) {
 				"1 to 128 bytes":     {ID: strings.Repeat("x", MaxID+1)},
 				"control characters": {ID: "a\r\nb"},
 				"0 to 8760h":         {Delay: -1},
-				"half the retention": {Delay: 31 * time.Minute},
+				"less than 1h":       {Delay: time.Hour},
 				"33 headers":         {Headers: many},
 				`header "A"`:         {Headers: map[string]string{"A": ""}},
 				`header "a"`:         {Headers: map[string]string{"a": "\xff"}},

@@ -117,7 +117,8 @@ type (
 	OpenExpired struct {
 		Key   base.Key
 		Count int64
-		// FanoutOnly means that the topic has no sign of consumers, and is a parent or a spare copy.
+		// FanoutOnly means that the topic has no sign of consumers, and is a parent or a spare
+		// copy.
 		FanoutOnly bool
 	}
 )

@@ -112,7 +112,7 @@ type Broker struct {
 	produceLogged atomic.Int64 // when a failed produce was last logged, in Unix ns
 
 	unmarking   atomic.Bool // see noteConsumer
-	copyTargets sync.Map    // the incarnations that NoteSpareCopies has examined
+	copyTargets topicSet    // those that NoteSpareCopies has examined
 
 	unreadableLogged stamp // when an access key that cannot be decrypted was last logged
 

@@ -3,20 +3,23 @@ package broker
 import (
 	"slices"
 	"strings"
+	"sync"
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/internal/base"
 	"narad/internal/metastore"
 )
 
 // Some topics have no workers by design: a parent that only feeds its children, a replica child and
-// the target of a remote child. Their backlog is no cause for alarm, and the retention may remove it
-// (see [metastore.State.IsSpare] and [metastore.State.HandedOnFrom]). Nobody declares that, so the
-// broker sets [metastore.Topic.Unconsumed] when it links a topic that has never had a consumer, and
-// the first consume clears it. A topic without the mark keeps its jobs, so no call fails if the mark
-// cannot be stored.
+// the target of a remote child. Their backlog is no cause for alarm, and the retention may remove
+// it (see [metastore.State.IsSpare] and [metastore.State.HandedOnFrom]). Nobody declares that, so
+// the broker sets [metastore.Topic.Unconsumed] when it links a topic that has never had a consumer,
+// and the first consume clears it. A topic without the mark keeps its jobs, so no call fails if the
+// mark cannot be stored.
 
-// NoteLink marks the ends of a new link that have never had a consumer. child is "" if it is remote.
+// NoteLink marks the ends of a new link that have never had a consumer. child is "" if it is
+// remote.
 func (b *Broker) NoteLink(parent, child string) {
 	if child != "" && b.allPartitions(child, isUntouched) {
 		b.setMarks(child, func(t *metastore.Topic) { t.Unconsumed = true })
@@ -24,8 +27,8 @@ func (b *Broker) NoteLink(parent, child string) {
 	b.markIfUnconsumed(parent)
 }
 
-// noteNewChild is NoteLink for a topic that was created as a child. Such a topic is placed away from
-// its parent, and so can serve as a second copy of a parent that has only one.
+// noteNewChild is NoteLink for a topic that was created as a child. Such a topic is placed away
+// from its parent, and so can serve as a second copy of a parent that has only one.
 func (b *Broker) noteNewChild(parent metastore.Topic, child string, delayMs int64) {
 	b.NoteLink(parent.Name, child)
 	if len(b.state().Members()) > 1 && !parent.Replicated() && delayMs == 0 {
@@ -37,10 +40,7 @@ func (b *Broker) noteNewChild(parent metastore.Topic, child string, delayMs int6
 // copies are produced to it. A topic that has ever had a message is not marked.
 func (c *Call) NoteSpareCopies(topic string) {
 	t, _ := c.b.state().Topic(topic)
-	if t.Spare || t.Expires() {
-		return
-	}
-	if _, seen := c.b.copyTargets.LoadOrStore(t.ID, nil); seen {
+	if t.Spare || t.Expires() || !c.b.copyTargets.add(t.ID) {
 		return
 	}
 	c.client.Detach()
@@ -105,4 +105,22 @@ func (b *Broker) setMarks(topic string, edit func(*metastore.Topic)) {
 	if err != nil {
 		b.opts.Logger.Debug("cannot record whether a topic has consumers", "topic", topic, "error", err)
 	}
+}
+
+// topicSet is a set of incarnations that is safe for concurrent use.
+type topicSet struct {
+	mu  sync.Mutex
+	ids map[base.Incarnation]bool
+}
+
+// add reports whether id is new.
+func (s *topicSet) add(id base.Incarnation) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ids == nil {
+		s.ids = map[base.Incarnation]bool{}
+	}
+	known := s.ids[id]
+	s.ids[id] = true
+	return !known
 }

@@ -13,9 +13,9 @@ import (
 )
 
 // This file checks retention (INV-29). A record is removed no earlier than its topic's retention
-// (checkOldEnough), and no later than about twice that (Kept). Unless the topic expires messages, it
-// must also be settled (checkSettled). If unacked records are removed, the frontier jumps over them
-// in one step (jumped), and that jump is saved like an ack (jumpsSurvive).
+// (checkOldEnough), and no later than about twice that (Kept). Unless the topic expires messages,
+// it must also be settled (checkSettled). If unacked records are removed, the frontier jumps over
+// them in one step (jumped), and that jump is saved like an ack (jumpsSurvive).
 //
 // The engine computes ages from wall clocks, which the simulator steps and lets drift. The checker
 // notes in true time when each record was written, and tolerates only the errors of a clock that
@@ -283,7 +283,8 @@ func (n *Node) checkSettled(p *partition, from, below int64) error {
 	return nil
 }
 
-// expireSet records a change of the setting expire. A round in progress may still use the old value.
+// expireSet records a change of the setting expire. A round in progress may still use the old
+// value.
 func (p *partition) expireSet(now int64) {
 	p.ages.expiredUntil = now + int64(2*time.Minute)
 	p.ages.retentionChanged = now

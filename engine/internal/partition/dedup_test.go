@@ -287,7 +287,7 @@ func TestRebuildReadsOnlyTheWindow(t *testing.T) { // RTY-12
 func TestExpiringOriginalSuppressesNothing(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Retention: time.Hour, DedupWindow: 24 * time.Hour})
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Retention: time.Hour, Expire: true, DedupWindow: 24 * time.Hour})
 		l.send(withID("acked", 1))
 		require.Equal(t, "1", l.delivered())
 		l.send(withID("open", 2))

@@ -77,7 +77,7 @@
 //     [Partition.NoteConsumer], [Partition.Release]
 //   - to wait for dead letters: [Shared.Forwarding], [Shared.FlushForwards]
 //
-// The holder of a lease: [Partition.Apply], [Partition.ApplyReceipt], [StrandableBackoff].
+// The holder of a lease: [Partition.Apply], [Partition.ApplyReceipt].
 //
 // An operator: [Partition.List], [Partition.ActOn].
 //
@@ -101,14 +101,14 @@
 //   - without opening anything: [Partition.View], [Partition.CommittedAt], [Partition.Blockers],
 //     [Partition.WaitingKeys], [Shared.QueueStates]
 //   - from the files: [Partition.LoadStats], [Partition.Status], [Partition.Stats],
-//     [Partition.Count], [Partition.CountExpired]
+//     [Partition.Count], [Partition.CountExpired], [Partition.OldestReturned]
 //
 // The engine itself:
 //   - to open: [NewShared], [Shared.AttachMetastore], [Partition.ExpectEnd],
 //     [Shared.StartCommitter], [Partition.Resume], [Shared.StartLedgers], [StartRetention],
 //     [NewReclaimer], [NewScrubber]
 //   - on a timer: [Partition.Sweep], [Shared.SweepQueueStates], [Partition.TrimIfQuiet],
-//     [Partition.CloseIfUnused]
+//     [Partition.CloseIfUnused], [Partition.HasKeptSegments]
 //   - on a disk that is short of space: [Partition.TrimNow], [Partition.TrimClosed]
 //   - to close: [Shared.HasOffers], [Shared.StopLedgers], [Partition.Close], [Partition.LogEnd]
 package partition

@@ -104,7 +104,7 @@ func TestPauseWarnsBeforeRetention(t *testing.T) {
 					l.sleep(time.Second)
 				}
 				l.mustBoot()
-				l.topic(engine.TopicSpec{Name: "t", Partitions: 2, Retention: time.Hour, Tracked: tracked})
+				l.topic(engine.TopicSpec{Name: "t", Partitions: 2, Retention: time.Hour, Expire: tracked})
 				send()
 				d := l.mustConsume("t")
 				l.call(func(e *core) { require.NoError(t, e.Ack("t", d.Handle)) })

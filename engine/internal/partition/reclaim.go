@@ -22,7 +22,8 @@ import (
 //
 // The reclaimer has no file of its own. Each process establishes these conditions again, and trusts
 // only writes that it has itself made durable. The sweeper starts the reclaimer once there is such
-// a topic, or an expired segment that is kept. Segments that have to stay are compacted instead (compact.go).
+// a topic, or an expired segment that is kept. Segments that have to stay are compacted instead
+// (compact.go).
 //
 // Whatever keeps a segment from being removed is called its pin, and is shown in the partition's
 // statistics.

@@ -462,7 +462,7 @@ func TestColdRoundClosesNoLogUnderACommit(t *testing.T) {
 func TestColdRoundReportsWhatItRemoved(t *testing.T) {
 	inHours(t, func(l *lab) {
 		l.mustBoot()
-		l.trackedHourly()
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Retention: time.Hour, Expire: true})
 		l.produce("t", "a")
 		l.sleep(time.Second)
 		stops["graceful"](l)

@@ -312,11 +312,11 @@ func TestDelayMustFitAChildsRetention(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		l.topic(engine.TopicSpec{Name: "child", Tracked: true, Retention: time.Hour})
+		l.topic(engine.TopicSpec{Name: "child", Expire: true, Retention: time.Hour})
 		l.attach("t", "child", 0)
 		l.call(func(e *core) {
 			err := e.ProduceBatch("t", delayed(1, time.Hour))
-			require.ErrorContains(t, err, "half the retention of topic child")
+			require.ErrorContains(t, err, "topic child expires")
 		})
 	})
 }
