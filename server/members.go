@@ -51,6 +51,7 @@ type nodeStatusBody struct {
 	Forked          []string                   `json:"forked_from,omitempty"`
 	StalledChildren []cluster.StalledChild     `json:"stalled_children,omitempty"`
 	Limits          []cluster.ReachedLimit     `json:"limits_reached,omitempty"`
+	StuckMessages   []cluster.StuckMessage     `json:"stuck_messages,omitempty"`
 	Missing         []cluster.MissingPartition `json:"missing_partitions,omitempty"`
 	ProduceInFlight int64                      `json:"produce_in_flight"`
 	DispatchBacklog uint64                     `json:"dispatch_backlog"`
@@ -136,6 +137,7 @@ func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 		Forked:          v.Status.Forked,
 		StalledChildren: v.Status.StalledChildren,
 		Limits:          v.Status.Limits,
+		StuckMessages:   v.Status.StuckMessages,
 		Missing:         v.Status.Missing,
 		ProduceInFlight: v.Status.Producing,
 		DispatchBacklog: v.Status.Backlog,

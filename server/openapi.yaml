@@ -1693,6 +1693,7 @@ components:
         forked_from: {type: array, items: {type: string}, description: "Nodes whose metadata has another history."}
         stalled_children: {type: array, items: {$ref: "#/components/schemas/StalledChild"}}
         limits_reached: {type: array, items: {$ref: "#/components/schemas/ReachedLimit"}}
+        stuck_messages: {type: array, items: {$ref: "#/components/schemas/StuckMessage"}}
         missing_partitions: {type: array, items: {$ref: "#/components/schemas/MissingPartition"}}
         produce_in_flight: {type: integer, format: int64}
         dispatch_backlog: {type: integer, format: int64}
@@ -1758,6 +1759,15 @@ components:
       properties:
         limit: {type: string}
         topic: {type: string, description: "The topic whose messages it holds back. Without one, it has refused or delayed requests in the last minute."}
+    StuckMessage:
+      type: object
+      required: [topic, partition, offset, seconds]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        offset: {type: integer, format: int64}
+        stalls_partition: {type: boolean, description: "Its plain partition is at the acked-ahead limit, and waits for it. Otherwise consumers have been failing it or putting it off for an hour or more."}
+        seconds: {type: integer, format: int64, description: "How long the stall has lasted, or else how long ago the message was first due."}
     StalledChild:
       type: object
       required: [parent, child, remote, state, stuck]
